@@ -42,6 +42,9 @@ type race struct {
 	speed          float64       // acknowledged writes a second
 	cutOff         time.Duration // how long a leader without its peers acknowledges writes
 	cutOffLost     int           // of them
+
+	idleBytes, writeBytes float64 // that reach all cards in an idle hour, and for one write
+	switchover            sample  // longest time without a write; empty without relevo
 }
 
 // race compares relevo with what people would use instead.
@@ -58,7 +61,9 @@ func (b *bench) race(p func(string, ...any)) {
 func (b *bench) raceOnCards(p func(string, ...any)) {
 	writeRaceOnCards(p, b.eachRival(func(r *race) {
 		ok(r.c.t, r.c.lab.LimitCards(within(r.c.t, time.Minute), hosts.ClassA1))
+		r.measureBytes()
 		r.measureLoad()
+		r.measureSwitchover()
 		r.measureFailures(true)
 	}))
 }
@@ -149,6 +154,52 @@ func (r *race) measureLoad() {
 	r.speed = float64(ws.count()-was) / time.Since(begin).Seconds()
 	ws.end()
 	t.Logf("%.0f writes/s", r.speed)
+}
+
+// measureBytes measures what reaches the cards, with what the kernel would write later.
+func (r *race) measureBytes() {
+	c, t := r.c, r.c.t
+	written := func() (bytes float64) {
+		for _, n := range c.nodes {
+			_, err := n.Run(within(t, 2*time.Minute), "sync", "--file-system", "/")
+			ok(t, err)
+		}
+		for _, w := range r.wear(nil) {
+			bytes += float64(w.Bytes)
+		}
+		return bytes
+	}
+	// Not a synchronisation: standbys store their copies every 30 s, and each period has to include that.
+	const period = 30 * time.Second
+	time.Sleep(period)
+	start := written()
+	time.Sleep(period)
+	idle := written()
+	w := c.startWriterWith("bytes", 100*time.Millisecond, c.configMapCreator(hosts.VIP, r.client))
+	time.Sleep(period)
+	w.end()
+	r.idleBytes, r.writeBytes = (idle-start)/period.Hours(), (written()-idle)/float64(w.count())
+	t.Logf("%.0f bytes an idle hour, %.0f a write", r.idleBytes, r.writeBytes)
+}
+
+// measureSwitchover hands the mastership to n2 and back, under writes.
+func (r *race) measureSwitchover() {
+	if r.standby == nil {
+		return
+	}
+	c, t := r.c, r.c.t
+	for _, to := range []*node{c.nodes[1], c.nodes[0]} {
+		c.waitSteady(2 * time.Minute)
+		r.standby(c, to)
+		w := c.startWriter(r.client, "to-"+to.Name)
+		w.waitFor(t, 50, time.Minute)
+		_, err := to.Run(within(t, 2*time.Minute), "relevo", "switchover", to.Name)
+		ok(t, err)
+		w.waitFor(t, 50, time.Minute)
+		w.end()
+		r.switchover = append(r.switchover, w.gap.Seconds())
+	}
+	t.Logf("switchover: %v s without a write", r.switchover)
 }
 
 // measureIdle measures what the rival costs while nobody uses it.

@@ -64,7 +64,16 @@ func writeRace(p func(string, ...any), of []*race) {
 
 func writeRaceOnCards(p func(string, ...any), of []*race) {
 	p("%s\n", raceOnCardsMethod)
-	raceTable{p, of}.begin()
+	t := raceTable{p, of}
+	t.begin()
+	t.row("written an idle hour, all cards, MB", func(r *race) string { return fmt.Sprintf("%.0f", r.idleBytes/1e6) })
+	t.row("written a write, all cards, kB", func(r *race) string { return fmt.Sprintf("%.0f", r.writeBytes/1e3) })
+	t.row("no write during a switchover, s: there, back", func(r *race) string {
+		if len(r.switchover) == 0 {
+			return "–"
+		}
+		return fmt.Sprintf("%.1f, %.1f", r.switchover[0], r.switchover[1])
+	})
 }
 
 const raceMethod = `The same four hosts, API server, clients and faults for each, one after the other; n4 has the clients. relevo has two
@@ -77,7 +86,8 @@ all at once. A flush is the command that a card gets for an fsync.
 `
 
 const raceOnCardsMethod = `The same with cards that do what the class A1 asks for (500 writes and 1500 reads a second, 10 MB/s written) on the bus of a Raspberry Pi 3
-(25 MB/s), and nothing in the page cache but what the running programs use:`
+(25 MB/s), and at the power cut nothing in the page cache but what the running programs use. Bytes are counted for 30 s without a
+client and 30 s with 10 writes/s, each up to a sync; they include the journals of ext4 and systemd.`
 
 // flushes adds up those of all cards.
 func flushes(ws []hosts.Wear) (n int) {

@@ -23,11 +23,13 @@ type rival struct {
 	steady func(r *race)
 	// byHand does what a person has to do after the loss of n1. nil = nothing.
 	byHand func(r *race)
+	// standby waits until a host can get the mastership by a switchover. nil = there is none.
+	standby func(c *cluster, n *node)
 }
 
 var rivals = []rival{
-	{name: "relevo", setUp: raceRelevo, steady: steadyRelevo},
-	{name: "relevo, hot standby", setUp: raceHot, steady: steadyHot},
+	{name: "relevo", setUp: raceRelevo, steady: steadyRelevo, standby: func(c *cluster, _ *node) { c.waitReady(2*time.Minute, "", 0) }},
+	{name: "relevo, hot standby", setUp: raceHot, steady: steadyHot, standby: (*cluster).waitHot},
 	{name: "3 × etcd, keepalived", setUp: raceEtcd, steady: steadyEtcd},
 	{name: "2 × kine on S3, keepalived", setUp: raceS3, steady: steadyS3},
 	{name: "1 server, backup put back by hand", setUp: raceBackup, steady: steadyBackup, byHand: restoreBackup},

@@ -19,7 +19,8 @@ mkdir -p "$1" "$1/root" "$1/card"
 if [ "$4" != 0 ]; then
 	if ! [ -e "$1/card.img" ]; then
 		truncate -s "$4"M "$1/card.img"
-		mkfs.ext4 -q -m 0 -L "$2" "$1/card.img"
+		# Else the kernel writes the inode tables later, and that would count as wear.
+		mkfs.ext4 -q -m 0 -E lazy_itable_init=0 -L "$2" "$1/card.img"
 	fi
 	mount -o loop,errors=remount-ro "$1/card.img" "$1/card"
 fi
