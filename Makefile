@@ -56,7 +56,7 @@ fuzz: ## every fuzzer for FUZZ= (default 1m); RUN= chooses
 DEB_ARCHES ?= armhf:arm:6 arm64:arm64: amd64:amd64:
 DIST ?= dist
 
-deb: ## dist/relevo_VERSION_{armhf,arm64,amd64}.deb and relevo-cloudy, reproducible
+deb: ## dist/relevo_VERSION_{armhf,arm64,amd64}.deb, relevo-web and relevo-cloudy, reproducible
 	@rm -rf $(DIST) && mkdir -p $(DIST)/stage
 	@gzip -9nc CHANGELOG.md > $(DIST)/stage/changelog.gz
 	@go build -o $(DIST)/stage/relevo ./cmd/relevo
@@ -69,10 +69,12 @@ deb: ## dist/relevo_VERSION_{armhf,arm64,amd64}.deb and relevo-cloudy, reproduci
 		$(TOOL) nfpm package -f $$bin.yaml -p deb -t $$out > /dev/null; \
 		echo "built $$out, $$(stat -c %s $$out | numfmt --to=si)B (binary $$(stat -c %s $$bin | numfmt --to=si)B)"; \
 	done
-	@out=$(DIST)/relevo-cloudy_$(VERSION)_all.deb; conf=$(DIST)/stage/relevo-cloudy.yaml; \
-		sed -e "s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${STAGE}|$(DIST)/stage|" packaging/cloudy/nfpm.yaml > $$conf; \
+	@for p in cloudy web; do \
+		out=$(DIST)/relevo-$${p}_$(VERSION)_all.deb; conf=$(DIST)/stage/relevo-$$p.yaml; \
+		sed -e "s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${STAGE}|$(DIST)/stage|" packaging/$$p/nfpm.yaml > $$conf; \
 		$(TOOL) nfpm package -f $$conf -p deb -t $$out > /dev/null; \
-		echo "built $$out, $$(stat -c %s $$out | numfmt --to=si)B"
+		echo "built $$out, $$(stat -c %s $$out | numfmt --to=si)B"; \
+	done
 
 clean: ## remove what was built
 	@rm -rf bin dist

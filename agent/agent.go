@@ -140,7 +140,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if err := a.buildNet(ctx, keys); err != nil {
 		return err
 	}
-	a.api, err = api.Listen(api.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Remote: a.cluster.Port.Clients(), Grants: a.orders, Log: a.cluster.Log})
+	a.api, err = api.Listen(api.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Pages: a.orders, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Remote: a.cluster.Port.Clients(), Grants: a.orders, Log: a.cluster.Log})
 	return err
 }
 

@@ -129,9 +129,9 @@ func TestWholeGuest(t *testing.T) {
 var guestCallsTold = map[string]bool{
 	mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, readiness.PathFacts: false, mastership.PathNote: false, orders.PathOrder: false, mastership.PathProbe: false, cluster.PathCheck: false,
 	orders.PathAccess: false, orders.PathIssue: false, orders.PathAccesses: false, switchover.PathProve: false, switchover.PathTarget: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
-	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, orders.PathGranted: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathPromise: false, turns.Path: false,
+	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, orders.PathGranted: false, orders.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathPromise: false, turns.Path: false,
 
-	cluster.PathSummary: true, status.PathSeen: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, trust.PathRoster: true,
+	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, trust.PathRoster: true,
 	trust.PathCertify: true, membership.PathGoodbye: true, cluster.PathMemberState: true, trust.PathRotation: true,
 }
 

@@ -53,6 +53,7 @@ type Monitor struct {
 
 	mu         sync.Mutex
 	latest     Report
+	day        Day
 	conditions []Condition
 	thresholds Thresholds
 }
@@ -219,6 +220,6 @@ func (m *Monitor) collect(ctx context.Context, asked bool) (Report, []Change) {
 	defer m.mu.Unlock()
 	m.judge.thresholds, m.judge.asked = m.thresholds, asked
 	changes := m.judge.Observe(now, &r)
-	m.latest, m.conditions = r, m.judge.Conditions()
+	m.latest, m.conditions, m.day = r, m.judge.Conditions(), m.day.with(now, r, changes)
 	return r, changes
 }

@@ -35,7 +35,7 @@ func TestExposure(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		t.Skip("SKIPPED: no systemd-analyze here")
 	}
-	for name, most := range map[string]float64{"relevo.service": 2.0, "relevo-packet@.service": 1.1} {
+	for name, most := range map[string]float64{"relevo.service": 2.0, "relevo-packet@.service": 1.1, "relevo-web.service": 1.5} {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -43,7 +43,7 @@ func TestExposure(t *testing.T) {
 		if e := exposure(t, name, string(text)); e > most {
 			t.Errorf("%s: exposure %.1f, more than %.1f", name, e, most)
 		}
-		wider := strings.NewReplacer("CAP_NET_ADMIN", "CAP_NET_ADMIN CAP_NET_RAW", "AF_NETLINK", "AF_NETLINK AF_PACKET", "DynamicUser=yes", "User=root").Replace(string(text))
+		wider := strings.NewReplacer("CAP_NET_ADMIN", "CAP_NET_ADMIN CAP_NET_RAW", "AF_NETLINK", "AF_NETLINK AF_PACKET", "DynamicUser=yes", "User=root", "User=relevo-web", "User=root").Replace(string(text))
 		if e := exposure(t, name, wider); e <= most {
 			t.Errorf("%s with more rights: exposure %.1f all the same", name, e)
 		}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -32,7 +33,8 @@ func (s *Server) guard(h http.Handler, identify func(*http.Request) Who) http.Ha
 			writeError(w, http.StatusForbidden, "requests from web pages are refused: use the relevo command")
 			return
 		}
-		if r.URL.Path != pathDo {
+		logout := r.URL.Path == pathLogout && caller.Remote && rank[caller.Role] >= rank[Viewer]
+		if r.URL.Path != pathDo && !logout {
 			if err := caller.May(actionOf(r), s.cfg.Node); err != nil {
 				s.deny(w, caller, actionOf(r), err)
 				return
@@ -65,6 +67,10 @@ func changeOf(r *http.Request) string {
 
 // deny refuses a request and reports that.
 func (s *Server) deny(w http.ResponseWriter, caller Who, action string, err error) {
+	if errors.Is(err, ErrUnchecked) { // a page keeps its session then
+		writeError(w, http.StatusServiceUnavailable, err.Error())
+		return
+	}
 	s.report(Event{Who: caller, Action: action, Outcome: Denied, Why: err.Error()})
 	writeError(w, http.StatusForbidden, err.Error())
 }
@@ -79,6 +85,8 @@ func (s *Server) localCaller(r *http.Request) Who {
 	switch gid, known := groupOf(s.cfg.Group); {
 	case c.UID == 0, c.UID == uint32(os.Geteuid()): // both could stop the agent and read its keys anyway
 		w.Role = Admin
+	case w.Name == PageUser:
+		w.Role = NoAccess
 	case known && (c.GID == gid || slices.Contains(c.Groups, gid)):
 		w.Role = Operator
 	}

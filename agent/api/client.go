@@ -92,6 +92,25 @@ func post[T any](ctx context.Context, c *Client, what string, in any) (T, error)
 	return ask[T](ctx, c, http.MethodPost, what, bytes.NewReader(b))
 }
 
+// Send makes a request, and returns the answer unread. what is the path after /v1/. A body that is too long ends
+// one byte after the limit.
+func (c *Client) Send(ctx context.Context, method, what string, body io.Reader) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, "http://relevo/v1/"+what, body)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.http.Do(req)
+	if err != nil {
+		what, _, _ = strings.Cut(what, "?") // messages name what was asked for, not the query
+		return nil, c.explain(what, err)
+	}
+	resp.Body = struct {
+		io.Reader
+		io.Closer
+	}{io.LimitReader(resp.Body, maxAnswer+1), resp.Body}
+	return resp, nil
+}
+
 func ask[T any](ctx context.Context, c *Client, method, what string, body io.Reader) (T, error) {
 	var v T
 	limit := 2 * askTimeout
@@ -100,17 +119,13 @@ func ask[T any](ctx context.Context, c *Client, method, what string, body io.Rea
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, method, "http://relevo/v1/"+what, body)
+	resp, err := c.Send(ctx, method, what, body)
 	if err != nil {
 		return v, err
 	}
-	what, _, _ = strings.Cut(what, "?") // messages name what was asked for, not the query
-	resp, err := c.http.Do(req)
-	if err != nil {
-		return v, c.explain(what, err)
-	}
 	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	what, _, _ = strings.Cut(what, "?")
+	b, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return v, c.explain(what, err)
 	}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"time"
 )
@@ -54,6 +55,12 @@ type Grants interface {
 	Granted(name, serial string) (Access, error)
 }
 
+// ErrUnchecked means that nobody answers who knows whether an access is valid.
+var ErrUnchecked = errors.New("this host cannot check the access")
+
+// pathLogout revokes the access that asks. Every access may do that.
+const pathLogout = "/v1/access/logout"
+
 // handleAccess registers the requests about accesses.
 func (s *Server) handleAccess(mux *http.ServeMux) {
 	g := s.cfg.Grants
@@ -70,6 +77,13 @@ func (s *Server) handleAccess(mux *http.ServeMux) {
 	}, AccessRequest.Target)
 	handlePost(mux, "/v1/access/revoke", func(ctx context.Context, in accessName) (Done, error) { return g.AccessRevoke(ctx, in.Name) },
 		func(in accessName) string { return in.Name })
+	handlePost(mux, pathLogout, func(ctx context.Context, _ struct{}) (Done, error) {
+		who, _ := WhoOf(ctx)
+		if !who.Remote {
+			return Done{}, errors.New("a local user has no access that could end")
+		}
+		return g.AccessRevoke(ctx, who.Name)
+	}, func(struct{}) string { return "" })
 }
 
 // deniedError means that the sender may never do this, in contrast to "not now".
@@ -92,4 +106,9 @@ func (c *Client) AccessCreate(ctx context.Context, r AccessRequest) (AccessCreat
 // AccessRevoke ends an access.
 func (c *Client) AccessRevoke(ctx context.Context, name string) (Done, error) {
 	return post[Done](ctx, c, "access/revoke", map[string]string{"name": name})
+}
+
+// Logout ends the access that this client uses.
+func (c *Client) Logout(ctx context.Context) (Done, error) {
+	return post[Done](ctx, c, "access/logout", struct{}{})
 }

@@ -15,7 +15,9 @@ import (
 	"strings"
 )
 
-func (s *Server) socketHandler() http.Handler { return bounded(s.guard(s.routes(), s.localCaller)) }
+func (s *Server) socketHandler() http.Handler {
+	return bounded(s.withPage(s.guard(s.routes(), s.localCaller)))
+}
 
 // routes returns the handler for all questions and orders. guard must wrap it.
 func (s *Server) routes() http.Handler {
@@ -46,6 +48,10 @@ func (s *Server) routes() http.Handler {
 	s.handleAccess(mux)
 	if s.cfg.Doctor != nil {
 		handleGet(mux, "/v1/doctor", s.cfg.Doctor, func(v *Doctor) { emptyIfNil(&v.Findings) })
+	}
+	s.handleLogin(mux)
+	if s.cfg.Days != nil {
+		handleGet(mux, "/v1/health/day", s.cfg.Days, func(*Days) {})
 	}
 	if s.cfg.Audit != nil {
 		handleGet(mux, "/v1/audit", s.cfg.Audit, func(v *Audit) { emptyIfNil(&v.Records) })

@@ -41,6 +41,10 @@ type Config struct {
 	Audit func(context.Context) (Audit, error)
 	// Doctor lets the other members check this host; nil = there is no such request.
 	Doctor func(context.Context) (Doctor, error)
+	// Days answers /v1/health/day; nil = there is no such request.
+	Days func(context.Context) (Days, error)
+	// Pages serves `relevo web`; nil = there are no such requests.
+	Pages Pages
 	// Listen is the ip:port of the read-only listener; "" = off.
 	Listen string
 	// Node is this host's name in the cluster. The read-only listener answers requests for it,

@@ -258,6 +258,12 @@ type NodeHealth struct {
 	LagSeconds *float64 `json:"lag_seconds,omitempty"`
 }
 
+// Days has the last day of each member that answers.
+type Days struct {
+	Step  float64               `json:"step_seconds"` // between two points
+	Nodes map[string]health.Day `json:"nodes"`
+}
+
 // History lists the changes of master.
 type History struct {
 	Changes []Change `json:"changes"` // newest first

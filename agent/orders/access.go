@@ -53,13 +53,18 @@ type AccessOrder struct {
 // AccessCreate creates an access: the arbiter signs its certificate, and the voters agree on what it
 // may do.
 func (h *Handler) AccessCreate(ctx context.Context, r api.AccessRequest) (api.AccessCreated, error) {
+	return h.createAccess(ctx, AccessOrder{r, h.sender(ctx)})
+}
+
+func (h *Handler) createAccess(ctx context.Context, o AccessOrder) (api.AccessCreated, error) {
+	r := o.Request
 	if err := CheckAccess(r); err != nil {
 		return api.AccessCreated{}, err
 	}
 	if err := h.cluster.Arbiter.Await(ctx); err != nil {
 		return api.AccessCreated{}, fmt.Errorf("create the access %s: %w", r.Name, err)
 	}
-	out, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathIssue, AccessOrder{r, h.sender(ctx)}, h.handleAccessIssue)
+	out, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathIssue, o, h.handleAccessIssue)
 	if err != nil {
 		return out, fmt.Errorf("create the access %s: %w", r.Name, err)
 	}

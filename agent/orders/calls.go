@@ -9,6 +9,7 @@ const (
 	PathIssue    = "/v1/access/issue"
 	PathAccesses = "/v1/access/list"
 	PathGranted  = "/v1/access/granted"
+	PathPage     = "/v1/web/certificate"
 )
 
 // Register mounts the calls that bring orders and questions about accesses to this host.
@@ -18,4 +19,5 @@ func (h *Handler) Register(mux *calls.Mux) {
 	calls.Handle(mux, PathIssue, h.handleAccessIssue)
 	calls.Handle(mux, PathAccesses, h.handleAccessList)
 	calls.Handle(mux, PathGranted, h.HandleGranted)
+	calls.Handle(mux, PathPage, h.handlePageCertificate)
 }

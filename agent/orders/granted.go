@@ -45,7 +45,7 @@ func (h *Handler) Granted(name, serial string) (api.Access, error) {
 	}
 	switch {
 	case err != nil:
-		return api.Access{}, fmt.Errorf("this host cannot check the access %s now: %w", name, err)
+		return api.Access{}, fmt.Errorf("%w %s now: %w", api.ErrUnchecked, name, err)
 	case g.Why != "":
 		return api.Access{}, errors.New(g.Why)
 	}

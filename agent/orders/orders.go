@@ -51,6 +51,7 @@ type Handler struct {
 	switchover   orderFunc
 
 	Lookups   lookups
+	logins    logins
 	recovery  recovery
 	failovers chan orderedFailover // buffered by one, see Run
 }

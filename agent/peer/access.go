@@ -56,7 +56,7 @@ func (i *Identity) verifyAccess(cert *x509.Certificate, now time.Time) (Access, 
 	}
 	name := cert.Subject.CommonName
 	if len(cert.URIs) == 1 && !slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageServerAuth) {
-		if u := cert.URIs[0]; u.Scheme == accessScheme && u.Host == i.id && u.Path == "/"+name && validLabel("access", name) == nil {
+		if u := cert.URIs[0]; u.Scheme == accessScheme && u.Host == i.id && u.Path == "/"+name && ValidAccess(name) == nil {
 			return Access{name, AccessSerial(cert)}, nil
 		}
 	}
@@ -74,7 +74,7 @@ func (i *Identity) clientAccess(s tls.ConnectionState) (Access, error) {
 // IssueAccess signs the public key of an access with the CA in dir. It fails if this host does
 // not keep the CA's key. The certificate begins when the CA does, like a node's.
 func IssueAccess(dir, name string, pub ed25519.PublicKey, until time.Time) (cert *x509.Certificate, ca *x509.Certificate, err error) {
-	if err := validLabel("access", name); err != nil {
+	if err := ValidAccess(name); err != nil {
 		return nil, nil, err
 	}
 	if len(pub) != ed25519.PublicKeySize {
@@ -172,43 +172,51 @@ func ParseContext(text []byte) (*Context, error) {
 	if c.Version != contextVersion {
 		return nil, fmt.Errorf("it has version %d, and this relevo understands %d", c.Version, contextVersion)
 	}
+	if err := c.Open(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Open verifies the fields of c, and prepares it for [Context.Dial].
+func (c *Context) Open() error {
 	ca, err := x509.ParseCertificate(c.CA)
 	if err != nil {
-		return nil, fmt.Errorf("it is damaged: CA: %w", err)
+		return fmt.Errorf("it is damaged: CA: %w", err)
 	}
 	if err := CheckCA(ca); err != nil {
-		return nil, fmt.Errorf("it is damaged: %w", err)
+		return fmt.Errorf("it is damaged: %w", err)
 	}
 	cert, err := x509.ParseCertificate(c.Cert)
 	if err != nil {
-		return nil, fmt.Errorf("it is damaged: certificate: %w", err)
+		return fmt.Errorf("it is damaged: certificate: %w", err)
 	}
 	key, err := parseKey("key", c.Key)
 	if err != nil {
-		return nil, fmt.Errorf("it is damaged: %w", err)
+		return fmt.Errorf("it is damaged: %w", err)
 	}
 	if !keyMatches(key, cert) {
-		return nil, errors.New("its key and certificate do not belong together")
+		return errors.New("its key and certificate do not belong together")
 	}
 	if len(c.Addresses) == 0 || len(c.Addresses) > maxAddresses {
-		return nil, fmt.Errorf("it has %d addresses, 1 to %d are needed", len(c.Addresses), maxAddresses)
+		return fmt.Errorf("it has %d addresses, 1 to %d are needed", len(c.Addresses), maxAddresses)
 	}
 	for _, a := range c.Addresses {
 		if _, _, err := net.SplitHostPort(a); err != nil {
-			return nil, fmt.Errorf("its address %.80q: %w", a, err)
+			return fmt.Errorf("its address %.80q: %w", a, err)
 		}
 	}
 	i := &Identity{cluster: ca.Subject.CommonName, id: ClusterID(ca), key: key, files: []*x509.Certificate{ca}, floor: ca.NotBefore}
 	is, err := i.verifyAccess(cert, ca.NotBefore)
 	switch {
 	case err != nil:
-		return nil, err
+		return err
 	case is.Name != c.Name || i.cluster != c.Cluster || c.Role != "" && validLabel("role", c.Role) != nil:
-		return nil, errors.New("it is damaged: its fields contradict its certificates")
+		return errors.New("it is damaged: its fields contradict its certificates")
 	}
 	i.setCertificate(cert)
 	c.tls = i.mutualTLS("", ProtoClient) // any node may answer
-	return c, nil
+	return nil
 }
 
 // Dial connects to a member. It tries the address that answered last first.

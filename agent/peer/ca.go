@@ -33,6 +33,9 @@ func ValidNode(name string) error { return validLabel("node", name) }
 // ValidCluster checks that a name can be a cluster's, by the same rule.
 func ValidCluster(name string) error { return validLabel("cluster", name) }
 
+// ValidAccess checks that a name can be that of an access, by the same rule.
+func ValidAccess(name string) error { return validLabel("access", name) }
+
 func validLabel(what, name string) error {
 	if name == "" || len(name) > 63 {
 		return fmt.Errorf("%s name %.80q: 1 to 63 characters are allowed", what, name)

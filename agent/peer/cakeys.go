@@ -58,7 +58,7 @@ func readAuthorities(dir string) (cas []*x509.Certificate, keys []ed25519.Privat
 	return cas, keys, err
 }
 
-// HasAuthority reports whether the key of a CA is on this host. Tests of the agent use it.
+// HasAuthority reports whether the key of a CA is on this host.
 func HasAuthority(dir string) bool { return len(existing(filepath.Join(dir, CAKeyFile))) > 0 }
 
 // DropAuthority removes the keys of all CAs from this host.

@@ -2,14 +2,17 @@ package status
 
 import (
 	"context"
+	"sync"
 
 	"relevo.dev/relevo/agent/calls"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/gossip"
 )
 
 // Paths of the calls between members, besides those in package cluster.
 const (
 	PathAudit = "/v1/audit"
+	PathDay   = "/v1/day"
 	PathReach = "/v1/reach"
 	PathSeen  = "/v1/seen"
 )
@@ -23,4 +26,16 @@ func (r *Reporter) Register(mux *calls.Mux) {
 	calls.HandleGuests(mux, PathAudit, r.handleAudit)
 	calls.HandleGuests(mux, cluster.PathHistory, r.handleHistory)
 	calls.HandleGuests(mux, PathReach, r.handleReach)
+	calls.HandleGuests(mux, PathDay, r.handleDay)
+}
+
+// eachOther calls ask for all other members that are alive, at the same time, and waits for them.
+func (r *Reporter) eachOther(ask func(node string)) {
+	var wg sync.WaitGroup
+	for _, m := range r.cluster.KnownMembers() {
+		if m.Status == gossip.Alive && m.Node != r.node {
+			wg.Go(func() { ask(m.Node) })
+		}
+	}
+	wg.Wait()
 }

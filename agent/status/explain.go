@@ -10,7 +10,6 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
 	"relevo.dev/relevo/agent/timeline"
 )
 
@@ -142,20 +141,13 @@ func (r *Reporter) timelines(ctx context.Context) []api.Sight {
 	}
 	own, _ := r.timeline.Lines(ctx, "", cluster.Empty{})
 	add(r.node, time.Now(), own)
-	var wg sync.WaitGroup
-	for _, m := range r.cluster.KnownMembers() {
-		if m.Status != gossip.Alive || m.Node == r.node {
-			continue
+	r.eachOther(func(node string) {
+		var reply timeline.Reply
+		asked := time.Now()
+		if r.cluster.Port.PostJSON(ctx, node, PathSeen, cluster.Empty{}, &reply) == nil {
+			add(node, asked.Add(time.Since(asked)/2), reply)
 		}
-		wg.Go(func() {
-			var reply timeline.Reply
-			asked := time.Now()
-			if r.cluster.Port.PostJSON(ctx, m.Node, PathSeen, cluster.Empty{}, &reply) == nil {
-				add(m.Node, asked.Add(time.Since(asked)/2), reply)
-			}
-		})
-	}
-	wg.Wait()
+	})
 	timeline.Sort(out)
 	return out
 }

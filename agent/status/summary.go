@@ -11,7 +11,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/gossip"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/readiness"
 	"relevo.dev/relevo/agent/sanitize"
@@ -112,28 +111,21 @@ func (r *Reporter) AskAll(ctx context.Context) (answers map[string]Summary, fail
 	ctx, cancel := context.WithTimeout(ctx, summaryLimit)
 	defer cancel()
 	var mu sync.Mutex
-	var wg sync.WaitGroup
 	answers[r.node] = r.summarize(ctx)
-	for _, m := range r.cluster.KnownMembers() {
-		if m.Status != gossip.Alive || m.Node == r.node {
-			continue
+	r.eachOther(func(node string) {
+		var s Summary
+		err := r.cluster.Port.PostJSON(ctx, node, cluster.PathSummary, cluster.Empty{}, &s)
+		mu.Lock()
+		defer mu.Unlock()
+		switch {
+		case err != nil:
+			failed[node] = silent(node, err)
+		case r.cluster.Port.Guest(node):
+			answers[node] = accepted(node, s.ofGuest())
+		default:
+			answers[node] = accepted(node, s)
 		}
-		wg.Go(func() {
-			var s Summary
-			err := r.cluster.Port.PostJSON(ctx, m.Node, cluster.PathSummary, cluster.Empty{}, &s)
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case err != nil:
-				failed[m.Node] = silent(m.Node, err)
-			case r.cluster.Port.Guest(m.Node):
-				answers[m.Node] = accepted(m.Node, s.ofGuest())
-			default:
-				answers[m.Node] = accepted(m.Node, s)
-			}
-		})
-	}
-	wg.Wait()
+	})
 	return answers, failed
 }
 

@@ -12,7 +12,7 @@ import (
 // words after the name in Use tell how many there are: NODE is needed, [NODE] is not.
 func checkArguments(cmd *cobra.Command) {
 	rest := cmd.Args
-	if rest == nil { // any number is right
+	if rest == nil || cmd.HasSubCommands() { // any number is right, or the word is meant as a command
 		return
 	}
 	cmd.Args = func(cmd *cobra.Command, args []string) error {

@@ -37,6 +37,12 @@ func examples() map[string]string {
 		"relevo explain": `
   relevo explain
   relevo explain --term 7`,
+		"relevo web": `
+  sudo relevo web login`,
+		"relevo web login": `
+  sudo relevo web login
+  sudo relevo web login kitchen --ttl 1y
+  sudo relevo web login laptop --role admin --at pi1.local`,
 
 		"relevo switchover": `
   sudo relevo switchover pi2 --dry-run

@@ -9,6 +9,7 @@ import "testing"
 
 func TestSwitchover(t *testing.T)         { switchoverTests(t, sharedCluster(t, commonOptions)) }
 func TestFailover(t *testing.T)           { failoverTest(t, sharedCluster(t, commonOptions)) }
+func TestWeb(t *testing.T)                { webTest(t, sharedCluster(t, commonOptions)) }
 func TestKubernetesServices(t *testing.T) { serviceTests(t, sharedCluster(t, commonOptions)) }
 func TestReplica(t *testing.T)            { replicaTests(t, sharedCluster(t, commonOptions)) }
 func TestRotate(t *testing.T)             { rotateTests(t, sharedCluster(t, commonOptions)) }

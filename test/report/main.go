@@ -50,7 +50,7 @@ func main() {
 		rest := r.background(func(r *run) {
 			idle := r.prefix
 			r.prefix = nil // these tests run real programs, with limits of time
-			r.e2e("end-to-end, with real programs on this machine", ".", "./agent/kube", "./avahi", "./test/k3s")
+			r.e2e("end-to-end, with real programs on this machine", ".", "./agent/kube", "./agent/web", "./avahi", "./test/k3s")
 			r.prefix = []string{"nice", "-n", "19"} // some of these run real programs, too
 			r.goTest("unit tests", "-timeout", "60m", "./...")
 			r.prefix = idle
@@ -63,7 +63,7 @@ func main() {
 		rest()
 		r.retry()
 	case "e2e":
-		r.e2e(onHosts, chosen(), "./test/hosts", "./test/e2e", "./agent/kube", "./avahi", "./test/k3s")
+		r.e2e(onHosts, chosen(), "./test/hosts", "./test/e2e", "./agent/kube", "./agent/web", "./avahi", "./test/k3s")
 	case "bench":
 		r.goTest("benchmarks on real hosts", "-tags", "bench", "-count", "1", "-timeout", "60m", "-v", "-run", "^TestBench", "./test/e2e")
 	case "lint":

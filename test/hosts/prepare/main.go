@@ -25,7 +25,15 @@ func run() int {
 	start := time.Now()
 	// Ensure mostly waits for network and disk, BuildKube for the processor.
 	g, gctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return hosts.Ensure(gctx, os.Stdout) })
+	g.Go(func() error {
+		if err := hosts.Ensure(gctx, os.Stdout); err != nil {
+			return err
+		}
+		if _, err := hosts.EnsureBrowser(gctx, os.Stdout); err != nil {
+			fmt.Println(err) // only the tests of the page are skipped
+		}
+		return nil
+	})
 	g.Go(func() error {
 		if _, err := hosts.BuildKube(gctx, os.Stdout); err != nil {
 			return err

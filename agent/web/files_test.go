@@ -1,0 +1,66 @@
+package web
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"io/fs"
+	"regexp"
+	"slices"
+	"testing"
+
+	"relevo.dev/relevo/health"
+)
+
+func TestSize(t *testing.T) {
+	var packed bytes.Buffer
+	fs.WalkDir(static, ".", func(name string, _ fs.DirEntry, _ error) error {
+		content, _ := static.ReadFile(name)
+		w := gzip.NewWriter(&packed)
+		w.Write(content)
+		return w.Close()
+	})
+	if t.Logf("%d bytes compressed", packed.Len()); packed.Len() > 60_000 {
+		t.Error("the page is larger than 60 kB")
+	}
+}
+
+// TestTexts checks that each language has every text, with the same placeholders.
+func TestTexts(t *testing.T) {
+	read := func(name string) (texts map[string]string) {
+		content, _ := static.ReadFile(name)
+		if err := json.Unmarshal(content, &texts); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		return texts
+	}
+	placeholders := func(text string) []string {
+		return slices.Sorted(slices.Values(regexp.MustCompile(`\{\w+\}`).FindAllString(text, -1)))
+	}
+	english := read("static/texts/en.json")
+	languages, _ := fs.Glob(static, "static/texts/*")
+	for _, name := range languages {
+		texts := read(name)
+		for key, text := range english {
+			if texts[key] == "" || !slices.Equal(placeholders(text), placeholders(texts[key])) {
+				t.Errorf("%s has %q for %q", name, texts[key], text)
+			}
+		}
+	}
+	var needed []string
+	for _, c := range health.NewJudge(health.DefaultThresholds()).Conditions() {
+		needed = append(needed, "condition."+string(c.Type))
+	}
+	scripts, _ := fs.Glob(static, "static/*.js")
+	for _, name := range scripts {
+		content, _ := static.ReadFile(name)
+		for _, m := range regexp.MustCompile(`\bt\('([\w.]+)'`).FindAllStringSubmatch(string(content), -1) {
+			needed = append(needed, m[1])
+		}
+	}
+	for _, key := range needed {
+		if english[key] == "" {
+			t.Errorf("there is no text %s", key)
+		}
+	}
+}

@@ -1,0 +1,110 @@
+// What people may order. Each order is confirmed in a dialog; the agent decides whether it is allowed.
+
+import {h, show} from './dom.js';
+import {t, word, number} from './words.js';
+import {ask, known, may, hurry} from './cluster.js';
+import {badge, button, copyable, said} from './parts.js';
+
+const dialog = document.querySelector('dialog');
+let step = 0; // an answer is shown only in the dialog that waits for it
+
+// present fills the dialog. With confirm it has a button, and confirm gets the values of the fields.
+export function present(title, content, confirm, label = title) {
+  step++;
+  function onsubmit(event) {
+    event.preventDefault();
+    confirm(Object.fromEntries(new FormData(event.target)));
+  }
+  show(dialog, h('form', {id: `step-${step}`, onsubmit},
+    h('h2', {id: 'dialog-title', tabindex: -1}, title), content,
+    h('div.row.end', confirm && h('button.main', label), button(t(confirm ? 'cancel' : 'close'), () => dialog.close()))));
+  if (!dialog.open) dialog.showModal();
+  dialog.querySelector('h2').focus();
+}
+
+dialog.addEventListener('close', () => dialog.open || show(dialog)); // a token must not stay in the page
+
+// order gives an order, and passes the answer to then. A refusal is shown even if the dialog was closed.
+async function order(title, request, then = done => present(title, [h('p', badge('ok', t('done'))), h('p', said(done.text))])) {
+  present(title, h('p', {role: 'status'}, t('working')));
+  const mine = step;
+  try {
+    const done = await ask('do', request);
+    if (mine === step && dialog.open) await then(done);
+  } catch (error) {
+    const refused = error.status < 500;
+    if (mine === step) present(title, h('div', {role: 'alert'}, h('p', h('strong', t(refused ? 'refused' : 'unanswered'))), error.status && h('p', said(error.message))));
+  }
+  hurry();
+}
+
+const reason = required => h('label', t('reason'), h('input', {name: 'why', maxlength: 200, autocomplete: 'off', required}));
+
+const tones = {ok: 'ok', wrong: 'critical'};
+const findings = checks => h('ul.lines', checks.map(c => h('li', badge(tones[c.result] ?? 'warning', word('result', c.result)), ' ',
+  said(`${c.check}: ${c.what}`), c.do && h('p.quiet', said(c.do)))));
+
+function switchover(title, to) {
+  order(title, {verb: 'switchover', to, dry_run: true}, ({plan}) => {
+    const good = plan.checks.filter(c => c.result === 'ok');
+    present(title, [
+      h('p', t(plan.possible ? 'switchover.possible' : 'switchover.impossible', plan)),
+      findings(plan.checks.filter(c => c.result !== 'ok')),
+      h('details', h('summary', t('switchover.passed', {n: good.length})), findings(good)),
+      plan.possible && reason(false),
+    ], plan.possible && (({why}) => order(title, {verb: 'switchover', to: plan.to, why})), t('switchover.confirm', plan));
+  });
+}
+
+function rehearse(title, to) {
+  present(title, h('p', t('about.rehearse')), () => order(title, {verb: 'rehearse', to}, done =>
+    present(title, h('ul.lines', (done.rehearsed ?? []).map(r => h('li',
+      badge(r.ok ? 'ok' : 'critical', r.node), ' ',
+      r.ok ? t(r.depth === 'database' ? 'rehearse.data' : 'rehearse.whole', {seconds: number(r.ready_seconds)}) : t('rehearse.failed'),
+      h('p.quiet', said(r.error ?? r.why))))))));
+}
+
+function qrCode(rows) {
+  const d = rows.flatMap((row, y) => row.map((dark, x) => dark ? `M${x} ${y}h1v1h-1z` : '')).join('');
+  return h('svg.qr', {viewBox: `0 0 ${rows.length} ${rows.length}`, role: 'img', 'aria-label': t('invite.code')}, h('path', {d}));
+}
+
+function invite(title) {
+  present(title, [h('p', t('about.invite')), h('label.row', h('input', {type: 'checkbox', name: 'guest'}), t('invite.guest'))], ({guest}) =>
+    order(title, {verb: 'token-create', token: {guest: Boolean(guest)}}, async ({token}) =>
+      present(title, [h('p', t('invite.type')), copyable(`sudo relevo join ${token}`), await ask('qr', token).then(qrCode, () => null)])));
+}
+
+function remove(title, to) {
+  const alive = known.members?.members.some(m => m.node === to && m.status === 'alive');
+  if (alive) return present(title, [h('p', t('remove.alive', {node: to})), copyable('sudo relevo leave')]);
+  present(title, [h('p', t('remove.lost', {node: to})), reason(false)], ({why}) => order(title, {verb: 'remove', to, why}), t('remove.confirm', {node: to}));
+}
+
+const plain = (verb, field) => title => present(title, [h('p', t(`about.${verb}`)), field?.()], ({why}) => order(title, {verb, why}));
+
+const actions = {
+  switchover: ['operator', switchover],
+  pause: ['operator', plain('pause', () => reason(true))],
+  resume: ['operator', plain('resume', () => reason(false))],
+  acknowledge: ['operator', plain('acknowledge')],
+  rehearse: ['operator', rehearse],
+  invite: ['admin', invite],
+  remove: ['admin', remove],
+};
+
+// action returns the button of an action, or false for somebody who may not do it.
+export function action(name, node) {
+  const [role, begin] = actions[name];
+  const title = t(`action.${name}`);
+  return may(role) && button(title, () => begin(title, node), {'aria-label': node && `${title}: ${node}`});
+}
+
+// advice shows what the agent says to do. Each command in it becomes a button, or else can be copied.
+export function advice(text) {
+  const commands = new Set(text?.split('`').filter((_, i) => i % 2));
+  return text && [h('p', h('strong', t('advice')), ' ', said(text)), h('div.row', [...commands].map(command => {
+    const [, verb, node] = command.match(/^(?:sudo )?relevo (switchover|resume|acknowledge|rehearse|remove(?= )|token create$)(?: ([a-z0-9][a-z0-9-]*))?$/) ?? [];
+    return verb && action(verb === 'token create' ? 'invite' : verb, node) || copyable(command);
+  }))];
+}

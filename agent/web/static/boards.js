@@ -1,0 +1,66 @@
+// A card for each board, with its last day. Boards with trouble come first.
+
+import {h} from './dom.js';
+import {t, word, number, ago} from './words.js';
+import {known} from './cluster.js';
+import {badge, said, waiting} from './parts.js';
+import {action, advice} from './actions.js';
+
+export const questions = ['members', 'health', 'health/day'];
+const points = 144;
+const height = 100;
+
+// chart draws a series from 0 to top, with the present at the right. An unknown value leaves a gap.
+function chart(series, top, format) {
+  const values = series?.filter(v => v != null) ?? [];
+  if (!values.length) return h('span');
+  const highest = Math.max(...values);
+  const d = series.map((v, i) => {
+    const y = Math.round(height - height * Math.max(0, v) / Math.max(top, highest));
+    const x = points - series.length + i;
+    return v == null ? '' : series[i - 1] == null ? `M${x} ${y}h.5` : `L${x} ${y}`;
+  }).join('');
+  return h('svg.chart', {viewBox: `0 0 ${points} ${height}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': t('chart', {value: format(highest)})}, h('path', {d}));
+}
+
+const used = (free, total) => free != null && total ? 100 - 100 * free / total : null;
+const percent = v => `${Math.round(v)} %`;
+const most = values => values.reduce((a, b) => b == null || a != null && a > b ? a : b, null);
+
+function figures(report, day = {}) {
+  const line = (name, value, format, series, top) => [h('dt', t(`figure.${name}`)),
+    h('dd', chart(series, top, format), value == null ? h('span.quiet', t('unknown')) : h('span', format(value)))];
+  const drives = report.drives ?? [];
+  const worn = most(drives.map(d => d.worn_percent));
+  return h('dl.figures',
+    line('temperature', report.temperature_celsius, v => `${Math.round(v)} °C`, day.temperature_celsius, 90),
+    line('power', report.power.under_voltage, low => t(low ? 'power.low' : 'power.good'), day.under_voltage, 1),
+    line('memory', used(report.memory_available_bytes, report.memory_total_bytes), percent, day.memory_percent, 100),
+    line('load', report.load1, number, day.load, report.cpus || 1),
+    line('disk', most((report.disks ?? []).filter(d => !d.read_only_meant).map(d => used(d.free_bytes, d.total_bytes))), percent, day.disk_percent, 100),
+    line('errors', most([...drives, ...report.ext4 ?? []].map(d => d.errors_total)), number),
+    worn != null && line('worn', worn, percent));
+}
+
+function card({node, report, why, role, member, wrong}) {
+  const failed = member?.status === 'failed' && member.since;
+  return h(`li.card.edge.${!report ? 'critical' : wrong.length ? 'warning' : 'ok'}`, {id: `board-${node}`},
+    h('div.row', h('h2.large', node), report && role && badge(role === 'master' ? 'main' : 'off', word('role', role)),
+      member?.voter && role !== 'voter' && badge('off', t('role.voter'))),
+    h('p.quiet', h('bdi', report?.board.model)),
+    h('div', !report && h('div.note', h('p', h('strong', failed ? t('silent.since', {ago: ago(member.since)}) : t('silent'))),
+      h('p', t('board.check')), !failed && h('p', said(why))),
+    wrong.map(c => h('div.note', h('p', h('strong', word('condition', c.type))), h('p', said(c.message)), advice(c.advice)))),
+    report && figures(report, known['health/day']?.nodes[node]),
+    h('div.row', report && role === 'standby' && action('switchover', node), action('remove', node)));
+}
+
+export function view() {
+  const members = new Map(known.members?.members.map(m => [m.node, m]));
+  const rank = b => !b.report ? 0 : b.wrong.length ? 1 : 2;
+  const boards = known.health?.nodes
+    .map(n => ({...n, member: members.get(n.node), wrong: n.conditions?.filter(c => c.status) ?? []}))
+    .sort((a, b) => rank(a) - rank(b));
+  return [h('div.row.apart', h('h1', t('view.boards')), action('invite')), h('p.quiet', t('boards.about')),
+    boards ? h('ul.grid.boards', boards.map(card)) : waiting()];
+}

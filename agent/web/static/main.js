@@ -1,0 +1,97 @@
+// The frame around the views, the login, and the loop that asks while somebody looks.
+
+import {h, show, speak} from './dom.js';
+import {t, word, ago, language} from './words.js';
+import {ask, known, link, login, forget, refresh, hurry, stale, store, stored} from './cluster.js';
+import {button, copyable, said, waiting} from './parts.js';
+import {present} from './actions.js';
+import * as overview from './overview.js';
+import * as boards from './boards.js';
+import * as services from './services.js';
+import * as events from './events.js';
+
+const views = {overview, boards, services, events};
+const [header, main, footer] = ['header', 'main', 'footer'].map(tag => document.querySelector(tag));
+const current = () => Object.keys(views).find(name => location.hash === `#${name}`) ?? 'overview';
+const questions = () => ['status', ...views[current()].questions];
+
+function loginView() {
+  return h('section.card.narrow', h('h1', t('login')),
+    link.ended && h('div.note.warning', {role: 'alert'}, h('p', t(link.ended)), h('p', said(link.detail))),
+    h('p', t('login.how')), copyable('sudo relevo web login'), h('p.quiet', t('login.then')));
+}
+
+function logout() {
+  present(t('logout'), h('p', t('about.logout')), async () => {
+    const name = link.session.name;
+    await ask('logout', {}).then(() => forget(''), () => forget('logout.failed', `\`sudo relevo access revoke ${name}\``));
+    store('session', null);
+    draw();
+  });
+}
+
+// trouble says that the screen is old, or that a part of it is.
+function trouble() {
+  const error = questions().map(q => link.failures[q]).find(e => e && e.status !== 404); // 404: an older agent
+  if (!stale() && !error) return null;
+  return h('div.note.warning', h('p', h('strong', !stale() ? t('stale.part') : link.heard ? t('stale', {ago: ago(link.heard)}) : t('stale.never'))),
+    error && h('p', error.status ? said(error.message) : t('stale.page')));
+}
+
+let spoken;
+
+function draw() {
+  const {session} = link;
+  const name = current();
+  const verdict = known.status && (stale() ? {tone: 'off', title: t('verdict.stale'), sentence: ''} : overview.verdict(known.status));
+  document.title = verdict ? `${verdict.title} ${known.status.cluster} · ${t(`view.${name}`)}` : 'relevo';
+  show(header, h('div.brand', h('img', {src: 'icon.svg', alt: ''}), known.status?.cluster ?? 'relevo',
+    verdict && name !== 'overview' && h(`span.badge.${verdict.tone}`, verdict.title)),
+  session && h('nav', Object.keys(views).map(v => h('a', {href: `#${v}`, 'aria-current': v === name && 'page'}, t(`view.${v}`)))));
+  show(main, session ? [h('div', trouble()), h('div.view', {id: `view-${name}`}, known.status ? views[name].view() : waiting())] : loginView());
+  show(footer, h('span', known.status && t('answered', known.status)), h('a', {href: 'ca.crt'}, t('certificate')),
+    session && [h('span', `${session.name} (${word('access', session.role)})`), button(t('logout'), logout)]);
+  const news = verdict ? `${verdict.title} ${verdict.sentence}` : '';
+  if (news !== spoken) speak(spoken = news);
+}
+
+let busy = false;
+
+async function tick() {
+  if (document.hidden || !link.session) return;
+  if (stale()) draw(); // its age goes on
+  if (busy) return;
+  busy = true;
+  const state = () => [link.session, ...questions().flatMap(q => [known[q], link.failures[q]])];
+  const before = state();
+  await refresh(questions()).finally(() => busy = false);
+  if (state().some((x, i) => x !== before[i])) draw();
+}
+
+async function arrive() {
+  const [, code] = location.hash.match(/^#login=(\w*)/) ?? [];
+  if (code != null) {
+    history.replaceState(null, '', location.pathname);
+    await login(code).catch(error => {
+      const [why, detail] = error.status === 410 ? ['login.used'] : ['login.failed', error.message];
+      if (link.session) present(t('login'), [h('p', t(why)), h('p', said(detail))]);
+      else forget(why, detail);
+    });
+  }
+  hurry();
+  draw();
+  tick();
+}
+
+document.documentElement.lang = language;
+addEventListener('relevo-changed', draw);
+addEventListener('hashchange', () => arrive().then(() => main.focus({preventScroll: true})));
+addEventListener('storage', ({key}) => { // another tab has logged in or out
+  if (key !== 'relevo.session') return;
+  forget('');
+  link.session = stored('session');
+  draw();
+});
+document.addEventListener('visibilitychange', tick);
+setInterval(tick, 1000);
+arrive();

@@ -1,0 +1,65 @@
+// The first view answers two questions: is all well, and where are my services?
+
+import {h} from './dom.js';
+import {t, number, ago} from './words.js';
+import {known, may, stale} from './cluster.js';
+import {badge, copyable, said} from './parts.js';
+import {action, advice} from './actions.js';
+import {allServices, tiles} from './services.js';
+
+export const questions = ['services', 'members'];
+const mostTiles = 12;
+
+// verdict puts the status into plain words.
+export function verdict({master, failover, problems, pause, quorum}) {
+  const broken = master?.api && master.api !== 'ok';
+  const state = !master ? 'none' : master.state || (broken ? 'broken' : 'serves');
+  const who = t(`master.${state}`, master);
+  if (state !== 'serves') {
+    const passes = quorum.have_quorum && (state === 'starting' || state === 'stopping');
+    return {tone: passes ? 'warning' : 'critical', title: t(passes ? 'verdict.changing' : 'verdict.down'), sentence: `${who}.`};
+  }
+  const sentence = `${who}; ${t(pause ? 'failover.paused' : failover.possible ? 'failover.to' : 'failover.none', failover)}.`;
+  if (pause) return {tone: 'warning', title: t('verdict.paused'), sentence};
+  const tone = !failover.possible || problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : 'ok';
+  return {tone, title: t(`verdict.${tone}`), sentence};
+}
+
+const problem = p => h(`li.card.edge.${p.severity === 'critical' ? 'critical' : 'warning'}`,
+  h('p', h('strong', said(p.what))), p.why && h('p.quiet', said(p.why)), advice(p.do));
+
+function masterCard({master, vip}) {
+  const address = master?.api_url ?? vip?.address.split('/')[0];
+  return h('section.card', h('h2', t('role.master')), h('p.large', master?.node ?? '–'),
+    master?.since && h('p.quiet', t('master.since', {ago: ago(master.since)})),
+    address && [h('p.quiet', t('master.address')), copyable(address)]);
+}
+
+function standbysCard({standbys}) {
+  const freshness = s => s.lag_seconds != null && t(s.lag_seconds < 3 ? 'copy.fresh' : 'copy.old', {seconds: number(Math.round(s.lag_seconds))});
+  return h('section.card', h('h2', t('standbys')), !standbys.length && h('p.quiet', t('standbys.none')),
+    h('ul.lines', standbys.map(s => h('li', h('strong', s.node), ' ', badge(s.ready ? 'ok' : 'warning', t(s.ready ? 'ready' : 'unready')),
+      h('p.quiet', s.ready ? freshness(s) : said(s.why))))));
+}
+
+function votersCard({quorum}) {
+  const dot = m => h(`li.${m.status === 'alive' ? 'ok' : 'critical'}`, m.node, m.status !== 'alive' && h('small', t('silent')));
+  return h('section.card', h('h2', t('voters')), h('ul.dots', known.members?.members.filter(m => m.voter).map(dot)),
+    h('p.quiet', t('voters.count', {...quorum, needed: Math.floor(quorum.voters / 2) + 1})));
+}
+
+export function view() {
+  const status = known.status;
+  const {tone, title, sentence} = verdict(status);
+  const pages = allServices().filter(s => s.url && s.origin !== 'browsed');
+  return [
+    h(`section.verdict.${stale() ? 'off' : tone}`, h('span', {'aria-hidden': true}, stale() ? '?' : tone === 'ok' ? '✓' : '!'),
+      h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', stale() && `${t('verdict.last')} `, sentence))),
+    h('section', status.problems.length > 0 && [h('h2', t('problems')), h('ul.stack', status.problems.map(problem))]),
+    h('section', pages.length > 0 && [h('h2', t('view.services')), tiles(pages.slice(0, mostTiles)),
+      pages.length > mostTiles && h('p', h('a', {href: '#services'}, t('services.more')))]),
+    h('div.grid.fit', masterCard(status), standbysCard(status), votersCard(status)),
+    may('operator') && h('section', h('h2', t('actions')),
+      h('div.row', ['switchover', status.pause ? 'resume' : 'pause', 'rehearse', 'acknowledge', 'invite'].map(name => action(name)))),
+  ];
+}

@@ -1,0 +1,30 @@
+// Texts, numbers and times in the language of the browser.
+
+const known = ['en', 'es', 'ca'];
+const locale = navigator.languages.map(l => l.match(/^\w\w\b(-[A-Z]{2}\b)?/)?.[0]).find(l => known.includes(l?.slice(0, 2))) ?? 'en';
+export const language = locale.slice(0, 2);
+
+const texts = new Map(Object.entries(await (await fetch(`texts/${language}.json`)).json()));
+
+// t returns a text with its {placeholders} filled.
+export const t = (key, values) => texts.get(key).replace(/\{(\w+)\}/g, (_, name) => values[name]);
+
+// word translates a word of the agent. A newer agent may use one that the page does not know.
+export const word = (group, name) => texts.get(`${group}.${name}`) ?? name;
+
+const numbers = new Intl.NumberFormat(locale, {maximumFractionDigits: 1});
+const relative = new Intl.RelativeTimeFormat(locale);
+let dates;
+
+export const number = n => numbers.format(n);
+
+export function date(time) {
+  dates ??= new Intl.DateTimeFormat(locale, {dateStyle: 'medium', timeStyle: 'medium'});
+  return dates.format(new Date(time));
+}
+
+export function ago(time) {
+  const seconds = Math.max(0, (Date.now() - new Date(time)) / 1000);
+  const [unit, length] = [['day', 86400], ['hour', 3600], ['minute', 60]].find(([, s]) => seconds >= s) ?? ['second', 1];
+  return relative.format(-Math.floor(seconds / length), unit);
+}

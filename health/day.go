@@ -1,0 +1,82 @@
+package health
+
+import (
+	"math"
+	"slices"
+	"time"
+)
+
+// The size of a [Day].
+const (
+	DayStep    = 10 * time.Minute
+	DayPoints  = int(24 * time.Hour / DayStep)
+	dayChanges = 32
+)
+
+// Day is the last day of a host. It is kept in memory, so it begins when the agent starts.
+type Day struct {
+	// Each series has the worst value of each DayStep, the present one last.
+	Temperature  []Value `json:"temperature_celsius"`
+	UnderVoltage []Value `json:"under_voltage"` // 0 or 1
+	Disk         []Value `json:"disk_percent"`  // used, of the fullest one that can be written
+	Memory       []Value `json:"memory_percent"`
+	Load         []Value `json:"load"`
+	// Changes has the newest conditions that began or ended, the oldest first.
+	Changes []Change `json:"changes"`
+
+	step int // of the last point, counted on the monotonic clock
+}
+
+// with returns the day after one more round. It leaves d as it is, since others may be reading it.
+func (d Day) with(now time.Duration, r Report, changes []Change) Day {
+	step := int(now / DayStep)
+	add := func(series []Value, v Value) []Value {
+		more := min(max(0, step-d.step), DayPoints)
+		if len(series) == 0 {
+			more = 1
+		}
+		series = slices.Concat(series, make([]Value, more))
+		v.v = math.Round(v.v*100) / 100
+		series[len(series)-1] = higher(series[len(series)-1], v)
+		return series[max(0, len(series)-DayPoints):]
+	}
+	var disk Value
+	for _, x := range r.Disks {
+		if x.Meant != Yes {
+			disk = higher(disk, usedPercent(x.Free, x.Total))
+		}
+	}
+	low := map[Truth]Value{No: Of(0), Yes: Of(1)}[r.Power.UnderVoltage]
+	all := slices.Clip(d.Changes)
+	for _, c := range changes {
+		if c.Status == Yes || c.Was == Yes {
+			all = append(all, c)
+		}
+	}
+	return Day{
+		Temperature: add(d.Temperature, r.Temperature), UnderVoltage: add(d.UnderVoltage, low), Disk: add(d.Disk, disk),
+		Memory: add(d.Memory, usedPercent(r.MemoryAvailable, r.MemoryTotal)), Load: add(d.Load, r.Load1),
+		Changes: all[max(0, len(all)-dayChanges):], step: step,
+	}
+}
+
+func higher(a, b Value) Value {
+	if !a.known || b.known && b.v > a.v {
+		return b
+	}
+	return a
+}
+
+func usedPercent(free, total Value) Value {
+	if !free.known || !total.known {
+		return Value{}
+	}
+	return Of(100 - 100*free.v/total.v)
+}
+
+// Day returns the last day. The caller must not change it.
+func (m *Monitor) Day() Day {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.day
+}

@@ -1,0 +1,40 @@
+name: relevo-web
+arch: all
+platform: linux
+version: ${VERSION}
+section: admin
+priority: optional
+maintainer: relevo maintainers <maintainers@relevo.dev>
+homepage: https://relevo.dev
+license: Apache-2.0
+mtime: ${MTIME}
+description: |
+  web page of a relevo cluster
+  Shows whether all is well, the boards, the services and what has happened, in
+  English, Spanish and Catalan. Runs under a user of its own, and needs a login.
+depends:
+  - adduser
+  - relevo (>= ${VERSION})
+contents:
+  - src: systemd/relevo-web.service
+    dst: /usr/lib/systemd/system/relevo-web.service
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: packaging/web/default
+    dst: /etc/default/relevo-web
+    type: config
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: packaging/copyright
+    dst: /usr/share/doc/relevo-web/copyright
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: ${STAGE}/changelog.gz
+    dst: /usr/share/doc/relevo-web/changelog.gz
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+scripts:
+  postinstall: packaging/web/postinst
+  preremove: packaging/web/prerm
+  postremove: packaging/web/postrm
+deb:
+  compression: xz
+  # The page is in the program of the package relevo.
+  triggers:
+    interest_noawait: [/usr/bin/relevo]
