@@ -57,7 +57,7 @@ func buildPrograms(ctx context.Context, out io.Writer, programs ...program) (pat
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return nil, fmt.Errorf("make the folder for the built programs: %w", err)
 	}
-	unlock, err := lock(ctx, filepath.Join(cache, "kube.lock"))
+	unlock, err := lock(ctx, filepath.Join(cache, programs[0].name+".lock"))
 	if err != nil {
 		return nil, err
 	}

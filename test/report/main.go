@@ -46,8 +46,8 @@ func main() {
 		ready := r.prepare()
 		r.lint()
 		r.tools()
-		ready()
 		rest := r.background(func(r *run) {
+			ready(r)
 			idle := r.prefix
 			r.prefix = nil // these tests run real programs, with limits of time
 			r.e2e("end-to-end, with real programs on this machine", ".", "./agent/kube", "./agent/web", "./avahi", "./test/k3s")
@@ -59,7 +59,8 @@ func main() {
 			r.builds()
 			r.armv6()
 		})
-		r.e2e(onHosts, ".", "./test/hosts", "./test/e2e")
+		r.e2e(onHosts+", without kine", withoutKine, "./test/e2e")
+		r.e2e(onHosts, ".", "-skip", withoutKine, "./test/hosts", "./test/e2e")
 		rest()
 		r.retry()
 	case "e2e":
@@ -194,9 +195,9 @@ func (r *run) vulnerabilities() {
 
 // prepare starts to make what the end-to-end tests need: an image of Debian and a build of
 // kube-apiserver take minutes on a new machine. It uses idle processor time. ready waits for it.
-func (r *run) prepare() (ready func()) {
+func (r *run) prepare() (ready func(*run)) {
 	if os.Geteuid() != 0 {
-		return func() {} // the end-to-end tests report that they need root
+		return func(*run) {} // the end-to-end tests report that they need root
 	}
 	begin := time.Now()
 	// The build of the package only fills the compiler's cache.
@@ -205,7 +206,7 @@ go run ./test/hosts/prepare; code=$?; wait; exit $code`, runtime.GOARCH)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	started := cmd.Start()
-	return func() {
+	return func(r *run) {
 		r.section("what real hosts need")
 		if started == nil {
 			started = cmd.Wait()
@@ -284,6 +285,10 @@ func (r *run) race(args ...string) {
 }
 
 const onHosts = "end-to-end, on real hosts"
+
+// withoutKine matches the tests on hosts that need neither kine nor our build of kube-apiserver. They come first: on
+// a new machine these two take a quarter of an hour.
+const withoutKine = "^Test(Endpoint|Guest|Join|Kubeadm|Onboard|Services)$"
 
 func (r *run) e2e(name, pattern string, packages ...string) {
 	if os.Geteuid() != 0 {

@@ -35,10 +35,10 @@ func run() int {
 		return nil
 	})
 	g.Go(func() error {
-		if _, err := hosts.BuildKube(gctx, os.Stdout); err != nil {
+		if _, err := hosts.BuildEtcd(gctx, os.Stdout); err != nil { // the first tests wait for it
 			return err
 		}
-		_, err := hosts.BuildEtcd(gctx, os.Stdout)
+		_, err := hosts.BuildKube(gctx, os.Stdout)
 		return err
 	})
 	err := g.Wait()
