@@ -69,11 +69,8 @@ func (p *Pods) Kill(ctx context.Context) error { return p.end(ctx, syscall.SIGKI
 // Enforce ends a control plane that somebody has started without the lease, by putting manifests where the
 // kubelet reads them. What it wrote would be lost with the next change of the master.
 func (p *Pods) Enforce(ctx context.Context) error {
-	if _, err := os.Lstat(p.Mark); err == nil {
+	if _, err := os.Lstat(p.Mark); err == nil || !p.shown() {
 		return nil
-	}
-	if was, err := p.hide(); err != nil || !was {
-		return err
 	}
 	p.Log.Warn("this host does not hold the master lease, so the manifests of the control plane are hidden from the kubelet again, and its containers are ended", "dir", filepath.Join(p.Dir, "manifests"))
 	return p.stop(ctx, syscall.SIGKILL)
@@ -88,19 +85,29 @@ func (p *Pods) end(ctx context.Context, s syscall.Signal) error {
 	if err := os.Remove(p.Mark); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("end the control plane: %w", err)
 	}
-	hidden, err := p.hide()
-	if err != nil {
-		return err
-	}
 	left, err := processes(p.Proc)
-	if err != nil || !hidden && len(left) == 0 {
+	if err != nil || len(left) == 0 && !p.shown() {
 		return err
 	}
 	return p.stop(ctx, s)
 }
 
-// stop ends the processes while no kubelet can start any.
+// stop hides the manifests and ends the processes. The end does not wait for the card, which may be slow or
+// read-only: the lease runs out all the same.
 func (p *Pods) stop(ctx context.Context, s syscall.Signal) error {
+	hidden := make(chan error, 1)
+	go func() { hidden <- p.hide() }()
+	if err := errors.Join(p.endProcesses(ctx, s), <-hidden); err != nil {
+		return err // and Guard keeps the kubelet from the manifests
+	}
+	if err := p.startKubelet(ctx); err != nil {
+		return fmt.Errorf("start the kubelet again, which was ended with the control plane: %w", err)
+	}
+	return nil
+}
+
+// endProcesses ends them while no kubelet can start any.
+func (p *Pods) endProcesses(ctx context.Context, s syscall.Signal) error {
 	if err := p.Kubelet.Kill(ctx, KubeletUnit); err != nil { // the control plane has to end all the same
 		p.Log.Warn("the kubelet goes on, and may start the control plane again for a moment", "err", err)
 	}
@@ -138,9 +145,6 @@ func (p *Pods) stop(ctx context.Context, s syscall.Signal) error {
 		}
 	}
 	p.Log.Info("the control plane has ended")
-	if err := p.startKubelet(ctx); err != nil {
-		return fmt.Errorf("start the kubelet again, which was ended with the control plane: %w", err)
-	}
 	return nil
 }
 
@@ -173,20 +177,28 @@ func (p *Pods) show() error {
 	return durable.Sync(filepath.Join(p.Dir, "manifests"))
 }
 
-// hide takes the manifests away from the kubelet, and reports whether there was one.
-func (p *Pods) hide() (was bool, err error) {
+// shown reports whether the kubelet may see a manifest of the control plane.
+func (p *Pods) shown() bool {
+	for _, c := range Components {
+		if _, err := os.Lstat(Manifest(p.Dir, c)); !errors.Is(err, fs.ErrNotExist) {
+			return true
+		}
+	}
+	return false
+}
+
+// hide takes the manifests away from the kubelet.
+func (p *Pods) hide() error {
+	if !p.shown() { // a read-only card also refuses to rename what is not there
+		return nil
+	}
 	for _, c := range Components {
 		path := Manifest(p.Dir, c)
-		err := os.Rename(path, Hidden(path))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return was, fmt.Errorf("hide the manifest of %s from the kubelet: %w", c, err)
+		if err := os.Rename(path, Hidden(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("hide the manifest of %s from the kubelet: %w", c, err)
 		}
-		was = was || err == nil
 	}
-	if !was {
-		return false, nil
-	}
-	return true, durable.Sync(filepath.Join(p.Dir, "manifests"))
+	return durable.Sync(filepath.Join(p.Dir, "manifests"))
 }
 
 // Guard runs before each start of the kubelet. Without the lease it hides the manifests, and makes the
@@ -196,7 +208,7 @@ func (p *Pods) Guard() error {
 	if _, err := os.Lstat(p.Mark); err == nil {
 		return nil
 	}
-	if _, err := p.hide(); err != nil {
+	if err := p.hide(); err != nil {
 		return err
 	}
 	if err := followMaster(p.Dir); err != nil {

@@ -195,6 +195,21 @@ func TestKill(t *testing.T) {
 	}
 }
 
+// TestKillOnDyingCard: the control plane ends although its manifests cannot be renamed, and no kubelet starts
+// that would see them.
+func TestKillOnDyingCard(t *testing.T) {
+	for name, end := range map[string]func(*Pods, context.Context) error{"Kill": (*Pods).Kill, "Enforce": (*Pods).Enforce} {
+		b := newBoard(t, strings.Fields(all)...)
+		if err := os.Mkdir(Hidden(Manifest(b.Dir, etcd)), 0o700); err != nil { // stops root, too
+			t.Fatal(err)
+		}
+		b.runs("kube-apiserver", inPod, "net:[1]", deaf)
+		if err := end(b.Pods, t.Context()); err == nil || b.noted() != "kubelet killed, kube-apiserver ends: signal: killed" {
+			t.Errorf("%s: %q (%v)", name, b.noted(), err)
+		}
+	}
+}
+
 // TestKillGivesUp: what cannot be ended is not said to have ended.
 func TestKillGivesUp(t *testing.T) {
 	b := newBoard(t, strings.Fields(all)...)
@@ -221,7 +236,7 @@ func TestNewerManifest(t *testing.T) {
 		t.Errorf("%q %v: %s", text, err, b.manifests())
 	}
 	b.write("manifests/etcd.yaml", "newer")
-	if _, err := b.hide(); err != nil || b.manifests() != hidden {
+	if err := b.hide(); err != nil || b.manifests() != hidden {
 		t.Errorf("%v: %s", err, b.manifests())
 	}
 	if text, _ := os.ReadFile(Hidden(Manifest(b.Dir, etcd))); string(text) != "newer" {

@@ -75,16 +75,20 @@ func TestKubeadm(t *testing.T) {
 		c.waitReady(2*time.Minute, "", 0)
 	})
 
-	c.run("the cable is pulled", func(t *testing.T) {
+	c.run("the cable is pulled, and the manifests are read-only", func(t *testing.T) {
 		c.waitSteady(2 * time.Minute)
 		s, err := n4.status(within(t, 10*time.Second))
 		ok(t, err)
 		m := c.node(s.Master.Node)
+		_, err = m.Script(within(t, 10*time.Second), "mount --bind -o ro /etc/kubernetes/manifests /etc/kubernetes/manifests")
+		ok(t, err)
 		ok(t, m.LinkDown(within(t, 10*time.Second)))
 		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
 		if left := podProcesses(t, m); left != "" {
 			t.Errorf("%s still runs %s", m.Name, left)
 		}
+		_, err = m.Script(within(t, 10*time.Second), "umount -l /etc/kubernetes/manifests")
+		ok(t, err)
 		ok(t, m.LinkUp(within(t, 10*time.Second)))
 		c.waitReady(2*time.Minute, next, s.Term+1)
 	})
