@@ -36,7 +36,9 @@ type Config struct {
 	LeaseCommand   string // the ExecCondition= of every unit
 	DropInDir      string // /etc/systemd/system
 	Hot            Hot    // nil = nothing of the control plane runs on a standby
-	Log            *slog.Logger
+	// Exec tells what a unit runs; nil = not known.
+	Exec func(ctx context.Context, unit string) (systemd.Exec, error)
+	Log  *slog.Logger
 }
 
 // Hot keeps a unit running on a standby; see package hot.
@@ -103,9 +105,30 @@ func (u *Units) Stop(ctx context.Context) error {
 		errs = append(errs, u.cfg.Hot.Cool(ctx))
 	}
 	for _, n := range slices.Backward(u.cfg.Units) {
-		errs = append(errs, u.cfg.Manager.Stop(ctx, n))
+		errs = append(errs, u.stop(ctx, n))
 	}
 	return errors.Join(errs...)
+}
+
+// apiServerGrace is the time that kube-apiserver gets for the requests that it has begun. It takes no new ones
+// while it ends, and would wait for clients that watch. All that it has acknowledged is in the datastore.
+const apiServerGrace = 200 * time.Millisecond
+
+// stop stops a unit, and kills an API server that lingers.
+func (u *Units) stop(ctx context.Context, unit string) error {
+	stopped := make(chan error, 1)
+	go func() { stopped <- u.cfg.Manager.Stop(ctx, unit) }()
+	select {
+	case err := <-stopped:
+		return err
+	case <-time.After(apiServerGrace):
+	}
+	if u.cfg.Exec != nil {
+		if e, err := u.cfg.Exec(ctx, unit); err == nil && filepath.Base(e.Path) == "kube-apiserver" {
+			return errors.Join(u.cfg.Manager.Kill(ctx, unit), <-stopped)
+		}
+	}
+	return <-stopped
 }
 
 // Kill kills the processes of all units at once. A unit that is being stopped stays down: its

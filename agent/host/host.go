@@ -97,7 +97,7 @@ func New(h Config) (*Host, error) {
 	m := systemd.NewManager()
 	source, follower, data := NewData(h)
 	unitConfig := controlplane.Config{
-		Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, StandbyIfThere: k3s, Manager: m,
+		Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, StandbyIfThere: k3s, Manager: m, Exec: m.Exec,
 		LeaseCommand: "/usr/bin/relevo lease held", DropInDir: "/etc/systemd/system", Log: h.Log,
 	}
 	standby := newHotStandby(h, m, follower)
