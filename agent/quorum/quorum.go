@@ -269,7 +269,7 @@ func (q *Quorum) notLeader() error {
 // wait waits for a future of raft, or until ctx ends: then the outcome is unknown.
 func (q *Quorum) wait(ctx context.Context, what string, f raft.Future) error {
 	done := make(chan error, 1)
-	if !q.spawn(func() { done <- f.Error() }) {
+	if !q.spawn(func() { done <- q.result(f) }) {
 		return fmt.Errorf("%s: %w", what, ErrClosed)
 	}
 	select {

@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"reflect"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -34,6 +35,15 @@ func (q *Quorum) Close() error {
 		q.closeErr = errors.Join(err, down, q.store.Close())
 	})
 	return q.closeErr
+}
+
+// result waits for a future, or until Close. raft 1.8.0 never answers an entry that is agreed on and not applied
+// yet when it shuts down, so Close would hang. Its futures have a field for that, which only reflection reaches.
+func (q *Quorum) result(f raft.Future) error {
+	if field := reflect.Indirect(reflect.ValueOf(f)).FieldByName("ShutdownCh"); field.CanSet() {
+		field.Set(reflect.ValueOf(q.closing))
+	}
+	return f.Error()
 }
 
 // watch follows raft: it sets what depends on the role, detects a dead leader in time, and makes a
@@ -97,7 +107,7 @@ func (q *Quorum) reload(c raft.ReloadableConfig) {
 func (q *Quorum) becomeReady() {
 	term := q.raft.CurrentTerm()
 	for begin := time.Now(); ; {
-		err := q.raft.Barrier(0).Error()
+		err := q.result(q.raft.Barrier(0))
 		if err == nil {
 			break
 		}
