@@ -160,12 +160,17 @@ func TestWholeLostVote(t *testing.T) {
 // TestWholeFoundersImage: the founder gets an image of its card from the day when it was alone. It would be
 // its own arbiter, and a second master.
 func TestWholeFoundersImage(t *testing.T) {
+	t.Run("after a shutdown", func(t *testing.T) { foundersImage(t, (*testHost).shutdown) })
+	t.Run("with its term", func(t *testing.T) { foundersImage(t, (*testHost).crash) })
+}
+
+func foundersImage(t *testing.T, switchOff func(*testHost)) {
 	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
 		n1 := w.host("n1")
 		n1.adopt(100)
 		n1.boot()
 		w.until(time.Minute, "n1 is the master", func() bool { return n1.phase().String() == "master" })
-		n1.shutdown()
+		switchOff(n1)
 		image := n1.dir + "-day0"
 		if err := os.CopyFS(image, os.DirFS(n1.dir)); err != nil {
 			t.Fatal(err)
@@ -194,7 +199,7 @@ func TestWholeFoundersImage(t *testing.T) {
 		}
 		w.tell("the first image of n1's card is put back")
 		n1.boot()
-		for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
+		for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
 			select {
 			case err := <-n1.done:
 				if err == nil || !strings.Contains(err.Error(), "older than what this host has promised") {

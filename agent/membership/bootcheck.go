@@ -16,9 +16,14 @@ import (
 // this host was the only voter, it would be a second master at once. A member that refuses this host
 // tells why.
 //
-// The search takes at most as long as a lease, because the others may really be off.
+// The search takes at most as long as a lease, because the others may really be off. A host that votes alone
+// and knows no other member waits all that time: its card may be an image from before they joined, which
+// keepPromises finds out as soon as gossip has met one.
 func (m *Manager) checkAfterBoot(ctx context.Context) error {
 	defer func() {
+		if ctx.Err() != nil {
+			return // the agent ends, maybe because of what it has found out
+		}
 		m.bootChecked.Store(true)
 		m.post(ctx, lease.ArbiterKnown{}) // sends the requests that were held back
 	}()
@@ -33,6 +38,10 @@ func (m *Manager) checkAfterBoot(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, m.cluster.Config.LeaseTTL)
 	defer cancel()
+	if len(silent) == 0 && m.isAlone() {
+		<-limited.Done()
+		return nil
+	}
 	t := time.NewTicker(answerLimit)
 	defer t.Stop()
 	for {

@@ -274,6 +274,10 @@ func (m *Manager) askPromise(ctx context.Context, node string, in PromiseRequest
 // have. It returns errForgot if one of them knows a newer promise of this host.
 func (m *Manager) keepPromises(ctx context.Context) error {
 	defer m.writePromises(true)
+	// A store from the days when this host voted alone knows no other voter, and would give it the next term.
+	// So a voter that gossip finds is asked at once.
+	members := m.cluster.Pool.Watch()
+	defer m.cluster.Pool.Unwatch(members)
 	for {
 		changed := m.cluster.Changed()
 		if err := m.tellPromise(ctx); err != nil {
@@ -290,6 +294,8 @@ func (m *Manager) keepPromises(ctx context.Context) error {
 			t.Stop()
 			return nil
 		case <-changed:
+			t.Stop()
+		case <-members:
 			t.Stop()
 		case <-t.C:
 		}
