@@ -78,10 +78,10 @@ func (t *Target) handleProve(ctx context.Context, from string, in proveRequest) 
 	return t.host.Copy.Prove(ctx, in.After, in.UpTo)
 }
 
-// stateOf returns the agreed state. If this agent has just started and has not heard of a term yet, it waits a
-// moment for it.
+// stateOf returns the agreed state. If this agent has just started and has not heard of a term yet, it waits
+// for it: an idle arbiter sends its log up to half a lease apart.
 func (t *Target) stateOf(ctx context.Context, term uint64) quorum.State {
-	ctx, cancel := context.WithTimeout(ctx, cluster.ArbiterTimeout)
+	ctx, cancel := context.WithTimeout(ctx, t.cluster.Config.LeaseTTL)
 	defer cancel()
 	for {
 		changed := t.cluster.Changed()
