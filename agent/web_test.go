@@ -131,5 +131,8 @@ func TestWholeWebElsewhere(t *testing.T) {
 		w.host("v3").crash()
 		time.Sleep(time.Minute)
 		b.want("status", "", 503, "cannot check")
+		w.host("n2").boot() // the first after a power cut does not know the accesses yet
+		other.send("status", "")
+		other.want("status", "", 503, "does not know it yet")
 	})
 }

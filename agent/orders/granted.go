@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strings"
 	"sync"
 	"time"
 
@@ -26,6 +27,9 @@ type (
 	}
 )
 
+// orUnknown ends the refusal of a member that could not ask the arbiter, as after a power cut of all boards.
+const orUnknown = ", or this member does not know it yet"
+
 // grantLimit is how long the arbiter may take to answer, since a person waits.
 const grantLimit = 2 * time.Second
 
@@ -46,6 +50,8 @@ func (h *Handler) Granted(name, serial string) (api.Access, error) {
 	switch {
 	case err != nil:
 		return api.Access{}, fmt.Errorf("%w %s now: %w", api.ErrUnchecked, name, err)
+	case strings.HasSuffix(g.Why, orUnknown):
+		return api.Access{}, fmt.Errorf("%w %s now: %s", api.ErrUnchecked, name, g.Why)
 	case g.Why != "":
 		return api.Access{}, errors.New(g.Why)
 	}
@@ -78,7 +84,7 @@ func (h *Handler) HandleGranted(ctx context.Context, _ string, in GrantRequest) 
 	if in.Arbiter {
 		return revoked, nil
 	}
-	unsure := GrantReply{Why: revoked.Why + ", or this member does not know it yet"}
+	unsure := GrantReply{Why: revoked.Why + orUnknown}
 	if !h.Lookups.begin() {
 		return unsure, nil
 	}

@@ -23,7 +23,7 @@ async function toggle(term) {
 function explanation(change, answer) {
   if (!answer) return waiting();
   if (answer instanceof Error) return h('p', said(answer.message));
-  const offset = sight => `${number((new Date(sight.at) - new Date(answer.knew ?? change.at)) / 1000)} s`;
+  const offset = sight => `${number(Math.round((new Date(sight.at) - new Date(answer.knew ?? change.at)) / 100) / 10 || 0)} s`;
   return h('div.card', change.notes?.map(note => h('p', said(note))),
     answer.timeline?.length ? h('ol.sights', answer.timeline.map(s => h('li', h('span.quiet', offset(s)), h('span', h('strong', s.node), ' ', said(s.text)))))
       : h('p.quiet', t('event.forgotten')));
@@ -40,7 +40,7 @@ const sources = {
     at: c.since, tone: c.status ? 'warning' : 'ok', draw: () => [
       h('p', h('strong', `${node}: ${word('condition', c.type)}`), ' ', !c.status && badge('off', t(c.status === false ? 'event.over' : 'unknown'))),
       c.status && h('p', said(c.message))]}))),
-  orders: () => (known.audit?.records ?? []).map(r => ({at: r.at, tone: 'off', draw: () => [
+  orders: () => (known.audit?.records ?? []).filter(r => r.action !== 'new term').map(r => ({at: r.at, tone: 'off', draw: () => [
     h('p', h('strong', h('bdi', r.by || r.node)), ': ', said(`${r.action} ${r.target ?? ''}`), ' ', r.outcome !== 'done' && badge('warning', word('outcome', r.outcome))),
     h('p', h('bdi', r.why))]})),
 };
