@@ -193,12 +193,12 @@ func TestWholeCAAway(t *testing.T) {
 					r, err := n1.ask().Rotation(t.Context())
 					return err == nil && r.CA.Stage == 2 && slices.Equal(r.CA.Missing, []string{away.name}) && len(r.CA.Behind) == 0
 				})
-				s, err := n1.ask().Status(t.Context())
-				if err != nil || !slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-					return strings.Contains(p.What, "the CA is being changed, and waits for "+away.name)
-				}) {
-					t.Errorf("the status says nothing of it: %+v, %v", s.Problems, err)
-				}
+				w.until(10*time.Second, "the status says so", func() bool {
+					s, err := n1.ask().Status(t.Context())
+					return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+						return strings.Contains(p.What, "the CA is being changed, and waits for "+away.name)
+					})
+				})
 				for _, name := range []string{"new", away.name} {
 					if err := w.impostor(loot, name, "10.0.0.60").tryPort(n1); err == nil {
 						t.Errorf("the former CA counts for %s on a thief's key", name)
