@@ -136,3 +136,18 @@ func TestWholeWebElsewhere(t *testing.T) {
 		other.want("status", "", 503, "does not know it yet")
 	})
 }
+
+// TestWholeWebLoginAgain: a link is not used up while the voters cannot agree on its access.
+func TestWholeWebLoginAgain(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		b := newTab(t, w.host("v3"))
+		link := b.link(w.host("v3"), "kitchen", api.Viewer)
+		w.host("n1").crash()
+		w.host("n2").crash()
+		time.Sleep(10 * time.Second)
+		b.want("login", link, 503, "kitchen")
+		w.host("n1").boot()
+		w.host("n2").boot()
+		w.until(time.Minute, "the link works", func() bool { return b.send("login", link).Code == 200 })
+	})
+}

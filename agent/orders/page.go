@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -21,6 +22,9 @@ import (
 // Page returns what the web page on this host has to know of the cluster.
 func (h *Handler) Page(context.Context) (api.Page, error) {
 	c := h.cluster
+	if c.Identity.Guest() {
+		return api.Page{}, fmt.Errorf("%s is a guest, and a guest cannot have the page: install relevo-web on another board", h.node)
+	}
 	ca, err := peer.IssuingCA(c.Config.Peer.PKIDir)
 	if err != nil {
 		return api.Page{}, err
@@ -133,12 +137,22 @@ func (h *Handler) Login(ctx context.Context, r api.AccessRequest) (api.Login, er
 	return api.Login{Code: code}, h.logins.put(code, login{AccessOrder{r, h.sender(ctx)}, time.Now()})
 }
 
+// sessionLimit ends the wait for an arbiter that has just lost its power.
+const sessionLimit = 8 * time.Second
+
 // Session creates the access of a login, in the name of the person who made that.
 func (h *Handler) Session(ctx context.Context, l api.Login) (api.AccessCreated, error) {
-	x, ok := h.logins.take(strings.ToUpper(strings.TrimSpace(l.Code)))
+	code := strings.ToUpper(strings.TrimSpace(l.Code))
+	x, ok := h.logins.take(code)
 	if !ok {
 		return api.AccessCreated{}, api.ErrLoginOver
 	}
 	x.order.Request.PublicKey = l.PublicKey
-	return h.createAccess(ctx, x.order)
+	ctx, cancel := context.WithTimeout(ctx, sessionLimit)
+	defer cancel()
+	made, err := h.createAccess(ctx, x.order)
+	if err != nil {
+		return made, errors.Join(err, h.logins.put(code, x)) // the browser tries again
+	}
+	return made, nil
 }

@@ -96,7 +96,7 @@ func (r *Registrar) beginCA(ctx context.Context, o api.Order, d api.Done) (api.D
 		}
 	}
 	if len(access) > 0 {
-		d.Text += ". The files of these accesses stop working with the old CA, create them again with `relevo access create`: " + strings.Join(access, ", ")
+		d.Text += ". The files of these accesses stop working with the old CA, create them again with `relevo access create`, or for a browser with `relevo web login`: " + strings.Join(access, ", ")
 	}
 	if away := r.away(); len(away) > 0 {
 		d.Text += ". Until " + strings.Join(away, ", ") + " are back or removed, the old CA stays trusted for them, and for no other host"

@@ -45,14 +45,14 @@ function figures(report, day = {}) {
 function card({node, report, why, role, member, wrong}) {
   const failed = member?.status === 'failed' && member.since;
   return h(`li.card.edge.${!report ? 'critical' : wrong.length ? 'warning' : 'ok'}`, {id: `board-${node}`},
-    h('div.row', h('h2.large', node), report && role && badge(role === 'master' ? 'main' : 'off', word('role', role)),
-      member?.voter && role !== 'voter' && badge('off', t('role.voter'))),
+    h('div.row', h('h2.large', node), report && role && role !== 'voter' && badge(role === 'master' ? 'main' : 'off', word('role', role)),
+      (member?.voter || member?.reserve) && badge('off', t(member.voter ? 'role.voter' : 'role.reserve'))),
     h('p.quiet', h('bdi', report?.board.model)),
     h('div', !report && h('div.note', h('p', h('strong', failed ? t('silent.since', {ago: ago(member.since)}) : t('silent'))),
       h('p', t('board.check')), !failed && h('p', said(why))),
     wrong.map(c => h('div.note', h('p', h('strong', word('condition', c.type))), h('p', said(c.message)), advice(c.advice)))),
     report && figures(report, known['health/day']?.nodes[node]),
-    h('div.row', report && role === 'standby' && action('switchover', node), action('remove', node)));
+    h('div.row', report && role === 'standby' && action('switchover', node), !(report && role === 'master') && action('remove', node)));
 }
 
 export function view() {

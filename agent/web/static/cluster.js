@@ -53,8 +53,15 @@ export async function ask(path, body) {
   }
 }
 
-export async function login(code) {
-  link.session = await ask('login', {code});
+// login tries for half a minute, since the voters cannot agree on an access while their arbiter changes.
+export async function login(code, until = performance.now() + 30000) {
+  try {
+    link.session = await ask('login', {code});
+  } catch (error) {
+    if (error.status === 410 || performance.now() > until) throw error;
+    await new Promise(resolve => setTimeout(resolve, 3000));
+    return login(code, until);
+  }
   link.ended = link.detail = '';
   store('session', link.session);
 }

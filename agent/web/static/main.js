@@ -13,7 +13,7 @@ import * as events from './events.js';
 const views = {overview, boards, services, events};
 const [header, main, footer] = ['header', 'main', 'footer'].map(tag => document.querySelector(tag));
 const current = () => Object.keys(views).find(name => location.hash === `#${name}`) ?? 'overview';
-const questions = () => ['status', ...views[current()].questions];
+const questions = () => ['status', 'services', ...views[current()].questions];
 
 function loginView() {
   return h('section.card.narrow', h('h1', t('login')),
@@ -72,6 +72,7 @@ async function arrive() {
   const [, code] = location.hash.match(/^#login=(\w*)/) ?? [];
   if (code != null) {
     history.replaceState(null, '', location.pathname);
+    if (!link.session) show(main, h('section.card.narrow', h('h1', t('login')), waiting()));
     await login(code).catch(error => {
       const [why, detail] = error.status === 410 ? ['login.used'] : ['login.failed', error.message];
       if (link.session) present(t('login'), [h('p', t(why)), h('p', said(detail))]);

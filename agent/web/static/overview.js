@@ -7,7 +7,7 @@ import {badge, copyable, said} from './parts.js';
 import {action, advice} from './actions.js';
 import {allServices, tiles} from './services.js';
 
-export const questions = ['services', 'members'];
+export const questions = ['members'];
 const mostTiles = 12;
 
 // verdict puts the status into plain words.
@@ -22,6 +22,7 @@ export function verdict({master, failover, problems, pause, quorum}) {
   const sentence = `${who}; ${t(pause ? 'failover.paused' : failover.possible ? 'failover.to' : 'failover.none', failover)}.`;
   if (pause) return {tone: 'warning', title: t('verdict.paused'), sentence};
   const tone = !failover.possible || problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : 'ok';
+  if (tone === 'ok' && known.services?.services.some(s => s.health === 'failing')) return {tone: 'warning', title: t('verdict.service'), sentence};
   return {tone, title: t(`verdict.${tone}`), sentence};
 }
 
@@ -55,7 +56,7 @@ export function view() {
   return [
     h(`section.verdict.${stale() ? 'off' : tone}`, h('span', {'aria-hidden': true}, stale() ? '?' : tone === 'ok' ? '✓' : '!'),
       h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', stale() && `${t('verdict.last')} `, sentence))),
-    h('section', status.problems.length > 0 && [h('h2', t('problems')), h('ul.stack', status.problems.map(problem))]),
+    h('section', status.problems.length > 0 && [h('h2', t(status.problems.every(p => p.do?.startsWith('wait')) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problem))]),
     h('section', pages.length > 0 && [h('h2', t('view.services')), tiles(pages.slice(0, mostTiles)),
       pages.length > mostTiles && h('p', h('a', {href: '#services'}, t('services.more')))]),
     h('div.grid.fit', masterCard(status), standbysCard(status), votersCard(status)),

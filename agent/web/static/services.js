@@ -30,7 +30,7 @@ function lost(listed) {
   const there = new Set(listed.filter(s => !s.domain).map(s => s.node));
   const kept = (stored('services') ?? []).filter(s => !there.has(s.node) && members.has(s.node) && members.get(s.node).status !== 'left');
   store('services', [...listed.filter(s => s.origin === 'file' && !s.domain), ...kept]);
-  return kept.map(s => ({...s, health: 'failing', why: '', since: members.get(s.node).status === 'failed' && members.get(s.node).since}));
+  return kept.map(s => s.health === 'failing' ? s : ({...s, health: 'failing', why: '', since: members.get(s.node).status === 'failed' && members.get(s.node).since}));
 }
 
 let all = [];
