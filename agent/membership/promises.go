@@ -280,6 +280,7 @@ func (m *Manager) keepPromises(ctx context.Context) error {
 	defer m.cluster.Pool.Unwatch(members)
 	for {
 		changed := m.cluster.Changed()
+		m.forgetRemoved()
 		if err := m.tellPromise(ctx); err != nil {
 			return err
 		}
@@ -298,6 +299,20 @@ func (m *Manager) keepPromises(ctx context.Context) error {
 		case <-members:
 			t.Stop()
 		case <-t.C:
+		}
+	}
+}
+
+// forgetRemoved drops the promises of removed members. One that joins again begins with an empty store, and may
+// get its new vote before it has the log.
+func (m *Manager) forgetRemoved() {
+	roster := m.cluster.Roster()
+	m.promises.mu.Lock()
+	defer m.promises.mu.Unlock()
+	for node := range m.promises.by {
+		if roster.WasRemoved(node) && !m.cluster.IsVoter(node) {
+			delete(m.promises.by, node)
+			m.promises.changed = true
 		}
 	}
 }
