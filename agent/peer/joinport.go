@@ -37,6 +37,8 @@ func (p *Port) acceptTLS() *tls.Config {
 			return p.cfg.Identity.joinTLS(), nil
 		case p.cfg.Why != nil && offersOnly(h, ProtoWhy):
 			return p.cfg.Identity.whyTLS(), nil
+		case p.cfg.Domains != nil && offersOnly(h, ProtoDomain):
+			return p.cfg.Domains.TLS(h.Context(), h.ServerName)
 		}
 		return nil, nil
 	}

@@ -37,6 +37,7 @@ type admission struct {
 	members  int                  // sum of pending from members' addresses
 	named    int                  // sum of nodes, without clients
 	clients  int                  // sum of nodes that are accesses, see clients.go
+	domains  int                  // sum of nodes that are peerings, see domain.go
 	joiners  int                  // sum of joining
 	// credit holds the handshakes that unknown addresses may still begin, as of credited. It is
 	// limited because each handshake costs a signature.
@@ -70,6 +71,7 @@ type slot struct {
 	a          *admission
 	ip, node   string
 	client     bool
+	domain     bool
 	fromMember bool
 	joiner     bool
 	released   bool
@@ -131,9 +133,12 @@ func (p *slot) releaseLocked() {
 	}
 	p.released = true
 	if p.node != "" {
-		if p.client {
+		switch {
+		case p.client:
 			p.a.clients--
-		} else {
+		case p.domain:
+			p.a.domains--
+		default:
 			p.a.named--
 		}
 		decrement(p.a.nodes, p.node)

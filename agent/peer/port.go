@@ -45,6 +45,8 @@ type PortConfig struct {
 	// Why returns what there is to say about the removal of node, which showed key (a [KeySum]);
 	// nil = nodes cannot ask.
 	Why func(node string, key []byte) Verdict
+	// Domains answers other domains; nil = they are refused.
+	Domains DomainServer
 	// Friend reports whether an IP address is a member's. Handshakes from there have places of
 	// their own, which no other address can take. It must be quick. nil = no address is.
 	Friend func(ip string) bool
@@ -229,6 +231,11 @@ func (p *Port) serveConn(ctx context.Context, c net.Conn, at *slot, web *chanLis
 		pc.Close()
 		return
 	}
+	if err == nil && tc.ConnectionState().NegotiatedProtocol == ProtoDomain {
+		p.serveDomain(ctx, tc, at)
+		pc.Close()
+		return
+	}
 	if err == nil && !p.setRemote(c, pc.node, pc.cert) {
 		err = net.ErrClosed
 	}
@@ -279,7 +286,7 @@ func (p *Port) authenticate(ctx context.Context, tc *tls.Conn, pc *peerConn, at 
 		pc.access = x
 		return at.promoteClient(x)
 	}
-	if s.NegotiatedProtocol == ProtoJoin || s.NegotiatedProtocol == ProtoWhy {
+	if s.NegotiatedProtocol == ProtoJoin || s.NegotiatedProtocol == ProtoWhy || s.NegotiatedProtocol == ProtoDomain {
 		return nil
 	}
 	node, err := p.cfg.Identity.peerNode(s)
