@@ -13,14 +13,16 @@ type RBAC struct {
 	Namespace  string   // of the ServiceAccount
 	Conditions bool     // its token may also write conditions of Nodes, and events
 	Nodes      []string // of these alone; empty = of all
+	Balancer   bool     // it may also write the status of Services
+	Import     string   // it may also write Services and EndpointSlices in this namespace; "" = in none
 }
 
 // account is the name of the ServiceAccount and of its Secret.
 const account = "relevo"
 
 // Manifests returns YAML for kubectl apply: an account that may only read Services,
-// EndpointSlices and Nodes, a token of it that does not expire, and with Conditions a second
-// role that may write conditions.
+// EndpointSlices and Nodes, a token of it that does not expire, and a further role for each
+// thing that it may write.
 func Manifests(r RBAC) string {
 	var b strings.Builder
 	doc := func(kind, api, metadata, rest string) {
@@ -32,8 +34,8 @@ func Manifests(r RBAC) string {
 	named := func(name string) string { return "  name: " + name + "\n" }
 	spaced := named(account) + "  namespace: " + r.Namespace + "\n"
 	const rbac = "rbac.authorization.k8s.io/v1"
-	bind := func(role string) string {
-		return fmt.Sprintf("roleRef:\n  apiGroup: rbac.authorization.k8s.io\n  kind: ClusterRole\n  name: %s\nsubjects:\n- kind: ServiceAccount\n  name: %s\n  namespace: %s\n", role, account, r.Namespace)
+	bind := func(kind, role string) string {
+		return fmt.Sprintf("roleRef:\n  apiGroup: rbac.authorization.k8s.io\n  kind: %s\n  name: %s\nsubjects:\n- kind: ServiceAccount\n  name: %s\n  namespace: %s\n", kind, role, account, r.Namespace)
 	}
 	doc("ServiceAccount", "v1", spaced, "")
 	doc("Secret", "v1", spaced+"  annotations: {kubernetes.io/service-account.name: "+account+"}\n", "type: kubernetes.io/service-account-token\n")
@@ -46,7 +48,29 @@ func Manifests(r RBAC) string {
   resources: [endpointslices]
   verbs: [get, list, watch]
 `)
-	doc("ClusterRoleBinding", rbac, named(reader), bind(reader))
+	doc("ClusterRoleBinding", rbac, named(reader), bind("ClusterRole", reader))
+	if r.Balancer {
+		const balancer = "relevo-load-balancer"
+		doc("ClusterRole", rbac, named(balancer), `rules:
+- apiGroups: [""]
+  resources: [services/status]
+  verbs: [patch]
+`)
+		doc("ClusterRoleBinding", rbac, named(balancer), bind("ClusterRole", balancer))
+	}
+	if r.Import != "" {
+		const importer = "relevo-import"
+		there := named(importer) + fmt.Sprintf("  namespace: %q\n", r.Import)
+		doc("Role", rbac, there, `rules:
+- apiGroups: [""]
+  resources: [services]
+  verbs: [create, patch, delete]
+- apiGroups: [discovery.k8s.io]
+  resources: [endpointslices]
+  verbs: [create, patch, delete]
+`)
+		doc("RoleBinding", rbac, there, bind("Role", importer))
+	}
 	if !r.Conditions {
 		return b.String()
 	}
@@ -63,7 +87,7 @@ func Manifests(r RBAC) string {
   resources: [events]
   verbs: [create]
 `)
-	doc("ClusterRoleBinding", rbac, named(conditions), bind(conditions))
+	doc("ClusterRoleBinding", rbac, named(conditions), bind("ClusterRole", conditions))
 	return b.String()
 }
 

@@ -239,6 +239,7 @@ func (r *realAPI) apply(c *Client, doc string) {
 	r.t.Helper()
 	o := yamlObject(r.t, doc)
 	path := map[string]string{"ServiceAccount": "/api/v1/namespaces/kube-system/serviceaccounts/", "Secret": "/api/v1/namespaces/kube-system/secrets/",
+		"Role": "/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles/", "RoleBinding": "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings/",
 		"ClusterRole": "/apis/rbac.authorization.k8s.io/v1/clusterroles/", "ClusterRoleBinding": "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/"}[o["kind"].(string)]
 	body, _ := json.Marshal(o)
 	name := o["metadata"].(map[string]any)["name"].(string)

@@ -23,7 +23,7 @@ func TestReal(t *testing.T) {
 		do   func(*testing.T, *realAPI)
 	}{
 		{"Token", realToken}, {"Services", realServices}, {"Conditions", realConditions},
-		{"Canary", realCanary}, {"Takeover", realTakeover}, {"RotatedToken", rotatedToken},
+		{"Canary", realCanary}, {"Takeover", realTakeover}, {"Imports", realImports}, {"RotatedToken", rotatedToken},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			r := *all

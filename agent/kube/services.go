@@ -28,6 +28,7 @@ type Service struct {
 	Ports           []ServicePort
 	ExternalIPs     []netip.Addr
 	LoadBalancer    []netip.Addr // addresses that a load balancer gave it
+	Class           string       // of the load balancer that it asks for; "" = the cluster's usual one
 	Families        []string     // IPv4, IPv6; empty = not known
 	Local           bool         // externalTrafficPolicy: Local, only nodes with an endpoint answer
 	Annotations     map[string]string
@@ -75,6 +76,7 @@ const (
 	Off       Mode = "off"
 	Annotated Mode = "annotated" // those with an annotation that asks for it
 	All       Mode = "all"       // all that can be reached from outside the cluster
+	Balanced  Mode = "balanced"  // for Balance: those of the type LoadBalancer without a class
 )
 
 // Settings are the administrator's.
@@ -105,6 +107,8 @@ type Offer struct {
 	Port        int
 	TXT         []string
 	Public      bool // the community may see it
+	Marked      bool // other domains shall see it
+	Withheld    bool // they must not
 }
 
 // maxOffers limits how many ports are announced: avahi-daemon gives one program 1024 objects,
@@ -133,6 +137,9 @@ func Translate(v View, s Settings, p Place) (offers []Offer, problems []string) 
 
 // Wanted reports whether a Service is to be announced, if it can be reached.
 func (s Settings) Wanted(sv *Service) bool {
+	if s.Mode == Balanced {
+		return sv.Type == "LoadBalancer" && sv.Class == ""
+	}
 	return s.wanted(sv, readWishes(sv))
 }
 
@@ -217,6 +224,7 @@ func (t *translation) service(sv *Service, s Settings) {
 		}
 		mine = append(mine, wantedPort{sv: sv, port: port, offer: Offer{
 			ID: sv.key() + "/" + port.key(), Name: w.nameOf(sv, port), Type: typ, Description: w.description, TXT: w.txtOf(port), Public: w.public,
+			Marked: w.marked, Withheld: w.withheld,
 		}})
 	}
 	tellApart(mine)

@@ -11,7 +11,7 @@ import (
 )
 
 // Prefixes of annotations. relevo's are relevo.dev/publish, name, name.PORT, type, type.PORT,
-// ports, txt.KEY, description, host and cloudy. The meaning of the others is taken from the
+// ports, txt.KEY, description, host, domains and cloudy. The meaning of the others is taken from the
 // sources of their programs:
 //
 //   - kubelish: kubelish/service-name and service-type, both needed, and txt, one
@@ -69,6 +69,8 @@ type wishes struct {
 	description  string
 	host         string // host label
 	public       bool
+	marked       bool // for other domains
+	withheld     bool
 	targets      []netip.Addr // in place of the addresses that Kubernetes knows
 	external     bool         // prefer external addresses of Nodes
 	complaints   []string
@@ -98,7 +100,7 @@ func (w *wishes) readOurs(a map[string]string) {
 			continue
 		}
 		v := a[key]
-		if name != "publish" {
+		if name != "publish" && name != "domains" {
 			w.asked = true
 		}
 		what, port, _ := strings.Cut(name, ".")
@@ -137,10 +139,17 @@ func (w *wishes) readOurs(a map[string]string) {
 				w.complain(key, "%q: letters, digits and hyphens within are allowed", v)
 				w.host = ""
 			}
+		case name == "domains":
+			word := strings.ToLower(strings.TrimSpace(v))
+			w.marked = word == "true" || word == "yes"
+			w.withheld, w.asked = !w.marked, w.asked || w.marked
+			if w.withheld && word != "false" && word != "no" {
+				w.complain(key, `%q: "true" or "false" is allowed`, v)
+			}
 		case name == "cloudy":
 			w.public = strings.EqualFold(strings.TrimSpace(v), "true")
 		default:
-			w.complain(key, "relevo knows no such annotation: there are publish, name, type, ports, txt.KEY, description, host and cloudy")
+			w.complain(key, "relevo knows no such annotation: there are publish, name, type, ports, txt.KEY, description, host, domains and cloudy")
 		}
 	}
 }

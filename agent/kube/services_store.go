@@ -151,7 +151,7 @@ func convertService(o *apiService) (Service, bool) {
 		lb = append(lb, i.IP)
 	}
 	if s.Type == "LoadBalancer" {
-		s.LoadBalancer = addrs(lb)
+		s.LoadBalancer, s.Class = addrs(lb), o.Spec.Class
 	}
 	for _, p := range o.Spec.Ports[:min(len(o.Spec.Ports), maxPorts)] {
 		port := ServicePort{Name: p.Name, Protocol: p.Protocol, App: p.AppProtocol, Port: p.Port}

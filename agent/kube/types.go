@@ -50,6 +50,7 @@ type apiService struct {
 		ExternalIPs []string `json:"externalIPs"`
 		IPFamilies  []string `json:"ipFamilies"`
 		Policy      string   `json:"externalTrafficPolicy"`
+		Class       string   `json:"loadBalancerClass"`
 		Ports       []struct {
 			Name        string `json:"name"`
 			Protocol    string `json:"protocol"`
