@@ -69,6 +69,9 @@ contents:
   - src: packaging/examples/hooks/ntfy
     dst: /usr/share/doc/relevo/examples/hooks/ntfy
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: packaging/examples/hooks/haproxy
+    dst: /usr/share/doc/relevo/examples/hooks/haproxy
+    file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: packaging/examples/hooks/led
     dst: /usr/share/doc/relevo/examples/hooks/led
     file_info: {mode: 0644, mtime: "${MTIME}"}

@@ -140,7 +140,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if err := a.buildNet(ctx, keys); err != nil {
 		return err
 	}
-	a.api, err = api.Listen(api.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Pages: a.orders, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Remote: a.cluster.Port.Clients(), Grants: a.orders, Log: a.cluster.Log})
+	a.api, err = api.Listen(api.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Domains: a.domains.Domains, Pages: a.orders, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Remote: a.cluster.Port.Clients(), Grants: a.orders, Log: a.cluster.Log})
 	return err
 }
 
@@ -239,7 +239,7 @@ func (a *agent) runParts(ctx context.Context) error {
 func (a *agent) parts() []func(context.Context) error {
 	parts := []func(context.Context) error{
 		a.cluster.Pool.Run, a.cluster.Quorum.Run, a.cluster.Announcements.Run, a.api.Run, a.audit.Run,
-		a.mastership.Run, a.membership.Run, a.trust.Run, a.readiness.Run, a.switcher.Run, a.services.Run, a.events.Run, a.status.Run, a.turns.Run, a.orders.Run,
+		a.mastership.Run, a.membership.Run, a.trust.Run, a.readiness.Run, a.switcher.Run, a.services.Run, a.domains.Run, a.events.Run, a.status.Run, a.turns.Run, a.orders.Run,
 		func(ctx context.Context) error { return a.monitor.Run(ctx, a.events.HealthChanged) },
 		a.watchAddress, a.watchReload, a.awaitRecovery,
 	}

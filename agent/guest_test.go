@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/domains"
 	"relevo.dev/relevo/agent/mastership"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/orders"
@@ -131,7 +132,9 @@ var guestCallsTold = map[string]bool{
 	orders.PathAccess: false, orders.PathIssue: false, orders.PathAccesses: false, switchover.PathProve: false, switchover.PathTarget: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
 	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, orders.PathGranted: false, orders.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathPromise: false, turns.Path: false,
 
-	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, trust.PathRoster: true,
+	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
+	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
+	trust.PathRoster:  true,
 	trust.PathCertify: true, membership.PathGoodbye: true, cluster.PathMemberState: true, trust.PathRotation: true,
 }
 

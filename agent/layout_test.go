@@ -15,7 +15,7 @@ import (
 var floors = map[string]int{
 	"orders":     4,
 	"status":     3,
-	"mastership": 2, "switchover": 2, "readiness": 2, "membership": 2, "trust": 2, "services": 2, "events": 2, "turns": 2,
+	"mastership": 2, "switchover": 2, "readiness": 2, "membership": 2, "trust": 2, "services": 2, "events": 2, "turns": 2, "domains": 2,
 	"cluster": 1, "host": 1,
 }
 

@@ -47,7 +47,7 @@ func (a *agent) buildNet(ctx context.Context, keys [][]byte) (err error) {
 	a.mux = a.handler()
 	a.cluster.Port, err = peer.Listen(peer.PortConfig{
 		Identity: a.cluster.Identity, Listener: l, Address: listen, Handler: a.mux, Guests: a.guestMay,
-		Dial: dial, Resolve: a.cluster.Resolve, Join: a.trust.HandleJoin, Why: a.membership.Verdict, Friend: a.cluster.IsMemberAddr, Log: a.cluster.Log,
+		Dial: dial, Resolve: a.cluster.Resolve, Join: a.trust.HandleJoin, Why: a.membership.Verdict, Domains: a.domains, Friend: a.cluster.IsMemberAddr, Log: a.cluster.Log,
 	})
 	if err != nil {
 		return err
@@ -75,6 +75,7 @@ func (a *agent) handler() *calls.Mux {
 	a.membership.Register(mux)
 	a.trust.Register(mux)
 	a.services.Register(mux)
+	a.domains.Register(mux)
 	a.turns.Register(mux)
 	a.mastership.RegisterReplica(mux)
 	return mux

@@ -13,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/audit"
 	"relevo.dev/relevo/agent/calls"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/domains"
 	"relevo.dev/relevo/agent/events"
 	"relevo.dev/relevo/agent/gossip"
 	"relevo.dev/relevo/agent/hooks"
@@ -39,6 +40,7 @@ type agent struct {
 	cluster    *cluster.Directory
 	trust      *trust.Registrar
 	services   *services.Announcer
+	domains    *domains.Envoy
 	readiness  *readiness.Checker
 	mastership *mastership.Supervisor
 	switcher   *switchover.Switcher
@@ -85,11 +87,22 @@ func (a *agent) joinRooms() {
 		GossipOn:     transport,
 		Host:         a.host,
 		OpenServices: a.opts.Services,
+		Changed:      func() { a.domains.Refresh() },
+		Foreign:      func() []api.Service { return a.domains.Services() },
 		Simulated:    a.opts.Host != nil,
 		GossipTags:   func(ctx context.Context) { a.status.GossipTags(ctx) },
 		HTTPError:    func() error { return a.httpError() },
 		Phase:        func() lease.Phase { return a.mastership.Phase() },
 		Role:         func() api.Role { return a.mastership.Role() },
+	})
+	a.domains = domains.New(domains.Config{
+		Cluster:        a.cluster,
+		Audit:          a.audit,
+		Hooks:          a.hooks,
+		Dial:           dial,
+		GossipTags:     func(ctx context.Context) { a.status.GossipTags(ctx) },
+		Living:         a.services.Living,
+		KubernetesDuty: a.services.KubernetesDuty,
 	})
 	a.readiness = readiness.New(readiness.Config{
 		Cluster:  a.cluster,
@@ -190,6 +203,9 @@ func (a *agent) joinRooms() {
 		Changes:         a.mastership.Changes,
 		CopyAge:         a.readiness.CopyAge,
 		CloudyAddress:   a.services.CloudyAddress,
+		DomainProblems:  a.domains.Problems,
+		DomainsTag:      a.domains.Tag,
+		DomainMetrics:   a.domains.Metrics,
 		Endpoint:        a.mastership.Endpoint,
 		Found:           a.readiness.Found,
 		HTTPError:       func() error { return a.httpError() },
@@ -227,6 +243,7 @@ func (a *agent) joinRooms() {
 		Leave:        a.membership.Leave,
 		MayLeave:     a.membership.MayLeave,
 		MemberStates: a.trust.MemberStates,
+		OrderDomain:  a.domains.Order,
 		OrderRotate:  a.trust.OrderRotate,
 		OrderToken:   a.trust.OrderToken,
 		Remove:       a.membership.Remove,

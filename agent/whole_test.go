@@ -280,11 +280,17 @@ func (w *world) cut(a, b *testHost, cut bool) {
 	set(b.ip, a.ip)
 }
 
+// behindNAT is N of the network 10.0.N.0 whose hosts can call out, and cannot be called from outside.
+const behindNAT = 99
+
 // netOf returns the network as a host uses it.
 func (w *world) netOf(h *testHost) *Net {
 	return &Net{
 		Listen: w.net.Listen,
 		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if hidden := fmt.Sprintf("10.0.%d.", behindNAT); strings.HasPrefix(addr, hidden) && !strings.HasPrefix(h.ip, hidden) {
+				return nil, errors.New("no route to host")
+			}
 			return w.net.Dialer(h.ip)(ctx, network, addr)
 		},
 		Gossip:        func(ip string, port int) (memberlist.NodeAwareTransport, error) { return w.net.NewGossip(ip, port) },

@@ -65,6 +65,10 @@ var Rules = []Rule{
 	{string(VerbRotate), Admin, "change the gossip key or the CA, withdraw all tokens"},
 	{string(VerbRotateCancel), Admin, "take a change of the CA back that has just begun"},
 	{"access", Admin, "create, list and revoke access for people on other hosts"},
+	{"domains", Viewer, "the other domains that this one knows"},
+	{string(VerbDomainInvite), Admin, "invite another domain"},
+	{string(VerbDomainAccept), Admin, "accept the invitation of another domain"},
+	{string(VerbDomainRevoke), Admin, "end a peering or an invitation"},
 }
 
 // LowestRole returns the lowest role that may do an action. Unknown actions need an admin, and

@@ -53,6 +53,9 @@ func (s *Server) routes() http.Handler {
 	if s.cfg.Days != nil {
 		handleGet(mux, "/v1/health/day", s.cfg.Days, func(*Days) {})
 	}
+	if s.cfg.Domains != nil {
+		handleGet(mux, "/v1/domains", s.cfg.Domains, func(v *Domains) { emptyIfNil(&v.Peerings) })
+	}
 	if s.cfg.Audit != nil {
 		handleGet(mux, "/v1/audit", s.cfg.Audit, func(v *Audit) { emptyIfNil(&v.Records) })
 	}

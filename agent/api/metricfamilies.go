@@ -46,6 +46,11 @@ var families = []Family{
 	{"relevo_rehearsal_timestamp_seconds", Gauge, nil, "When that was, in seconds since 1970."},
 	{"relevo_api_ready", Gauge, nil, "1 if the API of this master answers that it is ready."},
 	{"relevo_hook_runs_total", Counter, []string{"result"}, "Runs of hooks: ok, failed; and skipped, events that a slow hook was not told."},
+	{"relevo_domains", Gauge, nil, "Other domains with which this one has a peering."},
+	{"relevo_domain_up", Gauge, []string{"domain"}, "1 while this agent has a list of that domain that has not ended."},
+	{"relevo_domain_services", Gauge, []string{"domain"}, "Services in that list."},
+	{"relevo_domain_lists_refused_total", Counter, []string{"domain", "reason"}, "Lists that this agent refused: forged, replayed, old, oversized or malformed."},
+	{"relevo_dns_questions_total", Counter, []string{"result"}, "Questions at dns.listen: answered, unknown (no such name), refused, or truncated (sent to TCP)."},
 
 	{"relevo_host_condition", Gauge, []string{"type"}, "1 if the condition holds, 0 if surely not, absent if that is not known: see relevo health."},
 	{"relevo_host_unknown", Gauge, []string{"what"}, "1 for each collector that cannot measure on this host; relevo health says why."},

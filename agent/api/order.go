@@ -72,6 +72,8 @@ type Order struct {
 	By string `json:"by,omitempty"`
 	// Token is for VerbTokenCreate; nil = the defaults.
 	Token *TokenSpec `json:"token,omitempty"`
+	// Domain is for VerbDomainInvite and VerbDomainAccept.
+	Domain *DomainSpec `json:"domain,omitempty"`
 }
 
 // Looks reports whether the order is a dry run. It returns an error if a dry run is asked for
@@ -85,6 +87,9 @@ func (o Order) Looks() (bool, error) {
 
 // nodes returns the nodes that an access must be allowed to change for this order.
 func (o Order) nodes() []string {
+	if o.Verb == VerbDomainInvite || o.Verb == VerbDomainAccept || o.Verb == VerbDomainRevoke {
+		return []string{"the whole cluster"}
+	}
 	if o.Verb != VerbTokenCreate {
 		return []string{o.To}
 	}
@@ -102,7 +107,7 @@ type Done struct {
 	Plan *Plan `json:"plan,omitempty"`
 	// Verified is set for VerbVerify, by node.
 	Verified []Verification `json:"verified,omitempty"`
-	// Token is the secret that a new host needs. It is shown only here.
+	// Token is the secret that a new host, or another domain, needs. It is shown only here.
 	Token string `json:"token,omitempty"`
 	// Rehearsed is set for VerbRehearse, by node.
 	Rehearsed []Rehearsal `json:"rehearsed,omitempty"`

@@ -43,6 +43,8 @@ type Config struct {
 	Doctor func(context.Context) (Doctor, error)
 	// Days answers /v1/health/day; nil = there is no such request.
 	Days func(context.Context) (Days, error)
+	// Domains answers /v1/domains; nil = there is no such request.
+	Domains func(context.Context) (Domains, error)
 	// Pages serves `relevo web`; nil = there are no such requests.
 	Pages Pages
 	// Listen is the ip:port of the read-only listener; "" = off.

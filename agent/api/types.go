@@ -220,7 +220,7 @@ type Service struct {
 	Addresses []string  `json:"addresses"`
 	Port      int       `json:"port"`
 	TXT       []string  `json:"txt,omitempty"`
-	Origin    string    `json:"origin"`         // agent, file, kubernetes, cloudy; browsed (seen on the LAN)
+	Origin    string    `json:"origin"`         // agent, file, kubernetes, cloudy, domain; browsed (seen on the LAN)
 	Since     time.Time `json:"since,omitzero"` // since when Health is as it is
 
 	Description string `json:"description,omitempty"`
@@ -236,6 +236,10 @@ type Service struct {
 	MicroCloud string `json:"micro_cloud,omitempty"`
 	// Public services are marked for the community to see.
 	Public bool `json:"public,omitempty"`
+	// Published services are seen by other domains.
+	Published bool `json:"published,omitempty"`
+	// DNSName is its name below .internal, while it lives.
+	DNSName string `json:"dns_name,omitempty"`
 }
 
 // Health lists what the members report about themselves.

@@ -63,6 +63,8 @@ type Catalog struct {
 	remotes  map[string]*remote
 	total    int // number of entries in remotes
 	rejected map[string]bool
+
+	publishMarked, publishAll bool
 }
 
 // New returns an empty catalog. [Catalog.Run] exchanges its list with the others.
@@ -105,6 +107,17 @@ func (c *Catalog) Note(standing map[string]Standing) {
 	c.rebuild()
 }
 
+// Publish sets which of this member's services other domains see: those that are marked, or all that
+// are not withheld. They never see the agent's own, nor those of Cloudy's ring.
+func (c *Catalog) Publish(marked, all bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if marked != c.publishMarked || all != c.publishAll {
+		c.publishMarked, c.publishAll = marked, all
+		c.rebuild()
+	}
+}
+
 // rebuild makes the own list again. It gets a new version only if other members would see a
 // difference. c.mu is held.
 func (c *Catalog) rebuild() {
@@ -125,6 +138,7 @@ func (c *Catalog) rebuild() {
 				continue
 			}
 			seen[e.Key()] = true
+			e.Published = (origin == File || origin == Kubernetes) && (c.publishMarked && e.Marked || c.publishAll && !e.Withheld)
 			if s, ok := c.standing[e.Key()]; ok && e.Announced() {
 				if s.As != e.Name {
 					e.As = s.As

@@ -61,6 +61,10 @@ type Entry struct {
 	// one.
 	MicroCloud string `json:"micro_cloud,omitempty"`
 	Public     bool   `json:"public,omitempty"`
+	// Marked and Withheld tell that its source asks for other domains to see it, or forbids that.
+	// Published is what the owner's catalog makes of them.
+	Marked, Withheld bool `json:"-"`
+	Published        bool `json:"published,omitempty"`
 
 	// Owner is the member that sent the entry.
 	Owner string `json:"-"`
@@ -147,7 +151,7 @@ func texts(list []string) (out []string) {
 func same(a, b Entry) bool {
 	return a.ID == b.ID && a.Name == b.Name && a.As == b.As && a.Type == b.Type && a.Description == b.Description && a.Node == b.Node && a.Host == b.Host &&
 		a.Port == b.Port && a.Origin == b.Origin && a.Health == b.Health && a.Why == b.Why && a.Domain == b.Domain && a.MicroCloud == b.MicroCloud &&
-		a.Public == b.Public && slices.Equal(a.Addrs, b.Addrs) && slices.Equal(a.TXT, b.TXT) && slices.Equal(a.Subtypes, b.Subtypes)
+		a.Public == b.Public && a.Marked == b.Marked && a.Withheld == b.Withheld && slices.Equal(a.Addrs, b.Addrs) && slices.Equal(a.TXT, b.TXT) && slices.Equal(a.Subtypes, b.Subtypes)
 }
 
 // compare orders entries by type, then name, then node.

@@ -25,6 +25,7 @@ const (
 	TagCloudy    = "y" // address:port of this host in Cloudy's ring
 	TagCopy      = "l" // api.CopyAge of a standby
 	TagTrust     = "k" // Roster.Version
+	TagDomains   = "d" // names its peerings, and the lists that it has from other domains
 )
 
 // guestTags lists what a guest may say of itself.

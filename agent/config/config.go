@@ -71,6 +71,9 @@ type Config struct {
 	// Services and Cloudy control what this host offers, and what it shares beyond the LAN.
 	Services Services
 	Cloudy   Cloudy
+	// Domains and DNS connect this cluster with others, and give services names.
+	Domains Domains
+	DNS     DNS
 	// Socket is the unix socket for the CLI. Absolute, at most 100 bytes.
 	Socket string
 	Access Access

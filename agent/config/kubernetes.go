@@ -20,6 +20,8 @@ type Kubernetes struct {
 	Namespaces []string
 	// Selector limits that to Services with these labels; "" = all.
 	Selector string
+	// LoadBalancer gives Services of that type an address.
+	LoadBalancer bool
 	// Conditions writes the health conditions of this host to its Node.
 	Conditions bool
 	// Node is the name of this host's Node object; "" = Config.Node.
@@ -75,6 +77,7 @@ func kubernetes(k *Kubernetes) []field {
 		value("services", oneOf(&k.Services, ServicesOff, ServicesAnnotated, ServicesAll)),
 		value("namespaces", list(&k.Namespaces, 64, namespace)),
 		value("selector", orEmpty(&k.Selector, selector(&k.Selector))),
+		value("load_balancer", boolean(&k.LoadBalancer)),
 		value("conditions", boolean(&k.Conditions)),
 		value("node", orEmpty(&k.Node, nodeObject(&k.Node))),
 		section("api", func() []field {
@@ -161,6 +164,7 @@ func (w *writer) kubernetes(k Kubernetes) {
 	w.str(1, "services", string(k.Services))
 	w.list(1, "namespaces", k.Namespaces)
 	w.str(1, "selector", k.Selector)
+	w.raw(1, "load_balancer", strconv.FormatBool(k.LoadBalancer))
 	w.raw(1, "conditions", strconv.FormatBool(k.Conditions))
 	w.str(1, "node", k.Node)
 	w.raw(1, "api", "")

@@ -123,6 +123,9 @@ kubernetes:
   namespaces: []
   # Only Services with these labels: a label selector, such as announce=lan. "" = all.
   selector: ""
+  # true: Services of the type LoadBalancer get the virtual IP, or the addresses of the Nodes.
+  # Not beside another load balancer, nor with kube-proxy in IPVS mode. See docs/domains.md.
+  load_balancer: false
   # true: write the health of this host to its Node, as conditions (RelevoDiskFull, ...) and
   # as events.
   conditions: false
@@ -163,6 +166,23 @@ cloudy:
   # Services to publish: marked (files with `cloudy: true`, and those published with
   # avahi-ps), all (except the agents' own), none.
   publish: marked
+
+# Other clusters that this one knows by `relevo domain invite`. See docs/domains.md.
+domains:
+  # Which services of this host they see, and on the master which of Kubernetes: marked (files
+  # with `domains: true`, Services with relevo.dev/domains: "true"), all (except the agents'
+  # own, and those marked false), none.
+  publish: marked
+  # Namespace of Kubernetes in which the master keeps a Service for each of their services.
+  # "" = none.
+  import: ""
+
+# Answers for SERVICE.DOMAIN.internal, for this domain and those that it knows.
+dns:
+  # Address for udp and tcp, such as 0.0.0.0:53. "" = off.
+  listen: ""
+  # Networks that may ask beside those of this host, such as [192.168.2.0/24].
+  allow: []
 
 # Socket on which the agent answers the command line.
 socket: /run/relevo/relevo.sock

@@ -3,7 +3,7 @@ package config
 import "reflect"
 
 // Reload takes over from next what the agent can change while it runs: log.level, max_lag,
-// max_failovers, fence, health except its probe, kubernetes, join, candidate.priority,
+// max_failovers, fence, health except its probe, kubernetes, domains, join, candidate.priority,
 // candidate.never, candidate.replica.verify_interval, and candidate.rehearsal except its
 // memory. It returns the settings from now on, and the changed keys that wait for a restart.
 func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
@@ -12,7 +12,7 @@ func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 	probe := c.Health.Probe
 	n.Health = next.Health
 	n.Health.Probe = probe
-	n.Kubernetes = next.Kubernetes
+	n.Kubernetes, n.Domains = next.Kubernetes, next.Domains
 	if c.Candidate != nil && next.Candidate != nil {
 		cand := *c.Candidate
 		cand.Priority, cand.Never = next.Candidate.Priority, next.Candidate.Never
@@ -35,7 +35,7 @@ func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 		{"cluster", n.Cluster, next.Cluster}, {"node", n.Node, next.Node}, {"data_dir", n.DataDir, next.DataDir},
 		{"interface", n.Interface, next.Interface}, {"advertise", n.Advertise, next.Advertise}, {"lease_ttl", n.LeaseTTL, next.LeaseTTL},
 		{"voter", n.Voter, next.Voter}, {"gossip", n.Gossip, next.Gossip}, {"peer", n.Peer, next.Peer}, {"mdns", n.MDNS, next.MDNS},
-		{"http", n.HTTP, next.HTTP}, {"services", n.Services, next.Services}, {"cloudy", n.Cloudy, next.Cloudy}, {"socket", n.Socket, next.Socket}, {"access", n.Access, next.Access}, {"health.probe", n.Health.Probe, next.Health.Probe}, {"candidate", n.Candidate, next.Candidate},
+		{"http", n.HTTP, next.HTTP}, {"services", n.Services, next.Services}, {"cloudy", n.Cloudy, next.Cloudy}, {"dns", n.DNS, next.DNS}, {"socket", n.Socket, next.Socket}, {"access", n.Access, next.Access}, {"health.probe", n.Health.Probe, next.Health.Probe}, {"candidate", n.Candidate, next.Candidate},
 	} {
 		if !reflect.DeepEqual(k.a, k.b) {
 			waiting = append(waiting, k.key)

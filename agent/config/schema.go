@@ -65,6 +65,8 @@ func schema(c *Config) []field {
 		section("kubernetes", func() []field { return kubernetes(&c.Kubernetes) }),
 		section("services", func() []field { return services(&c.Services) }),
 		section("cloudy", func() []field { return cloudy(&c.Cloudy) }),
+		section("domains", func() []field { return domains(&c.Domains) }),
+		section("dns", func() []field { return dns(&c.DNS) }),
 		value("socket", socketPath(&c.Socket)),
 		section("access", func() []field {
 			return []field{value("others", oneOf(&c.Access.Others, OthersNone, OthersStatus))}

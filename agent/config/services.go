@@ -22,7 +22,7 @@ type Cloudy struct {
 	Publish    Publish
 }
 
-// Publish selects which services the community sees.
+// Publish selects which services the community, or another domain, sees.
 type Publish string
 
 // PublishMarked selects services whose file or annotation asks for it, PublishAll all except
@@ -39,6 +39,7 @@ const cloudyPort = 5000
 func (c *Config) serviceDefaults() {
 	c.Services = Services{Dir: "/etc/relevo/services.d"}
 	c.Cloudy = Cloudy{Port: cloudyPort, Publish: PublishMarked}
+	c.Domains, c.DNS = Domains{Publish: PublishMarked}, DNS{Allow: []string{}}
 }
 
 func services(s *Services) []field {

@@ -37,6 +37,7 @@ const (
 	Condition = "condition" // a health condition of a host began or ended
 	Role      = "role"      // a host became the master, or stopped being it
 	Member    = "member"    // a host joined, was lost, or left
+	Services  = "services"  // a service came, went or moved, in this domain or in another
 )
 
 // Event describes what happened. Hooks rely on its JSON.

@@ -23,6 +23,8 @@ func (h *Handler) Do(ctx context.Context, o api.Order) (api.Done, error) {
 			return api.Done{Text: h.node + " may leave"}, h.mayLeave()
 		}
 		return h.leave(ctx, o)
+	case api.VerbDomainInvite, api.VerbDomainAccept, api.VerbDomainRevoke:
+		return h.orderDomain(ctx, o)
 	case api.VerbRecover:
 		return h.recover(ctx, o)
 	case api.VerbVerify, api.VerbRehearse:

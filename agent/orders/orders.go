@@ -44,6 +44,7 @@ type Handler struct {
 	leave        func(ctx context.Context, o api.Order) (api.Done, error)
 	mayLeave     func() error
 	memberStates func(ctx context.Context, members []quorum.Enrolled) (states map[string]cluster.MemberState, silent []string)
+	orderDomain  func(ctx context.Context, o api.Order) (api.Done, error)
 	orderRotate  orderFunc
 	orderToken   orderFunc
 	remove       orderFunc
@@ -83,6 +84,8 @@ type Config struct {
 	MayLeave func() error
 	// MemberStates asks members what their relevo can do; silent lists those that do not answer.
 	MemberStates func(ctx context.Context, members []quorum.Enrolled) (states map[string]cluster.MemberState, silent []string)
+	// OrderDomain carries out an order about other domains, on this host.
+	OrderDomain func(ctx context.Context, o api.Order) (api.Done, error)
 
 	// The master carries out Switchover, and the arbiter the others.
 	Switchover  orderFunc
@@ -116,6 +119,7 @@ func New(c Config) *Handler {
 		leave:        c.Leave,
 		mayLeave:     c.MayLeave,
 		memberStates: c.MemberStates,
+		orderDomain:  c.OrderDomain,
 		orderRotate:  c.OrderRotate,
 		orderToken:   c.OrderToken,
 		remove:       c.Remove,

@@ -25,7 +25,9 @@ func (a *Announcer) announceServices(ctx context.Context) error {
 	t := time.NewTicker(2 * time.Second)
 	defer t.Stop()
 	for {
-		a.Catalog.Set(catalog.Agent, a.ownServices(), nil)
+		publish := a.cluster.Live.Load().Domains.Publish
+		a.Catalog.Publish(publish == config.PublishMarked, publish == config.PublishAll)
+		a.Catalog.Set(catalog.Agent, a.ownServices(), *a.balancerProblems.Load())
 		a.announce()
 		a.gossipTags(ctx)
 		select {
@@ -36,6 +38,7 @@ func (a *Announcer) announceServices(ctx context.Context) error {
 		case <-a.cluster.Announcements.Changes():
 		case <-a.Catalog.Changes():
 			wake(a.catalogChanged)
+			a.changed()
 		case <-a.phaseChanged:
 		case <-t.C:
 		}

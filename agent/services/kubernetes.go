@@ -72,7 +72,7 @@ func (k *kubeServices) turn(ctx context.Context) {
 	if k.source != nil && !reflect.DeepEqual(cfg, k.cfg) {
 		k.end()
 	}
-	api, mine := k.a.kubernetesDuty()
+	api, mine := k.a.KubernetesDuty()
 	switch {
 	case cfg.Services == config.ServicesOff:
 		k.end()
@@ -89,8 +89,8 @@ func (k *kubeServices) turn(ctx context.Context) {
 	}
 }
 
-// kubernetesDuty reports whether this agent has the duty to offer the Services, and where the API is.
-func (a *Announcer) kubernetesDuty() (api config.KubernetesAPI, mine bool) {
+// KubernetesDuty reports whether this agent has the duty to offer the Services, and where the API is.
+func (a *Announcer) KubernetesDuty() (api config.KubernetesAPI, mine bool) {
 	api, local, ok := a.cluster.Live.Load().KubernetesAPI()
 	switch {
 	case !ok:
@@ -157,7 +157,7 @@ func (k *kubeServices) show() {
 		entries = make([]catalog.Entry, 0, len(offers))
 		for _, o := range offers {
 			entries = append(entries, catalog.Entry{ID: o.ID, Name: o.Name, Type: o.Type, Description: o.Description, Host: o.Host, Addrs: o.Addrs, Port: o.Port,
-				TXT: o.TXT, Public: o.Public, Health: catalog.OK})
+				TXT: o.TXT, Public: o.Public, Marked: o.Marked, Withheld: o.Withheld, Health: catalog.OK})
 		}
 		for _, w := range wrong {
 			problems = append(problems, catalog.Problem{Text: w})

@@ -5,36 +5,31 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/catalog"
+	"relevo.dev/relevo/agent/names"
 	"relevo.dev/relevo/avahi"
 )
 
 // browseFor limits the search for services of all types after a call of Browse.
 const browseFor = 20 * time.Second
 
-// Services lists what the cluster offers, and what is wrong with it.
+// Services lists what the cluster and the domains that it knows offer, and what is wrong with it.
 func (a *Announcer) Services(context.Context) (api.Services, error) {
 	out := api.Services{Services: []api.Service{}}
-	at := map[string]string{a.node: a.cluster.Addr.Load().String()}
-	for _, m := range a.cluster.Pool.Members() {
-		if m.Node != a.node {
-			at[m.Node] = m.Addr
-		}
-	}
-	for _, e := range a.Catalog.All() {
+	for _, e := range a.locate() {
 		s := api.Service{Name: e.Shown(), Type: e.Type, Node: e.Node, Host: e.Host, Port: e.Port, TXT: e.TXT, Origin: string(e.Origin), Since: e.Since,
-			Description: e.Description, Health: string(e.Health), Why: e.Why, Domain: e.Domain, MicroCloud: e.MicroCloud, Public: e.Public}
+			Description: e.Description, Health: string(e.Health), Why: e.Why, Domain: e.Domain, MicroCloud: e.MicroCloud, Public: e.Public, Published: e.Published}
 		if e.As != "" {
 			s.Wanted = e.Name
 		}
 		for _, ad := range e.Addrs {
 			s.Addresses = append(s.Addresses, ad.String())
 		}
-		if addr := at[e.Owner]; len(e.Addrs) == 0 && addr != "" && e.Origin != catalog.Cloudy {
-			s.Addresses = []string{addr}
+		if e.named {
+			s.DNSName = names.Host(e.Name, a.cluster.Identity.Cluster())
 		}
 		out.Services = append(out.Services, s)
 	}
+	out.Services = append(out.Services, a.foreign()...)
 	out.Backend = a.cluster.Announcements.Backend()
 	for _, p := range a.Catalog.Problems() {
 		out.Problems = append(out.Problems, api.Problem{Severity: api.Warning, What: p.Node + ": " + p.Text, Do: "correct it on " + p.Node + "; the agent reads the file again by itself"})

@@ -3,7 +3,8 @@
 //
 // Each source declares its entries in this host's catalog. The catalog exchanges them with those of
 // the other members, DNS-SD announces this host's own, and people ask for the list. The room touches
-// announcements and the catalog alone. It also sees what other clusters announce on the same network.
+// announcements, the catalog, and the addresses of LoadBalancer Services.
+// It also sees what other clusters announce on the same network.
 package services
 
 import (
@@ -39,6 +40,8 @@ type Announcer struct {
 	host         *host.Host
 	openServices func(cfg config.Kubernetes, api config.KubernetesAPI) (Source, func(), error)
 	simulated    bool
+	changed      func()
+	foreign      func() []api.Service
 	gossipTags   func(ctx context.Context)
 	httpError    func() error
 	phase        func() lease.Phase
@@ -52,6 +55,8 @@ type Announcer struct {
 
 	ringAddr   atomic.Pointer[string] // of this host in Cloudy's ring; nil = it takes no part
 	neighbours atomic.Pointer[[]api.Neighbour]
+
+	balancerProblems atomic.Pointer[[]catalog.Problem]
 }
 
 // Config holds what an [Announcer] needs.
@@ -64,6 +69,8 @@ type Config struct {
 	// client-go.
 	OpenServices func(cfg config.Kubernetes, api config.KubernetesAPI) (Source, func(), error) `wired:"optional"`
 	Simulated    bool                                                                          // the host has no real Kubernetes API
+	Changed      func()                                                                        // is told that Living may have changed
+	Foreign      func() []api.Service                                                          // the services of other domains
 	GossipTags   func(ctx context.Context)                                                     // gossips this host's tags anew
 	HTTPError    func() error                                                                  // why the metrics are not served; nil = they are
 	Phase        func() lease.Phase
@@ -81,6 +88,8 @@ func New(c Config) *Announcer {
 		host:         c.Host,
 		openServices: c.OpenServices,
 		simulated:    c.Simulated,
+		changed:      c.Changed,
+		foreign:      c.Foreign,
 		gossipTags:   c.GossipTags,
 		httpError:    c.HTTPError,
 		phase:        c.Phase,
@@ -88,6 +97,7 @@ func New(c Config) *Announcer {
 
 		phaseChanged: make(chan struct{}, 1), dutyChanged: make(chan struct{}, 1), browseAsked: make(chan struct{}, 1), catalogChanged: make(chan struct{}, 1),
 	}
+	a.noteBalancer(nil)
 	a.Catalog = catalog.New(catalog.Config{
 		Node: a.node, Log: a.log, Members: a.catalogMembers,
 		Fetch: func(ctx context.Context, node string, have catalog.Have) (out catalog.Answer, err error) {
@@ -107,7 +117,7 @@ func (a *Announcer) Register(mux *calls.Mux) {
 // Run runs the sources, the catalog and the announcements until ctx ends.
 func (a *Announcer) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, part := range []func(context.Context) error{a.Catalog.Run, a.announceServices, a.watchFiles, a.followKubernetes, a.runBridge, a.browseOnDemand, a.watchNeighbours} {
+	for _, part := range []func(context.Context) error{a.Catalog.Run, a.announceServices, a.watchFiles, a.followKubernetes, a.balance, a.runBridge, a.browseOnDemand, a.watchNeighbours} {
 		g.Go(func() error { return part(ctx) })
 	}
 	return g.Wait()

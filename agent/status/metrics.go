@@ -36,6 +36,7 @@ func (r *Reporter) Metrics() []api.Metric {
 	r.memberMetrics(&s)
 	r.leaseMetrics(&s)
 	r.replicaMetrics(&s)
+	r.domainMetrics(&s)
 	if r.hooks != nil {
 		runs := r.hooks.Runs()
 		for _, result := range []string{"ok", "failed", "skipped"} {

@@ -33,6 +33,7 @@ func (r *Reporter) ownProblems(neighbours []api.Neighbour) []api.Problem {
 		}
 	}
 	out := append(services.Problems(neighbours, r.cluster.Identity.Cluster(), r.cluster.VIP()), r.caProblems()...)
+	out = append(out, r.domainProblems()...)
 	return append(out, f.problems()...)
 }
 

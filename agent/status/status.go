@@ -55,6 +55,9 @@ type Reporter struct {
 	changes         func() (automatic, asked int)
 	copyAge         func() api.CopyAge
 	cloudyAddress   func() string
+	domainMetrics   func(s *api.Set)
+	domainProblems  func() []api.Problem
+	domainsTag      func() string
 	endpoint        func() string
 	found           func() (version string, out []controlplane.Finding)
 	httpError       func() error
@@ -99,6 +102,9 @@ type Config struct {
 	CAProblems      func() []api.Problem
 	CatalogProblems func() []catalog.Problem
 	CatalogTag      func() string
+	DomainMetrics   func(s *api.Set)
+	DomainProblems  func() []api.Problem
+	DomainsTag      func() string
 	// Changes counts the changes of master since the agent started.
 	Changes func() (automatic, asked int)
 	// CopyAge returns how old the data of this standby is.
@@ -167,6 +173,9 @@ func New(c Config) *Reporter {
 		changes:         c.Changes,
 		copyAge:         c.CopyAge,
 		cloudyAddress:   c.CloudyAddress,
+		domainMetrics:   c.DomainMetrics,
+		domainProblems:  c.DomainProblems,
+		domainsTag:      c.DomainsTag,
 		endpoint:        c.Endpoint,
 		found:           c.Found,
 		httpError:       c.HTTPError,

@@ -37,6 +37,9 @@ func (r *Reporter) Tags() map[string]string {
 	if at := r.cloudyAddress(); at != "" {
 		t[cluster.TagCloudy] = at
 	}
+	if tag := r.domainsTag(); tag != "" {
+		t[cluster.TagDomains] = tag
+	}
 	if r.cluster.Config.Candidate != nil {
 		t[cluster.TagCandidate] = "1"
 	}

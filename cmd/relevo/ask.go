@@ -20,6 +20,7 @@ type question[T any] struct {
 	show             func(p *page, answer T, args []string)
 	code             func(answer T) int // nil: always exitOK
 	flags            func(cmd *cobra.Command)
+	haproxy          func(answer T) string // nil: there is no such format
 }
 
 func (q question[T]) command(a *app) *cobra.Command {
@@ -31,7 +32,11 @@ func (q question[T]) command(a *app) *cobra.Command {
 		q.flags(cmd)
 	}
 	out := formatTable
-	cmd.Flags().VarP(&out, "output", "o", "table, json or yaml")
+	if q.haproxy == nil {
+		cmd.Flags().VarP(&out, "output", "o", "table, json or yaml")
+	} else {
+		cmd.Flags().VarP(orHAProxy{&out}, "output", "o", "table, json, yaml or haproxy")
+	}
 	watch := cmd.Flags().BoolP("watch", "w", false, "print it again whenever it changes, until Ctrl-C")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := a.client()
@@ -47,9 +52,20 @@ func (q question[T]) command(a *app) *cobra.Command {
 			return err
 		}
 		q.setCode(a, v)
-		return a.print(out, v, func(p *page) { q.show(p, v, args) })
+		text, err := q.render(a, out, v, args)
+		if err == nil {
+			_, err = fmt.Fprint(a.stdout, text)
+		}
+		return err
 	}
 	return cmd
+}
+
+func (q question[T]) render(a *app, f format, v T, args []string) (string, error) {
+	if f == formatHAProxy {
+		return q.haproxy(v), nil
+	}
+	return a.render(f, v, func(p *page) { q.show(p, v, args) })
 }
 
 func (q question[T]) setCode(a *app, v T) {
@@ -77,7 +93,7 @@ func (q question[T]) watch(ctx context.Context, a *app, c *api.Client, f format,
 		text := ""
 		if err == nil {
 			q.setCode(a, v)
-			text, err = a.render(f, v, func(p *page) { q.show(p, v, args) })
+			text, err = q.render(a, f, v, args)
 		}
 		lastErr = err
 		if err != nil && live {

@@ -39,6 +39,8 @@ func (a *app) complete(cmd *cobra.Command) {
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		var values completer
 		switch word, _ := pflag.UnquoteUsage(f); {
+		case f.Name == "output" && strings.Contains(f.Usage, string(formatHAProxy)):
+			values = cobra.FixedCompletions(append(slices.Clone(formats), string(formatHAProxy)), cobra.ShellCompDirectiveNoFileComp)
 		case f.Name == "output" && f.Value.Type() == "format":
 			values = cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp)
 		case f.Name == "role":

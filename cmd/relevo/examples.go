@@ -25,6 +25,19 @@ func examples() map[string]string {
   relevo services
   relevo services pi2
   relevo services --browse --type http`,
+		"relevo domain": `
+  relevo domain
+  sudo relevo domain invite`,
+		"relevo domain list": `
+  relevo domain list -o json`,
+		"relevo domain invite": `
+  sudo relevo domain invite
+  sudo relevo domain invite --at home.example.org:7947 --as grandma`,
+		"relevo domain accept": `
+  sudo relevo domain accept relevo1mfrggzdf…
+  sudo relevo domain accept relevo1mfrggzdf… --as ann`,
+		"relevo domain revoke": `
+  sudo relevo domain revoke school`,
 		"relevo health": `
   relevo health
   relevo health pi2`,

@@ -124,6 +124,9 @@ func serve(t *testing.T, src api.Source) string {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	path := filepath.Join(dir, "s")
 	cfg := api.Config{Socket: path, Source: src, Log: slog.New(slog.DiscardHandler)}
+	cfg.Domains = func(context.Context) (api.Domains, error) {
+		return api.Domains{Domain: "home", Peerings: []api.Peering{{Domain: "town", State: api.PeeringSilent, Why: "\x1b[2J"}}}, nil
+	}
 	if f, ok := src.(*fake); ok && f.doctor.Findings != nil {
 		cfg.Doctor = func(context.Context) (api.Doctor, error) { return f.doctor, nil }
 	}

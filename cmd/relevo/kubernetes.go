@@ -41,9 +41,14 @@ func newKubernetesRBACCommand(a *app) *cobra.Command {
 	cmd.Flags().StringVarP(&r.Namespace, "namespace", "n", kubeNamespace, "`namespace` of the ServiceAccount")
 	cmd.Flags().BoolVar(&r.Conditions, "conditions", false, "also allow to write conditions of Nodes, and events")
 	cmd.Flags().StringSliceVar(&r.Nodes, "nodes", nil, "`names` of the Nodes whose conditions it can write (default: all)")
+	cmd.Flags().BoolVar(&r.Balancer, "load-balancer", false, "also allow to give Services an address, for kubernetes.load_balancer")
+	cmd.Flags().StringVar(&r.Import, "import", "", "also allow to write Services in this `namespace`, for domains.import")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := checkNamespace(r.Namespace); err != nil {
 			return err
+		}
+		if r.Import != "" && checkNamespace(r.Import) != nil {
+			return fmt.Errorf("--import: %q is not a valid namespace: name the one in domains.import", r.Import)
 		}
 		for _, n := range r.Nodes {
 			if len(validation.IsDNS1123Subdomain(n)) > 0 {

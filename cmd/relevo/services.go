@@ -33,7 +33,8 @@ func newServicesCommand(a *app) *cobra.Command {
 		long: "List the services of all members: the agents' own, those of files in\n" +
 			"/etc/relevo/services.d, of Kubernetes, and of Cloudy's ring. HEALTH is ok (its check\n" +
 			"passes), unchecked, checking, failing (it is not announced meanwhile) or refused (it\n" +
-			"cannot be announced; WHY gives the reason).\n\n" +
+			"cannot be announced; WHY gives the reason). What other domains publish is listed, too.\n" +
+			"-o haproxy prints a configuration of HAProxy for the web pages among them all.\n\n" +
 			"With --browse: list what other hosts announce on the LAN, also those without relevo.\n" +
 			"This takes some seconds.",
 		flags: func(cmd *cobra.Command) {
@@ -59,6 +60,7 @@ func newServicesCommand(a *app) *cobra.Command {
 			}
 			return v, err
 		},
+		haproxy: haproxyConfig,
 		show: func(p *page, s api.Services, _ []string) {
 			if browse {
 				showBrowsed(p, s)
@@ -144,12 +146,22 @@ func showServices(p *page, s api.Services, none string) {
 		p.text("%s", none)
 		return
 	}
+	head := []string{"NAME", "WHAT", "TYPE", "NODE", "ADDRESS", "ORIGIN", "HEALTH", "SINCE", "WHY"}
+	const nameColumn = 5
+	shared := slices.ContainsFunc(s.Services, func(v api.Service) bool { return v.Origin == "domain" || v.Published })
+	if shared {
+		head = slices.Insert(head, nameColumn, "DNS NAME")
+	}
 	var rows [][]span
 	for _, v := range s.Services {
-		rows = append(rows, []span{{text: v.Name}, {text: avahi.TypeName(v.Type)}, {text: v.Type}, {text: dash(v.Node)}, {text: dash(firstAddress(v))}, {text: dash(v.Origin)},
-			healthOf(v), {text: dash(p.since(v.Since))}, {text: v.Why}})
+		row := []span{{text: v.Name}, {text: avahi.TypeName(v.Type)}, {text: v.Type}, {text: dash(v.Node)}, {text: dash(firstAddress(v))}, {text: dash(v.Origin)},
+			healthOf(v), {text: dash(p.since(v.Since))}, {text: v.Why}}
+		if shared {
+			row = slices.Insert(row, nameColumn, span{text: dash(v.DNSName)})
+		}
+		rows = append(rows, row)
 	}
-	p.table([]string{"NAME", "WHAT", "TYPE", "NODE", "ADDRESS", "ORIGIN", "HEALTH", "SINCE", "WHY"}, rows)
+	p.table(head, rows)
 }
 
 // firstAddress returns the first address of a service with its port, and "…" if there are more.

@@ -290,6 +290,15 @@ func TestFolder(t *testing.T) {
 	}
 }
 
+func TestMarkForDomains(t *testing.T) {
+	for line, want := range map[string][2]bool{"": {}, "domains: true": {true, false}, "domains: false": {false, true}} {
+		got, errs := ParseYAML("f", []byte("name: a\ntype: _http._tcp\nport: 80\n"+line))
+		if len(got) != 1 || [2]bool{got[0].Marked, got[0].Withheld} != want {
+			t.Errorf("%q: %+v, %v", line, got, errs)
+		}
+	}
+}
+
 func FuzzYAML(f *testing.F) {
 	f.Add([]byte(full))
 	f.Add([]byte("a: &a [*a]\n"))

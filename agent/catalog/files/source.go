@@ -128,7 +128,8 @@ func parse(c content, node string) (entries []catalog.Entry, specs map[string]ch
 			if used[id]++; used[id] > 1 {
 				id += fmt.Sprintf(":%d", used[id])
 			}
-			e := catalog.Entry{ID: id, Name: wild.Replace(sv.Name), Type: sv.Type, Subtypes: sv.Subtypes, Description: sv.Description, Host: sv.Host, Port: sv.Port, TXT: sv.TXT, Public: sv.Public}
+			e := catalog.Entry{ID: id, Name: wild.Replace(sv.Name), Type: sv.Type, Subtypes: sv.Subtypes, Description: sv.Description, Host: sv.Host, Port: sv.Port, TXT: sv.TXT, Public: sv.Public,
+				Marked: sv.Marked, Withheld: sv.Withheld}
 			if sv.Addr.IsValid() {
 				e.Addrs = []netip.Addr{sv.Addr}
 			}

@@ -33,6 +33,8 @@ type Service struct {
 	Port        int
 	TXT         []string
 	Public      bool        // the community may see it
+	Marked      bool        // domains: true
+	Withheld    bool        // domains: false
 	Check       *check.Spec // nil = none
 }
 
@@ -171,11 +173,13 @@ func (d *decoder) service(n *yaml.Node) (s Service) {
 		"host":        d.text(&s.Host, "host"),
 		"address":     d.text(&addr, "address"),
 		"cloudy":      d.boolean(&s.Public, "cloudy"),
+		"domains":     d.boolean(&s.Marked, "domains"),
 		"check":       func(*yaml.Node) {}, // read below, because it needs the port
 	})
 	if n.Kind != yaml.MappingNode {
 		return s
 	}
+	s.Withheld = seen["domains"] != nil && !s.Marked
 	for _, k := range []string{"name", "type", "port"} {
 		if seen[k] == nil {
 			d.fail(n, "%s is missing", k)

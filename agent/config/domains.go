@@ -1,0 +1,71 @@
+package config
+
+import (
+	"fmt"
+	"net/netip"
+
+	"gopkg.in/yaml.v3"
+)
+
+// Domains configures what is shared with other clusters; see docs/domains.md.
+type Domains struct {
+	Publish Publish // which services of this host they see
+	Import  string  // the namespace of Kubernetes that gets their services; "" = none
+}
+
+// DNS configures the answers for names below .internal.
+type DNS struct {
+	Listen string   // ip:port, udp and tcp; "" = off
+	Allow  []string // networks that may ask, beside those of this host
+}
+
+func domains(c *Domains) []field {
+	return []field{
+		value("publish", oneOf(&c.Publish, PublishMarked, PublishAll, PublishNone)),
+		value("import", orEmpty(&c.Import, name(&c.Import))),
+	}
+}
+
+func dns(c *DNS) []field {
+	return []field{
+		value("listen", orEmpty(&c.Listen, dnsListen(&c.Listen))),
+		value("allow", list(&c.Allow, 64, network)),
+	}
+}
+
+// dnsListen also takes an address without a port, and :port.
+func dnsListen(p *string) setter {
+	return func(d *decoder, n *yaml.Node, path string) {
+		s, ok := d.text(n, path, "an address such as 0.0.0.0:53")
+		if !ok {
+			return
+		}
+		for _, form := range []string{"%s", "%s:53", "[%s]:53", "0.0.0.0%s"} {
+			if at, err := netip.ParseAddrPort(fmt.Sprintf(form, s)); err == nil && at.Port() != 0 && !at.Addr().IsMulticast() {
+				*p = at.String()
+				return
+			}
+		}
+		d.fail(n, path, `%s is not an address to listen on: ip or ip:port is needed, such as 0.0.0.0:53; "" = off%s`, quote(s), addressSlip(s))
+	}
+}
+
+func network(s string) (string, error) {
+	if a, err := netip.ParseAddr(s); err == nil {
+		return netip.PrefixFrom(a, a.BitLen()).String(), nil
+	}
+	p, err := netip.ParsePrefix(s)
+	if err != nil {
+		return "", fmt.Errorf("%s is not a network, such as 192.168.2.0/24", quote(s))
+	}
+	return p.Masked().String(), nil
+}
+
+func (w *writer) domains(c *Config) {
+	w.raw(0, "domains", "")
+	w.str(1, "publish", string(c.Domains.Publish))
+	w.str(1, "import", c.Domains.Import)
+	w.raw(0, "dns", "")
+	w.str(1, "listen", c.DNS.Listen)
+	w.list(1, "allow", c.DNS.Allow)
+}
