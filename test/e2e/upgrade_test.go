@@ -84,9 +84,20 @@ func TestUpgrade(t *testing.T) {
 		ok(t, n3.Boot(within(t, time.Minute)))
 		c.waitStandby(2*time.Minute, n3.Name)
 
+		// A peering begins beside old agents, of which one is the master. They get it when they are upgraded.
+		school := c.addNodes("s1")[0]
+		ok(t, c.foundDomain(within(t, 2*time.Minute), now, "school", "", school))
+		school.offerPage(t, "Timetable", true)
+		n3.offerPage(t, "Photos", true)
 		for _, n := range []*node{n4, n1, n2} {
 			upgrade(n)
 			c.waitReady(2*time.Minute, s.Master.Node, 3)
+			if n == n4 { // it or n3 votes
+				n4.peerWith(t, school)
+				school.waitPrints(t, "relevo services", "photos.home.internal")
+				n1.waitPrints(t, "relevo services", "Photos")
+			}
+			n.waitPrints(t, "relevo services", "timetable.school.internal")
 		}
 		for _, n := range c.nodes[:3] {
 			if n.Name != s.Master.Node {

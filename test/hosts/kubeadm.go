@@ -43,6 +43,11 @@ cat >"$root/usr/local/lib/run-pods"; chmod 755 "$root/usr/local/lib/run-pods"`
 // Kubernetes returns the folder with kubeadm, the kubelet and the programs of a control plane. They come
 // from conda-forge. The error is a [*SkipError] on a machine that cannot install from there.
 func Kubernetes(ctx context.Context, out io.Writer) (dir string, err error) {
+	return fromCondaForge(ctx, out, "kubernetes-"+kubernetesRelease, "kubernetes-server="+kubernetesRelease, "kubernetes-node="+kubernetesRelease)
+}
+
+// fromCondaForge installs packages into .cache/ of the repository, once, and returns the folder of their programs.
+func fromCondaForge(ctx context.Context, out io.Writer, name string, packages ...string) (dir string, err error) {
 	root, err := repoRoot()
 	if err != nil {
 		return "", err
@@ -51,24 +56,23 @@ func Kubernetes(ctx context.Context, out io.Writer) (dir string, err error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return "", err
 	}
-	unlock, err := lock(ctx, filepath.Join(cache, "kubernetes.lock"))
+	unlock, err := lock(ctx, filepath.Join(cache, "conda.lock"))
 	if err != nil {
 		return "", err
 	}
 	defer unlock()
-	env := filepath.Join(cache, "kubernetes-"+kubernetesRelease)
+	env := filepath.Join(cache, name)
 	dir = filepath.Join(env, "bin")
-	if _, err := os.Stat(filepath.Join(dir, "kubeadm")); err == nil {
+	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
 	}
 	if _, err := exec.LookPath("micromamba"); err != nil {
-		return "", &SkipError{"kubeadm and the kubelet come from conda-forge, and there is no micromamba to install them"}
+		return "", &SkipError{name + " comes from conda-forge, and there is no micromamba to install it"}
 	}
-	fmt.Fprintf(out, "installing kubeadm and the kubelet %s (once)\n", kubernetesRelease)
-	c := exec.CommandContext(ctx, "micromamba", "create", "-y", "-q", "-p", env+".new", "-c", "conda-forge",
-		"kubernetes-server="+kubernetesRelease, "kubernetes-node="+kubernetesRelease)
+	fmt.Fprintf(out, "installing %s (once)\n", name)
+	c := exec.CommandContext(ctx, "micromamba", append([]string{"create", "-y", "-q", "-p", env + ".new", "-c", "conda-forge"}, packages...)...)
 	if text, err := c.CombinedOutput(); err != nil {
-		return "", &SkipError{fmt.Sprintf("kubeadm and the kubelet cannot be installed from conda-forge: %v\n%s", err, lastLines(string(text), 5))}
+		return "", &SkipError{fmt.Sprintf("%s cannot be installed from conda-forge: %v\n%s", name, err, lastLines(string(text), 5))}
 	}
 	return dir, os.Rename(env+".new", env) // whole or not at all
 }

@@ -40,6 +40,8 @@ type Options struct {
 	Kube bool
 	// Keepalived adds keepalived to the base image, disabled.
 	Keepalived bool
+	// Resolvers adds dig, dnsmasq, systemd-resolved and HAProxy to the base image, disabled.
+	Resolvers bool
 	// K3s adds what k3s needs to the base image; see InstallK3s.
 	K3s bool
 	// Kubeadm adds what a cluster of kubeadm needs to the base image; see InstallKubeadm.
@@ -89,6 +91,11 @@ func New(ctx context.Context, o Options) (*Lab, error) {
 	}
 	if o.Keepalived {
 		if base, err = keepalivedLayer.on(ctx, o.Out, cache, base); err != nil {
+			return nil, err
+		}
+	}
+	if o.Resolvers {
+		if base, err = resolversLayer.on(ctx, o.Out, cache, base); err != nil {
 			return nil, err
 		}
 	}
