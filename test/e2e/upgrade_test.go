@@ -56,6 +56,8 @@ func TestUpgrade(t *testing.T) {
 		}
 		switchover := func(to *node, term uint64) {
 			t.Helper()
+			// The arbiter hears that a standby is ready a moment after the status does.
+			n4.waitPrints(t, "relevo switchover --dry-run --to "+to.Name+" >&2 && echo possible", "possible")
 			_, err := n4.Run(within(t, 2*time.Minute), "relevo", "switchover", "--to", to.Name)
 			ok(t, err)
 			c.waitReady(2*time.Minute, to.Name, term)
