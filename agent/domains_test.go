@@ -117,6 +117,7 @@ func TestWholeDomainsInvitations(t *testing.T) {
 		twin.refusesOrder(as(good, "ann"), "invite --as NAME")
 		school.mustOrder(good)
 		school.mustOrder(good)
+		school.refusesOrder(as(home.inviteDomain("college"), "house"), "revoke home` in school")
 		twin.refusesOrder(as(good, "ann"), "used already")
 		twin.mustOrder(as(home.inviteDomain("bob"), "ann"))
 		home.offerFiles(markedPage("Photos"))

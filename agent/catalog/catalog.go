@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sort"
+	"strings"
 	"sync"
 	"time"
 )
@@ -285,4 +286,15 @@ func notify(ch chan struct{}) {
 	case ch <- struct{}{}:
 	default:
 	}
+}
+
+// OfBalancer begins the text of a problem with a LoadBalancer Service.
+const OfBalancer = "load balancer: "
+
+// Advice says where to correct it.
+func (p Problem) Advice() string {
+	if strings.HasPrefix(p.Text, OfBalancer) {
+		return "correct it in Kubernetes; `kubectl get services -A` shows which have no address"
+	}
+	return "correct it on " + p.Node + "; the agent reads the file again by itself"
 }

@@ -40,7 +40,7 @@ func (e *Envoy) Order(ctx context.Context, o api.Order) (d api.Done, err error) 
 		d.Text, err = e.revoke(ctx, name)
 	}
 	if errors.Is(err, peering.ErrNameTaken) {
-		err = fmt.Errorf("%w: choose another with --as NAME; `relevo domain` lists those in use", err)
+		err = fmt.Errorf("%w: choose another with --as NAME; `relevo domain` lists those in use, and \"any\" is reserved", err)
 	}
 	return d, err
 }
@@ -103,7 +103,7 @@ func (e *Envoy) accept(ctx context.Context, name, line string) (string, error) {
 	case known:
 		return fmt.Sprintf("%s and %s know each other already", e.domain, was.Name), nil
 	}
-	if err := e.book().Admits(r.Name, e.domain); err != nil {
+	if err := cmp.Or(e.book().Stranger(r.CA, e.domain), e.book().Admits(r.Name, e.domain)); err != nil {
 		return "", err
 	}
 	x, err := e.connect(ctx, r, &peering.Acceptance{Secret: i.Secret, Domain: e.domain})
@@ -115,7 +115,7 @@ func (e *Envoy) accept(ctx context.Context, name, line string) (string, error) {
 		return "", fmt.Errorf("accept the invitation of %s: %w; if %[1]s is behind NAT, invite it from here instead, or forward a port there and name it with `sudo relevo domain invite --at HOST:PORT`", i.Domain, err)
 	}
 	x.close()
-	return fmt.Sprintf("%s and %s know each other: `relevo services` lists what %[2]s publishes", e.domain, r.Name), e.commit(ctx, r)
+	return fmt.Sprintf("%s and %s know each other: in a few seconds `relevo services` lists what %[2]s publishes", e.domain, r.Name), e.commit(ctx, r)
 }
 
 // revoke ends the peerings and invitations with a name or an ID. It needs no quorum.
@@ -126,6 +126,9 @@ func (e *Envoy) revoke(ctx context.Context, name string) (text string, err error
 		}
 		if r.Accepted() {
 			text = fmt.Sprintf("the peering with %s has ended: neither domain lists the other's services any more", r.Name)
+			if _, up := e.living(r.ID); !up {
+				text += "; it is silent now, and may have to revoke the peering on its side"
+			}
 		}
 		text = cmp.Or(text, "the invitation is revoked")
 		r.Ended = peering.RevokedHere

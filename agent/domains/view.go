@@ -59,6 +59,11 @@ func (e *Envoy) keepView(ctx context.Context) {
 		if v := e.view.Load(); !reflect.DeepEqual(v.own, own) || !reflect.DeepEqual(v.others, others) || !bytes.Equal(v.published, text) {
 			v = newView(own, others, text)
 			e.view.Store(v)
+			if len(others) > 0 || e.cluster.Config.DNS.Listen != "" {
+				e.noteProblem("names", own.Clash(), "rename one; or spell both alike, if they are places of one service")
+			} else {
+				e.noteProblem("names", nil, "")
+			}
 			if now := v.places(); !slices.Equal(now, told) {
 				told = now
 				e.cfg.Hooks.Post(hooks.Event{Event: hooks.Services, Node: e.node, Subject: "the services have changed", Term: e.cluster.Term.Load()})

@@ -180,6 +180,17 @@ func (b Book) Admits(name, own string) error {
 	return peer.ValidCluster(name)
 }
 
+// Stranger returns an error if the domain with this CA is known already. A second peering with it would outlast the
+// revocation of the first.
+func (b Book) Stranger(ca ed25519.PublicKey, own string) error {
+	for _, r := range b.Active() {
+		if r.CA.Equal(ca) {
+			return fmt.Errorf("the two know each other already: to begin anew or change a name, first type `sudo relevo domain revoke %s` in %s", r.Name, own)
+		}
+	}
+	return nil
+}
+
 // Digest identifies the content of the book; "" = it is empty.
 func (b Book) Digest() string {
 	if len(b) == 0 {

@@ -32,7 +32,7 @@ func (a *Announcer) Services(context.Context) (api.Services, error) {
 	out.Services = append(out.Services, a.foreign()...)
 	out.Backend = a.cluster.Announcements.Backend()
 	for _, p := range a.Catalog.Problems() {
-		out.Problems = append(out.Problems, api.Problem{Severity: api.Warning, What: p.Node + ": " + p.Text, Do: "correct it on " + p.Node + "; the agent reads the file again by itself"})
+		out.Problems = append(out.Problems, api.Problem{Severity: api.Warning, What: p.Node + ": " + p.Text, Do: p.Advice()})
 	}
 	return out, nil
 }

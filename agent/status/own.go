@@ -66,7 +66,7 @@ func (f faults) problems() []api.Problem {
 		out.warn("this host's conditions are not written to Kubernetes", f.node, "check the section `kubernetes` of relevo.yaml, and its token: `sudo relevo config check`")
 	}
 	for _, p := range f.catalog {
-		out.warn("there is a mistake in the services of "+p.Node, p.Text, "correct it on "+p.Node+"; the agent reads the file again by itself")
+		out.warn("there is a mistake in the services of "+p.Node, p.Text, p.Advice())
 	}
 	return out
 }
