@@ -288,12 +288,12 @@ func notify(ch chan struct{}) {
 	}
 }
 
-// OfBalancer begins the text of a problem with a LoadBalancer Service.
-const OfBalancer = "load balancer: "
+// BalancerPrefix begins the text of a problem with a LoadBalancer Service.
+const BalancerPrefix = "load balancer: "
 
 // Advice says where to correct it.
 func (p Problem) Advice() string {
-	if strings.HasPrefix(p.Text, OfBalancer) {
+	if strings.HasPrefix(p.Text, BalancerPrefix) {
 		return "correct it in Kubernetes; `kubectl get services -A` shows which have no address"
 	}
 	return "correct it on " + p.Node + "; the agent reads the file again by itself"

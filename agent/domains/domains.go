@@ -26,8 +26,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/audit"
 	"relevo.dev/relevo/agent/calls"
@@ -101,11 +99,12 @@ func (e *Envoy) Register(mux *calls.Mux) {
 
 // Run runs all parts until ctx ends.
 func (e *Envoy) Run(ctx context.Context) error {
-	g, ctx := errgroup.WithContext(ctx)
+	var wg sync.WaitGroup
 	for _, part := range []func(context.Context){e.keepBook, e.followMembers, e.callDomains, e.keepView, e.serveDNS, e.keepImports} {
-		g.Go(func() error { part(ctx); return nil })
+		wg.Go(func() { part(ctx) })
 	}
-	return g.Wait()
+	wg.Wait()
+	return nil
 }
 
 // noteProblem sets the problem of a part, or ends it if err is nil.

@@ -128,6 +128,7 @@ func (e *Envoy) followMembers(ctx context.Context) {
 	}
 	last := map[string]question{}
 	changes := e.cluster.Pool.Watch()
+	defer e.cluster.Pool.Unwatch(changes)
 	for wait := time.Second; pause(ctx, wait, changes); {
 		wait = newsEvery
 		_, digest := e.store.read()

@@ -103,7 +103,7 @@ func (e *Envoy) accept(ctx context.Context, name, line string) (string, error) {
 	case known:
 		return fmt.Sprintf("%s and %s know each other already", e.domain, was.Name), nil
 	}
-	if err := cmp.Or(e.book().Stranger(r.CA, e.domain), e.book().Admits(r.Name, e.domain)); err != nil {
+	if err := cmp.Or(e.book().AdmitsCA(r.CA, e.domain), e.book().Admits(r.Name, e.domain)); err != nil {
 		return "", err
 	}
 	x, err := e.connect(ctx, r, &peering.Acceptance{Secret: i.Secret, Domain: e.domain})

@@ -83,7 +83,7 @@ func (e *Envoy) redeem(ctx context.Context, c *tls.Conn, a peering.Acceptance) e
 		return fmt.Errorf("%w: `sudo relevo domain invite` there makes a new one", err)
 	}
 	r.Name, r.FirstCA, r.CA = cmp.Or(r.Name, a.Domain), a.CA, a.CA
-	if err := cmp.Or(e.book().Stranger(r.CA, e.domain), e.book().Admits(r.Name, e.domain)); errors.Is(err, peering.ErrNameTaken) {
+	if err := cmp.Or(e.book().AdmitsCA(r.CA, e.domain), e.book().Admits(r.Name, e.domain)); errors.Is(err, peering.ErrNameTaken) {
 		return fmt.Errorf("%w: ask for an invitation by `sudo relevo domain invite --as NAME`", err)
 	} else if err != nil {
 		return err

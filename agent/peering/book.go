@@ -180,9 +180,9 @@ func (b Book) Admits(name, own string) error {
 	return peer.ValidCluster(name)
 }
 
-// Stranger returns an error if the domain with this CA is known already. A second peering with it would outlast the
+// AdmitsCA returns an error if the domain with this CA is known already. A second peering with it would outlast the
 // revocation of the first.
-func (b Book) Stranger(ca ed25519.PublicKey, own string) error {
+func (b Book) AdmitsCA(ca ed25519.PublicKey, own string) error {
 	for _, r := range b.Active() {
 		if r.CA.Equal(ca) {
 			return fmt.Errorf("the two know each other already: to begin anew or change a name, first type `sudo relevo domain revoke %s` in %s", r.Name, own)

@@ -114,7 +114,7 @@ func (a *Announcer) reservedPorts(api config.KubernetesAPI) []int {
 func (a *Announcer) noteBalancer(texts []string) {
 	var problems []catalog.Problem
 	for _, t := range texts {
-		problems = append(problems, catalog.Problem{Text: catalog.OfBalancer + t})
+		problems = append(problems, catalog.Problem{Text: catalog.BalancerPrefix + t})
 	}
 	a.balancerProblems.Store(&problems)
 }
