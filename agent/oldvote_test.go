@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -160,61 +161,88 @@ func TestWholeLostVote(t *testing.T) {
 // TestWholeFoundersImage: the founder gets an image of its card from the day when it was alone. It would be
 // its own arbiter, and a second master.
 func TestWholeFoundersImage(t *testing.T) {
-	t.Run("after a shutdown", func(t *testing.T) { foundersImage(t, (*testHost).shutdown) })
-	t.Run("with its term", func(t *testing.T) { foundersImage(t, (*testHost).crash) })
+	for name, image := range map[string]foundersImage{
+		"after a shutdown":            {hosts: "n1 n2 v3", switchOff: (*testHost).shutdown},
+		"with its term":               {hosts: "n1 n2 v3", switchOff: (*testHost).crash},
+		"after another got its vote":  {hosts: "n1 n2 v3 v4", switchOff: (*testHost).crash, away: quorum.ReplaceAfter + time.Minute},
+		"where gossip finds no other": {hosts: "n1 n2 v3", switchOff: (*testHost).crash, away: time.Minute, unseen: true},
+	} {
+		t.Run(name, func(t *testing.T) { whole(t, image.hosts, image.putBack) })
+	}
 }
 
-func foundersImage(t *testing.T, switchOff func(*testHost)) {
-	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1 := w.host("n1")
-		n1.adopt(100)
-		n1.boot()
-		w.until(time.Minute, "n1 is the master", func() bool { return n1.phase().String() == "master" })
-		switchOff(n1)
-		image := n1.dir + "-day0"
-		if err := os.CopyFS(image, os.DirFS(n1.dir)); err != nil {
-			t.Fatal(err)
+type foundersImage struct {
+	hosts     string
+	switchOff func(*testHost) // before the image is made
+	away      time.Duration   // from the failover until the image is put back
+	unseen    bool            // at first gossip does not work: only raft calls the founder
+}
+
+func (f foundersImage) putBack(t *testing.T, w *world) {
+	n1 := w.host("n1")
+	n1.adopt(100)
+	n1.boot()
+	w.until(time.Minute, "n1 is the master", func() bool { return n1.phase().String() == "master" })
+	f.switchOff(n1)
+	image := n1.dir + "-day0"
+	if err := os.CopyFS(image, os.DirFS(n1.dir)); err != nil {
+		t.Fatal(err)
+	}
+	w.start()
+	w.until(5*time.Minute, "a failover is possible", func() bool {
+		m := w.master()
+		if m == "" || len(w.host(m).voters()) != 3 {
+			return false
 		}
-		w.start()
-		w.until(5*time.Minute, "a failover is possible", func() bool {
-			m := w.master()
-			if m == "" || len(w.host(m).voters()) != 3 {
-				return false
-			}
-			j, err := w.host(m).ask().Forecast(t.Context())
-			return err == nil && j.Possible
-		})
-		n1.crash()
-		m := w.follows("n1", w.host("n2").term()+1)
-		if err := os.RemoveAll(n1.dir); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Rename(image, n1.dir); err != nil {
-			t.Fatal(err)
-		}
-		for _, f := range []string{"pki/node.key", "pki/ca.key", "gossip.key"} {
-			if err := os.Chmod(filepath.Join(n1.dir, f), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
-		w.tell("the first image of n1's card is put back")
-		n1.boot()
-		for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
-			select {
-			case err := <-n1.done:
-				if err == nil || !strings.Contains(err.Error(), "older than what this host has promised") {
-					t.Fatalf("the agent of n1 ended with %v", err)
-				}
-				n1.done = nil
-				n1.boot() // as systemd does
-			default:
-			}
-		}
-		w.renewed(n1)
-		if w.master() != m.name {
-			t.Errorf("the master was %s, and is %s", m.name, w.master())
-		}
+		j, err := w.host(m).ask().Forecast(t.Context())
+		return err == nil && j.Possible
 	})
+	n1.crash()
+	m := w.follows("n1", w.host("n2").term()+1)
+	time.Sleep(f.away)
+	keepsVote := m.isVoter("n1")
+	if keepsVote != (f.away < quorum.ReplaceAfter) {
+		t.Fatalf("after %v the voters are %v", f.away, m.voters())
+	}
+	if err := errors.Join(os.RemoveAll(n1.dir), os.Rename(image, n1.dir)); err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range []string{"pki/node.key", "pki/ca.key", "gossip.key"} {
+		if err := os.Chmod(filepath.Join(n1.dir, f), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	join, port := n1.cfg.Join, n1.cfg.Gossip.Port
+	if f.unseen {
+		n1.cfg.Join, n1.cfg.Gossip.Port = nil, port+10
+	}
+	w.tell("the first image of n1's card is put back")
+	n1.boot()
+	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
+		select {
+		case err := <-n1.done:
+			if err == nil || !strings.Contains(err.Error(), "older than what this host has promised") {
+				t.Fatalf("the agent of n1 ended with %v", err)
+			}
+			n1.done = nil
+			n1.boot() // as systemd does
+		default:
+		}
+	}
+	if f.unseen {
+		if !n1.agent.cluster.Quorum.Suspended() {
+			t.Error("n1 has kept its old vote")
+		}
+		n1.shutdown()
+		n1.cfg.Join, n1.cfg.Gossip.Port = join, port
+		n1.boot()
+	}
+	w.until(3*time.Minute, "n1 follows the others", func() bool {
+		return !n1.agent.cluster.Quorum.Suspended() && n1.isVoter("n1") == keepsVote && len(m.voters()) == 3 && slices.Equal(n1.voters(), m.voters())
+	})
+	if w.master() != m.name {
+		t.Errorf("the master was %s, and is %s", m.name, w.master())
+	}
 }
 
 // TestWholePromisesElsewhere: hosts that were in another cluster remember what was promised there. That does not

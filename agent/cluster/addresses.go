@@ -44,6 +44,9 @@ func (d *Directory) Resolve(node string) (string, error) {
 				return net.JoinHostPort(e.Addr.String(), strconv.Itoa(e.Port)), nil
 			}
 		}
+		if ip, ok := d.Port.Callers()[node]; ok {
+			return net.JoinHostPort(ip, strconv.Itoa(d.Config.Peer.Port)), nil
+		}
 		return "", fmt.Errorf("%s is not in the pool", node)
 	}
 	port := m.Tags[TagPeerPort]

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -122,8 +123,8 @@ func (d *Directory) FindArbiter(ctx context.Context) (best string) {
 }
 
 // Voters lists other members to ask what was agreed on: the arbiter first, then those that gossip that
-// they vote. If alone is set, it adds every member that was ever met or that mDNS shows, for a host
-// that hears nobody.
+// they vote. If alone is set, it adds every member that was ever met, that mDNS shows or that has called,
+// for a host that hears nobody.
 func (d *Directory) Voters(alone bool) []string {
 	var out []string
 	add := func(node string) {
@@ -145,6 +146,9 @@ func (d *Directory) Voters(alone bool) []string {
 			add(node)
 		}
 		for _, node := range d.announced() {
+			add(node)
+		}
+		for _, node := range slices.Sorted(maps.Keys(d.Port.Callers())) {
 			add(node)
 		}
 	}

@@ -16,20 +16,27 @@ import (
 // this host was the only voter, it would be a second master at once. A member that refuses this host
 // tells why.
 //
-// The search takes at most as long as a lease, because the others may really be off. A host that votes alone
-// and knows no other member waits all that time: its card may be an image from before they joined, which
-// keepPromises finds out as soon as gossip has met one.
+// The card of a host that votes alone may also be an image from before the others got their votes. No arbiter
+// would refuse it the lease. So it asks all members that it has found what they have agreed on.
 func (m *Manager) checkAfterBoot(ctx context.Context) error {
-	defer func() {
-		if ctx.Err() != nil {
-			return // the agent ends, maybe because of what it has found out
+	if m.host != nil && !m.foundRunning() && m.cluster.Term.Load() != 0 {
+		err := m.lookForOthers(ctx)
+		if err == nil && m.votesAlone() {
+			err = m.tellPromise(ctx, true)
 		}
-		m.bootChecked.Store(true)
-		m.post(ctx, lease.ArbiterKnown{}) // sends the requests that were held back
-	}()
-	if m.host == nil || m.foundRunning() || m.cluster.Term.Load() == 0 {
-		return nil
+		if err != nil || ctx.Err() != nil {
+			return err
+		}
 	}
+	m.bootChecked.Store(true)
+	m.post(ctx, lease.ArbiterKnown{}) // sends the requests that were held back
+	return nil
+}
+
+// lookForOthers waits until all members have answered, at most as long as a lease: they may really be off. A
+// host that votes alone and knows no other member waits all that time, in which gossip may find one, or one
+// may call.
+func (m *Manager) lookForOthers(ctx context.Context) error {
 	var silent []string
 	for _, e := range m.cluster.Roster().Members {
 		if e.Node != m.node {

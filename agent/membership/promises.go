@@ -57,8 +57,9 @@ const (
 
 // promisesNote is the content of the file. What was promised in another cluster does not count.
 type promisesNote struct {
-	Cluster string                    `json:"cluster"` // ID
-	By      map[string]quorum.Promise `json:"by"`
+	Cluster string `json:"cluster"` // ID
+	// By has an entry for this host itself from the discovery that its store is too old, until the next start.
+	By map[string]quorum.Promise `json:"by"`
 }
 
 // promises remembers what other voters have promised.
@@ -85,6 +86,18 @@ func (p *promises) tell(node string, own quorum.Promise) {
 		clear(p.told) // members that are gone
 	}
 	p.told[node] = own
+}
+
+// set notes what node has promised; zero = nothing is known.
+func (p *promises) set(node string, known quorum.Promise) (was quorum.Promise) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	was = p.by[node]
+	p.by[node], p.changed = known, p.changed || was != known
+	if known == (quorum.Promise{}) {
+		delete(p.by, node)
+	}
+	return was
 }
 
 // tooOld begins what people are told about a vote that is older than its promises.
@@ -165,10 +178,11 @@ func (m *Manager) OpenVote(ctx context.Context) error {
 		return err
 	}
 	answered := false
+	noted := m.promises.set(m.node, quorum.Promise{})
 	if !suspended && !offPromises {
 		answers := m.askPromises(ctx)
 		answered = len(answers) > 0
-		forgot, known := forgotten(stored, answers)
+		forgot, known := forgotten(stored, false, append(answers, PromiseReply{Known: noted, Voter: true}))
 		// A host with a vote has received entries before it was restarted.
 		forgot = forgot || stored.Index == 0 && slices.ContainsFunc(answers, func(a PromiseReply) bool { return a.Voter })
 		switch {
@@ -197,10 +211,11 @@ func (m *Manager) OpenVote(ctx context.Context) error {
 }
 
 // forgotten reports whether a store is older than what the others know, and what the next one has to reach
-// before this host may vote again.
-func forgotten(stored quorum.Promise, answers []PromiseReply) (forgot bool, known quorum.Promise) {
+// before this host may vote again. alone tells that by this store it is the only voter. Then nothing can have been
+// agreed on that it lacks, and it does harm even if the others have taken its vote.
+func forgotten(stored quorum.Promise, alone bool, answers []PromiseReply) (forgot bool, known quorum.Promise) {
 	for _, a := range answers {
-		forgot = forgot || a.Voter && !stored.Keeps(a.Known)
+		forgot = forgot || (a.Voter || alone) && !stored.Keeps(a.Known) || alone && a.Own.Index > stored.Index
 		// The host that answers may have missed the newest promise, but has not missed what was agreed on.
 		known = known.With(a.Known).With(a.Own)
 	}
@@ -212,6 +227,9 @@ func (m *Manager) isAlone() bool {
 	servers, err := m.cluster.Quorum.Servers()
 	return err == nil && !slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.Voter && s.Node != m.node })
 }
+
+// votesAlone reports whether this host is the only voter, as far as it knows.
+func (m *Manager) votesAlone() bool { return m.cluster.IsVoter(m.node) && m.isAlone() }
 
 // askPromises asks the members that this host knew when it was last up what it has promised.
 func (m *Manager) askPromises(ctx context.Context) (out []PromiseReply) {
@@ -281,7 +299,7 @@ func (m *Manager) keepPromises(ctx context.Context) error {
 	for {
 		changed := m.cluster.Changed()
 		m.forgetRemoved()
-		if err := m.tellPromise(ctx); err != nil {
+		if err := m.tellPromise(ctx, m.cluster.Quorum.Unproven()); err != nil {
 			return err
 		}
 		m.writePromises(false)
@@ -318,8 +336,8 @@ func (m *Manager) forgetRemoved() {
 }
 
 // tellPromise tells the voters that have not heard it what this host has promised. The first that confirms it
-// proves the vote, if nobody did at the start.
-func (m *Manager) tellPromise(ctx context.Context) error {
+// proves the vote, if nobody did at the start. toAll includes the members that gossip does not hear.
+func (m *Manager) tellPromise(ctx context.Context, toAll bool) error {
 	q := m.cluster.Quorum
 	if q.Suspended() {
 		return nil // it promises nothing
@@ -328,7 +346,7 @@ func (m *Manager) tellPromise(ctx context.Context) error {
 	own, last := q.Promise(), q.Stored().Index
 	var forgot, confirmed atomic.Bool
 	var wg sync.WaitGroup
-	for _, node := range m.cluster.Voters(unproven) {
+	for _, node := range m.cluster.Voters(toAll) {
 		if !unproven && m.promises.heard(node, own) {
 			continue
 		}
@@ -339,7 +357,9 @@ func (m *Manager) tellPromise(ctx context.Context) error {
 			if err != nil {
 				return
 			}
-			if old, _ := forgotten(q.Stored(), []PromiseReply{r}); old {
+			alone := m.votesAlone() // first: the store may grow meanwhile
+			if old, known := forgotten(q.Stored(), alone, []PromiseReply{r}); old {
+				m.promises.set(m.node, known) // the next start may find nobody to ask
 				forgot.Store(true)
 				return
 			}
@@ -350,6 +370,7 @@ func (m *Manager) tellPromise(ctx context.Context) error {
 	wg.Wait()
 	switch {
 	case forgot.Load() && !offPromises:
+		m.writePromises(true)
 		return errForgot
 	case confirmed.Load() || unproven && m.isAlone():
 		q.Prove()

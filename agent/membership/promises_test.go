@@ -28,11 +28,24 @@ func TestForgotten(t *testing.T) {
 		"it got a vote a moment ago, and no entry yet": {at(0, 0), PromiseReply{Own: at(2, 9), Voter: true}, false},
 		"an older release": {at(4, 10), PromiseReply{}, false},
 	} {
-		if got, _ := forgotten(tt.stored, []PromiseReply{tt.answer}); got != tt.want {
+		if got, _ := forgotten(tt.stored, false, []PromiseReply{tt.answer}); got != tt.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
-	if _, known := forgotten(at(1, 1), []PromiseReply{{Known: at(4, 20), Own: at(3, 25)}, {Known: at(5, 2)}}); known != at(5, 25) {
+	for name, tt := range map[string]struct {
+		answer PromiseReply
+		want   bool
+	}{
+		"the other follows":            {PromiseReply{Known: at(4, 10), Own: at(4, 10), Voter: true}, false},
+		"it has no vote any more":      {PromiseReply{Known: at(4, 20)}, true},
+		"the other has agreed on more": {PromiseReply{Own: at(4, 11)}, true},
+		"the other stood for election": {PromiseReply{Own: at(9, 10)}, false},
+	} {
+		if got, _ := forgotten(at(4, 10), true, []PromiseReply{tt.answer}); got != tt.want {
+			t.Errorf("the only voter, %s: %v", name, got)
+		}
+	}
+	if _, known := forgotten(at(1, 1), false, []PromiseReply{{Known: at(4, 20), Own: at(3, 25)}, {Known: at(5, 2)}}); known != at(5, 25) {
 		t.Errorf("it has to reach %+v", known)
 	}
 }

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"sync"
 	"time"
@@ -57,6 +58,13 @@ func (p *Port) noteAddress(node string, from net.Addr) {
 	if p.lastIPs.note(node, from) {
 		p.dropIdle(node)
 	}
+}
+
+// Callers returns the address from which each node connected last, by node.
+func (p *Port) Callers() map[string]string {
+	p.lastIPs.mu.Lock()
+	defer p.lastIPs.mu.Unlock()
+	return maps.Clone(p.lastIPs.ip)
 }
 
 // dialEither connects to node at one of two addresses. It tries the second when the first has
