@@ -147,3 +147,27 @@ func TestWholeDoctor(t *testing.T) {
 		}
 	})
 }
+
+// TestWholeTermWithoutQuorum: raft replays its log only with a quorum. A host that starts without one still
+// names the last master that it knew.
+func TestWholeTermWithoutQuorum(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		if _, err := w.host("n1").order(api.Order{Verb: api.VerbSwitchover, To: "n2"}); err != nil {
+			t.Fatal(err)
+		}
+		w.steady("n2", 2)
+		for _, h := range w.hosts {
+			h.crash()
+		}
+		for _, name := range []string{"v3", "n1"} {
+			h := w.host(name)
+			h.boot()
+			time.Sleep(10 * time.Second)
+			s, err := h.ask().Status(t.Context())
+			if err != nil || s.Term != 2 || s.Master == nil || s.Master.Node != "n2" || s.Master.Term != 2 || s.Master.State != api.MasterUnknown {
+				t.Errorf("%s: term %d, master %+v, %v", name, s.Term, s.Master, err)
+			}
+			h.crash()
+		}
+	})
+}

@@ -19,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/leasefile"
 	"relevo.dev/relevo/agent/peer"
 	"relevo.dev/relevo/agent/quorum"
@@ -48,6 +49,8 @@ type Directory struct {
 
 	Term atomic.Uint64 // the newest term that this host has heard of
 	Seen statusTimes
+	// TermAtStart is the newest term that an earlier process knew. It does not change.
+	TermAtStart lease.Fact
 
 	// DroppedByRaft is true on a host that lost its vote while it was off: its own log still lists it
 	// as a server, and raft does not tell it otherwise. Membership finds that out by asking others.

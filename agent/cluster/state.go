@@ -32,8 +32,11 @@ func (v View) Includes(node string) bool {
 func (d *Directory) OwnView() (View, error) {
 	st := d.Quorum.State()
 	v := View{Term: st.Term, Holder: st.Holder, Released: st.Released, Pause: st.Pause, Arbiter: d.Quorum.Leader()}
+	if f := d.TermAtStart; f.Term > v.Term && v.Arbiter == "" { // raft replays its log only with a quorum
+		v.Term, v.Holder, v.Released = f.Term, f.Holder, f.Released
+	}
 	for _, h := range st.History {
-		if h.Term == st.Term {
+		if h.Term == v.Term {
 			v.Since = h.At.UTC()
 		}
 	}

@@ -76,8 +76,7 @@ type Supervisor struct {
 	lastTurn   atomic.Int64  // when the controller's loop turned last
 	servedTerm atomic.Uint64 // term whose datastore this host gives to standbys; 0 = none
 	changes    changeCount
-	newestTerm lease.Fact // as an earlier process noted it; zero = it noted none
-	adopted    bool       // the control plane ran already when the agent started
+	adopted    bool // the control plane ran already when the agent started
 
 	Failures  failures
 	steps     atomic.Pointer[[]takeover.StepRecord]
@@ -234,14 +233,14 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 		s.log.Warn("what an earlier promotion did is not known", "err", err)
 	}
 	s.refreshOwnRevision(ctx)
-	s.controller.resume(noted, active, s.newestTerm)
+	s.controller.resume(noted, active, s.cluster.TermAtStart)
 	if s.host.Address != nil && !active {
 		// A crash left the virtual IP here. Without the lease it is not this host's.
 		if err := s.host.Address.Release(ctx); err != nil {
 			s.log.Error("left-over virtual IP not removed", "err", err)
 		}
 	}
-	s.log.Info("candidate", "control_plane_active", active, "lease_term", noted.Term, "known_term", s.newestTerm.Term, "own_revision", s.lastOwnRevision())
+	s.log.Info("candidate", "control_plane_active", active, "lease_term", noted.Term, "known_term", s.cluster.TermAtStart.Term, "own_revision", s.lastOwnRevision())
 	return nil
 }
 

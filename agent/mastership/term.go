@@ -31,7 +31,7 @@ func (s *Supervisor) ReadTerm() error {
 	if err != nil {
 		return err
 	}
-	s.newestTerm = f
+	s.cluster.TermAtStart = f
 	s.cluster.Term.Store(f.Term)
 	s.changes.newest = f.Term
 	return nil
