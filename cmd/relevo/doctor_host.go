@@ -107,6 +107,9 @@ func checkNetwork(ctx context.Context, cfg *config.Config, ask func(context.Cont
 		on, err := powerSave(n.Interface)
 		out = append(out, fromOnboard(onboard.PowerSave(n.Interface, on, err)))
 	}
+	for _, f := range n.DeadRoutes("/") {
+		out = append(out, fromOnboard(f))
+	}
 	out = append(out, judgeAddress(ctx, n, ask))
 	if c := cfg.Candidate; c != nil && c.VIP != nil {
 		here, _ := host.HasAddress(c.VIP.Address.Addr())
