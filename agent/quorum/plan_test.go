@@ -268,7 +268,7 @@ func TestPlanReplacesTheLost(t *testing.T) {
 					}
 				}
 			}
-			all, there = votes()
+			all, _ = votes()
 			if even += tick; all%2 == 1 {
 				even = 0
 			}

@@ -37,7 +37,7 @@ func TestFindingsHaveActions(t *testing.T) {
 				var f map[string]string
 				switch n := n.(type) {
 				case *ast.AssignStmt: // f.Result, f.What, f.Do = …
-					if f = assigned(n); f != nil && len(f) == 1 {
+					if f = assigned(n); len(f) == 1 {
 						f = nil // a finding that has an action gets graver
 					}
 				case *ast.CompositeLit:

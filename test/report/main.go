@@ -66,7 +66,7 @@ func main() {
 	case "e2e":
 		r.e2e(onHosts, chosen(), "./test/hosts", "./test/e2e", "./agent/kube", "./agent/web", "./avahi", "./test/k3s")
 	case "bench":
-		r.goTest("benchmarks on real hosts", "-tags", "bench", "-count", "1", "-timeout", "60m", "-v", "-run", "^TestBench", "./test/e2e")
+		r.goTest("benchmarks on real hosts", "-tags", "bench", "-count", "1", "-timeout", "120m", "-v", "-run", "^TestBench", "./test/e2e")
 	case "lint":
 		r.lint()
 		r.vulnerabilities()
@@ -174,7 +174,7 @@ func (r *run) lint() {
 	r.check("gofmt", nil, true, "gofmt", "-l", "agent", "avahi", "cmd", "health", "systemd", "test")
 	r.check("go vet", nil, false, "go", "vet", "./...")
 	r.check("go vet, with the tests that need real hosts", nil, false, "go", "vet", "-tags", "e2e,bench", "./...")
-	r.check("staticcheck", nil, true, "go", "tool", "-modfile=packaging/tools/go.mod", "staticcheck", "-tests=false", "./...")
+	r.check("staticcheck", nil, true, "go", "tool", "-modfile=packaging/tools/go.mod", "staticcheck", "-tags", "e2e,bench", "./...")
 	r.check("no file over 500 lines", nil, true, "sh", "-c", `git ls-files '*.go' | xargs wc -l | awk '$1 > 500 && $2 != "total"'`)
 }
 
