@@ -8,9 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readAheadStep is how much is asked for at once. It is a share of a second on a slow card, so that reading
-// ends soon when it is not needed any more.
-const readAheadStep = 4 << 20
+const (
+	// readAheadStep is how much is under way at once. The writes of a takeover wait behind it.
+	readAheadStep = 1 << 20
+	// readAheadRequest is the kernel's default of read_ahead_kb. It cuts a request down to that, or to the
+	// largest transfer of the device, and reports success.
+	readAheadRequest = 128 << 10
+)
 
 // ReadAhead has the kernel read files into its cache, in this order, until ctx ends or budget bytes were asked
 // for. What is in the cache already costs nothing. Files that cannot be read are left out: whoever needs them
@@ -34,8 +38,10 @@ func readAhead(ctx context.Context, path string, budget int64) (asked int64) {
 	}
 	for asked < min(size, budget) && ctx.Err() == nil {
 		n := min(readAheadStep, size-asked)
-		if err := unix.Fadvise(int(f.Fd()), asked, n, unix.FADV_WILLNEED); err != nil {
-			return asked
+		for at := asked; at < asked+n; at += readAheadRequest {
+			if err := unix.Fadvise(int(f.Fd()), at, readAheadRequest, unix.FADV_WILLNEED); err != nil {
+				return asked
+			}
 		}
 		asked += n
 		// The last byte arrives after the others: no second request waits behind this one.

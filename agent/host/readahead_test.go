@@ -1,10 +1,15 @@
 package host
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // TestReadAhead reads what there is, in order, and no more than the budget.
@@ -29,5 +34,39 @@ func TestReadAhead(t *testing.T) {
 	cancel()
 	if n := ReadAhead(over, paths, 1<<30); n != 0 {
 		t.Errorf("read %d bytes after the end", n)
+	}
+}
+
+// TestReadAheadFillsTheCache: the kernel cuts a large request short without an error.
+func TestReadAheadFillsTheCache(t *testing.T) {
+	const size = 24 << 20
+	f, err := os.CreateTemp("/var/tmp", "relevo") // /tmp may be in memory
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.Remove(f.Name())
+	defer f.Close()
+	_, err = f.Write(make([]byte, size))
+	if err := errors.Join(err, f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)); err != nil {
+		t.Fatal(err)
+	}
+	pages, err := unix.Mmap(int(f.Fd()), 0, size, unix.PROT_READ, unix.MAP_SHARED)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Munmap(pages)
+	cached := func() int {
+		in := make([]byte, size/os.Getpagesize())
+		if _, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&pages[0])), size, uintptr(unsafe.Pointer(&in[0]))); errno != 0 {
+			t.Fatal(errno)
+		}
+		return bytes.Count(in, []byte{1}) * os.Getpagesize()
+	}
+	if cached() > size/2 {
+		t.Skip("/var/tmp keeps its files in memory")
+	}
+	ReadAhead(t.Context(), []string{f.Name()}, size)
+	if n := cached(); n != size {
+		t.Errorf("%d of %d bytes are in the cache", n, size)
 	}
 }
