@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -12,7 +13,7 @@ import (
 type step struct {
 	name     string
 	durable  bool // done once in a term, and noted in the journal
-	parallel bool // runs in parallel with the next step; never durable
+	parallel bool // runs beside the next steps, up to the first that is not durable; never durable itself
 	limit    time.Duration
 	do       func(context.Context) (did string, err error) // did: see StepRecord
 	onDone   func()                                        // called after success, before the note
@@ -41,9 +42,9 @@ func (t *Takeover) Promote(ctx context.Context, term uint64, own bool) ([]StepRe
 		return nil, fmt.Errorf("promotion for term %d: %w", term, err)
 	}
 	if t.Address != nil {
-		// The claim listens for half a second for another host with the address. While the units
-		// start, that costs no time.
-		steps = append(steps, step{name: "vip", limit: 10 * time.Second, parallel: true,
+		// The claim first listens for another host with the address. Beside the jump of the revisions and the
+		// start of the units that costs no time, even if the API server runs already.
+		steps = slices.Insert(steps, max(0, len(steps)-1), step{name: "vip", limit: 10 * time.Second, parallel: true,
 			do: silent(func(ctx context.Context) error { return t.Address.Claim(ctx, term) })})
 	}
 	steps = append(steps,
@@ -167,8 +168,10 @@ func (t *Takeover) run(ctx context.Context, steps []step) ([]StepRecord, error) 
 			continue
 		}
 		rec, err := t.runStep(ctx, s)
-		err = errors.Join(note(s, rec, err), waitParallel())
-		if err != nil {
+		if err = note(s, rec, err); err == nil && s.durable {
+			continue
+		}
+		if err := errors.Join(err, waitParallel()); err != nil {
 			return records, err
 		}
 		waitParallel = func() error { return nil }
