@@ -34,7 +34,7 @@ import (
 
 // callPaths lists all calls that agents answer each other.
 var callPaths = []string{mastership.PathRenew, mastership.PathReport, mastership.PathRelease, mastership.PathRaftTerm, cluster.PathSummary, readiness.PathFacts, mastership.PathNote, orders.PathOrder, mastership.PathProbe, status.PathSeen, membership.PathWho, cluster.PathCheck,
-	status.PathReach, status.PathAudit, cluster.PathHistory, orders.PathAccess, orders.PathIssue, orders.PathAccesses, orders.PathGranted, orders.PathPage, status.PathDay, switchover.PathProve, switchover.PathTarget, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
+	status.PathReach, status.PathAudit, cluster.PathHistory, orders.PathAccess, orders.PathIssue, orders.PathAccesses, orders.PathGranted, orders.PathPage, status.PathDay, switchover.PathProve, switchover.PathTarget, switchover.PathPrepare, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
 	trust.PathRoster, trust.PathEnrol, trust.PathCertify, trust.PathCAKey, membership.PathDeclaration, cluster.PathMemberState, trust.PathRotation, membership.PathUnseat, membership.PathShun, mastership.PathReplica + "stream", mastership.PathReplica + "sums", mastership.PathReplica + "files", turns.Path, membership.PathPromise}
 
 // lies lists bodies in which a member claims what is another member's, or what is impossible. mutate changes

@@ -153,6 +153,7 @@ func (a *agent) joinRooms() {
 		Host:     a.host,
 		Monitor:  a.monitor,
 		Programs: a.readiness.Programs,
+		Prepare:  a.readiness.Prepare,
 	})
 	a.membership = membership.New(membership.Config{
 		Cluster:        a.cluster,

@@ -62,6 +62,7 @@ type testHost struct {
 	stale     bool          // the copy is not updated
 	disk      chan struct{} // reads and moves hang until it is closed; nil = they do not
 	cut       chan struct{} // closed when the copy has moved, and power is cut then; nil = it is not
+	readAhead []uint64      // the terms in which the agent read ahead for a takeover
 	testDisk
 
 	// What the host knows and says.

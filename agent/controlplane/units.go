@@ -112,7 +112,7 @@ func (u *Units) Stop(ctx context.Context) error {
 
 // apiServerGrace is the time that kube-apiserver gets for the requests that it has begun. It takes no new ones
 // while it ends, and would wait for clients that watch. All that it has acknowledged is in the datastore.
-const apiServerGrace = 200 * time.Millisecond
+const apiServerGrace = 100 * time.Millisecond
 
 // stop stops a unit, and kills an API server that lingers.
 func (u *Units) stop(ctx context.Context, unit string) error {

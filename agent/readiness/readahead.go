@@ -15,43 +15,49 @@ import (
 const (
 	// readAheadPause is the least time between two reads, on a network that comes and goes.
 	readAheadPause = time.Minute
-	// confirms is the longest time in which a master that is there confirms an idle copy.
-	confirms = 2500 * time.Millisecond
+	// silentAfter is one and a half heartbeats of an idle master.
+	silentAfter = 1500 * time.Millisecond
 )
 
-// silent reports whether the master has been silent for so long that it may be lost.
-func silent(r lease.CandidateReport) bool {
-	return r.Ready && r.FreshAge > max(r.TTL/2, confirms)
+// silentIn returns in what time the master counts as silent if nothing more is heard of it. False: its silence
+// would not make this host take over.
+func silentIn(r lease.CandidateReport) (time.Duration, bool) {
+	return max(0, silentAfter-r.FreshAge), r.Ready && r.FreshAge > 0
 }
 
-// expectTakeover makes readAhead begin if the master is silent.
+// expectTakeover sets the time at which readAhead looks whether the master is silent. Waiting for the next
+// report would waste up to a sixth of the lease.
 func (c *Checker) expectTakeover(r lease.CandidateReport) {
-	if silent(r) {
-		select {
-		case c.silence <- struct{}{}:
-		default:
-		}
+	if d, ok := silentIn(r); ok {
+		c.silence.Reset(d)
+	} else {
+		c.silence.Stop()
 	}
 }
 
-// readAhead reads what a takeover needs, each time the master becomes silent, until ctx ends.
+// readAhead calls Prepare each time the master becomes silent, until ctx ends.
 func (c *Checker) readAhead(ctx context.Context) error {
 	var last time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-c.silence:
+		case <-c.silence.C:
 		}
-		if time.Since(last) < readAheadPause {
-			continue
+		if age := c.cluster.Clock() - c.host.Follower.Position().FreshAt; age < silentAfter {
+			c.silence.Reset(silentAfter - age)
+		} else if time.Since(last) >= readAheadPause {
+			last = time.Now()
+			c.Prepare(ctx, "the master is silent")
 		}
-		last = time.Now()
-		n := host.ReadAhead(ctx, c.takeoverFiles(), c.spareMemory())
-		if n == 0 {
-			continue
-		}
-		c.log.Info("the master is silent: what a takeover needs is in memory now", "bytes", n, "took", time.Since(last).Round(time.Millisecond))
+	}
+}
+
+// Prepare reads what a takeover needs from the disk into memory, or as much as it can before ctx ends.
+func (c *Checker) Prepare(ctx context.Context, why string) {
+	begin := time.Now()
+	if n := host.ReadAhead(ctx, c.takeoverFiles(), c.spareMemory()); n > 0 {
+		c.log.Info("read ahead for a takeover", "why", why, "bytes", n, "took", time.Since(begin).Round(time.Millisecond))
 	}
 }
 
@@ -59,6 +65,11 @@ func (c *Checker) readAhead(ctx context.Context) error {
 func (c *Checker) takeoverFiles() (paths []string) {
 	if d, ok := c.host.Data.(host.FileLister); ok {
 		paths = d.TakeoverFiles()
+	}
+	if c.host.Hot != nil {
+		if hot, _, _ := c.host.Hot.Hot(); hot {
+			return paths // the programs run, and reading the rest of them would only keep the card busy
+		}
 	}
 	c.inspected.mu.Lock()
 	defer c.inspected.mu.Unlock()

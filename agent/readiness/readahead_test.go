@@ -12,16 +12,17 @@ func TestSilent(t *testing.T) {
 	for _, tt := range []struct {
 		what string
 		r    lease.CandidateReport
+		in   time.Duration
 		want bool
 	}{
-		{"an idle master confirms the copy every two seconds", lease.CandidateReport{Ready: true, TTL: 6 * time.Second, FreshAge: 2100 * time.Millisecond}, false},
-		{"half of the lease is over", lease.CandidateReport{Ready: true, TTL: 6 * time.Second, FreshAge: 3100 * time.Millisecond}, true},
-		{"the shortest lease", lease.CandidateReport{Ready: true, TTL: 3 * time.Second, FreshAge: 2100 * time.Millisecond}, false},
-		{"this host could not take over", lease.CandidateReport{TTL: 6 * time.Second, FreshAge: time.Minute}, false},
-		{"there was no copy since the start", lease.CandidateReport{Ready: true, TTL: 6 * time.Second, FreshAge: -1}, false},
+		{"the next heartbeat is due", lease.CandidateReport{Ready: true, FreshAge: time.Second}, time.Second / 2, true},
+		{"it is overdue", lease.CandidateReport{Ready: true, FreshAge: 2 * time.Second}, 0, true},
+		{"this host could not take over", lease.CandidateReport{FreshAge: time.Minute}, 0, false},
+		{"this host goes on with its own data", lease.CandidateReport{Ready: true}, 0, false},
+		{"there was no copy since the start", lease.CandidateReport{Ready: true, FreshAge: -1}, 0, false},
 	} {
-		if got := silent(tt.r); got != tt.want {
-			t.Errorf("%s: %v", tt.what, got)
+		if in, got := silentIn(tt.r); got != tt.want || got && in != tt.in {
+			t.Errorf("%s: %v in %v", tt.what, got, in)
 		}
 	}
 }

@@ -6,7 +6,7 @@
 //   - checks.go compares the copy with the master's datastore (verify.go) and rehearses a promotion
 //     (rehearsal.go), at the times in schedule.go or when a person asks. Their results are shown, and do
 //     not decide. But a copy that is wrong is copied again, and is not ready until that is done.
-//   - readahead.go uses the last seconds of a lost master's lease.
+//   - readahead.go uses the last seconds of a lost master's lease, and the time before a switchover.
 //
 // The package reads this host (package host), asks the master for its versions, and writes only its own
 // notes, and the copy anew if it is wrong. It never starts, stops or promotes the control plane. Its answers go to the arbiter (Report) and
@@ -17,6 +17,7 @@ import (
 	"context"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"relevo.dev/relevo/agent/calls"
@@ -40,7 +41,7 @@ type Checker struct {
 	phase    func() lease.Phase
 
 	ownRevision atomic.Uint64      // see LastOwnRevision
-	silence     chan struct{}      // see expectTakeover
+	silence     *time.Timer        // see expectTakeover
 	reading     chan struct{}      // has room for the one reader of this host's own datastore
 	look        chan chan struct{} // see InspectNow
 	inspected   inspection
@@ -72,7 +73,7 @@ func New(c Config) *Checker {
 		hindered: c.Hindered,
 		phase:    c.Phase,
 		reading:  make(chan struct{}, 1),
-		silence:  make(chan struct{}, 1),
+		silence:  time.NewTimer(lease.Forever),
 		look:     make(chan chan struct{}),
 	}
 }

@@ -20,6 +20,7 @@ import (
 const (
 	compareLimit = 15 * time.Second // of the comparison of the whole copy
 	targetLimit  = 5 * time.Second  // of the standby's own checks
+	prepareLimit = 15 * time.Second // from the first check until the standby has read ahead
 )
 
 // plan checks whether a switchover from this master would work. to names the standby; "" = the best one.

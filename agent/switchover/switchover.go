@@ -6,6 +6,7 @@
 // The order of a switchover:
 //
 //	plan      the master checks itself (plan.go) and asks the standby to check itself (target.go)
+//	prepare   the standby reads its copy and its programs into memory
 //	step down the control plane stops
 //	drain     a standby proves that it has everything, before the term is given back (drain.go)
 //
@@ -107,6 +108,8 @@ func (s *Switcher) Switchover(ctx context.Context, o api.Order, d api.Done) (api
 		s.post(ctx, lease.StepDown{Term: d.Term, Why: why, To: o.To})
 		return d, nil
 	}
+	preparing, cancel := context.WithTimeout(ctx, prepareLimit)
+	defer cancel()
 	p := s.plan(ctx, o.To)
 	d.Plan = &p
 	if o.DryRun {
@@ -114,6 +117,13 @@ func (s *Switcher) Switchover(ctx context.Context, o api.Order, d api.Done) (api
 	}
 	if !p.Possible {
 		return d, fmt.Errorf("not switched over: %s; `relevo switchover --dry-run` lists every check", strings.Join(p.Wrong(), "; "))
+	}
+	// A standby that is too slow, or has an older relevo, takes over all the same.
+	if err := s.cluster.Port.PostJSON(preparing, p.To, PathPrepare, prepareRequest{p.Term}, &cluster.Empty{}); err != nil {
+		s.log.Info("the standby has not read ahead, so its takeover may take longer", "node", p.To, "err", err)
+	}
+	if err := ctx.Err(); err != nil {
+		return d, fmt.Errorf("not switched over: the order was called off while %s prepared: %w", p.To, err)
 	}
 	d.Text = fmt.Sprintf("%s stops and gives term %d to %s, as soon as that has everything", s.node, d.Term, p.To)
 	s.drain.beginLossless(d.Term, p.Checked)

@@ -20,8 +20,9 @@ import (
 
 // Calls with which the master asks the standby that shall follow.
 const (
-	PathProve  = "/v1/switchover/prove"  // does the copy have everything?
-	PathTarget = "/v1/switchover/target" // would a promotion work?
+	PathProve   = "/v1/switchover/prove"   // does the copy have everything?
+	PathTarget  = "/v1/switchover/target"  // would a promotion work?
+	PathPrepare = "/v1/switchover/prepare" // read ahead what it needs
 )
 
 // Target is the standby's part in a switchover: it checks whether a promotion would work here.
@@ -31,6 +32,7 @@ type Target struct {
 	host     *host.Host
 	monitor  *health.Monitor
 	programs func() (own controlplane.Facts, master string, theirs controlplane.Facts)
+	prepare  func(ctx context.Context, why string)
 }
 
 // TargetConfig holds what a [Target] needs.
@@ -40,6 +42,8 @@ type TargetConfig struct {
 	Monitor *health.Monitor
 	// Programs returns what this host would run as the master, and what the last master runs.
 	Programs func() (own controlplane.Facts, master string, theirs controlplane.Facts)
+	// Prepare reads what a takeover needs into memory.
+	Prepare func(ctx context.Context, why string)
 }
 
 // NewTarget makes a Target.
@@ -51,6 +55,7 @@ func NewTarget(c TargetConfig) *Target {
 		host:     c.Host,
 		monitor:  c.Monitor,
 		programs: c.Programs,
+		prepare:  c.Prepare,
 	}
 }
 
@@ -58,6 +63,7 @@ func NewTarget(c TargetConfig) *Target {
 func (t *Target) Register(mux *calls.Mux) {
 	calls.Handle(mux, PathProve, t.handleProve)
 	calls.Handle(mux, PathTarget, t.handleChecks)
+	calls.Handle(mux, PathPrepare, t.handlePrepare)
 }
 
 // proveRequest asks a standby to compare the revisions of its copy with those of the master that asks.
@@ -97,6 +103,31 @@ func (t *Target) stateOf(ctx context.Context, term uint64) quorum.State {
 	}
 }
 
+// mayFollow returns an error unless this host is a candidate and master holds term.
+func (t *Target) mayFollow(ctx context.Context, master string, term uint64) error {
+	if t.host == nil {
+		return fmt.Errorf("%s is no candidate", t.node)
+	}
+	if s := t.stateOf(ctx, term); s.Holder != master || s.Term != term {
+		return fmt.Errorf("%s does not hold term %d", master, term)
+	}
+	return nil
+}
+
+// prepareRequest announces that the master of a term is about to stop.
+type prepareRequest struct {
+	Term uint64 `json:"term"`
+}
+
+// handlePrepare reads ahead while the master, which asks, still serves.
+func (t *Target) handlePrepare(ctx context.Context, from string, in prepareRequest) (cluster.Empty, error) {
+	err := t.mayFollow(ctx, from, in.Term)
+	if err == nil {
+		t.prepare(ctx, "switchover from "+from)
+	}
+	return cluster.Empty{}, err
+}
+
 // targetRequest tells the standby what it has to match.
 type targetRequest struct {
 	Term     uint64 `json:"term"`
@@ -109,11 +140,8 @@ type targetRequest struct {
 
 // handleChecks checks for the master, which asks, whether a promotion would work here.
 func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest) ([]api.Finding, error) {
-	if t.host == nil {
-		return nil, fmt.Errorf("%s is no candidate", t.node)
-	}
-	if s := t.stateOf(ctx, in.Term); s.Holder != from || s.Term != in.Term {
-		return nil, fmt.Errorf("%s does not hold term %d", from, in.Term)
+	if err := t.mayFollow(ctx, from, in.Term); err != nil {
+		return nil, err
 	}
 	var out []api.Finding
 	add := func(c api.Finding) { out = append(out, c) }
