@@ -9,6 +9,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -21,6 +22,7 @@ const (
 	raceRounds  = 3
 	raceWriters = 8
 	raceIdle    = 45 * time.Second
+	racePace    = 100 * time.Millisecond
 	raceCard    = 1500 // MB
 	cutOffFor   = 20 * time.Second
 	giveUp      = 2 * time.Minute
@@ -52,6 +54,7 @@ func (b *bench) race(p func(string, ...any)) {
 	writeRace(p, b.eachRival(func(r *race) {
 		r.measureIdle()
 		r.measureLoad()
+		r.measureSwitchover(false)
 		r.measureFailures(false)
 		r.measureCutOff()
 	}))
@@ -63,7 +66,7 @@ func (b *bench) raceOnCards(p func(string, ...any)) {
 		ok(r.c.t, r.c.lab.LimitCards(within(r.c.t, time.Minute), hosts.ClassA1))
 		r.measureBytes()
 		r.measureLoad()
-		r.measureSwitchover()
+		r.measureSwitchover(true)
 		r.measureFailures(true)
 	}))
 }
@@ -183,7 +186,7 @@ func (r *race) measureBytes() {
 }
 
 // measureSwitchover hands the mastership to n2 and back, under writes.
-func (r *race) measureSwitchover() {
+func (r *race) measureSwitchover(cold bool) {
 	if r.standby == nil {
 		return
 	}
@@ -191,6 +194,9 @@ func (r *race) measureSwitchover() {
 	for _, to := range []*node{c.nodes[1], c.nodes[0]} {
 		c.waitSteady(2 * time.Minute)
 		r.standby(c, to)
+		if cold {
+			r.dropCaches()
+		}
 		w := c.startWriter(r.client, "to-"+to.Name)
 		w.waitFor(t, 50, time.Minute)
 		_, err := to.Run(within(t, 2*time.Minute), "relevo", "switchover", to.Name)
@@ -201,6 +207,8 @@ func (r *race) measureSwitchover() {
 	}
 	t.Logf("switchover: %v s without a write", r.switchover)
 }
+
+func (r *race) dropCaches() { ok(r.c.t, os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0)) }
 
 // measureIdle measures what the rival costs while nobody uses it.
 func (r *race) measureIdle() {
@@ -236,26 +244,19 @@ func (r *race) measureFailures(cold bool) {
 			informer.waitHas(t, w.newest().name, time.Minute)
 		}
 		if cold {
-			ok(t, os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0))
+			r.dropCaches()
 			w.waitFor(t, 20, time.Minute) // with what the running programs need
 		}
 		cut := c.powerOff(n1)
 		if r.byHand != nil {
 			r.byHand(r)
 		}
-		name := fmt.Sprintf("first%d", i)
-		// A client with a new connection, like kubectl.
-		ok(t, hosts.Until(within(t, giveUp), "a write through the virtual IP", func(ctx context.Context) error {
-			ctx, cancel := context.WithTimeout(ctx, time.Second)
-			defer cancel()
-			_, err := c.client(r.client, time.Second).Create(ctx, configMap(name), metav1.CreateOptions{})
-			return err
-		}))
-		r.write = append(r.write, time.Since(cut).Seconds())
+		written := r.firstWrite(fmt.Sprintf("first%d", i))
+		r.write = append(r.write, written.at.Sub(cut).Seconds())
 		w.end()
 		if informer != nil {
 			hosts.Until(within(t, giveUp), "the informer to see it", func(context.Context) error {
-				if _, there, _ := informer.store.GetByKey("default/" + name); !there {
+				if _, there, _ := informer.store.GetByKey("default/" + written.name); !there {
 					return errors.New("not there")
 				}
 				return nil
@@ -266,6 +267,36 @@ func (r *race) measureFailures(cold bool) {
 		r.lost, r.acked, r.wentBack = r.lost+lost, r.acked+w.count(), r.wentBack || wentBack
 		t.Logf("power cut: first write after %.2f s, first event of an open watch after %.2f s, %d of %d lost", r.write[i], r.watch, lost, w.count())
 		ok(t, n1.Boot(within(t, time.Minute)))
+	}
+}
+
+// firstWrite starts a client with a new connection, like kubectl, at each racePace until one has written. A single
+// client would round the result up to a second: so long TCP waits before it repeats a lost SYN.
+func (r *race) firstWrite(prefix string) write {
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	ctx, cancel := context.WithTimeout(r.c.t.Context(), giveUp)
+	defer cancel()
+	written := make(chan write)
+	for i, tick := 0, time.Tick(racePace); ; i++ {
+		name, client := fmt.Sprintf("%s-%d", prefix, i), r.c.client(r.client, time.Second)
+		clients.Go(func() {
+			limited, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			if _, err := client.Create(limited, configMap(name), metav1.CreateOptions{}); err == nil {
+				select {
+				case written <- write{name: name, at: time.Now()}:
+				case <-ctx.Done():
+				}
+			}
+		})
+		select {
+		case w := <-written:
+			return w
+		case <-ctx.Done():
+			r.c.t.Fatalf("no write through the virtual IP within %v", giveUp)
+		case <-tick:
+		}
 	}
 }
 

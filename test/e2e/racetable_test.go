@@ -34,6 +34,12 @@ func (t raceTable) begin() {
 		}
 		return fmt.Sprintf("%.1f", r.watch)
 	})
+	t.row("no write during a switchover, s: there, back", func(r *race) string {
+		if len(r.switchover) == 0 {
+			return "–"
+		}
+		return fmt.Sprintf("%.1f, %.1f", r.switchover[0], r.switchover[1])
+	})
 	t.row("acknowledged writes lost", func(r *race) string { return fmt.Sprintf("%d of %d", r.lost, r.acked) })
 	t.row("writes/s before", func(r *race) string { return fmt.Sprintf("%.0f", r.speed) })
 }
@@ -68,25 +74,19 @@ func writeRaceOnCards(p func(string, ...any), of []*race) {
 	t.begin()
 	t.row("written an idle hour, all cards, MB", func(r *race) string { return fmt.Sprintf("%.0f", r.idleBytes/1e6) })
 	t.row("written a write, all cards, kB", func(r *race) string { return fmt.Sprintf("%.0f", r.writeBytes/1e3) })
-	t.row("no write during a switchover, s: there, back", func(r *race) string {
-		if len(r.switchover) == 0 {
-			return "–"
-		}
-		return fmt.Sprintf("%.1f, %.1f", r.switchover[0], r.switchover[1])
-	})
 }
 
 const raceMethod = `The same four hosts, API server, clients and faults for each, one after the other; n4 has the clients. relevo has two
-candidates and a voter, with its defaults, or with a hot standby. etcd has three members with an API server each, and keepalived as kubeadm's guide sets it
+candidates and a voter, with its defaults, with a hot standby, or with that and the shortest lease. etcd has three members with an API server each, and keepalived as kubeadm's guide sets it
 up. kine on S3 has two servers, its ` + "`t4`" + ` store, and the S3 server on n3. The last one is started on n2 on a backup made just before the
 writes; the time in which a person notices and types is not in it. n1 leads and has the virtual IP; its power is cut %d times while a client
-writes. The first write is that of a new client; the watch was open before, with client-go's defaults. %d clients write for writes/s; one
+writes. The first write is that of a new client, of which one starts every 0.1 s; the watch was open before, with client-go's defaults. %d clients write for writes/s; one
 client with 10 writes/s for what a write costs: what has reached the cards after 10 s, since kine and the standbys write the rest later,
 all at once. A flush is the command that a card gets for an fsync.
 `
 
 const raceOnCardsMethod = `The same with cards that do what the class A1 asks for (500 writes and 1500 reads a second, 10 MB/s written) on the bus of a Raspberry Pi 3
-(25 MB/s), and at the power cut nothing in the page cache but what the running programs use. Bytes are counted for 30 s without a
+(25 MB/s), and at a power cut or switchover nothing in the page cache but what the running programs use. Bytes are counted for 30 s without a
 client and 30 s with 10 writes/s, each up to a sync; they include the journals of ext4 and systemd.`
 
 // flushes adds up those of all cards.

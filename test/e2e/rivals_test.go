@@ -28,19 +28,17 @@ type rival struct {
 }
 
 var rivals = []rival{
-	{name: "relevo", setUp: raceRelevo, steady: steadyRelevo, standby: func(c *cluster, _ *node) { c.waitReady(2*time.Minute, "", 0) }},
-	{name: "relevo, hot standby", setUp: raceHot, steady: steadyHot, standby: (*cluster).waitHot},
+	{name: "relevo", setUp: raceRelevo(options{}), steady: steadyRelevo, standby: func(c *cluster, _ *node) { c.waitReady(2*time.Minute, "", 0) }},
+	{name: "relevo, hot standby", setUp: raceRelevo(options{hot: true}), steady: steadyHot, standby: (*cluster).waitHot},
+	{name: "relevo, hot standby, lease of 3 s", setUp: raceRelevo(options{hot: true, ttl: 3 * time.Second}), steady: steadyHot, standby: (*cluster).waitHot},
 	{name: "3 × etcd, keepalived", setUp: raceEtcd, steady: steadyEtcd},
 	{name: "2 × kine on S3, keepalived", setUp: raceS3, steady: steadyS3},
 	{name: "1 server, backup put back by hand", setUp: raceBackup, steady: steadyBackup, byHand: restoreBackup},
 }
 
-func raceRelevo(r *race) {
-	r.c.setUp(options{small: true, extra: "max_failovers: 100\n"}, debFile(r.c.t, version))
-}
-
-func raceHot(r *race) {
-	r.c.setUp(options{small: true, hot: true, extra: "max_failovers: 100\n"}, debFile(r.c.t, version))
+func raceRelevo(o options) func(*race) {
+	o.small, o.extra = true, "max_failovers: 100\n"
+	return func(r *race) { r.c.setUp(o, debFile(r.c.t, version)) }
 }
 
 func steadyHot(r *race) {
