@@ -15,6 +15,12 @@ import (
 	"modernc.org/sqlite" // registers the driver "sqlite"; pure Go, so that CGO stays off
 )
 
+// POSIX locks end when the process closes any descriptor of the file, as reading ahead does. Another program
+// that opened the copy would then take itself for the only one, and delete the WAL under the follower.
+func init() {
+	_, _ = sqlite.OFDLocking(true) // it fails only on other systems than Linux
+}
+
 // dsn returns the file: URI of a database. Pragmas have the form "name(value)".
 func dsn(path, mode string, pragmas ...string) (string, error) {
 	abs, err := filepath.Abs(path)
