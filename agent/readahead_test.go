@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
@@ -15,6 +16,8 @@ func (d *testData) TakeoverFiles() []string {
 	d.readAhead = append(d.readAhead, d.copy.Term)
 	return nil
 }
+
+func (d *testData) Precheck(context.Context) error { return nil }
 
 // TestWholeReadAhead: a standby reads ahead before a failover and before a switchover, and at no other time.
 func TestWholeReadAhead(t *testing.T) {

@@ -33,6 +33,7 @@ type Dataset struct {
 	ca       string       // file with the API's CA; "" = the API has no TLS
 	localize func() error // turns the identity of another master into this host's; nil = they are alike
 	written  bootNote     // of the control plane that writes to Path
+	checked  lastCheck
 	log      *slog.Logger
 	// source has Path open to serve it to standbys, and closes it while the file is moved.
 	source interface {
@@ -43,7 +44,7 @@ type Dataset struct {
 
 // Verify checks whether a takeover could use the copy, before it touches anything.
 func (d *Dataset) Verify(ctx context.Context) error {
-	notes, err := d.store().verify(ctx)
+	notes, err := d.verifyCopy(ctx)
 	if err != nil {
 		return err
 	}

@@ -114,9 +114,10 @@ type CertChecker interface {
 	Certificates(now time.Time) error
 }
 
-// FileLister is a Data that can tell which files a takeover reads.
-type FileLister interface {
-	TakeoverFiles() []string
+// Preparer is a Data that can get ready for a takeover without a right to act.
+type Preparer interface {
+	TakeoverFiles() []string // that it reads
+	Precheck(ctx context.Context) error
 }
 
 // Digester is a Source that can tell the digest of the identity that it serves.
@@ -147,7 +148,7 @@ var (
 	_ UnitChecker  = (*controlplane.Units)(nil)
 	_ SpaceChecker = (*Dataset)(nil)
 	_ CertChecker  = (*Dataset)(nil)
-	_ FileLister   = (*Dataset)(nil)
+	_ Preparer     = (*Dataset)(nil)
 	_ Digester     = (*replica.Source)(nil)
 	_ AddressOwner = (*vip.Address)(nil)
 	_ Announcer    = (*vip.Address)(nil)

@@ -2,6 +2,7 @@ package readiness
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"relevo.dev/relevo/agent/host"
@@ -12,12 +13,8 @@ import (
 // time to read what a takeover needs from the disk: on an SD card that takes as long as the lease. It needs no
 // right to act, and harms nobody if the master comes back.
 
-const (
-	// readAheadPause is the least time between two reads, on a network that comes and goes.
-	readAheadPause = time.Minute
-	// silentAfter is one and a half heartbeats of an idle master.
-	silentAfter = 1500 * time.Millisecond
-)
+// silentAfter is one and a half heartbeats of an idle master.
+const silentAfter = 1500 * time.Millisecond
 
 // silentIn returns in what time the master counts as silent if nothing more is heard of it. False: its silence
 // would not make this host take over.
@@ -37,38 +34,47 @@ func (c *Checker) expectTakeover(r lease.CandidateReport) {
 
 // readAhead calls Prepare each time the master becomes silent, until ctx ends.
 func (c *Checker) readAhead(ctx context.Context) error {
-	var last time.Time
+	var readFor lease.Time // when the silence began for which this host has read
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-c.silence.C:
 		}
-		if age := c.cluster.Clock() - c.host.Follower.Position().FreshAt; age < silentAfter {
+		heard := c.host.Follower.Position().FreshAt
+		if age := c.cluster.Clock() - heard; age < silentAfter {
 			c.silence.Reset(silentAfter - age)
-		} else if time.Since(last) >= readAheadPause {
-			last = time.Now()
+		} else if heard != readFor {
+			readFor = heard
 			c.Prepare(ctx, "the master is silent")
 		}
 	}
 }
 
-// Prepare reads what a takeover needs from the disk into memory, or as much as it can before ctx ends.
+// Prepare reads what a takeover needs from the disk into memory and checks it, or as much as it can before ctx
+// ends. The checks use the processor while the disk reads the programs.
 func (c *Checker) Prepare(ctx context.Context, why string) {
-	begin := time.Now()
-	if n := host.ReadAhead(ctx, c.takeoverFiles(), c.spareMemory()); n > 0 {
-		c.log.Info("read ahead for a takeover", "why", why, "bytes", n, "took", time.Since(begin).Round(time.Millisecond))
+	begin, budget := time.Now(), c.spareMemory()
+	var read int64
+	var checks sync.WaitGroup
+	if d, ok := c.host.Data.(host.Preparer); ok {
+		read = host.ReadAhead(ctx, d.TakeoverFiles(), budget)
+		checks.Go(func() {
+			if err := d.Precheck(ctx); err != nil && ctx.Err() == nil && c.phase() == lease.Standby {
+				c.log.Warn("a takeover on this host may fail", "err", err)
+			}
+		})
 	}
+	read += host.ReadAhead(ctx, c.coldPrograms(), budget-read)
+	checks.Wait()
+	c.log.Info("read ahead for a takeover", "why", why, "bytes", read, "took", time.Since(begin).Round(time.Millisecond))
 }
 
-// takeoverFiles lists what a takeover reads: the datastore, and the programs in the order of their start.
-func (c *Checker) takeoverFiles() (paths []string) {
-	if d, ok := c.host.Data.(host.FileLister); ok {
-		paths = d.TakeoverFiles()
-	}
+// coldPrograms lists the programs that a takeover has to start, in that order.
+func (c *Checker) coldPrograms() (paths []string) {
 	if c.host.Hot != nil {
 		if hot, _, _ := c.host.Hot.Hot(); hot {
-			return paths // the programs run, and reading the rest of them would only keep the card busy
+			return nil // reading the rest of them would only keep the card busy
 		}
 	}
 	c.inspected.mu.Lock()

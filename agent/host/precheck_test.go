@@ -1,0 +1,57 @@
+package host
+
+import (
+	"bytes"
+	"os"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/replica/kine"
+)
+
+// TestPrecheck: the copy is checked while the follower has it open. A takeover relies on that for a short time,
+// and only for the same file.
+func TestPrecheck(t *testing.T) {
+	ctx := t.Context()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, tt := range map[string]struct {
+		between func(d *Dataset)
+		relies  bool
+	}{
+		"at once": {func(*Dataset) {}, true},
+		"later":   {func(d *Dataset) { d.checked.at = time.Now().Add(-precheckLasts) }, false},
+		"another file": {func(d *Dataset) {
+			b, err := os.ReadFile(d.Copy)
+			must(err)
+			must(os.WriteFile(d.Copy+".new", b, 0o600))
+			must(os.Rename(d.Copy+".new", d.Copy))
+		}, false},
+	} {
+		d := newDataset(t)
+		follower, err := kine.OpenCopy(ctx, d.Copy)
+		must(err)
+		must(d.Precheck(ctx))
+		must(follower.Close(ctx))
+		if _, err := os.Stat(d.DataDir); err == nil {
+			t.Error("the check has made a folder")
+		}
+		must(os.Mkdir(d.DataDir, 0o755))
+		// Only a check of all pages notices a wrong count of the free ones.
+		b, err := os.ReadFile(d.Copy)
+		must(err)
+		copy(b[36:40], bytes.Repeat([]byte{1}, 4))
+		must(os.WriteFile(d.Copy, b, 0o600))
+		tt.between(d)
+		if err := d.Verify(ctx); (err == nil) != tt.relies {
+			t.Errorf("%s: %v", name, err)
+		}
+		if err := d.Precheck(ctx); (err == nil) != tt.relies {
+			t.Errorf("%s, the next check: %v", name, err)
+		}
+	}
+}
