@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -26,6 +27,7 @@ const (
 	raceCard    = 1500 // MB
 	cutOffFor   = 20 * time.Second
 	giveUp      = 2 * time.Minute
+	watchLimit  = time.Minute // from the power cut
 )
 
 // race measures one rival.
@@ -63,6 +65,7 @@ func (b *bench) race(p func(string, ...any)) {
 // raceOnCards is race with disks as slow as SD cards.
 func (b *bench) raceOnCards(p func(string, ...any)) {
 	writeRaceOnCards(p, b.eachRival(func(r *race) {
+		syscall.Sync() // the programs were just installed, and what is not written yet cannot be dropped from the cache
 		ok(r.c.t, r.c.lab.LimitCards(within(r.c.t, time.Minute), hosts.ClassA1))
 		r.measureBytes()
 		r.measureLoad()
@@ -255,7 +258,7 @@ func (r *race) measureFailures(cold bool) {
 		r.write = append(r.write, written.at.Sub(cut).Seconds())
 		w.end()
 		if informer != nil {
-			hosts.Until(within(t, giveUp), "the informer to see it", func(context.Context) error {
+			hosts.Until(within(t, watchLimit-time.Since(cut)), "the informer to see it", func(context.Context) error {
 				if _, there, _ := informer.store.GetByKey("default/" + written.name); !there {
 					return errors.New("not there")
 				}

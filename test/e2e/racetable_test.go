@@ -29,8 +29,8 @@ func (t raceTable) begin() {
 	t.p("|%s", strings.Repeat("---|", len(t.of)+1))
 	t.row("power cut to the first write, s: median (most)", func(r *race) string { return fmt.Sprintf("%.1f (%.1f)", r.write.at(0.5), r.write.at(1)) })
 	t.row("power cut to the first event of an open watch, s", func(r *race) string {
-		if r.watch >= giveUp.Seconds() {
-			return fmt.Sprintf("over %.0f", giveUp.Seconds())
+		if r.watch >= watchLimit.Seconds() {
+			return fmt.Sprintf("over %.0f", watchLimit.Seconds())
 		}
 		return fmt.Sprintf("%.1f", r.watch)
 	})
