@@ -57,6 +57,9 @@ contents:
   - src: docs/*.md
     dst: /usr/share/doc/relevo/docs
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: docs/dev/benchmarks.md
+    dst: /usr/share/doc/relevo/docs/dev/benchmarks.md
+    file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: docs/{alerts,grafana,kubernetes}/*
     dst: /usr/share/doc/relevo/docs
     file_info: {mode: 0644, mtime: "${MTIME}"}

@@ -32,6 +32,7 @@ type State struct {
 	Requires []string // the units without which it cannot start
 	// Delegate tells that the service manages processes of others, as k3s does for containers.
 	Delegate bool
+	PID      int // of the main process of a service; 0 = none
 }
 
 // Outlived reports whether processes of the unit may continue after it is stopped.
@@ -304,6 +305,8 @@ func (m *Manager) State(ctx context.Context, unit string) (State, error) {
 		s.KillMode, _ = q["KillMode"].(string)
 		s.Text, _ = q["StatusText"].(string)
 		s.Delegate, _ = q["Delegate"].(bool)
+		pid, _ := q["MainPID"].(uint32)
+		s.PID = int(pid)
 	}
 	return s, nil
 }

@@ -70,6 +70,7 @@ type Host struct {
 	LeaseNote    leaseNote
 	KillTimer    KillTimer // nil: only the agent itself stops the control plane
 	Hot          Hot       // nil: the control plane does not run on a standby
+	NotHot       string    // why, if the board is too small for it
 
 	// Restarting reports whether the agent that is being stopped starts again at once, as in an
 	// upgrade. The control plane is left alone then. nil: it never does.
@@ -100,7 +101,7 @@ func New(h Config) (*Host, error) {
 		Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, StandbyIfThere: k3s, Manager: m, Exec: m.Exec,
 		LeaseCommand: "/usr/bin/relevo lease held", DropInDir: "/etc/systemd/system", Log: h.Log,
 	}
-	standby := newHotStandby(h, m, follower)
+	standby, notHot := newHotStandby(h, m, follower)
 	if standby != nil {
 		unitConfig.Hot = standby
 	}
@@ -137,7 +138,7 @@ func New(h Config) (*Host, error) {
 			return prepare(ctx, units, m, c.ControlPlane.Units, note.vip, h.Log)
 		},
 	}
-	if standby != nil {
+	if host.NotHot = notHot; standby != nil {
 		host.Hot = standby
 	}
 	if c.VIP != nil {

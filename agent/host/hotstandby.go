@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"fmt"
 	"runtime"
 
 	"relevo.dev/relevo/agent/config"
@@ -18,12 +19,15 @@ const (
 )
 
 // newHotStandby returns nil on a host whose control plane cannot run on a standby: k3s is one program
-// with its datastore, and an etcd accepts writes.
-func newHotStandby(h Config, m *systemd.Manager, f *replica.Follower) *hot.Standby {
+// with its datastore, and an etcd accepts writes. why is set if only the size of the board is against it.
+func newHotStandby(h Config, m *systemd.Manager, f *replica.Follower) (s *hot.Standby, why string) {
 	c := h.Config.Candidate
 	cp := c.ControlPlane
-	if cp.Kind != config.KindUnits || cp.Datastore.Kind != config.DatastoreKine || c.HotStandby == config.HotOff || c.HotStandby == config.HotAuto && !hasRoom() {
-		return nil
+	if cp.Kind != config.KindUnits || cp.Datastore.Kind != config.DatastoreKine || c.HotStandby == config.HotOff {
+		return nil, ""
+	}
+	if c.HotStandby == config.HotAuto && !hasRoom() {
+		return nil, fmt.Sprintf("this board has fewer than %d processors or %d MiB of memory to spare; `hot_standby: on` under candidate runs it all the same", hotProcessors, hotMemory>>20)
 	}
 	return hot.New(hot.Config{
 		Units: cp.Units, Datastore: cp.Datastore.Path, Copy: f.CopyPath(), Port: config.PortOf(cp.API.URL), BindsTo: Unit, Systemd: m, Clock: h.Clock,
@@ -32,7 +36,7 @@ func newHotStandby(h Config, m *systemd.Manager, f *replica.Follower) *hot.Stand
 			return err
 		},
 		Digest: f.Identity().Digest, Memory: MemoryAvailable, StartTimeout: cp.API.StartTimeout, Log: h.Log,
-	})
+	}), ""
 }
 
 func hasRoom() bool {

@@ -164,10 +164,6 @@ func (s *Standby) start(ctx context.Context) error {
 	if st, err := s.cfg.Systemd.State(ctx, p.unit); err != nil || !st.Down() {
 		return errors.Join(fmt.Errorf("%s is %s already", p.unit, st.Active), err)
 	}
-	before, err := s.cfg.Memory()
-	if err != nil {
-		return err
-	}
 	s.mu.Lock()
 	s.state, s.plan = warming, p
 	s.mu.Unlock()
@@ -207,13 +203,12 @@ func (s *Standby) start(ctx context.Context) error {
 	if err := m.write(s.cfg.markPath); err != nil {
 		return err
 	}
-	after, err := s.cfg.Memory()
-	if err != nil {
+	if err := s.checkUnits(ctx, p); err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.state, s.of, s.memory = warm, in, max(0, before-after)
+	s.state, s.of = warm, in
 	return nil
 }
 
@@ -270,15 +265,38 @@ func (s *Standby) check(ctx context.Context) error {
 	case now.identity != was.identity:
 		return errors.New("the master's identity has changed")
 	}
-	for _, u := range []string{p.unit, service + ".service"} {
-		if st, err := s.cfg.Systemd.State(ctx, u); err != nil || st.Active != "active" {
-			return errors.Join(fmt.Errorf("%s is %s", u, st.Active), err)
-		}
+	if err := s.checkUnits(ctx, p); err != nil {
+		return err
 	}
 	if !s.cfg.closed(ctx) {
 		return s.cfg.closePorts(ctx, p.ports)
 	}
 	return nil
+}
+
+// checkUnits returns an error unless the API server and its kine run. It notes how much memory they have now.
+func (s *Standby) checkUnits(ctx context.Context, p plan) error {
+	var memory int64
+	for _, u := range []string{p.unit, service + ".service"} {
+		st, err := s.cfg.Systemd.State(ctx, u)
+		if err != nil || st.Active != "active" {
+			return errors.Join(fmt.Errorf("%s is %s", u, st.Active), err)
+		}
+		memory += resident(st.PID)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.memory = memory
+	return nil
+}
+
+// resident returns the bytes of memory that a process has; 0 = not known. systemd cannot tell: Raspberry Pi OS
+// has no memory cgroup by default.
+func resident(pid int) int64 {
+	var size, pages int64
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
+	_, _ = fmt.Sscan(string(text), &size, &pages)
+	return pages * int64(os.Getpagesize())
 }
 
 // Hold stops the API server where it is, so that the datastore can be put in place. From here on Warm does

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -55,11 +56,15 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 	if err := r.cluster.Pool.Err(); err != nil {
 		add(api.Finding{Check: "names", Result: api.FindingWrong, What: err.Error(), Do: renameAdvice})
 	}
-	if worst, over := r.lateness(); over >= leaseWatched {
+	if worst, over := r.lateness(); over > 0 {
 		add(judgeLease(r.cluster.Config.LeaseTTL, worst, over))
 	}
-	if r.host != nil && r.host.Hot != nil && r.phase() == lease.Standby {
+	switch {
+	case r.host == nil || r.phase() != lease.Standby:
+	case r.host.Hot != nil:
 		add(describeHot(r.host.Hot.Hot()))
+	case r.host.NotHot != "":
+		add(describeHot(false, 0, r.host.NotHot))
 	}
 	mdns := r.cluster.Config.MDNS.Backend != "off"
 	if mdns {
@@ -92,7 +97,7 @@ func describeHot(hot bool, memory int64, why string) api.Finding {
 	case hot:
 		f.What = fmt.Sprintf("the API server runs already, on the copy; it takes %d MB of memory", memory>>20)
 	case why == "":
-		f.What = "the API server starts on the copy soon"
+		f.What = "the API server starts on the copy when that has been complete for half a minute"
 	default:
 		f.What = "a takeover has to start the API server first: " + why
 	}
@@ -106,6 +111,10 @@ const leaseWatched = time.Hour
 // at worst.
 func judgeLease(ttl, worst, over time.Duration) api.Finding {
 	f := api.Finding{Check: "lease", Result: api.FindingOK}
+	if over < leaseWatched {
+		f.What = fmt.Sprintf("lease_ttl is %s; which one this network carries is known in %.0f min, after an hour as the master", config.Short(ttl), math.Ceil((leaseWatched - over).Minutes()))
+		return f
+	}
 	f.What = fmt.Sprintf("lease_ttl is %s; renewals were at most %v late in the last %s", config.Short(ttl), worst.Round(time.Millisecond), config.Short(over.Truncate(time.Hour)))
 	switch least := min(lease.ShortestFor(worst), lease.MaxTTL); {
 	case least > ttl:

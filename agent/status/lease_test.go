@@ -27,4 +27,7 @@ func TestJudgeLease(t *testing.T) {
 			t.Errorf("lease_ttl %v, renewals %v late: %+v, want %s with %q", c.ttl, c.worst, f, c.result, c.says)
 		}
 	}
+	if f := judgeLease(6*s, 5*s, 90*s); f.Result != api.FindingOK || !strings.Contains(f.What, "is known in 59 min") {
+		t.Errorf("a new master: %+v", f)
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -65,6 +66,13 @@ func TestHotStandby(t *testing.T) {
 			}
 			return nil
 		}))
+	})
+
+	c.run("doctor tells what it costs", func(t *testing.T) {
+		out, _ := n2.Run(within(t, time.Minute), "relevo", "doctor", "-o", "json")
+		if !regexp.MustCompile(`it takes [1-9]\d\d MB`).MatchString(out) {
+			t.Errorf("an API server has some hundred MB: %s", out)
+		}
 	})
 
 	c.run("the agent of a standby is killed", func(t *testing.T) {
