@@ -63,6 +63,9 @@ func (o options) candidates() int {
 	return 3
 }
 
+// allHot reports whether the standbys of all clusters are to be hot.
+func allHot() bool { return os.Getenv("HOT") != "" }
+
 // within returns a context that limits one step. No test asserts how long a step takes.
 func within(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
@@ -265,7 +268,7 @@ func config(name string, candidate bool, o options) string {
 %[7]s  vip: {address: %[5]s/%[6]d, port: %[4]d}
 `, strings.Join(hosts.Units, ", "), datastore, strings.Join(hosts.Identity, ", "), hosts.APIPort, hosts.VIP, hosts.Prefix, grace)
 	}
-	if candidate && (o.hot || os.Getenv("HOT") != "") {
+	if candidate && (o.hot || allHot()) {
 		b.WriteString("  hot_standby: on\n")
 	}
 	if candidate && o.sync != "" {

@@ -232,6 +232,11 @@ func runFaults(t *testing.T) {
 		good := true
 		c.run(fmt.Sprintf("%03d %s", i+1, f.name), func(t *testing.T) {
 			good = false
+			if allHot() {
+				for _, s := range c.waitMaster(time.Minute, "", 0).Standbys {
+					c.waitHot(c.node(s.Node))
+				}
+			}
 			w := c.startWriter(c.nodes[3], fmt.Sprintf("nemesis%d", i))
 			w.waitFor(t, 30, time.Minute)
 			before, err := c.nodes[3].status(within(t, 10*time.Second))
@@ -289,7 +294,12 @@ func (c *cluster) checkInvariants(t *testing.T, w *writer, lastTerm uint64, befo
 		is := n.Name == s.Master.Node
 		for _, u := range hosts.Units {
 			state, err := n.UnitState(within(t, 10*time.Second), u)
-			if err != nil || (state == "active") != is {
+			if allHot() && !is && u == hosts.Units[1] {
+				if conn, err := n4.DialContext(within(t, 5*time.Second), "tcp", fmt.Sprintf("%s:%d", n.IP, hosts.APIPort)); err == nil {
+					conn.Close()
+					t.Errorf("the API server of %s takes connections, but the master is %s", n.Name, s.Master.Node)
+				}
+			} else if err != nil || (state == "active") != is {
 				t.Errorf("%s on %s is %s (%v), but the master is %s", u, n.Name, state, err, s.Master.Node)
 			}
 		}
