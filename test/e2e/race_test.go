@@ -329,6 +329,7 @@ func (r *race) measureCutOff() {
 	r.cutOff = max(0, w.newest().at.Sub(cut))
 	ok(t, c.lab.Heal(within(t, 10*time.Second)))
 	r.steady(r)
+	r.firstWrite("healed") // keepalived had the address on both sides, and the client may still send to the wrong one
 	r.cutOffLost, _ = r.missing(w)
 	t.Logf("cut off: the last write was acknowledged after %.1f s; %d are lost", r.cutOff.Seconds(), r.cutOffLost)
 }
