@@ -107,6 +107,7 @@ type Standby struct {
 	FreshAt    time.Time `json:"fresh_at,omitzero"`
 	Priority   int       `json:"priority,omitempty"`
 	Never      bool      `json:"never,omitempty"` // only a person promotes it
+	Hot        bool      `json:"hot,omitempty"`   // its API server runs already, on the copy
 	// Version of its control plane, such as v1.34.1+k3s1.
 	Version string `json:"version,omitempty"`
 	// Verified is the last comparison of its copy with the master's datastore; null = none yet.

@@ -98,6 +98,9 @@ func (r *Reporter) standby(c lease.CandidateReport) *api.Standby {
 	out.Version, _ = r.found()
 	measure(out, c, pos.HeadRevision)
 	r.addChecks(out)
+	if r.host.Hot != nil {
+		out.Hot, _, _ = r.host.Hot.Hot()
+	}
 	if out.Ready && pos.Err != "" {
 		out.Why = pos.Err
 	}

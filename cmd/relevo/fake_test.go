@@ -148,7 +148,7 @@ func okStatus() api.Status {
 		Quorum:   api.Quorum{Voters: 3, Online: 3, Leader: "n4", HaveQuorum: true},
 		Failover: api.Failover{Possible: true, To: "n2"},
 		Standbys: []api.Standby{
-			{Node: "n2", Ready: true, Revision: ptr(uint64(12345)), LagRevisions: ptr(uint64(0)), LagSeconds: ptr(0.12),
+			{Node: "n2", Ready: true, Revision: ptr(uint64(12345)), LagRevisions: ptr(uint64(0)), LagSeconds: ptr(0.12), Hot: true,
 				Verified:  &api.Verification{Node: "n2", At: now.Add(-3 * time.Hour), Equal: true, Rows: 800, Revision: 12000},
 				Rehearsed: &api.Rehearsal{Node: "n2", At: now.Add(-73 * time.Hour), OK: true, Depth: "control plane", ReadySeconds: 14.2}},
 			{Node: "n3", Ready: true, Revision: ptr(uint64(12300)), LagRevisions: ptr(uint64(45)), LagSeconds: ptr(1.0), Never: true,

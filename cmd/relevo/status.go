@@ -240,6 +240,9 @@ func standbys(p *page, s api.Status) [][]span {
 			lag = revisions(*st.LagRevisions)
 		}
 		why := st.Why
+		if st.Hot {
+			why = strings.TrimPrefix(why+"; hot", "; ")
+		}
 		if st.Never {
 			why = strings.TrimPrefix(why+"; promoted by hand only", "; ")
 		}

@@ -75,6 +75,13 @@ func TestHotStandby(t *testing.T) {
 		}
 	})
 
+	c.run("status tells who is hot", func(t *testing.T) {
+		out, _ := n4.Run(within(t, time.Minute), "relevo", "status")
+		if !regexp.MustCompile(`(?m)^n2 .* hot$`).MatchString(out) {
+			t.Errorf("n2 is not: %s", out)
+		}
+	})
+
 	c.run("the agent of a standby is killed", func(t *testing.T) {
 		c.signal(t, n2, "relevo.service", "KILL")
 		ok(t, hosts.Until(within(t, 30*time.Second), "the API server to end", func(ctx context.Context) error {

@@ -40,6 +40,7 @@ function standbysCard({standbys}) {
   const freshness = s => s.lag_seconds != null && t(s.lag_seconds < 3 ? 'copy.fresh' : 'copy.old', {seconds: number(Math.round(s.lag_seconds))});
   return h('section.card', h('h2', t('standbys')), !standbys.length && h('p.quiet', t('standbys.none')),
     h('ul.lines', standbys.map(s => h('li', h('strong', s.node), ' ', badge(s.ready ? 'ok' : 'warning', t(s.ready ? 'ready' : 'unready')),
+      s.hot && [' ', badge('ok', t('hot'))],
       h('p.quiet', s.ready ? freshness(s) : said(s.why))))));
 }
 
