@@ -76,7 +76,11 @@ func (in observations) fewVoters(q api.Quorum) api.Problem {
 	if q.Voters == 1 && len(in.view.Servers) == 2 {
 		why += ": of two boards only one can vote"
 	}
-	return api.Problem{Severity: api.Critical, What: "no automatic failover: fewer than 3 voters", Why: why, Do: moreVoters}
+	do := moreVoters
+	if in.willing() >= 3 {
+		do = "wait some seconds: enough hosts have joined, and get their votes now; if this stays, `sudo relevo doctor` on each shows which port is closed"
+	}
+	return api.Problem{Severity: api.Critical, What: "no automatic failover: fewer than 3 voters", Why: why, Do: do}
 }
 
 // knownLost reports whether each voter that is away is listed as a lost member.

@@ -138,3 +138,14 @@ func TestProblemsHaveActions(t *testing.T) {
 		t.Errorf("%d problems found, %v", found, err)
 	}
 }
+
+// TestFewVotersAdvice: a person who has just added the third host is not told to add hosts.
+func TestFewVotersAdvice(t *testing.T) {
+	var in observations
+	for _, want := range []string{"add hosts", "add hosts", "wait some seconds"} {
+		in.members = append(in.members, gossip.Member{Status: gossip.Alive, Tags: map[string]string{cluster.TagVoter: "1"}})
+		if p := in.fewVoters(api.Quorum{Voters: 1}); !strings.HasPrefix(p.Do, want) {
+			t.Errorf("%d hosts: %+v", len(in.members), p)
+		}
+	}
+}
