@@ -18,6 +18,7 @@ func TestDeadRoutes(t *testing.T) {
 	}{
 		"a fixed address":          {cable, wifi, "wlan0", 1},
 		"the agent uses the Wi-Fi": {wifi, cable, "wlan0", 1},
+		"two cables":               {cable, at("eth1", "192.168.1.7/24", false), "wlan0", 1},
 		"set for all":              {cable, wifi, "all", 0},
 		"set for the cable":        {cable, wifi, "eth0", 0},
 		"DHCP":                     {at("eth0", "192.168.1.5/24", true), wifi, "wlan0", 0},
