@@ -73,7 +73,7 @@ func (a *Arbiter) unfitReason(now Time, r report) string {
 		return "it was not in sync when the master was last seen"
 	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.tm.Blackout():
 		return fmt.Sprintf("it has restarted since it was in sync; waiting %v for %s",
-			(a.termSince + a.tm.Blackout() - now).Round(time.Second), a.fact.Holder)
+			max(time.Second, (a.termSince+a.tm.Blackout()-now).Round(time.Second)), a.fact.Holder)
 	}
 	return ""
 }

@@ -208,15 +208,18 @@ func (t *Takeover) runStep(ctx context.Context, s step) (StepRecord, error) {
 	return rec, err
 }
 
-// Summary describes the steps of a promotion: "promoted in 2.9s: units 0.1s, readyz 2.4s".
+// Summary describes the steps of a promotion: "promoted in 2.5s: vip 0.2s (in parallel), units 0.1s, readyz 2.4s".
 func Summary(records []StepRecord) string {
 	var total time.Duration
 	var parts []string
 	for _, r := range records {
-		if !r.Beside {
+		part := fmt.Sprintf("%s %v", r.Name, r.Took.Round(time.Millisecond))
+		if r.Beside {
+			part += " (in parallel)"
+		} else {
 			total += r.Took
 		}
-		parts = append(parts, fmt.Sprintf("%s %v", r.Name, r.Took.Round(time.Millisecond)))
+		parts = append(parts, part)
 	}
 	return fmt.Sprintf("promoted in %v: %s", total.Round(time.Millisecond), strings.Join(parts, ", "))
 }
