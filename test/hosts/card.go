@@ -29,6 +29,9 @@ mount -t overlay rlv-"$2" -o lowerdir="$3",upperdir="$1/card/upper",workdir="$1/
 
 func (h *Host) mountCard(ctx context.Context) error {
 	_, err := h.lab.sh(ctx, cardScript, h.dir, h.Name, h.lab.base, strconv.Itoa(h.lab.opts.CardMB))
+	if _, limits := os.Stat(throttle + "read_bps_device"); err == nil && limits == nil && h.lab.opts.CardMB > 0 {
+		err = h.limitCard(ctx) // a lab that was killed has left its limits
+	}
 	return err
 }
 
@@ -108,25 +111,37 @@ var ClassA1 = Speed{Reads: 1500, Writes: 500, ReadBytes: 25_000_000, WrittenByte
 // throttle is where the kernel takes limits of block devices for all processes of the machine.
 const throttle = "/sys/fs/cgroup/blkio/blkio.throttle."
 
-// LimitCards slows the cards of all hosts down, until they are detached. It needs Options.CardMB.
+// LimitCards slows the cards of all hosts down, until the lab is closed. It needs Options.CardMB.
 // The error is a [*SkipError] if the kernel cannot do it.
 func (l *Lab) LimitCards(ctx context.Context, s Speed) error {
+	l.speed = s
 	for _, h := range l.hosts {
-		device, err := h.cardDevice(ctx)
-		if err != nil {
+		if err := h.limitCard(ctx); errors.Is(err, fs.ErrNotExist) {
+			l.speed = Speed{}
+			return &SkipError{"cards cannot be slowed down without the blkio controller of cgroup v1"}
+		} else if err != nil {
 			return err
 		}
-		number, err := os.ReadFile("/sys/block/" + device + "/dev")
-		if err != nil {
-			return fmt.Errorf("slow the card of %s down: %w", h.Name, err)
-		}
-		for file, limit := range map[string]int{"read_iops": s.Reads, "write_iops": s.Writes, "read_bps": s.ReadBytes, "write_bps": s.WrittenBytes} {
-			line := fmt.Sprintf("%s %d", strings.TrimSpace(string(number)), limit)
-			if err := os.WriteFile(throttle+file+"_device", []byte(line), 0); errors.Is(err, fs.ErrNotExist) {
-				return &SkipError{"cards cannot be slowed down without the blkio controller of cgroup v1"}
-			} else if err != nil {
-				return fmt.Errorf("slow the card of %s down: %w", h.Name, err)
-			}
+	}
+	return nil
+}
+
+// limitCard gives the host's card the speed of its lab. The kernel keeps the limits of a loop device when it is
+// detached, for whoever gets it next.
+func (h *Host) limitCard(ctx context.Context) error {
+	device, err := h.cardDevice(ctx)
+	if err != nil {
+		return err
+	}
+	number, err := os.ReadFile("/sys/block/" + device + "/dev")
+	if err != nil {
+		return fmt.Errorf("set the speed of the card of %s: %w", h.Name, err)
+	}
+	s := h.lab.speed
+	for file, limit := range map[string]int{"read_iops": s.Reads, "write_iops": s.Writes, "read_bps": s.ReadBytes, "write_bps": s.WrittenBytes} {
+		line := fmt.Sprintf("%s %d", strings.TrimSpace(string(number)), limit)
+		if err := os.WriteFile(throttle+file+"_device", []byte(line), 0); err != nil {
+			return fmt.Errorf("set the speed of the card of %s: %w", h.Name, err)
 		}
 	}
 	return nil

@@ -249,3 +249,26 @@ func TestLeftovers(t *testing.T) {
 		t.Errorf("the disk %s is left behind:\n%s", disk, disks)
 	}
 }
+
+// TestLimitsEnd checks that slow cards do not slow the next measurement down.
+func TestLimitsEnd(t *testing.T) {
+	lab := must(New(seconds(t, 60), Options{CardMB: 16}))(t)
+	h := must(lab.AddHosts(t.Context(), "n1"))(t)[0]
+	number := must(os.ReadFile("/sys/block/" + must(h.cardDevice(t.Context()))(t) + "/dev"))(t)
+	limited := func() bool {
+		return strings.Contains(string(must(os.ReadFile(throttle+"write_iops_device"))(t)), strings.TrimSpace(string(number))+" ")
+	}
+	err := lab.LimitCards(t.Context(), ClassA1)
+	if _, skip := errors.AsType[*SkipError](err); skip {
+		ok(t, lab.Close())
+		t.Skip(err)
+	}
+	ok(t, err)
+	if !limited() {
+		t.Error("the card has no limit")
+	}
+	ok(t, lab.Close())
+	if limited() {
+		t.Error("the limit has outlived its lab")
+	}
+}

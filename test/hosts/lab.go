@@ -63,6 +63,7 @@ type Lab struct {
 	anchor *exec.Cmd
 	pipe   io.Closer // the anchor exits when it is closed
 	hosts  []*Host
+	speed  Speed        // of the cards
 	test   *currentTest // gets the events; nil without a test
 
 	mu    sync.Mutex
@@ -164,8 +165,12 @@ func (l *Lab) startAnchor(labs string) error {
 // Close cuts the power of all hosts, and removes disks, networks and cgroups.
 func (l *Lab) Close() error {
 	defer l.unlock()
+	var err error
+	if l.speed != (Speed{}) {
+		err = l.LimitCards(context.Background(), Speed{})
+	}
 	l.pipe.Close()
-	err := l.anchor.Wait()
+	err = errors.Join(err, l.anchor.Wait())
 	for _, h := range l.hosts {
 		h.waitEnded()
 	}
