@@ -19,6 +19,7 @@ import (
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/hot"
 	"relevo.dev/relevo/agent/kubeadm"
 	"relevo.dev/relevo/agent/leasefile"
 	"relevo.dev/relevo/agent/peer"
@@ -72,6 +73,8 @@ type Host struct {
 	Hot          Hot       // nil: the control plane does not run on a standby
 	NotHot       string    // why, if the board is too small for it
 
+	// Leaving is called before a switchover takes the virtual IP from this host; see hot.Refuse. nil: nothing is to do.
+	Leaving func(ctx context.Context) error
 	// Restarting reports whether the agent that is being stopped starts again at once, as in an
 	// upgrade. The control plane is left alone then. nil: it never does.
 	Restarting func(ctx context.Context) bool
@@ -148,6 +151,9 @@ func New(h Config) (*Host, error) {
 			return nil, err
 		}
 		host.Address = a
+		if standby != nil { // after a standby that is not hot a client has to wait longer in any case
+			host.Leaving = func(ctx context.Context) error { return hot.Refuse(ctx, a.IP(), a.Cards()) }
+		}
 	}
 	return host, nil
 }

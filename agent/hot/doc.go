@@ -14,6 +14,8 @@
 // The history that the API server sees never changes: the copy is a state that the master had. The
 // jump marks all earlier revisions as compacted, so nothing that was cached before it is served.
 //
+// [Refuse] is the old master's part in a switchover.
+//
 // Whatever goes wrong ends in Cool: the API server is stopped, and a takeover starts it as on any
 // other standby. `relevo fence` does the same when the agent ends.
 package hot

@@ -18,6 +18,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
@@ -122,6 +123,7 @@ func (s *Switcher) Switchover(ctx context.Context, o api.Order, d api.Done) (api
 	if err := s.cluster.Port.PostJSON(preparing, p.To, PathPrepare, prepareRequest{p.Term}, &cluster.Empty{}); err != nil {
 		s.log.Info("the standby has not read ahead, so its takeover may take longer", "node", p.To, "err", err)
 	}
+	s.leaving(ctx)
 	if err := ctx.Err(); err != nil {
 		return d, fmt.Errorf("not switched over: the order was called off while %s prepared: %w", p.To, err)
 	}
@@ -129,4 +131,19 @@ func (s *Switcher) Switchover(ctx context.Context, o api.Order, d api.Done) (api
 	s.drain.beginLossless(d.Term, p.Checked)
 	s.post(ctx, lease.StepDown{Term: d.Term, Why: why, To: p.To})
 	return d, nil
+}
+
+// leavingLimit limits what only saves clients a second.
+const leavingLimit = time.Second
+
+// leaving has this host refuse the clients that will still come to it after the stop.
+func (s *Switcher) leaving(ctx context.Context) {
+	if s.host.Leaving == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, leavingLimit)
+	defer cancel()
+	if err := s.host.Leaving(ctx); err != nil {
+		s.log.Info("clients that connect during the switchover may wait a second longer", "err", err)
+	}
 }

@@ -131,10 +131,40 @@ func TestHotStandby(t *testing.T) {
 	})
 	c.run("a planned change", func(t *testing.T) {
 		to := c.nodes[(slices.Index(c.nodes, master)+1)%3]
+		// late is a client that has not heard of the next master yet.
+		late := c.nodes[(slices.Index(c.nodes, master)+2)%3]
+		card, err := master.Run(within(t, 10*time.Second), "ip", "-brief", "link", "show", "eth0")
+		ok(t, err)
+		_, err = late.Run(within(t, 10*time.Second), "ip", "neighbour", "replace", hosts.VIP, "lladdr", strings.Fields(card)[2], "dev", "eth0", "nud", "permanent")
+		ok(t, err)
+		dial := func() error {
+			conn, err := late.DialContext(within(t, time.Second), "tcp", fmt.Sprintf("%s:%d", hosts.VIP, hosts.APIPort))
+			if err == nil {
+				conn.Close()
+			}
+			return err
+		}
 		next := takeover(t, "switchover", master, func() {
-			_, err := n4.Run(within(t, time.Minute), "relevo", "switchover", "--to", to.Name)
+			_, err := n4.Run(within(t, time.Minute), "relevo", "switchover", "--to", to.Name, "--wait", "0")
 			ok(t, err)
+			ok(t, hosts.Until(within(t, time.Minute), "the old master to give the virtual IP up", func(ctx context.Context) error {
+				if out, err := master.Run(ctx, "ip", "-o", "address", "show", "to", hosts.VIP); err != nil || out != "" {
+					return fmt.Errorf("%s %v", out, err)
+				}
+				return nil
+			}))
+			if err := dial(); !errors.Is(err, syscall.ECONNREFUSED) {
+				t.Errorf("the old master lets a client wait: %v", err)
+			}
 		})
+		ok(t, hosts.Until(within(t, 15*time.Second), "the old master to be silent at the virtual IP", func(context.Context) error {
+			if err := dial(); errors.Is(err, syscall.ECONNREFUSED) {
+				return err
+			}
+			return nil
+		}))
+		_, err = late.Run(within(t, 10*time.Second), "ip", "neighbour", "delete", hosts.VIP, "dev", "eth0")
+		ok(t, err)
 		if next != to {
 			t.Errorf("%s is the master, not %s", next.Name, to.Name)
 		}
