@@ -52,11 +52,14 @@ func (c *Checker) readAhead(ctx context.Context) error {
 }
 
 // Prepare reads what a takeover needs from the disk into memory and checks it, or as much as it can before ctx
-// ends. The checks use the processor while the disk reads the programs.
+// ends. It also asks who has the virtual IP. The checks use the processor while the disk reads the programs.
 func (c *Checker) Prepare(ctx context.Context, why string) {
 	begin, budget := time.Now(), c.spareMemory()
 	var read int64
 	var checks sync.WaitGroup
+	if a, ok := c.host.Address.(host.AddressOwner); ok {
+		checks.Go(func() { _, _ = a.Owner(ctx) }) // without an answer the takeover asks by itself
+	}
 	if d, ok := c.host.Data.(host.Preparer); ok {
 		read = host.ReadAhead(ctx, d.TakeoverFiles(), budget)
 		checks.Go(func() {

@@ -39,6 +39,9 @@ const (
 	// has decided that the address is ours. An old master without an agent, or with a kernel
 	// that still answers for frozen processes, must not keep clients from the API.
 	patience = 2 * time.Second
+	// freeLasts is how long Claim relies on a probe that nobody answered: from the silence of a master
+	// to the end of its lease. A host that answers again by then is found by Defend.
+	freeLasts = 10 * time.Second
 )
 
 // Config configures an [Address].
@@ -73,6 +76,7 @@ type Address struct {
 	last  place     // that it had last
 	waits bool      // until that interface has another address
 	asked time.Time // when Defend last asked for a rival
+	free  time.Time // when Owner found that nobody has it; zero = somebody may
 
 	keep struct { // used only by keepInPlace
 		err    string               // the last logged reason why it is not in place
@@ -149,7 +153,7 @@ func (a *Address) Held() (bool, error) {
 // Claim takes the address for term: it asks which host has the address, adds it here, and tells
 // the neighbours. An old master that is cut off from the voters, but not from the network, may
 // still have it for a moment. Claim waits for that, up to patience, and then takes the address
-// all the same.
+// all the same. It does not ask again if Owner has just found nobody.
 //
 // Without a packet socket Claim can neither ask nor tell, but it does not fail: the lease has
 // decided, and the next host may have no socket either. Clients find the API when the
@@ -164,7 +168,7 @@ func (a *Address) Claim(ctx context.Context, term uint64) error {
 		return err
 	}
 	held := v.holder(a.IP()) != nil
-	if !held {
+	if !held && !a.wasFree() {
 		switch err := a.waitFree(ctx, l, term); {
 		case isNoSocket(err):
 			a.cfg.Log.Error("virtual IP is taken without asking which host has it", "ip", a.IP().String(), "term", term, "err", err)
@@ -250,7 +254,21 @@ func (a *Address) Owner(ctx context.Context) (net.HardwareAddr, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a.Probe(ctx, l)
+	owner, err := a.Probe(ctx, l)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.free = time.Time{}
+	if owner == nil && err == nil && lan.Connected(l) {
+		a.free = time.Now()
+	}
+	return owner, err
+}
+
+// wasFree reports whether nobody had the address a moment ago.
+func (a *Address) wasFree() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return time.Since(a.free) < freeLasts
 }
 
 // waitFree waits until no other host answers for the address, or patience has passed.
@@ -287,7 +305,7 @@ func (a *Address) Release(context.Context) error {
 	a.rival.Store(nil)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.taken = false
+	a.taken, a.free = false, time.Time{}
 	addrs, err := lan.Addresses()
 	if err != nil {
 		return fmt.Errorf("remove the virtual IP %v: %w", a.IP(), err)

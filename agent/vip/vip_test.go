@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -189,4 +190,45 @@ func TestTakeOver(t *testing.T) {
 			t.Error("an address of no network was taken")
 		}
 	})
+}
+
+// TestProbeAhead: a claim relies on an unanswered probe for a short time. The other host takes the address behind
+// the claimant's back, so a claim that asks again waits for it.
+func TestProbeAhead(t *testing.T) {
+	run, ctx := hosts(t), t.Context()
+	must := func(err error) {
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	for name, tt := range map[string]struct {
+		between func(a *Address)
+		asks    bool
+	}{
+		"at once":              {func(*Address) {}, false},
+		"later":                {func(a *Address) { a.free = a.free.Add(-freeLasts) }, true},
+		"somebody answers":     {func(a *Address) { _, _ = a.Owner(ctx) }, true},
+		"this host gave it up": {func(a *Address) { must(a.Release(ctx)) }, true},
+	} {
+		var log strings.Builder
+		prefix := netip.MustParsePrefix("10.77.0.100/24")
+		a, _ := New(Config{Prefix: prefix, Log: slog.New(slog.NewTextHandler(&log, nil))})
+		other, _ := New(Config{Prefix: prefix, Log: slog.New(slog.DiscardHandler)})
+		run[0](func() {
+			for a.free.IsZero() && !t.Failed() { // the new cable may have no carrier yet
+				_, err := a.Owner(ctx)
+				must(err)
+			}
+		})
+		run[1](func() { must(other.Claim(ctx, 1)) })
+		run[0](func() {
+			tt.between(a)
+			must(a.Claim(ctx, 2))
+			must(a.Release(ctx))
+		})
+		run[1](func() { must(other.Release(ctx)) })
+		if asked := strings.Contains(log.String(), "another host still has"); asked != tt.asks {
+			t.Errorf("%s: %s", name, &log)
+		}
+	}
 }
