@@ -62,7 +62,7 @@ func crowd(boards, services int) map[string]any {
 		"history": api.History{Changes: []api.Change{{Term: 2, Holder: "pi1", Previous: "pi2", Automatic: true, At: now, Reason: markup}}},
 		"audit":   api.Audit{Records: []api.AuditRecord{{At: now, By: markup, Action: "pause", Outcome: api.Denied, Why: markup}}},
 		"status": api.Status{Cluster: "home", Node: "pi3", Master: &api.Master{Node: "pi1", API: "ok"}, Failover: api.Failover{Possible: true, To: "pi2"},
-			Quorum: api.Quorum{Voters: 3, Online: 3, HaveQuorum: true}, Standbys: []api.Standby{{Node: "pi2", Ready: true, LagSeconds: &lag}},
+			Quorum: api.Quorum{Voters: 3, Online: 3, HaveQuorum: true}, Standbys: []api.Standby{{Node: "pi2", Ready: true, Hot: true, LagSeconds: &lag}},
 			Problems: []api.Problem{{Severity: api.Warning, What: markup, Do: "`sudo relevo acknowledge`, or `sudo relevo resume --force`, or `sudo relevo remove pi4`"}}},
 	}
 }
@@ -94,6 +94,7 @@ func TestPageWithHostileNames(t *testing.T) {
 			t.Errorf("%s is %q, want %q", script, got, want)
 		}
 	}
+	b.See("hot standby")
 	// Force, and what the role does not permit, is no button.
 	equal("[...document.querySelectorAll('.stack button')].map(e => e.textContent).join()", "Acknowledge failovers,Copy,Copy")
 	for _, v := range [][2]string{{"Overview", "Agnp.exe"}, {"Boards", "OfANewerAgent"}, {"Events", "pi4: It is too hot"}, {"Services", "Stopped answering 3 hours ago"}, {"List", "Micro-cloud"}} {
