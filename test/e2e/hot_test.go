@@ -26,13 +26,14 @@ func TestHotStandby(t *testing.T) {
 	for _, n := range c.nodes[1:3] {
 		c.waitHot(n)
 	}
-	reach := func(n *node) error {
-		conn, err := n4.DialContext(within(t, 5*time.Second), "tcp", fmt.Sprintf("%s:%d", n.IP, hosts.APIPort))
+	connect := func(from *node, ip string, limit time.Duration) error {
+		conn, err := from.DialContext(within(t, limit), "tcp", fmt.Sprintf("%s:%d", ip, hosts.APIPort))
 		if err == nil {
 			conn.Close()
 		}
 		return err
 	}
+	reach := func(n *node) error { return connect(n4, n.IP.String(), 5*time.Second) }
 
 	// reachAsUser connects as a user of a standby. kine would give every secret away.
 	reachAsUser := func(n *node, port int) bool {
@@ -137,13 +138,6 @@ func TestHotStandby(t *testing.T) {
 		ok(t, err)
 		_, err = late.Run(within(t, 10*time.Second), "ip", "neighbour", "replace", hosts.VIP, "lladdr", strings.Fields(card)[2], "dev", "eth0", "nud", "permanent")
 		ok(t, err)
-		dial := func() error {
-			conn, err := late.DialContext(within(t, time.Second), "tcp", fmt.Sprintf("%s:%d", hosts.VIP, hosts.APIPort))
-			if err == nil {
-				conn.Close()
-			}
-			return err
-		}
 		next := takeover(t, "switchover", master, func() {
 			_, err := n4.Run(within(t, time.Minute), "relevo", "switchover", "--to", to.Name, "--wait", "0")
 			ok(t, err)
@@ -153,12 +147,12 @@ func TestHotStandby(t *testing.T) {
 				}
 				return nil
 			}))
-			if err := dial(); !errors.Is(err, syscall.ECONNREFUSED) {
+			if err := connect(late, hosts.VIP, time.Second); !errors.Is(err, syscall.ECONNREFUSED) {
 				t.Errorf("the old master lets a client wait: %v", err)
 			}
 		})
 		ok(t, hosts.Until(within(t, 15*time.Second), "the old master to be silent at the virtual IP", func(context.Context) error {
-			if err := dial(); errors.Is(err, syscall.ECONNREFUSED) {
+			if err := connect(late, hosts.VIP, time.Second); errors.Is(err, syscall.ECONNREFUSED) {
 				return err
 			}
 			return nil
