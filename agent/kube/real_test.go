@@ -47,7 +47,7 @@ type realAPI struct {
 // startReal starts them and waits until the API is ready; they end with the test.
 func startReal(t *testing.T) *realAPI {
 	t.Helper()
-	bin, err := hosts.BuildKube(t.Context(), os.Stderr)
+	bin, err := hosts.ControlPlane(t.Context(), os.Stderr)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"os/exec"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -23,19 +23,18 @@ type apiServer struct {
 	client *http.Client
 }
 
-// startAPI runs a kube-apiserver until the benchmark ends. It skips the benchmark if none was
-// built.
+// startAPI runs a kube-apiserver until the benchmark ends.
 func startAPI(b *testing.B, k *kinetest.Server) *apiServer {
 	b.Helper()
-	found, _ := filepath.Glob("../../.cache/kube-apiserver-*/kube-apiserver")
-	if len(found) == 0 {
-		b.Skip("kube-apiserver is not built: `make e2e` builds it")
+	bin, err := hosts.ControlPlane(b.Context(), os.Stderr)
+	if err != nil {
+		b.Fatal(err)
 	}
 	url, args, err := hosts.LoopbackAPI(b.TempDir(), k.Address)
 	if err != nil {
 		b.Fatal(err)
 	}
-	s := &apiServer{url: url, cmd: exec.Command(found[0], args...)}
+	s := &apiServer{url: url, cmd: exec.Command(bin.APIServer, args...)}
 	log := &bytes.Buffer{}
 	s.cmd.Stderr = log
 	if err := s.cmd.Start(); err != nil {

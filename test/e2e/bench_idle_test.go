@@ -5,11 +5,11 @@ package e2e
 import (
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
+
+	"relevo.dev/relevo/test/hosts"
 )
 
 // serfVersion is the version of Serf that relevo uses.
@@ -28,7 +28,8 @@ type usage struct {
 func (b *bench) idle(p func(string, ...any)) {
 	t, c := b.t, b.cluster()
 	c.waitSteady(time.Minute)
-	serf := b.buildSerf()
+	serf, err := hosts.Serf(t.Context(), os.Stderr, serfVersion)
+	ok(t, err)
 	for i, n := range c.nodes {
 		ok(t, n.CopyIn(within(t, time.Minute), serf, "/usr/local/bin/serf", 0o755))
 		args := []string{"systemd-run", "--unit=serf", "/usr/local/bin/serf", "agent", "-bind=" + n.IP.String() + ":7960", "-rpc-addr=127.0.0.1:7373"}
@@ -115,20 +116,4 @@ func parseUsage(text string) (u usage) {
 		}
 	}
 	return u
-}
-
-func (b *bench) buildSerf() string {
-	dir, err := filepath.Abs("../../.cache/serf-" + serfVersion)
-	ok(b.t, err)
-	bin := filepath.Join(dir, "serf")
-	if _, err := os.Stat(bin); err == nil {
-		return bin
-	}
-	cmd := exec.CommandContext(b.t.Context(), "go", "install", "github.com/hashicorp/serf/cmd/serf@"+serfVersion)
-	cmd.Dir = os.TempDir()
-	cmd.Env = append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0", "GOFLAGS=-ldflags=-s")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		b.t.Fatalf("build a serf agent to compare with: %v\n%s", err, out)
-	}
-	return bin
 }

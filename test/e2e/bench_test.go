@@ -54,6 +54,9 @@ type part struct {
 func TestBench(t *testing.T) {
 	wanted, err := regexp.Compile("(?i)" + os.Getenv("BENCH"))
 	ok(t, err)
+	release, err := hosts.Reserve(t.Context())
+	ok(t, err)
+	defer release()
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString("Failover")}
 	parts := []part{
 		{"Race", b.race}, {"Race on SD cards", b.raceOnCards}, {"Failover: power cut of the master", b.failovers}, {"What is lost", b.powerCuts}, {"Replication", b.replication},

@@ -154,14 +154,8 @@ until [ -e /root/well ]; do sleep 0.1; done
 	})
 
 	c.run("metrics of every host", func(t *testing.T) {
-		tool, err := exec.LookPath("promtool")
-		if err != nil {
-			dir, err := hosts.Unpacked(t.Context(), os.Stderr, "promtool", "prometheus")
-			if tool = dir + "/promtool"; err != nil {
-				tool = ""
-				t.Log("WITHOUT promtool: ", err)
-			}
-		}
+		dir, err := hosts.Unpacked(t.Context(), os.Stderr, "prometheus")
+		ok(t, err)
 		for _, n := range c.nodes {
 			out, err := n.Run(within(t, 10*time.Second), "curl", "-fsS", "http://127.0.0.1:7948/metrics")
 			ok(t, err)
@@ -171,10 +165,7 @@ until [ -e /root/well ]; do sleep 0.1; done
 					t.Errorf("%s has a metric that docs/metrics.md lacks: %s", n.Name, line)
 				}
 			}
-			if tool == "" {
-				continue
-			}
-			check := exec.CommandContext(within(t, time.Minute), tool, "check", "metrics")
+			check := exec.CommandContext(within(t, time.Minute), dir+"/promtool", "check", "metrics")
 			check.Stdin = bytes.NewReader([]byte(out))
 			if text, err := check.CombinedOutput(); err != nil || len(text) > 0 {
 				t.Errorf("promtool on %s: %v\n%s", n.Name, err, text)

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -21,18 +20,6 @@ import (
 
 // cloudySerf is the version of HashiCorp's agent that Cloudy runs.
 const cloudySerf = "v0.10.2"
-
-// buildCloudySerf builds that agent.
-func buildCloudySerf(t *testing.T) string {
-	t.Helper()
-	dir := t.TempDir()
-	c := exec.CommandContext(within(t, 10*time.Minute), "go", "install", "github.com/hashicorp/serf/cmd/serf@"+cloudySerf)
-	c.Env = append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off")
-	if out, err := c.CombinedOutput(); err != nil {
-		t.Skipf("HashiCorp's serf cannot be built: %v\n%s", err, out)
-	}
-	return filepath.Join(dir, "serf")
-}
 
 // filter runs a shell script on this machine with text as its stdin. The hosts have no bzip2.
 func filter(t *testing.T, text, script string) string {
@@ -136,7 +123,8 @@ func (c *cluster) waitBrowsed(n *node, name, kind string, want bool) {
 // with the results of their checks. It restarts avahi-daemon, breaks a file and cuts a host's
 // power. It also connects to a Serf ring like that of Cloudy.
 func TestServices(t *testing.T) {
-	serf := buildCloudySerf(t)
+	serf, err := hosts.Serf(t.Context(), os.Stderr, cloudySerf)
+	ok(t, err)
 	c := newMembers(t, func(name string) string {
 		if name == "n1" {
 			return "cloudy: {bridge: true, join: [10.77.0.200], micro_cloud: test}\n"

@@ -22,22 +22,20 @@ var releases = map[string]string{"0.0.1": "87a51ce"}
 // releasedDeb builds the package of a release from the repository's history, once.
 func releasedDeb(t *testing.T, version string) string {
 	t.Helper()
-	cache, err := filepath.Abs("../../.cache/release-" + releases[version])
-	ok(t, err)
-	deb := filepath.Join(cache, "dist", fmt.Sprintf("relevo_%s_%s.deb", version, runtime.GOARCH))
-	if _, err := os.Stat(deb); err == nil {
-		return deb
+	commit := releases[version]
+	if out, err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
+		t.Skipf("SKIPPED: %s is not in this copy of the repository, so its package cannot be built: %v %s", commit, err, out)
 	}
-	if out, err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", releases[version]+"^{commit}").CombinedOutput(); err != nil {
-		t.Skipf("SKIPPED: %s is not in this copy of the repository, so its package cannot be built: %v %s", releases[version], err, out)
-	}
-	const script = `set -e; rm -rf "$1"; mkdir -p "$1"; git -C "$(git rev-parse --show-toplevel)" archive "$2" | tar -x -C "$1"
+	dir, err := hosts.Cached(t.Context(), os.Stderr, "release-"+commit, func(dir string) error {
+		const script = `git -C "$(git rev-parse --show-toplevel)" archive "$2" | tar -x -C "$1"
 make -s -C "$1" deb VERSION="$3" SOURCE_DATE_EPOCH=0 DEB_ARCHES="$4:$4:"`
-	out, err := exec.CommandContext(t.Context(), "bash", "-c", script, "bash", cache, releases[version], version, runtime.GOARCH).CombinedOutput()
-	if err != nil {
-		t.Fatalf("build the package of %s: %v\n%s", releases[version], err, out)
-	}
-	return deb
+		if out, err := exec.CommandContext(t.Context(), "bash", "-ec", script, "bash", dir, commit, version, runtime.GOARCH).CombinedOutput(); err != nil {
+			return fmt.Errorf("%w\n%s", err, out)
+		}
+		return nil
+	})
+	ok(t, err)
+	return filepath.Join(dir, "dist", fmt.Sprintf("relevo_%s_%s.deb", version, runtime.GOARCH))
 }
 
 // TestUpgrade upgrades a cluster from an earlier release host by host, under writes, and moves the

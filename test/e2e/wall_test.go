@@ -3,20 +3,14 @@
 package e2e
 
 import (
-	"context"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"time"
-
-	"relevo.dev/relevo/test/hosts"
 )
 
 // The hosts share the machine's clock. So this test builds relevo with a package time whose Now is
@@ -65,99 +59,37 @@ func wallShift() (shift int64) {
 `
 )
 
-// shiftedBuild starts the build at its first call, and returns its result. The build compiles all
-// of Go, which takes two minutes on two cores. So [TestMain] starts it early if the test will run.
-var shiftedBuild func() <-chan build
-
-type build struct {
-	bin, skip string
-	err       error
-}
-
-func TestMain(m *testing.M) {
-	flag.Parse()
-	if err := hosts.Reserve(os.Stderr); err != nil { // the wait does not count as time of the tests
-		fmt.Fprintln(os.Stderr, err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	shiftedBuild = sync.OnceValue(func() <-chan build {
-		done := make(chan build, 1)
-		wg.Go(func() { done <- buildShifted(ctx) })
-		return done
-	})
-	run := flag.Lookup("test.run").Value.String()
-	if re, err := regexp.Compile(run); err == nil && re.MatchString("TestWallClock") && os.Geteuid() == 0 { // hosts need root
-		shiftedBuild()
-	}
-	code := m.Run()
-	if err := closeShared(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		code = max(code, 1)
-	}
-	cancel()
-	wg.Wait()
-	os.Exit(code)
-}
-
-// buildShifted builds relevo with a time.Now that a file shifts, at low priority.
-func buildShifted(ctx context.Context) (b build) {
+// buildShifted builds relevo with a time.Now that a file shifts. That compiles all of Go, for two minutes on two cores.
+func buildShifted(t *testing.T) (bin string) {
 	root, err := exec.Command("go", "env", "GOROOT").Output()
-	if err != nil {
-		return build{err: err}
-	}
+	ok(t, err)
 	src := filepath.Join(strings.TrimSpace(string(root)), "src/time")
 	text, err := os.ReadFile(filepath.Join(src, "time.go"))
-	if err != nil {
-		return build{err: err}
+	ok(t, err)
+	if !strings.Contains(string(text), nowLine) {
+		t.Fatal("the source of time.Now has changed in this Go; adapt nowLine")
 	}
-	if strings.Count(string(text), nowLine) == 0 {
-		return build{skip: "the source of time.Now has changed in this Go, so the wall clock cannot be shifted"}
-	}
-	dir, err := filepath.Abs("../../.cache/wall")
-	if err == nil {
-		err = os.MkdirAll(dir, 0o755)
-	}
-	if err != nil {
-		return build{err: err}
-	}
+	dir := t.TempDir()
 	changed := strings.Replace(string(text), nowLine, nowLine+"\tsec += wallShift()\n", 1)
 	over, err := json.Marshal(map[string]any{"Replace": map[string]string{
 		filepath.Join(src, "time.go"): filepath.Join(dir, "time.go"), filepath.Join(src, "shift.go"): filepath.Join(dir, "shift.go")}})
-	if err != nil {
-		return build{err: err}
-	}
+	ok(t, err)
 	for name, b := range map[string][]byte{"time.go": []byte(changed), "shift.go": []byte(shiftGo), "overlay.json": over} {
-		if was, err := os.ReadFile(filepath.Join(dir, name)); err != nil || string(was) != string(b) { // go builds again when the file's time changes
-			if err := os.WriteFile(filepath.Join(dir, name), b, 0o644); err != nil {
-				return build{err: err}
-			}
-		}
+		ok(t, os.WriteFile(filepath.Join(dir, name), b, 0o644))
 	}
-	b.bin = filepath.Join(dir, "relevo")
-	cmd := exec.CommandContext(ctx, "nice", "-n", "19", "go", "build", "-trimpath", "-overlay", filepath.Join(dir, "overlay.json"), "-o", b.bin, "./cmd/relevo")
+	bin = filepath.Join(dir, "relevo")
+	cmd := exec.CommandContext(t.Context(), "nice", "-n", "19", "go", "build", "-trimpath", "-overlay", filepath.Join(dir, "overlay.json"), "-o", bin, "./cmd/relevo")
 	cmd.Dir, cmd.Env = "../..", append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
-		b.err = fmt.Errorf("build with a clock that can be moved: %w\n%s", err, out)
+		t.Fatalf("build with a clock that can be moved: %v\n%s", err, out)
 	}
-	return b
+	return bin
 }
 
 // TestWallClock sets wrong wall clocks: 1970, as on a Pi without a clock until NTP answers, and
 // 2099, after a typing error. No decision may depend on them.
 func TestWallClock(t *testing.T) {
-	var b build
-	select {
-	case b = <-shiftedBuild():
-	case <-t.Context().Done():
-	}
-	switch {
-	case b.skip != "":
-		t.Skip("SKIPPED: " + b.skip)
-	case b.err != nil:
-		t.Fatal(b.err)
-	}
-	c := newCluster(t, options{bin: b.bin, extra: "max_failovers: 100\n"})
+	c := newCluster(t, options{bin: buildShifted(t), extra: "max_failovers: 100\n"})
 	n4 := c.nodes[3]
 	set := func(t *testing.T, year int, nodes ...*node) {
 		t.Helper()

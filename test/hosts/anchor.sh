@@ -38,14 +38,13 @@ end() {
 	rm -rf "${labs:?}/$1"
 }
 
-# Remove what killed labs left. None can be alive, because the caller holds the machine's lab lock.
-for old in /sys/fs/cgroup/rlv-* "$labs"/rlv-*; do
-	[ -e "$old" ] && end "$(basename "$old")" || true
-done
+# Remove what a killed lab left in this place. Descriptor 3 is the place's lock.
+end "$lab"
 
 mkdir -p "$labs/$lab"
 mkdir "/sys/fs/cgroup/$lab"
 echo ready
-cat >/dev/null || true
+cat >/dev/null 3>&- || true
 set +e
 end "$lab"
+[ ! -e "$labs/$lab" ]

@@ -4,9 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -14,8 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
-	"time"
 )
 
 // SkipError says why this machine cannot run hosts. Tests skip on it; any other error fails them.
@@ -25,7 +20,7 @@ func (e *SkipError) Error() string { return "no test hosts on this machine: " + 
 
 // Environment variables and defaults.
 const (
-	cacheEnv     = "RELEVO_TEST_CACHE"  // folder for base images, disks of running labs, and logs
+	cacheEnv     = "RELEVO_TEST_CACHE"  // folder for images, programs, disks of running labs, and logs
 	mirrorEnv    = "RELEVO_TEST_MIRROR" // Debian mirror for debootstrap
 	defaultCache = "/var/cache/relevo-test"
 	suite        = "bookworm"
@@ -61,16 +56,9 @@ var tools = map[string]string{
 	"mount": "mount", "journalctl": "systemd",
 }
 
-// Ensure prepares the machine for labs: it checks for root and namespaces, installs tools
-// (apt-get), and builds the base image (debootstrap, about 70 s, once). Progress goes to out. The
-// error is a [*SkipError] if this machine cannot run hosts.
-func Ensure(ctx context.Context, out io.Writer) error {
-	_, err := Base(ctx, out)
-	return err
-}
-
-// Base does what [Ensure] does, and returns the folder of the base image: Debian with systemd,
-// D-Bus, avahi and avahi-utils. Nobody may write to it.
+// Base returns the folder of the base image: Debian with systemd, D-Bus, avahi and avahi-utils. Nobody may write
+// to it. The first call on a machine installs tools and runs debootstrap; progress goes to out. The error is a
+// [*SkipError] if this machine cannot run hosts.
 func Base(ctx context.Context, out io.Writer) (base string, err error) {
 	if os.Geteuid() != 0 {
 		return "", &SkipError{"real hosts need root (namespaces, mounts, cgroups); run it as root"}
@@ -81,26 +69,17 @@ func Base(ctx context.Context, out io.Writer) (base string, err error) {
 	if err := checkKernel(ctx); err != nil {
 		return "", err
 	}
-	cache, err := cacheDir()
-	if err != nil {
-		return "", err
-	}
-	unlock, err := lock(ctx, filepath.Join(cache, "base.lock"))
-	if err != nil {
-		return "", err
-	}
-	defer unlock()
-	sum := sha256.Sum256([]byte(suite + "\n" + strings.Join(basePackages, "\n") + "\n" + baseSetup))
-	base = filepath.Join(cache, "base-"+hex.EncodeToString(sum[:6]))
-	if _, err := os.Stat(base); err == nil {
-		return base, nil
-	}
-	return base, buildBase(ctx, out, base)
+	return Cached(ctx, out, "base-"+digest(suite, basePackages, baseSetup), func(dir string) error {
+		if _, err := output(exec.CommandContext(ctx, "debootstrap", "--variant=minbase", "--include="+strings.Join(basePackages, ","), suite, dir, mirror())); err != nil {
+			return fmt.Errorf("debootstrap of %s from %s (%s names another mirror): %w", suite, mirror(), mirrorEnv, err)
+		}
+		_, err := output(exec.CommandContext(ctx, "sh", "-c", baseSetup, "sh", dir))
+		return err
+	})
 }
 
-// EnsureCompiler installs a C compiler if there is none. Go's race detector and kine's SQLite need
-// it. The error is a [*SkipError] if it cannot be installed.
-func EnsureCompiler(ctx context.Context, out io.Writer) error {
+// ensureCompiler installs a C compiler if there is none. The error is a [*SkipError] if it cannot be installed.
+func ensureCompiler(ctx context.Context, out io.Writer) error {
 	need := map[string]string{"gcc": "gcc"}
 	if _, err := os.Stat("/usr/include/stdlib.h"); err != nil {
 		need["the headers of the C library"] = "libc6-dev"
@@ -108,34 +87,21 @@ func EnsureCompiler(ctx context.Context, out io.Writer) error {
 	return ensureTools(ctx, out, need)
 }
 
-// Unpacked finds a program in PATH, or unpacks it from its Debian package. Installing the package
-// would start its service. It returns the program's folder, or "" if PATH has it.
-func Unpacked(ctx context.Context, out io.Writer, program, pkg string) (dir string, err error) {
-	if _, err := exec.LookPath(program); err == nil {
-		return "", nil
-	}
-	cache, err := cacheDir()
-	if err != nil {
-		return "", err
-	}
-	root := filepath.Join(cache, "unpacked", pkg)
-	dir = filepath.Join(root, "usr/bin")
-	if _, err := os.Stat(filepath.Join(dir, program)); err == nil {
-		return dir, nil
-	}
-	unlock, err := lock(ctx, aptLock)
-	if err != nil {
-		return "", err
-	}
-	defer unlock()
-	fmt.Fprintf(out, "taking %s out of the package %s\n", program, pkg)
-	const get = `set -e; rm -rf "$1.new"; mkdir -p "$1.new"; cd "$1.new"
-apt-get download -q "$2" || { apt-get update -q; apt-get download -q "$2"; }
-dpkg-deb -x ./*.deb .; rm -f ./*.deb; rm -rf "$1"; mv "$1.new" "$1"`
-	if text, err := exec.CommandContext(ctx, "sh", "-c", get, "sh", root, pkg).CombinedOutput(); err != nil {
-		return "", &SkipError{fmt.Sprintf("the package %s cannot be had: %v\n%s", pkg, err, lastLines(string(text), 5))}
-	}
-	return dir, nil
+// Unpacked returns the folder with the programs of a Debian package. Installing the package would start its
+// service.
+func Unpacked(ctx context.Context, out io.Writer, pkg string) (dir string, err error) {
+	dir, err = Cached(ctx, out, "unpacked-"+pkg, func(dir string) error {
+		unlock, err := lock(ctx, aptLock)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+		const get = `cd "$1"; apt-get download -q "$2" || { apt-get update -q; apt-get download -q "$2"; }
+dpkg-deb -x ./*.deb .; rm ./*.deb`
+		_, err = output(exec.CommandContext(ctx, "sh", "-ec", get, "sh", dir, pkg))
+		return err
+	})
+	return filepath.Join(dir, "usr/bin"), err
 }
 
 func ensureTools(ctx context.Context, out io.Writer, tools map[string]string) error {
@@ -202,37 +168,13 @@ umount "$d/c" "$d/m" "$d"; rmdir "$d"`
 	return nil
 }
 
-func buildBase(ctx context.Context, out io.Writer, base string) error {
-	tmp := base + ".tmp"
-	if err := os.RemoveAll(tmp); err != nil {
-		return fmt.Errorf("remove a half-made base image: %w", err)
-	}
-	mirror := mirror()
-	fmt.Fprintf(out, "building the base image %s from %s (debootstrap, about 70 s, once)\n", base, mirror)
-	start := time.Now()
-	c := exec.CommandContext(ctx, "debootstrap", "--variant=minbase",
-		"--include="+strings.Join(basePackages, ","), suite, tmp, mirror)
-	if text, err := c.CombinedOutput(); err != nil {
-		return &SkipError{fmt.Sprintf("debootstrap of %s from %s failed (%s names another mirror): %v\n%s",
-			suite, mirror, mirrorEnv, err, lastLines(string(text), 10))}
-	}
-	if text, err := exec.CommandContext(ctx, "sh", "-c", baseSetup, "sh", tmp).CombinedOutput(); err != nil {
-		return fmt.Errorf("set up the base image %s: %w: %s", tmp, err, text)
-	}
-	if err := os.Rename(tmp, base); err != nil {
-		return fmt.Errorf("put the base image in place: %w", err)
-	}
-	fmt.Fprintf(out, "base image ready after %.0f s\n", time.Since(start).Seconds())
-	return nil
-}
-
 func mirror() string { return cmp.Or(os.Getenv(mirrorEnv), "http://deb.debian.org/debian") }
 
 // cacheDir returns the folder for large files that outlive a test.
 func cacheDir() (string, error) {
-	dir := os.Getenv(cacheEnv)
-	if dir == "" {
-		dir = defaultCache
+	dir := cmp.Or(os.Getenv(cacheEnv), defaultCache)
+	if own, err := os.UserCacheDir(); dir == defaultCache && os.Geteuid() != 0 && err == nil {
+		dir = filepath.Join(own, filepath.Base(defaultCache))
 	}
 	if !filepath.IsAbs(dir) {
 		return "", fmt.Errorf("%s=%s: give an absolute path", cacheEnv, dir)
@@ -241,27 +183,6 @@ func cacheDir() (string, error) {
 		return "", fmt.Errorf("make the cache folder (%s names another): %w", cacheEnv, err)
 	}
 	return dir, nil
-}
-
-// lock waits for an exclusive lock on a file until ctx ends. The kernel releases it when the
-// process dies.
-func lock(ctx context.Context, path string) (unlock func(), err error) {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|syscall.O_CLOEXEC, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("lock: %w", err)
-	}
-	err = Until(ctx, "lock "+path, func(context.Context) error {
-		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-		if errors.Is(err, syscall.EWOULDBLOCK) {
-			return errors.New("another test process holds it")
-		}
-		return err
-	})
-	if err != nil {
-		f.Close()
-		return nil, err
-	}
-	return func() { f.Close() }, nil
 }
 
 // lastLines returns the last n lines of a program's output, where the reason of a failure is.

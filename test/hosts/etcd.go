@@ -3,7 +3,6 @@ package hosts
 import (
 	"context"
 	"fmt"
-	"io"
 )
 
 // etcdInstead makes the unit of the datastore run etcd, with kubeadm's choice of folder and ports.
@@ -16,7 +15,7 @@ ExecStart=/usr/local/bin/etcd --name %s --data-dir /var/lib/etcd --listen-client
 // ReplaceKineByEtcd makes etcd the datastore of hosts on which [Lab.InstallKube] will install a control
 // plane.
 func (l *Lab) ReplaceKineByEtcd(ctx context.Context, hosts ...*Host) error {
-	program, err := BuildEtcd(ctx, l.opts.Out)
+	program, err := Etcd(ctx, l.opts.Out)
 	if err != nil {
 		return err
 	}
@@ -32,15 +31,4 @@ func (l *Lab) ReplaceKineByEtcd(ctx context.Context, hosts ...*Host) error {
 		}
 	}
 	return nil
-}
-
-var etcdProgram = program{"test/etcd", "etcd", "go.etcd.io/etcd/server/v3", "0", []string{"-ldflags=-s -w"}}
-
-// BuildEtcd builds etcd (test/etcd) as [BuildKube] does.
-func BuildEtcd(ctx context.Context, out io.Writer) (string, error) {
-	paths, err := buildPrograms(ctx, out, etcdProgram)
-	if err != nil {
-		return "", err
-	}
-	return paths[0], nil
 }

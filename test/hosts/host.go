@@ -23,10 +23,11 @@ type Host struct {
 	Name string     // also its host name
 	IP   netip.Addr // on eth0; Readdress changes it
 
-	lab    *Lab
-	number int
-	dir    string // card, root and console.log, in the lab's mount namespace
-	cgroup string // of everything the host runs, in the lab's mount namespace
+	lab       *Lab
+	number    int
+	machineID string
+	dir       string // card, root and console.log, in the lab's mount namespace
+	cgroup    string // of everything the host runs, in the lab's mount namespace
 
 	mu    sync.Mutex
 	ended chan struct{} // closed when the container has ended; nil = never booted
@@ -42,10 +43,11 @@ var ErrFrozen = errors.New("the host is frozen")
 func (h *Host) writeIdentity(ctx context.Context) error {
 	var id [16]byte
 	rand.Read(id[:])
+	h.machineID = hex.EncodeToString(id[:])
 	for path, text := range map[string]string{
 		"/etc/hostname":   h.Name + "\n",
 		"/etc/hosts":      "127.0.0.1 localhost\n127.0.1.1 " + h.Name + "\n::1 localhost ip6-localhost ip6-loopback\nff02::1 ip6-allnodes\nff02::2 ip6-allrouters\n",
-		"/etc/machine-id": hex.EncodeToString(id[:]) + "\n",
+		"/etc/machine-id": h.machineID + "\n",
 		// Without DNS: only mDNS resolves names.
 		"/etc/resolv.conf": "",
 	} {

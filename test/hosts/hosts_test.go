@@ -14,13 +14,6 @@ import (
 	"time"
 )
 
-func TestMain(m *testing.M) {
-	if err := Reserve(os.Stderr); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-	}
-	os.Exit(m.Run())
-}
-
 // seconds returns a context that limits one step. No test asserts how long a step takes.
 func seconds(t *testing.T, n int) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(n)*time.Second)
@@ -63,6 +56,7 @@ func wantPing(t *testing.T, from, to *Host, want bool) {
 }
 
 func TestHosts(t *testing.T) {
+	t.Parallel()
 	lab := NewLab(t, Options{})
 	h := must(lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4"))(t)
 	ok(t, lab.Boot(seconds(t, 120)))
@@ -225,24 +219,27 @@ func TestHosts(t *testing.T) {
 
 // TestLeftovers checks that a new lab removes one whose anchor was killed.
 func TestLeftovers(t *testing.T) {
-	lost := must(New(seconds(t, 60), Options{}))(t)
+	t.Parallel()
+	o, base := Options{Log: t.Logf, BootTimeout: time.Minute}, must(Base(t.Context(), os.Stderr))(t)
+	p := place{name: "rlv-lost", lock: must(tryLock("/run/lock/rlv-lost.lock"))(t)}
+	defer p.lock.Close()
+	lost := must(open(seconds(t, 60), o, base, p))(t)
 	h := must(lost.AddHosts(t.Context(), "n1"))(t)
 	ok(t, lost.Boot(seconds(t, 60)))
 	pid := must(h[0].initPID())(t)
 	disk := must(h[0].AddDisk(seconds(t, 10), 1))(t)
 	ok(t, lost.anchor.Process.Kill())
 	_ = lost.anchor.Wait()
-	lost.unlock() // as the kernel does for a dead process
 
-	next := NewLab(t, Options{})
+	next := must(open(seconds(t, 60), o, base, p))(t)
+	defer func() { ok(t, next.Close()) }()
 	ok(t, Until(seconds(t, 10), "the end of the lost host", func(context.Context) error {
-		if lost.anchor.ProcessState == nil || h[0].On() {
+		if h[0].On() {
 			return errors.New("it still runs")
 		}
 		return nil
 	}))
-	left := must(next.sh(seconds(t, 10), `ls -d /sys/fs/cgroup/rlv-* "$1"/rlv-*; [ ! -e /proc/$2/exe ] || echo alive`, next.Dir+"/..", strconv.Itoa(pid)))(t)
-	if strings.Contains(left, lost.name) || strings.Contains(left, "alive") {
+	if left := must(next.sh(seconds(t, 10), `ls -d "$@" 2>/dev/null; :`, h[0].cgroup, h[0].dir, "/proc/"+strconv.Itoa(pid)+"/exe"))(t); left != "" {
 		t.Errorf("left behind:\n%s", left)
 	}
 	if disks := must(next.sh(seconds(t, 10), "losetup -n -O NAME,BACK-FILE"))(t); strings.Contains(disks, lost.name) {

@@ -83,11 +83,18 @@ func BuildK3s(ctx context.Context, out io.Writer, version string) (path string, 
 		return "", err
 	}
 	path = filepath.Join(root, ".cache", "k3s-"+version, "k3s")
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return "", err
+	}
+	unlock, err := lock(ctx, path+".lock")
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
 	c := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags=-s -w -X main.version="+version, "-o", path, "./test/k3s")
-	c.Dir = root
-	c.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if text, err := c.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build the stand-in of k3s: %w\n%s", err, lastLines(string(text), 20))
+	c.Dir, c.Env = root, append(os.Environ(), "CGO_ENABLED=0")
+	if _, err := output(c); err != nil {
+		return "", fmt.Errorf("build the stand-in of k3s: %w", err)
 	}
 	return path, nil
 }

@@ -61,7 +61,7 @@ echo '{"cniVersion": "0.4.0", "name": "pods", "type": "bridge", "bridge": "cni0"
 
 // k3sLayer creates the folder with k3s and its packages, once for each program. It returns the
 // overlay's lower layers: this folder, then the base image.
-func k3sLayer(ctx context.Context, out io.Writer, cache, base string) (string, error) {
+func k3sLayer(ctx context.Context, out io.Writer, base string) (string, error) {
 	program := RealK3s()
 	st, err := os.Stat(program)
 	if err != nil {
@@ -70,7 +70,7 @@ func k3sLayer(ctx context.Context, out io.Writer, cache, base string) (string, e
 	return layer{
 		name: "k3s", packages: k3sPackages, script: k3sLayerScript, stdin: k3sWrapper,
 		args: []string{program, K3sDir + "/data/current/bin"}, version: fmt.Sprint(st.Size(), st.ModTime()),
-	}.on(ctx, out, cache, base)
+	}.on(ctx, out, base)
 }
 
 // removePodCgroups removes the cgroups that k3s.sh and pods.sh create. They are outside of the lab's
@@ -79,9 +79,11 @@ func (l *Lab) removePodCgroups() error {
 	if (!l.opts.K3s || RealK3s() == "") && !l.opts.Kubeadm {
 		return nil
 	}
-	_, err := output(exec.Command("find", "/sys/fs/cgroup", "-depth", "-type", "d", "(", "-path", "*/rlv-k3s-*", "-o", "-path", "*/rlv-pods-*", ")", "-exec", "rmdir", "{}", ";"))
-	if err != nil {
-		return fmt.Errorf("remove the control groups of pods: %w", err)
+	for _, h := range l.hosts {
+		_, err := output(exec.Command("sh", "-c", `for g in /sys/fs/cgroup/*/rlv-*-"$0"; do [ ! -d "$g" ] || find "$g" -depth -type d -exec rmdir {} \; ; done`, h.machineID))
+		if err != nil {
+			return fmt.Errorf("remove the control groups of the pods of %s: %w", h.Name, err)
+		}
 	}
 	return nil
 }

@@ -96,7 +96,7 @@ type Kube struct {
 // InstallKube installs kine and kube-apiserver as units on hosts that are on or off. Only the first
 // host gets the cluster's identity and has the units enabled. If it is on, they are started.
 func (l *Lab) InstallKube(ctx context.Context, hosts ...*Host) (*Kube, error) {
-	bin, err := BuildKube(ctx, l.opts.Out)
+	bin, err := ControlPlane(ctx, l.opts.Out)
 	if err != nil {
 		return nil, err
 	}

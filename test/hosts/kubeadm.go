@@ -1,34 +1,37 @@
 package hosts
 
 import (
+	"cmp"
 	"context"
 	"debug/elf"
 	_ "embed"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
 )
 
-// kubernetesRelease is the version of kubeadm, the kubelet and the control plane that kubeadm sets up.
-const kubernetesRelease = "1.34.3"
-
 // PodsUnit is the service whose containers are the control plane of kubeadm.
 const PodsUnit = "containerd.service"
 
-// podImages has the images of kubeadm's control plane, and the program that each has. No registry can be
+// podImages returns the images of kubeadm's control plane, and the program that each has. No registry can be
 // reached from the hosts, so the images are made here.
-var podImages = map[string]string{
-	"registry.k8s.io/kube-apiserver:v" + kubernetesRelease:          "kube-apiserver",
-	"registry.k8s.io/kube-controller-manager:v" + kubernetesRelease: "kube-controller-manager",
-	"registry.k8s.io/kube-scheduler:v" + kubernetesRelease:          "kube-scheduler",
-	"registry.k8s.io/etcd:3.6.5-0":                                  "etcd",
-	"registry.k8s.io/pause:3.10.1":                                  "pause",
+func podImages() map[string]string {
+	v := kubernetesRelease()
+	return map[string]string{
+		"registry.k8s.io/kube-apiserver:v" + v:          "kube-apiserver",
+		"registry.k8s.io/kube-controller-manager:v" + v: "kube-controller-manager",
+		"registry.k8s.io/kube-scheduler:v" + v:          "kube-scheduler",
+		"registry.k8s.io/etcd:" + etcdTag:               "etcd",
+		"registry.k8s.io/pause:3.10.1":                  "pause",
+	}
 }
+
+// etcdTag is what kubeadm 1.34.3 asks for. Other versions are told to take it, too.
+const etcdTag = "3.6.5-0"
 
 //go:embed pods.sh
 var podsScript string
@@ -40,81 +43,36 @@ cp "$1/kubeadm" "$1/kubelet" "$root/usr/local/bin/"; cp "$2"/*.tar "$root/usr/lo
 [ -e "$root/opt/cni/bin" ] || ln -s /usr/lib/cni "$root/opt/cni/bin"
 cat >"$root/usr/local/lib/run-pods"; chmod 755 "$root/usr/local/lib/run-pods"`
 
-// Kubernetes returns the folder with kubeadm, the kubelet and the programs of a control plane. They come
-// from conda-forge. The error is a [*SkipError] on a machine that cannot install from there.
-func Kubernetes(ctx context.Context, out io.Writer) (dir string, err error) {
-	return fromCondaForge(ctx, out, "kubernetes-"+kubernetesRelease, "kubernetes-server="+kubernetesRelease, "kubernetes-node="+kubernetesRelease)
-}
-
-// fromCondaForge installs packages into .cache/ of the repository, once, and returns the folder of their programs.
-func fromCondaForge(ctx context.Context, out io.Writer, name string, packages ...string) (dir string, err error) {
-	root, err := repoRoot()
-	if err != nil {
-		return "", err
-	}
-	cache := filepath.Join(root, ".cache")
-	if err := os.MkdirAll(cache, 0o755); err != nil {
-		return "", err
-	}
-	unlock, err := lock(ctx, filepath.Join(cache, "conda.lock"))
-	if err != nil {
-		return "", err
-	}
-	defer unlock()
-	env := filepath.Join(cache, name)
-	dir = filepath.Join(env, "bin")
-	if _, err := os.Stat(dir); err == nil {
-		return dir, nil
-	}
-	if _, err := exec.LookPath("micromamba"); err != nil {
-		return "", &SkipError{name + " comes from conda-forge, and there is no micromamba to install it"}
-	}
-	fmt.Fprintf(out, "installing %s (once)\n", name)
-	c := exec.CommandContext(ctx, "micromamba", append([]string{"create", "-y", "-q", "-p", env + ".new", "-c", "conda-forge"}, packages...)...)
-	if text, err := c.CombinedOutput(); err != nil {
-		return "", &SkipError{fmt.Sprintf("%s cannot be installed from conda-forge: %v\n%s", name, err, lastLines(string(text), 5))}
-	}
-	return dir, os.Rename(env+".new", env) // whole or not at all
-}
-
 // podsLayer adds containerd, kubeadm, the kubelet and the images of a control plane to the base image.
-func podsLayer(ctx context.Context, out io.Writer, cache, base string) (string, error) {
+func podsLayer(ctx context.Context, out io.Writer, base string) (string, error) {
 	programs, err := Kubernetes(ctx, out)
 	if err != nil {
 		return "", err
 	}
-	etcd, err := BuildEtcd(ctx, out)
+	etcd, err := Etcd(ctx, out)
 	if err != nil {
 		return "", err
 	}
-	pause, err := BuildK3s(ctx, out, "pause") // it waits when it is called so
-	if err != nil {
-		return "", err
-	}
-	images := filepath.Join(filepath.Dir(programs), "images")
-	if err := os.MkdirAll(images, 0o755); err != nil {
-		return "", err
-	}
-	paths := map[string]string{"etcd": etcd, "pause": pause}
-	for ref, name := range podImages {
-		path := paths[name]
-		if path == "" {
-			path = filepath.Join(programs, name)
+	images, err := Cached(ctx, out, "images-"+digest(programs, etcd, podImages()), func(dir string) error {
+		pause, err := BuildK3s(ctx, out, "pause") // it waits when it is called so
+		if err != nil {
+			return err
 		}
-		to := filepath.Join(images, name+".tar")
-		if made, err := os.Stat(to); err == nil {
-			if from, err := os.Stat(path); err == nil && made.ModTime().After(from.ModTime()) {
-				continue
+		paths := map[string]string{"etcd": etcd, "pause": pause}
+		for ref, name := range podImages() {
+			if err := writeImage(filepath.Join(dir, name+".tar"), ref, name, cmp.Or(paths[name], filepath.Join(programs, name))); err != nil {
+				return fmt.Errorf("make the image %s: %w", ref, err)
 			}
 		}
-		if err := writeImage(to, ref, name, path); err != nil {
-			return "", fmt.Errorf("make the image %s: %w", ref, err)
-		}
+		return nil
+	})
+	if err != nil {
+		return "", err
 	}
 	return layer{
 		name: "pods", packages: []string{"containerd", "runc", "containernetworking-plugins", "iptables", "conntrack"},
-		script: podsLayerScript, stdin: podsScript, args: []string{programs, images}, version: kubernetesRelease + filepath.Base(filepath.Dir(etcd)),
-	}.on(ctx, out, cache, base)
+		script: podsLayerScript, stdin: podsScript, args: []string{programs, images},
+	}.on(ctx, out, base)
 }
 
 // writeImage writes an image with one program to a file. Some programs of conda-forge need the system's
@@ -187,7 +145,7 @@ ExecStart=/usr/local/lib/run-pods /usr/local/bin/kubelet $KUBELET_KUBECONFIG_ARG
 )
 
 // kubeadmConfig is the file for `kubeadm init` and `kubeadm join`. %[1]s is the host's name, %[2]s its
-// address, %[3]s a line for the endpoint.
+// address, %[3]s a line for the endpoint, %[4]s the version.
 const kubeadmConfig = `apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 localAPIEndpoint: {advertiseAddress: %[2]s}
@@ -196,7 +154,8 @@ bootstrapTokens: [{token: abcdef.0123456789abcdef}]
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
-kubernetesVersion: v` + kubernetesRelease + `
+kubernetesVersion: v%[4]s
+etcd: {local: {imageTag: ` + etcdTag + `}}
 %[3]s
 ---
 apiVersion: kubelet.config.k8s.io/v1beta1
@@ -221,7 +180,7 @@ func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error)
 				"/etc/systemd/system/kubelet.service.d/10-kubeadm.conf":   kubeletDropIn,
 				"/etc/systemd/system/containerd.service.d/50-kernel.conf": containerdDropIn,
 				"/etc/containerd/config.toml":                             containerdConfig,
-				"/root/kubeadm.yaml":                                      fmt.Sprintf(kubeadmConfig, h.Name, h.IP, line),
+				"/root/kubeadm.yaml":                                      fmt.Sprintf(kubeadmConfig, h.Name, h.IP, line, kubernetesRelease()),
 			} {
 				if err := h.WriteFile(gctx, name, []byte(text), 0o600); err != nil {
 					return err

@@ -56,10 +56,9 @@ type Lab struct {
 	// OwnEndpoint makes InstallKubeadm set no controlPlaneEndpoint.
 	OwnEndpoint bool
 
-	name   string // also its cgroup: rlv-<pid>-<n>
+	name   string // also its cgroup: rlv-<place>
 	base   string // lower layers of the hosts' disks, the highest first
 	opts   Options
-	unlock func()
 	anchor *exec.Cmd
 	pipe   io.Closer // the anchor exits when it is closed
 	hosts  []*Host
@@ -70,7 +69,7 @@ type Lab struct {
 	rules []rule // what the bridge drops
 }
 
-// New creates a lab with a bridge and no hosts, after Ensure and Reserve. The error is a
+// New creates a lab with a bridge and no hosts, when a place is free. The error is a
 // [*SkipError] if this machine cannot run hosts. The caller closes the lab.
 func New(ctx context.Context, o Options) (*Lab, error) {
 	if o.Log == nil {
@@ -82,48 +81,27 @@ func New(ctx context.Context, o Options) (*Lab, error) {
 	if o.BootTimeout == 0 {
 		o.BootTimeout = time.Minute
 	}
-	base, err := Base(ctx, o.Out)
+	base, err := Image(ctx, o)
 	if err != nil {
 		return nil, err
 	}
+	p, err := claimPlace(ctx, placeLock, places)
+	if err != nil {
+		return nil, err
+	}
+	defer p.lock.Close() // the anchor keeps the place until it has cleaned up
+	return open(ctx, o, base, p)
+}
+
+// open creates a lab in a place, and removes what an earlier one left there.
+func open(ctx context.Context, o Options, base string, p place) (*Lab, error) {
 	cache, err := cacheDir()
 	if err != nil {
 		return nil, err
 	}
-	if o.Keepalived {
-		if base, err = keepalivedLayer.on(ctx, o.Out, cache, base); err != nil {
-			return nil, err
-		}
-	}
-	if o.Resolvers {
-		if base, err = resolversLayer.on(ctx, o.Out, cache, base); err != nil {
-			return nil, err
-		}
-	}
-	if o.Kubeadm {
-		if base, err = podsLayer(ctx, o.Out, cache, base); err != nil {
-			return nil, err
-		}
-	} else if o.K3s && RealK3s() != "" {
-		if base, err = k3sLayer(ctx, o.Out, cache, base); err != nil {
-			return nil, err
-		}
-	} else if o.Kube || o.K3s {
-		programs, err := kubeLayer(ctx, o.Out, cache)
-		if err != nil {
-			return nil, err
-		}
-		base = programs + ":" + base
-	}
-	unlock, err := claimLab(o.Out)
-	if err != nil {
-		return nil, err
-	}
 	labs := filepath.Join(cache, "labs")
-	name := fmt.Sprintf("rlv-%d-%d", os.Getpid(), time.Now().UnixMilli()%1_000_000)
-	l := &Lab{name: name, base: base, opts: o, unlock: unlock, Dir: filepath.Join(labs, name)}
-	if err := l.startAnchor(labs); err != nil {
-		unlock()
+	l := &Lab{name: p.name, base: base, opts: o, Dir: filepath.Join(labs, p.name)}
+	if err := l.startAnchor(labs, p.lock); err != nil {
 		return nil, err
 	}
 	if err := l.addBridge(ctx); err != nil {
@@ -132,14 +110,39 @@ func New(ctx context.Context, o Options) (*Lab, error) {
 	return l, nil
 }
 
+// Image returns the lower layers of the disks of a lab's hosts, the highest first. It makes those that this
+// machine lacks; progress goes to o.Out.
+func Image(ctx context.Context, o Options) (string, error) {
+	base, err := Base(ctx, o.Out)
+	if err == nil && o.Keepalived {
+		base, err = keepalivedLayer.on(ctx, o.Out, base)
+	}
+	if err == nil && o.Resolvers {
+		base, err = resolversLayer.on(ctx, o.Out, base)
+	}
+	switch {
+	case err != nil:
+		return "", err
+	case o.Kubeadm:
+		return podsLayer(ctx, o.Out, base)
+	case o.K3s && RealK3s() != "":
+		return k3sLayer(ctx, o.Out, base)
+	case o.Kube || o.K3s:
+		programs, err := kubeLayer(ctx, o.Out)
+		return programs + ":" + base, err
+	}
+	return base, nil
+}
+
 // startAnchor starts the process that holds the lab's mount namespace.
-func (l *Lab) startAnchor(labs string) error {
+func (l *Lab) startAnchor(labs string, place *os.File) error {
 	if err := os.MkdirAll(labs, 0o755); err != nil {
 		return fmt.Errorf("make the folder of the labs: %w", err)
 	}
 	// Not bound to a context, because the anchor cleans up after the test.
 	c := exec.Command("unshare", "--mount", "--", "sh", "-c", anchorScript, "anchor", l.name, labs)
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not reach the anchor
+	c.ExtraFiles = []*os.File{place}
 	var text strings.Builder
 	c.Stderr = &text
 	c.WaitDelay = time.Second // a killed anchor leaves a child that holds stderr
@@ -164,7 +167,6 @@ func (l *Lab) startAnchor(labs string) error {
 
 // Close cuts the power of all hosts, and removes disks, networks and cgroups.
 func (l *Lab) Close() error {
-	defer l.unlock()
 	var err error
 	if l.speed != (Speed{}) {
 		err = l.LimitCards(context.Background(), Speed{})
@@ -176,9 +178,6 @@ func (l *Lab) Close() error {
 	}
 	if err = errors.Join(err, l.removePodCgroups()); err != nil {
 		return fmt.Errorf("close the lab %s: %w", l.name, err)
-	}
-	if _, err := os.Stat(l.Dir); err == nil {
-		return fmt.Errorf("close the lab: %s could not be removed", l.Dir)
 	}
 	return nil
 }

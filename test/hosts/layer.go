@@ -2,13 +2,8 @@ package hosts
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"fmt"
 	"io"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 )
 
@@ -22,14 +17,14 @@ type layer struct {
 	version  string // of what args name
 }
 
-// layerScript installs the packages $4 into the folder $1, on top of the base image $2. $3 is the
+// layerScript installs the packages $4 into the folder $1/upper, on top of the base image $2. $3 is the
 // Debian mirror, $5 the script that follows. The remaining arguments are the script's.
 const layerScript = `set -e
 layer=$1 base=$2 mirror=$3 packages=$4 script=$5; shift 5
-rm -rf "$layer.tmp"; mkdir -p "$layer.tmp/upper" "$layer.tmp/work" "$layer.tmp/root"
-root=$layer.tmp/root
+mkdir "$layer/upper" "$layer/work" "$layer/root"
+root=$layer/root
 mount --make-rprivate /
-mount -t overlay rlv-layer -o lowerdir="$base",upperdir="$layer.tmp/upper",workdir="$layer.tmp/work" "$root"
+mount -t overlay rlv-layer -o lowerdir="$base",upperdir="$layer/upper",workdir="$layer/work" "$root"
 mount -t proc proc "$root/proc"
 cat /etc/resolv.conf >"$root/etc/resolv.conf"
 echo "deb $mirror ` + suite + ` main" >"$root/etc/apt/sources.list"
@@ -40,28 +35,18 @@ rm -rf "$root"/var/lib/apt/lists/* "$root"/var/cache/apt/archives/*.deb "$root/u
 : >"$root/etc/apt/sources.list"; : >"$root/etc/resolv.conf"
 eval "$script"
 umount "$root/proc" "$root"
-mv "$layer.tmp/upper" "$layer"
-rm -rf "$layer.tmp"`
+rm -rf "$layer/work" "$root"`
 
 // on makes the layer for a base image, once. It returns the overlay's lower layers: this one, then
 // the base image.
-func (l layer) on(ctx context.Context, out io.Writer, cache, base string) (string, error) {
-	sum := sha256.Sum256(fmt.Append(nil, base, l.packages, layerScript, l.script, l.stdin, l.args, l.version))
-	dir := filepath.Join(cache, l.name+"-"+hex.EncodeToString(sum[:6]))
-	unlock, err := lock(ctx, filepath.Join(cache, "base.lock"))
-	if err != nil {
-		return "", err
-	}
-	defer unlock()
-	if _, err := os.Stat(dir); err == nil {
-		return dir + ":" + base, nil
-	}
-	fmt.Fprintf(out, "installing %s for the hosts (once): %s\n", l.name, strings.Join(l.packages, ", "))
-	args := []string{"--mount", "--", "sh", "-c", layerScript, "sh", dir, base, mirror(), strings.Join(l.packages, " "), l.script}
-	c := exec.CommandContext(ctx, "unshare", append(args, l.args...)...)
-	c.Stdin = strings.NewReader(l.stdin)
-	if _, err := output(c); err != nil {
-		return "", fmt.Errorf("install %s for the hosts: %w", l.name, err)
-	}
-	return dir + ":" + base, nil
+func (l layer) on(ctx context.Context, out io.Writer, base string) (string, error) {
+	name := l.name + "-" + digest(base, l.packages, layerScript, l.script, l.stdin, l.args, l.version)
+	dir, err := Cached(ctx, out, name, func(dir string) error {
+		args := []string{"--mount", "--", "sh", "-c", layerScript, "sh", dir, base, mirror(), strings.Join(l.packages, " "), l.script}
+		c := exec.CommandContext(ctx, "unshare", append(args, l.args...)...)
+		c.Stdin = strings.NewReader(l.stdin)
+		_, err := output(c)
+		return err
+	})
+	return dir + "/upper:" + base, err
 }

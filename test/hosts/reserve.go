@@ -1,80 +1,99 @@
 package hosts
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"sync"
 	"syscall"
-	"time"
 )
 
-// labLock allows one process with labs on a machine. It is outside of the cache folder, because two
-// processes can use different ones.
-const labLock = "/run/lock/rlv-lab.lock"
+// A machine has a fixed number of places for labs, which all processes share. The lock of a place is
+// outside of the cache folder, because two processes can use different ones.
+const (
+	places    = 8
+	placeLock = "/run/lock/rlv-lab-%d.lock"
+)
 
-// machine holds this process's reservation of the machine.
-var machine struct {
-	mu   sync.Mutex
-	file *os.File // holds the lock until this process ends
-	used bool     // a lab is open
+// place is the right to run one lab. The lab's cgroup and folder are named after it, so the next lab there
+// finds what a killed one has left, and never touches a living one.
+type place struct {
+	name string
+	lock *os.File
 }
 
-// Reserve waits, without a limit, until no other process has hosts on this machine, and keeps the
-// machine until this process ends. While it waits it says so on out. [New] calls it, too. A
-// TestMain should call it first, so that the wait does not count as time of a test.
-func Reserve(out io.Writer) error {
-	machine.mu.Lock()
-	defer machine.mu.Unlock()
-	if machine.file != nil || os.Geteuid() != 0 { // hosts need root
-		return nil
-	}
-	f, err := lockMachine(labLock, out)
-	if err == nil {
-		machine.file = f
-	}
-	return err
+// claimPlace waits for a free place among the first n. pattern names their locks.
+func claimPlace(ctx context.Context, pattern string, n int) (p place, err error) {
+	err = Until(ctx, "a place for a lab", func(context.Context) error {
+		for i := range n {
+			f, err := tryLock(fmt.Sprintf(pattern, i))
+			if err == nil {
+				p = place{fmt.Sprintf("rlv-%d", i), f}
+			}
+			if !errors.Is(err, errLocked) {
+				return err
+			}
+		}
+		return fmt.Errorf("%d labs run on this machine", n)
+	})
+	return p, err
 }
 
-// claimLab reserves the machine for one lab of this process. A second lab would remove the first
-// one as a leftover.
-func claimLab(out io.Writer) (release func(), err error) {
-	if err := Reserve(out); err != nil {
-		return nil, err
+// Reserve waits until no other lab runs on this machine, and leaves one place free until release is called.
+// Measurements need that.
+func Reserve(ctx context.Context) (release func(), err error) {
+	var held []func()
+	release = sync.OnceFunc(func() {
+		for _, unlock := range held {
+			unlock()
+		}
+	})
+	for i := places - 1; i >= 0; i-- {
+		unlock, err := lock(ctx, fmt.Sprintf(placeLock, i))
+		if err != nil {
+			release()
+			return nil, err
+		}
+		if i == 0 {
+			unlock()
+		} else {
+			held = append(held, unlock)
+		}
 	}
-	machine.mu.Lock()
-	defer machine.mu.Unlock()
-	if machine.used {
-		return nil, errors.New("this process has a lab already: close that first")
-	}
-	machine.used = true
-	return func() {
-		machine.mu.Lock()
-		defer machine.mu.Unlock()
-		machine.used = false
-	}, nil
+	return release, nil
 }
 
-func lockMachine(path string, out io.Writer) (*os.File, error) {
+var errLocked = errors.New("another test holds it")
+
+// tryLock takes an exclusive lock on a file. It lasts until all copies of the file are closed.
+func tryLock(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("reserve this machine for test hosts: %w", err)
+		return nil, fmt.Errorf("lock: %w", err)
 	}
-	begin := time.Now()
-	err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-	if errors.Is(err, syscall.EWOULDBLOCK) {
-		fmt.Fprintf(out, "waiting for the test hosts: another process has some on this machine (%s)\n", path)
-		for err = syscall.EINTR; errors.Is(err, syscall.EINTR); {
-			err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX)
-		}
-		if err == nil {
-			fmt.Fprintf(out, "waited %.0f s for the test hosts\n", time.Since(begin).Seconds())
-		}
-	}
-	if err != nil {
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		f.Close()
+		if errors.Is(err, syscall.EWOULDBLOCK) {
+			return nil, errLocked
+		}
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
 	return f, nil
+}
+
+// lock waits for tryLock until ctx ends.
+func lock(ctx context.Context, path string) (unlock func(), err error) {
+	var f *os.File
+	var failed error
+	err = Until(ctx, "lock "+path, func(context.Context) error {
+		if f, failed = tryLock(path); errors.Is(failed, errLocked) {
+			return failed
+		}
+		return nil
+	})
+	if err = errors.Join(err, failed); err != nil {
+		return nil, err
+	}
+	return func() { f.Close() }, nil
 }

@@ -1,45 +1,32 @@
 package hosts
 
 import (
-	"io"
+	"context"
 	"path/filepath"
-	"strings"
 	"testing"
 )
 
-// waitNotice is a writer that closes itself when lockMachine says that it waits.
-type waitNotice chan struct{}
-
-func (c waitNotice) Write(b []byte) (int, error) {
-	if strings.Contains(string(b), "waiting for the test hosts") {
-		close(c)
-	}
-	return len(b), nil
-}
-
-// TestReserve checks that the second process says that it waits, and gets the lock when the first
-// one ends.
-func TestReserve(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "lock")
-	first, err := lockMachine(path, io.Discard)
+// TestPlaces checks that two labs never get the same place, and that a place is free again after its lab.
+func TestPlaces(t *testing.T) {
+	pattern := filepath.Join(t.TempDir(), "%d.lock")
+	once, cancel := context.WithCancel(t.Context())
+	cancel()
+	first, err := claimPlace(once, pattern, 2)
 	if err != nil {
 		t.Fatal(err)
 	}
-	waits, has := make(waitNotice), make(chan error, 1)
-	go func() {
-		f, err := lockMachine(path, waits)
-		if err == nil {
-			err = f.Close()
-		}
-		has <- err
-	}()
-	select {
-	case <-waits:
-	case err := <-has:
-		t.Fatalf("a second lock was granted while the first was held (%v)", err)
+	second, err := claimPlace(once, pattern, 2)
+	if err != nil || second.name == first.name {
+		t.Fatalf("the second lab got %q beside %q: %v", second.name, first.name, err)
 	}
-	first.Close()
-	if err := <-has; err != nil {
-		t.Error(err)
+	defer second.lock.Close()
+	if third, err := claimPlace(once, pattern, 2); err == nil {
+		t.Fatalf("a third lab got %s of two places", third.name)
 	}
+	first.lock.Close()
+	next, err := claimPlace(once, pattern, 2)
+	if err != nil || next.name != first.name {
+		t.Fatalf("after the end of %s the next lab got %q: %v", first.name, next.name, err)
+	}
+	next.lock.Close()
 }

@@ -31,7 +31,7 @@ func TestK3sContract(t *testing.T) {
 		t.Skip("SKIPPED: k3s needs root, and so does a box for it")
 	}
 	t.Run("stand-in", func(t *testing.T) {
-		bin, err := hosts.BuildKube(t.Context(), os.Stderr)
+		bin, err := hosts.ControlPlane(t.Context(), os.Stderr)
 		ok(t, err)
 		program, err := hosts.BuildK3s(t.Context(), os.Stderr, version)
 		ok(t, err)

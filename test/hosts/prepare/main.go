@@ -1,56 +1,55 @@
-// Command prepare installs what tests on hosts need: Debian's tools, the base image, kine,
-// kube-apiserver and etcd. It skips what exists. The exit status is 0 when all is ready, and 3 when this
-// machine cannot run hosts.
+// Command prepare makes what the tests on hosts need, so that none of them waits for it: Debian's tools, the
+// images, kine, etcd and Kubernetes. It leaves what exists. Its output is a list of folders for PATH, with programs
+// that unit tests compare with.
 package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/test/hosts"
 )
 
-func main() { os.Exit(run()) }
-
-func run() int {
+func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	start := time.Now()
-	// Ensure mostly waits for network and disk, BuildKube for the processor.
-	g, gctx := errgroup.WithContext(ctx)
+	path, err := prepare(ctx)
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "prepare:", err)
+		os.Exit(1)
+	}
+	fmt.Println(strings.Join(path, ":"))
+}
+
+// prepare does at the same time what waits for the network, and what waits for the processor.
+func prepare(ctx context.Context) (path []string, err error) {
+	g, ctx := errgroup.WithContext(ctx)
+	out := os.Stderr
+	for _, o := range []hosts.Options{{Resolvers: true}, {Kube: true}, {Kubeadm: true}} {
+		o.Out = out
+		g.Go(func() error { _, err := hosts.Image(ctx, o); return err })
+	}
+	g.Go(func() error { _, err := hosts.ControlPlane(ctx, out); return err })
 	g.Go(func() error {
-		if err := hosts.Ensure(gctx, os.Stdout); err != nil {
+		if _, err := hosts.EnsureBrowser(ctx, out); err != nil {
 			return err
 		}
-		if _, err := hosts.EnsureBrowser(gctx, os.Stdout); err != nil {
-			fmt.Println(err) // only the tests of the page are skipped
+		for _, pkg := range []string{"prometheus", "etcd-server", "qemu-user-static"} {
+			dir, err := hosts.Unpacked(ctx, out, pkg)
+			if err != nil {
+				return err
+			}
+			path = append(path, dir)
 		}
-		return nil
-	})
-	g.Go(func() error {
-		if _, err := hosts.BuildEtcd(gctx, os.Stdout); err != nil { // the first tests wait for it
-			return err
-		}
-		_, err := hosts.BuildKube(gctx, os.Stdout)
+		_, err := hosts.CoreDNS(ctx, out)
 		return err
 	})
-	err := g.Wait()
-	var skip *hosts.SkipError
-	switch {
-	case errors.As(err, &skip):
-		fmt.Println("SKIP:", skip.Reason)
-		return 3
-	case err != nil:
-		fmt.Fprintln(os.Stderr, "prepare:", err)
-		return 1
-	}
-	fmt.Printf("hosts and Kubernetes are ready (%.1f s)\n", time.Since(start).Seconds())
-	return 0
+	err = g.Wait()
+	return path, err
 }

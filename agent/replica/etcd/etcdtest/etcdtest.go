@@ -27,33 +27,25 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
+	"relevo.dev/relevo/test/hosts"
 )
 
-// Programs returns the etcds to test with: those of $RELEVO_TEST_ETCD (a list of paths), or the one in PATH
-// and what the tests on real hosts have built in .cache of the repository (see test/hosts). Without one it
-// skips the test.
+// Programs returns the etcds to test with: those of $RELEVO_TEST_ETCD (a list of paths), or Debian's and that of
+// test/etcd. Getting them takes minutes, so tests that call it have the build tag e2e.
 func Programs(t testing.TB) []string {
 	t.Helper()
 	if p := os.Getenv("RELEVO_TEST_ETCD"); p != "" {
 		return filepath.SplitList(p)
 	}
-	var programs []string
-	if p, err := exec.LookPath("etcd"); err == nil {
-		programs = append(programs, p)
+	debian, err := hosts.Unpacked(t.Context(), os.Stderr, "etcd-server")
+	if err != nil {
+		t.Fatal(err)
 	}
-	for dir, last := ".", ""; dir != last; dir, last = filepath.Join(dir, ".."), dir {
-		if found, _ := filepath.Glob(filepath.Join(dir, ".cache/etcd-*/etcd")); len(found) > 0 {
-			programs = append(programs, found...)
-			break
-		}
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			break
-		}
+	newest, err := hosts.Etcd(t.Context(), os.Stderr)
+	if err != nil {
+		t.Fatal(err)
 	}
-	if len(programs) == 0 {
-		t.Skip("there is no etcd: `make e2e` builds one, or give $RELEVO_TEST_ETCD")
-	}
-	return programs
+	return []string{debian + "/etcd", newest}
 }
 
 // TLS has the paths of certificates, with which an etcd and its clients know each other.

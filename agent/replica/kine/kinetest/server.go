@@ -9,30 +9,26 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"relevo.dev/relevo/test/hosts"
 )
 
-// Program returns the path of kine: $RELEVO_TEST_KINE, or what the tests on real hosts have
-// built in .cache of the repository (see test/hosts). Without one it skips the test.
+// Program returns the path of kine: $RELEVO_TEST_KINE, or that of test/kine. Building it takes minutes, so
+// tests that call it have the build tag e2e.
 func Program(t testing.TB) string {
 	t.Helper()
 	if p := os.Getenv("RELEVO_TEST_KINE"); p != "" {
 		return p
 	}
-	for dir, last := ".", ""; dir != last; dir, last = filepath.Join(dir, ".."), dir {
-		if found, _ := filepath.Glob(filepath.Join(dir, ".cache/kine-*/kine")); len(found) > 0 {
-			return found[0]
-		}
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			break
-		}
+	p, err := hosts.Kine(t.Context(), os.Stderr)
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Skip("kine is not built: `make e2e` builds it, or give $RELEVO_TEST_KINE")
-	return ""
+	return p
 }
 
 // Server is a running kine with a client.

@@ -27,26 +27,22 @@ var watched = []string{"encoding/...", "compress/bzip2", "crypto/x509", "net/net
 
 // fuzz runs every fuzzer whose folder and name (agent/peer/FuzzToken) match the pattern, one on
 // each processor at a time.
-func (r *run) fuzz(pattern string, each time.Duration) {
-	r.section(fmt.Sprintf("fuzzers, %v each", each))
+func fuzz(pattern string, each time.Duration) error {
 	match, err := regexp.Compile(pattern)
 	if err != nil {
-		r.fail("RUN= chooses fuzzers by a regular expression: %v", err)
-		return
+		return fmt.Errorf("RUN= chooses fuzzers by a regular expression: %w", err)
 	}
 	cache, err1 := exec.Command("go", "env", "GOCACHE").Output()
 	all, err2 := fuzzers(match)
 	bins, err3 := os.MkdirTemp("", "relevo-fuzz-")
 	if err := errors.Join(err1, err2, err3); err != nil {
-		r.fail("%v", err)
-		return
+		return err
 	}
 	defer os.RemoveAll(bins)
 	inputs := filepath.Join(strings.TrimSpace(string(cache)), "fuzz", module)
 	runs, err := readHistory(filepath.Join(inputs, "runs.tsv"))
 	if err := errors.Join(err, os.MkdirAll(inputs, 0o755)); err != nil {
-		r.fail("%v", err)
-		return
+		return err
 	}
 	// The fuzzers that ran least come first, so that an interrupted run is useful, too.
 	slices.SortStableFunc(all, func(x, y fuzzer) int { return cmp.Compare(runs.of[x], runs.of[y]) })
@@ -58,6 +54,7 @@ func (r *run) fuzz(pattern string, each time.Duration) {
 	}
 	var mu sync.Mutex
 	var total int64
+	var failed []error
 	next := make(chan fuzzer)
 	var wg sync.WaitGroup
 	for range runtime.NumCPU() {
@@ -74,10 +71,10 @@ func (r *run) fuzz(pattern string, each time.Duration) {
 					err = runs.add(f, each, done.executions)
 				}
 				if err != nil {
-					r.fail("%s in %s: %v", f.name, f.dir, err)
+					failed = append(failed, fmt.Errorf("%s in %s: %w", f.name, f.dir, err))
+					fmt.Printf("FAIL  %-18s %s\n", f.name, f.dir)
 				} else {
-					r.passed++
-					fmt.Fprintf(r.out, "ok    %-18s %-22s %12s executions, %5d inputs that differ, %5.1f min in all\n", f.name, f.dir, groupDigits(done.executions), done.inputs, runs.of[f].Minutes())
+					fmt.Printf("ok    %-18s %-22s %12s executions, %5d inputs that differ, %5.1f min in all\n", f.name, f.dir, groupDigits(done.executions), done.inputs, runs.of[f].Minutes())
 				}
 				mu.Unlock()
 			}
@@ -88,10 +85,11 @@ func (r *run) fuzz(pattern string, each time.Duration) {
 	}
 	close(next)
 	wg.Wait()
-	fmt.Fprintf(r.out, "      %d fuzzers, %s executions\n", len(all), groupDigits(total))
+	fmt.Printf("      %d fuzzers, %s executions\n", len(all), groupDigits(total))
 	if len(all) == 0 {
-		r.fail("no fuzzer is called %s", pattern)
+		return fmt.Errorf("no fuzzer is called %s", pattern)
 	}
+	return errors.Join(failed...)
 }
 
 const module = "relevo.dev/relevo"
@@ -210,7 +208,7 @@ func (p history) add(f fuzzer, d time.Duration, executions int64) error {
 	return errors.Join(err, w.Close())
 }
 
-// trail returns the output without the lines about progress.
+// withoutProgress returns the output without the lines about progress.
 func withoutProgress(out []byte) string {
 	var b strings.Builder
 	for l := range strings.Lines(string(out)) {
@@ -221,7 +219,7 @@ func withoutProgress(out []byte) string {
 	return b.String()
 }
 
-// thousands formats 1234567 as "1 234 567".
+// groupDigits formats 1234567 as "1 234 567".
 func groupDigits(n int64) string {
 	s := strconv.FormatInt(n, 10)
 	for i := len(s) - 3; i > 0; i -= 3 {

@@ -1,0 +1,196 @@
+package hosts
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+// kubernetesEnv chooses the Kubernetes of the tests: a version that conda-forge has, or "source" for the API
+// server of test/kube. kubeadm and the kubelet are never built from source.
+const (
+	kubernetesEnv     = "RELEVO_TEST_KUBERNETES"
+	defaultKubernetes = "1.34.3"
+	fromSource        = "source"
+)
+
+// kubernetesRelease returns the version of the programs that come from conda-forge.
+func kubernetesRelease() string {
+	if v := os.Getenv(kubernetesEnv); v != fromSource {
+		return cmp.Or(v, defaultKubernetes)
+	}
+	return defaultKubernetes
+}
+
+// Binaries has the paths of the control plane's programs.
+type Binaries struct{ Kine, APIServer string }
+
+// ControlPlane returns the paths of kine and kube-apiserver. It builds or installs them at the first call on a
+// machine. Progress goes to out.
+func ControlPlane(ctx context.Context, out io.Writer) (b Binaries, err error) {
+	if os.Getenv(kubernetesEnv) == fromSource {
+		b.APIServer, err = program{"test/kube", "kube-apiserver", ".", "0", []string{"-ldflags=-s -w"}}.build(ctx, out)
+	} else {
+		b.APIServer, err = Kubernetes(ctx, out)
+		b.APIServer += "/kube-apiserver"
+	}
+	if err == nil {
+		b.Kine, err = Kine(ctx, out)
+	}
+	return b, err
+}
+
+// Kine returns the path of kine, which is built from test/kine. It needs cgo for SQLite, which k3s uses as well.
+func Kine(ctx context.Context, out io.Writer) (string, error) {
+	if err := ensureCompiler(ctx, out); err != nil {
+		return "", err
+	}
+	return program{"test/kine", "kine", ".", "1", []string{"-tags=sqlite_omit_load_extension,netgo,osusergo",
+		`-ldflags=-s -w -linkmode external -extldflags "-static"`}}.build(ctx, out)
+}
+
+// Etcd returns the path of etcd, which is built from test/etcd.
+func Etcd(ctx context.Context, out io.Writer) (string, error) {
+	return program{"test/etcd", "etcd", "go.etcd.io/etcd/server/v3", "0", []string{"-ldflags=-s -w"}}.build(ctx, out)
+}
+
+// Kubernetes returns the folder with kubeadm, the kubelet and the programs of a control plane. They come
+// from conda-forge. The error is a [*SkipError] on a machine that cannot install from there.
+func Kubernetes(ctx context.Context, out io.Writer) (dir string, err error) {
+	v := kubernetesRelease()
+	return fromCondaForge(ctx, out, "kubernetes-"+v, "kubernetes-server="+v, "kubernetes-node="+v)
+}
+
+// Serf returns the path of a release of HashiCorp's agent.
+func Serf(ctx context.Context, out io.Writer, version string) (string, error) {
+	dir, err := Cached(ctx, out, "serf-"+version, func(dir string) error {
+		c := exec.CommandContext(ctx, "go", "install", "-trimpath", "-ldflags=-s", "github.com/hashicorp/serf/cmd/serf@"+version)
+		c.Dir, c.Env = dir, append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off")
+		_, err := output(c)
+		return err
+	})
+	return filepath.Join(dir, "serf"), err
+}
+
+// Cached returns a folder of the cache, which fill has filled once on this machine. It exists whole or not at all.
+// The name has to change with whatever the content depends on.
+func Cached(ctx context.Context, out io.Writer, name string, fill func(dir string) error) (string, error) {
+	cache, err := cacheDir()
+	if err != nil {
+		return "", err
+	}
+	dir := filepath.Join(cache, name)
+	if _, err := os.Stat(dir); err == nil {
+		return dir, nil
+	}
+	unlock, err := lock(ctx, dir+".lock")
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
+	if _, err := os.Stat(dir); err == nil {
+		return dir, nil
+	}
+	fmt.Fprintf(out, "making %s (once)\n", dir)
+	start, tmp := time.Now(), dir+".new"
+	if err := errors.Join(os.RemoveAll(tmp), os.Mkdir(tmp, 0o755)); err != nil {
+		return "", err
+	}
+	if err := fill(tmp); err != nil {
+		return "", fmt.Errorf("make %s: %w", name, err)
+	}
+	fmt.Fprintf(out, "made %s in %.0f s\n", name, time.Since(start).Seconds())
+	return dir, os.Rename(tmp, dir)
+}
+
+// digest returns a short name for the things that a folder of the cache is made of.
+func digest(parts ...any) string {
+	sum := sha256.Sum256(fmt.Appendln(nil, parts...))
+	return hex.EncodeToString(sum[:6])
+}
+
+// fromCondaForge installs packages, and returns the folder of their programs.
+func fromCondaForge(ctx context.Context, out io.Writer, name string, packages ...string) (dir string, err error) {
+	dir, err = Cached(ctx, out, name, func(dir string) error {
+		if _, err := exec.LookPath("micromamba"); err != nil {
+			return &SkipError{name + " comes from conda-forge; install micromamba (https://mamba.readthedocs.io)"}
+		}
+		args := append([]string{"create", "-y", "-q", "-p", dir + "/env", "--override-channels", "-c", "conda-forge"}, packages...)
+		_, err := output(exec.CommandContext(ctx, "micromamba", args...))
+		return err
+	})
+	return filepath.Join(dir, "env/bin"), err
+}
+
+// program is one that has to be built. All are static, so that they run on hosts with any C library.
+type program struct {
+	module, name string
+	pkg          string // "." = the module's own
+	cgo          string
+	args         []string
+}
+
+// build returns the program's path. It builds again only when go.mod, go.sum, main.go or the arguments change.
+func (p program) build(ctx context.Context, out io.Writer) (string, error) {
+	root, err := repoRoot()
+	if err != nil {
+		return "", err
+	}
+	module := filepath.Join(root, p.module)
+	files, parts := []string{"go.mod", "go.sum"}, []any{p.cgo, p.args}
+	if p.pkg == "." {
+		files = append(files, "main.go")
+	}
+	for _, f := range files {
+		text, err := os.ReadFile(filepath.Join(module, f))
+		if err != nil {
+			return "", fmt.Errorf("build %s: %w", p.name, err)
+		}
+		parts = append(parts, string(text))
+	}
+	dir, err := Cached(ctx, out, p.name+"-"+digest(parts...), func(dir string) error {
+		c := exec.CommandContext(ctx, "go", append(append([]string{"build", "-trimpath"}, p.args...), "-o", filepath.Join(dir, p.name), p.pkg)...)
+		c.Dir, c.Env = module, append(os.Environ(), "CGO_ENABLED="+p.cgo, "GOWORK=off", "GOOS=", "GOARCH=")
+		_, err := output(c)
+		return err
+	})
+	return filepath.Join(dir, p.name), err
+}
+
+// kubeLayer returns a folder with kine and kube-apiserver below usr/local/bin, for use as an overlay's lower layer.
+func kubeLayer(ctx context.Context, out io.Writer) (string, error) {
+	bin, err := ControlPlane(ctx, out)
+	if err != nil {
+		return "", err
+	}
+	return Cached(ctx, out, "kube-"+digest(bin), func(dir string) error {
+		_, err := output(exec.CommandContext(ctx, "install", "-D", "-m", "755", "-t", dir+"/usr/local/bin", bin.Kine, bin.APIServer))
+		return err
+	})
+}
+
+// repoRoot returns the folder with relevo's go.mod: the working directory or one above it.
+func repoRoot() (string, error) {
+	dir, err := os.Getwd()
+	if err != nil {
+		return "", err
+	}
+	for ; ; dir = filepath.Dir(dir) {
+		mod, err := os.ReadFile(filepath.Join(dir, "go.mod"))
+		if err == nil && strings.HasPrefix(string(mod), "module relevo.dev/relevo\n") {
+			return dir, nil
+		}
+		if dir == filepath.Dir(dir) {
+			return "", errors.New("find the source of relevo: no go.mod of module relevo.dev/relevo here or above; run it inside the repository")
+		}
+	}
+}
