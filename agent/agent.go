@@ -179,6 +179,7 @@ func (a *agent) buildHost(ifname string) (err error) {
 	a.host, err = mk(host.Config{
 		Config: a.cluster.Config, ClusterID: a.cluster.Identity.ClusterID(), Node: a.cluster.Config.Node, Interface: ifname, Clock: a.cluster.Clock, Log: a.cluster.Log,
 		Term:           a.cluster.Term.Load,
+		Changed:        a.cluster.Changed,
 		Serving:        func() (uint64, bool) { t := a.mastership.ServedTerm(); return t, t != 0 },
 		Follow:         a.cluster.Follow,
 		KubernetesNode: a.cluster.KubernetesNode,

@@ -42,6 +42,8 @@ type Config struct {
 	Clock     leasefile.Clock
 	// Term returns the newest term that this host knows.
 	Term func() uint64
+	// Changed returns a channel that is closed at the next change of what the voters agreed on.
+	Changed func() <-chan struct{}
 	// Serving returns the term whose datastore this host gives to standbys, as long as it may.
 	Serving func() (term uint64, serving bool)
 	// Follow sends a GET request to the present master.
@@ -167,7 +169,7 @@ func NewData(h Config) (*replica.Source, *replica.Follower, Data) {
 		Datastore: store.own, Cluster: h.ClusterID, Term: h.Serving, Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), Log: h.Log,
 	})
 	follower := replica.NewFollower(replica.FollowerConfig{
-		Dir: filepath.Join(h.Config.DataDir, "replica"), Cluster: h.ClusterID, Copies: store.copies, Term: h.Term, Get: h.Follow,
+		Dir: filepath.Join(h.Config.DataDir, "replica"), Cluster: h.ClusterID, Copies: store.copies, Term: h.Term, Changed: h.Changed, Get: h.Follow,
 		Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), Clock: h.Clock, Log: h.Log, SyncEvery: h.Config.Candidate.Replica.SyncInterval,
 	})
 	data := DatasetOf(h.Config)

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -29,6 +30,8 @@ type FollowerConfig struct {
 	// Term returns the highest term that this agent knows of. The follower refuses streams of
 	// older terms.
 	Term func() uint64
+	// Changed returns a channel that is closed when the term or its master may have changed. nil = they never do.
+	Changed func() <-chan struct{}
 	// Get sends a GET for uri (path and query) to the current master's peer port. It returns an
 	// error if no master is known.
 	Get verify.Getter
@@ -105,6 +108,9 @@ func NewFollower(cfg FollowerConfig) *Follower {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
+	if cfg.Changed == nil {
+		cfg.Changed = func() <-chan struct{} { return nil }
+	}
 	if cfg.Copies == nil {
 		cfg.Copies = KineCopies{}
 	}
@@ -133,7 +139,7 @@ func (f *Follower) runRows(ctx context.Context) error {
 	pause := f.cfg.retryMin
 	loggedAt := time.Duration(0)
 	for ctx.Err() == nil {
-		before := f.Position().FreshAt
+		before, changed := f.Position().FreshAt, f.cfg.Changed()
 		err := f.follow(ctx)
 		if ctx.Err() != nil {
 			return f.writeErr
@@ -149,9 +155,11 @@ func (f *Follower) runRows(ctx context.Context) error {
 		f.tracker.update(func(t *tracker) { t.streamErr = errText(err, "the stream ended") })
 		select {
 		case <-ctx.Done():
+		case <-changed: // a new master's writes have no copy until this host follows it
+			pause = f.cfg.retryMin
 		case <-time.After(pause):
+			pause = min(2*pause, f.cfg.retryMax)
 		}
-		pause = min(2*pause, f.cfg.retryMax)
 	}
 	return nil
 }
@@ -165,10 +173,13 @@ func (f *Follower) follow(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, f.closeCopy(ctx)) }()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// Only the connection ends with the term. Rows that have arrived are written as after any other loss of it.
+	inTerm, endTerm := f.untilNextTerm(ctx)
+	defer endTerm()
 
 	q := f.query()
 	q.Set("after", strconv.FormatInt(f.copy.Revision(), 10))
-	resp, err := f.request(ctx, pathRows, q)
+	resp, err := f.request(inTerm, pathRows, q)
 	if err != nil {
 		return err
 	}
@@ -200,6 +211,28 @@ func (f *Follower) follow(ctx context.Context) (err error) {
 		err = errors.Join(err, g.Wait())
 	}()
 	return f.applyFrames(ctx, frames, failed)
+}
+
+// errNewTerm ends a connection to the master of an earlier term, which may be off and would be missed only after seconds.
+var errNewTerm = errors.New("a new term has begun")
+
+// untilNextTerm returns a context that ends with the present term.
+func (f *Follower) untilNextTerm(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	changed, term := f.cfg.Changed(), f.cfg.Term()
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for f.cfg.Term() == term {
+			select {
+			case <-ctx.Done():
+				return
+			case <-changed:
+				changed = f.cfg.Changed()
+			}
+		}
+		cancel(errNewTerm)
+	})
+	return ctx, func() { cancel(nil); wg.Wait() }
 }
 
 // query returns the parameters that a Source expects with every request.

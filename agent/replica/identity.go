@@ -16,6 +16,7 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 	pause := f.cfg.retryMin
 	loggedAt := time.Duration(0)
 	var retry <-chan time.Time
+	var changed <-chan struct{} // ends the pause after a failure; nil = there is none
 	var want string
 	for {
 		select {
@@ -27,14 +28,17 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 			}
 			want = d
 		case <-retry:
+		case <-changed:
+			pause = f.cfg.retryMin
 		}
-		retry = nil
+		retry, changed = nil, nil
 		if want == f.mirror.Digest() {
 			f.publishIdentity(f.mirror.Expire())
 			continue
 		}
-		query := f.query()
-		err := f.mirror.Update(ctx, func(ctx context.Context, e *files.Entry) (io.ReadCloser, error) {
+		next, query := f.cfg.Changed(), f.query()
+		inTerm, endTerm := f.untilNextTerm(ctx)
+		err := f.mirror.Update(inTerm, func(ctx context.Context, e *files.Entry) (io.ReadCloser, error) {
 			q, path := maps.Clone(query), pathIdentity
 			if e != nil {
 				path = pathFile
@@ -47,6 +51,7 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 			}
 			return resp.Body, nil
 		})
+		endTerm()
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -56,7 +61,7 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 				loggedAt = now
 				f.cfg.Log.Warn("cannot mirror the identity", "retry", pause, "err", err)
 			}
-			retry = time.After(pause)
+			retry, changed = time.After(pause), next
 			pause = min(2*pause, f.cfg.retryMax)
 			continue
 		}

@@ -35,12 +35,16 @@ var states = []struct {
 		})
 		c.hosts[0].kill()
 	}, func(s api.Status) bool {
-		return s.Term == 2 && s.Master != nil && s.Master.API == "ok" && s.Quorum.Online == 2 // gossip has noticed, too
+		return s.Term == 2 && s.Master != nil && s.Master.API == "ok" && s.Quorum.Online == 2 && // gossip has noticed, too
+			slices.ContainsFunc(s.Standbys, followsTerm2)
 	}, all},
 	{"no-quorum", func(t *testing.T, c *cluster) { c.hosts[1].kill() }, func(s api.Status) bool {
 		return !s.Quorum.HaveQuorum // alone, gossip needs 40 s more to notice
 	}, []string{"status", "explain"}},
 }
+
+// followsTerm2 reports whether a standby has the revisions of the second master, which begin after a jump.
+func followsTerm2(b api.Standby) bool { return b.Ready && b.Revision != nil && *b.Revision > 1_000_000 }
 
 var all = []string{"status", "explain", "history", "services", "doctor"}
 
@@ -130,7 +134,7 @@ func (c *cluster) status(ok func(api.Status) bool) string {
 	return string(out)
 }
 
-// patience is long, because in `make test` all other processes have priority.
+// patience is long, because other tests run beside this one.
 const patience = 2 * time.Minute
 
 // until repeats a check until it returns "".
