@@ -95,6 +95,36 @@ func TestWholeRecoverTwo(t *testing.T) {
 	})
 }
 
+// TestWholeRecoverOlderCopy: a second master is lost before the last standby has followed it. That standby's copy of
+// the term before is whole, so it is offered, with a warning.
+func TestWholeRecoverOlderCopy(t *testing.T) {
+	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
+		n1, n2, n3 := w.host("n1"), w.host("n2"), w.host("n3")
+		rev, err := n1.write()
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.until(time.Minute, "n3 has the write and the CA's key", func() bool { return n3.copyRevision() >= rev && n3.hasCA() })
+		n3.freezeCopy()
+		time.Sleep(time.Minute) // n3 falls behind, so that n2 is chosen
+		n1.crash()
+		w.follows("n1", 2)
+		w.until(time.Minute, "n3 knows that n2 serves", func() bool { return n3.state().Served == 2 })
+		n2.crash()
+		p := n3.recoverable()
+		if !slices.ContainsFunc(p.Checks, func(f api.Finding) bool {
+			return f.Check == "data" && f.Result == api.FindingWarning && strings.Contains(f.What, "never followed the master of term 2")
+		}) {
+			t.Errorf("the plan does not warn of the loss of term 2: %+v", p.Checks)
+		}
+		n3.recoverWithout("n1,n2")
+		w.until(time.Minute, "n3 serves", func() bool { return w.master() == "n3" && n3.phase() == lease.Master })
+		if got := n3.data(); !slices.Contains(got.Rows, rev) || got.last() <= n2.data().last() {
+			t.Errorf("n3 serves %v, want %d in it and revisions above n2's %v", got, rev, n2.data())
+		}
+	})
+}
+
 // TestWholeRecoverWrongly: only a cable was out, and two people were wrong: one had n2 go on without n1, the
 // other removed n2 on n1. There are two masters until the cable is back. Then the one with the older term
 // ends within seconds, and the other is not disturbed.

@@ -260,7 +260,7 @@ func (h *Handler) checkCopy(s quorum.State, answers map[string]status.Summary) a
 		return api.Finding{Check: c.Check, Result: api.FindingOK, What: "this host was the last master: nothing is lost"}
 	}
 	pos := h.host.Follower.Position()
-	if s.Served > 0 && (!pos.Complete || pos.Term < s.Served) {
+	if s.Served > 0 && !pos.Complete {
 		return api.Finding{Check: c.Check, Result: api.FindingWrong, What: "this host has no complete copy of the datastore: " + cmp.Or(own.Why, "it was never finished"), Do: "run this on another candidate, if one is left; if not, restore a backup"}
 	}
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
@@ -270,6 +270,11 @@ func (h *Handler) checkCopy(s quorum.State, answers map[string]status.Summary) a
 		}
 	}
 	c.What = fmt.Sprintf("the copy ends at revision %d of term %d", pos.Revision, pos.Term)
+	if pos.Term < s.Served {
+		c.What += fmt.Sprintf(". It is whole, but this host never followed the master of term %d: all that was accepted in that term is lost", s.Served)
+		c.Do = "continue only if that master cannot be repaired"
+		return c
+	}
 	if own.LagSeconds == nil {
 		c.What += "; its age is not known, since this agent started after the master was lost. What the master accepted after that revision is lost"
 		return c
