@@ -108,3 +108,20 @@ func TestForgetfulNegativeControls(t *testing.T) {
 		})
 	}
 }
+
+// TestLoneVoterNegativeControls: a host that votes alone and does not wait for a member that it has found is a
+// second master.
+func TestLoneVoterNegativeControls(t *testing.T) {
+	membership.SwitchOff("hearing")
+	defer membership.SwitchOff("")
+	for way := range withoutAnswer {
+		t.Run(way, func(t *testing.T) {
+			bubble(t, "n1 n2", func(t *testing.T, w *world) {
+				w.mayOverlap = true
+				if n1, _ := backAfterRecovery(w, way); !n1.serving() || !w.host("n2").serving() {
+					t.Error("there are no two masters")
+				}
+			})
+		})
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -66,11 +67,12 @@ type testHost struct {
 	testDisk
 
 	// What the host knows and says.
-	neighbour string        // the host that has the virtual IP, by this host's ARP table
-	mute      error         // why it cannot announce the virtual IP
-	unreached string        // why the LAN does not reach the virtual IP there
-	broken    []string      // units in failed state
-	told      []hooks.Event // to this host's hook
+	neighbour string                  // the host that has the virtual IP, by this host's ARP table
+	mute      error                   // why it cannot announce the virtual IP
+	unreached string                  // why the LAN does not reach the virtual IP there
+	broken    []string                // units in failed state
+	told      []hooks.Event           // to this host's hook
+	wrap      func(net.Conn) net.Conn // changes the connections that this host opens; nil = nothing does
 }
 
 // dataState is a datastore: the revisions of its rows, and the term in which it was written.

@@ -291,7 +291,13 @@ func (w *world) netOf(h *testHost) *Net {
 			if hidden := fmt.Sprintf("10.0.%d.", behindNAT); strings.HasPrefix(addr, hidden) && !strings.HasPrefix(h.ip, hidden) {
 				return nil, errors.New("no route to host")
 			}
-			return w.net.Dialer(h.ip)(ctx, network, addr)
+			c, err := w.net.Dialer(h.ip)(ctx, network, addr)
+			h.set(func() {
+				if err == nil && h.wrap != nil {
+					c = h.wrap(c)
+				}
+			})
+			return c, err
 		},
 		Gossip:        func(ip string, port int) (memberlist.NodeAwareTransport, error) { return w.net.NewGossip(ip, port) },
 		Announcements: w.lan.board(h),

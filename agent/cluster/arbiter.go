@@ -145,7 +145,7 @@ func (d *Directory) Voters(alone bool) []string {
 		for _, node := range d.Pool.Known() {
 			add(node)
 		}
-		for _, node := range d.announced() {
+		for _, node := range d.Announced() {
 			add(node)
 		}
 		for _, node := range slices.Sorted(maps.Keys(d.Port.Callers())) {

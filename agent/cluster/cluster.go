@@ -56,6 +56,10 @@ type Directory struct {
 	// as a server, and raft does not tell it otherwise. Membership finds that out by asking others.
 	DroppedByRaft atomic.Bool
 
+	// Awaited names the members whose answer this host, the only voter, needs before it becomes the master
+	// after a boot. nil = none. Membership finds that out.
+	Awaited atomic.Pointer[[]string]
+
 	roster      atomic.Pointer[Roster] // in force; nil = none yet
 	memberAddrs atomic.Pointer[map[string]bool]
 	warned      atomic.Pointer[string] // the newest text of WarnOnce

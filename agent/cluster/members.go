@@ -60,8 +60,8 @@ func (d *Directory) Standbys(v View) (nodes []string) {
 	return nodes
 }
 
-// announced lists the members of this cluster that mDNS shows, without this host.
-func (d *Directory) announced() (out []string) {
+// Announced lists the members of this cluster that mDNS shows, without this host.
+func (d *Directory) Announced() (out []string) {
 	for _, e := range d.Announcements.Found() {
 		if d.IsOurAgent(e) && !e.Local {
 			out = append(out, e.Name)

@@ -16,15 +16,14 @@ import (
 // this host was the only voter, it would be a second master at once. A member that refuses this host
 // tells why.
 //
-// The card of a host that votes alone may also be an image from before the others got their votes. No arbiter
-// would refuse it the lease. So it asks all members that it has found what they have agreed on.
+// No arbiter would refuse the lease to a host that votes alone, so that one asks more; see hearOthers.
 func (m *Manager) checkAfterBoot(ctx context.Context) error {
 	if m.host != nil && !m.foundRunning() && m.cluster.Term.Load() != 0 {
-		err := m.lookForOthers(ctx)
-		if err == nil && m.votesAlone() {
-			err = m.tellPromise(ctx, true)
+		look := m.lookForOthers
+		if m.votesAlone() {
+			look = m.hearOthers
 		}
-		if err != nil || ctx.Err() != nil {
+		if err := look(ctx); err != nil || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -33,22 +32,21 @@ func (m *Manager) checkAfterBoot(ctx context.Context) error {
 	return nil
 }
 
-// lookForOthers waits until all members have answered, at most as long as a lease: they may really be off. A
-// host that votes alone and knows no other member waits all that time, in which gossip may find one, or one
-// may call.
-func (m *Manager) lookForOthers(ctx context.Context) error {
-	var silent []string
+// otherMembers returns the members of the roster, without this host.
+func (m *Manager) otherMembers() (nodes []string) {
 	for _, e := range m.cluster.Roster().Members {
 		if e.Node != m.node {
-			silent = append(silent, e.Node)
+			nodes = append(nodes, e.Node)
 		}
 	}
+	return nodes
+}
+
+// lookForOthers waits until all members have answered, at most as long as a lease: they may really be off.
+func (m *Manager) lookForOthers(ctx context.Context) error {
+	silent := m.otherMembers()
 	limited, cancel := context.WithTimeout(ctx, m.cluster.Config.LeaseTTL)
 	defer cancel()
-	if len(silent) == 0 && m.isAlone() {
-		<-limited.Done()
-		return nil
-	}
 	t := time.NewTicker(answerLimit)
 	defer t.Stop()
 	for {
@@ -56,20 +54,28 @@ func (m *Manager) lookForOthers(ctx context.Context) error {
 		if len(silent) == 0 {
 			return nil
 		}
-		if _, refused := m.cluster.Port.Refusing(); refused {
-			if x, ok := m.askWhyRefused(ctx); ok {
-				return m.acceptRemoval(ctx, x)
-			}
+		if x, ok := m.askWhyRefused(ctx); ok {
+			return m.acceptRemoval(ctx, x)
 		}
 		select {
 		case <-limited.Done():
 			if ctx.Err() == nil {
-				m.log.Warn("since this host booted, some members have not answered: if they have another master, there are two until they answer", "silent", strings.Join(silent, ","), "after", m.cluster.Config.LeaseTTL)
+				m.warnOfSilent(silent)
 			}
 			return nil
 		case <-t.C:
 		}
 	}
+}
+
+func (m *Manager) warnOfSilent(silent []string) {
+	m.log.Warn("since this host booted, some members have not answered: if they have another master, there are two until they answer", "silent", strings.Join(silent, ","), "after", m.cluster.Config.LeaseTTL)
+}
+
+// leftGossip reports whether a member has left on purpose. Then it has no master.
+func (m *Manager) leftGossip(node string) bool {
+	other, ok := m.cluster.Member(node)
+	return ok && other.Status == gossip.Left
 }
 
 // MayRequestLease reports whether this host may ask for the lease; see checkAfterBoot.
@@ -82,8 +88,8 @@ func (m *Manager) silentOf(ctx context.Context, nodes []string) []string {
 	answered := make([]bool, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
-		if other, ok := m.cluster.Member(node); ok && other.Status == gossip.Left {
-			answered[i] = true // it left on purpose, so it has no master
+		if m.leftGossip(node) {
+			answered[i] = true
 			continue
 		}
 		wg.Go(func() {

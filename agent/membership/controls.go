@@ -8,4 +8,5 @@ const (
 	offDeclaration = false // gossip is enough to give a member a vote, or to take it
 	offPromises    = false // a host votes with an older copy of its vote
 	offAbsence     = false // gossip is enough for a voter to count as lost
+	offHearing     = false // a host that votes alone goes on although a member is there and has not answered
 )

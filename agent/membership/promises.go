@@ -343,7 +343,7 @@ func (m *Manager) tellPromise(ctx context.Context, toAll bool) error {
 		return nil // it promises nothing
 	}
 	unproven := q.Unproven()
-	own, last := q.Promise(), q.Stored().Index
+	own := q.Promise()
 	var forgot, confirmed atomic.Bool
 	var wg sync.WaitGroup
 	for _, node := range m.cluster.Voters(toAll) {
@@ -353,27 +353,38 @@ func (m *Manager) tellPromise(ctx context.Context, toAll bool) error {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, answerLimit)
 			defer cancel()
-			r, err := m.askPromise(ctx, node, PromiseRequest{own, last})
-			if err != nil {
-				return
-			}
-			alone := m.votesAlone() // first: the store may grow meanwhile
-			if old, known := forgotten(q.Stored(), alone, []PromiseReply{r}); old {
-				m.promises.set(m.node, known) // the next start may find nobody to ask
+			switch err := m.confirmPromise(ctx, node); {
+			case err == nil:
+				confirmed.Store(true)
+			case errors.Is(err, errForgot):
 				forgot.Store(true)
-				return
 			}
-			confirmed.Store(true)
-			m.promises.tell(node, own)
 		})
 	}
 	wg.Wait()
 	switch {
-	case forgot.Load() && !offPromises:
-		m.writePromises(true)
+	case forgot.Load():
 		return errForgot
 	case confirmed.Load() || unproven && m.isAlone():
 		q.Prove()
 	}
+	return nil
+}
+
+// confirmPromise tells a member what this host has promised. It returns errForgot if that one knows more.
+func (m *Manager) confirmPromise(ctx context.Context, node string) error {
+	q := m.cluster.Quorum
+	own := q.Promise()
+	r, err := m.askPromise(ctx, node, PromiseRequest{own, q.Stored().Index})
+	if err != nil {
+		return err
+	}
+	alone := m.votesAlone() // first: the store may grow meanwhile
+	if old, known := forgotten(q.Stored(), alone, []PromiseReply{r}); old && !offPromises {
+		m.promises.set(m.node, known) // the next start may find nobody to ask
+		m.writePromises(true)
+		return errForgot
+	}
+	m.promises.tell(node, own)
 	return nil
 }

@@ -98,7 +98,7 @@ func (p *Port) dialAt(ctx context.Context, addr, node, proto string) (net.Conn, 
 		p.noteRefusal(node, err)
 		p.untrack(c)
 		c.Close()
-		return nil, fmt.Errorf("connect to %s at %s: %w", node, addr, explain(err))
+		return nil, handshakeError{fmt.Errorf("connect to %s at %s: %w", node, addr, explain(err)), mayBeMember(err)}
 	}
 	return &peerConn{Conn: tc, node: node, closed: sync.OnceFunc(func() { p.untrack(c) })}, nil
 }

@@ -2,6 +2,7 @@ package status
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -13,6 +14,7 @@ import (
 
 // faults holds what is wrong with the parts of this agent.
 type faults struct {
+	awaited     string // members without whose answer this host does not become the master
 	leaving     bool
 	suspended   bool  // its vote is not renewed yet
 	names       error // two hosts have one name
@@ -27,6 +29,9 @@ type faults struct {
 // ownProblems returns what is wrong with the parts of this agent, and with other clusters nearby.
 func (r *Reporter) ownProblems(neighbours []api.Neighbour) []api.Problem {
 	f := faults{leaving: r.isLeaving(), suspended: r.cluster.Quorum.Suspended(), names: r.cluster.Pool.Err(), hooks: r.hooks.Problems(), config: r.configError(), http: r.httpError(), node: r.nodeError(), catalog: r.catalogProblems()}
+	if nodes := r.cluster.Awaited.Load(); nodes != nil {
+		f.awaited = strings.Join(*nodes, " and ")
+	}
 	for _, p := range r.cluster.Announcements.Published() {
 		if p.State != avahi.Announced && time.Since(r.cluster.Started) > time.Minute && r.cluster.Config.MDNS.Backend != "off" {
 			f.unannounced = append(f.unannounced, p)
@@ -41,6 +46,11 @@ func (f faults) problems() []api.Problem {
 	var out problemList
 	if f.leaving {
 		out.warn("this host has left the cluster", "a person had it leave, and its agent still runs", "`sudo systemctl disable --now relevo` stops its agent; `sudo relevo join TOKEN`, with a token from a member, lets it join again")
+	}
+	if f.awaited != "" {
+		out.critical("this host does not become the master before it has an answer from "+f.awaited,
+			"it votes alone, and the others may have got another master while it was off; they have been seen, but are silent or refuse this host",
+			"run `relevo status` on "+f.awaited+"; if it shows no other master, repair that board, or switch it off and `sudo systemctl restart relevo` here")
 	}
 	if f.suspended {
 		out.warn("the vote of this host does not count until the other voters have renewed it", "the vote on its disk was damaged, or older than what this host had promised with it: an older copy of the disk may have been put back",
