@@ -142,6 +142,12 @@ func (p *peer) fetch(ctx context.Context, node string, have Have) (Answer, error
 	return a, nil
 }
 
+func (l *lan) sent() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.bytes
+}
+
 func (l *lan) questions() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -215,13 +221,13 @@ func TestConverges(t *testing.T) {
 			}
 		}
 		// While nothing changes there are only the regular rechecks.
-		before, sent := l.questions(), l.bytes
+		before, sent := l.questions(), l.sent()
 		time.Sleep(time.Hour)
 		if per := float64(l.questions()-before) / float64(nodes); per > 20 {
 			t.Errorf("%.1f questions an hour and member while nothing changed", per)
 		}
-		if l.bytes != sent {
-			t.Errorf("%d bytes of lists were sent while nothing changed", l.bytes-sent)
+		if l.sent() != sent {
+			t.Errorf("%d bytes of lists were sent while nothing changed", l.sent()-sent)
 		}
 	})
 }

@@ -225,7 +225,12 @@ func put(t *testing.T, dir, name, text string) {
 func TestSource(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "services.d")
 	sick := make(chan error, 100)
+	seen := make(chan struct{}) // a quick check would end before anybody is told that it runs
 	ch := source(t, dir, func(context.Context, string) error {
+		select {
+		case <-seen:
+		case <-t.Context().Done():
+		}
 		select {
 		case err := <-sick:
 			return err
@@ -256,6 +261,7 @@ func TestSource(t *testing.T) {
 		return catalog.Entry{}
 	}
 	await(t, ch, "checking", func(d declared) bool { return of(d).Health == catalog.Checking })
+	close(seen)
 	await(t, ch, "well", func(d declared) bool { return of(d).Health == catalog.OK })
 	for range 3 {
 		sick <- errors.New("it is inactive")

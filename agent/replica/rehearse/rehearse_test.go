@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "panic: cannot read the moon")
 		os.Exit(1)
 	case "hang":
-		select {}
+		time.Sleep(time.Hour) // the runtime ends a program without cgo that only blocks
 	}
 	os.Exit(m.Run())
 }
