@@ -14,10 +14,14 @@ RUN ?= .
 
 export SOURCE_DATE_EPOCH
 
-.PHONY: help build demo test e2e bench deb lint soak nemesis model fuzz clean
+# All builds have the same flags, so that a package is compiled once: for tests, tools and the .deb.
+export CGO_ENABLED = 0
+export GOFLAGS := $(shell go env GOFLAGS) -trimpath
+
+.PHONY: help build demo bench deb soak model fuzz clean
 
 help: ## list the targets
-	@grep -E '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-8s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-9s %s\n", $$1, $$2}'
 
 build: ## bin/relevo for this machine
 	@$(GOBUILD) -o $(BIN) ./cmd/relevo
@@ -28,29 +32,19 @@ demo: ## a master is killed, a standby takes over: four agents on loopback, no r
 	@go build -o bin/demo ./test/demo
 	@bin/demo
 
-test: ## everything: lint, unit, race, controls, fuzz seeds, builds, and as root the real hosts
-	@go run ./test/report all
-
-e2e: ## the end-to-end tests alone, on real hosts (root); RUN= chooses
-	@go run ./test/report e2e '$(RUN)'
+include test/tiers.mk
 
 bench: ## measure: failover, losses, replication, idle cost, size (root); RUN= chooses; writes docs/dev/benchmarks.md
-	@BENCH='$(RUN)' go run ./test/report bench
-
-lint: ## gofmt, vet, staticcheck, govulncheck (VULNDB=file:///… for a copy of its database)
-	@go run ./test/report lint
+	@SLOW=1 BENCH='$(RUN)' go test -tags bench -count 1 -timeout 120m -v -run '^TestBench' ./test/e2e
 
 soak: ## the lease simulator for SOAK= (default 10m); prints a failing seed, shrunk
 	@go test ./agent/lease/sim -run Schedules -soak $${SOAK:-10m} -first $${FIRST:-$$(date +%s)000} -timeout 0 -v
-
-nemesis: ## N= random faults on real hosts from SEED= (FAULT= in their names), with all audits after each, and N= rounds of losses (root)
-	@NEMESIS=$${N:-50} go run ./test/report e2e '^Test(Nemesis|Loss|WallClock|Card|Health)$$'
 
 model: ## the lease with fence and watchdog as a formal model, every state of it (spin; under 2 GB)
 	@test/model/check.sh
 
 fuzz: ## every fuzzer for FUZZ= (default 1m); RUN= chooses
-	@FUZZ='$(FUZZ)' go run ./test/report fuzz '$(RUN)'
+	@go run ./test/fuzz -each $(or $(FUZZ),1m) -run '$(RUN)'
 
 # armhf is built for ARMv6: Raspberry Pi OS calls that armhf, too.
 DEB_ARCHES ?= armhf:arm:6 arm64:arm64: amd64:amd64:

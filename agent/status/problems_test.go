@@ -95,9 +95,6 @@ func TestProblemsOfHostsHelp(t *testing.T) {
 func TestProblemsHaveActions(t *testing.T) {
 	found := 0
 	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
-		if d != nil && d.Name() == ".cache" { // an earlier release, which the tests of an upgrade use
-			return filepath.SkipDir
-		}
 		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}

@@ -5,7 +5,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -20,6 +19,7 @@ import (
 // TestCard fills SD cards, and makes them fail. There must be one master at most, and no write may
 // be lost that was acknowledged before.
 func TestCard(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, options{card: 1500, extra: "max_failovers: 100\n"})
 	n4 := c.nodes[3]
 
@@ -58,29 +58,27 @@ func TestCard(t *testing.T) {
 		}
 	})
 
-	if os.Getenv("NEMESIS") != "" { // takes more than a minute, because the standby stays unready for a while
-		c.run("the card of a standby is full", func(t *testing.T) {
-			c.waitSteady(time.Minute)
-			m := c.currentMaster()
-			sb := c.nodes[slices.IndexFunc(c.nodes, func(n *node) bool { return n != m })]
-			fill(t, sb)
-			ok(t, hosts.Until(within(t, 2*time.Minute), sb.Name+" not to be ready", func(ctx context.Context) error {
-				s, err := n4.status(ctx)
-				if err != nil {
-					return err
+	c.run("the card of a standby is full", func(t *testing.T) {
+		c.waitSteady(time.Minute)
+		m := c.currentMaster()
+		sb := c.nodes[slices.IndexFunc(c.nodes, func(n *node) bool { return n != m })]
+		fill(t, sb)
+		ok(t, hosts.Until(within(t, 2*time.Minute), sb.Name+" not to be ready", func(ctx context.Context) error {
+			s, err := n4.status(ctx)
+			if err != nil {
+				return err
+			}
+			for _, st := range s.Standbys {
+				if st.Node == sb.Name && !st.Ready {
+					t.Logf("%s: %s", sb.Name, st.Why)
+					return nil
 				}
-				for _, st := range s.Standbys {
-					if st.Node == sb.Name && !st.Ready {
-						t.Logf("%s: %s", sb.Name, st.Why)
-						return nil
-					}
-				}
-				return fmt.Errorf("the standbys are %+v", s.Standbys)
-			}))
-			free(t, sb)
-			c.waitStandby(2*time.Minute, sb.Name)
-		})
-	}
+			}
+			return fmt.Errorf("the standbys are %+v", s.Standbys)
+		}))
+		free(t, sb)
+		c.waitStandby(2*time.Minute, sb.Name)
+	})
 
 	c.run("a voter gets an older copy of its card", c.putOldVoteBack)
 
@@ -134,9 +132,6 @@ func TestCard(t *testing.T) {
 		leaves(t, false, func(m *node) { fill(t, m) }, func(m *node) { free(t, m) })
 	})
 
-	if os.Getenv("NEMESIS") == "" {
-		return
-	}
 	c.run("the card of the master goes read-only", func(t *testing.T) {
 		leaves(t, false, func(m *node) { ok(t, m.CardFails(within(t, 10*time.Second))) }, func(m *node) {
 			ok(t, m.PowerCut(within(t, 30*time.Second)))

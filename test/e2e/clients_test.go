@@ -77,7 +77,11 @@ func (c *cluster) startWriter(from *node, prefix string) *writer {
 }
 
 func (c *cluster) startWriterTo(ip string, from *node, prefix string) *writer {
-	return c.startWriterWith(prefix, 0, c.configMapCreator(ip, from))
+	pace := 20 * time.Millisecond // without one, a single writer takes a whole processor
+	if slow {
+		pace = 0
+	}
+	return c.startWriterWith(prefix, pace, c.configMapCreator(ip, from))
 }
 
 // create creates one object, and returns its resourceVersion.

@@ -23,6 +23,10 @@ import (
 
 const version = "0.1.0"
 
+// slow is set by SLOW=1, as in `make test-all`. Then tests include their long parts and more rounds, and clients write
+// as fast as they can.
+var slow = os.Getenv("SLOW") != ""
+
 // node is a host with relevo.
 type node struct{ *hosts.Host }
 
@@ -63,6 +67,21 @@ func (o options) candidates() int {
 	return 3
 }
 
+func (o options) lab() hosts.Options {
+	return hosts.Options{CardMB: o.card, Kube: o.k3s == "" && !o.kubeadm, K3s: o.k3s != "", Kubeadm: o.kubeadm}
+}
+
+// units returns the units of the control plane, in their start order.
+func (o options) units() []string {
+	switch {
+	case o.k3s != "":
+		return []string{hosts.K3sUnit}
+	case o.kubeadm:
+		return []string{hosts.PodsUnit}
+	}
+	return hosts.Units
+}
+
 // allHot reports whether the standbys of all clusters are to be hot.
 func allHot() bool { return os.Getenv("HOT") != "" }
 
@@ -80,19 +99,12 @@ func ok(t *testing.T, err error) {
 	}
 }
 
-// newLab returns a lab for this test alone.
-func newLab(t *testing.T, o hosts.Options) *hosts.Lab {
-	t.Helper()
-	ok(t, closeShared())
-	return hosts.NewLab(t, o)
-}
-
 // newCluster sets up a cluster with the commands of the README, and waits until a failover is
 // possible.
 func newCluster(t *testing.T, o options) *cluster {
 	t.Helper()
 	deb := debFile(t, version)
-	c := &cluster{t: t, lab: newLab(t, hosts.Options{CardMB: o.card, Kube: o.k3s == "" && !o.kubeadm, K3s: o.k3s != "", Kubeadm: o.kubeadm})}
+	c := &cluster{t: t, lab: hosts.NewLab(t, o.lab())}
 	c.setUp(o, deb)
 	return c
 }
@@ -138,12 +150,10 @@ func (c *cluster) setUp(o options, deb string) {
 	if o.bare == nil {
 		g.Go(install) // while the API server starts
 	}
-	units := hosts.Units
+	units := o.units()
 	if o.k3s != "" {
-		units = []string{hosts.K3sUnit}
 		c.kube, err = lab.InstallK3s(ctx, o.k3s, hs[:3]...)
 	} else if o.kubeadm {
-		units = []string{hosts.PodsUnit}
 		c.kube, err = lab.InstallKubeadm(ctx, hs[:o.candidates()]...)
 	} else {
 		if o.kine {
@@ -302,8 +312,18 @@ func (n *node) ask(ctx context.Context, v any, args ...string) error {
 	return json.Unmarshal([]byte(out), v)
 }
 
-func (n *node) status(ctx context.Context) (s api.Status, err error) {
-	return s, n.ask(ctx, &s, "status")
+// status asks the agent as `relevo status` does. Tests do that all the time, and starting the program would take more
+// of the processors than the hosts do.
+func (n *node) status(ctx context.Context) (api.Status, error) {
+	socket, err := n.Path("/run/relevo/relevo.sock")
+	if err != nil {
+		return api.Status{}, err
+	}
+	client := api.NewClient(socket)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	return client.Status(ctx)
 }
 
 // waitReady waits until all hosts that are on agree on the master and its term, and that a failover

@@ -3,7 +3,7 @@
 // master is lost.
 //
 //   - cluster_test.go: a cluster, set up as in the README; deb_test.go: the package
-//   - shared_test.go: tests that share a cluster, in their order; kept_test.go: how they share it
+//   - shared_test.go: tests that share a cluster, in their order; sharedcluster_test.go: how they share it
 //   - clients_test.go: a client that remembers its acknowledged writes; writers_test.go: several, also for kine itself; informer_test.go: a client with a cache
 //   - failover_test.go: power cut of the master; blackout_test.go: power cut of all hosts
 //   - loss_test.go: which writes a failover under load loses; switchover_test.go: planned changes, which lose none
@@ -12,7 +12,7 @@
 //   - fence_test.go: the agent of the master fails, its host does not
 //   - kubernetes_test.go: Services of Kubernetes in avahi-browse on another host
 //   - orders_test.go: pause, step-down, failover, acknowledge, remove
-//   - nemesis_test.go: random faults, with all checks after each; flood_test.go: one of them, a flood of connections
+//   - nemesis_test.go: faults, with all checks after each; random_test.go draws them; flood_test.go: one of them
 //   - network_test.go: a host without avahi-daemon, and hosts with new addresses
 //   - freeze_test.go: the master freezes until another host has the lease
 //   - package_test.go: install, upgrade, purge

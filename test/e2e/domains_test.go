@@ -23,6 +23,7 @@ var slicesResource = schema.GroupVersionResource{Group: "discovery.k8s.io", Vers
 // TestDomains has three domains that only a router connects: home with Kubernetes, a school behind NAT, and a
 // town. home knows both others.
 func TestDomains(t *testing.T) {
+	t.Parallel()
 	c, router, school, town := newDomains(t)
 	n1, n2, n3, s1, s2, t1, t2 := c.nodes[0], c.nodes[1], c.nodes[2], school[0], school[1], town[0], town[1]
 	for _, n := range []*node{n1, n2, n3, t2} { // on n1 and n2 in the place of kube-proxy
@@ -93,7 +94,7 @@ func TestDomains(t *testing.T) {
 
 func newDomains(t *testing.T) (c *cluster, router *node, school, town []*node) {
 	deb := debFile(t, version)
-	c = &cluster{t: t, lab: newLab(t, hosts.Options{Kube: true, Resolvers: true})}
+	c = &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true, Resolvers: true})}
 	var g errgroup.Group
 	defer g.Wait()
 	c.setUp(options{small: true, extra: "dns: {listen: 0.0.0.0}\ndomains: {import: default}\nkubernetes: {load_balancer: true}\n", hosts: func(c *cluster) {

@@ -20,8 +20,9 @@ import (
 // init` moves the cluster to the virtual IP, and `relevo join` lets a worker follow. A new node joins through it.
 // Then it takes the move back. After a second move a standby takes over.
 func TestEndpoint(t *testing.T) {
+	t.Parallel()
 	deb := debFile(t, version)
-	c := &cluster{t: t, lab: newLab(t, hosts.Options{Kubeadm: true})}
+	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kubeadm: true})}
 	c.lab.OwnEndpoint = true
 	hs, err := c.lab.AddHosts(t.Context(), "n1", "n2", "n3")
 	ok(t, err)

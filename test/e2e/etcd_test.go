@@ -15,6 +15,7 @@ import (
 // TestEtcd runs a cluster whose datastore is etcd through the changes of a master: the loss of its power, a
 // switchover, and the death of its datastore.
 func TestEtcd(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, options{etcd: true, grace: 10 * time.Second, extra: "max_failovers: 100\n"})
 	n4 := c.nodes[3]
 	c.run("failover", func(t *testing.T) { failoverTest(t, c) })
@@ -72,6 +73,7 @@ func TestEtcd(t *testing.T) {
 // TestEtcdAlone stops the agent of a master while no standby is there. Its own data, in an etcd that was
 // stopped, is the only one with which the cluster can go on.
 func TestEtcdAlone(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, options{etcd: true, small: true})
 	n1, n3 := c.nodes[0], c.nodes[2]
 	w := c.startWriter(n3, "alone")

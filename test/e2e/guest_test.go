@@ -17,8 +17,9 @@ import (
 // TestGuest joins a board with a token for guests, and lets its configuration claim that it votes.
 // The guest sees the cluster. The other members refuse its orders, and note them in the audit.
 func TestGuest(t *testing.T) {
+	t.Parallel()
 	deb := debFile(t, version)
-	lab := newLab(t, hosts.Options{})
+	lab := hosts.NewLab(t, hosts.Options{})
 	hs, err := lab.AddHosts(t.Context(), "n1", "n2", "g3")
 	ok(t, err)
 	c := &cluster{t: t, lab: lab}

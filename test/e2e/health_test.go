@@ -22,8 +22,9 @@ import (
 // called, a standby has to become unready, and a master has to give up its term. A slow disk is
 // tested in package health, because this kernel has no dm-delay.
 func TestHealth(t *testing.T) {
+	t.Parallel()
 	card := 0
-	if os.Getenv("NEMESIS") != "" {
+	if slow {
 		card = 1500
 	}
 	c := newCluster(t, options{card: card, extra: "health: {unsynced_for: 0s, disk_free_mb: 16}\n", hosts: func(c *cluster) {

@@ -21,6 +21,7 @@ import (
 
 // TestHotStandby takes over with API servers that run already.
 func TestHotStandby(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, options{hot: true, extra: "max_failovers: 100\n"})
 	n1, n2, n4 := c.nodes[0], c.nodes[1], c.nodes[3]
 	for _, n := range c.nodes[1:3] {

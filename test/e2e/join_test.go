@@ -39,8 +39,9 @@ var joinLine = regexp.MustCompile(`relevo join ([0-9A-Z-]{53})`)
 // TestJoin sets up a cluster from bare hosts with the commands of the README. The hosts find each
 // other by mDNS. It also checks which tokens are refused.
 func TestJoin(t *testing.T) {
+	t.Parallel()
 	deb := debFile(t, version)
-	lab := newLab(t, hosts.Options{})
+	lab := hosts.NewLab(t, hosts.Options{})
 	hs, err := lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4")
 	ok(t, err)
 	c := &cluster{t: t, lab: lab}

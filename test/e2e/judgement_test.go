@@ -28,6 +28,7 @@ exit 1
 // TestJudgement checks when a master that renews its lease loses it all the same, and when one that
 // does not renew is fenced.
 func TestJudgement(t *testing.T) {
+	t.Parallel()
 	var spare *hosts.Host
 	c := newCluster(t, options{grace: 10 * time.Second, extra: "max_failovers: 100\nfence: {command: [/usr/local/sbin/plug], timeout: 6s}\n", hosts: func(c *cluster) {
 		for _, n := range c.nodes {

@@ -12,10 +12,9 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestK3sRehearsal checks that a standby can start k3s on its copy of the data, beside the k3s
+// k3sRehearsalTest checks that a standby can start k3s on its copy of the data, beside the k3s
 // agent, and leaves nothing behind. If k3s refuses to start, the answer has k3s's own message.
-func TestK3sRehearsal(t *testing.T) {
-	c := newCluster(t, options{k3s: k3sVersion})
+func k3sRehearsalTest(t *testing.T, c *cluster) {
 	sb, n4 := c.nodes[1], c.nodes[3]
 	rehearse := func() api.Rehearsal {
 		t.Helper()
@@ -59,5 +58,10 @@ func TestK3sRehearsal(t *testing.T) {
 	ok(t, err)
 	if r := rehearse(); r.OK || !strings.Contains(r.Error, "moon") {
 		t.Errorf("k3s has an unknown flag, --moon, and the rehearsal says %+v", r)
+	}
+	_, err = sb.Script(within(t, 10*time.Second), "rm /etc/systemd/system/k3s.service.d/moon.conf; systemctl daemon-reload")
+	ok(t, err)
+	if r := rehearse(); !r.OK {
+		t.Errorf("k3s is mended, and the rehearsal says %+v", r)
 	}
 }

@@ -3,13 +3,12 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -21,23 +20,22 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-const k3sVersion = "v1.37.2+k3s1"
+// k3sVersion is what the stand-in calls itself. relevo compares it with the version of the API.
+var k3sVersion = cmp.Or(hosts.APIVersion(), "v1.37.2") + "+k3s1"
 
-// TestK3s adopts a k3s server on SQLite and two agents that can take over, and cuts the server's
+// k3sFailoverTest has a k3s server on SQLite and two agents that can take over, and cuts the server's
 // power under writes. A standby has to become the server with the data, the other agents have to
 // keep running, and the old server has to come back as an agent. NEMESIS=N repeats this N times.
 // RELEVO_K3S names the k3s program; the default is the stand-in of test/k3s.
-func TestK3s(t *testing.T) {
-	c := newCluster(t, options{k3s: k3sVersion, extra: "max_failovers: 100\n"})
+func k3sFailoverTest(t *testing.T, c *cluster) {
 	for _, n := range c.nodes[1:3] {
 		c.waitK3sAgent(n)
 	}
 	c.waitNodesRenew(c.nodes[:3], time.Time{})
 	c.waitNoProblems() // a standby may still be copying
 	inf := c.startInformer(c.nodes[3])
-	n, _ := strconv.Atoi(os.Getenv("NEMESIS"))
 	var took []time.Duration
-	for i := range max(n, 1) {
+	for i := range rounds(3) {
 		c.run(fmt.Sprintf("%02d power cut", i), func(t *testing.T) { took = append(took, c.cutServerPower(t, i, inf)) })
 		if t.Failed() {
 			return // the next round needs this one
@@ -136,14 +134,18 @@ func (c *cluster) waitNodesRenew(nodes []*node, since time.Time) {
 // checkOlderK3s checks that a standby with an older k3s than the master is not ready, because a
 // takeover would downgrade the API.
 func (c *cluster) checkOlderK3s(n *node) {
-	c.installK3s(n, "v1.36.4+k3s1")
+	var minor int
+	_, err := fmt.Sscanf(k3sVersion, "v1.%d", &minor)
+	ok(c.t, err)
+	older := fmt.Sprintf("v1.%d.4+k3s1", minor-1)
+	c.installK3s(n, older)
 	ok(c.t, hosts.Until(within(c.t, 90*time.Second), n.Name+" to be found too old", func(ctx context.Context) error {
 		st, err := c.nodes[3].status(ctx)
 		if err != nil {
 			return err
 		}
 		for _, b := range st.Standbys {
-			if b.Node == n.Name && !b.Ready && strings.Contains(b.Why, "k3s v1.36.4+k3s1 here, "+k3sVersion+" on the master") {
+			if b.Node == n.Name && !b.Ready && strings.Contains(b.Why, "k3s "+older+" here, "+k3sVersion+" on the master") {
 				c.t.Logf("%s: %s", n.Name, b.Why)
 				return nil
 			}

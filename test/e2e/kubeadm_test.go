@@ -17,6 +17,7 @@ import (
 // TestKubeadm runs a cluster that `kubeadm init` made, with a real kubelet and containerd, through the changes
 // of a master. The audit checks that two control planes never run at once.
 func TestKubeadm(t *testing.T) {
+	t.Parallel()
 	before := ""
 	c := newCluster(t, options{kubeadm: true, grace: 10 * time.Second, extra: "max_failovers: 100\n", bare: func(n1 *node) { before = podProcesses(t, n1) }})
 	n1, n4 := c.nodes[0], c.nodes[3]
@@ -44,17 +45,20 @@ func TestKubeadm(t *testing.T) {
 	c.run("switchover", func(t *testing.T) { switchoverTest(t, c) })
 
 	c.run("a control plane is started on a standby", func(t *testing.T) {
-		n2 := c.node("n2") // was the master before
-		_, err := n2.Script(within(t, 20*time.Second), "cd /etc/kubernetes/manifests; for f in .*.yaml; do mv $f ${f#.}; done")
+		old := n1 // was the master before
+		if c.currentMaster() == n1 {
+			old = c.node("n2")
+		}
+		_, err := old.Script(within(t, 20*time.Second), "cd /etc/kubernetes/manifests; for f in .*.yaml; do mv $f ${f#.}; done")
 		ok(t, err)
 		ok(t, hosts.Until(within(t, time.Minute), "the manifests to be hidden again", func(ctx context.Context) error {
-			out, err := n2.Script(ctx, "ls /etc/kubernetes/manifests; systemctl is-active --quiet kubelet")
+			out, err := old.Script(ctx, "ls /etc/kubernetes/manifests; systemctl is-active --quiet kubelet")
 			if err == nil && out != "" {
 				err = fmt.Errorf("there are %s", out)
 			}
 			return err
 		}))
-		if left := podProcesses(t, n2); left != "" {
+		if left := podProcesses(t, old); left != "" {
 			t.Errorf("it still runs: %s", left)
 		}
 	})

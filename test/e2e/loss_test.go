@@ -16,12 +16,15 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// rounds returns the number of rounds of TestLoss, which NEMESIS=N sets.
-func rounds() int {
+// rounds returns how often a test repeats its fault: once, or inSlowTier times, or as NEMESIS=N says.
+func rounds(inSlowTier int) int {
 	if n, err := strconv.Atoi(os.Getenv("NEMESIS")); err == nil && n > 0 {
 		return n
 	}
-	return 5
+	if slow {
+		return inSlowTier
+	}
+	return 1
 }
 
 // clients write during a round of TestLoss: eight to kine, 400 times a second, and one to the API
@@ -60,10 +63,11 @@ func (cl *clients) check(c *cluster, from *node) []write {
 // If the power is cut, only writes in flight may be lost: no more than the lag that the standby
 // reported. `relevo diff-lost` on the old master has to list exactly these.
 func TestLoss(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, options{ttl: 4 * time.Second, grace: 2 * time.Second, sync: "1s", kine: true, extra: "max_failovers: 100\n"})
 	n4 := c.nodes[3]
 	inf := c.startInformer(n4)
-	for i := range rounds() {
+	for i := range rounds(5) {
 		c.run(fmt.Sprintf("%02d the control plane is killed", i), func(t *testing.T) {
 			begin, term, m, cl := c.startRound(t, fmt.Sprintf("kill%d", i))
 			_, err := m.Script(within(t, 20*time.Second), "mv /usr/local/bin/kine /root/; systemctl kill --signal=KILL "+strings.Join(hosts.Units, " "))
@@ -114,7 +118,7 @@ func TestLoss(t *testing.T) {
 			ok(t, m.Boot(within(t, time.Minute)))
 			c.endRound(t, m, next, term+1, begin)
 			diffLost(t, c, m, term+1, prefix+"-", cl.all(), missing)
-			if i == rounds()-1 {
+			if i == rounds(5)-1 {
 				c.checkCache(inf, n4)
 			}
 		})

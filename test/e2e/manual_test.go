@@ -78,8 +78,9 @@ func (n *node) typeManual(t *testing.T, lines []string, replace ...string) strin
 // TestManualK3s types docs/k3s.md from top to bottom on three boards that k3s's installer set up,
 // and then cuts the server's power.
 func TestManualK3s(t *testing.T) {
+	t.Parallel()
 	deb := debFile(t, version)
-	lab := newLab(t, hosts.Options{K3s: true})
+	lab := hosts.NewLab(t, hosts.Options{K3s: true})
 	c := &cluster{t: t, lab: lab}
 	hs, err := lab.AddHosts(t.Context(), "pi1", "pi2", "pi3")
 	ok(t, err)

@@ -19,6 +19,7 @@ import (
 // manual's firewall: an upgrade, another virtual IP, another network, a dead master, and the end of
 // relevo.
 func TestManualUnits(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, options{})
 	n4 := c.nodes[3]
 	for _, n := range c.nodes {

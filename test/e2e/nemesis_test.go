@@ -7,9 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -30,8 +27,7 @@ type nemesis struct {
 // master acknowledges writes until its lease ends, and they are lost.
 func (n nemesis) losesLease() bool { return n.name == "halves" }
 
-// `make test` runs the first faults, which no other test covers. `make nemesis` runs N of all in a
-// random order that SEED determines.
+// shortList counts the first faults, which no other test covers. TestNemesis draws from all.
 const shortList = 3
 
 var nemeses = []nemesis{
@@ -197,33 +193,9 @@ func (c *cluster) signal(t *testing.T, n *node, unit, signal string) {
 	c.sleep(t, 3*time.Second)
 }
 
-// runFaults runs the first faults of the list. With NEMESIS=N it runs N random ones, which SEED=S
-// repeats, and FAULT= limits to those with a text in their name.
-func runFaults(t *testing.T) {
-	seed := uint64(time.Now().Unix())
-	if s, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
-		seed = s
-	}
-	r := rand.New(rand.NewPCG(seed, 0))
-	var list []nemesis
-	if n, err := strconv.Atoi(os.Getenv("NEMESIS")); err == nil {
-		from := slices.DeleteFunc(slices.Clone(nemeses), func(f nemesis) bool { return !strings.Contains(f.name, os.Getenv("FAULT")) })
-		if len(from) == 0 {
-			t.Fatalf("no fault has FAULT=%q in its name", os.Getenv("FAULT"))
-		}
-		for range n {
-			list = append(list, from[r.IntN(len(from))])
-		}
-		t.Logf("%d faults, SEED=%d", n, seed)
-	} else {
-		list = nemeses[:shortList]
-	}
-	var c *cluster
-	if os.Getenv("NEMESIS") == "" {
-		c = sharedCluster(t, commonOptions)
-	} else {
-		c = newCluster(t, options{extra: "max_failovers: 100\n"})
-	}
+// runFaults causes faults one after the other, with all checks after each. seed decides their details.
+func runFaults(t *testing.T, c *cluster, list []nemesis, seed uint64) {
+	r := rand.New(rand.NewPCG(seed, 1))
 	c.waitSteady(time.Minute)
 	start := c.footprints(t)
 	var acked int

@@ -33,8 +33,9 @@ func wantDenied(t *testing.T, err error, why string, what ...string) {
 // TestOnboard sets up hosts as people do: `relevo init` at a terminal, and a card with a token on
 // its boot partition. Then it checks who may do what.
 func TestOnboard(t *testing.T) {
+	t.Parallel()
 	deb := debFile(t, version)
-	lab := newLab(t, hosts.Options{})
+	lab := hosts.NewLab(t, hosts.Options{})
 	c := &cluster{t: t, lab: lab}
 	hs, err := lab.AddHosts(t.Context(), "n1", "n2", "laptop")
 	ok(t, err)

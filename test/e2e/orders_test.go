@@ -34,6 +34,7 @@ func wantFailoverRefused(t *testing.T, n *node, why string, args ...string) {
 
 // TestOrders checks the orders by which a person changes, pauses or repairs the mastership.
 func TestOrders(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, options{extra: "max_failovers: 1\n"})
 	c.waitSteady(time.Minute)
 	n1, n3, n4 := c.nodes[0], c.nodes[2], c.nodes[3]

@@ -89,7 +89,7 @@ func (b *bench) eachRival(measure func(r *race)) (all []*race) {
 }
 
 func newRace(t *testing.T, v rival) *race {
-	lab := newLab(t, hosts.Options{CardMB: raceCard, Keepalived: true})
+	lab := hosts.NewLab(t, hosts.Options{CardMB: raceCard, Keepalived: true})
 	r := &race{c: &cluster{t: t, lab: lab}, rival: v}
 	v.setUp(r)
 	r.client = &node{lab.Host("n4")}

@@ -17,8 +17,9 @@ import (
 // the other board has to bring Kubernetes back with all data. When the old board is switched on
 // again, it must not serve, has to say why, and can join again.
 func TestRecover(t *testing.T) {
+	t.Parallel()
 	deb := debFile(t, version)
-	c := &cluster{t: t, lab: newLab(t, hosts.Options{Kube: true})}
+	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
 	hs, err := c.lab.AddHosts(t.Context(), "n1", "n2")
 	ok(t, err)
 	for _, h := range hs {

@@ -37,7 +37,7 @@ func filter(t *testing.T, text, script string) string {
 func newMembers(t *testing.T, extra func(name string) string) *cluster {
 	t.Helper()
 	deb := debFile(t, version)
-	c := &cluster{t: t, lab: newLab(t, hosts.Options{})}
+	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{})}
 	hs, err := c.lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4")
 	ok(t, err)
 	for _, h := range hs {
@@ -123,6 +123,7 @@ func (c *cluster) waitBrowsed(n *node, name, kind string, want bool) {
 // with the results of their checks. It restarts avahi-daemon, breaks a file and cuts a host's
 // power. It also connects to a Serf ring like that of Cloudy.
 func TestServices(t *testing.T) {
+	t.Parallel()
 	serf, err := hosts.Serf(t.Context(), os.Stderr, cloudySerf)
 	ok(t, err)
 	c := newMembers(t, func(name string) string {

@@ -4,23 +4,39 @@ package e2e
 
 import "testing"
 
-// These tests share a cluster and run in this order. Each first waits until the cluster has a
-// master and ready standbys.
+// Setting a cluster up costs more than most tests do. So the tests of each group here share one, and run in this
+// order. The groups run beside each other.
 
-func TestSwitchover(t *testing.T)         { switchoverTests(t, sharedCluster(t, commonOptions)) }
-func TestFailover(t *testing.T)           { failoverTest(t, sharedCluster(t, commonOptions)) }
-func TestWeb(t *testing.T)                { webTest(t, sharedCluster(t, commonOptions)) }
-func TestKubernetesServices(t *testing.T) { serviceTests(t, sharedCluster(t, commonOptions)) }
-func TestReplica(t *testing.T)            { replicaTests(t, sharedCluster(t, commonOptions)) }
-func TestRotate(t *testing.T)             { rotateTests(t, sharedCluster(t, commonOptions)) }
-func TestRename(t *testing.T)             { renameTests(t, sharedCluster(t, commonOptions)) }
-func TestFreeze(t *testing.T)             { freezeTest(t, sharedCluster(t, commonOptions)) }
-func TestBlackout(t *testing.T)           { blackoutTest(t, sharedCluster(t, commonOptions)) }
-func TestNetwork(t *testing.T)            { networkTests(t, sharedCluster(t, commonOptions)) }
-func TestNemesis(t *testing.T)            { runFaults(t) }
+// TestOutages takes the master away.
+func TestOutages(t *testing.T) {
+	s := share(t, commonOptions)
+	s.run("Switchover", switchoverTests)
+	s.run("Failover", failoverTest)
+	s.run("Freeze", freezeTest)
+	s.run("Blackout", blackoutTest)
+	s.run("Faults", func(t *testing.T, c *cluster) { runFaults(t, c, nemeses[:shortList], 1) })
+}
 
-// TestPackage comes last, because it removes relevo from the hosts.
-func TestPackage(t *testing.T) {
-	packageTests(t, sharedCluster(t, commonOptions))
-	ok(t, closeShared())
+// TestUse uses what a cluster offers.
+func TestUse(t *testing.T) {
+	s := share(t, commonOptions)
+	s.run("Web", webTest)
+	s.run("KubernetesServices", serviceTests)
+	s.run("Replica", replicaTests)
+}
+
+// TestUpkeep changes keys, names, addresses and the package.
+func TestUpkeep(t *testing.T) {
+	s := share(t, commonOptions)
+	s.run("Rotate", rotateTests)
+	s.run("Rename", renameTests)
+	s.run("Network", networkTests)
+	s.run("Package", packageTests) // last, because it removes relevo from the hosts
+}
+
+// TestK3s adopts k3s.
+func TestK3s(t *testing.T) {
+	s := share(t, options{k3s: k3sVersion, extra: "max_failovers: 100\n"})
+	s.run("Rehearsal", k3sRehearsalTest)
+	s.run("Failover", k3sFailoverTest)
 }

@@ -12,64 +12,64 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// shared is the cluster that a test left in order, with its options. The next test uses it, because
-// setting one up takes half a minute. A machine has one lab at a time, so newLab closes it.
-var shared struct {
-	*cluster
-	options options
-}
-
 // commonOptions are those of most tests.
 var commonOptions = options{grace: 10 * time.Second, extra: "max_failovers: 100\n"}
 
-func (o options) same(p options) bool {
-	return o.card == p.card && config("n1", true, o) == config("n1", true, p)
+// shared is a cluster for the subtests of one test.
+type shared struct {
+	t       *testing.T
+	options options
+	left    *cluster // as the last subtest left it; nil = there is none
 }
 
-// sharedCluster returns a cluster in order: the shared one if it has these options, else a new one.
-// A test that fails closes it. The options may not have functions or a program.
-func sharedCluster(t *testing.T, o options) *cluster {
-	t.Helper()
-	if shared.cluster != nil && !shared.options.same(o) {
-		ok(t, closeShared())
-	}
-	if shared.cluster == nil {
-		deb := debFile(t, version)
-		shared.cluster, shared.options = &cluster{lab: hosts.OpenLab(t, hosts.Options{CardMB: o.card, Kube: true})}, o
-		c := shared.borrow(t)
-		c.setUp(o, deb)
-		shared.kube, shared.nodes = c.kube, slices.Clone(c.nodes)
-		return c
-	}
-	c := shared.borrow(t)
-	c.startAudit(hosts.Units...)
-	c.settle()
-	return c
+// share lets the subtests of t share a cluster, beside other tests.
+func share(t *testing.T, o options) *shared {
+	t.Parallel()
+	s := &shared{t: t, options: o}
+	t.Cleanup(func() { s.close(t) })
+	return s
 }
 
-// borrow returns a copy of c that reports to t.
-func (c *cluster) borrow(t *testing.T) *cluster {
-	mine := *c
-	mine.t, mine.nodes = t, slices.Clone(c.nodes)
-	t.Cleanup(func() {
-		if t.Failed() {
-			if err := closeShared(); err != nil {
-				t.Error(err)
+// run runs a subtest on a cluster that has a master and ready standbys. One that fails leaves no cluster to the next.
+func (s *shared) run(name string, test func(*testing.T, *cluster)) {
+	s.t.Run(name, func(t *testing.T) {
+		t.Cleanup(func() {
+			if t.Failed() {
+				s.close(t)
 			}
+		})
+		if s.left == nil {
+			deb := debFile(t, version)
+			s.left = &cluster{lab: hosts.OpenLab(t, s.options.lab())}
+			c := s.borrow(t)
+			c.setUp(s.options, deb)
+			s.left.kube, s.left.nodes = c.kube, slices.Clone(c.nodes)
+			test(t, c)
+			return
 		}
+		c := s.borrow(t)
+		c.startAudit(s.options.units()...)
+		c.settle()
+		test(t, c)
 	})
-	c.lab.Use(t)
+}
+
+// borrow returns a copy of the cluster that reports to t.
+func (s *shared) borrow(t *testing.T) *cluster {
+	mine := *s.left
+	mine.t, mine.nodes = t, slices.Clone(mine.nodes)
+	mine.lab.Use(t)
 	return &mine
 }
 
-// closeShared closes the shared cluster, if there is one.
-func closeShared() error {
-	c := shared.cluster
-	if c == nil {
-		return nil
+func (s *shared) close(t *testing.T) {
+	if s.left == nil {
+		return
 	}
-	shared.cluster = nil
-	return c.lab.Close()
+	if err := s.left.lab.Close(); err != nil {
+		t.Error(err)
+	}
+	s.left = nil
 }
 
 // settle waits until the cluster has recovered from the last test, and makes the master c.nodes[0].

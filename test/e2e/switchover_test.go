@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,8 +57,8 @@ func switchoverTests(t *testing.T, c *cluster) {
 				t.Errorf("the check %q is not ok", check)
 			}
 		}
-		// Only the programs of k3s have versions. Those that the tests build have none.
-		if !strings.Contains(out, "kine of an unknown version on both, kube-apiserver of an unknown version on both") {
+		// Programs that the tests build have no version.
+		if !strings.Contains(out, "kine of an unknown version on both, kube-apiserver "+cmp.Or(hosts.APIVersion(), "of an unknown version")+" on both") {
 			t.Error("the dry run does not compare the versions of the programs")
 		}
 		// A missing unit on the standby has to prevent the switchover.

@@ -17,7 +17,7 @@ import (
 
 // releases maps released versions to their commits. This version has to work beside each of them,
 // and to read what they stored.
-var releases = map[string]string{"0.0.1": "87a51ce"}
+var releases = map[string]string{"0.0.1": "87a51ce", "0.0.2": "5873bf5"}
 
 // releasedDeb builds the package of a release from the repository's history, once.
 func releasedDeb(t *testing.T, version string) string {
@@ -42,72 +42,79 @@ make -s -C "$1" deb VERSION="$3" SOURCE_DATE_EPOCH=0 DEB_ARCHES="$4:$4:"`
 // mastership meanwhile. Old standbys have to follow a new master and the other way round, and each
 // version has to take over with data that the other stored.
 func TestUpgrade(t *testing.T) {
-	for earlier := range releases {
-		old, now := releasedDeb(t, earlier), debFile(t, version)
-		c := &cluster{t: t, lab: newLab(t, hosts.Options{Kube: true})}
-		c.setUp(options{}, old)
-		n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
-		upgrade := func(n *node) {
-			t.Helper()
-			ok(t, c.installDeb(within(t, time.Minute), n, now))
-			ok(t, n.WaitUnit(within(t, time.Minute), "relevo.service", "active"))
+	t.Parallel()
+	for earlier, commit := range releases {
+		if slow || earlier == "0.0.1" { // the oldest differs most
+			t.Run(commit, func(t *testing.T) { upgradeTest(t, earlier) })
 		}
-		switchover := func(to *node, term uint64) {
-			t.Helper()
-			// The arbiter hears that a standby is ready a moment after the status does.
-			n4.waitPrints(t, "relevo switchover --dry-run --to "+to.Name+" >&2 && echo possible", "possible")
-			_, err := n4.Run(within(t, 2*time.Minute), "relevo", "switchover", "--to", to.Name)
-			ok(t, err)
-			c.waitReady(2*time.Minute, to.Name, term)
-		}
-		w := c.startWriter(n4, "up")
-		w.waitFor(t, 100, time.Minute)
+	}
+}
 
-		upgrade(n3)
-		c.waitStandby(2*time.Minute, n3.Name)
-		switchover(n3, 2) // a new agent takes over an old master's data
-		c.waitStandby(2*time.Minute, n1.Name)
-		c.waitStandby(2*time.Minute, n2.Name)
-		w.waitFor(t, 100, time.Minute)
-		w.end()
-		if missing := c.check(w, n4); len(missing) > 0 {
-			t.Errorf("a planned change lost %v", missing)
-		}
+func upgradeTest(t *testing.T, earlier string) {
+	old, now := releasedDeb(t, earlier), debFile(t, version)
+	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
+	c.setUp(options{}, old)
+	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
+	upgrade := func(n *node) {
+		t.Helper()
+		ok(t, c.installDeb(within(t, time.Minute), n, now))
+		ok(t, n.WaitUnit(within(t, time.Minute), "relevo.service", "active"))
+	}
+	switchover := func(to *node, term uint64) {
+		t.Helper()
+		// The arbiter hears that a standby is ready a moment after the status does.
+		n4.waitPrints(t, "relevo switchover --dry-run --to "+to.Name+" >&2 && echo possible", "possible")
+		_, err := n4.Run(within(t, 2*time.Minute), "relevo", "switchover", "--to", to.Name)
+		ok(t, err)
+		c.waitReady(2*time.Minute, to.Name, term)
+	}
+	w := c.startWriter(n4, "up")
+	w.waitFor(t, 100, time.Minute)
 
-		w = c.startWriter(n4, "cut")
-		w.waitFor(t, 100, time.Minute)
-		cut := c.powerOff(n3)
-		s := c.waitMaster(2*time.Minute, "", 3) // an old agent takes over a new master's data
-		w.waitFor(t, 50, time.Minute)
-		w.end()
-		checkLoss(t, c.check(w, n4), cut)
-		ok(t, n3.Boot(within(t, time.Minute)))
-		c.waitStandby(2*time.Minute, n3.Name)
+	upgrade(n3)
+	c.waitStandby(2*time.Minute, n3.Name)
+	switchover(n3, 2) // a new agent takes over an old master's data
+	c.waitStandby(2*time.Minute, n1.Name)
+	c.waitStandby(2*time.Minute, n2.Name)
+	w.waitFor(t, 100, time.Minute)
+	w.end()
+	if missing := c.check(w, n4); len(missing) > 0 {
+		t.Errorf("a planned change lost %v", missing)
+	}
 
-		// A peering begins beside old agents, of which one is the master. They get it when they are upgraded.
-		school := c.addNodes("s1")[0]
-		ok(t, c.foundDomain(within(t, 2*time.Minute), now, "school", "", school))
-		school.offerPage(t, "Timetable", true)
-		n3.offerPage(t, "Photos", true)
-		for _, n := range []*node{n4, n1, n2} {
-			upgrade(n)
-			c.waitReady(2*time.Minute, s.Master.Node, 3)
-			if n == n4 { // it or n3 votes
-				n4.peerWith(t, school)
-				school.waitPrints(t, "relevo services", "photos.home.internal")
-				n1.waitPrints(t, "relevo services", "Photos")
-			}
-			n.waitPrints(t, "relevo services", "timetable.school.internal")
+	w = c.startWriter(n4, "cut")
+	w.waitFor(t, 100, time.Minute)
+	cut := c.powerOff(n3)
+	s := c.waitMaster(2*time.Minute, "", 3) // an old agent takes over a new master's data
+	w.waitFor(t, 50, time.Minute)
+	w.end()
+	checkLoss(t, c.check(w, n4), cut)
+	ok(t, n3.Boot(within(t, time.Minute)))
+	c.waitStandby(2*time.Minute, n3.Name)
+
+	// A peering begins beside old agents, of which one is the master. They get it when they are upgraded.
+	school := c.addNodes("s1")[0]
+	ok(t, c.foundDomain(within(t, 2*time.Minute), now, "school", "", school))
+	school.offerPage(t, "Timetable", true)
+	n3.offerPage(t, "Photos", true)
+	for _, n := range []*node{n4, n1, n2} {
+		upgrade(n)
+		c.waitReady(2*time.Minute, s.Master.Node, 3)
+		if n == n4 { // it or n3 votes
+			n4.peerWith(t, school)
+			school.waitPrints(t, "relevo services", "photos.home.internal")
+			n1.waitPrints(t, "relevo services", "Photos")
 		}
-		for _, n := range c.nodes[:3] {
-			if n.Name != s.Master.Node {
-				c.waitStandby(2*time.Minute, n.Name)
-			}
+		n.waitPrints(t, "relevo services", "timetable.school.internal")
+	}
+	for _, n := range c.nodes[:3] {
+		if n.Name != s.Master.Node {
+			c.waitStandby(2*time.Minute, n.Name)
 		}
-		c.waitNoProblems()
-		var h api.History
-		if err := n4.ask(within(t, 20*time.Second), &h, "history"); err != nil || len(h.Changes) < 3 {
-			t.Errorf("the history has %d changes, want the 3 from before the upgrade: %+v, %v", len(h.Changes), h, err)
-		}
+	}
+	c.waitNoProblems()
+	var h api.History
+	if err := n4.ask(within(t, 20*time.Second), &h, "history"); err != nil || len(h.Changes) < 3 {
+		t.Errorf("the history has %d changes, want the 3 from before the upgrade: %+v, %v", len(h.Changes), h, err)
 	}
 }

@@ -89,6 +89,7 @@ func buildShifted(t *testing.T) (bin string) {
 // TestWallClock sets wrong wall clocks: 1970, as on a Pi without a clock until NTP answers, and
 // 2099, after a typing error. No decision may depend on them.
 func TestWallClock(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, options{bin: buildShifted(t), extra: "max_failovers: 100\n"})
 	n4 := c.nodes[3]
 	set := func(t *testing.T, year int, nodes ...*node) {
@@ -133,9 +134,6 @@ func TestWallClock(t *testing.T) {
 			}},
 			{"everybody", func(t *testing.T) []*node { return c.nodes }},
 		} {
-			if f.name != "everybody" && os.Getenv("NEMESIS") == "" {
-				continue // half a minute each; `make nemesis` has them all
-			}
 			c.run(fmt.Sprintf("%s is in %d", f.name, year), func(t *testing.T) {
 				c.waitSteady(time.Minute)
 				w := c.startWriter(n4, strings.ReplaceAll(strings.ToLower(t.Name()[strings.Index(t.Name(), "/")+1:]), "_", "-"))

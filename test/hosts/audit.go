@@ -14,7 +14,6 @@ import (
 // Audit records which hosts run the control plane. It samples the cgroups of the units from outside
 // every few milliseconds, on one clock. A frozen host counts as not running.
 type Audit struct {
-	lab   *Lab
 	units []string
 	start time.Time
 
@@ -36,12 +35,12 @@ type Span struct {
 	Frozen   bool          // the span began or ended with the host frozen or thawed
 }
 
-const auditEvery = 3 * time.Millisecond
+const auditEvery = 10 * time.Millisecond
 
 // Audit starts an audit of the units. The caller ends it with Stop.
 func (l *Lab) Audit(units ...string) *Audit {
 	ctx, stop := context.WithCancel(context.Background())
-	a := &Audit{lab: l, units: units, start: time.Now(), stop: stop, done: make(chan struct{}), open: map[string]int{}}
+	a := &Audit{units: units, start: time.Now(), stop: stop, done: make(chan struct{}), open: map[string]int{}}
 	hosts := l.Hosts()
 	go func() {
 		defer close(a.done)
@@ -74,6 +73,10 @@ func (a *Audit) sample(hosts []*Host) {
 		switch {
 		case runs && !frozen && !was:
 			for other, j := range a.open {
+				// The other's last sample may be old. It counts if it still runs now that this one has begun.
+				if runs, frozen := hosts[slices.IndexFunc(hosts, func(h *Host) bool { return h.Name == other })].runsControlPlane(a.units); !runs || frozen {
+					continue
+				}
 				a.overlap = append(a.overlap, fmt.Sprintf("at %.3f s %s runs the control plane, and %s has since %.3f s", now.Seconds(), h.Name, other, a.spans[j].From.Seconds()))
 			}
 			a.open[h.Name] = len(a.spans)

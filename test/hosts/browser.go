@@ -15,7 +15,7 @@ const axeRelease = "axe-core@4.14.1"
 // EnsureBrowser installs Chromium, and returns the script of axe-core. The error is a [*SkipError] if one of them
 // cannot be had.
 func EnsureBrowser(ctx context.Context, out io.Writer) (axe string, err error) {
-	if err := ensureTools(ctx, out, map[string]string{"chromium": "chromium", "certutil": "libnss3-tools", "npm": "npm"}); err != nil {
+	if err := Install(ctx, out, map[string]string{"chromium": "chromium", "certutil": "libnss3-tools", "npm": "npm"}); err != nil {
 		return "", err
 	}
 	cache, err := cacheDir()

@@ -10,14 +10,14 @@
 //	err = lab.Boot(ctx)
 //	err = h[0].PowerCut(ctx)
 //
-// It needs root, debootstrap and systemd-container. [Ensure] installs the two packages, or returns
+// It needs root, debootstrap and systemd-container. [Base] installs the two packages, or returns
 // a [SkipError] that says why it cannot.
 //
 // # Files
 //
-//   - ensure.go: tools and the base image; layer.go: packages on top of it; kubebuild.go: kine and kube-apiserver
+//   - ensure.go: tools and the base image; layer.go: packages on top of it; programs.go: kine, etcd, Kubernetes and the cache
 //   - rivals.go: what relevo is compared with: etcd, keepalived, an S3 server
-//   - reserve.go: one process at a time has hosts on a machine
+//   - reserve.go: the places for labs, which all processes of a machine share
 //   - lab.go, anchor.sh: the lab, its mount namespace and cgroups, and what earlier labs left behind
 //   - net.go: bridge, links, partitions, connections from a host
 //   - host.go, exec.go: one host: power, freezing, commands, files, journals
@@ -30,8 +30,7 @@
 // A lab's mounts, its /run/netns and its view of cgroup2 are in the mount namespace of a small
 // process, the anchor. The anchor reads a pipe from the test process. When that process ends for
 // any reason, the anchor kills the lab's cgroup and exits, and the kernel removes the mounts and
-// networks. If the anchor itself is killed, the next lab removes what is left: all names begin with
-// "rlv-".
+// networks. If the anchor itself is killed, the next lab in its place removes what is left.
 //
 // # Limits
 //

@@ -63,7 +63,7 @@ func Base(ctx context.Context, out io.Writer) (base string, err error) {
 	if os.Geteuid() != 0 {
 		return "", &SkipError{"real hosts need root (namespaces, mounts, cgroups); run it as root"}
 	}
-	if err := ensureTools(ctx, out, tools); err != nil {
+	if err := Install(ctx, out, tools); err != nil {
 		return "", err
 	}
 	if err := checkKernel(ctx); err != nil {
@@ -84,7 +84,7 @@ func ensureCompiler(ctx context.Context, out io.Writer) error {
 	if _, err := os.Stat("/usr/include/stdlib.h"); err != nil {
 		need["the headers of the C library"] = "libc6-dev"
 	}
-	return ensureTools(ctx, out, need)
+	return Install(ctx, out, need)
 }
 
 // Unpacked returns the folder with the programs of a Debian package. Installing the package would start its
@@ -104,7 +104,8 @@ dpkg-deb -x ./*.deb .; rm ./*.deb`
 	return filepath.Join(dir, "usr/bin"), err
 }
 
-func ensureTools(ctx context.Context, out io.Writer, tools map[string]string) error {
+// Install installs the Debian packages of the programs that PATH lacks. tools maps programs to packages.
+func Install(ctx context.Context, out io.Writer, tools map[string]string) error {
 	var want, names []string
 	for tool, pkg := range tools {
 		if _, err := exec.LookPath(tool); err != nil {

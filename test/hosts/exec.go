@@ -49,6 +49,18 @@ func (h *Host) Command(ctx context.Context, args ...string) (c *exec.Cmd, releas
 	return c, func() { cgroup.Close() }, nil
 }
 
+// Path returns the name by which this process reaches a file of the running host, such as a socket.
+func (h *Host) Path(name string) (string, error) {
+	pid, err := h.initPID()
+	if err == nil && h.checkEvent("frozen", "0") != nil {
+		err = ErrFrozen
+	}
+	if err != nil {
+		return "", fmt.Errorf("%s: reach %s: %w", h.Name, name, err)
+	}
+	return "/proc/" + strconv.Itoa(pid) + "/root" + name, nil
+}
+
 // killGroup makes the end of the command's context kill its children, too.
 func killGroup(c *exec.Cmd) {
 	c.Cancel = func() error {

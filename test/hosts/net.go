@@ -35,6 +35,8 @@ ip -n $1 link add br0 address 02:52:4c:56:00:fe type bridge mcast_snooping 0 stp
 ip -n $1 address add $2 dev br0
 ip -n $1 link set br0 up
 ip netns exec $1 sh -c 'echo 0 >/proc/sys/net/ipv4/ip_forward; echo 0 >/proc/sys/net/ipv6/conf/all/forwarding'
+# A port of the bridge gets no address: Chromium runs here, and drops its requests when an address comes or goes.
+ip netns exec $1 sh -c 'echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6'
 ip netns exec $1 nft 'add table bridge rlv; add chain bridge rlv cut { type filter hook forward priority 0; }'`
 	if _, err := l.sh(ctx, script, bridgeNetns, fmt.Sprintf("%s/%d", SwitchIP, Prefix)); err != nil {
 		return fmt.Errorf("make the bridge: %w", err)

@@ -41,6 +41,8 @@ for c in $controllers; do
 		cat "$view/cpuset.cpus" >"$view/$group/cpuset.cpus"
 		cat "$view/cpuset.mems" >"$view/$group/cpuset.mems"
 	fi
+	# Else all pods of a host together get as much of a busy processor as one thread of another program.
+	[ "$c" != cpu ] || echo 8192 >"$view/$group/cpu.shares"
 	echo $$ >"$view/$group/cgroup.procs"
 	umount "$view"
 done

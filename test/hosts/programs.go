@@ -31,6 +31,14 @@ func kubernetesRelease() string {
 	return defaultKubernetes
 }
 
+// APIVersion returns the version that kube-apiserver reports, like v1.34.3. One that is built from source has none.
+func APIVersion() string {
+	if os.Getenv(kubernetesEnv) == fromSource {
+		return ""
+	}
+	return "v" + kubernetesRelease()
+}
+
 // Binaries has the paths of the control plane's programs.
 type Binaries struct{ Kine, APIServer string }
 
@@ -38,29 +46,43 @@ type Binaries struct{ Kine, APIServer string }
 // machine. Progress goes to out.
 func ControlPlane(ctx context.Context, out io.Writer) (b Binaries, err error) {
 	if os.Getenv(kubernetesEnv) == fromSource {
-		b.APIServer, err = program{"test/kube", "kube-apiserver", ".", "0", []string{"-ldflags=-s -w"}}.build(ctx, out)
+		b.APIServer, err = build(ctx, out, "test/kube", goBuild+` "$PWD/kube-apiserver"`)
 	} else {
 		b.APIServer, err = Kubernetes(ctx, out)
-		b.APIServer += "/kube-apiserver"
 	}
+	b.APIServer += "/kube-apiserver"
 	if err == nil {
 		b.Kine, err = Kine(ctx, out)
 	}
 	return b, err
 }
 
-// Kine returns the path of kine, which is built from test/kine. It needs cgo for SQLite, which k3s uses as well.
+// Kine returns the path of kine.
 func Kine(ctx context.Context, out io.Writer) (string, error) {
+	dir, err := datastores(ctx, out)
+	return dir + "/kine", err
+}
+
+// Etcd returns the path of etcd.
+func Etcd(ctx context.Context, out io.Writer) (string, error) {
+	dir, err := datastores(ctx, out)
+	return dir + "/etcd", err
+}
+
+// datastoresScript builds kine and etcd from the module $1. kine contains most of etcd, so one build makes both. It
+// needs cgo for SQLite, which k3s uses as well. Its other drivers would double the time, and are left out.
+const datastoresScript = `mkdir src; cd src; cp "$1/go.mod" "$1/go.sum" "$1/main.go" .
+go mod vendor
+sed -i '\#/pkg/drivers/#{/sqlite/!d}' vendor/github.com/k3s-io/kine/pkg/endpoint/init.go
+CGO_ENABLED=1 go build -trimpath -tags=sqlite_omit_load_extension,netgo,osusergo \
+	-ldflags='-s -w -linkmode external -extldflags "-static"' -o .. . go.etcd.io/etcd/server/v3
+cd ..; rm -rf src; mv server etcd`
+
+func datastores(ctx context.Context, out io.Writer) (dir string, err error) {
 	if err := ensureCompiler(ctx, out); err != nil {
 		return "", err
 	}
-	return program{"test/kine", "kine", ".", "1", []string{"-tags=sqlite_omit_load_extension,netgo,osusergo",
-		`-ldflags=-s -w -linkmode external -extldflags "-static"`}}.build(ctx, out)
-}
-
-// Etcd returns the path of etcd, which is built from test/etcd.
-func Etcd(ctx context.Context, out io.Writer) (string, error) {
-	return program{"test/etcd", "etcd", "go.etcd.io/etcd/server/v3", "0", []string{"-ldflags=-s -w"}}.build(ctx, out)
+	return build(ctx, out, "test/kine", datastoresScript)
 }
 
 // Kubernetes returns the folder with kubeadm, the kubelet and the programs of a control plane. They come
@@ -74,7 +96,7 @@ func Kubernetes(ctx context.Context, out io.Writer) (dir string, err error) {
 func Serf(ctx context.Context, out io.Writer, version string) (string, error) {
 	dir, err := Cached(ctx, out, "serf-"+version, func(dir string) error {
 		c := exec.CommandContext(ctx, "go", "install", "-trimpath", "-ldflags=-s", "github.com/hashicorp/serf/cmd/serf@"+version)
-		c.Dir, c.Env = dir, append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off")
+		c.Dir, c.Env = dir, append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0", "GOWORK=off")
 		_, err := output(c)
 		return err
 	})
@@ -131,39 +153,31 @@ func fromCondaForge(ctx context.Context, out io.Writer, name string, packages ..
 	return filepath.Join(dir, "env/bin"), err
 }
 
-// program is one that has to be built. All are static, so that they run on hosts with any C library.
-type program struct {
-	module, name string
-	pkg          string // "." = the module's own
-	cgo          string
-	args         []string
-}
+// goBuild begins a script for build. The program is static, so that it runs on hosts with any C library.
+const goBuild = `CGO_ENABLED=0 go build -C "$1" -trimpath -ldflags='-s -w' -o`
 
-// build returns the program's path. It builds again only when go.mod, go.sum, main.go or the arguments change.
-func (p program) build(ctx context.Context, out io.Writer) (string, error) {
+// build runs a script in a new folder of the cache, and returns that. $1 is the folder of a module of this repository.
+// It builds again only when the script or a file of the module changes.
+func build(ctx context.Context, out io.Writer, module, script string) (string, error) {
 	root, err := repoRoot()
 	if err != nil {
 		return "", err
 	}
-	module := filepath.Join(root, p.module)
-	files, parts := []string{"go.mod", "go.sum"}, []any{p.cgo, p.args}
-	if p.pkg == "." {
-		files = append(files, "main.go")
-	}
-	for _, f := range files {
+	module = filepath.Join(root, module)
+	parts := []any{script}
+	for _, f := range []string{"go.mod", "go.sum", "main.go"} {
 		text, err := os.ReadFile(filepath.Join(module, f))
-		if err != nil {
-			return "", fmt.Errorf("build %s: %w", p.name, err)
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return "", err
 		}
 		parts = append(parts, string(text))
 	}
-	dir, err := Cached(ctx, out, p.name+"-"+digest(parts...), func(dir string) error {
-		c := exec.CommandContext(ctx, "go", append(append([]string{"build", "-trimpath"}, p.args...), "-o", filepath.Join(dir, p.name), p.pkg)...)
-		c.Dir, c.Env = module, append(os.Environ(), "CGO_ENABLED="+p.cgo, "GOWORK=off", "GOOS=", "GOARCH=")
+	return Cached(ctx, out, "built-"+filepath.Base(module)+"-"+digest(parts...), func(dir string) error {
+		c := exec.CommandContext(ctx, "sh", "-ec", script, "sh", module)
+		c.Dir, c.Env = dir, append(os.Environ(), "GOWORK=off", "GOOS=", "GOARCH=")
 		_, err := output(c)
 		return err
 	})
-	return filepath.Join(dir, p.name), err
 }
 
 // kubeLayer returns a folder with kine and kube-apiserver below usr/local/bin, for use as an overlay's lower layer.

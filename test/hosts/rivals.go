@@ -8,10 +8,11 @@ import (
 // Rivals has the paths of programs that relevo is compared with.
 type Rivals struct{ Etcd, S3 string }
 
-// BuildRivals builds etcd (test/etcd) and an S3 server (test/rivals), once.
+// BuildRivals builds etcd and an S3 server (test/rivals), once.
 func BuildRivals(ctx context.Context, out io.Writer) (r Rivals, err error) {
 	if r.Etcd, err = Etcd(ctx, out); err == nil {
-		r.S3, err = program{"test/rivals", "versitygw", "github.com/versity/versitygw/cmd/versitygw", "0", []string{"-ldflags=-s -w"}}.build(ctx, out)
+		r.S3, err = build(ctx, out, "test/rivals", goBuild+` "$PWD/versitygw" github.com/versity/versitygw/cmd/versitygw`)
+		r.S3 += "/versitygw"
 	}
 	return r, err
 }

@@ -46,8 +46,6 @@ func OpenLab(t testing.TB, o Options) *Lab {
 	l, err := New(t.Context(), o)
 	var skip *SkipError
 	if errors.As(err, &skip) {
-		// `go test` without -v does not print the reason of a skip.
-		fmt.Fprintf(os.Stderr, "SKIPPED %s: %s\n", t.Name(), skip.Reason)
 		t.Skip("SKIPPED: " + skip.Reason)
 	}
 	if err != nil {

@@ -6,12 +6,11 @@ import (
 	"time"
 )
 
-// Until calls f every 50 ms until it returns nil. When ctx ends first, the error has what, the time
-// waited, and the last error of f.
+// Until calls f until it returns nil. The pause grows with the wait from 50 to 500 ms, because most calls start a
+// program, and labs share the processors. When ctx ends first, the error has what, the time waited, and the last error
+// of f.
 func Until(ctx context.Context, what string, f func(context.Context) error) error {
 	start := time.Now()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
 	var last error
 	for {
 		err := f(ctx)
@@ -24,7 +23,7 @@ func Until(ctx context.Context, what string, f func(context.Context) error) erro
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("waited %.1f s for: %s: %w", time.Since(start).Seconds(), what, last)
-		case <-tick.C:
+		case <-time.After(min(50*time.Millisecond+time.Since(start)/8, 500*time.Millisecond)):
 		}
 	}
 }

@@ -31,7 +31,7 @@ import (
 )
 
 // Programs returns the etcds to test with: those of $RELEVO_TEST_ETCD (a list of paths), or Debian's and that of
-// test/etcd. Getting them takes minutes, so tests that call it have the build tag e2e.
+// test/kine. Getting them takes minutes, so tests that call it have the build tag e2e.
 func Programs(t testing.TB) []string {
 	t.Helper()
 	if p := os.Getenv("RELEVO_TEST_ETCD"); p != "" {

@@ -1,0 +1,37 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestNemesis causes NEMESIS=N random faults, or each fault once in a random order. SEED=S repeats a run, and FAULT=
+// limits it to the faults with a text in their name.
+func TestNemesis(t *testing.T) {
+	t.Parallel()
+	seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
+	if err != nil {
+		seed = uint64(time.Now().Unix())
+	}
+	from := slices.DeleteFunc(slices.Clone(nemeses), func(f nemesis) bool { return !strings.Contains(f.name, os.Getenv("FAULT")) })
+	if len(from) == 0 {
+		t.Fatalf("no fault has FAULT=%q in its name", os.Getenv("FAULT"))
+	}
+	r := rand.New(rand.NewPCG(seed, 0))
+	var list []nemesis
+	n := rounds(len(from))
+	for len(list) < n {
+		for _, i := range r.Perm(len(from)) {
+			list = append(list, from[i])
+		}
+	}
+	t.Logf("%d faults, SEED=%d", n, seed)
+	runFaults(t, newCluster(t, options{extra: "max_failovers: 100\n"}), list[:n], seed)
+}

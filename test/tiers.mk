@@ -1,0 +1,106 @@
+# The tests, in tiers; docs/dev/testing.md explains them. Nothing here runs a failed test again.
+.PHONY: test unit controls vet lint vulns verdict race race-build armv6 prepare programs labs e2e test-arm nemesis test-all
+
+RESULTS ?= .cache/results
+# LABS is the number of labs with hosts that run at once.
+LABS ?= 3
+space := $() $()
+ALL_TAGS = e2e,booted,bench,mutants
+
+# $(call gotest,NAME,ENVIRONMENT) runs `go test` and records it. Go's cache of results is off: it does not know that a program
+# beside the test has changed, and would hide an unsteady test.
+gotest = mkdir -p $(RESULTS); $(2) $$($(TOOL) -n gotestsum) --format $(or $(FORMAT),pkgname) --format-hide-empty-pkg --hide-summary skipped \
+	--jsonfile $(RESULTS)/$(1).json -- -count 1 -vet off
+# $(call verdict,NAMES) judges these records together. With SKIPS=FILE any skip that is not in the file fails.
+verdict = go run ./test/verdict -skips '$(SKIPS)' $(patsubst %,$(RESULTS)/%.json,$(1))
+as_root = @[ $$(id -u) = 0 ] || { echo "make $@ runs Debian hosts as containers, which needs root: sudo make $@" >&2; exit 1; }
+
+# Compiler, linters and tests spend less time on garbage. Programs on hosts do not get this.
+vet unit controls lint race race-build armv6 prepare: export GOGC = 300
+
+test: vet unit controls ## vet, unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
+	@$(call verdict,unit controls)
+	@echo "The tests on hosts were not run: \`sudo make e2e\` runs them, and \`sudo .ci/run\` all that a change has to pass."
+
+verdict:
+	@$(call verdict,$(RECORDS))
+
+vet:
+	go vet ./...
+
+unit:
+	@$(call gotest,$@) -timeout 20m ./...
+
+controls:
+	@$(call gotest,$@) -tags mutants -run NegativeControls ./agent/lease/sim ./agent
+
+lint: ## gofmt, staticcheck, vet of the tests with build tags, no file over 500 lines
+	@! gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
+	@git ls-files '*.go' | xargs wc -l | awk '$$1 > 500 && $$2 != "total" { print $$2 " has over 500 lines: split it"; bad = 1 } END { exit bad }'
+	go vet -tags $(ALL_TAGS) ./...
+	$(TOOL) staticcheck -tags $(ALL_TAGS) ./...
+
+vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for a copy of Go's database)
+	$(TOOL) govulncheck -db $(or $(VULNDB),https://vuln.go.dev) ./...
+
+# sqlite/lib is C that was translated to Go, with memory of its own: watching it takes minutes. Its neighbours have to
+# be watched, or the generic code that they share with sync.Map shows races that are none.
+RACE_FLAGS = -race -short -gcflags=all=-dwarf=false '-gcflags=modernc.org/sqlite/lib=-race=false -d=checkptr=0 -dwarf=false'
+RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api peer gossip quorum takeover replica/... vip kube catalog/... mastership) ./systemd ./avahi ./health
+# A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.
+RACE_WHOLE = Access CA Cloudy BadDisk Domains CopiedCard PowerCut MasterCutOff Blackout Pause Guest Hooks Join Leave \
+	KubernetesSwitchover LoneVoterWaits Metrics RecoverTwo Removal Services Doctor Switchover VerifyAndRehearse WebSessions
+race_whole = $(if $(SLOW),.,^TestWhole($(subst $(space),|,$(strip $(RACE_WHOLE))))$$)
+race-build: # only compiles, which can wait for idle processors
+	@CGO_ENABLED=1 go test -vet off -exec true $(RACE) ./agent >/dev/null
+race: ## the race detector (gcc)
+	@$(call gotest,$@,CGO_ENABLED=1) -timeout 30m $(RACE)
+	@$(call gotest,race-whole,CGO_ENABLED=1) -timeout 60m -run '$(race_whole)' $(RACE_FLAGS) ./agent
+
+# health reads /proc and /sys, where alignment and the size of an int matter.
+armv6: ## build for ARMv6, check its size, and run the tests of health on an emulated arm1176 (qemu-user-static)
+	@GOARCH=arm GOARM=6 $(GOBUILD) -o .cache/relevo-armv6 ./cmd/relevo
+	@n=$$(stat -c %s .cache/relevo-armv6); echo "the ARMv6 program has $$n bytes, of 30000000 at most"; [ $$n -le 30000000 ]
+	@$(call gotest,$@,GOARCH=arm GOARM=6) -short -exec 'qemu-arm-static -cpu arm1176' ./health
+
+prepare: # prints folders for PATH
+	@go run ./test/hosts/prepare
+
+# These packages have tests with real programs, and need no lab.
+WITH_PROGRAMS = $(patsubst %,./agent/%,kube kubeadm web replica/etcd replica/kine replica/lost) ./avahi ./test/k3s
+programs:
+	$(as_root)
+	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
+
+# These tests on hosts run only with SLOW=1, or by name. They take minutes each, and whole agents or a shorter test
+# cover their main path.
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog)$$ \
+	^TestOutages$$/^Faults$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
+	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power)
+labs: FORMAT = testname
+labs:
+	$(as_root)
+	@$(call gotest,$@) -tags e2e -parallel $(LABS) -timeout $(if $(SLOW),12h,60m) -run '$(RUN)' \
+		$(if $(SLOW)$(filter-out .,$(RUN)),,-skip '$(subst $(space),|,$(strip $(SLOW_TESTS)))') ./test/e2e
+
+e2e: $(if $(filter .,$(RUN)),programs) labs ## the tests on hosts and with real programs (root); RUN= chooses among those on hosts
+	@$(call verdict,$^)
+
+test-arm: FORMAT = testname
+test-arm: ## an emulated ARMv6 and an ARMv7 board boot, install the package, join and vote (root)
+	$(as_root)
+	@$(call gotest,$@) -tags e2e,booted -parallel 1 -timeout 60m -run '^TestBooted' ./test/e2e
+	@$(call verdict,$@)
+
+nemesis: ## N= random faults on hosts from SEED= (FAULT= in their names), with all audits after each, and N= rounds of losses (root)
+	@NEMESIS=$(or $(N),50) $(MAKE) --no-print-directory e2e SLOW=1 LABS=2 RUN='^Test(Nemesis|Loss)$$'
+
+# KUBERNETES lists the other versions that test-all tries: the API server of test/kube, and releases of conda-forge.
+KUBERNETES ?= source 1.33.4 1.31.4
+test-all: ## .ci/run, and the slow and the rare: wall clocks, cards, random faults, other Kubernetes versions, booted ARM (root)
+	.ci/run
+	GOARCH=arm64 $(GOBUILD) -o /dev/null ./cmd/relevo
+	$(MAKE) race SLOW=1
+	$(MAKE) e2e SKIPS=.ci/skips SLOW=1 LABS=2 RUN=Test
+	for v in $(KUBERNETES); do RELEVO_TEST_KUBERNETES=$$v $(MAKE) e2e SKIPS=.ci/skips RUN='^Test(Outages|Kubeadm|K3s)$$'; done
+	$(MAKE) test-arm SKIPS=.ci/skips

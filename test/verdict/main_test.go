@@ -1,0 +1,54 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestJudge(t *testing.T) {
+	// events turns "run A, pass A" into the lines of `go test -json`.
+	events := func(list string) (text string) {
+		for e := range strings.SplitSeq(list, ", ") {
+			action, test, _ := strings.Cut(e, " ")
+			text += fmt.Sprintf(`{"Action":%q,"Package":"relevo.dev/relevo/p","Test":%q,"Output":"no root\n","Elapsed":12}`+"\n", action, test)
+		}
+		return text
+	}
+	const skipsB = "start, run A, pass A, run B, output B, skip B, pass"
+	for name, c := range map[string]struct {
+		events, skips, says string
+		passes              bool
+	}{
+		"all pass":               {"start, run A, pass A, pass", "#", "   12 s  p A\n1 passed, 0 failed, 0 skipped", true},
+		"a second try passes":    {"start, run A, fail A, run A, pass A, pass", "#", "FAILED   p A", false},
+		"a skip without a list":  {skipsB, "", "skipped  p B: no root\n1 passed, 0 failed, 1 skipped", true},
+		"a skip on the list":     {skipsB, "# comment\r\np B: no k3s\r\n", "skipped  p B: no k3s\n", true},
+		"a skip not on the list": {skipsB, "p A: no k3s", "p B was skipped", false},
+		"a list without reasons": {skipsB, "\np B", "skips:2: ", false},
+		"only skips":             {"start, run B, skip B, pass", "", "0 passed", false},
+		"a crash":                {"start, run A, pass A, run B", "", "FAILED   p B", false},
+		"it does not build":      {"start, fail", "", "FAILED   p\n", false},
+		"nothing matches":        {"start, pass", "", "has no test", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			write := func(name, text string) string {
+				if text == "" {
+					return ""
+				}
+				if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+					t.Fatal(err)
+				}
+				return filepath.Join(dir, name)
+			}
+			var out strings.Builder
+			err := judge(&out, write("skips", c.skips), []string{write("record", events(c.events))})
+			if said := fmt.Sprint(out.String(), err); (err == nil) != c.passes || !strings.Contains(said, c.says) {
+				t.Errorf("want passes = %v and %q, got:\n%s", c.passes, c.says, said)
+			}
+		})
+	}
+}
