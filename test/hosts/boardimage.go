@@ -1,0 +1,47 @@
+package hosts
+
+import (
+	"context"
+	_ "embed"
+	"io"
+	"os/exec"
+	"strconv"
+)
+
+var (
+	//go:embed boardfetch.sh
+	boardFetchScript string
+	//go:embed boardcard.sh
+	boardCardScript string
+)
+
+// boardTools maps each program that boards need besides those of hosts to its Debian package.
+var boardTools = map[string]string{
+	"qemu-system-arm": "qemu-system-arm", "mcopy": "mtools", "mkfs.vfat": "dosfstools", "mke2fs": "e2fsprogs",
+	"sfdisk": "fdisk", "fdtput": "device-tree-compiler", "depmod": "kmod", "cpio": "cpio",
+}
+
+const (
+	bootOffset = 4 << 20 // where the FAT partition begins on a board's card, in bytes
+	shellPort  = 2323    // of the shell that runs commands on a board; only the lab's network reaches it
+)
+
+// boardImage returns the folder with a new card, and with the kernel and initramfs of each model. It installs
+// the tools and makes the folder at the first call on a machine. Progress goes to out.
+func boardImage(ctx context.Context, out io.Writer) (string, error) {
+	if err := ensureTools(ctx, out, boardTools); err != nil {
+		return "", err
+	}
+	made := func(name, script string, args ...string) (string, error) {
+		return Cached(ctx, out, name, func(dir string) error {
+			_, err := output(exec.CommandContext(ctx, "sh", append([]string{"-c", script, "sh", dir}, args...)...))
+			return err
+		})
+	}
+	fetched, err := made("board-debian-"+digest(boardFetchScript, suite), boardFetchScript, mirror(), suite)
+	if err != nil {
+		return "", err
+	}
+	args := []string{fetched, strconv.Itoa(bootOffset), strconv.Itoa(shellPort)}
+	return made("board-card-"+digest(boardCardScript, args), boardCardScript, args...)
+}
