@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -19,9 +18,8 @@ const foundLimit = 10 * time.Second
 
 // hearing is what a host that votes alone has learnt of the others since its boot.
 type hearing struct {
-	mu       sync.Mutex
-	answered map[string]bool
-	found    map[string]bool // a member that was there stays here: it may be cut off again, and be the master
+	answered map[string]bool // by all that were asked
+	gossiped map[string]bool // a member that was alive stays here: it may be cut off again, and be the master
 }
 
 // hearOthers keeps a host that votes alone waiting until the others have told it what they have agreed on. They may
@@ -32,7 +30,7 @@ type hearing struct {
 // slow or refuses it.
 func (m *Manager) hearOthers(ctx context.Context) error {
 	defer m.cluster.Awaited.Store(nil)
-	h := &hearing{answered: map[string]bool{}, found: map[string]bool{}}
+	h := &hearing{answered: map[string]bool{}, gossiped: map[string]bool{}}
 	end := time.Now().Add(m.cluster.Config.LeaseTTL)
 	t := time.NewTicker(answerLimit)
 	defer t.Stop()
@@ -68,7 +66,7 @@ func (m *Manager) hearOthers(ctx context.Context) error {
 
 // unheard returns all that may be members, and whose answer is missing.
 func (m *Manager) unheard(h *hearing) []string {
-	nodes := slices.Concat(m.otherMembers(), m.cluster.Voters(true), slices.Collect(maps.Keys(h.found)))
+	nodes := slices.Concat(m.otherMembers(), m.cluster.Voters(true), slices.Collect(maps.Keys(h.answered)))
 	slices.Sort(nodes)
 	return slices.DeleteFunc(slices.Compact(nodes), func(node string) bool {
 		return h.answered[node] || m.cluster.Roster().WasRemoved(node) || m.cluster.Port.Guest(node) || m.leftGossip(node)
@@ -81,36 +79,24 @@ func (m *Manager) askUnheard(ctx context.Context, h *hearing) error {
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
+		limit := answerLimit
+		if m.isFound(h, node) {
+			limit = foundLimit
+		}
 		wg.Go(func() {
-			if !m.knock(ctx, h, node) {
-				return
-			}
-			ctx, cancel := context.WithTimeout(ctx, foundLimit)
+			ctx, cancel := context.WithTimeout(ctx, limit)
 			defer cancel()
-			err := m.confirmPromise(ctx, node)
-			if errors.Is(err, errForgot) {
-				errs[i] = err
-			}
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			h.answered[node] = err == nil
+			errs[i] = m.confirmPromise(ctx, node)
 		})
 	}
 	wg.Wait()
-	return cmp.Or(errs...)
-}
-
-// knock reports whether a node is found, after a look at its peer port.
-func (m *Manager) knock(ctx context.Context, h *hearing, node string) bool {
-	ctx, cancel := context.WithTimeout(ctx, answerLimit)
-	defer cancel()
-	at := m.cluster.Port.Knock(ctx, node)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if at == peer.Proven || at == peer.Perhaps && slices.Contains(m.otherMembers(), node) {
-		h.found[node] = true
+	for i, node := range nodes {
+		if errors.Is(errs[i], errForgot) {
+			return errForgot
+		}
+		h.answered[node] = errs[i] == nil
 	}
-	return m.isFound(h, node)
+	return nil
 }
 
 // isFound reports whether there is a sign of a node. A name that the roster lacks needs a better one, or a guest or
@@ -118,11 +104,10 @@ func (m *Manager) knock(ctx context.Context, h *hearing, node string) bool {
 func (m *Manager) isFound(h *hearing, node string) bool {
 	members := m.otherMembers()
 	enrolled := slices.Contains(members, node)
-	other, gossiped := m.cluster.Member(node)
-	_, called := m.cluster.Port.Callers()[node]
-	if called || gossiped && other.Status == gossip.Alive && (enrolled || len(members) == 0) {
-		h.found[node] = true
+	if other, ok := m.cluster.Member(node); ok && other.Status == gossip.Alive && (enrolled || len(members) == 0) {
+		h.gossiped[node] = true
 	}
+	at := m.cluster.Port.Presence(node)
 	// An announcement counts only while it lasts: caches keep it for two minutes after a power cut.
-	return h.found[node] || enrolled && slices.Contains(m.cluster.Announced(), node)
+	return h.gossiped[node] || at == peer.Proven || enrolled && (at == peer.Perhaps || slices.Contains(m.cluster.Announced(), node))
 }

@@ -84,7 +84,16 @@ func (p *Port) dialAt(ctx context.Context, addr, node, proto string) (net.Conn, 
 		conf = p.cfg.Identity.askWhyTLS()
 	}
 	tc := tls.Client(c, conf)
-	err = tc.HandshakeContext(ctx)
+	if proto != ProtoWhy { // which accepts any certificate
+		p.presences.note(node, Perhaps)
+	}
+	switch err = tc.HandshakeContext(ctx); {
+	case proto == ProtoWhy:
+	case err == nil:
+		p.presences.note(node, Proven)
+	case !mayBeMember(err):
+		p.presences.note(node, Absent)
+	}
 	if err == nil && tc.ConnectionState().NegotiatedProtocol != proto {
 		err = fmt.Errorf("it does not speak %s: does it run another version of relevo?", proto)
 	}
@@ -98,7 +107,7 @@ func (p *Port) dialAt(ctx context.Context, addr, node, proto string) (net.Conn, 
 		p.noteRefusal(node, err)
 		p.untrack(c)
 		c.Close()
-		return nil, handshakeError{fmt.Errorf("connect to %s at %s: %w", node, addr, explain(err)), mayBeMember(err)}
+		return nil, fmt.Errorf("connect to %s at %s: %w", node, addr, explain(err))
 	}
 	return &peerConn{Conn: tc, node: node, closed: sync.OnceFunc(func() { p.untrack(c) })}, nil
 }

@@ -55,6 +55,7 @@ func (w *lastIPs) alternative(node, addr string) string {
 // noteAddress notes the address from which node authenticated. If it is new, connections to the old
 // one are dead or soon will be, so the idle ones are closed.
 func (p *Port) noteAddress(node string, from net.Addr) {
+	p.presences.note(node, Proven)
 	if p.lastIPs.note(node, from) {
 		p.dropIdle(node)
 	}

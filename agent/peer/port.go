@@ -55,13 +55,14 @@ type PortConfig struct {
 
 // Port is the one port on which an agent is reached by the others, and through which it calls them.
 type Port struct {
-	cfg      PortConfig
-	raft     *RaftLayer
-	clients  *clientListener
-	server   *http.Server
-	limits   *admission
-	lastIPs  lastIPs
-	refusals refusalLog
+	cfg       PortConfig
+	raft      *RaftLayer
+	clients   *clientListener
+	server    *http.Server
+	limits    *admission
+	lastIPs   lastIPs
+	presences presences
+	refusals  refusalLog
 	// refusing holds the node that refused this host, see [Port.Refusing].
 	refusing atomic.Pointer[string]
 	// unknownCA holds the last moment at which a host of this cluster showed an unknown CA, see
