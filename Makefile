@@ -14,9 +14,10 @@ RUN ?= .
 
 export SOURCE_DATE_EPOCH
 
-# All builds have the same flags, so that a package is compiled once: for tests, tools and the .deb.
+# All builds have the same flags, so that a package is compiled once: for tests, tools and the .deb. None keeps
+# debugging data, which takes time to make.
 export CGO_ENABLED = 0
-export GOFLAGS := $(shell go env GOFLAGS) -trimpath
+export GOFLAGS := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 
 .PHONY: help build demo bench deb soak model fuzz clean
 

@@ -215,10 +215,10 @@ func (w *world) master() string {
 	return w.serving.name
 }
 
-// until waits for ok, and fails the test after limit of fake time.
+// until waits for ok, and fails the test after limit of fake time. Long waits ask less often.
 func (w *world) until(limit time.Duration, what string, ok func() bool) {
 	w.t.Helper()
-	for begin := time.Now(); !ok(); time.Sleep(20 * time.Millisecond) {
+	for begin := time.Now(); !ok(); time.Sleep(max(20*time.Millisecond, min(time.Since(begin)/500, 200*time.Millisecond))) {
 		if time.Since(begin) > limit {
 			w.t.Fatalf("after %v of fake time still not: %s", limit, what)
 		}

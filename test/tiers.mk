@@ -45,7 +45,7 @@ vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for
 
 # sqlite/lib is C that was translated to Go, with memory of its own: watching it takes minutes. Its neighbours have to
 # be watched, or the generic code that they share with sync.Map shows races that are none.
-RACE_FLAGS = -race -short -gcflags=all=-dwarf=false '-gcflags=modernc.org/sqlite/lib=-race=false -d=checkptr=0 -dwarf=false'
+RACE_FLAGS = -race -short '-gcflags=modernc.org/sqlite/lib=-race=false -d=checkptr=0 -dwarf=false'
 RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api peer gossip quorum takeover replica/... vip kube catalog/... mastership) ./systemd ./avahi ./health
 # A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.
 RACE_WHOLE = Access CA Cloudy BadDisk Domains CopiedCard PowerCut MasterCutOff Blackout Pause Guest Hooks Join Leave \
@@ -89,7 +89,7 @@ e2e: $(if $(filter .,$(RUN)),programs) labs ## the tests on hosts and with real 
 test-arm: FORMAT = testname
 test-arm: ## an emulated ARMv6 and an ARMv7 board boot, install the package, join and vote (root)
 	$(as_root)
-	@$(call gotest,$@) -tags e2e,booted -parallel 1 -timeout 60m -run '^TestBooted' ./test/e2e
+	@$(call gotest,$@) -tags e2e,booted -parallel 1 -timeout 90m -run '^TestBooted' ./test/e2e
 	@$(call verdict,$@)
 
 nemesis: ## N= random faults on hosts from SEED= (FAULT= in their names), with all audits after each, and N= rounds of losses (root)

@@ -22,7 +22,7 @@ const bootedTTL = 20 * time.Second
 // TestBootedARMv6 sets up the smallest Pi as one without a screen, and asks it what a person would.
 func TestBootedARMv6(t *testing.T) {
 	deb := debFile(t, version)
-	c := &cluster{t: t, lab: newLab(t, hosts.Options{})}
+	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{})}
 	hs, err := c.lab.AddHosts(t.Context(), "n1")
 	ok(t, err)
 	n1 := &node{hs[0]}

@@ -29,7 +29,7 @@ const (
 // boardImage returns the folder with a new card, and with the kernel and initramfs of each model. It installs
 // the tools and makes the folder at the first call on a machine. Progress goes to out.
 func boardImage(ctx context.Context, out io.Writer) (string, error) {
-	if err := ensureTools(ctx, out, boardTools); err != nil {
+	if err := Install(ctx, out, boardTools); err != nil {
 		return "", err
 	}
 	made := func(name, script string, args ...string) (string, error) {

@@ -23,6 +23,7 @@
 //   - host.go, exec.go: one host: power, freezing, commands, files, journals
 //   - kube.go: kine and kube-apiserver as units, with certificates; loopback.go: the same API server without hosts
 //   - k3s.go: k3s as its installer leaves it; k3sreal.go, k3s.sh: what the real k3s needs in a container
+//   - board.go, boardexec.go: an emulated ARM board; boardimage.go, boardfetch.sh, boardcard.sh: its card
 //   - audit.go: which host ran the control plane when, on one clock
 //
 // # Isolation and cleanup
