@@ -211,8 +211,9 @@ func TestBridge(t *testing.T) {
 			t.Errorf("more than the list: %v", got)
 		}
 
-		// An unchanged list is not written. The first write ends when its broadcast does, after the others have the list.
-		l.eventually("the first write has ended", time.Minute, func() bool { return l.written.Load() > 0 })
+		// An unchanged list is not written. A write is counted when its broadcast ends, which can be seconds of fake
+		// time after the others have the list.
+		time.Sleep(time.Minute)
 		before, writes := c2.counted(), l.written.Load()
 		for range 10 {
 			list[0], list[2] = list[2], list[0]
