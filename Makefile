@@ -50,6 +50,7 @@ fuzz: ## every fuzzer for FUZZ= (default 1m); RUN= chooses
 # armhf is built for ARMv6: Raspberry Pi OS calls that armhf, too.
 DEB_ARCHES ?= armhf:arm:6 arm64:arm64: amd64:amd64:
 DIST ?= dist
+COMPRESSION ?= xz
 
 deb: ## dist/relevo_VERSION_{armhf,arm64,amd64}.deb, relevo-web and relevo-cloudy, reproducible
 	@rm -rf $(DIST) && mkdir -p $(DIST)/stage
@@ -60,7 +61,7 @@ deb: ## dist/relevo_VERSION_{armhf,arm64,amd64}.deb, relevo-web and relevo-cloud
 	@for a in $(DEB_ARCHES); do \
 		IFS=: read -r deb arch arm <<< "$$a"; bin=$(DIST)/stage/relevo-$$deb; out=$(DIST)/relevo_$(VERSION)_$$deb.deb; \
 		GOARCH=$$arch GOARM=$$arm $(GOBUILD) -o $$bin ./cmd/relevo; \
-		sed -e "s|\$${ARCH}|$$deb|; s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${BIN}|$$bin|; s|\$${STAGE}|$(DIST)/stage|" nfpm.yaml > $$bin.yaml; \
+		sed -e "s|\$${ARCH}|$$deb|; s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${BIN}|$$bin|; s|\$${COMPRESSION}|$(COMPRESSION)|; s|\$${STAGE}|$(DIST)/stage|" nfpm.yaml > $$bin.yaml; \
 		$(TOOL) nfpm package -f $$bin.yaml -p deb -t $$out > /dev/null; \
 		echo "built $$out, $$(stat -c %s $$out | numfmt --to=si)B (binary $$(stat -c %s $$bin | numfmt --to=si)B)"; \
 	done

@@ -110,4 +110,4 @@ scripts:
   preremove: packaging/prerm
   postremove: packaging/postrm
 deb:
-  compression: xz
+  compression: ${COMPRESSION}

@@ -18,28 +18,32 @@ var debs struct {
 }
 
 // debFile builds the package for this machine's architecture, once for each version.
-func debFile(t *testing.T, version string) string {
+func debFile(t *testing.T, v string) string {
 	t.Helper()
 	debs.Lock()
 	defer debs.Unlock()
-	if f := debs.built[version]; f != "" {
+	if f := debs.built[v]; f != "" {
 		return f
 	}
 	arch := runtime.GOARCH
-	dist, err := filepath.Abs("../../.cache/deb-" + version)
+	dist, err := filepath.Abs("../../.cache/deb-" + v)
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.CommandContext(t.Context(), "make", "-C", "../..", "deb", "VERSION="+version, "DIST="+dist,
+	compression := "xz"
+	if v == version && !slow { // some seventy hosts install this one, and xz takes each a second or two
+		compression = "none"
+	}
+	out, err := exec.CommandContext(t.Context(), "make", "-C", "../..", "deb", "VERSION="+v, "DIST="+dist, "COMPRESSION="+compression,
 		fmt.Sprintf("DEB_ARCHES=%s:%s:", arch, arch)).CombinedOutput()
 	if err != nil {
 		t.Fatalf("make deb: %v\n%s", err, out)
 	}
-	f := filepath.Join(dist, fmt.Sprintf("relevo_%s_%s.deb", version, arch))
+	f := filepath.Join(dist, fmt.Sprintf("relevo_%s_%s.deb", v, arch))
 	if debs.built == nil {
 		debs.built = map[string]string{}
 	}
-	debs.built[version] = f
+	debs.built[v] = f
 	return f
 }
 

@@ -145,7 +145,7 @@ func (c *cluster) checkOlderK3s(n *node) {
 			return err
 		}
 		for _, b := range st.Standbys {
-			if b.Node == n.Name && !b.Ready && strings.Contains(b.Why, "k3s "+older+" here, "+k3sVersion+" on the master") {
+			if b.Node == n.Name && !b.Ready && strings.Contains(b.Why, "k3s "+older+" here, "+cmp.Or(hosts.APIVersion(), k3sVersion)+" on the master") {
 				c.t.Logf("%s: %s", n.Name, b.Why)
 				return nil
 			}
