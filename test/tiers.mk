@@ -18,7 +18,8 @@ as_root = @[ $$(id -u) = 0 ] || { echo "make $@ runs Debian hosts as containers,
 # Compiler, linters and tests spend less time on garbage. Programs on hosts do not get this.
 vet unit controls lint race race-build armv6 prepare: export GOGC = 300
 
-test: vet unit controls ## vet, unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
+test: vet ## vet, unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
+	@$(MAKE) --no-print-directory -j2 unit controls
 	@$(call verdict,unit controls)
 	@echo "The tests on hosts were not run: \`sudo make e2e\` runs them, and \`sudo .ci/run\` all that a change has to pass."
 
@@ -47,6 +48,8 @@ vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for
 # be watched, or the generic code that they share with sync.Map shows races that are none.
 RACE_FLAGS = -race -short '-gcflags=modernc.org/sqlite/lib=-race=false -d=checkptr=0 -dwarf=false'
 RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api peer gossip quorum takeover replica/... vip kube catalog/... mastership) ./systemd ./avahi ./health
+# These simulate hours, which takes a minute here. They run with SLOW=1.
+RACE_SLOW = ^Test(IdleWritesNothing|TransferToTheUnreachable)$$
 # A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.
 RACE_WHOLE = Access CA Cloudy BadDisk Domains CopiedCard PowerCut MasterCutOff Blackout Pause Guest Hooks Join Leave \
 	KubernetesSwitchover LoneVoterWaits Metrics RecoverTwo Removal Services Doctor Switchover VerifyAndRehearse WebSessions
@@ -54,7 +57,7 @@ race_whole = $(if $(SLOW),.,^TestWhole($(subst $(space),|,$(strip $(RACE_WHOLE))
 race-build: # only compiles, which can wait for idle processors
 	@CGO_ENABLED=1 go test -vet off -exec true $(RACE) ./agent >/dev/null
 race: ## the race detector (gcc)
-	@$(call gotest,$@,CGO_ENABLED=1) -timeout 30m $(RACE)
+	@$(call gotest,$@,CGO_ENABLED=1) -timeout 30m $(if $(SLOW),,-skip '$(RACE_SLOW)') $(RACE)
 	@$(call gotest,race-whole,CGO_ENABLED=1) -timeout 60m -run '$(race_whole)' $(RACE_FLAGS) ./agent
 
 # health reads /proc and /sys, where alignment and the size of an int matter.
@@ -74,8 +77,8 @@ programs:
 
 # These tests on hosts run only with SLOW=1, or by name. They take minutes each, and whole agents or a shorter test
 # cover their main path.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog)$$ \
-	^TestOutages$$/^Faults$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby)$$ \
+	^TestOutages$$/^Faults$$ ^TestUse$$/^Replica$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power)
 labs: FORMAT = testname
 labs:

@@ -153,16 +153,13 @@ var nemeses = []nemesis{
 // watchdog has to kill the agent, and the next one works.
 func (c *cluster) hangAgent(t *testing.T, n *node) {
 	before := c.restarts(n)
-	_, err := n.Script(within(t, 10*time.Second), "until mkfifo /run/relevo/lease.new 2>/dev/null; do :; done")
+	// The host itself removes the pipe, before the next agent can hang on it, too.
+	_, err := n.Script(within(t, time.Minute), `pid=$(systemctl show --property=MainPID --value relevo.service)
+until mkfifo /run/relevo/lease.new 2>/dev/null; do :; done
+while kill -0 "$pid" 2>/dev/null; do sleep 0.02; done
+rm -f /run/relevo/lease.new`)
 	ok(t, err)
-	ok(t, hosts.Until(within(t, 30*time.Second), "the watchdog to end the agent", func(context.Context) error {
-		if c.restarts(n) == before {
-			return errors.New("systemd has not restarted it")
-		}
-		return nil
-	}))
-	_, err = n.Script(within(t, 10*time.Second), "rm -f /run/relevo/lease.new")
-	ok(t, err)
+	c.waitRestarted(n, before)
 }
 
 // sleep is how long a fault lasts. It is no replacement for a wait.

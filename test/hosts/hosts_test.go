@@ -239,7 +239,7 @@ func TestLeftovers(t *testing.T) {
 		}
 		return nil
 	}))
-	if left := must(next.sh(seconds(t, 10), `ls -d "$@" 2>/dev/null; :`, h[0].cgroup, h[0].dir, "/proc/"+strconv.Itoa(pid)+"/exe"))(t); left != "" {
+	if left := must(next.sh(seconds(t, 10), `for p; do [ ! -e "$p" ] || echo "$p"; done`, h[0].cgroup, h[0].dir, "/proc/"+strconv.Itoa(pid)+"/exe"))(t); left != "" {
 		t.Errorf("left behind:\n%s", left)
 	}
 	if disks := must(next.sh(seconds(t, 10), "losetup -n -O NAME,BACK-FILE"))(t); strings.Contains(disks, lost.name) {
