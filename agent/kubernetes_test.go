@@ -179,14 +179,6 @@ func TestWholeKubernetesSwitchover(t *testing.T) {
 			t.Error(err)
 		}
 		m := w.follows("n1", 2)
-		offers := func(h *testHost) bool {
-			return slices.ContainsFunc(h.catalog().Own(), func(e catalog.Entry) bool { return e.Origin == catalog.Kubernetes })
-		}
-		w.until(time.Minute, "the new master offers it", func() bool { return offers(m) })
-		time.Sleep(3 * time.Second)
-		if !offers(w.host("n1")) {
-			t.Error("the old master has said goodbye before mDNS can have announced the new one")
-		}
 		w.servicesListed("web@"+m.name, "n1", "n2", "n3", "v4")
 		always()
 	})

@@ -38,6 +38,7 @@ func (a *Announcer) announceServices(ctx context.Context) error {
 		case <-a.cluster.Announcements.Changes():
 		case <-a.Catalog.Changes():
 			wake(a.catalogChanged)
+			wake(a.dutyChanged) // another agent may offer the Services now; see linger
 			a.changed()
 		case <-a.phaseChanged:
 		case <-t.C:

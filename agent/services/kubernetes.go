@@ -30,10 +30,6 @@ type Source interface {
 // A standby becomes the master in less time.
 const Lingering = time.Minute
 
-// overlap is how long it goes on after another agent offers them. That one needs a second or more to probe and announce
-// them by mDNS, and browsers drop a service one second after a goodbye that nobody contradicts.
-const overlap = 4 * time.Second
-
 // kubeServices holds the state of followKubernetes, and is used by that goroutine alone.
 type kubeServices struct {
 	a        *Announcer
@@ -42,7 +38,7 @@ type kubeServices struct {
 	stop     func()            // ends source
 	entries  []catalog.Entry   // in the catalog now
 	problems []catalog.Problem
-	ends     time.Time // of the lingering; zero = this agent has the duty, or offers nothing
+	lostDuty time.Time // zero = this agent has the duty, or offers nothing
 }
 
 // followKubernetes keeps the Services of Kubernetes in the catalog while this agent has the duty, until ctx
@@ -85,7 +81,7 @@ func (k *kubeServices) turn(ctx context.Context) {
 		k.end()
 		k.linger()
 	default:
-		k.ends = time.Time{}
+		k.lostDuty = time.Time{}
 		if k.source == nil && !k.begin(ctx, cfg, api) {
 			return
 		}
@@ -174,15 +170,16 @@ func (k *kubeServices) show() {
 }
 
 // linger keeps the entries for a while after this agent lost the duty, see Lingering.
+//
+// It drops them as soon as another agent offers them, not later. Browsers forget a service one second after its
+// goodbye, and the other's first announcements come within that second. After those, Avahi contradicts only one
+// goodbye of a type in half a second.
 func (k *kubeServices) linger() {
 	if len(k.entries)+len(k.problems) == 0 {
 		return
 	}
-	if k.ends.IsZero() {
-		k.ends = time.Now().Add(Lingering)
-	}
-	if time.Until(k.ends) > overlap && k.a.othersOffer() {
-		k.ends = time.Now().Add(overlap)
+	if k.lostDuty.IsZero() {
+		k.lostDuty = time.Now()
 	}
 	// An entry without an address is at that of its owner: the next agent's would be at another one,
 	// under the same name.
@@ -192,8 +189,8 @@ func (k *kubeServices) linger() {
 			stays = append(stays, e)
 		}
 	}
-	if !time.Now().Before(k.ends) {
-		stays, k.ends = nil, time.Time{}
+	if time.Since(k.lostDuty) > Lingering || k.a.othersOffer() {
+		stays, k.lostDuty = nil, time.Time{}
 	}
 	k.set(stays, nil)
 }

@@ -129,6 +129,7 @@ func serviceTests(t *testing.T, c *cluster) {
 	c.waitMaster(2*time.Minute, m.Name, c.term+2)
 	c.waitOffered(t, m.Name, "first", "third")
 	t.Logf("switchover: longest time that n4's catalog had not both: %.1f s", p.end().Seconds())
+	c.sleep(t, 2*time.Second) // a goodbye of the old master takes effect after one
 	b.checkSteady(t, "a switchover", mark, "first", "third")
 	for _, n := range c.nodes {
 		if out, err := n.Run(within(t, 10*time.Second), "relevo", "services"); err != nil || strings.Contains(out, "#2") {
