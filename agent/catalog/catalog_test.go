@@ -81,7 +81,10 @@ func (l *lan) gossip(about string, m Member) {
 	for len(order) > 0 {
 		some := order[:min(len(order), 1+len(l.nodes)/8)]
 		order = order[len(some):]
-		time.AfterFunc(l.delay(), func() {
+		l.mu.Lock()
+		delay := l.delay()
+		l.mu.Unlock()
+		time.AfterFunc(delay, func() {
 			for _, i := range some {
 				if l.nodes[i].name != about {
 					l.nodes[i].hears(about, m)
