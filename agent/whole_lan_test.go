@@ -91,6 +91,8 @@ func (b *testBoard) Publish(want map[string]avahi.Service) {
 	b.want = maps.Clone(want)
 }
 
+func (b *testBoard) HandOver(string) {} // this LAN has no goodbyes
+
 func (b *testBoard) Published() (out []avahi.Published) {
 	b.lan.mu.Lock()
 	defer b.lan.mu.Unlock()

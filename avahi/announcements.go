@@ -80,6 +80,7 @@ type Announcements struct {
 	want          map[string]Service // as the caller declared them
 	offers        map[string]offer   // those of them that can be announced
 	refused       map[string]string  // why the rest cannot
+	handedOver    map[string]bool    // keys that are withdrawn without a goodbye
 	status        map[string]status
 	names         map[string]assignedName // what is announced
 	previousNames map[string]assignedName // the names that the previous backend used, until
@@ -93,7 +94,7 @@ type Announcements struct {
 
 // New returns Announcements. They do nothing before [Announcements.Run].
 func New(cfg Config) *Announcements {
-	b := &Announcements{cfg: cfg, found: newFound(), status: map[string]status{}, names: map[string]assignedName{}, browsed: map[string]int{},
+	b := &Announcements{cfg: cfg, found: newFound(), handedOver: map[string]bool{}, status: map[string]status{}, names: map[string]assignedName{}, browsed: map[string]int{},
 		offersChanged: make(chan struct{}, 1), typesChanged: make(chan struct{}, 1), why: "announcing has not begun yet"}
 	b.Browse(cfg.Browse...)
 	return b
@@ -112,6 +113,7 @@ func (b *Announcements) Publish(want map[string]Service) {
 	for key, s := range want {
 		s.TXT, s.Subtypes = slices.Clone(s.TXT), slices.Clone(s.Subtypes)
 		b.want[key] = s
+		delete(b.handedOver, key)
 	}
 	was := b.refused
 	b.offers, b.refused = offersOf(b.want)
@@ -124,6 +126,17 @@ func (b *Announcements) Publish(want map[string]Service) {
 	maps.DeleteFunc(b.names, func(key string, _ assignedName) bool { _, ok := b.offers[key]; return !ok })
 	signal(b.offersChanged)
 	signal(b.found.changes)
+}
+
+// HandOver tells that another host announces this service from now on. The next Publish withdraws
+// it without a goodbye. Browsers forget a service one second after a goodbye, and Avahi on the
+// other host contradicts only some of them.
+func (b *Announcements) HandOver(key string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.status[key].state == Announced {
+		b.handedOver[key] = true
+	}
 }
 
 func equalServices(a, b Service) bool {
@@ -195,6 +208,14 @@ func (b *Announcements) currentOffers() map[string]offer {
 	return b.offers // replaced at each change, never modified
 }
 
+// takeHandedOver reports, once, whether a service that is being withdrawn goes on at another host.
+func (b *Announcements) takeHandedOver(key string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	defer delete(b.handedOver, key)
+	return b.handedOver[key]
+}
+
 // browsedTypes returns the types to look for. all tells that every type is wanted.
 func (b *Announcements) browsedTypes() (types []string, all bool) {
 	b.mu.Lock()
@@ -246,6 +267,7 @@ func (b *Announcements) setBackend(backend, why string) {
 		b.previousNames, b.previousUntil, b.names = b.names, time.Now(), map[string]assignedName{}
 	}
 	clear(b.status)
+	clear(b.handedOver)
 	signal(b.offersChanged)
 	signal(b.typesChanged)
 	signal(b.found.changes)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/godbus/dbus/v5"
+	"github.com/miekg/dns"
 )
 
 const probingName = "avahi-daemon checks whether the name is free"
@@ -78,6 +79,9 @@ func (k *groups) reconcile(ctx context.Context) error {
 	}
 	p := planFor(have, want)
 	for _, key := range p.drop {
+		if service, ok := strings.CutPrefix(key, "s"); ok && k.b.takeHandedOver(service) {
+			k.silence(ctx, k.have[key])
+		}
 		if err := k.drop(ctx, k.have[key]); err != nil {
 			return err
 		}
@@ -205,6 +209,27 @@ func (k *groups) reset(ctx context.Context, g *group) error {
 		return fmt.Errorf("withdraw %s: %w", g.name, err)
 	}
 	return nil
+}
+
+// silence keeps avahi-daemon from saying goodbye for the records by which browsers list a service.
+// It says none for a record that is not to be announced, and an update sets that flag. A failure
+// costs only that goodbye.
+func (k *groups) silence(ctx context.Context, g *group) {
+	var instance []byte // as on the wire
+	for _, label := range slices.Concat([]string{g.name}, strings.Split(g.offer.Type, "."), []string{"local", ""}) {
+		instance = append(append(instance, byte(len(label))), label...)
+	}
+	lists := []string{g.offer.Type}
+	for _, sub := range g.offer.Subtypes {
+		lists = append(lists, subtypeName(sub, g.offer.Type))
+	}
+	for _, list := range lists {
+		err := k.bus.call(ctx, g.path, ifGroup+".AddRecord", anyInterface, anyProtocol, flagsSilent, list+".local", uint16(dns.ClassINET), dns.TypePTR, uint32(ptrTTL), instance).Err
+		if err != nil {
+			k.b.cfg.Log.Debug("cannot withdraw without a goodbye", "name", g.name, "err", err)
+			return
+		}
+	}
 }
 
 func (k *groups) drop(ctx context.Context, g *group) error {

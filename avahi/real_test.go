@@ -173,3 +173,29 @@ func TestRealZeroconfs(t *testing.T) {
 	}
 	until(t, "the new address", last(saysTwo, "lab1-relevo 10.77.0.7:80 new"))
 }
+
+// TestRealHandOver withdraws two services at once. Browsers keep the one that
+// was handed over, although no other host speaks for it.
+func TestRealHandOver(t *testing.T) {
+	h := lab(t)
+	h[0].startAvahi()
+	h[1].startAvahi()
+	until(t, "avahi-daemon runs", func() bool { return h[1].hostName() != "" })
+	there, sub := h[1].browse("_http._tcp"), h[1].browse("_printer._sub._http._tcp")
+	b := h[0].board("avahi")
+	moves := Service{Name: "Moves a.b", Type: "_http._tcp", Port: 80, Subtypes: []string{"_printer"}}
+	ends := Service{Name: "Ends", Type: "_http._tcp", Port: 81, Subtypes: []string{"_printer"}}
+	b.Publish(map[string]Service{"first": moves, "second": ends})
+	until(t, "both are announced and seen", func() bool {
+		return slices.Equal(stands(b), []string{"first announced Moves a.b", "second announced Ends"}) &&
+			has(there.lines(), "=;", ";Moves") && has(sub.lines(), "=;", ";Moves") && has(there.lines(), "=;", ";Ends;") && has(sub.lines(), "=;", ";Ends;")
+	})
+	b.HandOver("first")
+	b.Publish(nil)
+	until(t, "the later goodbye takes effect", func() bool { return has(there.lines(), "-;", ";Ends;") && has(sub.lines(), "-;", ";Ends;") })
+	b.Publish(map[string]Service{"third": web("Later", 82)})
+	until(t, "a later service is seen", func() bool { return has(there.lines(), "=;", ";Later;") })
+	if has(there.lines(), "-;", ";Moves") || has(sub.lines(), "-;", ";Moves") {
+		t.Errorf("browsers lost the service that was handed over:\n%s", strings.Join(append(there.lines(), sub.lines()...), "\n"))
+	}
+}

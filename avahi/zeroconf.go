@@ -164,9 +164,17 @@ func (z *zeroconfBackend) publish(ctx context.Context) {
 	}
 	p := planFor(have, want)
 	again := slices.Concat(p.change, p.text) // the library cannot change texts safely
+	var moved []offer
 	for _, key := range slices.Concat(p.drop, again) {
+		if z.b.takeHandedOver(key) {
+			moved = append(moved, z.have[key].asAnnounced())
+		}
 		z.have[key].stop()
 		delete(z.have, key)
+	}
+	if z.hosts != nil && len(moved) > 0 { // the library always says goodbye
+		z.answerSubtypes()
+		z.hosts.keep(moved)
 	}
 	gone := func(key string) bool { _, ok := want[key]; return !ok }
 	maps.DeleteFunc(z.names, func(key string, _ assignedName) bool { return gone(key) })

@@ -3,6 +3,7 @@ package avahi
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -66,6 +67,22 @@ func TestPublishByZeroconf(t *testing.T) {
 		// A withdrawn service removes the addresses of its host label.
 		if m.announced == was {
 			t.Error("the host's address was not announced again")
+		}
+	})
+}
+
+// TestZeroconfHandsOver checks that the library's goodbye is contradicted for a service that goes on elsewhere,
+// and for no other.
+func TestZeroconfHandsOver(t *testing.T) {
+	plain(t, func(t *testing.T, m *fakeMDNS, _ *testLinks, b *Announcements) {
+		b.Publish(map[string]Service{"moves": web("Moves", 80), "ends": web("Ends", 81), "stays": web("Stays", 82)})
+		after(2 * time.Second)
+		m.set(func() { m.log = nil })
+		b.HandOver("moves")
+		b.Publish(map[string]Service{"stays": web("Stays", 82)})
+		after(time.Second)
+		if n := len(m.log); n == 0 || m.log[n-1] != "=Moves" || slices.Contains(m.log, "=Ends") {
+			t.Errorf("sent %q, want that Moves alone is kept alive, at the end", m.log)
 		}
 	})
 }

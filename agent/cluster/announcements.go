@@ -11,6 +11,7 @@ import (
 type Announcements interface {
 	Run(ctx context.Context) error
 	Publish(want map[string]avahi.Service)
+	HandOver(key string)
 	Published() []avahi.Published
 	Browse(types ...string) (stop func())
 	Found() []avahi.Entry

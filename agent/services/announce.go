@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -38,7 +39,6 @@ func (a *Announcer) announceServices(ctx context.Context) error {
 		case <-a.cluster.Announcements.Changes():
 		case <-a.Catalog.Changes():
 			wake(a.catalogChanged)
-			wake(a.dutyChanged) // another agent may offer the Services now; see linger
 			a.changed()
 		case <-a.phaseChanged:
 		case <-t.C:
@@ -94,6 +94,7 @@ func (a *Announcer) announce() {
 			services[e.Key()] = a.announcement(e)
 		}
 	}
+	a.handOver(services)
 	a.cluster.Announcements.Publish(services)
 	standing := map[string]catalog.Standing{}
 	for _, p := range a.cluster.Announcements.Published() {
@@ -102,6 +103,26 @@ func (a *Announcer) announce() {
 		}
 	}
 	a.Catalog.Note(standing)
+}
+
+// handOver names the services that this host is about to withdraw and that another member offers: the Services of
+// Kubernetes after a switchover.
+func (a *Announcer) handOver(staying map[string]avahi.Service) {
+	leaving := slices.DeleteFunc(a.cluster.Announcements.Published(), func(p avahi.Published) bool { _, stays := staying[p.Key]; return stays })
+	if len(leaving) == 0 {
+		return
+	}
+	others := map[string]avahi.Service{}
+	for _, e := range a.Catalog.All() {
+		if e.Owner != a.node && e.Origin == catalog.Kubernetes && e.Announced() {
+			others[e.Key()] = a.announcement(e)
+		}
+	}
+	for _, p := range leaving {
+		if o := others[p.Key]; o.Name == p.ActualName && o.Type == p.Type {
+			a.cluster.Announcements.HandOver(p.Key)
+		}
+	}
 }
 
 // announcement makes a service of DNS-SD of an entry. One at another address than this host's gets a host

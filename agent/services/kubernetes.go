@@ -170,10 +170,6 @@ func (k *kubeServices) show() {
 }
 
 // linger keeps the entries for a while after this agent lost the duty, see Lingering.
-//
-// It drops them as soon as another agent offers them, not later. Browsers forget a service one second after its
-// goodbye, and the other's first announcements come within that second. After those, Avahi contradicts only one
-// goodbye of a type in half a second.
 func (k *kubeServices) linger() {
 	if len(k.entries)+len(k.problems) == 0 {
 		return
