@@ -125,3 +125,15 @@ func TestLoneVoterNegativeControls(t *testing.T) {
 		})
 	}
 }
+
+// TestHarmNegativeControls: with the protection switched off, relevo stops a control plane that it cannot check.
+// TestWholeUncheckedAPI shows that it does not otherwise.
+func TestHarmNegativeControls(t *testing.T) {
+	takeover.SwitchOff("insist")
+	defer takeover.SwitchOff("")
+	bubble(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		if w.refusedAtFirst() {
+			t.Error("the control plane went on")
+		}
+	})
+}

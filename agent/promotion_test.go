@@ -67,13 +67,8 @@ func TestWholeFirstStartFails(t *testing.T) {
 		n1 := w.host("n1")
 		n1.startErr = errors.New("no such unit")
 		w.start()
-		w.until(5*time.Minute, "n1 gives the first term back", func() bool {
-			s := n1.state()
-			return s.Term == 1 && s.Released
-		})
-		n1.kill()
+		w.until(5*time.Minute, "status tells why", func() bool { return n1.phase() == lease.Promoting && strings.Contains(n1.says(), "no such unit") })
 		n1.set(func() { n1.startErr = nil })
-		n1.boot()
 		w.until(5*time.Minute, "n1 is the master", func() bool { return n1.phase() == lease.Master })
 	})
 }

@@ -131,7 +131,11 @@ func (a *agent) joinRooms() {
 		PhaseChanged:       a.services.PhaseChanged,
 		RefreshOwnRevision: a.readiness.RefreshOwnRevision,
 		Report:             a.readiness.Report,
-		TimeHandOver:       func(p lease.Phase) { a.switcher.TimeHandOver(p) },
+		Successor: func(ctx context.Context) string {
+			f, _ := a.status.ForecastSettled(ctx, "")
+			return f.To
+		},
+		TimeHandOver: func(p lease.Phase) { a.switcher.TimeHandOver(p) },
 	})
 	a.switcher = switchover.New(switchover.Config{
 		Cluster:  a.cluster,

@@ -46,13 +46,18 @@ type testHost struct {
 	guard *time.Timer   // of PID 1: it stops the control plane when the lease ends
 
 	// The control plane.
-	running  bool
-	stubborn bool   // it ignores being asked to stop, and has to be killed
-	apiErr   error  // of its health check
-	startErr error  // it does not start
-	program  string // version of kube-apiserver; "" = the host has no inspector
-	faults   []controlplane.Finding
-	standing int // how often the standby units were started
+	running      bool
+	stubborn     bool          // it ignores being asked to stop, and has to be killed
+	apiErr       error         // of its health check
+	checkErr     error         // of the canary and of the health check, while clients are served
+	readyAt      time.Time     // before which its API is not ready
+	answersIn    time.Duration // that a health check takes
+	rehearsals   int
+	rehearsalErr error
+	startErr     error  // it does not start
+	program      string // version of kube-apiserver; "" = the host has no inspector
+	faults       []controlplane.Finding
+	standing     int // how often the standby units were started
 
 	// The disk.
 	own, copy dataState     // the host's own datastore, and its copy of the master's

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -64,7 +65,11 @@ type testRehearsal struct{ h *testHost }
 func (r testRehearsal) Clean(context.Context) error { return nil }
 
 func (r testRehearsal) Rehearse(ctx context.Context, _ uint64) rehearse.Report {
-	return rehearse.Report{Depth: rehearse.ControlPlane, Ready: 2 * time.Second, Err: wait(ctx, 3*time.Second)}
+	err := wait(ctx, 3*time.Second)
+	r.h.mu.Lock()
+	defer r.h.mu.Unlock()
+	r.h.rehearsals++
+	return rehearse.Report{Depth: rehearse.ControlPlane, Ready: 2 * time.Second, Err: cmp.Or(err, r.h.rehearsalErr)}
 }
 
 // testPlane is the control plane. It takes half a second to start, and less to stop.
@@ -128,20 +133,35 @@ func (p *testPlane) LeaveStandby(context.Context) error { return nil }
 // testAPI is the API of the host's own control plane.
 type testAPI testHost
 
-func (a *testAPI) WaitReady(ctx context.Context) error { return wait(ctx, 300*time.Millisecond) }
+func (a *testAPI) WaitReady(ctx context.Context) error {
+	a.mu.Lock()
+	at := a.readyAt
+	a.mu.Unlock()
+	return wait(ctx, max(300*time.Millisecond, time.Until(at)))
+}
 
 func (a *testAPI) Canary(context.Context, uint64) error {
 	_, err := (*testHost)(a).write()
-	return err
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return cmp.Or(a.checkErr, err)
 }
 
-func (a *testAPI) Healthy(context.Context) error {
+func (a *testAPI) Healthy(ctx context.Context) error {
+	a.mu.Lock()
+	slow := a.answersIn
+	a.mu.Unlock()
+	if slow > 0 {
+		if err := wait(ctx, slow); err != nil {
+			return err
+		}
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.apiErr == nil && !a.running {
 		return errors.New("connection refused")
 	}
-	return a.apiErr
+	return cmp.Or(a.apiErr, a.checkErr)
 }
 
 // testNote is the note of the lease in /run.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/dbus"
 	godbus "github.com/godbus/dbus/v5"
+	"golang.org/x/sys/unix"
 )
 
 // State is the state of a unit, in systemd's words.
@@ -33,6 +34,10 @@ type State struct {
 	// Delegate tells that the service manages processes of others, as k3s does for containers.
 	Delegate bool
 	PID      int // of the main process of a service; 0 = none
+	// Restart is the service's Restart=, and Restarts tells how often that has acted since somebody started it.
+	Restart  string
+	Restarts int
+	Age      time.Duration // since it became active; 0 = it never did
 }
 
 // Outlived reports whether processes of the unit may continue after it is stopped.
@@ -307,6 +312,13 @@ func (m *Manager) State(ctx context.Context, unit string) (State, error) {
 		s.Delegate, _ = q["Delegate"].(bool)
 		pid, _ := q["MainPID"].(uint32)
 		s.PID = int(pid)
+		s.Restart, _ = q["Restart"].(string)
+		restarts, _ := q["NRestarts"].(uint32)
+		s.Restarts = int(restarts)
+	}
+	var now unix.Timespec
+	if since, _ := p["ActiveEnterTimestampMonotonic"].(uint64); since > 0 && unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) == nil {
+		s.Age = time.Duration(now.Nano()) - time.Duration(since)*time.Microsecond
 	}
 	return s, nil
 }

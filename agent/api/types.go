@@ -1,6 +1,7 @@
 package api
 
 import (
+	"strings"
 	"time"
 
 	"relevo.dev/relevo/health"
@@ -62,7 +63,8 @@ type Master struct {
 	// holder knows it; null if it does not answer.
 	LeaseRemaining *float64 `json:"lease_remaining_seconds"`
 	APIURL         string   `json:"api_url,omitempty"`
-	// API is "ok", "" = not known, or the reason why the API does not work.
+	// API is "ok", "" = not known, or the reason why the API does not work. A reason that begins with
+	// "not checked" is why relevo cannot tell.
 	API   string      `json:"api,omitempty"`
 	State MasterState `json:"state,omitempty"`
 }
@@ -114,6 +116,8 @@ type Standby struct {
 	Verified *Verification `json:"verified,omitempty"`
 	// Rehearsed is the last rehearsal of a promotion on it; null = none yet.
 	Rehearsed *Rehearsal `json:"rehearsed,omitempty"`
+	// NotRehearsed tells why no rehearsal has started the control plane with the present settings.
+	NotRehearsed string `json:"not_rehearsed,omitempty"`
 }
 
 // VIP describes the virtual IP.
@@ -297,4 +301,15 @@ type Step struct {
 // Failure is the body of every answer that reports an error.
 type Failure struct {
 	Error string `json:"error"`
+}
+
+// Unchecked reports whether the reason in [Master.API] is why relevo cannot tell if the API works.
+func Unchecked(reason string) bool { return strings.HasPrefix(reason, "not checked") }
+
+// Verdict returns such a reason as the end of a sentence about the API.
+func Verdict(reason string) string {
+	if Unchecked(reason) {
+		return "is " + reason
+	}
+	return "does not work: " + reason
 }

@@ -45,4 +45,9 @@ type Rehearsal struct {
 	// Why tells why the control plane was not started.
 	Why   string `json:"why,omitempty"`
 	Error string `json:"error,omitempty"` // why the rehearsal failed
+	// Settings is a digest of the settings and versions that were rehearsed.
+	Settings string `json:"settings,omitempty"`
 }
+
+// Failed reports whether a promotion would fail. A rehearsal that had no room to begin is not OK either, and has a Why.
+func (r *Rehearsal) Failed() bool { return r != nil && !r.OK && r.Why == "" }

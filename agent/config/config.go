@@ -185,6 +185,8 @@ type ControlPlane struct {
 	// master is the same cluster: CA, service-account keys, token. Absolute.
 	Identity []string
 	API      API
+
+	pathByManifest, portByManifest bool // see applyManifests
 }
 
 // DatastoreKind is the type of a datastore.

@@ -136,8 +136,7 @@ var errorCases = []struct {
 	want       []string
 }{
 	{"what kubeadm knows", head + "candidate: {control_plane: {kind: kubeadm, units: [a.service], datastore: {kind: etcd}, identity: [/etc/x]}}\n", []string{
-		"candidate.control_plane.units: follows from kind kubeadm: remove the key",
-		"candidate.control_plane.identity: follows from kind kubeadm: remove the key"}},
+		"candidate.control_plane.units: follows from kind kubeadm: remove the key"}},
 	{"empty", "", []string{`relevo.yaml:1:1: is empty: at least`}},
 	{"comments only", "# nothing\n\n", []string{`relevo.yaml:1:1: is empty`}},
 	{"null", "~\n", []string{`relevo.yaml:1:1: is empty`}},
@@ -290,7 +289,7 @@ func TestK3sIsDerived(t *testing.T) {
 	if !reflect.DeepEqual(cp, want) {
 		t.Errorf("%+v\nwant\n%+v", cp, want)
 	}
-	if got := cp.MayMiss(); !reflect.DeepEqual(got, []string{dir + "agent-token", dir + "manifests"}) {
+	if got := cp.MayMiss(); !reflect.DeepEqual(got, []string{dir + "agent-token", dir + "manifests", dir + "tls/dynamic-cert-regenerate"}) {
 		t.Errorf("may be missing: %q", got)
 	}
 	if got := cp.Stored(); !reflect.DeepEqual(got, []string{dir + "tls", dir + "cred"}) {

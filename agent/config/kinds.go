@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -120,11 +121,15 @@ func (d *decoder) k3s(c *Config, cp *ControlPlane) {
 	if !d.given("datastore.path") {
 		cp.Datastore.Path = filepath.Join(server, "db", "state.db")
 	}
-	if !d.given("identity") {
-		cp.Identity = []string{
+	// A list that names the token or the keys is the whole identity. Any other is added to it.
+	needed := func(id string) bool {
+		return within(filepath.Join(server, "token"), id) || within(filepath.Join(server, "tls"), id)
+	}
+	if !slices.ContainsFunc(cp.Identity, needed) {
+		cp.Identity = withAdded([]string{
 			filepath.Join(server, "token"), filepath.Join(server, "agent-token"),
 			filepath.Join(server, "tls"), filepath.Join(server, "cred"), filepath.Join(server, "manifests"),
-		}
+		}, cp.Identity)
 	}
 	d.k3sIdentity(cp, server)
 	a, port := &cp.API, k3sPort
@@ -170,7 +175,8 @@ func (d *decoder) k3sIdentity(cp *ControlPlane, server string) {
 }
 
 // MayMiss lists the paths of Identity that need not exist: k3s has an agent-token only if its
-// agents have a token of their own, and manifests unless all were switched off.
+// agents have a token of their own, and manifests unless all were switched off. `k3s certificate
+// rotate` leaves a file for the next start, which removes it.
 func (cp *ControlPlane) MayMiss() []string {
 	switch cp.Kind {
 	case KindUnits:
@@ -180,7 +186,7 @@ func (cp *ControlPlane) MayMiss() []string {
 		return mayMiss
 	}
 	server := filepath.Join(cp.DataDir, "server")
-	return []string{filepath.Join(server, "agent-token"), filepath.Join(server, "manifests")}
+	return []string{filepath.Join(server, "agent-token"), filepath.Join(server, "manifests"), filepath.Join(server, "tls", "dynamic-cert-regenerate")}
 }
 
 // Needed lists files that the identity must contain. If one is missing, k3s makes a new one and
@@ -233,4 +239,18 @@ func (cp *ControlPlane) Hidden() map[string]string {
 		out[m] = kubeadm.Hidden(m)
 	}
 	return out
+}
+
+// CanCopy reports whether a standby takes a file that the master's control plane reads, although Identity does not
+// name it. It must lie in a folder of a control plane, and be nothing that a node has for itself.
+func (cp *ControlPlane) CanCopy(path string) bool {
+	own := []string{cp.Datastore.Path, cp.Datastore.Path + "-wal", cp.Datastore.Path + "-shm", k3sNodeDir, "/var/lib/kubelet", kubeadm.Dir + "/kubelet.conf", kubeadm.Dir + "/manifests"}
+	for _, name := range []string{"config.yaml", "config.yaml.d", "server.yaml", "server.yaml.d", "k3s.yaml"} {
+		own = append(own, filepath.Join(k3sConfDir, name))
+	}
+	for _, name := range []string{"agent", "data", "server/db"} {
+		own = append(own, filepath.Join(cmp.Or(cp.DataDir, k3sDataDir), name))
+	}
+	return (usualPlace.MatchString(path) || cp.DataDir != "" && within(path, cp.DataDir)) &&
+		!slices.ContainsFunc(own, func(o string) bool { return o != "" && (within(path, o) || within(o, path)) })
 }

@@ -12,6 +12,7 @@ import (
 
 	"gopkg.in/yaml.v3"
 
+	"relevo.dev/relevo/agent/kubeadm"
 	"relevo.dev/relevo/agent/plaintext"
 )
 
@@ -67,6 +68,7 @@ func Parse(r io.Reader, name string) (*Config, error) {
 	c, err := parse(r, name, os.Hostname)
 	if err == nil {
 		c.applyBoard(func() Board { return ReadBoard("/", c.ChecksPath()) })
+		c.applyManifests(kubeadm.Dir)
 	}
 	return c, err
 }

@@ -208,7 +208,7 @@ candidate:
     # units: the control plane consists of systemd services, listed below. k3s: it is a k3s
     # server with SQLite. Then all keys below have defaults (docs/k3s.md), and `kind: k3s`
     # with the section vip is enough. kubeadm: `kubeadm init` made it (docs/kubeadm.md). Then
-    # only the keys of api can be given.
+    # only datastore.path, identity and the keys of api can be given.
     kind: units
     # Only for kind k3s: its --data-dir. "" = /var/lib/rancher/k3s.
     data_dir: ""
@@ -234,7 +234,7 @@ candidate:
       client_key_file: ""
     # Files and folders that must be the same on all candidates, so that a new master is the
     # same cluster: CA, keys, tokens. relevo copies them. Do not list keys that belong to this
-    # host alone. Default: none.
+    # host alone. Default: none. With k3s and kubeadm the list is added to their own files.
     identity:
       - /etc/kubernetes/pki
       - /etc/kubernetes/tokens.csv
@@ -250,7 +250,8 @@ candidate:
       token_file: /etc/kubernetes/relevo.token
       client_cert_file: ""
       client_key_file: ""
-      # Time from starting the units to a working API. After that another host may try.
+      # Time from starting the units to a working API. After that another host may try, if
+      # there is one.
       # Default with k3s and kubeadm: 2m to 15m, first by the clock of this board's processor,
       # later by the time that its last rehearsal needed.
       start_timeout: 60s
@@ -274,7 +275,8 @@ candidate:
   # into a temporary folder, checks it, and starts the control plane with it in an isolated
   # network. `relevo status` shows when that was, and how long it took.
   rehearsal:
-    # off = only with `relevo rehearse`.
+    # It also does so with its first copy, and when settings or versions have changed. off =
+    # only with `relevo rehearse`.
     every: 168h
     # Begin of the hour in which it happens, in local time. Each host has its own minute.
     at: "03:00"

@@ -25,7 +25,9 @@ func TestReload(t *testing.T) {
 			walk(path, v.Elem(), f)
 		case v.Kind() == reflect.Struct && !strings.HasPrefix(v.Type().PkgPath(), "net"):
 			for i := range v.NumField() {
-				walk(strings.TrimPrefix(path+"."+v.Type().Field(i).Name, "."), v.Field(i), f)
+				if v.Type().Field(i).IsExported() {
+					walk(strings.TrimPrefix(path+"."+v.Type().Field(i).Name, "."), v.Field(i), f)
+				}
 			}
 		default:
 			f(path, v)

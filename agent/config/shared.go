@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+
+	"relevo.dev/relevo/agent/kubeadm"
 )
 
 // MaxShared limits the text of [Candidate.Shared], in bytes. A section has some 600.
@@ -32,11 +34,19 @@ func (c *Candidate) Shared() string {
 			w.list(2, "standby_units", cp.StandbyUnits)
 		}
 		w.stored(cp)
+	} else {
+		if cp.Datastore.Path != etcdDataDir {
+			w.raw(2, "datastore", "")
+			w.str(3, "path", cp.Datastore.Path)
+		}
+		if known, _ := kubeadm.Identity(); len(cp.Identity) > len(known) {
+			w.list(2, "identity", cp.Identity[len(known):])
+		}
 	}
 	w.raw(2, "api", "")
 	for _, k := range []struct{ key, value string }{{"url", cp.API.URL}, {"ca_file", cp.API.CAFile}, {"token_file", cp.API.TokenFile},
 		{"client_cert_file", cp.API.ClientCertFile}, {"client_key_file", cp.API.ClientKeyFile}} {
-		if k.value != "" {
+		if k.value != "" && (k.value != kubeadmAdmin || cp.Kind != KindKubeadm) { // an older release cannot read that file
 			w.str(3, k.key, k.value)
 		}
 	}

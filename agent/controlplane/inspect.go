@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync/atomic"
+	"time"
 
+	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/k3s"
-	"relevo.dev/relevo/agent/kubeadm"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -27,8 +29,13 @@ type Facts struct {
 	// Running is the version of the API server that runs here now; "" = none runs, or the
 	// version is unknown.
 	Running string `json:"running,omitempty"`
-	// Settings holds the settings of k3s that must be the same on all servers of a cluster.
+	// Settings holds the settings that must be the same on every master.
 	Settings map[string]string `json:"settings,omitempty"`
+	// Files lists what the control plane reads and standbys do not copy.
+	Files []File `json:"files,omitempty"`
+	// Digest changes with the settings, and with the files that they name; "" = the host runs a relevo that
+	// does not report it.
+	Digest string `json:"digest,omitempty"`
 	// Served is the SHA-256 of the certificate that the API presents, in hex; "" = unknown.
 	Served string `json:"served,omitempty"`
 	// VIP is the virtual IP with the port of the API, or noVIP; "" = the host runs a relevo
@@ -36,6 +43,8 @@ type Facts struct {
 	VIP string `json:"vip,omitempty"`
 
 	server *k3s.Settings // the settings of the k3s server on this host; nil = unknown
+	idle   bool          // the settings are not known before this host is the master
+	own    string        // changes with the settings that this host alone has
 }
 
 const noVIP = "none"
@@ -59,6 +68,17 @@ func (f Facts) Version() string {
 	return ""
 }
 
+// Idle reports whether the facts are those of a standby that will take the master's settings.
+func (f Facts) Idle() bool { return f.idle }
+
+// K3s returns the settings of k3s that every server should have; nil = there is no k3s server here.
+func (f Facts) K3s() map[string][]string {
+	if f.server == nil {
+		return nil
+	}
+	return f.server.Shared()
+}
+
 // UnitReader is the part of systemd that an [Inspector] reads.
 type UnitReader interface {
 	State(ctx context.Context, unit string) (systemd.State, error)
@@ -67,15 +87,18 @@ type UnitReader interface {
 
 // InspectorConfig describes what the control plane should look like.
 type InspectorConfig struct {
-	Kind           string
-	Units          []string
-	StandbyUnits   []string
-	StandbyIfThere bool
-	Systemd        UnitReader
-	VIP            netip.Addr // invalid = none
-	Port           int        // of the API
-	DataDir        string     // k3s's
-	Datastore      string     // its file; "" = the file is not checked
+	Kind         config.Kind
+	Units        []string
+	StandbyUnits []string
+	Systemd      UnitReader
+	VIP          netip.Addr // invalid = none
+	Port         int        // of the API
+	DataDir      string     // k3s's
+	Datastore    string     // its file; "" = the file is not checked
+	Identity     []string   // as the configuration has it
+	// CanCopy reports whether a standby takes a file beyond that; nil = none.
+	CanCopy func(path string) bool
+	Root    string // "" except in tests
 	// Own returns this host's address in the network of the VIP; nil = unknown.
 	Own func() netip.Addr
 	// Ask runs a program with --version; nil = the program itself runs.
@@ -90,6 +113,8 @@ type InspectorConfig struct {
 // are, and whether the configuration fits.
 type Inspector struct {
 	cfg      InspectorConfig
+	kind     Kind
+	execs    atomic.Pointer[map[string]systemd.Exec] // of the last look
 	versions versions
 	refusals configTests
 	images   images
@@ -100,13 +125,13 @@ func NewInspector(cfg InspectorConfig) *Inspector {
 	if cfg.Images == nil {
 		cfg.Images = runImages
 	}
-	return &Inspector{cfg: cfg, versions: versions{run: cfg.Ask}, refusals: configTests{run: cfg.Try}, images: images{run: cfg.Images}}
+	return &Inspector{cfg: cfg, kind: KindOf(cfg.Kind), versions: versions{run: cfg.Ask}, refusals: configTests{run: cfg.Try}, images: images{run: cfg.Images}}
 }
 
 // Look inspects the control plane. It takes some milliseconds, and as long as a program needs
 // to start if its file has changed.
 func (i *Inspector) Look(ctx context.Context) (Facts, []Finding) {
-	facts := Facts{Kind: i.cfg.Kind, VIP: noVIP}
+	facts := Facts{Kind: string(i.cfg.Kind), VIP: noVIP}
 	if i.cfg.VIP.IsValid() {
 		facts.VIP = netip.AddrPortFrom(i.cfg.VIP, uint16(i.cfg.Port)).String()
 	}
@@ -119,7 +144,7 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Finding) {
 		case err != nil:
 			found = append(found, Finding{What: err.Error(), Do: "see whether systemd works: systemctl status"})
 			continue
-		case s.Load == loadNotFound && standby && i.cfg.StandbyIfThere:
+		case s.Load == loadNotFound && standby && i.kind.Traits().OneProgram:
 			found = append(found, Finding{What: "there is no unit " + u + ": while another host is the master, this host is no node of the cluster", Do: "install k3s's agent beside its server (docs/k3s.md), or write `standby_units: []` under candidate.control_plane if you want that"})
 			continue
 		case s.Load != "loaded":
@@ -143,24 +168,51 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Finding) {
 			facts.Programs = append(facts.Programs, p)
 		}
 	}
-	switch i.cfg.Kind {
-	case KindK3s:
-		found = append(found, i.checkK3s(ctx, execs, &facts)...)
-	case KindKubeadm:
-		facts.Programs = podPrograms(kubeadm.Dir)
+	if len(execs) > 0 {
+		i.execs.Store(&execs)
 	}
+	d := i.kind.describe(i, execs)
+	found = slices.Concat(found, i.kind.inspect(ctx, i, execs, &facts), d.flaws, i.checkKeepalived(ctx))
+	i.share(d, &facts)
 	return facts, found
+}
+
+// commands returns what the units run, as of the last look.
+func (i *Inspector) commands(ctx context.Context) map[string]systemd.Exec {
+	if known := i.execs.Load(); known != nil {
+		return *known
+	}
+	execs := map[string]systemd.Exec{}
+	for _, u := range i.cfg.Units {
+		if e, err := i.cfg.Systemd.Exec(ctx, u); err == nil && e.Path != "" {
+			execs[u] = e
+		}
+	}
+	return execs
+}
+
+// Flaws lists the settings that keep the control plane of this host from moving to another.
+func (i *Inspector) Flaws(ctx context.Context) []Finding {
+	return append(i.kind.describe(i, i.commands(ctx)).flaws, i.checkKeepalived(ctx)...)
+}
+
+// More lists the files and folders that the control plane reads beyond the identity, and that standbys copy.
+func (i *Inspector) More() []string {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second) // systemd is asked only before the first look
+	defer cancel()
+	copied, _ := i.sorted(i.kind.describe(i, i.commands(ctx)))
+	return copied
+}
+
+// MakeOwn fits the settings of the control plane to this host as it is now. own is its address in its network, and
+// has reports whether it has an address.
+func (i *Inspector) MakeOwn(ctx context.Context, own netip.Prefix, has func(netip.Addr) bool) error {
+	return i.kind.makeOwn(ctx, i, own, has)
 }
 
 // Copied tells what keeps this host from working with the master's files, which kept reads by path.
 func (i *Inspector) Copied(ctx context.Context, kept func(path string) ([]byte, error)) []Finding {
-	switch i.cfg.Kind {
-	case KindK3s:
-		return i.checkTokens(ctx, kept)
-	case KindKubeadm:
-		return i.checkPods(ctx, kept)
-	}
-	return nil
+	return i.kind.copied(ctx, i, kept)
 }
 
 // losesObjects reports whether a program is a kine that acknowledges what SQLite has refused.
@@ -184,7 +236,7 @@ func adviseVIP(own, master string) string {
 
 // Compare finds what is different on this host and on the master, and would hurt in a failover.
 func Compare(own, master Facts) []Finding {
-	out := append(Skew(own, master), settingDifferences(own, master)...)
+	out := slices.Concat(Skew(own, master), settingDifferences(own, master), apiDifferences(own, master), fileDifferences(master))
 	if own.VIP != "" && master.VIP != "" && own.VIP != master.VIP {
 		out = append(out, Finding{What: fmt.Sprintf("the virtual IP is %s here and %s on the master: after a failover to this host clients would not find the API", own.VIP, k3s.Truncated(master.VIP)),
 			Do: adviseVIP(own.VIP, k3s.Truncated(master.VIP))})

@@ -6,27 +6,55 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
+	"os"
+	"path/filepath"
 	"slices"
 	"sort"
 	"strconv"
 	"strings"
 
+	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/flags"
 	"relevo.dev/relevo/agent/k3s"
 	"relevo.dev/relevo/systemd"
 )
 
-// KindK3s is the kind of control plane whose configuration is inspected.
-const KindK3s = "k3s"
+func (k3sKind) describe(i *Inspector, execs map[string]systemd.Exec) (d description) {
+	d.folders = []string{filepath.Join(i.cfg.DataDir, "server", "static")} // charts, which the API serves
+	e, ok := execs[i.cfg.Units[0]]
+	if !ok {
+		return d
+	}
+	s, _ := k3s.Read("/", e) // checkK3s reports it
+	d.api, d.reads, d.all = s.Flags("kube-apiserver-arg"), s.Flags().Files(onHost), fmt.Sprint(s.Digest())
+	d.listens(flags.Flag{Name: "bind-address", Value: s.Get("bind-address"), From: s.From("bind-address")}, i.cfg.VIP)
+	return d
+}
 
-// These settings of k3s must be the same on all servers of a cluster. The list comes from the
-// critical values in k3s's documentation of several servers. With another value of a critical
-// setting a server would create another network, or could not read what the master stored. With
-// the others something would be missing.
-var (
-	criticalSettings = []string{"cluster-cidr", "cluster-dns", "cluster-domain", "secrets-encryption", "service-cidr"}
-	otherSettings    = []string{"disable", "disable-cloud-controller", "disable-helm-controller", "disable-kube-proxy", "disable-network-policy",
-		"egress-selector-mode", "embedded-registry", "flannel-backend"}
-)
+func (k3sKind) inspect(ctx context.Context, i *Inspector, execs map[string]systemd.Exec, facts *Facts) []Finding {
+	return i.checkK3s(ctx, execs, facts)
+}
+
+func (k3sKind) copied(ctx context.Context, i *Inspector, kept func(path string) ([]byte, error)) []Finding {
+	return i.checkTokens(ctx, kept)
+}
+
+func (k3sKind) makeOwn(ctx context.Context, i *Inspector, own netip.Prefix, has func(netip.Addr) bool) error {
+	e, ok := i.commands(ctx)[i.cfg.Units[0]]
+	if !ok {
+		return nil
+	}
+	s, _ := k3s.Read("/", e) // checkK3s reports it
+	path, text, err := s.Readdress("/", own, func(a netip.Addr) bool { return a == i.cfg.VIP || has(a) })
+	if path == "" {
+		return err
+	}
+	fi, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	return durable.Replace(path, text, fi.Mode().Perm())
+}
 
 // checkK3s checks whether the configurations of the k3s server and agent allow the server to
 // move to this host.
@@ -77,9 +105,12 @@ func (i *Inspector) checkK3s(ctx context.Context, execs map[string]systemd.Exec,
 	} else {
 		add(false, "set candidate.vip in the configuration, and let k3s advertise it", "without a virtual IP the k3s agents do not find the server after a failover")
 	}
+	for _, path := range s.Unread(cmp.Or(i.cfg.Root, "/")) {
+		add(true, s.AdviseLink(path), "%s does not read %s, which k3s's agent reads: the board would change when it becomes the master", unit, path)
+	}
 	out = append(out, i.checkStandby(ctx, s, execs)...)
 	facts.server, facts.Settings = s, map[string]string{}
-	for _, flag := range slices.Concat(criticalSettings, otherSettings) {
+	for _, flag := range k3s.Critical {
 		v := strings.Split(s.Get(flag), ",")
 		slices.Sort(v)
 		facts.Settings[flag] = strings.Join(slices.Compact(v), ",")
@@ -122,6 +153,7 @@ func (i *Inspector) checkStandby(ctx context.Context, server *k3s.Settings, exec
 			}
 			continue
 		}
+		out = append(out, checkNodeName(i.cfg.Units[0], server, u, a)...)
 		if what := a.Ends(u); what != "" {
 			out = append(out, Finding{What: what, Do: k3s.AdviseMove(server)})
 		} else {
@@ -145,6 +177,26 @@ func (i *Inspector) checkStandby(ctx context.Context, server *k3s.Settings, exec
 		}
 	}
 	return out
+}
+
+// checkNodeName checks that the board is the same Node as a server and as an agent.
+func checkNodeName(serverUnit string, server *k3s.Settings, agentUnit string, agent *k3s.Settings) []Finding {
+	if server == nil {
+		return nil
+	}
+	a, aFrom := server.NodeName()
+	b, bFrom := agent.NodeName()
+	if a == b {
+		return nil
+	}
+	named := func(name, from string) string {
+		if name == "" {
+			return "by the host name"
+		}
+		return k3s.Truncated(name) + " (" + from + ")"
+	}
+	return []Finding{{Blocks: true, What: fmt.Sprintf("%s names this node %s, and %s names it %s: with each change the board would become another Node", serverUnit, named(a, aFrom), agentUnit, named(b, bFrom)),
+		Do: "remove the name there, and " + k3s.AdviseNode(server, "node-name: THE-NAME-IN-KUBECTL-GET-NODES")}}
 }
 
 // checkOwnAddress checks that a unit has the node's own address in its configuration. Without
@@ -195,19 +247,14 @@ func settingDifferences(own, master Facts) []Finding {
 		return nil
 	}
 	var out []Finding
-	for _, set := range []struct {
-		of     []string
-		blocks bool
-	}{{criticalSettings, true}, {otherSettings, false}} {
-		for _, k := range set.of {
-			a, known := own.Settings[k]
-			b, theirs := master.Settings[k]
-			if k == "cluster-dns" && !compareDNS(own.Settings, master.Settings) {
-				continue
-			}
-			if known && theirs && a != b {
-				out = append(out, Finding{Blocks: set.blocks, What: fmt.Sprintf("k3s has %s %q here and %q on the master", k, k3s.Truncated(a), k3s.Truncated(b)), Do: fixFor(own.server, k, b)})
-			}
+	for _, k := range k3s.Critical {
+		a, known := own.Settings[k]
+		b, theirs := master.Settings[k]
+		if k == "cluster-dns" && !compareDNS(own.Settings, master.Settings) {
+			continue
+		}
+		if known && theirs && a != b {
+			out = append(out, Finding{Blocks: true, What: fmt.Sprintf("k3s has %s %q here and %q on the master", k, k3s.Truncated(a), k3s.Truncated(b)), Do: fixFor(own.server, k, b)})
 		}
 	}
 	return out

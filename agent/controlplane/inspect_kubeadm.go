@@ -4,17 +4,84 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"net/netip"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"relevo.dev/relevo/agent/kubeadm"
+	"relevo.dev/relevo/systemd"
 )
 
-// KindKubeadm is the kind of control plane whose pods are inspected.
-const KindKubeadm = "kubeadm"
+// describe reads the manifests on a host that runs them. A standby takes the master's.
+func (kubeadmKind) describe(i *Inspector, _ map[string]systemd.Exec) (d description) {
+	dir := filepath.Join(i.cfg.Root, kubeadm.Dir)
+	plane, err := kubeadm.ReadPlane(kubeadm.Here(dir), kubeadm.Components...)
+	if _, hidden := os.Lstat(kubeadm.Manifest(dir, "kube-apiserver")); hidden != nil {
+		if err == nil {
+			d.reads = plane.Files() // standbys still copy from a master that has stopped
+		}
+		return d
+	}
+	d = i.describePods(plane, err)
+	d.reads = plane.Files()
+	for _, path := range kubeadm.Strays(dir) {
+		d.flaw("the kubelet also runs "+path+", whatever its ending: it is not known which of two manifests counts", "`sudo mv "+path+" /root/`")
+	}
+	return d
+}
+
+// describePods describes the manifests of a master, here or in the copy. err is that of reading them.
+func (i *Inspector) describePods(plane kubeadm.Plane, err error) (d description) {
+	d.shared = true
+	if err != nil {
+		d.flaw("a manifest of the control plane cannot be read: "+oneLine(err), "correct it on the master")
+		return d
+	}
+	for _, f := range plane.Flaws(i.cfg.VIP) {
+		d.flaw(f.What, f.Do)
+	}
+	d.listens(plane.Pod("kube-apiserver").Flags.Last("bind-address"), i.cfg.VIP)
+	d.etcd(plane.Pod("etcd").Flags)
+	if dir := plane.DataDir(); dir != "" && !samePlace(dir, i.cfg.Datastore) {
+		d.flaw(fmt.Sprintf("etcd keeps its data in %s (%s), and relevo in %s", dir, plane.DataFrom(), i.cfg.Datastore), adviseDatastore(dir))
+	}
+	if plane.Port() != i.cfg.Port {
+		d.flaw(fmt.Sprintf("the API server listens on port %d, and relevo looks on %d", plane.Port(), i.cfg.Port), advisePort)
+	}
+	if neutral, err := plane.Neutral(); err == nil {
+		for _, c := range kubeadm.Components {
+			d.all += neutral.Pod(c).Image
+			for _, f := range neutral.Pod(c).Flags {
+				d.all += " " + f.Name + "=" + f.Value
+			}
+		}
+	}
+	return d
+}
+
+func (kubeadmKind) inspect(_ context.Context, i *Inspector, _ map[string]systemd.Exec, facts *Facts) []Finding {
+	facts.Programs = podPrograms(filepath.Join(i.cfg.Root, kubeadm.Dir))
+	facts.idle = len(facts.Programs) == 0
+	if node, _ := kubeadm.ReadNode(i.cfg.Root + "/"); node.Manifests != filepath.Dir(kubeadm.Manifests()[0]) {
+		return []Finding{{Blocks: true, What: "the kubelet looks for static pods in " + node.Manifests + ", and would not start the control plane",
+			Do: "write `staticPodPath: " + filepath.Dir(kubeadm.Manifests()[0]) + "` into /var/lib/kubelet/config.yaml, and restart the kubelet"}}
+	}
+	return nil
+}
+
+func (kubeadmKind) makeOwn(_ context.Context, i *Inspector, own netip.Prefix, has func(netip.Addr) bool) error {
+	err := kubeadm.Prepare(filepath.Join(i.cfg.Root, kubeadm.Dir), own, has)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // it was never a master
+	}
+	return err
+}
 
 // podPrograms returns the API server that kubeadm's manifest names, on a host that runs it. A standby takes
 // the master's manifests, and so has no version of its own.
@@ -29,9 +96,19 @@ func podPrograms(dir string) []Program {
 	return []Program{{Name: "kube-apiserver", Path: p.Image, Version: p.Version()}}
 }
 
-// checkPods tells what keeps this host from running the master's pods. kept reads the master's files by path.
-func (i *Inspector) checkPods(ctx context.Context, kept func(path string) ([]byte, error)) (out []Finding) {
-	if i.cfg.Own != nil {
+// copied tells what keeps this host from running the master's pods.
+func (kubeadmKind) copied(ctx context.Context, i *Inspector, kept func(path string) ([]byte, error)) (out []Finding) {
+	plane, err := kubeadm.ReadPlane(kept, kubeadm.Components...)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // a standby without a complete identity is not ready anyway
+	}
+	if out = i.describePods(plane, err).flaws; len(out) > 0 {
+		return out
+	}
+	if i.cfg.Own != nil && i.cfg.Own().IsValid() {
+		if _, err := plane.On(kubeadm.Board{Name: "board", Address: i.cfg.Own()}); err != nil {
+			return []Finding{{Blocks: true, What: "the control plane would not start here: " + oneLine(err), Do: "relevo needs a cluster whose control plane has IPv4 addresses"}}
+		}
 		if err := kubeadm.CanLocalize(kept, i.cfg.Own()); err != nil {
 			out = append(out, Finding{Blocks: true, What: "the control plane would not start here: " + oneLine(err),
 				Do: "put the key on the master until this host has a copy of it, or make a certificate there that names all candidates"})
@@ -39,27 +116,24 @@ func (i *Inspector) checkPods(ctx context.Context, kept func(path string) ([]byt
 	}
 	var wants, lacks []string
 	for _, c := range kubeadm.Components {
-		text, err := kept(kubeadm.Manifest(kubeadm.Dir, c))
-		if err != nil {
-			continue // a standby without a complete identity is not ready anyway
-		}
-		if p, err := kubeadm.Parse(text, c); err == nil && p.Image != "" {
-			wants = append(wants, p.Image)
+		if image := plane.Pod(c).Image; image != "" {
+			wants = append(wants, image)
 		}
 	}
-	here, err := i.images.all(ctx, wants)
+	node, _ := kubeadm.ReadNode(i.cfg.Root + "/") // a file that cannot be read leaves the defaults
+	here, err := i.images.all(ctx, node, wants)
 	if err != nil {
 		return append(out, Finding{What: "cannot tell whether this host has the images of the control plane: " + oneLine(err), Do: "install crictl (the package cri-tools)"})
 	}
 	for _, w := range wants {
-		if !strings.Contains(here, w) {
+		if !hasImage(here, w) {
 			lacks = append(lacks, w)
 		}
 	}
 	if len(lacks) > 0 {
 		pull := "sudo ctr --namespace k8s.io images pull "
-		if _, err := exec.LookPath("ctr"); err != nil {
-			pull = "sudo crictl pull "
+		if _, err := exec.LookPath("ctr"); err != nil || !node.Containerd() {
+			pull = "sudo crictl --runtime-endpoint unix://" + node.Runtime + " pull "
 		}
 		out = append(out, Finding{Blocks: true, What: "the control plane could not start here without the internet, since images are missing: " + strings.Join(lacks, ", "),
 			Do: "`" + pull + strings.Join(lacks, "`, `"+pull) + "`"})
@@ -86,15 +160,30 @@ const (
 	imagesKept  = 5 * time.Minute  // the list is used, unless an image is missing in it
 )
 
-// listImages has the programs that list images: that of containerd, and one for any runtime.
-var listImages = [][]string{{"ctr", "--namespace", "k8s.io", "images", "list", "--quiet"}, {"crictl", "images", "--output", "yaml"}}
+// listImages returns the programs that list the images of the kubelet's runtime: that of containerd, and one for any.
+func listImages(node kubeadm.Node) [][]string {
+	crictl := [][]string{{"crictl", "--runtime-endpoint", "unix://" + node.Runtime, "images", "--output", "yaml"}}
+	if !node.Containerd() {
+		return crictl
+	}
+	return append([][]string{{"ctr", "--address", node.Runtime, "--namespace", "k8s.io", "images", "list", "--quiet"}}, crictl...)
+}
 
-func (l *images) all(ctx context.Context, wants []string) (string, error) {
+// hasImage reports whether such a list names an image. A runtime adds the default registry to a short name, and
+// lists an image that is pinned to a digest without its tag.
+func hasImage(list, image string) bool {
+	if _, digest, pinned := strings.Cut(image, "@"); pinned {
+		return strings.Contains(list, "@"+digest)
+	}
+	return slices.ContainsFunc(strings.Fields(list), func(name string) bool { return name == image || strings.HasSuffix(name, "/"+image) })
+}
+
+func (l *images) all(ctx context.Context, node kubeadm.Node, wants []string) (string, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	missing := false
 	for _, w := range wants {
-		missing = missing || !strings.Contains(l.known, w)
+		missing = missing || !hasImage(l.known, w)
 	}
 	var changed time.Time
 	if fi, err := os.Stat(containerdDB); err == nil {
@@ -106,7 +195,7 @@ func (l *images) all(ctx context.Context, wants []string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, imagesLimit)
 	defer cancel()
 	var errs []error
-	for _, args := range listImages {
+	for _, args := range listImages(node) {
 		text, err := l.run(ctx, args)
 		if err == nil {
 			l.known, l.at, l.db = text, time.Now(), changed

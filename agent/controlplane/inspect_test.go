@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -62,7 +63,7 @@ func newK3sHost(t *testing.T) *k3sHost {
 		"k3s.service":       {Path: program, Args: []string{"server", "--data-dir", data}, Environment: told("config.yaml")},
 		"k3s-agent.service": {Path: program, Args: []string{"agent", "--data-dir=" + data}, Environment: told("agent.yaml"), EnvironmentFiles: []string{env}},
 	}
-	h.cfg = InspectorConfig{Kind: KindK3s, Units: []string{"k3s.service"}, StandbyUnits: []string{"k3s-agent.service"}, StandbyIfThere: true,
+	h.cfg = InspectorConfig{Kind: config.KindK3s, Units: []string{"k3s.service"}, StandbyUnits: []string{"k3s-agent.service"},
 		Systemd: h, VIP: netip.MustParseAddr("10.0.0.100"), Port: 6443, DataDir: data, Datastore: filepath.Join(data, "server/db/state.db"),
 		Own: func() netip.Addr { return netip.MustParseAddr("10.0.0.1") },
 		Ask: func(context.Context, string) ([]byte, error) { h.asked++; return []byte(h.says), h.err },
@@ -108,6 +109,12 @@ func TestWhatWouldHurt(t *testing.T) {
 		blocks bool
 		want   string
 	}{
+		"one address":  {func(h *k3sHost) { h.arg("--bind-address=10.0.0.1") }, true, "--bind-address=10.0.0.1 (the unit's arguments), so nobody reaches it at the virtual IP"},
+		"another name": {func(h *k3sHost) { h.arg("--node-name=kitchen") }, true, "names this node kitchen (the unit's arguments), and k3s-agent.service names it by the host name"},
+		"keepalived": {func(h *k3sHost) {
+			h.cfg.Root, h.state["keepalived.service"] = h.dir, systemd.State{Load: "loaded", Active: "active"}
+			h.write("etc/keepalived/conf.d/api.conf", "vrrp_instance A {\n virtual_ipaddress { 10.0.0.100/24 }\n}\n")
+		}, true, "keepalived moves 10.0.0.100, too"},
 		"no unit":           {func(h *k3sHost) { delete(h.units, "k3s.service") }, true, "the unit k3s.service is not-found"},
 		"no agent here":     {func(h *k3sHost) { delete(h.units, "k3s-agent.service") }, false, "this host is no node of the cluster"},
 		"masked":            {func(h *k3sHost) { h.state["k3s.service"] = systemd.State{Load: "masked"} }, true, "the unit k3s.service is masked"},
@@ -182,8 +189,8 @@ func TestDifferences(t *testing.T) {
 	h.arg("--service-cidr=10.96.0.0/16", "--disable", "traefik", "--disable=servicelb")
 	other, _ := NewInspector(h.cfg).Look(t.Context())
 	got := Compare(own, other)
-	if len(got) != 2 || !got[0].Blocks || got[0].What != `k3s has service-cidr "10.43.0.0/16" here and "10.96.0.0/16" on the master` ||
-		got[1].Blocks || !strings.Contains(got[1].What, `disable "" here and "servicelb,traefik"`) || !strings.Contains(got[1].Do, "write `disable: [servicelb, traefik]` into "+h.dir+"/etc/config.yaml") {
+	if len(got) != 2 || !got[1].Blocks || got[1].What != `k3s has service-cidr "10.43.0.0/16" here and "10.96.0.0/16" on the master` ||
+		!got[0].Blocks || !strings.Contains(got[0].What, `disable "" here and "servicelb,traefik"`) || !strings.Contains(got[0].Do, "write `disable: [servicelb, traefik]` into "+h.dir+"/etc/config.yaml") {
 		t.Errorf("%+v", got)
 	}
 	h.write("etc/config.yaml.d/10.yaml", "disable-network-policy: no\nsecrets-encryption: \"false\"\ncluster-dns: 10.96.0.10\n")

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -88,7 +89,7 @@ func TestTokensNotKnown(t *testing.T) {
 	if got := NewInspector(h.cfg).Copied(t.Context(), token); got != nil {
 		t.Errorf("kind units: %+v", got)
 	}
-	h.cfg.Kind = KindK3s
+	h.cfg.Kind = config.KindK3s
 	h.units["k3s.service"] = systemd.Exec{}
 	if got := NewInspector(h.cfg).Copied(t.Context(), token); got != nil {
 		t.Errorf("without the unit: %+v", got)

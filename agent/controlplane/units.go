@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,9 +34,10 @@ type Config struct {
 	// is a node of its cluster while it is a standby.
 	StandbyIfThere bool
 	Manager        Manager
-	LeaseCommand   string // the ExecCondition= of every unit
-	DropInDir      string // /etc/systemd/system
-	Hot            Hot    // nil = nothing of the control plane runs on a standby
+	LeaseCommand   string   // the ExecCondition= of every unit
+	LeaseFiles     []string // one of them exists whenever LeaseCommand may succeed
+	DropInDir      string   // /etc/systemd/system
+	Hot            Hot      // nil = nothing of the control plane runs on a standby
 	// Exec tells what a unit runs; nil = not known.
 	Exec func(ctx context.Context, unit string) (systemd.Exec, error)
 	Log  *slog.Logger
@@ -162,6 +164,26 @@ func (u *Units) AnyActive(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
+// ByHand tells what a person has done to the units within the time in which the API has not worked; "" = nothing.
+// failed means that a unit is down because it has failed.
+func (u *Units) ByHand(ctx context.Context, within time.Duration) (what string, failed bool) {
+	for _, n := range u.cfg.Units {
+		s, err := u.cfg.Manager.State(ctx, n)
+		switch {
+		case err != nil:
+		case s.Sub == "auto-restart", s.Result == "start-limit-hit":
+			failed = true
+		case s.Down() && s.Restart != "always" && s.Result != "success": // k3s also ends with an error when it is stopped
+			failed = true
+		case s.Down(), s.Active == "deactivating" && s.Result == "success":
+			what = n + " was stopped by hand"
+		case s.Restarts == 0 && (s.Active == "activating" || s.Age < within):
+			what = cmp.Or(what, n+" was restarted by hand")
+		}
+	}
+	return what, failed
+}
+
 // loadNotFound is the load state of a unit that systemd does not have.
 const loadNotFound = "not-found"
 
@@ -215,11 +237,24 @@ const dropInName = "50-relevo.conf"
 func (u *Units) dropIn(killAll bool) string {
 	text := "# Written by relevo: without the master lease this unit does not start.\n" +
 		"# `relevo status` tells who holds it; removing the package removes this file.\n" +
-		"[Service]\nExecCondition=" + u.cfg.LeaseCommand + "\n"
+		"[Unit]\n" + u.assertions() + "[Service]\nExecCondition=" + u.cfg.LeaseCommand + "\n"
 	if killAll {
 		text += killWholeUnit
 	}
 	return text
+}
+
+// assertions returns the lines with which `systemctl start` fails on a standby. If only ExecCondition= refuses a
+// unit, that command succeeds and starts nothing.
+func (u *Units) assertions() (lines string) {
+	either := ""
+	if len(u.cfg.LeaseFiles) > 1 {
+		either = "|" // systemd then names no path when it refuses
+	}
+	for _, path := range u.cfg.LeaseFiles {
+		lines += "AssertPathExists=" + either + path + "\n"
+	}
+	return lines
 }
 
 // killWholeUnit is for units that would leave processes behind when they stop. InstallDropIns

@@ -1,19 +1,26 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"net/url"
 	"strconv"
 	"sync"
+	"time"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/takeover"
 )
+
+// ErrAlike means that the API fails in a way in which that of a standby would fail, too.
+var ErrAlike = errors.New("every write fails")
 
 // kubeAPI is the real [API]. It makes its client when one is needed: on a standby the credentials may not
 // exist yet.
@@ -21,13 +28,33 @@ type kubeAPI struct {
 	cfg      config.API
 	node     string
 	kubeNode func() string // the name of this host in Kubernetes; nil = not known
+	data     *Dataset      // what the API has to serve; nil = not known
 
-	mu     sync.Mutex
-	client *kube.Client
+	mu       sync.Mutex
+	client   *kube.Client
+	unproven unprovenTerm
 }
+
+// unprovenTerm is a term whose canary has not passed yet.
+type unprovenTerm struct {
+	term uint64
+	why  error // nil = there is no such term
+	at   time.Time
+}
+
+// provingEvery is how often a canary is tried again that could not be checked.
+const provingEvery = 20 * time.Second
 
 // NewAPI makes an API that speaks with the one at cfg.
 func NewAPI(cfg config.API, node string) API { return &kubeAPI{cfg: cfg, node: node} }
+
+// judged marks an error that tells nothing about the API.
+func judged(err error) error {
+	if kube.Inconclusive(err) {
+		return fmt.Errorf("%w: %w", takeover.ErrUnchecked, err)
+	}
+	return err
+}
 
 // connect returns the client. If fresh, it reads the credentials again.
 func (k *kubeAPI) connect(fresh bool) (*kube.Client, error) {
@@ -52,30 +79,70 @@ func (k *kubeAPI) connect(fresh bool) (*kube.Client, error) {
 func (k *kubeAPI) WaitReady(ctx context.Context) error {
 	c, err := k.connect(true)
 	if err != nil {
-		return err
+		return judged(err)
 	}
-	return c.WaitReady(ctx)
+	return judged(c.WaitReady(ctx))
 }
 
+// Canary tries until it has an answer that counts, or ctx ends: an API that has just started may refuse a request
+// while it is busy.
 func (k *kubeAPI) Canary(ctx context.Context, term uint64) error {
-	c, err := k.connect(false)
-	if err != nil {
-		return err
+	for {
+		err := k.prove(ctx, term)
+		if err == nil || errors.Is(err, takeover.ErrUnchecked) || errors.Is(err, takeover.ErrForeign) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(time.Second):
+		}
 	}
-	_, err = c.Canary(ctx, k.node, term)
+}
+
+// prove sends one canary.
+func (k *kubeAPI) prove(ctx context.Context, term uint64) error {
+	var found kube.Canary
+	c, err := k.connect(false)
+	if err == nil {
+		found, err = c.Canary(ctx, k.node, term)
+	}
+	if err = judged(err); k.data != nil {
+		err = cmp.Or(k.data.checkServed(ctx, found), err)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.unproven = unprovenTerm{term, err, time.Now()}
 	return err
 }
 
 func (k *kubeAPI) Healthy(ctx context.Context) error {
 	c, err := k.connect(false)
 	if err != nil {
+		return judged(err)
+	}
+	switch r, err := c.Ready(ctx); {
+	case kube.Inconclusive(err):
+		c.Close() // a new connection reads the credentials again
+		return judged(err)
+	case err != nil:
 		return err
+	case !r.OK:
+		return errors.New("not ready: " + r.Failed())
 	}
-	r, err := c.Ready(ctx)
-	if err == nil && !r.OK {
-		err = errors.New("not ready: " + r.Failed())
+	if k.data != nil {
+		if err := k.data.checkWritable(ctx); err != nil {
+			return err
+		}
 	}
-	return err
+	k.mu.Lock()
+	u := k.unproven
+	k.mu.Unlock()
+	if u.why != nil && time.Since(u.at) >= provingEvery {
+		c.Close()
+		return k.prove(ctx, u.term)
+	}
+	return u.why
 }
 
 // Version returns the version of the API server that runs.
@@ -102,11 +169,14 @@ func (k *kubeAPI) Served(ctx context.Context) ([]*x509.Certificate, error) {
 	if err != nil || u.Scheme != "https" {
 		return nil, err
 	}
-	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}} // nothing is sent: the chain is only read
-	conn, err := d.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), strconv.Itoa(config.PortOf(k.cfg.URL))))
+	raw, err := kube.Dial(ctx, "tcp", net.JoinHostPort(u.Hostname(), strconv.Itoa(config.PortOf(k.cfg.URL))))
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close()
-	return conn.(*tls.Conn).ConnectionState().PeerCertificates, nil
+	defer raw.Close()
+	conn := tls.Client(raw, &tls.Config{ServerName: u.Hostname(), InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) // nothing is sent: the chain is only read
+	if err := conn.HandshakeContext(ctx); err != nil {
+		return nil, err
+	}
+	return conn.ConnectionState().PeerCertificates, nil
 }

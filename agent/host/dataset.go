@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/replica/etcd"
@@ -30,10 +31,12 @@ type Dataset struct {
 	cluster  string // ID of the cluster: notes that relevo left in a database of another one do not count
 	mirror   string // folder with the copy of the master's identity
 	identity files.Spec
-	ca       string       // file with the API's CA; "" = the API has no TLS
-	localize func() error // turns the identity of another master into this host's; nil = they are alike
-	written  bootNote     // of the control plane that writes to Path
+	ca       string                    // file with the API's CA; "" = the API has no TLS
+	localize func() error              // turns the identity of another master into this host's; nil = they are alike
+	makeOwn  func(ctx context.Context) // fits the settings to this host before each start; nil = they fit
+	written  bootNote                  // of the control plane that writes to Path
 	checked  lastCheck
+	jumped   atomic.Bool // the revisions have jumped, and no canary has passed since
 	log      *slog.Logger
 	// source has Path open to serve it to standbys, and closes it while the file is moved.
 	source interface {
@@ -128,6 +131,7 @@ func (d *Dataset) Bump(ctx context.Context, term, from uint64) error {
 	}
 	err := d.store().bump(ctx, term, int64(term-from)*kine.Gap)
 	if err == nil {
+		d.jumped.Store(true)
 		// This gap also covers what an earlier power cut lost.
 		err = d.written.renew()
 	}

@@ -89,6 +89,8 @@ type Host struct {
 	// UnitFiles lists what the units of the control plane consist of, for a host that will be a candidate,
 	// too. nil: not known.
 	UnitFiles func(ctx context.Context) []peer.UnitFiles
+	// K3s returns the settings that a k3s server on such a host should have. nil: not known.
+	K3s func(ctx context.Context) map[string][]string
 	// Prepare runs once when the agent starts, before anything is decided.
 	Prepare func(ctx context.Context) error
 }
@@ -99,27 +101,29 @@ const shutdownReason = "the mastership is given to a standby first, with all dat
 // New makes the real Host, with systemd, kine, kube-apiserver and netlink.
 func New(h Config) (*Host, error) {
 	c := h.Config.Candidate
-	k3s := c.ControlPlane.Kind == config.KindK3s
+	kind := traits(c.ControlPlane)
 	m := systemd.NewManager()
-	source, follower, data := NewData(h)
+	inspector := NewInspector(c, m)
+	source, follower, data := NewData(h, inspector.More)
+	data.makeOwn = func(ctx context.Context) { makeOwn(ctx, h, inspector) }
 	unitConfig := controlplane.Config{
-		Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, StandbyIfThere: k3s, Manager: m, Exec: m.Exec,
-		LeaseCommand: "/usr/bin/relevo lease held", DropInDir: "/etc/systemd/system", Log: h.Log,
+		Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, StandbyIfThere: kind.OneProgram, Manager: m, Exec: m.Exec,
+		LeaseCommand: "/usr/bin/relevo lease held", LeaseFiles: []string{leasefile.DefaultPath}, DropInDir: "/etc/systemd/system", Log: h.Log,
 	}
 	standby, notHot := newHotStandby(h, m, follower)
 	if standby != nil {
-		unitConfig.Hot = standby
+		unitConfig.Hot, unitConfig.LeaseFiles = standby, append(unitConfig.LeaseFiles, hot.MarkPath)
 	}
 	units := controlplane.New(unitConfig)
-	api := &kubeAPI{cfg: c.ControlPlane.API, node: h.Node, kubeNode: h.KubernetesNode}
+	api := &kubeAPI{cfg: c.ControlPlane.API, node: h.Node, kubeNode: h.KubernetesNode, data: data}
 	note := &LeaseNoteFile{Path: leasefile.DefaultPath, Node: h.Node, TTL: h.Config.LeaseTTL, Units: c.ControlPlane.Units}
 	host := &Host{
 		ControlPlane: units,
 		Data:         data,
 		API:          api,
-		Kubernetes:   &kubeCluster{api, controllers(c.ControlPlane), c.ControlPlane.Kind, time.Now},
+		Kubernetes:   &kubeCluster{api, controllers(c.ControlPlane), kind, time.Now},
 		Follower:     follower,
-		Inspector:    NewInspector(c, m),
+		Inspector:    inspector,
 		Identity:     &Identity{source.Identity(), follower.Identity()},
 		Source:       source,
 		Copy:         follower,
@@ -134,8 +138,15 @@ func New(h Config) (*Host, error) {
 		UnitFiles: func(ctx context.Context) []peer.UnitFiles {
 			return controlplane.Files(ctx, m, slices.Concat(c.ControlPlane.Units, c.ControlPlane.StandbyUnits))
 		},
+		K3s: func(ctx context.Context) map[string][]string {
+			facts, _ := inspector.Look(ctx)
+			return facts.K3s()
+		},
 		Prepare: func(ctx context.Context) error {
-			if c.ControlPlane.Kind == config.KindKubeadm {
+			if kind.OneProgram { // its agent needs the address, too
+				makeOwn(ctx, h, inspector)
+			}
+			if kind.Pods {
 				if err := prepareKubeadm(ctx, m, c.ControlPlane, h.Log); err != nil {
 					return err
 				}
@@ -161,20 +172,21 @@ func New(h Config) (*Host, error) {
 }
 
 // NewData makes the parts that handle the datastore and the identity: the source that serves them to
-// standbys, the follower that copies those of the master, and what a takeover does with both.
-func NewData(h Config) (*replica.Source, *replica.Follower, Data) {
+// standbys, the follower that copies those of the master, and what a takeover does with both. more lists
+// what the control plane reads beyond the identity; nil = nothing.
+func NewData(h Config, more func() []string) (*replica.Source, *replica.Follower, *Dataset) {
 	cp := h.Config.Candidate.ControlPlane
 	store := datastoreOf(cp)
 	source := replica.NewSource(replica.SourceConfig{
-		Datastore: store.own, Cluster: h.ClusterID, Term: h.Serving, Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), Log: h.Log,
+		Datastore: store.own, Cluster: h.ClusterID, Term: h.Serving, Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), More: more, Log: h.Log,
 	})
 	follower := replica.NewFollower(replica.FollowerConfig{
 		Dir: filepath.Join(h.Config.DataDir, "replica"), Cluster: h.ClusterID, Copies: store.copies, Term: h.Term, Changed: h.Changed, Get: h.Follow,
-		Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), Clock: h.Clock, Log: h.Log, SyncEvery: h.Config.Candidate.Replica.SyncInterval,
+		Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), Accept: cp.CanCopy, Clock: h.Clock, Log: h.Log, SyncEvery: h.Config.Candidate.Replica.SyncInterval,
 	})
 	data := DatasetOf(h.Config)
 	data.cluster, data.mirror, data.identity, data.ca, data.source = h.ClusterID, follower.MirrorDir(), IdentityOf(&cp), cp.API.CAFile, source
-	if cp.Kind == config.KindKubeadm {
+	if traits(cp).Pods {
 		data.localize = func() error { return kubeadm.Localize(kubeadm.Dir, ownBoard(h)) }
 	}
 	data.written, data.log = bootNote{filepath.Join(h.Config.DataDir, "running"), bootID}, h.Log

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/durable"
 	"relevo.dev/relevo/agent/kubeadm"
 	"relevo.dev/relevo/systemd"
@@ -17,19 +18,16 @@ import (
 
 // ownBoard tells what kubeadm's files say of this host.
 func ownBoard(h Config) kubeadm.Board {
-	own := h.Config.Advertise
-	if v := h.Config.Candidate.VIP; v != nil {
-		if a := addressBeside(v.Address); a.IsValid() {
-			own = a
-		}
-	}
-	return kubeadm.Board{Name: h.KubernetesNode(), Address: own}
+	return kubeadm.Board{Name: h.KubernetesNode(), Address: ownNetwork(h).Addr()}
 }
+
+// traits tells how a control plane behaves.
+func traits(cp config.ControlPlane) controlplane.Traits { return controlplane.KindOf(cp.Kind).Traits() }
 
 // controllers names the units whose leases a new master may free. Those of kubeadm are pods, and their
 // leases have the same names.
 func controllers(cp config.ControlPlane) []string {
-	if cp.Kind != config.KindKubeadm {
+	if !traits(cp).Pods {
 		return cp.Units
 	}
 	var out []string

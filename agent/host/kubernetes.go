@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/takeover"
 )
@@ -28,7 +28,7 @@ type Kubernetes interface {
 type kubeCluster struct {
 	api   *kubeAPI
 	units []string
-	kind  config.Kind // k3s and kubeadm label the Nodes of servers
+	kind  controlplane.Traits // k3s and kubeadm label the Nodes of servers
 	now   func() time.Time
 }
 
@@ -112,12 +112,12 @@ func reasonToClear(l kube.Lease, s takeover.Succession, names map[string]string,
 func (k *kubeCluster) moveServerLabels(ctx context.Context, c *kube.Client, names map[string]string) (did []string, err error) {
 	var errs []error
 	role := kube.RoleOfK3s
-	switch k.kind {
-	case config.KindUnits:
-		return nil, nil
-	case config.KindKubeadm:
+	switch {
+	case k.kind.Pods:
 		role = kube.RoleOfKubeadm
 		errs = append(errs, c.Server(ctx, k.api.kubeNode()))
+	case !k.kind.OneProgram:
+		return nil, nil
 	}
 	for _, host := range slices.Sorted(maps.Keys(names)) {
 		was, err := c.NoServer(ctx, names[host], role)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/takeover"
 )
@@ -78,7 +79,7 @@ func TestFormerServers(t *testing.T) {
 		t.Cleanup(s.Close)
 		api := &kubeAPI{cfg: config.API{URL: s.URL}, node: "n2", kubeNode: func() string { return "n2" }}
 		t.Cleanup(func() { api.client.Close() })
-		return &kubeCluster{api: api, kind: kind, now: time.Now}, nodes
+		return &kubeCluster{api: api, kind: controlplane.KindOf(kind).Traits(), now: time.Now}, nodes
 	}
 	labelled := func(nodes map[string]map[string]any) (out []string) {
 		for name, l := range nodes {
@@ -136,7 +137,7 @@ func TestKubernetesNodeReloaded(t *testing.T) {
 	t.Cleanup(s.Close)
 	name := "n2"
 	api := &kubeAPI{cfg: config.API{URL: s.URL}, node: "n2", kubeNode: func() string { return name }}
-	k := &kubeCluster{api: api, kind: config.KindUnits, now: time.Now}
+	k := &kubeCluster{api: api, kind: controlplane.Traits{}, now: time.Now}
 	for _, name = range []string{"n2", "pi-two"} {
 		if _, err := k.MarkLost(t.Context(), takeover.Succession{Term: 3}); err != nil {
 			t.Fatal(err)

@@ -104,6 +104,12 @@ type UnitChecker interface {
 	Check(ctx context.Context) error
 }
 
+// UnitWatcher is a ControlPlane that can tell whether a person has stopped or restarted it; see
+// [controlplane.Units.ByHand].
+type UnitWatcher interface {
+	ByHand(ctx context.Context, within time.Duration) (what string, failed bool)
+}
+
 // SpaceChecker is a Data that can check whether the copy has room at the datastore's path.
 type SpaceChecker interface {
 	CheckSpace(ctx context.Context) error
@@ -122,7 +128,7 @@ type Preparer interface {
 
 // Digester is a Source that can tell the digest of the identity that it serves.
 type Digester interface {
-	IdentityDigest() (string, error)
+	IdentityDigest() (whole, configured string, err error)
 }
 
 // AddressOwner is an Address that can tell which interfaces are concerned.
@@ -146,6 +152,7 @@ type AddressChecker interface {
 // all.
 var (
 	_ UnitChecker  = (*controlplane.Units)(nil)
+	_ UnitWatcher  = (*controlplane.Units)(nil)
 	_ SpaceChecker = (*Dataset)(nil)
 	_ CertChecker  = (*Dataset)(nil)
 	_ Preparer     = (*Dataset)(nil)

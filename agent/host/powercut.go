@@ -16,6 +16,9 @@ import (
 // disk. Below a control plane that runs already, nothing can be done; the note stays, and the next start
 // finds it.
 func (d *Dataset) Begin(ctx context.Context, term uint64, runs bool) error {
+	if d.makeOwn != nil && !runs {
+		d.makeOwn(ctx)
+	}
 	now, last, err := d.written.read()
 	if err != nil || last == now || last != "" && runs {
 		return err

@@ -20,6 +20,7 @@ import (
 	"relevo.dev/relevo/agent/k3s"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/kubeadm"
+	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/rehearse"
 	"relevo.dev/relevo/systemd"
 )
@@ -47,10 +48,14 @@ func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.R
 	memory, limit := r.cfg.Candidate.Rehearsal.Memory, cp.API.StartTimeout
 	box := systemd.Sandbox{Name: rehearsalUnit, Description: "relevo: rehearsal of a promotion",
 		Write: []string{r.dir()}, Memory: uint64(memory), Limit: limit + 30*time.Second, BindsTo: Unit}
-	programs, perr := r.programs(ctx, &box)
+	mirror := files.NewMirror(r.mirror, IdentityOf(&cp))
+	if err := mirror.Load(); err != nil {
+		return rehearse.Report{Depth: rehearse.Database, Err: err}
+	}
+	programs, perr := r.programs(ctx, &box, mirror)
 	defer func() { _ = r.hideImages(context.WithoutCancel(ctx)) }() // Clean tries again
 	report := rehearse.Rehearse(ctx, rehearse.Config{
-		Dir: r.dir(), Copy: r.copy, Store: datastoreOf(cp).rehearse, Datastore: cp.Datastore.Path, Mirror: r.mirror, Identity: cp.Identity, DataDir: cp.DataDir, Term: term, Programs: programs,
+		Dir: r.dir(), Copy: r.copy, Store: datastoreOf(cp).rehearse, Datastore: cp.Datastore.Path, Mirror: r.mirror, Identity: cp.Identity, More: mirror.More(), DataDir: cp.DataDir, Term: term, Programs: programs,
 		API: rehearse.API{URL: cp.API.URL, ServerName: cp.API.ServerName, CAFile: cp.API.CAFile, TokenFile: cp.API.TokenFile, ClientCertFile: cp.API.ClientCertFile, ClientKeyFile: cp.API.ClientKeyFile,
 			Addresses: r.addresses()},
 		Memory: memory, Available: MemoryAvailable, Start: limit,
@@ -67,12 +72,12 @@ func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.R
 
 // programs returns the command lines of the control plane's units. It puts the environment of k3s into the
 // sandbox.
-func (r *sandboxRehearser) programs(ctx context.Context, box *systemd.Sandbox) (out []rehearse.Program, err error) {
+func (r *sandboxRehearser) programs(ctx context.Context, box *systemd.Sandbox, mirror *files.Mirror) (out []rehearse.Program, err error) {
 	cp := r.cfg.Candidate.ControlPlane
-	switch cp.Kind {
-	case config.KindKubeadm:
-		return r.podPrograms(ctx)
-	case config.KindK3s:
+	switch kind := traits(cp); {
+	case kind.Pods:
+		return r.podPrograms(ctx, mirror)
+	case kind.OneProgram:
 		e, err := r.systemd.Exec(ctx, cp.Units[0])
 		if err != nil {
 			return nil, err
@@ -87,11 +92,18 @@ func (r *sandboxRehearser) programs(ctx context.Context, box *systemd.Sandbox) (
 		return []rehearse.Program{p}, nil
 	}
 	for _, u := range cp.Units {
-		argv, env, err := r.systemd.CommandLine(ctx, u)
+		if _, _, err := r.systemd.CommandLine(ctx, u); err != nil {
+			return nil, err
+		}
+		e, err := r.systemd.Exec(ctx, u)
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, rehearse.Program{Argv: argv, Env: env})
+		p := rehearse.Program{Argv: append([]string{e.Path}, k3s.Arguments("/", e)...)}
+		for name, value := range k3s.Variables("/", e) {
+			p.Env = append(p.Env, name+"="+value)
+		}
+		out = append(out, p)
 	}
 	return out, nil
 }

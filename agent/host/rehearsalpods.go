@@ -1,12 +1,15 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,11 +31,9 @@ func (r *sandboxRehearser) imagesDir() string {
 const imageLimit = 2 * time.Minute
 
 // podPrograms returns the command lines of etcd and the API server as they would run on this host.
-func (r *sandboxRehearser) podPrograms(ctx context.Context) (out []rehearse.Program, err error) {
-	cp := r.cfg.Candidate.ControlPlane
-	mirror := files.NewMirror(r.mirror, IdentityOf(&cp))
-	if err := mirror.Load(); err != nil {
-		return nil, err
+func (r *sandboxRehearser) podPrograms(ctx context.Context, mirror *files.Mirror) (out []rehearse.Program, err error) {
+	if node, _ := kubeadm.ReadNode("/"); !node.Containerd() {
+		return nil, fmt.Errorf("its programs are in images, which only containerd shows, and the kubelet uses %s", node.Runtime)
 	}
 	commands, err := kubeadm.Commands(mirror.Read, r.board())
 	if err != nil {
@@ -47,7 +48,12 @@ func (r *sandboxRehearser) podPrograms(ctx context.Context) (out []rehearse.Prog
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, rehearse.Program{Argv: append([]string{program}, c.Args[1:]...)})
+		p := rehearse.Program{Argv: append([]string{program}, c.Args[1:]...), Env: c.Env}
+		slices.SortFunc(c.Mounts, func(a, b kubeadm.Mount) int { return len(b.At) - len(a.At) }) // the innermost counts
+		for _, m := range c.Mounts {
+			p.Mounts = append(p.Mounts, m.At, m.Host)
+		}
+		out = append(out, p)
 	}
 	return out, nil
 }
@@ -88,8 +94,10 @@ func (r *sandboxRehearser) hideImages(ctx context.Context) error {
 }
 
 func (r *sandboxRehearser) ctr(ctx context.Context, args ...string) error {
+	node, _ := kubeadm.ReadNode("/") // a file that cannot be read leaves the defaults
+	program, _ := exec.LookPath("ctr")
 	return r.systemd.RunTask(ctx, systemd.Task{Unit: "relevo-images.service", Description: "relevo: shows the programs of the control plane for a rehearsal", Identifier: "relevo",
-		Command: append([]string{"/usr/bin/ctr", "--namespace", "k8s.io"}, args...), Limit: imageLimit})
+		Command: append([]string{cmp.Or(program, "/usr/bin/ctr"), "--address", node.Runtime, "--namespace", "k8s.io"}, args...), Limit: imageLimit})
 }
 
 // findProgram looks for a program where images have theirs.

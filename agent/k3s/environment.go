@@ -154,3 +154,13 @@ func Arguments(root string, e systemd.Exec) []string {
 	s.env, _ = environment(root, e) // Read reports its errors
 	return s.expand(e.Args)
 }
+
+// Variables returns the environment that systemd gives a unit.
+func Variables(root string, e systemd.Exec) map[string]string {
+	env, _ := environment(root, e) // systemd starts no unit with a file that it cannot read
+	out := map[string]string{}
+	for name, v := range env {
+		out[name] = v.text
+	}
+	return out
+}

@@ -55,6 +55,7 @@ var defaults = map[string]string{
 	"flannel-backend": "vxlan", "https-listen-port": "6443", "service-cidr": "10.43.0.0/16", "tls-san-security": "true",
 	"cluster-init": "false", "disable-cloud-controller": "false", "disable-helm-controller": "false", "disable-kube-proxy": "false",
 	"disable-network-policy": "false", "embedded-registry": "false", "secrets-encryption": "false",
+	"flannel-external-ip": "false", "flannel-ipv6-masq": "false", "secrets-encryption-provider": "aescbc", "supervisor-metrics": "false",
 }
 
 // environmentFlags maps environment variables to the flags that they replace if those are not

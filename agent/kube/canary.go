@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -28,44 +29,34 @@ const (
 	maxNoted = 32
 )
 
-// Canary tells how long after the beginning each step of the proof was done.
+// Canary tells what the proof found, also if it failed half-way.
 type Canary struct {
-	Wrote, Read, Watched time.Duration
-	ResourceVersion      string
+	FoundTerm uint64 // of the mark that was there before; 0 = there was none
+	Revision  int64  // at which the API stored the new mark; 0 = it did not
 }
 
-// Canary proves that the API works from end to end: it writes an object, marked with this
-// host's name and term, reads it back, and sees it in a watch that was open before.
+// watchLimit limits the wait for the watch. The API server first reads all ConfigMaps into its cache, which
+// takes long if they are many.
+const watchLimit = 5 * time.Second
+
+// Canary proves that the API works from end to end: it writes an object, marked with this host's name and term,
+// reads it back, and sees it in a watch. Each request concerns that one object, so the cost does not grow with the
+// cluster, and only ctx limits them.
 func (c *Client) Canary(ctx context.Context, node string, term uint64) (Canary, error) {
 	var out Canary
-	begin := time.Now()
-	mark := fmt.Sprintf("%s term %d at %s", node, term, begin.UTC().Format(time.RFC3339Nano))
-
+	mark := fmt.Sprintf("%s term %d at %s", node, term, time.Now().UTC().Format(time.RFC3339Nano))
 	was, err := c.getCanary(ctx)
 	if err != nil && !apierrors.IsNotFound(err) {
 		return out, fmt.Errorf("canary: read before writing: %w", err)
 	}
-	// The watch begins at the list's revision, not at the object's: after a failover that one
-	// is compacted.
-	var list metav1.PartialObjectMetadataList
-	err = ask(ctx, c.canaries(c.core.Get()).Param("fieldSelector", canaryOnly).Param("limit", "1"), &list)
-	if err == nil && list.ResourceVersion == "" {
-		err = errors.New("the API's answer has no resourceVersion")
+	if f := strings.Fields(was.Data[writtenKey]); len(f) > 2 {
+		out.FoundTerm, _ = strconv.ParseUint(f[2], 10, 64)
 	}
-	if err != nil {
-		return out, fmt.Errorf("canary: list before watching: %w", err)
-	}
-	w, err := c.canaries(c.core.Get()).Param("watch", "true").Param("fieldSelector", canaryOnly).Param("resourceVersion", list.ResourceVersion).Watch(ctx)
-	if err != nil {
-		return out, fmt.Errorf("canary: open a watch: %w", err)
-	}
-	defer w.Stop()
-
-	wrote, err := c.putCanary(ctx, was.ResourceVersion, c.canaryData(was.Data, node, mark))
+	wrote, err := c.putCanary(ctx, was.ResourceVersion, c.canaryData(was.Data, node, mark), false)
 	if err != nil {
 		return out, fmt.Errorf("canary: write: %w", err)
 	}
-	out.Wrote, out.ResourceVersion = time.Since(begin), wrote.ResourceVersion
+	out.Revision, _ = strconv.ParseInt(wrote.ResourceVersion, 10, 64)
 
 	// Without a resourceVersion a read goes to the datastore, not to a cache.
 	read, err := c.getCanary(ctx)
@@ -75,12 +66,30 @@ func (c *Client) Canary(ctx context.Context, node string, term uint64) (Canary, 
 	if read.Data[writtenKey] != mark {
 		return out, fmt.Errorf("canary: read back %q, wrote %q: the API does not serve what it stored", read.Data[writtenKey], mark)
 	}
-	out.Read = time.Since(begin)
-	if err := waitForMark(ctx, w, mark); err != nil {
-		return out, fmt.Errorf("canary: %w", err)
+	// Revision 0 asks the cache, which learns of the write as every watching client does.
+	ctx, cancel := context.WithTimeout(ctx, watchLimit)
+	defer cancel()
+	w, err := c.canaries(c.core.Get()).Param("watch", "true").Param("fieldSelector", canaryOnly).Param("resourceVersion", "0").Watch(ctx)
+	if err == nil {
+		defer w.Stop()
+		err = waitForMark(ctx, w, mark)
 	}
-	out.Watched = time.Since(begin)
+	if err != nil {
+		return out, inconclusive{fmt.Errorf("canary: written and read, but not seen in a watch yet: %v", err)}
+	}
 	return out, nil
+}
+
+// TryCanary finds out whether the credentials allow the canary, and stores nothing.
+func (c *Client) TryCanary(ctx context.Context) error {
+	was, err := c.getCanary(ctx)
+	if err == nil || apierrors.IsNotFound(err) {
+		_, err = c.putCanary(ctx, was.ResourceVersion, was.Data, true)
+	}
+	if err != nil {
+		return fmt.Errorf("try to write the ConfigMap %s/%s: %w", canaryNamespace, canaryName, err)
+	}
+	return nil
 }
 
 // waitForMark waits until the watch brings the mark.
@@ -88,7 +97,7 @@ func waitForMark(ctx context.Context, w watch.Interface, mark string) error {
 	for {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("written and read, but no watch saw it: %w", ctx.Err())
+			return ctx.Err()
 		case ev, ok := <-w.ResultChan():
 			switch {
 			case !ok:
@@ -109,13 +118,13 @@ func (c *Client) canaries(r *rest.Request) *rest.Request {
 
 func (c *Client) getCanary(ctx context.Context) (*apiConfigMap, error) {
 	out := &apiConfigMap{}
-	err := c.canaries(c.core.Get()).Name(canaryName).Timeout(timeout).Do(ctx).Into(out)
+	err := c.canaries(c.core.Get()).Name(canaryName).Do(ctx).Into(out)
 	return out, err
 }
 
 // putCanary replaces the canary of a version, or creates it if that is "". A bare API server
 // makes its namespace a moment after it is ready, so creation waits for that.
-func (c *Client) putCanary(ctx context.Context, version string, data map[string]string) (*apiConfigMap, error) {
+func (c *Client) putCanary(ctx context.Context, version string, data map[string]string, dryRun bool) (*apiConfigMap, error) {
 	obj := &apiConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Name: canaryName, Namespace: canaryNamespace, ResourceVersion: version,
 			Labels: map[string]string{"app.kubernetes.io/managed-by": "relevo"}},
@@ -126,8 +135,11 @@ func (c *Client) putCanary(ctx context.Context, version string, data map[string]
 		if version != "" {
 			req = c.core.Put().Name(canaryName)
 		}
+		if dryRun {
+			req.Param("dryRun", "All")
+		}
 		out := &apiConfigMap{}
-		err := c.canaries(req).Timeout(timeout).Body(obj).Do(ctx).Into(out)
+		err := c.canaries(req).Body(obj).Do(ctx).Into(out)
 		if !apierrors.IsNotFound(err) || version != "" || !sleep(ctx, 200*time.Millisecond) {
 			return out, err
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 // TestCanary sends canaries to a server that stores them: the first is created, the second
-// replaces it and keeps the names that the first noted.
+// replaces it and keeps the names that the first noted. The server refuses lists, whose cost would grow.
 func TestCanary(t *testing.T) {
 	const path = "/api/v1/namespaces/kube-system/configmaps"
 	var stored string
@@ -27,13 +27,8 @@ func TestCanary(t *testing.T) {
 		case r.Method == http.MethodGet && object:
 			fmt.Fprint(w, stored)
 		case r.Method == http.MethodGet && r.URL.Path == path && r.URL.Query().Get("watch") != "":
-			if v := r.URL.Query().Get("resourceVersion"); v != "7" {
-				t.Errorf("the watch begins at %q", v)
-			}
 			w.(http.Flusher).Flush()
 			fmt.Fprintf(w, `{"type": "MODIFIED", "object": %s}`, <-events)
-		case r.Method == http.MethodGet && r.URL.Path == path:
-			fmt.Fprint(w, `{"kind": "ConfigMapList", "apiVersion": "v1", "metadata": {"resourceVersion": "7"}, "items": []}`)
 		case r.Method == http.MethodPost && r.URL.Path == path && stored == "", r.Method == http.MethodPut && object && stored != "":
 			body, _ := io.ReadAll(r.Body)
 			var is struct{ Kind, APIVersion string }
@@ -55,7 +50,7 @@ func TestCanary(t *testing.T) {
 		}
 		defer c.Close()
 		got, err := c.Canary(t.Context(), fmt.Sprint("n", i+1), uint64(i+1))
-		if err != nil || got.ResourceVersion != "8" || got.Watched < got.Read || got.Read < got.Wrote {
+		if err != nil || got != (Canary{FoundTerm: uint64(i), Revision: 8}) {
 			t.Fatalf("%+v, %v", got, err)
 		}
 		mark, err := c.ReadCanary(t.Context())

@@ -11,6 +11,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -22,6 +23,7 @@ import (
 	"time"
 
 	"github.com/go-logr/logr"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/transport"
@@ -35,7 +37,7 @@ type Config struct {
 	ServerName     string // the name in the API's certificate; "" = that in URL
 	CAFile         string
 	TokenFile      string
-	ClientCertFile string
+	ClientCertFile string // PEM, or a kubeconfig whose name ends in .conf
 	ClientKeyFile  string
 	// Node is Kubernetes' name of this host, which the canary notes; "" = not known.
 	Node string
@@ -71,7 +73,7 @@ func init() { klog.SetLogger(logr.Discard()) }
 func New(cfg Config) (*Client, error) {
 	c, err := newClient(cfg)
 	if err != nil {
-		return nil, fmt.Errorf("prepare the client of %s: %w", cfg.URL, err)
+		return nil, inconclusive{fmt.Errorf("prepare the client of %s: %w", cfg.URL, err)}
 	}
 	return c, nil
 }
@@ -81,7 +83,7 @@ func newClient(cfg Config) (*Client, error) {
 		Host: cfg.URL, UserAgent: "relevo",
 		// client-go shares one transport among all clients of the same files, with the CA that
 		// the first of them read. A dial function of its own gives each client its own.
-		Dial:    dialer.DialContext,
+		Dial:    Dial,
 		APIPath: "/api", ContentConfig: rest.ContentConfig{GroupVersion: &coreV1, NegotiatedSerializer: codecs()},
 		RateLimiter: flowcontrol.NewTokenBucketRateLimiter(50, 100), // a second, at once
 		// With HTTP/1.1 a request that times out closes its connection. With HTTP/2 the next
@@ -96,10 +98,22 @@ func newClient(cfg Config) (*Client, error) {
 		}
 		rc.Wrap(transport.ResettableTokenSourceWrapTransport(token))
 	}
-	h, err := rest.HTTPClientFor(&rc)
+	tc, err := rc.TransportConfig()
 	if err != nil {
 		return nil, err
 	}
+	if strings.HasSuffix(cfg.ClientCertFile, ".conf") {
+		if _, err := kubeconfigCertificate(cfg.ClientCertFile); err != nil {
+			return nil, err
+		}
+		tc.TLS.CertFile, tc.TLS.KeyFile = "", ""
+		tc.TLS.GetCertHolder = &transport.GetCertHolder{GetCert: func() (*tls.Certificate, error) { return kubeconfigCertificate(cfg.ClientCertFile) }}
+	}
+	rt, err := transport.New(tc)
+	if err != nil {
+		return nil, err
+	}
+	h := &http.Client{Transport: rt}
 	core, err := rest.RESTClientForConfigAndClient(&rc, h)
 	if err != nil {
 		return nil, err
@@ -153,10 +167,8 @@ func (r Readiness) Failed() string {
 }
 
 // Ready asks /readyz. It returns an error if there was no answer; the answer "not ready" is
-// no error.
+// no error. Only ctx limits it: an API on a busy board is slow, and works.
 func (c *Client) Ready(ctx context.Context) (Readiness, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(c.cfg.URL, "/")+"/readyz?verbose", nil)
 	if err != nil {
 		return Readiness{}, err
@@ -174,9 +186,9 @@ func (c *Client) Ready(ctx context.Context) (Readiness, error) {
 	case http.StatusOK, http.StatusInternalServerError, http.StatusServiceUnavailable:
 		return Readiness{OK: res.StatusCode == http.StatusOK, Checks: parseChecks(body)}, nil
 	case http.StatusUnauthorized, http.StatusForbidden:
-		return Readiness{}, fmt.Errorf("ask the API whether it is ready: %s: the credentials in candidate.control_plane.api are not accepted", res.Status)
+		return Readiness{}, inconclusive{fmt.Errorf("ask the API whether it is ready: %s: the credentials in candidate.control_plane.api are not accepted", res.Status)}
 	}
-	return Readiness{}, fmt.Errorf("ask %s whether it is ready: %s", c.cfg.URL, res.Status)
+	return Readiness{}, inconclusive{fmt.Errorf("ask %s whether it is ready: %s", c.cfg.URL, res.Status)}
 }
 
 // parseChecks reads "[+]ping ok" and "[-]etcd failed: reason withheld".
@@ -197,9 +209,14 @@ func parseChecks(body []byte) []Check {
 
 // WaitReady asks until the API is ready, at first ten times a second: a failover waits for it.
 func (c *Client) WaitReady(ctx context.Context) error {
-	last := errors.New("never asked")
+	last, patience := errors.New("it has not answered"), timeout
 	for wait := 100 * time.Millisecond; ; wait = min(wait*5/4, 500*time.Millisecond) {
-		r, err := c.Ready(ctx)
+		try, cancel := context.WithTimeout(ctx, patience)
+		r, err := c.Ready(try)
+		if try.Err() != nil {
+			patience *= 2 // the first connection may hang in a server that starts; or all answers are slow
+		}
+		cancel()
 		switch {
 		case err == nil && r.OK:
 			return nil
@@ -212,6 +229,25 @@ func (c *Client) WaitReady(ctx context.Context) error {
 			return fmt.Errorf("wait for the API at %s: %w; last it was: %w", c.cfg.URL, ctx.Err(), last)
 		}
 	}
+}
+
+// inconclusive marks an error that tells nothing about the API.
+type inconclusive struct{ error }
+
+func (e inconclusive) Unwrap() error { return e.error }
+
+// Inconclusive reports whether an error means that relevo could not check the API, and not that the API fails:
+// it does not accept the credentials, a rule of the cluster refuses the request, or its certificate does not fit
+// this host's settings or clock.
+func Inconclusive(err error) bool {
+	var status apierrors.APIStatus
+	if errors.As(err, &status) {
+		s := status.Status()
+		return s.Code < 500 && s.Code != http.StatusConflict && s.Code != http.StatusTooManyRequests || strings.Contains(s.Message, "webhook")
+	}
+	var op *net.OpError
+	return errors.As(err, new(inconclusive)) || errors.As(err, new(*tls.CertificateVerificationError)) ||
+		errors.As(err, &op) && op.Op == "remote error" // an alert of TLS
 }
 
 // withClock adds this host's time to an error about a certificate's time: on a board without

@@ -21,6 +21,9 @@ const WatchUnit = "relevo-kubeadm.path"
 // Dir is kubeadm's folder.
 const Dir = "/etc/kubernetes"
 
+// EtcdURL is where the control plane reaches its etcd.
+const EtcdURL = "https://127.0.0.1:2379"
+
 // Components lists the pods of the control plane, in the order in which they start. Each is also the name
 // of its program.
 var Components = []string{etcd, apiServer, "kube-controller-manager", "kube-scheduler"}

@@ -20,8 +20,12 @@ func FuzzParse(f *testing.F) {
 		if bytes.Contains(text, []byte(b.Name)) || bytes.Contains(text, []byte(b.Address.String())) {
 			return
 		}
-		if there := rename(text, a, b); !bytes.Equal(rename(there, b, a), text) {
-			t.Errorf("%q became %q", text, there)
+		there, err := rename(text, etcd, a, b)
+		if err != nil {
+			return
+		}
+		if back, err := rename(there, etcd, b, a); err == nil && !bytes.Equal(back, text) {
+			t.Errorf("%q became %q, and then %q", text, there, back)
 		}
 	})
 }

@@ -184,10 +184,10 @@ func (p *Pods) shown() bool {
 			return true
 		}
 	}
-	return false
+	return len(Strays(p.Dir)) > 0
 }
 
-// hide takes the manifests away from the kubelet.
+// hide takes the manifests away from the kubelet. Copies of them that lay beside are never shown again.
 func (p *Pods) hide() error {
 	if !p.shown() { // a read-only card also refuses to rename what is not there
 		return nil
@@ -196,6 +196,11 @@ func (p *Pods) hide() error {
 		path := Manifest(p.Dir, c)
 		if err := os.Rename(path, Hidden(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("hide the manifest of %s from the kubelet: %w", c, err)
+		}
+	}
+	for _, path := range Strays(p.Dir) {
+		if err := os.Rename(path, Hidden(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("hide a second manifest of the control plane from the kubelet: %w", err)
 		}
 	}
 	return durable.Sync(filepath.Join(p.Dir, "manifests"))

@@ -287,7 +287,7 @@ func TestGuardOfNewNode(t *testing.T) {
 
 func TestParse(t *testing.T) {
 	for text, want := range map[string]string{
-		"spec: {containers: [{name: etcd, image: 'r:5000/etcd:3.6.5-0@sha256:ab', command: [etcd, --name=a, -x, y, '--name', b]}]}": "3.6.5-0 a y",
+		"spec: {containers: [{name: etcd, image: 'r:5000/etcd:3.6.5-0@sha256:ab', command: [etcd, --name=a, -x, y, '--name', b]}]}": "3.6.5-0 b y",
 		"\ufeffspec:\r\n  containers:\r\n  - name: etcd\r\n    image: r:5000/etcd\r\n    args: [--name, b]\r\n":                     " b ",
 		"spec: {containers: [{name: other}]}": "it has no container etcd",
 		"spec: 3":                             "it is no manifest: line 1: cannot unmarshal !!int `3`",
@@ -332,7 +332,7 @@ func TestCommands(t *testing.T) {
 	}
 	own := Board{"pi2", netip.MustParseAddr("10.0.0.22")}
 	got, err := Commands(read, own)
-	if want := "[{e:1 [etcd --name=pi2 --initial-advertise-peer-urls=https://10.0.0.22:2380]} {a:1 [kube-apiserver --advertise-address=10.0.0.22]}]"; err != nil || fmt.Sprint(got) != want {
+	if want := "[{e:1 [etcd --name=pi2 --initial-advertise-peer-urls=https://10.0.0.22:2380] [] []} {a:1 [kube-apiserver --advertise-address=10.0.0.22] [] []}]"; err != nil || fmt.Sprint(got) != want {
 		t.Errorf("%v, %v", got, err)
 	}
 	manifests["kube-apiserver"] = "spec: {containers: [{name: kube-apiserver}]}"

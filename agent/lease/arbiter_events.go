@@ -14,6 +14,8 @@ type CandidateReport struct {
 	FreshAge     time.Duration // the time since its copy was last known to be complete; <0 = not known since boot
 	Priority     int
 	NeverPromote bool // it takes part, but is never promoted automatically
+	// Doubt means that its promotion may fail, as a rehearsal did. It is chosen after those without one.
+	Doubt bool `json:",omitempty"`
 	// For a cluster that has no master yet:
 	OwnRevision uint64 // highest revision in its own datastore; 0 = there is none
 	Founder     bool   // this host ran `relevo init`

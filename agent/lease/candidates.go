@@ -79,7 +79,8 @@ func (a *Arbiter) unfitReason(now Time, r report) string {
 }
 
 // choose returns the successor: the requested host if it is fit, else the one with the highest
-// revision. A host that has just released a term comes last.
+// revision. A host whose promotion is in doubt comes after the others, and one that has just
+// released a term comes last.
 func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 	wanted := a.releaseTo
 	if a.requested != nil && a.requested.To != "" {
@@ -88,11 +89,13 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 	rank := func(r report) int {
 		switch {
 		case r.Node == wanted:
-			return 2
+			return 3
 		case a.releasedWithin(now, r, a.tm.Blackout()):
 			return 0
+		case r.Doubt:
+			return 1
 		}
-		return 1
+		return 2
 	}
 	var best *report
 	for _, r := range a.freshReports(now) {

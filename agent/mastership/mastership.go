@@ -37,6 +37,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
 	"relevo.dev/relevo/agent/audit"
 	"relevo.dev/relevo/agent/calls"
 	"relevo.dev/relevo/agent/cluster"
@@ -69,6 +70,7 @@ type Supervisor struct {
 	recovering         func() bool
 	refreshOwnRevision func(ctx context.Context)
 	timeHandOver       func(p lease.Phase)
+	successor          func(ctx context.Context) string
 
 	controller *controller
 	executor   *executor // nil on a host that is no candidate
@@ -84,6 +86,7 @@ type Supervisor struct {
 
 	trouble  atomic.Pointer[trouble] // of this master; nil = none
 	apiError atomic.Pointer[string]  // see APIError
+	workedAt atomic.Int64            // when the API last worked, by the lease's clock
 }
 
 // Config holds what a [Supervisor] needs.
@@ -118,6 +121,8 @@ type Config struct {
 	RefreshOwnRevision func(ctx context.Context)
 	// Report returns what this host tells the arbiter of itself.
 	Report func(now lease.Time, phase lease.Phase, active bool) lease.CandidateReport
+	// Successor asks the arbiter which host would follow this one now; "" = none, or it does not tell.
+	Successor func(ctx context.Context) string
 	// TimeHandOver measures how long a planned change takes. It is called together with PhaseChanged.
 	TimeHandOver func(p lease.Phase)
 }
@@ -143,6 +148,7 @@ func New(c Config) *Supervisor {
 		recovering:         c.Recovering,
 		refreshOwnRevision: c.RefreshOwnRevision,
 		timeHandOver:       c.TimeHandOver,
+		successor:          c.Successor,
 	}
 	if c.Host != nil {
 		s.executor = s.newExecutor()
@@ -179,7 +185,7 @@ func (s *Supervisor) newExecutor() *executor {
 	return newExecutor(executorConfig{
 		takeover: takeover.New(takeover.Config{
 			ControlPlane: s.host.ControlPlane, Data: s.host.Data, Address: s.host.Address, API: s.host.API, Cluster: s.host.Kubernetes,
-			StartTimeout: cfg.Candidate.ControlPlane.API.StartTimeout, StopGrace: cfg.LeaseTTL / 3, Journal: s.journal, Log: s.log,
+			StartTimeout: cfg.Candidate.ControlPlane.API.StartTimeout, StopGrace: cfg.LeaseTTL / 3, Relief: s.relief, Journal: s.journal, Log: s.log,
 		}),
 		follower:         s.host.Follower,
 		guard:            s.host.KillTimer,

@@ -9,8 +9,10 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"os"
+	"sync/atomic"
 	"time"
 )
 
@@ -59,7 +61,7 @@ func (p *prober) close() { p.transport.CloseIdleConnections() }
 
 // probe asks the API at target once, and once more over a new connection if the kept one is dead. The API
 // server answers /readyz without credentials, or with 401 or 403 if that is switched off; it works then,
-// too.
+// too. One that takes a new connection and is slow to answer is reached: the master judges that itself.
 func (p *prober) probe(ctx context.Context, target string) error {
 	deadline, _ := ctx.Deadline() // every caller sets one
 	first, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
@@ -67,7 +69,11 @@ func (p *prober) probe(ctx context.Context, target string) error {
 	cancel()
 	if err != nil && ctx.Err() == nil {
 		p.transport.CloseIdleConnections()
-		err = p.ask(ctx, target)
+		var connected atomic.Bool
+		err = p.ask(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{ConnectDone: func(_, _ string, err error) { connected.Store(err == nil) }}), target)
+		if connected.Load() && errors.Is(err, context.DeadlineExceeded) {
+			return nil
+		}
 	}
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"relevo.dev/relevo/agent/quorum"
 	"relevo.dev/relevo/agent/takeover"
 )
 
@@ -17,13 +18,29 @@ func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover
 		text += "; " + results
 	}
 	s.log.Info("this host is the master", "term", term, "steps", text)
-	works := ""
-	s.apiError.Store(&works) // the canary has shown that the API works
+	unproven := takeover.Unproven(steps)
+	s.apiError.Store(&unproven)
+	s.workedAt.Store(int64(s.cluster.Clock()))
 	ctx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL)
 	defer cancel()
 	if err := s.addNote(ctx, term, text); err != nil {
 		s.log.Warn("the history lacks this promotion's times", "err", err)
 	}
+}
+
+// relief reports whether another host could take over from this one, whose control plane does not come up.
+func (s *Supervisor) relief(ctx context.Context, why error) bool {
+	ctx, cancel := context.WithTimeout(ctx, 2*s.cluster.Config.LeaseTTL)
+	defer cancel()
+	if s.cluster.Quorum.State().Pause.Phase == quorum.Running && s.successor(ctx) != "" {
+		return true
+	}
+	text := why.Error()
+	if s.apiError.Swap(&text) == nil {
+		s.log.Warn("the control plane does not come up, and goes on since no other host could take over", "err", why)
+		s.timeline.Note("lets its control plane go on, since no other host could take over: %v", why)
+	}
+	return false
 }
 
 // promotionFailed notes why. The executor calls it; the holder's machine gives the term back.

@@ -2,10 +2,15 @@ package mastership
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/sanitize"
+	"relevo.dev/relevo/agent/takeover"
 	"relevo.dev/relevo/health"
 )
 
@@ -14,6 +19,7 @@ type trouble struct {
 	why    string
 	since  lease.Time
 	urgent bool // this host should step down at once, and not after the grace for its API
+	byHand bool // a person has stopped or restarted the control plane
 }
 
 // masterTrouble returns what is wrong with this master, for how long it has been, and for how long it
@@ -22,11 +28,20 @@ func (s *Supervisor) masterTrouble() (why string, lasts, grace time.Duration) {
 	grace = s.cluster.Config.Candidate.ControlPlane.API.Grace
 	if t := s.trouble.Load(); t != nil {
 		why, lasts = sanitize.Text(t.why, maxWhy), s.cluster.Clock()-t.since
-		if t.urgent {
+		switch {
+		case t.urgent:
 			grace = min(grace, 1) // 0 stays 0: it means for ever
+		case t.byHand && grace > 0:
+			grace = s.byHandGrace()
 		}
 	}
 	return why, lasts, grace
+}
+
+// byHandGrace returns how long a person may work on the control plane before a standby takes over.
+func (s *Supervisor) byHandGrace() time.Duration {
+	api := s.cluster.Config.Candidate.ControlPlane.API
+	return max(10*time.Minute, api.Grace, api.StartTimeout)
 }
 
 // Unfit returns why this master should step down at once, or "".
@@ -52,6 +67,8 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 	var disk diskHealth
 	var space diskSpace
 	var announced reminder
+	check := apiCheck{s: s}
+	defer check.end()
 	for {
 		select {
 		case <-ctx.Done():
@@ -61,31 +78,41 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 			continue
 		case <-t.C:
 		}
-		if s.Phase() != lease.Master {
+		if phase := s.Phase(); phase != lease.Master {
+			check.end()
 			disk, space, announced = diskHealth{}, diskSpace{}, reminder{}
 			s.trouble.Store(nil)
-			s.apiError.Store(nil)
+			if phase != lease.Promoting { // else it tells why that takes long
+				s.apiError.Store(nil)
+			}
 			continue
 		}
 		s.tendAddress(ctx, &announced)
 		s.unmarkReturned(ctx)
 		asked := s.cluster.Clock()
-		apiCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
-		err := s.host.API.Healthy(apiCtx)
-		cancel()
+		err := check.result(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		s.noteHealth(err, s.reasonToLeave(ctx, &disk, space.why), asked)
+		s.noteHealth(ctx, err, s.reasonToLeave(ctx, &disk, space.why), asked)
 	}
 }
 
 // noteHealth notes what a look at this master found at a moment: the error of its API, and why it should
 // step down at once.
-func (s *Supervisor) noteHealth(apiErr error, leave string, at lease.Time) {
+func (s *Supervisor) noteHealth(ctx context.Context, apiErr error, leave string, at lease.Time) {
 	text, before := "", s.trouble.Load()
 	if apiErr != nil {
 		text = apiErr.Error()
+	}
+	if errors.Is(apiErr, takeover.ErrUnchecked) || errors.Is(apiErr, host.ErrAlike) { // no standby would do better
+		if was := s.apiError.Load(); was == nil || *was != text {
+			s.log.Warn("the API is not known to work, and this host stays the master", "err", apiErr)
+		}
+		apiErr = nil
+	}
+	if apiErr == nil {
+		s.workedAt.Store(int64(at))
 	}
 	switch {
 	case leave != "":
@@ -101,10 +128,19 @@ func (s *Supervisor) noteHealth(apiErr error, leave string, at lease.Time) {
 	case apiErr != nil:
 		now := &trouble{why: text, since: at}
 		if before != nil && !before.urgent {
-			now.since = before.since
+			now.since, now.byHand = before.since, before.byHand
 		} else {
 			s.log.Warn("the API does not work", "err", apiErr)
 			s.timeline.Note("finds its API not working: %v", apiErr)
+		}
+		if u, ok := s.host.ControlPlane.(host.UnitWatcher); ok {
+			ctx, cancel := context.WithTimeout(ctx, watchInterval)
+			defer cancel()
+			what, failed := u.ByHand(ctx, at-lease.Time(s.workedAt.Load()))
+			if now.byHand = (now.byHand || what != "") && !failed; what != "" && now.byHand {
+				text = fmt.Sprintf("%s; a standby takes over if the API is not back within %s", what, config.Short(s.byHandGrace()))
+				now.why = text
+			}
 		}
 		s.trouble.Store(now)
 	}
@@ -119,7 +155,7 @@ func (s *Supervisor) shouldLeave(why string, at lease.Time) {
 		s.log.Error("this host should not stay the master", "why", why)
 		s.timeline.Note("should not stay the master: %s", why)
 	}
-	s.trouble.Store(&trouble{why, at, true})
+	s.trouble.Store(&trouble{why: why, since: at, urgent: true})
 }
 
 // slowDiskStay is the time for which a new master stays although its disk is slow. The load has come with

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/takeover"
 	"relevo.dev/relevo/agent/timeline"
 )
 
@@ -17,6 +19,7 @@ func TestNoteHealth(t *testing.T) {
 	clock := func() lease.Time { return time.Minute }
 	s := &Supervisor{
 		cluster:  &cluster.Directory{Clock: clock},
+		host:     &host.Host{},
 		log:      slog.New(slog.DiscardHandler),
 		timeline: &timeline.Log{Clock: clock, Term: func() uint64 { return 1 }},
 	}
@@ -32,12 +35,14 @@ func TestNoteHealth(t *testing.T) {
 		{down, "", "", "finds its API not working: connection refused", "connection refused", true},
 		{down, "", "", "", "connection refused", true},
 		{nil, "", "", "finds its API working again", "", false},
+		{takeover.ErrUnchecked, "", "", "", "not checked", false},
+		{host.ErrAlike, "", "", "", "every write fails", false},
 		{nil, "the disk refuses a write", "the disk refuses a write", "should not stay the master: the disk refuses a write", "", true},
 		{nil, "the disk refuses a write", "the disk refuses a write", "", "", true},
 		{nil, "", "", "may stay the master again", "", false},
 	} {
 		before, _ := s.timeline.Lines(t.Context(), "", struct{}{})
-		s.noteHealth(look.api, look.leave, time.Minute)
+		s.noteHealth(t.Context(), look.api, look.leave, time.Minute)
 		after, _ := s.timeline.Lines(t.Context(), "", struct{}{})
 		var noted []string
 		for _, l := range after.Lines[len(before.Lines):] {
@@ -55,12 +60,13 @@ func TestGraceBeginsAnew(t *testing.T) {
 	clock := func() lease.Time { return 10 * time.Minute }
 	s := &Supervisor{
 		cluster:  &cluster.Directory{Clock: clock},
+		host:     &host.Host{},
 		log:      slog.New(slog.DiscardHandler),
 		timeline: &timeline.Log{Clock: clock, Term: func() uint64 { return 1 }},
 	}
-	s.noteHealth(nil, "the disk refuses a write", time.Minute)
-	s.noteHealth(errors.New("connection refused"), "", 9*time.Minute)
-	s.noteHealth(errors.New("connection refused"), "", 9*time.Minute+5*time.Second)
+	s.noteHealth(t.Context(), nil, "the disk refuses a write", time.Minute)
+	s.noteHealth(t.Context(), errors.New("connection refused"), "", 9*time.Minute)
+	s.noteHealth(t.Context(), errors.New("connection refused"), "", 9*time.Minute+5*time.Second)
 	if since := s.trouble.Load().since; since != 9*time.Minute {
 		t.Errorf("the API counts as failing since %v", since)
 	}

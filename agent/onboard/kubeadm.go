@@ -2,8 +2,8 @@ package onboard
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
-	"fmt"
 	"io/fs"
 	"net/netip"
 	"path/filepath"
@@ -46,8 +46,9 @@ func (l examiner) kubeadm() Found {
 	}
 	own, err := kubeadm.Owner(l.kubeadmDir())
 	etcd, _ := kubeadm.Read(l.kubeadmDir(), "etcd")
+	f.Datastore = cmp.Or(etcd.DataDir(), f.Datastore)
 	const pki = kubeadm.Dir + "/pki/etcd/"
-	f.Etcd = &Etcd{"https://127.0.0.1:2379", pki + "ca.crt", pki + "healthcheck-client.crt", pki + "healthcheck-client.key"}
+	f.Etcd = &Etcd{kubeadm.EtcdURL, pki + "ca.crt", pki + "healthcheck-client.crt", pki + "healthcheck-client.key"}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		f.What, f.Problem, f.Do = "a control plane made by kubeadm", "its etcd runs elsewhere ("+api.Flag("etcd-servers")+"), and so looks after itself", "this host can vote and announce; its control plane stays as it is"
@@ -55,11 +56,9 @@ func (l examiner) kubeadm() Found {
 		f.Problem, f.Do = err.Error(), "correct the manifest"
 	case strings.Contains(etcd.Flag("initial-cluster"), ",") || etcd.Flag("initial-cluster-state") == "existing":
 		f.SeveralMembers()
-	case etcd.Flag("data-dir") != "/var/lib/etcd":
-		f.Problem, f.Do = fmt.Sprintf("its etcd keeps the data in %q, and relevo looks in /var/lib/etcd", etcd.Flag("data-dir")), "mount that disk at /var/lib/etcd, and change the manifest"
 	case l.movesAddress() != "":
 		f.Problem, f.Do = "the static pod "+l.movesAddress()+" moves the address of the API, as relevo would", "move that file away, wait until its pod has ended, and run this command again"
-	case !l.exists("var/lib/etcd/member"):
+	case !l.exists(filepath.Join(f.Datastore, "member")):
 		f.New = !l.Runs(kubeadm.KubeletUnit)
 	}
 	if a := usableAddr(kubeadm.Endpoint(l.kubeadmDir())); a.IsValid() && a != own.Address {

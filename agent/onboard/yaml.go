@@ -24,12 +24,8 @@ func (f Found) CandidateYAML(vip netip.Prefix) (text string, complete bool) {
 		line("  # Units, datastore, identity and API of k3s are known: `relevo config show`.")
 		line("  control_plane: {%s}", strings.Join(f.k3sKeys(vip.IsValid()), ", "))
 	} else if f.Kind == Kubeadm {
-		line("  # Its files are always in the same places: `relevo config show`.")
-		keys := "kind: kubeadm"
-		if f.Port != 6443 {
-			keys += fmt.Sprintf(", api: {url: %q}", "https://127.0.0.1:"+strconv.Itoa(f.Port))
-		}
-		line("  control_plane: {%s}", keys)
+		line("  # The rest follows from its manifests: `relevo config show`.")
+		line("  control_plane: {kind: kubeadm}")
 	} else {
 		complete = f.API.CA != "" && (f.API.Token != "" || f.API.Cert != "")
 		line("  control_plane:")

@@ -15,7 +15,12 @@ type Candidacy struct {
 	// Section is the section `candidate:` of relevo.yaml, see config.ReadShared.
 	Section string      `json:"section"`
 	Units   []UnitFiles `json:"units,omitempty"`
+	// K3s holds the settings that every k3s server of the cluster should have. The receiver chooses among them.
+	K3s map[string][]string `json:"k3s,omitempty"`
 }
+
+// Empty reports whether it tells nothing.
+func (c *Candidacy) Empty() bool { return c.Section == "" && len(c.K3s) == 0 }
 
 // UnitFiles names the files that a unit of the control plane consists of.
 type UnitFiles struct {
@@ -33,7 +38,7 @@ const (
 
 // offered returns what is sent to a host that joins: nil if there is nothing, or if it is too large.
 func (c *Candidacy) offered() *Candidacy {
-	if c == nil || c.Section == "" {
+	if c == nil || c.Empty() {
 		return nil
 	}
 	if b, err := json.Marshal(c); err != nil || len(b) > maxCandidacy {
@@ -48,7 +53,7 @@ func (c *Candidacy) received() *Candidacy {
 	if c.offered() == nil || ValidNode(c.Node) != nil {
 		return nil
 	}
-	out := Candidacy{Node: c.Node, Section: c.Section}
+	out := Candidacy{Node: c.Node, Section: c.Section, K3s: c.K3s}
 	if a, err := netip.ParseAddr(c.Address); err == nil && a.Zone() == "" {
 		out.Address = a.String()
 	}

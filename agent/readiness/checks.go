@@ -64,34 +64,31 @@ func (r *Results) SetNode(node string) {
 type checks struct {
 	mu      sync.Mutex
 	last    Results
-	firstID uint64        // the agent's first check has the next one
-	lastID  uint64        // of the newest check
-	running bool          // the newest check is not over
+	firstID uint64 // the agent's first check has the next one
+	lastID  uint64 // of the newest check
+	running bool   // the newest check is not over
+	// callOff ends the newest check if the schedule began it; nil = a person did.
+	callOff chan struct{}
 	jobs    chan checkJob // nil: this host keeps no copy
 }
 
 type checkJob struct {
 	CheckRequest
-	id uint64
+	id        uint64
+	calledOff chan struct{}
 }
 
 // HandleCheck begins a check, or tells how far one is.
 func (c *Checker) HandleCheck(_ context.Context, _ string, in CheckRequest) (CheckReply, error) {
+	if in.ID == 0 {
+		return c.begin(in, true)
+	}
 	s := &c.checks
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case s.jobs == nil:
 		return CheckReply{}, host.ErrNoCopy
-	case in.ID == 0 && s.running:
-		return CheckReply{}, errors.New("a check is under way already: try again when it is over")
-	case in.ID == 0 && in.Kind != checkVerify && in.Kind != checkRehearse:
-		return CheckReply{}, fmt.Errorf("this agent does not know the check %q: it may be older than the one that asks", in.Kind)
-	case in.ID == 0:
-		s.lastID++
-		s.running = true
-		s.jobs <- checkJob{in, s.lastID} // never waits: the channel has room for the only check
-		return CheckReply{ID: s.lastID}, nil
 	case in.ID <= s.firstID || in.ID > s.lastID:
 		return CheckReply{}, errors.New("the check was cut off: the agent was restarted")
 	}
@@ -102,10 +99,38 @@ func (c *Checker) HandleCheck(_ context.Context, _ string, in CheckRequest) (Che
 	return r, nil
 }
 
-func (s *checks) finish() {
+// begin begins a check. One that a person asks for ends one of the schedule, which then comes again.
+func (c *Checker) begin(in CheckRequest, person bool) (CheckReply, error) {
+	s := &c.checks
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.running = false
+	switch {
+	case s.jobs == nil:
+		return CheckReply{}, host.ErrNoCopy
+	case s.running && (!person || s.callOff == nil):
+		return CheckReply{}, errors.New("a check is under way already: try again when it is over")
+	case in.Kind != checkVerify && in.Kind != checkRehearse:
+		return CheckReply{}, fmt.Errorf("this agent does not know the check %q: it may be older than the one that asks", in.Kind)
+	case s.running:
+		close(s.callOff)
+		select {
+		case <-s.jobs: // it had not begun
+		default:
+		}
+	}
+	if s.callOff = nil; !person {
+		s.callOff = make(chan struct{})
+	}
+	s.lastID++
+	s.running = true
+	s.jobs <- checkJob{in, s.lastID, s.callOff} // never waits: the channel has room for the only check
+	return CheckReply{ID: s.lastID}, nil
+}
+
+func (s *checks) finish(id uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running = id != s.lastID
 }
 
 // runChecks carries out checks until ctx ends.
@@ -132,20 +157,17 @@ func (c *Checker) runChecks(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case j := <-s.jobs:
-			c.check(ctx, j.CheckRequest)
-			s.finish()
+			c.check(ctx, j)
+			s.finish(j.id)
 		case <-t.C:
-			if kind := c.dueCheck(time.Now()); kind != "" {
-				if _, err := c.HandleCheck(ctx, c.node, CheckRequest{Kind: kind, By: "the agent's schedule"}); err != nil {
-					c.log.Debug("check not begun", "kind", string(kind), "err", err)
-				}
-			}
+			c.beginDue()
 		}
 	}
 }
 
 // check carries out one check, and ends it when this host stops being a standby.
-func (c *Checker) check(ctx context.Context, in CheckRequest) {
+func (c *Checker) check(ctx context.Context, j checkJob) {
+	in := j.CheckRequest
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	done := make(chan struct{})
@@ -158,6 +180,9 @@ func (c *Checker) check(ctx context.Context, in CheckRequest) {
 		for c.phase() == lease.Standby {
 			select {
 			case <-done:
+				return
+			case <-j.calledOff:
+				cancel(errors.New("a person has asked for another check"))
 				return
 			case <-t.C:
 			}
@@ -205,6 +230,9 @@ func (c *Checker) readResults() (r Results) {
 
 // AddChecks adds the last results to what this standby tells people.
 func (c *Checker) AddChecks(st *api.Standby) {
+	if c.host != nil && !c.HasNewest() && !c.rehearsalFailed() {
+		st.NotRehearsed, _ = c.unrehearsed(time.Now())
+	}
 	s := &c.checks
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -220,7 +248,7 @@ func (c *Checker) Metrics(set *api.Set) {
 		set.Bool("relevo_replica_verified", v.Equal)
 		set.Add("relevo_replica_verified_timestamp_seconds", float64(v.At.Unix()))
 	}
-	if r := s.last.Rehearsed; r != nil {
+	if r := s.last.Rehearsed; r != nil && (r.OK || r.Failed()) {
 		set.Bool("relevo_rehearsal_ok", r.OK)
 		set.Add("relevo_rehearsal_timestamp_seconds", float64(r.At.Unix()))
 		if r.OK {

@@ -15,7 +15,7 @@ func TestCheckIsOver(t *testing.T) {
 	if r, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: first.ID}); err != nil || r.Over {
 		t.Errorf("under way: %+v, %v", r, err)
 	}
-	s.finish()
+	s.finish(first.ID)
 	if _, err := c.HandleCheck(t.Context(), "n2", CheckRequest{Kind: checkVerify}); err != nil {
 		t.Fatal(err)
 	}
@@ -26,5 +26,28 @@ func TestCheckIsOver(t *testing.T) {
 		if _, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: id}); err == nil {
 			t.Errorf("check %d was never begun by this agent", id)
 		}
+	}
+}
+
+// TestPersonComesFirst: a person's check ends one of the schedule, and none of another person.
+func TestPersonComesFirst(t *testing.T) {
+	c := &Checker{}
+	s := &c.checks
+	s.jobs = make(chan checkJob, 1)
+	if _, err := c.begin(CheckRequest{Kind: checkRehearse}, false); err != nil {
+		t.Fatal(err)
+	}
+	scheduled := <-s.jobs
+	mine, err := c.HandleCheck(t.Context(), "n1", CheckRequest{Kind: checkVerify})
+	if err != nil {
+		t.Fatal(err)
+	}
+	<-scheduled.calledOff
+	s.finish(scheduled.id)
+	if r, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: mine.ID}); err != nil || r.Over {
+		t.Errorf("the end of the other check ended this one: %+v, %v", r, err)
+	}
+	if _, err := c.HandleCheck(t.Context(), "n2", CheckRequest{Kind: checkVerify}); err == nil {
+		t.Error("one person ended the check of another")
 	}
 }

@@ -88,13 +88,13 @@ func judgeCerts(certs []files.Cert, served string, kind config.Kind, now time.Ti
 	}
 	if len(leaves) > 0 {
 		c := first(leaves)
-		out = append(out, controlplane.Finding{What: "the certificate " + andMore(c.Path, len(leaves), "certificate") + " " + ends(c.NotAfter, now), Do: adviseRenewal(kind)})
+		out = append(out, controlplane.Finding{What: "the certificate " + andMore(c.Path, len(leaves), "certificate") + " " + ends(c.NotAfter, now), Do: traits(kind).Renew})
 	}
 	if len(cas) > 0 {
 		c := first(cas)
 		out = append(out, controlplane.Finding{What: "the CA " + andMore(c.Path, len(cas), "CA") + " " + ends(c.NotAfter, now), Do: "make a new CA and give it to every client: that takes time"})
 	}
-	if served != "" && !inside && kind != config.KindK3s && len(certs) > 0 {
+	if served != "" && !inside && !traits(kind).OneProgram && len(certs) > 0 {
 		out = append(out, controlplane.Finding{What: "the certificate that the API shows is not part of the identity: a standby would show another, or none",
 			Do: "add its file and that of its key to candidate.control_plane.identity"})
 	}
@@ -113,9 +113,9 @@ func judgeMirroredCerts(certs []files.Cert, served string, n apiNames, kind conf
 		switch {
 		case c.IsCA && c.NotAfter.Before(now):
 			block("the CA "+c.Path+" "+ends(c.NotAfter, now), "make a new one on the master")
-		case kind == config.KindK3s || c.SHA256 != served:
+		case traits(kind).OneProgram || c.SHA256 != served:
 		case c.NotAfter.Before(now):
-			block("the certificate of the API, "+c.Path+", "+ends(c.NotAfter, now), adviseRenewal(kind))
+			block("the certificate of the API, "+c.Path+", "+ends(c.NotAfter, now), traits(kind).Renew)
 		default:
 			if lack := n.missingIn(c.Certificate); len(lack) > 0 {
 				block(fmt.Sprintf("the certificate of the API, %s, does not name %v", c.Path, lack), adviseNames(kind, lack))

@@ -70,6 +70,7 @@ func (c *Checker) inspect(ctx context.Context) error {
 		if phase == lease.Standby && c.ownRevision.Load() == 0 && c.servedLast() {
 			c.RefreshOwnRevision(ctx) // the disk may have been mounted after the agent started
 		}
+		c.beginDue()
 		if waits != nil {
 			close(waits)
 			waits = nil
@@ -183,23 +184,33 @@ func (c *Checker) compareWithMaster(ctx context.Context, facts controlplane.Fact
 	return out
 }
 
-// blocker returns the first finding that keeps this host from taking over, as a sentence; "" = none. A host
-// with the newest data of the cluster (newest) goes on with its own, and is not compared with the last master.
-func (c *Checker) blocker(newest bool) string {
+// blocker returns the first finding that keeps this host from taking over, as a sentence; "" = none.
+//
+// A host with the newest data of the cluster (newest) goes on with its own, as it would without relevo. So it is
+// not compared with the last master, and what is found about its control plane is only a doubt.
+func (c *Checker) blocker(newest bool) (blocks, doubt string) {
+	first := func(all []controlplane.Finding) string {
+		if i := slices.IndexFunc(all, func(f controlplane.Finding) bool { return f.Blocks }); i >= 0 {
+			return Sentence(all[i])
+		}
+		return ""
+	}
 	in := &c.inspected
 	address := c.inspectAddress()
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	all := slices.Concat(in.findings, address)
-	if !newest {
-		all = slices.Concat(all, in.compared)
+	if newest {
+		return first(address), first(in.findings)
 	}
-	for _, f := range all {
-		if f.Blocks {
-			return Sentence(f)
-		}
-	}
-	return ""
+	return first(slices.Concat(in.findings, address, in.compared)), ""
+}
+
+// settings returns the digest of what a rehearsal here would try; known is false before the first look at the master.
+func (c *Checker) settings() (digest string, known bool) {
+	in := &c.inspected
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return controlplane.Rehearsed(in.facts, in.master.Facts), c.host.Inspector == nil || in.facts.Kind != "" && in.master.Node != ""
 }
 
 // Sentence returns a finding as one line.

@@ -52,6 +52,9 @@ func (c *Checker) askMaster(ctx context.Context) (masterFacts, error) {
 // handleFacts answers another host's askMaster.
 func (c *Checker) handleFacts(context.Context, string, cluster.Empty) (controlplane.Facts, error) {
 	own, _, _ := c.Programs()
+	if own.Idle() {
+		return controlplane.Facts{}, nil // this host has only just become the master
+	}
 	return own, nil
 }
 

@@ -12,7 +12,7 @@ import (
 // server that it installs, and that one founds a cluster of its own. own is the term whose data lies there;
 // 0 = relevo did not put it there.
 func findOtherServer(cp config.ControlPlane, own uint64, master masterFacts) []controlplane.Finding {
-	if cp.Kind != config.KindK3s || own > 0 || master.Node == "" {
+	if !traits(cp.Kind).OneProgram || own > 0 || master.Node == "" {
 		return nil
 	}
 	if _, err := os.Stat(cp.Datastore.Path); err != nil {

@@ -4,8 +4,8 @@
 //   - inspect.go looks at this host every 15 s and keeps the findings: its control plane, the identity
 //     (identity.go), the space on the disk (space.go), and the versions of the last master (master.go).
 //   - checks.go compares the copy with the master's datastore (verify.go) and rehearses a promotion
-//     (rehearsal.go), at the times in schedule.go or when a person asks. Their results are shown, and do
-//     not decide. But a copy that is wrong is copied again, and is not ready until that is done.
+//     (rehearsal.go), at the times in schedule.go or when a person asks. A standby whose
+//     rehearsal failed is chosen last. A copy that is wrong is copied again, and is not ready until that is done.
 //   - readahead.go uses the last seconds of a lost master's lease, and the time before a switchover.
 //
 // The package reads this host (package host), asks the master for its versions, and writes only its own
@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
 	"relevo.dev/relevo/agent/calls"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/host"

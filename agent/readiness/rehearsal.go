@@ -6,19 +6,23 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/lease"
 )
 
-// rehearseLimit limits a whole rehearsal.
+// rehearseLimit limits a rehearsal, beside the time that the control plane may take to start.
 const rehearseLimit = 15 * time.Minute
 
 // rehearse tries a promotion in a sandbox and keeps the result.
 func (c *Checker) rehearse(ctx context.Context, in CheckRequest) {
-	ctx, cancel := context.WithTimeoutCause(ctx, rehearseLimit, fmt.Errorf("it took longer than %v", rehearseLimit))
+	limit := rehearseLimit + c.cluster.Config.Candidate.ControlPlane.API.StartTimeout
+	limited, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("it took longer than %v", limit))
 	defer cancel()
 	begin := time.Now()
-	report := c.host.Rehearser.Rehearse(ctx, c.cluster.Term.Load())
-	r := &api.Rehearsal{Node: c.node, At: begin.UTC(), OK: report.Err == nil, Depth: string(report.Depth), ReadySeconds: report.Ready.Seconds(), Seconds: time.Since(begin).Seconds(), Why: report.Shallow}
+	settings, _ := c.settings()
+	report := c.host.Rehearser.Rehearse(limited, c.cluster.Term.Load())
+	if ctx.Err() != nil {
+		return // a promotion, a person or the end of the agent cut it off, so the result says nothing
+	}
+	r := &api.Rehearsal{Node: c.node, At: begin.UTC(), OK: report.Err == nil, Depth: string(report.Depth), ReadySeconds: report.Ready.Seconds(), Seconds: time.Since(begin).Seconds(), Why: report.Shallow, Settings: settings}
 	for _, s := range report.Steps {
 		r.Steps = append(r.Steps, api.Step{Name: s.Name, Seconds: s.Took.Seconds()})
 	}
@@ -27,9 +31,6 @@ func (c *Checker) rehearse(ctx context.Context, in CheckRequest) {
 		c.log.Error("the rehearsal of a promotion failed", "by", in.By, "depth", r.Depth, "err", report.Err)
 	} else {
 		c.log.Info("rehearsed a promotion", "by", in.By, "depth", r.Depth, "ready_after", report.Ready.Round(time.Millisecond), "not_deeper", r.Why)
-	}
-	if ctx.Err() != nil && c.phase() != lease.Standby {
-		return // a real promotion ended the rehearsal, so the result says nothing
 	}
 	c.keepResult(func(res *Results) { res.Rehearsed = r })
 }

@@ -15,11 +15,12 @@ import (
 func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.CandidateReport {
 	served := c.cluster.Quorum.State().Served
 	newest := c.servedLast()
+	blocks, doubt := c.blocker(newest)
 	s := situation{
 		conditions: c.monitor.Conditions(),
 		phase:      phase,
 		running:    running,
-		blocker:    c.blocker(newest),
+		blocker:    blocks,
 		hindered:   c.hindered(now),
 		copy:       c.host.Follower.Position(),
 		served:     served,
@@ -41,6 +42,9 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	r.Priority, r.NeverPromote = live.Priority, live.Never
 	r.Why = s.notReady()
 	r.Ready = r.Why == ""
+	if r.Doubt = doubt != ""; !s.ownData {
+		r.Doubt = r.Doubt || c.rehearsalFailed()
+	}
 	c.expectTakeover(r)
 	return r
 }

@@ -1,6 +1,7 @@
 package readiness
 
 import (
+	"cmp"
 	"hash/fnv"
 	"time"
 
@@ -8,13 +9,19 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// settleTime is how long after its start an agent begins no check by itself.
+// settleTime is how long after its start an agent begins no check of its schedule.
 const settleTime = 10 * time.Minute
 
 // dueCheck returns the check that is due; "" = none. It measures intervals in either direction: so a wall
 // clock that was set back does not stop the checks, and one that jumps does not begin one every minute.
 func (c *Checker) dueCheck(now time.Time) CheckKind {
-	if c.phase() != lease.Standby || time.Since(c.cluster.Started) < settleTime || !c.host.Follower.Position().Complete {
+	if c.phase() != lease.Standby || !c.host.Follower.Position().Complete {
+		return ""
+	}
+	if why, due := c.unrehearsed(now); why != "" && due {
+		return checkRehearse
+	}
+	if time.Since(c.cluster.Started) < settleTime {
 		return ""
 	}
 	s := &c.checks
@@ -27,6 +34,55 @@ func (c *Checker) dueCheck(now time.Time) CheckKind {
 		return checkRehearse
 	}
 	return ""
+}
+
+// beginDue begins the check that is due, unless one is under way.
+func (c *Checker) beginDue() {
+	if kind := c.dueCheck(time.Now()); kind != "" {
+		if _, err := c.begin(CheckRequest{Kind: kind, By: "the agent's schedule"}, false); err != nil {
+			c.log.Debug("check not begun", "kind", string(kind), "err", err)
+		}
+	}
+}
+
+// againAfter is when a rehearsal is repeated that failed or lacked room. Each writes the whole copy to the card.
+const againAfter = 24 * time.Hour
+
+// unrehearsed tells why no rehearsal has proven that this standby starts the control plane with the present
+// settings; "" = one has. due means that one should begin now.
+func (c *Checker) unrehearsed(now time.Time) (why string, due bool) {
+	if c.host.Rehearser == nil {
+		return "this host cannot rehearse", false
+	}
+	settings, known := c.settings()
+	blocks, _ := c.blocker(false)
+	pos, state := c.host.Follower.Position(), c.cluster.Quorum.State()
+	c.checks.mu.Lock()
+	last := c.checks.last.Rehearsed
+	c.checks.mu.Unlock()
+	same := last != nil && (last.Settings == settings || !known)
+	on := c.cluster.Live.Load().Candidate.Rehearsal.Every != 0
+	can := on && known && blocks == "" && pos.Complete && pos.Term == state.Term && !state.Released // the copy follows a master
+	switch {
+	case same && last.OK:
+		return last.Why, false
+	case same:
+		return cmp.Or(last.Why, "the last rehearsal failed"), can && Apart(now, last.At) > againAfter
+	case !on:
+		return "candidate.rehearsal.every is off; `sudo relevo rehearse " + c.node + "` does it once", false
+	case !can:
+		return "it is not ready yet", false
+	case last != nil:
+		return "settings or versions have changed, and the next rehearsal is not over yet", true
+	}
+	return "the first rehearsal is not over yet", true
+}
+
+// rehearsalFailed reports whether the last rehearsal has shown that a promotion would fail.
+func (c *Checker) rehearsalFailed() bool {
+	c.checks.mu.Lock()
+	defer c.checks.mu.Unlock()
+	return c.checks.last.Rehearsed.Failed()
 }
 
 // rehearsalDue reports whether a rehearsal is due. One that comes once a day or less often begins in the

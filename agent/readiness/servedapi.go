@@ -15,7 +15,6 @@ import (
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/k3s"
 	"relevo.dev/relevo/agent/kubeadm"
 )
 
@@ -42,17 +41,13 @@ func (c *Checker) inspectAPI(ctx context.Context, facts *controlplane.Facts) (ou
 		c.log.Debug("the API does not tell its version", "err", err)
 	}
 	vip := c.cluster.VIP()
-	if vip.IsValid() && kind == config.KindKubeadm {
+	if vip.IsValid() && traits(kind).Pods {
 		out = append(out, judgeEndpoint(kubeadm.Endpoint(kubeadm.Dir), vip)...)
 	} else if vip.IsValid() {
 		at, err := api.Advertised(ctx)
 		if err == nil && len(at) > 0 && !slices.Equal(at, []netip.Addr{vip}) {
-			do := "give the API server --advertise-address=" + vip.String()
-			if kind == config.KindK3s {
-				do = k3s.AdviseServer(nil, "advertise-address: "+vip.String())
-			}
 			out = append(out, controlplane.Finding{What: fmt.Sprintf("the API server advertises %s and not the virtual IP %s: what runs in the cluster would look for the API on a host that is lost", joinAddrs(at), vip),
-				Do: "on every candidate " + do})
+				Do: "on every candidate " + traits(kind).Advise("advertise-address", vip.String())})
 		}
 	}
 	// An API that does not answer is found by mastership, which watches it.
@@ -131,7 +126,7 @@ func judgeServedCert(c *x509.Certificate, n apiNames, kind config.Kind, now time
 		out = append(out, controlplane.Finding{What: fmt.Sprintf("the certificate of the API does not name %v", lack), Do: adviseNames(kind, lack)})
 	}
 	if left := c.NotAfter.Sub(now); left < warnLeaf {
-		out = append(out, controlplane.Finding{What: "the certificate of the API " + ends(c.NotAfter, now), Do: adviseRenewal(kind)})
+		out = append(out, controlplane.Finding{What: "the certificate of the API " + ends(c.NotAfter, now), Do: traits(kind).Renew})
 	}
 	return out
 }
@@ -144,19 +139,11 @@ func ends(at, now time.Time) string {
 	return "ends on " + at.Format(time.DateOnly)
 }
 
-func adviseRenewal(kind config.Kind) string {
-	switch kind {
-	case config.KindKubeadm:
-		return "`sudo kubeadm certs renew all && sudo systemctl restart relevo-kubeadm` on the master, at a quiet moment"
-	case config.KindK3s:
-		return "restart k3s on the master at a quiet moment: when it starts, it renews certificates that end within 90 days"
-	}
-	return "renew it on the master"
-}
+func traits(kind config.Kind) controlplane.Traits { return controlplane.KindOf(kind).Traits() }
 
 func adviseNames(kind config.Kind, lack []string) string {
-	if kind == config.KindK3s {
-		return "on every candidate " + k3s.AdviseServer(nil, "tls-san: ["+strings.Join(lack, ", ")+"]") + "; then restart k3s on the master at a quiet moment"
+	if t := traits(kind); t.OneProgram {
+		return "on every candidate " + t.Advise("tls-san", "["+strings.Join(lack, ", ")+"]") + "; then restart k3s on the master at a quiet moment"
 	}
 	return "make one with these names on the master"
 }

@@ -41,6 +41,7 @@ type FollowerConfig struct {
 	// MayMiss lists those of Identity that may be absent. Needed lists files below it without
 	// which the identity is incomplete.
 	MayMiss, Needed []string
+	Accept          func(path string) bool // see [files.Spec]
 	// Clock reads CLOCK_BOOTTIME.
 	Clock func() time.Duration
 	Log   *slog.Logger
@@ -115,7 +116,7 @@ func NewFollower(cfg FollowerConfig) *Follower {
 		cfg.Copies = KineCopies{}
 	}
 	f := &Follower{cfg: cfg, tracker: newTracker(), identityDigests: make(chan string, 1), tasks: make(chan streamTask)}
-	f.mirror = files.NewMirror(f.MirrorDir(), files.Spec{Roots: cfg.Identity, MayMiss: cfg.MayMiss, Needed: cfg.Needed})
+	f.mirror = files.NewMirror(f.MirrorDir(), files.Spec{Roots: cfg.Identity, MayMiss: cfg.MayMiss, Needed: cfg.Needed, Accept: cfg.Accept})
 	f.tracker.update(func(t *tracker) {
 		t.identityComplete = len(cfg.Identity) == 0
 		t.streamErr = "not connected to a master yet"
@@ -237,7 +238,7 @@ func (f *Follower) untilNextTerm(ctx context.Context) (_ context.Context, stop f
 
 // query returns the parameters that a Source expects with every request.
 func (f *Follower) query() url.Values {
-	return url.Values{"cluster": {f.cfg.Cluster}, "term": {strconv.FormatUint(f.cfg.Term(), 10)}}
+	return url.Values{"cluster": {f.cfg.Cluster}, "term": {strconv.FormatUint(f.cfg.Term(), 10)}, files.AskMore: {"1"}}
 }
 
 // request sends a GET to the master. The error of a refusal contains the master's text.

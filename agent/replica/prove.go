@@ -92,10 +92,16 @@ func proveOnce(ctx context.Context, here, there revlog.Ask, after, upTo int64) (
 }
 
 // IdentityDigest returns the digest of this host's identity, which standbys compare with that
-// of their mirror; "" if the control plane has none.
-func (s *Source) IdentityDigest() (string, error) {
+// of their mirror; "" if the control plane has none. configured is that of the part which an older
+// release mirrors.
+func (s *Source) IdentityDigest() (whole, configured string, err error) {
 	if len(s.cfg.Identity) == 0 {
-		return "", nil
+		return "", "", nil
 	}
-	return s.scanner.Digest()
+	part, err := s.scanner.Configured()
+	if err != nil {
+		return "", "", err
+	}
+	whole, err = s.scanner.Digest()
+	return whole, part.Digest, err
 }

@@ -39,6 +39,7 @@ type SourceConfig struct {
 	// MayMiss lists those of Identity that may be absent. Needed lists files below it that must
 	// be there.
 	MayMiss, Needed []string
+	More            func() []string // see [files.Spec]
 	Log             *slog.Logger
 
 	// beat is the interval of the heartbeats on an idle stream, and of the looks at the datastore
@@ -77,7 +78,7 @@ func NewSource(cfg SourceConfig) *Source {
 		cfg.Datastore = Kine(cfg.Path)
 	}
 	s := &Source{
-		cfg: cfg, scanner: files.NewScanner(files.Spec{Roots: cfg.Identity, MayMiss: cfg.MayMiss, Needed: cfg.Needed}, 2*cfg.beat),
+		cfg: cfg, scanner: files.NewScanner(files.Spec{Roots: cfg.Identity, MayMiss: cfg.MayMiss, Needed: cfg.Needed, More: cfg.More}, 2*cfg.beat),
 		readerErr: errNotRunning, wake: make(chan struct{}), done: make(chan struct{}), streamsChanged: make(chan struct{}, 1),
 	}
 	s.sums = verify.NewHandler(s.answer)

@@ -24,6 +24,7 @@ const (
 type stream struct {
 	src          *Source
 	r            Reader
+	req          *http.Request
 	w            http.ResponseWriter
 	rc           *http.ResponseController
 	term         uint64
@@ -46,7 +47,7 @@ func (s *Source) serveRows(w http.ResponseWriter, req *http.Request, after int64
 	}
 	s.addStreams(1)
 	defer s.addStreams(-1)
-	st := &stream{src: s, r: r, w: w, rc: http.NewResponseController(w), pos: after, sentCompact: -1, lastCompact: -1}
+	st := &stream{src: s, r: r, req: req, w: w, rc: http.NewResponseController(w), pos: after, sentCompact: -1, lastCompact: -1}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	err := st.run(req.Context())
 	if err != nil && req.Context().Err() == nil {
@@ -138,10 +139,11 @@ func (st *stream) step(ctx context.Context) (more bool, err error) {
 	if moved, err := st.sendCompaction(ctx, &b); err != nil || moved {
 		return moved, err
 	}
-	digest, ierr := st.src.scanner.Digest()
-	f := &frame{kind: kindBeat, head: b.Head, identity: digest}
-	if ierr != nil {
-		f.err = truncate(ierr.Error(), maxText)
+	f := &frame{kind: kindBeat, head: b.Head}
+	if identity, err := st.src.scanner.For(st.req); err != nil {
+		f.err = truncate(err.Error(), maxText)
+	} else {
+		f.identity = identity.Digest
 	}
 	if err := st.send(f); err != nil {
 		return false, err

@@ -60,8 +60,12 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 		return critical("there is no master", "the last master has stopped and given up its term", nextStep(s, "none has taken over: `relevo history`, and `journalctl -u relevo` on the candidates, show why"))
 	case m.State == api.MasterUnknown:
 		return critical("the master "+m.Node+" does not answer", cmp.Or(errText(in.failed[m.Node]), "gossip has lost it"), nextStep(s, "switch "+m.Node+" on, or repair its network: no standby takes over by itself"))
+	case m.State == api.MasterStarting && m.API != "":
+		return critical("the control plane of "+m.Node+" does not come up", m.API+"; it goes on, since no other host could take over", "`systemctl status` and `sudo relevo doctor` on "+m.Node+" tell why")
 	case m.State != api.MasterServes:
 		return &api.Problem{Severity: api.Warning, What: "the master " + m.Node + " is " + string(m.State), Why: changing(m.State), Do: "wait: this passes; `journalctl -u relevo` on " + m.Node + " shows how far it is"}
+	case api.Unchecked(m.API):
+		return critical("it is not known whether the API of the master "+m.Node+" works", m.API+"; that stops nothing", "correct that, or candidate.control_plane.api in relevo.yaml: `sudo relevo config show` on "+m.Node+" has the settings")
 	case m.API != "ok" && m.API != "":
 		return critical("the API of the master "+m.Node+" does not work", m.API, "look at the control plane's units on "+m.Node+" with `systemctl status`")
 	}

@@ -108,7 +108,7 @@ func (r *Reporter) replicaMetrics(s *api.Set) {
 	}
 	r.metrics(s)
 	s.Add("relevo_replica_revision", float64(pos.Revision))
-	if e := r.apiError(); e != nil {
+	if e := r.apiError(); e != nil && !api.Unchecked(*e) {
 		s.Bool("relevo_api_ready", *e == "")
 	}
 }

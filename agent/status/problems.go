@@ -70,9 +70,9 @@ func checkProblems(st api.Standby) []api.Problem {
 			fmt.Sprintf("revision %d, %s: %s", v.Differences[0].Revision, v.Differences[0].Key, v.Differences[0].Where),
 			"`sudo relevo replica verify "+st.Node+"` replaces it")
 	}
-	if r := st.Rehearsed; r != nil && !r.OK {
+	if r := st.Rehearsed; r.Failed() {
 		out.critical("the last rehearsal of a promotion on "+st.Node+" failed", cmp.Or(r.Error, "the standby gives no reason"),
-			"correct that, since a failover would fail in the same way; then try again with `sudo relevo rehearse "+st.Node+"`")
+			"correct that, since a failover would fail in the same way, and this standby is chosen last; then try again with `sudo relevo rehearse "+st.Node+"`")
 	}
 	return out
 }

@@ -97,7 +97,7 @@ func pauseCheck(p quorum.Pause) api.Finding {
 // masterCheck warns if this master's API does not work. That is no reason to stay.
 func (s *Switcher) masterCheck() api.Finding {
 	if e := s.apiError(); e != nil && *e != "" {
-		return api.Finding{Check: "master", Result: api.FindingWarning, What: "the API of " + s.node + " does not work: " + *e}
+		return api.Finding{Check: "master", Result: api.FindingWarning, What: "the API of " + s.node + " " + api.Verdict(*e)}
 	}
 	return api.Finding{Check: "master", Result: api.FindingOK, What: s.node + " serves"}
 }
@@ -139,11 +139,11 @@ func (s *Switcher) askTarget(ctx context.Context, to string, term uint64) []api.
 	in := targetRequest{Term: term, Version: s.cluster.Version}
 	var out []api.Finding
 	if d, ok := s.host.Source.(host.Digester); ok {
-		digest, err := d.IdentityDigest()
+		whole, configured, err := d.IdentityDigest()
 		if err != nil {
 			out = append(out, api.Finding{Check: "identity", Result: api.FindingWrong, What: "this master cannot read its own: " + err.Error()})
 		}
-		in.Identity = digest
+		in.Identity, in.Whole = configured, whole
 	}
 	if v, ok := s.host.Address.(host.AddressOwner); ok {
 		if hw, err := v.Hardware(); err == nil {

@@ -1,6 +1,7 @@
 package switchover
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -132,7 +133,8 @@ func (t *Target) handlePrepare(ctx context.Context, from string, in prepareReque
 type targetRequest struct {
 	Term     uint64 `json:"term"`
 	Version  string `json:"version"`            // of the master's relevo
-	Identity string `json:"identity,omitempty"` // digest of its identity
+	Identity string `json:"identity,omitempty"` // digest of its identity, as the configuration names it
+	Whole    string `json:"whole,omitempty"`    // with all that the control plane reads
 	Hardware string `json:"hardware,omitempty"` // address of the interface with the virtual IP
 	// Cards has all of its hardware addresses in the LAN: with cable and Wi-Fi in one network both answer.
 	Cards []string `json:"cards,omitempty"`
@@ -148,7 +150,7 @@ func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest
 	pos := t.host.Follower.Position()
 	if in.Identity != "" {
 		var err error
-		if pos.IdentityDigest != in.Identity {
+		if pos.IdentityDigest != cmp.Or(in.Whole, in.Identity) {
 			err = fmt.Errorf("certificates, keys or tokens here are not those of %s", from)
 		}
 		add(api.Checked("identity", err, "the same files as on "+from, "wait some seconds after a change; if it stays, `relevo status` tells why they are not copied"))

@@ -14,6 +14,7 @@ type step struct {
 	name     string
 	durable  bool // done once in a term, and noted in the journal
 	parallel bool // runs beside the next steps, up to the first that is not durable; never durable itself
+	running  bool // the control plane may run during it; see insist
 	limit    time.Duration
 	do       func(context.Context) (did string, err error) // did: see StepRecord
 	onDone   func()                                        // called after success, before the note
@@ -48,9 +49,9 @@ func (t *Takeover) Promote(ctx context.Context, term uint64, own bool) ([]StepRe
 			do: silent(func(ctx context.Context) error { return t.Address.Claim(ctx, term) })})
 	}
 	steps = append(steps,
-		step{name: "units", limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.startUnits(ctx, term) })},
-		step{name: "readyz", limit: t.StartTimeout, do: silent(t.API.WaitReady)},
-		step{name: "canary", limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.API.Canary(ctx, term) })})
+		step{name: "units", running: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.startUnits(ctx, term) })},
+		step{name: "readyz", running: true, limit: t.StartTimeout, do: silent(t.API.WaitReady)},
+		step{name: "canary", running: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.API.Canary(ctx, term) })})
 	return t.run(ctx, steps)
 }
 
@@ -167,7 +168,7 @@ func (t *Takeover) run(ctx context.Context, steps []step) ([]StepRecord, error) 
 			}
 			continue
 		}
-		rec, err := t.runStep(ctx, s)
+		rec, err := t.insist(ctx, s)
 		if err = note(s, rec, err); err == nil && s.durable {
 			continue
 		}

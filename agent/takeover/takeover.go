@@ -16,7 +16,11 @@
 //	units    start the control plane in order; if this host lost power under it in the same
 //	         term, the revisions jump before that
 //	readyz   wait until the API says that it is ready
-//	canary   write an object, read it back, and see it in a watch
+//	canary   write an object, read it back, and see it in a watch; the API must serve the data
+//	         that was installed
+//
+// From units on a control plane may run, and the failure of a promotion would stop it. So these steps
+// fail only if another host could take over, or if the API serves other data; see [Takeover.insist].
 //
 // Durable steps are noted in the journal. After a crash or a power cut the promotion continues
 // behind the last of them. [Takeover.Settle] describes what follows once the master serves.
@@ -29,6 +33,7 @@ package takeover
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -82,6 +87,14 @@ type Address interface {
 	Release(ctx context.Context) error
 }
 
+// Errors of an [API].
+var (
+	// ErrUnchecked means that relevo could not find out whether the API works. It stops nothing.
+	ErrUnchecked = errors.New("not checked")
+	// ErrForeign means that the API does not serve the datastore that was installed.
+	ErrForeign = errors.New("the API serves an empty or foreign datastore")
+)
+
 // API proves that the control plane works.
 type API interface {
 	WaitReady(ctx context.Context) error
@@ -102,8 +115,11 @@ type Config struct {
 	// server refuses writes from the moment it is asked to stop, and then waits up to a minute
 	// for watches that nobody ends.
 	StopGrace time.Duration
-	Journal   *Journal
-	Log       *slog.Logger
+	// Relief is called with the reason why the control plane does not come up, and reports whether another
+	// host could take over now; nil = one always could.
+	Relief  func(ctx context.Context, why error) bool
+	Journal *Journal
+	Log     *slog.Logger
 }
 
 // Takeover carries out promotions and demotions. The caller must not run two at once.

@@ -23,10 +23,10 @@ func (r *Registrar) candidacy(ctx context.Context) *peer.Candidacy {
 		}
 		c.Node = st.Holder
 	}
-	if c.Section == "" {
+	if c.Empty() {
 		c, _ = r.handleCandidacy(ctx, r.node, cluster.Empty{})
 	}
-	if c.Section == "" {
+	if c.Empty() {
 		return nil
 	}
 	if at, err := r.cluster.Resolve(c.Node); err == nil {
@@ -40,6 +40,9 @@ func (r *Registrar) handleCandidacy(ctx context.Context, _ string, _ cluster.Emp
 	c := peer.Candidacy{Node: r.node, Section: r.cluster.Config.Candidate.Shared()}
 	if c.Section != "" && r.host != nil && r.host.UnitFiles != nil {
 		c.Units = r.host.UnitFiles(ctx)
+	}
+	if c.Section == "" && r.host != nil && r.host.K3s != nil {
+		c.K3s = r.host.K3s(ctx)
 	}
 	return c, nil
 }

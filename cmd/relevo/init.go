@@ -50,11 +50,12 @@ type initFlags struct {
 	survey     func(ifname string) (onboard.Network, error)
 	whoHas     func(ctx context.Context, ifname string, ip netip.Addr) (string, error)
 	systemd    func() bool
-	inMemory   func(folder string) (string, error) // where a folder lies; nil = it is not asked
+	try        func(ctx context.Context, c *config.Config) error // nil = the control plane is not tried
+	inMemory   func(folder string) (string, error)               // where a folder lies; nil = it is not asked
 }
 
 func newInitCommand(a *app) *cobra.Command {
-	return initCommand(a, initFlags{neighbours: services.Neighbours, again: lookAgain, begin: beginFounding, look: lookHere, runs: unitsThatRun, survey: host.Survey, whoHas: host.WhoHas, systemd: systemdRuns, k3s: newK3sFiles()})
+	return initCommand(a, initFlags{neighbours: services.Neighbours, again: lookAgain, begin: beginFounding, look: lookHere, runs: unitsThatRun, survey: host.Survey, whoHas: host.WhoHas, systemd: systemdRuns, try: host.Try, k3s: newK3sFiles()})
 }
 
 func initCommand(a *app, f initFlags) *cobra.Command {
@@ -170,6 +171,9 @@ func (f *initFlags) prepare(ctx context.Context, p *setup) (err error) {
 	neighboursNow := f.looking(ctx)
 	if p.existing == nil {
 		err = f.propose(ctx, p, found)
+	}
+	if err == nil {
+		err = f.tryControlPlane(ctx, p)
 	}
 	if now := neighboursNow(); err == nil {
 		err = f.checkNewNeighbours(now)

@@ -216,7 +216,9 @@ func (j joinFlags) byToken(ctx context.Context, out io.Writer, p *setup, t peer.
 	}
 	fmt.Fprintf(out, "  configuration  %s (%s)\n", p.config, p.configState())
 	p.warnOfMemory(out, here)
-	j.k3s.out = out
+	if j.k3s.out = out; p.told != nil {
+		j.k3s.master = p.told.K3s
+	}
 	err = j.k3s.propose(found, p.vip(found), host.Survey)
 	if err == nil {
 		err = j.k3s.carryOut(ctx)

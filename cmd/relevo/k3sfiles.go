@@ -27,6 +27,7 @@ type k3sFiles struct {
 	in     *bufio.Reader // nil = there is no terminal to ask on
 	yes    bool          // write without asking
 	out    io.Writer
+	master map[string][]string // the settings of the master's k3s, for a host that joins
 
 	plan k3s.Plan // the accepted changes
 	unit string   // unit of the server; "" = there is none
@@ -101,6 +102,7 @@ func (k *k3sFiles) wishes(found onboard.Found, vip netip.Addr, survey func(strin
 		return nil
 	}
 	out = []k3s.FlagValue{{Flag: "tls-san", Value: vip.String()}, {Flag: "advertise-address", Value: vip.String()}}
+	out = append(out, found.Server.Lacks(k.master)...)
 	isSet := len(found.Server.All("node-ip")) > 0 && (found.Agent == nil || len(found.Agent.All("node-ip")) > 0)
 	n, err := survey("")
 	n, _ = n.Of(vip)

@@ -99,7 +99,7 @@ func newKubernetesTokenCommand(a *app) *cobra.Command {
 			return errors.New("this host is not a candidate, so it has no credentials for the API server: run this on the master, or use `kubectl create token relevo -n " + *namespace + "`")
 		}
 		api := cfg.Candidate.ControlPlane.API
-		c, err := kube.New(kube.Config{URL: api.URL, CAFile: api.CAFile, TokenFile: api.TokenFile, ClientCertFile: api.ClientCertFile, ClientKeyFile: api.ClientKeyFile})
+		c, err := kube.New(kube.Config{URL: api.URL, ServerName: api.ServerName, CAFile: api.CAFile, TokenFile: api.TokenFile, ClientCertFile: api.ClientCertFile, ClientKeyFile: api.ClientKeyFile})
 		if err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
 	"relevo.dev/relevo/agent/api"
 )
 
@@ -209,7 +210,7 @@ func masterDetails(p *page, m api.Master) []string {
 	case "ok":
 		works = "API works"
 	default:
-		works = "API does not work: " + m.API
+		works = "API " + api.Verdict(m.API)
 	}
 	switch m.State {
 	case api.MasterUnknown:
@@ -275,13 +276,18 @@ func lastChecks(p *page, st api.Standby) string {
 			parts = append(parts, "differed from the master "+ago(p, v.At))
 		}
 	}
-	if r := st.Rehearsed; r != nil {
+	if st.NotRehearsed != "" {
+		parts = append(parts, "not rehearsed, because "+st.NotRehearsed)
+	}
+	if r := st.Rehearsed; r != nil && (r.OK || r.Failed()) {
 		text := "last rehearsed " + ago(p, r.At)
 		switch {
 		case !r.OK:
 			text += ", and failed"
-		case r.Why != "":
+		case r.Why != "" && r.Why != st.NotRehearsed:
 			text += " with the " + r.Depth + " alone, ready in " + seconds(r.ReadySeconds) + " (" + r.Why + ")"
+		case r.Why != "":
+			text += " with the " + r.Depth + " alone"
 		default:
 			text += " with the " + r.Depth + ", ready in " + seconds(r.ReadySeconds)
 		}

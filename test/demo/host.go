@@ -17,7 +17,7 @@ import (
 // the agent, and dies with it.
 func newHost(dir string, standin ...string) func(host.Config) (*host.Host, error) {
 	return func(h host.Config) (*host.Host, error) {
-		source, follower, data := host.NewData(h)
+		source, follower, data := host.NewData(h, nil)
 		cp := &childProcess{args: standin, log: filepath.Join(dir, "standin.log")}
 		return &host.Host{
 			ControlPlane: cp, Data: data, Source: source, Follower: follower,

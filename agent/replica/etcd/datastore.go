@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"sync"
 
 	"relevo.dev/relevo/agent/replica/revlog"
 )
@@ -12,6 +13,9 @@ import (
 type Datastore struct {
 	Dir string // etcd's data directory
 	Endpoint
+
+	mu    sync.Mutex
+	asker *client // of Alarms, which is called often
 }
 
 func (d *Datastore) String() string { return d.Dir }
@@ -45,4 +49,27 @@ func (d *Datastore) Head(ctx context.Context) (int64, error) {
 	defer r.Close()
 	head, _, err = r.db.position(ctx)
 	return head, err
+}
+
+// Alarms returns the alarms of the running etcd, such as NOSPACE. It asks for the status: the call that lists
+// alarms goes through etcd's log, and would write to the card each time.
+func (d *Datastore) Alarms(ctx context.Context) ([]string, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.asker == nil {
+		c, err := newClient(d.Endpoint)
+		if err != nil {
+			return nil, err
+		}
+		d.asker = c
+	}
+	var reply struct {
+		Errors []string `json:"errors"`
+	}
+	err := d.asker.call(ctx, "/v3/maintenance/status", struct{}{}, &reply)
+	if err != nil {
+		d.asker.close()
+		d.asker = nil
+	}
+	return reply.Errors, err
 }

@@ -52,7 +52,12 @@ func TestMaintenance(t *testing.T) {
 		follow(t, r, c)
 
 		s.Put("/registry/old", "1", "")
+		asked := Datastore{Endpoint: Endpoint{URL: s.URL}}
+		before, _ := asked.Alarms(t.Context())
 		s.Call("/v3/maintenance/alarm", map[string]any{"action": "ACTIVATE", "alarm": "NOSPACE"})
+		if got, err := asked.Alarms(t.Context()); err != nil || len(before) > 0 || !strings.Contains(fmt.Sprint(got), "NOSPACE") {
+			t.Errorf("the alarms were %q, and are %q: %v", before, got, err)
+		}
 		s.Delete("/registry/old") // nothing else is accepted now
 		caughtUp(t, s, r)
 		follow(t, r, c)

@@ -54,7 +54,7 @@ func (w *world) get(_ context.Context, e *Entry) (io.ReadCloser, error) {
 	w.calls++
 	rec := httptest.NewRecorder()
 	if e == nil {
-		w.scan.ServeManifest(rec, nil)
+		w.scan.ServeManifest(rec, httptest.NewRequest(http.MethodGet, "/?"+AskMore, nil))
 	} else {
 		w.scan.ServeFile(rec, httptest.NewRequest(http.MethodGet, "/?"+url.Values{"path": {e.Path}, "sha256": {e.SHA256}}.Encode(), nil))
 	}

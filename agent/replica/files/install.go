@@ -54,7 +54,7 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 		if waits := spec.Hidden[e.Path]; waits != "" {
 			e.Path = waits
 		}
-		wrote, err := installEntry(dir, e, cmp.Or(rootOf(e.Path, spec.Roots), e.Path))
+		wrote, err := installEntry(dir, e, cmp.Or(rootOf(e.Path, spec.Roots), rootOf(e.Path, man.More), e.Path))
 		if err == nil && e.Kind == kindFile && rootOf(e.Path, spec.Stored) != "" {
 			var changed bool
 			if changed, err = resetTime(e.Path, rootOf(e.Path, spec.Roots)); changed {

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -26,6 +27,10 @@ type Spec struct {
 	Hidden map[string]string
 	// Applied lists folders among Roots from which the control plane applies every file.
 	Applied []string
+	// More returns, on the master, further files and folders that the control plane reads by its present
+	// settings; nil = there are none. They may be absent. A standby takes those that Accept allows.
+	More   func() []string
+	Accept func(path string) bool
 }
 
 // where returns the path at which a file of the identity is now.
@@ -43,6 +48,7 @@ func (s *Spec) where(path string) string {
 // Limits of an identity. That of a control plane has some thirty files of a few KiB.
 const (
 	maxEntries  = 4096
+	maxMore     = 256
 	maxFile     = 8 << 20  // bytes of one file
 	maxTotal    = 64 << 20 // bytes of all
 	maxManifest = 4 << 20
@@ -74,6 +80,9 @@ type Manifest struct {
 	Version int     `json:"version"`
 	Digest  string  `json:"digest"` // over all entries
 	Entries []Entry `json:"entries"`
+	// More lists the roots beyond those of the configuration; see [Spec]. An older release would refuse their
+	// entries, so a standby has to ask for them.
+	More []string `json:"more,omitempty"`
 	// Kept lists the files that a mirror has beyond that. The master sends none.
 	Kept []Kept `json:"kept,omitempty"`
 }
@@ -90,7 +99,8 @@ func digest(entries []Entry) (string, error) {
 }
 
 // parseManifest reads a manifest and checks everything in it, because it comes from the network
-// and root writes it to disk. Every path must lie at or below one of the roots.
+// and root writes it to disk. Every path must lie at or below one of the roots, or of those
+// that it adds; the caller judges these.
 func parseManifest(r io.Reader, roots []string) (*Manifest, error) {
 	data, err := io.ReadAll(io.LimitReader(r, maxManifest+1))
 	if err != nil {
@@ -114,6 +124,10 @@ func parseManifest(r io.Reader, roots []string) (*Manifest, error) {
 			return nil, err
 		}
 	}
+	if len(m.More) > maxMore {
+		return nil, fmt.Errorf("the identity has %d further roots, more than %d", len(m.More), maxMore)
+	}
+	roots = slices.Concat(roots, m.More)
 	if len(m.Kept) > maxEntries {
 		return nil, fmt.Errorf("the identity kept %d files, more than %d", len(m.Kept), maxEntries)
 	}

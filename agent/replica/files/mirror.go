@@ -133,6 +133,16 @@ func (m *Mirror) Digest() string {
 	return m.man.Digest
 }
 
+// More returns the roots that the master has added.
+func (m *Mirror) More() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.man == nil {
+		return nil
+	}
+	return m.man.More
+}
+
 // Len returns the number of entries.
 func (m *Mirror) Len() int {
 	m.mu.Lock()
@@ -193,6 +203,11 @@ func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (
 	man, err := parseManifest(body, m.spec.Roots)
 	if err := errors.Join(err, body.Close()); err != nil {
 		return err
+	}
+	for _, root := range man.More {
+		if m.spec.Accept == nil || filepath.Clean(root) != root || !m.spec.Accept(root) {
+			return fmt.Errorf("the master's control plane reads %q, and it is not below the identity in this host's configuration", root)
+		}
 	}
 	if err := os.MkdirAll(filepath.Join(m.dir, "blobs"), 0o700); err != nil {
 		return fmt.Errorf("mirror the identity: %w", err)

@@ -31,6 +31,8 @@ type Scanner struct {
 	mu         sync.Mutex
 	listedAt   time.Time
 	man        *Manifest
+	configured *Manifest // man without the roots of Spec.More
+	roots      []string  // of the last listing
 	err        error
 	hashes     map[string]hashed
 	userNames  map[int]string
@@ -69,6 +71,27 @@ func (s *Scanner) Digest() (string, error) {
 	return m.Digest, nil
 }
 
+// Configured lists the identity without the roots of Spec.More, for a standby with an older release.
+func (s *Scanner) Configured() (*Manifest, error) {
+	if _, err := s.Manifest(); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.configured, nil
+}
+
+// AskMore is the parameter of a request by which a standby asks for the roots of Spec.More.
+const AskMore = "more"
+
+// For returns the listing that a standby's request asks for.
+func (s *Scanner) For(r *http.Request) (*Manifest, error) {
+	if r.URL.Query().Has(AskMore) {
+		return s.Manifest()
+	}
+	return s.Configured()
+}
+
 // Manifest lists the identity. See NewScanner for the age of the list.
 func (s *Scanner) Manifest() (*Manifest, error) {
 	s.mu.Lock()
@@ -85,8 +108,12 @@ func (s *Scanner) scan() {
 	sums := map[string]hashed{}
 	var total int64
 	s.man, s.err = nil, nil
-	for _, root := range s.spec.Roots {
-		if slices.Contains(s.spec.MayMiss, root) {
+	if s.spec.More != nil {
+		m.More = slices.DeleteFunc(s.spec.More(), func(root string) bool { return rootOf(root, s.spec.Roots) != "" })
+	}
+	s.roots = slices.Concat(s.spec.Roots, m.More)
+	for _, root := range s.roots {
+		if slices.Contains(s.spec.MayMiss, root) || slices.Contains(m.More, root) {
 			if _, err := os.Lstat(root); errors.Is(err, fs.ErrNotExist) {
 				continue
 			}
@@ -122,7 +149,9 @@ func (s *Scanner) scan() {
 		m.Digest, s.err = digest(m.Entries)
 	}
 	if s.err == nil {
-		s.man = m
+		c := &Manifest{Version: manifestVersion, Entries: slices.DeleteFunc(slices.Clone(m.Entries), func(e Entry) bool { return rootOf(e.Path, s.spec.Roots) == "" })}
+		c.Digest, s.err = digest(c.Entries)
+		s.man, s.configured = m, c
 	}
 	s.hashes, s.listedAt = sums, time.Now()
 }
@@ -176,7 +205,7 @@ func (s *Scanner) entry(path, name string, sums map[string]hashed) (e Entry, ok 
 	default:
 		return e, false, nil
 	}
-	return e, true, e.check(s.spec.Roots)
+	return e, true, e.check(s.roots)
 }
 
 // hashFile returns the checksum of a file and the number of bytes read, since the file may be
@@ -255,8 +284,8 @@ func readEntry(e *Entry) ([]byte, error) {
 }
 
 // ServeManifest answers with the manifest as JSON.
-func (s *Scanner) ServeManifest(w http.ResponseWriter, _ *http.Request) {
-	m, err := s.Manifest()
+func (s *Scanner) ServeManifest(w http.ResponseWriter, r *http.Request) {
+	m, err := s.For(r)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return

@@ -33,7 +33,7 @@ func (man *Manifest) keepVanished(was *Manifest, mayMiss []string, now time.Time
 		man.keepIfVanished(k, kinds, above, now)
 	}
 	for _, e := range was.Entries {
-		if rootOf(e.Path, mayMiss) == "" {
+		if rootOf(e.Path, mayMiss) == "" && rootOf(e.Path, was.More) == "" {
 			man.keepIfVanished(Kept{e, now}, kinds, above, now)
 		}
 	}

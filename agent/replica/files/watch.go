@@ -31,15 +31,17 @@ func (s *Scanner) Run(ctx context.Context) error {
 	defer s.setWatched(false)
 	again := time.NewTicker(retryWatch)
 	defer again.Stop()
-	all := s.watchFolders(w)
+	roots := s.listedRoots()
+	all := s.watchFolders(w, roots)
 	for {
 		s.setWatched(all)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-again.C:
-			if !all {
-				all = s.watchFolders(w)
+			if now := s.listedRoots(); !all || !slices.Equal(now, roots) {
+				roots, all = now, s.watchFolders(w, now)
+				s.markStale()
 			}
 		case _, ok := <-w.Errors: // overflow
 			if !ok {
@@ -50,21 +52,31 @@ func (s *Scanner) Run(ctx context.Context) error {
 			if !ok {
 				return nil
 			}
-			if rootOf(e.Name, s.spec.Roots) == "" {
+			if rootOf(e.Name, roots) == "" {
 				continue // another file in the folder above a root
 			}
 			if e.Has(fsnotify.Create | fsnotify.Remove | fsnotify.Rename) {
-				all = s.watchFolders(w) // folders come and go
+				all = s.watchFolders(w, roots) // folders come and go
 			}
 			s.markStale()
 		}
 	}
 }
 
+// listedRoots returns the roots of the last listing.
+func (s *Scanner) listedRoots() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.roots == nil {
+		return s.spec.Roots
+	}
+	return s.roots
+}
+
 // watchFolders watches the folders that are not watched yet, and reports whether all are.
-func (s *Scanner) watchFolders(w *fsnotify.Watcher) bool {
+func (s *Scanner) watchFolders(w *fsnotify.Watcher, roots []string) bool {
 	folders, complete := []string{}, true
-	for _, root := range s.spec.Roots {
+	for _, root := range roots {
 		folders = append(folders, filepath.Dir(root)) // to notice that the root itself is replaced
 		err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 			if err == nil && d.IsDir() && len(folders) < maxFolders {
@@ -72,7 +84,7 @@ func (s *Scanner) watchFolders(w *fsnotify.Watcher) bool {
 			}
 			return err
 		})
-		if err != nil && !(os.IsNotExist(err) && slices.Contains(s.spec.MayMiss, root)) {
+		if err != nil && !(os.IsNotExist(err) && (slices.Contains(s.spec.MayMiss, root) || !slices.Contains(s.spec.Roots, root))) {
 			complete = false
 		}
 	}

@@ -1,6 +1,8 @@
 package rehearse
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -108,7 +110,7 @@ func runInside(ctx context.Context, s Spec, ask Asker, o *outcome) error {
 			if ctx.Err() != nil {
 				return nil // it was killed on purpose
 			}
-			return fmt.Errorf("%s ended by itself (%v); its last output: %s", t.name, err, t)
+			return fmt.Errorf("%s ended by itself (%v); its last output: %s", t.name, cmp.Or(err, errors.New("exit status 0")), t)
 		})
 	}
 	g.Go(func() error {
@@ -133,6 +135,7 @@ type tail struct {
 	name string
 	mu   sync.Mutex
 	b    []byte
+	why  []byte // the last line that tells why the program ends; what it logs while it ends may hide that
 }
 
 const maxTail = 600
@@ -140,6 +143,12 @@ const maxTail = 600
 func (t *tail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	for line := range bytes.Lines(p) {
+		if bytes.HasPrefix(line, []byte("Error: ")) || bytes.Contains(line, []byte("level=fatal")) || bytes.Contains(line, []byte(`"command failed"`)) ||
+			bytes.Contains(line, []byte("Shutdown request received")) && t.why == nil {
+			t.why = bytes.Clone(line[:min(len(line), maxTail)])
+		}
+	}
 	t.b = append(t.b, p[max(0, len(p)-maxTail):]...)
 	t.b = t.b[max(0, len(t.b)-maxTail):]
 	return len(p), nil
@@ -150,7 +159,7 @@ func (t *tail) Write(p []byte) (int, error) {
 func (t *tail) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := strings.ToValidUTF8(string(t.b), "?")
+	s := strings.ToValidUTF8(cmp.Or(string(t.why), string(t.b)), "?")
 	const fatal = "level=fatal msg="
 	if i := strings.LastIndex(s, fatal); i >= 0 {
 		if q, err := strconv.QuotedPrefix(s[i+len(fatal):]); err == nil {

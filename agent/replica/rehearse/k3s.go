@@ -37,15 +37,15 @@ func K3sServer(path string, args []string, dataDir string, settings *k3s.Setting
 			argv = append(argv, "--"+flag+"="+v)
 		}
 	}
-	for _, v := range settings.All("kube-apiserver-arg") {
-		if containsPath(v, dataDir) {
-			argv = append(argv, "--kube-apiserver-arg="+v)
+	for _, f := range settings.Flags("kube-apiserver-arg") {
+		if filepath.IsAbs(f.Value) {
+			argv = append(argv, "--kube-apiserver-arg="+f.Name+"="+f.Value)
 		}
 	}
 	replaced := []string{"data-dir", "d", "write-kubeconfig", "o", "log", "l"}
-	// With these flags k3s would have the host's tailscale join a network. Older releases do not know
-	// them.
-	for _, flag := range []string{"vpn-auth", "vpn-auth-file"} {
+	// With these flags k3s would have the host's tailscale join a network, or look for an interface that
+	// the sandbox lacks. Older releases do not know all of them.
+	for _, flag := range []string{"vpn-auth", "vpn-auth-file", "flannel-iface"} {
 		if settings.Get(flag) != "" {
 			argv, replaced = append(argv, "--"+flag+"="), append(replaced, flag)
 		}

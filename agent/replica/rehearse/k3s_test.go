@@ -184,7 +184,8 @@ func TestTail(t *testing.T) {
 		`time="2026-12-22T14:06:07Z" level=fatal msg="invalid port range moon: parsing \"moon\": invalid syntax"` + "\n"
 	for _, tt := range []struct{ said, want string }{
 		{k3s, `invalid port range moon: parsing "moon": invalid syntax`},
-		{k3s[:len(k3s)-3], strings.TrimSpace(strings.ReplaceAll(k3s[:len(k3s)-3], "\n", " "))}, // cut off
+		{k3s[:len(k3s)-3], k3s[strings.Index(k3s, "\n")+1 : len(k3s)-3]}, // cut off
+		{"Error: no such policy\n" + strings.Repeat("shutting down\n", 100), "Error: no such policy"},
 		{"panic: the moon\n\n  main.go:7\n", "panic: the moon main.go:7"},
 		{strings.Repeat("x", 2*maxTail), strings.Repeat("x", maxTail)},
 	} {

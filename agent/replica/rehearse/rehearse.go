@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -35,6 +36,7 @@ type Config struct {
 	Datastore string   // path of the control plane's database, or data directory of its etcd
 	Mirror    string   // folder of the mirrored identity
 	Identity  []string // roots of the identity
+	More      []string // those that the master has added: settings, which may name further files
 	// DataDir is the data directory of a k3s server, which contains the datastore; "" for other
 	// control planes. See K3sServer.
 	DataDir string
@@ -57,6 +59,8 @@ type Config struct {
 type Program struct {
 	Argv []string `json:"argv"`
 	Env  []string `json:"env,omitempty"`
+	// Mounts has, for a program from a container, its paths and those of the host: its own, the host's, its own …
+	Mounts []string `json:"-"`
 }
 
 // API tells how to reach the control plane's API. The files may belong to the identity.
@@ -78,7 +82,8 @@ type Report struct {
 	// Ready is the time that a promotion would have taken from the copy to the canary, without
 	// the complete check, which a promotion skips.
 	Ready time.Duration
-	// Shallow says why the programs were not started, "" if they were.
+	// Shallow says why the programs were not started, "" if they were. Together with Err it means
+	// that there was no room to begin, which says nothing about a promotion.
 	Shallow string
 	Err     error
 }
@@ -132,6 +137,7 @@ type run struct {
 	Config
 	report             *Report
 	database, identity string // in the scratch folder
+	marked             bool   // the copy has a canary
 }
 
 func (r *run) step(name string, f func() error) error {
@@ -164,6 +170,9 @@ func (r *run) steps(ctx context.Context) error {
 				return nil
 			}
 			err := files.LayOut(r.Mirror, r.Identity, r.identity)
+			if err == nil {
+				err = r.aimSettings()
+			}
 			if err == nil && r.DataDir != "" {
 				err = r.prepareK3s()
 			}
@@ -204,6 +213,7 @@ func (r *run) restore(ctx context.Context) error {
 		return err
 	}
 	if err := kine.Space(r.Dir, 2*st.Size()+16<<20); err != nil {
+		r.report.Shallow = "the disk has no room for it: " + err.Error()
 		return err
 	}
 	return r.Store.Restore(ctx, r.Copy, r.database)
@@ -223,7 +233,8 @@ func (r *run) canaryRow(ctx context.Context) error {
 	}
 	if ok && !c.Deleted {
 		value, err := db.Value(ctx, CanaryKey, c.Revision)
-		if err == nil && !strings.Contains(string(value), "term ") {
+		r.marked = true
+		if err == nil && !strings.Contains(string(value), "term ") && !strings.HasPrefix(string(value), "k8s:enc:") {
 			err = fmt.Errorf("the canary at revision %d was not written by a promotion (%d bytes)", c.Revision, len(value))
 		}
 		return err
@@ -246,13 +257,34 @@ func (r *run) canaryRow(ctx context.Context) error {
 // them: old, new, old, new …
 func (r *run) pathPairs() []string {
 	aim := []string{r.Datastore, r.database}
-	for _, root := range r.Identity {
+	for _, root := range slices.Concat(r.Identity, r.More) {
 		aim = append(aim, root, r.identity+root)
 	}
 	if r.DataDir != "" {
 		aim = append(aim, r.DataDir, r.identity+r.DataDir)
 	}
 	return aim
+}
+
+// aimSettings lets the files of settings name the files in the scratch folder.
+func (r *run) aimSettings() error {
+	for _, path := range r.More {
+		if fi, err := os.Lstat(r.identity + path); err != nil || !fi.Mode().IsRegular() {
+			continue
+		}
+		text, err := os.ReadFile(r.identity + path)
+		if err != nil {
+			return err
+		}
+		var mounts []string
+		for _, p := range r.Programs {
+			mounts = append(mounts, p.Mounts...)
+		}
+		if err := os.WriteFile(r.identity+path, []byte(replacePaths(replacePaths(string(text), mounts), r.pathPairs())), 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // programs returns the programs with their paths replaced, or why they cannot be started.
@@ -268,12 +300,20 @@ func (r *run) programs() ([]Program, string) {
 	found := false
 	for _, p := range r.Programs {
 		q := Program{Argv: []string{p.Argv[0]}}
-		for _, a := range p.Argv[1:] {
+		for i, a := range p.Argv[1:] {
+			const audit = "audit-log-path" // its folder may not exist, and the sandbox may not write there
+			if before, _, is := strings.Cut(a, audit+"="); is {
+				a = before + audit + "=" + filepath.Join(r.Dir, "audit.log")
+			} else if strings.HasSuffix(p.Argv[i], "--"+audit) {
+				a = filepath.Join(r.Dir, "audit.log")
+			} else {
+				a = replacePaths(a, p.Mounts)
+			}
 			found = found || containsPath(a, datastore)
 			q.Argv = append(q.Argv, replacePaths(a, aim))
 		}
 		for _, e := range p.Env {
-			q.Env = append(q.Env, replacePaths(e, aim))
+			q.Env = append(q.Env, replacePaths(replacePaths(e, p.Mounts), aim))
 		}
 		out = append(out, q)
 	}
@@ -348,6 +388,8 @@ func (r *run) runPrograms(ctx context.Context, programs []Program) error {
 		return errors.New(out.Error)
 	case runErr != nil:
 		return runErr
+	case err == nil && r.marked && out.Canary == "":
+		return errors.New("the API does not serve the copy: it lacks the mark of the master")
 	}
 	return err
 }

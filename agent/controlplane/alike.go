@@ -1,0 +1,181 @@
+package controlplane
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/flags"
+	"relevo.dev/relevo/agent/k3s"
+)
+
+// alikeFlags lists how those flags of the API server begin that every master needs alike. With another value it
+// could not read what is stored, would refuse tokens, or would apply other rules.
+var alikeFlags = []string{"admission-control-config-file", "api-audiences", "audit-policy-file", "authentication-config", "authentication-token-webhook-config-file",
+	"authorization-config", "authorization-mode", "authorization-webhook-config-file", "client-ca-file", "encryption-provider-config", "etcd-prefix", "oidc-",
+	"service-account-issuer", "service-account-key-file", "service-account-signing-key-file", "service-cluster-ip-range", "token-auth-file"}
+
+func isAlike(f flags.Flag) bool {
+	return slices.ContainsFunc(alikeFlags, func(begin string) bool { return strings.HasPrefix(f.Name, begin) })
+}
+
+// apiSetting begins the keys of these flags in Facts.Settings.
+const apiSetting = "kube-apiserver --"
+
+// File is a file that the master's control plane reads, and that is not copied.
+type File struct {
+	Path string `json:"path"`
+	Sum  string `json:"sum"` // the beginning of its SHA-256
+}
+
+// maxRead limits a file that the control plane reads, as the identity does.
+const maxRead = 8 << 20
+
+func sumOf(path string) (string, error) {
+	text, err := durable.ReadBounded(path, maxRead)
+	return short(text), err
+}
+
+func short(text []byte) string {
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:12])
+}
+
+// sorted divides what a control plane reads beyond the identity into the paths that standbys copy, and those that
+// they must have themselves.
+func (i *Inspector) sorted(d description) (copied, apart []string) {
+	for _, f := range d.reads {
+		way := []string{f.Path} // a link is copied with all that it leads to
+		for len(way) < 8 {
+			last := way[len(way)-1]
+			to, err := os.Readlink(last)
+			if err != nil {
+				break
+			}
+			if !filepath.IsAbs(to) {
+				to = filepath.Join(filepath.Dir(last), to)
+			}
+			way = append(way, filepath.Clean(to))
+		}
+		way = slices.DeleteFunc(way, i.inIdentity)
+		fi, err := os.Stat(f.Path)
+		if err == nil && fi.Size() > maxRead || slices.ContainsFunc(way, func(path string) bool { return i.cfg.CanCopy == nil || !i.cfg.CanCopy(path) }) {
+			apart = append(apart, f.Path)
+		} else {
+			copied = append(copied, way...)
+		}
+	}
+	copied = append(copied, d.folders...)
+	slices.Sort(copied)
+	slices.Sort(apart)
+	return slices.Compact(copied), slices.Compact(apart)
+}
+
+func (i *Inspector) inIdentity(path string) bool {
+	return slices.ContainsFunc(i.cfg.Identity, func(root string) bool { return path == root || strings.HasPrefix(path, root+"/") })
+}
+
+// share adds to facts what a standby compares with its own.
+func (i *Inspector) share(d description, facts *Facts) {
+	if facts.Settings == nil {
+		facts.Settings = map[string]string{}
+	}
+	for _, f := range d.api {
+		if isAlike(f) {
+			facts.Settings[apiSetting+f.Name] = strings.Join(d.api.All(f.Name), " ")
+		}
+	}
+	copied, apart := i.sorted(d)
+	for _, path := range apart {
+		if sum, err := sumOf(path); err == nil {
+			facts.Files = append(facts.Files, File{path, sum})
+		}
+	}
+	all := fmt.Sprint(facts.Settings, facts.Files)
+	for _, path := range copied {
+		sum, _ := sumOf(path) // that of nothing for a folder
+		all += path + sum
+	}
+	if d.shared {
+		all += d.all
+	} else {
+		facts.own = short([]byte(d.all))
+	}
+	facts.Digest = short([]byte(all))
+}
+
+// Rehearsed returns what a rehearsal on a host with the facts own proves nothing about once it has changed.
+func Rehearsed(own, master Facts) string {
+	return short(fmt.Appendln(nil, own.own, own.Programs, master.Digest, master.Version()))
+}
+
+// apiDifferences lists the flags of the API server that differ from the master's.
+func apiDifferences(own, master Facts) (out []Finding) {
+	if own.Digest == "" || master.Digest == "" { // an older release does not tell
+		return nil
+	}
+	both := maps.Clone(own.Settings)
+	maps.Copy(both, master.Settings)
+	for _, key := range slices.Sorted(maps.Keys(both)) {
+		flag, is := strings.CutPrefix(key, apiSetting)
+		here, there := own.Settings[key], master.Settings[key]
+		if !is || here == there {
+			continue
+		}
+		do := "give the API server here the same value"
+		if own.server != nil && there != "" {
+			do = k3s.AdviseServer(own.server, fmt.Sprintf("kube-apiserver-arg+: [%q]", flag+"="+there))
+		}
+		out = append(out, Finding{Blocks: true, Do: do,
+			What: fmt.Sprintf("the API server has --%s %s here and %s on the master", k3s.Truncated(flag), quotedOrNone(here), quotedOrNone(there))})
+	}
+	return out
+}
+
+func quotedOrNone(value string) string {
+	if value == "" {
+		return "not set"
+	}
+	return fmt.Sprintf("%q", k3s.Truncated(value))
+}
+
+// maxFiles limits how many files of the master are looked for.
+const maxFiles = 64
+
+// fileDifferences lists the files that the master reads and that are not the same here.
+func fileDifferences(master Facts) (out []Finding) {
+	for _, f := range master.Files[:min(len(master.Files), maxFiles)] {
+		if fi, err := os.Stat(f.Path); !filepath.IsAbs(f.Path) || err == nil && !fi.Mode().IsRegular() {
+			continue
+		}
+		sum, err := sumOf(f.Path)
+		if errors.Is(err, fs.ErrPermission) || sum == f.Sum { // relevo is kept out of home directories
+			continue
+		}
+		state := "differs"
+		if err != nil {
+			state = "is missing"
+		}
+		out = append(out, Finding{Blocks: true, What: fmt.Sprintf("the master's control plane reads %s, which %s here", f.Path, state),
+			Do: "add that path to `identity:` under candidate.control_plane in relevo.yaml on every candidate, and restart relevo there; or copy the file yourself"})
+	}
+	return out
+}
+
+// samePlace reports whether two paths lead to one place on this host.
+func samePlace(a, b string) bool {
+	resolved := func(path string) string {
+		real, _ := filepath.EvalSymlinks(path)
+		return cmp.Or(real, filepath.Clean(path))
+	}
+	return resolved(a) == resolved(b)
+}

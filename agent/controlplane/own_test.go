@@ -1,0 +1,107 @@
+package controlplane
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/systemd"
+)
+
+// TestNodeIPFollowsDHCP: node-ip is changed only if the host has lost that address, and has another in its network.
+func TestNodeIPFollowsDHCP(t *testing.T) {
+	for _, tt := range []struct {
+		own  string
+		has  bool
+		want string
+	}{{"10.0.0.7/24", false, "10.0.0.7"}, {"10.0.0.7/24", true, "10.0.0.1"}, {"192.168.1.7/24", false, "10.0.0.1"}} {
+		h := newK3sHost(t)
+		const text = "advertise-address: 10.0.0.100\nnode-ip: %s,fd00::1 # mine\n"
+		path := h.write("etc/config.yaml", fmt.Sprintf(text, "10.0.0.1"))
+		err := NewInspector(h.cfg).MakeOwn(t.Context(), netip.MustParsePrefix(tt.own), func(netip.Addr) bool { return tt.has })
+		if got, _ := os.ReadFile(path); err != nil || string(got) != fmt.Sprintf(text, tt.want) {
+			t.Errorf("%+v: %q, %v", tt, got, err)
+		}
+	}
+}
+
+// TestFileAddedLater finds a file of the node that the server has no link to.
+func TestFileAddedLater(t *testing.T) {
+	h := newK3sHost(t)
+	h.write(k3s.ConfigFile, "")
+	h.write(k3s.ServerFile, "")
+	h.write(k3s.ConfigFile+".d/10-name.yaml", "node-name: kitchen\n")
+	link := func(to, name string) {
+		dir := filepath.Join(h.dir, k3s.ServerFile+".d")
+		if os.MkdirAll(dir, 0o755) != nil || os.Symlink(to, filepath.Join(dir, name)) != nil {
+			t.Fatal("cannot link", name)
+		}
+	}
+	unread := func() []string {
+		s, err := k3s.Read(h.dir, systemd.Exec{Args: []string{"server", "--config", k3s.ServerFile}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s.Unread(h.dir)
+	}
+	link("../config.yaml", "0-config.yaml")
+	if got := fmt.Sprint(unread()); got != "[/etc/rancher/k3s/config.yaml.d/10-name.yaml]" {
+		t.Errorf("unread: %s", got)
+	}
+	link("../config.yaml.d/10-name.yaml", "any.yaml")
+	if got := unread(); len(got) > 0 {
+		t.Errorf("unread after the link: %s", got)
+	}
+}
+
+func TestOwnUnits(t *testing.T) {
+	for want, e := range map[string]systemd.Exec{
+		"":                                {Path: "/bin/kine", Args: []string{"--endpoint", "sqlite:///data/state.db?_journal=WAL"}},
+		"the data is in /mnt/state.db":    {Path: "/bin/kine", Args: []string{"--endpoint=sqlite:///mnt/state.db"}},
+		"--wal-dir=/log (ETCD_WAL_DIR of": {Path: "/bin/etcd", Environment: []string{"ETCD_WAL_DIR=/log"}},
+		"--bind-address=10.0.0.1 (a.service), so": {Path: "/bin/kube-apiserver", Args: []string{"$ARGS"}, Environment: []string{"ARGS=--v=1 --bind-address 10.0.0.1"}},
+	} {
+		h := newK3sHost(t)
+		h.units["a.service"] = e
+		got := NewInspector(InspectorConfig{Kind: config.KindUnits, Units: []string{"a.service"}, Systemd: h, VIP: h.cfg.VIP, Datastore: "/data/state.db"}).Flaws(t.Context())
+		if (want == "") != (len(got) == 0) || !strings.Contains(fmt.Sprint(got), want) {
+			t.Errorf("%+v, want %q", got, want)
+		}
+	}
+}
+
+type oneState struct {
+	Manager
+	state systemd.State
+}
+
+func (m oneState) State(context.Context, string) (systemd.State, error) { return m.state, nil }
+
+func TestByHand(t *testing.T) {
+	for _, tt := range []struct {
+		state systemd.State
+		want  string
+	}{
+		{systemd.State{Active: "inactive", Result: "success", Restart: "no"}, "k was stopped by hand false"},
+		{systemd.State{Active: "failed", Result: "exit-code", Restart: "always"}, "k was stopped by hand false"}, // as k3s ends
+		{systemd.State{Active: "activating", Sub: "start"}, "k was restarted by hand false"},
+		{systemd.State{Active: "active", Age: time.Second}, "k was restarted by hand false"},
+		{systemd.State{Active: "active", Age: time.Hour}, " false"}, // it hangs
+		{systemd.State{Active: "active", Age: time.Second, Restarts: 3}, " false"},
+		{systemd.State{Active: "activating", Sub: "auto-restart"}, " true"},
+		{systemd.State{Active: "failed", Result: "start-limit-hit", Restart: "always"}, " true"},
+		{systemd.State{Active: "failed", Result: "signal", Restart: "no"}, " true"},
+	} {
+		what, failed := New(Config{Units: []string{"k"}, Manager: oneState{state: tt.state}}).ByHand(t.Context(), time.Minute)
+		if got := fmt.Sprint(what, " ", failed); got != tt.want {
+			t.Errorf("%+v: %q", tt.state, got)
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package takeover
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+)
+
+// overdueEvery is how often a step that is over its time asks whether another host could take over.
+const overdueEvery = 10 * time.Second
+
+// insist carries out a step. One during which the control plane may run fails only for a host that would do
+// better. Without one the control plane gets all the time that it needs: to stop it would help nobody.
+func (t *Takeover) insist(ctx context.Context, s step) (StepRecord, error) {
+	begin := time.Now()
+	for {
+		last := time.Now()
+		rec, err := t.runStep(ctx, s)
+		rec.Took = time.Since(begin)
+		switch {
+		case err == nil, offInsist, !s.running, ctx.Err() != nil, errors.Is(err, ErrForeign), t.firstHung() != nil:
+			return rec, err
+		case errors.Is(err, ErrUnchecked):
+			return unproven(rec, err), nil
+		case t.Relief == nil || t.Relief(ctx, err):
+			return rec, err
+		case s.name == "canary": // the API is ready, and standbys must be able to copy
+			return unproven(rec, err), nil
+		}
+		s.limit = overdueEvery
+		select {
+		case <-ctx.Done():
+			return rec, err
+		case <-time.After(overdueEvery - time.Since(last)):
+		}
+	}
+}
+
+const unprovenText = "serves without proof: "
+
+func unproven(rec StepRecord, why error) StepRecord {
+	rec.Err, rec.Did = "", unprovenText+why.Error()
+	return rec
+}
+
+// Unproven returns why a promotion has ended without the proof that the API works; "" = it has that.
+func Unproven(records []StepRecord) string {
+	if len(records) == 0 {
+		return ""
+	}
+	if why, is := strings.CutPrefix(records[len(records)-1].Did, unprovenText); is {
+		return why
+	}
+	return ""
+}
