@@ -77,9 +77,9 @@ programs:
 
 # These tests on hosts run only with SLOW=1, or by name. They take minutes each, and whole agents or a shorter test
 # cover their main path.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby)$$ \
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^Replica$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
-	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power)
+	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots)
 labs: FORMAT = testname
 labs:
 	$(as_root)

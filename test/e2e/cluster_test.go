@@ -42,17 +42,19 @@ type cluster struct {
 }
 
 type options struct {
-	ttl   time.Duration // of the lease; 0 = default
-	grace time.Duration // api.grace; 0 = default
-	bin   string        // program that replaces the package's; "" = none
-	card  int           // size of each host's card in MB; 0 = unlimited
-	extra string        // more lines of configuration for all hosts
-	sync  string        // candidate.replica.sync_interval; "" = default
-	kine  bool          // kine listens on the LAN, for startKineWriters
-	hot   bool          // standbys are hot
-	etcd  bool          // the datastore is etcd instead of kine
+	ttl      time.Duration // of the lease; 0 = default
+	grace    time.Duration // api.grace; 0 = default
+	bin      string        // program that replaces the package's; "" = none
+	card     int           // size of each host's card in MB; 0 = unlimited
+	extra    string        // more lines of configuration for all hosts
+	sync     string        // candidate.replica.sync_interval; "" = default
+	kine     bool          // kine listens on the LAN, for startKineWriters
+	hot      bool          // standbys are hot
+	etcd     bool          // the datastore is etcd instead of kine
+	rehearse bool          // standbys rehearse by themselves, as by default
 	// kubeadm makes the control plane
 	kubeadm bool
+	etcdDir string         // where kubeadm's etcd has its data; "" = default
 	small   bool           // n1 and n2 are candidates, n3 only votes, and n4 is not a member
 	hosts   func(*cluster) // called after the hosts have booted
 	k3s     string         // version of k3s as the control plane; "" = kine and kube-apiserver
@@ -261,6 +263,9 @@ func config(name string, candidate bool, o options) string {
 	if o.kubeadm {
 		kind = "kubeadm"
 	}
+	if o.kubeadm && o.etcdDir != "" && name != "n1" { // as `join` writes it
+		kind += ", datastore: {path: " + o.etcdDir + "}"
+	}
 	switch {
 	case candidate && (o.k3s != "" || o.kubeadm):
 		fmt.Fprintf(&b, "candidate:\n  control_plane: {kind: %s}\n  vip: {address: %s/%d, port: %d}\n", kind, hosts.VIP, hosts.Prefix, hosts.APIPort)
@@ -280,6 +285,9 @@ func config(name string, candidate bool, o options) string {
 	}
 	if candidate && (o.hot || allHot()) {
 		b.WriteString("  hot_standby: on\n")
+	}
+	if candidate && !o.rehearse && !slow { // each rehearsal starts an API server
+		b.WriteString("  rehearsal: {every: off}\n")
 	}
 	if candidate && o.sync != "" {
 		fmt.Fprintf(&b, "  replica: {sync_interval: %s}\n", o.sync)

@@ -23,9 +23,11 @@ func TestFence(t *testing.T) {
 
 	c.run("a standby's unit is refused", func(t *testing.T) {
 		for _, u := range hosts.Units {
-			// A failed ExecCondition does not make the start fail. The unit does not run, and logs
-			// why.
-			_, _ = n2.Run(within(t, 30*time.Second), "systemctl", "start", u)
+			if _, err := n2.Run(within(t, 30*time.Second), "systemctl", "start", u); err == nil && !allHot() {
+				t.Errorf("`systemctl start %s` succeeds on a standby", u)
+			}
+			// With a note that is no valid lease, ExecCondition= refuses it, and logs why.
+			_, _ = n2.Script(within(t, 30*time.Second), "touch /run/relevo/lease; systemctl start "+u+" || true; rm /run/relevo/lease")
 			if state, err := n2.UnitState(within(t, 10*time.Second), u); err != nil || state == "active" {
 				t.Errorf("%s on a standby is %s (%v), want it stopped", u, state, err)
 			}

@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +20,7 @@ import (
 )
 
 // k3sVersion is what the stand-in calls itself. relevo compares it with the version of the API.
-var k3sVersion = cmp.Or(hosts.APIVersion(), "v1.37.2") + "+k3s1"
+var k3sVersion = hosts.APIVersion() + "+k3s1"
 
 // k3sFailoverTest has a k3s server on SQLite and two agents that can take over, and cuts the server's
 // power under writes. A standby has to become the server with the data, the other agents have to
@@ -145,7 +144,7 @@ func (c *cluster) checkOlderK3s(n *node) {
 			return err
 		}
 		for _, b := range st.Standbys {
-			if b.Node == n.Name && !b.Ready && strings.Contains(b.Why, "k3s "+older+" here, "+cmp.Or(hosts.APIVersion(), k3sVersion)+" on the master") {
+			if b.Node == n.Name && !b.Ready && strings.Contains(b.Why, "k3s "+older+" here, "+hosts.APIVersion()+" on the master") {
 				c.t.Logf("%s: %s", n.Name, b.Why)
 				return nil
 			}

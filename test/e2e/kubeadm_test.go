@@ -4,26 +4,31 @@ package e2e
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/hosts"
 )
 
 // TestKubeadm runs a cluster that `kubeadm init` made, with a real kubelet and containerd, through the changes
-// of a master. The audit checks that two control planes never run at once.
+// of a master. Its settings are those of a hardened cluster. The audit checks that two control planes never run at once.
 func TestKubeadm(t *testing.T) {
 	t.Parallel()
 	before := ""
-	c := newCluster(t, options{kubeadm: true, grace: 10 * time.Second, extra: "max_failovers: 100\n", bare: func(n1 *node) { before = podProcesses(t, n1) }})
+	c := newCluster(t, options{kubeadm: true, etcdDir: ssd, hosts: harden, rehearse: true, grace: 10 * time.Second, extra: "max_failovers: 100\n", bare: func(n1 *node) { before = podProcesses(t, n1) }})
 	n1, n4 := c.nodes[0], c.nodes[3]
 	if now := podProcesses(t, n1); now != before || before == "" {
 		t.Errorf("relevo did not leave the control plane alone that it found: its processes were %q and are %q", before, now)
 	}
+	checkHardened := useHardened(t, c)
+	c.run("standbys rehearse at once", func(t *testing.T) { c.waitRehearsed("n2", "n3") })
 	c.run("the agent is killed", func(t *testing.T) {
 		n := c.restarts(n1)
 		_, err := n1.Run(within(t, 10*time.Second), "systemctl", "kill", "--kill-whom=main", "--signal=KILL", "relevo.service")
@@ -35,14 +40,16 @@ func TestKubeadm(t *testing.T) {
 		}
 	})
 	// What kubeadm or a person changes on the master has to be there on the next one.
-	_, err := n1.Script(within(t, 20*time.Second), `cd /etc/kubernetes/manifests; sed 's/^    - --leader-elect=true/&\n    - --v=1/' kube-scheduler.yaml >/root/new; mv /root/new kube-scheduler.yaml`)
+	_, err := n1.Script(within(t, 20*time.Second), `cd /etc/kubernetes/manifests; sed 's/^    - --leader-elect=true/&\n    - --v=1/' kube-scheduler.yaml >/root/new; cp kube-scheduler.yaml kube-scheduler.yaml.bak; mv /root/new kube-scheduler.yaml`)
 	ok(t, err)
 	c.run("failover", func(t *testing.T) { failoverTest(t, c) })
 	if out, err := c.currentMaster().Run(within(t, 10*time.Second), "pgrep", "-af", "^kube-scheduler"); err != nil || !strings.Contains(out, "--v=1") {
 		t.Errorf("the new master runs %q (%v), without the change of the old one", out, err)
 	}
 
-	c.run("switchover", func(t *testing.T) { switchoverTest(t, c) })
+	checkHardened(t)
+
+	c.run("switchover", func(t *testing.T) { switchoverTest(t, c); checkHardened(t) })
 
 	c.run("a control plane is started on a standby", func(t *testing.T) {
 		old := n1 // was the master before
@@ -108,6 +115,7 @@ func TestKubeadm(t *testing.T) {
 		c.waitReady(3*time.Minute, s.Master.Node, 0)
 		checkLoss(t, c.check(w, n4), time.Now())
 	})
+	c.run("the master boots with another address", func(t *testing.T) { newAddressTest(t, c) })
 	c.checkNodes()
 	for _, n := range c.nodes {
 		var findings []api.Finding
@@ -131,16 +139,14 @@ func podProcesses(t *testing.T, n *node) string {
 // checkNodes waits until the kubelet of each candidate has reported to the API anew, whoever was the master.
 func (c *cluster) checkNodes() {
 	c.t.Helper()
-	m := c.currentMaster()
-	const pki = "/etc/kubernetes/pki/"
+	leases := c.dynamicClient(hosts.VIP, c.nodes[3], 0).Resource(schema.GroupVersionResource{Group: "coordination.k8s.io", Version: "v1", Resource: "leases"}).Namespace("kube-node-lease")
 	renewed := func(ctx context.Context, node string) (string, error) {
-		out, err := m.Run(ctx, "curl", "-sSf", "--cacert", pki+"ca.crt", "--cert", pki+"apiserver-kubelet-client.crt", "--key", pki+"apiserver-kubelet-client.key",
-			"https://"+hosts.VIP+":6443/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"+node)
-		var l struct{ Spec struct{ RenewTime string } }
-		if err == nil {
-			err = json.Unmarshal([]byte(out), &l)
+		l, err := leases.Get(ctx, node, metav1.GetOptions{})
+		if err != nil {
+			return "", err
 		}
-		return l.Spec.RenewTime, err
+		at, _, err := unstructured.NestedString(l.Object, "spec", "renewTime")
+		return at, err
 	}
 	for _, n := range c.nodes[:3] {
 		first := ""

@@ -14,6 +14,8 @@ func TestOutages(t *testing.T) {
 	s.run("Failover", failoverTest)
 	s.run("Freeze", freezeTest)
 	s.run("Blackout", blackoutTest)
+	s.run("ByHand", byHandTest)
+	s.run("Foreign", foreignTest)
 	s.run("Faults", func(t *testing.T, c *cluster) { runFaults(t, c, nemeses[:shortList], 1) })
 }
 

@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +57,7 @@ func switchoverTests(t *testing.T, c *cluster) {
 			}
 		}
 		// Programs that the tests build have no version.
-		if !strings.Contains(out, "kine of an unknown version on both, kube-apiserver "+cmp.Or(hosts.APIVersion(), "of an unknown version")+" on both") {
+		if !strings.Contains(out, "kine of an unknown version on both, kube-apiserver "+hosts.APIVersion()+" on both") {
 			t.Error("the dry run does not compare the versions of the programs")
 		}
 		// A missing unit on the standby has to prevent the switchover.

@@ -145,12 +145,13 @@ ExecStart=/usr/local/lib/run-pods /usr/local/bin/kubelet $KUBELET_KUBECONFIG_ARG
 )
 
 // kubeadmConfig is the file for `kubeadm init` and `kubeadm join`. %[1]s is the host's name, %[2]s its
-// address, %[3]s a line for the endpoint, %[4]s the version.
+// address, %[3]s more lines for the cluster, %[4]s the version.
 const kubeadmConfig = `apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 localAPIEndpoint: {advertiseAddress: %[2]s}
 nodeRegistration: {name: %[1]s}
 bootstrapTokens: [{token: abcdef.0123456789abcdef}]
+patches: {directory: /root/patches}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
@@ -172,6 +173,7 @@ func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error)
 	if l.OwnEndpoint {
 		endpoint, line, address = hosts[0].IP.String(), "", ""
 	}
+	line += "\n" + l.KubeadmMore
 	g, gctx := errgroup.WithContext(ctx)
 	for _, h := range hosts {
 		g.Go(func() error {
@@ -195,7 +197,7 @@ for i in /usr/local/lib/images/*.tar; do ctr -n k8s.io images import --snapshott
 		return nil, fmt.Errorf("start containerd: %w", err)
 	}
 	first := hosts[0]
-	if _, err := first.Script(ctx, address+"kubeadm init --config /root/kubeadm.yaml --ignore-preflight-errors=all --skip-phases=addon"); err != nil {
+	if _, err := first.Script(ctx, address+"mkdir -p /root/patches; kubeadm init --config /root/kubeadm.yaml --ignore-preflight-errors=all --skip-phases=addon"); err != nil {
 		return nil, fmt.Errorf("make a cluster with kubeadm: %w", err)
 	}
 	text, err := first.ReadFile(ctx, "/etc/kubernetes/admin.conf")

@@ -55,6 +55,8 @@ type Lab struct {
 	Dir string
 	// OwnEndpoint makes InstallKubeadm set no controlPlaneEndpoint.
 	OwnEndpoint bool
+	// KubeadmMore has more lines for the ClusterConfiguration of InstallKubeadm. Patches lie in /root/patches.
+	KubeadmMore string
 
 	name   string // also its cgroup: rlv-<place>
 	base   string // lower layers of the hosts' disks, the highest first

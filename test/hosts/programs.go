@@ -15,29 +15,27 @@ import (
 	"time"
 )
 
-// kubernetesEnv chooses the Kubernetes of the tests: a version that conda-forge has, or "source" for the API
-// server of test/kube. kubeadm and the kubelet are never built from source.
+// kubernetesEnv chooses the Kubernetes of the tests: a version that conda-forge has, or "source" for kubeadm and
+// the control plane of test/kube. The kubelet is never built from source.
 const (
 	kubernetesEnv     = "RELEVO_TEST_KUBERNETES"
 	defaultKubernetes = "1.34.3"
 	fromSource        = "source"
 )
 
-// kubernetesRelease returns the version of the programs that come from conda-forge.
+// sourceRelease is the version in test/kube/go.mod.
+const sourceRelease = "1.37.2"
+
+// kubernetesRelease returns the version of the control plane.
 func kubernetesRelease() string {
 	if v := os.Getenv(kubernetesEnv); v != fromSource {
 		return cmp.Or(v, defaultKubernetes)
 	}
-	return defaultKubernetes
+	return sourceRelease
 }
 
-// APIVersion returns the version that kube-apiserver reports, like v1.34.3. One that is built from source has none.
-func APIVersion() string {
-	if os.Getenv(kubernetesEnv) == fromSource {
-		return ""
-	}
-	return "v" + kubernetesRelease()
-}
+// APIVersion returns the version that kube-apiserver reports, like v1.34.3.
+func APIVersion() string { return "v" + kubernetesRelease() }
 
 // Binaries has the paths of the control plane's programs.
 type Binaries struct{ Kine, APIServer string }
@@ -45,11 +43,7 @@ type Binaries struct{ Kine, APIServer string }
 // ControlPlane returns the paths of kine and kube-apiserver. It builds or installs them at the first call on a
 // machine. Progress goes to out.
 func ControlPlane(ctx context.Context, out io.Writer) (b Binaries, err error) {
-	if os.Getenv(kubernetesEnv) == fromSource {
-		b.APIServer, err = build(ctx, out, "test/kube", goBuild+` "$PWD/kube-apiserver"`)
-	} else {
-		b.APIServer, err = Kubernetes(ctx, out)
-	}
+	b.APIServer, err = Kubernetes(ctx, out)
 	b.APIServer += "/kube-apiserver"
 	if err == nil {
 		b.Kine, err = Kine(ctx, out)
@@ -88,9 +82,23 @@ func datastores(ctx context.Context, out io.Writer) (dir string, err error) {
 // Kubernetes returns the folder with kubeadm, the kubelet and the programs of a control plane. They come
 // from conda-forge. The error is a [*SkipError] on a machine that cannot install from there.
 func Kubernetes(ctx context.Context, out io.Writer) (dir string, err error) {
-	v := kubernetesRelease()
-	return fromCondaForge(ctx, out, "kubernetes-"+v, "kubernetes-server="+v, "kubernetes-node="+v)
+	v, built := kubernetesRelease(), os.Getenv(kubernetesEnv) == fromSource
+	if built {
+		v = defaultKubernetes
+	}
+	dir, err = fromCondaForge(ctx, out, "kubernetes-"+v, "kubernetes-server="+v, "kubernetes-node="+v)
+	if err != nil || !built {
+		return dir, err
+	}
+	return build(ctx, out, "test/kube", fmt.Sprintf(kubeScript, sourceRelease, dir))
 }
+
+// kubeScript builds the module $1 as the version %[1]s, and takes the kubelet from the folder %[2]s.
+const kubeScript = `grep -q 'k8s.io/kubernetes v%[1]s$' "$1/go.mod"
+v=k8s.io/component-base/version
+CGO_ENABLED=0 go build -C "$1" -trimpath -o "$PWD/kubeadm" -ldflags="-s -w -X $v.gitVersion=v%[1]s -X $v.gitMajor=1 -X $v.gitMinor=$(echo %[1]s | cut -d. -f2)"
+for name in kube-apiserver kube-controller-manager kube-scheduler; do ln kubeadm $name; done
+cp %[2]s/kubelet .`
 
 // Serf returns the path of a release of HashiCorp's agent.
 func Serf(ctx context.Context, out io.Writer, version string) (string, error) {
