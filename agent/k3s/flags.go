@@ -34,6 +34,7 @@ var flagKinds = map[string]flagKind{
 	"etcd-arg": serverOnly | list | unsplit, "kube-apiserver-arg": serverOnly | list | unsplit, "kube-cloud-controller-arg": serverOnly | list | unsplit,
 	"kube-cloud-controller-manager-arg": serverOnly | list | unsplit, "kube-controller-arg": serverOnly | list | unsplit,
 	"kube-controller-manager-arg": serverOnly | list | unsplit, "kube-scheduler-arg": serverOnly | list | unsplit,
+	"helm-controller-arg": serverOnly | list | unsplit,
 
 	"advertise-address": serverOnly, "advertise-port": serverOnly, "agent-token": serverOnly, "agent-token-file": serverOnly, "cluster-domain": serverOnly,
 	"cluster-reset-restore-path": serverOnly, "datastore-cafile": serverOnly, "datastore-certfile": serverOnly, "datastore-endpoint": serverOnly,
@@ -44,7 +45,8 @@ var flagKinds = map[string]flagKind{
 	"etcd-snapshot-name": serverOnly, "etcd-snapshot-retention": serverOnly, "etcd-snapshot-schedule-cron": serverOnly, "flannel-backend": serverOnly,
 	"helm-job-image": serverOnly, "https-listen-port": serverOnly, "secrets-encryption-provider": serverOnly, "service-node-port-range": serverOnly,
 	"servicelb-namespace": serverOnly, "system-default-registry": serverOnly, "write-kubeconfig": serverOnly, "write-kubeconfig-group": serverOnly,
-	"write-kubeconfig-mode": serverOnly,
+	"write-kubeconfig-mode": serverOnly, "write-kubeconfig-name": serverOnly, "apiserver-bind-address": serverOnly, "apiserver-port": serverOnly,
+	"supervisor-port": serverOnly, "etcd-snapshot-reconcile-interval": serverOnly,
 }
 
 var shortNames = map[string]string{"c": "config", "d": "data-dir", "i": "node-ip", "l": "log", "o": "write-kubeconfig", "s": "server", "t": "token"}
@@ -67,4 +69,7 @@ var environmentFlags = map[string]string{
 	"K3S_KUBECONFIG_OUTPUT": "write-kubeconfig", "K3S_LB_SERVER_PORT": "lb-server-port", "K3S_NODE_NAME": "node-name",
 	"K3S_RESOLV_CONF": "resolv-conf", "K3S_SELINUX": "selinux", "K3S_SYSTEM_DEFAULT_REGISTRY": "system-default-registry",
 	"K3S_TOKEN": "token", "K3S_TOKEN_FILE": "token-file", "K3S_URL": "server", "K3S_VPN_AUTH": "vpn-auth", "K3S_VPN_AUTH_FILE": "vpn-auth-file",
+	"K3S_APISERVER_BIND_ADDRESS": "apiserver-bind-address", "K3S_APISERVER_PORT": "apiserver-port", "K3S_SUPERVISOR_PORT": "supervisor-port",
+	"K3S_KUBECONFIG_NAME": "write-kubeconfig-name", "AWS_ACCESS_KEY_ID": "etcd-s3-access-key", "AWS_SECRET_ACCESS_KEY": "etcd-s3-secret-key",
+	"AWS_SESSION_TOKEN": "etcd-s3-session-token",
 }
