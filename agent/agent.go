@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -17,6 +18,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/leasefile"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/peer"
@@ -226,6 +228,7 @@ func (a *agent) runParts(ctx context.Context) error {
 			a.notify.Stopping()
 			a.turns.Await(ctx)
 			a.switcher.HandOver(ctx, "the agent was stopped")
+			a.switcher.SayGoodbye(ctx)
 		}
 		a.cluster.Log.Info("agent stops")
 		stop()
@@ -236,11 +239,24 @@ func (a *agent) runParts(ctx context.Context) error {
 	return errors.Join(err, <-portErr)
 }
 
+// windDown is how long the parts may take to end when other members are gone: gossip waits seconds for them.
+const windDown = 15 * time.Second
+
+// runMastership runs the loop that tells systemd's watchdog that the agent is alive. If that ends with the control
+// plane stopped, the watchdog has nothing left to guard, and must not take the end of the other parts for a hang.
+func (a *agent) runMastership(ctx context.Context) error {
+	err := a.mastership.Run(ctx)
+	if p := a.mastership.Phase(); (p == lease.Releasing || p == lease.Standby) && !a.orders.Recovering() {
+		a.notify.Pulse(windDown)
+	}
+	return err
+}
+
 // parts returns what runs until the agent ends. The first that ends with an error ends all.
 func (a *agent) parts() []func(context.Context) error {
 	parts := []func(context.Context) error{
 		a.cluster.Pool.Run, a.cluster.Quorum.Run, a.cluster.Announcements.Run, a.api.Run, a.audit.Run,
-		a.mastership.Run, a.membership.Run, a.trust.Run, a.readiness.Run, a.switcher.Run, a.services.Run, a.domains.Run, a.events.Run, a.status.Run, a.turns.Run, a.orders.Run,
+		a.runMastership, a.membership.Run, a.trust.Run, a.readiness.Run, a.switcher.Run, a.services.Run, a.domains.Run, a.events.Run, a.status.Run, a.turns.Run, a.orders.Run,
 		func(ctx context.Context) error { return a.monitor.Run(ctx, a.events.HealthChanged) },
 		a.watchAddress, a.watchReload, a.awaitRecovery,
 	}

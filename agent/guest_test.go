@@ -129,7 +129,7 @@ func TestWholeGuest(t *testing.T) {
 // guestCallsTold lists every call, and whether a guest may make it. Add a new call here.
 var guestCallsTold = map[string]bool{
 	mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, readiness.PathFacts: false, mastership.PathNote: false, orders.PathOrder: false, mastership.PathProbe: false, cluster.PathCheck: false,
-	orders.PathAccess: false, orders.PathIssue: false, orders.PathAccesses: false, switchover.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
+	orders.PathAccess: false, orders.PathIssue: false, orders.PathAccesses: false, switchover.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
 	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, orders.PathGranted: false, orders.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathPromise: false, turns.Path: false,
 
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,

@@ -71,6 +71,7 @@ func (a *agent) handler() *calls.Mux {
 	a.readiness.Register(mux)
 	a.orders.Register(mux)
 	a.status.Register(mux)
+	a.switcher.Register(mux)
 	a.target.Register(mux)
 	a.membership.Register(mux)
 	a.trust.Register(mux)

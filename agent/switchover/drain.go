@@ -47,6 +47,13 @@ func (d *drain) begin(term uint64) {
 	d.term, d.lossless, d.checked, d.since, d.result = term, false, 0, time.Time{}, nil
 }
 
+// overdue reports whether the term is ready to be given back, and the time that standbys get has passed.
+func (d *drain) overdue(term uint64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.term == term && d.result != nil && time.Since(d.since) > lease.DrainLimit
+}
+
 // HoldsTerm reports whether a switchover still looks for a standby that has everything. Until it ends, the
 // term must not run out: the arbiter would give the next one to the standby that has the most.
 func (s *Switcher) HoldsTerm(term uint64) bool {

@@ -49,11 +49,14 @@ func (s *Switcher) shuttingDown(ctx context.Context) {
 // HandOver gives the term back before the agent stops, and waits until that is done. So a standby takes over
 // at once and has everything, and does not wait for the lease to run out. The control plane is left alone if
 // the agent only restarts, and while the cluster is paused.
+//
+// If the others are gone, it waits only until the control plane has stopped. The term stays this host's then,
+// as after a power cut: the arbiter waits for it, which has the newest data, before it takes a standby.
 func (s *Switcher) HandOver(ctx context.Context, why string) {
 	if s.host == nil || s.phase() == lease.Standby {
 		return
 	}
-	if s.host.Restarting != nil && s.host.Restarting(ctx) {
+	if s.restarts(ctx) {
 		s.log.Info("the agent restarts: the control plane keeps running on its lease")
 		return
 	}
@@ -66,10 +69,19 @@ func (s *Switcher) HandOver(ctx context.Context, why string) {
 	ctx, cancel := context.WithTimeout(ctx, lease.HandOverLimit(s.cluster.Config.LeaseTTL))
 	defer cancel()
 	begin := time.Now()
-	s.post(ctx, lease.StepDown{Term: s.cluster.Term.Load(), Why: why})
 	t := time.NewTicker(20 * time.Millisecond)
 	defer t.Stop()
-	for s.phase() != lease.Standby {
+	for was, p := lease.Standby, s.phase(); p != lease.Standby; was, p = p, s.phase() {
+		term := s.cluster.Term.Load()
+		switch {
+		case p == lease.Releasing:
+			if vain := s.inVain(ctx, term, time.Since(begin)); vain != "" {
+				s.log.Info("the control plane has stopped, and the term is not given back", "why", vain, "took", time.Since(begin).Round(time.Millisecond))
+				return
+			}
+		case p != was: // a holder that stops because its lease has run out takes the order only afterwards
+			s.post(ctx, lease.StepDown{Term: term, Why: why})
+		}
 		select {
 		case <-ctx.Done():
 			s.log.Error("the term was not given back in time: the fence stops the control plane", "phase", s.phase().String())

@@ -10,7 +10,8 @@
 //	step down the control plane stops
 //	drain     a standby proves that it has everything, before the term is given back (drain.go)
 //
-// A shutdown of the master's host (shutdown.go) goes the same way, without a plan.
+// A shutdown of the master's host (shutdown.go) goes the same way, without a plan. It does not wait for members
+// that are gone (gone.go).
 package switchover
 
 import (
@@ -45,8 +46,9 @@ type Switcher struct {
 	post            func(ctx context.Context, ev lease.Event)
 	servedTerm      func() uint64
 
-	drain drain
-	watch stopwatch
+	drain    drain
+	goodbyes goodbyes
+	watch    stopwatch
 }
 
 // Config holds what a [Switcher] needs.
