@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -80,9 +78,9 @@ func (o order) command(a *app) *cobra.Command {
 	if o.force != "" {
 		cmd.Flags().BoolVar(&req.Force, "force", false, o.force)
 	}
-	limit := time.Minute
+	var wait *masterWait
 	if o.follow {
-		cmd.Flags().DurationVar(&limit, "wait", limit, "how long to wait for the new master; 0 = do not wait")
+		wait = addWait(cmd, time.Minute)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if o.node {
@@ -102,12 +100,10 @@ func (o order) command(a *app) *cobra.Command {
 		if done.Text != "" {
 			fmt.Fprintln(a.stdout, clean(done.Text))
 		}
-		if !o.follow || limit <= 0 {
+		if !o.follow || wait.off() {
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), limit)
-		defer cancel()
-		m, err := waitMaster(ctx, c, done.Term)
+		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.stderr)
 		if err != nil {
 			return err
 		}
@@ -120,30 +116,6 @@ func (o order) command(a *app) *cobra.Command {
 // printMaster prints which host is the master, and the time since begin.
 func (a *app) printMaster(m *api.Master, begin time.Time) {
 	fmt.Fprintf(a.stdout, "%s is the master in term %d, after %v\n", clean(m.Node), m.Term, a.now().Sub(begin).Round(100*time.Millisecond))
-}
-
-// waitMaster waits until a master of a later term than after has a working API.
-func waitMaster(ctx context.Context, c *api.Client, after uint64) (*api.Master, error) {
-	t := time.NewTicker(500 * time.Millisecond)
-	defer t.Stop()
-	var last error
-	for {
-		s, err := c.Status(ctx)
-		switch {
-		case err != nil && ctx.Err() != nil && last != nil: // the error before tells more than "deadline exceeded"
-		case err != nil:
-			last = err
-		case s.Master != nil && s.Master.Term > after && s.Master.API == "ok":
-			return s.Master, nil
-		case len(s.Problems) > 0:
-			last = errors.New(strings.TrimSuffix(s.Problems[0].What+": "+s.Problems[0].Why, ": ")) // not all have a reason
-		}
-		select {
-		case <-ctx.Done():
-			return nil, fmt.Errorf("no new master yet: %w; `relevo status --watch` and `relevo explain` show the progress", last)
-		case <-t.C:
-		}
-	}
 }
 
 // order sends an order to the agent and returns its answer.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -19,7 +18,6 @@ func newRecoverCommand(a *app) *cobra.Command {
 	var lost []string
 	var yes bool
 	req := api.Order{Verb: api.VerbRecover}
-	limit := 2 * time.Minute
 	out := formatTable
 	cmd := &cobra.Command{
 		Use:   "recover",
@@ -43,7 +41,7 @@ func newRecoverCommand(a *app) *cobra.Command {
 	f.BoolVar(&yes, "yes", false, "do not ask: you confirm that the hosts in --lost are off for good")
 	f.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")
 	f.StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
-	f.DurationVar(&limit, "wait", limit, "how long to wait for the new master; 0 = do not wait")
+	wait := addWait(cmd, 2*time.Minute)
 	f.VarP(&out, "output", "o", "with --dry-run: table, json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if yes != (len(lost) > 0) {
@@ -89,12 +87,10 @@ func newRecoverCommand(a *app) *cobra.Command {
 			return err
 		}
 		fmt.Fprintln(a.stdout, clean(done.Text))
-		if limit <= 0 || plan.To == "" {
+		if wait.off() || plan.To == "" {
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), limit)
-		defer cancel()
-		m, err := waitMaster(ctx, c, done.Term)
+		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.stderr)
 		if err != nil {
 			return err
 		}

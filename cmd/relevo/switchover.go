@@ -14,7 +14,6 @@ import (
 
 func newSwitchoverCommand(a *app) *cobra.Command {
 	req := api.Order{Verb: api.VerbSwitchover}
-	limit := time.Minute
 	out := formatTable
 	cmd := &cobra.Command{
 		Use:   "switchover",
@@ -32,7 +31,7 @@ func newSwitchoverCommand(a *app) *cobra.Command {
 	argumentFor(cmd, "to", "NODE")
 	f.StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
 	f.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")
-	f.DurationVar(&limit, "wait", limit, "how long to wait for the new master; 0 = do not wait")
+	wait := addWait(cmd, time.Minute)
 	f.VarP(&out, "output", "o", "with --dry-run: table, json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		req.By = a.env("SUDO_USER")
@@ -57,22 +56,20 @@ func newSwitchoverCommand(a *app) *cobra.Command {
 			return a.printPlan(p, out, conclusion)
 		}
 		fmt.Fprintln(a.stdout, clean(done.Text))
-		if limit <= 0 {
+		if wait.off() {
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), limit)
-		defer cancel()
-		m, err := waitMaster(ctx, c, done.Term)
+		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.stderr)
 		if err != nil {
 			return err
 		}
 		took := a.now().Sub(begin).Round(100 * time.Millisecond)
 		if done.Plan != nil && m.Node == done.Plan.From {
-			return fmt.Errorf("no standby had all the data, so %s continues as the master, in term %d, after %v; `relevo explain` shows why", m.Node, m.Term, took)
+			return errBack(cmd.Context(), c, done, m, took)
 		}
 		if req.To != "" && m.Node != req.To {
 			return fmt.Errorf("%s did not become the master%s; %s is the master in term %d, after %v; `relevo history` shows more",
-				req.To, whyNot(ctx, c, req.To, done.Term), m.Node, m.Term, took)
+				req.To, whyNot(cmd.Context(), c, req.To, done.Term), m.Node, m.Term, took)
 		}
 		a.printMaster(m, begin)
 		return nil
