@@ -44,7 +44,8 @@ func newDoctorCommand(a *app) *cobra.Command {
 			"watchdog, the fence, the control plane's units, the names in the API's certificate, disk\n" +
 			"space, clock, SD card and board. The other members check whether they reach this host's\n" +
 			"ports, see it by mDNS, and have the same time, version and MTU. As root it also checks\n" +
-			"whether another device uses the same addresses.\n\n" +
+			"whether another device uses the same addresses, and on the master whether CoreDNS would\n" +
+			"outlive it.\n\n" +
 			"Nothing is changed. Exit code 3 if something is wrong.",
 		Args: cobra.NoArgs,
 	}
@@ -120,6 +121,7 @@ func (a *app) examine(ctx context.Context, cfg *config.Config) []finding {
 	if cp.Kind == config.KindK3s {
 		out = append(out, checkK3sStart(ctx, m, cfg))
 	}
+	out = append(out, checkDNS(ctx, cfg, st)...)
 	out = append(out, checkSpace(datastorePath(cp)))
 	if v := cfg.Candidate.VIP; v != nil {
 		out = append(out, checkCertificate(ctx, cp.API, v.Address.Addr().String()))
