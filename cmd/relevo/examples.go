@@ -137,6 +137,9 @@ func examples() map[string]string {
   sudo relevo rotate tokens`,
 		"relevo rotate status": `
   relevo rotate status --watch`,
+		"relevo kubernetes config": `
+  sudo relevo kubernetes config | install -D -m 600 /dev/stdin ~/.kube/home.yaml
+  sudo relevo kubernetes config --mend`,
 		"relevo kubernetes endpoint": `
   sudo relevo kubernetes endpoint`,
 		"relevo kubernetes endpoint move": `

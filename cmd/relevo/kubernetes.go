@@ -16,13 +16,13 @@ import (
 func newKubernetesCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "kubernetes",
-		Short: "Move Kubernetes to the virtual IP, or create an account for relevo",
-		Long: "Move a cluster of kubeadm to the virtual IP, or create a Kubernetes account for relevo.\n" +
-			"The master's agent works without one: it uses the credentials of\n" +
+		Short: "Lead kubectl and Kubernetes to the virtual IP; accounts for relevo",
+		Long: "Print a kubeconfig for the virtual IP, move a cluster of kubeadm there, or create a Kubernetes\n" +
+			"account for relevo. The master's agent works without one: it uses the credentials of\n" +
 			"candidate.control_plane.api. An account of its own lets you limit its rights, and lets\n" +
 			"other hosts write their conditions to their Nodes.",
 	}
-	cmd.AddCommand(newKubernetesEndpointCommand(a), newKubernetesRBACCommand(a), newKubernetesTokenCommand(a))
+	cmd.AddCommand(newKubernetesConfigCommand(a), newKubernetesEndpointCommand(a), newKubernetesRBACCommand(a), newKubernetesTokenCommand(a))
 	return cmd
 }
 
