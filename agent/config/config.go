@@ -259,7 +259,7 @@ func defaults() *Config {
 		MaxLag:       10 * time.Second,
 		MaxFailovers: 2,
 		Voter:        true,
-		Gossip:       Gossip{Port: 7946, KeyFile: "/etc/relevo/gossip.key"},
+		Gossip:       Gossip{Port: DefaultGossipPort, KeyFile: "/etc/relevo/gossip.key"},
 		Peer:         Peer{Port: 7947, PKIDir: "/etc/relevo/pki"},
 		MDNS:         MDNS{Backend: BackendAuto},
 		HTTP:         HTTP{Listen: "127.0.0.1:7948"},

@@ -37,6 +37,7 @@ max_failovers: 2
 voter: true
 
 # Gossip tells the hosts which others are there. It needs tcp and udp on this port.
+# MetalLB and Docker swarm use 7946, too, so `relevo init` writes 7945 for a new cluster.
 gossip:
   port: 7946
   key_file: /etc/relevo/gossip.key

@@ -102,7 +102,7 @@ func (p *Pool) runSession(ctx context.Context, advertise string) (next string, e
 		return "", fmt.Errorf("%w at %s: %w", errEnter, advertise, err)
 	}
 	if err := p.open(conf, events); err != nil {
-		return "", fmt.Errorf("%w at %s: %w; is another agent using the port?", errEnter, advertise, err)
+		return "", fmt.Errorf("%w at %s: %w%s", errEnter, advertise, err, portAdvice(err, p.cfg.Port))
 	}
 	p.mu.Lock()
 	conf.Tags = maps.Clone(p.tags)
@@ -111,7 +111,7 @@ func (p *Pool) runSession(ctx context.Context, advertise string) (next string, e
 	s, err := serf.Create(conf)
 	if err != nil {
 		conf.MemberlistConfig.Transport.Shutdown()
-		return "", fmt.Errorf("%w at %s: %w; is another agent using the port?", errEnter, net.JoinHostPort(advertise, strconv.Itoa(p.cfg.Port)), err)
+		return "", fmt.Errorf("%w at %s: %w", errEnter, net.JoinHostPort(advertise, strconv.Itoa(p.cfg.Port)), err)
 	}
 	self := s.LocalMember()
 	p.conflicts.alive(&self)

@@ -140,6 +140,7 @@ func (f *initFlags) run(ctx context.Context, a *app) error {
 		return err
 	}
 	f.offerEndpoint(ctx, a, p.config, true)
+	f.offerKubeconfig(ctx, a, p.config)
 	if c, err := config.Load(p.config); err == nil {
 		f.tells = c.Candidate.Shared() != ""
 	}
@@ -312,6 +313,7 @@ func (p *setup) create(out io.Writer, cluster, node string) error {
 		}
 		return err
 	}
+	p.port = config.NewGossipPort
 	if err := p.writeConfig(cluster, node); err != nil {
 		return err
 	}

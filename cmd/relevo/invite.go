@@ -47,6 +47,9 @@ func newInviteCommand(a *app) *cobra.Command {
 					return err
 				}
 			}
+			if p.existing != nil {
+				inv = withGossipPort(inv, p.existing.Gossip.Port)
+			}
 			if to == "-" {
 				_, err = cmd.OutOrStdout().Write(inv)
 				return err

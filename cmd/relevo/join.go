@@ -200,12 +200,14 @@ func (j joinFlags) byToken(ctx context.Context, out io.Writer, p *setup, t peer.
 			p.lacks = j.lacks(ctx, in.Candidacy.Units)
 		}
 	}
+	p.port = portOfMembers(in.Peers)
 	if err := p.writeConfig(in.Cluster(), node); err != nil {
 		return err
 	}
 	if err := p.removeBootstrapMarker(); err != nil {
 		return err
 	}
+	p.adoptPort(out)
 	id, err := in.Install(p.pki, p.gossip)
 	if err != nil {
 		return err
@@ -355,6 +357,7 @@ func (p *setup) byInvitation(out io.Writer, text []byte) error {
 	}
 	_, err = peer.Load(p.pki)
 	isNew := errors.Is(err, fs.ErrNotExist)
+	p.port = portOfInvitation(text)
 	if err := p.writeConfig(inv.Cluster, inv.Node); err != nil {
 		return err
 	}
@@ -370,6 +373,7 @@ func (p *setup) byInvitation(out io.Writer, text []byte) error {
 		}
 		return err
 	}
+	p.adoptPort(out)
 	fmt.Fprintf(out, "This host is now %s in the cluster %s (%.8s…).\n\n", id.Node(), id.Cluster(), id.ClusterID())
 	fmt.Fprintf(out, "  configuration  %s (%s)\n", p.config, p.configState())
 	p.warnOfMemory(out, here)

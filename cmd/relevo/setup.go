@@ -44,6 +44,9 @@ type setup struct {
 	existing *config.Config // nil = there is no configuration yet
 	written  bool           // this command wrote the configuration
 
+	port      int  // the cluster's gossip port; 0 = not known
+	portAdded bool // this command added it to the configuration that was there
+
 	joinList  []string // gossip addresses of members
 	candidate string   // the section `candidate:`; "" = an example in comments
 	guest     bool     // this host joined as a guest
@@ -157,6 +160,9 @@ func (p *setup) configState() string {
 	if p.written {
 		return "new: please check it"
 	}
+	if p.portAdded {
+		return fmt.Sprintf("the cluster's gossip port, %d, was added", p.port)
+	}
 	return "not changed"
 }
 
@@ -201,7 +207,7 @@ voter: %t
 
 # Ports between the agents: gossip uses tcp and udp, everything else tcp with TLS.
 gossip:
-  port: 7946
+  port: %d
   key_file: %q
 peer:
   port: 7947
@@ -210,7 +216,7 @@ peer:
 # Members are found by mDNS. If mDNS does not reach them, list some of them here.
 join: [%s]
 
-%s`, cluster, node, p.data, !p.guest, p.gossip, p.pki, strings.Join(p.joinList, ", "), cmp.Or(p.candidate, exampleCandidate))
+%s`, cluster, node, p.data, !p.guest, p.newPort(), p.gossip, p.pki, strings.Join(p.joinList, ", "), cmp.Or(p.candidate, exampleCandidate))
 }
 
 // exampleCandidate goes into the configuration where no control plane was found.

@@ -204,14 +204,14 @@ func TestOnboard(t *testing.T) {
 		firewall(`table inet fw {
 	chain input {
 		type filter hook input priority 0; policy accept;
-		udp dport 7946 drop
+		udp dport 7945 drop
 		ct state established,related accept
 		tcp dport 7947 drop
 	}
 }`)
 		ports("a firewall before two of them", func(f api.Finding) bool {
-			return f.Result == api.FindingWrong && strings.Contains(f.What, "n2 does not get in at tcp 7947") && strings.Contains(f.What, "udp 7946") &&
-				!strings.Contains(f.What, "tcp 7946") && strings.Contains(f.Do, "ufw allow 7947/tcp")
+			return f.Result == api.FindingWrong && strings.Contains(f.What, "n2 does not get in at tcp 7947") && strings.Contains(f.What, "udp 7945") &&
+				!strings.Contains(f.What, "tcp 7945") && strings.Contains(f.Do, "ufw allow 7947/tcp")
 		})
 		firewall("delete table inet fw\n")
 		ports("all ports open again", func(f api.Finding) bool { return f.Result == api.FindingOK })
