@@ -114,7 +114,9 @@ func TestManualK3s(t *testing.T) {
 	}
 
 	c.startAudit(hosts.K3sUnit)
+	mended := pi1.giveKubeconfig(t)
 	said := pi1.typeManual(t, manualLines(t, "k3s.md", "On pi1, the server"), "192.168.1.100", hosts.VIP)
+	mended()
 	m := joinLine.FindStringSubmatch(said)
 	if m == nil {
 		t.Fatal("init printed no `relevo join` line for the other hosts")
@@ -159,4 +161,9 @@ func TestManualK3s(t *testing.T) {
 	checkLoss(t, c.check(w, agents[1]), cut)
 	ok(t, pi1.Boot(within(t, time.Minute)))
 	c.waitK3sAgent(pi1)
+	kubeconfigTest(t, c)
+	mended = pi1.giveKubeconfig(t)
+	pi1.typeManual(t, []string{"sudo relevo kubernetes config --mend"})
+	mended()
+	c.stopAll(t)
 }
