@@ -16,7 +16,6 @@ func TestWholeShutdownOfAll(t *testing.T) {
 		within time.Duration
 	}{
 		"in order":                   {(*testHost).shutdown, 0, 3 * time.Second},
-		"while the lease runs out":   {(*testHost).shutdown, 4500 * time.Millisecond, 3 * time.Second},
 		"when the lease has run out": {(*testHost).shutdown, 30 * time.Second, 3 * time.Second},
 		"by their plugs":             {(*testHost).unplug, 0, 20 * time.Second},
 	} {
@@ -50,6 +49,23 @@ func TestWholeShutdownOfAll(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestWholeShutdownWhileStopping: the master is switched off while it stops already, for want of a lease.
+func TestWholeShutdownWhileStopping(t *testing.T) {
+	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
+		n1 := w.host("n1")
+		w.until(time.Minute, "three vote", func() bool { return len(n1.voters()) == 3 })
+		n1.ignoreStops()
+		w.host("n2").shutdown()
+		w.host("n3").shutdown()
+		w.until(time.Minute, "n1 stops", func() bool { return n1.phase() == lease.Stopping })
+		asked := time.Now()
+		n1.shutdown()
+		if d := time.Since(asked); d > 5*time.Second || w.master() != "" {
+			t.Errorf("the shutdown took %v, and left the control plane of %q", d, w.master())
+		}
+	})
 }
 
 // TestWholeShutdownWaits: a standby is waited for while it may come back, also if it has said goodbye before its
