@@ -133,7 +133,7 @@ func TestWholeFailedJump(t *testing.T) {
 }
 
 // TestWholeFailedPromotion: a standby whose control plane does not start gives the term back and says why.
-// The next one tries, and the first waits before it tries again.
+// The next one tries for as long as the first rests.
 func TestWholeFailedPromotion(t *testing.T) {
 	founded(t, "n1 n2 n3 v4", func(t *testing.T, w *world) {
 		n1, n2, n3 := w.host("n1"), w.host("n2"), w.host("n3")
@@ -142,10 +142,8 @@ func TestWholeFailedPromotion(t *testing.T) {
 		}
 		n1.crash()
 		// They do not hand the term to and fro: each waits after it has failed.
-		w.until(3*time.Minute, "both have failed", func() bool {
-			return n2.failure() != "" && n3.failure() != ""
-		})
 		for _, h := range []*testHost{n2, n3} {
+			w.until(3*time.Minute, h.name+" has failed", func() bool { return h.failure() != "" })
 			if why := h.failure(); !strings.Contains(why, "exec format error") {
 				t.Errorf("%s says %q", h.name, why)
 			}
