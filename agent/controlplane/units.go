@@ -286,6 +286,11 @@ func (u *Units) InstallDropIns(ctx context.Context) error {
 		if there && string(was) == u.dropIn(killAll) {
 			continue
 		}
+		// An upgrade restarts the agent while its lease runs out, and systemd takes seconds to reload on a small
+		// board. The assertions matter on a standby only, so they can wait.
+		if !s.Down() && string(was) == strings.Replace(u.dropIn(killAll), "[Unit]\n"+u.assertions(), "", 1) {
+			continue
+		}
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return fmt.Errorf("bind %s to the lease: %w", n, err)
 		}

@@ -169,6 +169,18 @@ func TestDropIns(t *testing.T) {
 	if err != nil || !strings.Contains(string(b), "\nExecCondition=/usr/bin/relevo lease held\n") {
 		t.Errorf("%q, %v", b, err)
 	}
+	// The drop-in of an earlier release lacks the assertion. It gets that when the unit does not run.
+	u.cfg.LeaseFiles = []string{"/run/lease"}
+	path, old := filepath.Join(u.cfg.DropInDir, "b.service.d", dropInName), strings.Replace(string(b), "[Unit]\n", "", 1)
+	for _, state := range []string{"active", "inactive"} {
+		f.state["b.service"] = state
+		if err := errors.Join(os.WriteFile(path, []byte(old), 0o644), u.InstallDropIns(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		if b, _ := os.ReadFile(path); strings.Contains(string(b), "\nAssertPathExists=/run/lease\n") != (state == "inactive") {
+			t.Errorf("while the unit is %s: %q", state, b)
+		}
+	}
 	if err := u.Check(t.Context()); err == nil || !strings.Contains(err.Error(), "s.service is not-found") {
 		t.Errorf("%v", err)
 	}

@@ -53,6 +53,7 @@ program=$1 bin=$2
 mkdir -p "$root$bin" "$root/opt/cni" "$root/etc/cni/net.d"
 cp "$program" "$root$bin/k3s"; chmod 755 "$root$bin/k3s"
 for name in k3s-server k3s-agent containerd kubectl crictl ctr; do ln -s k3s "$root$bin/$name"; done
+"$root$bin/containerd" --version 2>&1 | grep -q 'containerd/containerd\|k3s-io/containerd\|rancher/containerd' || rm "$root$bin/containerd" "$root$bin/ctr" # then Debian's serves
 ln -s /usr/lib/cni "$root/opt/cni/bin"
 cat >"$root/usr/local/bin/k3s"; chmod 755 "$root/usr/local/bin/k3s"
 echo '{"cniVersion": "0.4.0", "name": "pods", "type": "bridge", "bridge": "cni0", "isGateway": true,
