@@ -19,6 +19,11 @@ const (
 	guardTimer = "relevo-guard"
 )
 
+// FenceUnits lists these timers and their services.
+func FenceUnits() []string {
+	return []string{FenceTimer + ".timer", guardTimer + ".timer", FenceTimer + ".service", guardTimer + ".service"}
+}
+
 // timerGuard is a [KillTimer] that survives the agent: a timer of systemd.
 type timerGuard struct{ m *systemd.Manager }
 

@@ -41,9 +41,9 @@ func controllers(cp config.ControlPlane) []string {
 
 const (
 	systemdDir = "/etc/systemd/system"
-	// kubeletDropIn is not called like the drop-ins of the control plane's units: the kubelet starts without
+	// KubeletDropIn is not called like the drop-ins of the control plane's units: the kubelet starts without
 	// the lease, and goes on when relevo is removed.
-	kubeletDropIn = systemdDir + "/" + kubeadm.KubeletUnit + ".d/50-relevo-guard.conf"
+	KubeletDropIn = systemdDir + "/" + kubeadm.KubeletUnit + ".d/50-relevo-guard.conf"
 	kubeletGuard  = "# Written by relevo: without the master lease the kubelet finds no control plane to start.\n" +
 		"# Removing the package removes this file.\n[Service]\nExecStartPre=/usr/bin/relevo static-pods guard\n"
 )
@@ -70,13 +70,13 @@ func prepareKubeadm(ctx context.Context, m *systemd.Manager, cp config.ControlPl
 	if err := m.Start(ctx, kubeadm.WatchUnit); err != nil {
 		return fmt.Errorf("watch the kubelet's static pods: %w", err)
 	}
-	if was, err := os.ReadFile(kubeletDropIn); err == nil && string(was) == kubeletGuard {
+	if was, err := os.ReadFile(KubeletDropIn); err == nil && string(was) == kubeletGuard {
 		return nil
 	}
-	if err := os.MkdirAll(filepath.Dir(kubeletDropIn), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(KubeletDropIn), 0o755); err != nil {
 		return fmt.Errorf("bind the kubelet's static pods to the lease: %w", err)
 	}
-	if err := durable.Replace(kubeletDropIn, []byte(kubeletGuard), 0o644); err != nil {
+	if err := durable.Replace(KubeletDropIn, []byte(kubeletGuard), 0o644); err != nil {
 		return fmt.Errorf("bind the kubelet's static pods to the lease: %w", err)
 	}
 	return m.Reload(ctx)

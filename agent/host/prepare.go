@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/hot"
 	"relevo.dev/relevo/agent/leasefile"
+	"relevo.dev/relevo/agent/uninstall"
 	"relevo.dev/relevo/agent/vip"
 	"relevo.dev/relevo/systemd"
 )
@@ -21,6 +22,9 @@ import (
 func prepare(ctx context.Context, cp *controlplane.Units, m *systemd.Manager, units []string, address netip.Addr, log *slog.Logger) error {
 	if err := hot.Clean(ctx, m); err != nil {
 		return fmt.Errorf("end the API server that ran for the standby: %w", err)
+	}
+	if err := uninstall.TakeAddressBack(ctx, m, uninstall.UnitDir, address); err != nil {
+		return err
 	}
 	if was, err := leasefile.Read(leasefile.DefaultPath); err == nil {
 		if err := refuseChangedUnits(ctx, m, was, units); err != nil {

@@ -66,6 +66,17 @@ func (p *Pods) Run(ctx context.Context, ready func()) error {
 // Kill ends the control plane at once, and returns when nothing of it runs.
 func (p *Pods) Kill(ctx context.Context) error { return p.end(ctx, syscall.SIGKILL) }
 
+// Release leaves the control plane to the kubelet for good, when relevo is removed. Pods that run go on.
+func (p *Pods) Release(ctx context.Context) error {
+	if err := p.show(); err != nil {
+		return err
+	}
+	if err := os.Remove(p.Mark); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return p.startKubelet(ctx)
+}
+
 // Enforce ends a control plane that somebody has started without the lease, by putting manifests where the
 // kubelet reads them. What it wrote would be lost with the next change of the master.
 func (p *Pods) Enforce(ctx context.Context) error {

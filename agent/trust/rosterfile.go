@@ -49,6 +49,18 @@ func (r *Registrar) predatesJoin(rules peer.Rules) bool {
 	return len(rules.CAs) > 0 && !r.cluster.Identity.BelievesAny(rules.CAs)
 }
 
+// OtherMembers counts the members beside node in the roster that an agent has stored. known is false if there
+// is none that can be read.
+func OtherMembers(dataDir, node string) (n int, known bool) {
+	roster, err := loadRoster(rosterIn(dataDir))
+	for _, m := range roster.Members {
+		if m.Node != node {
+			n++
+		}
+	}
+	return n, err == nil
+}
+
 func loadRoster(path string) (roster cluster.Roster, err error) {
 	b, err := durable.ReadBounded(path, MaxRoster)
 	if errors.Is(err, durable.ErrTooLarge) {

@@ -24,6 +24,15 @@ func (a *Address) State() (s State, err error) {
 	return s, err
 }
 
+// Home returns the name of the interface at which the LAN should find the address.
+func (a *Address) Home() (string, error) {
+	l, err := a.link()
+	if err != nil {
+		return "", err
+	}
+	return l.Attrs().Name, nil
+}
+
 // Trouble is something that a person should know about the address on this host.
 type Trouble struct {
 	What, Do string

@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/onboard"
 	"relevo.dev/relevo/agent/peer"
 	"relevo.dev/relevo/agent/replica/etcd"
+	"relevo.dev/relevo/agent/uninstall"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -33,6 +34,9 @@ func lookHere(ctx context.Context) onboard.Found {
 			return e
 		},
 	})
+	if kept := uninstall.KeptAddress(uninstall.UnitDir); kept.IsValid() { // the virtual IP from before relevo was removed
+		found.Told = append([]netip.Addr{kept}, found.Told...)
+	}
 	if e := found.Etcd; e != nil && found.Runs {
 		// An error does not matter here: the agent tells if it cannot reach etcd.
 		if members, _ := etcd.Members(ctx, etcd.Endpoint{URL: e.URL, CAFile: e.CA, CertFile: e.Cert, KeyFile: e.Key}); len(members) > 1 {

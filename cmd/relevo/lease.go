@@ -35,7 +35,7 @@ func newLeaseCommand() *cobra.Command {
 		Use:   "paused",
 		Short: "Exit 0 if this host is the master of a paused cluster, 1 if not",
 		Long: "Exit 0 if this host is the master of a paused cluster, 1 if not. While paused, the lease\n" +
-			"does not end and no standby takes over. The package runs this before it is removed.",
+			"does not end and no standby takes over.",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if l, err := leasefile.Read(*file); err != nil || l.Deadline != leasefile.Forever {

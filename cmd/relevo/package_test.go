@@ -11,9 +11,9 @@ import (
 	"relevo.dev/relevo/agent/leasefile"
 )
 
-// TestRemovePaused checks that `apt remove` refuses to remove the master of a paused cluster, and
-// gives advice. Upgrades are never refused.
-func TestRemovePaused(t *testing.T) {
+// TestRemove checks that the package stays if relevo refuses its removal, unless a person overrules that. Upgrades are
+// never refused.
+func TestRemove(t *testing.T) {
 	if os.Geteuid() != 0 || exec.Command("unshare", "-m", "true").Run() != nil {
 		t.Skip("SKIPPED: a file system of its own needs root")
 	}
@@ -22,50 +22,39 @@ func TestRemovePaused(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	note, calls := filepath.Join(dir, "lease"), filepath.Join(dir, "calls")
-	for name, text := range map[string]string{
-		"systemctl": "", "deb-systemd-invoke": "echo \"$@\" >>" + calls,
-		"relevo": "case \"$*\" in 'lease paused') test -e " + note + ";; *) echo \"$@\" >>" + calls + ";; esac",
-	} {
+	for name, text := range map[string]string{"deb-systemd-invoke": "echo \"$1\" >&2", "relevo": "echo \"$@\"; exit $CODE"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+text+"\n"), 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
-	// The script believes that systemd runs.
-	prerm := func(what string) (string, error) {
-		c := exec.Command("unshare", "-m", "sh", "-c", "mount -t tmpfs tmpfs /run && mkdir -p /run/systemd/system && sh "+script+" "+what)
+	for _, tt := range []struct {
+		env, args, want string
+		fails           bool
+	}{
+		{"CODE=0", "remove", "before-removal\nstop\n", false},
+		{"CODE=1", "remove", "before-removal\n", true},
+		{"CODE=1 RELEVO_MASTER=here", "remove", "before-removal\n", true},
+		{"CODE=126 RELEVO_MASTER=elsewhere", "remove", "before-removal\nstop\n", false},
+		{"CODE=1", "upgrade 2.0", "", false},
+	} {
+		// The script believes that systemd runs.
+		c := exec.Command("unshare", "-m", "sh", "-c", "mount -t tmpfs tmpfs /run && mkdir -p /run/systemd/system && "+tt.env+" sh "+script+" "+tt.args)
 		c.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
-		out, err := c.CombinedOutput()
-		return string(out), err
+		if out, err := c.CombinedOutput(); string(out) != tt.want || (err != nil) != tt.fails {
+			t.Errorf("%+v: %v: %s", tt, err, out)
+		}
 	}
-	called := func() string {
-		b, _ := os.ReadFile(calls)
-		os.Remove(calls)
-		return string(b)
-	}
-	if err := leasefile.Write(note, leasefile.Lease{Node: "n1", Term: 1, TTL: time.Second, Deadline: leasefile.Forever}); err != nil {
-		t.Fatal(err)
-	}
-	if out, err := prerm("remove"); err == nil || !strings.Contains(out, "sudo relevo resume") || called() != "" {
-		t.Errorf("%v: %s", err, out)
-	}
-	if out, err := prerm("upgrade 2.0"); err != nil || called() != "" {
-		t.Errorf("%v: %s", err, out)
-	}
-	if code, _, _ := relevo(t, nil, "lease", "paused", "--file", note); code != exitOK {
-		t.Errorf("paused: exit code %d", code)
-	}
-	if err := leasefile.Write(note, leasefile.Lease{Node: "n1", Term: 1, TTL: time.Second, Deadline: time.Hour}); err != nil {
-		t.Fatal(err)
-	}
-	if code, _, _ := relevo(t, nil, "lease", "paused", "--file", note); code != exitError {
-		t.Errorf("not paused: exit code %d", code)
-	}
-	if err := os.Remove(note); err != nil {
-		t.Fatal(err)
-	}
-	if out, err := prerm("remove"); err != nil || !strings.Contains(called(), "leave") {
-		t.Errorf("%v: %s", err, out)
+}
+
+func TestLeasePaused(t *testing.T) {
+	note := filepath.Join(t.TempDir(), "lease")
+	for deadline, want := range map[time.Duration]int{leasefile.Forever: exitOK, time.Hour: exitError} {
+		if err := leasefile.Write(note, leasefile.Lease{Node: "n1", Term: 1, TTL: time.Second, Deadline: deadline}); err != nil {
+			t.Fatal(err)
+		}
+		if code, _, _ := relevo(t, nil, "lease", "paused", "--file", note); code != want {
+			t.Errorf("a lease until %v: exit code %d, want %d", deadline, code, want)
+		}
 	}
 }
 

@@ -137,7 +137,7 @@ func newRootCommand(a *app) *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	root.AddCommand(newRehearsalCommand(), newPacketSocketCommand(a), newStaticPodsCommand(a), newManCommand(a))
+	root.AddCommand(newRehearsalCommand(), newPacketSocketCommand(a), newStaticPodsCommand(a), newRemovalCommand(a), newManCommand(a))
 	root.SetHelpCommandGroupID("tool")
 	root.SetCompletionCommandGroupID("tool")
 	root.InitDefaultHelpCmd()
