@@ -198,5 +198,5 @@ func Failed(step Step, why string) Decision {
 
 // Error tells why the package is not removed, and what to type.
 func (d Decision) Error() string {
-	return "not removed: " + d.Why + ".\n  - " + strings.Join(d.Ways, "\n  - ")
+	return "not removed: " + d.Why + "\n  - " + strings.Join(d.Ways, "\n  - ")
 }
