@@ -77,8 +77,9 @@ programs:
 
 # These tests on hosts run only with SLOW=1, or by name. They take minutes each, and whole agents or a shorter test
 # cover their main path.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby)$$ \
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Removal)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^Replica$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
+	^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power)
 labs: FORMAT = testname
 labs:

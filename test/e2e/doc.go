@@ -15,7 +15,7 @@
 //   - nemesis_test.go: faults, with all checks after each; random_test.go draws them; flood_test.go: one of them
 //   - network_test.go: a host without avahi-daemon, and hosts with new addresses
 //   - freeze_test.go: the master freezes until another host has the lease
-//   - package_test.go: install, upgrade, purge
+//   - package_test.go: install, upgrade, purge; removal_test.go: Kubernetes goes on without relevo
 //   - manual_test.go: docs/k3s.md, typed line by line; manual_units_test.go: the procedures for own units
 //   - bench_test.go, bench_idle_test.go, bench_replica_test.go: measurements, with the build tag bench (`make bench`)
 //

@@ -118,6 +118,7 @@ func TestKubeadm(t *testing.T) {
 			}
 		}
 	}
+	c.run("removal", func(t *testing.T) { kubeadmRemovalTest(t, c) })
 }
 
 // podProcesses returns the processes of the control plane on a host, with their numbers.

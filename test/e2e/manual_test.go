@@ -159,4 +159,5 @@ func TestManualK3s(t *testing.T) {
 	checkLoss(t, c.check(w, agents[1]), cut)
 	ok(t, pi1.Boot(within(t, time.Minute)))
 	c.waitK3sAgent(pi1)
+	c.run("removal", func(t *testing.T) { k3sRemovalTest(t, c) })
 }

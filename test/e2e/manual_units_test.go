@@ -122,10 +122,12 @@ func TestManualUnits(t *testing.T) {
 		before := c.controlPlaneState(master)
 		steps := manualBlocks(t, "operate.md", "Uninstall", "sh")
 		n4.typeManual(t, steps[0])
+		master.typeManual(t, steps[1])
 		for _, n := range c.nodes {
-			n.typeManual(t, steps[1])
+			if n != master {
+				n.typeManual(t, steps[1])
+			}
 		}
-		master.typeManual(t, steps[2])
 		c.checkUndisturbed(t, master, before)
 		c.waitAPI(n4, vips[2])
 		for _, n := range c.nodes {
@@ -136,7 +138,7 @@ func TestManualUnits(t *testing.T) {
 		}
 		ok(t, master.PowerCut(within(t, 30*time.Second)))
 		ok(t, master.Boot(within(t, time.Minute)))
-		c.waitAPI(n4, master.IP.String())
+		c.waitAPI(n4, vips[2])
 	})
 }
 

@@ -190,4 +190,6 @@ func packageTests(t *testing.T, c *cluster) {
 			}
 		}
 	})
+
+	c.run("purge from the last boards", func(t *testing.T) { lastBoardsTest(t, c) })
 }
