@@ -166,4 +166,9 @@ func TestManualK3s(t *testing.T) {
 	pi1.typeManual(t, []string{"sudo relevo kubernetes config --mend"})
 	mended()
 	c.stopAll(t)
+	for _, n := range c.nodes {
+		n.must(t, "systemctl start --no-block relevo.service")
+	}
+	c.waitReady(3*time.Minute, "", 0)
+	c.run("removal", func(t *testing.T) { k3sRemovalTest(t, c) })
 }
