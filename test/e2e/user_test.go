@@ -71,8 +71,7 @@ EOF`)
 	}
 }
 
-// stopAll stops all agents together, as a shutdown does, and checks that the master does not wait for the others.
-// The time of a whole shutdown would tell nothing: systemd waits 90 s for the pods of the test.
+// stopAll stops all agents together, as a shutdown does, and checks that each ends in order.
 func (c *cluster) stopAll(t *testing.T) {
 	begin := time.Now()
 	g, ctx := errgroup.WithContext(within(t, time.Minute))

@@ -109,9 +109,10 @@ func (h *Host) Readdress(ctx context.Context, ip netip.Addr) error {
 ip -n $1 address del $2 dev eth0
 ip -n $1 address add $3 dev eth0
 ip -n $1 route replace default via $4`
-	_, err := h.lab.sh(ctx, script, h.Name, fmt.Sprintf("%s/%d", h.IP, Prefix), fmt.Sprintf("%s/%d", ip, Prefix), SwitchIP)
-	if err != nil {
-		return fmt.Errorf("give %s the address %s: %w", h.Name, ip, err)
+	if h.On() {
+		if _, err := h.lab.sh(ctx, script, h.Name, fmt.Sprintf("%s/%d", h.IP, Prefix), fmt.Sprintf("%s/%d", ip, Prefix), SwitchIP); err != nil {
+			return fmt.Errorf("give %s the address %s: %w", h.Name, ip, err)
+		}
 	}
 	h.lab.opts.Log("%s: address %s instead of %s", h.Name, ip, h.IP)
 	h.IP = ip
