@@ -62,7 +62,7 @@ func (c *Checker) unrehearsed(now time.Time) (why string, due bool) {
 	c.checks.mu.Unlock()
 	same := last != nil && (last.Settings == settings || !known)
 	on := c.cluster.Live.Load().Candidate.Rehearsal.Every != 0
-	can := on && known && blocks == "" && pos.Complete && pos.Term == state.Term && !state.Released // the copy follows a master
+	can := on && known && blocks == "" && pos.Complete && pos.Term == state.Term && state.Served == state.Term && !state.Released // no takeover is under way
 	switch {
 	case same && last.OK:
 		return last.Why, false

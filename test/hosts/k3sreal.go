@@ -20,8 +20,8 @@ import (
 const k3sServerExtra = "disable: [coredns, servicelb, traefik, local-storage, metrics-server]\nflannel-backend: none\n"
 
 // k3sNodeExtra are settings that every node needs on test hosts: their disks are overlays, which
-// cannot be stacked further.
-const k3sNodeExtra = "snapshotter: native\n"
+// cannot be stacked further, and their kernel has cgroup v1 and settings that they may not change.
+const k3sNodeExtra = "snapshotter: native\npause-image: " + pauseImage + "\nkubelet-arg: [fail-cgroupv1=false]\nkube-proxy-arg: [conntrack-max-per-core=0]\n"
 
 // k3sContainerd is k3s's template of containerd's configuration, for containers that may neither
 // load AppArmor profiles nor lower OOM scores.
