@@ -73,6 +73,9 @@ func TestWholeSlowStart(t *testing.T) {
 		w.until(2*time.Minute, "n1 has the term back", func() bool { return n1.term() == 3 && n1.phase() == lease.Master })
 		w.until(2*time.Minute, "n2 has rested", func() bool { return n2.failure() == "" })
 		w.ready("n1", 3)
+		if text := n1.says(); !strings.Contains(text, "n2: its last takeover failed") {
+			t.Errorf("status says %s", text)
+		}
 
 		n1.crash()
 		w.until(time.Minute, "n2 starts", n2.serving)

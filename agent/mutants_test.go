@@ -9,6 +9,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/agent/takeover"
 )
 
 // TestWholeNegativeControls: with a protection switched off, whole agents on a network that is cut make two

@@ -105,12 +105,13 @@ func (a *agent) joinRooms() {
 		KubernetesDuty: a.services.KubernetesDuty,
 	})
 	a.readiness = readiness.New(readiness.Config{
-		Cluster:  a.cluster,
-		Host:     a.host,
-		Journal:  a.journal,
-		Monitor:  a.monitor,
-		Hindered: func(now lease.Time) string { return a.mastership.Hindered(now) },
-		Phase:    func() lease.Phase { return a.mastership.Phase() },
+		Cluster:     a.cluster,
+		Host:        a.host,
+		Journal:     a.journal,
+		Monitor:     a.monitor,
+		DidNotStart: func() string { return a.mastership.Failures.DidNotStart() },
+		Hindered:    func(now lease.Time) string { return a.mastership.Hindered(now) },
+		Phase:       func() lease.Phase { return a.mastership.Phase() },
 	})
 	a.mastership = mastership.New(mastership.Config{
 		Recovering:         func() bool { return a.orders.Recovering() },

@@ -18,18 +18,22 @@ import (
 	"relevo.dev/relevo/agent/k3s"
 )
 
-// alikeFlags lists how those flags of the API server begin that every master needs alike. With another value it
+// alikeFlags lists how those flags of the API server begin that every master with own units needs alike. With another value it
 // could not read what is stored, would refuse tokens, or would apply other rules.
-var alikeFlags = []string{"admission-control-config-file", "api-audiences", "audit-policy-file", "authentication-config", "authentication-token-webhook-config-file",
-	"authorization-config", "authorization-mode", "authorization-webhook-config-file", "client-ca-file", "encryption-provider-config", "etcd-prefix", "oidc-",
-	"service-account-issuer", "service-account-key-file", "service-account-signing-key-file", "service-cluster-ip-range", "token-auth-file"}
+var alikeFlags = []string{"admission-control-config-file", "anonymous-auth", "api-audiences", "audit-policy-file", "authentication-config", "authentication-token-webhook-config-file",
+	"authorization-config", "authorization-mode", "authorization-webhook-config-file", "client-ca-file", "disable-admission-plugins", "enable-admission-plugins",
+	"encryption-provider-config", "etcd-prefix", "oidc-",
+	"service-account-issuer", "service-account-key-file", "service-account-signing-key-file", "service-cluster-ip-range", "service-node-port-range", "token-auth-file"}
 
 func isAlike(f flags.Flag) bool {
 	return slices.ContainsFunc(alikeFlags, func(begin string) bool { return strings.HasPrefix(f.Name, begin) })
 }
 
-// apiSetting begins the keys of these flags in Facts.Settings.
-const apiSetting = "kube-apiserver --"
+// ofTheHost lists the flags in which masters may differ.
+var ofTheHost = []string{"advertise-address", "bind-address", "logging-format", "profiling", "v", "vmodule"}
+
+// between stands between a program and its flag in the keys of Facts.Settings.
+const between = " --"
 
 // File is a file that the master's control plane reads, and that is not copied.
 type File struct {
@@ -69,7 +73,7 @@ func (i *Inspector) sorted(d description) (copied, apart []string) {
 		way = slices.DeleteFunc(way, i.inIdentity)
 		fi, err := os.Stat(f.Path)
 		if err == nil && fi.Size() > maxRead || slices.ContainsFunc(way, func(path string) bool { return i.cfg.CanCopy == nil || !i.cfg.CanCopy(path) }) {
-			apart = append(apart, f.Path)
+			apart = append(apart, way...)
 		} else {
 			copied = append(copied, way...)
 		}
@@ -89,9 +93,14 @@ func (i *Inspector) share(d description, facts *Facts) {
 	if facts.Settings == nil {
 		facts.Settings = map[string]string{}
 	}
-	for _, f := range d.api {
-		if isAlike(f) {
-			facts.Settings[apiSetting+f.Name] = strings.Join(d.api.All(f.Name), " ")
+	if d.unknown {
+		return
+	}
+	for program, l := range d.alike {
+		for _, f := range l {
+			if !slices.Contains(ofTheHost, f.Name) {
+				facts.Settings[program+between+f.Name] = strings.Join(l.All(f.Name), " ")
+			}
 		}
 	}
 	copied, apart := i.sorted(d)
@@ -118,25 +127,25 @@ func Rehearsed(own, master Facts) string {
 	return short(fmt.Appendln(nil, own.own, own.Programs, master.Digest, master.Version()))
 }
 
-// apiDifferences lists the flags of the API server that differ from the master's.
-func apiDifferences(own, master Facts) (out []Finding) {
+// flagDifferences tells, for each program, which flags differ from the master's.
+func flagDifferences(own, master Facts) (out []Finding) {
 	if own.Digest == "" || master.Digest == "" { // an older release does not tell
 		return nil
 	}
-	both := maps.Clone(own.Settings)
+	both, differ := maps.Clone(own.Settings), map[string][]string{}
 	maps.Copy(both, master.Settings)
 	for _, key := range slices.Sorted(maps.Keys(both)) {
-		flag, is := strings.CutPrefix(key, apiSetting)
-		here, there := own.Settings[key], master.Settings[key]
-		if !is || here == there {
-			continue
+		program, flag, is := strings.Cut(key, between)
+		if here, there := own.Settings[key], master.Settings[key]; is && here != there {
+			differ[program] = append(differ[program], fmt.Sprintf("--%s %s here and %s on the master", k3s.Truncated(flag), quotedOrNone(here), quotedOrNone(there)))
 		}
-		do := "give the API server here the same value"
-		if own.server != nil && there != "" {
-			do = k3s.AdviseServer(own.server, fmt.Sprintf("kube-apiserver-arg+: [%q]", flag+"="+there))
+	}
+	for _, program := range slices.Sorted(maps.Keys(differ)) {
+		do := "give it the master's flags in its unit here"
+		if own.server != nil {
+			do = k3s.AdviseServer(own.server, program+"-arg: […]") + ", with the master's list in the place of any that is there"
 		}
-		out = append(out, Finding{Blocks: true, Do: do,
-			What: fmt.Sprintf("the API server has --%s %s here and %s on the master", k3s.Truncated(flag), quotedOrNone(here), quotedOrNone(there))})
+		out = append(out, Finding{Blocks: true, What: k3s.Truncated(program) + " has " + strings.Join(differ[program], ", "), Do: do})
 	}
 	return out
 }

@@ -48,7 +48,7 @@ func TestConfigTest(t *testing.T) {
 	}
 	// The agent's reason does not keep the server from starting.
 	h.refused, h.refuses = errors.New("exit status 1"), map[string]string{"agent": "level=fatal msg=no"}
-	h.write("etc/agent.yaml", "node-ip: 10.0.0.1\nx: y\n")
+	h.write("etc/agent.yaml", "node-ip: 10.0.0.1\nv: y\n")
 	if got := says(); !strings.Contains(got, "k3s-agent.service would not start. k3s says: no") || strings.Contains(got, "blocks") {
 		t.Error(got)
 	}

@@ -211,6 +211,7 @@ func TestEditedK3s(t *testing.T) {
 		{"flannel-backend: wireguard-native", true}, {"disable: [traefik, servicelb]", true}, {"secrets-encryption: yes", true}, {"secrets-encryption-provider: secretbox", true},
 		{"cluster-cidr: 10.50.0.0/16,fd50::/56", true}, {"flannel-ipv6-masq: true", true}, {"cluster-domain: 'home.arpa'", true},
 		{"kube-apiserver-arg:\n- oidc-groups-claim=a,b\n- 'service-account-issuer=https://10.0.0.1:6443'\n- v=2", true},
+		{"service-node-port-range: 80-32767", true}, {"kube-controller-arg: [terminated-pod-gc-threshold=10]", true}, {"disable-scheduler: on", true},
 		{"kube-scheduler-arg: [v=2]", false}, {"disable-network-policy: false", false}, {"write-kubeconfig-mode: '644'", false},
 	}
 	for seed := range uint64(60) {

@@ -236,7 +236,7 @@ func adviseVIP(own, master string) string {
 
 // Compare finds what is different on this host and on the master, and would hurt in a failover.
 func Compare(own, master Facts) []Finding {
-	out := slices.Concat(Skew(own, master), settingDifferences(own, master), apiDifferences(own, master), fileDifferences(master))
+	out := slices.Concat(Skew(own, master), settingDifferences(own, master), flagDifferences(own, master), fileDifferences(master))
 	if own.VIP != "" && master.VIP != "" && own.VIP != master.VIP {
 		out = append(out, Finding{What: fmt.Sprintf("the virtual IP is %s here and %s on the master: after a failover to this host clients would not find the API", own.VIP, k3s.Truncated(master.VIP)),
 			Do: adviseVIP(own.VIP, k3s.Truncated(master.VIP))})

@@ -25,8 +25,9 @@ func (k3sKind) describe(i *Inspector, execs map[string]systemd.Exec) (d descript
 	if !ok {
 		return d
 	}
-	s, _ := k3s.Read("/", e) // checkK3s reports it
-	d.api, d.reads, d.all = s.Flags("kube-apiserver-arg"), s.Flags().Files(onHost), fmt.Sprint(s.Digest())
+	s, err := k3s.Read("/", e) // checkK3s reports it
+	d.unknown = err != nil
+	d.alike, d.reads, d.all = s.Programs(), s.Flags().Files(onHost), fmt.Sprint(s.Digest())
 	d.listens(flags.Flag{Name: "bind-address", Value: s.Get("bind-address"), From: s.From("bind-address")}, i.cfg.VIP)
 	return d
 }
@@ -105,9 +106,6 @@ func (i *Inspector) checkK3s(ctx context.Context, execs map[string]systemd.Exec,
 	} else {
 		add(false, "set candidate.vip in the configuration, and let k3s advertise it", "without a virtual IP the k3s agents do not find the server after a failover")
 	}
-	for _, path := range s.Unread(cmp.Or(i.cfg.Root, "/")) {
-		add(true, s.AdviseLink(path), "%s does not read %s, which k3s's agent reads: the board would change when it becomes the master", unit, path)
-	}
 	out = append(out, i.checkStandby(ctx, s, execs)...)
 	facts.server, facts.Settings = s, map[string]string{}
 	for _, flag := range k3s.Critical {
@@ -153,7 +151,7 @@ func (i *Inspector) checkStandby(ctx context.Context, server *k3s.Settings, exec
 			}
 			continue
 		}
-		out = append(out, checkNodeName(i.cfg.Units[0], server, u, a)...)
+		out = append(out, checkSameNode(i.cfg.Units[0], server, u, a)...)
 		if what := a.Ends(u); what != "" {
 			out = append(out, Finding{What: what, Do: k3s.AdviseMove(server)})
 		} else {
@@ -179,15 +177,19 @@ func (i *Inspector) checkStandby(ctx context.Context, server *k3s.Settings, exec
 	return out
 }
 
-// checkNodeName checks that the board is the same Node as a server and as an agent.
-func checkNodeName(serverUnit string, server *k3s.Settings, agentUnit string, agent *k3s.Settings) []Finding {
+// checkSameNode checks that the board is the same Node as a server and as an agent. No rehearsal shows that.
+func checkSameNode(serverUnit string, server *k3s.Settings, agentUnit string, agent *k3s.Settings) (out []Finding) {
 	if server == nil {
 		return nil
+	}
+	if unread := server.Unread(agent); len(unread) > 0 {
+		out = append(out, Finding{Blocks: true, Do: server.AdviseLinks(),
+			What: fmt.Sprintf("%s does not read settings of this node that %s has: %s", serverUnit, agentUnit, strings.Join(unread, ", "))})
 	}
 	a, aFrom := server.NodeName()
 	b, bFrom := agent.NodeName()
 	if a == b {
-		return nil
+		return out
 	}
 	named := func(name, from string) string {
 		if name == "" {
@@ -195,8 +197,8 @@ func checkNodeName(serverUnit string, server *k3s.Settings, agentUnit string, ag
 		}
 		return k3s.Truncated(name) + " (" + from + ")"
 	}
-	return []Finding{{Blocks: true, What: fmt.Sprintf("%s names this node %s, and %s names it %s: with each change the board would become another Node", serverUnit, named(a, aFrom), agentUnit, named(b, bFrom)),
-		Do: "remove the name there, and " + k3s.AdviseNode(server, "node-name: THE-NAME-IN-KUBECTL-GET-NODES")}}
+	return append(out, Finding{Blocks: true, What: fmt.Sprintf("%s names this node %s, and %s names it %s: with each change the board would become another Node", serverUnit, named(a, aFrom), agentUnit, named(b, bFrom)),
+		Do: "remove the name there, and " + k3s.AdviseNode(server, "node-name: "+cmp.Or(agent.Get("node-name"), server.Get("node-name"), "THE-NAME-IN-KUBECTL-GET-NODES"))})
 }
 
 // checkOwnAddress checks that a unit has the node's own address in its configuration. Without

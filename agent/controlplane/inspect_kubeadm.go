@@ -22,15 +22,21 @@ import (
 func (kubeadmKind) describe(i *Inspector, _ map[string]systemd.Exec) (d description) {
 	dir := filepath.Join(i.cfg.Root, kubeadm.Dir)
 	plane, err := kubeadm.ReadPlane(kubeadm.Here(dir), kubeadm.Components...)
-	if _, hidden := os.Lstat(kubeadm.Manifest(dir, "kube-apiserver")); hidden != nil {
+	if _, hidden := os.Lstat(kubeadm.Manifest(dir, "kube-apiserver")); hidden != nil && len(kubeadm.Strays(dir)) == 0 {
 		if err == nil {
 			d.reads = plane.Files() // standbys still copy from a master that has stopped
 		}
 		return d
 	}
+	strays := kubeadm.Strays(dir)
+	if errors.Is(err, fs.ErrNotExist) && len(strays) > 0 { // it may be the only one of its program
+		d.flaw("a manifest of the control plane has another name than kubeadm gave it: "+strings.Join(strays, ", "),
+			"rename it: the four are called "+strings.Join(kubeadm.Components, ".yaml, ")+".yaml")
+		return d
+	}
 	d = i.describePods(plane, err)
 	d.reads = plane.Files()
-	for _, path := range kubeadm.Strays(dir) {
+	for _, path := range strays {
 		d.flaw("the kubelet also runs "+path+", whatever its ending: it is not known which of two manifests counts", "`sudo mv "+path+" /root/`")
 	}
 	return d

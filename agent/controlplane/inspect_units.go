@@ -30,8 +30,8 @@ func (unitsKind) describe(i *Inspector, execs map[string]systemd.Exec) (d descri
 		}
 		switch filepath.Base(e.Path) {
 		case "kube-apiserver":
-			d.api = l
-			d.reads = slices.DeleteFunc(slices.Clone(l), func(f flags.Flag) bool { return !isAlike(f) }).Files(onHost)
+			alike := slices.DeleteFunc(slices.Clone(l), func(f flags.Flag) bool { return !isAlike(f) })
+			d.alike, d.reads = map[string]flags.List{"kube-apiserver": alike}, alike.Files(onHost)
 			d.listens(l.Last("bind-address"), i.cfg.VIP)
 			if f := l.Last("secure-port"); f.Value != "" && f.Value != strconv.Itoa(i.cfg.Port) {
 				d.flaw(fmt.Sprintf("the API server has %v, and relevo looks on port %d", f, i.cfg.Port), advisePort)

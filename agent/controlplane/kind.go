@@ -70,7 +70,9 @@ func adviseFlag(flag, value string) string { return "give the API server --" + f
 
 // description tells what a control plane is.
 type description struct {
-	api     flags.List   // of the API server, where each host has settings of its own
+	// alike has, by program, the flags that must be the same on every master, where each host has settings of its own.
+	alike   map[string]flags.List
+	unknown bool         // the settings cannot be read
 	reads   []flags.File // that must be the same on every master
 	folders []string     // likewise
 	// flaws lists the settings that keep it from moving to another host.

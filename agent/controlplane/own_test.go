@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/agent/kubeadm"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -32,32 +32,32 @@ func TestNodeIPFollowsDHCP(t *testing.T) {
 	}
 }
 
-// TestFileAddedLater finds a file of the node that the server has no link to.
-func TestFileAddedLater(t *testing.T) {
+// TestNodeSettingsUnread finds settings of the node that a server with a file of its own does not get.
+func TestNodeSettingsUnread(t *testing.T) {
 	h := newK3sHost(t)
-	h.write(k3s.ConfigFile, "")
-	h.write(k3s.ServerFile, "")
-	h.write(k3s.ConfigFile+".d/10-name.yaml", "node-name: kitchen\n")
-	link := func(to, name string) {
-		dir := filepath.Join(h.dir, k3s.ServerFile+".d")
-		if os.MkdirAll(dir, 0o755) != nil || os.Symlink(to, filepath.Join(dir, name)) != nil {
-			t.Fatal("cannot link", name)
-		}
+	i := NewInspector(h.cfg)
+	later := h.write("etc/agent.yaml.d/10.yaml", "snapshotter: native\nkubelet-arg: [max-pods=20]\nnode-label: [a=b]\n")
+	if _, found := i.Look(t.Context()); len(found) != 1 || !found[0].Blocks || !strings.Contains(found[0].What, "kubelet-arg ("+later+" line 2), snapshotter") {
+		t.Errorf("%+v", found)
 	}
-	unread := func() []string {
-		s, err := k3s.Read(h.dir, systemd.Exec{Args: []string{"server", "--config", k3s.ServerFile}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s.Unread(h.dir)
+	h.write("etc/config.yaml.d/20.yaml", "kubelet-arg+: [v=2]\n")
+	if err := os.Symlink(later, filepath.Join(h.dir, "etc/config.yaml.d/10.yaml")); err != nil {
+		t.Fatal(err)
 	}
-	link("../config.yaml", "0-config.yaml")
-	if got := fmt.Sprint(unread()); got != "[/etc/rancher/k3s/config.yaml.d/10-name.yaml]" {
-		t.Errorf("unread: %s", got)
+	if _, found := i.Look(t.Context()); len(found) > 0 {
+		t.Errorf("with a link: %+v", found)
 	}
-	link("../config.yaml.d/10-name.yaml", "any.yaml")
-	if got := unread(); len(got) > 0 {
-		t.Errorf("unread after the link: %s", got)
+}
+
+// TestRenamedManifest does not advise to move the only scheduler away.
+func TestRenamedManifest(t *testing.T) {
+	m := newKubeadmMaster(t)
+	for _, path := range kubeadm.Manifests() {
+		text, _ := m.read(path)
+		m.write(strings.Replace(path, "kube-scheduler.yaml", "scheduler.yml", 1), string(text))
+	}
+	if got := NewInspector(m.config()).Flaws(t.Context()); len(got) != 1 || !strings.HasPrefix(got[0].Do, "rename it") {
+		t.Errorf("%+v", got)
 	}
 }
 

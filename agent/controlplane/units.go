@@ -93,6 +93,9 @@ func (u *Units) Start(ctx context.Context) error {
 			}
 			err = u.cfg.Manager.Start(ctx, n)
 		}
+		if errors.Is(err, context.DeadlineExceeded) {
+			return fmt.Errorf("%w; `journalctl -u %s` tells why it is late", err, n)
+		}
 		if err != nil {
 			return err
 		}

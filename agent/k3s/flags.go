@@ -58,6 +58,7 @@ var defaults = map[string]string{
 	"cluster-init": "false", "disable-cloud-controller": "false", "disable-helm-controller": "false", "disable-kube-proxy": "false",
 	"disable-network-policy": "false", "embedded-registry": "false", "secrets-encryption": "false",
 	"flannel-external-ip": "false", "flannel-ipv6-masq": "false", "secrets-encryption-provider": "aescbc", "supervisor-metrics": "false",
+	"disable-apiserver": "false", "disable-controller-manager": "false", "disable-scheduler": "false", "service-node-port-range": "30000-32767", "servicelb-namespace": "kube-system",
 }
 
 // environmentFlags maps environment variables to the flags that they replace if those are not

@@ -16,10 +16,11 @@ import (
 )
 
 // Critical lists the settings that must be the same on all servers: those for which k3s itself refuses a second
-// server (CriticalControlArgs), and those with which a server deletes parts of the cluster or leaves them out.
+// server (CriticalControlArgs), and those with which a server changes, deletes or leaves out parts of the cluster.
 var Critical = []string{"cluster-cidr", "cluster-dns", "cluster-domain", "disable", "disable-cloud-controller", "disable-helm-controller", "disable-kube-proxy",
 	"disable-network-policy", "egress-selector-mode", "embedded-registry", "flannel-backend", "flannel-external-ip", "flannel-ipv6-masq", "secrets-encryption",
-	"secrets-encryption-provider", "service-cidr", "supervisor-metrics"}
+	"secrets-encryption-provider", "service-cidr", "supervisor-metrics", "default-local-storage-path", "disable-apiserver", "disable-controller-manager",
+	"disable-scheduler", "service-node-port-range", "servicelb-namespace", "system-default-registry"}
 
 // programArgs lists the settings that hand flags to the programs of the control plane.
 var programArgs = []string{"kube-apiserver-arg", "kube-controller-arg", "kube-controller-manager-arg", "kube-scheduler-arg", "kube-cloud-controller-arg", "kube-cloud-controller-manager-arg"}
@@ -27,7 +28,7 @@ var programArgs = []string{"kube-apiserver-arg", "kube-controller-arg", "kube-co
 // Shared returns the settings that another server of this cluster should have, too.
 func (s *Settings) Shared() map[string][]string {
 	out := map[string][]string{}
-	for _, flag := range slices.Concat(Critical, programArgs, []string{"default-local-storage-path", "service-node-port-range", "servicelb-namespace", "system-default-registry"}) {
+	for _, flag := range slices.Concat(Critical, programArgs) {
 		switch {
 		case s.From(flag) == "":
 		case flagKinds[flag]&list != 0:
@@ -77,6 +78,15 @@ func (s *Settings) Flags(names ...string) (l flags.List) {
 	return l
 }
 
+// Programs returns the flags that k3s hands to each program of the control plane, by the program's name.
+func (s *Settings) Programs() map[string]flags.List {
+	return map[string]flags.List{
+		"kube-apiserver": s.Flags("kube-apiserver-arg"), "kube-scheduler": s.Flags("kube-scheduler-arg"),
+		"kube-controller-manager":       s.Flags("kube-controller-arg", "kube-controller-manager-arg"),
+		"kube-cloud-controller-manager": s.Flags("kube-cloud-controller-arg", "kube-cloud-controller-manager-arg"),
+	}
+}
+
 // NodeName returns what decides the name of the node, and where that stands; "" = the host name alone.
 func (s *Settings) NodeName() (name, from string) {
 	name, from = s.Get("node-name"), s.From("node-name")
@@ -84,30 +94,37 @@ func (s *Settings) NodeName() (name, from string) {
 		name = ""
 	}
 	if on, _ := s.On("with-node-id"); on {
-		name, from = name+"-ID", cmp.Or(from, s.From("with-node-id"))
+		name, from = cmp.Or(name, "by the host name")+" with an id", cmp.Or(from, s.From("with-node-id"))
 	}
 	return strings.ToLower(name), from
 }
 
-// Unread lists the files of the node that a server with a file of its own lacks a link to. They came after `init`.
-func (s *Settings) Unread(root string) (paths []string) {
-	if !s.readsNodeFiles {
-		return nil
-	}
-	nodes, _ := (&Settings{file: ConfigFile}).paths(root)
-	own, _ := s.paths(root)
-	for _, path := range nodes[min(1, len(nodes)):] {
-		file, err := os.Stat(hostPath(root, path))
-		if err == nil && !slices.ContainsFunc(own, func(p string) bool { fi, _ := os.Stat(hostPath(root, p)); return os.SameFile(fi, file) }) {
-			paths = append(paths, path)
+// Unread lists the settings of the node that the agent has from its files, and that this server, which has a file of
+// its own, lacks.
+func (s *Settings) Unread(agent *Settings) (out []string) {
+	// These are the agent's alone, have a check of their own, or count only when the Node is made.
+	others := []string{"server", "token", "token-file", "lb-server-port", "disable-apiserver-lb", "debug", "v", "vmodule", "log", "alsologtostderr",
+		"node-name", "with-node-id", "node-ip", "node-label", "node-taint"}
+	for _, flag := range slices.Sorted(maps.Keys(agent.flags)) {
+		from, own := agent.From(flag), s.From(flag)
+		if from == unitArguments || slices.Contains(others, flag) || flagKinds[flag]&serverOnly != 0 {
+			continue
+		}
+		lacks := s.Get(flag) != agent.Get(flag) && own != unitArguments && !strings.HasPrefix(own, s.file+" ") // a person may want another value
+		if flagKinds[flag]&list != 0 {
+			lacks = slices.ContainsFunc(agent.All(flag), func(v string) bool { return !slices.Contains(s.All(flag), v) })
+		}
+		if lacks {
+			out = append(out, flag+" ("+from+")")
 		}
 	}
-	return paths
+	return out
 }
 
-// AdviseLink tells how to let the server read such a file.
-func (s *Settings) AdviseLink(path string) string {
-	return fmt.Sprintf("`sudo ln -s ../config.yaml.d/%s %s.d/`; move settings that only the server knows into %[2]s", filepath.Base(path), s.file)
+// AdviseLinks tells how to let this server read the files of the node.
+func (s *Settings) AdviseLinks() string {
+	return fmt.Sprintf("link the file into the server's folder: `sudo mkdir -p %[1]s.d`, then `sudo ln -s %[2]s %[1]s.d%[3]s`, or the same with the file of config.yaml.d under its own name",
+		s.file, ConfigFile, nodeFileLink)
 }
 
 // Readdress returns the file with node-ip and its new text if DHCP has given this host another address in the same

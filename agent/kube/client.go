@@ -103,11 +103,11 @@ func newClient(cfg Config) (*Client, error) {
 		return nil, err
 	}
 	if strings.HasSuffix(cfg.ClientCertFile, ".conf") {
-		if _, err := kubeconfigCertificate(cfg.ClientCertFile); err != nil {
+		if _, err := KubeconfigCertificate(cfg.ClientCertFile); err != nil {
 			return nil, err
 		}
 		tc.TLS.CertFile, tc.TLS.KeyFile = "", ""
-		tc.TLS.GetCertHolder = &transport.GetCertHolder{GetCert: func() (*tls.Certificate, error) { return kubeconfigCertificate(cfg.ClientCertFile) }}
+		tc.TLS.GetCertHolder = &transport.GetCertHolder{GetCert: func() (*tls.Certificate, error) { return KubeconfigCertificate(cfg.ClientCertFile) }}
 	}
 	rt, err := transport.New(tc)
 	if err != nil {

@@ -15,9 +15,9 @@ import (
 // maxKubeconfig limits a kubeconfig and the files that it names, in bytes.
 const maxKubeconfig = 1 << 20
 
-// kubeconfigCertificate returns the certificate of the first user in a kubeconfig that has one. It is read for
+// KubeconfigCertificate returns the certificate of the first user in a kubeconfig that has one. It is read for
 // each connection, since kubeadm renews it.
-func kubeconfigCertificate(path string) (*tls.Certificate, error) {
+func KubeconfigCertificate(path string) (*tls.Certificate, error) {
 	text, err := durable.ReadBounded(path, maxKubeconfig)
 	if err != nil {
 		return nil, inconclusive{err}

@@ -139,9 +139,11 @@ func realCanary(t *testing.T, r *realAPI) {
 	for term := uint64(1); term < 3; term++ {
 		r, err := c.Canary(ctx, "n1", term)
 		ok(t, err)
-		t.Logf("canary %d: written after %v, read %v, watched %v, resourceVersion %s", term, r.Wrote, r.Read, r.Watched, r.ResourceVersion)
+		if r.Revision == 0 || term == 2 && r.FoundTerm != 1 {
+			t.Errorf("canary %d found %+v", term, r)
+		}
 	}
-	if _, err := r.client("wrong", "").Canary(ctx, "n1", 9); err == nil {
-		t.Error("a wrong token wrote the canary")
+	if _, err := r.client("wrong", "").Canary(ctx, "n1", 9); !Inconclusive(err) {
+		t.Errorf("the canary with a wrong token: %v", err)
 	}
 }

@@ -45,7 +45,7 @@ func (s *Supervisor) relief(ctx context.Context, why error) bool {
 
 // promotionFailed notes why. The executor calls it; the holder's machine gives the term back.
 func (s *Supervisor) promotionFailed(ctx context.Context, term uint64, err error) {
-	s.Failures.add(s.cluster.Clock(), term, err.Error())
+	s.Failures.add(s.cluster.Clock(), term, err)
 	s.timeline.Note("fails in its promotion for term %d: %v", term, err)
 	ctx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL/3)
 	defer cancel()

@@ -17,6 +17,10 @@ import (
 func (f Found) CandidateYAML(vip netip.Prefix) (text string, complete bool) {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
+	if s := cmp.Or(f.Agent, f.Server); s != nil && s.Get("node-name") != "" && s.Get("with-node-id") != "true" {
+		line("# The name that k3s gives this host's Node.")
+		line("kubernetes: {node: %q}\n", strings.ToLower(s.Get("node-name")))
+	}
 	line("# This host can run the control plane: %s.", f.What)
 	line("candidate:")
 	complete = true

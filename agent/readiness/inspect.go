@@ -226,7 +226,16 @@ func (c *Checker) Found() (version string, out []controlplane.Finding) {
 	in := &c.inspected
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return in.facts.Version(), slices.Concat(in.findings, in.compared, c.unannounced(), c.inspectAddress())
+	return in.facts.Version(), slices.Concat(in.findings, in.compared, c.unannounced(), c.inspectAddress(), c.lastStart())
+}
+
+// lastStart tells of a takeover in which the control plane did not come up, once this host is ready again.
+func (c *Checker) lastStart() []controlplane.Finding {
+	if c.host == nil || c.didNotStart() == "" || c.hindered(c.cluster.Clock()) != "" {
+		return nil
+	}
+	return []controlplane.Finding{{What: "its last takeover failed, so it is chosen last: " + c.didNotStart(),
+		Do: "correct that, and prove it with `sudo relevo switchover " + c.node + "`; `sudo systemctl restart relevo` there forgets it"}}
 }
 
 // inspectAddress finds out whether the LAN would reach the virtual IP on this host, and who else has it.

@@ -32,14 +32,15 @@ import (
 
 // Checker knows what keeps this host from taking over.
 type Checker struct {
-	cluster  *cluster.Directory
-	node     string
-	log      *slog.Logger
-	host     *host.Host
-	journal  *takeover.Journal
-	monitor  *health.Monitor
-	hindered func(now lease.Time) string
-	phase    func() lease.Phase
+	cluster     *cluster.Directory
+	node        string
+	log         *slog.Logger
+	host        *host.Host
+	journal     *takeover.Journal
+	monitor     *health.Monitor
+	hindered    func(now lease.Time) string
+	didNotStart func() string
+	phase       func() lease.Phase
 
 	ownRevision atomic.Uint64      // see LastOwnRevision
 	silence     *time.Timer        // see expectTakeover
@@ -57,6 +58,8 @@ type Config struct {
 	Monitor *health.Monitor
 	// Hindered returns why mastership could not carry out a promotion now; "" = it could.
 	Hindered func(now lease.Time) string
+	// DidNotStart returns why the control plane did not come up in the last promotion here; "" = it did.
+	DidNotStart func() string
 	// Phase returns the phase of this host's lease.
 	Phase func() lease.Phase
 }
@@ -65,17 +68,18 @@ type Config struct {
 func New(c Config) *Checker {
 	wired.Check(c)
 	return &Checker{
-		cluster:  c.Cluster,
-		node:     c.Cluster.Config.Node,
-		log:      c.Cluster.Log,
-		host:     c.Host,
-		journal:  c.Journal,
-		monitor:  c.Monitor,
-		hindered: c.Hindered,
-		phase:    c.Phase,
-		reading:  make(chan struct{}, 1),
-		silence:  time.NewTimer(lease.Forever),
-		look:     make(chan chan struct{}),
+		cluster:     c.Cluster,
+		node:        c.Cluster.Config.Node,
+		log:         c.Cluster.Log,
+		host:        c.Host,
+		journal:     c.Journal,
+		monitor:     c.Monitor,
+		hindered:    c.Hindered,
+		didNotStart: c.DidNotStart,
+		phase:       c.Phase,
+		reading:     make(chan struct{}, 1),
+		silence:     time.NewTimer(lease.Forever),
+		look:        make(chan chan struct{}),
 	}
 }
 

@@ -42,9 +42,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	r.Priority, r.NeverPromote = live.Priority, live.Never
 	r.Why = s.notReady()
 	r.Ready = r.Why == ""
-	if r.Doubt = doubt != ""; !s.ownData {
-		r.Doubt = r.Doubt || c.rehearsalFailed()
-	}
+	r.Doubt = doubt != "" || c.didNotStart() != "" || !s.ownData && c.rehearsalFailed()
 	c.expectTakeover(r)
 	return r
 }

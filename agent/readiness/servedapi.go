@@ -145,5 +145,8 @@ func adviseNames(kind config.Kind, lack []string) string {
 	if t := traits(kind); t.OneProgram {
 		return "on every candidate " + t.Advise("tls-san", "["+strings.Join(lack, ", ")+"]") + "; then restart k3s on the master at a quiet moment"
 	}
+	if traits(kind).Pods {
+		return "on the master: sudo relevo kubernetes endpoint move"
+	}
 	return "make one with these names on the master"
 }

@@ -10,6 +10,11 @@ import (
 // overdueEvery is how often a step that is over its time asks whether another host could take over.
 const overdueEvery = 10 * time.Second
 
+// StartError means that the control plane did not come up as it should.
+type StartError struct{ error }
+
+func (e StartError) Unwrap() error { return e.error }
+
 // insist carries out a step. One during which the control plane may run fails only for a host that would do
 // better. Without one the control plane gets all the time that it needs: to stop it would help nobody.
 func (t *Takeover) insist(ctx context.Context, s step) (StepRecord, error) {
@@ -19,12 +24,12 @@ func (t *Takeover) insist(ctx context.Context, s step) (StepRecord, error) {
 		rec, err := t.runStep(ctx, s)
 		rec.Took = time.Since(begin)
 		switch {
-		case err == nil, offInsist, !s.running, ctx.Err() != nil, errors.Is(err, ErrForeign), t.firstHung() != nil:
+		case err == nil, offInsist, !s.running, ctx.Err() != nil, t.firstHung() != nil:
 			return rec, err
 		case errors.Is(err, ErrUnchecked):
 			return unproven(rec, err), nil
-		case t.Relief == nil || t.Relief(ctx, err):
-			return rec, err
+		case errors.Is(err, ErrForeign) || t.Relief == nil || t.Relief(ctx, err):
+			return rec, StartError{err}
 		case s.name == "canary": // the API is ready, and standbys must be able to copy
 			return unproven(rec, err), nil
 		}

@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/hooks"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/kubeadm"
 	"relevo.dev/relevo/agent/vip"
 	"relevo.dev/relevo/systemd"
 )
@@ -105,6 +106,7 @@ func (a *app) examine(ctx context.Context, cfg *config.Config) []finding {
 	out = append(out, checkHooks(hooks.DefaultDir)...)
 	if cfg.Candidate == nil {
 		out = append(out, checkWorker(lookHere(ctx))...)
+		out = append(out, checkKubelet(ctx, kubeadm.Dir, st)...)
 	}
 	if cfg.Candidate == nil || st != nil && st.Removed != nil { // the host never takes over
 		return out

@@ -7,13 +7,16 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"net/url"
 	"os"
 	"path/filepath"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/agent/kubeadm/endpoint"
 	"relevo.dev/relevo/agent/onboard"
 	"relevo.dev/relevo/agent/readiness"
 	"relevo.dev/relevo/agent/replica/kine"
@@ -142,4 +145,20 @@ func checkCertificate(ctx context.Context, c config.API, vip string) finding {
 		f.Result, f.Do = resultWarning, "renew it"
 	}
 	return f
+}
+
+// checkKubelet warns of a kubelet of kubeadm that knows the API at a board's own address. dir is kubeadm's folder.
+func checkKubelet(ctx context.Context, dir string, st *api.Status) []finding {
+	if st == nil || st.VIP == nil {
+		return nil
+	}
+	vip, err := netip.ParsePrefix(st.VIP.Address)
+	if err != nil {
+		return nil
+	}
+	k, _ := endpoint.OwnKubelet(ctx, dir, vip.Addr()) // only root may read its file
+	if k == nil {
+		return nil
+	}
+	return []finding{{"kubelet", resultWarning, "it knows the API at " + k.Server + ", and loses Kubernetes when another board is the master", endpoint.KubeletCommand(k.Want)}}
 }

@@ -75,7 +75,7 @@ func (p *setup) candidateOf(out io.Writer, found onboard.Found, members []string
 		}
 	case found.Candidate() && found.Kind == onboard.K3sAgent && isMembers:
 		// As the virtual IP, the address would move away from that member at a failover.
-		fmt.Fprintf(out, "This host could take over, but is not a candidate yet: its k3s agent connects to %s, a\nmember's own address and not the virtual IP. Change that as described in docs/k3s.md, then copy the\nsection `candidate:` from the master's configuration.\n", found.VIP())
+		fmt.Fprintf(out, "This host could take over, but is not a candidate yet: its k3s agent connects to %s, a\nmember's own address and not the virtual IP. Change that in %s, as docs/k3s.md\ndescribes, then copy the section `candidate:` from the master's configuration.\n", found.VIP(), serverFrom(found))
 	case found.Candidate() && found.Kind == onboard.K3sAgent && found.VIP().IsValid():
 		n, err := survey("")
 		if err != nil {
@@ -100,6 +100,14 @@ func (p *setup) candidateOf(out io.Writer, found onboard.Found, members []string
 		p.copySection = true
 		fmt.Fprintf(out, "This host is not a candidate yet, since the members did not tell what the master runs: see the\nlast step below.\n")
 	}
+}
+
+// serverFrom tells where the k3s agent of this host is told its server.
+func serverFrom(found onboard.Found) string {
+	if found.Agent == nil {
+		return found.Unit
+	}
+	return clean(found.Agent.From("server")) + " (`systemctl cat " + found.Unit + "`)"
 }
 
 // ofMaster returns the master's settings for a host with units of its own or with no control plane; nil = the

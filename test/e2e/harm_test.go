@@ -54,7 +54,7 @@ func foreignTest(t *testing.T, c *cluster) {
 		_, err := c.client(n4, 5*time.Second).Get(ctx, "before-the-empty-one", metav1.GetOptions{})
 		return err
 	}))
-	_, err = standby.Script(within(t, time.Minute), "rm "+dropIn+"; systemctl daemon-reload")
+	_, err = standby.Script(within(t, time.Minute), "rm "+dropIn+"; systemctl daemon-reload; systemctl restart relevo")
 	ok(t, err)
 }
 

@@ -11,12 +11,13 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
-	"net/url"
 	"path/filepath"
 	"time"
 
 	utilnet "k8s.io/apimachinery/pkg/util/net"
-	"k8s.io/client-go/rest"
+
+	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/kube"
 )
 
 // api speaks with the API server on this host, as its administrator.
@@ -30,21 +31,19 @@ const (
 	maxAnswer      = 4 << 20 // bytes; Kubernetes' own limit for an object is 1.5 MiB
 )
 
-// openAPI uses the certificate with which the API server asks kubelets. kubeadm gives it all rights, and each
-// master has it; admin.conf is what is going to change.
+// openAPI uses the certificate in admin.conf, and not its server, which is going to change. A proxy in the
+// environment is for the internet, and is not used.
 func openAPI(dir, url string) (*api, error) {
-	pki := filepath.Join(dir, "pki")
-	c, err := rest.HTTPClientFor(&rest.Config{Host: url, UserAgent: "relevo", Timeout: requestTimeout, Proxy: noProxy, TLSClientConfig: rest.TLSClientConfig{
-		CAFile: filepath.Join(pki, "ca.crt"), CertFile: filepath.Join(pki, "apiserver-kubelet-client.crt"), KeyFile: filepath.Join(pki, "apiserver-kubelet-client.key"),
-	}})
+	ca, err := durable.ReadBounded(filepath.Join(dir, "pki", "ca.crt"), maxFile)
 	if err != nil {
 		return nil, fmt.Errorf("prepare the client of %s: %w", url, err)
 	}
-	return &api{url, c}, nil
+	conf := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: x509.NewCertPool(), GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		return kube.KubeconfigCertificate(filepath.Join(dir, "admin.conf"))
+	}}
+	conf.RootCAs.AppendCertsFromPEM(ca)
+	return &api{url, &http.Client{Timeout: requestTimeout, Transport: &http.Transport{TLSClientConfig: conf}}}, nil
 }
-
-// noProxy keeps a proxy in the environment, which is for the internet, away from the API server on this host.
-func noProxy(*http.Request) (*url.URL, error) { return nil, nil }
 
 // ask sends a request, and decodes the answer into a value. The error is fs.ErrNotExist for an object that does
 // not exist.

@@ -89,7 +89,6 @@ func New(t *testing.T) *Cluster {
 	ca := &x509.Certificate{Subject: pkix.Name{CommonName: "kubernetes"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
 	c.sign("ca", ca, ca, key)
 	c.sign("apiserver", &x509.Certificate{Subject: pkix.Name{CommonName: "kube-apiserver"}, DNSNames: []string{"kubernetes", "n1"}, IPAddresses: []net.IP{net.ParseIP(own)}}, ca, key)
-	c.sign("apiserver-kubelet-client", &x509.Certificate{Subject: pkix.Name{CommonName: "kube-apiserver-kubelet-client"}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}, ca, key)
 	c.Write("manifests/kube-apiserver.yaml", fmt.Sprintf(manifest, c.port))
 	conf := fmt.Sprintf(kubeconfig, base64.StdEncoding.EncodeToString([]byte(c.Read("pki/ca.crt"))), c.Own())
 	c.Write("admin.conf", conf)
