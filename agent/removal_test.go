@@ -143,9 +143,10 @@ func TestWholeRemoval(t *testing.T) {
 		if err := stolen.reaches(n1); err == nil {
 			t.Error("a removed member is let in")
 		}
-		// Or it has heard of its removal, and does not listen.
-		if err := n1.reaches(stolen); !errors.Is(err, peer.ErrRemoved) && (err == nil || !strings.Contains(err.Error(), "connection refused")) {
-			t.Errorf("a removed member is called: %v", err)
+		if err := n1.reaches(stolen); err == nil {
+			t.Error("a removed member is called")
+		} else if !errors.Is(err, peer.ErrRemoved) { // it has closed its port, before the call or during it
+			w.until(10*time.Second, "the call failed since it has heard of its removal: "+err.Error(), stolen.wasRemoved)
 		}
 		if _, err := conn.Read(make([]byte, 1)); err == nil {
 			t.Error("a connection outlived the removal")
