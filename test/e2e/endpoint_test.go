@@ -112,12 +112,14 @@ func endpointPlaces(t *testing.T, n *node) map[string]string {
 		places[place] = out
 		return out
 	}
+	_, err := n.Script(within(t, 20*time.Second), `for data in $(sed -n 's/^ *client-.*-data: //p' /etc/kubernetes/admin.conf); do echo $data | base64 -d; done >/root/admin.pem`)
+	ok(t, err)
 	read("admin.conf", "cat", "/etc/kubernetes/admin.conf")
 	read("super-admin.conf", "cat", "/etc/kubernetes/super-admin.conf")
 	read("certificate", "openssl", "x509", "-noout", "-ext", "subjectAltName", "-in", pki+"apiserver.crt")
 	for name, key := range map[string]string{"kube-system/configmaps/kubeadm-config": "ClusterConfiguration", "kube-system/configmaps/kube-proxy": "kubeconfig.conf", "kube-public/configmaps/cluster-info": "kubeconfig"} {
 		var m struct{ Data map[string]string }
-		text := read(name, "curl", "-sf", "--cacert", pki+"ca.crt", "--cert", pki+"apiserver-kubelet-client.crt", "--key", pki+"apiserver-kubelet-client.key", fmt.Sprintf("https://%s:6443/api/v1/namespaces/%s", n.IP, name))
+		text := read(name, "curl", "-sf", "--cacert", pki+"ca.crt", "--cert", "/root/admin.pem", fmt.Sprintf("https://%s:6443/api/v1/namespaces/%s", n.IP, name))
 		ok(t, json.Unmarshal([]byte(text), &m))
 		places[name] = m.Data[key]
 	}
