@@ -188,8 +188,12 @@ func txtBytes(txt []string) [][]byte {
 	return out
 }
 
-// updateTXT changes the texts of an announced service in place.
+// updateTXT changes the texts of an announced service in place. The change waits while the name is
+// checked: avahi-daemon would take its own probe with the old texts for that of another host.
 func (k *groups) updateTXT(ctx context.Context, g *group, o offer) error {
+	if g.status.state == Waiting {
+		return nil
+	}
 	err := k.bus.call(ctx, g.path, ifGroup+".UpdateServiceTxt", anyInterface, anyProtocol, noFlags, g.name, o.Type, "", txtBytes(o.TXT)).Err
 	if word := avahiError(err); word != "" {
 		return k.giveUp(ctx, g, o, word)
@@ -293,6 +297,11 @@ func (k *groups) onStateChanged(ctx context.Context, s *dbus.Signal) error {
 			reason = "another host has the name " + g.offer.Name
 		}
 		k.setStatus(g, status{Announced, g.name, reason})
+		if key, ok := strings.CutPrefix(g.key, "s"); ok {
+			if o, ok := k.b.currentOffers()[key]; ok && !slices.Equal(o.TXT, g.offer.TXT) {
+				return k.reconcile(ctx)
+			}
+		}
 	case groupCollision:
 		return k.onCollision(ctx, g)
 	case groupFailure:

@@ -5,6 +5,7 @@ package avahi
 import (
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -198,4 +199,34 @@ func TestRealHandOver(t *testing.T) {
 	if has(there.lines(), "-;", ";Moves") || has(sub.lines(), "-;", ";Moves") {
 		t.Errorf("browsers lost the service that was handed over:\n%s", strings.Join(append(there.lines(), sub.lines()...), "\n"))
 	}
+}
+
+// TestRealTextsWhileProbing changes the texts of a service all the time while avahi-daemon checks
+// its name, as the term does on a board that boots. The service keeps its name.
+func TestRealTextsWhileProbing(t *testing.T) {
+	h := lab(t)
+	h[0].startAvahi()
+	h[1].startAvahi()
+	until(t, "avahi-daemon runs", func() bool { return h[0].hostName() != "" && h[1].hostName() != "" })
+	b := h[0].board("avahi")
+	count := 999999 // it falls, because of two probes the one with the greater text wins
+	until(t, "the name is checked", func() bool {
+		if now := stands(b); len(now) == 1 && (!strings.HasPrefix(now[0], "first waiting") || strings.Contains(now[0], "#")) {
+			return true
+		}
+		count--
+		s := web("Mine", 80)
+		s.TXT = []string{"n=" + strconv.Itoa(count)}
+		b.Publish(map[string]Service{"first": s})
+		return false
+	})
+	if got := stands(b); !slices.Equal(got, []string{"first announced Mine"}) {
+		t.Fatalf("the service lost its name to its own probe: %q", got)
+	}
+	there := h[1].board("avahi", "_http._tcp")
+	until(t, "the last texts are seen", func() bool {
+		return slices.ContainsFunc(there.Found(), func(e Entry) bool {
+			return e.Name == "Mine" && slices.Equal(e.TXT, []string{"n=" + strconv.Itoa(count)})
+		})
+	})
 }
