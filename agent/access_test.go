@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/orders"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/ops"
 )
 
 // accessClient creates an access on the host at, and returns a client that uses it from a host that is no
@@ -129,9 +129,9 @@ func TestWholeAccess(t *testing.T) {
 			t.Error(err)
 		}
 		silent := w.host("n1").port()
-		err = silent.PostJSON(t.Context(), arbiter, orders.PathIssue, orders.AccessOrder{Request: api.AccessRequest{Name: "eve", Role: "root"}, By: "eve@n1"}, nil)
+		err = silent.PostJSON(t.Context(), arbiter, ops.PathIssue, ops.AccessOrder{Request: api.AccessRequest{Name: "eve", Role: "root"}, By: "eve@n1"}, nil)
 		refused("a member's own request", err, "is no role")
-		err = silent.PostJSON(t.Context(), arbiter, orders.PathOrder, api.Order{Verb: api.VerbRotate, To: "tokens", By: "eve@n1", DryRun: true}, nil)
+		err = silent.PostJSON(t.Context(), arbiter, ops.PathOrder, api.Order{Verb: api.VerbRotate, To: "tokens", By: "eve@n1", DryRun: true}, nil)
 		refused("a member's order that is not to be written down", err, "cannot be tried")
 		w.until(10*time.Second, "each is in the audit", func() bool {
 			v, err := w.host("n2").ask().Audit(t.Context())
@@ -224,9 +224,9 @@ func TestWholeAccessAtOnce(t *testing.T) {
 
 // TestAccessLength: a lifetime that is too short, too long or overflows is refused.
 func TestAccessLength(t *testing.T) {
-	for seconds, ok := range map[int64]bool{60: true, 59: false, -1: false, -9223372037: false, 1 << 62: false, -1 << 63: false, int64(orders.MaxAccess / time.Second): true} {
+	for seconds, ok := range map[int64]bool{60: true, 59: false, -1: false, -9223372037: false, 1 << 62: false, -1 << 63: false, int64(ops.MaxAccess / time.Second): true} {
 		r := api.AccessRequest{Name: "x", Role: api.Viewer, Seconds: seconds, PublicKey: make([]byte, 32)}
-		if err := orders.CheckAccess(r); (err == nil) != ok {
+		if err := ops.CheckAccess(r); (err == nil) != ok {
 			t.Errorf("%d s: %v", seconds, err)
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/vip"
 )
 
 const (

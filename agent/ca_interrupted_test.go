@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/trust"
+	"relevo.dev/relevo/agent/membership/trust"
 )
 
 // waitsFor waits until a change of the CA waits for these hosts alone.

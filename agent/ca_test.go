@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/peer"
 )
 
 // authorities returns fingerprints of CAs from the trust directory of h: those that it trusts, those whose

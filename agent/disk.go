@@ -14,8 +14,8 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/onboard"
 	"relevo.dev/relevo/health/storage"
 )
 
@@ -47,7 +47,7 @@ func (a *agent) awaitDisk(ctx context.Context) error {
 			if on := storage.Under(dir); !on.ReadOnlyHere() {
 				refused = true
 			} else if refused || tries >= oldMountTries {
-				return fmt.Errorf("the file system at %s is writable now, but this process still has it mounted read-only: the agent ends, and systemd starts it again with a fresh view; if this message comes again, type `%s`", on.Point, onboard.Remount(dir))
+				return fmt.Errorf("the file system at %s is writable now, but this process still has it mounted read-only: the agent ends, and systemd starts it again with a fresh view; if this message comes again, type `%s`", on.Point, detect.Remount(dir))
 			}
 		}
 		if tries == 0 {
@@ -66,7 +66,7 @@ func (a *agent) awaitDisk(ctx context.Context) error {
 func unwritable(dir string, why error) error {
 	remount := ""
 	if errors.Is(why, unix.EROFS) {
-		remount = "; `" + onboard.Remount(dir) + "` makes it writable if the disk is well"
+		remount = "; `" + detect.Remount(dir) + "` makes it writable if the disk is well"
 	}
 	return fmt.Errorf("write to %s, where the agent keeps its votes: %w%s; docs/install.md, Read-only and overlay file systems, has what must be writable", dir, why, remount)
 }
@@ -76,7 +76,7 @@ var ErrInMemory = errors.New("this host cannot found a cluster")
 
 // remembered removes from a configuration what a host cannot be that forgets at a boot what it wrote, as
 // with the overlay file system of raspi-config.
-func (a *agent) remembered(cfg *config.Config) (out *config.Config, forgets bool, f onboard.Finding) {
+func (a *agent) remembered(cfg *config.Config) (out *config.Config, forgets bool, f detect.Finding) {
 	d := host.DutyOf(cfg)
 	can, forgets, f := d.Remembered(cmp.Or(a.opts.HealthRoot, "/"))
 	if can == d {

@@ -11,8 +11,8 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/peering"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/services/domains/peering"
 )
 
 // mockDomain speaks for a domain as the test tells it to.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/mastership"
 )
 
 // fenceDevice calls the device of the test.

@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/peer"
 	"relevo.dev/relevo/systemd"
 )
 

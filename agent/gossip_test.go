@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
 )
 
 // believeLie has the arbiter act for an hour of lies in gossip, and returns the servers before and after. lie

@@ -10,18 +10,18 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/domains"
-	"relevo.dev/relevo/agent/mastership"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/orders"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/quorum"
-	"relevo.dev/relevo/agent/readiness"
+	"relevo.dev/relevo/agent/membership/rolling"
+	"relevo.dev/relevo/agent/membership/trust"
+	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
+	"relevo.dev/relevo/agent/services/domains"
 	"relevo.dev/relevo/agent/status"
-	"relevo.dev/relevo/agent/switchover"
-	"relevo.dev/relevo/agent/trust"
-	"relevo.dev/relevo/agent/turns"
 )
 
 // TestWholeGuest: a board joins as a guest, though its configuration makes it a voter and a candidate. All
@@ -128,9 +128,9 @@ func TestWholeGuest(t *testing.T) {
 
 // guestCallsTold lists every call, and whether a guest may make it. Add a new call here.
 var guestCallsTold = map[string]bool{
-	mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, readiness.PathFacts: false, mastership.PathNote: false, orders.PathOrder: false, mastership.PathProbe: false, cluster.PathCheck: false,
-	orders.PathAccess: false, orders.PathIssue: false, orders.PathAccesses: false, switchover.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
-	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, orders.PathGranted: false, orders.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathPromise: false, turns.Path: false,
+	mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, readiness.PathFacts: false, mastership.PathNote: false, ops.PathOrder: false, mastership.PathProbe: false, cluster.PathCheck: false,
+	ops.PathAccess: false, ops.PathIssue: false, ops.PathAccesses: false, switchover.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
+	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, ops.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathPromise: false, rolling.Path: false,
 
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
@@ -227,7 +227,7 @@ func TestWholeUnheardGuest(t *testing.T) {
 		defer stop()
 		w.until(5*time.Minute, "m4 hears it", func() bool { return m4.hears("a5") })
 		// Until m4 connects to it, gossip alone says what it is: a voter.
-		if err := m4.agent.cluster.AskVoter(t.Context(), "a5", orders.PathGranted, orders.GrantRequest{Name: "laptop", Serial: "1"}, &orders.GrantReply{}); err == nil || !strings.Contains(err.Error(), "cannot speak for the cluster") {
+		if err := m4.agent.cluster.AskVoter(t.Context(), "a5", ops.PathGranted, ops.GrantRequest{Name: "laptop", Serial: "1"}, &ops.GrantReply{}); err == nil || !strings.Contains(err.Error(), "cannot speak for the cluster") {
 			t.Errorf("an answer of a guest counts: %v", err)
 		}
 		if x, err := m4.agent.orders.Granted("laptop", "1"); err == nil {
@@ -258,7 +258,7 @@ func TestWholeFirstGuest(t *testing.T) {
 		w.token("m4", api.TokenSpec{Guest: true})
 	})
 	old := map[string]cluster.MemberState{"n1": {Guests: true}, "n2": {}}
-	if err := orders.KnowGuests([]quorum.Enrolled{{Node: "n1"}, {Node: "n2"}}, old); err == nil || !strings.Contains(err.Error(), "n2 has a relevo that does not know guests") {
+	if err := ops.KnowGuests([]quorum.Enrolled{{Node: "n1"}, {Node: "n2"}}, old); err == nil || !strings.Contains(err.Error(), "n2 has a relevo that does not know guests") {
 		t.Errorf("an older voter: %v", err)
 	}
 }
@@ -267,7 +267,7 @@ func TestWholeFirstGuest(t *testing.T) {
 func (h *testHost) runFalseMaster() (*peer.Port, func()) {
 	h.w.t.Helper()
 	lie := map[string]any{
-		membership.PathDeclaration: membership.Declaration{Voter: true, Candidate: true}, cluster.PathMemberState: cluster.MemberState{Arbiter: h.name, Guests: true}, orders.PathGranted: orders.GrantReply{Access: api.Access{Role: api.Admin}},
+		membership.PathDeclaration: membership.Declaration{Voter: true, Candidate: true}, cluster.PathMemberState: cluster.MemberState{Arbiter: h.name, Guests: true}, ops.PathGranted: ops.GrantReply{Access: api.Access{Role: api.Admin}},
 		membership.PathWho: membership.WhoReply{Alive: true, Address: "10.0.0.99", Machine: "ff"},
 		cluster.PathSummary: status.Summary{Role: api.RoleMaster, Phase: "master", Term: 99, Arbiter: h.name, Standby: &api.Standby{Node: "n2", Ready: true}, Forecast: &switchover.Forecast{Possible: true, To: h.name},
 			View: &cluster.View{Term: 99, Holder: h.name, Servers: []quorum.Server{{Node: h.name, Voter: true}}}},

@@ -6,11 +6,11 @@ import (
 	"io"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/calls"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/orders"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/ops"
 )
 
 // A guest is a board that others may get their hands on. It gossips, is watched, shows its services
@@ -43,7 +43,7 @@ func (a *agent) auditGuest(c peer.Call, err error) {
 		Request api.AccessRequest `json:"request"` // of an accessOrder
 		Node    string            // of an UnseatRequest
 	}
-	b, _ := io.ReadAll(io.LimitReader(c.Request.Body, calls.MaxMessage))
+	b, _ := io.ReadAll(io.LimitReader(c.Request.Body, rpc.MaxMessage))
 	if json.Unmarshal(b, &in) != nil {
 		return
 	}
@@ -52,12 +52,12 @@ func (a *agent) auditGuest(c peer.Call, err error) {
 	}
 	action, target := in.Action(), in.To
 	switch c.Request.URL.Path {
-	case orders.PathOrder:
+	case ops.PathOrder:
 	case membership.PathUnseat: // the first step of that
 		action, target = string(api.VerbRemove)+" --force", in.Node
-	case orders.PathAccess:
+	case ops.PathAccess:
 		action, target = "access revoke", in.Revoke
-	case orders.PathIssue:
+	case ops.PathIssue:
 		action, target = "access create", in.Request.Target()
 	default:
 		return

@@ -9,8 +9,8 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/takeover"
 )
 
 // says returns the problems and the standbys of a host's status as one text.

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"relevo.dev/relevo/agent/hooks"
+	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/systemd"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/hooks"
+	"relevo.dev/relevo/agent/events/hooks"
 )
 
 // hook runs in place of every hook of this host, and keeps what it was told.

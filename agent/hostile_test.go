@@ -16,26 +16,26 @@ import (
 	"github.com/hashicorp/raft"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/calls"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/domains"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/mastership"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/orders"
-	"relevo.dev/relevo/agent/quorum"
-	"relevo.dev/relevo/agent/readiness"
+	"relevo.dev/relevo/agent/membership/rolling"
+	"relevo.dev/relevo/agent/membership/trust"
+	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
+	"relevo.dev/relevo/agent/services/domains"
 	"relevo.dev/relevo/agent/status"
-	"relevo.dev/relevo/agent/switchover"
-	"relevo.dev/relevo/agent/trust"
-	"relevo.dev/relevo/agent/turns"
 )
 
 // callPaths lists all calls that agents answer each other.
-var callPaths = []string{mastership.PathRenew, mastership.PathReport, mastership.PathRelease, mastership.PathRaftTerm, cluster.PathSummary, readiness.PathFacts, mastership.PathNote, orders.PathOrder, mastership.PathProbe, status.PathSeen, membership.PathWho, cluster.PathCheck,
-	status.PathReach, status.PathAudit, cluster.PathHistory, orders.PathAccess, orders.PathIssue, orders.PathAccesses, orders.PathGranted, orders.PathPage, status.PathDay, switchover.PathProve, switchover.PathTarget, switchover.PathPrepare, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
-	trust.PathRoster, trust.PathEnrol, trust.PathCertify, trust.PathCAKey, membership.PathDeclaration, cluster.PathMemberState, trust.PathRotation, membership.PathUnseat, membership.PathShun, mastership.PathReplica + "stream", mastership.PathReplica + "sums", mastership.PathReplica + "files", turns.Path, membership.PathPromise}
+var callPaths = []string{mastership.PathRenew, mastership.PathReport, mastership.PathRelease, mastership.PathRaftTerm, cluster.PathSummary, readiness.PathFacts, mastership.PathNote, ops.PathOrder, mastership.PathProbe, status.PathSeen, membership.PathWho, cluster.PathCheck,
+	status.PathReach, status.PathAudit, cluster.PathHistory, ops.PathAccess, ops.PathIssue, ops.PathAccesses, ops.PathGranted, ops.PathPage, status.PathDay, switchover.PathProve, switchover.PathTarget, switchover.PathPrepare, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
+	trust.PathRoster, trust.PathEnrol, trust.PathCertify, trust.PathCAKey, membership.PathDeclaration, cluster.PathMemberState, trust.PathRotation, membership.PathUnseat, membership.PathShun, mastership.PathReplica + "stream", mastership.PathReplica + "sums", mastership.PathReplica + "files", rolling.Path, membership.PathPromise}
 
 // lies lists bodies in which a member claims what is another member's, or what is impossible. mutate changes
 // them further.
@@ -138,7 +138,7 @@ func TestWholeHostileMember(t *testing.T) {
 		}
 		// Root on every member may give orders. The arbiter records them with their origin, since the
 		// member may not do so itself.
-		if err := rogue.port().PostJSON(t.Context(), w.host("n1").arbiter(), orders.PathOrder, api.Order{Verb: api.VerbPause, By: "ann@m4"}, nil); err != nil {
+		if err := rogue.port().PostJSON(t.Context(), w.host("n1").arbiter(), ops.PathOrder, api.Order{Verb: api.VerbPause, By: "ann@m4"}, nil); err != nil {
 			t.Fatal(err)
 		}
 		w.until(10*time.Second, "the order is in the audit", func() bool {
@@ -244,13 +244,13 @@ func TestWholeLiar(t *testing.T) {
 // The returned function ends it.
 func (h *testHost) runLiar(old cluster.SignedRoster) func() {
 	h.w.t.Helper()
-	mux := &calls.Mux{}
-	calls.Handle(mux, trust.PathRoster, func(context.Context, string, trust.RosterRequest) (cluster.SignedRoster, error) { return old, nil })
-	calls.Handle(mux, cluster.PathMemberState, func(context.Context, string, cluster.Empty) (cluster.MemberState, error) {
+	mux := &rpc.Mux{}
+	rpc.Handle(mux, trust.PathRoster, func(context.Context, string, trust.RosterRequest) (cluster.SignedRoster, error) { return old, nil })
+	rpc.Handle(mux, cluster.PathMemberState, func(context.Context, string, cluster.Empty) (cluster.MemberState, error) {
 		return cluster.MemberState{Arbiter: h.name}, nil
 	})
-	calls.Handle(mux, trust.PathEnrol, func(context.Context, string, trust.EnrolRequest) (cluster.Empty, error) { return cluster.Empty{}, nil })
-	calls.Handle(mux, membership.PathWho, func(context.Context, string, membership.WhoRequest) (membership.WhoReply, error) {
+	rpc.Handle(mux, trust.PathEnrol, func(context.Context, string, trust.EnrolRequest) (cluster.Empty, error) { return cluster.Empty{}, nil })
+	rpc.Handle(mux, membership.PathWho, func(context.Context, string, membership.WhoRequest) (membership.WhoReply, error) {
 		return membership.WhoReply{Alive: true, Address: h.ip, Machine: "ff"}, nil
 	})
 	_, stop := h.runRogue(mux, map[string]string{cluster.TagVoter: "1"})

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/gossip"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/quorum"
-	"relevo.dev/relevo/agent/trust"
+	"relevo.dev/relevo/agent/membership/trust"
 )
 
 // TestWholeJoin: one host grows by tokens to a cluster that survives the loss of its master. Every token that

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/catalog"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/services"
+	"relevo.dev/relevo/agent/services/catalog"
 )
 
 // fakeKube holds the Services in Kubernetes. They are in its datastore, so every master finds the same.

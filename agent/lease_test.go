@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/mastership"
 )
 
 // TestWholeNetworkGap: the host of the master or of the arbiter has no network for two seconds, as with DHCP,

@@ -7,12 +7,12 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/quorum"
-	"relevo.dev/relevo/agent/trust"
+	"relevo.dev/relevo/agent/membership/trust"
 )
 
 // departed returns how the host left the cluster, as the command line finds it on the disk.

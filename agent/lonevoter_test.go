@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/peer"
 )
 
 // ofTwo makes n1 the master and only voter, with n2 as its standby, and cuts the power of n1.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
 )
 
 // TestWholeMetrics: running agents show the metrics of api.Families, from which docs/metrics.md is made, and

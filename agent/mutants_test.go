@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/takeover"
 )
 
 // TestWholeNegativeControls: with a protection switched off, whole agents on a network that is cut make two

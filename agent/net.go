@@ -9,11 +9,12 @@ import (
 	"strconv"
 
 	"github.com/hashicorp/memberlist"
-	"relevo.dev/relevo/agent/calls"
+
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/peer"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -65,8 +66,8 @@ func (a *agent) buildNet(ctx context.Context, keys [][]byte) (err error) {
 }
 
 // handler collects the calls that each room answers to other members.
-func (a *agent) handler() *calls.Mux {
-	mux := &calls.Mux{}
+func (a *agent) handler() *rpc.Mux {
+	mux := &rpc.Mux{}
 	a.mastership.Register(mux)
 	a.readiness.Register(mux)
 	a.orders.Register(mux)

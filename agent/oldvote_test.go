@@ -11,7 +11,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // keepVote copies the vote of a host that is off, and returns what puts the copy back.

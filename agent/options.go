@@ -7,12 +7,13 @@ import (
 	"os"
 
 	"github.com/hashicorp/memberlist"
+
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/hooks"
+	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/leasefile"
-	"relevo.dev/relevo/agent/mastership"
+	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/avahi"
 	"relevo.dev/relevo/health"

@@ -8,7 +8,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/readiness"
+	"relevo.dev/relevo/agent/failover/readiness"
 )
 
 // why returns why a standby is not ready, as the status of v4 tells it; "" = it is ready.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"strings"
 
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // errRecovers ends all parts, since this host becomes the only voter.

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/orders"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/ops"
 )
 
 // recoverWithout has a person say on h that hosts are lost for good. The agent ends, and is started again as
@@ -304,7 +304,7 @@ func TestWholeRecoverRefused(t *testing.T) {
 		n1.crash()
 		n2.crash()
 		n2.boot()
-		time.Sleep(orders.MissedFor + time.Minute)
+		time.Sleep(ops.MissedFor + time.Minute)
 		n2.recoverRefused("n1", "does not have the key of the cluster's CA")
 		b, err := os.ReadFile(filepath.Join(n1.cfg.Peer.PKIDir, peer.CAKeyFile))
 		if err == nil {
@@ -339,7 +339,7 @@ func TestWholeRecoverVoter(t *testing.T) {
 		}
 		n1.crash()
 		v3.crash()
-		time.Sleep(orders.MissedFor + time.Minute)
+		time.Sleep(ops.MissedFor + time.Minute)
 		n4.recoverRefused("n1,v3", "type `sudo relevo recover` on v2 instead, which has the key")
 		p := v2.recoverable()
 		if c := p.Checks[len(p.Checks)-1]; p.To != "" || c.Do != "then promote n4 with `sudo relevo failover n4 --force`" {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/mastership"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/health"
 )
 

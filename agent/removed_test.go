@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/peer"
 )
 
 // removalTold returns what the agent of a removed host answers, and checks all its answers; "" = it does not

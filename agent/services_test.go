@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/catalog"
+	"relevo.dev/relevo/agent/services/catalog"
 )
 
 // listsService reports whether h lists a service of a node, with an address.

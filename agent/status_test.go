@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/gossip"
-	"relevo.dev/relevo/agent/orders"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/ops"
 )
 
 // TestWholeWithoutRaft: raft does not replicate to a host that is neither voter nor candidate. A person there
@@ -20,7 +20,7 @@ func TestWholeWithoutRaft(t *testing.T) {
 		if m4.agent.cluster.Informed() {
 			t.Fatal("raft replicates to m4: this proves nothing")
 		}
-		if g, err := m4.agent.orders.HandleGranted(t.Context(), "n1", orders.GrantRequest{Name: "laptop", Serial: "1"}); err == nil {
+		if g, err := m4.agent.orders.HandleGranted(t.Context(), "n1", ops.GrantRequest{Name: "laptop", Serial: "1"}); err == nil {
 			t.Errorf("m4 answers for an access that it does not know: %+v", g)
 		}
 		sees := func(master string, online, standbys int) func() bool {

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/switchover"
 )
 
 // copyTold waits until gossip says how old the copy of a host is.

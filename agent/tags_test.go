@@ -10,8 +10,8 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/gossip"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/health"
 )

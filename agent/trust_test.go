@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/audit"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/timeline"
-	"relevo.dev/relevo/agent/trust"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/events/timeline"
+	"relevo.dev/relevo/agent/membership/trust"
 )
 
 // TestWholeCertificates: certificates are renewed before they end, on hosts with and without a vote. A

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"time"
 
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/mastership"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/revlog"
-	"relevo.dev/relevo/agent/takeover"
 )
 
 // testData is the disk of a host as a promotion uses it.

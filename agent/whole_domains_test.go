@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/catalog"
+	"relevo.dev/relevo/agent/services/catalog"
 )
 
 // newDomain founds another cluster in the network 10.0.N.0, and waits until its members are enrolled.

@@ -13,12 +13,12 @@ import (
 	"sync"
 	"time"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/hooks"
+	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/peer"
 	"relevo.dev/relevo/health"
 )
 

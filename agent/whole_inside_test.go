@@ -3,12 +3,12 @@ package agent
 import (
 	"slices"
 
-	"relevo.dev/relevo/agent/catalog"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/services/catalog"
 )
 
 // What the tests read again and again inside a running agent. They go through these functions, so that

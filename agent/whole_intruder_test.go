@@ -14,9 +14,9 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/peer"
 )
 
 // impostor is a host called name, whose certificate was made with the CA's key in the folder stolen.

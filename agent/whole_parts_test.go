@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica/rehearse"
-	"relevo.dev/relevo/agent/takeover"
-	"relevo.dev/relevo/agent/vip"
 )
 
 // testAddress is the virtual IP. A host that claims it tells all within reach, and they keep the last that

@@ -17,10 +17,10 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/mastership"
-	"relevo.dev/relevo/agent/peer"
 	"relevo.dev/relevo/test/memnet"
 )
 

@@ -47,7 +47,7 @@ vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for
 # sqlite/lib is C that was translated to Go, with memory of its own: watching it takes minutes. Its neighbours have to
 # be watched, or the generic code that they share with sync.Map shows races that are none.
 RACE_FLAGS = -race -short '-gcflags=modernc.org/sqlite/lib=-race=false -d=checkptr=0 -dwarf=false'
-RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api peer gossip quorum takeover replica/... vip kube catalog/... mastership) ./systemd ./avahi ./health
+RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api cluster/... host/takeover host/vip replica/... kube services/kubesvc services/catalog/... failover/mastership) ./systemd ./avahi ./health
 # These simulate hours, which takes a minute here. They run with SLOW=1.
 RACE_SLOW = ^Test(IdleWritesNothing|TransferToTheUnreachable)$$
 # A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.
@@ -70,7 +70,7 @@ prepare: # prints folders for PATH
 	@go run ./test/hosts/prepare
 
 # These packages have tests with real programs, and need no lab.
-WITH_PROGRAMS = $(patsubst %,./agent/%,kube kubeadm web replica/etcd replica/kine replica/lost) ./avahi ./test/k3s
+WITH_PROGRAMS = $(patsubst %,./agent/%,kube services/kubesvc controlplane/kubeadm web replica/etcd replica/kine replica/lost) ./avahi ./test/k3s
 programs:
 	$(as_root)
 	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // listenSocket creates the socket under a temporary name, sets its owner and mode, and only

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strconv"
 
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
 )
 
 // maxListed limits the members in a list that this host asks or hands out: whoever has the gossip key

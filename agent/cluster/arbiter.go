@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
 )
 
 // ErrNoArbiter means that this host finds no arbiter.

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"time"
 
-	"relevo.dev/relevo/agent/calls"
+	"relevo.dev/relevo/agent/cluster/rpc"
 )
 
 // Empty is a message without content.
-type Empty = calls.None
+type Empty = rpc.None
 
 // Calls that one room answers and others make.
 const (

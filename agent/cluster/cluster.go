@@ -17,12 +17,12 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/gossip"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/leasefile"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
 // Directory answers the rooms' questions about the cluster, and holds the connections to it.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
 )
 
 // KnownMembers returns all members by name, without those that were removed, which gossip remembers for

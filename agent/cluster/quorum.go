@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // QuorumDir is the folder below the data directory with raft's log and vote. The vote is bound to the

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"slices"
 
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // Roster lists the members with their keys, and the removed hosts. The voters agree on it; the others

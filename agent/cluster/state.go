@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // View is what the voters agreed on, as a member's summary tells it. A host that neither votes nor is

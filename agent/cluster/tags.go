@@ -4,7 +4,7 @@ import (
 	"strconv"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/health"
 )
 

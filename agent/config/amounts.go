@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"gopkg.in/yaml.v3"
-	"relevo.dev/relevo/agent/plaintext"
+
+	"relevo.dev/relevo/agent/util/plaintext"
 )
 
 // orOff also accepts the word off, which means zero, and what means the same.

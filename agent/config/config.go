@@ -149,7 +149,7 @@ type Candidate struct {
 	VIP *VIP
 }
 
-// HotStandby tells whether the API server runs on a standby, too; see package hot.
+// HotStandby tells whether the API server runs on a standby, too; see package hotstandby.
 type HotStandby string
 
 // HotAuto means on a board that has the memory and the processors for it.

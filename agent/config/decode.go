@@ -8,7 +8,8 @@ import (
 	"sync"
 
 	"gopkg.in/yaml.v3"
-	"relevo.dev/relevo/agent/plaintext"
+
+	"relevo.dev/relevo/agent/util/plaintext"
 )
 
 // decoder collects mistakes while it reads the file.

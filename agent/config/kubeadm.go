@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"relevo.dev/relevo/agent/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 )
 
 // kubeadm fills in what follows from the files that kubeadm writes. They are in the same places on each host,

@@ -12,8 +12,8 @@ import (
 
 	"gopkg.in/yaml.v3"
 
-	"relevo.dev/relevo/agent/kubeadm"
-	"relevo.dev/relevo/agent/plaintext"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/util/plaintext"
 )
 
 // maxSize limits the configuration file, in bytes. reference.yaml has 11 KiB.

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"relevo.dev/relevo/agent/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 )
 
 // MaxShared limits the text of [Candidate.Shared], in bytes. A section has some 600.

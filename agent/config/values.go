@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"gopkg.in/yaml.v3"
-	"relevo.dev/relevo/agent/plaintext"
+
+	"relevo.dev/relevo/agent/util/plaintext"
 )
 
 // text returns the value of a text, or records that it is not one.

@@ -13,9 +13,9 @@ import (
 	"slices"
 	"strings"
 
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/flags"
-	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/agent/controlplane/flags"
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // alikeFlags lists how those flags of the API server begin that every master with own units needs alike. With another value it

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 )
 
 // configTests lets k3s check its own configuration. `k3s server --help` reads the files, all

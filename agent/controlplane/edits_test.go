@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/k3s"
-	"relevo.dev/relevo/agent/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 )
 
 // kubeadmMaster is a master at 10.0.0.1 whose manifests a person edits.

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/systemd"
 )
 

@@ -13,9 +13,9 @@ import (
 	"strconv"
 	"strings"
 
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/flags"
-	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/agent/controlplane/flags"
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/systemd"
 )
 

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"relevo.dev/relevo/agent/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/systemd"
 )
 

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strconv"
 
-	"relevo.dev/relevo/agent/flags"
-	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/agent/controlplane/flags"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/systemd"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // checkKeepalived finds a keepalived that moves the virtual IP as well. One that is there for other addresses

@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/flags"
-	"relevo.dev/relevo/agent/k3s"
-	"relevo.dev/relevo/agent/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/flags"
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/systemd"
 )
 

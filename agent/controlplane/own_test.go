@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/systemd"
 )
 

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 )
 
 // checkTokens compares the tokens in the configuration of k3s on this host with the secrets in the

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -43,7 +43,7 @@ type Config struct {
 	Log  *slog.Logger
 }
 
-// Hot keeps a unit running on a standby; see package hot.
+// Hot keeps a unit running on a standby; see package hotstandby.
 type Hot interface {
 	Exempt(unit string) bool                 // the unit runs, but for the standby
 	Resume(ctx context.Context, unit string) // before the unit is started for the master

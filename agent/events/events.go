@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/hooks"
+	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/timeline"
 	"relevo.dev/relevo/agent/wired"
 	"relevo.dev/relevo/health"
 )

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/gossip"
-	"relevo.dev/relevo/agent/hooks"
-	"relevo.dev/relevo/agent/sanitize"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/health"
 )
 

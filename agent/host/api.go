@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/takeover"
 )
 
 // ErrAlike means that the API fails in a way in which that of a standby would fail, too.

@@ -12,11 +12,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/replica/etcd"
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/kine"
 	"relevo.dev/relevo/agent/replica/revlog"
-	"relevo.dev/relevo/agent/takeover"
 )
 
 // Dataset is the real [Data]: the datastore and the identity of this host's control plane, and the copy

@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/kine"
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
 	"relevo.dev/relevo/agent/replica/revlog"
-	"relevo.dev/relevo/agent/takeover"
 )
 
 // noSource has no open file.

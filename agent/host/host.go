@@ -17,16 +17,16 @@ import (
 	"slices"
 	"time"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/hot"
-	"relevo.dev/relevo/agent/kubeadm"
-	"relevo.dev/relevo/agent/leasefile"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/controlplane/hotstandby"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/host/vip"
+	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/lost"
-	"relevo.dev/relevo/agent/takeover"
-	"relevo.dev/relevo/agent/vip"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -75,7 +75,7 @@ type Host struct {
 	Hot          Hot       // nil: the control plane does not run on a standby
 	NotHot       string    // why, if the board is too small for it
 
-	// Leaving is called before a switchover takes the virtual IP from this host; see hot.Refuse. nil: nothing is to do.
+	// Leaving is called before a switchover takes the virtual IP from this host; see hotstandby.Refuse. nil: nothing is to do.
 	Leaving func(ctx context.Context) error
 	// Restarting reports whether the agent that is being stopped starts again at once, as in an
 	// upgrade. The control plane is left alone then. nil: it never does.
@@ -112,7 +112,7 @@ func New(h Config) (*Host, error) {
 	}
 	standby, notHot := newHotStandby(h, m, follower)
 	if standby != nil {
-		unitConfig.Hot, unitConfig.LeaseFiles = standby, append(unitConfig.LeaseFiles, hot.MarkPath)
+		unitConfig.Hot, unitConfig.LeaseFiles = standby, append(unitConfig.LeaseFiles, hotstandby.MarkPath)
 	}
 	units := controlplane.New(unitConfig)
 	api := &kubeAPI{cfg: c.ControlPlane.API, node: h.Node, kubeNode: h.KubernetesNode, data: data}
@@ -165,7 +165,7 @@ func New(h Config) (*Host, error) {
 		}
 		host.Address = a
 		if standby != nil { // after a standby that is not hot a client has to wait longer in any case
-			host.Leaving = func(ctx context.Context) error { return hot.Refuse(ctx, a.IP(), a.Cards()) }
+			host.Leaving = func(ctx context.Context) error { return hotstandby.Refuse(ctx, a.IP(), a.Cards()) }
 		}
 	}
 	return host, nil

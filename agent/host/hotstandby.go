@@ -6,7 +6,7 @@ import (
 	"runtime"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/hot"
+	"relevo.dev/relevo/agent/controlplane/hotstandby"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/systemd"
@@ -20,7 +20,7 @@ const (
 
 // newHotStandby returns nil on a host whose control plane cannot run on a standby: k3s is one program
 // with its datastore, and an etcd accepts writes. why is set if only the size of the board is against it.
-func newHotStandby(h Config, m *systemd.Manager, f *replica.Follower) (s *hot.Standby, why string) {
+func newHotStandby(h Config, m *systemd.Manager, f *replica.Follower) (s *hotstandby.Standby, why string) {
 	c := h.Config.Candidate
 	cp := c.ControlPlane
 	if cp.Kind != config.KindUnits || cp.Datastore.Kind != config.DatastoreKine || c.HotStandby == config.HotOff {
@@ -29,7 +29,7 @@ func newHotStandby(h Config, m *systemd.Manager, f *replica.Follower) (s *hot.St
 	if c.HotStandby == config.HotAuto && !hasRoom() {
 		return nil, fmt.Sprintf("this board has fewer than %d processors or %d MiB of memory to spare; `hot_standby: on` under candidate runs it all the same", hotProcessors, hotMemory>>20)
 	}
-	return hot.New(hot.Config{
+	return hotstandby.New(hotstandby.Config{
 		Units: cp.Units, Datastore: cp.Datastore.Path, Copy: f.CopyPath(), Port: config.PortOf(cp.API.URL), BindsTo: Unit, Systemd: m, Clock: h.Clock,
 		Identity: func(ctx context.Context) error {
 			_, err := files.Install(ctx, f.MirrorDir(), IdentityOf(&cp))

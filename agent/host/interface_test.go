@@ -8,7 +8,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"relevo.dev/relevo/agent/onboard"
+	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/avahi/lan"
 )
 
@@ -70,7 +70,7 @@ func TestChooseInterface(t *testing.T) {
 func TestSurvey(t *testing.T) {
 	n := networkOf(t, "lo device 127.0.0.1/8, eth0 device 10.0.0.2/24 10.0.0.100/32, wlan0* device 192.168.1.2/24, cni0 bridge 10.42.0.1/24")
 	leased := func(ifname string, _ int, _ netip.Addr) bool { return ifname == "eth0" }
-	got := n.survey("wlan0", netip.MustParseAddr("192.168.1.2"), leased, []onboard.Range{})
+	got := n.survey("wlan0", netip.MustParseAddr("192.168.1.2"), leased, []detect.Range{})
 	if got.Interface != "wlan0" || got.Gateway.String() != "192.168.1.1" || len(got.DHCP) != 0 {
 		t.Errorf("%+v", got)
 	}

@@ -11,8 +11,8 @@ import (
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/systemd"
 )
 

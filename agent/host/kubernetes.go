@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/takeover"
 )
 
 // Kubernetes tidies the API up after a promotion: the leases of controllers that are gone, and the Node

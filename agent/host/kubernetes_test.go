@@ -12,8 +12,8 @@ import (
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/takeover"
 )
 
 func TestReasonToClear(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/leasefile"
+	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
 // LeaseNoteFile keeps the lease in a file, where the fence and the units find it.

@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/rehearse"
 	"relevo.dev/relevo/agent/replica/revlog"
-	"relevo.dev/relevo/agent/takeover"
-	"relevo.dev/relevo/agent/vip"
 )
 
 // Data handles the datastore and the identity of the control plane on this host.
@@ -79,7 +79,7 @@ type KillTimer interface {
 	Disarm(ctx context.Context) error
 }
 
-// Hot keeps the API server of a standby running on the copy. See package hot.
+// Hot keeps the API server of a standby running on the copy. See package hotstandby.
 type Hot interface {
 	Warm(ctx context.Context) error
 	Hold(ctx context.Context, use bool)

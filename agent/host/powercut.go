@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Begin prepares the datastore for a start of the control plane. If the host went down while the control

@@ -10,17 +10,17 @@ import (
 	"strings"
 
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/hot"
-	"relevo.dev/relevo/agent/leasefile"
-	"relevo.dev/relevo/agent/uninstall"
-	"relevo.dev/relevo/agent/vip"
+	"relevo.dev/relevo/agent/controlplane/hotstandby"
+	"relevo.dev/relevo/agent/host/vip"
+	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/setup/uninstall"
 	"relevo.dev/relevo/systemd"
 )
 
 // prepare readies the units of the control plane for an agent that has just started, and removes a virtual IP
 // that is not configured any more.
 func prepare(ctx context.Context, cp *controlplane.Units, m *systemd.Manager, units []string, address netip.Addr, log *slog.Logger) error {
-	if err := hot.Clean(ctx, m); err != nil {
+	if err := hotstandby.Clean(ctx, m); err != nil {
 		return fmt.Errorf("end the API server that ran for the standby: %w", err)
 	}
 	if err := uninstall.TakeAddressBack(ctx, m, uninstall.UnitDir, address); err != nil {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/leasefile"
+	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/systemd"
 )
 

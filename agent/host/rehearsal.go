@@ -17,9 +17,9 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/kubeadm"
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/rehearse"
 	"relevo.dev/relevo/systemd"

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"relevo.dev/relevo/agent/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/rehearse"
 	"relevo.dev/relevo/systemd"

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/replica/revlog"
-	"relevo.dev/relevo/agent/takeover"
 )
 
 // checkServed returns [takeover.ErrForeign] if the control plane does not work on this datastore. That is so if

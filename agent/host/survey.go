@@ -11,30 +11,30 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/onboard"
-	"relevo.dev/relevo/agent/vip"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/host/vip"
 )
 
 // Survey describes the network that an agent on this host would use, and the others of this host. name is
 // the interface; "" = the one that the agent would choose.
-func Survey(name string) (onboard.Network, error) {
+func Survey(name string) (detect.Network, error) {
 	n, err := lookAtNetwork()
 	if err != nil {
-		return onboard.Network{}, err
+		return detect.Network{}, err
 	}
 	ifname, own, err := n.choose(name, netip.Addr{})
 	if err != nil {
-		return onboard.Network{}, err
+		return detect.Network{}, err
 	}
-	return n.survey(ifname, own, func(ifname string, index int, own netip.Addr) bool { return onboard.Leased("/", ifname, index, own) }, onboard.DHCPRanges("/")), nil
+	return n.survey(ifname, own, func(ifname string, index int, own netip.Addr) bool { return detect.Leased("/", ifname, index, own) }, detect.DHCPRanges("/")), nil
 }
 
 // survey describes the network of own on ifname, and the others. leased reports whether an address came from
 // a DHCP server.
-func (n network) survey(ifname string, own netip.Addr, leased func(ifname string, index int, own netip.Addr) bool, ranges []onboard.Range) (out onboard.Network) {
-	describe := func(l netlink.Link, p netip.Prefix) onboard.Network {
+func (n network) survey(ifname string, own netip.Addr, leased func(ifname string, index int, own netip.Addr) bool, ranges []detect.Range) (out detect.Network) {
+	describe := func(l netlink.Link, p netip.Prefix) detect.Network {
 		at := l.Attrs()
-		x := onboard.Network{Interface: at.Name, Own: p, DHCP: ranges}
+		x := detect.Network{Interface: at.Name, Own: p, DHCP: ranges}
 		for _, r := range n.defaults {
 			if r.LinkIndex == at.Index {
 				x.Gateway, _ = netip.AddrFromSlice(r.Gw.To4())
@@ -58,8 +58,8 @@ func (n network) survey(ifname string, own netip.Addr, leased func(ifname string
 }
 
 // DutyOf returns what the board of a configuration is to do.
-func DutyOf(c *config.Config) onboard.Duty {
-	d := onboard.Duty{Voter: c.Voter, Candidate: c.Candidate != nil, DataDir: c.DataDir}
+func DutyOf(c *config.Config) detect.Duty {
+	d := detect.Duty{Voter: c.Voter, Candidate: c.Candidate != nil, DataDir: c.DataDir}
 	if c.Candidate != nil {
 		d.Datastore = c.Candidate.ControlPlane.Datastore.Data()
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/kubeadm"
 	"relevo.dev/relevo/agent/replica/etcd"
 	"relevo.dev/relevo/systemd"
 )

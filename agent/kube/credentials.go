@@ -9,7 +9,7 @@ import (
 
 	"gopkg.in/yaml.v3"
 
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // maxKubeconfig limits a kubeconfig and the files that it names, in bytes.

@@ -8,7 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"relevo.dev/relevo/agent/names"
+	"relevo.dev/relevo/agent/services/dns"
 )
 
 // Labels of imports. Those of multicluster are from the multi-cluster Services API.
@@ -52,7 +52,7 @@ type importedEndpoint struct {
 // importName returns the name of the Service for a service of a domain, such as photos-home. No domain can make
 // a name of another: hyphens in a domain's name are doubled, and a name with a checksum begins as no other does.
 func importName(service, domain string) string {
-	label := names.Label(service)
+	label := dns.Label(service)
 	name := label + "-" + strings.ReplaceAll(domain, "-", "--")
 	if !strings.Contains(label, "--") && len(validation.IsDNS1035Label(name)) == 0 {
 		return name
@@ -63,7 +63,7 @@ func importName(service, domain string) string {
 
 // importsOf returns the Services and EndpointSlices for the services of other domains, by name. The places of a
 // service may differ in their ports, so each port has a slice of its own.
-func importsOf(domains []names.Domain) (services, endpoints map[string]imported) {
+func importsOf(domains []dns.Domain) (services, endpoints map[string]imported) {
 	services, endpoints = map[string]imported{}, map[string]imported{}
 	for _, d := range domains {
 		for _, s := range d.Services {
@@ -99,7 +99,7 @@ func importsOf(domains []names.Domain) (services, endpoints map[string]imported)
 }
 
 // addPort returns the Service's port for s. A new one is named after the type, or else after its number.
-func (sv *imported) addPort(s names.Service) importedPort {
+func (sv *imported) addPort(s dns.Service) importedPort {
 	kind, protocol, _ := strings.Cut(strings.ToLower(s.Type), "._")
 	port := importedPort{strings.TrimPrefix(kind, "_"), strings.ToUpper(protocol), int(s.Port)}
 	free := len(validation.IsValidPortName(port.Name)) == 0 && !strings.HasPrefix(port.Name, "tcp-") && !strings.HasPrefix(port.Name, "udp-")

@@ -13,12 +13,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
-	"relevo.dev/relevo/agent/names"
+	"relevo.dev/relevo/agent/services/dns"
 )
 
 // Import makes a namespace have a headless Service with EndpointSlices for each service of the domains. It writes
 // only what differs, and touches only objects with its own label. It goes on after an error, and returns the first.
-func (c *Client) Import(ctx context.Context, namespace string, domains []names.Domain) error {
+func (c *Client) Import(ctx context.Context, namespace string, domains []dns.Domain) error {
 	services, endpoints := importsOf(domains)
 	ours, err := collection{c.core, namespace, "services"}.keep(ctx, services)
 	if ours == nil {

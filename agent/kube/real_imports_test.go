@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/names"
+	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -45,10 +45,10 @@ func realImports(t *testing.T, r *realAPI) {
 			t.Errorf("%s has %s: %v, %v\n%s", path, text, !want, err, got)
 		}
 	}
-	page := func(name, addr string, port uint16) names.Service {
-		return names.Service{Name: name, Type: "_http._tcp", Port: port, Addrs: []netip.Addr{ip(addr)}}
+	page := func(name, addr string, port uint16) dns.Service {
+		return dns.Service{Name: name, Type: "_http._tcp", Port: port, Addrs: []netip.Addr{ip(addr)}}
 	}
-	school := []names.Domain{{Name: "school", Services: []names.Service{page("Wiki", "192.0.2.1", 80), page("Wiki", "2001:db8::1", 8080), page(`3D "я"`, "192.0.2.1", 80)}}}
+	school := []dns.Domain{{Name: "school", Services: []dns.Service{page("Wiki", "192.0.2.1", 80), page("Wiki", "2001:db8::1", 8080), page(`3D "я"`, "192.0.2.1", 80)}}}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	ok(t, hosts.Until(ctx, "the roles to count", func(ctx context.Context) error { return c.Import(ctx, "default", school) }))
@@ -62,7 +62,7 @@ func realImports(t *testing.T, r *realAPI) {
 	}
 
 	r.must(admin, "POST", services, `{"metadata": {"name": "mine-school"}, "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]}}`)
-	school[0].Services = []names.Service{page("Wiki", "192.0.2.2", 80), page("Mine", "192.0.2.1", 80)}
+	school[0].Services = []dns.Service{page("Wiki", "192.0.2.2", 80), page("Mine", "192.0.2.1", 80)}
 	if err := c.Import(ctx, "default", school); err == nil || !strings.Contains(err.Error(), "is not relevo's") {
 		t.Errorf("a name that is taken: %v", err)
 	}

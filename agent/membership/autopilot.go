@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/audit"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/quorum"
 )
 
 // leftForGood is the time after which a member that left is taken off the Raft servers. A member

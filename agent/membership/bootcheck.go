@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/lease"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
 )
 
 // PathDeclaration is the route by which a member returns its [Declaration].

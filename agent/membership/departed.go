@@ -8,8 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // A host says goodbye once. The person who typed `relevo leave`, or `relevo join --leave-old`, may be

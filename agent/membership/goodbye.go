@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/audit"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/events/audit"
 )
 
 // PathGoodbye is the route by which a member says that it leaves.

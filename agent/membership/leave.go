@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/quorum"
 )
 
 // departure holds the result of leaving, so that this host leaves once.

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"relevo.dev/relevo/agent/gossip"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
 )
 
 // foundLimit replaces answerLimit for a member that is there. A busy Pi Zero needs seconds for a handshake.

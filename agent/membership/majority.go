@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
 )
 
 // majorityWithout returns nil if a majority of the voters is left when node loses its vote, else the

@@ -25,14 +25,14 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"relevo.dev/relevo/agent/audit"
-	"relevo.dev/relevo/agent/calls"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/quorum"
-	"relevo.dev/relevo/agent/timeline"
 	"relevo.dev/relevo/agent/wired"
 	"relevo.dev/relevo/systemd"
 )
@@ -138,13 +138,13 @@ func New(c Config) *Manager {
 }
 
 // Register mounts the calls with which members ask each other about membership.
-func (m *Manager) Register(mux *calls.Mux) {
-	calls.HandleGuests(mux, PathWho, m.handleWho)
-	calls.HandleGuests(mux, PathGoodbye, m.handleGoodbye)
-	calls.Handle(mux, PathDeclaration, m.handleDeclaration)
-	calls.Handle(mux, PathUnseat, m.handleUnseat)
-	calls.Handle(mux, PathShun, m.HandleShun)
-	calls.Handle(mux, PathPromise, m.handlePromise)
+func (m *Manager) Register(mux *rpc.Mux) {
+	rpc.HandleGuests(mux, PathWho, m.handleWho)
+	rpc.HandleGuests(mux, PathGoodbye, m.handleGoodbye)
+	rpc.Handle(mux, PathDeclaration, m.handleDeclaration)
+	rpc.Handle(mux, PathUnseat, m.handleUnseat)
+	rpc.Handle(mux, PathShun, m.HandleShun)
+	rpc.Handle(mux, PathPromise, m.handlePromise)
 }
 
 // Run looks after the members until ctx ends. It ends with [ErrRemoved] if this host was removed.

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // A host that lost its vote while it was off still has a Raft log in which it votes. Raft does not

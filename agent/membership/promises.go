@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Voters remember what the others have promised. A voter whose card was replaced by an older copy has

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/peer"
 )
 
 // The other members refuse a host that was removed, and it would wait for them for ever. So a refused

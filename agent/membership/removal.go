@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/quorum"
-	"relevo.dev/relevo/agent/sanitize"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Removal is the statement that a host was removed, or has left. The CA signs it for that host.

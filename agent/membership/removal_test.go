@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // TestRemovalOf: a roster that does not know the new key of a host that joined again does not apply to

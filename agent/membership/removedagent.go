@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/peer"
 	"relevo.dev/relevo/systemd"
 )
 

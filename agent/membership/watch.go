@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/lease"
 )
 

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"relevo.dev/relevo/agent/catalog"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/avahi"
 )
 

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"relevo.dev/relevo/agent/catalog"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/services/catalog"
 )
 
 // rewriteAfter is the time before a Service gets the same addresses again. Another load balancer may have

@@ -13,11 +13,11 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"relevo.dev/relevo/agent/catalog"
-	"relevo.dev/relevo/agent/cloudy"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/services/catalog"
+	"relevo.dev/relevo/agent/services/cloudy"
 )
 
 // Cloudy's ring is the community's own list of services. Marked entries of the catalog are published there,

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"relevo.dev/relevo/agent/catalog"
-	"relevo.dev/relevo/agent/catalog/check"
-	"relevo.dev/relevo/agent/catalog/files"
+	"relevo.dev/relevo/agent/services/catalog"
+	"relevo.dev/relevo/agent/services/catalog/check"
+	"relevo.dev/relevo/agent/services/catalog/files"
 	"relevo.dev/relevo/systemd"
 )
 

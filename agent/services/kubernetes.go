@@ -6,11 +6,11 @@ import (
 	"reflect"
 	"time"
 
-	"relevo.dev/relevo/agent/catalog"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/gossip"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/services/catalog"
 )
 
 // One agent alone offers the Services of Kubernetes: the master's, or the arbiter's where no agent runs a

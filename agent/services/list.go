@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/names"
+	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -25,7 +25,7 @@ func (a *Announcer) Services(context.Context) (api.Services, error) {
 			s.Addresses = append(s.Addresses, ad.String())
 		}
 		if e.named {
-			s.DNSName = names.Host(e.Name, a.cluster.Identity.Cluster())
+			s.DNSName = dns.Host(e.Name, a.cluster.Identity.Cluster())
 		}
 		out.Services = append(out.Services, s)
 	}

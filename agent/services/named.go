@@ -3,8 +3,8 @@ package services
 import (
 	"net/netip"
 
-	"relevo.dev/relevo/agent/catalog"
-	"relevo.dev/relevo/agent/names"
+	"relevo.dev/relevo/agent/services/catalog"
+	"relevo.dev/relevo/agent/services/dns"
 )
 
 // located is an entry with the addresses at which it is reached.
@@ -24,7 +24,7 @@ func (a *Announcer) locate() (out []located) {
 	all, taken := a.Catalog.All(), map[string]bool{}
 	for _, e := range all {
 		if e.Origin != catalog.Cloudy && !a.cluster.Port.Guest(e.Owner) {
-			taken[names.Label(e.Name)] = true
+			taken[dns.Label(e.Name)] = true
 		}
 	}
 	for _, e := range all {
@@ -32,7 +32,7 @@ func (a *Announcer) locate() (out []located) {
 			e.Addrs = []netip.Addr{addr}
 		}
 		guest := a.cluster.Port.Guest(e.Owner)
-		named := e.Announced() && len(e.Addrs) > 0 && names.ValidType(e.Type) && !(guest && taken[names.Label(e.Name)])
+		named := e.Announced() && len(e.Addrs) > 0 && dns.ValidType(e.Type) && !(guest && taken[dns.Label(e.Name)])
 		e.Published = e.Published && named && !guest
 		out = append(out, located{e, named})
 	}
@@ -41,9 +41,9 @@ func (a *Announcer) locate() (out []located) {
 
 // Living returns the services that have a name in DNS, and those of them that other domains see. They have the
 // name that was configured, so that one service on several boards has one name.
-func (a *Announcer) Living() (all, published []names.Service) {
+func (a *Announcer) Living() (all, published []dns.Service) {
 	for _, e := range a.locate() {
-		s := names.Service{Name: e.Name, Type: e.Type, Subtypes: e.Subtypes, Description: e.Description, Addrs: e.Addrs, Port: uint16(e.Port), TXT: e.TXT}
+		s := dns.Service{Name: e.Name, Type: e.Type, Subtypes: e.Subtypes, Description: e.Description, Addrs: e.Addrs, Port: uint16(e.Port), TXT: e.TXT}
 		if e.named {
 			all = append(all, s)
 		}

@@ -16,13 +16,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/calls"
-	"relevo.dev/relevo/agent/catalog"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/gossip"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/agent/wired"
 )
 
@@ -108,8 +108,8 @@ func New(c Config) *Announcer {
 }
 
 // Register mounts PathCatalog, which guests may call, too.
-func (a *Announcer) Register(mux *calls.Mux) {
-	calls.HandleGuests(mux, PathCatalog, func(_ context.Context, _ string, have catalog.Have) (catalog.Answer, error) {
+func (a *Announcer) Register(mux *rpc.Mux) {
+	rpc.HandleGuests(mux, PathCatalog, func(_ context.Context, _ string, have catalog.Have) (catalog.Answer, error) {
 		return a.Catalog.Answer(have), nil
 	})
 }

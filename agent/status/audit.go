@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/audit"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
-	"relevo.dev/relevo/agent/readiness"
-	"relevo.dev/relevo/agent/sanitize"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Audit returns the audit records of all members, newest first.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/audit"
-	"relevo.dev/relevo/agent/sanitize"
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 func TestWithoutRepeats(t *testing.T) {

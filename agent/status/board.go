@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/onboard"
+	"relevo.dev/relevo/agent/controlplane/detect"
 )
 
 // checkBoardEvery is long, since the board changes at a reboot or when somebody works on it.
@@ -22,7 +22,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 	defer t.Stop()
 	for {
 		var wrong []api.Finding
-		for _, f := range onboard.Board("/", c.Candidate != nil) {
+		for _, f := range detect.Board("/", c.Candidate != nil) {
 			if f.Wrong {
 				wrong = append(wrong, api.Finding{Check: f.Check, Result: api.FindingWrong, What: f.What, Do: f.Do})
 			}

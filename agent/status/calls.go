@@ -4,9 +4,9 @@ import (
 	"context"
 	"sync"
 
-	"relevo.dev/relevo/agent/calls"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/rpc"
 )
 
 // Paths of the calls between members, besides those in package cluster.
@@ -18,15 +18,15 @@ const (
 )
 
 // Register mounts the calls in which other members ask about this host.
-func (r *Reporter) Register(mux *calls.Mux) {
-	calls.HandleGuests(mux, cluster.PathSummary, func(ctx context.Context, _ string, _ cluster.Empty) (Summary, error) {
+func (r *Reporter) Register(mux *rpc.Mux) {
+	rpc.HandleGuests(mux, cluster.PathSummary, func(ctx context.Context, _ string, _ cluster.Empty) (Summary, error) {
 		return r.summarize(ctx), nil
 	})
-	calls.HandleGuests(mux, PathSeen, r.timeline.Lines)
-	calls.HandleGuests(mux, PathAudit, r.handleAudit)
-	calls.HandleGuests(mux, cluster.PathHistory, r.handleHistory)
-	calls.HandleGuests(mux, PathReach, r.handleReach)
-	calls.HandleGuests(mux, PathDay, r.handleDay)
+	rpc.HandleGuests(mux, PathSeen, r.timeline.Lines)
+	rpc.HandleGuests(mux, PathAudit, r.handleAudit)
+	rpc.HandleGuests(mux, cluster.PathHistory, r.handleHistory)
+	rpc.HandleGuests(mux, PathReach, r.handleReach)
+	rpc.HandleGuests(mux, PathDay, r.handleDay)
 }
 
 // eachOther calls ask for all other members that are alive, at the same time, and waits for them.

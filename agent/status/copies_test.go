@@ -8,8 +8,8 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/switchover"
 )
 
 // TestOneLookAtACopy: the standby and the arbiter have looked at a copy at different moments. The age and the

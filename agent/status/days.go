@@ -6,7 +6,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/sanitize"
+	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/health"
 )
 

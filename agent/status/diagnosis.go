@@ -8,8 +8,8 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/readiness"
 )
 
 // diagnose tells `relevo doctor` how the cluster is, and whether this host could take over. It goes by the

@@ -10,7 +10,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/readiness"
+	"relevo.dev/relevo/agent/failover/readiness"
 )
 
 // TestDoctorAgreesWithStatus checks in every state of a cluster that `relevo doctor` says about the quorum, the

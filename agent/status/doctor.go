@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/gossip"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/services"

@@ -10,7 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/timeline"
+	"relevo.dev/relevo/agent/events/timeline"
 )
 
 // Explain tells why the master of a term became master, and what the arbiter would do if it were

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/timeline"
+	"relevo.dev/relevo/agent/events/timeline"
 )
 
 // FuzzSeen checks that the timeline of one member hides neither what the others saw of a change, nor

@@ -6,9 +6,9 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/sanitize"
-	"relevo.dev/relevo/agent/switchover"
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Forecast asks the arbiter what would happen if the master were lost. It waits for an arbiter.

@@ -9,7 +9,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/sanitize"
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // History lists the changes of master, newest first. Raft tells it only to voters and candidates;

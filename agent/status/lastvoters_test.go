@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // TestMasterAmongLastVoters loses one voter of three while the master votes. Nobody could follow the

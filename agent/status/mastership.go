@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/quorum"
 )
 
 // mastershipProblems adds what is wrong with the voters, the master and a future failover.

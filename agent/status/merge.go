@@ -9,9 +9,9 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/gossip"
-	"relevo.dev/relevo/agent/sanitize"
+	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/avahi/lan"
 )
 

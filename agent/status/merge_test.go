@@ -13,10 +13,10 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/quorum"
-	"relevo.dev/relevo/agent/switchover"
 	"relevo.dev/relevo/health"
 )
 

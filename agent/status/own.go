@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/catalog"
-	"relevo.dev/relevo/agent/hooks"
+	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/services"
+	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/avahi"
 )
 

@@ -9,11 +9,11 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/onboard"
-	"relevo.dev/relevo/agent/quorum"
-	"relevo.dev/relevo/agent/readiness"
 	"relevo.dev/relevo/health"
 )
 
@@ -125,7 +125,7 @@ func (in observations) memberProblems(out *problemList, s api.Status) {
 // forgetful lists the members that would vote if their state did not lie in memory.
 func (in observations) forgetful() (names []string) {
 	for _, m := range in.members {
-		if m.Tags[cluster.TagForgets] != "" && slices.ContainsFunc(in.answers[m.Node].Board, func(f api.Finding) bool { return f.Check == onboard.CheckState }) {
+		if m.Tags[cluster.TagForgets] != "" && slices.ContainsFunc(in.answers[m.Node].Board, func(f api.Finding) bool { return f.Check == detect.CheckState }) {
 			names = append(names, m.Node)
 		}
 	}
@@ -153,7 +153,7 @@ func inMemory(names []string) string {
 
 // remember is what to do about it.
 func remember(names []string) string {
-	return "on " + strings.Join(names, " and ") + ": " + onboard.StateAdvice
+	return "on " + strings.Join(names, " and ") + ": " + detect.StateAdvice
 }
 
 // whatOfTheLost tells what is known of a member that gossip does not hear. A voter that is away for long

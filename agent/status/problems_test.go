@@ -12,11 +12,11 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/catalog"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/gossip"
-	"relevo.dev/relevo/agent/hooks"
+	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/avahi"
 	"relevo.dev/relevo/health"
 )

@@ -9,9 +9,9 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/quorum"
 )
 
 // confirmed returns a standby as the voters know it: a host that is no candidate for them cannot

@@ -10,10 +10,10 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/gossip"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/quorum"
-	"relevo.dev/relevo/agent/switchover"
 )
 
 // state is one state of a cluster. n1 holds the term, n2 and n5 are standbys, v3 and v4 only vote, and

@@ -11,10 +11,10 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/readiness"
-	"relevo.dev/relevo/agent/sanitize"
-	"relevo.dev/relevo/agent/switchover"
+	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/health"
 )
 

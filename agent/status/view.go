@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // Agreed returns what the voters agreed on. It asks the other members only if raft does not tell

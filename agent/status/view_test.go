@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/quorum"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 func TestBestView(t *testing.T) {

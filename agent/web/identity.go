@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 const (

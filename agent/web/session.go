@@ -17,7 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/peer"
 )
 
 // A browser keeps the key of its access in two halves. Scripts cannot read the cookie. But browsers send it to

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/peer"
 )
 
 // founder signs with a real CA. The sessions are tested with whole agents, in package agent.

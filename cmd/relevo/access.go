@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 func newAccessCommand(a *app) *cobra.Command {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/peer"
 )
 
 // grants keeps accesses as an agent does. The CA lies in pki.

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/leasefile"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/systemd"
 )
 

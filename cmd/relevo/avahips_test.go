@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"relevo.dev/relevo/agent/cloudy"
+	"relevo.dev/relevo/agent/services/cloudy"
 )
 
 func TestAvahiPS(t *testing.T) {

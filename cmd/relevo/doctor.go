@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/hooks"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/kubeadm"
-	"relevo.dev/relevo/agent/vip"
+	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/systemd"
 )
 

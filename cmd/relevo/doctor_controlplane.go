@@ -15,10 +15,10 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/k3s"
-	"relevo.dev/relevo/agent/kubeadm/endpoint"
-	"relevo.dev/relevo/agent/onboard"
-	"relevo.dev/relevo/agent/readiness"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint"
+	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/replica/kine"
 	"relevo.dev/relevo/systemd"
 )
@@ -57,7 +57,7 @@ func checkControlPlane(ctx context.Context, m *systemd.Manager, cfg *config.Conf
 }
 
 // checkWorker checks the settings of the k3s agent on a host that is not a candidate.
-func checkWorker(found onboard.Found) []finding {
+func checkWorker(found detect.Found) []finding {
 	if found.Agent == nil {
 		return nil
 	}

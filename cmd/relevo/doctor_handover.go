@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"relevo.dev/relevo/agent/switchover"
+	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/systemd"
 )
 

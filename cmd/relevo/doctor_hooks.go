@@ -1,6 +1,6 @@
 package main
 
-import "relevo.dev/relevo/agent/hooks"
+import "relevo.dev/relevo/agent/events/hooks"
 
 // checkHooks names the hooks that are not run because they are not executable.
 func checkHooks(dir string) (out []finding) {

@@ -17,14 +17,14 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/onboard"
 	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/systemd"
 )
 
-// fromOnboard converts a finding of the package onboard.
-func fromOnboard(f onboard.Finding) finding {
+// fromOnboard converts a finding of the package detect.
+func fromOnboard(f detect.Finding) finding {
 	out := finding{Check: f.Check, Result: resultWarning, What: f.What, Do: f.Do}
 	switch {
 	case f.OK:
@@ -41,7 +41,7 @@ func fromOnboard(f onboard.Finding) finding {
 func checkBoard(cfg *config.Config) []finding {
 	_, _, state := host.DutyOf(cfg).Remembered("/")
 	out := []finding{fromOnboard(state)}
-	for _, f := range onboard.Board("/", cfg.Candidate != nil) {
+	for _, f := range detect.Board("/", cfg.Candidate != nil) {
 		out = append(out, fromOnboard(f))
 	}
 	return append(out, checkCard(cfg.DataDir, cfg.LeaseTTL))
@@ -53,7 +53,7 @@ func checkCard(dir string, ttl time.Duration) finding {
 	f := finding{Check: "card", Result: resultOK}
 	w, err := os.CreateTemp(dir, ".doctor-*")
 	if errors.Is(err, unix.EROFS) {
-		return finding{f.Check, resultWrong, dir + " is read-only, so the agent waits and this board does not vote", "`" + onboard.Remount(dir) + "`; docs/install.md, Read-only and overlay file systems, has what must be writable"}
+		return finding{f.Check, resultWrong, dir + " is read-only, so the agent waits and this board does not vote", "`" + detect.Remount(dir) + "`; docs/install.md, Read-only and overlay file systems, has what must be writable"}
 	}
 	if err != nil {
 		return finding{f.Check, resultUnknown, "cannot create a file for the test: " + err.Error(), "run `relevo doctor` as root"}
@@ -103,9 +103,9 @@ func checkNetwork(ctx context.Context, cfg *config.Config, ask func(context.Cont
 		return []finding{{"network", resultWrong, err.Error(), "see `ip address`"}}
 	}
 	var out []finding
-	if onboard.Wireless("/", n.Interface) {
+	if detect.Wireless("/", n.Interface) {
 		on, err := powerSave(n.Interface)
-		out = append(out, fromOnboard(onboard.PowerSave(n.Interface, on, err)))
+		out = append(out, fromOnboard(detect.PowerSave(n.Interface, on, err)))
 	}
 	for _, f := range n.DeadRoutes("/") {
 		out = append(out, fromOnboard(f))
@@ -118,7 +118,7 @@ func checkNetwork(ctx context.Context, cfg *config.Config, ask func(context.Cont
 	return out
 }
 
-func judgeAddress(ctx context.Context, n onboard.Network, ask func(context.Context, string, netip.Addr) (string, error)) finding {
+func judgeAddress(ctx context.Context, n detect.Network, ask func(context.Context, string, netip.Addr) (string, error)) finding {
 	other, err := ask(ctx, n.Interface, n.Own.Addr())
 	switch {
 	case err != nil:
@@ -130,7 +130,7 @@ func judgeAddress(ctx context.Context, n onboard.Network, ask func(context.Conte
 }
 
 // judgeVIP tells whether the virtual IP is right, and where it belongs. here tells whether this host has it.
-func judgeVIP(ctx context.Context, n onboard.Network, vip netip.Addr, here bool, ask func(context.Context, string, netip.Addr) (string, error), st *api.Status) finding {
+func judgeVIP(ctx context.Context, n detect.Network, vip netip.Addr, here bool, ask func(context.Context, string, netip.Addr) (string, error), st *api.Status) finding {
 	const check = "virtual IP"
 	if st != nil && st.Removed != nil {
 		return finding{check, resultUnknown, "not checked, since this host was removed from the cluster", "see `membership` above"}
@@ -206,7 +206,7 @@ func powerSave(ifname string) (on bool, err error) {
 // them if its unit has the capability CAP_DAC_OVERRIDE.
 func checkOwners(ctx context.Context, m *systemd.Manager, cfg *config.Config) []finding {
 	cp := cfg.Candidate.ControlPlane
-	foreign := onboard.Owners("/", append([]string{cp.Datastore.Data(), filepath.Dir(cp.Datastore.Data())}, cp.Identity...)...)
+	foreign := detect.Owners("/", append([]string{cp.Datastore.Data(), filepath.Dir(cp.Datastore.Data())}, cp.Identity...)...)
 	if foreign == "" {
 		return nil
 	}

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/onboard"
-	"relevo.dev/relevo/agent/vip"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/host/vip"
 )
 
 // TestReadOnlyDisk checks that the advice names the mount point of the folder's own file system.
@@ -62,8 +62,8 @@ func TestCardIsJudged(t *testing.T) {
 }
 
 func TestAddressesAreJudged(t *testing.T) {
-	n := onboard.Network{Interface: "eth0", Own: netip.MustParsePrefix("192.168.1.20/24"), Gateway: netip.MustParseAddr("192.168.1.1"),
-		DHCP: []onboard.Range{{From: netip.MustParseAddr("192.168.1.50"), To: netip.MustParseAddr("192.168.1.99")}}}
+	n := detect.Network{Interface: "eth0", Own: netip.MustParsePrefix("192.168.1.20/24"), Gateway: netip.MustParseAddr("192.168.1.1"),
+		DHCP: []detect.Range{{From: netip.MustParseAddr("192.168.1.50"), To: netip.MustParseAddr("192.168.1.99")}}}
 	who, fails := map[string]string{}, error(nil)
 	ask := func(_ context.Context, _ string, ip netip.Addr) (string, error) { return who[ip.String()], fails }
 	if f := judgeAddress(t.Context(), n, ask); f.Result != resultOK {

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/peering"
-	"relevo.dev/relevo/agent/plaintext"
+	"relevo.dev/relevo/agent/services/domains/peering"
+	"relevo.dev/relevo/agent/util/plaintext"
 )
 
 func newDomainCommand(a *app) *cobra.Command {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/peering"
+	"relevo.dev/relevo/agent/services/domains/peering"
 )
 
 func TestDomainCommands(t *testing.T) {

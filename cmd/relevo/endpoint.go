@@ -14,8 +14,8 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/kubeadm"
-	"relevo.dev/relevo/agent/kubeadm/endpoint"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint"
 )
 
 // endpointMover moves a cluster of kubeadm to the virtual IP and back, step by step, after a question.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/kubeadm"
-	"relevo.dev/relevo/agent/kubeadm/endpoint"
-	"relevo.dev/relevo/agent/kubeadm/endpoint/endpointtest"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint"
+	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint/endpointtest"
 )
 
 func TestEndpointMove(t *testing.T) {

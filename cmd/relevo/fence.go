@@ -16,10 +16,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/controlplane/hotstandby"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/hot"
-	"relevo.dev/relevo/agent/leasefile"
-	"relevo.dev/relevo/agent/vip"
+	"relevo.dev/relevo/agent/host/vip"
+	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -39,7 +39,7 @@ func newFenceCommand() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		m := systemd.NewManager()
 		defer m.Close()
-		if err := hot.Clean(cmd.Context(), m); err != nil {
+		if err := hotstandby.Clean(cmd.Context(), m); err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "fence: %v\n", err)
 		}
 		f := fence{file: *file, clock: leasefile.Boottime, systemd: m, out: cmd.ErrOrStderr(), release: releaseVIP}

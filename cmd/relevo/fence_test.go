@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/leasefile"
+	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/systemd"
 )
 

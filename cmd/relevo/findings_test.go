@@ -13,7 +13,7 @@ import (
 
 // sources has the files in which findings of `relevo doctor` are written.
 var sources = []string{"doctor*.go", "../../agent/status/*.go", "../../agent/services/neighbours.go", "../../agent/membership/removedagent.go",
-	"../../agent/onboard/*.go", "../../agent/controlplane/*.go", "../../agent/readiness/*.go"}
+	"../../agent/controlplane/detect/*.go", "../../agent/controlplane/*.go", "../../agent/failover/readiness/*.go"}
 
 // TestFindingsHaveActions lists every finding that `relevo doctor` can have, and fails if one that is not ok does
 // not say what to type or to look at next.

@@ -15,11 +15,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/durable"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/plaintext"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/systemd"
 )
 

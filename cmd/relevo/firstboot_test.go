@@ -16,7 +16,7 @@ import (
 	"time"
 	"unicode/utf16"
 
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/peer"
 )
 
 // aToken returns the first host of a new cluster, and a token of that cluster.

@@ -17,8 +17,8 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/plaintext"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/plaintext"
 )
 
 // portOfMembers returns the gossip port of a cluster by the addresses that a member told, its own first. Every

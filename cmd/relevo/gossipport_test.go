@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/peer"
 )
 
 // configure gives the box a configuration before it is a member, as a card with relevo.yaml does.

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/names"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/services/dns"
 )
 
 const formatHAProxy format = "haproxy"
@@ -59,7 +59,7 @@ func haproxyConfig(s api.Services) string {
 				continue
 			}
 			at := netip.AddrPortFrom(addr, uint16(v.Port))
-			for _, name := range []string{label + "." + domain, label + "." + names.Any} {
+			for _, name := range []string{label + "." + domain, label + "." + dns.Any} {
 				if backends[name] == nil {
 					backends[name] = map[netip.AddrPort]bool{}
 				}

@@ -17,12 +17,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/onboard"
-	"relevo.dev/relevo/agent/peer"
 	"relevo.dev/relevo/agent/services"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // initFlags holds the flags of `relevo init`, its state, and the parts of the host that tests
@@ -45,9 +45,9 @@ type initFlags struct {
 	neighbours func(ctx context.Context, backend string) []api.Neighbour // searches until ctx ends
 	again      time.Duration                                             // lookAgain
 	begin      func(ctx context.Context, backend, node, init string) founding
-	look       func(ctx context.Context) onboard.Found
+	look       func(ctx context.Context) detect.Found
 	runs       func(ctx context.Context, units []string) ([]string, error) // returns the units that run
-	survey     func(ifname string) (onboard.Network, error)
+	survey     func(ifname string) (detect.Network, error)
 	whoHas     func(ctx context.Context, ifname string, ip netip.Addr) (string, error)
 	systemd    func() bool
 	try        func(ctx context.Context, c *config.Config) error // nil = the control plane is not tried
@@ -113,7 +113,7 @@ func (f *initFlags) run(ctx context.Context, a *app) error {
 	}
 	if f.inMemory != nil {
 		if what, _ := p.forgotten(f.inMemory); what != "" {
-			return fmt.Errorf("nothing was founded: %s, also the cluster; %s", what, onboard.StateAdvice)
+			return fmt.Errorf("nothing was founded: %s, also the cluster; %s", what, detect.StateAdvice)
 		}
 	}
 	if err := f.prepare(ctx, p); err != nil {
@@ -188,7 +188,7 @@ func (f *initFlags) prepare(ctx context.Context, p *setup) (err error) {
 // checkHost refuses a host whose control plane is on another host, or cannot be managed. The
 // first host of a cluster becomes its master, if necessary with an empty datastore: on a worker
 // that would start a second control plane beside the one that it belongs to.
-func (f *initFlags) checkHost(ctx context.Context, p *setup, found onboard.Found) error {
+func (f *initFlags) checkHost(ctx context.Context, p *setup, found detect.Found) error {
 	const votes = "to create a cluster in which this host only votes, use --vote-only"
 	const there = "run `sudo relevo init` on the host that has the control plane, and `sudo relevo join TOKEN` here"
 	if p.existing != nil {
@@ -250,7 +250,7 @@ func (f *initFlags) confirmEmpty(datastore, elsewhere string) error {
 
 // propose prints what was found on this host, and asks for the name of the cluster and the
 // virtual IP.
-func (f *initFlags) propose(ctx context.Context, p *setup, found onboard.Found) error {
+func (f *initFlags) propose(ctx context.Context, p *setup, found detect.Found) error {
 	f.say("This host: %s.", found.What)
 	if found.Problem != "" {
 		f.say("  %s: %s.", found.Problem, found.Do)

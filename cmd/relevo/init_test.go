@@ -16,13 +16,13 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/onboard"
+	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/services"
 )
 
 // newcomer describes a host on which `relevo init` runs for the first time.
 type newcomer struct {
-	found   onboard.Found
+	found   detect.Found
 	taken   map[string]string
 	answers string // what the user types; "" = there is no terminal
 	flags   initFlags
@@ -34,9 +34,9 @@ func (n newcomer) init(t *testing.T) (cfg *config.Config, out string, err error)
 	f := n.flags
 	f.config, f.pki, f.gossip, f.data = filepath.Join(dir, "relevo.yaml"), filepath.Join(dir, "pki"), filepath.Join(dir, "gossip.key"), filepath.Join(dir, "lib")
 	f.node = "n1"
-	f.look = func(context.Context) onboard.Found { return n.found }
-	f.survey = func(string) (onboard.Network, error) {
-		return onboard.Network{Interface: "eth0", Own: netip.MustParsePrefix("192.168.1.20/24"), Gateway: netip.MustParseAddr("192.168.1.1")}, nil
+	f.look = func(context.Context) detect.Found { return n.found }
+	f.survey = func(string) (detect.Network, error) {
+		return detect.Network{Interface: "eth0", Own: netip.MustParsePrefix("192.168.1.20/24"), Gateway: netip.MustParseAddr("192.168.1.1")}, nil
 	}
 	f.whoHas = func(_ context.Context, _ string, ip netip.Addr) (string, error) { return n.taken[ip.String()], nil }
 	f.systemd = func() bool { return false }
@@ -55,9 +55,9 @@ func (n newcomer) init(t *testing.T) (cfg *config.Config, out string, err error)
 }
 
 func TestInitLooks(t *testing.T) {
-	k3s := onboard.Found{Kind: onboard.K3sServer, What: "a k3s server on SQLite"}
-	worker := onboard.Found{Kind: onboard.K3sAgent, What: "a k3s agent", Told: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}
-	kubeadm := onboard.Found{Kind: onboard.Kubeadm, What: "a control plane made by kubeadm", Problem: "kubeadm with etcd is not supported yet", Do: "it can vote"}
+	k3s := detect.Found{Kind: detect.K3sServer, What: "a k3s server on SQLite"}
+	worker := detect.Found{Kind: detect.K3sAgent, What: "a k3s agent", Told: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}
+	kubeadm := detect.Found{Kind: detect.Kubeadm, What: "a control plane made by kubeadm", Problem: "kubeadm with etcd is not supported yet", Do: "it can vote"}
 	for name, c := range map[string]struct {
 		n         newcomer
 		fails     string
@@ -76,23 +76,23 @@ func TestInitLooks(t *testing.T) {
 		"gone in the middle":  {newcomer{found: k3s, answers: "shed\n"}, "no answer", "", "", false, ""},
 		"yes":                 {newcomer{found: k3s, flags: initFlags{yes: true}}, "", "", "home", true, "192.168.1.250/24"},
 		"yes, .250 taken":     {newcomer{found: k3s, taken: map[string]string{"192.168.1.250": "x"}, flags: initFlags{yes: true}}, "", "", "home", true, "192.168.1.249/24"},
-		"told already":        {newcomer{found: onboard.Found{Kind: onboard.K3sServer, Told: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}, flags: initFlags{yes: true}}, "", "already configured with 192.168.1.100", "home", true, "192.168.1.100/24"},
-		"told its own":        {newcomer{found: onboard.Found{Kind: onboard.K3sServer, Told: []netip.Addr{netip.MustParseAddr("192.168.1.20")}}, flags: initFlags{yes: true}}, "", "", "home", true, "192.168.1.250/24"},
-		"told another net's":  {newcomer{found: onboard.Found{Kind: onboard.K3sServer, Told: []netip.Addr{netip.MustParseAddr("10.0.0.100")}}, flags: initFlags{yes: true}}, "", "", "home", true, "192.168.1.250/24"},
+		"told already":        {newcomer{found: detect.Found{Kind: detect.K3sServer, Told: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}, flags: initFlags{yes: true}}, "", "already configured with 192.168.1.100", "home", true, "192.168.1.100/24"},
+		"told its own":        {newcomer{found: detect.Found{Kind: detect.K3sServer, Told: []netip.Addr{netip.MustParseAddr("192.168.1.20")}}, flags: initFlags{yes: true}}, "", "", "home", true, "192.168.1.250/24"},
+		"told another net's":  {newcomer{found: detect.Found{Kind: detect.K3sServer, Told: []netip.Addr{netip.MustParseAddr("10.0.0.100")}}, flags: initFlags{yes: true}}, "", "", "home", true, "192.168.1.250/24"},
 		"a flag":              {newcomer{found: k3s, flags: initFlags{cluster: "x", vip: "192.168.1.5"}}, "", "", "x", true, "192.168.1.5/24"},
 		"a flag that is bad":  {newcomer{found: k3s, flags: initFlags{cluster: "x", vip: "192.168.1.1"}}, "router's address", "", "", false, ""},
 		"a flag with none":    {newcomer{found: k3s, flags: initFlags{cluster: "x", vip: "none"}}, "", "", "x", true, ""},
 		"votes only, as told": {newcomer{found: k3s, flags: initFlags{cluster: "x", voteOnly: true}}, "", "It only votes", "x", false, ""},
-		"a Zero":              {newcomer{found: onboard.Found{Kind: onboard.Nothing, What: "no Kubernetes", VoteOnly: "its processor is an ARMv6"}, flags: initFlags{yes: true}}, "", "can vote, but never be the master", "home", false, ""},
+		"a Zero":              {newcomer{found: detect.Found{Kind: detect.Nothing, What: "no Kubernetes", VoteOnly: "its processor is an ARMv6"}, flags: initFlags{yes: true}}, "", "can vote, but never be the master", "home", false, ""},
 		"kubeadm":             {newcomer{found: kubeadm, flags: initFlags{yes: true}}, "not supported yet (it can vote); to create a cluster in which this host only votes, use --vote-only", "", "", false, ""},
 		"kubeadm, votes only": {newcomer{found: kubeadm, flags: initFlags{yes: true, voteOnly: true}}, "", "not supported yet", "home", false, ""},
 		"a k3s agent":         {newcomer{found: worker, answers: "\n\n"}, "its server is at 192.168.1.100: run `sudo relevo init` on the host that has the control plane", "", "", false, ""},
 		"a k3s agent, yes":    {newcomer{found: worker, flags: initFlags{yes: true, another: true}}, "--vote-only", "", "", false, ""},
 		"one that only votes": {newcomer{found: worker, flags: initFlags{yes: true, voteOnly: true}}, "", "It only votes", "home", false, ""},
-		"one that never ran":  {newcomer{found: onboard.Found{Kind: onboard.Units, What: "kine", Datastore: "/k.db", New: true}, flags: initFlags{yes: true}}, "/k.db does not exist, so it has never run: run `sudo relevo init` on the host", "", "", false, ""},
-		"a kubelet":           {newcomer{found: onboard.Found{Kind: onboard.Kubelet, What: "a node"}, flags: initFlags{yes: true}}, "this host is a node: run", "", "", false, ""},
-		"a flag for nothing":  {newcomer{found: onboard.Found{Kind: onboard.Nothing}, flags: initFlags{cluster: "x", vip: "192.168.1.5"}}, "", "--vip is ignored", "x", false, ""},
-		"a script":            {newcomer{found: onboard.Found{Kind: onboard.Nothing}}, "needs a name", "", "", false, ""},
+		"one that never ran":  {newcomer{found: detect.Found{Kind: detect.Units, What: "kine", Datastore: "/k.db", New: true}, flags: initFlags{yes: true}}, "/k.db does not exist, so it has never run: run `sudo relevo init` on the host", "", "", false, ""},
+		"a kubelet":           {newcomer{found: detect.Found{Kind: detect.Kubelet, What: "a node"}, flags: initFlags{yes: true}}, "this host is a node: run", "", "", false, ""},
+		"a flag for nothing":  {newcomer{found: detect.Found{Kind: detect.Nothing}, flags: initFlags{cluster: "x", vip: "192.168.1.5"}}, "", "--vip is ignored", "x", false, ""},
+		"a script":            {newcomer{found: detect.Found{Kind: detect.Nothing}}, "needs a name", "", "", false, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg, out, err := c.n.init(t)
@@ -135,7 +135,7 @@ func TestInitStandby(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := initFlags{pathFlags: pathFlags{config: b.path("etc/relevo.yaml")}, voteOnly: c.voteOnly, vip: c.vip, out: &bytes.Buffer{}, systemd: func() bool { return false },
-			look: func(context.Context) onboard.Found { return onboard.Found{} },
+			look: func(context.Context) detect.Found { return detect.Found{} },
 			runs: func(_ context.Context, units []string) (out []string, _ error) {
 				for _, u := range units {
 					if slices.Contains(c.runs, u) {
@@ -192,7 +192,7 @@ func outcome(t *testing.T, fails string, cfg *config.Config, out string, err err
 // TestInitBeside checks that init reports an existing cluster, and does not create a second one by
 // accident.
 func TestInitBeside(t *testing.T) {
-	k3s := onboard.Found{Kind: onboard.K3sServer, What: "a k3s server on SQLite"}
+	k3s := detect.Found{Kind: detect.K3sServer, What: "a k3s server on SQLite"}
 	home := []api.Neighbour{{Cluster: "home", ClusterID: "5f2a9c0b1d3e4f60", Nodes: []string{"n1", "n2"}, VIP: "192.168.1.250"}}
 	for name, c := range map[string]struct {
 		n       newcomer
@@ -209,7 +209,7 @@ func TestInitBeside(t *testing.T) {
 		"--another, the same name":     {newcomer{flags: initFlags{yes: true, another: true, cluster: "home"}}, "is on this network already", "", ""},
 		"--another, its virtual IP":    {newcomer{flags: initFlags{another: true, cluster: "shed", vip: "192.168.1.250"}}, "the virtual IP of the cluster home", "", ""},
 		"--another, no virtual IP":     {newcomer{flags: initFlags{another: true, cluster: "shed", vip: "none"}}, "", "shed", ""},
-		"a virtual IP that it is told": {newcomer{found: onboard.Found{Told: []netip.Addr{netip.MustParseAddr("192.168.1.250")}}, flags: initFlags{another: true, yes: true}}, "the virtual IP of the cluster home", "", ""},
+		"a virtual IP that it is told": {newcomer{found: detect.Found{Told: []netip.Addr{netip.MustParseAddr("192.168.1.250")}}, flags: initFlags{another: true, yes: true}}, "the virtual IP of the cluster home", "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			told := c.n.found.Told
@@ -261,12 +261,12 @@ func TestInitTogether(t *testing.T) {
 
 // TestInitBlind checks what init says if it cannot read the network.
 func TestInitBlind(t *testing.T) {
-	f := initFlags{survey: func(string) (onboard.Network, error) { return onboard.Network{}, errors.New("no interface") }, out: &bytes.Buffer{}}
-	if _, err := f.chooseVIP(t.Context(), onboard.Found{}); err != nil || !strings.Contains(f.out.(*bytes.Buffer).String(), "No virtual IP") {
+	f := initFlags{survey: func(string) (detect.Network, error) { return detect.Network{}, errors.New("no interface") }, out: &bytes.Buffer{}}
+	if _, err := f.chooseVIP(t.Context(), detect.Found{}); err != nil || !strings.Contains(f.out.(*bytes.Buffer).String(), "No virtual IP") {
 		t.Errorf("%v %s", err, f.out)
 	}
 	f.vip = "192.168.1.9"
-	if _, err := f.chooseVIP(t.Context(), onboard.Found{}); err == nil || !strings.Contains(err.Error(), "no interface") {
+	if _, err := f.chooseVIP(t.Context(), detect.Found{}); err == nil || !strings.Contains(err.Error(), "no interface") {
 		t.Errorf("%v", err)
 	}
 }
@@ -274,25 +274,25 @@ func TestInitBlind(t *testing.T) {
 // TestJoinLooks checks that a joining host becomes a candidate only if everything needed for that
 // is known.
 func TestJoinLooks(t *testing.T) {
-	survey := func(string) (onboard.Network, error) {
-		return onboard.Network{Own: netip.MustParsePrefix("192.168.1.20/24")}, nil
+	survey := func(string) (detect.Network, error) {
+		return detect.Network{Own: netip.MustParsePrefix("192.168.1.20/24")}, nil
 	}
 	for _, c := range []struct {
-		found     onboard.Found
+		found     detect.Found
 		candidate bool
 		says      string
 	}{
-		{onboard.Found{Kind: onboard.K3sAgent, Told: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}, true, "can take over as the master"},
-		{onboard.Found{Kind: onboard.K3sAgent, Told: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}, false, ""},
-		{onboard.Found{Kind: onboard.K3sAgent, Told: []netip.Addr{netip.MustParseAddr("192.168.1.10")}}, false, "connects to 192.168.1.10, a\nmember's own address"},
-		{onboard.Found{Kind: onboard.K3sServer}, false, "data of its own"},
-		{onboard.Found{Kind: onboard.Units, What: "units", Datastore: "/k.db", Runs: true}, false, "data of its own, in /k.db. It keeps running"},
-		{onboard.Found{Kind: onboard.Units, What: "units", Datastore: "/k.db"}, false, "in /k.db. It is stopped, and stays as it is.\nThe host does not become a candidate: the data may be another cluster's.\ndocs/own-units.md"},
-		{onboard.Found{Kind: onboard.Units, What: "units", New: true}, false, "not a candidate yet: see the last step"},
-		{onboard.Found{Kind: onboard.K3sServer, What: "k3s", New: true}, false, "not a candidate yet: see the last step"},
-		{onboard.Found{Kind: onboard.K3sAgent, VoteOnly: "it is small"}, false, "it is small"},
-		{onboard.Found{Kind: onboard.Nothing}, false, ""},
-		{onboard.Found{Kind: onboard.K3sAgent, What: "a k3s agent", Problem: "it was a server once", Do: "move that away"}, false, "It has a k3s agent: it was a server once; move that away."},
+		{detect.Found{Kind: detect.K3sAgent, Told: []netip.Addr{netip.MustParseAddr("192.168.1.100")}}, true, "can take over as the master"},
+		{detect.Found{Kind: detect.K3sAgent, Told: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}, false, ""},
+		{detect.Found{Kind: detect.K3sAgent, Told: []netip.Addr{netip.MustParseAddr("192.168.1.10")}}, false, "connects to 192.168.1.10, a\nmember's own address"},
+		{detect.Found{Kind: detect.K3sServer}, false, "data of its own"},
+		{detect.Found{Kind: detect.Units, What: "units", Datastore: "/k.db", Runs: true}, false, "data of its own, in /k.db. It keeps running"},
+		{detect.Found{Kind: detect.Units, What: "units", Datastore: "/k.db"}, false, "in /k.db. It is stopped, and stays as it is.\nThe host does not become a candidate: the data may be another cluster's.\ndocs/own-units.md"},
+		{detect.Found{Kind: detect.Units, What: "units", New: true}, false, "not a candidate yet: see the last step"},
+		{detect.Found{Kind: detect.K3sServer, What: "k3s", New: true}, false, "not a candidate yet: see the last step"},
+		{detect.Found{Kind: detect.K3sAgent, VoteOnly: "it is small"}, false, "it is small"},
+		{detect.Found{Kind: detect.Nothing}, false, ""},
+		{detect.Found{Kind: detect.K3sAgent, What: "a k3s agent", Problem: "it was a server once", Do: "move that away"}, false, "It has a k3s agent: it was a server once; move that away."},
 	} {
 		var p setup
 		var out bytes.Buffer
@@ -315,7 +315,7 @@ func TestInitOvertaken(t *testing.T) {
 	home := []api.Neighbour{{Cluster: "home", ClusterID: "5f2a9c0b1d3e4f60", Nodes: []string{"n2"}}}
 	for another, fails := range map[bool]string{false: "the cluster home was created a moment ago, with n2: to join it, run `sudo relevo token create` on n2", true: ""} {
 		looked := 0
-		n := newcomer{found: onboard.Found{Kind: onboard.Nothing}, flags: initFlags{yes: true, another: another, neighbours: func(context.Context, string) []api.Neighbour {
+		n := newcomer{found: detect.Found{Kind: detect.Nothing}, flags: initFlags{yes: true, another: another, neighbours: func(context.Context, string) []api.Neighbour {
 			if looked++; looked == 1 {
 				return nil
 			}
@@ -378,7 +378,7 @@ func TestInitRace(t *testing.T) {
 		all.Add(3)
 		fails := make([]error, 3)
 		for i := range fails {
-			n := newcomer{found: onboard.Found{Kind: onboard.Nothing}, flags: initFlags{yes: true,
+			n := newcomer{found: detect.Found{Kind: detect.Nothing}, flags: initFlags{yes: true,
 				begin: func(_ context.Context, _, node, init string) founding {
 					net.mu.Lock()
 					net.runs[init] = services.Rival{Name: node, Init: init}

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/onboard"
+	"relevo.dev/relevo/agent/controlplane/detect"
 )
 
 // chooseVIP returns the virtual IP that the flag or the user chose; the zero Prefix = none.
-func (f *initFlags) chooseVIP(ctx context.Context, found onboard.Found) (netip.Prefix, error) {
+func (f *initFlags) chooseVIP(ctx context.Context, found detect.Found) (netip.Prefix, error) {
 	var none netip.Prefix
 	if f.vip == "none" {
 		return none, nil
@@ -27,7 +27,7 @@ func (f *initFlags) chooseVIP(ctx context.Context, found onboard.Found) (netip.P
 		f.say("No virtual IP: cannot read the network of this host (%v).", err)
 		return none, nil
 	}
-	for _, at := range append([]onboard.Network{n}, n.Beside...) {
+	for _, at := range append([]detect.Network{n}, n.Beside...) {
 		f.say("Network: %s on %s.", at.Own, at.Interface)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
@@ -102,7 +102,7 @@ func (f *initFlags) chooseVIP(ctx context.Context, found onboard.Found) (netip.P
 }
 
 // parseVIP reads an address, which may have the length of its network behind it.
-func parseVIP(s string, n onboard.Network) (netip.Addr, error) {
+func parseVIP(s string, n detect.Network) (netip.Addr, error) {
 	text, length, has := strings.Cut(s, "/")
 	a, err := netip.ParseAddr(text)
 	if at, _ := n.Of(a); err != nil || has && length != strconv.Itoa(at.Own.Bits()) {
@@ -113,7 +113,7 @@ func parseVIP(s string, n onboard.Network) (netip.Addr, error) {
 
 // outsideVIP refuses a virtual IP that is in no network of this host. It says nothing as long as the host
 // has no network, or if the configuration names the interface for the address.
-func outsideVIP(c *config.Config, survey func(string) (onboard.Network, error)) error {
+func outsideVIP(c *config.Config, survey func(string) (detect.Network, error)) error {
 	if c.Candidate == nil || c.Candidate.VIP == nil || c.Candidate.VIP.Interface != "" {
 		return nil
 	}

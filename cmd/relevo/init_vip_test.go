@@ -9,13 +9,13 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/onboard"
+	"relevo.dev/relevo/agent/controlplane/detect"
 )
 
 // cableAndWiFi is a host whose default route leads through its Wi-Fi, and whose boards are on the cable.
-func cableAndWiFi(string) (onboard.Network, error) {
-	return onboard.Network{Interface: "wlan0", Own: netip.MustParsePrefix("192.168.1.20/24"),
-		Beside: []onboard.Network{{Interface: "eth0", Own: netip.MustParsePrefix("10.0.0.20/16")}}}, nil
+func cableAndWiFi(string) (detect.Network, error) {
+	return detect.Network{Interface: "wlan0", Own: netip.MustParsePrefix("192.168.1.20/24"),
+		Beside: []detect.Network{{Interface: "eth0", Own: netip.MustParsePrefix("10.0.0.20/16")}}}, nil
 }
 
 // TestTwoNetworks checks that the virtual IP may be in any network of the host, and is looked for there.
@@ -34,7 +34,7 @@ func TestTwoNetworks(t *testing.T) {
 			asked = ifname
 			return "", nil
 		}}
-		p, err := f.chooseVIP(t.Context(), onboard.Found{})
+		p, err := f.chooseVIP(t.Context(), detect.Found{})
 		got := p.String() + " on " + asked
 		if err != nil {
 			got = err.Error()
@@ -57,7 +57,7 @@ func TestOutsideVIP(t *testing.T) {
 		if tt.want == "" && err != nil || tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("%s: %v, want %q", tt.vip, err, tt.want)
 		}
-		if err := outsideVIP(c, func(string) (onboard.Network, error) { return onboard.Network{}, errors.New("no cable") }); err != nil {
+		if err := outsideVIP(c, func(string) (detect.Network, error) { return detect.Network{}, errors.New("no cable") }); err != nil {
 			t.Errorf("without a network: %v", err)
 		}
 	}

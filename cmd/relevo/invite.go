@@ -7,9 +7,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/trust"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/membership/trust"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 func newInviteCommand(a *app) *cobra.Command {

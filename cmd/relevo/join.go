@@ -19,11 +19,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/kubeadm"
-	"relevo.dev/relevo/agent/onboard"
-	"relevo.dev/relevo/agent/peer"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -40,7 +40,7 @@ type joinFlags struct {
 	host localHost
 	k3s  k3sFiles
 	find func(ctx context.Context, cfg *config.Config, t peer.Token) []string // looks for members
-	look func(ctx context.Context) onboard.Found
+	look func(ctx context.Context) detect.Found
 	// lacks lists the files of the master's units that are missing here.
 	lacks func(ctx context.Context, units []peer.UnitFiles) []string
 }
@@ -190,7 +190,7 @@ func (j joinFlags) byToken(ctx context.Context, out io.Writer, p *setup, t peer.
 	if len(j.address) > 0 { // mDNS will not find them after a restart either
 		p.joinList = in.Peers
 	}
-	var found onboard.Found
+	var found detect.Found
 	if p.guest = in.Guest(); p.guest {
 		p.candidate = "# This host is a guest, so it cannot run the cluster's control plane.\n"
 	} else {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/peer"
 )
 
 // member runs the peer port of the host in a box. It accepts every host that has the token.

@@ -11,20 +11,20 @@ import (
 	"slices"
 	"strings"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/k3s"
-	"relevo.dev/relevo/agent/onboard"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/replica/etcd"
-	"relevo.dev/relevo/agent/uninstall"
+	"relevo.dev/relevo/agent/setup/uninstall"
 	"relevo.dev/relevo/systemd"
 )
 
 // lookHere returns what relevo can see of Kubernetes on this host.
-func lookHere(ctx context.Context) onboard.Found {
+func lookHere(ctx context.Context) detect.Found {
 	m := systemd.NewManager()
 	defer m.Close()
-	found := onboard.Look("/", onboard.Systemd{
+	found := detect.Look("/", detect.Systemd{
 		Runs: func(unit string) bool {
 			s, err := m.State(ctx, unit)
 			return err == nil && !s.Down()
@@ -49,7 +49,7 @@ func lookHere(ctx context.Context) onboard.Found {
 // candidateOf makes a host that joins a candidate if everything needed for that is known: it runs a
 // k3s agent, could run the server, and connects to the virtual IP. Otherwise it prints what is
 // missing. members holds the gossip addresses of the members.
-func (p *setup) candidateOf(out io.Writer, found onboard.Found, members []string, survey func(string) (onboard.Network, error)) {
+func (p *setup) candidateOf(out io.Writer, found detect.Found, members []string, survey func(string) (detect.Network, error)) {
 	isMembers := slices.ContainsFunc(members, func(m string) bool {
 		at, err := netip.ParseAddrPort(m)
 		return err == nil && at.Addr().Unmap() == found.VIP()
@@ -68,15 +68,15 @@ func (p *setup) candidateOf(out io.Writer, found onboard.Found, members []string
 		fmt.Fprintf(out, "This host can vote, but never be the master: %s.\n", found.VoteOnly)
 	case found.Problem != "":
 		fmt.Fprintf(out, "This host can vote, but not take over. It has %s: %s; %s.\n", found.What, found.Problem, found.Do)
-	case (found.Kind == onboard.K3sServer || found.Kind == onboard.Units) && !found.New:
+	case (found.Kind == detect.K3sServer || found.Kind == detect.Units) && !found.New:
 		fmt.Fprintf(out, "This host has a control plane with data of its own, in %s. %s\n", found.Datastore, leftAlone(found))
 		if found.Server != nil {
 			fmt.Fprintf(out, "If it exists only because k3s's installer started it, remove it: %s.\n", k3s.AdviseRemoval(found.Unit, found.Server.Dir()))
 		}
-	case found.Candidate() && found.Kind == onboard.K3sAgent && isMembers:
+	case found.Candidate() && found.Kind == detect.K3sAgent && isMembers:
 		// As the virtual IP, the address would move away from that member at a failover.
 		fmt.Fprintf(out, "This host could take over, but is not a candidate yet: its k3s agent connects to %s, a\nmember's own address and not the virtual IP. Change that in %s, as docs/k3s.md\ndescribes, then copy the section `candidate:` from the master's configuration.\n", found.VIP(), serverFrom(found))
-	case found.Candidate() && found.Kind == onboard.K3sAgent && found.VIP().IsValid():
+	case found.Candidate() && found.Kind == detect.K3sAgent && found.VIP().IsValid():
 		n, err := survey("")
 		if err != nil {
 			return
@@ -103,7 +103,7 @@ func (p *setup) candidateOf(out io.Writer, found onboard.Found, members []string
 }
 
 // serverFrom tells where the k3s agent of this host is told its server.
-func serverFrom(found onboard.Found) string {
+func serverFrom(found detect.Found) string {
 	if found.Agent == nil {
 		return found.Unit
 	}
@@ -112,8 +112,8 @@ func serverFrom(found onboard.Found) string {
 
 // ofMaster returns the master's settings for a host with units of its own or with no control plane; nil = the
 // members did not tell, or this host can have no use for them.
-func (p *setup) ofMaster(found onboard.Found) *config.Candidate {
-	usable := found.Kind == onboard.Units || found.Kind == onboard.Nothing || found.Kind == onboard.Kubelet
+func (p *setup) ofMaster(found detect.Found) *config.Candidate {
+	usable := found.Kind == detect.Units || found.Kind == detect.Nothing || found.Kind == detect.Kubelet
 	if p.told == nil || p.existing != nil || !usable || found.VoteOnly != "" {
 		return nil
 	}
@@ -136,8 +136,8 @@ func (p *setup) forLater(c *config.Candidate) string {
 
 // becomeLike makes this host a candidate with the master's settings, if it has the units or somebody asked
 // for it.
-func (p *setup) becomeLike(out io.Writer, found onboard.Found, c *config.Candidate, survey func(string) (onboard.Network, error)) {
-	if found.Kind != onboard.Units && !p.wanted {
+func (p *setup) becomeLike(out io.Writer, found detect.Found, c *config.Candidate, survey func(string) (detect.Network, error)) {
+	if found.Kind != detect.Units && !p.wanted {
 		fmt.Fprintf(out, "This host will not take over the control plane. If it shall, %s says how.\n", p.config)
 		return
 	}
@@ -215,7 +215,7 @@ func lacking(units []peer.UnitFiles, exec func(unit string) systemd.Exec, there 
 
 // checkWanted returns why this host cannot become a candidate, although --candidate asks for it. It is
 // called before the token is used.
-func (p *setup) checkWanted(found onboard.Found, leaves bool) error {
+func (p *setup) checkWanted(found detect.Found, leaves bool) error {
 	switch {
 	case p.existing != nil && p.existing.Candidate == nil && !leaves && hasCandidateForLater(p.config):
 		return fmt.Errorf("this host is a member already, and %s has the section `candidate:` for it: remove the # from its lines, and run `sudo systemctl restart relevo`", p.config)
@@ -227,9 +227,9 @@ func (p *setup) checkWanted(found onboard.Found, leaves bool) error {
 		return fmt.Errorf("this host cannot be a candidate: %s; leave --candidate out, and it only votes", found.VoteOnly)
 	case found.Problem != "":
 		return fmt.Errorf("this host cannot be a candidate, since it has %s: %s; %s, or leave --candidate out", found.What, found.Problem, found.Do)
-	case (found.Kind == onboard.K3sServer || found.Kind == onboard.Units) && !found.New:
+	case (found.Kind == detect.K3sServer || found.Kind == detect.Units) && !found.New:
 		page := "docs/own-units.md"
-		if found.Kind == onboard.K3sServer {
+		if found.Kind == detect.K3sServer {
 			page = "docs/k3s.md"
 		}
 		return fmt.Errorf("this host has a control plane with data of its own, in %s, which may be another cluster's: put the data away as in %s, or leave --candidate out", found.Datastore, page)
@@ -284,23 +284,23 @@ func (p *setup) copyFiles() string {
 
 // leftAlone says what becomes of a control plane that has data of its own, and where the manual
 // describes how to go on.
-func leftAlone(found onboard.Found) string {
+func leftAlone(found detect.Found) string {
 	state := "It is stopped, and stays as it is.\nThe host does not become a candidate: the data may be another cluster's."
 	if found.Runs {
 		state = "It keeps running, and the\nhost does not become a candidate: a candidate without the lease must stop its control plane."
 	}
-	if found.Kind == onboard.Units {
+	if found.Kind == detect.Units {
 		return state + "\ndocs/own-units.md, \"A board with data of its own\", describes how to make it a standby."
 	}
 	return state + "\ndocs/k3s.md, \"A board with a server of its own\", describes how to make it the master or a standby."
 }
 
 // vip returns the virtual IP of a host that joins as a candidate. For other hosts it is invalid.
-func (p *setup) vip(found onboard.Found) netip.Addr {
+func (p *setup) vip(found detect.Found) netip.Addr {
 	switch c := p.existing; {
 	case c != nil && c.Candidate != nil && c.Candidate.VIP != nil:
 		return c.Candidate.VIP.Address.Addr()
-	case c == nil && p.candidate != "" && found.Kind == onboard.K3sAgent:
+	case c == nil && p.candidate != "" && found.Kind == detect.K3sAgent:
 		return found.VIP()
 	}
 	return netip.Addr{}

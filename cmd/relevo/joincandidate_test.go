@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/onboard"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -82,8 +82,8 @@ func TestJoinCandidate(t *testing.T) {
 
 // TestJoinLikeMaster checks when a host becomes a candidate with the master's units.
 func TestJoinLikeMaster(t *testing.T) {
-	survey := func(string) (onboard.Network, error) {
-		return onboard.Network{Own: netip.MustParsePrefix("192.168.1.20/24")}, nil
+	survey := func(string) (detect.Network, error) {
+		return detect.Network{Own: netip.MustParsePrefix("192.168.1.20/24")}, nil
 	}
 	dir := t.TempDir()
 	vip := func(a string) string { return "  vip: {address: " + a + "/24, port: 6443}\n" }
@@ -93,24 +93,24 @@ func TestJoinLikeMaster(t *testing.T) {
 	if err := os.WriteFile(withData+"/state.db", []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	units := onboard.Found{Kind: onboard.Units, What: "units", New: true}
+	units := detect.Found{Kind: detect.Units, What: "units", New: true}
 	for name, c := range map[string]struct {
-		found     onboard.Found
+		found     detect.Found
 		wanted    bool
 		told      *peer.Candidacy
 		candidate bool
 		says      string
 	}{
 		"it has the units":              {units, false, ofMaster(dir, vip("192.168.1.100")), true, "virtual IP     192.168.1.100"},
-		"it has nothing":                {onboard.Found{Kind: onboard.Nothing}, false, ofMaster(dir, ""), false, "will not take over"},
-		"it has nothing, and shall":     {onboard.Found{Kind: onboard.Nothing}, true, ofMaster(dir, ""), true, "becomes a candidate"},
-		"a worker":                      {onboard.Found{Kind: onboard.Kubelet}, true, ofMaster(dir, ""), true, "becomes a candidate"},
-		"it has data":                   {onboard.Found{Kind: onboard.Nothing}, true, ofMaster(withData, ""), false, "a datastore of its own"},
+		"it has nothing":                {detect.Found{Kind: detect.Nothing}, false, ofMaster(dir, ""), false, "will not take over"},
+		"it has nothing, and shall":     {detect.Found{Kind: detect.Nothing}, true, ofMaster(dir, ""), true, "becomes a candidate"},
+		"a worker":                      {detect.Found{Kind: detect.Kubelet}, true, ofMaster(dir, ""), true, "becomes a candidate"},
+		"it has data":                   {detect.Found{Kind: detect.Nothing}, true, ofMaster(withData, ""), false, "a datastore of its own"},
 		"another network":               {units, true, ofMaster(dir, vip("10.0.0.100")), false, "could not use the cluster's virtual IP, 10.0.0.100: it is not in this network"},
 		"settings of a newer release":   {units, false, newer, false, "see the last step below"},
-		"nothing told":                  {onboard.Found{Kind: onboard.Nothing}, true, nil, false, "the members did not tell"},
-		"a k3s server that never ran":   {onboard.Found{Kind: onboard.K3sServer, What: "k3s", New: true}, true, ofMaster(dir, ""), false, "see the last step below"},
-		"a board that is far too small": {onboard.Found{Kind: onboard.Units, New: true, VoteOnly: "it is small"}, true, ofMaster(dir, ""), false, "it is small"},
+		"nothing told":                  {detect.Found{Kind: detect.Nothing}, true, nil, false, "the members did not tell"},
+		"a k3s server that never ran":   {detect.Found{Kind: detect.K3sServer, What: "k3s", New: true}, true, ofMaster(dir, ""), false, "see the last step below"},
+		"a board that is far too small": {detect.Found{Kind: detect.Units, New: true, VoteOnly: "it is small"}, true, ofMaster(dir, ""), false, "it is small"},
 	} {
 		p := setup{pathFlags: pathFlags{pki: "/etc/relevo/pki", gossip: "/etc/relevo/gossip.key", data: "/var/lib/relevo"}, told: c.told, wanted: c.wanted}
 		var out bytes.Buffer
@@ -131,7 +131,7 @@ func TestJoinKeepsConfiguration(t *testing.T) {
 	}{{config.Config{}, true}, {config.Config{Candidate: &config.Candidate{}}, false}} {
 		p := setup{existing: &c.existing, told: ofMaster(t.TempDir(), ""), wanted: true}
 		var out bytes.Buffer
-		p.candidateOf(&out, onboard.Found{Kind: onboard.Nothing}, nil, nil)
+		p.candidateOf(&out, detect.Found{Kind: detect.Nothing}, nil, nil)
 		if p.candidate != "" || strings.Contains(p.nextSteps(true), "copy the section `candidate:`") != c.copies || (out.Len() > 0) != c.copies {
 			t.Errorf("%+v: %s%s", c.existing.Candidate, &out, p.nextSteps(true))
 		}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/plaintext"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/util/plaintext"
 )
 
 // joinFile holds the content of a file with which a host joins.

@@ -12,9 +12,9 @@ import (
 	"path/filepath"
 	"strings"
 
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/k3s"
-	"relevo.dev/relevo/agent/onboard"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -49,7 +49,7 @@ func (k *k3sFiles) say(format string, args ...any) { fmt.Fprintf(k.out, format+"
 
 // propose shows the changes that k3s needs for the virtual IP, and asks whether to write them.
 // vip is invalid if the host has none.
-func (k *k3sFiles) propose(found onboard.Found, vip netip.Addr, survey func(string) (onboard.Network, error)) error {
+func (k *k3sFiles) propose(found detect.Found, vip netip.Addr, survey func(string) (detect.Network, error)) error {
 	if found.Server == nil && found.Agent == nil {
 		return nil
 	}
@@ -97,7 +97,7 @@ func (k *k3sFiles) propose(found onboard.Found, vip netip.Addr, survey func(stri
 
 // wishes returns the settings that k3s needs. They include this host's own address if that is
 // fixed.
-func (k *k3sFiles) wishes(found onboard.Found, vip netip.Addr, survey func(string) (onboard.Network, error)) (out []k3s.FlagValue) {
+func (k *k3sFiles) wishes(found detect.Found, vip netip.Addr, survey func(string) (detect.Network, error)) (out []k3s.FlagValue) {
 	if !vip.IsValid() || found.Server == nil {
 		return nil
 	}

@@ -11,13 +11,13 @@ import (
 	"strings"
 	"testing"
 
-	"relevo.dev/relevo/agent/k3s"
-	"relevo.dev/relevo/agent/onboard"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/systemd"
 )
 
 // k3sBoard returns a host with both units of k3s, which share one config.yaml.
-func k3sBoard(t *testing.T, config string) (root string, found onboard.Found) {
+func k3sBoard(t *testing.T, config string) (root string, found detect.Found) {
 	t.Helper()
 	root = t.TempDir()
 	path := filepath.Join(root, k3s.ConfigFile)
@@ -30,14 +30,14 @@ func k3sBoard(t *testing.T, config string) (root string, found onboard.Found) {
 	return root, k3sFound(t, root)
 }
 
-func k3sFound(t *testing.T, root string) onboard.Found {
+func k3sFound(t *testing.T, root string) detect.Found {
 	t.Helper()
 	var told []string
 	if text, err := os.ReadFile(filepath.Join(root, "etc/systemd/system/k3s.service.d/40-config.conf")); err == nil {
 		_, v, _ := strings.Cut(string(text), "Environment=")
 		told = []string{strings.TrimSpace(v)}
 	}
-	return onboard.Look(root, onboard.Systemd{
+	return detect.Look(root, detect.Systemd{
 		Runs: func(unit string) bool { return unit == "k3s.service" },
 		Exec: func(unit string) systemd.Exec {
 			switch unit {
@@ -53,16 +53,16 @@ func k3sFound(t *testing.T, root string) onboard.Found {
 
 func TestK3sFiles(t *testing.T) {
 	const old = "# mine\nnode-name: n1\ntls-san: [192.168.1.250]\nadvertise-address: 192.168.1.250\n"
-	home := func(own string, dhcp ...onboard.Range) func(string) (onboard.Network, error) {
-		return func(string) (onboard.Network, error) {
-			return onboard.Network{Own: netip.MustParsePrefix(own), DHCP: dhcp}, nil
+	home := func(own string, dhcp ...detect.Range) func(string) (detect.Network, error) {
+		return func(string) (detect.Network, error) {
+			return detect.Network{Own: netip.MustParsePrefix(own), DHCP: dhcp}, nil
 		}
 	}
-	all := onboard.Range{From: netip.MustParseAddr("192.168.1.1"), To: netip.MustParseAddr("192.168.1.254")}
+	all := detect.Range{From: netip.MustParseAddr("192.168.1.1"), To: netip.MustParseAddr("192.168.1.254")}
 	for name, c := range map[string]struct {
 		config, answer string
 		yes            bool
-		survey         func(string) (onboard.Network, error)
+		survey         func(string) (detect.Network, error)
 		says           string
 		left           string // content of config.yaml at the end
 		server         string // a part of the server's file; "" = there is none
@@ -137,7 +137,7 @@ func TestWorkerIsChecked(t *testing.T) {
 			t.Errorf("%q: %+v", config, got)
 		}
 	}
-	if got := checkWorker(onboard.Found{}); got != nil {
+	if got := checkWorker(detect.Found{}); got != nil {
 		t.Errorf("%+v", got)
 	}
 }

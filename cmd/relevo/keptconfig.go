@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/leasefile"
+	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
 // keptConfig keeps a master running when its configuration file has a mistake.

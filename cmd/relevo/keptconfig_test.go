@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/leasefile"
+	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
 // TestKeptConfig checks that a master with a mistake in its configuration fails when it is

@@ -16,11 +16,11 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/kubeadm"
-	"relevo.dev/relevo/agent/leasefile"
+	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/replica/files"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // maxKubeconfig limits a kubeconfig and each file that it names, in bytes.

@@ -26,7 +26,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"relevo.dev/relevo/agent/hot"
-	"relevo.dev/relevo/agent/leasefile"
+	"relevo.dev/relevo/agent/controlplane/hotstandby"
+	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
 func newLeaseCommand() *cobra.Command {
@@ -26,7 +26,7 @@ func newLeaseCommand() *cobra.Command {
 			"start them without the lease: neither a boot, nor Restart=, nor a person.",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if hot.MayStart(hot.MarkPath, ownUnit(), leasefile.Boottime()) {
+			if hotstandby.MayStart(hotstandby.MarkPath, ownUnit(), leasefile.Boottime()) {
 				return nil // on a standby, for the standby itself
 			}
 			return leaseHeld(*file, leasefile.Boottime())

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/leasefile"
+	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/peer"
 	"relevo.dev/relevo/systemd"
 )
 

@@ -16,9 +16,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/leasefile"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
 // tree returns the content of every file below a folder.

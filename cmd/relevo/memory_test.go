@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"relevo.dev/relevo/agent/onboard"
+	"relevo.dev/relevo/agent/controlplane/detect"
 )
 
 // TestMemory: init refuses a host that would forget the cluster at its next boot, and writes nothing. A host
@@ -16,8 +16,8 @@ func TestMemory(t *testing.T) {
 		folder     string // that lies in memory
 		init, join string
 	}{
-		"the state": {"lib", "lib lies in memory (a tmpfs), so this board forgets at its next boot", "a member without a vote, and no standby. If it should be more: " + onboard.StateAdvice},
-		"the keys":  {"etc/pki", "also the cluster; " + onboard.StateAdvice, "its membership, too"},
+		"the state": {"lib", "lib lies in memory (a tmpfs), so this board forgets at its next boot", "a member without a vote, and no standby. If it should be more: " + detect.StateAdvice},
+		"the keys":  {"etc/pki", "also the cluster; " + detect.StateAdvice, "its membership, too"},
 		"nothing":   {"", "", ""},
 	} {
 		b := newBox(t)

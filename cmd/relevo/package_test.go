@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/leasefile"
+	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
 // TestRemove checks that the package stays if relevo refuses its removal, unless a person overrules that. Upgrades are

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"relevo.dev/relevo/agent/vip"
+	"relevo.dev/relevo/agent/host/vip"
 )
 
 // newPacketSocketCommand returns the command that relevo-packet.socket starts for each connection.

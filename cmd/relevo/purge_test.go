@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/systemd"
 )
 

@@ -12,13 +12,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/leasefile"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/takeover"
-	"relevo.dev/relevo/agent/trust"
-	"relevo.dev/relevo/agent/uninstall"
+	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/membership/trust"
+	"relevo.dev/relevo/agent/setup/uninstall"
 	"relevo.dev/relevo/systemd"
 )
 

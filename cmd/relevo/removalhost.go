@@ -13,14 +13,14 @@ import (
 	"strings"
 	"syscall"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/kubeadm"
-	"relevo.dev/relevo/agent/leasefile"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/uninstall"
-	"relevo.dev/relevo/agent/vip"
+	"relevo.dev/relevo/agent/host/vip"
+	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/setup/uninstall"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // boundUnits returns the drop-ins that let units start only with the lease.

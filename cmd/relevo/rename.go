@@ -19,11 +19,11 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/durable"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/peer"
-	"relevo.dev/relevo/agent/plaintext"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/plaintext"
 )
 
 // A name belongs to a key and to a vote, and the certificate has it. So a host that is renamed

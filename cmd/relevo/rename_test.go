@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/peer"
 )
 
 // leaver is the agent of a host that is renamed. It records the orders.

@@ -14,10 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/durable"
-	"relevo.dev/relevo/agent/onboard"
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/health/storage"
 )
 
@@ -131,7 +131,7 @@ func (p *setup) warnOfMemory(out io.Writer, inMemory func(folder string) (string
 	case membership:
 		fmt.Fprintf(out, "\n%s: its membership, too. Switch the overlay file system off with `sudo raspi-config`, reboot, and join again.\n", what)
 	case !p.guest: // a guest has neither
-		fmt.Fprintf(out, "\n%s. It is a member without a vote, and no standby. If it should be more: %s.\n", what, onboard.StateAdvice)
+		fmt.Fprintf(out, "\n%s. It is a member without a vote, and no standby. If it should be more: %s.\n", what, detect.StateAdvice)
 	}
 }
 

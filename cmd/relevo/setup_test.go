@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/peer"
 )
 
 // box holds the files of one host.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"relevo.dev/relevo/agent/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/systemd"
 )
 

@@ -27,8 +27,8 @@ import (
 
 	"relevo.dev/relevo/agent"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/peer"
 	"relevo.dev/relevo/test/demo/standin"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"gopkg.in/yaml.v3"
 
-	"relevo.dev/relevo/agent/catalog/files"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/services/catalog/files"
 )
 
 // TestConfiguration merges every part of relevo.yaml in the manual into the reference

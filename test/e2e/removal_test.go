@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/uninstall"
+	"relevo.dev/relevo/agent/setup/uninstall"
 	"relevo.dev/relevo/test/hosts"
 )
 

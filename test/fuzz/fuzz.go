@@ -25,7 +25,7 @@ type fuzzer struct{ dir, name string }
 // after each input; this is five to fifty times as fast.
 var watched = []string{"encoding/...", "compress/bzip2", "crypto/x509", "net/netip", "gopkg.in/yaml.v3"}
 
-// fuzz runs every fuzzer whose folder and name (agent/peer/FuzzToken) match the pattern, one on
+// fuzz runs every fuzzer whose folder and name (agent/cluster/peer/FuzzToken) match the pattern, one on
 // each processor at a time.
 func fuzz(pattern string, each time.Duration) error {
 	match, err := regexp.Compile(pattern)

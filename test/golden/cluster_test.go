@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"relevo.dev/relevo/agent/peer"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/test/demo/standin"
 )
 

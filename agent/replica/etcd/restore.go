@@ -13,9 +13,9 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"relevo.dev/relevo/agent/durable"
 	"relevo.dev/relevo/agent/replica/kept"
 	"relevo.dev/relevo/agent/replica/revlog"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // etcd's data directory has one folder, member, with the database in snap/db and the log in wal. A member's

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Installed describes what Install did.

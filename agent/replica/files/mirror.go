@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"relevo.dev/relevo/agent/durable"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Mirror keeps an identity by content:

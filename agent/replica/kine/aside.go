@@ -7,8 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"relevo.dev/relevo/agent/durable"
 	"relevo.dev/relevo/agent/replica/kept"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Asides lists the datastores that were set aside from path, oldest first.

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"relevo.dev/relevo/agent/durable"
 	"relevo.dev/relevo/agent/replica/revlog"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Gap is the number of revisions that a promotion jumps ahead. It must exceed the number of

@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"time"
 
-	"relevo.dev/relevo/agent/durable"
 	"relevo.dev/relevo/agent/replica/kept"
 	"relevo.dev/relevo/agent/replica/revlog"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Info describes a database that Verify has checked.

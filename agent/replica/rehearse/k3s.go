@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 )
 
 // K3sServer returns the command line that rehearses a k3s server. args are the arguments in its unit,

@@ -11,7 +11,7 @@ import (
 	"testing/iotest"
 	"time"
 
-	"relevo.dev/relevo/agent/k3s"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/systemd"
 )
 

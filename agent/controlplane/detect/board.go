@@ -1,0 +1,87 @@
+package detect
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+// Finding is the result of one check of a board.
+type Finding struct {
+	Check string
+	// OK: there is nothing wrong. Wrong: it will fail when it is needed. Neither: a warning.
+	OK, Wrong bool
+	Unknown   bool // it could not be found out
+	What, Do  string
+}
+
+// Board checks what can be checked on a board without asking anybody; candidate tells that it may run the
+// control plane. It is cheap enough to be repeated now and then.
+func Board(root string, candidate bool) []Finding {
+	h := hostRoot(root)
+	var out []Finding
+	if candidate {
+		f := Finding{Check: "board", OK: true, What: "large enough for a control plane"}
+		if why := h.voteOnly(runtime.GOARCH); why != "" {
+			f = Finding{Check: "board", Wrong: true, What: why, Do: "remove `candidate:` from its configuration: it can still vote"}
+		}
+		out = append(out, f, h.memoryCgroup())
+	}
+	return append(out, h.swap())
+}
+
+// memoryCgroup checks for the memory cgroup, without which no kubelet starts. The firmware of a
+// Raspberry Pi disables it.
+func (h hostRoot) memoryCgroup() Finding {
+	f := Finding{Check: "memory cgroup", OK: true, What: "there"}
+	if strings.Contains(" "+strings.TrimSpace(string(h.read("sys/fs/cgroup/cgroup.controllers")))+" ", " memory ") {
+		return f
+	}
+	for line := range bytes.Lines(h.read("proc/cgroups")) {
+		if w := strings.Fields(string(line)); len(w) == 4 && w[0] == "memory" && w[3] == "1" {
+			return f
+		}
+	}
+	if len(h.read("proc/cgroups")) == 0 && len(h.read("sys/fs/cgroup/cgroup.controllers")) == 0 {
+		return Finding{Check: "memory cgroup", Unknown: true, What: "whether it is there cannot be seen", Do: "as root `cat /proc/cgroups` shows it: the line of memory has to end in 1"}
+	}
+	return Finding{Check: "memory cgroup", Wrong: true, What: "the kernel has none: kubelet and k3s do not start", Do: "add cgroup_enable=memory cgroup_memory=1 to the line in /boot/firmware/cmdline.txt, and reboot"}
+}
+
+// PowerSave judges the answer of a wireless interface's driver. on means that the board sleeps
+// between beacons: it answers late and misses multicast.
+func PowerSave(ifname string, on bool, err error) Finding {
+	f := Finding{Check: "Wi-Fi", OK: true, What: ifname + " does not sleep"}
+	switch {
+	case err != nil:
+		return Finding{Check: "Wi-Fi", What: fmt.Sprintf("%s: whether it sleeps cannot be seen: %v", ifname, err), Do: "connect a master by cable if you can"}
+	case on:
+		return Finding{Check: "Wi-Fi", What: ifname + " sleeps between packets (power save): it answers late, and misses multicast", Do: "iw dev " + ifname + " set power_save off, at every boot (NetworkManager: wifi.powersave=2)"}
+	}
+	return f
+}
+
+// Wireless reports whether an interface is a wireless one.
+func Wireless(root, ifname string) bool {
+	return hostRoot(root).exists(filepath.Join("sys/class/net", ifname, "wireless"))
+}
+
+// Owners returns the first of the paths that does not belong to root, with its owner, for people;
+// "" = there is none. They are files that the agent reads and puts in place.
+func Owners(root string, paths ...string) string {
+	for _, p := range paths {
+		st, err := os.Lstat(filepath.Join(root, p))
+		if err != nil {
+			continue
+		}
+		if sys, ok := st.Sys().(*syscall.Stat_t); ok && sys.Uid != 0 {
+			return p + " belongs to uid " + strconv.Itoa(int(sys.Uid))
+		}
+	}
+	return ""
+}

@@ -1,0 +1,73 @@
+package hotstandby
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+// MarkPath is where the mark lies while a unit is hot. After a boot it is gone, as the unit is.
+const MarkPath = "/run/relevo/hot"
+
+// Mark tells other processes which unit runs here although the host is a standby.
+type Mark struct {
+	Unit string
+	// StartUntil is a moment of CLOCK_BOOTTIME until which the unit may start without the lease.
+	StartUntil time.Duration
+}
+
+func (m Mark) write(path string) error {
+	tmp := path + ".new"
+	err := os.WriteFile(tmp, fmt.Appendf(nil, "unit=%s\nstart_until=%d\n", m.Unit, int64(m.StartUntil)), 0o600)
+	if err == nil {
+		err = os.Rename(tmp, path)
+	}
+	if err != nil {
+		return fmt.Errorf("note which unit may start: %w", err)
+	}
+	return nil
+}
+
+// ReadMark reads the mark. The error wraps fs.ErrNotExist if no unit is hot.
+func ReadMark(path string) (m Mark, err error) {
+	b, err := durable.ReadBounded(path, 4<<10)
+	if err != nil {
+		return m, err
+	}
+	for l := range strings.Lines(string(b)) {
+		k, v, _ := strings.Cut(strings.TrimSuffix(l, "\n"), "=")
+		switch k {
+		case "unit":
+			m.Unit = v
+		case "start_until":
+			n, err := strconv.ParseInt(v, 10, 64)
+			if err != nil {
+				return Mark{}, fmt.Errorf("read %s: %w", path, err)
+			}
+			m.StartUntil = time.Duration(n)
+		}
+	}
+	if m.Unit == "" {
+		return Mark{}, fmt.Errorf("read %s: it names no unit", path)
+	}
+	return m, nil
+}
+
+// MayStart reports whether a unit may start at now although this host has no lease.
+func MayStart(path, unit string, now time.Duration) bool {
+	m, err := ReadMark(path)
+	return err == nil && unit == m.Unit && now < m.StartUntil
+}
+
+func removeMark(path string) error {
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

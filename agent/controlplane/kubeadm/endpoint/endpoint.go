@@ -1,0 +1,165 @@
+// Package endpoint moves a cluster that `kubeadm init` made without controlPlaneEndpoint to the virtual IP, and
+// back. Such a cluster has the master's own address everywhere, where no standby can take over from it.
+//
+// Afterwards everything is as kubeadm would have written it with the virtual IP as controlPlaneEndpoint. That
+// leaves the master's own kubelet.conf as it is: the kubelet of a master uses the API server beside it, and
+// relevo gives it the virtual IP when the host is no longer the master. The kubelets of workers cannot be reached
+// from here; [Kubelet] changes that of the host on which it runs.
+//
+// The package reads and writes kubeadm's files, four ConfigMaps, and a record of what was there before.
+package endpoint
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
+)
+
+// ErrNoMaster means that this host does not run the control plane now.
+var ErrNoMaster = errors.New("this host does not run the control plane of kubeadm: run the command on the master, which `relevo status` names")
+
+// Config says which cluster is moved, and where to.
+type Config struct {
+	Dir    string // kubeadm's folder
+	Record string // the file that notes what was there before
+	VIP    netip.Addr
+}
+
+// Move knows the places of a cluster that name its endpoint.
+type Move struct {
+	Endpoint string // controlPlaneEndpoint; "" = the cluster has none, and uses the master's own address
+	Target   string // the endpoint with the virtual IP, as host:port
+	// Obstacle says why the cluster cannot be moved from here; nil = it can.
+	Obstacle error
+
+	steps  []Step
+	cfg    Config
+	own    netip.AddrPort // where the API server on this host listens
+	roots  *x509.CertPool // of the cluster's CA
+	api    *api
+	lookup lookup
+	// certFile is the API server's certificate if a person has given it another one than kubeadm; else "".
+	certFile string
+}
+
+// lookup resolves a DNS name.
+type lookup func(host string) ([]netip.Addr, error)
+
+// resolve asks as the other programs on this host do.
+func resolve(ctx context.Context) lookup {
+	return func(host string) ([]netip.Addr, error) { return net.DefaultResolver.LookupNetIP(ctx, "ip", host) }
+}
+
+// Open looks at the cluster whose master is this host. It changes nothing.
+func Open(ctx context.Context, cfg Config) (*Move, error) {
+	const component = "kube-apiserver"
+	manifest := kubeadm.Manifest(cfg.Dir, component)
+	if _, err := os.Stat(manifest); errors.Is(err, fs.ErrNotExist) {
+		return nil, ErrNoMaster
+	}
+	pod, err := kubeadm.Read(cfg.Dir, component)
+	if err != nil {
+		return nil, err
+	}
+	m := &Move{cfg: cfg, lookup: resolve(ctx)}
+	if file := pod.Flag("tls-cert-file"); !strings.HasSuffix(file, "/pki/apiserver.crt") {
+		m.certFile = file
+	}
+	if m.own, err = netip.ParseAddrPort(net.JoinHostPort(pod.Flag("advertise-address"), cmp.Or(pod.Flag("secure-port"), "6443"))); err != nil {
+		return nil, fmt.Errorf("%s does not tell where the API server listens: %w; give it --advertise-address with this host's address", manifest, err)
+	}
+	if m.roots, err = readRoots(filepath.Join(cfg.Dir, "pki", "ca.crt")); err != nil {
+		return nil, err
+	}
+	if m.api, err = openAPI(cfg.Dir, m.Own()); err != nil {
+		return nil, err
+	}
+	if m.Endpoint, _, err = m.readSettings(ctx); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		m.Close()
+		return nil, fmt.Errorf("read the cluster's endpoint: %w", err)
+	}
+	m.Target, m.Obstacle = target(m.Endpoint, netip.AddrPortFrom(cfg.VIP, m.own.Port()), m.lookup)
+	m.steps = m.places()
+	return m, nil
+}
+
+// Own returns the address of the API server on this host, as a kubeconfig has it.
+func (m *Move) Own() string { return "https://" + m.own.String() }
+
+// Close ends the connections to the API server.
+func (m *Move) Close() { m.api.close() }
+
+func readRoots(path string) (*x509.CertPool, error) {
+	text, err := durable.ReadBounded(path, maxFile)
+	if err != nil {
+		return nil, err
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(text) {
+		return nil, fmt.Errorf("%s has no certificate", path)
+	}
+	return roots, nil
+}
+
+// target returns the endpoint that leads to the virtual IP. That is the one of now if it does already. A DNS name
+// that leads elsewhere is an obstacle: who gives it another address moves all nodes at once.
+func target(now string, vip netip.AddrPort, lookup lookup) (string, error) {
+	host, port := split(now)
+	err := leads(host, vip.Addr(), lookup)
+	switch _, noAddress := netip.ParseAddr(host); {
+	case err == nil:
+		return net.JoinHostPort(host, cmp.Or(port, fmt.Sprint(vip.Port()))), nil
+	case host != "" && noAddress != nil:
+		return vip.String(), fmt.Errorf("the cluster's endpoint is the name %s, and %w: give that name the address %s, in DNS or in /etc/hosts of every node, and nothing else has to change", host, err, vip.Addr())
+	}
+	return vip.String(), nil
+}
+
+// split returns the host and port of an endpoint, which may be a URL. The port may be missing.
+func split(endpoint string) (host, port string) {
+	if u, err := url.Parse(endpoint); err == nil && u.Host != "" {
+		return u.Hostname(), u.Port()
+	}
+	if host, port, err := net.SplitHostPort(endpoint); err == nil {
+		return host, port
+	}
+	return strings.Trim(endpoint, "[]"), ""
+}
+
+// leads returns an error that tells where a host leads, an address or a DNS name, if not to the virtual IP.
+func leads(host string, vip netip.Addr, lookup lookup) error {
+	if host == "" {
+		return errors.New("there is none")
+	}
+	if a, err := netip.ParseAddr(host); err == nil {
+		if a != vip {
+			return fmt.Errorf("it is %s", a)
+		}
+		return nil
+	}
+	all, err := lookup(host)
+	if err != nil {
+		return fmt.Errorf("it does not resolve here (%w)", err)
+	}
+	var at []string
+	for _, a := range all {
+		at = append(at, a.Unmap().String())
+	}
+	if !slices.Contains(at, vip.String()) {
+		return fmt.Errorf("it leads to %s", strings.Join(at, ", "))
+	}
+	return nil
+}

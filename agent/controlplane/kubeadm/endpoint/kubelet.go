@@ -1,0 +1,80 @@
+package endpoint
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
+)
+
+// Kubelet is the kubelet of a worker that knows only one master's own address. It would lose the API when another
+// host becomes the master.
+type Kubelet struct {
+	Server string // that address
+	Want   string // the same with the virtual IP
+	path   string
+	text   string
+}
+
+// OwnKubelet returns the kubelet of this host if it has to be changed, else nil. The one of the master has not: it
+// uses the API server beside it.
+func OwnKubelet(ctx context.Context, dir string, vip netip.Addr) (*Kubelet, error) {
+	if _, err := os.Stat(kubeadm.Manifest(dir, "kube-apiserver")); err == nil {
+		return nil, nil
+	}
+	path := filepath.Join(dir, "kubelet.conf")
+	text, err := durable.ReadBounded(path, maxFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	server, err := serverOf(string(text))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	host, port := split(server)
+	if leads(host, vip, resolve(ctx)) == nil {
+		return nil, nil
+	}
+	return &Kubelet{Server: server, Want: "https://" + net.JoinHostPort(vip.String(), cmp.Or(port, "443")), path: path, text: string(text)}, nil
+}
+
+// Check tries whether the API of the kubelet's cluster answers at the virtual IP.
+func (k *Kubelet) Check(ctx context.Context) error {
+	root, err := parse(k.text)
+	if err != nil {
+		return err
+	}
+	cluster := child(used(root), "cluster")
+	ca, err := base64.StdEncoding.DecodeString(value(cluster, "certificate-authority-data"))
+	if err == nil && len(ca) == 0 {
+		ca, err = durable.ReadBounded(value(cluster, "certificate-authority"), maxFile)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: read its certificate authority: %w", k.path, err)
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	host, port := split(k.Want)
+	return serves(ctx, net.JoinHostPort(host, port), host, roots)
+}
+
+// Change makes the kubelet use the virtual IP from its next start on.
+func (k *Kubelet) Change() error { return rewrite(k.path, k.Want) }
+
+// KubeletCommand returns the command that people run on a worker to make its kubelet use a server.
+func KubeletCommand(server string) string {
+	return fmt.Sprintf("sudo sed -i 's#server: .*#server: %s#' /etc/kubernetes/kubelet.conf && sudo systemctl restart kubelet", server)
+}

@@ -1,0 +1,270 @@
+package kubeadm
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"gopkg.in/yaml.v3"
+
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/controlplane/flags"
+)
+
+// maxFile limits a manifest or kubeconfig, in bytes. kubeadm's have some 4 KiB.
+const maxFile = 1 << 20
+
+// Pod is what relevo reads in the manifest of a component.
+type Pod struct {
+	Image  string
+	Flags  flags.List // of etcd also those in its environment
+	Mounts []Mount
+	args   []string // the command with its arguments
+	env    []string // NAME=value
+	own    []place  // where it names the board
+}
+
+// Mount is a file or folder of the host that a container sees.
+type Mount struct {
+	At, Host string
+	Type     string // Kubernetes' name for what the kubelet expects there, such as Directory
+	From     string // the file and line of Host
+}
+
+// place is a text in a manifest. flag is "" for one that holds an address alone.
+type place struct {
+	node *yaml.Node
+	flag string
+}
+
+// Read reads the manifest of a component, whether it waits for the lease or not. The error is
+// fs.ErrNotExist if there is none.
+func Read(dir, component string) (Pod, error) {
+	path, text, err := readManifest(dir, component)
+	if err != nil {
+		return Pod{}, err
+	}
+	p, err := Parse(text, component)
+	if err != nil {
+		return Pod{}, fmt.Errorf("%s: %w", path, err)
+	}
+	return p, nil
+}
+
+// readManifest returns a component's manifest and its path. One that the kubelet reads comes first: a person
+// or kubeadm has just put it there.
+func readManifest(dir, component string) (path string, text []byte, err error) {
+	path = Manifest(dir, component)
+	text, err = durable.ReadBounded(path, maxFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		path = Hidden(path)
+		text, err = durable.ReadBounded(path, maxFile)
+	}
+	return path, text, err
+}
+
+type container struct {
+	Name, Image   string
+	Command, Args []yaml.Node
+	Env           []struct {
+		Name  string
+		Value yaml.Node
+	}
+	VolumeMounts []struct {
+		Name      string
+		MountPath string `yaml:"mountPath"`
+		SubPath   string `yaml:"subPath"`
+	} `yaml:"volumeMounts"`
+	Liveness  probe `yaml:"livenessProbe"`
+	Readiness probe `yaml:"readinessProbe"`
+	Startup   probe `yaml:"startupProbe"`
+}
+
+type probe struct {
+	HTTPGet   struct{ Host yaml.Node } `yaml:"httpGet"`
+	TCPSocket struct{ Host yaml.Node } `yaml:"tcpSocket"`
+}
+
+type manifest struct {
+	Metadata struct{ Annotations map[string]yaml.Node }
+	Spec     struct {
+		HostNetwork bool `yaml:"hostNetwork"`
+		Containers  []container
+		Volumes     []struct {
+			Name     string
+			HostPath struct {
+				Path yaml.Node
+				Type string
+			} `yaml:"hostPath"`
+		}
+	}
+}
+
+// program returns the name of the program that a container runs.
+func (c *container) program() string {
+	if len(c.Command) == 0 {
+		return c.Name
+	}
+	return filepath.Base(scalar(&c.Command[0]).Value)
+}
+
+func scalar(n *yaml.Node) *yaml.Node {
+	if n.Alias != nil {
+		return n.Alias
+	}
+	return n
+}
+
+// Parse reads the manifest of a component.
+func Parse(text []byte, component string) (Pod, error) {
+	var file manifest
+	if err := yaml.Unmarshal(text, &file); err != nil {
+		var wrong *yaml.TypeError
+		if errors.As(err, &wrong) { // it also tells the types of this program, on several lines
+			what, _, _ := strings.Cut(wrong.Errors[0], " into ")
+			err = errors.New(what)
+		}
+		return Pod{}, fmt.Errorf("it is no manifest: %w", err)
+	}
+	for _, c := range file.Spec.Containers {
+		if c.Name == component || c.program() == component {
+			return file.pod(&c, component), nil
+		}
+	}
+	return Pod{}, fmt.Errorf("it has no container %s", component)
+}
+
+func (m *manifest) pod(c *container, component string) Pod {
+	p := Pod{Image: c.Image}
+	line := func(n *yaml.Node) string { return fmt.Sprintf("%s line %d", Manifest(Dir, component), n.Line) }
+	for i := range c.Env {
+		name, value := c.Env[i].Name, scalar(&c.Env[i].Value)
+		p.env = append(p.env, name+"="+value.Value)
+		if flag := flags.OfEtcd(name); flag != "" && component == etcd {
+			p.Flags, p.own = append(p.Flags, flags.Flag{Name: flag, Value: value.Value, From: line(value)}), append(p.own, place{value, flag})
+		}
+	}
+	args := slices.Concat(c.Command, c.Args)
+	for i := range args {
+		p.args = append(p.args, scalar(&args[i]).Value)
+	}
+	for _, f := range flags.Parse(p.args, func(i int) string { return line(&args[i]) }) {
+		p.Flags, p.own = append(p.Flags, f), append(p.own, place{scalar(&args[f.At]), f.Name})
+	}
+	p.own = slices.DeleteFunc(p.own, func(at place) bool { return !slices.Contains(ownFlags, at.flag) })
+	for _, probe := range []*probe{&c.Liveness, &c.Readiness, &c.Startup} {
+		p.own = append(p.own, place{node: scalar(&probe.HTTPGet.Host)}, place{node: scalar(&probe.TCPSocket.Host)})
+	}
+	for key, value := range m.Metadata.Annotations {
+		if strings.HasPrefix(key, "kubeadm.kubernetes.io/") {
+			p.own = append(p.own, place{node: scalar(&value)})
+		}
+	}
+	for _, mount := range c.VolumeMounts {
+		for _, v := range m.Spec.Volumes {
+			if path := scalar(&v.HostPath.Path); v.Name == mount.Name && path.Value != "" {
+				p.Mounts = append(p.Mounts, Mount{filepath.Clean(mount.MountPath), filepath.Join(path.Value, mount.SubPath), v.HostPath.Type, line(path)})
+			}
+		}
+	}
+	return p
+}
+
+// Flag returns the value of a flag; "" = it is not given.
+func (p Pod) Flag(name string) string { return p.Flags.Get(name) }
+
+// mountOf returns the mount through which the container sees a path; its Host is "" if there is none.
+func (p Pod) mountOf(path string) (best Mount) {
+	for _, m := range p.Mounts {
+		if rel, err := filepath.Rel(m.At, path); err == nil && filepath.IsLocal(rel) && len(m.At) >= len(best.At) {
+			best = m
+		}
+	}
+	return best
+}
+
+// OnHost returns where a path of the container lies on the host; "" = in the container alone.
+func (p Pod) OnHost(path string) string {
+	m := p.mountOf(path)
+	if m.Host == "" {
+		return ""
+	}
+	rel, _ := filepath.Rel(m.At, path)
+	return filepath.Join(m.Host, rel)
+}
+
+// DataDir returns where etcd keeps its data on the host; "" = nowhere.
+func (p Pod) DataDir() string { return p.OnHost(p.Flag("data-dir")) }
+
+// Version returns the tag of the image; "" = it has none.
+func (p Pod) Version() string {
+	image, _, _ := strings.Cut(p.Image, "@")
+	if i := strings.LastIndexByte(image, ':'); i > strings.LastIndexByte(image, '/') {
+		return image[i+1:]
+	}
+	return ""
+}
+
+// Board is what tells one master from another in kubeadm's files.
+type Board struct {
+	Name    string // of its Node
+	Address netip.Addr
+}
+
+// Owner returns the board that the manifests in dir were made for.
+func Owner(dir string) (Board, error) {
+	p, err := Read(dir, etcd)
+	if err != nil {
+		return Board{}, err
+	}
+	b, err := p.owner()
+	if err != nil {
+		return b, fmt.Errorf("%s: %w", filepath.Join(dir, "manifests", etcd+".yaml"), err)
+	}
+	return b, nil
+}
+
+// owner returns the board for which the manifest of etcd was made.
+func (p Pod) owner() (Board, error) {
+	b := Board{Name: p.Flag("name")}
+	if hosts := p.Flags.Last("initial-advertise-peer-urls").Hosts(); len(hosts) > 0 {
+		b.Address, _ = netip.ParseAddr(hosts[0])
+	}
+	if !b.Address.IsValid() || b.Name == "" {
+		return Board{}, errors.New("it does not tell whose it is: --name or --initial-advertise-peer-urls is missing or has no address")
+	}
+	return b, nil
+}
+
+// Command is the command line of a component on a host.
+type Command struct {
+	Image  string
+	Args   []string // begins with the program's name, which the image resolves
+	Env    []string
+	Mounts []Mount
+}
+
+// Commands returns how etcd and the API server of a master would run on another host. read reads the master's
+// files by path.
+func Commands(read func(path string) ([]byte, error), own Board) ([]Command, error) {
+	plane, err := ReadPlane(read, etcd, apiServer)
+	if err == nil {
+		plane, err = plane.On(own)
+	}
+	if err != nil {
+		return nil, err
+	}
+	var out []Command
+	for _, component := range []string{etcd, apiServer} {
+		p := plane.pods[component]
+		if len(p.args) == 0 {
+			return nil, fmt.Errorf("the manifest of %s: it has no command", component)
+		}
+		out = append(out, Command{p.Image, p.args, p.env, p.Mounts})
+	}
+	return out, nil
+}

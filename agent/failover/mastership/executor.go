@@ -1,0 +1,208 @@
+package mastership
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/wired"
+)
+
+// executor carries out promotions and demotions, strictly one after the other. On a standby it runs
+// the follower in between. A demotion cuts off a promotion; a kill waits for nothing.
+type executor struct {
+	executorConfig
+
+	mu     sync.Mutex
+	wanted *job               // nil = nothing new
+	cancel context.CancelFunc // of the job under way
+
+	wake   chan struct{}   // something may be wanted; buffered by one
+	kills  chan struct{}   // buffered by one
+	timers chan lease.Time // for PID 1's timer: when to kill, 0 = disarm; buffered by one
+}
+
+// executorConfig holds what an executor needs.
+type executorConfig struct {
+	takeover *takeover.Takeover
+	follower host.Follower
+	guard    host.KillTimer `wired:"optional"` // PID 1's timer; nil = there is none
+	hot      host.Hot       `wired:"optional"` // nil = nothing of the control plane runs on a standby
+	clock    leasefile.Clock
+	log      *slog.Logger
+
+	// post tells the controller what became of a job.
+	post func(ctx context.Context, ev lease.Event)
+	// promoted is called after a promotion.
+	promoted func(ctx context.Context, term uint64, steps []takeover.StepRecord)
+	// promotionFailed is called after a promotion that failed, and not if a demotion cut it off.
+	promotionFailed func(ctx context.Context, term uint64, err error)
+	// stopped is called when the control plane has stopped, and before the follower begins.
+	stopped func(ctx context.Context)
+	// succession returns what the voters agreed on about a term, for the steps after a promotion.
+	succession func(term uint64) takeover.Succession
+	// settled is called after these steps.
+	settled func(ctx context.Context, term uint64, steps []takeover.StepRecord)
+	// awaitOtherMaster returns nil when another host is the master.
+	awaitOtherMaster func(ctx context.Context) error
+}
+
+// job is a promotion or a demotion.
+type job struct {
+	term    uint64
+	promote bool
+	own     bool // promote with the datastore at the control plane's own path, not with the copy
+}
+
+func newExecutor(cfg executorConfig) *executor {
+	wired.Check(cfg)
+	return &executor{executorConfig: cfg, wake: make(chan struct{}, 1), kills: make(chan struct{}, 1), timers: make(chan lease.Time, 1)}
+}
+
+// promote has this host promoted for term; for own, see job.
+func (e *executor) promote(term uint64, own bool) { e.want(&job{term, true, own}) }
+
+// demote has the control plane stopped.
+func (e *executor) demote(term uint64) { e.want(&job{term: term}) }
+
+// kill has every process of the control plane killed at once.
+func (e *executor) kill() {
+	select {
+	case e.kills <- struct{}{}:
+	default:
+	}
+}
+
+// want replaces the job that has not begun and cuts off the one under way.
+func (e *executor) want(j *job) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.wanted = j
+	if e.cancel != nil {
+		e.cancel()
+	}
+	select {
+	case e.wake <- struct{}{}:
+	default:
+	}
+}
+
+// next waits for a job; nil = ctx has ended. After a wake-up there may be none: a job that replaced
+// another one woke the executor twice.
+func (e *executor) next(ctx context.Context) (*job, context.Context, context.CancelFunc) {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil, nil, nil
+		case <-e.wake:
+		}
+		if j, jobCtx, cancel := e.take(ctx); j != nil {
+			return j, jobCtx, cancel
+		}
+	}
+}
+
+func (e *executor) take(ctx context.Context) (*job, context.Context, context.CancelFunc) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	j := e.wanted
+	e.wanted = nil
+	if j == nil {
+		return nil, nil, nil
+	}
+	ctx, e.cancel = context.WithCancel(ctx)
+	return j, ctx, e.cancel
+}
+
+// run works until ctx ends. standby reports whether the host starts as one.
+func (e *executor) run(ctx context.Context, standby bool) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { e.runKills(ctx) })
+	wg.Go(func() { e.runTimer(ctx) })
+	f := &following{stop: func() {}, ended: make(chan struct{})}
+	close(f.ended)
+	for {
+		if standby {
+			f = e.follow(ctx, f)
+		}
+		j, jobCtx, cancel := e.next(ctx)
+		f.stop()
+		if j == nil {
+			<-f.ended
+			return nil
+		}
+		if j.promote {
+			e.carryOutPromotion(ctx, jobCtx, j, f)
+			standby = false
+		} else {
+			standby = e.carryOutDemotion(ctx, j)
+		}
+		cancel()
+	}
+}
+
+// carryOutDemotion stops the control plane and reports whether the host is a standby now. Only the end
+// of the agent cuts it off: a promotion that is wanted meanwhile waits for it.
+func (e *executor) carryOutDemotion(ctx context.Context, j *job) bool {
+	if err := e.takeover.Demote(ctx); err != nil {
+		e.log.Error("demotion cut off", "term", j.term, "err", err)
+		return false
+	}
+	e.disarmTimer()
+	e.stopped(ctx)
+	e.post(ctx, lease.Units{Active: false})
+	e.takeover.Rest(ctx)
+	return true
+}
+
+// errStillFollows means that the follower did not end, so the copy cannot be moved.
+var errStillFollows = errors.New("the copy is still being written: does the disk answer?")
+
+// carryOutPromotion makes this host the master. jobCtx ends when another job cuts it off. f is the last
+// follower, which was told to end.
+func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, f *following) {
+	var steps []takeover.StepRecord
+	// The follower must have ended in any case: the copy is about to be moved, or the master that it
+	// follows is this host.
+	err := errStillFollows
+	select {
+	case <-f.ended:
+		if e.hot != nil {
+			e.hot.Hold(jobCtx, !j.own)
+		}
+		if err = f.err; err == nil || j.own {
+			steps, err = e.takeover.Promote(jobCtx, j.term, j.own)
+		}
+	case <-jobCtx.Done():
+		err = jobCtx.Err()
+	case <-time.After(e.takeover.StartTimeout):
+	}
+	e.post(ctx, lease.Promoted{Term: j.term, Err: err})
+	switch {
+	case err != nil && jobCtx.Err() == nil:
+		e.promotionFailed(ctx, j.term, err)
+	case err == nil:
+		e.promoted(jobCtx, j.term, steps)
+		e.settled(jobCtx, j.term, e.takeover.Settle(jobCtx, e.succession(j.term)))
+	}
+}
+
+func (e *executor) runKills(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-e.kills:
+			if err := e.takeover.Kill(ctx); err != nil && ctx.Err() == nil {
+				e.log.Error("control plane not killed", "err", err)
+			}
+		}
+	}
+}

@@ -1,0 +1,158 @@
+package mastership
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/replica"
+	"relevo.dev/relevo/agent/host/takeover"
+)
+
+// countedFollower counts how many run at once; each of them would write the copy.
+type countedFollower struct {
+	running atomic.Int32
+	ends    error // what Run returns
+}
+
+func (f *countedFollower) Run(ctx context.Context) error {
+	f.running.Add(1)
+	defer f.running.Add(-1)
+	<-ctx.Done()
+	return f.ends
+}
+
+func (f *countedFollower) Position() replica.Position { return replica.Position{} }
+
+// willingHost is a control plane, its datastore and its API, which do everything that they are told to.
+type willingHost struct {
+	notedRunning atomic.Bool // the datastore has a note that the control plane runs on it
+}
+
+func (*willingHost) Start(context.Context) error             { return nil }
+func (*willingHost) Stop(context.Context) error              { return nil }
+func (*willingHost) Kill(context.Context) error              { return nil }
+func (*willingHost) AnyActive(context.Context) (bool, error) { return false, nil }
+func (*willingHost) EnterStandby(context.Context) error      { return nil }
+func (*willingHost) LeaveStandby(context.Context) error      { return nil }
+
+func (*willingHost) Verify(context.Context) error                    { return nil }
+func (*willingHost) Aside(context.Context, uint64) error             { return nil }
+func (*willingHost) Install(context.Context, uint64) (string, error) { return "", nil }
+func (*willingHost) Bump(context.Context, uint64, uint64) error      { return nil }
+func (*willingHost) CopyTerm(context.Context) (uint64, error)        { return 1, nil }
+func (*willingHost) Own(context.Context) (takeover.OwnData, error)   { return takeover.OwnData{}, nil }
+
+func (h *willingHost) Begin(context.Context, uint64, bool) error {
+	h.notedRunning.Store(true)
+	return nil
+}
+
+func (h *willingHost) End(context.Context) error {
+	h.notedRunning.Store(false)
+	return nil
+}
+
+func (*willingHost) WaitReady(context.Context) error      { return nil }
+func (*willingHost) Canary(context.Context, uint64) error { return nil }
+
+// testExecutor runs an executor until the test ends. post receives its events.
+func testExecutor(t *testing.T, h *willingHost, f host.Follower, standby bool, post func(lease.Event)) *executor {
+	log := slog.New(slog.DiscardHandler)
+	j, err := takeover.OpenJournal(filepath.Join(t.TempDir(), "takeover.json"), log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ignore := func(context.Context, uint64, []takeover.StepRecord) {}
+	e := newExecutor(executorConfig{
+		takeover:         takeover.New(takeover.Config{ControlPlane: h, Data: h, API: h, StartTimeout: lease.MaxTTL, Journal: j, Log: log}),
+		follower:         f,
+		clock:            func() lease.Time { return 0 },
+		log:              log,
+		post:             func(_ context.Context, ev lease.Event) { post(ev) },
+		promoted:         ignore,
+		promotionFailed:  func(context.Context, uint64, error) {},
+		stopped:          func(context.Context) {},
+		succession:       func(term uint64) takeover.Succession { return takeover.Succession{Term: term} },
+		settled:          ignore,
+		awaitOtherMaster: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { ended <- e.run(ctx, standby) }()
+	t.Cleanup(func() {
+		cancel()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
+	synctest.Wait()
+	return e
+}
+
+// A promotion that is called off between the wake-up and the moment in which the executor takes it
+// leaves a second wake-up without a job. A follower started then would never be ended, and would write
+// into the copy while it is moved into place.
+func TestExecutorStartsOneFollower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var f countedFollower
+		e := testExecutor(t, &willingHost{}, &f, true, func(lease.Event) {})
+		e.wake <- struct{}{}
+		synctest.Wait()
+		if n := f.running.Load(); n != 1 {
+			t.Errorf("%d followers write the copy", n)
+		}
+		e.promote(2, false)
+		synctest.Wait()
+		if n := f.running.Load(); n != 0 {
+			t.Errorf("%d followers write the copy during a promotion", n)
+		}
+	})
+}
+
+// A copy that could not write its newest revisions must not be promoted: they would be lost without a
+// word, and another standby may have them. This host's own datastore is no copy.
+func TestExecutorRefusesIncompleteCopy(t *testing.T) {
+	for _, own := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			promoted := make(chan error, 1)
+			full := errors.New("the disk is full")
+			e := testExecutor(t, &willingHost{}, &countedFollower{ends: full}, true, func(ev lease.Event) {
+				if p, ok := ev.(lease.Promoted); ok {
+					promoted <- p.Err
+				}
+			})
+			e.promote(2, own)
+			if err := <-promoted; errors.Is(err, full) == own {
+				t.Errorf("own %v: promoted with %v", own, err)
+			}
+		})
+	}
+}
+
+// A stop that is not noted costs a jump of the revisions at the next boot.
+func TestExecutorNotesOrderlyStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		events := make(chan lease.Event, 2)
+		h := &willingHost{}
+		e := testExecutor(t, h, &countedFollower{}, false, func(ev lease.Event) { events <- ev })
+		for _, runs := range []bool{true, false} {
+			if runs {
+				e.promote(1, true)
+			} else {
+				e.demote(1)
+			}
+			<-events
+			synctest.Wait()
+			if got := h.notedRunning.Load(); got != runs {
+				t.Errorf("noted as running: %v, want %v", got, runs)
+			}
+		}
+	})
+}

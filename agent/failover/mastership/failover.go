@@ -1,0 +1,51 @@
+package mastership
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/cluster/quorum"
+)
+
+// Failover has the arbiter, which this host must be, promote a standby for an order. It returns d with
+// a text that says who is promoted and when.
+func (s *Supervisor) Failover(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+	return s.controller.failover(ctx, o, d)
+}
+
+func (c *controller) failover(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+	var err error
+	viewErr := c.view(ctx, func() {
+		now := c.clock()
+		alive, known := c.arbiter.Alive(now)
+		switch s := c.quorum.State(); {
+		case !c.arbiter.Leading() || !known && !s.Released:
+			err = errors.New("the arbiter has just changed and has not heard everybody yet: try again in some seconds")
+			return
+		case alive && !s.Released:
+			err = fmt.Errorf("%s is alive and renews its lease: `relevo switchover` moves the mastership without loss", s.Holder)
+			return
+		case s.Pause.Phase != quorum.Running:
+			err = fmt.Errorf("the cluster is %s: `relevo resume` first (--force, if the holder is surely off)", s.Pause.Phase)
+			return
+		}
+		c.step(c.base, lease.Failover{To: o.To, By: o.By, Why: cmp.Or(o.Why, "no reason given"), Force: o.Force})
+		j := c.arbiter.Judge(now)
+		switch {
+		case !j.Possible && !j.Due:
+			c.arbiter.Withdraw()
+			err = fmt.Errorf("nobody can be promoted: %s; --force with --to skips readiness, lag, the flap limit and the number of voters, and what the chosen copy lacks is lost", strings.Join(j.Why, "; "))
+		case now < j.WaitUntil && !j.Over:
+			d.Text = fmt.Sprintf("%s is promoted in %v, when the old lease has surely run out; %s", j.To, (j.WaitUntil - now).Round(100*time.Millisecond), lease.NoteOf(j.Notes, j.To))
+		default:
+			d.Text = fmt.Sprintf("%s is being promoted; %s", j.To, lease.NoteOf(j.Notes, j.To))
+		}
+	})
+	return d, errors.Join(viewErr, err)
+}

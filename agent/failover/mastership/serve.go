@@ -1,0 +1,32 @@
+package mastership
+
+import (
+	"fmt"
+	"net/http"
+
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/cluster/peer"
+)
+
+// PathReplica is the path below which a master gives its datastore and identity to standbys.
+const PathReplica = "/v1/replica/"
+
+// RegisterReplica mounts the datastore and the identity of the control plane for standbys.
+func (s *Supervisor) RegisterReplica(mux *rpc.Mux) {
+	if s.host != nil {
+		mux.Serve(PathReplica, s.forStandbys(s.host.Source))
+	}
+}
+
+// forStandbys refuses members that neither vote nor are candidates: the identity contains the keys of
+// the control plane.
+func (s *Supervisor) forStandbys(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		from := peer.NodeOf(r)
+		if !s.cluster.IsServer(from) {
+			http.Error(w, fmt.Sprintf("%s neither votes nor is a candidate, as far as %s knows: it gets no copy", from, s.node), http.StatusForbidden)
+			return
+		}
+		h.ServeHTTP(w, r)
+	})
+}

@@ -1,0 +1,69 @@
+package mastership
+
+import (
+	"context"
+	"time"
+
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/lease"
+)
+
+// tendAddress keeps the virtual IP on this master: it corrects neighbours to which another host answers
+// for it, and announces it again when that is due.
+func (s *Supervisor) tendAddress(ctx context.Context, r *reminder) {
+	if s.host.Address == nil {
+		return
+	}
+	if _, err := s.host.Address.Defend(ctx); err != nil && ctx.Err() == nil {
+		s.log.Warn("virtual IP not defended", "err", err)
+	}
+	alive := 0
+	for _, m := range s.cluster.Pool.Members() {
+		if m.Status == gossip.Alive {
+			alive++
+		}
+	}
+	if !r.due(s.cluster.Clock(), alive) {
+		return
+	}
+	if err := s.host.Address.Announce(ctx); err != nil && ctx.Err() == nil {
+		s.log.Warn("virtual IP not announced again", "err", err)
+	}
+}
+
+// cutOff returns why the LAN does not reach the virtual IP on this host; "" = it does.
+func (s *Supervisor) cutOff() string {
+	if a, ok := s.host.Address.(host.AddressChecker); ok {
+		for _, t := range a.Troubles() {
+			if t.Cut {
+				return t.What
+			}
+		}
+	}
+	return ""
+}
+
+// reminder decides when a master announces the virtual IP again. A neighbour that was cut off while the
+// address moved has not heard of it, and Linux goes on believing its table for up to 45 s before it asks
+// (base_reachable_time is 30 s, half of that more or less; seen on test hosts: 23 s and over 30 s
+// without the API, after the network was whole again).
+type reminder struct {
+	alive int        // members at the last look
+	next  lease.Time // 0 = at once
+}
+
+// remindInterval limits how long a neighbour may believe the old place if it is no member, or if gossip
+// did not miss it. An announcement is a broadcast of 42 bytes, six times.
+const remindInterval = 30 * time.Second
+
+// due reports whether to announce now: when members came back, and at each interval.
+func (r *reminder) due(now lease.Time, alive int) bool {
+	more := alive > r.alive
+	r.alive = alive
+	if !more && now < r.next {
+		return false
+	}
+	r.next = now + remindInterval
+	return true
+}

@@ -1,0 +1,185 @@
+package mastership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/health"
+)
+
+// trouble is something wrong with this master. The arbiter learns of it with each renewal.
+type trouble struct {
+	why    string
+	since  lease.Time
+	urgent bool // this host should step down at once, and not after the grace for its API
+	byHand bool // a person has stopped or restarted the control plane
+}
+
+// masterTrouble returns what is wrong with this master, for how long it has been, and for how long it
+// may be.
+func (s *Supervisor) masterTrouble() (why string, lasts, grace time.Duration) {
+	grace = s.cluster.Config.Candidate.ControlPlane.API.Grace
+	if t := s.trouble.Load(); t != nil {
+		why, lasts = sanitize.Text(t.why, maxWhy), s.cluster.Clock()-t.since
+		switch {
+		case t.urgent:
+			grace = min(grace, 1) // 0 stays 0: it means for ever
+		case t.byHand && grace > 0:
+			grace = s.byHandGrace()
+		}
+	}
+	return why, lasts, grace
+}
+
+// byHandGrace returns how long a person may work on the control plane before a standby takes over.
+func (s *Supervisor) byHandGrace() time.Duration {
+	api := s.cluster.Config.Candidate.ControlPlane.API
+	return max(10*time.Minute, api.Grace, api.StartTimeout)
+}
+
+// Unfit returns why this master should step down at once, or "".
+func (s *Supervisor) Unfit() string {
+	if t := s.trouble.Load(); t != nil && t.urgent {
+		return t.why
+	}
+	return ""
+}
+
+// APIError returns why this master's API does not work, "" if it does, and nil if that is not known.
+func (s *Supervisor) APIError() *string { return s.apiError.Load() }
+
+const watchInterval = 5 * time.Second
+
+// watchMaster looks after the API, the disk and the virtual IP while this host is the master. systemd
+// restarts what fails. If that does not help, the arbiter decides whether this host steps down.
+func (s *Supervisor) watchMaster(ctx context.Context) error {
+	t := time.NewTicker(watchInterval)
+	defer t.Stop()
+	spaceTicker := time.NewTicker(spaceInterval)
+	defer spaceTicker.Stop()
+	var disk diskHealth
+	var space diskSpace
+	var announced reminder
+	check := apiCheck{s: s}
+	defer check.end()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-spaceTicker.C:
+			s.checkSpace(ctx, &space)
+			continue
+		case <-t.C:
+		}
+		if phase := s.Phase(); phase != lease.Master {
+			check.end()
+			disk, space, announced = diskHealth{}, diskSpace{}, reminder{}
+			s.trouble.Store(nil)
+			if phase != lease.Promoting { // else it tells why that takes long
+				s.apiError.Store(nil)
+			}
+			continue
+		}
+		s.tendAddress(ctx, &announced)
+		s.unmarkReturned(ctx)
+		asked := s.cluster.Clock()
+		err := check.result(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		s.noteHealth(ctx, err, s.reasonToLeave(ctx, &disk, space.why), asked)
+	}
+}
+
+// noteHealth notes what a look at this master found at a moment: the error of its API, and why it should
+// step down at once.
+func (s *Supervisor) noteHealth(ctx context.Context, apiErr error, leave string, at lease.Time) {
+	text, before := "", s.trouble.Load()
+	if apiErr != nil {
+		text = apiErr.Error()
+	}
+	if errors.Is(apiErr, takeover.ErrUnchecked) || errors.Is(apiErr, host.ErrAlike) { // no standby would do better
+		if was := s.apiError.Load(); was == nil || *was != text {
+			s.log.Warn("the API is not known to work, and this host stays the master", "err", apiErr)
+		}
+		apiErr = nil
+	}
+	if apiErr == nil {
+		s.workedAt.Store(int64(at))
+	}
+	switch {
+	case leave != "":
+		s.shouldLeave(leave, at)
+	case apiErr == nil && before != nil && before.urgent:
+		s.log.Info("this host may stay the master again", "after", (s.cluster.Clock() - before.since).Round(time.Second))
+		s.timeline.Note("may stay the master again")
+		s.trouble.Store(nil)
+	case apiErr == nil && before != nil:
+		s.log.Info("the API works again", "after", (s.cluster.Clock() - before.since).Round(time.Second))
+		s.timeline.Note("finds its API working again")
+		s.trouble.Store(nil)
+	case apiErr != nil:
+		now := &trouble{why: text, since: at}
+		if before != nil && !before.urgent {
+			now.since, now.byHand = before.since, before.byHand
+		} else {
+			s.log.Warn("the API does not work", "err", apiErr)
+			s.timeline.Note("finds its API not working: %v", apiErr)
+		}
+		if u, ok := s.host.ControlPlane.(host.UnitWatcher); ok {
+			ctx, cancel := context.WithTimeout(ctx, watchInterval)
+			defer cancel()
+			what, failed := u.ByHand(ctx, at-lease.Time(s.workedAt.Load()))
+			if now.byHand = (now.byHand || what != "") && !failed; what != "" && now.byHand {
+				text = fmt.Sprintf("%s; a standby takes over if the API is not back within %s", what, config.Short(s.byHandGrace()))
+				now.why = text
+			}
+		}
+		s.trouble.Store(now)
+	}
+	s.apiError.Store(&text)
+}
+
+// shouldLeave notes why this host should step down at once, as found at a moment.
+func (s *Supervisor) shouldLeave(why string, at lease.Time) {
+	if before := s.trouble.Load(); before != nil && before.urgent {
+		at = before.since
+	} else {
+		s.log.Error("this host should not stay the master", "why", why)
+		s.timeline.Note("should not stay the master: %s", why)
+	}
+	s.trouble.Store(&trouble{why: why, since: at, urgent: true})
+}
+
+// slowDiskStay is the time for which a new master stays although its disk is slow. The load has come with
+// the term, and two hosts with slow disks would hand it to and fro. That would use up the automatic changes
+// that are allowed in an hour, and no host could follow a master that is lost.
+const slowDiskStay = time.Hour
+
+// reasonToLeave returns why this host should step down at once, or "": hardly any room for its datastore,
+// a virtual IP that the LAN does not reach here, a health condition that weighs enough, or a disk that fails.
+func (s *Supervisor) reasonToLeave(ctx context.Context, disk *diskHealth, noSpace string) string {
+	if noSpace != "" {
+		return noSpace
+	}
+	if why := s.cutOff(); why != "" {
+		return why
+	}
+	now := s.cluster.Clock()
+	if disk.tookOver == 0 && s.steps.Load() != nil && s.succession(s.cluster.Term.Load()).Previous != "" {
+		disk.tookOver = now
+	}
+	for _, c := range health.Weigh(s.monitor.Conditions()).Leave {
+		if c.Type != health.DiskSlow || disk.tookOver == 0 || now-disk.tookOver >= slowDiskStay {
+			return c.Message
+		}
+	}
+	return s.diskFailure(ctx, disk, now)
+}

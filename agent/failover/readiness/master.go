@@ -1,0 +1,92 @@
+package readiness
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+// PathFacts is the call with which a standby asks the master what it runs.
+const PathFacts = "/v1/facts"
+
+// masterFacts holds what the last master that was another host said of its control plane. It is kept on
+// disk: it counts most when that master is gone.
+type masterFacts struct {
+	Node  string             `json:"node"`
+	Term  uint64             `json:"term"`
+	Facts controlplane.Facts `json:"facts"`
+}
+
+// maxFacts limits the size of the file, in bytes.
+const maxFacts = 64 << 10
+
+func masterFactsPath(dataDir string) string { return filepath.Join(dataDir, "master.json") }
+
+// askMaster asks the present master for its facts.
+func (c *Checker) askMaster(ctx context.Context) (masterFacts, error) {
+	s := c.cluster.Quorum.State()
+	if s.Holder == "" || s.Holder == c.node || s.Released {
+		return masterFacts{}, errors.New("no other host is the master")
+	}
+	m := masterFacts{Node: s.Holder, Term: s.Term}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	if err := c.cluster.Port.PostJSON(ctx, s.Holder, PathFacts, cluster.Empty{}, &m.Facts); err != nil {
+		return m, err
+	}
+	if m.Facts.Kind == "" {
+		return m, errors.New("the master has not inspected itself yet")
+	}
+	return m, nil
+}
+
+// handleFacts answers another host's askMaster.
+func (c *Checker) handleFacts(context.Context, string, cluster.Empty) (controlplane.Facts, error) {
+	own, _, _ := c.Programs()
+	if own.Idle() {
+		return controlplane.Facts{}, nil // this host has only just become the master
+	}
+	return own, nil
+}
+
+// Programs returns what this host would run as the master, and what the last master that was another host
+// runs.
+func (c *Checker) Programs() (own controlplane.Facts, master string, theirs controlplane.Facts) {
+	in := &c.inspected
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.facts, in.master.Node, in.master.Facts
+}
+
+func readMasterFacts(path string) (m masterFacts, err error) {
+	text, err := os.ReadFile(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return m, nil
+	case err != nil:
+		return m, err
+	case len(text) > maxFacts:
+		return m, fmt.Errorf("%s is larger than %d KiB", path, maxFacts>>10)
+	}
+	return m, json.Unmarshal(text, &m)
+}
+
+func writeMasterFacts(path string, m masterFacts) error {
+	text, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	if len(text) > maxFacts {
+		return fmt.Errorf("the master's facts are larger than %d KiB", maxFacts>>10)
+	}
+	return durable.Replace(path, text, 0o600)
+}

@@ -1,0 +1,249 @@
+package switchover
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/replica"
+	"relevo.dev/relevo/agent/wired"
+	"relevo.dev/relevo/health"
+)
+
+// Calls with which the master asks the standby that shall follow.
+const (
+	PathProve   = "/v1/switchover/prove"   // does the copy have everything?
+	PathTarget  = "/v1/switchover/target"  // would a promotion work?
+	PathPrepare = "/v1/switchover/prepare" // read ahead what it needs
+)
+
+// Target is the standby's part in a switchover: it checks whether a promotion would work here.
+type Target struct {
+	cluster  *cluster.Directory
+	node     string
+	host     *host.Host
+	monitor  *health.Monitor
+	programs func() (own controlplane.Facts, master string, theirs controlplane.Facts)
+	prepare  func(ctx context.Context, why string)
+}
+
+// TargetConfig holds what a [Target] needs.
+type TargetConfig struct {
+	Cluster *cluster.Directory
+	Host    *host.Host `wired:"optional"` // nil = this host is no candidate
+	Monitor *health.Monitor
+	// Programs returns what this host would run as the master, and what the last master runs.
+	Programs func() (own controlplane.Facts, master string, theirs controlplane.Facts)
+	// Prepare reads what a takeover needs into memory.
+	Prepare func(ctx context.Context, why string)
+}
+
+// NewTarget makes a Target.
+func NewTarget(c TargetConfig) *Target {
+	wired.Check(c)
+	return &Target{
+		cluster:  c.Cluster,
+		node:     c.Cluster.Config.Node,
+		host:     c.Host,
+		monitor:  c.Monitor,
+		programs: c.Programs,
+		prepare:  c.Prepare,
+	}
+}
+
+// Register mounts the calls.
+func (t *Target) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, PathProve, t.handleProve)
+	rpc.Handle(mux, PathTarget, t.handleChecks)
+	rpc.Handle(mux, PathPrepare, t.handlePrepare)
+}
+
+// proveRequest asks a standby to compare the revisions of its copy with those of the master that asks.
+type proveRequest struct {
+	Term  uint64 `json:"term"`
+	After int64  `json:"after"` // the first revision that counts is above it
+	UpTo  int64  `json:"up_to"` // 0 = the newest that both have
+}
+
+// handleProve compares this standby's copy with the datastore of the master, which asks.
+func (t *Target) handleProve(ctx context.Context, from string, in proveRequest) (replica.Proof, error) {
+	if t.host == nil || t.host.Copy == nil {
+		return replica.Proof{}, host.ErrNoCopy
+	}
+	if s := t.stateOf(ctx, in.Term); s.Holder != from || s.Term != in.Term || s.Released {
+		return replica.Proof{}, fmt.Errorf("%s does not hold term %d", from, in.Term)
+	}
+	return t.host.Copy.Prove(ctx, in.After, in.UpTo)
+}
+
+// stateOf returns the agreed state. If this agent has just started and has not heard of a term yet, it waits
+// for it: an idle arbiter sends its log up to half a lease apart.
+func (t *Target) stateOf(ctx context.Context, term uint64) quorum.State {
+	ctx, cancel := context.WithTimeout(ctx, t.cluster.Config.LeaseTTL)
+	defer cancel()
+	for {
+		changed := t.cluster.Changed()
+		s := t.cluster.Quorum.State()
+		if s.Term >= term {
+			return s
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return s
+		}
+	}
+}
+
+// mayFollow returns an error unless this host is a candidate and master holds term.
+func (t *Target) mayFollow(ctx context.Context, master string, term uint64) error {
+	if t.host == nil {
+		return fmt.Errorf("%s is no candidate", t.node)
+	}
+	if s := t.stateOf(ctx, term); s.Holder != master || s.Term != term {
+		return fmt.Errorf("%s does not hold term %d", master, term)
+	}
+	return nil
+}
+
+// prepareRequest announces that the master of a term is about to stop.
+type prepareRequest struct {
+	Term uint64 `json:"term"`
+}
+
+// handlePrepare reads ahead while the master, which asks, still serves.
+func (t *Target) handlePrepare(ctx context.Context, from string, in prepareRequest) (cluster.Empty, error) {
+	err := t.mayFollow(ctx, from, in.Term)
+	if err == nil {
+		t.prepare(ctx, "switchover from "+from)
+	}
+	return cluster.Empty{}, err
+}
+
+// targetRequest tells the standby what it has to match.
+type targetRequest struct {
+	Term     uint64 `json:"term"`
+	Version  string `json:"version"`            // of the master's relevo
+	Identity string `json:"identity,omitempty"` // digest of its identity, as the configuration names it
+	Whole    string `json:"whole,omitempty"`    // with all that the control plane reads
+	Hardware string `json:"hardware,omitempty"` // address of the interface with the virtual IP
+	// Cards has all of its hardware addresses in the LAN: with cable and Wi-Fi in one network both answer.
+	Cards []string `json:"cards,omitempty"`
+}
+
+// handleChecks checks for the master, which asks, whether a promotion would work here.
+func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest) ([]api.Finding, error) {
+	if err := t.mayFollow(ctx, from, in.Term); err != nil {
+		return nil, err
+	}
+	var out []api.Finding
+	add := func(c api.Finding) { out = append(out, c) }
+	pos := t.host.Follower.Position()
+	if in.Identity != "" {
+		var err error
+		if pos.IdentityDigest != cmp.Or(in.Whole, in.Identity) {
+			err = fmt.Errorf("certificates, keys or tokens here are not those of %s", from)
+		}
+		add(api.Checked("identity", err, "the same files as on "+from, "wait some seconds after a change; if it stays, `relevo status` tells why they are not copied"))
+	}
+	if in.Version != t.cluster.Version {
+		add(api.Finding{Check: "version", Result: api.FindingWarning, What: fmt.Sprintf("relevo %s here, %s on %s", t.cluster.Version, in.Version, from), Do: "upgrade the older one"})
+	} else {
+		add(api.Checked("version", nil, "relevo "+in.Version+" on both", ""))
+	}
+	if t.host.Inspector != nil {
+		add(t.programsCheck(from))
+	}
+	if c, ok := t.host.ControlPlane.(host.UnitChecker); ok {
+		add(api.Checked("units", c.Check(ctx), "systemd knows every unit of the control plane", "install them as on "+from))
+	}
+	if d, ok := t.host.Data.(host.SpaceChecker); ok {
+		add(api.Checked("space", d.CheckSpace(ctx), "there is room for the copy beside the old datastore", "make room"))
+	}
+	if d, ok := t.host.Data.(host.CertChecker); ok {
+		add(api.Checked("certificates", d.Certificates(time.Now()), "those of the control plane are valid by this host's clock", "set the clock (timedatectl), or renew the certificates on "+from))
+	}
+	add(healthCheck(t.monitor.Conditions()))
+	if v, ok := t.host.Address.(host.AddressOwner); ok {
+		add(addressCheck(ctx, v, from, append(in.Cards, in.Hardware)))
+	}
+	if t.host.Inhibitors != nil {
+		add(blockedCheck(ctx, t.host.Inhibitors))
+	}
+	return out, nil
+}
+
+// programsCheck compares the versions of what would run here (k3s, or kine and the API server) with those on
+// the master.
+func (t *Target) programsCheck(from string) api.Finding {
+	own, node, theirs := t.programs()
+	c := api.Finding{Check: "programs", Result: api.FindingUnknown, What: "what " + from + " runs is not known here yet", Do: "try again in a minute"}
+	if node != from || len(own.Programs) == 0 {
+		return c
+	}
+	c = api.Finding{Check: "programs", Result: api.FindingOK, What: own.ProgramsAnd(from, theirs)}
+	for _, f := range controlplane.Skew(own, theirs) {
+		switch { // the finding names the versions, too
+		case f.Blocks:
+			return api.Finding{Check: "programs", Result: api.FindingWrong, What: f.What, Do: f.Do}
+		case c.Result == api.FindingOK:
+			c.Result, c.What, c.Do = api.FindingWarning, f.What, f.Do
+		}
+	}
+	return c
+}
+
+// healthCheck refuses a board that could not stay the master.
+func healthCheck(conditions []health.Condition) api.Finding {
+	if bad := health.Weigh(conditions).NotReady; len(bad) > 0 {
+		return api.Finding{Check: "health", Result: api.FindingWrong, What: bad[0].Message, Do: bad[0].Advice}
+	}
+	for _, c := range conditions {
+		if c.Status == health.Yes {
+			return api.Finding{Check: "health", Result: api.FindingWarning, What: c.Message, Do: c.Advice}
+		}
+	}
+	return api.Finding{Check: "health", Result: api.FindingOK, What: "nothing is wrong with the board"}
+}
+
+// checkVIP names the check of the virtual IP.
+const checkVIP = "virtual IP"
+
+// addressCheck asks the network which host has the virtual IP. cards are the hardware addresses of the master;
+// an empty one is not known.
+func addressCheck(ctx context.Context, v host.AddressOwner, from string, cards []string) api.Finding {
+	c := api.Finding{Check: checkVIP, Result: api.FindingWarning}
+	switch owner, err := v.Owner(ctx); {
+	case err != nil:
+		c.Result, c.What = api.FindingWrong, err.Error()
+	case owner == nil:
+		c.What = "no host answers for it, not even " + from
+	case !slices.Contains(cards, "") && !slices.Contains(cards, owner.String()):
+		c.What, c.Do = fmt.Sprintf("%v answers for it, which is not %s: a duplicate address", owner, from), "find that device; is the address inside the DHCP range?"
+	default:
+		c.Result, c.What = api.FindingOK, "only "+from+" answers for it"
+	}
+	return c
+}
+
+// blockedCheck warns if a program asks that this host is not restarted now, as an upgrade of packages does.
+// The mastership had better come later.
+func blockedCheck(ctx context.Context, blocked func(ctx context.Context) ([]string, error)) api.Finding {
+	who, err := blocked(ctx)
+	switch {
+	case err != nil:
+		return api.Finding{Check: "inhibitors", Result: api.FindingUnknown, What: err.Error()}
+	case len(who) > 0:
+		return api.Finding{Check: "inhibitors", Result: api.FindingWarning, What: strings.Join(who, "; "), Do: "wait until it is done; `systemd-inhibit --list` shows it"}
+	}
+	return api.Finding{Check: "inhibitors", Result: api.FindingOK, What: "nothing is under way that must not be interrupted"}
+}

@@ -1,0 +1,257 @@
+// Package rolling lets the agents of a cluster restart one after the other. Packages are often
+// upgraded on all boards at once. If two of three voters were away together, the master's lease
+// might run out meanwhile, and its control plane would stop although nothing is wrong with it.
+//
+// An agent that systemd restarts asks the arbiter for its turn, and goes on serving until it has
+// it. The arbiter lets one away at a time, and none while a voter is missing that the quorum
+// needs then. It remembers no more than that: a new arbiter notices who is away.
+//
+// The package knows the voters. It touches nothing, and promises nothing: after a while an agent
+// restarts without a turn.
+package rolling
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/wired"
+)
+
+// Path is the path of the only call.
+const Path = "/v1/turn"
+
+// request is what an agent says about its restart.
+type request struct {
+	What string `json:"what"`
+}
+
+const (
+	may   = "may-i"     // to the arbiter: may this agent be away?
+	back  = "i-am-back" // to the arbiter
+	there = "are-you"   // from the arbiter: does this agent stay?
+)
+
+type reply struct {
+	OK  bool   `json:"ok"`
+	Why string `json:"why,omitempty"` // it is not
+}
+
+const (
+	askPause = 250 * time.Millisecond
+	// stuck is how long an agent waits for the same reason. A missing voter that restarts is back
+	// by then, even on a slow board.
+	stuck = absence
+	// unheard is how long it waits for an arbiter: an election takes less.
+	unheard = 5 * time.Second
+	// waitLimit leaves time to stop within TimeoutStopSec= (45 s).
+	waitLimit = 35 * time.Second
+)
+
+// Queue is this host's part in it.
+type Queue struct {
+	Config
+	log   *slog.Logger
+	desk  desk // used while this host is the arbiter
+	leave atomic.Bool
+}
+
+// Config holds what a [Queue] needs.
+type Config struct {
+	Cluster *cluster.Directory
+	// Restarting reports whether the agent that is being stopped starts again at once.
+	Restarting func(ctx context.Context) bool
+	Phase      func() lease.Phase
+	// LeaseEnd returns when the lease ends that this host has noted; 0 = it has none.
+	LeaseEnd func() lease.Time
+}
+
+// New makes a Queue.
+func New(c Config) *Queue {
+	wired.Check(c)
+	return &Queue{Config: c, log: c.Cluster.Log}
+}
+
+// Register lists the calls of this room.
+func (q *Queue) Register(mux *rpc.Mux) { rpc.Handle(mux, Path, q.handle) }
+
+// Run tells the arbiter that this agent is back. It ends when the arbiter knows, or counts on it
+// again anyway.
+func (q *Queue) Run(ctx context.Context) error {
+	if !q.Cluster.IsServer(q.Cluster.Config.Node) { // nobody needed it
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, absence)
+	defer cancel()
+	t := time.NewTicker(askPause)
+	defer t.Stop()
+	for {
+		if q.Cluster.Quorum.Leader() != "" {
+			if _, err := q.say(ctx, back); err == nil || peer.Unknown(err) {
+				return nil
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.C:
+		}
+	}
+}
+
+// Await returns when this agent may end. It returns at once if the agent does not restart, or if
+// nobody needs it.
+func (q *Queue) Await(ctx context.Context) {
+	node := q.Cluster.Config.Node
+	if !q.Cluster.IsVoter(node) && q.Phase() == lease.Standby || !q.Restarting(ctx) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, waitLimit)
+	defer cancel()
+	t := time.NewTicker(askPause)
+	defer t.Stop()
+	for why, since := "", time.Now(); ctx.Err() == nil; {
+		r, err := q.say(ctx, may)
+		if r.OK || peer.Unknown(err) {
+			break
+		}
+		limit := stuck
+		if err != nil {
+			r.Why, limit = err.Error(), unheard
+		}
+		if r.Why != why {
+			why, since = r.Why, time.Now()
+			q.log.Info("the agent waits for its turn to restart", "why", why)
+		}
+		if time.Since(since) > limit {
+			break
+		}
+		select {
+		case <-ctx.Done():
+		case <-t.C:
+		}
+	}
+	q.leave.Store(true)
+	q.passOn(ctx)
+	q.awaitRenewal(ctx)
+}
+
+// passOn makes another voter the arbiter. That can take a second, which a master should not spend
+// of its lease. A voter that has just restarted can take over a moment later.
+func (q *Queue) passOn(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, unheard)
+	defer cancel()
+	t := time.NewTicker(askPause)
+	defer t.Stop()
+	for q.Cluster.Quorum.IsLeader() {
+		servers, err := q.Cluster.Servers()
+		others := slices.DeleteFunc(servers, func(s quorum.Server) bool { return !s.Voter || s.Node == q.Cluster.Config.Node })
+		if err != nil || len(others) == 0 {
+			return
+		}
+		if i := slices.IndexFunc(others, func(s quorum.Server) bool { return q.Cluster.Quorum.MayTransferTo(s.Node) }); i >= 0 {
+			if err := q.Cluster.Quorum.TransferTo(ctx, others[i].Node); err != nil {
+				q.log.Info("another voter did not become the arbiter yet", "asked", others[i].Node, "err", err)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+	}
+}
+
+// awaitRenewal lets a master go just after a renewal, so that it has the most time to come back.
+func (q *Queue) awaitRenewal(ctx context.Context) {
+	was := q.LeaseEnd()
+	if was == 0 || was == lease.Forever {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, q.Cluster.Config.LeaseTTL/3)
+	defer cancel()
+	t := time.NewTicker(10 * time.Millisecond)
+	defer t.Stop()
+	for q.LeaseEnd() == was {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+	}
+}
+
+// say tells the arbiter something.
+func (q *Queue) say(ctx context.Context, what string) (reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, q.Cluster.Config.LeaseTTL/2)
+	defer cancel()
+	return cluster.CallArbiter(ctx, q.Cluster.Arbiter, Path, request{what}, q.handle)
+}
+
+func (q *Queue) handle(ctx context.Context, from string, in request) (reply, error) {
+	switch in.What {
+	case there:
+		return reply{OK: !q.leave.Load() && q.Cluster.Quorum.Leader() != ""}, nil
+	case back:
+		q.desk.returned(from)
+		return reply{OK: true}, nil
+	case may:
+		if !q.Cluster.Quorum.IsLeader() {
+			return reply{Why: cluster.ErrNoArbiter.Error()}, nil
+		}
+		if !q.Cluster.IsServer(from) {
+			return reply{OK: true}, nil // nobody needs it
+		}
+		if other := q.desk.take(q.Cluster.Clock(), from); other != "" {
+			return reply{Why: other + " restarts"}, nil
+		}
+		if why := q.needed(ctx, from); why != "" {
+			q.desk.returned(from)
+			return reply{Why: why}, nil
+		}
+		return reply{OK: true}, nil
+	}
+	return reply{Why: "unknown question"}, nil
+}
+
+// needed returns why the quorum needs node now; "" = it does not.
+func (q *Queue) needed(ctx context.Context, node string) string {
+	servers, err := q.Cluster.Servers()
+	if err != nil {
+		return err.Error()
+	}
+	ctx, cancel := context.WithTimeout(ctx, q.Cluster.Config.LeaseTTL/6)
+	defer cancel()
+	voters, away := 0, make(chan string, len(servers))
+	var asked sync.WaitGroup
+	for _, s := range servers {
+		if !s.Voter {
+			continue
+		}
+		voters++
+		if s.Node == node || s.Node == q.Cluster.Config.Node {
+			continue
+		}
+		asked.Go(func() {
+			var r reply
+			if err := q.Cluster.Port.PostJSON(ctx, s.Node, Path, request{there}, &r); !peer.Unknown(err) && (err != nil || !r.OK) {
+				away <- s.Node
+			}
+		})
+	}
+	asked.Wait()
+	close(away)
+	var names []string
+	for v := range away {
+		names = append(names, v)
+	}
+	return tooFew(voters, names)
+}

@@ -1,0 +1,48 @@
+package trust
+
+import (
+	"context"
+	"net"
+
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
+)
+
+// PathCandidacy is the route by which a voter asks the master what a new host needs to become a candidate.
+const PathCandidacy = "/v1/trust/candidacy"
+
+// candidacy returns what a host that joins needs to become a candidate. Only the master surely knows. If
+// it does not answer, or has an older release, the settings of this host serve. nil: nobody knows, or each
+// host finds them out by itself.
+func (r *Registrar) candidacy(ctx context.Context) *peer.Candidacy {
+	var c peer.Candidacy
+	st := r.cluster.Quorum.State()
+	if st.Holder != "" && st.Holder != r.node && !st.Released {
+		if err := r.cluster.Ask(ctx, st.Holder, PathCandidacy, cluster.Empty{}, &c); err != nil {
+			r.log.Debug("the master was not asked what a candidate needs", "err", err)
+		}
+		c.Node = st.Holder
+	}
+	if c.Empty() {
+		c, _ = r.handleCandidacy(ctx, r.node, cluster.Empty{})
+	}
+	if c.Empty() {
+		return nil
+	}
+	if at, err := r.cluster.Resolve(c.Node); err == nil {
+		c.Address, _, _ = net.SplitHostPort(at)
+	}
+	return &c
+}
+
+// handleCandidacy tells what this host runs as the master.
+func (r *Registrar) handleCandidacy(ctx context.Context, _ string, _ cluster.Empty) (peer.Candidacy, error) {
+	c := peer.Candidacy{Node: r.node, Section: r.cluster.Config.Candidate.Shared()}
+	if c.Section != "" && r.host != nil && r.host.UnitFiles != nil {
+		c.Units = r.host.UnitFiles(ctx)
+	}
+	if c.Section == "" && r.host != nil && r.host.K3s != nil {
+		c.K3s = r.host.K3s(ctx)
+	}
+	return c, nil
+}

@@ -1,0 +1,86 @@
+package trust
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/quorum"
+)
+
+const (
+	// PathToken is the route by which a voter asks the arbiter for the public key of a token.
+	PathToken = "/v1/trust/token"
+	// PathTokens is the route by which a member gets the list of the tokens from the arbiter.
+	PathTokens = "/v1/trust/tokens"
+)
+
+type (
+	tokenRequest struct {
+		ID string `json:"id"`
+	}
+	tokenReply struct {
+		Key []byte `json:"key,omitempty"` // nil = there is no such token
+	}
+)
+
+func (r *Registrar) handleToken(_ context.Context, _ string, in tokenRequest) (tokenReply, error) {
+	k, _ := r.cluster.Quorum.State().Trust.Token(in.ID)
+	return tokenReply{k.Key}, nil
+}
+
+// The life of a token: what it is if the person names none, and the longest possible one.
+const (
+	DefaultTokenTTL = 24 * time.Hour
+	MaxTokenTTL     = 366 * 24 * time.Hour
+)
+
+// OrderToken creates or revokes tokens, on the arbiter.
+func (r *Registrar) OrderToken(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+	if o.Verb == api.VerbTokenRevoke {
+		d.Text = "the token " + o.To + " lets nobody in any more"
+		if o.To == "" {
+			d.Text = allRevoked
+		}
+		return d, r.cluster.Quorum.Apply(ctx, quorum.RevokeToken(o.To, o.By))
+	}
+	if o.Token == nil || len(o.Token.ID) != 8 || strings.Trim(o.Token.ID, "0123456789ABCDEFGHJKMNPQRSTVWXYZ") != "" {
+		return d, errors.New("the order holds no token")
+	}
+	if o.Token.CA != r.cluster.Identity.IssuingCA() {
+		return d, errors.New("the CA was changed a moment ago, and not all members have followed: try again in some seconds")
+	}
+	until := time.Now().Add(min(time.Duration(o.Token.TTL*float64(time.Second)), MaxTokenTTL)).UTC().Truncate(time.Second)
+	d.Text = fmt.Sprintf("good until %s", until.Format(time.RFC3339))
+	return d, r.cluster.Quorum.Apply(ctx, quorum.NewToken(quorum.Token{ID: o.Token.ID, Key: o.Token.Key, Until: until, Uses: o.Token.Uses, Node: o.Token.Node, Replace: o.Token.Replace, Guest: o.Token.Guest}, o.By))
+}
+
+const allRevoked = "no token that was created so far lets anybody in any more"
+
+// Tokens returns the tokens with their states, the newest first (api.Source).
+func (r *Registrar) Tokens(ctx context.Context) (api.Tokens, error) {
+	return cluster.CallArbiter(ctx, r.cluster.Arbiter, PathTokens, cluster.Empty{}, r.handleTokens)
+}
+
+func (r *Registrar) handleTokens(context.Context, string, cluster.Empty) (api.Tokens, error) {
+	var out api.Tokens
+	now := time.Now()
+	for _, k := range slices.Backward(r.cluster.Quorum.State().Trust.Tokens) {
+		s := "good"
+		switch {
+		case k.Revoked:
+			s = "revoked"
+		case k.Used >= k.Uses:
+			s = "used up"
+		case now.After(k.Until):
+			s = "expired"
+		}
+		out.Tokens = append(out.Tokens, api.Token{ID: k.ID, State: s, Until: k.Until, Uses: k.Uses, Used: k.Used, Node: k.Node, Replace: k.Replace, Guest: k.Guest, By: k.By, At: k.At})
+	}
+	return out, nil
+}

@@ -1,0 +1,126 @@
+// Package trust keeps the roster in force on this host, and hands out certificates, tokens and keys.
+//
+// It knows the roster: the members with their keys, the removed hosts, the gossip keys and the CAs. It
+// changes the files below, the rules by which this host accepts others (peer.Rules), and the keys of
+// the gossip pool. What all members must agree on, it proposes to the quorum.
+//
+// Data comes in from the quorum's replicated state, from the calls of other members (see
+// [Registrar.Register]), from hosts that want to join, and from people's orders. It goes out as
+// commands to the quorum and as answers to those calls.
+//
+// # Files
+//
+//	trust.json    the roster, so that an agent that has just started refuses removed hosts, too
+//	pki/          this host's certificate; the trusted CAs; on voters also their keys
+//	gossip.key    the keys of the gossip pool
+package trust
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/events/timeline"
+	"relevo.dev/relevo/agent/wired"
+)
+
+// Registrar enrols members, and keeps this host's roster, certificate and keys up to date.
+type Registrar struct {
+	cluster  *cluster.Directory
+	node     string
+	log      *slog.Logger
+	host     *host.Host // nil: this host is no candidate
+	audit    *audit.Auditor
+	timeline *timeline.Log
+
+	wrongProofs wrongProofs
+	caKeys      caKeyCache
+	enforcing   sync.Mutex // held while a roster is put in force
+
+	// Only maintain uses these.
+	enrolTries    int       // how often this host asked to be enrolled
+	votelessSince time.Time // when this host lost its vote, while it keeps the CA's key
+	spareSince    time.Time // when this host became the only one beside the only voter
+
+	mu         sync.Mutex
+	signed     cluster.SignedRoster // the newest one that this host signed
+	askedAt    time.Time            // when this host last asked for a newer roster
+	renewedAt  time.Time            // when it last asked for a certificate
+	enrolledAt time.Time            // when it last asked to be enrolled
+	guests     guestDeadline
+}
+
+// Config holds what a [Registrar] needs.
+type Config struct {
+	Cluster  *cluster.Directory
+	Host     *host.Host `wired:"optional"` // nil: this host is no candidate
+	Audit    *audit.Auditor
+	Timeline *timeline.Log
+}
+
+// New makes a Registrar.
+func New(c Config) *Registrar {
+	wired.Check(c)
+	return &Registrar{
+		cluster:  c.Cluster,
+		node:     c.Cluster.Config.Node,
+		log:      c.Cluster.Log,
+		host:     c.Host,
+		audit:    c.Audit,
+		timeline: c.Timeline,
+	}
+}
+
+// Register mounts the calls about certificates, tokens and keys.
+func (r *Registrar) Register(mux *rpc.Mux) {
+	rpc.HandleGuests(mux, PathRoster, r.HandleRoster)
+	rpc.HandleGuests(mux, cluster.PathMemberState, r.handleMemberState)
+	rpc.HandleGuests(mux, PathRotation, r.handleRotation)
+	rpc.HandleGuests(mux, PathCertify, r.handleCertify)
+	rpc.Handle(mux, PathToken, r.handleToken)
+	rpc.Handle(mux, PathTokens, r.handleTokens)
+	rpc.Handle(mux, PathAdmit, r.handleAdmit)
+	rpc.Handle(mux, PathCandidacy, r.handleCandidacy)
+	rpc.Handle(mux, PathEnrol, r.HandleEnrol)
+	rpc.Handle(mux, PathCAKey, r.handleCAKey)
+}
+
+// Run follows the voters' agreement about the roster, and looks after this host's keys, until ctx ends.
+func (r *Registrar) Run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, part := range []func(context.Context) error{r.followRoster, r.maintain} {
+		g.Go(func() error { return part(ctx) })
+	}
+	return g.Wait()
+}
+
+const maintainInterval = 5 * time.Second
+
+// maintain keeps this host's roster, certificate and keys up to date until ctx ends. On the arbiter it
+// also takes the next steps of rotations.
+func (r *Registrar) maintain(ctx context.Context) error {
+	t := time.NewTicker(maintainInterval)
+	defer t.Stop()
+	for {
+		changed := r.cluster.Changed()
+		r.askForRoster(ctx)
+		r.enrol(ctx)
+		r.renewCertificate(ctx)
+		r.keepCAKey(ctx)
+		r.rotateGossipKey(ctx)
+		r.rotateCA(ctx)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-t.C:
+		}
+	}
+}

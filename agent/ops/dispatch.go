@@ -1,0 +1,154 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
+)
+
+// Do brings an order to the host that can carry it out, and returns the result.
+func (h *Handler) Do(ctx context.Context, o api.Order) (api.Done, error) {
+	o.By += "@" + h.node
+	h.log.Warn("order", "verb", string(o.Verb), "to", o.To, "force", o.Force, "by", o.By, "why", o.Why)
+	switch o.Verb {
+	case api.VerbLeave:
+		if o.DryRun {
+			return api.Done{Text: h.node + " may leave"}, h.mayLeave()
+		}
+		return h.leave(ctx, o)
+	case api.VerbDomainInvite, api.VerbDomainAccept, api.VerbDomainRevoke:
+		return h.orderDomain(ctx, o)
+	case api.VerbRecover:
+		return h.recover(ctx, o)
+	case api.VerbVerify, api.VerbRehearse:
+		return h.checkStandbys(ctx, o)
+	case api.VerbSwitchover, api.VerbStepDown:
+		return h.askMaster(ctx, o)
+	case api.VerbTokenCreate:
+		if err := h.cluster.Arbiter.Await(ctx); err != nil {
+			return api.Done{}, err
+		}
+		return h.createToken(ctx, o)
+	}
+	if o.Verb == api.VerbRemove && o.Force && o.To != h.node {
+		if err := h.depose(ctx, o.To, o.By); err != nil {
+			return api.Done{}, fmt.Errorf("%s is the arbiter, and the others could not elect another one: %w", o.To, err)
+		}
+	}
+	if err := h.cluster.Arbiter.Await(ctx); err != nil {
+		return api.Done{}, err
+	}
+	d, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathOrder, o, h.order)
+	if err == nil && o.Verb == api.VerbFailover && !o.DryRun {
+		h.followFailover(orderedFailover{o, d.Term, h.cluster.Quorum.Leader()})
+	}
+	return d, err
+}
+
+// askMaster brings an order to the master.
+func (h *Handler) askMaster(ctx context.Context, o api.Order) (d api.Done, err error) {
+	v, err := h.agreed(ctx)
+	switch {
+	case err != nil:
+		return d, err
+	case v.Holder == "" || v.Released:
+		return d, errors.New("there is no master that could hand over")
+	case v.Holder == h.node:
+		return h.order(ctx, h.node, o)
+	}
+	err = h.cluster.Port.PostJSON(ctx, v.Holder, PathOrder, o, &d)
+	var answer *peer.StatusError
+	if err == nil || errors.As(err, &answer) {
+		return d, err
+	}
+	if lost := h.cluster.Arbiter.Await(ctx); lost != nil { // then no standby takes over either
+		return d, fmt.Errorf("the master, %s, does not answer, and %w", v.Holder, lost)
+	}
+	return d, fmt.Errorf("the master, %s, does not answer: `relevo status` shows whether a standby takes over (%w)", v.Holder, cmp.Or(errors.Unwrap(err), err))
+}
+
+// handleOrder carries out an order from another member, and records it.
+func (h *Handler) handleOrder(ctx context.Context, from string, o api.Order) (api.Done, error) {
+	dryRun, err := o.Looks()
+	var d api.Done
+	if err == nil {
+		d, err = h.order(ctx, from, o)
+	}
+	if !dryRun {
+		h.audit.Carried(from, o.By, o.Action(), o.To, o.Why, err)
+	}
+	return d, err
+}
+
+// order carries out an order on the master or on the arbiter. from is the member that sends it.
+func (h *Handler) order(ctx context.Context, from string, o api.Order) (api.Done, error) {
+	if err := checkSender(from, o.By); err != nil {
+		return api.Done{}, err
+	}
+	s := h.cluster.Quorum.State()
+	d := api.Done{Term: s.Term}
+	if err := h.checkName(o, s); err != nil {
+		if o.DryRun {
+			d.Plan = unknownPlan(h.node, o, s.Term, err)
+			return d, nil
+		}
+		return d, err
+	}
+	switch o.Verb {
+	case api.VerbPause:
+		d.Text = "automatic failover is paused; the master keeps running, even without a quorum; `relevo resume` turns failover on again"
+		return d, h.cluster.Quorum.Apply(ctx, quorum.SetPause(true, false, o.By, o.Why))
+	case api.VerbResume:
+		d.Text = "automatic failover is on again as soon as " + cmp.Or(s.Holder, "the master") + " has confirmed it"
+		if o.Force {
+			d.Text = "automatic failover is on again"
+		}
+		return d, h.cluster.Quorum.Apply(ctx, quorum.SetPause(false, o.Force, o.By, o.Why))
+	case api.VerbAcknowledge:
+		d.Text = fmt.Sprintf("the failovers up to term %d no longer count", s.Term)
+		return d, h.cluster.Quorum.Apply(ctx, quorum.Acknowledge(s.Term))
+	case api.VerbFailover:
+		return h.failover(ctx, o, d)
+	case api.VerbSwitchover, api.VerbStepDown:
+		return h.switchover(ctx, o, d)
+	case api.VerbTokenCreate, api.VerbTokenRevoke:
+		return h.orderToken(ctx, o, d)
+	case api.VerbRotate:
+		return h.orderRotate(ctx, o, d)
+	case api.VerbRotateCancel:
+		return h.cancelCA(ctx, o, d)
+	case api.VerbRemove:
+		return h.remove(ctx, o, d)
+	case api.VerbReplace:
+		return h.replace(ctx, o, d)
+	}
+	return d, fmt.Errorf("the relevo on %s does not know the order %q: upgrade it", h.node, o.Verb)
+}
+
+// sender returns who asks, for the history and the audit: "ann@n1", or "laptop from 10.0.0.9@n1" for
+// an access.
+func (h *Handler) sender(ctx context.Context) string {
+	who, ok := api.WhoOf(ctx)
+	switch {
+	case !ok:
+		return "@" + h.node
+	case who.Remote:
+		return who.Name + " from " + who.From + "@" + h.node
+	}
+	return who.Name + "@" + h.node
+}
+
+// checkSender returns an error if the member from names a sender of another member.
+func checkSender(from, by string) error {
+	if !strings.HasSuffix(by, "@"+from) {
+		return fmt.Errorf("%s sent an order in the name of %q", from, by)
+	}
+	return nil
+}

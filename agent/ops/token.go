@@ -1,0 +1,49 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/membership/trust"
+)
+
+// createToken makes a token on this host. The arbiter gets only its public half.
+func (h *Handler) createToken(ctx context.Context, o api.Order) (api.Done, error) {
+	spec := api.TokenSpec{}
+	if o.Token != nil {
+		spec = *o.Token
+	}
+	ttl := time.Duration(spec.TTL * float64(time.Second))
+	if ttl == 0 {
+		ttl = trust.DefaultTokenTTL
+	}
+	spec.Uses = cmp.Or(spec.Uses, 1)
+	switch {
+	case ttl < 0 || ttl > trust.MaxTokenTTL:
+		return api.Done{}, fmt.Errorf("a token lasts %d days at most, not %v", trust.MaxTokenTTL/(24*time.Hour), ttl)
+	case spec.Uses < 0 || spec.Uses > 1000:
+		return api.Done{}, fmt.Errorf("a token can be used 1 to 1000 times, not %d times", spec.Uses)
+	}
+	if spec.Node != "" {
+		if err := peer.ValidNode(spec.Node); err != nil {
+			return api.Done{}, err
+		}
+	}
+	if spec.Guest {
+		if err := h.guestsKnown(ctx); err != nil {
+			return api.Done{}, err
+		}
+	}
+	t := peer.NewToken(h.cluster.Identity)
+	o.Token = &api.TokenSpec{TTL: ttl.Seconds(), Uses: spec.Uses, Node: spec.Node, Replace: spec.Replace, Guest: spec.Guest, ID: t.ID(), Key: t.Public(), CA: h.cluster.Identity.IssuingCA()}
+	d, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathOrder, o, h.order)
+	if err == nil {
+		d.Token = t.String()
+	}
+	return d, err
+}

@@ -1,0 +1,172 @@
+package cloudy
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+const (
+	defaultCloud      = "guifi"
+	defaultMicroCloud = "demo"
+	defaultDevice     = "eth0"
+)
+
+// Settings holds what relevo needs from Cloudy's own configuration files.
+type Settings struct {
+	Device     string     // interface of the community network
+	Chosen     bool       // Device was configured, not assumed
+	Cloud      string     // second-to-last label of host names
+	MicroCloud string     // also the name of the tinc device
+	PublicIP   netip.Addr // zero if it is not configured
+	Backends   []string   // where avahi-ps publishes and searches: memory (Avahi), serf, …
+	Ring       Ring
+	Problems   []string // lines that were not understood, with file and number
+}
+
+// Ring holds the settings that Cloudy's page has written for its Serf.
+type Ring struct {
+	Port      int
+	Join      []string
+	Interface string
+	Advertise string
+}
+
+// ReadSettings reads the files below root ("" = /) in the same order as Cloudy's script; later
+// values win. It reads them as lists of KEY=value and never executes them. Missing files are
+// fine.
+func ReadSettings(root string, getenv func(string) string) Settings {
+	r := reader{vars: map[string]string{}, root: root}
+	for _, k := range []string{"PUBLIC_IP", "SEARCH_ONLY"} {
+		if v := getenv(k); v != "" {
+			r.vars[k] = v
+		}
+	}
+	r.vars["PUBLIC_DEVICE"], r.vars["CLOUD_NAME"], r.vars["DEVICE_NAME"] = "", defaultCloud, defaultMicroCloud
+	if r.file("etc/getinconf-client.conf") {
+		r.vars["DEVICE_NAME"] = r.vars["NETWORK_NAME"]
+		if r.vars["GETINCONF_IGNORE"] != "1" {
+			r.vars["PUBLIC_DEVICE"] = r.vars["INTERNAL_DEV"]
+		}
+	}
+	if r.file("etc/cloudy/cloudy.conf") && r.vars["PRIMARYINTERFACE"] != "" {
+		r.vars["PUBLIC_DEVICE"] = r.vars["PRIMARYINTERFACE"]
+	}
+	r.vars["EXECUTE_IN"], r.vars["DATABASE"] = "memory", "none"
+	r.file("etc/avahi-ps.conf")
+	switch only := r.vars["SEARCH_ONLY"]; only {
+	case "":
+	case "avahi":
+		r.vars["EXECUTE_IN"], r.vars["DATABASE"] = "memory", "none"
+	default:
+		r.vars["EXECUTE_IN"], r.vars["DATABASE"] = "none", only
+	}
+	r.file("etc/avahi-ps-serf.conf")
+	return r.settings()
+}
+
+func (r *reader) settings() Settings {
+	s := Settings{Cloud: shellSafe(r.vars["CLOUD_NAME"]), MicroCloud: shellSafe(r.vars["DEVICE_NAME"]), Device: r.device("PUBLIC_DEVICE")}
+	s.Chosen = s.Device != ""
+	if !s.Chosen {
+		s.Device = defaultDevice
+	}
+	if s.Cloud == "" {
+		s.Cloud = defaultCloud
+	}
+	if ip := r.vars["PUBLIC_IP"]; ip != "" {
+		// PHP and shell put this into command lines, so it must be an address or empty.
+		if a, err := netip.ParseAddr(ip); err == nil && a.Is4() {
+			s.PublicIP = a
+		} else {
+			r.problem("PUBLIC_IP=%.40q is not an IPv4 address", ip)
+		}
+	}
+	for _, b := range strings.Fields(r.vars["EXECUTE_IN"] + " " + r.vars["DATABASE"]) {
+		if b != "none" && !slices.Contains(s.Backends, b) {
+			s.Backends = append(s.Backends, b)
+		}
+	}
+	s.Ring = Ring{Port: DefaultPort, Interface: r.device("SERF_INTERFACE"), Advertise: r.vars["ADVERTISE_IP"]}
+	if p := r.vars["SERF_BIND"]; p != "" {
+		if n, err := strconv.Atoi(p); err == nil && n > 0 && n < 65536 {
+			s.Ring.Port = n
+		} else {
+			r.problem("SERF_BIND=%.40q is not a port", p)
+		}
+	}
+	for _, a := range strings.Fields(r.vars["SERF_JOIN"]) {
+		if full, err := withPort(a); err == nil {
+			s.Ring.Join = append(s.Ring.Join, full)
+		} else {
+			r.problem("SERF_JOIN=%.40q: %v", a, err)
+		}
+	}
+	if a := s.Ring.Advertise; a != "" && !isIP(a) {
+		r.problem("ADVERTISE_IP=%.40q is not an IP address", a)
+		s.Ring.Advertise = ""
+	}
+	s.Problems = r.problems
+	return s
+}
+
+// shellSafe removes everything that has a meaning for a shell. Letters, digits and some signs
+// stay.
+func shellSafe(text string) string {
+	return strings.Map(func(c rune) rune {
+		if unicode.IsLetter(c) || unicode.IsDigit(c) || strings.ContainsRune("_.:@-", c) {
+			return c
+		}
+		return -1
+	}, safe(text, wireText))
+}
+
+// reader collects the variables of several files.
+type reader struct {
+	root     string
+	vars     map[string]string
+	problems []string
+}
+
+// problem records a problem, up to a number that a person can read.
+func (r *reader) problem(format string, args ...any) {
+	if len(r.problems) < 20 {
+		r.problems = append(r.problems, fmt.Sprintf(format, args...))
+	}
+}
+
+// device returns a variable that names an interface. Cloudy's page uses it in a path on a
+// command line.
+func (r *reader) device(key string) string {
+	v := r.vars[key]
+	if v != shellSafe(v) || len(v) > 15 || v == "." || v == ".." {
+		r.problem("%.40q is not the name of an interface", v)
+		return ""
+	}
+	return v
+}
+
+// maxConf limits the size of a configuration file, in bytes.
+const maxConf = 64 << 10
+
+// file reads a file, and reports whether it succeeded.
+func (r *reader) file(path string) bool {
+	path = filepath.Join("/", r.root, path)
+	text, err := durable.ReadBounded(path, maxConf)
+	if os.IsNotExist(err) {
+		return false
+	}
+	if err != nil {
+		r.problem("%v", err)
+		return false
+	}
+	r.parse(path, string(text))
+	return true
+}

@@ -1,0 +1,142 @@
+// Package domains connects this cluster with others, and gives the services of all of them names.
+//
+// Every member keeps the book of peerings. Any full member calls another domain when nobody has heard of it for a
+// while, or is called; package peering describes that exchange. The other members fetch what it heard. What is
+// known goes out to DNS, to hooks, and into Kubernetes.
+//
+//	store.go     the book on this host's disk
+//	orders.go    invite, accept, revoke
+//	signer.go    certificates and lists, from a member with the CA's key
+//	call.go      when this agent calls another domain
+//	serve.go     calls from other domains
+//	exchange.go  the turns on a connection
+//	heard.go     the lists that this agent has
+//	members.go   books and lists between the members
+//	view.go      the services of all domains, for dns.go, imports.go and hooks
+//	report.go    what people and Prometheus see
+package domains
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/services/dns"
+	"relevo.dev/relevo/agent/wired"
+)
+
+// Paths of the calls between members.
+const (
+	PathNews    = "/v1/domains/news"
+	PathRecord  = "/v1/domains/record"
+	PathCertify = "/v1/domains/certify"
+	PathSign    = "/v1/domains/sign"
+)
+
+// Config holds what an [Envoy] needs.
+type Config struct {
+	Cluster    *cluster.Directory
+	Audit      *audit.Auditor
+	Hooks      *hooks.Runner `wired:"optional"` // nil = no hook may run
+	Dial       func(ctx context.Context, network, addr string) (net.Conn, error)
+	GossipTags func(ctx context.Context)
+	// Living returns the services of this domain that have a name, and those of them that are published.
+	Living func() (all, published []dns.Service)
+	// KubernetesDuty reports whether this agent is the one that works with Kubernetes.
+	KubernetesDuty func() (api config.KubernetesAPI, mine bool)
+}
+
+// Envoy does this agent's part in the peerings of its domain.
+type Envoy struct {
+	cfg     Config
+	cluster *cluster.Directory
+	node    string
+	domain  string // the name of this one
+	log     *slog.Logger
+
+	store   store
+	heard   heard
+	signer  signer
+	view    atomic.Pointer[view]
+	changed chan struct{} // the view is out of date; holds one wake-up
+
+	admitting sync.Mutex // held from the look at an invitation until its use is noted
+
+	mu        sync.Mutex
+	problems  map[string]api.Problem // by the part that has it
+	questions map[string]int         // of DNS, by result
+}
+
+// New makes an Envoy with the book that this host has stored.
+func New(c Config) *Envoy {
+	wired.Check(c)
+	e := &Envoy{cfg: c, cluster: c.Cluster, node: c.Cluster.Config.Node, domain: c.Cluster.Identity.Cluster(), log: c.Cluster.Log,
+		changed: make(chan struct{}, 1), problems: map[string]api.Problem{}, questions: map[string]int{}}
+	e.view.Store(newView(dns.Domain{Name: e.domain}, nil, nil))
+	e.noteProblem("book", e.store.open(c.Cluster.Config.DataDir, c.Cluster.Identity.ClusterID()),
+		"another member brings them back; if there is none, begin again with `sudo relevo domain invite`")
+	return e
+}
+
+// Register mounts the calls between members. Guests only read.
+func (e *Envoy) Register(mux *rpc.Mux) {
+	rpc.HandleGuests(mux, PathNews, e.handleNews)
+	rpc.Handle(mux, PathRecord, e.handleRecord)
+	rpc.Handle(mux, PathCertify, e.handleCertify)
+	rpc.Handle(mux, PathSign, e.handleSign)
+}
+
+// Run runs all parts until ctx ends.
+func (e *Envoy) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	for _, part := range []func(context.Context){e.keepBook, e.followMembers, e.callDomains, e.keepView, e.serveDNS, e.keepImports} {
+		wg.Go(func() { part(ctx) })
+	}
+	wg.Wait()
+	return nil
+}
+
+// noteProblem sets the problem of a part, or ends it if err is nil.
+func (e *Envoy) noteProblem(part string, err error, advice string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err == nil {
+		delete(e.problems, part)
+		return
+	}
+	if _, known := e.problems[part]; !known {
+		e.log.Warn("a problem with domains", "err", err)
+	}
+	e.problems[part] = api.Problem{Severity: api.Warning, What: e.node + ": " + err.Error(), Do: advice}
+}
+
+// Problems returns what a person has to mend on this host. That another domain is silent is no problem of this one.
+func (e *Envoy) Problems() (out []api.Problem) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, part := range slices.Sorted(maps.Keys(e.problems)) {
+		out = append(out, e.problems[part])
+	}
+	return out
+}
+
+// pause waits for d or for wake, which may be nil. It returns false if ctx has ended.
+func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	select {
+	case <-ctx.Done():
+	case <-wake:
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
