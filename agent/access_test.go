@@ -213,7 +213,7 @@ func TestWholeAccessAtOnce(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		l := &w.host(to).agent.orders.Lookups
+		l := &w.host(to).agent.ops.Lookups
 		l.Mu.Lock()
 		defer l.Mu.Unlock()
 		if len(l.Revoked) != 1 || l.Running != 0 {

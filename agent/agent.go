@@ -1,6 +1,5 @@
-// Package agent runs on every host. It makes the rooms from the configuration, joins them
-// (rooms.go), starts them and stops them; it decides nothing itself. What a room needs of another is
-// a function in its Config, so that imports point down only: layout_test.go holds the floors.
+// Package agent runs on every host. It makes the components from the configuration (wire.go), starts them and
+// stops them; it decides nothing itself. Imports and calls point down only: layout_test.go holds the layers.
 package agent
 
 import (
@@ -9,25 +8,62 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"time"
+	"slices"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/events/timeline"
+	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/agent/membership/rolling"
+	"relevo.dev/relevo/agent/membership/trust"
+	"relevo.dev/relevo/agent/ops"
+	"relevo.dev/relevo/agent/services"
+	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/avahi"
 	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
+
+// agent holds the components, and what several of them use.
+type agent struct {
+	opts     Options
+	cluster  *cluster.Directory
+	host     *host.Host    // nil on a host that is no candidate
+	hooks    *hooks.Runner // nil where none may run
+	audit    *audit.Auditor
+	journal  *takeover.Journal
+	monitor  *health.Monitor
+	notify   *systemd.Notifier
+	timeline *timeline.Log
+
+	door       door
+	readiness  *readiness.Checker
+	mastership *mastership.Supervisor
+	switcher   *switchover.Switcher
+	trust      *trust.Registrar
+	rolling    *rolling.Queue
+	membership *membership.Manager
+	services   *services.Announcer
+	status     *status.Reporter
+	ops        *ops.Handler
+
+	removed  atomic.Pointer[membership.RemovedAgent] // what is left of the agent of a host that was removed; nil = it was not
+	recovers quorum.Recovery
+}
 
 // Run runs the agent until ctx ends.
 func Run(ctx context.Context, cfg *config.Config, opts Options) error {
@@ -83,6 +119,10 @@ func newAgent(cfg *config.Config, opts Options) *agent {
 		clock = leasefile.Boottime
 	}
 	a := &agent{opts: opts, cluster: cluster.New(cfg, opts.Version, clock, opts.Log), notify: systemd.NewNotifier()}
+	a.cluster.Simulated = opts.Host != nil
+	if opts.Net != nil {
+		a.cluster.Dial = opts.Net.Dial
+	}
 	a.timeline = &timeline.Log{Clock: clock, Term: a.cluster.Term.Load}
 	return a
 }
@@ -134,7 +174,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if err := a.buildHost(ifname); err != nil {
 		return err
 	}
-	a.joinRooms()
+	a.wire()
 	a.membership.ReadPromises()
 	if err := errors.Join(a.membership.ForgetDeparted(), a.trust.ReadRoster(), a.mastership.ReadTerm()); err != nil {
 		return err
@@ -142,7 +182,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if err := a.buildNet(ctx, keys); err != nil {
 		return err
 	}
-	a.api, err = api.Listen(api.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Domains: a.domains.Domains, Pages: a.orders, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Remote: a.cluster.Port.Clients(), Grants: a.orders, Log: a.cluster.Log})
+	a.cluster.API, err = api.Listen(api.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.door.mux.Questions, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
 	return err
 }
 
@@ -166,9 +206,6 @@ func (a *agent) address() (ifname string, addr netip.Addr, err error) {
 	return host.ChooseInterface(a.cluster.Config.Interface, a.cluster.VIP())
 }
 
-// httpError returns why metrics are not served, or nil.
-func (a *agent) httpError() error { return a.api.TCPErr() }
-
 // buildHost makes this host a candidate, if the configuration says so.
 func (a *agent) buildHost(ifname string) (err error) {
 	if a.cluster.Config.Candidate == nil {
@@ -180,11 +217,7 @@ func (a *agent) buildHost(ifname string) (err error) {
 	}
 	a.host, err = mk(host.Config{
 		Config: a.cluster.Config, ClusterID: a.cluster.Identity.ClusterID(), Node: a.cluster.Config.Node, Interface: ifname, Clock: a.cluster.Clock, Log: a.cluster.Log,
-		Term:           a.cluster.Term.Load,
-		Changed:        a.cluster.Changed,
-		Serving:        func() (uint64, bool) { t := a.mastership.ServedTerm(); return t, t != 0 },
-		Follow:         a.cluster.Follow,
-		KubernetesNode: a.cluster.KubernetesNode,
+		Cluster: a.cluster,
 	})
 	return err
 }
@@ -193,13 +226,13 @@ func (a *agent) buildHost(ifname string) (err error) {
 func (a *agent) runParts(ctx context.Context) error {
 	a.mastership.NoteTurn()
 	if err := a.mastership.Prepare(ctx); err != nil {
-		return errors.Join(err, a.cluster.Port.Close(), a.cluster.Quorum.Close(), a.api.Close())
+		return errors.Join(err, a.cluster.Port.Close(), a.cluster.Quorum.Close(), a.cluster.API.Close())
 	}
 	a.cluster.Log.Info("agent starts", "node", a.cluster.Config.Node, "cluster", a.cluster.Identity.Cluster(), "addr", a.cluster.Addr.Load().String(), "version", a.cluster.Version, "lease_ttl", a.cluster.Config.LeaseTTL)
 	if a.opts.Runs != nil {
 		a.opts.Runs()
 	}
-	// The port closes last: an arbiter hands its office over while the others stop.
+	// The port closes last: the Raft leader transfers leadership while the others stop.
 	portCtx, closePort := context.WithCancel(context.WithoutCancel(ctx))
 	portErr := make(chan error, 1)
 	// The parts go on after ctx ends, until this host has given its term back.
@@ -226,7 +259,7 @@ func (a *agent) runParts(ctx context.Context) error {
 		case <-ctx.Done(): // a part failed
 		case <-asked.Done():
 			a.notify.Stopping()
-			a.turns.Await(ctx)
+			a.rolling.Await(ctx)
 			a.switcher.HandOver(ctx, "the agent was stopped")
 			a.switcher.SayGoodbye(ctx)
 		}
@@ -239,35 +272,16 @@ func (a *agent) runParts(ctx context.Context) error {
 	return errors.Join(err, <-portErr)
 }
 
-// windDown is how long the parts may take to end when other members are gone: gossip waits seconds for them.
-const windDown = 15 * time.Second
-
-// runMastership runs the loop that tells systemd's watchdog that the agent is alive. If that ends with the control
-// plane stopped, the watchdog has nothing left to guard, and must not take the end of the other parts for a hang.
-func (a *agent) runMastership(ctx context.Context) error {
-	err := a.mastership.Run(ctx)
-	if p := a.mastership.Phase(); (p == lease.Releasing || p == lease.Standby) && !a.orders.Recovering() {
-		a.notify.Pulse(windDown)
-	}
-	return err
-}
-
 // parts returns what runs until the agent ends. The first that ends with an error ends all.
 func (a *agent) parts() []func(context.Context) error {
-	parts := []func(context.Context) error{
-		a.cluster.Pool.Run, a.cluster.Quorum.Run, a.cluster.Announcements.Run, a.api.Run, a.audit.Run,
-		a.runMastership, a.membership.Run, a.trust.Run, a.readiness.Run, a.switcher.Run, a.services.Run, a.domains.Run, a.events.Run, a.status.Run, a.turns.Run, a.orders.Run,
-		func(ctx context.Context) error { return a.monitor.Run(ctx, a.events.HealthChanged) },
-		a.watchAddress, a.watchReload, a.awaitRecovery,
-	}
+	parts := append(slices.Clip(a.door.runs), a.cluster.Pool.Run, a.cluster.Quorum.Run, a.cluster.Announcements.Run, a.cluster.API.Run, a.audit.Run,
+		a.watchAddress, a.watchReload, a.awaitRecovery)
 	if a.hooks != nil {
 		parts = append(parts, a.hooks.Run)
 	}
 	if a.host != nil {
-		if src, ok := a.host.Source.(interface{ Run(context.Context) error }); ok {
-			parts = append(parts, src.Run)
-		}
-		if n, ok := a.host.Address.(host.Announcer); ok {
+		parts = append(parts, a.host.Source.Run)
+		if n := a.host.Address; n != nil {
 			parts = append(parts, n.Run)
 		}
 	}

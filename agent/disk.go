@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/health/storage"
 )
 
@@ -54,9 +55,7 @@ func (a *agent) awaitDisk(ctx context.Context) error {
 			a.cluster.Log.Error("the agent waits for its disk, and takes no part in the cluster until then", "err", err)
 			a.notify.Status("waits for its disk: " + err.Error())
 		}
-		select {
-		case <-time.After(diskRetry):
-		case <-ctx.Done():
+		if !wait.For(ctx, diskRetry) {
 			return ctx.Err()
 		}
 	}
@@ -76,7 +75,7 @@ var ErrInMemory = errors.New("this host cannot found a cluster")
 
 // remembered removes from a configuration what a host cannot be that forgets at a boot what it wrote, as
 // with the overlay file system of raspi-config.
-func (a *agent) remembered(cfg *config.Config) (out *config.Config, forgets bool, f detect.Finding) {
+func (a *agent) remembered(cfg *config.Config) (out *config.Config, forgets bool, f api.Finding) {
 	d := host.DutyOf(cfg)
 	can, forgets, f := d.Remembered(cmp.Or(a.opts.HealthRoot, "/"))
 	if can == d {
@@ -94,13 +93,13 @@ func (a *agent) remembered(cfg *config.Config) (out *config.Config, forgets bool
 func (a *agent) noteMemory() error {
 	cfg, forgets, f := a.remembered(a.cluster.Config)
 	a.cluster.Config, a.cluster.Forgets = cfg, forgets
-	if !f.Wrong {
+	if f.Result != api.FindingWrong {
 		return nil
 	}
 	if _, err := os.Stat(filepath.Join(cfg.DataDir, "bootstrap")); err == nil && forgets {
 		return fmt.Errorf("%w: %s; %s", ErrInMemory, f.What, f.Do)
 	}
-	a.cluster.InMemory = &api.Finding{Check: f.Check, Result: api.FindingWrong, What: f.What, Do: f.Do}
+	a.cluster.InMemory = &f
 	a.cluster.Log.Warn(f.What, "do", f.Do)
 	return nil
 }

@@ -42,7 +42,7 @@ func TestWholeFenceDevice(t *testing.T) {
 	fenced(t, func(w *world, ctx context.Context, o mastership.FenceOrder) error {
 		asked = append(asked, o)
 		w.host(o.Node).unplug()
-		return wait(ctx, 300*time.Millisecond)
+		return spend(ctx, 300*time.Millisecond)
 	}, func(t *testing.T, w *world) {
 		n1 := w.host("n1")
 		n1.ignoreStops() // or it stops before it is fenced

@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/failover/drain"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/switchover"
@@ -129,7 +130,7 @@ func TestWholeGuest(t *testing.T) {
 // guestCallsTold lists every call, and whether a guest may make it. Add a new call here.
 var guestCallsTold = map[string]bool{
 	mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, readiness.PathFacts: false, mastership.PathNote: false, ops.PathOrder: false, mastership.PathProbe: false, cluster.PathCheck: false,
-	ops.PathAccess: false, ops.PathIssue: false, ops.PathAccesses: false, switchover.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
+	ops.PathAccess: false, ops.PathIssue: false, ops.PathAccesses: false, drain.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
 	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, ops.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathPromise: false, rolling.Path: false,
 
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
@@ -152,7 +153,7 @@ func TestWholeHostileGuest(t *testing.T) {
 		w.sees("a5", api.RoleGuest)
 
 		for _, to := range w.hosts[:4] {
-			for _, path := range to.agent.mux.Paths() {
+			for _, path := range to.agent.door.mux.Paths() {
 				may, told := guestCallsTold[path]
 				if !told {
 					t.Fatalf("may a guest call %s? Say so in guestCallsTold", path)
@@ -230,7 +231,7 @@ func TestWholeUnheardGuest(t *testing.T) {
 		if err := m4.agent.cluster.AskVoter(t.Context(), "a5", ops.PathGranted, ops.GrantRequest{Name: "laptop", Serial: "1"}, &ops.GrantReply{}); err == nil || !strings.Contains(err.Error(), "cannot speak for the cluster") {
 			t.Errorf("an answer of a guest counts: %v", err)
 		}
-		if x, err := m4.agent.orders.Granted("laptop", "1"); err == nil {
+		if x, err := m4.agent.ops.Granted("laptop", "1"); err == nil {
 			t.Errorf("m4 believes a guest that laptop may %+v", x)
 		}
 		if to := m4.agent.cluster.FindArbiter(t.Context()); to != "" {
@@ -269,7 +270,7 @@ func (h *testHost) runFalseMaster() (*peer.Port, func()) {
 	lie := map[string]any{
 		membership.PathDeclaration: membership.Declaration{Voter: true, Candidate: true}, cluster.PathMemberState: cluster.MemberState{Arbiter: h.name, Guests: true}, ops.PathGranted: ops.GrantReply{Access: api.Access{Role: api.Admin}},
 		membership.PathWho: membership.WhoReply{Alive: true, Address: "10.0.0.99", Machine: "ff"},
-		cluster.PathSummary: status.Summary{Role: api.RoleMaster, Phase: "master", Term: 99, Arbiter: h.name, Standby: &api.Standby{Node: "n2", Ready: true}, Forecast: &switchover.Forecast{Possible: true, To: h.name},
+		cluster.PathSummary: status.Summary{Role: api.RoleMaster, Phase: "master", Term: 99, Arbiter: h.name, Standby: &api.Standby{Node: "n2", Ready: true}, Forecast: &mastership.Forecast{Possible: true, To: h.name},
 			View: &cluster.View{Term: 99, Holder: h.name, Servers: []quorum.Server{{Node: h.name, Voter: true}}}},
 	}
 	answer := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { json.NewEncoder(w).Encode(lie[r.URL.Path]) })

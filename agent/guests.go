@@ -24,7 +24,7 @@ func (a *agent) guestMay(c peer.Call) error {
 	if c.Request != nil {
 		call = c.Request.URL.Path
 	}
-	if call == peer.ProtoHTTP || a.mux.ForGuests(call) {
+	if call == peer.ProtoHTTP || a.door.mux.ForGuests(call) {
 		return nil
 	}
 	if c.Request == nil {
@@ -47,7 +47,7 @@ func (a *agent) auditGuest(c peer.Call, err error) {
 	if json.Unmarshal(b, &in) != nil {
 		return
 	}
-	if looks, _ := in.Looks(); looks {
+	if looks, _ := in.IsDryRun(); looks {
 		return
 	}
 	action, target := in.Action(), in.To
@@ -62,7 +62,7 @@ func (a *agent) auditGuest(c peer.Call, err error) {
 	default:
 		return
 	}
-	a.audit.Carried(c.Node, in.By, action, target, in.Why, err)
+	a.audit.RecordForwarded(c.Node, in.By, action, target, in.Why, err)
 }
 
 // permitted removes from a configuration what a guest cannot be.

@@ -140,7 +140,7 @@ func TestWholeFirstRehearsal(t *testing.T) {
 func TestWholeFlawOnTheLastMaster(t *testing.T) {
 	whole(t, "n1 v2 v3", func(t *testing.T, w *world) {
 		n1 := w.host("n1")
-		n1.installVersion("v1.34.1", controlplane.Finding{Blocks: true, What: "it listens at one address"})
+		n1.installVersion("v1.34.1", controlplane.Obstacle{Blocks: true, What: "it listens at one address"})
 		n1.adopt(100)
 		w.start()
 		w.until(time.Minute, "n1 has served", func() bool { return n1.phase() == lease.Master && n1.state().Served == 1 })

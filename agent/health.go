@@ -5,7 +5,6 @@ import (
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
@@ -23,7 +22,7 @@ func (a *agent) healthConfig() health.Config {
 		c.Units = systemd.NewManager()
 	}
 	if p := a.cluster.Config.Candidate; p != nil && c.Units != nil {
-		c.Units = controlplane.Failures{Systemd: c.Units, Units: p.ControlPlane.Units, StandbyUnits: p.ControlPlane.StandbyUnits, Phase: func() lease.Phase { return a.mastership.Phase() }}
+		c.Units = controlplane.Failures{Systemd: c.Units, Units: p.ControlPlane.Units, StandbyUnits: p.ControlPlane.StandbyUnits, Phase: a.cluster.Phase}
 	}
 	return c
 }

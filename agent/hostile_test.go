@@ -19,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/failover/drain"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/switchover"
@@ -34,7 +35,7 @@ import (
 
 // callPaths lists all calls that agents answer each other.
 var callPaths = []string{mastership.PathRenew, mastership.PathReport, mastership.PathRelease, mastership.PathRaftTerm, cluster.PathSummary, readiness.PathFacts, mastership.PathNote, ops.PathOrder, mastership.PathProbe, status.PathSeen, membership.PathWho, cluster.PathCheck,
-	status.PathReach, status.PathAudit, cluster.PathHistory, ops.PathAccess, ops.PathIssue, ops.PathAccesses, ops.PathGranted, ops.PathPage, status.PathDay, switchover.PathProve, switchover.PathTarget, switchover.PathPrepare, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
+	status.PathReach, status.PathAudit, cluster.PathHistory, ops.PathAccess, ops.PathIssue, ops.PathAccesses, ops.PathGranted, ops.PathPage, status.PathDay, drain.PathProve, switchover.PathTarget, switchover.PathPrepare, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
 	trust.PathRoster, trust.PathEnrol, trust.PathCertify, trust.PathCAKey, membership.PathDeclaration, cluster.PathMemberState, trust.PathRotation, membership.PathUnseat, membership.PathShun, mastership.PathReplica + "stream", mastership.PathReplica + "sums", mastership.PathReplica + "files", rolling.Path, membership.PathPromise}
 
 // lies lists bodies in which a member claims what is another member's, or what is impossible. mutate changes
@@ -106,7 +107,7 @@ func TestWholeHostileMember(t *testing.T) {
 			for _, h := range w.hosts[:3] { // and the boldest claim
 				rogue.port().PostJSON(t.Context(), h.name, mastership.PathReport, lease.CandidateReport{Node: "m4", Machine: 4, Ready: true, Revision: 1 << 60, Priority: 1 << 30}, nil)
 			}
-			if j, err := w.host("n1").ask().Forecast(t.Context()); err == nil && j.To == "m4" {
+			if j, err := w.host("n1").agent.mastership.Forecast(t.Context()); err == nil && j.To == "m4" {
 				t.Fatalf("seed %d: m4, which is no candidate, would follow: %+v", seed, j)
 			}
 		}

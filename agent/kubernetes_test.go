@@ -11,15 +11,15 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/catalog"
+	"relevo.dev/relevo/agent/services/kubesvc"
 )
 
 // fakeKube holds the Services in Kubernetes. They are in its datastore, so every master finds the same.
 type fakeKube struct {
 	mu      sync.Mutex
-	view    kube.View
+	view    kubesvc.View
 	changed chan struct{} // closed at the next change
 	slow    time.Duration // until a source has seen everything once
 	asked   map[string]int
@@ -33,11 +33,11 @@ func newFakeKube() *fakeKube {
 func (f *fakeKube) put(names ...string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.view = kube.View{}
+	f.view = kubesvc.View{}
 	for i, n := range names {
-		f.view.Services = append(f.view.Services, kube.Service{Namespace: "default", Name: n, Type: "LoadBalancer", LoadBalancer: []netip.Addr{netip.MustParseAddr("10.0.0.200")}, Annotations: map[string]string{"relevo.dev/publish": "true"},
-			Ports: []kube.ServicePort{{Name: "http", Protocol: "TCP", Port: 80, NodePort: 30000 + i}}})
-		f.view.Endpoints = append(f.view.Endpoints, kube.Endpoints{Service: "default/" + n, Ports: []string{"http"}, Nodes: []string{"n2"}})
+		f.view.Services = append(f.view.Services, kubesvc.Service{Namespace: "default", Name: n, Type: "LoadBalancer", LoadBalancer: []netip.Addr{netip.MustParseAddr("10.0.0.200")}, Annotations: map[string]string{"relevo.dev/publish": "true"},
+			Ports: []kubesvc.ServicePort{{Name: "http", Protocol: "TCP", Port: 80, NodePort: 30000 + i}}})
+		f.view.Endpoints = append(f.view.Endpoints, kubesvc.Endpoints{Service: "default/" + n, Ports: []string{"http"}, Nodes: []string{"n2"}})
 	}
 	close(f.changed)
 	f.changed = make(chan struct{})
@@ -49,7 +49,7 @@ type fakeSource struct {
 	h       *testHost
 	changes chan struct{}
 	mu      sync.Mutex
-	seen    kube.View
+	seen    kubesvc.View
 	synced  bool
 }
 
@@ -94,7 +94,7 @@ func (s *fakeSource) Changes() <-chan struct{} { return s.changes }
 
 func (s *fakeSource) Trouble() string { return "" }
 
-func (s *fakeSource) View() (kube.View, bool) {
+func (s *fakeSource) View() (kubesvc.View, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.seen, s.synced

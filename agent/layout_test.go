@@ -1,79 +1,253 @@
 package agent
 
 import (
+	"fmt"
+	"go/ast"
+	"go/importer"
 	"go/parser"
 	"go/token"
+	"go/types"
+	"io"
 	"os"
+	"os/exec"
+	"path"
 	"path/filepath"
-	"strconv"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/status"
 )
 
-// floors orders the rooms of the agent. A room imports only what stands on a lower floor; rooms on one
-// floor do not know each other, and get what they need as functions. All other packages are leaves.
-var floors = map[string]int{
-	"orders":     4,
-	"status":     3,
-	"mastership": 2, "switchover": 2, "readiness": 2, "membership": 2, "trust": 2, "services": 2, "events": 2, "turns": 2, "domains": 2,
-	"cluster": 1, "host": 1,
+const module = "relevo.dev/relevo/"
+
+// layers orders the folders, the lowest first. One imports and calls only those before it, and those of its own
+// name. A folder that is not listed belongs to the one above it in the tree.
+var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/api
+	agent/controlplane/flags agent/controlplane/kubeadm
+	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
+	agent/failover/fence agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover
+	agent/membership agent/services agent/services/domains agent/status agent/setup agent/ops agent/web agent cmd`)
+
+// upward lists the places where a lower layer gets a function of a higher one, and why.
+var upward = map[string]string{
+	"agent: api.Config":                            "requests of people come in at the bottom, and status and ops answer them",
+	"agent/membership: api.Config":                 "the agent of a removed host answers them itself",
+	"agent/web: api.NewRemoteClient":               "the page brings the connection of a session",
+	"agent/failover/switchover: host.Shutdowns":    "logind waits until the hand-over returns",
+	"agent/failover/mastership: takeover.Takeover": "a promotion that takes too long asks whether another host could take over",
+	"agent/membership: rpc.Mux":                    "the port tells a removed host why it is refused",
+	"agent/membership/trust: rpc.Mux":              "the port lets hosts join",
+	"agent/services/domains: rpc.Mux":              "the port takes calls of other domains",
 }
 
-// TestLayout holds the rules of the house; see docs/dev/architecture.md.
-func TestLayout(t *testing.T) {
-	const module = "relevo.dev/relevo/"
-	folders := []string{"../avahi", "../health", "../lan", "../systemd"}
-	if err := filepath.WalkDir(".", func(path string, d os.DirEntry, err error) error {
-		if err == nil && d.IsDir() && path != "." && d.Name() != "testdata" {
-			folders = append(folders, path)
-		}
-		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
-	for _, folder := range folders {
-		for _, imported := range imports(t, folder) {
-			name, ours := strings.CutPrefix(imported, module)
-			if !ours || strings.HasPrefix(name, "test/") {
-				continue
-			}
-			from, to := floors[folder], floors[strings.TrimPrefix(name, "agent/")]
-			switch {
-			case strings.HasPrefix(folder, "../") && strings.HasPrefix(name, "agent"):
-				t.Errorf("%s imports %s: avahi, health, lan and systemd know nothing of the agent", folder[3:], name)
-			case folder == "lease":
-				t.Errorf("lease imports %s: decisions depend on nothing of ours", name)
-			case name == "agent":
-				t.Errorf("%s imports agent: only agent joins the rooms", folder)
-			case to > 0 && from == 0:
-				t.Errorf("%s imports %s: a leaf imports no room", folder, name)
-			case to > 0 && from == to:
-				t.Errorf("%s imports %s: rooms on one floor do not know each other; take a function in Config", folder, name)
-			case to > from:
-				t.Errorf("%s imports %s: imports point down", folder, name)
-			}
+// components lists the packages with state that others share. A library that one of them owns may call its owner back.
+var components = strings.Fields(`agent/api agent/cluster agent/cluster/peer agent/cluster/rpc agent/events agent/host agent/host/takeover
+	agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover
+	agent/membership agent/membership/trust agent/membership/rolling agent/services agent/services/domains agent/status agent/ops`)
+
+func layer(pkg string) int {
+	for ; pkg != "."; pkg = path.Dir(pkg) {
+		if i := slices.Index(layers, pkg); i >= 0 {
+			return i
 		}
 	}
+	return -1
 }
 
-// imports lists what the program's own files in a folder import, tests left out.
-func imports(t *testing.T, folder string) (out []string) {
-	files, err := filepath.Glob(filepath.Join(folder, "*.go"))
+// source is one of our packages, without its tests.
+type source struct {
+	name           string // without the module
+	files, imports []string
+}
+
+// sources lists the packages of the program, and returns an importer for all that they need.
+func sources(t *testing.T, set *token.FileSet) (out []source, imp types.Importer) {
+	list, err := exec.Command("go", "list", "-deps", "-export", "-f", `{{.ImportPath}}|{{.Export}}|{{join .GoFiles " "}}|{{join .Imports " "}}`, "../cmd/relevo").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range files {
-		if strings.HasSuffix(name, "_test.go") {
-			continue
-		}
-		f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ImportsOnly)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, i := range f.Imports {
-			path, _ := strconv.Unquote(i.Path.Value)
-			out = append(out, path)
+	exports := map[string]string{}
+	for line := range strings.Lines(string(list)) {
+		f := strings.Split(line, "|")
+		exports[f[0]] = f[1]
+		if name, ours := strings.CutPrefix(f[0], module); ours {
+			out = append(out, source{name, strings.Fields(f[2]), strings.Fields(f[3])})
 		}
 	}
-	return out
+	return out, importer.ForCompiler(set, "gc", func(pkg string) (io.ReadCloser, error) { return os.Open(exports[pkg]) })
+}
+
+// TestLayout holds that imports and calls point down; see docs/dev/architecture.md.
+func TestLayout(t *testing.T) {
+	set := token.NewFileSet()
+	all, imp := sources(t, set)
+	used := map[string]bool{}
+	for _, p := range all {
+		if layers[layer(p.name)] == "agent" && p.name != "agent" {
+			t.Errorf("%s has no layer: add it to the list", p.name)
+		}
+		for _, imported := range p.imports {
+			switch name, ours := strings.CutPrefix(imported, module); {
+			case ours && p.name == "agent/lease":
+				t.Errorf("lease imports %s: decisions depend on nothing of ours", name)
+			case ours && layer(name) > layer(p.name):
+				t.Errorf("%s imports %s: imports point down", p.name, name)
+			}
+		}
+		if !strings.HasPrefix(p.name, "agent") || layer(p.name) < layer("agent/events") {
+			continue
+		}
+		var files []*ast.File
+		for _, name := range p.files {
+			f, err := parser.ParseFile(set, filepath.Join("..", p.name, name), nil, parser.SkipObjectResolution)
+			if err != nil {
+				t.Fatal(err)
+			}
+			files = append(files, f)
+		}
+		for pos, place := range handedUpward(t, p.name, set, files, imp) {
+			if used[place] = true; upward[place] == "" {
+				t.Errorf("%s: a lower layer gets a function of a higher one (%s): keep the fact in cluster, or let the higher one ask", set.Position(pos), place)
+			}
+		}
+	}
+	for place := range upward {
+		if !used[place] {
+			t.Errorf("%s is an exception no more", place)
+		}
+	}
+
+	t.Run("it can fail", func(t *testing.T) {
+		f, err := parser.ParseFile(set, "wrong.go", `package agent
+			import ("context"; "`+module+`agent/membership/rolling"; "`+module+`agent/status")
+			func wire(r *status.Reporter) { rolling.New(nil, nil, func(ctx context.Context) bool { return r.Alive(ctx) == nil }) }`, 0)
+		if err != nil || len(handedUpward(t, "agent", set, []*ast.File{f}, imp)) != 1 {
+			t.Errorf("a function of status for rolling is not found: %v", err)
+		}
+	})
+}
+
+// handedUpward finds the functions and interfaces that a package gives to a component for keeping, and that lead to
+// a higher layer than that component's.
+func handedUpward(t *testing.T, name string, set *token.FileSet, files []*ast.File, imp types.Importer) map[token.Pos]string {
+	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{}}
+	if _, err := (&types.Config{Importer: imp}).Check(module+name, set, files, info); err != nil {
+		t.Fatal(err)
+	}
+	found := map[token.Pos]string{}
+	give := func(to types.Object, as types.Type, value ast.Expr) {
+		if to == nil || to.Pkg() == nil {
+			return
+		}
+		taker := strings.TrimPrefix(to.Pkg().Path(), module)
+		switch u := as.Underlying().(type) {
+		case *types.Signature:
+		case *types.Interface:
+			if u.Empty() || as.String() == "context.Context" || as.String() == "error" {
+				return
+			}
+		default:
+			return
+		}
+		if slices.Contains(components, taker) && highest(info, value) > layer(taker) {
+			found[value.Pos()] = fmt.Sprintf("%s: %s.%s", name, to.Pkg().Name(), to.Name())
+		}
+	}
+	for _, f := range files {
+		ast.Inspect(f, func(n ast.Node) bool {
+			switch n := n.(type) {
+			case *ast.CompositeLit:
+				for _, e := range n.Elts {
+					if kv, ok := e.(*ast.KeyValueExpr); ok && named(info.TypeOf(n)) != nil && named(info.TypeOf(n)).Name() != "Action" { // the door
+						if field, ok := kv.Key.(*ast.Ident); ok && info.Uses[field] != nil {
+							give(named(info.TypeOf(n)), info.Uses[field].Type(), kv.Value)
+						}
+					}
+				}
+			case *ast.AssignStmt:
+				if field, ok := n.Lhs[0].(*ast.SelectorExpr); ok && len(n.Lhs) == len(n.Rhs) {
+					root := field.X
+					for inner, ok := root.(*ast.SelectorExpr); ok; inner, ok = root.(*ast.SelectorExpr) {
+						root = inner.X
+					}
+					give(named(info.TypeOf(root)), info.TypeOf(field), n.Rhs[0])
+				}
+			case *ast.CallExpr:
+				fun, ok := n.Fun.(*ast.SelectorExpr)
+				if !ok || !keeps(fun.Sel.Name) {
+					break
+				}
+				if sig, ok := info.TypeOf(fun).(*types.Signature); ok {
+					for i, arg := range n.Args[:min(len(n.Args), sig.Params().Len())] {
+						give(info.Uses[fun.Sel], sig.Params().At(i).Type(), arg)
+					}
+				}
+			}
+			return true
+		})
+	}
+	return found
+}
+
+// keeps reports whether a function may keep its arguments. The others call them before they return, or are the door.
+func keeps(function string) bool {
+	return !slices.Contains([]string{"CallArbiter", "EachOther", "Handle", "HandleGuests", "Serve", "Answer"}, function)
+}
+
+// highest returns the highest layer whose functions an expression names, or whose type it has. The agent only passes on.
+func highest(info *types.Info, e ast.Expr) int {
+	top := -1
+	note := func(o types.Object) {
+		if o != nil && o.Pkg() != nil && o.Pkg().Path() != module+"agent" {
+			top = max(top, layer(strings.TrimPrefix(o.Pkg().Path(), module)))
+		}
+	}
+	note(named(info.TypeOf(e)))
+	ast.Inspect(e, func(n ast.Node) bool {
+		if id, ok := n.(*ast.Ident); ok {
+			if f, ok := info.Uses[id].(*types.Func); ok {
+				note(f)
+			}
+		}
+		return true
+	})
+	return top
+}
+
+// named returns the name of a type, or of the one that it points to; nil = it has none.
+func named(t types.Type) types.Object {
+	if p, ok := t.(*types.Pointer); ok {
+		t = p.Elem()
+	}
+	if n, ok := t.(*types.Named); ok {
+		return n.Obj()
+	}
+	return nil
+}
+
+// TestWholeDoor: a method with a name of the door and another signature would never be called. Nor would the second
+// action for an order.
+func TestWholeDoor(t *testing.T) {
+	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
+		d := &w.host("n1").agent.door
+		for _, c := range d.components {
+			if _, collects := c.(*status.Reporter); collects {
+				continue
+			}
+			for _, door := range []reflect.Type{reflect.TypeFor[runner](), reflect.TypeFor[registrar](), reflect.TypeFor[executor](),
+				reflect.TypeFor[status.ProblemSource](), reflect.TypeFor[status.MetricSource](), reflect.TypeFor[status.ServiceSource]()} {
+				if _, has := reflect.TypeOf(c).MethodByName(door.Method(0).Name); has && !reflect.TypeOf(c).Implements(door) {
+					t.Errorf("%T has %s, but not as %v", c, door.Method(0).Name, door.Method(0).Type)
+				}
+			}
+		}
+		for i, a := range d.actions {
+			if slices.ContainsFunc(d.actions[:i], func(o api.Action) bool { return o.Verb == a.Verb }) {
+				t.Errorf("two components carry out %s", a.Verb)
+			}
+		}
+	})
 }

@@ -19,7 +19,7 @@ func TestWholeMetrics(t *testing.T) {
 		w.host("n1").crash()
 		m := w.follows("n1", 2)
 		w.until(2*time.Minute, "a failover is possible again, and n1 is known to be lost", func() bool {
-			j, err := m.ask().Forecast(t.Context())
+			j, err := m.agent.mastership.Forecast(t.Context())
 			return err == nil && j.Possible && !slices.ContainsFunc(m.members(), func(o gossip.Member) bool { return o.Node == "n1" && o.Status == gossip.Alive })
 		})
 		for _, n := range []string{"n2", "n3"} {

@@ -173,7 +173,7 @@ func TestWholeSameVirtualIP(t *testing.T) {
 		w.until(2*time.Minute, "n2 is a master again", func() bool { return n2.phase() == lease.Master })
 		w.until(time.Minute, "nothing is wrong any more", func() bool {
 			near := n1.ask().Neighbours()
-			return len(near) == 1 && near[0].VIP == "10.0.0.251" && len(services.Problems(near, "home", n1.agent.cluster.VIP())) == 0
+			return len(near) == 1 && near[0].VIP == "10.0.0.251" && len(services.NeighbourProblems(near, "home", n1.agent.cluster.VIP())) == 0
 		})
 	})
 }

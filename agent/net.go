@@ -13,7 +13,6 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/peer"
-	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/avahi"
 )
@@ -38,17 +37,17 @@ func (a *agent) buildNet(ctx context.Context, keys [][]byte) (err error) {
 		transport, dial, ownAddr = nw.Gossip, nw.Dial, nil
 	}
 	a.cluster.Pool, err = gossip.New(gossip.Config{
-		Node: a.cluster.Config.Node, BindAddr: bind, AdvertiseAddr: a.cluster.Addr.Load().String(), Port: a.cluster.Config.Gossip.Port, Keys: keys, Tags: a.status.Tags(), Believe: a.cluster.TrimTags,
+		Node: a.cluster.Config.Node, BindAddr: bind, AdvertiseAddr: a.cluster.Addr.Load().String(), Port: a.cluster.Config.Gossip.Port, Keys: keys, Tags: a.cluster.Tags(), Believe: a.cluster.TrimTags,
 		MachineTag: cluster.TagMachine, OwnAddr: ownAddr,
 		PeersFile: filepath.Join(a.cluster.Config.DataDir, "peers"), Join: a.cluster.JoinAddrs, Transport: transport, Log: a.cluster.Log,
 	})
 	if err != nil {
 		return err
 	}
-	a.mux = a.handler()
+	mux := &a.door.mux
 	a.cluster.Port, err = peer.Listen(peer.PortConfig{
-		Identity: a.cluster.Identity, Listener: l, Address: listen, Handler: a.mux, Guests: a.guestMay,
-		Dial: dial, Resolve: a.cluster.Resolve, Join: a.trust.HandleJoin, Why: a.membership.Verdict, Domains: a.domains, Friend: a.cluster.IsMemberAddr, Log: a.cluster.Log,
+		Identity: a.cluster.Identity, Listener: l, Address: listen, Handler: mux, Guests: a.guestMay,
+		Dial: dial, Resolve: a.cluster.Resolve, Join: mux.Port.Join, Why: mux.Port.Why, Domains: mux.Port.Domains, Friend: a.cluster.IsMemberAddr, Log: a.cluster.Log,
 	})
 	if err != nil {
 		return err
@@ -65,25 +64,7 @@ func (a *agent) buildNet(ctx context.Context, keys [][]byte) (err error) {
 	return nil
 }
 
-// handler collects the calls that each room answers to other members.
-func (a *agent) handler() *rpc.Mux {
-	mux := &rpc.Mux{}
-	a.mastership.Register(mux)
-	a.readiness.Register(mux)
-	a.orders.Register(mux)
-	a.status.Register(mux)
-	a.switcher.Register(mux)
-	a.target.Register(mux)
-	a.membership.Register(mux)
-	a.trust.Register(mux)
-	a.services.Register(mux)
-	a.domains.Register(mux)
-	a.turns.Register(mux)
-	a.mastership.RegisterReplica(mux)
-	return mux
-}
-
-// newBoard opens the announcements on the network.
+// newAnnouncements opens the announcements on the network.
 func (a *agent) newAnnouncements(cfg avahi.Config) cluster.Announcements {
 	if a.opts.Net != nil && a.opts.Net.Announcements != nil {
 		return a.opts.Net.Announcements(cfg)

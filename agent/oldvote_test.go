@@ -194,7 +194,7 @@ func (f foundersImage) putBack(t *testing.T, w *world) {
 		if m == "" || len(w.host(m).voters()) != 3 {
 			return false
 		}
-		j, err := w.host(m).ask().Forecast(t.Context())
+		j, err := w.host(m).agent.mastership.Forecast(t.Context())
 		return err == nil && j.Possible
 	})
 	n1.crash()

@@ -112,7 +112,7 @@ func TestWholeBrokenStandby(t *testing.T) {
 		w.host("n1").adopt(100)
 		w.start()
 		w.steady("n1", 1)
-		gone := controlplane.Finding{Blocks: true, What: "the unit kine.service is not-found", Do: "install it"}
+		gone := controlplane.Obstacle{Blocks: true, What: "the unit kine.service is not-found", Do: "install it"}
 		n2.installVersion("v1.34.1", gone)
 		n3.installVersion("v1.34.1", gone)
 		w.until(time.Minute, "neither is ready", func() bool {

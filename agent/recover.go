@@ -16,7 +16,7 @@ func (a *agent) awaitRecovery(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case a.recovers = <-a.orders.Recoveries():
+	case a.recovers = <-a.ops.Recoveries():
 		a.cluster.Log.Warn("this host becomes the only voter", "lost", strings.Join(a.recovers.Lost, ","), "by", a.recovers.By, "why", a.recovers.Why)
 		return errRecovers
 	}

@@ -203,7 +203,7 @@ func TestWholeRecoverThree(t *testing.T) {
 			h.joinAndBoot(w.token("n2", api.TokenSpec{}), "n2")
 		}
 		w.until(3*time.Minute, "three vote again, and n2 may be lost", func() bool {
-			j, err := n2.ask().Forecast(t.Context())
+			j, err := n2.agent.mastership.Forecast(t.Context())
 			return err == nil && j.Possible && w.master() == "n2"
 		})
 	})

@@ -2,10 +2,7 @@ package agent
 
 import (
 	"context"
-	"os"
 	"strings"
-	"sync"
-	"time"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/failover/mastership"
@@ -24,29 +21,6 @@ func (a *agent) watchReload(ctx context.Context) error {
 		a.reload(ctx)
 		a.notify.Ready()
 	}
-}
-
-// configFile remembers whether the configuration file has a mistake, until the file changes.
-type configFile struct {
-	mu      sync.Mutex
-	changed time.Time
-	err     error
-}
-
-// check returns what is wrong with the file as it is now. A mistake that nobody notices stops the next
-// start of the agent.
-func (f *configFile) check(path string) error {
-	st, err := os.Stat(path)
-	if path == "" || err != nil {
-		return nil // no file, as in tests; or it is being replaced
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if at := st.ModTime(); !at.Equal(f.changed) {
-		f.changed = at
-		_, f.err = config.Load(path)
-	}
-	return f.err
 }
 
 func (a *agent) reload(ctx context.Context) {

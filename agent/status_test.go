@@ -20,7 +20,7 @@ func TestWholeWithoutRaft(t *testing.T) {
 		if m4.agent.cluster.Informed() {
 			t.Fatal("raft replicates to m4: this proves nothing")
 		}
-		if g, err := m4.agent.orders.HandleGranted(t.Context(), "n1", ops.GrantRequest{Name: "laptop", Serial: "1"}); err == nil {
+		if g, err := m4.agent.ops.HandleGranted(t.Context(), "n1", ops.GrantRequest{Name: "laptop", Serial: "1"}); err == nil {
 			t.Errorf("m4 answers for an access that it does not know: %+v", g)
 		}
 		sees := func(master string, online, standbys int) func() bool {
@@ -53,7 +53,7 @@ func TestWholeWithoutRaft(t *testing.T) {
 		if err != nil || voters != 3 || arbiters != 1 {
 			t.Errorf("%d voters and %d arbiters: %+v, %v", voters, arbiters, ms, err)
 		}
-		if line := m4.ask().Line(); !strings.Contains(line, "n1 is the master") || strings.Contains(line, "no quorum") {
+		if line := m4.agent.membership.Line(); !strings.Contains(line, "n1 is the master") || strings.Contains(line, "no quorum") {
 			t.Error(line)
 		}
 		for _, f := range m4.ask().Metrics() {
@@ -90,7 +90,7 @@ func TestWholeWithoutRaft(t *testing.T) {
 		if _, err := m4.order(api.Order{Verb: api.VerbVerify, To: "n1"}); err == nil || !strings.Contains(err.Error(), "is the master") {
 			t.Errorf("the master's copy is compared: %v", err)
 		}
-		if got, err := m4.ask().Agreed(t.Context()); err != nil || !slices.Equal(m4.agent.cluster.Standbys(got), []string{"n2"}) {
+		if got, err := m4.agent.cluster.Agreed(t.Context()); err != nil || !slices.Equal(m4.agent.cluster.Standbys(got), []string{"n2"}) {
 			t.Errorf("the standbys: %v, %v", m4.agent.cluster.Standbys(got), err)
 		}
 		w.host("n1").crash()

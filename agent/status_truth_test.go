@@ -102,7 +102,7 @@ func TestWholeStandbyBehind(t *testing.T) {
 func TestWholeDoctorAfterRepair(t *testing.T) {
 	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
 		n2 := w.host("n2")
-		broken := controlplane.Finding{Blocks: true, What: "the unit kine.service is not-found", Do: "install it"}
+		broken := controlplane.Obstacle{Blocks: true, What: "the unit kine.service is not-found", Do: "install it"}
 		w.host("n1").installVersion("v1.34.2")
 		n2.installVersion("v1.34.2", broken)
 		w.hosts[0].adopt(100)

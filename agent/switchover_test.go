@@ -62,7 +62,7 @@ func TestWholeSwitchover(t *testing.T) {
 		}
 		w.host("n2").crash()
 		w.until(time.Minute, "there is an arbiter again", func() bool {
-			_, err := w.host("n3").ask().Forecast(w.t.Context())
+			_, err := w.host("n3").agent.mastership.Forecast(w.t.Context())
 			return err == nil
 		})
 		for _, tt := range []struct{ to, want string }{{"n3", "the master already"}, {"n9", `no board is called "n9": choose one of n1`}, {"v4", "v4: the arbiter does not hear of it"}, {"n2", "n2"}} {

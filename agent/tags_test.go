@@ -80,7 +80,7 @@ func TestTagsFit(t *testing.T) {
 	}
 	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
 		for _, h := range w.hosts {
-			for k := range h.ask().Tags() {
+			for k := range h.agent.cluster.Tags() {
 				if tags[k] == "" {
 					t.Errorf("the tag %q is missing in this test", k)
 				}

@@ -140,7 +140,7 @@ func TestRosterOnDisk(t *testing.T) {
 		_, id := foundCluster(t)
 		d := cluster.New(testConfig(t, &testHost{name: "m1", ip: "10.0.0.1", dir: dir}, nil), "", nil, slog.New(slog.DiscardHandler))
 		d.Identity = id
-		a := trust.New(trust.Config{Cluster: d, Audit: &audit.Auditor{}, Timeline: &timeline.Log{}})
+		a := trust.New(d, nil, &audit.Auditor{}, &timeline.Log{})
 		if err := a.ReadRoster(); (err == nil) != ok {
 			t.Errorf("%.60s: %v", text, err)
 		}

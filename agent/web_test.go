@@ -47,7 +47,7 @@ func (b tab) with(name, value string) tab {
 
 // newTab starts the page on a host.
 func newTab(t *testing.T, h *testHost) tab {
-	page := web.New(web.Config{Agent: h.agent.orders, StateDir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Via: h.w.net.Dialer("10.99.0.77")})
+	page := web.New(web.Config{Agent: h.agent.ops, StateDir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Via: h.w.net.Dialer("10.99.0.77")})
 	t.Cleanup(page.Close)
 	return tab{t, page, http.Header{}}
 }
@@ -55,7 +55,7 @@ func newTab(t *testing.T, h *testHost) tab {
 // link returns the body of the request that a link leads to. Its session lasts for five minutes.
 func (b tab) link(h *testHost, name string, role api.AccessRole) string {
 	b.t.Helper()
-	l, err := h.agent.orders.Login(b.t.Context(), api.AccessRequest{Name: name, Role: role, Seconds: 300})
+	l, err := h.agent.ops.Login(b.t.Context(), api.AccessRequest{Name: name, Role: role, Seconds: 300})
 	if err != nil {
 		b.t.Fatal(err)
 	}

@@ -102,8 +102,8 @@ type testSource struct {
 }
 
 func (s *testSource) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	term, ok := s.hc.Serving()
-	if !ok {
+	term := s.hc.Cluster.ServedTerm()
+	if term == 0 {
 		http.Error(w, "not the master", http.StatusServiceUnavailable)
 		return
 	}
@@ -128,7 +128,7 @@ func (f *testFollower) Run(ctx context.Context) error {
 			f.h.copy, f.h.fresh = d, asked
 		}
 		f.h.mu.Unlock()
-		if wait(ctx, 200*time.Millisecond) != nil {
+		if spend(ctx, 200*time.Millisecond) != nil {
 			return nil
 		}
 	}
@@ -137,7 +137,7 @@ func (f *testFollower) Run(ctx context.Context) error {
 func (f *testFollower) get(ctx context.Context) (d dataState, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	resp, err := f.hc.Follow(ctx, mastership.PathReplica+"all")
+	resp, err := f.hc.Cluster.Follow(ctx, mastership.PathReplica+"all")
 	if err != nil {
 		return d, err
 	}
@@ -198,7 +198,7 @@ func (c *testCopy) Prove(ctx context.Context, after, upTo int64) (replica.Proof,
 		return replica.Proof{}, err
 	}
 	for c.h.copyRevision() < uint64(upTo) {
-		if err := wait(ctx, 50*time.Millisecond); err != nil {
+		if err := spend(ctx, 50*time.Millisecond); err != nil {
 			return replica.Proof{}, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/services/catalog"
+	"relevo.dev/relevo/agent/services/domains"
 )
 
 // newDomain founds another cluster in the network 10.0.N.0, and waits until its members are enrolled.
@@ -106,7 +107,7 @@ func (h *testHost) keepsForeign(during time.Duration, want string) {
 func (h *testHost) saysOfDomains(text string) {
 	h.w.t.Helper()
 	h.w.until(time.Minute, h.name+" says "+text, func() bool {
-		d, _ := h.agent.domains.Domains(h.w.t.Context())
+		d, _ := component[*domains.Manager](h).Domains(h.w.t.Context())
 		return strings.Contains(fmt.Sprint(d.Peerings), text)
 	})
 }

@@ -56,7 +56,7 @@ type testHost struct {
 	rehearsalErr error
 	startErr     error  // it does not start
 	program      string // version of kube-apiserver; "" = the host has no inspector
-	faults       []controlplane.Finding
+	faults       []controlplane.Obstacle
 	standing     int // how often the standby units were started
 
 	// The disk.
@@ -297,8 +297,8 @@ func (h *testHost) fakes(hc host.Config) (*host.Host, error) {
 	return host, nil
 }
 
-// wait lets fake time pass.
-func wait(ctx context.Context, d time.Duration) error {
+// spend lets fake time pass.
+func spend(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil
@@ -377,7 +377,7 @@ func (h *testHost) failUnits(units ...string) {
 }
 
 // installVersion puts another version of kube-apiserver on a host.
-func (h *testHost) installVersion(version string, faults ...controlplane.Finding) {
+func (h *testHost) installVersion(version string, faults ...controlplane.Obstacle) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.program, h.faults = version, faults

@@ -12,7 +12,7 @@ import (
 )
 
 // What the tests read again and again inside a running agent. They go through these functions, so that
-// a change of a room changes this file, and not every test.
+// a change of a component changes this file, and not every test.
 
 // ask returns what the agent of h answers to people and programs.
 func (h *testHost) ask() answers { return h.agent.answers().(answers) }
@@ -58,10 +58,10 @@ func (h *testHost) isServer(node string) bool { return h.agent.cluster.IsServer(
 // term returns the newest term that h has heard of.
 func (h *testHost) term() uint64 { return h.agent.cluster.Term.Load() }
 
-func (h *testHost) phase() lease.Phase { return h.agent.mastership.Phase() }
+func (h *testHost) phase() lease.Phase { return h.agent.cluster.Phase() }
 
 // failure returns why h is not promoted again for a while after a failed promotion; "" = it may be.
-func (h *testHost) failure() string { return h.agent.mastership.Failures.NotReady(h.w.now()) }
+func (h *testHost) failure() string { return h.agent.readiness.Failures.NotReady(h.w.now()) }
 
 // members returns all that h has in its gossip pool.
 func (h *testHost) members() []gossip.Member { return h.agent.cluster.Pool.Members() }
@@ -90,4 +90,10 @@ func (h *testHost) set(change func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	change()
+}
+
+// component returns the component of h's agent that has the type T.
+func component[T any](h *testHost) T {
+	i := slices.IndexFunc(h.agent.door.components, func(c any) bool { _, is := c.(T); return is })
+	return h.agent.door.components[i].(T)
 }

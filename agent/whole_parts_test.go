@@ -3,9 +3,11 @@ package agent
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica/rehearse"
+	"relevo.dev/relevo/agent/replica/revlog"
 )
 
 // testAddress is the virtual IP. A host that claims it tells all within reach, and they keep the last that
@@ -59,13 +62,31 @@ func (d *testAddress) Announce(context.Context) error {
 	return nil
 }
 
+func (d *testAddress) Hardware() (net.HardwareAddr, error) {
+	return append(net.HardwareAddr{2, 0}, netip.MustParseAddr(d.ip).AsSlice()...), nil
+}
+
+func (d *testAddress) Cards() []string { return nil }
+
+// Owner returns the host within reach whose control plane runs.
+func (d *testAddress) Owner(context.Context) (net.HardwareAddr, error) {
+	for _, o := range d.w.hosts {
+		if o.ip != d.ip && !d.w.net.IsCut(d.ip, o.ip) && o.serving() {
+			return (*testAddress)(o).Hardware()
+		}
+	}
+	return nil, nil
+}
+
+func (d *testAddress) State() (vip.State, error) { return vip.State{}, errors.ErrUnsupported }
+
 // testRehearsal is a rehearsal of three seconds.
 type testRehearsal struct{ h *testHost }
 
 func (r testRehearsal) Clean(context.Context) error { return nil }
 
 func (r testRehearsal) Rehearse(ctx context.Context, _ uint64) rehearse.Report {
-	err := wait(ctx, 3*time.Second)
+	err := spend(ctx, 3*time.Second)
 	r.h.mu.Lock()
 	defer r.h.mu.Unlock()
 	r.h.rehearsals++
@@ -91,7 +112,7 @@ func (p *testPlane) Start(ctx context.Context) error {
 	if !was {
 		p.w.planeStarted((*testHost)(p))
 	}
-	return wait(ctx, 500*time.Millisecond)
+	return spend(ctx, 500*time.Millisecond)
 }
 
 func (p *testPlane) Stop(ctx context.Context) error {
@@ -102,7 +123,7 @@ func (p *testPlane) Stop(ctx context.Context) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	if err := wait(ctx, 300*time.Millisecond); err != nil {
+	if err := spend(ctx, 300*time.Millisecond); err != nil {
 		return err
 	}
 	return p.Kill(ctx)
@@ -137,7 +158,7 @@ func (a *testAPI) WaitReady(ctx context.Context) error {
 	a.mu.Lock()
 	at := a.readyAt
 	a.mu.Unlock()
-	return wait(ctx, max(300*time.Millisecond, time.Until(at)))
+	return spend(ctx, max(300*time.Millisecond, time.Until(at)))
 }
 
 func (a *testAPI) Canary(context.Context, uint64) error {
@@ -152,7 +173,7 @@ func (a *testAPI) Healthy(ctx context.Context) error {
 	slow := a.answersIn
 	a.mu.Unlock()
 	if slow > 0 {
-		if err := wait(ctx, slow); err != nil {
+		if err := spend(ctx, slow); err != nil {
 			return err
 		}
 	}
@@ -225,7 +246,7 @@ func (g *testGuard) Disarm(context.Context) error {
 // testInspector reports the programs of a host's control plane, and what is wrong with them.
 type testInspector testHost
 
-func (i *testInspector) Look(context.Context) (controlplane.Facts, []controlplane.Finding) {
+func (i *testInspector) Look(context.Context) (controlplane.Facts, []controlplane.Obstacle) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return controlplane.Facts{Kind: "units", Programs: []controlplane.Program{{Name: "kube-apiserver", Version: i.program}}}, slices.Clone(i.faults)
@@ -283,4 +304,27 @@ func (c *testKubernetes) marked() map[string]bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return maps.Clone(c.lost)
+}
+
+// The parts below have nothing to complain of.
+
+func (*testPlane) Check(context.Context) error                          { return nil }
+func (*testPlane) ByHand(context.Context, time.Duration) (string, bool) { return "", false }
+
+func (*testAPI) Version(context.Context) (string, error)             { return "", errors.ErrUnsupported }
+func (*testAPI) Advertised(context.Context) ([]netip.Addr, error)    { return nil, errors.ErrUnsupported }
+func (*testAPI) Served(context.Context) ([]*x509.Certificate, error) { return nil, nil }
+
+func (*testData) OwnPosition(context.Context) (revlog.Position, error) {
+	return revlog.Position{}, errors.ErrUnsupported
+}
+func (*testData) CheckSpace(context.Context) error   { return nil }
+func (*testData) CheckRebuild(context.Context) error { return nil }
+func (*testData) Certificates(time.Time) error       { return nil }
+
+func (*testSource) Run(context.Context) error               { return nil }
+func (*testSource) IdentityDigest() (string, string, error) { return "", "", nil }
+
+func (*testInspector) Copied(context.Context, func(string) ([]byte, error)) []controlplane.Obstacle {
+	return nil
 }

@@ -233,7 +233,7 @@ func (w *world) ready(name string, term uint64) {
 		if w.master() != name || h.agent == nil || h.phase() != lease.Master || h.term() != term {
 			return false
 		}
-		j, err := h.ask().Forecast(w.t.Context())
+		j, err := h.agent.mastership.Forecast(w.t.Context())
 		return err == nil && j.Possible
 	})
 	w.tell("%s is the master in term %d, a failover is possible", name, term)

@@ -161,6 +161,9 @@ func (m *Manager) retry(ctx context.Context, f func() error) error {
 	return err
 }
 
+// ErrCanceled means that another job has replaced the one that was asked for, as when somebody stops the unit.
+var ErrCanceled = errors.New(`systemd says "canceled": something else has stopped or started it meanwhile`)
+
 // runJob starts a job and waits until it has succeeded.
 func (m *Manager) runJob(ctx context.Context, what, unit string, f func(*dbus.Conn, chan<- string) (int, error)) error {
 	c, err := m.connect(ctx)
@@ -174,6 +177,8 @@ func (m *Manager) runJob(ctx context.Context, what, unit string, f func(*dbus.Co
 	switch r, err := waitForJob(ctx, c, done); {
 	case err != nil:
 		return fmt.Errorf("%s %s: %w", what, unit, err)
+	case r == "canceled":
+		return fmt.Errorf("%s %s: %w", what, unit, ErrCanceled)
 	case r != "done":
 		return fmt.Errorf("%s %s: systemd says %q; `systemctl status %s` and `journalctl -u %s` tell why", what, unit, r, unit, unit)
 	}

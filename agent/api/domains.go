@@ -22,6 +22,9 @@ type DomainSpec struct {
 	Line string   `json:"line,omitempty"`        // the invitation to accept
 }
 
+// PathDomains is the question that [Domains] answers.
+const PathDomains = "/v1/domains"
+
 // Domains lists the other domains that this one knows.
 type Domains struct {
 	Domain    string    `json:"domain"`    // this one

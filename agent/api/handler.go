@@ -53,8 +53,8 @@ func (s *Server) routes() http.Handler {
 	if s.cfg.Days != nil {
 		handleGet(mux, "/v1/health/day", s.cfg.Days, func(*Days) {})
 	}
-	if s.cfg.Domains != nil {
-		handleGet(mux, "/v1/domains", s.cfg.Domains, func(v *Domains) { emptyIfNil(&v.Peerings) })
+	for _, q := range s.cfg.Questions {
+		mux.HandleFunc("GET "+q.path, q.answer)
 	}
 	if s.cfg.Audit != nil {
 		handleGet(mux, "/v1/audit", s.cfg.Audit, func(v *Audit) { emptyIfNil(&v.Records) })
@@ -142,6 +142,17 @@ func emptyIfNil[T any](list *[]T) {
 // the lists of the answer: tidy replaces them and never changes them.
 func handleGet[T any](mux *http.ServeMux, path string, ask func(context.Context) (T, error), tidy func(*T)) {
 	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { respond(w, r, ask, tidy) })
+}
+
+// Question is a request that only reads, with what answers it.
+type Question struct {
+	path   string
+	answer http.HandlerFunc
+}
+
+// Answer returns the question at path, which ask answers.
+func Answer[T any](path string, ask func(context.Context) (T, error)) Question {
+	return Question{path, func(w http.ResponseWriter, r *http.Request) { respond(w, r, ask, func(*T) {}) }}
 }
 
 func respond[T any](w http.ResponseWriter, r *http.Request, ask func(context.Context) (T, error), tidy func(*T)) {

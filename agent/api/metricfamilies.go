@@ -107,8 +107,8 @@ var families = []Family{
 	{"relevo_host_drive_worn_ratio", Gauge, []string{"drive"}, "Share of the life that the maker of an eMMC promises, in steps of a tenth; 1.1 is beyond it."},
 	{"relevo_host_drive_reserve_state", Gauge, []string{"drive"}, "Spare blocks of an eMMC: 1 normal, 2 80 % used, 3 90 % used."},
 	{"relevo_host_own_writes_total", Counter, nil, "Durable writes of the agent that were measured."},
-	{"relevo_host_own_writes_failed_total", Counter, nil, "Those of them that failed."},
-	{"relevo_host_own_write_slowest_seconds", Gauge, nil, "The slowest of them since the round before, one under way included. Absent if there was none."},
+	{"relevo_host_own_writes_failed_total", Counter, nil, "Durable writes of the agent that failed."},
+	{"relevo_host_own_write_slowest_seconds", Gauge, nil, "Longest disk write of the agent in the last interval, also one that has not ended. Absent if there was none."},
 
 	{"relevo_host_link_up", Gauge, []string{"link"}, "1 if the network interface is up."},
 	{"relevo_host_link_speed_bytes_per_second", Gauge, []string{"link"}, "Speed that was negotiated. Absent for Wi-Fi."},

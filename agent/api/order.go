@@ -76,9 +76,9 @@ type Order struct {
 	Domain *DomainSpec `json:"domain,omitempty"`
 }
 
-// Looks reports whether the order is a dry run. It returns an error if a dry run is asked for
+// IsDryRun reports whether the order is a dry run. It returns an error if a dry run is asked for
 // and the verb has none, because the order would really be carried out.
-func (o Order) Looks() (bool, error) {
+func (o Order) IsDryRun() (bool, error) {
 	if !o.DryRun || o.Verb == VerbSwitchover || o.Verb == VerbRecover || o.Verb == VerbLeave || o.Verb == VerbStepDown && !o.Force {
 		return o.DryRun, nil
 	}
@@ -97,6 +97,23 @@ func (o Order) nodes() []string {
 		return []string{"hosts of any name"}
 	}
 	return []string{o.Token.Node}
+}
+
+// Place tells which host carries out an order.
+type Place int
+
+// The places. An order that an agent does not know goes to the arbiter, which may have a newer release.
+const (
+	OnArbiter  Place = iota
+	OnMaster         // the host that holds the term
+	OnThisHost       // the one that was asked
+)
+
+// Action carries out one kind of order. d has the present term, and Do adds the rest.
+type Action struct {
+	Verb Verb
+	On   Place
+	Do   func(ctx context.Context, o Order, d Done) (Done, error)
 }
 
 // Done answers an Order.
@@ -189,7 +206,7 @@ func (s *Server) handleOrders(mux *http.ServeMux) {
 		if !who.Remote && who.Role == Admin {
 			e.Who.Name = o.By // the person behind sudo
 		}
-		looks, err := o.Looks()
+		looks, err := o.IsDryRun()
 		var d Done
 		if err == nil {
 			d, err = s.cfg.Source.Do(r.Context(), o)

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Limits for all clients.
@@ -43,8 +45,8 @@ type Config struct {
 	Doctor func(context.Context) (Doctor, error)
 	// Days answers /v1/health/day; nil = there is no such request.
 	Days func(context.Context) (Days, error)
-	// Domains answers /v1/domains; nil = there is no such request.
-	Domains func(context.Context) (Domains, error)
+	// Questions are those that features answer.
+	Questions []Question
 	// Pages serves `relevo web`; nil = there are no such requests.
 	Pages Pages
 	// Listen is the ip:port of the read-only listener; "" = off.
@@ -144,10 +146,8 @@ func (s *Server) runTCP(ctx context.Context) error {
 		if before == nil {
 			s.cfg.Log.Warn("no metrics yet: cannot listen", "address", s.cfg.Listen, "err", err)
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, tcpRetry) {
 			return nil
-		case <-time.After(tcpRetry):
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 // Empty is a message without content.
 type Empty = rpc.None
 
-// Calls that one room answers and others make.
+// Calls that one component answers and others make.
 const (
 	PathSummary     = "/v1/summary"     // status
 	PathCheck       = "/v1/check"       // readiness
@@ -41,4 +41,16 @@ func (d *Directory) AskVoter(ctx context.Context, node, path string, in, out any
 		return fmt.Errorf("%s is a guest, and cannot speak for the cluster", node)
 	}
 	return err
+}
+
+// Reach opens a TCP connection and closes it at once. It returns why that does not work.
+func (d *Directory) Reach(ctx context.Context, addr string, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	c, err := d.Dial(ctx, "tcp", addr)
+	if err != nil {
+		return err
+	}
+	c.Close()
+	return nil
 }

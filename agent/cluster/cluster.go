@@ -1,16 +1,17 @@
 // Package cluster holds what this host knows of its cluster: who the members are and where they
-// are reached, what the voters agreed on, and which host is the arbiter. All rooms above share one
+// are reached, what the voters agreed on, and which host is the arbiter. All components above share one
 // [Directory].
 //
-// It opens the quorum, reads what gossip, raft and mDNS bring in, and asks other members. A few
-// facts come from the rooms that find them out: trust puts a roster in force, mastership notes the
-// newest term and wakes those that wait for a change of the agreed state, membership notes since
-// when members are lost. Everything goes out as the answer to a question.
+// It opens the quorum, reads what gossip, raft and mDNS bring in, and asks other members. It also keeps the
+// facts that several components need. Each has one writer, which its comment names; the directory calls no
+// component.
 package cluster
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
+	"net"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -25,7 +26,7 @@ import (
 	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
-// Directory answers the rooms' questions about the cluster, and holds the connections to it.
+// Directory answers questions about the cluster, and holds the connections to it.
 type Directory struct {
 	Config  *config.Config                // as it was at the start
 	Live    atomic.Pointer[config.Config] // with the keys that a reload may change, see config.Reload
@@ -33,6 +34,10 @@ type Directory struct {
 	Log     *slog.Logger
 	Clock   leasefile.Clock
 	Started time.Time
+	// Dial opens connections to other hosts.
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// Simulated is set in the demo and in tests: the board and its Kubernetes are not this machine's.
+	Simulated bool
 
 	Identity *peer.Identity             // this host's certificate, and the CAs that it believes
 	Machine  uint64                     // tells this machine from any other, also from a copy of its card
@@ -46,9 +51,10 @@ type Directory struct {
 	Quorum        *quorum.Quorum // raft
 	Announcements Announcements  // mDNS
 	Arbiter       *ArbiterClient
+	API           *api.Server // for people and programs
 
-	Term atomic.Uint64 // the newest term that this host has heard of
-	Seen statusTimes
+	Term atomic.Uint64 // the newest term that this host has heard of; mastership writes it
+	Seen statusTimes   // membership writes it
 	// TermAtStart is the newest term that an earlier process knew. It does not change.
 	TermAtStart lease.Fact
 
@@ -60,6 +66,14 @@ type Directory struct {
 	// after a boot. nil = none. Membership finds that out.
 	Awaited atomic.Pointer[[]string]
 
+	// BootChecked is set when this host has asked the members after its start, and may ask for a lease.
+	// Membership sets it.
+	BootChecked atomic.Bool
+	// Recovering is set while this host is about to go on as the only voter. Ops writes it.
+	Recovering atomic.Bool
+
+	phase       phase
+	tags        tags
 	roster      atomic.Pointer[Roster] // in force; nil = none yet
 	memberAddrs atomic.Pointer[map[string]bool]
 	warned      atomic.Pointer[string] // the newest text of WarnOnce
@@ -71,7 +85,7 @@ type Directory struct {
 // New makes a Directory that knows its configuration only. The agent sets the exported fields while
 // it opens the connections.
 func New(cfg *config.Config, version string, clock leasefile.Clock, log *slog.Logger) *Directory {
-	d := &Directory{Config: cfg, Version: version, Clock: clock, Log: log, Started: time.Now(), Arbiter: &ArbiterClient{}}
+	d := &Directory{Config: cfg, Version: version, Clock: clock, Log: log, Started: time.Now(), Arbiter: &ArbiterClient{}, Dial: (&net.Dialer{}).DialContext}
 	d.Live.Store(cfg)
 	return d
 }

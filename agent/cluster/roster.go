@@ -52,7 +52,10 @@ func (d *Directory) Roster() Roster {
 }
 
 // SetRoster puts r in force.
-func (d *Directory) SetRoster(r Roster) { d.roster.Store(&r) }
+func (d *Directory) SetRoster(r Roster) {
+	d.roster.Store(&r)
+	d.GossipTags()
+}
 
 // Rules makes of the roster what the peer port verifies certificates with.
 func (r Roster) Rules() (peer.Rules, error) {

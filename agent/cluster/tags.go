@@ -2,9 +2,11 @@ package cluster
 
 import (
 	"strconv"
+	"sync"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/health"
 )
 
@@ -27,6 +29,83 @@ const (
 	TagTrust     = "k" // Roster.Version
 	TagDomains   = "d" // names its peerings, and the lists that it has from other domains
 )
+
+// tags holds the tags that components have set.
+type tags struct {
+	mu  sync.Mutex // also held while they are gossiped, or the older ones could come last
+	set map[string]string
+}
+
+// SetTag gossips a tag that only its component knows; "" takes it away. It does not wait.
+func (d *Directory) SetTag(key, value string) {
+	d.tags.mu.Lock()
+	same := d.tags.set[key] == value
+	if d.tags.set == nil {
+		d.tags.set = map[string]string{}
+	}
+	d.tags.set[key] = value
+	d.tags.mu.Unlock()
+	if !same {
+		d.GossipTags()
+	}
+}
+
+// GossipTags gossips the present state of this host, if it has changed. It does not wait.
+func (d *Directory) GossipTags() {
+	if d.Pool == nil { // it begins with Tags
+		return
+	}
+	d.tags.mu.Lock()
+	defer d.tags.mu.Unlock()
+	if err := d.Pool.SetTags(d.ownTags()); err != nil {
+		d.WarnOnce("tags not gossiped", err)
+	}
+}
+
+// Tags returns the gossip tags that describe this host. Tags that do not apply are left out.
+func (d *Directory) Tags() map[string]string {
+	d.tags.mu.Lock()
+	defer d.tags.mu.Unlock()
+	return d.ownTags()
+}
+
+func (d *Directory) ownTags() map[string]string {
+	t := map[string]string{TagVersion: d.Version, TagPeerPort: strconv.Itoa(d.Config.Peer.Port), TagRole: string(d.Role()), TagMachine: d.MachineTag(),
+		TagHealth: d.tags.set[TagHealth], TagCatalog: d.tags.set[TagCatalog]}
+	for key, value := range d.tags.set {
+		if value != "" {
+			t[key] = value
+		}
+	}
+	if d.Role() != api.RoleStandby {
+		delete(t, TagCopy)
+	}
+	if d.Config.Candidate != nil {
+		t[TagCandidate] = "1"
+	}
+	if d.WantsVote() {
+		t[TagVoter] = "1"
+	}
+	if d.Quorum != nil && d.Quorum.Suspended() {
+		t[TagRenews] = "1"
+	}
+	if d.Forgets {
+		t[TagForgets] = "1"
+	}
+	if e := d.Endpoint(); e != "" && d.Phase() == lease.Master {
+		t[TagAPI] = e
+	}
+	if n := d.Term.Load(); n > 0 {
+		t[TagTerm] = strconv.FormatUint(n, 10)
+	}
+	if n := d.Roster().Version; n > 0 {
+		t[TagTrust] = strconv.FormatUint(n, 10)
+	}
+	return t
+}
+
+// MachineTag returns the gossip tag that identifies this machine, whatever its name is.
+func (d *Directory) MachineTag() string { return strconv.FormatUint(d.Machine, 16) }
 
 // guestTags lists what a guest may say of itself.
 var guestTags = []string{TagVersion, TagPeerPort, TagMachine, TagHealth, TagCatalog, TagCloudy, TagTrust}

@@ -123,7 +123,7 @@ func document(text []byte, name string) (*yaml.Node, error) {
 // syntaxError names the mistake for which the YAML parser gave up. If it is no common one, it gives
 // the parser's own error a position.
 func syntaxError(name string, text []byte, err error) error {
-	if line, column, correction := findSlip(string(text)); line > 0 {
+	if line, column, correction := findSyntaxMistake(string(text)); line > 0 {
 		return &Error{File: name, Line: line, Column: column, Msg: correction}
 	}
 	msg := err.Error()

@@ -7,9 +7,9 @@ import (
 	"unicode/utf8"
 )
 
-// findSlip returns the first line with a common mistake, and its column and the correction. A
+// findSyntaxMistake returns the first line with a common mistake, and its column and the correction. A
 // parser of YAML often names a later line, and not the cause. Line 0 = there is none.
-func findSlip(text string) (line, column int, correction string) {
+func findSyntaxMistake(text string) (line, column int, correction string) {
 	var in indentation
 	for i, l := range strings.Split(text, "\n") {
 		s := strings.TrimSpace(l)

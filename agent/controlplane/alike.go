@@ -128,7 +128,7 @@ func Rehearsed(own, master Facts) string {
 }
 
 // flagDifferences tells, for each program, which flags differ from the master's.
-func flagDifferences(own, master Facts) (out []Finding) {
+func flagDifferences(own, master Facts) (out []Obstacle) {
 	if own.Digest == "" || master.Digest == "" { // an older release does not tell
 		return nil
 	}
@@ -145,7 +145,7 @@ func flagDifferences(own, master Facts) (out []Finding) {
 		if own.server != nil {
 			do = k3s.AdviseServer(own.server, program+"-arg: […]") + ", with the master's list in the place of any that is there"
 		}
-		out = append(out, Finding{Blocks: true, What: k3s.Truncated(program) + " has " + strings.Join(differ[program], ", "), Do: do})
+		out = append(out, Obstacle{Blocks: true, What: k3s.Truncated(program) + " has " + strings.Join(differ[program], ", "), Do: do})
 	}
 	return out
 }
@@ -161,7 +161,7 @@ func quotedOrNone(value string) string {
 const maxFiles = 64
 
 // fileDifferences lists the files that the master reads and that are not the same here.
-func fileDifferences(master Facts) (out []Finding) {
+func fileDifferences(master Facts) (out []Obstacle) {
 	for _, f := range master.Files[:min(len(master.Files), maxFiles)] {
 		if fi, err := os.Stat(f.Path); !filepath.IsAbs(f.Path) || err == nil && !fi.Mode().IsRegular() {
 			continue
@@ -174,7 +174,7 @@ func fileDifferences(master Facts) (out []Finding) {
 		if err != nil {
 			state = "is missing"
 		}
-		out = append(out, Finding{Blocks: true, What: fmt.Sprintf("the master's control plane reads %s, which %s here", f.Path, state),
+		out = append(out, Obstacle{Blocks: true, What: fmt.Sprintf("the master's control plane reads %s, which %s here", f.Path, state),
 			Do: "add that path to `identity:` under candidate.control_plane in relevo.yaml on every candidate, and restart relevo there; or copy the file yourself"})
 	}
 	return out

@@ -29,7 +29,7 @@ type configTests struct {
 
 type configTest struct {
 	input    string // describes the program and the configuration
-	findings []Finding
+	findings []Obstacle
 }
 
 // configTestLimit allows for a program of more than 60 MB on an SD card.
@@ -37,7 +37,7 @@ const configTestLimit = 30 * time.Second
 
 // of tests the configuration of a unit. It runs only k3s: nobody knows what another program
 // would do.
-func (r *configTests) of(ctx context.Context, unit string, p Program, s *k3s.Settings) []Finding {
+func (r *configTests) of(ctx context.Context, unit string, p Program, s *k3s.Settings) []Obstacle {
 	st, err := os.Stat(p.Path)
 	if err != nil || p.Name != "k3s" || s.Command() == "" {
 		return nil
@@ -120,16 +120,16 @@ var (
 )
 
 // findingsIn reads the output of k3s. place tells where a setting is.
-func findingsIn(unit, text string, failed bool, place func(flag string) string) (out []Finding) {
+func findingsIn(unit, text string, failed bool, place func(flag string) string) (out []Obstacle) {
 	if m := fatalPattern().FindStringSubmatch(text); failed && m != nil {
 		why, err := strconv.Unquote(m[1])
 		if err != nil {
 			why = m[1]
 		}
-		return []Finding{{Blocks: true, What: unit + " would not start. k3s says: " + why, Do: "correct its configuration: `systemctl cat " + unit + "` shows its arguments and files"}}
+		return []Obstacle{{Blocks: true, What: unit + " would not start. k3s says: " + why, Do: "correct its configuration: `systemctl cat " + unit + "` shows its arguments and files"}}
 	}
 	for _, m := range unknownFlagPattern().FindAllStringSubmatch(text, 8) {
-		out = append(out, Finding{What: unit + ": k3s does not know the setting " + m[1] + " (" + place(m[1]) + "), and ignores it", Do: "correct the name in the configuration file, or remove the line"})
+		out = append(out, Obstacle{What: unit + ": k3s does not know the setting " + m[1] + " (" + place(m[1]) + "), and ignores it", Do: "correct the name in the configuration file, or remove the line"})
 	}
 	return out
 }

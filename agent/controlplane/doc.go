@@ -8,7 +8,7 @@
 //
 // The package speaks to systemd, reads programs and their configuration, and writes nothing but
 // the drop-ins. Orders come in through methods; out go [Facts] for the other hosts and
-// [Finding]s for people.
+// [Obstacle]s for people.
 //
 // With kind k3s the control plane is one unit, and another unit runs while the host is a
 // standby. Both have KillMode=process: when one is stopped or killed, the k3s process ends,

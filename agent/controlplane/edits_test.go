@@ -223,7 +223,7 @@ func TestEditedK3s(t *testing.T) {
 		master.write("etc/config.yaml.d/own.yaml", strings.ReplaceAll(text, "\n", []string{"\n", "\r\n"}[r.IntN(2)]))
 		theirs, _ := NewInspector(master.cfg).Look(t.Context())
 		own, _ := NewInspector(standby.cfg).Look(t.Context())
-		if got := Compare(own, theirs); slices.ContainsFunc(got, func(f Finding) bool { return f.Blocks }) != blocks {
+		if got := Compare(own, theirs); slices.ContainsFunc(got, func(f Obstacle) bool { return f.Blocks }) != blocks {
 			t.Errorf("seed %d: with\n%s the standby finds %+v", seed, text, got)
 		}
 		plan, err := k3s.Separate(standby.dir, "k3s.service", rooted(t, standby), own.server.Lacks(theirs.K3s())...)

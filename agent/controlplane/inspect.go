@@ -13,8 +13,8 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// Finding is a problem that would hurt if this host had to take over.
-type Finding struct {
+// Obstacle is a problem that would hurt if this host had to take over.
+type Obstacle struct {
 	// Blocks means that a takeover would fail or do harm. The host is not ready while the
 	// problem lasts.
 	Blocks bool   `json:"blocks,omitempty"`
@@ -130,25 +130,25 @@ func NewInspector(cfg InspectorConfig) *Inspector {
 
 // Look inspects the control plane. It takes some milliseconds, and as long as a program needs
 // to start if its file has changed.
-func (i *Inspector) Look(ctx context.Context) (Facts, []Finding) {
+func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 	facts := Facts{Kind: string(i.cfg.Kind), VIP: noVIP}
 	if i.cfg.VIP.IsValid() {
 		facts.VIP = netip.AddrPortFrom(i.cfg.VIP, uint16(i.cfg.Port)).String()
 	}
-	var found []Finding
+	var found []Obstacle
 	execs := map[string]systemd.Exec{}
 	for _, u := range slices.Concat(i.cfg.Units, i.cfg.StandbyUnits) {
 		standby := !slices.Contains(i.cfg.Units, u)
 		s, err := i.cfg.Systemd.State(ctx, u)
 		switch {
 		case err != nil:
-			found = append(found, Finding{What: err.Error(), Do: "see whether systemd works: systemctl status"})
+			found = append(found, Obstacle{What: err.Error(), Do: "see whether systemd works: systemctl status"})
 			continue
 		case s.Load == loadNotFound && standby && i.kind.Traits().OneProgram:
-			found = append(found, Finding{What: "there is no unit " + u + ": while another host is the master, this host is no node of the cluster", Do: "install k3s's agent beside its server (docs/k3s.md), or write `standby_units: []` under candidate.control_plane if you want that"})
+			found = append(found, Obstacle{What: "there is no unit " + u + ": while another host is the master, this host is no node of the cluster", Do: "install k3s's agent beside its server (docs/k3s.md), or write `standby_units: []` under candidate.control_plane if you want that"})
 			continue
 		case s.Load != "loaded":
-			found = append(found, Finding{Blocks: !standby, What: fmt.Sprintf("the unit %s is %s", u, s.Load), Do: "install it, or correct candidate.control_plane in the configuration"})
+			found = append(found, Obstacle{Blocks: !standby, What: fmt.Sprintf("the unit %s is %s", u, s.Load), Do: "install it, or correct candidate.control_plane in the configuration"})
 			continue
 		}
 		e, err := i.cfg.Systemd.Exec(ctx, u)
@@ -158,10 +158,10 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Finding) {
 		execs[u] = e
 		p, err := i.versions.of(ctx, e.Path)
 		if err != nil && ctx.Err() == nil {
-			found = append(found, Finding{Blocks: !standby, What: fmt.Sprintf("%s cannot start: %v", u, err), Do: "install the same version as on the master"})
+			found = append(found, Obstacle{Blocks: !standby, What: fmt.Sprintf("%s cannot start: %v", u, err), Do: "install the same version as on the master"})
 		}
 		if losesObjects(p) {
-			found = append(found, Finding{What: "kine " + p.Version + " acknowledges new objects that a full or failing card does not take: they are lost",
+			found = append(found, Obstacle{What: "kine " + p.Version + " acknowledges new objects that a full or failing card does not take: they are lost",
 				Do: "install another version of kine, on the standbys first: v0.17.3 to v0.17.5 have this mistake"})
 		}
 		if !standby && !slices.ContainsFunc(facts.Programs, func(q Program) bool { return q.Path == p.Path }) {
@@ -192,7 +192,7 @@ func (i *Inspector) commands(ctx context.Context) map[string]systemd.Exec {
 }
 
 // Flaws lists the settings that keep the control plane of this host from moving to another.
-func (i *Inspector) Flaws(ctx context.Context) []Finding {
+func (i *Inspector) Flaws(ctx context.Context) []Obstacle {
 	return append(i.kind.describe(i, i.commands(ctx)).flaws, i.checkKeepalived(ctx)...)
 }
 
@@ -211,7 +211,7 @@ func (i *Inspector) MakeOwn(ctx context.Context, own netip.Prefix, has func(neti
 }
 
 // Copied tells what keeps this host from working with the master's files, which kept reads by path.
-func (i *Inspector) Copied(ctx context.Context, kept func(path string) ([]byte, error)) []Finding {
+func (i *Inspector) Copied(ctx context.Context, kept func(path string) ([]byte, error)) []Obstacle {
 	return i.kind.copied(ctx, i, kept)
 }
 
@@ -235,10 +235,10 @@ func adviseVIP(own, master string) string {
 }
 
 // Compare finds what is different on this host and on the master, and would hurt in a failover.
-func Compare(own, master Facts) []Finding {
+func Compare(own, master Facts) []Obstacle {
 	out := slices.Concat(Skew(own, master), settingDifferences(own, master), flagDifferences(own, master), fileDifferences(master))
 	if own.VIP != "" && master.VIP != "" && own.VIP != master.VIP {
-		out = append(out, Finding{What: fmt.Sprintf("the virtual IP is %s here and %s on the master: after a failover to this host clients would not find the API", own.VIP, k3s.Truncated(master.VIP)),
+		out = append(out, Obstacle{What: fmt.Sprintf("the virtual IP is %s here and %s on the master: after a failover to this host clients would not find the API", own.VIP, k3s.Truncated(master.VIP)),
 			Do: adviseVIP(own.VIP, k3s.Truncated(master.VIP))})
 	}
 	return out

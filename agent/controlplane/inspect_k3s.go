@@ -32,11 +32,11 @@ func (k3sKind) describe(i *Inspector, execs map[string]systemd.Exec) (d descript
 	return d
 }
 
-func (k3sKind) inspect(ctx context.Context, i *Inspector, execs map[string]systemd.Exec, facts *Facts) []Finding {
+func (k3sKind) inspect(ctx context.Context, i *Inspector, execs map[string]systemd.Exec, facts *Facts) []Obstacle {
 	return i.checkK3s(ctx, execs, facts)
 }
 
-func (k3sKind) copied(ctx context.Context, i *Inspector, kept func(path string) ([]byte, error)) []Finding {
+func (k3sKind) copied(ctx context.Context, i *Inspector, kept func(path string) ([]byte, error)) []Obstacle {
 	return i.checkTokens(ctx, kept)
 }
 
@@ -59,10 +59,10 @@ func (k3sKind) makeOwn(ctx context.Context, i *Inspector, own netip.Prefix, has 
 
 // checkK3s checks whether the configurations of the k3s server and agent allow the server to
 // move to this host.
-func (i *Inspector) checkK3s(ctx context.Context, execs map[string]systemd.Exec, facts *Facts) []Finding {
-	var out []Finding
+func (i *Inspector) checkK3s(ctx context.Context, execs map[string]systemd.Exec, facts *Facts) []Obstacle {
+	var out []Obstacle
 	add := func(blocks bool, do, format string, args ...any) {
-		out = append(out, Finding{Blocks: blocks, What: fmt.Sprintf(format, args...), Do: do})
+		out = append(out, Obstacle{Blocks: blocks, What: fmt.Sprintf(format, args...), Do: do})
 	}
 	unit := i.cfg.Units[0]
 	e, ok := execs[unit]
@@ -119,23 +119,23 @@ func (i *Inspector) checkK3s(ctx context.Context, execs map[string]systemd.Exec,
 
 // checkAddress checks that the server advertises the virtual IP: k3s agents connect to the
 // address that the server gives them (k3s #2907, #3364).
-func (i *Inspector) checkAddress(s *k3s.Settings) (out []Finding) {
+func (i *Inspector) checkAddress(s *k3s.Settings) (out []Obstacle) {
 	vip := i.cfg.VIP.String()
 	advertised := cmp.Or(s.Get("advertise-address"), first(s.All("node-external-ip")), first(s.All("node-ip")))
 	if advertised == vip {
 		return nil
 	}
-	out = append(out, Finding{What: "k3s would advertise " + cmp.Or(k3s.Truncated(advertised), "an address of this host") + " and not the virtual IP: agents would not find the next server",
+	out = append(out, Obstacle{What: "k3s would advertise " + cmp.Or(k3s.Truncated(advertised), "an address of this host") + " and not the virtual IP: agents would not find the next server",
 		Do: k3s.AdviseServer(s, "advertise-address: "+vip)})
 	if !slices.Contains(s.All("tls-san"), vip) {
-		out = append(out, Finding{Blocks: true, What: "k3s here would not name the virtual IP in its certificate: clients would reject the certificate", Do: k3s.AdviseServer(s, "tls-san: ["+vip+"]")})
+		out = append(out, Obstacle{Blocks: true, What: "k3s here would not name the virtual IP in its certificate: clients would reject the certificate", Do: k3s.AdviseServer(s, "tls-san: ["+vip+"]")})
 	}
 	return out
 }
 
 // checkStandby checks the configuration of the units that run on a standby. server is nil if
 // the settings of the server are unknown.
-func (i *Inspector) checkStandby(ctx context.Context, server *k3s.Settings, execs map[string]systemd.Exec) (out []Finding) {
+func (i *Inspector) checkStandby(ctx context.Context, server *k3s.Settings, execs map[string]systemd.Exec) (out []Obstacle) {
 	if i.cfg.VIP.IsValid() && server != nil {
 		out = append(out, i.checkOwnAddress(i.cfg.Units[0], server, server)...)
 	}
@@ -147,13 +147,13 @@ func (i *Inspector) checkStandby(ctx context.Context, server *k3s.Settings, exec
 		a, err := k3s.Read("/", e)
 		if err != nil {
 			if server != nil { // otherwise it is most likely the same error in the same file
-				out = append(out, Finding{What: "the configuration of " + u + " has an error: " + oneLine(err), Do: "correct it: this host would be no node of the cluster while another host is the master"})
+				out = append(out, Obstacle{What: "the configuration of " + u + " has an error: " + oneLine(err), Do: "correct it: this host would be no node of the cluster while another host is the master"})
 			}
 			continue
 		}
 		out = append(out, checkSameNode(i.cfg.Units[0], server, u, a)...)
 		if what := a.Ends(u); what != "" {
-			out = append(out, Finding{What: what, Do: k3s.AdviseMove(server)})
+			out = append(out, Obstacle{What: what, Do: k3s.AdviseMove(server)})
 		} else {
 			for _, f := range i.refusals.of(ctx, u, i.program(ctx, e), a) {
 				f.Blocks = false // the server would start all the same
@@ -169,21 +169,21 @@ func (i *Inspector) checkStandby(ctx context.Context, server *k3s.Settings, exec
 		at, err := url.Parse(a.Get("server"))
 		switch {
 		case err != nil || at.Host == "":
-			out = append(out, Finding{What: u + " has no server to join", Do: do})
+			out = append(out, Obstacle{What: u + " has no server to join", Do: do})
 		case at.Hostname() != vip && isAddr(at.Hostname()): // a name may resolve to the virtual IP
-			out = append(out, Finding{What: u + " joins the server at " + at.Host + ", not at the virtual IP: if it restarts after a failover, it may not find the server", Do: do})
+			out = append(out, Obstacle{What: u + " joins the server at " + at.Host + ", not at the virtual IP: if it restarts after a failover, it may not find the server", Do: do})
 		}
 	}
 	return out
 }
 
 // checkSameNode checks that the board is the same Node as a server and as an agent. No rehearsal shows that.
-func checkSameNode(serverUnit string, server *k3s.Settings, agentUnit string, agent *k3s.Settings) (out []Finding) {
+func checkSameNode(serverUnit string, server *k3s.Settings, agentUnit string, agent *k3s.Settings) (out []Obstacle) {
 	if server == nil {
 		return nil
 	}
 	if unread := server.Unread(agent); len(unread) > 0 {
-		out = append(out, Finding{Blocks: true, Do: server.AdviseLinks(),
+		out = append(out, Obstacle{Blocks: true, Do: server.AdviseLinks(),
 			What: fmt.Sprintf("%s does not read settings of this node that %s has: %s", serverUnit, agentUnit, strings.Join(unread, ", "))})
 	}
 	a, aFrom := server.NodeName()
@@ -197,14 +197,14 @@ func checkSameNode(serverUnit string, server *k3s.Settings, agentUnit string, ag
 		}
 		return k3s.Truncated(name) + " (" + from + ")"
 	}
-	return append(out, Finding{Blocks: true, What: fmt.Sprintf("%s names this node %s, and %s names it %s: with each change the board would become another Node", serverUnit, named(a, aFrom), agentUnit, named(b, bFrom)),
+	return append(out, Obstacle{Blocks: true, What: fmt.Sprintf("%s names this node %s, and %s names it %s: with each change the board would become another Node", serverUnit, named(a, aFrom), agentUnit, named(b, bFrom)),
 		Do: "remove the name there, and " + k3s.AdviseNode(server, "node-name: "+cmp.Or(agent.Get("node-name"), server.Get("node-name"), "THE-NAME-IN-KUBECTL-GET-NODES"))})
 }
 
 // checkOwnAddress checks that a unit has the node's own address in its configuration. Without
 // it k3s, flannel and the kubelet take the first address of an interface, which can be the
 // virtual IP.
-func (i *Inspector) checkOwnAddress(unit string, s, server *k3s.Settings) []Finding {
+func (i *Inspector) checkOwnAddress(unit string, s, server *k3s.Settings) []Obstacle {
 	ips := s.All("node-ip")
 	if len(ips) > 0 && !slices.Contains(ips, i.cfg.VIP.String()) {
 		return nil
@@ -219,12 +219,12 @@ func (i *Inspector) checkOwnAddress(unit string, s, server *k3s.Settings) []Find
 	if len(ips) > 0 {
 		what = unit + " has the virtual IP as its node-ip (" + s.From("node-ip") + "): in a failover this node loses its address"
 	}
-	f := Finding{What: what, Do: k3s.AdviseNode(server, "node-ip: "+own)}
+	f := Obstacle{What: what, Do: k3s.AdviseNode(server, "node-ip: "+own)}
 	if s.Command() == k3s.Server && len(ips) == 0 && s.Get("flannel-iface") != "" { // k3s takes the address of that interface, which must have only one
 		f.Blocks = true
 		f.What = unit + " has flannel-iface and no node-ip: k3s does not start while that interface also has the virtual IP"
 	}
-	return []Finding{f}
+	return []Obstacle{f}
 }
 
 // program returns the program of a unit. Its version was read before, so this is fast.
@@ -244,11 +244,11 @@ func first(list []string) string {
 func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
 // settingDifferences lists the settings of k3s that differ from those of the master.
-func settingDifferences(own, master Facts) []Finding {
+func settingDifferences(own, master Facts) []Obstacle {
 	if len(own.Settings) == 0 || len(master.Settings) == 0 {
 		return nil
 	}
-	var out []Finding
+	var out []Obstacle
 	for _, k := range k3s.Critical {
 		a, known := own.Settings[k]
 		b, theirs := master.Settings[k]
@@ -256,7 +256,7 @@ func settingDifferences(own, master Facts) []Finding {
 			continue
 		}
 		if known && theirs && a != b {
-			out = append(out, Finding{Blocks: true, What: fmt.Sprintf("k3s has %s %q here and %q on the master", k, k3s.Truncated(a), k3s.Truncated(b)), Do: fixFor(own.server, k, b)})
+			out = append(out, Obstacle{Blocks: true, What: fmt.Sprintf("k3s has %s %q here and %q on the master", k, k3s.Truncated(a), k3s.Truncated(b)), Do: fixFor(own.server, k, b)})
 		}
 	}
 	return out

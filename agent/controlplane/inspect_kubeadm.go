@@ -71,11 +71,11 @@ func (i *Inspector) describePods(plane kubeadm.Plane, err error) (d description)
 	return d
 }
 
-func (kubeadmKind) inspect(_ context.Context, i *Inspector, _ map[string]systemd.Exec, facts *Facts) []Finding {
+func (kubeadmKind) inspect(_ context.Context, i *Inspector, _ map[string]systemd.Exec, facts *Facts) []Obstacle {
 	facts.Programs = podPrograms(filepath.Join(i.cfg.Root, kubeadm.Dir))
 	facts.idle = len(facts.Programs) == 0
 	if node, _ := kubeadm.ReadNode(i.cfg.Root + "/"); node.Manifests != filepath.Dir(kubeadm.Manifests()[0]) {
-		return []Finding{{Blocks: true, What: "the kubelet looks for static pods in " + node.Manifests + ", and would not start the control plane",
+		return []Obstacle{{Blocks: true, What: "the kubelet looks for static pods in " + node.Manifests + ", and would not start the control plane",
 			Do: "write `staticPodPath: " + filepath.Dir(kubeadm.Manifests()[0]) + "` into /var/lib/kubelet/config.yaml, and restart the kubelet"}}
 	}
 	return nil
@@ -103,7 +103,7 @@ func podPrograms(dir string) []Program {
 }
 
 // copied tells what keeps this host from running the master's pods.
-func (kubeadmKind) copied(ctx context.Context, i *Inspector, kept func(path string) ([]byte, error)) (out []Finding) {
+func (kubeadmKind) copied(ctx context.Context, i *Inspector, kept func(path string) ([]byte, error)) (out []Obstacle) {
 	plane, err := kubeadm.ReadPlane(kept, kubeadm.Components...)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // a standby without a complete identity is not ready anyway
@@ -113,10 +113,10 @@ func (kubeadmKind) copied(ctx context.Context, i *Inspector, kept func(path stri
 	}
 	if i.cfg.Own != nil && i.cfg.Own().IsValid() {
 		if _, err := plane.On(kubeadm.Board{Name: "board", Address: i.cfg.Own()}); err != nil {
-			return []Finding{{Blocks: true, What: "the control plane would not start here: " + oneLine(err), Do: "relevo needs a cluster whose control plane has IPv4 addresses"}}
+			return []Obstacle{{Blocks: true, What: "the control plane would not start here: " + oneLine(err), Do: "relevo needs a cluster whose control plane has IPv4 addresses"}}
 		}
 		if err := kubeadm.CanLocalize(kept, i.cfg.Own()); err != nil {
-			out = append(out, Finding{Blocks: true, What: "the control plane would not start here: " + oneLine(err),
+			out = append(out, Obstacle{Blocks: true, What: "the control plane would not start here: " + oneLine(err),
 				Do: "put the key on the master until this host has a copy of it, or make a certificate there that names all candidates"})
 		}
 	}
@@ -129,7 +129,7 @@ func (kubeadmKind) copied(ctx context.Context, i *Inspector, kept func(path stri
 	node, _ := kubeadm.ReadNode(i.cfg.Root + "/") // a file that cannot be read leaves the defaults
 	here, err := i.images.all(ctx, node, wants)
 	if err != nil {
-		return append(out, Finding{What: "cannot tell whether this host has the images of the control plane: " + oneLine(err), Do: "install crictl (the package cri-tools)"})
+		return append(out, Obstacle{What: "cannot tell whether this host has the images of the control plane: " + oneLine(err), Do: "install crictl (the package cri-tools)"})
 	}
 	for _, w := range wants {
 		if !hasImage(here, w) {
@@ -141,7 +141,7 @@ func (kubeadmKind) copied(ctx context.Context, i *Inspector, kept func(path stri
 		if _, err := exec.LookPath("ctr"); err != nil || !node.Containerd() {
 			pull = "sudo crictl --runtime-endpoint unix://" + node.Runtime + " pull "
 		}
-		out = append(out, Finding{Blocks: true, What: "the control plane could not start here without the internet, since images are missing: " + strings.Join(lacks, ", "),
+		out = append(out, Obstacle{Blocks: true, What: "the control plane could not start here without the internet, since images are missing: " + strings.Join(lacks, ", "),
 			Do: "`" + pull + strings.Join(lacks, "`, `"+pull) + "`"})
 	}
 	return out

@@ -61,11 +61,11 @@ func adviseDatastore(path string) string {
 	return "write `path: " + path + "` under candidate.control_plane.datastore in relevo.yaml, and restart relevo; on a standby that disk must be mounted there, too"
 }
 
-func (unitsKind) inspect(context.Context, *Inspector, map[string]systemd.Exec, *Facts) []Finding {
+func (unitsKind) inspect(context.Context, *Inspector, map[string]systemd.Exec, *Facts) []Obstacle {
 	return nil
 }
 
-func (unitsKind) copied(context.Context, *Inspector, func(string) ([]byte, error)) []Finding {
+func (unitsKind) copied(context.Context, *Inspector, func(string) ([]byte, error)) []Obstacle {
 	return nil
 }
 

@@ -12,7 +12,7 @@ import (
 
 // checkKeepalived finds a keepalived that moves the virtual IP as well. One that is there for other addresses
 // does no harm.
-func (i *Inspector) checkKeepalived(ctx context.Context) (out []Finding) {
+func (i *Inspector) checkKeepalived(ctx context.Context) (out []Obstacle) {
 	const unit = "keepalived.service"
 	if !i.cfg.VIP.IsValid() {
 		return nil
@@ -31,7 +31,7 @@ func (i *Inspector) checkKeepalived(ctx context.Context) (out []Finding) {
 				continue
 			}
 			if s, err := i.cfg.Systemd.State(ctx, unit); err == nil && s.Load == "loaded" && !s.Down() {
-				out = []Finding{{Blocks: true, What: "keepalived moves " + i.cfg.VIP.String() + ", too (" + path + "): two hosts would answer for the virtual IP",
+				out = []Obstacle{{Blocks: true, What: "keepalived moves " + i.cfg.VIP.String() + ", too (" + path + "): two hosts would answer for the virtual IP",
 					Do: "take the address out of that file on every host, or run `sudo systemctl disable --now keepalived` there"}}
 			}
 			return fs.SkipAll

@@ -18,9 +18,9 @@ type Kind interface {
 	// describe reads from units, manifests and settings what would run on this host.
 	describe(i *Inspector, execs map[string]systemd.Exec) description
 	// inspect finds what is wrong beyond the flaws of the description, and adds to facts.
-	inspect(ctx context.Context, i *Inspector, execs map[string]systemd.Exec, facts *Facts) []Finding
+	inspect(ctx context.Context, i *Inspector, execs map[string]systemd.Exec, facts *Facts) []Obstacle
 	// copied finds what keeps this host from working with the master's files, which kept reads by path.
-	copied(ctx context.Context, i *Inspector, kept func(path string) ([]byte, error)) []Finding
+	copied(ctx context.Context, i *Inspector, kept func(path string) ([]byte, error)) []Obstacle
 	// makeOwn fits the settings to the address that this host has now.
 	makeOwn(ctx context.Context, i *Inspector, own netip.Prefix, has func(netip.Addr) bool) error
 }
@@ -76,7 +76,7 @@ type description struct {
 	reads   []flags.File // that must be the same on every master
 	folders []string     // likewise
 	// flaws lists the settings that keep it from moving to another host.
-	flaws []Finding
+	flaws []Obstacle
 	// all has every setting that matters for a start, and is the same on every host if shared.
 	all    string
 	shared bool
@@ -84,7 +84,7 @@ type description struct {
 
 // flaw notes a setting that cannot be carried over.
 func (d *description) flaw(what, do string) {
-	d.flaws = append(d.flaws, Finding{Blocks: true, What: what, Do: do})
+	d.flaws = append(d.flaws, Obstacle{Blocks: true, What: what, Do: do})
 }
 
 // listens checks where the API listens: bind is the flag with its address.

@@ -14,7 +14,7 @@ import (
 // master's identity, which kept reads by path. With another server token k3s exits at its
 // start, because it cannot read the datastore. With another token for agents it refuses every
 // agent that starts.
-func (i *Inspector) checkTokens(ctx context.Context, kept func(path string) ([]byte, error)) []Finding {
+func (i *Inspector) checkTokens(ctx context.Context, kept func(path string) ([]byte, error)) []Obstacle {
 	unit := i.cfg.Units[0]
 	server := i.readSettings(ctx, unit)
 	token, err := kept(filepath.Join(i.cfg.DataDir, "server/token"))
@@ -24,11 +24,11 @@ func (i *Inspector) checkTokens(ctx context.Context, kept func(path string) ([]b
 	passwd, _ := kept(filepath.Join(i.cfg.DataDir, "server/cred/passwd")) // the identity may lack cred
 	has, err := k3s.ReadStoredSecrets(token, passwd)
 	if err != nil {
-		return []Finding{{What: "the master's token files are damaged: " + err.Error(), Do: "look at that file on the master, below " + i.cfg.DataDir}}
+		return []Obstacle{{What: "the master's token files are damaged: " + err.Error(), Do: "look at that file on the master, below " + i.cfg.DataDir}}
 	}
 	told, err := server.Tokens("/")
 	if err != nil {
-		return []Finding{unreadToken(unit, err)}
+		return []Obstacle{unreadToken(unit, err)}
 	}
 	agentUnit, agentFrom := "", ""
 	for _, u := range i.cfg.StandbyUnits {
@@ -45,11 +45,11 @@ func (i *Inspector) checkTokens(ctx context.Context, kept func(path string) ([]b
 
 // unreadToken returns the finding for a token file that cannot be read. The unit of relevo has
 // no access to home directories, but k3s has.
-func unreadToken(unit string, err error) Finding {
+func unreadToken(unit string, err error) Obstacle {
 	if errors.Is(err, fs.ErrPermission) {
-		return Finding{What: "cannot tell whether " + unit + " has the master's token, because relevo may not read it: " + oneLine(err), Do: "move the file to /etc/rancher"}
+		return Obstacle{What: "cannot tell whether " + unit + " has the master's token, because relevo may not read it: " + oneLine(err), Do: "move the file to /etc/rancher"}
 	}
-	return Finding{Blocks: true, What: unit + " would not start: " + oneLine(err), Do: "put the file there, or remove the line"}
+	return Obstacle{Blocks: true, What: unit + " would not start: " + oneLine(err), Do: "put the file there, or remove the line"}
 }
 
 // readSettings returns the settings of a k3s unit; nil = they cannot be read.
@@ -67,8 +67,8 @@ func (i *Inspector) readSettings(ctx context.Context, unit string) *k3s.Settings
 
 // judgeTokens tells which line must go or change. sharing is the unit of the agent if it reads
 // its token from the same place. No finding contains any part of a token.
-func judgeTokens(unit, sharing string, server *k3s.Settings, told k3s.Tokens, has k3s.StoredSecrets) []Finding {
-	block := func(what, do string) []Finding { return []Finding{{Blocks: true, What: what, Do: do}} }
+func judgeTokens(unit, sharing string, server *k3s.Settings, told k3s.Tokens, has k3s.StoredSecrets) []Obstacle {
+	block := func(what, do string) []Obstacle { return []Obstacle{{Blocks: true, What: what, Do: do}} }
 	const refused = ": it would refuse every agent that starts after a failover"
 	switch {
 	case !told.Opens(has) && told.Server == "":

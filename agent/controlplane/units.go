@@ -14,11 +14,13 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
 
 // Manager is the part of systemd that [Units] uses.
 type Manager interface {
+	ResetFailed(ctx context.Context, unit string) error
 	Start(ctx context.Context, unit string) error
 	Stop(ctx context.Context, unit string) error
 	Kill(ctx context.Context, unit string) error
@@ -86,10 +88,8 @@ func (u *Units) Start(ctx context.Context) error {
 		}
 		err := u.cfg.Manager.Start(ctx, n)
 		for errors.Is(err, systemd.ErrRefused) {
-			select {
-			case <-ctx.Done():
+			if !wait.For(ctx, startRetryPause) {
 				return err
-			case <-time.After(startRetryPause):
 			}
 			err = u.cfg.Manager.Start(ctx, n)
 		}
@@ -208,13 +208,7 @@ func (u *Units) LeaveStandby(ctx context.Context) error {
 // clearFailures resets units that relevo has stopped, so that they do not count as failed. One
 // may have been killed because it did not stop, and k3s always exits with an error.
 func (u *Units) clearFailures(ctx context.Context, units []string) {
-	m, ok := u.cfg.Manager.(interface {
-		ResetFailed(ctx context.Context, unit string) error
-	})
-	if !ok {
-		return
-	}
-	if err := u.eachStandbyUnit(ctx, units, m.ResetFailed); err != nil {
+	if err := u.eachStandbyUnit(ctx, units, u.cfg.Manager.ResetFailed); err != nil {
 		u.cfg.Log.Warn("units that relevo stopped may be shown as failed", "err", err)
 	}
 }

@@ -222,3 +222,5 @@ func TestDropInsEndChildren(t *testing.T) {
 		})
 	}
 }
+
+func (*fake) ResetFailed(context.Context, string) error { return nil }

@@ -189,8 +189,8 @@ func (f Facts) ProgramsAnd(node string, theirs Facts) string {
 // So an upgrade begins with the programs of the standbys. It is enough to replace their files:
 // a kubelet must not be newer than its API server, and one that was not restarted still has its
 // old version.
-func Skew(own, master Facts) []Finding {
-	var out []Finding
+func Skew(own, master Facts) []Obstacle {
+	var out []Obstacle
 	for _, p := range own.Programs {
 		theirs := master.Running
 		if _, ok := parseVersion(theirs); !ok || p.Name == "kine" {
@@ -208,13 +208,13 @@ func Skew(own, master Facts) []Finding {
 		}
 		switch {
 		case a.olderThan(b):
-			out = append(out, Finding{Blocks: true, What: here + ": an older one must not take over a newer one's data",
+			out = append(out, Obstacle{Blocks: true, What: here + ": an older one must not take over a newer one's data",
 				Do: fmt.Sprintf("put %s %s in place here%s", p.Name, theirs, see)})
 		case p.Name != "kine" && (a.Major() != b.Major() || a.Minor() > b.Minor()+1):
-			out = append(out, Finding{Blocks: true, What: here + ": an upgrade must not skip a minor version",
+			out = append(out, Obstacle{Blocks: true, What: here + ": an upgrade must not skip a minor version",
 				Do: fmt.Sprintf("put %s v%d.%d in place here first%s", p.Name, b.Major(), b.Minor()+1, see)})
 		case b.olderThan(a):
-			out = append(out, Finding{What: here + ": a failover to this host is an upgrade, and no older version can take over after it",
+			out = append(out, Obstacle{What: here + ": a failover to this host is an upgrade, and no older version can take over after it",
 				Do: fmt.Sprintf("put %s %s in place on the other standbys, without a restart; then run `sudo relevo switchover`, and upgrade the old master last%s", p.Name, p.Version, see)})
 		}
 	}

@@ -6,67 +6,47 @@
 package events
 
 import (
+	"cmp"
+	"context"
 	"log/slog"
 	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/events/timeline"
-	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/wired"
 	"relevo.dev/relevo/health"
 )
 
-// Notifier tells hooks and Kubernetes about changes. See [Config] for its functions.
+// Notifier tells hooks and Kubernetes about changes.
 type Notifier struct {
-	cluster        *cluster.Directory
-	node           string
-	log            *slog.Logger
-	hooks          *hooks.Runner
-	hooksNote      string
-	monitor        *health.Monitor
-	simulated      bool
-	timeline       *timeline.Log
-	kubernetesNode func() string
-	phase          func() lease.Phase
-	wake           func()
+	cluster   *cluster.Directory
+	node      string
+	log       *slog.Logger
+	hooks     *hooks.Runner
+	hooksNote string
+	monitor   *health.Monitor
+	timeline  *timeline.Log
 
 	// nodeErr is why conditions are not written to Kubernetes; nil or "" = they are.
 	nodeErr atomic.Pointer[string]
 
 	// What the hooks were told last. Each field belongs to one method, which has one caller.
 	toldMembers map[string]memberState // MembersChanged
-	toldOwn     *toldConditions        // HealthChanged
+	toldOwn     *toldConditions        // healthChanged
 }
 
-// Config holds what a [Notifier] needs.
-type Config struct {
-	Cluster   *cluster.Directory
-	Hooks     *hooks.Runner `wired:"optional"` // nil = no hook may run
-	HooksNote string        // path of the file that the constant of this name describes
-	Monitor   *health.Monitor
-	Simulated bool // the host is a test's: it has no Node object
-	Timeline  *timeline.Log
-
-	KubernetesNode func() string // the name of this host in Kubernetes
-	Phase          func() lease.Phase
-	Wake           func() // gossips the new state of this host at once
+// New makes a Notifier. h is nil where no hook may run. hooksNote replaces the path [HooksNote]; "" = it does not.
+func New(c *cluster.Directory, h *hooks.Runner, hooksNote string, m *health.Monitor, t *timeline.Log) *Notifier {
+	c.SetTag(cluster.TagHealth, health.Digest(m.Conditions()))
+	return &Notifier{cluster: c, node: c.Config.Node, log: c.Log, hooks: h, hooksNote: cmp.Or(hooksNote, HooksNote), monitor: m, timeline: t}
 }
 
-// New makes a Notifier.
-func New(c Config) *Notifier {
-	wired.Check(c)
-	return &Notifier{
-		cluster:        c.Cluster,
-		node:           c.Cluster.Config.Node,
-		log:            c.Cluster.Log,
-		hooks:          c.Hooks,
-		hooksNote:      c.HooksNote,
-		monitor:        c.Monitor,
-		simulated:      c.Simulated,
-		timeline:       c.Timeline,
-		kubernetesNode: c.KubernetesNode,
-		phase:          c.Phase,
-		wake:           c.Wake,
-	}
+// Run measures this host, and passes on what changes, until ctx ends.
+func (n *Notifier) Run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return n.monitor.Run(ctx, n.healthChanged) })
+	g.Go(func() error { return n.writeConditions(ctx) })
+	return g.Wait()
 }

@@ -14,9 +14,9 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// HealthChanged handles a health report of this host. It logs the changes, tells the hooks, and has
+// healthChanged handles a health report of this host. It logs the changes, tells the hooks, and has
 // them gossiped.
-func (n *Notifier) HealthChanged(_ health.Report, changes []health.Change) {
+func (n *Notifier) healthChanged(_ health.Report, changes []health.Change) {
 	for _, c := range changes {
 		n.tellCondition(c.Condition)
 		switch {
@@ -28,9 +28,7 @@ func (n *Notifier) HealthChanged(_ health.Report, changes []health.Change) {
 			n.timeline.Note("finds of itself that %s is over", c.Type)
 		}
 	}
-	if len(changes) > 0 {
-		n.wake()
-	}
+	n.cluster.SetTag(cluster.TagHealth, health.Digest(n.monitor.Conditions()))
 }
 
 // tellCondition tells the hooks that a condition of this host begins, or is certainly over. While
@@ -87,7 +85,7 @@ func (n *Notifier) MembersChanged(members []gossip.Member) {
 			n.hooks.Post(hooks.Event{Event: hooks.Role, Node: m.Node, Role: now.role, Was: was.role, Subject: m.Node + " is " + now.role + " now, and was " + was.role, Term: n.cluster.Term.Load()})
 		}
 		if m.Node == n.node {
-			continue // HealthChanged tells the conditions of this host, with more detail
+			continue // healthChanged tells the conditions of this host, with more detail
 		}
 		for _, c := range now.conditions {
 			if !slices.Contains(was.conditions, c) {

@@ -15,9 +15,9 @@ const (
 	retryAfter = time.Minute
 )
 
-// Run writes the conditions of this host to its Node object until ctx ends, if that is configured. An
+// writeConditions writes the conditions of this host to its Node object until ctx ends, if that is configured. An
 // API that does not answer is no problem of this host: what still holds is written later.
-func (n *Notifier) Run(ctx context.Context) error {
+func (n *Notifier) writeConditions(ctx context.Context) error {
 	t := time.NewTicker(writeEvery)
 	defer t.Stop()
 	var w nodeWriter
@@ -31,7 +31,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 		}
 		cfg := n.cluster.Live.Load()
 		api, local, ok := cfg.KubernetesAPI()
-		if !cfg.Kubernetes.Conditions || !ok || local && n.phase() != lease.Master || n.simulated {
+		if !cfg.Kubernetes.Conditions || !ok || local && n.cluster.Phase() != lease.Master || n.cluster.Simulated {
 			w.close()
 			n.noteNodeError(nil)
 			continue
@@ -39,7 +39,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 		if time.Now().Before(notBefore) || n.monitor.Latest().At.IsZero() {
 			continue
 		}
-		err := w.write(ctx, api, n.kubernetesNode(), n.monitor.Conditions())
+		err := w.write(ctx, api, n.cluster.KubernetesNode(), n.monitor.Conditions())
 		if ctx.Err() != nil {
 			return nil
 		}

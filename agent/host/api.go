@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // ErrAlike means that the API fails in a way in which that of a standby would fail, too.
@@ -92,10 +93,8 @@ func (k *kubeAPI) Canary(ctx context.Context, term uint64) error {
 		if err == nil || errors.Is(err, takeover.ErrUnchecked) || errors.Is(err, takeover.ErrForeign) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, time.Second) {
 			return err
-		case <-time.After(time.Second):
 		}
 	}
 }

@@ -1,28 +1,26 @@
 // Package host holds this machine as a candidate: the units of its control plane, its datastore and
 // identity, the virtual IP, the local API, and the timers that stop it all. Every member, a candidate or
 // not, also asks it for its address and for what tells one machine from another. It knows the machine and
-// the configuration. What it needs of the cluster (the newest term, a way to ask the master) comes in
-// through Config.
+// the configuration. It asks the cluster for the newest term, and for the master's datastore.
 //
 // It may start and stop units, move the datastore and claim the virtual IP, but decides none of that.
-// The rooms above read its observations and call it to act; it calls no room.
+// The components above read its observations and call it to act.
 package host
 
 import (
 	"context"
 	"errors"
 	"log/slog"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/controlplane/hotstandby"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
-	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/replica"
@@ -40,36 +38,24 @@ type Config struct {
 	Node      string // relevo's name of this host
 	Interface string // the network interface that the agent uses
 	Clock     leasefile.Clock
-	// Term returns the newest term that this host knows.
-	Term func() uint64
-	// Changed returns a channel that is closed at the next change of what the voters agreed on.
-	Changed func() <-chan struct{}
-	// Serving returns the term whose datastore this host gives to standbys, as long as it may.
-	Serving func() (term uint64, serving bool)
-	// Follow sends a GET request to the present master.
-	Follow getter
-	// KubernetesNode returns the name of this host's Node in Kubernetes. A reload may change it.
-	KubernetesNode func() string
-	Log            *slog.Logger
+	Cluster   *cluster.Directory
+	Log       *slog.Logger
 }
-
-// getter asks the present master for a URI.
-type getter = func(ctx context.Context, uri string) (*http.Response, error)
 
 // Host joins the parts of a candidate. A member that is no candidate has none. [New] builds the real
 // one; the demo and the tests bring their own parts.
 type Host struct {
-	ControlPlane takeover.ControlPlane
+	ControlPlane ControlPlane
 	Data         Data
 	Address      Address // nil: no virtual IP
 	API          API
 	Kubernetes   Kubernetes // nil: nothing is tidied up in Kubernetes
 	Follower     Follower
-	Inspector    inspector    // nil: the control plane is not inspected
-	Identity     *Identity    // nil: the identity is not inspected
-	Source       http.Handler // serves the datastore and the identity to standbys
-	Copy         Copy         // nil: the copy is never compared
-	Rehearser    rehearser    // nil: no promotion is rehearsed
+	Inspector    inspector // nil: the control plane is not inspected
+	Identity     *Identity // nil: the identity is not inspected
+	Source       Source
+	Copy         Copy      // nil: the copy is never compared
+	Rehearser    rehearser // nil: no promotion is rehearsed
 	LeaseNote    leaseNote
 	KillTimer    KillTimer // nil: only the agent itself stops the control plane
 	Hot          Hot       // nil: the control plane does not run on a standby
@@ -115,7 +101,7 @@ func New(h Config) (*Host, error) {
 		unitConfig.Hot, unitConfig.LeaseFiles = standby, append(unitConfig.LeaseFiles, hotstandby.MarkPath)
 	}
 	units := controlplane.New(unitConfig)
-	api := &kubeAPI{cfg: c.ControlPlane.API, node: h.Node, kubeNode: h.KubernetesNode, data: data}
+	api := &kubeAPI{cfg: c.ControlPlane.API, node: h.Node, kubeNode: h.Cluster.KubernetesNode, data: data}
 	note := &LeaseNoteFile{Path: leasefile.DefaultPath, Node: h.Node, TTL: h.Config.LeaseTTL, Units: c.ControlPlane.Units}
 	host := &Host{
 		ControlPlane: units,
@@ -177,11 +163,12 @@ func New(h Config) (*Host, error) {
 func NewData(h Config, more func() []string) (*replica.Source, *replica.Follower, *Dataset) {
 	cp := h.Config.Candidate.ControlPlane
 	store := datastoreOf(cp)
+	serving := func() (uint64, bool) { t := h.Cluster.ServedTerm(); return t, t != 0 }
 	source := replica.NewSource(replica.SourceConfig{
-		Datastore: store.own, Cluster: h.ClusterID, Term: h.Serving, Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), More: more, Log: h.Log,
+		Datastore: store.own, Cluster: h.ClusterID, Term: serving, Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), More: more, Log: h.Log,
 	})
 	follower := replica.NewFollower(replica.FollowerConfig{
-		Dir: filepath.Join(h.Config.DataDir, "replica"), Cluster: h.ClusterID, Copies: store.copies, Term: h.Term, Changed: h.Changed, Get: h.Follow,
+		Dir: filepath.Join(h.Config.DataDir, "replica"), Cluster: h.ClusterID, Copies: store.copies, Term: h.Cluster.Term.Load, Changed: h.Cluster.Changed, Get: h.Cluster.Follow,
 		Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), Accept: cp.CanCopy, Clock: h.Clock, Log: h.Log, SyncEvery: h.Config.Candidate.Replica.SyncInterval,
 	})
 	data := DatasetOf(h.Config)

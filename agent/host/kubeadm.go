@@ -18,7 +18,7 @@ import (
 
 // ownBoard tells what kubeadm's files say of this host.
 func ownBoard(h Config) kubeadm.Board {
-	return kubeadm.Board{Name: h.KubernetesNode(), Address: ownNetwork(h).Addr()}
+	return kubeadm.Board{Name: h.Cluster.KubernetesNode(), Address: ownNetwork(h).Addr()}
 }
 
 // traits tells how a control plane behaves.

@@ -2,7 +2,10 @@ package host
 
 import (
 	"context"
+	"crypto/x509"
 	"net"
+	"net/http"
+	"net/netip"
 	"time"
 
 	"relevo.dev/relevo/agent/controlplane"
@@ -13,6 +16,14 @@ import (
 	"relevo.dev/relevo/agent/replica/rehearse"
 	"relevo.dev/relevo/agent/replica/revlog"
 )
+
+// ControlPlane is the units that only the master runs.
+type ControlPlane interface {
+	takeover.ControlPlane
+	Check(ctx context.Context) error // whether systemd knows them
+	// ByHand tells whether a person has stopped or restarted them; see [controlplane.Units.ByHand].
+	ByHand(ctx context.Context, within time.Duration) (what string, failed bool)
+}
 
 // Data handles the datastore and the identity of the control plane on this host.
 type Data interface {
@@ -25,12 +36,21 @@ type Data interface {
 	// TryWrite writes a block beside the datastore and waits until it is on the disk, which may take
 	// for ever. An error means that the disk refuses the write.
 	TryWrite(ctx context.Context) error
+	OwnPosition(ctx context.Context) (revlog.Position, error) // tells how far the datastore is compacted
+	CheckSpace(ctx context.Context) error                     // whether the copy has room at the datastore's path
+	CheckRebuild(ctx context.Context) error                   // whether kine has the room that it needs when it starts
+	Certificates(now time.Time) error                         // whether those in the copy are valid at now
+	TakeoverFiles() []string                                  // that a takeover reads
+	Precheck(ctx context.Context) error                       // gets ready for a takeover, without a right to act
 }
 
 // API is the control plane's API, seen from this host.
 type API interface {
 	takeover.API
 	Healthy(ctx context.Context) error // asks /readyz once
+	Version(ctx context.Context) (string, error)
+	Advertised(ctx context.Context) ([]netip.Addr, error)
+	Served(ctx context.Context) ([]*x509.Certificate, error) // the chain that clients get; nil without TLS
 }
 
 // Address is the virtual IP.
@@ -39,12 +59,20 @@ type Address interface {
 	// Defend corrects the neighbours as long as another host answers for the address as well, and
 	// returns the hardware address of that host.
 	Defend(ctx context.Context) (net.HardwareAddr, error)
+	Run(ctx context.Context) error                       // keeps a packet socket ready until ctx ends, to probe and to announce
+	SocketError() error                                  // tells why there is no socket; nil = there is one
+	Hardware() (net.HardwareAddr, error)                 // of this host's interface
+	Cards() []string                                     // hardware addresses of all interfaces at which this host may answer
+	Owner(ctx context.Context) (net.HardwareAddr, error) // of the host that answers for the address; nil = none
+	State() (vip.State, error)                           // whether this host has it at this moment
+	Troubles() []vip.Trouble                             // what is wrong with it on this host
 }
 
-// Announcer is an Address that needs a packet socket from outside of the agent to probe and to announce.
-type Announcer interface {
-	Run(ctx context.Context) error // keeps the socket ready until ctx ends
-	SocketError() error            // tells why there is no socket; nil = there is one
+// Source serves the datastore and the identity to standbys.
+type Source interface {
+	http.Handler
+	Run(ctx context.Context) error
+	IdentityDigest() (whole, configured string, err error)
 }
 
 // Follower copies the master's datastore and identity.
@@ -89,7 +117,9 @@ type Hot interface {
 
 // inspector inspects this host's control plane.
 type inspector interface {
-	Look(ctx context.Context) (controlplane.Facts, []controlplane.Finding)
+	Look(ctx context.Context) (controlplane.Facts, []controlplane.Obstacle)
+	// Copied finds out whether this host could work with the copied identity.
+	Copied(ctx context.Context, kept func(path string) ([]byte, error)) []controlplane.Obstacle
 }
 
 // rehearser tries a promotion beside whatever runs on the host.
@@ -98,68 +128,3 @@ type rehearser interface {
 	// Clean removes what an interrupted rehearsal left behind.
 	Clean(ctx context.Context) error
 }
-
-// UnitChecker is a ControlPlane that can check whether systemd knows its units.
-type UnitChecker interface {
-	Check(ctx context.Context) error
-}
-
-// UnitWatcher is a ControlPlane that can tell whether a person has stopped or restarted it; see
-// [controlplane.Units.ByHand].
-type UnitWatcher interface {
-	ByHand(ctx context.Context, within time.Duration) (what string, failed bool)
-}
-
-// SpaceChecker is a Data that can check whether the copy has room at the datastore's path.
-type SpaceChecker interface {
-	CheckSpace(ctx context.Context) error
-}
-
-// CertChecker is a Data that can check whether the certificates in the copy are valid at now.
-type CertChecker interface {
-	Certificates(now time.Time) error
-}
-
-// Preparer is a Data that can get ready for a takeover without a right to act.
-type Preparer interface {
-	TakeoverFiles() []string // that it reads
-	Precheck(ctx context.Context) error
-}
-
-// Digester is a Source that can tell the digest of the identity that it serves.
-type Digester interface {
-	IdentityDigest() (whole, configured string, err error)
-}
-
-// AddressOwner is an Address that can tell which interfaces are concerned.
-type AddressOwner interface {
-	Hardware() (net.HardwareAddr, error)                 // of this host's interface
-	Cards() []string                                     // hardware addresses of all interfaces at which this host may answer
-	Owner(ctx context.Context) (net.HardwareAddr, error) // of the host that answers for the address; nil = none
-}
-
-// AddressLooker is an Address that can tell whether this host has it at this moment.
-type AddressLooker interface {
-	State() (vip.State, error)
-}
-
-// AddressChecker is an Address that can tell what is wrong with it on this host.
-type AddressChecker interface {
-	Troubles() []vip.Trouble
-}
-
-// A part that lacks one of these abilities is asked for less, without a word. The real parts have them
-// all.
-var (
-	_ UnitChecker  = (*controlplane.Units)(nil)
-	_ UnitWatcher  = (*controlplane.Units)(nil)
-	_ SpaceChecker = (*Dataset)(nil)
-	_ CertChecker  = (*Dataset)(nil)
-	_ Preparer     = (*Dataset)(nil)
-	_ Digester     = (*replica.Source)(nil)
-	_ AddressOwner = (*vip.Address)(nil)
-	_ Announcer    = (*vip.Address)(nil)
-
-	_ AddressLooker  = (*vip.Address)(nil)
-	_ AddressChecker = (*vip.Address)(nil)
-)

@@ -13,7 +13,6 @@ import (
 	"relevo.dev/relevo/agent/controlplane/hotstandby"
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease/leasefile"
-	"relevo.dev/relevo/agent/setup/uninstall"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -23,7 +22,7 @@ func prepare(ctx context.Context, cp *controlplane.Units, m *systemd.Manager, un
 	if err := hotstandby.Clean(ctx, m); err != nil {
 		return fmt.Errorf("end the API server that ran for the standby: %w", err)
 	}
-	if err := uninstall.TakeAddressBack(ctx, m, uninstall.UnitDir, address); err != nil {
+	if err := TakeAddressBack(ctx, m, UnitDir, address); err != nil {
 		return err
 	}
 	if was, err := leasefile.Read(leasefile.DefaultPath); err == nil {

@@ -54,6 +54,7 @@ func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.R
 	}
 	programs, perr := r.programs(ctx, &box, mirror)
 	defer func() { _ = r.hideImages(context.WithoutCancel(ctx)) }() // Clean tries again
+	var ended error
 	report := rehearse.Rehearse(ctx, rehearse.Config{
 		Dir: r.dir(), Copy: r.copy, Store: datastoreOf(cp).rehearse, Datastore: cp.Datastore.Path, Mirror: r.mirror, Identity: cp.Identity, More: mirror.More(), DataDir: cp.DataDir, Term: term, Programs: programs,
 		API: rehearse.API{URL: cp.API.URL, ServerName: cp.API.ServerName, CAFile: cp.API.CAFile, TokenFile: cp.API.TokenFile, ClientCertFile: cp.API.ClientCertFile, ClientKeyFile: cp.API.ClientKeyFile,
@@ -61,9 +62,13 @@ func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.R
 		Memory: memory, Available: MemoryAvailable, Start: limit,
 		Sandbox: func(ctx context.Context, spec string) error {
 			box.Command = []string{"/usr/bin/relevo", "rehearsal", spec}
-			return r.systemd.RunSandbox(ctx, box)
+			ended = r.systemd.RunSandbox(ctx, box)
+			return ended
 		},
 	})
+	if errors.Is(ended, systemd.ErrCanceled) { // what the programs said of their end is no result
+		report.Err = ended
+	}
 	if perr != nil && report.Err == nil && report.Depth == rehearse.Database {
 		report.Shallow = perr.Error()
 	}

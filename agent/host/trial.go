@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/replica/etcd"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -74,10 +75,8 @@ func tryAPI(ctx context.Context, api config.API) error {
 		if err == nil || kube.Inconclusive(err) && time.Since(refused) > refusedFor {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, 500*time.Millisecond) {
 			return err
-		case <-time.After(500 * time.Millisecond):
 		}
 	}
 }

@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/rest"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // The canary is a ConfigMap.
@@ -69,7 +71,7 @@ func (c *Client) Canary(ctx context.Context, node string, term uint64) (Canary, 
 	// Revision 0 asks the cache, which learns of the write as every watching client does.
 	ctx, cancel := context.WithTimeout(ctx, watchLimit)
 	defer cancel()
-	w, err := c.canaries(c.core.Get()).Param("watch", "true").Param("fieldSelector", canaryOnly).Param("resourceVersion", "0").Watch(ctx)
+	w, err := c.canaries(c.Core.Get()).Param("watch", "true").Param("fieldSelector", canaryOnly).Param("resourceVersion", "0").Watch(ctx)
 	if err == nil {
 		defer w.Stop()
 		err = waitForMark(ctx, w, mark)
@@ -118,7 +120,7 @@ func (c *Client) canaries(r *rest.Request) *rest.Request {
 
 func (c *Client) getCanary(ctx context.Context) (*apiConfigMap, error) {
 	out := &apiConfigMap{}
-	err := c.canaries(c.core.Get()).Name(canaryName).Do(ctx).Into(out)
+	err := c.canaries(c.Core.Get()).Name(canaryName).Do(ctx).Into(out)
 	return out, err
 }
 
@@ -131,16 +133,16 @@ func (c *Client) putCanary(ctx context.Context, version string, data map[string]
 		Data: data,
 	}
 	for {
-		req := c.core.Post()
+		req := c.Core.Post()
 		if version != "" {
-			req = c.core.Put().Name(canaryName)
+			req = c.Core.Put().Name(canaryName)
 		}
 		if dryRun {
 			req.Param("dryRun", "All")
 		}
 		out := &apiConfigMap{}
 		err := c.canaries(req).Body(obj).Do(ctx).Into(out)
-		if !apierrors.IsNotFound(err) || version != "" || !sleep(ctx, 200*time.Millisecond) {
+		if !apierrors.IsNotFound(err) || version != "" || !wait.For(ctx, 200*time.Millisecond) {
 			return out, err
 		}
 	}

@@ -1,10 +1,6 @@
 // Package kube speaks with the API of a Kubernetes control plane. It asks whether the API is
-// ready and proves that it works, marks the Node of a lost master, writes conditions of this
-// host to its Node, and turns Services into what can be announced on the LAN.
-//
-// It touches nothing but the API server that [Config] names. Answers come in through a
-// [Client], the objects that it follows through a [Watcher]; the rest of the agent gets
-// small values, never Kubernetes' own types.
+// ready and proves that it works, marks the Node of a lost master, and writes conditions of this
+// host to its Node. It touches nothing but the API server that [Config] names.
 package kube
 
 import (
@@ -29,6 +25,8 @@ import (
 	"k8s.io/client-go/transport"
 	"k8s.io/client-go/util/flowcontrol"
 	"k8s.io/klog/v2"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Config says how to reach the API.
@@ -45,15 +43,15 @@ type Config struct {
 
 // Client speaks with one API server.
 type Client struct {
-	core      *rest.RESTClient // of core/v1
-	discovery *rest.RESTClient // of discovery.k8s.io/v1
-	http      *http.Client
+	Core      *rest.RESTClient // of core/v1
+	Discovery *rest.RESTClient // of discovery.k8s.io/v1
+	HTTP      *http.Client
 	cfg       Config
 }
 
 const (
-	// timeout limits a request.
-	timeout = 5 * time.Second
+	// Timeout limits a request.
+	Timeout = 5 * time.Second
 	// maxText limits how much is read of an answer that is text, in bytes.
 	maxText = 64 << 10
 	// maxChecks limits how many checks of an API server are kept.
@@ -123,16 +121,16 @@ func newClient(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{core: core, discovery: discovery, http: h, cfg: cfg}, nil
+	return &Client{Core: core, Discovery: discovery, HTTP: h, cfg: cfg}, nil
 }
 
 // Close closes the idle connections. client-go's transport hides them from
 // [http.Client.CloseIdleConnections].
-func (c *Client) Close() { utilnet.CloseIdleConnectionsFor(c.http.Transport) }
+func (c *Client) Close() { utilnet.CloseIdleConnectionsFor(c.HTTP.Transport) }
 
-// ask sends a request and decodes the JSON of the answer into a value.
-func ask(ctx context.Context, r *rest.Request, into any) error {
-	raw, err := r.Timeout(timeout).DoRaw(ctx)
+// Ask sends a request and decodes the JSON of the answer into a value.
+func Ask(ctx context.Context, r *rest.Request, into any) error {
+	raw, err := r.Timeout(Timeout).DoRaw(ctx)
 	if err != nil {
 		return err
 	}
@@ -173,7 +171,7 @@ func (c *Client) Ready(ctx context.Context) (Readiness, error) {
 	if err != nil {
 		return Readiness{}, err
 	}
-	res, err := c.http.Do(req)
+	res, err := c.HTTP.Do(req)
 	if err != nil {
 		return Readiness{}, fmt.Errorf("ask the API whether it is ready: %w", err)
 	}
@@ -209,8 +207,8 @@ func parseChecks(body []byte) []Check {
 
 // WaitReady asks until the API is ready, at first ten times a second: a failover waits for it.
 func (c *Client) WaitReady(ctx context.Context) error {
-	last, patience := errors.New("it has not answered"), timeout
-	for wait := 100 * time.Millisecond; ; wait = min(wait*5/4, 500*time.Millisecond) {
+	last, patience := errors.New("it has not answered"), Timeout
+	for pause := 100 * time.Millisecond; ; pause = min(pause*5/4, 500*time.Millisecond) {
 		try, cancel := context.WithTimeout(ctx, patience)
 		r, err := c.Ready(try)
 		if try.Err() != nil {
@@ -225,7 +223,7 @@ func (c *Client) WaitReady(ctx context.Context) error {
 		case ctx.Err() == nil:
 			last = withClock(err, time.Now())
 		}
-		if !sleep(ctx, wait) {
+		if !wait.For(ctx, pause) {
 			return fmt.Errorf("wait for the API at %s: %w; last it was: %w", c.cfg.URL, ctx.Err(), last)
 		}
 	}
@@ -258,14 +256,4 @@ func withClock(err error, now time.Time) error {
 		return err
 	}
 	return fmt.Errorf("%w; this host's clock says %s: if that is wrong, set it (timedatectl), else renew the certificate", err, now.UTC().Format(time.DateTime))
-}
-
-// sleep waits, and returns false if ctx ended first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

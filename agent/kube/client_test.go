@@ -22,7 +22,7 @@ func TestCredentials(t *testing.T) {
 	closed := make(chan struct{}, 10)
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != token.Load() {
-			status(w, http.StatusUnauthorized)
+			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
 		_, _ = w.Write([]byte("[+]" + r.Proto + "," + r.UserAgent() + "," + r.TLS.PeerCertificates[0].Subject.Organization[0] + " ok\n"))

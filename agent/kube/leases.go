@@ -50,7 +50,7 @@ func (c *Client) Leases(ctx context.Context) ([]Lease, error) {
 			} `json:"spec"`
 		} `json:"items"`
 	}
-	if err := ask(ctx, c.core.Get().AbsPath(leasesPath).Param("limit", maxLeases), &list); err != nil {
+	if err := Ask(ctx, c.Core.Get().AbsPath(leasesPath).Param("limit", maxLeases), &list); err != nil {
 		return nil, fmt.Errorf("list the leases of kube-system: %w", err)
 	}
 	var out []Lease
@@ -67,7 +67,7 @@ func (c *Client) Leases(ctx context.Context) ([]Lease, error) {
 // API refuses that with a conflict, and ClearLease returns it as an error.
 func (c *Client) ClearLease(ctx context.Context, l Lease) error {
 	patch := fmt.Sprintf(`{"metadata":{"resourceVersion":%q},"spec":{"holderIdentity":null,"leaseDurationSeconds":1}}`, l.version)
-	err := c.core.Patch(types.MergePatchType).AbsPath(leasesPath, l.Name).Timeout(timeout).Body([]byte(patch)).Do(ctx).Error()
+	err := c.Core.Patch(types.MergePatchType).AbsPath(leasesPath, l.Name).Timeout(Timeout).Body([]byte(patch)).Do(ctx).Error()
 	if err != nil {
 		return fmt.Errorf("clear the lease %s of %s: %w", l.Name, l.Holder, err)
 	}

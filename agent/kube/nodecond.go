@@ -7,6 +7,8 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Conditions of a Node are written as node-problem-detector writes them: the type names a
@@ -89,7 +91,7 @@ func (l *ledger) next(want []Condition, now time.Time) (set []NodeCondition, gon
 			}
 			continue
 		}
-		n := NodeCondition{Type: t, Status: c.Status, Reason: cmp.Or(reason(c.Reason), c.Type), Message: clip(c.Message, 1024), LastHeartbeat: metav1.Time{Time: now.UTC().Truncate(time.Second)}}
+		n := NodeCondition{Type: t, Status: c.Status, Reason: cmp.Or(reason(c.Reason), c.Type), Message: sanitize.Cut(c.Message, 1024), LastHeartbeat: metav1.Time{Time: now.UTC().Truncate(time.Second)}}
 		n.LastChange = metav1.Time{Time: c.Since.UTC().Truncate(time.Second)}
 		if had && was.Status == n.Status {
 			n.LastChange = was.LastChange
@@ -103,9 +105,9 @@ func (l *ledger) next(want []Condition, now time.Time) (set []NodeCondition, gon
 		}
 		switch {
 		case n.Status == "True" && (!had || was.Status != "True"):
-			events = append(events, event{n.Reason, clip(c.Message, 1024), true})
+			events = append(events, event{n.Reason, sanitize.Cut(c.Message, 1024), true})
 		case n.Status == "False" && had && was.Status == "True":
-			events = append(events, event{"No" + c.Type, cmp.Or(clip(c.Message, 1024), c.Type+" is over"), false})
+			events = append(events, event{"No" + c.Type, cmp.Or(sanitize.Cut(c.Message, 1024), c.Type+" is over"), false})
 		}
 	}
 	for t := range l.written {
@@ -140,12 +142,4 @@ func reason(s string) string {
 		return -1
 	}, s)
 	return s[:min(len(s), 128)]
-}
-
-// clip cuts s to at most n bytes, between characters.
-func clip(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	return strings.ToValidUTF8(s[:n], "")
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 func TestLedger(t *testing.T) {
@@ -64,7 +66,7 @@ func TestReasons(t *testing.T) {
 	if got := reason("has a space/and-more"); got != "hasaspaceandmore" {
 		t.Error(got)
 	}
-	if got := clip(strings.Repeat("é", 10), 5); got != "éé" {
+	if got := sanitize.Cut(strings.Repeat("é", 10), 5); got != "éé" {
 		t.Errorf("%q", got)
 	}
 }

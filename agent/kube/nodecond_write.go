@@ -9,6 +9,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // NodeWriter writes the conditions of this host to its Node.
@@ -24,11 +26,11 @@ func (c *Client) NewNodeWriter(node string) *NodeWriter { return &NodeWriter{c: 
 // Write writes the conditions that changed, and now and then all of them. After an error it
 // reads first what the Node has. It sends nothing if there is nothing to write.
 func (w *NodeWriter) Write(ctx context.Context, want []Condition, now time.Time) error {
-	ctx, cancel := context.WithTimeout(ctx, 4*timeout)
+	ctx, cancel := context.WithTimeout(ctx, 4*Timeout)
 	defer cancel()
 	if w.written == nil {
-		var n apiNode
-		if err := w.c.core.Get().Resource("nodes").Name(w.node).Timeout(timeout).Do(ctx).Into(&n); err != nil {
+		var n APINode
+		if err := w.c.Core.Get().Resource("nodes").Name(w.node).Timeout(Timeout).Do(ctx).Into(&n); err != nil {
 			return w.explain("read", err)
 		}
 		w.learn(n.Status.Conditions)
@@ -62,7 +64,7 @@ func (w *NodeWriter) patch(ctx context.Context, set []NodeCondition, gone []stri
 	if err != nil {
 		return err
 	}
-	return w.c.core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(w.node).SubResource("status").Timeout(timeout).Body(body).Do(ctx).Error()
+	return w.c.Core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(w.node).SubResource("status").Timeout(Timeout).Body(body).Do(ctx).Error()
 }
 
 // create creates an event. Its uid is the Node's name, as in the kubelet's events, so that
@@ -75,7 +77,7 @@ func (w *NodeWriter) create(ctx context.Context, e event, now time.Time) error {
 	at := metav1.Time{Time: now.UTC().Truncate(time.Second)}
 	body, err := json.Marshal(map[string]any{
 		"apiVersion": "v1", "kind": "Event", "type": kind, "reason": e.Reason, "message": e.Message, "count": 1,
-		"metadata":       map[string]any{"generateName": clip(w.node, 40) + ".relevo-", "namespace": metav1.NamespaceDefault},
+		"metadata":       map[string]any{"generateName": sanitize.Cut(w.node, 40) + ".relevo-", "namespace": metav1.NamespaceDefault},
 		"involvedObject": map[string]any{"apiVersion": "v1", "kind": "Node", "name": w.node, "uid": w.node},
 		"source":         map[string]any{"component": "relevo", "host": w.node},
 		"firstTimestamp": at, "lastTimestamp": at,
@@ -83,8 +85,8 @@ func (w *NodeWriter) create(ctx context.Context, e event, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	return w.c.core.Post().AbsPath("/api/v1/namespaces", metav1.NamespaceDefault, "events").SetHeader("Content-Type", "application/json").
-		Timeout(timeout).Body(body).Do(ctx).Error()
+	return w.c.Core.Post().AbsPath("/api/v1/namespaces", metav1.NamespaceDefault, "events").SetHeader("Content-Type", "application/json").
+		Timeout(Timeout).Body(body).Do(ctx).Error()
 }
 
 // explain adds to an error what a person can do.

@@ -35,7 +35,7 @@ type taint struct {
 }
 
 // otherTaints returns the taints of a Node without the out-of-service one.
-func (n *apiNode) otherTaints() []json.RawMessage {
+func (n *APINode) otherTaints() []json.RawMessage {
 	return slices.DeleteFunc(slices.Clone(n.Spec.Taints), func(raw json.RawMessage) bool {
 		var t taint
 		return json.Unmarshal(raw, &t) == nil && t.Key == outOfService
@@ -48,10 +48,10 @@ const changeTries = 5
 
 // changeNode reads a Node and sends the merge patch that f makes for it; nil = no change is
 // needed. It returns false if there is no such Node.
-func (c *Client) changeNode(ctx context.Context, name string, f func(*apiNode) map[string]any) (bool, error) {
+func (c *Client) changeNode(ctx context.Context, name string, f func(*APINode) map[string]any) (bool, error) {
 	for try := 1; ; try++ {
-		var n apiNode
-		err := c.core.Get().Resource("nodes").Name(name).Timeout(timeout).Do(ctx).Into(&n)
+		var n APINode
+		err := c.Core.Get().Resource("nodes").Name(name).Timeout(Timeout).Do(ctx).Into(&n)
 		if apierrors.IsNotFound(err) {
 			return false, nil
 		}
@@ -68,7 +68,7 @@ func (c *Client) changeNode(ctx context.Context, name string, f func(*apiNode) m
 		if err != nil {
 			return false, err
 		}
-		err = c.core.Patch(types.MergePatchType).Resource("nodes").Name(name).Timeout(timeout).Body(body).Do(ctx).Error()
+		err = c.Core.Patch(types.MergePatchType).Resource("nodes").Name(name).Timeout(Timeout).Body(body).Do(ctx).Error()
 		if apierrors.IsConflict(err) && try < changeTries {
 			continue
 		}
@@ -83,7 +83,7 @@ func (c *Client) changeNode(ctx context.Context, name string, f func(*apiNode) m
 // off, which says that the host is surely off, it also adds the taint by which Kubernetes
 // moves the pods at once. It returns false if there is no such Node.
 func (c *Client) MarkLost(ctx context.Context, name, host, why string, off bool) (bool, error) {
-	return c.changeNode(ctx, name, func(n *apiNode) map[string]any {
+	return c.changeNode(ctx, name, func(n *APINode) map[string]any {
 		notes := map[string]any{LostMaster: why}
 		patch := map[string]any{"metadata": map[string]any{"labels": map[string]any{LostMaster: host}, "annotations": notes}}
 		if off {
@@ -97,7 +97,7 @@ func (c *Client) MarkLost(ctx context.Context, name, host, why string, off bool)
 
 // Unmark removes the marks of MarkLost. It leaves a taint that relevo did not set.
 func (c *Client) Unmark(ctx context.Context, name string) error {
-	_, err := c.changeNode(ctx, name, func(n *apiNode) map[string]any {
+	_, err := c.changeNode(ctx, name, func(n *APINode) map[string]any {
 		if n.Labels[LostMaster] == "" && n.Annotations[LostMaster] == "" {
 			return nil
 		}
@@ -113,8 +113,8 @@ func (c *Client) Unmark(ctx context.Context, name string) error {
 
 // Lost returns the names of the marked Nodes, by relevo's names of the hosts.
 func (c *Client) Lost(ctx context.Context) (map[string]string, error) {
-	var list apiNodeList
-	if err := c.core.Get().Resource("nodes").Param("labelSelector", LostMaster).Param("limit", "50").Timeout(timeout).Do(ctx).Into(&list); err != nil {
+	var list APINodeList
+	if err := c.Core.Get().Resource("nodes").Param("labelSelector", LostMaster).Param("limit", "50").Timeout(Timeout).Do(ctx).Into(&list); err != nil {
 		return nil, fmt.Errorf("list the nodes of lost masters: %w", err)
 	}
 	out := map[string]string{}
@@ -135,7 +135,7 @@ const (
 
 // Server marks the Node called name as kubeadm marks one with a control plane.
 func (c *Client) Server(ctx context.Context, name string) error {
-	_, err := c.changeNode(ctx, name, func(n *apiNode) map[string]any {
+	_, err := c.changeNode(ctx, name, func(n *APINode) map[string]any {
 		if _, has := n.Labels[serverRoles[0]]; has {
 			return nil
 		}
@@ -148,7 +148,7 @@ func (c *Client) Server(ctx context.Context, name string) error {
 // returns whether there was one; there may be no such Node.
 func (c *Client) NoServer(ctx context.Context, name, role string) (bool, error) {
 	found := false
-	_, err := c.changeNode(ctx, name, func(n *apiNode) map[string]any {
+	_, err := c.changeNode(ctx, name, func(n *APINode) map[string]any {
 		gone := map[string]any{}
 		for _, l := range serverRoles {
 			if v, has := n.Labels[l]; has && v == role {

@@ -98,7 +98,7 @@ func (c *Client) ReadToken(ctx context.Context, namespace string) (string, error
 			Token []byte `json:"token"`
 		} `json:"data"`
 	}
-	if err := ask(ctx, c.core.Get().AbsPath("/api/v1/namespaces", url.PathEscape(namespace), "secrets", account), &secret); err != nil {
+	if err := Ask(ctx, c.Core.Get().AbsPath("/api/v1/namespaces", url.PathEscape(namespace), "secrets", account), &secret); err != nil {
 		return "", fmt.Errorf("read the Secret %s/%s: %w; make it with `relevo kubernetes rbac | kubectl apply -f -`", namespace, account, err)
 	}
 	if len(secret.Data.Token) == 0 {
@@ -116,8 +116,8 @@ func (c *Client) MakeToken(ctx context.Context, namespace string, lasts time.Dur
 			Token string `json:"token"`
 		} `json:"status"`
 	}
-	req := c.core.Post().AbsPath("/api/v1/namespaces", url.PathEscape(namespace), "serviceaccounts", account, "token").SetHeader("Content-Type", "application/json").Body([]byte(body))
-	if err := ask(ctx, req, &answer); err != nil {
+	req := c.Core.Post().AbsPath("/api/v1/namespaces", url.PathEscape(namespace), "serviceaccounts", account, "token").SetHeader("Content-Type", "application/json").Body([]byte(body))
+	if err := Ask(ctx, req, &answer); err != nil {
 		return "", fmt.Errorf("ask for a token of the ServiceAccount %s/%s: %w; make it with `relevo kubernetes rbac | kubectl apply -f -`", namespace, account, err)
 	}
 	if answer.Status.Token == "" {

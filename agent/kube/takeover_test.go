@@ -17,7 +17,7 @@ func send(t *testing.T, c *Client, verb, path, body string) map[string]any {
 	if verb == "PATCH" {
 		kind = "application/merge-patch+json"
 	}
-	raw, err := c.core.Verb(verb).AbsPath(path).SetHeader("Content-Type", kind).Body([]byte(body)).DoRaw(t.Context())
+	raw, err := c.Core.Verb(verb).AbsPath(path).SetHeader("Content-Type", kind).Body([]byte(body)).DoRaw(t.Context())
 	if err != nil {
 		t.Fatalf("%s %s: %v", verb, path, err)
 	}
@@ -66,8 +66,8 @@ func realTakeover(t *testing.T, r *realAPI) {
 	ok(t, c.Unmark(ctx, "nobody"))
 	const own = `{"key":"dedicated","value":"master","effect":"NoSchedule"}`
 	send(t, c, "POST", nodesPath, `{"apiVersion":"v1","kind":"Node","metadata":{"name":"pi-one","annotations":{"keep":"this"}},"spec":{"taints":[`+own+`]}}`)
-	look := func() (n apiNode) {
-		ok(t, c.core.Get().Resource("nodes").Name("pi-one").Do(ctx).Into(&n))
+	look := func() (n APINode) {
+		ok(t, c.Core.Get().Resource("nodes").Name("pi-one").Do(ctx).Into(&n))
 		return n
 	}
 	taints := func() string { b, _ := json.Marshal(look().Spec.Taints); return string(b) }

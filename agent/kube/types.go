@@ -23,12 +23,12 @@ var (
 var codecs = sync.OnceValue(func() runtime.NegotiatedSerializer {
 	s := runtime.NewScheme()
 	for kind, o := range map[string]runtime.Object{
-		"ConfigMap": &apiConfigMap{}, "Service": &apiService{}, "ServiceList": &apiServiceList{}, "Node": &apiNode{}, "NodeList": &apiNodeList{},
+		"ConfigMap": &apiConfigMap{}, "Service": &APIService{}, "ServiceList": &APIServiceList{}, "Node": &APINode{}, "NodeList": &APINodeList{},
 	} {
 		s.AddKnownTypeWithName(coreV1.WithKind(kind), o)
 	}
-	s.AddKnownTypeWithName(discoveryV1.WithKind("EndpointSlice"), &apiSlice{})
-	s.AddKnownTypeWithName(discoveryV1.WithKind("EndpointSliceList"), &apiSliceList{})
+	s.AddKnownTypeWithName(discoveryV1.WithKind("EndpointSlice"), &APISlice{})
+	s.AddKnownTypeWithName(discoveryV1.WithKind("EndpointSliceList"), &APISliceList{})
 	metav1.AddToGroupVersion(s, coreV1) // errors, and the events of a watch
 	metav1.AddToGroupVersion(s, discoveryV1)
 	return serializer.NewCodecFactory(s).WithoutConversion()
@@ -41,7 +41,7 @@ type apiConfigMap struct {
 	Data              map[string]string `json:"data,omitempty"`
 }
 
-type apiService struct {
+type APIService struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 	Spec              struct {
@@ -68,13 +68,13 @@ type apiService struct {
 	} `json:"status"`
 }
 
-type apiServiceList struct {
+type APIServiceList struct {
 	metav1.TypeMeta `json:",inline"`
 	metav1.ListMeta `json:"metadata,omitempty"`
-	Items           []apiService `json:"items"`
+	Items           []APIService `json:"items"`
 }
 
-type apiSlice struct {
+type APISlice struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 	Endpoints         []struct {
@@ -89,13 +89,13 @@ type apiSlice struct {
 	} `json:"ports"`
 }
 
-type apiSliceList struct {
+type APISliceList struct {
 	metav1.TypeMeta `json:",inline"`
 	metav1.ListMeta `json:"metadata,omitempty"`
-	Items           []apiSlice `json:"items"`
+	Items           []APISlice `json:"items"`
 }
 
-type apiNode struct {
+type APINode struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 	Spec              struct {
@@ -110,19 +110,19 @@ type apiNode struct {
 	} `json:"status"`
 }
 
-type apiNodeList struct {
+type APINodeList struct {
 	metav1.TypeMeta `json:",inline"`
 	metav1.ListMeta `json:"metadata,omitempty"`
-	Items           []apiNode `json:"items"`
+	Items           []APINode `json:"items"`
 }
 
 // DeepCopyObject makes these types runtime.Objects. Nothing changes one of them after it was
 // decoded, so a copy may share what the original points to.
 
 func (o *apiConfigMap) DeepCopyObject() runtime.Object   { c := *o; return &c }
-func (o *apiService) DeepCopyObject() runtime.Object     { c := *o; return &c }
-func (o *apiServiceList) DeepCopyObject() runtime.Object { c := *o; return &c }
-func (o *apiSlice) DeepCopyObject() runtime.Object       { c := *o; return &c }
-func (o *apiSliceList) DeepCopyObject() runtime.Object   { c := *o; return &c }
-func (o *apiNode) DeepCopyObject() runtime.Object        { c := *o; return &c }
-func (o *apiNodeList) DeepCopyObject() runtime.Object    { c := *o; return &c }
+func (o *APIService) DeepCopyObject() runtime.Object     { c := *o; return &c }
+func (o *APIServiceList) DeepCopyObject() runtime.Object { c := *o; return &c }
+func (o *APISlice) DeepCopyObject() runtime.Object       { c := *o; return &c }
+func (o *APISliceList) DeepCopyObject() runtime.Object   { c := *o; return &c }
+func (o *APINode) DeepCopyObject() runtime.Object        { c := *o; return &c }
+func (o *APINodeList) DeepCopyObject() runtime.Object    { c := *o; return &c }

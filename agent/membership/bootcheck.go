@@ -18,7 +18,7 @@ import (
 //
 // No arbiter would refuse the lease to a host that votes alone, so that one asks more; see hearOthers.
 func (m *Manager) checkAfterBoot(ctx context.Context) error {
-	if m.host != nil && !m.foundRunning() && m.cluster.Term.Load() != 0 {
+	if m.host != nil && !m.mastership.Adopted() && m.cluster.Term.Load() != 0 {
 		look := m.lookForOthers
 		if m.votesAlone() {
 			look = m.hearOthers
@@ -27,8 +27,8 @@ func (m *Manager) checkAfterBoot(ctx context.Context) error {
 			return err
 		}
 	}
-	m.bootChecked.Store(true)
-	m.post(ctx, lease.ArbiterKnown{}) // sends the requests that were held back
+	m.cluster.BootChecked.Store(true)
+	m.mastership.Post(ctx, lease.ArbiterKnown{}) // sends the requests that were held back
 	return nil
 }
 
@@ -77,9 +77,6 @@ func (m *Manager) leftGossip(node string) bool {
 	other, ok := m.cluster.Member(node)
 	return ok && other.Status == gossip.Left
 }
-
-// MayRequestLease reports whether this host may ask for the lease; see checkAfterBoot.
-func (m *Manager) MayRequestLease() bool { return m.bootChecked.Load() }
 
 // silentOf calls members and returns the ones that neither answer nor have left.
 func (m *Manager) silentOf(ctx context.Context, nodes []string) []string {

@@ -64,7 +64,7 @@ func (m *Manager) handleUnseat(ctx context.Context, from string, in UnseatReques
 	if in.Node == m.node || m.cluster.Quorum.Leader() != in.Node {
 		return cluster.Empty{}, nil
 	}
-	defer func() { m.audit.Carried(from, in.By, "unseat", in.Node, "", err) }()
+	defer func() { m.audit.RecordForwarded(from, in.By, "unseat", in.Node, "", err) }()
 	switch {
 	case !strings.HasSuffix(in.By, "@"+from):
 		return cluster.Empty{}, fmt.Errorf("the order names %q, but it came from %s", in.By, from)
@@ -96,7 +96,7 @@ func (m *Manager) handleUnseat(ctx context.Context, from string, in UnseatReques
 	t := time.NewTicker(cluster.ArbiterPoll)
 	defer t.Stop()
 	for {
-		if now := m.cluster.Quorum.Leader(); now != "" && now != in.Node && m.arbiterReady(ctx) == nil {
+		if now := m.cluster.Quorum.Leader(); now != "" && now != in.Node && m.arbiterWorks(ctx) {
 			return cluster.Empty{}, nil
 		}
 		select {
@@ -117,4 +117,10 @@ func (m *Manager) HandleShun(_ context.Context, from string, in UnseatRequest) (
 	m.log.Warn("refusing connections with the arbiter, which is to be removed", "arbiter", in.Node, "by", in.By, "from", from)
 	m.cluster.Port.Shun(in.Node, shunFor)
 	return cluster.Empty{}, nil
+}
+
+// arbiterWorks reports whether the arbiter has applied its log, and decides.
+func (m *Manager) arbiterWorks(ctx context.Context) bool {
+	_, err := m.mastership.ForecastNow(ctx)
+	return err == nil
 }

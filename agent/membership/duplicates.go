@@ -10,6 +10,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // PathWho is the route by which a member learns which machine uses its name.
@@ -41,9 +42,6 @@ func (m *Manager) handleWho(_ context.Context, from string, _ WhoRequest) (WhoRe
 	return WhoReply{true, known.Addr, known.Tags[cluster.TagMachine]}, nil
 }
 
-// MachineTag returns the gossip tag that identifies this machine, whatever its name is.
-func (m *Manager) MachineTag() string { return strconv.FormatUint(m.cluster.Machine, 16) }
-
 const (
 	duplicateInterval = 10 * time.Second // between two searches for a duplicate
 	// answerLimit limits the wait for the answers of several members. Hosts that are off never answer.
@@ -63,10 +61,8 @@ func (m *Manager) AwaitNoDuplicate(ctx context.Context) error {
 			logged = true
 		}
 		m.notify.Status(fmt.Sprintf("waiting: another machine called %s is a member, at %s", m.node, addr))
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, duplicateInterval) {
 			return ctx.Err()
-		case <-time.After(duplicateInterval):
 		}
 	}
 }
@@ -94,7 +90,7 @@ func (m *Manager) FindDuplicate(ctx context.Context) string {
 			var r WhoReply
 			err := m.cluster.Port.PostJSON(ctx, node, PathWho, WhoRequest{}, &r)
 			a := answer{usable: err == nil && !m.cluster.Port.Guest(node)}
-			if r.Alive && r.Machine != "" && r.Machine != m.MachineTag() {
+			if r.Alive && r.Machine != "" && r.Machine != m.cluster.MachineTag() {
 				a.addr = r.Address
 			}
 			answers <- a
@@ -119,7 +115,7 @@ func (m *Manager) FindDuplicate(ctx context.Context) string {
 // the agent starts again, it waits in AwaitNoDuplicate. A master goes on.
 func (m *Manager) checkDuplicate() error {
 	at, ok := m.cluster.Pool.Rival()
-	if !ok || m.host != nil && m.phase() >= lease.Promoting {
+	if !ok || m.host != nil && m.cluster.Phase() >= lease.Promoting {
 		return nil
 	}
 	addr, _, err := net.SplitHostPort(at)

@@ -21,6 +21,14 @@ type departure struct {
 	done *api.Done     // nil = it has not left
 }
 
+// orderLeave carries out the order to leave, or only checks it.
+func (m *Manager) orderLeave(ctx context.Context, o api.Order, _ api.Done) (api.Done, error) {
+	if o.DryRun {
+		return api.Done{Text: m.node + " may leave"}, m.MayLeave()
+	}
+	return m.Leave(ctx, o)
+}
+
 // Leave takes this host out of the cluster. A second call waits for the first one and returns its
 // result.
 func (m *Manager) Leave(ctx context.Context, o api.Order) (api.Done, error) {
@@ -63,7 +71,7 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 	if m.cluster.IsVoter(m.node) {
 		votes = "; the others replace its vote within seconds"
 	}
-	m.handOver(ctx, m.node+" leaves the cluster")
+	m.switcher.HandOver(ctx, m.node+" leaves the cluster")
 	if m.cluster.Quorum.IsLeader() {
 		if to := m.otherVoter(); to != "" {
 			if err := m.cluster.Quorum.TransferTo(ctx, to); err != nil {
@@ -110,7 +118,7 @@ func (m *Manager) othersHaveCAKey(ctx context.Context) bool {
 		return false
 	}
 	arbiter := cmp.Or(m.cluster.Quorum.Leader(), m.cluster.FindArbiter(ctx))
-	return arbiter != "" && arbiter != m.node && m.hasCAKey(ctx, arbiter)
+	return arbiter != "" && arbiter != m.node && m.trust.HasCAKey(ctx, arbiter)
 }
 
 // MayLeave returns nil if the others can replace this host, else the reason why not.

@@ -25,48 +25,38 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/events"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/events/timeline"
+	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/wired"
+	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/systemd"
 )
 
 // Manager looks after the members and the voters, and after this host's own membership.
 type Manager struct {
-	cluster        *cluster.Directory
-	node           string
-	log            *slog.Logger
-	audit          *audit.Auditor
-	host           *host.Host
-	notify         *systemd.Notifier
-	timeline       *timeline.Log
-	applyTrust     func(t quorum.Trust) error
-	arbiterReady   func(ctx context.Context) error
-	foundRunning   func() bool
-	gossipTags     func(ctx context.Context)
-	handOver       func(ctx context.Context, why string)
-	hasCAKey       func(ctx context.Context, node string) bool
-	keepsSpareKey  func(node string) bool
-	membersChanged func(ms []gossip.Member)
-	othersView     func(ctx context.Context) cluster.View
-	phase          func() lease.Phase
-	post           func(ctx context.Context, ev lease.Event)
-	ready          func(ctx context.Context) error
-	statusLine     func() string
+	cluster    *cluster.Directory
+	node       string
+	log        *slog.Logger
+	audit      *audit.Auditor
+	host       *host.Host
+	notify     *systemd.Notifier
+	timeline   *timeline.Log
+	events     *events.Notifier
+	mastership *mastership.Supervisor
+	switcher   *switchover.Switcher
+	trust      *trust.Registrar
 
-	wake        chan struct{}           // buffered by one, see Wake
-	leaving     atomic.Bool             // this host leaves the cluster, or has left
-	removal     atomic.Pointer[Removal] // nil = this host was not removed, as far as it knows
-	bootChecked atomic.Bool             // see checkAfterBoot
-	departure   departure
-	promises    promises
-	departed    chan Removal // buffered by one: this host has left, see watchRemoval
+	leaving   atomic.Bool             // this host leaves the cluster, or has left
+	removal   atomic.Pointer[Removal] // nil = this host was not removed, as far as it knows
+	departure departure
+	promises  promises
+	departed  chan Removal // buffered by one: this host has left, see watchRemoval
 
 	mu           sync.Mutex
 	declarations map[string]Declaration // by member; only the arbiter asks for them
@@ -75,70 +65,32 @@ type Manager struct {
 
 // Config holds what a [Manager] needs.
 type Config struct {
-	Cluster  *cluster.Directory
-	Audit    *audit.Auditor
-	Host     *host.Host `wired:"optional"` // nil = this host is no candidate
-	Notify   *systemd.Notifier
-	Timeline *timeline.Log
-	// ApplyTrust puts in force what the voters agreed on about members and keys.
-	ApplyTrust func(t quorum.Trust) error
-	// ArbiterReady returns an error until the arbiter has taken up its office.
-	ArbiterReady func(ctx context.Context) error
-	// FoundRunning reports whether the control plane ran already when the agent started.
-	FoundRunning func() bool
-	// GossipTags publishes the present state of this host in its gossip tags.
-	GossipTags func(ctx context.Context)
-	// HandOver gives the term back, if this host is the master, so that a standby takes over.
-	HandOver func(ctx context.Context, why string)
-	// HasCAKey makes a member prove that it has the CA's key.
-	HasCAKey func(ctx context.Context, node string) bool
-	// KeepsSpareKey reports whether a host without a vote keeps the CA's key.
-	KeepsSpareKey func(node string) bool
-	// MembersChanged tells the hooks about the members as they are now.
-	MembersChanged func(ms []gossip.Member)
-	// OthersView asks the other members for the state that the voters agreed on.
-	OthersView func(ctx context.Context) cluster.View
-	Phase      func() lease.Phase
-	// Post gives an event to the state machines of the lease.
-	Post func(ctx context.Context, ev lease.Event)
-	// Ready returns nil as soon as this host is a working member.
-	Ready func(ctx context.Context) error
-	// StatusLine returns the status in one line, for `systemctl status`.
-	StatusLine func() string
+	Cluster    *cluster.Directory
+	Audit      *audit.Auditor
+	Host       *host.Host // nil = this host is no candidate
+	Notify     *systemd.Notifier
+	Timeline   *timeline.Log
+	Events     *events.Notifier
+	Mastership *mastership.Supervisor
+	Switcher   *switchover.Switcher
+	Trust      *trust.Registrar
 }
 
 // New makes a Manager.
 func New(c Config) *Manager {
-	wired.Check(c)
-	return &Manager{
-		cluster:        c.Cluster,
-		node:           c.Cluster.Config.Node,
-		log:            c.Cluster.Log,
-		audit:          c.Audit,
-		host:           c.Host,
-		notify:         c.Notify,
-		timeline:       c.Timeline,
-		applyTrust:     c.ApplyTrust,
-		arbiterReady:   c.ArbiterReady,
-		foundRunning:   c.FoundRunning,
-		gossipTags:     c.GossipTags,
-		handOver:       c.HandOver,
-		hasCAKey:       c.HasCAKey,
-		keepsSpareKey:  c.KeepsSpareKey,
-		membersChanged: c.MembersChanged,
-		othersView:     c.OthersView,
-		phase:          c.Phase,
-		post:           c.Post,
-		ready:          c.Ready,
-		statusLine:     c.StatusLine,
-		wake:           make(chan struct{}, 1),
-		departure:      departure{busy: make(chan struct{}, 1)},
-		departed:       make(chan Removal, 1),
-	}
+	return &Manager{cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, audit: c.Audit, host: c.Host, notify: c.Notify, timeline: c.Timeline,
+		events: c.Events, mastership: c.Mastership, switcher: c.Switcher, trust: c.Trust,
+		departure: departure{busy: make(chan struct{}, 1)}, departed: make(chan Removal, 1)}
+}
+
+// Orders lists what people may order about members.
+func (m *Manager) Orders() []api.Action {
+	return []api.Action{{Verb: api.VerbLeave, On: api.OnThisHost, Do: m.orderLeave}, {Verb: api.VerbRemove, Do: m.Remove}, {Verb: api.VerbReplace, Do: m.Replace}}
 }
 
 // Register mounts the calls with which members ask each other about membership.
 func (m *Manager) Register(mux *rpc.Mux) {
+	mux.Port.Why = m.Verdict
 	rpc.HandleGuests(mux, PathWho, m.handleWho)
 	rpc.HandleGuests(mux, PathGoodbye, m.handleGoodbye)
 	rpc.Handle(mux, PathDeclaration, m.handleDeclaration)

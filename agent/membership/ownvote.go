@@ -25,12 +25,12 @@ func (m *Manager) checkOwnServer(ctx context.Context) {
 		m.cluster.DroppedByRaft.Store(false)
 		return
 	}
-	switch v := m.othersView(ctx); {
+	switch v := m.cluster.OthersView(ctx); {
 	case v.Arbiter == "":
 	case v.Includes(m.node):
 		m.cluster.DroppedByRaft.Store(false)
 	case !m.cluster.DroppedByRaft.Load():
-		m.cluster.DroppedByRaft.Store(m.hasCAKey(ctx, v.Arbiter))
+		m.cluster.DroppedByRaft.Store(m.trust.HasCAKey(ctx, v.Arbiter))
 	}
 }
 

@@ -100,12 +100,12 @@ func (m *Manager) acceptRemoval(ctx context.Context, x Removal) error {
 		x.Log(m.log, m.cluster.Identity.Cluster())
 	}
 	// This host may be its own arbiter, and would renew its lease for ever.
-	m.post(ctx, lease.StepDown{Term: m.cluster.Term.Load(), Why: "this host was removed from the cluster"})
+	m.mastership.Post(ctx, lease.StepDown{Term: m.cluster.Term.Load(), Why: "this host was removed from the cluster"})
 	ctx, cancel := context.WithTimeout(ctx, 2*m.cluster.Config.LeaseTTL) // a lease has no end while the cluster is paused
 	defer cancel()
 	t := time.NewTicker(100 * time.Millisecond)
 	defer t.Stop()
-	for m.host != nil && m.phase() != lease.Standby && m.phase() != lease.Releasing {
+	for m.host != nil && m.cluster.Phase() != lease.Standby && m.cluster.Phase() != lease.Releasing {
 		select {
 		case <-ctx.Done():
 			return ErrRemoved

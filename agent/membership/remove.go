@@ -36,7 +36,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 	case alive && isMaster && s.Pause.Phase != quorum.Running:
 		return d, fmt.Errorf("%s is the master, and the cluster is %s, so nobody would take over: `relevo resume` first", o.To, s.Pause.Phase)
 	}
-	hadCAKey := m.cluster.IsVoter(o.To) || m.keepsSpareKey(o.To)
+	hadCAKey := m.cluster.IsVoter(o.To) || m.trust.KeepsSpareKey(o.To)
 	accesses, tokens := m.cluster.Quorum.State().Doors(o.To)
 	tokens = slices.DeleteFunc(tokens, func(id string) bool {
 		k, _ := s.Trust.Token(id)
@@ -87,7 +87,7 @@ func (m *Manager) expel(ctx context.Context, c quorum.Command) error {
 // find out only at its next own call, and a member that neither votes nor is a candidate seldom makes
 // one.
 func (m *Manager) notifyRemoved(ctx context.Context, node string) {
-	if err := m.applyTrust(m.cluster.Quorum.State().Trust); err != nil {
+	if err := m.trust.ApplyTrust(m.cluster.Quorum.State().Trust); err != nil {
 		m.cluster.WarnOnce("the new roster could not be stored", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)

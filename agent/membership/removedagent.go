@@ -13,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -85,10 +86,8 @@ func (a *RemovedAgent) stopMaster(ctx context.Context) error {
 			a.log.Error("this host was removed, and its control plane may still run: stopping it failed", "err", err)
 			logged = err.Error()
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, time.Second) {
 			return nil
-		case <-time.After(time.Second):
 		}
 	}
 }

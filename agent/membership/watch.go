@@ -19,36 +19,26 @@ func (m *Manager) watchMembers(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-m.cluster.Pool.Changes():
-		case <-m.wake:
 		case <-t.C:
 		}
-		m.gossipTags(ctx)
+		m.cluster.GossipTags()
 		if err := m.checkDuplicate(); err != nil {
 			return err
 		}
 		m.cluster.NoteMemberAddrs()
 		members := m.cluster.Pool.Members()
-		m.membersChanged(members)
+		m.events.MembersChanged(members)
 		for _, changed := range m.cluster.Seen.Update(members) {
 			m.timeline.Note("gossip: %s is %s", changed.Node, changed.Status)
-			m.post(ctx, lease.Gossiped{Node: changed.Node, Alive: changed.Status == gossip.Alive})
+			m.mastership.Post(ctx, lease.Gossiped{Node: changed.Node, Alive: changed.Status == gossip.Alive})
 		}
 		m.TendVoters(ctx, members, m.cluster.Seen.Since)
-		if !ready && m.ready(ctx) == nil {
+		if !ready && m.Ready() == nil {
 			ready = true
 			m.log.Info("this host is a member")
 			m.notify.Ready()
 		}
-		m.notify.Status(m.statusLine())
-	}
-}
-
-// Wake makes watchMembers look at the members now. It is called when a health condition of this host
-// changed, which its gossip tags show.
-func (m *Manager) Wake() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
+		m.notify.Status(m.Line())
 	}
 }
 

@@ -11,9 +11,9 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/config"
 )
 
 // Limits of how long an access lasts.
@@ -77,7 +77,7 @@ func (h *Handler) handleAccessIssue(ctx context.Context, from string, in AccessO
 	r := in.Request
 	// The target is the same as in the record of the member that was asked. Otherwise the audit
 	// would show the event twice.
-	defer func() { h.audit.Carried(from, in.By, "access create", r.Target(), "", err) }()
+	defer func() { h.audit.RecordForwarded(from, in.By, "access create", r.Target(), "", err) }()
 	if err := checkSender(from, in.By); err != nil {
 		return out, err
 	}
@@ -143,7 +143,7 @@ func (h *Handler) AccessRevoke(ctx context.Context, name string) (api.Done, erro
 
 // handleAccessRevoke ends an access on the arbiter.
 func (h *Handler) handleAccessRevoke(ctx context.Context, from string, in revokeOrder) (_ cluster.Empty, err error) {
-	defer func() { h.audit.Carried(from, in.By, "access revoke", in.Revoke, "", err) }()
+	defer func() { h.audit.RecordForwarded(from, in.By, "access revoke", in.Revoke, "", err) }()
 	if err := checkSender(from, in.By); err != nil {
 		return cluster.Empty{}, err
 	}

@@ -14,9 +14,9 @@ import (
 
 // checkStandbys verifies the copy of one standby or of all, or rehearses a promotion there. It takes
 // one standby after the other, and waits for the results.
-func (h *Handler) checkStandbys(ctx context.Context, o api.Order) (api.Done, error) {
+func (h *Handler) checkStandbys(ctx context.Context, o api.Order, _ api.Done) (api.Done, error) {
 	d := api.Done{Term: h.cluster.Quorum.State().Term}
-	v, err := h.agreed(ctx)
+	v, err := h.cluster.Agreed(ctx)
 	if err != nil {
 		return d, err
 	}
@@ -58,7 +58,7 @@ func (h *Handler) checkOn(ctx context.Context, node string, in readiness.CheckRe
 	defer t.Stop()
 	for {
 		if node == h.node {
-			r, err = h.handleCheck(ctx, node, in)
+			r, err = h.readiness.HandleCheck(ctx, node, in)
 		} else {
 			err = h.cluster.Port.PostJSON(ctx, node, cluster.PathCheck, in, &r)
 			r.Results.SetNode(node)

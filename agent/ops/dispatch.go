@@ -10,40 +10,28 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
-	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // Do brings an order to the host that can carry it out, and returns the result.
 func (h *Handler) Do(ctx context.Context, o api.Order) (api.Done, error) {
 	o.By += "@" + h.node
 	h.log.Warn("order", "verb", string(o.Verb), "to", o.To, "force", o.Force, "by", o.By, "why", o.Why)
-	switch o.Verb {
-	case api.VerbLeave:
-		if o.DryRun {
-			return api.Done{Text: h.node + " may leave"}, h.mayLeave()
-		}
-		return h.leave(ctx, o)
-	case api.VerbDomainInvite, api.VerbDomainAccept, api.VerbDomainRevoke:
-		return h.orderDomain(ctx, o)
-	case api.VerbRecover:
-		return h.recover(ctx, o)
-	case api.VerbVerify, api.VerbRehearse:
-		return h.checkStandbys(ctx, o)
-	case api.VerbSwitchover, api.VerbStepDown:
+	switch a := h.actions[o.Verb]; a.On {
+	case api.OnThisHost:
+		return a.Do(ctx, o, api.Done{})
+	case api.OnMaster:
 		return h.askMaster(ctx, o)
-	case api.VerbTokenCreate:
-		if err := h.cluster.Arbiter.Await(ctx); err != nil {
-			return api.Done{}, err
-		}
-		return h.createToken(ctx, o)
 	}
 	if o.Verb == api.VerbRemove && o.Force && o.To != h.node {
-		if err := h.depose(ctx, o.To, o.By); err != nil {
+		if err := h.membership.Depose(ctx, o.To, o.By); err != nil {
 			return api.Done{}, fmt.Errorf("%s is the arbiter, and the others could not elect another one: %w", o.To, err)
 		}
 	}
 	if err := h.cluster.Arbiter.Await(ctx); err != nil {
 		return api.Done{}, err
+	}
+	if o.Verb == api.VerbTokenCreate {
+		return h.createToken(ctx, o)
 	}
 	d, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathOrder, o, h.order)
 	if err == nil && o.Verb == api.VerbFailover && !o.DryRun {
@@ -54,7 +42,7 @@ func (h *Handler) Do(ctx context.Context, o api.Order) (api.Done, error) {
 
 // askMaster brings an order to the master.
 func (h *Handler) askMaster(ctx context.Context, o api.Order) (d api.Done, err error) {
-	v, err := h.agreed(ctx)
+	v, err := h.cluster.Agreed(ctx)
 	switch {
 	case err != nil:
 		return d, err
@@ -76,13 +64,13 @@ func (h *Handler) askMaster(ctx context.Context, o api.Order) (d api.Done, err e
 
 // handleOrder carries out an order from another member, and records it.
 func (h *Handler) handleOrder(ctx context.Context, from string, o api.Order) (api.Done, error) {
-	dryRun, err := o.Looks()
+	dryRun, err := o.IsDryRun()
 	var d api.Done
 	if err == nil {
 		d, err = h.order(ctx, from, o)
 	}
 	if !dryRun {
-		h.audit.Carried(from, o.By, o.Action(), o.To, o.Why, err)
+		h.audit.RecordForwarded(from, o.By, o.Action(), o.To, o.Why, err)
 	}
 	return d, err
 }
@@ -101,33 +89,8 @@ func (h *Handler) order(ctx context.Context, from string, o api.Order) (api.Done
 		}
 		return d, err
 	}
-	switch o.Verb {
-	case api.VerbPause:
-		d.Text = "automatic failover is paused; the master keeps running, even without a quorum; `relevo resume` turns failover on again"
-		return d, h.cluster.Quorum.Apply(ctx, quorum.SetPause(true, false, o.By, o.Why))
-	case api.VerbResume:
-		d.Text = "automatic failover is on again as soon as " + cmp.Or(s.Holder, "the master") + " has confirmed it"
-		if o.Force {
-			d.Text = "automatic failover is on again"
-		}
-		return d, h.cluster.Quorum.Apply(ctx, quorum.SetPause(false, o.Force, o.By, o.Why))
-	case api.VerbAcknowledge:
-		d.Text = fmt.Sprintf("the failovers up to term %d no longer count", s.Term)
-		return d, h.cluster.Quorum.Apply(ctx, quorum.Acknowledge(s.Term))
-	case api.VerbFailover:
-		return h.failover(ctx, o, d)
-	case api.VerbSwitchover, api.VerbStepDown:
-		return h.switchover(ctx, o, d)
-	case api.VerbTokenCreate, api.VerbTokenRevoke:
-		return h.orderToken(ctx, o, d)
-	case api.VerbRotate:
-		return h.orderRotate(ctx, o, d)
-	case api.VerbRotateCancel:
-		return h.cancelCA(ctx, o, d)
-	case api.VerbRemove:
-		return h.remove(ctx, o, d)
-	case api.VerbReplace:
-		return h.replace(ctx, o, d)
+	if a, ok := h.actions[o.Verb]; ok && a.On != api.OnThisHost { // no member orders what only this host's people may
+		return a.Do(ctx, o, d)
 	}
 	return d, fmt.Errorf("the relevo on %s does not know the order %q: upgrade it", h.node, o.Verb)
 }

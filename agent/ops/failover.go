@@ -66,7 +66,7 @@ func (h *Handler) repeat(ctx context.Context, f orderedFailover) {
 			return
 		case <-t.C:
 		}
-		v, err := h.agreed(ctx)
+		v, err := h.cluster.Agreed(ctx)
 		if err == nil && v.Term > f.term {
 			return
 		}

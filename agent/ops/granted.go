@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"strings"
 	"sync"
 	"time"
 
@@ -24,11 +23,10 @@ type (
 	GrantReply struct {
 		Access api.Access `json:"access"`
 		Why    string     `json:"why,omitempty"`
+		// Unsure marks the refusal of a member that could not ask the arbiter, as after a power cut of all hosts.
+		Unsure bool `json:"unsure,omitempty"`
 	}
 )
-
-// orUnknown ends the refusal of a member that could not ask the arbiter, as after a power cut of all boards.
-const orUnknown = ", or this member does not know it yet"
 
 // grantLimit is how long the arbiter may take to answer, since a person waits.
 const grantLimit = 2 * time.Second
@@ -50,7 +48,7 @@ func (h *Handler) Granted(name, serial string) (api.Access, error) {
 	switch {
 	case err != nil:
 		return api.Access{}, fmt.Errorf("%w %s now: %w", api.ErrUnchecked, name, err)
-	case strings.HasSuffix(g.Why, orUnknown):
+	case g.Unsure:
 		return api.Access{}, fmt.Errorf("%w %s now: %s", api.ErrUnchecked, name, g.Why)
 	case g.Why != "":
 		return api.Access{}, errors.New(g.Why)
@@ -84,7 +82,7 @@ func (h *Handler) HandleGranted(ctx context.Context, _ string, in GrantRequest) 
 	if in.Arbiter {
 		return revoked, nil
 	}
-	unsure := GrantReply{Why: revoked.Why + orUnknown}
+	unsure := GrantReply{Why: revoked.Why + ", or this member does not know it yet", Unsure: true} // older releases go by these words
 	if !h.Lookups.begin() {
 		return unsure, nil
 	}

@@ -17,7 +17,7 @@ func (h *Handler) guestsKnown(ctx context.Context) error {
 	if slices.ContainsFunc(h.cluster.Roster().Members, func(m quorum.Enrolled) bool { return m.Guest }) {
 		return nil
 	}
-	v, err := h.agreed(ctx)
+	v, err := h.cluster.Agreed(ctx)
 	if err != nil {
 		return err
 	}
@@ -25,7 +25,7 @@ func (h *Handler) guestsKnown(ctx context.Context) error {
 	for _, s := range v.Servers {
 		servers = append(servers, quorum.Enrolled{Node: s.Node})
 	}
-	states, _ := h.memberStates(ctx, servers)
+	states, _ := h.trust.MemberStates(ctx, servers)
 	return KnowGuests(servers, states)
 }
 

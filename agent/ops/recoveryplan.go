@@ -16,11 +16,10 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/status"
 )
 
@@ -40,7 +39,7 @@ func (h *Handler) planRecovery(ctx context.Context) api.Plan {
 	wrong := func(check, what, do string) {
 		p.Add(api.Finding{Check: check, Result: api.FindingWrong, What: what, Do: do})
 	}
-	answers, failed := h.askAll(ctx)
+	answers, failed := h.status.AskAll(ctx)
 	if h.cluster.Quorum.Suspended() {
 		do := "run this on a voter whose disk is as it was"
 		for _, node := range slices.Sorted(maps.Keys(answers)) {
@@ -126,7 +125,7 @@ func (h *Handler) planRecovery(ctx context.Context) api.Plan {
 	} else if !h.cluster.Config.Voter {
 		wrong("vote", "the configuration of this host does not let it vote", "set `voter: true` in relevo.yaml, then `sudo systemctl restart relevo`")
 	}
-	if !slices.Contains(h.caKeys(), h.cluster.Identity.IssuingCA()) {
+	if !slices.Contains(h.trust.CAKeys(), h.cluster.Identity.IssuingCA()) {
 		do := "copy ca.key into " + h.cluster.Config.Peer.PKIDir + " here, from a backup of that folder or from the card of a voter; then run this again"
 		if node := h.keyHolder(ctx, s, answers); node != "" {
 			do = "type `sudo relevo recover` on " + node + " instead, which has the key"
@@ -141,7 +140,7 @@ func (h *Handler) planRecovery(ctx context.Context) api.Plan {
 // keyHolder returns a member that answers and has the key of the cluster's CA, a candidate if there is
 // one; "" = none.
 func (h *Handler) keyHolder(ctx context.Context, s quorum.State, answers map[string]status.Summary) (best string) {
-	states, _ := h.memberStates(ctx, s.Trust.Members)
+	states, _ := h.trust.MemberStates(ctx, s.Trust.Members)
 	for _, node := range slices.Sorted(maps.Keys(states)) {
 		if h.cluster.Port.Guest(node) || !slices.Contains(states[node].CAKeys, h.cluster.Identity.IssuingCA()) {
 			continue
@@ -181,7 +180,7 @@ func (h *Handler) checkLostHost(ctx context.Context, node string) api.Finding {
 	for _, addr := range h.lastAddresses(node) {
 		for _, port := range ports {
 			at := net.JoinHostPort(addr, strconv.Itoa(port))
-			switch err := h.dial(ctx, at, recoverDial); {
+			switch err := h.cluster.Reach(ctx, at, recoverDial); {
 			case err == nil:
 				c.What = gone + ", but something answers at " + at
 				return c
@@ -223,11 +222,11 @@ func (h *Handler) checkVIP(ctx context.Context) (c api.Finding, has bool) {
 		return c, false
 	}
 	c = api.Finding{Check: "virtual IP", Result: api.FindingWrong, Do: "find that device: `ip neigh` shows its hardware address; if it is a master, switch it off first"}
-	if at := h.endpoint(); at != "" && h.dial(ctx, at, recoverDial) == nil {
+	if at := h.cluster.Endpoint(); at != "" && h.cluster.Reach(ctx, at, recoverDial) == nil {
 		c.What = "an API answers at " + at
 		return c, true
 	}
-	if v, ok := h.host.Address.(host.AddressOwner); ok {
+	if v := h.host.Address; v != nil {
 		ctx, cancel := context.WithTimeout(ctx, 2*recoverDial)
 		defer cancel()
 		own, _ := v.Hardware()
@@ -256,7 +255,7 @@ func (h *Handler) checkCopy(s quorum.State, answers map[string]status.Summary) a
 		}
 		return c
 	}
-	if h.hasNewest() {
+	if h.readiness.HasNewest() {
 		return api.Finding{Check: c.Check, Result: api.FindingOK, What: "this host was the last master: nothing is lost"}
 	}
 	pos := h.host.Follower.Position()

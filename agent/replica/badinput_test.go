@@ -29,7 +29,7 @@ func TestDiskFullInFirstCopy(t *testing.T) {
 	smallDisk(t, cfg.Dir)
 	f := NewFollower(cfg)
 	stop := run(t, f.Run)
-	wait(t, f, "the full disk", func(p Position) bool { return strings.Contains(p.Err, "full") && p.Committed > 0 })
+	await(t, f, "the full disk", func(p Position) bool { return strings.Contains(p.Err, "full") && p.Committed > 0 })
 	p := f.Position()
 	if p.Complete || p.Committed == w.Head() {
 		t.Fatalf("%+v", p)
@@ -37,7 +37,7 @@ func TestDiskFullInFirstCopy(t *testing.T) {
 	if err := unix.Mount("small", cfg.Dir, "tmpfs", unix.MS_REMOUNT, "size=100m"); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	stop()
 	equal(t, f, w)
 	if list, err := kine.Asides(f.CopyPath()); err != nil || len(list) != 0 {
@@ -73,7 +73,7 @@ func TestDiskFullLater(t *testing.T) {
 		_ = f.Run(ctx) // may return that the disk is full
 		return nil
 	})
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	before, rev := kinetest.Dump(t, w.Path), w.Head()
 	if err := os.WriteFile(filepath.Join(cfg.Dir, "ballast"), make([]byte, 6<<20), 0o600); err != nil && !errors.Is(err, unix.ENOSPC) {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func TestDiskFullLater(t *testing.T) {
 	w.Exec(`WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i < 1500)
 		INSERT INTO kine(name, created, deleted, create_revision, prev_revision, lease, value)
 		SELECT '/registry/configmaps/default/large-' || i, 1, 0, 0, 0, 0, randomblob(4096) FROM n`)
-	wait(t, f, "the full disk", func(p Position) bool { return strings.Contains(p.Err, "full") })
+	await(t, f, "the full disk", func(p Position) bool { return strings.Contains(p.Err, "full") })
 	stop()
 	if p := f.Position(); !p.Complete {
 		t.Fatalf("%+v", p)
@@ -113,7 +113,7 @@ func TestHalfWrittenCopy(t *testing.T) {
 	h := newHost(t, w, "home")
 	f := NewFollower(config(t, getter(address(h))))
 	stop := run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	stop()
 	whole, err := os.ReadFile(f.CopyPath())
 	if err != nil {
@@ -125,7 +125,7 @@ func TestHalfWrittenCopy(t *testing.T) {
 		}
 		f = NewFollower(f.cfg)
 		stop := run(t, f.Run)
-		wait(t, f, "the head", fresh(w))
+		await(t, f, "the head", fresh(w))
 		stop()
 		equal(t, f, w)
 	}
@@ -142,7 +142,7 @@ func TestClockOf1970(t *testing.T) {
 	f := NewFollower(cfg)
 	run(t, f.Run)
 	w.Put("/registry/x", "1")
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	if p := f.Position(); p.FreshAt != time.Nanosecond {
 		t.Fatalf("%+v", p)
 	}

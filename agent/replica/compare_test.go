@@ -24,9 +24,9 @@ func TestCompareAndHeal(t *testing.T) {
 	cfg.SyncEvery = time.Hour // so that the newest rows are in memory only
 	f := NewFollower(cfg)
 	run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	w.Put("/registry/configmaps/default/late", "1")
-	wait(t, f, "the tail", fresh(w))
+	await(t, f, "the tail", fresh(w))
 	c, err := f.Compare(t.Context(), 10)
 	if err != nil || !c.Equal() || c.Rows == 0 || c.UpTo != w.Head() {
 		t.Fatalf("%+v, %v", c, err)
@@ -42,7 +42,7 @@ func TestCompareAndHeal(t *testing.T) {
 	if err := f.Anew(t.Context(), "it differs"); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, f, "the copy to be made anew", fresh(w))
+	await(t, f, "the copy to be made anew", fresh(w))
 	c, err = f.Compare(t.Context(), 10)
 	if err != nil || !c.Equal() || c.UpTo != w.Head() {
 		t.Fatalf("%+v, %v", c, err)
@@ -60,7 +60,7 @@ func TestCompareFindsADamagedIndex(t *testing.T) {
 	h := newHost(t, w, "home")
 	f := NewFollower(config(t, getter(address(h))))
 	run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	other := kinetest.New(t, f.CopyPath(), false)
 	other.Exec(`DROP INDEX kine_name_index`)
 	other.Exec(`CREATE INDEX kine_name_index ON kine(name) WHERE id < 0`)

@@ -90,10 +90,10 @@ func TestStallIsSeen(t *testing.T) {
 	cfg.stallAfter = 200 * time.Millisecond
 	f := NewFollower(cfg)
 	run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	s.stands.Store(true)
 	w.Put("/registry/unseen", "1")
-	wait(t, f, "the stall", func(p Position) bool {
+	await(t, f, "the stall", func(p Position) bool {
 		return strings.Contains(p.Stalled, "the stream has stalled") && p.Err == p.Stalled
 	})
 	at := f.Position()
@@ -101,12 +101,12 @@ func TestStallIsSeen(t *testing.T) {
 		t.Fatal("the test wants a copy that is behind")
 	}
 	asked := s.heads.Load()
-	wait(t, f, "more questions", func(Position) bool { return s.heads.Load() > asked+5 })
+	await(t, f, "more questions", func(Position) bool { return s.heads.Load() > asked+5 })
 	if p := f.Position(); p.FreshAt != at.FreshAt || p.Stalled == "" {
 		t.Fatalf("a copy that is behind is called fresh: %+v, before %+v", p, at)
 	}
 	s.stands.Store(false)
-	wait(t, f, "the end of it", func(p Position) bool { return fresh(w)(p) && p.Stalled == "" && p.FreshAt > at.FreshAt })
+	await(t, f, "the end of it", func(p Position) bool { return fresh(w)(p) && p.Stalled == "" && p.FreshAt > at.FreshAt })
 }
 
 // TestOldMaster checks that a master whose agent does not know pathHead is followed all the
@@ -119,7 +119,7 @@ func TestOldMaster(t *testing.T) {
 	f := NewFollower(config(t, s.Get))
 	run(t, f.Run)
 	w.Put("/registry/x", "1")
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 }
 
 // TestUnconfirmed checks that a copy is not fresh if the master does not answer on pathHead.
@@ -134,7 +134,7 @@ func TestUnconfirmed(t *testing.T) {
 		return get(ctx, uri)
 	}))
 	run(t, f.Run)
-	wait(t, f, "the doubt", func(p Position) bool {
+	await(t, f, "the doubt", func(p Position) bool {
 		return p.Revision == w.Head() && strings.Contains(p.Err, "does not confirm") && strings.Contains(p.Err, "no route")
 	})
 	if p := f.Position(); p.FreshAt != 0 {

@@ -19,6 +19,7 @@ import (
 
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/verify"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // FollowerConfig configures a Follower. Zero durations mean the default.
@@ -137,7 +138,7 @@ func (f *Follower) Run(ctx context.Context) error {
 }
 
 func (f *Follower) runRows(ctx context.Context) error {
-	pause := f.cfg.retryMin
+	retry := wait.Backoff{First: f.cfg.retryMin, Longest: f.cfg.retryMax}
 	loggedAt := time.Duration(0)
 	for ctx.Err() == nil {
 		before, changed := f.Position().FreshAt, f.cfg.Changed()
@@ -146,8 +147,9 @@ func (f *Follower) runRows(ctx context.Context) error {
 			return f.writeErr
 		}
 		if f.Position().FreshAt != before {
-			pause = f.cfg.retryMin // the stream worked for a while
+			retry.Reset() // the stream worked for a while
 		}
+		pause := retry.Next()
 		// A master may be away for days: once a minute is enough.
 		if now := f.cfg.Clock(); loggedAt == 0 || now > loggedAt+time.Minute || f.Position().FreshAt != before {
 			loggedAt = now
@@ -157,9 +159,8 @@ func (f *Follower) runRows(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-changed: // a new master's writes have no copy until this host follows it
-			pause = f.cfg.retryMin
+			retry.Reset()
 		case <-time.After(pause):
-			pause = min(2*pause, f.cfg.retryMax)
 		}
 	}
 	return nil

@@ -61,7 +61,7 @@ func TestDivergedHistory(t *testing.T) {
 			at := address(h1)
 			f := NewFollower(config(t, getter(at)))
 			stop := run(t, f.Run)
-			wait(t, f, "the old master's head", fresh(old))
+			await(t, f, "the old master's head", fresh(old))
 			stop()
 			lost := kinetest.Dump(t, f.CopyPath())
 
@@ -70,8 +70,8 @@ func TestDivergedHistory(t *testing.T) {
 			at.Store(h2.url)
 			stop = run(t, f.Run)
 			seen := func(p Position) bool { return strings.Contains(p.Err, tt.want) }
-			wait(t, f, "the reason", func(p Position) bool { return seen(p) || p.Term == tt.term && fresh(next)(p) })
-			wait(t, f, "the new master's head", func(p Position) bool { return p.Term == tt.term && fresh(next)(p) })
+			await(t, f, "the reason", func(p Position) bool { return seen(p) || p.Term == tt.term && fresh(next)(p) })
+			await(t, f, "the new master's head", func(p Position) bool { return p.Term == tt.term && fresh(next)(p) })
 			stop()
 			equal(t, f, next)
 			list, err := kine.Asides(f.CopyPath())
@@ -90,7 +90,7 @@ func TestContinuesOverPromotion(t *testing.T) {
 	h := newHost(t, w, "home")
 	f := NewFollower(config(t, getter(address(h))))
 	stop := run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	stop()
 	w.Put("/registry/unseen", "1")
 	w.DB.Close()
@@ -108,7 +108,7 @@ func TestContinuesOverPromotion(t *testing.T) {
 	h2.term.Store(2)
 	f.cfg.Get = getter(address(h2))
 	stop = run(t, f.Run)
-	wait(t, f, "the new master's head", fresh(next))
+	await(t, f, "the new master's head", fresh(next))
 	stop()
 	if list, err := kine.Asides(f.CopyPath()); err != nil || len(list) != 0 {
 		t.Fatalf("set aside without need: %v, %v", list, err)
@@ -145,7 +145,7 @@ func TestTornStretch(t *testing.T) {
 	get := getter(address(h))
 	f := NewFollower(config(t, get))
 	stop := run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	stop()
 	before, pos := kinetest.Dump(t, f.CopyPath()), f.Position().Revision
 
@@ -176,7 +176,7 @@ func TestTornStretch(t *testing.T) {
 		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(head))}, nil
 	}
 	stop = run(t, f.Run)
-	wait(t, f, "a few tries", func(Position) bool { return tries.Load() > 3 })
+	await(t, f, "a few tries", func(Position) bool { return tries.Load() > 3 })
 	if p := f.Position(); p.Revision != pos || !p.Complete {
 		t.Fatalf("%+v", p)
 	}
@@ -196,7 +196,7 @@ func TestPause(t *testing.T) {
 	h := newHost(t, w, "home")
 	f := NewFollower(config(t, getter(address(h))))
 	run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	w.DB.Close()
 	h.src.Pause()
 	if _, err := kine.Bump(t.Context(), w.Path, 2, kine.Gap); err != nil { // fails if the source still has it open
@@ -204,5 +204,5 @@ func TestPause(t *testing.T) {
 	}
 	h.src.Resume()
 	w = kinetest.New(t, w.Path, false)
-	wait(t, f, "the jump", fresh(w))
+	await(t, f, "the jump", fresh(w))
 }

@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/replica/files"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // runIdentity mirrors the identity whenever a heartbeat brings another digest than the
 // mirror's. A complete mirror stays until the new one is complete.
 func (f *Follower) runIdentity(ctx context.Context) error {
 	f.publishIdentity(f.mirror.Load())
-	pause := f.cfg.retryMin
+	backoff := wait.Backoff{First: f.cfg.retryMin, Longest: f.cfg.retryMax}
 	loggedAt := time.Duration(0)
 	var retry <-chan time.Time
 	var changed <-chan struct{} // ends the pause after a failure; nil = there is none
@@ -29,7 +30,7 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 			want = d
 		case <-retry:
 		case <-changed:
-			pause = f.cfg.retryMin
+			backoff.Reset()
 		}
 		retry, changed = nil, nil
 		if want == f.mirror.Digest() {
@@ -57,15 +58,16 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 		}
 		f.publishIdentity(err)
 		if err != nil {
+			pause := backoff.Next()
 			if now := f.cfg.Clock(); loggedAt == 0 || now > loggedAt+time.Minute {
 				loggedAt = now
 				f.cfg.Log.Warn("cannot mirror the identity", "retry", pause, "err", err)
 			}
 			retry, changed = time.After(pause), next
-			pause = min(2*pause, f.cfg.retryMax)
 			continue
 		}
-		pause, loggedAt = f.cfg.retryMin, 0
+		backoff.Reset()
+		loggedAt = 0
 		f.cfg.Log.Info("mirrored the identity", "digest", f.mirror.Digest(), "files", f.mirror.Len())
 	}
 }

@@ -63,7 +63,7 @@ func TestNewTermWakes(t *testing.T) {
 			run(t, f.Run)
 			<-asked
 			a.commit(2)
-			wait(t, f, "the copy of term 2", func(p Position) bool { return fresh(w)(p) && p.Term == 2 })
+			await(t, f, "the copy of term 2", func(p Position) bool { return fresh(w)(p) && p.Term == 2 })
 		})
 	}
 }

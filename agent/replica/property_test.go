@@ -249,12 +249,12 @@ func TestEveryRevision(t *testing.T) {
 					heads[head] = true
 				}
 			}
-			wait(t, f, "the copy to be there", func(p Position) bool { return p.Committed > 0 })
+			await(t, f, "the copy to be there", func(p Position) bool { return p.Committed > 0 })
 			for i := range 80 {
 				h.step()
 				if h.r.IntN(3) > 0 { // otherwise the copy may get several revisions at once
 					head := h.w.Head()
-					wait(t, f, "the newest revision on disk", func(p Position) bool { return p.Complete && p.Committed >= head })
+					await(t, f, "the newest revision on disk", func(p Position) bool { return p.Complete && p.Committed >= head })
 				}
 				look()
 				switch i % 10 {

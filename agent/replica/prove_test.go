@@ -21,7 +21,7 @@ func TestProve(t *testing.T) {
 	cfg.SyncEvery = time.Hour
 	f := NewFollower(cfg)
 	run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	before := w.Head()
 	all, err := f.Prove(t.Context(), 0, 0)
 	if err != nil || all.UpTo != before || all.Rows == 0 || len(all.Digest) != 32 {

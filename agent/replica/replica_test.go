@@ -85,7 +85,7 @@ func config(t *testing.T, get verify.Getter) FollowerConfig {
 		retryMin: time.Millisecond, retryMax: 5 * time.Millisecond, SyncEvery: 10 * time.Millisecond, confirmEvery: 5 * time.Millisecond}
 }
 
-func wait(t *testing.T, f *Follower, what string, cond func(Position) bool) {
+func await(t *testing.T, f *Follower, what string, cond func(Position) bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -105,7 +105,7 @@ func equal(t *testing.T, f *Follower, w *kinetest.Writer) {
 	t.Helper()
 	f = NewFollower(f.cfg)
 	stop := run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	stop()
 	if diff := kinetest.Diff(kinetest.Dump(t, f.CopyPath()), kinetest.Dump(t, w.Path)); diff != "" {
 		t.Fatalf("the copy differs:\n%s", diff)
@@ -136,10 +136,10 @@ func TestFollow(t *testing.T) {
 		f := NewFollower(cfg)
 		stop := run(t, f.Run)
 		w.Random(r, 100)
-		wait(t, f, "the head", fresh(w))
+		await(t, f, "the head", fresh(w))
 		w.Random(r, 100)
 		w.Put("/registry/last", fmt.Sprint(w.Head())) // so that the newest row cannot be compacted away
-		wait(t, f, "the tail", fresh(w))
+		await(t, f, "the tail", fresh(w))
 		stop()
 		if p := f.Position(); p.Committed != p.Revision || p.Revision != w.Head() || p.Term != 1 || p.Lag() != 0 {
 			t.Fatalf("%+v", p)
@@ -180,7 +180,7 @@ func TestCutAnywhere(t *testing.T) {
 	cfg.retryMax = cfg.retryMin
 	f := NewFollower(cfg)
 	stop := run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	stop()
 	if c.n.Load() < 60 {
 		t.Fatalf("only %d streams", c.n.Load())
@@ -206,7 +206,7 @@ func TestRefusals(t *testing.T) {
 			cfg.Term = func() uint64 { return tt.known }
 			f := NewFollower(cfg)
 			run(t, f.Run)
-			wait(t, f, "the refusal", func(p Position) bool { return strings.Contains(p.Err, tt.want) })
+			await(t, f, "the refusal", func(p Position) bool { return strings.Contains(p.Err, tt.want) })
 			if p := f.Position(); p.Complete || p.Revision != 0 {
 				t.Fatalf("%+v", p)
 			}
@@ -221,15 +221,15 @@ func TestRefusals(t *testing.T) {
 		cfg.Term = known.Load
 		f := NewFollower(cfg)
 		run(t, f.Run)
-		wait(t, f, "the head", fresh(w))
+		await(t, f, "the head", fresh(w))
 		known.Store(2)
-		wait(t, f, "the refusal", func(p Position) bool {
+		await(t, f, "the refusal", func(p Position) bool {
 			return strings.Contains(p.Err, "term 2") || strings.Contains(p.Err, "older than 2")
 		})
 		before := f.Position().Revision
 		w.Put("/registry/late", "x")
 		h.term.Store(2) // the master has the new term, too
-		wait(t, f, "the new term", func(p Position) bool { return p.Term == 2 && p.Err == "" && p.Revision > before })
+		await(t, f, "the new term", func(p Position) bool { return p.Term == 2 && p.Err == "" && p.Revision > before })
 	})
 	t.Run("a layout of tomorrow", func(t *testing.T) {
 		w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
@@ -237,7 +237,7 @@ func TestRefusals(t *testing.T) {
 		h := newHost(t, w, "home")
 		f := NewFollower(config(t, getter(address(h))))
 		run(t, f.Run)
-		wait(t, f, "the refusal", func(p Position) bool { return strings.Contains(p.Err, "not a kine table that this version") })
+		await(t, f, "the refusal", func(p Position) bool { return strings.Contains(p.Err, "not a kine table that this version") })
 	})
 }
 
@@ -247,7 +247,7 @@ func TestCorruptCopy(t *testing.T) {
 	h := newHost(t, w, "home")
 	f := NewFollower(config(t, getter(address(h))))
 	stop := run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	stop()
 	data, err := os.ReadFile(f.CopyPath())
 	if err != nil {
@@ -258,7 +258,7 @@ func TestCorruptCopy(t *testing.T) {
 	}
 	w.Put("/registry/x", "y")
 	stop = run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	stop()
 	equal(t, f, w)
 }
@@ -271,16 +271,16 @@ func TestReplacedDatastore(t *testing.T) {
 	h := newHost(t, w, "home")
 	f := NewFollower(config(t, getter(address(h))))
 	stop := run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	w.DB.Close()
 	if _, err := kine.Aside(t.Context(), w.Path, 1); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, f, "the loss", func(p Position) bool { return p.Err != "" })
+	await(t, f, "the loss", func(p Position) bool { return p.Err != "" })
 	w = kinetest.New(t, w.Path, false)
 	w.Random(rand.New(rand.NewPCG(7, 8)), 50)
 	w.Put("/registry/end", "1")
-	wait(t, f, "the new head", fresh(w))
+	await(t, f, "the new head", fresh(w))
 	stop()
 	equal(t, f, w)
 }
@@ -292,7 +292,7 @@ func TestIndexAdded(t *testing.T) {
 	w.Exec("DROP INDEX kine_id_deleted_index")
 	f := NewFollower(config(t, getter(address(newHost(t, w, "home")))))
 	stop := run(t, f.Run)
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	stop()
 	w.Exec("CREATE INDEX kine_id_deleted_index ON kine (id,deleted)")
 	w.Put("/registry/after", "1")
@@ -309,7 +309,7 @@ func TestStall(t *testing.T) {
 	cfg.stallAfter = 5 * time.Millisecond
 	f := NewFollower(cfg)
 	run(t, f.Run)
-	wait(t, f, "the stall", func(p Position) bool { return strings.Contains(p.Err, "stalled") })
+	await(t, f, "the stall", func(p Position) bool { return strings.Contains(p.Err, "stalled") })
 }
 
 func TestIdentity(t *testing.T) {
@@ -331,17 +331,17 @@ func TestIdentity(t *testing.T) {
 	cfg.Identity = []string{pki}
 	f := NewFollower(cfg)
 	stop := run(t, f.Run)
-	wait(t, f, "the identity", fresh(w))
+	await(t, f, "the identity", fresh(w))
 	first := f.Position().IdentityDigest
 	put("ca.key", "secret 2")
 	put("sa.pub", "public")
-	wait(t, f, "the change", func(p Position) bool { return p.IdentityDigest != first && p.IdentityDigest != "" })
+	await(t, f, "the change", func(p Position) bool { return p.IdentityDigest != first && p.IdentityDigest != "" })
 	second := f.Position().IdentityDigest
 	// When it vanishes on the master, the Position says so, and the mirror stays.
 	if err := os.Rename(pki, pki+".gone"); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, f, "the message", func(p Position) bool { return strings.Contains(p.Err, "cannot read its identity") })
+	await(t, f, "the message", func(p Position) bool { return strings.Contains(p.Err, "cannot read its identity") })
 	if p := f.Position(); !p.Complete || p.IdentityDigest != second {
 		t.Fatalf("%+v", p)
 	}
@@ -350,5 +350,5 @@ func TestIdentity(t *testing.T) {
 	f = NewFollower(cfg)
 	h.term.Store(0)
 	run(t, f.Run)
-	wait(t, f, "the mirror", func(p Position) bool { return p.Complete && p.IdentityDigest == second })
+	await(t, f, "the mirror", func(p Position) bool { return p.Complete && p.IdentityDigest == second })
 }

@@ -25,7 +25,7 @@ import (
 // only, and its disk is full. The function that it returns makes room again.
 func fullDisk(t *testing.T, f *Follower, w *kinetest.Writer) (room func()) {
 	t.Helper()
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	ballast := filepath.Join(f.cfg.Dir, "ballast")
 	if err := os.WriteFile(ballast, make([]byte, 6<<20), 0o600); !errors.Is(err, unix.ENOSPC) {
 		t.Fatalf("the disk is not full: %v", err)
@@ -33,11 +33,11 @@ func fullDisk(t *testing.T, f *Follower, w *kinetest.Writer) (room func()) {
 	for range 20 {
 		w.Put("/registry/late", strings.Repeat("x", 8<<10))
 	}
-	wait(t, f, "the head", fresh(w))
+	await(t, f, "the head", fresh(w))
 	// The rows arrive before the heartbeat that says that these are all. Until that has come,
 	// the copy is only as fresh as what is on disk.
 	arrived := f.cfg.Clock()
-	wait(t, f, "the heartbeat", func(p Position) bool { return p.FreshAt > arrived })
+	await(t, f, "the heartbeat", func(p Position) bool { return p.FreshAt > arrived })
 	return func() {
 		if err := os.Remove(ballast); err != nil {
 			t.Fatal(err)
@@ -62,7 +62,7 @@ func TestUnwrittenIsNotFresh(t *testing.T) {
 	if err := f.onStream(t.Context(), f.commit); err == nil {
 		t.Fatal("a full disk took it")
 	}
-	wait(t, f, "the loss to be told", func(p Position) bool { return strings.Contains(p.Unwritten, "full") })
+	await(t, f, "the loss to be told", func(p Position) bool { return strings.Contains(p.Unwritten, "full") })
 	for range 5 { // also while it is received again and again
 		p := f.Position()
 		if p.FreshAt >= before.FreshAt || p.Err == "" || p.Committed != before.Committed {
@@ -73,7 +73,7 @@ func TestUnwrittenIsNotFresh(t *testing.T) {
 		}
 	}
 	room()
-	wait(t, f, "all of it on disk", func(p Position) bool { return p.Unwritten == "" && fresh(w)(p) && p.Committed == w.Head() })
+	await(t, f, "all of it on disk", func(p Position) bool { return p.Unwritten == "" && fresh(w)(p) && p.Committed == w.Head() })
 }
 
 // TestUnwrittenAtTheEnd checks the same for rows that are written when the follower ends, which
@@ -133,7 +133,7 @@ func TestTermOfACopyIsThatOfItsRows(t *testing.T) {
 	}))
 	f := NewFollower(cfg)
 	stop := run(t, f.Run)
-	wait(t, f, "the end of both", func(p Position) bool { return p.Complete && strings.Contains(p.Err, errBreak.Error()) })
+	await(t, f, "the end of both", func(p Position) bool { return p.Complete && strings.Contains(p.Err, errBreak.Error()) })
 	stop()
 	info, err := kine.Verify(t.Context(), f.CopyPath(), true)
 	if err != nil || info.Notes.Term != 1 {
@@ -159,7 +159,7 @@ func TestBreakInACompactedStretch(t *testing.T) {
 	cfg.SyncEvery = time.Hour
 	f := NewFollower(cfg)
 	run(t, f.Run)
-	wait(t, f, "the break", func(p Position) bool { return p.Complete && strings.Contains(p.Err, errBreak.Error()) })
+	await(t, f, "the break", func(p Position) bool { return p.Complete && strings.Contains(p.Err, errBreak.Error()) })
 	if p := f.Position(); p.Committed != 2 {
 		t.Fatalf("%+v", p)
 	}

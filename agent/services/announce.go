@@ -13,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/services/catalog"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -30,7 +31,7 @@ func (a *Announcer) announceServices(ctx context.Context) error {
 		a.Catalog.Publish(publish == config.PublishMarked, publish == config.PublishAll)
 		a.Catalog.Set(catalog.Agent, a.ownServices(), *a.balancerProblems.Load())
 		a.announce()
-		a.gossipTags(ctx)
+		a.cluster.SetTag(cluster.TagCatalog, a.Catalog.Tag())
 		select {
 		case <-ctx.Done():
 			return nil
@@ -38,8 +39,9 @@ func (a *Announcer) announceServices(ctx context.Context) error {
 			a.Catalog.Wake()
 		case <-a.cluster.Announcements.Changes():
 		case <-a.Catalog.Changes():
-			wake(a.catalogChanged)
-			a.changed()
+			for _, w := range a.watchers {
+				wait.Wake(w)
+			}
 		case <-a.phaseChanged:
 		case <-t.C:
 		}
@@ -51,7 +53,7 @@ func (a *Announcer) announceServices(ctx context.Context) error {
 func (a *Announcer) ownServices() []catalog.Entry {
 	agent := catalog.Entry{
 		ID: "agent", Name: a.node, Type: cluster.AgentType, Description: "relevo agent of " + a.node, Port: a.cluster.Config.Peer.Port, Health: catalog.OK,
-		TXT: []string{cluster.TextCluster + "=" + a.cluster.Identity.ClusterID(), cluster.TextName + "=" + a.cluster.Identity.Cluster(), cluster.TextGossip + "=" + strconv.Itoa(a.cluster.Config.Gossip.Port), "role=" + string(a.role()), "version=" + a.cluster.Version},
+		TXT: []string{cluster.TextCluster + "=" + a.cluster.Identity.ClusterID(), cluster.TextName + "=" + a.cluster.Identity.Cluster(), cluster.TextGossip + "=" + strconv.Itoa(a.cluster.Config.Gossip.Port), "role=" + string(a.cluster.Role()), "version=" + a.cluster.Version},
 	}
 	if ip := a.cluster.VIP(); ip.IsValid() {
 		agent.TXT = append(agent.TXT, cluster.TextVIP+"="+ip.String())
@@ -60,7 +62,7 @@ func (a *Announcer) ownServices() []catalog.Entry {
 		agent.TXT = append(agent.TXT, "ca="+ca)
 	}
 	out := []catalog.Entry{agent}
-	if c := a.cluster.Config.Candidate; c != nil && a.phase() == lease.Master {
+	if c := a.cluster.Config.Candidate; c != nil && a.cluster.Phase() == lease.Master {
 		k := catalog.Entry{
 			ID: "kubernetes", Name: a.cluster.Identity.Cluster(), Type: cluster.KubernetesType, Description: "Kubernetes API of " + a.cluster.Identity.Cluster(), Health: catalog.OK,
 			TXT: []string{"cluster=" + a.cluster.Identity.ClusterID(), "node=" + a.node, "term=" + strconv.FormatUint(a.cluster.Term.Load(), 10)},
@@ -77,7 +79,7 @@ func (a *Announcer) ownServices() []catalog.Entry {
 		if !at.Addr().IsUnspecified() {
 			m.Addrs = []netip.Addr{at.Addr().Unmap()}
 		}
-		if err := a.httpError(); err != nil {
+		if err := a.cluster.API.TCPErr(); err != nil {
 			m.Health, m.Why = catalog.Failing, err.Error()
 		}
 		out = append(out, m)

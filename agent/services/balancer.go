@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/services/catalog"
+	"relevo.dev/relevo/agent/services/kubesvc"
 )
 
 // rewriteAfter is the time before a Service gets the same addresses again. Another load balancer may have
@@ -52,7 +53,7 @@ func (a *Announcer) balanceAt(ctx context.Context, api config.KubernetesAPI, tic
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	w := c.NewWatcher(kube.Settings{Mode: kube.Balanced}, "", a.log)
+	w := kubesvc.NewWatcher(c, kubesvc.Settings{Mode: kubesvc.Balanced}, "", a.log)
 	wg.Go(func() { w.Run(ctx) })
 	written := map[string]assigned{}
 	for {
@@ -67,7 +68,7 @@ func (a *Announcer) balanceAt(ctx context.Context, api config.KubernetesAPI, tic
 		if trouble := w.Trouble(); trouble != "" {
 			a.noteBalancer([]string{trouble})
 		} else if view, synced := w.View(); synced {
-			changes, problems := kube.Balance(view, a.kubernetesPlace(), a.reservedPorts(api))
+			changes, problems := kubesvc.Balance(view, a.kubernetesPlace(), a.reservedPorts(api))
 			a.noteBalancer(append(problems, assign(ctx, c, changes, written)...))
 		}
 	}
@@ -79,13 +80,13 @@ type assigned struct {
 	at    time.Time
 }
 
-func assign(ctx context.Context, c *kube.Client, changes []kube.Assignment, written map[string]assigned) (problems []string) {
+func assign(ctx context.Context, c *kube.Client, changes []kubesvc.Assignment, written map[string]assigned) (problems []string) {
 	maps.DeleteFunc(written, func(_ string, w assigned) bool { return time.Since(w.at) > rewriteAfter })
 	for _, change := range changes {
 		key := fmt.Sprintln(change.Namespace, change.Name, change.Created)
 		if w, ok := written[key]; ok && slices.Equal(w.addrs, change.Addrs) {
 			problems = append(problems, fmt.Sprintf("Service %s/%s: something else changes its address: switch off the other load balancer, or kubernetes.load_balancer", change.Namespace, change.Name))
-		} else if err := c.Assign(ctx, change); err != nil {
+		} else if err := kubesvc.Assign(ctx, c, change); err != nil {
 			return append(problems, err.Error())
 		} else {
 			written[key] = assigned{change.Addrs, time.Now()}
@@ -114,7 +115,7 @@ func (a *Announcer) reservedPorts(api config.KubernetesAPI) []int {
 func (a *Announcer) noteBalancer(texts []string) {
 	var problems []catalog.Problem
 	for _, t := range texts {
-		problems = append(problems, catalog.Problem{Text: catalog.BalancerPrefix + t})
+		problems = append(problems, catalog.Problem{Text: "load balancer: " + t, Balancer: true})
 	}
 	a.balancerProblems.Store(&problems)
 }

@@ -18,6 +18,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/agent/services/cloudy"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Cloudy's ring is the community's own list of services. Marked entries of the catalog are published there,
@@ -44,14 +45,11 @@ func (a *Announcer) runBridge(ctx context.Context) error {
 		if err == nil {
 			err = a.bridgeFrom(ctx, addr)
 		}
-		a.ringAddr.Store(nil)
+		a.cluster.SetTag(cluster.TagCloudy, "")
 		if err != nil {
 			a.Catalog.Set(catalog.Cloudy, nil, []catalog.Problem{{Text: "Cloudy's ring: " + err.Error()}})
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(cloudyRetry):
-		}
+		wait.For(ctx, cloudyRetry)
 	}
 	return nil
 }
@@ -67,14 +65,6 @@ func (a *Announcer) cloudyAddress() (netip.Addr, error) {
 		return addr, err
 	}
 	return *a.cluster.Addr.Load(), nil
-}
-
-// CloudyAddress returns the address:port of this host in the ring; "" = it takes no part.
-func (a *Announcer) CloudyAddress() string {
-	if at := a.ringAddr.Load(); at != nil {
-		return *at
-	}
-	return ""
 }
 
 // bridgeFrom takes part from one address until ctx ends or this host's address changes.
@@ -101,8 +91,7 @@ func (a *Announcer) bridgeFrom(ctx context.Context, addr netip.Addr) error {
 	done := make(chan struct{})
 	defer func() { cancel(); <-done }()
 	go func() { defer close(done); b.Run(ctx) }()
-	tag := at.String()
-	a.ringAddr.Store(&tag)
+	a.cluster.SetTag(cluster.TagCloudy, at.String())
 	members := a.cluster.Pool.Watch()
 	defer a.cluster.Pool.Unwatch(members)
 	t := time.NewTicker(cloudyRetry)

@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/services/catalog"
+	"relevo.dev/relevo/agent/services/kubesvc"
 )
 
 // One agent alone offers the Services of Kubernetes: the master's, or the arbiter's where no agent runs a
@@ -22,8 +23,8 @@ import (
 type Source interface {
 	Run(ctx context.Context) error
 	Changes() <-chan struct{}
-	View() (v kube.View, synced bool) // synced = it has seen all of them once
-	Trouble() string                  // why the view is not the newest; "" = it is
+	View() (v kubesvc.View, synced bool) // synced = it has seen all of them once
+	Trouble() string                     // why the view is not the newest; "" = it is
 }
 
 // Lingering limits how long an agent offers the Services after it lost the duty, if no other agent does.
@@ -96,14 +97,14 @@ func (a *Announcer) KubernetesDuty() (api config.KubernetesAPI, mine bool) {
 	case !ok:
 		return api, false
 	case local || a.cluster.Quorum.State().Holder != "":
-		return api, a.host != nil && a.phase() == lease.Master
+		return api, a.host != nil && a.cluster.Phase() == lease.Master
 	}
 	return api, a.cluster.Quorum.IsLeader()
 }
 
 // begin opens the source, and reports whether it runs.
 func (k *kubeServices) begin(ctx context.Context, cfg config.Kubernetes, api config.KubernetesAPI) bool {
-	if k.a.openServices == nil && k.a.simulated {
+	if k.a.openServices == nil && k.a.cluster.Simulated {
 		return false
 	}
 	open := k.a.openServices
@@ -132,11 +133,11 @@ func (a *Announcer) followServices(cfg config.Kubernetes, api config.KubernetesA
 	if err != nil {
 		return nil, nil, err
 	}
-	return c.NewWatcher(serviceSettings(cfg), cfg.Selector, a.log), c.Close, nil
+	return kubesvc.NewWatcher(c, serviceSettings(cfg), cfg.Selector, a.log), c.Close, nil
 }
 
-func serviceSettings(cfg config.Kubernetes) kube.Settings {
-	return kube.Settings{Mode: kube.Mode(cfg.Services), Namespaces: cfg.Namespaces}
+func serviceSettings(cfg config.Kubernetes) kubesvc.Settings {
+	return kubesvc.Settings{Mode: kubesvc.Mode(cfg.Services), Namespaces: cfg.Namespaces}
 }
 
 // end ends the source. The entries stay in the catalog.
@@ -153,7 +154,7 @@ func (k *kubeServices) show() {
 	view, synced := k.source.View()
 	entries, problems := k.entries, []catalog.Problem(nil)
 	if synced {
-		offers, wrong := kube.Translate(view, serviceSettings(k.cfg), k.a.kubernetesPlace())
+		offers, wrong := kubesvc.Translate(view, serviceSettings(k.cfg), k.a.kubernetesPlace())
 		entries = make([]catalog.Entry, 0, len(offers))
 		for _, o := range offers {
 			entries = append(entries, catalog.Entry{ID: o.ID, Name: o.Name, Type: o.Type, Description: o.Description, Host: o.Host, Addrs: o.Addrs, Port: o.Port,
@@ -208,8 +209,8 @@ func (k *kubeServices) set(entries []catalog.Entry, problems []catalog.Problem) 
 }
 
 // kubernetesPlace tells the translation which Node this host is, and which Nodes are down.
-func (a *Announcer) kubernetesPlace() kube.Place {
-	p := kube.Place{Node: a.cluster.KubernetesNode(), Addr: *a.cluster.Addr.Load(), Down: map[netip.Addr]bool{}}
+func (a *Announcer) kubernetesPlace() kubesvc.Place {
+	p := kubesvc.Place{Node: a.cluster.KubernetesNode(), Addr: *a.cluster.Addr.Load(), Down: map[netip.Addr]bool{}}
 	if vip := a.cluster.VIP(); vip.IsValid() {
 		p.VIP, p.VIPHost = vip, a.cluster.Identity.Cluster()+"-kubernetes"
 	}

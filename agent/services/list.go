@@ -6,14 +6,15 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/services/dns"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi"
 )
 
 // browseFor limits the search for services of all types after a call of Browse.
 const browseFor = 20 * time.Second
 
-// Services lists what the cluster and the domains that it knows offer, and what is wrong with it.
-func (a *Announcer) Services(context.Context) (api.Services, error) {
+// List lists what the cluster offers, and what is wrong with it.
+func (a *Announcer) List() api.Services {
 	out := api.Services{Services: []api.Service{}}
 	for _, e := range a.locate() {
 		s := api.Service{Name: e.Shown(), Type: e.Type, Node: e.Node, Host: e.Host, Port: e.Port, TXT: e.TXT, Origin: string(e.Origin), Since: e.Since,
@@ -29,18 +30,17 @@ func (a *Announcer) Services(context.Context) (api.Services, error) {
 		}
 		out.Services = append(out.Services, s)
 	}
-	out.Services = append(out.Services, a.foreign()...)
 	out.Backend = a.cluster.Announcements.Backend()
 	for _, p := range a.Catalog.Problems() {
 		out.Problems = append(out.Problems, api.Problem{Severity: api.Warning, What: p.Node + ": " + p.Text, Do: p.Advice()})
 	}
-	return out, nil
+	return out
 }
 
 // Browse lists what others announce in the LAN. It answers at once with what is known, and has all types
 // looked for during the next seconds: a second call sees more.
 func (a *Announcer) Browse(context.Context) (api.Services, error) {
-	wake(a.browseAsked)
+	wait.Wake(a.browseAsked)
 	out := api.Services{Services: []api.Service{}, Backend: a.cluster.Announcements.Backend()}
 	ours := map[[2]string]bool{}
 	for _, e := range a.Catalog.All() {

@@ -104,9 +104,9 @@ func (a *Announcer) Neighbours() []api.Neighbour {
 	return nil
 }
 
-// Problems tells which neighbours have the same virtual IP or the same name as this cluster. Any other
+// NeighbourProblems tells which neighbours have the same virtual IP or the same name as this cluster. Any other
 // neighbour is no problem.
-func Problems(near []api.Neighbour, cluster string, vip netip.Addr) (out []api.Problem) {
+func NeighbourProblems(near []api.Neighbour, cluster string, vip netip.Addr) (out []api.Problem) {
 	for _, n := range near {
 		who := fmt.Sprintf("the cluster %s (%.8s…) on this network", n.Cluster, n.ClusterID)
 		seen := "announced by " + strings.Join(n.Nodes, ", ")
@@ -132,7 +132,7 @@ func Finding(near []api.Neighbour, cluster string, vip netip.Addr) api.Finding {
 	if len(names) > 0 {
 		f.What = "on this network too, with members of their own: " + strings.Join(names, "; ")
 	}
-	for _, p := range Problems(near, cluster, vip) {
+	for _, p := range NeighbourProblems(near, cluster, vip) {
 		f.What, f.Do, f.Result = p.What+", "+p.Why, p.Do, api.FindingWarning
 		if p.Severity == api.Critical {
 			f.Result = api.FindingWrong

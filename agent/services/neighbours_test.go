@@ -36,7 +36,7 @@ func TestNeighbours(t *testing.T) {
 	if got := fmt.Sprint(near); got != "[{shed bbbbbbbbbbbb [p1 p2] 10.0.0.250} {home cccccccccccc [n9] 10.0.0.251}]" {
 		t.Error(got)
 	}
-	problems := Problems(near, "home", vip)
+	problems := NeighbourProblems(near, "home", vip)
 	if len(problems) != 2 || problems[0].Severity != api.Critical || !strings.Contains(problems[0].What, "same virtual IP") || problems[1].Severity != api.Warning || !strings.Contains(problems[1].What, "same name") {
 		t.Errorf("%+v", problems)
 	}
@@ -44,7 +44,7 @@ func TestNeighbours(t *testing.T) {
 		t.Errorf("%+v", f)
 	}
 	// Another name and another address may be intended.
-	if f := Finding(near[:1], "home", netip.Addr{}); f.Result != api.FindingOK || !strings.Contains(f.What, "shed") || len(Problems(near[:1], "home", netip.Addr{})) > 0 {
+	if f := Finding(near[:1], "home", netip.Addr{}); f.Result != api.FindingOK || !strings.Contains(f.What, "shed") || len(NeighbourProblems(near[:1], "home", netip.Addr{})) > 0 {
 		t.Errorf("%+v", f)
 	}
 	if f := Finding(nil, "home", vip); f.Result != api.FindingOK {

@@ -8,7 +8,6 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/host"
 )
 
 // virtualIP returns the virtual IP that clients use, which is that of the master; nil = there is none. A
@@ -40,8 +39,8 @@ func (r *Reporter) address() *api.VIP {
 	if r.host == nil {
 		return nil
 	}
-	a, ok := r.host.Address.(host.AddressLooker)
-	if !ok {
+	a := r.host.Address
+	if a == nil {
 		return nil
 	}
 	is, err := a.State()

@@ -64,7 +64,7 @@ const maxAudit = 500
 
 // handleAudit returns this member's own records.
 func (r *Reporter) handleAudit(context.Context, string, cluster.Empty) (auditReply, error) {
-	all, err := r.audit.Read()
+	all, err := r.parts.Audit.Read()
 	slices.Reverse(all)
 	return auditReply{all[:min(len(all), maxAudit)]}, err
 }

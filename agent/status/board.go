@@ -14,7 +14,7 @@ const checkBoardEvery = time.Hour
 // Run repeats those checks of `relevo doctor` that cost little. The status of all members shows what
 // they find wrong.
 func (r *Reporter) Run(ctx context.Context) error {
-	if r.simulated {
+	if r.cluster.Simulated {
 		return nil
 	}
 	c := r.cluster.Config
@@ -23,8 +23,8 @@ func (r *Reporter) Run(ctx context.Context) error {
 	for {
 		var wrong []api.Finding
 		for _, f := range detect.Board("/", c.Candidate != nil) {
-			if f.Wrong {
-				wrong = append(wrong, api.Finding{Check: f.Check, Result: api.FindingWrong, What: f.What, Do: f.Do})
+			if f.Result == api.FindingWrong {
+				wrong = append(wrong, f)
 			}
 		}
 		r.boardFindings.Store(&wrong)

@@ -8,7 +8,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/failover/switchover"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -33,9 +33,9 @@ func TestOneLookAtACopy(t *testing.T) {
 		in := healthy()
 		own, arbiter := in.answers["n1"], in.answers["v3"]
 		own.Standby = &api.Standby{Node: "n1", Ready: true, LagSeconds: &c.age, LagRevisions: &c.lacks}
-		f := switchover.Forecast{Possible: true, To: "n1", Notes: []string{"n1: ready, revision 7, lag 0s"}}
+		f := mastership.Forecast{Possible: true, To: "n1", Notes: []string{"n1: ready, revision 7, lag 0s"}}
 		if c.verdict != "" {
-			f = switchover.Forecast{Why: []string{"n1: " + c.verdict, nobodyReady}, Notes: []string{"n1: revision 7; " + c.verdict}}
+			f = mastership.Forecast{Why: []string{"n1: " + c.verdict, nobodyReady}, Notes: []string{"n1: revision 7; " + c.verdict}}
 		}
 		arbiter.Forecast = &f
 		in.answers["n1"], in.answers["v3"] = own, arbiter

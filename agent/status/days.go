@@ -12,11 +12,11 @@ import (
 
 // Days returns the last day of all members that answer. Those of the first release keep none.
 func (r *Reporter) Days(ctx context.Context) (api.Days, error) {
-	ctx, cancel := context.WithTimeout(ctx, summaryLimit)
+	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
 	defer cancel()
-	out := api.Days{Step: health.DayStep.Seconds(), Nodes: map[string]health.Day{r.node: r.monitor.Day()}}
+	out := api.Days{Step: health.DayStep.Seconds(), Nodes: map[string]health.Day{r.node: r.parts.Monitor.Day()}}
 	var mu sync.Mutex
-	r.eachOther(func(node string) {
+	r.cluster.EachOther(func(node string) {
 		var d health.Day
 		if r.cluster.Port.PostJSON(ctx, node, PathDay, cluster.Empty{}, &d) != nil {
 			return
@@ -30,5 +30,5 @@ func (r *Reporter) Days(ctx context.Context) (api.Days, error) {
 }
 
 func (r *Reporter) handleDay(context.Context, string, cluster.Empty) (health.Day, error) {
-	return r.monitor.Day(), nil
+	return r.parts.Monitor.Day(), nil
 }

@@ -93,12 +93,12 @@ func addressDisagreements(s api.Status, seen SeenVIP, f api.Finding) (out []stri
 // TestDoctorTellsTheBlocker: what keeps a standby from taking over is told by both commands, once, and with what
 // to do.
 func TestDoctorTellsTheBlocker(t *testing.T) {
-	missing := controlplane.Finding{Blocks: true, What: "the unit kine.service is not-found", Do: "install it"}
+	missing := controlplane.Obstacle{Blocks: true, What: "the unit kine.service is not-found", Do: "install it"}
 	for _, c := range []struct {
 		why, do string
-		found   []controlplane.Finding
+		found   []controlplane.Obstacle
 	}{
-		{readiness.Sentence(missing), "install it", []controlplane.Finding{missing}},
+		{readiness.Sentence(missing), "install it", []controlplane.Obstacle{missing}},
 		{`its copy is not complete: identity entry "/etc/x": it is not below the identity in this host's configuration: /etc/y`, "`identity:` under candidate.control_plane", nil},
 	} {
 		in := healthy()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
@@ -36,11 +37,11 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 	measured := false
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		limited, cancel := context.WithTimeout(ctx, reachWait-summaryLimit)
+		limited, cancel := context.WithTimeout(ctx, reachWait-cluster.SummaryLimit)
 		defer cancel()
 		var inspection sync.WaitGroup
-		inspection.Go(func() { r.inspectNow(limited) })
-		measured = r.monitor.MeasureNow(limited)
+		inspection.Go(func() { r.parts.Readiness.InspectNow(limited) })
+		measured = r.parts.Monitor.MeasureNow(limited)
 		inspection.Wait()
 		in = r.observe(ctx)
 	})
@@ -48,19 +49,19 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 	wg.Wait()
 	var d api.Doctor
 	add := func(f ...api.Finding) { d.Findings = append(d.Findings, f...) }
-	facts, _, _ := r.programs()
+	facts, _, _ := r.parts.Readiness.Programs()
 	add(in.diagnose(merge(in), facts)...)
 	if !measured {
-		add(notMeasured(r.monitor.Latest().At))
+		add(notMeasured(r.parts.Monitor.Latest().At))
 	}
 	if err := r.cluster.Pool.Err(); err != nil {
 		add(api.Finding{Check: "names", Result: api.FindingWrong, What: err.Error(), Do: renameAdvice})
 	}
-	if worst, over := r.lateness(); over > 0 {
+	if worst, over := r.parts.Mastership.Lateness(); over > 0 {
 		add(judgeLease(r.cluster.Config.LeaseTTL, worst, over))
 	}
 	switch {
-	case r.host == nil || r.phase() != lease.Standby:
+	case r.host == nil || r.cluster.Phase() != lease.Standby:
 	case r.host.Hot != nil:
 		add(describeHot(r.host.Hot.Hot()))
 	case r.host.NotHot != "":
@@ -68,7 +69,7 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 	}
 	mdns := r.cluster.Config.MDNS.Backend != "off"
 	if mdns {
-		add(services.Finding(r.neighbours(), r.cluster.Identity.Cluster(), r.cluster.VIP()))
+		add(services.Finding(r.parts.Services.Neighbours(), r.cluster.Identity.Cluster(), r.cluster.VIP()))
 	}
 	if len(answers) == 0 {
 		add(api.Finding{Check: "ports", Result: api.FindingUnknown, What: "not tried: no other member is alive", Do: "switch another board on, or add one with `sudo relevo token create`"})

@@ -139,9 +139,9 @@ func (r *Reporter) timelines(ctx context.Context) []api.Sight {
 		defer mu.Unlock()
 		out = append(out, timeline.SeenBy(node, at, reply)...)
 	}
-	own, _ := r.timeline.Lines(ctx, "", cluster.Empty{})
+	own, _ := r.parts.Timeline.Lines(ctx, "", cluster.Empty{})
 	add(r.node, time.Now(), own)
-	r.eachOther(func(node string) {
+	r.cluster.EachOther(func(node string) {
 		var reply timeline.Reply
 		asked := time.Now()
 		if r.cluster.Port.PostJSON(ctx, node, PathSeen, cluster.Empty{}, &reply) == nil {

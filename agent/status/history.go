@@ -41,7 +41,7 @@ func (r *Reporter) handleHistory(context.Context, string, cluster.Empty) (api.Hi
 	}
 	for _, h := range slices.Backward(s.History) {
 		c := api.Change{Term: h.Term, Holder: h.Holder, Previous: h.Previous, At: sanitize.Time(h.At), Automatic: h.Automatic, By: h.By, Reason: h.Reason, Notes: h.Notes}
-		if steps := r.steps(); steps != nil && h.Term == s.Term && h.Holder == r.node {
+		if steps := r.parts.Mastership.Steps(); steps != nil && h.Term == s.Term && h.Holder == r.node {
 			for _, step := range *steps {
 				c.Steps = append(c.Steps, api.Step{Name: step.Name, Seconds: step.Took.Seconds(), Error: step.Err})
 			}

@@ -15,7 +15,7 @@ import (
 // Members lists all members.
 func (r *Reporter) Members(ctx context.Context) (api.Members, error) {
 	voters := map[string]bool{}
-	v, err := r.Agreed(ctx)
+	v, err := r.cluster.Agreed(ctx)
 	if err != nil {
 		r.cluster.WarnOnce("the voters are not known", err)
 	}
@@ -91,4 +91,14 @@ func (s Summary) addHealth(n *api.NodeHealth) {
 	if s.Standby != nil {
 		n.LagSeconds = s.Standby.LagSeconds
 	}
+}
+
+// roleInTerm returns the role that a member gossips. One that calls itself the master after its term, as a lost
+// board does for a while, is not.
+func roleInTerm(m gossip.Member, v cluster.View) api.Role {
+	role := gossipedRole(m)
+	if role == api.RoleMaster && v.Holder != "" && v.Holder != m.Node {
+		return api.RoleStandby
+	}
+	return role
 }

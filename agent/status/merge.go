@@ -38,17 +38,17 @@ func (r *Reporter) Status(ctx context.Context) (api.Status, error) { return merg
 func (r *Reporter) observe(ctx context.Context) observations {
 	answers, failed := r.AskAll(ctx)
 	view, err := r.viewFrom(answers)
-	neighbours := r.neighbours()
+	neighbours := r.parts.Services.Neighbours()
 	in := observations{
 		own: api.Status{Cluster: r.cluster.Identity.Cluster(), ClusterID: r.cluster.Identity.ClusterID(), Node: r.node, Version: r.cluster.Version,
-			Role: r.role(), Term: max(r.cluster.Term.Load(), view.Term), Neighbours: neighbours},
+			Role: r.cluster.Role(), Term: max(r.cluster.Term.Load(), view.Term), Neighbours: neighbours},
 		candidate: r.cluster.Config.Candidate, view: view, viewErr: err, maxLag: r.cluster.Live.Load().MaxLag,
 		unknownCA: r.cluster.Port.MissedCA(time.Minute), answers: answers, failed: failed, members: r.cluster.KnownMembers(), ownProblems: r.ownProblems(neighbours),
 	}
-	if !r.simulated && len(failed) > 0 {
+	if !r.cluster.Simulated && len(failed) > 0 {
 		in.unplugged = lan.Unplugged()
 	}
-	if _, master, theirs := r.programs(); master == view.Holder {
+	if _, master, theirs := r.parts.Readiness.Programs(); master == view.Holder {
 		in.heardVIP, _ = netip.ParseAddrPort(theirs.VIP)
 	}
 	return in

@@ -15,7 +15,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
-	"relevo.dev/relevo/agent/failover/switchover"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/health"
 )
@@ -32,7 +32,7 @@ func healthy() observations {
 		answers: map[string]Summary{
 			"n1": {Role: api.RoleStandby, Phase: lease.Standby.String(), Term: 3, Lease: -1, Arbiter: "v3", Standby: &api.Standby{Node: "n1", Ready: true, LagSeconds: &lag, Revision: &rev}},
 			"n2": {Role: api.RoleMaster, Phase: lease.Master.String(), Term: 3, Lease: 5, APIError: &ok, Arbiter: "v3"},
-			"v3": {Role: api.RoleVoter, Phase: "none", Term: 3, Lease: -1, Arbiter: "v3", Forecast: &switchover.Forecast{Possible: true, To: "n1", Notes: []string{"n1: ready, revision 7, lag 0s"}}},
+			"v3": {Role: api.RoleVoter, Phase: "none", Term: 3, Lease: -1, Arbiter: "v3", Forecast: &mastership.Forecast{Possible: true, To: "n1", Notes: []string{"n1: ready, revision 7, lag 0s"}}},
 			"m4": {Role: api.RoleMember, Phase: "none", Lease: -1},
 		},
 		failed: map[string]error{},
@@ -158,7 +158,7 @@ func problemsExcept(all []api.Problem, node string) (out []api.Problem) {
 // to read.
 func TestLongSummary(t *testing.T) {
 	long := strings.Repeat("ä<", 1<<17)
-	s := Summary{Phase: long, Arbiter: long, Unfit: long, APIError: &long, Standby: &api.Standby{Why: long, Version: long}, Forecast: &switchover.Forecast{To: long}, View: &cluster.View{Holder: long, Servers: []quorum.Server{{Node: "n2"}}}}
+	s := Summary{Phase: long, Arbiter: long, Unfit: long, APIError: &long, Standby: &api.Standby{Why: long, Version: long}, Forecast: &mastership.Forecast{To: long}, View: &cluster.View{Holder: long, Servers: []quorum.Server{{Node: "n2"}}}}
 	for range 1 << 12 {
 		s.Forecast.Why = append(s.Forecast.Why, long)
 		s.Conditions = append(s.Conditions, health.Condition{Message: long, Status: health.Yes})

@@ -16,7 +16,7 @@ func (r *Reporter) Metrics() []api.Metric {
 	var s api.Set
 	st := r.cluster.Quorum.State()
 	s.Add("relevo_build_info", 1, r.cluster.Version)
-	s.Bool("relevo_is_master", r.role() == api.RoleMaster)
+	s.Bool("relevo_is_master", r.cluster.Role() == api.RoleMaster)
 	s.Bool("relevo_is_arbiter", r.cluster.Quorum.IsLeader())
 	if servers, err := r.cluster.Quorum.Servers(); err == nil && (cluster.View{Servers: servers}).Includes(r.node) {
 		s.Add("relevo_term", float64(st.Term))
@@ -30,20 +30,22 @@ func (r *Reporter) Metrics() []api.Metric {
 		}
 		s.Add("relevo_voters", float64(voters))
 	}
-	automatic, asked := r.changes()
+	automatic, asked := r.parts.Mastership.Changes()
 	s.Add("relevo_master_changes_total", float64(automatic), "automatic")
 	s.Add("relevo_master_changes_total", float64(asked), "asked")
 	r.memberMetrics(&s)
 	r.leaseMetrics(&s)
 	r.replicaMetrics(&s)
-	r.domainMetrics(&s)
-	if r.hooks != nil {
-		runs := r.hooks.Runs()
+	for _, f := range r.parts.Features.Metrics {
+		f.Metrics(&s)
+	}
+	if r.parts.Hooks != nil {
+		runs := r.parts.Hooks.Runs()
 		for _, result := range []string{"ok", "failed", "skipped"} {
 			s.Add("relevo_hook_runs_total", float64(runs[result]), result)
 		}
 	}
-	return slices.Concat(s.Metrics(), api.HealthMetrics(r.monitor.Latest(), r.monitor.Conditions()))
+	return slices.Concat(s.Metrics(), api.HealthMetrics(r.parts.Monitor.Latest(), r.parts.Monitor.Conditions()))
 }
 
 func (r *Reporter) memberMetrics(s *api.Set) {
@@ -66,7 +68,7 @@ func (r *Reporter) memberMetrics(s *api.Set) {
 func (r *Reporter) leaseMetrics(s *api.Set) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	x, err := r.snapshot(ctx)
+	x, err := r.parts.Mastership.Snapshot(ctx)
 	if err != nil {
 		return
 	}
@@ -90,7 +92,7 @@ func (r *Reporter) readyForAll(ctx context.Context, x mastership.Snapshot) bool 
 		return false
 	}
 	in := observations{view: view, maxLag: r.cluster.Live.Load().MaxLag, answers: map[string]Summary{}}
-	if f, err := r.ForecastNow(ctx); err == nil {
+	if f, err := r.parts.Mastership.ForecastNow(ctx); err == nil {
 		in.answers[view.Arbiter] = Summary{Forecast: &f}
 	}
 	return in.judged(*own).Ready
@@ -101,14 +103,13 @@ func (r *Reporter) replicaMetrics(s *api.Set) {
 		return
 	}
 	pos := r.host.Follower.Position()
-	if r.role() == api.RoleStandby && pos.FreshAt > 0 {
+	if r.cluster.Role() == api.RoleStandby && pos.FreshAt > 0 {
 		s.Add("relevo_replica_lag_seconds", max(0, r.cluster.Clock()-pos.FreshAt).Seconds())
 		s.Add("relevo_replica_lag_revisions", float64(pos.Lag()))
 		s.Bool("relevo_replica_stalled", pos.Stalled != "")
 	}
-	r.metrics(s)
 	s.Add("relevo_replica_revision", float64(pos.Revision))
-	if e := r.apiError(); e != nil && !api.Unchecked(*e) {
+	if e := r.parts.Mastership.APIError(); e != nil && !api.Unchecked(*e) {
 		s.Bool("relevo_api_ready", *e == "")
 	}
 }

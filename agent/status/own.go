@@ -28,7 +28,7 @@ type faults struct {
 
 // ownProblems returns what is wrong with the parts of this agent, and with other clusters nearby.
 func (r *Reporter) ownProblems(neighbours []api.Neighbour) []api.Problem {
-	f := faults{leaving: r.isLeaving(), suspended: r.cluster.Quorum.Suspended(), names: r.cluster.Pool.Err(), hooks: r.hooks.Problems(), config: r.configError(), http: r.httpError(), node: r.nodeError(), catalog: r.catalogProblems()}
+	f := faults{leaving: r.parts.Membership.IsLeaving(), suspended: r.cluster.Quorum.Suspended(), names: r.cluster.Pool.Err(), hooks: r.parts.Hooks.Problems(), config: r.parts.ConfigFile.Check(), http: r.cluster.API.TCPErr(), node: r.parts.Events.NodeError(), catalog: r.parts.Services.Catalog.Problems()}
 	if nodes := r.cluster.Awaited.Load(); nodes != nil {
 		f.awaited = strings.Join(*nodes, " and ")
 	}
@@ -37,8 +37,10 @@ func (r *Reporter) ownProblems(neighbours []api.Neighbour) []api.Problem {
 			f.unannounced = append(f.unannounced, p)
 		}
 	}
-	out := append(services.Problems(neighbours, r.cluster.Identity.Cluster(), r.cluster.VIP()), r.caProblems()...)
-	out = append(out, r.domainProblems()...)
+	out := services.NeighbourProblems(neighbours, r.cluster.Identity.Cluster(), r.cluster.VIP())
+	for _, feature := range r.parts.Features.Problems {
+		out = append(out, feature.Problems()...)
+	}
 	return append(out, f.problems()...)
 }
 

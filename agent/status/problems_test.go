@@ -73,7 +73,7 @@ func TestProblemsOfHostsHelp(t *testing.T) {
 	for _, node := range []string{"n1", "m4"} {
 		a := in.answers[node]
 		a.System = "same"
-		a.Findings = []controlplane.Finding{{What: "odd"}}
+		a.Findings = []controlplane.Obstacle{{What: "odd"}}
 		a.Board = []api.Finding{{What: "odd", Check: "disk"}}
 		a.Conditions = []health.Condition{{Type: health.Hot, Status: health.Yes, Message: "odd"}}
 		in.answers[node] = a

@@ -60,8 +60,10 @@ func (r *Reporter) handleReach(ctx context.Context, from string, in reachRequest
 		return out, err
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { out.Peer = errText(r.Dial(ctx, peerAddr, reachDial)) })
-	wg.Go(func() { out.Gossip = errText(r.Dial(ctx, net.JoinHostPort(m.Addr, strconv.Itoa(m.Port)), reachDial)) })
+	wg.Go(func() { out.Peer = errText(r.cluster.Reach(ctx, peerAddr, reachDial)) })
+	wg.Go(func() {
+		out.Gossip = errText(r.cluster.Reach(ctx, net.JoinHostPort(m.Addr, strconv.Itoa(m.Port)), reachDial))
+	})
 	wg.Go(func() {
 		if _, err := r.cluster.Pool.Ping(from); err != nil {
 			out.Packets = err.Error()
@@ -77,18 +79,6 @@ func inWords(err error, route, node string) error {
 		return errors.New(text)
 	}
 	return err
-}
-
-// Dial opens a TCP connection and closes it at once. It returns why that does not work.
-func (r *Reporter) Dial(ctx context.Context, addr string, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	c, err := r.dial(ctx, "tcp", addr)
-	if err != nil {
-		return err
-	}
-	c.Close()
-	return nil
 }
 
 // mtu returns the MTU of the interface that has this host's address; 0 = not known.
@@ -112,4 +102,6 @@ func (r *Reporter) mtu() int {
 	return 0
 }
 
-func (r *Reporter) systemID() string { return host.SystemID(r.root, r.cluster.Identity.ClusterID()) }
+func (r *Reporter) systemID() string {
+	return host.SystemID(r.parts.Root, r.cluster.Identity.ClusterID())
+}

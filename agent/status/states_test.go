@@ -12,7 +12,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
-	"relevo.dev/relevo/agent/failover/switchover"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -116,7 +116,7 @@ func (s state) reports() map[string]lease.CandidateReport {
 }
 
 // forecast has a real arbiter judge the state.
-func (s state) forecast() *switchover.Forecast {
+func (s state) forecast() *mastership.Forecast {
 	a := lease.NewArbiter("x", lease.Timings{TTL: 6 * time.Second}, lease.Policy{MaxLag: maxLag, MaxFailovers: 2})
 	fact := lease.Fact{Term: 3, Holder: "n1", Machine: 1, Released: s.master == "released", Pause: lease.PausePhase(s.pause), InSync: []string{"n1", "n2", "n5"}, ServedTerm: 3, Voters: s.voters}
 	if s.master == "never" {
@@ -143,7 +143,7 @@ func (s state) forecast() *switchover.Forecast {
 		}
 	}
 	j := a.Judge(stateNow)
-	return &switchover.Forecast{Possible: j.Possible, To: j.To, Why: j.Why, Notes: j.Notes, Evidence: j.Evidence, Over: j.Over, Young: a.Young(stateNow), Settling: a.Settling(stateNow)}
+	return &mastership.Forecast{Possible: j.Possible, To: j.To, Why: j.Why, Notes: j.Notes, Evidence: j.Evidence, Over: j.Over, Young: a.Young(stateNow), Settling: a.Settling(stateNow)}
 }
 
 // observed returns what the asked host learns in the state.

@@ -6,13 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/readiness"
-	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/health"
@@ -33,12 +32,12 @@ type Summary struct {
 	// Conditions are derived where they are measured, since they depend on earlier reports.
 	Conditions []health.Condition `json:"conditions,omitempty"`
 	// Findings would hinder a takeover by this host.
-	Findings []controlplane.Finding `json:"findings,omitempty"`
+	Findings []controlplane.Obstacle `json:"findings,omitempty"`
 	// Board lists what is wrong with the board.
 	Board []api.Finding `json:"board,omitempty"`
 	// System identifies the machine-id, see [host.SystemID].
 	System   string               `json:"system,omitempty"`
-	Forecast *switchover.Forecast `json:"judge,omitempty"` // only from the arbiter
+	Forecast *mastership.Forecast `json:"judge,omitempty"` // only from the arbiter
 	Arbiter  string               `json:"arbiter"`         // as this agent knows it
 	// View is what the voters agreed on; null if raft does not tell this host.
 	View *cluster.View `json:"view,omitempty"`
@@ -56,15 +55,15 @@ type Summary struct {
 
 // summarize describes this host.
 func (r *Reporter) summarize(ctx context.Context) Summary {
-	s := Summary{Version: r.cluster.Version, Role: r.role(), Term: r.cluster.Term.Load(), Lease: -1, APIError: r.apiError(), Health: r.monitor.Latest(), Conditions: r.monitor.Conditions(),
-		Phase: "none", Arbiter: r.cluster.Quorum.Leader(), System: r.systemID(), Recovering: r.recovering(), Suspended: r.cluster.Quorum.Suspended(), Unfit: r.unfit()}
+	s := Summary{Version: r.cluster.Version, Role: r.cluster.Role(), Term: r.cluster.Term.Load(), Lease: -1, APIError: r.parts.Mastership.APIError(), Health: r.parts.Monitor.Latest(), Conditions: r.parts.Monitor.Conditions(),
+		Phase: "none", Arbiter: r.cluster.Quorum.Leader(), System: r.systemID(), Recovering: r.cluster.Recovering.Load(), Suspended: r.cluster.Quorum.Suspended(), Unfit: r.parts.Mastership.Unfit()}
 	if v, err := r.cluster.OwnView(); err == nil && v.Includes(r.node) {
 		s.View = &v
 	}
 	if c := r.cluster.Config.Candidate; c != nil && c.VIP != nil {
 		s.VIP, s.VIPPort = c.VIP.Address.String(), c.VIP.Port
 	}
-	_, s.Findings = r.found()
+	_, s.Findings = r.parts.Readiness.Found()
 	if f := r.boardFindings.Load(); f != nil {
 		s.Board = *f
 	}
@@ -72,7 +71,7 @@ func (r *Reporter) summarize(ctx context.Context) Summary {
 	if f := r.cluster.InMemory; f != nil {
 		s.Board = append(slices.Clip(s.Board), *f)
 	}
-	x, err := r.snapshot(ctx)
+	x, err := r.parts.Mastership.Snapshot(ctx)
 	if err != nil {
 		return s
 	}
@@ -85,9 +84,7 @@ func (r *Reporter) summarize(ctx context.Context) Summary {
 	if x.Standby() {
 		s.Standby = r.standby(x.Report)
 	}
-	if f := x.Forecast; x.Arbiter {
-		s.Forecast = &switchover.Forecast{Possible: f.Possible, To: f.To, Why: f.Why, Notes: f.Notes, Evidence: f.Evidence, Over: f.Over, Wait: max(0, f.WaitUntil-x.Now).Seconds(), Young: x.Young, Settling: x.Settling}
-	}
+	s.Forecast = x.Told()
 	return s
 }
 
@@ -95,9 +92,9 @@ func (r *Reporter) summarize(ctx context.Context) Summary {
 func (r *Reporter) standby(c lease.CandidateReport) *api.Standby {
 	pos := r.host.Follower.Position()
 	out := &api.Standby{Node: r.node, Ready: c.Ready, Why: c.Why, Priority: c.Priority, Never: c.NeverPromote}
-	out.Version, _ = r.found()
+	out.Version, _ = r.parts.Readiness.Found()
 	measure(out, c, pos.HeadRevision)
-	r.addChecks(out)
+	r.parts.Readiness.AddChecks(out)
 	if r.host.Hot != nil {
 		out.Hot, _, _ = r.host.Hot.Hot()
 	}
@@ -111,11 +108,11 @@ func (r *Reporter) standby(c lease.CandidateReport) *api.Standby {
 // most 1.5 s.
 func (r *Reporter) AskAll(ctx context.Context) (answers map[string]Summary, failed map[string]error) {
 	answers, failed = map[string]Summary{}, map[string]error{}
-	ctx, cancel := context.WithTimeout(ctx, summaryLimit)
+	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
 	defer cancel()
 	var mu sync.Mutex
 	answers[r.node] = r.summarize(ctx)
-	r.eachOther(func(node string) {
+	r.cluster.EachOther(func(node string) {
 		var s Summary
 		err := r.cluster.Port.PostJSON(ctx, node, cluster.PathSummary, cluster.Empty{}, &s)
 		mu.Lock()
@@ -132,13 +129,26 @@ func (r *Reporter) AskAll(ctx context.Context) (answers map[string]Summary, fail
 	return answers, failed
 }
 
-// summaryLimit limits the wait for the members' answers.
-const summaryLimit = 1500 * time.Millisecond
+// viewFrom works like [cluster.Directory.Agreed] with answers that are there already.
+func (r *Reporter) viewFrom(answers map[string]Summary) (cluster.View, error) {
+	if v, err := r.cluster.OwnView(); err != nil || v.Includes(r.node) {
+		return v, err
+	}
+	return bestView(answers), nil
+}
+
+func bestView(answers map[string]Summary) cluster.View {
+	known := map[string]cluster.Known{}
+	for node, s := range answers {
+		known[node] = cluster.Known{Arbiter: s.Arbiter, View: s.View}
+	}
+	return cluster.BestView(known)
+}
 
 // silent returns why a member gave no answer, in words for people if it was too slow.
 func silent(node string, err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("%s does not answer within %v", node, summaryLimit)
+		return fmt.Errorf("%s does not answer within %v", node, cluster.SummaryLimit)
 	}
 	return inWords(err, cluster.PathSummary, node)
 }

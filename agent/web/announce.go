@@ -4,18 +4,17 @@ import (
 	"context"
 	"time"
 
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi"
 )
 
 // Announce tells the LAN of the page until ctx ends. It begins when this board belongs to a cluster.
 func (s *Server) Announce(ctx context.Context, port int) error {
 	st, err := s.identity.current(ctx)
-	for wait := askAfter; err != nil; wait = min(2*wait, time.Minute) {
-		select {
-		case <-ctx.Done():
+	retry := wait.Backoff{First: askAfter, Longest: time.Minute}
+	for err != nil {
+		if !wait.ForOr(ctx, retry.Next(), s.identity.changed) {
 			return nil
-		case <-s.identity.changed:
-		case <-time.After(wait):
 		}
 		st, err = s.identity.current(ctx)
 	}

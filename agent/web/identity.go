@@ -23,6 +23,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 const (
@@ -138,10 +139,7 @@ func (i *identity) refresh(ctx context.Context) (err error) {
 		i.issued = time.Now()
 	}
 	i.state.Store(&next)
-	select {
-	case i.changed <- struct{}{}:
-	default:
-	}
+	wait.Wake(i.changed)
 	text, err := json.Marshal(next)
 	if err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/setup/uninstall"
+	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -89,8 +89,8 @@ func (c *cluster) purgeLast(t *testing.T, m, client *node, processes func() stri
 	before := processes()
 	w := c.startWriter(client, "removal")
 	w.waitFor(t, 10, time.Minute)
-	if out := m.mustApt(t, "purge"); !strings.Contains(out, uninstall.AddressUnit) {
-		t.Errorf("the purge does not name %s", uninstall.AddressUnit)
+	if out := m.mustApt(t, "purge"); !strings.Contains(out, host.AddressUnit) {
+		t.Errorf("the purge does not name %s", host.AddressUnit)
 	}
 	w.waitFor(t, 10, time.Minute)
 	w.end()
@@ -167,7 +167,7 @@ func (c *cluster) initAgain(t *testing.T, m *node, processes func() string) {
 	if s.VIP == nil || !s.VIP.Held || !strings.HasPrefix(s.VIP.Address, hosts.VIP+"/") {
 		t.Errorf("the virtual IP of the new cluster is %+v", s.VIP)
 	}
-	if left := m.must(t, "find /etc/systemd/system -name "+uninstall.AddressUnit+"; systemctl list-units --plain --no-legend "+uninstall.AddressUnit); left != "" {
+	if left := m.must(t, "find /etc/systemd/system -name "+host.AddressUnit+"; systemctl list-units --plain --no-legend "+host.AddressUnit); left != "" {
 		t.Errorf("the virtual IP would not move, because of %s", left)
 	}
 	if now := processes(); now != before {

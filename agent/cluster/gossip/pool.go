@@ -16,6 +16,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Status is the state of a member.
@@ -203,19 +205,11 @@ func (p *Pool) Unwatch(w <-chan struct{}) {
 
 // changed signals a change to all readers.
 func (p *Pool) changed() {
-	signal(p.changes)
+	wait.Wake(p.changes)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, w := range p.watchers {
-		signal(w)
-	}
-}
-
-// signal sends on a channel with a buffer of one.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		wait.Wake(w)
 	}
 }
 
@@ -321,7 +315,7 @@ func (p *Pool) SetTags(tags map[string]string) error {
 	p.tags = maps.Clone(tags)
 	p.mu.Unlock()
 	if !same {
-		signal(p.newTags)
+		wait.Wake(p.newTags)
 	}
 	return nil
 }

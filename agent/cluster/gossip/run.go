@@ -15,6 +15,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // The pace of joining.
@@ -33,11 +35,12 @@ const (
 // only if it cannot begin; from later errors it recovers.
 func (p *Pool) Run(ctx context.Context) error {
 	advertise := cmp.Or(p.cfg.AdvertiseAddr, p.cfg.BindAddr)
-	for wait := time.Duration(0); ; {
+	retry := wait.Backoff{First: firstWait, Longest: longestWait}
+	for first := true; ; first = false {
 		p.mu.Lock()
 		left := p.left
 		p.mu.Unlock()
-		if left && wait > 0 { // this host left between two sessions
+		if left && !first { // this host left between two sessions
 			<-ctx.Done()
 			return nil
 		}
@@ -46,24 +49,25 @@ func (p *Pool) Run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case err != nil && wait == 0 && errors.Is(err, errEnter):
+		case err != nil && first && errors.Is(err, errEnter):
 			return err
 		case err == nil && next != "":
 			p.log.Info("gossip from another address", "addr", next, "before", advertise)
-			advertise, wait = next, firstWait
+			advertise = next
+			retry.Reset()
 			continue
 		}
 		if time.Since(begun) > longestWait {
-			wait = 0
+			retry.Reset()
 		}
-		wait = min(max(2*wait, firstWait), longestWait)
-		p.log.Error("gossip interrupted; beginning again", "addr", advertise, "in", wait, "err", err)
+		pause := retry.Next()
+		p.log.Error("gossip interrupted; beginning again", "addr", advertise, "in", pause, "err", err)
 		select {
 		case <-ctx.Done():
 			return nil
 		case next := <-p.restart:
 			advertise = next
-		case <-time.After(wait):
+		case <-time.After(pause):
 		}
 	}
 }
@@ -230,25 +234,25 @@ func (p *Pool) sendTags(ctx context.Context, s *serf.Serf, applied map[string]st
 // of members that this host does not see.
 func (p *Pool) rejoin(ctx context.Context, s *serf.Serf) {
 	told := 0
-	for wait := firstWait; ; {
+	retry := wait.Backoff{First: firstWait, Longest: longestWait}
+	for {
 		alone := p.joinRound(ctx, s)
 		pause := settledWait
 		switch {
 		case alone:
-			pause, wait = wait, min(2*wait, longestWait)
+			pause = retry.Next()
 		case told < tellReturn:
 			p.tellOfReturn(s)
 			told++
 			pause = longestWait
 		case p.conflicts.recentClaim():
-			pause, wait = 2*firstWait, firstWait // the others will soon drop this host's old address
+			pause = 2 * firstWait // the others will soon drop this host's old address
+			retry.Reset()
 		default:
-			wait = firstWait
+			retry.Reset()
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, pause/2+rand.N(pause)) {
 			return
-		case <-time.After(pause/2 + rand.N(pause)):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // CAKeyFile is the file in the trust directory that only voters have.
@@ -238,14 +239,5 @@ func writeFile(path string, b []byte) error {
 // oneLine makes a text from another host safe to show: one line of at most most bytes, without
 // control characters.
 func oneLine(b []byte, most int) string {
-	if len(b) > most {
-		b = b[:most]
-	}
-	s := strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f || r >= 0x80 && r < 0xa0 {
-			return ' '
-		}
-		return r
-	}, strings.ToValidUTF8(string(b), "?"))
-	return strings.TrimSpace(s)
+	return strings.TrimSpace(sanitize.Line(string(b), most))
 }

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Protocols of the members on the port, told apart by ALPN.
@@ -148,7 +150,8 @@ func (p *Port) Run(ctx context.Context) error {
 		p.Close()
 		endRequests()
 	})
-	for pause := time.Duration(0); ; {
+	retry := wait.Backoff{First: 5 * time.Millisecond, Longest: time.Second}
+	for {
 		c, err := p.cfg.Listener.Accept()
 		switch {
 		case ctx.Err() != nil:
@@ -160,17 +163,14 @@ func (p *Port) Run(ctx context.Context) error {
 			return fmt.Errorf("accept on the peer port %s: %w", p.Addr(), err)
 		case err != nil:
 			// Most likely there are no file descriptors left: that passes.
-			if pause == 0 {
+			pause := retry.Next()
+			if pause == retry.First {
 				p.cfg.Log.Error("accept on the peer port", "err", err)
 			}
-			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
-			select {
-			case <-ctx.Done():
-			case <-time.After(pause):
-			}
+			wait.For(ctx, pause)
 			continue
 		}
-		pause = 0
+		retry.Reset()
 		at, err := p.limits.acquire(c.RemoteAddr())
 		if err != nil {
 			c.Close() // a member tries again

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Access is a permission for somebody outside the cluster: the certificate with Serial may do what
@@ -35,13 +37,13 @@ const (
 
 // GiveAccess creates an access.
 func GiveAccess(x Access) Command {
-	x.By = sanitize(x.By)
+	x.By = sanitize.Line(x.By, maxText)
 	return Command{Op: OpAccess, Access: &x, By: x.By}
 }
 
 // RevokeAccess deletes an access.
 func RevokeAccess(name, by string) Command {
-	return Command{Op: OpAccessRevoke, Access: &Access{Name: name}, By: sanitize(by)}
+	return Command{Op: OpAccessRevoke, Access: &Access{Name: name}, By: sanitize.Line(by, maxText)}
 }
 
 func (c Command) checkAccess() error {

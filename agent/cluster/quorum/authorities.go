@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Authorities holds the CAs that the members trust. It is empty until the CA is changed for the
@@ -192,7 +194,7 @@ func (c Command) checkCA() error {
 // BeginCA makes the members trust a new CA beside the old one (both DER). cross is the new CA's key
 // signed by the old CA. stage is the present one: 0, or 1 to take another new CA instead.
 func BeginCA(stage int, old, next, cross []byte, by string) Command {
-	return Command{Op: OpCA, Epoch: uint64(stage), CA: &Authorities{Certs: [][]byte{old, next}, Cross: cross, Stage: 1, By: sanitize(by)}}
+	return Command{Op: OpCA, Epoch: uint64(stage), CA: &Authorities{Certs: [][]byte{old, next}, Cross: cross, Stage: 1, By: sanitize.Line(by, maxText)}}
 }
 
 // TurnCA makes the new CA issue from now on.
@@ -207,7 +209,7 @@ func EndCA(a Authorities) Command {
 
 // CancelCA cancels a change after its first step: the new CA is not trusted any more.
 func CancelCA(a Authorities, by string) Command {
-	return Command{Op: OpCA, Epoch: 1, CA: &Authorities{Certs: a.Certs[:1], By: sanitize(by)}}
+	return Command{Op: OpCA, Epoch: 1, CA: &Authorities{Certs: a.Certs[:1], By: sanitize.Line(by, maxText)}}
 }
 
 // RenewedBy notes members that have a certificate by the new CA (DER).

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // ballot keeps raft's promises on disk: the raft term, the vote, and the end of the log. It is one
@@ -220,10 +222,7 @@ func (b *ballot) reached(last uint64) {
 	b.mu.Lock()
 	b.mark = last
 	b.mu.Unlock()
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(b.wake)
 }
 
 // lower must be called before entries are removed; it waits for the disk. From then on the log

@@ -6,10 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // commandVersion is the newest version of log entries that this agent writes and understands. It
@@ -196,9 +195,9 @@ func Grant(term uint64, holder string, machine uint64, ttl time.Duration, reason
 	}
 	plain := make([]string, len(notes))
 	for i, n := range notes {
-		plain[i] = sanitize(n)
+		plain[i] = sanitize.Line(n, maxText)
 	}
-	return Command{Op: OpGrant, Term: term, Holder: holder, Machine: machine, TTL: ttl, Reason: sanitize(reason), Automatic: automatic, Fenced: fenced, By: by, Notes: plain}
+	return Command{Op: OpGrant, Term: term, Holder: holder, Machine: machine, TTL: ttl, Reason: sanitize.Line(reason, maxText), Automatic: automatic, Fenced: fenced, By: by, Notes: plain}
 }
 
 // Machine notes on which machine of its name holder has the term, and that its lease may last as
@@ -209,7 +208,7 @@ func Machine(term uint64, holder string, machine uint64, ttl time.Duration) Comm
 
 // Release ends a term: its holder has stopped.
 func Release(term uint64, holder, why string) Command {
-	return Command{Op: OpRelease, Term: term, Holder: holder, Why: sanitize(why)}
+	return Command{Op: OpRelease, Term: term, Holder: holder, Why: sanitize.Line(why, maxText)}
 }
 
 // InSync notes the nodes that have the newest data, now that the holder of term serves.
@@ -223,7 +222,7 @@ func Resumed(epoch uint64) Command { return Command{Op: OpResumed, Epoch: epoch}
 // SetPause switches automatic promotion off, or on again. force ends a pause without waiting for
 // the holder's answer.
 func SetPause(on, force bool, by, why string) Command {
-	return Command{Op: OpPause, On: on, Force: force, By: sanitize(by), Why: sanitize(why)}
+	return Command{Op: OpPause, On: on, Force: force, By: sanitize.Line(by, maxText), Why: sanitize.Line(why, maxText)}
 }
 
 // Acknowledge resets the count of automatic failovers up to term.
@@ -231,21 +230,5 @@ func Acknowledge(term uint64) Command { return Command{Op: OpAcknowledge, Term: 
 
 // Note adds a line to the history of term.
 func Note(term uint64, text string) Command {
-	return Command{Op: OpNote, Term: term, Text: sanitize(text)}
-}
-
-// sanitize makes a text valid for the log, if need be by cutting it: a failover must not be refused
-// because the error that caused it is too long.
-func sanitize(s string) string {
-	s = strings.ToValidUTF8(strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return ' '
-		}
-		return r
-	}, s), "")
-	for len(s) > maxText {
-		_, n := utf8.DecodeLastRuneInString(s)
-		s = s[:len(s)-n]
-	}
-	return s
+	return Command{Op: OpNote, Term: term, Text: sanitize.Line(text, maxText)}
 }

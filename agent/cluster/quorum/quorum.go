@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Config holds the settings of a [Quorum].
@@ -204,10 +206,7 @@ func (q *Quorum) fail(err error) {
 
 // notify signals on Changes.
 func (q *Quorum) notify() {
-	select {
-	case q.changes <- struct{}{}:
-	default:
-	}
+	wait.Wake(q.changes)
 }
 
 // spawn runs f in a goroutine that Close waits for. False: Close was called already.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Recovery makes this node the only voter of a cluster whose other voters are lost for good. The
@@ -71,7 +73,7 @@ func (s State) recovered(node string, r Recovery) (State, error) {
 	off := slices.Contains(r.Lost, s.Holder)
 	s.History = trimHistory(append(slices.Clone(s.History), Change{
 		Term: s.Term, Holder: node, Previous: s.Holder, Released: s.Released && !off, Fenced: off,
-		Reason: sanitize("recovered: " + r.Why), By: sanitize(r.By), At: r.At,
+		Reason: sanitize.Line("recovered: "+r.Why, maxText), By: sanitize.Line(r.By, maxText), At: r.At,
 	}))
 	s.Holder, s.Machine, s.TTL, s.Released = node, r.Machine, r.TTL, false
 	return s, s.check()

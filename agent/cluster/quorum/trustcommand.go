@@ -3,6 +3,8 @@ package quorum
 import (
 	"errors"
 	"fmt"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // checkTrust validates the shape of a command about trust.
@@ -41,10 +43,14 @@ func (c Command) checkTrust() error {
 }
 
 // NewToken creates a token.
-func NewToken(k Token, by string) Command { return Command{Op: OpToken, Token: &k, By: sanitize(by)} }
+func NewToken(k Token, by string) Command {
+	return Command{Op: OpToken, Token: &k, By: sanitize.Line(by, maxText)}
+}
 
 // RevokeToken revokes a token; "" = all.
-func RevokeToken(id, by string) Command { return Command{Op: OpTokenRevoke, ID: id, By: sanitize(by)} }
+func RevokeToken(id, by string) Command {
+	return Command{Op: OpTokenRevoke, ID: id, By: sanitize.Line(by, maxText)}
+}
 
 // Admit makes a host a member by a token; key is the SHA-256 of its public key.
 func Admit(token, node string, key []byte) Command {
@@ -56,12 +62,12 @@ func Enrol(node string, key []byte) Command { return Command{Op: OpEnrol, Node: 
 
 // Replace enrols another key for a name: certificates on the former key end.
 func Replace(node string, key []byte, by string) Command {
-	return Command{Op: OpReplace, Node: node, Key: key, By: sanitize(by)}
+	return Command{Op: OpReplace, Node: node, Key: key, By: sanitize.Line(by, maxText)}
 }
 
 // Expel removes a member: its certificates do not count any more.
 func Expel(node, by, why string) Command {
-	return Command{Op: OpRemove, Node: node, By: sanitize(by), Why: sanitize(why)}
+	return Command{Op: OpRemove, Node: node, By: sanitize.Line(by, maxText), Why: sanitize.Line(why, maxText)}
 }
 
 // SetGossipKeys carries out the next step of a rotation, which is at stage now.

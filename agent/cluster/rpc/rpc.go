@@ -1,7 +1,7 @@
 // Package rpc serves the calls between agents: JSON over the peer port.
 //
 // It knows the calling member from the certificate of the connection. A message comes in and goes
-// to the function of a room, whose result goes out. The package touches nothing else.
+// to the function of a component, whose result goes out. The package touches nothing else.
 package rpc
 
 import (
@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/peer"
 )
 
@@ -22,9 +23,13 @@ type None struct{}
 // Func answers one call. from is the calling member.
 type Func[In, Out any] func(ctx context.Context, from string, in In) (Out, error)
 
-// Mux holds the calls of all rooms.
+// Mux holds all that the components answer: calls of members, other connections to the peer port, and questions of
+// people.
 type Mux struct {
 	http.ServeMux
+	Port      peer.PortConfig // with Join, Why and Domains
+	Questions []api.Question
+
 	paths  []string
 	guests map[string]bool
 }

@@ -9,26 +9,19 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-)
 
-// Finding is the result of one check of a board.
-type Finding struct {
-	Check string
-	// OK: there is nothing wrong. Wrong: it will fail when it is needed. Neither: a warning.
-	OK, Wrong bool
-	Unknown   bool // it could not be found out
-	What, Do  string
-}
+	"relevo.dev/relevo/agent/api"
+)
 
 // Board checks what can be checked on a board without asking anybody; candidate tells that it may run the
 // control plane. It is cheap enough to be repeated now and then.
-func Board(root string, candidate bool) []Finding {
+func Board(root string, candidate bool) []api.Finding {
 	h := hostRoot(root)
-	var out []Finding
+	var out []api.Finding
 	if candidate {
-		f := Finding{Check: "board", OK: true, What: "large enough for a control plane"}
+		f := api.Finding{Check: "board", Result: api.FindingOK, What: "large enough for a control plane"}
 		if why := h.voteOnly(runtime.GOARCH); why != "" {
-			f = Finding{Check: "board", Wrong: true, What: why, Do: "remove `candidate:` from its configuration: it can still vote"}
+			f = api.Finding{Check: "board", Result: api.FindingWrong, What: why, Do: "remove `candidate:` from its configuration: it can still vote"}
 		}
 		out = append(out, f, h.memoryCgroup())
 	}
@@ -37,8 +30,8 @@ func Board(root string, candidate bool) []Finding {
 
 // memoryCgroup checks for the memory cgroup, without which no kubelet starts. The firmware of a
 // Raspberry Pi disables it.
-func (h hostRoot) memoryCgroup() Finding {
-	f := Finding{Check: "memory cgroup", OK: true, What: "there"}
+func (h hostRoot) memoryCgroup() api.Finding {
+	f := api.Finding{Check: "memory cgroup", Result: api.FindingOK, What: "there"}
 	if strings.Contains(" "+strings.TrimSpace(string(h.read("sys/fs/cgroup/cgroup.controllers")))+" ", " memory ") {
 		return f
 	}
@@ -48,20 +41,20 @@ func (h hostRoot) memoryCgroup() Finding {
 		}
 	}
 	if len(h.read("proc/cgroups")) == 0 && len(h.read("sys/fs/cgroup/cgroup.controllers")) == 0 {
-		return Finding{Check: "memory cgroup", Unknown: true, What: "whether it is there cannot be seen", Do: "as root `cat /proc/cgroups` shows it: the line of memory has to end in 1"}
+		return api.Finding{Check: "memory cgroup", Result: api.FindingUnknown, What: "whether it is there cannot be seen", Do: "as root `cat /proc/cgroups` shows it: the line of memory has to end in 1"}
 	}
-	return Finding{Check: "memory cgroup", Wrong: true, What: "the kernel has none: kubelet and k3s do not start", Do: "add cgroup_enable=memory cgroup_memory=1 to the line in /boot/firmware/cmdline.txt, and reboot"}
+	return api.Finding{Check: "memory cgroup", Result: api.FindingWrong, What: "the kernel has none: kubelet and k3s do not start", Do: "add cgroup_enable=memory cgroup_memory=1 to the line in /boot/firmware/cmdline.txt, and reboot"}
 }
 
 // PowerSave judges the answer of a wireless interface's driver. on means that the board sleeps
 // between beacons: it answers late and misses multicast.
-func PowerSave(ifname string, on bool, err error) Finding {
-	f := Finding{Check: "Wi-Fi", OK: true, What: ifname + " does not sleep"}
+func PowerSave(ifname string, on bool, err error) api.Finding {
+	f := api.Finding{Check: "Wi-Fi", Result: api.FindingOK, What: ifname + " does not sleep"}
 	switch {
 	case err != nil:
-		return Finding{Check: "Wi-Fi", What: fmt.Sprintf("%s: whether it sleeps cannot be seen: %v", ifname, err), Do: "connect a master by cable if you can"}
+		return api.Finding{Check: "Wi-Fi", Result: api.FindingWarning, What: fmt.Sprintf("%s: whether it sleeps cannot be seen: %v", ifname, err), Do: "connect a master by cable if you can"}
 	case on:
-		return Finding{Check: "Wi-Fi", What: ifname + " sleeps between packets (power save): it answers late, and misses multicast", Do: "iw dev " + ifname + " set power_save off, at every boot (NetworkManager: wifi.powersave=2)"}
+		return api.Finding{Check: "Wi-Fi", Result: api.FindingWarning, What: ifname + " sleeps between packets (power save): it answers late, and misses multicast", Do: "iw dev " + ifname + " set power_save off, at every boot (NetworkManager: wifi.powersave=2)"}
 	}
 	return f
 }

@@ -6,10 +6,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"relevo.dev/relevo/agent/api"
 )
 
 func TestBoard(t *testing.T) {
-	result := func(all []Finding, check string) string {
+	result := func(all []api.Finding, check string) string {
 		for _, f := range all {
 			if f.Check != check {
 				continue
@@ -17,11 +19,11 @@ func TestBoard(t *testing.T) {
 			switch {
 			case f.What == "":
 				return "says nothing"
-			case f.OK:
+			case f.Result == api.FindingOK:
 				return "ok"
-			case f.Unknown && f.Do != "":
+			case f.Result == api.FindingUnknown && f.Do != "":
 				return "unknown"
-			case f.Wrong && f.Do != "":
+			case f.Result == api.FindingWrong && f.Do != "":
 				return "wrong"
 			case f.Do != "":
 				return "warning"
@@ -66,12 +68,12 @@ func TestBoard(t *testing.T) {
 			t.Errorf("swap, %s: %s, %+v", name, got, last)
 		}
 	}
-	for want, f := range map[string]Finding{"warning": PowerSave("wlan0", true, nil), "ok": PowerSave("wlan0", false, nil)} {
-		if got := result([]Finding{f}, "Wi-Fi"); got != want {
+	for want, f := range map[string]api.Finding{"warning": PowerSave("wlan0", true, nil), "ok": PowerSave("wlan0", false, nil)} {
+		if got := result([]api.Finding{f}, "Wi-Fi"); got != want {
 			t.Errorf("power save: %s, want %s", got, want)
 		}
 	}
-	if f := PowerSave("wlan0", true, errors.New("x")); f.OK || f.Wrong {
+	if f := PowerSave("wlan0", true, errors.New("x")); f.Result == api.FindingOK || f.Result == api.FindingWrong {
 		t.Errorf("%+v", f)
 	}
 }

@@ -4,7 +4,7 @@
 //
 // It reads files below a root directory and what the caller passes in: systemd's answers
 // ([Systemd]) and a probe for used addresses ([Network.Free]). It changes nothing, and sends
-// nothing itself. Results go out as [Found], [Finding], [Network], and text for the configuration
+// nothing itself. Results go out as [Found], [api.Finding], [Network], and text for the configuration
 // file.
 package detect
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/health/storage"
 )
 
@@ -33,17 +34,17 @@ func Remount(folder string) string {
 //
 // The finding tells what is missing and why. With forgets the agent's own state is in memory, whatever the
 // duty is.
-func (d Duty) Remembered(root string) (can Duty, forgets bool, f Finding) {
-	f = Finding{Check: CheckState, OK: true, What: d.DataDir + " is kept over a boot"}
+func (d Duty) Remembered(root string) (can Duty, forgets bool, f api.Finding) {
+	f = api.Finding{Check: CheckState, Result: api.FindingOK, What: d.DataDir + " is kept over a boot"}
 	kind, err := storage.InMemory(root, d.DataDir)
 	if err != nil {
-		return d, false, Finding{Check: CheckState, Unknown: true, What: "whether " + d.DataDir + " is kept over a boot cannot be seen: " + err.Error(), Do: "`findmnt -T " + d.DataDir + "` shows it: a tmpfs forgets"}
+		return d, false, api.Finding{Check: CheckState, Result: api.FindingUnknown, What: "whether " + d.DataDir + " is kept over a boot cannot be seen: " + err.Error(), Do: "`findmnt -T " + d.DataDir + "` shows it: a tmpfs forgets"}
 	}
 	can = d
 	if kind != "" {
 		can.Voter, can.Candidate = false, false
 		if d.Voter || d.Candidate {
-			f = Finding{Check: CheckState, Wrong: true, Do: StateAdvice,
+			f = api.Finding{Check: CheckState, Result: api.FindingWrong, Do: StateAdvice,
 				What: fmt.Sprintf("%s lies in memory (%s), so this board forgets at each boot what it promised: it has no vote and is no standby", d.DataDir, kind)}
 		} else {
 			f.What = fmt.Sprintf("%s lies in memory (%s), which does no harm on a board without a vote", d.DataDir, kind)
@@ -55,7 +56,7 @@ func (d Duty) Remembered(root string) (can Duty, forgets bool, f Finding) {
 	}
 	if kind, err = storage.InMemory(root, filepath.Dir(d.Datastore)); err == nil && kind != "" {
 		can.Candidate = false
-		f = Finding{Check: CheckState, Wrong: true, Do: StateAdvice,
+		f = api.Finding{Check: CheckState, Result: api.FindingWrong, Do: StateAdvice,
 			What: fmt.Sprintf("%s lies in memory (%s), so as the master this board would lose the cluster's data at a boot: it is no standby", filepath.Dir(d.Datastore), kind)}
 	}
 	return can, false, f

@@ -3,6 +3,8 @@ package detect
 import (
 	"strings"
 	"testing"
+
+	"relevo.dev/relevo/agent/api"
 )
 
 // TestRemount checks that the command names the mount point, which need not be / or the folder itself.
@@ -45,7 +47,7 @@ func TestRemembered(t *testing.T) {
 			files = nil
 		}
 		can, forgets, f := c.duty.Remembered(board(t, files))
-		if can.Voter != c.voter || can.Candidate != c.leads || forgets != c.forgets || f.Wrong != c.wrong || f.OK != (f.Do == "") || !strings.Contains(f.What, c.what) {
+		if can.Voter != c.voter || can.Candidate != c.leads || forgets != c.forgets || (f.Result == api.FindingWrong) != c.wrong || (f.Result == api.FindingOK) != (f.Do == "") || !strings.Contains(f.What, c.what) {
 			t.Errorf("%s: %+v, forgets: %v, %+v", name, can, forgets, f)
 		}
 	}

@@ -5,11 +5,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"relevo.dev/relevo/agent/api"
 )
 
 // swap checks for swap that writes to a disk, and wears an SD card out, and for any swap beside a
 // kubelet, which does not start with it by default. k3s has a kubelet of its own, which does.
-func (h hostRoot) swap() Finding {
+func (h hostRoot) swap() api.Finding {
 	var on, wears []string
 	for line := range bytes.Lines(h.read("proc/swaps")) {
 		w := strings.Fields(string(line))
@@ -23,12 +25,12 @@ func (h hostRoot) swap() Finding {
 			wears = append(wears, w[0])
 		}
 	}
-	f := Finding{Check: "swap", OK: true, What: "none on a disk"}
+	f := api.Finding{Check: "swap", Result: api.FindingOK, What: "none on a disk"}
 	if len(wears) > 0 {
-		f = Finding{Check: f.Check, What: strings.Join(wears, " and ") + " wears the card out, and stalls everything when memory gets short", Do: h.adviseSwap("zram")}
+		f = api.Finding{Check: f.Check, Result: api.FindingWarning, What: strings.Join(wears, " and ") + " wears the card out, and stalls everything when memory gets short", Do: h.adviseSwap("zram")}
 	}
 	if len(on) > 0 && h.refusesSwap() {
-		f = Finding{Check: f.Check, What: strings.Join(on, ", ") + " is on, and kubelet does not start with swap by default",
+		f = api.Finding{Check: f.Check, Result: api.FindingWarning, What: strings.Join(on, ", ") + " is on, and kubelet does not start with swap by default",
 			Do: h.adviseSwap("none") + "; or write `failSwapOn: false` into /var/lib/kubelet/config.yaml"}
 	}
 	return f

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -143,10 +144,8 @@ func (p *Pods) endProcesses(ctx context.Context, s syscall.Signal) error {
 		for _, n := range now {
 			sent[n.pid] = true
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, poll) {
 			return ctx.Err()
-		case <-time.After(poll):
 		}
 		if left, err = processes(p.Proc); err != nil {
 			return err

@@ -15,10 +15,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
-	"unicode"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Record is one event.
@@ -55,7 +55,7 @@ func open(dir string) *Log { return &Log{path: filepath.Join(dir, "audit.log")} 
 // Append writes r, and returns when it is on the disk.
 func (l *Log) Append(r Record) error {
 	for _, s := range []*string{&r.Node, &r.By, &r.From, &r.Action, &r.Target, &r.Outcome, &r.Why} {
-		*s = oneLine(*s)
+		*s = sanitize.Line(*s, maxText)
 	}
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
@@ -146,18 +146,4 @@ func parse(b []byte) []Record {
 		}
 	}
 	return out
-}
-
-// oneLine makes a field short and safe for a terminal.
-func oneLine(s string) string {
-	s = strings.ToValidUTF8(strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return ' '
-		}
-		return r
-	}, s), "")
-	if len(s) > maxText {
-		s = strings.ToValidUTF8(s[:maxText], "")
-	}
-	return s
 }

@@ -100,10 +100,10 @@ func (a *Auditor) Note(r Record) {
 	}
 }
 
-// Carried records an order that another member sent here: a member in the hands of an attacker does
+// RecordForwarded records an order that another member sent here: a member in the hands of an attacker does
 // not record its own orders. by is the sender with the member, such as "ann@n1" or "laptop from
 // 10.77.0.9@n1".
-func (a *Auditor) Carried(from, by, action, target, why string, err error) {
+func (a *Auditor) RecordForwarded(from, by, action, target, why string, err error) {
 	if from == a.node {
 		return // the API has recorded it here
 	}

@@ -19,11 +19,13 @@ import (
 	"slices"
 	"sort"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // DefaultDir is the folder for hooks.
@@ -74,23 +76,13 @@ func (e Event) env() []string {
 		{"CONDITION", e.Condition}, {"STATUS", e.Status}, {"REASON", e.Reason}, {"MESSAGE", e.Message}, {"ADVICE", e.Advice},
 		{"ROLE", e.Role}, {"WAS", e.Was}, {"TERM", strconv.FormatUint(e.Term, 10)}, {"SKIPPED", strconv.Itoa(e.Skipped)},
 	} {
-		env = append(env, "RELEVO_"+v[0]+"="+oneLine(v[1]))
+		env = append(env, "RELEVO_"+v[0]+"="+sanitize.Line(v[1], maxText))
 	}
 	return env
 }
 
 // maxText limits one text in the environment, in bytes.
 const maxText = 1000
-
-func oneLine(s string) string {
-	s = strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f {
-			return ' '
-		}
-		return r
-	}, strings.ToValidUTF8(s, "?"))
-	return strings.ToValidUTF8(s[:min(len(s), maxText)], "")
-}
 
 // key identifies the subject of the event: a newer event replaces an older one with the same
 // key.
@@ -190,10 +182,7 @@ func (r *Runner) Post(e Event) {
 	r.mu.Lock()
 	r.posted.add(e, 4*maxWaiting)
 	r.mu.Unlock()
-	select {
-	case r.kick <- struct{}{}:
-	default:
-	}
+	wait.Wake(r.kick)
 }
 
 // Problems returns the present problems by path.

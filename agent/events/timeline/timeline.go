@@ -1,7 +1,7 @@
 // Package timeline keeps what this host has lately seen of the mastership: its part of the timeline
 // that `relevo explain` shows.
 //
-// Lines come in from the rooms that see changes, and go out to the members that ask. They are in memory only. The
+// Lines come in from the components that see changes, and go out to the members that ask. They are in memory only. The
 // decisions are in the replicated history, and everything is in the journal.
 package timeline
 

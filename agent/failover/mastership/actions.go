@@ -3,10 +3,10 @@ package mastership
 import (
 	"context"
 	"errors"
-	"time"
 
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 func (c *controller) doAll(ctx context.Context, actions []lease.Action) {
@@ -95,10 +95,7 @@ func (c *controller) propose(ctx context.Context, term uint64, cmd quorum.Comman
 		var refused *quorum.Refused
 		notTaken := errors.Is(err, quorum.ErrNotTaken)
 		if notTaken { // the cause lasts a moment
-			select {
-			case <-time.After(c.timings.Renew() / 4):
-			case <-c.base.Done():
-			}
+			wait.For(c.base, c.timings.Renew()/4)
 		}
 		if notTaken || errors.As(err, &refused) {
 			c.post(c.base, lease.Proposed{Term: term, Refused: true})

@@ -9,12 +9,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/lease/leasefile"
-	"relevo.dev/relevo/agent/cluster/quorum"
-	"relevo.dev/relevo/agent/host/takeover"
-	"relevo.dev/relevo/agent/wired"
 )
 
 // controller gives events to the state machines of the lease and carries out the actions that they
@@ -31,16 +30,16 @@ type controller struct {
 	base    context.Context // of run, for what must not end with a request
 	calls   sync.WaitGroup  // started by background; run waits for them
 
-	fact        lease.Fact // the agreed state that the machines know
-	newestTerm  lease.Fact // as an earlier process noted it; given to the holder's machine first
-	counted     uint64     // the newest term whose change noteFailovers has looked at
-	ledTerm     uint64     // raft term in which this host is the arbiter, as its machine knows; 0 = it is not
-	leader      string     // the arbiter as raft names it; "" = raft knows none
-	lastLeader  string     // the last arbiter that was another host
-	pendingTerm uint64     // term to promote this host for, see promotePending; 0 = none
-	timerArmed  bool       // PID 1's timer may be armed
-	nextReport  lease.Time // when to send the next report
-	phase       atomic.Int64
+	fact        lease.Fact  // the agreed state that the machines know
+	newestTerm  lease.Fact  // as an earlier process noted it; given to the holder's machine first
+	counted     uint64      // the newest term whose change noteFailovers has looked at
+	ledTerm     uint64      // raft term in which this host is the arbiter, as its machine knows; 0 = it is not
+	leader      string      // the arbiter as raft names it; "" = raft knows none
+	lastLeader  string      // the last arbiter that was another host
+	pendingTerm uint64      // term to promote this host for, see promotePending; 0 = none
+	timerArmed  bool        // PID 1's timer may be armed
+	nextReport  lease.Time  // when to send the next report
+	phase       lease.Phase // as tellPhase told it last
 	late        lateness
 
 	waiting    map[uint64]chan answer // calls of renew that the arbiter's machine has not answered
@@ -65,8 +64,8 @@ type controllerConfig struct {
 	journal       *takeover.Journal
 
 	// These are nil on a host that is no candidate.
-	host     *host.Host `wired:"optional"`
-	executor *executor  `wired:"optional"`
+	host     *host.Host
+	executor *executor
 
 	// turned is called after each turn of the loop. If the next one does not come within limit, the loop
 	// hangs.
@@ -82,7 +81,7 @@ type controllerConfig struct {
 	// masterTrouble returns what is wrong with this master, for how long, and how long it may be.
 	masterTrouble func() (why string, lasts, grace time.Duration)
 
-	// For the other functions, see [Config].
+	// The others are those of cluster, readiness and drain; see [New].
 	mayRequestLease func() bool
 	report          func(now lease.Time, phase lease.Phase, active bool) lease.CandidateReport
 	lastOwnRevision func() uint64
@@ -104,7 +103,6 @@ type quorumAPI interface {
 }
 
 func newController(cfg controllerConfig) *controller {
-	wired.Check(cfg)
 	return &controller{
 		controllerConfig: cfg,
 		arbiter:          lease.NewArbiter(cfg.node, cfg.timings, cfg.policy),
@@ -259,15 +257,15 @@ func (c *controller) step(ctx context.Context, ev lease.Event) {
 	}
 }
 
-// tellPhase tells the other rooms which phase the holder's machine is in.
+// tellPhase tells which phase the holder's machine is in.
 func (c *controller) tellPhase() {
 	if c.host == nil {
 		return
 	}
-	if p := c.holder.Phase(); lease.Phase(c.phase.Load()) != p {
+	if p := c.holder.Phase(); c.phase != p {
 		c.log.Info("phase", "phase", p.String(), "term", c.holder.Term())
 		c.note("is %v in term %d", p, c.holder.Term())
-		c.phase.Store(int64(p))
+		c.phase = p
 	}
 	c.phaseMoved(c.holder.Phase(), c.holder.Term())
 }

@@ -39,7 +39,7 @@ func (d *diskSpace) isScarce(free, total uint64) bool {
 // checkSpace looks at the file system of a master's datastore. The arbiter learns of a lack of room with
 // the next renewal.
 func (s *Supervisor) checkSpace(ctx context.Context, d *diskSpace) {
-	if s.Phase() != lease.Master {
+	if s.cluster.Phase() != lease.Master {
 		return
 	}
 	d.why = ""

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/lease/leasefile"
-	"relevo.dev/relevo/agent/host/takeover"
-	"relevo.dev/relevo/agent/wired"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // executor carries out promotions and demotions, strictly one after the other. On a standby it runs
@@ -32,8 +32,8 @@ type executor struct {
 type executorConfig struct {
 	takeover *takeover.Takeover
 	follower host.Follower
-	guard    host.KillTimer `wired:"optional"` // PID 1's timer; nil = there is none
-	hot      host.Hot       `wired:"optional"` // nil = nothing of the control plane runs on a standby
+	guard    host.KillTimer // PID 1's timer; nil = there is none
+	hot      host.Hot       // nil = nothing of the control plane runs on a standby
 	clock    leasefile.Clock
 	log      *slog.Logger
 
@@ -61,7 +61,6 @@ type job struct {
 }
 
 func newExecutor(cfg executorConfig) *executor {
-	wired.Check(cfg)
 	return &executor{executorConfig: cfg, wake: make(chan struct{}, 1), kills: make(chan struct{}, 1), timers: make(chan lease.Time, 1)}
 }
 
@@ -73,10 +72,7 @@ func (e *executor) demote(term uint64) { e.want(&job{term: term}) }
 
 // kill has every process of the control plane killed at once.
 func (e *executor) kill() {
-	select {
-	case e.kills <- struct{}{}:
-	default:
-	}
+	wait.Wake(e.kills)
 }
 
 // want replaces the job that has not begun and cuts off the one under way.
@@ -87,10 +83,7 @@ func (e *executor) want(j *job) {
 	if e.cancel != nil {
 		e.cancel()
 	}
-	select {
-	case e.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(e.wake)
 }
 
 // next waits for a job; nil = ctx has ended. After a wake-up there may be none: a job that replaced

@@ -69,8 +69,8 @@ func (s *Supervisor) switchOff(ctx context.Context, f lease.Fence) error {
 	}
 	ctx, cancel = context.WithTimeout(ctx, cfg.Timeout)
 	defer cancel()
-	if s.fence != nil {
-		return s.fence(ctx, o)
+	if s.outside.Fence != nil {
+		return s.outside.Fence(ctx, o)
 	}
 	return runFence(ctx, cfg.Command, o)
 }

@@ -2,6 +2,7 @@ package mastership
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"relevo.dev/relevo/agent/lease"
@@ -20,11 +21,11 @@ func (s *Supervisor) turned(limit time.Duration) {
 	s.notify.Pulse(limit)
 }
 
-// NoteTurn starts the time that Still returns anew.
+// NoteTurn starts the time that stalledFor returns anew.
 func (s *Supervisor) NoteTurn() { s.lastTurn.Store(int64(s.cluster.Clock())) }
 
-// StillFor returns for how long the controller's loop has not turned.
-func (s *Supervisor) StillFor() time.Duration {
+// stalledFor returns for how long the controller's loop has not turned.
+func (s *Supervisor) stalledFor() time.Duration {
 	return s.cluster.Clock() - lease.Time(s.lastTurn.Load())
 }
 
@@ -40,10 +41,18 @@ func (s *Supervisor) endIfHung(ctx context.Context) error {
 			return nil
 		case <-t.C:
 		}
-		if still := s.StillFor(); still > hangLimit*s.cluster.Config.LeaseTTL {
+		if still := s.stalledFor(); still > hangLimit*s.cluster.Config.LeaseTTL {
 			s.log.Error("the agent's loop stands still: the process ends, and systemd starts it again", "for", still.Round(time.Second))
-			s.exit(exitHung)
+			s.outside.Exit(exitHung)
 			return nil
 		}
 	}
+}
+
+// Alive returns an error if the controller hangs.
+func (s *Supervisor) Alive() error {
+	if d := s.stalledFor(); d > s.cluster.Config.LeaseTTL {
+		return fmt.Errorf("the agent hangs: it has decided nothing for %v", d.Round(time.Second))
+	}
+	return nil
 }

@@ -62,7 +62,7 @@ func (l *lateness) get(now lease.Time) (worst, over time.Duration) {
 // Lateness returns how late the renewals of this master were acknowledged at worst in the last day,
 // and for how long they were observed. 0, 0 = this host is not the master.
 func (s *Supervisor) Lateness() (worst, over time.Duration) {
-	if s.Phase() != lease.Master {
+	if s.cluster.Phase() != lease.Master {
 		return 0, 0
 	}
 	return s.controller.late.get(s.cluster.Clock())

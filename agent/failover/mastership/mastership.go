@@ -33,54 +33,49 @@ package mastership
 import (
 	"context"
 	"log/slog"
+	"os"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"relevo.dev/relevo/agent/events/audit"
-	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/events/timeline"
-	"relevo.dev/relevo/agent/wired"
+	"relevo.dev/relevo/agent/failover/drain"
+	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
 
 // Supervisor runs the controller and the executor, watches a master's API, disk and virtual IP, and
-// tells the other rooms where this host stands.
+// notes in the [cluster.Directory] where this host stands.
 type Supervisor struct {
-	cluster            *cluster.Directory
-	node               string
-	log                *slog.Logger
-	audit              *audit.Auditor
-	exit               func(code int)
-	fence              func(ctx context.Context, o FenceOrder) error
-	host               *host.Host
-	journal            *takeover.Journal
-	monitor            *health.Monitor
-	notify             *systemd.Notifier
-	probeAPI           func(ctx context.Context, target string) error
-	timeline           *timeline.Log
-	lastOwnRevision    func() uint64
-	phaseChanged       func()
-	recovering         func() bool
-	refreshOwnRevision func(ctx context.Context)
-	timeHandOver       func(p lease.Phase)
-	successor          func(ctx context.Context) string
+	cluster   *cluster.Directory
+	node      string
+	log       *slog.Logger
+	host      *host.Host
+	readiness *readiness.Checker
+	audit     *audit.Auditor
+	journal   *takeover.Journal
+	monitor   *health.Monitor
+	notify    *systemd.Notifier
+	timeline  *timeline.Log
+	outside   Outside
 
 	controller *controller
 	executor   *executor // nil on a host that is no candidate
 
-	lastTurn   atomic.Int64  // when the controller's loop turned last
-	servedTerm atomic.Uint64 // term whose datastore this host gives to standbys; 0 = none
-	changes    changeCount
-	adopted    bool // the control plane ran already when the agent started
+	lastTurn atomic.Int64 // when the controller's loop turned last
+	handOver stopwatch
+	changes  changeCount
+	adopted  bool // the control plane ran already when the agent started
 
-	Failures  failures
 	steps     atomic.Pointer[[]takeover.StepRecord]
 	lostNodes atomic.Pointer[[]string] // hosts whose Node objects are marked as lost
 
@@ -91,67 +86,35 @@ type Supervisor struct {
 
 // Config holds what a [Supervisor] needs.
 type Config struct {
-	Cluster *cluster.Directory
-	Audit   *audit.Auditor
-	// Exit ends the process.
-	Exit func(code int)
-	// Fence switches a lost master off; nil = the program of fence.command does.
-	Fence   func(ctx context.Context, o FenceOrder) error `wired:"optional"`
-	Host    *host.Host                                    `wired:"optional"` // nil = this host is no candidate
-	Journal *takeover.Journal
-	Monitor *health.Monitor
-	Notify  *systemd.Notifier
-	// ProbeAPI asks the API at an address and port whether it works; nil = over https.
-	ProbeAPI func(ctx context.Context, target string) error `wired:"optional"`
-	Timeline *timeline.Log
-	// Drain holds a release back until a standby has everything. It returns what to release then,
-	// and false if another call of it is under way.
-	Drain func(ctx context.Context, r lease.Release) (lease.Release, bool)
-	// MayRequestLease reports whether this host has asked the members after its start, and may ask for a lease.
-	MayRequestLease func() bool
-	// HoldsTerm reports whether a switchover from this host keeps a term from running out.
-	HoldsTerm func(term uint64) bool
-	// LastOwnRevision returns the newest revision of this host's own datastore, as last read; 0 = none.
-	LastOwnRevision func() uint64
-	// PhaseChanged is called on a candidate after each turn of the controller, also in the same phase.
-	PhaseChanged func()
-	// Recovering reports whether this host is about to go on as the only voter.
-	Recovering func() bool
-	// RefreshOwnRevision reads what LastOwnRevision returns.
-	RefreshOwnRevision func(ctx context.Context)
-	// Report returns what this host tells the arbiter of itself.
-	Report func(now lease.Time, phase lease.Phase, active bool) lease.CandidateReport
-	// Successor asks the arbiter which host would follow this one now; "" = none, or it does not tell.
-	Successor func(ctx context.Context) string
-	// TimeHandOver measures how long a planned change takes. It is called together with PhaseChanged.
-	TimeHandOver func(p lease.Phase)
+	Cluster   *cluster.Directory
+	Host      *host.Host         // nil = this host is no candidate
+	Takeover  *takeover.Takeover // nil likewise
+	Readiness *readiness.Checker
+	Drain     *drain.Drainer
+	Audit     *audit.Auditor
+	Journal   *takeover.Journal
+	Monitor   *health.Monitor
+	Notify    *systemd.Notifier
+	Timeline  *timeline.Log
+	Outside   Outside
+}
+
+// Outside replaces what a [Supervisor] does outside the agent, in tests. A function that is nil is the real one.
+type Outside struct {
+	Exit  func(code int)                                 // ends the process
+	Fence func(ctx context.Context, o FenceOrder) error  // switches a lost master off, as fence.command does
+	Probe func(ctx context.Context, target string) error // asks the API at an address and port whether it works
 }
 
 // New makes a Supervisor with its controller and, on a candidate, its executor.
 func New(c Config) *Supervisor {
-	wired.Check(c)
-	s := &Supervisor{
-		cluster:            c.Cluster,
-		node:               c.Cluster.Config.Node,
-		log:                c.Cluster.Log,
-		audit:              c.Audit,
-		exit:               c.Exit,
-		fence:              c.Fence,
-		host:               c.Host,
-		journal:            c.Journal,
-		monitor:            c.Monitor,
-		notify:             c.Notify,
-		probeAPI:           c.ProbeAPI,
-		timeline:           c.Timeline,
-		lastOwnRevision:    c.LastOwnRevision,
-		phaseChanged:       c.PhaseChanged,
-		recovering:         c.Recovering,
-		refreshOwnRevision: c.RefreshOwnRevision,
-		timeHandOver:       c.TimeHandOver,
-		successor:          c.Successor,
+	s := &Supervisor{cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, host: c.Host, readiness: c.Readiness,
+		audit: c.Audit, journal: c.Journal, monitor: c.Monitor, notify: c.Notify, timeline: c.Timeline, outside: c.Outside}
+	if s.outside.Exit == nil {
+		s.outside.Exit = os.Exit
 	}
 	if c.Host != nil {
-		s.executor = s.newExecutor()
+		s.executor = s.newExecutor(c.Takeover)
 	}
 	s.controller = newController(controllerConfig{
 		node:            s.node,
@@ -171,22 +134,19 @@ func New(c Config) *Supervisor {
 		fence:           s.switchOff,
 		fenceLimit:      s.fenceLimit,
 		masterTrouble:   s.masterTrouble,
-		mayRequestLease: c.MayRequestLease,
-		report:          c.Report,
-		lastOwnRevision: c.LastOwnRevision,
-		holdsTerm:       c.HoldsTerm,
-		drain:           c.Drain,
+		mayRequestLease: c.Cluster.BootChecked.Load,
+		report:          c.Readiness.Report,
+		lastOwnRevision: c.Readiness.LastOwnRevision,
+		holdsTerm:       c.Drain.HoldsTerm,
+		drain:           c.Drain.Drain,
 	})
 	return s
 }
 
-func (s *Supervisor) newExecutor() *executor {
-	cfg := s.cluster.Config
+func (s *Supervisor) newExecutor(t *takeover.Takeover) *executor {
+	t.Relief = s.relief
 	return newExecutor(executorConfig{
-		takeover: takeover.New(takeover.Config{
-			ControlPlane: s.host.ControlPlane, Data: s.host.Data, Address: s.host.Address, API: s.host.API, Cluster: s.host.Kubernetes,
-			StartTimeout: cfg.Candidate.ControlPlane.API.StartTimeout, StopGrace: cfg.LeaseTTL / 3, Relief: s.relief, Journal: s.journal, Log: s.log,
-		}),
+		takeover:         t,
 		follower:         s.host.Follower,
 		guard:            s.host.KillTimer,
 		hot:              s.host.Hot,
@@ -195,14 +155,14 @@ func (s *Supervisor) newExecutor() *executor {
 		post:             s.Post,
 		promoted:         s.promoted,
 		promotionFailed:  s.promotionFailed,
-		stopped:          s.refreshOwnRevision,
+		stopped:          s.readiness.RefreshOwnRevision,
 		succession:       s.succession,
 		settled:          s.settled,
 		awaitOtherMaster: func(ctx context.Context) error { _, err := s.cluster.OtherMaster(ctx); return err },
 	})
 }
 
-// Register mounts the calls about the lease.
+// Register mounts the calls about the lease, and the datastore and the identity of the control plane for standbys.
 func (s *Supervisor) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathRenew, s.controller.renew)
 	rpc.Handle(mux, PathReport, s.handleReport)
@@ -210,6 +170,14 @@ func (s *Supervisor) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathRaftTerm, s.controller.handleRaftTerm)
 	rpc.Handle(mux, PathNote, s.handleNote)
 	rpc.Handle(mux, PathProbe, s.handleProbe)
+	if s.host != nil {
+		mux.Serve(PathReplica, s.forStandbys(s.host.Source))
+	}
+}
+
+// Orders lists what people may order of the arbiter.
+func (s *Supervisor) Orders() []api.Action {
+	return []api.Action{{Verb: api.VerbFailover, On: api.OnArbiter, Do: s.Failover}}
 }
 
 // Connect gives the controller the quorum and the port for calls. Both are made after the
@@ -238,7 +206,7 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 	if err := s.executor.takeover.Recover(ctx); err != nil {
 		s.log.Warn("what an earlier promotion did is not known", "err", err)
 	}
-	s.refreshOwnRevision(ctx)
+	s.readiness.RefreshOwnRevision(ctx)
 	s.controller.resume(noted, active, s.cluster.TermAtStart)
 	if s.host.Address != nil && !active {
 		// A crash left the virtual IP here. Without the lease it is not this host's.
@@ -246,7 +214,7 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 			s.log.Error("left-over virtual IP not removed", "err", err)
 		}
 	}
-	s.log.Info("candidate", "control_plane_active", active, "lease_term", noted.Term, "known_term", s.cluster.TermAtStart.Term, "own_revision", s.lastOwnRevision())
+	s.log.Info("candidate", "control_plane_active", active, "lease_term", noted.Term, "known_term", s.cluster.TermAtStart.Term, "own_revision", s.readiness.LastOwnRevision())
 	return nil
 }
 
@@ -264,14 +232,23 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	for _, loop := range loops {
 		g.Go(func() error { return loop(ctx) })
 	}
-	return g.Wait()
+	err := g.Wait()
+	// With the control plane stopped the watchdog has nothing left to guard, and must not take the end of the
+	// other components for a hang.
+	if p := s.cluster.Phase(); (p == lease.Releasing || p == lease.Standby) && !s.cluster.Recovering.Load() {
+		s.notify.Pulse(windDown)
+	}
+	return err
 }
+
+// windDown is how long the components may take to end when other members are gone: gossip waits seconds for them.
+const windDown = 15 * time.Second
 
 // control runs the controller. After it nothing tells systemd's watchdog that the agent is alive,
 // and a recovery takes longer than the watchdog waits. No lease is held without a quorum.
 func (s *Supervisor) control(ctx context.Context) error {
 	err := s.controller.run(ctx)
-	if s.recovering() {
+	if s.cluster.Recovering.Load() {
 		s.notify.Pulse(recoveryLimit)
 	}
 	return err

@@ -3,14 +3,11 @@ package mastership
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/netip"
 	"strconv"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
@@ -29,19 +26,6 @@ type probeResult struct {
 // maxWhy limits a reason that goes to the arbiter, in bytes.
 const maxWhy = 200
 
-// Endpoint returns the address and port at which the API is reached from outside while this host is the
-// master, for gossip; "" = nowhere, since the API speaks plain http on loopback.
-func (s *Supervisor) Endpoint() string {
-	c := s.cluster.Config.Candidate
-	switch {
-	case c == nil || !strings.HasPrefix(c.ControlPlane.API.URL, "https:"):
-		return ""
-	case c.VIP != nil:
-		return net.JoinHostPort(c.VIP.Address.Addr().String(), strconv.Itoa(c.VIP.Port))
-	}
-	return net.JoinHostPort(s.cluster.Addr.Load().String(), strconv.Itoa(config.PortOf(c.ControlPlane.API.URL)))
-}
-
 // probeMaster asks the API of the present master now and then, through the network as a client does, and
 // tells the arbiter. An API that works on its own host and that no other host reaches is of no use. Every
 // host that votes or is a candidate does this.
@@ -49,7 +33,7 @@ func (s *Supervisor) probeMaster(ctx context.Context) error {
 	if s.cluster.Config.Candidate == nil && !s.cluster.Config.Voter {
 		return nil
 	}
-	probe := s.probeAPI
+	probe := s.outside.Probe
 	if probe == nil {
 		p := newProber(s.caFile())
 		defer p.close()

@@ -11,7 +11,7 @@ import (
 
 // promoted notes that this host has become the master. The executor calls it.
 func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover.StepRecord) {
-	s.Failures.clear()
+	s.readiness.Failures.Clear()
 	s.steps.Store(&steps)
 	text := s.node + " " + takeover.Summary(steps)
 	if results := resultsOf(steps); results != "" {
@@ -32,8 +32,10 @@ func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover
 func (s *Supervisor) relief(ctx context.Context, why error) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.cluster.Config.LeaseTTL)
 	defer cancel()
-	if s.cluster.Quorum.State().Pause.Phase == quorum.Running && s.successor(ctx) != "" {
-		return true
+	if s.cluster.Quorum.State().Pause.Phase == quorum.Running {
+		if f, _ := s.ForecastSettled(ctx, ""); f.To != "" {
+			return true
+		}
 	}
 	text := why.Error()
 	if s.apiError.Swap(&text) == nil {
@@ -45,7 +47,7 @@ func (s *Supervisor) relief(ctx context.Context, why error) bool {
 
 // promotionFailed notes why. The executor calls it; the holder's machine gives the term back.
 func (s *Supervisor) promotionFailed(ctx context.Context, term uint64, err error) {
-	s.Failures.add(s.cluster.Clock(), term, err)
+	s.readiness.Failures.Add(s.cluster.Clock(), term, err)
 	s.timeline.Note("fails in its promotion for term %d: %v", term, err)
 	ctx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL/3)
 	defer cancel()

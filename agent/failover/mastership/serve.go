@@ -4,19 +4,11 @@ import (
 	"fmt"
 	"net/http"
 
-	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/cluster/peer"
 )
 
 // PathReplica is the path below which a master gives its datastore and identity to standbys.
 const PathReplica = "/v1/replica/"
-
-// RegisterReplica mounts the datastore and the identity of the control plane for standbys.
-func (s *Supervisor) RegisterReplica(mux *rpc.Mux) {
-	if s.host != nil {
-		mux.Serve(PathReplica, s.forStandbys(s.host.Source))
-	}
-}
 
 // forStandbys refuses members that neither vote nor are candidates: the identity contains the keys of
 // the control plane.

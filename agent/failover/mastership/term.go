@@ -8,8 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // termNote is the newest term that this host knew, in term.json. An agent that starts without a quorum
@@ -21,13 +21,9 @@ type termNote struct {
 	Released bool   `json:"released,omitempty"`
 }
 
-func (s *Supervisor) termPath() string {
-	return filepath.Join(s.cluster.Config.DataDir, "term.json")
-}
-
 // ReadTerm reads the newest term that an earlier process knew.
 func (s *Supervisor) ReadTerm() error {
-	f, err := readTerm(s.termPath())
+	f, err := NotedTerm(s.cluster.Config.DataDir)
 	if err != nil {
 		return err
 	}
@@ -37,7 +33,11 @@ func (s *Supervisor) ReadTerm() error {
 	return nil
 }
 
-func readTerm(path string) (lease.Fact, error) {
+const termFile = "term.json"
+
+// NotedTerm returns the newest term that the agent with a data directory has known; term 0 = none.
+func NotedTerm(dataDir string) (lease.Fact, error) {
+	path := filepath.Join(dataDir, termFile)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return lease.Fact{}, nil
@@ -65,7 +65,8 @@ func (s *Supervisor) stateCommitted(f lease.Fact) {
 	before := s.cluster.Term.Swap(max(f.Term, s.cluster.Term.Load()))
 	s.changes.count(s.cluster.Quorum.State())
 	s.cluster.NotifyChange()
-	noted, err := readTerm(s.termPath())
+	s.cluster.GossipTags()
+	noted, err := NotedTerm(s.cluster.Config.DataDir)
 	if err == nil && noted.Term == f.Term && noted.Holder == f.Holder && noted.Released == f.Released || f.Term == 0 {
 		return
 	}
@@ -75,7 +76,7 @@ func (s *Supervisor) stateCommitted(f lease.Fact) {
 			s.log.Error("founder's mark not removed", "err", err)
 		}
 	}
-	if err := writeTerm(s.termPath(), f); err != nil {
+	if err := writeTerm(filepath.Join(s.cluster.Config.DataDir, termFile), f); err != nil {
 		s.log.Error("newest term not noted", "err", err)
 	}
 }

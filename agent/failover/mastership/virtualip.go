@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -34,7 +33,7 @@ func (s *Supervisor) tendAddress(ctx context.Context, r *reminder) {
 
 // cutOff returns why the LAN does not reach the virtual IP on this host; "" = it does.
 func (s *Supervisor) cutOff() string {
-	if a, ok := s.host.Address.(host.AddressChecker); ok {
+	if a := s.host.Address; a != nil {
 		for _, t := range a.Troubles() {
 			if t.Cut {
 				return t.What

@@ -8,9 +8,9 @@ import (
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/sanitize"
-	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/health"
 )
 
@@ -78,7 +78,7 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 			continue
 		case <-t.C:
 		}
-		if phase := s.Phase(); phase != lease.Master {
+		if phase := s.cluster.Phase(); phase != lease.Master {
 			check.end()
 			disk, space, announced = diskHealth{}, diskSpace{}, reminder{}
 			s.trouble.Store(nil)
@@ -133,14 +133,12 @@ func (s *Supervisor) noteHealth(ctx context.Context, apiErr error, leave string,
 			s.log.Warn("the API does not work", "err", apiErr)
 			s.timeline.Note("finds its API not working: %v", apiErr)
 		}
-		if u, ok := s.host.ControlPlane.(host.UnitWatcher); ok {
-			ctx, cancel := context.WithTimeout(ctx, watchInterval)
-			defer cancel()
-			what, failed := u.ByHand(ctx, at-lease.Time(s.workedAt.Load()))
-			if now.byHand = (now.byHand || what != "") && !failed; what != "" && now.byHand {
-				text = fmt.Sprintf("%s; a standby takes over if the API is not back within %s", what, config.Short(s.byHandGrace()))
-				now.why = text
-			}
+		ctx, cancel := context.WithTimeout(ctx, watchInterval)
+		defer cancel()
+		what, failed := s.host.ControlPlane.ByHand(ctx, at-lease.Time(s.workedAt.Load()))
+		if now.byHand = (now.byHand || what != "") && !failed; what != "" && now.byHand {
+			text = fmt.Sprintf("%s; a standby takes over if the API is not back within %s", what, config.Short(s.byHandGrace()))
+			now.why = text
 		}
 		s.trouble.Store(now)
 	}

@@ -1,6 +1,7 @@
 package mastership
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"strings"
@@ -8,10 +9,10 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/events/timeline"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/lease"
 )
 
 // TestNoteHealth: the timeline tells which trouble began and which ended.
@@ -19,7 +20,7 @@ func TestNoteHealth(t *testing.T) {
 	clock := func() lease.Time { return time.Minute }
 	s := &Supervisor{
 		cluster:  &cluster.Directory{Clock: clock},
-		host:     &host.Host{},
+		host:     &host.Host{ControlPlane: untouched{}},
 		log:      slog.New(slog.DiscardHandler),
 		timeline: &timeline.Log{Clock: clock, Term: func() uint64 { return 1 }},
 	}
@@ -60,7 +61,7 @@ func TestGraceBeginsAnew(t *testing.T) {
 	clock := func() lease.Time { return 10 * time.Minute }
 	s := &Supervisor{
 		cluster:  &cluster.Directory{Clock: clock},
-		host:     &host.Host{},
+		host:     &host.Host{ControlPlane: untouched{}},
 		log:      slog.New(slog.DiscardHandler),
 		timeline: &timeline.Log{Clock: clock, Term: func() uint64 { return 1 }},
 	}
@@ -71,3 +72,8 @@ func TestGraceBeginsAnew(t *testing.T) {
 		t.Errorf("the API counts as failing since %v", since)
 	}
 }
+
+// untouched is a control plane that no person has stopped.
+type untouched struct{ host.ControlPlane }
+
+func (untouched) ByHand(context.Context, time.Duration) (string, bool) { return "", false }

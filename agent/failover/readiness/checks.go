@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -177,7 +177,7 @@ func (c *Checker) check(ctx context.Context, j checkJob) {
 	wg.Go(func() {
 		t := time.NewTicker(200 * time.Millisecond)
 		defer t.Stop()
-		for c.phase() == lease.Standby {
+		for c.cluster.Phase() == lease.Standby {
 			select {
 			case <-done:
 				return
@@ -187,7 +187,7 @@ func (c *Checker) check(ctx context.Context, j checkJob) {
 			case <-t.C:
 			}
 		}
-		cancel(fmt.Errorf("this host is %s", c.phase()))
+		cancel(fmt.Errorf("this host is %s", c.cluster.Phase()))
 	})
 	switch {
 	case in.Kind == checkVerify:
@@ -241,6 +241,9 @@ func (c *Checker) AddChecks(st *api.Standby) {
 
 // Metrics adds the last results to the metrics. A check that was never done has none.
 func (c *Checker) Metrics(set *api.Set) {
+	if c.host == nil {
+		return
+	}
 	s := &c.checks
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -44,18 +44,9 @@ func (c *compaction) stuck(p revlog.Position, now lease.Time) bool {
 	return c.since != 0 && now-c.since >= compactionLimit
 }
 
-// positioner is a Data that can tell how far the datastore is compacted.
-type positioner interface {
-	OwnPosition(ctx context.Context) (revlog.Position, error)
-}
-
 // inspectCompaction checks whether kine compacts the datastore of this master.
-func (c *Checker) inspectCompaction(ctx context.Context) []controlplane.Finding {
-	d, ok := c.host.Data.(positioner)
-	if !ok {
-		return nil
-	}
-	p, err := d.OwnPosition(ctx)
+func (c *Checker) inspectCompaction(ctx context.Context) []controlplane.Obstacle {
+	p, err := c.host.Data.OwnPosition(ctx)
 	if err != nil {
 		c.log.Debug("whether kine compacts is not known", "err", err)
 		return nil
@@ -63,6 +54,6 @@ func (c *Checker) inspectCompaction(ctx context.Context) []controlplane.Finding 
 	if !c.inspected.compaction.stuck(p, c.cluster.Clock()) {
 		return nil
 	}
-	return []controlplane.Finding{{What: "kine has not compacted since the last takeover: its datastore grows until it is started again",
+	return []controlplane.Obstacle{{What: "kine has not compacted since the last takeover: its datastore grows until it is started again",
 		Do: fmt.Sprintf("`systemctl restart %s` once, when the API may be away for a moment", c.cluster.Config.Candidate.ControlPlane.Units[0])}}
 }

@@ -8,8 +8,8 @@ import (
 	"relevo.dev/relevo/agent/replica"
 )
 
-// CopyAge returns how old the data of this standby is. A host with the newest data of the cluster needs no copy.
-func (c *Checker) CopyAge() api.CopyAge {
+// copyAge returns how old the data of this standby is. A host with the newest data of the cluster needs no copy.
+func (c *Checker) copyAge() api.CopyAge {
 	if c.HasNewest() { // the first tags are older than raft
 		return api.CopyFresh
 	}

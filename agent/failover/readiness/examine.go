@@ -9,14 +9,14 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/replica/files"
 )
 
 // Examine inspects a candidate's control plane for `relevo doctor`, without the agent. It finds what the
 // agent finds, except what needs the API or the network. active reports whether the control plane runs here.
 // Only root can read the notes about the last master and the copied identity; for others they are left out.
-func Examine(ctx context.Context, cfg *config.Config, m controlplane.UnitReader, active bool) (version string, out []controlplane.Finding) {
+func Examine(ctx context.Context, cfg *config.Config, m controlplane.UnitReader, active bool) (version string, out []controlplane.Obstacle) {
 	c := cfg.Candidate
 	cp := c.ControlPlane
 	in := host.NewInspector(c, m)
@@ -25,7 +25,7 @@ func Examine(ctx context.Context, cfg *config.Config, m controlplane.UnitReader,
 	if active {
 		certs, err := scanIdentity(files.NewScanner(spec, 0))
 		if err != nil {
-			return facts.Version(), append(out, controlplane.Finding{What: fmt.Sprintf("the identity is not whole: %v", err), Do: "put the files back: the standbys have what they had"})
+			return facts.Version(), append(out, controlplane.Obstacle{What: fmt.Sprintf("the identity is not whole: %v", err), Do: "put the files back: the standbys have what they had"})
 		}
 		return facts.Version(), append(out, judgeCerts(certs, "", cp.Kind, time.Now())...)
 	}
@@ -41,7 +41,7 @@ func Examine(ctx context.Context, cfg *config.Config, m controlplane.UnitReader,
 	out = append(out, controlplane.Compare(facts, master.Facts)...)
 	mirror := files.NewMirror(filepath.Join(cfg.DataDir, "replica", "identity"), spec)
 	if err := mirror.Load(); err != nil {
-		return facts.Version(), append(out, controlplane.Finding{Blocks: true, What: err.Error(), Do: "restart the agent, which then copies it again: systemctl restart relevo.service"})
+		return facts.Version(), append(out, controlplane.Obstacle{Blocks: true, What: err.Error(), Do: "restart the agent, which then copies it again: systemctl restart relevo.service"})
 	}
 	out = append(out, in.Copied(ctx, mirror.Read)...)
 	return facts.Version(), append(out, judgeMirroredCerts(mirror.Certificates(), master.Facts.Served, apiNamesOf(c, cfg.Advertise), cp.Kind, time.Now())...)

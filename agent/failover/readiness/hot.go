@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 const (
@@ -24,13 +25,13 @@ func (c *Checker) keepHot(ctx context.Context) error {
 	}
 	t := time.NewTicker(hotCheck)
 	defer t.Stop()
-	next, pause, was := time.Now().Add(hotAfter), hotRetry, false
+	next, was, retry := time.Now().Add(hotAfter), false, wait.Backoff{First: hotRetry, Longest: hotRetryMost}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case now := <-t.C:
-			if c.phase() != lease.Standby || !c.host.Follower.Position().Complete {
+			if c.cluster.Phase() != lease.Standby || !c.host.Follower.Position().Complete {
 				next, was = now.Add(hotAfter), false
 				continue
 			}
@@ -44,11 +45,12 @@ func (c *Checker) keepHot(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return nil
 		case err != nil:
+			pause := retry.Next()
 			c.log.Info("the API server does not run on this standby: a takeover has to start it", "why", err, "retry", pause)
-			next, pause = time.Now().Add(pause), min(2*pause, hotRetryMost)
+			next = time.Now().Add(pause)
 		case hot && !was:
 			c.log.Info("hot standby: the API server runs on the copy", "memory_mb", memory>>20)
-			pause = hotRetry
+			retry.Reset()
 		}
 		was = hot
 	}

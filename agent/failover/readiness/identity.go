@@ -19,14 +19,14 @@ const (
 
 // inspectIdentity inspects the identity's files on the master. served is the digest of the certificate that
 // its API shows; "" = not known.
-func (c *Checker) inspectIdentity(served string) []controlplane.Finding {
+func (c *Checker) inspectIdentity(served string) []controlplane.Obstacle {
 	id, cp := c.host.Identity, c.cluster.Config.Candidate.ControlPlane
 	if id == nil || len(cp.Identity) == 0 {
 		return nil
 	}
 	certs, err := scanIdentity(id.Scan)
 	if err != nil {
-		return []controlplane.Finding{{What: fmt.Sprintf("the identity is not whole on the master: %v", err), Do: "put the files back: the standbys have what they had, in /var/lib/relevo/replica/identity"}}
+		return []controlplane.Obstacle{{What: fmt.Sprintf("the identity is not whole on the master: %v", err), Do: "put the files back: the standbys have what they had, in /var/lib/relevo/replica/identity"}}
 	}
 	return judgeCerts(certs, served, cp.Kind, time.Now())
 }
@@ -42,16 +42,16 @@ func scanIdentity(s *files.Scanner) ([]files.Cert, error) {
 
 // inspectMirror inspects this standby's copy of the identity. served is the digest of the certificate that
 // the master's API shows; "" = not known.
-func (c *Checker) inspectMirror(served string) (out []controlplane.Finding) {
+func (c *Checker) inspectMirror(served string) (out []controlplane.Obstacle) {
 	id, cp := c.host.Identity, c.cluster.Config.Candidate.ControlPlane
 	if id == nil || len(cp.Identity) == 0 {
 		return nil
 	}
 	if pos := c.host.Follower.Position(); pos.Complete && pos.IdentityErr != "" {
-		out = append(out, controlplane.Finding{What: "its copy of the identity is an old one: " + pos.IdentityErr, Do: "look at the files on the master"})
+		out = append(out, controlplane.Obstacle{What: "its copy of the identity is an old one: " + pos.IdentityErr, Do: "look at the files on the master"})
 	}
 	if kept := id.Mirror.Vanished(); len(kept) > 0 {
-		out = append(out, controlplane.Finding{What: fmt.Sprintf("%s vanished on the master; the copy here is kept until %s", andMore(kept[0].Path, len(kept), "file"), kept[0].Since.Add(files.KeepVanished).Format(time.DateTime)),
+		out = append(out, controlplane.Obstacle{What: fmt.Sprintf("%s vanished on the master; the copy here is kept until %s", andMore(kept[0].Path, len(kept), "file"), kept[0].Since.Add(files.KeepVanished).Format(time.DateTime)),
 			Do: "put it back on the master, unless it was removed on purpose"})
 	}
 	return append(out, judgeMirroredCerts(id.Mirror.Certificates(), served, c.apiNames(), cp.Kind, time.Now())...)
@@ -70,8 +70,8 @@ func andMore(first string, n int, thing string) string {
 
 // judgeCerts judges the certificates on the master: which end soon, and whether the one that the API shows
 // is among them.
-func judgeCerts(certs []files.Cert, served string, kind config.Kind, now time.Time) []controlplane.Finding {
-	var out []controlplane.Finding
+func judgeCerts(certs []files.Cert, served string, kind config.Kind, now time.Time) []controlplane.Obstacle {
+	var out []controlplane.Obstacle
 	var leaves, cas []files.Cert
 	inside := false
 	for _, c := range certs {
@@ -88,14 +88,14 @@ func judgeCerts(certs []files.Cert, served string, kind config.Kind, now time.Ti
 	}
 	if len(leaves) > 0 {
 		c := first(leaves)
-		out = append(out, controlplane.Finding{What: "the certificate " + andMore(c.Path, len(leaves), "certificate") + " " + ends(c.NotAfter, now), Do: traits(kind).Renew})
+		out = append(out, controlplane.Obstacle{What: "the certificate " + andMore(c.Path, len(leaves), "certificate") + " " + ends(c.NotAfter, now), Do: traits(kind).Renew})
 	}
 	if len(cas) > 0 {
 		c := first(cas)
-		out = append(out, controlplane.Finding{What: "the CA " + andMore(c.Path, len(cas), "CA") + " " + ends(c.NotAfter, now), Do: "make a new CA and give it to every client: that takes time"})
+		out = append(out, controlplane.Obstacle{What: "the CA " + andMore(c.Path, len(cas), "CA") + " " + ends(c.NotAfter, now), Do: "make a new CA and give it to every client: that takes time"})
 	}
 	if served != "" && !inside && !traits(kind).OneProgram && len(certs) > 0 {
-		out = append(out, controlplane.Finding{What: "the certificate that the API shows is not part of the identity: a standby would show another, or none",
+		out = append(out, controlplane.Obstacle{What: "the certificate that the API shows is not part of the identity: a standby would show another, or none",
 			Do: "add its file and that of its key to candidate.control_plane.identity"})
 	}
 	return out
@@ -104,10 +104,10 @@ func judgeCerts(certs []files.Cert, served string, kind config.Kind, now time.Ti
 // judgeMirroredCerts judges the certificates that a standby would use. It finds only those with which a
 // control plane would not work. k3s renews a leaf when it starts, and adds the names from its own
 // configuration, so its leaves need no judgement.
-func judgeMirroredCerts(certs []files.Cert, served string, n apiNames, kind config.Kind, now time.Time) []controlplane.Finding {
-	var out []controlplane.Finding
+func judgeMirroredCerts(certs []files.Cert, served string, n apiNames, kind config.Kind, now time.Time) []controlplane.Obstacle {
+	var out []controlplane.Obstacle
 	block := func(what, do string) {
-		out = append(out, controlplane.Finding{Blocks: true, What: what, Do: do})
+		out = append(out, controlplane.Obstacle{Blocks: true, What: what, Do: do})
 	}
 	for _, c := range certs {
 		switch {

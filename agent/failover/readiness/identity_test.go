@@ -40,7 +40,7 @@ func certificate(t *testing.T, path string, ca bool, days int, ips ...string) fi
 
 // oneFinding checks that got has one finding with the text want, or none if want is "". A leading ! means that
 // the finding blocks a takeover.
-func oneFinding(t *testing.T, what string, got []controlplane.Finding, want string) {
+func oneFinding(t *testing.T, what string, got []controlplane.Obstacle, want string) {
 	t.Helper()
 	text, blocks := strings.CutPrefix(want, "!")
 	if len(got) > 1 || (len(got) == 0) != (want == "") || len(got) == 1 && (got[0].Blocks != blocks || !strings.Contains(got[0].What, text) || got[0].Do == "") {

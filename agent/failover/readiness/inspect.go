@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -25,17 +24,12 @@ const (
 type inspection struct {
 	mu       sync.Mutex
 	facts    controlplane.Facts
-	findings []controlplane.Finding // about this host alone
-	compared []controlplane.Finding // on a standby: about this host beside the master
-	served   []controlplane.Finding // on the master: about its API and datastore, as of the last look
+	findings []controlplane.Obstacle // about this host alone
+	compared []controlplane.Obstacle // on a standby: about this host beside the master
+	served   []controlplane.Obstacle // on the master: about its API and datastore, as of the last look
 	master   masterFacts
 
 	compaction compaction // only the loop uses it
-}
-
-// copyInspector is an Inspector that finds out whether this host could work with the copied identity.
-type copyInspector interface {
-	Copied(ctx context.Context, kept func(path string) ([]byte, error)) []controlplane.Finding
 }
 
 // inspect inspects this host until ctx ends.
@@ -58,7 +52,7 @@ func (c *Checker) inspect(ctx context.Context) error {
 	var lastTerm uint64
 	var waits chan struct{} // closed when a person has the answer; nil = nobody waits
 	for {
-		phase, term, now := c.phase(), c.cluster.Term.Load(), c.cluster.Clock()
+		phase, term, now := c.cluster.Phase(), c.cluster.Term.Load(), c.cluster.Clock()
 		ask := asked == 0 || waits != nil || now-asked >= askEvery || phase != lastPhase || term != lastTerm ||
 			phase == lease.Master && len(in.served) > 0 // whoever mends that waits for the result
 		if ask {
@@ -111,7 +105,7 @@ func (c *Checker) inspectOnce(ctx context.Context, phase lease.Phase, ask bool) 
 	in := &c.inspected
 	master := in.master
 	facts, findings := c.host.Inspector.Look(ctx)
-	var compared []controlplane.Finding
+	var compared []controlplane.Obstacle
 	switch phase {
 	case lease.Master:
 		findings = append(findings, c.inspectMaster(ctx, &facts, ask)...)
@@ -139,7 +133,7 @@ func (c *Checker) inspectOnce(ctx context.Context, phase lease.Phase, ask bool) 
 }
 
 // inspectMaster inspects what this host serves as the master, and adds to facts what the API says of itself.
-func (c *Checker) inspectMaster(ctx context.Context, facts *controlplane.Facts, ask bool) []controlplane.Finding {
+func (c *Checker) inspectMaster(ctx context.Context, facts *controlplane.Facts, ask bool) []controlplane.Obstacle {
 	in := &c.inspected
 	if ask {
 		served := append(c.inspectAPI(ctx, facts), c.inspectCompaction(ctx)...)
@@ -170,17 +164,15 @@ func (c *Checker) refreshMaster(ctx context.Context, known masterFacts) (m maste
 
 // compareWithMaster finds out whether this standby could go on with the master's data: the versions, the
 // copied identity, what this host needs beside it, and the room for the copy.
-func (c *Checker) compareWithMaster(ctx context.Context, facts controlplane.Facts, master masterFacts) (out []controlplane.Finding) {
+func (c *Checker) compareWithMaster(ctx context.Context, facts controlplane.Facts, master masterFacts) (out []controlplane.Obstacle) {
 	if master.Node != "" {
 		out = controlplane.Compare(facts, master.Facts)
 	}
 	out = append(out, c.inspectMirror(master.Facts.Served)...)
-	if i, ok := c.host.Inspector.(copyInspector); ok && c.host.Identity != nil {
+	if i := c.host.Inspector; i != nil && c.host.Identity != nil {
 		out = append(out, i.Copied(ctx, c.host.Identity.Mirror.Read)...)
 	}
-	if d, ok := c.host.Data.(spaceChecker); ok {
-		out = append(out, inspectSpace(ctx, d)...)
-	}
+	out = append(out, inspectSpace(ctx, c.host.Data)...)
 	return out
 }
 
@@ -189,8 +181,8 @@ func (c *Checker) compareWithMaster(ctx context.Context, facts controlplane.Fact
 // A host with the newest data of the cluster (newest) goes on with its own, as it would without relevo. So it is
 // not compared with the last master, and what is found about its control plane is only a doubt.
 func (c *Checker) blocker(newest bool) (blocks, doubt string) {
-	first := func(all []controlplane.Finding) string {
-		if i := slices.IndexFunc(all, func(f controlplane.Finding) bool { return f.Blocks }); i >= 0 {
+	first := func(all []controlplane.Obstacle) string {
+		if i := slices.IndexFunc(all, func(f controlplane.Obstacle) bool { return f.Blocks }); i >= 0 {
 			return Sentence(all[i])
 		}
 		return ""
@@ -214,7 +206,7 @@ func (c *Checker) settings() (digest string, known bool) {
 }
 
 // Sentence returns a finding as one line.
-func Sentence(f controlplane.Finding) string {
+func Sentence(f controlplane.Obstacle) string {
 	if f.Do == "" {
 		return f.What
 	}
@@ -222,7 +214,7 @@ func Sentence(f controlplane.Finding) string {
 }
 
 // Found returns the version of the control plane here, and all findings.
-func (c *Checker) Found() (version string, out []controlplane.Finding) {
+func (c *Checker) Found() (version string, out []controlplane.Obstacle) {
 	in := &c.inspected
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -230,22 +222,22 @@ func (c *Checker) Found() (version string, out []controlplane.Finding) {
 }
 
 // lastStart tells of a takeover in which the control plane did not come up, once this host is ready again.
-func (c *Checker) lastStart() []controlplane.Finding {
-	if c.host == nil || c.didNotStart() == "" || c.hindered(c.cluster.Clock()) != "" {
+func (c *Checker) lastStart() []controlplane.Obstacle {
+	if c.host == nil || c.Failures.DidNotStart() == "" || c.promotionBlocker(c.cluster.Clock()) != "" {
 		return nil
 	}
-	return []controlplane.Finding{{What: "its last takeover failed, so it is chosen last: " + c.didNotStart(),
+	return []controlplane.Obstacle{{What: "its last takeover failed, so it is chosen last: " + c.Failures.DidNotStart(),
 		Do: "correct that, and prove it with `sudo relevo switchover " + c.node + "`; `sudo systemctl restart relevo` there forgets it"}}
 }
 
 // inspectAddress finds out whether the LAN would reach the virtual IP on this host, and who else has it.
-func (c *Checker) inspectAddress() (out []controlplane.Finding) {
+func (c *Checker) inspectAddress() (out []controlplane.Obstacle) {
 	if c.host == nil {
 		return nil
 	}
-	if a, ok := c.host.Address.(host.AddressChecker); ok {
+	if a := c.host.Address; a != nil {
 		for _, t := range a.Troubles() {
-			out = append(out, controlplane.Finding{What: t.What, Do: t.Do, Blocks: t.Cut})
+			out = append(out, controlplane.Obstacle{What: t.What, Do: t.Do, Blocks: t.Cut})
 		}
 	}
 	return out
@@ -253,18 +245,18 @@ func (c *Checker) inspectAddress() (out []controlplane.Finding) {
 
 // unannounced finds out whether this host could announce the virtual IP. It blocks nothing: the host would
 // take the address all the same.
-func (c *Checker) unannounced() []controlplane.Finding {
+func (c *Checker) unannounced() []controlplane.Obstacle {
 	if c.host == nil {
 		return nil
 	}
-	n, ok := c.host.Address.(host.Announcer)
-	if !ok {
+	n := c.host.Address
+	if n == nil {
 		return nil
 	}
 	err := n.SocketError()
 	if err == nil {
 		return nil
 	}
-	return []controlplane.Finding{{What: "it cannot tell the network where the virtual IP is, so clients would look for the API elsewhere for up to a minute: " + err.Error(),
+	return []controlplane.Obstacle{{What: "it cannot tell the network where the virtual IP is, so clients would look for the API elsewhere for up to a minute: " + err.Error(),
 		Do: "`systemctl status relevo-packet.socket` and `systemctl restart relevo-packet.socket`; the agent tries again by itself"}}
 }

@@ -17,22 +17,22 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/files"
-	"relevo.dev/relevo/agent/host/takeover"
 )
 
 // tokenLooker is an Inspector that finds the token in the copied identity.
 type tokenLooker struct{ path string }
 
-func (tokenLooker) Look(context.Context) (controlplane.Facts, []controlplane.Finding) {
+func (tokenLooker) Look(context.Context) (controlplane.Facts, []controlplane.Obstacle) {
 	return controlplane.Facts{}, nil
 }
 
-func (l tokenLooker) Copied(_ context.Context, kept func(string) ([]byte, error)) []controlplane.Finding {
+func (l tokenLooker) Copied(_ context.Context, kept func(string) ([]byte, error)) []controlplane.Obstacle {
 	text, err := kept(l.path)
-	return []controlplane.Finding{{Blocks: true, What: fmt.Sprintf("%s, %v", text, err)}}
+	return []controlplane.Obstacle{{Blocks: true, What: fmt.Sprintf("%s, %v", text, err)}}
 }
 
 // TestStandbyComparesTokens: a standby with another token than the copied identity is not ready. A host with
@@ -62,7 +62,7 @@ func TestStandbyComparesTokens(t *testing.T) {
 	cp := config.ControlPlane{Kind: config.KindK3s, Identity: spec.Roots}
 	log := slog.New(slog.DiscardHandler)
 	c := &Checker{cluster: cluster.New(&config.Config{Candidate: &config.Candidate{ControlPlane: cp}}, "", nil, log), log: log, journal: &takeover.Journal{},
-		host: &host.Host{Inspector: tokenLooker{token}, Identity: id, Follower: noCopy{}}}
+		host: &host.Host{Inspector: tokenLooker{token}, Identity: id, Follower: noCopy{}, Data: roomy{}}}
 	c.cluster.Addr.Store(&netip.Addr{})
 	c.inspectOnce(t.Context(), lease.Standby, false)
 	if why, _ := c.blocker(false); why != "of the master, <nil>" {
@@ -78,3 +78,9 @@ type noCopy struct{}
 
 func (noCopy) Run(context.Context) error  { return nil }
 func (noCopy) Position() replica.Position { return replica.Position{} }
+
+// roomy is a disk with room for everything.
+type roomy struct{ host.Data }
+
+func (roomy) CheckSpace(context.Context) error   { return nil }
+func (roomy) CheckRebuild(context.Context) error { return nil }

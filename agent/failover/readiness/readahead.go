@@ -57,17 +57,15 @@ func (c *Checker) Prepare(ctx context.Context, why string) {
 	begin, budget := time.Now(), c.spareMemory()
 	var read int64
 	var checks sync.WaitGroup
-	if a, ok := c.host.Address.(host.AddressOwner); ok {
+	if a := c.host.Address; a != nil {
 		checks.Go(func() { _, _ = a.Owner(ctx) }) // without an answer the takeover asks by itself
 	}
-	if d, ok := c.host.Data.(host.Preparer); ok {
-		read = host.ReadAhead(ctx, d.TakeoverFiles(), budget)
-		checks.Go(func() {
-			if err := d.Precheck(ctx); err != nil && ctx.Err() == nil && c.phase() == lease.Standby {
-				c.log.Warn("a takeover on this host may fail", "err", err)
-			}
-		})
-	}
+	read = host.ReadAhead(ctx, c.host.Data.TakeoverFiles(), budget)
+	checks.Go(func() {
+		if err := c.host.Data.Precheck(ctx); err != nil && ctx.Err() == nil && c.cluster.Phase() == lease.Standby {
+			c.log.Warn("a takeover on this host may fail", "err", err)
+		}
+	})
 	read += host.ReadAhead(ctx, c.coldPrograms(), budget-read)
 	checks.Wait()
 	c.log.Info("read ahead for a takeover", "why", why, "bytes", read, "took", time.Since(begin).Round(time.Millisecond))

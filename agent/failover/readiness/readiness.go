@@ -21,26 +21,26 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/host/takeover"
-	"relevo.dev/relevo/agent/wired"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/health"
 )
 
 // Checker knows what keeps this host from taking over.
 type Checker struct {
-	cluster     *cluster.Directory
-	node        string
-	log         *slog.Logger
-	host        *host.Host
-	journal     *takeover.Journal
-	monitor     *health.Monitor
-	hindered    func(now lease.Time) string
-	didNotStart func() string
-	phase       func() lease.Phase
+	cluster  *cluster.Directory
+	node     string
+	log      *slog.Logger
+	host     *host.Host
+	journal  *takeover.Journal
+	monitor  *health.Monitor
+	takeover *takeover.Takeover // nil on a host that is no candidate
+
+	Failures Failures // mastership adds and clears them
 
 	ownRevision atomic.Uint64      // see LastOwnRevision
 	silence     *time.Timer        // see expectTakeover
@@ -50,37 +50,13 @@ type Checker struct {
 	checks      checks
 }
 
-// Config holds what a [Checker] needs.
-type Config struct {
-	Cluster *cluster.Directory
-	Host    *host.Host `wired:"optional"` // nil = this host is no candidate
-	Journal *takeover.Journal
-	Monitor *health.Monitor
-	// Hindered returns why mastership could not carry out a promotion now; "" = it could.
-	Hindered func(now lease.Time) string
-	// DidNotStart returns why the control plane did not come up in the last promotion here; "" = it did.
-	DidNotStart func() string
-	// Phase returns the phase of this host's lease.
-	Phase func() lease.Phase
-}
-
-// New makes a Checker.
-func New(c Config) *Checker {
-	wired.Check(c)
-	return &Checker{
-		cluster:     c.Cluster,
-		node:        c.Cluster.Config.Node,
-		log:         c.Cluster.Log,
-		host:        c.Host,
-		journal:     c.Journal,
-		monitor:     c.Monitor,
-		hindered:    c.Hindered,
-		didNotStart: c.DidNotStart,
-		phase:       c.Phase,
-		reading:     make(chan struct{}, 1),
-		silence:     time.NewTimer(lease.Forever),
-		look:        make(chan chan struct{}),
+// New makes a Checker. h and t are nil on a host that is no candidate.
+func New(d *cluster.Directory, h *host.Host, t *takeover.Takeover, j *takeover.Journal, m *health.Monitor) *Checker {
+	if h != nil {
+		d.SetTag(cluster.TagCopy, string(api.CopyStale))
 	}
+	return &Checker{cluster: d, node: d.Config.Node, log: d.Log, host: h, takeover: t, journal: j, monitor: m,
+		reading: make(chan struct{}, 1), silence: time.NewTimer(lease.Forever), look: make(chan chan struct{})}
 }
 
 // Register mounts the calls with which other members ask about this host.

@@ -2,10 +2,12 @@ package readiness
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/systemd"
 )
 
 // rehearseLimit limits a rehearsal, beside the time that the control plane may take to start.
@@ -19,7 +21,7 @@ func (c *Checker) rehearse(ctx context.Context, in CheckRequest) {
 	begin := time.Now()
 	settings, _ := c.settings()
 	report := c.host.Rehearser.Rehearse(limited, c.cluster.Term.Load())
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || errors.Is(report.Err, systemd.ErrCanceled) { // systemd stops it before it stops the agent
 		return // a promotion, a person or the end of the agent cut it off, so the result says nothing
 	}
 	r := &api.Rehearsal{Node: c.node, At: begin.UTC(), OK: report.Err == nil, Depth: string(report.Depth), ReadySeconds: report.Ready.Seconds(), Seconds: time.Since(begin).Seconds(), Why: report.Shallow, Settings: settings}

@@ -34,8 +34,8 @@ var remedies = []struct{ part, do string }{
 
 // Remedy returns what helps on a host that is not ready to take over for the reason why. conditions and found
 // are those of that host.
-func Remedy(why string, conditions []health.Condition, found []controlplane.Finding) string {
-	if i := slices.IndexFunc(found, func(f controlplane.Finding) bool { return f.Do != "" && Sentence(f) == why }); i >= 0 {
+func Remedy(why string, conditions []health.Condition, found []controlplane.Obstacle) string {
+	if i := slices.IndexFunc(found, func(f controlplane.Obstacle) bool { return f.Do != "" && Sentence(f) == why }); i >= 0 {
 		return found[i].Do
 	}
 	if i := slices.IndexFunc(conditions, func(c health.Condition) bool { return c.Advice != "" && c.Message == why }); i >= 0 {

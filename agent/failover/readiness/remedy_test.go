@@ -12,7 +12,7 @@ import (
 
 // TestRemedy: each reason why a host is not ready has an action of its own.
 func TestRemedy(t *testing.T) {
-	unit := controlplane.Finding{Blocks: true, What: "the unit x is not-found", Do: "install it"}
+	unit := controlplane.Obstacle{Blocks: true, What: "the unit x is not-found", Do: "install it"}
 	dying := health.Condition{Type: health.ReadOnlyRoot, Status: health.Yes, For: 1e6, Message: "read-only", Advice: "replace the card"}
 	ready := replica.Position{Complete: true, Term: 3}
 	for want, s := range map[string]situation{
@@ -21,7 +21,7 @@ func TestRemedy(t *testing.T) {
 		"it takes over":                   {phase: lease.Named},
 		"a change of the master":          {phase: lease.Stopping},
 		"the agent stops it":              {running: true},
-		"when it has rested":              {hindered: "its promotion for term 3 failed 5s ago, and it rests for 25s more: no room"},
+		"when it has rested":              {promotionBlocker: "its promotion for term 3 failed 5s ago, and it rests for 25s more: no room"},
 		"wait while the data is copied":   {copy: replica.Position{Err: "not connected to a master yet"}},
 		"`identity:`":                     {copy: replica.Position{Err: `identity entry "/x": it is not below the identity in this host's configuration: /y`}},
 		"put these files back":            {copy: replica.Position{Err: "the identity on the master is incomplete: /x is missing"}},
@@ -30,7 +30,7 @@ func TestRemedy(t *testing.T) {
 		"the copy starts again by itself": {copy: replica.Position{Complete: true, Stalled: "the stream has stalled: the master had revision 7 5s ago, the copy has 6"}},
 	} {
 		why := s.notReady()
-		if got := Remedy(why, []health.Condition{dying}, []controlplane.Finding{unit}); why == "" || !strings.Contains(got, want) {
+		if got := Remedy(why, []health.Condition{dying}, []controlplane.Obstacle{unit}); why == "" || !strings.Contains(got, want) {
 			t.Errorf("%q: %q, want %q", why, got, want)
 		}
 	}

@@ -1,8 +1,10 @@
 package readiness
 
 import (
+	"cmp"
 	"fmt"
 
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/health"
@@ -17,13 +19,13 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	newest := c.servedLast()
 	blocks, doubt := c.blocker(newest)
 	s := situation{
-		conditions: c.monitor.Conditions(),
-		phase:      phase,
-		running:    running,
-		blocker:    blocks,
-		hindered:   c.hindered(now),
-		copy:       c.host.Follower.Position(),
-		served:     served,
+		conditions:       c.monitor.Conditions(),
+		phase:            phase,
+		running:          running,
+		blocker:          blocks,
+		promotionBlocker: c.promotionBlocker(now),
+		copy:             c.host.Follower.Position(),
+		served:           served,
 	}
 	r := lease.CandidateReport{
 		Node: c.node, Machine: c.cluster.Machine, TTL: c.cluster.Config.LeaseTTL, Running: running,
@@ -42,21 +44,28 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	r.Priority, r.NeverPromote = live.Priority, live.Never
 	r.Why = s.notReady()
 	r.Ready = r.Why == ""
-	r.Doubt = doubt != "" || c.didNotStart() != "" || !s.ownData && c.rehearsalFailed()
+	r.Doubt = doubt != "" || c.Failures.DidNotStart() != "" || !s.ownData && c.rehearsalFailed()
 	c.expectTakeover(r)
+	c.cluster.SetTag(cluster.TagCopy, string(c.copyAge()))
 	return r
+}
+
+// promotionBlocker returns why this host must not be promoted now: a step of an earlier promotion hangs, or a
+// promotion has just failed. "" = nothing is against it.
+func (c *Checker) promotionBlocker(now lease.Time) string {
+	return cmp.Or(c.takeover.Hangs(), c.Failures.NotReady(now))
 }
 
 // situation holds all on which it depends whether a host is ready.
 type situation struct {
-	conditions []health.Condition // of the board
-	phase      lease.Phase
-	running    bool             // the units of the control plane run
-	blocker    string           // what an inspection found against a takeover
-	hindered   string           // why a promotion could not be carried out now
-	ownData    bool             // the host goes on with its own datastore and needs no copy
-	copy       replica.Position // of the master's datastore and identity
-	served     uint64           // the term that was served last
+	conditions       []health.Condition // of the board
+	phase            lease.Phase
+	running          bool             // the units of the control plane run
+	blocker          string           // what an inspection found against a takeover
+	promotionBlocker string           // why a promotion could not be carried out now
+	ownData          bool             // the host goes on with its own datastore and needs no copy
+	copy             replica.Position // of the master's datastore and identity
+	served           uint64           // the term that was served last
 }
 
 // notReady returns why a host must not take over; "" = it is ready. The first reason counts.
@@ -75,8 +84,8 @@ func (s *situation) notReady() string {
 		return "its control plane still runs"
 	case s.blocker != "":
 		return s.blocker
-	case s.hindered != "":
-		return s.hindered
+	case s.promotionBlocker != "":
+		return s.promotionBlocker
 	case s.ownData:
 		return ""
 	case !s.copy.Complete && s.copy.Err != "":

@@ -23,7 +23,7 @@ func TestNotReady(t *testing.T) {
 		{"the copy was begun anew", func() { s.copy.Complete = false }, "its copy is not complete"},
 		{"the master is away", func() { s.copy.Err = "no answer" }, "its copy is not complete: no answer"},
 		{"it served last", func() { s.ownData = true }, ""},
-		{"a promotion failed", func() { s.hindered = "it rests" }, "it rests"},
+		{"a promotion failed", func() { s.promotionBlocker = "it rests" }, "it rests"},
 		{"a unit is missing", func() { s.blocker = "install it" }, "install it"},
 		{"the units run", func() { s.running = true }, "its control plane still runs"},
 		{"it is the master", func() { s.phase = lease.Master }, "it is master"},

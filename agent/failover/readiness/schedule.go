@@ -15,7 +15,7 @@ const settleTime = 10 * time.Minute
 // dueCheck returns the check that is due; "" = none. It measures intervals in either direction: so a wall
 // clock that was set back does not stop the checks, and one that jumps does not begin one every minute.
 func (c *Checker) dueCheck(now time.Time) CheckKind {
-	if c.phase() != lease.Standby || !c.host.Follower.Position().Complete {
+	if c.cluster.Phase() != lease.Standby || !c.host.Follower.Position().Complete {
 		return ""
 	}
 	if why, due := c.unrehearsed(now); why != "" && due {

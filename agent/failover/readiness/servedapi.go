@@ -18,22 +18,12 @@ import (
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 )
 
-// apiServer is an API that tells about the server behind it.
-type apiServer interface {
-	Version(ctx context.Context) (string, error)
-	Advertised(ctx context.Context) ([]netip.Addr, error)
-	Served(ctx context.Context) ([]*x509.Certificate, error) // the chain that clients get; nil without TLS
-}
-
 // inspectAPI inspects what the API server on this master tells its clients. It adds the version and the
 // digest of the certificate to facts.
-func (c *Checker) inspectAPI(ctx context.Context, facts *controlplane.Facts) (out []controlplane.Finding) {
+func (c *Checker) inspectAPI(ctx context.Context, facts *controlplane.Facts) (out []controlplane.Obstacle) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	api, ok := c.host.API.(apiServer)
-	if !ok {
-		return nil
-	}
+	api := c.host.API
 	kind := c.cluster.Config.Candidate.ControlPlane.Kind
 	if version, err := api.Version(ctx); err == nil {
 		facts.Running = version
@@ -46,7 +36,7 @@ func (c *Checker) inspectAPI(ctx context.Context, facts *controlplane.Facts) (ou
 	} else if vip.IsValid() {
 		at, err := api.Advertised(ctx)
 		if err == nil && len(at) > 0 && !slices.Equal(at, []netip.Addr{vip}) {
-			out = append(out, controlplane.Finding{What: fmt.Sprintf("the API server advertises %s and not the virtual IP %s: what runs in the cluster would look for the API on a host that is lost", joinAddrs(at), vip),
+			out = append(out, controlplane.Obstacle{What: fmt.Sprintf("the API server advertises %s and not the virtual IP %s: what runs in the cluster would look for the API on a host that is lost", joinAddrs(at), vip),
 				Do: "on every candidate " + traits(kind).Advise("advertise-address", vip.String())})
 		}
 	}
@@ -62,11 +52,11 @@ func (c *Checker) inspectAPI(ctx context.Context, facts *controlplane.Facts) (ou
 // judgeEndpoint judges where the nodes and people of a cluster of kubeadm look for the API. Each master
 // advertises its own address there, and the next one takes it out; so only the endpoint matters. A DNS name is
 // its owner's business.
-func judgeEndpoint(endpoint string, vip netip.Addr) []controlplane.Finding {
+func judgeEndpoint(endpoint string, vip netip.Addr) []controlplane.Obstacle {
 	if at, err := netip.ParseAddr(endpoint); err != nil || at == vip {
 		return nil
 	}
-	return []controlplane.Finding{{What: fmt.Sprintf("Kubernetes uses %s, an address of one board, and not the virtual IP %s: nodes would lose the API with that board", endpoint, vip),
+	return []controlplane.Obstacle{{What: fmt.Sprintf("Kubernetes uses %s, an address of one board, and not the virtual IP %s: nodes would lose the API with that board", endpoint, vip),
 		Do: "on the master: sudo relevo kubernetes endpoint move"}}
 }
 
@@ -120,13 +110,13 @@ func (n apiNames) missingIn(c *x509.Certificate) []string {
 }
 
 // judgeServedCert judges the certificate that the master shows to its clients.
-func judgeServedCert(c *x509.Certificate, n apiNames, kind config.Kind, now time.Time) []controlplane.Finding {
-	var out []controlplane.Finding
+func judgeServedCert(c *x509.Certificate, n apiNames, kind config.Kind, now time.Time) []controlplane.Obstacle {
+	var out []controlplane.Obstacle
 	if lack := n.missingIn(c); len(lack) > 0 {
-		out = append(out, controlplane.Finding{What: fmt.Sprintf("the certificate of the API does not name %v", lack), Do: adviseNames(kind, lack)})
+		out = append(out, controlplane.Obstacle{What: fmt.Sprintf("the certificate of the API does not name %v", lack), Do: adviseNames(kind, lack)})
 	}
 	if left := c.NotAfter.Sub(now); left < warnLeaf {
-		out = append(out, controlplane.Finding{What: "the certificate of the API " + ends(c.NotAfter, now), Do: traits(kind).Renew})
+		out = append(out, controlplane.Obstacle{What: "the certificate of the API " + ends(c.NotAfter, now), Do: traits(kind).Renew})
 	}
 	return out
 }

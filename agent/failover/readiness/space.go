@@ -10,20 +10,14 @@ import (
 	"relevo.dev/relevo/agent/replica/kine"
 )
 
-// spaceChecker is a Data that can also check the room that kine needs when it starts.
-type spaceChecker interface {
-	host.SpaceChecker
-	CheckRebuild(ctx context.Context) error
-}
-
 // inspectSpace checks whether a takeover would have room on the disk, while there is time to make some.
-func inspectSpace(ctx context.Context, d spaceChecker) []controlplane.Finding {
+func inspectSpace(ctx context.Context, d host.Data) []controlplane.Obstacle {
 	var full *kine.NoSpace
 	if errors.As(d.CheckSpace(ctx), &full) {
-		return []controlplane.Finding{{Blocks: true, What: "a takeover would find no room for the copy in " + full.Dir, Do: adviseSpace(full)}}
+		return []controlplane.Obstacle{{Blocks: true, What: "a takeover would find no room for the copy in " + full.Dir, Do: adviseSpace(full)}}
 	}
 	if errors.As(d.CheckRebuild(ctx), &full) {
-		return []controlplane.Finding{{What: "kine 0.14.15 and later rebuild their database when they start, and would fill the file system of " + full.Dir + " with it", Do: adviseSpace(full)}}
+		return []controlplane.Obstacle{{What: "kine 0.14.15 and later rebuild their database when they start, and would fill the file system of " + full.Dir + " with it", Do: adviseSpace(full)}}
 	}
 	return nil
 }

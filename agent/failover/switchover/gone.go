@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/rpc"
 )
 
 // A master that is being switched off does not wait for members that are gone. Silence alone does not count:
@@ -100,14 +100,14 @@ func (s *Switcher) tell(ctx context.Context, nodes []string, p presence) bool {
 func (s *Switcher) inVain(ctx context.Context, term uint64, waited time.Duration) string {
 	// A switchover ends by itself, and keeps the next term from a standby that lacks data. An agent that has
 	// just started needs a moment to find the others.
-	if s.HoldsTerm(term) || !s.cluster.Pool.Ready() && waited < s.cluster.Config.LeaseTTL {
+	if s.drain.HoldsTerm(term) || !s.cluster.Pool.Ready() && waited < s.cluster.Config.LeaseTTL {
 		return ""
 	}
 	if standbys := s.otherCandidates(); s.goodbyes.fromAll(standbys) && !s.tell(ctx, standbys, presence{}) {
 		return "no standby is left"
 	}
 	// A host that has lost most of the others doubts its own network, so its gossip takes long to give them up.
-	if s.drain.overdue(term) && s.cluster.Quorum.Leader() == "" {
+	if s.drain.Overdue(term) && s.cluster.Quorum.Leader() == "" {
 		return "there is no arbiter to take it"
 	}
 	return ""

@@ -11,8 +11,9 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/failover/drain"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/replica"
 )
 
@@ -27,7 +28,7 @@ const (
 func (s *Switcher) plan(ctx context.Context, to string) api.Plan {
 	state := s.cluster.Quorum.State()
 	p := api.Plan{From: s.node, To: to, Term: state.Term}
-	forecast, err := s.forecastSettled(ctx, to)
+	forecast, err := s.mastership.ForecastSettled(ctx, to)
 	if err == nil && p.To == "" {
 		p.To = forecast.To
 	}
@@ -39,7 +40,7 @@ func (s *Switcher) plan(ctx context.Context, to string) api.Plan {
 		return p
 	}
 	if err == nil {
-		p.Add(StandbyCheck(p.To, forecast))
+		p.Add(mastership.StandbyCheck(p.To, forecast))
 	}
 	m, ok := s.cluster.Member(p.To)
 	if !ok || m.Status != gossip.Alive {
@@ -63,8 +64,8 @@ func (s *Switcher) rival() string {
 	if s.host == nil {
 		return ""
 	}
-	a, ok := s.host.Address.(host.AddressLooker)
-	if !ok {
+	a := s.host.Address
+	if a == nil {
 		return ""
 	}
 	is, err := a.State()
@@ -96,7 +97,7 @@ func pauseCheck(p quorum.Pause) api.Finding {
 
 // masterCheck warns if this master's API does not work. That is no reason to stay.
 func (s *Switcher) masterCheck() api.Finding {
-	if e := s.apiError(); e != nil && *e != "" {
+	if e := s.mastership.APIError(); e != nil && *e != "" {
 		return api.Finding{Check: "master", Result: api.FindingWarning, What: "the API of " + s.node + " " + api.Verdict(*e)}
 	}
 	return api.Finding{Check: "master", Result: api.FindingOK, What: s.node + " serves"}
@@ -109,16 +110,16 @@ func (s *Switcher) dataCheck(ctx context.Context, p *api.Plan) api.Finding {
 	prove := func(after int64) (proof replica.Proof, err error) {
 		ctx, cancel := context.WithTimeout(ctx, compareLimit)
 		defer cancel()
-		return proof, s.cluster.Port.PostJSON(ctx, p.To, PathProve, proveRequest{p.Term, after, 0}, &proof)
+		return proof, s.cluster.Port.PostJSON(ctx, p.To, drain.PathProve, drain.ProveRequest{Term: p.Term, After: after}, &proof)
 	}
 	begin := time.Now()
 	proof, err := prove(0)
 	if errors.Is(err, context.DeadlineExceeded) {
-		own := int64(s.lastOwnRevision())
-		if rev, rerr := s.ownRevision(ctx); rerr == nil {
+		own := int64(s.readiness.LastOwnRevision())
+		if rev, rerr := s.readiness.OwnRevision(ctx); rerr == nil {
 			own = int64(rev)
 		}
-		if proof, err = prove(max(0, own-tailRows)); err == nil {
+		if proof, err = prove(max(0, own-drain.TailRows)); err == nil {
 			c.Result, c.What = api.FindingWarning, fmt.Sprintf("the whole copy was not compared within %v; the newest part is equal: %v", compareLimit, proof)
 			p.Checked = proof.UpTo
 			return c
@@ -138,14 +139,12 @@ func (s *Switcher) askTarget(ctx context.Context, to string, term uint64) []api.
 	defer cancel()
 	in := targetRequest{Term: term, Version: s.cluster.Version}
 	var out []api.Finding
-	if d, ok := s.host.Source.(host.Digester); ok {
-		whole, configured, err := d.IdentityDigest()
-		if err != nil {
-			out = append(out, api.Finding{Check: "identity", Result: api.FindingWrong, What: "this master cannot read its own: " + err.Error()})
-		}
-		in.Identity, in.Whole = configured, whole
+	whole, configured, err := s.host.Source.IdentityDigest()
+	if err != nil {
+		out = append(out, api.Finding{Check: "identity", Result: api.FindingWrong, What: "this master cannot read its own: " + err.Error()})
 	}
-	if v, ok := s.host.Address.(host.AddressOwner); ok {
+	in.Identity, in.Whole = configured, whole
+	if v := s.host.Address; v != nil {
 		if hw, err := v.Hardware(); err == nil {
 			in.Hardware, in.Cards = hw.String(), v.Cards()
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // retryLogind is the pause before logind is asked again: it may be restarted, or not exist on this host.
@@ -30,17 +31,15 @@ func (s *Switcher) Run(ctx context.Context) error {
 			lastErr = err.Error()
 			s.log.Info("logind does not wait for a hand-over before a shutdown; systemd waits when it stops the agent", "err", err)
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, retryLogind) {
 			return nil
-		case <-time.After(retryLogind):
 		}
 	}
 }
 
 // shuttingDown gives the term back if this host holds it.
 func (s *Switcher) shuttingDown(ctx context.Context) {
-	if p := s.phase(); p == lease.Standby || p == lease.Named && s.cluster.Quorum.State().Holder != s.node {
+	if p := s.cluster.Phase(); p == lease.Standby || p == lease.Named && s.cluster.Quorum.State().Holder != s.node {
 		return
 	}
 	s.HandOver(ctx, fmt.Sprintf("%s is being shut down", s.node))
@@ -53,7 +52,7 @@ func (s *Switcher) shuttingDown(ctx context.Context) {
 // If the others are gone, it waits only until the control plane has stopped. The term stays this host's then,
 // as after a power cut: the arbiter waits for it, which has the newest data, before it takes a standby.
 func (s *Switcher) HandOver(ctx context.Context, why string) {
-	if s.host == nil || s.phase() == lease.Standby {
+	if s.host == nil || s.cluster.Phase() == lease.Standby {
 		return
 	}
 	if s.restarts(ctx) {
@@ -71,7 +70,7 @@ func (s *Switcher) HandOver(ctx context.Context, why string) {
 	begin := time.Now()
 	t := time.NewTicker(20 * time.Millisecond)
 	defer t.Stop()
-	for was, p := lease.Standby, s.phase(); p != lease.Standby; was, p = p, s.phase() {
+	for was, p := lease.Standby, s.cluster.Phase(); p != lease.Standby; was, p = p, s.cluster.Phase() {
 		term := s.cluster.Term.Load()
 		switch {
 		case p == lease.Releasing:
@@ -80,11 +79,11 @@ func (s *Switcher) HandOver(ctx context.Context, why string) {
 				return
 			}
 		case p != was: // a holder that stops because its lease has run out takes the order only afterwards
-			s.post(ctx, lease.StepDown{Term: term, Why: why})
+			s.mastership.Post(ctx, lease.StepDown{Term: term, Why: why})
 		}
 		select {
 		case <-ctx.Done():
-			s.log.Error("the term was not given back in time: the fence stops the control plane", "phase", s.phase().String())
+			s.log.Error("the term was not given back in time: the fence stops the control plane", "phase", s.cluster.Phase().String())
 			return
 		case <-t.C:
 		}

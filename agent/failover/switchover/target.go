@@ -9,73 +9,46 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/failover/drain"
+	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/replica"
-	"relevo.dev/relevo/agent/wired"
 	"relevo.dev/relevo/health"
 )
 
 // Calls with which the master asks the standby that shall follow.
 const (
-	PathProve   = "/v1/switchover/prove"   // does the copy have everything?
 	PathTarget  = "/v1/switchover/target"  // would a promotion work?
 	PathPrepare = "/v1/switchover/prepare" // read ahead what it needs
 )
 
 // Target is the standby's part in a switchover: it checks whether a promotion would work here.
 type Target struct {
-	cluster  *cluster.Directory
-	node     string
-	host     *host.Host
-	monitor  *health.Monitor
-	programs func() (own controlplane.Facts, master string, theirs controlplane.Facts)
-	prepare  func(ctx context.Context, why string)
-}
-
-// TargetConfig holds what a [Target] needs.
-type TargetConfig struct {
-	Cluster *cluster.Directory
-	Host    *host.Host `wired:"optional"` // nil = this host is no candidate
-	Monitor *health.Monitor
-	// Programs returns what this host would run as the master, and what the last master runs.
-	Programs func() (own controlplane.Facts, master string, theirs controlplane.Facts)
-	// Prepare reads what a takeover needs into memory.
-	Prepare func(ctx context.Context, why string)
+	cluster   *cluster.Directory
+	node      string
+	host      *host.Host // nil = this host is no candidate
+	monitor   *health.Monitor
+	readiness *readiness.Checker
 }
 
 // NewTarget makes a Target.
-func NewTarget(c TargetConfig) *Target {
-	wired.Check(c)
-	return &Target{
-		cluster:  c.Cluster,
-		node:     c.Cluster.Config.Node,
-		host:     c.Host,
-		monitor:  c.Monitor,
-		programs: c.Programs,
-		prepare:  c.Prepare,
-	}
+func NewTarget(c *cluster.Directory, h *host.Host, m *health.Monitor, r *readiness.Checker) *Target {
+	return &Target{cluster: c, node: c.Config.Node, host: h, monitor: m, readiness: r}
 }
 
 // Register mounts the calls.
 func (t *Target) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathProve, t.handleProve)
+	rpc.Handle(mux, drain.PathProve, t.handleProve)
 	rpc.Handle(mux, PathTarget, t.handleChecks)
 	rpc.Handle(mux, PathPrepare, t.handlePrepare)
 }
 
-// proveRequest asks a standby to compare the revisions of its copy with those of the master that asks.
-type proveRequest struct {
-	Term  uint64 `json:"term"`
-	After int64  `json:"after"` // the first revision that counts is above it
-	UpTo  int64  `json:"up_to"` // 0 = the newest that both have
-}
-
 // handleProve compares this standby's copy with the datastore of the master, which asks.
-func (t *Target) handleProve(ctx context.Context, from string, in proveRequest) (replica.Proof, error) {
+func (t *Target) handleProve(ctx context.Context, from string, in drain.ProveRequest) (replica.Proof, error) {
 	if t.host == nil || t.host.Copy == nil {
 		return replica.Proof{}, host.ErrNoCopy
 	}
@@ -124,7 +97,7 @@ type prepareRequest struct {
 func (t *Target) handlePrepare(ctx context.Context, from string, in prepareRequest) (cluster.Empty, error) {
 	err := t.mayFollow(ctx, from, in.Term)
 	if err == nil {
-		t.prepare(ctx, "switchover from "+from)
+		t.readiness.Prepare(ctx, "switchover from "+from)
 	}
 	return cluster.Empty{}, err
 }
@@ -163,17 +136,11 @@ func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest
 	if t.host.Inspector != nil {
 		add(t.programsCheck(from))
 	}
-	if c, ok := t.host.ControlPlane.(host.UnitChecker); ok {
-		add(api.Checked("units", c.Check(ctx), "systemd knows every unit of the control plane", "install them as on "+from))
-	}
-	if d, ok := t.host.Data.(host.SpaceChecker); ok {
-		add(api.Checked("space", d.CheckSpace(ctx), "there is room for the copy beside the old datastore", "make room"))
-	}
-	if d, ok := t.host.Data.(host.CertChecker); ok {
-		add(api.Checked("certificates", d.Certificates(time.Now()), "those of the control plane are valid by this host's clock", "set the clock (timedatectl), or renew the certificates on "+from))
-	}
+	add(api.Checked("units", t.host.ControlPlane.Check(ctx), "systemd knows every unit of the control plane", "install them as on "+from))
+	add(api.Checked("space", t.host.Data.CheckSpace(ctx), "there is room for the copy beside the old datastore", "make room"))
+	add(api.Checked("certificates", t.host.Data.Certificates(time.Now()), "those of the control plane are valid by this host's clock", "set the clock (timedatectl), or renew the certificates on "+from))
 	add(healthCheck(t.monitor.Conditions()))
-	if v, ok := t.host.Address.(host.AddressOwner); ok {
+	if v := t.host.Address; v != nil {
 		add(addressCheck(ctx, v, from, append(in.Cards, in.Hardware)))
 	}
 	if t.host.Inhibitors != nil {
@@ -185,7 +152,7 @@ func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest
 // programsCheck compares the versions of what would run here (k3s, or kine and the API server) with those on
 // the master.
 func (t *Target) programsCheck(from string) api.Finding {
-	own, node, theirs := t.programs()
+	own, node, theirs := t.readiness.Programs()
 	c := api.Finding{Check: "programs", Result: api.FindingUnknown, What: "what " + from + " runs is not known here yet", Do: "try again in a minute"}
 	if node != from || len(own.Programs) == 0 {
 		return c
@@ -220,7 +187,7 @@ const checkVIP = "virtual IP"
 
 // addressCheck asks the network which host has the virtual IP. cards are the hardware addresses of the master;
 // an empty one is not known.
-func addressCheck(ctx context.Context, v host.AddressOwner, from string, cards []string) api.Finding {
+func addressCheck(ctx context.Context, v host.Address, from string, cards []string) api.Finding {
 	c := api.Finding{Check: checkVIP, Result: api.FindingWarning}
 	switch owner, err := v.Owner(ctx); {
 	case err != nil:

@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/health"
 )
 
 // owner is a virtual IP for which one device answers.
 type owner struct {
+	host.Address
 	hw  net.HardwareAddr
 	err error
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // addressTries limits how often a demotion tries to release the virtual IP. After that the
@@ -17,7 +19,7 @@ const addressTries = 5
 // until no unit is active or ctx ends, and returns nil only if no unit is active. The caller sees
 // to the deadline of the lease: it may call [Takeover.Kill] meanwhile.
 func (t *Takeover) Demote(ctx context.Context) error {
-	wait := 50 * time.Millisecond
+	retry := wait.Backoff{First: 50 * time.Millisecond, Longest: time.Second}
 	for n := 1; ; n++ {
 		// The units stop first: clients get an error from a stopped API at once, but wait for a
 		// vanished address. An address that cannot be released does not delay the stop.
@@ -41,13 +43,11 @@ func (t *Takeover) Demote(ctx context.Context) error {
 			return nil
 		}
 		errs = append(errs, err)
-		t.Log.Error("the demotion is not complete yet", "active", active, "retry", wait, "err", errors.Join(errs...))
-		select {
-		case <-ctx.Done():
+		pause := retry.Next()
+		t.Log.Error("the demotion is not complete yet", "active", active, "retry", pause, "err", errors.Join(errs...))
+		if !wait.For(ctx, pause) {
 			return errors.Join(append(errs, ctx.Err())...)
-		case <-time.After(wait):
 		}
-		wait = min(2*wait, time.Second)
 	}
 }
 

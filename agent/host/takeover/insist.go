@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strings"
 	"time"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // overdueEvery is how often a step that is over its time asks whether another host could take over.
@@ -34,10 +36,8 @@ func (t *Takeover) insist(ctx context.Context, s step) (StepRecord, error) {
 			return unproven(rec, err), nil
 		}
 		s.limit = overdueEvery
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, overdueEvery-time.Since(last)) {
 			return rec, err
-		case <-time.After(overdueEvery - time.Since(last)):
 		}
 	}
 }

@@ -3,6 +3,8 @@ package takeover
 import (
 	"context"
 	"time"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Succession describes the change to a term, as the voters agreed on it.
@@ -91,10 +93,8 @@ func (t *Takeover) tryStep(ctx context.Context, st step) StepRecord {
 	begin := time.Now()
 	rec, err := t.runStep(ctx, st)
 	for n := 1; err != nil && n < settleTries; n++ {
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, settlePause) {
 			return rec
-		case <-time.After(settlePause):
 		}
 		rec, err = t.runStep(ctx, st)
 	}

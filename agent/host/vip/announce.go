@@ -7,6 +7,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi/lan"
 )
 
@@ -30,10 +31,8 @@ func (a *Address) announce(ctx context.Context, l netlink.Link, times int) error
 		if i == times-1 {
 			break
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, announceWait) {
 			return nil // one announcement is enough; the others are for lost packets
-		case <-time.After(announceWait):
 		}
 	}
 	return nil

@@ -30,8 +30,8 @@ func (a *Address) look() (v view, err error) {
 	return v, nil
 }
 
-// wish says which interface the address should have, by name.
-type wish struct {
+// desiredInterface says which interface the address should have, by name.
+type desiredInterface struct {
 	named string // by the configuration, for the address; "" = the one whose network contains it
 	usual string // the one that the agent uses; preferred among several
 	last  string // the one that it had last
@@ -41,7 +41,7 @@ type wish struct {
 // home returns the interface at which the LAN should find ip. Unless one is named, its network contains
 // ip, and it is connected: a host may have a cable and Wi-Fi, in one network or in two. Without any it is
 // the last one: a DHCP client may have taken the host's own address away, and gives it back.
-func (v view) home(ip netip.Addr, w wish) (netlink.Link, error) {
+func (v view) home(ip netip.Addr, w desiredInterface) (netlink.Link, error) {
 	if w.named != "" {
 		if l := v.byName(w.named); l != nil {
 			return l, nil
@@ -128,7 +128,7 @@ func (v view) outside(ip netip.Addr) string {
 }
 
 // unreachable returns why the LAN cannot reach ip at l, which home has chosen; "" = it can.
-func (v view) unreachable(ip netip.Addr, l netlink.Link, w wish) string {
+func (v view) unreachable(ip netip.Addr, l netlink.Link, w desiredInterface) string {
 	name := l.Attrs().Name
 	switch {
 	case !lan.Connected(l):

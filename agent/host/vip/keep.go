@@ -85,7 +85,7 @@ func (a *Address) repair() (was repaired, from, to string, err error) {
 	if err != nil {
 		return wasGood, "", "", err
 	}
-	l, err := v.home(a.IP(), a.wish())
+	l, err := v.home(a.IP(), a.desiredInterface())
 	if err != nil {
 		return wasGood, "", "", err
 	}

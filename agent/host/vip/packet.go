@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // How an agent gets packet sockets.
@@ -116,10 +118,7 @@ func (p *socketPool) lend(ctx context.Context) (fd int, back func(), err error) 
 		return fd, func() { p.giveBack(fd) }, nil
 	default:
 	}
-	select {
-	case p.wanted <- struct{}{}:
-	default:
-	}
+	wait.Wake(p.wanted)
 	const look = "; see `systemctl status relevo-packet.socket`"
 	if failed != nil {
 		// Do not wait: the caller is in the middle of a failover.
@@ -154,7 +153,8 @@ func (p *socketPool) giveBack(fd int) {
 // that succeeds.
 func (p *socketPool) run(ctx context.Context, got func(context.Context)) error {
 	defer p.close()
-	wanted, pause := false, firstRetryPause
+	wanted, retry := false, wait.Backoff{First: firstRetryPause, Longest: maxRetryPause}
+	pause := retry.Next()
 	for {
 		err := p.fill(ctx, wanted)
 		if ctx.Err() != nil {
@@ -164,14 +164,15 @@ func (p *socketPool) run(ctx context.Context, got func(context.Context)) error {
 		if p.noteResult(err); err != nil {
 			again = time.After(pause)
 		} else {
-			pause = firstRetryPause
+			retry.Reset()
+			pause = retry.Next()
 			got(ctx)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-again:
-			wanted, pause = false, min(2*pause, maxRetryPause)
+			wanted, pause = false, retry.Next()
 		case <-p.wanted: // a caller waits, or has an announcement to make
 			wanted = true
 		}

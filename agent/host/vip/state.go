@@ -72,7 +72,7 @@ func (a *Address) seeTroubles(v view, now time.Time) {
 
 func (a *Address) findTroubles(v view) (out []Trouble) {
 	a.mu.Lock()
-	taken, w := a.taken, a.wish()
+	taken, w := a.taken, a.desiredInterface()
 	a.mu.Unlock()
 	l, err := v.home(a.IP(), w)
 	if err != nil {

@@ -24,6 +24,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi/lan"
 )
 
@@ -136,12 +137,12 @@ func (a *Address) link() (netlink.Link, error) {
 func (a *Address) home(v view) (netlink.Link, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return v.home(a.IP(), a.wish())
+	return v.home(a.IP(), a.desiredInterface())
 }
 
-// wish returns which interface the address should have. The caller holds mu.
-func (a *Address) wish() wish {
-	return wish{a.cfg.Interface, a.cfg.Usual, a.last.name, a.cfg.UsualNamed}
+// desiredInterface returns which interface the address should have. The caller holds mu.
+func (a *Address) desiredInterface() desiredInterface {
+	return desiredInterface{a.cfg.Interface, a.cfg.Usual, a.last.name, a.cfg.UsualNamed}
 }
 
 // Held reports whether this host has the address.
@@ -199,7 +200,7 @@ func (a *Address) assign(ctx context.Context) (netlink.Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	l, err := v.home(a.IP(), a.wish())
+	l, err := v.home(a.IP(), a.desiredInterface())
 	if err != nil {
 		return nil, err
 	}
@@ -291,10 +292,8 @@ func (a *Address) waitFree(ctx context.Context, l netlink.Link, term uint64) err
 			a.rival.Store(&owner)
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, probeWait) {
 			return fmt.Errorf("take the virtual IP %v: %v still has it: %w", a.IP(), owner, ctx.Err())
-		case <-time.After(probeWait):
 		}
 	}
 }

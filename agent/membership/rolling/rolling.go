@@ -18,12 +18,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
-	"relevo.dev/relevo/agent/wired"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/systemd"
 )
 
 // Path is the path of the only call.
@@ -58,35 +59,43 @@ const (
 
 // Queue is this host's part in it.
 type Queue struct {
-	Config
-	log   *slog.Logger
-	desk  desk // used while this host is the arbiter
-	leave atomic.Bool
+	cluster    *cluster.Directory
+	log        *slog.Logger
+	host       *host.Host // nil = this host is no candidate
+	restarting func(ctx context.Context) bool
+	lock       restartLock // used while this host is the arbiter
+	leave      atomic.Bool
 }
 
-// Config holds what a [Queue] needs.
-type Config struct {
-	Cluster *cluster.Directory
-	// Restarting reports whether the agent that is being stopped starts again at once.
-	Restarting func(ctx context.Context) bool
-	Phase      func() lease.Phase
-	// LeaseEnd returns when the lease ends that this host has noted; 0 = it has none.
-	LeaseEnd func() lease.Time
+// New makes a Queue. restarting reports whether the agent that is being stopped starts again at once; nil = systemd
+// tells.
+func New(c *cluster.Directory, h *host.Host, restarting func(ctx context.Context) bool) *Queue {
+	if restarting == nil {
+		restarting = func(ctx context.Context) bool {
+			m := systemd.NewManager()
+			defer m.Close()
+			return m.Restarting(ctx, host.Unit)
+		}
+	}
+	return &Queue{cluster: c, log: c.Log, host: h, restarting: restarting}
 }
 
-// New makes a Queue.
-func New(c Config) *Queue {
-	wired.Check(c)
-	return &Queue{Config: c, log: c.Cluster.Log}
+// leaseEnd returns when the lease ends that this host has noted; 0 = it has none.
+func (q *Queue) leaseEnd() lease.Time {
+	if q.host == nil {
+		return 0
+	}
+	l, _ := q.host.LeaseNote.Read() // without a note there is nothing to wait for
+	return l.Deadline
 }
 
-// Register lists the calls of this room.
+// Register mounts the call.
 func (q *Queue) Register(mux *rpc.Mux) { rpc.Handle(mux, Path, q.handle) }
 
 // Run tells the arbiter that this agent is back. It ends when the arbiter knows, or counts on it
 // again anyway.
 func (q *Queue) Run(ctx context.Context) error {
-	if !q.Cluster.IsServer(q.Cluster.Config.Node) { // nobody needed it
+	if !q.cluster.IsServer(q.cluster.Config.Node) { // nobody needed it
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, absence)
@@ -94,7 +103,7 @@ func (q *Queue) Run(ctx context.Context) error {
 	t := time.NewTicker(askPause)
 	defer t.Stop()
 	for {
-		if q.Cluster.Quorum.Leader() != "" {
+		if q.cluster.Quorum.Leader() != "" {
 			if _, err := q.say(ctx, back); err == nil || peer.Unknown(err) {
 				return nil
 			}
@@ -110,8 +119,8 @@ func (q *Queue) Run(ctx context.Context) error {
 // Await returns when this agent may end. It returns at once if the agent does not restart, or if
 // nobody needs it.
 func (q *Queue) Await(ctx context.Context) {
-	node := q.Cluster.Config.Node
-	if !q.Cluster.IsVoter(node) && q.Phase() == lease.Standby || !q.Restarting(ctx) {
+	node := q.cluster.Config.Node
+	if !q.cluster.IsVoter(node) && q.cluster.Phase() == lease.Standby || !q.restarting(ctx) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, waitLimit)
@@ -151,14 +160,14 @@ func (q *Queue) passOn(ctx context.Context) {
 	defer cancel()
 	t := time.NewTicker(askPause)
 	defer t.Stop()
-	for q.Cluster.Quorum.IsLeader() {
-		servers, err := q.Cluster.Servers()
-		others := slices.DeleteFunc(servers, func(s quorum.Server) bool { return !s.Voter || s.Node == q.Cluster.Config.Node })
+	for q.cluster.Quorum.IsLeader() {
+		servers, err := q.cluster.Servers()
+		others := slices.DeleteFunc(servers, func(s quorum.Server) bool { return !s.Voter || s.Node == q.cluster.Config.Node })
 		if err != nil || len(others) == 0 {
 			return
 		}
-		if i := slices.IndexFunc(others, func(s quorum.Server) bool { return q.Cluster.Quorum.MayTransferTo(s.Node) }); i >= 0 {
-			if err := q.Cluster.Quorum.TransferTo(ctx, others[i].Node); err != nil {
+		if i := slices.IndexFunc(others, func(s quorum.Server) bool { return q.cluster.Quorum.MayTransferTo(s.Node) }); i >= 0 {
+			if err := q.cluster.Quorum.TransferTo(ctx, others[i].Node); err != nil {
 				q.log.Info("another voter did not become the arbiter yet", "asked", others[i].Node, "err", err)
 			}
 		}
@@ -172,15 +181,15 @@ func (q *Queue) passOn(ctx context.Context) {
 
 // awaitRenewal lets a master go just after a renewal, so that it has the most time to come back.
 func (q *Queue) awaitRenewal(ctx context.Context) {
-	was := q.LeaseEnd()
+	was := q.leaseEnd()
 	if was == 0 || was == lease.Forever {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, q.Cluster.Config.LeaseTTL/3)
+	ctx, cancel := context.WithTimeout(ctx, q.cluster.Config.LeaseTTL/3)
 	defer cancel()
 	t := time.NewTicker(10 * time.Millisecond)
 	defer t.Stop()
-	for q.LeaseEnd() == was {
+	for q.leaseEnd() == was {
 		select {
 		case <-ctx.Done():
 			return
@@ -191,30 +200,30 @@ func (q *Queue) awaitRenewal(ctx context.Context) {
 
 // say tells the arbiter something.
 func (q *Queue) say(ctx context.Context, what string) (reply, error) {
-	ctx, cancel := context.WithTimeout(ctx, q.Cluster.Config.LeaseTTL/2)
+	ctx, cancel := context.WithTimeout(ctx, q.cluster.Config.LeaseTTL/2)
 	defer cancel()
-	return cluster.CallArbiter(ctx, q.Cluster.Arbiter, Path, request{what}, q.handle)
+	return cluster.CallArbiter(ctx, q.cluster.Arbiter, Path, request{what}, q.handle)
 }
 
 func (q *Queue) handle(ctx context.Context, from string, in request) (reply, error) {
 	switch in.What {
 	case there:
-		return reply{OK: !q.leave.Load() && q.Cluster.Quorum.Leader() != ""}, nil
+		return reply{OK: !q.leave.Load() && q.cluster.Quorum.Leader() != ""}, nil
 	case back:
-		q.desk.returned(from)
+		q.lock.returned(from)
 		return reply{OK: true}, nil
 	case may:
-		if !q.Cluster.Quorum.IsLeader() {
+		if !q.cluster.Quorum.IsLeader() {
 			return reply{Why: cluster.ErrNoArbiter.Error()}, nil
 		}
-		if !q.Cluster.IsServer(from) {
+		if !q.cluster.IsServer(from) {
 			return reply{OK: true}, nil // nobody needs it
 		}
-		if other := q.desk.take(q.Cluster.Clock(), from); other != "" {
+		if other := q.lock.take(q.cluster.Clock(), from); other != "" {
 			return reply{Why: other + " restarts"}, nil
 		}
 		if why := q.needed(ctx, from); why != "" {
-			q.desk.returned(from)
+			q.lock.returned(from)
 			return reply{Why: why}, nil
 		}
 		return reply{OK: true}, nil
@@ -224,11 +233,11 @@ func (q *Queue) handle(ctx context.Context, from string, in request) (reply, err
 
 // needed returns why the quorum needs node now; "" = it does not.
 func (q *Queue) needed(ctx context.Context, node string) string {
-	servers, err := q.Cluster.Servers()
+	servers, err := q.cluster.Servers()
 	if err != nil {
 		return err.Error()
 	}
-	ctx, cancel := context.WithTimeout(ctx, q.Cluster.Config.LeaseTTL/6)
+	ctx, cancel := context.WithTimeout(ctx, q.cluster.Config.LeaseTTL/6)
 	defer cancel()
 	voters, away := 0, make(chan string, len(servers))
 	var asked sync.WaitGroup
@@ -237,12 +246,12 @@ func (q *Queue) needed(ctx context.Context, node string) string {
 			continue
 		}
 		voters++
-		if s.Node == node || s.Node == q.Cluster.Config.Node {
+		if s.Node == node || s.Node == q.cluster.Config.Node {
 			continue
 		}
 		asked.Go(func() {
 			var r reply
-			if err := q.Cluster.Port.PostJSON(ctx, s.Node, Path, request{there}, &r); !peer.Unknown(err) && (err != nil || !r.OK) {
+			if err := q.cluster.Port.PostJSON(ctx, s.Node, Path, request{there}, &r); !peer.Unknown(err) && (err != nil || !r.OK) {
 				away <- s.Node
 			}
 		})

@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // A host that joins with a token asks any member (peer.Join). Only a voter can let it in, because it
@@ -98,7 +99,7 @@ func (r *Registrar) HandleJoin(ctx context.Context, req *peer.JoinRequest) peer.
 		r.wrongProofs.add(ip)
 		return refuse(peer.JoinBadProof, "the proof does not fit the token %s: it was not signed with the token's secret, or was made for another connection", req.Token)
 	}
-	rep, err := cluster.CallArbiter(ctx, r.cluster.Arbiter, PathAdmit, admitRequest{req.Token, req.Node, req.KeySum()}, r.handleAdmit)
+	rep, err := r.admit(ctx, admitRequest{req.Token, req.Node, req.KeySum()})
 	switch {
 	case err != nil:
 		return refuse(peer.JoinNotNow, "the voters could not agree to let %s in: %v. Nothing is lost, try again", req.Node, err)
@@ -122,6 +123,17 @@ func (r *Registrar) HandleJoin(ctx context.Context, req *peer.JoinRequest) peer.
 	r.log.Warn("a host joins", "node", req.Node, "token", req.Token, "from", req.From().String())
 	r.timeline.Note("let %s in, from %s, with the token %s", req.Node, ip, req.Token)
 	return reply
+}
+
+// admit asks the arbiter to let a host in. Hosts join in a row, and the vote of one makes another voter the arbiter
+// just when the next asks. So it tries for as long as that may take; the same request again changes nothing.
+func (r *Registrar) admit(ctx context.Context, in admitRequest) (admitReply, error) {
+	for begin := time.Now(); ; {
+		rep, err := cluster.CallArbiter(ctx, r.cluster.Arbiter, PathAdmit, in, r.handleAdmit)
+		if err == nil || time.Since(begin) > 2*cluster.ArbiterTimeout || !wait.For(ctx, 4*cluster.ArbiterPoll) {
+			return rep, err
+		}
+	}
 }
 
 // settledKeys returns the gossip keys that the voters agreed on. If a removed member knows the newest

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/events/audit"
 )
 
 // The CA is changed in three steps, and the voters agree on each:
@@ -170,7 +170,7 @@ func (r *Registrar) finishCA(ctx context.Context, o api.Order, d api.Done) (api.
 	}
 	d.Text = "the old CA is not trusted any more"
 	if len(missing) > 0 {
-		d.Text += fmt.Sprintf("; without a certificate by the new one are %s: each can join again with a token of its own, relevo token create --replace %s", strings.Join(missing, ", "), missing[0])
+		d.Text += fmt.Sprintf("; no certificate from the new CA on %s: each can join again with a token of its own, relevo token create --replace %s", strings.Join(missing, ", "), missing[0])
 	}
 	return d, nil
 }
@@ -317,9 +317,9 @@ func (r *Registrar) caRotation(ctx context.Context, s quorum.State) api.CARotati
 	return out
 }
 
-// CAProblems returns a problem for the status if a change of the CA waits for members. It reads the
+// Problems returns a problem for the status if a change of the CA waits for members. It reads the
 // roster, which also hosts have that do not get the replicated state.
-func (r *Registrar) CAProblems() []api.Problem {
+func (r *Registrar) Problems() []api.Problem {
 	t := r.cluster.Roster().Trust()
 	missing := t.Waiting()
 	if t.CA.Stage != 2 || len(missing) == 0 {

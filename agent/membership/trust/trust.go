@@ -23,12 +23,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"relevo.dev/relevo/agent/events/audit"
-	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/events/timeline"
-	"relevo.dev/relevo/agent/wired"
+	"relevo.dev/relevo/agent/host"
 )
 
 // Registrar enrols members, and keeps this host's roster, certificate and keys up to date.
@@ -57,29 +57,20 @@ type Registrar struct {
 	guests     guestDeadline
 }
 
-// Config holds what a [Registrar] needs.
-type Config struct {
-	Cluster  *cluster.Directory
-	Host     *host.Host `wired:"optional"` // nil: this host is no candidate
-	Audit    *audit.Auditor
-	Timeline *timeline.Log
+// New makes a Registrar.
+func New(c *cluster.Directory, h *host.Host, a *audit.Auditor, t *timeline.Log) *Registrar {
+	return &Registrar{cluster: c, node: c.Config.Node, log: c.Log, host: h, audit: a, timeline: t}
 }
 
-// New makes a Registrar.
-func New(c Config) *Registrar {
-	wired.Check(c)
-	return &Registrar{
-		cluster:  c.Cluster,
-		node:     c.Cluster.Config.Node,
-		log:      c.Cluster.Log,
-		host:     c.Host,
-		audit:    c.Audit,
-		timeline: c.Timeline,
-	}
+// Orders lists what people may order of the arbiter about tokens and keys.
+func (r *Registrar) Orders() []api.Action {
+	return []api.Action{{Verb: api.VerbTokenCreate, Do: r.OrderToken}, {Verb: api.VerbTokenRevoke, Do: r.OrderToken},
+		{Verb: api.VerbRotate, Do: r.OrderRotate}, {Verb: api.VerbRotateCancel, Do: r.CancelCA}}
 }
 
 // Register mounts the calls about certificates, tokens and keys.
 func (r *Registrar) Register(mux *rpc.Mux) {
+	mux.Port.Join = r.HandleJoin
 	rpc.HandleGuests(mux, PathRoster, r.HandleRoster)
 	rpc.HandleGuests(mux, cluster.PathMemberState, r.handleMemberState)
 	rpc.HandleGuests(mux, PathRotation, r.handleRotation)

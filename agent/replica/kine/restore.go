@@ -13,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/replica/kept"
 	"relevo.dev/relevo/agent/replica/revlog"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Info describes a database that Verify has checked.
@@ -166,10 +167,8 @@ func closeWithoutWAL(ctx context.Context, path string, db *sql.DB) error {
 		if time.Since(begin) > readerGrace {
 			return fmt.Errorf("%s-wal is still there: another program has the database open", path)
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, readerGrace/20) {
 			return ctx.Err()
-		case <-time.After(readerGrace / 20):
 		}
 		var err error
 		if db, err = openReadWrite(ctx, path, false, "synchronous(FULL)"); err != nil {

@@ -9,9 +9,10 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sort"
-	"strings"
 	"sync"
 	"time"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Config configures a [Catalog].
@@ -35,8 +36,9 @@ type Member struct {
 
 // Problem is a mistake in a source of services that a person should correct.
 type Problem struct {
-	Node string `json:"-"`
-	Text string `json:"text"` // where, and what is wrong
+	Node     string `json:"-"`
+	Text     string `json:"text"`               // where, and what is wrong
+	Balancer bool   `json:"balancer,omitempty"` // it is one with a LoadBalancer Service
 }
 
 // Standing is the result of announcing an entry.
@@ -168,8 +170,8 @@ func (c *Catalog) rebuild() {
 	})
 	c.own = own
 	if c.mine.encode(own, problems) {
-		notify(c.changes)
-		notify(c.wake)
+		wait.Wake(c.changes)
+		wait.Wake(c.wake)
 	}
 }
 
@@ -279,21 +281,11 @@ func (c *Catalog) Answer(have Have) Answer {
 func (c *Catalog) Changes() <-chan struct{} { return c.changes }
 
 // Wake makes Run look at the members again.
-func (c *Catalog) Wake() { notify(c.wake) }
-
-func notify(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
-
-// BalancerPrefix begins the text of a problem with a LoadBalancer Service.
-const BalancerPrefix = "load balancer: "
+func (c *Catalog) Wake() { wait.Wake(c.wake) }
 
 // Advice says where to correct it.
 func (p Problem) Advice() string {
-	if strings.HasPrefix(p.Text, BalancerPrefix) {
+	if p.Balancer {
 		return "correct it in Kubernetes; `kubectl get services -A` shows which have no address"
 	}
 	return "correct it on " + p.Node + "; the agent reads the file again by itself"

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Timing and limits of the exchange.
@@ -151,7 +153,7 @@ func (c *Catalog) updateMembers(members []Member, now time.Time) {
 				r.lost = now
 			}
 			if len(r.entries)+len(r.problems) > 0 {
-				notify(c.changes)
+				wait.Wake(c.changes)
 			}
 		}
 		switch {
@@ -169,7 +171,7 @@ func (c *Catalog) updateMembers(members []Member, now time.Time) {
 		}
 		if r.alive { // it left, or was forgotten
 			r.alive = false
-			notify(c.changes)
+			wait.Wake(c.changes)
 		}
 		if !r.busy {
 			c.total -= len(r.entries)
@@ -219,7 +221,7 @@ func (c *Catalog) store(f fetched) {
 			c.rejected[f.node] = true
 			c.cfg.Log.Warn("cannot fetch the services of a member; trying again", "node", f.node, "err", err)
 		}
-		pause := min(firstWait<<min(r.fails-1, 10), maxWait)
+		pause := wait.Backoff{First: firstWait, Longest: maxWait}.After(r.fails)
 		r.due = time.Now().Add(pause/2 + rand.N(pause))
 		return
 	}
@@ -233,5 +235,5 @@ func (c *Catalog) store(f fetched) {
 	}
 	c.total += len(entries) - len(r.entries)
 	r.have, r.entries, r.problems = f.answer.Have, entries, cleanProblems(f.answer.Problems, f.node)
-	notify(c.changes)
+	wait.Wake(c.changes)
 }

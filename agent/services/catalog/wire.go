@@ -119,10 +119,10 @@ func cleanProblems(ps []Problem, node string) []Problem {
 	var out []Problem
 	for i, p := range ps {
 		if i == maxProblems {
-			out = append(out, Problem{node, fmt.Sprintf("and %d more", len(ps)-i)})
+			out = append(out, Problem{Node: node, Text: fmt.Sprintf("and %d more", len(ps)-i)})
 			break
 		}
-		out = append(out, Problem{node, avahi.Printable(p.Text, maxWhy)})
+		out = append(out, Problem{node, avahi.Printable(p.Text, maxWhy), p.Balancer})
 	}
 	return out
 }

@@ -11,9 +11,10 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // DefaultPort is the port of Cloudy's ring, tcp and udp.
@@ -135,7 +136,7 @@ func (b *Bridge) Publish(entries []Entry) []Left {
 	b.mu.Lock()
 	b.tag, b.left = tag, left
 	b.mu.Unlock()
-	notify(b.newTag)
+	wait.Wake(b.newTag)
 	return slices.Clone(left)
 }
 
@@ -170,19 +171,4 @@ func (b *Bridge) Status() BridgeStatus {
 	}
 	slices.Sort(s.Unreadable)
 	return s
-}
-
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
-// sleep waits for d or until done is closed.
-func sleep(done <-chan struct{}, d time.Duration) {
-	select {
-	case <-done:
-	case <-time.After(d):
-	}
 }

@@ -12,6 +12,8 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Limits bounds what one tag can make this host read; 0 = the default.
@@ -126,15 +128,15 @@ func parse(plain []byte, max int) (entries []Entry, err error) {
 func entry(values map[string]json.RawMessage) (Entry, bool) {
 	description := clean(text(values["d"]), maxText)
 	e := Entry{
-		Name:       cut(description, maxName),
+		Name:       sanitize.Cut(description, maxName),
 		Type:       dnsType(text(values["s"])),
 		Host:       clean(text(values["m"]), maxText),
 		MicroCloud: clean(text(values["e"]), maxName),
-		TXT:        splitTXT(cut(text(values["t"]), maxTXT)),
+		TXT:        splitTXT(sanitize.Cut(text(values["t"]), maxTXT)),
 		Origin:     OriginCloudy,
 	}
 	if e.Name == "" {
-		e.Name = cut(e.Host, maxName)
+		e.Name = sanitize.Cut(e.Host, maxName)
 	}
 	if description != e.Name {
 		e.Description = description

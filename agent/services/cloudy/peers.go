@@ -11,6 +11,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Limits on what other members can make this host keep and do.
@@ -94,8 +96,8 @@ func (b *Bridge) updateMembers(what serf.EventType, members []serf.Member) {
 			delete(b.peers, m.Name)
 		}
 	}
-	notify(b.newList)
-	notify(b.changes) // the number of members may have changed
+	wait.Wake(b.newList)
+	wait.Wake(b.changes) // the number of members may have changed
 }
 
 // read unpacks changed lists until ctx ends, with a pause after each round.
@@ -108,7 +110,7 @@ func (b *Bridge) read(ctx context.Context) {
 		}
 		for more := true; more && ctx.Err() == nil; {
 			more = b.readSome()
-			sleep(ctx.Done(), readPause)
+			wait.For(ctx, readPause)
 		}
 	}
 }
@@ -174,7 +176,7 @@ func (b *Bridge) collect() {
 	}
 	if !slices.EqualFunc(all, b.entries, func(a, b Entry) bool { return compare(a, b) == 0 && a.Since.Equal(b.Since) }) {
 		b.entries = all
-		notify(b.changes)
+		wait.Wake(b.changes)
 	}
 }
 
@@ -185,5 +187,5 @@ func (b *Bridge) reset() {
 	clear(b.held)
 	b.entries, b.full = nil, false
 	b.mu.Unlock()
-	notify(b.changes)
+	wait.Wake(b.changes)
 }

@@ -18,6 +18,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Timing of the bridge.
@@ -32,7 +34,8 @@ const (
 // most. If the port is taken or nobody answers, it tries again and again; [Bridge.Status] tells
 // why.
 func (b *Bridge) Run(ctx context.Context) {
-	for pause := firstWait; ; pause = min(2*pause, longestWait) {
+	retry := wait.Backoff{First: firstWait, Longest: longestWait}
+	for {
 		begun := time.Now()
 		err := b.session(ctx)
 		b.reset()
@@ -40,12 +43,12 @@ func (b *Bridge) Run(ctx context.Context) {
 			return
 		}
 		if time.Since(begun) > longestWait {
-			pause = firstWait
+			retry.Reset()
 		}
 		if b.setError(err) {
 			b.log.Error("cannot enter Cloudy's ring; trying again", "err", err)
 		}
-		sleep(ctx.Done(), pause)
+		wait.For(ctx, retry.Next())
 	}
 }
 
@@ -55,7 +58,7 @@ func (b *Bridge) setError(err error) bool {
 	defer b.mu.Unlock()
 	news := err != nil && (b.err == nil || b.err.Error() != err.Error())
 	b.err = err
-	notify(b.changes)
+	wait.Wake(b.changes)
 	return news
 }
 
@@ -169,7 +172,7 @@ func (b *Bridge) write(ctx context.Context, s *serf.Serf, written string) {
 			}
 			written = tag
 			b.log.Info("list of services for Cloudy written", "bytes", len(tag))
-			sleep(ctx.Done(), writePause)
+			wait.For(ctx, writePause)
 		}
 		select {
 		case <-ctx.Done():
@@ -182,7 +185,8 @@ func (b *Bridge) write(ctx context.Context, s *serf.Serf, written string) {
 // join enters the ring through the configured members, and regularly checks whether one is
 // missing.
 func (b *Bridge) join(ctx context.Context, s *serf.Serf) {
-	for pause, in := firstWait, false; ; {
+	retry := wait.Backoff{First: firstWait, Longest: longestWait}
+	for in := false; ; {
 		present, alone := b.present()
 		for _, a := range b.cfg.Join {
 			if ctx.Err() != nil {
@@ -199,16 +203,15 @@ func (b *Bridge) join(ctx context.Context, s *serf.Serf) {
 		}
 		next := settledWait
 		if alone && len(b.cfg.Join) > 0 {
-			next, pause = pause, min(2*pause, longestWait)
+			next = retry.Next()
 		} else {
-			pause = firstWait
+			retry.Reset()
 		}
 		if alone == in {
 			in = !alone
 			b.log.Info(map[bool]string{true: "in Cloudy's ring", false: "alone in Cloudy's ring"}[in])
 		}
-		sleep(ctx.Done(), next/2+rand.N(next))
-		if ctx.Err() != nil {
+		if !wait.For(ctx, next/2+rand.N(next)) {
 			return
 		}
 	}

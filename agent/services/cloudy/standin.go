@@ -13,6 +13,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Standin implements avahi-ps for Cloudy's page and scripts.
@@ -86,7 +88,7 @@ func (s *Standin) publish(ctx context.Context, args []string) error {
 // parseEntry reads the arguments DESCRIPTION TYPE PORT [TXT].
 func parseEntry(args []string) (Entry, error) {
 	description := clean(args[0], maxText)
-	e := Entry{Name: strings.TrimSpace(cut(description, maxName)), Type: "_" + typeName(args[1]) + "._tcp"}
+	e := Entry{Name: strings.TrimSpace(sanitize.Cut(description, maxName)), Type: "_" + typeName(args[1]) + "._tcp"}
 	if description != e.Name {
 		e.Description = description
 	}

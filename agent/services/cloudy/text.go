@@ -4,6 +4,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // safe removes what Cloudy's programs cannot handle, and limits the text to max bytes. White
@@ -11,7 +13,7 @@ import (
 // and quotation marks break the JSON, and angle brackets and ampersands reach browsers
 // unescaped.
 func safe(text string, max int) string {
-	return cut(strings.Map(func(r rune) rune {
+	return sanitize.Cut(strings.Map(func(r rune) rune {
 		switch {
 		case unicode.IsSpace(r) || unicode.In(r, unicode.Z):
 			return '_'
@@ -28,7 +30,7 @@ func safe(text string, max int) string {
 // terminals or the direction of writing, and angle brackets, in case a program shows the text
 // unescaped.
 func clean(text string, max int) string {
-	return cut(strings.TrimSpace(strings.Map(func(r rune) rune {
+	return sanitize.Cut(strings.TrimSpace(strings.Map(func(r rune) rune {
 		switch {
 		case r == '\t' || r == '\n' || r == '\r':
 			return ' '
@@ -43,17 +45,6 @@ func clean(text string, max int) string {
 // private characters, line separators, and invalid UTF-8.
 func invisible(r rune) bool {
 	return r == utf8.RuneError || unicode.IsControl(r) || unicode.In(r, unicode.Cf, unicode.Co, unicode.Cs, unicode.Zl, unicode.Zp)
-}
-
-// cut shortens text to max bytes without splitting a character.
-func cut(text string, max int) string {
-	if len(text) <= max {
-		return text
-	}
-	for max > 0 && !utf8.RuneStart(text[max]) {
-		max--
-	}
-	return text[:max]
 }
 
 // joinTXT joins as many key=value pairs as fit into max bytes, with ampersands, at which

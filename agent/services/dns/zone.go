@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // Domain holds the services of one domain.
@@ -94,8 +96,7 @@ func (z *Zone) add(domain string, s Service) {
 
 // escape makes one label of a text, with the dot after it, in the form in which the library presents a question.
 func escape(text string) string {
-	text = strings.ToValidUTF8(text, "?")
-	text = strings.ToValidUTF8(text[:min(len(text), maxLabel)], "")
+	text = sanitize.Cut(strings.ToValidUTF8(text, "?"), maxLabel)
 	label, _, _ := dns.UnpackDomainName(slices.Concat([]byte{byte(len(text))}, []byte(text), []byte{0}), 0) // it is well formed
 	return label
 }

@@ -11,6 +11,7 @@ import (
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/services/domains/peering"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 const (
@@ -22,14 +23,14 @@ const (
 )
 
 // callDomains has one goroutine look after each peering, until ctx ends.
-func (e *Envoy) callDomains(ctx context.Context) {
+func (e *Manager) callDomains(ctx context.Context) {
 	if e.cluster.Identity.Guest() {
 		return
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	started := map[string]bool{}
-	for pause(ctx, time.Second, nil) {
+	for wait.For(ctx, time.Second) {
 		for _, r := range e.book().Active() {
 			if !started[r.ID] {
 				started[r.ID] = true
@@ -41,15 +42,15 @@ func (e *Envoy) callDomains(ctx context.Context) {
 
 // keepInTouch calls a domain whenever nobody has heard of it for a while, until the peering or ctx ends. The
 // members wait for different times, so that one connection is the rule.
-func (e *Envoy) keepInTouch(ctx context.Context, id string) {
-	for wait := e.delay(); pause(ctx, wait, nil); {
+func (e *Manager) keepInTouch(ctx context.Context, id string) {
+	for next := e.delay(); wait.For(ctx, next); {
 		r, known := e.book().Find(id)
 		if !known || r.Ended != "" {
 			e.heard.forget(id)
 			return
 		}
 		age := e.cluster.Clock() - (e.heard.of(id).end - peering.Life)
-		if wait = patience + min(e.delay(), 5*time.Second) - age; wait > 0 {
+		if next = patience + min(e.delay(), 5*time.Second) - age; next > 0 {
 			continue
 		}
 		x, err := e.connect(ctx, r, nil)
@@ -60,12 +61,12 @@ func (e *Envoy) keepInTouch(ctx context.Context, id string) {
 		if err != nil && ctx.Err() == nil {
 			e.heard.change(id, func(l *link) { l.failure = err.Error() })
 		}
-		wait = callAgain + 2*e.delay()
+		next = callAgain + 2*e.delay()
 	}
 }
 
 // delay returns a second for each member that comes before this one and could call.
-func (e *Envoy) delay() (d time.Duration) {
+func (e *Manager) delay() (d time.Duration) {
 	for _, m := range e.fullMembers() {
 		if m.Node < e.node && m.Tags[cluster.TagDomains] != "" {
 			d += time.Second
@@ -75,7 +76,7 @@ func (e *Envoy) delay() (d time.Duration) {
 }
 
 // connect tries the addresses of a domain until one has answered with a list.
-func (e *Envoy) connect(ctx context.Context, r peering.Record, accept *peering.Acceptance) (*exchange, error) {
+func (e *Manager) connect(ctx context.Context, r peering.Record, accept *peering.Acceptance) (*exchange, error) {
 	own, err := e.certificate(ctx, r.ID)
 	if err != nil {
 		return nil, err
@@ -100,10 +101,10 @@ func (e *Envoy) connect(ctx context.Context, r peering.Record, accept *peering.A
 	return nil, failure
 }
 
-func (e *Envoy) call(ctx context.Context, addr string, r peering.Record, own credential, accept *peering.Acceptance) (*exchange, error) {
+func (e *Manager) call(ctx context.Context, addr string, r peering.Record, own credential, accept *peering.Acceptance) (*exchange, error) {
 	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	plain, err := e.cfg.Dial(dialing, "tcp", addr)
+	plain, err := e.cluster.Dial(dialing, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}

@@ -10,23 +10,24 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/services/dns"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // serveDNS answers at dns.listen until ctx ends. A port that is taken ends no agent.
-func (e *Envoy) serveDNS(ctx context.Context) {
+func (e *Manager) serveDNS(ctx context.Context) {
 	at := e.cluster.Config.DNS.Listen
 	for at != "" {
 		if err := e.listenDNS(ctx, at); err != nil && ctx.Err() == nil {
 			e.noteProblem("dns", fmt.Errorf("DNS is not answered at %s: %w", at, err),
 				"`sudo ss -lntup` shows who has the port; set dns.listen to this board's own address or to another port, then `sudo systemctl restart relevo`")
 		}
-		if !pause(ctx, 5*time.Second, nil) {
+		if !wait.For(ctx, 5*time.Second) {
 			return
 		}
 	}
 }
 
-func (e *Envoy) listenDNS(ctx context.Context, at string) error {
+func (e *Manager) listenDNS(ctx context.Context, at string) error {
 	udp, err := net.ListenPacket("udp", at)
 	if err != nil {
 		return err
@@ -47,7 +48,7 @@ func (e *Envoy) listenDNS(ctx context.Context, at string) error {
 }
 
 // left implements [names.Left].
-func (e *Envoy) left(domain string) time.Duration {
+func (e *Manager) left(domain string) time.Duration {
 	for _, r := range e.book().Active() {
 		if r.Name == domain {
 			return e.heard.of(r.ID).end - e.cluster.Clock()

@@ -20,20 +20,17 @@ import (
 	"context"
 	"log/slog"
 	"maps"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/events/audit"
-	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/dns"
-	"relevo.dev/relevo/agent/wired"
 )
 
 // Paths of the calls between members.
@@ -44,26 +41,15 @@ const (
 	PathSign    = "/v1/domains/sign"
 )
 
-// Config holds what an [Envoy] needs.
-type Config struct {
-	Cluster    *cluster.Directory
-	Audit      *audit.Auditor
-	Hooks      *hooks.Runner `wired:"optional"` // nil = no hook may run
-	Dial       func(ctx context.Context, network, addr string) (net.Conn, error)
-	GossipTags func(ctx context.Context)
-	// Living returns the services of this domain that have a name, and those of them that are published.
-	Living func() (all, published []dns.Service)
-	// KubernetesDuty reports whether this agent is the one that works with Kubernetes.
-	KubernetesDuty func() (api config.KubernetesAPI, mine bool)
-}
-
-// Envoy does this agent's part in the peerings of its domain.
-type Envoy struct {
-	cfg     Config
-	cluster *cluster.Directory
-	node    string
-	domain  string // the name of this one
-	log     *slog.Logger
+// Manager does this agent's part in the peerings of its domain.
+type Manager struct {
+	audit    *audit.Auditor
+	hooks    *hooks.Runner // nil = no hook may run
+	services *services.Announcer
+	cluster  *cluster.Directory
+	node     string
+	domain   string // the name of this one
+	log      *slog.Logger
 
 	store   store
 	heard   heard
@@ -78,19 +64,28 @@ type Envoy struct {
 	questions map[string]int         // of DNS, by result
 }
 
-// New makes an Envoy with the book that this host has stored.
-func New(c Config) *Envoy {
-	wired.Check(c)
-	e := &Envoy{cfg: c, cluster: c.Cluster, node: c.Cluster.Config.Node, domain: c.Cluster.Identity.Cluster(), log: c.Cluster.Log,
+// New makes a Manager with the book that this host has stored.
+func New(c *cluster.Directory, a *audit.Auditor, h *hooks.Runner, s *services.Announcer) *Manager {
+	e := &Manager{audit: a, hooks: h, services: s, cluster: c, node: c.Config.Node, domain: c.Identity.Cluster(), log: c.Log,
 		changed: make(chan struct{}, 1), problems: map[string]api.Problem{}, questions: map[string]int{}}
 	e.view.Store(newView(dns.Domain{Name: e.domain}, nil, nil))
-	e.noteProblem("book", e.store.open(c.Cluster.Config.DataDir, c.Cluster.Identity.ClusterID()),
+	e.noteProblem("book", e.store.open(c.Config.DataDir, c.Identity.ClusterID()),
 		"another member brings them back; if there is none, begin again with `sudo relevo domain invite`")
+	s.Watch(e.changed)
+	c.SetTag(cluster.TagDomains, e.tag())
 	return e
 }
 
-// Register mounts the calls between members. Guests only read.
-func (e *Envoy) Register(mux *rpc.Mux) {
+// Orders lists what people may order about other domains.
+func (e *Manager) Orders() []api.Action {
+	return []api.Action{{Verb: api.VerbDomainInvite, On: api.OnThisHost, Do: e.order}, {Verb: api.VerbDomainAccept, On: api.OnThisHost, Do: e.order},
+		{Verb: api.VerbDomainRevoke, On: api.OnThisHost, Do: e.order}}
+}
+
+// Register mounts the calls of other domains, of people and of members. Guests only read.
+func (e *Manager) Register(mux *rpc.Mux) {
+	mux.Port.Domains = e
+	mux.Questions = append(mux.Questions, api.Answer(api.PathDomains, e.Domains))
 	rpc.HandleGuests(mux, PathNews, e.handleNews)
 	rpc.Handle(mux, PathRecord, e.handleRecord)
 	rpc.Handle(mux, PathCertify, e.handleCertify)
@@ -98,7 +93,7 @@ func (e *Envoy) Register(mux *rpc.Mux) {
 }
 
 // Run runs all parts until ctx ends.
-func (e *Envoy) Run(ctx context.Context) error {
+func (e *Manager) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for _, part := range []func(context.Context){e.keepBook, e.followMembers, e.callDomains, e.keepView, e.serveDNS, e.keepImports} {
 		wg.Go(func() { part(ctx) })
@@ -108,7 +103,7 @@ func (e *Envoy) Run(ctx context.Context) error {
 }
 
 // noteProblem sets the problem of a part, or ends it if err is nil.
-func (e *Envoy) noteProblem(part string, err error, advice string) {
+func (e *Manager) noteProblem(part string, err error, advice string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if err == nil {
@@ -122,21 +117,11 @@ func (e *Envoy) noteProblem(part string, err error, advice string) {
 }
 
 // Problems returns what a person has to mend on this host. That another domain is silent is no problem of this one.
-func (e *Envoy) Problems() (out []api.Problem) {
+func (e *Manager) Problems() (out []api.Problem) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, part := range slices.Sorted(maps.Keys(e.problems)) {
 		out = append(out, e.problems[part])
 	}
 	return out
-}
-
-// pause waits for d or for wake, which may be nil. It returns false if ctx has ended.
-func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	select {
-	case <-ctx.Done():
-	case <-wake:
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
 }

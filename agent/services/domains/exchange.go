@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/services/domains/peering"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -49,7 +51,7 @@ func tlsConfig(r peering.Record, own credential) *tls.Config {
 
 // exchange is this agent's side of a connection with another domain. One goroutine uses it.
 type exchange struct {
-	e       *Envoy
+	e       *Manager
 	conn    *tls.Conn
 	close   func()
 	calling bool              // this side has called
@@ -64,7 +66,7 @@ type exchange struct {
 }
 
 // newExchange takes over a connection, which also closes when ctx ends.
-func (e *Envoy) newExchange(ctx context.Context, c *tls.Conn) *exchange {
+func (e *Manager) newExchange(ctx context.Context, c *tls.Conn) *exchange {
 	c.SetDeadline(time.Now().Add(handshakeTimeout))
 	stop := context.AfterFunc(ctx, func() { c.NetConn().Close() })
 	return &exchange{e: e, conn: c, began: e.cluster.Clock(), close: func() { stop(); c.NetConn().Close() }}
@@ -95,7 +97,7 @@ func (x *exchange) run(ctx context.Context) error {
 		if err := x.turn(ctx); err != nil {
 			return err
 		}
-		if x.calling && x.e.heard.of(x.in.Peering).yieldUntil > x.e.cluster.Clock() || !pause(ctx, turnPause, nil) {
+		if x.calling && x.e.heard.of(x.in.Peering).yieldUntil > x.e.cluster.Clock() || !wait.For(ctx, turnPause) {
 			return nil
 		}
 	}
@@ -170,7 +172,7 @@ func (x *exchange) take(m peering.Message) error {
 	case l.Revoked:
 		r.Ended = peering.RevokedThere
 		e.note(r)
-		e.cfg.Audit.Note(audit.Record{By: "the domain " + r.Name, From: x.conn.RemoteAddr().String(), Action: string(api.VerbDomainRevoke), Target: r.Name, Outcome: api.Carried})
+		e.audit.Note(audit.Record{By: "the domain " + r.Name, From: x.conn.RemoteAddr().String(), Action: string(api.VerbDomainRevoke), Target: r.Name, Outcome: api.Carried})
 		return errEnded
 	case l.Services == "" || l.Services != x.theirs.digest:
 		return nil // it only proves who is there
@@ -186,5 +188,6 @@ func (x *exchange) take(m peering.Message) error {
 		}
 	})
 	e.keep(r.ID, x.theirs, x.began+l.End)
+	e.cluster.SetTag(cluster.TagDomains, e.tag())
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/agent/services/domains/peering"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // moveEvery limits how often another domain can have new addresses written to the cards of this one.
@@ -90,20 +91,20 @@ func (h *heard) mayMove(id string, now time.Duration) (may bool) {
 }
 
 // keep puts a list in force, unless this agent has a newer one.
-func (e *Envoy) keep(id string, c content, end time.Duration) {
+func (e *Manager) keep(id string, c content, end time.Duration) {
 	e.heard.change(id, func(l *link) {
 		if end <= l.end {
 			return
 		}
 		if c.digest != l.digest || l.end <= e.cluster.Clock() {
-			e.Refresh()
+			wait.Wake(e.changed)
 		}
 		l.content, l.end, l.failure, l.refusal = c, end, "", ""
 	})
 }
 
 // living returns the services of another domain; there are none after the end of its list.
-func (e *Envoy) living(id string) (services []dns.Service, up bool) {
+func (e *Manager) living(id string) (services []dns.Service, up bool) {
 	if l := e.heard.of(id); l.end > e.cluster.Clock() {
 		return l.services, true
 	}

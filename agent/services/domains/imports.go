@@ -10,6 +10,8 @@ import (
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/agent/services/domains/peering"
+	"relevo.dev/relevo/agent/services/kubesvc"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // How soon the imports are compared with Kubernetes again while no service changes.
@@ -20,15 +22,15 @@ const (
 
 // keepImports keeps the services of other domains in the namespace of domains.import while this agent has the
 // duty, until ctx ends.
-func (e *Envoy) keepImports(ctx context.Context) {
+func (e *Manager) keepImports(ctx context.Context) {
 	var (
 		filled string // the namespace that has them
 		done   *view
 		due    time.Time
 	)
-	for pause(ctx, 2*time.Second, nil) {
+	for wait.For(ctx, 2*time.Second) {
 		namespace, v := e.cluster.Live.Load().Domains.Import, e.view.Load()
-		api, mine := e.cfg.KubernetesDuty()
+		api, mine := e.services.KubernetesDuty()
 		if filled != "" && filled != namespace && mine {
 			if err := importInto(ctx, api, filled, nil); err != nil {
 				e.log.Warn("imports stay in the former namespace", "err", err)
@@ -53,7 +55,7 @@ func (e *Envoy) keepImports(ctx context.Context) {
 
 // awaitsLists reports whether this agent has just started, and would delete imports only because it has not heard
 // of them yet.
-func (e *Envoy) awaitsLists() bool {
+func (e *Manager) awaitsLists() bool {
 	return time.Since(e.cluster.Started) < peering.Life && slices.ContainsFunc(e.book().Active(), func(r peering.Record) bool { return e.heard.of(r.ID).end == 0 })
 }
 
@@ -61,7 +63,7 @@ func importInto(ctx context.Context, api config.KubernetesAPI, namespace string,
 	c, err := kube.Open(api)
 	if err == nil {
 		defer c.Close()
-		err = c.Import(ctx, namespace, domains)
+		err = kubesvc.Import(ctx, c, namespace, domains)
 	}
 	if err != nil {
 		return fmt.Errorf("import the services of other domains into the namespace %s: %w", namespace, err)

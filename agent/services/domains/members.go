@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/services/domains/peering"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -24,9 +25,9 @@ const (
 	tagDigits = 8
 )
 
-// Tag names this host's book in gossip, and after a dot the lists that it has at first hand; "" = it has neither.
+// tag names this host's book in gossip, and after a dot the lists that it has at first hand; "" = it has neither.
 // Gossip only says whom to ask.
-func (e *Envoy) Tag() string {
+func (e *Manager) tag() string {
 	book, digest := e.store.read()
 	tag := fmt.Sprintf("%.*s", tagDigits, digest)
 	var direct []byte
@@ -60,7 +61,7 @@ type listNews struct {
 	Refusal  string        `json:"refusal,omitempty"`
 }
 
-func (e *Envoy) handleNews(_ context.Context, _ string, in newsRequest) (news, error) {
+func (e *Manager) handleNews(_ context.Context, _ string, in newsRequest) (news, error) {
 	book, digest := e.store.read()
 	out, now, room := news{Lists: map[string]listNews{}}, e.cluster.Clock(), maxNews
 	if in.Book != digest {
@@ -81,7 +82,7 @@ func (e *Envoy) handleNews(_ context.Context, _ string, in newsRequest) (news, e
 }
 
 // fetchNews takes over what a member knows. One that does not answer is asked again by followMembers.
-func (e *Envoy) fetchNews(ctx context.Context, node string) {
+func (e *Manager) fetchNews(ctx context.Context, node string) {
 	book, digest := e.store.read()
 	req, asked := newsRequest{digest, map[string]string{}}, e.cluster.Clock()
 	for _, r := range book.Active() {
@@ -112,7 +113,7 @@ func (e *Envoy) fetchNews(ctx context.Context, node string) {
 }
 
 // fullMembers returns the other members that are alive and no guests.
-func (e *Envoy) fullMembers() []gossip.Member {
+func (e *Manager) fullMembers() []gossip.Member {
 	roster := e.cluster.Roster().Trust()
 	return slices.DeleteFunc(e.cluster.KnownMembers(), func(m gossip.Member) bool {
 		enrolled, ok := roster.Member(m.Node)
@@ -121,7 +122,7 @@ func (e *Envoy) fullMembers() []gossip.Member {
 }
 
 // followMembers asks the members that have another book, or lists at first hand, until ctx ends.
-func (e *Envoy) followMembers(ctx context.Context) {
+func (e *Manager) followMembers(ctx context.Context) {
 	type question struct {
 		tag string
 		at  time.Time
@@ -129,8 +130,8 @@ func (e *Envoy) followMembers(ctx context.Context) {
 	last := map[string]question{}
 	changes := e.cluster.Pool.Watch()
 	defer e.cluster.Pool.Unwatch(changes)
-	for wait := time.Second; pause(ctx, wait, changes); {
-		wait = newsEvery
+	for next := time.Second; wait.ForOr(ctx, next, changes); {
+		next = newsEvery
 		_, digest := e.store.read()
 		var wg sync.WaitGroup
 		for _, m := range e.fullMembers() {
@@ -139,7 +140,7 @@ func (e *Envoy) followMembers(ctx context.Context) {
 				continue
 			}
 			if q := last[m.Node]; q.tag == tag && time.Since(q.at) < newsEvery {
-				wait = min(wait, newsEvery-time.Since(q.at))
+				next = min(next, newsEvery-time.Since(q.at))
 				continue
 			}
 			last[m.Node] = question{tag, time.Now()}
@@ -150,7 +151,7 @@ func (e *Envoy) followMembers(ctx context.Context) {
 }
 
 // catchUp asks all members before a decision.
-func (e *Envoy) catchUp(ctx context.Context) {
+func (e *Manager) catchUp(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, m := range e.fullMembers() {
 		wg.Go(func() { e.fetchNews(ctx, m.Node) })
@@ -160,7 +161,7 @@ func (e *Envoy) catchUp(ctx context.Context) {
 
 // commit puts a record in force, and returns when this host and the members that answer have stored it. The
 // others fetch it when they are back, or upgraded.
-func (e *Envoy) commit(ctx context.Context, r peering.Record) error {
+func (e *Manager) commit(ctx context.Context, r peering.Record) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for _, m := range e.fullMembers() {
@@ -170,14 +171,14 @@ func (e *Envoy) commit(ctx context.Context, r peering.Record) error {
 	return e.store.save()
 }
 
-func (e *Envoy) handleRecord(_ context.Context, from string, r peering.Record) (cluster.Empty, error) {
+func (e *Manager) handleRecord(_ context.Context, from string, r peering.Record) (cluster.Empty, error) {
 	e.learn(from, r)
 	return cluster.Empty{}, e.store.save()
 }
 
 // learn takes records from a member. The arbiter writes down which peerings begin or end by them, since that member
 // controls its own audit.
-func (e *Envoy) learn(from string, records ...peering.Record) {
+func (e *Manager) learn(from string, records ...peering.Record) {
 	was, now := e.note(records...)
 	if !e.cluster.Quorum.IsLeader() {
 		return
@@ -188,7 +189,7 @@ func (e *Envoy) learn(from string, records ...peering.Record) {
 			if r.InForce() {
 				action = "peering begins"
 			}
-			e.cfg.Audit.Note(audit.Record{By: "the member " + from, Action: action, Target: r.Name, Outcome: api.Carried})
+			e.audit.Note(audit.Record{By: "the member " + from, Action: action, Target: r.Name, Outcome: api.Carried})
 		}
 	}
 }

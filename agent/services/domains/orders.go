@@ -22,8 +22,8 @@ const (
 // shortID is how many characters of an ID people see.
 const shortID = 8
 
-// Order carries out an order about domains on this host.
-func (e *Envoy) Order(ctx context.Context, o api.Order) (d api.Done, err error) {
+// order carries out an order about domains on this host.
+func (e *Manager) order(ctx context.Context, o api.Order, d api.Done) (_ api.Done, err error) {
 	if e.cluster.Identity.Guest() {
 		return d, fmt.Errorf("%s is a guest in this cluster, and decides nothing: type that on a member that is no guest", e.node)
 	}
@@ -45,7 +45,7 @@ func (e *Envoy) Order(ctx context.Context, o api.Order) (d api.Done, err error) 
 	return d, err
 }
 
-func (e *Envoy) invite(ctx context.Context, name string, spec api.DomainSpec) (line, text string, err error) {
+func (e *Manager) invite(ctx context.Context, name string, spec api.DomainSpec) (line, text string, err error) {
 	seconds := cmp.Or(spec.TTL, defaultTTL.Seconds())
 	if seconds < time.Minute.Seconds() || seconds > maxTTL.Seconds() {
 		return "", "", errors.New("an invitation lasts from a minute to 30 days: change --ttl, or leave it out for a day")
@@ -71,7 +71,7 @@ func (e *Envoy) invite(ctx context.Context, name string, spec api.DomainSpec) (l
 
 // invitationAddrs checks the addresses that a person gave. Without any it takes a few of the members', which keeps
 // the line short.
-func (e *Envoy) invitationAddrs(given []string) (out []string, err error) {
+func (e *Manager) invitationAddrs(given []string) (out []string, err error) {
 	if len(given) > peering.MaxAddrs {
 		return nil, fmt.Errorf("--at has %d addresses: give %d at most", len(given), peering.MaxAddrs)
 	}
@@ -89,7 +89,7 @@ func (e *Envoy) invitationAddrs(given []string) (out []string, err error) {
 	return out, nil
 }
 
-func (e *Envoy) accept(ctx context.Context, name, line string) (string, error) {
+func (e *Manager) accept(ctx context.Context, name, line string) (string, error) {
 	i, err := peering.ParseInvitation(line)
 	if err != nil {
 		return "", err
@@ -119,7 +119,7 @@ func (e *Envoy) accept(ctx context.Context, name, line string) (string, error) {
 }
 
 // revoke ends the peerings and invitations with a name or an ID. It needs no quorum.
-func (e *Envoy) revoke(ctx context.Context, name string) (text string, err error) {
+func (e *Manager) revoke(ctx context.Context, name string) (text string, err error) {
 	for _, r := range e.book() {
 		if name == "" || r.Ended != "" || r.Name != name && r.ID[:shortID] != name {
 			continue

@@ -13,9 +13,9 @@ import (
 )
 
 // Domains lists the peerings, the open invitations, and the last peering of each domain that is known no more.
-func (e *Envoy) Domains(context.Context) (api.Domains, error) {
-	_, published := e.cfg.Living()
-	out := api.Domains{Domain: e.domain, Published: len(published)}
+func (e *Manager) Domains(context.Context) (api.Domains, error) {
+	_, published := e.services.Living()
+	out := api.Domains{Domain: e.domain, Published: len(published), Peerings: []api.Peering{}}
 	book := e.book()
 	shown := book.Active()
 	for _, r := range book {
@@ -46,7 +46,7 @@ func (e *Envoy) Domains(context.Context) (api.Domains, error) {
 }
 
 // Services lists what the other domains publish.
-func (e *Envoy) Services() (out []api.Service) {
+func (e *Manager) Services() (out []api.Service) {
 	for _, r := range e.book().Active() {
 		services, _ := e.living(r.ID)
 		for _, s := range services {
@@ -61,7 +61,7 @@ func (e *Envoy) Services() (out []api.Service) {
 }
 
 // Metrics adds those of the peerings and of DNS.
-func (e *Envoy) Metrics(s *api.Set) {
+func (e *Manager) Metrics(s *api.Set) {
 	active := e.book().Active()
 	s.Add("relevo_domains", float64(len(active)))
 	for _, r := range active {

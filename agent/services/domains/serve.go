@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/services/domains/peering"
 )
 
 // TLS implements [peer.DomainServer].
-func (e *Envoy) TLS(ctx context.Context, id string) (*tls.Config, error) {
+func (e *Manager) TLS(ctx context.Context, id string) (*tls.Config, error) {
 	r, known := e.book().Find(id)
 	if !known || e.cluster.Identity.Guest() {
 		return nil, errors.New("another domain calls for a peering that this host does not serve")
@@ -31,7 +31,7 @@ func (e *Envoy) TLS(ctx context.Context, id string) (*tls.Config, error) {
 }
 
 // Serve implements [peer.DomainServer].
-func (e *Envoy) Serve(ctx context.Context, c *tls.Conn, admit func() error) (err error) {
+func (e *Manager) Serve(ctx context.Context, c *tls.Conn, admit func() error) (err error) {
 	x := e.newExchange(ctx, c)
 	defer x.close()
 	x.ownCA = e.cluster.Identity.IssuingKey()
@@ -60,7 +60,7 @@ func (e *Envoy) Serve(ctx context.Context, c *tls.Conn, admit func() error) (err
 }
 
 // redeem turns an invitation into a peering with the caller. The caller reads the error.
-func (e *Envoy) redeem(ctx context.Context, c *tls.Conn, a peering.Acceptance) error {
+func (e *Manager) redeem(ctx context.Context, c *tls.Conn, a peering.Acceptance) error {
 	state := c.ConnectionState()
 	id := state.ServerName
 	if peering.ID(a.Secret) != id {
@@ -88,7 +88,7 @@ func (e *Envoy) redeem(ctx context.Context, c *tls.Conn, a peering.Acceptance) e
 	} else if err != nil {
 		return err
 	}
-	e.cfg.Audit.Note(audit.Record{By: "the invitation " + id[:shortID], From: c.RemoteAddr().String(), Action: string(api.VerbDomainAccept), Target: r.Name, Outcome: api.Carried})
+	e.audit.Note(audit.Record{By: "the invitation " + id[:shortID], From: c.RemoteAddr().String(), Action: string(api.VerbDomainAccept), Target: r.Name, Outcome: api.Carried})
 	if e.commit(ctx, r) != nil {
 		return errors.New("it cannot store the peering: `relevo status` there tells why")
 	}

@@ -34,7 +34,7 @@ type credential struct {
 }
 
 // askSigner calls local, and the voters if that fails.
-func askSigner[In, Out any](ctx context.Context, e *Envoy, path string, in In, local func(context.Context, string, In) (Out, error)) (Out, error) {
+func askSigner[In, Out any](ctx context.Context, e *Manager, path string, in In, local func(context.Context, string, In) (Out, error)) (Out, error) {
 	out, err := local(ctx, e.node, in)
 	if err == nil {
 		return out, nil
@@ -63,7 +63,7 @@ type certifyReply struct {
 	CA    ed25519.PublicKey `json:"ca"`
 }
 
-func (e *Envoy) handleCertify(_ context.Context, _ string, in certifyRequest) (certifyReply, error) {
+func (e *Manager) handleCertify(_ context.Context, _ string, in certifyRequest) (certifyReply, error) {
 	ca, err := peer.LoadAuthority(e.cluster.Config.Peer.PKIDir)
 	if err != nil {
 		return certifyReply{}, err
@@ -78,7 +78,7 @@ func (e *Envoy) handleCertify(_ context.Context, _ string, in certifyRequest) (c
 }
 
 // certificate returns this agent's certificate for a peering, by the CA that issues now.
-func (e *Envoy) certificate(ctx context.Context, id string) (credential, error) {
+func (e *Manager) certificate(ctx context.Context, id string) (credential, error) {
 	s := &e.signer
 	s.mu.Lock()
 	c := s.certs[id]
@@ -118,7 +118,7 @@ type signReply struct {
 	CA ed25519.PublicKey `json:"ca"`
 }
 
-func (e *Envoy) handleSign(_ context.Context, _ string, in signRequest) (signReply, error) {
+func (e *Manager) handleSign(_ context.Context, _ string, in signRequest) (signReply, error) {
 	r, _ := e.book().Find(in.Peering)
 	if !r.Accepted() {
 		return signReply{}, fmt.Errorf("%s does not know this peering", e.node)
@@ -142,7 +142,7 @@ func (e *Envoy) handleSign(_ context.Context, _ string, in signRequest) (signRep
 
 // ownAddrs lists where this domain can be called. Members that are off stay in it: so it tells nothing of their
 // health, and the other domain has nothing to store when one fails.
-func (e *Envoy) ownAddrs() (out []string) {
+func (e *Manager) ownAddrs() (out []string) {
 	for _, m := range e.cluster.Roster().Members {
 		if addr, err := e.cluster.Resolve(m.Node); err == nil && !m.Guest {
 			out = append(out, addr)

@@ -10,8 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/services/domains/peering"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 const maxBookFile = 1 << 20
@@ -85,24 +86,24 @@ func (s *store) save() error {
 	return nil
 }
 
-func (e *Envoy) book() peering.Book {
+func (e *Manager) book() peering.Book {
 	book, _ := e.store.read()
 	return book
 }
 
 // note merges records into this host's book. The members fetch it, and keepBook writes it.
-func (e *Envoy) note(records ...peering.Record) (was, now peering.Book) {
+func (e *Manager) note(records ...peering.Record) (was, now peering.Book) {
 	if len(records) > 0 {
 		was, now = e.store.add(records...)
-		e.Refresh()
+		wait.Wake(e.changed)
 	}
 	return was, now
 }
 
 // keepBook writes the book when it has changed, until ctx ends.
-func (e *Envoy) keepBook(ctx context.Context) {
+func (e *Manager) keepBook(ctx context.Context) {
 	for running := true; running; {
-		running = pause(ctx, 2*time.Second, nil)
+		running = wait.For(ctx, 2*time.Second)
 		if len(e.book()) > 0 {
 			e.noteProblem("book", e.store.save(), "`relevo health` shows whether its disk is full or read-only")
 		}

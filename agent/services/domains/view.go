@@ -13,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/agent/services/domains/peering"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // view holds the living services of all domains. A change makes a new one.
@@ -28,33 +29,28 @@ func newView(own dns.Domain, others []dns.Domain, published []byte) *view {
 	return &view{own, others, published, peering.Digest(published), sync.OnceValue(func() *dns.Zone { return dns.NewZone(own, others) })}
 }
 
-// Refresh has the services looked at again. It returns at once.
-func (e *Envoy) Refresh() {
-	select {
-	case e.changed <- struct{}{}:
-	default:
-	}
-}
-
 // keepView makes a new view after every change and at the end of a list, until ctx ends.
-func (e *Envoy) keepView(ctx context.Context) {
+func (e *Manager) keepView(ctx context.Context) {
 	var told []string
 	wasUp := map[string]bool{}
-	for wait := settling; pause(ctx, wait, e.changed); {
-		wait = 5 * time.Second // the Services of a lost master end without a signal
+	for next := settling; wait.ForOr(ctx, next, e.changed); {
+		next = 5 * time.Second // the Services of a lost master end without a signal
 		var others []dns.Domain
 		for _, r := range e.book().Active() {
 			services, up := e.living(r.ID)
 			others = append(others, dns.Domain{Name: r.Name, Services: services})
 			if up {
-				wait = min(wait, e.heard.of(r.ID).end-e.cluster.Clock())
+				next = min(next, e.heard.of(r.ID).end-e.cluster.Clock())
+			}
+			if left := e.heard.of(r.ID).directUntil - e.cluster.Clock(); left > 0 { // then the tag changes
+				next = min(next, left)
 			}
 			if up != wasUp[r.ID] {
 				wasUp[r.ID] = up
 				e.log.Info("the state of another domain has changed", "domain", r.Name, "connected", up)
 			}
 		}
-		all, published := e.cfg.Living()
+		all, published := e.services.Living()
 		own, text := dns.Domain{Name: e.domain, Services: all}, e.encode(published)
 		if v := e.view.Load(); !reflect.DeepEqual(v.own, own) || !reflect.DeepEqual(v.others, others) || !bytes.Equal(v.published, text) {
 			v = newView(own, others, text)
@@ -66,16 +62,14 @@ func (e *Envoy) keepView(ctx context.Context) {
 			}
 			if now := v.places(); !slices.Equal(now, told) {
 				told = now
-				e.cfg.Hooks.Post(hooks.Event{Event: hooks.Services, Node: e.node, Subject: "the services have changed", Term: e.cluster.Term.Load()})
+				e.hooks.Post(hooks.Event{Event: hooks.Services, Node: e.node, Subject: "the services have changed", Term: e.cluster.Term.Load()})
 			}
 		}
-		if len(e.book()) > 0 {
-			e.cfg.GossipTags(ctx)
-		}
+		e.cluster.SetTag(cluster.TagDomains, e.tag())
 	}
 }
 
-func (e *Envoy) encode(published []dns.Service) []byte {
+func (e *Manager) encode(published []dns.Service) []byte {
 	text, left := peering.EncodeServices(published)
 	var err error
 	if left > 0 {

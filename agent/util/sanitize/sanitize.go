@@ -1,4 +1,4 @@
-// Package sanitize limits what another member sends before people see it.
+// Package sanitize limits and cleans text from outside before people see it.
 //
 // A member may be in the hands of an attacker, and its answer may have a megabyte. When it is
 // passed on, it must not make the whole answer too large to read. The package changes only the
@@ -11,6 +11,8 @@ import (
 	"reflect"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 )
 
 // Limits for values that are passed on.
@@ -59,7 +61,27 @@ func Text(s string, maxBytes int) string {
 	if len(s) <= maxBytes {
 		return s
 	}
-	return strings.ToValidUTF8(s[:maxBytes-len(more)], "") + more
+	return Cut(s, maxBytes-len(more)) + more
+}
+
+// Cut cuts a text to maxBytes, between two characters.
+func Cut(s string, maxBytes int) string {
+	if len(s) <= maxBytes {
+		return s
+	}
+	return strings.ToValidUTF8(s[:maxBytes], "")
+}
+
+// Line makes one line of at most maxBytes of a text from outside, for a log, a terminal or a hook. What has an effect
+// without being seen becomes a space, and a byte that is no UTF-8 a question mark.
+func Line(s string, maxBytes int) string {
+	const joiner = '\u200d' // of emoji
+	return Cut(strings.Map(func(r rune) rune {
+		if !unicode.IsGraphic(r) && r != joiner {
+			return ' '
+		}
+		return r
+	}, strings.ToValidUTF8(s, "?")), maxBytes)
 }
 
 // Time returns t in UTC, or zero if its year is outside 0 to 9999: RFC 3339, and so JSON, has no
@@ -80,4 +102,37 @@ func JSON(v any) ([]byte, error) {
 	enc.SetEscapeHTML(false)
 	err := enc.Encode(v)
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
+}
+
+// maxShown limits one piece of text on a terminal, in bytes. No real answer is longer.
+const maxShown = 2000
+
+// Printable makes a text safe for a terminal: unprintable characters become "?".
+func Printable(s string) string {
+	if len(s) > maxShown {
+		s = s[:maxShown] + "…"
+	}
+	if !strings.ContainsFunc(s, Unprintable) {
+		return s
+	}
+	return strings.Map(func(r rune) rune {
+		if Unprintable(r) {
+			return '?'
+		}
+		return r
+	}, s)
+}
+
+// PrintableLines cleans a text and keeps its line breaks.
+func PrintableLines(s string) string {
+	lines := strings.Split(s, "\n")
+	for i, l := range lines {
+		lines[i] = Printable(l)
+	}
+	return strings.Join(lines, "\n")
+}
+
+// Unprintable reports whether a terminal must not get a character.
+func Unprintable(r rune) bool {
+	return r != ' ' && (r == utf8.RuneError || !unicode.IsPrint(r))
 }

@@ -1,8 +1,8 @@
-// This file is compiled into package main of cmd/relevo by TestCommands alone: only there is the
+// This file is compiled into package cli by TestCommands alone: only there is the
 // tree of commands. It parses command lines, carries none of them out,
 // and lists the examples of the help.
 
-package main
+package cli
 
 import (
 	"encoding/json"

@@ -19,6 +19,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Spec lists what to check. At least one of TCP, HTTP and Unit is set, and all that are set
@@ -183,18 +185,13 @@ func (r *Runner) repeat(ctx context.Context, t *task) {
 		changed := t.state != was
 		r.mu.Unlock()
 		if changed {
-			select {
-			case r.changes <- struct{}{}:
-			default:
-			}
+			wait.Wake(r.changes)
 		}
 		// Vary the interval by a tenth. Otherwise the checks of a board could stay
 		// synchronised.
 		pause := t.spec.Interval*9/10 + rand.N(t.spec.Interval/5+1)
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 	}
 }

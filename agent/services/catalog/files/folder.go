@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/fsnotify/fsnotify"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // maxFiles limits how many files of the folder are read.
@@ -122,10 +124,8 @@ func watch(ctx context.Context, dir string, log *slog.Logger, changed func(conte
 			told = true
 			log.Warn("cannot watch the folder of services: reading it every 30 s instead", "dir", dir, "err", err)
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, pollEvery) {
 			return
-		case <-time.After(pollEvery):
 		}
 		look()
 	}

@@ -12,9 +12,9 @@ var missingSpace = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(?:((?:- +)?(?:` + keys + `)):([^ ].*)|(` + keys + `) *= *(.+))$`)
 })
 
-// findSlip returns the first line with a common mistake, and its correction. The parser of YAML often
+// findSyntaxMistake returns the first line with a common mistake, and its correction. The parser of YAML often
 // names another line, and not the cause. Line 0 = there is none.
-func findSlip(text string) (line, column int, what string) {
+func findSyntaxMistake(text string) (line, column int, what string) {
 	for i, l := range strings.Split(text, "\n") {
 		s := strings.TrimSpace(l)
 		column := 1 + len(l) - len(strings.TrimLeft(l, " \t"))

@@ -102,7 +102,7 @@ func ParseYAML(name string, text []byte) (out []Service, errs []*Error) {
 }
 
 func syntax(name string, text []byte, err error) *Error {
-	if line, column, what := findSlip(string(text)); line > 0 {
+	if line, column, what := findSyntaxMistake(string(text)); line > 0 {
 		return &Error{name, line, column, what}
 	}
 	e := &Error{File: name, Line: 1, Msg: "is not valid YAML near this line: " + strings.TrimPrefix(err.Error(), "yaml: ")}

@@ -1,0 +1,74 @@
+package cluster
+
+import (
+	"net"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// phase holds where this host stands with its lease. Mastership writes it.
+type phase struct {
+	now      atomic.Int64
+	served   atomic.Uint64
+	watchers []chan struct{}
+}
+
+// Phase returns the phase of this host's lease. A host that is no candidate is always a standby.
+func (d *Directory) Phase() lease.Phase { return lease.Phase(d.phase.now.Load()) }
+
+// ServedTerm returns the term whose datastore this host gives to standbys; 0 = none.
+func (d *Directory) ServedTerm() uint64 { return d.phase.served.Load() }
+
+// SetPhase notes what Phase and ServedTerm return.
+func (d *Directory) SetPhase(p lease.Phase, served uint64) {
+	d.phase.served.Store(served)
+	if lease.Phase(d.phase.now.Swap(int64(p))) == p {
+		return
+	}
+	d.GossipTags()
+	for _, w := range d.phase.watchers {
+		wait.Wake(w)
+	}
+}
+
+// WatchPhase returns a channel that delivers after each change of the phase. Call it before the agent runs.
+func (d *Directory) WatchPhase() <-chan struct{} {
+	w := make(chan struct{}, 1)
+	d.phase.watchers = append(d.phase.watchers, w)
+	return w
+}
+
+// Role returns what this host is in the cluster.
+func (d *Directory) Role() api.Role {
+	candidate := d.Config.Candidate != nil
+	switch {
+	case d.Identity != nil && d.Identity.Guest():
+		return api.RoleGuest
+	case candidate && (d.Phase() == lease.Master || d.Phase() == lease.Promoting):
+		return api.RoleMaster
+	case candidate:
+		return api.RoleStandby
+	case d.Config.Voter:
+		return api.RoleVoter
+	}
+	return api.RoleMember
+}
+
+// Endpoint returns the address and port at which the API is reached from outside while this host is the
+// master, for gossip; "" = nowhere, since the API speaks plain http on loopback.
+func (d *Directory) Endpoint() string {
+	c := d.Config.Candidate
+	switch {
+	case c == nil || !strings.HasPrefix(c.ControlPlane.API.URL, "https:"):
+		return ""
+	case c.VIP != nil:
+		return net.JoinHostPort(c.VIP.Address.Addr().String(), strconv.Itoa(c.VIP.Port))
+	}
+	return net.JoinHostPort(d.Addr.Load().String(), strconv.Itoa(config.PortOf(c.ControlPlane.API.URL)))
+}

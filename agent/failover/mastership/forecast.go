@@ -1,0 +1,94 @@
+package mastership
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// Forecast tells what the arbiter would do if the master were lost now.
+type Forecast struct {
+	Possible bool     `json:"possible"`
+	To       string   `json:"to"` // the next master
+	Why      []string `json:"why"`
+	Notes    []string `json:"notes"` // one for each candidate, as "n1: ready, …"
+	Evidence []string `json:"evidence"`
+	Over     bool     `json:"over"`
+	Wait     float64  `json:"wait_seconds"`
+	Young    bool     `json:"young,omitempty"`    // the arbiter is new and may not have heard every candidate yet
+	Settling bool     `json:"settling,omitempty"` // the standbys may not follow a new master yet
+}
+
+// StandbyCheck tells whether the arbiter would choose the standby to.
+func StandbyCheck(to string, f Forecast) api.Finding {
+	note := lease.NoteOf(f.Notes, to)
+	if strings.HasPrefix(note, to+": ready") {
+		return api.Finding{Check: "standby", Result: api.FindingOK, What: note}
+	}
+	return api.Finding{Check: "standby", Result: api.FindingWrong, What: cmp.Or(note, to+": the arbiter does not hear of it as a candidate"),
+		Do: "`relevo status` tells what it lacks; name another with --to"}
+}
+
+// Told returns the forecast as other members get it; nil = this host is not the arbiter.
+func (x Snapshot) Told() *Forecast {
+	if !x.Arbiter {
+		return nil
+	}
+	f := x.Forecast
+	return &Forecast{Possible: f.Possible, To: f.To, Why: f.Why, Notes: f.Notes, Evidence: f.Evidence, Over: f.Over, Wait: max(0, f.WaitUntil-x.Now).Seconds(), Young: x.Young, Settling: x.Settling}
+}
+
+// Forecast asks the arbiter what would happen if the master were lost. It waits for an arbiter.
+func (s *Supervisor) Forecast(ctx context.Context) (Forecast, error) {
+	if err := s.cluster.Arbiter.Await(ctx); err != nil {
+		return Forecast{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	return s.ForecastNow(ctx)
+}
+
+// ForecastNow works like Forecast, but fails if there is no arbiter.
+func (s *Supervisor) ForecastNow(ctx context.Context) (Forecast, error) {
+	type summary struct { // the part of what status answers
+		Forecast *Forecast `json:"judge"`
+	}
+	got, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, cluster.PathSummary, cluster.Empty{}, func(ctx context.Context, _ string, _ cluster.Empty) (summary, error) {
+		x, _ := s.Snapshot(ctx) // a controller that hangs is no arbiter
+		return summary{x.Told()}, nil
+	})
+	if err != nil {
+		return Forecast{}, err
+	}
+	if got.Forecast == nil {
+		return Forecast{}, cluster.ErrNoArbiter
+	}
+	sanitize.All(got.Forecast, sanitize.MaxItems)
+	return *got.Forecast, nil
+}
+
+// ForecastSettled returns the forecast that decides on an order to hand over to a host; "" = to the
+// best standby. A new arbiter may not have heard every candidate, and a standby that has just caught
+// up is late until its next report. So before an order is refused, ForecastSettled waits for a
+// report and asks again.
+func (s *Supervisor) ForecastSettled(ctx context.Context, to string) (Forecast, error) {
+	f, err := s.Forecast(ctx)
+	ready := f.Possible
+	if to != "" {
+		ready = StandbyCheck(to, f).Result == api.FindingOK
+	}
+	if err != nil || !f.Young && ready {
+		return f, err
+	}
+	if !wait.For(ctx, 3*lease.Timings{TTL: s.cluster.Config.LeaseTTL}.Renew()/2) {
+		return f, ctx.Err()
+	}
+	return s.Forecast(ctx)
+}

@@ -1,0 +1,274 @@
+// Package kubesvc turns the Services of Kubernetes into what can be announced on the LAN, gives LoadBalancer Services
+// their addresses, and writes the services of other domains into Kubernetes.
+package kubesvc
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"time"
+)
+
+// Services become offers by a pure function, [Translate]. The same input gives the same offers
+// in the same order and with the same names on every host, so a new master offers what the
+// last one did.
+//
+//	services.go              this file: input and output, and which Services and ports
+//	services_annotations.go  annotations, relevo's and other programs'
+//	services_place.go        the address at which a port can be reached
+//	services_names.go        instance names and types, and which Service gets a contested name
+//	services_store.go        what is kept of the API's objects
+//	services_watch.go        how they come in
+
+// Service holds what is kept of a Service.
+type Service struct {
+	Namespace, Name string
+	Created         time.Time
+	Type            string // ClusterIP, NodePort, LoadBalancer, ExternalName
+	Ports           []ServicePort
+	ExternalIPs     []netip.Addr
+	LoadBalancer    []netip.Addr // addresses that a load balancer gave it
+	Class           string       // of the load balancer that it asks for; "" = the cluster's usual one
+	Families        []string     // IPv4, IPv6; empty = not known
+	Local           bool         // externalTrafficPolicy: Local, only nodes with an endpoint answer
+	Annotations     map[string]string
+}
+
+func (s *Service) key() string { return s.Namespace + "/" + s.Name }
+
+// ServicePort is one port of a Service.
+type ServicePort struct {
+	Name     string // "" where it is the only one
+	Protocol string // TCP, UDP, SCTP
+	App      string // appProtocol
+	Port     int    // behind a load balancer's address, or an external one
+	NodePort int    // on every node; 0 = none
+}
+
+func (p ServicePort) key() string { return cmp.Or(p.Name, strconv.Itoa(p.Port)) }
+
+// Endpoints holds what is kept of an EndpointSlice: its ports, and where an endpoint is ready.
+type Endpoints struct {
+	Service string // namespace/name
+	Ports   []string
+	Nodes   []string // names of Nodes with a ready endpoint, sorted; "" = on a Node that is not known
+}
+
+// Node holds what is kept of a Node.
+type Node struct {
+	Name               string
+	Internal, External []netip.Addr
+	Ready              bool
+}
+
+// View holds what the API said last.
+type View struct {
+	Services  []Service
+	Endpoints []Endpoints
+	Nodes     []Node
+}
+
+// Mode chooses which Services are wanted.
+type Mode string
+
+// The modes.
+const (
+	Off       Mode = "off"
+	Annotated Mode = "annotated" // those with an annotation that asks for it
+	All       Mode = "all"       // all that can be reached from outside the cluster
+	Balanced  Mode = "balanced"  // for Balance: those of the type LoadBalancer without a class
+)
+
+// Settings are the administrator's.
+type Settings struct {
+	Mode       Mode
+	Namespaces []string // empty = all
+}
+
+// Place describes the host that announces.
+type Place struct {
+	Node    string     // name of this host's Node
+	Addr    netip.Addr // this host's
+	VIP     netip.Addr // of the control plane; the zero Addr = none
+	VIPHost string     // host label of VIP
+	// Down holds the addresses of hosts that are known to be off, even if Kubernetes still
+	// takes them for ready.
+	Down map[netip.Addr]bool
+}
+
+// Offer is one port of a Service as it can be reached from outside the cluster.
+type Offer struct {
+	ID          string // namespace/name/port: stays while the port does
+	Name        string // instance name, at most 63 bytes of UTF-8, unique in its type
+	Type        string // _http._tcp
+	Description string
+	Host        string       // host label for Addrs; "" = the host that announces
+	Addrs       []netip.Addr // the best first
+	Port        int
+	TXT         []string
+	Public      bool // the community may see it
+	Marked      bool // other domains shall see it
+	Withheld    bool // they must not
+}
+
+// maxOffers limits how many ports are announced: avahi-daemon gives one program 1024 objects,
+// and other services of this host need some.
+const maxOffers = 800
+
+// maxProblems limits how many problems are reported one by one.
+const maxProblems = 20
+
+// Translate turns Services into offers. The problems tell people which of their wishes cannot
+// be met.
+func Translate(v View, s Settings, p Place) (offers []Offer, problems []string) {
+	if s.Mode == Off || s.Mode == "" {
+		return nil, nil
+	}
+	t := newTranslation(v, p)
+	// The oldest come first: they keep their names and their places.
+	services := slices.SortedFunc(slices.Values(v.Services), func(a, b Service) int {
+		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+	for i := range services {
+		t.service(&services[i], s)
+	}
+	return t.finish(), t.problems
+}
+
+// Wanted reports whether a Service is to be announced, if it can be reached.
+func (s Settings) Wanted(sv *Service) bool {
+	if s.Mode == Balanced {
+		return sv.Type == "LoadBalancer" && sv.Class == ""
+	}
+	return s.wanted(sv, readWishes(sv))
+}
+
+func (s Settings) wanted(sv *Service, w wishes) bool {
+	if w.never || len(s.Namespaces) > 0 && !slices.Contains(s.Namespaces, sv.Namespace) {
+		return false
+	}
+	return s.Mode == All || s.Mode == Annotated && w.asked
+}
+
+// translation holds the state of one call of Translate.
+type translation struct {
+	place     Place
+	endpoints map[string][]Endpoints // by Service
+	nodes     []Node                 // sorted by name
+	self      *Node                  // this host's; nil = this host is no Node
+	ports     []wantedPort
+	problems  []string
+	unsaid    int // number of problems beyond maxProblems
+}
+
+// wantedPort is a port that is to be announced. It takes part in the choice of names even while
+// it has no endpoints: names must not change with the endpoints of another Service.
+type wantedPort struct {
+	offer Offer
+	sv    *Service
+	port  ServicePort
+	ready bool
+}
+
+func newTranslation(v View, p Place) *translation {
+	t := &translation{place: p, endpoints: map[string][]Endpoints{}, nodes: slices.Clone(v.Nodes)}
+	for _, e := range v.Endpoints {
+		t.endpoints[e.Service] = append(t.endpoints[e.Service], e)
+	}
+	slices.SortFunc(t.nodes, func(a, b Node) int { return cmp.Compare(a.Name, b.Name) })
+	for i, n := range t.nodes {
+		if n.Name == p.Node || p.Addr.IsValid() && slices.Contains(n.Internal, p.Addr) {
+			t.self = &t.nodes[i]
+		}
+	}
+	return t
+}
+
+func (t *translation) problem(sv *Service, format string, args ...any) {
+	if len(t.problems) == maxProblems {
+		t.unsaid++
+		return
+	}
+	t.problems = append(t.problems, "Service "+sv.key()+": "+fmt.Sprintf(format, args...))
+}
+
+// service adds the ports of a Service, and notes what is wrong with it.
+func (t *translation) service(sv *Service, s Settings) {
+	w := readWishes(sv)
+	if !s.wanted(sv, w) {
+		return
+	}
+	for _, c := range w.complaints {
+		t.problem(sv, "%s", c)
+	}
+	if sv.Type == "ExternalName" || sv.Type == "ClusterIP" && len(sv.ExternalIPs) == 0 && len(w.targets) == 0 {
+		if w.asked {
+			t.problem(sv, "its type is %s: nothing outside the cluster reaches it; NodePort, LoadBalancer or externalIPs are needed", cmp.Or(sv.Type, "unknown"))
+		}
+		return
+	}
+	var mine []wantedPort
+	for _, port := range sv.Ports {
+		if len(w.ports) > 0 && !slices.Contains(w.ports, port.Name) && !slices.Contains(w.ports, strconv.Itoa(port.Port)) {
+			continue
+		}
+		if port.Protocol != "TCP" && port.Protocol != "UDP" {
+			if w.asked {
+				t.problem(sv, "port %s is %s: DNS-SD knows TCP and UDP", port.key(), port.Protocol)
+			}
+			continue
+		}
+		typ, complaint := w.typeOf(sv, port)
+		if complaint != "" {
+			t.problem(sv, "%s", complaint)
+		}
+		mine = append(mine, wantedPort{sv: sv, port: port, offer: Offer{
+			ID: sv.key() + "/" + port.key(), Name: w.nameOf(sv, port), Type: typ, Description: w.description, TXT: w.txtOf(port), Public: w.public,
+			Marked: w.marked, Withheld: w.withheld,
+		}})
+	}
+	tellApart(mine)
+	for i := range mine {
+		m := &mine[i]
+		nodes, ready := t.ready(sv, m.port)
+		m.ready = ready && t.locate(m, w, nodes)
+	}
+	t.ports = append(t.ports, mine...)
+}
+
+// ready reports whether a port has a ready endpoint, and on which Nodes.
+func (t *translation) ready(sv *Service, port ServicePort) (nodes []string, ready bool) {
+	for _, e := range t.endpoints[sv.key()] {
+		if len(e.Nodes) > 0 && slices.Contains(e.Ports, port.Name) {
+			nodes, ready = append(nodes, e.Nodes...), true
+		}
+	}
+	return nodes, ready
+}
+
+// finish chooses the names, and leaves out what cannot be reached at the moment.
+func (t *translation) finish() []Offer {
+	giveNames(t.ports)
+	t.giveHosts()
+	var out []Offer
+	left := 0
+	for _, p := range t.ports {
+		switch {
+		case !p.ready:
+		case len(out) == maxOffers:
+			left++
+		default:
+			out = append(out, p.offer)
+		}
+	}
+	if left > 0 {
+		t.problems = append(t.problems, fmt.Sprintf("%d ports of Services are not announced: %d are, which is as many as one host may; choose with kubernetes.namespaces or kubernetes.selector", left, maxOffers))
+	}
+	if t.unsaid > 0 {
+		t.problems = append(t.problems, fmt.Sprintf("%d more things are wrong with annotations of Services", t.unsaid))
+	}
+	slices.SortFunc(out, func(a, b Offer) int { return cmp.Compare(a.ID, b.ID) })
+	return out
+}

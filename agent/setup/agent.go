@@ -1,0 +1,98 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/systemd"
+)
+
+// Agent is the agent of this host, and who gives it orders.
+type Agent struct {
+	*api.Client
+	By string // the person behind sudo
+}
+
+func (a Agent) order(ctx context.Context, o api.Order) (api.Done, error) {
+	o.By = a.By
+	return a.Do(ctx, o)
+}
+
+// settled returns the status as soon as there is a quorum and, if this host can be the master, a
+// working API. When ctx ends it returns the last status.
+func settled(ctx context.Context, c *api.Client) (api.Status, error) {
+	t := time.NewTicker(300 * time.Millisecond)
+	defer t.Stop()
+	var last api.Status
+	lastErr := errors.New("it has not started yet")
+	for {
+		s, err := c.Status(ctx)
+		if err == nil {
+			last, lastErr = s, nil
+			if s.Quorum.HaveQuorum && (s.Role != api.RoleStandby && s.Role != api.RoleMaster || s.Master != nil && s.Master.API == "ok") {
+				return s, nil
+			}
+		} else if lastErr != nil && ctx.Err() == nil {
+			lastErr = err
+		}
+		select {
+		case <-ctx.Done():
+			return last, lastErr
+		case <-t.C:
+		}
+	}
+}
+
+// systemdRuns reports whether this process can start units: systemd runs, and the user is root.
+func systemdRuns() bool {
+	_, err := os.Stat("/run/systemd/system")
+	return err == nil && os.Geteuid() == 0
+}
+
+// startAgent starts or restarts the agent, and enables it at every boot.
+func startAgent(ctx context.Context) error {
+	for _, args := range [][]string{{"enable", "relevo.service"}, {"restart", "--no-block", "relevo.service"}} {
+		if err := systemctl(ctx, args...); err != nil {
+			return fmt.Errorf("this host is a member now, but its agent does not start: %w; `journalctl -u relevo -n 50` shows why", err)
+		}
+	}
+	return nil
+}
+
+func systemctl(ctx context.Context, args ...string) error {
+	if b, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(string(b)))
+	}
+	return nil
+}
+
+func unitsThatRun(ctx context.Context, units []string) (out []string, err error) {
+	if !systemdRuns() {
+		return nil, nil
+	}
+	m := systemd.NewManager()
+	defer m.Close()
+	for _, u := range units {
+		s, err := m.State(ctx, u)
+		if err != nil {
+			return nil, err
+		}
+		if s.Active != "inactive" && s.Active != "failed" {
+			out = append(out, u)
+		}
+	}
+	return out, nil
+}
+
+func agentUnit(ctx context.Context, verb string) error {
+	if !systemdRuns() {
+		return nil
+	}
+	return systemctl(ctx, verb, "relevo.service")
+}

@@ -1,0 +1,134 @@
+package setup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"gopkg.in/yaml.v3"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/plaintext"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// portOfMembers returns the gossip port of a cluster by the addresses that a member told, its own first. Every
+// release tells them. 0 = there are none.
+func portOfMembers(addrs []string) int {
+	if len(addrs) == 0 {
+		return 0
+	}
+	_, text, _ := net.SplitHostPort(addrs[0])
+	port, _ := strconv.ParseUint(text, 10, 16)
+	return int(port)
+}
+
+// withGossipPort adds the port to an invitation. It stands behind the armour, where older releases do not look:
+// they refuse an invitation with a field that they do not know.
+func withGossipPort(invitation []byte, port int) []byte {
+	if port == config.DefaultGossipPort {
+		return invitation
+	}
+	return fmt.Appendf(invitation, "Gossip port: %d\n", port)
+}
+
+// portOfInvitation returns the gossip port of the cluster that has made an invitation.
+func portOfInvitation(text []byte) int {
+	if m := regexp.MustCompile(`Gossip\s+port:\s*(\d+)`).FindSubmatch(plaintext.Decode(text)); m != nil {
+		if port, err := strconv.ParseUint(string(m[1]), 10, 16); err == nil && port > 0 {
+			return int(port)
+		}
+	}
+	return config.DefaultGossipPort
+}
+
+// newPort returns the gossip port for a new configuration: the cluster's, unless it is not known or that
+// configuration needs it for something else. Members reach each other on different ports, too.
+func (p *target) newPort() int {
+	if _, err := config.Parse(strings.NewReader(fmt.Sprintf("cluster: x\nnode: x\ngossip: {port: %d}\n", p.port)), ""); err != nil {
+		return config.DefaultGossipPort
+	}
+	return p.port
+}
+
+// adoptPort writes the cluster's gossip port into a configuration that was there before and names none. Else the
+// hosts of its `join:` list would be looked for at the wrong port, and a firewall would not let the others in.
+func (p *target) adoptPort(out io.Writer) {
+	if p.existing == nil || p.port == 0 || p.port == p.existing.Gossip.Port {
+		return
+	}
+	if err := addGossipPort(p.Config, p.port); err != nil {
+		fmt.Fprintf(out, "The cluster's gossip port is %d, and this host keeps %d, since %s was not changed: %s. To use the same, write `port: %[1]d` under `gossip:` there, then run `sudo systemctl restart relevo`.\n\n",
+			p.port, p.existing.Gossip.Port, p.Config, sanitize.Printable(err.Error()))
+		return
+	}
+	p.portAdded = true
+}
+
+// addGossipPort adds the key to a configuration file, and leaves the other lines as they are.
+func addGossipPort(path string, port int) error {
+	path, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return err
+	}
+	fi, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	raw, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	text, err := textWithGossipPort(plaintext.Decode(raw), port)
+	if err != nil {
+		return err
+	}
+	if err := durable.Replace(path, text, fi.Mode().Perm()); err != nil {
+		return err
+	}
+	owner := fi.Sys().(*syscall.Stat_t)
+	return durable.GiveTo(path, int(owner.Uid), int(owner.Gid))
+}
+
+func textWithGossipPort(text []byte, port int) ([]byte, error) {
+	var file struct{ Gossip yaml.Node }
+	var section struct{ Port *int }
+	if err := yaml.Unmarshal(text, &file); err != nil {
+		return nil, err
+	}
+	g := file.Gossip
+	if g.Kind == yaml.MappingNode && g.Decode(&section) == nil && section.Port != nil {
+		return nil, errors.New("it names a port of its own")
+	}
+	lines := strings.SplitAfter(strings.TrimSuffix(string(text), "\n")+"\n", "\n")
+	switch {
+	case g.IsZero():
+		lines = append(lines, fmt.Sprintf("\n# The cluster's port for gossip, tcp and udp.\ngossip:\n  port: %d\n", port))
+	case g.Kind == yaml.MappingNode && g.Style == yaml.FlowStyle:
+		lines[g.Line-1] = strings.Replace(lines[g.Line-1], "{", fmt.Sprintf("{port: %d, ", port), 1)
+	case g.Kind == yaml.MappingNode:
+		first := g.Content[0]
+		lines = slices.Insert(lines, first.Line-1, fmt.Sprintf("%*sport: %d\n", first.Column-1, "", port))
+	default: // a section without keys
+		lines = slices.Insert(lines, g.Line, fmt.Sprintf("  port: %d\n", port))
+	}
+	now := []byte(strings.Join(lines, ""))
+	c, err := config.Parse(bytes.NewReader(now), "the file with that port")
+	if err != nil {
+		return nil, err
+	}
+	if c.Gossip.Port != port {
+		return nil, errors.New("its form is unusual")
+	}
+	return now, nil
+}

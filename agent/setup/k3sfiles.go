@@ -1,0 +1,194 @@
+package setup
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/systemd"
+)
+
+// k3sFiles changes the configuration of k3s for a failover: the virtual IP is added, and the
+// settings that only the server knows get a file of their own. `init` and `join` propose the
+// changes, and write them when the host is a member.
+type k3sFiles struct {
+	root   string // "/"; tests use another
+	reload func(ctx context.Context) error
+	in     *bufio.Reader // nil = there is no terminal to ask on
+	yes    bool          // write without asking
+	out    io.Writer
+	master map[string][]string // the settings of the master's k3s, for a host that joins
+
+	plan k3s.Plan // the accepted changes
+	unit string   // unit of the server; "" = there is none
+	runs string   // the unit that runs here: the server's or the agent's
+}
+
+func newK3sFiles() k3sFiles {
+	return k3sFiles{root: "/", reload: func(ctx context.Context) error {
+		if !systemdRuns() {
+			return nil
+		}
+		m := systemd.NewManager()
+		defer m.Close()
+		return m.Reload(ctx)
+	}}
+}
+
+func (k *k3sFiles) say(format string, args ...any) { fmt.Fprintf(k.out, format+"\n", args...) }
+
+// propose shows the changes that k3s needs for the virtual IP, and asks whether to write them.
+// vip is invalid if the host has none.
+func (k *k3sFiles) propose(found detect.Found, vip netip.Addr, survey func(string) (detect.Network, error)) error {
+	if found.Server == nil && found.Agent == nil {
+		return nil
+	}
+	if found.Server != nil {
+		k.unit = found.Units[0]
+	}
+	k.runs = found.Unit
+	plan, err := k3s.Separate(k.root, k.unit, found.Server, k.wishes(found, vip, survey)...)
+	if err != nil {
+		k.say("k3s's files are not changed: %s.", sanitize.Printable(err.Error()))
+		if vip.IsValid() && found.Server != nil {
+			k.say("  By hand, %s,\n  and do the same with `advertise-address: %s`.", k3s.AdviseServer(found.Server, "tls-san: ["+vip.String()+"]"), vip)
+		}
+		return nil
+	}
+	if plan.Empty() {
+		return nil
+	}
+	if len(plan.Moved) > 0 {
+		k.say("`k3s agent` exits on settings that only the server knows. These move into a file that only the server reads:")
+		for _, m := range plan.Moved {
+			k.say("  %s", sanitize.Printable(m))
+		}
+	}
+	if len(plan.Added) > 0 {
+		k.say("New settings of k3s:")
+		for _, a := range plan.Added {
+			k.say("  %s", sanitize.Printable(a))
+		}
+	}
+	k.say("Files to write:")
+	for _, path := range plan.Paths() {
+		k.say("  %s", path)
+	}
+	if !k.yes && k.in == nil {
+		k.say("k3s's files are not changed, since there is no terminal to ask on and --yes was not given: docs/k3s.md describes the changes by hand.")
+		return nil
+	}
+	reply, err := ask(k.in, k.out, "Write these files, and keep copies of the old ones", "yes", yesOrNo)
+	if err == nil && isYes(reply) {
+		k.plan = plan
+	}
+	return err
+}
+
+// wishes returns the settings that k3s needs. They include this host's own address if that is
+// fixed.
+func (k *k3sFiles) wishes(found detect.Found, vip netip.Addr, survey func(string) (detect.Network, error)) (out []k3s.FlagValue) {
+	if !vip.IsValid() || found.Server == nil {
+		return nil
+	}
+	out = []k3s.FlagValue{{Flag: "tls-san", Value: vip.String()}, {Flag: "advertise-address", Value: vip.String()}}
+	out = append(out, found.Server.Lacks(k.master)...)
+	isSet := len(found.Server.All("node-ip")) > 0 && (found.Agent == nil || len(found.Agent.All("node-ip")) > 0)
+	n, err := survey("")
+	n, _ = n.Of(vip)
+	switch {
+	case isSet || err != nil || !n.Own.IsValid() || n.Own.Addr() == vip:
+	case n.InDHCP(n.Own.Addr()) && !k.reserved(n.Own.Addr()):
+		k.say("k3s may use the virtual IP, %s, as this host's own address. To prevent that, reserve %s for this\nhost in the router, and write `node-ip: %[2]s` into %s.", vip, n.Own.Addr(), k3s.ConfigFile)
+	default:
+		out = append(out, k3s.FlagValue{Flag: "node-ip", Value: n.Own.Addr().String()})
+	}
+	return out
+}
+
+// reserved asks whether the DHCP server always gives this host the same address. If the address
+// changed, k3s would not start with the old one as node-ip.
+func (k *k3sFiles) reserved(own netip.Addr) bool {
+	if k.in == nil {
+		return false
+	}
+	reply, err := ask(k.in, k.out, fmt.Sprintf("Does the router always give %s to this host", own), "no", yesOrNo)
+	return err == nil && isYes(reply)
+}
+
+// carryOut writes the accepted changes. It does not restart k3s.
+func (k *k3sFiles) carryOut(ctx context.Context) error {
+	if k.plan.Empty() {
+		return nil
+	}
+	fail := func(err error) error {
+		return fmt.Errorf("this host is a member now, but k3s's files could not be written: %w; docs/k3s.md describes the changes by hand", err)
+	}
+	for path, to := range k.plan.Links {
+		full := filepath.Join(k.root, path)
+		if err := os.MkdirAll(filepath.Dir(full), 0o755); err != nil {
+			return fail(err)
+		}
+		if target, err := os.Readlink(full); err == nil && target == to {
+			continue
+		}
+		if err := os.Symlink(to, full); err != nil {
+			return fail(err)
+		}
+	}
+	for _, path := range k.plan.Paths() {
+		if err := k.write(path, k.plan.Files[path]); err != nil {
+			return fail(err)
+		}
+	}
+	if k.plan.Reload {
+		if err := k.reload(ctx); err != nil {
+			return fail(err)
+		}
+	}
+	if _, nodes := k.plan.Files[k3s.ConfigFile]; k.runs == k.unit || nodes {
+		k.say("k3s uses the new settings after a restart. At a quiet moment, run:\n  sudo systemctl restart %s", k.runs)
+	}
+	return nil
+}
+
+// write replaces a file, and keeps a copy of the old one beside it.
+func (k *k3sFiles) write(path string, text []byte) error {
+	full := filepath.Join(k.root, path)
+	if err := os.MkdirAll(filepath.Dir(full), 0o755); err != nil {
+		return err
+	}
+	old, err := os.ReadFile(full)
+	switch {
+	case err == nil:
+		kept := full + ".before-relevo"
+		for i := 2; ; i++ {
+			if err = durable.New(kept, old, 0o600); !errors.Is(err, fs.ErrExist) {
+				break
+			}
+			kept = fmt.Sprintf("%s.before-relevo-%d", full, i)
+		}
+		if err != nil {
+			return err
+		}
+		k.say("The old %s was saved as %s.", path, filepath.Base(kept))
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	}
+	mode := fs.FileMode(0o600) // it may hold a token
+	if strings.HasSuffix(path, ".conf") {
+		mode = 0o644 // a drop-in of a unit
+	}
+	return durable.Replace(full, text, mode)
+}

@@ -1,0 +1,51 @@
+package setup
+
+import (
+	"context"
+	"net/netip"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// FollowVIP offers to give the virtual IP to the kubelet of this host, if it knows only one master's own address.
+func (e Dialogue) FollowVIP(ctx context.Context, dir string, vip *api.VIP, restart func(ctx context.Context) error) {
+	if vip == nil {
+		return
+	}
+	at, err := netip.ParsePrefix(vip.Address)
+	if err != nil {
+		return
+	}
+	k, err := endpoint.OwnKubelet(ctx, dir, at.Addr())
+	if k == nil && err == nil {
+		return
+	}
+	want := "https://" + at.Addr().String() + ":6443"
+	if err == nil {
+		want = k.Want
+		err = e.moveKubelet(ctx, k, restart)
+	}
+	if err != nil {
+		e.Say("The kubelet was not moved to the virtual IP: %s.\nAfter `sudo relevo kubernetes endpoint move` on the master, run this here:\n\n  %s\n", sanitize.Printable(err.Error()), endpoint.KubeletCommand(want))
+	}
+}
+
+func (e Dialogue) moveKubelet(ctx context.Context, k *endpoint.Kubelet, restart func(ctx context.Context) error) error {
+	e.Say("The kubelet of this host knows only %s, and would lose Kubernetes with that master.", k.Server)
+	if err := k.Check(ctx); err != nil {
+		return err
+	}
+	if agreed, err := e.Agreed("Let it use the virtual IP, and start it again; pods keep running"); err != nil || !agreed {
+		return err
+	}
+	if err := k.Change(); err != nil {
+		return err
+	}
+	if err := restart(ctx); err != nil {
+		return err
+	}
+	e.Say("It uses %s now.", k.Want)
+	return nil
+}

@@ -1,0 +1,98 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/systemd"
+)
+
+// TestPurgeK3sFiles lets `init` take k3s's settings apart, and postrm put them together again. The k3s that goes on
+// has to start, with the settings that it had.
+func TestPurgeK3sFiles(t *testing.T) {
+	text, err := os.ReadFile("../../packaging/postrm")
+	if err != nil {
+		t.Fatal(err)
+	}
+	functions, _, _ := strings.Cut(string(text), "case \"$1\" in")
+	const dropIn = "/etc/systemd/system/k3s.service.d/40-config.conf"
+	const usual = "# kitchen\nnode-name: pi1\ndisable:\n- traefik\ntls-san:\n  - pi.lan\nnode-label: [a=b]"
+	for name, c := range map[string]struct {
+		config, later string // config.yaml before init, and what a person adds to it afterwards
+		server        bool   // the server goes on here
+		uninstalled   bool
+		stays         bool
+	}{
+		"the last master":       {config: usual, server: true},
+		"a document's mark":     {config: "---\n" + usual, server: true},
+		"no settings":           {server: true},
+		"a former standby":      {config: usual},
+		"k3s is gone":           {config: usual, uninstalled: true},
+		"a key in both files":   {config: usual, later: "disable: [servicelb]\n", server: true, stays: true},
+		"the end of a document": {config: usual, later: "...\n", server: true, stays: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			root := t.TempDir()
+			must := func(err error) {
+				t.Helper()
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			read := func() *k3s.Settings {
+				t.Helper()
+				e := systemd.Exec{Path: "/usr/local/bin/k3s", Args: []string{"server"}}
+				if _, err := os.Stat(root + dropIn); err == nil {
+					e.Environment = []string{"K3S_CONFIG_FILE=" + k3s.ServerFile}
+				}
+				s, err := k3s.Read(root, e)
+				must(err)
+				return s
+			}
+			must(os.MkdirAll(filepath.Dir(root+k3s.ConfigFile), 0o755))
+			must(os.WriteFile(root+k3s.ConfigFile, []byte(c.config), 0o644))
+			files := newK3sFiles()
+			files.root, files.out, files.reload = root, t.Output(), func(context.Context) error { return nil }
+			files.plan, err = k3s.Separate(root, "k3s.service", read(), k3s.FlagValue{Flag: "tls-san", Value: "192.0.2.100"}, k3s.FlagValue{Flag: "advertise-address", Value: "192.0.2.100"})
+			must(err)
+			must(files.carryOut(t.Context()))
+			nodes, err := os.ReadFile(root + k3s.ConfigFile)
+			must(err)
+			nodes = append(nodes, c.later...)
+			must(os.WriteFile(root+k3s.ConfigFile, nodes, 0o644))
+			before := read()
+			if c.uninstalled {
+				must(os.RemoveAll(root + "/etc/rancher"))
+			}
+
+			// The script works below root, but the drop-in names the real path.
+			script := strings.NewReplacer("=$etc/", "=/etc/rancher/k3s/", "/etc/", root+"/etc/").Replace(functions)
+			out, err := exec.Command("sh", "-c", fmt.Sprintf("%s\nsystemctl() { %t; }\nk3s_files", script, c.server)).CombinedOutput()
+			if err != nil {
+				t.Fatalf("%v: %s", err, out)
+			}
+			for _, path := range []string{dropIn, k3s.ServerFile, k3s.ServerFile + ".d"} {
+				if _, err := os.Lstat(root + path); (err == nil) != c.stays {
+					t.Errorf("%s: %v, want that it stays: %t", path, err, c.stays)
+				}
+			}
+			if c.stays != strings.Contains(string(out), "move its settings") {
+				t.Errorf("it says %q", out)
+			}
+			if now, _ := os.ReadFile(root + k3s.ConfigFile); !c.server && !c.uninstalled && string(now) != string(nodes) {
+				t.Errorf("the agent's file has changed:\n%s", now)
+			}
+			for _, flag := range []string{"tls-san", "advertise-address", "disable", "node-name", "node-label"} {
+				if now := read().Get(flag); c.server && now != before.Get(flag) {
+					t.Errorf("%s is %q, and was %q", flag, now, before.Get(flag))
+				}
+			}
+		})
+	}
+}

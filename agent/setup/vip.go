@@ -1,0 +1,140 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
+)
+
+// chooseVIP returns the virtual IP that the flag or the user chose; the zero Prefix = none.
+func (f *Init) chooseVIP(ctx context.Context, found detect.Found) (netip.Prefix, error) {
+	var none netip.Prefix
+	if f.Vip == "none" {
+		return none, nil
+	}
+	n, err := f.survey("")
+	if err != nil || !n.Own.IsValid() {
+		if f.Vip != "" {
+			return none, fmt.Errorf("--vip %s: cannot read the network of this host: %w", f.Vip, err)
+		}
+		f.Say("No virtual IP: cannot read the network of this host (%v).", err)
+		return none, nil
+	}
+	for _, at := range append([]detect.Network{n}, n.Beside...) {
+		f.Say("Network: %s on %s.", at.Own, at.Interface)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	check := func(s string) error {
+		if s == "none" {
+			return nil
+		}
+		a, err := parseVIP(s, n)
+		if err != nil {
+			return err
+		}
+		if why := n.Fits(a); why != "" {
+			return fmt.Errorf("%s: %s", a, why)
+		}
+		if user := f.neighbourVIP(a); user != "" {
+			return fmt.Errorf("%s is in use: %s", a, user)
+		}
+		at, _ := n.Of(a)
+		owner, err := f.whoHas(ctx, at.Interface, a)
+		if err != nil {
+			return fmt.Errorf("cannot check whether %s is free: %w", a, err)
+		}
+		if owner != "" {
+			return fmt.Errorf("%s is in use: %s answers for it", a, owner)
+		}
+		return nil
+	}
+	if vip, has := n.Adopted(found.VIP()); has && (f.Vip == "" || f.Vip == vip.Addr().String()) {
+		f.Say("Kubernetes is already configured with %s, which this host has: it becomes the virtual IP.\n  Take it out of the network settings of this host, since it moves with the master.", vip.Addr())
+		return vip, nil
+	}
+	proposal := f.Vip
+	if i := slices.IndexFunc(found.Told, func(a netip.Addr) bool { return n.Fits(a) == "" }); proposal == "" && i >= 0 {
+		proposal = found.Told[i].String()
+		f.Say("Kubernetes is already configured with %s.", proposal)
+	}
+	if proposal == "" {
+		free, err := n.Free(ctx, func(ctx context.Context, a netip.Addr) (string, error) {
+			if user := f.neighbourVIP(a); user != "" {
+				return user, nil
+			}
+			return f.whoHas(ctx, n.Interface, a)
+		})
+		if err != nil {
+			f.Say("No virtual IP: %v.", err)
+			return none, nil
+		}
+		proposal = free.String()
+	}
+	answer := proposal
+	if f.Vip != "" {
+		err = check(answer)
+	} else {
+		answer, err = f.ask("Virtual IP: an unused address that moves with the master, or none", proposal, check)
+	}
+	if err != nil {
+		return none, fmt.Errorf("%w; choose another address with --vip, or use --vip none", err)
+	}
+	if answer == "none" {
+		return none, nil
+	}
+	addr, err := parseVIP(answer, n)
+	if err != nil {
+		return none, err
+	}
+	n, _ = n.Of(addr)
+	if n.InDHCP(addr) {
+		f.Say("  The DHCP server may give %s to another device: reserve it in the router.", addr)
+	}
+	return netip.PrefixFrom(addr, n.Own.Bits()), nil
+}
+
+// parseVIP reads an address, which may have the length of its network behind it.
+func parseVIP(s string, n detect.Network) (netip.Addr, error) {
+	text, length, has := strings.Cut(s, "/")
+	a, err := netip.ParseAddr(text)
+	if at, _ := n.Of(a); err != nil || has && length != strconv.Itoa(at.Own.Bits()) {
+		return a, fmt.Errorf("%q is not an IPv4 address of this network", s)
+	}
+	return a, nil
+}
+
+// OutsideVIP refuses a virtual IP that is in no network of this host. It says nothing as long as the host
+// has no network, or if the configuration names the interface for the address.
+func OutsideVIP(c *config.Config, survey func(string) (detect.Network, error)) error {
+	if c.Candidate == nil || c.Candidate.VIP == nil || c.Candidate.VIP.Interface != "" {
+		return nil
+	}
+	n, err := survey(c.Interface)
+	if err != nil || !n.Own.IsValid() {
+		return nil
+	}
+	a := c.Candidate.VIP.Address.Addr()
+	if why := n.Outside(a); why != "" {
+		return fmt.Errorf("candidate.vip.address: %s: %s; correct it, or name the interface for it in candidate.vip.interface", a, why)
+	}
+	return nil
+}
+
+// neighbourVIP describes the neighbour that has an address as its virtual IP, "" if there is
+// none. If that cluster has no master at the moment, ARP does not find the address.
+func (f *Init) neighbourVIP(a netip.Addr) string {
+	for _, n := range f.near {
+		if n.VIP == a.String() {
+			return "it is the virtual IP of the cluster " + n.Cluster
+		}
+	}
+	return ""
+}

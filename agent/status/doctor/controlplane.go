@@ -1,0 +1,164 @@
+package doctor
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"os"
+	"path/filepath"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint"
+	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/replica/kine"
+	"relevo.dev/relevo/systemd"
+)
+
+// controlPlaneCheck is the check of what this host needs to run the control plane.
+const controlPlaneCheck = "control plane"
+
+// checkControlPlane checks programs, versions, k3s's settings and certificates in the place of an agent
+// that does not tell it. Only the agent knows whether this host could take over.
+func checkControlPlane(ctx context.Context, m *systemd.Manager, cfg *config.Config) []api.Finding {
+	active := true
+	for _, u := range cfg.Candidate.ControlPlane.Units {
+		s, err := m.State(ctx, u)
+		if err != nil {
+			return []api.Finding{{Check: controlPlaneCheck, Result: api.FindingUnknown, What: err.Error(), Do: askSystemd}}
+		}
+		active = active && !s.Down()
+	}
+	version, found := readiness.Examine(ctx, cfg, m, active)
+	var out []api.Finding
+	for _, f := range found {
+		result := api.FindingWarning
+		if f.Blocks {
+			result = api.FindingWrong
+		}
+		out = append(out, api.Finding{Check: controlPlaneCheck, Result: result, What: f.What, Do: f.Do})
+	}
+	if len(out) == 0 {
+		what := "its programs and settings are right"
+		if version != "" {
+			what = version + "; " + what
+		}
+		out = append(out, api.Finding{Check: controlPlaneCheck, Result: api.FindingOK, What: what})
+	}
+	return out
+}
+
+// checkWorker checks the settings of the k3s agent on a host that is not a candidate.
+func checkWorker(found detect.Found) []api.Finding {
+	if found.Agent == nil {
+		return nil
+	}
+	f := api.Finding{Check: found.Standby, Result: api.FindingOK, What: "its settings are valid"}
+	if what := found.Agent.Ends(found.Standby); what != "" {
+		f.Result, f.What, f.Do = api.FindingWrong, what, k3s.AdviseMove(found.Server)
+		if found.Server == nil {
+			f.Do = "remove the lines: this host has no server"
+		}
+	}
+	return []api.Finding{f}
+}
+
+// datastorePath returns a path on the disk that will hold the datastore. On a host that was never
+// a k3s server the last folders are missing: a takeover creates them inside k3s's folder.
+func datastorePath(cp config.ControlPlane) string {
+	path := cp.Datastore.Data()
+	inside, err := filepath.Rel(cp.DataDir, path)
+	if cp.Kind != config.KindK3s || err != nil || !filepath.IsLocal(inside) {
+		return path
+	}
+	for dir := filepath.Dir(path); ; dir = filepath.Dir(dir) {
+		if _, err := os.Stat(dir); err == nil {
+			return filepath.Join(dir, filepath.Base(path))
+		}
+		if dir == cp.DataDir {
+			return path // k3s's folder is missing, too: its disk may not be mounted
+		}
+	}
+}
+
+// checkSpace checks whether a takeover has enough disk space. It keeps the old datastore beside the
+// copy, and kine writes the datastore twice more when it starts.
+func checkSpace(datastore string) api.Finding {
+	f := api.Finding{Check: "space", Result: api.FindingOK}
+	dir := filepath.Dir(datastore)
+	free, _, err := kine.Left(dir)
+	if err != nil {
+		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: fmt.Sprintf("cannot read the folder of the datastore: %v", err), Do: "create it, as on the master"}
+	}
+	need := uint64(256 << 20)
+	if st, err := os.Stat(datastore); err == nil {
+		need += 3 * uint64(st.Size())
+	}
+	f.What = fmt.Sprintf("%d MB free in %s", free>>20, dir)
+	if free < need {
+		f.Result, f.What, f.Do = api.FindingWrong, f.What+fmt.Sprintf(", but a takeover may need %d MB", need>>20), "free some disk space"
+	}
+	return f
+}
+
+// checkCertificate checks whether clients of the virtual IP will accept the API server's
+// certificate.
+func checkCertificate(ctx context.Context, c config.API, vip string) api.Finding {
+	f := api.Finding{Check: "API certificate", Result: api.FindingOK}
+	u, err := url.Parse(c.URL)
+	if err != nil || u.Scheme != "https" {
+		return api.Finding{Check: f.Check, Result: api.FindingOK, What: "the API is used without TLS"}
+	}
+	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} // the certificate is verified below
+	conn, err := d.DialContext(ctx, "tcp", u.Host)
+	var op *net.OpError
+	if errors.As(err, &op) {
+		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: "no API server runs on this host", Do: "run `relevo doctor` on the master, which checks it there"}
+	}
+	if err != nil {
+		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: err.Error(), Do: "see with `systemctl status` whether the API server's unit is well"}
+	}
+	defer conn.Close()
+	chain := conn.(*tls.Conn).ConnectionState().PeerCertificates
+	ca, err := os.ReadFile(c.CAFile)
+	if err != nil {
+		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: err.Error(), Do: "correct candidate.control_plane.api.ca_file"}
+	}
+	roots, inter := x509.NewCertPool(), x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	for _, x := range chain[1:] {
+		inter.AddCert(x)
+	}
+	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: inter, DNSName: vip}); err != nil {
+		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: err.Error(), Do: "create a serving certificate that also names the virtual IP, " + vip}
+	}
+	f.What = "names the virtual IP, valid until " + chain[0].NotAfter.Format(time.DateOnly)
+	if time.Until(chain[0].NotAfter) < 30*24*time.Hour {
+		f.Result, f.Do = api.FindingWarning, "renew it"
+	}
+	return f
+}
+
+// checkKubelet warns of a kubelet of kubeadm that knows the API at a board's own address. dir is kubeadm's folder.
+func checkKubelet(ctx context.Context, dir string, st *api.Status) []api.Finding {
+	if st == nil || st.VIP == nil {
+		return nil
+	}
+	vip, err := netip.ParsePrefix(st.VIP.Address)
+	if err != nil {
+		return nil
+	}
+	k, _ := endpoint.OwnKubelet(ctx, dir, vip.Addr()) // only root may read its file
+	if k == nil {
+		return nil
+	}
+	return []api.Finding{{Check: "kubelet", Result: api.FindingWarning, What: "it knows the API at " + k.Server + ", and loses Kubernetes when another board is the master", Do: endpoint.KubeletCommand(k.Want)}}
+}

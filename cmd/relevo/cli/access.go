@@ -1,0 +1,176 @@
+package cli
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+func newAccessCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "access",
+		Short: "Give people access from other hosts",
+		Long: "Give people access from other hosts. Each person gets a file with a key, a role and an\n" +
+			"expiry date. docs/security.md lists what each role may do.",
+	}
+	cmd.AddCommand(newAccessCreateCommand(a), newAccessListCommand(a), newAccessRevokeCommand(a))
+	return cmd
+}
+
+func newAccessCreateCommand(a *app) *cobra.Command {
+	var r api.AccessRequest
+	role := string(api.Viewer)
+	ttl := days(30 * 24 * time.Hour)
+	out := ""
+	cmd := &cobra.Command{
+		Use:   "create NAME",
+		Short: "Create an access file for NAME",
+		Long: "Create an access file, with which NAME can use relevo from another host, over the port\n" +
+			"that the agents use. Keep the file secret. It expires early if the cluster's CA is\n" +
+			"changed.",
+		Args: cobra.ExactArgs(1),
+	}
+	cmd.Flags().StringVar(&role, "role", role, "viewer, operator or admin")
+	cmd.Flags().Var(&ttl, "ttl", "how long it is valid: 12h, 30d, 1y")
+	cmd.Flags().StringSliceVar(&r.Nodes, "node", nil, "limit it to this `node`; can be repeated")
+	cmd.Flags().StringSliceVar(&r.Actions, "action", nil, "limit it to this `action`; can be repeated")
+	cmd.Flags().StringVarP(&out, "file", "f", "", "`file` to write (default: NAME.relevo)")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		r.Name, r.Role, r.Seconds = args[0], api.AccessRole(role), int64(time.Duration(ttl)/time.Second)
+		if out == "" {
+			out = r.Name + ".relevo"
+		}
+		if _, err := os.Lstat(out); !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%s exists already: remove it, or choose another file with --file", out)
+		}
+		return asRoot(a.createAccess(cmd.Context(), r, out))
+	}
+	return cmd
+}
+
+func (a *app) createAccess(ctx context.Context, r api.AccessRequest, out string) error {
+	pub, key, err := ed25519.GenerateKey(rand.Reader)
+	if err != nil {
+		return err
+	}
+	r.PublicKey = pub
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return err
+	}
+	c, err := a.client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	made, err := c.AccessCreate(ctx, r)
+	if err != nil {
+		return err
+	}
+	file := &peer.Context{Cluster: made.Cluster, Name: made.Access.Name, Role: string(made.Access.Role), Expires: made.Access.Expires,
+		Addresses: made.Addresses, CA: made.CA, Cert: made.Certificate, Key: der}
+	text, err := file.Text()
+	if err == nil {
+		err = durable.New(out, text, 0o600)
+	}
+	if err != nil {
+		// The key is lost, so nobody can use the access.
+		if _, undo := c.AccessRevoke(context.WithoutCancel(ctx), r.Name); undo != nil {
+			return fmt.Errorf("write the access file: %w; the access could not be revoked either (%w): run `relevo access revoke %s`", err, undo, r.Name)
+		}
+		return fmt.Errorf("write the access file: %w; the access was revoked again: choose another file with --file", err)
+	}
+	fmt.Fprintf(a.stdout, "%s has access as %s until %s. The file %s is a secret. Use it like this:\n\n  relevo --context %[4]s status\n", sanitize.Printable(made.Access.Name), sanitize.Printable(string(made.Access.Role)), made.Access.Expires.Local().Format(time.DateTime), out)
+	return nil
+}
+
+func newAccessListCommand(a *app) *cobra.Command {
+	return question[api.AccessList]{
+		use:   "list",
+		short: "List who has access from other hosts",
+		ask: func(ctx context.Context, c *api.Client, _ []string) (api.AccessList, error) {
+			return c.AccessList(ctx)
+		},
+		show: func(p *page, l api.AccessList, _ []string) { showAccess(p, l) },
+	}.command(a)
+}
+
+func showAccess(p *page, l api.AccessList) {
+	if len(l.Access) == 0 {
+		p.text("Nobody has access from other hosts: `relevo access create` gives it.")
+		return
+	}
+	var rows [][]span
+	for _, x := range l.Access {
+		end := span{text: "in " + human(x.Expires.Sub(p.now))}
+		if !p.now.Before(x.Expires) {
+			end = span{red, "ended " + p.since(x.Expires) + " ago"}
+		}
+		rows = append(rows, []span{{text: x.Name}, {text: string(x.Role)}, end, {text: dash(strings.Join(x.Nodes, ","))}, {text: dash(strings.Join(x.Actions, ","))}, {text: x.By}})
+	}
+	p.table([]string{"NAME", "ROLE", "ENDS", "ONLY NODES", "ONLY ACTIONS", "GIVEN BY"}, rows)
+}
+
+func newAccessRevokeCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use:   "revoke NAME",
+		Short: "Revoke the access of NAME, effective at once",
+		Args:  cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := a.client()
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			return a.printDone(c.AccessRevoke(cmd.Context(), args[0]))
+		},
+	}
+}
+
+// days is a duration flag that also accepts days (d) and years (y).
+type days time.Duration
+
+func (d *days) Type() string { return "duration" }
+
+func (d *days) String() string {
+	if t := time.Duration(*d); t%(24*time.Hour) == 0 {
+		return fmt.Sprintf("%dd", t/(24*time.Hour))
+	}
+	return time.Duration(*d).String()
+}
+
+// Set reads 90m, 12h, 30d, 1y.
+func (d *days) Set(s string) error {
+	invalid := fmt.Errorf("%q is not a valid duration: write for instance 12h, 30d or 1y", s)
+	for unit, length := range map[string]time.Duration{"d": 24 * time.Hour, "y": 365 * 24 * time.Hour} {
+		if number, ok := strings.CutSuffix(s, unit); ok {
+			n, err := strconv.Atoi(number)
+			if err != nil || n < 1 || n > 4000 {
+				return invalid
+			}
+			*d = days(time.Duration(n) * length)
+			return nil
+		}
+	}
+	t, err := time.ParseDuration(s)
+	if err != nil || t <= 0 {
+		return invalid
+	}
+	*d = days(t)
+	return nil
+}

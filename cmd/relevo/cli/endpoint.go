@@ -1,0 +1,264 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint"
+	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// endpointMover moves a cluster of kubeadm to the virtual IP and back, step by step, after a question.
+type endpointMover struct{ setup.Dialogue }
+
+const endpointLong = "A cluster that `kubeadm init` made without controlPlaneEndpoint has the master's own address\n" +
+	"everywhere, so no standby can take over from it. "
+
+func newKubernetesEndpointCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "endpoint",
+		Short: "Show whether a cluster of kubeadm uses the virtual IP, and move it there",
+		Long: endpointLong + "This command shows what leads to the\n" +
+			"virtual IP already; `move` changes the rest, and `restore` takes that back. Run it as root on\n" +
+			"the master.",
+		Args: cobra.NoArgs,
+	}
+	path := cmd.PersistentFlags().String("config", config.DefaultPath, "configuration `file`")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		m, err := openEndpoint(cmd.Context(), *path)
+		if err != nil {
+			return asRoot(err)
+		}
+		defer m.Close()
+		states, err := m.Look(cmd.Context())
+		if err != nil {
+			return err
+		}
+		fmt.Fprint(a.stdout, showEndpoint(a, m, states))
+		if m.Obstacle == nil && left(states) > 0 {
+			fmt.Fprint(a.stdout, "\n`sudo relevo kubernetes endpoint move` changes the rest.\n")
+		}
+		return m.Obstacle
+	}
+	cmd.AddCommand(newEndpointMoveCommand(a, path), newEndpointRestoreCommand(a, path))
+	return cmd
+}
+
+func newEndpointMoveCommand(a *app, path *string) *cobra.Command {
+	e := endpointMover{setup.Dialogue{Out: a.stdout}}
+	cmd := &cobra.Command{
+		Use:   "move",
+		Short: "Make the cluster use the virtual IP",
+		Long: endpointLong + "This command makes the cluster use\n" +
+			"the virtual IP. It shows the steps and asks, and can be repeated after an interruption. The\n" +
+			"kubelets of the other nodes need one command each, which is printed at the end.",
+		Args: cobra.NoArgs,
+	}
+	cmd.Flags().BoolVarP(&e.Yes, "yes", "y", false, "do not ask")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		e.In = interactive(cmd.InOrStdin())
+		m, err := openEndpoint(cmd.Context(), *path)
+		if err != nil {
+			return asRoot(err)
+		}
+		defer m.Close()
+		return e.move(cmd.Context(), a, m)
+	}
+	return cmd
+}
+
+func newEndpointRestoreCommand(a *app, path *string) *cobra.Command {
+	e := endpointMover{setup.Dialogue{Out: a.stdout}}
+	cmd := &cobra.Command{
+		Use:   "restore",
+		Short: "Take back what `move` changed",
+		Long: "Take back what `relevo kubernetes endpoint move` changed, so that the cluster uses the\n" +
+			"master's own address again. The API server's certificate goes on to name the virtual IP,\n" +
+			"for nodes that still use it. When none does, --certificate takes that back as well.",
+		Args: cobra.NoArgs,
+	}
+	cmd.Flags().BoolVarP(&e.Yes, "yes", "y", false, "do not ask")
+	certificate := cmd.Flags().Bool("certificate", false, "also remove the virtual IP from the API server's certificate")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		e.In = interactive(cmd.InOrStdin())
+		m, err := openEndpoint(cmd.Context(), *path)
+		if err != nil {
+			return asRoot(err)
+		}
+		defer m.Close()
+		return e.restore(cmd.Context(), m, *certificate)
+	}
+	return cmd
+}
+
+// openEndpoint looks at the cluster of the master on this host.
+func openEndpoint(ctx context.Context, path string) (*endpoint.Move, error) {
+	c, err := config.LoadForPeople(path)
+	if err != nil {
+		return nil, err
+	}
+	vip := ofKubeadm(c)
+	if !vip.IsValid() {
+		return nil, fmt.Errorf("%s has no control plane of kubeadm with a virtual IP: set candidate.control_plane.kind to kubeadm, and candidate.vip", path)
+	}
+	return endpoint.Open(ctx, endpoint.Config{Dir: kubeadm.Dir, Record: filepath.Join(c.DataDir, "kubernetes-endpoint.json"), VIP: vip})
+}
+
+// ofKubeadm returns the virtual IP for a control plane of kubeadm; invalid = this host has none.
+func ofKubeadm(c *config.Config) netip.Addr {
+	if c == nil || c.Candidate == nil || c.Candidate.VIP == nil || c.Candidate.ControlPlane.Kind != config.KindKubeadm {
+		return netip.Addr{}
+	}
+	return c.Candidate.VIP.Address.Addr()
+}
+
+// offerEndpoint moves the cluster of a new master to the virtual IP, if the person agrees. The agent has to run
+// before: it puts the virtual IP on the master. So without it there is only advice. A failure is printed as well,
+// since relevo's own cluster exists.
+func offerEndpoint(ctx context.Context, a *app, f *setup.Init, agentRuns bool) {
+	path := f.Config
+	if c, err := config.Load(path); err != nil || !ofKubeadm(c).IsValid() {
+		return
+	}
+	m, err := openEndpoint(ctx, path)
+	if errors.Is(err, endpoint.ErrNoMaster) {
+		return
+	}
+	if err == nil {
+		defer m.Close()
+		var states []endpoint.State
+		if states, err = m.Look(ctx); err == nil && left(states) == 0 {
+			return
+		}
+	}
+	if !agentRuns {
+		f.Say("  - sudo relevo kubernetes endpoint move, so that Kubernetes uses the virtual IP")
+		return
+	}
+	if err == nil {
+		err = endpointMover{setup.Dialogue{In: f.In, Yes: f.Yes, Out: f.Out}}.move(ctx, a, m)
+	}
+	if err != nil {
+		f.Say("Kubernetes does not use the virtual IP yet: %s.\nUntil it does, no standby can take over: `sudo relevo kubernetes endpoint move` goes on.\n", sanitize.Printable(err.Error()))
+	}
+}
+
+// left counts the steps that have to be done.
+func left(states []endpoint.State) (n int) {
+	for _, s := range states {
+		if !s.Done {
+			n++
+		}
+	}
+	return n
+}
+
+func showEndpoint(a *app, m *endpoint.Move, states []endpoint.State) string {
+	p := a.newPage()
+	switch m.Endpoint {
+	case m.Target:
+		p.text("The cluster's endpoint is %s, and leads to the virtual IP.", m.Target)
+	case "":
+		p.text("The cluster has no endpoint but the master's own address, %s. With the virtual IP it is %s.", m.Own(), m.Target)
+	default:
+		p.text("The cluster's endpoint is %s. With the virtual IP it is %s.", m.Endpoint, m.Target)
+	}
+	p.b.WriteByte('\n')
+	var rows [][]span
+	for _, s := range states {
+		word := span{green, "done"}
+		switch {
+		case s.Missing:
+			word = span{faint, "not there"}
+		case !s.Done:
+			word = span{yellow, "to do"}
+		}
+		rows = append(rows, []span{word, {"", s.Name}, {"", s.Text}})
+	}
+	p.table(nil, rows)
+	return p.b.String()
+}
+
+// move shows the steps, and carries them out if the person agrees.
+func (e endpointMover) move(ctx context.Context, a *app, m *endpoint.Move) error {
+	states, err := m.Look(ctx)
+	if err != nil {
+		return err
+	}
+	e.Say("%s", showEndpoint(a, m, states))
+	if m.Obstacle != nil {
+		return m.Obstacle
+	}
+	if left(states) == 0 {
+		e.Say("Nothing has to change. %s", nodesAdvice("the virtual IP", "https://"+m.Target))
+		return nil
+	}
+	if agreed, err := e.Agreed("Move the cluster to the virtual IP"); err != nil || !agreed {
+		return err
+	}
+	for _, s := range states {
+		if s.Done {
+			continue
+		}
+		if !s.Stays && m.Answers(ctx) != nil {
+			e.Say("  Waiting until relevo's agent has the virtual IP, for up to a minute.")
+		}
+		if err := m.Do(ctx, s.Step); err != nil {
+			return fmt.Errorf("%s: %w; what is done can stay, `sudo relevo kubernetes endpoint move` goes on from there, and `sudo relevo kubernetes endpoint restore` takes it back", s.Name, err)
+		}
+		e.Say("  %s: done", s.Name)
+	}
+	e.Say("\nThe cluster uses the virtual IP. %s\n", nodesAdvice("it", "https://"+m.Target))
+	others, err := m.Others(ctx)
+	if err != nil { // the cluster was moved all the same
+		e.Say("Something else may name the master's own address: %s.\n", sanitize.Printable(err.Error()))
+	}
+	if len(others) > 0 {
+		e.Say("These also name the master's own address, %s. If they mean the API, change it there as well:\n", m.Own())
+		for _, o := range others {
+			e.Say("  %s", sanitize.Printable(o))
+		}
+		e.Say("")
+	}
+	return nil
+}
+
+// restore takes back the steps that were carried out, that of the certificate only if it is asked for.
+func (e endpointMover) restore(ctx context.Context, m *endpoint.Move, certificate bool) error {
+	states, err := m.Look(ctx)
+	if err != nil {
+		return err
+	}
+	states = slices.DeleteFunc(states, func(s endpoint.State) bool { return !s.CanUndo || s.Stays && !certificate })
+	if len(states) == 0 {
+		e.Say("Nothing has to be taken back. Only the host on which the cluster was moved knows what was there before.")
+		return nil
+	}
+	for _, s := range states {
+		e.Say("  %s: from %s to %s", s.Name, dash(s.Now), dash(s.Was))
+	}
+	if agreed, err := e.Agreed("Take these changes back"); err != nil || !agreed {
+		return err
+	}
+	for _, s := range slices.Backward(states) {
+		if err := m.Undo(ctx, s.Step); err != nil {
+			return fmt.Errorf("take %s back: %w; `sudo relevo kubernetes endpoint restore` goes on from there", s.Name, err)
+		}
+	}
+	e.Say("\nThe cluster uses the master's own address again. %s", nodesAdvice("it", m.Own()))
+	return nil
+}
+
+// nodesAdvice tells how the kubelets of workers follow: no API can change their files.
+func nodesAdvice(what, server string) string {
+	return fmt.Sprintf("On every other node, this makes the kubelet use %s, too:\n\n  %s", what, endpoint.KubeletCommand(server))
+}

@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+func newExplainCommand(a *app) *cobra.Command {
+	var term uint64
+	cmd := question[api.Explanation]{
+		use:   "explain",
+		short: "Explain the last change of master, and what would happen if the master failed",
+		long: "Explain why the master of a term became the master, what would happen if it failed now,\n" +
+			"what that decision is based on, and how each member sees the cluster.",
+		ask: func(ctx context.Context, c *api.Client, _ []string) (api.Explanation, error) {
+			return c.Explain(ctx, term)
+		},
+		show: func(p *page, e api.Explanation, _ []string) { showExplanation(p, e) },
+	}.command(a)
+	cmd.Flags().Uint64Var(&term, "term", 0, "`number` of the term (default: the current one)")
+	return cmd
+}
+
+func showExplanation(p *page, e api.Explanation) {
+	if e.Change == nil {
+		p.text(noMasterYet)
+	} else {
+		showHistory(p, api.History{Changes: []api.Change{*e.Change}})
+	}
+	p.line()
+	switch {
+	case e.Arbiter == "":
+		p.text("No arbiter is known: no standby is promoted, and a master that reaches no arbiter stops its control plane.")
+	case e.Over && e.Possible:
+		p.text("The arbiter, %s, says: the term has ended, and %s is being promoted.", e.Arbiter, e.To)
+	case e.Over:
+		p.text("The arbiter, %s, says: the term has ended, and no standby is promoted", e.Arbiter)
+	case e.Possible:
+		p.text("The arbiter, %s, says: if the master failed now, %s would be promoted in %s.", e.Arbiter, e.To, seconds(e.Wait))
+	default:
+		p.text("The arbiter, %s, says: if the master failed now, no standby would be promoted", e.Arbiter)
+	}
+	if !e.Possible {
+		for _, w := range e.Why {
+			if node, _, _ := strings.Cut(w, ": "); lease.NoteOf(e.Notes, node) == "" || len(e.Why) == 1 {
+				p.text("  because %s", w) // the notes have the others
+			}
+		}
+	}
+	for _, n := range append(slices.Clone(e.Holder), e.Notes...) {
+		p.text("  - %s", n)
+	}
+	p.line()
+	showTimeline(p, e)
+	var rows [][]span
+	for _, v := range e.Views {
+		left := "-"
+		if v.LeaseRemaining != nil {
+			left = seconds(*v.LeaseRemaining)
+		}
+		rows = append(rows, []span{{text: v.Node}, {text: fmt.Sprint(v.Term)}, {text: dash(strings.TrimPrefix(v.Phase, "none"))}, {text: dash(v.Arbiter)}, {text: left}, {text: dash(v.Copy)}})
+	}
+	p.table([]string{"MEMBER", "TERM", "PHASE", "ITS ARBITER", "LEASE LEFT", "ITS COPY"}, rows)
+	for _, f := range e.Failed {
+		p.text("no answer from %s", f)
+	}
+}
+
+// showTimeline lists what the members saw. Times are relative to the moment when the first of them
+// learned of the new term.
+func showTimeline(p *page, e api.Explanation) {
+	if len(e.Timeline) == 0 {
+		return
+	}
+	if e.Knew.IsZero() {
+		p.text("What the members saw:")
+	} else {
+		p.text("What the members saw, in seconds before or after the first of them learned of term %d:", e.Term)
+	}
+	for _, s := range e.Timeline {
+		at := s.At.Local().Format("15:04:05.000")
+		if !e.Knew.IsZero() {
+			at += fmt.Sprintf(" %+9.3fs", s.At.Sub(e.Knew).Seconds())
+		}
+		p.text("  %s  %-10s %s", at, sanitize.Printable(s.Node), sanitize.Printable(s.Text))
+	}
+	p.line()
+}

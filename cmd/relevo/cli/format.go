@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf16"
+
+	"gopkg.in/yaml.v3"
+
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// format names the form in which a command prints its answer. It is a flag value.
+type format string
+
+const (
+	formatTable format = "table"
+	formatJSON  format = "json"
+	formatYAML  format = "yaml"
+)
+
+var formats = []string{string(formatTable), string(formatJSON), string(formatYAML)}
+
+func (f *format) String() string { return string(*f) }
+
+// Type returns the name of the value in help texts.
+func (f *format) Type() string { return "format" }
+
+// Set accepts the known formats.
+func (f *format) Set(s string) error {
+	if !slices.Contains(formats, s) {
+		return errors.New("use table, json or yaml")
+	}
+	*f = format(s)
+	return nil
+}
+
+// render returns v as JSON or YAML, or as the page that show writes.
+func (a *app) render(f format, v any, show func(p *page)) (string, error) {
+	if f != formatTable {
+		return encode(f, v)
+	}
+	p := a.newPage()
+	show(p)
+	return p.b.String(), nil
+}
+
+// print writes what render returns to the standard output.
+func (a *app) print(f format, v any, show func(p *page)) error {
+	text, err := a.render(f, v, show)
+	if err == nil {
+		_, err = fmt.Fprint(a.stdout, text)
+	}
+	return err
+}
+
+// encode returns v as JSON or YAML. The output may go to a terminal, so unprintable characters
+// are escaped; the value stays the same.
+func encode(f format, v any) (string, error) {
+	b, err := json.Marshal(v)
+	if err == nil {
+		b, err = withNewNames(b)
+	}
+	if err != nil {
+		return "", err
+	}
+	if f == formatJSON {
+		return escape(f, string(b)) + "\n", nil
+	}
+	// JSON is valid YAML, so the YAML output is the JSON in another style. Both have the same
+	// keys in the same order, without a second set of struct tags.
+	var n yaml.Node
+	if err := yaml.Unmarshal([]byte(escape(f, string(b))), &n); err != nil {
+		return "", err
+	}
+	blockStyle(&n)
+	var out strings.Builder
+	enc := yaml.NewEncoder(&out)
+	enc.SetIndent(2)
+	if err := enc.Encode(&n); err != nil {
+		return "", err
+	}
+	if err := enc.Close(); err != nil {
+		return "", err
+	}
+	return escape(f, out.String()), nil
+}
+
+// escape replaces unprintable characters with the escape sequences that strings have in JSON, and
+// double-quoted strings in YAML: \u009b.
+func escape(f format, text string) string {
+	special := func(r rune) bool { return r != '\n' && sanitize.Unprintable(r) }
+	if !strings.ContainsFunc(text, special) {
+		return text
+	}
+	var b strings.Builder
+	for _, r := range text {
+		switch hi, lo := utf16.EncodeRune(r); {
+		case !special(r):
+			b.WriteRune(r)
+		case r <= 0xffff:
+			fmt.Fprintf(&b, "\\u%04x", r)
+		case f == formatYAML:
+			fmt.Fprintf(&b, "\\U%08x", r)
+		default:
+			fmt.Fprintf(&b, "\\u%04x\\u%04x", hi, lo)
+		}
+	}
+	return b.String()
+}
+
+// blockStyle removes the quotes and braces that came from JSON, where YAML can do without.
+func blockStyle(n *yaml.Node) {
+	if len(n.Content) > 0 || n.Kind == yaml.ScalarNode {
+		n.Style = 0
+	}
+	if n.Kind == yaml.ScalarNode && strings.ContainsFunc(n.Value, sanitize.Unprintable) {
+		n.Style = yaml.DoubleQuotedStyle
+	}
+	for _, c := range n.Content {
+		blockStyle(c)
+	}
+}

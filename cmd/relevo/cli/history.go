@@ -1,0 +1,116 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+func newHistoryCommand(a *app) *cobra.Command {
+	cmd := question[api.History]{
+		use:   "history",
+		short: "List the changes of master, newest first",
+		long: "List the changes of master, newest first. With --audit: list who did what, and from\n" +
+			"where, as all members recorded it: orders (also refused and denied ones), access, terms,\n" +
+			"votes.",
+		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.History, error) { return c.History(ctx) },
+		show: func(p *page, h api.History, _ []string) { showHistory(p, h) },
+	}.command(a)
+	audit := question[api.Audit]{
+		use:  "history",
+		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Audit, error) { return c.Audit(ctx) },
+		show: func(p *page, v api.Audit, _ []string) { showAudit(p, v) },
+	}.command(a)
+	var who bool
+	cmd.Flags().BoolVar(&who, "audit", false, "list who did what, and from where")
+	terms := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !who {
+			return terms(cmd, args)
+		}
+		for _, f := range []string{"output", "watch"} {
+			if err := audit.Flags().Set(f, cmd.Flag(f).Value.String()); err != nil {
+				return err
+			}
+		}
+		audit.SetContext(cmd.Context())
+		return audit.RunE(audit, args)
+	}
+	return cmd
+}
+
+func showAudit(p *page, v api.Audit) {
+	if len(v.Records) == 0 {
+		p.text("Nothing has been recorded yet.")
+	}
+	var rows [][]span
+	for _, r := range v.Records {
+		what := span{text: r.Outcome}
+		if r.Outcome != api.Carried {
+			what.colour = yellow
+		}
+		rows = append(rows, []span{{text: r.At.Local().Format(time.DateTime)}, {text: r.Node}, {text: dash(r.By)}, {text: dash(r.From)}, {text: r.Action}, {text: dash(r.Target)}, what, {text: r.Why}})
+	}
+	if len(rows) > 0 {
+		p.table([]string{"TIME", "AT", "BY", "FROM", "ACTION", "TARGET", "OUTCOME", "WHY"}, rows)
+	}
+	for _, f := range v.Failed {
+		p.text("no answer from %s", f)
+	}
+}
+
+const noMasterYet = "This cluster has had no master yet."
+
+func showHistory(p *page, h api.History) {
+	if len(h.Changes) == 0 {
+		p.text(noMasterYet)
+		return
+	}
+	digits := 2 // of the longest term
+	for _, c := range h.Changes {
+		digits = max(digits, len(fmt.Sprint(c.Term)))
+	}
+	indent := strings.Repeat(" ", len("term ")+digits+1)
+	for i, c := range h.Changes {
+		if i > 0 {
+			p.line()
+		}
+		how := ""
+		switch {
+		case c.Automatic:
+			how = ", automatic"
+		case c.By != "":
+			how = ", requested by " + c.By
+		case c.Previous != "":
+			how = ", planned"
+		}
+		what := " became master"
+		if c.Previous != "" && c.Previous != c.Holder {
+			what = " took over from " + c.Previous
+		}
+		p.line(span{bold, fmt.Sprintf("term %-*d ", digits, c.Term)}, span{bold, c.Holder}, span{text: what + ", "},
+			span{text: c.At.In(p.now.Location()).Format("2006-01-02 15:04:05") + " (" + p.since(c.At) + " ago)" + how})
+		if c.Reason != "" {
+			p.text(indent+"%s", c.Reason)
+		}
+		for _, n := range c.Notes {
+			p.text(indent+"- %s", n)
+		}
+		var steps []string
+		for _, s := range c.Steps {
+			t := s.Name + " " + seconds(s.Seconds)
+			if s.Error != "" {
+				t += " failed: " + s.Error
+			}
+			steps = append(steps, t)
+		}
+		if len(steps) > 0 {
+			p.text(indent+"steps: %s", strings.Join(steps, ", "))
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package cli
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+func newInviteCommand(a *app) *cobra.Command {
+	var f setup.Paths
+	var to string
+	var replace bool
+	cmd := &cobra.Command{
+		Use:   "invite NAME",
+		Short: "Create an invitation for another host",
+		Long: "Create an invitation: one text with everything that the host NAME needs to join, even if\n" +
+			"it cannot reach a member, for instance to put into an image. It holds that host's key, so\n" +
+			"protect it like a password. Only voters can invite. If the host can reach a member, use\n" +
+			"`relevo token create` instead: then no key leaves a host.\n\n" +
+			"A member's name is bound to its key. To replace a dead board with a new one of the same\n" +
+			"name, use --replace: the members then accept the new board and refuse the old one.",
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var agent setup.Agent
+			if replace {
+				c, err := a.client()
+				if err != nil {
+					return err
+				}
+				defer c.Close()
+				agent = setup.Agent{Client: c, By: a.env("SUDO_USER")}
+			}
+			inv, err := setup.Invite(cmd.Context(), f, args[0], agent)
+			if err != nil {
+				return asRoot(err)
+			}
+			if to == "-" {
+				_, err = cmd.OutOrStdout().Write(inv)
+				return err
+			}
+			if err := durable.New(to, inv, 0o600); err != nil {
+				return asRoot(fmt.Errorf("write the invitation: %w; choose another file with --output", err))
+			}
+			fmt.Fprintf(cmd.OutOrStdout(), "The invitation for %s is in %s. It is a secret. Copy it to %[1]s and run there:\n\n  sudo relevo join %[3]s\n\nThen delete the file here.\n", args[0], to, filepath.Base(to))
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&replace, "replace", false, "let the invited host replace the member NAME, which is dead or was removed")
+	cmd.Flags().StringVarP(&to, "output", "o", "-", "`file` to write; - = standard output")
+	addPathFlags(cmd, &f, false)
+	return cmd
+}

@@ -1,0 +1,45 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/setup"
+)
+
+func newJoinCommand() *cobra.Command {
+	var f setup.Paths
+	j := setup.NewJoin()
+	cmd := &cobra.Command{
+		Use:   "join TOKEN|FILE|-",
+		Short: "Add this host to a cluster",
+		Long: "Add this host to a cluster, with a token from `relevo token create` on a member. Members\n" +
+			"are found by mDNS, or named with --address. This host creates its own key, which never\n" +
+			"leaves it, and joins only the cluster that the token belongs to. You can type TOKEN in\n" +
+			"upper or lower case, with or without hyphens.\n\n" +
+			"FILE holds a token, the whole line `sudo relevo join …`, or an invitation from\n" +
+			"`relevo invite`; - reads the same from the standard input.\n\n" +
+			"A host that has the programs and units of the control plane becomes a candidate, which can\n" +
+			"take over. With --candidate it becomes one before they are installed: the command writes\n" +
+			"the settings of the master, and tells what is missing here and how to copy it.\n\n" +
+			"A membership in another cluster is never overwritten. With --leave-old this host leaves\n" +
+			"its old cluster as soon as the new one has accepted it, and moves the old keys, state and\n" +
+			"configuration into a folder beside them. A master is refused.",
+		Args: cobra.MinimumNArgs(1), // a token may be typed with spaces
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if args[0] != "-" && !j.Yes {
+				j.In = interactive(cmd.InOrStdin())
+			}
+			j.Out = cmd.OutOrStdout()
+			return asRoot(j.Run(cmd.Context(), f, args, cmd.InOrStdin()))
+		},
+	}
+	cmd.Flags().StringVar(&j.Node, "node", "", "`name` of this host in the cluster (default: from the configuration, or the host name)")
+	cmd.Flags().StringArrayVar(&j.Address, "address", nil, "`host[:port]` of a member, if mDNS does not reach it; can be repeated")
+	cmd.Flags().DurationVar(&j.Wait, "wait", j.Wait, "how long to look for members by mDNS")
+	cmd.Flags().BoolVar(&j.Leave, "leave-old", false, "leave the cluster of an earlier membership; its files are kept")
+	cmd.Flags().BoolVar(&j.Candidate, "candidate", false, "make this host a candidate, also if parts of the control plane are missing")
+	cmd.Flags().BoolVarP(&j.Yes, "yes", "y", false, "do not ask, and change the settings of k3s and the kubelet that need it")
+	cmd.Flags().BoolVar(&j.NoStart, "no-start", false, "do not start the agent")
+	addPathFlags(cmd, &f, true)
+	return cmd
+}

@@ -1,0 +1,310 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/netip"
+	"net/url"
+	"os"
+	"os/user"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"gopkg.in/yaml.v3"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+const (
+	mendCommand = "sudo relevo kubernetes config --mend"
+	// newKubeconfig gives a person a file of their own. install replaces a link, and does not write through it.
+	newKubeconfig = "sudo relevo kubernetes config | install -D -m 600 --backup=numbered /dev/stdin ~/.kube/config"
+	// k3sKubectl explains what relevo cannot mend: k3s writes that file anew whenever its server starts.
+	k3sKubectl = "The kubectl of k3s reads /etc/rancher/k3s/k3s.yaml, which works only while this board is the master.\n" +
+		"This makes it read ~/.kube/config; use it without sudo then:\n\n" +
+		"  echo 'export KUBECONFIG=~/.kube/config' >>~/.profile; . ~/.profile\n"
+)
+
+// offerKubeconfig offers to make the kubeconfigs on a new master name the virtual IP. The agent has to run, since
+// it brings that address. A failure is only printed: the cluster exists.
+func offerKubeconfig(ctx context.Context, a *app, f *setup.Init) {
+	path := f.Config
+	cfg, err := config.Load(path)
+	if err != nil || cfg.Candidate == nil || cfg.Candidate.VIP == nil {
+		return
+	}
+	admin, err := adminOf(cfg, identityReader(cfg, true))
+	if err == nil {
+		err = namesVIP(ctx, cfg.Candidate.ControlPlane.API.URL, admin)
+		if k3s := f.Look(ctx).Server; err != nil && k3s != nil && slices.Contains(k3s.All("tls-san"), admin.at.Addr().String()) {
+			f.Say("kubectl can use the virtual IP as soon as k3s was restarted.")
+			err = nil
+		}
+	}
+	if err != nil {
+		f.Say("kubectl cannot use the virtual IP yet: %s.\nWhen it can, `%s` makes ~/.kube/config name it.\n", sanitize.Printable(err.Error()), mendCommand)
+		return
+	}
+	m := mender{admin: admin, node: cfg.Node, out: f.Out, agreed: setup.Dialogue{In: f.In, Yes: f.Yes, Out: f.Out}.Agreed}
+	if f.In == nil && !f.Yes {
+		m.agreed = func(string) (bool, error) { return false, nil }
+	}
+	if err := m.mendAll(kubectlUsers(a.env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind); err != nil {
+		f.Say("%s.\n", sanitize.PrintableLines(err.Error()))
+	}
+}
+
+// mendNow carries out `relevo kubernetes config --mend`.
+func mendNow(ctx context.Context, a *app, cfg *config.Config, admin kubeAdmin) error {
+	if err := namesVIP(ctx, admin.server(), admin); err != nil {
+		return fmt.Errorf("nothing was changed, since kubectl could not use the virtual IP: %w; `sudo relevo doctor` on the master tells what to do", err)
+	}
+	m := mender{admin: admin, node: cfg.Node, out: a.stdout, agreed: func(string) (bool, error) { return true, nil }}
+	return m.mendAll(kubectlUsers(a.env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind)
+}
+
+// namesVIP returns an error unless the API server that answers at a URL has a certificate of the cluster for the
+// virtual IP.
+func namesVIP(ctx context.Context, server string, admin kubeAdmin) error {
+	u, err := url.Parse(server)
+	if err != nil || u.Scheme != "https" {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(admin.ca)
+	d := tls.Dialer{Config: &tls.Config{RootCAs: roots, ServerName: admin.at.Addr().String()}}
+	conn, err := d.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), strconv.Itoa(config.PortOf(server))))
+	if err != nil {
+		return fmt.Errorf("check the certificate of %s: %w", server, err)
+	}
+	conn.Close()
+	return nil
+}
+
+// person is a user of this host.
+type person struct {
+	uid, gid int
+	home     string
+}
+
+// kubectlUsers returns the person behind sudo, if there is one, and root.
+func kubectlUsers(sudoUser string) (out []person) {
+	for _, name := range slices.Compact([]string{sudoUser, "root"}) {
+		u, err := user.Lookup(name)
+		if err != nil {
+			continue
+		}
+		uid, uerr := strconv.Atoi(u.Uid)
+		gid, gerr := strconv.Atoi(u.Gid)
+		if uerr == nil && gerr == nil {
+			out = append(out, person{uid, gid, u.HomeDir})
+		}
+	}
+	return out
+}
+
+// does runs f with the person's rights on files. So no link in a home folder can lead root to a file that its
+// owner could not change, and new files belong to that owner.
+func (p person) does(f func() error) error {
+	if p.uid == os.Geteuid() {
+		return f()
+	}
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread() // these rights are the thread's; it stays locked, so it ends with the goroutine
+		err := errors.Join(unix.Setgroups([]int{p.gid}), unix.Setfsgid(p.gid), unix.Setfsuid(p.uid))
+		if now, _ := unix.SetfsuidRetUid(-1); err == nil && now != p.uid { // the call reports no failure
+			err = fmt.Errorf("cannot act as user %d", p.uid)
+		}
+		if err == nil {
+			err = f()
+		}
+		done <- err
+	}()
+	return <-done
+}
+
+// mender makes kubeconfigs name the virtual IP.
+type mender struct {
+	admin  kubeAdmin
+	node   string // this host
+	out    io.Writer
+	agreed func(question string) (bool, error)
+}
+
+func (m mender) say(format string, args ...any) { fmt.Fprintf(m.out, format+"\n", args...) }
+
+// mendAll mends the file of each person. The first is the one who reads the output.
+func (m mender) mendAll(people []person, kind config.Kind) error {
+	var errs []error
+	for i, p := range people {
+		path := filepath.Join(p.home, ".kube", "config")
+		err := p.does(func() error { return m.mend(path) })
+		switch {
+		case errors.Is(err, fs.ErrNotExist) || errors.Is(err, errOtherClusters):
+			if i == 0 {
+				m.say("%s does not name this cluster. This writes one that does, and keeps an old one beside it:\n\n  %s\n", path, newKubeconfig)
+			}
+		case err != nil:
+			errs = append(errs, fmt.Errorf("%s was not made to name the virtual IP: %w; write `server: %s` there, or let its user replace it: `%s`", path, err, m.admin.server(), newKubeconfig))
+		}
+	}
+	if kind == config.KindK3s {
+		m.say("%s", k3sKubectl)
+	}
+	return errors.Join(errs...)
+}
+
+var errOtherClusters = errors.New("it has only other clusters")
+
+// mend changes one kubeconfig, if it has to and the person agrees.
+func (m mender) mend(path string) error {
+	old, err := readRegular(path)
+	if err != nil {
+		return err
+	}
+	now, was, err := m.mended(path, old)
+	if err != nil {
+		return err
+	}
+	if len(was) == 0 {
+		m.say("%s names no single board of this cluster, and stays as it is.", path)
+		return nil
+	}
+	if target, err := filepath.EvalSymlinks(path); err == nil && strings.HasPrefix(target, "/etc/") {
+		return fmt.Errorf("it is a link to %s, which Kubernetes' own tools write anew", target)
+	}
+	m.say("%s names %s, so kubectl would fail when another board is the master.", path, sanitize.Printable(strings.Join(was, " and ")))
+	if yes, err := m.agreed("Let it name " + m.admin.server() + ", and keep a copy of the old file"); err != nil || !yes {
+		m.say("It stays as it is: `%s` changes it later.\n", mendCommand)
+		return err
+	}
+	kept, err := overwrite(path, old, now)
+	if err == nil {
+		m.say("It names %s now. The old file was saved as %s.\n", m.admin.server(), filepath.Base(kept))
+	}
+	return err
+}
+
+// mended returns a kubeconfig in which this cluster has the virtual IP, and the servers that it had before. Only
+// those values change, so that comments and unknown keys stay.
+func (m mender) mended(path string, text []byte) (now []byte, was []string, err error) {
+	var before, after kubeconfigFile
+	if err := yaml.Unmarshal(text, &before); err != nil {
+		return nil, nil, fmt.Errorf("it is no kubeconfig: %w", err)
+	}
+	lines := strings.SplitAfter(string(text), "\n")
+	want, ours := make([]string, len(before.Clusters)), false
+	for i, e := range slices.Backward(before.Clusters) { // from the end, since a line may have several
+		n := e.Cluster.Server
+		want[i] = n.Value
+		if !m.isOurs(path, e.Cluster) {
+			continue
+		}
+		if ours = true; !m.namesBoard(n.Value) || n.Line > len(lines) {
+			continue
+		}
+		line := []rune(lines[n.Line-1])
+		at := min(n.Column-1, len(line))
+		lines[n.Line-1] = string(line[:at]) + strings.Replace(string(line[at:]), n.Value, m.admin.server(), 1)
+		want[i] = m.admin.server()
+		if !slices.Contains(was, n.Value) {
+			was = append(was, n.Value)
+		}
+	}
+	if !ours {
+		return nil, nil, errOtherClusters
+	}
+	now = []byte(strings.Join(lines, ""))
+	if yaml.Unmarshal(now, &after) != nil || !slices.EqualFunc(after.Clusters, want, func(e kubeEntry, server string) bool {
+		alias := e.Cluster.Server.Alias // it would change with the value that it repeats
+		return e.Cluster.Server.Value == server && (alias == nil || len(was) == 0)
+	}) {
+		return nil, nil, errors.New("its form is unusual")
+	}
+	return now, was, nil
+}
+
+// isOurs recognises this cluster by its CA. Names and addresses do not tell: every k3s is "default" at 127.0.0.1.
+func (m mender) isOurs(path string, c kubeCluster) bool {
+	text, _ := base64.StdEncoding.DecodeString(c.CAData)
+	if c.CAData == "" && c.CAFile != "" {
+		text, _ = readRegular(besides(path, c.CAFile))
+	}
+	ours := certificatesIn(m.admin.ca)
+	return len(ours) > 0 && slices.ContainsFunc(certificatesIn(text), ours[0].Equal) // those after it may sign other clusters, too
+}
+
+// namesBoard reports whether a server is one board's. Another port is a tunnel or a proxy, and another DNS name may
+// lead to the virtual IP already: a person has chosen these.
+func (m mender) namesBoard(server string) bool {
+	u, err := url.Parse(server)
+	if err != nil || config.PortOf(server) != int(m.admin.at.Port()) {
+		return false
+	}
+	if ip, err := netip.ParseAddr(u.Hostname()); err == nil {
+		return ip != m.admin.at.Addr()
+	}
+	name, _, _ := strings.Cut(strings.ToLower(u.Hostname()), ".")
+	return name == "localhost" || name == m.node
+}
+
+// readRegular reads a file, and does not wait for a pipe or a device of that name.
+func readRegular(path string) ([]byte, error) {
+	fi, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	if !fi.Mode().IsRegular() {
+		return nil, errors.New("it is no regular file")
+	}
+	return durable.ReadBounded(path, maxKubeconfig)
+}
+
+// overwrite replaces the text old of a file by now, and returns where it has saved the old one. It writes into the
+// file itself, so that owner, mode and links stay; the copy is on the disk before.
+func overwrite(path string, old, now []byte) (kept string, err error) {
+	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	if is, err := io.ReadAll(io.LimitReader(f, maxKubeconfig+1)); err != nil || !bytes.Equal(is, old) {
+		return "", errors.New("another program has just changed it")
+	}
+	kept = path + ".before-relevo"
+	for i := 2; ; i++ {
+		if err = durable.New(kept, old, 0o600); !errors.Is(err, fs.ErrExist) {
+			break
+		}
+		kept = fmt.Sprintf("%s.before-relevo-%d", path, i)
+	}
+	if err != nil {
+		return "", fmt.Errorf("save a copy: %w", err)
+	}
+	if _, err = f.WriteAt(now, 0); err == nil {
+		err = errors.Join(f.Truncate(int64(len(now))), f.Sync())
+	}
+	if err != nil {
+		return "", fmt.Errorf("%w; %s has the old text", err, kept)
+	}
+	return kept, nil
+}

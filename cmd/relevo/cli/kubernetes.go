@@ -1,0 +1,122 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/kube"
+)
+
+func newKubernetesCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "kubernetes",
+		Short: "Lead kubectl and Kubernetes to the virtual IP; accounts for relevo",
+		Long: "Print a kubeconfig for the virtual IP, move a cluster of kubeadm there, or create a Kubernetes\n" +
+			"account for relevo. The master's agent works without one: it uses the credentials of\n" +
+			"candidate.control_plane.api. An account of its own lets you limit its rights, and lets\n" +
+			"other hosts write their conditions to their Nodes.",
+	}
+	cmd.AddCommand(newKubernetesConfigCommand(a), newKubernetesEndpointCommand(a), newKubernetesRBACCommand(a), newKubernetesTokenCommand(a))
+	return cmd
+}
+
+const kubeNamespace = "kube-system"
+
+func newKubernetesRBACCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "rbac",
+		Short: "Print the manifests of an account that can only read Services",
+		Long: "Print manifests for `kubectl apply -f -`: a ServiceAccount relevo that can only read\n" +
+			"Services, EndpointSlices and Nodes, and the Secret with its token. With --conditions it\n" +
+			"can also write events and the status of Nodes; --nodes limits that to some Nodes.",
+		Args: cobra.NoArgs,
+	}
+	r := kube.RBAC{}
+	cmd.Flags().StringVarP(&r.Namespace, "namespace", "n", kubeNamespace, "`namespace` of the ServiceAccount")
+	cmd.Flags().BoolVar(&r.Conditions, "conditions", false, "also allow to write conditions of Nodes, and events")
+	cmd.Flags().StringSliceVar(&r.Nodes, "nodes", nil, "`names` of the Nodes whose conditions it can write (default: all)")
+	cmd.Flags().BoolVar(&r.Balancer, "load-balancer", false, "also allow to give Services an address, for kubernetes.load_balancer")
+	cmd.Flags().StringVar(&r.Import, "import", "", "also allow to write Services in this `namespace`, for domains.import")
+	cmd.RunE = func(*cobra.Command, []string) error {
+		if err := checkNamespace(r.Namespace); err != nil {
+			return err
+		}
+		if r.Import != "" && checkNamespace(r.Import) != nil {
+			return fmt.Errorf("--import: %q is not a valid namespace: name the one in domains.import", r.Import)
+		}
+		for _, n := range r.Nodes {
+			if len(validation.IsDNS1123Subdomain(n)) > 0 {
+				return fmt.Errorf("--nodes: %q is not a valid Node name: `kubectl get nodes` lists them", n)
+			}
+		}
+		if len(r.Nodes) > 0 && !r.Conditions {
+			return errors.New("--nodes limits which Nodes can be written, so it works only together with --conditions: add that, or leave --nodes out")
+		}
+		fmt.Fprint(a.stdout, kube.Manifests(r))
+		return nil
+	}
+	return cmd
+}
+
+func checkNamespace(n string) error {
+	if len(validation.IsDNS1123Label(n)) > 0 {
+		return fmt.Errorf("--namespace: %q is not a valid namespace: use a-z, 0-9, and hyphens in between", n)
+	}
+	return nil
+}
+
+func newKubernetesTokenCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "token",
+		Short: "Print the token of that account, on the master",
+		Long: "Print the token of the account that `relevo kubernetes rbac` describes. The command gets\n" +
+			"it from the API server, with the credentials of candidate.control_plane.api, so run it as\n" +
+			"root on the master. The token does not expire unless you set --duration. After you\n" +
+			"replace a token file, the agent reads it again by itself.",
+		Args: cobra.NoArgs,
+	}
+	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")
+	namespace := cmd.Flags().StringP("namespace", "n", kubeNamespace, "`namespace` of the ServiceAccount")
+	lasts := cmd.Flags().Duration("duration", 0, "create a token that expires after this time, at least 10m; 0 = use the one that does not expire")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if err := checkNamespace(*namespace); err != nil {
+			return err
+		}
+		if *lasts != 0 && *lasts < 10*time.Minute {
+			return fmt.Errorf("--duration: %v is too short, since Kubernetes tokens are valid for at least 10m: use more, or leave --duration out", *lasts)
+		}
+		cfg, err := config.LoadForPeople(*path)
+		if err != nil {
+			return err
+		}
+		if cfg.Candidate == nil {
+			return errors.New("this host is not a candidate, so it has no credentials for the API server: run this on the master, or use `kubectl create token relevo -n " + *namespace + "`")
+		}
+		api := cfg.Candidate.ControlPlane.API
+		c, err := kube.New(kube.Config{URL: api.URL, ServerName: api.ServerName, CAFile: api.CAFile, TokenFile: api.TokenFile, ClientCertFile: api.ClientCertFile, ClientKeyFile: api.ClientKeyFile})
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
+		defer cancel()
+		var token string
+		if *lasts == 0 {
+			token, err = c.ReadToken(ctx, *namespace)
+		} else {
+			token, err = c.MakeToken(ctx, *namespace, *lasts)
+		}
+		if err != nil {
+			return err
+		}
+		fmt.Fprintln(a.stdout, token)
+		return nil
+	}
+	return cmd
+}

@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+// newLogger returns a logger that writes key=value pairs, one line for each event. For the journal,
+// which records times itself, a line begins with the priority instead of time and level.
+func newLogger(w io.Writer, level slog.Leveler, journal bool) *slog.Logger {
+	if !journal {
+		return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level}))
+	}
+	out := &prefixed{w: w}
+	inner := slog.NewTextHandler(out, &slog.HandlerOptions{Level: level, ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
+		if len(groups) == 0 && (a.Key == slog.TimeKey || a.Key == slog.LevelKey) {
+			return slog.Attr{}
+		}
+		return a
+	}})
+	return slog.New(&journalHandler{inner: inner, out: out})
+}
+
+// journalHandler puts the priority before each line of another handler, as systemd expects it
+// (sd-daemon(3)).
+type journalHandler struct {
+	inner slog.Handler
+	out   *prefixed
+}
+
+func (h *journalHandler) Enabled(ctx context.Context, l slog.Level) bool {
+	return h.inner.Enabled(ctx, l)
+}
+
+func (h *journalHandler) Handle(ctx context.Context, r slog.Record) error {
+	h.out.mu.Lock()
+	defer h.out.mu.Unlock()
+	h.out.prefix = priority(r.Level)
+	return h.inner.Handle(ctx, r)
+}
+
+func (h *journalHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return &journalHandler{h.inner.WithAttrs(attrs), h.out}
+}
+
+func (h *journalHandler) WithGroup(name string) slog.Handler {
+	return &journalHandler{h.inner.WithGroup(name), h.out}
+}
+
+// prefixed writes prefix before each write. The text handler writes whole lines.
+type prefixed struct {
+	mu     sync.Mutex
+	w      io.Writer
+	prefix string
+}
+
+func (p *prefixed) Write(b []byte) (int, error) {
+	if _, err := p.w.Write(append([]byte(p.prefix), b...)); err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}
+
+// priority returns the syslog priority of a level: 3 error, 4 warning, 6 information, 7 debug.
+func priority(l slog.Level) string {
+	switch {
+	case l >= slog.LevelError:
+		return "<3>"
+	case l >= slog.LevelWarn:
+		return "<4>"
+	case l >= slog.LevelInfo:
+		return "<6>"
+	}
+	return "<7>"
+}
+
+// underJournal reports whether w goes to the journal. JOURNAL_STREAM alone does not prove it:
+// child processes inherit it even if their output goes elsewhere. So its device and inode are
+// compared with those of w.
+func underJournal(stream string, w io.Writer) bool {
+	f, ok := w.(*os.File)
+	if !ok || stream == "" {
+		return false
+	}
+	var st unix.Stat_t
+	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
+		return false
+	}
+	return stream == fmt.Sprintf("%d:%d", st.Dev, st.Ino)
+}

@@ -1,0 +1,139 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// order describes a command that changes something in the cluster. The agent decides whether the
+// caller's role allows it: docs/security.md.
+type order struct {
+	verb             api.Verb
+	use, short, long string
+	to, force        string // help texts of the flags; "" = the command has no such flag
+	node             bool   // the command takes the name of a node as argument
+	follow           bool   // the command waits for the new master
+}
+
+// masterOrders are about who is the master, hostOrders about who belongs to the cluster.
+var (
+	masterOrders = []order{
+		{verb: api.VerbPause, use: "pause", short: "Turn automatic failover off, for maintenance",
+			long: "Turn automatic failover off, for maintenance: the master keeps running even if it loses\n" +
+				"contact with the others, and no standby is promoted. `relevo resume` turns it on again."},
+		{verb: api.VerbResume, use: "resume", short: "Turn automatic failover on again",
+			long: "Turn automatic failover on again after `relevo pause`. No standby is promoted before the\n" +
+				"master has confirmed it: until then it may run the control plane without a lease.",
+			force: "do not wait for the master: you confirm that no control plane is running"},
+		{verb: api.VerbFailover, use: "failover", short: "Promote a standby when this does not happen automatically",
+			long: "Promote a standby when this does not happen automatically: after too many failovers,\nwith fewer than three voters, or when the copy is too old. It still waits until the old\n" +
+				"lease has ended, so there are never two masters.",
+			to:     "`node` to promote (default: the one with the newest copy)",
+			force:  "ignore readiness, lag, the failover limit and the number of voters; writes that the copy lacks are lost",
+			follow: true},
+		{verb: api.VerbAcknowledge, use: "acknowledge", short: "Confirm that you have looked into the last failovers",
+			long: "Confirm that you have looked into the last failovers. They no longer count against\nmax_failovers, so automatic failover is possible again."},
+		{verb: api.VerbStepDown, use: "step-down", short: "Make the master stop; see switchover",
+			long: "Make the master stop. Without --force this does the same as `relevo switchover`. With\n" +
+				"--force the master stops even if no standby is ready, and writes that no standby has\nmay be lost.",
+			to:     "`node` that takes over (default: the one with the newest copy)",
+			force:  "stop the master even if checks fail",
+			follow: true},
+	}
+	hostOrders = []order{
+		{verb: api.VerbLeave, use: "leave", short: "Remove this host from the cluster",
+			long:  "Remove this host from the cluster, and give its vote to another. A master hands over\nfirst. The host stays away, also after a restart, until it joins again with a new token.\n`apt remove relevo` does this automatically.",
+			force: "leave even if the others have no quorum to replace this host's vote"},
+		{verb: api.VerbRemove, use: "remove NODE", short: "Remove a lost host from the cluster", node: true,
+			long: "Remove a host that has failed and will not come back. Another host gets its vote, its\n" +
+				"certificate is refused from then on, and the gossip key is changed.",
+			force: "remove it although it is alive, for instance because it was stolen; accesses and tokens that were created on it are revoked"},
+	}
+)
+
+func newOrderCommands(a *app, orders []order) []*cobra.Command {
+	var out []*cobra.Command
+	for _, o := range orders {
+		out = append(out, o.command(a))
+	}
+	return out
+}
+
+func (o order) command(a *app) *cobra.Command {
+	cmd := &cobra.Command{Use: o.use, Short: o.short, Long: o.long, Args: cobra.NoArgs}
+	if o.node {
+		cmd.Args = cobra.ExactArgs(1)
+	}
+	req := api.Order{Verb: o.verb}
+	cmd.Flags().StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
+	if o.to != "" {
+		cmd.Flags().StringVar(&req.To, "to", "", o.to)
+		argumentFor(cmd, "to", "NODE")
+	}
+	if o.force != "" {
+		cmd.Flags().BoolVar(&req.Force, "force", false, o.force)
+	}
+	var wait *masterWait
+	if o.follow {
+		wait = addWait(cmd, time.Minute)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if o.node {
+			req.To = args[0]
+		}
+		req.By = a.env("SUDO_USER")
+		c, err := a.client()
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		begin := a.now()
+		done, err := c.Do(cmd.Context(), req)
+		if err != nil {
+			return err
+		}
+		if done.Text != "" {
+			fmt.Fprintln(a.stdout, sanitize.Printable(done.Text))
+		}
+		if !o.follow || wait.off() {
+			return nil
+		}
+		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.stderr)
+		if err != nil {
+			return err
+		}
+		a.printMaster(m, begin)
+		return nil
+	}
+	return cmd
+}
+
+// printMaster prints which host is the master, and the time since begin.
+func (a *app) printMaster(m *api.Master, begin time.Time) {
+	fmt.Fprintf(a.stdout, "%s is the master in term %d, after %v\n", sanitize.Printable(m.Node), m.Term, a.now().Sub(begin).Round(100*time.Millisecond))
+}
+
+// order sends an order to the agent and returns its answer.
+func (a *app) order(ctx context.Context, o api.Order) (api.Done, error) {
+	o.By = a.env("SUDO_USER")
+	c, err := a.client()
+	if err != nil {
+		return api.Done{}, err
+	}
+	defer c.Close()
+	return c.Do(ctx, o)
+}
+
+// printDone prints the agent's answer to an order. It takes and returns the order's error.
+func (a *app) printDone(done api.Done, err error) error {
+	if err == nil {
+		fmt.Fprintln(a.stdout, sanitize.Printable(done.Text))
+	}
+	return err
+}

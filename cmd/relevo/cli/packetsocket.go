@@ -1,0 +1,28 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/host/vip"
+)
+
+// newPacketSocketCommand returns the command that relevo-packet.socket starts for each connection.
+// The connection is its standard input.
+func newPacketSocketCommand(a *app) *cobra.Command {
+	return &cobra.Command{Use: "packet-socket", Hidden: true, Args: cobra.NoArgs, Short: "Hand a packet socket to the agent; systemd starts it",
+		RunE: func(*cobra.Command, []string) error {
+			c, err := net.FileConn(a.stdin)
+			if err == nil {
+				defer c.Close()
+				if u, ok := c.(*net.UnixConn); ok {
+					return vip.Give(u)
+				}
+				err = errors.New("the standard input is not a unix socket")
+			}
+			return fmt.Errorf("systemd starts this command for relevo-packet.socket, it is not for use by hand: %w", err)
+		}}
+}

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/setup"
+)
+
+// addPathFlags adds the flags for the paths of configuration, keys and state.
+func addPathFlags(cmd *cobra.Command, f *setup.Paths, withData bool) {
+	cmd.Flags().StringVar(&f.Config, "config", config.DefaultPath, "configuration `file`")
+	cmd.Flags().StringVar(&f.PKI, "pki-dir", "", "`directory` of the certificates (default: from the configuration, or /etc/relevo/pki)")
+	cmd.Flags().StringVar(&f.Gossip, "gossip-key-file", "", "`file` of the gossip key (default: from the configuration, or /etc/relevo/gossip.key)")
+	if withData {
+		cmd.Flags().StringVar(&f.Data, "data-dir", "", "`directory` of the agent's state (default: from the configuration, or /var/lib/relevo)")
+	}
+}
+
+// asRoot adds the advice to use sudo to errors about permissions.
+func asRoot(err error) error {
+	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
+		return fmt.Errorf("%w; run it with sudo", err)
+	}
+	return err
+}
+
+// interactive returns a reader for answers if in is a terminal, else nil.
+func interactive(in io.Reader) *bufio.Reader {
+	f, ok := in.(*os.File)
+	if !ok {
+		return nil
+	}
+	if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err != nil {
+		return nil
+	}
+	return bufio.NewReader(f)
+}

@@ -1,0 +1,121 @@
+package cli
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+func newRecoverCommand(a *app) *cobra.Command {
+	var lost []string
+	var yes bool
+	req := api.Order{Verb: api.VerbRecover}
+	out := formatTable
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Continue with this host when most voters are lost for good",
+		Long: "Continue with this host when most of the voters are lost for good: burnt, stolen, or with\n" +
+			"dead cards. With two boards only one votes, so this is how the other one takes over.\n" +
+			"Without a quorum the cluster cannot tell a lost host from one that is out of reach, so you\n" +
+			"must confirm that the lost hosts are off and will not come back as they are. If one did,\n" +
+			"there would be two masters until it meets a member.\n\n" +
+			"The command first shows which voters are missing and since when, how old this host's copy\n" +
+			"of the datastore is, and whether anything answers at the addresses of the lost hosts. Then\n" +
+			"it refuses, or asks for their names. This host keeps everything that the voters agreed on,\n" +
+			"becomes the only voter, and starts the control plane from its copy. The lost hosts are\n" +
+			"removed. Other members that are alive follow automatically.\n\n" +
+			"If a majority of the voters is alive, use `relevo failover` and `relevo remove` instead.\n" +
+			"With --dry-run, exit code 3 means that the recovery would be refused.",
+		Args: cobra.NoArgs,
+	}
+	f := cmd.Flags()
+	f.StringSliceVar(&lost, "lost", nil, "`names` of the lost hosts, for use without a terminal; needs --yes")
+	f.BoolVar(&yes, "yes", false, "do not ask: you confirm that the hosts in --lost are off for good")
+	f.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")
+	f.StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
+	wait := addWait(cmd, 2*time.Minute)
+	f.VarP(&out, "output", "o", "with --dry-run: table, json or yaml")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if yes != (len(lost) > 0) {
+			return errors.New("use --lost and --yes together: --lost names the lost hosts, --yes confirms that they are off for good")
+		}
+		req.By = a.env("SUDO_USER")
+		c, err := a.client()
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		look := req
+		look.DryRun = true
+		found, err := c.Do(cmd.Context(), look)
+		if err != nil {
+			return err
+		}
+		if found.Plan == nil {
+			return errors.New("the agent on this host does not support `relevo recover`: upgrade relevo here, then `sudo systemctl restart relevo`")
+		}
+		plan := *found.Plan
+		conclusion := fmt.Sprintf("This host can continue without %s, as the only voter.", strings.Join(plan.Lost, ", "))
+		if !plan.Possible {
+			conclusion = "The recovery would be refused."
+		}
+		if err := a.printPlan(plan, out, conclusion); err != nil || req.DryRun {
+			return err
+		}
+		a.code = exitOK
+		if !plan.Possible {
+			return fmt.Errorf("nothing was changed: %s; the list above says what to do: try again after that", strings.Join(plan.Wrong(), "; "))
+		}
+		if !yes {
+			if lost, err = namesOfLost(a.stdout, interactive(cmd.InOrStdin()), plan.Lost); err != nil {
+				return err
+			}
+		}
+		slices.Sort(lost)
+		req.To = strings.Join(lost, ",")
+		begin := a.now()
+		done, err := c.Do(cmd.Context(), req)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintln(a.stdout, sanitize.Printable(done.Text))
+		if wait.off() || plan.To == "" {
+			return nil
+		}
+		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.stderr)
+		if err != nil {
+			return err
+		}
+		a.printMaster(m, begin)
+		fmt.Fprintf(a.stdout, "Keep %s switched off. To use one of them as a standby again, run `sudo relevo token create` here and `sudo relevo join TOKEN` there.\n", sanitize.Printable(strings.Join(plan.Lost, ", ")))
+		fmt.Fprintln(a.stdout, "Voters have the CA's key: if one was stolen, run `sudo relevo rotate ca` now.")
+		return nil
+	}
+	return cmd
+}
+
+// namesOfLost asks for the names of the lost hosts, which confirms that they are off for good.
+func namesOfLost(out io.Writer, in *bufio.Reader, want []string) ([]string, error) {
+	if in == nil {
+		return nil, fmt.Errorf("there is no terminal to ask on: use --lost %s --yes to confirm that these hosts are off for good", sanitize.Printable(strings.Join(want, ",")))
+	}
+	fmt.Fprint(out, "\nIf they are off and will not come back as they are, type their names: ")
+	line, err := in.ReadString('\n')
+	if err != nil && line == "" {
+		return nil, fmt.Errorf("nothing was changed: no name was typed: %w; run `sudo relevo recover` again, and type the names that it shows", err)
+	}
+	names := strings.FieldsFunc(line, func(r rune) bool { return r == ',' || r == ' ' || r == '\n' || r == '\r' || r == '\t' })
+	if len(names) == 0 {
+		return nil, errors.New("nothing was changed: no name was typed; run `sudo relevo recover` again, and type the names that it shows")
+	}
+	return names, nil
+}

@@ -1,0 +1,39 @@
+package cli
+
+import (
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/setup"
+)
+
+func newRenameCommand(a *app) *cobra.Command {
+	var f setup.Paths
+	r := setup.NewRename()
+	cmd := &cobra.Command{
+		Use:   "rename NAME",
+		Short: "Give this host another name in the cluster",
+		Long: "Give this host another name in the cluster. The host joins under the new name, leaves\n" +
+			"under the old one, which is refused from then on, and writes the new name into the\n" +
+			"configuration. It keeps its copy of the datastore and, as a rule, its vote: the cluster\n" +
+			"chooses the voters again. Its names in Linux and Kubernetes do not change.\n\n" +
+			"The master cannot be renamed, and neither can a host whose vote cannot be replaced now.",
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if a.context != "" {
+				return errors.New("--context does not work here: run `sudo relevo rename` on the host itself")
+			}
+			c, err := a.client()
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			r.Agent = setup.Agent{Client: c, By: a.env("SUDO_USER")}
+			return asRoot(r.Run(cmd.Context(), cmd.OutOrStdout(), f, args[0]))
+		},
+	}
+	cmd.Flags().StringArrayVar(&r.Address, "address", nil, "`host[:port]` of a member (default: the members that this host knows); can be repeated")
+	addPathFlags(cmd, &f, true)
+	return cmd
+}

@@ -1,0 +1,95 @@
+package cli
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/host"
+)
+
+// check describes a command that makes standbys check their copies, and waits for the results. It
+// needs an operator, since it loads the boards and may replace a copy.
+type check struct {
+	verb             api.Verb
+	use, short, long string
+	compareOnly      string // help text of --compare-only; "" = the command has no such flag
+	failed           func(d api.Done) bool
+}
+
+func newReplicaCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{Use: "replica", Short: "Check the copies that standbys keep"}
+	cmd.AddCommand(check{
+		verb: api.VerbVerify, use: "verify [NODE]", short: "Compare a standby's copy with the master's datastore",
+		long: "Compare the copy of a standby (default: of each) with the master's datastore, row by\n" +
+			"row, by checksums of ranges, which takes little network traffic. A copy that differs is\n" +
+			"set aside and replaced; until that is done its host is not ready to take over.\n\n" +
+			"The agents do this automatically every candidate.replica.verify_interval.\n" +
+			"Exit code 3 if a copy differs, or could not be compared.",
+		compareOnly: "do not replace a copy that differs",
+		failed: func(d api.Done) bool {
+			for _, v := range d.Verified {
+				if !v.Equal {
+					return true
+				}
+			}
+			return false
+		},
+	}.command(a))
+	return cmd
+}
+
+func (k check) command(a *app) *cobra.Command {
+	cmd := &cobra.Command{Use: k.use, Short: k.short, Long: k.long, Args: cobra.MaximumNArgs(1)}
+	req := api.Order{Verb: k.verb}
+	out := formatTable
+	cmd.Flags().VarP(&out, "output", "o", "table, json or yaml")
+	if k.compareOnly != "" {
+		cmd.Flags().BoolVar(&req.Keep, "compare-only", false, k.compareOnly)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			req.To = args[0]
+		}
+		done, err := a.order(cmd.Context(), req)
+		if err != nil {
+			return err
+		}
+		if k.failed(done) {
+			a.code = exitDegraded
+		}
+		return a.print(out, done, func(p *page) {
+			for line := range strings.Lines(done.Text) {
+				p.text("%s", strings.TrimSuffix(line, "\n"))
+			}
+		})
+	}
+	return cmd
+}
+
+func newRehearseCommand(a *app) *cobra.Command {
+	return check{
+		verb: api.VerbRehearse, use: "rehearse [NODE]", short: "Rehearse a promotion on a standby, without disturbing it",
+		long: "Rehearse a promotion on a standby (default: on each), without disturbing it. The copy is\n" +
+			"restored into a scratch folder and checked, and its revisions jump ahead, as in a real\n" +
+			"takeover. If there is enough memory, the standby's control plane is started on it, in an\n" +
+			"isolated network. It must become ready and serve what the last promotion wrote.\n\n" +
+			"The agents do this automatically every candidate.rehearsal.every.\n" +
+			"Exit code 3 if the rehearsal failed.",
+		failed: func(d api.Done) bool {
+			for _, r := range d.Rehearsed {
+				if !r.OK {
+					return true
+				}
+			}
+			return false
+		},
+	}.command(a)
+}
+
+// newRehearsalCommand returns the command that the agent starts in the sandbox of a rehearsal.
+func newRehearsalCommand() *cobra.Command {
+	return &cobra.Command{Use: "rehearsal SPEC", Hidden: true, Args: cobra.ExactArgs(1), Short: "Run a rehearsal inside its sandbox; started by the agent",
+		RunE: func(cmd *cobra.Command, args []string) error { return host.RunRehearsal(cmd.Context(), args[0]) }}
+}

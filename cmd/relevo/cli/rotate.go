@@ -1,0 +1,99 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+func newRotateCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "rotate",
+		Short: "Change the keys that all members share",
+		Long: "Change the keys that all members share. The cluster keeps running meanwhile. A member\n" +
+			"that is switched off gets the new keys when it is back: its certificate identifies it.",
+	}
+	for _, what := range []struct{ what, short string }{
+		{"gossip-key", "Change the gossip key, in three steps that every member follows"},
+		{"tokens", "Revoke all tokens that were created so far"},
+	} {
+		cmd.AddCommand(&cobra.Command{Use: what.what, Short: what.short, Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.printDone(a.order(cmd.Context(), api.Order{Verb: api.VerbRotate, To: what.what}))
+		}})
+	}
+	cmd.AddCommand(newRotateCACommand(a), question[api.Rotation]{
+		use:   "status",
+		short: "Show the progress of a key change",
+		ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Rotation, error) { return c.Rotation(ctx) },
+		show:  func(p *page, r api.Rotation, _ []string) { showRotation(p, r) },
+	}.command(a))
+	return cmd
+}
+
+func newRotateCACommand(a *app) *cobra.Command {
+	o := api.Order{Verb: api.VerbRotate, To: "ca"}
+	cmd := &cobra.Command{
+		Use:   "ca",
+		Short: "Replace the cluster's CA and all certificates",
+		Long: "Replace the cluster's CA and all certificates, for instance after a voter was stolen:\n" +
+			"every voter has the CA's key (`relevo remove` the stolen one first). First all members\n" +
+			"trust the new CA beside the old one, then each gets a new certificate for its key, then\n" +
+			"the old CA is dropped. Nothing stops meanwhile. For a member that is switched off, and\n" +
+			"for no other, the old CA stays trusted until the member is back or removed.\n\n" +
+			"Unused tokens are revoked. Files from `relevo access create` stop working with the old\n" +
+			"CA: create them again.\n\n" +
+			"--cancel undoes the change until the new CA issues certificates. If all members that\n" +
+			"are online answer, that takes only seconds.",
+		Args: cobra.NoArgs,
+	}
+	cmd.Flags().BoolVar(&o.Finish, "finish", false, "finish a change that waits for members; they have to join again with a token")
+	cancel := cmd.Flags().Bool("cancel", false, "undo a change that has just begun, before the new CA issues certificates")
+	cmd.Flags().BoolVar(&o.Force, "force", false, "with --finish: also leave out members that are online")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if o.Force && !o.Finish {
+			return errors.New("--force works only together with --finish: add that, or leave --force out")
+		}
+		if *cancel && o.Finish {
+			return errors.New("--finish completes a change, --cancel undoes it: use only one of them")
+		}
+		if *cancel {
+			o.Verb = api.VerbRotateCancel
+		}
+		return a.printDone(a.order(cmd.Context(), o))
+	}
+	return cmd
+}
+
+func showRotation(p *page, r api.Rotation) {
+	if r.GossipKey.Stage == 0 && r.CA.Stage == 0 {
+		p.text("No key change is in progress.")
+	}
+	showStep(p, "The gossip key", r.GossipKey)
+	showStep(p, "The CA", r.CA.RotationStep)
+	if r.CA.Stage == 1 {
+		p.text("The new CA issues no certificates yet: `relevo rotate ca --cancel` undoes the change.")
+	}
+	if len(r.CA.Missing) > 0 && r.CA.Stage > 1 {
+		p.text("No certificate from the new CA yet: %s. The old CA stays trusted for them until they are back or removed; `relevo rotate ca --finish` ends the wait.", strings.Join(r.CA.Missing, ", "))
+	}
+	if len(r.CA.Access) > 0 {
+		p.text("Access files that stop working with the old CA: %s. Create them again with `relevo access create`.", strings.Join(r.CA.Access, ", "))
+	}
+	if len(r.Away) > 0 {
+		p.text("Offline: %s. They get the new keys when they are back.", strings.Join(r.Away, ", "))
+	}
+}
+
+func showStep(p *page, what string, s api.RotationStep) {
+	switch {
+	case s.Stage == 0:
+	case len(s.Behind) > 0:
+		p.text("%s: step %d of %d; waiting for %s.", what, s.Stage, s.Stages, strings.Join(s.Behind, ", "))
+	default:
+		p.text("%s: step %d of %d; all members that are online have followed.", what, s.Stage, s.Stages)
+	}
+}

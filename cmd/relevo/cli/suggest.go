@@ -1,0 +1,119 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// habits returns commands that people know from kubectl, systemctl and other programs, with what does
+// the same here. They are suggested and never carried out.
+func habits() map[string]string {
+	return map[string]string{
+		"nodes": "relevo members", "node": "relevo members", "hosts": "relevo members", "ls": "relevo members", "list": "relevo members",
+		"get": "relevo members", "peers": "relevo members",
+		"info": "relevo status", "cluster-info": "relevo status", "state": "relevo status", "ps": "relevo status", "show": "relevo status",
+		"describe": "relevo health", "svc": "relevo services", "events": "relevo history", "audit": "relevo history --audit",
+		"why":  "relevo explain",
+		"logs": "journalctl -u relevo", "log": "journalctl -u relevo", "journal": "journalctl -u relevo",
+		"start": "sudo systemctl start relevo", "restart": "sudo systemctl restart relevo", "reload": "sudo systemctl reload relevo",
+		"stop": "sudo systemctl stop relevo", "enable": "sudo systemctl enable relevo", "disable": "sudo systemctl disable relevo",
+		"promote": "sudo relevo switchover", "drain": "sudo relevo switchover", "move": "sudo relevo switchover", "handover": "sudo relevo switchover",
+		"demote": "sudo relevo switchover", "cordon": "sudo relevo pause", "maintenance": "sudo relevo pause",
+		"uncordon": "sudo relevo resume", "unpause": "sudo relevo resume", "continue": "sudo relevo resume",
+		"add": "sudo relevo token create", "delete": "sudo relevo remove", "rm": "sudo relevo remove", "kick": "sudo relevo remove",
+		"create": "sudo relevo init", "bootstrap": "sudo relevo init", "setup": "sudo relevo init",
+		"check": "sudo relevo doctor", "diagnose": "sudo relevo doctor", "verify": "sudo relevo replica verify", "login": "sudo relevo access create",
+		"edit": "sudo nano /etc/relevo/relevo.yaml", "upgrade": "sudo apt install ./relevo_*.deb", "update": "sudo apt install ./relevo_*.deb",
+		"uninstall": "sudo apt remove relevo",
+	}
+}
+
+// unknownCommand refuses the arguments of a command that only has subcommands.
+func unknownCommand(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	msg := fmt.Sprintf("unknown command %q", args[0])
+	if !cmd.HasParent() {
+		if same := habits()[strings.ToLower(args[0])]; same != "" {
+			return fmt.Errorf("%s: did you mean `%s`?", msg, same)
+		}
+	}
+	var names []string
+	for _, c := range cmd.Commands() {
+		if c.IsAvailableCommand() {
+			names = append(names, c.Name())
+		}
+	}
+	return errors.New(msg + didYouMean(args[0], names))
+}
+
+// explainFlag turns an error of the flags' parser into a message that tells what to write.
+func explainFlag(cmd *cobra.Command, err error) error {
+	if cmd.HasSubCommands() {
+		if wrong := unknownCommand(cmd, cmd.Flags().Args()); wrong != nil { // the flag belongs to a command that was mistyped
+			return wrong
+		}
+	}
+	var unknown *pflag.NotExistError
+	var invalid *pflag.InvalidValueError
+	var alone *pflag.ValueRequiredError
+	switch {
+	case errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "":
+		return unknownFlag(cmd, err, unknown.GetSpecifiedName())
+	case errors.As(err, &invalid):
+		f, right := invalid.GetFlag(), invalid.Unwrap().Error()
+		switch f.Value.Type() {
+		case "int", "uint64":
+			right = "write a number, such as 3"
+		case "duration":
+			if _, ours := f.Value.(*days); !ours {
+				right = "write a number and its unit, such as 30s or 5m"
+			}
+		case "bool":
+			right = "write true or false, or nothing"
+		}
+		return fmt.Errorf("--%s %s: %s", f.Name, invalid.GetValue(), right)
+	case errors.As(err, &alone):
+		value, _ := pflag.UnquoteUsage(alone.GetFlag())
+		return fmt.Errorf("--%s needs a value: write the %s behind it", alone.GetFlag().Name, value)
+	}
+	return err
+}
+
+// unknownFlag adds the flag that was probably meant to the error about an unknown one.
+func unknownFlag(cmd *cobra.Command, err error, name string) error {
+	if (name == "node" || name == "to" || name == "host") && strings.Contains(cmd.Use, "NODE") {
+		return fmt.Errorf("%w: give the name without a flag, as in `%s n2`", err, cmd.CommandPath())
+	}
+	var names []string
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			names = append(names, "--"+f.Name)
+		}
+	})
+	return fmt.Errorf("%w%s", err, didYouMean("--"+name, names))
+}
+
+// didYouMean returns the names that resemble what was typed as the end of a message, "" if none
+// does.
+func didYouMean(typed string, names []string) string {
+	all := &cobra.Command{SuggestionsMinimumDistance: 2} // cobra compares names of commands only
+	for _, n := range names {
+		all.AddCommand(&cobra.Command{Use: n, Run: func(*cobra.Command, []string) {}})
+	}
+	near := all.SuggestionsFor(typed)
+	begun := func(name string) bool { return strings.HasPrefix(name, typed) }
+	if slices.ContainsFunc(near, begun) {
+		near = slices.DeleteFunc(near, func(name string) bool { return !begun(name) })
+	}
+	if len(near) == 0 {
+		return ""
+	}
+	return ": did you mean " + strings.Join(near, " or ") + "?"
+}

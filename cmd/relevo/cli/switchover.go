@@ -1,0 +1,110 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+func newSwitchoverCommand(a *app) *cobra.Command {
+	req := api.Order{Verb: api.VerbSwitchover}
+	out := formatTable
+	cmd := &cobra.Command{
+		Use:   "switchover",
+		Short: "Move the mastership to a standby, without loss",
+		Long: "Move the mastership to a standby, without loss. relevo first checks quorum, data,\n" +
+			"identity, disk space, health and more. Then the control plane stops, the standby gets\n" +
+			"the last writes, both hosts compare checksums, and only then the standby becomes the\n" +
+			"master. If it fails on the way, another standby that has all the data takes over; if\n" +
+			"there is none, the old master continues.\n\n" +
+			"--dry-run lists every check and changes nothing. Exit code 3 then means that the\n" +
+			"switchover would be refused.",
+	}
+	f := cmd.Flags()
+	f.StringVar(&req.To, "to", "", "`node` that takes over (default: the one with the newest copy)")
+	argumentFor(cmd, "to", "NODE")
+	f.StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
+	f.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")
+	wait := addWait(cmd, time.Minute)
+	f.VarP(&out, "output", "o", "with --dry-run: table, json or yaml")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		req.By = a.env("SUDO_USER")
+		c, err := a.client()
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		begin := a.now()
+		done, err := c.Do(cmd.Context(), req)
+		switch {
+		case err != nil:
+			return err
+		case req.DryRun && done.Plan == nil:
+			return errors.New("the master's agent does not support --dry-run: upgrade relevo on the master")
+		case req.DryRun:
+			p := *done.Plan
+			conclusion := fmt.Sprintf("A switchover from %s to %s is possible.", p.From, p.To)
+			if !p.Possible {
+				conclusion = fmt.Sprintf("A switchover from %s to %s would be refused.", p.From, dash(p.To))
+			}
+			return a.printPlan(p, out, conclusion)
+		}
+		fmt.Fprintln(a.stdout, sanitize.Printable(done.Text))
+		if wait.off() {
+			return nil
+		}
+		m, err := wait.until(cmd.Context(), c.Status, done.Term, a.stderr)
+		if err != nil {
+			return err
+		}
+		took := a.now().Sub(begin).Round(100 * time.Millisecond)
+		if done.Plan != nil && m.Node == done.Plan.From {
+			return errBack(cmd.Context(), c, done, m, took)
+		}
+		if req.To != "" && m.Node != req.To {
+			return fmt.Errorf("%s did not become the master%s; %s is the master in term %d, after %v; `relevo history` shows more",
+				req.To, whyNot(cmd.Context(), c, req.To, done.Term), m.Node, m.Term, took)
+		}
+		a.printMaster(m, begin)
+		return nil
+	}
+	return cmd
+}
+
+// whyNot returns why node lost a term that came after the term after, for the end of a sentence:
+// ": the reason", or "" if the history has none.
+func whyNot(ctx context.Context, c *api.Client, node string, after uint64) string {
+	h, err := c.History(ctx)
+	if err != nil {
+		return ""
+	}
+	for _, ch := range slices.Backward(h.Changes) { // the newest is the first
+		if ch.Term > after+1 && ch.Previous == node && ch.Reason != "" {
+			return ": " + ch.Reason
+		}
+	}
+	return ""
+}
+
+// printPlan prints every check of a dry run, and the conclusion.
+func (a *app) printPlan(plan api.Plan, out format, conclusion string) error {
+	if !plan.Possible {
+		a.code = exitDegraded
+	}
+	return a.print(out, plan, func(p *page) {
+		var found []api.Finding
+		for _, c := range plan.Checks {
+			found = append(found, api.Finding{Check: c.Check, Result: c.Result, What: c.What, Do: c.Do})
+		}
+		showFindings(p, found)
+		p.line()
+		p.text("%s", conclusion)
+	})
+}

@@ -1,0 +1,154 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+func newTokenCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "token",
+		Short: "Create, list and revoke the tokens that let hosts join",
+		Long: "Create, list and revoke the tokens that let hosts join. A token identifies the cluster\n" +
+			"and holds a secret: anyone who has it can add a host, until the token is used up,\n" +
+			"expired or revoked. The secret is shown once and stored nowhere.",
+	}
+	cmd.AddCommand(newTokenCreateCommand(a), newTokenRevokeCommand(a), question[api.Tokens]{
+		use:   "list",
+		short: "List the tokens, newest first",
+		ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Tokens, error) { return c.Tokens(ctx) },
+		show:  func(p *page, t api.Tokens, _ []string) { showTokens(p, t) },
+	}.command(a))
+	return cmd
+}
+
+func newTokenCreateCommand(a *app) *cobra.Command {
+	var spec api.TokenSpec
+	var replace string
+	ttl := days(24 * time.Hour)
+	cmd := &cobra.Command{
+		Use:   "create",
+		Short: "Create a token, and print the command for the new host",
+		Long: "Create a token, and print the command for the new host. Without a NAME any host may use\n" +
+			"it, under any name that is free.",
+	}
+	quiet := cmd.Flags().BoolP("quiet", "q", false, "print only the token")
+	cmd.Flags().Var(&ttl, "ttl", "how long it is valid: 30m, 12h, 7d")
+	cmd.Flags().IntVar(&spec.Uses, "uses", 1, "how many hosts may join with it")
+	cmd.Flags().StringVar(&spec.Node, "node", "", "the only host `name` that may join with it (default: any free name)")
+	argumentFor(cmd, "node", "NAME")
+	cmd.Flags().StringVar(&replace, "replace", "", "let a new board replace the dead member `NODE`, whose certificates are refused then")
+	cmd.Flags().BoolVar(&spec.Guest, "guest", false, "hosts that join with it are guests: they see everything and decide nothing")
+	name := cmd.Args
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if err := name(cmd, args); err != nil || replace == "" || spec.Node == "" && !spec.Guest {
+			return err
+		}
+		return fmt.Errorf("--replace %s lets a new board take the name and the vote of %[1]s: leave --node, NAME and --guest out", replace)
+	}
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if replace != "" {
+			spec.Node, spec.Replace = replace, true
+		}
+		if spec.Uses < 1 {
+			return fmt.Errorf("--uses %d: such a token would let no host in; leave --uses out for one host, or write how many: `relevo token create --uses 3`", spec.Uses)
+		}
+		if time.Duration(ttl) < time.Second {
+			return fmt.Errorf("--ttl: %v is too short, since a token is valid for at least 1s: use more, or leave --ttl out for a day", time.Duration(ttl))
+		}
+		if err := a.checkFree(cmd.Context(), spec); err != nil {
+			return err
+		}
+		spec.TTL = time.Duration(ttl).Seconds()
+		done, err := a.order(cmd.Context(), api.Order{Verb: api.VerbTokenCreate, Token: &spec})
+		if err != nil {
+			return err
+		}
+		if *quiet {
+			fmt.Fprintln(a.stdout, sanitize.Printable(done.Token))
+			return nil
+		}
+		whom := "one host"
+		switch {
+		case spec.Node != "":
+			whom = spec.Node + " alone"
+		case spec.Uses != 1:
+			whom = fmt.Sprintf("%d hosts", spec.Uses)
+		}
+		if spec.Guest {
+			whom += ", as a guest: it sees everything and decides nothing"
+		}
+		fmt.Fprintf(a.stdout, "On the new host:\n\n  sudo relevo join %s\n\nThe token is %s, for %s.\n", sanitize.Printable(done.Token), sanitize.Printable(done.Text), whom)
+		return nil
+	}
+	return cmd
+}
+
+// checkFree refuses a token for a name that a living member has: the new host could not join.
+func (a *app) checkFree(ctx context.Context, spec api.TokenSpec) error {
+	if spec.Node == "" || spec.Replace {
+		return nil
+	}
+	c, err := a.client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	m, err := c.Members(ctx)
+	if err != nil {
+		return err
+	}
+	for _, n := range m.Members {
+		if n.Node == spec.Node && n.Status == "alive" {
+			return fmt.Errorf("%s is a member already, and it is alive, so no other host can join under this name: choose a free one; to put a new board in its place, switch %[1]s off and run `relevo token create --replace %[1]s`", n.Node)
+		}
+	}
+	return nil
+}
+
+func newTokenRevokeCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "revoke [ID]",
+		Short: "Revoke a token, or all of them",
+		Args:  cobra.MaximumNArgs(1),
+	}
+	all := cmd.Flags().Bool("all", false, "revoke all tokens that were created so far")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		o := api.Order{Verb: api.VerbTokenRevoke}
+		switch {
+		case len(args) == 1 && !*all:
+			o.To = args[0]
+		case len(args) == 1 || !*all:
+			return errors.New("name one token by its ID from `relevo token list`, or use --all")
+		}
+		return a.printDone(a.order(cmd.Context(), o))
+	}
+	return cmd
+}
+
+func showTokens(p *page, t api.Tokens) {
+	if len(t.Tokens) == 0 {
+		p.text("There are no tokens: `relevo token create` creates one.")
+		return
+	}
+	var rows [][]span
+	for _, k := range t.Tokens {
+		who := dash(k.Node)
+		if k.Replace {
+			who += " (replaced)"
+		}
+		if k.Guest {
+			who = strings.TrimPrefix(who+" (guest)", "- ")
+		}
+		rows = append(rows, []span{{text: k.ID}, {text: k.State}, {text: fmt.Sprintf("%d of %d", k.Used, k.Uses)}, {text: k.Until.UTC().Format(time.RFC3339)}, {text: who}, {text: dash(k.By)}})
+	}
+	p.table([]string{"ID", "STATE", "USED", "GOOD UNTIL", "FOR", "MADE BY"}, rows)
+}

@@ -1,0 +1,35 @@
+package cli
+
+import (
+	"fmt"
+	"runtime"
+	"runtime/debug"
+
+	"github.com/spf13/cobra"
+)
+
+func newVersionCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use:   "version",
+		Short: "Print the version of relevo",
+		Args:  cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			commit := ""
+			if info, ok := debug.ReadBuildInfo(); ok {
+				for _, s := range info.Settings {
+					switch {
+					case s.Key == "vcs.revision" && len(s.Value) >= 12:
+						commit = s.Value[:12] + commit
+					case s.Key == "vcs.modified" && s.Value == "true":
+						commit += "+"
+					}
+				}
+			}
+			if commit != "" {
+				commit += ", "
+			}
+			fmt.Fprintf(a.stdout, "relevo %s (%s%s, %s/%s)\n", a.version, commit, runtime.Version(), runtime.GOOS, runtime.GOARCH)
+			return nil
+		},
+	}
+}
