@@ -18,6 +18,7 @@ type evidence struct {
 	trouble      string // what the holder last reported; "" = its API works
 	troubleSince Time
 	grace        time.Duration
+	mendedAt     Time             // when trouble with a longer grace ended: a person has started the control plane again
 	probes       map[string]probe // by the host that asked
 	gossip       map[string]bool  // this host's own view; it survives a change of the leader
 }
@@ -35,7 +36,7 @@ func newEvidence() evidence {
 }
 
 func (e *evidence) clear() {
-	e.trouble, e.troubleSince, e.grace = "", 0, 0
+	e.trouble, e.troubleSince, e.grace, e.mendedAt = "", 0, 0, 0
 	clear(e.probes)
 }
 
@@ -61,6 +62,9 @@ func (e *evidence) noteGossip(g Gossiped) {
 }
 
 func (e *evidence) noteTrouble(now Time, r Renewal) {
+	if r.Trouble == "" && r.Grace < e.grace {
+		e.mendedAt = now
+	}
 	e.trouble, e.troubleSince, e.grace = r.Trouble, now-max(0, r.TroubleFor), r.Grace
 }
 
@@ -71,14 +75,15 @@ func (t Timings) Probe() time.Duration { return t.TTL }
 // it for the whole grace. A host that has been silent for three periods is neither.
 //
 // It counts only from the moment since which the holder has renewed: before, the network was to
-// blame and not the API.
+// blame and not the API. Nor does the time count in which a person had stopped it: the hosts ask again only
+// seconds after it is back.
 func (a *Arbiter) witnesses(now Time) (reach, not []string) {
 	for _, from := range slices.Sorted(maps.Keys(a.probes)) {
 		switch p := a.probes[from]; {
 		case now-p.at > 3*a.tm.Probe() || !p.ever:
 		case p.ok:
 			reach = append(reach, from)
-		case now-max(p.since, a.renewingSince) >= a.grace:
+		case now-max(p.since, a.renewingSince, a.mendedAt) >= a.grace:
 			not = append(not, from)
 		}
 	}
