@@ -61,7 +61,11 @@ func (h *Host) RepairCard(ctx context.Context) error {
 	if err := h.unmountCard(ctx); err != nil {
 		return err
 	}
-	if _, err := h.lab.sh(ctx, `e2fsck -fy "$1/card.img" >&2 || [ $? -lt 4 ]`, h.dir); err != nil {
+	// A host of another lab may have inherited the mount. Then the kernel would use the failed file system again.
+	if _, err := h.lab.sh(ctx, `set -e
+cp --sparse=always "$1/card.img" "$1/card.new"
+mv "$1/card.new" "$1/card.img"
+e2fsck -fy "$1/card.img" >&2 || [ $? -lt 4 ]`, h.dir); err != nil {
 		return fmt.Errorf("repair the card of %s: %w", h.Name, err)
 	}
 	return h.mountCard(ctx)
