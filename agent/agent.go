@@ -5,7 +5,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -133,6 +132,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if a.cluster.Identity, err = peer.Load(cfg.Peer.PKIDir); err != nil {
 		return err
 	}
+	a.cluster.Identity.Clock.Own = a.opts.Wall
 	if cfg, err = a.configure(); err != nil {
 		return err
 	}
@@ -140,6 +140,9 @@ func (a *agent) build(ctx context.Context) (err error) {
 		return err
 	}
 	if a.opts.Net == nil {
+		if err := a.awaitAddress(ctx); err != nil {
+			return err
+		}
 		if err := fitsMachine(cfg); err != nil {
 			return err
 		}
@@ -167,7 +170,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if a.journal, err = takeover.OpenJournal(filepath.Join(cfg.DataDir, "takeover.json"), a.cluster.Log); err != nil {
 		return err
 	}
-	a.audit = audit.NewAuditor(cfg.DataDir, cfg.Node, a.cluster.Term.Load, a.opts.Journal, a.cluster.Log)
+	a.audit = audit.NewAuditor(cfg.DataDir, cfg.Node, a.cluster.Term.Load, a.cluster.Now, a.opts.Journal, a.cluster.Log)
 	a.monitor = health.New(a.healthConfig())
 	a.hooks = a.newHooks()
 	a.cluster.Announcements = a.newAnnouncements(avahi.Config{Backend: string(cfg.MDNS.Backend), Browse: []string{cluster.AgentType, cluster.KubernetesType}, Host: cfg.Node, Log: a.cluster.Log})
@@ -182,7 +185,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if err := a.buildNet(ctx, keys); err != nil {
 		return err
 	}
-	a.cluster.API, err = api.Listen(api.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.door.mux.Questions, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
+	a.cluster.API, err = api.Listen(api.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.door.mux.Questions, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Now: a.cluster.Now, Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
 	return err
 }
 
@@ -196,14 +199,6 @@ func (a *agent) stayOut(x membership.Removal) {
 		}
 		return a.host, nil
 	}))
-}
-
-// address returns the interface and the address at which the others reach this host.
-func (a *agent) address() (ifname string, addr netip.Addr, err error) {
-	if a.cluster.Config.Advertise.IsValid() {
-		return a.cluster.Config.Interface, a.cluster.Config.Advertise, nil
-	}
-	return host.ChooseInterface(a.cluster.Config.Interface, a.cluster.VIP())
 }
 
 // buildHost makes this host a candidate, if the configuration says so.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,6 +47,9 @@ func TestWholeDomains(t *testing.T) {
 		w.cutBetween(home, school, true)
 		w.listForeign(peering.Life, "", n2, v3, school[0], school[1])
 		n2.saysOfDomains("school silent")
+		if text := n2.says(); !strings.Contains(text, "the domain school is silent") {
+			t.Errorf("status: %s", text)
+		}
 		w.cutBetween(home, school, false)
 		w.listForeign(time.Minute, "photos.home", school...)
 		if after, err := os.Stat(book); err != nil || !after.ModTime().Equal(before.ModTime()) {

@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/avahi/lan"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -59,6 +60,14 @@ func fits(cfg *config.Config, id *peer.Identity) error {
 
 // fitsMachine checks a configuration against the network and the folders of this host.
 func fitsMachine(cfg *config.Config) error {
+	if st, err := os.Stat(filepath.Dir(cfg.Socket)); cfg.Socket != "" && cfg.Socket != config.DefaultSocket && (err != nil || !st.IsDir()) {
+		return fmt.Errorf("socket: there is no folder %s: make it, or remove the key", filepath.Dir(cfg.Socket)) // systemd makes the usual one
+	}
+	return fitsNetwork(cfg)
+}
+
+// fitsNetwork does so for the network.
+func fitsNetwork(cfg *config.Config) error {
 	if cfg.Interface != "" && !cfg.Advertise.IsValid() {
 		if _, err := net.InterfaceByName(cfg.Interface); err != nil {
 			return fmt.Errorf("interface: %s is not there: `ip -br link` lists the interfaces of this host", cfg.Interface)
@@ -67,8 +76,10 @@ func fitsMachine(cfg *config.Config) error {
 	if cfg.Advertise.IsValid() && !isOwn(cfg.Advertise) {
 		return fmt.Errorf("advertise: %s is no address of this host: `ip -br address` lists them; without the key relevo chooses one", cfg.Advertise)
 	}
-	if st, err := os.Stat(filepath.Dir(cfg.Socket)); cfg.Socket != "" && cfg.Socket != config.DefaultSocket && (err != nil || !st.IsDir()) {
-		return fmt.Errorf("socket: there is no folder %s: make it, or remove the key", filepath.Dir(cfg.Socket)) // systemd makes the usual one
+	if c := cfg.Candidate; c != nil && c.VIP != nil && !cfg.Advertise.IsValid() {
+		if _, _, err := host.ChooseInterface(cfg.Interface, c.VIP.Address.Addr()); errors.Is(err, lan.ErrOwnAddress) {
+			return err
+		}
 	}
 	return nil
 }

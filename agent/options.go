@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 
@@ -34,6 +35,7 @@ type Options struct {
 	Host  func(h host.Config) (*host.Host, error) // nil = the real one
 	Net   *Net                                    // nil = the real one
 	Clock leasefile.Clock                         // nil = CLOCK_BOOTTIME
+	Wall  func() time.Time                        // nil = this machine's time of day
 	// Journal writes an entry of the audit with fields. If it is nil or fails, the entry is logged.
 	Journal func(message string, fields map[string]string) error
 	Health  health.Thresholds // the zero value = the configured ones

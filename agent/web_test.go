@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/web"
 )
 
@@ -45,9 +46,14 @@ func (b tab) with(name, value string) tab {
 	return b
 }
 
+// pageAgent is the agent as a page sees it whose clock is right.
+type pageAgent struct{ *ops.Handler }
+
+func (pageAgent) Ahead() time.Duration { return 0 }
+
 // newTab starts the page on a host.
 func newTab(t *testing.T, h *testHost) tab {
-	page := web.New(web.Config{Agent: h.agent.ops, StateDir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Via: h.w.net.Dialer("10.99.0.77")})
+	page := web.New(web.Config{Agent: pageAgent{h.agent.ops}, StateDir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Via: h.w.net.Dialer("10.99.0.77")})
 	t.Cleanup(page.Close)
 	return tab{t, page, http.Header{}}
 }

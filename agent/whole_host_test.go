@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/cluster/peer"
@@ -33,6 +34,8 @@ type testHost struct {
 	agent *agent
 	stop  context.CancelFunc
 	done  chan error
+
+	ahead atomic.Int64 // how far its wall clock is ahead
 
 	mu         sync.Mutex
 	off        bool // no power: what an agent does that is still ending has no effect
@@ -98,8 +101,10 @@ func (d dataState) last() uint64 {
 func (h *testHost) newAgent() *agent {
 	limits := health.DefaultThresholds()
 	limits.Earliest = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC) // fake time begins in 2000
-	return newAgent(h.cfg, Options{Health: limits, HealthRoot: cmp.Or(h.machine, h.w.machine), Units: h, Hooks: h.hook, HooksDir: filepath.Join(h.dir, "hooks.d"), HooksNote: filepath.Join(h.dir, "told"), HooksOwner: os.Getuid(), Version: "test", Log: h.logger(), Host: h.fakes, Net: h.w.netOf(h), Clock: h.w.now, Machine: uint64(h.ip[len(h.ip)-1]), Exit: h.exit, Restarting: h.isUpgraded, Probe: h.probe, Fence: h.w.fenceDevice, Services: h.openServices})
+	return newAgent(h.cfg, Options{Health: limits, HealthRoot: cmp.Or(h.machine, h.w.machine), Units: h, Hooks: h.hook, HooksDir: filepath.Join(h.dir, "hooks.d"), HooksNote: filepath.Join(h.dir, "told"), HooksOwner: os.Getuid(), Version: "test", Log: h.logger(), Host: h.fakes, Net: h.w.netOf(h), Clock: h.w.now, Wall: h.wall, Machine: uint64(h.ip[len(h.ip)-1]), Exit: h.exit, Restarting: h.isUpgraded, Probe: h.probe, Fence: h.w.fenceDevice, Services: h.openServices})
 }
+
+func (h *testHost) wall() time.Time { return time.Now().Add(time.Duration(h.ahead.Load())) }
 
 // boot switches the host on, or starts its agent anew.
 func (h *testHost) boot() {

@@ -45,6 +45,27 @@ func subtypeAnswersOf(instances map[string][]string) records {
 	return out
 }
 
+// serviceAnswersOf returns the records of services. The library answers for them, but only if a question has the same
+// letter case; see answer.
+func serviceAnswersOf(services []offer) records {
+	out := records{}
+	add := func(r dns.RR) { out[foldName(r.Header().Name)] = append(out[foldName(r.Header().Name)], r) }
+	for _, o := range services {
+		h := dns.RR_Header{Name: o.instance() + ".local.", Rrtype: dns.TypeSRV, Class: dns.ClassINET | flushBit, Ttl: hostTTL}
+		add(&dns.SRV{Hdr: h, Port: uint16(o.Port), Target: o.Host + ".local."})
+		h.Rrtype, h.Ttl = dns.TypeTXT, ptrTTL
+		add(&dns.TXT{Hdr: h, Txt: wireTXT(o.TXT)})
+		add(pointer(o.Type, o.instance(), ptrTTL))
+	}
+	return out
+}
+
+// ofLibrary reports whether the library answers a question with a record: one of a service, spelt as it is.
+func ofLibrary(q dns.Question, r dns.RR) bool {
+	h := r.Header()
+	return q.Name == h.Name && h.Rrtype != dns.TypeA && h.Rrtype != dns.TypeAAAA && !strings.Contains(h.Name, "._sub.")
+}
+
 // subtypeName returns the name under which a subtype is looked for.
 func subtypeName(sub, typ string) string { return sub + "._sub." + typ }
 
@@ -105,7 +126,7 @@ func (all records) answer(packet []byte, legacy bool, last map[string]time.Time,
 		var found []dns.RR
 		for _, r := range all[name] {
 			switch {
-			case question.Qtype != dns.TypeANY && question.Qtype != r.Header().Rrtype:
+			case question.Qtype != dns.TypeANY && question.Qtype != r.Header().Rrtype, ofLibrary(question, r):
 			case legacy:
 				r = dns.Copy(r)
 				r.Header().Ttl, r.Header().Class = legacyTTL, dns.ClassINET

@@ -94,7 +94,8 @@ func (h fakeHosts) set(m map[string][]netip.Addr) { h.f.set(func() { h.f.hosts =
 func (h fakeHosts) setSubtypes(m map[string][]string) {
 	h.f.set(func() { h.f.subtypes = m })
 }
-func (h fakeHosts) announce() { h.f.set(func() { h.f.announced++ }) }
+func (fakeHosts) setServices([]offer) {}
+func (h fakeHosts) announce()         { h.f.set(func() { h.f.announced++ }) }
 func (h fakeHosts) keep(os []offer) {
 	h.f.set(func() {
 		for _, o := range os {

@@ -29,6 +29,8 @@ type hostAnswers interface {
 	set(hosts map[string][]netip.Addr)
 	// setSubtypes declares the services of each subtype, both as names in DNS without .local.
 	setSubtypes(instances map[string][]string)
+	// setServices declares the services, each with the label of its host.
+	setServices(all []offer)
 	announce() // sends the addresses without a query
 	// keep has other hosts remember services for some seconds that are withdrawn here only
 	// because another backend takes over.

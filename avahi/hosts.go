@@ -18,7 +18,8 @@ import (
 // The library sends the addresses of a host only along with its services, and answers no query
 // for a host alone. Two minutes after an announcement (the TTL of its addresses) the name could
 // not be resolved any more, and a withdrawn service removes the addresses of its host. Nor does the
-// library know subtypes, by which phones look for printers. So this file answers for both.
+// library know subtypes, by which phones look for printers. And it compares names with their letter case.
+// So this file answers for all three.
 
 const (
 	hostTTL   = 120         // seconds; RFC 6762, 10
@@ -37,7 +38,8 @@ type hostSockets struct {
 	conns    []*net.UDPConn
 	hosts    records
 	subtypes records
-	all      atomic.Pointer[records] // hosts and subtypes
+	services records
+	all      atomic.Pointer[records] // those three
 	wg       sync.WaitGroup
 }
 
@@ -103,11 +105,17 @@ func (h *hostSockets) setSubtypes(instances map[string][]string) {
 	h.send(h.subtypes.since(was))
 }
 
-// publish lets the answers begin that hosts and subtypes hold now.
+func (h *hostSockets) setServices(all []offer) {
+	h.services = serviceAnswersOf(all)
+	h.publish()
+}
+
+// publish lets the answers begin that hosts, subtypes and services hold now.
 func (h *hostSockets) publish() {
 	all := records{}
 	maps.Copy(all, h.hosts)
 	maps.Copy(all, h.subtypes)
+	maps.Copy(all, h.services)
 	h.all.Store(&all)
 }
 

@@ -278,3 +278,25 @@ func TestMulticast(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+// TestAnswerOtherCase: a question for a service in another letter case is answered. The library answers the others.
+func TestAnswerOtherCase(t *testing.T) {
+	ours := serviceAnswersOf([]offer{{Service: Service{Name: "Living Room", Type: "_http._tcp", Host: "pi1", Port: 80, TXT: []string{"path=/"}}}})
+	for _, c := range []struct {
+		name string
+		kind uint16
+		want string
+	}{
+		{`living\ room._http._tcp.local.`, dns.TypeSRV, "80 pi1.local."},
+		{`LIVING\ ROOM._HTTP._TCP.LOCAL.`, dns.TypeTXT, `"path=/"`},
+		{`_HTTP._tcp.local.`, dns.TypePTR, `Living\ Room._http._tcp.local.`},
+		{`Living\ Room._http._tcp.local.`, dns.TypeSRV, ""},
+		{`_http._tcp.local.`, dns.TypePTR, ""},
+	} {
+		var m dns.Msg
+		p := ours.answer(ask(t, nil, dns.Question{Name: c.name, Qtype: c.kind, Qclass: dns.ClassINET}), false, map[string]time.Time{}, time.Now())
+		if (p == nil) != (c.want == "") || p != nil && (m.Unpack(p) != nil || len(m.Answer) != 1 || !strings.HasSuffix(m.Answer[0].String(), c.want)) {
+			t.Errorf("%s: %v", c.name, m.Answer)
+		}
+	}
+}

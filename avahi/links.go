@@ -48,17 +48,21 @@ func (l links) equal(o links) bool {
 func linksOf(ifs []net.Interface, addrs func(net.Interface) []net.Addr) links {
 	var l links
 	for _, i := range ifs {
-		had := len(l.addrs)
+		var has []netip.Prefix
 		for _, a := range addrs(i) {
 			n, ok := a.(*net.IPNet)
 			if !ok {
 				continue
 			}
 			if ip, ok := netip.AddrFromSlice(n.IP); ok && ip.Unmap().Is4() && !ip.Unmap().IsLoopback() {
-				l.addrs = append(l.addrs, ip.Unmap())
+				ones, all := n.Mask.Size()
+				has = append(has, netip.PrefixFrom(ip.Unmap(), 32-(all-ones)))
 			}
 		}
-		if len(l.addrs) > had {
+		for _, p := range lan.WithoutFloating(has) {
+			l.addrs = append(l.addrs, p.Addr())
+		}
+		if len(has) > 0 {
 			l.ifs = append(l.ifs, i)
 		}
 	}

@@ -60,7 +60,7 @@ func Cut(s string, n int) string {
 	return strings.TrimRight(s[:n], " ")
 }
 
-const zeroWidthJoiner = '\u200d'
+const zeroWidthJoiner, zeroWidthNonJoiner = '\u200d', '\u200c'
 
 // joins reports whether a character changes the one before it.
 func joins(r rune) bool {
@@ -124,9 +124,9 @@ func Printable(s string, n int) string {
 }
 
 // unprintable reports whether a character moves the cursor, changes the direction of writing,
-// or is invalid. Joiners and variation selectors are allowed, because emoji need them.
+// or is invalid. Joiners and variation selectors are allowed, because emoji and Persian need them.
 func unprintable(r rune) bool {
-	return !unicode.IsPrint(r) && r != zeroWidthJoiner && !unicode.Is(unicode.Variation_Selector, r)
+	return !unicode.IsGraphic(r) && r != zeroWidthJoiner && r != zeroWidthNonJoiner && !unicode.Is(unicode.Variation_Selector, r)
 }
 
 // presentation returns a label as a DNS library prints it. The library compares names in this

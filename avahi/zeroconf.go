@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -184,20 +185,24 @@ func (z *zeroconfBackend) publish(ctx context.Context) {
 	z.answerSubtypes()
 }
 
-// answerSubtypes answers for the subtypes of the services that are announced.
+// answerSubtypes answers for the services that are announced, and for their subtypes.
 func (z *zeroconfBackend) answerSubtypes() {
 	if z.hosts == nil {
 		return
 	}
 	instances := map[string][]string{}
+	var services []offer
 	for _, key := range slices.Sorted(maps.Keys(z.have)) {
 		o := z.have[key].asAnnounced()
+		o.Host = cmp.Or(o.Host, z.label)
+		services = append(services, o)
 		for _, sub := range o.Subtypes {
 			name := subtypeName(sub, o.Type)
 			instances[name] = append(instances[name], o.instance())
 		}
 	}
 	z.hosts.setSubtypes(instances)
+	z.hosts.setServices(services)
 }
 
 // answerHostNames answers for the host labels. again announces them once more, because a
@@ -207,6 +212,8 @@ func (z *zeroconfBackend) answerHostNames(want map[string]offer, again bool) {
 	for _, o := range want {
 		if o.Addr.IsValid() {
 			labels[foldName(o.Host)] = []netip.Addr{o.Addr}
+		} else if z.namesThisHost(o.Host) {
+			labels[foldName(o.Host)] = z.links.addrs
 		}
 	}
 	if len(want) == 0 {
@@ -227,6 +234,13 @@ func (z *zeroconfBackend) answerHostNames(want map[string]offer, again bool) {
 			z.hosts.announce()
 		}
 	}
+}
+
+// namesThisHost reports whether a label is the name of this host. Without avahi-daemon nobody else answers for it.
+func (z *zeroconfBackend) namesThisHost(label string) bool {
+	system, _ := os.Hostname()
+	system, _, _ = strings.Cut(system, ".")
+	return label != "" && (foldName(label) == foldName(system) || foldName(label) == foldName(z.cfg.Host))
 }
 
 // add announces new services. One that had its name until just now gets it at once. For the
@@ -290,6 +304,8 @@ func (z *zeroconfBackend) register(key string, o offer, name string) {
 		label = o.Host
 		if addrs = nil; o.Addr.IsValid() {
 			addrs = []netip.Addr{o.Addr}
+		} else if z.namesThisHost(label) {
+			addrs = z.links.addrs
 		}
 	}
 	r := &registered{offer: o, name: name}

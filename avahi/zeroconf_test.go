@@ -71,6 +71,16 @@ func TestPublishByZeroconf(t *testing.T) {
 	})
 }
 
+func TestZeroconfOwnName(t *testing.T) {
+	plain(t, func(t *testing.T, m *fakeMDNS, _ *testLinks, b *Announcements) {
+		b.Publish(map[string]Service{"own": {Name: "A", Type: "_http._tcp", Port: 80, Host: "Pi1"}, "other": {Name: "B", Type: "_http._tcp", Port: 80, Host: "nas"}})
+		after(2 * time.Second)
+		if got := fmt.Sprint(m.hosts); got != "map[pi1:[10.0.0.1] pi1-relevo:[10.0.0.1]]" {
+			t.Errorf("hosts that are answered for: %s", got)
+		}
+	})
+}
+
 // TestZeroconfHandsOver checks that the library's goodbye is contradicted for a service that goes on elsewhere,
 // and for no other.
 func TestZeroconfHandsOver(t *testing.T) {

@@ -191,6 +191,7 @@ func (m *Manager) Start(ctx context.Context, unit string) error {
 }
 
 func (m *Manager) start(ctx context.Context, unit string) error {
+	defer m.hurry(ctx, unit)()
 	err := m.runJob(ctx, "start", unit, func(c *dbus.Conn, done chan<- string) (int, error) {
 		return c.StartUnitContext(ctx, unit, "replace", done)
 	})

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -33,6 +34,7 @@ type Client struct {
 	socket string
 	where  string // name of the agent in messages if it is not reached over the socket; "" = socket
 	http   http.Client
+	ahead  atomic.Int64
 }
 
 // NewClient returns a client for a socket. It connects with the first request.
@@ -48,6 +50,15 @@ func NewClient(socket string) *Client {
 		MaxResponseHeaderBytes: maxHeader,
 	}
 	return c
+}
+
+// Ahead returns how far the clock of this host was ahead of the cluster's time at the last question; 0 = by less
+// than a minute.
+func (c *Client) Ahead() time.Duration {
+	if d := time.Duration(c.ahead.Load()); d.Abs() > time.Minute {
+		return d
+	}
+	return 0
 }
 
 // Close closes idle connections.
@@ -103,6 +114,9 @@ func (c *Client) Send(ctx context.Context, method, what string, body io.Reader) 
 	if err != nil {
 		what, _, _ = strings.Cut(what, "?") // messages name what was asked for, not the query
 		return nil, c.explain(what, err)
+	}
+	if at, err := time.Parse(http.TimeFormat, resp.Header.Get("Date")); err == nil && method == http.MethodGet {
+		c.ahead.Store(int64(time.Since(at)))
 	}
 	resp.Body = struct {
 		io.Reader

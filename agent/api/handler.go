@@ -60,7 +60,12 @@ func (s *Server) routes() http.Handler {
 		handleGet(mux, "/v1/audit", s.cfg.Audit, func(v *Audit) { emptyIfNil(&v.Records) })
 	}
 	mux.HandleFunc("GET /metrics", s.metrics)
-	return mux
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if s.cfg.Now != nil && r.Method == http.MethodGet { // an order may take minutes
+			w.Header().Set("Date", s.cfg.Now().UTC().Format(http.TimeFormat))
+		}
+		mux.ServeHTTP(w, r)
+	})
 }
 
 func tidyServices(v *Services) {

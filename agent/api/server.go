@@ -45,6 +45,8 @@ type Config struct {
 	Doctor func(context.Context) (Doctor, error)
 	// Days answers /v1/health/day; nil = there is no such request.
 	Days func(context.Context) (Days, error)
+	// Now returns the time of day in the cluster, which answers have in their Date header; nil = this host's.
+	Now func() time.Time
 	// Questions are those that features answer.
 	Questions []Question
 	// Pages serves `relevo web`; nil = there are no such requests.

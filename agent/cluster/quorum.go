@@ -32,7 +32,7 @@ func (d *Directory) QuorumConfig() quorum.Config {
 	}
 	return quorum.Config{
 		Node: d.Config.Node, Cluster: d.Identity.ClusterID(), Dir: filepath.Join(d.Config.DataDir, QuorumDir), Bootstrap: d.Founder && !d.Roster().hasOthers(d.Config.Node), Unproven: true, Voter: d.Config.Voter,
-		Stream: RaftStream{d.Port.RaftLayer()}, TTL: d.Config.LeaseTTL, Log: d.Log,
+		Now: d.Now, Stream: RaftStream{d.Port.RaftLayer()}, TTL: d.Config.LeaseTTL, Log: d.Log,
 	}
 }
 

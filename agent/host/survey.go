@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -13,43 +14,50 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/host/vip"
+	"relevo.dev/relevo/avahi/lan"
 )
+
+// ErrOnlyIPv6 refuses a host that its agent could not use.
+var ErrOnlyIPv6 = errors.New("this host has only IPv6, and relevo's agents reach each other by IPv4: give every host an IPv4 address in one network; a private one without a router is enough")
 
 // Survey describes the network that an agent on this host would use, and the others of this host. name is
 // the interface; "" = the one that the agent would choose.
 func Survey(name string) (detect.Network, error) {
-	n, err := lookAtNetwork()
+	n, err := lan.Look()
 	if err != nil {
 		return detect.Network{}, err
 	}
-	ifname, own, err := n.choose(name, netip.Addr{})
+	ifname, own, err := n.Own(name, netip.Addr{})
+	if err != nil && n.OnlyIPv6() {
+		err = ErrOnlyIPv6
+	}
 	if err != nil {
 		return detect.Network{}, err
 	}
-	return n.survey(ifname, own, func(ifname string, index int, own netip.Addr) bool { return detect.Leased("/", ifname, index, own) }, detect.DHCPRanges("/")), nil
+	return survey(n, ifname, own, func(ifname string, index int, own netip.Addr) bool { return detect.Leased("/", ifname, index, own) }, detect.DHCPRanges("/")), nil
 }
 
 // survey describes the network of own on ifname, and the others. leased reports whether an address came from
 // a DHCP server.
-func (n network) survey(ifname string, own netip.Addr, leased func(ifname string, index int, own netip.Addr) bool, ranges []detect.Range) (out detect.Network) {
+func survey(n lan.Network, ifname string, own netip.Addr, leased func(ifname string, index int, own netip.Addr) bool, ranges []detect.Range) (out detect.Network) {
 	describe := func(l netlink.Link, p netip.Prefix) detect.Network {
 		at := l.Attrs()
 		x := detect.Network{Interface: at.Name, Own: p, DHCP: ranges}
-		for _, r := range n.defaults {
+		for _, r := range n.Defaults {
 			if r.LinkIndex == at.Index {
 				x.Gateway, _ = netip.AddrFromSlice(r.Gw.To4())
 			}
 		}
 		return x.Guess(leased(at.Name, at.Index, p.Addr()))
 	}
-	for _, l := range n.links {
-		for _, p := range n.of(l) {
+	for _, l := range n.Links {
+		for _, p := range n.Of(l) {
 			switch {
 			case l.Attrs().Name == ifname && p.Addr() == own:
 				beside := out.Beside
 				out = describe(l, p)
 				out.Beside = beside
-			case slices.Contains(n.leading, l) && !p.IsSingleIP(): // the virtual IP is in a network of its own
+			case slices.Contains(n.Leading, l) && !p.IsSingleIP(): // the virtual IP is in a network of its own
 				out.Beside = append(out.Beside, describe(l, p))
 			}
 		}

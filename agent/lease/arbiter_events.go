@@ -86,8 +86,8 @@ type (
 		Refused bool
 	}
 	// FailedOver reports that the change to Term was automatic. It was committed At, on the
-	// clock of this host, which may be negative. The caller reports each such change once, also
-	// those of earlier arbiters.
+	// clock of this host, which may be negative. The caller reports each such change, also
+	// those of earlier arbiters; again if it knows the moment better.
 	FailedOver struct {
 		Term uint64
 		At   Time

@@ -40,7 +40,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 	accesses, tokens := m.cluster.Quorum.State().Doors(o.To)
 	tokens = slices.DeleteFunc(tokens, func(id string) bool {
 		k, _ := s.Trust.Token(id)
-		return k.Revoked || k.Used >= k.Uses || time.Now().After(k.Until)
+		return k.Revoked || k.Used >= k.Uses || m.cluster.Now().After(k.Until)
 	})
 	expel := quorum.Expel(o.To, o.By, o.Why)
 	expel.Force = o.Force

@@ -46,7 +46,7 @@ func (m *Manager) watchMembers(ctx context.Context) error {
 const questionInterval = 5 * time.Second
 
 // questionMembers asks other members, until ctx ends, for what this host cannot learn from gossip or
-// Raft: whether it still is a Raft server, and what members declare about themselves.
+// Raft: whether it still is a Raft server, what members declare about themselves, and their time of day.
 func (m *Manager) questionMembers(ctx context.Context) error {
 	t := time.NewTicker(questionInterval)
 	defer t.Stop()
@@ -54,6 +54,7 @@ func (m *Manager) questionMembers(ctx context.Context) error {
 		changed := m.cluster.Changed()
 		m.checkOwnServer(ctx)
 		m.askForDeclarations(ctx)
+		m.cluster.ReadClocks(ctx)
 		select {
 		case <-ctx.Done():
 			return nil

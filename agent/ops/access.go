@@ -87,7 +87,7 @@ func (h *Handler) handleAccessIssue(ctx context.Context, from string, in AccessO
 	if !h.cluster.Quorum.IsLeader() {
 		return out, cluster.ErrNoArbiter
 	}
-	until := time.Now().Add(time.Duration(r.Seconds) * time.Second).UTC().Truncate(time.Second)
+	until := h.cluster.Now().Add(time.Duration(r.Seconds) * time.Second).UTC().Truncate(time.Second)
 	cert, ca, err := peer.IssueAccess(h.cluster.Config.Peer.PKIDir, r.Name, r.PublicKey, until)
 	if err != nil {
 		return out, fmt.Errorf("the arbiter, %s, cannot sign it: %w", h.node, err)
@@ -96,7 +96,7 @@ func (h *Handler) handleAccessIssue(ctx context.Context, from string, in AccessO
 	if err := h.cluster.Quorum.Apply(ctx, quorum.GiveAccess(x)); err != nil {
 		return out, err
 	}
-	x.At = time.Now()
+	x.At = h.cluster.Now()
 	return api.AccessCreated{Access: accessOf(x), Cluster: h.cluster.Identity.Cluster(), CA: ca.Raw, Certificate: cert.Raw}, nil
 }
 

@@ -74,7 +74,7 @@ func (h *Handler) HandleGranted(ctx context.Context, _ string, in GrantRequest) 
 		if x.Name != in.Name || x.Serial != in.Serial {
 			continue
 		}
-		if !time.Now().Before(x.Expires) {
+		if !h.cluster.Now().Before(x.Expires) {
 			return GrantReply{Why: fmt.Sprintf("the access %s ended on %s: an admin can create another one with `relevo access create`", in.Name, x.Expires.UTC().Format(time.DateTime))}, nil
 		}
 		return GrantReply{Access: accessOf(x)}, nil

@@ -130,7 +130,7 @@ func (h *Handler) Login(ctx context.Context, r api.AccessRequest) (api.Login, er
 	if err != nil {
 		return api.Login{}, err
 	}
-	if slices.ContainsFunc(given.Access, func(x api.Access) bool { return x.Name == r.Name && time.Now().Before(x.Expires) }) {
+	if slices.ContainsFunc(given.Access, func(x api.Access) bool { return x.Name == r.Name && h.cluster.Now().Before(x.Expires) }) {
 		return api.Login{}, fmt.Errorf("there is an access called %s already: choose another name, or end it with `sudo relevo access revoke %[1]s`", r.Name)
 	}
 	code := rand.Text()

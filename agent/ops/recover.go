@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/quorum"
@@ -51,7 +50,7 @@ func (h *Handler) recoveryFor(o api.Order, p api.Plan) (r quorum.Recovery, err e
 	if !slices.Equal(named, p.Lost) {
 		return r, fmt.Errorf("nothing was changed: the missing voters are %s, but the order names %s", strings.Join(p.Lost, ","), cmp.Or(o.To, "none"))
 	}
-	r = quorum.Recovery{Lost: p.Lost, By: o.By, Why: cmp.Or(o.Why, "lost for good: "+strings.Join(p.Lost, ", ")), At: time.Now().UTC().Round(0)}
+	r = quorum.Recovery{Lost: p.Lost, By: o.By, Why: cmp.Or(o.Why, "lost for good: "+strings.Join(p.Lost, ", ")), At: h.cluster.Now().UTC().Round(0)}
 	if h.host != nil {
 		r.Machine, r.TTL = h.cluster.Machine, h.cluster.Config.LeaseTTL
 	}

@@ -130,7 +130,7 @@ func (a *Announcer) handOver(staying map[string]avahi.Service) {
 // announcement makes a service of DNS-SD of an entry. One at another address than this host's gets a host
 // name of its own.
 func (a *Announcer) announcement(e catalog.Entry) avahi.Service {
-	s := avahi.Service{Name: e.Name, Type: e.Type, Subtypes: e.Subtypes, Port: e.Port, TXT: e.TXT, Host: e.Host}
+	s := avahi.Service{Name: e.Name, Type: e.Type, Subtypes: e.Subtypes, Port: e.Port, TXT: e.Texts(), Host: e.Host}
 	if len(e.Addrs) > 0 && e.Addrs[0] != *a.cluster.Addr.Load() {
 		s.Addr = e.Addrs[0]
 		s.Host = cmp.Or(s.Host, "relevo-"+strings.NewReplacer(".", "-", ":", "-").Replace(s.Addr.String()))

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi"
@@ -17,7 +18,7 @@ const browseFor = 20 * time.Second
 func (a *Announcer) List() api.Services {
 	out := api.Services{Services: []api.Service{}}
 	for _, e := range a.locate() {
-		s := api.Service{Name: e.Shown(), Type: e.Type, Node: e.Node, Host: e.Host, Port: e.Port, TXT: e.TXT, Origin: string(e.Origin), Since: e.Since,
+		s := api.Service{Name: e.Shown(), Type: e.Type, Node: e.Node, Host: e.Host, Port: e.Port, TXT: e.TXT, Origin: string(e.Origin), Since: cluster.InClusterTime(a.cluster, e.Owner, e.Since),
 			Description: e.Description, Health: string(e.Health), Why: e.Why, Domain: e.Domain, MicroCloud: e.MicroCloud, Public: e.Public, Published: e.Published}
 		if e.As != "" {
 			s.Wanted = e.Name

@@ -43,11 +43,12 @@ func (a *Announcer) locate() (out []located) {
 // name that was configured, so that one service on several boards has one name.
 func (a *Announcer) Living() (all, published []dns.Service) {
 	for _, e := range a.locate() {
-		s := dns.Service{Name: e.Name, Type: e.Type, Subtypes: e.Subtypes, Description: e.Description, Addrs: e.Addrs, Port: uint16(e.Port), TXT: e.TXT}
+		s := dns.Service{Name: e.Name, Type: e.Type, Subtypes: e.Subtypes, Description: e.Description, Addrs: e.Addrs, Port: uint16(e.Port), TXT: e.Texts()}
 		if e.named {
 			all = append(all, s)
 		}
 		if e.Published {
+			s.TXT = e.TXT // JSON carries it, which has no bytes
 			published = append(published, s)
 		}
 	}

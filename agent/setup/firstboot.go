@@ -62,7 +62,7 @@ func NewFirstBoot(path string, journal io.Writer) *FirstBoot {
 		joined: func(secret string) bool { return joinedBefore(paths, secret) },
 		join: func(ctx context.Context, out io.Writer, file joinFile) error {
 			j := NewJoin()
-			j.Out, j.NoStart = out, true
+			j.Out, j.NoStart, j.atBoot = out, true, true
 			if err := j.take(file.flags); err != nil {
 				return err
 			}

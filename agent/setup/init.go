@@ -114,6 +114,9 @@ func (f *Init) Run(ctx context.Context) (started bool, err error) {
 // prepare makes sure that this host should create a cluster, and asks for what the configuration
 // needs. It changes nothing.
 func (f *Init) prepare(ctx context.Context, p *target) (err error) {
+	if err := checkIPv4(p, f.survey); err != nil {
+		return err
+	}
 	found := f.Look(ctx)
 	if err := f.checkHost(ctx, p, found); err != nil {
 		return err

@@ -32,6 +32,7 @@ type Join struct {
 	Address []string
 	Wait    time.Duration
 	NoStart bool
+	atBoot  bool // the caller starts the agent
 	Leave   bool // leave the cluster of an earlier membership
 	// Candidate makes this host a candidate even if parts of the control plane are missing here.
 	Candidate bool
@@ -55,6 +56,9 @@ func (j Join) Run(ctx context.Context, f Paths, args []string, stdin io.Reader) 
 	p, err := f.resolve()
 	if err != nil {
 		return err
+	}
+	if err := checkIPv4(p, host.Survey); err != nil && !j.atBoot { // at boot DHCP may be slower
+		return fmt.Errorf("nothing was changed: %w", err)
 	}
 	if j.Leave {
 		if err := j.host.checkNotMaster(ctx, p); err != nil {
@@ -104,6 +108,9 @@ func (j Join) byInvitation(ctx context.Context, p *target, text []byte, from str
 	}
 	if err := p.byInvitation(j.Out, text); err != nil {
 		return err
+	}
+	if !j.atBoot {
+		fmt.Fprintf(j.Out, "\nNext:\n  1. %s\n", startSteps)
 	}
 	if from != "-" {
 		fmt.Fprintf(j.Out, "  2. Delete %s: it is a secret, and no longer needed.\n", from)
@@ -207,7 +214,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 		fmt.Fprint(out, p.nextSteps(true))
 		return nil
 	}
-	fmt.Fprint(out, "\n"+p.nextSteps(false))
+	fmt.Fprint(out, "\n"+p.nextSteps(j.atBoot))
 	return nil
 }
 
@@ -325,6 +332,5 @@ func (p *target) byInvitation(out io.Writer, text []byte) error {
 	fmt.Fprintf(out, "This host is now %s in the cluster %s (%.8s…).\n\n", id.Node(), id.Cluster(), id.ClusterID())
 	fmt.Fprintf(out, "  configuration  %s (%s)\n", p.Config, p.configState())
 	p.warnOfMemory(out, Here)
-	fmt.Fprintf(out, "\nNext:\n  1. %s\n", startSteps)
 	return nil
 }

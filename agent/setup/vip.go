@@ -2,6 +2,7 @@ package setup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/host"
 )
 
 // chooseVIP returns the virtual IP that the flag or the user chose; the zero Prefix = none.
@@ -137,4 +139,13 @@ func (f *Init) neighbourVIP(a netip.Addr) string {
 		}
 	}
 	return ""
+}
+
+// checkIPv4 refuses a host on which the agent would wait for an address for ever. One without any network may be
+// an image that is being built.
+func checkIPv4(p *target, survey func(string) (detect.Network, error)) error {
+	if _, err := survey(""); errors.Is(err, host.ErrOnlyIPv6) && (p.existing == nil || !p.existing.Advertise.IsValid()) {
+		return err
+	}
+	return nil
 }

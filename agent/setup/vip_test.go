@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/host"
 )
 
 // cableAndWiFi is a host whose default route leads through its Wi-Fi, and whose boards are on the cable.
@@ -63,5 +64,14 @@ func TestOutsideVIP(t *testing.T) {
 	}
 	if err := errors.Join(OutsideVIP(&config.Config{}, cableAndWiFi), OutsideVIP(&config.Config{Candidate: &config.Candidate{}}, cableAndWiFi)); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestInitOnlyIPv6(t *testing.T) {
+	b := newBox(t)
+	f := Init{Paths: Paths{Config: b.path("relevo.yaml"), PKI: b.path("pki"), Gossip: b.path("key"), Data: b.path("lib")}, Cluster: "home",
+		survey: func(string) (detect.Network, error) { return detect.Network{}, host.ErrOnlyIPv6 }}
+	if _, err := f.Run(t.Context()); !errors.Is(err, host.ErrOnlyIPv6) || b.has("relevo.yaml") || b.has("pki") {
+		t.Errorf("%v, and left %v", err, tree(t, b.dir))
 	}
 }

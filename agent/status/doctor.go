@@ -96,7 +96,7 @@ func describeHot(hot bool, memory int64, why string) api.Finding {
 	f := api.Finding{Check: "hot standby", Result: api.FindingOK}
 	switch {
 	case hot:
-		f.What = fmt.Sprintf("the API server runs already, on the copy; it takes %d MB of memory", memory>>20)
+		f.What = fmt.Sprintf("the API server runs already, on the copy; it takes %d MB of memory", memory/1e6)
 	case why == "":
 		f.What = "the API server starts on the copy when that has been complete for half a minute"
 	default:

@@ -140,12 +140,12 @@ func (r *Reporter) timelines(ctx context.Context) []api.Sight {
 		out = append(out, timeline.SeenBy(node, at, reply)...)
 	}
 	own, _ := r.parts.Timeline.Lines(ctx, "", cluster.Empty{})
-	add(r.node, time.Now(), own)
+	add(r.node, r.cluster.Now(), own)
 	r.cluster.EachOther(func(node string) {
 		var reply timeline.Reply
 		asked := time.Now()
 		if r.cluster.Port.PostJSON(ctx, node, PathSeen, cluster.Empty{}, &reply) == nil {
-			add(node, asked.Add(time.Since(asked)/2), reply)
+			add(node, r.cluster.Now().Add(-time.Since(asked)/2), reply)
 		}
 	})
 	timeline.Sort(out)

@@ -9,6 +9,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -61,15 +62,23 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 	case m.State == api.MasterUnknown:
 		return critical("the master "+m.Node+" does not answer", cmp.Or(errText(in.failed[m.Node]), "gossip has lost it"), nextStep(s, "switch "+m.Node+" on, or repair its network: no standby takes over by itself"))
 	case m.State == api.MasterStarting && m.API != "":
-		return critical("the control plane of "+m.Node+" does not come up", m.API+"; it goes on, since no other host could take over", "`systemctl status` and `sudo relevo doctor` on "+m.Node+" tell why")
+		return critical("the control plane of "+m.Node+" does not come up", m.API+"; it goes on, since no other host could take over", in.lookAtControlPlane(m.Node)+"; `sudo relevo doctor` there may tell why")
 	case m.State != api.MasterServes:
 		return &api.Problem{Severity: api.Warning, What: "the master " + m.Node + " is " + string(m.State), Why: changing(m.State), Do: "wait: this passes; `journalctl -u relevo` on " + m.Node + " shows how far it is"}
 	case api.Unchecked(m.API):
 		return critical("it is not known whether the API of the master "+m.Node+" works", m.API+"; that stops nothing", "correct that, or candidate.control_plane.api in relevo.yaml: `sudo relevo config show` on "+m.Node+" has the settings")
 	case m.API != "ok" && m.API != "":
-		return critical("the API of the master "+m.Node+" does not work", m.API, "look at the control plane's units on "+m.Node+" with `systemctl status`")
+		return critical("the API of the master "+m.Node+" does not work", m.API, in.lookAtControlPlane(m.Node))
 	}
 	return nil
+}
+
+// lookAtControlPlane tells where a person sees the programs of a master.
+func (in observations) lookAtControlPlane(node string) string {
+	if in.answers[node].Kind == string(config.KindKubeadm) {
+		return "look at the control plane's pods on " + node + " with `sudo crictl ps -a` and `journalctl -u kubelet`"
+	}
+	return "look at the control plane's units on " + node + " with `systemctl status`"
 }
 
 func (in observations) fewVoters(q api.Quorum) api.Problem {
@@ -99,7 +108,7 @@ func (in observations) knownLost() bool {
 // standby needs.
 func (in observations) failoverProblem(s api.Status, told func(node string) bool) api.Problem {
 	why := strings.Join(ownReasons(s), "; ")
-	if f := in.answers[in.view.Arbiter].Forecast; f != nil && f.Settling && s.Pause == nil && len(s.Standbys) > 0 {
+	if f := in.answers[in.view.Arbiter].Forecast; f != nil && f.Settling && s.Pause == nil && len(s.Standbys) > 0 && !strings.Contains(why, mustAcknowledge) {
 		return api.Problem{Severity: api.Warning, What: "a failover is not possible yet", Why: why, Do: "wait some seconds: the master or the arbiter changed a moment ago"}
 	}
 	return api.Problem{Severity: api.Critical, What: "a failover would not work now", Why: why, Do: in.failoverAdvice(s, told)}

@@ -34,7 +34,7 @@ func (r *Reporter) Members(ctx context.Context) (api.Members, error) {
 			Conditions: cluster.Conditions(m), Copy: gossipedCopy(m),
 		})
 	}
-	return out, nil
+	return cluster.InClusterTime(r.cluster, r.node, out), nil
 }
 
 // inReserve reports whether a member is there, may vote, and has no vote.

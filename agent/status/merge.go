@@ -28,7 +28,8 @@ type observations struct {
 	failed      map[string]error // members that did not answer
 	members     []gossip.Member
 	ownProblems []api.Problem
-	unplugged   []string // the interfaces of a host that has no network at all
+	clocks      map[string]time.Duration // how far ahead those members are whose clock is far from the others
+	unplugged   []string                 // the interfaces of a host that has no network at all
 }
 
 // Status returns the state of the cluster as this host and the other members see it.
@@ -44,6 +45,12 @@ func (r *Reporter) observe(ctx context.Context) observations {
 			Role: r.cluster.Role(), Term: max(r.cluster.Term.Load(), view.Term), Neighbours: neighbours},
 		candidate: r.cluster.Config.Candidate, view: view, viewErr: err, maxLag: r.cluster.Live.Load().MaxLag,
 		unknownCA: r.cluster.Port.MissedCA(time.Minute), answers: answers, failed: failed, members: r.cluster.KnownMembers(), ownProblems: r.ownProblems(neighbours),
+	}
+	in.clocks = map[string]time.Duration{}
+	for node := range answers {
+		if ahead := r.cluster.ClockAhead(node); ahead != 0 {
+			in.clocks[node] = ahead
+		}
 	}
 	if !r.cluster.Simulated && len(failed) > 0 {
 		in.unplugged = lan.Unplugged()

@@ -6,11 +6,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
@@ -112,6 +114,10 @@ func (in observations) memberProblems(out *problemList, s api.Status) {
 			out.warn(node+": "+f.What, "", cmp.Or(f.Do, doctorOn(node)))
 		}
 	}
+	for _, node := range slices.Sorted(maps.Keys(in.clocks)) {
+		out.warn("the clock of "+node+" is "+offBy(in.clocks[node])+" the cluster's time", "relevo goes by the time that most members have, but logs and certificates on that host go by its own",
+			"on "+node+": `timedatectl` shows whether it is set over the network, and `sudo timedatectl set-ntp true` turns that on")
+	}
 	for i, node := range nodes {
 		for _, other := range nodes[i+1:] {
 			if id := in.answers[node].System; id != "" && id == in.answers[other].System {
@@ -120,6 +126,18 @@ func (in observations) memberProblems(out *problemList, s api.Status) {
 			}
 		}
 	}
+}
+
+// offBy tells how far a clock is ahead, and in which direction.
+func offBy(ahead time.Duration) string {
+	text := config.Short(ahead.Abs().Round(time.Minute))
+	if days := ahead.Abs().Round(24*time.Hour) / (24 * time.Hour); days > 2 {
+		text = fmt.Sprintf("%d days", days)
+	}
+	if ahead < 0 {
+		return text + " behind"
+	}
+	return text + " ahead of"
 }
 
 // forgetful lists the members that would vote if their state did not lie in memory.

@@ -25,6 +25,8 @@ type Summary struct {
 	Term     uint64   `json:"term"`
 	Lease    float64  `json:"lease_seconds"` // left of its lease; <0 = it has none, or one without an end
 	APIError *string  `json:"api_error"`     // "" = the API works; null = not checked
+	// Kind is that of its control plane; "" = it has none, or an older release.
+	Kind string `json:"kind,omitempty"`
 	// Unfit is why this master should hand over to the next standby that is ready.
 	Unfit   string        `json:"unfit,omitempty"`
 	Standby *api.Standby  `json:"standby,omitempty"`
@@ -62,6 +64,9 @@ func (r *Reporter) summarize(ctx context.Context) Summary {
 	}
 	if c := r.cluster.Config.Candidate; c != nil && c.VIP != nil {
 		s.VIP, s.VIPPort = c.VIP.Address.String(), c.VIP.Port
+	}
+	if c := r.cluster.Config.Candidate; c != nil {
+		s.Kind = string(c.ControlPlane.Kind)
 	}
 	_, s.Findings = r.parts.Readiness.Found()
 	if f := r.boardFindings.Load(); f != nil {
@@ -126,6 +131,12 @@ func (r *Reporter) AskAll(ctx context.Context) (answers map[string]Summary, fail
 			answers[node] = accepted(node, s)
 		}
 	})
+	for node, s := range answers {
+		view := s.View // it has the cluster's time already
+		s = cluster.InClusterTime(r.cluster, node, s)
+		s.View = view
+		answers[node] = s
+	}
 	return answers, failed
 }
 

@@ -39,6 +39,7 @@ func forward(w http.ResponseWriter, r *http.Request, x *session) {
 	}
 	defer resp.Body.Close()
 	w.Header().Set("Content-Type", "application/json")
+	w.Header()["Date"] = resp.Header["Date"]
 	w.WriteHeader(resp.StatusCode)
 	io.Copy(w, resp.Body)
 }

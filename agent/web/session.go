@@ -136,11 +136,11 @@ func (s *Server) withSession(h func(http.ResponseWriter, *http.Request, *session
 				fail(w, http.StatusUnauthorized, errNoSession.Error())
 				return
 			}
-			access.Via = s.cfg.Via
+			access.Via, access.Ahead = s.cfg.Via, s.cfg.Agent.Ahead()
 			x = &session{id, st, access, api.NewRemoteClient("the cluster "+access.Cluster, access.Dial), rate.NewLimiter(10, 60)}
 			s.sessions.add(x)
 		}
-		if !time.Now().Before(x.access.Expires) {
+		if !time.Now().Add(-s.cfg.Agent.Ahead()).Before(x.access.Expires) {
 			fail(w, http.StatusUnauthorized, errNoSession.Error())
 		} else if allowed(w, x.requests) {
 			h(w, r, x)

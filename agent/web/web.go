@@ -29,6 +29,7 @@ const (
 
 // Agent is the agent of this board; see [api.Pages].
 type Agent interface {
+	Ahead() time.Duration
 	Page(context.Context) (api.Page, error)
 	PageCertificate(context.Context, api.PageKey) (api.PageCertificate, error)
 	Session(context.Context, api.Login) (api.AccessCreated, error)

@@ -17,13 +17,17 @@ func blackoutTest(t *testing.T, c *cluster) {
 	st, err := n4.status(within(t, 10*time.Second))
 	ok(t, err)
 	m := c.node(st.Master.Node)
+	online := c.holdOnline(t)
 	cut := time.Now()
 	ok(t, c.lab.PowerCut(within(t, 30*time.Second)))
 	pretendReboot(t, m)
-	ok(t, c.lab.Boot(within(t, 2*time.Minute)))
+	for _, n := range c.nodes {
+		ok(t, n.PowerOn(within(t, time.Minute)))
+	}
 	s := c.waitMaster(2*time.Minute, "", 0)
 	w2 := c.startWriter(n4, "c")
 	w2.waitFor(t, 50, time.Minute)
+	online()
 	w2.end()
 	if before, after := w.newest().rv, w2.newest().rv; after < before+100_000 {
 		t.Errorf("revisions went on from %d to %d, want a jump of 100000 at least: otherwise revisions that a card has lost are given out again", before, after)
@@ -34,6 +38,26 @@ func blackoutTest(t *testing.T, c *cluster) {
 	c.check(w2, n4)
 	c.waitReady(time.Minute, s.Master.Node, s.Master.Term)
 	t.Logf("from the blackout to a master and ready standbys: %.1f s", time.Since(cut).Seconds())
+}
+
+// holdOnline keeps network-online.target back at the next boot, as an interface without a cable does, and orders kine
+// after it, as the unit of k3s is. The function that it returns ends that.
+func (c *cluster) holdOnline(t *testing.T) (online func()) {
+	for _, n := range c.nodes {
+		_, err := n.Script(within(t, time.Minute), `cd /etc/systemd/system; mkdir -p network-online.target.wants kine.service.d
+printf '[Unit]\nBefore=network-online.target\n[Service]\nType=oneshot\nExecStart=/bin/sleep infinity\nSuccessExitStatus=TERM\n' >no-cable.service
+ln -s ../no-cable.service network-online.target.wants/
+ln -s /lib/systemd/system/network-online.target multi-user.target.wants/
+printf '[Unit]\nWants=network-online.target\nAfter=network-online.target\n' >kine.service.d/online.conf`)
+		ok(t, err)
+	}
+	return func() {
+		for _, n := range c.nodes {
+			_, err := n.Script(within(t, time.Minute), `test "$(systemctl is-active no-cable)" = activating; systemctl stop no-cable; cd /etc/systemd/system
+rm no-cable.service network-online.target.wants/no-cable.service multi-user.target.wants/network-online.target kine.service.d/online.conf; systemctl daemon-reload`)
+			ok(t, err)
+		}
+	}
 }
 
 // pretendReboot makes a host that is off believe at its next boot that its kernel was restarted.

@@ -147,6 +147,9 @@ func TestWallClock(t *testing.T) {
 				c.sleep(t, 15*time.Second)
 				out, err := victims[0].Run(within(t, 10*time.Second), "relevo", "status")
 				t.Logf("%s says (%v):\n%s", victims[0].Name, err, out)
+				if warning := "the clock of " + victims[0].Name + " is"; len(victims) == 1 && !strings.Contains(out, warning) {
+					t.Errorf("status lacks %q", warning)
+				}
 				mend(t, victims...)
 				c.waitReady(2*time.Minute, "", 0)
 				w.waitFor(t, 10, time.Minute)

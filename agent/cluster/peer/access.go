@@ -68,7 +68,7 @@ func (i *Identity) clientAccess(s tls.ConnectionState) (Access, error) {
 	if len(s.PeerCertificates) == 0 {
 		return Access{}, errors.New("the client has no certificate")
 	}
-	return i.verifyAccess(s.PeerCertificates[0], time.Now())
+	return i.verifyAccess(s.PeerCertificates[0], i.Clock.Now())
 }
 
 // IssueAccess signs the public key of an access with the CA in dir. It fails if this host does
@@ -103,6 +103,8 @@ func IssueAccess(dir, name string, pub ed25519.PublicKey, until time.Time) (cert
 // Context holds everything that a program needs to reach the cluster; its file is the access,
 // for anybody who has it.
 type Context struct {
+	Ahead time.Duration `json:"-"` // how far the clock of this host is known to be ahead of the cluster's
+
 	Version   int       `json:"version"`
 	Cluster   string    `json:"cluster"`
 	Name      string    `json:"name"`
@@ -221,7 +223,7 @@ func (c *Context) Open() error {
 
 // Dial connects to a member. It tries the address that answered last first.
 func (c *Context) Dial(ctx context.Context) (net.Conn, error) {
-	if end := c.tls.Certificates[0].Leaf.NotAfter; time.Now().After(end) {
+	if end := c.tls.Certificates[0].Leaf.NotAfter; time.Now().Add(-c.Ahead).After(end) {
 		return nil, fmt.Errorf("the access %s ended on %s, by the clock of this host: an admin of %s can make another with `relevo access create`", c.Name, day(end), c.Cluster)
 	}
 	c.mu.Lock()

@@ -185,6 +185,7 @@ func (p *Port) Do(node string, req *http.Request) (*http.Response, error) {
 		p.noteRefusal(node, err)
 		return nil, explain(err)
 	}
+	p.cfg.Identity.Clock.note(node, res.Header, !p.Guest(node))
 	return res, nil
 }
 
@@ -224,6 +225,7 @@ func (p *Port) PostJSON(ctx context.Context, node, path string, in, out any) err
 		return fmt.Errorf("%s on %s: %w", path, node, err)
 	}
 	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("Date", p.cfg.Identity.Clock.Local().UTC().Format(http.TimeFormat))
 	res, err := p.Do(node, req)
 	if err != nil {
 		return fmt.Errorf("%s on %s: %w", path, node, err)

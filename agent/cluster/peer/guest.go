@@ -108,5 +108,10 @@ func (p *Port) serveRequest(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable) // the status of every refusal, see StatusError
 		return
 	}
+	clock := &p.cfg.Identity.Clock
+	clock.note(NodeOf(r), r.Header, !p.Guest(NodeOf(r)))
+	if clock.Own != nil { // else net/http sets it
+		w.Header().Set("Date", clock.Local().UTC().Format(http.TimeFormat))
+	}
 	p.cfg.Handler.ServeHTTP(w, r)
 }

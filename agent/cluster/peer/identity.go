@@ -19,6 +19,8 @@ import (
 // Identity holds this host's name, cluster, key and certificate. Name and cluster never change;
 // the certificate can be renewed while connections are open.
 type Identity struct {
+	Clock Clock // decides when an access ends
+
 	node    string
 	cluster string
 	id      string

@@ -22,7 +22,7 @@ type Access struct {
 	Actions []string  `json:"actions,omitempty"` // the only actions that it permits; empty = all
 	Expires time.Time `json:"expires"`
 	By      string    `json:"by,omitempty"`
-	At      time.Time `json:"at,omitzero"`  // wall clock of the arbiter, for people only
+	At      time.Time `json:"at,omitzero"`  // the cluster's time of day
 	CA      []byte    `json:"ca,omitempty"` // the CA that signed its certificate, see CASum; the access ends with it
 	// CreatedVia names the members through which it was created, see createdVia.
 	CreatedVia []string `json:"made,omitempty"`

@@ -22,7 +22,7 @@ type Authorities struct {
 	Stage   int       `json:"stage,omitempty"`
 	Renewed []string  `json:"renewed,omitempty"` // members with a certificate by the new CA, by name
 	By      string    `json:"by,omitempty"`      // the person who began the change
-	At      time.Time `json:"at,omitzero"`       // wall clock of the arbiter, for people only
+	At      time.Time `json:"at,omitzero"`       // the cluster's time of day
 	// Past holds the Cross of each finished change, the newest last. It proves to a member that was
 	// away which CA signs for the cluster now.
 	Past [][]byte `json:"past,omitempty"`

@@ -22,6 +22,8 @@ type Config struct {
 	Dir       string // directory of this package alone; "" = keep the state in memory, for tests
 	Bootstrap bool   // this is the first node of a new cluster; ignored if there is a state already
 	Voter     bool   // this node may vote; Bootstrap needs it
+	// Now returns the time of day that entries get; nil = that of this host.
+	Now func() time.Time
 	// Unproven makes raft wait for [Quorum.Prove], unless this node is the only server.
 	Unproven bool
 	Stream   raft.StreamLayer // Dial gets a node's name; Open takes it over and closes it in any case
@@ -308,7 +310,9 @@ func (q *Quorum) Apply(ctx context.Context, c Command) error {
 	if !q.IsLeader() {
 		return fmt.Errorf("%s: %w", what, q.notLeader())
 	}
-	c.At = time.Now().UTC().Round(0)
+	if c.At = time.Now().UTC().Round(0); q.cfg.Now != nil {
+		c.At = q.cfg.Now().UTC()
+	}
 	raw, err := c.encode()
 	if err != nil {
 		return err

@@ -55,7 +55,7 @@ type Pause struct {
 	Epoch uint64     `json:"epoch"`
 	By    string     `json:"by,omitempty"`
 	Why   string     `json:"why,omitempty"`
-	At    time.Time  `json:"at,omitzero"` // wall clock of the arbiter, for people only
+	At    time.Time  `json:"at,omitzero"` // the cluster's time of day
 }
 
 // Change is one change of master, for the history that people read.
@@ -69,7 +69,7 @@ type Change struct {
 	// confirmed that it is off.
 	Released bool      `json:"released,omitempty"`
 	Fenced   bool      `json:"fenced,omitempty"`
-	At       time.Time `json:"at"`              // wall clock of the arbiter, for people only
+	At       time.Time `json:"at"`              // the cluster's time of day
 	By       string    `json:"by,omitempty"`    // the person or node that asked for it
 	Notes    []string  `json:"notes,omitempty"` // the evidence, for people
 }

@@ -52,7 +52,7 @@ type Enrolled struct {
 	Node  string    `json:"node"`
 	Key   []byte    `json:"key"`             // SHA-256 of the public key (SPKI) in its certificates
 	Token string    `json:"token,omitempty"` // the one with which it joined
-	At    time.Time `json:"at"`              // wall clock of the arbiter, for people only
+	At    time.Time `json:"at"`              // the cluster's time of day
 	// Guest: the member sees the cluster and decides nothing in it, as long as it is a member.
 	Guest bool `json:"guest,omitempty"`
 }

@@ -221,7 +221,7 @@ const minMemory = 700 << 20
 func (h hostRoot) voteOnly(arch string) string {
 	if m := regexp.MustCompile(`MemTotal:\s+(\d+) kB`).FindSubmatch(h.read("proc/meminfo")); m != nil {
 		if kb, err := strconv.ParseInt(string(m[1]), 10, 64); err == nil && kb<<10 < minMemory {
-			return "it has " + strconv.FormatInt(kb>>10, 10) + " MB of memory, and a control plane needs 1 GB"
+			return "it has " + strconv.FormatInt((kb<<10+5e5)/1e6, 10) + " MB of memory, and a control plane needs 1 GB"
 		}
 	}
 	if arch == "arm" && bytes.Contains(h.read("proc/cpuinfo"), []byte("ARMv6")) {

@@ -18,6 +18,7 @@ import (
 type Auditor struct {
 	node    string
 	term    func() uint64
+	now     func() time.Time                                     // in the cluster
 	journal func(message string, fields map[string]string) error // nil = there is no journal
 	log     *slog.Logger
 	files   *Log
@@ -52,8 +53,8 @@ const (
 )
 
 // NewAuditor returns an Auditor with files in dir. journal may be nil.
-func NewAuditor(dir, node string, term func() uint64, journal func(message string, fields map[string]string) error, log *slog.Logger) *Auditor {
-	return &Auditor{node: node, term: term, journal: journal, log: log, files: open(dir), queue: make(chan Record, queueLength)}
+func NewAuditor(dir, node string, term func() uint64, now func() time.Time, journal func(message string, fields map[string]string) error, log *slog.Logger) *Auditor {
+	return &Auditor{node: node, term: term, now: now, journal: journal, log: log, files: open(dir), queue: make(chan Record, queueLength)}
 }
 
 // allow reports whether one more denied attempt is recorded in the journal, and whether in the files,
@@ -124,7 +125,7 @@ const FromMember = "the member "
 
 // record writes r to the journal, and puts it into the queue for the files if files is set.
 func (a *Auditor) record(r Record, files bool) {
-	r.At, r.Node, r.Term = time.Now().UTC(), a.node, a.term()
+	r.At, r.Node, r.Term = a.now().UTC(), a.node, a.term()
 	if !a.writeJournal(r) {
 		a.log.Warn("audit", "action", r.Action, "target", r.Target, "by", r.By, "from", r.From, "outcome", r.Outcome, "why", r.Why, "term", r.Term)
 	}

@@ -10,7 +10,7 @@ import (
 // records of others out of the files.
 func TestDeniedLimits(t *testing.T) {
 	newAuditor := func() *Auditor {
-		return NewAuditor(t.TempDir(), "n1", func() uint64 { return 1 }, nil, slog.New(slog.DiscardHandler))
+		return NewAuditor(t.TempDir(), "n1", func() uint64 { return 1 }, time.Now, nil, slog.New(slog.DiscardHandler))
 	}
 	a := newAuditor()
 	at := time.Date(2026, 11, 25, 12, 0, 0, 0, time.UTC)

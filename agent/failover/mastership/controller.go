@@ -33,6 +33,9 @@ type controller struct {
 	fact        lease.Fact  // the agreed state that the machines know
 	newestTerm  lease.Fact  // as an earlier process noted it; given to the holder's machine first
 	counted     uint64      // the newest term whose change noteFailovers has looked at
+	missed      uint64      // the newest term whose change this agent has not seen happen
+	datedBy     time.Time   // see dateMissed
+	arbiterSeen lease.Time  // when this agent first knew an arbiter; 0 = not yet
 	ledTerm     uint64      // raft term in which this host is the arbiter, as its machine knows; 0 = it is not
 	leader      string      // the arbiter as raft names it; "" = raft knows none
 	lastLeader  string      // the last arbiter that was another host
@@ -58,6 +61,7 @@ type controllerConfig struct {
 	timings       lease.Timings
 	policy        lease.Policy
 	clock         leasefile.Clock
+	timeOfDay     func() time.Time // in the cluster
 	log           *slog.Logger
 	note          func(format string, args ...any) // writes into the timeline that `relevo explain` shows
 	remoteArbiter *cluster.ArbiterClient           // finds and calls the arbiter, which may be this host
@@ -194,6 +198,7 @@ func (c *controller) run(ctx context.Context) error {
 		case <-c.quorum.Changes():
 			c.observeQuorum(ctx)
 		case <-t.C:
+			c.dateMissed(ctx)
 			c.step(ctx, lease.Tick{})
 		}
 		c.tellPhase()

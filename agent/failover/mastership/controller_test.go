@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/lease"
 )
 
 // testArbiter is the quorum of a host that is the arbiter, n1 being the master in term 1.
@@ -53,6 +53,7 @@ func testConfig(t *testing.T, node string) controllerConfig {
 		t.Fatal(err)
 	}
 	return controllerConfig{
+		timeOfDay:       time.Now,
 		node:            node,
 		timings:         lease.Timings{TTL: 6 * time.Second},
 		policy:          lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: 2},

@@ -122,6 +122,7 @@ func New(c Config) *Supervisor {
 		timings:         lease.Timings{TTL: c.Cluster.Config.LeaseTTL},
 		policy:          Policy(c.Cluster.Config),
 		clock:           c.Cluster.Clock,
+		timeOfDay:       c.Cluster.Now,
 		log:             s.log,
 		note:            c.Timeline.Note,
 		remoteArbiter:   c.Cluster.Arbiter,

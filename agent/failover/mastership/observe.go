@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -43,17 +44,50 @@ func (c *controller) observeQuorum(ctx context.Context) {
 	}
 }
 
-// noteFailovers tells the arbiter's machine of automatic changes that it does not know yet. For those
-// before the start of this agent the age comes from the wall clock. A clock that is wrong makes them
-// count for an hour at most.
+// noteFailovers tells the arbiter's machine of automatic changes. One that this agent sees happen is dated by its
+// monotonic clock, so no time of day decides. Only those from before have nothing but their time of day.
 func (c *controller) noteFailovers(ctx context.Context) {
-	for _, change := range c.quorum.State().History {
+	now, history := c.clock(), c.quorum.State().History
+	if c.arbiterSeen == 0 && c.quorum.Leader() != "" {
+		c.arbiterSeen = now + 1
+	}
+	caughtUp := c.arbiterSeen != 0 && now > c.arbiterSeen+c.timings.Renew() // raft has replayed what was missed
+	for _, change := range history {
 		if change.Term <= c.counted {
 			continue
 		}
 		c.counted = change.Term
-		if age := time.Since(change.At); change.Automatic && age < time.Hour {
-			c.step(ctx, lease.FailedOver{Term: change.Term, At: c.clock() - max(0, age)})
+		switch {
+		case !caughtUp:
+			c.missed, c.datedBy = change.Term, time.Time{}
+		case change.Automatic:
+			c.step(ctx, lease.FailedOver{Term: change.Term, At: now})
+		}
+	}
+	c.dateMissed(ctx)
+}
+
+// dateMissed dates the automatic changes from before the start of this agent. It does so again when the cluster's time
+// has become another: a host that boots knows only its own clock at first.
+func (c *controller) dateMissed(ctx context.Context) {
+	if c.missed == 0 {
+		return
+	}
+	now, today := c.clock(), c.timeOfDay()
+	zero := today.Add(-now) // it stays the same while the time only passes
+	if zero.Sub(c.datedBy).Abs() < peer.ClocksAgree {
+		return
+	}
+	c.datedBy = zero
+	history := c.quorum.State().History
+	for _, change := range history {
+		if change.Term == c.missed && today.Before(change.At) { // the clock is behind: at least so much time has passed
+			today = change.At
+		}
+	}
+	for _, change := range history {
+		if change.Automatic && change.Term <= c.missed {
+			c.step(ctx, lease.FailedOver{Term: change.Term, At: now - min(today.Sub(change.At).Abs(), 2*time.Hour)})
 		}
 	}
 }

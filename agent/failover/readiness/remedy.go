@@ -11,7 +11,7 @@ import (
 // remedies tells what helps against a reason that has this part. The first that fits counts. The reasons are those
 // of notReady, of the copy, and of the arbiter. "It" is the standby, since people read this on any host.
 var remedies = []struct{ part, do string }{
-	{"it is not below the identity in this host's configuration", "make `identity:` under candidate.control_plane in /etc/relevo/relevo.yaml the same as on the master, then `sudo systemctl restart relevo`"},
+	{"it is not below the identity in this host's configuration", "if the hosts run different releases of relevo, finish the upgrade; else make `identity:` under candidate.control_plane in /etc/relevo/relevo.yaml the same as on the master, then `sudo systemctl restart relevo`"},
 	{"which is not part of the identity", "add that path to `identity:` under candidate.control_plane in relevo.yaml on every candidate, then `sudo systemctl restart relevo`"},
 	{"the identity on the master is incomplete", "put these files back on the master: they are copied within seconds"},
 	{"could not be written to the copy", "`df -h` and `journalctl -k` show whether its disk is full or fails"},

@@ -30,7 +30,7 @@ func (r *Registrar) renewCertificate(ctx context.Context) {
 	}
 	due := time.Since(r.renewedAt) >= again
 	r.mu.Unlock()
-	if !due || !r.cluster.Identity.Due(time.Now()) && !outdated || !r.cluster.Roster().Has(r.node, r.cluster.Identity.KeySum()) {
+	if !due || !r.cluster.Identity.Due(r.cluster.Now()) && !outdated || !r.cluster.Roster().Has(r.node, r.cluster.Identity.KeySum()) {
 		return
 	}
 	r.mu.Lock()

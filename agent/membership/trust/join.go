@@ -92,7 +92,7 @@ func (r *Registrar) HandleJoin(ctx context.Context, req *peer.JoinRequest) peer.
 	}
 	if !ok {
 		r.wrongProofs.add(ip)
-		err := r.cluster.Quorum.State().Trust.Admits(req.Token, req.Node, nil, time.Now())
+		err := r.cluster.Quorum.State().Trust.Admits(req.Token, req.Node, nil, r.cluster.Now())
 		return refuse(string(quorum.TokenUnknown), "%v", err)
 	}
 	if !req.Proves(pub) {

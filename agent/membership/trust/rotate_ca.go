@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
@@ -79,7 +78,7 @@ func (r *Registrar) beginCA(ctx context.Context, o api.Order, d api.Done) (api.D
 		return d, err
 	}
 	d.Text = "the CA is being changed: `relevo rotate status` shows the progress"
-	now := time.Now()
+	now := r.cluster.Now()
 	var tokens []string
 	for _, k := range s.Trust.Tokens {
 		if !k.Revoked && k.Used < k.Uses && now.Before(k.Until) {
@@ -310,7 +309,7 @@ func (r *Registrar) caRotation(ctx context.Context, s quorum.State) api.CARotati
 	}
 	newCA := quorum.CASum(t.CA.Certs[t.CA.Stage%2]) // the second at stage 1, the first at stage 2
 	for _, x := range s.Access {
-		if !slices.Equal(x.CA, newCA) && time.Now().Before(x.Expires) {
+		if !slices.Equal(x.CA, newCA) && r.cluster.Now().Before(x.Expires) {
 			out.Access = append(out.Access, x.Name)
 		}
 	}

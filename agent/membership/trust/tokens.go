@@ -55,7 +55,7 @@ func (r *Registrar) OrderToken(ctx context.Context, o api.Order, d api.Done) (ap
 	if o.Token.CA != r.cluster.Identity.IssuingCA() {
 		return d, errors.New("the CA was changed a moment ago, and not all members have followed: try again in some seconds")
 	}
-	until := time.Now().Add(min(time.Duration(o.Token.TTL*float64(time.Second)), MaxTokenTTL)).UTC().Truncate(time.Second)
+	until := r.cluster.Now().Add(min(time.Duration(o.Token.TTL*float64(time.Second)), MaxTokenTTL)).UTC().Truncate(time.Second)
 	d.Text = fmt.Sprintf("good until %s", until.Format(time.RFC3339))
 	return d, r.cluster.Quorum.Apply(ctx, quorum.NewToken(quorum.Token{ID: o.Token.ID, Key: o.Token.Key, Until: until, Uses: o.Token.Uses, Node: o.Token.Node, Replace: o.Token.Replace, Guest: o.Token.Guest}, o.By))
 }
@@ -69,7 +69,7 @@ func (r *Registrar) Tokens(ctx context.Context) (api.Tokens, error) {
 
 func (r *Registrar) handleTokens(context.Context, string, cluster.Empty) (api.Tokens, error) {
 	var out api.Tokens
-	now := time.Now()
+	now := r.cluster.Now()
 	for _, k := range slices.Backward(r.cluster.Quorum.State().Trust.Tokens) {
 		s := "good"
 		switch {

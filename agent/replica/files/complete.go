@@ -16,8 +16,8 @@ func checkComplete(man *Manifest, needed []string, read readFunc) error {
 	for i := range man.Entries {
 		byPath[man.Entries[i].Path] = &man.Entries[i]
 	}
-	var errs []error
-	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	var errs []string
+	bad := func(format string, args ...any) { errs = append(errs, fmt.Sprintf(format, args...)) }
 	for _, n := range needed {
 		if e := byPath[n]; e == nil || e.Kind == kindDir {
 			bad("%s is missing", n)
@@ -60,5 +60,8 @@ func checkComplete(man *Manifest, needed []string, read readFunc) error {
 			bad("%s is not the key of %s", k.Path, e.Path)
 		}
 	}
-	return errors.Join(errs...)
+	if len(errs) > 0 {
+		return errors.New(strings.Join(errs, "; "))
+	}
+	return nil
 }

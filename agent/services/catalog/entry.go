@@ -49,6 +49,7 @@ type Entry struct {
 	Addrs       []netip.Addr `json:"addrs,omitempty"`
 	Port        int          `json:"port"` // 0 = none, or unknown in Cloudy's ring
 	TXT         []string     `json:"txt,omitempty"`
+	Exact       [][]byte     `json:"txt_bytes,omitempty"` // what TXT shows with escapes; nil = it has none
 	Origin      Origin       `json:"origin"`
 	Health      Health       `json:"health"`
 	// Why gives the reason if Health is not OK, or if the entry is announced differently.
@@ -126,13 +127,31 @@ func (e Entry) clean() (Entry, bool) {
 	for i := range e.Addrs {
 		e.Addrs[i] = e.Addrs[i].Unmap().WithZone("")
 	}
-	e.TXT = texts(e.TXT)
+	exact := e.Texts()
+	e.TXT, e.Exact = texts(exact), nil
+	if exact = exact[:len(e.TXT)]; !slices.Equal(exact, e.TXT) {
+		for _, t := range exact {
+			e.Exact = append(e.Exact, []byte(t[:min(len(t), maxText)]))
+		}
+	}
 	e.Subtypes = texts(e.Subtypes)
 	e.Since = e.Since.UTC().Truncate(time.Second)
 	if y := e.Since.Year(); y < 1 || y > 9999 {
 		e.Since = time.Time{} // JSON cannot hold other years
 	}
 	return e, true
+}
+
+// Texts returns the texts as their owner has declared them. They may have any bytes, and are not for showing.
+func (e Entry) Texts() []string {
+	if e.Exact == nil {
+		return e.TXT
+	}
+	out := make([]string, len(e.Exact))
+	for i, t := range e.Exact {
+		out[i] = string(t)
+	}
+	return out
 }
 
 func texts(list []string) (out []string) {
@@ -151,7 +170,7 @@ func texts(list []string) (out []string) {
 func same(a, b Entry) bool {
 	return a.ID == b.ID && a.Name == b.Name && a.As == b.As && a.Type == b.Type && a.Description == b.Description && a.Node == b.Node && a.Host == b.Host &&
 		a.Port == b.Port && a.Origin == b.Origin && a.Health == b.Health && a.Why == b.Why && a.Domain == b.Domain && a.MicroCloud == b.MicroCloud &&
-		a.Public == b.Public && a.Marked == b.Marked && a.Withheld == b.Withheld && slices.Equal(a.Addrs, b.Addrs) && slices.Equal(a.TXT, b.TXT) && slices.Equal(a.Subtypes, b.Subtypes)
+		a.Public == b.Public && a.Marked == b.Marked && a.Withheld == b.Withheld && slices.Equal(a.Addrs, b.Addrs) && slices.Equal(a.Texts(), b.Texts()) && slices.Equal(a.Subtypes, b.Subtypes)
 }
 
 // compare orders entries by type, then name, then node.

@@ -1,6 +1,8 @@
 package catalog
 
 import (
+	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -87,4 +89,19 @@ func FuzzTag(f *testing.F) {
 			t.Fatalf("%+v is written as %q: %+v %v", h, h.tag(), again, err)
 		}
 	})
+}
+
+// TestTextsKeepTheirBytes: a text that is shown with escapes is announced as it was declared, also after the way to another
+// member.
+func TestTextsKeepTheirBytes(t *testing.T) {
+	want := []string{"key=\x00\xff\x1b", "tab=a\tb", "plain=1"}
+	e, _ := Entry{ID: "x", Name: "Living\u00a0Room", Type: "_http._tcp", Origin: File, TXT: want}.clean()
+	var sent Entry
+	text, err := json.Marshal(e)
+	if err := errors.Join(err, json.Unmarshal(text, &sent)); err != nil {
+		t.Fatal(err)
+	}
+	if sent, _ = sent.clean(); !slices.Equal(sent.Texts(), want) || sent.TXT[0] != `key=\x00\xff\x1b` || sent.Name != "Living\u00a0Room" {
+		t.Errorf("%q shows %q, and has %q", sent.Name, sent.TXT, sent.Texts())
+	}
 }

@@ -17,12 +17,15 @@
 package domains
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
@@ -31,6 +34,7 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/dns"
+	"relevo.dev/relevo/agent/services/domains/peering"
 )
 
 // Paths of the calls between members.
@@ -116,8 +120,15 @@ func (e *Manager) noteProblem(part string, err error, advice string) {
 	e.problems[part] = api.Problem{Severity: api.Warning, What: e.node + ": " + err.Error(), Do: advice}
 }
 
-// Problems returns what a person has to mend on this host. That another domain is silent is no problem of this one.
+// Problems returns what a person has to mend on this host, and the domains that are silent.
 func (e *Manager) Problems() (out []api.Problem) {
+	for _, r := range e.book().Active() {
+		if _, up := e.living(r.ID); !up && time.Since(e.cluster.Started) > peering.Life { // else its first list may be on the way
+			l := e.heard.of(r.ID)
+			out = append(out, api.Problem{Severity: api.Warning, What: "the domain " + r.Name + " is silent, so its services are not shown", Why: cmp.Or(l.refusal, l.failure, "no list has come"),
+				Do: "ask its people whether it runs, and whether port " + strconv.Itoa(e.cluster.Config.Peer.Port) + " is open between you; `sudo relevo domain revoke " + r.Name + "` ends the peering"})
+		}
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, part := range slices.Sorted(maps.Keys(e.problems)) {

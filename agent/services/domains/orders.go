@@ -60,7 +60,7 @@ func (e *Manager) invite(ctx context.Context, name string, spec api.DomainSpec) 
 	if i.Addrs, err = e.invitationAddrs(spec.At); err != nil {
 		return "", "", err
 	}
-	until := time.Now().Add(time.Duration(seconds) * time.Second)
+	until := e.cluster.Now().Add(time.Duration(seconds) * time.Second)
 	r := peering.Record{ID: peering.ID(i.Secret), Number: e.book().Next(), Name: name, Expires: until.Unix(), OwnCA: e.cluster.Identity.IssuingCA()}
 	if _, err := e.certificate(ctx, r.ID); err != nil { // or the other domain would find that out
 		return "", "", fmt.Errorf("invite a domain: %w", err)

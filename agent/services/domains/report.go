@@ -21,7 +21,7 @@ func (e *Manager) Domains(context.Context) (api.Domains, error) {
 	for _, r := range book {
 		p := api.Peering{ID: r.ID[:shortID], Domain: r.Name}
 		switch {
-		case r.Open(time.Now(), e.cluster.Identity.IssuingCA()) == nil:
+		case r.Open(e.cluster.Now(), e.cluster.Identity.IssuingCA()) == nil:
 			p.State, p.Until = api.PeeringInvited, sanitize.Time(time.Unix(r.Expires, 0))
 		case !r.Accepted(), r.Ended != "" && shown.Has(r.Name):
 			continue
@@ -36,7 +36,7 @@ func (e *Manager) Domains(context.Context) (api.Domains, error) {
 				p.State, p.Why = api.PeeringSilent, cmp.Or(l.refusal, l.failure, "no list has come yet")
 			}
 			if l.end != 0 {
-				p.Heard = time.Now().Add(l.end - peering.Life - e.cluster.Clock()).UTC().Truncate(time.Second)
+				p.Heard = e.cluster.Now().Add(l.end - peering.Life - e.cluster.Clock()).UTC().Truncate(time.Second)
 			}
 		}
 		out.Peerings = append(out.Peerings, p)

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/peer"
@@ -79,7 +78,7 @@ func (e *Manager) redeem(ctx context.Context, c *tls.Conn, a peering.Acceptance)
 	if r.FirstCA.Equal(a.CA) && r.Ended == "" {
 		return nil // the first answer was lost
 	}
-	if err := r.Open(time.Now(), e.cluster.Identity.IssuingCA()); err != nil {
+	if err := r.Open(e.cluster.Now(), e.cluster.Identity.IssuingCA()); err != nil {
 		return fmt.Errorf("%w: `sudo relevo domain invite` there makes a new one", err)
 	}
 	r.Name, r.FirstCA, r.CA = cmp.Or(r.Name, a.Domain), a.CA, a.CA

@@ -23,33 +23,46 @@ const (
 
 // All cuts every text that p points at to MaxText bytes, and every list to maxItems entries. Times
 // become UTC, or zero if JSON cannot express them.
-func All(p any, maxItems int) { limit(reflect.ValueOf(p), maxItems) }
+func All(p any, maxItems int) {
+	walk(reflect.ValueOf(p), func(v reflect.Value) {
+		switch {
+		case v.Kind() == reflect.String:
+			v.SetString(Text(v.String(), MaxText))
+		case v.Kind() == reflect.Slice && v.Len() > maxItems:
+			v.Set(v.Slice3(0, maxItems, maxItems))
+		case v.Type() == timeType:
+			v.Set(reflect.ValueOf(Time(v.Interface().(time.Time))))
+		}
+	})
+}
+
+// Shift adds d to every time that p points at, unless it is zero.
+func Shift(p any, d time.Duration) {
+	walk(reflect.ValueOf(p), func(v reflect.Value) {
+		if v.Type() == timeType && !v.Interface().(time.Time).IsZero() {
+			v.Set(reflect.ValueOf(Time(v.Interface().(time.Time).Add(d))))
+		}
+	})
+}
 
 var timeType = reflect.TypeFor[time.Time]()
 
-func limit(v reflect.Value, maxItems int) {
+// walk calls change for v, and then for all that can be set in it.
+func walk(v reflect.Value, change func(reflect.Value)) {
+	change(v)
 	switch v.Kind() {
 	case reflect.Pointer:
 		if !v.IsNil() {
-			limit(v.Elem(), maxItems)
+			walk(v.Elem(), change)
 		}
-	case reflect.String:
-		v.SetString(Text(v.String(), MaxText))
 	case reflect.Slice:
-		if v.Len() > maxItems {
-			v.Set(v.Slice3(0, maxItems, maxItems))
-		}
 		for i := range v.Len() {
-			limit(v.Index(i), maxItems)
+			walk(v.Index(i), change)
 		}
 	case reflect.Struct:
-		if v.Type() == timeType {
-			v.Set(reflect.ValueOf(Time(v.Interface().(time.Time))))
-			return
-		}
 		for i := range v.NumField() {
 			if v.Field(i).CanSet() {
-				limit(v.Field(i), maxItems)
+				walk(v.Field(i), change)
 			}
 		}
 	}
@@ -107,8 +120,10 @@ func JSON(v any) ([]byte, error) {
 // maxShown limits one piece of text on a terminal, in bytes. No real answer is longer.
 const maxShown = 2000
 
-// Printable makes a text safe for a terminal: unprintable characters become "?".
+// Printable makes a text safe for a terminal: unprintable characters become "?". The lines of an error with several causes
+// become one.
 func Printable(s string) string {
+	s = strings.ReplaceAll(s, "\n", "; ")
 	if len(s) > maxShown {
 		s = s[:maxShown] + "…"
 	}

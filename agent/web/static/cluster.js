@@ -1,5 +1,7 @@
 // What the page knows of the cluster, and how it asks.
 
+import {setClock} from './words.js';
+
 // known has the last answer to each question. It stays when nobody answers.
 export const known = {};
 // link has the session, why there is none, and when the status was last heard.
@@ -44,6 +46,7 @@ export async function ask(path, body) {
       headers: {'Relevo-Session': link.session?.half ?? ''},
       signal: limit.signal,
     });
+    if (path === 'status' && response.ok) setClock(response.headers.get('Date'));
     // With these characters a name could turn the text around it.
     const text = (await response.text()).replace(/[\u202a-\u202e\u2066-\u2069]/g, '');
     if (response.ok) return JSON.parse(text);

@@ -23,8 +23,16 @@ export function date(time) {
   return dates.format(new Date(time));
 }
 
+// ahead is how far the browser's clock is ahead of the cluster's, if that is more than a minute.
+let ahead = 0;
+
+export function setClock(date) {
+  const off = Date.now() - Date.parse(date);
+  ahead = Math.abs(off) > 60000 ? off : 0;
+}
+
 export function ago(time) {
-  const seconds = Math.max(0, (Date.now() - new Date(time)) / 1000);
+  const seconds = Math.max(0, (Date.now() - ahead - new Date(time)) / 1000);
   const [unit, length] = [['day', 86400], ['hour', 3600], ['minute', 60]].find(([, s]) => seconds >= s) ?? ['second', 1];
   return relative.format(-Math.floor(seconds / length), unit);
 }

@@ -134,11 +134,13 @@ func (a *app) client() (*api.Client, error) {
 		if a.socket == config.DefaultSocket {
 			c.Absent = whyAbsent
 		}
+		a.agent = c
 		return c, nil
 	}
 	c, err := peer.LoadContext(a.context)
 	if err != nil {
 		return nil, err
 	}
-	return api.NewRemoteClient("the cluster "+c.Cluster, c.Dial), nil
+	a.agent = api.NewRemoteClient("the cluster "+c.Cluster, c.Dial)
+	return a.agent, nil
 }

@@ -36,6 +36,9 @@ type page struct {
 // width, the colours that it wants, and the characters that it can show. Scripts get whole lines.
 func (a *app) newPage() *page {
 	p := &page{now: a.now()}
+	if a.agent != nil {
+		p.now = p.now.Add(-a.agent.Ahead())
+	}
 	if a.screen != nil {
 		p.colour, p.columns, p.ascii = a.env("NO_COLOR") == "" && a.env("TERM") != "dumb", a.columns(), !utf8Locale(a.env)
 	}

@@ -39,6 +39,7 @@ type app struct {
 	stdin          *os.File
 	tick           time.Duration // how often top refreshes; 0 = topEvery; set by tests
 
+	agent   *api.Client // the last that was asked; it knows the cluster's time
 	socket  string
 	context string // an access file for a remote cluster; "" = use the socket
 	started bool   // a command has started: errors from now on are not usage errors
