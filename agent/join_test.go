@@ -165,12 +165,12 @@ func TestWholeNameAndKey(t *testing.T) {
 		}
 		second.cfg.Join = m4.cfg.Join
 		second.boot()
-		w.until(2*time.Minute, "the other board is m4", func() bool {
+		w.until(2*time.Minute, "the other host is m4", func() bool {
 			m, ok := n1.member("m4")
 			return ok && m.Status == gossip.Alive && m.Addr == second.ip && second.reaches(n1) == nil
 		})
 		if err := m4.tryPort(n1); err == nil {
-			t.Error("the board that was replaced is let in")
+			t.Error("the host that was replaced is let in")
 		}
 		second.crash()
 	})

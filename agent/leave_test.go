@@ -35,7 +35,7 @@ func TestWholeLeave(t *testing.T) {
 			}
 		}
 		d, err := gone.order(api.Order{Verb: api.VerbLeave, Why: "new card"})
-		if err != nil || !strings.Contains(d.Text, "It stays away, also after a restart, and another board may take its name; to join again: `relevo token create`") {
+		if err != nil || !strings.Contains(d.Text, "It stays away, also after a restart, and another host may take its name; to join again: `relevo token create`") {
 			t.Fatalf("it leaves with %q, %v", d.Text, err)
 		}
 		if again, err := gone.order(api.Order{Verb: api.VerbLeave}); err != nil || again.Text != d.Text {

@@ -96,7 +96,7 @@ func TestWholeLoneVoterGoesOn(t *testing.T) {
 			n2.crash()
 			n1.boot()
 		},
-		"a board of another cluster has the other's address": func(w *world, n1, n2 *testHost) {
+		"a host of another cluster has the other's address": func(w *world, n1, n2 *testHost) {
 			n2.crash()
 			n2.wipe()
 			n2.initCluster("elsewhere")

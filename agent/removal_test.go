@@ -184,12 +184,12 @@ func TestWholeRemoval(t *testing.T) {
 		board := stolen.replacement("10.0.0.50", "spare")
 		board.joinRefused("name-taken", w.token(v4.name, api.TokenSpec{}), "n1", "n1")
 		tok := w.token("n1", api.TokenSpec{})
-		w.until(time.Minute, "gossip has lost the old board", func() bool {
+		w.until(time.Minute, "gossip has lost the old host", func() bool {
 			return !n1.hears(stolen.name)
 		})
 		stolen.crash()
 		board.joinAndBoot(tok, "n1")
-		w.until(3*time.Minute, "the new board is a member", func() bool {
+		w.until(3*time.Minute, "the new host is a member", func() bool {
 			m, ok := n1.member(stolen.name)
 			return ok && m.Status == gossip.Alive && m.Addr == board.ip && board.reaches(n1) == nil
 		})
@@ -198,7 +198,7 @@ func TestWholeRemoval(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n1.roster().Has(stolen.name, stolenID.KeySum()) {
-			t.Error("the old board's key is enrolled")
+			t.Error("the old host's key is enrolled")
 		}
 		board.crash()
 	})

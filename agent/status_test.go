@@ -76,7 +76,7 @@ func TestWholeWithoutRaft(t *testing.T) {
 			}
 			boards, err := m4.ask().Health(t.Context())
 			if err != nil || len(boards.Nodes) != 4 || !slices.ContainsFunc(boards.Nodes, func(n api.NodeHealth) bool { return n.Role == api.RoleMaster && n.Node == holder && n.Report != nil }) {
-				t.Errorf("the boards: %+v, %v", boards, err)
+				t.Errorf("the hosts: %+v, %v", boards, err)
 			}
 		}
 		told(1, "n1")

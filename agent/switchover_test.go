@@ -65,13 +65,13 @@ func TestWholeSwitchover(t *testing.T) {
 			_, err := w.host("n3").agent.mastership.Forecast(w.t.Context())
 			return err == nil
 		})
-		for _, tt := range []struct{ to, want string }{{"n3", "the master already"}, {"n9", `no board is called "n9": choose one of n1`}, {"v4", "v4: the arbiter does not hear of it"}, {"n2", "n2"}} {
+		for _, tt := range []struct{ to, want string }{{"n3", "the master already"}, {"n9", `no host is called "n9": choose one of n1`}, {"v4", "v4: the arbiter does not hear of it"}, {"n2", "n2"}} {
 			if _, err := w.host("v4").order(api.Order{Verb: api.VerbSwitchover, To: tt.to}); err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("switchover to %s: %v", tt.to, err)
 			}
 		}
 		for _, o := range []api.Order{{Verb: api.VerbFailover, To: "n9"}, {Verb: api.VerbStepDown, To: "n9", Force: true}, {Verb: api.VerbRemove, To: "n9"}} {
-			if _, err := w.host("v4").order(o); err == nil || !strings.Contains(err.Error(), `no board is called "n9": choose one of n1`) {
+			if _, err := w.host("v4").order(o); err == nil || !strings.Contains(err.Error(), `no host is called "n9": choose one of n1`) {
 				t.Errorf("%s of an unknown host: %v", o.Verb, err)
 			}
 		}

@@ -348,7 +348,7 @@ func (w *world) copyCard(h *testHost, ip string) *testHost {
 	cfg.Advertise = netip.MustParseAddr(ip)
 	c.cfg = &cfg
 	w.hosts = append(w.hosts, c)
-	w.tell("a copy of the card of %s is put into another board, %s", h.name, ip)
+	w.tell("a copy of the card of %s is put into another host, %s", h.name, ip)
 	return c
 }
 

@@ -304,7 +304,7 @@ func runBoard(backend string) {
 			var want map[string]Service
 			if err := in.Decode(&want); err != nil {
 				if err != io.EOF {
-					fmt.Fprintln(os.Stderr, "the board's standard input:", err)
+					fmt.Fprintln(os.Stderr, "the host's standard input:", err)
 				}
 				return
 			}

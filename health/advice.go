@@ -36,9 +36,9 @@ func advice(t Type, reason string, folders ...string) string {
 	case Hot:
 		return "give it air or a heat sink"
 	case MemoryPressure:
-		return "see with `ps aux --sort -rss | head` what takes it; compressed swap in memory helps small boards (`apt install zram-tools`; Raspberry Pi OS 13 has it)"
+		return "see with `ps aux --sort -rss | head` what takes it; compressed swap in memory helps small hosts (`apt install zram-tools`; Raspberry Pi OS 13 has it)"
 	case ClockNotSynchronized:
-		return "see the NTP service in `timedatectl`: if it is n/a, `sudo apt install systemd-timesyncd`; if inactive, `sudo timedatectl set-ntp true`; if active, no time server is reached: let a router or a board with a clock serve NTP"
+		return "see the NTP service in `timedatectl`: if it is n/a, `sudo apt install systemd-timesyncd`; if inactive, `sudo timedatectl set-ntp true`; if active, no time server is reached: let a router or a host with a clock serve NTP"
 	case ClockImplausible:
 		return "a Pi has no clock that goes on without power: let it reach a time server (`timedatectl` shows whether it does) or add an RTC module"
 	case ClockJumped:

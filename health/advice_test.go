@@ -27,6 +27,6 @@ func TestFullDiskAdvice(t *testing.T) {
 		}
 	}
 	if do := Advice(DiskFull); !strings.Contains(do, "`df`") || !strings.Contains(do, "du -xh MOUNTPOINT") {
-		t.Errorf("of a board that told only the condition: %s", do)
+		t.Errorf("of a host that told only the condition: %s", do)
 	}
 }

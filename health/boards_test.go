@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write what the boards report into testdata")
+var update = flag.Bool("update", false, "write what the hosts report into testdata")
 
 // TestBoards compares the report of every board with testdata/NAME.want: the known values in
 // order, then why others are unknown, then what is wrong with the board.

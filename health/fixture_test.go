@@ -30,7 +30,7 @@ func boards(t testing.TB) map[string]fixture {
 	t.Helper()
 	paths, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(paths) < 8 {
-		t.Fatalf("%d boards: %v", len(paths), err)
+		t.Fatalf("%d hosts: %v", len(paths), err)
 	}
 	out := map[string]fixture{}
 	for _, p := range paths {

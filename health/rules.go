@@ -237,7 +237,7 @@ func lookVoltage(l *findings, r *Report) {
 	switch r.Power.UnderVoltage {
 	case Yes:
 		l.bad("", 0, "BelowLimit", func() string {
-			return "the board gets less than 4.63 V"
+			return "the host gets less than 4.63 V"
 		})
 	case No:
 		l.fine("")

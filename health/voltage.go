@@ -21,7 +21,7 @@ type underVoltage struct {
 
 var (
 	errNoVoltage  = errors.New("this host has no sensor for low voltage")
-	errNoDetector = errors.New("this board has no circuit that detects low voltage: the Zero family and the first A and B lack it")
+	errNoDetector = errors.New("this host has no circuit that detects low voltage: the Zero family and the first A and B lack it")
 	errBadVoltage = errors.New("the sensor for low voltage reports neither yes nor no")
 )
 

@@ -59,7 +59,7 @@ var families = []Family{
 	{"relevo_host_boot_info", Gauge, []string{"cause"}, "Always 1; why the host booted: power-on, restart, watchdog, brownout, over-temperature, over-voltage, crash."},
 	{"relevo_host_uptime_seconds", Gauge, nil, "Time since the kernel started."},
 
-	{"relevo_host_under_voltage", Gauge, nil, "1 if the board gets less than 4.63 V, or did since the round before. Absent on boards that cannot tell."},
+	{"relevo_host_under_voltage", Gauge, nil, "1 if the host gets less than 4.63 V, or did since the round before. Absent on hosts that cannot tell."},
 	{"relevo_host_under_voltages_total", Counter, nil, "How often the voltage fell too low since the agent started."},
 	{"relevo_host_throttled", Gauge, []string{"by"}, "1 if the processor is slowed down to stay cool. Not on a Raspberry Pi, whose firmware does that and tells nobody."},
 	{"relevo_host_supply_amperes", Gauge, nil, "What the power supply says that it can give. A Pi 5 asks it."},
@@ -121,7 +121,7 @@ var families = []Family{
 	{"relevo_host_wifi_signal_dbm", Gauge, []string{"link"}, "How well the access point is heard, in dBm."},
 
 	{"relevo_host_clock_synchronized", Gauge, nil, "1 if the clock follows a time server. Absent if nothing tells."},
-	{"relevo_host_clock_rtc", Gauge, nil, "1 if the board has a clock that goes on without power; a Pi 5 needs a battery for that."},
+	{"relevo_host_clock_rtc", Gauge, nil, "1 if the host has a clock that goes on without power; a Pi 5 needs a battery for that."},
 	{"relevo_host_clock_step_seconds", Gauge, nil, "How far the clock was set since the round before, forward positive."},
 	{"relevo_host_units_failed", Gauge, nil, "systemd units in failed state."},
 	{"relevo_host_unit_failed", Gauge, []string{"unit"}, "1 for each systemd unit in failed state, 20 at most."},

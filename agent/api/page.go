@@ -103,7 +103,7 @@ func (s *Server) handleLogin(mux *http.ServeMux) {
 	}
 	handlePost(mux, pathLogin, func(ctx context.Context, in AccessRequest) (Login, error) {
 		if who, _ := WhoOf(ctx); who.Remote { // the login would outlive the revocation of its maker
-			return Login{}, &deniedError{errors.New("a login is made on the board that has the page: type `sudo relevo web login` there")}
+			return Login{}, &deniedError{errors.New("a login is made on the host that has the page: type `sudo relevo web login` there")}
 		}
 		return s.cfg.Pages.Login(ctx, in)
 	}, AccessRequest.Target)

@@ -99,7 +99,7 @@ func TestSlips(t *testing.T) {
 		{"    port: 6443", "   port: 6443", `:18:4: is indented by 3, and the lines above by 2 or 4`},
 		{"node: n1", "node: %h", `:3:1: "%h" is not replaced here: remove this line, and the host name is used`},
 		{"node: n1", "node: @n1", `:3:1: a value that begins with @ needs quotes: write "node: '@n1'"`},
-		{"node: n1", "node: my: board", `:3:1: a value with a colon and a space needs quotes`},
+		{"node: n1", "node: my: host", `:3:1: a value with a colon and a space needs quotes`},
 		{"6s", "6,5s", `:4:12: lease_ttl: "6,5s" is not a duration: write a point, and not a comma; 3s to 1m are allowed`},
 		{"168h", "2M", `"2M" is not a duration: the unit M may mean minutes or months: write m or d`},
 		{"6s", "1h 6", `"1h 6" is not a duration: write a number with a unit`},

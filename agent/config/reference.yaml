@@ -12,11 +12,12 @@ node: ""
 # Folder for the agent's state.
 data_dir: /var/lib/relevo
 
-# Network interface to use. "" = the one with the default route, or else the first that is
-# up and not virtual.
+# Network interface to use. "" = a connected one in a LAN, the one with the default route
+# first. Name a tunnel here if the agents meet in a VPN.
 interface: ""
 
-# Address at which the other hosts reach this one. "" = the first address of the interface.
+# Address at which the other hosts reach this one. "" = the first address of the interface
+# that has a network (no /32).
 advertise: ""
 
 # How long the master may go on without renewing its lease: 3s to 60s. All other timings of
@@ -253,7 +254,7 @@ candidate:
       client_key_file: ""
       # Time from starting the units to a working API. After that another host may try, if
       # there is one.
-      # Default with k3s and kubeadm: 2m to 15m, first by the clock of this board's processor,
+      # Default with k3s and kubeadm: 2m to 15m, first by the clock of this host's processor,
       # later by the time that its last rehearsal needed.
       start_timeout: 60s
       # How long a master may stay master while its API does not work. Default with kubeadm:
@@ -287,7 +288,7 @@ candidate:
 
   # Whether the API server of a standby runs already, read-only on the copy and closed to the
   # network, so that a takeover need not wait for its start. Only with kind units. auto = on a
-  # board with four processors and 1 GiB of memory to spare.
+  # host with four processors and 1 GiB of memory to spare.
   hot_standby: auto
 
   # The address that follows the master. Leave the section out if there is none.

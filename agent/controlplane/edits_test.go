@@ -102,7 +102,7 @@ var kubeadmEdits = []func(m *kubeadmMaster) outcome{
 	},
 	func(m *kubeadmMaster) outcome {
 		m.add("etcd", "listen-metrics-urls", "http://[fd00::1]:2381")
-		return outcome{blocks: "names fd00::1, which another board does not have"}
+		return outcome{blocks: "names fd00::1, which another host does not have"}
 	},
 	func(m *kubeadmMaster) outcome {
 		m.add("etcd", "advertise-client-urls", "https://pi1:2379")

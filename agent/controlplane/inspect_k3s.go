@@ -197,7 +197,7 @@ func checkSameNode(serverUnit string, server *k3s.Settings, agentUnit string, ag
 		}
 		return k3s.Truncated(name) + " (" + from + ")"
 	}
-	return append(out, Obstacle{Blocks: true, What: fmt.Sprintf("%s names this node %s, and %s names it %s: with each change the board would become another Node", serverUnit, named(a, aFrom), agentUnit, named(b, bFrom)),
+	return append(out, Obstacle{Blocks: true, What: fmt.Sprintf("%s names this node %s, and %s names it %s: with each change the host would become another Node", serverUnit, named(a, aFrom), agentUnit, named(b, bFrom)),
 		Do: "remove the name there, and " + k3s.AdviseNode(server, "node-name: "+cmp.Or(agent.Get("node-name"), server.Get("node-name"), "THE-NAME-IN-KUBECTL-GET-NODES"))})
 }
 

@@ -27,7 +27,7 @@ func newHotStandby(h Config, m *systemd.Manager, f *replica.Follower) (s *hotsta
 		return nil, ""
 	}
 	if c.HotStandby == config.HotAuto && !hasRoom() {
-		return nil, fmt.Sprintf("this board has fewer than %d processors or %d MiB of memory to spare; `hot_standby: on` under candidate runs it all the same", hotProcessors, hotMemory>>20)
+		return nil, fmt.Sprintf("this host has fewer than %d processors or %d MiB of memory to spare; `hot_standby: on` under candidate runs it all the same", hotProcessors, hotMemory>>20)
 	}
 	return hotstandby.New(hotstandby.Config{
 		Units: cp.Units, Datastore: cp.Datastore.Path, Copy: f.CopyPath(), Port: config.PortOf(cp.API.URL), BindsTo: Unit, Systemd: m, Clock: h.Clock,

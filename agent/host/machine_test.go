@@ -30,11 +30,11 @@ func TestMachineID(t *testing.T) {
 	const serial, uuid = "proc/device-tree/serial-number", "sys/class/dmi/id/product_uuid"
 	pi := board("dc:a6:32:01:02:03", serial, "10000000a1b2c3d4\x00")
 	if pi != board("dc:a6:32:01:02:03", serial, "10000000a1b2c3d4\x00") {
-		t.Error("one board has two IDs")
+		t.Error("one host has two IDs")
 	}
 	seen := map[uint64]string{pi: "pi"}
 	for name, m := range map[string]uint64{
-		"another board":           board("dc:a6:32:01:02:04", serial, "10000000a1b2c3d5\x00"),
+		"another host":           board("dc:a6:32:01:02:04", serial, "10000000a1b2c3d5\x00"),
 		"another network adapter": board("dc:a6:32:01:02:04", serial, "10000000a1b2c3d4\x00"),
 		"a PC":                    board("dc:a6:32:01:02:03", uuid, "4c4c4544-0042\n"),
 		"only an address":         board("dc:a6:32:01:02:03", uuid, "00000000-0000\n"),

@@ -105,7 +105,7 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 	case away.Unconfirmed:
 		d.Text = fmt.Sprintf("%s has left%s, and stays away. Its name is taken until somebody runs `relevo remove %[1]s` on another member%[3]s", m.node, votes, stops)
 	default:
-		d.Text = fmt.Sprintf("%s has left%s. It stays away, also after a restart, and another board may take its name; %s%s", m.node, votes, away.advice(), stops)
+		d.Text = fmt.Sprintf("%s has left%s. It stays away, also after a restart, and another host may take its name; %s%s", m.node, votes, away.advice(), stops)
 	}
 	return d, heard, away, nil
 }

@@ -28,11 +28,11 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 	case m.cluster.Roster().WasRemoved(o.To):
 		return d, fmt.Errorf("%s was removed already", o.To)
 	case alive && !o.Force && isMaster:
-		return d, fmt.Errorf("%s is the master, and it is alive: `relevo switchover` hands over without loss, then remove it. If the board was lost or stolen, --force removes it at once: a standby takes over when its lease has run out, with the data that was copied by then", o.To)
+		return d, fmt.Errorf("%s is the master, and it is alive: `relevo switchover` hands over without loss, then remove it. If the host was lost or stolen, --force removes it at once: a standby takes over when its lease has run out, with the data that was copied by then", o.To)
 	case o.To == m.node:
-		return d, fmt.Errorf("%s is the arbiter, which cannot remove itself: run `relevo leave` on it. If the board was lost or stolen, run `relevo remove --force` on another member", o.To)
+		return d, fmt.Errorf("%s is the arbiter, which cannot remove itself: run `relevo leave` on it. If the host was lost or stolen, run `relevo remove --force` on another member", o.To)
 	case alive && !o.Force:
-		return d, fmt.Errorf("%s is alive: run `relevo leave` on it. If the board was lost or stolen, --force removes it at once", o.To)
+		return d, fmt.Errorf("%s is alive: run `relevo leave` on it. If the host was lost or stolen, --force removes it at once", o.To)
 	case alive && isMaster && s.Pause.Phase != quorum.Running:
 		return d, fmt.Errorf("%s is the master, and the cluster is %s, so nobody would take over: `relevo resume` first", o.To, s.Pause.Phase)
 	}
@@ -64,7 +64,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 		d.Text += ". Tokens created on it, or used by it to join, are withdrawn: " + strings.Join(tokens, ", ")
 	}
 	if hadCAKey {
-		d.Text += ". It had the CA's key: if the board was stolen, run `relevo rotate ca` now"
+		d.Text += ". It had the CA's key: if the host was stolen, run `relevo rotate ca` now"
 	}
 	return d, nil
 }

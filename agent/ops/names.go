@@ -39,10 +39,10 @@ func (h *Handler) checkName(o api.Order, s quorum.State) error {
 // unknownName tells a person who mistyped a name which names there are.
 func unknownName(name string, names []string) error {
 	if len(names) == 0 {
-		return fmt.Errorf("no board is called %q: `relevo members` lists them", name)
+		return fmt.Errorf("no host is called %q: `relevo members` lists them", name)
 	}
 	names = slices.Sorted(slices.Values(names))
-	return fmt.Errorf("no board is called %q: choose one of %s", name, strings.Join(names, ", "))
+	return fmt.Errorf("no host is called %q: choose one of %s", name, strings.Join(names, ", "))
 }
 
 // unknownPlan is the answer to a dry run that names a host which the cluster does not have.

@@ -23,7 +23,7 @@ import (
 func (h *Handler) Page(context.Context) (api.Page, error) {
 	c := h.cluster
 	if c.Identity.Guest() {
-		return api.Page{}, fmt.Errorf("%s is a guest, and a guest cannot have the page: install relevo-web on another board", h.node)
+		return api.Page{}, fmt.Errorf("%s is a guest, and a guest cannot have the page: install relevo-web on another host", h.node)
 	}
 	ca, err := peer.IssuingCA(c.Config.Peer.PKIDir)
 	if err != nil {

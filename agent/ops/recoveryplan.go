@@ -193,7 +193,7 @@ func (h *Handler) checkLostHost(ctx context.Context, node string) api.Finding {
 	case age < MissedFor:
 		c.What, c.Do = gone, fmt.Sprintf("wait: a host that reboots is back within minutes; a recovery is possible %v after it went missing", MissedFor)
 	case refused != "":
-		c.Result, c.What, c.Do = api.FindingWarning, gone+"; a host is on at its last address, "+refused, "continue only if that is another device, or a new system on that board"
+		c.Result, c.What, c.Do = api.FindingWarning, gone+"; a host is on at its last address, "+refused, "continue only if that is another device, or a new system on that host"
 	default:
 		c.Result, c.What, c.Do = api.FindingOK, gone+"; nothing answers where it was", ""
 	}

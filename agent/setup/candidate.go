@@ -116,7 +116,7 @@ func (p *target) becomeLike(out io.Writer, found detect.Found, c *config.Candida
 	}
 	cp := c.ControlPlane
 	if _, err := os.Stat(cp.Datastore.Data()); err == nil {
-		fmt.Fprintf(out, "This host has a datastore of its own, %s, and does not become a candidate: the data may be another\ncluster's. docs/own-units.md, \"A board with data of its own\", describes how to make it a standby.\n", sanitize.Printable(cp.Datastore.Data()))
+		fmt.Fprintf(out, "This host has a datastore of its own, %s, and does not become a candidate: the data may be another\ncluster's. docs/own-units.md, \"A host with data of its own\", describes how to make it a standby.\n", sanitize.Printable(cp.Datastore.Data()))
 		return
 	}
 	if n, err := survey(""); err == nil && c.VIP != nil {
@@ -263,9 +263,9 @@ func leftAlone(found detect.Found) string {
 		state = "It keeps running, and the\nhost does not become a candidate: a candidate without the lease must stop its control plane."
 	}
 	if found.Kind == detect.Units {
-		return state + "\ndocs/own-units.md, \"A board with data of its own\", describes how to make it a standby."
+		return state + "\ndocs/own-units.md, \"A host with data of its own\", describes how to make it a standby."
 	}
-	return state + "\ndocs/k3s.md, \"A board with a server of its own\", describes how to make it the master or a standby."
+	return state + "\ndocs/k3s.md, \"A host with a server of its own\", describes how to make it the master or a standby."
 }
 
 // vip returns the virtual IP of a host that joins as a candidate. For other hosts it is invalid.

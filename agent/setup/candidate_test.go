@@ -110,7 +110,7 @@ func TestJoinLikeMaster(t *testing.T) {
 		"settings of a newer release":   {units, false, newer, false, "see the last step below"},
 		"nothing told":                  {detect.Found{Kind: detect.Nothing}, true, nil, false, "the members did not tell"},
 		"a k3s server that never ran":   {detect.Found{Kind: detect.K3sServer, What: "k3s", New: true}, true, ofMaster(dir, ""), false, "see the last step below"},
-		"a board that is far too small": {detect.Found{Kind: detect.Units, New: true, VoteOnly: "it is small"}, true, ofMaster(dir, ""), false, "it is small"},
+		"a host that is far too small": {detect.Found{Kind: detect.Units, New: true, VoteOnly: "it is small"}, true, ofMaster(dir, ""), false, "it is small"},
 	} {
 		p := target{Paths: Paths{PKI: "/etc/relevo/pki", Gossip: "/etc/relevo/gossip.key", Data: "/var/lib/relevo"}, told: c.told, wanted: c.wanted}
 		var out bytes.Buffer

@@ -17,7 +17,7 @@ func TestMemory(t *testing.T) {
 		folder     string // that lies in memory
 		init, join string
 	}{
-		"the state": {"lib", "lib lies in memory (a tmpfs), so this board forgets at its next boot", "a member without a vote, and no standby. If it should be more: " + detect.StateAdvice},
+		"the state": {"lib", "lib lies in memory (a tmpfs), so this host forgets at its next boot", "a member without a vote, and no standby. If it should be more: " + detect.StateAdvice},
 		"the keys":  {"etc/pki", "also the cluster; " + detect.StateAdvice, "its membership, too"},
 		"nothing":   {"", "", ""},
 	} {

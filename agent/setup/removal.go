@@ -192,7 +192,7 @@ func (r *removal) leave(ctx context.Context, f uninstall.Facts, step uninstall.S
 		}
 	}
 	if !left {
-		r.say("the other boards do not know that this one has left: if they keep relevo, run `sudo relevo remove %s` on one of them", f.Node)
+		r.say("the other hosts do not know that this one has left: if they keep relevo, run `sudo relevo remove %s` on one of them", f.Node)
 	}
 	if err := r.stopAgent(ctx); err != nil {
 		return err

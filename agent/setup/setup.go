@@ -108,7 +108,7 @@ func (p *target) checkConfig(cluster, node string) error {
 func (p *target) forgotten(inMemory func(folder string) (string, error)) (what string, membership bool) {
 	for _, folder := range []string{p.PKI, p.Data} {
 		if kind, err := inMemory(folder); err == nil && kind != "" {
-			return fmt.Sprintf("%s lies in memory (%s), so this board forgets at its next boot what is written there", folder, kind), folder == p.PKI
+			return fmt.Sprintf("%s lies in memory (%s), so this host forgets at its next boot what is written there", folder, kind), folder == p.PKI
 		}
 	}
 	return "", false

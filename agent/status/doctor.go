@@ -72,7 +72,7 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 		add(services.Finding(r.parts.Services.Neighbours(), r.cluster.Identity.Cluster(), r.cluster.VIP()))
 	}
 	if len(answers) == 0 {
-		add(api.Finding{Check: "ports", Result: api.FindingUnknown, What: "not tried: no other member is alive", Do: "switch another board on, or add one with `sudo relevo token create`"})
+		add(api.Finding{Check: "ports", Result: api.FindingUnknown, What: "not tried: no other member is alive", Do: "switch another host on, or add one with `sudo relevo token create`"})
 		return d, nil
 	}
 	add(r.compare(answers)...)
@@ -202,7 +202,7 @@ func (r *Reporter) compare(answers []reached) []api.Finding {
 		mtus.finding("MTU", api.FindingWarning, "large messages arrive, and the MTU is the same on all members", "",
 			"set the same MTU on all of them: a frame that is too large for one is lost without an error"),
 		clocks.finding("clocks", api.FindingWarning, "within "+maxSkew.String()+" of "+others, "",
-			"set up a time server for the boards: without it, times in journals and histories mislead; the lease does not depend on them"),
+			"set up a time server for the hosts: without it, times in journals and histories mislead; the lease does not depend on them"),
 		copied.finding("machine-id", api.FindingWarning, "no other member has that of this host", "a card was copied after its first start: ",
 			host.NewMachineIDAdvice+"; until then DHCP may give both the same address"),
 		versions.finding("versions", api.FindingWarning, "all members have "+version, "this host has "+version+", ",

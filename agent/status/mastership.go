@@ -87,7 +87,7 @@ func (in observations) fewVoters(q api.Quorum) api.Problem {
 	}
 	why := "the cluster has " + lease.CountVoters(q.Voters)
 	if q.Voters == 1 && len(in.view.Servers) == 2 {
-		why += ": of two boards only one can vote"
+		why += ": of two hosts only one can vote"
 	}
 	do := moreVoters
 	if in.willing() >= 3 {
@@ -232,7 +232,7 @@ func (in observations) left(s api.Status) string {
 
 // stillWorks tells what a cluster without a quorum has left.
 func (in observations) stillWorks(s api.Status) string {
-	const others = "programs on the other boards go on, but Kubernetes starts no new ones"
+	const others = "programs on the other hosts go on, but Kubernetes starts no new ones"
 	m := s.Master
 	switch {
 	case m == nil && in.view.Holder == "":
@@ -304,7 +304,7 @@ func pauseProblem(p *api.Pause, holder string) api.Problem {
 	holder = cmp.Or(holder, "the master")
 	if p.Phase == string(quorum.Resuming) {
 		return api.Problem{Severity: api.Warning, What: "no standby takes over yet: the pause ends when " + holder + " has confirmed it",
-			Do: "if that takes long, and " + holder + " is certainly off or another board has its name now: `sudo relevo resume --force`"}
+			Do: "if that takes long, and " + holder + " is certainly off or another host has its name now: `sudo relevo resume --force`"}
 	}
 	return api.Problem{Severity: api.Warning, What: "automatic failover is paused", Why: cmp.Or(p.Why, "ordered by "+cmp.Or(p.By, "a person")), Do: "`sudo relevo resume` when the work is done"}
 }

@@ -52,7 +52,7 @@ func (f faults) problems() []api.Problem {
 	if f.awaited != "" {
 		out.critical("this host does not become the master before it has an answer from "+f.awaited,
 			"it votes alone, and the others may have got another master while it was off; they have been seen, but are silent or refuse this host",
-			"run `relevo status` on "+f.awaited+"; if it shows no other master, repair that board, or switch it off and `sudo systemctl restart relevo` here")
+			"run `relevo status` on "+f.awaited+"; if it shows no other master, repair that host, or switch it off and `sudo systemctl restart relevo` here")
 	}
 	if f.suspended {
 		out.warn("the vote of this host does not count until the other voters have renewed it", "the vote on its disk was damaged, or older than what this host had promised with it: an older copy of the disk may have been put back",

@@ -160,7 +160,7 @@ func (in observations) votersAway() api.Problem {
 	if spare := in.reserve(); len(spare) > 0 {
 		p.Do += fmt.Sprintf("; otherwise %s gets the vote, %.0f minutes after the loss", strings.Join(spare, " or "), quorum.ReplaceAfter.Minutes())
 	} else {
-		p.Do += fmt.Sprintf("; or replace it by a new board: `sudo relevo token create --replace %s`", offline[0])
+		p.Do += fmt.Sprintf("; or replace it by a new host: `sudo relevo token create --replace %s`", offline[0])
 	}
 	return p
 }

@@ -11,7 +11,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No agent gives figures
-          description: No other alert about this cluster can fire. All boards are off, or Prometheus does not reach port 7948 (http.listen in relevo.yaml).
+          description: No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (http.listen in relevo.yaml).
 
       - alert: RelevoAgentSilent
         expr: up == 0 and on (job) relevo_is_master
@@ -19,7 +19,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} gives no figures"
-          description: The board is off or not reached, or its agent does not run. `relevo members` on another board tells which; `systemctl status relevo` there tells why.
+          description: The host is off or not reached, or its agent does not run. `relevo members` on another host tells which; `systemctl status relevo` there tells why.
 
       - alert: RelevoNoMaster
         expr: max by (job) (relevo_is_master) == 0
@@ -27,14 +27,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Nobody is the master
-          description: No board has run the control plane for a minute. `relevo explain` tells why none does.
+          description: No host has run the control plane for a minute. `relevo explain` tells why none does.
 
       - alert: RelevoTwoMasters
         expr: sum by (job) (relevo_is_master) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Two boards say that they are the master
+          summary: Two hosts say that they are the master
           description: This must never be, also if all of them are of one cluster. Stop one by hand, and tell us.
 
       - alert: RelevoNoQuorum
@@ -73,7 +73,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} boards are lost"
+          summary: "{{ $value }} hosts are lost"
           description: Gossip has not heard of them for five minutes. `relevo members` shows which.
 
       - alert: RelevoStandbyBehind
@@ -112,7 +112,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }}: {{ $labels.type }}"
-          description: The board is no good as a master any more. `relevo health {{ $labels.node }}` says what to do.
+          description: The host is no good as a master any more. `relevo health {{ $labels.node }}` says what to do.
 
       - alert: RelevoBoardUnwell
         expr: max by (job, node, type) (relevo_member_condition{type!~"ReadOnlyRoot|FilesystemErrorsGrowing|DiskErrors|DiskFull|InodesFull|DiskSlow|ClockImplausible"}) == 1

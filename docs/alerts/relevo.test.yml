@@ -19,7 +19,7 @@ tests:
           - exp_labels: {severity: critical, job: relevo}
             exp_annotations:
               summary: "No agent gives figures"
-              description: "No other alert about this cluster can fire. All boards are off, or Prometheus does not reach port 7948 (http.listen in relevo.yaml)."
+              description: "No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (http.listen in relevo.yaml)."
       - alertname: RelevoNoFigures
         eval_time: 23h
         exp_alerts: *nofigures
@@ -45,7 +45,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "No agent gives figures"
-              description: "No other alert about this cluster can fire. All boards are off, or Prometheus does not reach port 7948 (http.listen in relevo.yaml)."
+              description: "No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (http.listen in relevo.yaml)."
   - interval: 1m
     input_series:
       - {series: 'up{job="relevo",instance="n1"}', values: '1 0x20'}
@@ -64,7 +64,7 @@ tests:
           - exp_labels: {severity: warning, job: relevo, instance: n1}
             exp_annotations:
               summary: "n1 gives no figures"
-              description: "The board is off or not reached, or its agent does not run. `relevo members` on another board tells which; `systemctl status relevo` there tells why."
+              description: "The host is off or not reached, or its agent does not run. `relevo members` on another host tells which; `systemctl status relevo` there tells why."
   - interval: 1m
     input_series:
       - {series: 'relevo_is_master{job="relevo",instance="n1"}', values: '1 1 0 0 0 0'}
@@ -78,7 +78,7 @@ tests:
           - exp_labels: {severity: critical, job: relevo}
             exp_annotations:
               summary: "Nobody is the master"
-              description: "No board has run the control plane for a minute. `relevo explain` tells why none does."
+              description: "No host has run the control plane for a minute. `relevo explain` tells why none does."
   - interval: 1m
     input_series:
       - {series: 'relevo_is_master{job="relevo",instance="n1"}', values: '1 1 1 1 1'}
@@ -91,7 +91,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: relevo}
             exp_annotations:
-              summary: "Two boards say that they are the master"
+              summary: "Two hosts say that they are the master"
               description: "This must never be, also if all of them are of one cluster. Stop one by hand, and tell us."
   - interval: 1m
     input_series:
@@ -158,7 +158,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: relevo}
             exp_annotations:
-              summary: "2 boards are lost"
+              summary: "2 hosts are lost"
               description: "Gossip has not heard of them for five minutes. `relevo members` shows which."
   - interval: 1m
     input_series:
@@ -228,7 +228,7 @@ tests:
           - exp_labels: {severity: critical, job: relevo, node: n3, type: DiskFull}
             exp_annotations:
               summary: "n3: DiskFull"
-              description: "The board is no good as a master any more. `relevo health n3` says what to do."
+              description: "The host is no good as a master any more. `relevo health n3` says what to do."
   - interval: 1m
     input_series:
       - {series: 'relevo_member_condition{job="relevo",instance="n1",node="n3",type="DiskFull"}', values: '1x20'}

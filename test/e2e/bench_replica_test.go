@@ -116,8 +116,8 @@ func (b *bench) replication(p func(string, ...any)) {
 	p("%s", paced.row("eight clients of kine, paced"))
 	p("%s", busy.row("eight clients of the API server, as fast as it goes"))
 	m := b.replicaResults
-	p("\nWhat follows was measured before the hosts were there. The master's write throughput with one standby that tails (kine, four clients, 1 KiB a write; the standby takes everything and stores nothing: it would be")
-	p("another board): 0.4 s without, 0.4 s with one, 0.4 s without, %.0f times in one run. Each time with a standby has, compared with its two neighbours, a share, of which", m["Tailing/shared rounds"])
+	p("\nThe rest is measured without hosts. The master's write throughput with one standby that tails (kine, four clients, 1 KiB a write; the standby takes everything and stores nothing: it would be")
+	p("another host): 0.4 s without, 0.4 s with one, 0.4 s without, %.0f times in one run. Each time with a standby has, compared with its two neighbours, a share, of which", m["Tailing/shared rounds"])
 	p("the median and the middle half are here; control is the two neighbours compared with one another. CPU is the time that a write costs kine (and the API server), and all else: the")
 	p("clients, and the master's end of the stream. Aim: 0.95.\n")
 	p("| processors | share | control | writes/s without, with | CPU of the servers, µs | of all else, µs |\n|---|---|---|---|---|---|")

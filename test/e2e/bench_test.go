@@ -61,6 +61,7 @@ func TestBench(t *testing.T) {
 	parts := []part{
 		{"Race", b.race}, {"Race on SD cards", b.raceOnCards}, {"Failover: power cut of the master", b.failovers}, {"What is lost", b.powerCuts}, {"Replication", b.replication},
 		{"Idle cost", b.idle}, {"Size", b.size},
+		{"Failover with k3s and kubeadm", nil}, {"Domains", nil}, // other tests measure these
 	}
 	if wanted.MatchString("Replication") {
 		b.replicaResults = b.replicaBenchmarks("FirstCopy|Idle|Tailing")
@@ -75,7 +76,7 @@ func TestBench(t *testing.T) {
 		was[title] = strings.TrimSpace(text)
 	}
 	for _, x := range parts {
-		if !wanted.MatchString(x.title) {
+		if x.make == nil || !wanted.MatchString(x.title) {
 			continue
 		}
 		var text strings.Builder

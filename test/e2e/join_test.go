@@ -105,11 +105,11 @@ func TestJoin(t *testing.T) {
 			t.Errorf("%s: others may read %s (%v)", n.Name, out, err)
 		}
 	}
-	c.run("a board keeps its state in memory", func(t *testing.T) { c.forgetAndRemember(n1, c.nodes[2]) })
+	c.run("a host keeps its state in memory", func(t *testing.T) { c.forgetAndRemember(n1, c.nodes[2]) })
 	c.run("a second init on the same network", func(t *testing.T) { c.checkSecondInit(n1, n4) })
-	c.run("a board that is removed says so, and joins again", func(t *testing.T) { c.removeAndRejoin(n1, c.nodes[2]) })
-	c.run("a board that leaves stays away, and joins again", func(t *testing.T) { c.leaveAndRejoin(n1, c.nodes[2]) })
-	c.run("another board takes the name of one that is dead", func(t *testing.T) { c.replaceDeadBoard(n1, c.nodes[1], n4) })
+	c.run("a host that is removed says so, and joins again", func(t *testing.T) { c.removeAndRejoin(n1, c.nodes[2]) })
+	c.run("a host that leaves stays away, and joins again", func(t *testing.T) { c.leaveAndRejoin(n1, c.nodes[2]) })
+	c.run("another host takes the name of one that is dead", func(t *testing.T) { c.replaceDeadBoard(n1, c.nodes[1], n4) })
 }
 
 // initOnTwoHosts runs `relevo init` on two hosts at the same moment. One of them founds a cluster,
@@ -317,7 +317,7 @@ func (c *cluster) replaceDeadBoard(on, dead, board *node) {
 		c.t.Errorf("a join under the name of another member, without a token to replace it, was not refused: %v", err)
 	}
 	if s, err := board.status(ctx); err != nil || s.Cluster != "shed" {
-		c.t.Errorf("after the refused join the board is no longer in its old cluster: %+v, %v", s, err)
+		c.t.Errorf("after the refused join the host is no longer in its old cluster: %+v, %v", s, err)
 	}
 	token := c.newToken(on, "--replace", dead.Name)
 	ok(c.t, hosts.Until(ctx, dead.Name+" to be missed", func(ctx context.Context) error {
@@ -325,7 +325,7 @@ func (c *cluster) replaceDeadBoard(on, dead, board *node) {
 		if err == nil {
 			c.t.Log(out)
 			if !strings.Contains(out, "It has left that cluster, shed") {
-				c.t.Error("join does not say that the board has left its old cluster")
+				c.t.Error("join does not say that the host has left its old cluster")
 			}
 		}
 		return err

@@ -41,7 +41,7 @@ func TestJudgement(t *testing.T) {
 	}})
 	n4 := c.nodes[3]
 
-	c.run("a copy of the master's card in another board", func(t *testing.T) {
+	c.run("a copy of the master's card in another host", func(t *testing.T) {
 		c.waitSteady(time.Minute)
 		m := c.currentMaster()
 		w := c.startWriter(n4, "card")

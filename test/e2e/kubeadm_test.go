@@ -52,7 +52,7 @@ func TestKubeadm(t *testing.T) {
 	c.run("switchover", func(t *testing.T) { switchoverTest(t, c); checkHardened(t) })
 
 	c.run("an administrator's kubeconfig", func(t *testing.T) { kubeconfigTest(t, c) })
-	c.run("CoreDNS on one board", func(t *testing.T) { dnsTest(t, c) })
+	c.run("CoreDNS on one host", func(t *testing.T) { dnsTest(t, c) })
 
 	c.run("a control plane is started on a standby", func(t *testing.T) {
 		old := n1 // was the master before

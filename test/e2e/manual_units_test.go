@@ -102,7 +102,7 @@ func TestManualUnits(t *testing.T) {
 		ok(t, dead.PowerCut(within(t, 30*time.Second)))
 		c.waitMasterSeenBy(time.Minute, n4, s.Term+1)
 		board := c.addBoard("n5")
-		steps := manualLines(t, "operate.md", "Replace a board")
+		steps := manualLines(t, "operate.md", "Replace a host")
 		m := joinLine.FindStringSubmatch(n4.typeManual(t, steps[:1], "pi3", dead.Name))
 		if m == nil {
 			t.Fatal("the manual's first line printed no token")

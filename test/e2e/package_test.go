@@ -191,5 +191,5 @@ func packageTests(t *testing.T, c *cluster) {
 		}
 	})
 
-	c.run("purge from the last boards", func(t *testing.T) { lastBoardsTest(t, c) })
+	c.run("purge from the last hosts", func(t *testing.T) { lastBoardsTest(t, c) })
 }

@@ -20,5 +20,5 @@ func portAdvice(err error, port int) string {
 		who = "another program has the port: MetalLB's speaker and Docker swarm use it, too"
 	}
 	return fmt.Sprintf("; %s. `sudo ss -tulpn sport = :%d` names it. To give way, write a free port such as `port: %d` under `gossip:` in /etc/relevo/relevo.yaml, "+
-		"open it for tcp and udp in the firewall, and run `sudo systemctl restart relevo`; the other boards may keep theirs", who, port, other)
+		"open it for tcp and udp in the firewall, and run `sudo systemctl restart relevo`; the other hosts may keep theirs", who, port, other)
 }

@@ -198,7 +198,7 @@ func (i *Identity) verifyNodeAt(cert *x509.Certificate, now time.Time, via []*x5
 		case r.Removed[node]:
 			return "", fmt.Errorf("%w: %s; it can join again with a token", ErrRemoved, node)
 		case r.Keys[node] != nil:
-			return "", fmt.Errorf("%w: %s; if another board takes its place, `relevo token create --replace %[2]s` lets it in", ErrOtherKey, node)
+			return "", fmt.Errorf("%w: %s; if another host takes its place, `relevo token create --replace %[2]s` lets it in", ErrOtherKey, node)
 		}
 		// While the CA is changed, a certificate by the former CA, or by a CA for which only the
 		// former one vouches, counts only on a known key.

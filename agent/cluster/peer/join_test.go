@@ -309,8 +309,8 @@ func TestRules(t *testing.T) {
 	me.SetRules(Rules{Removed: map[string]bool{"n2": true}})
 	check("removed", fresh, "removed from the cluster")
 	me.SetRules(Rules{Keys: map[string][]byte{"n2": KeySum(otherBoard)}, Removed: map[string]bool{"n2": true}})
-	check("removed, the old board", fresh, "removed from the cluster")
-	check("removed, the new board", otherBoard, "")
+	check("removed, the old host", fresh, "removed from the cluster")
+	check("removed, the new host", otherBoard, "")
 
 	if me.Due(now) || !me.Due(now.Add(certLife*3/4)) {
 		t.Error("due at a wrong time")

@@ -149,7 +149,7 @@ func (t Trust) Admits(id, node string, key []byte, at time.Time) error {
 	case k.Used >= k.Uses:
 		return refuse(TokenUsedUp, "the token %s was used %d times, as often as it may: `relevo token create` on a member makes a new one", id, k.Used)
 	case member && !k.Replace:
-		return refuse(NameTaken, "there is a member called %s already: give this host another name with --node; or, if it takes the place of that board, make a token for that on a member: relevo token create --replace %[1]s", node)
+		return refuse(NameTaken, "there is a member called %s already: give this host another name with --node; or, if it takes the place of that host, make a token for that on a member: relevo token create --replace %[1]s", node)
 	}
 	return nil
 }
@@ -223,7 +223,7 @@ func (s State) changeTrust(c Command) (Trust, error) {
 			return t, fmt.Errorf("%s is enrolled already", c.Node)
 		}
 		if member {
-			return t, fmt.Errorf("there is a member called %s already, with another key: `relevo token create --replace %[1]s` on a member lets another board take its place, `relevo remove %[1]s` takes it out", c.Node)
+			return t, fmt.Errorf("there is a member called %s already, with another key: `relevo token create --replace %[1]s` on a member lets another host take its place, `relevo remove %[1]s` takes it out", c.Node)
 		}
 		if i := slices.IndexFunc(t.Removed, func(r Removed) bool { return r.Node == c.Node }); i >= 0 {
 			return t, fmt.Errorf("%s was removed from the cluster by %s: it can join again with a token", c.Node, orNobody(t.Removed[i].By))

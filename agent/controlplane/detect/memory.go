@@ -45,9 +45,9 @@ func (d Duty) Remembered(root string) (can Duty, forgets bool, f api.Finding) {
 		can.Voter, can.Candidate = false, false
 		if d.Voter || d.Candidate {
 			f = api.Finding{Check: CheckState, Result: api.FindingWrong, Do: StateAdvice,
-				What: fmt.Sprintf("%s lies in memory (%s), so this board forgets at each boot what it promised: it has no vote and is no standby", d.DataDir, kind)}
+				What: fmt.Sprintf("%s lies in memory (%s), so this host forgets at each boot what it promised: it has no vote and is no standby", d.DataDir, kind)}
 		} else {
-			f.What = fmt.Sprintf("%s lies in memory (%s), which does no harm on a board without a vote", d.DataDir, kind)
+			f.What = fmt.Sprintf("%s lies in memory (%s), which does no harm on a host without a vote", d.DataDir, kind)
 		}
 		return can, true, f
 	}
@@ -57,7 +57,7 @@ func (d Duty) Remembered(root string) (can Duty, forgets bool, f api.Finding) {
 	if kind, err = storage.InMemory(root, filepath.Dir(d.Datastore)); err == nil && kind != "" {
 		can.Candidate = false
 		f = api.Finding{Check: CheckState, Result: api.FindingWrong, Do: StateAdvice,
-			What: fmt.Sprintf("%s lies in memory (%s), so as the master this board would lose the cluster's data at a boot: it is no standby", filepath.Dir(d.Datastore), kind)}
+			What: fmt.Sprintf("%s lies in memory (%s), so as the master this host would lose the cluster's data at a boot: it is no standby", filepath.Dir(d.Datastore), kind)}
 	}
 	return can, false, f
 }

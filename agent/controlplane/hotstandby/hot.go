@@ -255,7 +255,7 @@ func (s *Standby) check(ctx context.Context) error {
 		return err
 	}
 	if free, err := s.cfg.Memory(); err != nil || free < leastMemory {
-		return errors.Join(fmt.Errorf("the board needs the memory: %d MB are left", free/1e6), err)
+		return errors.Join(fmt.Errorf("the host needs the memory: %d MB are left", free/1e6), err)
 	}
 	switch {
 	case !os.SameFile(now.copy, was.copy):

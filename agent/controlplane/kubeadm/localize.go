@@ -134,7 +134,7 @@ func rename(text []byte, component string, from, own Board) ([]byte, error) {
 		}
 		column := min(at.node.Column-1, len(line))
 		if !strings.Contains(string(line[column:]), was) {
-			return nil, fmt.Errorf("line %d names the board in a way that relevo cannot change: write the value on one line, without escapes, and save the file as UTF-8", at.node.Line)
+			return nil, fmt.Errorf("line %d names the host in a way that relevo cannot change: write the value on one line, without escapes, and save the file as UTF-8", at.node.Line)
 		}
 		lines[at.node.Line-1] = string(line[:column]) + strings.Replace(string(line[column:]), was, now, 1)
 	}

@@ -131,7 +131,7 @@ func (c Plane) Flaws(vip netip.Addr) (out []Flaw) {
 			}
 			for _, host := range f.Hosts() {
 				if !flags.Everywhere(host) && host != c.owner.Address.String() && host != c.owner.Name && host != vip.String() {
-					add("on the master, write "+c.owner.Address.String()+" there, which each board replaces by its own address", "%v names %s, which another board does not have", f, host)
+					add("on the master, write "+c.owner.Address.String()+" there, which each host replaces by its own address", "%v names %s, which another host does not have", f, host)
 				}
 			}
 		}

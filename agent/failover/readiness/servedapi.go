@@ -56,7 +56,7 @@ func judgeEndpoint(endpoint string, vip netip.Addr) []controlplane.Obstacle {
 	if at, err := netip.ParseAddr(endpoint); err != nil || at == vip {
 		return nil
 	}
-	return []controlplane.Obstacle{{What: fmt.Sprintf("Kubernetes uses %s, an address of one board, and not the virtual IP %s: nodes would lose the API with that board", endpoint, vip),
+	return []controlplane.Obstacle{{What: fmt.Sprintf("Kubernetes uses %s, an address of one host, and not the virtual IP %s: nodes would lose the API with that host", endpoint, vip),
 		Do: "on the master: sudo relevo kubernetes endpoint move"}}
 }
 

@@ -179,7 +179,7 @@ func healthCheck(conditions []health.Condition) api.Finding {
 			return api.Finding{Check: "health", Result: api.FindingWarning, What: c.Message, Do: c.Advice}
 		}
 	}
-	return api.Finding{Check: "health", Result: api.FindingOK, What: "nothing is wrong with the board"}
+	return api.Finding{Check: "health", Result: api.FindingOK, What: "nothing is wrong with the host"}
 }
 
 // checkVIP names the check of the virtual IP.

@@ -56,7 +56,7 @@ func TestHealthCheck(t *testing.T) {
 	readOnly := health.Condition{Type: health.ReadOnlyRoot, Status: health.Yes, For: 1e6, Message: "read-only"}
 	other := health.Condition{Type: "Other", Status: health.Yes, Message: "other"}
 	for want, conditions := range map[string][]health.Condition{
-		"ok nothing is wrong with the board": {{Type: "Other", Status: health.No, Message: "other"}},
+		"ok nothing is wrong with the host": {{Type: "Other", Status: health.No, Message: "other"}},
 		"warning other":                      {other},
 		"wrong read-only":                    {other, readOnly},
 	} {

@@ -106,7 +106,7 @@ func TestPlace(t *testing.T) {
 		"networkctl reconfigure, nmcli reapply":       {"-10.77.0.100/32", "10.77.0.1", []repaired{wasGone}},
 		"kube-vip adds it as well":                    {"-10.77.0.100/32 +10.77.0.100/32", "10.77.0.1", []repaired{wasFirst}},
 		"another network beside it":                   {"-10.77.0.1/24 +192.168.9.1/24 +10.77.0.1/24", "192.168.9.1", []repaired{wasFirst}},
-		"a second address of the board, and one less": {"+10.77.0.5/24 -10.77.0.5/24", "10.77.0.1", []repaired{wasGood}},
+		"a second address of the host, and one less": {"+10.77.0.5/24 -10.77.0.5/24", "10.77.0.1", []repaired{wasGood}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run := hosts(t)

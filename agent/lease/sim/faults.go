@@ -223,7 +223,7 @@ func (w *world) resumeUntil(tries int) {
 			if n.raft.role == leader && n.raft.applied.Machine == w.spare.machine() {
 				w.setPause(lease.Running)
 				if n.raft.applied.ServedTerm == 0 {
-					n.stepArbiter(lease.Failover{To: n.raft.applied.Holder, By: "a person", Why: "that board is gone", Force: true})
+					n.stepArbiter(lease.Failover{To: n.raft.applied.Holder, By: "a person", Why: "that host is gone", Force: true})
 				}
 			}
 		}

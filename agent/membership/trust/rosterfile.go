@@ -105,7 +105,7 @@ func MayInvite(dataDir, node string) error {
 	_, member := r.Trust().Member(node)
 	switch {
 	case member:
-		return fmt.Errorf("there is a member called %s already, and its name is bound to its key: if another board takes its place, `relevo token create --replace %[1]s` lets it in, or, where no member can be reached, `relevo invite --replace %[1]s`", node)
+		return fmt.Errorf("there is a member called %s already, and its name is bound to its key: if another host takes its place, `relevo token create --replace %[1]s` lets it in, or, where no member can be reached, `relevo invite --replace %[1]s`", node)
 	case r.WasRemoved(node):
 		return fmt.Errorf("%s was removed: `relevo token create --node %[1]s` lets it in again, or, where no member can be reached, `relevo invite --replace %[1]s`", node)
 	case r.CA.Stage == 1:

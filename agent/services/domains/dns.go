@@ -19,7 +19,7 @@ func (e *Manager) serveDNS(ctx context.Context) {
 	for at != "" {
 		if err := e.listenDNS(ctx, at); err != nil && ctx.Err() == nil {
 			e.noteProblem("dns", fmt.Errorf("DNS is not answered at %s: %w", at, err),
-				"`sudo ss -lntup` shows who has the port; set dns.listen to this board's own address or to another port, then `sudo systemctl restart relevo`")
+				"`sudo ss -lntup` shows who has the port; set dns.listen to this host's own address or to another port, then `sudo systemctl restart relevo`")
 		}
 		if !wait.For(ctx, 5*time.Second) {
 			return

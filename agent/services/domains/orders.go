@@ -97,7 +97,7 @@ func (e *Manager) accept(ctx context.Context, name, line string) (string, error)
 	r := peering.Record{ID: peering.ID(i.Secret), Number: e.book().Next(), Name: cmp.Or(name, i.Domain), FirstCA: i.CA, CA: i.CA, Invited: i.Addrs}
 	switch was, known := e.book().Find(r.ID); {
 	case was.OwnCA != "" || i.CA.Equal(e.cluster.Identity.IssuingKey()):
-		return "", errors.New("this domain has made the invitation itself: accept it on a board of the other one")
+		return "", errors.New("this domain has made the invitation itself: accept it on a host of the other one")
 	case was.Ended != "":
 		return "", fmt.Errorf("the peering of this invitation has ended (%s): `sudo relevo domain invite` in %s makes a new one", was.Ended, i.Domain)
 	case known:

@@ -48,7 +48,7 @@ func (t *translation) claimPorts(sv *Service, owners map[string]string, reserved
 	for _, p := range sv.Ports {
 		owner := owners[key(p)]
 		if slices.Contains(reserved, p.Port) {
-			owner = "the boards themselves"
+			owner = "the hosts themselves"
 		}
 		if owner != "" {
 			t.problem(sv, "it gets no address, since port %s belongs to %s: give it another port", key(p), owner)

@@ -62,9 +62,9 @@ type Decision struct {
 }
 
 const (
-	wayHere      = "if no other board runs the control plane or will, keep it on this one: `sudo env " + Variable + "=" + Here + " apt remove relevo`"
-	wayElsewhere = "if it is to run on another board, or on none: `sudo env " + Variable + "=" + Elsewhere + " apt remove relevo`"
-	wayPause     = "to remove relevo from all boards, keep the control plane here: `sudo relevo pause`, then remove the package again"
+	wayHere      = "if no other host runs the control plane or will, keep it on this one: `sudo env " + Variable + "=" + Here + " apt remove relevo`"
+	wayElsewhere = "if it is to run on another host, or on none: `sudo env " + Variable + "=" + Elsewhere + " apt remove relevo`"
+	wayPause     = "to remove relevo from all hosts, keep the control plane here: `sudo relevo pause`, then remove the package again"
 )
 
 // Decide returns the next step.
@@ -92,7 +92,7 @@ func Decide(f Facts) Decision {
 func (f Facts) toldHere() Decision {
 	if !f.Candidate || !f.HasData {
 		return Decision{Refuse, "this host has never run the control plane, so it would start an empty one", []string{
-			"make it the master first: `sudo relevo switchover " + f.Node + "`, or `sudo relevo recover` if the other boards are lost", wayElsewhere}}
+			"make it the master first: `sudo relevo switchover " + f.Node + "`, or `sudo relevo recover` if the other hosts are lost", wayElsewhere}}
 	}
 	if s := f.Status; s != nil && s.Master != nil && s.Master.Node != f.Node && s.Master.State != api.MasterUnknown {
 		return Decision{Refuse, s.Master.Node + " is the master, so this host would be a second one", []string{
@@ -127,15 +127,15 @@ func (f Facts) asMaster() Decision {
 	case f.Newest && (len(others) == 0 || s.Pause != nil && s.Pause.Phase == "paused" && s.Quorum.HaveQuorum):
 		return Decision{Step: Keep}
 	case !s.Quorum.HaveQuorum:
-		return Decision{Wait, "there is no quorum, so it is not known whether another board takes over", []string{
-			"switch the other boards on (`relevo members` lists them), then remove the package again", wayHere, wayElsewhere}}
+		return Decision{Wait, "there is no quorum, so it is not known whether another host takes over", []string{
+			"switch the other hosts on (`relevo members` lists them), then remove the package again", wayHere, wayElsewhere}}
 	case !f.Newest || s.Master == nil || s.Master.State != api.MasterServes:
 		return Decision{Wait, "the control plane is being started or stopped", []string{
 			"remove the package again when `relevo status` shows a master whose API works", wayHere, wayElsewhere}}
 	case !slices.ContainsFunc(s.Standbys, func(b api.Standby) bool { return b.Ready && !b.Never }):
 		return Decision{Wait, fmt.Sprintf("this host is the master, and %s cannot take over now (%s), but might become a second master later", names, f.whyNotReady(others)), []string{
 			"remove the package again when `relevo status` shows a standby that is ready",
-			"if a board is gone for good: `sudo relevo remove " + others[0] + "`, then remove the package again", wayPause}}
+			"if a host is gone for good: `sudo relevo remove " + others[0] + "`, then remove the package again", wayPause}}
 	case f.Stays != "":
 		return Decision{Wait, "this host is the master, and its successor would need its vote: " + f.Stays, []string{
 			"remove the package from " + names + " first", wayPause}}
@@ -157,7 +157,7 @@ func (f Facts) asOther() Decision {
 			"`relevo status` tells how to get a master; then remove the package again", wayElsewhere}}
 	case f.Stays != "":
 		return Decision{Wait, fmt.Sprintf("the master, %s, needs this host's vote: %s", m.Node, f.Stays), []string{
-			"to remove relevo from all boards: `sudo relevo pause`, then remove the package from " + m.Node + " first"}}
+			"to remove relevo from all hosts: `sudo relevo pause`, then remove the package from " + m.Node + " first"}}
 	case s.Quorum.Voters == 2 && slices.ContainsFunc(f.Members, func(x api.Member) bool { return x.Node == f.Node && x.Voter }):
 		// Both have to agree on every change, and a host that has left is not heard any more.
 		return Decision{Wait, "the votes are being changed", []string{"remove the package again when `relevo status` shows one voter or three"}}

@@ -60,10 +60,10 @@ func adviseTime(units []systemd.State) string {
 		return "", ""
 	}
 	if _, show := first(func(u systemd.State) bool { return !u.Down() }); show != "" {
-		return "`" + show + "` shows which time servers it tries: give it one that this board can reach"
+		return "`" + show + "` shows which time servers it tries: give it one that this host can reach"
 	}
 	if unit, _ := first(func(systemd.State) bool { return true }); unit != "" {
 		return "`sudo systemctl enable --now " + unit + "`"
 	}
-	return "`sudo apt install systemd-timesyncd`: no program sets the clock of this board"
+	return "`sudo apt install systemd-timesyncd`: no program sets the clock of this host"
 }

@@ -160,5 +160,5 @@ func checkKubelet(ctx context.Context, dir string, st *api.Status) []api.Finding
 	if k == nil {
 		return nil
 	}
-	return []api.Finding{{Check: "kubelet", Result: api.FindingWarning, What: "it knows the API at " + k.Server + ", and loses Kubernetes when another board is the master", Do: endpoint.KubeletCommand(k.Want)}}
+	return []api.Finding{{Check: "kubelet", Result: api.FindingWarning, What: "it knows the API at " + k.Server + ", and loses Kubernetes when another host is the master", Do: endpoint.KubeletCommand(k.Want)}}
 }

@@ -22,7 +22,7 @@ func checkDNS(ctx context.Context, cfg *config.Config, st *api.Status) []api.Fin
 		return nil
 	}
 	unknown := func(err error) []api.Finding {
-		return []api.Finding{{Check: dnsCheck, Result: api.FindingUnknown, What: "cannot check where CoreDNS runs: " + err.Error(), Do: "see with `" + listDNSPods + "` whether it is on two boards"}}
+		return []api.Finding{{Check: dnsCheck, Result: api.FindingUnknown, What: "cannot check where CoreDNS runs: " + err.Error(), Do: "see with `" + listDNSPods + "` whether it is on two hosts"}}
 	}
 	c, err := kube.Open(access)
 	if err != nil {
@@ -62,9 +62,9 @@ func judgeDNS(pods []kube.DNSPod, candidates []string) api.Finding {
 	}
 	// The Deployments of k3s and kubeadm both send a new pod to a board that has none. k3s's manifest names no
 	// number of replicas, so this one stays when k3s applies it again; a change of the manifest would not.
-	do := "start a second pod, which goes to another board: `kubectl -n kube-system scale deployment coredns --replicas=2`"
+	do := "start a second pod, which goes to another host: `kubectl -n kube-system scale deployment coredns --replicas=2`"
 	if len(pods) > 1 {
-		do = fmt.Sprintf("move one of its pods, once another board is a ready node: `kubectl -n kube-system delete pod %s`", pods[0].Name)
+		do = fmt.Sprintf("move one of its pods, once another host is a ready node: `kubectl -n kube-system delete pod %s`", pods[0].Name)
 	}
-	return api.Finding{Check: dnsCheck, Result: api.FindingWarning, What: "CoreDNS runs only on " + nodes[0] + ": if that board is lost, pods find no names for some six minutes, although the API is back", Do: do}
+	return api.Finding{Check: dnsCheck, Result: api.FindingWarning, What: "CoreDNS runs only on " + nodes[0] + ": if that host is lost, pods find no names for some six minutes, although the API is back", Do: do}
 }

@@ -47,7 +47,7 @@ func judgeFirmware(bits uint32) api.Finding {
 	f := api.Finding{Check: "power and heat", Result: api.FindingOK, What: "the firmware has not slowed the processor down since the start"}
 	states := func(bits uint32) string {
 		var out []string
-		for i, text := range []string{"the voltage is too low", "the clock rate is capped", "the processor is slowed down", "the board is near its highest temperature"} {
+		for i, text := range []string{"the voltage is too low", "the clock rate is capped", "the processor is slowed down", "the host is near its highest temperature"} {
 			if bits&(1<<i) != 0 {
 				out = append(out, text)
 			}

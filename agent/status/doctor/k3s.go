@@ -34,13 +34,13 @@ func judgeK3sStart(b config.Board, available int64, runs bool, limit time.Durati
 	if b.MHz > 0 {
 		clock = fmt.Sprintf("%d MHz", b.MHz)
 	}
-	f.What = fmt.Sprintf("needs %.0f s of one core at %d MHz, and %d MB; this board has %d cores at %s, and %d MB available", config.StartWork.Seconds(), config.StartClock, config.StartMemory>>20, b.Cores, clock, available>>20)
+	f.What = fmt.Sprintf("needs %.0f s of one core at %d MHz, and %d MB; this host has %d cores at %s, and %d MB available", config.StartWork.Seconds(), config.StartClock, config.StartMemory>>20, b.Cores, clock, available>>20)
 	if b.Ready > 0 {
 		f.What += fmt.Sprintf("; the last rehearsal was ready in %.0f s", b.Ready.Seconds())
 	}
 	f.What += fmt.Sprintf("; after %v another host may take over", limit)
 	if !runs && available < config.StartMemory {
-		f.Result, f.Do = api.FindingWarning, "run fewer pods on this board, or let one with more memory take over (candidate.priority): the kernel ends processes when memory is short"
+		f.Result, f.Do = api.FindingWarning, "run fewer pods on this host, or let one with more memory take over (candidate.priority): the kernel ends processes when memory is short"
 	}
 	return f
 }

@@ -23,7 +23,7 @@ func TestJudgeK3sStart(t *testing.T) {
 		result    string
 		says      string
 	}{
-		{config.Board{Cores: 4, MHz: 1800}, 3 << 30, false, api.FindingOK, "this board has 4 cores at 1800 MHz, and 3072 MB available; after 3m30s another host may take over"},
+		{config.Board{Cores: 4, MHz: 1800}, 3 << 30, false, api.FindingOK, "this host has 4 cores at 1800 MHz, and 3072 MB available; after 3m30s another host may take over"},
 		{config.Board{Cores: 4, Ready: 42 * time.Second}, 3 << 30, false, api.FindingOK, "an unknown clock rate, and 3072 MB available; the last rehearsal was ready in 42 s"},
 		{config.Board{Cores: 4, MHz: 1400}, 300 << 20, false, api.FindingWarning, "fewer pods"},
 		{config.Board{Cores: 4, MHz: 1400}, 300 << 20, true, api.FindingOK, "300 MB available"},

@@ -59,14 +59,14 @@ func judgeWatchdog(w systemd.Watchdog, devices []systemd.WatchdogDevice, kernel 
 	do := set(watchdogTime)
 	switch {
 	case most > 0 && most < 2*slowReload && slow:
-		do = fmt.Sprintf("install a kernel from 6.8 on: with this one the watchdog holds %v at most, and `systemctl daemon-reload` takes longer on this board", most)
+		do = fmt.Sprintf("install a kernel from 6.8 on: with this one the watchdog holds %v at most, and `systemctl daemon-reload` takes longer on this host", most)
 	case most > 0 && most < watchdogTime:
 		do = set(most)
 	}
 	switch {
 	case len(devices) == 0 && w.Device == "":
 		f.What = "there is none: a host that hangs is not reset"
-		f.Do = "on a Raspberry Pi: dtparam=watchdog=on in config.txt; elsewhere: load the board's watchdog driver"
+		f.Do = "on a Raspberry Pi: dtparam=watchdog=on in config.txt; elsewhere: load the host's watchdog driver"
 	case !w.Wanted:
 		for _, d := range devices {
 			if d.State == "active" {
@@ -77,15 +77,15 @@ func judgeWatchdog(w systemd.Watchdog, devices []systemd.WatchdogDevice, kernel 
 		f.What, f.Do = "there is one, but systemd does not use it", do
 	case !w.Pinged:
 		f.Result = api.FindingWrong
-		f.What = fmt.Sprintf("systemd should use one (%v), but does not: another program uses the device, or the board does not support that time", w.Runtime)
+		f.What = fmt.Sprintf("systemd should use one (%v), but does not: another program uses the device, or the host does not support that time", w.Runtime)
 		f.Do = "see `journalctl -b _PID=1 | grep -i watchdog`; " + do
 	case most > 0 && w.Runtime > most:
 		// Some older kernels have the correction, too.
-		f.What = fmt.Sprintf("with kernel %d.%d this board may support at most %v, not %v: then systemd runs without a watchdog from the next boot on", kernel[0], kernel[1], most, w.Runtime)
+		f.What = fmt.Sprintf("with kernel %d.%d this host may support at most %v, not %v: then systemd runs without a watchdog from the next boot on", kernel[0], kernel[1], most, w.Runtime)
 		f.Do = "see `journalctl -b _PID=1 | grep -i watchdog`; if the time was refused: " + do
 	case slow && armed > 0 && armed < 2*slowReload:
 		f.Result = api.FindingWrong
-		f.What = fmt.Sprintf("it resets this board after %v without a sign of life, and `systemctl daemon-reload` takes up to %v here: an upgrade may end in a reset", armed, slowReload)
+		f.What = fmt.Sprintf("it resets this host after %v without a sign of life, and `systemctl daemon-reload` takes up to %v here: an upgrade may end in a reset", armed, slowReload)
 		f.Do = do
 	default:
 		f.Result, f.What = api.FindingOK, fmt.Sprintf("armed by systemd: %s resets a host that hangs", w.Device)

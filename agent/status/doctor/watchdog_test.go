@@ -49,7 +49,7 @@ func TestWatchdogIsJudged(t *testing.T) {
 		"silently not armed, old":       {silent, bare, [2]int{6, 1}, 4, api.FindingWrong, "does not", quarter},
 		"perhaps too long":              {armed(time.Minute), bare, [2]int{6, 1}, 4, api.FindingWarning, "at most 15s", quarter},
 		"a new kernel feeds it for us":  {armed(time.Minute), pi, [2]int{6, 8}, 4, api.FindingOK, "armed", ""},
-		"another board that holds less": {systemd.Watchdog{}, device("x", "inactive", 30*time.Second, 30*time.Second), [2]int{6, 12}, 4, api.FindingWarning, "does not use it", "RuntimeWatchdogSec=30\\n"},
+		"another host that holds less": {systemd.Watchdog{}, device("x", "inactive", 30*time.Second, 30*time.Second), [2]int{6, 12}, 4, api.FindingWarning, "does not use it", "RuntimeWatchdogSec=30\\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := judgeWatchdog(tc.w, tc.devices, tc.kernel, tc.cores)

@@ -62,7 +62,7 @@ func newDomainInviteCommand(a *app) *cobra.Command {
 	ttl := days(24 * time.Hour)
 	cmd.Flags().Var(&ttl, "ttl", "how long it is valid: 30m, 12h, 7d")
 	name := cmd.Flags().String("as", "", asUsage)
-	at := cmd.Flags().StringSlice("at", nil, "`host:port` that a router forwards to a board's peer port (default: the boards' addresses)")
+	at := cmd.Flags().StringSlice("at", nil, "`host:port` that a router forwards to a host's peer port (default: the hosts' addresses)")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		spec := api.DomainSpec{TTL: max(1, time.Duration(ttl).Seconds()), At: *at} // 0 would mean a day
 		done, err := a.order(cmd.Context(), api.Order{Verb: api.VerbDomainInvite, To: *name, Domain: &spec})

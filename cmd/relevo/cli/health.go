@@ -16,8 +16,8 @@ import (
 func newHealthCommand(a *app) *cobra.Command {
 	return question[api.Health]{
 		use:   "health [NODE]",
-		short: "Show the health of the boards",
-		long:  "Show the health of all boards, or the details of one.\n\nExit code 3 if one of these boards has a problem, or is off or cut off.",
+		short: "Show the health of the hosts",
+		long:  "Show the health of all hosts, or the details of one.\n\nExit code 3 if one of these hosts has a problem, or is off or cut off.",
 		args:  cobra.MaximumNArgs(1),
 		ask: func(ctx context.Context, c *api.Client, args []string) (api.Health, error) {
 			h, err := c.Health(ctx)
@@ -32,9 +32,9 @@ func newHealthCommand(a *app) *cobra.Command {
 				names = append(names, n.Node)
 			}
 			if len(names) == 0 {
-				return h, errors.New("no board has reported its health yet: try again in a few seconds")
+				return h, errors.New("no host has reported its health yet: try again in a few seconds")
 			}
-			return h, fmt.Errorf("no board is called %q: choose one of %s", args[0], strings.Join(names, ", "))
+			return h, fmt.Errorf("no host is called %q: choose one of %s", args[0], strings.Join(names, ", "))
 		},
 		show: showHealth,
 		code: func(h api.Health) int {
@@ -78,7 +78,7 @@ func healthProblems(h api.Health) []api.Problem {
 
 func showHealth(p *page, h api.Health, args []string) {
 	if len(h.Nodes) == 0 {
-		p.text("No board has reported its health yet.")
+		p.text("No host has reported its health yet.")
 		return
 	}
 	if problems := healthProblems(h); len(problems) > 0 {

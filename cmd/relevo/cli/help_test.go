@@ -114,7 +114,7 @@ func TestManual(t *testing.T) {
 		t.Error("a backquote was not translated")
 	}
 	if other := regexp.MustCompile(`.*\b[a-z][1-9]\b.*`).FindAllString(page, -1); other != nil {
-		t.Errorf("the manual calls the boards pi1, pi2 and pi3, and this page has %q", other)
+		t.Errorf("the manual calls the hosts pi1, pi2 and pi3, and this page has %q", other)
 	}
 	groff, err := exec.LookPath("groff")
 	if err != nil {

@@ -21,8 +21,8 @@ func newInviteCommand(a *app) *cobra.Command {
 			"it cannot reach a member, for instance to put into an image. It holds that host's key, so\n" +
 			"protect it like a password. Only voters can invite. If the host can reach a member, use\n" +
 			"`relevo token create` instead: then no key leaves a host.\n\n" +
-			"A member's name is bound to its key. To replace a dead board with a new one of the same\n" +
-			"name, use --replace: the members then accept the new board and refuse the old one.",
+			"A member's name is bound to its key. To replace a dead host with a new one of the same\n" +
+			"name, use --replace: the members then accept the new host and refuse the old one.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var agent setup.Agent

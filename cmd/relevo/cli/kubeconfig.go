@@ -31,11 +31,11 @@ func newKubernetesConfigCommand(a *app) *cobra.Command {
 		Use:   "config",
 		Short: "Print a kubeconfig for the virtual IP, or mend yours",
 		Long: "Print an administrator's kubeconfig for the virtual IP, with its certificates inside. It\n" +
-			"works whichever board is the master, and on any machine: keep it secret. Run it as root on\n" +
+			"works whichever host is the master, and on any machine: keep it secret. Run it as root on\n" +
 			"the master or on a standby. With your own units it has the credentials of\n" +
 			"candidate.control_plane.api.\n\n" +
 			"--mend prints none. It changes ~/.kube/config, yours and root's, where that names a single\n" +
-			"board of this cluster, and keeps a copy of the old file.",
+			"host of this cluster, and keeps a copy of the old file.",
 		Args: cobra.NoArgs,
 	}
 	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")

@@ -36,7 +36,7 @@ const (
 	// newKubeconfig gives a person a file of their own. install replaces a link, and does not write through it.
 	newKubeconfig = "sudo relevo kubernetes config | install -D -m 600 --backup=numbered /dev/stdin ~/.kube/config"
 	// k3sKubectl explains what relevo cannot mend: k3s writes that file anew whenever its server starts.
-	k3sKubectl = "The kubectl of k3s reads /etc/rancher/k3s/k3s.yaml, which works only while this board is the master.\n" +
+	k3sKubectl = "The kubectl of k3s reads /etc/rancher/k3s/k3s.yaml, which works only while this host is the master.\n" +
 		"This makes it read ~/.kube/config; use it without sudo then:\n\n" +
 		"  echo 'export KUBECONFIG=~/.kube/config' >>~/.profile; . ~/.profile\n"
 )
@@ -186,13 +186,13 @@ func (m mender) mend(path string) error {
 		return err
 	}
 	if len(was) == 0 {
-		m.say("%s names no single board of this cluster, and stays as it is.", path)
+		m.say("%s names no single host of this cluster, and stays as it is.", path)
 		return nil
 	}
 	if target, err := filepath.EvalSymlinks(path); err == nil && strings.HasPrefix(target, "/etc/") {
 		return fmt.Errorf("it is a link to %s, which Kubernetes' own tools write anew", target)
 	}
-	m.say("%s names %s, so kubectl would fail when another board is the master.", path, sanitize.Printable(strings.Join(was, " and ")))
+	m.say("%s names %s, so kubectl would fail when another host is the master.", path, sanitize.Printable(strings.Join(was, " and ")))
 	if yes, err := m.agreed("Let it name " + m.admin.server() + ", and keep a copy of the old file"); err != nil || !yes {
 		m.say("It stays as it is: `%s` changes it later.\n", mendCommand)
 		return err

@@ -24,7 +24,7 @@ func newRecoverCommand(a *app) *cobra.Command {
 		Use:   "recover",
 		Short: "Continue with this host when most voters are lost for good",
 		Long: "Continue with this host when most of the voters are lost for good: burnt, stolen, or with\n" +
-			"dead cards. With two boards only one votes, so this is how the other one takes over.\n" +
+			"dead cards. With two hosts only one votes, so this is how the other one takes over.\n" +
 			"Without a quorum the cluster cannot tell a lost host from one that is out of reach, so you\n" +
 			"must confirm that the lost hosts are off and will not come back as they are. If one did,\n" +
 			"there would be two masters until it meets a member.\n\n" +

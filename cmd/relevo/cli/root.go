@@ -105,11 +105,11 @@ func (e permanentError) Unwrap() error { return e.error }
 func newRootCommand(a *app) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "relevo",
-		Short: "A Kubernetes master that survives the loss of its board",
+		Short: "A Kubernetes master that survives the loss of its host",
 		Long: "relevo keeps standbys for the only Kubernetes master of a cluster. When the master's\n" +
-			"board fails, a standby takes over with its data and its virtual IP.\n\n" +
+			"host fails, a standby takes over with its data and its virtual IP.\n\n" +
 			"`relevo status` tells how the cluster is and what to do. A new cluster begins with\n" +
-			"`sudo relevo init` on the master's board. Exit codes: 0 success, 1 error, 2 wrong command\n" +
+			"`sudo relevo init` on the master's host. Exit codes: 0 success, 1 error, 2 wrong command\n" +
 			"line, 3 the command worked and found problems.",
 		SilenceUsage:  true,
 		SilenceErrors: true,

@@ -80,7 +80,7 @@ func noServices(ctx context.Context, c *api.Client, kind, node string) string {
 			names = append(names, m.Node)
 		}
 		if err == nil && !slices.Contains(names, node) {
-			return fmt.Sprintf("No board is called %q: choose one of %s.", node, strings.Join(names, ", "))
+			return fmt.Sprintf("No host is called %q: choose one of %s.", node, strings.Join(names, ", "))
 		}
 	}
 	switch {

@@ -45,14 +45,14 @@ func newTokenCreateCommand(a *app) *cobra.Command {
 	cmd.Flags().IntVar(&spec.Uses, "uses", 1, "how many hosts may join with it")
 	cmd.Flags().StringVar(&spec.Node, "node", "", "the only host `name` that may join with it (default: any free name)")
 	argumentFor(cmd, "node", "NAME")
-	cmd.Flags().StringVar(&replace, "replace", "", "let a new board replace the dead member `NODE`, whose certificates are refused then")
+	cmd.Flags().StringVar(&replace, "replace", "", "let a new host replace the dead member `NODE`, whose certificates are refused then")
 	cmd.Flags().BoolVar(&spec.Guest, "guest", false, "hosts that join with it are guests: they see everything and decide nothing")
 	name := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if err := name(cmd, args); err != nil || replace == "" || spec.Node == "" && !spec.Guest {
 			return err
 		}
-		return fmt.Errorf("--replace %s lets a new board take the name and the vote of %[1]s: leave --node, NAME and --guest out", replace)
+		return fmt.Errorf("--replace %s lets a new host take the name and the vote of %[1]s: leave --node, NAME and --guest out", replace)
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if replace != "" {
@@ -108,7 +108,7 @@ func (a *app) checkFree(ctx context.Context, spec api.TokenSpec) error {
 	}
 	for _, n := range m.Members {
 		if n.Node == spec.Node && n.Status == "alive" {
-			return fmt.Errorf("%s is a member already, and it is alive, so no other host can join under this name: choose a free one; to put a new board in its place, switch %[1]s off and run `relevo token create --replace %[1]s`", n.Node)
+			return fmt.Errorf("%s is a member already, and it is alive, so no other host can join under this name: choose a free one; to put a new host in its place, switch %[1]s off and run `relevo token create --replace %[1]s`", n.Node)
 		}
 	}
 	return nil

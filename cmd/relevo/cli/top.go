@@ -25,8 +25,8 @@ const topEvery = 2 * time.Second
 func newTopCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "Show all boards, updated live",
-		Long: "Show all boards, updated live: role, temperature, CPU, memory, disk, lag of the copy, and\n" +
+		Short: "Show all hosts, updated live",
+		Long: "Show all hosts, updated live: role, temperature, CPU, memory, disk, lag of the copy, and\n" +
 			"problems. Press q or Ctrl-C to quit. If the output is not a terminal, the table is\n" +
 			"printed once.",
 		Args: cobra.NoArgs,

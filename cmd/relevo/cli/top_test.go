@@ -223,8 +223,8 @@ func (f *fake) setHealth(h api.Health) {
 // quits.
 func TestTopLive(t *testing.T) {
 	l := startTop(t, 24, 80)
-	l.until("the boards", func(p string) bool {
-		return strings.Contains(p, "n1 is the master, 2 of 3 boards answer") && strings.Contains(p, "n3: its voltage is too low, last reported by gossip")
+	l.until("the hosts", func(p string) bool {
+		return strings.Contains(p, "n1 is the master, 2 of 3 hosts answer") && strings.Contains(p, "n3: its voltage is too low, last reported by gossip")
 	})
 	l.mu.Lock()
 	for _, line := range l.lines {
@@ -265,13 +265,13 @@ func TestTopLive(t *testing.T) {
 // Ctrl-C quits.
 func TestTopAgentAway(t *testing.T) {
 	l := startTop(t, 24, 80)
-	l.until("the boards", func(p string) bool { return strings.Contains(p, "n1 is the master") })
+	l.until("the hosts", func(p string) bool { return strings.Contains(p, "n1 is the master") })
 	l.src.set(api.Status{}, fmt.Errorf("the agent restarts\x1b[2J"))
 	l.until("the error", func(p string) bool {
 		return strings.Contains(p, "the agent restarts?[2J") && strings.Contains(p, "n1 is the master")
 	})
 	l.src.set(api.Status{}, nil)
-	l.until("the boards again", func(p string) bool {
+	l.until("the hosts again", func(p string) bool {
 		return strings.HasPrefix(p, "n1 is the master") && !strings.Contains(p, "restarts")
 	})
 	l.cancel()

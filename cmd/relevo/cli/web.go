@@ -32,7 +32,7 @@ func newWebCommand(a *app) *cobra.Command {
 		Args: unknownCommand,
 	}
 	listen := cmd.Flags().String("listen", ":7443", "`address` and port for HTTPS")
-	plain := cmd.Flags().String("plain", "", "loopback `address` and port for plain HTTP, for a proxy on this board")
+	plain := cmd.Flags().String("plain", "", "loopback `address` and port for plain HTTP, for a proxy on this host")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if at, err := netip.ParseAddrPort(*plain); *plain != "" && (err != nil || !at.Addr().IsLoopback()) {
 			return permanentError{fmt.Errorf("--plain %q is not a loopback address with a port, and sessions must not cross the network unencrypted: write for instance 127.0.0.1:7080", *plain)}

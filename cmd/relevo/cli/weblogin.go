@@ -34,7 +34,7 @@ func newWebLoginCommand(a *app) *cobra.Command {
 	ttl := days(90 * 24 * time.Hour)
 	role := cmd.Flags().String("role", string(api.Viewer), "viewer, operator or admin")
 	cmd.Flags().Var(&ttl, "ttl", "how long the browser stays logged in: 12h, 30d, 1y")
-	at := cmd.Flags().String("at", "", "`host` or URL by which the browser reaches this board (default: its address)")
+	at := cmd.Flags().String("at", "", "`host` or URL by which the browser reaches this host (default: its address)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx, name := cmd.Context(), "web-"+rand.Text()[:4]
 		if len(args) > 0 {
@@ -44,7 +44,7 @@ func newWebLoginCommand(a *app) *cobra.Command {
 			return errors.New("browsers forget a login after 400 days: choose a shorter --ttl, such as 1y")
 		}
 		if a.context != "" {
-			return errors.New("a login is made on the board that has the page: type `sudo relevo web login` there")
+			return errors.New("a login is made on the host that has the page: type `sudo relevo web login` there")
 		}
 		listens, err := webAddress()
 		if err != nil {
@@ -69,7 +69,7 @@ func newWebLoginCommand(a *app) *cobra.Command {
 			return err
 		}
 		if s, err := c.Status(ctx); err == nil && s.VIP != nil && !s.VIP.Held && strings.HasPrefix(s.VIP.Address, link.Hostname()+"/") {
-			return fmt.Errorf("a link works at the board that printed it, and the virtual IP leads to the master: type this on %s", cmp.Or(s.VIP.Holder, "the master"))
+			return fmt.Errorf("a link works at the host that printed it, and the virtual IP leads to the master: type this on %s", cmp.Or(s.VIP.Holder, "the master"))
 		}
 		login, err := c.Login(ctx, r)
 		if err != nil {
@@ -93,7 +93,7 @@ func newWebLoginCommand(a *app) *cobra.Command {
 func webAddress() (netip.AddrPort, error) {
 	text, err := os.ReadFile(webAddressFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return netip.AddrPort{}, errors.New("the page does not run on this board: install the package relevo-web, or see why it stopped with `systemctl status relevo-web`")
+		return netip.AddrPort{}, errors.New("the page does not run on this host: install the package relevo-web, or see why it stopped with `systemctl status relevo-web`")
 	}
 	if err != nil {
 		return netip.AddrPort{}, asRoot(fmt.Errorf("find the page: %w", err))
