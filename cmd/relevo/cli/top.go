@@ -127,7 +127,7 @@ func topText(a *app, h api.Health, columns int) string {
 			master = n.Node
 		}
 	}
-	p.line(span{bold, master}, span{text: " is the master, "}, span{text: fmt.Sprintf("%d of %s answer", alive, count(len(h.Nodes), "board", "boards"))})
+	p.line(span{bold, master}, span{text: " is the master, "}, span{text: fmt.Sprintf("%d of %s answer", alive, count(len(h.Nodes), "host", "hosts"))})
 	p.line()
 	const name = 16
 	rows := [][]span{}
