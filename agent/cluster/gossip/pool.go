@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -83,7 +84,8 @@ type Pool struct {
 	conflicts *conflicts
 	ring      *memberlist.Keyring
 
-	leaving sync.WaitGroup // calls of Serf's Leave; Run waits for them
+	leaving   sync.WaitGroup // calls of Serf's Leave; Run waits for them
+	sendsTags atomic.Bool    // Serf waits for the broadcast of new tags
 
 	mu       sync.Mutex
 	serf     *serf.Serf // of the newest session; nil before the first

@@ -436,3 +436,24 @@ func TestRealSockets(t *testing.T) {
 		}
 	}
 }
+
+// TestStopWhileTagsGoOut: a member that stops does not wait for the broadcast of its tags.
+func TestStopWhileTagsGoOut(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLab(t, dir)
+		a, b := l.start("a", 1), l.start("b", 2, addr(1))
+		l.eventually("both see each other", time.Minute, allSee(a, b))
+		for _, role := range []string{"master", "standby"} {
+			if err := a.SetTags(map[string]string{"r": role}); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+		begin := time.Now()
+		if a.stop(); time.Since(begin) > time.Second {
+			t.Errorf("it stops after %v", time.Since(begin))
+		}
+		b.stop()
+	})
+}

@@ -135,6 +135,10 @@ func (p *Pool) runSession(ctx context.Context, advertise string) (next string, e
 		p.mu.Lock()
 		p.running = false
 		p.mu.Unlock()
+		if p.sendsTags.Load() {
+			// SetTags would wait seconds for a broadcast that nobody sends any more. A newer one ends that.
+			_ = s.Memberlist().UpdateNode(time.Nanosecond)
+		}
 		p.leaving.Wait() // Serf does not support Leave and Shutdown at the same time
 		if err := s.Shutdown(); err != nil {
 			p.log.Debug("end of the gossip", "err", err)
@@ -217,9 +221,15 @@ func (p *Pool) sendTags(ctx context.Context, s *serf.Serf, applied map[string]st
 		if !maps.Equal(tags, applied) {
 			// An error means that no member took them in time. They stay set, and go out with the
 			// next exchange.
+			p.sendsTags.Store(true)
+			if ctx.Err() != nil {
+				p.sendsTags.Store(false)
+				return
+			}
 			if err := s.SetTags(maps.Clone(tags)); err != nil {
 				p.log.Debug("tags not gossiped at once", "err", err)
 			}
+			p.sendsTags.Store(false)
 			applied = tags
 		}
 		select {
