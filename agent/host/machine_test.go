@@ -34,7 +34,7 @@ func TestMachineID(t *testing.T) {
 	}
 	seen := map[uint64]string{pi: "pi"}
 	for name, m := range map[string]uint64{
-		"another host":           board("dc:a6:32:01:02:04", serial, "10000000a1b2c3d5\x00"),
+		"another host":            board("dc:a6:32:01:02:04", serial, "10000000a1b2c3d5\x00"),
 		"another network adapter": board("dc:a6:32:01:02:04", serial, "10000000a1b2c3d4\x00"),
 		"a PC":                    board("dc:a6:32:01:02:03", uuid, "4c4c4544-0042\n"),
 		"only an address":         board("dc:a6:32:01:02:03", uuid, "00000000-0000\n"),

@@ -101,15 +101,15 @@ func TestJoinLikeMaster(t *testing.T) {
 		candidate bool
 		says      string
 	}{
-		"it has the units":              {units, false, ofMaster(dir, vip("192.168.1.100")), true, "virtual IP     192.168.1.100"},
-		"it has nothing":                {detect.Found{Kind: detect.Nothing}, false, ofMaster(dir, ""), false, "will not take over"},
-		"it has nothing, and shall":     {detect.Found{Kind: detect.Nothing}, true, ofMaster(dir, ""), true, "becomes a candidate"},
-		"a worker":                      {detect.Found{Kind: detect.Kubelet}, true, ofMaster(dir, ""), true, "becomes a candidate"},
-		"it has data":                   {detect.Found{Kind: detect.Nothing}, true, ofMaster(withData, ""), false, "a datastore of its own"},
-		"another network":               {units, true, ofMaster(dir, vip("10.0.0.100")), false, "could not use the cluster's virtual IP, 10.0.0.100: it is not in this network"},
-		"settings of a newer release":   {units, false, newer, false, "see the last step below"},
-		"nothing told":                  {detect.Found{Kind: detect.Nothing}, true, nil, false, "the members did not tell"},
-		"a k3s server that never ran":   {detect.Found{Kind: detect.K3sServer, What: "k3s", New: true}, true, ofMaster(dir, ""), false, "see the last step below"},
+		"it has the units":             {units, false, ofMaster(dir, vip("192.168.1.100")), true, "virtual IP     192.168.1.100"},
+		"it has nothing":               {detect.Found{Kind: detect.Nothing}, false, ofMaster(dir, ""), false, "will not take over"},
+		"it has nothing, and shall":    {detect.Found{Kind: detect.Nothing}, true, ofMaster(dir, ""), true, "becomes a candidate"},
+		"a worker":                     {detect.Found{Kind: detect.Kubelet}, true, ofMaster(dir, ""), true, "becomes a candidate"},
+		"it has data":                  {detect.Found{Kind: detect.Nothing}, true, ofMaster(withData, ""), false, "a datastore of its own"},
+		"another network":              {units, true, ofMaster(dir, vip("10.0.0.100")), false, "could not use the cluster's virtual IP, 10.0.0.100: it is not in this network"},
+		"settings of a newer release":  {units, false, newer, false, "see the last step below"},
+		"nothing told":                 {detect.Found{Kind: detect.Nothing}, true, nil, false, "the members did not tell"},
+		"a k3s server that never ran":  {detect.Found{Kind: detect.K3sServer, What: "k3s", New: true}, true, ofMaster(dir, ""), false, "see the last step below"},
 		"a host that is far too small": {detect.Found{Kind: detect.Units, New: true, VoteOnly: "it is small"}, true, ofMaster(dir, ""), false, "it is small"},
 	} {
 		p := target{Paths: Paths{PKI: "/etc/relevo/pki", Gossip: "/etc/relevo/gossip.key", Data: "/var/lib/relevo"}, told: c.told, wanted: c.wanted}

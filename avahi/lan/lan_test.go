@@ -47,7 +47,7 @@ func link(t *testing.T, index int, text string, earlier []netlink.Link) netlink.
 
 func TestLeading(t *testing.T) {
 	for name, tc := range map[string]struct{ have, want string }{
-		"a host":                  {"lo device loopback, eth0 device, wlan0 device, usb0 device", "eth0 wlan0 usb0"},
+		"a host":                   {"lo device loopback, eth0 device, wlan0 device, usb0 device", "eth0 wlan0 usb0"},
 		"k3s":                      {"eth0 device, flannel.1 vxlan, cni0 bridge, veth1a2b veth master=cni0", "eth0"},
 		"docker and podman":        {"eth0 device, docker0 bridge, br-0a1b2c3d4e5f bridge, podman0 bridge, podman1 bridge, veth0 veth master=podman0, veth9 veth master=br-0a1b2c3d4e5f", "eth0"},
 		"virtual machines":         {"eth0 device, virbr0 bridge, vnet0 tun master=virbr0", "eth0"},

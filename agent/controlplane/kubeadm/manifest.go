@@ -11,8 +11,8 @@ import (
 
 	"gopkg.in/yaml.v3"
 
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/controlplane/flags"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // maxFile limits a manifest or kubeconfig, in bytes. kubeadm's have some 4 KiB.

@@ -14,8 +14,8 @@ import (
 
 	"gopkg.in/yaml.v3"
 
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/controlplane/flags"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Plane is a control plane as its manifests describe it.

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/lease"
 )
 
 // TestOwnIsNewest: a host that lost its journal serves its own datastore. A board that was set up anew under

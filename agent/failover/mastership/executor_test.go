@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica"
-	"relevo.dev/relevo/agent/host/takeover"
 )
 
 // countedFollower counts how many run at once; each of them would write the copy.

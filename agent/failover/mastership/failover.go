@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/lease"
 )
 
 // Failover has the arbiter, which this host must be, promote a standby for an order. It returns d with

@@ -6,10 +6,10 @@ import (
 	"sync"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/lease"
 )
 
 // PathNote is the path of the call with which a master adds a note to the history of its term.

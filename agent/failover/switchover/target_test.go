@@ -57,8 +57,8 @@ func TestHealthCheck(t *testing.T) {
 	other := health.Condition{Type: "Other", Status: health.Yes, Message: "other"}
 	for want, conditions := range map[string][]health.Condition{
 		"ok nothing is wrong with the host": {{Type: "Other", Status: health.No, Message: "other"}},
-		"warning other":                      {other},
-		"wrong read-only":                    {other, readOnly},
+		"warning other":                     {other},
+		"wrong read-only":                   {other, readOnly},
 	} {
 		if c := healthCheck(conditions); string(c.Result)+" "+c.What != want {
 			t.Errorf("%+v, want %s", c, want)

@@ -93,19 +93,19 @@ func TestPlace(t *testing.T) {
 		own  string // the host's own address in the end
 		was  []repaired
 	}{
-		"dhcpcd: renewal":                             {"=10.77.0.1/24", "10.77.0.1", []repaired{wasGood}},
-		"dhcpcd, networkd: another lease":             {"+10.77.0.5/24 -10.77.0.1/24", "10.77.0.5", []repaired{wasFirst}},
-		"the same, slowly":                            {"+10.77.0.5/24 | -10.77.0.1/24", "10.77.0.5", []repaired{wasGood, wasFirst}},
-		"dhcpcd, networkd: another network":           {"+192.168.9.1/24 | -10.77.0.1/24", "192.168.9.1", []repaired{wasFirst, wasGood}},
-		"dhcpcd: another length of the network":       {"-10.77.0.1/24 +10.77.0.1/16", "10.77.0.1", []repaired{wasFirst}},
-		"NetworkManager: another lease":               {"-10.77.0.1/24 +10.77.0.5/24", "10.77.0.5", []repaired{wasFirst}},
-		"all: the lease ran out and came back":        {"-10.77.0.1/24 | +10.77.0.1/24", "10.77.0.1", []repaired{wasAlone, wasWaiting}},
-		"dhcpcd: no DHCP for a while":                 {"-10.77.0.1/24 | +169.254.7.7/16 | +10.77.0.5/24 -169.254.7.7/16", "10.77.0.5", []repaired{wasAlone, wasAlone, wasWaiting}},
-		"ifupdown, dhclient: flush, then add":         {"-10.77.0.1/24 -10.77.0.100/32 +10.77.0.5/24", "10.77.0.5", []repaired{wasGone}},
-		"ifdown, ifup":                                {"-10.77.0.1/24 -10.77.0.100/32 | +10.77.0.1/24", "10.77.0.1", []repaired{wasAlone, wasWaiting}},
-		"networkctl reconfigure, nmcli reapply":       {"-10.77.0.100/32", "10.77.0.1", []repaired{wasGone}},
-		"kube-vip adds it as well":                    {"-10.77.0.100/32 +10.77.0.100/32", "10.77.0.1", []repaired{wasFirst}},
-		"another network beside it":                   {"-10.77.0.1/24 +192.168.9.1/24 +10.77.0.1/24", "192.168.9.1", []repaired{wasFirst}},
+		"dhcpcd: renewal":                            {"=10.77.0.1/24", "10.77.0.1", []repaired{wasGood}},
+		"dhcpcd, networkd: another lease":            {"+10.77.0.5/24 -10.77.0.1/24", "10.77.0.5", []repaired{wasFirst}},
+		"the same, slowly":                           {"+10.77.0.5/24 | -10.77.0.1/24", "10.77.0.5", []repaired{wasGood, wasFirst}},
+		"dhcpcd, networkd: another network":          {"+192.168.9.1/24 | -10.77.0.1/24", "192.168.9.1", []repaired{wasFirst, wasGood}},
+		"dhcpcd: another length of the network":      {"-10.77.0.1/24 +10.77.0.1/16", "10.77.0.1", []repaired{wasFirst}},
+		"NetworkManager: another lease":              {"-10.77.0.1/24 +10.77.0.5/24", "10.77.0.5", []repaired{wasFirst}},
+		"all: the lease ran out and came back":       {"-10.77.0.1/24 | +10.77.0.1/24", "10.77.0.1", []repaired{wasAlone, wasWaiting}},
+		"dhcpcd: no DHCP for a while":                {"-10.77.0.1/24 | +169.254.7.7/16 | +10.77.0.5/24 -169.254.7.7/16", "10.77.0.5", []repaired{wasAlone, wasAlone, wasWaiting}},
+		"ifupdown, dhclient: flush, then add":        {"-10.77.0.1/24 -10.77.0.100/32 +10.77.0.5/24", "10.77.0.5", []repaired{wasGone}},
+		"ifdown, ifup":                               {"-10.77.0.1/24 -10.77.0.100/32 | +10.77.0.1/24", "10.77.0.1", []repaired{wasAlone, wasWaiting}},
+		"networkctl reconfigure, nmcli reapply":      {"-10.77.0.100/32", "10.77.0.1", []repaired{wasGone}},
+		"kube-vip adds it as well":                   {"-10.77.0.100/32 +10.77.0.100/32", "10.77.0.1", []repaired{wasFirst}},
+		"another network beside it":                  {"-10.77.0.1/24 +192.168.9.1/24 +10.77.0.1/24", "192.168.9.1", []repaired{wasFirst}},
 		"a second address of the host, and one less": {"+10.77.0.5/24 -10.77.0.5/24", "10.77.0.1", []repaired{wasGood}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // MaxRoster limits the signed roster in bytes, on disk and in answers. It has room for 256 removals,

@@ -25,7 +25,7 @@ func TestCheckDNS(t *testing.T) {
 		"k3s with IPv6":          {slice("a@n1") + "," + slice("a@n1"), "n1", api.FindingWarning, "--replicas=2"},
 		"kubeadm":                {slice("a@n1", "b@n1"), "n1", api.FindingWarning, "delete pod a`"},
 		"on a standby":           {slice("a@n2.lan", "!b@n1"), "n1", api.FindingWarning, "only on n2.lan"},
-		"two hosts":             {slice("a@n2", "b@n1"), "n1", api.FindingOK, "n1, n2"},
+		"two hosts":              {slice("a@n2", "b@n1"), "n1", api.FindingOK, "n1, n2"},
 		"on a worker":            {slice("a@w9"), "n1", api.FindingOK, "w9"},
 		"none is ready":          {slice("!a@n1"), "n1", api.FindingUnknown, "no pod"},
 		"the API refuses":        {"403", "n1", api.FindingUnknown, "cannot check"},

@@ -34,7 +34,7 @@ func TestWaitForMaster(t *testing.T) {
 		works  bool
 		says   string
 	}{
-		"a slow host":         {"", slow, 10 * time.Minute, true, "after 2m0s: n2 is to be master in term 2, and starts"},
+		"a slow host":          {"", slow, 10 * time.Minute, true, "after 2m0s: n2 is to be master in term 2, and starts"},
 		"--wait is a limit":    {"--wait 3m", slow, 3 * time.Minute, false, "after 15s: n1 gives term 1 back"},
 		"nothing is under way": {"", func(time.Duration) *api.Master { return nil }, time.Minute, false, "no master"},
 		"all fail in turn":     {"", inTurn, 5 * time.Minute, false, "term 3"},

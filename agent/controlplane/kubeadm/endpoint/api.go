@@ -16,8 +16,8 @@ import (
 
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // api speaks with the API server on this host, as its administrator.

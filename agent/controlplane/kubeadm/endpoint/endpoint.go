@@ -24,8 +24,8 @@ import (
 	"slices"
 	"strings"
 
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // ErrNoMaster means that this host does not run the control plane now.

@@ -13,8 +13,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Kubelet is the kubelet of a worker that knows only one master's own address. It would lose the API when another

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // maxFile limits a kubeconfig, in bytes. kubeadm's have some 6 KiB.

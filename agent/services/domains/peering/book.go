@@ -12,8 +12,8 @@ import (
 	"slices"
 	"time"
 
-	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/services/dns"
 )
 
 // Limits of a book, and of the addresses of a domain or a service.

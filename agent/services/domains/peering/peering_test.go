@@ -13,8 +13,8 @@ import (
 	"time"
 	"unicode"
 
-	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/services/dns"
 )
 
 func key(b byte) []byte { return bytes.Repeat([]byte{b}, 32) }
