@@ -41,6 +41,7 @@ func TestWholeWrongClock(t *testing.T) {
 				if c.restart {
 					v3.crash()
 					v3.boot()
+					v3.becomeArbiter()
 				}
 				time.Sleep(2 * time.Minute)
 				for _, h := range w.hosts {

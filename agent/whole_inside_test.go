@@ -1,7 +1,9 @@
 package agent
 
 import (
+	"context"
 	"slices"
+	"time"
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
@@ -35,6 +37,16 @@ func (h *testHost) apply(c quorum.Command) error {
 func (h *testHost) arbiter() string { return h.agent.cluster.Quorum.Leader() }
 
 func (h *testHost) isArbiter() bool { return h.agent.cluster.Quorum.IsLeader() }
+
+// becomeArbiter has whoever was elected hand over to this host.
+func (h *testHost) becomeArbiter() {
+	h.w.until(2*time.Minute, h.name+" is the arbiter", func() bool {
+		if other := h.arbiter(); other != "" && other != h.name {
+			_ = h.w.host(other).agent.cluster.Quorum.TransferTo(context.Background(), h.name) // it is tried again
+		}
+		return h.isArbiter()
+	})
+}
 
 // servers returns the hosts in raft's configuration, with a vote or without.
 func (h *testHost) servers() ([]quorum.Server, error) { return h.agent.cluster.Quorum.Servers() }
