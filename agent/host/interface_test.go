@@ -67,6 +67,7 @@ func TestChooseInterface(t *testing.T) {
 		{"-eth0* device 10.0.0.2/24, wlan0* device 192.168.1.2/24", "", "wlan0 192.168.1.2"},
 		{"-eth0* device 10.0.0.2/24, tun0* tuntap 10.8.0.6/24", "", "eth0 10.0.0.2"},
 		{"eth0* device 10.0.0.100/24", "", "candidate.vip.address: 10.0.0.100: it is this host's own address"},
+		{"tun0* tuntap 10.8.0.6/24, eth0 device 10.0.0.100/24", "", "candidate.vip.address: 10.0.0.100: it is this host's own address"},
 		{"eth0* device 10.0.0.100/32", "", "this host has no IPv4 address yet"},
 	} {
 		name, addr, err := networkOf(t, tt.have).Own(tt.name, vip)

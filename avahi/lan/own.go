@@ -36,7 +36,7 @@ func Look() (n Network, err error) {
 
 var (
 	// ErrNoAddress means that this host has no address yet at which others could reach it.
-	ErrNoAddress = errors.New("no IPv4 address yet: is the cable in, does DHCP answer?")
+	ErrNoAddress = errors.New("no IPv4 address yet: check its cable and the DHCP server")
 	// ErrOwnAddress means that it has none but the virtual IP, as an ordinary address.
 	ErrOwnAddress = errors.New("it is this host's own address")
 )
@@ -48,6 +48,9 @@ func (n Network) Own(name string, vip netip.Addr) (string, netip.Addr, error) {
 	err, candidates := ErrNoAddress, n.candidates(name)
 	for _, linkLocal := range []bool{false, true} {
 		for _, l := range candidates {
+			if errors.Is(err, ErrOwnAddress) && !slices.Contains(n.Leading, l) {
+				continue // a tunnel would hide the mistake
+			}
 			for _, p := range n.OwnOf(l) {
 				switch a := p.Addr(); {
 				case a == vip && !p.IsSingleIP():
