@@ -158,6 +158,10 @@ func (r *Reporter) compare(answers []reached) []api.Finding {
 	var heard, silent []string
 	peerPort, gossipPort, version := r.cluster.Config.Peer.Port, r.cluster.Config.Gossip.Port, r.cluster.Version
 	system, mtu := r.systemID(), r.mtu()
+	ahead := r.cluster.ClockAhead(r.node)
+	if ahead != 0 {
+		clocks.add("this host is %s the cluster's time", offBy(ahead))
+	}
 	for _, x := range answers {
 		if x.err != nil {
 			silent = append(silent, x.node)
@@ -176,7 +180,7 @@ func (r *Reporter) compare(answers []reached) []api.Finding {
 		if mtu > 0 && x.reply.MTU > 0 && mtu != x.reply.MTU {
 			mtus.add("%d here, %d on %s", mtu, x.reply.MTU, x.node)
 		}
-		if skew := x.reply.Now.Sub(x.asked.Add(x.took / 2)).Abs(); skew > maxSkew {
+		if skew := x.reply.Now.Sub(x.asked.Add(x.took / 2)).Abs(); skew > maxSkew && ahead == 0 {
 			clocks.add("%s is %v off", x.node, skew.Round(time.Second))
 		}
 		if system != "" && system == x.reply.System {
@@ -202,7 +206,7 @@ func (r *Reporter) compare(answers []reached) []api.Finding {
 		mtus.finding("MTU", api.FindingWarning, "large messages arrive, and the MTU is the same on all members", "",
 			"set the same MTU on all of them: a frame that is too large for one is lost without an error"),
 		clocks.finding("clocks", api.FindingWarning, "within "+maxSkew.String()+" of "+others, "",
-			"set up a time server for the hosts: without it, times in journals and histories mislead; the lease does not depend on them"),
+			"set up a time server for the hosts: without it, the times in their journals mislead; the lease does not depend on them"),
 		copied.finding("machine-id", api.FindingWarning, "no other member has that of this host", "a card was copied after its first start: ",
 			host.NewMachineIDAdvice+"; until then DHCP may give both the same address"),
 		versions.finding("versions", api.FindingWarning, "all members have "+version, "this host has "+version+", ",
