@@ -125,12 +125,12 @@ const maxAddrs = 8
 
 func readAnswer(typ string, a *zeroconf.ServiceEntry, each func(Entry)) {
 	if typ == AllTypes {
-		if t := strings.TrimSuffix(a.Instance, ".local"); ValidType(t) {
+		if t := WithoutLocal(a.Instance); ValidType(t) {
 			each(Entry{Type: t})
 		}
 		return
 	}
-	e := Entry{Name: unescape(a.Instance), Type: typ, Host: unescape(strings.TrimSuffix(strings.TrimSuffix(a.HostName, "."), ".local")), Port: a.Port}
+	e := Entry{Name: unescape(a.Instance), Type: typ, Host: unescape(WithoutLocal(a.HostName)), Port: a.Port}
 	for _, t := range a.Text[:min(len(a.Text), maxTexts)] {
 		e.TXT = append(e.TXT, unescape(t))
 	}

@@ -376,7 +376,7 @@ func (l *lookup) onResolved(ctx context.Context, s *dbus.Signal, retry *time.Tim
 	}
 	it.host = host
 	ip, _ := netip.ParseAddr(addr)
-	e := Entry{Name: it.name, Type: it.typ, Host: strings.TrimSuffix(host, ".local"), Addr: ip, Port: int(port), Local: it.local || flags&flagsLocal != 0}
+	e := Entry{Name: it.name, Type: it.typ, Host: WithoutLocal(host), Addr: ip, Port: int(port), Local: it.local || flags&flagsLocal != 0}
 	for _, t := range slices.Backward(txt) { // avahi-daemon sends them in reverse order
 		e.TXT = append(e.TXT, string(t))
 	}

@@ -22,6 +22,15 @@ func ValidType(t string) bool {
 	return false
 }
 
+// WithoutLocal returns a name without its last dot and without the domain .local, in whatever letter case.
+func WithoutLocal(name string) string {
+	name = strings.TrimSuffix(name, ".")
+	if i := len(name) - len(".local"); i >= 0 && strings.EqualFold(name[i:], ".local") {
+		return name[:i]
+	}
+	return name
+}
+
 // ValidSubtype reports whether a subtype such as _printer is valid.
 func ValidSubtype(t string) bool {
 	name, under := strings.CutPrefix(t, "_")

@@ -61,7 +61,8 @@ func match(entries []Entry, here Here, kind, host string) []encoded {
 	for _, e := range entries {
 		s := toService(e, here)
 		name, _, _ := strings.Cut(s.Host, ".")
-		if s.Type == "" || kind != "" && kind != "." && bareType(kind) != s.Type || host != "" && host != "." && host != s.Host && host != name {
+		if s.Type == "" || kind != "" && kind != "." && !strings.EqualFold(bareType(kind), s.Type) ||
+			host != "" && host != "." && !strings.EqualFold(host, s.Host) && !strings.EqualFold(host, name) {
 			continue
 		}
 		list = append(list, encoded{e, s})

@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"relevo.dev/relevo/avahi"
 )
 
 // Prefixes of annotations. relevo's are relevo.dev/publish, name, name.PORT, type, type.PORT,
@@ -135,7 +137,7 @@ func (w *wishes) readOurs(a map[string]string) {
 		case name == "description":
 			w.description = v
 		case name == "host":
-			if w.host = label(strings.TrimSuffix(v, ".local")); w.host == "" || strings.TrimSuffix(v, ".local") != w.host {
+			if w.host = label(avahi.WithoutLocal(v)); w.host == "" || !strings.EqualFold(avahi.WithoutLocal(v), w.host) {
 				w.complain(key, "%q: letters, digits and hyphens within are allowed", v)
 				w.host = ""
 			}
@@ -207,7 +209,7 @@ func (w *wishes) readExternalDNS(a map[string]string) {
 		return
 	}
 	for _, h := range list(get("hostname")) {
-		if strings.HasSuffix(strings.TrimSuffix(h, "."), ".local") {
+		if avahi.WithoutLocal(h) != strings.TrimSuffix(h, ".") {
 			w.asked = true
 			w.hostname(h)
 			break
@@ -224,10 +226,9 @@ func (w *wishes) readExternalDNS(a map[string]string) {
 // hostname takes the first label of h as the instance name, and as the host label if there is
 // no other before .local.
 func (w *wishes) hostname(h string) {
-	h = strings.TrimSuffix(strings.TrimSuffix(h, "."), ".local")
-	first, _, more := strings.Cut(h, ".")
+	first, _, more := strings.Cut(avahi.WithoutLocal(h), ".")
 	w.name = cmp.Or(cleanName(first), w.name)
-	if l := label(first); !more && l == first {
+	if l := label(first); !more && strings.EqualFold(l, first) {
 		w.host = l
 	}
 }

@@ -107,7 +107,7 @@ func first(s string) string {
 
 // wellFormed makes _http._tcp of what people write: http, _http, _http._tcp.local.
 func wellFormed(t, proto string) string {
-	t = strings.TrimSuffix(strings.TrimSuffix(strings.TrimSpace(t), "."), ".local")
+	t = avahi.WithoutLocal(strings.TrimSpace(t))
 	if !strings.Contains(t, ".") {
 		t = "_" + strings.TrimPrefix(t, "_") + "." + proto
 	}

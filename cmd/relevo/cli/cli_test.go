@@ -65,7 +65,7 @@ func TestRendering(t *testing.T) {
 		{"status-yaml", []string{"status", "-o", "yaml"}, degradedStatus(), exitDegraded},
 		{"members", []string{"members"}, api.Status{}, exitOK},
 		{"services", []string{"services"}, api.Status{}, exitOK},
-		{"services-type", []string{"services", "--type", "https", "--node", "n2"}, api.Status{}, exitOK},
+		{"services-type", []string{"services", "--type", "HTTPS", "--node", "N2"}, api.Status{}, exitOK},
 		{"services-json", []string{"services", "--type", "_https._tcp", "-o", "json"}, api.Status{}, exitOK},
 		{"services-browse", []string{"services", "--browse", "--for", "0s"}, api.Status{}, exitOK},
 		{"history", []string{"history"}, api.Status{}, exitOK},

@@ -53,7 +53,8 @@ func newServicesCommand(a *app) *cobra.Command {
 			}
 			v.Services = slices.DeleteFunc(v.Services, func(s api.Service) bool {
 				t := strings.TrimSuffix(strings.TrimSuffix(s.Type, "._tcp"), "._udp")
-				return kind != "" && kind != s.Type && "_"+kind != t || node != "" && node != s.Node && node != s.Host
+				return kind != "" && !strings.EqualFold(kind, s.Type) && !strings.EqualFold("_"+kind, t) ||
+					node != "" && !strings.EqualFold(node, s.Node) && !strings.EqualFold(node, s.Host)
 			})
 			if err == nil && !browse && len(v.Services) == 0 {
 				none = noServices(ctx, c, kind, node)
@@ -79,7 +80,7 @@ func noServices(ctx context.Context, c *api.Client, kind, node string) string {
 		for _, m := range m.Members {
 			names = append(names, m.Node)
 		}
-		if err == nil && !slices.Contains(names, node) {
+		if err == nil && !slices.Contains(names, strings.ToLower(node)) {
 			return fmt.Sprintf("No host is called %q: choose one of %s.", node, strings.Join(names, ", "))
 		}
 	}

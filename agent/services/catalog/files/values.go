@@ -133,7 +133,7 @@ func (d *decoder) txt(p *[]string) func(*yaml.Node) {
 
 // serviceType returns a type such as _http._tcp, also from the form in which avahi-browse shows it.
 func serviceType(text string) (string, error) {
-	t := strings.TrimSuffix(strings.TrimSuffix(text, "."), ".local")
+	t := avahi.WithoutLocal(text)
 	if i := strings.LastIndex(t, "."); i >= 0 {
 		t = t[:i] + strings.ToLower(t[i:])
 	}

@@ -125,12 +125,12 @@ func xmlService(e *element, s Service, fail, note func(*element, string, ...any)
 			}
 		case "host-name":
 			label, rest, _ := strings.Cut(strings.TrimSuffix(f.text, "."), ".")
-			if rest != "" && rest != "local" {
+			if rest != "" && !strings.EqualFold(rest, "local") {
 				fail(f, "host-name %s: only hosts in .local can be announced", quote(f.text))
 			}
 			s.Host = label
 		case "domain-name":
-			if d := strings.TrimSuffix(f.text, "."); d != "" && d != "local" {
+			if d := strings.TrimSuffix(f.text, "."); d != "" && !strings.EqualFold(d, "local") {
 				fail(f, "domain-name %s: only local can be announced", quote(f.text))
 			}
 		default:
