@@ -142,7 +142,8 @@ func TestManualUnits(t *testing.T) {
 	})
 }
 
-// prepareManual gives a host sudo, and the manual's firewall, which drops everything else.
+// prepareManual gives a host sudo, and the manual's firewall, which drops everything else. The cluster's files have
+// no gossip.port, and for those the manual says to open 7946.
 func (c *cluster) prepareManual(n *node) {
 	t := c.t
 	t.Helper()
@@ -154,7 +155,7 @@ chain input {
 type filter hook input priority 0; policy drop
 ct state established,related accept
 iif lo accept
-`+strings.ReplaceAll(rules, "192.168.1.0/24", "10.77.0.0/24")+"\n}\n}\n"), "nft", "-f", "-"))
+`+strings.NewReplacer("192.168.1.0/24", "10.77.0.0/24", "7945", "7946").Replace(rules)+"\n}\n}\n"), "nft", "-f", "-"))
 }
 
 // roles returns the master and the other candidates.
