@@ -132,10 +132,11 @@ func TestKubeadm(t *testing.T) {
 	c.run("removal", func(t *testing.T) { kubeadmRemovalTest(t, c) })
 }
 
-// podProcesses returns the processes of the control plane on a host, with their numbers.
+// podProcesses returns the processes of the control plane on a host, with their numbers. Those of a rehearsal do
+// not count: a standby begins one whenever the master's settings have changed.
 func podProcesses(t *testing.T, n *node) string {
 	t.Helper()
-	out, err := n.Script(within(t, 10*time.Second), "for p in etcd kube-apiserver kube-scheduler; do pgrep -ax $p | cut -d' ' -f1,2; done; true")
+	out, err := n.Script(within(t, 10*time.Second), "for p in etcd kube-apiserver kube-scheduler; do pgrep -ax $p | cut -d' ' -f1,2; done | grep -v /var/lib/relevo/rehearsal; true")
 	ok(t, err)
 	return strings.Join(strings.Fields(out), " ")
 }
