@@ -136,7 +136,7 @@ func TestKubeadm(t *testing.T) {
 // not count: a standby begins one whenever the master's settings have changed.
 func podProcesses(t *testing.T, n *node) string {
 	t.Helper()
-	out, err := n.Script(within(t, 10*time.Second), "for p in etcd kube-apiserver kube-scheduler; do pgrep -ax $p | cut -d' ' -f1,2; done | grep -v /var/lib/relevo/rehearsal; true")
+	out, err := n.Script(within(t, 10*time.Second), "for p in etcd kube-apiserver kube-scheduler; do pgrep -ax $p | cut -d' ' -f1,2; done | grep -v /var/lib/relevo/rehearsal || true")
 	ok(t, err)
 	return strings.Join(strings.Fields(out), " ")
 }
