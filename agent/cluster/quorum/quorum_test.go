@@ -203,6 +203,7 @@ func TestTransferFails(t *testing.T) {
 			t.Errorf("asked again at once: %v", err)
 		}
 		c.net.cut(false, []string{"n3"}, []string{"n1", "n2"})
+		synctest.Wait() // raft answers first, and only then takes the transfer for ended
 		if err := first.TransferTo(t.Context(), "n2"); err != nil {
 			t.Errorf("another one: %v", err)
 		}
