@@ -18,7 +18,8 @@ type Policy struct {
 // report is a report with the time at which it arrived.
 type report struct {
 	CandidateReport
-	at Time
+	at    Time
+	fitAt Time // when a report last showed a host that could be chosen; 0 = none did
 }
 
 // Arbiter is the state machine of one voter. It acts only while that voter is the raft leader.
@@ -50,6 +51,9 @@ type Arbiter struct {
 	newMachine uint64 // the machine that was proposed for the holder
 	fencing    uint64 // the ID of the last [Fence]
 
+	recording *Confirmers // the set that was proposed; until it is committed no term is (S8)
+	recordAt  Time        // when it is proposed again
+
 	machineProposalAt Time   // the next [ProposeMachine] is due from here on
 	fenceIDs          uint64 // the number of IDs that were given to [Fence]
 	fenceRetryAt      Time   // after a failure: the next [Fence] is due from here on
@@ -64,6 +68,7 @@ type Arbiter struct {
 	// How the last holder released its term.
 	releaseTo        string // the successor that it wished for
 	releaseWhy       string
+	releaseProven    bool // that successor has all of its data
 	releaseAutomatic bool // no person had asked for it
 
 	pending    map[uint64]Renewal // those that wait for a quorum, by ID
@@ -122,6 +127,9 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 		if why := a.refuseReason(e); why != "" {
 			return append(append(a.changeMachine(now, e), a.noteLongerTTL(now, e)...), Refuse{e.ID, why})
 		}
+		if e.WentDown && a.betterHeir(now) {
+			return []Action{Refuse{e.ID, e.From + " went down and may have lost its last writes, which a standby has: that takes over"}}
+		}
 		a.pending[e.ID] = e
 		return []Action{Confirm{e.ID}}
 	case Confirmed:
@@ -135,16 +143,22 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 		if (e.Receipt == 0 || e.Receipt != a.lastAckID) && !offReceipt {
 			return nil
 		}
-		a.releasing, a.releaseTo, a.releaseWhy, a.releaseAutomatic = e.Term, e.To, e.Why, e.Automatic
+		a.releasing, a.releaseTo, a.releaseWhy, a.releaseAutomatic, a.releaseProven = e.Term, e.To, e.Why, e.Automatic, e.Proven
 		a.releasedAt[e.From] = now
 		return []Action{ProposeRelease{e.Term, e.From, e.Why}}
 	case Reported:
 		// A host that is known may always report again, however many names were heard.
-		if _, known := a.reports[e.Node]; a.leading && (known || len(a.reports) < maxHosts) {
+		if was, known := a.reports[e.Node]; a.leading && (known || len(a.reports) < maxHosts) {
 			e.TTL = min(max(0, e.TTL), MaxTTL)
-			a.reports[e.Node] = report{e.CandidateReport, now}
+			r := report{e.CandidateReport, now, was.fitAt}
+			if len(a.fact.Confirming()) > 0 && a.unfitReason(now, r) == "" {
+				r.fitAt = now
+			}
+			a.reports[e.Node] = r
 			a.noteLeaving(now, e.CandidateReport)
 		}
+	case ConfirmersAsked:
+		a.onConfirmersAsked(now, e)
 	case Proposed:
 		if e.Refused && e.Term == a.proposed {
 			a.proposed = 0
@@ -206,7 +220,8 @@ func (a *Arbiter) setLeading(now Time, yes bool) {
 func (a *Arbiter) forgetHolder() {
 	a.fencing, a.fenceRetryAt, a.fencedHolder = 0, 0, ""
 	a.newMachine, a.machineProposalAt, a.duplicateAt = 0, 0, 0
-	a.leaving, a.releaseTo, a.releaseWhy, a.releaseAutomatic = "", "", "", false
+	a.leaving, a.releaseTo, a.releaseWhy, a.releaseAutomatic, a.releaseProven = "", "", "", false, false
+	a.recording = nil
 	a.evidence.clear()
 }
 
@@ -227,6 +242,9 @@ func (a *Arbiter) onFact(now Time, f Fact) {
 	}
 	if f.Term >= a.proposed {
 		a.proposed = 0
+	}
+	if a.recording != nil && (f.Confirmers.ID == a.recording.ID || f.Released) {
+		a.recording = nil
 	}
 	a.fact = f
 }
@@ -274,6 +292,9 @@ func (a *Arbiter) onConfirmed(now Time, e Confirmed) []Action {
 	if a.fact.Pause == Resuming && r.Epoch == a.fact.Epoch {
 		out = append(out, ProposeResumed{r.Epoch})
 	}
+	if r.Serving && a.fact.ServedTerm != a.fact.Term { // the gate and the last master wait for that record
+		out = append(out, a.decide(now)...)
+	}
 	return out
 }
 
@@ -296,9 +317,16 @@ func (a *Arbiter) decide(now Time) []Action {
 	if a.fact.Pause == Resuming && (a.fact.Released || a.fact.Term == 0) {
 		return []Action{ProposeResumed{a.fact.Epoch}}
 	}
+	if a.recording != nil {
+		return a.record(now)
+	}
 	if set, changed := a.inSync(now); changed {
 		a.inSyncProposedAt, a.inSyncProposedTerm = now, a.fact.Term
-		out = append(out, ProposeInSync{a.fact.Term, set})
+		p := ProposeInSync{Term: a.fact.Term, Nodes: set}
+		if a.fact.ServedTerm == a.fact.Term {
+			p.Confirmers = a.fact.Confirmers
+		}
+		out = append(out, p)
 	}
 	if now < a.quietUntil() {
 		a.blockedWhy = ""
@@ -337,6 +365,9 @@ func (a *Arbiter) tellBlocked(now Time, j Judgement) []Action {
 func (a *Arbiter) Wake(now Time) Time {
 	if !a.leading || a.proposed != 0 {
 		return Forever
+	}
+	if a.recording != nil {
+		return a.recordAt
 	}
 	if until := a.quietUntil(); now < until && !a.policy.Fence {
 		return until

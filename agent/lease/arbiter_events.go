@@ -12,6 +12,7 @@ type CandidateReport struct {
 	Why          string        // why it is not ready
 	Revision     uint64        // highest revision in its copy
 	FreshAge     time.Duration // the time since its copy was last known to be complete; <0 = not known since boot
+	Run          uint64        `json:",omitempty"` // see [Confirmer]
 	Priority     int
 	NeverPromote bool // it takes part, but is never promoted automatically
 	// Doubt means that its promotion may fail, as a rehearsal did. It is chosen after those without one.
@@ -47,6 +48,8 @@ type (
 		TroubleFor, Grace time.Duration
 		// Leaving tells why the holder stops at a person's order, see [Holder.Leaving].
 		Leaving string
+		// WentDown tells that its host went down under the datastore, which has not been served since.
+		WentDown bool
 	}
 	// Probed reports that From asked the API of the holder of Term through the network. Ever
 	// tells whether From has reached an API of this cluster before: a host that never did is no
@@ -75,6 +78,7 @@ type (
 		Term      uint64
 		Receipt   uint64
 		Why, To   string
+		Proven    bool // To has all of its data
 		Automatic bool // the arbiter had asked for it, see [Ack]
 	}
 	// Reported delivers the report of a candidate.
@@ -168,10 +172,11 @@ type (
 		Holder, Why string
 	}
 	// ProposeInSync records which hosts have the newest data, now that the holder of Term
-	// serves.
+	// serves, and which confirm. These proposals must reach raft in their order, or not at all.
 	ProposeInSync struct {
-		Term  uint64
-		Nodes []string
+		Term       uint64
+		Nodes      []string
+		Confirmers Confirmers
 	}
 	// Blocked tells why no host is promoted although Term is over.
 	Blocked struct {

@@ -8,9 +8,10 @@ import (
 )
 
 // justReleased reports whether a host has released a term too recently to get the next one. A
-// promotion that fails must not be repeated without a pause.
+// promotion that fails must not be repeated without a pause. That is over when another host serves.
 func (a *Arbiter) justReleased(now Time, r report) bool {
-	return !a.reservedForHolder(now) && a.releasedWithin(now, r, 2*a.tm.TTL)
+	relieved := a.fact.ServedTerm == a.fact.Term && !a.fact.Released
+	return !relieved && !a.reservedForHolder(now) && a.releasedWithin(now, r, 2*a.tm.TTL)
 }
 
 // releasedWithin reports whether a host has released a term within the last d.
@@ -80,22 +81,26 @@ func (a *Arbiter) unfitReason(now Time, r report) string {
 
 // choose returns the successor: the requested host if it is fit, else the one with the highest
 // revision. A host whose promotion is in doubt comes after the others, and one that has just
-// released a term comes last.
+// released a term comes last. But first of all come the confirmers, unless a person forces another.
 func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 	wanted := a.releaseTo
 	if a.requested != nil && a.requested.To != "" {
 		wanted = a.requested.To
 	}
 	rank := func(r report) int {
+		n := 2
 		switch {
 		case r.Node == wanted:
-			return 3
+			n = 3
 		case a.releasedWithin(now, r, a.tm.Blackout()):
 			return 0
 		case r.Doubt:
-			return 1
+			n = 1
 		}
-		return 2
+		if !a.outside(r) || forced && r.Node == wanted {
+			n += 3
+		}
+		return n
 	}
 	var best *report
 	for _, r := range a.freshReports(now) {

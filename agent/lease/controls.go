@@ -11,5 +11,7 @@ const (
 	offTerm     = false // A renews any term, and H ignores a higher one
 	offMachine  = false // A renews the lease for any machine with the name of the holder
 	offReceipt  = false // A accepts a release that is older than the newest ack
+	offRemoval  = false // H stops waiting for a standby before its removal is committed
+	offOutside  = false // A promotes a standby outside the set of confirmers
 	offFirstAck = false // H starts units before its first renewal is acknowledged
 )

@@ -2,11 +2,11 @@
 
 package lease
 
-var offS3Wait, offDeadline, offTerm, offFirstAck, offMachine, offReceipt bool
+var offS3Wait, offDeadline, offTerm, offFirstAck, offMachine, offReceipt, offRemoval, offOutside bool
 
 // SwitchOff switches one protection off for the negative controls; "" switches all on. "term"
 // also switches off "machine", which would make up for it.
 func SwitchOff(what string) {
-	offReceipt = what == "receipt"
+	offReceipt, offRemoval, offOutside = what == "receipt", what == "removal", what == "outside"
 	offS3Wait, offDeadline, offTerm, offFirstAck, offMachine = what == "S3 wait", what == "deadline", what == "term", what == "first ack", what == "machine" || what == "term"
 }

@@ -90,6 +90,7 @@ type (
 		Term      uint64
 		Why, To   string
 		Automatic bool
+		Proven    bool // the caller has found that To has all data
 	}
 )
 
@@ -176,7 +177,7 @@ func (h *Holder) Step(now Time, ev Event) []Action {
 	case Promoted:
 		if h.phase == Promoting && e.Term == h.term {
 			if e.Err == nil {
-				h.phase = Master
+				h.phase, h.nextSend = Master, now // the voters record that it serves
 			} else {
 				h.stepDown, h.ordered = &StepDown{Term: h.term, Why: "promotion failed: " + e.Err.Error()}, false
 				out = h.stop(now, h.stepDown.Why)
@@ -332,13 +333,13 @@ func (h *Holder) send(now Time) []Action {
 	if !h.fact.names(h.node, h.term) || h.phase == Standby || now < h.nextSend {
 		if h.phase == Releasing && h.fact.Term == h.term && now >= h.nextSend {
 			h.nextSend = now + h.tm.Renew()
-			return []Action{Release{h.term, h.stepDown.Why, h.stepDown.To, h.stepDown.Automatic}}
+			return []Action{Release{h.term, h.stepDown.Why, h.stepDown.To, h.stepDown.Automatic, false}}
 		}
 		return nil
 	}
 	h.nextSend = now + h.tm.Renew()
 	if h.phase == Releasing {
-		return []Action{Release{h.term, h.stepDown.Why, h.stepDown.To, h.stepDown.Automatic}}
+		return []Action{Release{h.term, h.stepDown.Why, h.stepDown.To, h.stepDown.Automatic, false}}
 	}
 	return []Action{SendRenewal{h.term, h.fact.Epoch}}
 }
@@ -415,4 +416,11 @@ func (h *Holder) Watchdog(now Time) Time {
 		return d
 	}
 	return max(h.tm.TTL/12, min(d, h.deadline-h.tm.StopBefore()-now+h.tm.TTL/12))
+}
+
+// Duty returns where this host stands, for its [Gate].
+func (h *Holder) Duty() Duty {
+	served := h.fact.names(h.node, h.term) && h.fact.ServedTerm == h.term
+	return Duty{Term: h.term, Epoch: h.fact.Epoch, Until: h.deadline, Runs: h.active,
+		Serves: served && h.phase == Master, Listed: served && len(h.fact.Confirming()) > 0}
 }

@@ -14,6 +14,7 @@ type Judgement struct {
 	Over      bool     // the term may be taken away (S3), or was released
 	Possible  bool     // a host would follow if the holder were lost now
 	To        string   // that host
+	Lossless  bool     // it has every acknowledged write
 	Automatic bool     // it counts against MaxFailovers
 	Fenced    bool     // the term is over because a fence device confirmed that the holder is off
 	Reason    string   // why the term changes
@@ -81,6 +82,7 @@ func (a *Arbiter) Judge(now Time) Judgement {
 		j.Why = append(j.Why, j.To+": caught up, and the voters are about to record it")
 	}
 	j.Over = over
+	a.judgeLoss(now, forced, &j)
 	if a.fact.Pause != Running {
 		j.Possible = false
 		j.Why = append(j.Why, "the cluster is "+string(a.fact.Pause)+": no host is promoted")

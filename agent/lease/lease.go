@@ -1,8 +1,8 @@
 // Package lease decides which host may run the control plane, until when, and which host
 // comes next. Its promise: at most one host runs the control plane at any moment.
 //
-// It knows two state machines. Every candidate runs a [Holder], every voter runs an [Arbiter],
-// and an Arbiter acts only while its host is the raft leader. Each has a method Step: in come
+// It knows three state machines. Every candidate runs a [Holder] and a [Gate], every voter runs an
+// [Arbiter], and an Arbiter acts only while its host is the raft leader. Each has a method Step: in come
 // the time and one [Event], out go the [Action]s to carry out, in that order. The result of an
 // action comes back as another event. The package touches nothing: no clock, no I/O, no
 // goroutine, and no other package of relevo.
@@ -30,6 +30,15 @@
 //	    still runs TTL/6 before the end.
 //	S6  Everything that acts for the master carries the term. A host that sees a higher term
 //	    stands down.
+//
+// With a synchronous copy there is a second promise: no acknowledged write is lost when one host
+// fails or is cut off. The replicated state has a set of standbys for it, the [Confirmers].
+//
+//	S7  An answer of the API leaves H only when every standby that is in the set, or may get into
+//	    it, has confirmed the revision that the datastore had then. H asks to have a standby added
+//	    when that has all that H has answered. It stops waiting for one when its removal is committed.
+//	S8  A gives the next term to a member of the set, unless none can take it. It proposes no term
+//	    while a change of the set is under way, and no change after a term.
 //
 // # Why this suffices
 //
@@ -65,6 +74,8 @@
 //	S3      Arbiter.leaseEnd, Arbiter.Judge, and Step on [ReleaseAsked] and [FenceConfirmed]
 //	S4      Holder.onFact and Holder.onAcked
 //	S6      Fact.names and Holder.onFact
+//	S7      Gate.pass, Gate.belongs and Gate.onRecorded
+//	S8      Arbiter.onConfirmersAsked, Arbiter.choose and Arbiter.judgeLoss
 //
 // Arbiter.choose picks the host that follows, and Arbiter.unfitReason says why a host cannot.
 //
@@ -143,10 +154,11 @@ type Fact struct {
 	Released         bool          // H gave the term back
 	TTL              time.Duration // the longest lease that H may count; 0 = the TTL of the arbiter
 	Pause            PausePhase
-	Epoch            uint64   // grows with each change of Pause
-	InSync           []string // the hosts that had the newest data when a holder was last seen serving
-	ServedTerm       uint64   // the term of that holder; 0 = no master ever served
-	AcknowledgedTerm uint64   // a person has acknowledged the failovers up to this term
+	Epoch            uint64     // grows with each change of Pause
+	InSync           []string   // the hosts that had the newest data when a holder was last seen serving
+	ServedTerm       uint64     // the term of that holder; 0 = no master ever served
+	Confirmers       Confirmers // of that holder
+	AcknowledgedTerm uint64     // a person has acknowledged the failovers up to this term
 	Voters           int
 }
 

@@ -80,6 +80,7 @@ var faults = []fault{
 		}
 		n.powerCut()
 		n.wiped, n.ownTerm, n.copyTerm, n.persistedFact = true, 0, 0, lease.Fact{}
+		n.own, n.ownSaved, n.copySaved = nil, nil, nil
 		if w.founders.has(n) {
 			n.forgets(card{voted: -1})
 		}

@@ -43,3 +43,22 @@ func TestNegativeControlsLinearizable(t *testing.T) {
 		})
 	}
 }
+
+// TestNegativeControlsNoLoss switches off each rule of the synchronous copy. The clients alone must show it.
+func TestNegativeControlsNoLoss(t *testing.T) {
+	for name, off := range map[string]string{"the master goes on before the removal is committed": "removal", "a standby outside the set is promoted": "outside"} {
+		t.Run(name, func(t *testing.T) {
+			lease.SwitchOff(off)
+			defer lease.SwitchOff("")
+			for seed := uint64(1); seed < 20_000; seed++ {
+				cfg := oneFault(seed)
+				cfg.Blind = true
+				if err := noLoss(Run(cfg)); err != nil {
+					t.Logf("noticed after %d schedules: %v", seed, err)
+					return
+				}
+			}
+			t.Error("no history shows that the protection was off")
+		})
+	}
+}

@@ -54,6 +54,7 @@ type node struct {
 	unitsLife     int
 	stubborn      bool // units ignore SIGTERM
 
+	store
 	holder    *lease.Holder
 	arbiter   *lease.Arbiter
 	raft      raft
@@ -129,11 +130,14 @@ func (n *node) startAgent() {
 	n.up, n.stopped, n.deferred = true, false, nil
 	n.renewalAnswers, n.job, n.freshAt = map[uint64]func(bool){}, n.job+1, -1
 	n.raft = raft{term: n.raft.term, voted: n.raft.voted, log: n.raft.log, leader: -1, tick: n.tickRaft}
-	n.loopTimer = n.loop
+	n.loopTimer, n.heardRuns = n.loop, map[string]uint64{}
 	n.appliedTo, n.votedBy = 0, nil
 	n.arbiter = lease.NewArbiter(n.name, n.w.tm, lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: 1 << 30, Fence: n.w.hasFence})
 	if n.candidate {
 		n.holder = lease.NewHolder(n.name, n.w.tm, n.note, n.units != down)
+	}
+	if n.candidate && n.w.cfg.Writes {
+		n.startGate()
 	}
 	if n.persistedFact.Term > 0 {
 		n.stepHolder(n.persistedFact)
@@ -221,6 +225,9 @@ func (n *node) stepHolder(ev lease.Event) {
 	for _, a := range n.holder.Step(n.clock(), ev) {
 		n.doHolderAction(a)
 	}
+	if n.gate != nil {
+		n.tellDuty()
+	}
 	n.pulse()
 }
 
@@ -292,6 +299,9 @@ func (n *node) promote(job int, term uint64, step int) {
 			n.stepHolder(lease.Promoted{Term: term, Err: errSim})
 			return
 		case step == 3:
+			if n.gate != nil {
+				n.install(term)
+			}
 			n.ownTerm, n.copyTerm = term, 0
 		case step == 4:
 			if n.startUnits(); n.units == down { // refused, because the lease is nearly over: try again until it is renewed or lost
@@ -340,7 +350,7 @@ func (n *node) askArbiter(a lease.SendRenewal, told func(to *node, receipt uint6
 	if to == nil {
 		return
 	}
-	serving := n.phase() == lease.Master
+	serving, wentDown := n.phase() == lease.Master, n.wentDown && n.phase() == lease.Named
 	n.w.send(n, to, func() {
 		n.w.renewalIDs++
 		id := n.w.renewalIDs
@@ -355,7 +365,7 @@ func (n *node) askArbiter(a lease.SendRenewal, told func(to *node, receipt uint6
 				}
 			})
 		}
-		to.stepArbiter(lease.Renewal{ID: id, From: n.name, Term: a.Term, Machine: n.machine(), Epoch: a.Epoch, TTL: n.w.tm.TTL, Serving: serving})
+		to.stepArbiter(lease.Renewal{ID: id, From: n.name, Term: a.Term, Machine: n.machine(), Epoch: a.Epoch, TTL: n.w.tm.TTL, Serving: serving, WentDown: wentDown})
 	})
 }
 
@@ -370,7 +380,13 @@ func (n *node) sendReport() {
 	}
 	now, f := n.clock(), n.raft.applied
 	if m := n.w.node(f.Holder); m != nil && m != n && m.ownTerm == f.Term && m.powered && !m.frozen && m.units == up && !n.w.links[m.id][n.id].down && n.units == down {
+		if n.gate != nil {
+			n.follow(m, m.own)
+		}
 		n.freshAt, n.copyTerm = now, m.ownTerm
+	}
+	if n.gate != nil {
+		c.Run, c.Revision, c.Doubt = n.store.run, uint64(n.copy.head()), n.doubt
 	}
 	if n.freshAt >= 0 {
 		c.FreshAge = now - n.freshAt
@@ -386,78 +402,10 @@ func (n *node) sendReport() {
 	n.w.sendMessage(n, to, (*node).onReport, n.lastReportMessage)
 }
 
-func (n *node) onReport(_ *node, e *message) { n.stepArbiter(e.report) }
-
-func (n *node) doArbiterAction(a lease.Action) {
-	w := n.w
-	switch a := a.(type) {
-	case lease.Confirm:
-		n.confirm(func(ok bool) { n.stepArbiter(lease.Confirmed{ID: a.ID, OK: ok}) })
-	case lease.Fence:
-		n.confirm(func(ok bool) {
-			if !ok {
-				n.stepArbiter(lease.FenceFailed{ID: a.ID})
-				return
-			}
-			n.switchOff(a)
-		})
-	case lease.Ack:
-		n.answerRenewal(a.ID, true)
-	case lease.Refuse:
-		n.answerRenewal(a.ID, false)
-	case lease.Propose:
-		w.trace("%s gives term %d to %s: %s", n.name, a.Term, a.Holder, a.Reason)
-		answer := w.startWrite(OpGrant, n.id, a.Holder, a.Term)
-		n.propose(func(f *lease.Fact) bool {
-			if f.Term+1 != a.Term || f.Pause != lease.Running {
-				return false
-			}
-			f.Term, f.Holder, f.Machine, f.TTL, f.Released = a.Term, a.Holder, a.Machine, a.TTL, false
-			return true
-		}, func(ok bool) {
-			if answer(ok); !ok {
-				n.stepArbiter(lease.Proposed{Term: a.Term, Refused: true})
-			}
-		})
-	case lease.ProposeMachine:
-		n.propose(func(f *lease.Fact) bool {
-			if f.Term != a.Term || f.Released || f.Pause != lease.Running && f.Machine != a.Machine {
-				return false
-			}
-			f.Machine, f.TTL = a.Machine, max(f.TTL, a.TTL)
-			return true
-		}, nil)
-	case lease.ProposeRelease:
-		answer := w.startWrite(OpRelease, n.id, a.Holder, a.Term)
-		n.propose(func(f *lease.Fact) bool {
-			if f.Term != a.Term || f.Holder != a.Holder {
-				return false
-			}
-			f.Released = true
-			return true
-		}, answer)
-	case lease.ProposeInSync:
-		n.propose(func(f *lease.Fact) bool {
-			if f.Term != a.Term || f.Released {
-				return false
-			}
-			f.InSync, f.ServedTerm = a.Nodes, a.Term
-			return true
-		}, nil)
-	case lease.ProposeResumed:
-		n.propose(func(f *lease.Fact) bool {
-			if f.Pause != lease.Resuming || f.Epoch != a.Epoch {
-				return false
-			}
-			f.Pause, f.Epoch = lease.Running, f.Epoch+1
-			return true
-		}, nil)
+func (n *node) onReport(_ *node, e *message) {
+	if n.w.cfg.Writes {
+		r := e.report.(lease.Reported)
+		n.heardRuns[r.Node] = r.Run
 	}
-}
-
-func (n *node) answerRenewal(id uint64, ok bool) {
-	if f := n.renewalAnswers[id]; f != nil {
-		delete(n.renewalAnswers, id)
-		f(ok)
-	}
+	n.stepArbiter(e.report)
 }

@@ -90,6 +90,11 @@ func Run(cfg Config) Result {
 	if cfg.Clients {
 		w.after(0, w.poll)
 	}
+	if cfg.Writes {
+		w.answered, w.promises, w.begun = map[uint64]*row{}, map[string]promise{}, map[uint64]*row{}
+		w.nodes[1].doubt, w.nodes[2].asynchronous = w.chance(0.5), w.chance(0.5)
+		w.after(0, w.write)
+	}
 	end := faultsEnd(cfg) + 3*time.Minute + 20*w.tm.TTL
 	var e event
 	for len(w.queue) > 0 && w.res.Violation == "" && w.settled < 10 {
@@ -104,7 +109,7 @@ func Run(cfg Config) Result {
 		w.checkLiveness()
 		w.res.Unsafe = false
 	}
-	w.res.Ops = w.history()
+	w.res.Ops, w.res.Protected, w.res.Silent = w.history(), w.protected(), w.silent()
 	return w.res
 }
 
@@ -119,6 +124,7 @@ func (w *world) plan() {
 		if w.chance(0.3) {
 			at = 5*time.Second + w.between(0, w.cfg.Length/4) // close together
 		}
+		at = max(at, w.cfg.Calm)
 		f := faults[w.rng.IntN(len(faults))]
 		for len(w.cfg.Only) > 0 && !slices.Contains(w.cfg.Only, f.name) {
 			f = faults[w.rng.IntN(len(faults))]

@@ -37,6 +37,9 @@ func (n *node) setUnits(u unitState) {
 		n.w.trace("%s units %v", n.name, u)
 		n.units = u
 		n.unitsLife++
+		if u == down {
+			n.ownSaved = n.own
+		}
 		n.served = n.served || u == up
 	}
 	n.w.check()
@@ -147,6 +150,8 @@ func (n *node) powerCut() {
 	n.powered, n.up, n.frozen, n.stopped = false, false, false, false
 	n.life++
 	n.job++
+	n.own, n.wentDown = n.ownSaved, n.wentDown || n.units != down && n.gate != nil
+	n.shut, n.unsent = false, nil
 	n.units = down
 	n.unitsLife = (n.bootID() + 1) << 20
 	n.note, n.timer = lease.Lease{}, 0

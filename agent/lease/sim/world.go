@@ -23,15 +23,17 @@ type Config struct {
 	Faults int           // how many faults happen; <0 = the seed decides
 	Loss   float64       // message loss during the whole schedule
 	// Protections outside of package lease that can be switched off (negative controls).
-	NoStopPost      bool     // systemd does not run the fence when the agent dies
-	NoExecCondition bool     // units start without a lease
-	NoStartMargin   bool     // units start until the last moment of a lease
-	NoConfirm       bool     // A acknowledges without asking a quorum
-	LyingFence      bool     // the fence device confirms that a host is off although it runs
-	NoMemory        bool     // a host votes with an older copy of its vote
-	Only            []string // the faults to choose from, by name; none = all
-	Clients         bool     // clients observe the cluster, see Result.Ops and Result.Views
-	Blind           bool     // the simulator does not check its own invariants
+	NoStopPost      bool          // systemd does not run the fence when the agent dies
+	NoExecCondition bool          // units start without a lease
+	NoStartMargin   bool          // units start until the last moment of a lease
+	NoConfirm       bool          // A acknowledges without asking a quorum
+	LyingFence      bool          // the fence device confirms that a host is off although it runs
+	NoMemory        bool          // a host votes with an older copy of its vote
+	Only            []string      // the faults to choose from, by name; none = all
+	Clients         bool          // clients observe the cluster, see Result.Ops and Result.Views
+	Writes          bool          // clients write, and the copy is synchronous, see Result.Writes
+	Calm            time.Duration // no fault happens for so long at the beginning
+	Blind           bool          // the simulator does not check its own invariants
 	Trace           func(string)
 	Smaller         // set by [Shrink]
 }
@@ -49,6 +51,10 @@ type Result struct {
 	Hosts     int
 	Ops       []Op   // what clients saw of (term, holder)
 	Views     []View // what each host showed locally
+	Writes    []Write
+	Lossless  int  // terms that began with the word that no write is lost
+	Silent    bool // the master held answers back for long in the end
+	Protected bool // a standby confirmed writes in the end
 }
 
 // event happens at some time: do runs, in the agent's process of a node if to is set.
@@ -97,6 +103,11 @@ type world struct {
 	hasFence   bool  // there is a fence device
 	fenceDice  dice  // separate, like clientDice
 	shorter    uint  // the fault that begins now lasts 1/2^shorter of its time
+
+	runs     uint64             // see [lease.Confirmer]
+	answered map[uint64]*row    // the last write that was acknowledged, by term
+	promises map[string]promise // by the host that is to get the term
+	begun    map[uint64]*row    // the datastore with which such a term began
 
 	lastTerm uint64
 	quiet    bool

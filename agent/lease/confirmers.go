@@ -1,0 +1,131 @@
+package lease
+
+import (
+	"slices"
+	"strings"
+)
+
+// Confirmer is a standby that confirms writes. Run names the memory in which it keeps them: a standby that has
+// lost that, as in a restart of its agent, has another run and does not count.
+type Confirmer struct {
+	Node string
+	Run  uint64
+}
+
+// Confirmers is the set of standbys that have every write which the holder of [Fact.ServedTerm] has acknowledged.
+type Confirmers struct {
+	ID      uint64      // the holder gives each set another one; 0 = it has asked for none in its term
+	Epoch   uint64      // the set counts only while this is [Fact.Epoch], so a pause empties it
+	Members []Confirmer // by name
+}
+
+// MaxConfirmers limits the set. Each answer of the API waits for the slowest of them.
+const MaxConfirmers = 8
+
+// Confirming returns the members of the set, if it counts.
+func (f Fact) Confirming() []Confirmer {
+	if f.Confirmers.Epoch != f.Epoch {
+		return nil
+	}
+	return f.Confirmers.Members
+}
+
+// ConfirmersAsked reports to an Arbiter that From wants Set in the place of the set with the ID Base.
+type ConfirmersAsked struct {
+	From                string
+	Machine, Term, Base uint64
+	Set                 Confirmers
+}
+
+func (ConfirmersAsked) event() {}
+
+// Recording reports whether a new set of confirmers is on its way to the voters.
+func (a *Arbiter) Recording() bool { return a.recording != nil }
+
+// onConfirmersAsked proposes a new set, unless the term is ending (S8).
+func (a *Arbiter) onConfirmersAsked(now Time, e ConfirmersAsked) {
+	f := a.fact
+	if a.leading && f.names(e.From, e.Term) && e.Machine == f.Machine && f.ServedTerm == e.Term && a.proposed == 0 && a.releasing != e.Term &&
+		a.recording == nil && e.Base == f.Confirmers.ID && e.Set.Epoch == f.Epoch && e.Set.ID != 0 && len(e.Set.Members) <= MaxConfirmers {
+		a.recording, a.recordAt = &e.Set, now
+	}
+}
+
+// record proposes the new set until it is committed. Its members are in sync, whatever they have reported so far.
+func (a *Arbiter) record(now Time) []Action {
+	if now < a.recordAt {
+		return nil
+	}
+	a.recordAt = now + a.tm.Renew()
+	nodes := slices.Clone(a.fact.InSync)
+	for _, m := range a.recording.Members {
+		nodes = append(nodes, m.Node)
+	}
+	slices.Sort(nodes)
+	return []Action{ProposeInSync{a.fact.Term, slices.Compact(nodes), *a.recording}}
+}
+
+// hasAll reports whether a host is known to have every write that the last master that served has acknowledged.
+func (a *Arbiter) hasAll(r report) bool {
+	f := a.fact
+	gaveBack := f.Released && f.ServedTerm == f.Term
+	return slices.Contains(f.Confirming(), Confirmer{r.Node, r.Run}) ||
+		gaveBack && (r.Node == f.Holder || r.Node == a.releaseTo && a.releaseProven)
+}
+
+// outside reports whether there are confirmers, and a host may lack what they have.
+func (a *Arbiter) outside(r report) bool {
+	return len(a.fact.Confirming()) > 0 && !a.hasAll(r) && !offOutside
+}
+
+// awaited returns a confirmer that may yet take over; "" = there is none. One that has restarted, has had its
+// turn, or has not been fit for a while does not keep the cluster without a master.
+func (a *Arbiter) awaited(now Time) string {
+	for _, m := range a.fact.Confirming() {
+		r, heard := a.reports[m.Node]
+		if heard && (r.Run != m.Run || a.releasedWithin(now, r, a.tm.Blackout())) || m.Node == a.fact.Holder {
+			continue
+		}
+		if now < max(r.fitAt, a.termSince)+2*a.tm.TTL {
+			return m.Node
+		}
+	}
+	return ""
+}
+
+// judgeLoss tells whether the successor has all acknowledged writes, and holds back one that has not while
+// another may come (S8).
+func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
+	if j.To == "" {
+		return
+	}
+	r := a.reports[j.To]
+	if other := a.awaited(now); other != "" && a.outside(r) && j.Over && !forced {
+		j.Possible = false
+		j.Why = append(j.Why, "waiting for "+other+", which has writes that "+j.To+" may lack")
+		return
+	}
+	var names []string
+	for _, m := range a.fact.Confirming() {
+		names = append(names, m.Node)
+	}
+	switch j.Lossless = a.hasAll(r) && a.fact.ServedTerm == a.fact.Term; {
+	case j.Lossless:
+		j.Notes = append(j.Notes, "no acknowledged write is lost, since "+j.To+" has each")
+	case len(names) > 0 && !a.hasAll(r):
+		j.Notes = append(j.Notes, "the last writes may be lost, since "+strings.Join(names, " and ")+" confirmed them and cannot bring them")
+	default:
+		j.Notes = append(j.Notes, "the last writes may be lost, since no standby confirms them")
+	}
+}
+
+// betterHeir reports whether the term should go to a confirmer and not back to its holder, whose host went down:
+// what it had not yet written to its disk is with the confirmers alone.
+func (a *Arbiter) betterHeir(now Time) bool {
+	if a.fact.ServedTerm != a.fact.Term || len(a.fact.Confirming()) == 0 {
+		return false
+	}
+	unheard := slices.ContainsFunc(a.fact.Confirming(), func(m Confirmer) bool { _, heard := a.reports[m.Node]; return !heard })
+	j := a.Judge(now)
+	return j.Possible && j.Lossless || unheard && now < a.termSince+a.tm.Stale()
+}

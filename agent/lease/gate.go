@@ -1,0 +1,364 @@
+package lease
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+)
+
+const (
+	// ConfirmWithin is how long an answer of the API waits for a standby before that is taken out of the set.
+	ConfirmWithin = time.Second
+	// askAgain is the pause between two requests for a set. The API may stand still meanwhile.
+	askAgain = 200 * time.Millisecond
+	// After a failure a standby, or the whole gate, rests for restFirst. That doubles up to restLongest, unless
+	// restForgotten has passed: each failure stops the API for a moment, and costs the voters a write.
+	restFirst, restLongest, restForgotten = 2 * time.Second, time.Minute, 5 * time.Minute
+)
+
+// Gate is the state machine that decides when an answer of the API may leave the master (S7).
+type Gate struct {
+	duty   Duty
+	offers []offer // by name
+
+	waits  []wait // the standbys without which nothing passes
+	held   []held // oldest first
+	passed int64  // the newest revision that a client may know of
+
+	rule  rule
+	shuts uint64 // the number of the last [Shut]
+	rest  rest
+
+	lastID uint64
+	base   uint64       // the ID of the committed set, as an arbiter told it last
+	owned  bool         // this machine has had a set committed since the control plane started
+	unsure bool         // the voters may have confirmers that it does not know; nothing passes
+	asked  []Confirmers // sets that may be committed, or become so
+	askAt  Time
+}
+
+// rule is the state of the kernel's rule.
+type rule int
+
+const (
+	ruleOpen     rule = iota
+	ruleFound         // an earlier process left it, and nobody reads what it holds
+	ruleShutting      // it is being put in force
+	ruleShut
+	ruleBroken // it may be there, and does not work
+)
+
+// offer is a standby that is known to the gate.
+type offer struct {
+	Offered // Revision 0 = it cannot join now
+	rest    rest
+}
+
+// wait is a standby that the gate waits for.
+type wait struct {
+	Confirmer
+	confirmed int64
+	since     Time
+	asked     bool // it is in a set that may be committed
+	listed    bool // it is in the committed set
+	leaving   bool
+}
+
+type held struct {
+	Held
+	since Time
+}
+
+// rest is the pause after a failure.
+type rest struct{ until, lasts Time }
+
+func (r *rest) begin(now Time) {
+	if now > r.until+restForgotten {
+		r.lasts = 0
+	}
+	r.lasts = min(max(restFirst, 2*r.lasts), restLongest)
+	r.until = now + r.lasts
+}
+
+// NewGate returns the machine. found tells that an earlier process has left the rule in force. The IDs of its sets
+// follow firstID, and must be those of no other process.
+func NewGate(found bool, firstID uint64) *Gate {
+	g := &Gate{lastID: firstID, unsure: found}
+	if found {
+		g.rule = ruleFound
+	}
+	return g
+}
+
+// Confirmers returns the standbys that have every acknowledged write, and that the voters know as such.
+func (g *Gate) Confirmers() (nodes []string) {
+	for _, w := range g.waits {
+		if g.rule == ruleShut && w.listed && !w.leaving && w.confirmed >= g.passed {
+			nodes = append(nodes, w.Node)
+		}
+	}
+	return nodes
+}
+
+// WaitsFor reports whether answers wait for a standby.
+func (g *Gate) WaitsFor(c Confirmer) bool { return g.find(c) != nil }
+
+// IsOpen reports whether no rule is wanted.
+func (g *Gate) IsOpen() bool { return g.rule == ruleOpen }
+
+// Step takes one event and returns the actions to carry out, in this order. The first event must be a [Duty].
+func (g *Gate) Step(now Time, ev Event) []Action {
+	switch e := ev.(type) {
+	case Duty:
+		if out := g.onDuty(e); out != nil {
+			return append(out, g.decide(now)...)
+		}
+	case Offered:
+		g.onOffered(e)
+	case Withdrawn:
+		if o := g.offer(e.Node); o != nil && o.Run == e.Run {
+			o.Revision = 0
+		}
+		if w := g.find(e.Confirmer); w != nil {
+			w.leaving = true
+		}
+	case IsShut:
+		if e.N == g.shuts && (g.rule == ruleShutting || g.rule == ruleShut) {
+			g.rule, g.passed = ruleShut, max(g.passed, e.Revision)
+			for i := range g.waits {
+				g.waits[i].since = now
+			}
+		}
+	case Held:
+		if n := len(g.held); n > 0 && g.held[n-1].Revision == e.Revision {
+			g.held[n-1].Packet = e.Packet
+		} else if g.rule == ruleShut {
+			g.held = append(g.held, held{e, now})
+		}
+	case Broken:
+		if e.N == g.shuts && g.rule != ruleOpen {
+			g.rule, g.held = ruleBroken, nil
+			g.rest.begin(now)
+		}
+	case Recorded:
+		g.onRecorded(now, e)
+	case NotKept:
+		g.forget()
+		g.owned, g.unsure = true, false
+		g.rest.begin(now)
+	}
+	return g.decide(now)
+}
+
+// forget drops the set without asking the voters.
+func (g *Gate) forget() { g.waits, g.asked = nil, nil }
+
+func (g *Gate) onDuty(d Duty) (out []Action) {
+	was := g.duty
+	g.duty = d
+	if another := d.Term != was.Term && was.Term != 0; another || !d.Runs {
+		// The set outlives the control plane, which may start again in the same term.
+		g.unsure = !another && (g.unsure || len(g.waits) > 0 || len(g.asked) > 0)
+		g.forget()
+		g.offers, g.held, g.passed, g.owned = nil, nil, 0, false
+		if g.rule != ruleOpen {
+			g.rule, out = ruleOpen, []Action{Open{Stopped: true}}
+		}
+	}
+	if d.Epoch != was.Epoch {
+		g.forget()
+	}
+	switch {
+	case d.Until == Forever: // in a pause the master serves without a quorum
+		g.forget()
+		g.unsure = false
+	case d.Listed && !g.owned && len(g.asked) == 0:
+		g.unsure = true
+	}
+	return out
+}
+
+func (g *Gate) offer(node string) *offer {
+	if i := slices.IndexFunc(g.offers, func(o offer) bool { return o.Node == node }); i >= 0 {
+		return &g.offers[i]
+	}
+	return nil
+}
+
+func (g *Gate) find(c Confirmer) *wait {
+	if i := slices.IndexFunc(g.waits, func(w wait) bool { return w.Confirmer == c }); i >= 0 {
+		return &g.waits[i]
+	}
+	return nil
+}
+
+func (g *Gate) onOffered(e Offered) {
+	if o := g.offer(e.Node); o != nil {
+		o.Offered = e
+	} else if len(g.offers) < maxHosts {
+		g.offers = append(g.offers, offer{Offered: e})
+		slices.SortFunc(g.offers, func(x, y offer) int { return cmp.Compare(x.Node, y.Node) })
+	}
+	for i := range g.waits {
+		switch w := &g.waits[i]; {
+		case w.Confirmer == e.Confirmer:
+			w.confirmed = max(w.confirmed, e.Revision)
+		case w.Node == e.Node:
+			w.leaving = true
+		}
+	}
+}
+
+// onRecorded takes the answer of an arbiter. A set that was asked for and is committed is the newest: each
+// request names the set that it replaces, and none has named this one yet. So all other requests are void.
+func (g *Gate) onRecorded(now Time, e Recorded) {
+	if e.Term != g.duty.Term || e.ID == g.base {
+		return
+	}
+	g.base, g.askAt = e.ID, now
+	i := slices.IndexFunc(g.asked, func(s Confirmers) bool { return s.ID == e.ID })
+	if i < 0 {
+		return
+	}
+	for k := range g.waits {
+		w := &g.waits[k]
+		w.listed = slices.Contains(g.asked[i].Members, w.Confirmer)
+		w.asked = w.listed
+	}
+	g.asked, g.owned, g.unsure = nil, true, false
+}
+
+// decide runs after every event.
+func (g *Gate) decide(now Time) (out []Action) {
+	if !g.duty.Runs {
+		return nil
+	}
+	for i := range g.waits {
+		w := &g.waits[i]
+		if now >= g.lateAt(w) {
+			out = append(out, Late{w.Node})
+			o := g.offer(w.Node)
+			o.Revision, w.leaving = 0, true
+			o.rest.begin(now)
+		}
+		w.leaving = w.leaving || !g.duty.Wanted || g.rule == ruleBroken
+	}
+	g.waits = slices.DeleteFunc(g.waits, func(w wait) bool { return w.leaving && (!w.asked || offRemoval) })
+	for _, o := range g.offers {
+		if now >= g.joinAt(o) {
+			g.waits = append(g.waits, wait{Confirmer: o.Confirmer, confirmed: o.Revision, since: now})
+		}
+	}
+	out = append(out, g.ask(now)...)
+	switch needed := len(g.waits) > 0 || g.unsure; {
+	case needed && (g.rule == ruleOpen || g.rule == ruleFound):
+		g.rule, g.shuts = ruleShutting, g.shuts+1
+		out = append(out, Shut{g.shuts})
+	case !needed && g.rule != ruleOpen:
+		g.rule, g.held = ruleOpen, nil
+		out = append(out, Open{})
+	}
+	return append(out, g.pass(now)...)
+}
+
+// lateAt returns when a standby has been waited for too long.
+func (g *Gate) lateAt(w *wait) Time {
+	if w.leaving || g.rule != ruleShut {
+		return Forever
+	}
+	if w.confirmed < g.passed {
+		return w.since + ConfirmWithin
+	}
+	for _, h := range g.held {
+		if h.Revision > w.confirmed {
+			return max(h.since, w.since) + ConfirmWithin
+		}
+	}
+	return Forever
+}
+
+// joinAt returns when the gate begins to wait for a standby that offers it.
+func (g *Gate) joinAt(o offer) Time {
+	d := g.duty
+	if o.Revision == 0 || !d.Serves || !d.Wanted || d.Until == Forever || g.unsure || g.rule == ruleBroken || len(g.waits) >= MaxConfirmers ||
+		slices.ContainsFunc(g.waits, func(w wait) bool { return w.Node == o.Node }) {
+		return Forever
+	}
+	return max(g.rest.until, o.rest.until)
+}
+
+// belongs reports whether a standby should be in the set. One that joins is waited for first, and recorded when it
+// has all that clients may know of.
+func (g *Gate) belongs(w wait) bool {
+	return !w.leaving && (w.asked || g.rule == ruleShut && w.confirmed >= g.passed)
+}
+
+// mustAsk reports whether the committed set may be another than it should be.
+func (g *Gate) mustAsk() bool {
+	return g.unsure || len(g.asked) > 0 || slices.ContainsFunc(g.waits, func(w wait) bool { return w.listed != g.belongs(w) })
+}
+
+func (g *Gate) ask(now Time) []Action {
+	if !g.mustAsk() {
+		return nil
+	}
+	set := Confirmers{Epoch: g.duty.Epoch}
+	for i, w := range g.waits {
+		if g.belongs(w) {
+			g.waits[i].asked = true
+			set.Members = append(set.Members, w.Confirmer)
+		}
+	}
+	slices.SortFunc(set.Members, func(x, y Confirmer) int { return cmp.Compare(x.Node, y.Node) })
+	i := slices.IndexFunc(g.asked, func(s Confirmers) bool { return slices.Equal(s.Members, set.Members) })
+	switch {
+	case i < 0:
+		g.lastID++
+		set.ID = g.lastID
+		g.asked = append(g.asked, set)
+	case now < g.askAt:
+		return nil
+	default:
+		set = g.asked[i]
+	}
+	g.askAt = now + askAgain
+	return []Action{AskConfirmers{g.duty.Term, g.base, set}}
+}
+
+// pass lets the packets go whose revision all standbys have confirmed. It does not without the lease, which
+// silences a host that was frozen.
+func (g *Gate) pass(now Time) []Action {
+	least := int64(math.MaxInt64)
+	for _, w := range g.waits {
+		least = min(least, w.confirmed)
+	}
+	n := 0
+	for n < len(g.held) && g.held[n].Revision <= least {
+		n++
+	}
+	if n == 0 || g.unsure || now >= g.duty.Until {
+		return nil
+	}
+	last := g.held[n-1]
+	g.held, g.passed = slices.Delete(g.held, 0, n), max(g.passed, last.Revision)
+	return []Action{Pass{last.Packet}}
+}
+
+// Wake returns when the machine next has something to do without an event.
+func (g *Gate) Wake() Time {
+	at := Forever
+	if !g.duty.Runs {
+		return at
+	}
+	for i := range g.waits {
+		at = min(at, g.lateAt(&g.waits[i]))
+	}
+	for _, o := range g.offers {
+		at = min(at, g.joinAt(o))
+	}
+	if g.mustAsk() {
+		at = min(at, g.askAt)
+	}
+	return at
+}

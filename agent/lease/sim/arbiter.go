@@ -1,0 +1,83 @@
+package sim
+
+import "relevo.dev/relevo/agent/lease"
+
+// doArbiterAction carries out what the Arbiter of a host has decided.
+func (n *node) doArbiterAction(a lease.Action) {
+	w := n.w
+	switch a := a.(type) {
+	case lease.Confirm:
+		n.confirm(func(ok bool) { n.stepArbiter(lease.Confirmed{ID: a.ID, OK: ok}) })
+	case lease.Fence:
+		n.confirm(func(ok bool) {
+			if !ok {
+				n.stepArbiter(lease.FenceFailed{ID: a.ID})
+				return
+			}
+			n.switchOff(a)
+		})
+	case lease.Ack:
+		n.answerRenewal(a.ID, true)
+	case lease.Refuse:
+		n.answerRenewal(a.ID, false)
+	case lease.Propose:
+		w.trace("%s gives term %d to %s: %s", n.name, a.Term, a.Holder, a.Reason)
+		if w.cfg.Writes {
+			if w.promises[a.Holder] = (promise{}); n.arbiter.Judge(n.clock()).Lossless {
+				w.promises[a.Holder] = promise{a.Term, n.heardRuns[a.Holder]}
+			}
+		}
+		answer := w.startWrite(OpGrant, n.id, a.Holder, a.Term)
+		n.propose(func(f *lease.Fact) bool {
+			if f.Term+1 != a.Term || f.Pause != lease.Running {
+				return false
+			}
+			f.Term, f.Holder, f.Machine, f.TTL, f.Released = a.Term, a.Holder, a.Machine, a.TTL, false
+			return true
+		}, func(ok bool) {
+			if answer(ok); !ok {
+				n.stepArbiter(lease.Proposed{Term: a.Term, Refused: true})
+			}
+		})
+	case lease.ProposeMachine:
+		n.propose(func(f *lease.Fact) bool {
+			if f.Term != a.Term || f.Released || f.Pause != lease.Running && f.Machine != a.Machine {
+				return false
+			}
+			f.Machine, f.TTL = a.Machine, max(f.TTL, a.TTL)
+			return true
+		}, nil)
+	case lease.ProposeRelease:
+		answer := w.startWrite(OpRelease, n.id, a.Holder, a.Term)
+		n.propose(func(f *lease.Fact) bool {
+			if f.Term != a.Term || f.Holder != a.Holder {
+				return false
+			}
+			f.Released = true
+			return true
+		}, answer)
+	case lease.ProposeInSync:
+		n.propose(func(f *lease.Fact) bool {
+			if f.Term != a.Term || f.Released {
+				return false
+			}
+			f.InSync, f.ServedTerm, f.Confirmers = a.Nodes, a.Term, a.Confirmers
+			return true
+		}, nil)
+	case lease.ProposeResumed:
+		n.propose(func(f *lease.Fact) bool {
+			if f.Pause != lease.Resuming || f.Epoch != a.Epoch {
+				return false
+			}
+			f.Pause, f.Epoch = lease.Running, f.Epoch+1
+			return true
+		}, nil)
+	}
+}
+
+func (n *node) answerRenewal(id uint64, ok bool) {
+	if f := n.renewalAnswers[id]; f != nil {
+		delete(n.renewalAnswers, id)
+		f(ok)
+	}
+}

@@ -1,0 +1,236 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/lease"
+)
+
+// row is one write, and the datastore that ends with it. nil is an empty datastore.
+type row struct {
+	id       int
+	revision int64
+	before   *row
+}
+
+func (r *row) head() int64 {
+	if r == nil {
+		return 1 // a real datastore is never empty
+	}
+	return r.revision
+}
+
+// has reports whether a write is in the datastore.
+func (r *row) has(o *row) bool {
+	for r != nil && r.revision > o.head() {
+		r = r.before
+	}
+	return r == o
+}
+
+// Write is what a client did, in real time: it stored ID, and was told which write was the last before it.
+type Write struct {
+	ID, Before int
+	Call, Done int64 // Done is [Never] if no answer came
+}
+
+// store holds the data of a host, with [Config.Writes].
+type store struct {
+	own, ownSaved   *row // its datastore, and the part that is on the disk
+	copy, copySaved *row
+	run             uint64 // see [lease.Confirmer]
+	wentDown        bool
+	asynchronous    bool // it is set not to confirm
+	doubt           bool // its rehearsal has failed
+
+	heardRuns map[string]uint64 // of the others, as they reported to this host
+	gate      *lease.Gate
+	ticking   bool   // a timer of the gate runs
+	shut      bool   // the kernel's rule, which outlives the agent
+	unsent    []*row // the answers that wait in the kernel, or in the API's sockets
+}
+
+// promise is the word of an arbiter that a term begins with all writes of the one before.
+type promise struct {
+	term, run uint64
+}
+
+// write has a client on the master itself write, as nothing can cut such a client off.
+func (w *world) write() {
+	for _, n := range w.nodes {
+		if !n.powered || n.frozen || n.units != up {
+			continue
+		}
+		r := &row{len(w.res.Writes) + 1, n.own.head() + 1, n.own}
+		before := 0
+		if n.own != nil {
+			before = n.own.id
+		}
+		w.res.Writes = append(w.res.Writes, Write{r.id, before, int64(w.now), Never})
+		if n.own = r; w.chance(0.05) {
+			n.ownSaved = r
+		}
+		n.stream()
+		if n.unsent = append(n.unsent, r); n.shut {
+			n.run(n.life, &event{to: n, do: func() { n.stepGate(lease.Held{Packet: uint32(r.id), Revision: n.own.head()}) }})
+		} else {
+			n.answer(r.id)
+		}
+	}
+	w.after(w.between(time.Millisecond, 600*time.Millisecond), w.write)
+}
+
+// answer lets the answers up to that of a write reach their clients.
+func (n *node) answer(id int) {
+	for len(n.unsent) > 0 && n.unsent[0].id <= id {
+		r := n.unsent[0]
+		n.unsent = n.unsent[1:]
+		n.w.res.Writes[r.id-1].Done = int64(n.w.now)
+		n.w.answered[n.ownTerm] = r
+		n.w.checkPromise(n.ownTerm)
+	}
+}
+
+// checkPromise makes sure that the term after this one has begun with all that was acknowledged, if an arbiter
+// has said so.
+func (w *world) checkPromise(term uint64) {
+	if begun, ok := w.begun[term+1]; ok && !begun.has(w.answered[term]) && (w.spare == nil || !w.spare.served) {
+		w.violate("write %d was acknowledged in term %d and is lost, although the arbiter said that none is", w.answered[term].id, term)
+	}
+}
+
+// install makes the copy the datastore, unless that is the newest.
+func (n *node) install(term uint64) {
+	if served := n.raft.applied.ServedTerm; n.ownTerm != term && (n.ownTerm < served || n.ownTerm == 0 && served > 0) {
+		n.own, n.copy, n.copySaved = n.copy, nil, nil
+	}
+	if n.ownTerm != term && n.w.promises[n.name] == (promise{term, n.store.run}) && !n.wentDown {
+		n.w.begun[term] = n.own
+		n.w.res.Lossless++
+		n.w.checkPromise(term - 1)
+	}
+	if !n.own.has(n.w.answered[term]) { // its host went down and nobody could follow: no change of the master lost that
+		n.w.answered[term] = n.own
+	}
+	n.ownSaved, n.wentDown = n.own, false
+}
+
+// stream sends the master's datastore to the standbys.
+func (n *node) stream() {
+	if !n.up || n.stopped {
+		return
+	}
+	data, term := n.own, n.ownTerm
+	for _, m := range n.w.nodes {
+		if m != n && m.candidate {
+			n.w.send(n, m, func() {
+				if m.raft.applied.Term == term && m.phase() == lease.Standby && !m.copy.has(data) {
+					m.follow(n, data)
+				}
+			})
+		}
+	}
+}
+
+// follow takes the master's datastore into memory, and confirms it.
+func (n *node) follow(master *node, data *row) {
+	if !data.has(n.copy) { // it copies again
+		n.newRun()
+		n.copySaved = data
+	}
+	if n.copy = data; n.w.chance(0.05) || n.copyTerm != master.ownTerm {
+		n.copySaved = data
+	}
+	if e := (lease.Offered{Confirmer: lease.Confirmer{Node: n.name, Run: n.store.run}, Revision: data.head()}); !n.asynchronous {
+		term := master.ownTerm
+		n.w.send(n, master, func() {
+			if master.ownTerm == term {
+				master.stepGate(e)
+			}
+		})
+	}
+}
+
+func (n *node) newRun() {
+	n.w.runs++
+	n.store.run = n.w.runs
+}
+
+// startGate begins with what the last agent has left.
+func (n *node) startGate() {
+	n.newRun()
+	n.copy, n.ticking = n.copySaved, false
+	n.gate = lease.NewGate(n.shut, n.store.run<<32)
+	n.tellDuty()
+}
+
+func (n *node) tellDuty() {
+	d := n.holder.Duty()
+	d.Wanted = true
+	n.stepGate(d)
+}
+
+func (n *node) stepGate(ev lease.Event) {
+	if n.gate == nil {
+		return
+	}
+	for _, a := range n.gate.Step(n.clock(), ev) {
+		n.doGateAction(a)
+	}
+	if !n.ticking && n.gate.Wake() != lease.Forever {
+		n.ticking = true
+		n.afterLocal(50*time.Millisecond, func() { n.ticking = false; n.stepGate(lease.Tick{}) })
+	}
+}
+
+func (n *node) doGateAction(a lease.Action) {
+	w := n.w
+	switch a := a.(type) {
+	case lease.Shut:
+		w.trace("%s shuts its gate", n.name)
+		n.shut = true
+		n.afterLocal(w.between(0, 20*time.Millisecond), func() {
+			n.stepGate(lease.IsShut{N: a.N, Revision: n.own.head()})
+			if k := len(n.unsent); k > 0 {
+				n.stepGate(lease.Held{Packet: uint32(n.unsent[k-1].id), Revision: n.own.head()})
+			}
+		})
+	case lease.Open:
+		w.trace("%s opens its gate", n.name)
+		if n.shut = false; a.Stopped {
+			n.unsent = nil
+		}
+		n.answer(len(w.res.Writes))
+	case lease.Pass:
+		n.answer(int(a.Packet))
+	case lease.AskConfirmers:
+		to, life := w.leaderOf(n), n.life
+		if to == nil {
+			return
+		}
+		w.send(n, to, func() {
+			to.stepArbiter(lease.ConfirmersAsked{From: n.name, Machine: n.machine(), Term: a.Term, Base: a.Base, Set: a.Set})
+			to.afterLocal(w.between(0, 30*time.Millisecond), func() {
+				f := to.raft.applied
+				w.send(to, n, func() {
+					if n.life == life {
+						n.stepGate(lease.Recorded{Term: f.ServedTerm, ID: f.Confirmers.ID})
+					}
+				})
+			})
+		})
+	}
+}
+
+// protected reports whether a master has a confirmer. After all faults it must have one again.
+func (w *world) protected() bool {
+	return slices.ContainsFunc(w.nodes, func(n *node) bool { return n.up && n.gate != nil && len(n.gate.Confirmers()) > 0 })
+}
+
+// silent reports whether a master holds an answer back for longer than the loss of a standby explains.
+func (w *world) silent() bool {
+	return slices.ContainsFunc(w.nodes, func(n *node) bool {
+		return n.units == up && len(n.unsent) > 0 && w.now-time.Duration(w.res.Writes[n.unsent[0].id-1].Call) > 6*time.Second
+	})
+}
