@@ -23,6 +23,7 @@ import (
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/switchover"
+	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease/leasefile"
@@ -49,16 +50,17 @@ type agent struct {
 	notify   *systemd.Notifier
 	timeline *timeline.Log
 
-	door       door
-	readiness  *readiness.Checker
-	mastership *mastership.Supervisor
-	switcher   *switchover.Switcher
-	trust      *trust.Registrar
-	rolling    *rolling.Queue
-	membership *membership.Manager
-	services   *services.Announcer
-	status     *status.Reporter
-	ops        *ops.Handler
+	door        door
+	readiness   *readiness.Checker
+	mastership  *mastership.Supervisor
+	switcher    *switchover.Switcher
+	synchronous *synchronous.Guard
+	trust       *trust.Registrar
+	rolling     *rolling.Queue
+	membership  *membership.Manager
+	services    *services.Announcer
+	status      *status.Reporter
+	ops         *ops.Handler
 
 	removed  atomic.Pointer[membership.RemovedAgent] // what is left of the agent of a host that was removed; nil = it was not
 	recovers quorum.Recovery
@@ -256,6 +258,7 @@ func (a *agent) runParts(ctx context.Context) error {
 			a.notify.Stopping()
 			a.rolling.Await(ctx)
 			a.switcher.HandOver(ctx, "the agent was stopped")
+			a.synchronous.Leave(ctx)
 			a.switcher.SayGoodbye(ctx)
 		}
 		a.cluster.Log.Info("agent stops")

@@ -28,7 +28,7 @@ const module = "relevo.dev/relevo/"
 var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/api
 	agent/controlplane/flags agent/controlplane/kubeadm
 	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
-	agent/failover/fence agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover
+	agent/failover/fence agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect
 	agent/membership agent/services agent/services/domains agent/status agent/setup agent/ops agent/web agent cmd`)
 
 // upward lists the places where a lower layer gets a function of a higher one, and why.
@@ -45,7 +45,7 @@ var upward = map[string]string{
 
 // components lists the packages with state that others share. A library that one of them owns may call its owner back.
 var components = strings.Fields(`agent/api agent/cluster agent/cluster/peer agent/cluster/rpc agent/events agent/host agent/host/takeover
-	agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover
+	agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect
 	agent/membership agent/membership/trust agent/membership/rolling agent/services agent/services/domains agent/status agent/ops`)
 
 func layer(pkg string) int {

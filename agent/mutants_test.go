@@ -138,3 +138,17 @@ func TestHarmNegativeControls(t *testing.T) {
 		}
 	})
 }
+
+// TestNoLossNegativeControls: a master that goes on before the removal of its standby is committed loses writes.
+func TestNoLossNegativeControls(t *testing.T) {
+	lease.SwitchOff("removal")
+	defer lease.SwitchOff("")
+	bubble(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		w.hosts[0].adopt(100)
+		w.start()
+		w.steady("n1", 1)
+		if _, lost := cutOffWithClient(w); len(lost) == 0 {
+			t.Error("no write is lost")
+		}
+	})
+}

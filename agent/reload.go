@@ -32,6 +32,7 @@ func (a *agent) reload(ctx context.Context) {
 	next, _, _ = a.remembered(a.permitted(next))
 	now, waiting := a.cluster.Live.Load().Reload(next)
 	a.cluster.Live.Store(now)
+	a.synchronous.Reconsider()
 	if a.opts.Health == (health.Thresholds{}) {
 		a.monitor.SetThresholds(thresholds(now.Health))
 	}

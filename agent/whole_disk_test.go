@@ -14,6 +14,7 @@ import (
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/revlog"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // testData is the disk of a host as a promotion uses it.
@@ -115,8 +116,9 @@ func (s *testSource) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 
 // testFollower asks for it five times a second.
 type testFollower struct {
-	h  *testHost
-	hc host.Config
+	h        *testHost
+	hc       host.Config
+	confirms chan struct{}
 }
 
 func (f *testFollower) Run(ctx context.Context) error {
@@ -126,6 +128,7 @@ func (f *testFollower) Run(ctx context.Context) error {
 		f.h.mu.Lock()
 		if err == nil && !f.h.off && !f.h.stale && d.Term >= f.h.copy.Term {
 			f.h.copy, f.h.fresh = d, asked
+			wait.Wake(f.confirms)
 		}
 		f.h.mu.Unlock()
 		if spend(ctx, 200*time.Millisecond) != nil {
@@ -151,7 +154,22 @@ func (f *testFollower) get(ctx context.Context) (d dataState, err error) {
 func (f *testFollower) Position() replica.Position {
 	f.h.mu.Lock()
 	defer f.h.mu.Unlock()
-	return replica.Position{Revision: int64(f.h.copy.last()), HeadRevision: int64(f.h.copy.last()), FreshAt: f.h.fresh, Complete: len(f.h.copy.Rows) > 0, Term: f.h.copy.Term}
+	rev := int64(f.h.copy.last())
+	p := replica.Position{Revision: rev, HeadRevision: rev, FreshAt: f.h.fresh, Complete: len(f.h.copy.Rows) > 0, Term: f.h.copy.Term, Run: f.h.run}
+	if f.h.fresh > 0 {
+		p.Confirmed = rev
+	}
+	return p
+}
+
+func (f *testFollower) Confirms() <-chan struct{} { return f.confirms }
+
+func (s *testSource) Revision(context.Context) (int64, error) { return int64(s.h.data().last()), nil }
+
+func (d *testData) WentDown() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.lostTail
 }
 
 // testDisk is the file system of a host's datastore.
@@ -193,7 +211,7 @@ func (c *testCopy) Compare(ctx context.Context, _ int) (revlog.Comparison, error
 func (c *testCopy) Anew(context.Context, string) error { return errors.New("not in this world") }
 
 func (c *testCopy) Prove(ctx context.Context, after, upTo int64) (replica.Proof, error) {
-	there, err := (&testFollower{c.h, c.hc}).get(ctx)
+	there, err := (&testFollower{h: c.h, hc: c.hc}).get(ctx)
 	if err != nil {
 		return replica.Proof{}, err
 	}

@@ -73,6 +73,7 @@ type testHost struct {
 	cut       chan struct{} // closed when the copy has moved, and power is cut then; nil = it is not
 	readAhead []uint64      // the terms in which the agent read ahead for a takeover
 	testDisk
+	testKernel
 
 	// What the host knows and says.
 	neighbour string                  // the host that has the virtual IP, by this host's ARP table
@@ -111,6 +112,7 @@ func (h *testHost) boot() {
 	ctx, cancel := context.WithCancel(context.Background())
 	h.mu.Lock()
 	h.off, h.restarting, h.upgraded, h.fresh = false, false, false, 0
+	h.run++
 	h.mu.Unlock()
 	h.w.tell("%s boots", h.name)
 	done := make(chan error, 1)
@@ -196,6 +198,7 @@ func (h *testHost) unplug() {
 	h.w.net.Drop(h.ip)
 	h.mu.Lock()
 	h.off, h.restarting, h.running, h.note = true, true, false, lease.Lease{}
+	h.shut, h.unsent = false, nil
 	h.mu.Unlock()
 	h.w.planeStopped(h)
 }
@@ -285,7 +288,8 @@ func (h *testHost) ignoreStops() {
 func (h *testHost) fakes(hc host.Config) (*host.Host, error) {
 	host := &host.Host{
 		ControlPlane: (*testPlane)(h), Data: (*testData)(h), API: (*testAPI)(h), LeaseNote: (*testNote)(h), KillTimer: (*testGuard)(h),
-		Address: (*testAddress)(h), Follower: &testFollower{h, hc}, Source: &testSource{h, hc}, Copy: &testCopy{h, hc}, Kubernetes: h.w.kubernetes, Rehearser: testRehearsal{h},
+		Address: (*testAddress)(h), Follower: &testFollower{h, hc, make(chan struct{}, 1)}, Source: &testSource{h, hc}, Copy: &testCopy{h, hc}, Kubernetes: h.w.kubernetes, Rehearser: testRehearsal{h},
+		Gate: (*testGate)(h), Clients: (*testClients)(h),
 		Prepare: func(context.Context) error { return nil },
 		UnitFiles: func(context.Context) []peer.UnitFiles {
 			return []peer.UnitFiles{{Unit: "kine.service", Program: "/usr/local/bin/kine"}}

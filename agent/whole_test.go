@@ -117,6 +117,7 @@ func testConfig(t *testing.T, h *testHost, join []string) *config.Config {
     units: [x.service]
     datastore: {kind: kine, path: /nowhere/state.db}
     api: {url: "https://127.0.0.1:6443", ca_file: /nowhere/ca.crt, token_file: /nowhere/token, start_timeout: 30s, grace: 30s}
+  replica: {synchronous: true}
 `)
 	}
 	c, err := config.Parse(strings.NewReader(b.String()), "test")

@@ -10,7 +10,9 @@ import (
 	"relevo.dev/relevo/agent/failover/drain"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/failover/reconnect"
 	"relevo.dev/relevo/agent/failover/switchover"
+	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/rolling"
@@ -33,6 +35,8 @@ func (a *agent) wire() {
 	a.mastership = add(a, mastership.New(mastership.Config{Cluster: c, Host: h, Takeover: promoter, Readiness: a.readiness, Drain: drainer,
 		Audit: a.audit, Journal: a.journal, Monitor: a.monitor, Notify: a.notify, Timeline: a.timeline,
 		Outside: mastership.Outside{Exit: o.Exit, Fence: o.Fence, Probe: o.Probe}}))
+	a.synchronous = add(a, synchronous.New(c, h, a.mastership, a.readiness, a.timeline))
+	add(a, reconnect.New(c, h))
 	a.switcher = add(a, switchover.New(c, h, a.mastership, a.readiness, drainer, a.timeline))
 	add(a, switchover.NewTarget(c, h, a.monitor, a.readiness))
 
@@ -45,7 +49,7 @@ func (a *agent) wire() {
 	add(a, domains.New(c, a.audit, a.hooks, a.services))
 
 	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
-		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Timeline: a.timeline,
+		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
 		Root: cmp.Or(o.HealthRoot, "/"), Features: a.door.reports}))
 	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,
 		Actions: a.door.actions}))

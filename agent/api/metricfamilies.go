@@ -39,6 +39,8 @@ var families = []Family{
 	{"relevo_replica_lag_revisions", Gauge, nil, "Revisions that this standby is behind, as last heard."},
 	{"relevo_replica_revision", Gauge, nil, "Newest revision in this host's copy."},
 	{"relevo_replica_stalled", Gauge, nil, "1 while this standby knows that its stream stood still and the master went on."},
+	{"relevo_confirming_standbys", Gauge, nil, "On a master with a synchronous copy: the standbys that have each write before it is acknowledged. 0 = writes are not protected."},
+	{"relevo_firewall_flushes_total", Counter, nil, "With a synchronous copy: how often another program removed the rule that holds the API's answers, since the agent started."},
 	{"relevo_replica_verified", Gauge, nil, "1 if the last comparison of this host's copy with the master's datastore found no difference."},
 	{"relevo_replica_verified_timestamp_seconds", Gauge, nil, "When that was, in seconds since 1970."},
 	{"relevo_rehearsal_ok", Gauge, nil, "1 if the last rehearsal of a promotion on this host succeeded."},

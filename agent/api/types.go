@@ -35,7 +35,8 @@ type Status struct {
 	Master   *Master   `json:"master"`
 	Quorum   Quorum    `json:"quorum"`
 	Failover Failover  `json:"failover"`
-	Standbys []Standby `json:"standbys"` // those that are ready first
+	Writes   *Writes   `json:"writes,omitempty"` // null if no master tells
+	Standbys []Standby `json:"standbys"`         // those that are ready first
 	// MaxLag is how old a copy may be for an automatic promotion.
 	MaxLag float64 `json:"max_lag_seconds,omitempty"`
 	VIP    *VIP    `json:"vip"`   // null without a virtual IP
@@ -88,6 +89,20 @@ type Quorum struct {
 	Leader     string `json:"leader,omitempty"` // the arbiter; "" = not known
 	HaveQuorum bool   `json:"have_quorum"`
 }
+
+// Writes tells whether the writes that the master acknowledges now would outlive it.
+type Writes struct {
+	Synchronous bool     `json:"synchronous"`   // the master has candidate.replica.synchronous
+	Protected   bool     `json:"protected"`     // a standby has each write before its client is answered
+	By          []string `json:"by,omitempty"`  // these standbys
+	Why         string   `json:"why,omitempty"` // why writes are not protected
+	Do          string   `json:"do,omitempty"`  // what helps; "" = it is as it was set up
+	// Flushed is when another program removed the rule that holds the answers, if that was in the last minutes.
+	Flushed time.Time `json:"flushed,omitzero"`
+}
+
+// SetSynchronous tells how to turn the synchronous copy on.
+const SetSynchronous = "write `replica: {synchronous: true}` under `candidate:` in relevo.yaml, then `sudo systemctl reload relevo`"
 
 // Failover tells whether a standby could take over now if the master were lost.
 type Failover struct {

@@ -17,6 +17,9 @@ type phase struct {
 	now      atomic.Int64
 	served   atomic.Uint64
 	watchers []chan struct{}
+
+	duty         atomic.Pointer[lease.Duty]
+	dutyWatchers []chan struct{}
 }
 
 // Phase returns the phase of this host's lease. A host that is no candidate is always a standby.
@@ -41,6 +44,27 @@ func (d *Directory) SetPhase(p lease.Phase, served uint64) {
 func (d *Directory) WatchPhase() <-chan struct{} {
 	w := make(chan struct{}, 1)
 	d.phase.watchers = append(d.phase.watchers, w)
+	return w
+}
+
+// Duty returns where this host stands with its lease, in full; nil = that is not known yet.
+func (d *Directory) Duty() *lease.Duty { return d.phase.duty.Load() }
+
+// SetDuty notes what Duty returns.
+func (d *Directory) SetDuty(duty lease.Duty) {
+	if was := d.Duty(); was != nil && *was == duty {
+		return
+	}
+	d.phase.duty.Store(&duty)
+	for _, w := range d.phase.dutyWatchers {
+		wait.Wake(w)
+	}
+}
+
+// WatchDuty works like WatchPhase. On the master it delivers with each renewal.
+func (d *Directory) WatchDuty() <-chan struct{} {
+	w := make(chan struct{}, 1)
+	d.phase.dutyWatchers = append(d.phase.dutyWatchers, w)
 	return w
 }
 

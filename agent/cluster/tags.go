@@ -27,7 +27,14 @@ const (
 	TagCloudy    = "y" // address:port of this host in Cloudy's ring
 	TagCopy      = "l" // api.CopyAge of a standby
 	TagTrust     = "k" // Roster.Version
+	TagConfirms  = "q" // ConfirmsOn or ConfirmsOff; an older release has none
 	TagDomains   = "d" // names its peerings, and the lists that it has from other domains
+)
+
+// Values of TagConfirms: whether candidate.replica.synchronous is set.
+const (
+	ConfirmsOff = "0"
+	ConfirmsOn  = "1"
 )
 
 // tags holds the tags that components have set.

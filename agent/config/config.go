@@ -231,6 +231,9 @@ type API struct {
 
 // Replica configures this host's copy of the master's datastore.
 type Replica struct {
+	// Synchronous means that this host, as the master, answers only when the standbys have a write, and as a
+	// standby confirms writes.
+	Synchronous bool
 	// SyncInterval is how long new rows may stay in memory before they are written to disk
 	// together.
 	SyncInterval time.Duration

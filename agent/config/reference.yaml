@@ -263,6 +263,11 @@ candidate:
 
   # The copy of the master's datastore that this host keeps while it is a standby.
   replica:
+    # true = no acknowledged write is lost when one host fails or is cut off: as the master
+    # this host answers only when the standbys have the write, and as a standby it confirms
+    # writes. `relevo init` and `join` write true. Each answer waits for the slowest standby
+    # that has it set, so false suits one on Wi-Fi.
+    synchronous: false
     # How long new data may wait in memory before it is written to the card in one go. A
     # longer time spares the card. Data that waits is lost only if the master is lost for
     # good and, within the same time, this host's agent or power fails as well. A promotion

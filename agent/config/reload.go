@@ -4,7 +4,7 @@ import "reflect"
 
 // Reload takes over from next what the agent can change while it runs: log.level, max_lag,
 // max_failovers, fence, health except its probe, kubernetes, domains, join, candidate.priority,
-// candidate.never, candidate.replica.verify_interval, and candidate.rehearsal except its
+// candidate.never, candidate.replica except its sync_interval, and candidate.rehearsal except its
 // memory. It returns the settings from now on, and the changed keys that wait for a restart.
 func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 	n := *c
@@ -17,7 +17,7 @@ func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 		cand := *c.Candidate
 		cand.Priority, cand.Never = next.Candidate.Priority, next.Candidate.Never
 		cand.Rehearsal.Every, cand.Rehearsal.At = next.Candidate.Rehearsal.Every, next.Candidate.Rehearsal.At
-		cand.Replica.VerifyInterval = next.Candidate.Replica.VerifyInterval
+		cand.Replica.VerifyInterval, cand.Replica.Synchronous = next.Candidate.Replica.VerifyInterval, next.Candidate.Replica.Synchronous
 		n.Candidate = &cand
 		// A new rehearsal may change the timeout at the next start. That is not a change of the
 		// file, and is not reported as waiting.

@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/netip"
 	"path/filepath"
 	"slices"
 	"time"
@@ -21,6 +22,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/controlplane/hotstandby"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/replica"
@@ -48,6 +50,8 @@ type Host struct {
 	ControlPlane ControlPlane
 	Data         Data
 	Address      Address // nil: no virtual IP
+	Clients      Clients // nil: no virtual IP
+	Gate         Gate    // nil: the API's answers cannot be held
 	API          API
 	Kubernetes   Kubernetes // nil: nothing is tidied up in Kubernetes
 	Follower     Follower
@@ -112,6 +116,7 @@ func New(h Config) (*Host, error) {
 		Inspector:    inspector,
 		Identity:     &Identity{source.Identity(), follower.Identity()},
 		Source:       source,
+		Gate:         gate.New(apiPorts(c)...),
 		Copy:         follower,
 		Rehearser:    &sandboxRehearser{cfg: h.Config, copy: follower.CopyPath(), mirror: follower.MirrorDir(), systemd: m, board: func() kubeadm.Board { return ownBoard(h) }},
 		LeaseNote:    note,
@@ -149,12 +154,21 @@ func New(h Config) (*Host, error) {
 		if err != nil {
 			return nil, err
 		}
-		host.Address = a
+		host.Address, host.Clients = a, vip.Clients{API: netip.AddrPortFrom(a.IP(), uint16(c.VIP.Port)), Service: vip.SocketPath}
 		if standby != nil { // after a standby that is not hot a client has to wait longer in any case
 			host.Leaving = func(ctx context.Context) error { return hotstandby.Refuse(ctx, a.IP(), a.Cards()) }
 		}
 	}
 	return host, nil
+}
+
+// apiPorts returns the ports from which the API answers.
+func apiPorts(c *config.Candidate) []uint16 {
+	ports := []uint16{uint16(config.PortOf(c.ControlPlane.API.URL))}
+	if c.VIP != nil {
+		ports = append(ports, uint16(c.VIP.Port))
+	}
+	return slices.Compact(ports)
 }
 
 // NewData makes the parts that handle the datastore and the identity: the source that serves them to

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease"
@@ -40,6 +41,7 @@ type Data interface {
 	CheckSpace(ctx context.Context) error                     // whether the copy has room at the datastore's path
 	CheckRebuild(ctx context.Context) error                   // whether kine has the room that it needs when it starts
 	Certificates(now time.Time) error                         // whether those in the copy are valid at now
+	WentDown() bool                                           // whether the host went down under the datastore, and may have lost writes
 	TakeoverFiles() []string                                  // that a takeover reads
 	Precheck(ctx context.Context) error                       // gets ready for a takeover, without a right to act
 }
@@ -73,6 +75,23 @@ type Source interface {
 	http.Handler
 	Run(ctx context.Context) error
 	IdentityDigest() (whole, configured string, err error)
+	Revision(ctx context.Context) (int64, error) // covers every write that the datastore has acknowledged
+}
+
+// Gate has the kernel hold what leaves the API's port. See package gate.
+type Gate interface {
+	IsShut() bool
+	// Shut puts the rule in force, and returns the queue of what it holds.
+	Shut() (gate.Queue, error)
+	// Open removes the rule. After the control plane has stopped, what it has not sent yet never leaves.
+	Open(stopped bool) error
+}
+
+// Clients handles the connections to the API at the virtual IP.
+type Clients interface {
+	Connected() ([]netip.AddrPort, error)
+	// Prodder returns what makes clients of an earlier master connect again. That may take a moment.
+	Prodder(ctx context.Context) (vip.Prodder, error)
 }
 
 // Follower copies the master's datastore and identity.
@@ -80,6 +99,7 @@ type Follower interface {
 	// Run follows the master until ctx ends. After an error the copy lacks what it had a moment before.
 	Run(ctx context.Context) error
 	Position() replica.Position
+	Confirms() <-chan struct{} // see [replica.Follower.Confirms]
 }
 
 // Copy checks the follower's copy against the master's datastore.

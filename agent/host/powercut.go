@@ -31,6 +31,13 @@ func (d *Dataset) Begin(ctx context.Context, term uint64, runs bool) error {
 	return d.written.write(now)
 }
 
+// WentDown reports whether the datastore may lack writes that it has acknowledged, since the host went down under
+// it. etcd waits for the disk before it acknowledges one.
+func (d *Dataset) WentDown() bool {
+	now, last, err := d.written.read()
+	return d.Etcd == nil && err == nil && last != "" && last != now
+}
+
 func (d *Dataset) bumpAfterCut(ctx context.Context, term uint64, boot string) error {
 	if _, err := os.Stat(d.store().ownFile()); errors.Is(err, fs.ErrNotExist) {
 		return nil // its program had not made it yet

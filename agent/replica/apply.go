@@ -32,51 +32,44 @@ func (f *Follower) onStream(ctx context.Context, do func(ctx context.Context) er
 }
 
 // applyFrames handles one stream until it ends: its frames, the commits, the tasks of onStream,
-// and silence.
-func (f *Follower) applyFrames(ctx context.Context, frames <-chan *frame, failed <-chan error) error {
+// and silence. ended tells why. After err the frames that are left cannot be applied.
+func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan error) (ended, err error) {
 	commit := time.NewTicker(f.cfg.SyncEvery)
 	defer commit.Stop()
 	silence := time.NewTimer(f.cfg.stallAfter)
 	defer silence.Stop()
-	first := true
 	for {
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
-		case err := <-failed:
-			return fmt.Errorf("the stream broke: %w", err)
+			return ctx.Err(), nil
+		case why := <-failed:
+			return why, nil
 		case <-silence.C:
-			return fmt.Errorf("the stream stalled: nothing came for %s", f.cfg.stallAfter)
+			return fmt.Errorf("the stream stalled: nothing came for %s", f.cfg.stallAfter), nil
 		case <-commit.C:
 			f.busy.Store(true)
 			err := f.commit(ctx)
 			f.busy.Store(false)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			silence.Reset(f.cfg.stallAfter) // an SD card may take seconds, which is not the master's silence
 		case task := <-f.tasks:
 			err := task.do(ctx)
 			if errors.Is(err, errCopyAgainAsked) {
 				task.done <- nil
-				return err
+				return nil, err
 			}
 			if task.done <- err; err != nil {
-				return err
+				return nil, err
 			}
-		case fr := <-frames:
-			if fr.term < f.cfg.Term() {
-				return fmt.Errorf("refused a stream of term %d: the cluster is in term %d", fr.term, f.cfg.Term())
-			}
-			if first != (fr.kind == kindHeader) && fr.kind != kindError {
-				return fmt.Errorf("%w: kind %d out of order", errFrame, fr.kind)
-			}
-			first = false
+		case fr := <-in.frames:
 			f.busy.Store(true)
-			err := f.applyFrame(ctx, fr)
+			err := f.applyFrame(f.whileStopping(ctx), fr)
 			f.busy.Store(false)
+			in.room.Release(fr.weight())
 			if err != nil {
-				return err
+				return nil, err
 			}
 			if fr.kind == kindRows || fr.kind == kindSurvivors || fr.kind == kindMark {
 				f.applied.Add(1)
@@ -230,7 +223,7 @@ func (f *Follower) applyBeat(ctx context.Context, fr *frame) error {
 	f.publish(func(t *tracker) {
 		t.pos.HeadRevision, t.pos.Term, t.streamErr = fr.head, fr.term, doubt
 		if whole {
-			t.pos.Unwritten = ""
+			t.pos.Unwritten, t.caughtUp = "", true
 		}
 		if whole && confirmed {
 			t.pos.FreshAt, t.stallErr = now, ""
@@ -262,6 +255,9 @@ func (f *Follower) publish(more func(*tracker)) {
 		t.copyComplete = f.copy.Notes().Complete
 		if more != nil {
 			more(t)
+		}
+		if !t.caughtUp && (t.pos.Revision < t.promised || !t.copyComplete && t.promised > 0) {
+			t.newRun()
 		}
 	})
 }

@@ -103,7 +103,7 @@ func (f *Follower) confirmHead(ctx context.Context, failed chan<- error) {
 		if err == nil {
 			if why := stall.check(now, head, f.Position().Revision, f.applied.Load(), f.cfg.stallAfter); why != "" && !f.busy.Load() {
 				f.tracker.update(func(t *tracker) { t.stallErr = why })
-				failed <- errors.New(why)
+				failed <- errors.New("the stream broke: " + why)
 				return
 			}
 		}

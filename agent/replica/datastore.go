@@ -39,6 +39,7 @@ type Reader interface {
 	Close() error
 	Schema(ctx context.Context) (revlog.Schema, error)
 	Marks(ctx context.Context) (revlog.Marks, error)
+	Head(ctx context.Context) (int64, error) // covers every acknowledged write, which Marks may not yet
 	Forks(ctx context.Context) ([]revlog.Fork, error)
 	Anchor(ctx context.Context, atMost int64) (revlog.Anchor, bool, error)
 	Batch(ctx context.Context, after int64) (revlog.Batch, error)

@@ -16,8 +16,9 @@
 // The stream (wire.go) begins with a header. By it the standby refuses a wrong cluster, an older
 // term, an unknown layout or another history. Rows follow in the order of their revisions; after a
 // compaction the ids that survived it, and the compaction mark; and a heartbeat every second and
-// whenever the standby has been sent everything. The standby acknowledges nothing: what the TCP
-// window does not take waits in the master's datastore, not in memory.
+// whenever the standby has been sent everything. The stream has no acknowledgements: what the TCP
+// window does not take waits in the master's datastore, not in memory. For a synchronous copy
+// [Position] tells what a standby may confirm, and [Source.Revision] what it has to.
 //
 // While a copy passes over a stretch that the master has already compacted, it is torn: a state
 // that the master never had, because an object's old row may be gone while its new one has not

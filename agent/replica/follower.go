@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -185,34 +186,21 @@ func (f *Follower) follow(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	frames, failed := make(chan *frame), make(chan error, 2)
-	g := errgroup.Group{}
+	in, failed := newInbox(), make(chan error, 2)
+	var wg sync.WaitGroup
 	f.confirmed.reset()
-	g.Go(func() error {
-		f.confirmHead(ctx, failed)
-		return nil
-	})
-	g.Go(func() error {
-		defer resp.Body.Close()
-		for {
-			fr, err := readFrame(resp.Body)
-			if err != nil {
-				failed <- err
-				return nil
-			}
-			select {
-			case frames <- fr:
-			case <-ctx.Done():
-				return nil
-			}
-		}
-	})
-	defer func() {
-		cancel()
-		resp.Body.Close() // ends a read that ignores ctx
-		err = errors.Join(err, g.Wait())
-	}()
-	return f.applyFrames(ctx, frames, failed)
+	wg.Go(func() { f.confirmHead(ctx, failed) })
+	at := f.copy.Revision()
+	wg.Go(func() { failed <- f.receive(ctx, resp.Body, in, at) })
+	ended, err := f.applyFrames(ctx, in, failed)
+	cancel()
+	resp.Body.Close() // ends a read that ignores ctx
+	wg.Wait()
+	if err == nil {
+		err = f.applyRest(ctx, in)
+	}
+	f.tracker.update(func(t *tracker) { t.caughtUp = false })
+	return cmp.Or(err, ended)
 }
 
 // errNewTerm ends a connection to the master of an earlier term, which may be off and would be missed only after seconds.

@@ -52,6 +52,7 @@ func (f *Follower) closeCopy(ctx context.Context) error {
 // The error is never nil: it ends the stream.
 func (f *Follower) copyAgain(ctx context.Context, why error) error {
 	f.cfg.Log.Warn("the copy does not match the master's history; setting it aside and copying again", "revision", f.copy.Revision(), "why", why)
+	f.tracker.update((*tracker).newRun)
 	err := errors.Join(f.copy.Rollback(ctx), f.copy.Close(ctx))
 	if err != nil {
 		return err

@@ -5,6 +5,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Position tells how far a standby's copy is.
@@ -15,6 +17,10 @@ type Position struct {
 	Revision int64
 	// Committed is the revision up to which the copy is on disk and survives a power cut.
 	Committed int64
+	// Confirmed is the revision up to which a promotion would have the rows of the master that is followed; 0 while
+	// the copy does not follow one, or has not caught up with it. That holds for as long as Run stays the same.
+	Confirmed int64
+	Run       uint64
 	// HeadRevision is the master's newest revision, as last received.
 	HeadRevision int64
 	// FreshAt is the last moment, on the follower's clock, at which the copy had everything
@@ -57,14 +63,30 @@ type tracker struct {
 	identityErr      string        // see Position.IdentityErr
 	committedAt      time.Duration // FreshAt of the rows that are on disk
 	changed          chan struct{} // closed at each update
+
+	received int64         // the stream has brought everything up to here
+	caughtUp bool          // the copy has had everything in this stream
+	promised int64         // the highest Confirmed of this run
+	confirms chan struct{} // delivers when Confirmed or Run has changed
 }
 
-func newTracker() *tracker { return &tracker{changed: make(chan struct{})} }
+func newTracker() *tracker {
+	t := &tracker{changed: make(chan struct{}), confirms: make(chan struct{}, 1)}
+	t.newRun()
+	return t
+}
 
 func (t *tracker) update(f func(t *tracker)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	was := t.pos
 	f(t)
+	if t.pos.Confirmed = 0; t.caughtUp {
+		t.pos.Confirmed, t.promised = t.received, max(t.promised, t.received)
+	}
+	if t.pos.Confirmed != was.Confirmed || t.pos.Run != was.Run {
+		wait.Wake(t.confirms)
+	}
 	t.pos.Complete = t.copyComplete && t.identityComplete
 	t.pos.Stalled, t.pos.IdentityErr = t.stallErr, t.identityErr
 	t.pos.Err = cmp.Or(t.pos.Unwritten, t.stallErr, t.streamErr, t.identityErr)
@@ -83,6 +105,9 @@ func (f *Follower) Position() Position {
 	p, _ := f.tracker.get()
 	return p
 }
+
+// Confirms returns a channel that delivers, to one reader, when Confirmed or Run of the position has changed.
+func (f *Follower) Confirms() <-chan struct{} { return f.tracker.confirms }
 
 // Wait returns when cond is true for the position, or ctx ends.
 func (f *Follower) Wait(ctx context.Context, cond func(Position) bool) error {

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/replica/files"
@@ -52,6 +53,8 @@ type Source struct {
 	cfg     SourceConfig
 	scanner *files.Scanner
 	sums    *verify.Handler
+
+	lastHead atomic.Int64 // see Revision
 
 	openMu sync.Mutex // held while the reader is opened or closed
 	paused bool       // guarded by openMu
@@ -259,6 +262,20 @@ func (s *Source) answer(ctx context.Context, q revlog.Query) (revlog.Reply, erro
 		return revlog.Reply{}, why
 	}
 	return r.Answer(ctx, q)
+}
+
+// Revision returns a revision that is at least that of every write which the datastore has acknowledged. The
+// streams send up to it without their usual delay.
+func (s *Source) Revision(ctx context.Context) (int64, error) {
+	r, _, why := s.current()
+	if r == nil {
+		return 0, why
+	}
+	rev, err := r.Head(ctx)
+	if _, tells := r.(notifier); !tells && err == nil && s.lastHead.Swap(rev) != rev {
+		s.wakeStreams()
+	}
+	return rev, err
 }
 
 // Identity returns the scanner of the files that standbys mirror.

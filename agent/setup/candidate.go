@@ -61,7 +61,7 @@ func (p *target) candidateOf(out io.Writer, found detect.Found, members []string
 			return
 		}
 		n, _ = n.Of(found.VIP())
-		p.candidate, _ = found.CandidateYAML(netip.PrefixFrom(found.VIP(), n.Own.Bits()))
+		p.candidate, _ = found.CandidateYAML(netip.PrefixFrom(found.VIP(), n.Own.Bits()), p.synchronous())
 		fmt.Fprintf(out, "This host can take over as the master: it has %s that connects to the virtual IP, %s.\n", found.What, found.VIP())
 	case like != nil:
 		p.becomeLike(out, found, like, survey)
@@ -97,6 +97,17 @@ func (p *target) ofMaster(found detect.Found) *config.Candidate {
 	return c
 }
 
+// synchronous reports whether the master has a synchronous copy.
+func (p *target) synchronous() bool { return p.told != nil && p.told.Synchronous }
+
+// section returns the master's settings as the section `candidate:`.
+func (p *target) section(c *config.Candidate) string {
+	if p.synchronous() {
+		return c.Shared() + detect.SynchronousYAML
+	}
+	return c.Shared()
+}
+
 // forLater returns the master's settings as comments, for a host that is no candidate yet.
 func (p *target) forLater(c *config.Candidate) string {
 	needs := "Install its units"
@@ -104,7 +115,7 @@ func (p *target) forLater(c *config.Candidate) string {
 		needs = "Pull its images"
 	}
 	return fmt.Sprintf("# This host could take over the control plane, too, with these settings of %s. "+needs+"\n"+
-		"# here, remove the # from the lines below, and restart relevo.\n#%s\n", p.told.Node, strings.ReplaceAll(strings.TrimSpace(c.Shared()), "\n", "\n#"))
+		"# here, remove the # from the lines below, and restart relevo.\n#%s\n", p.told.Node, strings.ReplaceAll(strings.TrimSpace(p.section(c)), "\n", "\n#"))
 }
 
 // becomeLike makes this host a candidate with the master's settings, if it has the units or somebody asked
@@ -126,7 +137,7 @@ func (p *target) becomeLike(out io.Writer, found detect.Found, c *config.Candida
 		}
 	}
 	p.asMaster = true
-	p.candidate = fmt.Sprintf("# This host can run the control plane, with the settings of %s.\n%s", p.told.Node, c.Shared())
+	p.candidate = fmt.Sprintf("# This host can run the control plane, with the settings of %s.\n%s", p.told.Node, p.section(c))
 	fmt.Fprintf(out, "This host becomes a candidate, with the settings of %s:\n", p.told.Node)
 	if cp.Kind == config.KindKubeadm {
 		fmt.Fprintf(out, "  control plane  kubeadm's, with certificates and manifests like those of %s\n", p.told.Node)

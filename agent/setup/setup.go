@@ -228,6 +228,8 @@ const exampleCandidate = `# A host that can run the control plane is a candidate
 #      token_file: /etc/kubernetes/relevo.token
 #  # an unused address of this network, which moves with the master
 #  vip: {address: 192.168.1.250/24, port: 6443}
+#  # no acknowledged write is lost in a failover
+#  replica: {synchronous: true}
 `
 
 // withPort adds a port to the addresses that have none.

@@ -20,7 +20,7 @@ func (in observations) diagnose(s api.Status, own controlplane.Facts) []api.Find
 	if !s.Quorum.HaveQuorum {
 		return append(out, in.controlPlaneFindings(s, own)...) // nobody can take over, ready or not
 	}
-	out = append(out, in.failoverFinding(s))
+	out = append(append(out, in.failoverFinding(s)), writeFindings(s)...)
 	for _, st := range s.Standbys {
 		if st.Node == s.Node {
 			out = append(out, in.takeoverFinding(st))

@@ -73,7 +73,9 @@ func merge(in observations) api.Status {
 		s.Quorum.Online = s.Quorum.Voters - len(in.silentVoters()) // gossip notices a loss later
 	}
 	s.Reserve = len(v.Servers) > 0 && slices.Contains(in.reserve(), s.Node)
-	s.Master = in.master()
+	if s.Master = in.master(); s.Master != nil {
+		s.Writes = in.answers[s.Master.Node].Writes
+	}
 	for _, a := range in.answers {
 		if a.Standby != nil && (s.Master == nil || a.Standby.Node != s.Master.Node) {
 			s.Standbys = append(s.Standbys, in.judged(*a.Standby))

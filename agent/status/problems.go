@@ -35,6 +35,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 	var out problemList
 	in.mastershipProblems(&out, s)
 	in.standbyProblems(&out, s)
+	writeProblems(&out, s)
 	in.memberProblems(&out, s)
 	out = append(out, in.ownProblems...)
 	slices.SortStableFunc(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })

@@ -21,6 +21,7 @@ import (
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/services"
@@ -41,18 +42,19 @@ type Reporter struct {
 
 // Parts holds the components that a [Reporter] reads.
 type Parts struct {
-	Audit      *audit.Auditor
-	ConfigFile *config.Checker
-	Events     *events.Notifier
-	Hooks      *hooks.Runner // nil = no hook may run
-	Mastership *mastership.Supervisor
-	Membership *membership.Manager
-	Monitor    *health.Monitor
-	Readiness  *readiness.Checker
-	Services   *services.Announcer
-	Timeline   *timeline.Log
-	Root       string // the folder that has this host's /etc; "/" outside tests
-	Features   Features
+	Audit       *audit.Auditor
+	ConfigFile  *config.Checker
+	Events      *events.Notifier
+	Hooks       *hooks.Runner // nil = no hook may run
+	Mastership  *mastership.Supervisor
+	Membership  *membership.Manager
+	Monitor     *health.Monitor
+	Readiness   *readiness.Checker
+	Services    *services.Announcer
+	Synchronous *synchronous.Guard
+	Timeline    *timeline.Log
+	Root        string // the folder that has this host's /etc; "/" outside tests
+	Features    Features
 }
 
 // Features holds the components that add to the answers, whichever they are.

@@ -29,6 +29,7 @@ type Summary struct {
 	Kind string `json:"kind,omitempty"`
 	// Unfit is why this master should hand over to the next standby that is ready.
 	Unfit   string        `json:"unfit,omitempty"`
+	Writes  *api.Writes   `json:"writes,omitempty"` // only from the master
 	Standby *api.Standby  `json:"standby,omitempty"`
 	Health  health.Report `json:"health"`
 	// Conditions are derived where they are measured, since they depend on earlier reports.
@@ -72,7 +73,7 @@ func (r *Reporter) summarize(ctx context.Context) Summary {
 	if f := r.boardFindings.Load(); f != nil {
 		s.Board = *f
 	}
-	s.Address = r.address()
+	s.Address, s.Writes = r.address(), r.parts.Synchronous.Writes()
 	if f := r.cluster.InMemory; f != nil {
 		s.Board = append(slices.Clip(s.Board), *f)
 	}

@@ -17,10 +17,12 @@ type Candidacy struct {
 	Units   []UnitFiles `json:"units,omitempty"`
 	// K3s holds the settings that every k3s server of the cluster should have. The receiver chooses among them.
 	K3s map[string][]string `json:"k3s,omitempty"`
+	// Synchronous is not in Section: an older release would refuse that for the key.
+	Synchronous bool `json:"synchronous,omitempty"`
 }
 
 // Empty reports whether it tells nothing.
-func (c *Candidacy) Empty() bool { return c.Section == "" && len(c.K3s) == 0 }
+func (c *Candidacy) Empty() bool { return c.Section == "" && len(c.K3s) == 0 && !c.Synchronous }
 
 // UnitFiles names the files that a unit of the control plane consists of.
 type UnitFiles struct {
@@ -53,7 +55,7 @@ func (c *Candidacy) received() *Candidacy {
 	if c.offered() == nil || ValidNode(c.Node) != nil {
 		return nil
 	}
-	out := Candidacy{Node: c.Node, Section: c.Section, K3s: c.K3s}
+	out := Candidacy{Node: c.Node, Section: c.Section, K3s: c.K3s, Synchronous: c.Synchronous}
 	if a, err := netip.ParseAddr(c.Address); err == nil && a.Zone() == "" {
 		out.Address = a.String()
 	}

@@ -211,11 +211,6 @@ func Release(term uint64, holder, why string) Command {
 	return Command{Op: OpRelease, Term: term, Holder: holder, Why: sanitize.Line(why, maxText)}
 }
 
-// InSync notes the nodes that have the newest data, now that the holder of term serves.
-func InSync(term uint64, nodes []string) Command {
-	return Command{Op: OpInSync, Term: term, Nodes: nodes}
-}
-
 // Resumed ends a pause, after the holder has shown that it knows of the end.
 func Resumed(epoch uint64) Command { return Command{Op: OpResumed, Epoch: epoch} }
 

@@ -60,7 +60,8 @@ func (s State) recovered(node string, r Recovery) (State, error) {
 			return s, err
 		}
 	}
-	s.InSync = slices.DeleteFunc(slices.Clone(s.InSync), func(n string) bool { return slices.Contains(r.Lost, n) })
+	inSync, _ := s.Synced() // the lost voters may have agreed on other confirmers
+	s.InSync = slices.DeleteFunc(inSync, func(n string) bool { return slices.Contains(r.Lost, n) })
 	s.Term += recoveredTerms
 	if r.Machine == 0 {
 		return s, s.check()

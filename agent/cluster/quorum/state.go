@@ -28,7 +28,7 @@ type State struct {
 	Released bool          `json:"released"`          // the holder has stopped and ended the term itself
 	TTL      time.Duration `json:"ttl,omitempty"`     // longest lease that the holder may count
 	Pause    Pause         `json:"pause"`
-	InSync   []string      `json:"in_sync,omitempty"` // nodes with the newest data when a holder last served
+	InSync   []string      `json:"in_sync,omitempty"` // nodes with the newest data when a holder last served; see Synced
 	Served   uint64        `json:"served"`            // term of that holder; 0 = none ever served
 	Ack      uint64        `json:"ack"`               // a person acknowledged the failovers up to this term
 	Access   []Access      `json:"access,omitempty"`  // at most maxAccess

@@ -145,7 +145,7 @@ func (d *Drainer) tryDrain(ctx context.Context, r lease.Release, age time.Durati
 		if to, p, err = d.findComplete(ctx, r, after, int64(own), r.To != "" && age < preferLimit); err == nil {
 			d.cluster.Log.Info("a standby has everything", "node", to, "revision", p.UpTo, "rows", p.Rows, "since", p.After, "checksum", p.Digest)
 			d.timeline.Note("finds that %s has everything: %v", to, p)
-			r.To, r.Why = to, fmt.Sprintf("%s; %s has everything: %v", r.Why, to, p)
+			r.To, r.Proven, r.Why = to, true, fmt.Sprintf("%s; %s has everything: %v", r.Why, to, p)
 			return r, true
 		}
 	}

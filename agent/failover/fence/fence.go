@@ -17,6 +17,7 @@ import (
 
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/systemd"
@@ -29,18 +30,19 @@ type unitManager interface {
 }
 
 // Fence stops the control plane of a host whose agent does not renew the lease. Tests replace clock,
-// systemd and release.
+// systemd, release and open.
 type Fence struct {
 	file    string // of the lease
 	clock   func() time.Duration
 	systemd unitManager
 	out     io.Writer
 	release func(vip netip.Addr) error
+	open    func(stopped bool) error // the gate
 }
 
 // New makes the fence of this host for the lease in file. It tells out what it does.
 func New(file string, m *systemd.Manager, out io.Writer) *Fence {
-	return &Fence{file: file, clock: leasefile.Boottime, systemd: m, out: out, release: releaseVIP}
+	return &Fence{file: file, clock: leasefile.Boottime, systemd: m, out: out, release: releaseVIP, open: gate.Open}
 }
 
 // Run stops the control plane if the lease has ended, and otherwise starts a timer that does so.
@@ -48,6 +50,7 @@ func New(file string, m *systemd.Manager, out io.Writer) *Fence {
 func (f *Fence) Run(ctx context.Context, now bool) error {
 	l, err := leasefile.Read(f.file)
 	if errors.Is(err, fs.ErrNotExist) {
+		f.openGate(true)
 		return nil
 	}
 	if err != nil {
@@ -59,6 +62,7 @@ func (f *Fence) Run(ctx context.Context, now bool) error {
 	switch {
 	case l.Deadline == leasefile.Forever:
 		fmt.Fprintf(f.out, "fence: the cluster is paused; the control plane keeps running\n")
+		f.openGate(false)
 		return nil
 	case left > 0 && now:
 		return nil // the agent renewed the lease just before the timer fired
@@ -78,6 +82,13 @@ func (f *Fence) Run(ctx context.Context, now bool) error {
 		fmt.Fprintf(f.out, "fence: %v; stopping now\n", err)
 	}
 	return f.Stop(ctx, l)
+}
+
+// openGate removes the rule that holds the API's answers, since no agent would let them pass.
+func (f *Fence) openGate(stopped bool) {
+	if err := f.open(stopped); err != nil {
+		fmt.Fprintf(f.out, "fence: %v\n", err)
+	}
 }
 
 func releaseVIP(ip netip.Addr) error {
@@ -106,6 +117,7 @@ func (f *Fence) Stop(ctx context.Context, l leasefile.Lease) error {
 	if current, err := leasefile.Read(f.file); err == nil && current.Deadline != l.Deadline {
 		return nil // the agent is back and has renewed the lease
 	}
+	f.openGate(true)
 	if l.VIP.IsValid() {
 		// Else this host would keep answering for the virtual IP when the next master takes it.
 		if err := f.release(l.VIP); err != nil {

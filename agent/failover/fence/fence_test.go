@@ -88,7 +88,9 @@ func TestFence(t *testing.T) {
 			if err := leasefile.Write(file, l); err != nil {
 				t.Fatal(err)
 			}
+			var opened []bool
 			f := Fence{file: file, clock: func() time.Duration { return c.now }, systemd: c.units, out: &bytes.Buffer{},
+				open:    func(stopped bool) error { opened = append(opened, stopped); return nil },
 				release: func(ip netip.Addr) error { return c.units.call(t.Context(), "release "+ip.String()) }}
 			if err := f.Run(t.Context(), c.timer); err != nil {
 				t.Error(err)
@@ -96,12 +98,16 @@ func TestFence(t *testing.T) {
 			if got := strings.Join(c.units.calls, ", "); got != c.want {
 				t.Errorf("it did %q, want %q", got, c.want)
 			}
+			// The gate stays shut only while the agent may come back to a control plane that runs.
+			if waits := c.kept && c.deadline != leasefile.Forever; waits != (len(opened) == 0) || !waits && opened[0] == c.kept {
+				t.Errorf("the gate was opened: %v", opened)
+			}
 			if _, err := os.Stat(file); (err == nil) != c.kept {
 				t.Errorf("the lease file: %v", err)
 			}
 		})
 	}
-	f := Fence{file: filepath.Join(t.TempDir(), "none"), out: &bytes.Buffer{}}
+	f := Fence{file: filepath.Join(t.TempDir(), "none"), out: &bytes.Buffer{}, open: func(bool) error { return nil }}
 	if err := f.Run(t.Context(), false); err != nil { // this host is not the master
 		t.Error(err)
 	}

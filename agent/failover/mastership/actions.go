@@ -34,7 +34,7 @@ func (c *controller) do(ctx context.Context, a lease.Action) {
 			c.log.Error("lease note not removed", "err", err)
 		}
 	case lease.Promote:
-		c.pendingTerm = a.Term
+		c.pendingTerm, c.wentDown = a.Term, false
 		c.promotePending()
 	case lease.Demote:
 		c.demote(a)
@@ -76,7 +76,7 @@ func (c *controller) do(ctx context.Context, a lease.Action) {
 	case lease.ProposeRelease:
 		c.propose(ctx, a.Term, quorum.Release(a.Term, a.Holder, a.Why))
 	case lease.ProposeInSync:
-		c.propose(ctx, 0, quorum.InSync(a.Term, a.Nodes))
+		c.proposeInOrder(ctx, quorum.InSync(a.Term, a.Nodes, a.Confirmers))
 	case lease.ProposeResumed:
 		c.propose(ctx, 0, quorum.Resumed(a.Epoch))
 	}

@@ -30,20 +30,22 @@ type controller struct {
 	base    context.Context // of run, for what must not end with a request
 	calls   sync.WaitGroup  // started by background; run waits for them
 
-	fact        lease.Fact  // the agreed state that the machines know
-	newestTerm  lease.Fact  // as an earlier process noted it; given to the holder's machine first
-	counted     uint64      // the newest term whose change noteFailovers has looked at
-	missed      uint64      // the newest term whose change this agent has not seen happen
-	datedBy     time.Time   // see dateMissed
-	arbiterSeen lease.Time  // when this agent first knew an arbiter; 0 = not yet
-	ledTerm     uint64      // raft term in which this host is the arbiter, as its machine knows; 0 = it is not
-	leader      string      // the arbiter as raft names it; "" = raft knows none
-	lastLeader  string      // the last arbiter that was another host
-	pendingTerm uint64      // term to promote this host for, see promotePending; 0 = none
-	timerArmed  bool        // PID 1's timer may be armed
-	nextReport  lease.Time  // when to send the next report
-	phase       lease.Phase // as tellPhase told it last
-	late        lateness
+	fact         lease.Fact  // the agreed state that the machines know
+	newestTerm   lease.Fact  // as an earlier process noted it; given to the holder's machine first
+	counted      uint64      // the newest term whose change noteFailovers has looked at
+	missed       uint64      // the newest term whose change this agent has not seen happen
+	datedBy      time.Time   // see dateMissed
+	arbiterSeen  lease.Time  // when this agent first knew an arbiter; 0 = not yet
+	ledTerm      uint64      // raft term in which this host is the arbiter, as its machine knows; 0 = it is not
+	leader       string      // the arbiter as raft names it; "" = raft knows none
+	lastLeader   string      // the last arbiter that was another host
+	pendingTerm  uint64      // term to promote this host for, see promotePending; 0 = none
+	timerArmed   bool        // PID 1's timer may be armed
+	nextReport   lease.Time  // when to send the next report
+	phase        lease.Phase // as tellPhase told it last
+	late         lateness
+	wentDown     bool          // this host went down under its datastore, and has not been promoted since
+	lastProposal chan struct{} // see proposeInOrder
 
 	waiting    map[uint64]chan answer // calls of renew that the arbiter's machine has not answered
 	lastID     uint64                 // of these calls
@@ -78,7 +80,7 @@ type controllerConfig struct {
 	// disk when the term changes.
 	stateCommitted func(lease.Fact)
 	// phaseMoved is called on a candidate after each turn of the loop.
-	phaseMoved func(p lease.Phase, term uint64)
+	phaseMoved func(p lease.Phase, d lease.Duty)
 	// fence switches the holder off, and returns nil if it is off. It may take fenceLimit.
 	fence      func(ctx context.Context, f lease.Fence) error
 	fenceLimit func() time.Duration
@@ -272,7 +274,7 @@ func (c *controller) tellPhase() {
 		c.note("is %v in term %d", p, c.holder.Term())
 		c.phase = p
 	}
-	c.phaseMoved(c.holder.Phase(), c.holder.Term())
+	c.phaseMoved(c.holder.Phase(), c.holder.Duty())
 }
 
 // setPolicy gives the arbiter's machine other limits.

@@ -64,7 +64,7 @@ func testConfig(t *testing.T, node string) controllerConfig {
 		journal:         journal,
 		turned:          func(time.Duration) {},
 		stateCommitted:  func(lease.Fact) {},
-		phaseMoved:      func(lease.Phase, uint64) {},
+		phaseMoved:      func(lease.Phase, lease.Duty) {},
 		fence:           func(context.Context, lease.Fence) error { return nil },
 		fenceLimit:      func() time.Duration { return time.Second },
 		masterTrouble:   func() (string, time.Duration, time.Duration) { return "", 0, 0 },

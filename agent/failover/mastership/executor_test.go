@@ -156,3 +156,5 @@ func TestExecutorNotesOrderlyStop(t *testing.T) {
 		}
 	})
 }
+
+func (*countedFollower) Confirms() <-chan struct{} { return nil }

@@ -170,6 +170,7 @@ func (s *Supervisor) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathRelease, s.controller.handleRelease)
 	rpc.Handle(mux, PathRaftTerm, s.controller.handleRaftTerm)
 	rpc.Handle(mux, PathNote, s.handleNote)
+	rpc.Handle(mux, PathConfirmers, s.handleConfirmers)
 	rpc.Handle(mux, PathProbe, s.handleProbe)
 	if s.host != nil {
 		mux.Serve(PathReplica, s.forStandbys(s.host.Source))
@@ -209,6 +210,7 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 	}
 	s.readiness.RefreshOwnRevision(ctx)
 	s.controller.resume(noted, active, s.cluster.TermAtStart)
+	s.controller.wentDown = !active && s.host.Data.WentDown()
 	if s.host.Address != nil && !active {
 		// A crash left the virtual IP here. Without the lease it is not this host's.
 		if err := s.host.Address.Release(ctx); err != nil {

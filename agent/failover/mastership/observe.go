@@ -98,8 +98,9 @@ func (c *controller) agreedState() lease.Fact {
 	f := lease.Fact{
 		Term: s.Term, Holder: s.Holder, Machine: s.Machine, Released: s.Released, TTL: s.TTL,
 		Pause: lease.PausePhase(s.Pause.Phase), Epoch: s.Pause.Epoch,
-		InSync: s.InSync, ServedTerm: s.Served, AcknowledgedTerm: s.Ack,
+		ServedTerm: s.Served, AcknowledgedTerm: s.Ack,
 	}
+	f.InSync, f.Confirmers = s.Synced()
 	if servers, err := c.quorum.Servers(); err == nil {
 		for _, server := range servers {
 			if server.Voter {

@@ -19,6 +19,7 @@ type ReleaseRequest struct {
 	Why       string `json:"why"`
 	To        string `json:"to,omitempty"`
 	Automatic bool   `json:"automatic,omitempty"`
+	Proven    bool   `json:"proven,omitempty"` // To has everything
 }
 
 // giveBack releases a term as soon as a standby has everything that this host wrote.
@@ -54,12 +55,12 @@ func (c *controller) sendRelease(ctx context.Context, a lease.Release, epoch uin
 	if err != nil {
 		return err
 	}
-	_, err = cluster.CallArbiter(ctx, c.remoteArbiter, PathRelease, ReleaseRequest{Term: a.Term, Machine: c.machine, Receipt: rep.Receipt, Why: a.Why, To: a.To, Automatic: a.Automatic}, c.handleRelease)
+	_, err = cluster.CallArbiter(ctx, c.remoteArbiter, PathRelease, ReleaseRequest{Term: a.Term, Machine: c.machine, Receipt: rep.Receipt, Why: a.Why, To: a.To, Automatic: a.Automatic, Proven: a.Proven}, c.handleRelease)
 	return err
 }
 
 // handleRelease takes a release on the arbiter.
 func (c *controller) handleRelease(ctx context.Context, from string, in ReleaseRequest) (cluster.Empty, error) {
-	c.post(ctx, lease.ReleaseAsked{From: from, Machine: in.Machine, Term: in.Term, Receipt: in.Receipt, Why: in.Why, To: in.To, Automatic: in.Automatic})
+	c.post(ctx, lease.ReleaseAsked{From: from, Machine: in.Machine, Term: in.Term, Receipt: in.Receipt, Why: in.Why, To: in.To, Automatic: in.Automatic, Proven: in.Proven})
 	return cluster.Empty{}, nil
 }

@@ -28,7 +28,8 @@ type RenewRequest struct {
 	Trouble    string        `json:"trouble,omitempty"`
 	TroubleFor time.Duration `json:"trouble_for,omitempty"`
 	Grace      time.Duration `json:"grace,omitempty"`
-	Leaving    string        `json:"leaving,omitempty"` // why the sender stops at a person's order
+	Leaving    string        `json:"leaving,omitempty"`   // why the sender stops at a person's order
+	WentDown   bool          `json:"went_down,omitempty"` // see [lease.Renewal]
 }
 
 // RenewReply answers a RenewRequest.
@@ -78,7 +79,7 @@ func (c *controller) renew(ctx context.Context, from string, in RenewRequest) (R
 		id = c.lastID
 		c.waiting[id] = ch
 		c.step(c.base, lease.Renewal{ID: id, From: from, Term: in.Term, Epoch: in.Epoch, Serving: in.Serving, Machine: in.Machine, TTL: in.TTL,
-			Trouble: in.Trouble, TroubleFor: in.TroubleFor, Grace: in.Grace, Leaving: in.Leaving})
+			Trouble: in.Trouble, TroubleFor: in.TroubleFor, Grace: in.Grace, Leaving: in.Leaving, WentDown: in.WentDown})
 	})
 	if err != nil {
 		return RenewReply{}, err
@@ -113,7 +114,7 @@ func (c *controller) sendRenewal(ctx context.Context, a lease.SendRenewal) {
 		return
 	}
 	c.unanswered++
-	req := RenewRequest{Machine: c.machine, Term: a.Term, Epoch: a.Epoch, TTL: c.timings.TTL, Serving: c.holder.Phase() == lease.Master, Leaving: c.holder.Leaving()}
+	req := RenewRequest{Machine: c.machine, Term: a.Term, Epoch: a.Epoch, TTL: c.timings.TTL, Serving: c.holder.Phase() == lease.Master, Leaving: c.holder.Leaving(), WentDown: c.wentDown}
 	if req.Serving {
 		req.Trouble, req.TroubleFor, req.Grace = c.masterTrouble()
 	}

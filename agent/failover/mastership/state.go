@@ -29,14 +29,15 @@ func (s *Supervisor) SetPolicy(ctx context.Context, p lease.Policy) error {
 }
 
 // phaseMoved notes where this host stands.
-func (s *Supervisor) phaseMoved(p lease.Phase, term uint64) {
+func (s *Supervisor) phaseMoved(p lease.Phase, d lease.Duty) {
 	served := uint64(0)
 	switch p {
 	case lease.Promoting, lease.Master, lease.Stopping, lease.Releasing:
-		if s.journal.Own() == term {
-			served = term
+		if s.journal.Own() == d.Term {
+			served = d.Term
 		}
 	}
 	s.cluster.SetPhase(p, served)
+	s.cluster.SetDuty(d)
 	s.timeHandOver(p)
 }

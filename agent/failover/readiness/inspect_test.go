@@ -84,3 +84,5 @@ type roomy struct{ host.Data }
 
 func (roomy) CheckSpace(context.Context) error   { return nil }
 func (roomy) CheckRebuild(context.Context) error { return nil }
+
+func (noCopy) Confirms() <-chan struct{} { return nil }

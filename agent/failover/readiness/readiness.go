@@ -48,6 +48,9 @@ type Checker struct {
 	look        chan chan struct{} // see InspectNow
 	inspected   inspection
 	checks      checks
+
+	promotable        atomic.Bool
+	promotableChanged chan struct{}
 }
 
 // New makes a Checker. h and t are nil on a host that is no candidate.
@@ -56,7 +59,7 @@ func New(d *cluster.Directory, h *host.Host, t *takeover.Takeover, j *takeover.J
 		d.SetTag(cluster.TagCopy, string(api.CopyStale))
 	}
 	return &Checker{cluster: d, node: d.Config.Node, log: d.Log, host: h, takeover: t, journal: j, monitor: m,
-		reading: make(chan struct{}, 1), silence: time.NewTimer(lease.Forever), look: make(chan chan struct{})}
+		reading: make(chan struct{}, 1), silence: time.NewTimer(lease.Forever), look: make(chan chan struct{}), promotableChanged: make(chan struct{}, 1)}
 }
 
 // Register mounts the calls with which other members ask about this host.

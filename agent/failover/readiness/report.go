@@ -7,6 +7,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/health"
 )
 
@@ -29,7 +30,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	}
 	r := lease.CandidateReport{
 		Node: c.node, Machine: c.cluster.Machine, TTL: c.cluster.Config.LeaseTTL, Running: running,
-		Revision: uint64(max(0, s.copy.Revision)), FreshAge: -1, OwnRevision: c.ownRevision.Load(),
+		Revision: uint64(max(0, s.copy.Revision)), Run: s.copy.Run, FreshAge: -1, OwnRevision: c.ownRevision.Load(),
 		// The founder's mark goes when the first term is given. A founder that failed to serve in that
 		// term still has it in its journal.
 		Founder: c.cluster.Founder || c.journal.Own() > 0,
@@ -46,8 +47,17 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	r.Ready = r.Why == ""
 	r.Doubt = doubt != "" || c.Failures.DidNotStart() != "" || !s.ownData && c.rehearsalFailed()
 	c.expectTakeover(r)
+	if may := r.Ready && !r.NeverPromote; c.promotable.Swap(may) != may {
+		wait.Wake(c.promotableChanged)
+	}
 	c.cluster.SetTag(cluster.TagCopy, string(c.copyAge()))
 	return r
+}
+
+// Promotable reports whether the last report lets the arbiter promote this host. The channel delivers after a
+// change, to one reader.
+func (c *Checker) Promotable() (bool, <-chan struct{}) {
+	return c.promotable.Load(), c.promotableChanged
 }
 
 // promotionBlocker returns why this host must not be promoted now: a step of an earlier promotion hangs, or a

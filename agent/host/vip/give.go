@@ -3,13 +3,14 @@ package vip
 import (
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// Give hands a packet socket to the process at the other end of conn if that runs as root. It
+// Give hands a packet socket, or a raw one if it is asked for that, to the process at the other end of conn if that runs as root. It
 // writes one message: "ok" with the descriptor, or the reason why there is none. The caller
 // closes conn.
 func Give(conn *net.UnixConn) error { return giveTo(conn, 0) }
@@ -52,7 +53,11 @@ func openForPeer(conn *net.UnixConn, uid uint32) (fd int, err error) {
 	case peer.Uid != uid:
 		return -1, fmt.Errorf("user %d may not have a packet socket", peer.Uid)
 	}
-	if fd, err = openSocket(); err != nil {
+	open := openSocket
+	if kind, _ := io.ReadAll(io.LimitReader(conn, 1)); string(kind) == rawSocket {
+		open = openRaw
+	}
+	if fd, err = open(); err != nil {
 		return -1, fmt.Errorf("open a packet socket: %w", err)
 	}
 	return fd, nil

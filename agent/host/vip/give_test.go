@@ -37,7 +37,7 @@ func TestGiveForeign(t *testing.T) {
 	if err := giveTo(a, uint32(os.Geteuid())+1); err == nil {
 		t.Error("another user got a socket")
 	}
-	if fd, err := receive(b); err == nil || !strings.Contains(err.Error(), "may not have a packet socket") {
+	if fd, err := receive(b, unix.AF_PACKET); err == nil || !strings.Contains(err.Error(), "may not have a packet socket") {
 		t.Errorf("got %d, %v", fd, err)
 	}
 	if os.Geteuid() != 0 {
@@ -63,7 +63,7 @@ func TestGiveForeign(t *testing.T) {
 			got <- e
 			return
 		}
-		_, err := requestSocket(t.Context(), path)
+		_, err := requestSocket(t.Context(), path, packetSocket)
 		got <- err
 	}()
 	if err := <-got; err == nil || !strings.Contains(err.Error(), "user 65534 may not have a packet socket") {
@@ -129,7 +129,7 @@ func TestReceiveGarbage(t *testing.T) {
 				}
 			}
 			a.CloseWrite()
-			if fd, err := receive(b); err == nil || !strings.Contains(err.Error(), c.says) {
+			if fd, err := receive(b, unix.AF_PACKET); err == nil || !strings.Contains(err.Error(), c.says) {
 				t.Errorf("got %d, %v", fd, err)
 			}
 			if now := files(t); now != before {

@@ -30,6 +30,12 @@ import (
 // SocketPath is the socket of relevo-packet.socket.
 const SocketPath = "/run/relevo/packet.sock"
 
+// What the service is asked for: nothing at all, or one byte.
+const (
+	packetSocket = ""
+	rawSocket    = "r" // see clients.go
+)
+
 const (
 	// poolSize sockets are requested at the start: one to take the address, and one to check it
 	// at the same time. More, up to poolMax, are requested only if both are in use.
@@ -192,7 +198,7 @@ func (p *socketPool) fill(ctx context.Context, more bool) error {
 		if enough {
 			return nil
 		}
-		fd, err := requestSocket(ctx, p.path)
+		fd, err := requestSocket(ctx, p.path, packetSocket)
 		if err != nil {
 			return err
 		}
@@ -246,7 +252,7 @@ func (p *socketPool) close() {
 
 // TryService requests a socket from relevo-packet.socket, and closes it.
 func TryService(ctx context.Context) error {
-	fd, err := requestSocket(ctx, SocketPath)
+	fd, err := requestSocket(ctx, SocketPath, packetSocket)
 	if err != nil {
 		return err
 	}
@@ -254,7 +260,7 @@ func TryService(ctx context.Context) error {
 }
 
 // requestSocket gets a socket from relevo-packet.socket.
-func requestSocket(ctx context.Context, path string) (fd int, err error) {
+func requestSocket(ctx context.Context, path, kind string) (fd int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
@@ -264,8 +270,13 @@ func requestSocket(ctx context.Context, path string) (fd int, err error) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
 	u := conn.(*net.UnixConn)
-	if err = u.CloseWrite(); err == nil { // the connection is the request
-		fd, err = receive(u)
+	domain := unix.AF_PACKET
+	if kind == rawSocket {
+		domain = unix.AF_INET
+		_, _ = io.WriteString(u, kind) // a service that refuses has closed the connection, and its answer says why
+	}
+	if err = u.CloseWrite(); err == nil {
+		fd, err = receive(u, domain)
 	}
 	if err != nil {
 		return -1, fmt.Errorf("request it from relevo-packet.socket: %w", err)
@@ -274,8 +285,8 @@ func requestSocket(ctx context.Context, path string) (fd int, err error) {
 }
 
 // receive reads what [Give] writes: a descriptor, or the reason why there is none. It closes
-// everything that is not exactly one packet socket.
-func receive(conn *net.UnixConn) (fd int, err error) {
+// everything that is not exactly one raw socket of the domain.
+func receive(conn *net.UnixConn, domain int) (fd int, err error) {
 	var why [256]byte
 	rights := make([]byte, unix.CmsgSpace(4*4)) // the kernel closes those beyond four
 	n, rn, flags, _, err := conn.ReadMsgUnix(why[:], rights)
@@ -298,7 +309,7 @@ func receive(conn *net.UnixConn) (fd int, err error) {
 	case len(fds) > 1 || flags&unix.MSG_CTRUNC != 0:
 		err = errors.New("it sent more than one descriptor")
 	default:
-		err = checkPacket(fds[0])
+		err = checkSocket(fds[0], domain)
 	}
 	if err != nil {
 		for _, fd := range fds {
@@ -309,9 +320,9 @@ func receive(conn *net.UnixConn) (fd int, err error) {
 	return fds[0], nil
 }
 
-// checkPacket returns an error if fd is no raw packet socket.
-func checkPacket(fd int) error {
-	for _, o := range []struct{ option, want int }{{unix.SO_DOMAIN, unix.AF_PACKET}, {unix.SO_TYPE, unix.SOCK_RAW}} {
+// checkSocket returns an error if fd is no raw socket of the domain.
+func checkSocket(fd, domain int) error {
+	for _, o := range []struct{ option, want int }{{unix.SO_DOMAIN, domain}, {unix.SO_TYPE, unix.SOCK_RAW}} {
 		if is, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, o.option); err != nil || is != o.want {
 			return fmt.Errorf("it did not send a raw packet socket (socket option %d is %d, %v)", o.option, is, err)
 		}

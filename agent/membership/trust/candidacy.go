@@ -38,6 +38,9 @@ func (r *Registrar) candidacy(ctx context.Context) *peer.Candidacy {
 // handleCandidacy tells what this host runs as the master.
 func (r *Registrar) handleCandidacy(ctx context.Context, _ string, _ cluster.Empty) (peer.Candidacy, error) {
 	c := peer.Candidacy{Node: r.node, Section: r.cluster.Config.Candidate.Shared()}
+	if live := r.cluster.Live.Load().Candidate; live != nil {
+		c.Synchronous = live.Replica.Synchronous
+	}
 	if c.Section != "" && r.host != nil && r.host.UnitFiles != nil {
 		c.Units = r.host.UnitFiles(ctx)
 	}

@@ -40,6 +40,7 @@ type client struct {
 	url  string
 	tls  *tls.Config // nil = plain HTTP
 	http *http.Client
+	grpc *http.Transport // see rangeRevision
 }
 
 func newClient(e Endpoint) (*client, error) {
@@ -61,10 +62,16 @@ func newClient(e Endpoint) (*client, error) {
 			}
 		}
 	}
-	return &client{strings.TrimSuffix(e.URL, "/"), t.TLSClientConfig.Clone(), &http.Client{Transport: t}}, nil
+	grpc := &http.Transport{TLSClientConfig: t.TLSClientConfig.Clone(), Protocols: new(http.Protocols), DisableCompression: true}
+	grpc.Protocols.SetHTTP2(true)
+	grpc.Protocols.SetUnencryptedHTTP2(true)
+	return &client{strings.TrimSuffix(e.URL, "/"), t.TLSClientConfig.Clone(), &http.Client{Transport: t}, grpc}, nil
 }
 
-func (c *client) close() { c.http.CloseIdleConnections() }
+func (c *client) close() {
+	c.http.CloseIdleConnections()
+	c.grpc.CloseIdleConnections()
+}
 
 // int64s are texts in etcd's JSON.
 type integer int64

@@ -7,6 +7,7 @@ import (
 	"math"
 	"sort"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/replica/revlog"
@@ -30,6 +31,7 @@ type live struct {
 	changed chan struct{}                // receives after new changes; capacity 1
 	cancel  context.CancelFunc
 	ended   chan struct{}
+	noGRPC  atomic.Bool // see Reader.Head
 
 	mu      sync.Mutex
 	ring    []revlog.Row // the newest changes
@@ -97,6 +99,7 @@ func (l *live) run(ctx context.Context) {
 	})
 	l.cancel()
 	beside.Wait()
+	l.c.close() // an etcd that stops waits for its connections
 	l.mu.Lock()
 	l.err = err
 	l.mu.Unlock()

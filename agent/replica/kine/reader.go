@@ -44,7 +44,7 @@ func OpenReader(ctx context.Context, path string) (*Reader, error) {
 		return nil, errors.Join(fmt.Errorf("datastore %s has journal mode %q, but only WAL mode can be followed: start kine with _journal=WAL in its endpoint", path, journal), db.Close())
 	}
 	r.stmts = preparedStmts{}
-	for _, q := range []string{marksQuery, batchQuery} {
+	for _, q := range []string{marksQuery, batchQuery, headQuery} {
 		if r.stmts[q], err = db.PrepareContext(ctx, q); err != nil {
 			return nil, errors.Join(fmt.Errorf("datastore %s: %w", path, err), db.Close())
 		}
@@ -67,7 +67,7 @@ func Head(ctx context.Context, path string) (head int64, err error) {
 		return 0, fmt.Errorf("read the datastore %s: %w", path, err)
 	}
 	defer db.Close()
-	if err := db.QueryRowContext(ctx, `SELECT coalesce(max(id),0) FROM kine`).Scan(&head); err != nil {
+	if err := db.QueryRowContext(ctx, headQuery).Scan(&head); err != nil {
 		return 0, fmt.Errorf("read the datastore %s: %w", path, err)
 	}
 	return head, nil
@@ -136,6 +136,12 @@ func (r *Reader) Batch(ctx context.Context, after int64) (b revlog.Batch, err er
 		return rows.Err()
 	})
 	return b, err
+}
+
+// Head returns the newest revision. The end of ctx does not interrupt it, which would take a goroutine each time.
+func (r *Reader) Head(ctx context.Context) (head int64, err error) {
+	err = r.whileOpen(func() error { return r.stmts[headQuery].QueryRowContext(context.WithoutCancel(ctx)).Scan(&head) })
+	return head, err
 }
 
 // Marks returns the marks of the database.
@@ -217,6 +223,7 @@ const rowColumns = metaColumns + ", value, old_value"
 const selectColumns = rowColumns + ", value IS NULL, old_value IS NULL"
 
 const (
+	headQuery = `SELECT coalesce(max(id),0) FROM kine`
 	// batchQuery returns a row without a name, with the head as its id and the compaction mark
 	// as its prev_revision, and then the rows.
 	batchQuery = `SELECT (SELECT coalesce(max(id),0) FROM kine), '', 0, 0, 0, (SELECT coalesce(max(prev_revision),0) FROM kine WHERE name = ?), 0, NULL, NULL, 1, 1

@@ -123,6 +123,14 @@ func statusDetails(p *page, s api.Status) details {
 		}
 	}
 
+	switch w := s.Writes; {
+	case w == nil || !w.Synchronous && !w.Protected:
+	case w.Protected:
+		row("Writes", "protected: confirmed by "+strings.Join(w.By, " and "))
+	default:
+		row("Writes", "not protected: "+w.Why)
+	}
+
 	q := s.Quorum
 	voters := count(q.Voters, "voter", "voters")
 	if q.HaveQuorum {

@@ -1,0 +1,153 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/vishvananda/netlink"
+
+	"relevo.dev/relevo/agent/host/sockets"
+)
+
+// inOwnNetwork runs the test again in a network namespace, and reports whether this is that run.
+func inOwnNetwork(t *testing.T) bool {
+	const mark = "RELEVO_TEST_OWN_NETWORK"
+	if os.Getenv(mark) != "" {
+		lo, err := netlink.LinkByName("lo")
+		must(t, err)
+		must(t, netlink.LinkSetUp(lo))
+		return true
+	}
+	if os.Geteuid() != 0 {
+		t.Skip("SKIPPED: network namespaces need root")
+	}
+	cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=2m")
+	cmd.Env, cmd.SysProcAttr = append(os.Environ(), mark+"=1"), &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	return false
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// connect returns both ends of a connection to an address, which only gets made if packets without data pass.
+func connect(t *testing.T, address string) (server, client net.Conn) {
+	t.Helper()
+	l, err := net.Listen("tcp", address)
+	must(t, err)
+	defer l.Close()
+	client, err = net.DialTimeout("tcp", address, time.Minute)
+	must(t, err)
+	server, err = l.Accept()
+	must(t, err)
+	t.Cleanup(func() { server.Close(); client.Close() })
+	return server, client
+}
+
+// arrives reports whether a byte arrives within a time.
+func arrives(c net.Conn, within time.Duration) bool {
+	c.SetReadDeadline(time.Now().Add(within))
+	n, _ := c.Read(make([]byte, 1))
+	return n == 1
+}
+
+// held writes a byte, and returns the number of its packet. Loopback delivers during the write what is not held.
+func held(t *testing.T, q Queue, server, client net.Conn) uint32 {
+	t.Helper()
+	_, err := server.Write([]byte{1})
+	must(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	packet, err := q.Next(ctx)
+	must(t, err)
+	if arrives(client, 10*time.Millisecond) {
+		t.Fatal("the answer was not held")
+	}
+	return packet
+}
+
+func TestGate(t *testing.T) {
+	if !inOwnNetwork(t) {
+		return
+	}
+	g := New(6443, 443)
+	q, err := g.Shut()
+	must(t, err)
+	for _, address := range []string{"127.0.0.1:6443", "[::1]:6443", "127.0.0.1:443"} {
+		server, client := connect(t, address)
+		if client.Write([]byte{1}); !arrives(server, time.Minute) {
+			t.Errorf("%s: the request is held", address)
+		}
+		if must(t, q.Pass(held(t, q, server, client))); !arrives(client, time.Minute) {
+			t.Errorf("%s: the answer does not pass", address)
+		}
+	}
+	server, client := connect(t, "127.0.0.1:6444")
+	if server.Write([]byte{1}); !arrives(client, time.Minute) {
+		t.Error("another port is held")
+	}
+
+	c := new(nftables.Conn)
+	c.FlushRuleset()
+	must(t, c.Flush())
+	for err = nil; err == nil; {
+		_, err = q.Next(t.Context())
+	}
+	if !errors.Is(err, ErrFlushed) {
+		t.Fatalf("after a flush: %v", err)
+	}
+	server, client = connect(t, "127.0.0.1:6443")
+	held(t, q, server, client)
+
+	// The agent dies. The next one gets the answer again.
+	if q.Close(); !g.IsShut() || arrives(client, 500*time.Millisecond) {
+		t.Fatal("without an agent the gate is open")
+	}
+	q, err = g.Shut()
+	must(t, err)
+	_, err = q.Next(t.Context())
+	must(t, err)
+	must(t, q.Drain())
+	q.Close()
+	if must(t, Open(false)); g.IsShut() || !arrives(client, time.Minute) {
+		t.Error("the gate is not open")
+	}
+}
+
+// TestLastWords: the socket of an API that has ended still has an answer, and sends it when the rule is gone. That
+// is the control for what Open does about it.
+func TestLastWords(t *testing.T) {
+	if !inOwnNetwork(t) {
+		return
+	}
+	for _, stopped := range []bool{false, true, true} {
+		q, err := New(6443).Shut()
+		must(t, err)
+		server, client := connect(t, "127.0.0.1:6443")
+		held(t, q, server, client)
+		server.Close()
+		q.Close()
+		must(t, Open(stopped))
+		for left := 1; left > 0; time.Sleep(20 * time.Millisecond) { // the kernel has no event for the end of a socket
+			list, err := sockets.Of(6443, sockets.Closing)
+			must(t, err)
+			left = len(list)
+		}
+		if got := arrives(client, 10*time.Millisecond); got == stopped {
+			t.Errorf("stopped: %v, and the answer has arrived: %v", stopped, got)
+		}
+	}
+}

@@ -1,0 +1,58 @@
+// Package sockets asks the kernel for the TCP connections of a local port.
+package sockets
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// Socket is one end of a connection.
+type Socket struct {
+	Local, Remote netip.AddrPort
+	Unsent        uint32 // bytes that the other end has not acknowledged; a FIN counts as one
+	Orphan        bool   // its program has closed it, or has ended
+}
+
+// States of TCP, as bits.
+const (
+	Established = 1 << 1
+	Closing     = 1<<4 | 1<<9 | 1<<11 // FIN-WAIT-1, LAST-ACK, CLOSING: its own FIN is not acknowledged
+)
+
+// Of lists the sockets of a port that are in one of the states. The kernel does the choosing: a node has
+// thousands of others.
+func Of(port uint16, states uint32) (list []Socket, err error) {
+	conn, err := netlink.Dial(unix.NETLINK_SOCK_DIAG, nil)
+	if err != nil {
+		return nil, fmt.Errorf("list the connections of port %d: %w", port, err)
+	}
+	defer conn.Close()
+	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
+		request := make([]byte, 56) // inet_diag_req_v2
+		request[0], request[1] = family, unix.IPPROTO_TCP
+		binary.NativeEndian.PutUint32(request[4:], states)
+		binary.BigEndian.PutUint16(request[8:], port)
+		replies, err := conn.Execute(netlink.Message{Header: netlink.Header{Type: unix.SOCK_DIAG_BY_FAMILY, Flags: netlink.Request | netlink.Dump}, Data: request})
+		if err != nil {
+			return nil, fmt.Errorf("list the connections of port %d: %w", port, err)
+		}
+		for _, r := range replies {
+			if b := r.Data; len(b) >= 72 { // inet_diag_msg
+				list = append(list, Socket{end(family, b[8:], b[4:]), end(family, b[24:], b[6:]), binary.NativeEndian.Uint32(b[60:]), binary.NativeEndian.Uint32(b[68:]) == 0})
+			}
+		}
+	}
+	return list, nil
+}
+
+func end(family byte, address, port []byte) netip.AddrPort {
+	ip := netip.AddrFrom16([16]byte(address)).Unmap()
+	if family == unix.AF_INET {
+		ip = netip.AddrFrom4([4]byte(address))
+	}
+	return netip.AddrPortFrom(ip, binary.BigEndian.Uint16(port))
+}
