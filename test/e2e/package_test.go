@@ -61,6 +61,13 @@ func packageTests(t *testing.T, c *cluster) {
 		}))
 	})
 
+	c.run("the agent's threads do not wake for microseconds", func(t *testing.T) {
+		out, err := m.Script(within(t, 10*time.Second), "cat /proc/$(systemctl show --property=MainPID --value relevo.service)/timerslack_ns")
+		if err != nil || strings.TrimSpace(out) != "1000000" {
+			t.Errorf("the timer slack of the agent is %q ns (%v), want a millisecond", out, err)
+		}
+	})
+
 	c.run("packet sockets", func(t *testing.T) { packetSockets(t, c, m, n4) })
 
 	c.run("metrics and health for machines", func(t *testing.T) {
