@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -59,11 +61,23 @@ func (q *Quorum) Confirm(ctx context.Context, ask func(ctx context.Context, node
 	}
 	answers := make(chan answer, len(others)) // buffered: nobody reads the late ones
 	if have < need {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel() // ends the calls that are not needed any more
+		asking, callOff := context.WithCancelCause(context.WithoutCancel(ctx))
+		var calls sync.WaitGroup
+		defer func() {
+			if have < need {
+				callOff(context.Cause(ctx))
+				return
+			}
+			// A call that is called off loses its connection, and the next one needs a TLS handshake. So the
+			// slower voters get a moment to answer, though nobody waits for them.
+			late := time.AfterFunc(q.times.heartbeat, func() { callOff(nil) })
+			q.spawn(func() { calls.Wait(); late.Stop(); callOff(nil) })
+		}()
 		for _, node := range others {
+			calls.Add(1)
 			started := q.spawn(func() {
-				t, err := ask(ctx, node)
+				defer calls.Done()
+				t, err := ask(asking, node)
 				answers <- answer{node, t, err}
 			})
 			if !started {

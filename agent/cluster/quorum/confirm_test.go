@@ -176,3 +176,53 @@ func TestConfirmAlone(t *testing.T) {
 		}
 	})
 }
+
+// Calling a request off closes its connection, so the next renewal would need a TLS handshake with the slower voter.
+func TestConfirmLetsLateCallsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		n1 := c.form(3, 0)
+		defer c.stopAll()
+		term := n1.RaftTerm()
+		// confirm returns the context of the call to n3, which answers when it is told to.
+		confirm := func(two func(context.Context) (uint64, error), answer <-chan struct{}) context.Context {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			call := make(chan context.Context, 1)
+			_ = n1.Confirm(ctx, func(ctx context.Context, to string) (uint64, error) { // TestConfirm has the results
+				if to == "n2" {
+					return two(ctx)
+				}
+				call <- ctx
+				select {
+				case <-answer:
+					return term, nil
+				case <-ctx.Done():
+					return 0, ctx.Err()
+				}
+			})
+			return <-call
+		}
+
+		answer := make(chan struct{})
+		slow := confirm(says(term), answer)
+		synctest.Wait()
+		if slow.Err() != nil {
+			t.Error("the call to the slower voter was called off as soon as the majority was there")
+		}
+		close(answer)
+
+		select {
+		case <-confirm(says(term), nil).Done():
+		case <-time.After(time.Minute):
+			t.Error("the call to a silent voter never ends")
+		}
+
+		// The peer port drops its idle connections to a node when a call ends for this reason.
+		failed := confirm(fails(errors.New("switched off")), nil)
+		synctest.Wait()
+		if why := context.Cause(failed); !errors.Is(why, context.DeadlineExceeded) {
+			t.Errorf("without a majority the call ended with %v, want the caller's time-out", why)
+		}
+	})
+}
