@@ -28,9 +28,9 @@ import (
 
 // Directory answers questions about the cluster, and holds the connections to it.
 type Directory struct {
-	Config  *config.Config                // as it was at the start
-	Live    atomic.Pointer[config.Config] // with the keys that a reload may change, see config.Reload
-	Version string                        // of relevo
+	Config  *config.Config // as it was at the start
+	Live    liveConfig     // with the keys that a reload may change, see config.Reload
+	Version string         // of relevo
 	Log     *slog.Logger
 	Clock   leasefile.Clock
 	Started time.Time

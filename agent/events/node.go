@@ -34,6 +34,7 @@ func (n *Notifier) writeConditions(ctx context.Context) error {
 		if !cfg.Kubernetes.Conditions || !ok || local && n.cluster.Phase() != lease.Master || n.cluster.Simulated {
 			w.close()
 			n.noteNodeError(nil)
+			n.cluster.Live.Await(ctx, func(c *config.Config) bool { return c.Kubernetes.Conditions })
 			continue
 		}
 		if time.Now().Before(notBefore) || n.monitor.Latest().At.IsZero() {

@@ -26,6 +26,7 @@ func (a *Announcer) balance(ctx context.Context) error {
 	for {
 		if api, mine := a.balancerDuty(); !mine {
 			a.noteBalancer(nil)
+			a.cluster.Live.Await(ctx, func(c *config.Config) bool { return c.Kubernetes.LoadBalancer })
 		} else if err := a.balanceAt(ctx, api, t.C); err != nil {
 			a.noteBalancer([]string{err.Error()})
 		}

@@ -52,6 +52,12 @@ func (a *Announcer) followKubernetes(ctx context.Context) error {
 	for {
 		changed := a.cluster.Changed()
 		k.turn(ctx)
+		if k.source == nil && len(k.entries)+len(k.problems) == 0 { // nothing is left to end or to withdraw
+			a.cluster.Live.Await(ctx, func(c *config.Config) bool {
+				_, _, known := c.KubernetesAPI()
+				return known && c.Kubernetes.Services != config.ServicesOff
+			})
+		}
 		var news <-chan struct{}
 		if k.source != nil {
 			news = k.source.Changes()

@@ -37,6 +37,7 @@ func (e *Manager) callDomains(ctx context.Context) {
 				wg.Go(func() { e.keepInTouch(ctx, r.ID) })
 			}
 		}
+		wait.On(ctx, e.toCall)
 	}
 }
 

@@ -60,6 +60,8 @@ type Manager struct {
 	signer  signer
 	view    atomic.Pointer[view]
 	changed chan struct{} // the view is out of date; holds one wake-up
+	unsaved chan struct{} // the same for the book's file
+	toCall  chan struct{} // the same for the peerings that callDomains looks after
 
 	admitting sync.Mutex // held from the look at an invitation until its use is noted
 
@@ -71,7 +73,8 @@ type Manager struct {
 // New makes a Manager with the book that this host has stored.
 func New(c *cluster.Directory, a *audit.Auditor, h *hooks.Runner, s *services.Announcer) *Manager {
 	e := &Manager{audit: a, hooks: h, services: s, cluster: c, node: c.Config.Node, domain: c.Identity.Cluster(), log: c.Log,
-		changed: make(chan struct{}, 1), problems: map[string]api.Problem{}, questions: map[string]int{}}
+		changed: make(chan struct{}, 1), unsaved: make(chan struct{}, 1), toCall: make(chan struct{}, 1),
+		problems: map[string]api.Problem{}, questions: map[string]int{}}
 	e.view.Store(newView(dns.Domain{Name: e.domain}, nil, nil))
 	e.noteProblem("book", e.store.open(c.Config.DataDir, c.Identity.ClusterID()),
 		"another member brings them back; if there is none, begin again with `sudo relevo domain invite`")

@@ -40,6 +40,9 @@ func (e *Manager) keepImports(ctx context.Context) {
 		if filled = namespace; !mine || namespace == "" {
 			done = nil
 			e.noteProblem("import", nil, "")
+			if namespace == "" {
+				e.cluster.Live.Await(ctx, func(c *config.Config) bool { return c.Domains.Import != "" })
+			}
 			continue
 		}
 		if v == done && time.Now().Before(due) || e.awaitsLists() {

@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/services/domains/peering"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi"
@@ -132,6 +133,9 @@ func (e *Manager) followMembers(ctx context.Context) {
 	defer e.cluster.Pool.Unwatch(changes)
 	for next := time.Second; wait.ForOr(ctx, next, changes); {
 		next = newsEvery
+		if !slices.ContainsFunc(e.cluster.Pool.Members(), func(m gossip.Member) bool { return m.Tags[cluster.TagDomains] != "" }) {
+			next = lease.Forever // nobody has a book, and gossip tells of the first
+		}
 		_, digest := e.store.read()
 		var wg sync.WaitGroup
 		for _, m := range e.fullMembers() {

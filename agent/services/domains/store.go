@@ -96,6 +96,8 @@ func (e *Manager) note(records ...peering.Record) (was, now peering.Book) {
 	if len(records) > 0 {
 		was, now = e.store.add(records...)
 		wait.Wake(e.changed)
+		wait.Wake(e.unsaved)
+		wait.Wake(e.toCall)
 	}
 	return was, now
 }
@@ -103,9 +105,15 @@ func (e *Manager) note(records ...peering.Record) (was, now peering.Book) {
 // keepBook writes the book when it has changed, until ctx ends.
 func (e *Manager) keepBook(ctx context.Context) {
 	for running := true; running; {
-		running = wait.For(ctx, 2*time.Second)
-		if len(e.book()) > 0 {
-			e.noteProblem("book", e.store.save(), "`relevo health` shows whether its disk is full or read-only")
+		// The pause gathers changes into one write, and lies between the tries on a disk that fails.
+		running = wait.On(ctx, e.unsaved) && wait.For(ctx, 2*time.Second)
+		if len(e.book()) == 0 {
+			continue
+		}
+		err := e.store.save()
+		e.noteProblem("book", err, "`relevo health` shows whether its disk is full or read-only")
+		if err != nil {
+			wait.Wake(e.unsaved)
 		}
 	}
 }

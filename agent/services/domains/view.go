@@ -11,6 +11,7 @@ import (
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/agent/services/domains/peering"
 	"relevo.dev/relevo/agent/util/wait"
@@ -66,6 +67,9 @@ func (e *Manager) keepView(ctx context.Context) {
 			}
 		}
 		e.cluster.SetTag(cluster.TagDomains, e.tag())
+		if len(e.book()) == 0 && e.cluster.Config.DNS.Listen == "" && len(told) == 0 {
+			next = lease.Forever // nobody reads the view, and no service can end that hooks were told of
+		}
 	}
 }
 

@@ -21,6 +21,15 @@ func ForOr(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	return ctx.Err() == nil
 }
 
+// On waits until wake delivers. It returns false if ctx has ended.
+func On(ctx context.Context, wake <-chan struct{}) bool {
+	select {
+	case <-ctx.Done():
+	case <-wake:
+	}
+	return ctx.Err() == nil
+}
+
 // Wake leaves a wake-up in a channel that has room for one. It never waits.
 func Wake(ch chan<- struct{}) {
 	select {
