@@ -144,8 +144,8 @@ func (s etcdStore) install(ctx context.Context, term uint64) error {
 	return etcd.Install(ctx, s.copy, s.own.Dir, term)
 }
 
-func (s etcdStore) bump(_ context.Context, term uint64, gap int64) error {
-	_, err := etcd.Bump(s.own.Dir, term, gap)
+func (s etcdStore) bump(ctx context.Context, term uint64, gap int64) error {
+	_, err := etcd.Bump(ctx, s.own.Dir, term, gap)
 	return err
 }
 

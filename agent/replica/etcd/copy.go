@@ -257,8 +257,7 @@ func (c *Copy) Commit(ctx context.Context) error {
 }
 
 func (c *Copy) write(tx *bolt.Tx) error {
-	keys, leases := tx.Bucket(keyBucket), tx.Bucket(leaseBucket)
-	keys.FillPercent = 0.9 // revisions only grow
+	keys := tx.Bucket(keyBucket)
 	for _, r := range c.gone {
 		for _, k := range [][]byte{r.bytes(), append(r.bytes(), tombstone)} {
 			if err := keys.Delete(k); err != nil {
@@ -266,9 +265,27 @@ func (c *Copy) write(tx *bolt.Tx) error {
 			}
 		}
 	}
+	if err := putRows(tx, c.rows); err != nil {
+		return err
+	}
+	if c.compact != c.saved.compact {
+		if err := markCompact(tx, c.compact); err != nil {
+			return err
+		}
+		if err := dropLeases(tx); err != nil {
+			return err
+		}
+	}
+	return writeNotes(tx, &c.notes)
+}
+
+// putRows writes rows that are newer than all in the database.
+func putRows(tx *bolt.Tx, rows []revlog.Row) error {
+	keys, leases := tx.Bucket(keyBucket), tx.Bucket(leaseBucket)
+	keys.FillPercent = 0.9 // revisions only grow
 	sub, last := int64(0), int64(0)
-	for i := range c.rows {
-		r := &c.rows[i]
+	for i := range rows {
+		r := &rows[i]
 		if r.Name == leaseName {
 			if err := leases.Put(leaseEntry(r.Lease.Int64, r.PrevRevision.Int64)); err != nil {
 				return err
@@ -282,15 +299,7 @@ func (c *Copy) write(tx *bolt.Tx) error {
 			return err
 		}
 	}
-	if c.compact != c.saved.compact {
-		if err := markCompact(tx, c.compact); err != nil {
-			return err
-		}
-		if err := dropLeases(tx); err != nil {
-			return err
-		}
-	}
-	return writeNotes(tx, &c.notes)
+	return nil
 }
 
 func markCompact(tx *bolt.Tx, at int64) error {

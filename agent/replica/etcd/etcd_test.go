@@ -181,7 +181,7 @@ func TestFollowAndRestore(t *testing.T) {
 		if err := Install(t.Context(), c.path, b, 4); err != nil {
 			t.Fatal(err)
 		}
-		jump, err := Bump(b, 4, 1000)
+		jump, err := Bump(t.Context(), b, 4, 1000)
 		if err != nil || jump.To != head+1000 {
 			t.Fatal(jump, head, err)
 		}
@@ -202,43 +202,60 @@ func TestFollowAndRestore(t *testing.T) {
 }
 
 // TestBumpAfterKill jumps the revisions of an etcd that was killed, and so has its newest changes only in its
-// log. They must all be there when it starts again, and no revision twice.
+// log. They must all be there when it starts again, with the revisions that its clients were told.
 func TestBumpAfterKill(t *testing.T) {
 	each(t, func(t *testing.T, program string) {
 		dir := filepath.Join(t.TempDir(), "a")
 		s := etcdtest.Start(t, program, dir, "n1", nil)
-		write(s, rand.New(rand.NewPCG(1, 2)), 60)
-		s.Put("/registry/last", "1", "")
-		want, head := s.Objects(), s.Revision()
-		s.Kill()
-		jump, err := Bump(dir, 2, 1000)
-		if err != nil {
-			t.Fatal(err)
+		rnd := rand.New(rand.NewPCG(1, 2))
+		inLog := 0
+		for term := uint64(2); term < 8; term++ {
+			write(s, rnd, 30)
+			before := s.Revision()
+			s.Call("/v3/kv/compaction", map[string]any{"revision": fmt.Sprint(before)})
+			ended, lease := s.Grant(900), s.Grant(900)
+			s.Revoke(ended)
+			key := fmt.Sprint("/registry/chained", term)
+			for i, last := int64(1), int64(0); i <= 3; i, last = i+1, before+i { // as an API server updates an object
+				s.Call("/v3/kv/txn", map[string]any{
+					"compare": []any{map[string]any{"key": []byte(key), "target": "MOD", "result": "EQUAL", "mod_revision": last}},
+					"success": []any{map[string]any{"request_put": map[string]any{"key": []byte(key), "value": []byte{byte(i)}, "lease": lease}}}})
+			}
+			// etcd has these in its log, too.
+			s.Refuses("/v3/kv/put", map[string]any{"key": []byte("/registry/refused"), "lease": ended})
+			s.Refuses("/v3/kv/txn", map[string]any{"success": []any{
+				map[string]any{"request_delete_range": map[string]any{"key": []byte(key)}},
+				map[string]any{"request_put": map[string]any{"key": []byte("/registry/refused"), "lease": ended}}}})
+			s.Refuses("/v3/kv/compaction", map[string]any{"revision": fmt.Sprint(before + 100)})
+			want, leases, head := s.Objects(), s.Leases(), s.Revision()
+			s.Kill()
+			r, err := OpenMember(t.Context(), memberDir(dir))
+			if err != nil {
+				t.Fatal(err)
+			}
+			inLog += len(r.db.(*killed).tail)
+			jump, err := Bump(t.Context(), dir, term, 1000)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if again, err := Bump(t.Context(), dir, term, 1000); err != nil || again != jump {
+				t.Fatalf("%+v, then %+v, %v", jump, again, err)
+			}
+			s = etcdtest.Start(t, program, dir, "n1", nil)
+			if got := s.Objects(); got != want {
+				t.Fatalf("term %d: got\n%s\nwant\n%s", term, got, want)
+			}
+			if got := s.Leases(); !slices.Equal(got, leases) {
+				t.Fatalf("term %d: the leases are %v, not %v", term, got, leases)
+			}
+			if got := s.Revision(); jump.From != head || got != head+1000 {
+				t.Fatalf("term %d: revision %d after %d, with the jump %+v", term, got, head, jump)
+			}
 		}
-		if again, err := Bump(dir, 2, 1000); err != nil || again != jump {
-			t.Fatalf("%+v, then %+v, %v", jump, again, err)
-		}
-		s = etcdtest.Start(t, program, dir, "n1", nil)
-		if got := s.Objects(); values(got) != values(want) {
-			t.Fatalf("got\n%s\nwant\n%s", got, want)
-		}
-		if got := s.Revision(); got <= head || got < jump.To {
-			t.Fatalf("revision %d after %d, with a jump to %d", got, head, jump.To)
+		if inLog == 0 {
+			t.Error("nothing was in a log alone")
 		}
 	})
-}
-
-// values returns the keys and values of objects, without revisions.
-func values(objects string) string {
-	var b strings.Builder
-	for line := range strings.Lines(objects) {
-		var kv keyValue
-		if err := json.Unmarshal([]byte(line), &kv); err != nil {
-			panic(err)
-		}
-		fmt.Fprintf(&b, "%s=%s\n", kv.Key, kv.Value)
-	}
-	return b.String()
 }
 
 // TestDatastore reads an etcd with certificates that runs, that was stopped, and that was killed.

@@ -29,6 +29,8 @@ var (
 var (
 	scheduledCompact = []byte("scheduledCompactRev") // a compaction up to here has begun
 	finishedCompact  = []byte("finishedCompactRev")  // and has ended
+	appliedIndex     = []byte("consistent_index")    // of the newest entry of the log that the database has
+	appliedTerm      = []byte("term")                // of that entry; since etcd 3.5
 )
 
 // lockWait is how long a read waits for a program that has the database open.

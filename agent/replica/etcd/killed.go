@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"relevo.dev/relevo/agent/replica/revlog"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // killed is a database without an etcd, together with the changes that only its log has. It changes neither:
@@ -18,8 +20,9 @@ import (
 type killed struct {
 	*file
 	tail    []revlog.Row
-	leases  map[int64]int64 // granted in the tail
+	leases  map[int64]int64 // the time of each lease after the tail; nil = the log has nothing new
 	compact int64           // asked for in the tail
+	last    logEntry        // with which the tail ends
 }
 
 // OpenMember returns a Reader for the data of an etcd that does not run, however it has ended. dir is the
@@ -30,11 +33,13 @@ func OpenMember(ctx context.Context, dir string) (*Reader, error) {
 		return nil, err
 	}
 	k := &killed{file: r.db.(*file)}
-	if err := k.view(func(tx *bolt.Tx) error { return k.replay(ctx, tx, filepath.Join(dir, "wal")) }); err != nil {
+	if err := k.view(func(tx *bolt.Tx) error { return k.replay(ctx, tx, logDir(dir)) }); err != nil {
 		return nil, err
 	}
 	return &Reader{db: k}, nil
 }
+
+func logDir(member string) string { return filepath.Join(member, "wal") }
 
 func (k *killed) replay(ctx context.Context, tx *bolt.Tx, log string) error {
 	head, _, err := position(tx)
@@ -42,14 +47,20 @@ func (k *killed) replay(ctx context.Context, tx *bolt.Tx, log string) error {
 		return err
 	}
 	var applied uint64 // index of the newest request in the database
-	if v := tx.Bucket(metaBucket).Get([]byte("consistent_index")); len(v) == 8 {
+	if v := tx.Bucket(metaBucket).Get(appliedIndex); len(v) == 8 {
 		applied = binary.BigEndian.Uint64(v)
 	}
-	requests, err := readLog(log, applied)
-	if err != nil || len(requests) == 0 {
+	entries, err := readLog(log, applied)
+	if err != nil || len(entries) == 0 {
 		return err
 	}
 	p := replay{now: map[string]revlog.Row{}, leases: map[int64]int64{}, head: max(head, 1)} // an empty etcd is at revision 1
+	if b := tx.Bucket(leaseBucket); b != nil {
+		c := b.Cursor()
+		for id, v := c.First(); len(id) == 8; id, v = c.Next() {
+			p.leases[int64(binary.BigEndian.Uint64(id))] = leaseTTL(v)
+		}
+	}
 	gone := map[string]bool{}
 	err = backwards(ctx, tx.Bucket(keyBucket), head, func(k, v []byte) (bool, error) {
 		row, _, err := parseEntry(k, v, true)
@@ -66,16 +77,61 @@ func (k *killed) replay(ctx context.Context, tx *bolt.Tx, log string) error {
 	if err != nil {
 		return err
 	}
-	for _, r := range requests {
-		if err := p.apply(r); err != nil {
+	for _, e := range entries {
+		if err := p.apply(e.request); err != nil {
 			return fmt.Errorf("%w: a request in its log is malformed: %w", errDamaged, err)
 		}
 	}
 	for i := range p.rows {
 		p.rows[i].Value = bytes.Clone(p.rows[i].Value) // that of an old row is memory of the database
 	}
-	k.tail, k.leases, k.compact = p.rows, p.leases, p.compact
+	k.tail, k.leases, k.compact, k.last = p.rows, p.leases, p.compact, entries[len(entries)-1]
 	return nil
+}
+
+// applyLog writes into the database what only the log of the member has, and notes that it has these entries, so
+// that etcd does not apply them again. Both are in one transaction: a crash leaves a member that etcd can start.
+func applyLog(ctx context.Context, tx *bolt.Tx, member string) error {
+	var k killed
+	if err := k.replay(ctx, tx, logDir(member)); err != nil || k.leases == nil {
+		return err
+	}
+	// etcd may have been killed before it synced the last entries. If a power cut took them from the log, etcd
+	// would give their indexes to new writes, and skip these as applied.
+	files, err := logFiles(logDir(member))
+	for _, path := range files {
+		err = errors.Join(err, durable.Sync(path))
+	}
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(putRows(tx, k.tail), replaceLeases(tx, k.leases)); err != nil {
+		return err
+	}
+	_, compact, err := position(tx)
+	meta := tx.Bucket(metaBucket)
+	if k.compact > compact { // etcd carries it out when it starts
+		err = errors.Join(err, meta.Put(scheduledCompact, revision{k.compact, 0}.bytes()))
+	}
+	if meta.Get(appliedTerm) != nil {
+		err = errors.Join(err, meta.Put(appliedTerm, binary.BigEndian.AppendUint64(nil, k.last.term)))
+	}
+	return errors.Join(err, meta.Put(appliedIndex, binary.BigEndian.AppendUint64(nil, k.last.index)))
+}
+
+// replaceLeases makes these the only leases in the database, each with its time.
+func replaceLeases(tx *bolt.Tx, leases map[int64]int64) error {
+	if err := tx.DeleteBucket(leaseBucket); err != nil {
+		return err
+	}
+	b, err := tx.CreateBucket(leaseBucket)
+	if err != nil {
+		return err
+	}
+	for id, ttl := range leases {
+		err = errors.Join(err, b.Put(leaseEntry(id, ttl)))
+	}
+	return err
 }
 
 func (k *killed) position(ctx context.Context) (head, compact int64, err error) {

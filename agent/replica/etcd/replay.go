@@ -15,7 +15,7 @@ import (
 // knows every request that changes objects.
 type replay struct {
 	now     map[string]revlog.Row // the objects
-	leases  map[int64]int64       // the time of each lease that was granted, in seconds
+	leases  map[int64]int64       // the time of each lease, in seconds
 	head    int64
 	compact int64
 	rows    []revlog.Row // what the requests have changed
@@ -46,14 +46,16 @@ func (p *replay) apply(request []byte) error {
 		}
 		switch num {
 		case requestPut:
-			err = p.put(b)
+			if !p.lacksLease(b) {
+				err = p.put(b)
+			}
 		case requestDelete:
 			err = p.deleteRange(b)
 		case requestTxn:
 			err = p.txn(b)
 		case requestCompaction:
 			err = fields(b, func(num protowire.Number, n uint64, _ []byte) {
-				if num == 1 {
+				if num == 1 && int64(n) <= p.head { // etcd refuses a revision of the future
 					p.compact = max(p.compact, int64(n))
 				}
 			})
@@ -72,6 +74,7 @@ func (p *replay) apply(request []byte) error {
 			err = fields(b, func(num protowire.Number, n uint64, _ []byte) {
 				if num == 1 {
 					p.deleteIf(func(r *revlog.Row) bool { return r.Lease.Int64 == int64(n) })
+					delete(p.leases, int64(n))
 				}
 			})
 		}
@@ -87,6 +90,16 @@ func (p *replay) apply(request []byte) error {
 func (p *replay) add(r revlog.Row) {
 	p.rows = append(p.rows, r)
 	p.changed++
+}
+
+// lacksLease reports whether a put names a lease that has ended. etcd has such a request in its log, and refuses it.
+func (p *replay) lacksLease(put []byte) (lacks bool) {
+	_ = fields(put, func(num protowire.Number, n uint64, _ []byte) { // put tells if it is malformed
+		if _, ok := p.leases[int64(n)]; num == 3 && n != 0 && !ok {
+			lacks = true
+		}
+	})
+	return lacks
 }
 
 func (p *replay) put(b []byte) error {
@@ -183,6 +196,13 @@ func (p *replay) txn(b []byte) error {
 	}
 	if !ok {
 		then = otherwise
+	}
+	refused := false
+	for _, op := range then { // the next loop tells if one is malformed
+		_ = fields(op, func(num protowire.Number, _ uint64, b []byte) { refused = refused || num == 2 && p.lacksLease(b) })
+	}
+	if refused {
+		return nil
 	}
 	for _, op := range then {
 		err := fields(op, func(num protowire.Number, _ uint64, b []byte) {

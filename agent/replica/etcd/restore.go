@@ -228,7 +228,7 @@ type Bumped struct {
 // etcd's newest revision is that of its newest entry. So the jump is an entry: the deletion of a key that
 // never existed. etcd removes it when it starts, because it then carries out the compaction that is noted as
 // begun.
-func Bump(dataDir string, term uint64, gap int64) (b Bumped, err error) {
+func Bump(ctx context.Context, dataDir string, term uint64, gap int64) (b Bumped, err error) {
 	var n revlog.Notes
 	err = update(Database(dataDir), func(tx *bolt.Tx) error {
 		if n, err = readNotes(tx); err != nil {
@@ -240,6 +240,11 @@ func Bump(dataDir string, term uint64, gap int64) (b Bumped, err error) {
 		}
 		if n.Bumped > term || term == 0 || gap <= 0 {
 			return fmt.Errorf("it has already jumped for term %d", n.Bumped)
+		}
+		// etcd would apply the rest of its log after the jump, at other revisions than its clients were told. An
+		// update that names the revision of the one before it would then fail.
+		if err := applyLog(ctx, tx, memberDir(dataDir)); err != nil {
+			return err
 		}
 		if b.From, _, err = position(tx); err != nil {
 			return err

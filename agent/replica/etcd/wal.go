@@ -64,10 +64,18 @@ func fields(msg []byte, f func(num protowire.Number, n uint64, b []byte)) error 
 	return nil
 }
 
-// readLog returns the requests in the log after an index, in their order. It ends at a record that was not
+// logEntry is an entry of the log.
+type logEntry struct {
+	term, index uint64 // of etcd's raft
+	request     []byte // nil if the entry changes the membership
+}
+
+func logFiles(dir string) ([]string, error) { return filepath.Glob(filepath.Join(dir, "*.wal")) }
+
+// readLog returns the entries in the log after an index, in their order. It ends at a record that was not
 // written whole: nobody was told that it succeeded.
-func readLog(dir string, after uint64) (requests [][]byte, err error) {
-	files, err := filepath.Glob(filepath.Join(dir, "*.wal"))
+func readLog(dir string, after uint64) (entries []logEntry, err error) {
+	files, err := logFiles(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -84,13 +92,13 @@ func readLog(dir string, after uint64) (requests [][]byte, err error) {
 	}
 	next := after + 1
 	for _, path := range files[first:] {
-		err := readLogFile(path, func(index uint64, request []byte) {
-			if index < next && index > after { // a new leader overwrote what was not agreed on
-				requests = requests[:index-after-1]
-				next = index
+		err := readLogFile(path, func(e logEntry) {
+			if e.index < next && e.index > after { // a new leader overwrote what was not agreed on
+				entries = entries[:e.index-after-1]
+				next = e.index
 			}
-			if index == next {
-				requests = append(requests, request)
+			if e.index == next {
+				entries = append(entries, e)
 				next++
 			}
 		})
@@ -98,11 +106,11 @@ func readLog(dir string, after uint64) (requests [][]byte, err error) {
 			return nil, fmt.Errorf("read the log of etcd: %w", err)
 		}
 	}
-	return requests, nil
+	return entries, nil
 }
 
-// readLogFile calls f with each entry of a file; its request is nil if it changes the membership.
-func readLogFile(path string, f func(index uint64, request []byte)) error {
+// readLogFile calls f with each entry of a file.
+func readLogFile(path string, f func(logEntry)) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return err
@@ -151,25 +159,27 @@ func readLogFile(path string, f func(index uint64, request []byte)) error {
 		if typ != recordEntry {
 			continue
 		}
-		var kind, index uint64
-		var request []byte
+		var kind uint64
+		var e logEntry
 		err := fields(data, func(num protowire.Number, n uint64, b []byte) {
 			switch num {
 			case 1:
 				kind = n
+			case 2:
+				e.term = n
 			case 3:
-				index = n
+				e.index = n
 			case 4:
-				request = b
+				e.request = b
 			}
 		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
 		if kind != 0 {
-			request = nil
+			e.request = nil
 		}
-		f(index, request)
+		f(e)
 	}
 }
 

@@ -51,7 +51,7 @@ func TestRealEtcd(t *testing.T) {
 			if err := etcd.Install(t.Context(), copyPath, next, 2); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := etcd.Bump(next, 2, kine.Gap); err != nil {
+			if _, err := etcd.Bump(t.Context(), next, 2, kine.Gap); err != nil {
 				t.Fatal(err)
 			}
 			s = etcdtest.Start(t, program, next, "n2", nil)

@@ -67,8 +67,8 @@ func (Etcd) Verify(ctx context.Context, path string) (head int64, complete bool,
 }
 
 // Bump implements [Store].
-func (Etcd) Bump(_ context.Context, path string, term uint64) (int64, error) {
-	b, err := etcd.Bump(path, term, kine.Gap)
+func (Etcd) Bump(ctx context.Context, path string, term uint64) (int64, error) {
+	b, err := etcd.Bump(ctx, path, term, kine.Gap)
 	return b.To, err
 }
 

@@ -20,6 +20,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -201,6 +202,14 @@ func (s *Server) Call(path string, request map[string]any) map[string]any {
 	return reply
 }
 
+// Refuses sends a request, and fails the test if etcd carries it out.
+func (s *Server) Refuses(path string, request map[string]any) {
+	s.t.Helper()
+	if _, err := s.post(s.t.Context(), path, request); err == nil {
+		s.t.Fatalf("etcd did not refuse %s %v", path, request)
+	}
+}
+
 // Put writes a key; lease may be "".
 func (s *Server) Put(key, value, lease string) {
 	s.t.Helper()
@@ -227,6 +236,17 @@ func (s *Server) Grant(seconds int) string {
 func (s *Server) Revoke(lease string) {
 	s.t.Helper()
 	s.Call("/v3/lease/revoke", map[string]any{"ID": lease})
+}
+
+// Leases returns the leases that have not ended, in order.
+func (s *Server) Leases() (ids []string) {
+	s.t.Helper()
+	list, _ := s.Call("/v3/lease/leases", map[string]any{})["leases"].([]any)
+	for _, l := range list {
+		ids = append(ids, l.(map[string]any)["ID"].(string))
+	}
+	slices.Sort(ids)
+	return ids
 }
 
 // CPU returns the processor time that etcd has used.
