@@ -214,7 +214,7 @@ func (a *agent) buildHost(ifname string) (err error) {
 	}
 	a.host, err = mk(host.Config{
 		Config: a.cluster.Config, ClusterID: a.cluster.Identity.ClusterID(), Node: a.cluster.Config.Node, Interface: ifname, Clock: a.cluster.Clock, Log: a.cluster.Log,
-		Cluster: a.cluster,
+		Cluster: a.cluster, Journal: a.journal,
 	})
 	return err
 }

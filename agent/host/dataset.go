@@ -76,6 +76,9 @@ func (d *Dataset) CheckSpace(context.Context) error { return d.store().space() }
 // CheckRebuild checks whether kine has room to rebuild its database when it starts on the copy.
 func (d *Dataset) CheckRebuild(context.Context) error { return d.store().rebuild() }
 
+// File returns the path of the control plane's own database.
+func (d *Dataset) File() string { return d.store().ownFile() }
+
 func (d *Dataset) store() store {
 	if d.Etcd != nil {
 		return etcdStore{d.Etcd, d.Copy}

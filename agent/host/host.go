@@ -23,6 +23,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/hotstandby"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/host/gate"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/replica"
@@ -41,6 +42,7 @@ type Config struct {
 	Interface string // the network interface that the agent uses
 	Clock     leasefile.Clock
 	Cluster   *cluster.Directory
+	Journal   *takeover.Journal
 	Log       *slog.Logger
 }
 
@@ -184,6 +186,7 @@ func NewData(h Config, more func() []string) (*replica.Source, *replica.Follower
 	follower := replica.NewFollower(replica.FollowerConfig{
 		Dir: filepath.Join(h.Config.DataDir, "replica"), Cluster: h.ClusterID, Copies: store.copies, Term: h.Cluster.Term.Load, Changed: h.Cluster.Changed, Get: h.Cluster.Follow,
 		Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), Accept: cp.CanCopy, Clock: h.Clock, Log: h.Log, SyncEvery: h.Config.Candidate.Replica.SyncInterval,
+		Heritage: heritage(h, store.own, source),
 	})
 	data := DatasetOf(h.Config)
 	data.cluster, data.mirror, data.identity, data.ca, data.source = h.ClusterID, follower.MirrorDir(), IdentityOf(&cp), cp.API.CAFile, source

@@ -177,7 +177,7 @@ func (s etcdStore) ownPosition(ctx context.Context) (p revlog.Position, err erro
 
 // datastore has what the packages below replica need to handle the kind that a control plane has.
 type datastore struct {
-	own      replica.Datastore
+	own      replica.Movable
 	copies   replica.Copies
 	rehearse rehearse.Store
 	lost     lost.Store

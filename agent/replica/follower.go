@@ -52,6 +52,8 @@ type FollowerConfig struct {
 	// asks for them again. They are lost only if the master is lost for good within that time,
 	// too.
 	SyncEvery time.Duration
+	// Heritage is this host's own datastore, which may become the copy. nil = it never does.
+	Heritage *Heritage
 
 	// Tests set these lower.
 	stallAfter         time.Duration // silence, without even a heartbeat, that ends a stream (5 s)
@@ -179,6 +181,9 @@ func (f *Follower) follow(ctx context.Context) (err error) {
 	// Only the connection ends with the term. Rows that have arrived are written as after any other loss of it.
 	inTerm, endTerm := f.untilNextTerm(ctx)
 	defer endTerm()
+	if err := f.inherit(inTerm); err != nil {
+		return err
+	}
 
 	q := f.query()
 	q.Set("after", strconv.FormatInt(f.copy.Revision(), 10))

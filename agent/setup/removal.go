@@ -155,7 +155,8 @@ func (r *removal) look(ctx context.Context) uninstall.Facts {
 	adopts := runs && (term == 0 && founds || term == 1 && holder == f.Node) // the control plane is older than relevo
 	f.Last = holder == f.Node || adopts || leased || err != nil
 	f.Newest = adopts || own > 0 && (holder == f.Node && own == term || leased && own == lease.Term && own >= term)
-	f.HasData = own > 0 || adopts
+	_, err = os.Stat(host.DatasetOf(r.cfg).File()) // after a planned change it has become the copy
+	f.HasData = own > 0 && err == nil || adopts
 	return f
 }
 

@@ -45,7 +45,7 @@ func TestEtcd(t *testing.T) {
 		}
 	})
 
-	c.run("switchover", func(t *testing.T) { switchoverTest(t, c) })
+	c.run("switchover", func(t *testing.T) { switchoverTest(t, c, "/var/lib/etcd") })
 
 	c.run("etcd is killed", func(t *testing.T) {
 		c.waitReady(2*time.Minute, "n1", 3)
@@ -91,14 +91,18 @@ func TestEtcdAlone(t *testing.T) {
 }
 
 // switchoverTest gives the mastership back to n1 under writes, after failoverTest. Nothing may be lost.
-func switchoverTest(t *testing.T, c *cluster) {
+func switchoverTest(t *testing.T, c *cluster, etcdDir string) {
 	n4 := c.nodes[3]
 	c.waitSteady(2 * time.Minute)
 	c.waitStandbyFresh("n1")
 	ws := c.startWriters(n4, "switch")
 	ws[0].waitFor(t, 300, time.Minute)
+	before, err := n4.status(within(t, 10*time.Second))
+	ok(t, err)
+	checkHeir := c.watchHeir(t, c.node(before.Master.Node), etcdDir+"/member/snap/db", "etcd.db")
 	out, err := n4.Run(within(t, 2*time.Minute), "relevo", "switchover", "--to", "n1")
 	ok(t, err)
+	checkHeir()
 	t.Log(out)
 	c.waitMaster(time.Minute, "n1", 3)
 	ws[0].waitFor(t, 50, time.Minute)

@@ -49,7 +49,7 @@ func TestKubeadm(t *testing.T) {
 
 	checkHardened(t)
 
-	c.run("switchover", func(t *testing.T) { switchoverTest(t, c); checkHardened(t) })
+	c.run("switchover", func(t *testing.T) { switchoverTest(t, c, ssd); checkHardened(t) })
 
 	c.run("an administrator's kubeconfig", func(t *testing.T) { kubeconfigTest(t, c) })
 	c.run("CoreDNS on one host", func(t *testing.T) { dnsTest(t, c) })

@@ -33,6 +33,35 @@ func (c *cluster) waitStandbyFresh(name string) {
 	}))
 }
 
+// inode returns the number of a file on a host, which a rename keeps.
+func (n *node) inode(t *testing.T, path string) string {
+	t.Helper()
+	out, err := n.Run(within(t, 10*time.Second), "stat", "-c", "%i", path)
+	ok(t, err)
+	return strings.TrimSpace(out)
+}
+
+// watchHeir is called before a planned change. The function that it returns is called after it, and checks that
+// the datastore of the old master has become its copy, in the place of one that it would have had to fetch.
+func (c *cluster) watchHeir(t *testing.T, old *node, datastore, copyName string) (check func()) {
+	inode := old.inode(t, datastore)
+	return func() {
+		t.Helper()
+		begin := time.Now()
+		c.waitStandbyFresh(old.Name)
+		t.Logf("%s is a ready standby %.1f s after its successor was seen to serve", old.Name, time.Since(begin).Seconds())
+		if got := old.inode(t, "/var/lib/relevo/replica/"+copyName); got != inode {
+			t.Errorf("the copy on %s is the file %s, and its datastore was %s: it has fetched the data again", old.Name, got, inode)
+		}
+		if out, err := c.nodes[3].Run(within(t, 2*time.Minute), "relevo", "replica", "verify", old.Name); err != nil || !strings.Contains(out, "equal") {
+			t.Errorf("the copy on %s was not found equal: %v\n%s", old.Name, err, out)
+		}
+		if out, err := old.Run(within(t, time.Minute), "relevo", "diff-lost"); err != nil {
+			t.Errorf("diff-lost on %s: %v\n%s", old.Name, err, out)
+		}
+	}
+}
+
 // switchoverTests checks that planned changes of the master lose no write.
 func switchoverTests(t *testing.T, c *cluster) {
 	to, n4 := c.nodes[1], c.nodes[3]
@@ -83,8 +112,10 @@ func switchoverTests(t *testing.T, c *cluster) {
 		begin := time.Now()
 		ws[0].waitFor(t, 300, time.Minute)
 		t.Logf("%.0f writes/s before", float64(ws.count())/time.Since(begin).Seconds())
+		checkHeir := c.watchHeir(t, c.nodes[0], hosts.Datastore, "state.db")
 		out, err := n4.Run(within(t, 2*time.Minute), "relevo", "switchover", "--to", to.Name, "--why", "test")
 		ok(t, err)
+		checkHeir()
 		t.Log(strings.TrimSpace(out))
 		c.waitMaster(time.Minute, to.Name, c.term+1)
 		ws[0].waitFor(t, 50, time.Minute)
@@ -104,6 +135,7 @@ func switchoverTests(t *testing.T, c *cluster) {
 		c.waitSteady(time.Minute)
 		ws := c.startWriters(n4, "reboot")
 		ws[0].waitFor(t, 200, time.Minute)
+		checkHeir := c.watchHeir(t, to, hosts.Datastore, "state.db")
 		_, err := to.Run(within(t, 30*time.Second), "systemctl", "reboot")
 		ok(t, err)
 		m := c.waitMasterSeenBy(time.Minute, n4, c.term+2)
@@ -111,7 +143,7 @@ func switchoverTests(t *testing.T, c *cluster) {
 		if missing := ws.check(c, n4); len(missing) > 0 {
 			t.Errorf("a reboot lost %d writes: %v", len(missing), missing)
 		}
-		c.waitStandbyFresh(to.Name)
+		checkHeir()
 		c.waitReady(2*time.Minute, m, c.term+2)
 		c.checkCache(inf, n4)
 		var h api.History

@@ -83,7 +83,7 @@ func Install(ctx context.Context, copyPath, dst string, term uint64) error {
 	if err := os.MkdirAll(filepath.Dir(dst), 0o700); err != nil {
 		return fail(err)
 	}
-	if err := seal(ctx, copyPath, term); err != nil {
+	if err := seal(ctx, copyPath, func(n *revlog.Notes) { n.Installed = term }); err != nil {
 		return fail(err)
 	}
 	uid, gid, mode, err := ownerAndMode(dst)
@@ -115,9 +115,9 @@ func Install(ctx context.Context, copyPath, dst string, term uint64) error {
 	return nil
 }
 
-// seal notes in the copy for which term it is installed, and brings all of it into its one
-// file.
-func seal(ctx context.Context, path string, term uint64) error {
+// seal changes the notes of a database that is about to be moved, and brings all of it into its
+// one file.
+func seal(ctx context.Context, path string, change func(*revlog.Notes)) error {
 	db, err := openReadWrite(ctx, path, false, "synchronous(FULL)")
 	if err != nil {
 		return err
@@ -130,8 +130,8 @@ func seal(ctx context.Context, path string, term uint64) error {
 	if err != nil {
 		return err
 	}
-	if n.Installed != term {
-		n.Installed = term
+	was := n
+	if change(&n); !n.Equal(&was) {
 		tx, err := db.BeginTx(ctx, nil)
 		if err != nil {
 			return err

@@ -32,7 +32,7 @@ type Facts struct {
 	Paused  bool // this host holds a lease that does not end
 	Last    bool // it is the last master that it knows of
 	Newest  bool // and its own datastore is the one of that term, not one from before
-	HasData bool // it has been a master, or runs a control plane
+	HasData bool // it has the datastore with which it was a master, or runs a control plane
 	Alone   bool // its cluster has no other member
 
 	Starting bool        // the agent does not answer, and systemd is starting it
@@ -91,7 +91,7 @@ func Decide(f Facts) Decision {
 
 func (f Facts) toldHere() Decision {
 	if !f.Candidate || !f.HasData {
-		return Decision{Refuse, "this host has never run the control plane, so it would start an empty one", []string{
+		return Decision{Refuse, "this host has no datastore of its own, so it would start an empty one", []string{
 			"make it the master first: `sudo relevo switchover " + f.Node + "`, or `sudo relevo recover` if the other hosts are lost", wayElsewhere}}
 	}
 	if s := f.Status; s != nil && s.Master != nil && s.Master.Node != f.Node && s.Master.State != api.MasterUnknown {

@@ -94,7 +94,7 @@ func TestDecide(t *testing.T) {
 		{"pi3", "API fails", Leave, ""},
 		{"pi3", "no quorum", Wait, "no master serves"},
 		{"pi3", "no term, vote needed", Go, ""},
-		{"pi3", "here", Refuse, "never run the control plane"},
+		{"pi3", "here", Refuse, "no datastore of its own"},
 	} {
 		f := seenBy(c.node)
 		for name := range strings.SplitSeq(c.with, ", ") {

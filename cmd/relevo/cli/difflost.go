@@ -198,7 +198,7 @@ func (q *diffLost) diff(ctx context.Context, a *app, p *page, f lost.Found) (any
 // noDatastore explains why there is no datastore for the term.
 func (q *diffLost) noDatastore(f lost.Found) error {
 	if slices.Contains(f.Terms, q.term) {
-		return fmt.Errorf("this host keeps no datastore from before term %d: run this on the host that was the master before that term (`relevo history`)", q.term)
+		return fmt.Errorf("this host keeps no datastore from before term %d: run this on the host that was the master before that term (`relevo history`); after a planned change that lost nothing, none is kept", q.term)
 	}
 	known := "it has only its present term"
 	if len(f.Terms) > 0 {
