@@ -34,25 +34,29 @@ func (c *cluster) waitStandbyFresh(name string) {
 }
 
 // inode returns the number of a file on a host, which a rename keeps.
-func (n *node) inode(t *testing.T, path string) string {
-	t.Helper()
-	out, err := n.Run(within(t, 10*time.Second), "stat", "-c", "%i", path)
-	ok(t, err)
-	return strings.TrimSpace(out)
+func (n *node) inode(ctx context.Context, path string) (string, error) {
+	out, err := n.Run(ctx, "stat", "-c", "%i", path)
+	return strings.TrimSpace(out), err
 }
 
 // watchHeir is called before a planned change. The function that it returns is called after it, and checks that
 // the datastore of the old master has become its copy, in the place of one that it would have had to fetch.
 func (c *cluster) watchHeir(t *testing.T, old *node, datastore, copyName string) (check func()) {
-	inode := old.inode(t, datastore)
+	inode, err := old.inode(within(t, 10*time.Second), datastore)
+	ok(t, err)
 	return func() {
 		t.Helper()
 		begin := time.Now()
+		// Until the voters know that its successor serves, it is ready with its own datastore.
+		ok(t, hosts.Until(within(t, 2*time.Minute), "the datastore of "+old.Name+" to become its copy", func(ctx context.Context) error {
+			got, err := old.inode(ctx, "/var/lib/relevo/replica/"+copyName)
+			if err == nil && got != inode {
+				err = fmt.Errorf("the copy is the file %s, and the datastore was %s", got, inode)
+			}
+			return err
+		}))
 		c.waitStandbyFresh(old.Name)
 		t.Logf("%s is a ready standby %.1f s after its successor was seen to serve", old.Name, time.Since(begin).Seconds())
-		if got := old.inode(t, "/var/lib/relevo/replica/"+copyName); got != inode {
-			t.Errorf("the copy on %s is the file %s, and its datastore was %s: it has fetched the data again", old.Name, got, inode)
-		}
 		if out, err := c.nodes[3].Run(within(t, 2*time.Minute), "relevo", "replica", "verify", old.Name); err != nil || !strings.Contains(out, "equal") {
 			t.Errorf("the copy on %s was not found equal: %v\n%s", old.Name, err, out)
 		}
