@@ -84,8 +84,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// The masters of these tests write objects of objectBytes each.
-const objects, objectBytes = 100, 20_000
+// The masters of these tests write objects of objectBytes each. An old etcd lists 4 MiB of them at most.
+const objects, objectBytes = 100, 10_000
 
 func object(i int) (key, value string) {
 	return fmt.Sprint("/registry/configmaps/default/c", i), strings.Repeat("x", objectBytes)
