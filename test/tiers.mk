@@ -47,11 +47,11 @@ vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for
 # sqlite/lib is C that was translated to Go, with memory of its own: watching it takes minutes. Its neighbours have to
 # be watched, or the generic code that they share with sync.Map shows races that are none.
 RACE_FLAGS = -race -short '-gcflags=modernc.org/sqlite/lib=-race=false -d=checkptr=0 -dwarf=false'
-RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api cluster/... host/takeover host/vip replica/... kube services/kubesvc services/catalog/... failover/mastership) ./systemd ./avahi ./health
+RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api cluster/... host/gate host/takeover host/vip replica/... kube services/kubesvc services/catalog/... failover/mastership) ./systemd ./avahi ./health
 # These simulate hours, which takes a minute here. They run with SLOW=1.
 RACE_SLOW = ^Test(IdleWritesNothing|TransferToTheUnreachable)$$
 # A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.
-RACE_WHOLE = Access CA Cloudy BadDisk Domains CopiedCard PowerCut MasterCutOff Blackout Pause Guest Hooks Join Leave \
+RACE_WHOLE = Access CA Cloudy BadDisk Domains CopiedCard PowerCut MasterCutOff NoLoss GateOutlivesAgent Blackout Pause Guest Hooks Join Leave \
 	KubernetesSwitchover LoneVoterWaits Metrics RecoverTwo Removal Services Doctor Switchover VerifyAndRehearse WebSessions
 race_whole = $(if $(SLOW),.,^TestWhole($(subst $(space),|,$(strip $(RACE_WHOLE))))$$)
 race-build: # only compiles, which can wait for idle processors
@@ -77,7 +77,7 @@ programs:
 
 # These tests on hosts run only with SLOW=1, or by name. They take minutes each, and whole agents or a shorter test
 # cover their main path.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal)$$ \
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^Replica$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
 	^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots)

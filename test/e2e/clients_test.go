@@ -22,14 +22,19 @@ import (
 
 var configMaps = schema.GroupVersionResource{Version: "v1", Resource: "configmaps"}
 
+// place is where a client runs: a host, or a pod on one.
+type place interface {
+	DialContext(ctx context.Context, network, address string) (net.Conn, error)
+}
+
 // client returns client-go's client for ConfigMaps, which connects from a host through the virtual
 // IP.
-func (c *cluster) client(from *node, timeout time.Duration) dynamic.ResourceInterface {
+func (c *cluster) client(from place, timeout time.Duration) dynamic.ResourceInterface {
 	return c.clientAt(hosts.VIP, from, timeout)
 }
 
 // clientAt is client for another address of the API.
-func (c *cluster) clientAt(ip string, from *node, timeout time.Duration) dynamic.ResourceInterface {
+func (c *cluster) clientAt(ip string, from place, timeout time.Duration) dynamic.ResourceInterface {
 	return c.dynamicClient(ip, from, timeout).Resource(configMaps).Namespace("default")
 }
 
@@ -38,7 +43,7 @@ func (c *cluster) resourceClient(from *node, r schema.GroupVersionResource) dyna
 	return c.dynamicClient(hosts.VIP, from, 0).Resource(r).Namespace("default")
 }
 
-func (c *cluster) dynamicClient(ip string, from *node, timeout time.Duration) dynamic.Interface {
+func (c *cluster) dynamicClient(ip string, from place, timeout time.Duration) dynamic.Interface {
 	d, err := dynamic.NewForConfig(&rest.Config{
 		Host:            fmt.Sprintf("https://%s:%d", ip, hosts.APIPort),
 		BearerToken:     c.kube.Token,
@@ -89,7 +94,10 @@ type create func(ctx context.Context, name string) (uint64, error)
 
 // configMapCreator creates ConfigMaps through one address of the API.
 func (c *cluster) configMapCreator(ip string, from *node) create {
-	client := c.clientAt(ip, from, 2*time.Second)
+	return creator(c.clientAt(ip, from, 2*time.Second))
+}
+
+func creator(client dynamic.ResourceInterface) create {
 	return func(ctx context.Context, name string) (uint64, error) {
 		o, err := client.Create(ctx, configMap(name), metav1.CreateOptions{})
 		if err != nil {

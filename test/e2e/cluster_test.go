@@ -47,7 +47,8 @@ type options struct {
 	bin      string        // program that replaces the package's; "" = none
 	card     int           // size of each host's card in MB; 0 = unlimited
 	extra    string        // more lines of configuration for all hosts
-	sync     string        // candidate.replica.sync_interval; "" = default
+	sync     string        // candidate.replica.sync_interval, with async; "" = default
+	async    bool          // the copy is not synchronous, as in a configuration of an earlier release
 	kine     bool          // kine listens on the LAN, for startKineWriters
 	hot      bool          // standbys are hot
 	etcd     bool          // the datastore is etcd instead of kine
@@ -288,6 +289,9 @@ func config(name string, candidate bool, o options) string {
 	}
 	if candidate && !o.rehearse && !slow { // each rehearsal starts an API server
 		b.WriteString("  rehearsal: {every: off}\n")
+	}
+	if candidate && !o.async {
+		b.WriteString(synchronousKey)
 	}
 	if candidate && o.sync != "" {
 		fmt.Fprintf(&b, "  replica: {sync_interval: %s}\n", o.sync)

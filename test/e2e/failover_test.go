@@ -26,7 +26,12 @@ func failoverTest(t *testing.T, c *cluster) {
 
 	w := c.startWriter(n4, "a")
 	inf := c.startInformer(n4)
+	var silent []func() // one of the standbys takes over, so its own clients are among them
+	for _, from := range append(c.startPods(c.nodes[1:3]...), n4, c.nodes[1], c.nodes[2]) {
+		silent = append(silent, c.silentClient(from))
+	}
 	w.waitFor(t, 300, time.Minute)
+	c.waitProtected(2)
 	inf.waitHas(t, w.newest().name, 30*time.Second)
 	before := w.newest()
 
@@ -38,11 +43,15 @@ func failoverTest(t *testing.T, c *cluster) {
 	w.waitFor(t, 50, time.Minute)
 	t.Logf("power cut to master known to all: %.1f s", time.Since(cut).Seconds())
 
+	for _, awaitReset := range silent {
+		awaitReset()
+	}
+
 	// An informer with the old master's version has to list again, and must not miss new objects.
 	inf.waitHas(t, w.newest().name, time.Minute)
 	checkExpired(t, c, before.rv)
 	w.end()
-	checkLoss(t, c.check(w, n4), cut)
+	c.checkNoLoss(c.check(w, n4))
 	inf.mu.Lock()
 	if len(inf.wentBack) > 0 {
 		t.Errorf("the informer saw resourceVersions go back: %v", inf.wentBack)

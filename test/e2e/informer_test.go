@@ -37,7 +37,7 @@ type informer struct {
 // than any test writes.
 const jump = 500_000
 
-func (c *cluster) startInformer(from *node) *informer {
+func (c *cluster) startInformer(from place) *informer {
 	i := &informer{store: cache.NewStore(cache.MetaNamespaceKeyFunc), versions: map[string]uint64{}}
 	client := c.client(from, 0)
 	lw := &cache.ListWatch{

@@ -64,10 +64,10 @@ func (c *cluster) cutServerPower(t *testing.T, round int, inf *informer) (took t
 	}
 	ws := c.startWriters(n4, fmt.Sprintf("r%d", round))
 	ws[0].waitFor(t, 100, time.Minute)
+	c.waitProtected(2)
 	before := ws[0].newest()
 
 	cut := c.powerOff(m)
-	told := c.freshAt(m)
 	next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
 	ws[0].waitFor(t, 20, time.Minute)
 	took = ws.firstSince(before.rv + jump).Sub(cut)
@@ -75,12 +75,7 @@ func (c *cluster) cutServerPower(t *testing.T, round int, inf *informer) (took t
 	c.waitK3sServer(c.node(next))
 	inf.waitHas(t, ws[0].newest().name, time.Minute)
 	checkExpired(t, c, before.rv)
-	for _, w := range ws.check(c, n4) {
-		if w.at.Before(told[next].Add(-reportDelay)) {
-			t.Errorf("%s is lost; it was acknowledged %.1f ms before the power cut, and %s said that it had everything of %.1f ms before it",
-				w.name, ms(cut.Sub(w.at)), next, ms(cut.Sub(told[next])))
-		}
-	}
+	c.checkNoLoss(ws.check(c, n4))
 	for _, n := range others {
 		if got := c.podPIDs(n); got != pods[n.Name] {
 			t.Errorf("the pods of %s did not survive the change of the master: their processes are %s, and were %s", n.Name, got, pods[n.Name])

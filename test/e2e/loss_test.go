@@ -55,7 +55,7 @@ func (cl *clients) check(c *cluster, from *node) []write {
 	return append(cl.kine.check(c), cl.api.check(c, from)...)
 }
 
-// TestLoss checks what failovers lose under at least 200 writes a second.
+// TestLoss checks what failovers lose without a synchronous copy, under at least 200 writes a second.
 //
 // If only kine and the API server die, the agent copies the rest of the datastore to a standby and
 // hands over. No write may be lost.
@@ -64,7 +64,7 @@ func (cl *clients) check(c *cluster, from *node) []write {
 // reported. `relevo diff-lost` on the old master has to list exactly these.
 func TestLoss(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, options{ttl: 4 * time.Second, grace: 2 * time.Second, sync: "1s", kine: true, extra: "max_failovers: 100\n"})
+	c := newCluster(t, options{ttl: 4 * time.Second, grace: 2 * time.Second, async: true, sync: "1s", kine: true, extra: "max_failovers: 100\n"})
 	n4 := c.nodes[3]
 	inf := c.startInformer(n4)
 	for i := range rounds(5) {

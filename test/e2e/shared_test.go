@@ -12,6 +12,7 @@ func TestOutages(t *testing.T) {
 	s := share(t, commonOptions)
 	s.run("Switchover", switchoverTests)
 	s.run("Failover", failoverTest)
+	s.run("Synchronous", synchronousTest)
 	s.run("Freeze", freezeTest)
 	s.run("Blackout", blackoutTest)
 	s.run("ByHand", byHandTest)

@@ -53,7 +53,7 @@ func TestUpgrade(t *testing.T) {
 func upgradeTest(t *testing.T, earlier string) {
 	old, now := releasedDeb(t, earlier), debFile(t, version)
 	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
-	c.setUp(options{}, old)
+	c.setUp(options{async: true}, old)
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	upgrade := func(n *node) {
 		t.Helper()
@@ -76,6 +76,8 @@ func upgradeTest(t *testing.T, earlier string) {
 	switchover(n3, 2) // a new agent takes over an old master's data
 	c.waitStandby(2*time.Minute, n1.Name)
 	c.waitStandby(2*time.Minute, n2.Name)
+	n3.setSynchronous(t, true) // beside older agents that changes nothing, and status says so
+	n3.waitPrints(t, "relevo status", "has an older relevo")
 	w.waitFor(t, 100, time.Minute)
 	w.end()
 	if missing := c.check(w, n4); len(missing) > 0 {
@@ -112,7 +114,23 @@ func upgradeTest(t *testing.T, earlier string) {
 			c.waitStandby(2*time.Minute, n.Name)
 		}
 	}
+	n1.setSynchronous(t, true)
+	n2.setSynchronous(t, true)
+	c.waitProtected(2)
 	c.waitNoProblems()
+
+	// A host goes back to the earlier release. Its raft reads a log with confirmers.
+	back := n1
+	if s.Master.Node == n1.Name {
+		back = n2
+	}
+	back.setSynchronous(t, false)
+	ok(t, back.CopyIn(within(t, time.Minute), old, "/root/old.deb", 0o644))
+	_, err := back.Run(within(t, 2*time.Minute), "dpkg", "-i", "/root/old.deb")
+	ok(t, err)
+	n4.waitPrints(t, "relevo members -o json", earlier)
+	c.waitStandby(2*time.Minute, back.Name)
+	c.waitReady(2*time.Minute, s.Master.Node, 3)
 	var h api.History
 	if err := n4.ask(within(t, 20*time.Second), &h, "history"); err != nil || len(h.Changes) < 3 {
 		t.Errorf("the history has %d changes, want the 3 from before the upgrade: %+v, %v", len(h.Changes), h, err)

@@ -1,0 +1,167 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"bufio"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/test/hosts"
+)
+
+// checkNoLoss fails if a write is lost, or if the history does not say that none is.
+func (c *cluster) checkNoLoss(missing []write) {
+	c.t.Helper()
+	if len(missing) > 0 {
+		c.t.Errorf("%d acknowledged writes are lost: %v", len(missing), missing)
+	}
+	var h api.History
+	ok(c.t, c.nodes[3].ask(within(c.t, 20*time.Second), &h, "history"))
+	if notes := strings.Join(h.Changes[0].Notes, "; "); !strings.Contains(notes, "no acknowledged write is lost") {
+		c.t.Errorf("the history says: %s", notes)
+	}
+}
+
+// silentClient opens a connection to the API that sends nothing more, not even a keep-alive. The function that it
+// returns waits until the connection is reset, which only a new master can do.
+func (c *cluster) silentClient(from place) (awaitReset func()) {
+	t := c.t
+	raw, err := from.DialContext(within(t, 30*time.Second), "tcp", fmt.Sprintf("%s:%d", hosts.VIP, hosts.APIPort))
+	ok(t, err)
+	t.Cleanup(func() { raw.Close() })
+	ok(t, raw.(*net.TCPConn).SetKeepAlive(false))
+	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true})
+	fmt.Fprint(conn, "GET /livez HTTP/1.1\r\nHost: kubernetes\r\n\r\n")
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	ok(t, err)
+	io.Copy(io.Discard, resp.Body)
+	return func() {
+		t.Helper()
+		conn.SetReadDeadline(time.Now().Add(time.Minute))
+		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("the connection from %v was not reset: %v", raw.LocalAddr(), err)
+		}
+	}
+}
+
+// noLossRounds loses the master under writes, of which half come from the master itself: it is cut off, and with
+// SLOW=1 or NEMESIS=N every other time its power is cut.
+func noLossRounds(t *testing.T, c *cluster, n int) {
+	n4, acknowledged := c.nodes[3], 0
+	for i := 0; i < n && !t.Failed(); i++ {
+		c.waitSteady(2 * time.Minute)
+		s, err := n4.status(within(t, 10*time.Second))
+		ok(t, err)
+		m := c.node(s.Master.Node)
+		var ws writers
+		for k, from := range []*node{m, n4, m, n4} {
+			ws = append(ws, c.startWriter(from, fmt.Sprintf("kept%d-%d-%d", s.Term, i, k)))
+		}
+		ws[0].waitFor(t, 50, time.Minute)
+		c.waitProtected(2)
+		if i%2 == 0 {
+			ok(t, m.LinkDown(within(t, 10*time.Second)))
+		} else {
+			c.powerOff(m)
+		}
+		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
+		c.checkNoLoss(ws.check(c, n4))
+		if acknowledged += ws.count(); m.On() {
+			m.waitOpen(t)
+			ok(t, m.LinkUp(within(t, 10*time.Second)))
+		} else {
+			ok(t, m.Boot(within(t, time.Minute)))
+		}
+		if i%50 == 49 {
+			c.acknowledge(t)
+		}
+		c.waitReady(2*time.Minute, next, s.Term+1)
+	}
+	t.Logf("the master was cut off %d times and lost its power %d times, under %d acknowledged writes", (n+1)/2, n/2, acknowledged)
+}
+
+// waitOpen waits until a host has no rule that holds packets.
+func (n *node) waitOpen(t *testing.T) {
+	t.Helper()
+	n.waitPrints(t, "nft list tables | grep -q relevo_gate || echo open", "open")
+}
+
+// synchronousTest does to the synchronous copy what must fail no request, and then cuts the master off.
+func synchronousTest(t *testing.T, c *cluster) {
+	m, n4 := c.nodes[0], c.nodes[3]
+	w := c.startWriterWith("patient", 50*time.Millisecond, creator(c.client(n4, time.Minute)))
+	goesOn := func(after string, standbys int) {
+		t.Helper()
+		c.waitProtected(standbys)
+		w.waitFor(t, 10, time.Minute)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if t.Logf("%s: %v without a write", after, w.gap.Round(time.Millisecond)); w.errs > 0 {
+			t.Fatalf("%s: %d requests have failed: %v", after, w.errs, w.last)
+		}
+		w.gap = 0
+	}
+	onMaster := func(script string) {
+		t.Helper()
+		_, err := m.Script(within(t, time.Minute), script)
+		ok(t, err)
+	}
+	goesOn("at first", 2)
+
+	onMaster("nft flush ruleset")
+	n4.waitPrints(t, "relevo status", "was flushed")
+	m.waitPrints(t, "nft list tables", "relevo_gate")
+	goesOn("the firewall is flushed", 2)
+	onMaster("systemctl restart relevo")
+	goesOn("the agent restarts", 2)
+	restarts := c.restarts(m)
+	onMaster("systemctl kill --kill-whom=main --signal=KILL relevo.service")
+	c.waitRestarted(m, restarts)
+	goesOn("the agent is killed", 2)
+
+	// The last standby that confirms is cut off from the master.
+	c.waitSteady(2 * time.Minute)
+	s, err := n4.status(within(t, 10*time.Second))
+	ok(t, err)
+	standbys := slices.Clone(c.nodes[1:3])
+	if standbys[1].Name == s.Quorum.Leader { // the master has to reach the arbiter
+		slices.Reverse(standbys)
+	}
+	standbys[0].setSynchronous(t, false)
+	goesOn("a standby leaves", 1)
+	ok(t, c.lab.Cut(within(t, 10*time.Second), m.Host, standbys[1].Host))
+	n4.waitPrints(t, "relevo status", "writes are not protected")
+	n4.waitPrints(t, "relevo explain", "the last writes may be lost")
+	m.waitOpen(t)
+	goesOn("the last one is cut off", 0)
+	ok(t, c.lab.Heal(within(t, 10*time.Second)))
+	standbys[0].setSynchronous(t, true)
+	goesOn("both are back", 2)
+	w.end()
+	c.waitReady(time.Minute, m.Name, c.term)
+
+	noLossRounds(t, c, rounds(4))
+}
+
+// TestNoLoss holds the promise of the synchronous copy for each kind of control plane.
+func TestNoLoss(t *testing.T) {
+	t.Parallel()
+	for name, o := range map[string]options{"units": {}, "etcd": {etcd: true}, "k3s": {k3s: k3sVersion}, "kubeadm": {kubeadm: true}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o.extra = "max_failovers: 100\n"
+			noLossRounds(t, newCluster(t, o), rounds(4))
+		})
+	}
+}
