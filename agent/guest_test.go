@@ -15,7 +15,9 @@ import (
 	"relevo.dev/relevo/agent/failover/drain"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/failover/reconnect"
 	"relevo.dev/relevo/agent/failover/switchover"
+	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
@@ -134,6 +136,7 @@ var guestCallsTold = map[string]bool{
 	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, ops.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathPromise: false, rolling.Path: false,
 
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
+	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
 	trust.PathRoster:  true,
 	trust.PathCertify: true, membership.PathGoodbye: true, cluster.PathMemberState: true, trust.PathRotation: true,

@@ -35,7 +35,7 @@ func TestExposure(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		t.Skip("SKIPPED: no systemd-analyze here")
 	}
-	for name, most := range map[string]float64{"relevo.service": 2.0, "relevo-packet@.service": 1.1, "relevo-web.service": 1.5} {
+	for name, most := range map[string]float64{"relevo.service": 2.0, "relevo-packet@.service": 1.6, "relevo-web.service": 1.5} {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)

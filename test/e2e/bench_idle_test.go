@@ -27,7 +27,11 @@ type usage struct {
 // idle measures every agent for a minute, and a serf agent on each host for comparison.
 func (b *bench) idle(p func(string, ...any)) {
 	t, c := b.t, b.cluster()
+	for _, n := range c.nodes[:3] {
+		n.setSynchronous(t, true)
+	}
 	c.waitSteady(time.Minute)
+	c.waitProtected(2)
 	serf, err := hosts.Serf(t.Context(), os.Stderr, serfVersion)
 	ok(t, err)
 	for i, n := range c.nodes {
@@ -49,7 +53,7 @@ func (b *bench) idle(p func(string, ...any)) {
 	time.Sleep(time.Minute)
 	minutes := time.Since(begin).Minutes()
 	after := b.usages()
-	p("Over a minute without a change; `serf agent` on the same hosts, as a measure. Own memory is that part of RSS that cannot be given back: the rest are pages of the")
+	p("Over a minute without a change, with a synchronous copy; `serf agent` on the same hosts, as a measure. Own memory is that part of RSS that cannot be given back: the rest are pages of the")
 	p("program's file, of which the kernel maps more than are used while memory is plenty.\n")
 	p("| process | RSS MB | own memory MB | CPU s/min | voluntary switches/s | written to disk kB/min |\n|---|---|---|---|---|---|")
 	for _, n := range c.nodes {

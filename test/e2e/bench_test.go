@@ -59,7 +59,8 @@ func TestBench(t *testing.T) {
 	defer release()
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString("Failover")}
 	parts := []part{
-		{"Race", b.race}, {"Race on SD cards", b.raceOnCards}, {"Failover: power cut of the master", b.failovers}, {"What is lost", b.powerCuts}, {"Replication", b.replication},
+		{"Race", b.race}, {"Race on SD cards", b.raceOnCards}, {"Synchronous copy and watches", b.synchronous},
+		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication", b.replication},
 		{"Idle cost", b.idle}, {"Size", b.size},
 		{"Failover with k3s and kubeadm", nil}, {"Domains", nil}, // other tests measure these
 	}
@@ -119,10 +120,10 @@ type bench struct {
 	killGap             sample
 }
 
-// cluster sets up the cluster at the first call.
+// cluster sets up the cluster at the first call. Its copy is not synchronous.
 func (b *bench) cluster() *cluster {
 	if b.c == nil {
-		o := options{extra: "max_failovers: 100\n", kine: true}
+		o := options{extra: "max_failovers: 100\n", kine: true, async: true}
 		if b.wantBare {
 			o.bare = b.bareStart
 		}
@@ -225,7 +226,7 @@ func (b *bench) failovers(p func(string, ...any)) {
 	for range failovers {
 		b.failover()
 	}
-	p("%d times, with a client that writes all the while; seconds.\n", failovers)
+	p("%d times, with a client that writes all the while and no synchronous copy; seconds.\n", failovers)
 	p("| step | least | median | most |\n|---|---|---|---|")
 	p("| bare start of kine + kube-apiserver until /readyz, without relevo (%d times) | %s |", len(b.bare), b.bare.row())
 	for _, name := range []string{"term committed, after the power cut", "verify", "aside", "install", "bump", "vip", "units", "readyz", "canary"} {

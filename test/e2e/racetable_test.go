@@ -77,7 +77,7 @@ func writeRaceOnCards(p func(string, ...any), of []*race) {
 }
 
 const raceMethod = `The same four hosts, API server, clients and faults for each, one after the other; n4 has the clients. relevo has two
-candidates and a voter, with its defaults, with a hot standby, or with that and the shortest lease. etcd has three members with an API server each, and keepalived as kubeadm's guide sets it
+candidates and a voter, as ` + "`init`" + ` sets it up, with a hot standby, or with that and the shortest lease. etcd has three members with an API server each, and keepalived as kubeadm's guide sets it
 up. kine on S3 has two servers, its ` + "`t4`" + ` store, and the S3 server on n3. The last one is started on n2 on a backup made just before the
 writes; the time in which a person notices and types is not in it. n1 leads and has the virtual IP; its power is cut %d times while a client
 writes. The first write is that of a new client, of which one starts every 0.1 s; the watch was open before, with client-go's defaults. %d clients write for writes/s; one

@@ -56,6 +56,7 @@ func steadyRelevo(r *race) {
 	}
 	c.waitReady(2*time.Minute, "n1", 0)
 	c.waitSteady(2 * time.Minute)
+	c.waitProtected(1)
 }
 
 // keepalivedConf is the one of kubeadm's guide to highly available clusters, in its shape and with

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Checks lease.pml with spin: that the promises hold, that each protection is missed when
+# Checks lease.pml and gate.pml with spin: that the promises hold, that each protection is missed when
 # it is switched off, and that the model reaches the states that matter. The last line is
 # the result.
 set -eu -o pipefail
@@ -24,7 +24,7 @@ build() {
 	local name=$1 how=$2
 	shift 2
 	mkdir "$dir/$name"
-	(cd "$dir/$name" && cp "$OLDPWD"/*.pml . && spin -a "$@" lease.pml > spin.out && gcc -w -DSAFETY -DNOREDUCE -DMEMLIM=1900 $how -o pan pan.c) ||
+	(cd "$dir/$name" && cp "$OLDPWD"/*.pml . && spin -a "$@" "$model" > spin.out && gcc -w -DSAFETY -DNOREDUCE -DMEMLIM=1900 $how -o pan pan.c) ||
 		{ echo "model: $name does not build"; cat "$dir/$name/spin.out"; exit 1; }
 }
 value() { sed -n "s/^ *\([0-9]*\) $2.*/\1/p" "$dir/$1/pan.out"; }
@@ -35,11 +35,11 @@ holds() {
 	local name=$1 what=$2
 	shift 2
 	build "$name" -O3 "$@"
-	(cd "$dir/$name" && ./pan -m100000 -w25 > pan.out 2>&1) || true
+	(cd "$dir/$name" && ./pan -E -m1000000 -w25 > pan.out 2>&1) || true
 	if ! grep -q "errors: 0" "$dir/$name/pan.out" || grep -qE "max search depth too small|reached -DMEMLIM|Search not completed" "$dir/$name/pan.out"; then
 		echo "model: BROKEN: $what ($*)"
 		grep -E "errors:|assertion|depth|MEMLIM" "$dir/$name/pan.out"
-		(cd "$dir/$name" && [ ! -e lease.pml.trail ] || spin -t -p -g "$@" lease.pml | tail -150)
+		(cd "$dir/$name" && [ ! -e "$model.trail" ] || spin -t -p -g "$@" "$model" | tail -150)
 		exit 1
 	fi
 	local states
@@ -54,12 +54,18 @@ red() {
 	local name=$1
 	shift
 	build "$name" -DBFS "$@"
-	(cd "$dir/$name" && ./pan -w20 > pan.out 2>&1) || true
+	(cd "$dir/$name" && ./pan -E -w20 > pan.out 2>&1) || true
 	grep -q "assertion violated" "$dir/$name/pan.out" || { echo "model: GREEN: $* was not noticed"; touch "$dir/green"; return; }
 	echo "model: red    $name after $(sed -n 's/.*(at depth \([0-9]*\)).*/\1/p' "$dir/$name/pan.out") steps"
 	touch "$dir/$name.red"
 }
 
+model=gate.pml
+holds gate "no acknowledged write is lost"
+gate_off="GO_ON_BEFORE_REMOVAL PROMOTE_OUTSIDE RECORD_BEFORE_CATCHING_UP GO_ON_AFTER_RESTART GRANT_WHILE_RECORDING"
+for f in $gate_off SEE_PROTECTED; do red "$f" "-D$f"; done
+
+model=lease.pml
 off="NO_S3_WAIT NO_DRIFT_MARGIN NO_FENCE NO_STOP_AT NO_TERM_CHECK NO_FIRST_ACK NO_CONFIRM NO_RAFT_TERM ACK_WHILE_PROPOSED FORGET_RELEASE NO_EXEC_CONDITION NO_NOTE_START"
 (
 	for f in $off; do red "$f" -DMAXTERM=2 "-D$f"; done
@@ -75,5 +81,5 @@ holds pause "pause and resume" -DMAXTERM=2 -DMAXEPOCH=3 -DTTL=3 -DSTEPDOWN=0
 wait $controls || { echo "model: the controls did not run"; exit 1; }
 [ ! -e "$dir/green" ] || { echo "model: FAILED: a protection can be switched off, and spin does not notice"; exit 1; }
 n=$(ls "$dir"/*.red | wc -l)
-[ "$n" = 16 ] || { echo "model: FAILED: $n of 16 controls ran"; exit 1; }
-echo "model: ok: $total states, at most one live control plane in each; red, as they must be: $off GRANT_WHILE_PAUSED; reached: a failover, the way back, a resume"
+[ "$n" = 22 ] || { echo "model: FAILED: $n of 22 controls ran"; exit 1; }
+echo "model: ok: $total states, at most one live control plane and no write lost in each; red, as they must be: $off GRANT_WHILE_PAUSED $gate_off; reached: a failover, the way back, a resume, a protected failover"

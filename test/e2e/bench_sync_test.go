@@ -1,0 +1,107 @@
+//go:build bench
+
+package e2e
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"relevo.dev/relevo/test/hosts"
+)
+
+const (
+	syncTurns  = 9 // with and without, in turns
+	syncWrites = 100
+	syncCuts   = 3
+)
+
+// synchronous measures what a synchronous copy costs, and when watches follow a new master.
+func (b *bench) synchronous(p func(string, ...any)) {
+	var costs, watches []string
+	for _, etcd := range []bool{false, true} {
+		name := map[bool]string{false: "kine", true: "etcd"}[etcd]
+		b.t.Run(name, func(t *testing.T) {
+			c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
+			c.setUp(options{small: true, etcd: etcd, extra: "max_failovers: 100\n"}, debFile(t, version))
+			client := &node{c.lab.Host("n4")}
+			for _, clients := range []int{1, 8} {
+				costs = append(costs, fmt.Sprintf("| %s | %d | %s |", name, clients, c.costOfConfirming(client, clients)))
+			}
+			watches = append(watches, fmt.Sprintf("| %s | %s |", name, c.watchesAfterCuts(client)))
+		})
+	}
+	if b.t.Failed() {
+		b.t.FailNow()
+	}
+	p("A master, one standby and a voter. Clients on a fourth host create %d ConfigMaps each, as fast as they can. `synchronous` is switched on and off %d times by a", syncWrites, syncTurns)
+	p("reload; the ratio is that of neighbouring runs, as median (least to most). The standby shares the cores. Aims: 1.1 with kine, 1.3 with etcd.\n")
+	p("| datastore | clients | ms a write: off, on | ratio |\n|---|---|---|---|")
+	for _, row := range costs {
+		p("%s", row)
+	}
+	p("\nSeconds from a power cut of the master, as the median of %d. The informers are client-go's, and were open before. One is on a fourth host, the other in a pod", syncCuts)
+	p("on the standby, behind address translation. An informer that is told to list again first waits for 0.8 to 1.6 s.\n")
+	p("| datastore | first write | informer on a node has it | in a pod |\n|---|---|---|---|")
+	for _, row := range watches {
+		p("%s", row)
+	}
+}
+
+// costOfConfirming returns the cells with the time of a write and its ratio.
+func (c *cluster) costOfConfirming(from *node, clients int) string {
+	t := c.t
+	var off, on, ratio sample
+	for turn := range syncTurns {
+		for confirmers, times := range []*sample{&off, &on} {
+			for _, n := range c.nodes[:2] {
+				n.setSynchronous(t, confirmers == 1)
+			}
+			c.waitProtected(confirmers)
+			var ws writers
+			for i := range clients {
+				ws = append(ws, c.startWriterWith(fmt.Sprintf("cost%d-%d-%d-%d", clients, turn, confirmers, i), 0, c.configMapCreator(hosts.VIP, from)))
+			}
+			ws[0].waitFor(t, 10, time.Minute)
+			was, begin := ws.count(), time.Now()
+			ws[0].waitFor(t, syncWrites, time.Minute)
+			*times = append(*times, ms(time.Since(begin))*float64(clients)/float64(ws.count()-was))
+			ws.end()
+			c.waitProtected(confirmers)
+		}
+		ratio = append(ratio, on[turn]/off[turn])
+	}
+	ok(t, c.client(from, 5*time.Minute).DeleteCollection(within(t, 5*time.Minute), metav1.DeleteOptions{}, metav1.ListOptions{}))
+	return fmt.Sprintf("%.2f, %.2f | **%.2f** (%.2f to %.2f)", off.at(0.5), on.at(0.5), ratio.at(0.5), ratio.at(0), ratio.at(1))
+}
+
+// watchesAfterCuts returns the cells with the seconds until the first write, and until each informer has it.
+func (c *cluster) watchesAfterCuts(from *node) string {
+	var first sample
+	var seen [2]sample
+	for i := range syncCuts {
+		c.run(fmt.Sprint("cut ", i), func(t *testing.T) {
+			c.waitSteady(2 * time.Minute)
+			m, standby := c.nodes[i%2], c.nodes[1-i%2]
+			informers := []*informer{c.startInformer(from), c.startInformer(c.startPods(standby)[0])}
+			w := c.startWriter(from, fmt.Sprint("watched", i))
+			w.waitFor(t, 150, time.Minute)
+			w.end()
+			c.waitProtected(1)
+			cut := c.powerOff(m)
+			written := (&race{c: c, client: from}).firstWrite(fmt.Sprint("first", i))
+			first = append(first, written.at.Sub(cut).Seconds())
+			for tick := time.Tick(10 * time.Millisecond); len(seen[0]) == i || len(seen[1]) == i; <-tick {
+				for k, inf := range informers {
+					if _, there, _ := inf.store.GetByKey("default/" + written.name); there && len(seen[k]) == i || time.Since(cut) > giveUp {
+						seen[k] = append(seen[k], time.Since(cut).Seconds())
+					}
+				}
+			}
+			ok(t, m.Boot(within(t, time.Minute)))
+		})
+	}
+	return fmt.Sprintf("%.1f | %.1f | %.1f", first.at(0.5), seen[0].at(0.5), seen[1].at(0.5))
+}
