@@ -311,6 +311,7 @@ func (c *testKubernetes) marked() map[string]bool {
 func (*testPlane) Check(context.Context) error                          { return nil }
 func (*testPlane) ByHand(context.Context, time.Duration) (string, bool) { return "", false }
 
+func (*testAPI) Lists(context.Context) bool                          { return false }
 func (*testAPI) Version(context.Context) (string, error)             { return "", errors.ErrUnsupported }
 func (*testAPI) Advertised(context.Context) ([]netip.Addr, error)    { return nil, errors.ErrUnsupported }
 func (*testAPI) Served(context.Context) ([]*x509.Certificate, error) { return nil, nil }

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -142,6 +143,16 @@ func (k *kubeAPI) Healthy(ctx context.Context) error {
 		return k.prove(ctx, u.term)
 	}
 	return u.why
+}
+
+// Lists goes by the API server's own informers: when they have listed, so can others.
+func (k *kubeAPI) Lists(ctx context.Context) bool {
+	c, err := k.connect(false)
+	if err != nil {
+		return false
+	}
+	r, _ := c.Ready(ctx) // without an answer there are no checks
+	return slices.ContainsFunc(r.Checks, func(c kube.Check) bool { return c.Name == "informer-sync" && c.OK })
 }
 
 // Version returns the version of the API server that runs.

@@ -50,6 +50,7 @@ type Data interface {
 type API interface {
 	takeover.API
 	Healthy(ctx context.Context) error // asks /readyz once
+	Lists(ctx context.Context) bool    // whether it answers lists and watches, which it does before it is ready
 	Version(ctx context.Context) (string, error)
 	Advertised(ctx context.Context) ([]netip.Addr, error)
 	Served(ctx context.Context) ([]*x509.Certificate, error) // the chain that clients get; nil without TLS

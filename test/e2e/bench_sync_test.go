@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -27,16 +25,16 @@ func (b *bench) synchronous(p func(string, ...any)) {
 			c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
 			c.setUp(options{small: true, etcd: etcd, extra: "max_failovers: 100\n"}, debFile(t, version))
 			client := &node{c.lab.Host("n4")}
+			watches = append(watches, fmt.Sprintf("| %s | %s |", name, c.watchesAfterCuts(client)))
 			for _, clients := range []int{1, 8} {
 				costs = append(costs, fmt.Sprintf("| %s | %d | %s |", name, clients, c.costOfConfirming(client, clients)))
 			}
-			watches = append(watches, fmt.Sprintf("| %s | %s |", name, c.watchesAfterCuts(client)))
 		})
 	}
 	if b.t.Failed() {
 		b.t.FailNow()
 	}
-	p("A master, one standby and a voter. Clients on a fourth host create %d ConfigMaps each, as fast as they can. `synchronous` is switched on and off %d times by a", syncWrites, syncTurns)
+	p("A master, one standby and a voter. Clients on a fourth host create %d ConfigMaps each, as fast as they can. `synchronous` is switched on and off %d times on the standby, by a", syncWrites, syncTurns)
 	p("reload; the ratio is that of neighbouring runs, as median (least to most). The standby shares the cores. Aims: 1.1 with kine, 1.3 with etcd.\n")
 	p("| datastore | clients | ms a write: off, on | ratio |\n|---|---|---|---|")
 	for _, row := range costs {
@@ -54,11 +52,10 @@ func (b *bench) synchronous(p func(string, ...any)) {
 func (c *cluster) costOfConfirming(from *node, clients int) string {
 	t := c.t
 	var off, on, ratio sample
+	standby := c.nodes[1-syncCuts%2]
 	for turn := range syncTurns {
 		for confirmers, times := range []*sample{&off, &on} {
-			for _, n := range c.nodes[:2] {
-				n.setSynchronous(t, confirmers == 1)
-			}
+			standby.setSynchronous(t, confirmers == 1)
 			c.waitProtected(confirmers)
 			var ws writers
 			for i := range clients {
@@ -73,7 +70,6 @@ func (c *cluster) costOfConfirming(from *node, clients int) string {
 		}
 		ratio = append(ratio, on[turn]/off[turn])
 	}
-	ok(t, c.client(from, 5*time.Minute).DeleteCollection(within(t, 5*time.Minute), metav1.DeleteOptions{}, metav1.ListOptions{}))
 	return fmt.Sprintf("%.2f, %.2f | **%.2f** (%.2f to %.2f)", off.at(0.5), on.at(0.5), ratio.at(0.5), ratio.at(0), ratio.at(1))
 }
 

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
@@ -35,6 +36,8 @@ const (
 	retell = 30 * time.Second
 	// Each client is prodded three times, a second apart: a segment may be lost.
 	prods, prodPause = 3, time.Second
+	// listPause is the time between two questions to an API that starts.
+	listPause = 100 * time.Millisecond
 )
 
 // Teller is this host's part, as the master and as a standby.
@@ -93,8 +96,8 @@ func (t *Teller) awaitPhase(ctx context.Context, wanted func(lease.Phase) bool) 
 	return ctx.Err() == nil
 }
 
-// prod has the clients of the last master connect again, when the API is ready. A client that is refused waits
-// longer each time. The socket is fetched before, while the API starts.
+// prod has the clients of the last master connect again, as soon as the API lists. A client that is refused
+// waits longer each time. The socket is fetched before, while the API starts.
 func (t *Teller) prod(ctx context.Context) {
 	t.mu.Lock()
 	clients := t.heard.Clients
@@ -108,12 +111,25 @@ func (t *Teller) prod(ctx context.Context) {
 		return
 	}
 	defer p.Close()
-	t.awaitPhase(ctx, func(p lease.Phase) bool { return p != lease.Promoting })
-	for i := 0; i < prods && t.cluster.Phase() == lease.Master && (i == 0 || wait.For(ctx, prodPause)); i++ {
+	for t.cluster.Phase() == lease.Promoting && !t.lists(ctx) {
+		if !wait.ForOr(ctx, listPause, t.phases) {
+			return
+		}
+	}
+	for i := 0; i < prods && (i == 0 || wait.For(ctx, prodPause)) && t.cluster.Role() == api.RoleMaster; i++ {
 		if err := p.Prod(clients); i == 0 {
 			t.cluster.Log.Info("clients of the last master are told to connect again", "connections", len(clients), "err", err)
 		}
 	}
+}
+
+// lists reports whether a client that connects now would be served. The API server of a hot standby lists before it
+// has the new revisions.
+func (t *Teller) lists(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	s, err := t.host.Address.State()
+	return err == nil && s.Held && t.host.Hot == nil && t.host.API.Lists(ctx)
 }
 
 // tell sends the list to each standby when it has changed. It looks after each renewal, when the agent is awake

@@ -107,7 +107,7 @@ func (g *Guard) awaitNews(ctx context.Context, done <-chan struct{}) {
 
 // confirm calls each master that wants confirmations, until ctx ends.
 func (g *Guard) confirm(ctx context.Context) {
-	retry := wait.Backoff{First: 100 * time.Millisecond, Longest: 5 * time.Second}
+	retry := wait.Backoff{First: 100 * time.Millisecond, Longest: 2 * time.Second}
 	for ctx.Err() == nil {
 		changed := g.cluster.Changed()
 		s, pos := g.cluster.Quorum.State(), g.host.Follower.Position()
@@ -115,12 +115,14 @@ func (g *Guard) confirm(ctx context.Context) {
 			g.awaitNews(ctx, changed)
 			continue
 		}
-		err := errors.New("it does not want confirmations")
-		if m, _ := g.cluster.Member(s.Holder); m.Tags[cluster.TagConfirms] == cluster.ConfirmsOn {
-			begin := time.Now()
-			if err = g.confirmTo(ctx, s.Holder, s.Term); time.Since(begin) > retry.Longest {
-				retry.Reset()
-			}
+		if m, _ := g.cluster.Member(s.Holder); m.Tags[cluster.TagConfirms] != cluster.ConfirmsOn {
+			wait.ForOr(ctx, retry.Longest, changed) // the hosts are set differently, as while a person changes that
+			continue
+		}
+		begin := time.Now()
+		err := g.confirmTo(ctx, s.Holder, s.Term)
+		if time.Since(begin) > retry.Longest {
+			retry.Reset()
 		}
 		if err != nil {
 			g.cluster.Log.Debug("writes are not confirmed", "master", s.Holder, "err", err)
