@@ -84,6 +84,14 @@ groups:
           summary: The copy of {{ $labels.instance }} is {{ $value | humanizeDuration }} old
           description: A standby that is further behind than max_lag (10 s) is not promoted.
 
+      - alert: RelevoWritesNotProtected
+        expr: relevo_confirming_standbys == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: No standby confirms the writes of {{ $labels.instance }}
+          description: "A failover may lose the last writes. `relevo status` says why, and what to do."
+
       - alert: RelevoStandbyNotReady
         expr: relevo_standby_ready == 0
         for: 10m

@@ -175,6 +175,19 @@ tests:
               description: "A standby that is further behind than max_lag (10 s) is not promoted."
   - interval: 1m
     input_series:
+      - {series: 'relevo_confirming_standbys{job="relevo",instance="n1"}', values: '2 0x15'}
+    alert_rule_test:
+      - alertname: RelevoWritesNotProtected
+        eval_time: 10m
+      - alertname: RelevoWritesNotProtected
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: relevo, instance: n1}
+            exp_annotations:
+              summary: "No standby confirms the writes of n1"
+              description: "A failover may lose the last writes. `relevo status` says why, and what to do."
+  - interval: 1m
+    input_series:
       - {series: 'relevo_standby_ready{job="relevo",instance="n2"}', values: '1 0x15'}
     alert_rule_test:
       - alertname: RelevoStandbyNotReady
