@@ -65,7 +65,7 @@ func TestUnwrittenIsNotFresh(t *testing.T) {
 	await(t, f, "the loss to be told", func(p Position) bool { return strings.Contains(p.Unwritten, "full") })
 	for range 5 { // also while it is received again and again
 		p := f.Position()
-		if p.FreshAt >= before.FreshAt || p.Err == "" || p.Committed != before.Committed {
+		if p.FreshAt >= before.FreshAt || p.Err == "" || p.Committed != before.Committed || p.Confirmed != 0 {
 			t.Fatalf("%+v,\nbefore %+v", p, before)
 		}
 		if err := f.Wait(t.Context(), func(q Position) bool { return q != p }); err != nil {
@@ -74,6 +74,9 @@ func TestUnwrittenIsNotFresh(t *testing.T) {
 	}
 	room()
 	await(t, f, "all of it on disk", func(p Position) bool { return p.Unwritten == "" && fresh(w)(p) && p.Committed == w.Head() })
+	if f.Position().Run == before.Run {
+		t.Error("confirmed rows were lost, and the run is the same")
+	}
 }
 
 // TestUnwrittenAtTheEnd checks the same for rows that are written when the follower ends, which
