@@ -217,6 +217,15 @@ func TestWholeUnprotected(t *testing.T) {
 			t.Error("the rule is not back")
 		}
 
+		n2.setSynchronous(false)
+		n1.confirmedBy()
+		w.until(time.Second, "the rule is gone", func() bool { return !(*testGate)(n1).IsShut() })
+		n1.set(func() { n1.shut = true }) // a saved firewall is loaded
+		n1.request()
+		n1.answersAll(10 * time.Second)
+		n2.setSynchronous(true)
+		n1.confirmedBy("n2")
+
 		// In a pause the master needs neither a standby nor a quorum.
 		if _, err := n1.ask().Do(t.Context(), api.Order{Verb: api.VerbPause, By: "ann"}); err != nil {
 			t.Fatal(err)

@@ -2,12 +2,15 @@ package replica
 
 import (
 	"context"
+	"net/http/httptest"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"relevo.dev/relevo/agent/replica/kine"
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
+	"relevo.dev/relevo/agent/replica/revlog"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // TestConfirmedFromMemory: rows are confirmed while the card is busy, and a promotion that begins then has them.
@@ -41,4 +44,60 @@ func TestConfirmedFromMemory(t *testing.T) {
 	if err := f.Anew(t.Context(), "it is asked for"); err != nil || f.Position().Run == before.Run {
 		t.Errorf("a copy that was set aside keeps its run: %v", err)
 	}
+}
+
+// slowSurvivors is a datastore that lists its survivors only when it is told to.
+type slowSurvivors struct {
+	Kine
+	asked, answer chan struct{}
+}
+
+type slowReader struct {
+	Reader
+	slowSurvivors
+}
+
+func (d slowSurvivors) Open(ctx context.Context) (Reader, error) {
+	r, err := d.Kine.Open(ctx)
+	return slowReader{r, d}, err
+}
+
+func (r slowReader) Head(ctx context.Context) (int64, error) { return r.Reader.Head(ctx) }
+
+func (r slowReader) Survivors(ctx context.Context, after, upTo, compact int64, limit int) ([]revlog.Survivor, bool, error) {
+	wait.Wake(r.asked)
+	select {
+	case <-r.answer:
+	case <-ctx.Done():
+	}
+	return r.Reader.Survivors(ctx, after, upTo, compact, limit)
+}
+
+// TestConfirmedDuringCompaction: new rows do not wait for the list of the survivors.
+func TestConfirmedDuringCompaction(t *testing.T) {
+	w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
+	d := slowSurvivors{Kine(w.Path), make(chan struct{}, 1), make(chan struct{})}
+	src := NewSource(SourceConfig{Datastore: d, Cluster: "home", beat: 20 * time.Millisecond, Term: func() (uint64, bool) { return 1, true }})
+	srv := httptest.NewServer(src)
+	t.Cleanup(srv.Close)
+	run(t, src.Run)
+	f := NewFollower(config(t, getter(address(&host{url: srv.URL}))))
+	stop := run(t, f.Run)
+	put := func() {
+		w.Put("/registry/a", "1")
+		_, _ = src.Revision(t.Context()) // as the gate does; at first the datastore may not be open
+		await(t, f, "the confirmation", func(p Position) bool { return p.Confirmed == w.Head() })
+	}
+	for range 5 {
+		put()
+	}
+	w.Compact(w.Head() - 1)
+	<-d.asked
+	for range 5 {
+		put()
+	}
+	close(d.answer)
+	await(t, f, "the head", fresh(w))
+	stop()
+	equal(t, f, w)
 }

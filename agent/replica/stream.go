@@ -170,7 +170,14 @@ func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bo
 		return false, nil
 	}
 	for after, upTo := int64(0), min(b.Compact, st.pos); after < upTo; {
-		list, done, err := st.r.Survivors(ctx, after, upTo, b.Compact, maxSurvivors)
+		var list []revlog.Survivor
+		var done bool
+		read := func() { list, done, err = st.r.Survivors(ctx, after, upTo, b.Compact, maxSurvivors) }
+		if st.sentCompact < 0 || st.torn || upTo < b.Compact {
+			read()
+		} else if err := st.sendRowsDuring(ctx, read); err != nil {
+			return false, err
+		}
 		if errors.Is(err, revlog.ErrCompacted) {
 			return true, nil
 		}
@@ -198,6 +205,34 @@ func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bo
 	}
 	st.sentCompact, st.torn = b.Compact, false
 	return false, nil
+}
+
+// sendRowsDuring goes on sending new rows while read runs. A board takes seconds to list the survivors of a large
+// datastore, and answers of the API may wait for these rows.
+func (st *stream) sendRowsDuring(ctx context.Context, read func()) error {
+	done := make(chan struct{})
+	go func() { defer close(done); read() }()
+	defer func() { <-done }()
+	for {
+		_, wake, _ := st.src.current()
+		b, err := st.r.Batch(ctx, st.pos)
+		if err != nil {
+			return st.readFailed(err)
+		}
+		if len(b.Rows) > 0 && b.Compact <= st.pos { // else the caller finds another compaction
+			if err := errors.Join(st.send(&frame{kind: kindRows, rows: b.Rows, compact: b.Compact}), st.rc.Flush()); err != nil {
+				return err
+			}
+			if st.pos = b.Rows[len(b.Rows)-1].ID; b.More {
+				continue
+			}
+		}
+		select {
+		case <-done:
+			return nil
+		case <-wake:
+		}
+	}
 }
 
 // readFailed has the datastore reopened, unless the read failed because the standby hung up.

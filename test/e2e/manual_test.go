@@ -152,6 +152,7 @@ func TestManualK3s(t *testing.T) {
 	ok(t, err)
 	w := c.startWriter(agents[1], "manual")
 	w.waitFor(t, 50, time.Minute)
+	pi1.waitPrints(t, "relevo status", "protected: confirmed by pi2 and pi3") // init and join have set that up
 	ok(t, pi1.LinkDown(within(t, 30*time.Second)))
 	cut := time.Now()
 	ok(t, pi1.PowerCut(within(t, 30*time.Second)))

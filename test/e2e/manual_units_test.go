@@ -37,6 +37,7 @@ func TestManualUnits(t *testing.T) {
 	step("upgrade Kubernetes", func(t *testing.T) {
 		steps := manualBlocks(t, "own-units.md", "Upgrade Kubernetes", "sh")
 		master, standbys := c.roles()
+		master.waitPrints(t, "relevo status", "protected: confirmed by") // init and join have set that up
 		here := []string{"pi2", standbys[0].Name}
 		for _, n := range append(standbys, master) {
 			if n == master {

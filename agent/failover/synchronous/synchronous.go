@@ -46,6 +46,7 @@ type Guard struct {
 	machine  *lease.Gate // nil = the duty is not known yet
 	duty     lease.Duty
 	wakeAt   lease.Time     // of timer
+	sweepAt  lease.Time     // see tellDuty
 	todo     []lease.Action // Shut and Open; the first may be under way
 	queue    gate.Queue     // nil = none is read
 	callers  map[string]int // how often each standby has called, see serveConfirm
@@ -123,9 +124,18 @@ func (g *Guard) tellDuty(found bool) {
 	if g.machine == nil {
 		g.machine = lease.NewGate(found, rand.Uint64()>>1)
 	}
+	starts := d.Runs && !g.duty.Runs
 	g.duty, g.observed.olderVoter = d, older
 	g.stepLocked(d)
+	// A firewall that was saved while the rule was there brings it back, and nobody would read what it holds.
+	if now := g.cluster.Clock(); g.machine.IsOpen() && len(g.todo) == 0 && (starts || d.Runs && g.isOn() && now >= g.sweepAt) {
+		g.sweepAt, g.todo = now+sweepEvery, append(g.todo, lease.Open{})
+		wait.Wake(g.orders)
+	}
 }
+
+// sweepEvery is how often a master whose gate is open makes sure of that.
+const sweepEvery = 5 * time.Second
 
 // olderVoter returns a voter that would promote any standby, since its release knows no confirmers; "" = there is none.
 func (g *Guard) olderVoter() string {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"time"
 
 	"relevo.dev/relevo/agent/replica/revlog"
 )
@@ -48,6 +49,7 @@ type Reader struct {
 	mu   sync.Mutex
 	at   int64 // revision of list
 	list []revlog.Row
+	used time.Time // when list was asked for last
 	// names has the objects of one or two revisions, see byName.
 	names map[int64]map[string]revlog.Row
 }
@@ -90,6 +92,7 @@ func (r *Reader) Forks(ctx context.Context) ([]revlog.Fork, error) {
 func (r *Reader) objects(ctx context.Context, at int64) ([]revlog.Row, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	defer func() { r.used = time.Now() }()
 	if r.at == at && r.list != nil {
 		return r.list, nil
 	}
@@ -103,11 +106,19 @@ func (r *Reader) objects(ctx context.Context, at int64) ([]revlog.Row, error) {
 	return r.list, nil
 }
 
-// forget drops the list of objects, which nobody needs once the copy has caught up.
+// keepList is how long the list of objects stays without being used. Another standby may be copying it.
+const keepList = 10 * time.Second
+
+// forget drops the list of objects, which nobody needs once the copies have caught up. It does not wait for one
+// that is being made.
 func (r *Reader) forget() {
-	r.mu.Lock()
+	if !r.mu.TryLock() {
+		return
+	}
 	defer r.mu.Unlock()
-	r.at, r.list = 0, nil
+	if time.Since(r.used) > keepList {
+		r.at, r.list = 0, nil
+	}
 }
 
 // above returns the rows above a revision.

@@ -153,10 +153,14 @@ func (r *Reader) Marks(ctx context.Context) (m revlog.Marks, err error) {
 	return m, err
 }
 
+// survivorsAtOnce keeps a transaction short: all who read wait for it.
+const survivorsAtOnce = 1024
+
 // Survivors lists the rows with after < id <= upTo that still exist, at most limit; done means
 // that the list reaches upTo. The error is ErrCompacted if the compaction mark is not compact
 // any more.
 func (r *Reader) Survivors(ctx context.Context, after, upTo, compact int64, limit int) (list []revlog.Survivor, done bool, err error) {
+	limit = min(limit, survivorsAtOnce)
 	err = r.read(ctx, func(tx *sql.Tx) error {
 		m, err := readMarks(ctx, tx)
 		if err != nil {
