@@ -71,7 +71,11 @@ func cutOffWithClient(w *world) (next *testHost, lost []uint64) {
 	n1.confirmedBy("n2")
 	n1.requestFor(time.Second)
 	w.isolate(n1, true)
-	n1.requestFor(8 * time.Second)
+	n1.requestFor(2 * time.Second)
+	if s := n1.agent.synchronous.Writes(); (*testGate)(n1).IsShut() && !strings.Contains(s.Why, "answers wait") {
+		w.t.Errorf("the master that is cut off says %+v", s)
+	}
+	n1.requestFor(6 * time.Second)
 	next = w.follows("n1", 2)
 	return next, next.lostFrom(n1)
 }

@@ -107,8 +107,8 @@ func (q testQueue) Pass(packet uint32) error {
 	return nil
 }
 
-func (q testQueue) Drain() error { return q.Pass(^uint32(0)) }
-func (q testQueue) Close()       {}
+func (q testQueue) Drain(stopped bool) error { return q.Open(stopped) }
+func (q testQueue) Close()                   {}
 
 type testClients testHost
 

@@ -104,6 +104,11 @@ func (g *Gate) Confirmers() (nodes []string) {
 // WaitsFor reports whether answers wait for a standby.
 func (g *Gate) WaitsFor(c Confirmer) bool { return g.find(c) != nil }
 
+// Stands reports whether answers wait for the voters.
+func (g *Gate) Stands() bool {
+	return g.unsure || slices.ContainsFunc(g.waits, func(w wait) bool { return w.leaving })
+}
+
 // IsOpen reports whether no rule is wanted.
 func (g *Gate) IsOpen() bool { return g.rule == ruleOpen }
 

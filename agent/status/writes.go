@@ -31,7 +31,7 @@ func writeFindings(s api.Status) []api.Finding {
 	case len(problems) > 0:
 		f.Result, f.What, f.Do = api.FindingWarning, problems[0].What+"; "+problems[0].Why, problems[0].Do
 	case s.Writes.Protected:
-		f.What = "a failover loses no acknowledged write: each is confirmed by " + strings.Join(s.Writes.By, " and ")
+		f.What = "each write is confirmed by " + strings.Join(s.Writes.By, " and ") + " before it is acknowledged"
 	case s.Writes.Synchronous:
 		f.What = "a failover may lose the last writes: " + s.Writes.Why
 	default:

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/hosts"
 )
@@ -69,9 +71,17 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 			ws = append(ws, c.startWriter(from, fmt.Sprintf("kept%d-%d-%d", s.Term, i, k)))
 		}
 		ws[0].waitFor(t, 50, time.Minute)
+		local := c.client(m, 0)
+		_, err = local.Create(within(t, time.Minute), configMap(fmt.Sprint("before", s.Term)), metav1.CreateOptions{})
+		ok(t, err)
 		c.waitProtected(2)
 		if i%2 == 0 {
 			ok(t, m.LinkDown(within(t, 10*time.Second)))
+			// A patient client on the master hears of the end, and does not have to find out by its pings.
+			_, err := local.Create(within(t, 2*time.Minute), configMap(fmt.Sprint("after", s.Term)), metav1.CreateOptions{})
+			if err == nil || strings.Contains(err.Error(), "client connection lost") {
+				t.Errorf("a write on the master that is cut off: %v", err)
+			}
 		} else {
 			c.powerOff(m)
 		}
@@ -151,7 +161,22 @@ func synchronousTest(t *testing.T, c *cluster) {
 	w.end()
 	c.waitReady(time.Minute, m.Name, c.term)
 
+	c.bootsAtOnce(m)
 	noLossRounds(t, c, rounds(4))
+}
+
+// bootsAtOnce has the master come back within its lease. Its card may lack the last writes, so a standby takes over.
+func (c *cluster) bootsAtOnce(m *node) {
+	t := c.t
+	c.waitSteady(2 * time.Minute)
+	c.waitProtected(2)
+	c.powerOff(m)
+	pretendReboot(t, m)
+	ok(t, m.PowerOn(within(t, time.Minute)))
+	c.waitReady(2*time.Minute, "", c.term+1)
+	c.checkNoLoss(nil)
+	out, _ := m.Script(within(t, 10*time.Second), "journalctl -u relevo | grep -c 'went down and may have lost'")
+	t.Logf("%s was refused its lease %s times; on a busy machine it boots too late for that", m.Name, strings.TrimSpace(out))
 }
 
 // TestNoLoss holds the promise of the synchronous copy for each kind of control plane.

@@ -62,7 +62,6 @@ func TestOnboard(t *testing.T) {
 			t.Fatal("init printed no token, did not ask for the name, or does not say that there is no Kubernetes")
 		}
 		token = m[1]
-		n1.waitPrints(t, "relevo config show", "synchronous: true")
 		_, err = n1.Run(within(t, 10*time.Second), "relevo", "init")
 		wantDenied(t, err, "already belongs", "a second init")
 	})

@@ -20,8 +20,8 @@ const readLimit = 3 * time.Second
 func (g *Guard) keepRule(ctx context.Context) {
 	var readers sync.WaitGroup
 	defer readers.Wait()
-	closeQueue := func(drain bool) {}
-	defer func() { closeQueue(false) }()
+	closeQueue := func(*lease.Open) {}
+	defer func() { closeQueue(nil) }()
 	for {
 		g.mu.Lock()
 		todo := g.todo
@@ -34,13 +34,14 @@ func (g *Guard) keepRule(ctx context.Context) {
 				continue
 			}
 		}
-		open, opens := todo[0].(lease.Open)
-		closeQueue(opens && !open.Stopped)
-		closeQueue = func(bool) {}
-		if opens {
-			g.open(ctx, open.Stopped)
-		} else {
-			closeQueue = g.shut(ctx, &readers, todo[0].(lease.Shut).N)
+		switch a := todo[0].(type) {
+		case lease.Open:
+			closeQueue(&a)
+			closeQueue = func(*lease.Open) {}
+			g.open(ctx, a.Stopped)
+		case lease.Shut:
+			closeQueue(nil)
+			closeQueue = g.shut(ctx, &readers, a.N)
 		}
 		g.mu.Lock()
 		g.todo = g.todo[1:]
@@ -61,12 +62,13 @@ func (g *Guard) open(ctx context.Context, stopped bool) {
 	}
 }
 
-// shut puts the rule in force and has its queue read. It returns the function that ends the reading.
-func (g *Guard) shut(ctx context.Context, readers *sync.WaitGroup, n uint64) (closeQueue func(drain bool)) {
+// shut puts the rule in force and has its queue read. It returns the function that ends the reading; without
+// an Open that drops what waits.
+func (g *Guard) shut(ctx context.Context, readers *sync.WaitGroup, n uint64) (closeQueue func(*lease.Open)) {
 	q, err := g.host.Gate.Shut()
 	if err != nil {
 		g.broken(n, err)
-		return func(bool) {}
+		return func(*lease.Open) {}
 	}
 	g.mu.Lock()
 	g.queue = q
@@ -77,12 +79,12 @@ func (g *Guard) shut(ctx context.Context, readers *sync.WaitGroup, n uint64) (cl
 			g.broken(n, err)
 		}
 	})
-	return func(drain bool) {
+	return func(open *lease.Open) {
 		g.mu.Lock()
 		cancel() // with the lock, so that no packet of this queue is taken for one of the next
 		g.mu.Unlock()
-		if drain {
-			if err := q.Drain(); err != nil {
+		if open != nil {
+			if err := q.Drain(open.Stopped); err != nil {
 				g.cluster.WarnOnce("packets of the API were not let pass", err)
 			}
 		}

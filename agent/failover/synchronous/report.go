@@ -70,6 +70,8 @@ func (g *Guard) Writes() *api.Writes {
 	case o.broken != nil:
 		w.Why, w.Do = "the master cannot hold the API's answers: "+o.broken.Error(),
 			"relevo tries again by itself; on a kernel without packet queues `synchronous: false` under `candidate: replica:` ends this warning"
+	case g.machine != nil && g.machine.Stands():
+		w.Why, w.Do = "no standby confirms, and the API's answers wait until the voters have agreed to go on without", "if this stays, check the network of "+g.cluster.Config.Node+": it may be cut off"
 	default:
 		w.Why, w.Do = g.aboutStandbys(members)
 	}

@@ -10,28 +10,27 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
 	"golang.org/x/sys/unix"
-
-	"relevo.dev/relevo/agent/host/sockets"
 )
 
 // queueNumber is that of the peer port, and far from the first ones, which other programs take.
 const queueNumber = 7947
 
-// The tables, each with one chain. postrm knows their names.
+// The tables. postrm knows their names.
 var (
 	gateTable = &nftables.Table{Family: nftables.TableFamilyINet, Name: "relevo_gate"}
 	lateTable = &nftables.Table{Family: nftables.TableFamilyINet, Name: "relevo_late"}
 )
 
-// chainOf returns the chain of a table. It sees a packet before any address translation.
-func chainOf(t *nftables.Table) *nftables.Chain {
-	return &nftables.Chain{Table: t, Name: "output", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookOutput, Priority: nftables.ChainPriorityRaw}
+// holding is the chain that holds packets. It sees them before any address translation.
+var holding = outputChain(gateTable, "output", nftables.ChainPriorityRaw)
+
+func outputChain(t *nftables.Table, name string, priority *nftables.ChainPriority) *nftables.Chain {
+	return &nftables.Chain{Table: t, Name: name, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookOutput, Priority: priority}
 }
 
 // Gate is that of this host's API.
@@ -69,7 +68,7 @@ func (g *Gate) writeRules() error {
 	for _, queue := range []expr.Any{&expr.Queue{Num: queueNumber}, &expr.Target{Name: "NFQUEUE", Info: &target}} {
 		c := new(nftables.Conn)
 		replace(c, gateTable)
-		chain := c.AddChain(chainOf(gateTable))
+		chain := c.AddChain(holding)
 		for _, rule := range g.rules(queue) {
 			c.AddRule(&nftables.Rule{Table: gateTable, Chain: chain, Exprs: rule})
 		}
@@ -121,24 +120,21 @@ func portBytes(port uint16) []byte { return binary.BigEndian.AppendUint16(nil, p
 
 // whole reports whether all rules are there.
 func (g *Gate) whole() bool {
-	rules, err := new(nftables.Conn).GetRules(gateTable, chainOf(gateTable))
+	rules, err := new(nftables.Conn).GetRules(gateTable, holding)
 	return err == nil && len(rules) == len(g.rules(nil))
 }
 
 // Open works like the function [Open].
 func (*Gate) Open(stopped bool) error { return Open(stopped) }
 
-// Open removes the rule, if it is there.
-//
-// The sockets of a control plane that has stopped live on in the kernel, with answers that no standby has
-// confirmed. They would send these as soon as the rule is gone. So with stopped they are reset when they try.
+// Open removes the rule, if it is there. See silence for a control plane that has stopped.
 func Open(stopped bool) error {
 	if !isShut() {
 		return nil
 	}
 	var errs []error
 	if stopped {
-		errs = append(errs, silence(heldPorts()))
+		errs = append(errs, silence())
 	}
 	c := new(nftables.Conn)
 	c.DelTable(gateTable)
@@ -146,53 +142,4 @@ func Open(stopped bool) error {
 		errs = append(errs, fmt.Errorf("remove the table %s of nftables: %w", gateTable.Name, err))
 	}
 	return errors.Join(errs...)
-}
-
-// heldPorts reads the ports from the rules, since the fence has no configuration. Only they have two bytes.
-func heldPorts() (ports []uint16) {
-	rules, _ := new(nftables.Conn).GetRules(gateTable, chainOf(gateTable)) // without rules nothing was held
-	for _, r := range rules {
-		for _, e := range r.Exprs {
-			if c, ok := e.(*expr.Cmp); ok && len(c.Data) == 2 {
-				ports = append(ports, binary.BigEndian.Uint16(c.Data))
-			}
-		}
-	}
-	return ports
-}
-
-// silenceFor is longer than TCP waits between two tries. After it the kernel forgets the connections by itself.
-const silenceFor = 3 * time.Minute
-
-// silence resets the connections of an API that has ended, as soon as they send what they have left.
-func silence(ports []uint16) error {
-	var left []nftables.SetElement
-	for _, port := range ports {
-		list, err := sockets.Of(port, sockets.Closing)
-		if err != nil {
-			return err
-		}
-		for _, s := range list {
-			if s.Orphan && s.Unsent > 1 {
-				left = append(left, nftables.SetElement{Key: append(portBytes(port), portBytes(s.Remote.Port())...), Timeout: silenceFor})
-			}
-		}
-	}
-	if len(left) == 0 {
-		return nil
-	}
-	c := new(nftables.Conn)
-	c.AddTable(lateTable)
-	set := &nftables.Set{Table: lateTable, Name: "ports", KeyType: nftables.TypeInteger, HasTimeout: true}
-	if err := c.AddSet(set, left); err != nil {
-		return err
-	}
-	chain := c.AddChain(chainOf(lateTable))
-	c.FlushChain(chain)
-	c.AddRule(&nftables.Rule{Table: lateTable, Chain: chain, Exprs: append(isTCP(expr.CmpOpEq), header(0, 4),
-		&expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID}, &expr.Reject{Type: unix.NFT_REJECT_TCP_RST})})
-	if err := c.Flush(); err != nil {
-		return fmt.Errorf("reset %d connections of the API that has stopped: %w", len(left), err)
-	}
-	return nil
 }

@@ -12,8 +12,6 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
-
-	"relevo.dev/relevo/agent/host/sockets"
 )
 
 // inOwnNetwork runs the test again in a network namespace, and reports whether this is that run.
@@ -120,34 +118,39 @@ func TestGate(t *testing.T) {
 	must(t, err)
 	_, err = q.Next(t.Context())
 	must(t, err)
-	must(t, q.Drain())
+	must(t, q.Drain(false))
 	q.Close()
 	if must(t, Open(false)); g.IsShut() || !arrives(client, time.Minute) {
 		t.Error("the gate is not open")
 	}
 }
 
-// TestLastWords: the socket of an API that has ended still has an answer, and sends it when the rule is gone. That
-// is the control for what Open does about it.
+// TestLastWords: an API that has ended has left an answer. Its client gets a reset in the place of it, whether the agent
+// opens the gate or the fence. The control is a gate that is just opened.
 func TestLastWords(t *testing.T) {
 	if !inOwnNetwork(t) {
 		return
 	}
-	for _, stopped := range []bool{false, true, true} {
+	for _, c := range []struct{ agent, stopped, unread bool }{{false, false, false}, {true, true, false}, {false, true, false}, {true, true, true}} {
 		q, err := New(6443).Shut()
 		must(t, err)
 		server, client := connect(t, "127.0.0.1:6443")
 		held(t, q, server, client)
-		server.Close()
+		if c.unread { // then the kernel keeps no socket
+			client.Write([]byte{1})
+		}
+		if server.Close(); c.agent {
+			must(t, q.Drain(c.stopped))
+		}
 		q.Close()
-		must(t, Open(stopped))
-		for left := 1; left > 0; time.Sleep(20 * time.Millisecond) { // the kernel has no event for the end of a socket
-			list, err := sockets.Of(6443, sockets.Closing)
-			must(t, err)
-			left = len(list)
+		must(t, Open(c.stopped))
+		client.SetReadDeadline(time.Now().Add(20 * time.Second))
+		if n, err := client.Read(make([]byte, 1)); (n == 0) != c.stopped || errors.Is(err, syscall.ECONNRESET) != c.stopped {
+			t.Errorf("%+v: the client has read %d bytes: %v", c, n, err)
 		}
-		if got := arrives(client, 10*time.Millisecond); got == stopped {
-			t.Errorf("stopped: %v, and the answer has arrived: %v", stopped, got)
-		}
+	}
+	server, client := connect(t, "127.0.0.1:6443")
+	if server.Write([]byte{1}); !arrives(client, time.Minute) {
+		t.Error("the next API is not heard")
 	}
 }

@@ -21,8 +21,8 @@ type Queue interface {
 	Next(ctx context.Context) (uint32, error)
 	// Pass lets all packets up to one go.
 	Pass(packet uint32) error
-	// Drain ends the holding, and lets all that waits go.
-	Drain() error
+	// Drain ends the holding, and lets all that waits go: as it is, or as resets if the control plane has stopped.
+	Drain(stopped bool) error
 	// Close drops what waits.
 	Close()
 }
@@ -131,10 +131,15 @@ func (q *queue) end() {
 func (q *queue) Pass(packet uint32) error { return q.packets.SetVerdictBatch(packet, nfqueue.NfAccept) }
 
 // Drain empties the chain and keeps it: with the chain the kernel would drop what waits.
-func (q *queue) Drain() error {
+func (q *queue) Drain(stopped bool) error {
 	q.end()
+	if stopped {
+		if err := silence(); err != nil {
+			return err
+		}
+	}
 	c := new(nftables.Conn)
-	c.FlushChain(chainOf(gateTable))
+	c.FlushChain(holding)
 	return errors.Join(c.Flush(), q.Pass(q.newest.Load()+1<<30))
 }
 

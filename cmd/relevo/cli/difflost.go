@@ -230,6 +230,7 @@ func showLost(p *page, r *lost.Report, saved bool) {
 		}
 		p.table([]string{"RESOURCE", "NAMESPACE", "NAME", "LOST", "IN THE CLUSTER NOW", "WHAT TO DO"}, rows)
 		p.line()
+		p.text("If `relevo history` says of term %d that no acknowledged write is lost, no client was told that these changes succeeded.", r.Term)
 		if values && !saved {
 			p.text("Use the files from which you made these objects, if you have them. If not, `sudo relevo diff-lost %d --write lost` saves what was lost into the folder lost.", r.Term)
 		}

@@ -1,0 +1,89 @@
+package gate
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+
+	"relevo.dev/relevo/agent/host/sockets"
+)
+
+// silenceFor is longer than the kernel keeps a socket whose program has ended and whose data is not acknowledged.
+const silenceFor = 3 * time.Minute
+
+// silence turns what an API that has stopped has not yet said into resets.
+//
+// These are answers that no standby has confirmed. They wait in the queue, and in the API's sockets, which live on
+// in the kernel and would send them as soon as the rule is gone. To drop them would leave the clients waiting, on
+// this host, too. The first of them has just the number that its client accepts for a reset.
+//
+// A chain in the gate's table changes all packets of the API's ports, until that table goes. A table of its own goes
+// on doing so for the sockets that are left, until the kernel forgets them.
+func silence() error {
+	c := new(nftables.Conn)
+	var left []nftables.SetElement
+	for i, port := range heldPorts() {
+		chain := resetChain(gateTable)
+		if i == 0 {
+			c.AddChain(chain)
+		}
+		addReset(c, chain, header(0, 2), compare(expr.CmpOpEq, portBytes(port)...))
+		list, err := sockets.Of(port, sockets.Closing)
+		if err != nil {
+			return err
+		}
+		for _, s := range list {
+			if s.Orphan && s.Unsent > 1 {
+				left = append(left, nftables.SetElement{Key: append(portBytes(port), portBytes(s.Remote.Port())...), Timeout: silenceFor})
+			}
+		}
+	}
+	if len(left) > 0 {
+		c.AddTable(lateTable)
+		set := &nftables.Set{Table: lateTable, Name: "ports", KeyType: nftables.TypeMark, HasTimeout: true}
+		if err := c.AddSet(set, left); err != nil {
+			return err
+		}
+		chain := c.AddChain(resetChain(lateTable))
+		c.FlushChain(chain)
+		addReset(c, chain, header(0, 4), &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID})
+	}
+	if err := c.Flush(); err != nil {
+		return fmt.Errorf("reset the connections of the API that has stopped: %w", err)
+	}
+	return nil
+}
+
+// resetChain comes after the chain that holds, so a packet from the queue passes it.
+func resetChain(t *nftables.Table) *nftables.Chain {
+	return outputChain(t, "stopped", nftables.ChainPriorityRef(*nftables.ChainPriorityRaw+1))
+}
+
+// addReset adds the rules that give the packets that match the flags RST and ACK. Their checksum is computed later.
+// A kernel may refuse to change a packet, without a word. Then it is dropped.
+func addReset(c *nftables.Conn, chain *nftables.Chain, match ...expr.Any) {
+	const offset, reset = 13, 0x14
+	for _, then := range [][]expr.Any{
+		{&expr.Immediate{Register: 1, Data: []byte{reset}}, &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 1}},
+		{header(offset, 1), compare(expr.CmpOpNeq, reset), &expr.Verdict{Kind: expr.VerdictDrop}},
+	} {
+		c.AddRule(&nftables.Rule{Table: chain.Table, Chain: chain, Exprs: slices.Concat(isTCP(expr.CmpOpEq), match, then)})
+	}
+}
+
+// heldPorts reads the ports from the rules, since the fence has no configuration. Only they have two bytes.
+func heldPorts() (ports []uint16) {
+	rules, _ := new(nftables.Conn).GetRules(gateTable, holding) // without rules nothing was held
+	for _, r := range rules {
+		for _, e := range r.Exprs {
+			if c, ok := e.(*expr.Cmp); ok && len(c.Data) == 2 {
+				ports = append(ports, binary.BigEndian.Uint16(c.Data))
+			}
+		}
+	}
+	return ports
+}
