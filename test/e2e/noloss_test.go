@@ -98,7 +98,9 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 		}
 		c.waitReady(2*time.Minute, next, s.Term+1)
 	}
-	t.Logf("the master was cut off %d times and lost its power %d times, under %d acknowledged writes", (n+1)/2, n/2, acknowledged)
+	if !t.Failed() {
+		t.Logf("the master was cut off %d times and lost its power %d times, under %d acknowledged writes", (n+1)/2, n/2, acknowledged)
+	}
 }
 
 // waitOpen waits until a host has no rule that holds packets.

@@ -10,6 +10,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"os"
+	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -45,6 +47,17 @@ func (*Gate) IsShut() bool { return isShut() }
 func isShut() bool {
 	_, err := new(nftables.Conn).ListTableOfFamily(gateTable.Name, gateTable.Family)
 	return err == nil
+}
+
+// hasReader reports whether a program reads the queue. The kernel lists those that are read, each with its number first.
+func hasReader() bool {
+	queues, _ := os.ReadFile("/proc/thread-self/net/netfilter/nfnetlink_queue") // without the list the rule goes
+	for line := range strings.Lines(string(queues)) {
+		if strings.HasPrefix(strings.TrimSpace(line), fmt.Sprint(queueNumber, " ")) {
+			return true
+		}
+	}
+	return false
 }
 
 // Shut puts the rule in force. The caller closes the queue, which leaves the rule as it is.
@@ -128,8 +141,11 @@ func (g *Gate) whole() bool {
 func (*Gate) Open(stopped bool) error { return Open(stopped) }
 
 // Open removes the rule, if it is there. See silence for a control plane that has stopped.
+//
+// While an agent reads the queue, the rule is left to it: the kernel would drop what waits there, and the clients
+// would hear nothing. The fence runs again when that agent ends.
 func Open(stopped bool) error {
-	if !isShut() {
+	if !isShut() || hasReader() {
 		return nil
 	}
 	var errs []error

@@ -140,6 +140,7 @@ func TestLastWords(t *testing.T) {
 			client.Write([]byte{1})
 		}
 		if server.Close(); c.agent {
+			must(t, Open(c.stopped)) // the fence comes first if the stop was slow
 			must(t, q.Drain(c.stopped))
 		}
 		q.Close()
