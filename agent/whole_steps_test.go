@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -205,6 +206,7 @@ func (w *world) voteless() *testHost {
 // reaches calls another host over a new connection, and returns why it is refused.
 func (h *testHost) reaches(other *testHost) error {
 	h.port().DropNode(other.name)
+	synctest.Wait() // a call of the agent that has just ended may put a closed connection back into the pool
 	return h.port().PostJSON(h.w.t.Context(), other.name, membership.PathDeclaration, cluster.Empty{}, &membership.Declaration{})
 }
 
