@@ -184,6 +184,41 @@ func TestWholeKubernetesSwitchover(t *testing.T) {
 	})
 }
 
+// TestWholeKubernetesGoodbye: a former master withdraws its Services silently, since the next one announces them. A
+// master says goodbye for a deleted Service, also while gossip takes the dead master, which offered it, for alive.
+func TestWholeKubernetesGoodbye(t *testing.T) {
+	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		w.lan = &testLAN{w: w}
+		n1, n2 := w.host("n1"), w.host("n2")
+		n1.adopt(100)
+		w.start()
+		w.steady("n1", 1)
+		w.services.put("web")
+		w.servicesListed("web@n1", "n1", "n2")
+		if _, err := n1.order(api.Order{Verb: api.VerbStepDown, To: "n2"}); err != nil {
+			t.Fatal(err)
+		}
+		w.steady("n2", 2)
+		w.servicesListed("web@n2", "n1", "n2")
+		handedOver := "web@" + n1.ip
+		if got := w.lan.withoutGoodbye(); got != handedOver {
+			t.Errorf("withdrawn without a goodbye at a switchover: %q", got)
+		}
+
+		w.services.put("web", "mail")
+		w.servicesListed("mail@n2 web@n2", "n1")
+		n2.crash()
+		w.until(time.Minute, "n1 offers the Services beside the dead master", func() bool {
+			return n1.kubernetesServices() == "mail@n1 mail@n2 web@n1 web@n2"
+		})
+		w.services.put("web")
+		w.servicesListed("web@n1", "n1")
+		if got := w.lan.withoutGoodbye(); got != handedOver {
+			t.Errorf("withdrawn without a goodbye after a failover: %q", got)
+		}
+	})
+}
+
 // TestWholeKubernetesLinger: a former master stops offering Services after a while, also if no other host
 // offers them.
 func TestWholeKubernetesLinger(t *testing.T) {

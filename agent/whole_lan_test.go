@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,6 +19,7 @@ type testLAN struct {
 	w      *world
 	mu     sync.Mutex
 	boards []*testBoard
+	silent []string // see withoutGoodbye
 }
 
 // multicast is the time until an announcement is seen.
@@ -91,7 +93,18 @@ func (b *testBoard) Publish(want map[string]avahi.Service) {
 	b.want = maps.Clone(want)
 }
 
-func (b *testBoard) HandOver(string) {} // this LAN has no goodbyes
+func (b *testBoard) HandOver(key string) {
+	b.lan.mu.Lock()
+	defer b.lan.mu.Unlock()
+	b.lan.silent = append(b.lan.silent, b.want[key].Name+"@"+b.ip)
+}
+
+// withoutGoodbye returns the services that were withdrawn without a goodbye, as name@address.
+func (l *testLAN) withoutGoodbye() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Join(l.silent, " ")
+}
 
 func (b *testBoard) Published() (out []avahi.Published) {
 	b.lan.mu.Lock()

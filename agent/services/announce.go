@@ -108,10 +108,14 @@ func (a *Announcer) announce() {
 }
 
 // handOver names the services that this host is about to withdraw and that another member offers: the Services of
-// Kubernetes after a switchover.
+// Kubernetes after a switchover. What the agent with the duty withdraws was deleted, whoever still offers it: a
+// dead master does until gossip has given it up.
 func (a *Announcer) handOver(staying map[string]avahi.Service) {
 	leaving := slices.DeleteFunc(a.cluster.Announcements.Published(), func(p avahi.Published) bool { _, stays := staying[p.Key]; return stays })
 	if len(leaving) == 0 {
+		return
+	}
+	if _, mine := a.KubernetesDuty(); mine {
 		return
 	}
 	others := map[string]avahi.Service{}
