@@ -129,6 +129,23 @@ func TestWholeSwitchoverCaughtUp(t *testing.T) {
 	})
 }
 
+// TestWholeSwitchoverBack: a host that was the master a moment ago gets the term that is given back for it, and
+// the third host does not.
+func TestWholeSwitchoverBack(t *testing.T) {
+	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
+		w.host("n3").becomeArbiter() // one arbiter hears every release
+		for i, to := range []string{"n2", "n1", "n2"} {
+			w.until(time.Minute, "the switchover to "+to+" is accepted", func() bool {
+				_, err := w.host("n3").order(api.Order{Verb: api.VerbSwitchover, To: to})
+				return err == nil
+			})
+			if m := w.follows("", uint64(i+2)); m.name != to {
+				t.Fatalf("%s follows, and %s was asked for: %s", m.name, to, m.lastChange().Reason)
+			}
+		}
+	})
+}
+
 // TestWholeSwitchoverAfterRestart: a standby whose agent has just started has not heard yet who the master is.
 func TestWholeSwitchoverAfterRestart(t *testing.T) {
 	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {

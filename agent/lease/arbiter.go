@@ -71,10 +71,10 @@ type Arbiter struct {
 	releaseProven    bool // that successor has all of its data
 	releaseAutomatic bool // no person had asked for it
 
-	pending    map[uint64]Renewal // those that wait for a quorum, by ID
-	reports    map[string]report  // by host
-	releasedAt map[string]Time    // when each host last released a term
-	failovers  map[uint64]Time    // when each automatic failover was committed, by term
+	pending   map[uint64]Renewal // those that wait for a quorum, by ID
+	reports   map[string]report  // by host
+	releases  map[string]release // the last of each host
+	failovers map[uint64]Time    // when each automatic failover was committed, by term
 	evidence
 
 	inSyncProposedAt   Time     // when an in-sync set was last proposed
@@ -86,7 +86,7 @@ type Arbiter struct {
 
 // NewArbiter returns the machine of node.
 func NewArbiter(node string, tm Timings, pol Policy) *Arbiter {
-	return &Arbiter{node: node, tm: tm, policy: pol, pending: map[uint64]Renewal{}, reports: map[string]report{}, releasedAt: map[string]Time{}, failovers: map[uint64]Time{}, evidence: newEvidence()}
+	return &Arbiter{node: node, tm: tm, policy: pol, pending: map[uint64]Renewal{}, reports: map[string]report{}, releases: map[string]release{}, failovers: map[uint64]Time{}, evidence: newEvidence()}
 }
 
 // Alive reports whether the holder was acknowledged within the last three renewals. known is
@@ -144,7 +144,7 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 			return nil
 		}
 		a.releasing, a.releaseTo, a.releaseWhy, a.releaseAutomatic, a.releaseProven = e.Term, e.To, e.Why, e.Automatic, e.Proven
-		a.releasedAt[e.From] = now
+		a.releases[e.From] = release{now, e.Term}
 		return []Action{ProposeRelease{e.Term, e.From, e.Why}}
 	case Reported:
 		// A host that is known may always report again, however many names were heard.

@@ -7,17 +7,27 @@ import (
 	"time"
 )
 
+// release tells when a host gave a term back, and which.
+type release struct {
+	at   Time
+	term uint64
+}
+
 // justReleased reports whether a host has released a term too recently to get the next one. A
-// promotion that fails must not be repeated without a pause. That is over when another host serves.
+// promotion that fails must not be repeated without a pause.
 func (a *Arbiter) justReleased(now Time, r report) bool {
-	relieved := a.fact.ServedTerm == a.fact.Term && !a.fact.Released
-	return !relieved && !a.reservedForHolder(now) && a.releasedWithin(now, r, 2*a.tm.TTL)
+	return !a.reservedForHolder(now) && a.hadItsTurn(now, r, 2*a.tm.TTL)
+}
+
+// hadItsTurn reports whether a host has released a term within the last d, and no other host has served since.
+func (a *Arbiter) hadItsTurn(now Time, r report, d time.Duration) bool {
+	return a.releasedWithin(now, r, d) && a.releases[r.Node].term >= a.fact.ServedTerm
 }
 
 // releasedWithin reports whether a host has released a term within the last d.
 func (a *Arbiter) releasedWithin(now Time, r report, d time.Duration) bool {
-	at, ok := a.releasedAt[r.Node]
-	return ok && now < at+d
+	last, ok := a.releases[r.Node]
+	return ok && now < last.at+d
 }
 
 // isFresh reports whether a report is young enough to count.
@@ -50,8 +60,8 @@ func (a *Arbiter) lag(r report) (lag time.Duration, known bool) {
 // next term itself. Any other host would lose writes, so the arbiter waits for it as long as it
 // waits for an unheard holder after a blackout.
 func (a *Arbiter) reservedForHolder(now Time) bool {
-	at, ok := a.releasedAt[a.fact.Holder]
-	return a.fact.Released && a.releaseTo == a.fact.Holder && ok && now < at+a.tm.Blackout()
+	last, ok := a.releases[a.fact.Holder]
+	return a.fact.Released && a.releaseTo == a.fact.Holder && ok && now < last.at+a.tm.Blackout()
 }
 
 // unfitReason returns why a standby must not be chosen, "" if it may be.
@@ -92,13 +102,15 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 		switch {
 		case r.Node == wanted:
 			n = 3
-		case a.releasedWithin(now, r, a.tm.Blackout()):
+		case a.hadItsTurn(now, r, a.tm.Blackout()):
 			return 0
+		case a.releasedWithin(now, r, a.tm.Blackout()):
+			n = 0
 		case r.Doubt:
 			n = 1
 		}
 		if !a.outside(r) || forced && r.Node == wanted {
-			n += 3
+			n += 4
 		}
 		return n
 	}

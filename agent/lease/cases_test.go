@@ -131,6 +131,8 @@ func parse(f []string) (Time, Event, error) {
 			fv.SetInt(int64(dur(val)))
 		case k == "Err":
 			fv.Set(reflect.ValueOf(errors.New(val)))
+		case k == "Confirmers":
+			fv.Set(reflect.ValueOf(Confirmers{ID: 1, Members: []Confirmer{{Node: val}}}))
 		case fv.Kind() == reflect.Bool:
 			fv.SetBool(val != "false")
 		case fv.Kind() == reflect.String:

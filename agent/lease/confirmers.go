@@ -83,7 +83,7 @@ func (a *Arbiter) outside(r report) bool {
 func (a *Arbiter) awaited(now Time) string {
 	for _, m := range a.fact.Confirming() {
 		r, heard := a.reports[m.Node]
-		if heard && (r.Run != m.Run || a.releasedWithin(now, r, a.tm.Blackout())) || m.Node == a.fact.Holder {
+		if heard && (r.Run != m.Run || a.hadItsTurn(now, r, a.tm.Blackout())) || m.Node == a.fact.Holder {
 			continue
 		}
 		if now < max(r.fitAt, a.termSince)+2*a.tm.TTL {
