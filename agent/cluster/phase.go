@@ -16,10 +16,25 @@ import (
 type phase struct {
 	now      atomic.Int64
 	served   atomic.Uint64
-	watchers []chan struct{}
+	watchers watchers
 
 	duty         atomic.Pointer[lease.Duty]
-	dutyWatchers []chan struct{}
+	dutyWatchers watchers
+}
+
+// watchers get a wake-up each. They are added before the agent runs.
+type watchers []chan struct{}
+
+func (ws *watchers) add() <-chan struct{} {
+	w := make(chan struct{}, 1)
+	*ws = append(*ws, w)
+	return w
+}
+
+func (ws watchers) wake() {
+	for _, w := range ws {
+		wait.Wake(w)
+	}
 }
 
 // Phase returns the phase of this host's lease. A host that is no candidate is always a standby.
@@ -35,17 +50,11 @@ func (d *Directory) SetPhase(p lease.Phase, served uint64) {
 		return
 	}
 	d.GossipTags()
-	for _, w := range d.phase.watchers {
-		wait.Wake(w)
-	}
+	d.phase.watchers.wake()
 }
 
 // WatchPhase returns a channel that delivers after each change of the phase. Call it before the agent runs.
-func (d *Directory) WatchPhase() <-chan struct{} {
-	w := make(chan struct{}, 1)
-	d.phase.watchers = append(d.phase.watchers, w)
-	return w
-}
+func (d *Directory) WatchPhase() <-chan struct{} { return d.phase.watchers.add() }
 
 // Duty returns where this host stands with its lease, in full; nil = that is not known yet.
 func (d *Directory) Duty() *lease.Duty { return d.phase.duty.Load() }
@@ -56,17 +65,11 @@ func (d *Directory) SetDuty(duty lease.Duty) {
 		return
 	}
 	d.phase.duty.Store(&duty)
-	for _, w := range d.phase.dutyWatchers {
-		wait.Wake(w)
-	}
+	d.phase.dutyWatchers.wake()
 }
 
 // WatchDuty works like WatchPhase. On the master it delivers with each renewal.
-func (d *Directory) WatchDuty() <-chan struct{} {
-	w := make(chan struct{}, 1)
-	d.phase.dutyWatchers = append(d.phase.dutyWatchers, w)
-	return w
-}
+func (d *Directory) WatchDuty() <-chan struct{} { return d.phase.dutyWatchers.add() }
 
 // Role returns what this host is in the cluster.
 func (d *Directory) Role() api.Role {

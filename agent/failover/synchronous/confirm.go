@@ -133,8 +133,8 @@ func (g *Guard) confirm(ctx context.Context) {
 
 // confirmTo makes one call.
 func (g *Guard) confirmTo(ctx context.Context, master string, term uint64) error {
-	g.confirming.Store(true)
-	defer g.confirming.Store(false)
+	g.change(func() { g.confirming = true })
+	defer g.change(func() { g.confirming = false })
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	body, out := io.Pipe()

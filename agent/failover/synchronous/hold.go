@@ -43,9 +43,7 @@ func (g *Guard) keepRule(ctx context.Context) {
 			closeQueue(nil)
 			closeQueue = g.shut(ctx, &readers, a.N)
 		}
-		g.mu.Lock()
-		g.todo = g.todo[1:]
-		g.mu.Unlock()
+		g.change(func() { g.todo = g.todo[1:] })
 	}
 }
 

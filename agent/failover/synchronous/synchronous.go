@@ -40,17 +40,18 @@ type Guard struct {
 	asks       chan lease.AskConfirmers
 	timer      *time.Timer
 	leaving    atomic.Bool // the agent is about to end
-	confirming atomic.Bool // as a standby it has a call to the master open
 
-	mu       sync.Mutex
-	machine  *lease.Gate // nil = the duty is not known yet
-	duty     lease.Duty
-	wakeAt   lease.Time     // of timer
-	sweepAt  lease.Time     // see tellDuty
-	todo     []lease.Action // Shut and Open; the first may be under way
-	queue    gate.Queue     // nil = none is read
-	callers  map[string]int // how often each standby has called, see serveConfirm
-	observed observed
+	mu         sync.Mutex
+	changed    sync.Cond   // see await
+	confirming bool        // as a standby it has a call to the master open
+	machine    *lease.Gate // nil = the duty is not known yet
+	duty       lease.Duty
+	wakeAt     lease.Time     // of timer
+	sweepAt    lease.Time     // see tellDuty
+	todo       []lease.Action // Shut and Open; the first may be under way
+	queue      gate.Queue     // nil = none is read
+	callers    map[string]int // how often each standby has called, see serveConfirm
+	observed   observed
 }
 
 // New makes a Guard. h is nil on a host that is no candidate.
@@ -58,6 +59,7 @@ func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, r *readin
 	g := &Guard{cluster: c, host: h, mastership: m, readiness: r, timeline: t, duties: c.WatchDuty(),
 		reconsider: make(chan struct{}, 1), reoffer: make(chan struct{}, 1), orders: make(chan struct{}, 1), asks: make(chan lease.AskConfirmers, 1),
 		timer: time.NewTimer(lease.Forever), wakeAt: lease.Forever, callers: map[string]int{}, observed: observed{late: map[string]lease.Time{}}}
+	g.changed.L = &g.mu
 	g.Reconsider()
 	return g
 }
@@ -180,6 +182,7 @@ func (g *Guard) stepLocked(ev lease.Event) {
 		}
 	}
 	g.noteConfirmers()
+	g.changed.Broadcast()
 	if at := g.machine.Wake(); at < g.wakeAt {
 		g.wakeAt = at
 		g.timer.Reset(max(time.Millisecond, at-now))
@@ -206,18 +209,24 @@ func (g *Guard) Leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaveLimit)
 	defer cancel()
 	g.await(ctx, func() bool {
-		return !g.confirming.Load() && len(g.todo) == 0 && (g.machine == nil || g.machine.IsOpen())
+		return !g.confirming && len(g.todo) == 0 && (g.machine == nil || g.machine.IsOpen())
 	})
 }
 
-// await returns when done, which is called with the lock, or when ctx ends. It is for the end of an agent alone.
+// await returns when done, which is called with the lock, or when ctx ends.
 func (g *Guard) await(ctx context.Context, done func() bool) {
-	for {
-		g.mu.Lock()
-		yes := done()
-		g.mu.Unlock()
-		if yes || !wait.For(ctx, 5*time.Millisecond) {
-			return
-		}
+	defer context.AfterFunc(ctx, func() { g.change(func() {}) })()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for !done() && ctx.Err() == nil {
+		g.changed.Wait()
 	}
+}
+
+// change calls f with the lock, and has await look again.
+func (g *Guard) change(f func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	f()
+	g.changed.Broadcast()
 }
