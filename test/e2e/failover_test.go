@@ -126,7 +126,7 @@ func checkLoss(t *testing.T, missing []write, cut time.Time) {
 func checkAnnounced(t *testing.T, n *node, master string, term uint64) {
 	t.Helper()
 	ok(t, hosts.Until(within(t, 30*time.Second), "avahi-browse to show the new master", func(ctx context.Context) error {
-		out, err := n.Run(ctx, "avahi-browse", "-rpt", "_kubernetes._tcp")
+		out, err := n.Browse(ctx, "_kubernetes._tcp")
 		if err != nil {
 			return err
 		}
@@ -143,11 +143,13 @@ func checkAnnounced(t *testing.T, n *node, master string, term uint64) {
 		t.Logf("avahi-browse on %s: %s", n.Name, found[0])
 		return nil
 	}))
-	out, err := n.Run(within(t, 20*time.Second), "avahi-browse", "-rpt", "_relevo._tcp")
-	ok(t, err)
-	if !strings.Contains(out, "role=master") {
-		t.Errorf("no _relevo._tcp has role=master:\n%s", out)
-	}
+	ok(t, hosts.Until(within(t, 30*time.Second), "a _relevo._tcp with role=master", func(ctx context.Context) error {
+		out, err := n.Browse(ctx, "_relevo._tcp")
+		if err == nil && !strings.Contains(out, "role=master") {
+			err = fmt.Errorf("it shows %s", out)
+		}
+		return err
+	}))
 }
 
 // checkHistory checks that the history has the failover with its reason.

@@ -27,7 +27,7 @@ func networkTests(t *testing.T, c *cluster) {
 
 	c.run("a host without avahi-daemon announces itself", func(t *testing.T) {
 		ok(t, hosts.Until(within(t, 30*time.Second), "avahi-browse on n4 to see "+plain.Name, func(ctx context.Context) error {
-			out, err := n4.Run(ctx, "avahi-browse", "-rpt", "_relevo._tcp")
+			out, err := n4.Browse(ctx, "_relevo._tcp")
 			if err == nil && !strings.Contains(out, ";"+plain.Name+";_relevo._tcp;local;") {
 				err = fmt.Errorf("it shows %s", out)
 			}

@@ -47,7 +47,10 @@ func webTest(t *testing.T, c *cluster) {
 		t.Errorf("the user of the page has a role: %s", out)
 	}
 	ok(t, hosts.Until(within(t, time.Minute), "the announcement of the page", func(ctx context.Context) error {
-		_, err := master.Script(ctx, `avahi-browse -rpt _http._tcp | grep 'relevo.032on.032home.*;`+n4.IP.String()+`;7443;'`)
+		out, err := master.Browse(ctx, "_http._tcp")
+		if err == nil && !regexp.MustCompile(`relevo.032on.032home.*;`+n4.IP.String()+`;7443;`).MatchString(out) {
+			err = fmt.Errorf("it shows %s", out)
+		}
 		return err
 	}))
 

@@ -84,6 +84,12 @@ func (h *Host) Script(ctx context.Context, script string) (stdout string, err er
 	return h.run(ctx, nil, "sh", "-ec", script)
 }
 
+// Browse returns what avahi-browse resolves for a type of service. Call it within [Until]: avahi-browse never ends
+// if a service goes away while it is being resolved, so each try has a limit.
+func (h *Host) Browse(ctx context.Context, kind string) (stdout string, err error) {
+	return h.Run(ctx, "timeout", "10", "avahi-browse", "-rpt", kind)
+}
+
 func (h *Host) run(ctx context.Context, stdin io.Reader, args ...string) (string, error) {
 	c, release, err := h.Command(ctx, args...)
 	if err != nil {

@@ -86,7 +86,7 @@ func TestHosts(t *testing.T) {
 		ok(t, c.Start())
 		defer func() { _ = c.Cancel(); _ = c.Wait() }()
 		ok(t, Until(seconds(t, 20), "the service", func(ctx context.Context) error {
-			out, err := h[3].Run(ctx, "avahi-browse", "-rpt", "_relevo._tcp")
+			out, err := h[3].Browse(ctx, "_relevo._tcp")
 			if err == nil && !strings.Contains(out, "n1.local;10.77.0.1;7946;\"node=n1\"") {
 				err = errors.New("avahi-browse says " + out)
 			}
