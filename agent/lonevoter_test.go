@@ -1,7 +1,10 @@
 package agent
 
 import (
+	"fmt"
+	"io"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +12,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -86,6 +90,45 @@ func TestWholeLoneVoterWaits(t *testing.T) {
 			})
 		})
 	}
+}
+
+// backAsAStranger boots the lost master where it reaches its successor at the virtual IP alone, as if that were a new
+// board.
+func backAsAStranger(w *world) (n1 *testHost) {
+	n1, n2 := ofTwo(w)
+	n2.recoverable()
+	n2.recoverWithout("n1")
+	w.until(time.Minute, "n2 serves", func() bool { return w.master() == "n2" })
+	port := fmt.Sprint(":", n2.cfg.Peer.Port)
+	l, err := w.net.Listen("10.0.0.100" + port)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer l.Close()
+	go func() {
+		from, err := l.Accept()
+		if err != nil {
+			return
+		}
+		defer from.Close()
+		if to, err := w.net.Dialer("10.0.0.100")(w.t.Context(), "tcp", n2.ip+port); err == nil {
+			go func() { defer to.Close(); _, _ = io.Copy(to, from) }()
+			_, _ = io.Copy(from, to)
+		}
+	}()
+	n1.cfg.Candidate.VIP = &config.VIP{Address: netip.MustParsePrefix("10.0.0.100/24"), Port: 6443}
+	w.isolate(n1, true)
+	n1.boot()
+	time.Sleep(time.Minute)
+	return n1
+}
+
+func TestWholeRemovalAtVirtualIP(t *testing.T) {
+	whole(t, "n1 n2", func(t *testing.T, w *world) {
+		if n1 := backAsAStranger(w); n1.removalTold() == "" {
+			t.Error("n1 does not say that it was removed")
+		}
+	})
 }
 
 // TestWholeLoneVoterGoesOn: the wait must not leave a cluster without a master that could have one.

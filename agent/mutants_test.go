@@ -127,6 +127,18 @@ func TestLoneVoterNegativeControls(t *testing.T) {
 	}
 }
 
+// TestVirtualIPNegativeControls: an old master that does not ask at the virtual IP is a second one.
+func TestVirtualIPNegativeControls(t *testing.T) {
+	membership.SwitchOff("address")
+	defer membership.SwitchOff("")
+	bubble(t, "n1 n2", func(t *testing.T, w *world) {
+		w.mayOverlap = true
+		if n1 := backAsAStranger(w); !n1.serving() || !w.host("n2").serving() {
+			t.Error("there are no two masters")
+		}
+	})
+}
+
 // TestHarmNegativeControls: with the protection switched off, relevo stops a control plane that it cannot check.
 // TestWholeUncheckedAPI shows that it does not otherwise.
 func TestHarmNegativeControls(t *testing.T) {

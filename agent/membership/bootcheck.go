@@ -2,10 +2,13 @@ package membership
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/lease"
@@ -23,12 +26,32 @@ func (m *Manager) checkAfterBoot(ctx context.Context) error {
 		if m.votesAlone() {
 			look = m.hearOthers
 		}
-		if err := look(ctx); err != nil || ctx.Err() != nil {
+		g, gctx := errgroup.WithContext(ctx)
+		g.Go(func() error { return look(gctx) })
+		g.Go(func() error { return m.askAtVirtualIP(gctx) })
+		if err := g.Wait(); err != nil || ctx.Err() != nil {
 			return err
 		}
 	}
 	m.cluster.BootChecked.Store(true)
 	m.mastership.Post(ctx, lease.ArbiterKnown{}) // sends the requests that were held back
+	return nil
+}
+
+// askAtVirtualIP asks the host that has the virtual IP, if one has it. A board that has restored a backup is no member
+// that this host knows, and all that it knows may have been away as long as it was.
+func (m *Manager) askAtVirtualIP(ctx context.Context) error {
+	cfg := m.cluster.Config
+	if cfg.Candidate == nil || cfg.Candidate.VIP == nil || offAddress {
+		return nil
+	}
+	v, err := m.cluster.Port.WhyAt(ctx, netip.AddrPortFrom(cfg.Candidate.VIP.Address.Addr(), uint16(cfg.Peer.Port)).String())
+	if err != nil || !v.Removed {
+		return nil
+	}
+	if x, err := m.VerifyRemoval(v); err == nil && x.Term > m.cluster.Term.Load() { // else see WinsMutualRemoval
+		return m.acceptRemoval(ctx, x)
+	}
 	return nil
 }
 

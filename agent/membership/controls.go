@@ -9,4 +9,5 @@ const (
 	offPromises    = false // a host votes with an older copy of its vote
 	offAbsence     = false // gossip is enough for a voter to count as lost
 	offHearing     = false // a host that votes alone goes on although a member is there and has not answered
+	offAddress     = false // a host that has booted does not ask at the virtual IP whether it was removed
 )

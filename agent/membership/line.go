@@ -3,6 +3,7 @@ package membership
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
@@ -43,8 +44,9 @@ func (m *Manager) Line() string {
 // Ready returns an error while this host does not take part in the cluster.
 func (m *Manager) Ready() error {
 	// The first attempt to join may end before mDNS has answered. A founder that is still alone
-	// is a cluster of one.
-	if !m.cluster.Pool.Ready() || len(m.cluster.Pool.Members()) < 2 && !m.cluster.Quorum.IsLeader() {
+	// is a cluster of one, and so is the only voter when all that it calls are gone.
+	searched := m.cluster.Pool.Ready() || time.Since(m.cluster.Started) > 2*m.cluster.Config.LeaseTTL
+	if !searched || len(m.cluster.Pool.Members()) < 2 && !m.cluster.Quorum.IsLeader() {
 		return errors.New("still looking for the other members")
 	}
 	return m.mastership.Alive()

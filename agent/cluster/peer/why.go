@@ -109,6 +109,22 @@ func (p *Port) Why(ctx context.Context, node string) (v Verdict, err error) {
 	return v, nil
 }
 
+// WhyAt asks whoever has an address in this network whether this host was removed. The caller has to check that the CA
+// signed the answer.
+func (p *Port) WhyAt(ctx context.Context, addr string) (v Verdict, err error) {
+	near, cancel := context.WithTimeout(ctx, time.Second) // a kernel answers at once, however busy its host is
+	defer cancel()
+	plain, err := p.cfg.Dial(near, "tcp", addr)
+	if err != nil {
+		return v, err
+	}
+	c := tls.Client(plain, p.cfg.Identity.askWhyTLS())
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { plain.Close() })()
+	c.SetDeadline(time.Now().Add(whyTimeout))
+	return v, readFrame(c, maxVerdict, &v)
+}
+
 // isRefusal reports whether the other side ended the handshake. (The type of a TLS alert from there
 // is not exported.)
 func isRefusal(err error) bool { return strings.Contains(err.Error(), "remote error: tls: ") }
