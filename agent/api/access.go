@@ -65,6 +65,8 @@ var Rules = []Rule{
 	{string(VerbRotate), Admin, "change the gossip key or the CA, withdraw all tokens"},
 	{string(VerbRotateCancel), Admin, "take a change of the CA back that has just begun"},
 	{"access", Admin, "create, list and revoke access for people on other hosts"},
+	{"backups", Viewer, "which backups there are"},
+	{string(VerbBackup), Admin, "write a backup; on the boards also check and restore one"},
 	{"domains", Viewer, "the other domains that this one knows"},
 	{string(VerbDomainInvite), Admin, "invite another domain"},
 	{string(VerbDomainAccept), Admin, "accept the invitation of another domain"},

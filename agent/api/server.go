@@ -49,6 +49,8 @@ type Config struct {
 	Now func() time.Time
 	// Questions are those that features answer.
 	Questions []Question
+	// Streams has what answers each stream, by its path.
+	Streams map[string]http.HandlerFunc
 	// Pages serves `relevo web`; nil = there are no such requests.
 	Pages Pages
 	// Listen is the ip:port of the read-only listener; "" = off.

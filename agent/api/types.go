@@ -48,6 +48,8 @@ type Status struct {
 	Guests []string `json:"guests,omitempty"`
 	// Neighbours are other clusters on the same network that Node found by mDNS.
 	Neighbours []Neighbour `json:"neighbours,omitempty"`
+	// Backups lists the boards that write backups.
+	Backups []BackupWriter `json:"backups,omitempty"`
 	// Problems need a person's attention, the worst first. Empty = all is well.
 	Problems []Problem `json:"problems"`
 }

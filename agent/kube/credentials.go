@@ -18,15 +18,28 @@ const maxKubeconfig = 1 << 20
 // KubeconfigCertificate returns the certificate of the first user in a kubeconfig that has one. It is read for
 // each connection, since kubeadm renews it.
 func KubeconfigCertificate(path string) (*tls.Certificate, error) {
-	text, err := durable.ReadBounded(path, maxKubeconfig)
+	cert, key, err := KubeconfigPEM(path)
 	if err != nil {
 		return nil, inconclusive{err}
+	}
+	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil {
+		return nil, inconclusive{fmt.Errorf("read the certificate in %s: %w", path, err)}
+	}
+	return &pair, nil
+}
+
+// KubeconfigPEM returns that certificate and its key as they are written.
+func KubeconfigPEM(path string) (cert, key []byte, err error) {
+	text, err := durable.ReadBounded(path, maxKubeconfig)
+	if err != nil {
+		return nil, nil, err
 	}
 	var file struct {
 		Users []struct{ User map[string]any }
 	}
 	if err := yaml.Unmarshal(text, &file); err != nil {
-		return nil, inconclusive{fmt.Errorf("%s is no kubeconfig: %w", path, err)}
+		return nil, nil, fmt.Errorf("%s is no kubeconfig: %w", path, err)
 	}
 	for _, u := range file.Users {
 		part := func(key string) ([]byte, error) {
@@ -47,11 +60,10 @@ func KubeconfigCertificate(path string) (*tls.Certificate, error) {
 		if cert == nil && certErr == nil {
 			continue
 		}
-		pair, err := tls.X509KeyPair(cert, key)
-		if err := errors.Join(certErr, keyErr, err); err != nil {
-			return nil, inconclusive{fmt.Errorf("read the certificate in %s: %w", path, err)}
+		if err := errors.Join(certErr, keyErr); err != nil {
+			return nil, nil, fmt.Errorf("read the certificate in %s: %w", path, err)
 		}
-		return &pair, nil
+		return cert, key, nil
 	}
-	return nil, inconclusive{fmt.Errorf("%s has no user with a certificate: name other credentials under candidate.control_plane.api", path)}
+	return nil, nil, fmt.Errorf("%s has no user with a certificate: name other credentials under candidate.control_plane.api", path)
 }

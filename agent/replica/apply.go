@@ -47,6 +47,9 @@ func (f *Follower) applyFrames(ctx context.Context, in *inbox, failed <-chan err
 		case <-silence.C:
 			return fmt.Errorf("the stream stalled: nothing came for %s", f.cfg.stallAfter), nil
 		case <-commit.C:
+			if f.holdsCommits() {
+				continue
+			}
 			f.busy.Store(true)
 			err := f.commit(ctx)
 			f.busy.Store(false)
@@ -107,7 +110,7 @@ func (f *Follower) applyFrame(ctx context.Context, fr *frame) error {
 			}
 			f.cfg.Log.Warn("the copy is too far behind for one transaction; it is incomplete until it has caught up", "revision", f.copy.Revision())
 		}
-		if f.copy.Dirty() > commitBytes {
+		if f.copy.Dirty() > commitBytes && !f.holdsCommits() {
 			return f.commit(ctx)
 		}
 		f.publish(nil)
@@ -267,6 +270,9 @@ func (f *Follower) publish(more func(*tracker)) {
 func (f *Follower) commit(ctx context.Context) error {
 	if f.torn && f.copy.Notes().Complete || !f.copy.Pending() {
 		return nil
+	}
+	if f.cfg.Copies.InPlace() {
+		f.reading.stop(errors.New("the standby had to write to its copy while that was read"))
 	}
 	if err := f.copy.Commit(ctx); err != nil {
 		return err

@@ -27,6 +27,9 @@ type Copies interface {
 	Open(ctx context.Context, path string) (Copy, error)
 	// Read opens the copy for reading, between two commits.
 	Read(ctx context.Context, path string) (Reader, error)
+	// ReadPages calls use with the file of the copy. InPlace reports whether a commit would spoil that.
+	ReadPages(ctx context.Context, path string, use func(revlog.Image) error) error
+	InPlace() bool
 	// Aside moves the copy out of the way, and returns where it is now.
 	Aside(ctx context.Context, path string, term uint64) (string, error)
 	// Unusable reports whether an error means that the copy has to be made again.
@@ -109,6 +112,14 @@ func (KineCopies) Read(ctx context.Context, path string) (Reader, error) {
 	return r, nil
 }
 
+// ReadPages implements [Copies].
+func (KineCopies) ReadPages(ctx context.Context, path string, use func(revlog.Image) error) error {
+	return kine.ReadPages(ctx, path, use)
+}
+
+// InPlace implements [Copies].
+func (KineCopies) InPlace() bool { return false }
+
 // Aside implements [Copies].
 func (KineCopies) Aside(ctx context.Context, path string, term uint64) (string, error) {
 	return kine.Aside(ctx, path, term)
@@ -154,6 +165,14 @@ func (EtcdCopies) Read(_ context.Context, path string) (Reader, error) {
 	}
 	return r, nil
 }
+
+// ReadPages implements [Copies].
+func (EtcdCopies) ReadPages(ctx context.Context, path string, use func(revlog.Image) error) error {
+	return etcd.ReadPages(ctx, path, use)
+}
+
+// InPlace implements [Copies].
+func (EtcdCopies) InPlace() bool { return true }
 
 // Aside implements [Copies].
 func (EtcdCopies) Aside(_ context.Context, path string, term uint64) (string, error) {

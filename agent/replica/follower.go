@@ -80,6 +80,7 @@ type Follower struct {
 	applied   atomic.Uint64 // frames that changed the copy
 	busy      atomic.Bool   // the copy is being written
 	confirmed confirmation
+	reading   reading
 
 	// Only Run's goroutine uses the rest.
 	copyChecked   bool // SQLite's entire check was run since this agent started

@@ -120,3 +120,10 @@ func switchAround(t *testing.T, copies Copies, start func(dir, copyPath string, 
 		}
 	}
 }
+
+// TestImageEtcd: bbolt writes into the file that is read, unless the follower holds its commits back.
+func TestImageEtcd(t *testing.T) {
+	dir := t.TempDir()
+	s := etcdtest.Start(t, etcdtest.Programs(t)[0], dir, "n1", nil)
+	readImages(t, EtcdCopies{}, Etcd{&etcd.Datastore{Dir: dir, Endpoint: etcd.Endpoint{URL: s.URL}}}, func(k, v string) { s.Put(k, v, "") })
+}

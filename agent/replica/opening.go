@@ -34,6 +34,7 @@ func (f *Follower) openCopy(ctx context.Context) error {
 // counted in the Position before. It takes them back until another stream has brought them
 // again.
 func (f *Follower) closeCopy(ctx context.Context) error {
+	f.reading.stop(errors.New("the standby stopped following the master while its copy was read"))
 	ctx = context.WithoutCancel(ctx)
 	err := f.commit(ctx)
 	if why := f.copy.WriteErr(); why != nil {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -24,15 +23,12 @@ func (c *Checker) rehearse(ctx context.Context, in CheckRequest) {
 	if ctx.Err() != nil || errors.Is(report.Err, systemd.ErrCanceled) { // systemd stops it before it stops the agent
 		return // a promotion, a person or the end of the agent cut it off, so the result says nothing
 	}
-	r := &api.Rehearsal{Node: c.node, At: begin.UTC(), OK: report.Err == nil, Depth: string(report.Depth), ReadySeconds: report.Ready.Seconds(), Seconds: time.Since(begin).Seconds(), Why: report.Shallow, Settings: settings}
-	for _, s := range report.Steps {
-		r.Steps = append(r.Steps, api.Step{Name: s.Name, Seconds: s.Took.Seconds()})
-	}
+	r := report.Result(c.node, begin)
+	r.Seconds, r.Settings = time.Since(begin).Seconds(), settings
 	if report.Err != nil {
-		r.Error = report.Err.Error()
 		c.log.Error("the rehearsal of a promotion failed", "by", in.By, "depth", r.Depth, "err", report.Err)
 	} else {
 		c.log.Info("rehearsed a promotion", "by", in.By, "depth", r.Depth, "ready_after", report.Ready.Round(time.Millisecond), "not_deeper", r.Why)
 	}
-	c.keepResult(func(res *Results) { res.Rehearsed = r })
+	c.keepResult(func(res *Results) { res.Rehearsed = &r })
 }

@@ -249,7 +249,7 @@ func Bump(ctx context.Context, dataDir string, term uint64, gap int64) (b Bumped
 		if b.From, _, err = position(tx); err != nil {
 			return err
 		}
-		b.To = b.From + gap
+		b.To = max(b.From, n.Floor) + gap
 		gone, err := formerServers(tx)
 		if err != nil {
 			return err

@@ -245,10 +245,17 @@ func (m *Mirror) fetch(ctx context.Context, e *Entry, get func(context.Context, 
 	if err := errors.Join(err, body.Close()); err != nil {
 		return err
 	}
-	if sum := sha256.Sum256(data); hex.EncodeToString(sum[:]) != e.SHA256 {
-		return errors.New("it changed while it was being copied")
+	if sumOf(data) != e.SHA256 {
+		return errChanged
 	}
 	return writeFile(blob(m.dir, e.SHA256), data)
+}
+
+var errChanged = errors.New("it changed while it was being copied")
+
+func sumOf(data []byte) string {
+	sum := sha256.Sum256(data)
+	return hex.EncodeToString(sum[:])
 }
 
 // sweep removes the files that are not in keep.

@@ -157,7 +157,10 @@ func bump(ctx context.Context, tx *sql.Tx, why cause, gap int64) (Bumped, error)
 	// Clients may have seen any revision up to here. The newest rows may have been tombstones that
 	// were compacted away.
 	from := max(m.Head, m.Seq, m.Compact)
-	to := from + gap
+	to := max(from, notes.Floor) + gap
+	if offFloor {
+		to = from + gap
+	}
 	row := gapRow(to)
 	if _, err := tx.ExecContext(ctx, `INSERT INTO kine(`+rowColumns+`) VALUES(?,?,?,?,?,?,?,NULL,NULL)`,
 		row.ID, row.Name, row.Created, row.Deleted, row.CreateRevision, row.PrevRevision, row.Lease); err != nil {

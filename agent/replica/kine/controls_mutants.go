@@ -2,9 +2,9 @@
 
 package kine
 
-var offCompactMark, offCutJump bool
+var offCompactMark, offCutJump, offFloor bool
 
 // SwitchOff switches one protection off, and all others on. "" switches all on.
 func SwitchOff(what string) {
-	offCompactMark, offCutJump = what == "compaction mark", what == "jump after a power cut"
+	offCompactMark, offCutJump, offFloor = what == "compaction mark", what == "jump after a power cut", what == "floor"
 }

@@ -4,12 +4,14 @@ package kine
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
 
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
+	"relevo.dev/relevo/agent/replica/revlog"
 )
 
 // TestNegativeControls has a client watch from a revision of writes that are lost, by a
@@ -83,5 +85,36 @@ func TestNegativeControls(t *testing.T) {
 				t.Errorf("after revision %d the next one is %d, and the client is fooled: %v", seen, rev, fooled)
 			}
 		})
+	}
+}
+
+// TestNegativeControlsRestore restores a backup from before a failover. Without the floor it jumps to the revisions
+// that the failover has given out.
+func TestNegativeControlsRestore(t *testing.T) {
+	for _, off := range []string{"", "floor"} {
+		ctx, dir := t.Context(), t.TempDir()
+		w, backup := kinetest.New(t, filepath.Join(dir, "master.db"), false), filepath.Join(dir, "backup.db")
+		w.Put("/registry/a", "1")
+		w.Exec(`VACUUM INTO ?`, backup)
+		w.DB.Close()
+		if _, err := Bump(ctx, w.Path, 2, Gap); err != nil {
+			t.Fatal(err)
+		}
+		seen := kinetest.New(t, w.Path, false).Put("/registry/a", "2")
+		c, err := OpenCopy(ctx, backup)
+		if err == nil {
+			err = errors.Join(c.SetNotes(ctx, revlog.Notes{Term: 2, Complete: true, Floor: seen}), c.Commit(ctx), c.Close(ctx))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		SwitchOff(off)
+		_, err = Bump(ctx, backup, 3, Gap)
+		if SwitchOff(""); err != nil {
+			t.Fatal(err)
+		}
+		if next := kinetest.New(t, backup, false).Put("/registry/b", "1"); (next <= seen) != (off != "") {
+			t.Errorf("without %q: after revision %d the next one is %d", off, seen, next)
+		}
 	}
 }

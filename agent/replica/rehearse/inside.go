@@ -26,7 +26,8 @@ type Spec struct {
 	Programs []Program     `json:"programs"`
 	API      API           `json:"api"`
 	Limit    time.Duration `json:"limit"`
-	Result   string        `json:"result"` // path of the file for the outcome
+	Serve    bool          `json:"serve,omitempty"` // see serve.go
+	Result   string        `json:"result"`          // path of the file for the outcome
 }
 
 // outcome is the result of Inside, which returns it as a file.
@@ -86,9 +87,11 @@ func Inside(ctx context.Context, s Spec, ask Asker) error {
 }
 
 func runInside(ctx context.Context, s Spec, ask Asker, o *outcome) error {
-	limited, stop := context.WithTimeoutCause(ctx, s.Limit, fmt.Errorf("the API was not ready within %v (api.start_timeout)", s.Limit))
+	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	g, ctx := errgroup.WithContext(limited)
+	g, ctx := errgroup.WithContext(ctx)
+	limited, cancel := context.WithTimeoutCause(ctx, s.Limit, fmt.Errorf("the API was not ready within %v (api.start_timeout)", s.Limit))
+	defer cancel()
 	var tails []*tail
 	for _, p := range s.Programs {
 		t := &tail{name: filepath.Base(p.Argv[0])}
@@ -115,9 +118,12 @@ func runInside(ctx context.Context, s Spec, ask Asker, o *outcome) error {
 	}
 	g.Go(func() error {
 		defer stop()
-		err := ask.WaitReady(ctx)
+		err := ask.WaitReady(limited)
 		if err == nil {
-			o.Canary, err = ask.ReadCanary(ctx)
+			o.Canary, err = ask.ReadCanary(limited)
+		}
+		if err == nil && s.Serve {
+			return serveInside(ctx, s)
 		}
 		if err != nil && errors.Is(limited.Err(), context.DeadlineExceeded) {
 			err = fmt.Errorf("%w: %w", context.Cause(limited), err)

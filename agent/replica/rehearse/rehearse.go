@@ -53,6 +53,8 @@ type Config struct {
 	Sandbox func(ctx context.Context, spec string) error
 	// Start limits the time until the API is ready.
 	Start time.Duration
+	// Serve is called when it is, and the programs go on until it returns; nil = they end at once.
+	Serve func(context.Context, Served) error
 }
 
 // Program is a command line, beginning with the program's path.
@@ -372,7 +374,7 @@ func (r *run) runPrograms(ctx context.Context, programs []Program) error {
 	for _, f := range []*string{&api.CAFile, &api.TokenFile, &api.ClientCertFile, &api.ClientKeyFile} {
 		*f = replacePaths(*f, aim)
 	}
-	spec := Spec{Programs: programs, API: api, Limit: r.Start, Result: filepath.Join(r.Dir, "result.json")}
+	spec := Spec{Programs: programs, API: api, Limit: r.Start, Serve: r.Serve != nil, Result: filepath.Join(r.Dir, "result.json")}
 	b, err := json.Marshal(spec)
 	if err != nil {
 		return err
@@ -381,7 +383,12 @@ func (r *run) runPrograms(ctx context.Context, programs []Program) error {
 	if err := os.WriteFile(path, b, 0o600); err != nil {
 		return err
 	}
-	runErr := r.Sandbox(ctx, path)
+	var runErr error
+	if spec.Serve {
+		runErr = r.serveOutside(ctx, path, api)
+	} else {
+		runErr = r.Sandbox(ctx, path)
+	}
 	out, err := readOutcome(spec.Result)
 	switch {
 	case err == nil && out.Error != "":

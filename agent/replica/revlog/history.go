@@ -3,6 +3,7 @@ package revlog
 import (
 	"context"
 	"fmt"
+	"io"
 )
 
 // Change describes one row without its whole value.
@@ -22,6 +23,13 @@ type Position struct {
 	Head    int64 // revision up to which it has everything
 	Compact int64 // revision up to which it is compacted
 	Notes   Notes
+}
+
+// Image is the file of a database at one moment.
+type Image struct {
+	Position
+	Size int64
+	File io.Reader
 }
 
 // maxAnchors limits how many rows SharesPast compares to find one that both databases have.

@@ -18,6 +18,7 @@ type Notes struct {
 	Installed uint64 // term whose promotion installed this file
 	Bumped    uint64 // term in which the revisions last jumped
 	Boot      string // boot of the host's kernel for which they jumped; "" = for a promotion
+	Floor     int64  // of a backup: clients may have seen revisions up to here, so the next jump begins there
 }
 
 // MaxForks limits the number of jumps that are remembered.
@@ -38,6 +39,8 @@ func (n *Notes) Set(k, v string) (err error) {
 		n.Bumped, err = strconv.ParseUint(v, 10, 64)
 	case "boot":
 		n.Boot = v
+	case "floor":
+		n.Floor, err = strconv.ParseInt(v, 10, 64)
 	case "forks":
 		n.Forks, err = parseForks(v)
 	}
@@ -52,14 +55,14 @@ func (n *Notes) Pairs() [][2]string {
 	}
 	return [][2]string{
 		{"cluster", n.Cluster}, {"term", strconv.FormatUint(n.Term, 10)}, {"complete", complete}, {"forks", formatForks(n.Forks)},
-		{"installed", strconv.FormatUint(n.Installed, 10)}, {"bumped", strconv.FormatUint(n.Bumped, 10)}, {"boot", n.Boot},
+		{"installed", strconv.FormatUint(n.Installed, 10)}, {"bumped", strconv.FormatUint(n.Bumped, 10)}, {"boot", n.Boot}, {"floor", strconv.FormatInt(n.Floor, 10)},
 	}
 }
 
 // Equal reports whether both are the same.
 func (n *Notes) Equal(m *Notes) bool {
 	return n.Cluster == m.Cluster && n.Term == m.Term && n.Complete == m.Complete && n.Installed == m.Installed &&
-		n.Bumped == m.Bumped && n.Boot == m.Boot && slices.Equal(n.Forks, m.Forks)
+		n.Bumped == m.Bumped && n.Boot == m.Boot && n.Floor == m.Floor && slices.Equal(n.Forks, m.Forks)
 }
 
 // formatForks writes term:from:gap for each fork, separated by spaces.

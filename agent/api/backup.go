@@ -1,0 +1,121 @@
+package api
+
+import (
+	"context"
+	"time"
+)
+
+// VerbBackup has the board To write a backup into its backup.folder now; "" = the first that has one. It does not wait.
+const VerbBackup Verb = "backup"
+
+// PathBackups is the question that [Backups] answers.
+const PathBackups = "/v1/backups"
+
+// The streams of a backup. Members call each other at the same paths.
+const (
+	PathBackupRead    = "/v1/backup/read"    // answers with a bare archive
+	PathBackupExamine = "/v1/backup/examine" // takes one, and answers with lines of [Progress]
+	PathBackupRestore = "/v1/backup/restore" // restores the one that was examined last; likewise
+	PathBackupNote    = "/v1/backup/note"    // takes a [BackupNote]
+)
+
+// Parameters of these streams.
+const (
+	ParamBy     = "by"     // the person behind sudo
+	ParamFile   = "file"   // names the backup in the audit
+	ParamFor    = "for"    // one of the next
+	ForCheck    = "check"  // a standby starts it
+	ForDryRun   = "dryrun" // the master does, and compares it
+	ForRestore  = "restore"
+	ParamKeys   = "keys"   // present = the control plane's keys are restored, too
+	ParamCancel = "cancel" // present = the backup is removed from the host, and not restored
+	ParamNode   = "node"   // [Examined.Node]
+	ParamTicket = "ticket" // [Examined.Ticket]
+)
+
+// Backup describes a file that was written whole, and read back.
+type Backup struct {
+	Node      string    `json:"node,omitempty"` // that has the file
+	File      string    `json:"file"`
+	At        time.Time `json:"at"`
+	Bytes     int64     `json:"bytes"`
+	Revision  int64     `json:"revision,omitempty"`
+	Encrypted bool      `json:"encrypted"`
+	// Checked tells what became of the last start of a control plane on it; null = there was none.
+	Checked *Rehearsal `json:"checked"`
+}
+
+// Good reports whether nothing is known against it.
+func (b Backup) Good() bool { return !b.Checked.Failed() }
+
+// Started reports whether a control plane has served it.
+func (b Backup) Started() bool { return b.Checked != nil && b.Checked.OK && b.Checked.Why == "" }
+
+// Backups lists what the members have written.
+type Backups struct {
+	Backups []Backup       `json:"backups"` // newest first
+	Writers []BackupWriter `json:"writers"` // by name
+	Failed  []string       `json:"members_without_answer,omitempty"`
+}
+
+// BackupWriter describes a board that has a folder for backups, or has written one.
+type BackupWriter struct {
+	Node    string  `json:"node"`
+	Folder  string  `json:"folder,omitempty"`        // "" = it writes where a person says
+	Every   float64 `json:"every_seconds,omitempty"` // 0 = only on request
+	Running bool    `json:"running,omitempty"`
+	// Apart means that Folder has been on another file system than the system's.
+	Apart    bool      `json:"apart,omitempty"`
+	Newest   *Backup   `json:"newest"`  // good one; null = there is none
+	Started  *Backup   `json:"started"` // the newest that a control plane has served
+	Problems []Problem `json:"problems,omitempty"`
+}
+
+// BackupNote tells the agent what became of a backup on its host.
+type BackupNote struct {
+	Written *Backup  `json:"written,omitempty"`
+	Checked *Backup  `json:"checked,omitempty"` // an older one, with its File
+	Opened  string   `json:"opened,omitempty"`  // the file of one whose API a person has started
+	Folder  string   `json:"folder,omitempty"`
+	Apart   bool     `json:"apart,omitempty"`   // see BackupWriter
+	Failure string   `json:"failure,omitempty"` // why none was written
+	Pruned  []string `json:"pruned,omitempty"`
+	Gone    []string `json:"gone,omitempty"` // files that somebody else has taken out of the folder
+}
+
+// Progress is one line of a long answer.
+type Progress struct {
+	Step     string    `json:"step,omitempty"` // what begins now
+	Examined *Examined `json:"examined,omitempty"`
+	// Promote names a host that waits to be promoted by force, since there is no master.
+	Promote string `json:"promote,omitempty"`
+	Done    string `json:"done,omitempty"`
+}
+
+// Examined tells what a candidate has found in a backup.
+type Examined struct {
+	Node      string    `json:"node"`
+	Rehearsal Rehearsal `json:"rehearsal"`
+	// The rest is for a restore.
+	Changes  []KindChange `json:"changes,omitempty"`
+	Keys     []string     `json:"keys,omitempty"` // files of the control plane that differ in the backup
+	KeysStay bool         `json:"keys_stay,omitempty"`
+	NoMaster bool         `json:"no_master,omitempty"`
+	Warnings []string     `json:"warnings,omitempty"`
+	Ticket   string       `json:"ticket,omitempty"` // "" = the backup was not kept
+}
+
+// KindChange counts what a restore does to the objects of one kind.
+type KindChange struct {
+	Resource string `json:"resource"`
+	Returns  int    `json:"returns"` // were deleted since the backup
+	Reverts  int    `json:"reverts"` // were changed
+	Goes     int    `json:"goes"`    // were created
+	// Examples has a few of their names, each after +, ~ or -.
+	Examples []string `json:"examples"`
+}
+
+// Backups returns the backups of all members.
+func (c *Client) Backups(ctx context.Context) (Backups, error) {
+	return get[Backups](ctx, c, "backups")
+}

@@ -1,0 +1,67 @@
+package kine
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"io"
+
+	"relevo.dev/relevo/agent/replica/revlog"
+)
+
+// ReadPages calls use with the file of a database as it is at one moment, even while another program writes it. It
+// writes nothing. Until it returns the WAL cannot be emptied, so it is for a copy: kine would stop its writers while
+// it waits for that. When ctx ends, the database is closed at once, however long use takes to notice.
+func ReadPages(ctx context.Context, path string, use func(revlog.Image) error) error {
+	fail := func(err error) error { return fmt.Errorf("read %s: %w", path, err) }
+	db, err := openReadOnly(ctx, path)
+	if err != nil {
+		return fail(err)
+	}
+	defer db.Close()
+	defer context.AfterFunc(ctx, func() { db.Close() })()
+	tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+	if err != nil {
+		return fail(err)
+	}
+	defer tx.Rollback()
+	var image revlog.Image
+	if image.Position, err = readPosition(ctx, tx); err != nil {
+		return fail(err)
+	}
+	if err := tx.QueryRowContext(ctx, `SELECT page_count * page_size FROM pragma_page_count, pragma_page_size`).Scan(&image.Size); err != nil {
+		return fail(err)
+	}
+	rows, err := tx.QueryContext(ctx, `SELECT data FROM sqlite_dbpage ORDER BY pgno`)
+	if err != nil {
+		return fail(err)
+	}
+	defer rows.Close()
+	image.File = &pages{rows: rows}
+	return use(image)
+}
+
+// pages reads the pages of a database one after the other.
+type pages struct {
+	rows *sql.Rows
+	left []byte // of the present one
+}
+
+func (p *pages) Read(b []byte) (n int, err error) {
+	for n < len(b) {
+		if len(p.left) == 0 {
+			if !p.rows.Next() {
+				if err := p.rows.Err(); err != nil {
+					return n, err
+				}
+				return n, io.EOF
+			}
+			if err := p.rows.Scan(&p.left); err != nil { // RawBytes would keep the rows from closing
+				return n, err
+			}
+		}
+		m := copy(b[n:], p.left)
+		n, p.left = n+m, p.left[m:]
+	}
+	return n, nil
+}
