@@ -74,6 +74,7 @@ type Config struct {
 	// Domains and DNS connect this cluster with others, and give services names.
 	Domains Domains
 	DNS     DNS
+	Backup  Backup
 	// Socket is the unix socket for the CLI. Absolute, at most 100 bytes.
 	Socket string
 	Access Access
@@ -272,6 +273,7 @@ func defaults() *Config {
 		Socket:       DefaultSocket,
 		Access:       Access{Others: OthersNone},
 		Log:          Log{Level: slog.LevelInfo},
+		Backup:       BackupDefaults(),
 		Health:       healthDefaults(),
 		Kubernetes:   kubernetesDefaults(),
 	}

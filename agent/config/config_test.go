@@ -53,6 +53,9 @@ candidate:
 		if c.Join == nil {
 			c.Join = []string{}
 		}
+		if c.Backup.Recipients == nil {
+			c.Backup.Recipients = []string{}
+		}
 		if c.Cloudy.Join == nil {
 			c.Cloudy.Join = []string{}
 		}

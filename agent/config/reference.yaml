@@ -179,6 +179,24 @@ domains:
   # "" = none.
   import: ""
 
+# Backups that this host writes, whatever its role is. See docs/backup.md.
+backup:
+  # Folder for them, on a disk of its own, such as /media/usb. "" = none.
+  folder: ""
+  # How often: 1h to 90d, or off for only on request.
+  every: 24h
+  # At which local time; with a shorter period, the first of the day.
+  at: "02:00"
+  # How often the control plane is started on a new one, in a sandbox on a standby; or off.
+  check_every: 168h
+  # The last backup of so many days, weeks and months stays, and all of the last two days.
+  keep:
+    days: 7
+    weeks: 4
+    months: 6
+  # Public keys, age1…, to which backups are encrypted. [] = they are not.
+  recipients: []
+
 # Answers for SERVICE.DOMAIN.internal, for this domain and those that it knows.
 dns:
   # Address for udp and tcp, such as 0.0.0.0:53. "" = off.

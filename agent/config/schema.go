@@ -66,6 +66,7 @@ func schema(c *Config) []field {
 		section("services", func() []field { return services(&c.Services) }),
 		section("cloudy", func() []field { return cloudy(&c.Cloudy) }),
 		section("domains", func() []field { return domains(&c.Domains) }),
+		section("backup", func() []field { return backup(&c.Backup) }),
 		section("dns", func() []field { return dns(&c.DNS) }),
 		value("socket", socketPath(&c.Socket)),
 		section("access", func() []field {

@@ -42,6 +42,7 @@ func (c *Config) YAML() string {
 	w.kubernetes(c.Kubernetes)
 	w.services(c)
 	w.domains(c)
+	w.backup(c.Backup)
 	w.str(0, "socket", c.Socket)
 	w.raw(0, "access", "")
 	w.str(1, "others", string(c.Access.Others))

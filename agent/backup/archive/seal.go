@@ -1,0 +1,145 @@
+package archive
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+
+	"filippo.io/age"
+
+	"relevo.dev/relevo/agent/util/plaintext"
+)
+
+// Key opens encrypted backups.
+type Key = age.Identity
+
+// ErrEncrypted means that a backup is encrypted, and no key was given.
+var ErrEncrypted = errors.New("it is encrypted")
+
+// ErrWrongKey means that a backup is encrypted to other keys than the given ones.
+var ErrWrongKey = errors.New("it is encrypted to another key")
+
+// Seal returns a writer that compresses a bare archive into w, and encrypts it if there are recipients. Then it also
+// returns one more key, which exists in memory only: with it the file can be read back and started on a board that
+// has no private key.
+func Seal(w io.Writer, recipients []string) (_ io.WriteCloser, once []Key, err error) {
+	var s sealer
+	if len(recipients) > 0 {
+		own, err := age.GenerateX25519Identity()
+		if err != nil {
+			return nil, nil, err
+		}
+		to := []age.Recipient{own.Recipient()}
+		for _, text := range recipients {
+			r, err := age.ParseX25519Recipient(text)
+			if err != nil {
+				return nil, nil, err
+			}
+			to = append(to, r)
+		}
+		if s.encrypted, err = age.Encrypt(w, to...); err != nil {
+			return nil, nil, err
+		}
+		w, once = s.encrypted, []Key{own}
+	}
+	s.Writer, err = gzip.NewWriterLevel(w, gzip.BestSpeed) // a Pi Zero may be the one that writes
+	return s, once, err
+}
+
+type sealer struct {
+	*gzip.Writer
+	encrypted io.WriteCloser // nil = it is not
+}
+
+func (s sealer) Close() error {
+	if err := s.Writer.Close(); err != nil || s.encrypted == nil {
+		return err
+	}
+	return s.encrypted.Close()
+}
+
+const tarHeader = 512 // bytes
+
+// Unseal returns the bare archive in a file. It goes by the content, since people rename files, decrypt them, and
+// have browsers that decompress them.
+func Unseal(file io.Reader, keys []Key) (bare io.Reader, encrypted bool, err error) {
+	r := bufio.NewReaderSize(file, 64<<10)
+	begins := func(with string) bool { b, _ := r.Peek(len(with)); return string(b) == with }
+	if encrypted = begins("age-encryption.org/"); encrypted {
+		if len(keys) == 0 {
+			return nil, true, ErrEncrypted
+		}
+		plain, err := age.Decrypt(r, keys...)
+		var other *age.NoIdentityMatchError
+		if errors.As(err, &other) {
+			return nil, true, ErrWrongKey
+		}
+		if err != nil {
+			return nil, true, damaged(err)
+		}
+		r = bufio.NewReader(decrypted{plain})
+	}
+	if !begins("\x1f\x8b") {
+		if _, err := r.Peek(tarHeader); err == io.EOF {
+			return nil, encrypted, ErrForeign
+		}
+		return r, encrypted, nil
+	}
+	unpacked, err := gzip.NewReader(r)
+	if err != nil {
+		return nil, encrypted, explain(err)
+	}
+	return unpacked, encrypted, nil
+}
+
+// decrypted tells what an error of age means.
+type decrypted struct{ io.Reader }
+
+func (d decrypted) Read(p []byte) (int, error) {
+	n, err := d.Reader.Read(p)
+	if err != nil && err != io.EOF {
+		err = damaged(err)
+	}
+	return n, err
+}
+
+// damaged marks an error of age, unless the disk has caused it.
+func damaged(err error) error {
+	if disk := new(fs.PathError); errors.As(err, &disk) {
+		return err
+	}
+	return fmt.Errorf("%w: %v", errBrokenSeal, err)
+}
+
+var errBrokenSeal = fmt.Errorf("%w, or cut off", ErrDamaged)
+
+// ParseKeys reads a file of age-keygen, however an editor has saved it. An error never quotes the file.
+func ParseKeys(text []byte) (keys []Key, err error) {
+	n := 0
+	for line := range bytes.Lines(plaintext.Decode(text)) {
+		n++
+		word := strings.ToUpper(strings.Trim(string(line), " \t\r\n\"'"))
+		switch {
+		case word == "" || word[0] == '#' || strings.HasPrefix(word, "PUBLIC KEY:"):
+			continue
+		case strings.HasPrefix(word, "AGE1"):
+			return nil, fmt.Errorf("line %d is a public key: the private one begins with AGE-SECRET-KEY-1", n)
+		case strings.HasPrefix(word, "AGE-ENCRYPTION.ORG/"), strings.HasPrefix(word, "-----BEGIN AGE"):
+			return nil, errors.New("it is encrypted itself: `age -d` shows the key in it")
+		}
+		key, err := age.ParseX25519Identity(word)
+		if err != nil {
+			return nil, fmt.Errorf("line %d is no private key of age, or has a typing error: it begins with AGE-SECRET-KEY-1 and has 74 characters", n)
+		}
+		keys = append(keys, key)
+	}
+	if len(keys) == 0 {
+		return nil, errors.New("it has no line that begins with AGE-SECRET-KEY-1")
+	}
+	return keys, nil
+}
