@@ -75,6 +75,9 @@ contents:
   - src: packaging/examples/hooks/haproxy
     dst: /usr/share/doc/relevo/examples/hooks/haproxy
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: packaging/examples/hooks/restic
+    dst: /usr/share/doc/relevo/examples/hooks/restic
+    file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: packaging/examples/hooks/led
     dst: /usr/share/doc/relevo/examples/hooks/led
     file_info: {mode: 0644, mtime: "${MTIME}"}

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"sync"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
@@ -108,9 +110,25 @@ func (a *agent) run(ctx context.Context) error {
 		return a.recover()
 	case errors.Is(err, membership.ErrRemoved):
 		a.stayOut(*a.membership.Removed())
+		ctx, stop := context.WithCancel(ctx)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer stop()
+		wg.Go(func() { a.stayWorker(ctx) })
 		return a.removed.Load().Run(ctx)
 	}
 	return err
+}
+
+// stayWorker runs once, when this host learns of its removal. From then on its units are a person's.
+func (a *agent) stayWorker(ctx context.Context) {
+	c := a.cluster.Config.Candidate
+	if c == nil || a.cluster.Simulated {
+		return
+	}
+	if err := host.StayWorker(ctx, c.ControlPlane); err != nil && ctx.Err() == nil {
+		a.cluster.Log.Warn("this host may be no node of Kubernetes any more", "err", err, "do", "sudo systemctl enable --now "+strings.Join(c.ControlPlane.StandbyUnits, " "))
+	}
 }
 
 // newAgent makes what all parts share.
@@ -187,7 +205,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if err := a.buildNet(ctx, keys); err != nil {
 		return err
 	}
-	a.cluster.API, err = api.Listen(api.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.door.mux.Questions, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Now: a.cluster.Now, Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
+	a.cluster.API, err = api.Listen(api.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.door.mux.Questions, Streams: a.door.mux.Streams, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Now: a.cluster.Now, Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/backup"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
@@ -54,6 +55,9 @@ func TestWholeGuest(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "n4 is a guest in this cluster") || !strings.Contains(err.Error(), "Type that on ") {
 				t.Errorf("%s, typed on a guest: %v", what, err)
 			}
+		}
+		if answer := g.stream(api.PathBackupRead, nil); !strings.Contains(answer, "n4 is a guest in this cluster") {
+			t.Errorf("a backup on a guest: %s", answer)
 		}
 		// The guest records the same order as its API got it: the audit shows one of the two.
 		g.agent.asked(api.Event{Who: api.Who{Name: "ann", From: "the socket"}, Action: string(api.VerbPause), Outcome: api.Refused, Why: "it is a guest"})
@@ -136,6 +140,7 @@ var guestCallsTold = map[string]bool{
 	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, ops.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathPromise: false, rolling.Path: false,
 
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
+	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
 	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
 	trust.PathRoster:  true,

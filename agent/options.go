@@ -60,6 +60,8 @@ type Options struct {
 	// Services opens a watch on the Services of Kubernetes, and returns the function that ends it;
 	// nil = client-go.
 	Services func(cfg config.Kubernetes, api config.KubernetesAPI) (services.Source, func(), error)
+	// BackupJob writes a scheduled backup; nil = `relevo backup` does, as a service of systemd.
+	BackupJob func(ctx context.Context) error
 	// Fence switches a host off by a device; nil = fence.command.
 	Fence func(ctx context.Context, o mastership.FenceOrder) error
 }

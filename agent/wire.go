@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/backup"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/events"
 	"relevo.dev/relevo/agent/events/audit"
@@ -48,7 +49,10 @@ func (a *agent) wire() {
 	a.services = add(a, services.New(c, h, services.Outside{GossipOn: cmp.Or(o.Net, &Net{}).Gossip, OpenServices: o.Services}))
 	add(a, domains.New(c, a.audit, a.hooks, a.services))
 
-	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
+	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,
+		ConfigPath: o.ConfigPath, Job: o.BackupJob}))
+
+	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
 		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
 		Root: cmp.Or(o.HealthRoot, "/"), Features: a.door.reports}))
 	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,

@@ -298,6 +298,18 @@ func (m *Manager) ResetFailed(ctx context.Context, unit string) error {
 	return nil
 }
 
+// Enable has a unit start at each boot.
+func (m *Manager) Enable(ctx context.Context, unit string) error {
+	c, err := m.connect(ctx)
+	if err == nil {
+		_, _, err = c.EnableUnitFilesContext(ctx, []string{unit}, false, false)
+	}
+	if err != nil {
+		return fmt.Errorf("enable %s: %w", unit, err)
+	}
+	return nil
+}
+
 // State returns the state of a unit.
 func (m *Manager) State(ctx context.Context, unit string) (State, error) {
 	c, err := m.connect(ctx)

@@ -26,6 +26,9 @@ func (l *liveConfig) Store(cfg *config.Config) {
 	}
 }
 
+// Replaced returns a channel that is closed when other settings are in force.
+func (l *liveConfig) Replaced() <-chan struct{} { return l.now.Load().replaced }
+
 // Await returns as soon as the settings are as wanted, so that the loop of a feature need not wake while that is
 // switched off. It returns false if ctx has ended.
 func (l *liveConfig) Await(ctx context.Context, wanted func(*config.Config) bool) bool {

@@ -62,6 +62,7 @@ type Host struct {
 	Source       Source
 	Copy         Copy      // nil: the copy is never compared
 	Rehearser    rehearser // nil: no promotion is rehearsed
+	Saver        Saver     // nil: this host gives and takes no backup
 	LeaseNote    leaseNote
 	KillTimer    KillTimer // nil: only the agent itself stops the control plane
 	Hot          Hot       // nil: the control plane does not run on a standby
@@ -120,7 +121,8 @@ func New(h Config) (*Host, error) {
 		Source:       source,
 		Gate:         gate.New(apiPorts(c)...),
 		Copy:         follower,
-		Rehearser:    &sandboxRehearser{cfg: h.Config, copy: follower.CopyPath(), mirror: follower.MirrorDir(), systemd: m, board: func() kubeadm.Board { return ownBoard(h) }},
+		Rehearser:    &sandboxRehearser{cfg: h.Config, unit: "relevo-rehearsal", in: h.Config.DataDir, copy: follower.CopyPath(), mirror: follower.MirrorDir(), systemd: m, board: func() kubeadm.Board { return ownBoard(h) }},
+		Saver:        saver{h, follower, source, inspector, m},
 		LeaseNote:    note,
 		KillTimer:    &timerGuard{m},
 		Restarting:   func(ctx context.Context) bool { return m.Restarting(ctx, Unit) },

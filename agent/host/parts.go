@@ -14,6 +14,7 @@ import (
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica"
+	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/rehearse"
 	"relevo.dev/relevo/agent/replica/revlog"
 )
@@ -113,6 +114,22 @@ type Copy interface {
 	Prove(ctx context.Context, after, upTo int64) (replica.Proof, error)
 	// Anew sets the copy aside and starts a new one.
 	Anew(ctx context.Context, why string) error
+}
+
+// Saver reads what goes into a backup. own means that of this host as the master, and not its copy.
+type Saver interface {
+	Image(ctx context.Context, own bool, use func(revlog.Image) error) error
+	Identity(own bool) (files.Export, error)
+	Settings(ctx context.Context) (Settings, error)
+}
+
+// Settings holds what a host needs beside the identity to run the control plane, apart from the programs.
+type Settings struct {
+	Version  string            // of the control plane
+	Address  string            // by which the files may name this host
+	Programs []string          // that the units run
+	Files    map[string][]byte // by path
+	Links    map[string]string // to some of these
 }
 
 // leaseNote keeps the lease where the fence and the units find it.

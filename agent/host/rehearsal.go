@@ -25,29 +25,42 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// rehearsalUnit names the service of the sandbox, without .service.
-const rehearsalUnit = "relevo-rehearsal"
+// ServeLimit ends a sandbox that a person has forgotten.
+const ServeLimit = 12 * time.Hour
 
 // sandboxRehearser rehearses a promotion in a sandbox of systemd.
 type sandboxRehearser struct {
 	cfg     *config.Config
+	unit    string // the service of the sandbox, without .service
+	in      string // the folder in which it makes its own
+	serve   func(context.Context, rehearse.Served) error
 	copy    string // the copy of the master's datastore
 	mirror  string // folder with the copy of its identity
 	systemd *systemd.Manager
 	board   func() kubeadm.Board // this host, in kubeadm's files
 }
 
-func (r *sandboxRehearser) dir() string { return filepath.Join(r.cfg.DataDir, "rehearsal") }
+func (r *sandboxRehearser) dir() string { return filepath.Join(r.in, "rehearsal") }
+
+// begun reports whether there may be anything to clean.
+func (r *sandboxRehearser) begun() bool {
+	_, noDir := os.Stat(r.dir())
+	_, noImages := os.Stat(r.imagesDir())
+	return noDir == nil || noImages == nil
+}
 
 func (r *sandboxRehearser) Clean(ctx context.Context) error {
-	return errors.Join(r.systemd.EndSandbox(ctx, rehearsalUnit), rehearse.Clean(r.dir()), r.hideImages(ctx))
+	return errors.Join(r.systemd.EndSandbox(ctx, r.unit), rehearse.Clean(r.dir()), r.hideImages(ctx))
 }
 
 func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.Report {
 	cp := r.cfg.Candidate.ControlPlane
 	memory, limit := r.cfg.Candidate.Rehearsal.Memory, cp.API.StartTimeout
-	box := systemd.Sandbox{Name: rehearsalUnit, Description: "relevo: rehearsal of a promotion",
+	box := systemd.Sandbox{Name: r.unit, Description: "relevo: rehearsal of a promotion",
 		Write: []string{r.dir()}, Memory: uint64(memory), Limit: limit + 30*time.Second, BindsTo: Unit}
+	if r.serve != nil { // it needs no agent
+		box.Limit, box.BindsTo = ServeLimit, ""
+	}
 	mirror := files.NewMirror(r.mirror, IdentityOf(&cp))
 	if err := mirror.Load(); err != nil {
 		return rehearse.Report{Depth: rehearse.Database, Err: err}
@@ -59,7 +72,7 @@ func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.R
 		Dir: r.dir(), Copy: r.copy, Store: datastoreOf(cp).rehearse, Datastore: cp.Datastore.Path, Mirror: r.mirror, Identity: cp.Identity, More: mirror.More(), DataDir: cp.DataDir, Term: term, Programs: programs,
 		API: rehearse.API{URL: cp.API.URL, ServerName: cp.API.ServerName, CAFile: cp.API.CAFile, TokenFile: cp.API.TokenFile, ClientCertFile: cp.API.ClientCertFile, ClientKeyFile: cp.API.ClientKeyFile,
 			Addresses: r.addresses()},
-		Memory: memory, Available: MemoryAvailable, Start: limit,
+		Memory: memory, Available: MemoryAvailable, Start: limit, Serve: r.serve,
 		Sandbox: func(ctx context.Context, spec string) error {
 			box.Command = []string{"/usr/bin/relevo", "rehearsal", spec}
 			ended = r.systemd.RunSandbox(ctx, box)

@@ -23,9 +23,7 @@ import (
 // files in folders, and the programs run in the same sandbox as those of any other control plane.
 
 // imagesDir is outside of the rehearsal's own folder, which is removed with all that is in it.
-func (r *sandboxRehearser) imagesDir() string {
-	return filepath.Join(r.cfg.DataDir, "rehearsal-images")
-}
+func (r *sandboxRehearser) imagesDir() string { return filepath.Join(r.in, "rehearsal-images") }
 
 // imageLimit limits how long containerd may take to show an image. With some file systems it copies it.
 const imageLimit = 2 * time.Minute
@@ -96,7 +94,7 @@ func (r *sandboxRehearser) hideImages(ctx context.Context) error {
 func (r *sandboxRehearser) ctr(ctx context.Context, args ...string) error {
 	node, _ := kubeadm.ReadNode("/") // a file that cannot be read leaves the defaults
 	program, _ := exec.LookPath("ctr")
-	return r.systemd.RunTask(ctx, systemd.Task{Unit: "relevo-images.service", Description: "relevo: shows the programs of the control plane for a rehearsal", Identifier: "relevo",
+	return r.systemd.RunTask(ctx, systemd.Task{Unit: r.unit + "-images.service", Description: "relevo: shows the programs of the control plane for a rehearsal", Identifier: "relevo",
 		Command: append([]string{cmp.Or(program, "/usr/bin/ctr"), "--address", node.Runtime, "--namespace", "k8s.io"}, args...), Limit: imageLimit})
 }
 

@@ -187,8 +187,8 @@ func (k *k3sFiles) write(path string, text []byte) error {
 		return err
 	}
 	mode := fs.FileMode(0o600) // it may hold a token
-	if strings.HasSuffix(path, ".conf") {
-		mode = 0o644 // a drop-in of a unit
+	if strings.Contains(path, "/systemd/") && !strings.HasSuffix(path, ".env") {
+		mode = 0o644 // a unit or its drop-in, which systemd shows to all
 	}
 	return durable.Replace(full, text, mode)
 }

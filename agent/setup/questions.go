@@ -53,13 +53,18 @@ type Dialogue struct {
 func (e Dialogue) Say(format string, args ...any) { fmt.Fprintf(e.Out, format+"\n", args...) }
 
 // Agreed asks a question to which yes is the proposal.
-func (e Dialogue) Agreed(question string) (bool, error) {
+func (e Dialogue) Agreed(question string) (bool, error) { return e.confirm(question, "yes") }
+
+// Insisted asks one to which no is the proposal.
+func (e Dialogue) Insisted(question string) (bool, error) { return e.confirm(question, "no") }
+
+func (e Dialogue) confirm(question, proposal string) (bool, error) {
 	if e.Yes {
 		return true, nil
 	}
 	if e.In == nil {
 		return false, errors.New("nothing was changed, since there is no terminal to ask on: add --yes")
 	}
-	reply, err := ask(e.In, e.Out, question, "yes", yesOrNo)
+	reply, err := ask(e.In, e.Out, question, proposal, yesOrNo)
 	return err == nil && isYes(reply), err
 }

@@ -104,6 +104,11 @@ func merge(in observations) api.Status {
 			s.Guests = append(s.Guests, m.Node)
 		}
 	}
+	for _, node := range in.answered() {
+		if b := in.answers[node].Backup; b != nil {
+			s.Backups = append(s.Backups, *b)
+		}
+	}
 	s.Problems = in.problems(s)
 	return s
 }

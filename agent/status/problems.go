@@ -37,6 +37,9 @@ func (in observations) problems(s api.Status) []api.Problem {
 	in.standbyProblems(&out, s)
 	writeProblems(&out, s)
 	in.memberProblems(&out, s)
+	for _, b := range s.Backups {
+		out = append(out, b.Problems...)
+	}
 	out = append(out, in.ownProblems...)
 	slices.SortStableFunc(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })
 	return out

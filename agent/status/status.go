@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/backup"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/events"
@@ -43,6 +44,7 @@ type Reporter struct {
 // Parts holds the components that a [Reporter] reads.
 type Parts struct {
 	Audit       *audit.Auditor
+	Backups     *backup.Keeper
 	ConfigFile  *config.Checker
 	Events      *events.Notifier
 	Hooks       *hooks.Runner // nil = no hook may run

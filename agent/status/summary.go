@@ -50,6 +50,8 @@ type Summary struct {
 	VIPPort int    `json:"vip_port,omitempty"`
 	// Address tells how the virtual IP is on this host; null = it has none, or an older release does not look.
 	Address *api.VIP `json:"address,omitempty"`
+	// Backup describes the backups that this host writes; null = none.
+	Backup *api.BackupWriter `json:"backup,omitempty"`
 	// Recovering is set if this host is about to become the only voter.
 	Recovering bool `json:"recovering,omitempty"`
 	// Suspended is set while the vote of this host does not count: the others have to renew it.
@@ -73,7 +75,7 @@ func (r *Reporter) summarize(ctx context.Context) Summary {
 	if f := r.boardFindings.Load(); f != nil {
 		s.Board = *f
 	}
-	s.Address, s.Writes = r.address(), r.parts.Synchronous.Writes()
+	s.Address, s.Writes, s.Backup = r.address(), r.parts.Synchronous.Writes(), r.parts.Backups.Writer()
 	if f := r.cluster.InMemory; f != nil {
 		s.Board = append(slices.Clip(s.Board), *f)
 	}
@@ -133,9 +135,9 @@ func (r *Reporter) AskAll(ctx context.Context) (answers map[string]Summary, fail
 		}
 	})
 	for node, s := range answers {
-		view := s.View // it has the cluster's time already
+		view, backup := s.View, s.Backup // they have the cluster's time already
 		s = cluster.InClusterTime(r.cluster, node, s)
-		s.View = view
+		s.View, s.Backup = view, backup
 		answers[node] = s
 	}
 	return answers, failed
@@ -177,6 +179,12 @@ func accepted(node string, s Summary) Summary {
 	if st := s.Standby; st != nil {
 		st.Node = node
 		(&readiness.Results{Verified: st.Verified, Rehearsed: st.Rehearsed}).SetNode(node)
+	}
+	if b := s.Backup; b != nil {
+		b.Node, b.Problems = node, b.Problems[:min(len(b.Problems), 2)]
+		for i := range b.Problems {
+			b.Problems[i].Severity = api.Warning
+		}
 	}
 	if s.View != nil && !s.View.Includes(node) { // raft does not tell such a host
 		s.View = nil

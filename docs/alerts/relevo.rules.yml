@@ -145,6 +145,14 @@ groups:
           summary: A hook on {{ $labels.instance }} does not do its work
           description: "`relevo status` names it; `journalctl -t relevo-hook` has what it said."
 
+      - alert: RelevoBackupFails
+        expr: relevo_backup_ok == 0
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: The backups of {{ $labels.instance }} fail, or are too old
+          description: "`relevo backup list` says why."
+
       - alert: RelevoNotMeasuring
         expr: time() - relevo_host_measured_timestamp_seconds > 120
         for: 2m

@@ -288,6 +288,19 @@ tests:
               description: "`relevo status` names it; `journalctl -t relevo-hook` has what it said."
   - interval: 1m
     input_series:
+      - {series: 'relevo_backup_ok{job="relevo",instance="n1"}', values: '1 0x130'}
+    alert_rule_test:
+      - alertname: RelevoBackupFails
+        eval_time: 2h
+      - alertname: RelevoBackupFails
+        eval_time: 121m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: relevo, instance: n1}
+            exp_annotations:
+              summary: "The backups of n1 fail, or are too old"
+              description: "`relevo backup list` says why."
+  - interval: 1m
+    input_series:
       - {series: 'relevo_host_measured_timestamp_seconds{job="relevo",instance="n1"}', values: '0 60 60x10'}
     alert_rule_test:
       - alertname: RelevoNotMeasuring

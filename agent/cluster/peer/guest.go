@@ -103,7 +103,9 @@ func (p *Port) authorizeCallee(cert *x509.Certificate, c Call) error {
 
 // serveRequest passes a request on if its sender may make it.
 func (p *Port) serveRequest(w http.ResponseWriter, r *http.Request) {
-	r.Body = http.MaxBytesReader(w, r.Body, MaxBody)
+	if !slices.Contains(p.cfg.Uploads, r.URL.Path) {
+		r.Body = http.MaxBytesReader(w, r.Body, MaxBody)
+	}
 	if err := p.authorize(CertOf(r.Context()), Call{NodeOf(r), ProtoHTTP, r}); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable) // the status of every refusal, see StatusError
 		return

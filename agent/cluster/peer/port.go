@@ -35,6 +35,8 @@ type PortConfig struct {
 	// Handler serves requests. It sees only authenticated nodes; [NodeOf] returns the sender.
 	// Reading a request's body fails after MaxBody bytes. nil = every request gets 404.
 	Handler http.Handler
+	// Uploads lists the paths whose handlers limit the body themselves.
+	Uploads []string
 	// Guests decides about every call of a guest, before it is carried out; nil = all are refused.
 	Guests func(c Call) error
 	// Dial opens a plain connection; nil = TCP.

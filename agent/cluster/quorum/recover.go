@@ -124,18 +124,22 @@ func Recover(cfg Config, r Recovery) (s State, err error) {
 	if err = errors.Join(err, broken); err != nil {
 		return fail(err)
 	}
-	index := last + recoveredEntries
-	only := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(cfg.Node), Address: raft.ServerAddress(cfg.Node)}}}
-	_, names := raft.NewInmemTransport("") // only encodes the servers' names
-	sink, err := st.snaps.Create(raft.SnapshotVersionMax, index, max(term, 1), only, index, names)
-	if err != nil {
-		return fail(err)
-	}
-	if err := (&snapshot{V: commandVersion, State: s}).Persist(sink); err != nil {
+	if err := st.keepAlone(cfg.Node, s, last+recoveredEntries, max(term, 1)); err != nil {
 		return fail(err)
 	}
 	// From here on the recovery is done. The old log is removed now, or at the next start.
 	return s, st.logs.DeleteRange(0, last)
+}
+
+// keepAlone stores a snapshot of a state in which node is the only voter.
+func (s *store) keepAlone(node string, state State, index, term uint64) error {
+	only := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(node), Address: raft.ServerAddress(node)}}}
+	_, names := raft.NewInmemTransport("") // only encodes the servers' names
+	sink, err := s.snaps.Create(raft.SnapshotVersionMax, index, term, only, index, names)
+	if err != nil {
+		return err
+	}
+	return (&snapshot{V: commandVersion, State: state}).Persist(sink)
 }
 
 // latest returns the state with all entries that this node ever received, and the index of the last

@@ -27,8 +27,9 @@ type Func[In, Out any] func(ctx context.Context, from string, in In) (Out, error
 // people.
 type Mux struct {
 	http.ServeMux
-	Port      peer.PortConfig // with Join, Why and Domains
+	Port      peer.PortConfig // with Join, Why, Domains and Uploads
 	Questions []api.Question
+	Streams   map[string]http.HandlerFunc
 
 	paths  []string
 	guests map[string]bool

@@ -161,6 +161,10 @@ func readKey(path string) (crypto.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
+	return parseKey(path, text)
+}
+
+func parseKey(path string, text []byte) (crypto.Signer, error) {
 	b, _ := pem.Decode(text)
 	if b == nil {
 		return nil, fmt.Errorf("%s has no key", path)

@@ -59,7 +59,9 @@ func Localize(dir string, own Board) error {
 		}
 	}
 	for _, f := range kubeconfigs {
-		err := rewrite(filepath.Join(dir, f), func(text []byte) ([]byte, error) { return []byte(readdress(string(text), from, own)), nil })
+		err := rewrite(filepath.Join(dir, f), func(text []byte) ([]byte, error) {
+			return []byte(Readdress(string(text), from.Address, own.Address)), nil
+		})
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -116,7 +118,7 @@ func rename(text []byte, component string, from, own Board) ([]byte, error) {
 	lines := strings.SplitAfter(string(text), "\n")
 	for _, at := range slices.CompactFunc(p.own, func(a, b place) bool { return order(a, b) == 0 }) {
 		was := at.node.Value
-		now := readdress(was, from, own)
+		now := Readdress(was, from.Address, own.Address)
 		switch at.flag {
 		case "name":
 			if before, is := strings.CutSuffix(now, from.Name); is {
@@ -141,13 +143,13 @@ func rename(text []byte, component string, from, own Board) ([]byte, error) {
 	return []byte(strings.Join(lines, "")), nil
 }
 
-// readdress replaces one board's address by another's.
-func readdress(s string, from, own Board) string {
+// Readdress replaces one board's address by another's.
+func Readdress(s string, from, own netip.Addr) string {
 	const address = "0123456789abcdefABCDEF."
-	if from.Address.Is6() {
-		return replaceWord(s, from.Address.String(), own.Address.String(), address+":", address+":")
+	if from.Is6() {
+		return replaceWord(s, from.String(), own.String(), address+":", address+":")
 	}
-	return replaceWord(s, from.Address.String(), own.Address.String(), address, address)
+	return replaceWord(s, from.String(), own.String(), address, address)
 }
 
 // replaceWord replaces a text wherever none of these characters stands before it, or after it.

@@ -156,3 +156,6 @@ func (a *Auditor) writeJournal(r Record) bool {
 
 // Read returns the records in the files, oldest first.
 func (a *Auditor) Read() ([]Record, error) { return a.files.Read() }
+
+// Append adds a record to the files in dir, on a host whose agent does not run yet.
+func Append(dir string, r Record) error { return open(dir).Append(r) }

@@ -40,6 +40,7 @@ const (
 	Role      = "role"      // a host became the master, or stopped being it
 	Member    = "member"    // a host joined, was lost, or left
 	Services  = "services"  // a service came, went or moved, in this domain or in another
+	Backup    = "backup"    // this host has written a backup, or failed to
 )
 
 // Event describes what happened. Hooks rely on its JSON.
@@ -52,11 +53,13 @@ type Event struct {
 	Subject string    `json:"subject"`
 
 	Condition string `json:"condition,omitempty"` // UnderVoltage, …
-	// Status is true or false for a condition, and alive, failed or left for a member.
+	// Status is true or false for a condition, and alive, failed or left for a member, and ok or failed for a backup.
 	Status  string `json:"status,omitempty"`
 	Reason  string `json:"reason,omitempty"` // one word
 	Message string `json:"message,omitempty"`
 	Advice  string `json:"advice,omitempty"`
+
+	File string `json:"file,omitempty"` // of a backup
 
 	Role string `json:"role,omitempty"` // master, standby, voter, member, guest
 	Was  string `json:"was,omitempty"`  // role or status before the event
@@ -73,7 +76,7 @@ func (e Event) env() []string {
 	env := []string{"PATH=" + searchPath, "LANG=C.UTF-8"}
 	for _, v := range [][2]string{
 		{"EVENT", e.Event}, {"TIME", e.At.UTC().Format(time.RFC3339)}, {"CLUSTER", e.Cluster}, {"HOST", e.Host}, {"NODE", e.Node}, {"SUBJECT", e.Subject},
-		{"CONDITION", e.Condition}, {"STATUS", e.Status}, {"REASON", e.Reason}, {"MESSAGE", e.Message}, {"ADVICE", e.Advice},
+		{"CONDITION", e.Condition}, {"STATUS", e.Status}, {"REASON", e.Reason}, {"MESSAGE", e.Message}, {"ADVICE", e.Advice}, {"FILE", e.File},
 		{"ROLE", e.Role}, {"WAS", e.Was}, {"TERM", strconv.FormatUint(e.Term, 10)}, {"SKIPPED", strconv.Itoa(e.Skipped)},
 	} {
 		env = append(env, "RELEVO_"+v[0]+"="+sanitize.Line(v[1], maxText))

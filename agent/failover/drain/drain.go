@@ -90,7 +90,8 @@ func (d *Drainer) HoldsTerm(term uint64) bool {
 // out, with the proof in its reason, or false if that is not known yet.
 //
 // If no standby has everything after lease.DrainLimit, a switchover releases the term in favour of this host
-// itself, so that nothing is lost. Any other planned stop releases it as it is.
+// itself, so that nothing is lost. Any other planned stop releases it as it is, and one for a restore, which wants the
+// next term for this host, does so at once.
 func (d *Drainer) Drain(ctx context.Context, r lease.Release) (lease.Release, bool) {
 	d.mu.Lock()
 	if d.term != r.Term {
@@ -132,7 +133,7 @@ func (d *Drainer) tryDrain(ctx context.Context, r lease.Release, age time.Durati
 	if err == nil {
 		d.readiness.KeepOwnRevision(own)
 	}
-	if !lossless && (age > lease.DrainLimit || err != nil || own == 0 || d.cluster.ServedTerm() == 0) {
+	if !lossless && (r.To == d.cluster.Config.Node || age > lease.DrainLimit || err != nil || own == 0 || d.cluster.ServedTerm() == 0) {
 		return r, true
 	}
 	if err == nil {

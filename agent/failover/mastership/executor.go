@@ -167,10 +167,11 @@ func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, f *fol
 	err := errStillFollows
 	select {
 	case <-f.ended:
+		usesCopy := !j.own && !e.takeover.Restores(j.term)
 		if e.hot != nil {
-			e.hot.Hold(jobCtx, !j.own)
+			e.hot.Hold(jobCtx, usesCopy)
 		}
-		if err = f.err; err == nil || j.own {
+		if err = f.err; err == nil || !usesCopy {
 			steps, err = e.takeover.Promote(jobCtx, j.term, j.own)
 		}
 	case <-jobCtx.Done():

@@ -36,11 +36,15 @@ func (t *Takeover) Promote(ctx context.Context, term uint64, own bool) ([]StepRe
 	err := t.Idle(wait)
 	cancel()
 	var steps []step
+	var restored []StepRecord
 	if err == nil {
-		steps, err = t.restoreSteps(ctx, term, own)
+		restored, err = t.beginRestore(ctx, term)
+	}
+	if err == nil {
+		steps, err = t.restoreSteps(ctx, term, own && restored == nil)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("promotion for term %d: %w", term, err)
+		return restored, fmt.Errorf("promotion for term %d: %w", term, err)
 	}
 	if t.Address != nil {
 		// The claim first listens for another host with the address. Beside the jump of the revisions and the
@@ -52,7 +56,8 @@ func (t *Takeover) Promote(ctx context.Context, term uint64, own bool) ([]StepRe
 		step{name: "units", running: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.startUnits(ctx, term) })},
 		step{name: "readyz", running: true, limit: t.StartTimeout, do: silent(t.API.WaitReady)},
 		step{name: "canary", running: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.API.Canary(ctx, term) })})
-	return t.run(ctx, steps)
+	records, err := t.run(ctx, steps)
+	return append(restored, records...), err
 }
 
 // restoreSteps returns the steps that bring the datastore to serve to the control plane's own
@@ -78,6 +83,10 @@ func (t *Takeover) restoreSteps(ctx context.Context, term uint64, own bool) ([]s
 	// This host is the first master, even if it never came to serve. Nobody has seen revisions of
 	// another one, and there may be no datastore yet in which they could jump.
 	first := j.OwnTerm == 0 || j.OwnTerm == j.Term && !j.Finished && len(j.Steps) == 0
+	// A restore was cut off when the datastore was aside. No other copy is as new as the own datastore.
+	if !present.Exists && !first && copyTerm >= j.OwnTerm {
+		own = false
+	}
 	if j.Term != term {
 		j.Term, j.Steps, j.Finished = term, nil, false
 	}

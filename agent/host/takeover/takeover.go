@@ -128,6 +128,8 @@ type Takeover struct {
 
 	mu   sync.Mutex
 	hung []hungStep // see bound.go
+
+	restore plannedRestore
 }
 
 // New returns a Takeover.

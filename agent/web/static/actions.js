@@ -83,7 +83,12 @@ function remove(title, to) {
 
 const plain = (verb, field) => title => present(title, [h('p', t(`about.${verb}`)), field?.()], ({why}) => order(title, {verb, why}));
 
+function backup(title, to) {
+  present(title, h('p', t('about.backup')), () => order(title, {verb: 'backup', to}));
+}
+
 const actions = {
+  backup: ['admin', backup],
   switchover: ['operator', switchover],
   pause: ['operator', plain('pause', () => reason(true))],
   resume: ['operator', plain('resume', () => reason(false))],

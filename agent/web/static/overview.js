@@ -50,6 +50,14 @@ function votersCard({quorum}) {
     h('p.quiet', t('voters.count', {...quorum, needed: Math.floor(quorum.voters / 2) + 1})));
 }
 
+function backupCard({backups = []}) {
+  const proof = w => w.started ? t('backup.started', {ago: ago(w.started.at)}) : t('backup.unstarted');
+  return h('section.card', h('h2', t('backup')), !backups.length && [h('p.quiet', t('backup.none')), copyable('sudo relevo backup /media/usb')],
+    h('ul.lines', backups.map(w => h('li', h('p.large', w.newest ? ago(w.newest.at) : '–'),
+      h('p.quiet', w.newest ? [t('backup.where', {node: w.node, size: number(w.newest.bytes / 1e6)}), ' ', proof(w)] : t('backup.never', w)),
+      w.running ? h('p', {role: 'status'}, t('backup.running')) : w.folder && action('backup', w.node)))));
+}
+
 export function view() {
   const status = known.status;
   const {tone, title, sentence} = verdict(status);
@@ -60,7 +68,7 @@ export function view() {
     h('section', status.problems.length > 0 && [h('h2', t(status.problems.every(p => p.do?.startsWith('wait')) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problem))]),
     h('section', pages.length > 0 && [h('h2', t('view.services')), tiles(pages.slice(0, mostTiles)),
       pages.length > mostTiles && h('p', h('a', {href: '#services'}, t('services.more')))]),
-    h('div.grid.fit', masterCard(status), standbysCard(status), votersCard(status)),
+    h('div.grid.fit', masterCard(status), standbysCard(status), votersCard(status), backupCard(status)),
     may('operator') && h('section', h('h2', t('actions')),
       h('div.row', ['switchover', status.pause ? 'resume' : 'pause', 'rehearse', 'acknowledge', 'invite'].map(name => action(name)))),
   ];

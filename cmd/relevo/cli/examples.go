@@ -25,6 +25,19 @@ func examples() map[string]string {
   relevo services
   relevo services pi2
   relevo services --browse --type http`,
+		"relevo backup": `
+  sudo relevo backup /media/usb
+  sudo relevo backup /media/usb --recipient age1ql3z7hjy… --nightly`,
+		"relevo backup list": `
+  relevo backup list
+  sudo relevo backup list /media/usb`,
+		"relevo backup check": `
+  sudo relevo backup check /media/usb/relevo-home-20261226T020000Z.tar.gz`,
+		"relevo backup open": `
+  sudo relevo backup open relevo-home-20261226T020000Z.tar.gz.age --key key.txt`,
+		"relevo restore": `
+  sudo relevo restore /media/usb/relevo-home-20261226T020000Z.tar.gz --dry-run
+  sudo relevo restore relevo-home-20261226T020000Z.tar.gz.age --key key.txt`,
 		"relevo domain": `
   relevo domain
   sudo relevo domain invite`,

@@ -2,10 +2,14 @@ package cli
 
 import (
 	"context"
+	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/backup/job"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/setup"
 )
@@ -28,18 +32,30 @@ func initCommand(a *app, f setup.Init) *cobra.Command {
 			"manage, it needs --vote-only.\n\n" +
 			"On a terminal it asks for what it cannot detect. Nothing that exists is overwritten.\n\n" +
 			"If another cluster is announced on this network, you probably want to join that one. A\n" +
-			"second cluster is created only if you confirm it, or with --another; --yes is not enough.",
+			"second cluster is created only if you confirm it, or with --another; --yes is not enough.\n\n" +
+			"With --restore this board becomes the master of the cluster in a backup, at its virtual\n" +
+			"IP. It needs the programs of the control plane; units and settings are in the backup.",
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			f.Out = cmd.OutOrStdout()
-			if f.Config == config.DefaultPath { // else it is a trial that need not outlive a boot
-				f.InMemory = setup.Here
-			}
-			if !f.Yes {
-				f.In = interactive(cmd.InOrStdin())
-			}
+	}
+	backup := cmd.Flags().String("restore", "", "begin from the backup in this `file`, where the cluster is gone")
+	open := addKeyFlag(a, cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		f.Out = cmd.OutOrStdout()
+		if f.Config == config.DefaultPath { // else it is a trial that need not outlive a boot
+			f.InMemory = setup.Here
+		}
+		if !f.Yes {
+			f.In = interactive(cmd.InOrStdin())
+		}
+		if *backup == "" {
 			return asRoot(runInit(cmd.Context(), a, &f))
-		},
+		}
+		file, progress, err := open(*backup)
+		if err != nil {
+			return err
+		}
+		defer progress.End()
+		return asRoot(restoreInit(cmd.Context(), a, &f, file))
 	}
 	cmd.Flags().StringVar(&f.Cluster, "cluster", "", "`name` of the cluster: a-z, 0-9 and - (default: from the configuration, or home)")
 	cmd.Flags().StringVar(&f.Node, "node", "", "`name` of this host in the cluster (default: from the configuration, or the host name)")
@@ -62,6 +78,30 @@ func runInit(ctx context.Context, a *app, f *setup.Init) error {
 	if offerEndpoint(ctx, a, f, started); !started {
 		return nil
 	}
+	offerKubeconfig(ctx, a, f)
+	return welcome(ctx, a, f)
+}
+
+// restoreInit brings the cluster of a backup back, and waits until its API works.
+func restoreInit(ctx context.Context, a *app, f *setup.Init, file *job.File) error {
+	begin := a.now()
+	started, err := f.Restore(ctx, file, a.env("SUDO_USER"))
+	if err != nil || !started {
+		return err
+	}
+	c, err := a.client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	file.Progress.Step("starting the agent and the control plane")
+	m, err := (&masterWait{patience: 2 * time.Minute, flag: new(pflag.Flag)}).until(ctx, c.Status, 0, a.stderr)
+	if err != nil {
+		return fmt.Errorf("the backup is in place, and the agent goes on trying: %w", err)
+	}
+	a.printMaster(m, begin)
+	f.Say("Old kubeconfigs, kubelets and tokens work as they did. To use an old candidate as a standby again, join it anew.\n" +
+		"Accesses, logins of the page and nightly backups have to be set up again.\n")
 	offerKubeconfig(ctx, a, f)
 	return welcome(ctx, a, f)
 }

@@ -128,6 +128,7 @@ func newRootCommand(a *app) *cobra.Command {
 		{"look", "See how the cluster is:", []*cobra.Command{newStatusCommand(a), newMembersCommand(a), newServicesCommand(a), newHealthCommand(a), newTopCommand(a), newHistoryCommand(a), newExplainCommand(a), newWebCommand(a)}},
 		{"master", "Move the master, and pause failover for maintenance:", append([]*cobra.Command{newSwitchoverCommand(a)}, newOrderCommands(a, masterOrders)...)},
 		{"hosts", "Create a cluster, add and remove hosts:", append([]*cobra.Command{newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a)}, newOrderCommands(a, hostOrders)...)},
+		{"backup", "Back up and restore:", []*cobra.Command{newBackupCommand(a), newRestoreCommand(a)}},
 		{"domains", "Share services with other clusters:", []*cobra.Command{newDomainCommand(a)}},
 		{"repair", "Find problems, check the copies, recover:", []*cobra.Command{newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a)}},
 		{"keys", "Manage access and keys:", []*cobra.Command{newAccessCommand(a), newRotateCommand(a), newKubernetesCommand(a)}},

@@ -139,6 +139,9 @@ func statusDetails(p *page, s api.Status) details {
 		row("Quorum", "none", fmt.Sprintf("this host hears %d of %s", q.Online, voters))
 	}
 
+	for _, w := range s.Backups {
+		row("Backup", backupDetails(p, w)...)
+	}
 	if len(s.Guests) > 0 {
 		row("Guests", strings.Join(s.Guests, ", "))
 	}

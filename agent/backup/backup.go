@@ -1,0 +1,251 @@
+// Package backup is the agent's part in backups. It touches no file of one: package job does, outside the agent.
+//
+//	a backup   job ─▶ its agent ─▶ a standby, or else the master: give.go sends a bare archive
+//	a check    job ─▶ its agent ─▶ a standby, or else the master: examine.go starts the control plane on it
+//	a restore  job ─▶ its agent ─▶ the master: examine.go, then restore.go has it promoted anew, on the backup
+//
+// On the board with the folder, ledger.go keeps what was written, and schedule.go starts the job at night.
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// Config holds what a [Keeper] needs.
+type Config struct {
+	Cluster    *cluster.Directory
+	Host       *host.Host // nil = this host is no candidate
+	Takeover   *takeover.Takeover
+	Journal    *takeover.Journal
+	Mastership *mastership.Supervisor
+	Audit      *audit.Auditor
+	Hooks      *hooks.Runner
+	ConfigPath string
+	// Job runs a scheduled backup to its end; nil = as a service of systemd.
+	Job func(ctx context.Context) error
+}
+
+// Keeper gives, takes and remembers backups.
+type Keeper struct {
+	Config
+	node string
+
+	giving sync.Mutex // held while this host sends an archive
+	stage  stage
+	ledger ledger
+	asked  chan struct{}   // a person wants a backup now
+	ended  context.Context // with the context of Run
+	end    func()
+}
+
+// New makes a Keeper.
+func New(c Config) *Keeper {
+	k := &Keeper{Config: c, node: c.Cluster.Config.Node, asked: make(chan struct{}, 1), stage: stage{kept: make(chan struct{}, 1)}}
+	k.ended, k.end = context.WithCancel(context.Background())
+	k.readLedger()
+	return k
+}
+
+// Calls between members, beside the streams.
+const (
+	PathKeys  = "/v1/backup/keys"
+	PathList  = "/v1/backup/list"
+	PathBegin = "/v1/backup/begin"
+)
+
+// Register mounts the streams and calls. Guests may call none.
+func (k *Keeper) Register(mux *rpc.Mux) {
+	mux.Streams = map[string]http.HandlerFunc{
+		api.PathBackupRead: k.passOn(k.sources), api.PathBackupExamine: k.passOn(k.examiner),
+		api.PathBackupRestore: k.passOn(restorer), api.PathBackupNote: k.takeNote,
+	}
+	mux.Serve(api.PathBackupRead, k.forMembers(k.give))
+	mux.Serve(api.PathBackupExamine, k.forMembers(k.examine))
+	mux.Serve(api.PathBackupRestore, k.forMembers(k.restore))
+	mux.Port.Uploads = append(mux.Port.Uploads, api.PathBackupExamine)
+	rpc.Handle(mux, PathKeys, k.giveKeys)
+	rpc.Handle(mux, PathList, func(context.Context, string, cluster.Empty) (api.Backups, error) { return k.own(), nil })
+	rpc.Handle(mux, PathBegin, k.beginFor)
+	mux.Questions = append(mux.Questions, api.Answer(api.PathBackups, k.list))
+}
+
+// Run keeps the schedule, and tidies up after backups that were unpacked here, until ctx ends.
+func (k *Keeper) Run(ctx context.Context) error {
+	context.AfterFunc(ctx, k.end)
+	var wg sync.WaitGroup
+	wg.Go(func() { k.tidy(ctx) })
+	k.keepSchedule(ctx)
+	wg.Wait()
+	return nil
+}
+
+// passOn returns the handler for a stream of root on this host. It passes the stream to the first of some members
+// that takes it, which may be this host. A request with a body can go to one only.
+func (k *Keeper) passOn(to func(context.Context, url.Values) ([]string, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		who, _ := api.WhoOf(r.Context())
+		q := r.URL.Query()
+		q.Set(api.ParamBy, who.Name+"@"+k.node)
+		nodes, err := to(r.Context(), q)
+		action := actionOf(r.URL.Path, q)
+		if k.Cluster.Identity.Guest() {
+			nodes, err = nil, fmt.Errorf("%s is a guest in this cluster, and a backup has all its secrets: type this on a member that is no guest", k.node)
+		}
+		var answer io.ReadCloser
+		for _, node := range nodes {
+			var refused error
+			if answer, refused = k.call(r.Context(), node, r.URL.Path, q, r.Body); refused == nil {
+				break
+			}
+			err = errors.Join(err, fmt.Errorf("%s: %w", node, refused))
+		}
+		if answer == nil {
+			api.Refuse(w, errors.New(strings.ReplaceAll(err.Error(), "\n", "; ")))
+		} else {
+			err = api.Stream(w, func(out io.Writer) error { _, err := io.Copy(out, answer); return err })
+			answer.Close()
+		}
+		k.note(who, action, q.Get(api.ParamFile), err)
+	}
+}
+
+func (k *Keeper) call(ctx context.Context, node, path string, q url.Values, body io.Reader) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, path+"?"+q.Encode(), body)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := k.Cluster.Port.Do(node, req)
+	if err != nil {
+		return nil, err
+	}
+	if k.Cluster.Port.Guest(node) {
+		resp.Body.Close()
+		return nil, errors.New("it is a guest")
+	}
+	return api.Streamed(resp)
+}
+
+// actionOf names a stream in the audit.
+func actionOf(path string, q url.Values) string {
+	switch {
+	case path == api.PathBackupRead:
+		return "backup read"
+	case path == api.PathBackupExamine && q.Get(api.ParamFor) == api.ForCheck:
+		return "backup check"
+	case path == api.PathBackupExamine:
+		return "restore plan"
+	case q.Has(api.ParamCancel):
+		return "restore cancel"
+	}
+	return "restore"
+}
+
+// note writes a step of a person on this host into the audit.
+func (k *Keeper) note(who api.Who, action, target string, err error) {
+	r := audit.Record{By: who.Name, From: who.From, Action: action, Target: target, Outcome: api.Carried}
+	if err != nil {
+		r.Outcome, r.Why = api.Refused, err.Error()
+	}
+	k.Audit.Note(r)
+}
+
+// work checks a stream, and returns the function that answers it, which is then called.
+type work func(ctx context.Context, q url.Values, body io.Reader) (answer func(io.Writer) error, err error)
+
+// forMembers returns the handler for a stream that a member passes on. The audit here has it, too: a member in wrong
+// hands would not record it.
+func (k *Keeper) forMembers(begin work) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := api.LiftLimits(r.Context(), w)
+		defer cancel()
+		from, q := peer.NodeOf(r), r.URL.Query()
+		by, ok := strings.CutSuffix(q.Get(api.ParamBy), "@"+from)
+		by = sanitize.Line(by, 64) + "@" + from
+		q.Set(api.ParamBy, by)
+		var answer func(io.Writer) error
+		err := k.enrolled(ctx, from)
+		switch {
+		case err != nil:
+		case !ok || r.Method != http.MethodPost:
+			err = errors.New("the request is not understood")
+		case k.Host == nil || k.Host.Saver == nil:
+			err = errors.New("it runs no control plane")
+		default:
+			answer, err = begin(ctx, q, r.Body)
+		}
+		if err != nil {
+			api.Refuse(w, err)
+		} else {
+			err = api.Stream(w, answer)
+		}
+		k.Audit.RecordForwarded(from, by, actionOf(r.URL.Path, q), sanitize.Line(q.Get(api.ParamFile), 256), "", err)
+	})
+}
+
+// enrolled refuses a caller that has only a certificate of the CA, and not the key that the roster has for it.
+func (k *Keeper) enrolled(ctx context.Context, from string) error {
+	if cert := peer.CertOf(ctx); cert == nil || !k.Cluster.Roster().Has(from, peer.KeySum(cert)) {
+		return fmt.Errorf("%s is not known as a member yet: try again in some seconds", from)
+	}
+	return nil
+}
+
+// candidates returns the standbys, this host first, and the master; "" = there is none.
+func (k *Keeper) candidates(ctx context.Context) (standbys []string, master string, err error) {
+	v, err := k.Cluster.Agreed(ctx)
+	if err != nil {
+		return nil, "", err
+	}
+	standbys = slices.DeleteFunc(k.Cluster.Standbys(v), k.Cluster.Port.Guest)
+	if slices.Contains(standbys, k.node) {
+		standbys = cluster.PutFirst(k.node, standbys)
+	}
+	if !v.Released && slices.Contains(k.Cluster.Standbys(cluster.View{}), v.Holder) {
+		master = v.Holder
+	}
+	if master == "" && len(standbys) == 0 {
+		err = errors.New("no host that can run the control plane is there: `relevo status` shows what is missing")
+	}
+	return standbys, master, err
+}
+
+// whilePhaseLasts returns a context that ends when this host's lease enters another phase. Whatever is done for a
+// backup gives way to a promotion or a demotion.
+func (k *Keeper) whilePhaseLasts(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	phase := k.Cluster.Phase()
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		t := time.NewTicker(200 * time.Millisecond)
+		defer t.Stop()
+		for k.Cluster.Phase() == phase {
+			select {
+			case <-ctx.Done():
+				return
+			case <-t.C:
+			}
+		}
+		cancel(fmt.Errorf("the master changes, and %s is %s now: try again", k.node, k.Cluster.Phase()))
+	})
+	return ctx, func() { cancel(nil); wg.Wait() }
+}

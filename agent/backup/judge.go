@@ -1,0 +1,91 @@
+package backup
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/config"
+)
+
+// clockSlack is how far a backup may lie ahead. One from further in the future was written with a wrong clock, and
+// its age is unknown.
+const clockSlack = time.Hour
+
+// newest returns the last backup that was written and is as wanted; nil = there is none.
+func (r record) newest(now time.Time, wanted func(api.Backup) bool) *api.Backup {
+	if i := slices.IndexFunc(r.Backups, func(b api.Backup) bool { return b.At.Before(now.Add(clockSlack)) && wanted(b) }); i >= 0 {
+		return &r.Backups[i]
+	}
+	return nil
+}
+
+// judge describes the backups of a host, with what a person has to mend.
+func (r record) judge(node string, conf config.Backup, now time.Time) api.BackupWriter {
+	w := api.BackupWriter{Node: node, Folder: conf.Folder, Newest: r.newest(now, api.Backup.Good), Started: r.newest(now, api.Backup.Started)}
+	if conf.Folder == "" {
+		return w
+	}
+	if r.Folder != conf.Folder { // nothing was tried there yet
+		r.Since, r.Apart, r.Failure = now, false, ""
+	}
+	w.Every, w.Apart = conf.Every.Seconds(), r.Apart
+	warn := func(what, why, do string) {
+		w.Problems = append(w.Problems, api.Problem{Severity: api.Warning, What: what, Why: why, Do: do})
+	}
+	olderThan := func(b *api.Backup, limit time.Duration) bool {
+		return limit > 0 && (b == nil && now.Sub(r.Since) > limit || b != nil && now.Sub(b.At) > limit)
+	}
+	again := "type `sudo relevo backup` on " + node
+	checked := r.newest(now, func(b api.Backup) bool { return b.Checked != nil })
+	switch {
+	case olderThan(w.Newest, 2*conf.Every):
+		warn("there is no recent backup: "+lastGood(w.Newest, node, now), cmp.Or(r.Failure, "none has come of the tries since"), again+", and mend what it says")
+	case r.Failure != "":
+		warn("the last backup on "+node+" has failed", r.Failure, "mend that, and "+again)
+	}
+	switch {
+	case checked != nil && !checked.Good() && checked.Checked.Node == "": // it got to no candidate
+		warn("the backup "+checked.File+" is damaged", checked.Checked.Error, "check that disk or replace it; then "+again)
+	case checked != nil && !checked.Good():
+		warn("the control plane does not start on the backup "+checked.File, checked.Checked.Error, "`sudo relevo rehearse` tells whether a standby starts on its copy; then "+again)
+	case conf.Every > 0 && w.Newest != nil && olderThan(w.Started, 2*max(conf.CheckEvery, conf.Every)) && conf.CheckEvery > 0:
+		why := "no candidate has taken it"
+		if checked != nil {
+			why = cmp.Or(checked.Checked.Why, why)
+		}
+		warn("no recent backup of "+node+" is proven by a start of the control plane", why, again+", and mend what it says")
+	}
+	return w
+}
+
+func lastGood(b *api.Backup, node string, now time.Time) string {
+	if b == nil {
+		return node + " has never written a good one"
+	}
+	if age := now.Sub(b.At); age < 48*time.Hour {
+		return fmt.Sprintf("the newest good one of %s is %d hours old", node, int(age.Hours()))
+	}
+	return fmt.Sprintf("the newest good one of %s is %d days old", node, int(now.Sub(b.At).Hours()/24))
+}
+
+// dueAt returns when the next backup is due; a time that has passed = now. now has this host's time zone. A board that
+// was off at night makes up for it.
+func (r record) dueAt(conf config.Backup, now time.Time) time.Time {
+	if r.Folder != conf.Folder || r.Last.IsZero() || r.Last.After(now.Add(clockSlack)) {
+		return now
+	}
+	// The times of day stay fixed, whenever the last one was written.
+	step := min(conf.Every, 24*time.Hour)
+	after := r.Last.In(now.Location()).Add(conf.Every - step)
+	for day := -1; ; day++ {
+		first := time.Date(after.Year(), after.Month(), after.Day()+day, 0, int(conf.At.Minutes()), 0, 0, now.Location())
+		for at := time.Duration(0); at < 24*time.Hour; at += step {
+			if next := first.Add(at); next.After(after) {
+				return next
+			}
+		}
+	}
+}

@@ -1,0 +1,219 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// ledger has what this host has written. The agent answers from it, and never looks at the disk with the backups.
+type ledger struct {
+	mu sync.Mutex
+	record
+	running bool // the job
+	notes   int  // how many have come
+}
+
+// record is the content of backups.json.
+type record struct {
+	Backups []api.Backup `json:"backups"` // the last that was written first
+	// The rest is about backup.folder.
+	Folder  string    `json:"folder,omitempty"`
+	Since   time.Time `json:"since,omitzero"` // the first try to write there
+	Last    time.Time `json:"last,omitzero"`  // the last backup there
+	Apart   bool      `json:"apart,omitempty"`
+	Failure string    `json:"failure,omitempty"` // of the last try
+}
+
+const maxLedger = 1 << 20
+
+func (k *Keeper) ledgerPath() string { return filepath.Join(k.Cluster.Config.DataDir, "backups.json") }
+
+func (k *Keeper) readLedger() {
+	text, err := durable.ReadBounded(k.ledgerPath(), maxLedger)
+	if err == nil {
+		err = json.Unmarshal(text, &k.ledger.record)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		k.ledger.record = record{}
+		k.Cluster.Log.Warn("the list of this host's backups cannot be read, and begins anew", "err", err)
+	}
+}
+
+// with returns the record after a note. folder is that of the configuration.
+func (r record) with(n api.BackupNote, folder string, now time.Time) record {
+	r.Backups = slices.DeleteFunc(slices.Clone(r.Backups), func(b api.Backup) bool { return slices.Contains(n.Pruned, b.File) || slices.Contains(n.Gone, b.File) })
+	for i, b := range r.Backups {
+		if n.Checked != nil && b.File == n.Checked.File {
+			r.Backups[i].Checked = n.Checked.Checked
+		}
+	}
+	if n.Written != nil {
+		r.Backups = slices.Insert(r.Backups[:min(len(r.Backups), sanitize.MaxItems-1)], 0, *n.Written)
+	}
+	// A backup into another folder is a person's, who has seen its outcome. But the first may be about to become the folder.
+	if n.Folder == "" || n.Folder != folder && (folder != "" || n.Written == nil) {
+		return r
+	}
+	if r.Folder != n.Folder {
+		r.Folder, r.Since, r.Last, r.Apart = n.Folder, now, time.Time{}, false
+	}
+	if r.Failure, r.Apart = n.Failure, r.Apart || n.Apart; n.Written != nil {
+		r.Last = n.Written.At
+	}
+	return r
+}
+
+// takeNote hears from the job what became of a backup.
+func (k *Keeper) takeNote(w http.ResponseWriter, r *http.Request) {
+	var n api.BackupNote
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxLedger)).Decode(&n); err != nil {
+		api.Refuse(w, fmt.Errorf("the note is not understood: %w", err))
+		return
+	}
+	sanitize.All(&n, sanitize.MaxItems)
+	who, _ := api.WhoOf(r.Context())
+	if err := k.keep(who, n); err != nil {
+		api.Refuse(w, err)
+	}
+}
+
+// keep writes a note into the ledger and the audit, and tells the hooks.
+func (k *Keeper) keep(who api.Who, n api.BackupNote) error {
+	if n.Opened != "" {
+		k.note(who, "backup open", n.Opened, nil)
+		return nil
+	}
+	e := hooks.Event{Event: hooks.Backup, Node: k.node, Status: "failed", Term: k.Cluster.Term.Load()}
+	switch b := n.Written; {
+	case b != nil && b.Good():
+		e.Status, e.File, e.Subject = "ok", b.File, k.node+" has written the backup "+b.File
+		k.note(who, "backup write", b.File, nil)
+	case b != nil:
+		e.File, e.Subject, e.Message = b.File, "the control plane does not start on the backup "+b.File, b.Checked.Error
+		k.note(who, "backup write", b.File, errors.New(e.Message))
+	case n.Failure != "":
+		e.Subject, e.Message = k.node+" could not write a backup", n.Failure
+		k.note(who, "backup write", n.Folder, errors.New(n.Failure))
+	}
+	if len(n.Pruned) > 0 {
+		k.note(who, "backup prune", fmt.Sprintf("%d in %s", len(n.Pruned), n.Folder), nil)
+	}
+	l := &k.ledger
+	l.mu.Lock()
+	repeats := n.Failure != "" && n.Failure == l.Failure && len(n.Gone) == 0 // the job tries again every hour
+	l.record = l.with(n, k.Cluster.Live.Load().Backup.Folder, k.Cluster.Now().UTC())
+	l.notes++
+	text, err := json.Marshal(l.record)
+	l.mu.Unlock()
+	if repeats {
+		return nil
+	}
+	if e.Status != "ok" {
+		e.Advice = "`relevo status` tells why, and `sudo relevo backup` on " + k.node + " tries again"
+	}
+	if e.Subject != "" {
+		k.Hooks.Post(e)
+	}
+	if err != nil {
+		return err
+	}
+	return durable.Replace(k.ledgerPath(), text, 0o600)
+}
+
+// Writer describes this host's backups; nil = it has written none, and is not meant to.
+func (k *Keeper) Writer() *api.BackupWriter {
+	l := &k.ledger
+	l.mu.Lock()
+	r, running := l.record, l.running
+	l.mu.Unlock()
+	conf := k.Cluster.Live.Load().Backup
+	if conf.Folder == "" && len(r.Backups) == 0 {
+		return nil
+	}
+	w := r.judge(k.node, conf, k.Cluster.Now())
+	w.Running = running
+	return &w
+}
+
+func (k *Keeper) own() (out api.Backups) {
+	if w := k.Writer(); w != nil {
+		k.ledger.mu.Lock()
+		defer k.ledger.mu.Unlock()
+		out.Writers, out.Backups = []api.BackupWriter{*w}, k.ledger.Backups
+	}
+	return out
+}
+
+// list answers `relevo backup list`. A member speaks for itself alone.
+func (k *Keeper) list(ctx context.Context) (api.Backups, error) {
+	if k.Cluster.Identity.Guest() {
+		return api.Backups{}, fmt.Errorf("%s is a guest in this cluster, and gets no backups", k.node)
+	}
+	all := api.Backups{Backups: []api.Backup{}, Writers: []api.BackupWriter{}}
+	var mu sync.Mutex
+	add := func(node string, of api.Backups, err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil {
+			all.Failed = append(all.Failed, node+": "+err.Error())
+			return
+		}
+		for _, b := range of.Backups {
+			b.Node = node
+			all.Backups = append(all.Backups, b)
+		}
+		for _, w := range of.Writers[:min(len(of.Writers), 1)] {
+			w.Node = node
+			all.Writers = append(all.Writers, w)
+		}
+	}
+	add(k.node, k.own(), nil)
+	k.Cluster.EachOther(func(node string) {
+		var of api.Backups
+		if k.Cluster.Port.Guest(node) {
+			return
+		}
+		if err := k.Cluster.AskVoter(ctx, node, PathList, cluster.Empty{}, &of); !peer.Unknown(err) {
+			sanitize.All(&of, sanitize.MaxItems)
+			add(node, of, err)
+		}
+	})
+	slices.SortStableFunc(all.Backups, func(a, b api.Backup) int { return b.At.Compare(a.At) })
+	slices.SortFunc(all.Writers, func(a, b api.BackupWriter) int { return cmp.Compare(a.Node, b.Node) })
+	slices.Sort(all.Failed)
+	return all, nil
+}
+
+// Metrics adds those of this host's backups.
+func (k *Keeper) Metrics(s *api.Set) {
+	w := k.Writer()
+	if w == nil {
+		return
+	}
+	if b := w.Newest; b != nil {
+		s.Add("relevo_backup_age_seconds", max(0, k.Cluster.Now().Sub(b.At)).Seconds())
+		s.Add("relevo_backup_size_bytes", float64(b.Bytes))
+	}
+	if b := w.Started; b != nil {
+		s.Add("relevo_backup_started_age_seconds", max(0, k.Cluster.Now().Sub(b.At)).Seconds())
+	}
+	if w.Folder != "" {
+		s.Bool("relevo_backup_ok", len(w.Problems) == 0)
+	}
+}

@@ -1,0 +1,95 @@
+package kubeadm
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/base64"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+// kubeletDir is where kubeadm puts the settings of the kubelet.
+const kubeletDir = "/var/lib/kubelet"
+
+// KubeletSettings lists the files that `kubeadm join` writes for the kubelet, without its credentials.
+func KubeletSettings() []string {
+	return []string{kubeletDir + "/config.yaml", kubeletDir + "/instance-config.yaml", kubeletDir + "/kubeadm-flags.env"}
+}
+
+// AdmitKubelet gives the kubelet of a new host what `kubeadm join` would get from the API: the CA, a certificate for
+// the Node called name, and kubelet.conf. master has the master's files by path. root is "/" except in tests.
+func AdmitKubelet(root, name string, master map[string][]byte) error {
+	fail := func(err error) error { return fmt.Errorf("make the credentials of the kubelet: %w", err) }
+	caPath, keyPath := filepath.Join(Dir, "pki/ca.crt"), filepath.Join(Dir, "pki/ca.key")
+	ca, err := parseCertificate(caPath, master[caPath])
+	if err != nil {
+		return fail(err)
+	}
+	caKey, err := parseKey(keyPath, master[keyPath])
+	if err != nil {
+		return fail(err)
+	}
+	at := server().FindSubmatch(master[filepath.Join(Dir, "admin.conf")])
+	if at == nil {
+		return fail(errors.New("admin.conf names no server"))
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return fail(err)
+	}
+	user := "system:node:" + name
+	cert, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		Subject: pkix.Name{CommonName: user, Organization: []string{"system:nodes"}}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, BasicConstraintsValid: true,
+	}, ca, key.Public(), caKey)
+	if err != nil {
+		return fail(err)
+	}
+	der, err := x509.MarshalECPrivateKey(key)
+	if err != nil {
+		return fail(err)
+	}
+	// The kubelet renews its certificate by moving this link, and refuses to if it is a file.
+	const current, first = kubeletDir + "/pki/kubelet-client-current.pem", kubeletDir + "/pki/kubelet-client-restored.pem"
+	for path, text := range map[string][]byte{
+		caPath:                             master[caPath],
+		first:                              append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der})...),
+		filepath.Join(Dir, "kubelet.conf"): fmt.Appendf(nil, kubeletConf, base64.StdEncoding.EncodeToString(master[caPath]), at[2], user, current),
+	} {
+		path = filepath.Join(root, path)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), durable.Replace(path, text, 0o600)); err != nil {
+			return fail(err)
+		}
+	}
+	if err := os.Remove(filepath.Join(root, current)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fail(err)
+	}
+	return os.Symlink(first, filepath.Join(root, current))
+}
+
+const kubeletConf = `apiVersion: v1
+kind: Config
+clusters:
+- name: kubernetes
+  cluster:
+    certificate-authority-data: %s
+    server: %s
+users:
+- name: %[3]s
+  user:
+    client-certificate: %[4]s
+    client-key: %[4]s
+contexts:
+- name: default
+  context: {cluster: kubernetes, user: "%[3]s"}
+current-context: default
+`

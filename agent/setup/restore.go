@@ -1,0 +1,330 @@
+package setup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/backup"
+	"relevo.dev/relevo/agent/backup/archive"
+	"relevo.dev/relevo/agent/backup/job"
+	"relevo.dev/relevo/agent/backup/staging"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// restoration is `relevo init --restore`: this host becomes the only voter and the master of the cluster in a backup.
+//
+// It is the same cluster, with the same CA, so members that still live follow as after `relevo recover`. All that could
+// be its master are removed, and stop when they learn of that. The backup becomes this host's copy, and the agent
+// does the rest as for any standby.
+type restoration struct {
+	*Init
+	*target
+	by      string
+	backup  *archive.Contents
+	state   backup.State
+	node    string   // in the cluster
+	removed []string // the old candidates
+	text    []byte   // of the new relevo.yaml; nil = the one that is there counts
+	cfg     *config.Config
+	files   settingsPlan
+}
+
+// Restore does `relevo init --restore`, and starts the agent if it can.
+func (f *Init) Restore(ctx context.Context, file *job.File, by string) (started bool, err error) {
+	p, err := f.resolve()
+	if err != nil {
+		return false, err
+	}
+	f.Config, f.k3s.out = p.Config, f.Out
+	r := &restoration{Init: f, target: p, by: cmp.Or(by, "root")}
+	if err := r.prepare(ctx, file); err != nil {
+		return false, fmt.Errorf("nothing was changed: %w", err)
+	}
+	stage := host.NewStage(r.cfg, backup.StageName)
+	defer stage.Remove(ctx)
+	err = file.Read(ctx, "unpacking it", func(bare io.Reader) error {
+		_, err := staging.Unpack(ctx, bare, r.cfg, stage, 2)
+		return err
+	})
+	if err == nil {
+		err = stage.SetIdentity(ctx, staging.Identity(r.backup))
+	}
+	if err == nil {
+		err = stage.Claim(ctx, r.backup.ClusterID, r.state.State.Served, 0)
+	}
+	if err != nil {
+		return false, fmt.Errorf("nothing was changed: %w", err)
+	}
+	if err := r.carryOut(ctx, stage); err != nil {
+		return false, fmt.Errorf("the restore is not complete: %w; mend that, and run the command again", err)
+	}
+	if f.NoStart || p.Config != config.DefaultPath || !f.systemd() {
+		f.Say("Next:\n  - sudo systemctl enable --now relevo")
+		return false, nil
+	}
+	return true, startAgent(ctx)
+}
+
+// prepare reads the backup, makes sure that this host should restore it, and asks. It changes nothing.
+func (r *restoration) prepare(ctx context.Context, file *job.File) (err error) {
+	if r.Cluster != "" || r.Vip != "" || r.VoteOnly || r.Another {
+		return errors.New("the backup has the name and the virtual IP of the cluster: leave out --cluster, --vip, --vote-only and --another")
+	}
+	if id, err := peer.Load(r.target.PKI); err == nil && !r.hasLeft() {
+		return fmt.Errorf("%w: it is %s in %s; `sudo relevo restore FILE` restores there, or `sudo relevo leave` takes this host out first", peer.ErrExists, id.Node(), id.Cluster())
+	}
+	if r.InMemory != nil {
+		if what, _ := r.forgotten(r.InMemory); what != "" {
+			return fmt.Errorf("%s, also the cluster; %s", what, detect.StateAdvice)
+		}
+	}
+	r.backend = string(config.BackendAuto)
+	if r.Neighbours == nil || r.existing != nil && r.existing.MDNS.Backend == config.BackendOff {
+		r.backend = ""
+	}
+	searched := time.After(lookFor)
+	neighbours := r.looking(ctx)
+	defer neighbours()
+	if r.backup, err = file.Verify(ctx); err != nil {
+		return err
+	}
+	if err := json.Unmarshal(r.backup.Files[archive.StateFile], &r.state); err != nil || r.state.State.Cluster != r.backup.ClusterID {
+		return fmt.Errorf("%s cannot be used: it lacks the members of its cluster", file.Path)
+	}
+	if err := r.configure(); err != nil {
+		return err
+	}
+	if r.files, err = planSettings("/", r.backup, r.cfg, r.ownAddress()); err != nil {
+		return err
+	}
+	if err := r.checkBoard(ctx); err != nil {
+		return err
+	}
+	if r.backend != "" {
+		<-searched
+	}
+	var alive []string
+	for _, n := range neighbours() {
+		if n.ClusterID == r.backup.ClusterID {
+			alive = n.Nodes
+		}
+	}
+	r.describe(alive)
+	if agreed, err := (Dialogue{In: r.In, Yes: r.Yes, Out: r.Out}).Insisted("Restore it on this board"); err != nil || !agreed {
+		return cmp.Or(err, errors.New("you did not agree"))
+	}
+	return nil
+}
+
+// hasLeft reports whether this host has left its cluster, or was removed.
+func (r *restoration) hasLeft() bool {
+	if r.existing == nil {
+		return false
+	}
+	gone, err := membership.ReadRemoval(r.existing)
+	return err == nil && gone != nil
+}
+
+// configure chooses this host's name, and makes its configuration of that in the backup. One that is there stays: a
+// person has written it, or an earlier try.
+func (r *restoration) configure() error {
+	trust := r.state.State.Trust
+	taken := func(name string) bool {
+		_, member := trust.Member(name)
+		return member || slices.ContainsFunc(trust.Removed, func(x quorum.Removed) bool { return x.Node == name })
+	}
+	for _, m := range trust.Members {
+		if slices.Contains(r.state.Candidates, m.Node) && !m.Guest || m.Node == r.backup.Node || m.Node == r.state.State.Holder {
+			r.removed = append(r.removed, m.Node)
+		}
+	}
+	hostname, err := ownName("", os.Hostname)
+	if r.existing != nil && !r.hasLeft() {
+		r.cfg, r.node = r.existing, cmp.Or(r.Node, r.existing.Node)
+		if err := r.checkConfig(r.backup.Cluster, r.node); err != nil {
+			return err
+		}
+	} else if r.node = r.Node; r.node == "" {
+		// Members that still live know the name with another key, and would refuse this host.
+		r.node = hostname
+		for n := 2; err == nil && taken(r.node); n++ {
+			r.node = fmt.Sprintf("%.59s-%d", hostname, n)
+		}
+	}
+	if r.node == "" {
+		return err
+	}
+	if err := peer.ValidNode(r.node); err != nil {
+		return err
+	}
+	if taken(r.node) {
+		return fmt.Errorf("%s is the name of a host in the backup, and members that still live would refuse another board under it: choose a new one, with --node and in %s if that exists", r.node, r.target.Config)
+	}
+	if r.cfg == nil {
+		if r.text, err = r.newConfig(hostname); err != nil {
+			return err
+		}
+		if r.cfg, err = config.Parse(bytes.NewReader(r.text), archive.ConfigFile+" of the backup"); err != nil {
+			return err
+		}
+	}
+	if r.cfg.Candidate == nil || !r.cfg.Voter {
+		return fmt.Errorf("%s does not let this host vote and be the master: remove the file to get that of the backup", r.target.Config)
+	}
+	return staging.Fits(r.backup.Manifest, r.cfg)
+}
+
+// newConfig returns the configuration in the backup without what was true of the old host alone.
+func (r *restoration) newConfig(hostname string) ([]byte, error) {
+	values := map[string]any{"node": r.node, "voter": true, "data_dir": r.target.Data, "peer.pki_dir": r.target.PKI, "gossip.key_file": r.target.Gossip,
+		"advertise": nil, "interface": nil, "kubernetes.node": nil, "candidate.never": nil, "candidate.vip.interface": nil}
+	if hostname != "" && hostname != r.node {
+		values["kubernetes.node"] = hostname
+	}
+	// Where mDNS does not reach, an old member hears of this host only if it is called.
+	var join []string
+	for _, node := range slices.Sorted(maps.Keys(r.state.Addresses)) {
+		if a, err := netip.ParseAddr(r.state.Addresses[node]); err == nil && a != r.ownAddress() && len(join) < 64 {
+			join = append(join, a.String())
+		}
+	}
+	if len(join) > 0 {
+		values["join"] = join
+	}
+	return config.Edit(r.backup.Files[archive.ConfigFile], archive.ConfigFile+" of the backup", values)
+}
+
+// ownAddress returns this host's address; invalid = it has none.
+func (r *restoration) ownAddress() netip.Addr { return r.network().Own.Addr() }
+
+// network returns the network of the virtual IP, or else the usual one.
+func (r *restoration) network() detect.Network {
+	n, _ := r.survey("") // without one the checks of the address say nothing
+	if r.cfg != nil && r.cfg.Candidate != nil && r.cfg.Candidate.VIP != nil {
+		n, _ = n.Of(r.cfg.Candidate.VIP.Address.Addr())
+	}
+	return n
+}
+
+// checkBoard refuses a board that could not serve the backup, or would do so beside another master.
+func (r *restoration) checkBoard(ctx context.Context) error {
+	if now := time.Now(); now.Before(r.backup.At.Add(-24 * time.Hour)) {
+		return fmt.Errorf("this board's clock says %s, and the backup is of %s: set the clock, for instance with `sudo date -s`", now.Format(time.DateOnly), r.backup.At.Format(time.DateOnly))
+	}
+	cp := r.cfg.Candidate.ControlPlane
+	if running, err := r.runs(ctx, cp.Units); err != nil || len(running) > 0 {
+		return cmp.Or(err, fmt.Errorf("a control plane runs here: `sudo systemctl stop %s` first; its data will be kept aside", strings.Join(running, " ")))
+	}
+	if err := r.files.checkPrograms(); err != nil {
+		return err
+	}
+	if err := OutsideVIP(r.cfg, r.survey); err != nil {
+		return fmt.Errorf("this board is in another network than the cluster was: %w", err)
+	}
+	v := r.cfg.Candidate.VIP
+	if n := r.network(); v != nil && n.Interface != "" {
+		if has, err := r.whoHas(ctx, n.Interface, v.Address.Addr()); err != nil || has != "" {
+			return cmp.Or(err, fmt.Errorf("the device %s has the virtual IP, %s: if that is a master of this cluster, `sudo relevo restore FILE` restores there; else switch it off", has, v.Address.Addr()))
+		}
+	}
+	return nil
+}
+
+// describe tells what is about to happen. alive lists the members that announce themselves.
+func (r *restoration) describe(alive []string) {
+	say := func(format string, args ...any) { r.Say("%s", sanitize.Printable(fmt.Sprintf(format, args...))) }
+	b := r.backup
+	say("The backup is of the cluster %s (%s), from %s, at revision %d.", b.Cluster, staging.Versions(b.Manifest), b.At.Local().Format(time.DateTime), b.Revision)
+	at := ""
+	if v := r.cfg.Candidate.VIP; v != nil {
+		at = ", at " + v.Address.Addr().String()
+	}
+	say("This board becomes %s, its only voter and its master%s.", r.node, at)
+	say("The old candidates are removed, so that none is a master beside it: %s. Keep them off until this board serves. Other members follow by themselves.", strings.Join(r.removed, ", "))
+	for _, node := range alive {
+		if slices.Contains(r.removed, node) {
+			say("  %s is still announced. If it lives, it may have newer data than the backup: `sudo relevo recover` on it goes on with that.", node)
+		}
+	}
+	for _, line := range r.files.describe() {
+		say("%s", line)
+	}
+}
+
+// carryOut writes all. The certificate of this host comes last, so the command can be run again until then.
+func (r *restoration) carryOut(ctx context.Context, stage *host.Stage) error {
+	cfg := r.cfg
+	if r.hasLeft() {
+		was, _ := peer.Earlier(r.target.PKI, r.target.Gossip)
+		if err := agentUnit(ctx, "stop"); err != nil {
+			return err
+		}
+		if _, err := r.setAside(was, func(name string) bool { return name != backup.StageName }, true); err != nil {
+			return err
+		}
+	}
+	if r.text != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(r.target.Config), 0o755), durable.Replace(r.target.Config, r.text, 0o644)); err != nil {
+			return err
+		}
+	}
+	if err := r.files.write(ctx, &r.k3s, staging.Identity(r.backup).Files); err != nil {
+		return err
+	}
+	stage.About = staging.About(r.backup.Manifest)
+	if _, err := stage.BecomeCopy(ctx, r.state.State.Term); err != nil {
+		return err
+	}
+	// With what an earlier membership has left, the agent might take another datastore on this host for the newest.
+	for _, name := range []string{bootstrapMarker, "takeover.json", "term.json", "trust.json", "removed.json"} {
+		if err := os.Remove(filepath.Join(cfg.DataDir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	if book := r.backup.Files[archive.DomainsFile]; book != nil {
+		if err := durable.Replace(filepath.Join(cfg.DataDir, filepath.Base(archive.DomainsFile)), book, 0o600); err != nil {
+			return err
+		}
+	}
+	keys := peer.Keys{CACert: r.backup.Files[archive.CACertFile], CAKey: r.backup.Files[archive.CAKeyFile], Gossip: r.backup.Files[archive.GossipFile]}
+	return peer.Restore(cfg.Peer.PKIDir, cfg.Gossip.KeyFile, r.node, keys, func(key []byte) error { return r.enrol(key, stage.About) })
+}
+
+// enrol writes the agreement by which this host is the only voter, and holds the term.
+func (r *restoration) enrol(key []byte, about string) error {
+	n := r.network()
+	machine, err := host.MachineID("/", host.MAC(n.Interface, n.Own.Addr()))
+	if err != nil {
+		return err
+	}
+	now, by := time.Now().UTC(), r.by+"@"+r.node
+	s, err := quorum.Restore(quorum.Config{Node: r.node, Cluster: r.backup.ClusterID, Dir: filepath.Join(r.cfg.DataDir, cluster.QuorumDir), Log: slog.New(slog.DiscardHandler)}, r.state.Saved,
+		quorum.Restoration{Key: key, Saved: r.backup.At, Recovery: quorum.Recovery{Lost: r.removed, Machine: machine, TTL: r.cfg.LeaseTTL, By: by, Why: "restored " + about + ", on " + r.node, At: now}})
+	if err != nil {
+		return err
+	}
+	return audit.Append(r.cfg.DataDir, audit.Record{At: now, Node: r.node, Term: s.Term, By: r.by, Action: "init --restore", Target: about, Outcome: api.Carried})
+}

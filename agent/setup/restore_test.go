@@ -1,0 +1,82 @@
+package setup
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"maps"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"relevo.dev/relevo/agent/backup/archive"
+	"relevo.dev/relevo/agent/config"
+)
+
+// TestPlanSettings: the settings of a backup get this board's address and name, replace what an installer has left,
+// and go nowhere else than where a control plane has settings.
+func TestPlanSettings(t *testing.T) {
+	root := t.TempDir()
+	const unit, file = "/etc/systemd/system/k3s.service", "/etc/rancher/k3s/config.yaml"
+	if err := os.MkdirAll(filepath.Dir(root+unit), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(root+unit, []byte("k3s server\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	b := &archive.Contents{Files: map[string][]byte{}, Manifest: archive.Manifest{Node: "pi2", KubernetesNode: "pi2", Address: "192.168.1.2", Version: "v1.34.3+k3s1",
+		Programs: []string{"/usr/local/bin/k3s"}, Links: map[string]string{"/etc/rancher/k3s/server.yaml.d/00-node.yaml": file, "/etc/rancher/k3s/x": "/etc/shadow"}}}
+	b.Put(archive.SettingsDir, map[string][]byte{
+		unit:              []byte("k3s server \\\n\t'--node-name' \\\n\t'pi2' \\\n\t--node-label=pi2\n"),
+		file:              []byte("node-ip: 192.168.1.2\r\nnode-name: \"pi2\"\r\ntls-san: [192.168.1.200, pi2]\r\n"),
+		"/etc/cron.d/job": nil, "/etc/systemd/system/ssh.service": nil, "/root/.ssh/authorized_keys": nil, "/etc/default/grub": nil, "/lib/systemd/system/k3s.service": nil,
+	})
+	cfg, err := config.Parse(strings.NewReader("cluster: home\nnode: new-2\nkubernetes: {node: new}\ncandidate: {control_plane: {kind: k3s}}\n"), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := planSettings(root, b, cfg, netip.MustParseAddr("192.168.1.77"))
+	if err != nil || !slices.Equal(slices.Sorted(maps.Keys(p.files)), []string{file, unit}) || len(p.left) != 5 || len(p.links) != 1 {
+		t.Fatalf("%+v, %v", p, err)
+	}
+	if err := p.checkPrograms(); err == nil || !strings.Contains(err.Error(), "INSTALL_K3S_VERSION=v1.34.3+k3s1") {
+		t.Errorf("without k3s: %v", err)
+	}
+	to := newK3sFiles()
+	to.root, to.out, to.reload = root, io.Discard, func(context.Context) error { return nil }
+	if err := p.write(t.Context(), &to, nil); err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]string{
+		unit:                    "k3s server \\\n\t'--node-name' \\\n\t'new' \\\n\t--node-label=pi2\n",
+		unit + ".before-relevo": "k3s server\n",
+		file:                    "node-ip: 192.168.1.77\r\nnode-name: \"new\"\r\ntls-san: [192.168.1.200, pi2]\r\n",
+	} {
+		if got, err := os.ReadFile(root + path); string(got) != want {
+			t.Errorf("%s has %q (%v), want %q", path, got, err, want)
+		}
+	}
+}
+
+// TestSetBackupFolder: a configuration keeps its comments, however it was saved.
+func TestSetBackupFolder(t *testing.T) {
+	const key = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
+	for _, text := range []string{
+		"# mine\ncluster: home", "# mine\r\ncluster: home\r\n", "# mine\ncluster: home\nbackup:\n", "# mine\n{cluster: home, backup: {at: \"02:00\"}}\n",
+		"# mine, caf\xe9\ncluster: home\n", "# mine\ncluster: home\n...\n",
+	} {
+		path := filepath.Join(t.TempDir(), "relevo.yaml")
+		if err := os.WriteFile(path, []byte(text), 0o640); err != nil {
+			t.Fatal(err)
+		}
+		err := setBackupFolder(path, "/media/my stick", []string{key})
+		got, _ := os.ReadFile(path)
+		c, _ := config.Load(path)
+		if err != nil || c.Backup.Folder != "/media/my stick" || !slices.Equal(c.Backup.Recipients, []string{key}) || !bytes.Contains(got, []byte("# mine")) {
+			t.Errorf("%q became %q: %v", text, got, err)
+		}
+	}
+}

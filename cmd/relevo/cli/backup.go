@@ -1,0 +1,235 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/backup"
+	"relevo.dev/relevo/agent/backup/folder"
+	"relevo.dev/relevo/agent/backup/job"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/setup"
+)
+
+func newBackupCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "backup [FOLDER]",
+		Short: "Write a backup, list them, check one, or read objects out of one",
+		Long: "Write a backup of the cluster into FOLDER (default: backup.folder of relevo.yaml), on any\n" +
+			"member. It is one file with the datastore, the keys and the settings, taken from a standby\n" +
+			"if there is one. The file is read back, and the control plane is started on it in a\n" +
+			"sandbox. Then the command offers to do that every night.\n\n" +
+			"The file has every secret of the cluster: --recipient encrypts it.\n" +
+			"Exit code 3 if it was written, and the control plane was not started on it.",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 1 {
+				return fmt.Errorf("`relevo backup` takes only FOLDER: leave %q out", args[1])
+			}
+			if _, err := os.Stat(strings.Join(args, "")); len(args) == 1 && err != nil && !strings.Contains(args[0], "/") {
+				return unknownCommand(cmd, args) // a mistyped command must not become a folder
+			}
+			return nil
+		},
+	}
+	var w job.Write
+	var path string
+	var recipients []string
+	var nightly bool
+	out := formatTable
+	f := cmd.Flags()
+	f.StringArrayVarP(&recipients, "recipient", "r", nil, "encrypt it to this public `key`, age1… (default: backup.recipients)")
+	f.BoolVar(&nightly, "nightly", false, "do not ask: write one into this folder every night")
+	f.BoolVar(&w.NoStart, "no-start", false, "do not start the control plane on it")
+	f.BoolVar(&w.Scheduled, "scheduled", false, "do as at night: start it only if that is due, and prune older ones")
+	f.StringVar(&path, "config", config.DefaultPath, "configuration `file`")
+	f.VarP(&out, "output", "o", "table, json or yaml")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if w.Config, err = a.ownConfig(path); err != nil {
+			return err
+		}
+		configured := w.Config.Backup
+		if w.Folder = configured.Folder; len(args) > 0 {
+			if w.Folder, err = filepath.Abs(args[0]); err != nil {
+				return err
+			}
+		}
+		if w.Folder == "" {
+			return fmt.Errorf("%s has no backup.folder: name one, as in `sudo relevo backup /media/usb`", path)
+		}
+		for i, r := range recipients {
+			if recipients[i], err = config.Recipient(r); err != nil {
+				return fmt.Errorf("--recipient %w", err)
+			}
+			w.Config.Backup.Recipients = recipients
+		}
+		sameKeys := slices.Equal(configured.Recipients, w.Config.Backup.Recipients)
+		if w.Agent, err = a.client(); err != nil {
+			return err
+		}
+		defer w.Agent.Close()
+		if w.By = a.env("SUDO_USER"); w.Scheduled && w.By == "" {
+			w.By = backup.Scheduler
+		}
+		progress := a.newProgress()
+		w.Progress = progress
+		written, err := w.Run(cmd.Context())
+		if progress.End(); err != nil {
+			return asRoot(err)
+		}
+		if !written.Good() || !written.Started() && !w.NoStart && !w.Scheduled {
+			a.code = exitDegraded
+		}
+		if err := a.print(out, written, func(p *page) { showWritten(p, written) }); err != nil || w.Scheduled || configured.Folder == w.Folder && sameKeys {
+			return err
+		}
+		d := setup.Dialogue{Yes: nightly, Out: a.stderr}
+		if out == formatTable && (configured.Folder == "" || configured.Folder == w.Folder) {
+			d.In = interactive(cmd.InOrStdin())
+		}
+		return d.OfferNightly(cmd.Context(), path, w.Folder, w.Config.Backup, configured.Folder)
+	}
+	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a))
+	return cmd
+}
+
+// ownConfig reads the configuration of this host for a command that works on its disks.
+func (a *app) ownConfig(path string) (*config.Config, error) {
+	if a.context != "" {
+		return nil, errors.New("backups do not travel through --context: type this on one of the boards")
+	}
+	c, err := config.Load(path)
+	if errors.Is(err, os.ErrNotExist) && path == config.DefaultPath {
+		return nil, errors.New("this host is not in a cluster: `sudo relevo init --restore FILE` begins one from a backup")
+	}
+	return c, asRoot(err)
+}
+
+func showWritten(p *page, w job.Written) {
+	how := "not encrypted"
+	if w.Encrypted {
+		how = "encrypted"
+	}
+	p.text("Wrote %s: %s, %s, revision %d. Every sum was read back.", w.File, size(float64(w.Bytes)), how, w.Revision)
+	if w.Checked != nil {
+		showStart(p, *w.Checked)
+	}
+	if n := len(w.Pruned); n > 0 {
+		p.text("Pruned %s.", count(n, "older backup", "older backups"))
+	}
+	showWarnings(p, w.Warnings)
+}
+
+func showWarnings(p *page, warnings []string) {
+	for _, text := range warnings {
+		p.line(span{yellow, "warning: "}, span{text: text})
+	}
+}
+
+// showStart tells what became of the start of a control plane on a backup.
+func showStart(p *page, r api.Rehearsal) {
+	switch {
+	case r.Failed():
+		p.line(span{red, "The control plane does not start on it"}, span{text: ", on " + r.Node + ": " + r.Error})
+	case r.Why != "":
+		p.line(span{yellow, "The control plane was not started on it"}, span{text: ", on " + r.Node + ": " + r.Why})
+	default:
+		p.text("The control plane started on it, in a sandbox on %s, and served its objects after %.1f s.", r.Node, r.ReadySeconds)
+	}
+}
+
+func newBackupListCommand(a *app) *cobra.Command {
+	return question[api.Backups]{
+		use:   "list [FOLDER]",
+		short: "List the backups that the members have written, or those in a folder",
+		long: "List the backups that the members have written and not pruned, without a look at their\n" +
+			"disks. STARTED tells whether a control plane has served one. With FOLDER, list the files\n" +
+			"that are there, which needs no agent.\n\nExit code 3 if `relevo status` warns of backups.",
+		args: cobra.MaximumNArgs(1),
+		ask: func(ctx context.Context, c *api.Client, args []string) (api.Backups, error) {
+			if len(args) == 0 {
+				return c.Backups(ctx)
+			}
+			found, err := folder.List(args[0], "")
+			if known, err := c.Backups(ctx); err == nil { // without an agent only the names tell
+				for i, f := range found {
+					if k := slices.IndexFunc(known.Backups, func(b api.Backup) bool { return filepath.Base(b.File) == filepath.Base(f.File) && b.Bytes == f.Bytes }); k >= 0 {
+						found[i].Node, found[i].Checked = known.Backups[k].Node, known.Backups[k].Checked
+					}
+				}
+			}
+			return api.Backups{Backups: append([]api.Backup{}, found...), Writers: []api.BackupWriter{}}, asRoot(err)
+		},
+		show: showBackups,
+		code: func(b api.Backups) int {
+			if slices.ContainsFunc(b.Writers, func(w api.BackupWriter) bool { return len(w.Problems) > 0 }) {
+				return exitDegraded
+			}
+			return exitOK
+		},
+	}.command(a)
+}
+
+func showBackups(p *page, all api.Backups, args []string) {
+	var rows [][]span
+	for _, b := range all.Backups {
+		started := span{text: "-"}
+		switch {
+		case b.Started():
+			started = span{green, "yes"}
+		case !b.Good():
+			started = span{red, "failed"}
+		}
+		rows = append(rows, []span{{text: dash(p.since(b.At))}, {text: size(float64(b.Bytes))}, started, {text: dash(b.Node)}, {text: b.File}})
+	}
+	switch {
+	case len(rows) > 0:
+		p.table([]string{"AGE", "SIZE", "STARTED", "HOST", "FILE"}, rows)
+	case len(args) > 0:
+		p.text("%s has no file called relevo-CLUSTER-TIME.tar.gz.", args[0])
+	default:
+		p.text("There is no backup: `sudo relevo backup /media/usb` writes one, on the board with that disk.")
+	}
+	for _, w := range all.Writers {
+		if w.Folder != "" {
+			p.line()
+			p.text("%s %s.", w.Node, backupSchedule(w))
+			showProblems(p, w.Problems)
+		}
+	}
+	for _, f := range all.Failed {
+		p.text("No answer from %s", f)
+	}
+}
+
+func backupSchedule(w api.BackupWriter) string {
+	switch {
+	case w.Running:
+		return "writes one into " + w.Folder + " at the moment"
+	case w.Every == 0:
+		return "writes into " + w.Folder + " on request"
+	}
+	return "writes into " + w.Folder + " every " + seconds(w.Every)
+}
+
+// backupDetails describes the backups of a board in `relevo status`.
+func backupDetails(p *page, w api.BackupWriter) []string {
+	if w.Newest == nil {
+		return []string{"none yet", w.Node + " " + backupSchedule(w)}
+	}
+	started := "never started"
+	if w.Started != nil {
+		started = "the last that was started is " + p.since(w.Started.At) + " old"
+	}
+	if w.Newest.Started() {
+		started = "started"
+	}
+	return []string{p.since(w.Newest.At) + " ago", size(float64(w.Newest.Bytes)) + " on " + w.Node, started}
+}

@@ -1,0 +1,170 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/backup/archive"
+	"relevo.dev/relevo/agent/backup/job"
+	"relevo.dev/relevo/agent/backup/staging"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// addKeyFlag adds the flag for the private key, and returns what opens a backup with it.
+func addKeyFlag(a *app, cmd *cobra.Command) (open func(path string) (*job.File, *progress, error)) {
+	keyFile := cmd.Flags().String("key", "", "`file` with the private key of an encrypted backup; - = the standard input")
+	return func(path string) (*job.File, *progress, error) {
+		path, err := filepath.Abs(path)
+		p := a.newProgress()
+		f := &job.File{Path: path, Progress: p}
+		if err != nil || *keyFile == "" {
+			return f, p, err
+		}
+		if strings.HasPrefix(strings.ToUpper(*keyFile), "AGE-SECRET-KEY-") {
+			return nil, nil, errors.New("other users of this host can read a command line: give --key the name of a file, or - for the standard input")
+		}
+		in := cmd.InOrStdin()
+		if *keyFile != "-" {
+			file, err := os.Open(*keyFile)
+			if err != nil {
+				return nil, nil, asRoot(fmt.Errorf("read the key: %w", err))
+			}
+			defer file.Close()
+			in = file
+		}
+		text, err := io.ReadAll(io.LimitReader(in, 64<<10))
+		if err == nil {
+			f.Keys, err = archive.ParseKeys(text)
+		}
+		if err != nil {
+			return nil, nil, fmt.Errorf("read the key in %s: %w", *keyFile, err)
+		}
+		return f, p, nil
+	}
+}
+
+// describeBackup returns one sentence about a backup.
+func describeBackup(p *page, m archive.Manifest) {
+	p.text("The backup is of the cluster %s (%s), from %s (%s ago), at revision %d.", m.Cluster, staging.Versions(m),
+		m.At.Local().Format(time.DateTime), p.since(m.At), m.Revision)
+}
+
+// checkedBackup is the answer of `relevo backup check`.
+type checkedBackup struct {
+	File      string           `json:"file"`
+	Encrypted bool             `json:"encrypted"`
+	Manifest  archive.Manifest `json:"manifest"`
+	Checked   *api.Rehearsal   `json:"checked"`
+	Why       string           `json:"why,omitempty"` // Checked is null
+}
+
+func newBackupCheckCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "check FILE",
+		Short: "Check every sum of a backup, and start the control plane on it",
+		Long: "Check every sum of a backup, and have a standby, or else the master, start the control\n" +
+			"plane on it, in a sandbox. It must become ready and serve the objects.\n\n" +
+			"Exit code 1 if the file is damaged, 3 if it is whole and the control plane was not started.",
+		Args: cobra.ExactArgs(1),
+	}
+	open, out := addKeyFlag(a, cmd), formatTable
+	cmd.Flags().VarP(&out, "output", "o", "table, json or yaml")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx, by := cmd.Context(), a.env("SUDO_USER")
+		file, progress, err := open(args[0])
+		if err != nil {
+			return err
+		}
+		defer progress.End()
+		agent, err := a.client()
+		if err != nil {
+			return err
+		}
+		defer agent.Close()
+		// The agent's list has to learn of it, if it has the file. A host without an agent has no list.
+		note := func(r *api.Rehearsal) {
+			_ = job.Note(ctx, agent, by, api.BackupNote{Checked: &api.Backup{File: file.Path, Checked: r}})
+		}
+		contents, err := file.Verify(ctx)
+		if errors.Is(err, archive.ErrDamaged) {
+			note(&api.Rehearsal{At: a.now().UTC(), Error: err.Error()})
+		}
+		if err != nil {
+			return asRoot(err)
+		}
+		result := checkedBackup{File: file.Path, Encrypted: file.Encrypted, Manifest: contents.Manifest}
+		found, err := file.Examine(ctx, agent, url.Values{api.ParamFor: {api.ForCheck}, api.ParamBy: {by}, api.ParamFile: {file.Path}})
+		if err != nil {
+			result.Why = err.Error()
+		} else if result.Checked = &found.Rehearsal; found.Rehearsal.Why == "" {
+			note(result.Checked)
+		}
+		if !(api.Backup{Checked: result.Checked}).Started() {
+			a.code = exitDegraded
+		}
+		progress.End()
+		return a.print(out, result, func(p *page) {
+			describeBackup(p, result.Manifest)
+			p.text("Every sum is right.")
+			if result.Checked != nil {
+				showStart(p, *result.Checked)
+			} else {
+				p.line(span{yellow, "The control plane was not started on it"}, span{text: ": " + result.Why})
+			}
+		})
+	}
+	return cmd
+}
+
+func newBackupOpenCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "open FILE",
+		Short: "Start the API on a copy of a backup, to read single objects",
+		Long: "Start the API on a copy of a backup, in a sandbox on this host, which must be the master\n" +
+			"or a standby. It prints the kubectl line that reaches it, on loopback. No controller runs\n" +
+			"against the cluster, and the file is not changed. Ctrl-C ends it, and leaves nothing.",
+		Args: cobra.ExactArgs(1),
+	}
+	open := addKeyFlag(a, cmd)
+	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		cfg, err := a.ownConfig(*path)
+		if err != nil {
+			return err
+		}
+		file, progress, err := open(args[0])
+		if err != nil {
+			return err
+		}
+		defer progress.End()
+		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP) // the terminal is gone
+		defer stop()
+		return asRoot(file.Open(ctx, cfg, func(m archive.Manifest, kubeconfig string) {
+			if agent, err := a.client(); err == nil {
+				_ = job.Note(ctx, agent, a.env("SUDO_USER"), api.BackupNote{Opened: file.Path}) // without an agent there is no audit
+				agent.Close()
+			}
+			kubectl := "sudo kubectl --kubeconfig " + sanitize.Printable(kubeconfig)
+			if m.Kind == string(config.KindK3s) {
+				kubectl = "sudo k3s" + strings.TrimPrefix(kubectl, "sudo")
+			}
+			p := a.newPage()
+			describeBackup(p, m)
+			fmt.Fprintf(a.stdout, "%sIts API is open, on a copy that nothing else reads. In another terminal on this host:\n\n  %s get all,configmaps,secrets -A\n  %[2]s -n default get configmap NAME -o yaml\n\n"+
+				"To bring an object back, take resourceVersion and uid out of it, and `kubectl apply` it. Ctrl-C ends this.\n", p.b.String(), kubectl)
+		}))
+	}
+	return cmd
+}

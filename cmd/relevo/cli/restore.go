@@ -1,0 +1,157 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/backup/archive"
+	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// restorePlan is what `relevo restore --dry-run` prints.
+type restorePlan struct {
+	Manifest archive.Manifest `json:"manifest"`
+	api.Examined
+}
+
+func newRestoreCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "restore FILE",
+		Short: "Put the cluster back to what a backup has",
+		Long: "Put the cluster back to what a backup has. The master first starts its control plane on\n" +
+			"the backup in a sandbox, and the command shows what would change, by kind of object, and\n" +
+			"asks. Then the master stops, keeps its datastore aside, and starts on the backup with\n" +
+			"higher revisions, so that clients list again. The standbys follow by themselves. Without a\n" +
+			"master, a standby becomes it.\n\n" +
+			"Where the cluster is gone, use `relevo init --restore` on a new board. For single objects,\n" +
+			"use `relevo backup open`. With --dry-run, exit code 3 means that it does not start.",
+		Args: cobra.ExactArgs(1),
+	}
+	open, out, f := addKeyFlag(a, cmd), formatTable, cmd.Flags()
+	dryRun := f.Bool("dry-run", false, "show what would change, and change nothing")
+	yes := f.BoolP("yes", "y", false, "do not ask")
+	keys := f.Bool("with-keys", false, "also put back the control plane's keys and manifests; with k3s that is always done")
+	f.VarP(&out, "output", "o", "with --dry-run: table, json or yaml")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx, in := cmd.Context(), interactive(cmd.InOrStdin())
+		if in == nil && !*yes && !*dryRun {
+			return errors.New("nothing was changed, since there is no terminal to ask on: run it with --dry-run, then with --yes")
+		}
+		file, progress, err := open(args[0])
+		if err != nil {
+			return err
+		}
+		defer progress.End()
+		agent, err := a.client()
+		if err != nil {
+			return err
+		}
+		defer agent.Close()
+		contents, err := file.Verify(ctx)
+		if err != nil {
+			return asRoot(err)
+		}
+		q := url.Values{api.ParamFor: {api.ForRestore}, api.ParamBy: {a.env("SUDO_USER")}, api.ParamFile: {file.Path}}
+		if *dryRun {
+			q.Set(api.ParamFor, api.ForDryRun)
+		}
+		if *keys {
+			q.Set(api.ParamKeys, "yes")
+		}
+		found, err := file.Examine(ctx, agent, q)
+		if progress.End(); err != nil {
+			return fmt.Errorf("nothing was changed: %w", err)
+		}
+		q = maps.Clone(q)
+		q.Set(api.ParamNode, found.Node)
+		q.Set(api.ParamTicket, found.Ticket)
+		found.Ticket = ""
+		plan := restorePlan{contents.Manifest, found}
+		if err := a.print(out, plan, func(p *page) { showRestore(p, plan) }); err != nil || *dryRun {
+			if !found.Rehearsal.OK {
+				a.code = exitDegraded
+			}
+			return err
+		}
+		if !found.Rehearsal.OK {
+			return errors.New("nothing was changed, since the backup has not passed its check: choose another, or mend what the line above says")
+		}
+		if agreed, err := (setup.Dialogue{In: in, Yes: *yes, Out: a.stdout}).Insisted("\nRestore it"); err != nil || !agreed {
+			q.Set(api.ParamCancel, "yes")
+			return errors.Join(errors.New("nothing was changed: answer yes to restore it"), err, a.restore(context.WithoutCancel(ctx), agent, q, progress))
+		}
+		return a.restore(ctx, agent, q, progress)
+	}
+	return cmd
+}
+
+// restore has a candidate serve the backup that it has examined.
+func (a *app) restore(ctx context.Context, agent *api.Client, q url.Values, progress *progress) error {
+	begin := a.now()
+	answer, err := agent.Stream(ctx, api.PathBackupRestore, q, nil)
+	if err != nil {
+		return err
+	}
+	err = api.EachProgress(answer, func(p api.Progress) error {
+		switch {
+		case p.Promote != "":
+			progress.Step("promoting " + p.Promote)
+			_, err := agent.Do(ctx, api.Order{Verb: api.VerbFailover, To: p.Promote, Force: true, By: a.env("SUDO_USER"), Why: "restore of a backup"})
+			return err
+		case p.Done != "":
+			fmt.Fprintf(a.stdout, "Restored in %s: %s\nThe standbys copy it anew; `relevo status` shows when they are ready.\n", human(a.now().Sub(begin).Round(time.Second)), sanitize.Printable(p.Done))
+		default:
+			progress.Step(p.Step)
+		}
+		return nil
+	})
+	if ctx.Err() != nil {
+		return errors.New("the restore goes on without this command: `relevo history` shows what becomes of it")
+	}
+	return err
+}
+
+func showRestore(p *page, plan restorePlan) {
+	describeBackup(p, plan.Manifest)
+	if showStart(p, plan.Rehearsal); !plan.Rehearsal.OK {
+		return
+	}
+	var rows [][]span
+	for _, c := range plan.Changes {
+		more := ""
+		if c.Returns+c.Reverts+c.Goes > len(c.Examples) {
+			more = " …"
+		}
+		number := func(n int) span { return span{text: strconv.Itoa(n)} }
+		rows = append(rows, []span{{text: c.Resource}, number(c.Returns), number(c.Reverts), number(c.Goes), {text: strings.Join(c.Examples, " ") + more}})
+	}
+	if p.line(); len(rows) == 0 {
+		p.text("No object would change.")
+	} else {
+		p.table([]string{"KIND", "COME BACK (+)", "CHANGE BACK (~)", "GO (-)", "FOR INSTANCE"}, rows)
+	}
+	p.line()
+	if n := len(plan.Keys); n > 0 {
+		what := "They are put back, too"
+		if plan.KeysStay {
+			what = "The present ones stay; --with-keys puts those back"
+		}
+		p.text("Of the control plane's keys and manifests the backup has %s with other content, such as %s. %s.", count(n, "file", "files"), plan.Keys[0], what)
+	}
+	if plan.NoMaster {
+		p.text("There is no master: %s would become it.", plan.Node)
+	} else {
+		p.text("The API would be away while the control plane on %s starts again. Its present datastore is kept aside.", plan.Node)
+	}
+	showWarnings(p, plan.Warnings)
+}
