@@ -61,7 +61,7 @@ func TestBench(t *testing.T) {
 	parts := []part{
 		{"Race", b.race}, {"Race on SD cards", b.raceOnCards}, {"Synchronous copy and watches", b.synchronous},
 		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication", b.replication},
-		{"Idle cost", b.idle}, {"Size", b.size},
+		{"Backups", b.backups}, {"Idle cost", b.idle}, {"Size", b.size},
 		{"Failover with k3s and kubeadm", nil}, {"Domains", nil}, // other tests measure these
 	}
 	if wanted.MatchString("Replication") {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -55,6 +56,15 @@ func (c *cluster) dynamicClient(ip string, from place, timeout time.Duration) dy
 	})
 	ok(c.t, err)
 	return d
+}
+
+func (n *node) must(t *testing.T, script string) string {
+	t.Helper()
+	out, err := n.Script(within(t, 2*time.Minute), script)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	return strings.TrimSpace(out)
 }
 
 // write is one acknowledged write.
@@ -240,4 +250,20 @@ func (w *writer) newest() write {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.acked[len(w.acked)-1]
+}
+
+func (c *cluster) currentMaster() *node {
+	c.t.Helper()
+	s := c.waitMaster(2*time.Minute, "", 0)
+	return c.node(s.Master.Node)
+}
+
+// addNodes adds hosts that are off, and no members of c.
+func (c *cluster) addNodes(names ...string) (out []*node) {
+	hs, err := c.lab.AddHosts(c.t.Context(), names...)
+	ok(c.t, err)
+	for _, h := range hs {
+		out = append(out, &node{h})
+	}
+	return out
 }

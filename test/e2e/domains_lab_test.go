@@ -70,16 +70,6 @@ func (n *node) offerPage(t *testing.T, name string, published bool) {
 	ok(t, n.WriteFile(t.Context(), "/etc/relevo/services.d/"+name+".yaml", []byte(text), 0o644))
 }
 
-// addNodes adds hosts that are off, and no members of c.
-func (c *cluster) addNodes(names ...string) (out []*node) {
-	hs, err := c.lab.AddHosts(c.t.Context(), names...)
-	ok(c.t, err)
-	for _, h := range hs {
-		out = append(out, &node{h})
-	}
-	return out
-}
-
 // foundDomain boots hosts and makes a cluster without Kubernetes of them. The first answers DNS. network has the
 // first three numbers of their addresses; "" = they stay in the lab's.
 func (c *cluster) foundDomain(ctx context.Context, deb, name, network string, nodes ...*node) error {

@@ -6,7 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -114,8 +116,9 @@ func (i *informer) waitHas(t *testing.T, name string, d time.Duration) {
 
 // checkCache checks that an informer's cache equals a fresh list within 5 s after the informer has
 // heard from the newest master. Nobody may write meanwhile. Up to then client-go may wait half a
-// minute between two attempts, so that time is only logged.
-func (c *cluster) checkCache(i *informer, from *node) {
+// minute between two attempts, so that time is only logged. Only the objects that a backup has
+// restored may have an older resourceVersion than before.
+func (c *cluster) checkCache(i *informer, from *node, restored ...string) {
 	c.t.Helper()
 	begin := time.Now()
 	stored := c.storedObjects(from)
@@ -153,6 +156,9 @@ func (c *cluster) checkCache(i *informer, from *node) {
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	for _, name := range restored {
+		i.wentBack = slices.DeleteFunc(i.wentBack, func(what string) bool { return strings.HasPrefix(what, strconv.Quote(name)) })
+	}
 	if len(i.wentBack) > 0 {
 		c.t.Errorf("the informer saw resourceVersions go back: %v", i.wentBack)
 	}

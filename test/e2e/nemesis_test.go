@@ -172,12 +172,6 @@ func (c *cluster) sleep(t *testing.T, d time.Duration) {
 
 func (c *cluster) randomNode(r *rand.Rand) *node { return c.nodes[r.IntN(len(c.nodes))] }
 
-func (c *cluster) currentMaster() *node {
-	c.t.Helper()
-	s := c.waitMaster(2*time.Minute, "", 0)
-	return c.node(s.Master.Node)
-}
-
 func (c *cluster) powerCut(t *testing.T, n *node, r *rand.Rand) {
 	ok(t, n.PowerCut(within(t, 30*time.Second)))
 	c.sleep(t, time.Duration(r.IntN(15))*time.Second)

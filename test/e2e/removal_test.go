@@ -43,13 +43,6 @@ func (n *node) wantRefused(t *testing.T, advice string) {
 	n.must(t, "relevo version")
 }
 
-func (n *node) must(t *testing.T, script string) string {
-	t.Helper()
-	out, err := n.Script(within(t, 2*time.Minute), script)
-	ok(t, err)
-	return strings.TrimSpace(out)
-}
-
 // checkNothingLeft checks that no unit, timer or process of relevo has outlived the purge.
 func (n *node) checkNothingLeft(t *testing.T) {
 	t.Helper()

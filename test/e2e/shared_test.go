@@ -26,6 +26,7 @@ func TestUse(t *testing.T) {
 	s.run("Web", webTest)
 	s.run("KubernetesServices", serviceTests)
 	s.run("Replica", replicaTests)
+	s.run("Backup", func(t *testing.T, c *cluster) { backupTests(t, c, commonOptions) }) // last, because it loses the cluster
 }
 
 // TestUpkeep changes keys, names, addresses and the package.

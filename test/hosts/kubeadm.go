@@ -165,15 +165,8 @@ cgroupDriver: cgroupfs
 failSwapOn: false
 `
 
-// InstallKubeadm makes a cluster with `kubeadm init` on the first host, and `kubeadm join` on the others.
-// They are on. The first one has the virtual IP, without which kubeadm cannot finish. With OwnEndpoint nobody has
-// it, and the cluster knows only the first host's own address.
-func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error) {
-	endpoint, line, address := VIP, "controlPlaneEndpoint: "+VIP+":6443", "ip address add "+VIP+"/24 dev eth0; "
-	if l.OwnEndpoint {
-		endpoint, line, address = hosts[0].IP.String(), "", ""
-	}
-	line += "\n" + l.KubeadmMore
+// BringKubeadm gives hosts that are on what the packages of Kubernetes would, with the images.
+func (l *Lab) BringKubeadm(ctx context.Context, hosts ...*Host) error {
 	g, gctx := errgroup.WithContext(ctx)
 	for _, h := range hosts {
 		g.Go(func() error {
@@ -182,7 +175,6 @@ func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error)
 				"/etc/systemd/system/kubelet.service.d/10-kubeadm.conf":   kubeletDropIn,
 				"/etc/systemd/system/containerd.service.d/50-kernel.conf": containerdDropIn,
 				"/etc/containerd/config.toml":                             containerdConfig,
-				"/root/kubeadm.yaml":                                      fmt.Sprintf(kubeadmConfig, h.Name, h.IP, line, kubernetesRelease()),
 			} {
 				if err := h.WriteFile(gctx, name, []byte(text), 0o600); err != nil {
 					return err
@@ -194,7 +186,27 @@ for i in /usr/local/lib/images/*.tar; do ctr -n k8s.io images import --snapshott
 		})
 	}
 	if err := g.Wait(); err != nil {
-		return nil, fmt.Errorf("start containerd: %w", err)
+		return fmt.Errorf("start containerd: %w", err)
+	}
+	return nil
+}
+
+// InstallKubeadm makes a cluster with `kubeadm init` on the first host, and `kubeadm join` on the others.
+// They are on. The first one has the virtual IP, without which kubeadm cannot finish. With OwnEndpoint nobody has
+// it, and the cluster knows only the first host's own address.
+func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error) {
+	endpoint, line, address := VIP, "controlPlaneEndpoint: "+VIP+":6443", "ip address add "+VIP+"/24 dev eth0; "
+	if l.OwnEndpoint {
+		endpoint, line, address = hosts[0].IP.String(), "", ""
+	}
+	line += "\n" + l.KubeadmMore
+	if err := l.BringKubeadm(ctx, hosts...); err != nil {
+		return nil, err
+	}
+	for _, h := range hosts {
+		if err := h.WriteFile(ctx, "/root/kubeadm.yaml", fmt.Appendf(nil, kubeadmConfig, h.Name, h.IP, line, kubernetesRelease()), 0o600); err != nil {
+			return nil, err
+		}
 	}
 	first := hosts[0]
 	if _, err := first.Script(ctx, address+"mkdir -p /root/patches; kubeadm init --config /root/kubeadm.yaml --ignore-preflight-errors=all --skip-phases=addon"); err != nil {
