@@ -3,6 +3,7 @@ package gossip
 import (
 	"net"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 )
@@ -90,6 +91,30 @@ func (b *limitedTransport) FinalAdvertiseAddr(ip string, port int) (net.IP, int,
 
 // StreamCh returns the channel of the accepted streams.
 func (b *limitedTransport) StreamCh() <-chan net.Conn { return b.streams }
+
+// DialAddressTimeout gives up at Shutdown. The end of the pool waits for its joins, and a master's agent that restarts
+// has no seconds of its lease to spare for a host that is off. The dial itself cannot be cancelled; it ends by its timeout.
+func (b *limitedTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	var c net.Conn
+	var err error
+	dialled := make(chan struct{})
+	go func() {
+		c, err = b.NodeAwareTransport.DialAddressTimeout(a, timeout)
+		select {
+		case dialled <- struct{}{}:
+		case <-b.ending:
+			if err == nil {
+				c.Close()
+			}
+		}
+	}()
+	select {
+	case <-dialled:
+		return c, err
+	case <-b.ending:
+		return nil, net.ErrClosed
+	}
+}
 
 // Shutdown closes the transport. The one below waits until somebody has taken the stream that it
 // has just accepted, so this one goes on taking streams until that one has ended.
