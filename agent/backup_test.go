@@ -77,5 +77,10 @@ func TestWholeBackupSchedule(t *testing.T) {
 		if late := time.Since(time.Now().Truncate(time.Hour)); late > 2*time.Minute || warns("backup") {
 			t.Errorf("it was written %v after the hour; n1 warns: %v", late, warns("backup"))
 		}
+		for _, want := range api.Families() {
+			if strings.HasPrefix(want.Name, "relevo_backup_") && !slices.ContainsFunc(v3.ask().Metrics(), func(f api.Metric) bool { return f.Name == want.Name && len(f.Samples) == 1 }) {
+				t.Errorf("v3 does not show %s", want.Name)
+			}
+		}
 	})
 }
