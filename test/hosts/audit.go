@@ -115,14 +115,17 @@ func (h *Host) runsControlPlane(units []string) (runs, frozen bool) {
 }
 
 // isHotStandby reports whether the API server of a host reads the copy of the master's datastore, or
-// waits for the host's own. Then it cannot acknowledge anything.
+// waits for the host's own. Then it cannot acknowledge anything. Nor can one whose host has lost its power: the mark is
+// out of reach some milliseconds before the last process is gone.
 func (h *Host) isHotStandby() bool {
 	pid, err := h.initPID()
 	if err != nil {
-		return false
+		return true
 	}
-	_, err = os.Stat("/proc/" + strconv.Itoa(pid) + "/root/run/relevo/hot")
-	return err == nil
+	run := "/proc/" + strconv.Itoa(pid) + "/root/run"
+	_, err = os.Stat(run + "/relevo/hot")
+	_, gone := os.Stat(run)
+	return err == nil || gone != nil
 }
 
 // Running returns the hosts that run the control plane now.
