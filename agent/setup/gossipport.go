@@ -77,6 +77,11 @@ func (p *target) adoptPort(out io.Writer) {
 
 // addGossipPort adds the key to a configuration file, and leaves the other lines as they are.
 func addGossipPort(path string, port int) error {
+	return editFile(path, func(was []byte) ([]byte, error) { return textWithGossipPort(plaintext.Decode(was), port) })
+}
+
+// editFile changes the text of a file, or of the one that it links to, and keeps its mode and its owner.
+func editFile(path string, change func(was []byte) ([]byte, error)) error {
 	path, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		return err
@@ -89,7 +94,7 @@ func addGossipPort(path string, port int) error {
 	if err != nil {
 		return err
 	}
-	text, err := textWithGossipPort(plaintext.Decode(raw), port)
+	text, err := change(raw)
 	if err != nil {
 		return err
 	}

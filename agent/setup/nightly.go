@@ -5,14 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-	"syscall"
 	"unicode/utf8"
 
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/util/durable"
 )
 
 // OfferNightly offers to write a backup into a folder every night, with the recipients of conf. present is the folder
@@ -51,20 +47,12 @@ func (e Dialogue) OfferNightly(ctx context.Context, path, folder string, conf co
 	return nil
 }
 
-// setBackupFolder adds the section to a configuration. Only one that has it already is written anew as a whole.
 func setBackupFolder(path, folder string, recipients []string) error {
-	path, err := filepath.EvalSymlinks(path)
-	if err != nil {
-		return err
-	}
-	fi, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	was, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
+	return editFile(path, func(was []byte) ([]byte, error) { return textWithBackupFolder(was, path, folder, recipients) })
+}
+
+// textWithBackupFolder adds the section to a configuration. Only one that has it already is written anew as a whole.
+func textWithBackupFolder(was []byte, path, folder string, recipients []string) (text []byte, err error) {
 	section := []byte("\n# Backups that this host writes: docs/backup.md.\n" + config.BackupSection(folder, recipients))
 	if bytes.Contains(was, []byte("\r\n")) {
 		section = bytes.ReplaceAll(section, []byte("\n"), []byte("\r\n"))
@@ -76,18 +64,11 @@ func setBackupFolder(path, folder string, recipients []string) error {
 		}
 		return err
 	}
-	text := slices.Concat(was, section)
+	text = slices.Concat(was, section)
 	if !utf8.Valid(was) || check(text) != nil {
 		if text, err = config.Edit(was, path, map[string]any{"backup.folder": folder, "backup.recipients": append([]string{}, recipients...)}); err == nil {
 			err = check(text)
 		}
 	}
-	if err != nil {
-		return err
-	}
-	if err := durable.Replace(path, text, fi.Mode().Perm()); err != nil {
-		return err
-	}
-	owner := fi.Sys().(*syscall.Stat_t)
-	return durable.GiveTo(path, int(owner.Uid), int(owner.Gid))
+	return text, err
 }
