@@ -187,7 +187,7 @@ func (k *k3sFiles) write(path string, text []byte) error {
 		return err
 	}
 	mode := fs.FileMode(0o600) // it may hold a token
-	if strings.Contains(path, "/systemd/") && !strings.HasSuffix(path, ".env") {
+	if strings.Contains(path, "/systemd/") && (strings.HasSuffix(path, ".service") || strings.HasSuffix(path, ".conf")) {
 		mode = 0o644 // a unit or its drop-in, which systemd shows to all
 	}
 	return durable.Replace(full, text, mode)
