@@ -122,7 +122,8 @@ func (p *Port) WhyAt(ctx context.Context, addr string) (v Verdict, err error) {
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { plain.Close() })()
 	c.SetDeadline(time.Now().Add(whyTimeout))
-	return v, readFrame(c, maxVerdict, &v)
+	err = readFrame(c, maxVerdict, &v)
+	return v, err
 }
 
 // isRefusal reports whether the other side ended the handshake. (The type of a TLS alert from there
