@@ -64,6 +64,24 @@ func TestWholeJoin(t *testing.T) {
 	})
 }
 
+// TestWholeJoinAtVoterThatIsBehind: a voter that has not heard of a token does not call it unknown, and the host gets in by another.
+func TestWholeJoinAtVoterThatIsBehind(t *testing.T) {
+	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *world) {
+		w.enrolled(4)
+		w.keyed(3)
+		v3, m4 := w.host("v3"), w.host("m4")
+		w.cut(v3, w.host("n1"), true)
+		w.cut(v3, w.host("n2"), true)
+		w.until(time.Minute, "n1 or n2 is the arbiter", func() bool { return w.host("n1").isArbiter() || w.host("n2").isArbiter() })
+		token := w.token("n1", api.TokenSpec{})
+		m4.crash()
+		m4.wipe()
+		if _, err := m4.join(token, "m5", "v3"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // TestWholeJoinAfterRemoval: a removal changes the gossip key. A host that joins during the change is a
 // member afterwards, even if mDNS shows it no other member.
 func TestWholeJoinAfterRemoval(t *testing.T) {

@@ -86,9 +86,14 @@ func (r *Registrar) HandleJoin(ctx context.Context, req *peer.JoinRequest) peer.
 	token, ok := r.cluster.Quorum.State().Trust.Token(req.Token)
 	pub := token.Key
 	if !ok { // it may have been created a moment ago: the arbiter knows it first
-		if k, err := cluster.CallArbiter(ctx, r.cluster.Arbiter, PathToken, tokenRequest{req.Token}, r.handleToken); err == nil && len(k.Key) > 0 {
-			pub, ok = k.Key, true
+		k, err := askArbiter(ctx, r, PathToken, tokenRequest{req.Token}, r.handleToken)
+		if err != nil { // a voter that has just booted or is cut off lacks the newest tokens; another may have them
+			r.wrongProofs.add(ip)
+			reply := refuse(peer.JoinNotNow, "%s does not know the token %s, and could not ask the other voters: %v. Nothing is lost, try again", r.node, req.Token, err)
+			reply.See = r.cluster.VoterAddrs()
+			return reply
 		}
+		pub, ok = k.Key, len(k.Key) > 0
 	}
 	if !ok {
 		r.wrongProofs.add(ip)
@@ -99,7 +104,7 @@ func (r *Registrar) HandleJoin(ctx context.Context, req *peer.JoinRequest) peer.
 		r.wrongProofs.add(ip)
 		return refuse(peer.JoinBadProof, "the proof does not fit the token %s: it was not signed with the token's secret, or was made for another connection", req.Token)
 	}
-	rep, err := r.admit(ctx, admitRequest{req.Token, req.Node, req.KeySum()})
+	rep, err := askArbiter(ctx, r, PathAdmit, admitRequest{req.Token, req.Node, req.KeySum()}, r.handleAdmit)
 	switch {
 	case err != nil:
 		return refuse(peer.JoinNotNow, "the voters could not agree to let %s in: %v. Nothing is lost, try again", req.Node, err)
@@ -125,11 +130,11 @@ func (r *Registrar) HandleJoin(ctx context.Context, req *peer.JoinRequest) peer.
 	return reply
 }
 
-// admit asks the arbiter to let a host in. Hosts join in a row, and the vote of one makes another voter the arbiter
+// askArbiter calls the arbiter for a host that joins. Hosts join in a row, and the vote of one makes another voter the arbiter
 // just when the next asks. So it tries for as long as that may take; the same request again changes nothing.
-func (r *Registrar) admit(ctx context.Context, in admitRequest) (admitReply, error) {
+func askArbiter[In, Out any](ctx context.Context, r *Registrar, path string, in In, local func(context.Context, string, In) (Out, error)) (Out, error) {
 	for begin := time.Now(); ; {
-		rep, err := cluster.CallArbiter(ctx, r.cluster.Arbiter, PathAdmit, in, r.handleAdmit)
+		rep, err := cluster.CallArbiter(ctx, r.cluster.Arbiter, path, in, local)
 		if err == nil || time.Since(begin) > 2*cluster.ArbiterTimeout || !wait.For(ctx, 4*cluster.ArbiterPoll) {
 			return rep, err
 		}
