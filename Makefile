@@ -8,6 +8,8 @@ SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || echo 0)
 MTIME = $(shell date -u -d @$(SOURCE_DATE_EPOCH) +%Y-%m-%dT%H:%M:%SZ)
 LDFLAGS = -s -w -X main.release=$(VERSION)
 GOBUILD = CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags '$(LDFLAGS)'
+# For 32-bit ARM our own code is not inlined, but for the copy of the datastore: docs/dev/architecture.md, Size.
+SMALL = '-gcflags=relevo.dev/relevo/...=-l -dwarf=false' '-gcflags=relevo.dev/relevo/agent/replica/...=-dwarf=false'
 BIN ?= bin/relevo
 TOOL = go tool -modfile=packaging/tools/go.mod
 RUN ?= .
@@ -60,7 +62,8 @@ deb: ## dist/relevo_VERSION_{armhf,arm64,amd64}.deb, relevo-web and relevo-cloud
 	@for shell in bash zsh fish; do $(DIST)/stage/relevo completion $$shell > $(DIST)/stage/$$shell-completion; done
 	@for a in $(DEB_ARCHES); do \
 		IFS=: read -r deb arch arm <<< "$$a"; bin=$(DIST)/stage/relevo-$$deb; out=$(DIST)/relevo_$(VERSION)_$$deb.deb; \
-		GOARCH=$$arch GOARM=$$arm $(GOBUILD) -o $$bin ./cmd/relevo; \
+		small=(); [ -z "$$arm" ] || small=($(SMALL)); \
+		GOARCH=$$arch GOARM=$$arm $(GOBUILD) "$${small[@]}" -o $$bin ./cmd/relevo; \
 		sed -e "s|\$${ARCH}|$$deb|; s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${BIN}|$$bin|; s|\$${COMPRESSION}|$(COMPRESSION)|; s|\$${STAGE}|$(DIST)/stage|" nfpm.yaml > $$bin.yaml; \
 		$(TOOL) nfpm package -f $$bin.yaml -p deb -t $$out > /dev/null; \
 		echo "built $$out, $$(stat -c %s $$out | numfmt --to=si)B (binary $$(stat -c %s $$bin | numfmt --to=si)B)"; \
