@@ -43,6 +43,9 @@ contents:
   - src: systemd/relevo-packet@.service
     dst: /usr/lib/systemd/system/relevo-packet@.service
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: systemd/relevo-step@.service
+    dst: /usr/lib/systemd/system/relevo-step@.service
+    file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: systemd/relevo.tmpfiles
     dst: /usr/lib/tmpfiles.d/relevo.conf
     file_info: {mode: 0644, mtime: "${MTIME}"}

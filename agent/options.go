@@ -14,6 +14,7 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/avahi"
@@ -62,6 +63,8 @@ type Options struct {
 	Services func(cfg config.Kubernetes, api config.KubernetesAPI) (services.Source, func(), error)
 	// BackupJob writes a scheduled backup; nil = `relevo backup` does, as a service of systemd.
 	BackupJob func(ctx context.Context) error
+	// Steps runs the steps of jobs; nil = relevo-step@.service does.
+	Steps jobs.Units
 	// Fence switches a host off by a device; nil = fence.command.
 	Fence func(ctx context.Context, o mastership.FenceOrder) error
 }

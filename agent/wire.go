@@ -6,6 +6,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/backup"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/deploy"
 	"relevo.dev/relevo/agent/events"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/failover/drain"
@@ -15,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
@@ -51,6 +53,8 @@ func (a *agent) wire() {
 
 	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,
 		ConfigPath: o.ConfigPath, Job: o.BackupJob}))
+
+	add(a, deploy.New(c, a.audit, add(a, jobs.New(c, a.audit, o.Steps))))
 
 	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
 		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,

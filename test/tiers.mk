@@ -62,7 +62,7 @@ race: ## the race detector (gcc)
 
 # health reads /proc and /sys, where alignment and the size of an int matter.
 armv6: ## build for ARMv6, check its size, and run the tests of health on an emulated arm1176 (qemu-user-static)
-	@GOARCH=arm GOARM=6 $(GOBUILD) -o .cache/relevo-armv6 ./cmd/relevo
+	@GOARCH=arm GOARM=6 $(GOBUILD) $(SMALL) -o .cache/relevo-armv6 ./cmd/relevo
 	@n=$$(stat -c %s .cache/relevo-armv6); echo "the ARMv6 program has $$n bytes, of 30000000 at most"; [ $$n -le 30000000 ]
 	@$(call gotest,$@,GOARCH=arm GOARM=6) -short -exec 'qemu-arm-static -cpu arm1176' ./health
 
@@ -77,7 +77,7 @@ programs:
 
 # These tests on hosts run only with SLOW=1, or by name. They take minutes each, and whole agents or a shorter test
 # cover their main path.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup)$$ \
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup|DeployFaults|DeployAdopted)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^Replica$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
 	^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 )
 
@@ -63,7 +64,7 @@ type Order struct {
 	Keep  bool   `json:"keep,omitempty"` // only compare, do not copy again
 	// Finish completes a change of the CA that waits for members.
 	Finish bool `json:"finish,omitempty"`
-	// DryRun only checks whether a switchover, a recovery or leaving would be carried out. It
+	// DryRun only checks whether a switchover, a recovery, a job or leaving would be carried out. It
 	// changes nothing, so the audit does not record it.
 	DryRun bool `json:"dry_run,omitempty"`
 	// Key is for VerbReplace: the SHA-256 of a public key.
@@ -74,20 +75,24 @@ type Order struct {
 	Token *TokenSpec `json:"token,omitempty"`
 	// Domain is for VerbDomainInvite and VerbDomainAccept.
 	Domain *DomainSpec `json:"domain,omitempty"`
+	// Deploy is for VerbDeploy; nil = the defaults.
+	Deploy *DeploySpec `json:"deploy,omitempty"`
+	// Digest is that of the plan which the person has agreed to; "" = any.
+	Digest string `json:"digest,omitempty"`
 }
 
 // IsDryRun reports whether the order is a dry run. It returns an error if a dry run is asked for
 // and the verb has none, because the order would really be carried out.
 func (o Order) IsDryRun() (bool, error) {
-	if !o.DryRun || o.Verb == VerbSwitchover || o.Verb == VerbRecover || o.Verb == VerbLeave || o.Verb == VerbStepDown && !o.Force {
+	if !o.DryRun || o.Verb == VerbSwitchover || o.Verb == VerbRecover || o.Verb == VerbLeave || o.Verb == VerbDeploy || o.Verb == VerbDeployUndo || o.Verb == VerbStepDown && !o.Force {
 		return o.DryRun, nil
 	}
-	return false, fmt.Errorf("%.40q cannot be tried without carrying it out, so nothing was done: only switchover, recover and leave have a dry run", o.Action())
+	return false, fmt.Errorf("%.40q cannot be tried without carrying it out, so nothing was done: only switchover, recover, deploy and leave have a dry run", o.Action())
 }
 
 // nodes returns the nodes that an access must be allowed to change for this order.
 func (o Order) nodes() []string {
-	if o.Verb == VerbDomainInvite || o.Verb == VerbDomainAccept || o.Verb == VerbDomainRevoke {
+	if slices.Contains([]Verb{VerbDomainInvite, VerbDomainAccept, VerbDomainRevoke, VerbDeploy, VerbDeployUndo, VerbJobStop}, o.Verb) {
 		return []string{"the whole cluster"}
 	}
 	if o.Verb != VerbTokenCreate {
@@ -128,6 +133,8 @@ type Done struct {
 	Token string `json:"token,omitempty"`
 	// Rehearsed is set for VerbRehearse, by node.
 	Rehearsed []Rehearsal `json:"rehearsed,omitempty"`
+	// Job is set for the verbs that begin one.
+	Job *Job `json:"job,omitempty"`
 }
 
 // maxOrder limits the body of a request that changes something.

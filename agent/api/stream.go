@@ -35,7 +35,7 @@ func (s *Server) withStreams(h http.Handler) http.Handler {
 			return
 		}
 		who := s.localCaller(r)
-		if err := who.May(string(VerbBackup), s.cfg.Node); err != nil {
+		if err := who.May(actionOf(r), s.cfg.Node); err != nil {
 			s.deny(w, who, changeOf(r), err)
 			return
 		}
@@ -83,7 +83,7 @@ func (f flushing) Write(p []byte) (int, error) {
 }
 
 // ErrNoStreams means that an agent does not know a stream.
-var ErrNoStreams = errors.New("its relevo is too old for backups: upgrade it")
+var ErrNoStreams = errors.New("its relevo is too old for this: upgrade it")
 
 // Streamed returns the body of an answer that [Stream] or [Refuse] gave. An error of the other side is that of its
 // last Read.
@@ -119,7 +119,7 @@ func (s streamed) Read(p []byte) (int, error) {
 // Stream begins a stream. The caller closes its answer.
 func (c *Client) Stream(ctx context.Context, path string, q url.Values, body io.Reader) (io.ReadCloser, error) {
 	if c.socket == "" {
-		return nil, errors.New("backups do not travel through --context: type this on one of the boards")
+		return nil, errors.New("backups and keys do not travel through --context: type this on one of the boards")
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://relevo"+path+"?"+q.Encode(), body)
 	if err != nil {
@@ -127,7 +127,7 @@ func (c *Client) Stream(ctx context.Context, path string, q url.Values, body io.
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, c.explain("a backup", err)
+		return nil, c.explain(strings.ReplaceAll(strings.TrimPrefix(path, "/v1/"), "/", " "), err)
 	}
 	answer, err := Streamed(resp)
 	if errors.Is(err, ErrNoStreams) {

@@ -75,10 +75,10 @@ const (
 
 // Register mounts the streams and calls. Guests may call none.
 func (k *Keeper) Register(mux *rpc.Mux) {
-	mux.Streams = map[string]http.HandlerFunc{
-		api.PathBackupRead: k.passOn(k.sources), api.PathBackupExamine: k.passOn(k.examiner),
-		api.PathBackupRestore: k.passOn(restorer), api.PathBackupNote: k.takeNote,
-	}
+	mux.Stream(api.PathBackupRead, k.passOn(k.sources))
+	mux.Stream(api.PathBackupExamine, k.passOn(k.examiner))
+	mux.Stream(api.PathBackupRestore, k.passOn(restorer))
+	mux.Stream(api.PathBackupNote, k.takeNote)
 	mux.Serve(api.PathBackupRead, k.forMembers(k.give))
 	mux.Serve(api.PathBackupExamine, k.forMembers(k.examine))
 	mux.Serve(api.PathBackupRestore, k.forMembers(k.restore))
@@ -114,7 +114,7 @@ func (k *Keeper) passOn(to func(context.Context, url.Values) ([]string, error)) 
 		var answer io.ReadCloser
 		for _, node := range nodes {
 			var refused error
-			if answer, refused = k.call(r.Context(), node, r.URL.Path, q, r.Body); refused == nil {
+			if answer, refused = k.Cluster.Stream(r.Context(), node, r.URL.Path, q, r.Body); refused == nil {
 				break
 			}
 			err = errors.Join(err, fmt.Errorf("%s: %w", node, refused))
@@ -127,22 +127,6 @@ func (k *Keeper) passOn(to func(context.Context, url.Values) ([]string, error)) 
 		}
 		k.note(who, action, q.Get(api.ParamFile), err)
 	}
-}
-
-func (k *Keeper) call(ctx context.Context, node, path string, q url.Values, body io.Reader) (io.ReadCloser, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, path+"?"+q.Encode(), body)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := k.Cluster.Port.Do(node, req)
-	if err != nil {
-		return nil, err
-	}
-	if k.Cluster.Port.Guest(node) {
-		resp.Body.Close()
-		return nil, errors.New("it is a guest")
-	}
-	return api.Streamed(resp)
 }
 
 // actionOf names a stream in the audit.
@@ -183,7 +167,7 @@ func (k *Keeper) forMembers(begin work) http.Handler {
 		by = sanitize.Line(by, 64) + "@" + from
 		q.Set(api.ParamBy, by)
 		var answer func(io.Writer) error
-		err := k.enrolled(ctx, from)
+		err := k.Cluster.Enrolled(ctx, from)
 		switch {
 		case err != nil:
 		case !ok || r.Method != http.MethodPost:
@@ -200,14 +184,6 @@ func (k *Keeper) forMembers(begin work) http.Handler {
 		}
 		k.Audit.RecordForwarded(from, by, actionOf(r.URL.Path, q), sanitize.Line(q.Get(api.ParamFile), 256), "", err)
 	})
-}
-
-// enrolled refuses a caller that has only a certificate of the CA, and not the key that the roster has for it.
-func (k *Keeper) enrolled(ctx context.Context, from string) error {
-	if cert := peer.CertOf(ctx); cert == nil || !k.Cluster.Roster().Has(from, peer.KeySum(cert)) {
-		return fmt.Errorf("%s is not known as a member yet: try again in some seconds", from)
-	}
-	return nil
 }
 
 // candidates returns the standbys, this host first, and the master; "" = there is none.

@@ -4,8 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
+	"net/url"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
 )
 
@@ -52,5 +57,30 @@ func (d *Directory) Reach(ctx context.Context, addr string, limit time.Duration)
 		return err
 	}
 	c.Close()
+	return nil
+}
+
+// Stream begins a stream on a member, which may be this host. The caller closes its answer.
+func (d *Directory) Stream(ctx context.Context, node, path string, q url.Values, body io.Reader) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, path+"?"+q.Encode(), body)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := d.Port.Do(node, req)
+	if err != nil {
+		return nil, err
+	}
+	if d.Port.Guest(node) {
+		resp.Body.Close()
+		return nil, errors.New("it is a guest")
+	}
+	return api.Streamed(resp)
+}
+
+// Enrolled refuses a caller that has only a certificate of the CA, and not the key that the roster has for it.
+func (d *Directory) Enrolled(ctx context.Context, from string) error {
+	if cert := peer.CertOf(ctx); cert == nil || !d.Roster().Has(from, peer.KeySum(cert)) {
+		return fmt.Errorf("%s is not known as a member yet: try again in some seconds", from)
+	}
 	return nil
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -28,6 +29,15 @@ func (d *Directory) Agreed(ctx context.Context) (View, error) {
 		return v, err
 	}
 	return d.OthersView(ctx), nil
+}
+
+// Master returns the holder of the term, or an error if there is none.
+func (d *Directory) Master(ctx context.Context) (string, error) {
+	v, err := d.Agreed(ctx)
+	if err == nil && (v.Holder == "" || v.Released) {
+		err = errors.New("there is no master: `relevo status` shows why")
+	}
+	return v.Holder, err
 }
 
 // OthersView returns what the other members know of the agreement.

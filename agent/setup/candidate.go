@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/systemd"
 )
@@ -288,4 +290,22 @@ func (p *target) vip(found detect.Found) netip.Addr {
 		return found.VIP()
 	}
 	return netip.Addr{}
+}
+
+// WithCandidate returns the text of a member's configuration with the section `candidate:` for what was found, and
+// with the name of its Node.
+func WithCandidate(text []byte, found detect.Found, vip netip.Prefix, synchronous bool, node string) ([]byte, *config.Config, error) {
+	found.Agent, found.Server = nil, nil // the name is set below, since the file may have the section `kubernetes:`
+	section, _ := found.CandidateYAML(vip, synchronous)
+	rest := strings.Replace(string(plaintext.Decode(text)), exampleCandidate, "", 1)
+	text = []byte(strings.TrimRight(rest, "\n") + "\n\n" + section)
+	c, err := config.Parse(bytes.NewReader(text), config.DefaultPath)
+	if err != nil || cmp.Or(c.Kubernetes.Node, c.Node) == node {
+		return text, c, err
+	}
+	if text, err = config.Edit(text, config.DefaultPath, map[string]any{"kubernetes.node": node}); err != nil {
+		return nil, nil, err
+	}
+	c, err = config.Parse(bytes.NewReader(text), config.DefaultPath)
+	return text, c, err
 }

@@ -6,13 +6,10 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"gopkg.in/yaml.v3"
 
@@ -77,32 +74,7 @@ func (p *target) adoptPort(out io.Writer) {
 
 // addGossipPort adds the key to a configuration file, and leaves the other lines as they are.
 func addGossipPort(path string, port int) error {
-	return editFile(path, func(was []byte) ([]byte, error) { return textWithGossipPort(plaintext.Decode(was), port) })
-}
-
-// editFile changes the text of a file, or of the one that it links to, and keeps its mode and its owner.
-func editFile(path string, change func(was []byte) ([]byte, error)) error {
-	path, err := filepath.EvalSymlinks(path)
-	if err != nil {
-		return err
-	}
-	fi, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	text, err := change(raw)
-	if err != nil {
-		return err
-	}
-	if err := durable.Replace(path, text, fi.Mode().Perm()); err != nil {
-		return err
-	}
-	owner := fi.Sys().(*syscall.Stat_t)
-	return durable.GiveTo(path, int(owner.Uid), int(owner.Gid))
+	return durable.Edit(path, func(was []byte) ([]byte, error) { return textWithGossipPort(plaintext.Decode(was), port) })
 }
 
 func textWithGossipPort(text []byte, port int) ([]byte, error) {

@@ -39,6 +39,8 @@ type Init struct {
 	k3s     k3sFiles
 	// tells means that hosts which join are told the units of the control plane here.
 	tells bool
+	// deploys means that this host has k3s or no Kubernetes, so `relevo deploy` does the rest.
+	deploys bool
 
 	Neighbours func(ctx context.Context, backend string) []api.Neighbour // searches until ctx ends
 	again      time.Duration                                             // lookAgain
@@ -118,6 +120,7 @@ func (f *Init) prepare(ctx context.Context, p *target) (err error) {
 		return err
 	}
 	found := f.Look(ctx)
+	f.deploys = found.Kind == detect.K3sServer || found.Kind == detect.Nothing && !f.VoteOnly
 	if err := f.checkHost(ctx, p, found); err != nil {
 		return err
 	}
@@ -230,7 +233,7 @@ func (f *Init) propose(ctx context.Context, p *target, found detect.Found) error
 			f.Say("It only votes, because of --vote-only.")
 		}
 		if f.Vip != "" && f.Vip != "none" {
-			f.Say("  --vip is ignored: only a master has the virtual IP, and this host cannot be one.")
+			f.Say("  --vip is ignored: only a master has the virtual IP, and this host is none. `relevo deploy k3s` takes it, too.")
 		}
 		return nil
 	}

@@ -3,18 +3,12 @@ package setup
 import (
 	"bufio"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/netip"
-	"os"
-	"path/filepath"
-	"strings"
 
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/controlplane/k3s"
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/systemd"
 )
@@ -135,22 +129,8 @@ func (k *k3sFiles) carryOut(ctx context.Context) error {
 	fail := func(err error) error {
 		return fmt.Errorf("this host is a member now, but k3s's files could not be written: %w; docs/k3s.md describes the changes by hand", err)
 	}
-	for path, to := range k.plan.Links {
-		full := filepath.Join(k.root, path)
-		if err := os.MkdirAll(filepath.Dir(full), 0o755); err != nil {
-			return fail(err)
-		}
-		if target, err := os.Readlink(full); err == nil && target == to {
-			continue
-		}
-		if err := os.Symlink(to, full); err != nil {
-			return fail(err)
-		}
-	}
-	for _, path := range k.plan.Paths() {
-		if err := k.write(path, k.plan.Files[path]); err != nil {
-			return fail(err)
-		}
+	if err := k.write(k.plan); err != nil {
+		return fail(err)
 	}
 	if k.plan.Reload {
 		if err := k.reload(ctx); err != nil {
@@ -163,32 +143,13 @@ func (k *k3sFiles) carryOut(ctx context.Context) error {
 	return nil
 }
 
-// write replaces a file, and keeps a copy of the old one beside it.
-func (k *k3sFiles) write(path string, text []byte) error {
-	full := filepath.Join(k.root, path)
-	if err := os.MkdirAll(filepath.Dir(full), 0o755); err != nil {
-		return err
-	}
-	old, err := os.ReadFile(full)
-	switch {
-	case err == nil:
-		kept := full + ".before-relevo"
-		for i := 2; ; i++ {
-			if err = durable.New(kept, old, 0o600); !errors.Is(err, fs.ErrExist) {
-				break
-			}
-			kept = fmt.Sprintf("%s.before-relevo-%d", full, i)
+// write writes files, and tells where the old ones are.
+func (k *k3sFiles) write(plan k3s.Plan) error {
+	kept, err := plan.Write(k.root)
+	for _, path := range plan.Paths() {
+		if kept[path] != "" {
+			k.say("The old %s was saved as %s.", path, kept[path])
 		}
-		if err != nil {
-			return err
-		}
-		k.say("The old %s was saved as %s.", path, filepath.Base(kept))
-	case !errors.Is(err, fs.ErrNotExist):
-		return err
 	}
-	mode := fs.FileMode(0o600) // it may hold a token
-	if strings.Contains(path, "/systemd/") && (strings.HasSuffix(path, ".service") || strings.HasSuffix(path, ".conf")) {
-		mode = 0o644 // a unit or its drop-in, which systemd shows to all
-	}
-	return durable.Replace(full, text, mode)
+	return err
 }

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // OfferNightly offers to write a backup into a folder every night, with the recipients of conf. present is the folder
@@ -48,7 +49,7 @@ func (e Dialogue) OfferNightly(ctx context.Context, path, folder string, conf co
 }
 
 func setBackupFolder(path, folder string, recipients []string) error {
-	return editFile(path, func(was []byte) ([]byte, error) { return textWithBackupFolder(was, path, folder, recipients) })
+	return durable.Edit(path, func(was []byte) ([]byte, error) { return textWithBackupFolder(was, path, folder, recipients) })
 }
 
 // textWithBackupFolder adds the section to a configuration. Only one that has it already is written anew as a whole.

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"gopkg.in/yaml.v3"
@@ -137,7 +136,7 @@ func (r Rename) finish(ctx context.Context, out io.Writer, p *target, was, name 
 	if err != nil {
 		return err
 	}
-	if err := rewrite(p.Config, text); err != nil {
+	if err := durable.Edit(p.Config, func([]byte) ([]byte, error) { return text, nil }); err != nil {
 		return fmt.Errorf("write the new name into the configuration: %w; run the same command again", err)
 	}
 	fmt.Fprintf(out, "The new name was written into %s.\n", p.Config)
@@ -171,21 +170,6 @@ func (r Rename) oldNameGone(ctx context.Context, was, name string) bool {
 		return slices.ContainsFunc(v.Members, func(m api.Member) bool { return m.Node == node })
 	}
 	return err == nil && has(name) && !has(was)
-}
-
-// rewrite replaces the content of a file, and keeps its owner and mode.
-func rewrite(path string, text []byte) error {
-	st, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	if err := durable.Replace(path, text, st.Mode().Perm()); err != nil {
-		return err
-	}
-	if own, ok := st.Sys().(*syscall.Stat_t); ok {
-		return os.Chown(path, int(own.Uid), int(own.Gid))
-	}
-	return nil
 }
 
 // memberAddresses returns the peer addresses of the other members that are alive, voters first.

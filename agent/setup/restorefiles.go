@@ -19,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/backup/archive"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 )
 
@@ -125,16 +126,8 @@ func (p *settingsPlan) describe() (lines []string) {
 
 // write writes the files, and gives a kubelet its credentials. master has the keys of the control plane.
 func (p *settingsPlan) write(ctx context.Context, to *k3sFiles, master map[string][]byte) error {
-	for _, path := range slices.Sorted(maps.Keys(p.files)) {
-		if err := to.write(path, p.files[path]); err != nil {
-			return err
-		}
-	}
-	for path, target := range p.links {
-		path = filepath.Join(p.root, path)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.Symlink(target, path)); err != nil {
-			return err
-		}
+	if err := to.write(k3s.Plan{Files: p.files, Links: p.links}); err != nil {
+		return err
 	}
 	// A takeover makes no such folder: it may be a disk that is not mounted. Here a person has said that it is new.
 	dir := cmp.Or(p.cp.DataDir, filepath.Dir(p.cp.Datastore.Data()))

@@ -37,6 +37,9 @@ func (f *Init) Welcome(ctx context.Context, a Agent, show func(api.Status) strin
 	if f.tells {
 		f.Say("\nWith --candidate at the end of that line, the host can take over the control plane.")
 	}
+	if f.deploys {
+		f.Say("\nThen run this once, on any of them:\n\n  sudo relevo deploy k3s")
+	}
 	if f.backend != "" {
 		wait.For(ctx, f.again)
 	}

@@ -56,7 +56,7 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 	}
 	switch m := s.Master; {
 	case m == nil && s.Term == 0:
-		return critical("there is no master yet", "no host has run the control plane since the cluster was made", "start the control plane on the host that has the data: relevo makes that host the master")
+		return critical("there is no master yet", "no host has run the control plane since the cluster was made", "`sudo relevo deploy k3s` installs Kubernetes; if a candidate has a control plane already, start it there: relevo makes that host the master")
 	case m == nil:
 		return critical("there is no master", "the last master has stopped and given up its term", nextStep(s, "none has taken over: `relevo history`, and `journalctl -u relevo` on the candidates, show why"))
 	case m.State == api.MasterUnknown:

@@ -158,7 +158,12 @@ func (l *Lab) InstallK3s(ctx context.Context, version string, hosts ...*Host) (*
 
 // K3sAdmin returns the administrator's credentials from the kubeconfig of a server.
 func (h *Host) K3sAdmin(ctx context.Context) (*Kube, error) {
-	text, err := h.ReadFile(ctx, "/etc/rancher/k3s/k3s.yaml")
+	return h.Kubeconfig(ctx, "/etc/rancher/k3s/k3s.yaml")
+}
+
+// Kubeconfig returns the credentials in a kubeconfig of the host.
+func (h *Host) Kubeconfig(ctx context.Context, path string) (*Kube, error) {
+	text, err := h.ReadFile(ctx, path)
 	if err != nil {
 		return nil, err
 	}

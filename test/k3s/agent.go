@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -63,12 +64,14 @@ func (o *options) agent(ctx context.Context, server string) error {
 			}
 			pool := x509.NewCertPool()
 			pool.AddCert(last)
-			_, err := cs.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: pool, DNSName: cs.ServerName})
-			return err
+			if _, err := cs.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: pool, DNSName: cs.ServerName}); err != nil {
+				return err
+			}
+			return write(filepath.Join(o.dataDir, "agent", "server-ca.crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: last.Raw}), 0o600)
 		}}}}
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
-	said := ""
+	said, joined := "", false
 	for {
 		text := ""
 		if err := n.update(ctx); err != nil {
@@ -76,6 +79,8 @@ func (o *options) agent(ctx context.Context, server string) error {
 				return err
 			}
 			text = err.Error()
+		} else if !joined {
+			joined = notify("READY=1") == nil
 		}
 		if text != said && ctx.Err() == nil {
 			said = text

@@ -3,9 +3,11 @@
 package main
 
 import (
+	"context"
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -249,8 +251,8 @@ func (b *box) checkDatastore(secret string) {
 // sameServer has the arguments of a server on the data of firstStart.
 var sameServer = []string{"--node-ip=" + boxIP, "--advertise-address=" + boxIP, "--disable=traefik,servicelb"}
 
-// agents checks that an agent with a wrong token or another CA keeps trying, and that a second
-// server cannot join one with SQLite.
+// agents checks that an agent with a wrong token or another CA keeps trying, that one which joins has the
+// server's CA, and that a second server cannot join one with SQLite.
 func agents(b *box) {
 	b.server(nil, sameServer...)
 	_, _, secret := splitToken(b.read(dataDir + "/server/token"))
@@ -264,6 +266,19 @@ func agents(b *box) {
 			b.t.Errorf("an agent with the token %q ends: %v\n%s", c.token, p.cmd.ProcessState, tail(p.output()))
 		default:
 		}
+	}
+	b.start(nil, "agent", "--server=https://127.0.0.1:6443", "--token="+secret, "--data-dir=/var/lib/joined", "--node-ip="+boxIP, "--lb-server-port=7474")
+	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
+	defer cancel()
+	err := hosts.Until(ctx, "the CA of the server on an agent", func(context.Context) error {
+		text, err := os.ReadFile(b.path("/var/lib/joined/agent/server-ca.crt"))
+		if err == nil && string(text) != b.read(dataDir+"/server/tls/server-ca.crt") {
+			err = errors.New("it is another")
+		}
+		return err
+	})
+	if err != nil {
+		b.t.Error(err)
 	}
 	b.wantExit(1, "", nil, "server", "--disable-agent", "--server=https://127.0.0.1:6443", "--token="+secret, "--data-dir=/var/lib/second", "--https-listen-port=7443")
 }

@@ -1,7 +1,7 @@
 // Command k3s replaces k3s in tests on machines that cannot get it. It has the command line,
 // the configuration files and the directories of k3s (/var/lib/rancher/k3s and /etc/rancher).
 // Inside it runs upstream kine (SQLite) and kube-apiserver as its children, from
-// DATA_DIR/data/current/bin. They die with it, like the parts of the single k3s process.
+// DATA_DIR/data/current/bin or PATH. They die with it, like the parts of the single k3s process.
 //
 // contract_test.go describes what relevo depends on, and k3s itself passes it, too. The rest of
 // k3s is missing: there is no containerd, no kubelet, no controller and no supervisor in front
@@ -61,6 +61,7 @@ func run(ctx context.Context, args []string) error {
 		case err != nil:
 			return err
 		case cmd == "server":
+			os.Setenv("PATH", filepath.Join(o.dataDir, "data", "current", "bin")+":"+os.Getenv("PATH"))
 			return o.server(ctx)
 		case o.token == "":
 			return errors.New("--token is required")

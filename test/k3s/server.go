@@ -127,7 +127,7 @@ func (o *options) wait(ctx context.Context, died <-chan error) error {
 // child starts a program that k3s runs inside its own process. It is killed when this process
 // ends for any reason. The kernel ties that to the thread that started it.
 func (o *options) child(died chan<- error, name string, args ...string) (*exec.Cmd, error) {
-	cmd := exec.Command(filepath.Join(o.dataDir, "data", "current", "bin", name), args...)
+	cmd := exec.Command(name, args...)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	started := make(chan error, 1)

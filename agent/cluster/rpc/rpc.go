@@ -41,6 +41,14 @@ func (m *Mux) Serve(path string, h http.Handler) {
 	m.Handle(path, h)
 }
 
+// Stream mounts the handler for a stream of root on this host.
+func (m *Mux) Stream(path string, h http.HandlerFunc) {
+	if m.Streams == nil {
+		m.Streams = map[string]http.HandlerFunc{}
+	}
+	m.Streams[path] = h
+}
+
 // Paths returns every path that is mounted.
 func (m *Mux) Paths() []string { return m.paths }
 

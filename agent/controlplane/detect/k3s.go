@@ -123,7 +123,7 @@ func (l examiner) k3sAgent(k k3sUnits) Found {
 	}
 	if k.server == nil {
 		f.Problem = "no unit here runs `k3s server`, so this host cannot be the server"
-		f.Do = "to make it a candidate install k3s's server unit as well (docs/k3s.md); it can vote meanwhile"
+		f.Do = "`sudo relevo deploy k3s` adds that when all boards have joined; it can vote meanwhile"
 		return f
 	}
 	folder := filepath.Join(k.server.Dir(), "server")

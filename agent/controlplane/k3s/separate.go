@@ -14,7 +14,7 @@ import (
 )
 
 // Plan lists the changes to the files of a host after which the server and the agent each read
-// only their own settings. The package does not write them.
+// only their own settings.
 type Plan struct {
 	Files  map[string][]byte // the new contents, by path
 	Links  map[string]string // the targets of symbolic links, by path
@@ -41,12 +41,17 @@ const nodeFileLink = "/0-config.yaml"
 // it by hand.
 func Separate(root, unit string, srv *Settings, wishes ...FlagValue) (Plan, error) {
 	p := Plan{Files: map[string][]byte{}}
-	theirs, links, err := p.takeServerSettings(root)
+	theirs, links, err := p.takeSettings(root, func(flag string) bool { return flagKinds[flag]&serverOnly != 0 })
 	if err != nil {
 		return p, err
 	}
 	if srv == nil {
-		return p, nil
+		for _, w := range wishes {
+			if flagKinds[w.Flag]&serverOnly == 0 {
+				err = errors.Join(err, p.addForNode(root, w))
+			}
+		}
+		return p, err
 	}
 	file, alone := ServerFile, srv.file != ConfigFile
 	if alone { // this server never read config.yaml
@@ -93,9 +98,16 @@ func Separate(root, unit string, srv *Settings, wishes ...FlagValue) (Plan, erro
 	return p, nil
 }
 
-// takeServerSettings removes the server's settings from the files that the agent reads. It
+// Without plans to take settings out of the files that the agent reads.
+func Without(root string, flags ...string) (Plan, error) {
+	p := Plan{Files: map[string][]byte{}}
+	_, _, err := p.takeSettings(root, func(flag string) bool { return slices.Contains(flags, flag) })
+	return p, err
+}
+
+// takeSettings removes settings from the files that the agent reads. It
 // returns them, and the links through which a server with its own file still reads the rest.
-func (p *Plan) takeServerSettings(root string) (theirs []byte, links map[string]string, err error) {
+func (p *Plan) takeSettings(root string, pick func(flag string) bool) (theirs []byte, links map[string]string, err error) {
 	paths, err := (&Settings{file: ConfigFile}).paths(root)
 	if err != nil {
 		return nil, nil, err
@@ -112,7 +124,7 @@ func (p *Plan) takeServerSettings(root string) (theirs []byte, links map[string]
 		if i > 0 {
 			links[ServerFile+".d/"+filepath.Base(path)] = "../config.yaml.d/" + filepath.Base(path)
 		}
-		kept, taken, moved, err := extractKeys(path, text, func(flag string) bool { return flagKinds[flag]&serverOnly != 0 })
+		kept, taken, moved, err := extractKeys(path, text, pick)
 		if err != nil {
 			return nil, nil, err
 		}

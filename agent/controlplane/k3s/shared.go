@@ -87,6 +87,29 @@ func (s *Settings) Programs() map[string]flags.List {
 	}
 }
 
+// nodeFlags lists the settings that make a node what it is, and that server and agent both know.
+var nodeFlags = []string{"container-runtime-endpoint", "data-dir", "default-runtime", "docker", "flannel-conf", "flannel-iface", "kube-proxy-arg", "kubelet-arg",
+	"node-external-ip", "node-ip", "node-label", "node-name", "node-taint", "pause-image", "prefer-bundled-bin", "private-registry", "protect-kernel-defaults",
+	"resolv-conf", "selinux", "snapshotter", "with-node-id"}
+
+// OfNode returns what this unit is told of its node outside of the files, which the unit for the other role needs, too.
+func (s *Settings) OfNode() (args []string, env map[string]string) {
+	env = map[string]string{}
+	for _, flag := range nodeFlags {
+		for _, v := range s.flags[flag] {
+			if v.from == unitArguments {
+				args = append(args, "--"+flag+"="+v.text)
+			}
+		}
+	}
+	for name, v := range s.env {
+		if slices.Contains(nodeFlags, environmentFlags[name]) || strings.HasPrefix(name, "CONTAINERD_") || strings.HasSuffix(strings.ToUpper(name), "_PROXY") {
+			env[name] = v.text
+		}
+	}
+	return args, env
+}
+
 // NodeName returns what decides the name of the node, and where that stands; "" = the host name alone.
 func (s *Settings) NodeName() (name, from string) {
 	name, from = s.Get("node-name"), s.From("node-name")

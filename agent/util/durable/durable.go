@@ -6,10 +6,12 @@
 package durable
 
 import (
+	"bytes"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -71,4 +73,29 @@ func Sync(path string) error {
 		return err
 	}
 	return errors.Join(f.Sync(), f.Close())
+}
+
+// Edit changes the text of a file, or of the one that it links to, and keeps its mode and its owner.
+func Edit(path string, change func(was []byte) ([]byte, error)) error {
+	path, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return err
+	}
+	fi, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	raw, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	text, err := change(raw)
+	if err != nil || bytes.Equal(text, raw) {
+		return err
+	}
+	if err := Replace(path, text, fi.Mode().Perm()); err != nil {
+		return err
+	}
+	owner := fi.Sys().(*syscall.Stat_t)
+	return GiveTo(path, int(owner.Uid), int(owner.Gid))
 }

@@ -4,6 +4,7 @@ import {h, show} from './dom.js';
 import {t, word, number} from './words.js';
 import {ask, known, may, hurry} from './cluster.js';
 import {badge, button, copyable, said} from './parts.js';
+import {picture} from './deploy.js';
 
 const dialog = document.querySelector('dialog');
 let step = 0; // an answer is shown only in the dialog that waits for it
@@ -87,7 +88,20 @@ function backup(title, to) {
   present(title, h('p', t('about.backup')), () => order(title, {verb: 'backup', to}));
 }
 
+// deploy shows the plan for some choices. With other choices the button plans again.
+function deploy(title, _, choices = {from: '', version: '', vip: ''}) {
+  const field = name => h('label', t(`deploy.choose.${name}`), h('input', {name, value: choices[name], maxlength: 200, autocomplete: 'off'}));
+  order(title, {verb: 'deploy', deploy: choices, dry_run: true}, ({job: plan}) => {
+    const ready = !plan.obstacles && plan.steps.length > 0;
+    const begin = () => order(title, {verb: 'deploy', digest: plan.digest, deploy: {...choices, vip: plan.vip, version: plan.from && plan.version}}, () => dialog.close());
+    present(title, [picture(plan), h('details', {open: Boolean(plan.obstacles)}, h('summary', t('deploy.choose')), h('div.stack', Object.keys(choices).map(field)))],
+      now => ready && Object.keys(now).every(name => now[name] === choices[name]) ? begin() : deploy(title, _, now), t(ready ? 'deploy.confirm' : 'deploy.again'));
+  });
+}
+
 const actions = {
+  deploy: ['admin', deploy],
+  'job-stop': ['admin', plain('job-stop')],
   backup: ['admin', backup],
   switchover: ['operator', switchover],
   pause: ['operator', plain('pause', () => reason(true))],
@@ -109,7 +123,7 @@ export function action(name, node) {
 export function advice(text) {
   const commands = new Set(text?.split('`').filter((_, i) => i % 2));
   return text && [h('p', h('strong', t('advice')), ' ', said(text)), h('div.row', [...commands].map(command => {
-    const [, verb, node] = command.match(/^(?:sudo )?relevo (switchover|resume|acknowledge|rehearse|remove(?= )|token create$)(?: ([a-z0-9][a-z0-9-]*))?$/) ?? [];
-    return verb && action(verb === 'token create' ? 'invite' : verb, node) || copyable(command);
+    const [, verb, node] = command.match(/^(?:sudo )?relevo (switchover|resume|acknowledge|rehearse|remove(?= )|token create$|deploy k3s$)(?: ([a-z0-9][a-z0-9-]*))?$/) ?? [];
+    return verb && action({'token create': 'invite', 'deploy k3s': 'deploy'}[verb] ?? verb, node) || copyable(command);
   }))];
 }

@@ -1,13 +1,14 @@
 // The first view answers two questions: is all well, and where are my services?
 
 import {h} from './dom.js';
-import {t, number, ago} from './words.js';
+import {t, number, ago, age} from './words.js';
 import {known, may, stale} from './cluster.js';
 import {badge, copyable, said} from './parts.js';
 import {action, advice} from './actions.js';
+import {progress} from './deploy.js';
 import {allServices, tiles} from './services.js';
 
-export const questions = ['members'];
+export const questions = ['members', 'job'];
 const mostTiles = 12;
 
 // verdict puts the status into plain words.
@@ -58,6 +59,13 @@ function backupCard({backups = []}) {
       w.running ? h('p', {role: 'status'}, t('backup.running')) : w.folder && action('backup', w.node)))));
 }
 
+// jobCard shows a deployment while it runs, and for a while after its end.
+function jobCard(job) {
+  const hours = {running: Infinity, failed: 24, done: 1}[job?.state];
+  return hours && age(job.ended ?? job.started) < hours * 3600 &&
+    progress(job, job.state === 'running' ? action('job-stop') : job.state === 'failed' && job.verb === 'deploy' && action('deploy'));
+}
+
 export function view() {
   const status = known.status;
   const {tone, title, sentence} = verdict(status);
@@ -65,11 +73,12 @@ export function view() {
   return [
     h(`section.verdict.${stale() ? 'off' : tone}`, h('span', {'aria-hidden': true}, stale() ? '?' : tone === 'ok' ? '✓' : '!'),
       h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', stale() && `${t('verdict.last')} `, sentence))),
+    h('div', jobCard(known.job?.job)),
     h('section', status.problems.length > 0 && [h('h2', t(status.problems.every(p => p.do?.startsWith('wait')) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problem))]),
     h('section', pages.length > 0 && [h('h2', t('view.services')), tiles(pages.slice(0, mostTiles)),
       pages.length > mostTiles && h('p', h('a', {href: '#services'}, t('services.more')))]),
     h('div.grid.fit', masterCard(status), standbysCard(status), votersCard(status), backupCard(status)),
     may('operator') && h('section', h('h2', t('actions')),
-      h('div.row', ['switchover', status.pause ? 'resume' : 'pause', 'rehearse', 'acknowledge', 'invite'].map(name => action(name)))),
+      h('div.row', ['switchover', status.pause ? 'resume' : 'pause', 'rehearse', 'acknowledge', 'invite', 'deploy'].map(name => action(name)))),
   ];
 }

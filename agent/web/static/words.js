@@ -31,8 +31,11 @@ export function setClock(date) {
   ahead = Math.abs(off) > 60000 ? off : 0;
 }
 
+// age returns the seconds since a time of the cluster.
+export const age = time => Math.max(0, (Date.now() - ahead - new Date(time)) / 1000);
+
 export function ago(time) {
-  const seconds = Math.max(0, (Date.now() - ahead - new Date(time)) / 1000);
+  const seconds = age(time);
   const [unit, length] = [['day', 86400], ['hour', 3600], ['minute', 60]].find(([, s]) => seconds >= s) ?? ['second', 1];
   return relative.format(-Math.floor(seconds / length), unit);
 }

@@ -25,6 +25,20 @@ func examples() map[string]string {
   relevo services
   relevo services pi2
   relevo services --browse --type http`,
+		"relevo deploy": `
+  sudo relevo deploy k3s
+  relevo deploy status`,
+		"relevo deploy k3s": `
+  sudo relevo deploy k3s
+  sudo relevo deploy k3s --dry-run --standby pi2 --voter pi3 --vip 192.168.1.100
+  relevo deploy k3s --download-to /media/usb --arch arm64
+  sudo relevo deploy k3s --from /media/usb --yes`,
+		"relevo deploy status": `
+  relevo deploy status --watch`,
+		"relevo deploy stop": `
+  sudo relevo deploy stop`,
+		"relevo deploy undo": `
+  sudo relevo deploy undo pi3 --dry-run`,
 		"relevo backup": `
   sudo relevo backup /media/usb
   sudo relevo backup /media/usb --recipient age1ql3z7hjy… --nightly`,

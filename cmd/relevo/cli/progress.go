@@ -34,7 +34,10 @@ func (p *progress) Step(text string) {
 	fmt.Fprintf(p.out, "%s …\n", p.step)
 }
 
-// Count implements job.Progress.
+// Note implements release.Progress.
+func (p *progress) Note(text string) { p.Step(text) }
+
+// Count implements both.
 func (p *progress) Count(done, total int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,0 +1,138 @@
+package jobs
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/systemd"
+)
+
+// Units runs steps on this board; see [step.Units].
+type Units interface {
+	Begin(ctx context.Context, o step.Order) (began bool, err error)
+	Await(ctx context.Context, id string) (step.Outcome, error)
+	Stop(ctx context.Context, id string) error
+}
+
+// How long a board may be silent.
+const (
+	patience         = 90 * time.Second // a restart of its agent, or a short power cut
+	bootPatience     = 10 * time.Minute // it has said that it boots, and may check its card
+	questionPatience = 3 * time.Second  // a person waits
+	refusalPatience  = 30 * time.Second // it has joined a moment ago, and does not know the members yet
+)
+
+const callLimit = 10 * time.Second
+
+// ErrSilent means that a board has given no outcome.
+var ErrSilent = errors.New("it does not answer")
+
+// Ask has a board carry out a step that changes nothing, and decodes the answer.
+func (r *Runner) Ask(ctx context.Context, node, name string, args, answer any) error {
+	text, err := json.Marshal(args)
+	if err != nil {
+		return err
+	}
+	out, err := r.carryOut(ctx, node, step.Order{ID: newID(), Name: name, Args: text, Question: true}, questionPatience, func(api.StepProgress) {})
+	if err == nil {
+		err = json.Unmarshal(out.Answer, answer)
+	}
+	sanitize.All(answer, sanitize.MaxItems)
+	return err
+}
+
+// carryOut gives a step to a board until that tells its end. node "" is whichever is the master.
+func (r *Runner) carryOut(ctx context.Context, node string, o step.Order, patience time.Duration, show func(api.StepProgress)) (step.Outcome, error) {
+	for heard, limit := time.Now(), patience; ; {
+		out, err := r.call(ctx, node, o)
+		if o.Stop = errors.As(context.Cause(ctx), new(stopped)); o.Stop {
+			_, _ = r.call(context.WithoutCancel(ctx), node, o) // else it ends by itself
+		}
+		switch {
+		case ctx.Err() != nil:
+			return out, context.Cause(ctx)
+		case peer.Unknown(err):
+			return out, errors.New("its relevo is too old for this: upgrade it")
+		case errors.As(err, new(*peer.StatusError)) && time.Since(heard) < refusalPatience:
+			wait.For(ctx, time.Second/2)
+			continue
+		case err != nil && time.Since(heard) > limit:
+			return out, fmt.Errorf("%w: check its power and its network (%w)", ErrSilent, err)
+		case err != nil:
+			show(api.StepProgress{State: api.JobRunning, Note: "waiting until it answers again"})
+			wait.For(ctx, time.Second/2)
+			continue
+		case out.State == api.JobFailed:
+			return out, errors.New(out.Note)
+		case out.State == api.JobDone:
+			return out, nil
+		}
+		if heard, limit = time.Now(), patience; out.Away {
+			limit = bootPatience
+		}
+		out.State = api.JobRunning
+		show(out.StepProgress)
+	}
+}
+
+func (r *Runner) call(ctx context.Context, node string, o step.Order) (out step.Outcome, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	if node == "" {
+		if node, err = r.cluster.Master(ctx); err != nil {
+			return out, err
+		}
+	}
+	if node == r.node {
+		return r.pass(ctx, r.node, o)
+	}
+	err = r.cluster.Port.PostJSON(ctx, node, PathStep, o, &out)
+	sanitize.All(&out.StepProgress, sanitize.MaxItems)
+	return out, err
+}
+
+func (r *Runner) handleStep(ctx context.Context, from string, o step.Order) (step.Outcome, error) {
+	if err := r.cluster.Enrolled(ctx, from); err != nil {
+		return step.Outcome{}, err
+	}
+	return r.pass(ctx, from, o)
+}
+
+// pass passes a step to this board's unit. An error may pass; what will not is a failed outcome.
+func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outcome, error) {
+	units := r.units
+	switch {
+	case !step.ValidID(o.ID):
+		return step.Failed(errors.New("the step is not understood")), nil
+	case r.cluster.Identity.Guest():
+		return step.Failed(errors.New("it is a guest, and takes no steps")), nil
+	case units == nil && r.cluster.Simulated:
+		return step.Failed(errors.New("its agent starts no services")), nil
+	case units == nil:
+		m := systemd.NewManager()
+		defer m.Close()
+		units = step.Units{Dir: step.Dir, Manager: m}
+	}
+	if o.Stop {
+		return step.Outcome{}, units.Stop(ctx, o.ID)
+	}
+	r.beginning.Lock()
+	began, err := units.Begin(ctx, o)
+	r.beginning.Unlock()
+	if began && !o.Question { // here, since a leader in wrong hands would not record it
+		r.audit.Note(audit.Record{By: sanitize.Line(o.By, 128), From: audit.FromMember + from, Action: "step " + sanitize.Line(o.Name, 40), Target: r.node, Outcome: api.Carried, Why: "begun"})
+	}
+	if err != nil {
+		return step.Failed(err), nil
+	}
+	return units.Await(ctx, o.ID)
+}

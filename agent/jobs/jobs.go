@@ -1,0 +1,254 @@
+// Package jobs carries out plans that change several boards. It knows no step by name: a feature plans them, and
+// the root unit of each board has the list (package step).
+//
+// The board that was asked leads the job. It keeps it on its disk, and goes on after a restart of its agent or a
+// boot, which are steps of some jobs. It gives a step again and again until the board tells its end.
+//
+// One job runs at a time. A leader claims first and asks all others then, so of two at least one sees the other.
+package jobs
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// Calls between members.
+const (
+	PathStep = "/v1/job/step"
+	PathOwn  = "/v1/job/own"
+	PathStop = "/v1/job/stop"
+)
+
+// MaxSteps limits a job: 50 boards with a dozen steps each.
+const MaxSteps = 800
+
+// Runner leads jobs, and passes the steps of other leaders to this board's unit.
+type Runner struct {
+	cluster *cluster.Directory
+	audit   *audit.Auditor
+	units   Units
+	node    string
+	wake    chan struct{}
+
+	beginning sync.Mutex // held while a step is started here
+
+	mu     sync.Mutex
+	job    *api.Job // the last that this board has led; nil = none
+	claims bool     // it is about to begin another
+	stop   context.CancelCauseFunc
+}
+
+// New makes a Runner. units nil = those of systemd.
+func New(c *cluster.Directory, a *audit.Auditor, units Units) *Runner {
+	r := &Runner{cluster: c, audit: a, units: units, node: c.Config.Node, wake: make(chan struct{}, 1)}
+	text, err := durable.ReadBounded(r.file(), 4<<20)
+	if err == nil {
+		err = json.Unmarshal(text, &r.job)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		r.job = nil
+		c.Log.Warn("the last job of this host is forgotten", "file", r.file(), "err", err)
+	}
+	return r
+}
+
+func (r *Runner) file() string { return filepath.Join(r.cluster.Config.DataDir, "job.json") }
+
+// Register mounts the calls, and the question for the newest job.
+func (r *Runner) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, PathStep, r.handleStep)
+	rpc.HandleGuests(mux, PathOwn, func(context.Context, string, cluster.Empty) (led, error) { return r.own(), nil })
+	rpc.Handle(mux, PathStop, r.handleStop)
+	mux.Questions = append(mux.Questions, api.Answer(api.PathJob, func(ctx context.Context) (api.Jobs, error) { return r.look(ctx).Jobs, nil }))
+}
+
+// Orders lists the order that ends a job.
+func (r *Runner) Orders() []api.Action {
+	return []api.Action{{Verb: api.VerbJobStop, On: api.OnThisHost, Do: r.orderStop}}
+}
+
+// led is what a board tells of the jobs that it leads.
+type led struct {
+	Job    *api.Job `json:"job,omitempty"`
+	Claims bool     `json:"claims,omitempty"`
+}
+
+func (r *Runner) own() led {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.job == nil {
+		return led{Claims: r.claims}
+	}
+	return led{r.job.Public(), r.claims}
+}
+
+// view is what all boards tell.
+type view struct {
+	api.Jobs // one that runs comes before one that is newer
+	others   []api.Job
+	claimers []string // without this board
+	silent   []string // members that are alive and do not answer
+}
+
+func (r *Runner) look(ctx context.Context) view {
+	ctx, cancel := context.WithTimeout(ctx, 2*cluster.SummaryLimit)
+	defer cancel()
+	var mu sync.Mutex
+	v := view{Jobs: api.Jobs{Job: r.own().Job}}
+	r.cluster.EachOther(func(node string) {
+		var l led
+		err := r.cluster.Port.PostJSON(ctx, node, PathOwn, cluster.Empty{}, &l)
+		if peer.Unknown(err) || r.cluster.Port.Guest(node) {
+			return // it leads none
+		}
+		sanitize.All(&l, MaxSteps)
+		mu.Lock()
+		defer mu.Unlock()
+		switch {
+		case err != nil:
+			v.silent = append(v.silent, node)
+		case l.Claims:
+			v.claimers = append(v.claimers, node)
+		}
+		if l.Job != nil {
+			l.Job.Leader = node
+			v.others = append(v.others, *l.Job.Public())
+		}
+	})
+	for _, j := range v.others {
+		if v.Job == nil || j.State == api.JobRunning || v.Job.State != api.JobRunning && j.Started.After(v.Job.Started) {
+			v.Job = &j
+		}
+	}
+	v.Failed = slices.Clone(v.silent)
+	for _, m := range r.cluster.KnownMembers() {
+		if m.Status == gossip.Failed {
+			v.Failed = append(v.Failed, m.Node)
+		}
+	}
+	slices.Sort(v.Failed)
+	return v
+}
+
+func busy(j *api.Job) error {
+	if j == nil || j.State != api.JobRunning {
+		return nil
+	}
+	return fmt.Errorf("nothing was begun, since %s has begun a %s, which still runs: `relevo deploy status` shows it, and `sudo relevo deploy stop` ends it", j.By, j.Verb)
+}
+
+// Free returns an error while a job runs.
+func (r *Runner) Free(ctx context.Context) error { return busy(r.look(ctx).Job) }
+
+// Begin makes this board the leader of a plan, and returns the job at once.
+func (r *Runner) Begin(ctx context.Context, j api.Job, by string) (*api.Job, error) {
+	if len(j.Steps) > MaxSteps {
+		return nil, fmt.Errorf("the plan has %d steps, and a job at most %d: leave some boards out, and add them afterwards", len(j.Steps), MaxSteps)
+	}
+	r.mu.Lock()
+	second := r.claims
+	r.claims = true
+	r.mu.Unlock()
+	if second {
+		return nil, errSameMoment(r.node)
+	}
+	err := r.claim(ctx)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.claims = false; err != nil {
+		return nil, err
+	}
+	j.ID, j.Leader, j.By, j.State, j.Started = newID(), r.node, by, api.JobRunning, r.cluster.Now().UTC()
+	if err := r.save(&j); err != nil {
+		return nil, fmt.Errorf("nothing was begun: %w; check the disk of %s", err, r.node)
+	}
+	r.job = &j
+	wait.Wake(r.wake)
+	return j.Public(), nil
+}
+
+func newID() string { return strings.ToLower(rand.Text()[:12]) }
+
+func errSameMoment(node string) error {
+	return fmt.Errorf("nothing was begun, since somebody on %s begins a job at the same moment: `relevo deploy status` shows it", node)
+}
+
+// claim returns when no other board leads a job or is about to. Of two that claim, the lower name waits for the other
+// to give up.
+func (r *Runner) claim(ctx context.Context) error {
+	for begin := time.Now(); ; {
+		v := r.look(ctx)
+		var err error
+		switch {
+		case busy(v.Job) != nil:
+			return busy(v.Job)
+		case len(v.claimers) > 0 && slices.Min(v.claimers) < r.node:
+			return errSameMoment(slices.Min(v.claimers))
+		case len(v.claimers) > 0:
+			err = errSameMoment(v.claimers[0])
+		case len(v.silent) > 0:
+			err = fmt.Errorf("nothing was begun, since %s does not answer, and may lead a job: try again in a minute", v.silent[0])
+		}
+		if err == nil || time.Since(begin) > 5*time.Second || !wait.For(ctx, 200*time.Millisecond) {
+			return err
+		}
+	}
+}
+
+func (r *Runner) save(j *api.Job) error {
+	text, err := json.Marshal(j)
+	if err != nil {
+		return err
+	}
+	return durable.Replace(r.file(), text, 0o600)
+}
+
+func (r *Runner) orderStop(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+	switch j := r.look(ctx).Job; {
+	case busy(j) == nil:
+		return d, errors.New("no board that answers leads a job: `relevo deploy status` shows the last one")
+	case j.Leader == r.node:
+		return r.handleStop(ctx, r.node, o)
+	default:
+		err := r.cluster.Ask(ctx, j.Leader, PathStop, o, &d)
+		return d, err
+	}
+}
+
+func (r *Runner) handleStop(_ context.Context, from string, o api.Order) (d api.Done, err error) {
+	by := sanitize.Line(o.By, 128)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.stop == nil {
+		err = errors.New("it leads no job at this moment: try again")
+	} else {
+		r.stop(stopped{by})
+		d.Text = "the job is being stopped; the boards stay as they are now, and the same command goes on from there"
+	}
+	r.audit.RecordForwarded(from, by, string(api.VerbJobStop), "", "", err)
+	return d, err
+}
+
+// stopped is the cause of the end of a job that a person has stopped.
+type stopped struct{ by string }
+
+func (s stopped) Error() string { return s.by + " has stopped it" }

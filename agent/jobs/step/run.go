@@ -1,0 +1,139 @@
+package step
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// Step is an entry of the fixed list.
+type Step struct {
+	// Question means that it changes nothing. Of the others a board carries out one at a time.
+	Question bool
+	Limit    time.Duration
+	Do       func(ctx context.Context, args json.RawMessage, r *Report) (answer any, err error)
+}
+
+// Report takes the progress of a step. One goroutine uses it.
+type Report struct {
+	By string // the person who has ordered it, without the board that an agent adds
+
+	path    string
+	log     io.Writer
+	outcome Outcome
+	counted time.Time
+}
+
+const (
+	maxNote     = 1500
+	maxWarnings = 12
+)
+
+// Note tells what the step does now, or waits for.
+func (r *Report) Note(text string) {
+	if text = sanitize.Line(text, maxNote); text != r.outcome.Note {
+		r.outcome.Note = text
+		fmt.Fprintln(r.log, text)
+		_ = r.write() // only the end has to arrive
+	}
+}
+
+// Count tells how many bytes have arrived.
+func (r *Report) Count(done, total int64) {
+	r.outcome.Bytes, r.outcome.Total = done, total
+	if time.Since(r.counted) > AwaitLimit/2 {
+		r.counted = time.Now()
+		_ = r.write()
+	}
+}
+
+// Warn adds something that a person should know although the step succeeds.
+func (r *Report) Warn(text string) {
+	if len(r.outcome.Warnings) < maxWarnings {
+		r.outcome.Warnings = append(r.outcome.Warnings, sanitize.Line(text, maxNote))
+	}
+}
+
+// Away tells that the board boots now. The end of the process is then no end of the step.
+func (r *Report) Away() error {
+	r.outcome.Away = true
+	return r.write()
+}
+
+func (r *Report) write() error {
+	text, err := json.Marshal(r.outcome)
+	if err != nil {
+		return err
+	}
+	return durable.Replace(r.path, text, 0o600)
+}
+
+// Run carries out the order id in dir. Its error only tells that no outcome could be left.
+func Run(ctx context.Context, dir, id string, list map[string]Step, log io.Writer) error {
+	var o Order
+	if !ValidID(id) {
+		return fmt.Errorf("%.50q names no step", id)
+	}
+	if err := read(orderFile(dir, id), &o); err != nil {
+		return err
+	}
+	by, _, _ := strings.Cut(o.By, "@")
+	r := &Report{By: by, path: outcomeFile(dir, id), log: log, outcome: Outcome{StepProgress: api.StepProgress{State: api.JobRunning}}}
+	answer, err := run(ctx, dir, o, list, r)
+	if r.outcome.Away && ctx.Err() != nil {
+		return nil
+	}
+	r.outcome = Outcome{StepProgress: api.StepProgress{State: api.JobDone, Warnings: r.outcome.Warnings}}
+	if err == nil {
+		r.outcome.Answer, err = json.Marshal(answer)
+	}
+	if err != nil {
+		r.outcome = Failed(errors.New(sanitize.Line(err.Error(), maxNote)))
+	}
+	fmt.Fprintln(log, sanitize.Line(o.Name, 40)+":", r.outcome.State, r.outcome.Note)
+	return r.write()
+}
+
+func run(ctx context.Context, dir string, o Order, list map[string]Step, r *Report) (any, error) {
+	s, known := list[o.Name]
+	if !known || o.Question && !s.Question {
+		return nil, fmt.Errorf("its relevo does not know the step %.40q: upgrade it", o.Name)
+	}
+	if !s.Question {
+		lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+		if err != nil {
+			return nil, err
+		}
+		defer lock.Close()
+		for unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
+			if r.Note("an earlier step is still running"); !wait.For(ctx, AwaitLimit/4) {
+				return nil, errStopped
+			}
+		}
+	}
+	limited, cancel := context.WithTimeout(ctx, s.Limit)
+	defer cancel()
+	answer, err := s.Do(limited, o.Args, r)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		err = errStopped
+	case err != nil && limited.Err() != nil:
+		err = fmt.Errorf("it gave up after %v: %w", s.Limit, err)
+	}
+	return answer, err
+}
+
+var errStopped = errors.New("it was stopped")

@@ -1,0 +1,155 @@
+// Package step carries the steps of a job between the agent and the root unit, relevo-step@ID.service.
+//
+// The agent leaves an [Order] in /run and starts the unit. The unit looks the order's name up in its fixed list, and
+// leaves an [Outcome] beside it. So a step outlives a restart of the agent. A boot forgets both files, and the step
+// is given again: each has to do no harm when it is repeated or cut off.
+package step
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/systemd"
+)
+
+// Dir holds the orders and outcomes of this boot.
+const Dir = "/run/relevo/steps"
+
+const (
+	maxFile = 48 << 10 // an outcome has to fit into a call
+	// forgetAfter is far longer than a leader waits for a board.
+	forgetAfter = 24 * time.Hour
+	// AwaitLimit is how long [Units.Await] waits for the end of a step.
+	AwaitLimit = time.Second
+)
+
+// Order asks for one step. It has no command and no path to run.
+type Order struct {
+	ID   string          `json:"id"`
+	Name string          `json:"name"`
+	Args json.RawMessage `json:"args,omitempty"`
+	By   string          `json:"by"`
+	// Question means that the step changes nothing, so the audit leaves it out. The unit refuses it for others.
+	Question bool `json:"question,omitempty"`
+	Stop     bool `json:"stop,omitempty"` // end it
+}
+
+// Outcome tells how far a step is.
+type Outcome struct {
+	api.StepProgress
+	Away   bool            `json:"away,omitempty"` // the board boots now
+	Answer json.RawMessage `json:"answer,omitempty"`
+}
+
+// Ended reports whether the step is done or has failed.
+func (o Outcome) Ended() bool { return o.State == api.JobDone || o.State == api.JobFailed }
+
+// Failed returns the outcome of a step that has failed.
+func Failed(err error) Outcome {
+	return Outcome{StepProgress: api.StepProgress{State: api.JobFailed, Note: err.Error()}}
+}
+
+// ValidID reports whether a text can be part of the names of a file and a unit.
+func ValidID(id string) bool {
+	return id != "" && len(id) <= 40 && id[0] != '-' && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
+}
+
+// Manager is the part of systemd that [Units] uses.
+type Manager interface {
+	Start(ctx context.Context, unit string) error
+	Stop(ctx context.Context, unit string) error
+	State(ctx context.Context, unit string) (systemd.State, error)
+}
+
+// Units is the agent's side.
+type Units struct {
+	Dir     string
+	Manager Manager
+}
+
+func unit(id string) string { return "relevo-step@" + id + ".service" }
+
+func orderFile(dir, id string) string   { return filepath.Join(dir, id+".order") }
+func outcomeFile(dir, id string) string { return filepath.Join(dir, id+".outcome") }
+
+func read(path string, v any) error {
+	text, err := durable.ReadBounded(path, maxFile)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(text, v)
+}
+
+// Begin starts a step, unless that was done in this boot.
+func (u Units) Begin(ctx context.Context, o Order) (began bool, err error) {
+	text, err := json.Marshal(o)
+	if err == nil {
+		err = os.MkdirAll(u.Dir, 0o700)
+	}
+	if _, absent := os.Lstat(orderFile(u.Dir, o.ID)); err != nil || absent == nil {
+		return false, err
+	}
+	if s, err := u.Manager.State(ctx, unit(o.ID)); err == nil && s.Load == "masked" {
+		return false, errors.New("it takes no steps, since relevo-step@.service is masked there")
+	}
+	u.forgetOld()
+	if err := durable.New(orderFile(u.Dir, o.ID), text, 0o600); err != nil {
+		return false, err
+	}
+	return true, u.start(ctx, o.ID)
+}
+
+// start outlives the call that asked for it: an order without its unit would be taken for a step that was killed.
+func (u Units) start(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
+	defer cancel()
+	return u.Manager.Start(ctx, unit(id))
+}
+
+func (u Units) forgetOld() {
+	entries, _ := os.ReadDir(u.Dir) // what stays goes with the next boot
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && time.Since(info.ModTime()) > forgetAfter && filepath.Ext(e.Name()) == ".outcome" {
+			id := strings.TrimSuffix(e.Name(), ".outcome")
+			_, _ = os.Remove(orderFile(u.Dir, id)), os.Remove(outcomeFile(u.Dir, id))
+		}
+	}
+}
+
+// Await returns the outcome of a step when it has ended, or else after [AwaitLimit].
+func (u Units) Await(ctx context.Context, id string) (Outcome, error) {
+	outcome := func() (out Outcome, err error) {
+		out.State = api.JobRunning
+		if err = read(outcomeFile(u.Dir, id), &out); errors.Is(err, fs.ErrNotExist) {
+			err = nil
+		}
+		return out, err
+	}
+	for begin := time.Now(); time.Since(begin) < AwaitLimit && wait.For(ctx, AwaitLimit/20); {
+		if out, err := outcome(); err != nil || out.Ended() {
+			return out, err
+		}
+	}
+	s, err := u.Manager.State(ctx, unit(id)) // before the outcome, which the unit writes before it ends
+	if err != nil {
+		return Outcome{}, err
+	}
+	out, err := outcome()
+	if err == nil && s.Down() && !out.Ended() && !out.Away {
+		out = Failed(fmt.Errorf("its process was killed, which `journalctl -u %s` there explains", unit(id)))
+	}
+	return out, err
+}
+
+// Stop ends a step.
+func (u Units) Stop(ctx context.Context, id string) error { return u.Manager.Stop(ctx, unit(id)) }

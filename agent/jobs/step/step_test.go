@@ -1,0 +1,105 @@
+package step
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/systemd"
+)
+
+// manager runs the unit as a goroutine. Tests on hosts have the real one.
+type manager struct {
+	dir  string
+	list map[string]Step
+
+	mu     sync.Mutex
+	starts int
+	runs   map[string]context.CancelFunc
+}
+
+func (m *manager) Start(_ context.Context, unit string) error {
+	ctx, cancel := context.WithCancel(context.Background())
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.starts, m.runs[unit] = m.starts+1, cancel
+	go func() {
+		id := strings.TrimSuffix(strings.TrimPrefix(unit, "relevo-step@"), ".service")
+		if id != "killed" {
+			_ = Run(ctx, m.dir, id, m.list, io.Discard)
+		}
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		delete(m.runs, unit)
+	}()
+	return nil
+}
+
+func (m *manager) Stop(_ context.Context, unit string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.runs[unit]()
+	return nil
+}
+
+func (m *manager) State(_ context.Context, unit string) (systemd.State, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return systemd.State{Active: map[bool]string{true: "active", false: "inactive"}[m.runs[unit] != nil]}, nil
+}
+
+func TestUnits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		waits := func(first func(*Report)) Step {
+			return Step{Limit: time.Hour, Do: func(ctx context.Context, _ json.RawMessage, r *Report) (any, error) {
+				first(r)
+				<-ctx.Done()
+				return nil, errors.New("no end")
+			}}
+		}
+		m := &manager{dir: t.TempDir(), runs: map[string]context.CancelFunc{}, list: map[string]Step{
+			"echo": {Question: true, Limit: time.Minute, Do: func(_ context.Context, args json.RawMessage, _ *Report) (any, error) { return args, nil }},
+			"wait": waits(func(r *Report) { r.Note("patience") }), "boot": waits(func(r *Report) { _ = r.Away() }),
+		}}
+		u := Units{m.dir, m}
+		want := func(o Order, state api.JobState, text string) {
+			t.Helper()
+			if _, err := u.Begin(t.Context(), o); err != nil {
+				t.Fatal(err)
+			}
+			if out, err := u.Await(t.Context(), o.ID); err != nil || out.State != state || !strings.Contains(out.Note+string(out.Answer), text) {
+				t.Errorf("%+v: %+v, %v", o, out, err)
+			}
+		}
+		for range 2 {
+			want(Order{ID: "a", Name: "echo", Args: []byte("7"), Question: true}, api.JobDone, "7")
+		}
+		if m.starts != 1 {
+			t.Errorf("one order has started %d units", m.starts)
+		}
+		want(Order{ID: "b", Name: "sh -c reboot"}, api.JobFailed, "does not know the step")
+		want(Order{ID: "c", Name: "wait", Question: true}, api.JobFailed, "does not know the step") // it would pass the audit by
+		want(Order{ID: "killed", Name: "wait"}, api.JobFailed, "its process was killed")
+
+		first, second := Order{ID: "d", Name: "wait"}, Order{ID: "e", Name: "wait"}
+		want(first, api.JobRunning, "patience")
+		want(second, api.JobRunning, "an earlier step")
+		want(Order{ID: "f", Name: "echo", Args: []byte("8")}, api.JobDone, "8")
+		_ = u.Stop(t.Context(), "d")
+		want(first, api.JobFailed, "it was stopped")
+		time.Sleep(2 * time.Hour)
+		want(second, api.JobFailed, "it gave up after 1h0m0s: no end")
+
+		boot := Order{ID: "g", Name: "boot"}
+		want(boot, api.JobRunning, "")
+		_ = u.Stop(t.Context(), "g") // as the shutdown does
+		want(boot, api.JobRunning, "")
+	})
+}

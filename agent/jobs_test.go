@@ -1,0 +1,163 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/deploy/plan"
+	"relevo.dev/relevo/agent/jobs"
+	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// testSteps stands for the root unit of a board that has no Kubernetes. A step takes three seconds.
+type testSteps struct {
+	mu    sync.Mutex
+	began map[string]begunStep // in this boot
+	names []string             // of all that were begun
+	fails string               // the step that fails
+}
+
+type begunStep struct {
+	step.Order
+	at time.Time
+}
+
+func (s *testSteps) Begin(_ context.Context, o step.Order) (bool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, there := s.began[o.ID]; there {
+		return false, nil
+	}
+	if s.began == nil {
+		s.began = map[string]begunStep{}
+	}
+	if s.began[o.ID] = (begunStep{o, time.Now()}); !o.Question {
+		s.names = append(s.names, o.Name)
+	}
+	return true, nil
+}
+
+func (s *testSteps) Await(ctx context.Context, id string) (out step.Outcome, err error) {
+	wait.For(ctx, step.AwaitLimit)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o := s.began[id]
+	switch out.State = api.JobDone; {
+	case o.Question:
+		out.Answer, err = json.Marshal(map[string]any{
+			plan.AskFacts:   plan.Facts{Machine: "aarch64", Memory: 4 << 30, Free: 1e10, Route: true, Name: id, Networks: []netip.Prefix{netip.MustParsePrefix("10.0.0.1/24")}},
+			plan.AskRelease: plan.Release{Version: "v1.36.3+k3s1", From: "stick"}, plan.AskAddress: "10.0.0.250/24"}[o.Name])
+	case o.Name == s.fails:
+		out = step.Failed(errors.New("the disk is full"))
+	case time.Since(o.at) < 3*time.Second:
+		out.State = api.JobRunning
+	}
+	return out, err
+}
+
+func (s *testSteps) Stop(_ context.Context, id string) error {
+	return s.with(func() { s.names = append(s.names, "stop") })
+}
+
+func (s *testSteps) with(f func()) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f()
+	return nil
+}
+
+func (s *testSteps) count(name string) (n int) {
+	_ = s.with(func() {
+		n = len(s.names) - len(slices.DeleteFunc(slices.Clone(s.names), func(x string) bool { return x == name }))
+	})
+	return n
+}
+
+// job returns the job that a host leads.
+func (h *testHost) job() api.Job {
+	var own struct{ Job api.Job }
+	if err := h.port().PostJSON(h.w.t.Context(), h.name, jobs.PathOwn, nil, &own); err != nil {
+		h.w.t.Error(err)
+	}
+	return own.Job
+}
+
+func (h *testHost) jobEnds(state api.JobState, says string) {
+	h.w.t.Helper()
+	h.w.until(20*time.Minute, "the job ends", func() bool { time.Sleep(time.Second); return h.job().State != api.JobRunning })
+	if j := h.job(); j.State != state || !strings.Contains(j.Error, says) {
+		h.w.t.Errorf("the job is %s: %s; want %s: %s", j.State, j.Error, state, says)
+	}
+}
+
+// TestWholeJobs: one job runs at a time. It outlives the power cut of a board and of its leader, and ends at a step
+// that fails, at a board that stays away, and when a person says so.
+func TestWholeJobs(t *testing.T) {
+	whole(t, "v1 v2 v3", func(t *testing.T, w *world) {
+		w.start()
+		w.enrolled(3)
+		v1, v2, v3 := w.host("v1"), w.host("v2"), w.host("v3")
+		w.until(time.Minute, "three voters", func() bool { return len(v1.voters()) == 3 })
+		deploy := api.Order{Verb: api.VerbDeploy, Deploy: &api.DeploySpec{K3sSource: api.K3sSource{Proxy: "http://ann:secret@proxy"}}}
+		reaches := func(h *testHost, name string, times int) {
+			w.until(5*time.Minute, h.name+" at "+name, func() bool { return h.steps.count(name) >= times })
+		}
+		cut := func(h *testHost) {
+			h.crash()
+			_ = h.steps.with(func() { h.steps.began = nil })
+		}
+
+		changed := deploy
+		changed.Digest = "of another plan"
+		v1.refusesOrder(changed, "the boards have changed")
+		_ = v2.steps.with(func() { v2.steps.fails = plan.Program })
+		var refused [3]error
+		var all sync.WaitGroup
+		for i, h := range w.hosts {
+			all.Go(func() { _, refused[i] = h.order(deploy) })
+		}
+		all.Wait()
+		first := slices.Index(refused[:], nil)
+		if first < 0 || slices.Contains(refused[first+1:], nil) {
+			t.Fatalf("three at once: %v", refused)
+		}
+		if text, _ := json.Marshal(w.hosts[first].job()); strings.Contains(string(text), "secret") {
+			t.Error("the job shows the password of the proxy")
+		}
+		w.hosts[first].jobEnds(api.JobFailed, "v2, step program: the disk is full")
+		if v1.steps.count(plan.Units) > 0 {
+			t.Error("the next stage was begun")
+		}
+		_ = v2.steps.with(func() { v2.steps.fails = "" })
+
+		v1.mustOrder(deploy)
+		v3.refusesOrder(deploy, "ann@v1 has begun a deploy, which still runs")
+		reaches(v2, plan.Program, 2)
+		cut(v2)
+		v2.boot()
+		reaches(v2, plan.Program, 3)
+		reaches(v1, plan.Start, 1)
+		cut(v1)
+		v1.boot()
+		reaches(v1, plan.Candidate, 1)
+		if v1.steps.count(plan.Units) != 1 || v1.steps.count(plan.Start) != 2 {
+			t.Errorf("after its boot the leader did not go on where it was: %v", v1.steps.names)
+		}
+		v3.mustOrder(api.Order{Verb: api.VerbJobStop})
+		v1.jobEnds(api.JobFailed, "ann@v3 has stopped it")
+		reaches(v1, "stop", 1)
+
+		v1.mustOrder(deploy)
+		cut(v3)
+		v1.jobEnds(api.JobFailed, "v3, step fetch: it does not answer")
+	})
+}

@@ -1,0 +1,110 @@
+package install
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/deploy/plan"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/plaintext"
+)
+
+// cmdlineFile returns the kernel's command line on a Pi; "" = there is none. Since Debian 12 /boot/cmdline.txt only
+// tells where it has gone.
+func cmdlineFile(root string) string {
+	for _, path := range []string{"boot/firmware/cmdline.txt", "boot/cmdline.txt"} {
+		if path = filepath.Join(root, path); bytes.Contains(plaintext.Decode([]byte(readText(path))), []byte("root=")) {
+			return path
+		}
+	}
+	return ""
+}
+
+// cgroup asks the controllers: newer kernels leave memory out of /proc/cgroups, and keep cgroup_disable= in their
+// command line when it is on.
+func cgroup(root string) string {
+	controllers, err := os.ReadFile(filepath.Join(root, "sys/fs/cgroup/cgroup.controllers"))
+	switch {
+	case err != nil:
+		return plan.CgroupV1
+	case slices.Contains(strings.Fields(string(controllers)), "memory"):
+		return plan.CgroupOK
+	case cmdlineFile(root) != "":
+		return plan.CgroupOff
+	}
+	return plan.CgroupMissing
+}
+
+// withMemoryCgroup returns cmdline.txt with the parameters that turn the controller on. The firmware reads the first
+// line only, so they are taken from other lines, where people put them in vain.
+func withMemoryCgroup(text []byte) ([]byte, error) {
+	wanted := []string{"cgroup_memory=1", "cgroup_enable=memory"}
+	first, rest, _ := strings.Cut(strings.ReplaceAll(string(plaintext.Decode(text)), "\r", "\n"), "\n")
+	if !strings.Contains(first, "root=") {
+		return nil, errors.New("its first line has no root=, and the firmware reads no other: put all on one line")
+	}
+	// Split and not Fields, so that a value in quotes keeps its blanks.
+	words := slices.DeleteFunc(strings.Split(strings.TrimSpace(first), " "), func(w string) bool { return w == "cgroup_disable=memory" || w == "cgroup_memory=0" })
+	end := slices.Index(words, "--") // what follows is for init
+	if end < 0 {
+		end = len(words)
+	}
+	missing := slices.DeleteFunc(slices.Clone(wanted), func(w string) bool { return slices.Contains(words[:end], w) })
+	out := strings.Join(slices.Insert(words, end, missing...), " ") + "\n"
+	for line := range strings.Lines(rest) {
+		if slices.ContainsFunc(strings.Fields(line), func(w string) bool { return !slices.Contains(wanted, w) }) {
+			out += line
+		}
+	}
+	return []byte(out), nil
+}
+
+// turnCgroupOn edits cmdline.txt and boots. The step is given again after the boot, and ends then.
+func (b *board) turnCgroupOn(ctx context.Context) error {
+	path := cmdlineFile("/")
+	switch state := cgroup("/"); {
+	case state == plan.CgroupOK:
+		return b.until(ctx, func() error { _, err := b.status(ctx); return err })
+	case state != plan.CgroupOff:
+		return errors.New("it has no memory cgroup, and no cmdline.txt that could turn it on: boot it with cgroup_enable=memory")
+	}
+	old := []byte(readText(path))
+	text, err := withMemoryCgroup(old)
+	if err == nil && bytes.Equal(old, text) && b.Boot != bootID() {
+		return fmt.Errorf("it has booted with cgroup_enable=memory in %s, and still has no memory cgroup: compare that with /proc/cmdline, since config.txt may name another file", path)
+	}
+	if err == nil && !bytes.Equal(old, text) {
+		if err = writeNew(path+".before-relevo", string(old), 0o644); err == nil {
+			err = durable.Edit(path, func([]byte) ([]byte, error) { return text, nil })
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("add cgroup_enable=memory to %s: %w", path, err)
+	}
+	if err := b.until(ctx, func() error { return b.mayBoot(ctx) }); err != nil {
+		return err
+	}
+	b.Note("it restarts")
+	if err := cmp.Or(b.Away(), systemctl(ctx, "reboot")); err != nil {
+		return err
+	}
+	<-ctx.Done()
+	return errors.New("it has not restarted: `systemd-inhibit --list` there shows what holds it")
+}
+
+// mayBoot refuses while a master needs this board's vote.
+func (b *board) mayBoot(ctx context.Context) error {
+	s, err := b.status(ctx)
+	if err != nil || s.Master == nil || s.Role == api.RoleMember || s.Reserve || s.Quorum.Online-1 > s.Quorum.Voters/2 {
+		return err
+	}
+	return fmt.Errorf("it does not restart while the master needs its vote: %d of %d voters are there; switch the others on, or join another board", s.Quorum.Online, s.Quorum.Voters)
+}

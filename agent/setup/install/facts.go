@@ -1,0 +1,298 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/deploy"
+	"relevo.dev/relevo/agent/deploy/plan"
+	"relevo.dev/relevo/agent/deploy/release"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/avahi/lan"
+	"relevo.dev/relevo/health/storage"
+	"relevo.dev/relevo/systemd"
+)
+
+// others has a folder of each Kubernetes that package detect does not know.
+var others = [][2]string{{"/var/lib/rancher/rke2", "RKE2"}, {"/var/lib/k0s", "k0s"}, {"/var/snap/microk8s", "MicroK8s"}}
+
+func (b *board) facts(ctx context.Context) (f plan.Facts, err error) {
+	if f.Marker, err = deploy.ReadMarker(b.cfg.DataDir); err != nil {
+		return f, err
+	}
+	if stored := release.Versions(release.Store(b.cfg.DataDir)); len(stored) > 0 {
+		f.Stored = release.Version(stored[len(stored)-1])
+	}
+	b.describeK3s(ctx, &f)
+	return f, b.describeHost(&f)
+}
+
+func readText(path string) string {
+	text, _ := os.ReadFile(path) // what is not there says nothing
+	return string(text)
+}
+
+func machine() string {
+	var u unix.Utsname
+	_ = unix.Uname(&u) // it fails only for a wrong pointer
+	return unix.ByteSliceToString(u.Machine[:])
+}
+
+func bootID() string { return strings.TrimSpace(readText("/proc/sys/kernel/random/boot_id")) }
+
+func (b *board) describeHost(f *plan.Facts) error {
+	f.Machine, f.Boot, f.Free, f.Cgroup = machine(), bootID(), release.Free(f.DataDir), cgroup("/")
+	if _, err := fmt.Sscanf(readText("/proc/meminfo"), "MemTotal: %d", &f.Memory); err != nil {
+		return fmt.Errorf("read /proc/meminfo: %w", err)
+	}
+	f.Memory <<= 10
+	for _, dir := range []string{f.DataDir, binDir, host.UnitDir, b.cfg.DataDir} {
+		if kind, _ := storage.InMemory("/", dir); kind != "" {
+			f.Volatile = fmt.Sprintf("%s lies in memory (%s), and would be gone after a boot", dir, kind)
+		} else if errors.Is(unix.Access(cmp.Or(storage.Under(dir).Point, "/"), unix.W_OK), unix.EROFS) {
+			f.Volatile = dir + " is read-only: `" + detect.Remount(dir) + "` changes that"
+		}
+	}
+	if program, err := os.Stat("/proc/self/exe"); err == nil { // the package gives it the time of its source
+		f.Early = time.Until(program.ModTime()) > 24*time.Hour
+	}
+	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
+		f.Ports = append(f.Ports, listening(table, readText("/proc/net/"+table))...)
+	}
+	slices.Sort(f.Ports)
+	f.Ports = slices.Compact(f.Ports)
+	links, err := lan.Look()
+	if err != nil {
+		return err
+	}
+	n, err := host.Survey(b.cfg.Interface)
+	for _, x := range append([]detect.Network{n}, n.Beside...) {
+		f.Networks = append(f.Networks, x.Own)
+	}
+	f.Route, f.Wireless = len(links.Defaults) > 0, strings.HasPrefix(n.Interface, "wl")
+	return err
+}
+
+// listening returns those of [plan.Ports] that are taken, by a table of /proc/net. Of them only flannel's is UDP.
+func listening(table, text string) (ports []int) {
+	udp := strings.HasPrefix(table, "udp")
+	for line := range strings.Lines(text) {
+		f := strings.Fields(line)
+		if len(f) < 4 || !udp && f[3] != "0A" {
+			continue
+		}
+		_, local, _ := strings.Cut(f[1], ":")
+		if port, err := strconv.ParseUint(local, 16, 16); err == nil && slices.Contains(plan.Ports, int(port)) && udp == (port == 8472) {
+			ports = append(ports, int(port))
+		}
+	}
+	return ports
+}
+
+// settings returns those of a host's server and agent. Without a unit they are what a new one would read: people write
+// config.yaml before they install k3s.
+func settings(found detect.Found) (*k3s.Settings, error) {
+	if s := cmp.Or(found.Server, found.Agent); s != nil {
+		return s, nil
+	}
+	return k3s.Read("/", systemd.Exec{Path: program, Args: []string{k3s.Server}})
+}
+
+// programOf returns the k3s that the units of this host run, or would.
+func (b *board) programOf(ctx context.Context, found detect.Found) string {
+	for _, unit := range append(slices.Clone(found.Units), found.Standby) {
+		if e, _ := b.systemd.Exec(ctx, unit); filepath.Base(e.Path) == "k3s" {
+			return e.Path
+		}
+	}
+	return program
+}
+
+// versionOf runs a k3s, which also shows that it fits this processor.
+func versionOf(ctx context.Context, path string) (string, error) {
+	out, err := run(ctx, path, "--version")
+	for line := range strings.Lines(out) {
+		if f := strings.Fields(line); len(f) > 2 && f[1] == "version" && strings.HasPrefix(f[0], "k3s") {
+			return f[2], nil
+		}
+	}
+	return "", cmp.Or(err, errors.New("it tells no version of k3s"))
+}
+
+func (b *board) describeK3s(ctx context.Context, f *plan.Facts) {
+	found := host.Look(ctx)
+	s, err := settings(found)
+	f.DataDir, f.Port, f.Told = s.Dir(), cmp.Or(found.Port, 6443), found.Told
+	f.ServerUnit, f.AgentUnit, f.Password = found.Server != nil, found.Agent != nil, exists("/etc/rancher/node/password")
+	if c := b.cfg.Candidate; c != nil {
+		if f.Candidate = true; c.VIP != nil {
+			f.VIP, f.Port = c.VIP.Address, c.VIP.Port
+		}
+	} else if port, err := strconv.Atoi(s.Get("https-listen-port")); err == nil && found.Agent == nil {
+		f.Port = port
+	}
+	if f.Other = b.other(found, err); f.Other != "" {
+		return
+	}
+	if path := b.programOf(ctx, found); exists(path) {
+		if f.Version, err = versionOf(ctx, path); err != nil {
+			f.Other = "a k3s that does not run (" + err.Error() + ")"
+		}
+	}
+	node := cmp.Or(found.Agent, s)
+	hostname, _ := os.Hostname()
+	if f.Name = strings.ToLower(node.Get("node-name")); f.Name == "" {
+		f.Name = strings.ToLower(hostname)
+		if found.Kind == detect.Nothing || f.Marker.Half() && f.Marker.Brought {
+			f.Name = b.cfg.Node // which is unique, as the host name of a Pi seldom is
+		}
+	}
+	if at, err := url.Parse(node.Get("server")); err == nil {
+		f.Joins = at.Hostname()
+	}
+	f.Server = found.Runs || exists(filepath.Join(f.DataDir, "server", "db"))
+	if f.CA = digestOfCA(filepath.Join(f.DataDir, "agent", "server-ca.crt")); f.Server {
+		f.CA = cmp.Or(digestOfCA(filepath.Join(f.DataDir, "server", "tls", "server-ca.crt")), f.CA)
+	}
+	f.NoServer = noServer(s)
+	f.Volumes = volumes(cmp.Or(s.Get("default-local-storage-path"), filepath.Join(f.DataDir, "storage")), f.DataDir)
+	if found.Runs {
+		f.API, _ = askAPI(ctx, f.DataDir, f.Port) // the steps wait for one that does not answer yet
+	}
+}
+
+// other describes a Kubernetes here that no deployment can work with; "" = there is none.
+func (b *board) other(found detect.Found, unreadable error) string {
+	for _, o := range others {
+		if exists(o[0]) {
+			return o[1]
+		}
+	}
+	switch c := b.cfg.Candidate; {
+	case unreadable != nil:
+		return "settings of k3s that cannot be read (" + strings.ReplaceAll(unreadable.Error(), "\n", "; ") + ")"
+	case found.Kind != detect.Nothing && found.Server == nil && found.Agent == nil:
+		return found.What
+	case c != nil && c.ControlPlane.Kind != config.KindK3s:
+		return "a control plane of the kind " + string(c.ControlPlane.Kind)
+	case found.Kind == detect.K3sServer && found.Problem != "":
+		return found.What + " (" + found.Problem + ")"
+	}
+	return ""
+}
+
+func noServer(s *k3s.Settings) string {
+	_, elsewhere := s.Datastore()
+	etcd, _ := s.On("cluster-init")
+	for flag, set := range map[string]bool{"datastore-endpoint": elsewhere != "", "cluster-init": etcd, "bind-address": s.Get("bind-address") != "" && s.Get("bind-address") != "0.0.0.0"} {
+		if set {
+			return fmt.Sprintf("its k3s has %s (%s), with which no standby could follow a server: remove that", flag, s.From(flag))
+		}
+	}
+	return ""
+}
+
+func digestOfCA(path string) string {
+	block, _ := pem.Decode([]byte(readText(path)))
+	if block == nil {
+		return ""
+	}
+	sum := sha256.Sum256(block.Bytes)
+	return hex.EncodeToString(sum[:16])
+}
+
+// volumes lists the volumes of local-path that would go with the data directory.
+func volumes(dir, dataDir string) (out []string) {
+	const most = 40
+	entries, _ := os.ReadDir(dir)
+	if !strings.HasPrefix(dir, dataDir+"/") {
+		return nil
+	}
+	for _, e := range entries[:min(len(entries), most)] {
+		out = append(out, filepath.Join(dir, e.Name()))
+	}
+	if len(entries) > most {
+		out = append(out, fmt.Sprintf("in each of %d more folders there", len(entries)-most))
+	}
+	return out
+}
+
+// openAPI returns a client for the server on this host.
+func openAPI(dataDir string, port int) (*kube.Client, error) {
+	tls := filepath.Join(dataDir, "server", "tls")
+	return kube.New(kube.Config{URL: "https://127.0.0.1:" + strconv.Itoa(port), CAFile: tls + "/server-ca.crt", ClientCertFile: tls + "/client-admin.crt", ClientKeyFile: tls + "/client-admin.key"})
+}
+
+func askAPI(ctx context.Context, dataDir string, port int) (*plan.APIFacts, error) {
+	c, err := openAPI(dataDir, port)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	var f plan.APIFacts
+	if f.Nodes, err = c.Nodes(ctx); err == nil {
+		f.Advertised, err = c.Advertised(ctx)
+	}
+	if err == nil {
+		f.DNS, err = c.DNSReplicas(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &f, nil
+}
+
+// freeAddress returns the virtual IP: the wanted one if nobody has it, or else one that is free.
+func (b *board) freeAddress(ctx context.Context) (none netip.Prefix, err error) {
+	n, err := host.Survey(b.cfg.Interface)
+	if err != nil {
+		return none, err
+	}
+	s, err := b.agent.Status(ctx)
+	if err != nil {
+		return none, err
+	}
+	owner := func(ctx context.Context, a netip.Addr) (string, error) {
+		for _, near := range s.Neighbours { // one without a master does not answer for its address
+			if near.VIP == a.String() {
+				return "the cluster " + near.Cluster, nil
+			}
+		}
+		at, _ := n.Of(a)
+		return host.WhoHas(ctx, at.Interface, a)
+	}
+	a, err := netip.ParseAddr(b.Wanted)
+	if b.Wanted == "" {
+		a, err = n.Free(ctx, owner)
+	} else if vip, has := n.Adopted(a); has {
+		return vip, nil
+	} else if why := n.Fits(a); why != "" {
+		err = fmt.Errorf("%s cannot be the virtual IP: %s", a, why)
+	} else if who, failed := owner(ctx, a); failed != nil || who != "" {
+		err = cmp.Or(failed, fmt.Errorf("%s cannot be the virtual IP: %s has it", a, who))
+	}
+	if err != nil {
+		return none, fmt.Errorf("%w; choose an unused address with --vip", err)
+	}
+	n, _ = n.Of(a)
+	return netip.PrefixFrom(a, n.Own.Bits()), nil
+}

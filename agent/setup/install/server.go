@@ -1,0 +1,138 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+// maxRestarts is how often k3s may end at its start before that counts.
+const maxRestarts = 3
+
+// status returns the cluster's, once this board's agent is part of it.
+func (b *board) status(ctx context.Context) (api.Status, error) {
+	s, err := b.agent.Status(ctx)
+	if err == nil && !s.Quorum.HaveQuorum {
+		err = errors.New("its agent has not found the voters yet")
+	}
+	return s, err
+}
+
+func serverUnit(ctx context.Context) (string, error) {
+	if found := host.Look(ctx); found.Server != nil {
+		return found.Units[0], nil
+	}
+	return "", errors.New("it has no unit that runs `k3s server`: run the command again")
+}
+
+// startServer lets the first server make the cluster. relevo adopts it afterwards, as it would one of a person.
+func (b *board) startServer(ctx context.Context) error {
+	unit, err := serverUnit(ctx)
+	if err != nil || b.cfg.Candidate != nil { // then the agent starts it
+		return err
+	}
+	if s, err := b.agent.Status(ctx); err != nil || s.Master != nil {
+		return cmp.Or(err, errors.New("the cluster has got a master since the plan was made: run the command again"))
+	}
+	if err := cmp.Or(systemctl(ctx, "enable", unit), systemctl(ctx, "start", "--no-block", unit)); err != nil {
+		return err
+	}
+	return b.awaitServer(ctx, unit)
+}
+
+// awaitServer waits until the API of this board tells its clients the virtual IP.
+func (b *board) awaitServer(ctx context.Context, unit string) error {
+	before, _ := b.systemd.State(ctx, unit)
+	return b.until(ctx, func() error {
+		s, err := b.systemd.State(ctx, unit)
+		if err == nil && s.Restarts >= before.Restarts+maxRestarts {
+			last, _ := run(ctx, "journalctl", "--lines=1", "--output=cat", "--quiet", "_SYSTEMD_UNIT="+unit)
+			return fatal{fmt.Errorf("k3s ends at each start, which `journalctl -u %s` there explains; it said last: %.400s", unit, last)}
+		}
+		if err != nil || s.Active != "active" {
+			return cmp.Or(err, errors.New("k3s starts"))
+		}
+		f, err := askAPI(ctx, b.DataDir, b.Port)
+		if err == nil && !slices.Equal(f.Advertised, []netip.Addr{b.VIP.Addr()}) {
+			err = fmt.Errorf("k3s tells its agents %v, and not the virtual IP", f.Advertised)
+		}
+		return err
+	})
+}
+
+// advertise restarts a server that was there before, unless its new settings are in force.
+func (b *board) advertise(ctx context.Context) error {
+	unit, err := serverUnit(ctx)
+	if found := host.Look(ctx); err != nil || !found.Runs { // another board is the master by now
+		return err
+	}
+	if f, err := askAPI(ctx, b.DataDir, b.Port); err != nil || !slices.Equal(f.Advertised, []netip.Addr{b.VIP.Addr()}) {
+		if err := systemctl(ctx, "try-restart", "--no-block", unit); err != nil {
+			return err
+		}
+	}
+	return b.awaitServer(ctx, unit)
+}
+
+// becomeCandidate writes the section `candidate:`, and has the agent take it over.
+func (b *board) becomeCandidate(ctx context.Context) error {
+	if b.cfg.Candidate == nil {
+		if err := b.writeCandidate(ctx); err != nil {
+			return err
+		}
+	}
+	var s api.Status
+	restarted, forced := false, false
+	return b.until(ctx, func() (err error) {
+		s, err = b.status(ctx)
+		switch isCandidate := s.Role == api.RoleMaster || s.Role == api.RoleStandby; {
+		case err != nil:
+			return err
+		case !isCandidate && !restarted:
+			restarted = true
+			return cmp.Or(systemctl(ctx, "restart", "--no-block", host.Unit), errors.New("its agent restarts"))
+		case !isCandidate:
+			return errors.New("its agent restarts; if this stays, `journalctl -u relevo` there shows why")
+		case s.Master != nil && s.Master.State == api.MasterServes && s.Master.API == "ok":
+			return nil
+		case s.Master == nil && b.First && s.Term > 0 && !forced: // the voters wait for the data of a cluster that was taken back
+			_, err = b.agent.Do(ctx, api.Order{Verb: api.VerbFailover, To: b.cfg.Node, Force: true, By: b.By, Why: "a new k3s was deployed"})
+			forced = err == nil
+		}
+		return cmp.Or(err, errors.New("waiting for the master's API"))
+	})
+}
+
+func (b *board) writeCandidate(ctx context.Context) error {
+	found, synchronous := host.Look(ctx), true
+	if found.Server == nil {
+		return errors.New("it has no unit that runs `k3s server`: run the command again")
+	}
+	if b.Role == api.RoleStandby {
+		master, err := b.keys(ctx, api.ForServer)
+		if err != nil {
+			return err
+		}
+		synchronous = master.Synchronous
+	}
+	found.Port = b.Port
+	return durable.Edit(config.DefaultPath, func(was []byte) ([]byte, error) {
+		text, cfg, err := setup.WithCandidate(was, found, b.VIP, synchronous, b.Name)
+		if err == nil {
+			err = host.Try(ctx, cfg)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("it does not become a candidate: %w", err)
+		}
+		return text, nil
+	})
+}

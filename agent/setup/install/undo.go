@@ -1,0 +1,127 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/deploy"
+	"relevo.dev/relevo/agent/deploy/release"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+func removeAll(paths ...string) (err error) {
+	for _, path := range paths {
+		err = errors.Join(err, os.RemoveAll(path))
+	}
+	return err
+}
+
+// resign ends the role of a candidate, and deletes the cluster's data and keys here. The board stays a worker.
+func (b *board) resign(ctx context.Context) error {
+	m, err := b.marker()
+	if err != nil {
+		return err
+	}
+	if s, err := b.agent.Status(ctx); b.cfg.Candidate != nil && !b.First && (err != nil || s.Master == nil || s.Role == api.RoleMaster) {
+		return cmp.Or(err, errors.New("the master has changed since the plan was made, and this board may have the newest data: run the command again"))
+	}
+	m.Undoing, m.Whole = true, false
+	if err := b.mark(m); err != nil || !m.Candidate && !m.Brought {
+		return err
+	}
+	found := host.Look(ctx)
+	s, err := settings(found)
+	if err != nil {
+		return err
+	}
+	unit := cmp.Or(append(found.Units, serverName+".service")...)
+	if found.Server != nil { // before it is freed from the lease, or it would start at the next boot
+		if err := systemctl(ctx, "disable", unit); err != nil {
+			return err
+		}
+		syscall.Sync()
+	}
+	if b.cfg.Candidate != nil {
+		if err := b.leaveCandidates(ctx); err != nil {
+			return err
+		}
+	}
+	if err := b.systemd.Stop(ctx, unit); err != nil {
+		return err
+	}
+	dropIns := filepath.Join(host.UnitDir, unit+".d")
+	gone := []string{filepath.Join(s.Dir(), "server"), filepath.Join(dropIns, "50-relevo.conf"), leasefile.DefaultPath}
+	for _, name := range []string{"replica", "takeover.json", "checks.json", "running"} {
+		gone = append(gone, filepath.Join(b.cfg.DataDir, name))
+	}
+	if m.ServerUnit {
+		gone = append(gone, filepath.Join(dropIns, "40-config.conf"), "/etc/rancher/k3s/server.yaml", "/etc/rancher/k3s/server.yaml.d", "/etc/rancher/k3s/k3s.yaml",
+			uninstallFile(serverName), envFile(unit), unitFile(serverName))
+	}
+	if err := removeAll(gone...); err != nil {
+		return err
+	}
+	_ = os.Remove(dropIns) // if it is empty
+	if err := b.systemd.Reload(ctx); err != nil || m.Brought || found.Agent == nil {
+		return err
+	}
+	return cmp.Or(systemctl(ctx, "enable", found.Standby), systemctl(ctx, "start", "--no-block", found.Standby))
+}
+
+// leaveCandidates stops the agent, which gives back a term that it has, and starts it without the section.
+func (b *board) leaveCandidates(ctx context.Context) error {
+	err := b.systemd.Stop(ctx, host.Unit)
+	if err == nil {
+		err = durable.Edit(config.DefaultPath, func(was []byte) ([]byte, error) {
+			return config.Edit(was, config.DefaultPath, map[string]any{"candidate": nil})
+		})
+	}
+	return errors.Join(err, systemctl(context.WithoutCancel(ctx), "start", "--no-block", host.Unit))
+}
+
+// uninstall runs the scripts that a person could run, written anew: they may be missing, or cut off in their work.
+func (b *board) uninstall(ctx context.Context) error {
+	m, err := b.marker()
+	if err != nil || !m.Undoing || !m.Brought {
+		return cmp.Or(err, errors.New("no deployment has brought its k3s, so it stays"))
+	}
+	s, err := settings(host.Look(ctx))
+	if err != nil {
+		return err
+	}
+	for _, text := range []string{killallText, uninstallText} {
+		if text, err = script(text, agentName, s.Dir()); err == nil {
+			_, err = run(ctx, "sh", "-c", text)
+		}
+		if err != nil {
+			return fmt.Errorf("remove k3s: %w", err)
+		}
+	}
+	if exists(program) {
+		return errors.New("k3s stays, since it has a unit in /etc/systemd/system that no deployment has written: remove that, and run the command again")
+	}
+	return nil
+}
+
+// deleteNode lets Kubernetes start the board's pods elsewhere at once, and forget its password.
+func (b *board) deleteNode(ctx context.Context) error {
+	return b.withAPI(ctx, func(c *kube.Client) error { return c.DeleteNode(ctx, b.Name) })
+}
+
+func (b *board) forget(ctx context.Context) error {
+	syscall.Sync()
+	if err := removeAll(release.Store(b.cfg.DataDir), deploy.MarkerFile(b.cfg.DataDir)); err != nil {
+		return err
+	}
+	return b.until(ctx, func() error { _, err := b.status(ctx); return err })
+}

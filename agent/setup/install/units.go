@@ -1,0 +1,242 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/deploy/plan"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+// The names of k3s's installer.
+const (
+	serverName = "k3s"
+	agentName  = "k3s-agent"
+)
+
+var (
+	//go:embed k3s.service
+	unitText string
+	//go:embed k3s-killall.sh
+	killallText string
+	//go:embed k3s-uninstall.sh
+	uninstallText string
+)
+
+func unitFile(name string) string      { return filepath.Join(host.UnitDir, name+".service") }
+func envFile(unit string) string       { return filepath.Join(host.UnitDir, unit+".env") }
+func uninstallFile(name string) string { return filepath.Join(binDir, name+"-uninstall.sh") }
+
+// script fills in one of the two scripts.
+func script(text, name, dataDir string) (string, error) {
+	return strings.NewReplacer("@NAME@", name, "@DATA_DIR@", dataDir).Replace(text), check(plan.Args{DataDir: dataDir})
+}
+
+// writeUnits adds the units that the role needs, and gives k3s its settings. It starts nothing.
+func (b *board) writeUnits(ctx context.Context) error {
+	m, err := b.marker()
+	if err != nil {
+		return err
+	}
+	var master api.K3sKeys
+	if b.Role == api.RoleStandby {
+		if master, err = b.keys(ctx, api.ForServer); err != nil {
+			return err
+		}
+	}
+	found := host.Look(ctx)
+	s, err := settings(found)
+	if err != nil {
+		return err
+	}
+	dataDir := b.dataDir(s, m)
+	if found.Agent == nil {
+		err = b.writeUnit(ctx, agentName, k3s.Agent, dataDir, found, nil)
+	}
+	if err == nil && found.Server == nil && b.serves() {
+		err = b.writeUnit(ctx, serverName, k3s.Server, dataDir, found, map[string]string{"K3S_AGENT_TOKEN": master.AgentToken})
+	}
+	if err := cmp.Or(err, b.systemd.Reload(ctx)); err != nil {
+		return err
+	}
+	found = host.Look(ctx)
+	wishes, err := b.wishes(found, m, dataDir, master.Settings)
+	if err != nil {
+		return err
+	}
+	changes, err := k3s.Separate("/", cmp.Or(append(found.Units, "")...), found.Server, wishes...)
+	if err != nil {
+		return fmt.Errorf("give k3s its settings: %w; docs/k3s.md, \"Settings of k3s\", tells how to do it by hand", err)
+	}
+	return b.write(ctx, changes)
+}
+
+func (b *board) write(ctx context.Context, changes k3s.Plan) error {
+	if _, err := changes.Write("/"); err != nil {
+		return fmt.Errorf("write the settings of k3s: %w", err)
+	}
+	return b.systemd.Reload(ctx)
+}
+
+// writeUnit writes a unit, with the files that belong to it before it. It is the same node as the unit that is there.
+func (b *board) writeUnit(ctx context.Context, name, command, dataDir string, found detect.Found, env map[string]string) error {
+	line, text := b.programOf(ctx, found)+" "+command, envText(b.proxyForPulls())
+	if sibling := cmp.Or(found.Agent, found.Server); sibling != nil {
+		args, inherited := sibling.OfNode()
+		for _, arg := range args {
+			line += " \\\n    " + strings.NewReplacer("%", "%%", "$", "$$").Replace(strconv.Quote(arg))
+		}
+		text = cmp.Or(envText(inherited), text)
+	}
+	killall, err := script(killallText, name, dataDir)
+	uninstall, _ := script(uninstallText, name, dataDir)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(writeNew(binDir+"/k3s-killall.sh", killall, 0o755), writeNew(uninstallFile(name), uninstall, 0o755),
+		writeNew(envFile(name+".service"), text+envText(env), 0o600)); err != nil {
+		return err
+	}
+	return writeNew(unitFile(name), strings.NewReplacer("@NAME@", name, "@COMMAND@", line).Replace(unitText), 0o644)
+}
+
+// envText returns the lines of an environment file, without the variables that are empty.
+func envText(env map[string]string) string {
+	var lines []string
+	for name, value := range env {
+		if value != "" {
+			lines = append(lines, name+`="`+strings.NewReplacer(`\`, `\\`, `"`, `\"`, "$", `\$`, "`", "\\`", "\n", "", "\r", "").Replace(value)+"\"\n")
+		}
+	}
+	slices.Sort(lines)
+	return strings.Join(lines, "")
+}
+
+// proxyForPulls gives the proxy of the download to containerd alone: k3s itself would send the traffic between nodes there.
+func (b *board) proxyForPulls() map[string]string {
+	u, err := url.Parse(b.Source.Proxy)
+	if err != nil || b.Source.Proxy == "" {
+		return nil
+	}
+	if a, _ := netip.ParseAddr(u.Hostname()); a.IsLoopback() || u.Hostname() == "localhost" { // it is on one board only
+		return nil
+	}
+	return map[string]string{"CONTAINERD_HTTP_PROXY": b.Source.Proxy, "CONTAINERD_HTTPS_PROXY": b.Source.Proxy, "CONTAINERD_NO_PROXY": b.Source.NoProxy}
+}
+
+// wishes returns the settings that k3s needs for the role.
+func (b *board) wishes(found detect.Found, m *plan.Marker, dataDir string, master map[string][]string) (out []k3s.FlagValue, err error) {
+	wish := func(needed bool, flag, value string) {
+		if needed {
+			out = append(out, k3s.FlagValue{Flag: flag, Value: value})
+		}
+	}
+	agent, server := found.Agent, found.Server
+	if agent == nil || b.serves() && server == nil {
+		return nil, errors.New("systemd does not know the units of k3s that were written: `systemctl status k3s k3s-agent` shows why")
+	}
+	hostname, err := os.Hostname()
+	wish(m.Brought && agent.From("node-name") == "" && b.Name != strings.ToLower(hostname), "node-name", strconv.Quote(b.Name))
+	if err != nil || !b.serves() {
+		return out, err
+	}
+	n, err := host.Survey(b.cfg.Interface)
+	n, _ = n.Of(b.VIP.Addr())
+	wish(agent.From("node-ip")+server.From("node-ip") == "", "node-ip", n.Own.Addr().String())
+	wish(server.Dir() != dataDir, "data-dir", dataDir)
+	wish(server.Get("https-listen-port") != strconv.Itoa(b.Port), "https-listen-port", strconv.Itoa(b.Port))
+	wish(true, "tls-san", b.VIP.Addr().String())
+	wish(true, "advertise-address", b.VIP.Addr().String())
+	return append(out, server.Lacks(master)...), err
+}
+
+// join lets the agent's unit join at the virtual IP, and starts it unless the server runs here.
+func (b *board) join(ctx context.Context) error {
+	found := host.Look(ctx)
+	if found.Agent == nil {
+		return errors.New("it has no unit that runs `k3s agent`: run the command again")
+	}
+	if err := b.pointAtVIP(ctx, found); err != nil {
+		return err
+	}
+	if s, err := b.status(ctx); err != nil || found.Runs || s.Role == api.RoleMaster {
+		return nil
+	}
+	return cmp.Or(systemctl(ctx, "enable", found.Standby), systemctl(ctx, "restart", "--no-block", found.Standby))
+}
+
+func (b *board) pointAtVIP(ctx context.Context, found detect.Found) error {
+	was, from, unit := found.Agent.Get("server"), found.Agent.From("server"), found.Standby
+	at, _ := url.Parse(was)
+	byName := at != nil && at.Hostname() != "" && strings.Trim(at.Hostname(), "0123456789.:") != "" // it may lead to the virtual IP
+	want := b.apiURL()
+	if byName {
+		want = was
+	}
+	e, err := b.systemd.Exec(ctx, unit)
+	if err != nil {
+		return err
+	}
+	// A server that read `server:` in config.yaml would try to join another.
+	inConfig := strings.Contains(from, " line ")
+	if (was == "" || inConfig) && slices.Contains(e.EnvironmentFiles, envFile(unit)) {
+		k, err := b.keys(ctx, api.ForNode)
+		if err != nil {
+			return err
+		}
+		if err := appendTo(envFile(unit), envText(map[string]string{"K3S_URL": want, "K3S_TOKEN": k.Token})); err != nil {
+			return err
+		}
+		if inConfig {
+			changes, err := k3s.Without("/", "server", "token", "token-file")
+			if err := cmp.Or(err, b.write(ctx, changes)); err != nil {
+				return err
+			}
+		}
+	} else if was != want && was != "" && !inConfig {
+		dropIns, _ := filepath.Glob(filepath.Join(host.UnitDir, unit+".d", "*.conf"))
+		changes := k3s.Plan{Files: map[string][]byte{}}
+		for _, path := range slices.Concat(e.EnvironmentFiles, dropIns, []string{filepath.Join(host.UnitDir, unit)}) {
+			if text := readText(path); strings.Contains(text, was) {
+				changes.Files[path] = []byte(strings.ReplaceAll(text, was, want))
+			}
+		}
+		if err := b.write(ctx, changes); err != nil {
+			return err
+		}
+	}
+	if now := host.Look(ctx).Agent; now == nil || now.Get("server") != want || strings.Contains(now.From("server"), " line ") {
+		return fmt.Errorf("%s is told its server in a way that relevo cannot change (%s): give it K3S_URL=%s and K3S_TOKEN in its environment", unit, cmp.Or(from, "none"), want)
+	}
+	return nil
+}
+
+// appendTo adds lines to an environment file, in which the last value counts.
+func appendTo(path, lines string) error {
+	if err := writeNew(path, "", 0o600); err != nil {
+		return err
+	}
+	if err := os.Chmod(path, 0o600); err != nil { // it gets a token
+		return err
+	}
+	return durable.Edit(path, func(was []byte) ([]byte, error) {
+		if text := strings.TrimRight(string(was), "\n"); text != "" {
+			lines = strings.TrimSuffix(text+"\n", lines) + lines
+		}
+		return []byte(lines), nil
+	})
+}

@@ -1,0 +1,225 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/deploy/release"
+	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/setup/install"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+func newDeployCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{Use: "deploy", Short: "Install k3s on the members, with standbys"}
+	cmd.AddCommand(newDeployK3sCommand(a), newDeployStatusCommand(a), newDeployStopCommand(a), newDeployUndoCommand(a))
+	return cmd
+}
+
+func newDeployK3sCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "k3s",
+		Short: "Install k3s on all members, or add what a k3s cluster lacks",
+		Long: "Install k3s on all members: a master, standbys and workers, with a virtual IP. The command\n" +
+			"shows its plan, asks once, and ends with a switchover there and back as its test. Type it on\n" +
+			"one board; that one downloads k3s and passes it on. The work goes on if you press Ctrl-C.\n\n" +
+			"Run it again after an error, or when a board has joined: it changes only what is missing. A\n" +
+			"k3s cluster that is there gets its standbys. No Kubernetes is overwritten or upgraded.\n\n" +
+			"Without internet, fill a stick with --download-to on any machine, and name it with --from.\n" +
+			"Settings in /etc/rancher/k3s/config.yaml are respected.\n\n" +
+			"Exit code 3 means that it is done with warnings; with --dry-run, that it would be refused.",
+		Args: cobra.NoArgs,
+	}
+	var spec api.DeploySpec
+	f := cmd.Flags()
+	f.StringVar(&spec.Version, "version", "", "`version` of k3s, such as v1.36.3+k3s1, or a channel (default: the cluster's, or stable)")
+	f.StringVar(&spec.From, "from", "", "`folder` or URL of a mirror with the files of k3s (default: its releases)")
+	f.StringVar(&spec.VIP, "vip", "", "virtual IP, the `address` that moves with the master (default: a free one)")
+	f.StringVar(&spec.Master, "master", "", "`node` that becomes the first master")
+	f.StringSliceVar(&spec.Standbys, "standby", nil, "`names` of the boards that become standbys (default: the best two)")
+	f.StringSliceVar(&spec.Workers, "worker", nil, "`names` of boards that only run pods")
+	f.StringSliceVar(&spec.Voters, "voter", nil, "`names` of boards that get no k3s")
+	f.BoolVar(&spec.NoSwitchover, "no-switchover", false, "leave the test out, which stops the API twice for some seconds")
+	to := f.String("download-to", "", "only fill this `folder` with the files of k3s, for --from")
+	arches := f.StringSlice("arch", []string{"arm64", "armhf", "amd64"}, "with --download-to: the `architectures`")
+	j := addJobFlags(a, cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+		spec.K3sSource = release.FromEnvironment(spec.K3sSource, a.env)
+		if spec.From != "" && !release.IsURL(spec.From) && a.context == "" {
+			if spec.From, err = filepath.Abs(strings.TrimPrefix(spec.From, "file://")); err != nil {
+				return err
+			}
+		}
+		if *to != "" {
+			if j.dryRun {
+				return errors.New("--download-to changes no board, and has no dry run: leave --dry-run out")
+			}
+			return asRoot(downloadTo(cmd.Context(), a, spec, *to, *arches))
+		}
+		j.pin = func(plan *api.Job) { // so that a channel is resolved once
+			if spec.VIP = plan.VIP; plan.From != "" {
+				spec.Version = plan.Version
+			}
+		}
+		j.after = giveKubeconfig
+		return j.run(cmd, api.Order{Verb: api.VerbDeploy, Deploy: &spec})
+	}
+	return cmd
+}
+
+func downloadTo(ctx context.Context, a *app, spec api.DeploySpec, folder string, names []string) error {
+	for _, name := range names {
+		if release.ArchOf(name) == "" {
+			return fmt.Errorf("there is no k3s for %q: give --arch arm64, armhf or amd64", name)
+		}
+	}
+	src, version, err := release.Find(ctx, spec.K3sSource, spec.Version)
+	if err != nil {
+		return err
+	}
+	p := a.newProgress()
+	defer p.End()
+	for _, name := range names {
+		if err := release.Fetch(ctx, src, release.ArchOf(name), filepath.Join(folder, version), p); err != nil {
+			return fmt.Errorf("%w; the same command goes on from there", err)
+		}
+	}
+	p.End()
+	fmt.Fprintf(a.stdout, "%s has k3s %s for %s, with the right checksums.\nOn the board with this folder: `sudo relevo deploy k3s --from FOLDER`\n", folder, version, strings.Join(names, ", "))
+	return nil
+}
+
+func newDeployUndoCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "undo NODE",
+		Short: "Take back what deploy has added to one board",
+		Long: "Take back what `relevo deploy k3s` has added to one board. It says first which data goes, and\n" +
+			"asks. The board stays a member. A k3s that was there before stays, as a worker. The master\n" +
+			"can be taken back only as the last board, and the cluster ends with it.",
+		Args: cobra.ExactArgs(1),
+	}
+	j := addJobFlags(a, cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return j.run(cmd, api.Order{Verb: api.VerbDeployUndo, To: args[0]})
+	}
+	return cmd
+}
+
+func newDeployStatusCommand(a *app) *cobra.Command {
+	return question[api.Jobs]{
+		use: "status", short: "Show how far the last deployment is",
+		long: "Show how far the last deployment is, on any member. Exit code 3 means that it has failed.",
+		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Jobs, error) { return c.Job(ctx) },
+		show: func(p *page, v api.Jobs, _ []string) {
+			if v.Job == nil {
+				p.text("No board that answers has led a deployment: `sudo relevo deploy k3s` begins one.")
+			} else {
+				p.text("%s has begun a %s %s ago, which %s leads.", v.Job.By, v.Job.Verb, p.since(v.Job.Started), v.Job.Leader)
+				p.line()
+				showProgress(p, v.Job)
+				showEnd(p, v.Job)
+			}
+			if len(v.Failed) > 0 {
+				p.text("No answer from %s, which may have led a later one.", strings.Join(v.Failed, ", "))
+			}
+		},
+		code: func(v api.Jobs) int {
+			if v.Job != nil && v.Job.State == api.JobFailed {
+				return exitDegraded
+			}
+			return exitOK
+		},
+	}.command(a)
+}
+
+func newDeployStopCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use: "stop", Short: "End the deployment that runs", Args: cobra.NoArgs,
+		Long: "End the deployment that runs. The boards stay as they are, and the same command goes on from there.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := a.client()
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			done, err := c.Do(cmd.Context(), api.Order{Verb: api.VerbJobStop, By: a.env("SUDO_USER")})
+			if err == nil {
+				fmt.Fprintln(a.stdout, sanitize.Printable(done.Text))
+			}
+			return err
+		},
+	}
+}
+
+// newStepCommand returns the command of relevo-step@.service.
+func newStepCommand(a *app) *cobra.Command {
+	return &cobra.Command{Use: "step ID", Hidden: true, Args: cobra.ExactArgs(1), Short: "Carry out a step of a job; systemd starts it",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := step.Run(cmd.Context(), step.Dir, args[0], install.Steps(), a.stdout); err != nil {
+				return fmt.Errorf("the agent has systemd start this command for `relevo deploy`, it is not for use by hand: %w", err)
+			}
+			return nil
+		}}
+}
+
+// giveKubeconfig writes an administrator's kubeconfig for the person behind sudo. A file that is there stays.
+func giveKubeconfig(ctx context.Context, a *app, c *api.Client, p *page) error {
+	people := kubectlUsers(a.env("SUDO_USER"))
+	if a.context != "" || len(people) == 0 {
+		p.text("For kubectl, type `sudo relevo kubernetes config` on the master or a standby.")
+		return nil
+	}
+	s, err := c.Status(ctx)
+	if err != nil {
+		return err
+	}
+	k, err := c.K3sKeys(ctx, api.ForAdmin)
+	if err != nil {
+		return err
+	}
+	text, err := kubeAdmin{scheme: "https", at: k.At, ca: k.CA, cert: k.Cert, key: k.Key}.kubeconfig(s.Cluster)
+	if err != nil {
+		return err
+	}
+	var path string
+	err = people[0].does(func() (err error) {
+		path, err = keepKubeconfig(filepath.Join(people[0].home, ".kube"), s.Cluster, text)
+		return err
+	})
+	if err == nil {
+		p.text("%s is a kubeconfig for https://%s. The kubectl of k3s reads it, without sudo, after:", path, k.At)
+		p.line()
+		p.text("  echo 'export KUBECONFIG=%s' >>~/.profile; . ~/.profile", path)
+	}
+	return err
+}
+
+// keepKubeconfig writes config, or beside one that names another cluster a file with the cluster's name.
+func keepKubeconfig(dir, cluster string, text []byte) (path string, err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return "", err
+	}
+	ours, _, _ := currentOf(text)
+	for n := 0; n < 100; n++ {
+		path = filepath.Join(dir, map[int]string{0: "config", 1: "config-" + cluster}[n])
+		if n > 1 {
+			path = filepath.Join(dir, fmt.Sprintf("config-%s-%d", cluster, n))
+		}
+		if err = durable.New(path, text, 0o600); !errors.Is(err, os.ErrExist) {
+			break
+		}
+		old, _ := readRegular(path)
+		if theirs, _, err := currentOf(old); err == nil && theirs.CAData == ours.CAData && theirs.Server.Value == ours.Server.Value {
+			return path, nil
+		}
+	}
+	return path, err
+}

@@ -1,0 +1,268 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/deploy/plan"
+	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// stepTitles says what each step does.
+var stepTitles = map[string]string{
+	plan.Download: "get k3s", plan.Fetch: "copy k3s", plan.Begin: "note its role", plan.Cgroup: "turn the memory cgroup on", plan.Program: "install program and images",
+	plan.Units: "write units and settings", plan.Start: "start the server", plan.Candidate: "become a candidate", plan.Advertise: "restart the server",
+	plan.Join: "set the agent up", plan.Node: "wait for its Node", plan.Copy: "copy the cluster's data", plan.DNS: "run CoreDNS twice", plan.Switchover: "take over as a test",
+	plan.Finish: "tidy up", plan.Status: "check the cluster",
+	plan.Resign: "stop being a candidate", plan.Uninstall: "remove k3s", plan.DeleteNode: "delete its Node", plan.Forget: "tidy up",
+}
+
+func title(s api.JobStep) string { return cmp.Or(stepTitles[s.Name], s.Name) }
+
+// jobCommand is a command that shows a plan, asks, and follows the job.
+type jobCommand struct {
+	*app
+	dryRun, yes bool
+	out         format
+	pin         func(plan *api.Job)                                             // fixes in the order what the plan has chosen; nil = nothing
+	after       func(ctx context.Context, a *app, c *api.Client, p *page) error // when all is done
+}
+
+func addJobFlags(a *app, cmd *cobra.Command) *jobCommand {
+	j := &jobCommand{app: a, out: formatTable}
+	cmd.Flags().BoolVar(&j.dryRun, "dry-run", false, "show the plan, and change nothing")
+	cmd.Flags().BoolVarP(&j.yes, "yes", "y", false, "do not ask")
+	cmd.Flags().VarP(&j.out, "output", "o", "table, json or yaml")
+	return j
+}
+
+func (j *jobCommand) run(cmd *cobra.Command, o api.Order) error {
+	ctx := cmd.Context()
+	c, err := j.client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	o.By, o.DryRun = j.env("SUDO_USER"), true
+	job, err := orderJob(ctx, c, o)
+	if err != nil {
+		return err
+	}
+	if j.out == formatTable || j.dryRun || len(job.Obstacles) > 0 {
+		if err := j.print(j.out, job, func(p *page) { showPlan(p, job) }); err != nil {
+			return err
+		}
+	}
+	switch {
+	case len(job.Obstacles) > 0 && j.dryRun:
+		j.code = exitDegraded
+		return nil
+	case len(job.Obstacles) > 0:
+		return errors.New("nothing was changed: correct that, and type the command again")
+	case j.dryRun:
+		return nil
+	case len(job.Steps) > 0:
+		if yes, err := j.agreed(cmd, job); err != nil || !yes {
+			return cmp.Or(err, errors.New("nothing was changed: see `"+cmd.CommandPath()+" --help` for other choices"))
+		}
+		if o.DryRun, o.Digest = false, job.Digest; j.pin != nil {
+			j.pin(job)
+		}
+		if job, err = orderJob(ctx, c, o); err == nil {
+			job, err = j.follow(ctx, c, job)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return j.end(ctx, c, job)
+}
+
+func orderJob(ctx context.Context, c *api.Client, o api.Order) (*api.Job, error) {
+	done, err := c.Do(ctx, o)
+	if err != nil && (strings.Contains(err.Error(), "is not understood") || strings.Contains(err.Error(), "cannot be tried")) || err == nil && done.Job == nil {
+		return nil, errors.New("the agent of this board is too old to deploy: upgrade relevo here, or run `sudo systemctl restart relevo`")
+	}
+	return done.Job, err
+}
+
+func (j *jobCommand) agreed(cmd *cobra.Command, job *api.Job) (bool, error) {
+	d := setup.Dialogue{Yes: j.yes, Out: j.stdout}
+	if j.out == formatTable {
+		d.In = interactive(cmd.InOrStdin())
+	}
+	if job.Verb == api.VerbDeployUndo {
+		return d.Insisted("Delete that")
+	}
+	return d.Agreed("Go ahead")
+}
+
+// agentPatience is how long the agent may be away. It restarts when its board becomes a candidate.
+const agentPatience = 3 * time.Minute
+
+// maxLive boards fit on any terminal, so their lines can be drawn in place.
+const maxLive = 20
+
+// follow shows the progress until the job has ended: in place on a terminal, else a line for each step.
+func (j *jobCommand) follow(ctx context.Context, c *api.Client, job *api.Job) (*api.Job, error) {
+	lines, told := 0, map[int]bool{}
+	for heard := j.now(); ; {
+		if j.screen != nil && j.out == formatTable && len(job.Boards) <= maxLive {
+			p := j.newPage()
+			showProgress(p, job)
+			// Without wrapping, each line is one row of the terminal.
+			fmt.Fprint(j.stdout, strings.Repeat("\x1b[A", lines), "\r\x1b[J\x1b[?7l", p.b.String(), "\x1b[?7h")
+			lines = strings.Count(p.b.String(), "\n")
+		} else {
+			for i, s := range job.Steps {
+				if s.State != api.JobPlanned && !told[i] {
+					told[i] = true
+					fmt.Fprintf(j.stderr, "%s: %s …\n", sanitize.Printable(s.Node), sanitize.Printable(title(s)))
+				}
+			}
+		}
+		if job.State != api.JobRunning {
+			return job, nil
+		}
+		if !wait.For(ctx, time.Second/2) {
+			return nil, errors.New("the work goes on without this command: `relevo deploy status --watch` shows it, and `sudo relevo deploy stop` ends it")
+		}
+		now, err := c.Job(ctx)
+		if err == nil && now.Job != nil && now.Job.ID == job.ID {
+			job, heard = now.Job, j.now()
+		} else if j.now().Sub(heard) > agentPatience {
+			return nil, fmt.Errorf("%s has not told of the job for %v: see `relevo deploy status`, and `journalctl -u relevo` there", job.Leader, agentPatience)
+		}
+	}
+}
+
+func (j *jobCommand) end(ctx context.Context, c *api.Client, job *api.Job) error {
+	p := j.newPage()
+	if job.State == api.JobFailed {
+		if j.out != formatTable {
+			_ = j.print(j.out, job, nil) // the failure matters more
+		}
+		return fmt.Errorf("%s\nWhat is done stays: correct that, and type the same command again", job.Error)
+	}
+	if job.State = api.JobDone; len(job.Steps) > 0 {
+		showEnd(p, job)
+	}
+	if slices.ContainsFunc(job.Steps, func(s api.JobStep) bool { return len(s.Warnings) > 0 }) {
+		j.code = exitDegraded
+	}
+	if j.after != nil {
+		if s, err := c.Status(ctx); err == nil && len(job.Steps) > 0 {
+			p.line()
+			showStatus(p, s)
+		}
+		p.line()
+		if err := j.after(ctx, j.app, c, p); err != nil {
+			j.code = exitDegraded
+			fmt.Fprintf(j.stderr, "relevo: no kubeconfig was written: %s; `%s` on the master writes one\n", sanitize.Printable(err.Error()), newKubeconfig)
+		}
+	}
+	return j.print(j.out, job, func(out *page) { out.b.WriteString(p.b.String()) })
+}
+
+func showPlan(p *page, job *api.Job) {
+	var rows [][]span
+	for _, b := range job.Boards {
+		change := span{faint, "no"}
+		if slices.ContainsFunc(job.StepsOf(b.Node), func(s api.JobStep) bool { return s.Name == plan.Program || s.Name == plan.Resign }) {
+			change = span{text: "yes"}
+		}
+		rows = append(rows, []span{{bold, b.Node}, {text: string(b.Role)}, change, {text: b.Why}})
+	}
+	if len(rows) > 0 {
+		p.table([]string{"BOARD", "ROLE", "CHANGES", "WHY"}, rows)
+		p.line()
+	}
+	if job.From != "" {
+		p.text("k3s         %s, from %s", job.Version, job.From)
+	} else if job.Version != "" {
+		p.text("k3s         %s", job.Version)
+	}
+	if job.VIP != "" {
+		p.text("Virtual IP  %s; keep it out of the addresses that the router gives away", job.VIP)
+		p.line()
+	}
+	before := p.b.Len()
+	for _, b := range job.Boards {
+		for _, text := range b.Goes {
+			p.line(span{red, "Goes from " + b.Node + ": "}, span{text: text})
+		}
+		for _, text := range b.Warnings {
+			p.line(span{yellow, b.Node + ": "}, span{text: text})
+		}
+	}
+	for _, text := range job.Warnings {
+		p.line(span{yellow, "Note: "}, span{text: text})
+	}
+	for _, text := range job.Obstacles {
+		p.line(span{red, "Not possible: "}, span{text: text})
+	}
+	if len(job.Obstacles) == 0 && len(job.Steps) == 0 {
+		p.text("Nothing is missing.")
+	} else if p.b.Len() > before {
+		p.line()
+	}
+}
+
+// showProgress writes a line for each board that has steps.
+func showProgress(p *page, job *api.Job) {
+	var rows [][]span
+	for _, b := range job.Boards {
+		steps := job.StepsOf(b.Node)
+		next := slices.IndexFunc(steps, func(s api.JobStep) bool { return s.State != api.JobDone })
+		done, now := next, span{faint, "waits"}
+		switch {
+		case len(steps) == 0:
+			continue
+		case next < 0:
+			done, now = len(steps), span{green, "done"}
+		case steps[next].State == api.JobFailed:
+			now = span{red, "failed: " + title(steps[next])}
+		case steps[next].State == api.JobRunning:
+			now = span{text: describeStep(steps[next])}
+		}
+		bar := strings.Repeat("#", 10*done/len(steps)) + strings.Repeat("-", 10-10*done/len(steps))
+		rows = append(rows, []span{{bold, b.Node}, {text: string(b.Role)}, {text: "[" + bar + "]"}, now})
+	}
+	p.table([]string{"BOARD", "ROLE", "STEPS", "NOW"}, rows)
+}
+
+func describeStep(s api.JobStep) string {
+	text := title(s)
+	if s.Note != "" {
+		text += ": " + s.Note
+	}
+	if s.Total > 0 {
+		text += fmt.Sprintf(", %d %% of %s", min(100, 100*s.Bytes/s.Total), size(float64(s.Total)))
+	}
+	return text
+}
+
+func showEnd(p *page, job *api.Job) {
+	switch p.line(); job.State {
+	case api.JobDone:
+		p.text("Done in %s.", human(job.Ended.Sub(job.Started)))
+	case api.JobFailed:
+		p.line(span{red, "Failed: "}, span{text: job.Error})
+		p.text("What is done stays: correct that, and type the same command again.")
+	}
+	for _, s := range job.Steps {
+		for _, text := range s.Warnings {
+			p.line(span{yellow, "Warning: "}, span{text: text})
+		}
+	}
+}

@@ -1,0 +1,149 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/test/browser"
+	"relevo.dev/relevo/test/hosts"
+)
+
+// TestDeploy goes from `apt install` to a master that is killed and replaced: three boards on the page and from a
+// download, a fourth by command and from a stick.
+func TestDeploy(t *testing.T) {
+	t.Parallel()
+	c := newBareCluster(t, "n4")
+	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
+	_, ofServer := hosts.K3sHere()
+	n1.k3sSettings(t, ofServer)
+	c.found(t, n2, n3)
+	c.deployOnPage(t, n2)
+	if len(c.sent) != 1 || c.sent[n2.IP.String()] == 0 {
+		t.Errorf("want one download, by n2: %v", c.sent)
+	}
+	for _, n := range c.nodes[:3] {
+		n.must(t, `cd /usr/local/bin; test -x k3s-killall.sh -a -x k3s-uninstall.sh -a -x k3s-agent-uninstall.sh -a "$(readlink crictl)" = k3s
+			test -e /var/lib/rancher/k3s/agent/images/.cache.json -a ! -e /var/lib/relevo/k3s
+			test "$(stat -c %a /etc/systemd/system/k3s-agent.service.env)" = 600; grep -q flannel-backend /etc/rancher/k3s/server.yaml`)
+	}
+	if audit := n1.must(t, "relevo history --audit"); !regexp.MustCompile(`tablet.*step program +n3`).MatchString(audit) {
+		t.Errorf("the audit lacks a step:\n%s", audit)
+	}
+
+	t.Log("a fourth board, which has to restart")
+	n3.must(t, "useradd -m ann; env $(cat /etc/environment) relevo deploy k3s --download-to /home/ann/stick --arch amd64")
+	c.serve(nil, 0)
+	n4.must(t, "relevo join "+c.token)
+	n3.fails(t, "setpriv --reuid ann --regid relevo --clear-groups relevo deploy k3s --dry-run", "needs the role admin")
+	said := n3.typeManual(t, []string{"cd /home/ann; SUDO_USER=ann relevo deploy k3s --from stick"})
+	if !regexp.MustCompile(`n4\S* +worker`).MatchString(said) || !strings.Contains(said, "n1 is master in term 3, 2 standbys ready") {
+		t.Error("n4 is no worker, or the cluster is not as it was")
+	}
+	n4.must(t, "grep -q 'rootwait cgroup_memory=1 cgroup_enable=memory$' /boot/firmware/cmdline.txt; grep -q 'rootwait$' /boot/firmware/cmdline.txt.before-relevo")
+	n3.must(t, `test "$(stat -c '%U %a' /home/ann/.kube/config)" = 'ann 600'; grep -q 'server: https://`+hosts.VIP+`:6443' /home/ann/.kube/config`)
+	before := n1.must(t, changedFiles) + n4.must(t, changedFiles)
+	n4.deploys(t, "k3s", 0, "Nothing is missing.", "/root/.kube/config is a kubeconfig")
+	if after := n1.must(t, changedFiles) + n4.must(t, changedFiles); after != before {
+		t.Errorf("the second run has changed\n%s\nto\n%s", before, after)
+	}
+
+	t.Log("the master is killed")
+	var err error
+	c.kube, err = n4.Kubeconfig(within(t, 10*time.Second), "/root/.kube/config")
+	ok(t, err)
+	w := c.startWriter(n4, "deployed")
+	w.waitFor(t, 20, time.Minute)
+	c.waitProtected(2)
+	cut := c.powerOff(n1)
+	c.waitK3sServer(c.node(c.waitMasterSeenBy(2*time.Minute, n4, 4)))
+	w.waitFor(t, 20, time.Minute)
+	w.end()
+	checkLoss(t, c.check(w, n4), cut)
+	c.waitNodesRenew(c.nodes[1:], time.Now())
+
+	t.Log("the worker is taken back")
+	n4.must(t, "mkdir -p /var/lib/rancher/k3s/storage/pvc-1_default_photos")
+	n2.deploys(t, "undo n4", 1, "the volume /var/lib/rancher/k3s/storage/pvc-1_default_photos", "nothing was changed")
+	n2.deploys(t, "undo n4 --yes", 0, "Done in")
+	n4.checkNoK3s(t)
+	if _, err := c.dynamicClient(hosts.VIP, n4, 5*time.Second).Resource(schema.GroupVersionResource{Version: "v1", Resource: "nodes"}).Get(within(t, 10*time.Second), "n4", metav1.GetOptions{}); err == nil {
+		t.Error("its Node is still there")
+	}
+}
+
+func (n *node) checkNoK3s(t *testing.T) {
+	t.Helper()
+	if left := n.must(t, `ls -d /usr/local/bin/k3s* /usr/local/bin/crictl /etc/systemd/system/k3s* /etc/systemd/system/*.wants/k3s* /etc/rancher/k3s /var/lib/rancher/k3s \
+		/var/lib/relevo/deploy.json /var/lib/relevo/replica 2>/dev/null; grep -s '^candidate' /etc/relevo/relevo.yaml; grep -ls '^containerd-shim\|^k3s\|^kine' /proc/[0-9]*/comm; true`); left != "" {
+		t.Errorf("%s still has:\n%s", n.Name, left)
+	}
+}
+
+func (c *bareCluster) deployOnPage(t *testing.T, n *node) {
+	ok(t, c.installDeb(within(t, time.Minute), n, filepath.Join(filepath.Dir(debFile(t, version)), "relevo-web_"+version+"_all.deb")))
+	link := regexp.MustCompile(`https://\S+`).FindString(n.must(t, "relevo web login tablet --role admin"))
+	b := browser.Start(t, browser.Options{Hosts: []string{n.IP.String()}, CA: []byte(n.must(t, "curl -sSfk https://127.0.0.1:7443/ca.crt")), In: c.lab.Do})
+	b.Open(link)
+	b.See("installs Kubernetes")
+	b.Press("Deploy k3s")
+	b.See("k3s " + c.version)
+	b.See("Virtual IP 10.77.0.250")
+	b.Press("Other choices")
+	b.Type("Virtual IP: an unused address", hosts.VIP)
+	b.Press("Install")
+	b.See("Virtual IP " + hosts.VIP)
+	b.Inspect("deploy-plan")
+	b.Press("Install")
+	b.See("A deployment is running")
+	b.Inspect("deploy-progress")
+	c.nodes[0].deploys(t, "k3s --yes", 1, "tablet from", "has begun a deploy, which still runs")
+	j := n.waitJob(t)
+	t.Logf("three bare boards to a protected API, with two switchovers: %.0f s", j.Ended.Sub(j.Started).Seconds())
+	if j.State != api.JobDone {
+		t.Fatal(j.Error)
+	}
+	b.See("The deployment ended")
+	b.See("n1 is the master; n2 would take over.")
+	b.Inspect("deploy-done")
+}
+
+// standInCoreDNS does for the stand-in of k3s what its manifests, the controllers and the kubelets would: it makes the
+// Deployment, and calls two pods ready when that asks for them.
+func (c *bareCluster) standInCoreDNS(ctx context.Context, from *node) error {
+	kube, err := from.K3sAdmin(ctx)
+	if err != nil {
+		return err
+	}
+	c.kube = kube
+	client := c.dynamicClient(hosts.VIP, from, 5*time.Second)
+	create := func(group, resource, text string) error {
+		var o unstructured.Unstructured
+		if err := o.UnmarshalJSON([]byte(text)); err != nil {
+			return err
+		}
+		_, err := client.Resource(schema.GroupVersionResource{Group: group, Version: "v1", Resource: resource}).Namespace("kube-system").Create(ctx, &o, metav1.CreateOptions{})
+		return err
+	}
+	d, err := client.Resource(schema.GroupVersionResource{Group: "apps", Version: "v1", Resource: "deployments"}).Namespace("kube-system").Get(ctx, "coredns", metav1.GetOptions{})
+	if err != nil {
+		return fmt.Errorf("%w (%v)", err, create("apps", "deployments", `{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "coredns"}, "spec": {"selector": {"matchLabels": {"k8s-app": "kube-dns"}},
+			"template": {"metadata": {"labels": {"k8s-app": "kube-dns"}}, "spec": {"containers": [{"name": "coredns", "image": "coredns"}]}}}}`))
+	}
+	if replicas, _, _ := unstructured.NestedInt64(d.Object, "spec", "replicas"); replicas != 2 {
+		return fmt.Errorf("it has %d replicas", replicas)
+	}
+	return create("discovery.k8s.io", "endpointslices", `{"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": {"name": "kube-dns-1", "labels": {"kubernetes.io/service-name": "kube-dns"}},
+		"addressType": "IPv4", "endpoints": [{"addresses": ["10.42.0.2"], "nodeName": "n1"}, {"addresses": ["10.42.1.2"], "nodeName": "n2"}]}`)
+}

@@ -1,0 +1,218 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/test/hosts"
+)
+
+const atVIP = " --vip " + hosts.VIP
+
+// TestDeployFaults meets each fault on the way to one cluster. Then it takes all boards back, and deploys anew.
+func TestDeployFaults(t *testing.T) {
+	t.Parallel()
+	c := newBareCluster(t)
+	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
+	_, ofServer := hosts.K3sHere()
+	n1.k3sSettings(t, strings.Replace(ofServer, "coredns, ", "", 1))
+	c.found(t, n2, n3, n4)
+	const deploy = "k3s --yes" + atVIP
+	untouched := func() {
+		t.Helper()
+		for _, n := range c.nodes {
+			n.must(t, "test ! -e /usr/local/bin/k3s -a ! -e /etc/systemd/system/k3s-agent.service")
+		}
+	}
+
+	t.Log("a wrong checksum")
+	files := maps.Clone(c.good)
+	files["k3s"] = append([]byte{0}, files["k3s"][1:]...)
+	c.serve(files, 0)
+	n1.deploys(t, deploy, 1, "its checksum is not the one of the release")
+	n4.deploys(t, "status", 3, "Failed: n1, step download")
+
+	t.Log("files for another architecture")
+	c.serve(map[string][]byte{"k3s-arm64": nil}, 0)
+	n1.deploys(t, deploy, 1, "has no sha256sum-amd64.txt, which boards with amd64 need")
+	files["k3s"] = []byte("\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 9) + "\x02\x00\xb7\x00" + strings.Repeat("\x00", 100))
+	c.serve(hosts.WithSums(files), 0)
+	n1.deploys(t, deploy, 1, "k3s does not run on this x86_64")
+	n2.waitPrints(t, "relevo status", "the deployment of k3s on n2 is not finished")
+	untouched()
+
+	t.Log("a download that breaks, and a full disk")
+	c.serve(c.good, 3)
+	n3.must(t, "rm -rf /var/lib/relevo/k3s/*; mount -t tmpfs -o size=1m full /var/lib/relevo/k3s")
+	n1.deploys(t, deploy, 1, "n3, step fetch", "MB free, and", "make room there")
+	n3.must(t, "umount /var/lib/relevo/k3s")
+	untouched()
+
+	t.Log("a board that vanishes")
+	begin := func(n *node, args string) {
+		n.must(t, "systemd-run --quiet --collect relevo deploy "+args)
+	}
+	old, err := n2.job(t.Context())
+	ok(t, err)
+	begin(n1, deploy)
+	c.waitStep(t, n2, old.ID, "", "")
+	ok(t, n3.PowerCut(within(t, time.Minute)))
+	if j := n1.waitJob(t); !strings.Contains(j.Error, "n3, step") || !strings.Contains(j.Error, "it does not answer: check its power") {
+		t.Fatalf("the job ends with %q", j.Error)
+	}
+	n2.deploys(t, deploy, 1, "n3 may have a Kubernetes already")
+	ok(t, n3.Boot(within(t, time.Minute)))
+	n1.waitPrints(t, "relevo members | grep n3", "alive")
+
+	t.Log("two people at once, and a power cut in each step")
+	old, err = n2.job(t.Context())
+	ok(t, err)
+	dns := make(chan error, 1)
+	go func() {
+		dns <- hosts.Until(within(t, 20*time.Minute), "two pods of CoreDNS", func(ctx context.Context) error {
+			if hosts.RealK3s() != "" {
+				return nil
+			}
+			return c.standInCoreDNS(ctx, n1)
+		})
+	}()
+	for _, n := range []*node{n1, n2} {
+		n.must(t, "systemd-run --quiet --collect --unit deploy relevo deploy "+deploy)
+	}
+	j := c.waitStep(t, n4, old.ID, "", "")
+	second := map[string]*node{"n1": n2, "n2": n1}[j.Leader]
+	second.waitPrints(t, "journalctl -u deploy", "nothing was begun")
+	c.cutEachStep(t, j)
+	if j = n4.waitJob(t); j.State != api.JobDone {
+		t.Logf("the next run goes on after: %s", j.Error)
+		n1.deploys(t, deploy, 0, "Done in")
+	}
+	ok(t, <-dns)
+	c.waitReady(2*time.Minute, "", 0)
+	n3.deploys(t, "k3s", 0, "Nothing is missing.")
+
+	t.Log("all boards are taken back, and get a new cluster")
+	master := c.waitMaster(time.Minute, "", 0).Master.Node
+	n4.deploys(t, "undo --yes "+master, 1, "is the master: move that with")
+	for _, n := range slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return n.Name == master }) {
+		n.deploys(t, "undo --yes "+n.Name, 0, "Done in")
+		n.checkNoK3s(t)
+	}
+	n4.deploys(t, "undo --yes "+master, 0, "the cluster itself, with all its objects and keys")
+	c.node(master).checkNoK3s(t)
+	if hosts.RealK3s() != "" { // its program lay in the data directory
+		return
+	}
+	n2.k3sSettings(t, ofServer)
+	n4.deploys(t, deploy+" --master n2 --standby N3 --voter n4,n1", 0, "n2 is master in term", "1 standby ready")
+	n1.deploys(t, "k3s", 0, "n4 voter no as asked in an earlier run", "Nothing is missing.")
+}
+
+// waitStep waits until a job after another one has begun a step; "" = any.
+func (c *bareCluster) waitStep(t *testing.T, on *node, after, node, name string) (j *api.Job) {
+	t.Helper()
+	ctx := within(t, 10*time.Minute)
+	for {
+		var err error
+		if j, err = on.job(ctx); err == nil && j.ID != after && (j.State != api.JobRunning || slices.ContainsFunc(j.Steps, func(s api.JobStep) bool {
+			return s.State != api.JobPlanned && (name == "" || s.Node == node && s.Name == name)
+		})) {
+			return j
+		}
+		select { // hosts.Until would miss the short ones
+		case <-ctx.Done():
+			t.Fatalf("waited for the step %s of %s: %+v, %v", name, node, j, err)
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
+}
+
+// cutEachStep cuts the power of the master and of one standby in each of their steps. One of them leads the job.
+func (c *bareCluster) cutEachStep(t *testing.T, j *api.Job) {
+	for _, s := range j.Steps {
+		if s.Node != "n1" && s.Node != "n2" || s.Name == "status" {
+			continue
+		}
+		now := c.waitStep(t, c.nodes[3], "", s.Node, s.Name)
+		if now.ID != j.ID {
+			continue // its leader is still away
+		}
+		i := slices.IndexFunc(now.Steps, func(o api.JobStep) bool { return o.Node == s.Node && o.Name == s.Name })
+		if now.Steps[i].State != api.JobRunning {
+			t.Logf("%s: %s was not met", s.Node, s.Name)
+			continue
+		}
+		t.Logf("%s: power cut in %s", s.Node, s.Name)
+		n := c.node(s.Node)
+		ok(t, n.PowerCut(within(t, time.Minute)))
+		ok(t, n.Boot(within(t, 2*time.Minute)))
+		ok(t, hosts.Until(within(t, 2*time.Minute), "the leader", func(ctx context.Context) error {
+			now, err := c.nodes[3].job(ctx)
+			if err == nil && now.ID != j.ID {
+				err = errors.New("it does not answer")
+			}
+			return err
+		}))
+	}
+}
+
+// TestDeployAdopted gives standbys to a k3s that its installer has set up, with settings in three places. n4 is an
+// agent of another cluster.
+func TestDeployAdopted(t *testing.T) {
+	t.Parallel()
+	c := newBareCluster(t)
+	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
+	ok(t, c.lab.BringK3s(within(t, 5*time.Minute), k3sVersion, c.hostsOf(c.nodes...)...))
+	_, ofServer := hosts.K3sHere()
+	n1.k3sSettings(t, "# our kitchen\n"+ofServer+"agent-token: for-the-agents\n")
+	const install = "curl -sfL https://get.k3s.io | INSTALL_K3S_SKIP_DOWNLOAD=true "
+	n1.must(t, install+"sh -s - --node-label=room=kitchen")
+	url, token := fmt.Sprintf("https://%s:6443", n1.IP), n1.must(t, "cat "+hosts.K3sDir+"/server/agent-token")
+	n2.must(t, install+"K3S_URL="+url+" K3S_TOKEN="+token+" sh -s - --node-name=hall")
+	n3.k3sSettings(t, "server: "+url+"\ntoken: "+token+"\n")
+	n3.must(t, install+"sh -s - agent")
+	n4.must(t, install+"INSTALL_K3S_SKIP_START=true K3S_URL=https://10.77.0.99:6443 K3S_TOKEN=x sh -")
+	for _, n := range []*node{n2, n3} {
+		n.waitPrints(t, "ls "+hosts.K3sDir+"/agent", "server-ca.crt")
+	}
+	var err error
+	c.kube, err = n1.K3sAdmin(within(t, 10*time.Second))
+	ok(t, err)
+	pods, foreign := c.podPIDs(n2), n4.must(t, "cat /etc/systemd/system/k3s*; ls -l /usr/local/bin")
+	c.serve(nil, 0)
+
+	said := n1.typeManual(t, manualLines(t, "k3s.md", "k3s")[:1], "sudo relevo init", "sudo relevo init"+atVIP)
+	for _, n := range c.nodes[1:] {
+		n.must(t, "relevo join "+joinLine.FindStringSubmatch(said)[1])
+	}
+	n2.deploys(t, "k3s --yes", 0, "n4 voter no it is an agent of another k3s cluster", "its k3s restarts for the virtual IP", "OK — n1 is master in term 3, 2 standbys ready")
+	if c.podPIDs(n2) != pods || n4.must(t, "cat /etc/systemd/system/k3s*; ls -l /usr/local/bin") != foreign {
+		t.Error("pods were restarted, or the other cluster's agent was changed")
+	}
+	n1.must(t, "grep -q room=kitchen /etc/systemd/system/k3s-agent.service; grep -q 'our kitchen' /etc/rancher/k3s/config.yaml")
+	n2.must(t, "grep -q node-name=hall /etc/systemd/system/k3s.service; grep -q hall /etc/relevo/relevo.yaml")
+	n1.must(t, "relevo switchover n3")
+	c.waitNodesRenew([]*node{n1, n3}, time.Now())
+	n1.deploys(t, "k3s", 0, "Nothing is missing.")
+
+	t.Log("a standby is taken back, and stays the worker that it was")
+	n1.deploys(t, "undo n2 --yes", 0, "its k3s was there before, and stays", "its copy of the cluster's data and keys")
+	n2.must(t, "systemctl is-enabled k3s-agent; test ! -e /etc/systemd/system/k3s.service -a ! -e "+hosts.K3sDir+"/server")
+	if c.waitK3sAgent(n2); c.podPIDs(n2) != pods {
+		t.Error("its pods were restarted")
+	}
+	n1.deploys(t, "undo n4 --yes", 1, "nothing to take back")
+
+	t.Log("the other cluster's agent is removed, and the board joins this one")
+	n4.must(t, "systemctl disable k3s-agent; rm /etc/systemd/system/k3s-agent.service*; systemctl daemon-reload")
+	n1.deploys(t, "k3s --yes --worker n2 --no-switchover", 0, "n4 standby yes", "2 standbys ready")
+}

@@ -1,0 +1,190 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os/exec"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/test/hosts"
+)
+
+// bareCluster has four boards with relevo's package and no Kubernetes, and a server with a release of k3s.
+type bareCluster struct {
+	*cluster
+	version string
+	good    map[string][]byte // the release
+	token   string
+
+	mu     sync.Mutex
+	files  map[string][]byte // what the server gives out
+	breaks int               // the next so many transfers of the program break after a megabyte
+	sent   map[string]int    // bytes of files, by the address that asked
+}
+
+var releaseServer = "http://" + hosts.SwitchIP + ":8000"
+
+// newBareCluster installs the package. The boards in cgroupOff have the memory cgroup off, as a new card has.
+func newBareCluster(t *testing.T, cgroupOff ...string) *bareCluster {
+	deb := debFile(t, version)
+	c := &bareCluster{cluster: &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{K3s: true})}, sent: map[string]int{}}
+	hs, err := c.lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4")
+	ok(t, err)
+	ok(t, c.lab.Boot(within(t, 2*time.Minute)))
+	c.good, c.version, err = c.lab.K3sRelease(within(t, 5*time.Minute), k3sVersion)
+	ok(t, err)
+	c.serve(c.good, 0)
+	g, ctx := errgroup.WithContext(within(t, 3*time.Minute))
+	for _, h := range hs {
+		n := &node{h}
+		c.nodes = append(c.nodes, n)
+		g.Go(func() error {
+			return errors.Join(h.BarePi(ctx, !slices.Contains(cgroupOff, h.Name)), c.installDeb(ctx, n, deb),
+				h.WriteFile(ctx, "/etc/environment", fmt.Appendf(nil, "INSTALL_K3S_ARTIFACT_URL=%s/download\nINSTALL_K3S_CHANNEL_URL=%[1]s/channels\n", releaseServer), 0o644))
+		})
+	}
+	ok(t, g.Wait())
+	var l net.Listener
+	ok(t, c.lab.Do(func() (err error) {
+		l, err = net.Listen("tcp", strings.TrimPrefix(releaseServer, "http://"))
+		return err
+	}))
+	server := &http.Server{Handler: c}
+	go server.Serve(l)
+	t.Cleanup(func() { server.Close() })
+	c.startAudit(hosts.K3sUnit)
+	return c
+}
+
+func (c *bareCluster) serve(files map[string][]byte, breaks int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.files, c.breaks = files, breaks
+}
+
+// ServeHTTP answers as k3s's channel server and its forge do: each with a redirection.
+func (c *bareCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	name := path.Base(r.URL.Path)
+	c.mu.Lock()
+	file, breaks := c.files[name], name == "k3s" && c.breaks > 0 && path.Dir(r.URL.Path) == "/blobs"
+	if breaks {
+		c.breaks--
+	}
+	c.mu.Unlock()
+	switch dir := path.Dir(r.URL.Path); {
+	case r.URL.Path == "/channels/stable":
+		http.Redirect(w, r, "/tag/"+strings.ReplaceAll(c.version, "+", "%2B"), http.StatusFound)
+	case dir == "/download/"+c.version && file != nil:
+		http.Redirect(w, r, "/blobs/"+name, http.StatusFound)
+	case dir == "/blobs":
+		ip, _, _ := net.SplitHostPort(r.RemoteAddr)
+		http.ServeContent(&countingWriter{ResponseWriter: w, c: c, ip: ip, breaks: breaks}, r, name, time.Time{}, bytes.NewReader(file))
+	default:
+		http.NotFound(w, r)
+	}
+}
+
+type countingWriter struct {
+	http.ResponseWriter
+	c      *bareCluster
+	ip     string
+	breaks bool
+	n      int
+}
+
+func (w *countingWriter) Write(p []byte) (int, error) {
+	if w.n += len(p); w.breaks && w.n > 1<<20 {
+		panic(http.ErrAbortHandler)
+	}
+	w.c.mu.Lock()
+	w.c.sent[w.ip] += len(p)
+	w.c.mu.Unlock()
+	return w.ResponseWriter.Write(p)
+}
+
+// found lets n1 found the cluster, and others join it.
+func (c *bareCluster) found(t *testing.T, others ...*node) {
+	said := c.nodes[0].must(t, "relevo init --yes")
+	m := joinLine.FindStringSubmatch(said)
+	if m == nil || !strings.Contains(said, "sudo relevo deploy k3s") {
+		t.Fatalf("init does not tell the next steps:\n%s", said)
+	}
+	c.token = m[1]
+	for _, n := range others {
+		n.must(t, "relevo join "+c.token)
+	}
+}
+
+// k3sSettings gives a board settings for its server, as people write them before they install k3s.
+func (n *node) k3sSettings(t *testing.T, lines string) {
+	n.must(t, "mkdir -p /etc/rancher/k3s; printf '"+strings.ReplaceAll(lines, "\n", `\n`)+"' >>/etc/rancher/k3s/config.yaml")
+}
+
+// deploy runs `relevo deploy ARGS`, and returns all that it prints and its exit code.
+func (n *node) deploy(t *testing.T, args string) (string, int) {
+	t.Helper()
+	out, err := n.Script(within(t, 15*time.Minute), "relevo deploy "+args+" 2>&1")
+	t.Logf("%s$ relevo deploy %s\n%s", n.Name, args, out)
+	var exit *exec.ExitError
+	if errors.As(err, &exit) {
+		return out, exit.ExitCode()
+	}
+	ok(t, err)
+	return out, 0
+}
+
+// deploys checks the exit code of the command, and that it prints some texts.
+func (n *node) deploys(t *testing.T, args string, code int, texts ...string) string {
+	t.Helper()
+	out, got := n.deploy(t, args)
+	words := strings.Join(strings.Fields(out), " ")
+	if i := slices.IndexFunc(texts, func(text string) bool { return !strings.Contains(words, text) }); i >= 0 || got != code {
+		t.Fatalf("it ends with %d; want %d, and %q", got, code, texts)
+	}
+	return out
+}
+
+// job asks the agent of a board for the newest job.
+func (n *node) job(ctx context.Context) (*api.Job, error) {
+	socket, err := n.Path("/run/relevo/relevo.sock")
+	if err != nil {
+		return nil, err
+	}
+	client := api.NewClient(socket)
+	defer client.Close()
+	v, err := client.Job(ctx)
+	if err == nil && v.Job == nil {
+		err = errors.New("there is no job")
+	}
+	return v.Job, err
+}
+
+// waitJob waits for the end of the newest job.
+func (n *node) waitJob(t *testing.T) (j *api.Job) {
+	t.Helper()
+	ok(t, hosts.Until(within(t, 15*time.Minute), "the end of the job", func(ctx context.Context) (err error) {
+		if j, err = n.job(ctx); err == nil && j.State == api.JobRunning {
+			err = fmt.Errorf("it runs: %+v", j.Steps)
+		}
+		return err
+	}))
+	return j
+}
+
+// changedFiles lists with their times the files that a deployment writes.
+const changedFiles = "find /usr/local/bin /etc/rancher /etc/relevo/relevo.yaml /etc/systemd/system/k3s* /boot/firmware /var/lib/relevo/deploy.json -type f -printf '%p %T@\n' 2>/dev/null | sort; " +
+	"systemctl show -P MainPID relevo k3s k3s-agent"

@@ -1,0 +1,83 @@
+package hosts
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+)
+
+// K3sRelease returns the files of a release of k3s for this machine by their names: the stand-in, or the script that
+// runs the k3s of RELEVO_K3S. It also returns the version that the program tells.
+func (l *Lab) K3sRelease(ctx context.Context, version string) (files map[string][]byte, _ string, err error) {
+	path, err := BuildK3s(ctx, l.opts.Out, version)
+	if err != nil {
+		return nil, "", err
+	}
+	standin, err := os.ReadFile(path)
+	if err != nil {
+		return nil, "", err
+	}
+	image, err := imageTar(pauseImage, "pause", "pause", standin)
+	if err != nil {
+		return nil, "", err
+	}
+	files = map[string][]byte{"k3s": standin, "k3s-airgap-images-amd64.tar": image}
+	if RealK3s() != "" {
+		out, err := output(exec.CommandContext(ctx, RealK3s(), "--version"))
+		if _, err2 := fmt.Sscanf(string(out), "k3s version %s", &version); err != nil || err2 != nil {
+			return nil, "", fmt.Errorf("RELEVO_K3S tells no version: %w", errors.Join(err, err2))
+		}
+		files["k3s"] = []byte(k3sWrapper)
+	}
+	return WithSums(files), version, nil
+}
+
+// WithSums returns the files of a release for amd64 with their right sums.
+func WithSums(files map[string][]byte) map[string][]byte {
+	const name = "sha256sum-amd64.txt"
+	files = maps.Clone(files)
+	delete(files, name)
+	var sums bytes.Buffer
+	for _, file := range slices.Sorted(maps.Keys(files)) {
+		fmt.Fprintf(&sums, "%x  %s\n", sha256.Sum256(files[file]), file)
+	}
+	files[name] = sums.Bytes()
+	return files
+}
+
+// firmware stands in for what a Pi's firmware and kernel make of cmdline.txt at a boot, as far as the steps of
+// `relevo deploy` see it: this machine's kernel has the memory controller in cgroup v1, which hosts do not see.
+const firmware = `mkdir -p /boot/firmware /etc/systemd/system/relevo-step@.service.d
+echo "console=serial0,115200 console=tty1 root=PARTUUID=4e639091-02 rootfstype=ext4 fsck.repair=yes rootwait$1" >/boot/firmware/cmdline.txt
+cat >/etc/systemd/system/firmware.service <<'END'
+[Unit]
+Before=relevo.service
+[Service]
+Type=oneshot
+ExecStart=/bin/sh -c 'echo cpuset cpu io $$(head -1 /boot/firmware/cmdline.txt | grep -qw cgroup_enable=memory && echo memory) pids >/run/controllers'
+[Install]
+WantedBy=multi-user.target
+END
+printf '[Service]\nBindReadOnlyPaths=/run/controllers:/sys/fs/cgroup/cgroup.controllers\n' >/etc/systemd/system/relevo-step@.service.d/pi.conf
+rm -f /usr/local/bin/k3s
+systemctl daemon-reload
+systemctl enable --quiet --now firmware.service
+`
+
+// BarePi makes a running host look like a Pi without k3s. Its memory cgroup is on, or else off as on a new card.
+func (h *Host) BarePi(ctx context.Context, cgroup bool) error {
+	if _, err := h.Run(ctx, "sh", "-ec", firmware, "sh", map[bool]string{true: " cgroup_enable=memory"}[cgroup]); err != nil {
+		return err
+	}
+	if err := h.WriteFile(ctx, "/usr/local/bin/sudo", []byte(hostCommands["/usr/local/bin/sudo"]), 0o755); err != nil || RealK3s() == "" {
+		return err
+	}
+	return errors.Join(h.WriteFile(ctx, K3sDir+"/agent/etc/containerd/config.toml.tmpl", []byte(k3sContainerd), 0o600),
+		h.WriteFile(ctx, k3sConf, []byte(k3sNodeExtra), 0o600))
+}
