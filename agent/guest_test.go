@@ -19,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/failover/reconnect"
 	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/failover/synchronous"
+	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
@@ -143,6 +144,7 @@ var guestCallsTold = map[string]bool{
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
 	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
+	jobs.PathStep: false, jobs.PathStop: false, api.PathDeployFile: false, api.PathDeployKeys: false, jobs.PathOwn: true,
 	trust.PathRoster:  true,
 	trust.PathCertify: true, membership.PathGoodbye: true, cluster.PathMemberState: true, trust.PathRotation: true,
 }

@@ -66,12 +66,17 @@ func TestDeploy(t *testing.T) {
 	w := c.startWriter(n4, "deployed")
 	w.waitFor(t, 20, time.Minute)
 	c.waitProtected(2)
+	const shims = "grep -ls ^containerd-shim /proc/[0-9]*/comm || true"
+	pods := n2.must(t, shims) + n3.must(t, shims)
 	cut := c.powerOff(n1)
 	c.waitK3sServer(c.node(c.waitMasterSeenBy(2*time.Minute, n4, 4)))
 	w.waitFor(t, 20, time.Minute)
 	w.end()
 	checkLoss(t, c.check(w, n4), cut)
 	c.waitNodesRenew(c.nodes[1:], time.Now())
+	if now := n2.must(t, shims) + n3.must(t, shims); now != pods {
+		t.Errorf("pods did not outlive the change of the master: %s, and before %s", now, pods)
+	}
 
 	t.Log("the worker is taken back")
 	n4.must(t, "mkdir -p /var/lib/rancher/k3s/storage/pvc-1_default_photos")
@@ -85,7 +90,7 @@ func TestDeploy(t *testing.T) {
 
 func (n *node) checkNoK3s(t *testing.T) {
 	t.Helper()
-	if left := n.must(t, `ls -d /usr/local/bin/k3s* /usr/local/bin/crictl /etc/systemd/system/k3s* /etc/systemd/system/*.wants/k3s* /etc/rancher/k3s /var/lib/rancher/k3s \
+	if left := n.must(t, `set +e; ls -d /usr/local/bin/k3s* /usr/local/bin/crictl /etc/systemd/system/k3s* /etc/systemd/system/*.wants/k3s* /etc/rancher/k3s /var/lib/rancher/k3s \
 		/var/lib/relevo/deploy.json /var/lib/relevo/replica 2>/dev/null; grep -s '^candidate' /etc/relevo/relevo.yaml; grep -ls '^containerd-shim\|^k3s\|^kine' /proc/[0-9]*/comm; true`); left != "" {
 		t.Errorf("%s still has:\n%s", n.Name, left)
 	}

@@ -18,7 +18,7 @@ import (
 
 const atVIP = " --vip " + hosts.VIP
 
-// TestDeployFaults meets each fault on the way to one cluster. Then it takes all boards back, and deploys anew.
+// TestDeployFaults meets each fault on the way to one cluster.
 func TestDeployFaults(t *testing.T) {
 	t.Parallel()
 	c := newBareCluster(t)
@@ -99,8 +99,18 @@ func TestDeployFaults(t *testing.T) {
 	ok(t, <-dns)
 	c.waitReady(2*time.Minute, "", 0)
 	n3.deploys(t, "k3s", 0, "Nothing is missing.")
+}
 
-	t.Log("all boards are taken back, and get a new cluster")
+// TestDeployUndo takes all boards back, and deploys anew.
+func TestDeployUndo(t *testing.T) {
+	t.Parallel()
+	c := newBareCluster(t)
+	n1, n2, n4 := c.nodes[0], c.nodes[1], c.nodes[3]
+	_, ofServer := hosts.K3sHere()
+	n1.k3sSettings(t, ofServer)
+	c.found(t, c.nodes[1:]...)
+	const deploy = "k3s --yes" + atVIP
+	n4.deploys(t, deploy+" --no-switchover", 0, "n4 worker")
 	master := c.waitMaster(time.Minute, "", 0).Master.Node
 	n4.deploys(t, "undo --yes "+master, 1, "is the master: move that with")
 	for _, n := range slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return n.Name == master }) {
@@ -112,9 +122,16 @@ func TestDeployFaults(t *testing.T) {
 	if hosts.RealK3s() != "" { // its program lay in the data directory
 		return
 	}
+	t.Log(n4.must(t, "relevo status || true"))
 	n2.k3sSettings(t, ofServer)
 	n4.deploys(t, deploy+" --master n2 --standby N3 --voter n4,n1", 0, "n2 is master in term", "1 standby ready")
 	n1.deploys(t, "k3s", 0, "n4 voter no as asked in an earlier run", "Nothing is missing.")
+
+	t.Log("once more, on the board that has kept the term")
+	n2.deploys(t, "undo --yes n3", 0)
+	n2.deploys(t, "undo --yes n2", 0)
+	n2.k3sSettings(t, ofServer)
+	n2.deploys(t, deploy, 0, "n2 is master in term", "1 standby ready")
 }
 
 // waitStep waits until a job after another one has begun a step; "" = any.

@@ -173,6 +173,14 @@ func (c Cluster) board(node string) *Board {
 	return nil
 }
 
+// withoutFormerMaster forgets a master that was taken back. The last candidate keeps its term when its agent stops.
+func (c Cluster) withoutFormerMaster() Cluster {
+	if m := c.board(c.Master); m != nil && m.Absent == "" && !m.Candidate && m.Other == "" {
+		c.Master = ""
+	}
+	return c
+}
+
 // bare reports whether a board has no unit of k3s.
 func (b *Board) bare() bool { return !b.ServerUnit && !b.AgentUnit }
 

@@ -34,10 +34,7 @@ type role struct {
 
 // Cast gives each board its role.
 func Cast(c Cluster, spec api.DeploySpec) *Draft {
-	d := &Draft{Cluster: c, spec: spec, roles: map[string]*role{}}
-	if m := d.board(d.Master); m != nil && m.Absent == "" && !m.Candidate && m.Other == "" {
-		d.Master = "" // it was taken back, and has not given its term up
-	}
+	d := &Draft{Cluster: c.withoutFormerMaster(), spec: spec, roles: map[string]*role{}}
 	d.readFlags()
 	if d.Paused {
 		d.refuse("failover is paused, so no new standby could be tried: `sudo relevo resume` ends that")

@@ -11,6 +11,7 @@ import (
 // Undo plans to take back what deployments have added to a board: k3s with its data, or only the role of a candidate.
 func Undo(c Cluster, node string) api.Job {
 	j := &builder{Job: api.Job{Verb: api.VerbDeployUndo}}
+	c = c.withoutFormerMaster()
 	b := c.board(strings.ToLower(node))
 	if b == nil {
 		j.Obstacles = []string{fmt.Sprintf("%.70q is no member: `relevo members` lists them", node)}

@@ -149,3 +149,16 @@ func (j *Journal) write(b []byte) error {
 	}
 	return nil
 }
+
+// Vouch begins the journal of a host whose new datastore takes the place of that of a term, since a person has ended
+// that cluster. A host that has a journal has had a part in it, and keeps what it knows.
+func Vouch(path string, term uint64) error {
+	text, err := json.Marshal(&Journal{Term: term, OwnTerm: term, Finished: true})
+	if err == nil {
+		err = durable.New(path, text, 0o600)
+	}
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	return err
+}

@@ -72,7 +72,8 @@ func (b *board) turnCgroupOn(ctx context.Context) error {
 	path := cmdlineFile("/")
 	switch state := cgroup("/"); {
 	case state == plan.CgroupOK:
-		return b.until(ctx, func() error { _, err := b.status(ctx); return err })
+		_, err := b.awaitVoters(ctx)
+		return err
 	case state != plan.CgroupOff:
 		return errors.New("it has no memory cgroup, and no cmdline.txt that could turn it on: boot it with cgroup_enable=memory")
 	}

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"path/filepath"
 	"slices"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/agent/util/durable"
 )
@@ -27,6 +29,15 @@ func (b *board) status(ctx context.Context) (api.Status, error) {
 	return s, err
 }
 
+// awaitVoters returns that status, for a step that may be repeated just after a boot.
+func (b *board) awaitVoters(ctx context.Context) (s api.Status, err error) {
+	err = b.until(ctx, func() (err error) {
+		s, err = b.status(ctx)
+		return err
+	})
+	return s, err
+}
+
 func serverUnit(ctx context.Context) (string, error) {
 	if found := host.Look(ctx); found.Server != nil {
 		return found.Units[0], nil
@@ -40,13 +51,30 @@ func (b *board) startServer(ctx context.Context) error {
 	if err != nil || b.cfg.Candidate != nil { // then the agent starts it
 		return err
 	}
-	if s, err := b.agent.Status(ctx); err != nil || s.Master != nil {
-		return cmp.Or(err, errors.New("the cluster has got a master since the plan was made: run the command again"))
+	if err := b.vouch(ctx); err != nil {
+		return err
 	}
 	if err := cmp.Or(systemctl(ctx, "enable", unit), systemctl(ctx, "start", "--no-block", unit)); err != nil {
 		return err
 	}
 	return b.awaitServer(ctx, unit)
+}
+
+// vouch makes sure that no candidate has the data of a cluster. If there was one, which was taken back, the voters
+// would wait for its data for ever: this board's takes its place.
+func (b *board) vouch(ctx context.Context) error {
+	s, err := b.awaitVoters(ctx)
+	if err != nil {
+		return err
+	}
+	all, err := b.agent.Members(ctx)
+	if err != nil || slices.ContainsFunc(all.Members, func(m api.Member) bool { return m.Candidate }) {
+		return cmp.Or(err, errors.New("the cluster has got a candidate since the plan was made: run the command again"))
+	}
+	if s.Term == 0 {
+		return nil
+	}
+	return takeover.Vouch(filepath.Join(b.cfg.DataDir, "takeover.json"), s.Term)
 }
 
 // awaitServer waits until the API of this board tells its clients the virtual IP.
@@ -104,12 +132,19 @@ func (b *board) becomeCandidate(ctx context.Context) error {
 			return errors.New("its agent restarts; if this stays, `journalctl -u relevo` there shows why")
 		case s.Master != nil && s.Master.State == api.MasterServes && s.Master.API == "ok":
 			return nil
-		case s.Master == nil && b.First && s.Term > 0 && !forced: // the voters wait for the data of a cluster that was taken back
+		case b.First && !forced && (s.Master == nil || s.Master.Node != b.cfg.Node) && b.vouched(s):
 			_, err = b.agent.Do(ctx, api.Order{Verb: api.VerbFailover, To: b.cfg.Node, Force: true, By: b.By, Why: "a new k3s was deployed"})
 			forced = err == nil
 		}
 		return cmp.Or(err, errors.New("waiting for the master's API"))
 	})
+}
+
+// vouched reports whether this board is the only candidate of a cluster that had another master. It has no copy, so
+// the voters do not choose it by themselves.
+func (b *board) vouched(s api.Status) bool {
+	m, err := b.marker()
+	return err == nil && m.Brought && s.Term > 0 && !slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Node != b.cfg.Node })
 }
 
 func (b *board) writeCandidate(ctx context.Context) error {

@@ -32,7 +32,7 @@ func (b *board) resign(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if s, err := b.agent.Status(ctx); b.cfg.Candidate != nil && !b.First && (err != nil || s.Master == nil || s.Role == api.RoleMaster) {
+	if s, err := b.awaitVoters(ctx); err != nil || b.cfg.Candidate != nil && !b.First && (s.Master == nil || s.Role == api.RoleMaster) {
 		return cmp.Or(err, errors.New("the master has changed since the plan was made, and this board may have the newest data: run the command again"))
 	}
 	m.Undoing, m.Whole = true, false
@@ -123,5 +123,6 @@ func (b *board) forget(ctx context.Context) error {
 	if err := removeAll(release.Store(b.cfg.DataDir), deploy.MarkerFile(b.cfg.DataDir)); err != nil {
 		return err
 	}
-	return b.until(ctx, func() error { _, err := b.status(ctx); return err })
+	_, err := b.awaitVoters(ctx)
+	return err
 }

@@ -173,8 +173,8 @@ func (b *board) join(ctx context.Context) error {
 	if err := b.pointAtVIP(ctx, found); err != nil {
 		return err
 	}
-	if s, err := b.status(ctx); err != nil || found.Runs || s.Role == api.RoleMaster {
-		return nil
+	if s, err := b.awaitVoters(ctx); err != nil || host.Look(ctx).Runs || s.Role == api.RoleMaster {
+		return err
 	}
 	return cmp.Or(systemctl(ctx, "enable", found.Standby), systemctl(ctx, "restart", "--no-block", found.Standby))
 }

@@ -32,7 +32,7 @@ function line(job, {node, role}) {
 // progress shows a job, with the buttons that go on from there.
 export function progress(job, buttons) {
   const warnings = job.steps.flatMap(s => s.warnings ?? []);
-  return h('section.card.stack', h('h2', t(`deploy.${job.state}`, {by: job.by, ago: ago(job.ended ?? job.started)})),
+  return h('section.card.stack', h('h2', t(`deploy.${job.state}`, {by: job.by.split(/ from |@/)[0], ago: ago(job.ended ?? job.started)})),
     h('ul.lines', job.boards.map(b => line(job, b))), h('div', notes('critical', job.error && [job.error]), notes('warning', warnings)),
     job.state === 'done' && job.verb === 'deploy' && [h('p', t('deploy.kubectl')), copyable('sudo relevo kubernetes config')],
     h('div.row', buttons));

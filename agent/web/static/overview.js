@@ -11,11 +11,14 @@ import {allServices, tiles} from './services.js';
 export const questions = ['members', 'job'];
 const mostTiles = 12;
 
+const deploying = () => known.job?.job?.state === 'running';
+
 // verdict puts the status into plain words.
-export function verdict({master, failover, problems, pause, quorum}) {
+export function verdict({term, master, failover, problems, pause, quorum}) {
   const broken = master?.api && master.api !== 'ok';
   const state = !master ? 'none' : master.state || (broken ? 'broken' : 'serves');
   const who = t(`master.${state}`, master);
+  if (!term && deploying()) return {tone: 'warning', title: t('verdict.deploying'), sentence: `${who}.`};
   if (state !== 'serves') {
     const passes = quorum.have_quorum && (state === 'starting' || state === 'stopping');
     return {tone: passes ? 'warning' : 'critical', title: t(passes ? 'verdict.changing' : 'verdict.down'), sentence: `${who}.`};
@@ -74,7 +77,7 @@ export function view() {
     h(`section.verdict.${stale() ? 'off' : tone}`, h('span', {'aria-hidden': true}, stale() ? '?' : tone === 'ok' ? '✓' : '!'),
       h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', stale() && `${t('verdict.last')} `, sentence))),
     h('div', jobCard(known.job?.job)),
-    h('section', status.problems.length > 0 && [h('h2', t(status.problems.every(p => p.do?.startsWith('wait')) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problem))]),
+    h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(p => p.do?.startsWith('wait')) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problem))]),
     h('section', pages.length > 0 && [h('h2', t('view.services')), tiles(pages.slice(0, mostTiles)),
       pages.length > mostTiles && h('p', h('a', {href: '#services'}, t('services.more')))]),
     h('div.grid.fit', masterCard(status), standbysCard(status), votersCard(status), backupCard(status)),

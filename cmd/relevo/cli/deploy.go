@@ -40,7 +40,7 @@ func newDeployK3sCommand(a *app) *cobra.Command {
 	}
 	var spec api.DeploySpec
 	f := cmd.Flags()
-	f.StringVar(&spec.Version, "version", "", "`version` of k3s, such as v1.36.3+k3s1, or a channel (default: the cluster's, or stable)")
+	f.StringVar(&spec.Version, "version", "", "`version` of k3s, such as 1.36.3, or a channel (default: the cluster's, or stable)")
 	f.StringVar(&spec.From, "from", "", "`folder` or URL of a mirror with the files of k3s (default: its releases)")
 	f.StringVar(&spec.VIP, "vip", "", "virtual IP, the `address` that moves with the master (default: a free one)")
 	f.StringVar(&spec.Master, "master", "", "`node` that becomes the first master")

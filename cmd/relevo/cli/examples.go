@@ -29,7 +29,6 @@ func examples() map[string]string {
   sudo relevo deploy k3s
   relevo deploy status`,
 		"relevo deploy k3s": `
-  sudo relevo deploy k3s
   sudo relevo deploy k3s --dry-run --standby pi2 --voter pi3 --vip 192.168.1.100
   relevo deploy k3s --download-to /media/usb --arch arm64
   sudo relevo deploy k3s --from /media/usb --yes`,

@@ -73,7 +73,7 @@ func (j *jobCommand) run(cmd *cobra.Command, o api.Order) error {
 		return nil
 	case len(job.Steps) > 0:
 		if yes, err := j.agreed(cmd, job); err != nil || !yes {
-			return cmp.Or(err, errors.New("nothing was changed: see `"+cmd.CommandPath()+" --help` for other choices"))
+			return cmp.Or(err, errors.New("nothing was changed: run the command again to see the plan, or with --help for other choices"))
 		}
 		if o.DryRun, o.Digest = false, job.Digest; j.pin != nil {
 			j.pin(job)
