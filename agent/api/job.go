@@ -151,9 +151,11 @@ const (
 type K3sKeys struct {
 	Token string `json:"token,omitempty"` // with which nodes join
 
-	AgentToken  string              `json:"agent_token,omitempty"` // if the servers are told one
-	Settings    map[string][]string `json:"settings,omitempty"`
-	Synchronous bool                `json:"synchronous,omitempty"`
+	AgentToken     string              `json:"agent_token,omitempty"` // if the servers are told one
+	Settings       map[string][]string `json:"settings,omitempty"`
+	Names          []string            `json:"names,omitempty"` // in the certificate of the API
+	KubeconfigMode string              `json:"kubeconfig_mode,omitempty"`
+	Synchronous    bool                `json:"synchronous,omitempty"`
 
 	At   netip.AddrPort `json:"at,omitzero"`
 	CA   []byte         `json:"ca,omitempty"` // PEM

@@ -104,7 +104,8 @@ func (p *Planner) keys(ctx context.Context, purpose string) (k api.K3sKeys, err 
 			return k, errors.New("it has no unit that runs `k3s server`")
 		}
 		tokens, err := server.Tokens("/")
-		return api.K3sKeys{AgentToken: tokens.Agents, Settings: server.Shared(), Synchronous: c.Replica.Synchronous}, err
+		return api.K3sKeys{AgentToken: tokens.Agents, Settings: server.Shared(), Names: server.All("tls-san"), KubeconfigMode: server.Get("write-kubeconfig-mode"),
+			Synchronous: c.Replica.Synchronous}, err
 	default:
 		err = errors.New("the request is not understood")
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
@@ -59,6 +60,8 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 		return critical("there is no master yet", "no host has run the control plane since the cluster was made", "`sudo relevo deploy k3s` installs Kubernetes; if a candidate has a control plane already, start it there: relevo makes that host the master")
 	case m == nil:
 		return critical("there is no master", "the last master has stopped and given up its term", nextStep(s, "none has taken over: `relevo history`, and `journalctl -u relevo` on the candidates, show why"))
+	case m.State == api.MasterUnknown && in.resigned(m.Node):
+		return critical("there is no master", "the last one, "+m.Node+", is no candidate any more", nextStep(s, "give it the section `candidate:` back; or `sudo relevo deploy k3s` installs a new Kubernetes"))
 	case m.State == api.MasterUnknown:
 		return critical("the master "+m.Node+" does not answer", cmp.Or(errText(in.failed[m.Node]), "gossip has lost it"), nextStep(s, "switch "+m.Node+" on, or repair its network: no standby takes over by itself"))
 	case m.State == api.MasterStarting && m.API != "":
@@ -71,6 +74,12 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 		return critical("the API of the master "+m.Node+" does not work", m.API, in.lookAtControlPlane(m.Node))
 	}
 	return nil
+}
+
+// resigned reports whether a member answers, and can run no control plane.
+func (in observations) resigned(node string) bool {
+	_, answers := in.answers[node]
+	return answers && slices.ContainsFunc(in.members, func(m gossip.Member) bool { return m.Node == node && m.Tags[cluster.TagCandidate] == "" })
 }
 
 // lookAtControlPlane tells where a person sees the programs of a master.

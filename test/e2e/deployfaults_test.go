@@ -107,10 +107,16 @@ func TestDeployUndo(t *testing.T) {
 	c := newBareCluster(t)
 	n1, n2, n4 := c.nodes[0], c.nodes[1], c.nodes[3]
 	_, ofServer := hosts.K3sHere()
-	n1.k3sSettings(t, ofServer)
+	n1.k3sSettings(t, ofServer+"tls-san: [kube.home.example]\nwrite-kubeconfig-mode: \"0644\"\nhttps-listen-port: 7000\ndata-dir: /srv/k3s\n")
 	c.found(t, c.nodes[1:]...)
 	const deploy = "k3s --yes" + atVIP
 	n4.deploys(t, deploy+" --no-switchover", 0, "n4 worker")
+	t.Log("a standby is removed with k3s's scripts, and installed again")
+	if out := n2.must(t, "k3s-uninstall.sh; k3s-agent-uninstall.sh"); !strings.Contains(out, "relevo deploy undo") {
+		t.Errorf("the scripts do not tell of relevo's copy: %s", out)
+	}
+	n4.deploys(t, deploy, 0, "n2 standby yes", "n1 is master in term 3, 2 standbys ready")
+	n2.must(t, "cd /etc/rancher/k3s; grep -q kube.home.example server.yaml; grep -q 0644 server.yaml; grep -q /srv/k3s config.yaml")
 	master := c.waitMaster(time.Minute, "", 0).Master.Node
 	n4.deploys(t, "undo --yes "+master, 1, "is the master: move that with")
 	for _, n := range slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return n.Name == master }) {
@@ -122,7 +128,7 @@ func TestDeployUndo(t *testing.T) {
 	if hosts.RealK3s() != "" { // its program lay in the data directory
 		return
 	}
-	t.Log(n4.must(t, "relevo status || true"))
+	n4.waitPrints(t, "relevo status", "is no candidate any more")
 	n2.k3sSettings(t, ofServer)
 	n4.deploys(t, deploy+" --master n2 --standby N3 --voter n4,n1", 0, "n2 is master in term", "1 standby ready")
 	n1.deploys(t, "k3s", 0, "n4 voter no as asked in an earlier run", "Nothing is missing.")

@@ -103,10 +103,11 @@ type Facts struct {
 	Ports    []int          `json:"ports,omitempty"` // those of [Ports] that are in use
 	Early    bool           `json:"early,omitempty"` // the clock is before the day on which relevo was built
 
-	Name     string `json:"name"`                // of its Node
-	Password bool   `json:"password,omitempty"`  // it has been a node of k3s
-	Other    string `json:"other,omitempty"`     // a Kubernetes that a deployment cannot work with
-	NoServer string `json:"no_server,omitempty"` // a setting with which relevo could not look after a server here
+	Name     string   `json:"name"`                // of its Node
+	Password bool     `json:"password,omitempty"`  // it has been a node of k3s
+	Other    string   `json:"other,omitempty"`     // a Kubernetes that a deployment cannot work with
+	Settings []string `json:"settings,omitempty"`  // of a whole cluster, which a person has written for a server that is not there yet
+	NoServer string   `json:"no_server,omitempty"` // a setting with which relevo could not look after a server here
 
 	Version    string       `json:"version,omitempty"` // of the k3s that is installed
 	Stored     string       `json:"stored,omitempty"`  // of one that was downloaded for it

@@ -86,6 +86,11 @@ func (d *Draft) asked(b *Board, r api.Role) bool {
 
 func (b *Board) halfMaster() bool { return b.Marker.Half() && b.Marker.Role == api.RoleMaster }
 
+// pinned reports whether a person has said in an earlier run that a board runs no server.
+func (b *Board) pinned() bool {
+	return b.Marker != nil && b.Marker.Chosen && (b.Marker.Role == api.RoleWorker || b.Marker.Role == api.RoleVoter)
+}
+
 // findMaster finds the board whose k3s is the cluster, or else the best for a new one.
 func (d *Draft) findMaster() {
 	asked := d.where(func(b *Board) bool { return d.asked(b, api.RoleMaster) })
@@ -100,7 +105,7 @@ func (d *Draft) findMaster() {
 	case m.Absent != "" && d.Master != "":
 		d.refuse("the master, %s, is needed: %s", m.Node, m.Absent)
 	case m.Other != "":
-		d.refuse("%s has %s, which is left alone: docs/install.md tells how to add standbys by hand", m.Node, m.Other)
+		d.refuse("%s has %s, which is left alone: correct that, or add standbys by hand as docs/install.md tells", m.Node, m.Other)
 	case m.noNode() != "" || !m.Candidate && m.noServer(nil, netip.Addr{}) != "":
 		d.refuse("%s cannot be the master: %s", m.Node, cmp.Or(m.noNode(), m.noServer(nil, netip.Addr{})))
 	case m.Candidate && !m.VIP.IsValid():
@@ -138,9 +143,12 @@ func (d *Draft) firstMaster(asked []*Board) (*Board, string) {
 	case len(servers) == 1:
 		return servers[0], "it has the k3s server"
 	}
-	fit := d.where(func(b *Board) bool { return d.roles[b.Node] == nil && d.noFirstMaster(b) == "" })
+	fit := d.where(func(b *Board) bool { return d.roles[b.Node] == nil && !b.pinned() && d.noFirstMaster(b) == "" })
 	if slices.SortStableFunc(fit, better); len(fit) == 0 {
 		return nil, ""
+	}
+	if i := slices.IndexFunc(fit, func(b *Board) bool { return len(b.Settings) > 0 }); i >= 0 {
+		return fit[i], "its config.yaml has settings for the cluster"
 	}
 	return fit[0], "it has " + memory(fit[0].Memory) + " of memory, and no board is better suited"
 }
@@ -227,7 +235,7 @@ func (d *Draft) castOthers() {
 		case len(d.spec.Standbys) > 0:
 			r.why = "others were named as standbys"
 		case standbys >= wantedStandbys:
-			r.why = "two standbys are enough"
+			r.why = "two standbys are enough; --standby makes it another"
 		case standbys > 0 && b.Memory < largeMemory:
 			r.why = "it has " + memory(b.Memory) + " of memory, and a server should have 2 GB"
 		default:
@@ -248,7 +256,7 @@ func (d *Draft) cast(b *Board) *role {
 	}
 	noK3s, noServer := d.noK3s(b), b.noServer(d.master, d.vip)
 	switch m := b.Marker; {
-	case r == nil && m != nil && noK3s == "" && (m.Role == api.RoleWorker || m.Role == api.RoleVoter) && m.Chosen:
+	case r == nil && noK3s == "" && b.pinned():
 		r = &role{Role: m.Role, why: "as asked in an earlier run", chosen: true}
 	case r == nil && m.Half() && noK3s+noServer == "" && m.Role == api.RoleStandby:
 		r = &role{Role: m.Role, why: "an earlier run has begun with it", chosen: m.Chosen}

@@ -110,7 +110,7 @@ func (j *builder) seal() api.Job {
 
 // Job completes the plan with the answers to [Draft.Needs].
 func (d *Draft) Job(files Release, vip netip.Prefix) api.Job {
-	j := &builder{Job: api.Job{Verb: api.VerbDeploy, Obstacles: d.obstacles, From: files.From}}
+	j := &builder{Job: api.Job{Verb: api.VerbDeploy, Obstacles: slices.Compact(d.obstacles), From: files.From}}
 	if d.master == nil {
 		return j.seal()
 	}
@@ -207,6 +207,9 @@ func (d *Draft) describe(j *builder, files Release) {
 			out := api.JobBoard{Node: b.Node, Role: role, Why: d.roles[b.Node].why}
 			if d.lacks(b) {
 				out.Warnings = b.warnings(d.serves(b))
+			}
+			if d.lacks(b) && b != d.master && len(b.Settings) > 0 {
+				out.Warnings = append(out.Warnings, "its config.yaml has "+strings.Join(b.Settings, ", ")+", and only the master's settings count for the cluster: a worker drops them, and a standby with other values is not ready")
 			}
 			if has(b.Node, Advertise) {
 				out.Warnings = append(out.Warnings, "its k3s restarts for the virtual IP: the API is away for those seconds, and pods go on")

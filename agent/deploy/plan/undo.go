@@ -55,7 +55,7 @@ func noUndo(c Cluster, b *Board, rest []Board) string {
 	hasData := c.Master == b.Node || c.Master == "" && (b.Candidate || b.Server)
 	switch {
 	case b.Absent != "":
-		return b.Node + " cannot be taken back: " + b.Absent
+		return b.Node + " cannot be taken back: " + b.Absent + "; if it is gone for good, `sudo relevo remove " + b.Node + "`"
 	case m == nil || !m.Brought && !m.Candidate:
 		return "`relevo deploy` has brought neither k3s nor the role of a standby to " + b.Node + ", so there is nothing to take back: k3s's own scripts in /usr/local/bin remove a k3s"
 	case m.Undoing:

@@ -99,7 +99,7 @@ func (w web) get(ctx context.Context, address string, offset int64, follow func(
 	}}
 	resp, err := client.Do(req)
 	if err != nil {
-		err = fmt.Errorf("%w; without internet, use a stick: `relevo deploy k3s --help` tells how", errors.Unwrap(err))
+		err = fmt.Errorf("%w; check the network and https_proxy; boards without internet take the files with --from", errors.Unwrap(err))
 	}
 	return resp, err
 }

@@ -8,6 +8,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"net/url"
 	"os"
@@ -173,7 +174,9 @@ func (b *board) describeK3s(ctx context.Context, f *plan.Facts) {
 	if f.CA = digestOfCA(filepath.Join(f.DataDir, "agent", "server-ca.crt")); f.Server {
 		f.CA = cmp.Or(digestOfCA(filepath.Join(f.DataDir, "server", "tls", "server-ca.crt")), f.CA)
 	}
-	f.NoServer = noServer(s)
+	if f.NoServer = noServer(s); found.Server == nil {
+		f.Settings = slices.Sorted(maps.Keys(s.Shared()))
+	}
 	f.Volumes = volumes(cmp.Or(s.Get("default-local-storage-path"), filepath.Join(f.DataDir, "storage")), f.DataDir)
 	if found.Runs {
 		f.API, _ = askAPI(ctx, f.DataDir, f.Port) // the steps wait for one that does not answer yet

@@ -26,3 +26,7 @@ for folder in /etc/rancher/k3s /run/k3s /run/flannel /var/lib/kubelet "$data"; d
 	[ ! -e "$folder" ] || rm -rf --one-file-system "$folder" || echo "$folder is not empty, or is a disk of its own" >&2
 done
 rm -f $bin/k3s $bin/k3s-killall.sh $bin/@NAME@-uninstall.sh
+! grep -qs /etc/rancher/k3s/server.yaml $units/k3s.service.d/40-config.conf || rm $units/k3s.service.d/40-config.conf
+if grep -qs '^candidate:' /etc/relevo/relevo.yaml; then
+	echo "relevo still keeps a copy of the cluster's data and keys here: \`sudo relevo deploy undo BOARD\` ends that, and \`sudo relevo deploy k3s\` installs k3s again"
+fi

@@ -46,7 +46,11 @@ func (b *board) awaitNode(ctx context.Context) error {
 	})
 }
 
+// unreadyLimit is how long a standby that has its copy may stay unready. Then a person has to correct something.
+const unreadyLimit = 2 * time.Minute
+
 func (b *board) awaitCopy(ctx context.Context) error {
+	copying := time.Now()
 	return b.until(ctx, func() error {
 		s, err := b.status(ctx)
 		i := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Node == b.cfg.Node })
@@ -55,10 +59,15 @@ func (b *board) awaitCopy(ctx context.Context) error {
 			return err
 		case i < 0:
 			return errors.New("it is not listed as a standby yet")
-		case !s.Standbys[i].Ready:
-			return errors.New("it is not ready: " + s.Standbys[i].Why)
+		case s.Standbys[i].Ready:
+			return nil
+		case s.Standbys[i].LagSeconds == nil || *s.Standbys[i].LagSeconds > s.MaxLag:
+			copying = time.Now()
 		}
-		return nil
+		if err = errors.New("it is not ready: " + s.Standbys[i].Why); time.Since(copying) > unreadyLimit {
+			err = fatal{err}
+		}
+		return err
 	})
 }
 

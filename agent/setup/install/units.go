@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/util/validation"
+
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/controlplane/k3s"
@@ -58,6 +60,12 @@ func (b *board) writeUnits(ctx context.Context) error {
 			return err
 		}
 	}
+	// k3s's uninstaller deletes the server's file, and leaves the drop-in that names it.
+	if dropIn := unitFile(serverName) + ".d/40-config.conf"; !exists(k3s.ServerFile) && strings.Contains(readText(dropIn), k3s.ServerFile) {
+		if err := cmp.Or(os.Remove(dropIn), b.systemd.Reload(ctx)); err != nil {
+			return err
+		}
+	}
 	found := host.Look(ctx)
 	s, err := settings(found)
 	if err != nil {
@@ -74,7 +82,7 @@ func (b *board) writeUnits(ctx context.Context) error {
 		return err
 	}
 	found = host.Look(ctx)
-	wishes, err := b.wishes(found, m, dataDir, master.Settings)
+	wishes, err := b.wishes(found, m, dataDir, master)
 	if err != nil {
 		return err
 	}
@@ -139,7 +147,7 @@ func (b *board) proxyForPulls() map[string]string {
 }
 
 // wishes returns the settings that k3s needs for the role.
-func (b *board) wishes(found detect.Found, m *plan.Marker, dataDir string, master map[string][]string) (out []k3s.FlagValue, err error) {
+func (b *board) wishes(found detect.Found, m *plan.Marker, dataDir string, master api.K3sKeys) (out []k3s.FlagValue, err error) {
 	wish := func(needed bool, flag, value string) {
 		if needed {
 			out = append(out, k3s.FlagValue{Flag: flag, Value: value})
@@ -159,9 +167,16 @@ func (b *board) wishes(found detect.Found, m *plan.Marker, dataDir string, maste
 	wish(agent.From("node-ip")+server.From("node-ip") == "", "node-ip", n.Own.Addr().String())
 	wish(server.Dir() != dataDir, "data-dir", dataDir)
 	wish(server.Get("https-listen-port") != strconv.Itoa(b.Port), "https-listen-port", strconv.Itoa(b.Port))
-	wish(true, "tls-san", b.VIP.Addr().String())
+	var names []string
+	for _, name := range append([]string{b.VIP.Addr().String()}, master.Names...) {
+		if len(validation.IsDNS1123Subdomain(name)) == 0 && !slices.Contains(server.All("tls-san"), name) && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	wish(len(names) > 0, "tls-san", strings.Join(names, ", "))
+	wish(master.KubeconfigMode != "" && server.From("write-kubeconfig-mode") == "", "write-kubeconfig-mode", strconv.QuoteToASCII(master.KubeconfigMode))
 	wish(true, "advertise-address", b.VIP.Addr().String())
-	return append(out, server.Lacks(master)...), err
+	return append(out, server.Lacks(master.Settings)...), err
 }
 
 // join lets the agent's unit join at the virtual IP, and starts it unless the server runs here.

@@ -34,7 +34,7 @@ func newDeployK3sCommand(a *app) *cobra.Command {
 			"Run it again after an error, or when a board has joined: it changes only what is missing. A\n" +
 			"k3s cluster that is there gets its standbys. No Kubernetes is overwritten or upgraded.\n\n" +
 			"Without internet, fill a stick with --download-to on any machine, and name it with --from.\n" +
-			"Settings in /etc/rancher/k3s/config.yaml are respected.\n\n" +
+			"A board with settings for the cluster in /etc/rancher/k3s/config.yaml becomes the master.\n\n" +
 			"Exit code 3 means that it is done with warnings; with --dry-run, that it would be refused.",
 		Args: cobra.NoArgs,
 	}
@@ -63,6 +63,9 @@ func newDeployK3sCommand(a *app) *cobra.Command {
 				return errors.New("--download-to changes no board, and has no dry run: leave --dry-run out")
 			}
 			return asRoot(downloadTo(cmd.Context(), a, spec, *to, *arches))
+		}
+		if f.Changed("arch") {
+			return errors.New("the boards tell their architectures themselves: leave --arch out, or add --download-to")
 		}
 		j.pin = func(plan *api.Job) { // so that a channel is resolved once
 			if spec.VIP = plan.VIP; plan.From != "" {

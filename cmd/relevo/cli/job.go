@@ -152,13 +152,15 @@ func (j *jobCommand) end(ctx context.Context, c *api.Client, job *api.Job) error
 		if j.out != formatTable {
 			_ = j.print(j.out, job, nil) // the failure matters more
 		}
-		return fmt.Errorf("%s\nWhat is done stays: correct that, and type the same command again", job.Error)
+		return fmt.Errorf("%s\nWhat is done stays: type the same command again to go on", job.Error)
 	}
 	if job.State = api.JobDone; len(job.Steps) > 0 {
 		showEnd(p, job)
 	}
-	if slices.ContainsFunc(job.Steps, func(s api.JobStep) bool { return len(s.Warnings) > 0 }) {
-		j.code = exitDegraded
+	for _, s := range job.Steps {
+		if len(s.Warnings) > 0 {
+			j.code, job.Warnings = exitDegraded, append(job.Warnings, s.Warnings...)
+		}
 	}
 	if j.after != nil {
 		if s, err := c.Status(ctx); err == nil && len(job.Steps) > 0 {
@@ -178,7 +180,9 @@ func showPlan(p *page, job *api.Job) {
 	var rows [][]span
 	for _, b := range job.Boards {
 		change := span{faint, "no"}
-		if slices.ContainsFunc(job.StepsOf(b.Node), func(s api.JobStep) bool { return s.Name == plan.Program || s.Name == plan.Resign }) {
+		if len(job.Obstacles) > 0 {
+			change.text = "-"
+		} else if slices.ContainsFunc(job.StepsOf(b.Node), func(s api.JobStep) bool { return s.Name == plan.Program || s.Name == plan.Resign }) {
 			change = span{text: "yes"}
 		}
 		rows = append(rows, []span{{bold, b.Node}, {text: string(b.Role)}, change, {text: b.Why}})
@@ -258,7 +262,7 @@ func showEnd(p *page, job *api.Job) {
 		p.text("Done in %s.", human(job.Ended.Sub(job.Started)))
 	case api.JobFailed:
 		p.line(span{red, "Failed: "}, span{text: job.Error})
-		p.text("What is done stays: correct that, and type the same command again.")
+		p.text("What is done stays: type the same command again to go on.")
 	}
 	for _, s := range job.Steps {
 		for _, text := range s.Warnings {
