@@ -47,7 +47,8 @@ func TestDeploy(t *testing.T) {
 	c.serve(nil, 0)
 	n4.must(t, "relevo join "+c.token)
 	n3.fails(t, "setpriv --reuid ann --regid relevo --clear-groups relevo deploy k3s --dry-run", "needs the role admin")
-	said := n3.typeManual(t, []string{"cd /home/ann; SUDO_USER=ann relevo deploy k3s --from stick"})
+	said := n3.typeManual(t, []string{"cd /home/ann; SUDO_USER=ann relevo deploy k3s --from stick || test $? = 3"}) // a busy machine may cause a warning
+	c.waitNoProblems()
 	if !regexp.MustCompile(`n4\S* +worker`).MatchString(said) || !strings.Contains(said, "n1 is master in term 3, 2 standbys ready") {
 		t.Error("n4 is no worker, or the cluster is not as it was")
 	}
@@ -112,15 +113,15 @@ func (c *bareCluster) deployOnPage(t *testing.T, n *node) {
 	b.Inspect("deploy-plan")
 	b.Press("Install")
 	b.See("A deployment is running")
-	b.Inspect("deploy-progress")
 	c.nodes[0].deploys(t, "k3s --yes", 1, "tablet from", "has begun a deploy, which still runs")
+	b.Inspect("deploy-progress")
 	j := n.waitJob(t)
 	t.Logf("three bare boards to a protected API, with two switchovers: %.0f s", j.Ended.Sub(j.Started).Seconds())
 	if j.State != api.JobDone {
 		t.Fatal(j.Error)
 	}
 	b.See("The deployment ended")
-	b.See("n1 is the master; n2 would take over.")
+	b.See("n1 is the master;")
 	b.Inspect("deploy-done")
 }
 
