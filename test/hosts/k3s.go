@@ -174,7 +174,7 @@ func (h *Host) Kubeconfig(ctx context.Context, path string) (*Kube, error) {
 // installs the image for its pods.
 func (h *Host) installK3sPrograms(ctx context.Context, standin string) error {
 	if RealK3s() != "" {
-		return h.installPauseImage(ctx, standin)
+		return errors.Join(h.WriteFile(ctx, K3sProgram, []byte(k3sWrapper), 0o755), h.installPauseImage(ctx, standin)) // BarePi removes the first
 	}
 	if err := h.CopyIn(ctx, standin, K3sProgram, 0o755); err != nil {
 		return err
