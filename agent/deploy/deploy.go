@@ -8,7 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"sync"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
@@ -16,6 +18,7 @@ import (
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/jobs"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Planner plans deployments, and begins them.
@@ -80,7 +83,7 @@ func (p *Planner) look(ctx context.Context) (c plan.Cluster, err error) {
 	if !v.Released {
 		c.Master = v.Holder
 	}
-	for _, m := range p.cluster.KnownMembers() {
+	for _, m := range p.members(ctx) {
 		b := plan.Board{Node: m.Node, Standby: m.Tags[cluster.TagCandidate] != ""}
 		switch {
 		case p.cluster.Port.Guest(m.Node) || m.Tags[cluster.TagRole] == string(api.RoleGuest):
@@ -105,6 +108,19 @@ func (p *Planner) look(ctx context.Context) (c plan.Cluster, err error) {
 		c.Boards[i].Ahead = p.cluster.ClockAhead(c.Boards[i].Node)
 	}
 	return c, nil
+}
+
+// gossipLimit is how long gossip may take to bring a board that has just joined.
+const gossipLimit = 8 * time.Second
+
+func (p *Planner) members(ctx context.Context) []gossip.Member {
+	unheard := func(m gossip.Member) bool { _, heard := p.cluster.Member(m.Node); return !heard }
+	for begin := time.Now(); ; {
+		all := p.cluster.KnownMembers()
+		if !slices.ContainsFunc(all, unheard) || time.Since(begin) > gossipLimit || !wait.For(ctx, gossipLimit/40) {
+			return all
+		}
+	}
 }
 
 func (p *Planner) plan(ctx context.Context, c plan.Cluster, spec api.DeploySpec) api.Job {

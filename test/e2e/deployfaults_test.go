@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -92,7 +91,7 @@ func TestDeployFaults(t *testing.T) {
 	second := map[string]*node{"n1": n2, "n2": n1}[j.Leader]
 	second.waitPrints(t, "journalctl -u deploy", "nothing was begun")
 	c.cutEachStep(t, j)
-	if j = n4.waitJob(t); j.State != api.JobDone {
+	if j = c.node(j.Leader).waitJob(t); j.State != api.JobDone {
 		t.Logf("the next run goes on after: %s", j.Error)
 		n1.deploys(t, deploy, 0, "Done in")
 	}
@@ -165,10 +164,7 @@ func (c *bareCluster) cutEachStep(t *testing.T, j *api.Job) {
 		if s.Node != "n1" && s.Node != "n2" || s.Name == "status" {
 			continue
 		}
-		now := c.waitStep(t, c.nodes[3], "", s.Node, s.Name)
-		if now.ID != j.ID {
-			continue // its leader is still away
-		}
+		now := c.waitStep(t, c.node(j.Leader), "", s.Node, s.Name)
 		i := slices.IndexFunc(now.Steps, func(o api.JobStep) bool { return o.Node == s.Node && o.Name == s.Name })
 		if now.Steps[i].State != api.JobRunning {
 			t.Logf("%s: %s was not met", s.Node, s.Name)
@@ -178,13 +174,6 @@ func (c *bareCluster) cutEachStep(t *testing.T, j *api.Job) {
 		n := c.node(s.Node)
 		ok(t, n.PowerCut(within(t, time.Minute)))
 		ok(t, n.Boot(within(t, 2*time.Minute)))
-		ok(t, hosts.Until(within(t, 2*time.Minute), "the leader", func(ctx context.Context) error {
-			now, err := c.nodes[3].job(ctx)
-			if err == nil && now.ID != j.ID {
-				err = errors.New("it does not answer")
-			}
-			return err
-		}))
 	}
 }
 
