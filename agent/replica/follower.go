@@ -177,6 +177,7 @@ func (f *Follower) follow(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.closeCopy(ctx)) }()
+	running := ctx // outlives the stream, whose last frames are applied after its end
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// Only the connection ends with the term. Rows that have arrived are written as after any other loss of it.
@@ -203,7 +204,7 @@ func (f *Follower) follow(ctx context.Context) (err error) {
 	resp.Body.Close() // ends a read that ignores ctx
 	wg.Wait()
 	if err == nil {
-		err = f.applyRest(ctx, in)
+		err = f.applyRest(running, in)
 	}
 	f.tracker.update(func(t *tracker) { t.caughtUp = false })
 	return cmp.Or(err, ended)
