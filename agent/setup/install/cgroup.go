@@ -2,7 +2,6 @@ package install
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,7 +93,10 @@ func (b *board) turnCgroupOn(ctx context.Context) error {
 		return err
 	}
 	b.Note("it restarts")
-	if err := cmp.Or(b.Away(), systemctl(ctx, "reboot")); err != nil {
+	if err := b.Away(); err != nil {
+		return err
+	}
+	if err := systemctl(ctx, "reboot"); err != nil {
 		return err
 	}
 	<-ctx.Done()

@@ -218,7 +218,10 @@ func (b *board) pointAtVIP(ctx context.Context, found detect.Found) error {
 		}
 		if inConfig {
 			changes, err := k3s.Without("/", "server", "token", "token-file")
-			if err := cmp.Or(err, b.write(ctx, changes)); err != nil {
+			if err == nil {
+				err = b.write(ctx, changes)
+			}
+			if err != nil {
 				return err
 			}
 		}
