@@ -204,15 +204,16 @@ func TestFollowAndRestore(t *testing.T) {
 // TestBumpAfterKill jumps the revisions of an etcd that was killed, and so has its newest changes only in its
 // log. They must all be there when it starts again, with the revisions that its clients were told.
 func TestBumpAfterKill(t *testing.T) {
+	const unhurried = "--backend-batch-interval=1h" // else a busy machine gives etcd the time to write its database
 	each(t, func(t *testing.T, program string) {
 		dir := filepath.Join(t.TempDir(), "a")
-		s := etcdtest.Start(t, program, dir, "n1", nil)
+		s := etcdtest.Start(t, program, dir, "n1", nil, unhurried)
 		rnd := rand.New(rand.NewPCG(1, 2))
 		inLog := 0
 		for term := uint64(2); term < 8; term++ {
 			write(s, rnd, 30)
 			before := s.Revision()
-			s.Call("/v3/kv/compaction", map[string]any{"revision": fmt.Sprint(before)})
+			s.Call("/v3/kv/compaction", map[string]any{"revision": fmt.Sprint(before), "physical": true})
 			ended, lease := s.Grant(900), s.Grant(900)
 			s.Revoke(ended)
 			key := fmt.Sprint("/registry/chained", term)
@@ -241,7 +242,7 @@ func TestBumpAfterKill(t *testing.T) {
 			if again, err := Bump(t.Context(), dir, term, 1000); err != nil || again != jump {
 				t.Fatalf("%+v, then %+v, %v", jump, again, err)
 			}
-			s = etcdtest.Start(t, program, dir, "n1", nil)
+			s = etcdtest.Start(t, program, dir, "n1", nil, unhurried)
 			if got := s.Objects(); got != want {
 				t.Fatalf("term %d: got\n%s\nwant\n%s", term, got, want)
 			}

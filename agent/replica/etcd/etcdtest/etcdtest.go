@@ -102,13 +102,13 @@ type Server struct {
 
 // Start runs etcd on a data directory until the test ends, or until Stop or Kill. Without certificates it
 // serves plain HTTP.
-func Start(t testing.TB, program, dir, name string, c *TLS) *Server {
+func Start(t testing.TB, program, dir, name string, c *TLS, flags ...string) *Server {
 	t.Helper()
 	client, peer := freeURL(t), freeURL(t)
-	h, args := http.DefaultClient, []string(nil)
+	h, args := http.DefaultClient, flags
 	if c != nil {
 		h, client = c.client(t), strings.Replace(client, "http:", "https:", 1)
-		args = []string{"--cert-file", c.Cert, "--key-file", c.Key, "--trusted-ca-file", c.CA, "--client-cert-auth"}
+		args = append(args, "--cert-file", c.Cert, "--key-file", c.Key, "--trusted-ca-file", c.CA, "--client-cert-auth")
 	}
 	log, err := os.OpenFile(dir+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
