@@ -201,13 +201,16 @@ func TestFollowAndRestore(t *testing.T) {
 	})
 }
 
+// lateCommits keeps the newest changes in etcd's log alone. By default etcd writes its database every 100 ms, and on a
+// busy machine that comes before the kill.
+const lateCommits = "--backend-batch-interval=1h"
+
 // TestBumpAfterKill jumps the revisions of an etcd that was killed, and so has its newest changes only in its
 // log. They must all be there when it starts again, with the revisions that its clients were told.
 func TestBumpAfterKill(t *testing.T) {
-	const unhurried = "--backend-batch-interval=1h" // else a busy machine gives etcd the time to write its database
 	each(t, func(t *testing.T, program string) {
 		dir := filepath.Join(t.TempDir(), "a")
-		s := etcdtest.Start(t, program, dir, "n1", nil, unhurried)
+		s := etcdtest.Start(t, program, dir, "n1", nil, lateCommits)
 		rnd := rand.New(rand.NewPCG(1, 2))
 		inLog := 0
 		for term := uint64(2); term < 8; term++ {
@@ -242,7 +245,7 @@ func TestBumpAfterKill(t *testing.T) {
 			if again, err := Bump(t.Context(), dir, term, 1000); err != nil || again != jump {
 				t.Fatalf("%+v, then %+v, %v", jump, again, err)
 			}
-			s = etcdtest.Start(t, program, dir, "n1", nil, unhurried)
+			s = etcdtest.Start(t, program, dir, "n1", nil, lateCommits)
 			if got := s.Objects(); got != want {
 				t.Fatalf("term %d: got\n%s\nwant\n%s", term, got, want)
 			}
@@ -314,7 +317,7 @@ func TestDatastore(t *testing.T) {
 func TestKilled(t *testing.T) {
 	each(t, func(t *testing.T, program string) {
 		dir := filepath.Join(t.TempDir(), "a")
-		s := etcdtest.Start(t, program, dir, "n1", nil)
+		s := etcdtest.Start(t, program, dir, "n1", nil, lateCommits)
 		seed := uint64(time.Now().UnixNano())
 		t.Log("seed", seed)
 		rnd := rand.New(rand.NewPCG(seed, 1))
@@ -340,7 +343,7 @@ func TestKilled(t *testing.T) {
 			if got := dump(t, r); got != want {
 				t.Fatalf("round %d: got\n%s\nwant\n%s", round, got, want)
 			}
-			s = etcdtest.Start(t, program, dir, "n1", nil)
+			s = etcdtest.Start(t, program, dir, "n1", nil, lateCommits)
 			if got := s.Objects(); got != want {
 				t.Fatalf("round %d: etcd itself has\n%s\nwant\n%s", round, got, want)
 			}
