@@ -1,0 +1,181 @@
+package api
+
+import (
+	"context"
+	"time"
+)
+
+// The verbs for the application To. They answer with [Done.App] and do not wait: [Apps] tells how far the work is.
+// With DryRun they only plan it.
+const (
+	VerbAppInstall Verb = "app-install"
+	VerbAppUpdate  Verb = "app-update" // to what its folder has now, or to other answers
+	VerbAppStop    Verb = "app-stop"
+	VerbAppStart   Verb = "app-start"
+	VerbAppMove    Verb = "app-move"    // to the board [AppSpec.On], without loss
+	VerbAppCopy    Verb = "app-copy"    // copies its data now
+	VerbAppRemove  Verb = "app-remove"  // keeps its data and its answers
+	VerbAppPurge   Verb = "app-purge"   // deletes these, too
+	VerbAppRestore Verb = "app-restore" // starts it from its newest copy, on the board that has that
+)
+
+// AppVerbs lists them.
+var AppVerbs = []Verb{VerbAppInstall, VerbAppUpdate, VerbAppStop, VerbAppStart, VerbAppMove, VerbAppCopy, VerbAppRemove, VerbAppPurge, VerbAppRestore}
+
+// VerbLost says that the board To is off. Kubernetes frees its pods and volumes, and its applications start from
+// their copies.
+const VerbLost Verb = "lost"
+
+// PathApps is the question that [Apps] answers.
+const PathApps = "/v1/apps"
+
+// PathAppData is the stream that leads rsync to the board ParamNode, which offers data under ParamTicket.
+const PathAppData = "/v1/apps/data"
+
+// AppSpec holds a person's choices. What is empty stays as it is, or is chosen for them.
+type AppSpec struct {
+	Answers map[string]string `json:"answers,omitempty"` // by [AppQuestion.Key]
+	On      string            `json:"on,omitempty"`      // BOARD, or BOARD:FOLDER for another disk
+	CopyOn  string            `json:"copy_on,omitempty"` // the same for its copies
+	Every   string            `json:"every,omitempty"`   // time between two copies
+	Host    string            `json:"host,omitempty"`    // its name before .local
+	Port    int               `json:"port,omitempty"`    // the node port that people open
+	Cloudy  *bool             `json:"cloudy,omitempty"`  // announce it in Cloudy's ring; at first yes
+	Domains *bool             `json:"domains,omitempty"` // and to other domains; at first no
+}
+
+// Words holds one text by language. It has "en".
+type Words map[string]string
+
+// AppInfo is what app.yaml tells people.
+type AppInfo struct {
+	Title         Words         `json:"title"`
+	About         Words         `json:"about"`
+	Version       string        `json:"version"`
+	Licence       string        `json:"licence"`
+	Upstream      string        `json:"upstream"`
+	Icon          string        `json:"icon,omitempty"` // an SVG path, drawn as lines in a square of 24
+	Architectures []string      `json:"architectures"`  // as Kubernetes names them
+	Memory        int64         `json:"memory_bytes"`
+	Questions     []AppQuestion `json:"questions,omitempty"`
+}
+
+// The types of questions.
+const (
+	AskText     = "text"
+	AskName     = "name" // lower-case letters, digits and - _ .
+	AskNumber   = "number"
+	AskBool     = "bool"
+	AskChoice   = "choice"
+	AskPassword = "password" // made up if none is given
+)
+
+// AppQuestion is a setting of an application.
+type AppQuestion struct {
+	Key     string   `json:"key"`
+	Type    string   `json:"type"`
+	Label   Words    `json:"label"`
+	Default string   `json:"default,omitempty"`
+	Choices []string `json:"choices,omitempty"`
+	// Once means that the application reads it only at its first start, as with its first account.
+	Once bool `json:"once,omitempty"`
+}
+
+// AppState tells how an application is.
+type AppState string
+
+// The states.
+const (
+	AppAvailable AppState = "available" // not installed
+	AppWorking   AppState = "working"   // see [App.Work]
+	AppRunning   AppState = "running"
+	AppDown      AppState = "down"  // it should run; [App.Why] tells why it does not
+	AppWaiting   AppState = "waits" // its board does not answer, and nobody has said that it is off
+	AppStopped   AppState = "stopped"
+	AppRemoved   AppState = "removed" // its data is kept
+)
+
+// App is an application of the catalogue, or one that is installed.
+type App struct {
+	Name string `json:"name"`
+	AppInfo
+	State AppState `json:"state"`
+	Why   string   `json:"why,omitempty"`
+	Own   bool     `json:"own,omitempty"`    // its folder is in /etc/relevo/apps, so it needs an admin
+	Newer string   `json:"update,omitempty"` // the version of a folder that differs from what is installed
+
+	URL       string `json:"url,omitempty"`            // by name; only http and https open in a browser
+	ByAddress string `json:"url_by_address,omitempty"` // for clients without mDNS
+	Board     string `json:"board,omitempty"`
+	Folder    string `json:"folder,omitempty"`     // of its data there; "" = it keeps none
+	CopyBoard string `json:"copy_board,omitempty"` // has the newest copy; "" = there is none
+	// Copied is the last moment at which that copy was known to equal the data.
+	Copied    time.Time   `json:"copied,omitzero"`
+	CopyPause float64     `json:"copy_pause_seconds,omitempty"` // how long it stood still for that copy
+	CameBack  *AppReturn  `json:"came_back,omitempty"`
+	Work      *AppWork    `json:"work,omitempty"`
+	Failed    *AppFailure `json:"failed,omitempty"` // of the last work
+	Warnings  []string    `json:"warnings,omitempty"`
+}
+
+// AppReturn tells that an application was started from a copy. What was written between Copied and the loss is missing.
+type AppReturn struct {
+	At     time.Time `json:"at"`
+	From   string    `json:"from"` // the board that was lost
+	Copied time.Time `json:"copied"`
+}
+
+// AppWork tells how far the work on an application is.
+type AppWork struct {
+	Verb    Verb   `json:"verb"`
+	Step    string `json:"step"`
+	Done    int    `json:"steps_done"`
+	Steps   int    `json:"steps"`
+	Note    string `json:"note,omitempty"`    // what the step waits for
+	Undoing bool   `json:"undoing,omitempty"` // a step has failed, and the state of before is brought back
+}
+
+// AppFailure tells why work has failed.
+type AppFailure struct {
+	Verb Verb   `json:"verb"`
+	Why  string `json:"why"`
+}
+
+// Apps lists the applications by name.
+type Apps struct {
+	Apps     []App    `json:"apps"`
+	Unknown  string   `json:"unknown,omitempty"`  // why it is not known which are installed
+	Warnings []string `json:"warnings,omitempty"` // about the catalogue of the asked board
+}
+
+// Apps returns the applications.
+func (c *Client) Apps(ctx context.Context) (Apps, error) { return get[Apps](ctx, c, "apps") }
+
+// AppPlan tells what an order does.
+type AppPlan struct {
+	Name      string   `json:"name"`
+	Version   string   `json:"version"`
+	Before    string   `json:"version_before,omitempty"`
+	Board     string   `json:"board,omitempty"`
+	Folder    string   `json:"folder,omitempty"`
+	CopyBoard string   `json:"copy_board,omitempty"`
+	URL       string   `json:"url,omitempty"`
+	ByAddress string   `json:"url_by_address,omitempty"`
+	Makes     []string `json:"makes,omitempty"`           // objects, as kubectl names them
+	ByHand    []string `json:"changed_by_hand,omitempty"` // what is overwritten
+	Goes      []string `json:"goes,omitempty"`            // objects and data that are deleted
+	Stays     []string `json:"stays,omitempty"`           // data that is kept
+	Warnings  []string `json:"warnings,omitempty"`
+	Obstacles []string `json:"obstacles,omitempty"` // why it cannot begin
+	Steps     []string `json:"steps"`               // none = nothing is to do
+	// Digest stands for the plan. An order with it is refused if the plan has changed since.
+	Digest string `json:"digest"`
+	// Logins has the names and new passwords of an order that has begun. They are shown only here.
+	Logins []AppLogin `json:"logins,omitempty"`
+}
+
+// AppLogin is the answer to a question of the type name or password.
+type AppLogin struct {
+	Label Words  `json:"label"`
+	Value string `json:"value"`
+}
