@@ -67,7 +67,8 @@ func crowd(boards, services int) map[string]any {
 	}
 }
 
-// open logs a browser in at the real files, with made-up answers. While refusal is not 0, it is their status.
+// open logs a browser in at the real files, with made-up answers; a handler among them gives its own. While refusal
+// is not 0, it is their status.
 func open(t *testing.T, answers map[string]any) (b *browser.Browser, url string, refusal *atomic.Int32) {
 	s, refusal := New(Config{StateDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}), new(atomic.Int32)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -75,6 +76,8 @@ func open(t *testing.T, answers map[string]any) (b *browser.Browser, url string,
 			s.ServeHTTP(w, r)
 		} else if code := refusal.Load(); code != 0 {
 			fail(w, int(code), "no")
+		} else if handler, ok := answers[question].(http.HandlerFunc); ok {
+			handler(w, r)
 		} else {
 			answer(w, http.StatusOK, answers[question])
 		}

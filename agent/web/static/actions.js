@@ -2,12 +2,14 @@
 
 import {h, show} from './dom.js';
 import {t, word, number} from './words.js';
-import {ask, known, may, hurry} from './cluster.js';
+import {ask, known, link, may, hurry} from './cluster.js';
 import {badge, button, copyable, said} from './parts.js';
 import {picture} from './deploy.js';
 
 const dialog = document.querySelector('dialog');
 let step = 0; // an answer is shown only in the dialog that waits for it
+
+export const close = () => dialog.close();
 
 // present fills the dialog. With confirm it has a button, and confirm gets the values of the fields.
 export function present(title, content, confirm, label = title) {
@@ -18,20 +20,21 @@ export function present(title, content, confirm, label = title) {
   }
   show(dialog, h('form', {id: `step-${step}`, onsubmit},
     h('h2', {id: 'dialog-title', tabindex: -1}, title), content,
-    h('div.row.end', confirm && h('button.main', label), button(t(confirm ? 'cancel' : 'close'), () => dialog.close()))));
+    h('div.row.end', confirm && h('button.main', label), button(t(confirm ? 'cancel' : 'close'), close))));
   if (!dialog.open) dialog.showModal();
   dialog.querySelector('h2').focus();
 }
 
 dialog.addEventListener('close', () => dialog.open || show(dialog)); // a token must not stay in the page
 
-// order gives an order, and passes the answer to then. A refusal is shown even if the dialog was closed.
-async function order(title, request, then = done => present(title, [h('p', badge('ok', t('done'))), h('p', said(done.text))])) {
+// order gives an order, and passes the answer to then. A refusal is shown even if the dialog was closed, and so are
+// passwords, which come only once.
+export async function order(title, request, then = done => present(title, [h('p', badge('ok', t('done'))), h('p', said(done.text))])) {
   present(title, h('p', {role: 'status'}, t('working')));
   const mine = step;
   try {
     const done = await ask('do', request);
-    if (mine === step && dialog.open) await then(done);
+    if (mine === step && dialog.open || done.app?.logins && link.session) await then(done);
   } catch (error) {
     const refused = error.status < 500;
     if (mine === step) present(title, h('div', {role: 'alert'}, h('p', h('strong', t(refused ? 'refused' : 'unanswered'))), error.status && h('p', said(error.message))));
@@ -82,6 +85,10 @@ function remove(title, to) {
   present(title, [h('p', t('remove.lost', {node: to})), reason(false)], ({why}) => order(title, {verb: 'remove', to, why}), t('remove.confirm', {node: to}));
 }
 
+function lost(title, to) {
+  present(title, [h('p.note.warning', h('strong', t('lost.sure', {node: to}))), h('p', t('lost.then'))], () => order(title, {verb: 'lost', to}), t('lost.confirm', {node: to}));
+}
+
 const plain = (verb, field) => title => present(title, [h('p', t(`about.${verb}`)), field?.()], ({why}) => order(title, {verb, why}));
 
 function backup(title, to) {
@@ -93,7 +100,7 @@ function deploy(title, _, choices = {from: '', version: '', vip: ''}) {
   const field = name => h('label', t(`deploy.choose.${name}`), h('input', {name, value: choices[name], maxlength: 200, autocomplete: 'off'}));
   order(title, {verb: 'deploy', deploy: choices, dry_run: true}, ({job: plan}) => {
     const ready = !plan.obstacles && plan.steps.length > 0;
-    const begin = () => order(title, {verb: 'deploy', digest: plan.digest, deploy: {...choices, vip: plan.vip, version: plan.from && plan.version}}, () => dialog.close());
+    const begin = () => order(title, {verb: 'deploy', digest: plan.digest, deploy: {...choices, vip: plan.vip, version: plan.from && plan.version}}, close);
     present(title, [picture(plan), h('details', {open: Boolean(plan.obstacles)}, h('summary', t('deploy.choose')), h('div.stack', Object.keys(choices).map(field)))],
       now => ready && Object.keys(now).every(name => now[name] === choices[name]) ? begin() : deploy(title, _, now), t(ready ? 'deploy.confirm' : 'deploy.again'));
   });
@@ -110,6 +117,7 @@ const actions = {
   rehearse: ['operator', rehearse],
   invite: ['admin', invite],
   remove: ['admin', remove],
+  lost: ['admin', lost],
 };
 
 // action returns the button of an action, or false for somebody who may not do it.
@@ -119,11 +127,13 @@ export function action(name, node) {
   return may(role) && button(title, () => begin(title, node), {'aria-label': node && `${title}: ${node}`});
 }
 
-// advice shows what the agent says to do. Each command in it becomes a button, or else can be copied.
-export function advice(text) {
-  const commands = new Set(text?.split('`').filter((_, i) => i % 2));
-  return text && [h('p', h('strong', t('advice')), ' ', said(text)), h('div.row', [...commands].map(command => {
-    const [, verb, node] = command.match(/^(?:sudo )?relevo (switchover|resume|acknowledge|rehearse|remove(?= )|token create$|deploy k3s$)(?: ([a-z0-9][a-z0-9-]*))?$/) ?? [];
+// commands turns each command in a sentence of the agent into a button, or else lets it be copied.
+export function commands(text) {
+  return h('div.row', [...new Set(text.split('`').filter((_, i) => i % 2))].map(command => {
+    const [, verb, node] = command.match(/^(?:sudo )?relevo (switchover|resume|acknowledge|rehearse|remove(?= )|lost(?= )|token create$|deploy k3s$)(?: ([a-z0-9][a-z0-9-]*))?$/) ?? [];
     return verb && action({'token create': 'invite', 'deploy k3s': 'deploy'}[verb] ?? verb, node) || copyable(command);
-  }))];
+  }));
 }
+
+// advice shows what the agent says to do.
+export const advice = text => text && [h('p', h('strong', t('advice')), ' ', said(text)), commands(text)];

@@ -52,7 +52,8 @@ function card({node, report, why, role, member, wrong}) {
       h('p', t('board.check')), !failed && h('p', said(why))),
     wrong.map(c => h('div.note', h('p', h('strong', word('condition', c.type))), h('p', said(c.message)), advice(c.advice)))),
     report && figures(report, known['health/day']?.nodes[node]),
-    h('div.row', report && role === 'standby' && action('switchover', node), !(report && role === 'master') && action('remove', node)));
+    h('div.row', report && role === 'standby' && action('switchover', node), !report && action('lost', node),
+      !(report && role === 'master') && action('remove', node)));
 }
 
 export function view() {

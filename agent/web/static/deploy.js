@@ -2,10 +2,9 @@
 
 import {h} from './dom.js';
 import {t, word, number, ago} from './words.js';
-import {badge, copyable, said} from './parts.js';
+import {badge, copyable, notes, said} from './parts.js';
 
 const tones = {master: 'main', standby: 'ok', worker: 'ok', voter: 'off'};
-const notes = (tone, texts = []) => texts.map(text => h(`p.note.${tone}`, said(text)));
 
 // picture shows the boards in rows by their role, below the address that follows the master.
 export function picture(plan) {

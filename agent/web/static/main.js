@@ -6,11 +6,12 @@ import {ask, known, link, login, forget, refresh, hurry, stale, store, stored} f
 import {button, copyable, said, waiting} from './parts.js';
 import {present} from './actions.js';
 import * as overview from './overview.js';
+import * as apps from './apps.js';
 import * as boards from './boards.js';
 import * as services from './services.js';
 import * as events from './events.js';
 
-const views = {overview, boards, services, events};
+const views = {overview, apps, boards, services, events};
 const [header, main, footer] = ['header', 'main', 'footer'].map(tag => document.querySelector(tag));
 const current = () => Object.keys(views).find(name => location.hash === `#${name}`) ?? 'overview';
 const questions = () => ['status', 'services', ...views[current()].questions];

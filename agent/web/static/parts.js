@@ -1,10 +1,24 @@
 // Small things that several views show.
 
 import {h, speak} from './dom.js';
-import {t} from './words.js';
+import {t, language} from './words.js';
 
 // said shows a sentence of the agent. It speaks English, and puts commands between backticks.
 export const said = text => text && h('bdi', {lang: 'en'}, text.split('`').map((part, i) => i % 2 ? h('code', part) : part));
+
+export const notes = (tone, texts = []) => texts.map(text => h(`p.note.${tone}`, said(text)));
+
+// translated shows a text that comes in several languages, of which English is always one.
+export const translated = words => words && h('bdi', {lang: !words[language] && 'en'}, words[language] || words.en);
+
+// initial is a square in the colour of a name, with a picture or else its first letter.
+export function initial(name, picture) {
+  const hue = [...name].reduce((sum, c) => sum + c.codePointAt(0), 0) % 6;
+  return h(`span.initial.hue${hue}`, {'aria-hidden': true}, picture || [...name][0]?.toUpperCase());
+}
+
+// opening returns the attributes of a link that leaves the page.
+export const opening = href => ({href, target: '_blank', rel: 'noopener noreferrer'});
 
 export const badge = (tone, text) => h(`span.badge.${tone}`, text);
 

@@ -3,7 +3,7 @@
 import {h} from './dom.js';
 import {t, word, ago} from './words.js';
 import {known, changed, store, stored} from './cluster.js';
-import {button, said, waiting} from './parts.js';
+import {button, initial, opening, said, waiting} from './parts.js';
 
 export const questions = ['services', 'members', 'services?browse'];
 const portion = 60;
@@ -51,14 +51,12 @@ export function allServices() {
 
 const silence = s => s.since ? t('silent.since', {ago: ago(s.since)}) : t('silent');
 const where = s => s.domain || s.micro_cloud || (s.origin === 'file' || s.origin === 'agent' ? s.node : word('origin', s.origin));
-const opening = s => ({href: s.url, target: '_blank', rel: 'noopener noreferrer'});
 
 function tile(s) {
-  const hue = [...s.name].reduce((sum, c) => sum + c.codePointAt(0), 0) % 6;
-  const content = [h(`span.initial.hue${hue}`, {'aria-hidden': true}, [...s.name][0]?.toUpperCase()), h('div',
+  const content = [initial(s.name), h('div',
     h('p', h('strong', h('bdi', s.name))), s.description && h('p', h('bdi', s.description)), h('p.address', h('bdi', s.address)),
     h('p.quiet', s.down ? silence(s) : [h('bdi', s.kind), ' · ', h('bdi', where(s))]))];
-  return h('li', s.url && !s.down ? h('a.card.tile', opening(s), content) : h(s.down ? 'div.card.tile.down' : 'div.card.tile', content));
+  return h('li', s.url && !s.down ? h('a.card.tile', opening(s.url), content) : h(s.down ? 'div.card.tile.down' : 'div.card.tile', content));
 }
 
 export const tiles = services => h('ul.grid', services.map(tile));
@@ -68,7 +66,7 @@ function table(services) {
   const row = s => h(s.down ? 'tr.down' : 'tr',
     h('th', {scope: 'row'}, h('bdi', s.name), s.description && h('p.quiet', h('bdi', s.description))),
     [s.host || s.node || s.dns_name, s.ip, s.port, s.micro_cloud || s.domain || s.origin !== 'browsed' && known.status.cluster].map(text => h('td', h('bdi', text))),
-    h('td', s.down ? [silence(s), h('p', said(s.why))] : s.url && h('a', {...opening(s), 'aria-label': `${t('open')}: ${s.name}`}, t('open'))));
+    h('td', s.down ? [silence(s), h('p', said(s.why))] : s.url && h('a', {...opening(s.url), 'aria-label': `${t('open')}: ${s.name}`}, t('open'))));
   return h('div.card.scroll', {tabindex: 0, role: 'region', 'aria-label': t('view.services')}, h('table',
     h('thead', h('tr', ['description', 'host', 'ip', 'port', 'cloud', 'action'].map(c => h('th', {scope: 'col'}, t(`column.${c}`))))),
     h('tbody', services.map(row))));

@@ -34,8 +34,18 @@ export function setClock(date) {
 // age returns the seconds since a time of the cluster.
 export const age = time => Math.max(0, (Date.now() - ahead - new Date(time)) / 1000);
 
-export function ago(time) {
-  const seconds = age(time);
+// rounded returns a number of seconds in the largest unit that fits.
+function rounded(seconds) {
   const [unit, length] = [['day', 86400], ['hour', 3600], ['minute', 60]].find(([, s]) => seconds >= s) ?? ['second', 1];
-  return relative.format(-Math.floor(seconds / length), unit);
+  return [Math.floor(seconds / length), unit];
+}
+
+export function ago(time) {
+  const [n, unit] = rounded(age(time));
+  return relative.format(-n, unit);
+}
+
+export function between(from, to) {
+  const [n, unit] = rounded(Math.max(0, (new Date(to) - new Date(from)) / 1000));
+  return n.toLocaleString(locale, {style: 'unit', unit, unitDisplay: 'long'});
 }

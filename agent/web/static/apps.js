@@ -1,0 +1,77 @@
+// A tile for each application: what it is, how it is, and the way to open it.
+
+import {h} from './dom.js';
+import {t, word, ago, between} from './words.js';
+import {known, link, may} from './cluster.js';
+import {badge, copyable, initial, opening, said, translated, waiting} from './parts.js';
+import {action, commands} from './actions.js';
+import {appAction, title} from './install.js';
+
+export const questions = ['apps', 'members'];
+
+const tones = new Map(Object.entries({working: 'main', running: 'ok', down: 'critical', waits: 'critical'}));
+const opens = url => /^https?:\/\//i.test(url);
+const note = (tone, text, head) => text && h(`div.note.${tone}`, head && h('p', h('strong', head)), h('p', said(text)), commands(text));
+
+const icon = app => initial(title(app), /^M[\w\s.,+-]+$/i.test(app.icon) && h('svg', {viewBox: '0 0 24 24'}, h('path', {d: app.icon})));
+
+function progress({step, note, undoing, steps, steps_done}, name) {
+  return [h('progress', {max: steps, value: steps_done, 'aria-label': name}), undoing && h('p', h('strong', t('app.undoing'))),
+    h('p', h('span', {role: 'status'}, word('app.step', step)), note && [': ', said(note)])];
+}
+
+function addresses({url, url_by_address: other}) {
+  return [url && (opens(url) ? h('p', h('bdi', url)) : copyable(url)),
+    other && other !== url && h('p.quiet', t('app.number'), ' ', opens(other) ? h('a', opening(other), other) : h('code', other))];
+}
+
+// whereabouts says where the application and its data are.
+function whereabouts({state, board, folder, copy_board, copied, came_back: back}) {
+  if (state === 'removed') return folder && h('p.quiet', t('app.kept', {board}), ' ', h('code', folder));
+  return [
+    h('p.quiet', board && t(state === 'running' ? 'app.runs' : 'app.board', {board}), ' ', copy_board && copied && t('app.copied', {board: copy_board, ago: ago(copied)})),
+    folder && !copy_board && state !== 'working' && h('p.note.warning', t('app.uncopied')),
+    back && h('p.note.main', t('app.back', {ago: ago(back.at), from: back.from, age: between(back.copied, back.at)})),
+  ];
+}
+
+// orders returns the verbs that fit the state of an application: the next step, and the rare ones.
+function orders({state, update, folder, failed}) {
+  const rare = [folder && 'copy', 'move', 'remove', 'purge'];
+  return new Map(Object.entries({
+    available: [['install'], []],
+    running: [[update && 'update'], ['stop', ...rare]],
+    down: [[failed?.verb === 'app-install' ? 'install' : update && 'update'], ['stop', ...rare]],
+    stopped: [['start', update && 'update'], rare],
+    removed: [['install'], ['purge']],
+  })).get(state) ?? [[], []];
+}
+
+function tile(app) {
+  const {state, work, failed} = app;
+  const name = title(app);
+  const [next, rare] = orders(app).map(verbs => verbs.map(verb => verb && appAction(verb, app)).filter(Boolean));
+  return h('li.card.app', {id: `app-${app.name}`},
+    h('div.tile', icon(app), h('div',
+      h('div.row', h('h2', translated(app.title) ?? app.name),
+        state !== 'available' && badge(tones.get(state) ?? 'off', work ? word('app.work', work.verb) : word('app.state', state))),
+      h('p.quiet', translated(app.about)))),
+    h('div', work && progress(work, name), state === 'running' && addresses(app), state !== 'available' && whereabouts(app),
+      state === 'waits' ? h('div.note.critical', h('p', said(app.why)), h('p', t(may('admin') ? 'app.waits' : 'app.waits.admin', app))) : note(tones.get(state) ?? 'off', app.why),
+      failed && note('critical', failed.why, t('app.failed', {work: word('app.work', failed.verb)})),
+      app.warnings?.map(text => note('warning', text))),
+    h('div.row', state === 'running' && opens(app.url) && h('a.button', {...opening(app.url), 'aria-label': `${t('open')}: ${name}`}, t('open')),
+      state === 'waits' && action('lost', app.board), next,
+      rare.length > 0 && h('details', h('summary', {'aria-label': `${t('app.more')}: ${name}`}, t('app.more')), h('div.row', rare))));
+}
+
+function list({apps, unknown, warnings}) {
+  const those = installed => (apps ?? []).filter(app => (app.state !== 'available') === installed).map(tile);
+  return [h('div', note('warning', unknown, t('apps.unknown')), warnings?.map(text => note('warning', text))),
+    h('ul.grid.installed', those(true)), h('ul.grid', those(false)), !apps?.length && h('p', t('apps.none'))];
+}
+
+export function view() {
+  return [h('h1', t('view.apps')), h('p.quiet', t('apps.about')),
+    link.failures.apps?.status === 404 ? h('p.note.warning', t('apps.older', known.status)) : known.apps ? list(known.apps) : waiting()];
+}

@@ -1,0 +1,103 @@
+// The orders for an application. Each shows its plan first, and is carried out only as it was shown.
+
+import {h} from './dom.js';
+import {t, language} from './words.js';
+import {known, may} from './cluster.js';
+import {button, copyable, notes, said, translated} from './parts.js';
+import {close, order, present} from './actions.js';
+
+export const title = app => app.title?.[language] || app.title?.en || app.name;
+
+// A field is a question of the application, or with `own` one of relevo's. What keeps its default is not sent.
+function fields(verb, app) {
+  const boards = (known.members?.members ?? []).filter(m => m.status === 'alive' && m.role !== 'guest').map(m => m.node);
+  const own = (key, type, more) => ({own: true, key, type, text: t(`app.choose.${key}`), empty: t('app.any'), ...more});
+  if (verb === 'move') return [own('on', 'choice', {choices: boards.filter(b => b !== app.board)})];
+  if (verb !== 'install' && verb !== 'update') return [];
+  const asked = (app.questions ?? []).map(q => ({...q, text: translated(q.label) ?? q.key, empty: q.type === 'password' ? t('app.made') : ''}));
+  const announced = [own('host', 'name', {empty: app.name}), own('port', 'number'), own('cloudy', 'bool', {default: 'true'}), own('domains', 'bool')];
+  if (app.state === 'available') return [...asked, own('on', 'choice', {choices: boards}), ...announced];
+  // The page does not know the answers of before. They stay unless others are given.
+  return [...asked.filter(q => !q.once), ...announced].map(f => ({...f, default: '', empty: t('app.same'), ...f.type === 'bool' && {type: 'choice', choices: ['true', 'false'], bool: true}}));
+}
+
+const fieldName = f => f.own ? f.key : `answer.${f.key}`;
+const preset = f => f.type === 'bool' ? `${f.default === 'true'}` : f.default ?? '';
+
+function field(f, value = preset(f)) {
+  const name = fieldName(f);
+  if (f.type === 'bool') return h('label.row', h('input', {type: 'checkbox', name, value: 'true', checked: value === 'true'}), f.text);
+  const option = c => h('option', {value: c, selected: c === value}, !c ? f.empty : f.bool ? t(`app.${c}`) : c);
+  return h('label', f.text, f.type === 'choice' ? h('select', {name}, !f.default && option(''), f.choices?.map(option))
+    : h('input', {name, value, placeholder: f.empty, type: ['password', 'number'].includes(f.type) && f.type, maxlength: 200,
+      autocomplete: f.type === 'password' ? 'new-password' : 'off', autocapitalize: f.type !== 'text' && 'none'}));
+}
+
+// spec turns the values of a form into an api.AppSpec.
+function spec(all, values) {
+  const chosen = {};
+  for (const f of all) {
+    const value = values[fieldName(f)];
+    if (!value || value === preset(f)) continue;
+    if (!f.own) (chosen.answers ??= {})[f.key] = value;
+    else chosen[f.key] = f.type === 'number' ? Number(value) : f.type === 'bool' || f.bool ? value === 'true' : value;
+  }
+  return chosen;
+}
+
+const items = texts => h('ul', texts.map(text => h('li', said(text))));
+
+function facts(plan) {
+  const line = (name, value) => value && [h('dt', t(`app.plan.${name}`)), h('dd', h('bdi', value))];
+  return h('dl.facts', line('version', plan.version_before && plan.version_before !== plan.version ? `${plan.version_before} → ${plan.version}` : plan.version),
+    line('board', plan.board), line('folder', plan.folder), line('copy', plan.copy_board), line('url', plan.url));
+}
+
+function consequences(plan) {
+  const list = (tone, name) => plan[name] && h(`div.note.${tone}`, h('p', h('strong', t(`app.plan.${name}`))), items(plan[name]));
+  return h('div', list('warning', 'changed_by_hand'), list('critical', 'goes'), list('ok', 'stays'), notes('warning', plan.warnings),
+    h('div', {role: 'alert'}, notes('critical', plan.obstacles)), !plan.obstacles && !plan.steps?.length && h('p', t('app.nothing')));
+}
+
+// begun shows what a person needs to get in. The agent tells it only once.
+function begun(head, {logins, url}) {
+  const line = (label, value) => h('div', h('p', label), copyable(value));
+  present(head, [h('p', t('app.begun')), logins && h('p.note.warning', h('strong', t('app.once'))),
+    url && line(t('app.plan.url'), url), logins?.map(l => line(translated(l.label), l.value))]);
+}
+
+const looks = plan => JSON.stringify({...plan, digest: ''});
+
+// propose asks for the plan with some values, and shows it. Other values are planned again; if that plan looks like
+// the one that was agreed to, it is carried out without a second question.
+function propose(verb, app, all, values = {}, agreed) {
+  const label = t(`app.${verb}`);
+  const head = `${label}: ${title(app)}`;
+  const request = {verb: `app-${verb}`, to: app.name, app: spec(all, values)};
+  order(head, {...request, dry_run: true}, ({app: plan}) => {
+    const ready = !plan.obstacles && plan.steps?.length > 0;
+    const begin = () => order(head, {...request, digest: plan.digest}, done => verb === 'install' || done.app.logins ? begun(head, done.app) : close());
+    if (ready && agreed && looks(agreed) === looks(plan)) return begin();
+    function confirm(form) {
+      const now = Object.fromEntries(all.map(f => [fieldName(f), form[fieldName(f)] ?? 'false'])); // a form leaves empty boxes out
+      if (ready && JSON.stringify(spec(all, now)) === JSON.stringify(request.app)) begin();
+      else propose(verb, app, all, now, ready && plan);
+    }
+    const rare = all.filter(f => verb === 'update' || verb === 'install' && f.own);
+    const draw = f => field(f, values[fieldName(f)]);
+    present(head, [
+      ready && agreed ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.app-${verb}`)),
+      consequences(plan), all.filter(f => !rare.includes(f)).map(draw), all.length > 0 && facts(plan),
+      h('div', rare.length > 0 && h('details', {open: Boolean(plan.obstacles) || Object.keys(request.app).some(key => key !== 'answers')},
+        h('summary', t('deploy.choose')), h('div.stack', rare.map(draw))),
+      plan.makes && h('details', h('summary', t('app.plan.makes')), items(plan.makes))),
+    ], (ready || plan.obstacles || all.length > 0) && confirm, ready ? label : t('deploy.again'));
+  });
+}
+
+// appAction returns the button of an order, or false for somebody who may not give it.
+export function appAction(verb, app) {
+  const label = t(`app.${verb}`);
+  return may(verb === 'purge' || app.own && ['install', 'update'].includes(verb) ? 'admin' : 'operator') &&
+    button(label, () => propose(verb, app, fields(verb, app)), {'aria-label': `${label}: ${title(app)}`});
+}
