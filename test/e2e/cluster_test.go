@@ -55,6 +55,7 @@ type options struct {
 	rehearse bool          // standbys rehearse by themselves, as by default
 	// kubeadm makes the control plane
 	kubeadm bool
+	apps    bool           // with kubeadm: the pods of applications can run; see newAppsCluster
 	etcdDir string         // where kubeadm's etcd has its data; "" = default
 	small   bool           // n1 and n2 are candidates, n3 only votes, and n4 is not a member
 	hosts   func(*cluster) // called after the hosts have booted
@@ -71,7 +72,7 @@ func (o options) candidates() int {
 }
 
 func (o options) lab() hosts.Options {
-	return hosts.Options{CardMB: o.card, Kube: o.k3s == "" && !o.kubeadm, K3s: o.k3s != "", Kubeadm: o.kubeadm}
+	return hosts.Options{CardMB: o.card, Kube: o.k3s == "" && !o.kubeadm, K3s: o.k3s != "", Kubeadm: o.kubeadm, Apps: o.apps}
 }
 
 // units returns the units of the control plane, in their start order.

@@ -164,6 +164,13 @@ func (h *Host) container() (*exec.Cmd, error) {
 		"--directory="+h.dir+"/root", "--boot", "--machine="+h.lab.name+"-"+h.Name, "--hostname="+h.Name,
 		"--register=no", "--keep-unit", "--network-namespace-path=/run/netns/"+h.Name,
 		"--capability=all", "--system-call-filter=@keyring", "--resolv-conf=off", "--timezone=off", "--link-journal=no", "--console=read-only")
+	if h.lab.opts.Apps { // the overlays of containers cannot write to the overlay that is the host's root
+		dir := h.dir + "/card/containerd"
+		if err := os.MkdirAll(h.lab.path(dir), 0o700); err != nil {
+			return nil, err
+		}
+		c.Args = append(c.Args, "--bind="+dir+":/var/lib/containerd")
+	}
 	c.Stdout, c.Stderr = console, console
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
 	return c, c.Start()

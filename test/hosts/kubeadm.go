@@ -7,6 +7,7 @@ import (
 	_ "embed"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -138,18 +139,18 @@ ExecStart=/usr/local/lib/run-pods /usr/local/bin/kubelet $KUBELET_KUBECONFIG_ARG
   disable_apparmor = true
   restrict_oom_score_adj = true
   [plugins."io.containerd.grpc.v1.cri".containerd]
-    snapshotter = "native"
+    snapshotter = %q
     [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
       runtime_type = "io.containerd.runc.v2"
 `
 )
 
 // kubeadmConfig is the file for `kubeadm init` and `kubeadm join`. %[1]s is the host's name, %[2]s its
-// address, %[3]s more lines for the cluster, %[4]s the version.
+// address, %[3]s more lines for the cluster, %[4]s the version, %[5]s more keys for the node.
 const kubeadmConfig = `apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 localAPIEndpoint: {advertiseAddress: %[2]s}
-nodeRegistration: {name: %[1]s}
+nodeRegistration: {name: %[1]s%[5]s}
 bootstrapTokens: [{token: abcdef.0123456789abcdef}]
 patches: {directory: /root/patches}
 ---
@@ -170,18 +171,26 @@ func (l *Lab) BringKubeadm(ctx context.Context, hosts ...*Host) error {
 	g, gctx := errgroup.WithContext(ctx)
 	for _, h := range hosts {
 		g.Go(func() error {
-			for name, text := range map[string]string{
+			snapshotter, more := "native", ""
+			if l.opts.Apps {
+				snapshotter, more = "overlayfs", appsContainerd
+			}
+			files := map[string]string{
 				"/etc/systemd/system/kubelet.service":                     kubeletUnit,
 				"/etc/systemd/system/kubelet.service.d/10-kubeadm.conf":   kubeletDropIn,
 				"/etc/systemd/system/containerd.service.d/50-kernel.conf": containerdDropIn,
-				"/etc/containerd/config.toml":                             containerdConfig,
-			} {
+				"/etc/containerd/config.toml":                             fmt.Sprintf(containerdConfig, snapshotter) + more,
+			}
+			if l.opts.Apps {
+				maps.Copy(files, h.appsFiles())
+			}
+			for name, text := range files {
 				if err := h.WriteFile(gctx, name, []byte(text), 0o600); err != nil {
 					return err
 				}
 			}
 			_, err := h.Script(gctx, `systemctl daemon-reload; systemctl enable --quiet --now containerd; systemctl enable --quiet kubelet
-for i in /usr/local/lib/images/*.tar; do ctr -n k8s.io images import --snapshotter native "$i"; done`)
+for i in /usr/local/lib/images/*.tar; do ctr -n k8s.io images import --snapshotter `+snapshotter+` "$i"; done`)
 			return err
 		})
 	}
@@ -203,8 +212,12 @@ func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error)
 	if err := l.BringKubeadm(ctx, hosts...); err != nil {
 		return nil, err
 	}
+	config, node := kubeadmConfig, ""
+	if l.opts.Apps {
+		config, node = config+appsKubelet, ", taints: []"
+	}
 	for _, h := range hosts {
-		if err := h.WriteFile(ctx, "/root/kubeadm.yaml", fmt.Appendf(nil, kubeadmConfig, h.Name, h.IP, line, kubernetesRelease()), 0o600); err != nil {
+		if err := h.WriteFile(ctx, "/root/kubeadm.yaml", fmt.Appendf(nil, config, h.Name, h.IP, line, kubernetesRelease(), node), 0o600); err != nil {
 			return nil, err
 		}
 	}
@@ -220,6 +233,13 @@ func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error)
 	for _, h := range hosts[1:] {
 		if _, err := h.Script(ctx, join+h.Name); err != nil {
 			return nil, fmt.Errorf("join %s to the cluster of kubeadm: %w", h.Name, err)
+		}
+	}
+	if l.opts.Apps {
+		for _, h := range hosts {
+			if err := h.startKubeProxy(ctx, text, hosts); err != nil {
+				return nil, fmt.Errorf("start kube-proxy: %w", err)
+			}
 		}
 	}
 	return parseKubeconfig(text)

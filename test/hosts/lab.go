@@ -46,6 +46,9 @@ type Options struct {
 	K3s bool
 	// Kubeadm adds what a cluster of kubeadm needs to the base image; see InstallKubeadm.
 	Kubeadm bool
+	// Apps adds to Kubeadm what the pods of applications need: a network, kube-proxy, and a registry on the bridge
+	// with the images of [AppImages]. All hosts have rsync.
+	Apps bool
 }
 
 // Lab is a set of hosts on one bridge. Its methods may be called from several
@@ -109,6 +112,11 @@ func open(ctx context.Context, o Options, base string, p place) (*Lab, error) {
 	if err := l.addBridge(ctx); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
+	if o.Apps {
+		if err := l.startRegistry(ctx); err != nil {
+			return nil, errors.Join(err, l.Close())
+		}
+	}
 	return l, nil
 }
 
@@ -125,6 +133,8 @@ func Image(ctx context.Context, o Options) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
+	case o.Kubeadm && o.Apps:
+		return appsLayer(ctx, o.Out, base)
 	case o.Kubeadm:
 		return podsLayer(ctx, o.Out, base)
 	case o.K3s && RealK3s() != "":

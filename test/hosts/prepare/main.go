@@ -31,10 +31,11 @@ func main() {
 func prepare(ctx context.Context) (path []string, err error) {
 	g, ctx := errgroup.WithContext(ctx)
 	out := os.Stderr
-	for _, o := range []hosts.Options{{Resolvers: true}, {Kube: true}, {Kubeadm: true}} {
+	for _, o := range []hosts.Options{{Resolvers: true}, {Kube: true}, {Kubeadm: true, Apps: true}} {
 		o.Out = out
 		g.Go(func() error { _, err := hosts.Image(ctx, o); return err })
 	}
+	g.Go(func() error { _, _, err := hosts.AppImages(ctx, out); return err })
 	g.Go(func() error { _, err := hosts.ControlPlane(ctx, out); return err })
 	g.Go(func() error {
 		// Unit tests compare with these, and are skipped without them.

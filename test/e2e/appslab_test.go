@@ -1,0 +1,210 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/test/hosts"
+)
+
+// The node ports of the catalogue, at the virtual IP.
+const (
+	giteaAddress     = hosts.VIP + ":30081"
+	syncthingAddress = hosts.VIP + ":30082"
+	mosquittoAddress = hosts.VIP + ":31883"
+)
+
+// newAppsCluster is a cluster of kubeadm in which the pods of applications run on all candidates. It has the images
+// of Gitea, Syncthing and Mosquitto, and hosts.Busybox. It has no cluster DNS.
+func newAppsCluster(t *testing.T, o options) *cluster {
+	t.Helper()
+	o.kubeadm, o.apps = true, true
+	c := newCluster(t, o)
+	for _, n := range c.nodes[:o.candidates()] {
+		ok(t, hosts.Until(within(t, time.Minute), "kube-proxy on "+n.Name, func(ctx context.Context) error {
+			_, err := n.Run(ctx, "curl", "-fsS", "http://127.0.0.1:10256/healthz")
+			return err
+		}))
+	}
+	return c
+}
+
+// errLoginRefused means that an application answered, and did not let a visitor in.
+var errLoginRefused = errors.New("the login was refused")
+
+// visitor uses applications at the virtual IP. Each call tries once, for ten seconds at most.
+type visitor struct {
+	from           place
+	user, password string // "" = anonymous
+}
+
+// visitor returns somebody on the LAN, outside of the cluster.
+func (c *cluster) visitor(user, password string) visitor { return visitor{c.lab, user, password} }
+
+// request sends a body of JSON, or none, and returns that of the answer.
+func (u visitor) request(ctx context.Context, method, url, body string) (string, error) {
+	r, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
+	if err != nil {
+		return "", err
+	}
+	r.Header.Set("Content-Type", "application/json")
+	if u.user != "" {
+		r.SetBasicAuth(u.user, u.password)
+	}
+	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: u.from.DialContext, DisableKeepAlives: true}}
+	answer, err := client.Do(r)
+	if err != nil {
+		return "", err
+	}
+	defer answer.Body.Close()
+	text, err := io.ReadAll(answer.Body)
+	switch code := answer.StatusCode; {
+	case err != nil:
+		return "", err
+	case code == http.StatusUnauthorized || code == http.StatusForbidden:
+		return "", fmt.Errorf("%s %s: %w: %.200s", method, url, errLoginRefused, text)
+	case code/100 != 2:
+		return "", fmt.Errorf("%s %s: %s: %.200s", method, url, answer.Status, text)
+	}
+	return string(text), nil
+}
+
+// giteaCreate makes a repository with one commit.
+func (u visitor) giteaCreate(ctx context.Context, name string) error {
+	_, err := u.request(ctx, http.MethodPost, "http://"+giteaAddress+"/api/v1/user/repos", fmt.Sprintf(`{"name": %q, "auto_init": true, "readme": "Default"}`, name))
+	return err
+}
+
+// giteaRepositories returns the names of the visitor's first 50 repositories.
+func (u visitor) giteaRepositories(ctx context.Context) (names []string, err error) {
+	text, err := u.request(ctx, http.MethodGet, "http://"+giteaAddress+"/api/v1/user/repos?limit=50", "")
+	if err != nil {
+		return nil, err
+	}
+	var list []struct{ Name string }
+	err = json.Unmarshal([]byte(text), &list)
+	for _, r := range list {
+		names = append(names, r.Name)
+	}
+	return names, err
+}
+
+// syncthingID logs in and returns the ID of the device. It comes from a key in the data, so new data has another.
+func (u visitor) syncthingID(ctx context.Context) (string, error) {
+	var meta struct{ DeviceID string }
+	// The REST API wants a token besides the login. The page's own script does not.
+	script, err := u.request(ctx, http.MethodGet, "http://"+syncthingAddress+"/meta.js", "")
+	if err != nil {
+		return "", err
+	}
+	_, object, _ := strings.Cut(script, "=")
+	err = json.NewDecoder(strings.NewReader(object)).Decode(&meta)
+	return meta.DeviceID, err
+}
+
+// The first bytes of the packets of MQTT 3.1.1.
+const (
+	mqttConnect      = 0x10
+	mqttConnAck      = 0x20
+	mqttRetainedQoS0 = 0x31
+	mqttRetainedQoS1 = 0x33
+	mqttPubAck       = 0x40
+	mqttSubscribe    = 0x82
+	mqttSubAck       = 0x90
+)
+
+// mqttPublish publishes a retained message, and waits until the broker has acknowledged it.
+func (u visitor) mqttPublish(ctx context.Context, topic, message string) error {
+	m, err := u.mqttLogin(ctx)
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	_, err = m.exchange(mqttRetainedQoS1, mqttText(topic)+"\x00\x01"+message, mqttPubAck)
+	return err
+}
+
+// mqttRetained returns the retained message of a topic. If there is none, it waits until its time is over.
+func (u visitor) mqttRetained(ctx context.Context, topic string) (string, error) {
+	m, err := u.mqttLogin(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer m.Close()
+	if _, err := m.exchange(mqttSubscribe, "\x00\x01"+mqttText(topic)+"\x00", mqttSubAck); err != nil {
+		return "", err
+	}
+	body, err := m.receive(mqttRetainedQoS0)
+	if err != nil {
+		return "", fmt.Errorf("no retained message in %s: %w", topic, err)
+	}
+	return strings.TrimPrefix(body, mqttText(topic)), nil
+}
+
+type mqttConn struct {
+	net.Conn
+	in *bufio.Reader
+}
+
+func (u visitor) mqttLogin(ctx context.Context) (mqttConn, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	conn, err := u.from.DialContext(ctx, "tcp", mosquittoAddress)
+	if err != nil {
+		return mqttConn{}, err
+	}
+	deadline, _ := ctx.Deadline()
+	conn.SetDeadline(deadline)
+	flags, login := "\x02", "" // a clean session
+	if u.user != "" {
+		flags, login = "\xc2", mqttText(u.user)+mqttText(u.password)
+	}
+	m := mqttConn{conn, bufio.NewReader(conn)}
+	answer, err := m.exchange(mqttConnect, mqttText("MQTT")+"\x04"+flags+"\x00\x3c"+mqttText("")+login, mqttConnAck)
+	if err == nil && answer != "\x00\x00" {
+		err = fmt.Errorf("%w: CONNACK %x", errLoginRefused, answer)
+	}
+	if err != nil {
+		conn.Close()
+	}
+	return m, err
+}
+
+// exchange sends a packet and returns the body of the answer.
+func (m mqttConn) exchange(kind byte, body string, want byte) (string, error) {
+	if _, err := m.Write(append(binary.AppendUvarint([]byte{kind}, uint64(len(body))), body...)); err != nil {
+		return "", err
+	}
+	return m.receive(want)
+}
+
+func (m mqttConn) receive(want byte) (string, error) {
+	kind, err := m.in.ReadByte()
+	if err != nil {
+		return "", err
+	}
+	if kind != want {
+		return "", fmt.Errorf("the broker sent a packet %#x instead of %#x", kind, want)
+	}
+	size, err := binary.ReadUvarint(m.in)
+	if err != nil {
+		return "", err
+	}
+	body := make([]byte, size)
+	_, err = io.ReadFull(m.in, body)
+	return string(body), err
+}
+
+func mqttText(s string) string { return string(binary.BigEndian.AppendUint16(nil, uint16(len(s)))) + s }
