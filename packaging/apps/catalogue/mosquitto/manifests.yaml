@@ -1,0 +1,93 @@
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: mosquitto
+spec:
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {app: mosquitto}
+  template:
+    metadata:
+      labels: {app: mosquitto}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      dnsPolicy: Default
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1883
+        runAsGroup: 1883
+        seccompProfile: {type: RuntimeDefault}
+      initContainers:
+        # Nobody can change a password inside Mosquitto. So the login is made anew at each start, and follows the answers.
+        - name: prepare
+          image: docker.io/library/eclipse-mosquitto:2.1.2-alpine
+          command:
+            - /bin/sh
+            - -ec
+            - |
+              cd /mosquitto/config
+              umask 077
+              rm -f passwords
+              mosquitto_passwd -c -b passwords "$ADMIN_USER" "$ADMIN_PASSWORD"
+              cat >mosquitto.conf <<'END'
+              listener 1883
+              allow_anonymous false
+              password_file /mosquitto/config/passwords
+              persistence true
+              persistence_location /mosquitto/data/
+              # A copy has only what is on the disk. This saves each change at once, and nothing while there is none.
+              autosave_on_changes true
+              autosave_interval 1
+              # Lines for each probe and each save would wear the card.
+              connection_messages false
+              log_type error
+              log_type warning
+              END
+          envFrom:
+            - configMapRef: {name: answers}
+            - secretRef: {name: passwords}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {memory: 256Mi}
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: config, mountPath: /mosquitto/config}
+      containers:
+        - name: mosquitto
+          image: docker.io/library/eclipse-mosquitto:2.1.2-alpine
+          ports:
+            - {name: mqtt, containerPort: 1883}
+          readinessProbe:
+            tcpSocket: {port: mqtt}
+            periodSeconds: 2
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {memory: 256Mi}
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: config, mountPath: /mosquitto/config, readOnly: true}
+            - {name: data, subPath: data, mountPath: /mosquitto/data}
+      volumes:
+        - name: data
+          persistentVolumeClaim: {claimName: data}
+        - name: config
+          emptyDir: {}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: mosquitto
+spec:
+  type: NodePort
+  selector: {app: mosquitto}
+  ports:
+    - {name: mqtt, port: 1883, targetPort: mqtt, nodePort: 31883}
