@@ -54,7 +54,7 @@ DEB_ARCHES ?= armhf:arm:6 arm64:arm64: amd64:amd64:
 DIST ?= dist
 COMPRESSION ?= xz
 
-deb: ## dist/relevo_VERSION_{armhf,arm64,amd64}.deb, relevo-web and relevo-cloudy, reproducible
+deb: ## dist/relevo_VERSION_{armhf,arm64,amd64}.deb, relevo-web, relevo-apps and relevo-cloudy, reproducible
 	@rm -rf $(DIST) && mkdir -p $(DIST)/stage
 	@gzip -9nc CHANGELOG.md > $(DIST)/stage/changelog.gz
 	@go build -o $(DIST)/stage/relevo ./cmd/relevo
@@ -68,7 +68,7 @@ deb: ## dist/relevo_VERSION_{armhf,arm64,amd64}.deb, relevo-web and relevo-cloud
 		$(TOOL) nfpm package -f $$bin.yaml -p deb -t $$out > /dev/null; \
 		echo "built $$out, $$(stat -c %s $$out | numfmt --to=si)B (binary $$(stat -c %s $$bin | numfmt --to=si)B)"; \
 	done
-	@for p in cloudy web; do \
+	@for p in apps cloudy web; do \
 		out=$(DIST)/relevo-$${p}_$(VERSION)_all.deb; conf=$(DIST)/stage/relevo-$$p.yaml; \
 		sed -e "s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${STAGE}|$(DIST)/stage|" packaging/$$p/nfpm.yaml > $$conf; \
 		$(TOOL) nfpm package -f $$conf -p deb -t $$out > /dev/null; \

@@ -18,6 +18,9 @@ depends:
   - systemd
 recommends:
   - avahi-daemon
+  - rsync
+suggests:
+  - relevo-apps
 contents:
   - src: ${BIN}
     dst: /usr/bin/relevo

@@ -290,6 +290,15 @@ func (c *testKubernetes) Lost(context.Context) ([]string, error) {
 	return slices.Sorted(maps.Keys(c.lost)), c.call()
 }
 
+func (c *testKubernetes) MarkOff(_ context.Context, host, _, _ string) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.lost[host] = true
+	return c.call()
+}
+
+func (c *testKubernetes) Answers(context.Context, string) bool { return false }
+
 func (c *testKubernetes) Returned(_ context.Context, host string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps"
 	"relevo.dev/relevo/agent/backup"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/deploy"
@@ -54,9 +55,11 @@ func (a *agent) wire() {
 	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,
 		ConfigPath: o.ConfigPath, Job: o.BackupJob}))
 
-	add(a, deploy.New(c, a.audit, add(a, jobs.New(c, a.audit, o.Steps))))
+	runner := add(a, jobs.New(c, a.audit, o.Steps))
+	add(a, deploy.New(c, a.audit, runner))
+	applications := add(a, apps.New(c, a.audit, runner, a.mastership))
 
-	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
+	a.status = add(a, status.New(c, h, status.Parts{Apps: applications, Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
 		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
 		Root: cmp.Or(o.HealthRoot, "/"), Features: a.door.reports}))
 	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,

@@ -41,6 +41,7 @@ var families = []Family{
 	{"relevo_replica_stalled", Gauge, nil, "1 while this standby knows that its stream stood still and the master went on."},
 	{"relevo_confirming_standbys", Gauge, nil, "On a master with a synchronous copy: the standbys that have each write before it is acknowledged. 0 = writes are not protected."},
 	{"relevo_firewall_flushes_total", Counter, nil, "With a synchronous copy: how often another program removed the rule that holds the API's answers, since the agent started."},
+	{"relevo_app_copy_age_seconds", Gauge, []string{"app"}, "Time since the copy of an application's data last equalled it. Only on the master; absent while there is no copy."},
 	{"relevo_backup_age_seconds", Gauge, nil, "Age of the newest good backup that this host has written. Absent if there is none."},
 	{"relevo_backup_size_bytes", Gauge, nil, "Size of its file."},
 	{"relevo_backup_started_age_seconds", Gauge, nil, "Age of the newest backup of this host that a control plane has served in a check. Absent if there is none."},

@@ -6,19 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/netip"
-	"net/url"
 	"path/filepath"
 	"strings"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/deploy/release"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -26,55 +24,20 @@ import (
 
 // Register mounts the streams by which a step gets files and keys from another board. Guests may call none.
 func (p *Planner) Register(mux *rpc.Mux) {
-	for path, give := range map[string]giver{api.PathDeployFile: p.giveFile, api.PathDeployKeys: p.giveKeys} {
-		mux.Stream(path, p.passOn)
-		mux.Serve(path, p.forMembers(give))
-	}
+	p.jobs.Offer(mux, api.PathDeployFile, p.giveFile)
+	p.jobs.Offer(mux, api.PathDeployKeys, p.giveKeys)
 }
 
-// passOn passes a stream of root on this host to the member that it names, or else to the master.
-func (p *Planner) passOn(w http.ResponseWriter, r *http.Request) {
-	var answer io.ReadCloser
-	var err error
-	node := r.URL.Query().Get(api.ParamNode)
-	if node == "" {
-		node, err = p.cluster.Master(r.Context())
-	}
-	if err == nil {
-		answer, err = p.cluster.Stream(r.Context(), node, r.URL.Path, r.URL.Query(), nil)
-	}
-	if err != nil {
-		api.Refuse(w, err)
-		return
-	}
-	defer answer.Close()
-	_ = api.Stream(w, func(out io.Writer) error { _, err := io.Copy(out, answer); return err }) // the caller gets the error
+func (p *Planner) giveFile(ctx context.Context, out io.Writer, in jobs.Request) error {
+	return release.Give(ctx, out, p.cluster.Config.DataDir, in.Query)
 }
 
-type giver func(ctx context.Context, out io.Writer, from string, q url.Values) error
-
-func (p *Planner) forMembers(give giver) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := api.LiftLimits(r.Context(), w)
-		defer cancel()
-		if err := p.cluster.Enrolled(ctx, peer.NodeOf(r)); err != nil {
-			api.Refuse(w, err)
-			return
-		}
-		_ = api.Stream(w, func(out io.Writer) error { return give(ctx, out, peer.NodeOf(r), r.URL.Query()) })
-	}
-}
-
-func (p *Planner) giveFile(ctx context.Context, out io.Writer, _ string, q url.Values) error {
-	return release.Give(ctx, out, p.cluster.Config.DataDir, q)
-}
-
-func (p *Planner) giveKeys(ctx context.Context, out io.Writer, from string, q url.Values) error {
-	keys, err := p.keys(ctx, q.Get(api.ParamFor))
+func (p *Planner) giveKeys(ctx context.Context, out io.Writer, in jobs.Request) error {
+	keys, err := p.keys(ctx, in.Query.Get(api.ParamFor))
 	if err != nil {
 		return fmt.Errorf("get the keys of k3s from %s: %w", p.cluster.Config.Node, err)
 	}
-	p.audit.Note(audit.Record{By: "root", From: audit.FromMember + from, Action: "k3s keys read", Target: sanitize.Line(q.Get(api.ParamFor), 20), Outcome: api.Carried})
+	p.audit.Note(audit.Record{By: "root", From: audit.FromMember + in.From, Action: "k3s keys read", Target: sanitize.Line(in.Query.Get(api.ParamFor), 20), Outcome: api.Carried})
 	return json.NewEncoder(out).Encode(keys)
 }
 

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"relevo.dev/relevo/agent/controlplane"
@@ -20,6 +22,11 @@ type Kubernetes interface {
 	takeover.Cluster
 	// Lost lists the hosts, by relevo's names, whose Node objects are marked as lost.
 	Lost(ctx context.Context) ([]string, error)
+	// MarkOff marks the Node of a host as out of service, so that Kubernetes frees its pods and volumes. addr finds a
+	// Node of another name. It refuses while the host answers.
+	MarkOff(ctx context.Context, host, addr, why string) error
+	// Answers reports whether the marked Node of a host answers at its address.
+	Answers(ctx context.Context, host string) bool
 	// Returned removes the mark of a host that is back.
 	Returned(ctx context.Context, host string) error
 }
@@ -175,6 +182,47 @@ func (k *kubeCluster) Lost(ctx context.Context) ([]string, error) {
 	}
 	lost, err := c.Lost(ctx)
 	return slices.Sorted(maps.Keys(lost)), err
+}
+
+func (k *kubeCluster) MarkOff(ctx context.Context, host, addr, why string) error {
+	c, err := k.api.connect(false)
+	if err != nil {
+		return err
+	}
+	names, _ := k.nodeNames(ctx, c, host) // without the canary it has its own name
+	nodes, err := c.NodeList(ctx)
+	i := slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Name == names[host] })
+	if i < 0 {
+		i = slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Address == addr && addr != "" })
+	}
+	switch {
+	case err != nil:
+		return err
+	case i < 0:
+		return fmt.Errorf("Kubernetes has no Node of %s, so nothing waits for it: `kubectl get nodes` lists them", host)
+	case kubeletAnswers(ctx, nodes[i].Address):
+		return fmt.Errorf("%s is on, since it answers at %s: switch it off first, or two could write the same data", host, nodes[i].Address)
+	}
+	_, err = c.MarkLost(ctx, nodes[i].Name, host, why, true)
+	return err
+}
+
+// kubeletAnswers reports whether a host is on. A refused connection says so, too.
+func kubeletAnswers(ctx context.Context, addr string) bool {
+	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", net.JoinHostPort(addr, "10250"))
+	if err == nil {
+		conn.Close()
+	}
+	return addr != "" && (err == nil || errors.Is(err, syscall.ECONNREFUSED))
+}
+
+func (k *kubeCluster) Answers(ctx context.Context, host string) bool {
+	c, err := k.api.connect(false)
+	if err != nil {
+		return false
+	}
+	nodes, _ := c.NodeList(ctx)
+	return slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Labels[kube.LostMaster] == host && kubeletAnswers(ctx, n.Address) })
 }
 
 // Returned removes the mark of a host that is back.

@@ -38,16 +38,32 @@ var ErrSilent = errors.New("it does not answer")
 
 // Ask has a board carry out a step that changes nothing, and decodes the answer.
 func (r *Runner) Ask(ctx context.Context, node, name string, args, answer any) error {
-	text, err := json.Marshal(args)
-	if err != nil {
-		return err
-	}
-	out, err := r.carryOut(ctx, node, step.Order{ID: newID(), Name: name, Args: text, Question: true}, questionPatience, func(api.StepProgress) {})
-	if err == nil {
-		err = json.Unmarshal(out.Answer, answer)
-	}
-	sanitize.All(answer, sanitize.MaxItems)
+	_, err := r.single(ctx, node, step.Order{Name: name, Question: true}, questionPatience, args, answer)
 	return err
+}
+
+// Do has a board carry out a step outside any job, and returns its warnings. o has its name, and who orders it. The
+// step is stopped when ctx ends.
+func (r *Runner) Do(ctx context.Context, node string, o step.Order, args, answer any) (warnings []string, err error) {
+	return r.single(ctx, node, o, patience, args, answer)
+}
+
+func (r *Runner) single(ctx context.Context, node string, o step.Order, patience time.Duration, args, answer any) (_ []string, err error) {
+	if o.Args, err = json.Marshal(args); err != nil {
+		return nil, err
+	}
+	o.ID = NewID()
+	out, err := r.carryOut(ctx, node, o, patience, func(api.StepProgress) {})
+	if o.Stop = ctx.Err() != nil; o.Stop {
+		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		_, _ = r.call(last, node, o) // else it ends by itself
+	}
+	if err == nil && answer != nil {
+		err = json.Unmarshal(out.Answer, answer)
+		sanitize.All(answer, sanitize.MaxItems)
+	}
+	return out.Warnings, err
 }
 
 // carryOut gives a step to a board until that tells its end. node "" is whichever is the master.

@@ -177,7 +177,7 @@ func (r *Runner) Begin(ctx context.Context, j api.Job, by string) (*api.Job, err
 	if r.claims = false; err != nil {
 		return nil, err
 	}
-	j.ID, j.Leader, j.By, j.State, j.Started = newID(), r.node, by, api.JobRunning, r.cluster.Now().UTC()
+	j.ID, j.Leader, j.By, j.State, j.Started = NewID(), r.node, by, api.JobRunning, r.cluster.Now().UTC()
 	if err := r.save(&j); err != nil {
 		return nil, fmt.Errorf("nothing was begun: %w; check the disk of %s", err, r.node)
 	}
@@ -186,7 +186,8 @@ func (r *Runner) Begin(ctx context.Context, j api.Job, by string) (*api.Job, err
 	return j.Public(), nil
 }
 
-func newID() string { return strings.ToLower(rand.Text()[:12]) }
+// NewID returns a name for a job or a step that no other has.
+func NewID() string { return strings.ToLower(rand.Text()[:12]) }
 
 func errSameMoment(node string) error {
 	return fmt.Errorf("nothing was begun, since somebody on %s begins a job at the same moment: `relevo deploy status` shows it", node)

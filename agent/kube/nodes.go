@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// The marks on the Node of a lost master.
+// The marks on the Node of a lost master, and of any host that is said to be off.
 const (
 	// LostMaster is a label with relevo's name of the host, and an annotation with the reason.
 	LostMaster = "relevo.dev/lost-master"

@@ -40,6 +40,10 @@ func (in observations) problems(s api.Status) []api.Problem {
 	for _, b := range s.Backups {
 		out = append(out, b.Problems...)
 	}
+	for _, p := range limited(in.answers[in.view.Holder].Apps) {
+		p.Severity = api.Warning
+		out = append(out, p)
+	}
 	out = append(out, in.ownProblems...)
 	slices.SortStableFunc(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })
 	return out

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps"
 	"relevo.dev/relevo/agent/backup"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/config"
@@ -44,6 +45,7 @@ type Reporter struct {
 // Parts holds the components that a [Reporter] reads.
 type Parts struct {
 	Audit       *audit.Auditor
+	Apps        *apps.Keeper
 	Backups     *backup.Keeper
 	ConfigFile  *config.Checker
 	Events      *events.Notifier

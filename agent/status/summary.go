@@ -52,6 +52,8 @@ type Summary struct {
 	Address *api.VIP `json:"address,omitempty"`
 	// Backup describes the backups that this host writes; null = none.
 	Backup *api.BackupWriter `json:"backup,omitempty"`
+	// Apps has what is wrong with the applications; only from the master.
+	Apps []api.Problem `json:"apps,omitempty"`
 	// Recovering is set if this host is about to become the only voter.
 	Recovering bool `json:"recovering,omitempty"`
 	// Suspended is set while the vote of this host does not count: the others have to renew it.
@@ -75,7 +77,7 @@ func (r *Reporter) summarize(ctx context.Context) Summary {
 	if f := r.boardFindings.Load(); f != nil {
 		s.Board = *f
 	}
-	s.Address, s.Writes, s.Backup = r.address(), r.parts.Synchronous.Writes(), r.parts.Backups.Writer()
+	s.Address, s.Writes, s.Backup, s.Apps = r.address(), r.parts.Synchronous.Writes(), r.parts.Backups.Writer(), r.parts.Apps.Troubles()
 	if f := r.cluster.InMemory; f != nil {
 		s.Board = append(slices.Clip(s.Board), *f)
 	}

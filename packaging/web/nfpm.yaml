@@ -15,6 +15,8 @@ description: |
 depends:
   - adduser
   - relevo (>= ${VERSION})
+recommends:
+  - relevo-apps
 contents:
   - src: systemd/relevo-web.service
     dst: /usr/lib/systemd/system/relevo-web.service

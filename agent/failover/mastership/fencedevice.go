@@ -62,12 +62,16 @@ func (s *Supervisor) switchOff(ctx context.Context, f lease.Fence) error {
 	if state := s.cluster.Quorum.State(); state.Term != f.Term || state.Holder != f.Node || state.Released {
 		return fmt.Errorf("not asked: %s does not hold term %d any more", f.Node, f.Term)
 	}
+	return s.askFence(ctx, f.Node, f.Term)
+}
+
+func (s *Supervisor) askFence(ctx context.Context, node string, term uint64) error {
 	cfg := s.cluster.Live.Load().Fence
-	o := FenceOrder{Node: f.Node, Cluster: s.cluster.Identity.Cluster(), Arbiter: s.node, Term: f.Term}
-	if addr, err := s.cluster.Resolve(f.Node); err == nil {
+	o := FenceOrder{Node: node, Cluster: s.cluster.Identity.Cluster(), Arbiter: s.node, Term: term}
+	if addr, err := s.cluster.Resolve(node); err == nil {
 		o.Address, _, _ = net.SplitHostPort(addr)
 	}
-	ctx, cancel = context.WithTimeout(ctx, cfg.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, cfg.Timeout)
 	defer cancel()
 	if s.outside.Fence != nil {
 		return s.outside.Fence(ctx, o)

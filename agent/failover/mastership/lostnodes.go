@@ -2,13 +2,18 @@ package mastership
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // readLostNodes reads which hosts' Node objects are marked as lost. A promotion marks that of the old
@@ -24,8 +29,58 @@ func (s *Supervisor) readLostNodes(ctx context.Context) {
 	s.lostNodes.Store(&lost)
 }
 
-// unmarkReturned removes the marks of old masters that are back as standbys.
+// orderLost takes a person's word that a host is off.
+func (s *Supervisor) orderLost(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+	if err := s.markOff(ctx, o.To, "off, says "+o.By); err != nil {
+		return d, err
+	}
+	d.Text = o.To + " counts as off until it answers again. Its pods start on other boards, and its applications from their copies: `relevo app` shows them"
+	return d, nil
+}
+
+// SwitchOff has the fence device switch a silent host off, and marks it as `relevo lost` does.
+func (s *Supervisor) SwitchOff(ctx context.Context, host string) error {
+	if s.cluster.Phase() != lease.Master {
+		return errors.New("this host is not the master any more")
+	}
+	if err := s.askFence(ctx, host, s.cluster.Term.Load()); err != nil {
+		return err
+	}
+	return s.markOff(ctx, host, "off, says the fence device")
+}
+
+// failLimit is how long gossip may take to give up a host whose plug was just pulled.
+const failLimit = 20 * time.Second
+
+func (s *Supervisor) markOff(ctx context.Context, host, why string) error {
+	if s.host == nil || s.host.Kubernetes == nil || s.cluster.Phase() != lease.Master {
+		return errors.New("the master does not serve at this moment: try again when `relevo status` shows one")
+	}
+	m, _ := s.cluster.Member(host)
+	for begin := time.Now(); m.Status == gossip.Alive; m, _ = s.cluster.Member(host) {
+		if host == s.node || s.cluster.Ask(ctx, host, cluster.PathSummary, cluster.Empty{}, nil) == nil || time.Since(begin) > failLimit || !wait.For(ctx, time.Second/4) {
+			return fmt.Errorf("%s is on, since its agent answers: `sudo relevo app move NAME` moves an application without loss", host)
+		}
+	}
+	s.marking.Lock()
+	defer s.marking.Unlock()
+	if err := s.host.Kubernetes.MarkOff(ctx, host, m.Addr, sanitize.Line(why, 200)); err != nil {
+		return err
+	}
+	s.readLostNodes(ctx)
+	wait.Wake(s.marked)
+	return nil
+}
+
+// Marked delivers after a host was marked as off.
+func (s *Supervisor) Marked() <-chan struct{} { return s.marked }
+
+// unmarkReturned removes the marks of hosts that are back.
 func (s *Supervisor) unmarkReturned(ctx context.Context) {
+	if !s.marking.TryLock() { // the next round does it
+		return
+	}
+	defer s.marking.Unlock()
 	lost := s.lostNodes.Load()
 	if lost == nil || len(*lost) == 0 {
 		return
@@ -33,17 +88,29 @@ func (s *Supervisor) unmarkReturned(ctx context.Context) {
 	left := slices.DeleteFunc(slices.Clone(*lost), func(host string) bool {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
-		if !s.isStandby(ctx, host) {
+		if !s.isBack(ctx, host) {
 			return false
 		}
 		if err := s.host.Kubernetes.Returned(ctx, host); err != nil {
-			s.log.Warn("the mark of a lost master is not removed yet", "node", host, "err", err)
+			s.log.Warn("the mark of a lost host is not removed yet", "node", host, "err", err)
 			return false
 		}
-		s.log.Info("the old master is back as a standby: its Node object is not marked any more", "node", host)
+		s.log.Info("a lost host is back: its Node object is not marked any more", "node", host)
 		return true
 	})
 	s.lostNodes.Store(&left)
+}
+
+// isBack reports whether a marked host is on again. A candidate must also know that it is not the master.
+func (s *Supervisor) isBack(ctx context.Context, host string) bool {
+	m, member := s.cluster.Member(host)
+	switch {
+	case m.Tags[cluster.TagCandidate] != "":
+		return s.isStandby(ctx, host)
+	case member:
+		return m.Status == gossip.Alive
+	}
+	return !s.cluster.IsServer(host) && s.host.Kubernetes.Answers(ctx, host) // a Node without an agent
 }
 
 // isStandby reports whether another host knows the present term and says that it is a standby.

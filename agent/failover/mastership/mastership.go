@@ -34,6 +34,7 @@ import (
 	"context"
 	"log/slog"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -78,6 +79,8 @@ type Supervisor struct {
 
 	steps     atomic.Pointer[[]takeover.StepRecord]
 	lostNodes atomic.Pointer[[]string] // hosts whose Node objects are marked as lost
+	marking   sync.Mutex               // held while these change
+	marked    chan struct{}
 
 	trouble  atomic.Pointer[trouble] // of this master; nil = none
 	apiError atomic.Pointer[string]  // see APIError
@@ -108,7 +111,7 @@ type Outside struct {
 
 // New makes a Supervisor with its controller and, on a candidate, its executor.
 func New(c Config) *Supervisor {
-	s := &Supervisor{cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, host: c.Host, readiness: c.Readiness,
+	s := &Supervisor{marked: make(chan struct{}, 1), cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, host: c.Host, readiness: c.Readiness,
 		audit: c.Audit, journal: c.Journal, monitor: c.Monitor, notify: c.Notify, timeline: c.Timeline, outside: c.Outside}
 	if s.outside.Exit == nil {
 		s.outside.Exit = os.Exit
@@ -179,7 +182,7 @@ func (s *Supervisor) Register(mux *rpc.Mux) {
 
 // Orders lists what people may order of the arbiter.
 func (s *Supervisor) Orders() []api.Action {
-	return []api.Action{{Verb: api.VerbFailover, On: api.OnArbiter, Do: s.Failover}}
+	return []api.Action{{Verb: api.VerbFailover, On: api.OnArbiter, Do: s.Failover}, {Verb: api.VerbLost, On: api.OnMaster, Do: s.orderLost}}
 }
 
 // Connect gives the controller the quorum and the port for calls. Both are made after the

@@ -21,7 +21,7 @@ import (
 
 // Step is an entry of the fixed list.
 type Step struct {
-	// Question means that it changes nothing. Of the others a board carries out one at a time.
+	// Question means that it changes nothing that is in use. Of the others a board carries out one at a time.
 	Question bool
 	Limit    time.Duration
 	Do       func(ctx context.Context, args json.RawMessage, r *Report) (answer any, err error)
@@ -29,6 +29,7 @@ type Step struct {
 
 // Report takes the progress of a step. One goroutine uses it.
 type Report struct {
+	ID string // of the step
 	By string // the person who has ordered it, without the board that an agent adds
 
 	path    string
@@ -91,7 +92,7 @@ func Run(ctx context.Context, dir, id string, list map[string]Step, log io.Write
 		return err
 	}
 	by, _, _ := strings.Cut(o.By, "@")
-	r := &Report{By: by, path: outcomeFile(dir, id), log: log, outcome: Outcome{StepProgress: api.StepProgress{State: api.JobRunning}}}
+	r := &Report{ID: id, By: by, path: outcomeFile(dir, id), log: log, outcome: Outcome{StepProgress: api.StepProgress{State: api.JobRunning}}}
 	answer, err := run(ctx, dir, o, list, r)
 	if r.outcome.Away && ctx.Err() != nil {
 		return nil
@@ -103,7 +104,9 @@ func Run(ctx context.Context, dir, id string, list map[string]Step, log io.Write
 	if err != nil {
 		r.outcome = Failed(errors.New(sanitize.Line(err.Error(), maxNote)))
 	}
-	fmt.Fprintln(log, sanitize.Line(o.Name, 40)+":", r.outcome.State, r.outcome.Note)
+	if err != nil || !o.Question { // the journal lies on the card
+		fmt.Fprintln(log, sanitize.Line(o.Name, 40)+":", r.outcome.State, r.outcome.Note)
+	}
 	return r.write()
 }
 

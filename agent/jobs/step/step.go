@@ -28,7 +28,7 @@ const Dir = "/run/relevo/steps"
 const (
 	maxFile = 48 << 10 // an outcome has to fit into a call
 	// forgetAfter is far longer than a leader waits for a board.
-	forgetAfter = 24 * time.Hour
+	forgetAfter = 2 * time.Hour
 	// AwaitLimit is how long [Units.Await] waits for the end of a step.
 	AwaitLimit = time.Second
 )
@@ -39,7 +39,7 @@ type Order struct {
 	Name string          `json:"name"`
 	Args json.RawMessage `json:"args,omitempty"`
 	By   string          `json:"by"`
-	// Question means that the step changes nothing, so the audit leaves it out. The unit refuses it for others.
+	// Question means that the step changes nothing that is in use, so the audit leaves it out. The unit refuses it for others.
 	Question bool `json:"question,omitempty"`
 	Stop     bool `json:"stop,omitempty"` // end it
 }

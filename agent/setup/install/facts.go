@@ -252,7 +252,11 @@ func askAPI(ctx context.Context, dataDir string, port int) (*plan.APIFacts, erro
 	}
 	defer c.Close()
 	var f plan.APIFacts
-	if f.Nodes, err = c.Nodes(ctx); err == nil {
+	nodes, err := c.NodeList(ctx)
+	for _, n := range nodes {
+		f.Nodes = append(f.Nodes, n.Name)
+	}
+	if err == nil {
 		f.Advertised, err = c.Advertised(ctx)
 	}
 	if err == nil {

@@ -25,6 +25,34 @@ func examples() map[string]string {
   relevo services
   relevo services pi2
   relevo services --browse --type http`,
+		"relevo app": `
+  relevo app
+  relevo app gitea
+  sudo relevo app install gitea`,
+		"relevo app install": `
+  sudo relevo app install gitea
+  sudo relevo app install pigallery2 --on pi2:/mnt/usb --copy-on pi3:/mnt/usb
+  sudo relevo app install mosquitto --set-file PASSWORD=secret.txt --yes`,
+		"relevo app update": `
+  sudo relevo app update gitea --dry-run
+  sudo relevo app update gitea --host git --domains`,
+		"relevo app stop": `
+  sudo relevo app stop gitea`,
+		"relevo app start": `
+  sudo relevo app start gitea`,
+		"relevo app move": `
+  sudo relevo app move gitea --to pi3`,
+		"relevo app copy": `
+  sudo relevo app copy gitea --every 15m`,
+		"relevo app restore": `
+  sudo relevo app restore gitea --dry-run`,
+		"relevo app remove": `
+  sudo relevo app remove gitea
+  sudo relevo app remove gitea --purge`,
+		"relevo app check": `
+  relevo app check /etc/relevo/apps/notes`,
+		"relevo lost": `
+  sudo relevo lost pi1`,
 		"relevo deploy": `
   sudo relevo deploy k3s
   relevo deploy status`,

@@ -64,16 +64,11 @@ func (j *jobCommand) run(cmd *cobra.Command, o api.Order) error {
 		}
 	}
 	switch {
-	case len(job.Obstacles) > 0 && j.dryRun:
-		j.code = exitDegraded
-		return nil
-	case len(job.Obstacles) > 0:
-		return errors.New("nothing was changed: correct that, and type the command again")
-	case j.dryRun:
-		return nil
+	case len(job.Obstacles) > 0 || j.dryRun:
+		return j.notBegun(job.Obstacles)
 	case len(job.Steps) > 0:
-		if yes, err := j.agreed(cmd, job); err != nil || !yes {
-			return cmp.Or(err, errors.New("nothing was changed: run the command again to see the plan, or with --help for other choices"))
+		if err := j.agreed(cmd, job.Verb == api.VerbDeployUndo); err != nil {
+			return err
 		}
 		if o.DryRun, o.Digest = false, job.Digest; j.pin != nil {
 			j.pin(job)
@@ -88,23 +83,45 @@ func (j *jobCommand) run(cmd *cobra.Command, o api.Order) error {
 	return j.end(ctx, c, job)
 }
 
-func orderJob(ctx context.Context, c *api.Client, o api.Order) (*api.Job, error) {
-	done, err := c.Do(ctx, o)
-	if err != nil && (strings.Contains(err.Error(), "is not understood") || strings.Contains(err.Error(), "cannot be tried")) || err == nil && done.Job == nil {
-		return nil, errors.New("the agent of this board is too old to deploy: upgrade relevo here, or run `sudo systemctl restart relevo`")
+// notBegun ends a command that has only shown its plan.
+func (j *jobCommand) notBegun(obstacles []string) error {
+	if len(obstacles) > 0 && !j.dryRun {
+		return errors.New("nothing was changed: correct that, and type the command again")
 	}
+	if len(obstacles) > 0 {
+		j.code = exitDegraded
+	}
+	return nil
+}
+
+// orderPlanned gives an order that answers with a plan.
+func orderPlanned(ctx context.Context, c *api.Client, o api.Order) (api.Done, error) {
+	done, err := c.Do(ctx, o)
+	if err != nil && (strings.Contains(err.Error(), "is not understood") || strings.Contains(err.Error(), "cannot be tried")) || err == nil && done.Job == nil && done.App == nil {
+		err = errors.New("the agent of this board is too old for this: upgrade relevo here, or run `sudo systemctl restart relevo`")
+	}
+	return done, err
+}
+
+func orderJob(ctx context.Context, c *api.Client, o api.Order) (*api.Job, error) {
+	done, err := orderPlanned(ctx, c, o)
 	return done.Job, err
 }
 
-func (j *jobCommand) agreed(cmd *cobra.Command, job *api.Job) (bool, error) {
+// agreed asks, and returns an error unless the answer is yes. If something is lost, the proposal is no.
+func (j *jobCommand) agreed(cmd *cobra.Command, loses bool) error {
 	d := setup.Dialogue{Yes: j.yes, Out: j.stdout}
 	if j.out == formatTable {
 		d.In = interactive(cmd.InOrStdin())
 	}
-	if job.Verb == api.VerbDeployUndo {
-		return d.Insisted("Delete that")
+	ask, question := d.Agreed, "Go ahead"
+	if loses {
+		ask, question = d.Insisted, "Go ahead, and lose that"
 	}
-	return d.Agreed("Go ahead")
+	if yes, err := ask(question); err != nil || !yes {
+		return cmp.Or(err, errors.New("nothing was changed: run the command again to see the plan, or with --help for other choices"))
+	}
+	return nil
 }
 
 // agentPatience is how long the agent may be away. It restarts when its board becomes a candidate.

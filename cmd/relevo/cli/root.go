@@ -128,7 +128,7 @@ func newRootCommand(a *app) *cobra.Command {
 		{"look", "See how the cluster is:", []*cobra.Command{newStatusCommand(a), newMembersCommand(a), newServicesCommand(a), newHealthCommand(a), newTopCommand(a), newHistoryCommand(a), newExplainCommand(a), newWebCommand(a)}},
 		{"master", "Move the master, and pause failover for maintenance:", append([]*cobra.Command{newSwitchoverCommand(a)}, newOrderCommands(a, masterOrders)...)},
 		{"hosts", "Create a cluster, add and remove hosts:", append([]*cobra.Command{newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a)}, newOrderCommands(a, hostOrders)...)},
-		{"deploy", "Install Kubernetes:", []*cobra.Command{newDeployCommand(a)}},
+		{"deploy", "Install Kubernetes and applications:", []*cobra.Command{newDeployCommand(a), newAppCommand(a)}},
 		{"backup", "Back up and restore:", []*cobra.Command{newBackupCommand(a), newRestoreCommand(a)}},
 		{"domains", "Share services with other clusters:", []*cobra.Command{newDomainCommand(a)}},
 		{"repair", "Find problems, check the copies, recover:", []*cobra.Command{newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a)}},
@@ -142,7 +142,7 @@ func newRootCommand(a *app) *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	root.AddCommand(newRehearsalCommand(), newPacketSocketCommand(a), newStepCommand(a), newStaticPodsCommand(a), newRemovalCommand(a), newManCommand(a))
+	root.AddCommand(newRehearsalCommand(), newPacketSocketCommand(a), newStepCommand(a), newAppPipeCommand(a), newStaticPodsCommand(a), newRemovalCommand(a), newManCommand(a))
 	root.SetHelpCommandGroupID("tool")
 	root.SetCompletionCommandGroupID("tool")
 	root.InitDefaultHelpCmd()

@@ -1,0 +1,229 @@
+// Package folder reads the folder of an application, finds its mistakes, and makes the objects that Kubernetes gets.
+// It touches nothing but that folder. docs/apps.md has the format.
+package folder
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"gopkg.in/yaml.v3"
+	"k8s.io/apimachinery/pkg/util/validation"
+	kubeyaml "sigs.k8s.io/yaml"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/plaintext"
+)
+
+// The places of folders. An own one hides one of the catalogue with the same name.
+const (
+	Catalogue = "/usr/share/relevo/apps"
+	Own       = "/etc/relevo/apps"
+)
+
+const (
+	infoFile = "app.yaml"
+	maxFile  = 256 << 10
+	// MaxSize limits a folder as JSON, without its comments: it travels to the master in one call.
+	MaxSize = 48 << 10
+	maxName = 40
+)
+
+// Folder is an application as its folder describes it.
+type Folder struct {
+	Name string `json:"name"`
+	Own  bool   `json:"own,omitempty"`
+	api.AppInfo
+	Data     Data     `json:"data"`
+	Level    string   `json:"level"` // of Pod Security
+	LevelWhy string   `json:"level_why,omitempty"`
+	Objects  []Object `json:"objects"`
+}
+
+// Data tells how the folder for an application's data is made.
+type Data struct {
+	UID     int      `json:"uid"`
+	GID     int      `json:"gid"`
+	Folders []string `json:"folders,omitempty"`
+}
+
+// ValidName reports whether an application can have a name. It becomes part of paths, labels and host names.
+func ValidName(name string) bool {
+	return len(name) <= maxName && len(validation.IsDNS1035Label(name)) == 0
+}
+
+// Sum stands for all that the folder says.
+func (f *Folder) Sum() string {
+	text, _ := json.Marshal(f) // Read has done that
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:8])
+}
+
+// Shelf has the places of folders.
+type Shelf struct{ Catalogue, Own string }
+
+// Names returns the names of all folders, sorted.
+func (s Shelf) Names() (names []string) {
+	for _, dir := range []string{s.Catalogue, s.Own} {
+		entries, _ := os.ReadDir(dir) // each is optional
+		for _, e := range entries {
+			if info, err := os.Stat(filepath.Join(dir, e.Name())); err == nil && info.IsDir() && !strings.HasPrefix(e.Name(), ".") {
+				names = append(names, e.Name())
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// Find reads the folder of an application.
+func (s Shelf) Find(name string) (*Folder, error) {
+	names := s.Names()
+	i := slices.IndexFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
+	switch {
+	case len(names) == 0:
+		return nil, errors.New("this board has no catalogue: `sudo apt install relevo-apps` brings it")
+	case i < 0:
+		return nil, fmt.Errorf("this board has no folder for %.50q, only for %s", name, strings.Join(names, ", "))
+	}
+	dir := filepath.Join(s.Own, names[i])
+	_, err := os.Stat(dir)
+	own := err == nil
+	if !own {
+		dir = filepath.Join(s.Catalogue, names[i])
+	}
+	f, mistakes := Read(dir)
+	if len(mistakes) > 0 {
+		return nil, fmt.Errorf("the folder of %s has a mistake: %s; `relevo app check %s` lists all", names[i], mistakes[0], dir)
+	}
+	f.Own = own
+	return f, nil
+}
+
+// mistakes collects what is wrong, each with its place.
+type mistakes []string
+
+func (m *mistakes) add(where, format string, args ...any) {
+	*m = append(*m, where+": "+fmt.Sprintf(format, args...))
+}
+
+// addYAML adds an error of the parser, which names the line.
+func (m *mistakes) addYAML(file string, err error) {
+	lines := []string{strings.TrimPrefix(err.Error(), "yaml: ")}
+	if typed := new(yaml.TypeError); errors.As(err, &typed) {
+		lines = typed.Errors
+	}
+	for _, line := range lines {
+		if before, _, unknown := strings.Cut(line, " not found in type"); unknown {
+			line = strings.Replace(before, "field ", "there is no key ", 1)
+		}
+		m.add(file, "%s", line)
+	}
+}
+
+// Read reads a folder. It returns that, or else its mistakes.
+func Read(dir string) (*Folder, []string) {
+	whole, err := filepath.Abs(dir)
+	if err == nil {
+		_, err = os.ReadDir(whole)
+	}
+	if err != nil {
+		return nil, []string{err.Error()}
+	}
+	return read(strings.ToLower(filepath.Base(whole)), os.DirFS(whole))
+}
+
+func read(name string, dir fs.FS) (*Folder, []string) {
+	var m mistakes
+	f := &Folder{Name: name}
+	if !ValidName(name) {
+		m.add(name, "the name of the folder becomes a host name: up to %d letters, digits and hyphens, with a letter first", maxName)
+	}
+	entries, _ := fs.ReadDir(dir, ".") // then app.yaml is missing
+	var places []string
+	described := false
+	for _, e := range entries {
+		file := strings.ToLower(e.Name())
+		if strings.HasPrefix(file, ".") || !slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(file)) {
+			continue
+		}
+		text, err := readFile(dir, e.Name())
+		switch {
+		case err != nil:
+			m.add(e.Name(), "%v", err)
+		case file == infoFile || file == "app.yml":
+			described = true
+			f.readInfo(&m, e.Name(), text)
+		default:
+			places = append(places, f.readManifests(&m, e.Name(), text)...)
+		}
+	}
+	if !described {
+		m.add(infoFile, "it is missing; docs/apps.md has an example")
+	}
+	if len(m) == 0 { // else one mistake would cause others
+		f.check(&m, places)
+	}
+	if text, _ := json.Marshal(f); len(text) > MaxSize {
+		m.add(name, "its files say %d kB, and %d kB are the limit: put large files into the image", len(text)>>10, MaxSize>>10)
+	}
+	if len(m) > 0 {
+		return nil, m
+	}
+	return f, nil
+}
+
+func readFile(dir fs.FS, name string) ([]byte, error) {
+	info, err := fs.Stat(dir, name)
+	switch {
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular():
+		return nil, errors.New("it is no file")
+	case info.Size() > maxFile:
+		return nil, fmt.Errorf("%w: %d kB are the limit", durable.ErrTooLarge, maxFile>>10)
+	}
+	text, err := fs.ReadFile(dir, name)
+	return plaintext.Decode(text), err
+}
+
+// readManifests adds the objects of a file, and returns where each begins.
+func (f *Folder) readManifests(m *mistakes, file string, text []byte) (places []string) {
+	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		var doc yaml.Node
+		err := dec.Decode(&doc)
+		if err == io.EOF {
+			return places
+		}
+		if err == nil {
+			err = doc.Decode(new(any)) // finds a key that is there twice
+		}
+		if err != nil {
+			m.addYAML(file, err)
+			return places
+		}
+		where := fmt.Sprintf("%s: line %d", file, doc.Content[0].Line)
+		var o Object
+		one, err := yaml.Marshal(&doc)
+		if err == nil { // as kubectl reads it, where "yes" is true and a date is a text
+			one, err = kubeyaml.YAMLToJSON(one)
+		}
+		switch err = cmp.Or(err, json.Unmarshal(one, &o)); {
+		case err != nil:
+			m.add(where, "this is no manifest of Kubernetes")
+		case o != nil:
+			f.Objects, places = append(f.Objects, o), append(places, where)
+		}
+	}
+}

@@ -1,0 +1,144 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps/data"
+	"relevo.dev/relevo/agent/apps/folder"
+	"relevo.dev/relevo/agent/apps/plan"
+	"relevo.dev/relevo/agent/kube"
+)
+
+// list tells how the installed applications are.
+func (t *term) list(ctx context.Context) (out []installed, err error) {
+	all, err := t.records(ctx)
+	var pods []kube.Pod
+	if err == nil && len(all) > 0 {
+		pods, err = t.api.Pods(ctx, "", folder.Label)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range all {
+		own := slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool { return p.Metadata.Namespace != folder.Namespace(s.Name) })
+		out = append(out, installed{t.describe(&s.Record, own), s.Shown().Sum})
+		if t.memoOf(s.Name).interrupt == nil { // a person has restored its namespace
+			t.tend(s.Name)
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for name, failure := range t.failed {
+		if !slices.ContainsFunc(all, func(s *stored) bool { return s.Name == name }) {
+			out = append(out, installed{App: api.App{Name: name, AppInfo: api.AppInfo{Title: api.Words{"en": name}}, State: api.AppAvailable, Failed: failure}})
+		}
+	}
+	return out, nil
+}
+
+func dataFolder(name string, p plan.Place) string {
+	return filepath.Join(data.Dir(name, p.Disk), "data")
+}
+
+func (t *term) describe(r *plan.Record, pods []kube.Pod) api.App {
+	m, release := t.memoOf(r.Name), r.Shown()
+	a := api.App{Name: r.Name, AppInfo: release.Info, Own: release.Own, Board: r.On.Board, Folder: dataFolder(r.Name, r.On), CameBack: r.CameBack, Failed: r.Failed, Warnings: r.Warnings}
+	a.URL, a.ByAddress = release.Address.URLs(t.vip)
+	if r.Copy != nil {
+		a.CopyBoard, a.Copied, a.CopyPause = r.Copy.Place.Board, copied(r, m), r.Copy.Pause.Seconds()
+	}
+	if m.copyErr != nil && r.Copies() {
+		a.Warnings = append(slices.Clip(a.Warnings), "its data is not copied: "+m.copyErr.Error())
+	}
+	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
+	switch w := r.Work; {
+	case w != nil:
+		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: w.Verb, Step: w.Step(), Done: w.Done, Steps: len(w.Steps), Note: m.note, Undoing: w.Undoes != ""}
+	case r.Removed:
+		a.State, a.URL, a.ByAddress = api.AppRemoved, "", ""
+	case r.Stopped:
+		a.State = api.AppStopped
+	case !t.alive(r.On.Board):
+		p := t.waiting(r)
+		if a.State, a.Why = api.AppWaiting, p.Why+": "+p.Do; t.boards(*r).Off[r.On.Board] {
+			a.State = api.AppDown
+		}
+	case r.Half != nil:
+		a.State, a.Why = api.AppDown, "an update was neither finished nor taken back: `sudo relevo app restore "+r.Name+"` starts the version of before from its copy, and `sudo relevo app update "+r.Name+"` tries again"
+	case unready >= 0:
+		why, _ := pods[unready].Trouble()
+		a.State, a.Why = api.AppDown, cmp.Or(why, "its pod is not ready: `kubectl -n "+folder.Namespace(r.Name)+" describe pods` shows why")
+	case !slices.ContainsFunc(pods, kube.Pod.Ready):
+		a.State, a.Why = api.AppDown, "it has no pod: `sudo relevo app start "+r.Name+"` starts one, or tells why not"
+	default:
+		if a.State = api.AppRunning; r.Failed != nil && r.Failed.Verb != api.VerbAppUpdate && r.Failed.Verb != api.VerbAppMove && r.Failed.Verb != api.VerbAppCopy && r.Failed.Verb != api.VerbAppRestore {
+			a.Failed = nil // it has come up by itself since
+		}
+	}
+	return a
+}
+
+// waiting tells what a person can do for an application whose board is silent.
+func (t *term) waiting(r *plan.Record) api.Problem {
+	p := api.Problem{Severity: api.Warning, What: "the application " + r.Name + " waits for " + r.On.Board, Why: r.On.Board + " does not answer", Do: "switch " + r.On.Board + " on"}
+	switch {
+	case r.Copy == nil:
+		p.Why += ", and no other board has a copy of its data"
+	case !t.alive(r.Copy.Place.Board):
+		p.Why += ", nor does " + r.Copy.Place.Board + ", which has its copy"
+	case t.boards(*r).Off[r.On.Board]:
+		p.Why, p.Do = r.On.Board+" is off, and it has not come back on "+r.Copy.Place.Board, "`sudo relevo app restore "+r.Name+"` tries again, and tells why not"
+	default:
+		p.Do += "; or pull its plug and type `sudo relevo lost " + r.On.Board + "`, which starts it on " + r.Copy.Place.Board + " from its copy"
+	}
+	return p
+}
+
+// memos returns what the master remembers of each application, by name.
+func (k *Keeper) memos() (t *term, all []memo) {
+	if t = k.term.Load(); t == nil {
+		return nil, nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(t.apps)) {
+		all = append(all, t.apps[name].memo)
+	}
+	return t, all
+}
+
+// Troubles returns what is wrong with the applications, for the status of all members. Only the master knows it.
+func (k *Keeper) Troubles() (out []api.Problem) {
+	t, all := k.memos()
+	for _, m := range all {
+		switch r := &m.record; {
+		case r.Name == "" || r.Work != nil:
+		case r.Runs() && !t.alive(r.On.Board):
+			out = append(out, t.waiting(r))
+		case r.Copies() && m.copyErr != nil && (r.Copy == nil || k.cluster.Now().Sub(copied(r, m)) > 2*r.Every):
+			what := "the application " + r.Name + " has no copy of its data"
+			if r.Copy != nil {
+				what = fmt.Sprintf("the copy of the application %s is %v old", r.Name, k.cluster.Now().Sub(copied(r, m)).Round(time.Minute))
+			}
+			out = append(out, api.Problem{Severity: api.Warning, What: what, Why: m.copyErr.Error(), Do: "mend that, and type `sudo relevo app copy " + r.Name + "`"})
+		}
+	}
+	return out
+}
+
+// Metrics adds the age of each copy, on the master.
+func (k *Keeper) Metrics(s *api.Set) {
+	_, all := k.memos()
+	for _, m := range all {
+		if r := &m.record; r.Copy != nil && r.Copies() {
+			s.Add("relevo_app_copy_age_seconds", max(0, k.cluster.Now().Sub(copied(r, m))).Seconds(), r.Name)
+		}
+	}
+}

@@ -1,0 +1,132 @@
+package apps
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"relevo.dev/relevo/agent/apps/folder"
+	"relevo.dev/relevo/agent/apps/plan"
+)
+
+const (
+	recordName = "relevo-app"
+	recordKey  = "record.json"
+	releaseKey = "objects.json"
+)
+
+// stored is a record with the version of its ConfigMap, so that no write overwrites one that it has not seen.
+type stored struct {
+	plan.Record
+	version string
+}
+
+type configMap struct {
+	Metadata struct{ Namespace, ResourceVersion string }
+	Data     map[string]string
+}
+
+type secret struct{ Data map[string][]byte }
+
+// in returns the path of objects of the core group in the namespace of an application.
+func in(name, rest string) string { return "/api/v1/namespaces/" + folder.Namespace(name) + rest }
+
+func releasePath(name string, number int) string { return in(name, "/secrets/"+releaseName(number)) }
+func releaseName(number int) string              { return "relevo-release-" + strconv.Itoa(number) }
+
+func (c configMap) record() (*stored, error) {
+	s := &stored{version: c.Metadata.ResourceVersion}
+	err := json.Unmarshal([]byte(c.Data[recordKey]), &s.Record)
+	if err == nil && (!folder.ValidName(s.Name) || folder.Namespace(s.Name) != c.Metadata.Namespace || !s.Sound()) {
+		err = errors.New("it contradicts itself")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the ConfigMap %s in %s is not as relevo wrote it: %w; take the change back, or delete that namespace and install again, which keeps the data", recordName, c.Metadata.Namespace, err)
+	}
+	return s, nil
+}
+
+// copy returns a record that shares nothing with this one.
+func (s *stored) copy() (r plan.Record) {
+	text, _ := json.Marshal(s.Record) // it came from JSON
+	_ = json.Unmarshal(text, &r)
+	return r
+}
+
+// records returns those of all applications. One that cannot be read is left out; an order for it tells why.
+func (t *term) records(ctx context.Context) (all []*stored, err error) {
+	var list struct{ Items []configMap }
+	err = t.api.Get(ctx, "/api/v1/configmaps?labelSelector="+folder.Label+"&fieldSelector=metadata.name="+recordName, &list)
+	for _, c := range list.Items {
+		if s, err := c.record(); err == nil {
+			all = append(all, s)
+		}
+	}
+	return all, err
+}
+
+// load returns the record of an application; nil = there is none.
+func (t *term) load(ctx context.Context, name string) (*stored, error) {
+	var c configMap
+	if err := t.api.Get(ctx, in(name, "/configmaps/"+recordName), &c); err != nil || c.Metadata.ResourceVersion == "" {
+		return nil, err
+	}
+	return c.record()
+}
+
+func (t *term) save(ctx context.Context, s *stored) error {
+	text, err := json.Marshal(s.Record)
+	if err != nil {
+		return err
+	}
+	var now configMap
+	o := folder.Object{"data": map[string]string{recordKey: string(text)}, "metadata": map[string]any{"resourceVersion": s.version}}
+	if s.version == "" {
+		err = t.api.Create(ctx, in(s.Name, "/configmaps"), folder.New(s.Name, "v1", "ConfigMap", recordName, o), &now)
+	} else {
+		err = t.api.Merge(ctx, in(s.Name, "/configmaps/"+recordName), o, &now)
+	}
+	if err != nil {
+		return fmt.Errorf("write the record of %s: %w", s.Name, err)
+	}
+	s.version = now.Metadata.ResourceVersion
+	return nil
+}
+
+// saveRelease stores objects in a Secret, since they have the passwords.
+func (t *term) saveRelease(ctx context.Context, name string, number int, objects []folder.Object) error {
+	text, err := json.Marshal(objects)
+	if err != nil {
+		return err
+	}
+	return t.api.Apply(ctx, releasePath(name, number), folder.New(name, "v1", "Secret", releaseName(number), folder.Object{"data": map[string][]byte{releaseKey: text}}))
+}
+
+// objects returns those of a release; none for one that is not stored.
+func (t *term) objects(ctx context.Context, name string, r *plan.Release) (objects []folder.Object, err error) {
+	if r == nil || r.Number == 0 {
+		return nil, nil
+	}
+	var s secret
+	if err = t.api.Get(ctx, releasePath(name, r.Number), &s); err == nil && s.Data != nil {
+		err = json.Unmarshal(s.Data[releaseKey], &objects)
+	}
+	return objects, err
+}
+
+// path returns that of an object of an application.
+func (t *term) path(ctx context.Context, namespace string, o folder.Object) (string, error) {
+	list, err := t.api.ListPath(ctx, namespace, o.APIVersion(), o.Kind())
+	return list + "/" + o.Name(), err
+}
+
+// metadata is the part of any object that tells whether it is there, and whose it is.
+type metadata struct {
+	Metadata struct {
+		UID, DeletionTimestamp string
+		Labels                 map[string]string
+	}
+	Status struct{ Phase string }
+}

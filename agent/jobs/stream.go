@@ -1,0 +1,60 @@
+package jobs
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/url"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/rpc"
+)
+
+// Request is what a step on the member From asks for. Its Body may go on while it is answered.
+type Request struct {
+	From  string
+	Query url.Values
+	Body  io.Reader
+}
+
+// Offer mounts a stream by which a step gets something from another board: from that in [api.ParamNode], or else from
+// the master. Root asks its own agent, which passes the stream on. Guests may not call it.
+func (r *Runner) Offer(mux *rpc.Mux, path string, give func(ctx context.Context, out io.Writer, in Request) error) {
+	mux.Stream(path, r.passOn)
+	mux.Serve(path, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		bothWays(w)
+		ctx, cancel := api.LiftLimits(req.Context(), w)
+		defer cancel()
+		if err := r.cluster.Enrolled(ctx, peer.NodeOf(req)); err != nil {
+			api.Refuse(w, err)
+			return
+		}
+		_ = api.Stream(w, func(out io.Writer) error { return give(ctx, out, Request{peer.NodeOf(req), req.URL.Query(), req.Body}) })
+	}))
+}
+
+// bothWays lets the answer begin before the request has ended. What is left of the request spoils the connection.
+func bothWays(w http.ResponseWriter) {
+	_ = http.NewResponseController(w).EnableFullDuplex() // each of our servers can
+	w.Header().Set("Connection", "close")
+}
+
+func (r *Runner) passOn(w http.ResponseWriter, req *http.Request) {
+	bothWays(w)
+	var answer io.ReadCloser
+	var err error
+	node := req.URL.Query().Get(api.ParamNode)
+	if node == "" {
+		node, err = r.cluster.Master(req.Context())
+	}
+	if err == nil {
+		answer, err = r.cluster.Stream(req.Context(), node, req.URL.Path, req.URL.Query(), req.Body)
+	}
+	if err != nil {
+		api.Refuse(w, err)
+		return
+	}
+	defer answer.Close()
+	_ = api.Stream(w, func(out io.Writer) error { _, err := io.Copy(out, answer); return err }) // the caller gets the error
+}

@@ -1,0 +1,143 @@
+package kube
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Pod has what tells where a pod is, what it takes, and why it does not run.
+type Pod struct {
+	Metadata struct {
+		Name, Namespace, UID, DeletionTimestamp string
+	}
+	Spec struct {
+		NodeName   string
+		Containers []struct {
+			Resources struct{ Requests struct{ Memory string } }
+		}
+	}
+	Status struct {
+		Phase, Message                           string
+		Conditions                               []struct{ Type, Status, Message string }
+		InitContainerStatuses, ContainerStatuses []ContainerStatus
+	}
+}
+
+// ContainerStatus is what the kubelet tells of a container.
+type ContainerStatus struct {
+	Name             string
+	RestartCount     int
+	State, LastState struct {
+		Waiting, Terminated *struct {
+			Reason, Message string
+			ExitCode        int
+		}
+	}
+}
+
+// Pods returns the pods that have not ended, in a namespace or with "" in all, and with a label unless that is "".
+func (c *Client) Pods(ctx context.Context, namespace, label string) ([]Pod, error) {
+	if namespace != "" {
+		namespace = "/namespaces/" + namespace
+	}
+	var list struct{ Items []Pod }
+	err := c.Get(ctx, "/api/v1"+namespace+"/pods?fieldSelector=status.phase!=Failed,status.phase!=Succeeded&labelSelector="+label, &list)
+	return list.Items, err
+}
+
+// Ready reports whether a pod answers, and is not being deleted.
+func (p Pod) Ready() bool {
+	return p.Metadata.DeletionTimestamp == "" && slices.ContainsFunc(p.Status.Conditions, func(c struct{ Type, Status, Message string }) bool {
+		return c.Type == "Ready" && c.Status == "True"
+	})
+}
+
+// PullFailure returns the kubelet's words for an image that it cannot get; "" = there is no such failure.
+func (s ContainerStatus) PullFailure() string {
+	if w := s.State.Waiting; w != nil && (strings.Contains(w.Reason, "Image") || w.Reason == "RegistryUnavailable") {
+		return w.Reason + ": " + w.Message
+	}
+	return ""
+}
+
+// crashes is how often a container may end before it counts as broken.
+const crashes = 2
+
+// Trouble tells why a pod does not answer; "" = it names no reason. With lasting that will not pass by itself.
+func (p Pod) Trouble() (why string, lasting bool) {
+	for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
+		w, ended := s.State.Waiting, s.LastState.Terminated
+		switch {
+		case s.PullFailure() != "":
+			return s.PullFailure(), true
+		case w != nil && ended != nil:
+			words := strings.TrimSpace(ended.Message)
+			return fmt.Sprintf("its container %s ends with code %d (%s): %s", s.Name, ended.ExitCode, ended.Reason, words[max(0, len(words)-300):]), s.RestartCount >= crashes
+		case w != nil && w.Message != "":
+			return w.Reason + ": " + w.Message, false
+		}
+	}
+	for _, c := range p.Status.Conditions {
+		if c.Type == "PodScheduled" && c.Status == "False" {
+			return c.Message, false
+		}
+	}
+	return "", false
+}
+
+// Warning returns the newest warning about a pod, such as a volume that cannot be mounted; "" = there is none.
+func (c *Client) Warning(ctx context.Context, p Pod) string {
+	var events struct{ Items []struct{ Message string } }
+	_ = c.Get(ctx, "/api/v1/namespaces/"+p.Metadata.Namespace+"/events?fieldSelector=type=Warning,involvedObject.uid="+p.Metadata.UID, &events) // only a hint
+	if n := len(events.Items); n > 0 {
+		return events.Items[n-1].Message
+	}
+	return ""
+}
+
+// Node tells what a Node can take.
+type Node struct {
+	Name, Architecture, Address string
+	Labels                      map[string]string
+	Memory                      string // that pods may request
+	Closed                      string // why it takes no new pod; "" = it does
+	Unheard                     bool   // its kubelet has been silent for a while
+	Off                         bool   // somebody has said that it is out of service
+}
+
+// NodeList returns all Nodes.
+func (c *Client) NodeList(ctx context.Context) (nodes []Node, err error) {
+	var list struct {
+		Items []struct {
+			Metadata struct {
+				Name   string
+				Labels map[string]string
+			}
+			Spec   struct{ Taints []taint }
+			Status struct {
+				Addresses   []struct{ Type, Address string }
+				Allocatable struct{ Memory string }
+				NodeInfo    struct{ Architecture string }
+			}
+		}
+	}
+	err = c.Get(ctx, "/api/v1/nodes", &list)
+	for _, item := range list.Items {
+		n := Node{Name: item.Metadata.Name, Labels: item.Metadata.Labels, Architecture: item.Status.NodeInfo.Architecture, Memory: item.Status.Allocatable.Memory}
+		for _, a := range item.Status.Addresses {
+			if a.Type == "InternalIP" && n.Address == "" {
+				n.Address = a.Address
+			}
+		}
+		for _, t := range item.Spec.Taints { // a cordon and a kubelet that is not ready become taints, too
+			n.Unheard = n.Unheard || t.Key == "node.kubernetes.io/unreachable"
+			if n.Off = n.Off || t.Key == outOfService; t.Effect != "PreferNoSchedule" {
+				n.Closed = "it has the taint " + t.Key
+			}
+		}
+		nodes = append(nodes, n)
+	}
+	return nodes, err
+}

@@ -1,0 +1,190 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps/folder"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+func newAppCommand(a *app) *cobra.Command {
+	cmd := question[api.Apps]{
+		use: "app [NAME]", short: "List applications; install, update, move and remove them", args: cobra.MaximumNArgs(1),
+		long: "List the applications of the catalogue and those that are installed: where each runs, how to\n" +
+			"open it, and how old the copy of its data is. With a name it tells all about one, and the\n" +
+			"questions that it asks. Exit code 3 means that one which should run does not.",
+		ask: askApps, show: showApps,
+		code: func(v api.Apps) int {
+			if v.Unknown != "" || slices.ContainsFunc(v.Apps, func(x api.App) bool { return x.State == api.AppDown || x.State == api.AppWaiting }) {
+				return exitDegraded
+			}
+			return exitOK
+		},
+	}.command(a)
+	cmd.Aliases = []string{"apps"}
+	for _, o := range appOrders {
+		cmd.AddCommand(o.command(a))
+	}
+	cmd.AddCommand(newAppCheckCommand(a))
+	return cmd
+}
+
+func askApps(ctx context.Context, c *api.Client, args []string) (api.Apps, error) {
+	v, err := c.Apps(ctx)
+	if err != nil || len(args) == 0 || args[0] == "list" {
+		return v, err
+	}
+	if v.Apps = slices.DeleteFunc(v.Apps, func(x api.App) bool { return !strings.EqualFold(x.Name, args[0]) }); len(v.Apps) == 0 {
+		return v, errors.New(cmp.Or(v.Unknown, fmt.Sprintf("%.50q is no application and no command: `relevo app` lists the first, and `relevo app --help` the second", args[0])))
+	}
+	return v, nil
+}
+
+var appColours = map[api.AppState]string{api.AppRunning: green, api.AppDown: red, api.AppWaiting: red, api.AppWorking: yellow}
+
+func showApps(p *page, v api.Apps, args []string) {
+	if len(args) == 1 && args[0] != "list" {
+		showApp(p, v.Apps[0])
+		return
+	}
+	var installed, others [][]span
+	for _, x := range v.Apps {
+		if x.State == api.AppAvailable {
+			others = append(others, []span{{bold, x.Name}, {text: x.Version}, {text: size(float64(x.Memory))}, {text: x.About["en"]}})
+		} else {
+			installed = append(installed, []span{{bold, x.Name}, {text: x.Version}, {appColours[x.State], string(x.State)}, {text: x.Board}, {text: dash(x.URL)}, copyOf(p, x)})
+		}
+	}
+	if len(installed) > 0 {
+		p.table([]string{"INSTALLED", "VERSION", "STATE", "BOARD", "OPEN", "COPY"}, installed)
+		p.line()
+	}
+	before := p.b.Len()
+	for _, x := range v.Apps {
+		showAppNotes(p, x)
+	}
+	for _, text := range v.Warnings {
+		p.line(span{yellow, "Note: "}, span{text: text})
+	}
+	if v.Unknown != "" {
+		p.line(span{red, "Not known which are installed: "}, span{text: v.Unknown})
+	}
+	if p.b.Len() > before {
+		p.line()
+	}
+	if len(others) > 0 {
+		p.table([]string{"CATALOGUE", "VERSION", "MEMORY", "WHAT"}, others)
+		p.line()
+		p.text("`sudo relevo app install NAME` installs one, and `relevo app NAME` tells more.")
+	}
+}
+
+func copyOf(p *page, x api.App) span {
+	if x.CopyBoard == "" {
+		return span{yellow, "none yet"}
+	}
+	return span{text: p.since(x.Copied) + " old, on " + x.CopyBoard}
+}
+
+func showAppNotes(p *page, x api.App) {
+	note := func(colour, text string) { p.line(span{colour, x.Name + ": "}, span{text: text}) }
+	if x.Work != nil {
+		note(yellow, describeWork(x.Work))
+	}
+	if x.Why != "" {
+		note(red, x.Why)
+	}
+	if x.Failed != nil {
+		note(red, "its last "+workName(x.Failed.Verb)+" has failed: "+x.Failed.Why)
+	}
+	if b := x.CameBack; b != nil {
+		note(bold, fmt.Sprintf("it came back %s ago in the place of %s, from a copy that was %s old", p.since(b.At), b.From, human(b.At.Sub(b.Copied))))
+	}
+	for _, text := range x.Warnings {
+		note(yellow, text)
+	}
+	if x.Newer != "" {
+		note(bold, "`sudo relevo app update "+x.Name+"` brings its folder of now, version "+x.Newer)
+	}
+}
+
+func showApp(p *page, x api.App) {
+	p.line(span{bold, x.Title["en"] + " " + x.Version}, span{text: ": "}, span{appColours[x.State], string(x.State)})
+	p.text("%s", x.About["en"])
+	p.line()
+	if x.URL != "" {
+		p.text("Open      %s, or %s", x.URL, x.ByAddress)
+	}
+	if x.Board != "" {
+		p.text("Data      %s on %s", x.Folder, x.Board)
+		p.line(span{text: "Copy      "}, copyOf(p, x))
+	}
+	p.text("Needs     %s of memory, on %s", size(float64(x.Memory)), strings.Join(x.Architectures, ", "))
+	p.text("From      %s, licence %s", x.Upstream, x.Licence)
+	var rows [][]span
+	for _, q := range x.Questions {
+		otherwise := dash(q.Default)
+		if q.Type == api.AskPassword {
+			otherwise = "made up"
+		}
+		rows = append(rows, []span{{bold, q.Key}, {text: cmp.Or(strings.Join(q.Choices, "|"), q.Type)}, {text: otherwise}, {text: q.Label["en"]}})
+	}
+	if p.line(); len(rows) > 0 {
+		p.table([]string{"--set", "TYPE", "DEFAULT", "WHAT"}, rows)
+	}
+	showAppNotes(p, x)
+}
+
+func newAppCheckCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use: "check FOLDER...", Short: "Find the mistakes in the folder of an application", Args: cobra.MinimumNArgs(1),
+		Long: "Find the mistakes in the folder of an application. It needs no agent and no cluster. What only\n" +
+			"the cluster knows, such as its kinds and the ports that are taken, `relevo app install --dry-run` finds.",
+		RunE: func(_ *cobra.Command, dirs []string) (err error) {
+			for _, dir := range dirs {
+				f, mistakes := folder.Read(dir)
+				if f != nil {
+					fmt.Fprintln(a.stdout, sanitize.Printable(fmt.Sprintf("%s: no mistake in %s %s, with %s", dir, f.Name, f.Version, count(len(f.Objects), "manifest", "manifests"))))
+					continue
+				}
+				for _, text := range mistakes {
+					fmt.Fprintln(a.stdout, sanitize.Printable(dir+": "+text))
+				}
+				err = errors.New("correct that, and check again; docs/apps.md has the format")
+			}
+			return err
+		},
+	}
+}
+
+// newAppPipeCommand returns the remote shell of the rsync that fetches data. It ignores the command that rsync adds.
+func newAppPipeCommand(a *app) *cobra.Command {
+	return &cobra.Command{Use: "app-pipe BOARD TICKET PASS", Hidden: true, DisableFlagParsing: true, Args: cobra.MinimumNArgs(3), Short: "Connect rsync to another board; a step starts it",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := a.client()
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			ctx, cancel := context.WithTimeout(cmd.Context(), api.StreamLimit+time.Minute)
+			defer cancel()
+			answer, err := c.Stream(ctx, api.PathAppData, url.Values{api.ParamNode: {args[0]}, api.ParamTicket: {args[1]}}, io.MultiReader(strings.NewReader(args[2]), cmd.InOrStdin()))
+			if err != nil {
+				return err
+			}
+			defer answer.Close()
+			_, err = io.Copy(a.stdout, answer)
+			return err
+		}}
+}

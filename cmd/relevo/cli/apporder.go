@@ -1,0 +1,272 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps/plan"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/plaintext"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// appOrder describes a command that changes one application.
+type appOrder struct {
+	verb        api.Verb
+	short, long string
+}
+
+var appOrders = []appOrder{
+	{api.VerbAppInstall, "Install an application",
+		"Install an application. The command shows what will be made and where, asks, prints the address\n" +
+			"and the password, once, and waits until the application answers. The work goes on if you press\n" +
+			"Ctrl-C. `relevo app NAME` lists its questions; each has a default. After `remove` it comes\nback with its data."},
+	{api.VerbAppUpdate, "Update an application, or change its answers",
+		"Update an application to what its folder has now, or change its answers or its address. Its data\n" +
+			"is copied first. If it does not come up, images and data of before come back. What was changed\nby hand is shown before it is overwritten."},
+	{api.VerbAppStop, "Stop an application", "Stop an application. If it is just being installed, updated or moved, that is taken back instead."},
+	{api.VerbAppStart, "Start an application", "Start an application, and wait until it answers."},
+	{api.VerbAppMove, "Move an application to another board, with its data",
+		"Move an application to another board. Its data is copied while it runs, and the rest after it\nhas stopped, so nothing is lost. Its address stays."},
+	{api.VerbAppCopy, "Copy the data of an application now", "Copy the data of an application to its second board now. The flags hold for later copies, too."},
+	{api.VerbAppRestore, "Start an application from its newest copy",
+		"Start an application from its newest copy, on the board that has that: for when its data is gone\nor damaged. What was written since is missing. Its present data is put aside."},
+	{api.VerbAppRemove, "Remove an application; its data stays", "Remove an application. Its data and its answers stay, and the command says where; --purge deletes\nthem, on all boards."},
+}
+
+// appStepTitles says what each step does.
+var appStepTitles = map[string]string{
+	plan.Pull: "get the images", plan.Folder: "make its folder", plan.Apply: "make its objects", plan.Commit: "note its version", plan.Start: "start it",
+	plan.Await: "wait until it answers", plan.Stop: "stop it", plan.CopyData: "copy its data", plan.Back: "bring the data of before back", plan.Activate: "put the copy in place",
+	plan.Switch: "change its board", plan.Remove: "delete its objects", plan.Purge: "delete its data", plan.Forget: "delete its namespace",
+}
+
+func workName(v api.Verb) string {
+	if v == api.VerbLost {
+		return "return"
+	}
+	return strings.TrimPrefix(string(v), "app-")
+}
+
+func describeWork(w *api.AppWork) string {
+	text := workName(w.Verb)
+	if w.Undoing {
+		text += " has failed, going back"
+	}
+	if text += ": " + cmp.Or(appStepTitles[w.Step], w.Step); w.Note != "" {
+		text += ": " + w.Note
+	}
+	return text
+}
+
+func (o appOrder) command(a *app) *cobra.Command {
+	cmd := &cobra.Command{Use: workName(o.verb) + " NAME", Short: o.short, Long: o.long, Args: cobra.ExactArgs(1)}
+	var spec api.AppSpec
+	var set, files []string
+	var cloudy, domains, purge bool
+	f, j := cmd.Flags(), addJobFlags(a, cmd)
+	if o.verb == api.VerbAppInstall || o.verb == api.VerbAppUpdate {
+		f.StringArrayVar(&set, "set", nil, "`KEY=answer` to one of its questions")
+		f.StringArrayVar(&files, "set-file", nil, "`KEY=file` that has the answer, such as a password")
+		f.StringVar(&spec.Host, "host", "", "its `name` before .local (default: its own)")
+		f.IntVar(&spec.Port, "port", 0, "`port` that people open, from 30000 to 32767 (default: its own)")
+		f.BoolVar(&cloudy, "cloudy", true, "show it in Cloudy's ring, if the cluster takes part in one")
+		f.BoolVar(&domains, "domains", false, "show it to other domains")
+	}
+	switch o.verb {
+	case api.VerbAppInstall:
+		f.StringVar(&spec.On, "on", "", "`board` that runs it; BOARD:FOLDER puts its data on another disk (default: the best)")
+	case api.VerbAppMove:
+		f.StringVar(&spec.On, "to", "", "`board` that runs it then, or BOARD:FOLDER (default: the one with its copy)")
+	case api.VerbAppRemove:
+		f.BoolVar(&purge, "purge", false, "delete its data and all copies, too")
+	}
+	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppMove, api.VerbAppCopy}, o.verb) {
+		f.StringVar(&spec.CopyOn, "copy-on", "", "`board` that gets its copies, or BOARD:FOLDER")
+		f.StringVar(&spec.Every, "every", "", "`time` between two copies (at first 1h)")
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if spec.Answers, err = readAnswers(set, files); err != nil {
+			return err
+		}
+		if f.Changed("cloudy") {
+			spec.Cloudy = &cloudy
+		}
+		if f.Changed("domains") {
+			spec.Domains = &domains
+		}
+		order := api.Order{Verb: o.verb, To: args[0], App: &spec}
+		if purge {
+			order.Verb = api.VerbAppPurge
+		}
+		return j.runApp(cmd, order)
+	}
+	return cmd
+}
+
+func readAnswers(set, files []string) (map[string]string, error) {
+	answers := map[string]string{}
+	for i, pair := range slices.Concat(set, files) {
+		key, answer, ok := strings.Cut(pair, "=")
+		if !ok {
+			return nil, errors.New("an answer has no key: write it as --set KEY=answer, with a key that `relevo app NAME` lists")
+		}
+		if i >= len(set) {
+			text, err := durable.ReadBounded(answer, 4<<10)
+			if err != nil {
+				return nil, fmt.Errorf("read the answer to %s: %w", key, err)
+			}
+			answer = strings.TrimRight(string(plaintext.Decode(text)), "\r\n")
+		}
+		answers[key] = answer
+	}
+	return answers, nil
+}
+
+// appResult is what -o json prints at the end.
+type appResult struct {
+	Plan *api.AppPlan `json:"plan"`
+	App  *api.App     `json:"app"` // null = it is gone
+}
+
+func (j *jobCommand) runApp(cmd *cobra.Command, o api.Order) error {
+	ctx := cmd.Context()
+	c, err := j.client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	o.By, o.DryRun = j.env("SUDO_USER"), true
+	done, err := orderPlanned(ctx, c, o)
+	if err != nil {
+		return err
+	}
+	p := done.App
+	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && o.Verb != api.VerbAppCopy
+	if j.out == formatTable || j.dryRun || len(p.Steps) == 0 {
+		if err := j.print(j.out, p, func(out *page) {
+			showAppPlan(out, p, asks && !slices.Contains([]api.Verb{api.VerbAppRemove, api.VerbAppPurge}, o.Verb))
+		}); err != nil {
+			return err
+		}
+	}
+	if len(p.Obstacles) > 0 || j.dryRun || len(p.Steps) == 0 {
+		return j.notBegun(p.Obstacles)
+	}
+	if asks {
+		if err := j.agreed(cmd, o.Verb == api.VerbAppPurge || o.Verb == api.VerbAppRestore); err != nil {
+			return err
+		}
+	}
+	o.DryRun, o.Digest = false, p.Digest
+	if done, err = orderPlanned(ctx, c, o); err != nil {
+		return err
+	}
+	if p = done.App; j.out == formatTable && len(p.Logins) > 0 { // now, since the wait may be cut short
+		out := j.newPage()
+		out.line(span{bold, "Write this down. It is shown only once."})
+		for _, l := range p.Logins {
+			out.text("  %s: %s", l.Label["en"], l.Value)
+		}
+		fmt.Fprintln(j.stdout, out.b.String())
+	}
+	x, err := j.followApp(ctx, c, p.Name)
+	if err == nil && x != nil && x.Failed != nil && x.Failed.Verb == o.Verb {
+		err = fmt.Errorf("the %s of %s has failed: %s\nIts state now: %s", workName(o.Verb), x.Name, x.Failed.Why, x.State)
+	}
+	if err != nil && j.out == formatTable {
+		return err
+	}
+	return cmp.Or(err, j.print(j.out, appResult{p, x}, func(out *page) { showAppEnd(out, p, x) }))
+}
+
+func showAppPlan(p *page, plan *api.AppPlan, withPlaces bool) {
+	if withPlaces && len(plan.Steps) > 0 {
+		version := plan.Version
+		if plan.Before != "" && plan.Before != version {
+			version = plan.Before + " to " + version
+		}
+		p.line(span{bold, plan.Name + " " + version})
+		p.text("Runs on   %s, with its data in %s", plan.Board, plan.Folder)
+		p.text("Copies    %s", cmp.Or(plan.CopyBoard, "none"))
+		p.text("Address   %s, or %s", plan.URL, plan.ByAddress)
+	}
+	for _, part := range []struct {
+		title span
+		lines []string
+	}{{span{text: "Makes     "}, plan.Makes}, {span{yellow, "Overwrites what was changed by hand: "}, plan.ByHand}, {span{red, "Deletes   "}, plan.Goes},
+		{span{text: "Keeps     "}, plan.Stays}, {span{yellow, "Note: "}, plan.Warnings}} {
+		for _, text := range part.lines {
+			if len(plan.Obstacles) == 0 {
+				p.line(part.title, span{text: text})
+			}
+		}
+	}
+	for _, text := range plan.Obstacles {
+		p.line(span{red, "Not possible: "}, span{text: text})
+	}
+	if len(plan.Steps)+len(plan.Obstacles) == 0 {
+		p.text("%s %s is as its folder says: nothing is to do.", plan.Name, plan.Version)
+	} else if p.b.Len() > 0 {
+		p.line()
+	}
+}
+
+// followApp shows the steps until the work has ended, through a change of the master, too. nil = the application is gone.
+func (j *jobCommand) followApp(ctx context.Context, c *api.Client, name string) (*api.App, error) {
+	progress, step := j.newProgress(), ""
+	defer progress.End()
+	for heard := j.now(); ; {
+		v, err := c.Apps(ctx)
+		i := slices.IndexFunc(v.Apps, func(x api.App) bool { return x.Name == name })
+		switch {
+		case err != nil || v.Unknown != "":
+			if j.now().Sub(heard) > agentPatience {
+				return nil, fmt.Errorf("nobody has told of %s for %v: see `relevo status`; the next master goes on with it", name, agentPatience)
+			}
+		case i < 0:
+			return nil, nil
+		case v.Apps[i].Work == nil:
+			return &v.Apps[i], nil
+		default:
+			w := *v.Apps[i].Work
+			if heard = j.now(); j.screen == nil { // a line for each step is enough for a log
+				w.Note = ""
+			}
+			if text := describeWork(&w); text != step {
+				step = text
+				progress.Step(sanitize.Printable(text))
+			}
+		}
+		if !wait.For(ctx, time.Second/2) {
+			return nil, fmt.Errorf("the work goes on without this command: `relevo app` shows it, and `sudo relevo app stop %s` takes it back", name)
+		}
+	}
+}
+
+func showAppEnd(p *page, plan *api.AppPlan, x *api.App) {
+	switch {
+	case x == nil || x.State == api.AppAvailable:
+		p.text("%s is not installed any more.", plan.Name)
+		return
+	case x.State == api.AppRunning:
+		p.text("%s %s runs on %s. Open %s, or %s", x.Name, x.Version, x.Board, x.URL, x.ByAddress)
+	case x.State == api.AppRemoved:
+		p.text("%s is removed. Its data stays in %s on %s, and `sudo relevo app install %[1]s` uses it again.", x.Name, x.Folder, x.Board)
+	default:
+		p.text("%s is %s.", x.Name, x.State)
+	}
+	if slices.Equal(plan.Steps, []string{"copy"}) {
+		p.text("%s has a copy of its data as it is now.", x.CopyBoard)
+	}
+	showAppNotes(p, *x)
+}

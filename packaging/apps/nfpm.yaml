@@ -1,0 +1,29 @@
+name: relevo-apps
+arch: all
+platform: linux
+version: ${VERSION}
+section: admin
+priority: optional
+maintainer: relevo maintainers <maintainers@relevo.dev>
+homepage: https://relevo.dev
+license: Apache-2.0
+mtime: ${MTIME}
+description: |
+  catalogue of applications for a relevo cluster
+  Manifests and questions for Gitea, Syncthing, DokuWiki and others, which
+  `relevo app install` and the page install. It has no program and no image.
+depends:
+  - relevo (>= ${VERSION})
+  - rsync
+contents:
+  - src: packaging/apps/catalogue/*/*.yaml
+    dst: /usr/share/relevo/apps
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: packaging/copyright
+    dst: /usr/share/doc/relevo-apps/copyright
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: ${STAGE}/changelog.gz
+    dst: /usr/share/doc/relevo-apps/changelog.gz
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+deb:
+  compression: xz
