@@ -72,14 +72,14 @@ prepare: # prints folders for PATH
 	@go run ./test/hosts/prepare
 
 # These packages have tests with real programs, and need no lab.
-WITH_PROGRAMS = $(patsubst %,./agent/%,kube services/kubesvc controlplane/kubeadm web replica/etcd replica/kine replica/lost) ./avahi ./test/k3s
+WITH_PROGRAMS = $(patsubst %,./agent/%,apps apps/data kube services/kubesvc controlplane/kubeadm web replica/etcd replica/kine replica/lost) ./avahi ./test/k3s
 programs:
 	$(as_root)
 	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
 
 # These tests on hosts run only with SLOW=1, or by name. They take minutes each, and whole agents or a shorter test
 # cover their main path.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup|DeployFaults|DeployAdopted|DeployUndo)$$ \
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployAdopted|DeployUndo)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^Replica$$ ^TestK3s$$/^Failover$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
 	^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots)

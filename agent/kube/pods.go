@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -107,6 +108,16 @@ type Node struct {
 	Off                         bool   // somebody has said that it is out of service
 }
 
+// closedBy explains the taints that nobody sets by hand.
+var closedBy = map[string]string{
+	outOfService:                         "it still counts as off: try again a minute after it is back",
+	"node.kubernetes.io/unreachable":     "its kubelet is silent: try again when `kubectl get nodes` calls it Ready",
+	"node.kubernetes.io/not-ready":       "its kubelet is not ready: try again when `kubectl get nodes` calls it Ready",
+	"node.kubernetes.io/unschedulable":   "it is cordoned: `kubectl uncordon` takes that back",
+	"node.kubernetes.io/disk-pressure":   "its kubelet finds its disk too full for another pod: make room there",
+	"node.kubernetes.io/memory-pressure": "its kubelet finds too little memory for another pod",
+}
+
 // NodeList returns all Nodes.
 func (c *Client) NodeList(ctx context.Context) (nodes []Node, err error) {
 	var list struct {
@@ -134,7 +145,7 @@ func (c *Client) NodeList(ctx context.Context) (nodes []Node, err error) {
 		for _, t := range item.Spec.Taints { // a cordon and a kubelet that is not ready become taints, too
 			n.Unheard = n.Unheard || t.Key == "node.kubernetes.io/unreachable"
 			if n.Off = n.Off || t.Key == outOfService; t.Effect != "PreferNoSchedule" {
-				n.Closed = "it has the taint " + t.Key
+				n.Closed = cmp.Or(closedBy[t.Key], "it has the taint "+t.Key+", so it takes no pods")
 			}
 		}
 		nodes = append(nodes, n)

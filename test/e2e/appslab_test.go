@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -12,10 +13,17 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"k8s.io/client-go/rest"
+
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -38,7 +46,110 @@ func newAppsCluster(t *testing.T, o options) *cluster {
 			return err
 		}))
 	}
+	for _, n := range c.nodes {
+		c.installPackage(n, "relevo-apps")
+	}
 	return c
+}
+
+// installPackage installs one of the packages of data.
+func (c *cluster) installPackage(n *node, name string) {
+	c.t.Helper()
+	ok(c.t, c.installDeb(within(c.t, time.Minute), n, filepath.Join(filepath.Dir(debFile(c.t, version)), name+"_"+version+"_all.deb")))
+}
+
+// The application of docs/apps-own.md.
+const (
+	notesURL  = "http://" + hosts.VIP + ":30090/"
+	notesData = "/var/lib/relevo-apps/notes/data"
+)
+
+// putNotes writes that folder under a name.
+func (n *node) putNotes(t *testing.T, name string) {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/apps-own.md")
+	ok(t, err)
+	for _, m := range regexp.MustCompile("(?s)`/etc/relevo/apps/notes/(\\w+.yaml)`:\n\n```yaml\n(.*?)```").FindAllSubmatch(page, -1) {
+		ok(t, n.WriteFile(within(t, 10*time.Second), "/etc/relevo/apps/"+name+"/"+string(m[1]), m[2], 0o644))
+	}
+}
+
+// writeNote adds a page that has its own name as its text.
+func (n *node) writeNote(t *testing.T, name string) {
+	t.Helper()
+	n.must(t, fmt.Sprintf("echo %s >%s/www/%[1]s", name, notesData))
+}
+
+// reads checks a page of the notes.
+func (u visitor) reads(t *testing.T, page, want string) {
+	t.Helper()
+	if got, err := u.request(t.Context(), http.MethodGet, notesURL+page, ""); got != want+"\n" {
+		t.Fatalf("the page %q is %q (%v), want %q", page, got, err, want)
+	}
+}
+
+// installs installs an application, and returns the names and passwords that are shown.
+func (n *node) installs(t *testing.T, args string) (logins []string) {
+	t.Helper()
+	_, shown, _ := strings.Cut(n.types(t, "app install -y "+args, 0, "runs on"), "shown only once")
+	shown, _, _ = strings.Cut(shown, "\n\n")
+	for _, m := range regexp.MustCompile(`(?m): (\S+)$`).FindAllStringSubmatch(shown, -1) {
+		logins = append(logins, m[1])
+	}
+	return logins
+}
+
+// app asks the agent how an application is.
+func (n *node) app(ctx context.Context, name string) (api.App, error) {
+	socket, err := n.Path("/run/relevo/relevo.sock")
+	if err != nil {
+		return api.App{}, err
+	}
+	client := api.NewClient(socket)
+	defer client.Close()
+	v, err := client.Apps(ctx)
+	if i := slices.IndexFunc(v.Apps, func(a api.App) bool { return a.Name == name }); i >= 0 && v.Unknown == "" {
+		return v.Apps[i], nil
+	}
+	return api.App{}, cmp.Or(err, fmt.Errorf("%s does not know of %s: %s", n.Name, name, v.Unknown))
+}
+
+// waitApp waits until an application has a state on a board.
+func (n *node) waitApp(t *testing.T, name string, state api.AppState, board string) api.App {
+	t.Helper()
+	return n.waitAppIs(t, name, fmt.Sprintf("%s on %s", state, board), func(a api.App) bool { return a.State == state && a.Board == board })
+}
+
+func (n *node) waitAppIs(t *testing.T, name, what string, is func(api.App) bool) (a api.App) {
+	t.Helper()
+	ok(t, hosts.Until(within(t, 7*time.Minute), name+": "+what, func(ctx context.Context) (err error) {
+		if a, err = n.app(ctx, name); err == nil && !is(a) {
+			err = fmt.Errorf("it is %s on %s: %s, work %+v, failed %+v, %q", a.State, a.Board, a.Why, a.Work, a.Failed, a.Warnings)
+		}
+		return err
+	}))
+	return a
+}
+
+// kubeDo calls the API as an administrator with kubectl would.
+func (c *cluster) kubeDo(t *testing.T, method, path, body string) string {
+	t.Helper()
+	client, err := rest.HTTPClientFor(c.restConfig(hosts.VIP, c.nodes[3], 10*time.Second))
+	ok(t, err)
+	r, err := http.NewRequestWithContext(t.Context(), method, fmt.Sprintf("https://%s:%d%s", hosts.VIP, hosts.APIPort, path), strings.NewReader(body))
+	ok(t, err)
+	r.Header.Set("Content-Type", "application/json")
+	if method == http.MethodPatch {
+		r.Header.Set("Content-Type", "application/merge-patch+json")
+	}
+	answer, err := client.Do(r)
+	ok(t, err)
+	defer answer.Body.Close()
+	text, err := io.ReadAll(answer.Body)
+	if err != nil || answer.StatusCode/100 != 2 {
+		t.Fatalf("%s %s: %s %v", method, path, text, err)
+	}
+	return string(text)
 }
 
 // errLoginRefused means that an application answered, and did not let a visitor in.

@@ -45,7 +45,13 @@ func (c *cluster) resourceClient(from *node, r schema.GroupVersionResource) dyna
 }
 
 func (c *cluster) dynamicClient(ip string, from place, timeout time.Duration) dynamic.Interface {
-	d, err := dynamic.NewForConfig(&rest.Config{
+	d, err := dynamic.NewForConfig(c.restConfig(ip, from, timeout))
+	ok(c.t, err)
+	return d
+}
+
+func (c *cluster) restConfig(ip string, from place, timeout time.Duration) *rest.Config {
+	return &rest.Config{
 		Host:            fmt.Sprintf("https://%s:%d", ip, hosts.APIPort),
 		BearerToken:     c.kube.Token,
 		TLSClientConfig: rest.TLSClientConfig{CAData: c.kube.CA, CertData: c.kube.Cert, KeyData: c.kube.Key},
@@ -53,9 +59,7 @@ func (c *cluster) dynamicClient(ip string, from place, timeout time.Duration) dy
 			return from.DialContext(ctx, network, address)
 		},
 		Timeout: timeout, QPS: 1e6, Burst: 1e6,
-	})
-	ok(c.t, err)
-	return d
+	}
 }
 
 func (n *node) must(t *testing.T, script string) string {

@@ -5,7 +5,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -24,7 +23,7 @@ import (
 // download, a fourth by command and from a stick.
 func TestDeploy(t *testing.T) {
 	t.Parallel()
-	c := newBareCluster(t, "n4")
+	c := newBareCluster(t, hosts.Options{}, "n4")
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	_, ofServer := hosts.K3sHere()
 	n1.k3sSettings(t, ofServer)
@@ -55,7 +54,7 @@ func TestDeploy(t *testing.T) {
 	n4.must(t, "grep -q 'rootwait cgroup_memory=1 cgroup_enable=memory$' /boot/firmware/cmdline.txt; grep -q 'rootwait$' /boot/firmware/cmdline.txt.before-relevo")
 	n3.must(t, `test "$(stat -c '%U %a' /home/ann/.kube/config)" = 'ann 600'; grep -q 'server: https://`+hosts.VIP+`:6443' /home/ann/.kube/config`)
 	before := n1.must(t, changedFiles) + n4.must(t, changedFiles)
-	n4.deploys(t, "k3s", 0, "Nothing is missing.", "/root/.kube/config is a kubeconfig")
+	n4.types(t, "deploy k3s", 0, "Nothing is missing.", "/root/.kube/config is a kubeconfig")
 	if after := n1.must(t, changedFiles) + n4.must(t, changedFiles); after != before {
 		t.Errorf("the second run has changed\n%s\nto\n%s", before, after)
 	}
@@ -81,8 +80,8 @@ func TestDeploy(t *testing.T) {
 
 	t.Log("the worker is taken back")
 	n4.must(t, "mkdir -p /var/lib/rancher/k3s/storage/pvc-1_default_photos")
-	n2.deploys(t, "undo n4", 1, "the volume /var/lib/rancher/k3s/storage/pvc-1_default_photos", "nothing was changed")
-	n2.deploys(t, "undo n4 --yes", 0, "Done in")
+	n2.types(t, "deploy undo n4", 1, "the volume /var/lib/rancher/k3s/storage/pvc-1_default_photos", "nothing was changed")
+	n2.types(t, "deploy undo n4 --yes", 0, "Done in")
 	n4.checkNoK3s(t)
 	if _, err := c.dynamicClient(hosts.VIP, n4, 5*time.Second).Resource(schema.GroupVersionResource{Version: "v1", Resource: "nodes"}).Get(within(t, 10*time.Second), "n4", metav1.GetOptions{}); err == nil {
 		t.Error("its Node is still there")
@@ -97,8 +96,8 @@ func (n *node) checkNoK3s(t *testing.T) {
 	}
 }
 
-func (c *bareCluster) deployOnPage(t *testing.T, n *node) {
-	ok(t, c.installDeb(within(t, time.Minute), n, filepath.Join(filepath.Dir(debFile(t, version)), "relevo-web_"+version+"_all.deb")))
+func (c *bareCluster) deployOnPage(t *testing.T, n *node) *browser.Browser {
+	c.installPackage(n, "relevo-web")
 	link := regexp.MustCompile(`https://\S+`).FindString(n.must(t, "relevo web login tablet --role admin"))
 	b := browser.Start(t, browser.Options{Hosts: []string{n.IP.String()}, CA: []byte(n.must(t, "curl -sSfk https://127.0.0.1:7443/ca.crt")), In: c.lab.Do})
 	b.Open(link)
@@ -113,7 +112,7 @@ func (c *bareCluster) deployOnPage(t *testing.T, n *node) {
 	b.Inspect("deploy-plan")
 	b.Press("Install")
 	b.See("A deployment is running")
-	c.nodes[0].deploys(t, "k3s --yes", 1, "tablet from", "has begun a deploy, which still runs")
+	c.nodes[0].types(t, "deploy k3s --yes", 1, "tablet from", "has begun a deploy, which still runs")
 	b.Inspect("deploy-progress")
 	j := n.waitJob(t)
 	t.Logf("three bare boards to a protected API, with two switchovers: %.0f s", j.Ended.Sub(j.Started).Seconds())
@@ -123,6 +122,7 @@ func (c *bareCluster) deployOnPage(t *testing.T, n *node) {
 	b.See("The deployment ended")
 	b.See("n1 is the master;")
 	b.Inspect("deploy-done")
+	return b
 }
 
 // standInCoreDNS does for the stand-in of k3s what its manifests, the controllers and the kubelets would: it makes the

@@ -20,12 +20,12 @@ const atVIP = " --vip " + hosts.VIP
 // TestDeployFaults meets each fault on the way to one cluster.
 func TestDeployFaults(t *testing.T) {
 	t.Parallel()
-	c := newBareCluster(t)
+	c := newBareCluster(t, hosts.Options{})
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	_, ofServer := hosts.K3sHere()
 	n1.k3sSettings(t, strings.Replace(ofServer, "coredns, ", "", 1))
 	c.found(t, n2, n3, n4)
-	const deploy = "k3s --yes" + atVIP
+	const deploy = "deploy k3s --yes" + atVIP
 	untouched := func() {
 		t.Helper()
 		for _, n := range c.nodes {
@@ -37,28 +37,28 @@ func TestDeployFaults(t *testing.T) {
 	files := maps.Clone(c.good)
 	files["k3s"] = append([]byte{0}, files["k3s"][1:]...)
 	c.serve(files, 0)
-	n1.deploys(t, deploy, 1, "its checksum is not the one of the release")
-	n4.deploys(t, "status", 3, "Failed: n1, step download")
+	n1.types(t, deploy, 1, "its checksum is not the one of the release")
+	n4.types(t, "deploy status", 3, "Failed: n1, step download")
 
 	t.Log("files for another architecture")
 	c.serve(map[string][]byte{"k3s-arm64": nil}, 0)
-	n1.deploys(t, deploy, 1, "has no sha256sum-amd64.txt, which boards with amd64 need")
+	n1.types(t, deploy, 1, "has no sha256sum-amd64.txt, which boards with amd64 need")
 	files["k3s"] = []byte("\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 9) + "\x02\x00\xb7\x00" + strings.Repeat("\x00", 100))
 	c.serve(hosts.WithSums(files), 0)
-	n1.deploys(t, deploy, 1, "k3s does not run on this x86_64")
+	n1.types(t, deploy, 1, "k3s does not run on this x86_64")
 	n2.waitPrints(t, "relevo status", "the deployment of k3s on n2 is not finished")
 	untouched()
 
 	t.Log("a download that breaks, and a full disk")
 	c.serve(c.good, 3)
 	n3.must(t, "rm -rf /var/lib/relevo/k3s/*; mount -t tmpfs -o size=1m full /var/lib/relevo/k3s")
-	n1.deploys(t, deploy, 1, "n3, step fetch", "MB free, and", "make room there")
+	n1.types(t, deploy, 1, "n3, step fetch", "MB free, and", "make room there")
 	n3.must(t, "umount /var/lib/relevo/k3s")
 	untouched()
 
 	t.Log("a board that vanishes")
 	begin := func(n *node, args string) {
-		n.must(t, "systemd-run --quiet --collect relevo deploy "+args)
+		n.must(t, "systemd-run --quiet --collect relevo "+args)
 	}
 	old, err := n2.job(t.Context())
 	ok(t, err)
@@ -68,7 +68,7 @@ func TestDeployFaults(t *testing.T) {
 	if j := n1.waitJob(t); !strings.Contains(j.Error, "n3, step") || !strings.Contains(j.Error, "it does not answer: check its power") {
 		t.Fatalf("the job ends with %q", j.Error)
 	}
-	n2.deploys(t, deploy, 1, "n3 may have a Kubernetes already")
+	n2.types(t, deploy, 1, "n3 may have a Kubernetes already")
 	ok(t, n3.Boot(within(t, time.Minute)))
 	n1.waitPrints(t, "relevo members | grep n3", "alive")
 
@@ -85,7 +85,7 @@ func TestDeployFaults(t *testing.T) {
 		})
 	}()
 	for _, n := range []*node{n1, n2} {
-		n.must(t, "systemd-run --quiet --collect --unit deploy relevo deploy "+deploy)
+		n.must(t, "systemd-run --quiet --collect --unit deploy relevo "+deploy)
 	}
 	j := c.waitStep(t, n4, old.ID, "", "")
 	second := map[string]*node{"n1": n2, "n2": n1}[j.Leader]
@@ -93,50 +93,50 @@ func TestDeployFaults(t *testing.T) {
 	c.cutEachStep(t, j)
 	if j = c.node(j.Leader).waitJob(t); j.State != api.JobDone {
 		t.Logf("the next run goes on after: %s", j.Error)
-		n1.deploys(t, deploy, 0, "Done in")
+		n1.types(t, deploy, 0, "Done in")
 	}
 	ok(t, <-dns)
 	c.waitReady(2*time.Minute, "", 0)
-	n3.deploys(t, "k3s", 0, "Nothing is missing.")
+	n3.types(t, "deploy k3s", 0, "Nothing is missing.")
 }
 
 // TestDeployUndo takes all boards back, and deploys anew.
 func TestDeployUndo(t *testing.T) {
 	t.Parallel()
-	c := newBareCluster(t)
+	c := newBareCluster(t, hosts.Options{})
 	n1, n2, n4 := c.nodes[0], c.nodes[1], c.nodes[3]
 	_, ofServer := hosts.K3sHere()
 	n1.k3sSettings(t, ofServer+"tls-san: [kube.home.example]\nwrite-kubeconfig-mode: \"0644\"\nhttps-listen-port: 7000\ndata-dir: /srv/k3s\n")
 	c.found(t, c.nodes[1:]...)
-	const deploy = "k3s --yes" + atVIP
-	n4.deploys(t, deploy+" --no-switchover", 0, "n4 worker")
+	const deploy = "deploy k3s --yes" + atVIP
+	n4.types(t, deploy+" --no-switchover", 0, "n4 worker")
 	t.Log("a standby is removed with k3s's scripts, and installed again")
 	if out := n2.must(t, "k3s-uninstall.sh; k3s-agent-uninstall.sh"); !strings.Contains(out, "relevo deploy undo") {
 		t.Errorf("the scripts do not tell of relevo's copy: %s", out)
 	}
-	n4.deploys(t, deploy, 0, "n2 standby yes", "n1 is master in term 3, 2 standbys ready")
+	n4.types(t, deploy, 0, "n2 standby yes", "n1 is master in term 3, 2 standbys ready")
 	n2.must(t, "cd /etc/rancher/k3s; grep -q kube.home.example server.yaml; grep -q 0644 server.yaml; grep -q /srv/k3s config.yaml")
 	master := c.waitMaster(time.Minute, "", 0).Master.Node
-	n4.deploys(t, "undo --yes "+master, 1, "is the master: move that with")
+	n4.types(t, "deploy undo --yes "+master, 1, "is the master: move that with")
 	for _, n := range slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return n.Name == master }) {
-		n.deploys(t, "undo --yes "+n.Name, 0, "Done in")
+		n.types(t, "deploy undo --yes "+n.Name, 0, "Done in")
 		n.checkNoK3s(t)
 	}
-	n4.deploys(t, "undo --yes "+master, 0, "the cluster itself, with all its objects and keys")
+	n4.types(t, "deploy undo --yes "+master, 0, "the cluster itself, with all its objects and keys")
 	c.node(master).checkNoK3s(t)
 	if hosts.RealK3s() != "" { // its program lay in the data directory
 		return
 	}
 	n4.waitPrints(t, "relevo status", "is no candidate any more")
 	n2.k3sSettings(t, ofServer)
-	n4.deploys(t, deploy+" --master n2 --standby N3 --voter n4,n1", 0, "n2 is master in term", "1 standby ready")
-	n1.deploys(t, "k3s", 0, "n4 voter no as asked in an earlier run", "Nothing is missing.")
+	n4.types(t, deploy+" --master n2 --standby N3 --voter n4,n1", 0, "n2 is master in term", "1 standby ready")
+	n1.types(t, "deploy k3s", 0, "n4 voter no as asked in an earlier run", "Nothing is missing.")
 
 	t.Log("once more, on the board that has kept the term")
-	n2.deploys(t, "undo --yes n3", 0)
-	n2.deploys(t, "undo --yes n2", 0)
+	n2.types(t, "deploy undo --yes n3", 0)
+	n2.types(t, "deploy undo --yes n2", 0)
 	n2.k3sSettings(t, ofServer)
-	n2.deploys(t, deploy, 0, "n2 is master in term", "1 standby ready")
+	n2.types(t, deploy, 0, "n2 is master in term", "1 standby ready")
 }
 
 // waitStep waits until a job after another one has begun a step; "" = any.
@@ -181,7 +181,7 @@ func (c *bareCluster) cutEachStep(t *testing.T, j *api.Job) {
 // agent of another cluster.
 func TestDeployAdopted(t *testing.T) {
 	t.Parallel()
-	c := newBareCluster(t)
+	c := newBareCluster(t, hosts.Options{})
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	ok(t, c.lab.BringK3s(within(t, 5*time.Minute), k3sVersion, c.hostsOf(c.nodes...)...))
 	_, ofServer := hosts.K3sHere()
@@ -206,7 +206,7 @@ func TestDeployAdopted(t *testing.T) {
 	for _, n := range c.nodes[1:] {
 		n.must(t, "relevo join "+joinLine.FindStringSubmatch(said)[1])
 	}
-	n2.deploys(t, "k3s --yes", 0, "n4 voter no it is an agent of another k3s cluster", "its k3s restarts for the virtual IP", "OK — n1 is master in term 3, 2 standbys ready")
+	n2.types(t, "deploy k3s --yes", 0, "n4 voter no it is an agent of another k3s cluster", "its k3s restarts for the virtual IP", "OK — n1 is master in term 3, 2 standbys ready")
 	if c.podPIDs(n2) != pods || n4.must(t, "cat /etc/systemd/system/k3s*; ls -l /usr/local/bin") != foreign {
 		t.Error("pods were restarted, or the other cluster's agent was changed")
 	}
@@ -214,17 +214,17 @@ func TestDeployAdopted(t *testing.T) {
 	n2.must(t, "grep -q node-name=hall /etc/systemd/system/k3s.service; grep -q hall /etc/relevo/relevo.yaml")
 	n1.must(t, "relevo switchover n3")
 	c.waitNodesRenew([]*node{n1, n3}, time.Now())
-	n1.deploys(t, "k3s", 0, "Nothing is missing.")
+	n1.types(t, "deploy k3s", 0, "Nothing is missing.")
 
 	t.Log("a standby is taken back, and stays the worker that it was")
-	n1.deploys(t, "undo n2 --yes", 0, "its k3s was there before, and stays", "its copy of the cluster's data and keys")
+	n1.types(t, "deploy undo n2 --yes", 0, "its k3s was there before, and stays", "its copy of the cluster's data and keys")
 	n2.must(t, "systemctl is-enabled k3s-agent; test ! -e /etc/systemd/system/k3s.service -a ! -e "+hosts.K3sDir+"/server")
 	if c.waitK3sAgent(n2); c.podPIDs(n2) != pods {
 		t.Error("its pods were restarted")
 	}
-	n1.deploys(t, "undo n4 --yes", 1, "nothing to take back")
+	n1.types(t, "deploy undo n4 --yes", 1, "nothing to take back")
 
 	t.Log("the other cluster's agent is removed, and the board joins this one")
 	n4.must(t, "systemctl disable k3s-agent; rm /etc/systemd/system/k3s-agent.service*; systemctl daemon-reload")
-	n1.deploys(t, "k3s --yes --worker n2 --no-switchover", 0, "n4 standby yes", "2 standbys ready")
+	n1.types(t, "deploy k3s --yes --worker n2 --no-switchover", 0, "n4 standby yes", "2 standbys ready")
 }

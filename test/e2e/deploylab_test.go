@@ -39,9 +39,10 @@ type bareCluster struct {
 var releaseServer = "http://" + hosts.SwitchIP + ":8000"
 
 // newBareCluster installs the package. The boards in cgroupOff have the memory cgroup off, as a new card has.
-func newBareCluster(t *testing.T, cgroupOff ...string) *bareCluster {
+func newBareCluster(t *testing.T, o hosts.Options, cgroupOff ...string) *bareCluster {
+	o.K3s = true
 	deb := debFile(t, version)
-	c := &bareCluster{cluster: &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{K3s: true})}, sent: map[string]int{}}
+	c := &bareCluster{cluster: &cluster{t: t, lab: hosts.NewLab(t, o)}, sent: map[string]int{}}
 	hs, err := c.lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4")
 	ok(t, err)
 	ok(t, c.lab.Boot(within(t, 2*time.Minute)))
@@ -134,11 +135,11 @@ func (n *node) k3sSettings(t *testing.T, lines string) {
 	n.must(t, "mkdir -p /etc/rancher/k3s; printf '"+strings.ReplaceAll(lines, "\n", `\n`)+"' >>/etc/rancher/k3s/config.yaml")
 }
 
-// deploy runs `relevo deploy ARGS`, and returns all that it prints and its exit code.
-func (n *node) deploy(t *testing.T, args string) (string, int) {
+// says runs `relevo ARGS`, and returns all that it prints and its exit code.
+func (n *node) says(t *testing.T, args string) (string, int) {
 	t.Helper()
-	out, err := n.Script(within(t, 15*time.Minute), "relevo deploy "+args+" 2>&1")
-	t.Logf("%s$ relevo deploy %s\n%s", n.Name, args, out)
+	out, err := n.Script(within(t, 15*time.Minute), "relevo "+args+" 2>&1")
+	t.Logf("%s$ relevo %s\n%s", n.Name, args, out)
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
 		return out, exit.ExitCode()
@@ -147,10 +148,10 @@ func (n *node) deploy(t *testing.T, args string) (string, int) {
 	return out, 0
 }
 
-// deploys checks the exit code of the command, and that it prints some texts.
-func (n *node) deploys(t *testing.T, args string, code int, texts ...string) string {
+// types checks the exit code of the command, and that it prints some texts.
+func (n *node) types(t *testing.T, args string, code int, texts ...string) string {
 	t.Helper()
-	out, got := n.deploy(t, args)
+	out, got := n.says(t, args)
 	words := strings.Join(strings.Fields(out), " ")
 	if i := slices.IndexFunc(texts, func(text string) bool { return !strings.Contains(words, text) }); i >= 0 || got != code {
 		t.Fatalf("it ends with %d; want %d, and %q", got, code, texts)

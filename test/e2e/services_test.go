@@ -205,27 +205,7 @@ func TestServices(t *testing.T) {
 	})
 
 	c.run("Cloudy's ring", func(t *testing.T) {
-		start := time.Now()
-		ok(t, hosts.Until(within(t, 2*time.Minute), "the ring carries the shop", func(ctx context.Context) error {
-			out, err := n4.Run(ctx, "/usr/local/bin/serf", "members", "-format=json")
-			if err != nil {
-				return err
-			}
-			var ring struct {
-				Members []struct{ Tags map[string]string }
-			}
-			if err := json.Unmarshal([]byte(out), &ring); err != nil {
-				return err
-			}
-			for _, m := range ring.Members {
-				out += "\n" + filter(t, m.Tags["services"], "base64 -d | bunzip2")
-			}
-			if !strings.Contains(out, `"d":"Shop","m":"n1.guifi.local","i":"10.77.0.1","p":"80","e":"test"`) {
-				return fmt.Errorf("it carries %q", out)
-			}
-			return nil
-		}))
-		t.Logf("in the ring after %.1f s", time.Since(start).Seconds())
+		n4.waitInRing(t, `"d":"Shop","m":"n1.guifi.local","i":"10.77.0.1","p":"80","e":"test"`)
 		ok(t, hosts.Until(within(t, time.Minute), "n2 lists the community's radio", func(ctx context.Context) error {
 			v, all, err := n2.service(ctx, "Radio_Guifi", "cloudy")
 			if err == nil && (v == nil || v.Origin != "cloudy" || v.Port != 8000) {

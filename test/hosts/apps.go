@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// appsLayerScript adds kube-proxy from the folder $1. With slave propagation the kubelet sees a disk that the host
+// appsLayerScript adds programs from the folder $1. With slave propagation the kubelet sees a disk that the host
 // mounts later.
-const appsLayerScript = `cp "$1/kube-proxy" "$root/usr/local/bin/"
+const appsLayerScript = `cp "$1/kube-proxy" "$1/kube-controller-manager" "$1/kube-scheduler" "$root/usr/local/bin/"
 sed -i s/--propagation=private/--propagation=slave/ "$root/usr/local/lib/run-pods"
 grep -q -e --propagation=slave "$root/usr/local/lib/run-pods"`
 
-// appsLayer adds rsync and kube-proxy to the layers of kubeadm.
+// appsLayer adds rsync, kube-proxy and what the stand-in of k3s runs to the layers of kubeadm.
 func appsLayer(ctx context.Context, out io.Writer, base string) (string, error) {
 	base, err := podsLayer(ctx, out, base)
 	if err != nil {
@@ -47,16 +47,23 @@ const podNetwork = `{"cniVersion": "1.0.0", "name": "pods", "plugins": [{
 }]}
 `
 
-// kubeProxyUnit also switches on forwarding, and sets the routes to the pods of other hosts, which are its lines %s.
-// The settings of connection tracking are left alone, because all hosts share one kernel.
+// podRoutes switches on forwarding at each start of containerd. Its lines %s set the routes to the pods of other hosts.
+const podRoutes = `[Unit]
+After=network-online.target
+Wants=network-online.target
+
+[Service]
+ExecStartPre=unshare --mount sh -c 'mount -t proc proc /mnt; echo 1 >/mnt/sys/net/ipv4/ip_forward'
+%s`
+
+// kubeProxyUnit leaves the settings of connection tracking alone, because all hosts share one kernel.
 const kubeProxyUnit = `[Unit]
 Description=kube-proxy
 After=containerd.service
 StartLimitIntervalSec=0
 
 [Service]
-ExecStartPre=/usr/local/lib/run-pods sysctl -q net.ipv4.ip_forward=1
-%sExecStart=/usr/local/lib/run-pods /usr/local/bin/kube-proxy --kubeconfig=` + kubeProxyConfig + ` --cluster-cidr=10.244.0.0/16 \
+ExecStart=/usr/local/lib/run-pods /usr/local/bin/kube-proxy --kubeconfig=` + kubeProxyConfig + ` --cluster-cidr=10.244.0.0/16 \
   --conntrack-max-per-core=0 --conntrack-tcp-timeout-established=0 --conntrack-tcp-timeout-close-wait=0
 Restart=always
 RestartSec=1s
@@ -69,7 +76,16 @@ const kubeProxyConfig = "/var/lib/kube-proxy/kubeconfig.conf"
 
 // appsFiles returns the files that containerd needs for pods with a network and images of their own.
 func (h *Host) appsFiles() map[string]string {
-	files := map[string]string{"/etc/cni/net.d/10-pods.conflist": fmt.Sprintf(podNetwork, h.number)}
+	var routes strings.Builder
+	for _, other := range h.lab.hosts {
+		if other != h {
+			fmt.Fprintf(&routes, "ExecStartPre=ip route replace 10.244.%d.0/24 via %s\n", other.number, other.IP)
+		}
+	}
+	files := map[string]string{
+		"/etc/cni/net.d/10-pods.conflist":                         fmt.Sprintf(podNetwork, h.number),
+		"/etc/systemd/system/containerd.service.d/60-routes.conf": fmt.Sprintf(podRoutes, &routes),
+	}
 	for _, name := range mirrored {
 		// As the server too, so that a missing image is not looked for upstream. containerd 1.6 ignores a file without a host.
 		files["/etc/containerd/certs.d/"+name+"/hosts.toml"] = fmt.Sprintf("server = %q\n[host.%[1]q]\n", "http://"+Registry)
@@ -78,17 +94,11 @@ func (h *Host) appsFiles() map[string]string {
 }
 
 // startKubeProxy starts kube-proxy on a node, now and at each boot.
-func (h *Host) startKubeProxy(ctx context.Context, kubeconfig []byte, nodes []*Host) error {
-	var routes strings.Builder
-	for _, other := range nodes {
-		if other != h {
-			fmt.Fprintf(&routes, "ExecStartPre=ip route replace 10.244.%d.0/24 via %s\n", other.number, other.IP)
-		}
-	}
+func (h *Host) startKubeProxy(ctx context.Context, kubeconfig []byte) error {
 	if err := h.WriteFile(ctx, kubeProxyConfig, kubeconfig, 0o600); err != nil {
 		return err
 	}
-	if err := h.WriteFile(ctx, "/etc/systemd/system/kube-proxy.service", fmt.Appendf(nil, kubeProxyUnit, &routes), 0o644); err != nil {
+	if err := h.WriteFile(ctx, "/etc/systemd/system/kube-proxy.service", []byte(kubeProxyUnit), 0o644); err != nil {
 		return err
 	}
 	_, err := h.Run(ctx, "systemctl", "enable", "--quiet", "--now", "kube-proxy.service")

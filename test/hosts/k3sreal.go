@@ -77,7 +77,7 @@ func k3sLayer(ctx context.Context, out io.Writer, base string) (string, error) {
 // removePodCgroups removes the cgroups that k3s.sh and pods.sh create. They are outside of the lab's
 // cgroup, so they survive the hosts.
 func (l *Lab) removePodCgroups() error {
-	if (!l.opts.K3s || RealK3s() == "") && !l.opts.Kubeadm {
+	if (!l.opts.K3s || RealK3s() == "") && !l.opts.Kubeadm && !l.opts.Apps {
 		return nil
 	}
 	for _, h := range l.hosts {

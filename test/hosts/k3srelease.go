@@ -75,6 +75,11 @@ func (h *Host) BarePi(ctx context.Context, cgroup bool) error {
 	if _, err := h.Run(ctx, "sh", "-ec", firmware, "sh", map[bool]string{true: " cgroup_enable=memory"}[cgroup]); err != nil {
 		return err
 	}
+	if h.lab.opts.Apps { // for the stand-in, which has none of its own
+		if err := h.startContainerd(ctx, "pause", ""); err != nil {
+			return err
+		}
+	}
 	if err := h.WriteFile(ctx, "/usr/local/bin/sudo", []byte(hostCommands["/usr/local/bin/sudo"]), 0o755); err != nil || RealK3s() == "" {
 		return err
 	}

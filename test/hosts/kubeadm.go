@@ -5,9 +5,9 @@ import (
 	"context"
 	"debug/elf"
 	_ "embed"
+	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -171,30 +171,29 @@ func (l *Lab) BringKubeadm(ctx context.Context, hosts ...*Host) error {
 	g, gctx := errgroup.WithContext(ctx)
 	for _, h := range hosts {
 		g.Go(func() error {
-			snapshotter, more := "native", ""
-			if l.opts.Apps {
-				snapshotter, more = "overlayfs", appsContainerd
-			}
-			files := map[string]string{
-				"/etc/systemd/system/kubelet.service":                     kubeletUnit,
-				"/etc/systemd/system/kubelet.service.d/10-kubeadm.conf":   kubeletDropIn,
-				"/etc/systemd/system/containerd.service.d/50-kernel.conf": containerdDropIn,
-				"/etc/containerd/config.toml":                             fmt.Sprintf(containerdConfig, snapshotter) + more,
-			}
-			if l.opts.Apps {
-				maps.Copy(files, h.appsFiles())
-			}
-			for name, text := range files {
-				if err := h.WriteFile(gctx, name, []byte(text), 0o600); err != nil {
-					return err
-				}
-			}
-			_, err := h.Script(gctx, `systemctl daemon-reload; systemctl enable --quiet --now containerd; systemctl enable --quiet kubelet
-for i in /usr/local/lib/images/*.tar; do ctr -n k8s.io images import --snapshotter `+snapshotter+` "$i"; done`)
-			return err
+			return errors.Join(h.WriteFile(gctx, "/etc/systemd/system/kubelet.service", []byte(kubeletUnit), 0o600),
+				h.WriteFile(gctx, "/etc/systemd/system/kubelet.service.d/10-kubeadm.conf", []byte(kubeletDropIn), 0o600),
+				h.startContainerd(gctx, "*", "systemctl enable --quiet kubelet"))
 		})
 	}
-	if err := g.Wait(); err != nil {
+	return g.Wait()
+}
+
+// startContainerd starts containerd, now and at each boot, gives it the images that match a pattern, and runs a script.
+func (h *Host) startContainerd(ctx context.Context, images, script string) error {
+	files, snapshotter, more := map[string]string{}, "native", ""
+	if h.lab.opts.Apps {
+		files, snapshotter, more = h.appsFiles(), "overlayfs", appsContainerd
+	}
+	files["/etc/systemd/system/containerd.service.d/50-kernel.conf"] = containerdDropIn
+	files["/etc/containerd/config.toml"] = fmt.Sprintf(containerdConfig, snapshotter) + more
+	for name, text := range files {
+		if err := h.WriteFile(ctx, name, []byte(text), 0o600); err != nil {
+			return err
+		}
+	}
+	if _, err := h.Script(ctx, `systemctl daemon-reload; systemctl enable --quiet --now containerd
+for i in /usr/local/lib/images/`+images+`.tar; do ctr -n k8s.io images import --snapshotter `+snapshotter+` "$i"; done; `+script); err != nil {
 		return fmt.Errorf("start containerd: %w", err)
 	}
 	return nil
@@ -237,7 +236,7 @@ func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error)
 	}
 	if l.opts.Apps {
 		for _, h := range hosts {
-			if err := h.startKubeProxy(ctx, text, hosts); err != nil {
+			if err := h.startKubeProxy(ctx, text); err != nil {
 				return nil, fmt.Errorf("start kube-proxy: %w", err)
 			}
 		}

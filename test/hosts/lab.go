@@ -46,7 +46,7 @@ type Options struct {
 	K3s bool
 	// Kubeadm adds what a cluster of kubeadm needs to the base image; see InstallKubeadm.
 	Kubeadm bool
-	// Apps adds to Kubeadm what the pods of applications need: a network, kube-proxy, and a registry on the bridge
+	// Apps adds to Kubeadm, or to the stand-in of k3s, what the pods of applications need: a network, kube-proxy, and a registry on the bridge
 	// with the images of [AppImages]. All hosts have rsync.
 	Apps bool
 }
@@ -133,7 +133,11 @@ func Image(ctx context.Context, o Options) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
-	case o.Kubeadm && o.Apps:
+	case o.Apps && o.K3s:
+		base, err = appsLayer(ctx, o.Out, base)
+		programs, errKube := kubeLayer(ctx, o.Out)
+		return programs + ":" + base, errors.Join(err, errKube)
+	case o.Apps:
 		return appsLayer(ctx, o.Out, base)
 	case o.Kubeadm:
 		return podsLayer(ctx, o.Out, base)

@@ -71,7 +71,7 @@ func (o *options) agent(ctx context.Context, server string) error {
 		}}}}
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
-	said, joined := "", false
+	said, joined, died := "", false, make(chan error, 2)
 	for {
 		text := ""
 		if err := n.update(ctx); err != nil {
@@ -80,7 +80,11 @@ func (o *options) agent(ctx context.Context, server string) error {
 			}
 			text = err.Error()
 		} else if !joined {
-			joined = notify("READY=1") == nil
+			if joined = notify("READY=1") == nil; joined && hasPods() {
+				if err := o.startKubelet(died, server); err != nil {
+					return err
+				}
+			}
 		}
 		if text != said && ctx.Err() == nil {
 			said = text
@@ -89,6 +93,8 @@ func (o *options) agent(ctx context.Context, server string) error {
 		select {
 		case <-ctx.Done():
 			return nil
+		case err := <-died:
+			return err
 		case <-t.C:
 		}
 	}
@@ -118,8 +124,10 @@ func (n *node) update(ctx context.Context) error {
 	case is.Metadata.Annotations[note] != n.hash:
 		return errPassword
 	}
-	if err := n.renew(ctx); err != nil {
-		return err
+	if !hasPods() { // else the kubelet does
+		if err := n.renew(ctx); err != nil {
+			return err
+		}
 	}
 	var ep struct {
 		Subsets []struct {

@@ -3,9 +3,9 @@
 // Inside it runs upstream kine (SQLite) and kube-apiserver as its children, from
 // DATA_DIR/data/current/bin or PATH. They die with it, like the parts of the single k3s process.
 //
-// contract_test.go describes what relevo depends on, and k3s itself passes it, too. The rest of
-// k3s is missing: there is no containerd, no kubelet, no controller and no supervisor in front
-// of the API, and agents log in to the API with the token alone.
+// contract_test.go describes what relevo depends on, and k3s itself passes it, too. On hosts with
+// a containerd it also runs upstream's controllers, scheduler, kubelet and kube-proxy. The rest of
+// k3s is missing: there is no supervisor in front of the API, and agents log in with the token alone.
 package main
 
 import (

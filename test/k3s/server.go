@@ -32,7 +32,7 @@ func (o *options) server(ctx context.Context) error {
 	if err := os.Remove(sock); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	died := make(chan error, 2)
+	died := make(chan error, 5)
 	kine, err := o.child(died, "kine", "--endpoint", "sqlite://"+filepath.Join(dir, "db", "state.db")+"?_journal=WAL&cache=shared&_busy_timeout=30000",
 		"--listen-address", "unix://"+sock, "--metrics-bind-address", "0")
 	if err != nil {
@@ -104,6 +104,11 @@ func (o *options) server(ctx context.Context) error {
 	fmt.Fprintf(os.Stderr, "k3s: %s is up and running\n", version)
 	if o.disableAgent {
 		return o.wait(ctx, died)
+	}
+	if hasPods() {
+		if err := o.startControllers(died); err != nil {
+			return err
+		}
 	}
 	text, err := os.ReadFile(filepath.Join(dir, "agent-token"))
 	if err != nil {

@@ -61,7 +61,7 @@ func showApps(p *page, v api.Apps, args []string) {
 	var installed, others [][]span
 	for _, x := range v.Apps {
 		if x.State == api.AppAvailable {
-			others = append(others, []span{{bold, x.Name}, {text: x.Version}, {text: size(float64(x.Memory))}, {text: x.About["en"]}})
+			others = append(others, []span{{bold, x.Name}, {text: x.Version}, {text: memoryOf(x)}, {text: x.About["en"]}})
 		} else {
 			installed = append(installed, []span{{bold, x.Name}, {text: x.Version}, {appColours[x.State], string(x.State)}, {text: x.Board}, {text: dash(x.URL)}, copyOf(p, x)})
 		}
@@ -89,6 +89,9 @@ func showApps(p *page, v api.Apps, args []string) {
 		p.text("`sudo relevo app install NAME` installs one, and `relevo app NAME` tells more.")
 	}
 }
+
+// memoryOf counts as the boards' memory is sold, and as "512 are needed" does.
+func memoryOf(x api.App) string { return fmt.Sprintf("%d MB", x.Memory>>20) }
 
 func copyOf(p *page, x api.App) span {
 	if x.CopyBoard == "" {
@@ -130,7 +133,7 @@ func showApp(p *page, x api.App) {
 		p.text("Data      %s on %s", x.Folder, x.Board)
 		p.line(span{text: "Copy      "}, copyOf(p, x))
 	}
-	p.text("Needs     %s of memory, on %s", size(float64(x.Memory)), strings.Join(x.Architectures, ", "))
+	p.text("Needs     %s of memory, on %s", memoryOf(x), strings.Join(x.Architectures, ", "))
 	p.text("From      %s, licence %s", x.Upstream, x.Licence)
 	var rows [][]span
 	for _, q := range x.Questions {
@@ -170,7 +173,7 @@ func newAppCheckCommand(a *app) *cobra.Command {
 
 // newAppPipeCommand returns the remote shell of the rsync that fetches data. It ignores the command that rsync adds.
 func newAppPipeCommand(a *app) *cobra.Command {
-	return &cobra.Command{Use: "app-pipe BOARD TICKET PASS", Hidden: true, DisableFlagParsing: true, Args: cobra.MinimumNArgs(3), Short: "Connect rsync to another board; a step starts it",
+	return &cobra.Command{Use: "app-pipe BOARD TICKET PASS REST...", Hidden: true, DisableFlagParsing: true, Args: cobra.MinimumNArgs(3), Short: "Connect rsync to another board; a step starts it",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.client()
 			if err != nil {

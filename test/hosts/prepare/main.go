@@ -39,7 +39,7 @@ func prepare(ctx context.Context) (path []string, err error) {
 	g.Go(func() error { _, err := hosts.ControlPlane(ctx, out); return err })
 	g.Go(func() error {
 		// Unit tests compare with these, and are skipped without them.
-		if err := hosts.Install(ctx, out, map[string]string{"bzip2": "bzip2", "groff": "groff-base", "perl": "perl", "dbus-daemon": "dbus-daemon", "systemd-analyze": "systemd", "git": "git"}); err != nil {
+		if err := hosts.Install(ctx, out, map[string]string{"bzip2": "bzip2", "groff": "groff-base", "perl": "perl", "dbus-daemon": "dbus-daemon", "systemd-analyze": "systemd", "git": "git", "rsync": "rsync"}); err != nil {
 			return err
 		}
 		if _, err := hosts.EnsureBrowser(ctx, out); err != nil {

@@ -1,0 +1,138 @@
+//go:build e2e
+
+package apps
+
+import (
+	"context"
+	"encoding/json"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps/folder"
+	"relevo.dev/relevo/agent/apps/plan"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/test/hosts"
+)
+
+func ok(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestCatalogue gives all applications to one real API server, so their ports and names must differ. No pod runs.
+func TestCatalogue(t *testing.T) {
+	server := hosts.StartAPIServer(t)
+	client, err := kube.New(kube.Config{URL: server.URL, CAFile: server.CAFile, TokenFile: server.File("token", hosts.LoopbackToken)})
+	ok(t, err)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	ok(t, client.WaitReady(ctx))
+	shelf := folder.Shelf{Catalogue: "../../packaging/apps/catalogue", Own: os.DevNull}
+	if len(shelf.Names()) < 8 {
+		t.Fatalf("the catalogue has %v", shelf.Names())
+	}
+	var all []*tried
+	for _, name := range shelf.Names() {
+		f, err := shelf.Find(name)
+		ok(t, err)
+		a := &tried{ctx, f, &task{term: &term{api: client}, stored: &stored{Record: plan.Record{Name: name}}}}
+		all = append(all, a)
+		t.Run(name, a.installAndUpdate)
+	}
+	for _, a := range all {
+		a.Work = &plan.Work{Verb: api.VerbAppRemove}
+		ok(t, a.prune(ctx, nil))
+		if left := a.versions(t); len(left) != 2 || !strings.HasPrefix(left[0], "configmap/answers") {
+			t.Errorf("%s: want only answers and passwords after its removal, not %v", a.Name, left)
+		}
+	}
+}
+
+type tried struct {
+	ctx context.Context
+	f   *folder.Folder
+	*task
+}
+
+func (a *tried) installAndUpdate(t *testing.T) {
+	answers, wrong := a.f.Answer(nil, nil)
+	if len(wrong) > 0 {
+		t.Fatalf("the defaults do not do: %v", wrong)
+	}
+	at := folder.Address{Host: a.Name, Port: a.f.Door().NodePort}
+	ok(t, a.api.Apply(a.ctx, in(a.Name, ""), folder.NamespaceOf(a.Name, a.f.Level)))
+	objects := a.f.Render(answers, at, "10.0.0.1")
+	a.applyRelease(t, objects)
+	first := a.versions(t)
+	if a.applyRelease(t, objects); !slices.Equal(a.versions(t), first) || len(first) != len(objects) {
+		t.Errorf("the second apply has changed %v to %v", first, a.versions(t))
+	}
+
+	// Pod Security judges pods, and only the controllers would make those.
+	ok(t, a.api.Create(a.ctx, in(a.Name, "/serviceaccounts"), folder.New(a.Name, "v1", "ServiceAccount", "default", folder.Object{}), nil))
+	for _, o := range objects {
+		var d struct {
+			Spec struct{ Template struct{ Spec folder.Object } }
+		}
+		if text, _ := json.Marshal(o); o.Runs() && json.Unmarshal(text, &d) == nil {
+			try := func() error {
+				return a.api.Create(a.ctx, in(a.Name, "/pods?dryRun=All"), folder.New(a.Name, "v1", "Pod", "a", folder.Object{"spec": d.Spec.Template.Spec}), nil)
+			}
+			ok(t, try())
+			d.Spec.Template.Spec["hostPID"] = true
+			if err := try(); err == nil || !strings.Contains(err.Error(), "PodSecurity") {
+				t.Errorf("the control, a pod that sees the host: %v", err)
+			}
+		}
+	}
+
+	at.Port += 500
+	text, _ := json.Marshal(a.f.Render(answers, at, "10.0.0.1"))
+	objects = nil
+	ok(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), a.f.Version, "99.1")), &objects))
+	a.applyRelease(t, objects)
+	var d json.RawMessage
+	if ok(t, a.api.Get(a.ctx, a.deployments(), &d)); !strings.Contains(string(d), "99.1") {
+		t.Error("the update has not changed the image")
+	}
+}
+
+// applyRelease takes the part of an install or update that the API sees.
+func (a *tried) applyRelease(t *testing.T, objects []folder.Object) {
+	d := &draft{term: a.term, AppPlan: api.AppPlan{Name: a.Name}}
+	for _, o := range objects {
+		ok(t, d.try(a.ctx, o, a.Release.Number > 0))
+	}
+	if len(d.Obstacles)+len(d.ByHand) > 0 {
+		t.Fatalf("refused: %q; changed by hand: %q", d.Obstacles, d.ByHand)
+	}
+	next := &plan.Release{Number: a.Release.Number + 1, Level: a.f.Level}
+	a.Work = &plan.Work{Verb: api.VerbAppUpdate, Next: next}
+	ok(t, a.saveRelease(a.ctx, a.Name, next.Number, objects))
+	ok(t, a.apply(a.ctx))
+	a.Release = *next
+}
+
+// versions lists the objects of the release that are there, each with its resource version.
+func (a *tried) versions(t *testing.T) (out []string) {
+	objects, err := a.objects(a.ctx, a.Name, &a.Release)
+	ok(t, err)
+	for _, o := range objects {
+		var is struct {
+			Metadata struct{ ResourceVersion, DeletionTimestamp string }
+		}
+		path, err := a.path(a.ctx, folder.Namespace(a.Name), o)
+		ok(t, err)
+		if ok(t, a.api.Get(a.ctx, path, &is)); is.Metadata.ResourceVersion != "" && is.Metadata.DeletionTimestamp == "" {
+			out = append(out, o.Ref()+"@"+is.Metadata.ResourceVersion)
+		}
+	}
+	return out
+}
