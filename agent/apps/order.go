@@ -15,6 +15,8 @@ import (
 	"sync"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/apps/folder"
@@ -53,10 +55,19 @@ func same(a, b any) bool {
 	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
-// order plans an order, and begins it unless it is a dry run.
-func (t *term) order(ctx context.Context, r request) (api.AppPlan, error) {
+// order plans an order, and begins it unless it is a dry run. If a copy has changed the record meanwhile, it plans again.
+func (t *term) order(ctx context.Context, r request) (p api.AppPlan, err error) {
 	t.ordering.Lock()
 	defer t.ordering.Unlock()
+	for range 4 {
+		if p, err = t.orderOnce(ctx, r); !apierrors.IsConflict(err) {
+			break
+		}
+	}
+	return p, err
+}
+
+func (t *term) orderOnce(ctx context.Context, r request) (api.AppPlan, error) {
 	s, err := t.load(ctx, r.To)
 	if err != nil {
 		return api.AppPlan{}, err

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease/leasefile"
@@ -23,6 +24,7 @@ import (
 // The old files are kept. Tests replace the parts of the host.
 type localHost struct {
 	lease string // lease file
+	apps  string // the root of the data of applications
 	clock func() time.Duration
 	runs  func(ctx context.Context, units []string) ([]string, error) // returns the units that run
 	// The agent that uses this configuration is the system's service. It is stopped before the
@@ -33,7 +35,7 @@ type localHost struct {
 }
 
 func newLocalHost() localHost {
-	return localHost{lease: leasefile.DefaultPath, clock: leasefile.Boottime, runs: unitsThatRun, config: config.DefaultPath,
+	return localHost{lease: leasefile.DefaultPath, apps: data.Root, clock: leasefile.Boottime, runs: unitsThatRun, config: config.DefaultPath,
 		stop:          func(ctx context.Context) error { return agentUnit(ctx, "stop") },
 		start:         func(ctx context.Context) error { return agentUnit(ctx, "start") },
 		announceLeave: func(ctx context.Context) error { return announceLeave(ctx, api.NewClient(config.DefaultSocket)) }}

@@ -86,6 +86,10 @@ func TestRename(t *testing.T) {
 	}
 	refused("N 2", "name")
 	refused("n2", "is called n2 already")
+	this.apps = t.TempDir()
+	os.MkdirAll(this.apps+"/wiki/data", 0o700)
+	refused("kitchen", "has the data of the application wiki")
+	this.apps = ""
 	text := before["etc/relevo.yaml"]
 	os.WriteFile(b.path("etc/relevo.yaml"), []byte(strings.Replace(text, "node: n2", `node: "n\u0032"`, 1)), 0o644)
 	before = tree(t, b.dir)

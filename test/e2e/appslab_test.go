@@ -69,7 +69,7 @@ func (n *node) putNotes(t *testing.T, name string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/apps-own.md")
 	ok(t, err)
-	for _, m := range regexp.MustCompile("(?s)`/etc/relevo/apps/notes/(\\w+.yaml)`:\n\n```yaml\n(.*?)```").FindAllSubmatch(page, -1) {
+	for _, m := range regexp.MustCompile("(?s)`/etc/relevo/apps/notes/(\\w+.yaml)`:\n\n```yml\n(.*?)```").FindAllSubmatch(page, -1) {
 		ok(t, n.WriteFile(within(t, 10*time.Second), "/etc/relevo/apps/"+name+"/"+string(m[1]), m[2], 0o644))
 	}
 }

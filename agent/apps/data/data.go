@@ -98,6 +98,17 @@ func Dir(name, disk string) string {
 // Path returns what its pods mount, which is the same on each board.
 func Path(name string) string { return filepath.Join(Root, name, "data") }
 
+// Kept returns the applications whose data, and not only a copy, lies below a root.
+func Kept(root string) (names []string) {
+	entries, _ := os.ReadDir(root) // most boards have none
+	for _, e := range entries {
+		if exists(filepath.Join(root, e.Name(), "data")) {
+			names = append(names, e.Name())
+		}
+	}
+	return names
+}
+
 // Board is this host.
 type Board struct {
 	Root, Run string                 // [Root] and [step.Dir]

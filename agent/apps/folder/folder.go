@@ -1,5 +1,5 @@
 // Package folder reads the folder of an application, finds its mistakes, and makes the objects that Kubernetes gets.
-// It touches nothing but that folder. docs/apps.md has the format.
+// It touches nothing but that folder. docs/apps-own.md has the format.
 package folder
 
 import (
@@ -170,7 +170,7 @@ func read(name string, dir fs.FS) (*Folder, []string) {
 		}
 	}
 	if !described {
-		m.add(infoFile, "it is missing; docs/apps.md has an example")
+		m.add(infoFile, "it is missing; docs/apps-own.md has an example")
 	}
 	if len(m) == 0 { // else one mistake would cause others
 		f.check(&m, places)

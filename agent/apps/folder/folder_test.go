@@ -19,7 +19,7 @@ const catalogue = "../../../packaging/apps/catalogue"
 // example returns the files of the folder that the manual shows.
 func example(t testing.TB) (info, manifests string) {
 	text, err := os.ReadFile("../../../docs/apps-own.md")
-	blocks := strings.Split(string(text), "```yaml\n")
+	blocks := strings.Split(string(text), "```yml\n")
 	if err != nil || len(blocks) < 3 {
 		t.Fatalf("the manual has no example: %v", err)
 	}

@@ -120,6 +120,7 @@ type Facts struct {
 	Port       int          `json:"port"`
 	Told       []netip.Addr `json:"told,omitempty"`    // addresses that the server has for its API
 	Volumes    []string     `json:"volumes,omitempty"` // of local-path
+	Apps       []string     `json:"apps,omitempty"`    // that have their data here
 
 	Candidate bool         `json:"candidate,omitempty"`
 	VIP       netip.Prefix `json:"vip,omitzero"`

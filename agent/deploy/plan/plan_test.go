@@ -246,6 +246,7 @@ func TestUndo(t *testing.T) {
 		steps, says string
 	}{
 		"a worker":            {[]Board{pi(1, master), pi(2, worker, photos)}, "pi2:resign,uninstall,delete-node,forget", "the volume /photos"},
+		"an application":      {[]Board{pi(1, master), pi(2, worker, func(b *Board) { b.Apps = []string{"wiki"} })}, "pi2:resign,uninstall,delete-node,forget", "the application wiki stops"},
 		"the last standby":    {[]Board{pi(1, master), pi(2, standby)}, "pi2:resign,uninstall,delete-node,forget", "no standby is left"},
 		"k3s was there":       {[]Board{pi(1, master), pi(2, standby, byHand, photos)}, "pi2:resign,forget", "stays [] [its copy of the cluster's data and keys]"},
 		"nothing was added":   {[]Board{pi(1, master), pi(2, agent)}, "", "nothing to take back"},

@@ -43,6 +43,9 @@ func Undo(c Cluster, node string) api.Job {
 	if m.Candidate && c.Master != "" && len(rest) > 0 && !slices.ContainsFunc(rest, func(o Board) bool { return (o.Candidate || o.Standby) && o.Node != c.Master }) {
 		j.Warnings = []string{"no standby is left afterwards, so the loss of " + c.Master + " ends the cluster"}
 	}
+	for _, name := range when(m.Brought, b.Apps...) {
+		j.Warnings = append(j.Warnings, "the application "+name+" stops, and its data stays on "+b.Node+": `sudo relevo app move "+name+"` takes it to another board")
+	}
 	j.Boards = []api.JobBoard{out}
 	j.add(b.Node, Args{Name: b.Name, DataDir: b.DataDir, First: len(rest) == 0},
 		slices.Concat([]string{Resign}, when(m.Brought, Uninstall), when(m.Brought && c.Master != "" && c.Master != b.Node, DeleteNode), []string{Forget})...)

@@ -113,7 +113,11 @@ func (u Units) Begin(ctx context.Context, o Order) (began bool, err error) {
 func (u Units) start(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 	defer cancel()
-	return u.Manager.Start(ctx, unit(id))
+	err := u.Manager.Start(ctx, unit(id))
+	if _, absent := os.Lstat(outcomeFile(u.Dir, id)); absent == nil { // a quick step has ended before its unit is seen active
+		return nil
+	}
+	return err
 }
 
 func (u Units) forgetOld() {

@@ -1,6 +1,7 @@
 package step
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -27,6 +28,10 @@ type manager struct {
 
 func (m *manager) Start(_ context.Context, unit string) error {
 	ctx, cancel := context.WithCancel(context.Background())
+	if unit == "relevo-step@quick.service" {
+		defer cancel()
+		return cmp.Or(Run(ctx, m.dir, "quick", m.list, io.Discard), errors.New("it is inactive (success)"))
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.starts, m.runs[unit] = m.starts+1, cancel
@@ -84,6 +89,7 @@ func TestUnits(t *testing.T) {
 		if m.starts != 1 {
 			t.Errorf("one order has started %d units", m.starts)
 		}
+		want(Order{ID: "quick", Name: "echo", Args: []byte("8"), Question: true}, api.JobDone, "8")
 		want(Order{ID: "b", Name: "sh -c reboot"}, api.JobFailed, "does not know the step")
 		want(Order{ID: "c", Name: "wait", Question: true}, api.JobFailed, "does not know the step") // it would pass the audit by
 		want(Order{ID: "killed", Name: "wait"}, api.JobFailed, "its process was killed")

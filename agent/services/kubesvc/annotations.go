@@ -70,6 +70,7 @@ type wishes struct {
 	txts         map[string][]string // by port, beside txt
 	description  string
 	host         string // host label
+	ownHost      string // that of relevo.dev/host, which holds at the virtual IP, too
 	public       bool
 	marked       bool // for other domains
 	withheld     bool
@@ -141,6 +142,7 @@ func (w *wishes) readOurs(a map[string]string) {
 				w.complain(key, "%q: letters, digits and hyphens within are allowed", v)
 				w.host = ""
 			}
+			w.ownHost = w.host
 		case name == "domains":
 			word := strings.ToLower(strings.TrimSpace(v))
 			w.marked = word == "true" || word == "yes"

@@ -145,6 +145,7 @@ func TestTranslate(t *testing.T) {
 		"external-dns, capitals":     {view(edited(t, `relevo.dev/publish": "true"`, `external-dns.kubernetes.io/hostname": "shop.LOCAL"`)), annotated, atVIP, "default/web/http: shop|_http._tcp home-kubernetes 192.168.1.100 30080\n"},
 		"external-dns, other's":      {view(edited(t, `relevo.dev/publish": "true"`, `external-dns.kubernetes.io/hostname": "shop.local", "external-dns.kubernetes.io/controller": "other"`)), annotated, atVIP, ""},
 		"a host of its own":          {view(edited(t, append(status(`{"ip": "192.168.1.200"}`), `relevo.dev/publish`, `relevo.dev/host": "shop.local", "relevo.dev/publish`)...)), annotated, atVIP, "default/web/http: web|_http._tcp shop 192.168.1.200 80\n"},
+		"its own host at the VIP":    {view(edited(t, `relevo.dev/publish`, `relevo.dev/host": "shop", "relevo.dev/publish`)), annotated, atVIP, "default/web/http: web|_http._tcp shop 192.168.1.100 30080\n"},
 		"no node port was given yet": {view(edited(t, `, "nodePort": 30080`, ``)), annotated, atVIP, ""},
 	} {
 		got, _ := Translate(c.view, c.set, c.at)

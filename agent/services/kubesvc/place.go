@@ -14,7 +14,7 @@ func (t *translation) locate(m *wantedPort, w wishes, endpoints []string) bool {
 	for _, addrs := range [][]netip.Addr{w.targets, sv.LoadBalancer, sv.ExternalIPs} {
 		if addrs = t.order(addrs); len(addrs) > 0 {
 			m.offer.Addrs, m.offer.Port = addrs, m.port.Port
-			m.offer.Host = cmp.Or(w.host, t.hostOf(addrs[0], label(sv.Name+"-"+sv.Namespace)))
+			m.offer.Host = cmp.Or(w.ownHost, t.hostOf(addrs[0], cmp.Or(w.host, label(sv.Name+"-"+sv.Namespace))))
 			return m.offer.Port > 0
 		}
 	}
@@ -23,7 +23,7 @@ func (t *translation) locate(m *wantedPort, w wishes, endpoints []string) bool {
 	}
 	m.offer.Port = m.port.NodePort
 	if t.place.VIP.IsValid() && family(sv, t.place.VIP) && t.servesHere(sv, endpoints) {
-		m.offer.Addrs, m.offer.Host = []netip.Addr{t.place.VIP}, cmp.Or(w.host, t.place.VIPHost)
+		m.offer.Addrs, m.offer.Host = []netip.Addr{t.place.VIP}, cmp.Or(w.ownHost, t.place.VIPHost)
 		return true
 	}
 	if len(t.nodes) == 0 { // this host runs it, as far as is known

@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/controlplane/k3s"
@@ -178,6 +179,7 @@ func (b *board) describeK3s(ctx context.Context, f *plan.Facts) {
 		f.Settings = slices.Sorted(maps.Keys(s.Shared()))
 	}
 	f.Volumes = volumes(cmp.Or(s.Get("default-local-storage-path"), filepath.Join(f.DataDir, "storage")), f.DataDir)
+	f.Apps = data.Kept(data.Root)
 	if found.Runs {
 		f.API, _ = askAPI(ctx, f.DataDir, f.Port) // the steps wait for one that does not answer yet
 	}

@@ -164,7 +164,7 @@ func newAppCheckCommand(a *app) *cobra.Command {
 				for _, text := range mistakes {
 					fmt.Fprintln(a.stdout, sanitize.Printable(dir+": "+text))
 				}
-				err = errors.New("correct that, and check again; docs/apps.md has the format")
+				err = errors.New("correct that, and check again; docs/apps-own.md has the format")
 			}
 			return err
 		},

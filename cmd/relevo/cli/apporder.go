@@ -181,7 +181,7 @@ func (j *jobCommand) runApp(cmd *cobra.Command, o api.Order) error {
 	}
 	x, err := j.followApp(ctx, c, p.Name)
 	if err == nil && x != nil && x.Failed != nil && x.Failed.Verb == o.Verb {
-		err = fmt.Errorf("the %s of %s has failed: %s\nIts state now: %s", workName(o.Verb), x.Name, x.Failed.Why, x.State)
+		err = fmt.Errorf("the %s of %s has failed: %s\nIts state now: %s. When that is mended, type the command again", workName(o.Verb), x.Name, x.Failed.Why, x.State)
 	}
 	if err != nil && j.out == formatTable {
 		return err
