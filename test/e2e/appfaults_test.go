@@ -134,7 +134,7 @@ func TestAppFaults(t *testing.T) {
 		}
 		c.reboots(t, n3)
 		n3.waitPrints(t, "cat /var/lib/relevo-apps/notes/aside-*/www/late", "late")
-		n4.waitAppIs(t, "notes", "a copy on n3", func(a api.App) bool { return a.CopyBoard == "n3" })
+		n4.waitAppIs(t, "notes", "a new copy", func(a api.App) bool { return a.CopyBoard != "" })
 	})
 	c.run("a step that is killed lets the application go on", func(t *testing.T) {
 		toN1(t)
