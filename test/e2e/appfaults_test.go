@@ -147,6 +147,8 @@ func TestAppFaults(t *testing.T) {
 		n4.waitAppIs(t, "notes", "the failure of the copy", func(a api.App) bool { return a.Work == nil && a.Failed != nil })
 	})
 	c.run("full disks", func(t *testing.T) {
+		n4.types(t, "app copy notes --copy-on n3", 0)
+		n1.must(t, "rm -rf /var/lib/relevo-apps/notes")
 		n1.plugStick(t, 96)
 		n4.types(t, "app copy notes --copy-on n1:"+stick, 0, "n1 has a copy")
 		n2.must(t, "head -c 100M /dev/urandom >"+notesData+"/film")
