@@ -304,6 +304,14 @@ type Change struct {
 	By        string    `json:"by,omitempty"` // the person who ordered it
 	Reason    string    `json:"reason"`
 	Notes     []string  `json:"notes,omitempty"` // the evidence for the decision
+	// Released means that Previous gave its term back. Otherwise it fell silent, and FailedAt is when it was
+	// last heard; zero = not known.
+	Released bool      `json:"released,omitempty"`
+	FailedAt time.Time `json:"failed_at,omitzero"`
+	// ServedAt is when the API of Holder worked; zero = it has not said so.
+	ServedAt time.Time `json:"served_at,omitzero"`
+	// Lossless means that Holder began to serve with every write that the API had acknowledged.
+	Lossless bool `json:"lossless,omitempty"`
 	// Steps of the takeover, if the answering agent knows them.
 	Steps []Step `json:"steps,omitempty"`
 }

@@ -93,6 +93,11 @@ func (a *Arbiter) awaited(now Time) string {
 	return ""
 }
 
+// LosslessNote is among the notes of a term whose holder is known to have every acknowledged write.
+func LosslessNote(holder string) string {
+	return "no acknowledged write is lost, since " + holder + " has each"
+}
+
 // judgeLoss tells whether the successor has all acknowledged writes, and holds back one that has not while
 // another may come (S8).
 func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
@@ -111,7 +116,7 @@ func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 	}
 	switch j.Lossless = a.hasAll(r) && a.fact.ServedTerm == a.fact.Term; {
 	case j.Lossless:
-		j.Notes = append(j.Notes, "no acknowledged write is lost, since "+j.To+" has each")
+		j.Notes = append(j.Notes, LosslessNote(j.To))
 	case len(names) > 0 && !a.hasAll(r):
 		j.Notes = append(j.Notes, "the last writes may be lost, since "+strings.Join(names, " and ")+" confirmed them and cannot bring them")
 	default:

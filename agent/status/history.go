@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -40,7 +43,7 @@ func (r *Reporter) handleHistory(context.Context, string, cluster.Empty) (api.Hi
 		return out, fmt.Errorf("%s is no voter or candidate yet", r.node)
 	}
 	for _, h := range slices.Backward(s.History) {
-		c := api.Change{Term: h.Term, Holder: h.Holder, Previous: h.Previous, At: sanitize.Time(h.At), Automatic: h.Automatic, By: h.By, Reason: h.Reason, Notes: h.Notes}
+		c := changeOf(h)
 		if steps := r.parts.Mastership.Steps(); steps != nil && h.Term == s.Term && h.Holder == r.node {
 			for _, step := range *steps {
 				c.Steps = append(c.Steps, api.Step{Name: step.Name, Seconds: step.Took.Seconds(), Error: step.Err})
@@ -49,4 +52,29 @@ func (r *Reporter) handleHistory(context.Context, string, cluster.Empty) (api.Hi
 		out.Changes = append(out.Changes, c)
 	}
 	return out, nil
+}
+
+// changeOf describes a change of master. Its times and its loss are read from the notes: the replicated state can get
+// no new field, since an older agent would halt at it.
+func changeOf(h quorum.Change) api.Change {
+	c := api.Change{Term: h.Term, Holder: h.Holder, Previous: h.Previous, At: sanitize.Time(h.At), Automatic: h.Automatic, By: h.By, Reason: h.Reason, Notes: h.Notes, Released: h.Released}
+	if silent, ok := noted(h.Notes, h.Previous+": renewed "); ok && !h.Released {
+		c.FailedAt = sanitize.Time(h.At.Add(-silent))
+	}
+	if took, ok := noted(h.Notes, h.Holder+" promoted in "); ok {
+		c.ServedAt, c.Lossless = sanitize.Time(h.At.Add(took)), slices.Contains(h.Notes, lease.LosslessNote(h.Holder))
+	}
+	return c
+}
+
+// noted returns the duration that follows the beginning of a note.
+func noted(notes []string, beginning string) (time.Duration, bool) {
+	for _, note := range notes {
+		if rest, ok := strings.CutPrefix(note, beginning); ok {
+			word, _, _ := strings.Cut(rest, " ")
+			d, err := time.ParseDuration(strings.TrimSuffix(word, ":"))
+			return d, err == nil
+		}
+	}
+	return 0, false
 }

@@ -4,6 +4,7 @@ import {h} from './dom.js';
 import {t, word, number, ago, date} from './words.js';
 import {ask, known, changed} from './cluster.js';
 import {badge, button, said, waiting} from './parts.js';
+import {story, unplanned} from './story.js';
 
 export const questions = ['history', 'audit', 'health/day'];
 const portion = 50;
@@ -24,16 +25,15 @@ function explanation(change, answer) {
   if (!answer) return waiting();
   if (answer instanceof Error) return h('p', said(answer.message));
   const offset = sight => `${number(Math.round((new Date(sight.at) - new Date(answer.knew ?? change.at)) / 100) / 10 || 0)} s`;
-  return h('div.card', change.notes?.map(note => h('p', said(note))),
+  return h('div.card', [change.reason, ...change.notes ?? []].map(note => h('p', said(note))),
     answer.timeline?.length ? h('ol.sights', answer.timeline.map(s => h('li', h('span.quiet', offset(s)), h('span', h('strong', s.node), ' ', said(s.text)))))
       : h('p.quiet', t('event.forgotten')));
 }
 
 // Each source gives its events. Only those that are shown are drawn.
 const sources = {
-  masters: () => known.history.changes.map(c => ({at: c.at, tone: c.automatic && c.previous ? 'warning' : 'main', draw: () => [
-    h('p', h('strong', t(!c.previous || c.previous === c.holder ? 'event.master' : c.automatic ? 'event.failover' : 'event.switchover', c))),
-    h('p', said(c.reason)),
+  masters: () => known.history.changes.map(c => ({at: c.at, tone: unplanned(c) ? 'warning' : 'main', draw: () => [
+    h('p', h('strong', story(c))),
     h('p', button(t('event.why'), () => toggle(c.term), {'aria-expanded': `${opened.has(c.term)}`})),
     opened.has(c.term) && explanation(c, opened.get(c.term))]})),
   conditions: () => Object.entries(known['health/day']?.nodes ?? {}).flatMap(([node, day]) => (day.changes ?? []).map(c => ({

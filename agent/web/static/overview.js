@@ -6,10 +6,12 @@ import {known, may, stale} from './cluster.js';
 import {badge, copyable, said} from './parts.js';
 import {action, advice} from './actions.js';
 import {progress} from './deploy.js';
+import {story, unplanned} from './story.js';
 import {allServices, tiles} from './services.js';
 
-export const questions = ['members', 'job'];
+export const questions = ['members', 'job', 'history'];
 const mostTiles = 12;
+const mostFailovers = 3;
 
 const deploying = () => known.job?.job?.state === 'running';
 
@@ -69,6 +71,14 @@ function jobCard(job) {
     progress(job, job.state === 'running' ? action('job-stop') : job.state === 'failed' && job.verb === 'deploy' && action('deploy'));
 }
 
+// happened tells of the failovers of the last day, and of an older one whose board is still missing.
+function happened() {
+  const missing = node => known.members?.members.some(m => m.node === node && m.status === 'failed');
+  const failovers = known.history?.changes.filter((c, i) => unplanned(c) && (age(c.at) < 86400 || i === 0 && missing(c.previous))) ?? [];
+  return failovers.length > 0 && [h('h2', t('happened')),
+    h('div.card.stack', failovers.slice(0, mostFailovers).map(c => h('p', story(c))), h('p', h('a', {href: '#events'}, t('happened.more'))))];
+}
+
 export function view() {
   const status = known.status;
   const {tone, title, sentence} = verdict(status);
@@ -76,6 +86,7 @@ export function view() {
   return [
     h(`section.verdict.${stale() ? 'off' : tone}`, h('span', {'aria-hidden': true}, stale() ? '?' : tone === 'ok' ? '✓' : '!'),
       h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', stale() && `${t('verdict.last')} `, sentence))),
+    h('section', happened()),
     h('div', jobCard(known.job?.job)),
     h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(p => p.do?.startsWith('wait')) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problem))]),
     h('section', pages.length > 0 && [h('h2', t('view.services')), tiles(pages.slice(0, mostTiles)),

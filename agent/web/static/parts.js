@@ -3,8 +3,11 @@
 import {h, speak} from './dom.js';
 import {t, language} from './words.js';
 
-// said shows a sentence of the agent. It speaks English, and puts commands between backticks.
-export const said = text => text && h('bdi', {lang: 'en'}, text.split('`').map((part, i) => i % 2 ? h('code', part) : part));
+// withCode shows a text that has commands between backticks.
+export const withCode = text => text.split('`').map((part, i) => i % 2 ? h('code', part) : part);
+
+// said shows a sentence of the agent, which speaks English.
+export const said = text => text && h('bdi', {lang: 'en'}, withCode(text));
 
 export const notes = (tone, texts = []) => texts.map(text => h(`p.note.${tone}`, said(text)));
 

@@ -23,6 +23,13 @@ export function date(time) {
   return dates.format(new Date(time));
 }
 
+// moment returns "at 14:02", with the day unless that is today.
+export function moment(time) {
+  const at = new Date(time);
+  const values = {time: at.toLocaleTimeString(locale, {timeStyle: 'short'}), day: at.toLocaleDateString(locale, {day: 'numeric', month: 'long'})};
+  return t(age(time) < 86400 && at.getDate() === new Date(Date.now() - ahead).getDate() ? 'moment.today' : 'moment.day', values);
+}
+
 // ahead is how far the browser's clock is ahead of the cluster's, if that is more than a minute.
 let ahead = 0;
 

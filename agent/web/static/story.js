@@ -1,0 +1,17 @@
+// A change of master in a few sentences.
+
+import {t, number, moment} from './words.js';
+import {withCode} from './parts.js';
+
+// unplanned reports whether the master changed because one failed.
+export const unplanned = c => Boolean(c.previous) && c.previous !== c.holder && (c.automatic || Boolean(c.failed_at));
+
+// story says no more than the voters have noted. Without served_at the new master may not have come up.
+export function story(c) {
+  const values = {...c, when: moment(c.failed_at ?? c.at), seconds: number(Math.round((Date.parse(c.served_at) - Date.parse(c.failed_at)) / 1000))};
+  const keys = !c.previous || c.previous === c.holder ? ['story.master'] : [
+    !unplanned(c) ? 'story.switchover' : c.released ? 'story.unfit' : c.failed_at ? 'story.failed' : 'story.missed',
+    !c.served_at ? 'story.chosen' : unplanned(c) && (c.failed_at ? 'story.after' : 'story.took'),
+    c.served_at && (c.lossless ? 'story.lossless' : 'story.loss')];
+  return withCode(keys.filter(Boolean).map(key => t(key, values)).join(' '));
+}
