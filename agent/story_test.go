@@ -1,18 +1,26 @@
 package agent
 
 import (
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/services/catalog"
+	"relevo.dev/relevo/agent/status/story"
 )
 
 // TestWholeStory: each board tells when the master failed and when the next one served, also one without a vote.
 func TestWholeStory(t *testing.T) {
 	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *world) {
 		w.ready("n1", 1)
-		w.host("v3").becomeArbiter()
-		w.ready("n1", 1)
+		w.until(time.Minute, "an arbiter that outlives n1 has heard it", func() bool {
+			e, _ := w.host("n1").ask().Explain(t.Context(), 0)
+			return e.Arbiter != "n1" && strings.HasPrefix(lease.NoteOf(e.Holder, "n1"), "n1: renewed")
+		})
 		w.host("n1").crash()
 		failed := time.Now()
 		w.until(time.Minute, "n2 serves", w.host("n2").serving)
@@ -27,6 +35,45 @@ func TestWholeStory(t *testing.T) {
 			})
 			if c.FailedAt.Sub(failed).Abs() > w.host(node).cfg.LeaseTTL/3 || c.ServedAt.Before(c.At) || c.ServedAt.After(time.Now()) || c.Released {
 				t.Errorf("n1 failed at %v, and %s tells %+v", failed, node, c)
+			}
+		}
+	})
+}
+
+// TestWholeEvents: all boards tell the same of what went and came, also one that was off or cut off meanwhile.
+func TestWholeEvents(t *testing.T) {
+	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *world) {
+		var want []string
+		step := func(do func(), news ...string) {
+			t.Helper()
+			do()
+			time.Sleep(90 * time.Second)
+			want = append(want, news...)
+		}
+		shop := func(health catalog.Health) func() {
+			return func() {
+				w.host("v3").catalog().Set(catalog.File, []catalog.Entry{{ID: "x", Name: "Shop", Type: "_http._tcp", Port: 80, Health: health}}, nil)
+			}
+		}
+		cut := func(off bool) func() {
+			return func() { w.cutBetween(w.hosts[3:], w.hosts[:3], off) }
+		}
+		step(func() {})
+		step(shop(catalog.OK), "v3 Shop true")
+		step(shop(catalog.Checking))
+		step(shop(catalog.Failing), "v3 Shop false")
+		step(w.host("n2").crash, "n2  false")
+		step(w.host("n2").boot, "n2  true")
+		step(cut(true), "m4  false")
+		step(cut(false), "m4  true")
+		for _, h := range w.hosts {
+			told, err := component[*story.Teller](h).Events(t.Context())
+			var got []string
+			for _, e := range slices.Backward(told.Events) {
+				got = append(got, fmt.Sprintf("%s %s %v", e.Node, e.Service, e.Up))
+			}
+			if err != nil || !slices.Equal(got, want) {
+				t.Errorf("%s tells %q, %v; want %q", h.cfg.Node, got, err, want)
 			}
 		}
 	})

@@ -91,7 +91,7 @@ func TestWholeWebSessions(t *testing.T) {
 		link, late := stranger.link(v3, "kitchen", api.Viewer), stranger.link(v3, "late", api.Admin)
 		viewer, operator := stranger.login(link), stranger.login(stranger.link(v3, "desk", api.Operator))
 		stranger.want("login", link, 410, "used already")
-		for _, question := range []string{"status", "members", "services", "health", "health/day", "history", "explain?term=1", "audit"} {
+		for _, question := range []string{"status", "members", "services", "health", "health/day", "history", "history/events", "explain?term=1", "audit"} {
 			viewer.want(question, "", 200, "")
 			stranger.want(question, "", 401, "")
 			viewer.with("Relevo-Session", "").want(question, "", 401, "") // as a service on another port of the board

@@ -25,6 +25,7 @@ import (
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/domains"
 	"relevo.dev/relevo/agent/status"
+	"relevo.dev/relevo/agent/status/story"
 )
 
 // wire makes the components, from the lowest layer up: each gets the ones that it calls. A new feature takes one
@@ -59,6 +60,7 @@ func (a *agent) wire() {
 	add(a, deploy.New(c, a.audit, runner))
 	applications := add(a, apps.New(c, a.audit, runner, a.mastership))
 
+	add(a, story.New(c, a.services))
 	a.status = add(a, status.New(c, h, status.Parts{Apps: applications, Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
 		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
 		Root: cmp.Or(o.HealthRoot, "/"), Features: a.door.reports}))

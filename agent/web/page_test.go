@@ -59,8 +59,9 @@ func crowd(boards, services int) map[string]any {
 	return map[string]any{
 		"login": api.Access{Name: "tablet", Role: api.Operator}, "members": members, "health": nodes, "health/day": days,
 		"services": api.Services{Services: list}, "services?browse": api.Services{},
-		"history": api.History{Changes: []api.Change{{Term: 2, Holder: "pi1", Previous: "pi2", Automatic: true, At: now, Reason: markup}}},
-		"audit":   api.Audit{Records: []api.AuditRecord{{At: now, By: markup, Action: "pause", Outcome: api.Denied, Why: markup}}},
+		"history":        api.History{Changes: []api.Change{{Term: 2, Holder: "pi1", Previous: "pi2", Automatic: true, At: now, Reason: markup}}},
+		"history/events": api.Happenings{Events: []api.Happening{{At: now, Node: "pi2"}, {At: now, Node: "pi2", Service: markup}}},
+		"audit":          api.Audit{Records: []api.AuditRecord{{At: now, By: markup, Action: "pause", Outcome: api.Denied, Why: markup}}},
 		"status": api.Status{Cluster: "home", Node: "pi3", Master: &api.Master{Node: "pi1", API: "ok"}, Failover: api.Failover{Possible: true, To: "pi2"},
 			Quorum: api.Quorum{Voters: 3, Online: 3, HaveQuorum: true}, Standbys: []api.Standby{{Node: "pi2", Ready: true, Hot: true, LagSeconds: &lag}},
 			Problems: []api.Problem{{Severity: api.Warning, What: markup, Do: "`sudo relevo acknowledge`, or `sudo relevo resume --force`, or `sudo relevo remove pi4`"}}},
@@ -100,13 +101,13 @@ func TestPageWithHostileNames(t *testing.T) {
 	b.See("hot standby")
 	// Force, and what the role does not permit, is no button.
 	equal("[...document.querySelectorAll('.stack button')].map(e => e.textContent).join()", "Acknowledge failovers,Copy,Copy")
-	for _, v := range [][2]string{{"Overview", "Agnp.exe"}, {"Boards", "OfANewerAgent"}, {"Events", "pi4: It is too hot"}, {"Services", "Stopped answering 3 hours ago"}, {"List", "Micro-cloud"}} {
+	for _, v := range [][2]string{{"Overview", "Agnp.exe"}, {"Boards", "OfANewerAgent"}, {"Events", "pi4: It is too hot"}, {"Who did what", "not allowed"}, {"Services", "Stopped answering 3 hours ago"}, {"List", "Micro-cloud"}} {
 		b.Press(v[0])
 		b.See(v[1])
 		b.See(markup)
 		equal("document.querySelectorAll('main img').length", "0")
 		equal("[...document.links].filter(a => ![location.origin, 'http://192.0.2.1'].includes(a.origin)).join()", "")
-		b.Inspect("hostile-" + strings.ToLower(v[0]))
+		b.Inspect("hostile-" + strings.ToLower(strings.Fields(v[0])[0]))
 	}
 	b.Press("Printer")
 	equal("document.querySelector('tbody').innerText.split('\\t')[0]", "Service 9")

@@ -64,7 +64,7 @@ func New(cfg Config) *Server {
 	mux.HandleFunc("POST /api/logout", s.withSession(s.logout))
 	mux.HandleFunc("POST /api/qr", s.withSession(serveQR))
 	mux.HandleFunc("POST /api/do", s.withSession(forward))
-	for _, question := range []string{"status", "members", "services", "health", "health/day", "history", "explain", "audit", "job", "apps"} {
+	for _, question := range []string{"status", "members", "services", "health", "health/day", "history", "history/events", "explain", "audit", "job", "apps"} {
 		mux.HandleFunc("GET /api/"+question, s.withSession(forward))
 	}
 	s.routes = http.NewCrossOriginProtection().Handler(http.MaxBytesHandler(mux, maxBody))

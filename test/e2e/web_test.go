@@ -83,6 +83,8 @@ func webTest(t *testing.T, c *cluster) {
 	ok(t, master.Boot(within(t, time.Minute)))
 	b.Press("Events")
 	b.See(next + " took over")
+	b.See("The board " + master.Name + " stopped answering.")
+	b.See("Photo album\u2069 stopped.")
 	b.Press("Why?")
 	b.Wait("document.querySelector('.sights li')")
 	b.Inspect("events")

@@ -1,14 +1,14 @@
-// What has happened: changes of master with their reasons, conditions of boards, and who did what.
+// What has happened: the story of boards and services, and apart from it who did what.
 
 import {h} from './dom.js';
-import {t, word, number, ago, date} from './words.js';
+import {t, word, number, ago, apart, date} from './words.js';
 import {ask, known, changed} from './cluster.js';
 import {badge, button, said, waiting} from './parts.js';
 import {story, unplanned} from './story.js';
 
-export const questions = ['history', 'audit', 'health/day'];
+export let questions = ['history', 'history/events', 'health/day']; // those of the tab that is open
 const portion = 50;
-const chosen = {kind: 'all', shown: portion};
+const chosen = {tab: 'story', shown: portion};
 const opened = new Map(); // by term: the explanation, an error, or null while it is asked for
 
 async function toggle(term) {
@@ -30,35 +30,43 @@ function explanation(change, answer) {
       : h('p.quiet', t('event.forgotten')));
 }
 
-// Each source gives its events. Only those that are shown are drawn.
-const sources = {
-  masters: () => known.history.changes.map(c => ({at: c.at, tone: unplanned(c) ? 'warning' : 'main', draw: () => [
-    h('p', h('strong', story(c))),
-    h('p', button(t('event.why'), () => toggle(c.term), {'aria-expanded': `${opened.has(c.term)}`})),
-    opened.has(c.term) && explanation(c, opened.get(c.term))]})),
-  conditions: () => Object.entries(known['health/day']?.nodes ?? {}).flatMap(([node, day]) => (day.changes ?? []).map(c => ({
-    at: c.since, tone: c.status ? 'warning' : 'ok', draw: () => [
-      h('p', h('strong', `${node}: ${word('condition', c.type)}`), ' ', !c.status && badge('off', t(c.status === false ? 'event.over' : 'unknown'))),
-      c.status && h('p', said(c.message))]}))),
-  orders: () => (known.audit?.records ?? []).filter(r => r.action !== 'new term').map(r => ({at: r.at, tone: 'off', draw: () => [
-    h('p', h('strong', h('bdi', r.by || r.node)), ': ', said(`${r.action} ${r.target ?? ''}`), ' ', r.outcome !== 'done' && badge('warning', word('outcome', r.outcome))),
-    h('p', h('bdi', r.why))]})),
+// Each of these returns rows. Only those that are shown are drawn.
+const masters = () => (known.history?.changes ?? []).map(c => ({at: c.at, tone: unplanned(c) ? 'warning' : 'main', draw: () => [
+  h('p', story(c)),
+  h('p', button(t('event.why'), () => toggle(c.term), {'aria-expanded': `${opened.has(c.term)}`})),
+  opened.has(c.term) && explanation(c, opened.get(c.term))]}));
+
+const comings = () => (known['history/events']?.events ?? []).map(e => ({at: e.at, tone: e.up ? 'ok' : e.service ? 'warning' : 'critical', draw: () =>
+  h('p', t(`event.${e.service ? 'service' : 'board'}.${e.up ? 'up' : 'down'}`, {...e, service: apart(e.service)}),
+    e.service && e.node && [' ', badge('off', e.node)])}));
+
+const conditions = () => Object.entries(known['health/day']?.nodes ?? {}).flatMap(([node, day]) => (day.changes ?? []).map(c => ({
+  at: c.since, tone: c.status ? 'warning' : 'ok', draw: () => [
+    h('p', `${node}: ${word('condition', c.type)}`, ' ', !c.status && badge('off', t(c.status === false ? 'event.over' : 'unknown'))),
+    c.status && h('p.quiet', said(c.message))]})));
+
+const orders = () => (known.audit?.records ?? []).filter(r => r.action !== 'new term').map(r => ({at: r.at, tone: 'off', draw: () => [
+  h('p', h('strong', h('bdi', r.by || r.node)), ': ', said(`${r.action} ${r.target ?? ''}`), ' ', r.outcome !== 'done' && badge('warning', word('outcome', r.outcome))),
+  h('p.quiet', h('bdi', r.why))]}));
+
+const tabs = {
+  story: {questions, rows: () => [...masters(), ...comings(), ...conditions()]},
+  audit: {questions: ['audit'], rows: orders},
 };
 
 function choose(what) {
-  Object.assign(chosen, what);
+  Object.assign(chosen, {shown: portion}, what);
+  questions = tabs[chosen.tab].questions;
   changed();
 }
 
 export function view() {
-  const kinds = Object.keys(sources);
-  const events = known.history && kinds.filter(kind => ['all', kind].includes(chosen.kind)).flatMap(kind => sources[kind]())
-    .filter(e => e.at).sort((a, b) => Date.parse(b.at) - Date.parse(a.at));
+  const rows = tabs[chosen.tab].rows().filter(e => e.at).sort((a, b) => Date.parse(b.at) - Date.parse(a.at));
   return [
     h('h1', t('view.events')),
-    h('div.tabs', ['all', ...kinds].map(kind => button(t(`events.${kind}`), () => choose({kind}), {'aria-pressed': `${kind === chosen.kind}`}))),
-    !events ? waiting() : !events.length ? h('p.quiet', t('events.none'))
-      : h('ol.timeline', events.slice(0, chosen.shown).map(e => h(`li.${e.tone}`, h('p.quiet', `${ago(e.at)} · ${date(e.at)}`), e.draw()))),
-    events?.length > chosen.shown && h('p', button(t('more'), () => choose({shown: chosen.shown + portion}))),
+    h('div.tabs', Object.keys(tabs).map(tab => button(t(`events.${tab}`), () => choose({tab}), {'aria-pressed': `${tab === chosen.tab}`}))),
+    rows.length ? h('ol.timeline', rows.slice(0, chosen.shown).map(e => h(`li.${e.tone}`, h('p.quiet', `${ago(e.at)} · ${date(e.at)}`), e.draw())))
+      : questions.some(q => known[q]) ? h('p.quiet', t('events.none')) : waiting(),
+    rows.length > chosen.shown && h('p', button(t('more'), () => choose({shown: chosen.shown + portion}))),
   ];
 }

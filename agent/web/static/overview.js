@@ -1,7 +1,7 @@
 // The first view answers two questions: is all well, and where are my services?
 
 import {h} from './dom.js';
-import {t, number, ago, age} from './words.js';
+import {t, number, ago, age, apart, list} from './words.js';
 import {known, may, stale} from './cluster.js';
 import {badge, copyable, said} from './parts.js';
 import {action, advice} from './actions.js';
@@ -28,7 +28,11 @@ export function verdict({term, master, failover, problems, pause, quorum}) {
   const sentence = `${who}; ${t(pause ? 'failover.paused' : failover.possible ? 'failover.to' : 'failover.none', failover)}.`;
   if (pause) return {tone: 'warning', title: t('verdict.paused'), sentence};
   const tone = !failover.possible || problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : 'ok';
-  if (tone === 'ok' && known.services?.services.some(s => s.health === 'failing')) return {tone: 'warning', title: t('verdict.service'), sentence};
+  const silent = [...new Set(known.services?.services.filter(s => s.health === 'failing').map(s => apart(s.name)))];
+  if (tone === 'ok' && silent.length) {
+    const title = t(`verdict.${['service', 'services'][silent.length - 1] ?? 'services.many'}`, {names: list(silent.slice(0, 2)), first: silent[0], more: silent.length - 1});
+    return {tone: 'warning', title, sentence};
+  }
   return {tone, title: t(`verdict.${tone}`), sentence};
 }
 

@@ -9,6 +9,12 @@ const texts = new Map(Object.entries(await (await fetch(`texts/${language}.json`
 // t returns a text with its {placeholders} filled.
 export const t = (key, values) => texts.get(key).replace(/\{(\w+)\}/g, (_, name) => values[name]);
 
+// apart keeps a name from outside, whichever way it is written, from turning the sentence around it.
+export const apart = name => `\u2068${name}\u2069`;
+
+// list joins names with the language's "and".
+export const list = names => new Intl.ListFormat(locale).format(names);
+
 // word translates a word of the agent. A newer agent may use one that the page does not know.
 export const word = (group, name) => texts.get(`${group}.${name}`) ?? name;
 

@@ -1,0 +1,200 @@
+// Package story remembers which boards and services went and came, for the page.
+//
+// Each agent notes what it sees, in memory, when gossip or the catalog wake it. One that is asked compares its notes
+// with those of the voters: its own lack the time when it was off, and while it was cut off all others seemed lost.
+package story
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/services"
+	"relevo.dev/relevo/agent/services/catalog"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// Path is the call with which a member asks for the notes of this host.
+const Path = "/v1/story"
+
+const (
+	maxEvents = 128 // that an agent remembers
+	maxAtOnce = 16  // so that a board with many services does not push all else out
+	maxOthers = 4   // that are asked
+	// settled is how long after its start an agent still discovers boards and services. Those are no news.
+	settled = time.Minute
+	// together is how far apart two agents may notice the same event.
+	together = time.Minute
+)
+
+// notes is what one agent has seen.
+type notes struct {
+	Since  time.Time       `json:"since"`  // it has all events from then on
+	Events []api.Happening `json:"events"` // oldest first
+}
+
+// subject is a board, or a service.
+type subject struct{ node, service string }
+
+// Teller keeps the notes of this host, and answers [api.PathEvents].
+type Teller struct {
+	cluster *cluster.Directory
+	catalog *catalog.Catalog
+	changed chan struct{} // the catalog
+	started time.Time
+	up      map[subject]bool // at the last look; only Run uses it
+
+	mu     sync.Mutex
+	events []event
+}
+
+// event has its time by the monotonic clock, since a board without a clock of its own is set after its start.
+type event struct {
+	subject
+	at time.Time
+	up bool
+}
+
+// New makes a Teller.
+func New(c *cluster.Directory, s *services.Announcer) *Teller {
+	t := &Teller{cluster: c, catalog: s.Catalog, changed: make(chan struct{}, 1), started: time.Now()}
+	s.Watch(t.changed)
+	return t
+}
+
+// Register mounts Path, which guests may call, too, and the question of people.
+func (t *Teller) Register(mux *rpc.Mux) {
+	rpc.HandleGuests(mux, Path, func(context.Context, string, cluster.Empty) (notes, error) { return t.own(), nil })
+	mux.Questions = append(mux.Questions, api.Answer(api.PathEvents, t.Events))
+}
+
+// Run notes what changes until ctx ends.
+func (t *Teller) Run(ctx context.Context) error {
+	members := t.cluster.Pool.Watch()
+	for {
+		t.look(t.cluster.Pool.Members(), t.catalog.All())
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-members:
+		case <-t.changed:
+		}
+	}
+}
+
+// look notes what is not as it was at the last look. A service is down if its check fails, or if it is missing.
+func (t *Teller) look(members []gossip.Member, entries []catalog.Entry) {
+	up := map[subject]bool{}
+	for _, m := range members {
+		up[subject{node: m.Node}] = m.Status == gossip.Alive
+	}
+	for _, e := range entries {
+		s := subject{e.Node, e.Name}
+		if e.Origin == catalog.Kubernetes {
+			s.node = ""
+		}
+		if e.Origin == catalog.File || e.Origin == catalog.Kubernetes {
+			up[s] = up[s] || e.Announced() || e.Health == catalog.Checking && t.up[s]
+		}
+	}
+	var news []event
+	now := time.Now()
+	for s, was := range t.up {
+		if was != up[s] {
+			news = append(news, event{s, now, !was})
+		}
+	}
+	for s, is := range up {
+		if _, known := t.up[s]; is && !known && now.Sub(t.started) > settled {
+			news = append(news, event{s, now, true})
+		}
+	}
+	t.up = up
+	slices.SortFunc(news, func(a, b event) int { return cmp.Or(cmp.Compare(a.service, b.service), cmp.Compare(a.node, b.node)) })
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.events = append(t.events, news[:min(len(news), maxAtOnce)]...)
+	t.events = t.events[max(0, len(t.events)-maxEvents):]
+}
+
+// own returns the notes of this host, in the cluster's time.
+func (t *Teller) own() notes {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := t.cluster.Now().UTC()
+	n := notes{Since: now.Add(-time.Since(t.started))}
+	for _, e := range t.events {
+		n.Events = append(n.Events, api.Happening{At: now.Add(-time.Since(e.at)), Up: e.up, Node: e.node, Service: e.service})
+	}
+	if len(n.Events) == maxEvents {
+		n.Since = n.Events[0].At
+	}
+	return n
+}
+
+// Events returns what this host and the voters have seen. An older release has no notes.
+func (t *Teller) Events(ctx context.Context) (api.Happenings, error) {
+	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
+	defer cancel()
+	others := t.cluster.Voters(false)
+	all := []witness{{t.cluster.Config.Node, t.own()}}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, node := range others[:min(len(others), maxOthers)] {
+		wg.Go(func() {
+			var n notes
+			if t.cluster.Port.PostJSON(ctx, node, Path, cluster.Empty{}, &n) != nil {
+				return
+			}
+			sanitize.All(&n, maxEvents)
+			mu.Lock()
+			defer mu.Unlock()
+			all = append(all, witness{node, n})
+		})
+	}
+	wg.Wait()
+	slices.SortFunc(all, func(a, b witness) int { return cmp.Compare(a.node, b.node) })
+	return api.Happenings{Events: agreed(all)}, nil
+}
+
+type witness struct {
+	node string
+	notes
+}
+
+// saw reports whether a witness has noted an event, too.
+func (w witness) saw(e api.Happening) bool {
+	return slices.ContainsFunc(w.Events, func(x api.Happening) bool {
+		return x.Up == e.Up && x.Node == e.Node && x.Service == e.Service && x.At.Sub(e.At).Abs() < together
+	})
+}
+
+// agreed returns the events that most of those saw who could, each once and the newest first. A board that was cut
+// off has not seen its own loss, so it does not count against what concerns it.
+func agreed(all []witness) []api.Happening {
+	out := []api.Happening{}
+	for i, w := range all {
+		for _, e := range w.Events {
+			lead, told := 0, false
+			for j, other := range all {
+				switch {
+				case other.saw(e):
+					lead, told = lead+1, told || j < i
+				case other.node != e.Node && other.Since.Add(settled).Before(e.At):
+					lead--
+				}
+			}
+			if lead > 0 && !told {
+				out = append(out, e)
+			}
+		}
+	}
+	slices.SortStableFunc(out, func(a, b api.Happening) int { return b.At.Compare(a.At) })
+	return out
+}
