@@ -189,6 +189,9 @@ type Problem struct {
 	What     string   `json:"what"`          // one sentence
 	Why      string   `json:"why,omitempty"` // the evidence
 	Do       string   `json:"do,omitempty"`  // advice
+	// Code and Values say the same to a program, such as the page. An older agent gives none.
+	Code   Code   `json:"code,omitempty"`
+	Values Values `json:"values,omitzero"`
 }
 
 // Members lists the hosts in the pool.

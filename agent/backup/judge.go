@@ -32,8 +32,8 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 		r.Since, r.Apart, r.Failure = now, false, ""
 	}
 	w.Every, w.Apart = conf.Every.Seconds(), r.Apart
-	warn := func(what, why, do string) {
-		w.Problems = append(w.Problems, api.Problem{Severity: api.Warning, What: what, Why: why, Do: do})
+	warn := func(code api.Code, what, why, do string) {
+		w.Problems = append(w.Problems, api.Problem{Severity: api.Warning, Code: code, Values: api.Values{Node: node}, What: what, Why: why, Do: do})
 	}
 	olderThan := func(b *api.Backup, limit time.Duration) bool {
 		return limit > 0 && (b == nil && now.Sub(r.Since) > limit || b != nil && now.Sub(b.At) > limit)
@@ -42,21 +42,21 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 	checked := r.newest(now, func(b api.Backup) bool { return b.Checked != nil })
 	switch {
 	case olderThan(w.Newest, 2*conf.Every):
-		warn("there is no recent backup: "+lastGood(w.Newest, node, now), cmp.Or(r.Failure, "none has come of the tries since"), again+", and mend what it says")
+		warn(api.CodeBackupOld, "there is no recent backup: "+lastGood(w.Newest, node, now), cmp.Or(r.Failure, "none has come of the tries since"), again+", and mend what it says")
 	case r.Failure != "":
-		warn("the last backup on "+node+" has failed", r.Failure, "mend that, and "+again)
+		warn(api.CodeBackupFailed, "the last backup on "+node+" has failed", r.Failure, "mend that, and "+again)
 	}
 	switch {
 	case checked != nil && !checked.Good() && checked.Checked.Node == "": // it got to no candidate
-		warn("the backup "+checked.File+" is damaged", checked.Checked.Error, "check that disk or replace it; then "+again)
+		warn(api.CodeBackupDamaged, "the backup "+checked.File+" is damaged", checked.Checked.Error, "check that disk or replace it; then "+again)
 	case checked != nil && !checked.Good():
-		warn("the control plane does not start on the backup "+checked.File, checked.Checked.Error, "`sudo relevo rehearse` tells whether a standby starts on its copy; then "+again)
+		warn(api.CodeBackupUnstartable, "the control plane does not start on the backup "+checked.File, checked.Checked.Error, "`sudo relevo rehearse` tells whether a standby starts on its copy; then "+again)
 	case conf.Every > 0 && w.Newest != nil && olderThan(w.Started, 2*max(conf.CheckEvery, conf.Every)) && conf.CheckEvery > 0:
 		why := "no candidate has taken it"
 		if checked != nil {
 			why = cmp.Or(checked.Checked.Why, why)
 		}
-		warn("no recent backup of "+node+" is proven by a start of the control plane", why, again+", and mend what it says")
+		warn(api.CodeBackupUnproven, "no recent backup of "+node+" is proven by a start of the control plane", why, again+", and mend what it says")
 	}
 	return w
 }

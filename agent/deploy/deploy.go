@@ -148,9 +148,9 @@ func (p *Planner) Problems() []api.Problem {
 		return nil
 	}
 	node := p.cluster.Config.Node
-	what, command := "the deployment of k3s on "+node+" is not finished", "sudo relevo deploy k3s"
+	code, what, command := api.CodeDeployHalf, "the deployment of k3s on "+node+" is not finished", "sudo relevo deploy k3s"
 	if m.Undoing {
-		what, command = "k3s on "+node+" is half taken back", "sudo relevo deploy undo "+node
+		code, what, command = api.CodeUndoHalf, "k3s on "+node+" is half taken back", "sudo relevo deploy undo "+node
 	}
-	return []api.Problem{{Severity: api.Warning, What: what, Do: "`relevo deploy status` shows whether it still runs; if not, `" + command + "` goes on from there"}}
+	return []api.Problem{{Severity: api.Warning, Code: code, What: what, Do: "`relevo deploy status` shows whether it still runs; if not, `" + command + "` goes on from there"}}
 }

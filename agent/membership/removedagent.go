@@ -130,7 +130,7 @@ func (a *RemovedAgent) refusal() error {
 func (a *RemovedAgent) Status(context.Context) (api.Status, error) {
 	return api.Status{Cluster: a.id.Cluster(), ClusterID: a.id.ClusterID(), Node: a.cfg.Node, Version: a.version, Role: api.RoleMember,
 		Removed:  &api.Removed{By: a.By, Why: a.Why, At: a.At.UTC(), Left: strings.HasPrefix(a.Why, hasLeft)},
-		Problems: []api.Problem{{Severity: api.Critical, What: a.Text(a.id.Cluster()), Do: a.advice()}}}, nil
+		Problems: []api.Problem{{Severity: api.Critical, Code: api.CodeRemoved, What: a.Text(a.id.Cluster()), Do: a.advice()}}}, nil
 }
 
 // Alive returns nil: if this agent hangs, systemd's watchdog ends it.

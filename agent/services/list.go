@@ -33,7 +33,7 @@ func (a *Announcer) List() api.Services {
 	}
 	out.Backend = a.cluster.Announcements.Backend()
 	for _, p := range a.Catalog.Problems() {
-		out.Problems = append(out.Problems, api.Problem{Severity: api.Warning, What: p.Node + ": " + p.Text, Do: p.Advice()})
+		out.Problems = append(out.Problems, api.Problem{Severity: api.Warning, Code: api.CodeServiceMistake, Values: api.Values{Node: p.Node}, What: p.Node + ": " + p.Text, Do: p.Advice()})
 	}
 	return out
 }

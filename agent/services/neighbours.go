@@ -112,10 +112,10 @@ func NeighbourProblems(near []api.Neighbour, cluster string, vip netip.Addr) (ou
 		seen := "announced by " + strings.Join(n.Nodes, ", ")
 		switch {
 		case vip.IsValid() && n.VIP == vip.String():
-			out = append(out, api.Problem{Severity: api.Critical, What: who + " has the same virtual IP, " + n.VIP, Why: seen,
+			out = append(out, api.Problem{Severity: api.Critical, Code: api.CodeNeighbourVIP, Values: api.Values{Name: n.Cluster}, What: who + " has the same virtual IP, " + n.VIP, Why: seen,
 				Do: "give one of them another: both masters would answer for it"})
 		case n.Cluster == cluster:
-			out = append(out, api.Problem{Severity: api.Warning, What: who + " has the same name, but is another cluster", Why: seen,
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeNeighbourName, Values: api.Values{Name: n.Cluster}, What: who + " has the same name, but is another cluster", Why: seen,
 				Do: "if `relevo init` was run twice by mistake, give those hosts to this cluster (`relevo join --leave-old TOKEN`; docs/install.md, Two clusters); else give one of them another name"})
 		}
 	}

@@ -79,10 +79,10 @@ func (in observations) describeVIP(s api.Status) *api.VIP {
 func addressProblem(out *problemList, s api.Status) {
 	if s.VIP != nil && len(s.VIP.Members) > 0 {
 		names := strings.Join(s.VIP.Members, " and ")
-		out.warn(names+" has the virtual IP, too, and is not the master", "clients may end up there", "on "+names+": `sudo systemctl restart relevo` takes the address off")
+		out.warn(api.CodeVIPTwice, boards(s.VIP.Members), names+" has the virtual IP, too, and is not the master", "clients may end up there", "on "+names+": `sudo systemctl restart relevo` takes the address off")
 	}
 	if s.VIP != nil && s.VIP.Missing {
-		out.critical("the master "+s.VIP.Holder+" does not have the virtual IP, "+s.VIP.Address, "so clients do not find the API",
+		out.critical(api.CodeVIPMissing, about{Node: s.VIP.Holder}, "the master "+s.VIP.Holder+" does not have the virtual IP, "+s.VIP.Address, "so clients do not find the API",
 			"`journalctl -u relevo` on "+s.VIP.Holder+" tells why; `sudo relevo switchover` gives the term to another host")
 	}
 }

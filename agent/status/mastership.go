@@ -18,7 +18,7 @@ import (
 func (in observations) mastershipProblems(out *problemList, s api.Status) {
 	forgetful := in.forgetful()
 	if in.viewErr != nil {
-		out.critical("this host does not know who votes", in.viewErr.Error(), "`journalctl -u relevo` has the details")
+		out.critical(api.CodeVotersUnknown, about{}, "this host does not know who votes", in.viewErr.Error(), "`journalctl -u relevo` has the details")
 	}
 	if !s.Quorum.HaveQuorum {
 		*out = append(*out, in.quorumProblem(s))
@@ -28,7 +28,7 @@ func (in observations) mastershipProblems(out *problemList, s api.Status) {
 	addressProblem(out, s)
 	if s.Master != nil {
 		if why := in.answers[s.Master.Node].Unfit; why != "" {
-			out.critical(s.Master.Node+" should not stay the master", why, "correct that, or get a standby ready: the first one that is ready takes over")
+			out.critical(api.CodeMasterUnfit, about{Node: s.Master.Node}, s.Master.Node+" should not stay the master", why, "correct that, or get a standby ready: the first one that is ready takes over")
 		}
 	}
 	if s.Pause != nil {
@@ -39,7 +39,7 @@ func (in observations) mastershipProblems(out *problemList, s api.Status) {
 	case s.Master == nil && s.Failover.Possible: // the master gave its term back, and any number can agree on the next
 	case !q.HaveQuorum: // nothing can be added now
 	case q.Voters < 3 && len(forgetful) > 0 && in.willing()+len(forgetful) >= 3:
-		out.critical("no automatic failover: fewer than 3 voters, since "+inMemory(forgetful), fmt.Sprintf("the cluster has %d", q.Voters), remember(forgetful))
+		out.critical(api.CodeFewVotersMemory, boards(forgetful), "no automatic failover: fewer than 3 voters, since "+inMemory(forgetful), fmt.Sprintf("the cluster has %d", q.Voters), remember(forgetful))
 	case q.Voters < 3:
 		*out = append(*out, in.fewVoters(q))
 	case q.Online < q.Voters && !in.knownLost():
@@ -52,26 +52,37 @@ func (in observations) mastershipProblems(out *problemList, s api.Status) {
 
 // masterProblem tells what is wrong with the master of a cluster with a quorum; nil = it serves.
 func (in observations) masterProblem(s api.Status) *api.Problem {
-	critical := func(what, why, do string) *api.Problem {
-		return &api.Problem{Severity: api.Critical, What: what, Why: why, Do: do}
+	critical := func(code api.Code, v about, what, why, do string) *api.Problem {
+		return &api.Problem{Severity: api.Critical, Code: code, Values: v, What: what, Why: why, Do: do}
+	}
+	// orWait tells a person who waits for a master what comes, in the place of what to do.
+	orWait := func(code api.Code, p *api.Problem) *api.Problem {
+		if !s.Failover.Possible {
+			return p
+		}
+		p.Code, p.Values.Other, p.Do = code, s.Failover.To, "wait some seconds: "+s.Failover.To+" takes over"
+		if s.Master != nil {
+			p.Do = "wait: if it is lost, " + s.Failover.To + " takes over as soon as its lease has surely ended"
+		}
+		return p
 	}
 	switch m := s.Master; {
 	case m == nil && s.Term == 0:
-		return critical("there is no master yet", "no host has run the control plane since the cluster was made", "`sudo relevo deploy k3s` installs Kubernetes; if a candidate has a control plane already, start it there: relevo makes that host the master")
+		return critical(api.CodeNoMasterYet, about{}, "there is no master yet", "no host has run the control plane since the cluster was made", "`sudo relevo deploy k3s` installs Kubernetes; if a candidate has a control plane already, start it there: relevo makes that host the master")
 	case m == nil:
-		return critical("there is no master", "the last master has stopped and given up its term", nextStep(s, "none has taken over: `relevo history`, and `journalctl -u relevo` on the candidates, show why"))
+		return orWait(api.CodeNoMasterWait, critical(api.CodeNoMaster, about{}, "there is no master", "the last master has stopped and given up its term", "none has taken over: `relevo history`, and `journalctl -u relevo` on the candidates, show why"))
 	case m.State == api.MasterUnknown && in.resigned(m.Node):
-		return critical("there is no master", "the last one, "+m.Node+", is no candidate any more", nextStep(s, "give it the section `candidate:` back; or `sudo relevo deploy k3s` installs a new Kubernetes"))
+		return orWait(api.CodeNoMasterWait, critical(api.CodeNoMasterResigned, about{Node: m.Node}, "there is no master", "the last one, "+m.Node+", is no candidate any more", "give it the section `candidate:` back; or `sudo relevo deploy k3s` installs a new Kubernetes"))
 	case m.State == api.MasterUnknown:
-		return critical("the master "+m.Node+" does not answer", cmp.Or(errText(in.failed[m.Node]), "gossip has lost it"), nextStep(s, "switch "+m.Node+" on, or repair its network: no standby takes over by itself"))
+		return orWait(api.CodeMasterSilentWait, critical(api.CodeMasterSilent, about{Node: m.Node}, "the master "+m.Node+" does not answer", cmp.Or(errText(in.failed[m.Node]), "gossip has lost it"), "switch "+m.Node+" on, or repair its network: no standby takes over by itself"))
 	case m.State == api.MasterStarting && m.API != "":
-		return critical("the control plane of "+m.Node+" does not come up", m.API+"; it goes on, since no other host could take over", in.lookAtControlPlane(m.Node)+"; `sudo relevo doctor` there may tell why")
+		return critical(api.CodeAPIDown, about{Node: m.Node}, "the control plane of "+m.Node+" does not come up", m.API+"; it goes on, since no other host could take over", in.lookAtControlPlane(m.Node)+"; `sudo relevo doctor` there may tell why")
 	case m.State != api.MasterServes:
-		return &api.Problem{Severity: api.Warning, What: "the master " + m.Node + " is " + string(m.State), Why: changing(m.State), Do: "wait: this passes; `journalctl -u relevo` on " + m.Node + " shows how far it is"}
+		return &api.Problem{Severity: api.Warning, Code: api.CodeMasterChanging, Values: about{Node: m.Node}, What: "the master " + m.Node + " is " + string(m.State), Why: changing(m.State), Do: "wait: this passes; `journalctl -u relevo` on " + m.Node + " shows how far it is"}
 	case api.Unchecked(m.API):
-		return critical("it is not known whether the API of the master "+m.Node+" works", m.API+"; that stops nothing", "correct that, or candidate.control_plane.api in relevo.yaml: `sudo relevo config show` on "+m.Node+" has the settings")
+		return critical(api.CodeAPIUnchecked, about{Node: m.Node}, "it is not known whether the API of the master "+m.Node+" works", m.API+"; that stops nothing", "correct that, or candidate.control_plane.api in relevo.yaml: `sudo relevo config show` on "+m.Node+" has the settings")
 	case m.API != "ok" && m.API != "":
-		return critical("the API of the master "+m.Node+" does not work", m.API, in.lookAtControlPlane(m.Node))
+		return critical(api.CodeAPIDown, about{Node: m.Node}, "the API of the master "+m.Node+" does not work", m.API, in.lookAtControlPlane(m.Node))
 	}
 	return nil
 }
@@ -92,17 +103,17 @@ func (in observations) lookAtControlPlane(node string) string {
 
 func (in observations) fewVoters(q api.Quorum) api.Problem {
 	if s := in.suspended(); len(s) > 0 {
-		return api.Problem{Severity: api.Warning, What: "no automatic failover yet: the others renew the vote of " + strings.Join(s, " and "), Do: "wait some seconds"}
+		return api.Problem{Severity: api.Warning, Code: api.CodeFewVotersWait, What: "no automatic failover yet: the others renew the vote of " + strings.Join(s, " and "), Do: "wait some seconds"}
 	}
 	why := "the cluster has " + lease.CountVoters(q.Voters)
 	if q.Voters == 1 && len(in.view.Servers) == 2 {
 		why += ": of two hosts only one can vote"
 	}
-	do := moreVoters
+	code, do := api.CodeFewVoters, moreVoters
 	if in.willing() >= 3 {
-		do = "wait some seconds: enough hosts have joined, and get their votes now; if this stays, `sudo relevo doctor` on each shows which port is closed"
+		code, do = api.CodeFewVotersWait, "wait some seconds: enough hosts have joined, and get their votes now; if this stays, `sudo relevo doctor` on each shows which port is closed"
 	}
-	return api.Problem{Severity: api.Critical, What: "no automatic failover: fewer than 3 voters", Why: why, Do: do}
+	return api.Problem{Severity: api.Critical, Code: code, What: "no automatic failover: fewer than 3 voters", Why: why, Do: do}
 }
 
 // knownLost reports whether each voter that is away is listed as a lost member.
@@ -118,9 +129,10 @@ func (in observations) knownLost() bool {
 func (in observations) failoverProblem(s api.Status, told func(node string) bool) api.Problem {
 	why := strings.Join(ownReasons(s), "; ")
 	if f := in.answers[in.view.Arbiter].Forecast; f != nil && f.Settling && s.Pause == nil && len(s.Standbys) > 0 && !strings.Contains(why, mustAcknowledge) {
-		return api.Problem{Severity: api.Warning, What: "a failover is not possible yet", Why: why, Do: "wait some seconds: the master or the arbiter changed a moment ago"}
+		return api.Problem{Severity: api.Warning, Code: api.CodeNoFailoverWait, What: "a failover is not possible yet", Why: why, Do: "wait some seconds: the master or the arbiter changed a moment ago"}
 	}
-	return api.Problem{Severity: api.Critical, What: "a failover would not work now", Why: why, Do: in.failoverAdvice(s, told)}
+	code, node, do := in.failoverAdvice(s, told)
+	return api.Problem{Severity: api.Critical, Code: code, Values: about{Node: node}, What: "a failover would not work now", Why: why, Do: do}
 }
 
 // ownReasons returns why a failover is not possible, without what the problems of the standbys tell.
@@ -144,22 +156,11 @@ func changing(state api.MasterState) string {
 
 const moreVoters = "add hosts with `sudo relevo token create`; one that only votes is enough, such as a Pi Zero"
 
-// nextStep tells a person who waits for a master what comes, or otherwise what to do.
-func nextStep(s api.Status, otherwise string) string {
-	switch {
-	case !s.Failover.Possible:
-		return otherwise
-	case s.Master == nil:
-		return "wait some seconds: " + s.Failover.To + " takes over"
-	}
-	return "wait: if it is lost, " + s.Failover.To + " takes over as soon as its lease has surely ended"
-}
-
 // quorumProblem tells a person who stands before the boards what is lost, what still works, who could
 // take over, and what to do.
 func (in observations) quorumProblem(s api.Status) api.Problem {
 	if in.unknownCA {
-		return api.Problem{Severity: api.Critical, What: "the other members have certificates by a CA that this host does not know",
+		return api.Problem{Severity: api.Critical, Code: api.CodeUnknownCA, What: "the other members have certificates by a CA that this host does not know",
 			Why: "the CA was changed while this host was away, and this host was given up or removed; or another machine pretends to be a member",
 			Do:  "on a member: `sudo relevo token create --replace " + s.Node + "`; then here: `sudo relevo join TOKEN`"}
 	}
@@ -168,19 +169,25 @@ func (in observations) quorumProblem(s api.Status) api.Problem {
 		return s.Quorum.Voters > 0 && !slices.Contains(in.view.Servers, quorum.Server{Node: node, Voter: true})
 	})
 	var what, do string
+	var code api.Code
+	var v about
 	switch {
 	case len(in.unplugged) > 0:
+		code = api.CodeNoNetwork
 		what = "this host has no network: nothing is connected to " + strings.Join(in.unplugged, " and ")
 		do = "plug the cable in, or repair the Wi-Fi: `ip link` shows it"
 	case len(forgot) > 0 && 2*(len(missing)+len(forgot)) >= s.Quorum.Voters:
+		code, v = api.CodeNoQuorumMemory, boards(forgot)
 		what = "there is no quorum, so no standby can take over: " + inMemory(forgot)
 		do = "switch the overlay file system off there with `sudo raspi-config`, and reboot: then the cluster goes on by itself"
 	case s.Quorum.Voters == 0:
+		code = api.CodeNoQuorumAlone
 		what = "there is no quorum: this host reaches no voter"
 		do = "check the cable or the Wi-Fi of this host, and its address with `ip address`"
 	case len(in.suspended()) > 0 && 2*(len(missing)+len(in.suspended())) >= s.Quorum.Voters:
 		return in.suspendedProblem(s, missing)
 	case len(in.blocking(s)) == 0:
+		code = api.CodeNoQuorumWait
 		what = "there is no quorum: the voters have not agreed on an arbiter yet"
 		do = "wait some seconds; if this stays, `sudo relevo doctor` on each voter shows which port is closed"
 	default:
@@ -191,10 +198,12 @@ func (in observations) quorumProblem(s api.Status) api.Problem {
 		if s.Quorum.Voters == 1 {
 			of = missing[0] + ", the only voter, does not answer"
 		}
+		code, v = api.CodeNoQuorum, boards(missing)
+		v.Other = in.heir(s)
 		what = "there is no quorum, so no standby can take over: " + of
-		do = "switch " + strings.Join(missing, " and ") + " on, or repair the network: then the cluster goes on by itself. Only if " + lost + " lost for good: `sudo relevo recover` on " + in.heir(s)
+		do = "switch " + strings.Join(missing, " and ") + " on, or repair the network: then the cluster goes on by itself. Only if " + lost + " lost for good: `sudo relevo recover` on " + cmp.Or(v.Other, "a candidate that is left")
 	}
-	return api.Problem{Severity: api.Critical, What: what, Why: in.left(s), Do: do}
+	return api.Problem{Severity: api.Critical, Code: code, Values: v, What: what, Why: in.left(s), Do: do}
 }
 
 // suspended lists the hosts whose vote does not count until the others have renewed it.
@@ -222,7 +231,7 @@ func (in observations) suspendedProblem(s api.Status, missing []string) api.Prob
 	if len(missing) == 0 {
 		do = "switch " + names + " off, wait two minutes, then " + alone + "; after that let " + names + " join again"
 	}
-	return api.Problem{Severity: api.Critical, What: "there is no quorum, so no standby can take over: too few voters are left to renew the vote of " + names, Why: in.left(s), Do: do}
+	return api.Problem{Severity: api.Critical, Code: api.CodeNoQuorumRenewal, What: "there is no quorum, so no standby can take over: too few voters are left to renew the vote of " + names, Why: in.left(s), Do: do}
 }
 
 // left tells what a cluster without a quorum still does, and who has its data.
@@ -286,7 +295,7 @@ func doNotAnswer(names []string) string {
 }
 
 // heir names the host on which a person would recover the cluster: the last master, which has
-// everything, or else the standby with the newest copy.
+// everything, or else the standby with the newest copy; "" = neither answers.
 func (in observations) heir(s api.Status) string {
 	if _, ok := in.answers[in.view.Holder]; ok && in.view.Holder != "" {
 		return in.view.Holder
@@ -294,7 +303,7 @@ func (in observations) heir(s api.Status) string {
 	if st := newestCopy(s.Standbys); st != nil {
 		return st.Node
 	}
-	return "a candidate that is left"
+	return ""
 }
 
 // newestCopy returns the standby with the highest revision; nil = none has a copy.
@@ -312,17 +321,17 @@ func newestCopy(standbys []api.Standby) (best *api.Standby) {
 func pauseProblem(p *api.Pause, holder string) api.Problem {
 	holder = cmp.Or(holder, "the master")
 	if p.Phase == string(quorum.Resuming) {
-		return api.Problem{Severity: api.Warning, What: "no standby takes over yet: the pause ends when " + holder + " has confirmed it",
+		return api.Problem{Severity: api.Warning, Code: api.CodeResuming, What: "no standby takes over yet: the pause ends when " + holder + " has confirmed it",
 			Do: "if that takes long, and " + holder + " is certainly off or another host has its name now: `sudo relevo resume --force`"}
 	}
-	return api.Problem{Severity: api.Warning, What: "automatic failover is paused", Why: cmp.Or(p.Why, "ordered by "+cmp.Or(p.By, "a person")), Do: "`sudo relevo resume` when the work is done"}
+	return api.Problem{Severity: api.Warning, Code: api.CodePaused, What: "automatic failover is paused", Why: cmp.Or(p.Why, "ordered by "+cmp.Or(p.By, "a person")), Do: "`sudo relevo resume` when the work is done"}
 }
 
 // mustAcknowledge ends the arbiter's reason when max_failovers is reached.
 const mustAcknowledge = "a person must acknowledge them"
 
-// failoverAdvice returns what to do so that a failover works again.
-func (in observations) failoverAdvice(s api.Status, told func(node string) bool) string {
+// failoverAdvice returns what to do so that a failover works again, with its code and the boards that it concerns.
+func (in observations) failoverAdvice(s api.Status, told func(node string) bool) (code api.Code, node, do string) {
 	says := func(text string) bool {
 		return slices.ContainsFunc(s.Failover.Why, func(w string) bool { return strings.Contains(w, text) })
 	}
@@ -330,25 +339,26 @@ func (in observations) failoverAdvice(s api.Status, told func(node string) bool)
 	unready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return !st.Ready })
 	switch {
 	case s.Pause != nil && lost:
-		return "if " + s.Master.Node + " is certainly off: `sudo relevo resume --force`"
+		return api.CodeNoFailoverForce, s.Master.Node, "if " + s.Master.Node + " is certainly off: `sudo relevo resume --force`"
 	case s.Pause != nil:
-		return "`sudo relevo resume` when the work is done"
+		return api.CodeNoFailoverPaused, "", "`sudo relevo resume` when the work is done"
 	case says(lastVoters):
-		return in.votersAway().Do
+		away := in.votersAway()
+		return api.CodeNoFailoverSwitchOn, away.Values.Node, away.Do
 	case says(mustAcknowledge):
-		return "`relevo history` tells why the master changed so often; when that is mended: `sudo relevo acknowledge`"
+		return api.CodeNoFailoverAcknowledge, "", "`relevo history` tells why the master changed so often; when that is mended: `sudo relevo acknowledge`"
 	case slices.ContainsFunc(s.Standbys, promotable):
-		return "wait some seconds: `relevo status --watch` shows when that is over"
+		return api.CodeNoFailoverWait, "", "wait some seconds: `relevo status --watch` shows when that is over"
 	case unready >= 0 && told(s.Standbys[unready].Node):
-		return "get " + s.Standbys[unready].Node + " ready, as told below"
+		return api.CodeNoFailoverUnready, s.Standbys[unready].Node, "get " + s.Standbys[unready].Node + " ready, as told below"
 	case unready >= 0:
-		return "get a standby ready: " + in.getReady(s.Standbys[unready])
+		return api.CodeNoFailoverUnready, s.Standbys[unready].Node, "get a standby ready: " + in.getReady(s.Standbys[unready])
 	case len(s.Standbys) == 0 && len(in.lostCandidates()) > 0:
-		return "switch " + strings.Join(in.lostCandidates(), " or ") + " on: it becomes a standby"
+		return api.CodeNoFailoverSwitchOn, boards(in.lostCandidates()).Node, "switch " + strings.Join(in.lostCandidates(), " or ") + " on: it becomes a standby"
 	case len(s.Standbys) > 0 && lost:
-		return "`sudo relevo failover " + s.Standbys[0].Node + " --force` promotes it by hand"
+		return api.CodeNoFailoverByHand, s.Standbys[0].Node, "`sudo relevo failover " + s.Standbys[0].Node + " --force` promotes it by hand"
 	case len(s.Standbys) > 0:
-		return "take `never` out of relevo.yaml on " + s.Standbys[0].Node + ", or add a candidate with `sudo relevo token create`"
+		return api.CodeNoFailoverNever, s.Standbys[0].Node, "take `never` out of relevo.yaml on " + s.Standbys[0].Node + ", or add a candidate with `sudo relevo token create`"
 	}
-	return "add a second host that can run the control plane: `sudo relevo token create` here, `sudo relevo join TOKEN` there"
+	return api.CodeNoFailover, "", "add a second host that can run the control plane: `sudo relevo token create` here, `sudo relevo join TOKEN` there"
 }

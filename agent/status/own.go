@@ -14,7 +14,7 @@ import (
 
 // faults holds what is wrong with the parts of this agent.
 type faults struct {
-	awaited     string // members without whose answer this host does not become the master
+	awaited     []string // members without whose answer this host does not become the master
 	leaving     bool
 	suspended   bool  // its vote is not renewed yet
 	names       error // two hosts have one name
@@ -30,7 +30,7 @@ type faults struct {
 func (r *Reporter) ownProblems(neighbours []api.Neighbour) []api.Problem {
 	f := faults{leaving: r.parts.Membership.IsLeaving(), suspended: r.cluster.Quorum.Suspended(), names: r.cluster.Pool.Err(), hooks: r.parts.Hooks.Problems(), config: r.parts.ConfigFile.Check(), http: r.cluster.API.TCPErr(), node: r.parts.Events.NodeError(), catalog: r.parts.Services.Catalog.Problems()}
 	if nodes := r.cluster.Awaited.Load(); nodes != nil {
-		f.awaited = strings.Join(*nodes, " and ")
+		f.awaited = *nodes
 	}
 	for _, p := range r.cluster.Announcements.Published() {
 		if p.State != avahi.Announced && time.Since(r.cluster.Started) > time.Minute && r.cluster.Config.MDNS.Backend != "off" {
@@ -47,38 +47,38 @@ func (r *Reporter) ownProblems(neighbours []api.Neighbour) []api.Problem {
 func (f faults) problems() []api.Problem {
 	var out problemList
 	if f.leaving {
-		out.warn("this host has left the cluster", "a person had it leave, and its agent still runs", "`sudo systemctl disable --now relevo` stops its agent; `sudo relevo join TOKEN`, with a token from a member, lets it join again")
+		out.warn(api.CodeLeft, about{}, "this host has left the cluster", "a person had it leave, and its agent still runs", "`sudo systemctl disable --now relevo` stops its agent; `sudo relevo join TOKEN`, with a token from a member, lets it join again")
 	}
-	if f.awaited != "" {
-		out.critical("this host does not become the master before it has an answer from "+f.awaited,
+	if awaited := strings.Join(f.awaited, " and "); awaited != "" {
+		out.critical(api.CodeAwaited, boards(f.awaited), "this host does not become the master before it has an answer from "+awaited,
 			"it votes alone, and the others may have got another master while it was off; they have been seen, but are silent or refuse this host",
-			"run `relevo status` on "+f.awaited+"; if it shows no other master, repair that host, or switch it off and `sudo systemctl restart relevo` here")
+			"run `relevo status` on "+awaited+"; if it shows no other master, repair that host, or switch it off and `sudo systemctl restart relevo` here")
 	}
 	if f.suspended {
-		out.warn("the vote of this host does not count until the other voters have renewed it", "the vote on its disk was damaged, or older than what this host had promised with it: an older copy of the disk may have been put back",
+		out.warn(api.CodeVoteSuspended, about{}, "the vote of this host does not count until the other voters have renewed it", "the vote on its disk was damaged, or older than what this host had promised with it: an older copy of the disk may have been put back",
 			"wait: they do it within seconds if all of them are up; if one is off, switch it on")
 	}
 	if f.names != nil {
-		out.critical("another host has the name of this host", f.names.Error(), renameAdvice)
+		out.critical(api.CodeNameTwice, about{}, "another host has the name of this host", f.names.Error(), renameAdvice)
 	}
 	for _, p := range f.hooks {
-		out.warn("the hook "+p.Path+" does not work", p.Why, cmp.Or(p.Do, "correct that; `journalctl -u relevo` has what the hook wrote"))
+		out.warn(api.CodeHook, about{Name: p.Path}, "the hook "+p.Path+" does not work", p.Why, cmp.Or(p.Do, "correct that; `journalctl -u relevo` has what the hook wrote"))
 	}
 	if f.config != nil {
-		out.warn("the configuration file has a mistake: the agent goes on with the settings from before, and would not start again", f.config.Error(),
+		out.warn(api.CodeConfig, about{}, "the configuration file has a mistake: the agent goes on with the settings from before, and would not start again", f.config.Error(),
 			"correct it, then `sudo relevo config check` and `sudo systemctl reload relevo`")
 	}
 	if f.http != nil {
-		out.warn("the metrics page is not served", f.http.Error(), "correct `http.listen` in relevo.yaml, then `sudo systemctl restart relevo`")
+		out.warn(api.CodeMetrics, about{}, "the metrics page is not served", f.http.Error(), "correct `http.listen` in relevo.yaml, then `sudo systemctl restart relevo`")
 	}
 	for _, p := range f.unannounced {
-		out.warn("the service "+p.Name+" is not announced", cmp.Or(p.Reason, "nothing has announced it yet"), "`relevo services` shows all of them; `systemctl status avahi-daemon` whether it can announce")
+		out.warn(api.CodeUnannounced, about{Name: p.Name}, "the service "+p.Name+" is not announced", cmp.Or(p.Reason, "nothing has announced it yet"), "`relevo services` shows all of them; `systemctl status avahi-daemon` whether it can announce")
 	}
 	if f.node != "" {
-		out.warn("this host's conditions are not written to Kubernetes", f.node, "check the section `kubernetes` of relevo.yaml, and its token: `sudo relevo config check`")
+		out.warn(api.CodeConditionsUnwritten, about{}, "this host's conditions are not written to Kubernetes", f.node, "check the section `kubernetes` of relevo.yaml, and its token: `sudo relevo config check`")
 	}
 	for _, p := range f.catalog {
-		out.warn("there is a mistake in the services of "+p.Node, p.Text, p.Advice())
+		out.warn(api.CodeServiceMistake, about{Node: p.Node}, "there is a mistake in the services of "+p.Node, p.Text, p.Advice())
 	}
 	return out
 }

@@ -22,12 +22,18 @@ import (
 // problemList collects problems. Each has the state, the reason, and what to do next.
 type problemList []api.Problem
 
-func (l *problemList) critical(what, why, do string) {
-	*l = append(*l, api.Problem{Severity: api.Critical, What: what, Why: why, Do: do})
+// about is short for the values of a problem.
+type about = api.Values
+
+// boards returns the values of a problem with several boards.
+func boards(names []string) about { return about{Node: strings.Join(names, ", ")} }
+
+func (l *problemList) critical(code api.Code, v about, what, why, do string) {
+	*l = append(*l, api.Problem{Severity: api.Critical, Code: code, Values: v, What: what, Why: why, Do: do})
 }
 
-func (l *problemList) warn(what, why, do string) {
-	*l = append(*l, api.Problem{Severity: api.Warning, What: what, Why: why, Do: do})
+func (l *problemList) warn(code api.Code, v about, what, why, do string) {
+	*l = append(*l, api.Problem{Severity: api.Warning, Code: code, Values: v, What: what, Why: why, Do: do})
 }
 
 // problems returns everything that needs a person's attention, the worst first.
@@ -55,9 +61,13 @@ func (in observations) standbyProblems(out *problemList, s api.Status) {
 		if s.Master != nil && s.Quorum.HaveQuorum { // without one no standby can take over, ready or not
 			switch {
 			case !st.Ready:
-				out.warn("the standby "+st.Node+" is not ready", cmp.Or(st.Why, "it gives no reason"), in.getReady(st))
+				code, do := api.CodeStandbyUnready, in.getReady(st)
+				if strings.HasPrefix(do, "on "+st.Node+": wait") {
+					code = api.CodeStandbyUnreadyWait
+				}
+				out.warn(code, about{Node: st.Node}, "the standby "+st.Node+" is not ready", cmp.Or(st.Why, "it gives no reason"), do)
 			case st.Why != "" && s.Master.State == api.MasterServes:
-				out.warn("the standby "+st.Node+" does not follow the master", st.Why, doctorOn(st.Node))
+				out.warn(api.CodeStandbyBehind, about{Node: st.Node}, "the standby "+st.Node+" does not follow the master", st.Why, doctorOn(st.Node))
 			}
 		}
 		*out = append(*out, checkProblems(st)...)
@@ -66,7 +76,7 @@ func (in observations) standbyProblems(out *problemList, s api.Status) {
 		for _, f := range limited(in.answers[node].Findings) {
 			// The reason why a standby is not ready is in the list already.
 			if !slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Node == node && st.Why == readiness.Sentence(f) }) {
-				out.warn(node+": "+f.What, "", cmp.Or(f.Do, doctorOn(node)))
+				out.warn(api.CodeObstacle, about{Node: node}, node+": "+f.What, "", cmp.Or(f.Do, doctorOn(node)))
 			}
 		}
 	}
@@ -76,12 +86,12 @@ func (in observations) standbyProblems(out *problemList, s api.Status) {
 func checkProblems(st api.Standby) []api.Problem {
 	var out problemList
 	if v := st.Verified; v != nil && !v.Equal && len(v.Differences) > 0 && !v.Healing {
-		out.critical("the copy on "+st.Node+" is not what the master has",
+		out.critical(api.CodeCopyDiffers, about{Node: st.Node}, "the copy on "+st.Node+" is not what the master has",
 			fmt.Sprintf("revision %d, %s: %s", v.Differences[0].Revision, v.Differences[0].Key, v.Differences[0].Where),
 			"`sudo relevo replica verify "+st.Node+"` replaces it")
 	}
 	if r := st.Rehearsed; r.Failed() {
-		out.critical("the last rehearsal of a promotion on "+st.Node+" failed", cmp.Or(r.Error, "the standby gives no reason"),
+		out.critical(api.CodeRehearsalFailed, about{Node: st.Node}, "the last rehearsal of a promotion on "+st.Node+" failed", cmp.Or(r.Error, "the standby gives no reason"),
 			"correct that, since a failover would fail in the same way, and this standby is chosen last; then try again with `sudo relevo rehearse "+st.Node+"`")
 	}
 	return out
@@ -94,17 +104,17 @@ func (in observations) memberProblems(out *problemList, s api.Status) {
 			continue // the missing quorum tells it
 		}
 		if m.Status == gossip.Failed {
-			out.warn("the member "+m.Node+" is lost", in.whatOfTheLost(m), "check its power and its network; if it is gone for good: `sudo relevo remove "+m.Node+"`")
+			out.warn(api.CodeBoardLost, about{Node: m.Node}, "the member "+m.Node+" is lost", in.whatOfTheLost(m), "check its power and its network; if it is gone for good: `sudo relevo remove "+m.Node+"`")
 		}
 		if err := in.failed[m.Node]; err != nil && m.Status == gossip.Alive && (s.Master == nil || m.Node != s.Master.Node) {
-			out.warn("the member "+m.Node+" does not answer", err.Error(), "check its power and its network; if both are well, `sudo relevo doctor` there shows whether port "+m.Tags[cluster.TagPeerPort]+" is closed")
+			out.warn(api.CodeBoardSilent, about{Node: m.Node}, "the member "+m.Node+" does not answer", err.Error(), "check its power and its network; if both are well, `sudo relevo doctor` there shows whether port "+m.Tags[cluster.TagPeerPort]+" is closed")
 		}
 	}
 	nodes := in.answered()
 	for _, node := range nodes {
 		for _, c := range limited(in.answers[node].Conditions) {
 			if c.Status == health.Yes {
-				out.warn(node+": "+c.Message, "its condition "+string(c.Type), cmp.Or(c.Advice, healthOf(node)))
+				out.warn(api.CodeCondition, about{Node: node, Name: string(c.Type)}, node+": "+c.Message, "its condition "+string(c.Type), cmp.Or(c.Advice, healthOf(node)))
 			}
 		}
 	}
@@ -114,22 +124,22 @@ func (in observations) memberProblems(out *problemList, s api.Status) {
 		}
 		// It does not answer, but it has gossiped its conditions.
 		for _, c := range cluster.Conditions(m) {
-			out.warn(m.Node+": "+health.Words(c), "its condition "+string(c)+", as it last gossiped", cmp.Or(health.Advice(c), healthOf(m.Node)))
+			out.warn(api.CodeCondition, about{Node: m.Node, Name: string(c)}, m.Node+": "+health.Words(c), "its condition "+string(c)+", as it last gossiped", cmp.Or(health.Advice(c), healthOf(m.Node)))
 		}
 	}
 	for _, node := range nodes {
 		for _, f := range limited(in.answers[node].Board) {
-			out.warn(node+": "+f.What, "", cmp.Or(f.Do, doctorOn(node)))
+			out.warn(api.CodeBoardSetup, about{Node: node}, node+": "+f.What, "", cmp.Or(f.Do, doctorOn(node)))
 		}
 	}
 	for _, node := range slices.Sorted(maps.Keys(in.clocks)) {
-		out.warn("the clock of "+node+" is "+offBy(in.clocks[node])+" the cluster's time", "relevo goes by the time that most members have, but logs and certificates on that host go by its own",
+		out.warn(api.CodeClock, about{Node: node}, "the clock of "+node+" is "+offBy(in.clocks[node])+" the cluster's time", "relevo goes by the time that most members have, but logs and certificates on that host go by its own",
 			"on "+node+": `timedatectl` shows whether it is set over the network, and `sudo timedatectl set-ntp true` turns that on")
 	}
 	for i, node := range nodes {
 		for _, other := range nodes[i+1:] {
 			if id := in.answers[node].System; id != "" && id == in.answers[other].System {
-				out.warn(node+" and "+other+" have one machine-id: a card was copied after its first start",
+				out.warn(api.CodeMachineID, about{Node: node + ", " + other}, node+" and "+other+" have one machine-id: a card was copied after its first start",
 					"DHCP may give both the same address, and their journals cannot be told apart", host.NewMachineIDAdvice)
 			}
 		}

@@ -1,14 +1,17 @@
 package status
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"relevo.dev/relevo/agent/api"
@@ -35,6 +38,7 @@ func TestCheckProblems(t *testing.T) {
 		{api.Standby{Rehearsed: &api.Rehearsal{}}, 1},
 		{api.Standby{Rehearsed: &api.Rehearsal{OK: true}}, 0},
 	} {
+		tt.s.Node = "n2"
 		got := checkProblems(tt.s)
 		if len(got) != tt.want {
 			t.Errorf("%+v: %+v", tt.s, got)
@@ -52,6 +56,9 @@ func unhelpful(problems []api.Problem) (out []string) {
 		if p.What == "" || p.Do == "" {
 			out = append(out, fmt.Sprintf("%q has no action", p.What))
 		}
+		if missing := missingValue(p); missing != "" {
+			out = append(out, fmt.Sprintf("%q with the code %q lacks %s for the page", p.What, p.Code, missing))
+		}
 		if p.Why == "" && !strings.Contains(p.What, ": ") {
 			out = append(out, fmt.Sprintf("%q has no reason", p.What))
 		}
@@ -59,11 +66,36 @@ func unhelpful(problems []api.Problem) (out []string) {
 	return out
 }
 
+// pageTexts holds the English texts of the page. Those of the other languages have the same placeholders.
+var pageTexts = sync.OnceValue(func() (texts map[string]string) {
+	content, _ := os.ReadFile("../web/static/texts/en.json")
+	json.Unmarshal(content, &texts)
+	return texts
+})
+
+// missingValue returns what the page needs to tell a problem and does not get; "" = nothing.
+func missingValue(p api.Problem) string {
+	kind, _, _ := strings.Cut(string(p.Code), ".")
+	text := pageTexts()["problem."+kind] + pageTexts()["advice."+string(p.Code)]
+	if p.Code == api.CodeCondition {
+		text = "{node} {name}"
+	}
+	if text == "" {
+		return "a text"
+	}
+	for name, value := range map[string]string{"{node}": p.Values.Node, "{other}": p.Values.Other, "{name}": p.Values.Name} {
+		if value == "" && strings.Contains(text, name) {
+			return name
+		}
+	}
+	return ""
+}
+
 // TestProblemsOfHostsHelp does for the hosts what TestStatusNeverContradictsItself does for the cluster.
 // Members may leave out reason and advice: they may have another release.
 func TestProblemsOfHostsHelp(t *testing.T) {
 	odd := errors.New("odd")
-	f := faults{leaving: true, names: odd, http: odd, node: "odd", hooks: []hooks.Problem{{Path: "/etc/x", Why: "odd"}}, unannounced: []avahi.Published{{}}, catalog: []catalog.Problem{{Node: "n1", Text: "odd"}}}
+	f := faults{leaving: true, names: odd, http: odd, node: "odd", hooks: []hooks.Problem{{Path: "/etc/x", Why: "odd"}}, unannounced: []avahi.Published{{Service: avahi.Service{Name: "Shop"}}}, catalog: []catalog.Problem{{Node: "n1", Text: "odd"}}}
 	own := f.problems()
 	if len(own) != 7 {
 		t.Errorf("%d problems: %+v", len(own), own)

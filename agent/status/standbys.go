@@ -152,7 +152,7 @@ func (in observations) voters() (online, offline []string) {
 func (in observations) votersAway() api.Problem {
 	online, offline := in.voters()
 	all := len(online) + len(offline)
-	p := api.Problem{Severity: api.Warning, What: "not all voters are online", Why: fmt.Sprintf("%s: this host sees %d of %d", areAway(offline), len(online), all),
+	p := api.Problem{Severity: api.Warning, Code: api.CodeVotersAway, Values: boards(offline), What: "not all voters are online", Why: fmt.Sprintf("%s: this host sees %d of %d", areAway(offline), len(online), all),
 		Do: "switch " + strings.Join(offline, " and ") + " on"}
 	if in.lastMajority() {
 		p.Why += "; if one more is lost, nobody can decide who is the master"

@@ -13,10 +13,10 @@ func writeProblems(out *problemList, s api.Status) {
 		return
 	}
 	if !w.Protected && w.Do != "" {
-		out.warn("writes are not protected: a failover may lose the last ones", w.Why, w.Do)
+		out.warn(api.CodeWritesUnprotected, about{}, "writes are not protected: a failover may lose the last ones", w.Why, w.Do)
 	}
 	if !w.Flushed.IsZero() {
-		out.warn("the firewall of "+s.Master.Node+" was flushed, and writes were not protected for a moment", "relevo has put its rule back; this warning ends after 10 minutes",
+		out.warn(api.CodeFirewallFlushed, about{Node: s.Master.Node}, "the firewall of "+s.Master.Node+" was flushed, and writes were not protected for a moment", "relevo has put its rule back; this warning ends after 10 minutes",
 			"let that program spare the table `inet relevo_gate`: in /etc/nftables.conf, flush your own tables instead of `flush ruleset`")
 	}
 }

@@ -5,10 +5,13 @@ import (
 	"compress/gzip"
 	"encoding/json"
 	"io/fs"
+	"os"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/health"
 )
 
@@ -25,7 +28,8 @@ func TestSize(t *testing.T) {
 	}
 }
 
-// TestTexts checks that each language has every text, with the same placeholders.
+// TestTexts checks that each language has every text, with the same placeholders and commands, and that each code of a
+// problem has its texts.
 func TestTexts(t *testing.T) {
 	read := func(name string) (texts map[string]string) {
 		content, _ := static.ReadFile(name)
@@ -35,7 +39,7 @@ func TestTexts(t *testing.T) {
 		return texts
 	}
 	placeholders := func(text string) []string {
-		return slices.Sorted(slices.Values(regexp.MustCompile(`\{\w+\}`).FindAllString(text, -1)))
+		return slices.Sorted(slices.Values(regexp.MustCompile(`\{\w+\}|\n|`+"`[^`]*`").FindAllString(text, -1)))
 	}
 	english := read("static/texts/en.json")
 	languages, _ := fs.Glob(static, "static/texts/*")
@@ -49,7 +53,17 @@ func TestTexts(t *testing.T) {
 	}
 	var needed []string
 	for _, c := range health.NewJudge(health.DefaultThresholds()).Conditions() {
-		needed = append(needed, "condition."+string(c.Type))
+		needed = append(needed, "condition."+string(c.Type), "remedy."+string(c.Type))
+	}
+	source, err := os.ReadFile("../api/codes.go")
+	codes := regexp.MustCompile(`Code += "(.+)"`).FindAllStringSubmatch(string(source), -1)
+	if len(codes) == 0 {
+		t.Fatalf("no codes of problems were found: %v", err)
+	}
+	for _, m := range codes {
+		if kind, _, _ := strings.Cut(m[1], "."); kind != string(api.CodeCondition) {
+			needed = append(needed, "problem."+kind, "advice."+m[1])
+		}
 	}
 	scripts, _ := fs.Glob(static, "static/*.js")
 	for _, name := range scripts {

@@ -104,6 +104,7 @@ func TestPageWithHostileNames(t *testing.T) {
 	for _, v := range [][2]string{{"Overview", "Agnp.exe"}, {"Boards", "OfANewerAgent"}, {"Events", "pi4: It is too hot"}, {"Who did what", "not allowed"}, {"Services", "Stopped answering 3 hours ago"}, {"List", "Micro-cloud"}} {
 		b.Press(v[0])
 		b.See(v[1])
+		b.Eval("document.querySelectorAll('details').forEach(e => e.open = true)")
 		b.See(markup)
 		equal("document.querySelectorAll('main img').length", "0")
 		equal("[...document.links].filter(a => ![location.origin, 'http://192.0.2.1'].includes(a.origin)).join()", "")

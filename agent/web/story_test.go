@@ -32,3 +32,37 @@ func TestPageTellsWhatHappened(t *testing.T) {
 	b.Miss("pause")
 	b.See("pi3 was found to have failed on ")
 }
+
+// TestPageTranslatesProblems: a code that the page knows is told in the language of the browser, and any other
+// problem in the agent's sentences.
+func TestPageTranslatesProblems(t *testing.T) {
+	answers := crowd(5, 7)
+	status := answers["status"].(api.Status)
+	status.Problems = []api.Problem{
+		{Code: api.CodeBoardLost, Values: api.Values{Node: "pi5"}, What: "the member pi5 is lost", Why: "gossip does not hear it"},
+		{Code: api.CodeVotersAway, Values: api.Values{Node: "pi4, pi5"}},
+		{Code: api.CodeCondition, Values: api.Values{Node: "pi4", Name: "Hot"}},
+		{Code: api.CodeNeighbourName, Values: api.Values{Name: markup}},
+		{Code: api.CodeDomainSilent, Values: api.Values{Name: "x`reboot`"}},
+		{What: "an older agent", Do: "wait"},
+		{Code: "no-failover.newer", What: "a newer agent", Do: "wait"},
+		{Code: api.CodeBoardLost, What: "no values", Do: "wait"},
+	}
+	answers["status"] = status
+	b, url, _ := open(t, answers)
+	for language, texts := range map[string][]string{
+		"es": {"pi5 está apagada o no tiene red.", "de pi4 y pi5.", "Dale aire"},
+		"ca": {"pi5 està apagada o no té xarxa.", "de pi4 i pi5.", "Dona-li aire"},
+	} {
+		b.Call("Emulation.setUserAgentOverride", map[string]any{"userAgent": "test", "acceptLanguage": language}, nil)
+		b.Open(url)
+		for _, text := range append(texts, markup, "an older agent", "a newer agent", "no values") {
+			b.See(text)
+		}
+		b.Miss("gossip")
+		b.Miss("relevo remove") // not the first thing to do
+		b.Wait("![...document.querySelectorAll('code')].some(e => e.textContent == 'reboot')")
+		b.Press("Detal")
+		b.See("gossip does not hear it")
+	}
+}

@@ -101,7 +101,7 @@ func (c *bareCluster) deployOnPage(t *testing.T, n *node) *browser.Browser {
 	link := regexp.MustCompile(`https://\S+`).FindString(n.must(t, "relevo web login tablet --role admin"))
 	b := browser.Start(t, browser.Options{Hosts: []string{n.IP.String()}, CA: []byte(n.must(t, "curl -sSfk https://127.0.0.1:7443/ca.crt")), In: c.lab.Do})
 	b.Open(link)
-	b.See("installs Kubernetes")
+	b.See("sudo relevo deploy k3s")
 	b.Press("Deploy k3s")
 	b.See("k3s " + c.version)
 	b.See("Virtual IP 10.77.0.250")

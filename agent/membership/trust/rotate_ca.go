@@ -324,7 +324,7 @@ func (r *Registrar) Problems() []api.Problem {
 	if t.CA.Stage != 2 || len(missing) == 0 {
 		return nil
 	}
-	return []api.Problem{{Severity: api.Warning, What: "the CA is being changed, and waits for " + strings.Join(missing, ", "),
+	return []api.Problem{{Severity: api.Warning, Code: api.CodeCAWaits, Values: api.Values{Node: strings.Join(missing, ", ")}, What: "the CA is being changed, and waits for " + strings.Join(missing, ", "),
 		Why: "they have no certificate by the new one yet; until then the old one stays trusted for them",
 		Do:  "switch them on; or `relevo remove` those that are gone for good, or `relevo rotate ca --finish`: they can join again with a token"}}
 }

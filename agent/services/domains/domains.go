@@ -120,7 +120,7 @@ func (e *Manager) noteProblem(part string, err error, advice string) {
 	if _, known := e.problems[part]; !known {
 		e.log.Warn("a problem with domains", "err", err)
 	}
-	e.problems[part] = api.Problem{Severity: api.Warning, What: e.node + ": " + err.Error(), Do: advice}
+	e.problems[part] = api.Problem{Severity: api.Warning, Code: api.CodeDomains, What: e.node + ": " + err.Error(), Do: advice}
 }
 
 // Problems returns what a person has to mend on this host, and the domains that are silent.
@@ -128,7 +128,7 @@ func (e *Manager) Problems() (out []api.Problem) {
 	for _, r := range e.book().Active() {
 		if _, up := e.living(r.ID); !up && time.Since(e.cluster.Started) > peering.Life { // else its first list may be on the way
 			l := e.heard.of(r.ID)
-			out = append(out, api.Problem{Severity: api.Warning, What: "the domain " + r.Name + " is silent, so its services are not shown", Why: cmp.Or(l.refusal, l.failure, "no list has come"),
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeDomainSilent, Values: api.Values{Name: r.Name}, What: "the domain " + r.Name + " is silent, so its services are not shown", Why: cmp.Or(l.refusal, l.failure, "no list has come"),
 				Do: "ask its people whether it runs, and whether port " + strconv.Itoa(e.cluster.Config.Peer.Port) + " is open between you; `sudo relevo domain revoke " + r.Name + "` ends the peering"})
 		}
 	}

@@ -134,6 +134,3 @@ export function commands(text) {
     return verb && action({'token create': 'invite', 'deploy k3s': 'deploy'}[verb] ?? verb, node) || copyable(command);
   }));
 }
-
-// advice shows what the agent says to do.
-export const advice = text => text && [h('p', h('strong', t('advice')), ' ', said(text)), commands(text)];

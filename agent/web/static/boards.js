@@ -3,8 +3,9 @@
 import {h} from './dom.js';
 import {t, word, number, ago} from './words.js';
 import {known} from './cluster.js';
-import {badge, said, waiting} from './parts.js';
-import {action, advice} from './actions.js';
+import {badge, details, waiting} from './parts.js';
+import {action} from './actions.js';
+import {condition} from './problems.js';
 
 export const questions = ['members', 'health', 'health/day'];
 const points = 144;
@@ -49,8 +50,8 @@ function card({node, report, why, role, member, wrong}) {
       (member?.voter || member?.reserve) && badge('off', t(member.voter ? 'role.voter' : 'role.reserve'))),
     h('p.quiet', h('bdi', report?.board.model)),
     h('div', !report && h('div.note', h('p', h('strong', failed ? t('silent.since', {ago: ago(member.since)}) : t('silent'))),
-      h('p', t('board.check')), !failed && h('p', said(why))),
-    wrong.map(c => h('div.note', h('p', h('strong', word('condition', c.type))), h('p', said(c.message)), advice(c.advice)))),
+      h('p', t('board.check')), !failed && details([why])),
+    wrong.map(c => h('div.note', condition(c)))),
     report && figures(report, known['health/day']?.nodes[node]),
     h('div.row', report && role === 'standby' && action('switchover', node), !report && action('lost', node),
       !(report && role === 'master') && action('remove', node)));

@@ -3,7 +3,7 @@
 import {h} from './dom.js';
 import {t, word, number, ago, apart, date} from './words.js';
 import {ask, known, changed} from './cluster.js';
-import {badge, button, said, waiting} from './parts.js';
+import {badge, button, details, said, waiting} from './parts.js';
 import {story, unplanned} from './story.js';
 
 export let questions = ['history', 'history/events', 'health/day']; // those of the tab that is open
@@ -43,7 +43,7 @@ const comings = () => (known['history/events']?.events ?? []).map(e => ({at: e.a
 const conditions = () => Object.entries(known['health/day']?.nodes ?? {}).flatMap(([node, day]) => (day.changes ?? []).map(c => ({
   at: c.since, tone: c.status ? 'warning' : 'ok', draw: () => [
     h('p', `${node}: ${word('condition', c.type)}`, ' ', !c.status && badge('off', t(c.status === false ? 'event.over' : 'unknown'))),
-    c.status && h('p.quiet', said(c.message))]})));
+    c.status && details([c.message])]})));
 
 const orders = () => (known.audit?.records ?? []).filter(r => r.action !== 'new term').map(r => ({at: r.at, tone: 'off', draw: () => [
   h('p', h('strong', h('bdi', r.by || r.node)), ': ', said(`${r.action} ${r.target ?? ''}`), ' ', r.outcome !== 'done' && badge('warning', word('outcome', r.outcome))),

@@ -3,8 +3,9 @@
 import {h} from './dom.js';
 import {t, number, ago, age, apart, list} from './words.js';
 import {known, may, stale} from './cluster.js';
-import {badge, copyable, said} from './parts.js';
-import {action, advice} from './actions.js';
+import {badge, copyable, details} from './parts.js';
+import {action} from './actions.js';
+import {problem} from './problems.js';
 import {progress} from './deploy.js';
 import {story, unplanned} from './story.js';
 import {allServices, tiles} from './services.js';
@@ -36,8 +37,7 @@ export function verdict({term, master, failover, problems, pause, quorum}) {
   return {tone, title: t(`verdict.${tone}`), sentence};
 }
 
-const problem = p => h(`li.card.edge.${p.severity === 'critical' ? 'critical' : 'warning'}`,
-  h('p', h('strong', said(p.what))), p.why && h('p.quiet', said(p.why)), advice(p.do));
+const problemCard = p => h(`li.card.edge.${p.severity === 'critical' ? 'critical' : 'warning'}`, problem(p));
 
 function masterCard({master, vip}) {
   const address = master?.api_url ?? vip?.address.split('/')[0];
@@ -51,7 +51,7 @@ function standbysCard({standbys}) {
   return h('section.card', h('h2', t('standbys')), !standbys.length && h('p.quiet', t('standbys.none')),
     h('ul.lines', standbys.map(s => h('li', h('strong', s.node), ' ', badge(s.ready ? 'ok' : 'warning', t(s.ready ? 'ready' : 'unready')),
       s.hot && [' ', badge('ok', t('hot'))],
-      h('p.quiet', s.ready ? freshness(s) : said(s.why))))));
+      s.ready ? h('p.quiet', freshness(s)) : details([s.why])))));
 }
 
 function votersCard({quorum}) {
@@ -92,7 +92,7 @@ export function view() {
       h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', stale() && `${t('verdict.last')} `, sentence))),
     h('section', happened()),
     h('div', jobCard(known.job?.job)),
-    h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(p => p.do?.startsWith('wait')) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problem))]),
+    h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(p => p.do?.startsWith('wait')) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problemCard))]),
     h('section', pages.length > 0 && [h('h2', t('view.services')), tiles(pages.slice(0, mostTiles)),
       pages.length > mostTiles && h('p', h('a', {href: '#services'}, t('services.more')))]),
     h('div.grid.fit', masterCard(status), standbysCard(status), votersCard(status), backupCard(status)),

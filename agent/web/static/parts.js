@@ -9,6 +9,9 @@ export const withCode = text => text.split('`').map((part, i) => i % 2 ? h('code
 // said shows a sentence of the agent, which speaks English.
 export const said = text => text && h('bdi', {lang: 'en'}, withCode(text));
 
+// details folds sentences of the agent away.
+export const details = sentences => h('details', h('summary', t('details')), sentences.map(text => h('p.quiet', said(text))));
+
 export const notes = (tone, texts = []) => texts.map(text => h(`p.note.${tone}`, said(text)));
 
 // translated shows a text that comes in several languages, of which English is always one.

@@ -6,6 +6,9 @@ export const language = locale.slice(0, 2);
 
 const texts = new Map(Object.entries(await (await fetch(`texts/${language}.json`)).json()));
 
+// text returns a text as it is written, or nothing if there is none.
+export const text = key => texts.get(key);
+
 // t returns a text with its {placeholders} filled.
 export const t = (key, values) => texts.get(key).replace(/\{(\w+)\}/g, (_, name) => values[name]);
 

@@ -1,0 +1,112 @@
+package api
+
+// Code names a kind of [Problem]. After a dot comes the case, where the advice differs. A code keeps its meaning and its
+// values, and the page has a text for each in agent/web/static/texts.
+type Code string
+
+// Values holds what a [Code] is about. Several boards have ", " between them.
+type Values struct {
+	Node  string `json:"node,omitempty"`  // the boards that it concerns
+	Other string `json:"other,omitempty"` // the board that helps, or takes over
+	Name  string `json:"name,omitempty"`  // of what is no board, such as a service, a file or a condition
+}
+
+// The master.
+const (
+	CodeNoMasterYet      Code = "no-master-yet"
+	CodeNoMaster         Code = "no-master"
+	CodeNoMasterWait     Code = "no-master.wait"
+	CodeNoMasterResigned Code = "no-master.resigned"
+	CodeMasterSilent     Code = "master-silent"
+	CodeMasterSilentWait Code = "master-silent.wait"
+	CodeMasterChanging   Code = "master-changing"
+	CodeMasterUnfit      Code = "master-unfit"
+	CodeAPIDown          Code = "api-down"
+	CodeAPIUnchecked     Code = "api-unchecked"
+	CodeVIPMissing       Code = "vip-missing"
+	CodeVIPTwice         Code = "vip-twice"
+)
+
+// The voters.
+const (
+	CodeVotersUnknown   Code = "voters-unknown"
+	CodeVotersAway      Code = "voters-away"
+	CodeFewVoters       Code = "few-voters"
+	CodeFewVotersWait   Code = "few-voters.wait"
+	CodeFewVotersMemory Code = "few-voters.memory"
+	CodeNoQuorum        Code = "no-quorum"
+	CodeNoQuorumWait    Code = "no-quorum.wait"
+	CodeNoQuorumAlone   Code = "no-quorum.alone"
+	CodeNoQuorumMemory  Code = "no-quorum.memory"
+	CodeNoQuorumRenewal Code = "no-quorum.renewal"
+	CodeNoNetwork       Code = "no-network"
+	CodeUnknownCA       Code = "unknown-ca"
+	CodeCAWaits         Code = "ca-waits"
+)
+
+// A future failover.
+const (
+	CodePaused                Code = "paused"
+	CodeResuming              Code = "resuming"
+	CodeNoFailover            Code = "no-failover"
+	CodeNoFailoverWait        Code = "no-failover.wait"
+	CodeNoFailoverPaused      Code = "no-failover.paused"
+	CodeNoFailoverForce       Code = "no-failover.force"
+	CodeNoFailoverAcknowledge Code = "no-failover.acknowledge"
+	CodeNoFailoverSwitchOn    Code = "no-failover.switch-on"
+	CodeNoFailoverUnready     Code = "no-failover.unready"
+	CodeNoFailoverByHand      Code = "no-failover.by-hand"
+	CodeNoFailoverNever       Code = "no-failover.never"
+	CodeStandbyUnready        Code = "standby-unready"
+	CodeStandbyUnreadyWait    Code = "standby-unready.wait"
+	CodeStandbyBehind         Code = "standby-behind"
+	CodeObstacle              Code = "obstacle"
+	CodeCopyDiffers           Code = "copy-differs"
+	CodeRehearsalFailed       Code = "rehearsal-failed"
+	CodeWritesUnprotected     Code = "writes-unprotected"
+	CodeFirewallFlushed       Code = "firewall-flushed"
+)
+
+// A board.
+const (
+	CodeBoardLost   Code = "board-lost"
+	CodeBoardSilent Code = "board-silent"
+	CodeBoardSetup  Code = "board-setup"
+	CodeCondition   Code = "condition"
+	CodeClock       Code = "clock"
+	CodeMachineID   Code = "machine-id"
+)
+
+// The agent that answers.
+const (
+	CodeRemoved             Code = "removed"
+	CodeLeft                Code = "left"
+	CodeAwaited             Code = "awaited"
+	CodeVoteSuspended       Code = "vote-suspended"
+	CodeNameTwice           Code = "name-twice"
+	CodeConfig              Code = "config"
+	CodeHook                Code = "hook"
+	CodeMetrics             Code = "metrics"
+	CodeConditionsUnwritten Code = "conditions-unwritten"
+	CodeDeployHalf          Code = "deploy-half"
+	CodeUndoHalf            Code = "undo-half"
+)
+
+// Services, and other clusters.
+const (
+	CodeUnannounced    Code = "unannounced"
+	CodeServiceMistake Code = "service-mistake"
+	CodeDomainSilent   Code = "domain-silent"
+	CodeDomains        Code = "domains"
+	CodeNeighbourVIP   Code = "neighbour-vip"
+	CodeNeighbourName  Code = "neighbour-name"
+)
+
+// Backups.
+const (
+	CodeBackupOld         Code = "backup-old"
+	CodeBackupFailed      Code = "backup-failed"
+	CodeBackupDamaged     Code = "backup-damaged"
+	CodeBackupUnstartable Code = "backup-unstartable"
+	CodeBackupUnproven    Code = "backup-unproven"
+)

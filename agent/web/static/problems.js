@@ -1,0 +1,43 @@
+// A problem in the words of the page. The agent's own sentences are its details, or all there is if the page
+// does not know its code: during an upgrade the two are of different releases.
+
+import {h} from './dom.js';
+import {t, list, text, word} from './words.js';
+import {known} from './cluster.js';
+import {details, said, withCode} from './parts.js';
+import {commands} from './actions.js';
+
+// advice shows what to do, with its commands. render is for a text that is not the page's own.
+const advice = (what, render = withCode) => what && [h('p', h('strong', t('advice')), ' ', render(what)), commands(what)];
+
+// explained shows a title and advice. A second line of advice is a last resort, and is folded away.
+function explained(title, todo, sentences) {
+  const [first, last] = todo.split('\n');
+  return [h('p', h('strong', title)), advice(first),
+    h('div.folds', last && h('details', h('summary', t('otherwise')), h('p', withCode(last)), commands(last)), details(sentences))];
+}
+
+const untranslated = (title, why, todo) => [h('p', h('strong', title)), why && h('p.quiet', said(why)), advice(todo, said)];
+
+// condition shows what is wrong with a board.
+export function condition({type, message, advice: todo}, title = word('condition', type)) {
+  const remedy = text(`remedy.${type}`);
+  return remedy ? explained(title, remedy, [message, todo]) : untranslated(title, message, todo);
+}
+
+// filled returns a text of a problem, or nothing if the page lacks it or the problem one of its values.
+function filled(key, values) {
+  return text(key)?.match(/\{\w+/g)?.some(name => !values[name.slice(1)]) ? '' : text(key) && t(key, values);
+}
+
+export function problem({code = '', values = {}, what, why, do: todo}) {
+  if (code === 'condition' && text(`remedy.${values.name}`)) {
+    return condition({type: values.name, message: what, advice: todo}, `${values.node}: ${word('condition', values.name)}`);
+  }
+  // A name from the network must not be able to begin a command, or a line.
+  const plain = value => value?.replace(/[`\n]/g, ' ');
+  const all = {here: known.status.node, node: values.node && list(plain(values.node).split(', ')), other: plain(values.other), name: plain(values.name)};
+  const title = filled(`problem.${code}`, all) ?? filled(`problem.${code.split('.')[0]}`, all);
+  const next = filled(`advice.${code}`, all);
+  return title && next ? explained(title, next, [what, why, todo]) : untranslated(said(what), why, todo);
+}
