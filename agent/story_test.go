@@ -78,3 +78,28 @@ func TestWholeEvents(t *testing.T) {
 		}
 	})
 }
+
+// TestWholeServicesOnly: a cluster without a candidate is well with any number of boards, until one is lost.
+func TestWholeServicesOnly(t *testing.T) {
+	for _, names := range []string{"v1", "v1 v2", "v1 v2 v3 m4"} {
+		t.Run(names, func(t *testing.T) {
+			whole(t, names, func(t *testing.T, w *world) {
+				w.start()
+				says := func(h *testHost, codes ...api.Code) {
+					t.Helper()
+					w.until(time.Minute, fmt.Sprint(h.cfg.Node, " has the problems ", codes), func() bool {
+						s, err := h.ask().Status(t.Context())
+						return err == nil && s.ServicesOnly && slices.EqualFunc(s.Problems, codes, func(p api.Problem, c api.Code) bool { return p.Code == c })
+					})
+				}
+				for _, h := range w.hosts {
+					says(h)
+				}
+				if last := len(w.hosts) - 1; last > 0 {
+					w.hosts[last].crash()
+					says(w.hosts[0], api.CodeBoardLost)
+				}
+			})
+		})
+	}
+}

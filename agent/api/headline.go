@@ -18,6 +18,7 @@ func (s Status) Headline() string {
 	switch {
 	case !s.Quorum.HaveQuorum:
 		parts = append(parts, "no quorum")
+	case s.ServicesOnly:
 	case ready == 1:
 		parts = append(parts, "1 standby ready")
 	case ready > 1:
@@ -36,6 +37,8 @@ func (s Status) Headline() string {
 func (s Status) masterWords() string {
 	m := s.Master
 	switch {
+	case s.ServicesOnly:
+		return "announces services, and runs no Kubernetes"
 	case m == nil && s.Term == 0:
 		return "no master yet"
 	case m == nil && !s.Quorum.HaveQuorum:

@@ -31,6 +31,8 @@ type Status struct {
 
 	// Term is the newest term that Node knows; 0 = there never was a master.
 	Term uint64 `json:"term"`
+	// ServicesOnly means that the cluster has never had a master and has no candidate. It needs neither.
+	ServicesOnly bool `json:"services_only,omitempty"`
 	// Master is null while nobody holds the lease.
 	Master   *Master   `json:"master"`
 	Quorum   Quorum    `json:"quorum"`

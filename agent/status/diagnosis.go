@@ -45,6 +45,8 @@ func (in observations) quorumFinding(s api.Status) api.Finding {
 func (in observations) failoverFinding(s api.Status) api.Finding {
 	p := in.masterProblem(s)
 	switch {
+	case s.ServicesOnly:
+		return api.Finding{Check: "failover", Result: api.FindingOK, What: "none is needed: the cluster " + s.Headline()}
 	case p != nil:
 		return asFinding("failover", *p)
 	case !s.Failover.Possible && s.Quorum.Voters < 3:

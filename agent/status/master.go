@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -36,6 +38,14 @@ func (in observations) master() *api.Master {
 		m.API = cmp.Or(*a.APIError, "ok")
 	}
 	return m
+}
+
+// servicesOnly reports whether the cluster has never had a master, and no member could be one. Without a quorum a
+// host may not know the term, so then it has to know every member.
+func (in observations) servicesOnly(s api.Status) bool {
+	return s.Term == 0 && s.Quorum.Voters > 0 && len(s.Standbys) == 0 && !slices.ContainsFunc(in.members, func(m gossip.Member) bool {
+		return m.Status != gossip.Left && (m.Tags[cluster.TagCandidate] != "" || m.Tags[cluster.TagVersion] == "" && !s.Quorum.HaveQuorum)
+	})
 }
 
 // masterState returns the state of a holder that is in a phase of its lease; "" = it has not answered.

@@ -38,6 +38,7 @@ func (in observations) mastershipProblems(out *problemList, s api.Status) {
 	case q.Voters == 0: // this host does not know them, which is a problem already
 	case s.Master == nil && s.Failover.Possible: // the master gave its term back, and any number can agree on the next
 	case !q.HaveQuorum: // nothing can be added now
+	case q.Voters < 3 && s.ServicesOnly: // nothing has to fail over
 	case q.Voters < 3 && len(forgetful) > 0 && in.willing()+len(forgetful) >= 3:
 		out.critical(api.CodeFewVotersMemory, boards(forgetful), "no automatic failover: fewer than 3 voters, since "+inMemory(forgetful), fmt.Sprintf("the cluster has %d", q.Voters), remember(forgetful))
 	case q.Voters < 3:
@@ -50,7 +51,7 @@ func (in observations) mastershipProblems(out *problemList, s api.Status) {
 	}
 }
 
-// masterProblem tells what is wrong with the master of a cluster with a quorum; nil = it serves.
+// masterProblem tells what is wrong with the master of a cluster with a quorum; nil = it serves, or none is needed.
 func (in observations) masterProblem(s api.Status) *api.Problem {
 	critical := func(code api.Code, v about, what, why, do string) *api.Problem {
 		return &api.Problem{Severity: api.Critical, Code: code, Values: v, What: what, Why: why, Do: do}
@@ -67,6 +68,7 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 		return p
 	}
 	switch m := s.Master; {
+	case s.ServicesOnly:
 	case m == nil && s.Term == 0:
 		return critical(api.CodeNoMasterYet, about{}, "there is no master yet", "no host has run the control plane since the cluster was made", "`sudo relevo deploy k3s` installs Kubernetes; if a candidate has a control plane already, start it there: relevo makes that host the master")
 	case m == nil:

@@ -90,6 +90,7 @@ func merge(in observations) api.Status {
 		}
 		return cmp.Compare(x.Node, y.Node)
 	})
+	s.ServicesOnly = in.servicesOnly(s)
 	s.Failover, s.MaxLag = in.failover(s.Standbys), in.maxLag.Seconds()
 	inOneVoice(&s.Failover, s.Standbys)
 	if s.Role == api.RoleMaster && (s.Master == nil || s.Master.Node != s.Node) {

@@ -3,6 +3,8 @@
 package web
 
 import (
+	"net/http"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -65,4 +67,24 @@ func TestPageTranslatesProblems(t *testing.T) {
 		b.Press("Detal")
 		b.See("gossip does not hear it")
 	}
+}
+
+func TestPageWithoutKubernetes(t *testing.T) {
+	var only atomic.Bool
+	answers := crowd(3, 7)
+	usual := answers["status"]
+	answers["services"], answers["history"] = api.Services{Services: []api.Service{}}, api.History{Changes: []api.Change{}}
+	answers["status"] = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if !only.Load() {
+			answer(w, http.StatusOK, usual)
+			return
+		}
+		answer(w, http.StatusOK, api.Status{Cluster: "home", Node: "pi1", ServicesOnly: true, Quorum: api.Quorum{Voters: 3, Online: 3, HaveQuorum: true}, Problems: []api.Problem{}})
+	})
+	b, url, _ := open(t, answers)
+	only.Store(true)
+	b.Open(url)
+	b.See("All is well.")
+	b.Miss("master")
+	b.Miss("Switch over")
 }

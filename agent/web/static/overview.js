@@ -2,7 +2,7 @@
 
 import {h} from './dom.js';
 import {t, number, ago, age, apart, list} from './words.js';
-import {known, may, stale} from './cluster.js';
+import {known, stale} from './cluster.js';
 import {badge, copyable, details} from './parts.js';
 import {action} from './actions.js';
 import {problem} from './problems.js';
@@ -17,18 +17,18 @@ const mostFailovers = 3;
 const deploying = () => known.job?.job?.state === 'running';
 
 // verdict puts the status into plain words.
-export function verdict({term, master, failover, problems, pause, quorum}) {
+export function verdict({term, master, failover, problems, pause, quorum, services_only: servicesOnly}) {
   const broken = master?.api && master.api !== 'ok';
   const state = !master ? 'none' : master.state || (broken ? 'broken' : 'serves');
   const who = t(`master.${state}`, master);
   if (!term && deploying()) return {tone: 'warning', title: t('verdict.deploying'), sentence: `${who}.`};
-  if (state !== 'serves') {
+  if (state !== 'serves' && !servicesOnly) {
     const passes = quorum.have_quorum && (state === 'starting' || state === 'stopping');
     return {tone: passes ? 'warning' : 'critical', title: t(passes ? 'verdict.changing' : 'verdict.down'), sentence: `${who}.`};
   }
-  const sentence = `${who}; ${t(pause ? 'failover.paused' : failover.possible ? 'failover.to' : 'failover.none', failover)}.`;
+  const sentence = servicesOnly ? t('services.only') : `${who}; ${t(pause ? 'failover.paused' : failover.possible ? 'failover.to' : 'failover.none', failover)}.`;
   if (pause) return {tone: 'warning', title: t('verdict.paused'), sentence};
-  const tone = !failover.possible || problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : 'ok';
+  const tone = !failover.possible && !servicesOnly || problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : 'ok';
   const silent = [...new Set(known.services?.services.filter(s => s.health === 'failing').map(s => apart(s.name)))];
   if (tone === 'ok' && silent.length) {
     const title = t(`verdict.${['service', 'services'][silent.length - 1] ?? 'services.many'}`, {names: list(silent.slice(0, 2)), first: silent[0], more: silent.length - 1});
@@ -45,6 +45,8 @@ function masterCard({master, vip}) {
     master?.since && h('p.quiet', t('master.since', {ago: ago(master.since)})),
     address && [h('p.quiet', t('master.address')), copyable(address)]);
 }
+
+const kubernetesCard = () => h('section.card', h('h2', 'Kubernetes'), h('p.quiet', t('kubernetes.none')), copyable('sudo relevo deploy k3s'));
 
 function standbysCard({standbys}) {
   const freshness = s => s.lag_seconds != null && t(s.lag_seconds < 3 ? 'copy.fresh' : 'copy.old', {seconds: number(Math.round(s.lag_seconds))});
@@ -87,6 +89,8 @@ export function view() {
   const status = known.status;
   const {tone, title, sentence} = verdict(status);
   const pages = allServices().filter(s => s.url && s.origin !== 'browsed');
+  const ofMaster = status.services_only ? [] : ['switchover', status.pause ? 'resume' : 'pause', 'rehearse', 'acknowledge'];
+  const buttons = [...ofMaster, 'invite', 'deploy'].map(name => action(name)).filter(Boolean);
   return [
     h(`section.verdict.${stale() ? 'off' : tone}`, h('span', {'aria-hidden': true}, stale() ? '?' : tone === 'ok' ? '✓' : '!'),
       h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', stale() && `${t('verdict.last')} `, sentence))),
@@ -95,8 +99,7 @@ export function view() {
     h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(p => p.do?.startsWith('wait')) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problemCard))]),
     h('section', pages.length > 0 && [h('h2', t('view.services')), tiles(pages.slice(0, mostTiles)),
       pages.length > mostTiles && h('p', h('a', {href: '#services'}, t('services.more')))]),
-    h('div.grid.fit', masterCard(status), standbysCard(status), votersCard(status), backupCard(status)),
-    may('operator') && h('section', h('h2', t('actions')),
-      h('div.row', ['switchover', status.pause ? 'resume' : 'pause', 'rehearse', 'acknowledge', 'invite', 'deploy'].map(name => action(name)))),
+    h('div.grid.fit', status.services_only ? [votersCard(status), kubernetesCard()] : [masterCard(status), standbysCard(status), votersCard(status), backupCard(status)]),
+    h('section', buttons.length > 0 && [h('h2', t('actions')), h('div.row', buttons)]),
   ];
 }

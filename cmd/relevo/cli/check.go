@@ -98,7 +98,11 @@ func performance(s api.Status) string {
 		lag += ";" + decimal(s.MaxLag)
 	}
 	q := s.Quorum
-	return fmt.Sprintf("lag=%s voters=%d;%d:;%d:;0;%d standbys=%d;;1: term=%d problems=%d", lag, q.Online, q.Voters, q.Voters/2+1, q.Voters, ready, s.Term, len(s.Problems))
+	needed := ";;1:"
+	if s.ServicesOnly {
+		needed = ""
+	}
+	return fmt.Sprintf("lag=%s voters=%d;%d:;%d:;0;%d standbys=%d%s term=%d problems=%d", lag, q.Online, q.Voters, q.Voters/2+1, q.Voters, ready, needed, s.Term, len(s.Problems))
 }
 
 func decimal(f float64) string {

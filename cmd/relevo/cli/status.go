@@ -103,13 +103,17 @@ func statusDetails(p *page, s api.Status) details {
 	var rows details
 	row := rows.row
 
-	if m := s.Master; m == nil {
+	switch m := s.Master; {
+	case s.ServicesOnly:
+		row("Master", "none is needed; `sudo relevo deploy k3s` installs Kubernetes")
+	case m == nil:
 		row("Master", "none")
-	} else {
+	default:
 		row("Master", masterDetails(p, *m)...)
 	}
 
 	switch f := s.Failover; {
+	case s.ServicesOnly:
 	case f.Possible && f.To != "":
 		row("Failover", "would go to "+f.To)
 	case f.Possible:
