@@ -26,7 +26,7 @@ func crowd(boards, services int) map[string]any {
 	var members api.Members
 	var nodes api.Health
 	now, lag := time.Now(), 0.1
-	days := api.Days{Nodes: map[string]health.Day{}}
+	days := api.Days{Step: health.DayStep.Seconds(), Nodes: map[string]health.Day{}}
 	for i := range boards {
 		name, role := fmt.Sprint("pi", i+1), []api.Role{api.RoleMaster, api.RoleStandby, api.RoleVoter, api.RoleMember}[min(i, 3)]
 		members.Members = append(members.Members, api.Member{Node: name, Status: "alive", Role: role, Voter: i < 3})
@@ -57,7 +57,7 @@ func crowd(boards, services int) map[string]any {
 		list = append(list, s)
 	}
 	return map[string]any{
-		"login": api.Access{Name: "tablet", Role: api.Operator}, "members": members, "health": nodes, "health/day": days,
+		"login": map[string]any{"name": "tablet", "role": api.Operator, "half": "secret"}, "members": members, "health": nodes, "health/day": days,
 		"services": api.Services{Services: list}, "services?browse": api.Services{},
 		"history":        api.History{Changes: []api.Change{{Term: 2, Holder: "pi1", Previous: "pi2", Automatic: true, At: now, Reason: markup}}},
 		"history/events": api.Happenings{Events: []api.Happening{{At: now, Node: "pi2"}, {At: now, Node: "pi2", Service: markup}}},

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/health"
+	"relevo.dev/relevo/test/browser"
 )
 
 // TestPageTellsWhatHappened has the answers after failovers, from agents of several releases.
@@ -87,4 +89,44 @@ func TestPageWithoutKubernetes(t *testing.T) {
 	b.See("All is well.")
 	b.Miss("master")
 	b.Miss("Switch over")
+}
+
+// TestPageOutlivesItsStorage empties the storage, as Safari does after seven days without a touch.
+func TestPageOutlivesItsStorage(t *testing.T) {
+	b, url, _ := open(t, crowd(3, 7))
+	reload := func() {
+		b.Eval("localStorage.clear(); window.old = true; location.reload()")
+		b.Wait("!window.old")
+	}
+	b.Press("Boards")
+	b.See("Temperature")
+	reload()
+	b.See("Temperature")
+	b.Open(url) // as another tab would
+	b.Press("Log out")
+	b.Press("Log out")
+	b.See("sudo relevo web login")
+	reload()
+	b.See("sudo relevo web login")
+}
+
+// TestPageFitsTheScreen: an address stays in one line, nothing of the table is cut off, and a new chart is a line.
+func TestPageFitsTheScreen(t *testing.T) {
+	answers := crowd(3, 7)
+	answers["status"].(api.Status).Master.APIURL = "https://192.168.100.100:6443"
+	answers["health/day"].(api.Days).Nodes["pi1"] = health.Day{Load: []health.Value{health.Of(1)}}
+	b, _, _ := open(t, answers)
+	atAllWidths := func(script string) {
+		t.Helper()
+		for _, width := range []int{browser.Phone, 768, 1024, browser.Tablet} {
+			b.Screen(width, "light")
+			b.Wait(script)
+		}
+	}
+	atAllWidths("(r => (r.selectNodeContents(document.querySelector('.fit code')), r.getClientRects().length == 1))(new Range)")
+	b.Press("Services")
+	b.Press("List")
+	atAllWidths("(e => e.scrollWidth <= e.clientWidth)(document.querySelector('.table'))")
+	b.Press("Boards")
+	b.Wait("(e => e.firstChild.getBoundingClientRect().width >= e.clientWidth - 1)(document.querySelector('#board-pi1 .chart'))")
 }

@@ -1,27 +1,25 @@
 // A card for each board, with its last day. Boards with trouble come first.
 
 import {h} from './dom.js';
-import {t, word, number, ago} from './words.js';
+import {t, word, number, ago, between} from './words.js';
 import {known} from './cluster.js';
 import {badge, details, waiting} from './parts.js';
 import {action} from './actions.js';
 import {condition} from './problems.js';
 
 export const questions = ['members', 'health', 'health/day'];
-const points = 144;
 const height = 100;
 
-// chart draws a series from 0 to top, with the present at the right. An unknown value leaves a gap.
+// chart draws a series from 0 to top over the whole width, a step for each value. An unknown value leaves a gap.
 function chart(series, top, format) {
   const values = series?.filter(v => v != null) ?? [];
   if (!values.length) return h('span');
   const highest = Math.max(...values);
-  const d = series.map((v, i) => {
+  const d = series.map((v, x) => {
     const y = Math.round(height - height * Math.max(0, v) / Math.max(top, highest));
-    const x = points - series.length + i;
-    return v == null ? '' : series[i - 1] == null ? `M${x} ${y}h.5` : `L${x} ${y}`;
+    return v == null ? '' : series[x - 1] == null ? `M${x} ${y}h1` : `V${y}h1`;
   }).join('');
-  return h('svg.chart', {viewBox: `0 0 ${points} ${height}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': t('chart', {value: format(highest)})}, h('path', {d}));
+  return h('svg.chart', {viewBox: `0 0 ${series.length} ${height}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': t('chart', {value: format(highest)})}, h('path', {d}));
 }
 
 const used = (free, total) => free != null && total ? 100 - 100 * free / total : null;
@@ -44,6 +42,7 @@ function figures(report, day = {}) {
 }
 
 function card({node, report, why, role, member, wrong}) {
+  const day = known['health/day']?.nodes[node];
   const failed = member?.status === 'failed' && member.since;
   return h(`li.card.edge.${!report ? 'critical' : wrong.length ? 'warning' : 'ok'}`, {id: `board-${node}`},
     h('div.row', h('h2.large', node), report && role && role !== 'voter' && badge(role === 'master' ? 'main' : 'off', word('role', role)),
@@ -52,7 +51,8 @@ function card({node, report, why, role, member, wrong}) {
     h('div', !report && h('div.note', h('p', h('strong', failed ? t('silent.since', {ago: ago(member.since)}) : t('silent'))),
       h('p', t('board.check')), !failed && details([why])),
     wrong.map(c => h('div.note', condition(c)))),
-    report && figures(report, known['health/day']?.nodes[node]),
+    report && figures(report, day),
+    h('p.quiet.span', report && day?.load && t('chart.span', {span: between(0, day.load.length * known['health/day'].step_seconds * 1000)})),
     h('div.row', report && role === 'standby' && action('switchover', node), !report && action('lost', node),
       !(report && role === 'master') && action('remove', node)));
 }
@@ -63,6 +63,6 @@ export function view() {
   const boards = known.health?.nodes
     .map(n => ({...n, member: members.get(n.node), wrong: n.conditions?.filter(c => c.status) ?? []}))
     .sort((a, b) => rank(a) - rank(b));
-  return [h('div.row.apart', h('h1', t('view.boards')), action('invite')), h('p.quiet', t('boards.about')),
+  return [h('div.row.apart', h('h1', t('view.boards')), action('invite')),
     boards ? h('ul.grid.boards', boards.map(card)) : waiting()];
 }

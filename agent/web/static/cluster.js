@@ -5,7 +5,7 @@ import {setClock} from './words.js';
 // known has the last answer to each question. It stays when nobody answers.
 export const known = {};
 // link has the session, why there is none, and when the status was last heard.
-export const link = {session: stored('session'), ended: '', detail: '', heard: 0, failures: {}};
+export const link = {session: stored('session') ?? history.state, ended: '', detail: '', heard: 0, failures: {}};
 
 // Seconds after which a question is asked again. Most of them make the agent ask every board.
 const every = {status: 3, members: 3, job: 3, apps: 3, services: 3, 'services?browse': 6, health: 10, history: 6, 'history/events': 6, audit: 15, 'health/day': 60};
@@ -25,6 +25,13 @@ export function store(key, value) {
   } catch {
     // Then it lasts as long as the page is open.
   }
+}
+
+// keepSession puts the session where a reload finds it. Safari empties the storage of a page that nobody has touched
+// for seven days, so the tab's history has it, too. A logout stores false, which is not mistaken for that.
+export function keepSession() {
+  if (history.state?.half !== link.session?.half) history.replaceState(link.session, '');
+  if (link.session && stored('session') === null) store('session', link.session);
 }
 
 // changed has the page drawn again.

@@ -2,7 +2,7 @@
 
 import {h, show, speak} from './dom.js';
 import {t, word, ago, language} from './words.js';
-import {ask, known, link, login, forget, refresh, hurry, stale, store, stored} from './cluster.js';
+import {ask, known, link, login, forget, refresh, hurry, keepSession, stale, store, stored} from './cluster.js';
 import {button, copyable, said, waiting} from './parts.js';
 import {present} from './actions.js';
 import * as overview from './overview.js';
@@ -26,7 +26,7 @@ function logout() {
   present(t('logout'), h('p', t('about.logout')), async () => {
     const name = link.session.name;
     await ask('logout', {}).then(() => forget(''), () => forget('logout.failed', `\`sudo relevo access revoke ${name}\``));
-    store('session', null);
+    store('session', false);
     draw();
   });
 }
@@ -42,6 +42,7 @@ function trouble() {
 let spoken;
 
 function draw() {
+  keepSession();
   const {session} = link;
   const name = current();
   const verdict = known.status && (stale() ? {tone: 'off', title: t('verdict.stale'), sentence: ''} : overview.verdict(known.status));

@@ -63,12 +63,14 @@ export const tiles = services => h('ul.grid', services.map(tile));
 
 // table has the columns of Cloudy's list.
 function table(services) {
+  const columns = ['description', 'host', 'ip', 'port', 'cloud', 'action'].map(c => t(`column.${c}`));
   const row = s => h(s.down ? 'tr.down' : 'tr',
     h('th', {scope: 'row'}, h('bdi', s.name), s.description && h('p.quiet', h('bdi', s.description))),
-    [s.host || s.node || s.dns_name, s.ip, s.port, s.micro_cloud || s.domain || s.origin !== 'browsed' && known.status.cluster].map(text => h('td', h('bdi', text))),
+    [s.host || s.node || s.dns_name, s.ip, s.port, s.micro_cloud || s.domain || s.origin !== 'browsed' && known.status.cluster]
+      .map((text, i) => h('td', {'data-column': columns[i + 1]}, h('bdi', text))),
     h('td', s.down ? [silence(s), h('p', said(s.why))] : s.url && h('a', {...opening(s.url), 'aria-label': `${t('open')}: ${s.name}`}, t('open'))));
-  return h('div.card.scroll', {tabindex: 0, role: 'region', 'aria-label': t('view.services')}, h('table',
-    h('thead', h('tr', ['description', 'host', 'ip', 'port', 'cloud', 'action'].map(c => h('th', {scope: 'col'}, t(`column.${c}`))))),
+  return h('div.card.table', h('table', {'aria-label': t('view.services')},
+    h('thead', h('tr', columns.map(name => h('th', {scope: 'col'}, name)))),
     h('tbody', services.map(row))));
 }
 
