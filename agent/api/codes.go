@@ -110,3 +110,11 @@ const (
 	CodeBackupUnstartable Code = "backup-unstartable"
 	CodeBackupUnproven    Code = "backup-unproven"
 )
+
+// Applications.
+const (
+	CodeAppWaits        Code = "app-waits"
+	CodeAppWaitsLost    Code = "app-waits.lost"
+	CodeAppWaitsRestore Code = "app-waits.restore"
+	CodeAppCopy         Code = "app-copy"
+)

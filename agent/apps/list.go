@@ -87,15 +87,18 @@ func (t *term) describe(r *plan.Record, pods []kube.Pod) api.App {
 
 // waiting tells what a person can do for an application whose board is silent.
 func (t *term) waiting(r *plan.Record) api.Problem {
-	p := api.Problem{Severity: api.Warning, What: "the application " + r.Name + " waits for " + r.On.Board, Why: r.On.Board + " does not answer", Do: "switch " + r.On.Board + " on"}
+	p := api.Problem{Severity: api.Warning, Code: api.CodeAppWaits, Values: api.Values{Node: r.On.Board, Name: r.Name},
+		What: "the application " + r.Name + " waits for " + r.On.Board, Why: r.On.Board + " does not answer", Do: "switch " + r.On.Board + " on"}
 	switch {
 	case r.Copy == nil:
 		p.Why += ", and no other board has a copy of its data"
 	case !t.alive(r.Copy.Place.Board):
 		p.Why += ", nor does " + r.Copy.Place.Board + ", which has its copy"
 	case t.boards(*r).Off[r.On.Board]:
+		p.Code = api.CodeAppWaitsRestore
 		p.Why, p.Do = r.On.Board+" is off, and it has not come back on "+r.Copy.Place.Board, "`sudo relevo app restore "+r.Name+"` tries again, and tells why not"
 	default:
+		p.Code, p.Values.Other = api.CodeAppWaitsLost, r.Copy.Place.Board
 		p.Do += "; or pull its plug and type `sudo relevo lost " + r.On.Board + "`, which starts it on " + r.Copy.Place.Board + " from its copy"
 	}
 	return p
@@ -127,7 +130,8 @@ func (k *Keeper) Troubles() (out []api.Problem) {
 			if r.Copy != nil {
 				what = fmt.Sprintf("the copy of the application %s is %v old", r.Name, k.cluster.Now().Sub(copied(r, m)).Round(time.Minute))
 			}
-			out = append(out, api.Problem{Severity: api.Warning, What: what, Why: m.copyErr.Error(), Do: "mend that, and type `sudo relevo app copy " + r.Name + "`"})
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppCopy, Values: api.Values{Name: r.Name},
+				What: what, Why: m.copyErr.Error(), Do: "mend that, and type `sudo relevo app copy " + r.Name + "`"})
 		}
 	}
 	return out

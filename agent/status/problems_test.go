@@ -123,7 +123,7 @@ func TestProblemsOfHostsHelp(t *testing.T) {
 }
 
 // TestProblemsHaveActions reads the source of all packages: whoever writes an api.Problem has to fill in
-// What and Do.
+// What and Do, and in the agent the Code.
 func TestProblemsHaveActions(t *testing.T) {
 	found := 0
 	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
@@ -154,6 +154,9 @@ func TestProblemsHaveActions(t *testing.T) {
 					if kv, ok := e.(*ast.KeyValueExpr); ok {
 						keys[fmt.Sprint(kv.Key)] = true
 					}
+				}
+				if !keys["Code"] && strings.HasPrefix(path, "../../agent/") {
+					t.Errorf("%s: a problem without a Code", files.Position(p.Pos()))
 				}
 				if found++; !keys["What"] || !keys["Do"] {
 					t.Errorf("%s: a problem without What or Do", files.Position(p.Pos()))
