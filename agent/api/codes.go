@@ -54,6 +54,7 @@ const (
 	CodeNoFailoverForce       Code = "no-failover.force"
 	CodeNoFailoverAcknowledge Code = "no-failover.acknowledge"
 	CodeNoFailoverSwitchOn    Code = "no-failover.switch-on"
+	CodeNoFailoverVoters      Code = "no-failover.voters"
 	CodeNoFailoverUnready     Code = "no-failover.unready"
 	CodeNoFailoverByHand      Code = "no-failover.by-hand"
 	CodeNoFailoverNever       Code = "no-failover.never"

@@ -346,7 +346,7 @@ func (in observations) failoverAdvice(s api.Status, told func(node string) bool)
 		return api.CodeNoFailoverPaused, "", "`sudo relevo resume` when the work is done"
 	case says(lastVoters):
 		away := in.votersAway()
-		return api.CodeNoFailoverSwitchOn, away.Values.Node, away.Do
+		return api.CodeNoFailoverVoters, away.Values.Node, away.Do
 	case says(mustAcknowledge):
 		return api.CodeNoFailoverAcknowledge, "", "`relevo history` tells why the master changed so often; when that is mended: `sudo relevo acknowledge`"
 	case slices.ContainsFunc(s.Standbys, promotable):

@@ -110,7 +110,7 @@ func TestPageOutlivesItsStorage(t *testing.T) {
 	b.See("sudo relevo web login")
 }
 
-// TestPageFitsTheScreen: an address stays in one line, nothing of the table is cut off, and a new chart is a line.
+// TestPageFitsTheScreen: an address stays in one line, nothing of the table is cut off, and a new chart fills its width.
 func TestPageFitsTheScreen(t *testing.T) {
 	answers := crowd(3, 7)
 	answers["status"].(api.Status).Master.APIURL = "https://192.168.100.100:6443"

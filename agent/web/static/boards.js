@@ -17,7 +17,7 @@ function chart(series, top, format) {
   const highest = Math.max(...values);
   const d = series.map((v, x) => {
     const y = Math.round(height - height * Math.max(0, v) / Math.max(top, highest));
-    return v == null ? '' : series[x - 1] == null ? `M${x} ${y}h1` : `V${y}h1`;
+    return v == null ? '' : `${series[x - 1] == null ? `M${x} ${height}` : ''}V${y}h1${series[x + 1] == null ? `V${height}` : ''}`;
   }).join('');
   return h('svg.chart', {viewBox: `0 0 ${series.length} ${height}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': t('chart', {value: format(highest)})}, h('path', {d}));
 }
@@ -43,6 +43,7 @@ function figures(report, day = {}) {
 
 function card({node, report, why, role, member, wrong}) {
   const day = known['health/day']?.nodes[node];
+  const remove = action('remove', node);
   const failed = member?.status === 'failed' && member.since;
   return h(`li.card.edge.${!report ? 'critical' : wrong.length ? 'warning' : 'ok'}`, {id: `board-${node}`},
     h('div.row', h('h2.large', node), report && role && role !== 'voter' && badge(role === 'master' ? 'main' : 'off', word('role', role)),
@@ -54,7 +55,8 @@ function card({node, report, why, role, member, wrong}) {
     report && figures(report, day),
     h('p.quiet.span', report && day?.load && t('chart.span', {span: between(0, day.load.length * known['health/day'].step_seconds * 1000)})),
     h('div.row', report && role === 'standby' && action('switchover', node), !report && action('lost', node),
-      !(report && role === 'master') && action('remove', node)));
+      report && role !== 'master' && remove),
+    !report && remove && h('div.folds', h('details', h('summary', t('otherwise')), remove)));
 }
 
 export function view() {

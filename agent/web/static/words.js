@@ -35,7 +35,7 @@ export function date(time) {
 // moment returns "at 14:02", with the day unless that is today.
 export function moment(time) {
   const at = new Date(time);
-  const values = {time: at.toLocaleTimeString(locale, {timeStyle: 'short'}), day: at.toLocaleDateString(locale, {day: 'numeric', month: 'long'})};
+  const values = {time: at.toLocaleTimeString(locale, {hour: '2-digit', minute: '2-digit'}), day: at.toLocaleDateString(locale, {day: 'numeric', month: 'long'})};
   return t(age(time) < 86400 && at.getDate() === new Date(Date.now() - ahead).getDate() ? 'moment.today' : 'moment.day', values);
 }
 
