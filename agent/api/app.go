@@ -42,6 +42,7 @@ type AppSpec struct {
 	Port    int               `json:"port,omitempty"`    // the node port that people open
 	Cloudy  *bool             `json:"cloudy,omitempty"`  // announce it in Cloudy's ring; at first yes
 	Domains *bool             `json:"domains,omitempty"` // and to other domains; at first no
+	Backup  *AppBackup        `json:"backup,omitempty"`
 }
 
 // Words holds one text by language. It has "en".
@@ -168,6 +169,9 @@ type AppPlan struct {
 	Warnings  []string `json:"warnings,omitempty"`
 	Obstacles []string `json:"obstacles,omitempty"` // why it cannot begin
 	Steps     []string `json:"steps"`               // none = nothing is to do
+	// BackupBoard gives or takes the data of a backup; its folder is below BackupDisk.
+	BackupBoard string `json:"backup_board,omitempty"`
+	BackupDisk  string `json:"backup_disk,omitempty"`
 	// Digest stands for the plan. An order with it is refused if the plan has changed since.
 	Digest string `json:"digest"`
 	// Logins has the names and new passwords of an order that has begun. They are shown only here.

@@ -31,7 +31,22 @@ const (
 	ParamCancel = "cancel" // present = the backup is removed from the host, and not restored
 	ParamNode   = "node"   // [Examined.Node]
 	ParamTicket = "ticket" // [Examined.Ticket]
+	ParamApp    = "app"    // an application; for PathBackupRead each that is installed
+	ParamDisk   = "disk"   // [AppPlan.BackupDisk]
 )
+
+// The streams with the data of the application ParamApp, as a bare archive. Only root calls them, at its own agent.
+const (
+	PathAppBackup = "/v1/backup/application" // answers with one, from a fresh copy
+	PathAppUnpack = "/v1/backup/unpack"      // takes one to ParamNode, which keeps it under ParamTicket
+)
+
+// AppBackup marks the copy of an application as that for a backup, or has its restore take the data of one.
+type AppBackup struct {
+	Ticket  string `json:"ticket,omitempty"`  // under which [AppPlan.BackupBoard] has unpacked it
+	Version string `json:"version,omitempty"` // of the application that wrote the data
+	Bytes   int64  `json:"bytes,omitempty"`   // that the board needs room for
+}
 
 // Backup describes a file that was written whole, and read back.
 type Backup struct {
@@ -43,6 +58,10 @@ type Backup struct {
 	Encrypted bool      `json:"encrypted"`
 	// Checked tells what became of the last start of a control plane on it; null = there was none.
 	Checked *Rehearsal `json:"checked"`
+	// WithData lists the applications whose data lies beside File, in a file each, and WithoutData the others.
+	WithData    []string `json:"applications_with_data,omitempty"`
+	WithoutData []string `json:"applications_without_data,omitempty"`
+	Lacks       string   `json:"lacks,omitempty"` // tells people of those, and what to type
 }
 
 // Good reports whether nothing is known against it.

@@ -107,6 +107,7 @@ const (
 const (
 	CodeBackupOld         Code = "backup-old"
 	CodeBackupFailed      Code = "backup-failed"
+	CodeBackupLacksData   Code = "backup-lacks-data"
 	CodeBackupDamaged     Code = "backup-damaged"
 	CodeBackupUnstartable Code = "backup-unstartable"
 	CodeBackupUnproven    Code = "backup-unproven"

@@ -74,6 +74,9 @@ func (k *Keeper) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathOrder, k.handleOrder)
 	rpc.Handle(mux, PathList, k.handleList)
 	k.jobs.Offer(mux, api.PathAppData, giveData)
+	mux.Port.Uploads = append(mux.Port.Uploads, api.PathAppData)
+	mux.Stream(api.PathAppBackup, k.sendBackup)
+	mux.Stream(api.PathAppUnpack, k.takeBackup)
 	mux.Questions = append(mux.Questions, api.Answer(api.PathApps, k.list))
 }
 

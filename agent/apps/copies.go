@@ -218,7 +218,11 @@ func (t *task) activate(ctx context.Context) error {
 		}
 	}
 	var c data.Copy
-	if err := t.onBoard(ctx, to, data.Activate, data.Args{Ticket: t.Work.Ticket}, &c); err != nil {
+	name, ticket := data.Activate, t.Work.Ticket
+	if b := t.Work.Backup; b != nil {
+		name, ticket = data.PutBack, b.Ticket
+	}
+	if err := t.onBoard(ctx, to, name, data.Args{Ticket: ticket}, &c); err != nil {
 		return err
 	}
 	if t.Copy != nil && t.Copy.Sum == c.Sum {

@@ -133,6 +133,7 @@ func (d *draft) begin(ctx context.Context) (err error) {
 		err = d.saveRelease(ctx, d.Name, d.next.Number, d.objects)
 	}
 	if d.s.Begin(d.Verb, d.to, d.next, jobs.NewID()); err == nil {
+		d.s.Work.Backup = d.App.Backup
 		err = d.save(ctx, d.s)
 	}
 	d.tend(d.Name) // a write whose answer is lost may have arrived
@@ -164,6 +165,8 @@ func (d *draft) plan(ctx context.Context) error {
 		return errors.New("the order has no folder")
 	case v == api.VerbAppUpdate && s.Stopped:
 		d.refuse("%s is stopped, so nobody would see whether the update works: `sudo relevo app start %s` first", name, name)
+	case spec.Backup != nil:
+		return d.planBackup(ctx)
 	case s.version != "" && !d.alive(s.On.Board) && v != api.VerbAppStart && !d.boards(s.Record).Off[s.On.Board]:
 		d.refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %s`", s.On.Board, s.On.Board)
 	}

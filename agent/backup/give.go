@@ -64,6 +64,7 @@ func (k *Keeper) give(ctx context.Context, q url.Values, _ io.Reader) (func(io.W
 		k.giving.Unlock()
 		return nil, err
 	}
+	c.Applications = q[api.ParamApp]
 	return func(w io.Writer) error {
 		defer k.giving.Unlock()
 		defer stop()

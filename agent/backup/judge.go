@@ -45,6 +45,8 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 		warn(api.CodeBackupOld, "there is no recent backup: "+lastGood(w.Newest, node, now), cmp.Or(r.Failure, "none has come of the tries since"), again+", and mend what it says")
 	case r.Failure != "":
 		warn(api.CodeBackupFailed, "the last backup on "+node+" has failed", r.Failure, "mend that, and "+again)
+	case conf.Applications && w.Newest != nil && w.Newest.Lacks != "":
+		warn(api.CodeBackupLacksData, "the last backup on "+node+" lacks data of applications", w.Newest.Lacks, again)
 	}
 	switch {
 	case checked != nil && !checked.Good() && checked.Checked.Node == "": // it got to no candidate

@@ -81,6 +81,18 @@ func TestJudge(t *testing.T) {
 	}
 }
 
+// TestJudgeData: only a board that is meant to write the data of applications warns when it is lacking.
+func TestJudgeData(t *testing.T) {
+	started, conf := &api.Rehearsal{OK: true}, nightly()
+	r := record{}.with(api.BackupNote{Folder: conf.Folder, Written: &api.Backup{File: "f", At: noon, Checked: started, WithData: []string{"git"}}}, conf.Folder, noon)
+	damaged := r.with(api.BackupNote{Checked: &api.Backup{File: "f", Checked: started, WithoutData: []string{"git"}, Lacks: "it lacks git"}}, conf.Folder, noon)
+	unasked := damaged.judge("pi3", conf, noon).Problems
+	conf.Applications = true
+	if whole, got := r.judge("pi3", conf, noon).Problems, damaged.judge("pi3", conf, noon).Problems; len(unasked)+len(whole) > 0 || len(got) != 1 || got[0].Why != "it lacks git" {
+		t.Errorf("not asked for: %v; whole: %v; damaged: %v", unasked, whole, got)
+	}
+}
+
 func TestStartDue(t *testing.T) {
 	var known []api.Backup
 	got := ""

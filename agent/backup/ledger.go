@@ -61,6 +61,9 @@ func (r record) with(n api.BackupNote, folder string, now time.Time) record {
 	for i, b := range r.Backups {
 		if n.Checked != nil && b.File == n.Checked.File {
 			r.Backups[i].Checked = n.Checked.Checked
+			if c := n.Checked; c.Lacks != "" && len(c.WithData) < len(b.WithData) { // a file of an application is damaged, or gone
+				r.Backups[i].WithData, r.Backups[i].WithoutData, r.Backups[i].Lacks = c.WithData, c.WithoutData, c.Lacks
+			}
 		}
 	}
 	if n.Written != nil {
@@ -102,7 +105,7 @@ func (k *Keeper) keep(who api.Who, n api.BackupNote) error {
 	e := hooks.Event{Event: hooks.Backup, Node: k.node, Status: "failed", Term: k.Cluster.Term.Load()}
 	switch b := n.Written; {
 	case b != nil && b.Good():
-		e.Status, e.File, e.Subject = "ok", b.File, k.node+" has written the backup "+b.File
+		e.Status, e.File, e.Subject, e.Message = "ok", b.File, k.node+" has written the backup "+b.File, b.Lacks
 		k.note(who, "backup write", b.File, nil)
 	case b != nil:
 		e.File, e.Subject, e.Message = b.File, "the control plane does not start on the backup "+b.File, b.Checked.Error

@@ -12,12 +12,13 @@ import (
 
 // Backup configures the backups that this host writes; see docs/backup.md.
 type Backup struct {
-	Folder     string        // "" = this host writes none by itself
-	Every      time.Duration // 0 = only on request
-	At         time.Duration // since midnight in local time
-	CheckEvery time.Duration // between two backups that are started; 0 = only on request
-	Keep       Keep
-	Recipients []string // public keys of age; none = backups are not encrypted
+	Folder       string        // "" = this host writes none by itself
+	Every        time.Duration // 0 = only on request
+	At           time.Duration // since midnight in local time
+	CheckEvery   time.Duration // between two backups that are started; 0 = only on request
+	Keep         Keep
+	Recipients   []string // public keys of age; none = backups are not encrypted
+	Applications bool     // their data is written, too
 }
 
 // Keep tells of how many days, weeks and months the last backup stays.
@@ -42,6 +43,7 @@ func backup(c *Backup) []field {
 			}
 		}),
 		value("recipients", list(&c.Recipients, 16, Recipient)),
+		value("applications", boolean(&c.Applications)),
 	}
 }
 
@@ -68,15 +70,19 @@ func (w *writer) backup(c Backup) {
 	w.raw(2, "weeks", strconv.Itoa(c.Keep.Weeks))
 	w.raw(2, "months", strconv.Itoa(c.Keep.Months))
 	w.list(1, "recipients", c.Recipients)
+	w.raw(1, "applications", strconv.FormatBool(c.Applications))
 }
 
 // BackupSection returns the lines that make a host write a backup every night.
-func BackupSection(folder string, recipients []string) string {
+func BackupSection(c Backup) string {
 	var w writer
 	w.raw(0, "backup", "")
-	w.str(1, "folder", folder)
-	if len(recipients) > 0 {
-		w.list(1, "recipients", recipients)
+	w.str(1, "folder", c.Folder)
+	if len(c.Recipients) > 0 {
+		w.list(1, "recipients", c.Recipients)
+	}
+	if c.Applications {
+		w.raw(1, "applications", "true")
 	}
 	return w.b.String()
 }

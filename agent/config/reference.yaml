@@ -196,6 +196,8 @@ backup:
     months: 6
   # Public keys, age1…, to which backups are encrypted. [] = they are not.
   recipients: []
+  # Also write the data of each installed application, in a file beside the backup.
+  applications: false
 
 # Answers for SERVICE.DOMAIN.internal, for this domain and those that it knows.
 dns:

@@ -269,6 +269,9 @@ func (r *restoration) describe(alive []string) {
 			say("  %s is still announced. If it lives, it may have newer data than the backup: `sudo relevo recover` on it goes on with that.", node)
 		}
 	}
+	if text := b.AboutData(); text != "" {
+		say("%s", text)
+	}
 	for _, line := range r.files.describe() {
 		say("%s", line)
 	}

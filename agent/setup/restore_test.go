@@ -72,10 +72,10 @@ func TestSetBackupFolder(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o640); err != nil {
 			t.Fatal(err)
 		}
-		err := setBackupFolder(path, "/media/my stick", []string{key})
+		err := setBackupFolder(path, config.Backup{Folder: "/media/my stick", Recipients: []string{key}, Applications: true})
 		got, _ := os.ReadFile(path)
 		c, _ := config.Load(path)
-		if err != nil || c.Backup.Folder != "/media/my stick" || !slices.Equal(c.Backup.Recipients, []string{key}) || !bytes.Contains(got, []byte("# mine")) {
+		if err != nil || !c.Backup.Applications || c.Backup.Folder != "/media/my stick" || !slices.Equal(c.Backup.Recipients, []string{key}) || !bytes.Contains(got, []byte("# mine")) {
 			t.Errorf("%q became %q: %v", text, got, err)
 		}
 	}

@@ -7,6 +7,7 @@
 //	copies/N/data/    a generation; a higher N is newer. Files that did not change are hard links
 //	copies/N/copy.json
 //	copies/new/       one that is not whole yet; the next try goes on with it
+//	restored/data/    that of a backup, until it is put in place
 //	aside-TIME/       data of a board that was lost, for people
 //
 // Each step may be repeated, also after a power cut in its middle. Its arguments come from the master.
@@ -55,15 +56,16 @@ type Args struct {
 	Name string `json:"name"`
 	Disk string `json:"disk,omitempty"` // the folder is below this one; "" = below Root
 
-	Deep   bool        `json:"deep,omitempty"`   // Look: read the sum and size of the data
-	Data   folder.Data `json:"data,omitzero"`    // Make
-	Ticket string      `json:"ticket,omitempty"` // names one transfer, or one activation
-	Pods   []string    `json:"pods,omitempty"`   // Give: the UIDs of those to pause
-	Copied bool        `json:"copied,omitempty"` // Give: the newest generation, in the place of the data
-	From   string      `json:"from,omitempty"`   // Take and Back: the board that gives
-	Source Facts       `json:"source,omitzero"`  // Take: what that has told
-	Copy   *Copy       `json:"copy,omitempty"`   // Keep; Retire: nil = put it aside
-	Unused bool        `json:"unused,omitempty"` // Purge: only if it has no file
+	Deep    bool        `json:"deep,omitempty"`    // Look: read the sum and size of the data
+	Data    folder.Data `json:"data,omitzero"`     // Make
+	Ticket  string      `json:"ticket,omitempty"`  // names one transfer, or one activation
+	Pods    []string    `json:"pods,omitempty"`    // Give: the UIDs of those to pause
+	Copied  bool        `json:"copied,omitempty"`  // Give: the newest generation, in the place of the data
+	From    string      `json:"from,omitempty"`    // Take and Back: the board that gives
+	Source  Facts       `json:"source,omitzero"`   // Take: what that has told
+	Copy    *Copy       `json:"copy,omitempty"`    // Keep; Retire: nil = put it aside
+	Unused  bool        `json:"unused,omitempty"`  // Purge: only if it has no file
+	Version string      `json:"version,omitempty"` // Pack: of the application
 }
 
 // Facts tells how a board is for an application.
@@ -132,6 +134,9 @@ func (b Board) Steps() map[string]step.Step {
 		Activate: b.step(long, true, (*task).activate),
 		Retire:   b.step(quick, true, plain((*task).retire)),
 		Purge:    b.step(long, true, plain((*task).purge)),
+		Pack:     routine(b.step(long, false, plain((*task).pack))),
+		Unpack:   routine(b.step(long, true, plain((*task).unpack))),
+		PutBack:  b.step(quick, true, (*task).putBack),
 	}
 }
 

@@ -67,12 +67,13 @@ type Stale struct {
 
 // Work is an order that is carried out.
 type Work struct {
-	Verb   api.Verb `json:"verb"`
-	Steps  []string `json:"steps"`
-	Done   int      `json:"done"`
-	Ticket string   `json:"ticket"`
-	Next   *Release `json:"next,omitempty"` // until it is committed
-	To     Place    `json:"to,omitzero"`    // gets the copies of this work, and the application if that moves
+	Verb   api.Verb       `json:"verb"`
+	Steps  []string       `json:"steps"`
+	Done   int            `json:"done"`
+	Ticket string         `json:"ticket"`
+	Next   *Release       `json:"next,omitempty"`   // until it is committed
+	To     Place          `json:"to,omitzero"`      // gets the copies of this work, and the application if that moves
+	Backup *api.AppBackup `json:"backup,omitempty"` // a restore takes its data, in the place of a copy
 	// Undoes is why the order has failed. Then Steps bring back the state of before.
 	Undoes string `json:"undoes,omitempty"`
 }

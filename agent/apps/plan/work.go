@@ -92,7 +92,7 @@ func (r *Record) switchBoard(now time.Time) {
 	if w.Verb == api.VerbAppMove {
 		r.staleOn(from, &copied)
 		r.Copy = &Copy{from, copied}
-	} else {
+	} else if from.Board != w.To.Board { // else a backup has replaced the data where it was
 		r.staleOn(from, nil)
 		r.CameBack = &api.AppReturn{At: now, From: from.Board, Copied: copied.At}
 	}

@@ -14,6 +14,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -66,9 +67,19 @@ type Manifest struct {
 	Programs []string `json:"programs,omitempty"`
 	// Links has the symbolic links among the settings, with their targets.
 	Links map[string]string `json:"links,omitempty"`
+	// Applications lists those that were installed. Their data is not in this file.
+	Applications []string `json:"applications,omitempty"`
 	// DatastoreBytes is the size of the database, and OtherBytes that of the other files without manifest and sums.
 	DatastoreBytes int64 `json:"datastore_bytes"`
 	OtherBytes     int64 `json:"other_bytes"`
+}
+
+// AboutData tells whoever restores the cluster what that leaves out; "" = nothing.
+func (m *Manifest) AboutData() string {
+	if len(m.Applications) == 0 {
+		return ""
+	}
+	return "The data of " + strings.Join(m.Applications, ", ") + " is not restored with the cluster: afterwards `sudo relevo app restore NAME --from FILE` does that, from a backup that has it."
 }
 
 // Contents holds all of a backup but its database.

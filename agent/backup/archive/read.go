@@ -63,13 +63,19 @@ func Read(r io.Reader, database func(Manifest) (io.Writer, error)) (*Contents, e
 	if err := in.readFiles(to); err != nil {
 		return nil, explain(err)
 	}
-	// gzip and age check their own ends only when they are read.
-	if n, err := io.Copy(io.Discard, io.LimitReader(r, maxPadding)); err != nil {
-		return nil, explain(err)
-	} else if n == maxPadding {
-		return nil, fmt.Errorf("%w: it goes on after its end", ErrDamaged)
+	if err := readEnd(r); err != nil {
+		return nil, err
 	}
 	return &in.Contents, nil
+}
+
+// readEnd reads what follows an archive: gzip and age check their own ends only then.
+func readEnd(r io.Reader) error {
+	n, err := io.Copy(io.Discard, io.LimitReader(r, maxPadding))
+	if n == maxPadding {
+		return fmt.Errorf("%w: it goes on after its end", ErrDamaged)
+	}
+	return explain(err)
 }
 
 // Discard is the argument of [Read] that keeps no database.
@@ -131,6 +137,8 @@ func (in *reader) readManifest() error {
 	switch {
 	case errors.Is(err, errBrokenSeal):
 		return err
+	case name == dataManifestFile:
+		return fmt.Errorf("%w for a cluster: it has the data of an application, for `sudo relevo app restore NAME --from FILE`", ErrForeign)
 	case errors.Is(err, tar.ErrHeader), errors.Is(err, io.EOF), errors.Is(err, ErrDamaged), err == nil && (name != manifestFile || size > maxManifest):
 		return fmt.Errorf("%w: it does not begin with %s", ErrForeign, manifestFile)
 	case err != nil:

@@ -132,6 +132,7 @@ func explain(err error) error {
 // Part is a file that is no backup yet.
 type Part struct {
 	*os.File
+	Spare    int64 // bytes of the disk that it leaves to backups of the cluster
 	folder   *Folder
 	unsynced int
 }
@@ -157,10 +158,9 @@ const (
 )
 
 func (p *Part) Write(b []byte) (int, error) {
-	if p.unsynced == 0 && p.folder.Shared {
-		var s unix.Statfs_t
-		if unix.Fstatfs(int(p.Fd()), &s) == nil && s.Bavail*uint64(s.Bsize) < spareRoom {
-			return 0, explain(fmt.Errorf("write to %s: the last %d MB of this board's own disk stay free: %w", p.folder.Path, spareRoom>>20, unix.ENOSPC))
+	if p.unsynced == 0 || p.Spare > 0 {
+		if err := p.checkRoom(); err != nil {
+			return 0, explain(err)
 		}
 	}
 	n, err := p.File.Write(b)
@@ -168,6 +168,23 @@ func (p *Part) Write(b []byte) (int, error) {
 		return n, p.Flush()
 	}
 	return n, explain(err)
+}
+
+func (p *Part) checkRoom() error {
+	var s unix.Statfs_t
+	if unix.Fstatfs(int(p.Fd()), &s) != nil || s.Blocks == 0 { // some shares do not tell
+		return nil
+	}
+	free := int64(s.Bavail) * int64(s.Bsize)
+	if p.folder.Shared {
+		if free -= spareRoom; free < 0 {
+			return fmt.Errorf("write to %s: the last %d MB of this board's own disk stay free: %w", p.folder.Path, spareRoom>>20, unix.ENOSPC)
+		}
+	}
+	if free < p.Spare {
+		return fmt.Errorf("write to %s: the last %d MB stay free for backups of the cluster: %w", p.folder.Path, p.Spare>>20+1, unix.ENOSPC)
+	}
+	return nil
 }
 
 // Flush brings all to the disk, and has the kernel forget it: what is read then comes from the disk.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"syscall"
@@ -85,10 +86,10 @@ func TestPart(t *testing.T) {
 	}
 	path, err := part.Publish(Name("home", at, true))
 	part.Discard()
-	if list, _ := List(dir, "home"); err != nil || !slices.Equal(list, []api.Backup{{File: path, At: at, Bytes: 4, Encrypted: true}}) {
+	if list, _ := List(dir, "home"); err != nil || !reflect.DeepEqual(list, []api.Backup{{File: path, At: at, Bytes: 4, Encrypted: true}}) {
 		t.Errorf("after it: %v, %v", list, err)
 	}
-	if pruned, err := f.Prune("home", config.Keep{}, at.AddDate(9, 0, 0), nil); len(pruned) > 0 || err != nil {
+	if pruned, err := f.Prune("home", config.Keep{}, at.AddDate(9, 0, 0), nil, nil); len(pruned) > 0 || err != nil {
 		t.Errorf("the last one was pruned: %v, %v", pruned, err)
 	}
 	if left, _ := os.ReadDir(dir); len(left) != 5 {

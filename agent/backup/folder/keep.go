@@ -46,7 +46,7 @@ func List(dir, cluster string) (out []api.Backup, err error) {
 			continue
 		}
 		if fi, err := e.Info(); err == nil && fi.Mode().IsRegular() {
-			out = append(out, api.Backup{File: filepath.Join(dir, e.Name()), At: at, Bytes: fi.Size(), Encrypted: encrypted})
+			out = append(out, api.Backup{File: filepath.Join(dir, e.Name()), At: at, Bytes: fi.Size(), Encrypted: encrypted, WithData: dataAmong(entries, e.Name())})
 		}
 	}
 	slices.SortStableFunc(out, func(a, b api.Backup) int { return b.At.Compare(a.At) })
@@ -89,15 +89,23 @@ func Surplus(list []api.Backup, keep config.Keep, now time.Time) (files []string
 }
 
 // Prune removes the backups of a cluster that need not stay, and returns their paths. known has what became of the
-// checks of some.
-func (f *Folder) Prune(cluster string, keep config.Keep, now time.Time, known []api.Backup) (pruned []string, err error) {
+// checks of some. The last that has the data of an application in lacking stays, too.
+func (f *Folder) Prune(cluster string, keep config.Keep, now time.Time, known []api.Backup, lacking []string) (pruned []string, err error) {
 	list, err := List(f.Path, cluster)
 	for i, b := range list {
 		if at := slices.IndexFunc(known, func(k api.Backup) bool { return k.File == b.File }); at >= 0 {
 			list[i].Checked = known[at].Checked
 		}
 	}
-	for _, file := range Surplus(list, keep, now) {
+	surplus, needed := Surplus(list, keep, now), lastWith(list, lacking)
+	for _, b := range list {
+		file := b.File
+		if !slices.Contains(surplus, file) || slices.Contains(needed, file) {
+			continue
+		}
+		for _, name := range b.WithData { // first, or nothing would lead to them
+			err = errors.Join(err, os.Remove(DataFile(file, name)))
+		}
 		if rerr := os.Remove(file); rerr != nil {
 			err = errors.Join(err, rerr)
 		} else {

@@ -88,7 +88,16 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 		return out, fmt.Errorf("write a backup: %w", err)
 	}
 	defer part.Discard()
-	keys, err := w.fetch(ctx, part)
+	applications, unknown := w.installed(ctx, known)
+	w.Progress.Step("asking for the data")
+	keys, err := w.fetch(ctx, part, api.PathBackupRead, url.Values{api.ParamApp: applications}, func(bare io.Reader, counted *counter) error {
+		_, err := archive.Read(bare, func(m archive.Manifest) (io.Writer, error) {
+			w.Progress.Step(fmt.Sprintf("writing revision %d, from %s", m.Revision, m.Node))
+			counted.total = m.DatastoreBytes + m.OtherBytes
+			return io.Discard, nil
+		})
+		return err
+	})
 	if err != nil {
 		return out, fmt.Errorf("write a backup: %w", err)
 	}
@@ -118,18 +127,19 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 			out.Checked = &found.Rehearsal
 		}
 	}
+	w.addData(ctx, dir, &out.Backup, applications, unknown)
 	if w.Scheduled && out.Good() {
-		if out.Pruned, err = dir.Prune(c.Cluster, w.Config.Backup.Keep, c.At.Local(), append(known, out.Backup)); err != nil {
+		if out.Pruned, err = dir.Prune(c.Cluster, w.Config.Backup.Keep, c.At.Local(), append(known, out.Backup), out.WithoutData); err != nil {
 			out.Warnings = append(out.Warnings, "older backups were not pruned: "+err.Error())
 		}
 	}
 	return out, nil
 }
 
-// fetch writes what the agent sends, and returns the key that opens it.
-func (w Write) fetch(ctx context.Context, part *folder.Part) ([]archive.Key, error) {
-	w.Progress.Step("asking for the data")
-	answer, err := w.Agent.Stream(ctx, api.PathBackupRead, url.Values{api.ParamBy: {w.By}}, nil)
+// fetch writes a stream of the agent while check reads it, and returns the key that opens the file.
+func (w Write) fetch(ctx context.Context, part *folder.Part, path string, q url.Values, check func(bare io.Reader, counted *counter) error) ([]archive.Key, error) {
+	q.Set(api.ParamBy, w.By)
+	answer, err := w.Agent.Stream(ctx, path, q, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -140,11 +150,7 @@ func (w Write) fetch(ctx context.Context, part *folder.Part) ([]archive.Key, err
 		return nil, err
 	}
 	counted := &counter{ctx: ctx, r: answer, progress: w.Progress}
-	_, err = archive.Read(io.TeeReader(counted, sealed), func(m archive.Manifest) (io.Writer, error) {
-		w.Progress.Step(fmt.Sprintf("writing revision %d, from %s", m.Revision, m.Node))
-		counted.total = m.DatastoreBytes + m.OtherBytes
-		return io.Discard, nil
-	})
+	err = check(io.TeeReader(counted, sealed), counted)
 	for _, end := range []func() error{sealed.Close, buffered.Flush, part.Flush} {
 		if err == nil {
 			err = end()

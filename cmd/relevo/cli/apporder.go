@@ -39,7 +39,7 @@ var appOrders = []appOrder{
 		"Move an application to another board. Its data is copied while it runs, and the rest after it\nhas stopped, so nothing is lost. Its address stays."},
 	{api.VerbAppCopy, "Copy the data of an application now", "Copy the data of an application to its second board now. The flags hold for later copies, too."},
 	{api.VerbAppRestore, "Start an application from its newest copy",
-		"Start an application from its newest copy, on the board that has that: for when its data is gone\nor damaged. What was written since is missing. Its present data is put aside."},
+		"Start an application from its newest copy, on the board that has that: for when its data is gone\nor damaged. What was written since is missing. Its present data is put aside. With --from it\nstarts from the data in a backup instead."},
 	{api.VerbAppRemove, "Remove an application; its data stays", "Remove an application. Its data and its answers stay, and the command says where; --purge deletes\nthem, on all boards."},
 }
 
@@ -110,6 +110,9 @@ func (o appOrder) command(a *app) *cobra.Command {
 		}
 		return j.runApp(cmd, order)
 	}
+	if o.verb == api.VerbAppRestore {
+		j.addFromFlags(cmd, &spec)
+	}
 	return cmd
 }
 
@@ -164,6 +167,11 @@ func (j *jobCommand) runApp(cmd *cobra.Command, o api.Order) error {
 	}
 	if asks {
 		if err := j.agreed(cmd, o.Verb == api.VerbAppPurge || o.Verb == api.VerbAppRestore); err != nil {
+			return err
+		}
+	}
+	if j.send != nil {
+		if err := j.send(c, p); err != nil {
 			return err
 		}
 	}

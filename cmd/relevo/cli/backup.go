@@ -28,7 +28,8 @@ func newBackupCommand(a *app) *cobra.Command {
 			"if there is one. The file is read back, and the control plane is started on it in a\n" +
 			"sandbox. Then the command offers to do that every night.\n\n" +
 			"The file has every secret of the cluster: --recipient encrypts it.\n" +
-			"Exit code 3 if it was written, and the control plane was not started on it.",
+			"With --applications the data of each application is written beside it, in a file each.\n" +
+			"Exit code 3 if it was written, and the control plane was not started on it, or it lacks\ndata that was asked for.",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return fmt.Errorf("`relevo backup` takes only FOLDER: leave %q out", args[1])
@@ -42,10 +43,11 @@ func newBackupCommand(a *app) *cobra.Command {
 	var w job.Write
 	var path string
 	var recipients []string
-	var nightly bool
+	var nightly, applications bool
 	out := formatTable
 	f := cmd.Flags()
 	f.StringArrayVarP(&recipients, "recipient", "r", nil, "encrypt it to this public `key`, age1… (default: backup.recipients)")
+	f.BoolVar(&applications, "applications", false, "also write the data of the applications (default: backup.applications)")
 	f.BoolVar(&nightly, "nightly", false, "do not ask: write one into this folder every night")
 	f.BoolVar(&w.NoStart, "no-start", false, "do not start the control plane on it")
 	f.BoolVar(&w.Scheduled, "scheduled", false, "do as at night: start it only if that is due, and prune older ones")
@@ -70,7 +72,11 @@ func newBackupCommand(a *app) *cobra.Command {
 			}
 			w.Config.Backup.Recipients = recipients
 		}
-		sameKeys := slices.Equal(configured.Recipients, w.Config.Backup.Recipients)
+		conf := &w.Config.Backup
+		if conf.Folder = w.Folder; f.Changed("applications") {
+			conf.Applications = applications
+		}
+		same := configured.Folder == conf.Folder && slices.Equal(configured.Recipients, conf.Recipients) && configured.Applications == conf.Applications
 		if w.Agent, err = a.client(); err != nil {
 			return err
 		}
@@ -84,17 +90,17 @@ func newBackupCommand(a *app) *cobra.Command {
 		if progress.End(); err != nil {
 			return asRoot(err)
 		}
-		if !written.Good() || !written.Started() && !w.NoStart && !w.Scheduled {
+		if !written.Good() || !written.Started() && !w.NoStart && !w.Scheduled || conf.Applications && written.Lacks != "" {
 			a.code = exitDegraded
 		}
-		if err := a.print(out, written, func(p *page) { showWritten(p, written) }); err != nil || w.Scheduled || configured.Folder == w.Folder && sameKeys {
+		if err := a.print(out, written, func(p *page) { showWritten(p, written) }); err != nil || w.Scheduled || same {
 			return err
 		}
 		d := setup.Dialogue{Yes: nightly, Out: a.stderr}
 		if out == formatTable && (configured.Folder == "" || configured.Folder == w.Folder) {
 			d.In = interactive(cmd.InOrStdin())
 		}
-		return d.OfferNightly(cmd.Context(), path, w.Folder, w.Config.Backup, configured.Folder)
+		return d.OfferNightly(cmd.Context(), path, *conf, configured)
 	}
 	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a))
 	return cmd
@@ -121,6 +127,7 @@ func showWritten(p *page, w job.Written) {
 	if w.Checked != nil {
 		showStart(p, *w.Checked)
 	}
+	showData(p, w.Backup)
 	if n := len(w.Pruned); n > 0 {
 		p.text("Pruned %s.", count(n, "older backup", "older backups"))
 	}
@@ -162,6 +169,7 @@ func newBackupListCommand(a *app) *cobra.Command {
 				for i, f := range found {
 					if k := slices.IndexFunc(known.Backups, func(b api.Backup) bool { return filepath.Base(b.File) == filepath.Base(f.File) && b.Bytes == f.Bytes }); k >= 0 {
 						found[i].Node, found[i].Checked = known.Backups[k].Node, known.Backups[k].Checked
+						found[i].WithoutData, found[i].Lacks = known.Backups[k].WithoutData, known.Backups[k].Lacks
 					}
 				}
 			}
@@ -179,6 +187,10 @@ func newBackupListCommand(a *app) *cobra.Command {
 
 func showBackups(p *page, all api.Backups, args []string) {
 	var rows [][]span
+	heads := []string{"AGE", "SIZE", "STARTED", "HOST", "FILE", "WITH THE DATA OF"}
+	if !slices.ContainsFunc(all.Backups, func(b api.Backup) bool { return len(b.WithData) > 0 }) {
+		heads = heads[:len(heads)-1]
+	}
 	for _, b := range all.Backups {
 		started := span{text: "-"}
 		switch {
@@ -187,11 +199,13 @@ func showBackups(p *page, all api.Backups, args []string) {
 		case !b.Good():
 			started = span{red, "failed"}
 		}
-		rows = append(rows, []span{{text: dash(p.since(b.At))}, {text: size(float64(b.Bytes))}, started, {text: dash(b.Node)}, {text: b.File}})
+		rows = append(rows, []span{{text: dash(p.since(b.At))}, {text: size(float64(b.Bytes))}, started, {text: dash(b.Node)}, {text: b.File}, {text: dash(strings.Join(b.WithData, ", "))}}[:len(heads)])
 	}
 	switch {
 	case len(rows) > 0:
-		p.table([]string{"AGE", "SIZE", "STARTED", "HOST", "FILE"}, rows)
+		if p.table(heads, rows); all.Backups[0].Lacks != "" {
+			p.line(span{yellow, "Note on the newest: "}, span{text: all.Backups[0].Lacks})
+		}
 	case len(args) > 0:
 		p.text("%s has no file called relevo-CLUSTER-TIME.tar.gz.", args[0])
 	default:

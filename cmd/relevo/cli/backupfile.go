@@ -68,6 +68,10 @@ type checkedBackup struct {
 	Manifest  archive.Manifest `json:"manifest"`
 	Checked   *api.Rehearsal   `json:"checked"`
 	Why       string           `json:"why,omitempty"` // Checked is null
+	// As in api.Backup.
+	WithData    []string `json:"applications_with_data,omitempty"`
+	WithoutData []string `json:"applications_without_data,omitempty"`
+	Lacks       string   `json:"lacks,omitempty"`
 }
 
 func newBackupCheckCommand(a *app) *cobra.Command {
@@ -76,7 +80,7 @@ func newBackupCheckCommand(a *app) *cobra.Command {
 		Short: "Check every sum of a backup, and start the control plane on it",
 		Long: "Check every sum of a backup, and have a standby, or else the master, start the control\n" +
 			"plane on it, in a sandbox. It must become ready and serve the objects.\n\n" +
-			"Exit code 1 if the file is damaged, 3 if it is whole and the control plane was not started.",
+			"Exit code 1 if the file is damaged, 3 if it is whole and the control plane was not started, or\nif a file with the data of an application beside it is damaged.",
 		Args: cobra.ExactArgs(1),
 	}
 	open, out := addKeyFlag(a, cmd), formatTable
@@ -94,8 +98,10 @@ func newBackupCheckCommand(a *app) *cobra.Command {
 		}
 		defer agent.Close()
 		// The agent's list has to learn of it, if it has the file. A host without an agent has no list.
+		told, broken := api.Backup{File: file.Path}, false
 		note := func(r *api.Rehearsal) {
-			_ = job.Note(ctx, agent, by, api.BackupNote{Checked: &api.Backup{File: file.Path, Checked: r}})
+			told.Checked = r
+			_ = job.Note(ctx, agent, by, api.BackupNote{Checked: &told})
 		}
 		contents, err := file.Verify(ctx)
 		if errors.Is(err, archive.ErrDamaged) {
@@ -104,14 +110,15 @@ func newBackupCheckCommand(a *app) *cobra.Command {
 		if err != nil {
 			return asRoot(err)
 		}
-		result := checkedBackup{File: file.Path, Encrypted: file.Encrypted, Manifest: contents.Manifest}
+		told, broken = file.CheckData(ctx, contents.Manifest)
+		result := checkedBackup{File: file.Path, Encrypted: file.Encrypted, Manifest: contents.Manifest, WithData: told.WithData, WithoutData: told.WithoutData, Lacks: told.Lacks}
 		found, err := file.Examine(ctx, agent, url.Values{api.ParamFor: {api.ForCheck}, api.ParamBy: {by}, api.ParamFile: {file.Path}})
 		if err != nil {
 			result.Why = err.Error()
 		} else if result.Checked = &found.Rehearsal; found.Rehearsal.Why == "" {
 			note(result.Checked)
 		}
-		if !(api.Backup{Checked: result.Checked}).Started() {
+		if broken || !(api.Backup{Checked: result.Checked}).Started() {
 			a.code = exitDegraded
 		}
 		progress.End()
@@ -123,6 +130,7 @@ func newBackupCheckCommand(a *app) *cobra.Command {
 			} else {
 				p.line(span{yellow, "The control plane was not started on it"}, span{text: ": " + result.Why})
 			}
+			showData(p, told)
 		})
 	}
 	return cmd

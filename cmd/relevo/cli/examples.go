@@ -45,7 +45,8 @@ func examples() map[string]string {
 		"relevo app copy": `
   sudo relevo app copy gitea --every 15m`,
 		"relevo app restore": `
-  sudo relevo app restore gitea --dry-run`,
+  sudo relevo app restore gitea --dry-run
+  sudo relevo app restore gitea --from /media/usb/relevo-home-20261226T020000Z.tar.gz`,
 		"relevo app remove": `
   sudo relevo app remove gitea
   sudo relevo app remove gitea --purge`,
@@ -68,6 +69,7 @@ func examples() map[string]string {
   sudo relevo deploy undo pi3 --dry-run`,
 		"relevo backup": `
   sudo relevo backup /media/usb
+  sudo relevo backup /media/usb --applications
   sudo relevo backup /media/usb --recipient age1ql3z7hjy… --nightly`,
 		"relevo backup list": `
   relevo backup list

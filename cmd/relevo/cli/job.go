@@ -36,6 +36,7 @@ type jobCommand struct {
 	out         format
 	pin         func(plan *api.Job)                                             // fixes in the order what the plan has chosen; nil = nothing
 	after       func(ctx context.Context, a *app, c *api.Client, p *page) error // when all is done
+	send        func(c *api.Client, plan *api.AppPlan) error                    // brings the board what the order needs, when the plan is agreed on
 }
 
 func addJobFlags(a *app, cmd *cobra.Command) *jobCommand {

@@ -153,5 +153,8 @@ func showRestore(p *page, plan restorePlan) {
 	} else {
 		p.text("The API would be away while the control plane on %s starts again. Its present datastore is kept aside.", plan.Node)
 	}
+	if text := plan.Manifest.AboutData(); text != "" {
+		p.text("%s", text)
+	}
 	showWarnings(p, plan.Warnings)
 }

@@ -1,0 +1,53 @@
+package folder
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+// dataMark keeps a backup that a person has renamed from being taken for data, and pruned.
+const dataMark = ".app-"
+
+// stem returns the path of a backup without its ending.
+func stem(backup string) string {
+	return strings.TrimSuffix(strings.TrimSuffix(backup, sealed), plain)
+}
+
+// DataFile returns the path of the file with an application's data that belongs to a backup.
+func DataFile(backup, application string) string {
+	if strings.HasSuffix(backup, sealed) {
+		return stem(backup) + dataMark + application + sealed
+	}
+	return stem(backup) + dataMark + application + plain
+}
+
+// DataBeside returns the applications whose data lies beside a backup.
+func DataBeside(backup string) []string {
+	entries, _ := os.ReadDir(filepath.Dir(backup)) // then none is known
+	return dataAmong(entries, backup)
+}
+
+func dataAmong(entries []os.DirEntry, backup string) (applications []string) {
+	backup = filepath.Base(backup)
+	for _, e := range entries {
+		name := strings.TrimPrefix(stem(e.Name()), stem(backup)+dataMark)
+		if e.Name() == DataFile(backup, name) {
+			applications = append(applications, name)
+		}
+	}
+	return applications
+}
+
+// lastWith returns the backups that are the last with the data of some applications. list has the newest first.
+func lastWith(list []api.Backup, applications []string) (files []string) {
+	for _, name := range applications {
+		if i := slices.IndexFunc(list, func(b api.Backup) bool { return slices.Contains(b.WithData, name) }); i >= 0 {
+			files = append(files, list[i].File)
+		}
+	}
+	return files
+}
