@@ -56,6 +56,10 @@ contents:
     dst: /etc/needrestart/conf.d/relevo.conf
     type: config
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: packaging/kernel-hook
+    dst: /etc/kernel/postinst.d/relevo
+    type: config
+    file_info: {mode: 0755, mtime: "${MTIME}"}
   - src: agent/config/reference.yaml
     dst: /usr/share/doc/relevo/examples/relevo.yaml
     file_info: {mode: 0644, mtime: "${MTIME}"}

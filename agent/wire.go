@@ -58,6 +58,7 @@ func (a *agent) wire() {
 
 	runner := add(a, jobs.New(c, a.audit, o.Steps))
 	add(a, deploy.New(c, a.audit, runner))
+	add(a, update.New(c, runner))
 	applications := add(a, apps.New(c, a.audit, runner, a.mastership))
 
 	add(a, story.New(c, a.services))

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -84,7 +85,8 @@ type JobBoard struct {
 	Role     Role     `json:"role"`
 	Why      string   `json:"why"`
 	Warnings []string `json:"warnings,omitempty"`
-	Goes     []string `json:"goes,omitempty"` // the data that is deleted
+	Goes     []string `json:"goes,omitempty"`  // the data that is deleted
+	Waits    *Waiting `json:"waits,omitempty"` // in the plan of an update
 }
 
 // JobStep is one step of the fixed list that the root unit of a board knows. A stage begins when the one before is
@@ -116,6 +118,22 @@ func (j Job) Public() *Job {
 	}
 	emptyIfNil(&j.Boards)
 	return &j
+}
+
+// Name returns what the job is, with its article.
+func (j Job) Name() string {
+	if strings.HasPrefix(string(j.Verb), "u") {
+		return "an " + string(j.Verb)
+	}
+	return "a " + string(j.Verb)
+}
+
+// Command returns the command whose `status` and `stop` people type for the job.
+func (j Job) Command() string {
+	if j.Verb == VerbDeploy || j.Verb == VerbDeployUndo {
+		return "deploy"
+	}
+	return "update"
 }
 
 // StepsOf returns the steps of one board.

@@ -77,6 +77,8 @@ type Order struct {
 	Domain *DomainSpec `json:"domain,omitempty"`
 	// Deploy is for VerbDeploy; nil = the defaults.
 	Deploy *DeploySpec `json:"deploy,omitempty"`
+	// Update is for VerbUpdate, VerbReboot and VerbUpgrade; nil = the defaults.
+	Update *UpdateSpec `json:"update,omitempty"`
 	// App is for the [AppVerbs]; nil = the defaults.
 	App *AppSpec `json:"app,omitempty"`
 	// Digest is that of the plan which the person has agreed to; "" = any.
@@ -86,16 +88,16 @@ type Order struct {
 // IsDryRun reports whether the order is a dry run. It returns an error if a dry run is asked for
 // and the verb has none, because the order would really be carried out.
 func (o Order) IsDryRun() (bool, error) {
-	plans := append([]Verb{VerbSwitchover, VerbRecover, VerbLeave, VerbDeploy, VerbDeployUndo}, AppVerbs...)
+	plans := append([]Verb{VerbSwitchover, VerbRecover, VerbLeave, VerbDeploy, VerbDeployUndo, VerbUpdates, VerbUpdate, VerbReboot, VerbUpgrade}, AppVerbs...)
 	if !o.DryRun || slices.Contains(plans, o.Verb) || o.Verb == VerbStepDown && !o.Force {
 		return o.DryRun, nil
 	}
-	return false, fmt.Errorf("%.40q cannot be tried without carrying it out, so nothing was done: only switchover, recover, deploy, app and leave have a dry run", o.Action())
+	return false, fmt.Errorf("%.40q cannot be tried without carrying it out, so nothing was done: only switchover, recover, deploy, app, update, reboot, upgrade and leave have a dry run", o.Action())
 }
 
 // nodes returns the nodes that an access must be allowed to change for this order.
 func (o Order) nodes() []string {
-	if slices.Contains([]Verb{VerbDomainInvite, VerbDomainAccept, VerbDomainRevoke, VerbDeploy, VerbDeployUndo, VerbJobStop}, o.Verb) || slices.Contains(AppVerbs, o.Verb) {
+	if slices.Contains([]Verb{VerbDomainInvite, VerbDomainAccept, VerbDomainRevoke, VerbDeploy, VerbDeployUndo, VerbJobStop, VerbUpdates, VerbUpdate, VerbReboot, VerbUpgrade}, o.Verb) || slices.Contains(AppVerbs, o.Verb) {
 		return []string{"the whole cluster"}
 	}
 	if o.Verb != VerbTokenCreate {

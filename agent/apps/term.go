@@ -14,7 +14,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/plan"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
@@ -86,8 +85,7 @@ func (k *Keeper) serve(ctx context.Context) {
 func (t *term) open() (err error) {
 	c := t.cluster.Config.Candidate
 	if t.api == nil {
-		a := c.ControlPlane.API
-		if t.api, err = kube.Open(config.KubernetesAPI{URL: a.URL, ServerName: a.ServerName, CAFile: a.CAFile, TokenFile: a.TokenFile, ClientCertFile: a.ClientCertFile, ClientKeyFile: a.ClientKeyFile}); err != nil {
+		if t.api, err = kube.OpenMaster(c.ControlPlane.API); err != nil {
 			return err
 		}
 		if c.VIP != nil {

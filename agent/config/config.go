@@ -75,6 +75,7 @@ type Config struct {
 	Domains Domains
 	DNS     DNS
 	Backup  Backup
+	Updates Updates
 	// Socket is the unix socket for the CLI. Absolute, at most 100 bytes.
 	Socket string
 	Access Access

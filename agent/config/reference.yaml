@@ -199,6 +199,11 @@ backup:
   # Also write the data of each installed application, in a file beside the backup.
   applications: false
 
+# Updates of all boards, which this host begins by itself. See docs/update.md.
+updates:
+  # Days and local times, such as "Sun 03:00-05:00". No board begins after its end. "" = never.
+  window: ""
+
 # Answers for SERVICE.DOMAIN.internal, for this domain and those that it knows.
 dns:
   # Address for udp and tcp, such as 0.0.0.0:53. "" = off.

@@ -3,7 +3,7 @@ package config
 import "reflect"
 
 // Reload takes over from next what the agent can change while it runs: log.level, max_lag,
-// max_failovers, fence, health except its probe, kubernetes, domains, backup, join, candidate.priority,
+// max_failovers, fence, health except its probe, kubernetes, domains, backup, updates, join, candidate.priority,
 // candidate.never, candidate.replica except its sync_interval, and candidate.rehearsal except its
 // memory. It returns the settings from now on, and the changed keys that wait for a restart.
 func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
@@ -12,7 +12,7 @@ func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 	probe := c.Health.Probe
 	n.Health = next.Health
 	n.Health.Probe = probe
-	n.Kubernetes, n.Domains, n.Backup = next.Kubernetes, next.Domains, next.Backup
+	n.Kubernetes, n.Domains, n.Backup, n.Updates = next.Kubernetes, next.Domains, next.Backup, next.Updates
 	if c.Candidate != nil && next.Candidate != nil {
 		cand := *c.Candidate
 		cand.Priority, cand.Never = next.Candidate.Priority, next.Candidate.Never

@@ -67,6 +67,7 @@ func schema(c *Config) []field {
 		section("cloudy", func() []field { return cloudy(&c.Cloudy) }),
 		section("domains", func() []field { return domains(&c.Domains) }),
 		section("backup", func() []field { return backup(&c.Backup) }),
+		section("updates", func() []field { return updates(&c.Updates) }),
 		section("dns", func() []field { return dns(&c.DNS) }),
 		value("socket", socketPath(&c.Socket)),
 		section("access", func() []field {

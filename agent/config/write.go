@@ -43,6 +43,8 @@ func (c *Config) YAML() string {
 	w.services(c)
 	w.domains(c)
 	w.backup(c.Backup)
+	w.raw(0, "updates", "")
+	w.str(1, "window", c.Updates.Window.String())
 	w.str(0, "socket", c.Socket)
 	w.raw(0, "access", "")
 	w.str(1, "others", string(c.Access.Others))

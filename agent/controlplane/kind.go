@@ -56,7 +56,7 @@ type (
 )
 
 func (k3sKind) Traits() Traits {
-	return Traits{OneProgram: true, Renew: "restart k3s on the master at a quiet moment: when it starts, it renews certificates that end within 90 days",
+	return Traits{OneProgram: true, Renew: "`sudo relevo update --apply` restarts k3s in turns: when it starts, it renews certificates that end within 90 days",
 		Advise: func(flag, value string) string { return k3s.AdviseServer(nil, flag+": "+value) }}
 }
 

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
@@ -37,37 +36,17 @@ func (p *Planner) Orders() []api.Action {
 }
 
 func (p *Planner) order(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
-	if p.cluster.Identity.Guest() {
-		return d, fmt.Errorf("%s is a guest in this cluster, and decides nothing: type this on a member that is no guest", p.cluster.Config.Node)
-	}
-	if err := p.jobs.Free(ctx); err != nil {
+	if err := p.jobs.MayLead(ctx); err != nil {
 		return d, err
 	}
 	c, err := p.look(ctx)
 	if err != nil {
 		return d, err
 	}
-	var job api.Job
 	if o.Verb == api.VerbDeployUndo {
-		job = plan.Undo(c, o.To)
-	} else {
-		job = p.plan(ctx, c, *cmp.Or(o.Deploy, &api.DeploySpec{}))
+		return p.jobs.Carry(ctx, o, d, plan.Undo(c, o.To))
 	}
-	switch d.Job = job.Public(); {
-	case ctx.Err() != nil:
-		err = ctx.Err()
-	case o.DryRun:
-	case len(job.Obstacles) > 0:
-		err = errors.New("nothing was begun: " + job.Obstacles[0])
-	case o.Digest != "" && o.Digest != job.Digest:
-		err = cmp.Or(p.jobs.Free(ctx), errors.New("nothing was begun, since the boards have changed after the plan was made: ask for it again"))
-	case len(job.Steps) == 0:
-		d.Text = "nothing is missing"
-	default:
-		d.Job, err = p.jobs.Begin(ctx, job, o.By)
-		d.Text = "it has begun: `relevo deploy status` shows how far it is"
-	}
-	return d, err
+	return p.jobs.Carry(ctx, o, d, p.plan(ctx, c, *cmp.Or(o.Deploy, &api.DeploySpec{})))
 }
 
 // look asks all members for their facts.

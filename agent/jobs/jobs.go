@@ -8,6 +8,7 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -153,14 +154,41 @@ func busy(j *api.Job) error {
 	if j == nil || j.State != api.JobRunning {
 		return nil
 	}
-	return fmt.Errorf("nothing was begun, since %s has begun a %s, which still runs: `relevo deploy status` shows it, and `sudo relevo deploy stop` ends it", j.By, j.Verb)
+	return fmt.Errorf("nothing was begun, since %s has begun %s, which still runs: `relevo %s status` shows it, and `sudo relevo %[3]s stop` ends it", j.By, j.Name(), j.Command())
 }
 
-// Free returns an error while a job runs.
-func (r *Runner) Free(ctx context.Context) error { return busy(r.look(ctx).Job) }
+// Newest returns the job that runs, or else the last; nil = no board that answers has led one.
+func (r *Runner) Newest(ctx context.Context) *api.Job { return r.look(ctx).Job }
 
-// Begin makes this board the leader of a plan, and returns the job at once.
-func (r *Runner) Begin(ctx context.Context, j api.Job, by string) (*api.Job, error) {
+// MayLead returns an error while a job runs, and on a guest.
+func (r *Runner) MayLead(ctx context.Context) error {
+	if r.cluster.Identity.Guest() {
+		return fmt.Errorf("%s is a guest in this cluster, and decides nothing: type this on a member that is no guest", r.node)
+	}
+	return busy(r.Newest(ctx))
+}
+
+// Carry answers an order with its plan, and begins that unless it is a dry run.
+func (r *Runner) Carry(ctx context.Context, o api.Order, d api.Done, job api.Job) (_ api.Done, err error) {
+	switch d.Job = job.Public(); {
+	case ctx.Err() != nil:
+		err = ctx.Err()
+	case o.DryRun:
+	case len(job.Obstacles) > 0:
+		err = errors.New("nothing was begun: " + job.Obstacles[0])
+	case o.Digest != "" && o.Digest != job.Digest:
+		err = cmp.Or(r.MayLead(ctx), errors.New("nothing was begun, since the boards have changed after the plan was made: ask for it again"))
+	case len(job.Steps) == 0:
+		d.Text = "nothing is missing"
+	default:
+		d.Job, err = r.begin(ctx, job, o.By)
+		d.Text = "it has begun: `relevo " + job.Command() + " status` shows how far it is"
+	}
+	return d, err
+}
+
+// begin makes this board the leader of a plan, and returns the job at once.
+func (r *Runner) begin(ctx context.Context, j api.Job, by string) (*api.Job, error) {
 	if len(j.Steps) > MaxSteps {
 		return nil, fmt.Errorf("the plan has %d steps, and a job at most %d: leave some boards out, and add them afterwards", len(j.Steps), MaxSteps)
 	}

@@ -75,15 +75,17 @@ func (d *Draft) advertises() bool {
 	return d.master.API != nil && slices.Equal(d.master.API.Advertised, []netip.Addr{d.vip})
 }
 
-// builder collects the steps of a job.
-type builder struct {
+// Builder collects the steps of a job.
+type Builder struct {
 	api.Job
 	stage int
 }
 
-func (j *builder) next() { j.stage++ }
+// Next begins a stage.
+func (j *Builder) Next() { j.stage++ }
 
-func (j *builder) add(node string, args Args, names ...string) {
+// Add adds steps of one board.
+func (j *Builder) Add(node string, args any, names ...string) {
 	text, _ := json.Marshal(args) // it has nothing that JSON lacks
 	for _, name := range names {
 		j.Steps = append(j.Steps, api.JobStep{Name: name, Node: node, Stage: j.stage, Args: text, OnMaster: name == Node || name == DNS || name == DeleteNode,
@@ -91,8 +93,8 @@ func (j *builder) add(node string, args Args, names ...string) {
 	}
 }
 
-// seal ends a plan. The digest has what a person was shown and what the steps will do, without the sizes that change.
-func (j *builder) seal() api.Job {
+// Seal ends a plan. The digest has what a person was shown and what the steps will do, without the sizes that change.
+func (j *Builder) Seal() api.Job {
 	if len(j.Obstacles) > 0 {
 		j.Steps = nil
 	}
@@ -110,9 +112,9 @@ func (j *builder) seal() api.Job {
 
 // Job completes the plan with the answers to [Draft.Needs].
 func (d *Draft) Job(files Release, vip netip.Prefix) api.Job {
-	j := &builder{Job: api.Job{Verb: api.VerbDeploy, Obstacles: slices.Compact(d.obstacles), From: files.From}}
+	j := &Builder{Job: api.Job{Verb: api.VerbDeploy, Obstacles: slices.Compact(d.obstacles), From: files.From}}
 	if d.master == nil {
-		return j.seal()
+		return j.Seal()
 	}
 	if d.master.Candidate {
 		vip = d.master.VIP
@@ -125,10 +127,10 @@ func (d *Draft) Job(files Release, vip netip.Prefix) api.Job {
 	}
 	d.addSteps(j, vip)
 	d.describe(j, files)
-	return j.seal()
+	return j.Seal()
 }
 
-func (d *Draft) addSteps(j *builder, vip netip.Prefix) {
+func (d *Draft) addSteps(j *Builder, vip netip.Prefix) {
 	m, changed := d.master, d.where(d.lacks)
 	args := func(b *Board) Args {
 		r := d.roles[b.Node]
@@ -136,9 +138,9 @@ func (d *Draft) addSteps(j *builder, vip netip.Prefix) {
 			DataDir: m.DataDir, First: b == m && d.Master == "", Source: api.K3sSource{Proxy: d.spec.Proxy, NoProxy: d.spec.NoProxy}}
 	}
 	each := func(boards []*Board, steps func(*Board) []string) {
-		j.next()
+		j.Next()
 		for _, b := range boards {
-			j.add(b.Node, args(b), steps(b)...)
+			j.Add(b.Node, args(b), steps(b)...)
 		}
 	}
 	inTurn := func(boards []*Board, steps func(*Board) []string) {
@@ -156,7 +158,7 @@ func (d *Draft) addSteps(j *builder, vip netip.Prefix) {
 
 	// No board changes before all have their files.
 	if arches := d.arches(); len(arches) > 0 {
-		j.add(d.Here, Args{Version: j.Version, Source: d.spec.K3sSource, Arches: arches}, Download)
+		j.Add(d.Here, Args{Version: j.Version, Source: d.spec.K3sSource, Arches: arches}, Download)
 	}
 	each(changed, func(b *Board) []string { return when(d.lacksProgram(b) && b.Node != d.Here, Fetch) })
 	each(marked, always(Begin))
@@ -181,10 +183,10 @@ func (d *Draft) addSteps(j *builder, vip netip.Prefix) {
 	}
 	each(marked, always(Finish))
 	if here := d.board(d.Here); !slices.Contains(marked, here) && (len(d.arches()) > 0 || here.Stored != "" && len(marked) > 0) {
-		j.add(d.Here, Args{}, Finish) // its store
+		j.Add(d.Here, Args{}, Finish) // its store
 	}
-	if j.next(); len(j.Steps) > 0 {
-		j.add(m.Node, Args{}, Status)
+	if j.Next(); len(j.Steps) > 0 {
+		j.Add(m.Node, Args{}, Status)
 	}
 }
 
@@ -197,7 +199,7 @@ func when(needed bool, names ...string) []string {
 	return nil
 }
 
-func (d *Draft) describe(j *builder, files Release) {
+func (d *Draft) describe(j *Builder, files Release) {
 	has := func(node, name string) bool {
 		return slices.ContainsFunc(j.Steps, func(s api.JobStep) bool { return s.Name == name && (node == "" || s.Node == node) })
 	}

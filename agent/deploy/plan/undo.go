@@ -10,12 +10,12 @@ import (
 
 // Undo plans to take back what deployments have added to a board: k3s with its data, or only the role of a candidate.
 func Undo(c Cluster, node string) api.Job {
-	j := &builder{Job: api.Job{Verb: api.VerbDeployUndo}}
+	j := &Builder{Job: api.Job{Verb: api.VerbDeployUndo}}
 	c = c.withoutFormerMaster()
 	b := c.board(strings.ToLower(node))
 	if b == nil {
 		j.Obstacles = []string{fmt.Sprintf("%.70q is no member: `relevo members` lists them", node)}
-		return j.seal()
+		return j.Seal()
 	}
 	// A board that is silent may be a node, or have a copy.
 	rest := slices.DeleteFunc(slices.Clone(c.Boards), func(o Board) bool {
@@ -23,7 +23,7 @@ func Undo(c Cluster, node string) api.Job {
 	})
 	if why := noUndo(c, b, rest); why != "" {
 		j.Obstacles = []string{why}
-		return j.seal()
+		return j.Seal()
 	}
 	m := b.Marker
 	out := api.JobBoard{Node: b.Node, Role: api.RoleWorker, Why: "its k3s was there before, and stays"}
@@ -47,9 +47,9 @@ func Undo(c Cluster, node string) api.Job {
 		j.Warnings = append(j.Warnings, "the application "+name+" stops, and its data stays on "+b.Node+": `sudo relevo app move "+name+"` takes it to another board")
 	}
 	j.Boards = []api.JobBoard{out}
-	j.add(b.Node, Args{Name: b.Name, DataDir: b.DataDir, First: len(rest) == 0},
+	j.Add(b.Node, Args{Name: b.Name, DataDir: b.DataDir, First: len(rest) == 0},
 		slices.Concat([]string{Resign}, when(m.Brought, Uninstall), when(m.Brought && c.Master != "" && c.Master != b.Node, DeleteNode), []string{Forget})...)
-	return j.seal()
+	return j.Seal()
 }
 
 func noUndo(c Cluster, b *Board, rest []Board) string {

@@ -92,6 +92,11 @@ func (b *board) turnCgroupOn(ctx context.Context) error {
 	if err := b.until(ctx, func() error { return b.mayBoot(ctx) }); err != nil {
 		return err
 	}
+	return b.restart(ctx)
+}
+
+// restart reboots this board, and returns only if that fails.
+func (b *board) restart(ctx context.Context) error {
 	b.Note("it restarts")
 	if err := b.Away(); err != nil {
 		return err

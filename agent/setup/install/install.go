@@ -1,4 +1,5 @@
-// Package install has the fixed list of steps that relevo-step@.service carries out as root, for `relevo deploy`.
+// Package install has the fixed list of steps that relevo-step@.service carries out as root, for `relevo deploy`, `update`,
+// `reboot` and `upgrade`.
 //
 // Each step looks first and changes only what is missing, so it may be repeated, also after a power cut in its middle.
 // Its arguments come from another member. They are checked here, and none is a command or a path to run.
@@ -26,6 +27,7 @@ import (
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/deploy/release"
 	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/update/turns"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
@@ -66,6 +68,17 @@ func Steps() map[string]step.Step {
 		plan.Uninstall:  change(slow, (*board).uninstall),
 		plan.DeleteNode: change(quick, (*board).deleteNode),
 		plan.Forget:     change(quick, (*board).forget),
+
+		turns.AskFacts: question((*board).updateFacts),
+		turns.Fetch:    inTurn(transfer, (*board).fetchPackages),
+		turns.Install:  inTurn(transfer, (*board).installPackages),
+		turns.Reboot:   inTurn(transfer, (*board).reboot),
+		turns.Renew:    inTurn(2*slow, (*board).renew),
+		turns.Check:    inTurn(2*slow, (*board).checkTurn),
+		turns.Backup:   proof(transfer, (*board).backUp),
+		turns.Replace:  inTurn(2*slow, (*board).replaceK3s),
+		turns.Rehearse: change(slow, (*board).rehearseK3s),
+		turns.Restart:  inTurn(slow, (*board).restartK3s),
 	}
 }
 
@@ -73,6 +86,7 @@ func Steps() map[string]step.Step {
 type board struct {
 	plan.Args
 	*step.Report
+	turn    turns.Turn
 	cfg     *config.Config
 	agent   *api.Client
 	systemd *systemd.Manager
@@ -105,7 +119,7 @@ func proof(limit time.Duration, do func(*board, context.Context) error) step.Ste
 
 func open(args json.RawMessage, r *step.Report) (b *board, err error) {
 	b = &board{Report: r}
-	if err = json.Unmarshal(args, &b.Args); err == nil {
+	if err = cmp.Or(json.Unmarshal(args, &b.Args), json.Unmarshal(args, &b.turn)); err == nil {
 		err = check(b.Args)
 	}
 	if err != nil {

@@ -107,19 +107,24 @@ func (b *board) doubleDNS(ctx context.Context) error {
 
 // takeOver makes this board the master by a switchover.
 func (b *board) takeOver(ctx context.Context) error {
-	order := api.Order{Verb: api.VerbSwitchover, To: b.cfg.Node, By: b.By, Why: "the test of the deployment"}
+	return b.switchover(ctx, b.cfg.Node, "to start k3s "+b.Version+" there")
+}
+
+// switchover makes a board the master; "" = any but this one.
+func (b *board) switchover(ctx context.Context, to, why string) error {
+	order := api.Order{Verb: api.VerbSwitchover, To: to, By: b.By, Why: why}
 	var after uint64 // the term before the switchover; 0 = it has not begun
-	return b.until(ctx, func() error {
+	return b.within(ctx, slow, func() error {
 		s, err := b.status(ctx)
 		switch m := s.Master; {
 		case err != nil:
 			return err
-		case m == nil || m.State != api.MasterServes || m.API != "ok" || m.Term == after:
+		case m == nil || m.State != api.MasterServes || m.API != "ok" && !strings.HasPrefix(m.API, "not checked") || m.Term == after:
 			return errors.New("the master changes")
-		case m.Node == b.cfg.Node:
+		case m.Node == to || to == "" && m.Node != b.cfg.Node:
 			return nil
 		case after > 0:
-			return fatal{fmt.Errorf("it did not become the master, and %s is: `relevo history` shows why", m.Node)}
+			return fatal{fmt.Errorf("the switchover has failed, and %s is the master: `relevo history` shows why", m.Node)}
 		}
 		order.DryRun = true
 		done, err := b.agent.Do(ctx, order)

@@ -24,7 +24,7 @@ import (
 
 func newDeployCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{Use: "deploy", Short: "Install k3s on the members, with standbys"}
-	cmd.AddCommand(newDeployK3sCommand(a), newDeployStatusCommand(a), newDeployStopCommand(a), newDeployUndoCommand(a))
+	cmd.AddCommand(newDeployK3sCommand(a), newJobStatusCommand(a, "deployment"), newJobStopCommand(a, "deployment"), newDeployUndoCommand(a))
 	return cmd
 }
 
@@ -56,11 +56,8 @@ func newDeployK3sCommand(a *app) *cobra.Command {
 	arches := f.StringSlice("arch", []string{"arm64", "armhf", "amd64"}, "with --download-to: the `architectures`")
 	j := addJobFlags(a, cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		spec.K3sSource = release.FromEnvironment(spec.K3sSource, a.env)
-		if spec.From != "" && !release.IsURL(spec.From) && a.context == "" {
-			if spec.From, err = filepath.Abs(strings.TrimPrefix(spec.From, "file://")); err != nil {
-				return err
-			}
+		if spec.K3sSource, err = a.k3sSource(spec.K3sSource); err != nil {
+			return err
 		}
 		if *to != "" {
 			if j.dryRun {
@@ -80,6 +77,14 @@ func newDeployK3sCommand(a *app) *cobra.Command {
 		return j.run(cmd, api.Order{Verb: api.VerbDeploy, Deploy: &spec})
 	}
 	return cmd
+}
+
+// k3sSource adds what the person's environment and folder say.
+func (a *app) k3sSource(s api.K3sSource) (_ api.K3sSource, err error) {
+	if s = release.FromEnvironment(s, a.env); s.From != "" && !release.IsURL(s.From) && a.context == "" {
+		s.From, err = filepath.Abs(strings.TrimPrefix(s.From, "file://"))
+	}
+	return s, err
 }
 
 func downloadTo(ctx context.Context, a *app, spec api.DeploySpec, folder string, names []string) error {
@@ -120,16 +125,16 @@ func newDeployUndoCommand(a *app) *cobra.Command {
 	return cmd
 }
 
-func newDeployStatusCommand(a *app) *cobra.Command {
+func newJobStatusCommand(a *app, what string) *cobra.Command {
 	return question[api.Jobs]{
-		use: "status", short: "Show how far the last deployment is",
-		long: "Show how far the last deployment is, on any member. Exit code 3 means that it has failed.",
+		use: "status", short: "Show how far the last " + what + " is",
+		long: "Show how far the last " + what + " is, on any member. Exit code 3 means that it has failed.",
 		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Jobs, error) { return c.Job(ctx) },
 		show: func(p *page, v api.Jobs, _ []string) {
 			if v.Job == nil {
-				p.text("No board that answers has led a deployment: `sudo relevo deploy k3s` begins one.")
+				p.text("No board that answers has led a deployment or an update.")
 			} else {
-				p.text("%s has begun a %s %s ago, which %s leads.", v.Job.By, v.Job.Verb, p.since(v.Job.Started), v.Job.Leader)
+				p.text("%s has begun %s %s ago, which %s leads.", v.Job.By, v.Job.Name(), p.since(v.Job.Started), v.Job.Leader)
 				p.line()
 				showProgress(p, v.Job)
 				showEnd(p, v.Job)
@@ -147,10 +152,10 @@ func newDeployStatusCommand(a *app) *cobra.Command {
 	}.command(a)
 }
 
-func newDeployStopCommand(a *app) *cobra.Command {
+func newJobStopCommand(a *app, what string) *cobra.Command {
 	return &cobra.Command{
-		Use: "stop", Short: "End the deployment that runs", Args: cobra.NoArgs,
-		Long: "End the deployment that runs. The boards stay as they are, and the same command goes on from there.",
+		Use: "stop", Short: "End the " + what + " that runs", Args: cobra.NoArgs,
+		Long: "End the " + what + " that runs. The boards stay as they are, and the same command goes on from there.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client()
 			if err != nil {

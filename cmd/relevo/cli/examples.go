@@ -67,6 +67,21 @@ func examples() map[string]string {
   sudo relevo deploy stop`,
 		"relevo deploy undo": `
   sudo relevo deploy undo pi3 --dry-run`,
+		"relevo update": `
+  relevo update
+  sudo relevo update --apply`,
+		"relevo update status": `
+  relevo update status --watch`,
+		"relevo update stop": `
+  sudo relevo update stop`,
+		"relevo reboot": `
+  sudo relevo reboot pi2
+  sudo relevo reboot --all --evict-limit 15m`,
+		"relevo upgrade": `
+  sudo relevo upgrade k3s`,
+		"relevo upgrade k3s": `
+  sudo relevo upgrade k3s --dry-run
+  sudo relevo upgrade k3s v1.36.3+k3s1 --from /media/usb`,
 		"relevo backup": `
   sudo relevo backup /media/usb
   sudo relevo backup /media/usb --applications

@@ -14,6 +14,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/agent/update/turns"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -22,9 +23,11 @@ import (
 var stepTitles = map[string]string{
 	plan.Download: "get k3s", plan.Fetch: "copy k3s", plan.Begin: "note its role", plan.Cgroup: "turn the memory cgroup on", plan.Program: "install program and images",
 	plan.Units: "write units and settings", plan.Start: "start the server", plan.Candidate: "become a candidate", plan.Advertise: "restart the server",
-	plan.Join: "set the agent up", plan.Node: "wait for its Node", plan.Copy: "copy the cluster's data", plan.DNS: "run CoreDNS twice", plan.Switchover: "take over as a test",
+	plan.Join: "set the agent up", plan.Node: "wait for its Node", plan.Copy: "copy the cluster's data", plan.DNS: "run CoreDNS twice", plan.Switchover: "take over",
 	plan.Finish: "tidy up", plan.Status: "check the cluster",
 	plan.Resign: "stop being a candidate", plan.Uninstall: "remove k3s", plan.DeleteNode: "delete its Node", plan.Forget: "tidy up",
+	turns.Fetch: "download packages", turns.Install: "install packages", turns.Reboot: "restart if needed", turns.Renew: "renew certificates", turns.Check: "check it",
+	turns.Backup: "have a backup written", turns.Replace: "replace k3s", turns.Rehearse: "try it on a copy", turns.Restart: "restart k3s",
 }
 
 func title(s api.JobStep) string { return cmp.Or(stepTitles[s.Name], s.Name) }
@@ -34,13 +37,14 @@ type jobCommand struct {
 	*app
 	dryRun, yes bool
 	out         format
+	show        func(*page, *api.Job)                                           // the plan
 	pin         func(plan *api.Job)                                             // fixes in the order what the plan has chosen; nil = nothing
 	after       func(ctx context.Context, a *app, c *api.Client, p *page) error // when all is done
 	send        func(c *api.Client, plan *api.AppPlan) error                    // brings the board what the order needs, when the plan is agreed on
 }
 
 func addJobFlags(a *app, cmd *cobra.Command) *jobCommand {
-	j := &jobCommand{app: a, out: formatTable}
+	j := &jobCommand{app: a, out: formatTable, show: showPlan}
 	cmd.Flags().BoolVar(&j.dryRun, "dry-run", false, "show the plan, and change nothing")
 	cmd.Flags().BoolVarP(&j.yes, "yes", "y", false, "do not ask")
 	cmd.Flags().VarP(&j.out, "output", "o", "table, json or yaml")
@@ -60,9 +64,12 @@ func (j *jobCommand) run(cmd *cobra.Command, o api.Order) error {
 		return err
 	}
 	if j.out == formatTable || j.dryRun || len(job.Obstacles) > 0 {
-		if err := j.print(j.out, job, func(p *page) { showPlan(p, job) }); err != nil {
+		if err := j.print(j.out, job, func(p *page) { j.show(p, job) }); err != nil {
 			return err
 		}
+	}
+	if j.out == formatTable && !j.dryRun && slices.ContainsFunc(job.Steps, func(s api.JobStep) bool { return s.Name == turns.Reboot }) {
+		fmt.Fprint(j.stdout, "If this board restarts, the work goes on without this command, and `relevo update status` shows it.\n\n")
 	}
 	switch {
 	case len(job.Obstacles) > 0 || j.dryRun:
@@ -153,13 +160,13 @@ func (j *jobCommand) follow(ctx context.Context, c *api.Client, job *api.Job) (*
 			return job, nil
 		}
 		if !wait.For(ctx, time.Second/2) {
-			return nil, errors.New("the work goes on without this command: `relevo deploy status --watch` shows it, and `sudo relevo deploy stop` ends it")
+			return nil, fmt.Errorf("the work goes on without this command: `relevo %s status --watch` shows it, and `sudo relevo %[1]s stop` ends it", job.Command())
 		}
 		now, err := c.Job(ctx)
 		if err == nil && now.Job != nil && now.Job.ID == job.ID {
 			job, heard = now.Job, j.now()
 		} else if j.now().Sub(heard) > agentPatience {
-			return nil, fmt.Errorf("%s has not told of the job for %v: see `relevo deploy status`, and `journalctl -u relevo` there", job.Leader, agentPatience)
+			return nil, fmt.Errorf("%s has not told of the job for %v: see `relevo %s status`, and `journalctl -u relevo` there", job.Leader, agentPatience, job.Command())
 		}
 	}
 }
@@ -218,6 +225,11 @@ func showPlan(p *page, job *api.Job) {
 		p.text("Virtual IP  %s; keep it out of the addresses that the router gives away", job.VIP)
 		p.line()
 	}
+	showRemarks(p, job)
+}
+
+// showRemarks writes what a person should know before a job.
+func showRemarks(p *page, job *api.Job) {
 	before := p.b.Len()
 	for _, b := range job.Boards {
 		for _, text := range b.Goes {

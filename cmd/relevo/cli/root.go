@@ -129,6 +129,7 @@ func newRootCommand(a *app) *cobra.Command {
 		{"master", "Move the master, and pause failover for maintenance:", append([]*cobra.Command{newSwitchoverCommand(a)}, newOrderCommands(a, masterOrders)...)},
 		{"hosts", "Create a cluster, add and remove hosts:", append([]*cobra.Command{newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a)}, newOrderCommands(a, hostOrders)...)},
 		{"deploy", "Install Kubernetes and applications:", []*cobra.Command{newDeployCommand(a), newAppCommand(a)}},
+		{"update", "Keep the boards up to date:", []*cobra.Command{newUpdateCommand(a), newRebootCommand(a), newUpgradeCommand(a)}},
 		{"backup", "Back up and restore:", []*cobra.Command{newBackupCommand(a), newRestoreCommand(a)}},
 		{"domains", "Share services with other clusters:", []*cobra.Command{newDomainCommand(a)}},
 		{"repair", "Find problems, check the copies, recover:", []*cobra.Command{newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a)}},

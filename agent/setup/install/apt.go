@@ -1,0 +1,133 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+
+	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/update/turns"
+)
+
+// upgrade installs new packages that others need, such as a kernel, and removes none. Packages on hold stay.
+var upgrade = []string{"apt-get", "upgrade", "--with-new-pkgs", "--fix-broken", "--no-remove", "--assume-yes", "--quiet",
+	"-oDpkg::Options::=--force-confdef", "-oDpkg::Options::=--force-confold", "-oDpkg::Use-Pty=0", "-oAPT::Keep-Downloaded-Packages=false"}
+
+const (
+	aptUnit = "relevo-apt.service"
+	aptLog  = step.Dir + "/apt.log"
+	// shownPackages is how many names a board tells.
+	shownPackages = 40
+)
+
+// waitingPackages returns the packages that an upgrade would install or finish, by the lists that are there.
+func waitingPackages(ctx context.Context) (names []string, err error) {
+	cmd := exec.CommandContext(ctx, upgrade[0], append(upgrade[1:], "--simulate")...)
+	cmd.Env = append(os.Environ(), "LC_ALL=C")
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return nil, aptFailure(string(out), err)
+	}
+	for line := range strings.Lines(string(out)) {
+		if f := strings.Fields(line); len(f) > 1 && f[0] == "Conf" {
+			names = append(names, f[1])
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
+
+// aptFailure returns the first reason in the output of apt or dpkg, with the packages that it names.
+func aptFailure(out string, err error) error {
+	_, failed, _ := strings.Cut(out, "Errors were encountered while processing:\n")
+	var packages []string
+	for line := range strings.Lines(failed) {
+		if !strings.HasPrefix(line, " ") {
+			break
+		}
+		name, _, _ := strings.Cut(line[strings.LastIndex(line, "/")+1:], "_") // or the file of one
+		packages = append(packages, strings.TrimSpace(name))
+	}
+	lines := strings.Split(out, "\n")
+	for i, line := range lines {
+		switch {
+		case strings.HasPrefix(line, "dpkg: error processing") && len(packages) > 0 && i+1 < len(lines):
+			return fmt.Errorf("the package %s has failed: %s; /var/log/apt/term.log there has more, and `sudo apt-mark hold %s` keeps a package back",
+				strings.Join(packages, ", "), strings.TrimSpace(lines[i+1]), packages[0])
+		case strings.HasPrefix(line, "E: "), strings.HasPrefix(line, "dpkg: error:"), strings.HasPrefix(line, "dpkg: unrecoverable"):
+			return fmt.Errorf("apt-get says: %.300s", strings.TrimPrefix(line, "E: "))
+		}
+	}
+	return fmt.Errorf("apt-get: %w", err)
+}
+
+// apt runs apt-get or dpkg, after others that have the lock. It has a unit of its own, so that neither `relevo update stop`
+// nor the step's limit ends dpkg in the middle of a package. Nobody is asked: defaults are taken, and edited files stay.
+func (b *board) apt(ctx context.Context, command ...string) error {
+	return b.until(ctx, func() error {
+		if s, err := b.systemd.State(ctx, aptUnit); err != nil || !s.Down() {
+			return errors.New("waiting for the apt-get of an earlier run")
+		}
+		b.Note(command[0] + " " + command[1])
+		_ = os.Remove(aptLog) // there may be none
+		_, err := run(ctx, "systemd-run", append([]string{"--unit=" + aptUnit, "--wait", "--collect", "--quiet", "--nice=10", "-pCPUWeight=20", "-pIOWeight=20",
+			"-pEnvironmentFile=-/etc/environment", "-pStandardOutput=append:" + aptLog, "-pKillMode=process", "env", "LC_ALL=C", "DEBIAN_FRONTEND=noninteractive",
+			"APT_LISTCHANGES_FRONTEND=none", "APT_LISTBUGS_FRONTEND=none", "UCF_FORCE_CONFFOLD=1"}, command...)...)
+		out := readText(aptLog)
+		switch {
+		case err == nil || ctx.Err() != nil:
+			return err
+		case strings.Contains(out, "Could not get lock") || strings.Contains(out, "locked by another process"):
+			return errors.New("waiting for another program that has the lock of apt")
+		}
+		return fatal{aptFailure(out, err)}
+	})
+}
+
+func (b *board) fetchPackages(ctx context.Context) error {
+	// A package that a power cut has left half done would make apt-get refuse. One that fails is named by the upgrade.
+	if broken, _ := os.ReadDir("/var/lib/dpkg/updates"); len(broken) > 0 {
+		_ = b.apt(ctx, "dpkg", "--configure", "--pending", "--force-confdef", "--force-confold")
+	}
+	if err := b.apt(ctx, "apt-get", "update", "--quiet", "-oAPT::Update::Error-Mode=any"); err != nil {
+		return fmt.Errorf("%w; check its way to the internet, and its sources", err)
+	}
+	return b.apt(ctx, append(upgrade, "--download-only")...)
+}
+
+func (b *board) installPackages(ctx context.Context) error {
+	if broken, _ := os.ReadDir("/var/lib/dpkg/updates"); len(broken) > 0 { // this step is repeated after a power cut
+		if err := b.fetchPackages(ctx); err != nil {
+			return err
+		}
+	}
+	names, err := waitingPackages(ctx)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	m, err := b.takeTurn(ctx)
+	if m == nil {
+		return err
+	}
+	m.Packages = slices.Compact(slices.Sorted(slices.Values(append(m.Packages, names...))))
+	if err := b.note(m); err != nil {
+		return err
+	}
+	return b.apt(ctx, upgrade...)
+}
+
+// describePackages tells what apt knows. It does not ask the sources.
+func describePackages(ctx context.Context, f *turns.Facts) {
+	names, err := waitingPackages(ctx)
+	if errors.Is(err, exec.ErrNotFound) {
+		f.NoApt = "it has no apt-get"
+	}
+	f.Count, f.Packages = len(names), names[:min(len(names), shownPackages)]
+	if info, err := os.Stat("/var/lib/apt/lists/partial"); err == nil { // each refresh touches it
+		f.Lists = info.ModTime().UTC()
+	}
+}

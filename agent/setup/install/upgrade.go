@@ -1,0 +1,169 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/update"
+	"relevo.dev/relevo/agent/update/turns"
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+// firstExpiry returns when the first certificate ends that a start of k3s renews; zero = there is none. A standby's
+// server has copies of the master's, which do not count.
+func firstExpiry(dataDir string, serves bool) (first time.Time) {
+	files, _ := filepath.Glob(filepath.Join(dataDir, "agent", "*.crt"))
+	if more, _ := filepath.Glob(filepath.Join(dataDir, "server", "tls", "*.crt")); serves {
+		files = append(files, more...)
+	}
+	for _, file := range files {
+		if block, _ := pem.Decode([]byte(readText(file))); block != nil {
+			if c, err := x509.ParseCertificate(block.Bytes); err == nil && !c.IsCA && (first.IsZero() || c.NotAfter.Before(first)) {
+				first = c.NotAfter
+			}
+		}
+	}
+	return first
+}
+
+// runningK3s returns the unit of k3s that runs, and the ID of this run of it.
+func (b *board) runningK3s(ctx context.Context) (unit, invocation string) {
+	found := host.Look(ctx)
+	for _, unit := range append([]string{found.Standby}, found.Units...) {
+		if s, err := b.systemd.State(ctx, unit); err == nil && !s.Down() {
+			invocation, _ = run(ctx, "systemctl", "show", "--property=InvocationID", "--value", unit)
+			return unit, invocation
+		}
+	}
+	return "", ""
+}
+
+// renew restarts k3s, whose pods go on. A master hands over instead: the server renews them when it starts on the standby.
+func (b *board) renew(ctx context.Context) error {
+	due := func() error {
+		if f, _ := b.updateFacts(ctx); !f.Expiry.IsZero() && time.Until(f.Expiry) < turns.RenewBefore {
+			return fmt.Errorf("a certificate of k3s still ends on %s: `sudo k3s certificate check` there names it", f.Expiry.Format(time.DateOnly))
+		}
+		return nil
+	}
+	if due() == nil {
+		return nil
+	}
+	if m, err := b.takeTurn(ctx); m == nil || due() == nil {
+		return err
+	}
+	if unit, _ := b.runningK3s(ctx); unit != "" {
+		if err := systemctl(ctx, "restart", unit); err != nil {
+			return err
+		}
+	}
+	return b.within(ctx, quick, due)
+}
+
+// backUp has the board with a folder for backups write one.
+func (b *board) backUp(ctx context.Context) error {
+	before, err := b.awaitVoters(ctx)
+	if err == nil && !slices.ContainsFunc(before.Backups, func(w api.BackupWriter) bool { return w.Running }) {
+		_, err = b.agent.Do(ctx, api.Order{Verb: api.VerbBackup, By: b.By, Why: "before an upgrade of k3s"})
+	}
+	if err != nil {
+		return fmt.Errorf("%w; after a backup by hand, or to do without one, add --no-backup", err)
+	}
+	isNew := func(w api.BackupWriter) bool {
+		return w.Newest != nil && !w.Running && !slices.ContainsFunc(before.Backups, func(was api.BackupWriter) bool { return was.Newest != nil && was.Newest.At.Equal(w.Newest.At) })
+	}
+	ran := time.Now()
+	return b.until(ctx, func() error {
+		s, err := b.status(ctx)
+		switch {
+		case err != nil || slices.ContainsFunc(s.Backups, isNew):
+			return err
+		case slices.ContainsFunc(s.Backups, func(w api.BackupWriter) bool { return w.Running }):
+			ran = time.Now()
+		case time.Since(ran) > 30*time.Second:
+			return fatal{errors.New("no backup was written: `relevo backup list` shows why")}
+		}
+		return errors.New("it is being written")
+	})
+}
+
+// oldProgram returns where the k3s of before lies during an upgrade.
+func (b *board) oldProgram(ctx context.Context) string {
+	return b.programOf(ctx, host.Look(ctx)) + ".before-relevo"
+}
+
+// replaceK3s puts the new program in place, and lets it unpack itself now and not in a takeover. What runs goes on.
+func (b *board) replaceK3s(ctx context.Context) error {
+	found := host.Look(ctx)
+	path := b.programOf(ctx, found)
+	s, err := settings(found)
+	if err != nil {
+		return err
+	}
+	if version, _ := versionOf(ctx, path); version != b.Version {
+		now, err := b.awaitVoters(ctx)
+		if err == nil && now.Role == api.RoleMaster {
+			err = errors.New("it has become the master meanwhile, whose program is replaced last")
+		}
+		if err != nil {
+			return err
+		}
+		m, err := b.takeTurn(ctx)
+		if err != nil {
+			return err
+		}
+		_, m.Stale = b.runningK3s(ctx)
+		_ = os.Remove(b.oldProgram(ctx)) // of a step that was cut off
+		if err := cmp.Or(b.note(m), os.Link(path, b.oldProgram(ctx))); err != nil {
+			return err
+		}
+		if err := b.takeFromStore(ctx, path, filepath.Join(s.Dir(), "agent", "images")); err != nil {
+			return err
+		}
+	}
+	_, _ = run(ctx, "env", "K3S_DATA_DIR="+s.Dir(), path, "kubectl", "version", "--client") // else its start does it
+	return nil
+}
+
+// rehearseK3s starts the new version on a copy. If that fails the old one comes back, since a failover would fail, too.
+func (b *board) rehearseK3s(ctx context.Context) error {
+	var r api.Rehearsal
+	err := b.within(ctx, turnLimit, func() error {
+		done, err := b.agent.Do(ctx, api.Order{Verb: api.VerbRehearse, To: b.cfg.Node, By: b.By})
+		if err == nil && len(done.Rehearsed) == 1 {
+			r = done.Rehearsed[0]
+		}
+		return err
+	})
+	if err == nil && r.OK && r.Depth == "control plane" {
+		return nil
+	}
+	if err == nil {
+		err = errors.New(cmp.Or(r.Error, r.Why+"; --no-rehearsal goes on without this proof"))
+	}
+	path := b.programOf(ctx, host.Look(ctx))
+	if ctx.Err() == nil && os.Rename(b.oldProgram(ctx), path) == nil {
+		return errors.Join(fmt.Errorf("k3s %s has not served a copy of the cluster, so the version of before is back: %w", b.Version, err),
+			durable.Sync(filepath.Dir(path)), os.Remove(update.MarkerFile(b.cfg.DataDir)))
+	}
+	return err
+}
+
+// restartK3s restarts the agent of k3s if it is still the old program. Its pods go on.
+func (b *board) restartK3s(ctx context.Context) error {
+	m, err := update.ReadMarker(b.cfg.DataDir)
+	if unit, invocation := b.runningK3s(ctx); m != nil && unit != "" && invocation == m.Stale {
+		return systemctl(ctx, "restart", unit)
+	}
+	return err
+}

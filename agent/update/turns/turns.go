@@ -1,0 +1,170 @@
+// Package turns decides in which order boards are updated, restarted or given a newer k3s, and with which steps. It has
+// no I/O and no clock.
+package turns
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/deploy/plan"
+)
+
+// The steps. Each looks on its board whether it has something to do, since the plan knows only old lists of packages.
+const (
+	AskFacts = "update-facts"
+	Fetch    = "update-fetch"   // refreshes the lists, and downloads
+	Install  = "update-install" // installs
+	Reboot   = "update-reboot"  // restarts the board, if a package asks for it or Turn.Reboot does
+	Renew    = "update-renew"   // restarts k3s for new certificates
+	Check    = "update-check"   // waits until the board is as it was
+
+	Backup   = "k3s-backup"
+	Replace  = "k3s-replace"  // puts the new program and its images in place, and restarts nothing
+	Rehearse = "k3s-rehearse" // puts the old program back if that fails
+	Restart  = "k3s-restart"
+)
+
+// Turn holds the arguments that these steps have beside those of a deployment.
+type Turn struct {
+	Packages bool          `json:"packages,omitempty"` // AskFacts: ask apt
+	Reboot   bool          `json:"reboot,omitempty"`
+	Evict    time.Duration `json:"evict,omitempty"`
+	Until    time.Time     `json:"until,omitzero"` // no board begins later
+}
+
+// Args holds all arguments of a step.
+type Args struct {
+	plan.Args
+	Turn
+}
+
+// Facts is what a board tells.
+type Facts struct {
+	api.Waiting
+	Name    string `json:"name"` // of its Node
+	Machine string `json:"machine"`
+	Kubeadm bool   `json:"kubeadm,omitempty"`
+	NoApt   string `json:"no_apt,omitempty"` // why it is not known which packages wait
+}
+
+// Board is a member.
+type Board struct {
+	Node string
+	Facts
+	Role   api.Role // master, standby or member
+	Voter  bool
+	Absent string // why it takes no steps
+	Silent bool   // it would, but does not answer
+	Astray bool   // its clock is far from the cluster's
+}
+
+// Cluster is all that a plan is made from.
+type Cluster struct {
+	Here   string
+	Boards []Board
+	Now    time.Time
+	Paused bool
+}
+
+// RenewBefore is how long before their end certificates are renewed. Releases of k3s do that at a start in the last 90
+// or 120 days.
+const RenewBefore = 85 * 24 * time.Hour
+
+// defaultEvict is how long pods may take to leave a board.
+const defaultEvict = 5 * time.Minute
+
+func (c Cluster) with(role api.Role) []Board {
+	return slices.DeleteFunc(slices.Clone(c.Boards), func(b Board) bool { return b.Role != role || b.Absent != "" })
+}
+
+// inOrder returns the boards with the master last, so that it hands over once, to a board that has had its turn. Before
+// all comes one at which an earlier run has stopped.
+func (c Cluster) inOrder() []Board {
+	rank := func(b Board) int {
+		return slices.Index([]bool{b.Unfinished, b.Role == api.RoleMember, b.Role == api.RoleStandby, true}, true)
+	}
+	return slices.SortedFunc(slices.Values(c.Boards), func(a, b Board) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Node, b.Node)) })
+}
+
+// begin lists the boards that are meant, and what speaks against the work. "" means all.
+func (c Cluster) begin(verb api.Verb, only string) (j *plan.Builder, boards []Board) {
+	j = &plan.Builder{Job: api.Job{Verb: verb}}
+	voters := 0
+	for _, b := range c.inOrder() {
+		if b.Voter {
+			voters++
+		}
+		if only != "" && !strings.EqualFold(only, b.Node) {
+			continue
+		}
+		out := api.JobBoard{Node: b.Node, Role: b.Role, Why: b.Absent}
+		switch {
+		case b.Silent:
+			j.Obstacles = append(j.Obstacles, b.Node+" does not answer: switch it on; if it is gone for good, `sudo relevo remove "+b.Node+"`")
+		case b.Absent != "" && only != "":
+			j.Obstacles = append(j.Obstacles, b.Node+": "+b.Absent)
+		case b.Absent != "":
+			out.Warnings = []string{"it is left out: " + b.Absent}
+		default:
+			out.Waits, boards = &b.Waiting, append(boards, b)
+		}
+		j.Boards = append(j.Boards, out)
+	}
+	switch master := c.with(api.RoleMaster); {
+	case len(j.Boards) == 0:
+		j.Obstacles = []string{fmt.Sprintf("%.70q is no member: `relevo members` lists them", only)}
+	case c.Paused:
+		j.Obstacles = append(j.Obstacles, "the cluster is paused, so its master cannot hand over: `sudo relevo resume` ends that")
+	case len(master) == 0 || verb == api.VerbUpgrade:
+	case voters < 3 && slices.ContainsFunc(boards, func(b Board) bool { return b.Voter }):
+		j.Warnings = []string{"with fewer than three voters the API is away while one of them restarts"}
+	case len(c.with(api.RoleStandby)) == 0 && slices.ContainsFunc(boards, func(b Board) bool { return b.Role == api.RoleMaster }):
+		j.Warnings = []string{"no standby can take over, so the API is away while " + master[0].Node + " restarts"}
+	}
+	return j, boards
+}
+
+func evict(spec api.UpdateSpec) time.Duration {
+	return cmp.Or(time.Duration(min(max(0, spec.Evict), 3600)*float64(time.Second)), defaultEvict)
+}
+
+// Update plans an update of all boards. All download first, so a line that fails stops it before anything is changed.
+func Update(c Cluster, spec api.UpdateSpec, until time.Time) api.Job {
+	j, boards := c.begin(api.VerbUpdate, "")
+	for _, b := range boards {
+		if b.NoApt == "" {
+			j.Add(b.Node, Args{}, Fetch)
+		} else {
+			j.Warnings = append(j.Warnings, b.Node+" gets no packages: "+b.NoApt)
+		}
+	}
+	for _, b := range boards {
+		args := Args{Args: plan.Args{Name: b.Name}, Turn: Turn{Evict: evict(spec), Until: until}}
+		if j.Next(); b.NoApt == "" {
+			j.Add(b.Node, args, Install)
+		}
+		j.Add(b.Node, args, Reboot)
+		switch due := !b.Expiry.IsZero() && b.Expiry.Sub(c.Now) < RenewBefore; {
+		case due && b.Astray: // no other board would accept them
+			j.Warnings = append(j.Warnings, "the certificates of k3s on "+b.Node+" are not renewed, since its clock is wrong: `relevo doctor` there tells more")
+		case due:
+			j.Add(b.Node, args, Renew)
+		}
+		j.Add(b.Node, args, Check)
+	}
+	return j.Seal()
+}
+
+// Reboots plans the restart of a board, or with "" of all.
+func Reboots(c Cluster, spec api.UpdateSpec, only string) api.Job {
+	j, boards := c.begin(api.VerbReboot, only)
+	for _, b := range boards {
+		j.Next()
+		j.Add(b.Node, Args{Args: plan.Args{Name: b.Name}, Turn: Turn{Reboot: true, Evict: evict(spec)}}, Reboot, Check)
+	}
+	return j.Seal()
+}

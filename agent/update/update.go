@@ -1,0 +1,208 @@
+// Package update is the agent's part in `relevo update`, `reboot` and `upgrade k3s`. It asks the boards, lets package turns
+// decide, and hands the steps to package jobs. It installs nothing itself.
+package update
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/deploy/plan"
+	"relevo.dev/relevo/agent/jobs"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/update/turns"
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+// Planner plans updates, and begins them.
+type Planner struct {
+	cluster *cluster.Directory
+	jobs    *jobs.Runner
+	looking sync.Mutex // a viewer must not have the boards run apt many times at once
+}
+
+// New makes a Planner.
+func New(c *cluster.Directory, j *jobs.Runner) *Planner { return &Planner{cluster: c, jobs: j} }
+
+// Orders lists the orders. The board that is asked leads.
+func (p *Planner) Orders() (out []api.Action) {
+	for _, verb := range []api.Verb{api.VerbUpdates, api.VerbUpdate, api.VerbReboot, api.VerbUpgrade} {
+		out = append(out, api.Action{Verb: verb, On: api.OnThisHost, Do: func(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+			return p.order(ctx, o, d, time.Time{})
+		}})
+	}
+	return out
+}
+
+func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time.Time) (api.Done, error) {
+	o.DryRun = o.DryRun || o.Verb == api.VerbUpdates
+	if err := p.jobs.MayLead(ctx); err != nil {
+		return d, err
+	}
+	c, err := p.look(ctx, o.Verb == api.VerbUpdates || o.Verb == api.VerbUpdate)
+	if err != nil {
+		return d, err
+	}
+	switch spec := *cmp.Or(o.Update, &api.UpdateSpec{}); o.Verb {
+	case api.VerbReboot:
+		return p.jobs.Carry(ctx, o, d, turns.Reboots(c, spec, o.To))
+	case api.VerbUpgrade:
+		wanted := *cmp.Or(o.Deploy, &api.DeploySpec{})
+		to, why := p.findRelease(ctx, c, wanted)
+		return p.jobs.Carry(ctx, o, d, turns.Upgrade(c, spec, wanted.K3sSource, to, why))
+	default:
+		return p.jobs.Carry(ctx, o, d, turns.Update(c, spec, until))
+	}
+}
+
+// findRelease finds the version that is named; or else that of an upgrade which has begun, or the next on the way to the
+// stable one.
+func (p *Planner) findRelease(ctx context.Context, c turns.Cluster, spec api.DeploySpec) (r plan.Release, why string) {
+	if c.Serves() == "" {
+		return r, ""
+	}
+	version := cmp.Or(spec.Version, c.Begun())
+	ask := func(version string) error {
+		r = plan.Release{Version: version}
+		if len(c.Arches(version)) == 0 { // all boards have it
+			return nil
+		}
+		r.Version = ""
+		return p.jobs.Ask(ctx, c.Here, plan.AskRelease, plan.Args{Version: version, Source: spec.K3sSource, Arches: c.Arches(version)}, &r)
+	}
+	err := ask(version)
+	if channel := c.Nearer(r.Version); err == nil && version == "" && channel != "" && !filepath.IsAbs(spec.From) {
+		err = ask(channel)
+	}
+	if err != nil {
+		return plan.Release{}, err.Error()
+	}
+	return r, ""
+}
+
+// look asks all members for their facts.
+func (p *Planner) look(ctx context.Context, packages bool) (c turns.Cluster, err error) {
+	p.looking.Lock()
+	defer p.looking.Unlock()
+	if err := p.cluster.Arbiter.Await(ctx); err != nil {
+		return c, err
+	}
+	v, err := p.cluster.Agreed(ctx)
+	if err != nil {
+		return c, err
+	}
+	members := p.cluster.KnownMembers()
+	c = turns.Cluster{Here: p.cluster.Config.Node, Now: p.cluster.Now(), Paused: v.Pause.Phase != "", Boards: make([]turns.Board, len(members))}
+	var wg sync.WaitGroup
+	for i, m := range members {
+		b := &c.Boards[i]
+		b.Node, b.Role, b.Voter = m.Node, api.RoleMember, slices.ContainsFunc(v.Servers, func(s quorum.Server) bool { return s.Node == m.Node && s.Voter })
+		if m.Node == v.Holder && !v.Released {
+			b.Role = api.RoleMaster
+		} else if m.Tags[cluster.TagCandidate] != "" {
+			b.Role = api.RoleStandby
+		}
+		switch {
+		case p.cluster.Port.Guest(m.Node):
+			b.Absent = "it is a guest, and takes no steps"
+		case m.Status != gossip.Alive:
+			b.Absent, b.Silent = "it does not answer", true
+		default:
+			wg.Go(func() {
+				if err := p.jobs.Ask(ctx, b.Node, turns.AskFacts, turns.Turn{Packages: packages}, &b.Facts); err != nil {
+					b.Facts, b.Absent, b.Silent = turns.Facts{}, err.Error(), errors.Is(err, jobs.ErrSilent)
+				}
+				b.Astray = p.cluster.ClockAhead(b.Node).Abs() > time.Hour
+			})
+		}
+	}
+	wg.Wait()
+	return c, ctx.Err()
+}
+
+// Register mounts the stream by which a step has its Node drained.
+func (p *Planner) Register(mux *rpc.Mux) { p.jobs.Offer(mux, api.PathUpdateNode, p.tendNode) }
+
+func (p *Planner) tendNode(ctx context.Context, out io.Writer, in jobs.Request) error {
+	var o api.NodeOrder
+	if err := json.NewDecoder(io.LimitReader(in.Body, 1<<10)).Decode(&o); err != nil || len(validation.IsDNS1123Subdomain(o.Name)) > 0 {
+		return errors.New("the request is not understood")
+	}
+	if p.cluster.Phase() != lease.Master {
+		return errors.New("the master changes")
+	}
+	c, err := kube.OpenMaster(p.cluster.Config.Candidate.ControlPlane.API)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	s, err := c.TendNode(ctx, o)
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(out).Encode(s)
+}
+
+// Marker lies on a board from the first change of an update until the board is known to be as it was.
+type Marker struct {
+	Failure  string   `json:"failure,omitempty"`
+	Before   *Before  `json:"before,omitempty"`   // nil = nothing was changed yet
+	Packages []string `json:"packages,omitempty"` // that were installed
+	// Step is the step that has restarted the board, which then had the ID Boot.
+	Step string `json:"step,omitempty"`
+	Boot string `json:"boot,omitempty"`
+	// Stale is the invocation of k3s's agent that was running when its program was replaced.
+	Stale string `json:"stale,omitempty"`
+}
+
+// Before tells how a board was.
+type Before struct {
+	Failed    []string `json:"failed,omitempty"`    // units
+	Candidate bool     `json:"candidate,omitempty"` // it was the master, or ready to be
+	Node      bool     `json:"node,omitempty"`      // its Node was ready
+	Apps      []string `json:"apps,omitempty"`      // that ran on it
+}
+
+// MarkerFile returns the path of the marker.
+func MarkerFile(dataDir string) string { return filepath.Join(dataDir, "update.json") }
+
+// ReadMarker returns the marker; nil = there is none.
+func ReadMarker(dataDir string) (m *Marker, err error) {
+	text, err := durable.ReadBounded(MarkerFile(dataDir), 1<<20)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &m)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w; delete it", MarkerFile(dataDir), err)
+	}
+	return m, nil
+}
+
+// Problems tells of an update that has stopped on this board. Nobody watches one that runs by itself.
+func (p *Planner) Problems() []api.Problem {
+	m, _ := ReadMarker(p.cluster.Config.DataDir) // the next update tells
+	if m == nil {
+		return nil
+	}
+	return []api.Problem{{Severity: api.Warning, What: "the update or restart of " + p.cluster.Config.Node + " is not finished", Why: m.Failure,
+		Do: "`relevo update status` shows whether it still runs; if not, `sudo relevo update --apply` goes on from there"}}
+}
