@@ -14,14 +14,16 @@ BIN ?= bin/relevo
 TOOL = go tool -modfile=packaging/tools/go.mod
 RUN ?= .
 
-export SOURCE_DATE_EPOCH
+# Whoever builds a release answers for it: docs/dev/release.md.
+MAINTAINER ?= unofficial build <nobody@localhost.invalid>
+export SOURCE_DATE_EPOCH MAINTAINER HOMEPAGE
 
 # All builds have the same flags, so that a package is compiled once: for tests, tools and the .deb. None keeps
 # debugging data, which takes time to make.
 export CGO_ENABLED = 0
 export GOFLAGS := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 
-.PHONY: help build demo bench deb soak model fuzz clean
+.PHONY: help build demo bench deb lintian apt soak model fuzz clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-9s %s\n", $$1, $$2}'
@@ -49,12 +51,12 @@ model: ## the lease with fence and watchdog as a formal model, every state of it
 fuzz: ## every fuzzer for FUZZ= (default 1m); RUN= chooses
 	@go run ./test/fuzz -each $(or $(FUZZ),1m) -run '$(RUN)'
 
-# armhf is built for ARMv6: Raspberry Pi OS calls that armhf, too.
-DEB_ARCHES ?= armhf:arm:6 arm64:arm64: amd64:amd64:
+# armhf is built for ARMv6: Raspberry Pi OS calls that armhf, too. Debian for a Pi 1 or Zero is armel, and gets the same program.
+DEB_ARCHES ?= armhf:arm:6 armel:arm:6 arm64:arm64: amd64:amd64:
 DIST ?= dist
 COMPRESSION ?= xz
 
-deb: ## dist/relevo_VERSION_{armhf,arm64,amd64}.deb, relevo-web, relevo-apps and relevo-cloudy, reproducible
+deb: ## dist/relevo_VERSION_{armhf,armel,arm64,amd64}.deb, relevo-web, relevo-apps and relevo-cloudy, reproducible
 	@rm -rf $(DIST) && mkdir -p $(DIST)/stage
 	@gzip -9nc CHANGELOG.md > $(DIST)/stage/changelog.gz
 	@go build -o $(DIST)/stage/relevo ./cmd/relevo
@@ -68,12 +70,25 @@ deb: ## dist/relevo_VERSION_{armhf,arm64,amd64}.deb, relevo-web, relevo-apps and
 		$(TOOL) nfpm package -f $$bin.yaml -p deb -t $$out > /dev/null; \
 		echo "built $$out, $$(stat -c %s $$out | numfmt --to=si)B (binary $$(stat -c %s $$bin | numfmt --to=si)B)"; \
 	done
-	@for p in apps cloudy web; do \
-		out=$(DIST)/relevo-$${p}_$(VERSION)_all.deb; conf=$(DIST)/stage/relevo-$$p.yaml; \
-		sed -e "s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${STAGE}|$(DIST)/stage|" packaging/$$p/nfpm.yaml > $$conf; \
-		$(TOOL) nfpm package -f $$conf -p deb -t $$out > /dev/null; \
-		echo "built $$out, $$(stat -c %s $$out | numfmt --to=si)B"; \
-	done
+	@$(foreach p,apps cloudy web,$(call deb_for_all,$(p),$(DIST)/relevo-$(p)_$(VERSION)_all.deb);)
+
+# $(call deb_for_all,FOLDER,FILE) builds a package without a program.
+deb_for_all = sed -e "s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${STAGE}|$(DIST)/stage|" packaging/$(1)/nfpm.yaml > $(DIST)/stage/$(1).yaml; \
+	$(TOOL) nfpm package -f $(DIST)/stage/$(1).yaml -p deb -t $(2) > /dev/null; echo "built $(2), $$(stat -c %s $(2) | numfmt --to=si)B"
+
+lintian: ## check the packages in dist/ (lintian)
+	lintian --fail-on error,warning $(DIST)/*.deb
+
+APT ?= apt
+apt: ## apt/, a repository of dist/ that is signed with gpg's APT_KEY= and will be at APT_URL= (apt-utils, gpg)
+	@[ -n '$(APT_KEY)' -a -n '$(APT_URL)' -a -d $(DIST)/stage ] || { echo "type \`make deb\`, and then \`make apt APT_KEY=FINGERPRINT APT_URL=https://…\`" >&2; exit 1; }
+	@gpg --batch --export $(APT_KEY) > $(DIST)/stage/keyring.gpg
+	@printf '%s\n' 'Types: deb' 'URIs: $(APT_URL)' 'Suites: stable' 'Components: main' 'Signed-By: /usr/share/keyrings/relevo-archive-keyring.gpg' > $(DIST)/stage/relevo.sources
+	@$(call deb_for_all,apt,$(DIST)/relevo-archive-keyring_$(VERSION)_all.deb)
+	@mkdir -p $(APT)/pool && cp $(DIST)/*.deb $(APT)/pool/
+	@cp $(DIST)/relevo-archive-keyring_$(VERSION)_all.deb $(APT)/relevo-archive-keyring.deb
+	@packaging/apt/index $(APT) $(firstword $(APT_KEY))
+	@echo "built $(APT), to be served at $(APT_URL)"
 
 clean: ## remove what was built
 	@rm -rf bin dist

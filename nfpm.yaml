@@ -4,8 +4,8 @@ platform: linux
 version: ${VERSION}
 section: admin
 priority: optional
-maintainer: relevo maintainers <maintainers@relevo.dev>
-homepage: https://relevo.dev
+maintainer: ${MAINTAINER}
+homepage: ${HOMEPAGE}
 license: Apache-2.0
 mtime: ${MTIME}
 description: |
@@ -124,3 +124,5 @@ scripts:
   postremove: packaging/postrm
 deb:
   compression: ${COMPRESSION}
+  # relevo-web and the others are for all architectures, and do with a relevo of any.
+  fields: {Multi-Arch: foreign}

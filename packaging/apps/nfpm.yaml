@@ -4,8 +4,8 @@ platform: linux
 version: ${VERSION}
 section: admin
 priority: optional
-maintainer: relevo maintainers <maintainers@relevo.dev>
-homepage: https://relevo.dev
+maintainer: ${MAINTAINER}
+homepage: ${HOMEPAGE}
 license: Apache-2.0
 mtime: ${MTIME}
 description: |
