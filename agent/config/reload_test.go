@@ -58,7 +58,7 @@ func TestReload(t *testing.T) {
 			continue // an address that was not set
 		}
 		now, waiting := load().Reload(next)
-		if took := reflect.DeepEqual(now, next); took != (slices.Contains(live, p) || strings.HasPrefix(p, "Kubernetes.") || strings.HasPrefix(p, "Domains.") || strings.HasPrefix(p, "Backup.") || strings.HasPrefix(p, "Health.") && p != "Health.Probe") || took != (len(waiting) == 0) {
+		if took := reflect.DeepEqual(now, next); took != (slices.Contains(live, p) || strings.HasPrefix(p, "Kubernetes.") || strings.HasPrefix(p, "Domains.") || strings.HasPrefix(p, "Backup.") || strings.HasPrefix(p, "Updates.") || strings.HasPrefix(p, "Health.") && p != "Health.Probe") || took != (len(waiting) == 0) {
 			t.Errorf("%s: taken over: %v, waits for a restart: %v", p, took, waiting)
 		}
 	}

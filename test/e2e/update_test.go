@@ -231,6 +231,10 @@ func TestUpgradeK3s(t *testing.T) {
 			t.Error("it is still due")
 		}
 	})
+	c.run("a board with a new card gets its Node back", func(t *testing.T) {
+		n4.must(t, "k3s-agent-uninstall.sh; rm -r /etc/rancher/node /var/lib/relevo/deploy.json")
+		n1.types(t, "deploy k3s -y", 0, "n4 takes the place of the Node n4", "Done in")
+	})
 }
 
 // shortenCertificate signs a client's certificate of k3s again, with less time.

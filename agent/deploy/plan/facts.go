@@ -21,6 +21,7 @@ const (
 const (
 	Download   = "download"
 	Fetch      = "fetch"
+	Reclaim    = "reclaim" // deletes the Node of the board that this one replaces
 	Begin      = "begin"
 	Cgroup     = "cgroup"
 	Program    = "program"

@@ -145,7 +145,7 @@ func TestRoles(t *testing.T) {
 		"what one has left":          {boards: third(func(b *Board) { b.CA = "theirs" }), roles: voter3, says: "move that folder away"},
 		"a foreign server":           {boards: joins(server), roles: voter3, says: "a k3s server with data of its own"},
 		"an older agent":             {boards: joins(agent, func(b *Board) { b.Version = "v1.30.1+k3s1" }), roles: worker3, says: "tells how to upgrade"},
-		"a new card, an old name":    {boards: joins(func(b *Board) { b.Name = "pi9" }), roles: voter3, says: "kubectl delete node pi9"},
+		"a new card, an old name":    {boards: joins(func(b *Board) { b.Name = "pi9" }), roles: "pi1=master pi2=standby pi3=standby", says: "pi3 takes the place of the Node pi9"},
 		"a silent board at first":    {boards: third(off), says: "pi3 may have a Kubernetes already"},
 		"a silent board later":       {boards: joins(off), roles: voter3},
 		"a silent standby counts":    {boards: append(joins(standby, off), pi(4)), roles: all + " pi4=worker"},

@@ -212,10 +212,14 @@ func (d *Draft) noK3s(b *Board) string {
 		return fmt.Sprintf("it has k3s %s, which is left alone, and is not the master's: remove that program", b.Version)
 	case len(sameName) > 0:
 		return fmt.Sprintf("its Node would be called %s, as that of %s is: change node-name in its /etc/rancher/k3s/config.yaml", b.Name, sameName[0].Node)
-	case m.API != nil && slices.Contains(m.API.Nodes, b.Name) && !b.Password:
-		return fmt.Sprintf("the cluster has a Node called %s, whose password this board lacks: if it takes that one's place, run `kubectl delete node %[1]s`", b.Name)
 	}
 	return ""
+}
+
+// replaces reports whether a board has the name of a Node and lacks its password, as one with a new card does.
+func (d *Draft) replaces(b *Board) bool {
+	m := d.master
+	return b != m && b.CA == "" && !b.Password && m.API != nil && slices.Contains(m.API.Nodes, b.Name)
 }
 
 func (d *Draft) castOthers() {

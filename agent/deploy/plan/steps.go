@@ -88,7 +88,7 @@ func (j *Builder) Next() { j.stage++ }
 func (j *Builder) Add(node string, args any, names ...string) {
 	text, _ := json.Marshal(args) // it has nothing that JSON lacks
 	for _, name := range names {
-		j.Steps = append(j.Steps, api.JobStep{Name: name, Node: node, Stage: j.stage, Args: text, OnMaster: name == Node || name == DNS || name == DeleteNode,
+		j.Steps = append(j.Steps, api.JobStep{Name: name, Node: node, Stage: j.stage, Args: text, OnMaster: name == Node || name == DNS || name == DeleteNode || name == Reclaim,
 			StepProgress: api.StepProgress{State: api.JobPlanned}})
 	}
 }
@@ -161,6 +161,12 @@ func (d *Draft) addSteps(j *Builder, vip netip.Prefix) {
 		j.Add(d.Here, Args{Version: j.Version, Source: d.spec.K3sSource, Arches: arches}, Download)
 	}
 	each(changed, func(b *Board) []string { return when(d.lacksProgram(b) && b.Node != d.Here, Fetch) })
+	each(others, func(b *Board) []string { return when(d.replaces(b), Reclaim) })
+	for _, b := range others {
+		if d.replaces(b) {
+			j.Warnings = append(j.Warnings, b.Node+" takes the place of the Node "+b.Name+", which is made anew: set its labels and taints again")
+		}
+	}
 	each(marked, always(Begin))
 	// The board that leads boots last: the person's terminal is there.
 	inTurn(changed, func(b *Board) []string { return when(b.Cgroup == CgroupOff && b.Node != d.Here, Cgroup) })

@@ -49,6 +49,7 @@ func Steps() map[string]step.Step {
 
 		plan.Download:   change(transfer, (*board).download),
 		plan.Fetch:      change(transfer, (*board).fetch),
+		plan.Reclaim:    change(quick, (*board).reclaimNode),
 		plan.Begin:      change(quick, (*board).begin),
 		plan.Cgroup:     change(slow, (*board).turnCgroupOn),
 		plan.Program:    change(slow, (*board).installProgram),

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
@@ -116,6 +117,30 @@ func (b *board) uninstall(ctx context.Context) error {
 // deleteNode lets Kubernetes start the board's pods elsewhere at once, and forget its password.
 func (b *board) deleteNode(ctx context.Context) error {
 	return b.withAPI(ctx, func(c *kube.Client) error { return c.DeleteNode(ctx, b.Name) })
+}
+
+// silence is longer than a kubelet that runs leaves its lease alone.
+const silence = 30 * time.Second
+
+// reclaimNode deletes the Node of a board that was replaced, since k3s would keep asking for its password.
+func (b *board) reclaimNode(ctx context.Context) error {
+	var first string
+	var since time.Time
+	return b.withAPI(ctx, func(c *kube.Client) error {
+		renewed, err := c.NodeRenewed(ctx, b.Name)
+		if err == nil && since.IsZero() {
+			first, since = renewed, time.Now()
+		}
+		switch {
+		case err != nil:
+			return err
+		case renewed != first:
+			return fatal{fmt.Errorf("another host runs as the Node %s: switch that off, or give this board another node-name in its /etc/rancher/k3s/config.yaml", b.Name)}
+		case time.Since(since) < silence:
+			return errors.New("making sure that no other host runs as this Node")
+		}
+		return c.DeleteNode(ctx, b.Name)
+	})
 }
 
 func (b *board) forget(ctx context.Context) error {

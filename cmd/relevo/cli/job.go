@@ -21,7 +21,7 @@ import (
 
 // stepTitles says what each step does.
 var stepTitles = map[string]string{
-	plan.Download: "get k3s", plan.Fetch: "copy k3s", plan.Begin: "note its role", plan.Cgroup: "turn the memory cgroup on", plan.Program: "install program and images",
+	plan.Download: "get k3s", plan.Fetch: "copy k3s", plan.Reclaim: "free its Node", plan.Begin: "note its role", plan.Cgroup: "turn the memory cgroup on", plan.Program: "install program and images",
 	plan.Units: "write units and settings", plan.Start: "start the server", plan.Candidate: "become a candidate", plan.Advertise: "restart the server",
 	plan.Join: "set the agent up", plan.Node: "wait for its Node", plan.Copy: "copy the cluster's data", plan.DNS: "run CoreDNS twice", plan.Switchover: "take over",
 	plan.Finish: "tidy up", plan.Status: "check the cluster",
