@@ -71,7 +71,7 @@ var Rules = []Rule{
 	{string(VerbDeploy), Admin, "install k3s on the boards, as root"},
 	{string(VerbDeployUndo), Admin, "take that back on one board"},
 	{string(VerbJobStop), Admin, "end a deployment that runs"},
-	{string(VerbUpdates), Viewer, "what waits on each board"},
+	{string(VerbUpdates), Operator, "what waits on each board"},
 	{string(VerbUpdate), Admin, "install the packages that wait, as root, and restart boards that need it"},
 	{string(VerbReboot), Admin, "restart boards"},
 	{string(VerbUpgrade), Admin, "install a newer k3s, as root"},

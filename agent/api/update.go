@@ -25,7 +25,7 @@ type Waiting struct {
 	Reboot   bool      `json:"reboot,omitempty"`      // a package has asked for one
 	K3s      string    `json:"k3s,omitempty"`         // the version that is installed
 	Expiry   time.Time `json:"certificates,omitzero"` // when the first of k3s's ends
-	// Unfinished means that an earlier run has stopped on this board.
+	// Unfinished means that an earlier run has stopped in the turn of this board.
 	Unfinished bool `json:"unfinished,omitempty"`
 }
 

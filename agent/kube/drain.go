@@ -3,6 +3,7 @@ package kube
 import (
 	"context"
 	"slices"
+	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -66,7 +67,7 @@ func (c *Client) evict(ctx context.Context, node string) (left []string, err err
 		if m.DeletionTimestamp == "" {
 			eviction := map[string]any{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": map[string]string{"name": m.Name, "namespace": m.Namespace}}
 			if err := c.Create(ctx, "/api/v1/namespaces/"+m.Namespace+"/pods/"+m.Name+"/eviction", eviction, nil); err != nil && !apierrors.IsNotFound(err) {
-				why = err.Error()
+				why = strings.TrimSuffix(err.Error(), ".")
 			}
 		}
 		left = append(left, m.Namespace+"/"+m.Name+": "+why)

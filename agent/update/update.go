@@ -34,7 +34,7 @@ import (
 type Planner struct {
 	cluster *cluster.Directory
 	jobs    *jobs.Runner
-	looking sync.Mutex // a viewer must not have the boards run apt many times at once
+	looking sync.Mutex // so that no board runs apt many times at once
 }
 
 // New makes a Planner.

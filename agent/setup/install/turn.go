@@ -33,10 +33,14 @@ const (
 func inTurn(limit time.Duration, do func(*board, context.Context) error) step.Step {
 	return change(limit, func(b *board, ctx context.Context) error {
 		err := do(b, ctx)
-		if m, unread := update.ReadMarker(b.cfg.DataDir); err != nil && unread == nil && ctx.Err() == nil {
+		switch m, unread := update.ReadMarker(b.cfg.DataDir); {
+		case unread != nil || ctx.Err() != nil:
+		case err != nil:
 			m = cmp.Or(m, &update.Marker{})
 			m.Failure = err.Error()
 			_ = b.note(m) // the job has it, too
+		case m != nil && m.Before == nil: // it only told of a failure that is over
+			err = os.Remove(update.MarkerFile(b.cfg.DataDir))
 		}
 		return err
 	})
@@ -59,7 +63,8 @@ func (b *board) updateFacts(ctx context.Context) (f turns.Facts, err error) {
 	} else {
 		f.Expiry = firstExpiry(k.DataDir, k.API != nil)
 	}
-	f.Kubeadm, f.Unfinished = b.cfg.Candidate != nil && b.cfg.Candidate.ControlPlane.Kind == config.KindKubeadm, exists(update.MarkerFile(b.cfg.DataDir))
+	m, _ := update.ReadMarker(b.cfg.DataDir) // its turn tells
+	f.Kubeadm, f.Unfinished = b.cfg.Candidate != nil && b.cfg.Candidate.ControlPlane.Kind == config.KindKubeadm, m != nil && m.Before != nil
 	if b.turn.Packages {
 		describePackages(ctx, &f)
 	}

@@ -26,7 +26,7 @@ var stepTitles = map[string]string{
 	plan.Join: "set the agent up", plan.Node: "wait for its Node", plan.Copy: "copy the cluster's data", plan.DNS: "run CoreDNS twice", plan.Switchover: "take over",
 	plan.Finish: "tidy up", plan.Status: "check the cluster",
 	plan.Resign: "stop being a candidate", plan.Uninstall: "remove k3s", plan.DeleteNode: "delete its Node", plan.Forget: "tidy up",
-	turns.Fetch: "download packages", turns.Install: "install packages", turns.Reboot: "restart if needed", turns.Renew: "renew certificates", turns.Check: "check it",
+	turns.Fetch: "download packages", turns.Install: "install packages", turns.Reboot: "restart", turns.Renew: "renew certificates", turns.Check: "check it",
 	turns.Backup: "have a backup written", turns.Replace: "replace k3s", turns.Rehearse: "try it on a copy", turns.Restart: "restart k3s",
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/update/turns"
 )
 
@@ -122,8 +123,11 @@ func showTurns(p *page, job *api.Job) {
 		p.line(span{bold, "k3s " + job.Version}, span{text: strings.TrimSuffix(", from "+job.From, ", from ")})
 	}
 	var rows [][]span
-	for i, s := range job.Steps {
-		if i > 0 && job.Steps[i-1].Node == s.Node {
+	for _, s := range job.Steps {
+		if s.Name == plan.Finish || s.Name == plan.Fetch { // each board has them
+			continue
+		}
+		if len(rows) > 0 && rows[len(rows)-1][0].text == s.Node {
 			rows[len(rows)-1][1].text += ", " + title(s)
 		} else {
 			rows = append(rows, []span{{bold, s.Node}, {text: title(s)}})
