@@ -26,6 +26,7 @@ import (
 	"relevo.dev/relevo/agent/services/domains"
 	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/agent/status/story"
+	"relevo.dev/relevo/agent/update"
 )
 
 // wire makes the components, from the lowest layer up: each gets the ones that it calls. A new feature takes one

@@ -203,6 +203,6 @@ func (p *Planner) Problems() []api.Problem {
 	if m == nil {
 		return nil
 	}
-	return []api.Problem{{Severity: api.Warning, What: "the update or restart of " + p.cluster.Config.Node + " is not finished", Why: m.Failure,
+	return []api.Problem{{Severity: api.Warning, Code: api.CodeUpdateHalf, What: "the update or restart of " + p.cluster.Config.Node + " is not finished", Why: m.Failure,
 		Do: "`relevo update status` shows whether it still runs; if not, `sudo relevo update --apply` goes on from there"}}
 }

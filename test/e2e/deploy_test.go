@@ -96,11 +96,17 @@ func (n *node) checkNoK3s(t *testing.T) {
 	}
 }
 
-func (c *bareCluster) deployOnPage(t *testing.T, n *node) *browser.Browser {
+// openPage installs the page on a board, and logs an admin in.
+func (c *bareCluster) openPage(t *testing.T, n *node) *browser.Browser {
 	c.installPackage(n, "relevo-web")
 	link := regexp.MustCompile(`https://\S+`).FindString(n.must(t, "relevo web login tablet --role admin"))
 	b := browser.Start(t, browser.Options{Hosts: []string{n.IP.String()}, CA: []byte(n.must(t, "curl -sSfk https://127.0.0.1:7443/ca.crt")), In: c.lab.Do})
 	b.Open(link)
+	return b
+}
+
+func (c *bareCluster) deployOnPage(t *testing.T, n *node) *browser.Browser {
+	b := c.openPage(t, n)
 	b.See("sudo relevo deploy k3s")
 	b.Press("Deploy k3s")
 	b.See("k3s " + c.version)

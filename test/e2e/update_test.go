@@ -156,6 +156,20 @@ func TestUpdate(t *testing.T) {
 		})
 		versions(t, "5 5 5 5")
 	})
+	c.run("on the page", func(t *testing.T) {
+		publishDoor(t, repository, 6, "")
+		n4.must(t, "apt-get update")
+		b := c.openPage(t, n1)
+		b.Press("Update the boards")
+		b.See("Packages that wait: 1.")
+		b.Inspect("update-plan")
+		b.Press("Update the boards")
+		b.See("Maintenance is running")
+		b.Inspect("update-progress")
+		n1.waitJob(t)
+		b.See("The maintenance ended")
+		versions(t, "6 6 6 6")
+	})
 	c.run("a pod that cannot be evicted", func(t *testing.T) {
 		c.kubeDo(t, http.MethodPost, "/apis/policy/v1/namespaces/app-notes/poddisruptionbudgets", `{"metadata": {"name": "a"}, "spec": {"minAvailable": 1, "selector": {}}}`)
 		n4.types(t, "reboot n2 -y --evict-limit 3s", 1, "waiting for the pod app-notes/notes-", "disruption budget")
@@ -165,10 +179,10 @@ func TestUpdate(t *testing.T) {
 		guest.reads(t, "first", "first")
 	})
 	c.run("a full card", func(t *testing.T) {
-		publishDoor(t, repository, 6, "")
+		publishDoor(t, repository, 7, "")
 		n3.must(t, "mount -t tmpfs -o size=4k a /var/cache/apt/archives; cat /dev/zero >/var/cache/apt/archives/full || true")
 		n1.types(t, "update --apply -y", 1, "n3, step update-fetch", "space")
-		versions(t, "5 5 5 5")
+		versions(t, "6 6 6 6")
 	})
 }
 

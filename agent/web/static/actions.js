@@ -4,7 +4,7 @@ import {h, show} from './dom.js';
 import {t, word, number} from './words.js';
 import {ask, known, link, may, hurry} from './cluster.js';
 import {badge, button, copyable, said} from './parts.js';
-import {picture} from './deploy.js';
+import {picture, waiting} from './deploy.js';
 
 const dialog = document.querySelector('dialog');
 let step = 0; // an answer is shown only in the dialog that waits for it
@@ -106,7 +106,12 @@ function deploy(title, _, choices = {from: '', version: '', vip: ''}) {
   });
 }
 
+const inTurns = verb => (title, to) => order(title, {verb, to, dry_run: true}, ({job: plan}) =>
+  present(title, waiting(plan), !plan.obstacles && (() => order(title, {verb, to, digest: plan.digest}, close))));
+
 const actions = {
+  update: ['admin', inTurns('update')],
+  reboot: ['admin', inTurns('reboot')],
   deploy: ['admin', deploy],
   'job-stop': ['admin', plain('job-stop')],
   backup: ['admin', backup],
@@ -130,7 +135,7 @@ export function action(name, node) {
 // commands turns each command in a sentence of the agent into a button, or else lets it be copied.
 export function commands(text) {
   return h('div.row', [...new Set(text.split('`').filter((_, i) => i % 2))].map(command => {
-    const [, verb, node] = command.match(/^(?:sudo )?relevo (switchover|resume|acknowledge|rehearse|remove(?= )|lost(?= )|token create$|deploy k3s$)(?: ([a-z0-9][a-z0-9-]*))?$/) ?? [];
-    return verb && action({'token create': 'invite', 'deploy k3s': 'deploy'}[verb] ?? verb, node) || copyable(command);
+    const [, verb, node] = command.match(/^(?:sudo )?relevo (switchover|resume|acknowledge|rehearse|remove(?= )|lost(?= )|token create$|deploy k3s$|update --apply$)(?: ([a-z0-9][a-z0-9-]*))?$/) ?? [];
+    return verb && action({'token create': 'invite', 'deploy k3s': 'deploy', 'update --apply': 'update'}[verb] ?? verb, node) || copyable(command);
   }));
 }

@@ -54,7 +54,7 @@ function card({node, report, why, role, member, wrong}) {
     wrong.map(c => h('div.note', condition(c)))),
     report && figures(report, day),
     h('p.quiet.span', report && day?.load && t('chart.span', {span: between(0, day.load.length * known['health/day'].step_seconds * 1000)})),
-    h('div.row', report && role === 'standby' && action('switchover', node), !report && action('lost', node),
+    h('div.row', report && role === 'standby' && action('switchover', node), report && role !== 'guest' && action('reboot', node), !report && action('lost', node),
       report && role !== 'master' && remove),
     !report && remove && h('div.folds', h('details', h('summary', t('otherwise')), remove)));
 }

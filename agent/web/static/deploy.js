@@ -1,4 +1,4 @@
-// A deployment of k3s: its plan as a picture, and its progress.
+// A job, such as a deployment of k3s or an update: its plan, and its progress.
 
 import {h} from './dom.js';
 import {t, word, number, ago} from './words.js';
@@ -19,6 +19,15 @@ export function picture(plan) {
   ];
 }
 
+// waiting tells what an update finds on each board.
+export function waiting(plan) {
+  const board = ({node, waits, warnings}) => h('li', h('strong', node), notes('warning', warnings),
+    waits && plan.verb === 'update' && h('p', t('update.packages', {n: number(waits.package_count)}), ' ', waits.reboot && t('update.reboot')),
+    waits?.packages && h('p.quiet', said(waits.packages.join(', '))));
+  return [h('p', t(`about.${plan.verb}`)), h('ul.lines', plan.boards.map(board)),
+    h('div', notes('warning', plan.warnings), h('div', {role: 'alert'}, notes('critical', plan.obstacles)))];
+}
+
 function line(job, {node, role}) {
   const steps = job.steps.filter(s => s.node === node);
   const now = steps.find(s => s.state !== 'done');
@@ -31,7 +40,7 @@ function line(job, {node, role}) {
 // progress shows a job, with the buttons that go on from there.
 export function progress(job, buttons) {
   const warnings = job.steps.flatMap(s => s.warnings ?? []);
-  return h('section.card.stack', h('h2', t(`deploy.${job.state}`, {by: job.by.split(/ from |@/)[0], ago: ago(job.ended ?? job.started)})),
+  return h('section.card.stack', h('h2', t(`${job.verb.startsWith('deploy') ? 'deploy' : 'update'}.${job.state}`, {by: job.by.split(/ from |@/)[0], ago: ago(job.ended ?? job.started)})),
     h('ul.lines', job.boards.map(b => line(job, b))), h('div', notes('critical', job.error && [job.error]), notes('warning', warnings)),
     job.state === 'done' && job.verb === 'deploy' && [h('p', t('deploy.kubectl')), copyable('sudo relevo kubernetes config')],
     h('div.row', buttons));

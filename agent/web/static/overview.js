@@ -14,7 +14,7 @@ export const questions = ['members', 'job', 'history'];
 const mostTiles = 12;
 const mostFailovers = 3;
 
-const deploying = () => known.job?.job?.state === 'running';
+const deploying = () => known.job?.job?.state === 'running' && known.job.job.verb === 'deploy';
 
 // verdict puts the status into plain words.
 export function verdict({term, master, failover, problems, pause, quorum, services_only: servicesOnly}) {
@@ -70,11 +70,11 @@ function backupCard({backups = []}) {
       w.running ? h('p', {role: 'status'}, t('backup.running')) : w.folder && action('backup', w.node)))));
 }
 
-// jobCard shows a deployment while it runs, and for a while after its end.
+// jobCard shows a job while it runs, and for a while after its end.
 function jobCard(job) {
   const hours = {running: Infinity, failed: 24, done: 1}[job?.state];
   return hours && age(job.ended ?? job.started) < hours * 3600 &&
-    progress(job, job.state === 'running' ? action('job-stop') : job.state === 'failed' && job.verb === 'deploy' && action('deploy'));
+    progress(job, job.state === 'running' ? action('job-stop') : job.state === 'failed' && ['deploy', 'update'].includes(job.verb) && action(job.verb));
 }
 
 // happened tells of the failovers of the last day, and of an older one whose board is still missing.
@@ -90,7 +90,7 @@ export function view() {
   const {tone, title, sentence} = verdict(status);
   const pages = allServices().filter(s => s.url && s.origin !== 'browsed');
   const ofMaster = status.services_only ? [] : ['switchover', status.pause ? 'resume' : 'pause', 'rehearse', 'acknowledge'];
-  const buttons = [...ofMaster, 'invite', 'deploy'].map(name => action(name)).filter(Boolean);
+  const buttons = [...ofMaster, 'invite', 'update', 'deploy'].map(name => action(name)).filter(Boolean);
   return [
     h(`section.verdict.${stale() ? 'off' : tone}`, h('span', {'aria-hidden': true}, stale() ? '?' : tone === 'ok' ? '✓' : '!'),
       h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', stale() && `${t('verdict.last')} `, sentence))),
