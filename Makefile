@@ -58,7 +58,8 @@ COMPRESSION ?= xz
 
 deb: ## dist/relevo_VERSION_{armhf,armel,arm64,amd64}.deb, relevo-web, relevo-apps and relevo-cloudy, reproducible
 	@rm -rf $(DIST) && mkdir -p $(DIST)/stage
-	@gzip -9nc CHANGELOG.md > $(DIST)/stage/changelog.gz
+	@printf 'relevo (%s) stable; urgency=medium\n\n  * See /usr/share/doc/relevo/CHANGELOG.md.\n\n -- %s  %s\n' '$(VERSION)' "$$MAINTAINER" \
+		"$$(date -uR -d @$(SOURCE_DATE_EPOCH))" | gzip -9n > $(DIST)/stage/changelog.gz
 	@go build -o $(DIST)/stage/relevo ./cmd/relevo
 	@{ $(DIST)/stage/relevo man; cat packaging/relevo.1; } | gzip -9n > $(DIST)/stage/relevo.1.gz
 	@for shell in bash zsh fish; do $(DIST)/stage/relevo completion $$shell > $(DIST)/stage/$$shell-completion; done

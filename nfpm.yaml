@@ -6,7 +6,6 @@ section: admin
 priority: optional
 maintainer: ${MAINTAINER}
 homepage: ${HOMEPAGE}
-license: Apache-2.0
 mtime: ${MTIME}
 description: |
   survives the loss of a cluster's only Kubernetes master
@@ -91,8 +90,14 @@ contents:
   - src: packaging/examples/hooks/led
     dst: /usr/share/doc/relevo/examples/hooks/led
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: CHANGELOG.md
+    dst: /usr/share/doc/relevo/CHANGELOG.md
+    file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: README.md
     dst: /usr/share/doc/relevo/README.md
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: packaging/lintian-overrides
+    dst: /usr/share/lintian/overrides/relevo
     file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: packaging/copyright
     dst: /usr/share/doc/relevo/copyright

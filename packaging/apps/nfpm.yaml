@@ -6,7 +6,6 @@ section: admin
 priority: optional
 maintainer: ${MAINTAINER}
 homepage: ${HOMEPAGE}
-license: Apache-2.0
 mtime: ${MTIME}
 description: |
   catalogue of applications for a relevo cluster

@@ -6,7 +6,6 @@ section: misc
 priority: optional
 maintainer: ${MAINTAINER}
 homepage: ${HOMEPAGE}
-license: Apache-2.0
 mtime: ${MTIME}
 description: |
   key and address of an apt repository with relevo
@@ -19,6 +18,9 @@ contents:
   - src: ${STAGE}/relevo.sources
     dst: /etc/apt/sources.list.d/relevo.sources
     type: config
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: packaging/apt/lintian-overrides
+    dst: /usr/share/lintian/overrides/relevo-archive-keyring
     file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: packaging/copyright
     dst: /usr/share/doc/relevo-archive-keyring/copyright

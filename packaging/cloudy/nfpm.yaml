@@ -6,13 +6,13 @@ section: admin
 priority: optional
 maintainer: ${MAINTAINER}
 homepage: ${HOMEPAGE}
-license: Apache-2.0
 mtime: ${MTIME}
 description: |
   replaces Cloudy's avahi-ps with relevo
-  Makes /usr/sbin/avahi-ps a link to relevo. Cloudy's web page, its scripts, and all other
-  programs that use avahi-ps then publish and find the services of a relevo cluster.
-  Cloudy's own script is kept, and restored when this package is removed.
+  Makes /usr/sbin/avahi-ps a link to relevo. Cloudy's web page, its scripts,
+  and all other programs that use avahi-ps then publish and find the services
+  of a relevo cluster. Cloudy's own script is kept, and restored when this
+  package is removed.
 depends:
   - relevo (>= ${VERSION})
 conflicts:
@@ -22,12 +22,15 @@ replaces:
 provides:
   - avahi-ps
 contents:
-  - src: /usr/bin/relevo
+  - src: ../bin/relevo
     dst: /usr/sbin/avahi-ps
     type: symlink
     file_info: {mode: 0777, mtime: "${MTIME}"}
   - src: docs/cloudy.md
     dst: /usr/share/doc/relevo-cloudy/cloudy.md
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: packaging/cloudy/lintian-overrides
+    dst: /usr/share/lintian/overrides/relevo-cloudy
     file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: packaging/copyright
     dst: /usr/share/doc/relevo-cloudy/copyright

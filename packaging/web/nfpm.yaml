@@ -6,7 +6,6 @@ section: admin
 priority: optional
 maintainer: ${MAINTAINER}
 homepage: ${HOMEPAGE}
-license: Apache-2.0
 mtime: ${MTIME}
 description: |
   web page of a relevo cluster
