@@ -8,8 +8,9 @@ SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || echo 0)
 MTIME = $(shell date -u -d @$(SOURCE_DATE_EPOCH) +%Y-%m-%dT%H:%M:%SZ)
 LDFLAGS = -s -w -X main.release=$(VERSION)
 GOBUILD = CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags '$(LDFLAGS)'
-# For 32-bit ARM our own code is not inlined, but for the copy of the datastore: docs/dev/architecture.md, Size.
-SMALL = '-gcflags=relevo.dev/relevo/...=-l -dwarf=false' '-gcflags=relevo.dev/relevo/agent/replica/...=-dwarf=false'
+# For 32-bit ARM code is not inlined, but for what runs all the time: docs/dev/architecture.md, Size.
+SMALL = $(foreach p,relevo.dev k8s.io sigs.k8s.io github.com gopkg.in go.yaml.in google.golang.org,'-gcflags=$(p)/...=-l -dwarf=false') \
+	$(foreach p,relevo.dev/relevo/agent/replica github.com/hashicorp,'-gcflags=$(p)/...=-dwarf=false')
 BIN ?= bin/relevo
 TOOL = go tool -modfile=packaging/tools/go.mod
 RUN ?= .

@@ -118,6 +118,7 @@ const (
 const (
 	CodeAppWaits        Code = "app-waits"
 	CodeAppWaitsLost    Code = "app-waits.lost"
+	CodeAppWaitsBackup  Code = "app-waits.backup"
 	CodeAppWaitsRestore Code = "app-waits.restore"
 	CodeAppCopy         Code = "app-copy"
 )

@@ -89,7 +89,10 @@ func (t *term) describe(r *plan.Record, pods []kube.Pod) api.App {
 func (t *term) waiting(r *plan.Record) api.Problem {
 	p := api.Problem{Severity: api.Warning, Code: api.CodeAppWaits, Values: api.Values{Node: r.On.Board, Name: r.Name},
 		What: "the application " + r.Name + " waits for " + r.On.Board, Why: r.On.Board + " does not answer", Do: "switch " + r.On.Board + " on"}
-	switch {
+	switch gone := t.cluster.Roster().WasRemoved(r.On.Board); {
+	case gone && (r.Copy == nil || !t.alive(r.Copy.Place.Board)):
+		p.Code, p.Why = api.CodeAppWaitsBackup, r.On.Board+" is no member any more, and no board that answers has a copy"
+		p.Do = "type `sudo relevo lost " + r.On.Board + "` if it is off; `sudo relevo app restore " + r.Name + " --from FILE` then brings the data of a backup back"
 	case r.Copy == nil:
 		p.Why += ", and no other board has a copy of its data"
 	case !t.alive(r.Copy.Place.Board):

@@ -203,6 +203,10 @@ func TestUpgradeK3s(t *testing.T) {
 		c.version, c.files = version, files
 	}
 
+	c.run("a board with a new card gets its Node back", func(t *testing.T) {
+		n4.must(t, "k3s-agent-uninstall.sh; rm -r /etc/rancher/node /var/lib/relevo/deploy.json")
+		n1.types(t, "deploy k3s -y", 0, "n4 takes the place of the Node n4", "Done in")
+	})
 	c.run("what is refused", func(t *testing.T) {
 		n4.types(t, "upgrade k3s -y", 0, "Nothing is missing")
 		publish(fmt.Sprintf("v1.%d.0+k3s1", minor+2))
@@ -244,10 +248,6 @@ func TestUpgradeK3s(t *testing.T) {
 		if out := n1.types(t, "update", 0); strings.Contains(out, "due") {
 			t.Error("it is still due")
 		}
-	})
-	c.run("a board with a new card gets its Node back", func(t *testing.T) {
-		n4.must(t, "k3s-agent-uninstall.sh; rm -r /etc/rancher/node /var/lib/relevo/deploy.json")
-		n1.types(t, "deploy k3s -y", 0, "n4 takes the place of the Node n4", "Done in")
 	})
 }
 
