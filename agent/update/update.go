@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"relevo.dev/relevo/agent/api"
@@ -153,7 +154,7 @@ func (p *Planner) tendNode(ctx context.Context, out io.Writer, in jobs.Request) 
 	}
 	defer c.Close()
 	s, err := c.TendNode(ctx, o)
-	if err != nil {
+	if err != nil && !apierrors.IsForbidden(err) { // own units may give relevo no rights on Nodes
 		return err
 	}
 	return json.NewEncoder(out).Encode(s)

@@ -101,7 +101,7 @@ func (b *board) takeTurn(ctx context.Context) (*update.Marker, error) {
 			return err
 		case s.Pause != nil:
 			return fatal{errors.New("the cluster is paused: `sudo relevo resume` ends that")}
-		case s.Term > 0 && (s.Master == nil || s.Master.State != api.MasterServes):
+		case hasKubernetes(s) && (s.Master == nil || s.Master.State != api.MasterServes):
 			return errors.New("no master serves: `relevo status` shows why")
 		case s.Quorum.Voters < 3: // the plan has warned
 			return nil
@@ -122,6 +122,8 @@ func (b *board) takeTurn(ctx context.Context) (*update.Marker, error) {
 	}
 	return m, nil
 }
+
+func hasKubernetes(s api.Status) bool { return s.Master != nil || len(s.Standbys) > 0 }
 
 func (b *board) howItIs(ctx context.Context, s api.Status) (*update.Before, error) {
 	is := &update.Before{Candidate: b.isReady(s) == nil}
@@ -178,7 +180,7 @@ func (b *board) tendNode(ctx context.Context, o api.NodeOrder) (n api.NodeState,
 	o.Name = b.Name
 	text, _ := json.Marshal(o) // of plain fields
 	return n, b.within(ctx, turnLimit, func() error {
-		if s, err := b.status(ctx); err != nil || s.Term == 0 {
+		if s, err := b.status(ctx); err != nil || !hasKubernetes(s) {
 			return err
 		}
 		answer, err := b.agent.Stream(ctx, api.PathUpdateNode, nil, bytes.NewReader(text))

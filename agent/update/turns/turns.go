@@ -105,7 +105,7 @@ func (c Cluster) begin(verb api.Verb, only string) (j *plan.Builder, boards []Bo
 		switch {
 		case b.Silent:
 			j.Obstacles = append(j.Obstacles, b.Node+" does not answer: switch it on; if it is gone for good, `sudo relevo remove "+b.Node+"`")
-		case b.Absent != "" && only != "":
+		case b.Absent != "" && (only != "" || b.Role == api.RoleMaster): // the master drains the others
 			j.Obstacles = append(j.Obstacles, b.Node+": "+b.Absent)
 		case b.Absent != "":
 			out.Warnings = []string{"it is left out: " + b.Absent}
