@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps"
 	"relevo.dev/relevo/agent/backup"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
@@ -146,6 +147,7 @@ var guestCallsTold = map[string]bool{
 	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
 	jobs.PathStep: false, jobs.PathStop: false, api.PathDeployFile: false, api.PathDeployKeys: false, jobs.PathOwn: true,
+	apps.PathOrder: false, apps.PathList: false, api.PathAppData: false, api.PathUpdateNode: false,
 	trust.PathRoster:  true,
 	trust.PathCertify: true, membership.PathGoodbye: true, cluster.PathMemberState: true, trust.PathRotation: true,
 }

@@ -74,8 +74,8 @@ func TestWholeMetrics(t *testing.T) {
 			}
 		}
 		for _, f := range api.Families() {
-			// TestWholeDomains has those that need a peering, and TestWholeBackupSchedule those of backups.
-			if strings.HasPrefix(f.Name, "relevo_") && !strings.HasPrefix(f.Name, "relevo_backup_") && !strings.HasPrefix(f.Name, "relevo_domain_") && !strings.HasPrefix(f.Name, "relevo_host_") && len(shown[f.Name]) == 0 {
+			// TestWholeDomains has those that need a peering, TestWholeBackupSchedule those of backups, and TestApps those of applications.
+			if strings.HasPrefix(f.Name, "relevo_") && !strings.HasPrefix(f.Name, "relevo_app_") && !strings.HasPrefix(f.Name, "relevo_backup_") && !strings.HasPrefix(f.Name, "relevo_domain_") && !strings.HasPrefix(f.Name, "relevo_host_") && len(shown[f.Name]) == 0 {
 				t.Errorf("nobody shows %s", f.Name)
 			}
 		}

@@ -48,6 +48,7 @@ func TestApps(t *testing.T) {
 			t.Errorf("a copy of the same data has changed\n%s\nto\n%s", before, after)
 		}
 	})
+	c.nodes[0].waitPrints(t, "curl -s --unix-socket /run/relevo/relevo.sock http://relevo/metrics", `relevo_app_copy_age_seconds{`)
 	c.run("stop, start and move", func(t *testing.T) {
 		n4.types(t, "app stop notes", 0, "notes is stopped")
 		n4.types(t, "app start notes", 0, "runs on n2")
