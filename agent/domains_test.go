@@ -128,6 +128,7 @@ func TestWholeDomainsInvitations(t *testing.T) {
 		twin.offerFiles(markedPage("Music"))
 		w.listForeign(time.Minute, "photos.ann", twin)
 		w.listForeign(time.Minute, "music.bob", home)
+		w.listForeign(time.Minute, "photos.home", school) // only a domain that is connected hears of the end
 
 		home.refusesOrder(api.Order{Verb: api.VerbDomainRevoke, To: "shcool"}, "`relevo domain` lists them")
 		school.mustOrder(api.Order{Verb: api.VerbDomainRevoke, To: "home"})
