@@ -81,7 +81,7 @@ func examples() map[string]string {
   sudo relevo upgrade k3s`,
 		"relevo upgrade k3s": `
   sudo relevo upgrade k3s --dry-run
-  sudo relevo upgrade k3s v1.36.3+k3s1 --from /media/usb`,
+  sudo relevo upgrade k3s 1.36.3 --from /media/usb`,
 		"relevo backup": `
   sudo relevo backup /media/usb
   sudo relevo backup /media/usb --applications

@@ -28,7 +28,7 @@ func habits() map[string]string {
 		"add": "sudo relevo token create", "delete": "sudo relevo remove", "rm": "sudo relevo remove", "kick": "sudo relevo remove",
 		"create": "sudo relevo init", "bootstrap": "sudo relevo init", "setup": "sudo relevo init",
 		"check": "sudo relevo doctor", "diagnose": "sudo relevo doctor", "verify": "sudo relevo replica verify", "login": "sudo relevo access create",
-		"edit": "sudo nano /etc/relevo/relevo.yaml", "upgrade": "sudo apt install ./relevo_*.deb", "update": "sudo apt install ./relevo_*.deb",
+		"edit":      "sudo nano /etc/relevo/relevo.yaml",
 		"uninstall": "sudo apt remove relevo",
 	}
 }
