@@ -40,6 +40,7 @@ type AppSpec struct {
 	Every   string            `json:"every,omitempty"`   // time between two copies
 	Host    string            `json:"host,omitempty"`    // its name before .local
 	Port    int               `json:"port,omitempty"`    // the node port that people open
+	Copy    string            `json:"copy,omitempty"`    // BOARD/N: the generation that a restore takes; "" = the newest
 	Cloudy  *bool             `json:"cloudy,omitempty"`  // announce it in Cloudy's ring; at first yes
 	Domains *bool             `json:"domains,omitempty"` // and to other domains; at first no
 	Backup  *AppBackup        `json:"backup,omitempty"`

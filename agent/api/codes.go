@@ -120,5 +120,6 @@ const (
 	CodeAppWaitsLost    Code = "app-waits.lost"
 	CodeAppWaitsBackup  Code = "app-waits.backup"
 	CodeAppWaitsRestore Code = "app-waits.restore"
+	CodeAppDown         Code = "app-down"
 	CodeAppCopy         Code = "app-copy"
 )

@@ -28,7 +28,7 @@ func (t *term) routine(ctx context.Context, a *app, s *stored, b plan.Boards) (t
 	due := s.Copy == nil || s.Copy.Place.Board != s.Second.Board || !time.Now().Before(a.due)
 	switch {
 	case stale >= 0:
-	case !s.Copies() || !b.Alive[s.On.Board]:
+	case !s.Copies() && !(a.last && s.Half == nil) || !b.Alive[s.On.Board]:
 		return forever, nil
 	case !due && !replace:
 		return time.Until(a.due), nil
@@ -152,7 +152,7 @@ func (t *task) copyTo(ctx context.Context, to plan.Place) error {
 			t.Copy = &plan.Copy{Place: to, Copy: *c}
 		}
 		t.remember(t.a, func(m *memo) { m.checked, m.copyErr = at, nil })
-		t.a.due = time.Now().Add(t.Every)
+		t.a.due, t.a.last = time.Now().Add(t.Every), false
 	}
 	return nil
 }
@@ -222,7 +222,7 @@ func (t *task) activate(ctx context.Context) error {
 	if b := t.Work.Backup; b != nil {
 		name, ticket = data.PutBack, b.Ticket
 	}
-	if err := t.onBoard(ctx, to, name, data.Args{Ticket: ticket}, &c); err != nil {
+	if err := t.onBoard(ctx, to, name, data.Args{Ticket: ticket, Number: t.Work.Number}, &c); err != nil {
 		return err
 	}
 	if t.Copy != nil && t.Copy.Sum == c.Sum {

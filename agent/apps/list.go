@@ -43,6 +43,20 @@ func (t *term) list(ctx context.Context) (out []installed, err error) {
 	return out, nil
 }
 
+// lookAtPods notes which applications do not run, for [Keeper.Troubles].
+func (t *term) lookAtPods() {
+	all, _ := t.list(t.ctx) // an API that fails is a problem of its own
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, is := range all {
+		if a := t.apps[is.Name]; a != nil && is.State == api.AppDown {
+			a.down, a.downFor = is.Why, a.downFor+1
+		} else if a != nil {
+			a.downFor = 0
+		}
+	}
+}
+
 func dataFolder(name string, p plan.Place) string {
 	return filepath.Join(data.Dir(name, p.Disk), "data")
 }
@@ -128,6 +142,9 @@ func (k *Keeper) Troubles() (out []api.Problem) {
 		case r.Name == "" || r.Work != nil:
 		case r.Runs() && !t.alive(r.On.Board):
 			out = append(out, t.waiting(r))
+		case r.Runs() && m.downFor > 1:
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppDown, Values: api.Values{Name: r.Name}, What: "the application " + r.Name + " does not run", Why: m.down,
+				Do: "`relevo app " + r.Name + "` tells more"})
 		case r.Copies() && m.copyErr != nil && (r.Copy == nil || k.cluster.Now().Sub(copied(r, m)) > 2*r.Every):
 			what := "the application " + r.Name + " has no copy of its data"
 			if r.Copy != nil {

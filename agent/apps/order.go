@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -39,6 +40,7 @@ type draft struct {
 	api.AppPlan
 	s       *stored // as it will be; without a version if it is new
 	to      plan.Place
+	number  int // of the generation that a restore takes
 	next    *plan.Release
 	objects []folder.Object
 	logins  []api.AppLogin
@@ -133,7 +135,7 @@ func (d *draft) begin(ctx context.Context) (err error) {
 		err = d.saveRelease(ctx, d.Name, d.next.Number, d.objects)
 	}
 	if d.s.Begin(d.Verb, d.to, d.next, jobs.NewID()); err == nil {
-		d.s.Work.Backup = d.App.Backup
+		d.s.Work.Backup, d.s.Work.Number = d.App.Backup, d.number
 		err = d.save(ctx, d.s)
 	}
 	d.tend(d.Name) // a write whose answer is lost may have arrived
@@ -191,23 +193,44 @@ func (d *draft) plan(ctx context.Context) error {
 	case api.VerbAppMove, api.VerbAppCopy:
 		return d.planBoards(ctx)
 	case api.VerbAppRestore:
-		d.planRestore()
+		d.planRestore(ctx)
 	case api.VerbAppRemove, api.VerbAppPurge:
 		return d.planRemoval(ctx)
 	}
 	return nil
 }
 
-func (d *draft) planRestore() {
+// planRestore names the other generations, too: the newest may have the damage already.
+func (d *draft) planRestore(ctx context.Context) {
+	age := func(at time.Time) time.Duration { return d.cluster.Now().Sub(at).Round(time.Second) }
+	var others []string
+	var from time.Time
+	for _, p := range d.s.Places {
+		var f data.Facts
+		if d.alive(p.Board) {
+			_ = d.jobs.Ask(ctx, p.Board, data.Look, data.Args{Name: d.Name, Disk: p.Disk}, &f) // then it offers none
+		}
+		for _, n := range slices.Sorted(maps.Keys(f.Copies)) {
+			name, c := fmt.Sprint(p.Board, "/", n), f.Copies[n]
+			if others = append(others, fmt.Sprintf("%s (%v old, %d kB)", name, age(c.At), c.Size>>10)); strings.EqualFold(name, d.App.Copy) {
+				d.to, d.number, from = p, n, c.At
+			}
+		}
+	}
+	choice := "--copy takes one of these: " + cmp.Or(strings.Join(others, ", "), "none")
 	switch c := d.s.Copy; {
+	case d.number != 0:
+	case d.App.Copy != "":
+		d.refuse("%.70q is no copy on a board that answers; %s", d.App.Copy, choice)
 	case c == nil:
-		d.refuse("no other board has a copy of %s", d.Name)
+		d.refuse("no other board has a copy of its present data; %s", choice)
 	case !d.alive(c.Place.Board):
 		d.refuse("%s, which has its copy, does not answer: switch it on", c.Place.Board)
 	default:
-		d.to = c.Place
-		d.Warnings = append(d.Warnings, fmt.Sprintf("it starts on %s from a copy that is %v old; %s puts its data aside", c.Place.Board,
-			d.cluster.Now().Sub(copied(&d.s.Record, d.memoOf(d.Name))).Round(time.Second), d.s.On.Board))
+		d.to, from, d.Warnings = c.Place, copied(&d.s.Record, d.memoOf(d.Name)), append(d.Warnings, "a copy that was made after the damage has it, too; "+choice)
+	}
+	if d.to.Board != "" {
+		d.Warnings = append(d.Warnings, fmt.Sprintf("it starts on %s from a copy that is %v old; %s puts its data aside", d.to.Board, age(from), d.s.On.Board))
 	}
 }
 
@@ -225,7 +248,7 @@ func (d *draft) planRemoval(ctx context.Context) error {
 		case purge && d.alive(p.Board):
 			d.Goes = append(d.Goes, where)
 		case purge:
-			d.Stays = append(d.Stays, where+", which does not answer")
+			d.Stays = append(d.Stays, where+", which does not answer: delete it there by hand")
 		default:
 			d.Stays = append(d.Stays, where)
 		}
@@ -259,7 +282,7 @@ func (d *draft) planBoards(ctx context.Context) error {
 	s, fresh := d.s, d.s.version == ""
 	on, copyOn := d.named(d.App.On), d.named(d.App.CopyOn)
 	boards, err := d.survey(ctx, &s.Record)
-	if err != nil {
+	if err != nil || len(d.Obstacles) > 0 {
 		return err
 	}
 	need, runs := s.Need(), s.On
@@ -288,7 +311,7 @@ func (d *draft) planBoards(ctx context.Context) error {
 	if d.Obstacles = append(d.Obstacles, why...); len(d.Obstacles) > 0 {
 		return nil
 	}
-	if copyOn != "" || s.Second.Board == "" {
+	if copyOn != "" || s.Second.Board == "" || d.Verb == api.VerbAppInstall && !s.Chosen && !d.alive(s.Second.Board) {
 		second, why := plan.ChooseSecond(boards, need, copyOn, runs.Board)
 		switch {
 		case second.Board == "" && (copyOn != "" || d.Verb == api.VerbAppCopy):
@@ -328,6 +351,11 @@ func (d *draft) firstBoard(boards []plan.Board, need plan.Need, on, copyOn strin
 		d.logins = slices.DeleteFunc(d.logins, func(l api.AppLogin) bool {
 			return slices.ContainsFunc(need.Questions, func(q api.AppQuestion) bool { return q.Once && same(q.Label, l.Label) })
 		})
+	}
+	for _, board := range with {
+		if board != on {
+			d.Warnings = append(d.Warnings, board+" has data of "+d.Name+" from before, which is not used: --on "+board+" uses it")
+		}
 	}
 	return plan.Choose(boards, need, on, copyOn)
 }

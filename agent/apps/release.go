@@ -3,6 +3,7 @@ package apps
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -49,6 +50,9 @@ func (d *draft) planRelease(ctx context.Context) error {
 	if older(f.Version, d.Before) {
 		d.Warnings = append(d.Warnings, "this goes back from "+d.Before+" to "+f.Version+", which may not read the data")
 	}
+	if at.Port < 30000 || at.Port > 32767 { // the API does not tell its range, and checks it in no dry run
+		d.Warnings = append(d.Warnings, fmt.Sprintf("Kubernetes will refuse the port %d, unless you have widened its --service-node-port-range from 30000-32767", at.Port))
+	}
 	if f.Level != folder.Restricted {
 		d.Warnings = append(d.Warnings, "its pods get the rights of Pod Security "+f.Level+": "+f.LevelWhy)
 	}
@@ -91,12 +95,16 @@ func (d *draft) address(f *folder.Folder) folder.Address {
 
 // logins returns the passwords that were made up, after the names that belong to them.
 func logins(f *folder.Folder, answers, before, given map[string]string) (out []api.AppLogin) {
+	secret := false
 	for _, q := range f.Questions {
 		_, had := before[q.Key]
 		madeUp := q.Type == api.AskPassword && !slices.Contains(slices.Collect(maps.Values(given)), answers[q.Key])
 		if !had && (madeUp || q.Type == api.AskName) {
-			out = append(out, api.AppLogin{Label: q.Label, Value: answers[q.Key]})
+			out, secret = append(out, api.AppLogin{Label: q.Label, Value: answers[q.Key]}), secret || madeUp
 		}
+	}
+	if !secret {
+		return nil
 	}
 	return out
 }

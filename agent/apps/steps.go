@@ -298,7 +298,7 @@ func (t *task) await(ctx context.Context) error {
 	})
 	door := net.JoinHostPort(t.vip, strconv.Itoa(t.release().Address.Port))
 	if err == nil && t.until(ctx, doorLimit, func(ctx context.Context) error { return t.cluster.Reach(ctx, door, time.Second) }) != nil {
-		t.warn("its pod is ready, but nothing answers at " + door + ": the master needs kube-proxy, with --nodeport-addresses of the whole network, and a pod network")
+		t.warn("its pod is ready, but nothing answers at " + door + ": check the targetPort of its Service, and that the master has kube-proxy and a pod network")
 	}
 	return err
 }

@@ -23,6 +23,8 @@ import (
 const (
 	// watchEvery is how often the master looks at what gossip says of the boards, while there are applications.
 	watchEvery = 5 * time.Second
+	// podsEvery is how often it looks at their pods.
+	podsEvery = time.Minute
 	// fenceAfter is how long the board of an application is silent before the fence device is asked. A boot takes less.
 	fenceAfter = 5 * time.Minute
 	// againAfter is the pause after a copy or a return has failed.
@@ -54,6 +56,7 @@ type app struct {
 	memo // under term.mu
 
 	due, retry, gaveUp time.Time // of the next copy; of that after a failure; of the last return that failed
+	last               bool      // it was stopped or removed, and what it wrote last is not copied yet
 }
 
 type memo struct {
@@ -63,6 +66,8 @@ type memo struct {
 	stopBy    string    // the person who wants the work ended
 	checked   time.Time // when the copy last equalled the data
 	copyErr   error
+	down      string // why it does not run
+	downFor   int    // so many looks in a row have found that
 }
 
 // serve keeps the applications until this host is not the master any more.
@@ -111,12 +116,16 @@ func (t *term) watch() {
 		}
 	}
 	var before plan.Boards
+	var looked time.Time
 	silent := map[string]time.Time{}
 	for {
 		records := t.known()
 		var tick <-chan time.Time
 		if len(records) > 0 {
-			t.lookAtNodes(records, silent)
+			if t.lookAtNodes(records, silent); time.Since(looked) > podsEvery {
+				looked = time.Now()
+				t.lookAtPods()
+			}
 			now := t.boards(records...)
 			t.tell(before, now)
 			before, tick = now, time.After(watchEvery)
@@ -325,7 +334,9 @@ func (t *term) work(ctx context.Context, a *app, s *stored) error {
 	case w.Step() == plan.Forget:
 		return errGone
 	default:
-		s.Advance(t.cluster.Now().UTC())
+		if s.Advance(t.cluster.Now().UTC()); s.Work == nil && !s.Runs() && (w.Verb == api.VerbAppStop || w.Verb == api.VerbAppRemove) {
+			a.due, a.last = time.Now(), s.Half == nil
+		}
 	}
 	return t.save(ctx, s)
 }

@@ -48,7 +48,7 @@ func TestApps(t *testing.T) {
 			t.Errorf("a copy of the same data has changed\n%s\nto\n%s", before, after)
 		}
 	})
-	c.nodes[0].waitPrints(t, "curl -s --unix-socket /run/relevo/relevo.sock http://relevo/metrics", `relevo_app_copy_age_seconds{`)
+	c.nodes[0].waitPrints(t, "curl -s 127.0.0.1:7948/metrics", `relevo_app_copy_age_seconds{`)
 	c.run("stop, start and move", func(t *testing.T) {
 		n4.types(t, "app stop notes", 0, "notes is stopped")
 		n4.types(t, "app start notes", 0, "runs on n2")
@@ -102,8 +102,24 @@ func TestApps(t *testing.T) {
 		c.kubeDo(t, http.MethodDelete, "/api/v1/namespaces/app-held", "")
 		n4.types(t, "app install held --port 30092 -y", 1, "is being deleted")
 	})
+	c.run("damage that was copied is undone from an older copy", func(t *testing.T) {
+		n4.types(t, "app copy notes", 0)
+		good := "n2/" + n2.must(t, "ls /var/lib/relevo-apps/notes/copies | sort -n | tail -1")
+		n3.must(t, "rm -r "+notesData+"/www; kill -9 $(pidof httpd)")
+		n4.types(t, "app copy notes", 0)
+		ok(t, hosts.Until(within(t, 4*time.Minute), "status to warn", func(ctx context.Context) error {
+			_, err := n4.Script(ctx, "relevo status | grep 'the application notes does not run'")
+			return err
+		}))
+		n4.types(t, "app restore notes --dry-run", 0, "--copy takes one of these", good)
+		n4.types(t, "app restore notes -y --copy "+good, 0, "runs on n2")
+		guest.reads(t, "third", "third")
+		n4.types(t, "app move notes -y", 0, "runs on n3")
+	})
 	c.run("remove keeps the data, and purge asks", func(t *testing.T) {
+		n3.writeNote(t, "last")
 		n4.types(t, "app remove notes -y", 0, "Its data stays in "+notesData+" on n3")
+		n2.waitPrints(t, "cat /var/lib/relevo-apps/notes/copies/[0-9]*/data/www/last", "last")
 		n4.types(t, "app install notes -y", 0, "runs on n3")
 		guest.reads(t, "third", "third")
 		n4.types(t, "app remove notes --purge", 1, "--yes")

@@ -64,21 +64,23 @@ type Args struct {
 	From    string      `json:"from,omitempty"`    // Take and Back: the board that gives
 	Source  Facts       `json:"source,omitzero"`   // Take: what that has told
 	Copy    *Copy       `json:"copy,omitempty"`    // Keep; Retire: nil = put it aside
+	Number  int         `json:"number,omitempty"`  // Activate: the generation; 0 = the newest
 	Unused  bool        `json:"unused,omitempty"`  // Purge: only if it has no file
 	Version string      `json:"version,omitempty"` // Pack: of the application
 }
 
 // Facts tells how a board is for an application.
 type Facts struct {
-	NodeName string    `json:"node_name"`       // in Kubernetes
-	Unfit    string    `json:"unfit,omitempty"` // why it cannot keep the data
-	Memory   int64     `json:"memory"`          // available
-	Room     int64     `json:"room"`            // on the disk, without the reserve
-	HasData  bool      `json:"has_data,omitempty"`
-	Sum      string    `json:"sum,omitempty"` // changes with any file of the data
-	Size     int64     `json:"size,omitempty"`
-	Now      time.Time `json:"now"` // by the clock that dates its files
-	Newest   *Copy     `json:"newest,omitempty"`
+	NodeName string       `json:"node_name"`       // in Kubernetes
+	Unfit    string       `json:"unfit,omitempty"` // why it cannot keep the data
+	Memory   int64        `json:"memory"`          // available
+	Room     int64        `json:"room"`            // on the disk, without the reserve
+	HasData  bool         `json:"has_data,omitempty"`
+	Sum      string       `json:"sum,omitempty"` // changes with any file of the data
+	Size     int64        `json:"size,omitempty"`
+	Now      time.Time    `json:"now"` // by the clock that dates its files
+	Newest   *Copy        `json:"newest,omitempty"`
+	Copies   map[int]Copy `json:"copies,omitempty"` // all generations, by number
 }
 
 // Copy describes a generation.
@@ -216,7 +218,7 @@ func (t *task) disk() (string, error) {
 	case link != "" && !exists(t.dir):
 		return "", fmt.Errorf("its folder %s is not there: is the disk mounted?", link)
 	case exists(t.dir) && want != "" && link != want:
-		return "", fmt.Errorf("it has a folder of %s already, at %s and not on %s: move that away", t.Name, t.dir, t.Disk)
+		return "", fmt.Errorf("it has a folder of %s already, at %s and not on %s: if that has only copies, delete it, and the next copy is a whole one", t.Name, t.dir, t.Disk)
 	case exists(t.dir):
 		return t.dir, nil
 	case t.Disk == "" && exists(t.Root):

@@ -150,7 +150,7 @@ type activation struct {
 	Copy   Copy   `json:"copy"`
 }
 
-// activate makes the newest generation the data. That must share no file with a generation, since the application
+// activate makes the newest generation, or a chosen one, the data. That must share no file with a generation, since the application
 // writes into its files. So a small one is copied, and a large one is renamed after the others are deleted.
 func (t *task) activate(ctx context.Context) (any, error) {
 	var was activation
@@ -158,17 +158,20 @@ func (t *task) activate(ctx context.Context) (any, error) {
 	if readJSON(note, &was) == nil && was.Ticket == t.Ticket && exists(t.data()) {
 		return was.Copy, nil
 	}
-	all := t.generations()
+	all := slices.DeleteFunc(t.generations(), func(g generation) bool { return t.Number != 0 && g.number != t.Number })
 	if _, err := t.disk(); err != nil || len(all) == 0 {
 		return nil, cmp.Or(err, fmt.Errorf("it has no copy in %s", t.copies()))
 	}
 	newest, half := all[len(all)-1], filepath.Join(t.dir, "data.new")
+	if free, err := room(t.dir); err == nil && t.Number != 0 && newest.Size > free { // one that a person has chosen costs no other
+		return nil, fmt.Errorf("its disk has no room for the %d MB of that copy: free some", newest.Size>>20+1)
+	}
 	t.Copy = nil
 	if err := errors.Join(os.RemoveAll(t.incoming()), os.RemoveAll(half), t.retire(ctx)); err != nil { // what is not whole may share files, too
 		return nil, err
 	}
 	free, err := room(t.dir)
-	inPlace := err != nil || newest.Size > min(copyLimit, free)
+	inPlace := t.Number == 0 && (err != nil || newest.Size > min(copyLimit, free))
 	if inPlace {
 		half, err = newest.data(), t.thin(1)
 	} else if err = rsync(ctx, newest.data()+"/", half); err == nil {

@@ -13,6 +13,8 @@ import (
 
 	"github.com/shirou/gopsutil/v3/mem"
 	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/health/storage"
 )
 
 func (t *task) look(ctx context.Context) (_ any, err error) {
@@ -27,6 +29,9 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 	if err == nil {
 		f.Room, err = room(disk)
 	}
+	if kind, _ := storage.InMemory("/", disk); err == nil && t.Disk != "" && kind != "" {
+		err = fmt.Errorf("%s lies in memory (%s), and would be gone after a boot", t.Disk, kind)
+	}
 	if _, absent := exec.LookPath("rsync"); err == nil && absent != nil {
 		err = errors.New("it lacks rsync: type `sudo apt install rsync` there")
 	}
@@ -34,8 +39,9 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 		f.Unfit = err.Error()
 		return f, nil
 	}
-	if all := t.generations(); len(all) > 0 {
-		f.Newest = &all[len(all)-1].Copy
+	f.Copies = map[int]Copy{}
+	for _, g := range t.generations() {
+		f.Newest, f.Copies[g.number] = &g.Copy, g.Copy
 	}
 	if t.Deep && f.HasData {
 		s, err := measure(ctx, t.data())

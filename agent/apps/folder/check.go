@@ -22,7 +22,11 @@ type manifest struct {
 		Ports    []Port
 		Replicas *int
 		Strategy struct{ Type string }
-		Template struct{ Spec podSpec }
+		Selector map[string]any // of a Service
+		Template struct {
+			Metadata struct{ Labels map[string]string }
+			Spec     podSpec
+		}
 	}
 }
 
@@ -38,6 +42,7 @@ type podSpec struct {
 	HostNetwork, HostPID, HostIPC bool
 	ImagePullSecrets              []struct{ Name string }
 	Volumes                       []struct {
+		Name                  string
 		HostPath              any
 		PersistentVolumeClaim *struct{ ClaimName string }
 	}
@@ -47,6 +52,7 @@ type podSpec struct {
 type Container struct {
 	Name, Image, ImagePullPolicy string
 	ReadinessProbe               any
+	VolumeMounts                 []struct{ Name string }
 	SecurityContext              security
 	Resources                    struct{ Requests, Limits map[string]json.RawMessage }
 	Env                          []struct {
@@ -140,6 +146,8 @@ func (f *Folder) check(m *mistakes, places []string) {
 			requested += f.checkDeployment(m, where, in)
 		case in.Spec.Type == "NodePort" && len(o.NodePorts()) < len(in.Spec.Ports):
 			m.add(where, "give each port a nodePort, so that its address stays")
+		case o.isService() && !f.selects(in.Spec.Selector):
+			m.add(where, "its selector finds no pod: give it the labels in spec.template.metadata of a Deployment")
 		}
 		seen[o.Ref()] = true
 	}
@@ -152,6 +160,19 @@ func (f *Folder) check(m *mistakes, places []string) {
 	case requested > f.Memory:
 		m.add(infoFile, "memory: the containers request %d MB, which is more", requested>>20)
 	}
+}
+
+// selects reports whether the selector of a Service finds the pods of a Deployment. Without any Deployment that is the mistake.
+func (f *Folder) selects(selector map[string]any) bool {
+	return !slices.ContainsFunc(f.Objects, Object.Runs) || slices.ContainsFunc(f.Objects, func(o Object) bool {
+		in, err := o.decode()
+		for key, value := range selector {
+			if err == nil && key != Label && in.Spec.Template.Metadata.Labels[key] != value {
+				return false
+			}
+		}
+		return o.Runs()
+	})
 }
 
 // checkDeployment returns the memory that its pod requests.
@@ -169,6 +190,8 @@ func (f *Folder) checkDeployment(m *mistakes, where string, in manifest) (reques
 		if usesHost = usesHost || v.HostPath != nil; v.PersistentVolumeClaim != nil {
 			need(v.PersistentVolumeClaim.ClaimName == claim, "the claim of its data is called %q", claim)
 			need(in.Spec.Strategy.Type == "Recreate", "two pods would write its data at once: set strategy: {type: Recreate}")
+			need(slices.ContainsFunc(slices.Concat(pod.Containers, pod.InitContainers), func(c Container) bool { return slices.Contains(c.VolumeMounts, struct{ Name string }{v.Name}) }),
+				"no container has the volume %.40q in its volumeMounts, so nothing that it writes would be kept", v.Name)
 		}
 	}
 	need(!usesHost || f.Level == privileged, "it uses the network, processes or files of the host: say why in app.yaml, security: {level: privileged, why: …}")

@@ -104,6 +104,8 @@ func TestMistakes(t *testing.T) {
 		{"metadata: {name: notes}", "metadata: {name: notes, namespace: default}", "name no namespace"},
 		{"metadata: {name: notes}", "metadata: {name: ../../nodes}", "may have small letters"},
 		{"metadata: {name: notes}", "metadata: {name: relevo-app}", "that name is taken"},
+		{"selector: {app: notes}", "selector: {app: note}", "its selector finds no pod"},
+		{"volumeMounts: [{name: data, mountPath: /data}]", "stdin: true", "nothing that it writes would be kept"},
 		{"type: Recreate", "type: RollingUpdate", "two pods would write"},
 		{"strategy:", "replicas: 2\n  strategy:", "it runs once"},
 		{"busybox:1.35.0", "busybox", "needs the tag of a version"},

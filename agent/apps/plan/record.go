@@ -74,6 +74,7 @@ type Work struct {
 	Next   *Release       `json:"next,omitempty"`   // until it is committed
 	To     Place          `json:"to,omitzero"`      // gets the copies of this work, and the application if that moves
 	Backup *api.AppBackup `json:"backup,omitempty"` // a restore takes its data, in the place of a copy
+	Number int            `json:"number,omitempty"` // of the generation that a restore takes; 0 = the newest
 	// Undoes is why the order has failed. Then Steps bring back the state of before.
 	Undoes string `json:"undoes,omitempty"`
 }

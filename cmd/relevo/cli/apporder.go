@@ -111,6 +111,7 @@ func (o appOrder) command(a *app) *cobra.Command {
 		return j.runApp(cmd, order)
 	}
 	if o.verb == api.VerbAppRestore {
+		f.StringVar(&spec.Copy, "copy", "", "an older copy, by the `name` that --dry-run lists (default: the newest)")
 		j.addFromFlags(cmd, &spec)
 	}
 	return cmd

@@ -32,7 +32,7 @@ func examples() map[string]string {
 		"relevo app install": `
   sudo relevo app install gitea
   sudo relevo app install pigallery2 --on pi2:/mnt/usb --copy-on pi3:/mnt/usb
-  sudo relevo app install mosquitto --set-file PASSWORD=secret.txt --yes`,
+  sudo relevo app install mosquitto --set-file ADMIN_PASSWORD=secret.txt --yes`,
 		"relevo app update": `
   sudo relevo app update gitea --dry-run
   sudo relevo app update gitea --host git --domains`,
