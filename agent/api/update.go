@@ -20,11 +20,12 @@ type UpdateSpec struct {
 // Waiting tells what waits on a board.
 type Waiting struct {
 	Count    int       `json:"package_count"`
-	Packages []string  `json:"packages,omitempty"`    // the first of them
-	Lists    time.Time `json:"lists,omitzero"`        // when apt last asked its sources
-	Reboot   bool      `json:"reboot,omitempty"`      // a package has asked for one
-	K3s      string    `json:"k3s,omitempty"`         // the version that is installed
-	Expiry   time.Time `json:"certificates,omitzero"` // when the first of k3s's ends
+	Packages []string  `json:"packages,omitempty"`         // the first of them
+	Unknown  string    `json:"packages_unknown,omitempty"` // why apt cannot tell
+	Lists    time.Time `json:"lists,omitzero"`             // when apt last asked its sources
+	Reboot   bool      `json:"reboot,omitempty"`           // a package has asked for one
+	K3s      string    `json:"k3s,omitempty"`              // the version that is installed
+	Expiry   time.Time `json:"certificates,omitzero"`      // when the first of k3s's ends
 	// Unfinished means that an earlier run has stopped in the turn of this board.
 	Unfinished bool `json:"unfinished,omitempty"`
 }

@@ -170,6 +170,14 @@ func TestUpdate(t *testing.T) {
 		b.See("The maintenance ended")
 		versions(t, "6 6 6 6")
 	})
+	c.run("relevo itself", func(t *testing.T) {
+		shell(t, `cd "$1"; cp "$2" relevo.deb; { echo; dpkg-deb --field relevo.deb; echo "Filename: ./relevo.deb"; echo "Size: $(stat -c %s relevo.deb)"; echo "SHA256: $(sha256sum relevo.deb | cut -c-64)"; } >>Packages`,
+			repository, debFile(t, "0.1.1"))
+		n1.runsJob(t, "update --apply -y", func() {})
+		for _, n := range c.nodes {
+			n.waitPrints(t, "relevo status -o json", `"version": "0.1.1"`)
+		}
+	})
 	c.run("a pod that cannot be evicted", func(t *testing.T) {
 		c.kubeDo(t, http.MethodPost, "/apis/policy/v1/namespaces/app-notes/poddisruptionbudgets", `{"metadata": {"name": "a"}, "spec": {"minAvailable": 1, "selector": {}}}`)
 		n4.types(t, "reboot n2 -y --evict-limit 3s", 1, "waiting for the pod app-notes/notes-", "disruption budget")

@@ -126,6 +126,9 @@ func describePackages(ctx context.Context, f *turns.Facts) {
 	if errors.Is(err, exec.ErrNotFound) {
 		f.NoApt = "it has no apt-get"
 	}
+	if err != nil {
+		f.Unknown = err.Error()
+	}
 	f.Count, f.Packages = len(names), names[:min(len(names), shownPackages)]
 	if info, err := os.Stat("/var/lib/apt/lists/partial"); err == nil { // each refresh touches it
 		f.Lists = info.ModTime().UTC()

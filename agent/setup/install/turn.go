@@ -65,6 +65,7 @@ func (b *board) updateFacts(ctx context.Context) (f turns.Facts, err error) {
 	}
 	m, _ := update.ReadMarker(b.cfg.DataDir) // its turn tells
 	f.Kubeadm, f.Unfinished = b.cfg.Candidate != nil && b.cfg.Candidate.ControlPlane.Kind == config.KindKubeadm, m != nil && m.Before != nil
+	f.Upgrading = m != nil && m.Stale != ""
 	if b.turn.Packages {
 		describePackages(ctx, &f)
 	}

@@ -45,10 +45,11 @@ type Args struct {
 // Facts is what a board tells.
 type Facts struct {
 	api.Waiting
-	Name    string `json:"name"` // of its Node
-	Machine string `json:"machine"`
-	Kubeadm bool   `json:"kubeadm,omitempty"`
-	NoApt   string `json:"no_apt,omitempty"` // why it is not known which packages wait
+	Name      string `json:"name"` // of its Node
+	Machine   string `json:"machine"`
+	Kubeadm   bool   `json:"kubeadm,omitempty"`
+	Upgrading bool   `json:"upgrading,omitempty"` // its k3s was replaced, and that turn has not ended
+	NoApt     string `json:"no_apt,omitempty"`    // why it gets no packages
 }
 
 // Board is a member.
@@ -105,6 +106,8 @@ func (c Cluster) begin(verb api.Verb, only string) (j *plan.Builder, boards []Bo
 		switch {
 		case b.Silent:
 			j.Obstacles = append(j.Obstacles, b.Node+" does not answer: switch it on; if it is gone for good, `sudo relevo remove "+b.Node+"`")
+		case b.Upgrading && verb != api.VerbUpgrade: // its new program must not start before the new server
+			j.Obstacles = append(j.Obstacles, "an upgrade of k3s has stopped on "+b.Node+": `sudo relevo upgrade k3s` finishes that first")
 		case b.Absent != "" && (only != "" || b.Role == api.RoleMaster): // the master drains the others
 			j.Obstacles = append(j.Obstacles, b.Node+": "+b.Absent)
 		case b.Absent != "":

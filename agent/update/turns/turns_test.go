@@ -55,6 +55,7 @@ func TestPlans(t *testing.T) {
 		"it goes on":            {update(func(_, _, c, _ *Board) { c.Unfinished = true }), "a:fetch | c:install"},
 		"a board is silent":     {update(func(_, b, _, _ *Board) { b.Absent, b.Silent = "x", true }), " [b does not answer"},
 		"the master is too old": {update(func(a, _, _, _ *Board) { a.Absent = "upgrade it" }), " [a: upgrade it]"},
+		"half an upgrade":       {update(func(_, b, _, _ *Board) { b.Upgrading = true }), " [an upgrade of k3s has stopped on b"},
 		"certificates":          {update(func(a, b, _, _ *Board) { a.Expiry, b.Expiry = soon, soon.Add(2) }), "b:install,reboot,check | c:install,reboot,check | a:install,reboot,renew,check"},
 		"and a wrong clock":     {update(func(a, _, _, _ *Board) { a.Expiry, a.Astray = soon, true }), "a:install,reboot,check [] [the certificates"},
 		"one voter":             {update(func(_, b, c, _ *Board) { b.Voter, c.Voter = false, false }), "fewer than three voters"},

@@ -22,7 +22,7 @@ export function picture(plan) {
 // waiting tells what an update finds on each board.
 export function waiting(plan) {
   const board = ({node, waits, warnings}) => h('li', h('strong', node), notes('warning', warnings),
-    waits && plan.verb === 'update' && h('p', t('update.packages', {n: number(waits.package_count)}), ' ', waits.reboot && t('update.reboot')),
+    waits?.packages_unknown ? h('p', said(waits.packages_unknown)) : waits && plan.verb === 'update' && h('p', t('update.packages', {n: number(waits.package_count)}), ' ', waits.reboot && t('update.reboot')),
     waits?.packages && h('p.quiet', said(waits.packages.join(', '))));
   return [h('p', t(`about.${plan.verb}`)), h('ul.lines', plan.boards.map(board)),
     h('div', notes('warning', plan.warnings), h('div', {role: 'alert'}, notes('critical', plan.obstacles)))];

@@ -90,6 +90,8 @@ func showWaiting(p *page, job *api.Job) {
 		packages, lists, reboot, expiry := span{text: "none"}, span{text: "-"}, span{text: "no"}, span{text: "-"}
 		if w.Count > 0 {
 			packages = span{yellow, fmt.Sprint(w.Count)}
+		} else if w.Unknown != "" {
+			packages = span{yellow, "?"}
 		}
 		if !w.Lists.IsZero() {
 			lists.text = p.since(w.Lists) + " ago"
@@ -109,6 +111,9 @@ func showWaiting(p *page, job *api.Job) {
 	for _, b := range job.Boards {
 		if w := b.Waits; w != nil && w.Count > 0 {
 			p.text("%s: %s%s", b.Node, strings.Join(w.Packages, ", "), strings.Repeat(", …", min(1, w.Count-len(w.Packages))))
+		}
+		if w := b.Waits; w != nil && w.Unknown != "" {
+			p.line(span{yellow, b.Node + ": "}, span{text: w.Unknown})
 		}
 		if w := b.Waits; w != nil && w.Unfinished {
 			p.line(span{yellow, b.Node + ": "}, span{text: "an earlier run has stopped here"})
