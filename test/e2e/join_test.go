@@ -362,7 +362,7 @@ mount -t tmpfs -o mode=700 tmpfs /var/lib/relevo
 cp -a /root/kept/. /var/lib/relevo
 systemctl start relevo`)
 	ok(c.t, err)
-	voters(1, "fewer than 3 voters, since "+board.Name+" keeps its state in memory")
+	voters(1, board.Name+": /var/lib/relevo lies in memory") // without a master, few voters are no problem of their own
 	var found []api.Finding
 	ok(c.t, board.ask(ctx, &found, "doctor"))
 	if !slices.ContainsFunc(found, func(f api.Finding) bool {
