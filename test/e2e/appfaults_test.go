@@ -19,20 +19,15 @@ import (
 // begins begins work on the notes, and returns their password if it is new.
 func (n *node) begins(t *testing.T, verb api.Verb, spec api.AppSpec) (password string) {
 	t.Helper()
-	done, err := n.agent(t).Do(within(t, 2*time.Minute), api.Order{Verb: verb, To: "notes", App: &spec})
+	client, err := n.agent()
+	ok(t, err)
+	defer client.Close()
+	done, err := client.Do(within(t, 2*time.Minute), api.Order{Verb: verb, To: "notes", App: &spec})
 	ok(t, err)
 	for _, l := range done.App.Logins {
 		password = l.Value
 	}
 	return password
-}
-
-func (n *node) agent(t *testing.T) *api.Client {
-	socket, err := n.Path("/run/relevo/relevo.sock")
-	ok(t, err)
-	client := api.NewClient(socket)
-	t.Cleanup(client.Close)
-	return client
 }
 
 // waitAppStep waits until the work on the notes has reached a step.

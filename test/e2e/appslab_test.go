@@ -101,11 +101,10 @@ func (n *node) installs(t *testing.T, args string) (logins []string) {
 
 // app asks the agent how an application is.
 func (n *node) app(ctx context.Context, name string) (api.App, error) {
-	socket, err := n.Path("/run/relevo/relevo.sock")
+	client, err := n.agent()
 	if err != nil {
 		return api.App{}, err
 	}
-	client := api.NewClient(socket)
 	defer client.Close()
 	v, err := client.Apps(ctx)
 	if i := slices.IndexFunc(v.Apps, func(a api.App) bool { return a.Name == name }); i >= 0 && v.Unknown == "" {

@@ -325,14 +325,22 @@ func (n *node) ask(ctx context.Context, v any, args ...string) error {
 	return json.Unmarshal([]byte(out), v)
 }
 
+// agent returns a client for the socket of the host's agent.
+func (n *node) agent() (*api.Client, error) {
+	socket, err := n.Path("/run/relevo/relevo.sock")
+	if err != nil {
+		return nil, err
+	}
+	return api.NewClient(socket), nil
+}
+
 // status asks the agent as `relevo status` does. Tests do that all the time, and starting the program would take more
 // of the processors than the hosts do.
 func (n *node) status(ctx context.Context) (api.Status, error) {
-	socket, err := n.Path("/run/relevo/relevo.sock")
+	client, err := n.agent()
 	if err != nil {
 		return api.Status{}, err
 	}
-	client := api.NewClient(socket)
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -161,11 +161,10 @@ func (n *node) types(t *testing.T, args string, code int, texts ...string) strin
 
 // job asks the agent of a board for the newest job.
 func (n *node) job(ctx context.Context) (*api.Job, error) {
-	socket, err := n.Path("/run/relevo/relevo.sock")
+	client, err := n.agent()
 	if err != nil {
 		return nil, err
 	}
-	client := api.NewClient(socket)
 	defer client.Close()
 	v, err := client.Job(ctx)
 	if err == nil && v.Job == nil {
