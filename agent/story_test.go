@@ -21,8 +21,8 @@ func TestWholeStory(t *testing.T) {
 			e, _ := w.host("n1").ask().Explain(t.Context(), 0)
 			return e.Arbiter != "n1" && strings.HasPrefix(lease.NoteOf(e.Holder, "n1"), "n1: renewed")
 		})
+		failed := time.Now() // before crash, which waits for the agent's goroutines, for seconds at times
 		w.host("n1").crash()
-		failed := time.Now()
 		w.until(time.Minute, "n2 serves", w.host("n2").serving)
 		for _, node := range []string{"n2", "v3", "m4"} {
 			var c api.Change
