@@ -22,7 +22,8 @@ groups:
           description: The host is off or not reached, or its agent does not run. `relevo members` on another host tells which; `systemctl status relevo` there tells why.
 
       - alert: RelevoNoMaster
-        expr: max by (job) (relevo_is_master) == 0
+        # A cluster that only announces services has had no term, and has no standby.
+        expr: max by (job) (relevo_is_master) == 0 unless on (job) (max by (job) (relevo_term) == 0 unless on (job) relevo_standby_ready)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -46,7 +47,7 @@ groups:
           description: Nobody can be promoted, and a master without the voters stops itself. `relevo members` shows who is missing.
 
       - alert: RelevoNoFailover
-        expr: max by (job) (relevo_failover_possible) == 0
+        expr: max by (job) (relevo_failover_possible) == 0 unless on (job) (max by (job) (relevo_term) == 0 unless on (job) relevo_standby_ready)
         for: 5m
         labels: {severity: critical}
         annotations:

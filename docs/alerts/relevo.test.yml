@@ -79,6 +79,15 @@ tests:
             exp_annotations:
               summary: "Nobody is the master"
               description: "No host has run the control plane for a minute. `relevo explain` tells why none does."
+  - name: only services
+    interval: 1m
+    input_series:
+      - {series: 'relevo_is_master{job="relevo",instance="n1"}', values: '0x30'}
+      - {series: 'relevo_term{job="relevo",instance="n1"}', values: '0x30'}
+      - {series: 'relevo_failover_possible{job="relevo",instance="n1"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: RelevoNoMaster, eval_time: 29m}
+      - {alertname: RelevoNoFailover, eval_time: 29m}
   - interval: 1m
     input_series:
       - {series: 'relevo_is_master{job="relevo",instance="n1"}', values: '1 1 1 1 1'}
