@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/update/turns"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -24,6 +25,7 @@ type testSteps struct {
 	began map[string]begunStep // in this boot
 	names []string             // of all that were begun
 	fails string               // the step that fails
+	ends  time.Time            // the first certificate of k3s
 }
 
 type begunStep struct {
@@ -55,6 +57,7 @@ func (s *testSteps) Await(ctx context.Context, id string) (out step.Outcome, err
 	case o.Question:
 		out.Answer, err = json.Marshal(map[string]any{
 			plan.AskFacts:   plan.Facts{Machine: "aarch64", Memory: 4 << 30, Free: 1e10, Route: true, Name: id, Networks: []netip.Prefix{netip.MustParsePrefix("10.0.0.1/24")}},
+			turns.AskFacts:  turns.Facts{Waiting: api.Waiting{Expiry: s.ends}},
 			plan.AskRelease: plan.Release{Version: "v1.36.3+k3s1", From: "stick"}, plan.AskAddress: "10.0.0.250/24"}[o.Name])
 	case o.Name == s.fails:
 		out = step.Failed(errors.New("the disk is full"))

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -36,6 +37,37 @@ func TestWholeWindow(t *testing.T) {
 		}
 		if led != 1 {
 			t.Errorf("%d boards have led one", led)
+		}
+	})
+}
+
+// TestWholeRenewal: the master has a certificate renewed that nobody has, although a board is off. The next master does
+// not do it again, although it has not helped.
+func TestWholeRenewal(t *testing.T) {
+	whole(t, "n1 n2 v3 m4", func(t *testing.T, w *world) {
+		n1, n2, v3 := w.host("n1"), w.host("n2"), w.host("v3")
+		opens := time.Now().Add(11 * time.Minute).Truncate(time.Minute)
+		for i, h := range []*testHost{n1, n2} {
+			h.cfg.Candidate.ControlPlane.Kind = config.KindK3s
+			h.cfg.Updates.Renewal.Begin = time.Duration(opens.Hour()*60+opens.Minute()+2*i) * time.Minute
+		}
+		n2.steps.ends, v3.steps.ends = opens.AddDate(0, 0, 46), opens.AddDate(0, 0, 44)
+		n1.adopt(100)
+		w.start()
+		w.ready("n1", 1)
+		w.host("m4").crash()
+		w.until(12*time.Minute, "the renewal has ended", func() bool { time.Sleep(5 * time.Second); return v3.steps.count(turns.Check) > 0 })
+		if time.Now().Before(opens) {
+			t.Error("it has begun before its time")
+		}
+		w.until(time.Minute, "its job is done", func() bool { return n1.job().State == api.JobDone })
+		if _, err := n1.ask().Do(t.Context(), api.Order{Verb: api.VerbSwitchover}); err != nil {
+			t.Fatal(err)
+		}
+		w.follows("n1", 2)
+		time.Sleep(3 * time.Minute)
+		if got := fmt.Sprint(n1.steps.count(turns.Renew), n2.steps.count(turns.Renew), v3.steps.count(turns.Renew)); got != "0 0 1" {
+			t.Errorf("n1, n2 and v3 have renewed %s times", got)
 		}
 	})
 }

@@ -275,6 +275,7 @@ func defaults() *Config {
 		Access:       Access{Others: OthersNone},
 		Log:          Log{Level: slog.LevelInfo},
 		Backup:       BackupDefaults(),
+		Updates:      Updates{Renewal: daily(4 * time.Hour)},
 		Health:       healthDefaults(),
 		Kubernetes:   kubernetesDefaults(),
 	}

@@ -203,6 +203,8 @@ backup:
 updates:
   # Days and local times, such as "Sun 03:00-05:00". No board begins after its end. "" = never.
   window: ""
+  # Local time at which a master of k3s restarts k3s in turns, if certificates end within 45 days. "off" = it only warns.
+  renew_at: "04:00"
 
 # Answers for SERVICE.DOMAIN.internal, for this domain and those that it knows.
 dns:

@@ -10,7 +10,15 @@ import (
 )
 
 // Updates configures the updates that this host begins by itself; see docs/update.md.
-type Updates struct{ Window Window }
+type Updates struct {
+	Window  Window
+	Renewal Window // in which the master has certificates of k3s renewed that no update has
+}
+
+// daily returns the hour that begins at a time of each day.
+func daily(at time.Duration) Window { return Window{everyDay, at, time.Hour} }
+
+var everyDay = [7]bool{true, true, true, true, true, true, true}
 
 // Window is a span of local time in each week. Without a Length there is none.
 type Window struct {
@@ -70,20 +78,41 @@ func parseWindow(text string) (w Window, err error) {
 		return w, fmt.Errorf("is %s, without a beginning and another end", quote(text))
 	}
 	if w.Days == [7]bool{} {
-		w.Days = [7]bool{true, true, true, true, true, true, true}
+		w.Days = everyDay
 	}
 	w.Begin, w.Length = times[0], (times[1]-times[0]+24*time.Hour)%(24*time.Hour)
 	return w, nil
 }
 
 func updates(c *Updates) []field {
-	return []field{value("window", func(d *decoder, n *yaml.Node, path string) {
-		if c.Window = (Window{}); n.Kind == yaml.ScalarNode && (n.Value == "" || strings.EqualFold(n.Value, "off")) {
-			return
-		}
-		var err error
-		if c.Window, err = parseWindow(n.Value); err != nil {
-			d.fail(n, path, "%v: write it as \"Sun 03:00-05:00\"", err)
-		}
-	})}
+	off := func(n *yaml.Node) bool {
+		return n.Kind == yaml.ScalarNode && slices.Contains([]string{"", "off", "never", "false", "no"}, strings.ToLower(n.Value))
+	}
+	return []field{
+		value("window", func(d *decoder, n *yaml.Node, path string) {
+			if c.Window = (Window{}); off(n) {
+				return
+			}
+			var err error
+			if c.Window, err = parseWindow(n.Value); err != nil {
+				d.fail(n, path, "%v: write it as \"Sun 03:00-05:00\"", err)
+			}
+		}),
+		value("renew_at", func(d *decoder, n *yaml.Node, path string) {
+			if c.Renewal = (Window{}); !off(n) {
+				c.Renewal = daily(0)
+				timeOfDay(&c.Renewal.Begin)(d, n, path)
+			}
+		}),
+	}
+}
+
+func (w *writer) updates(u Updates) {
+	at := "off"
+	if u.Renewal.Length > 0 {
+		at = timeOfDayText(u.Renewal.Begin)
+	}
+	w.raw(0, "updates", "")
+	w.str(1, "window", u.Window.String())
+	w.str(1, "renew_at", at)
 }

@@ -7,6 +7,7 @@ import (
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/replica/files"
 )
 
@@ -79,7 +80,7 @@ func judgeCerts(certs []files.Cert, served string, kind config.Kind, now time.Ti
 		switch left := c.NotAfter.Sub(now); {
 		case c.IsCA && left < warnCA:
 			cas = append(cas, c)
-		case !c.IsCA && left < warnLeaf:
+		case !c.IsCA && left < warnLeaf && (kind != config.KindK3s || !k3s.NotRenewed(c.Path)):
 			leaves = append(leaves, c)
 		}
 	}

@@ -71,6 +71,8 @@ func TestJudgeCerts(t *testing.T) {
 		"ended":                  {[]files.Cert{certificate(t, "api.crt", false, -1, "127.0.0.1", "10.0.0.100")}, "api.crt", vip, config.KindUnits, "api.crt ended on", "!api.crt, ended on"},
 		"three end":              {[]files.Cert{certificate(t, "a", false, 9), certificate(t, "b", false, 5), certificate(t, "c", false, 7)}, "", vip, config.KindUnits, "b (and 2 more certificates) ends on", ""},
 		"k3s renews":             {[]files.Cert{certificate(t, "api.crt", false, -1)}, "api.crt", vip, config.KindK3s, "api.crt ended on", ""},
+		"k3s's own":              {[]files.Cert{certificate(t, "/k3s/server/tls/etcd/client.crt", false, 9)}, "", vip, config.KindK3s, "client.crt ends on", ""},
+		"of an older k3s":        {[]files.Cert{certificate(t, "/k3s/server/tls/client-kube-proxy.crt", false, -9)}, "", vip, config.KindK3s, "", ""},
 		"CA ends soon":           {[]files.Cert{certificate(t, "ca.crt", true, 80)}, "", vip, config.KindUnits, "CA ca.crt ends on", ""},
 		"CA ended":               {[]files.Cert{certificate(t, "ca.crt", true, -1)}, "", vip, config.KindK3s, "CA ca.crt ended on", "!the CA ca.crt ended on"},
 		"shown, not copied":      {[]files.Cert{ca}, "other", vip, config.KindUnits, "is not part of the identity", ""},

@@ -65,7 +65,7 @@ func (b *board) updateFacts(ctx context.Context) (f turns.Facts, err error) {
 	}
 	m, _ := update.ReadMarker(b.cfg.DataDir) // its turn tells
 	f.Kubeadm, f.Unfinished = b.cfg.Candidate != nil && b.cfg.Candidate.ControlPlane.Kind == config.KindKubeadm, m != nil && m.Before != nil
-	f.Upgrading = m != nil && m.Stale != ""
+	f.Upgrading, f.BacksUp = m != nil && m.Stale != "", b.cfg.Backup.Folder != ""
 	if b.turn.Packages {
 		describePackages(ctx, &f)
 	}
@@ -104,7 +104,7 @@ func (b *board) takeTurn(ctx context.Context) (*update.Marker, error) {
 			return fatal{errors.New("the cluster is paused: `sudo relevo resume` ends that")}
 		case hasKubernetes(s) && (s.Master == nil || s.Master.State != api.MasterServes):
 			return errors.New("no master serves: `relevo status` shows why")
-		case s.Quorum.Voters < 3: // the plan has warned
+		case b.turn.Urgent, s.Quorum.Voters < 3: // the plan has warned
 			return nil
 		}
 		return b.mayBoot(ctx)
@@ -115,7 +115,7 @@ func (b *board) takeTurn(ctx context.Context) (*update.Marker, error) {
 	if m.Failure = ""; err == nil {
 		err = b.note(m)
 	}
-	if err == nil && s.Role == api.RoleMaster && len(s.Standbys) > 0 {
+	if err == nil && s.Role == api.RoleMaster && slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Ready || !b.turn.Urgent }) {
 		err = b.switchover(ctx, "", "its update")
 	}
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/update"
 	"relevo.dev/relevo/agent/update/turns"
@@ -22,13 +23,13 @@ import (
 // firstExpiry returns when the first certificate ends that a start of k3s renews; zero = there is none. A standby's
 // server has copies of the master's, which do not count.
 func firstExpiry(dataDir string, serves bool) (first time.Time) {
-	files, _ := filepath.Glob(filepath.Join(dataDir, "agent", "*.crt"))
-	if more, _ := filepath.Glob(filepath.Join(dataDir, "server", "tls", "*.crt")); serves {
-		files = append(files, more...)
+	files := k3s.AgentCertificates
+	if serves {
+		files = slices.Concat(files, k3s.ServerCertificates)
 	}
 	for _, file := range files {
-		if block, _ := pem.Decode([]byte(readText(file))); block != nil {
-			if c, err := x509.ParseCertificate(block.Bytes); err == nil && !c.IsCA && (first.IsZero() || c.NotAfter.Before(first)) {
+		if block, _ := pem.Decode([]byte(readText(filepath.Join(dataDir, file)))); block != nil {
+			if c, err := x509.ParseCertificate(block.Bytes); err == nil && (first.IsZero() || c.NotAfter.Before(first)) {
 				first = c.NotAfter
 			}
 		}

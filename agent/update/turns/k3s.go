@@ -107,7 +107,10 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to plan.Relea
 		return j.Seal()
 	}
 	if moves && !spec.NoBackup {
-		j.Add(c.Here, Args{}, Backup)
+		if j.Add(c.Here, Args{}, Backup); !slices.ContainsFunc(c.Boards, func(b Board) bool { return b.BacksUp }) {
+			j.Obstacles = append(j.Obstacles, "a backup is the only way back, and no board has a folder for one: `sudo relevo backup FOLDER --nightly` sets it; "+
+				"after a backup by hand, or to do without one, add --no-backup")
+		}
 	}
 	if arches := c.Arches(to.Version); len(arches) > 0 {
 		j.From = to.From

@@ -32,6 +32,7 @@ const (
 type Turn struct {
 	Packages bool          `json:"packages,omitempty"` // AskFacts: ask apt
 	Reboot   bool          `json:"reboot,omitempty"`
+	Urgent   bool          `json:"urgent,omitempty"` // the board stays on, so it waits for no missing voter or standby
 	Evict    time.Duration `json:"evict,omitempty"`
 	Until    time.Time     `json:"until,omitzero"` // no board begins later
 }
@@ -50,6 +51,7 @@ type Facts struct {
 	Kubeadm   bool   `json:"kubeadm,omitempty"`
 	Upgrading bool   `json:"upgrading,omitempty"` // its k3s was replaced, and that turn has not ended
 	NoApt     string `json:"no_apt,omitempty"`    // why it gets no packages
+	BacksUp   bool   `json:"backs_up,omitempty"`  // it has a folder for backups
 }
 
 // Board is a member.
@@ -74,6 +76,9 @@ type Cluster struct {
 // RenewBefore is how long before their end certificates are renewed. Releases of k3s do that at a start in the last 90
 // or 120 days.
 const RenewBefore = 85 * 24 * time.Hour
+
+// renewAlone is how long before their end the master has them renewed by itself. Updates come first, warnings later.
+const renewAlone = 45 * 24 * time.Hour
 
 // defaultEvict is how long pods may take to leave a board.
 const defaultEvict = 5 * time.Minute
@@ -158,6 +163,24 @@ func Update(c Cluster, spec api.UpdateSpec, until time.Time) api.Job {
 			j.Add(b.Node, args, Renew)
 		}
 		j.Add(b.Node, args, Check)
+	}
+	return j.Seal()
+}
+
+// Renewal plans the restarts of k3s that cannot wait for an update any longer. A board that is off holds nothing up, since
+// it gets new certificates when it starts. Neither does one whose certificates have ended: a restart has not helped.
+func Renewal(c Cluster) api.Job {
+	due := func(b Board) bool { return !b.Astray && b.Expiry.After(c.Now) && b.Expiry.Sub(c.Now) < renewAlone }
+	if c.Boards = slices.DeleteFunc(slices.Clone(c.Boards), func(b Board) bool { return b.Silent }); !slices.ContainsFunc(c.Boards, due) {
+		return api.Job{}
+	}
+	j, boards := c.begin(api.VerbUpdate, "")
+	slices.Reverse(boards) // the master first: the standby that takes over gets new ones by that
+	for _, b := range boards {
+		if due(b) {
+			j.Next()
+			j.Add(b.Node, Args{Args: plan.Args{Name: b.Name}, Turn: Turn{Urgent: true}}, Renew, Check)
+		}
 	}
 	return j.Seal()
 }
