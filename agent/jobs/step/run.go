@@ -1,6 +1,7 @@
 package step
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -68,10 +69,13 @@ func (r *Report) Warn(text string) {
 	}
 }
 
-// Away tells that the board boots now. The end of the process is then no end of the step.
-func (r *Report) Away() error {
+// Away tells that the board boots now. The end of the process is then no end of the step. It gives the leader time to
+// hear that: else that would soon give the board up, whose shutdown alone takes 90 s while containers run.
+func (r *Report) Away(ctx context.Context) error {
 	r.outcome.Away = true
-	return r.write()
+	err := r.write()
+	wait.For(ctx, 3*AwaitLimit)
+	return cmp.Or(err, ctx.Err())
 }
 
 func (r *Report) write() error {

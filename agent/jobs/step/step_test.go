@@ -71,7 +71,7 @@ func TestUnits(t *testing.T) {
 		}
 		m := &manager{dir: t.TempDir(), runs: map[string]context.CancelFunc{}, list: map[string]Step{
 			"echo": {Question: true, Limit: time.Minute, Do: func(_ context.Context, args json.RawMessage, _ *Report) (any, error) { return args, nil }},
-			"wait": waits(func(r *Report) { r.Note("patience") }), "boot": waits(func(r *Report) { _ = r.Away() }),
+			"wait": waits(func(r *Report) { r.Note("patience") }), "boot": waits(func(r *Report) { _ = r.Away(t.Context()) }),
 		}}
 		u := Units{m.dir, m}
 		want := func(o Order, state api.JobState, text string) {

@@ -98,7 +98,7 @@ func (b *board) turnCgroupOn(ctx context.Context) error {
 // restart reboots this board, and returns only if that fails.
 func (b *board) restart(ctx context.Context) error {
 	b.Note("it restarts")
-	if err := b.Away(); err != nil {
+	if err := b.Away(ctx); err != nil {
 		return err
 	}
 	if err := systemctl(ctx, "reboot"); err != nil {
