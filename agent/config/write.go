@@ -112,7 +112,7 @@ func (w *writer) raw(depth int, key, value string) {
 	w.b.WriteByte('\n')
 }
 
-func (w *writer) str(depth int, key, value string) { w.raw(depth, key, scalar(value)) }
+func (w *writer) str(depth int, key, value string) { w.raw(depth, key, Scalar(value)) }
 
 func (w *writer) list(depth int, key string, values []string) {
 	if len(values) == 0 {
@@ -121,7 +121,7 @@ func (w *writer) list(depth int, key string, values []string) {
 	}
 	w.raw(depth, key, "")
 	for _, v := range values {
-		fmt.Fprintf(&w.b, "%s- %s\n", strings.Repeat("  ", depth+1), scalar(v))
+		fmt.Fprintf(&w.b, "%s- %s\n", strings.Repeat("  ", depth+1), Scalar(v))
 	}
 }
 
@@ -132,7 +132,8 @@ var (
 	keyword = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?i:true|false|yes|no|on|y|n|null)$`) })
 )
 
-func scalar(s string) string {
+// Scalar returns a text as a value of YAML. A name such as 4 or no needs quotes there.
+func Scalar(s string) string {
 	if plain().MatchString(s) && !keyword().MatchString(s) {
 		return s
 	}

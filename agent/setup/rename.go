@@ -231,6 +231,7 @@ func renamed(text []byte, was, name string, candidate bool) ([]byte, error) {
 	}
 	root := doc.Content[0]
 	lines := strings.SplitAfter(string(text), "\n")
+	was, name = config.Scalar(was), config.Scalar(name)
 	var adds []string // new lines at the end
 	switch v := valueOf(root, "node"); {
 	case v == nil:

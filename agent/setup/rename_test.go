@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -172,6 +173,19 @@ func TestRenamed(t *testing.T) {
 		got, err := renamed([]byte(c.in), "n2", "kitchen", c.candidate)
 		if why, fails := strings.CutPrefix(c.want, "!"); fails != (err != nil) || fails && !strings.Contains(err.Error(), why) || !fails && string(got) != c.want {
 			t.Errorf("%q became %q, %v; want %q", c.in, got, err, c.want)
+		}
+	}
+}
+
+// TestNamesStayText: YAML would read these as a number, a truth value and nothing.
+func TestNamesStayText(t *testing.T) {
+	for _, name := range []string{"4", "1e3", "0x10", "true", "null"} {
+		text, err := renamed([]byte((&target{Paths: Paths{Data: "/d", Gossip: "/g", PKI: "/p"}}).configText(name, name)), name, name, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c, err := config.Parse(bytes.NewReader(text), ""); err != nil || c.Cluster != name || c.Node != name {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -207,7 +207,7 @@ peer:
 # Members are found by mDNS. If mDNS does not reach them, list some of them here.
 join: [%s]
 
-%s`, cluster, node, p.Data, !p.guest, p.newPort(), p.Gossip, p.PKI, strings.Join(p.joinList, ", "), cmp.Or(p.candidate, exampleCandidate))
+%s`, config.Scalar(cluster), config.Scalar(node), p.Data, !p.guest, p.newPort(), p.Gossip, p.PKI, strings.Join(p.joinList, ", "), cmp.Or(p.candidate, exampleCandidate))
 }
 
 // exampleCandidate goes into the configuration where no control plane was found.
