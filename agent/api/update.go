@@ -21,6 +21,7 @@ type UpdateSpec struct {
 type Waiting struct {
 	Count    int       `json:"package_count"`
 	Packages []string  `json:"packages,omitempty"`         // the first of them
+	Kept     []string  `json:"kept_back,omitempty"`        // on hold, or they need another removed
 	Unknown  string    `json:"packages_unknown,omitempty"` // why apt cannot tell
 	Lists    time.Time `json:"lists,omitzero"`             // when apt last asked its sources
 	Reboot   bool      `json:"reboot,omitempty"`           // a package has asked for one

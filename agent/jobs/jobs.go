@@ -254,7 +254,7 @@ func (r *Runner) save(j *api.Job) error {
 func (r *Runner) orderStop(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
 	switch j := r.look(ctx).Job; {
 	case busy(j) == nil:
-		return d, errors.New("no board that answers leads a job: `relevo deploy status` shows the last one")
+		return d, errors.New("no board that answers leads a job: the same command with `status` in the place of `stop` shows the last one")
 	case j.Leader == r.node:
 		return r.handleStop(ctx, r.node, o)
 	default:

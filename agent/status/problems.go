@@ -46,7 +46,13 @@ func (in observations) problems(s api.Status) []api.Problem {
 	for _, b := range s.Backups {
 		out = append(out, b.Problems...)
 	}
-	for _, p := range limited(in.answers[in.view.Holder].Apps) {
+	told := slices.Clone(limited(in.answers[in.view.Holder].Apps))
+	for _, node := range slices.Sorted(maps.Keys(in.answers)) {
+		if p := in.answers[node].Update; p != nil {
+			told = append(told, *p)
+		}
+	}
+	for _, p := range told {
 		p.Severity = api.Warning
 		out = append(out, p)
 	}

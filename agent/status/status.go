@@ -27,6 +27,7 @@ import (
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/services"
+	"relevo.dev/relevo/agent/update"
 	"relevo.dev/relevo/health"
 )
 
@@ -46,6 +47,7 @@ type Reporter struct {
 type Parts struct {
 	Audit       *audit.Auditor
 	Apps        *apps.Keeper
+	Updates     *update.Planner
 	Backups     *backup.Keeper
 	ConfigFile  *config.Checker
 	Events      *events.Notifier

@@ -53,8 +53,9 @@ func (p *Planner) Orders() (out []api.Action) {
 
 func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time.Time) (api.Done, error) {
 	o.DryRun = o.DryRun || o.Verb == api.VerbUpdates
-	if err := p.jobs.MayLead(ctx); err != nil {
-		return d, err
+	busy := p.jobs.MayLead(ctx)
+	if busy != nil && (o.Verb != api.VerbUpdates || p.cluster.Identity.Guest()) {
+		return d, busy
 	}
 	c, err := p.look(ctx, o.Verb == api.VerbUpdates || o.Verb == api.VerbUpdate)
 	if err != nil {
@@ -68,7 +69,11 @@ func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time
 		to, why := p.findRelease(ctx, c, wanted)
 		return p.jobs.Carry(ctx, o, d, turns.Upgrade(c, spec, wanted.K3sSource, to, why))
 	default:
-		return p.jobs.Carry(ctx, o, d, turns.Update(c, spec, until))
+		job := turns.Update(c, spec, until)
+		if busy != nil { // a person only looks
+			job.Obstacles = []string{"a job runs, so this is changing: `relevo update status` shows how far it is"}
+		}
+		return p.jobs.Carry(ctx, o, d, job)
 	}
 }
 
@@ -198,12 +203,12 @@ func ReadMarker(dataDir string) (m *Marker, err error) {
 	return m, nil
 }
 
-// Problems tells of an update that has stopped on this board. Nobody watches one that runs by itself.
-func (p *Planner) Problems() []api.Problem {
+// Trouble tells of an update that has stopped on this board, for all boards to show: nobody watches one that runs by itself.
+func (p *Planner) Trouble() *api.Problem {
 	m, _ := ReadMarker(p.cluster.Config.DataDir) // the next update tells
 	if m == nil {
 		return nil
 	}
-	return []api.Problem{{Severity: api.Warning, Code: api.CodeUpdateHalf, What: "the update or restart of " + p.cluster.Config.Node + " is not finished", Why: m.Failure,
-		Do: "`relevo update status` shows whether it still runs; if not, `sudo relevo update --apply` goes on from there"}}
+	return &api.Problem{Code: api.CodeUpdateHalf, Values: api.Values{Node: p.cluster.Config.Node}, What: "the update or restart of " + p.cluster.Config.Node + " is not finished", Why: m.Failure,
+		Do: "`relevo update status` shows whether it still runs; if not, `sudo relevo update --apply` goes on from there"}
 }

@@ -24,13 +24,14 @@ const (
 	shownPackages = 40
 )
 
-// waitingPackages returns the packages that an upgrade would install or finish, by the lists that are there.
-func waitingPackages(ctx context.Context) (names []string, err error) {
+// waitingPackages returns the packages that an upgrade would install or finish, by the lists that are there, and those
+// that it would keep back.
+func waitingPackages(ctx context.Context) (names, kept []string, err error) {
 	cmd := exec.CommandContext(ctx, upgrade[0], append(upgrade[1:], "--simulate")...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		return nil, aptFailure(string(out), err)
+		return nil, nil, aptFailure(string(out), err)
 	}
 	for line := range strings.Lines(string(out)) {
 		if f := strings.Fields(line); len(f) > 1 && f[0] == "Conf" {
@@ -38,25 +39,44 @@ func waitingPackages(ctx context.Context) (names []string, err error) {
 		}
 	}
 	slices.Sort(names)
-	return slices.Compact(names), nil
+	return slices.Compact(names), listAfter(string(out), "The following packages have been kept back:"), nil
+}
+
+// listAfter returns the words of the indented lines that follow a heading.
+func listAfter(out, heading string) (words []string) {
+	_, rest, _ := strings.Cut(out, heading+"\n")
+	for line := range strings.Lines(rest) {
+		if !strings.HasPrefix(line, " ") {
+			break
+		}
+		words = append(words, strings.Fields(line)...)
+	}
+	return words
+}
+
+// halfInstalled names a package whose installation has not ended.
+func halfInstalled(ctx context.Context) error {
+	out, _ := run(ctx, "dpkg-query", "--show", "--showformat=${Package} ${db:Status-Status}\n") // a board may have no dpkg
+	for line := range strings.Lines(out) {
+		if name, state, _ := strings.Cut(strings.TrimSpace(line), " "); state == "unpacked" || strings.HasPrefix(state, "half-") {
+			return fmt.Errorf("the package %s is %s: `sudo apt-get install --fix-broken` there finishes it, or shows why not", name, state)
+		}
+	}
+	return nil
 }
 
 // aptFailure returns the first reason in the output of apt or dpkg, with the packages that it names.
 func aptFailure(out string, err error) error {
-	_, failed, _ := strings.Cut(out, "Errors were encountered while processing:\n")
-	var packages []string
-	for line := range strings.Lines(failed) {
-		if !strings.HasPrefix(line, " ") {
-			break
-		}
-		name, _, _ := strings.Cut(line[strings.LastIndex(line, "/")+1:], "_") // or the file of one
-		packages = append(packages, strings.TrimSpace(name))
+	packages := listAfter(out, "Errors were encountered while processing:")
+	for i, p := range packages {
+		packages[i], _, _ = strings.Cut(p[strings.LastIndex(p, "/")+1:], "_") // it may be the file of one
 	}
 	lines := strings.Split(out, "\n")
 	for i, line := range lines {
 		switch {
 		case strings.HasPrefix(line, "dpkg: error processing") && len(packages) > 0 && i+1 < len(lines):
-			return fmt.Errorf("the package %s has failed: %s; /var/log/apt/term.log there has more, and `sudo apt-mark hold %s` keeps a package back",
+			return fmt.Errorf("the package %s has failed: %s; /var/log/apt/term.log there has more: mend that, or remove the package, "+
+				"or go back with `sudo apt-get install %s=VERSION` and `sudo apt-mark hold %[3]s`",
 				strings.Join(packages, ", "), strings.TrimSpace(lines[i+1]), packages[0])
 		case strings.HasPrefix(line, "E: "), strings.HasPrefix(line, "dpkg: error:"), strings.HasPrefix(line, "dpkg: unrecoverable"):
 			return fmt.Errorf("apt-get says: %.300s", strings.TrimPrefix(line, "E: "))
@@ -105,7 +125,7 @@ func (b *board) installPackages(ctx context.Context) error {
 			return err
 		}
 	}
-	names, err := waitingPackages(ctx)
+	names, _, err := waitingPackages(ctx)
 	if err != nil || len(names) == 0 {
 		return err
 	}
@@ -122,14 +142,14 @@ func (b *board) installPackages(ctx context.Context) error {
 
 // describePackages tells what apt knows. It does not ask the sources.
 func describePackages(ctx context.Context, f *turns.Facts) {
-	names, err := waitingPackages(ctx)
+	names, kept, err := waitingPackages(ctx)
 	if errors.Is(err, exec.ErrNotFound) {
 		f.NoApt = "it has no apt-get"
 	}
 	if err != nil {
 		f.Unknown = err.Error()
 	}
-	f.Count, f.Packages = len(names), names[:min(len(names), shownPackages)]
+	f.Count, f.Packages, f.Kept = len(names), names[:min(len(names), shownPackages)], kept[:min(len(kept), shownPackages)]
 	if info, err := os.Stat("/var/lib/apt/lists/partial"); err == nil { // each refresh touches it
 		f.Lists = info.ModTime().UTC()
 	}

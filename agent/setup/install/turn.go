@@ -115,7 +115,7 @@ func (b *board) takeTurn(ctx context.Context) (*update.Marker, error) {
 	if m.Failure = ""; err == nil {
 		err = b.note(m)
 	}
-	if err == nil && s.Role == api.RoleMaster && slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Ready || !b.turn.Urgent }) {
+	if err == nil && s.Role == api.RoleMaster && slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return !st.Never && (st.Ready || !b.turn.Urgent) }) {
 		err = b.switchover(ctx, "", "its update")
 	}
 	if err != nil {
@@ -246,6 +246,9 @@ func (b *board) reboot(ctx context.Context) error {
 	if err != nil || m != nil && m.Step == b.ID && m.Boot != bootID() || !b.turn.Reboot && !exists(rebootRequired) {
 		return err
 	}
+	if half := halfInstalled(ctx); half != nil { // it may be a kernel, or what boots one
+		return fmt.Errorf("it does not restart, since %w", half)
+	}
 	if m, err = b.takeTurn(ctx); m == nil {
 		return err
 	}
@@ -269,6 +272,9 @@ func (b *board) checkTurn(ctx context.Context) error {
 	m, err := update.ReadMarker(b.cfg.DataDir)
 	if m == nil {
 		return err
+	}
+	if half := halfInstalled(ctx); half != nil && len(m.Packages) > 0 {
+		return half
 	}
 	if m.Before != nil {
 		if err := b.within(ctx, turnLimit, func() error { return b.asBefore(ctx, m.Before) }); err != nil {

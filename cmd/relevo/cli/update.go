@@ -112,11 +112,14 @@ func showWaiting(p *page, job *api.Job) {
 		if w := b.Waits; w != nil && w.Count > 0 {
 			p.text("%s: %s%s", b.Node, strings.Join(w.Packages, ", "), strings.Repeat(", …", min(1, w.Count-len(w.Packages))))
 		}
+		if w := b.Waits; w != nil && len(w.Kept) > 0 {
+			p.text("%s keeps back, since they are on hold or need another removed: %s", b.Node, strings.Join(w.Kept, ", "))
+		}
 		if w := b.Waits; w != nil && w.Unknown != "" {
 			p.line(span{yellow, b.Node + ": "}, span{text: w.Unknown})
 		}
 		if w := b.Waits; w != nil && w.Unfinished {
-			p.line(span{yellow, b.Node + ": "}, span{text: "an earlier run has stopped here"})
+			p.line(span{yellow, b.Node + ": "}, span{text: "its turn has not ended"})
 		}
 	}
 	showRemarks(p, job)
