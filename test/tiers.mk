@@ -79,7 +79,7 @@ programs:
 
 # These tests on hosts run only with SLOW=1, or by name. They take minutes each, and whole agents or a shorter test
 # cover their main path.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpgradeK3s|Repository|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployAdopted|DeployUndo)$$ \
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployAdopted|DeployUndo)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^Replica$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
 	^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots)

@@ -28,13 +28,13 @@ const (
 	boardBehind = 150 * 24 * time.Hour
 )
 
-// armhfDeb builds the package for 32-bit boards, once.
+// armhfDeb builds the packages for 32-bit boards, once. The others lie beside the one that it returns.
 var armhfDeb = sync.OnceValues(func() (string, error) {
 	dist, err := filepath.Abs("../../.cache/deb-armhf")
 	if err != nil {
 		return "", err
 	}
-	out, err := exec.Command("make", "-C", "../..", "deb", "VERSION="+version, "DIST="+dist, "DEB_ARCHES=armhf:arm:6").CombinedOutput()
+	out, err := exec.Command("make", "-C", "../..", "deb", "VERSION="+version, "DIST="+dist, "DEB_ARCHES=armhf:arm:6 armel:arm:6").CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("make deb: %w\n%s", err, out)
 	}
@@ -48,7 +48,8 @@ type board struct {
 }
 
 // newBoard returns a board that is off, with the package installed by apt. machine is what uname has to say.
-func newBoard(t *testing.T, lab *hosts.Lab, m hosts.Model, machine string) *board {
+// More packages are left in /root.
+func newBoard(t *testing.T, lab *hosts.Lab, m hosts.Model, machine string, more ...string) *board {
 	t.Helper()
 	file, err := armhfDeb()
 	ok(t, err)
@@ -61,12 +62,17 @@ func newBoard(t *testing.T, lab *hosts.Lab, m hosts.Model, machine string) *boar
 
 	// The emulated USB would need a minute for the package.
 	ok(t, b.WriteBootFile(within(t, time.Minute), "package.deb", deb))
+	for _, name := range more {
+		deb, err := os.ReadFile(filepath.Join(filepath.Dir(file), name))
+		ok(t, err)
+		ok(t, b.WriteBootFile(within(t, time.Minute), name, deb))
+	}
 	ok(t, b.Boot(within(t, boardStep)))
 	if got := b.sh("uname -m"); got != machine {
 		t.Fatalf("the board is %s, want %s", got, machine)
 	}
 	begin := time.Now()
-	b.sh("cd /boot/firmware; apt-get install -y -q ./package.deb; rm package.deb")
+	b.sh("cd /boot/firmware; apt-get install -y -q ./package.deb; rm package.deb; find . -name '*.deb' -exec mv {} /root \\;")
 	t.Logf("installed on %s in %.1f s", machine, time.Since(begin).Seconds())
 	if got := b.sh(`dpkg-query -W -f '${Architecture} ${Status}' relevo`); got != "armhf install ok installed" {
 		t.Fatalf("dpkg says %q", got)

@@ -31,13 +31,20 @@ func TestBootedARMv6(t *testing.T) {
 	_, err = n1.Run(within(t, 5*time.Minute), "relevo", "init", "--yes", "--cluster", "home")
 	ok(t, err)
 
-	b := newBoard(t, c.lab, hosts.ARMv6, "armv6l")
+	b := newBoard(t, c.lab, hosts.ARMv6, "armv6l", "relevo_"+version+"_armel.deb", "relevo-web_"+version+"_all.deb")
 	token := b.joinByCard(c, n1)
 	c.waitMembers(2, n1)
 	t.Logf("relevo status:\n%s", b.sh("relevo status || [ $? = 3 ]"))
 	checkBoardDoctor(t, b)
 	checkBoardHealth(t, b, n1)
 	b.checkUnits()
+
+	// This Debian is armel. The page goes with the package of armhf, and with that of armel in its place.
+	b.sh("apt-get install -y -q --no-install-recommends /root/relevo-web_*.deb; apt-get install -y -q --no-install-recommends /root/relevo_*_armel.deb")
+	if got := b.sh(`dpkg-query -W -f '${Architecture} ${Status}, ' relevo:armel relevo-web; systemctl is-active relevo`); got != "armel install ok installed, all install ok installed, active" {
+		t.Errorf("with the package of armel: %q", got)
+	}
+	c.waitMembers(2, n1)
 
 	ok(t, b.PowerCut(within(t, time.Minute)))
 	b.checkCard(token)

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/rand"
 	"crypto/tls"
@@ -53,6 +54,52 @@ dpkg-deb --build p "door_$2_all.deb"
 		dir, fmt.Sprint(version), postinst)
 }
 
+const bootID = "cat /proc/sys/kernel/random/boot_id"
+
+// each runs a script on all hosts.
+func (c *cluster) each(t *testing.T, script string) (out []string) {
+	t.Helper()
+	for _, n := range c.nodes {
+		out = append(out, n.must(t, script))
+	}
+	return out
+}
+
+// installDoor gives all hosts the first version, with an edited setting, from a repository that is their only one.
+func (c *cluster) installDoor(t *testing.T) (repository string) {
+	repository = t.TempDir()
+	c.serveFolder(t, repository)
+	publishDoor(t, repository, 1, "")
+	c.each(t, "rm -f /etc/apt/sources.list.d/*; echo 'deb [trusted=yes] "+aptServer+" ./' >/etc/apt/sources.list; apt-get update; apt-get install -y door; echo mine >/etc/door.conf")
+	return repository
+}
+
+func (c *cluster) haveDoor(t *testing.T, want string) {
+	t.Helper()
+	if got := strings.Join(c.each(t, "dpkg-query -Wf '${Version}${db:Status-Status}' door | sed s/installed//"), " "); got != want {
+		t.Fatalf("the versions are %s, want %s", got, want)
+	}
+}
+
+// publishK3s makes the release stable that is some minor versions after the deployed one.
+func (c *bareCluster) publishK3s(t *testing.T, after int) {
+	var minor int
+	_, err := fmt.Sscanf(k3sVersion, "v1.%d", &minor)
+	ok(t, err)
+	files, version, err := c.lab.K3sRelease(within(t, 5*time.Minute), fmt.Sprintf("v1.%d.0+k3s1", minor+after))
+	ok(t, err)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.version, c.files = version, files
+}
+
+// runK3sOf checks that the k3s which runs on each host has a version, and that the old program is gone.
+func (c *cluster) runK3sOf(t *testing.T, version string) {
+	for _, n := range c.nodes {
+		n.waitPrints(t, "test ! -e /usr/local/bin/k3s.before-relevo && /proc/$(systemctl show -P MainPID k3s k3s-agent | sort -n | tail -1)/exe --version", version)
+	}
+}
+
 // newK3sOfFour deploys k3s on n1, n2 and n3, and on the worker n4.
 func newK3sOfFour(t *testing.T, o hosts.Options) *bareCluster {
 	c := newBareCluster(t, o)
@@ -73,10 +120,11 @@ func newK3sOfFour(t *testing.T, o hosts.Options) *bareCluster {
 // runsJob types a command whose board may restart, and waits for the end of its job.
 func (n *node) runsJob(t *testing.T, args string, meanwhile func()) {
 	t.Helper()
-	before, err := n.job(t.Context())
-	ok(t, err)
-	n.must(t, "systemd-run --quiet --collect relevo "+args)
-	n.waitPrints(t, "relevo update status -o json | grep -c "+before.ID+" || true", "0")
+	before, _ := n.job(t.Context())
+	n.must(t, "env $(cat /etc/environment) systemd-run --quiet --collect relevo "+args)
+	if before != nil {
+		n.waitPrints(t, "relevo update status -o json | grep -c "+before.ID+" || true", "0")
+	}
 	meanwhile()
 	j := n.waitJob(t)
 	if t.Logf("`relevo %s` took %.0f s", args, j.Ended.Sub(j.Started).Seconds()); j.State != api.JobDone {
@@ -88,46 +136,35 @@ func TestUpdate(t *testing.T) {
 	t.Parallel()
 	c := newK3sOfFour(t, hosts.Options{Apps: true})
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
-	each := func(t *testing.T, script string) (out []string) {
-		for _, n := range c.nodes {
-			out = append(out, n.must(t, script))
-		}
-		return out
-	}
-	versions := func(t *testing.T, want string) {
-		t.Helper()
-		if got := strings.Join(each(t, "dpkg-query -Wf '${Version}${db:Status-Status}' door | sed s/installed//"), " "); got != want {
-			t.Fatalf("the versions are %s, want %s", got, want)
-		}
-	}
-	const boot = "cat /proc/sys/kernel/random/boot_id"
-	repository := t.TempDir()
-	each(t, "rm -f /etc/apt/sources.list.d/*; echo 'deb [trusted=yes] "+aptServer+" ./' >/etc/apt/sources.list")
+	c.each(t, "echo 'deb [trusted=yes] "+aptServer+" ./' >/etc/apt/sources.list; rm -f /etc/apt/sources.list.d/*")
 	n2.types(t, "update --apply -y", 1, "step update-fetch", "check its way to the internet")
 	n2.types(t, "status", 3, "is not finished", "Failed to fetch")
-	c.serveFolder(t, repository)
-	publishDoor(t, repository, 1, "")
-	each(t, "apt-get update; apt-get install -y door; echo mine >/etc/door.conf")
+	repository := c.installDoor(t)
 	n4.putNotes(t, "notes")
 	guest := c.visitor("guest", n4.installs(t, "notes --on n2 --copy-on n3")[0])
 
 	c.run("all are updated and restarted under a writer", func(t *testing.T) {
 		publishDoor(t, repository, 2, "read answer || true; run-parts /etc/kernel/postinst.d")
-		n2.must(t, "apt-get update")
+		n2.must(t, "apt-get update; apt-mark hold door")
+		n3.types(t, "update", 0, "n2 keeps back", "removed: door")
+		n2.must(t, "apt-mark unhold door")
 		n3.types(t, "update", 0, "n2 standby 1", "n2: door")
 		c.kubeDo(t, http.MethodPatch, "/api/v1/nodes/n3", `{"spec": {"unschedulable": true}}`)
 		n2.writeNote(t, "first")
-		boots, term := each(t, boot), c.waitMaster(time.Minute, "n1", 0).Term
+		boots, term := c.each(t, bootID), c.waitMaster(time.Minute, "n1", 0).Term
 		w := c.startWriterWith("updated", 50*time.Millisecond, creator(c.client(c.lab, 2*time.Second)))
 		n4.must(t, "systemd-run --quiet apt-get install -y --reinstall -oDPkg::Pre-Invoke::='sleep 15' door=1 || true") // has the lock
-		n4.runsJob(t, "update --apply -y", func() { n1.types(t, "reboot n2 -y", 1, "has begun an update, which still runs") })
+		n4.runsJob(t, "update --apply -y", func() {
+			n1.types(t, "reboot n2 -y", 1, "has begun an update, which still runs")
+			n1.types(t, "update", 3, "n2 standby", "a job runs")
+		})
 		w.end()
 		if lost := c.check(w, n4); len(lost) > 0 {
 			t.Errorf("%d writes are lost", len(lost))
 		}
 		c.waitReady(time.Minute, "", term+1)
-		versions(t, "2 2 2 2")
-		for i, now := range each(t, "grep -q mine /etc/door.conf; "+boot) {
+		c.haveDoor(t, "2 2 2 2")
+		for i, now := range c.each(t, "grep -q mine /etc/door.conf; "+bootID) {
 			node := c.kubeDo(t, http.MethodGet, "/api/v1/nodes/"+c.nodes[i].Name, "")
 			if now == boots[i] || strings.Contains(node, `"unschedulable":true`) != (c.nodes[i] == n3) {
 				t.Errorf("%s has not restarted, or its cordon is not as it was: %s", c.nodes[i].Name, node)
@@ -140,11 +177,13 @@ func TestUpdate(t *testing.T) {
 	c.run("a package fails, and then its unit", func(t *testing.T) {
 		publishDoor(t, repository, 3, "exit 7")
 		n1.types(t, "update --apply -y", 1, "n4, step update-install", "the package door has failed", "exit status 7")
-		versions(t, "2 2 2 3half-configured")
+		c.haveDoor(t, "2 2 2 3half-configured")
+		n1.types(t, "reboot n4 -y", 1, "does not restart, since the package door is half-configured")
+		n2.types(t, "status", 3, "the update or restart of n4 is not finished")
 		publishDoor(t, repository, 4, "[ $(hostname) != n4 ] || { systemctl daemon-reload; systemctl start door || true; }")
 		n1.types(t, "update --apply -y", 1, "door.service, of the package door, has failed")
-		n1.types(t, "update --apply -y", 1, "an earlier run has stopped here", "door.service")
-		versions(t, "2 2 2 4")
+		n1.types(t, "update --apply -y", 1, "its turn has not ended", "door.service")
+		c.haveDoor(t, "2 2 2 4")
 	})
 	c.run("a power cut in a package", func(t *testing.T) {
 		n4.must(t, "systemctl reset-failed door; touch /root/slow")
@@ -154,7 +193,7 @@ func TestUpdate(t *testing.T) {
 			ok(t, n4.PowerCut(within(t, time.Minute)))
 			ok(t, n4.Boot(within(t, time.Minute)))
 		})
-		versions(t, "5 5 5 5")
+		c.haveDoor(t, "5 5 5 5")
 	})
 	c.run("on the page", func(t *testing.T) {
 		publishDoor(t, repository, 6, "")
@@ -168,7 +207,18 @@ func TestUpdate(t *testing.T) {
 		b.Inspect("update-progress")
 		n1.waitJob(t)
 		b.See("The maintenance ended")
-		versions(t, "6 6 6 6")
+		c.haveDoor(t, "6 6 6 6")
+
+		boot := n4.must(t, bootID)
+		b.Press("Boards")
+		b.Wait(`document.querySelector('#board-n4 button')`)
+		b.Eval(`document.querySelector('#board-n4 button').click()`) // each board has one of that name
+		b.See("Its applications stop until it is back.")
+		b.Press("Restart")
+		n4.waitPrints(t, bootID+" | grep -c "+boot+" || true", "0")
+		if j := n1.waitJob(t); j.State != api.JobDone {
+			t.Error(j.Error)
+		}
 	})
 	c.run("relevo itself", func(t *testing.T) {
 		shell(t, `cd "$1"; cp "$2" relevo.deb; { echo; dpkg-deb --field relevo.deb; echo "Filename: ./relevo.deb"; echo "Size: $(stat -c %s relevo.deb)"; echo "SHA256: $(sha256sum relevo.deb | cut -c-64)"; } >>Packages`,
@@ -190,7 +240,7 @@ func TestUpdate(t *testing.T) {
 		publishDoor(t, repository, 7, "")
 		n3.must(t, "mount -t tmpfs -o size=4k a /var/cache/apt/archives; cat /dev/zero >/var/cache/apt/archives/full || true")
 		n1.types(t, "update --apply -y", 1, "n3, step update-fetch", "space")
-		versions(t, "6 6 6 6")
+		c.haveDoor(t, "6 6 6 6")
 	})
 }
 
@@ -199,29 +249,30 @@ func TestUpgradeK3s(t *testing.T) {
 	t.Parallel()
 	c := newK3sOfFour(t, hosts.Options{})
 	n1, n2, n4 := c.nodes[0], c.nodes[1], c.nodes[3]
-	var minor int
-	_, err := fmt.Sscanf(c.version, "v1.%d", &minor)
-	ok(t, err)
 	old := c.version
-	publish := func(version string) {
-		files, _, err := c.lab.K3sRelease(within(t, 5*time.Minute), version)
-		ok(t, err)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.version, c.files = version, files
-	}
 
 	c.run("a board with a new card gets its Node back", func(t *testing.T) {
 		n4.must(t, "k3s-agent-uninstall.sh; rm -r /etc/rancher/node /var/lib/relevo/deploy.json")
+		old, err := n1.job(t.Context())
+		ok(t, err)
+		n1.must(t, "systemd-run --quiet --collect relevo deploy k3s -y")
+		c.waitStep(t, n1, old.ID, "n4", "reclaim")
+		ok(t, hosts.Until(within(t, time.Minute), "a refusal, while the old board's kubelet seems to run", func(ctx context.Context) error {
+			c.kubeDo(t, http.MethodPatch, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/n4", `{"spec": {"renewTime": "`+time.Now().UTC().Format("2006-01-02T15:04:05.000000Z")+`"}}`)
+			if j, err := n1.job(ctx); err != nil || !strings.Contains(j.Error, "another host runs as the Node n4") {
+				return fmt.Errorf("%+v, %v", j, err)
+			}
+			return nil
+		}))
 		n1.types(t, "deploy k3s -y", 0, "n4 takes the place of the Node n4", "Done in")
 	})
 	c.run("what is refused", func(t *testing.T) {
 		n4.types(t, "upgrade k3s -y", 0, "Nothing is missing")
-		publish(fmt.Sprintf("v1.%d.0+k3s1", minor+2))
+		c.publishK3s(t, 2)
 		n4.types(t, "upgrade k3s -y "+c.version, 1, "would skip a minor version")
-		publish(fmt.Sprintf("v1.%d.0+k3s1", minor-1))
+		c.publishK3s(t, -1)
 		n4.types(t, "upgrade k3s -y "+c.version, 1, "cannot go back")
-		publish(fmt.Sprintf("v1.%d.0+k3s1", minor+1))
+		c.publishK3s(t, 1)
 		n4.types(t, "upgrade k3s -y", 1, "--no-backup")
 	})
 	c.run("a version that does not start on the copy", func(t *testing.T) {
@@ -241,17 +292,13 @@ func TestUpgradeK3s(t *testing.T) {
 			t.Errorf("%d writes are lost", len(lost))
 		}
 		c.waitReady(time.Minute, "n2", 2)
-		for _, n := range c.nodes {
-			n.waitPrints(t, "test ! -e /usr/local/bin/k3s.before-relevo && /proc/$(systemctl show -P MainPID k3s k3s-agent | sort -n | tail -1)/exe --version", c.version)
-		}
+		c.runK3sOf(t, c.version)
 		n4.must(t, "test $(ls "+stick+"/*relevo* | wc -l) = 2")
 		n4.types(t, "upgrade k3s -y", 0, "Nothing is missing")
 	})
 	c.run("a certificate that ends soon", func(t *testing.T) {
 		c.currentMaster().shortenCertificate(t, "client-scheduler", 20*24*time.Hour)
-		for _, n := range c.nodes {
-			n.must(t, "rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*")
-		}
+		c.each(t, "rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*")
 		n1.types(t, "update --apply -y", 0, ", due", "renew certificates")
 		if out := n1.types(t, "update", 0); strings.Contains(out, "due") {
 			t.Error("it is still due")
