@@ -90,7 +90,7 @@ func TestUnattended(t *testing.T) {
 		}
 		ok(t, n3.PowerCut(within(t, time.Minute)))
 		sets(t, n1, "renew_at: '$(date +%H:%M)'", "the certificates@n1")
-		if out := n1.types(t, "update", 1); strings.Contains(out, "due") {
+		if out := n1.types(t, "update", 3, "until"); strings.Contains(out, "due") {
 			t.Error("it is still due")
 		}
 		ok(t, n3.Boot(within(t, time.Minute)))
