@@ -25,6 +25,7 @@ type testSteps struct {
 	began map[string]begunStep // in this boot
 	names []string             // of all that were begun
 	fails string               // the step that fails
+	boots string               // the step that reboots the board
 	ends  time.Time            // the first certificate of k3s
 }
 
@@ -61,6 +62,8 @@ func (s *testSteps) Await(ctx context.Context, id string) (out step.Outcome, err
 			plan.AskRelease: plan.Release{Version: "v1.36.3+k3s1", From: "stick"}, plan.AskAddress: "10.0.0.250/24"}[o.Name])
 	case o.Name == s.fails:
 		out = step.Failed(errors.New("the disk is full"))
+	case o.Name == s.boots:
+		out.State, out.Away = api.JobRunning, true
 	case time.Since(o.at) < 3*time.Second:
 		out.State = api.JobRunning
 	}

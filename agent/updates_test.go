@@ -2,11 +2,14 @@ package agent
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/status/story"
 	"relevo.dev/relevo/agent/update/turns"
 )
 
@@ -68,6 +71,33 @@ func TestWholeRenewal(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		if got := fmt.Sprint(n1.steps.count(turns.Renew), n2.steps.count(turns.Renew), v3.steps.count(turns.Renew)); got != "0 0 1" {
 			t.Errorf("n1, n2 and v3 have renewed %s times", got)
+		}
+	})
+}
+
+// TestWholePlannedRestart: nobody is told to mend a board that reboots on purpose, until it is overdue.
+func TestWholePlannedRestart(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		w.ready("n1", 1)
+		n1, n2 := w.host("n1"), w.host("n2")
+		_ = n2.steps.with(func() { n2.steps.boots = turns.Reboot })
+		if _, err := n1.ask().Do(t.Context(), api.Order{Verb: api.VerbReboot, To: "n2"}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * step.AwaitLimit)
+		n2.crash()
+		time.Sleep(2 * time.Minute)
+		s, err := w.host("v3").ask().Status(t.Context())
+		if p := s.Problems; err != nil || len(p) != 2 || p[0].Code != api.CodeWritesUnprotected || p[1].Code != api.CodeBoardRestarts || !strings.Contains(p[1].Why, "a failover would not work") {
+			t.Errorf("while it restarts: %+v, %v", s.Problems, err)
+		}
+		told, err := component[*story.Teller](n1).Events(t.Context())
+		if err != nil || len(told.Events) == 0 || !told.Events[0].Planned {
+			t.Errorf("the story: %+v, %v", told, err)
+		}
+		time.Sleep(9 * time.Minute)
+		if text := n1.says(); !strings.Contains(text, "the member n2 is lost") {
+			t.Errorf("when it is overdue: %s", text)
 		}
 	})
 }

@@ -90,6 +90,7 @@ const (
 	CodeMetrics             Code = "metrics"
 	CodeConditionsUnwritten Code = "conditions-unwritten"
 	CodeDeployHalf          Code = "deploy-half"
+	CodeBoardRestarts       Code = "board-restarts"
 	CodeUpdateHalf          Code = "update-half"
 	CodeUndoHalf            Code = "undo-half"
 )

@@ -16,4 +16,5 @@ type Happening struct {
 	Up      bool      `json:"up"`
 	Node    string    `json:"node,omitempty"`    // "" for a Service of Kubernetes, which belongs to no board
 	Service string    `json:"service,omitempty"` // "" = it is about the board
+	Planned bool      `json:"planned,omitempty"` // the board went down for a restart that relevo began
 }

@@ -28,6 +28,7 @@ const (
 	TagCopy      = "l" // api.CopyAge of a standby
 	TagTrust     = "k" // Roster.Version
 	TagConfirms  = "q" // ConfirmsOn or ConfirmsOff; an older release has none
+	TagRestarts  = "b" // it reboots on purpose, and is due back by this Unix time
 	TagDomains   = "d" // names its peerings, and the lists that it has from other domains
 )
 
@@ -145,4 +146,10 @@ func Conditions(m gossip.Member) []health.Type {
 func TagNumber(s string) uint64 {
 	n, _ := strconv.ParseUint(s, 10, 64)
 	return n
+}
+
+// Restarts reports whether a member has said that it reboots, and is not overdue.
+func (d *Directory) Restarts(m gossip.Member) bool {
+	due, err := strconv.ParseInt(m.Tags[TagRestarts], 10, 64)
+	return err == nil && d.Now().Unix() < due
 }

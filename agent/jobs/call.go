@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/jobs/step"
@@ -139,6 +141,8 @@ func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outc
 		units = step.Units{Dir: step.Dir, Manager: m}
 	}
 	if o.Stop {
+		r.away.Store(false)
+		r.cluster.SetTag(cluster.TagRestarts, "")
 		return step.Outcome{}, units.Stop(ctx, o.ID)
 	}
 	r.beginning.Lock()
@@ -150,5 +154,9 @@ func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outc
 	if err != nil {
 		return step.Failed(err), nil
 	}
-	return units.Await(ctx, o.ID)
+	out, err := units.Await(ctx, o.ID)
+	if out.Away && !r.away.Swap(true) { // so that nobody is told to pull its plug
+		r.cluster.SetTag(cluster.TagRestarts, strconv.FormatInt(r.cluster.Now().Add(bootPatience).Unix(), 10))
+	}
+	return out, err
 }

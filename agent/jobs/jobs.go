@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -50,7 +51,8 @@ type Runner struct {
 	node    string
 	wake    chan struct{}
 
-	beginning sync.Mutex // held while a step is started here
+	beginning sync.Mutex  // held while a step is started here
+	away      atomic.Bool // this board has told the others that it reboots
 
 	mu     sync.Mutex
 	job    *api.Job // the last that this board has led; nil = none
@@ -159,6 +161,9 @@ func busy(j *api.Job) error {
 
 // Newest returns the job that runs, or else the last; nil = no board that answers has led one.
 func (r *Runner) Newest(ctx context.Context) *api.Job { return r.look(ctx).Job }
+
+// Leads reports whether this board leads a job that runs.
+func (r *Runner) Leads() bool { return busy(r.own().Job) != nil }
 
 // MayLead returns an error while a job runs, and on a guest.
 func (r *Runner) MayLead(ctx context.Context) error {

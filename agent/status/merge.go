@@ -29,6 +29,7 @@ type observations struct {
 	members     []gossip.Member
 	ownProblems []api.Problem
 	clocks      map[string]time.Duration // how far ahead those members are whose clock is far from the others
+	restarting  []string                 // members that reboot on purpose
 	unplugged   []string                 // the interfaces of a host that has no network at all
 }
 
@@ -45,6 +46,11 @@ func (r *Reporter) observe(ctx context.Context) observations {
 			Role: r.cluster.Role(), Term: max(r.cluster.Term.Load(), view.Term), Neighbours: neighbours},
 		candidate: r.cluster.Config.Candidate, view: view, viewErr: err, maxLag: r.cluster.Live.Load().MaxLag,
 		unknownCA: r.cluster.Port.MissedCA(time.Minute), answers: answers, failed: failed, members: r.cluster.KnownMembers(), ownProblems: r.ownProblems(neighbours),
+	}
+	for _, m := range in.members {
+		if _, answers := answers[m.Node]; !answers && r.cluster.Restarts(m) {
+			in.restarting = append(in.restarting, m.Node)
+		}
 	}
 	in.clocks = map[string]time.Duration{}
 	for node := range answers {

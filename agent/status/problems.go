@@ -47,8 +47,9 @@ func (in observations) problems(s api.Status) []api.Problem {
 		out = append(out, b.Problems...)
 	}
 	told := slices.Clone(limited(in.answers[in.view.Holder].Apps))
-	for _, node := range slices.Sorted(maps.Keys(in.answers)) {
-		if p := in.answers[node].Update; p != nil {
+	working := slices.ContainsFunc(in.answered(), func(node string) bool { return in.answers[node].Leads })
+	for _, node := range in.answered() {
+		if p := in.answers[node].Update; p != nil && !working {
 			told = append(told, *p)
 		}
 	}
@@ -56,7 +57,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 		p.Severity = api.Warning
 		out = append(out, p)
 	}
-	out = append(out, in.ownProblems...)
+	out = in.excuse(append(out, in.ownProblems...))
 	slices.SortStableFunc(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })
 	return out
 }
@@ -101,6 +102,23 @@ func checkProblems(st api.Standby) []api.Problem {
 			"correct that, since a failover would fail in the same way, and this standby is chosen last; then try again with `sudo relevo rehearse "+st.Node+"`")
 	}
 	return out
+}
+
+// excuse puts one problem in the place of those that follow from a planned restart, whose advice would disturb it.
+func (in observations) excuse(all problemList) problemList {
+	follows := []api.Code{api.CodeBoardLost, api.CodeBoardSilent, api.CodeVotersAway, api.CodeNoFailoverSwitchOn, api.CodeAppWaits, api.CodeAppWaitsLost}
+	for _, node := range in.restarting {
+		var meanwhile []string
+		all = slices.DeleteFunc(all, func(p api.Problem) bool {
+			excused := p.Values.Node == node && slices.Contains(follows, p.Code)
+			if excused && p.Code != api.CodeBoardLost {
+				meanwhile = append(meanwhile, p.What)
+			}
+			return excused
+		})
+		all.warn(api.CodeBoardRestarts, about{Node: node}, node+" restarts on purpose", strings.Join(meanwhile, "; "), "wait, and leave its power on: it counts as lost after ten minutes")
+	}
+	return all
 }
 
 // memberProblems adds what is wrong with the hosts.

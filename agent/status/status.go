@@ -25,6 +25,7 @@ import (
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/update"
@@ -48,6 +49,7 @@ type Parts struct {
 	Audit       *audit.Auditor
 	Apps        *apps.Keeper
 	Updates     *update.Planner
+	Jobs        *jobs.Runner
 	Backups     *backup.Keeper
 	ConfigFile  *config.Checker
 	Events      *events.Notifier

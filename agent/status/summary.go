@@ -56,6 +56,8 @@ type Summary struct {
 	Apps []api.Problem `json:"apps,omitempty"`
 	// Update tells of an update that has not ended on this host.
 	Update *api.Problem `json:"update,omitempty"`
+	// Leads is set while this host leads a job.
+	Leads bool `json:"leads,omitempty"`
 	// Recovering is set if this host is about to become the only voter.
 	Recovering bool `json:"recovering,omitempty"`
 	// Suspended is set while the vote of this host does not count: the others have to renew it.
@@ -80,7 +82,7 @@ func (r *Reporter) summarize(ctx context.Context) Summary {
 		s.Board = *f
 	}
 	s.Address, s.Writes, s.Backup, s.Apps = r.address(), r.parts.Synchronous.Writes(), r.parts.Backups.Writer(), r.parts.Apps.Troubles()
-	s.Update = r.parts.Updates.Trouble()
+	s.Update, s.Leads = r.parts.Updates.Trouble(), r.parts.Jobs.Leads()
 	if f := r.cluster.InMemory; f != nil {
 		s.Board = append(slices.Clip(s.Board), *f)
 	}

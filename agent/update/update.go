@@ -209,6 +209,10 @@ func (p *Planner) Trouble() *api.Problem {
 	if m == nil {
 		return nil
 	}
+	next := "update --apply"
+	if m.Stale != "" {
+		next = "upgrade k3s"
+	}
 	return &api.Problem{Code: api.CodeUpdateHalf, Values: api.Values{Node: p.cluster.Config.Node}, What: "the update or restart of " + p.cluster.Config.Node + " is not finished", Why: m.Failure,
-		Do: "`relevo update status` shows whether it still runs; if not, `sudo relevo update --apply` goes on from there"}
+		Do: "`relevo update status` shows where it has stopped, and `sudo relevo " + next + "` goes on from there"}
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -175,9 +176,10 @@ func TestUpdate(t *testing.T) {
 		c.waitNoProblems()
 	})
 	c.run("a package fails, and then its unit", func(t *testing.T) {
-		publishDoor(t, repository, 3, "exit 7")
+		publishDoor(t, repository, 3, "echo no key; exit 7")
 		n1.types(t, "update --apply -y", 1, "n4, step update-install", "the package door has failed", "exit status 7")
 		c.haveDoor(t, "2 2 2 3half-configured")
+		n4.must(t, "grep -q 'no key' "+step.Dir+"/apt.log")
 		n1.types(t, "reboot n4 -y", 1, "does not restart, since the package door is half-configured")
 		n2.types(t, "status", 3, "the update or restart of n4 is not finished")
 		publishDoor(t, repository, 4, "[ $(hostname) != n4 ] || { systemctl daemon-reload; systemctl start door || true; }")
@@ -209,15 +211,15 @@ func TestUpdate(t *testing.T) {
 		b.See("The maintenance ended")
 		c.haveDoor(t, "6 6 6 6")
 
-		boot := n4.must(t, bootID)
+		boot := n4.must(t, "systemd-run --quiet -pExecStop='sleep 20' -pBefore=relevo.service -r true; "+bootID) // a shutdown that the page can see
 		b.Press("Boards")
 		b.Wait(`document.querySelector('#board-n4 button')`)
 		b.Eval(`document.querySelector('#board-n4 button').click()`) // each board has one of that name
 		b.See("Its applications stop until it is back.")
 		b.Press("Restart")
-		n4.waitPrints(t, bootID+" | grep -c "+boot+" || true", "0")
-		if j := n1.waitJob(t); j.State != api.JobDone {
-			t.Error(j.Error)
+		b.See("n4 is restarting, as planned.")
+		if j := n1.waitJob(t); j.State != api.JobDone || n4.must(t, bootID) == boot {
+			t.Errorf("n4 has not restarted: %s", j.Error)
 		}
 	})
 	c.run("relevo itself", func(t *testing.T) {
@@ -318,5 +320,6 @@ func (n *node) shortenCertificate(t *testing.T, name string, left time.Duration)
 	own.Leaf.NotAfter = time.Now().Add(left)
 	der, err := x509.CreateCertificate(rand.Reader, own.Leaf, ca.Leaf, own.PrivateKey.(*ecdsa.PrivateKey).Public(), ca.PrivateKey)
 	ok(t, err)
-	ok(t, n.WriteFile(within(t, 10*time.Second), dir+name+".crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644))
+	ok(t, n.WriteFile(within(t, 10*time.Second), "/root/new.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644))
+	n.must(t, "mv /root/new.crt "+dir+name+".crt") // standbys would miss a temporary file there
 }

@@ -75,7 +75,7 @@ func aptFailure(out string, err error) error {
 	for i, line := range lines {
 		switch {
 		case strings.HasPrefix(line, "dpkg: error processing") && len(packages) > 0 && i+1 < len(lines):
-			return fmt.Errorf("the package %s has failed: %s; /var/log/apt/term.log there has more: mend that, or remove the package, "+
+			return fmt.Errorf("the package %s has failed: %s; "+aptLog+" there has what it said: mend that, or remove the package, "+
 				"or go back with `sudo apt-get install %s=VERSION` and `sudo apt-mark hold %[3]s`",
 				strings.Join(packages, ", "), strings.TrimSpace(lines[i+1]), packages[0])
 		case strings.HasPrefix(line, "E: "), strings.HasPrefix(line, "dpkg: error:"), strings.HasPrefix(line, "dpkg: unrecoverable"):

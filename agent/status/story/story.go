@@ -57,8 +57,8 @@ type Teller struct {
 // event has its time by the monotonic clock, since a board without a clock of its own is set after its start.
 type event struct {
 	subject
-	at time.Time
-	up bool
+	at          time.Time
+	up, planned bool
 }
 
 // New makes a Teller.
@@ -90,9 +90,10 @@ func (t *Teller) Run(ctx context.Context) error {
 
 // look notes what is not as it was at the last look. A service is down if its check fails, or if it is missing.
 func (t *Teller) look(members []gossip.Member, entries []catalog.Entry) {
-	up := map[subject]bool{}
+	up, planned := map[subject]bool{}, map[subject]bool{}
 	for _, m := range members {
 		up[subject{node: m.Node}] = m.Status == gossip.Alive
+		planned[subject{node: m.Node}] = m.Tags[cluster.TagRestarts] != ""
 	}
 	for _, e := range entries {
 		s := subject{e.Node, e.Name}
@@ -107,12 +108,12 @@ func (t *Teller) look(members []gossip.Member, entries []catalog.Entry) {
 	now := time.Now()
 	for s, was := range t.up {
 		if was != up[s] {
-			news = append(news, event{s, now, !was})
+			news = append(news, event{s, now, !was, was && planned[s]})
 		}
 	}
 	for s, is := range up {
 		if _, known := t.up[s]; is && !known && now.Sub(t.started) > settled {
-			news = append(news, event{s, now, true})
+			news = append(news, event{s, now, true, false})
 		}
 	}
 	t.up = up
@@ -130,7 +131,7 @@ func (t *Teller) own() notes {
 	now := t.cluster.Now().UTC()
 	n := notes{Since: now.Add(-time.Since(t.started))}
 	for _, e := range t.events {
-		n.Events = append(n.Events, api.Happening{At: now.Add(-time.Since(e.at)), Up: e.up, Node: e.node, Service: e.service})
+		n.Events = append(n.Events, api.Happening{At: now.Add(-time.Since(e.at)), Up: e.up, Node: e.node, Service: e.service, Planned: e.planned})
 	}
 	if len(n.Events) == maxEvents {
 		n.Since = n.Events[0].At

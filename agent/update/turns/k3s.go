@@ -97,6 +97,11 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to plan.Relea
 		j.Obstacles = append(j.Obstacles, why)
 		return j.Seal()
 	}
+	begun := slices.ContainsFunc(boards, func(b Board) bool { return b.Upgrading || b.K3s != "" && b.K3s != c.Serves() })
+	if i := slices.IndexFunc(boards, func(b Board) bool { return b.Unfinished }); i >= 0 && !begun {
+		j.Obstacles = append(j.Obstacles, "an update has stopped on "+boards[i].Node+": `sudo relevo update --apply` finishes that first")
+		return j.Seal()
+	}
 	j.Version = to.Version
 	args := func(b Board) Args {
 		return Args{Args: plan.Args{Version: to.Version, Giver: c.Here, Name: b.Name}}

@@ -113,6 +113,7 @@ func (c Cluster) begin(verb api.Verb, only string) (j *plan.Builder, boards []Bo
 			j.Obstacles = append(j.Obstacles, b.Node+" does not answer: switch it on; if it is gone for good, `sudo relevo remove "+b.Node+"`")
 		case b.Upgrading && verb != api.VerbUpgrade: // its new program must not start before the new server
 			j.Obstacles = append(j.Obstacles, "an upgrade of k3s has stopped on "+b.Node+": `sudo relevo upgrade k3s` finishes that first")
+			out.Waits = &b.Waiting
 		case b.Absent != "" && (only != "" || b.Role == api.RoleMaster): // the master drains the others
 			j.Obstacles = append(j.Obstacles, b.Node+": "+b.Absent)
 		case b.Absent != "":
@@ -188,6 +189,11 @@ func Renewal(c Cluster) api.Job {
 // Reboots plans the restart of a board, or with "" of all.
 func Reboots(c Cluster, spec api.UpdateSpec, only string) api.Job {
 	j, boards := c.begin(api.VerbReboot, only)
+	for _, b := range c.Boards {
+		if b.Silent && b.Voter && len(boards) == 1 && boards[0].Voter {
+			j.Warnings = append(j.Warnings, "the voter "+b.Node+" does not answer, and no board restarts while the master needs its vote")
+		}
+	}
 	for _, b := range boards {
 		j.Next()
 		j.Add(b.Node, Args{Args: plan.Args{Name: b.Name}, Turn: Turn{Reboot: true, Evict: evict(spec)}}, Reboot, Check)

@@ -70,6 +70,8 @@ func TestPlans(t *testing.T) {
 		"an upgrade":            {upgrade(next, nil), "d:backup,download | d:fetch b:fetch c:fetch a:fetch | b:replace,rehearse | c:replace | b:switchover | a:" + rest + " | c:" + rest + " | b:" + rest + " | d:" + rest + " | d:finish"},
 		"before a switchover":   {upgrade(next, func(_, _, c, _ *Board) { c.K3s = next }), "c:replace,rehearse | b:replace | c:switchover"},
 		"after it":              {upgrade(next, func(a, b, c, _ *Board) { a.K3s, b.K3s, c.K3s, c.Unfinished = next, next, next, true }), " d:download | d:fetch | d:" + rest + " | c:" + rest + " | c:finish d:finish []"},
+		"half an update":        {upgrade(old, func(_, b, _, _ *Board) { b.Unfinished = true }), " [an update has stopped on b"},
+		"a voter is off":        {Reboots(shelf(func(_, _, c, _ *Board) { c.Silent = true }), api.UpdateSpec{}, "b"), "[] [the voter c"},
 		"no backup":             {upgrade(next, func(_, _, _, d *Board) { d.BacksUp = false }), "add --no-backup"},
 		"nothing to do":         {upgrade(old, nil), "^ [] []"},
 		"too far":               {upgrade("v1.37.0+k3s1", nil), "type `sudo relevo upgrade k3s v1.36` first"},

@@ -129,7 +129,8 @@ const actions = {
 export function action(name, node) {
   const [role, begin] = actions[name];
   const title = t(`action.${name}`);
-  return may(role) && button(title, () => begin(title, node), {'aria-label': node && `${title}: ${node}`});
+  const needless = name === 'lost' && known.status.problems?.some(p => p.code === 'board-restarts' && p.values.node === node);
+  return may(role) && !needless && button(title, () => begin(title, node), {'aria-label': node && `${title}: ${node}`});
 }
 
 // commands turns each command in a sentence of the agent into a button, or else lets it be copied.

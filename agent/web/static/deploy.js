@@ -33,7 +33,7 @@ function line(job, {node, role}) {
   const now = steps.find(s => s.state !== 'done');
   const text = !now ? t('done') : now.state === 'planned' ? job.state === 'running' && t('deploy.waits')
     : now.state === 'failed' ? t('deploy.step.failed', {step: word('step', now.name)}) : word('step', now.name);
-  return steps.length > 0 && h('li', h('strong', node), ' ', badge(now?.state === 'failed' ? 'critical' : tones[role] ?? 'off', word('role', role)),
+  return steps.length > 0 && h('li', h('strong', node), ' ', job.verb.startsWith('deploy') && badge(now?.state === 'failed' ? 'critical' : tones[role] ?? 'off', word('role', role)),
     h('progress', {max: steps.length, value: now ? steps.indexOf(now) : steps.length, 'aria-label': node}),
     h('p.quiet', text, now?.state === 'running' && [now.note && [': ', said(now.note)], now.total_bytes && `, ${number(Math.round(100 * (now.bytes ?? 0) / now.total_bytes))} %`]));
 }

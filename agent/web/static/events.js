@@ -36,8 +36,8 @@ const masters = () => (known.history?.changes ?? []).map(c => ({at: c.at, tone: 
   h('p', button(t('event.why'), () => toggle(c.term), {'aria-expanded': `${opened.has(c.term)}`})),
   opened.has(c.term) && explanation(c, opened.get(c.term))]}));
 
-const comings = () => (known['history/events']?.events ?? []).map(e => ({at: e.at, tone: e.up ? 'ok' : e.service ? 'warning' : 'critical', draw: () =>
-  h('p', t(`event.${e.service ? 'service' : 'board'}.${e.up ? 'up' : 'down'}`, {...e, service: apart(e.service)}),
+const comings = () => (known['history/events']?.events ?? []).map(e => ({at: e.at, tone: e.up ? 'ok' : e.planned ? 'off' : e.service ? 'warning' : 'critical', draw: () =>
+  h('p', t(`event.${e.service ? 'service' : 'board'}.${e.up ? 'up' : e.planned ? 'restarts' : 'down'}`, {...e, service: apart(e.service)}),
     e.service && e.node && [' ', badge('off', e.node)])}));
 
 const conditions = () => Object.entries(known['health/day']?.nodes ?? {}).flatMap(([node, day]) => (day.changes ?? []).map(c => ({

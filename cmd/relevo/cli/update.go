@@ -145,5 +145,8 @@ func showTurns(p *page, job *api.Job) {
 		p.table([]string{"BOARD", "STEPS"}, rows)
 		p.line()
 	}
+	if len(rows) > 0 && job.Verb == api.VerbReboot {
+		p.text("A master hands over first. Applications are away until their board is back.")
+	}
 	showRemarks(p, job)
 }
