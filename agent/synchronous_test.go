@@ -202,7 +202,7 @@ func TestWholeUnprotected(t *testing.T) {
 			{"no queue here", func(on bool) {
 				n1.set(func() { n1.noQueue = map[bool]error{true: errors.New("no queue here")}[on] })
 				n1.setSynchronous(false)
-				n1.confirmedBy()
+				w.until(time.Minute, "the rule is gone, so that the next needs a queue", func() bool { return !(*testGate)(n1).IsShut() })
 				n1.setSynchronous(true)
 			}},
 		} {
