@@ -2,7 +2,7 @@
 
 import {h, show} from './dom.js';
 import {t, word, number} from './words.js';
-import {ask, known, link, may, hurry} from './cluster.js';
+import {ask, known, link, may, hurry, restarts} from './cluster.js';
 import {badge, button, copyable, said} from './parts.js';
 import {picture, waiting} from './deploy.js';
 
@@ -129,8 +129,7 @@ const actions = {
 export function action(name, node) {
   const [role, begin] = actions[name];
   const title = t(`action.${name}`);
-  const needless = name === 'lost' && known.status.problems?.some(p => p.code === 'board-restarts' && p.values.node === node);
-  return may(role) && !needless && button(title, () => begin(title, node), {'aria-label': node && `${title}: ${node}`});
+  return may(role) && !(name === 'lost' && restarts(node)) && button(title, () => begin(title, node), {'aria-label': node && `${title}: ${node}`});
 }
 
 // commands turns each command in a sentence of the agent into a button, or else lets it be copied.

@@ -2,10 +2,10 @@
 
 import {h} from './dom.js';
 import {t, word, number, ago, between} from './words.js';
-import {known} from './cluster.js';
+import {known, restarts} from './cluster.js';
 import {badge, details, waiting} from './parts.js';
 import {action} from './actions.js';
-import {condition} from './problems.js';
+import {condition, problem} from './problems.js';
 
 export const questions = ['members', 'health', 'health/day'];
 const height = 100;
@@ -43,14 +43,15 @@ function figures(report, day = {}) {
 
 function card({node, report, why, role, member, wrong}) {
   const day = known['health/day']?.nodes[node];
-  const remove = action('remove', node);
+  const restarting = restarts(node);
+  const remove = !restarting && action('remove', node);
   const failed = member?.status === 'failed' && member.since;
-  return h(`li.card.edge.${!report ? 'critical' : wrong.length ? 'warning' : 'ok'}`, {id: `board-${node}`},
+  return h(`li.card.edge.${!report && !restarting ? 'critical' : !report || wrong.length ? 'warning' : 'ok'}`, {id: `board-${node}`},
     h('div.row', h('h2.large', node), report && role && role !== 'voter' && badge(role === 'master' ? 'main' : 'off', word('role', role)),
       (member?.voter || member?.reserve) && badge('off', t(member.voter ? 'role.voter' : 'role.reserve'))),
     h('p.quiet', h('bdi', report?.board.model)),
-    h('div', !report && h('div.note', h('p', h('strong', failed ? t('silent.since', {ago: ago(member.since)}) : t('silent'))),
-      h('p', t('board.check')), !failed && details([why])),
+    h('div', !report && (restarting ? h('div.note', problem(restarting)) : h('div.note', h('p', h('strong', failed ? t('silent.since', {ago: ago(member.since)}) : t('silent'))),
+      h('p', t('board.check')), !failed && details([why]))),
     wrong.map(c => h('div.note', condition(c)))),
     report && figures(report, day),
     h('p.quiet.span', report && day?.load && t('chart.span', {span: between(0, day.load.length * known['health/day'].step_seconds * 1000)})),

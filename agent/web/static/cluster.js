@@ -114,3 +114,6 @@ export async function refresh(questions) {
 
 // stale reports whether the screen may show what is no longer true.
 export const stale = () => Boolean(link.failures.status) || link.heard > 0 && Date.now() - link.heard > 25000;
+
+// restarts returns the problem that tells of a board's planned restart, if there is one.
+export const restarts = node => known.status?.problems?.find(p => p.code === 'board-restarts' && p.values.node === node);
