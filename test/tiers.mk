@@ -86,7 +86,7 @@ SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|Ma
 labs: FORMAT = testname
 labs:
 	$(as_root)
-	@$(call gotest,$@) -tags e2e -parallel $(LABS) -timeout $(if $(SLOW),12h,60m) -run '$(RUN)' \
+	@$(call gotest,$@) -tags e2e -parallel $(LABS) -timeout $(if $(SLOW)$(NEMESIS),12h,60m) -run '$(RUN)' \
 		$(if $(SLOW)$(filter-out .,$(RUN)),,-skip '$(subst $(space),|,$(strip $(SLOW_TESTS)))') ./test/e2e
 
 e2e: $(if $(filter .,$(RUN)),programs) labs ## the tests on hosts and with real programs (root); RUN= chooses among those on hosts

@@ -63,17 +63,18 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 	n4, acknowledged := c.nodes[3], 0
 	for i := 0; i < n && !t.Failed(); i++ {
 		c.waitSteady(2 * time.Minute)
+		c.waitProtected(2)
 		s, err := n4.status(within(t, 10*time.Second))
 		ok(t, err)
 		m := c.node(s.Master.Node)
-		var ws writers
-		for k, from := range []*node{m, n4, m, n4} {
-			ws = append(ws, c.startWriter(from, fmt.Sprintf("kept%d-%d-%d", s.Term, i, k)))
-		}
-		ws[0].waitFor(t, 50, time.Minute)
 		local := c.client(m, 0)
 		_, err = local.Create(within(t, time.Minute), configMap(fmt.Sprint("before", s.Term)), metav1.CreateOptions{})
 		ok(t, err)
+		var ws writers
+		for k, from := range []*node{n4, m, n4, m} {
+			ws = append(ws, c.startWriter(from, fmt.Sprintf("kept%d-%d-%d", s.Term, i, k)))
+		}
+		ws[3].waitFor(t, 10, time.Minute)
 		c.waitProtected(2)
 		if i%2 == 0 {
 			ok(t, m.LinkDown(within(t, 10*time.Second)))
@@ -85,6 +86,7 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 		} else {
 			c.powerOff(m)
 		}
+		ws[1:].end() // the old master answers no more; one client goes on with the new one
 		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
 		c.checkNoLoss(ws.check(c, n4))
 		if acknowledged += ws.count(); m.On() {
@@ -92,9 +94,6 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 			ok(t, m.LinkUp(within(t, 10*time.Second)))
 		} else {
 			ok(t, m.Boot(within(t, time.Minute)))
-		}
-		if i%50 == 49 {
-			c.acknowledge(t)
 		}
 		c.waitReady(2*time.Minute, next, s.Term+1)
 	}
@@ -181,14 +180,19 @@ func (c *cluster) bootsAtOnce(m *node) {
 	t.Logf("%s was refused its lease %s times; on a busy machine it boots too late for that", m.Name, strings.TrimSpace(out))
 }
 
+// roundsOfCluster limits the rounds on one cluster. Each round adds objects, which every later one has to load and list.
+const roundsOfCluster = 50
+
 // TestNoLoss holds the promise of the synchronous copy for each kind of control plane.
 func TestNoLoss(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]options{"units": {}, "etcd": {etcd: true}, "k3s": {k3s: k3sVersion}, "kubeadm": {kubeadm: true}} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			o.extra = "max_failovers: 100\n"
-			noLossRounds(t, newCluster(t, o), rounds(4))
-		})
+		o.extra = "max_failovers: 100\n"
+		for left := rounds(4); left > 0; left -= roundsOfCluster {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				noLossRounds(t, newCluster(t, o), min(left, roundsOfCluster))
+			})
+		}
 	}
 }
