@@ -91,6 +91,9 @@ func TestWholePlannedRestart(t *testing.T) {
 		if p := s.Problems; err != nil || len(p) != 2 || p[0].Code != api.CodeWritesUnprotected || p[1].Code != api.CodeBoardRestarts || !strings.Contains(p[1].Why, "a failover would not work") {
 			t.Errorf("while it restarts: %+v, %v", s.Problems, err)
 		}
+		if w := s.Writes; w == nil || w.Why != "n2 restarts on purpose" || strings.Contains(w.Do, "switch") {
+			t.Errorf("the writes while it restarts: %+v", w)
+		}
 		told, err := component[*story.Teller](n1).Events(t.Context())
 		if err != nil || len(told.Events) == 0 || !told.Events[0].Planned {
 			t.Errorf("the story: %+v, %v", told, err)

@@ -67,6 +67,9 @@ func (in observations) addViews(e *api.Explanation) {
 	}
 	if f := in.answers[in.view.Arbiter].Forecast; f != nil {
 		e.Arbiter, e.Possible, e.To, e.Over, e.Wait, e.Why, e.Notes, e.Holder = in.view.Arbiter, f.Possible, f.To, f.Over, f.Wait, f.Why, f.Notes, f.Evidence
+		if why := in.tooEarly(f); why != nil {
+			e.Why = why
+		}
 		if why := in.masterTakesQuorum(); why != "" && e.Possible { // the arbiter judges standbys, not the voters
 			e.Possible, e.Why = false, append(slices.Clone(e.Why), why)
 		}

@@ -2,11 +2,14 @@ package status
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/failover/mastership"
 )
 
 // TestMasterAmongLastVoters loses one voter of three while the master votes. Nobody could follow the
@@ -17,16 +20,33 @@ func TestMasterAmongLastVoters(t *testing.T) {
 		t.Errorf("with all voters: %+v", s.Failover)
 	}
 	st.off = 1
-	s := merge(st.observed())
+	in := st.observed()
+	in.answers[in.view.Arbiter].Forecast.Settling = true // waiting brings no voter back
+	s := merge(in)
 	if s.Failover.Possible || len(s.Standbys) == 0 || !s.Standbys[0].Ready {
 		t.Errorf("with two of three voters: %+v, %+v", s.Failover, s.Standbys)
 	}
-	for _, p := range s.Problems {
-		if p.What == "a failover would not work now" && strings.Contains(p.Why, "n1 is one of the last voters online") && strings.Contains(p.Do, "switch v3 on") {
-			return
-		}
+	tellsIt := func(p api.Problem) bool {
+		return p.What == "a failover would not work now" && strings.Contains(p.Why, "n1 is one of the last voters online") && strings.Contains(p.Do, "switch v3 on")
 	}
-	t.Errorf("no problem tells it: %+v", s.Problems)
+	if !slices.ContainsFunc(s.Problems, tellsIt) {
+		t.Errorf("no problem tells it: %+v", s.Problems)
+	}
+	in.restarting = []string{"v3"}
+	if p := merge(in).Problems; slices.ContainsFunc(p, tellsIt) {
+		t.Errorf("while the voter restarts on purpose: %+v", p)
+	}
+}
+
+// TestNewArbiter has status and explain give the same reason while the arbiter has not heard the standbys.
+func TestNewArbiter(t *testing.T) {
+	in := healthy()
+	*in.answers[in.view.Arbiter].Forecast = mastership.Forecast{Young: true, Why: []string{nobodyReady}}
+	var e api.Explanation
+	in.addViews(&e)
+	if why := merge(in).Failover.Why; !slices.Equal(why, e.Why) || len(why) != 1 || !strings.Contains(why[0], "has not heard every standby yet") {
+		t.Errorf("status says %q, and explain %q", why, e.Why)
+	}
 }
 
 // TestNoStandbyLeft loses the only standby. Waiting does not help then, also just after a change of master.

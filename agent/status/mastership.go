@@ -130,7 +130,8 @@ func (in observations) knownLost() bool {
 // standby needs.
 func (in observations) failoverProblem(s api.Status, told func(node string) bool) api.Problem {
 	why := strings.Join(ownReasons(s), "; ")
-	if f := in.answers[in.view.Arbiter].Forecast; f != nil && f.Settling && s.Pause == nil && len(s.Standbys) > 0 && !strings.Contains(why, mustAcknowledge) {
+	lasts := s.Pause != nil || len(s.Standbys) == 0 || strings.Contains(why, mustAcknowledge) || strings.Contains(why, lastVoters)
+	if f := in.answers[in.view.Arbiter].Forecast; f != nil && f.Settling && !lasts {
 		return api.Problem{Severity: api.Warning, Code: api.CodeNoFailoverWait, What: "a failover is not possible yet", Why: why, Do: "wait some seconds: the master or the arbiter changed a moment ago"}
 	}
 	code, node, do := in.failoverAdvice(s, told)

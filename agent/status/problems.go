@@ -106,7 +106,7 @@ func checkProblems(st api.Standby) []api.Problem {
 
 // excuse puts one problem in the place of those that follow from a planned restart, whose advice would disturb it.
 func (in observations) excuse(all problemList) problemList {
-	follows := []api.Code{api.CodeBoardLost, api.CodeBoardSilent, api.CodeVotersAway, api.CodeNoFailoverSwitchOn, api.CodeAppWaits, api.CodeAppWaitsLost}
+	follows := []api.Code{api.CodeBoardLost, api.CodeBoardSilent, api.CodeVotersAway, api.CodeNoFailoverSwitchOn, api.CodeNoFailoverVoters, api.CodeAppWaits, api.CodeAppWaitsLost}
 	for _, node := range in.restarting {
 		var meanwhile []string
 		all = slices.DeleteFunc(all, func(p api.Problem) bool {

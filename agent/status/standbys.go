@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -87,8 +88,8 @@ func (in observations) failover(standbys []api.Standby) api.Failover {
 		return api.Failover{Why: []string{"there is no quorum"}}
 	case f == nil:
 		return api.Failover{Why: []string{"the arbiter " + arbiter + " has not said yet whether a standby could take over: " + cmp.Or(errText(in.failed[arbiter]), "it was elected a moment ago")}}
-	case f.Young && !f.Possible && in.view.Pause.Phase == "":
-		return api.Failover{To: f.To, Why: []string{"the arbiter " + arbiter + " has not heard every standby yet, since it or the master changed a moment ago"}}
+	case in.tooEarly(f) != nil:
+		return api.Failover{To: f.To, Why: in.tooEarly(f)}
 	}
 	out := api.Failover{Possible: f.Possible, To: f.To, Why: slices.Clone(f.Why)}
 	if i := slices.IndexFunc(standbys, func(st api.Standby) bool { return st.Node == f.To }); f.Possible && i >= 0 && !standbys[i].Ready {
@@ -110,6 +111,14 @@ func (in observations) failover(standbys []api.Standby) api.Failover {
 		out.Why = []string{"the arbiter " + arbiter + " gives no reason"}
 	}
 	return out
+}
+
+// tooEarly returns what stands in the place of the reasons of an arbiter that is too new to know them; nil = they hold.
+func (in observations) tooEarly(f *mastership.Forecast) []string {
+	if !f.Young || f.Possible || in.view.Pause.Phase != "" {
+		return nil
+	}
+	return []string{"the arbiter " + in.view.Arbiter + " has not heard every standby yet, since it or the master changed a moment ago"}
 }
 
 // lastVoters is in the reason why nobody could follow a master that takes the quorum with it.

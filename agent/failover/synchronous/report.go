@@ -69,7 +69,7 @@ func (g *Guard) Writes() *api.Writes {
 		w.Why, w.Do = "the voter "+o.olderVoter+" has an older relevo, which would promote any standby", "upgrade relevo on "+o.olderVoter
 	case o.broken != nil:
 		w.Why, w.Do = "the master cannot hold the API's answers: "+o.broken.Error(),
-			"relevo tries again by itself; on a kernel without packet queues `synchronous: false` under `candidate: replica:` ends this warning"
+			"relevo tries again by itself; on a kernel that lacks a module `synchronous: false` under `candidate: replica:` ends this warning"
 	case g.machine != nil && g.machine.Stands():
 		w.Why, w.Do = "no standby confirms, and the API's answers wait until the voters have agreed to go on without", "if this stays, check the network of "+g.cluster.Config.Node+": it may be cut off"
 	default:
@@ -87,6 +87,8 @@ func (g *Guard) aboutStandbys(members []gossip.Member) (why, do string) {
 		}
 		reason, remedy := "is not ready, or has not caught up", "wait some seconds, or get "+m.Node+" ready"
 		switch at, late := g.observed.late[m.Node]; {
+		case g.cluster.Restarts(m):
+			reason, remedy = "restarts on purpose", "wait until "+m.Node+" is back"
 		case m.Status != gossip.Alive:
 			reason, remedy = "is lost", "switch "+m.Node+" on"
 		case m.Tags[cluster.TagConfirms] == "":
