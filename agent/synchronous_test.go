@@ -179,6 +179,13 @@ func TestWholeGateOutlivesAgent(t *testing.T) {
 			w.until(3*time.Second, "the request is answered", func() bool { return len(n1.acknowledged()) == had+1 })
 		}
 		n1.confirmedBy("n2")
+		h, err := n1.ask().History(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if notes := strings.Join(h.Changes[0].Notes, "\n"); strings.Count(notes, "n1 promoted in") != 1 || strings.Count(notes, "n1 resumed its term in") != 2 {
+			t.Errorf("after two restarts the history has:\n%s", notes)
+		}
 		n2.shutdown()
 		if n1.request(); (*testGate)(n1).IsShut() {
 			n1.answersAll(100 * time.Millisecond) // a standby that stops in order leaves first
