@@ -200,6 +200,9 @@ func (q *diffLost) noDatastore(f lost.Found) error {
 	if slices.Contains(f.Terms, q.term) {
 		return fmt.Errorf("this host keeps no datastore from before term %d: run this on the host that was the master before that term (`relevo history`); after a planned change that lost nothing, none is kept", q.term)
 	}
+	if slices.Contains(f.Terms, q.term+1) {
+		return fmt.Errorf("nothing is known from before term %d: for what the master of that term has lost, name the next one: `sudo relevo diff-lost %d`", q.term, q.term+1)
+	}
 	known := "it has only its present term"
 	if len(f.Terms) > 0 {
 		var terms []string

@@ -121,6 +121,7 @@ func TestDiffLost(t *testing.T) {
 	}{
 		{[]string{"2", "--write", filepath.Join(dir, "out")}, exitError, "not empty"},
 		{[]string{"4"}, exitError, "this host keeps no datastore from before term 4"},
+		{[]string{"1"}, exitError, "name the next one: `sudo relevo diff-lost 2`"},
 		{[]string{"9"}, exitError, "term 9 is not in the history"},
 		{[]string{"--write", "x"}, exitError, "need a TERM"},
 		{[]string{"seven"}, exitUsage, `not "seven"`},
