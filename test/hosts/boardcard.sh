@@ -84,7 +84,7 @@ mount --move /dev /root/dev
 exec switch_root /root /sbin/init
 EOF
 
-# starter FLAVOUR MODULES… makes the kernel and the initramfs of a model.
+# starter FLAVOUR MODULES… makes the kernel and the initramfs of a model. The card has no modules.
 starter() {
 	flavour=$1
 	shift
@@ -92,7 +92,7 @@ starter() {
 	install init initramfs/
 	cp root/bin/busybox initramfs/bin/
 	modprobe -C /dev/null -d "$fetched/$flavour" -S "$(ls "$fetched/$flavour/lib/modules")" --show-depends -a \
-		crc32c_generic ext4 vfat nls_cp437 nls_ascii "$@" >modules
+		crc32c_generic ext4 vfat nls_cp437 nls_ascii nft_queue nfnetlink_queue tcp_diag "$@" >modules
 	awk '$1 == "insmod" && !seen[$2]++ { printf "%02d %s\n", ++n, $2 }' modules | while read -r n file; do
 		cp "$file" "initramfs/modules/$n-${file##*/}"
 	done

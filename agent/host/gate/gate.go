@@ -17,6 +17,8 @@ import (
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
 	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/host/sockets"
 )
 
 // queueNumber is that of the peer port, and far from the first ones, which other programs take.
@@ -62,6 +64,10 @@ func hasReader() bool {
 
 // Shut puts the rule in force. The caller closes the queue, which leaves the rule as it is.
 func (g *Gate) Shut() (Queue, error) {
+	// Without this list silence would fail, and the last answers of an API that has stopped would leave unconfirmed.
+	if _, err := sockets.Of(g.ports[0], sockets.Closing); err != nil {
+		return nil, fmt.Errorf("the kernel lacks tcp_diag: %w", err)
+	}
 	q, err := listen(g)
 	if err != nil {
 		return nil, fmt.Errorf("the kernel has no packet queue (nfnetlink_queue): %w", err)

@@ -154,4 +154,9 @@ func TestLastWords(t *testing.T) {
 	if server.Write([]byte{1}); !arrives(client, time.Minute) {
 		t.Error("the next API is not heard")
 	}
+	if _, err := exec.LookPath("nft"); err == nil { // the emulated boards have none
+		if out, err := exec.Command("sh", "-ec", "saved=$(nft list table inet relevo_late); nft flush ruleset; echo \"$saved\" | nft -f -").CombinedOutput(); err != nil {
+			t.Errorf("a saved firewall does not load: %v\n%s", err, out)
+		}
+	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/host/sockets"
 )
@@ -26,6 +27,7 @@ const silenceFor = 3 * time.Minute
 func silence() error {
 	c := new(nftables.Conn)
 	var left []nftables.SetElement
+	pad := make([]byte, 2) // each part of a key fills a register
 	for i, port := range heldPorts() {
 		chain := resetChain(gateTable)
 		if i == 0 {
@@ -38,19 +40,21 @@ func silence() error {
 		}
 		for _, s := range list {
 			if s.Orphan && s.Unsent > 1 {
-				left = append(left, nftables.SetElement{Key: append(portBytes(port), portBytes(s.Remote.Port())...), Timeout: silenceFor})
+				left = append(left, nftables.SetElement{Key: slices.Concat(portBytes(port), pad, portBytes(s.Remote.Port()), pad), Timeout: silenceFor})
 			}
 		}
 	}
 	if len(left) > 0 {
 		c.AddTable(lateTable)
-		set := &nftables.Set{Table: lateTable, Name: "ports", KeyType: nftables.TypeMark, HasTimeout: true}
+		// The type is one that nft can read again, or a firewall that is saved with this table would not load.
+		set := &nftables.Set{Table: lateTable, Name: "connections", KeyType: nftables.MustConcatSetType(nftables.TypeInetService, nftables.TypeInetService), HasTimeout: true}
 		if err := c.AddSet(set, left); err != nil {
 			return err
 		}
 		chain := c.AddChain(resetChain(lateTable))
 		c.FlushChain(chain)
-		addReset(c, chain, header(0, 4), &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID})
+		remotePort := &expr.Payload{DestRegister: unix.NFT_REG32_01, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}
+		addReset(c, chain, header(0, 2), remotePort, &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID})
 	}
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("reset the connections of the API that has stopped: %w", err)
