@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/google/nftables"
@@ -107,21 +108,30 @@ func replace(c *nftables.Conn, t *nftables.Table) {
 	c.AddTable(t)
 }
 
-// rules returns those of the gate. Flags do not tell whether a packet has data, so there is a rule for each length
-// of the header. It reads the byte after that, and does not match if there is none.
+// accept lets a packet go on to the next chain.
+var accept = &expr.Verdict{Kind: expr.VerdictAccept}
+
+// rules returns those of the gate.
 func (g *Gate) rules(queue expr.Any) [][]expr.Any {
-	accept := &expr.Verdict{Kind: expr.VerdictAccept}
 	otherPort := isTCP(expr.CmpOpEq)
 	for _, port := range g.ports {
 		otherPort = append(otherPort, header(0, 2), compare(expr.CmpOpNeq, portBytes(port)...))
 	}
 	rules := [][]expr.Any{append(isTCP(expr.CmpOpNeq), accept), append(otherPort, accept)}
-	for words := range byte(11) {
-		words += 5
-		rules = append(rules, append(isTCP(expr.CmpOpEq), header(12, 1), &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{0xf0}, Xor: []byte{0}},
-			compare(expr.CmpOpEq, words<<4), header(4*uint32(words), 1), compare(expr.CmpOpGte, 0), queue))
+	for _, match := range withData() {
+		rules = append(rules, slices.Concat(isTCP(expr.CmpOpEq), match, []expr.Any{queue}))
 	}
 	return rules
+}
+
+// withData returns the matches of which a packet with data has one. Flags do not tell that, so there is one for each
+// length of the header. It reads the byte after that, and does not match if there is none.
+func withData() (matches [][]expr.Any) {
+	for words := byte(5); words <= 15; words++ {
+		matches = append(matches, []expr.Any{header(12, 1), &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{0xf0}, Xor: []byte{0}},
+			compare(expr.CmpOpEq, words<<4), header(4*uint32(words), 1), compare(expr.CmpOpGte, 0)})
+	}
+	return matches
 }
 
 func isTCP(op expr.CmpOp) []expr.Any {

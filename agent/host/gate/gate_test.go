@@ -44,10 +44,15 @@ func must(t *testing.T, err error) {
 // connect returns both ends of a connection to an address, which only gets made if packets without data pass.
 func connect(t *testing.T, address string) (server, client net.Conn) {
 	t.Helper()
+	return connectFrom(t, nil, address)
+}
+
+func connectFrom(t *testing.T, from net.Addr, address string) (server, client net.Conn) {
+	t.Helper()
 	l, err := net.Listen("tcp", address)
 	must(t, err)
 	defer l.Close()
-	client, err = net.DialTimeout("tcp", address, time.Minute)
+	client, err = (&net.Dialer{LocalAddr: from, Timeout: time.Minute}).Dial("tcp", address)
 	must(t, err)
 	server, err = l.Accept()
 	must(t, err)
@@ -131,10 +136,12 @@ func TestLastWords(t *testing.T) {
 	if !inOwnNetwork(t) {
 		return
 	}
+	var ports []int
 	for _, c := range []struct{ agent, stopped, unread bool }{{false, false, false}, {true, true, false}, {false, true, false}, {true, true, true}} {
 		q, err := New(6443).Shut()
 		must(t, err)
 		server, client := connect(t, "127.0.0.1:6443")
+		ports = append(ports, client.LocalAddr().(*net.TCPAddr).Port)
 		held(t, q, server, client)
 		if c.unread { // then the kernel keeps no socket
 			client.Write([]byte{1})
@@ -150,9 +157,11 @@ func TestLastWords(t *testing.T) {
 			t.Errorf("%+v: the client has read %d bytes: %v", c, n, err)
 		}
 	}
-	server, client := connect(t, "127.0.0.1:6443")
-	if server.Write([]byte{1}); !arrives(client, time.Minute) {
-		t.Error("the next API is not heard")
+	for _, port := range ports { // a new client may have the port of one that was reset
+		server, client := connectFrom(t, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2), Port: port}, "127.0.0.1:6443")
+		if server.Write([]byte{1}); !arrives(client, time.Minute) {
+			t.Error("the next API is not heard")
+		}
 	}
 	if _, err := exec.LookPath("nft"); err == nil { // the emulated boards have none
 		if out, err := exec.Command("sh", "-ec", "saved=$(nft list table inet relevo_late); nft flush ruleset; echo \"$saved\" | nft -f -").CombinedOutput(); err != nil {

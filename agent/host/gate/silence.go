@@ -45,19 +45,35 @@ func silence() error {
 		}
 	}
 	if len(left) > 0 {
-		c.AddTable(lateTable)
-		// The type is one that nft can read again, or a firewall that is saved with this table would not load.
-		set := &nftables.Set{Table: lateTable, Name: "connections", KeyType: nftables.MustConcatSetType(nftables.TypeInetService, nftables.TypeInetService), HasTimeout: true}
-		if err := c.AddSet(set, left); err != nil {
+		if err := addLate(c, left); err != nil {
 			return err
 		}
-		chain := c.AddChain(resetChain(lateTable))
-		c.FlushChain(chain)
-		remotePort := &expr.Payload{DestRegister: unix.NFT_REG32_01, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}
-		addReset(c, chain, header(0, 2), remotePort, &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID})
 	}
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("reset the connections of the API that has stopped: %w", err)
+	}
+	return nil
+}
+
+// addLate adds the table for the sockets that are left, which it knows by their two ports. This host may be the master
+// again before they end, and a new client may have such a port. So only data from a socket without a program is reset.
+func addLate(c *nftables.Conn, left []nftables.SetElement) error {
+	c.AddTable(lateTable)
+	// The type is one that nft can read again, or a firewall that is saved with this table would not load.
+	set := &nftables.Set{Table: lateTable, Name: "connections", KeyType: nftables.MustConcatSetType(nftables.TypeInetService, nftables.TypeInetService), HasTimeout: true}
+	if err := c.AddSet(set, left); err != nil {
+		return err
+	}
+	chain := c.AddChain(resetChain(lateTable))
+	c.FlushChain(chain)
+	remotePort := &expr.Payload{DestRegister: unix.NFT_REG32_01, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}
+	otherPorts := append(isTCP(expr.CmpOpEq), header(0, 2), remotePort, &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID, Invert: true})
+	hasOwner := []expr.Any{&expr.Meta{Key: expr.MetaKeySKUID, Register: 1}, compare(expr.CmpOpNeq, 0xff, 0xff, 0xff, 0xff)} // the kernel finds none for a closed socket
+	for _, match := range [][]expr.Any{isTCP(expr.CmpOpNeq), otherPorts, hasOwner} {
+		c.AddRule(&nftables.Rule{Table: lateTable, Chain: chain, Exprs: append(match, accept)})
+	}
+	for _, match := range withData() {
+		addReset(c, chain, match...)
 	}
 	return nil
 }
