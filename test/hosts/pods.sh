@@ -44,7 +44,7 @@ for c in $controllers; do
 	# Else all pods of a host together get as much of a busy processor as one thread of another program.
 	[ "$c" != cpu ] || echo 8192 >"$view/$group/cpu.shares"
 	echo $$ >"$view/$group/cgroup.procs"
-	umount "$view"
+	umount --lazy "$view" # systemd may be looking at the new mount
 done
 rmdir "$view"
 exec unshare --mount --cgroup --propagation=private "$0" inside "$@"
