@@ -4,8 +4,12 @@ package e2e
 
 import (
 	"fmt"
+	"net/http"
+	"sync"
 	"testing"
 	"time"
+
+	"k8s.io/client-go/rest"
 
 	"relevo.dev/relevo/test/hosts"
 )
@@ -13,7 +17,7 @@ import (
 const (
 	syncTurns  = 9 // with and without, in turns
 	syncWrites = 100
-	syncCuts   = 3
+	syncCuts   = 5
 )
 
 // synchronous measures what a synchronous copy costs, and when watches follow a new master.
@@ -41,8 +45,8 @@ func (b *bench) synchronous(p func(string, ...any)) {
 		p("%s", row)
 	}
 	p("\nSeconds from a power cut of the master, as the median of %d. The informers are client-go's, and were open before. One is on a fourth host, the other in a pod", syncCuts)
-	p("on the standby, behind address translation. An informer that is told to list again first waits for 0.8 to 1.6 s.\n")
-	p("| datastore | first write | informer on a node has it | in a pod |\n|---|---|---|---|")
+	p("on the standby, behind address translation. An informer that is told to list again first waits for 0.8 to 1.6 s. An API server writes before `/readyz` calls it ready.\n")
+	p("| datastore | first write | `/readyz` | informer on a node has the write | in a pod |\n|---|---|---|---|---|")
 	for _, row := range watches {
 		p("%s", row)
 	}
@@ -73,10 +77,11 @@ func (c *cluster) costOfConfirming(from *node, clients int) string {
 	return fmt.Sprintf("%.2f, %.2f | **%.2f** (%.2f to %.2f)", off.at(0.5), on.at(0.5), ratio.at(0.5), ratio.at(0), ratio.at(1))
 }
 
-// watchesAfterCuts returns the cells with the seconds until the first write, and until each informer has it.
+// watchesAfterCuts returns the cells with the seconds until the first write, until the API is ready, and until each
+// informer has that write.
 func (c *cluster) watchesAfterCuts(from *node) string {
 	var first sample
-	var seen [2]sample
+	var seen [3]sample
 	for i := range syncCuts {
 		c.run(fmt.Sprint("cut ", i), func(t *testing.T) {
 			c.waitSteady(2 * time.Minute)
@@ -89,15 +94,37 @@ func (c *cluster) watchesAfterCuts(from *node) string {
 			cut := c.powerOff(m)
 			written := (&race{c: c, client: from}).firstWrite(fmt.Sprint("first", i))
 			first = append(first, written.at.Sub(cut).Seconds())
-			for tick := time.Tick(10 * time.Millisecond); len(seen[0]) == i || len(seen[1]) == i; <-tick {
-				for k, inf := range informers {
-					if _, there, _ := inf.store.GetByKey("default/" + written.name); there && len(seen[k]) == i || time.Since(cut) > giveUp {
-						seen[k] = append(seen[k], time.Since(cut).Seconds())
-					}
-				}
+			events := []func() bool{c.readyz(from)}
+			for _, inf := range informers {
+				events = append(events, func() bool { _, there, _ := inf.store.GetByKey("default/" + written.name); return there })
 			}
+			var wg sync.WaitGroup
+			for k, happened := range events {
+				wg.Go(func() {
+					for tick := time.Tick(50 * time.Millisecond); !happened() && time.Since(cut) < giveUp; <-tick {
+					}
+					seen[k] = append(seen[k], time.Since(cut).Seconds())
+				})
+			}
+			wg.Wait()
+			t.Logf("first write %.1f, ready %.1f, informers %.1f and %.1f", first[i], seen[0][i], seen[1][i], seen[2][i])
 			ok(t, m.Boot(within(t, time.Minute)))
 		})
 	}
-	return fmt.Sprintf("%.1f | %.1f | %.1f", first.at(0.5), seen[0].at(0.5), seen[1].at(0.5))
+	return fmt.Sprintf("%.1f | %.1f | %.1f | %.1f", first.at(0.5), seen[0].at(0.5), seen[1].at(0.5), seen[2].at(0.5))
+}
+
+// readyz returns a function that asks the API whether it is ready.
+func (c *cluster) readyz(from place) func() bool {
+	config := c.restConfig(hosts.VIP, from, time.Second)
+	client, err := rest.HTTPClientFor(config)
+	ok(c.t, err)
+	return func() bool {
+		resp, err := client.Get(config.Host + "/readyz")
+		if err != nil {
+			return false
+		}
+		defer resp.Body.Close()
+		return resp.StatusCode == http.StatusOK
+	}
 }

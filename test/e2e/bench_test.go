@@ -62,7 +62,7 @@ func TestBench(t *testing.T) {
 		{"Race", b.race}, {"Race on SD cards", b.raceOnCards}, {"Synchronous copy and watches", b.synchronous},
 		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication", b.replication},
 		{"Backups", b.backups}, {"Idle cost", b.idle}, {"Size", b.size},
-		{"Failover with k3s and kubeadm", nil}, {"Domains", nil}, // other tests measure these
+		{"What is lost with a synchronous copy", nil}, {"Failover with k3s and kubeadm", nil}, {"Domains", nil}, // other tests measure these
 	}
 	if wanted.MatchString("Replication") {
 		b.replicaResults = b.replicaBenchmarks("FirstCopy|Idle|Tailing")
