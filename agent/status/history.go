@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
@@ -61,7 +62,7 @@ func changeOf(h quorum.Change) api.Change {
 	if silent, ok := noted(h.Notes, h.Previous+": renewed "); ok && !h.Released {
 		c.FailedAt = sanitize.Time(h.At.Add(-silent))
 	}
-	if took, ok := noted(h.Notes, h.Holder+" promoted in "); ok {
+	if took, ok := noted(h.Notes, h.Holder+" "+takeover.PromotedIn); ok {
 		c.ServedAt, c.Lossless = sanitize.Time(h.At.Add(took)), slices.Contains(h.Notes, lease.LosslessNote(h.Holder))
 	}
 	return c

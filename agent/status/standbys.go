@@ -88,8 +88,9 @@ func (in observations) failover(standbys []api.Standby) api.Failover {
 		return api.Failover{Why: []string{"there is no quorum"}}
 	case f == nil:
 		return api.Failover{Why: []string{"the arbiter " + arbiter + " has not said yet whether a standby could take over: " + cmp.Or(errText(in.failed[arbiter]), "it was elected a moment ago")}}
-	case in.tooEarly(f) != nil:
-		return api.Failover{To: f.To, Why: in.tooEarly(f)}
+	}
+	if why := in.tooEarly(f); why != nil {
+		return api.Failover{To: f.To, Why: why}
 	}
 	out := api.Failover{Possible: f.Possible, To: f.To, Why: slices.Clone(f.Why)}
 	if i := slices.IndexFunc(standbys, func(st api.Standby) bool { return st.Node == f.To }); f.Possible && i >= 0 && !standbys[i].Ready {

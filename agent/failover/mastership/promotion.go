@@ -15,7 +15,7 @@ func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover
 	s.steps.Store(&steps)
 	text := s.node + " " + takeover.Summary(steps)
 	if s.wasPromoted(term) {
-		text = strings.Replace(text, promotedIn, " resumed its term in ", 1)
+		text = strings.Replace(text, takeover.PromotedIn, "resumed its term in ", 1)
 	}
 	if results := resultsOf(steps); results != "" {
 		text += "; " + results
@@ -31,13 +31,10 @@ func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover
 	}
 }
 
-// promotedIn follows the host's name in the note of a promotion.
-const promotedIn = " promoted in "
-
 // wasPromoted reports whether the history has this host's promotion for a term. An agent that restarts takes the steps again.
 func (s *Supervisor) wasPromoted(term uint64) bool {
 	return slices.ContainsFunc(s.cluster.Quorum.State().History, func(c quorum.Change) bool {
-		return c.Term == term && slices.ContainsFunc(c.Notes, func(note string) bool { return strings.HasPrefix(note, s.node+promotedIn) })
+		return c.Term == term && slices.ContainsFunc(c.Notes, func(note string) bool { return strings.HasPrefix(note, s.node+" "+takeover.PromotedIn) })
 	})
 }
 

@@ -218,6 +218,9 @@ func (t *Takeover) runStep(ctx context.Context, s step) (StepRecord, error) {
 	return rec, err
 }
 
+// PromotedIn begins a [Summary]. The history keeps that as text, and is searched for it, also by other releases.
+const PromotedIn = "promoted in "
+
 // Summary describes the steps of a promotion: "promoted in 2.5s: vip 0.2s (in parallel), units 0.1s, readyz 2.4s".
 func Summary(records []StepRecord) string {
 	var total time.Duration
@@ -231,5 +234,5 @@ func Summary(records []StepRecord) string {
 		}
 		parts = append(parts, part)
 	}
-	return fmt.Sprintf("promoted in %v: %s", total.Round(time.Millisecond), strings.Join(parts, ", "))
+	return fmt.Sprintf(PromotedIn+"%v: %s", total.Round(time.Millisecond), strings.Join(parts, ", "))
 }
