@@ -146,3 +146,19 @@ func TestRosterOnDisk(t *testing.T) {
 		}
 	}
 }
+
+// TestWholeEnrolledAtOnce: hosts that started before there was an arbiter have the CA's key soon after their vote.
+// An arbiter without it cannot sign an access, or the certificate of a page.
+func TestWholeEnrolledAtOnce(t *testing.T) {
+	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		w.hosts[0].adopt(100)
+		w.start()
+		w.until(time.Minute, "all vote", func() bool { return len(w.hosts[0].voters()) == 3 })
+		time.Sleep(time.Second)
+		for _, h := range w.hosts {
+			if !h.hasCA() {
+				t.Errorf("%s votes without the CA's key", h.name)
+			}
+		}
+	})
+}

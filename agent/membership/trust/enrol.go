@@ -15,7 +15,8 @@ import (
 // PathEnrol is the route by which a member has its key entered in the roster.
 const PathEnrol = "/v1/trust/enrol"
 
-// enrolAgain is the time after which this host asks again to be enrolled.
+// enrolAgain is the time after which this host asks the same arbiter again to be enrolled. A new one is asked at
+// once: a voter gets the CA's key only when it is enrolled, and may be the next arbiter.
 const enrolAgain = 10 * time.Second
 
 // EnrolRequest is empty if a member asks for itself: its certificate names it and its key. A voter that
@@ -28,17 +29,13 @@ type EnrolRequest struct {
 // enrol has this host's key entered in the roster, if the host founded the cluster or joined with an
 // invitation. A token enters the key already when the host joins.
 func (r *Registrar) enrol(ctx context.Context) {
-	roster := r.cluster.Roster()
-	r.mu.Lock()
-	due := time.Since(r.enrolledAt) >= enrolAgain
-	r.mu.Unlock()
+	roster, arbiter := r.cluster.Roster(), r.cluster.Quorum.Leader()
+	due := time.Since(r.enrolledAt) >= enrolAgain || arbiter != r.enrolledBy
 	// A guest is enrolled already, and learns it soon.
 	if roster.Has(r.node, r.cluster.Identity.KeySum()) || roster.WasRemoved(r.node) || !due || r.cluster.Identity.Guest() {
 		return
 	}
-	r.mu.Lock()
-	r.enrolledAt = time.Now()
-	r.mu.Unlock()
+	r.enrolledAt, r.enrolledBy = time.Now(), arbiter
 	var err error
 	if r.cluster.Quorum.IsLeader() {
 		_, err = r.HandleEnrol(ctx, r.node, EnrolRequest{r.node, r.cluster.Identity.KeySum()})

@@ -46,15 +46,16 @@ type Registrar struct {
 
 	// Only maintain uses these.
 	enrolTries    int       // how often this host asked to be enrolled
+	enrolledAt    time.Time // when it last asked
+	enrolledBy    string    // the arbiter that it knew then
 	votelessSince time.Time // when this host lost its vote, while it keeps the CA's key
 	spareSince    time.Time // when this host became the only one beside the only voter
 
-	mu         sync.Mutex
-	signed     cluster.SignedRoster // the newest one that this host signed
-	askedAt    time.Time            // when this host last asked for a newer roster
-	renewedAt  time.Time            // when it last asked for a certificate
-	enrolledAt time.Time            // when it last asked to be enrolled
-	guests     guestDeadline
+	mu        sync.Mutex
+	signed    cluster.SignedRoster // the newest one that this host signed
+	askedAt   time.Time            // when this host last asked for a newer roster
+	renewedAt time.Time            // when it last asked for a certificate
+	guests    guestDeadline
 }
 
 // New makes a Registrar.
