@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -231,5 +232,25 @@ func TestWholeOrderlyStop(t *testing.T) {
 		}
 		n1.boot()
 		w.ready(m.name, 2)
+	})
+}
+
+// TestWholeSwitchoverOfLargeRows: an order from another host gets its answer, however slowly the copy is compared.
+func TestWholeSwitchoverOfLargeRows(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		n1, n2, v3 := w.host("n1"), w.host("n2"), w.host("v3")
+		for range 200 {
+			if _, err := n1.write(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.ready("n1", 1)
+		n2.set(func() { n2.perRow = time.Minute })
+		v3.refusesOrder(api.Order{Verb: api.VerbSwitchover}, "n2 has not compared")
+		n2.set(func() { n2.perRow = 100 * time.Millisecond })
+		if d := v3.mustOrder(api.Order{Verb: api.VerbSwitchover}); !strings.Contains(fmt.Sprint(d.Plan.Checks), "the newest part is equal") {
+			t.Errorf("the plan is %+v", d.Plan)
+		}
+		w.follows("n1", 2)
 	})
 }

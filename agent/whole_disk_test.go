@@ -221,8 +221,13 @@ func (c *testCopy) Prove(ctx context.Context, after, upTo int64) (replica.Proof,
 		}
 	}
 	c.h.mu.Lock()
-	here := slices.Clone(c.h.copy.Rows)
+	here, perRow := slices.Clone(c.h.copy.Rows), c.h.perRow
 	c.h.mu.Unlock()
+	if skipped, _ := slices.BinarySearch(here, uint64(after)+1); perRow > 0 {
+		if err := spend(ctx, time.Duration(len(here)-skipped)*perRow); err != nil {
+			return replica.Proof{}, err
+		}
+	}
 	both := int64(min(len(here), len(there.Rows)))
 	last := int64(here[both-1])
 	if !slices.Equal(here[:both], there.Rows[:both]) || upTo > 0 && last != upTo {

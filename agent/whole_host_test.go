@@ -70,6 +70,7 @@ type testHost struct {
 	bumpErr   error         // why the revisions do not jump
 	fresh     lease.Time    // when the copy was equal to the master's datastore
 	stale     bool          // the copy is not updated
+	perRow    time.Duration // that comparing a row of the copy takes
 	disk      chan struct{} // reads and moves hang until it is closed; nil = they do not
 	cut       chan struct{} // closed when the copy has moved, and power is cut then; nil = it is not
 	readAhead []uint64      // the terms in which the agent read ahead for a takeover

@@ -20,9 +20,13 @@ import (
 // Limits of the checks. The whole order has to be answered within 30 s.
 const (
 	compareLimit = 15 * time.Second // of the comparison of the whole copy
+	tailLimit    = 4 * time.Second  // of each of the two comparisons of its newest part
 	targetLimit  = 5 * time.Second  // of the standby's own checks
 	prepareLimit = 15 * time.Second // from the first check until the standby has read ahead
 )
+
+// fewRows is how many revisions are compared at least. One may have more than a megabyte.
+const fewRows = 20
 
 // plan checks whether a switchover from this master would work. to names the standby; "" = the best one.
 func (s *Switcher) plan(ctx context.Context, to string) api.Plan {
@@ -106,31 +110,36 @@ func (s *Switcher) masterCheck() api.Finding {
 // dataCheck lets the standby compare its whole copy with the datastore, and notes in p up to which revision
 // they are equal. If that takes too long, the newest part must do.
 func (s *Switcher) dataCheck(ctx context.Context, p *api.Plan) api.Finding {
-	c := api.Finding{Check: "data", Do: "`relevo replica verify " + p.To + "` finds the rows and copies anew"}
-	prove := func(after int64) (proof replica.Proof, err error) {
-		ctx, cancel := context.WithTimeout(ctx, compareLimit)
+	prove := func(after int64, limit time.Duration) (proof replica.Proof, err error) {
+		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		return proof, s.cluster.Port.PostJSON(ctx, p.To, drain.PathProve, drain.ProveRequest{Term: p.Term, After: after}, &proof)
 	}
 	begin := time.Now()
-	proof, err := prove(0)
-	if errors.Is(err, context.DeadlineExceeded) {
+	proof, err := prove(0, compareLimit)
+	c := api.Finding{Check: "data", Result: api.FindingOK, What: fmt.Sprintf("the copy on %s is equal: %v, compared in %v", p.To, proof, time.Since(begin).Round(time.Millisecond))}
+	const verify = "`relevo replica verify %s` finds the rows and copies anew"
+	for _, rows := range []int64{drain.TailRows, fewRows} {
+		if !errors.Is(err, context.DeadlineExceeded) {
+			break
+		}
 		own := int64(s.readiness.LastOwnRevision())
-		if rev, rerr := s.readiness.OwnRevision(ctx); rerr == nil {
+		if rev, err := s.readiness.OwnRevision(ctx); err == nil {
 			own = int64(rev)
 		}
-		if proof, err = prove(max(0, own-drain.TailRows)); err == nil {
-			c.Result, c.What = api.FindingWarning, fmt.Sprintf("the whole copy was not compared within %v; the newest part is equal: %v", compareLimit, proof)
-			p.Checked = proof.UpTo
-			return c
-		}
+		proof, err = prove(max(0, own-rows), tailLimit)
+		c.Result, c.Do = api.FindingWarning, fmt.Sprintf(verify, p.To)
+		c.What = fmt.Sprintf("the whole copy was not compared within %v; the newest part is equal: %v", compareLimit, proof)
 	}
-	if err != nil {
-		c.Result, c.What = api.FindingWrong, err.Error()
-		return c
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		c.Result, c.What, c.Do = api.FindingWrong, fmt.Sprintf("%s has not compared even the newest %d revisions within %v", p.To, fewRows, tailLimit), "try again when both hosts are less busy"
+	case err != nil:
+		c.Result, c.What, c.Do = api.FindingWrong, err.Error(), fmt.Sprintf(verify, p.To)
+	default:
+		p.Checked = proof.UpTo
 	}
-	p.Checked = proof.UpTo
-	return api.Finding{Check: "data", Result: api.FindingOK, What: fmt.Sprintf("the copy on %s is equal: %v, compared in %v", p.To, proof, time.Since(begin).Round(time.Millisecond))}
+	return c
 }
 
 // askTarget lets the standby check itself.
