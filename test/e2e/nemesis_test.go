@@ -294,8 +294,17 @@ func (c *cluster) checkLossOfOneLease(t *testing.T, at api.Status, w *writer, mi
 	diffLost(t, c, c.node(at.Master.Node), at.Term+1, prefix+"-", writers{w}, missing)
 }
 
-// isolateMasterWithClient pulls the master's cable while a client on that host writes.
+// isolateMasterWithClient pulls the master's cable while a client on that host writes. The copy is not synchronous
+// meanwhile: TestNoLoss has the same fault with one that is.
 func (c *cluster) isolateMasterWithClient(t *testing.T) {
+	synchronous := func(on bool, confirmers int) {
+		for _, n := range c.nodes[:3] {
+			n.setSynchronous(t, on)
+		}
+		c.waitProtected(confirmers)
+		c.waitSteady(time.Minute)
+	}
+	synchronous(false, 0)
 	m := c.currentMaster()
 	at, err := m.status(within(t, 10*time.Second))
 	ok(t, err)
@@ -310,10 +319,10 @@ func (c *cluster) isolateMasterWithClient(t *testing.T) {
 	missing := c.check(w, c.nodes[3])
 	t.Logf("of a client on the master %d acknowledged writes are lost", len(missing))
 	if len(missing) == 0 {
-		t.Error("nothing is lost: the client was not cut off with the master")
-		return
+		t.Fatal("nothing is lost: the client was not cut off with the master")
 	}
 	c.checkLossOfOneLease(t, at, w, missing)
+	synchronous(true, 2)
 }
 
 // footprint has the resources that an agent may leak.
