@@ -57,11 +57,13 @@ func TestHotStandby(t *testing.T) {
 			t.Errorf("a standby acknowledged a write of root: %s", out)
 		}
 		// This shows that the checks above can fail, and that the agent closes the ports again.
-		_, err := n2.Run(within(t, 10*time.Second), "nft", "flush", "ruleset")
-		ok(t, err)
-		if err := reach(n2); err != nil || !reachAsUser(n2, hosts.KinePort) {
-			t.Errorf("without the rules the ports are closed, too: %v", err)
-		}
+		ok(t, hosts.Until(within(t, time.Minute), "the ports to be open without the rules", func(ctx context.Context) error {
+			_, err := n2.Run(ctx, "nft", "flush", "ruleset") // each time: the agent may be quicker than the look
+			if err = errors.Join(err, reach(n2)); err == nil && !reachAsUser(n2, hosts.KinePort) {
+				err = errors.New("a user does not reach kine")
+			}
+			return err
+		}))
 		ok(t, hosts.Until(within(t, time.Minute), "the ports to be closed again", func(context.Context) error {
 			if err := reach(n2); !errors.Is(err, syscall.ECONNREFUSED) || reachAsUser(n2, hosts.KinePort) {
 				return fmt.Errorf("they are open: %v", err)
