@@ -50,8 +50,8 @@ vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for
 # threads fire timers at once. The detector goes by what orders two accesses, so it needs no second processor.
 RACE_FLAGS = -race -short -cpu 1 '-gcflags=modernc.org/sqlite/lib=-race=false -d=checkptr=0 -dwarf=false'
 RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api cluster/... host/gate host/takeover host/vip replica/... kube services/kubesvc services/catalog/... failover/mastership) ./systemd ./avahi ./health
-# These simulate hours, which takes a minute here. They run with SLOW=1.
-RACE_SLOW = ^Test(IdleWritesNothing|TransferToTheUnreachable)$$
+# These simulate hours or days, which takes a minute here. They run with SLOW=1, and without the detector in `make test`.
+RACE_SLOW = ^Test(IdleWritesNothing|TransferToTheUnreachable|RulesWithPromtool)$$
 # A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.
 RACE_WHOLE = Access CA Cloudy BadDisk Domains CopiedCard PowerCut MasterCutOff NoLoss GateOutlivesAgent Blackout Pause Guest Hooks Join Leave \
 	KubernetesSwitchover LoneVoterWaits Metrics RecoverTwo Removal Services Doctor Switchover VerifyAndRehearse WebSessions

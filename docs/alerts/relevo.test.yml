@@ -31,7 +31,7 @@ tests:
       - {series: 'relevo_is_master{job="second",instance="m1"}', values: '1x3000'}
     alert_rule_test:
       - alertname: RelevoNoFigures
-        eval_time: 40h
+        eval_time: 25h
         exp_alerts: *nofigures
   - interval: 1m
     input_series: # Prometheus has never reached an agent
