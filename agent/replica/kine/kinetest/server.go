@@ -101,6 +101,11 @@ func (s *Server) Kill() {
 func (s *Server) Put(key, value string) int64 {
 	s.t.Helper()
 	rev, err := s.Client.Put(s.t.Context(), key, value, s.revs[key])
+	if err != nil && s.revs[key] == 0 {
+		// kine creates a deleted key in three statements, and refuses if a compaction takes the deletion's row
+		// between them. That row is gone now. A key that does exist is refused again.
+		rev, err = s.Client.Put(s.t.Context(), key, value, 0)
+	}
 	if err != nil {
 		s.t.Fatal(err)
 	}
