@@ -45,9 +45,15 @@ func (w *world) rotateCA(o api.Order) (d api.Done) {
 func (w *world) oneCA(former string, hosts ...*testHost) {
 	w.t.Helper()
 	w.until(3*time.Minute, "the CA is changed", func() bool {
+		// The agents are asked first: reading the files checks signatures, and this runs thousands of times.
+		if slices.ContainsFunc(hosts, func(h *testHost) bool {
+			return len(h.identity().Believes()) != 1 || h.identity().IssuedBy() == former
+		}) {
+			return false
+		}
 		for _, h := range hosts {
 			cas, keys, by := h.authorities()
-			if len(cas) != 1 || cas[0] == former || by != cas[0] || slices.Contains(keys, former) || h.identity().IssuedBy() != by || len(h.identity().Believes()) != 1 {
+			if len(cas) != 1 || cas[0] == former || by != cas[0] || slices.Contains(keys, former) || h.identity().IssuedBy() != by {
 				return false
 			}
 			if h.isVoter(h.name) && len(keys) != 1 {

@@ -73,7 +73,7 @@ func whole(t *testing.T, names string, f func(t *testing.T, w *world)) {
 
 // bubble does the same, but not in parallel.
 func bubble(t *testing.T, names string, f func(t *testing.T, w *world)) {
-	dir := t.TempDir()
+	dir := memoryDir(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, net: memnet.New(), started: time.Now(), machine: filepath.Join(dir, "machine"), log: &tail{}, services: newFakeKube(), kubernetes: &testKubernetes{lost: map[string]bool{}}}
 		if err := os.Mkdir(w.machine, 0o755); err != nil {
@@ -100,6 +100,17 @@ func bubble(t *testing.T, names string, f func(t *testing.T, w *world)) {
 		}()
 		f(t, w)
 	})
+}
+
+// memoryDir returns a folder in memory where there is one. The agents sync thousands of files, and fake time stands
+// still meanwhile, so a disk only makes the tests slow.
+func memoryDir(t *testing.T) string {
+	dir, err := os.MkdirTemp("/dev/shm", "relevo")
+	if err != nil {
+		return t.TempDir()
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return dir
 }
 
 // testConfig makes the configuration of a host. The first letter of its name decides what it may be.
