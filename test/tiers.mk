@@ -79,9 +79,9 @@ programs:
 
 # These tests on hosts run only with SLOW=1, or by name. They take minutes each, and whole agents or a shorter test
 # cover their main path.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployAdopted|DeployUndo)$$ \
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Walk|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployAdopted|DeployUndo)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^Replica$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
-	^TestUpkeep$$/^Package$$/^purge_from_the_last \
+	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots)
 labs: FORMAT = testname
 labs:
@@ -106,7 +106,8 @@ KUBERNETES ?= source 1.33.4 1.31.4
 test-all: ## .ci/run, and the slow and the rare: wall clocks, cards, random faults, other Kubernetes versions, booted ARM (root)
 	.ci/run
 	GOARCH=arm64 $(GOBUILD) -o /dev/null ./cmd/relevo
-	$(MAKE) race SLOW=1
+	PATH=$$PATH:$$($(MAKE) -s prepare) $(MAKE) race SLOW=1
+	$(MAKE) verdict SKIPS=.ci/skips RECORDS="unit programs race race-whole"
 	$(MAKE) e2e SKIPS=.ci/skips SLOW=1 LABS=2 RUN=Test
 	for v in $(KUBERNETES); do RELEVO_TEST_KUBERNETES=$$v $(MAKE) e2e SKIPS=.ci/skips RUN='^Test(Outages|Kubeadm|K3s)$$'; done
 	$(MAKE) test-arm SKIPS=.ci/skips

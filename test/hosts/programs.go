@@ -65,10 +65,11 @@ func Etcd(ctx context.Context, out io.Writer) (string, error) {
 
 // datastoresScript builds kine and etcd from the module $1. kine contains most of etcd, so one build makes both. It
 // needs cgo for SQLite, which k3s uses as well. Its other drivers would double the time, and are left out.
+// So is -g among the C compiler's flags.
 const datastoresScript = `mkdir src; cd src; cp "$1/go.mod" "$1/go.sum" "$1/main.go" .
 go mod vendor
 sed -i '\#/pkg/drivers/#{/sqlite/!d}' vendor/github.com/k3s-io/kine/pkg/endpoint/init.go
-CGO_ENABLED=1 go build -trimpath -tags=sqlite_omit_load_extension,netgo,osusergo \
+CGO_ENABLED=1 CGO_CFLAGS=-O2 go build -trimpath -tags=sqlite_omit_load_extension,netgo,osusergo \
 	-ldflags='-s -w -linkmode external -extldflags "-static"' -o .. . go.etcd.io/etcd/server/v3
 cd ..; rm -rf src; mv server etcd`
 
