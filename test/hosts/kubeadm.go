@@ -26,13 +26,30 @@ func podImages() map[string]string {
 		"registry.k8s.io/kube-apiserver:v" + v:          "kube-apiserver",
 		"registry.k8s.io/kube-controller-manager:v" + v: "kube-controller-manager",
 		"registry.k8s.io/kube-scheduler:v" + v:          "kube-scheduler",
-		"registry.k8s.io/etcd:" + etcdTag:               "etcd",
+		"registry.k8s.io/etcd:" + etcdTag():             "etcd",
 		"registry.k8s.io/pause:3.10.1":                  "pause",
 	}
 }
 
-// etcdTag is what kubeadm 1.34.3 asks for. Other versions are told to take it, too.
-const etcdTag = "3.6.5-0"
+// wantsOldEtcd reports whether kubeadm passes flags that the etcd of test/kine refuses.
+func wantsOldEtcd() bool { return kubernetesRelease() < "1.34" }
+
+// etcdTag returns what kubeadm 1.33.4 or 1.34.3 asks for. Other versions are told to take it, too.
+func etcdTag() string {
+	if wantsOldEtcd() {
+		return "3.5.21-0"
+	}
+	return "3.6.5-0"
+}
+
+// podEtcd returns the path of the program in etcd's image.
+func podEtcd(ctx context.Context, out io.Writer) (string, error) {
+	if !wantsOldEtcd() {
+		return Etcd(ctx, out)
+	}
+	dir, err := build(ctx, out, "test/oldetcd", goBuild+` "$PWD/etcd" go.etcd.io/etcd/server/v3`)
+	return dir + "/etcd", err
+}
 
 //go:embed pods.sh
 var podsScript string
@@ -50,7 +67,7 @@ func podsLayer(ctx context.Context, out io.Writer, base string) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	etcd, err := Etcd(ctx, out)
+	etcd, err := podEtcd(ctx, out)
 	if err != nil {
 		return "", err
 	}
@@ -146,7 +163,7 @@ ExecStart=/usr/local/lib/run-pods /usr/local/bin/kubelet $KUBELET_KUBECONFIG_ARG
 )
 
 // kubeadmConfig is the file for `kubeadm init` and `kubeadm join`. %[1]s is the host's name, %[2]s its
-// address, %[3]s more lines for the cluster, %[4]s the version, %[5]s more keys for the node.
+// address, %[3]s more lines for the cluster, %[4]s the version, %[5]s more keys for the node, %[6]s etcd's tag.
 const kubeadmConfig = `apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 localAPIEndpoint: {advertiseAddress: %[2]s}
@@ -157,7 +174,7 @@ patches: {directory: /root/patches}
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: v%[4]s
-etcd: {local: {imageTag: ` + etcdTag + `}}
+etcd: {local: {imageTag: %[6]s}}
 %[3]s
 ---
 apiVersion: kubelet.config.k8s.io/v1beta1
@@ -216,7 +233,7 @@ func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error)
 		config, node = config+appsKubelet, ", taints: []"
 	}
 	for _, h := range hosts {
-		if err := h.WriteFile(ctx, "/root/kubeadm.yaml", fmt.Appendf(nil, config, h.Name, h.IP, line, kubernetesRelease(), node), 0o600); err != nil {
+		if err := h.WriteFile(ctx, "/root/kubeadm.yaml", fmt.Appendf(nil, config, h.Name, h.IP, line, kubernetesRelease(), node, etcdTag()), 0o600); err != nil {
 			return nil, err
 		}
 	}

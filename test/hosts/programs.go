@@ -94,12 +94,12 @@ func Kubernetes(ctx context.Context, out io.Writer) (dir string, err error) {
 	return build(ctx, out, "test/kube", fmt.Sprintf(kubeScript, sourceRelease, dir))
 }
 
-// kubeScript builds the module $1 as the version %[1]s, and takes the kubelet from the folder %[2]s.
+// kubeScript builds the module $1 as the version %[1]s, and takes the kubelet and kube-proxy from the folder %[2]s.
 const kubeScript = `grep -q 'k8s.io/kubernetes v%[1]s$' "$1/go.mod"
 v=k8s.io/component-base/version
 CGO_ENABLED=0 go build -C "$1" -trimpath -o "$PWD/kubeadm" -ldflags="-s -w -X $v.gitVersion=v%[1]s -X $v.gitMajor=1 -X $v.gitMinor=$(echo %[1]s | cut -d. -f2)"
 for name in kube-apiserver kube-controller-manager kube-scheduler; do ln kubeadm $name; done
-cp %[2]s/kubelet .`
+cp %[2]s/kubelet %[2]s/kube-proxy .`
 
 // Serf returns the path of a release of HashiCorp's agent.
 func Serf(ctx context.Context, out io.Writer, version string) (string, error) {
