@@ -77,8 +77,8 @@ programs:
 	$(as_root)
 	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
 
-# These tests on hosts run only with SLOW=1, or by name. They take minutes each, and whole agents or a shorter test
-# cover their main path.
+# These tests on hosts run only with SLOW=1, or by name. They take minutes each. Whole agents or a shorter test
+# cover the main path of most; deploying and installing an application run on hosts only here.
 SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Walk|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployAdopted|DeployUndo)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^Replica$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
@@ -107,7 +107,7 @@ test-all: ## .ci/run, and the slow and the rare: wall clocks, cards, random faul
 	.ci/run
 	GOARCH=arm64 $(GOBUILD) -o /dev/null ./cmd/relevo
 	PATH=$$PATH:$$($(MAKE) -s prepare) $(MAKE) race SLOW=1
-	$(MAKE) verdict SKIPS=.ci/skips RECORDS="unit programs race race-whole"
+	$(MAKE) verdict SKIPS=.ci/skips RECORDS="race race-whole"
 	$(MAKE) e2e SKIPS=.ci/skips SLOW=1 LABS=2 RUN=Test
 	for v in $(KUBERNETES); do RELEVO_TEST_KUBERNETES=$$v $(MAKE) e2e SKIPS=.ci/skips RUN='^Test(Outages|Kubeadm|K3s)$$'; done
 	$(MAKE) test-arm SKIPS=.ci/skips

@@ -65,7 +65,7 @@ func Etcd(ctx context.Context, out io.Writer) (string, error) {
 
 // datastoresScript builds kine and etcd from the module $1. kine contains most of etcd, so one build makes both. It
 // needs cgo for SQLite, which k3s uses as well. Its other drivers would double the time, and are left out.
-// So is -g among the C compiler's flags.
+// CGO_CFLAGS drops the default -g, since the linker strips the debugging data anyway.
 const datastoresScript = `mkdir src; cd src; cp "$1/go.mod" "$1/go.sum" "$1/main.go" .
 go mod vendor
 sed -i '\#/pkg/drivers/#{/sqlite/!d}' vendor/github.com/k3s-io/kine/pkg/endpoint/init.go
