@@ -2,7 +2,7 @@
 // avahi, apt, a network between hosts, and power cuts.
 //
 // A host is a systemd-nspawn container. Its file system is an overlay: a base image that all hosts
-// share (debootstrap, once), and a writable layer of its own. All hosts of a [Lab] are on one
+// share (mmdebstrap, once), and a writable layer of its own. All hosts of a [Lab] are on one
 // bridge, 10.77.0.0/24, in a network namespace without a way out.
 //
 //	lab := hosts.NewLab(t, hosts.Options{})
@@ -10,7 +10,7 @@
 //	err = lab.Boot(ctx)
 //	err = h[0].PowerCut(ctx)
 //
-// It needs root, debootstrap and systemd-container. [Base] installs the two packages, or returns
+// It needs root, mmdebstrap and systemd-container. [Base] installs the two packages, or returns
 // a [SkipError] that says why it cannot.
 //
 // # Files

@@ -21,7 +21,7 @@ func (e *SkipError) Error() string { return "no test hosts on this machine: " + 
 // Environment variables and defaults.
 const (
 	cacheEnv     = "RELEVO_TEST_CACHE"  // folder for images, programs, disks of running labs, and logs
-	mirrorEnv    = "RELEVO_TEST_MIRROR" // Debian mirror for debootstrap
+	mirrorEnv    = "RELEVO_TEST_MIRROR" // Debian mirror for the images
 	defaultCache = "/var/cache/relevo-test"
 	suite        = "bookworm"
 )
@@ -51,13 +51,13 @@ printf '[Journal]\nStorage=persistent\nRateLimitIntervalSec=0\nSystemMaxUse=200M
 
 // tools maps each program that this package runs to its Debian package.
 var tools = map[string]string{
-	"debootstrap": "debootstrap", "systemd-nspawn": "systemd-container", "ip": "iproute2",
+	"mmdebstrap": "mmdebstrap", "systemd-nspawn": "systemd-container", "ip": "iproute2",
 	"nft": "nftables", "nsenter": "util-linux", "unshare": "util-linux",
 	"mount": "mount", "journalctl": "systemd",
 }
 
 // Base returns the folder of the base image: Debian with systemd, D-Bus, avahi and avahi-utils. Nobody may write
-// to it. The first call on a machine installs tools and runs debootstrap; progress goes to out. The error is a
+// to it. The first call on a machine installs tools and runs mmdebstrap; progress goes to out. The error is a
 // [*SkipError] if this machine cannot run hosts.
 func Base(ctx context.Context, out io.Writer) (base string, err error) {
 	if os.Geteuid() != 0 {
@@ -69,9 +69,11 @@ func Base(ctx context.Context, out io.Writer) (base string, err error) {
 	if err := checkKernel(ctx); err != nil {
 		return "", err
 	}
-	return Cached(ctx, out, "base-"+digest(suite, basePackages, baseSetup), func(dir string) error {
-		if _, err := output(exec.CommandContext(ctx, "debootstrap", "--variant=minbase", "--include="+strings.Join(basePackages, ","), suite, dir, mirror())); err != nil {
-			return fmt.Errorf("debootstrap of %s from %s (%s names another mirror): %w", suite, mirror(), mirrorEnv, err)
+	// Without the hook, the package usrmerge brings all of Perl.
+	args := []string{"--variant=minbase", "--hook-dir=/usr/share/mmdebstrap/hooks/merged-usr", "--include=" + strings.Join(basePackages, ","), suite}
+	return Cached(ctx, out, "base-"+digest(args, baseSetup), func(dir string) error {
+		if _, err := output(exec.CommandContext(ctx, "mmdebstrap", append(args, dir, mirror())...)); err != nil {
+			return fmt.Errorf("mmdebstrap of %s from %s (%s names another mirror): %w", suite, mirror(), mirrorEnv, err)
 		}
 		_, err := output(exec.CommandContext(ctx, "sh", "-c", baseSetup, "sh", dir))
 		return err

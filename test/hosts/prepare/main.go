@@ -1,6 +1,6 @@
-// Command prepare makes what the tests on hosts need, so that none of them waits for it: Debian's tools, the
-// images, kine, etcd and Kubernetes. It leaves what exists. Its output is a list of folders for PATH, with programs
-// that unit tests compare with.
+// Command prepare makes what the tests of .ci/run need, so that none of them waits for it: Debian's tools, the
+// images, kine, etcd and Kubernetes. It leaves what exists. A slow test makes what else it needs. The output is a list
+// of folders for PATH, with programs that unit tests compare with.
 package main
 
 import (
@@ -31,11 +31,10 @@ func main() {
 func prepare(ctx context.Context) (path []string, err error) {
 	g, ctx := errgroup.WithContext(ctx)
 	out := os.Stderr
-	for _, o := range []hosts.Options{{Resolvers: true}, {Kube: true}, {Kubeadm: true, Apps: true}} {
+	for _, o := range []hosts.Options{{Kube: true}, {Kubeadm: true}} {
 		o.Out = out
 		g.Go(func() error { _, err := hosts.Image(ctx, o); return err })
 	}
-	g.Go(func() error { _, _, err := hosts.AppImages(ctx, out); return err })
 	g.Go(func() error { _, err := hosts.ControlPlane(ctx, out); return err })
 	g.Go(func() error {
 		// Unit tests compare with these, and are skipped without them.
@@ -52,8 +51,7 @@ func prepare(ctx context.Context) (path []string, err error) {
 			}
 			path = append(path, dir)
 		}
-		_, err := hosts.CoreDNS(ctx, out)
-		return err
+		return nil
 	})
 	err = g.Wait()
 	return path, err
