@@ -16,7 +16,7 @@ verdict = go run ./test/verdict -skips '$(SKIPS)' $(patsubst %,$(RESULTS)/%.json
 as_root = @[ $$(id -u) = 0 ] || { echo "make $@ runs Debian hosts as containers, which needs root: sudo make $@" >&2; exit 1; }
 
 # Compiler, linters and tests spend less time on garbage. Programs on hosts do not get this.
-vet unit controls lint race race-build armv6 prepare: export GOGC = 300
+vet unit controls lint race race-build armv6 prepare programs labs: export GOGC = 300
 
 test: vet ## vet, unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
 	@$(MAKE) --no-print-directory -j2 unit controls
@@ -66,7 +66,7 @@ race: ## the race detector (gcc)
 armv6: ## build for ARMv6, check its size, and run the tests of health on an emulated arm1176 (qemu-user-static)
 	@GOARCH=arm GOARM=6 $(GOBUILD) $(SMALL) -o .cache/relevo-armv6 ./cmd/relevo
 	@n=$$(stat -c %s .cache/relevo-armv6); echo "the ARMv6 program has $$n bytes, of 30000000 at most"; [ $$n -le 30000000 ]
-	@$(call gotest,$@,GOARCH=arm GOARM=6) -short -exec 'qemu-arm-static -cpu arm1176' ./health
+	@$(call gotest,$@,GOARCH=arm GOARM=6) -short -timeout 30m -exec 'qemu-arm-static -cpu arm1176' ./health
 
 prepare: # prints folders for PATH
 	@go run ./test/hosts/prepare
@@ -77,12 +77,12 @@ programs:
 	$(as_root)
 	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
 
-# These tests on hosts run only with SLOW=1, or by name. They take minutes each. Whole agents or a shorter test
-# cover the main path of most; deploying and installing an application run on hosts only here.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Walk|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployAdopted|DeployUndo)$$ \
-	^TestOutages$$/^Faults$$ ^TestUse$$/^Replica$$ ^TestUpkeep$$/^(Rotate|Rename)$$ \
+# These tests on hosts run only with SLOW=1, or by name. Whole agents or a shorter test cover the main path of most.
+# Deploying, applications, domains, health and changes of address run on hosts only here.
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Walk|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployAdopted|DeployUndo|Domains|Guest|Health)$$ \
+	^TestOutages$$/^Faults$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
-	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots)
+	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
 labs: FORMAT = testname
 labs:
 	$(as_root)

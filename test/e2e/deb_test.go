@@ -31,7 +31,7 @@ func debFile(t *testing.T, v string) string {
 		t.Fatal(err)
 	}
 	compression := "xz"
-	if v == version && !slow { // some seventy hosts install this one, and xz takes each a second or two
+	if !slow { // xz takes 20 s here, and a second or two on each host
 		compression = "none"
 	}
 	out, err := exec.CommandContext(t.Context(), "make", "-C", "../..", "deb", "VERSION="+v, "DIST="+dist, "COMPRESSION="+compression,
