@@ -16,9 +16,10 @@ verdict = go run ./test/verdict -skips '$(SKIPS)' $(patsubst %,$(RESULTS)/%.json
 as_root = @[ $$(id -u) = 0 ] || { echo "make $@ runs Debian hosts as containers, which needs root: sudo make $@" >&2; exit 1; }
 
 # Compiler, linters and tests spend less time on garbage. Programs on hosts do not get this.
-vet unit controls lint race race-build armv6 prepare programs labs: export GOGC = 300
+test vet unit controls lint race race-build armv6 prepare programs labs: export GOGC = 300
 
 test: vet ## vet, unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
+	@$(TOOL) -n gotestsum >/dev/null # or both of the next two compile it
 	@$(MAKE) --no-print-directory -j2 unit controls
 	@$(call verdict,unit controls)
 	@echo "The tests on hosts were not run: \`sudo make e2e\` runs them, and \`sudo .ci/run\` all that a change has to pass."
