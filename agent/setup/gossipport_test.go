@@ -17,7 +17,10 @@ func (b box) configure(node, more string) {
 	if err := os.MkdirAll(b.path("etc"), 0o755); err != nil {
 		b.t.Fatal(err)
 	}
-	if err := os.WriteFile(b.path("etc/relevo.yaml"), []byte(strings.ReplaceAll(text, "DIR", b.dir)), 0o640); err != nil {
+	if err := os.WriteFile(b.path("etc/relevo.yaml"), []byte(strings.ReplaceAll(text, "DIR", b.dir)), 0o600); err != nil {
+		b.t.Fatal(err)
+	}
+	if err := os.Chmod(b.path("etc/relevo.yaml"), 0o640); err != nil { // whatever the umask is
 		b.t.Fatal(err)
 	}
 }
@@ -51,7 +54,7 @@ func TestGossipPortOfNewCluster(t *testing.T) {
 		t.Errorf("it looks for %v, and says:\n%s", c.Join, out)
 	}
 	if fi, err := os.Stat(listed.path("etc/relevo.yaml")); err != nil || fi.Mode().Perm() != 0o640 {
-		t.Errorf("its file: %v, %v", fi, err)
+		t.Errorf("its file has not kept the mode 0640: %v, %v", fi, err)
 	}
 
 	own.configure("n4", "    port: 7946\n")

@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/binary"
+	"errors"
 	"net"
 	"os"
 	"path/filepath"
@@ -188,7 +189,7 @@ func TestContextFile(t *testing.T) {
 	dir, _ := initIn(t, "n1")
 	text := contextOf(t, dir, "laptop", time.Now().Add(time.Hour))
 	path := filepath.Join(t.TempDir(), "laptop.relevo")
-	if err := os.WriteFile(path, text, 0o644); err != nil {
+	if err := errors.Join(os.WriteFile(path, text, 0o600), os.Chmod(path, 0o644)); err != nil { // whatever the umask is
 		t.Fatal(err)
 	}
 	if _, err := LoadContext(path); err == nil || !strings.Contains(err.Error(), "other users can read") {

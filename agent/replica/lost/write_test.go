@@ -136,7 +136,7 @@ func TestWrite(t *testing.T) {
 		t.Errorf("wrote twice: %v", err)
 	}
 	open := filepath.Join(around, "open")
-	if err := os.Mkdir(open, 0o755); err != nil {
+	if err := errors.Join(os.Mkdir(open, 0o700), os.Chmod(open, 0o755)); err != nil { // whatever the umask is
 		t.Fatal(err)
 	}
 	if err := Write(t.Context(), &r, open); err == nil || !strings.Contains(err.Error(), "other users have access") {

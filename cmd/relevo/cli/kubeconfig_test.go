@@ -126,7 +126,7 @@ unknown: stays
 `, "OURS", b64(string(m.admin.ca)))
 	old, want := fmt.Sprintf(form, "https://127.0.0.1:6443", "https://pi1.local:6443"), fmt.Sprintf(form, m.admin.server(), m.admin.server())
 	link, file := filepath.Join(p.home, ".kube/config"), filepath.Join(p.home, "dotfile")
-	noError(t, errors.Join(os.WriteFile(file, []byte(old), 0o640), os.Symlink("../dotfile", link), os.WriteFile(filepath.Join(p.home, ".kube/ca.crt"), m.admin.ca, 0o600)))
+	noError(t, errors.Join(os.WriteFile(file, []byte(old), 0o600), os.Chmod(file, 0o640), os.Symlink("../dotfile", link), os.WriteFile(filepath.Join(p.home, ".kube/ca.crt"), m.admin.ca, 0o600)))
 	for _, step := range []struct{ text, says string }{{old, mendCommand}, {want, "saved as config.before-relevo"}, {want, "stays as it is"}} {
 		out.Reset()
 		noError(t, m.mendAll([]person{p}, config.KindK3s))
@@ -137,7 +137,7 @@ unknown: stays
 	kept, _ := os.ReadFile(link + ".before-relevo")
 	fi, err := os.Stat(file)
 	if _, lerr := os.Readlink(link); string(kept) != old || err != nil || fi.Mode().Perm() != 0o640 || lerr != nil {
-		t.Errorf("the copy is %q, the file %v (%v), the link: %v", kept, fi, err, lerr)
+		t.Errorf("the copy is %q, the file %v (%v; want the mode 0640), the link: %v", kept, fi, err, lerr)
 	}
 }
 
