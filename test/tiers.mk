@@ -13,16 +13,19 @@ gotest = mkdir -p $(RESULTS); $(2) $$($(TOOL) -n gotestsum) --format $(or $(FORM
 	--jsonfile $(RESULTS)/$(1).json -- -count 1 -vet off
 # $(call verdict,NAMES) judges these records together. With SKIPS=FILE any skip that is not in the file fails.
 verdict = go run ./test/verdict -skips '$(SKIPS)' $(patsubst %,$(RESULTS)/%.json,$(1))
-as_root = @[ $$(id -u) = 0 ] || { echo "make $@ runs Debian hosts as containers, which needs root: sudo make $@" >&2; exit 1; }
+as_root = @[ $$(id -u) = 0 ] || { echo 'Debian hosts run as containers, which needs root: sudo env PATH="$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
+# Users on the hosts have to read what is made for them, and sudo keeps a stricter umask.
+readable = umask 022;
 
 # Compiler, linters and tests spend less time on garbage. Programs on hosts do not get this.
 test vet unit controls lint race race-build armv6 prepare programs labs: export GOGC = 300
 
 test: vet ## vet, unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
 	@$(TOOL) -n gotestsum >/dev/null # or both of the next two compile it
-	@$(MAKE) --no-print-directory -j2 unit controls
-	@$(call verdict,unit controls)
-	@echo "The tests on hosts were not run: \`sudo make e2e\` runs them, and \`sudo .ci/run\` all that a change has to pass."
+	@failed=0; $(MAKE) --no-print-directory -k -j2 unit controls || failed=1; \
+		$(call verdict,unit controls) || failed=1; \
+		echo "The tests on hosts were not run: \`sudo make e2e\` runs them, and \`sudo .ci/run\` all that a change has to pass."; \
+		exit $$failed
 
 verdict:
 	@$(call verdict,$(RECORDS))
@@ -70,13 +73,13 @@ armv6: ## build for ARMv6, check its size, and run the tests of health on an emu
 	@$(call gotest,$@,GOARCH=arm GOARM=6) -short -timeout 30m -exec 'qemu-arm-static -cpu arm1176' ./health
 
 prepare: # prints folders for PATH
-	@go run ./test/hosts/prepare
+	@$(readable) go run ./test/hosts/prepare
 
 # These packages have tests with real programs, and need no lab.
 WITH_PROGRAMS = $(patsubst %,./agent/%,apps apps/data kube services/kubesvc controlplane/kubeadm web replica/etcd replica/kine replica/lost) ./avahi ./test/k3s
 programs:
 	$(as_root)
-	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
+	@$(call gotest,$@,$(readable)) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
 
 # These tests on hosts run only with SLOW=1, or by name. Whole agents or a shorter test cover the main path of most.
 # Deploying, applications, domains, health and changes of address run on hosts only here.
@@ -87,7 +90,7 @@ SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|Ma
 labs: FORMAT = testname
 labs:
 	$(as_root)
-	@$(call gotest,$@) -tags e2e -parallel $(LABS) -timeout $(if $(SLOW)$(NEMESIS),12h,60m) -run '$(RUN)' \
+	@$(call gotest,$@,$(readable)) -tags e2e -parallel $(LABS) -timeout $(if $(SLOW)$(NEMESIS),12h,60m) -run '$(RUN)' \
 		$(if $(SLOW)$(filter-out .,$(RUN)),,-skip '$(subst $(space),|,$(strip $(SLOW_TESTS)))') ./test/e2e
 
 e2e: $(if $(filter .,$(RUN)),programs) labs ## the tests on hosts and with real programs (root); RUN= chooses among those on hosts
@@ -96,7 +99,7 @@ e2e: $(if $(filter .,$(RUN)),programs) labs ## the tests on hosts and with real 
 test-arm: FORMAT = testname
 test-arm: ## an emulated ARMv6 and an ARMv7 board boot, install the package, join and vote (root)
 	$(as_root)
-	@$(call gotest,$@) -tags e2e,booted -parallel 1 -timeout 90m -run '^TestBooted' ./test/e2e
+	@$(call gotest,$@,$(readable)) -tags e2e,booted -parallel 1 -timeout 90m -run '^TestBooted' ./test/e2e
 	@$(call verdict,$@)
 
 nemesis: ## N= random faults on hosts from SEED= (FAULT= in their names), with all audits after each, and N= rounds of losses (root)
@@ -105,6 +108,7 @@ nemesis: ## N= random faults on hosts from SEED= (FAULT= in their names), with a
 # KUBERNETES lists the other versions that test-all tries: the API server of test/kube, and releases of conda-forge.
 KUBERNETES ?= source 1.33.4 1.31.4
 test-all: ## .ci/run, and the slow and the rare: wall clocks, cards, random faults, other Kubernetes versions, booted ARM (root)
+	$(as_root)
 	.ci/run
 	GOARCH=arm64 $(GOBUILD) -o /dev/null ./cmd/relevo
 	PATH=$$PATH:$$($(MAKE) -s prepare) $(MAKE) race SLOW=1
