@@ -41,6 +41,10 @@ type cluster struct {
 	term  uint64  // of that master
 }
 
+// longLease is for tests in which the master's agent restarts. The control plane goes on only if the agent is back before
+// the fence: with the default lease in 3 to 4 s, which a busy machine does not always manage.
+const longLease = 12 * time.Second
+
 type options struct {
 	ttl      time.Duration // of the lease; 0 = default
 	grace    time.Duration // api.grace; 0 = default

@@ -44,18 +44,6 @@ func TestFence(t *testing.T) {
 		}
 	})
 
-	c.run("the agent is killed", func(t *testing.T) {
-		before := c.controlPlaneState(n1)
-		for range 3 {
-			n := c.restarts(n1)
-			_, err := n1.Run(within(t, 10*time.Second), "systemctl", "kill", "--kill-whom=main", "--signal=KILL", "relevo.service")
-			ok(t, err)
-			c.waitRestarted(n1, n)
-			c.waitReady(time.Minute, "n1", 1)
-		}
-		c.checkUndisturbed(t, n1, before)
-	})
-
 	c.run("the agent's loop hangs", func(t *testing.T) {
 		c.waitSteady(time.Minute)
 		c.hangAgent(t, n1)
@@ -162,21 +150,6 @@ func TestFence(t *testing.T) {
 		c.waitReady(time.Minute, "", s.Term+1)
 		c.checkNoChildren(t, c.currentMaster().Name)
 	})
-}
-
-// TestWatchdog checks that systemd replaces an agent that stands still, without disturbing the control plane. Watchdog
-// and restart take 3 s, and a lease of 6 s leaves 3 to 4. So this cluster has a longer one.
-func TestWatchdog(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, options{ttl: 12 * time.Second, small: true})
-	n1 := c.nodes[0]
-	c.waitSteady(time.Minute)
-	before, n := c.controlPlaneState(n1), c.restarts(n1)
-	_, err := n1.Run(within(t, 10*time.Second), "systemctl", "kill", "--kill-whom=main", "--signal=STOP", "relevo.service")
-	ok(t, err)
-	c.waitRestarted(n1, n)
-	c.waitReady(time.Minute, "n1", 1)
-	c.checkUndisturbed(t, n1, before)
 }
 
 // addKineChildren makes kine leave a child behind when it is stopped, which ignores SIGTERM. The

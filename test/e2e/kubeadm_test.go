@@ -22,7 +22,7 @@ import (
 func TestKubeadm(t *testing.T) {
 	t.Parallel()
 	before := ""
-	c := newCluster(t, options{kubeadm: true, etcdDir: ssd, hosts: harden, rehearse: true, grace: 10 * time.Second, extra: "max_failovers: 100\n", bare: func(n1 *node) { before = podProcesses(t, n1) }})
+	c := newCluster(t, options{ttl: longLease, kubeadm: true, etcdDir: ssd, hosts: harden, rehearse: true, grace: 10 * time.Second, extra: "max_failovers: 100\n", bare: func(n1 *node) { before = podProcesses(t, n1) }})
 	n1, n4 := c.nodes[0], c.nodes[3]
 	if now := podProcesses(t, n1); now != before || before == "" {
 		t.Errorf("relevo did not leave the control plane alone that it found: its processes were %q and are %q", before, now)
@@ -30,10 +30,7 @@ func TestKubeadm(t *testing.T) {
 	checkHardened := useHardened(t, c)
 	c.run("standbys rehearse at once", func(t *testing.T) { c.waitRehearsed("n2", "n3") })
 	c.run("the agent is killed", func(t *testing.T) {
-		n := c.restarts(n1)
-		_, err := n1.Run(within(t, 10*time.Second), "systemctl", "kill", "--kill-whom=main", "--signal=KILL", "relevo.service")
-		ok(t, err)
-		c.waitRestarted(n1, n)
+		c.signalAgent(t, n1, "KILL")
 		c.waitReady(time.Minute, "n1", 1)
 		if now := podProcesses(t, n1); now != before {
 			t.Errorf("the control plane was disturbed: its processes were %q and are %q", before, now)

@@ -108,38 +108,35 @@ func (n *node) waitOpen(t *testing.T) {
 	n.waitPrints(t, "nft list tables | grep -q relevo_gate || echo open", "open")
 }
 
+// startPatientWriter starts a client that waits a minute for an answer.
+func (c *cluster) startPatientWriter() *writer {
+	return c.startWriterWith("patient", 50*time.Millisecond, creator(c.client(c.nodes[3], time.Minute)))
+}
+
+// goesOn waits until so many standbys confirm the writes of w, and checks that none of its requests has failed.
+func (c *cluster) goesOn(w *writer, after string, standbys int) {
+	t := c.t
+	t.Helper()
+	c.waitProtected(standbys)
+	w.waitFor(t, 10, time.Minute)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if t.Logf("%s: %v without a write", after, w.gap.Round(time.Millisecond)); w.errs > 0 {
+		t.Fatalf("%s: %d requests have failed: %v", after, w.errs, w.last)
+	}
+	w.gap = 0
+}
+
 // synchronousTest does to the synchronous copy what must fail no request, and then cuts the master off.
 func synchronousTest(t *testing.T, c *cluster) {
 	m, n4 := c.nodes[0], c.nodes[3]
-	w := c.startWriterWith("patient", 50*time.Millisecond, creator(c.client(n4, time.Minute)))
-	goesOn := func(after string, standbys int) {
-		t.Helper()
-		c.waitProtected(standbys)
-		w.waitFor(t, 10, time.Minute)
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if t.Logf("%s: %v without a write", after, w.gap.Round(time.Millisecond)); w.errs > 0 {
-			t.Fatalf("%s: %d requests have failed: %v", after, w.errs, w.last)
-		}
-		w.gap = 0
-	}
-	onMaster := func(script string) {
-		t.Helper()
-		_, err := m.Script(within(t, time.Minute), script)
-		ok(t, err)
-	}
-	goesOn("at first", 2)
+	w := c.startPatientWriter()
+	c.goesOn(w, "at first", 2)
 
-	onMaster("nft flush ruleset")
+	m.must(t, "nft flush ruleset")
 	n4.waitPrints(t, "relevo status", "was flushed")
 	m.waitPrints(t, "nft list tables", "relevo_gate")
-	goesOn("the firewall is flushed", 2)
-	onMaster("systemctl restart relevo")
-	goesOn("the agent restarts", 2)
-	restarts := c.restarts(m)
-	onMaster("systemctl kill --kill-whom=main --signal=KILL relevo.service")
-	c.waitRestarted(m, restarts)
-	goesOn("the agent is killed", 2)
+	c.goesOn(w, "the firewall is flushed", 2)
 
 	// The last standby that confirms is cut off from the master.
 	c.waitSteady(2 * time.Minute)
@@ -150,15 +147,15 @@ func synchronousTest(t *testing.T, c *cluster) {
 		slices.Reverse(standbys)
 	}
 	standbys[0].setSynchronous(t, false)
-	goesOn("a standby leaves", 1)
+	c.goesOn(w, "a standby leaves", 1)
 	ok(t, c.lab.Cut(within(t, 10*time.Second), m.Host, standbys[1].Host))
 	n4.waitPrints(t, "relevo status", "writes are not protected")
 	n4.waitPrints(t, "relevo explain", "the last writes may be lost")
 	m.waitOpen(t)
-	goesOn("the last one is cut off", 0)
+	c.goesOn(w, "the last one is cut off", 0)
 	ok(t, c.lab.Heal(within(t, 10*time.Second)))
 	standbys[0].setSynchronous(t, true)
-	goesOn("both are back", 2)
+	c.goesOn(w, "both are back", 2)
 	w.end()
 	c.waitReady(time.Minute, m.Name, c.term)
 

@@ -92,7 +92,7 @@ func packageTests(t *testing.T, c *cluster) {
 		before := c.controlPlaneState(m)
 		for _, step := range []struct{ text, says string }{
 			{strings.Replace(string(good), "node: "+m.Name+"\n", "node: "+m.Name+"\nmax_lag: 20s\n", 1), "configuration taken over"},
-			{strings.Replace(string(good), "node: "+m.Name+"\n", "node: "+m.Name+"\nlease_ttl: 7s\n", 1), "restart_for=lease_ttl"},
+			{strings.Replace(string(good), "lease_ttl: "+longLease.String(), "lease_ttl: 7s", 1), "restart_for=lease_ttl"},
 			{strings.Replace(string(good), "node: "+m.Name+"\n", "node: "+m.Name+"\nmax_log: 20s\n", 1), "relevo.yaml:3:1"},
 			{string(good), "configuration taken over"},
 		} {

@@ -29,9 +29,12 @@ func TestUse(t *testing.T) {
 	s.run("Backup", func(t *testing.T, c *cluster) { backupTests(t, c, commonOptions) }) // last, because it loses the cluster
 }
 
-// TestUpkeep changes keys, names, addresses and the package.
+// TestUpkeep restarts agents, and changes keys, names, addresses and the package.
 func TestUpkeep(t *testing.T) {
-	s := share(t, commonOptions)
+	o := commonOptions
+	o.ttl = longLease
+	s := share(t, o)
+	s.run("Restart", restartTests)
 	s.run("Rotate", rotateTests)
 	s.run("Rename", renameTests)
 	s.run("Network", networkTests)

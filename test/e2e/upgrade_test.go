@@ -53,7 +53,7 @@ func TestUpgrade(t *testing.T) {
 func upgradeTest(t *testing.T, earlier string) {
 	old, now := releasedDeb(t, earlier), debFile(t, version)
 	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
-	c.setUp(options{async: true}, old)
+	c.setUp(options{ttl: longLease, async: true}, old)
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	upgrade := func(n *node) {
 		t.Helper()
