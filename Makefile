@@ -41,7 +41,8 @@ demo: ## a master is killed, a standby takes over: four agents on loopback, no r
 include test/tiers.mk
 
 bench: ## measure: failover, losses, replication, idle cost, size (root); RUN= chooses; writes docs/dev/benchmarks.md
-	@$(readable) SLOW=1 BENCH='$(RUN)' go test -tags bench -count 1 -timeout 120m -v -run '^TestBench' ./test/e2e
+	$(as_root)
+	@SLOW=1 BENCH='$(RUN)' go test -tags bench -count 1 -timeout 120m -v -run '^TestBench' ./test/e2e
 
 soak: ## the lease simulator for SOAK= (default 10m); prints a failing seed, shrunk
 	@go test ./agent/lease/sim -run Schedules -soak $${SOAK:-10m} -first $${FIRST:-$$(date +%s)000} -timeout 0 -v

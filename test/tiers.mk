@@ -13,9 +13,9 @@ gotest = mkdir -p $(RESULTS); $(2) $$($(TOOL) -n gotestsum) --format $(or $(FORM
 	--jsonfile $(RESULTS)/$(1).json -- -count 1 -vet off
 # $(call verdict,NAMES) judges these records together. With SKIPS=FILE any skip that is not in the file fails.
 verdict = go run ./test/verdict -skips '$(SKIPS)' $(patsubst %,$(RESULTS)/%.json,$(1))
-as_root = @[ $$(id -u) = 0 ] || { echo 'Debian hosts run as containers, which needs root: sudo env PATH="$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
-# Users on the hosts have to read what is made for them, and sudo keeps a stricter umask.
-readable = umask 022;
+# Debian's sudo has a PATH of its own, without Go.
+sudo = sudo env PATH="$$PATH"
+as_root = @[ $$(id -u) = 0 ] || { echo 'Debian hosts run as containers, which needs root. Type the command again, and before it: $(sudo)' >&2; exit 1; }
 
 # Compiler, linters and tests spend less time on garbage. Programs on hosts do not get this.
 test vet unit controls lint race race-build armv6 prepare programs labs: export GOGC = 300
@@ -24,7 +24,7 @@ test: vet ## vet, unit tests, simulator, whole agents, controls, golden files, d
 	@$(TOOL) -n gotestsum >/dev/null # or both of the next two compile it
 	@failed=0; $(MAKE) --no-print-directory -k -j2 unit controls || failed=1; \
 		$(call verdict,unit controls) || failed=1; \
-		echo "The tests on hosts were not run: \`sudo make e2e\` runs them, and \`sudo .ci/run\` all that a change has to pass."; \
+		echo 'The tests on hosts were not run. They need root: $(sudo) make e2e'; \
 		exit $$failed
 
 verdict:
@@ -73,24 +73,24 @@ armv6: ## build for ARMv6, check its size, and run the tests of health on an emu
 	@$(call gotest,$@,GOARCH=arm GOARM=6) -short -timeout 30m -exec 'qemu-arm-static -cpu arm1176' ./health
 
 prepare: # prints folders for PATH
-	@$(readable) go run ./test/hosts/prepare
+	@go run ./test/hosts/prepare
 
 # These packages have tests with real programs, and need no lab.
 WITH_PROGRAMS = $(patsubst %,./agent/%,apps apps/data kube services/kubesvc controlplane/kubeadm web replica/etcd replica/kine replica/lost) ./avahi ./test/k3s
 programs:
 	$(as_root)
-	@$(call gotest,$@,$(readable)) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
+	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
 
 # These tests on hosts run only with SLOW=1, or by name. Whole agents or a shorter test cover the main path of most.
 # Deploying, applications, domains, health and changes of address run on hosts only here.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Watchdog|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Walk|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployAdopted|DeployUndo|Domains|Guest|Health)$$ \
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Walk|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployAdopted|DeployUndo|Domains|Guest|Health)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
 labs: FORMAT = testname
 labs:
 	$(as_root)
-	@$(call gotest,$@,$(readable)) -tags e2e -parallel $(LABS) -timeout $(if $(SLOW)$(NEMESIS),12h,60m) -run '$(RUN)' \
+	@$(call gotest,$@) -tags e2e -parallel $(LABS) -timeout $(if $(SLOW)$(NEMESIS),12h,60m) -run '$(RUN)' \
 		$(if $(SLOW)$(filter-out .,$(RUN)),,-skip '$(subst $(space),|,$(strip $(SLOW_TESTS)))') ./test/e2e
 
 e2e: $(if $(filter .,$(RUN)),programs) labs ## the tests on hosts and with real programs (root); RUN= chooses among those on hosts
@@ -99,10 +99,11 @@ e2e: $(if $(filter .,$(RUN)),programs) labs ## the tests on hosts and with real 
 test-arm: FORMAT = testname
 test-arm: ## an emulated ARMv6 and an ARMv7 board boot, install the package, join and vote (root)
 	$(as_root)
-	@$(call gotest,$@,$(readable)) -tags e2e,booted -parallel 1 -timeout 90m -run '^TestBooted' ./test/e2e
+	@$(call gotest,$@) -tags e2e,booted -parallel 1 -timeout 90m -run '^TestBooted' ./test/e2e
 	@$(call verdict,$@)
 
 nemesis: ## N= random faults on hosts from SEED= (FAULT= in their names), with all audits after each, and N= rounds of losses (root)
+	$(as_root)
 	@NEMESIS=$(or $(N),50) $(MAKE) --no-print-directory e2e SLOW=1 LABS=2 RUN='^Test(Nemesis|Loss)$$'
 
 # KUBERNETES lists the other versions that test-all tries: the API server of test/kube, and releases of conda-forge.

@@ -11,7 +11,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 )
+
+// Users on the hosts have to read what is made for them, and sudo keeps a stricter umask.
+func init() { syscall.Umask(0o022) }
 
 // SkipError says why this machine cannot run hosts. Tests skip on it; any other error fails them.
 type SkipError struct{ Reason string }

@@ -47,7 +47,7 @@ type Options struct {
 	// Kubeadm adds what a cluster of kubeadm needs to the base image; see InstallKubeadm.
 	Kubeadm bool
 	// Apps adds to Kubeadm, or to the stand-in of k3s, what the pods of applications need: a network, kube-proxy, and a registry on the bridge
-	// with the images of [AppImages]. All hosts have rsync.
+	// with the images of appImages. All hosts have rsync.
 	Apps bool
 }
 

@@ -61,9 +61,9 @@ var appImages = []appImage{
 	}},
 }
 
-// AppImages returns Debian's registry, and its storage with the images of applications. It makes them at the first
+// appRegistry returns Debian's registry, and its storage with the images of applications. It makes them at the first
 // call on a machine.
-func AppImages(ctx context.Context, out io.Writer) (program, storage string, err error) {
+func appRegistry(ctx context.Context, out io.Writer) (program, storage string, err error) {
 	if err := Install(ctx, out, map[string]string{"git": "git", "openssl": "openssl"}); err != nil {
 		return "", "", err
 	}
@@ -146,7 +146,7 @@ storage:
 
 // startRegistry starts the registry on the bridge. It runs in the lab's cgroup, and so ends with the lab.
 func (l *Lab) startRegistry(ctx context.Context) error {
-	program, storage, err := AppImages(ctx, l.opts.Out)
+	program, storage, err := appRegistry(ctx, l.opts.Out)
 	if err != nil {
 		return err
 	}
