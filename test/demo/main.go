@@ -180,6 +180,7 @@ func demo(ctx context.Context) (err error) {
 	for _, line := range promotion(ctx, watch, st.Term) {
 		fmt.Println("          " + line)
 	}
+	logf("a synchronous copy needs root, so here relevo cannot promise the last writes; the client looks for each of its own")
 	found, lost, backwards, err := w.check(ctx, nodeNamed(nodes, st.Master.Node).url())
 	if err != nil {
 		return err
