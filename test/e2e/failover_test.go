@@ -26,13 +26,14 @@ func failoverTest(t *testing.T, c *cluster) {
 
 	w := c.startWriter(n4, "a")
 	inf := c.startInformer(n4)
+	w.waitFor(t, 300, time.Minute)
+	c.waitProtected(2)
+	inf.waitHas(t, w.newest().name, 30*time.Second)
 	var silent []func() // one of the standbys takes over, so its own clients are among them
 	for _, from := range append(c.startPods(c.nodes[1:3]...), n4, c.nodes[1], c.nodes[2]) {
 		silent = append(silent, c.silentClient(from))
 	}
-	w.waitFor(t, 300, time.Minute)
-	c.waitProtected(2)
-	inf.waitHas(t, w.newest().name, 30*time.Second)
+	c.waitClientsTold(m)
 	before := w.newest()
 
 	cut := c.powerOff(m) // later answers were already on their way

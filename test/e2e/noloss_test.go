@@ -4,10 +4,12 @@ package e2e
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"slices"
@@ -55,6 +57,30 @@ func (c *cluster) silentClient(from place) (awaitReset func()) {
 			t.Errorf("the connection from %v was not reset: %v", raw.LocalAddr(), err)
 		}
 	}
+}
+
+// waitClientsTold waits until the standbys know the connections that are open now. The master tells them after each
+// renewal of its lease, and has done so when it renews once more.
+func (c *cluster) waitClientsTold(master *node) {
+	c.t.Helper()
+	renewals, left := 0, math.Inf(1)
+	ok(c.t, hosts.Until(within(c.t, time.Minute), "two renewals of the lease", func(ctx context.Context) error {
+		s, err := master.status(ctx)
+		if err != nil {
+			return err
+		}
+		if s.Master == nil || s.Master.LeaseRemaining == nil {
+			return fmt.Errorf("status says of the master: %+v", s.Master)
+		}
+		if *s.Master.LeaseRemaining > left {
+			renewals++
+		}
+		left = *s.Master.LeaseRemaining
+		if renewals < 2 {
+			return fmt.Errorf("%d were seen", renewals)
+		}
+		return nil
+	}))
 }
 
 // noLossRounds loses the master under writes, of which half come from the master itself: it is cut off, and with
