@@ -13,6 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"relevo.dev/relevo/test/hosts"
 )
 
 // backupFaults cuts backups and restores off, and restores where no master is left.
@@ -79,6 +81,10 @@ systemd-run --collect --unit=person sh -c 'exec 2<>/run/said; head -c 65536 /dev
 			c.damageData(t, damaged)
 			n4.waitPrints(t, "relevo status", "its copy is not complete")
 			n4.waitPrints(t, "relevo status", map[bool]string{false: "it is being promoted", true: master.Name + " is lost"}[masterOff])
+			if !masterOff {
+				// The status says so before the promotion begins, and its beginning calls a restore off.
+				master.waitPrints(t, "ip -brief address", hosts.VIP+"/")
+			}
 			t.Log(n4.must(t, "relevo restore --yes "+file+" 2>&1"))
 			if masterOff {
 				ok(t, master.Boot(within(t, time.Minute)))
