@@ -198,10 +198,17 @@ func (i *Inspector) Flaws(ctx context.Context) []Obstacle {
 
 // More lists the files and folders that the control plane reads beyond the identity, and that standbys copy.
 func (i *Inspector) More() []string {
+	copied, _ := i.sorted(i.describeNow())
+	return copied
+}
+
+// APIPorts returns the ports on which the API answers, as far as the settings of the control plane name them.
+func (i *Inspector) APIPorts() []uint16 { return i.describeNow().ports }
+
+func (i *Inspector) describeNow() description {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second) // systemd is asked only before the first look
 	defer cancel()
-	copied, _ := i.sorted(i.kind.describe(i, i.commands(ctx)))
-	return copied
+	return i.kind.describe(i, i.commands(ctx))
 }
 
 // MakeOwn fits the settings of the control plane to this host as it is now. own is its address in its network, and

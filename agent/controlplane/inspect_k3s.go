@@ -27,6 +27,7 @@ func (k3sKind) describe(i *Inspector, execs map[string]systemd.Exec) (d descript
 	}
 	s, err := k3s.Read("/", e) // checkK3s reports it
 	d.unknown = err != nil
+	d.ports = s.APIPorts()
 	d.alike, d.reads, d.all = s.Programs(), s.Flags().Files(onHost), fmt.Sprint(s.Digest())
 	d.listens(flags.Flag{Name: "bind-address", Value: s.Get("bind-address"), From: s.From("bind-address")}, i.cfg.VIP)
 	return d
@@ -46,6 +47,8 @@ func (k3sKind) makeOwn(ctx context.Context, i *Inspector, own netip.Prefix, has 
 		return nil
 	}
 	s, _ := k3s.Read("/", e) // checkK3s reports it
+	// A failure only costs the time of an import.
+	_ = k3s.RoundImageTimes(s.Dir())
 	path, text, err := s.Readdress("/", own, func(a netip.Addr) bool { return a == i.cfg.VIP || has(a) })
 	if path == "" {
 		return err

@@ -75,6 +75,7 @@ type description struct {
 	unknown bool         // the settings cannot be read
 	reads   []flags.File // that must be the same on every master
 	folders []string     // likewise
+	ports   []uint16     // on which the API answers, if relevo.yaml does not name all
 	// flaws lists the settings that keep it from moving to another host.
 	flaws []Obstacle
 	// all has every setting that matters for a start, and is the same on every host if shared.

@@ -119,7 +119,7 @@ func New(h Config) (*Host, error) {
 		Inspector:    inspector,
 		Identity:     &Identity{source.Identity(), follower.Identity()},
 		Source:       source,
-		Gate:         gate.New(apiPorts(c)...),
+		Gate:         apiGate{gate.New(), c, inspector},
 		Copy:         follower,
 		Rehearser:    &sandboxRehearser{cfg: h.Config, unit: "relevo-rehearsal", in: h.Config.DataDir, copy: follower.CopyPath(), mirror: follower.MirrorDir(), systemd: m, board: func() kubeadm.Board { return ownBoard(h) }},
 		Saver:        saver{h, follower, source, inspector, m},
@@ -164,15 +164,6 @@ func New(h Config) (*Host, error) {
 		}
 	}
 	return host, nil
-}
-
-// apiPorts returns the ports from which the API answers.
-func apiPorts(c *config.Candidate) []uint16 {
-	ports := []uint16{uint16(config.PortOf(c.ControlPlane.API.URL))}
-	if c.VIP != nil {
-		ports = append(ports, uint16(c.VIP.Port))
-	}
-	return slices.Compact(ports)
 }
 
 // NewData makes the parts that handle the datastore and the identity: the source that serves them to
