@@ -62,6 +62,9 @@ type Job struct {
 	Version string `json:"version,omitempty"` // of k3s
 	From    string `json:"from,omitempty"`    // where its files come from; "" = no board needs any
 	VIP     string `json:"vip,omitempty"`
+	// The IPv4 networks of the cluster, in a deployment.
+	PodNetwork     string `json:"pod_network,omitempty"`
+	ServiceNetwork string `json:"service_network,omitempty"`
 
 	Boards    []JobBoard `json:"boards"`
 	Steps     []JobStep  `json:"steps"` // none = nothing is missing

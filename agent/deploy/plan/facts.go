@@ -62,6 +62,9 @@ type Args struct {
 	DataDir string       `json:"data_dir,omitempty"`
 	// First means that there is no master yet, so this board becomes it.
 	First bool `json:"first,omitempty"`
+	// The networks for the first server, where k3s's defaults do not fit.
+	Pods     netip.Prefix `json:"pods,omitzero"`
+	Services netip.Prefix `json:"services,omitzero"`
 }
 
 // Marker is what a board keeps of a deployment, from before its first change.
@@ -100,6 +103,7 @@ type Facts struct {
 	Boot     string         `json:"boot"`
 	Route    bool           `json:"route"` // there is a default route
 	Networks []netip.Prefix `json:"networks"`
+	Routes   []netip.Prefix `json:"routes,omitempty"` // private networks that it reaches
 	Wireless bool           `json:"wireless,omitempty"`
 	Ports    []int          `json:"ports,omitempty"` // those of [Ports] that are in use
 	Early    bool           `json:"early,omitempty"` // the clock is before the day on which relevo was built
@@ -122,6 +126,10 @@ type Facts struct {
 	Told       []netip.Addr `json:"told,omitempty"`    // addresses that the server has for its API
 	Volumes    []string     `json:"volumes,omitempty"` // of local-path
 	Apps       []string     `json:"apps,omitempty"`    // that have their data here
+
+	// The networks of a server on this host; nil from an older relevo.
+	Pods     *Network `json:"pods,omitempty"`
+	Services *Network `json:"services,omitempty"`
 
 	Candidate bool         `json:"candidate,omitempty"`
 	VIP       netip.Prefix `json:"vip,omitzero"`

@@ -22,7 +22,10 @@ type Draft struct {
 	vip       netip.Addr // invalid = a free one
 	version   string     // or a channel
 	roles     map[string]*role
+	pods      clusterNetwork
+	services  clusterNetwork
 	obstacles []string
+	warnings  []string
 }
 
 type role struct {
@@ -44,6 +47,7 @@ func Cast(c Cluster, spec api.DeploySpec) *Draft {
 	}
 	if d.master != nil {
 		d.chooseVersionAndVIP()
+		d.chooseNetworks()
 		d.castOthers()
 	}
 	return d

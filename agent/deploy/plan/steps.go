@@ -99,7 +99,7 @@ func (j *Builder) Seal() api.Job {
 		j.Steps = nil
 	}
 	h := sha256.New()
-	fmt.Fprintln(h, j.Verb, j.Version, j.From, j.VIP)
+	fmt.Fprintln(h, j.Verb, j.Version, j.From, j.VIP, j.PodNetwork, j.ServiceNetwork)
 	for _, b := range j.Boards {
 		fmt.Fprintln(h, b.Node, b.Role, b.Goes)
 	}
@@ -112,7 +112,7 @@ func (j *Builder) Seal() api.Job {
 
 // Job completes the plan with the answers to [Draft.Needs].
 func (d *Draft) Job(files Release, vip netip.Prefix) api.Job {
-	j := &Builder{Job: api.Job{Verb: api.VerbDeploy, Obstacles: slices.Compact(d.obstacles), From: files.From}}
+	j := &Builder{Job: api.Job{Verb: api.VerbDeploy, Obstacles: slices.Compact(d.obstacles), Warnings: d.warnings, From: files.From}}
 	if d.master == nil {
 		return j.Seal()
 	}
@@ -125,6 +125,7 @@ func (d *Draft) Job(files Release, vip netip.Prefix) api.Job {
 	if j.Version = files.Version; j.Version == "" {
 		j.Version = release.Version(d.version)
 	}
+	j.PodNetwork, j.ServiceNetwork = d.pods.String(), d.services.String()
 	d.addSteps(j, vip)
 	d.describe(j, files)
 	return j.Seal()
@@ -135,7 +136,8 @@ func (d *Draft) addSteps(j *Builder, vip netip.Prefix) {
 	args := func(b *Board) Args {
 		r := d.roles[b.Node]
 		return Args{Role: r.Role, Chosen: r.chosen, Name: b.Name, Bare: b.bare(), Boot: b.Boot, Version: j.Version, Giver: d.Here, VIP: vip, Port: m.Port,
-			DataDir: m.DataDir, First: b == m && d.Master == "", Source: api.K3sSource{Proxy: d.spec.Proxy, NoProxy: d.spec.NoProxy}}
+			DataDir: m.DataDir, First: b == m && d.Master == "", Source: api.K3sSource{Proxy: d.spec.Proxy, NoProxy: d.spec.NoProxy},
+			Pods: d.pods.override(), Services: d.services.override()}
 	}
 	each := func(boards []*Board, steps func(*Board) []string) {
 		j.Next()
@@ -234,6 +236,9 @@ func (d *Draft) describe(j *Builder, files Release) {
 		}
 	}
 	standbys := len(d.where(func(b *Board) bool { return d.asked(b, api.RoleStandby) }))
+	for _, n := range []clusterNetwork{d.pods, d.services} {
+		warn(n.replaces != "", "the %s is %s, because %s", n.name, n.prefix, n.replaces)
+	}
 	warn(standbys == 0, "no board can be a standby, so the loss of %s ends the cluster: join one with 1 GB of memory or more, and run this again", d.master.Node)
 	warn(standbys > 0 && len(d.Boards) < 3, "an automatic failover needs three boards: join one more, a Pi Zero is enough")
 	warn(len(files.NoImages) > 0, "%s has no images for %s: those boards pull them from the internet", files.From, strings.Trim(fmt.Sprint(files.NoImages), "[]"))

@@ -90,6 +90,7 @@ func (b *board) describeHost(f *plan.Facts) error {
 	for _, x := range append([]detect.Network{n}, n.Beside...) {
 		f.Networks = append(f.Networks, x.Own)
 	}
+	f.Routes = privateRoutes()
 	f.Route, f.Wireless = len(links.Defaults) > 0, strings.HasPrefix(n.Interface, "wl")
 	return err
 }
@@ -129,15 +130,15 @@ func (b *board) programOf(ctx context.Context, found detect.Found) string {
 	return program
 }
 
-// versionOf runs a k3s, which also shows that it fits this processor.
+// versionOf runs a k3s, which also shows that it fits this processor. k3s begins its answer with the name of its file.
 func versionOf(ctx context.Context, path string) (string, error) {
 	out, err := run(ctx, path, "--version")
 	for line := range strings.Lines(out) {
-		if f := strings.Fields(line); len(f) > 2 && f[1] == "version" && strings.HasPrefix(f[0], "k3s") {
+		if f := strings.Fields(line); len(f) > 2 && f[1] == "version" && (f[0] == filepath.Base(path) || strings.HasPrefix(f[0], "k3s")) {
 			return f[2], nil
 		}
 	}
-	return "", cmp.Or(err, errors.New("it tells no version of k3s"))
+	return "", cmp.Or(err, fmt.Errorf("`%s --version` prints no version of k3s, but %.80q", path, out))
 }
 
 func (b *board) describeK3s(ctx context.Context, f *plan.Facts) {
@@ -179,6 +180,7 @@ func (b *board) describeK3s(ctx context.Context, f *plan.Facts) {
 		f.Settings = slices.Sorted(maps.Keys(s.Shared()))
 	}
 	f.Volumes = volumes(cmp.Or(s.Get("default-local-storage-path"), filepath.Join(f.DataDir, "storage")), f.DataDir)
+	f.Pods, f.Services = clusterNetworks(s)
 	f.Apps = data.Kept(data.Root)
 	if found.Runs {
 		f.API, _ = askAPI(ctx, f.DataDir, f.Port) // the steps wait for one that does not answer yet

@@ -128,17 +128,13 @@ func (b *board) installProgram(ctx context.Context) error {
 		return err
 	}
 	dataDir, path := b.dataDir(s, m), b.programOf(ctx, found)
-	images := filepath.Join(dataDir, "agent", "images")
 	if !exists(path) {
-		if err := b.takeFromStore(ctx, path, images); err != nil {
+		if err := b.takeFromStore(ctx, path, dataDir); err != nil {
 			return err
 		}
 	}
-	// With this file k3s notes which archives it has imported, and does not import them at each takeover again.
-	if exists(images) {
-		if err := writeNew(filepath.Join(images, ".cache.json"), "", 0o644); err != nil {
-			return err
-		}
+	if err := importOnce(dataDir); err != nil {
+		return err
 	}
 	if !m.Brought {
 		return nil
@@ -153,7 +149,20 @@ func (b *board) installProgram(ctx context.Context) error {
 	return nil
 }
 
-func (b *board) takeFromStore(ctx context.Context, path, images string) error {
+// importOnce keeps k3s from importing its image archives again at each takeover.
+func importOnce(dataDir string) error {
+	if !exists(k3s.ImagesDir(dataDir)) {
+		return nil
+	}
+	if err := writeNew(k3s.ImageCache(dataDir), "", 0o644); err != nil {
+		return err
+	}
+	_ = k3s.RoundImageTimes(dataDir) // an archive on a read-only disk only costs the time of its import
+	return nil
+}
+
+// takeFromStore installs the binary at path, and its images.
+func (b *board) takeFromStore(ctx context.Context, path, dataDir string) error {
 	dir, err := b.store()
 	if err != nil {
 		return err
@@ -171,12 +180,19 @@ func (b *board) takeFromStore(ctx context.Context, path, images string) error {
 		return fmt.Errorf("%s is k3s %.40s, and not %s, so it is not installed: name the version of the files with --version", arch.Program(), version, b.Version)
 	}
 	for _, name := range arch.Images() {
-		if from := filepath.Join(dir, name); exists(from) {
-			if err := place(ctx, from, filepath.Join(images, name), 0o644); err != nil {
+		from := filepath.Join(dir, name)
+		if !exists(from) {
+			continue
+		}
+		if exists(path) { // an upgrade
+			if err := setArchivesAside(dataDir); err != nil {
 				return err
 			}
-			break
 		}
+		if err := place(ctx, from, filepath.Join(k3s.ImagesDir(dataDir), name), 0o644); err != nil {
+			return err
+		}
+		break
 	}
 	return errors.Join(os.Rename(trial, path), durable.Sync(filepath.Dir(path)))
 }

@@ -57,7 +57,7 @@ func Steps() map[string]step.Step {
 		plan.Start:      change(slow, (*board).startServer),
 		plan.Candidate:  change(slow, (*board).becomeCandidate),
 		plan.Advertise:  change(slow, (*board).advertise),
-		plan.Join:       change(quick, (*board).join),
+		plan.Join:       change(slow, (*board).join),
 		plan.Node:       proof(2*quick, (*board).awaitNode),
 		plan.Copy:       proof(slow, (*board).awaitCopy),
 		plan.DNS:        change(2*quick, (*board).doubleDNS),

@@ -20,7 +20,7 @@ func (b *board) withAPI(ctx context.Context, check func(*kube.Client) error) err
 	if c := b.cfg.Candidate; c == nil || c.VIP == nil {
 		return errors.New("the master is no candidate with a virtual IP")
 	}
-	return b.until(ctx, func() error {
+	return b.watchUnit(ctx, b.cfg.Candidate.ControlPlane.Units[0]).until(ctx, func() error {
 		c, err := openAPI(b.cfg.Candidate.ControlPlane.DataDir, b.cfg.Candidate.VIP.Port)
 		if err != nil {
 			return err

@@ -17,9 +17,6 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// maxRestarts is how often k3s may end at its start before that counts.
-const maxRestarts = 3
-
 // status returns the cluster's, once this board's agent is part of it.
 func (b *board) status(ctx context.Context) (api.Status, error) {
 	s, err := b.agent.Status(ctx)
@@ -79,15 +76,10 @@ func (b *board) vouch(ctx context.Context) error {
 
 // awaitServer waits until the API of this board tells its clients the virtual IP.
 func (b *board) awaitServer(ctx context.Context, unit string) error {
-	before, _ := b.systemd.State(ctx, unit)
+	watch := b.watchUnit(ctx, unit)
 	return b.until(ctx, func() error {
-		s, err := b.systemd.State(ctx, unit)
-		if err == nil && s.Restarts >= before.Restarts+maxRestarts {
-			last, _ := run(ctx, "journalctl", "--lines=1", "--output=cat", "--quiet", "_SYSTEMD_UNIT="+unit)
-			return fatal{fmt.Errorf("k3s ends at each start, which `journalctl -u %s` there explains; it said last: %.400s", unit, last)}
-		}
-		if err != nil || s.Active != "active" {
-			return cmp.Or(err, errors.New("k3s starts"))
+		if err := watch.running(ctx); err != nil {
+			return err
 		}
 		f, err := askAPI(ctx, b.DataDir, b.Port)
 		if err == nil && !slices.Equal(f.Advertised, []netip.Addr{b.VIP.Addr()}) {
@@ -118,9 +110,13 @@ func (b *board) becomeCandidate(ctx context.Context) error {
 			return err
 		}
 	}
+	unit, err := serverUnit(ctx)
+	if err != nil {
+		return err
+	}
 	var s api.Status
 	restarted, forced := false, false
-	return b.until(ctx, func() (err error) {
+	return b.watchUnit(ctx, unit).until(ctx, func() (err error) {
 		s, err = b.status(ctx)
 		switch isCandidate := s.Role == api.RoleMaster || s.Role == api.RoleStandby; {
 		case err != nil:

@@ -284,7 +284,7 @@ func (b *board) checkTurn(ctx context.Context) error {
 			return fmt.Errorf("it is not as it was: %w", err)
 		}
 	}
-	_ = os.Remove(b.oldProgram(ctx)) // only an upgrade of k3s leaves one
+	b.cleanUpAfterUpgrade(ctx)
 	return os.Remove(update.MarkerFile(b.cfg.DataDir))
 }
 

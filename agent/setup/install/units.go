@@ -167,6 +167,8 @@ func (b *board) wishes(found detect.Found, m *plan.Marker, dataDir string, maste
 	wish(agent.From("node-ip")+server.From("node-ip") == "", "node-ip", n.Own.Addr().String())
 	wish(server.Dir() != dataDir, "data-dir", dataDir)
 	wish(server.Get("https-listen-port") != strconv.Itoa(b.Port), "https-listen-port", strconv.Itoa(b.Port))
+	wish(b.First && b.Pods.IsValid() && server.From("cluster-cidr") == "", "cluster-cidr", b.Pods.String())
+	wish(b.First && b.Services.IsValid() && server.From("service-cidr") == "", "service-cidr", b.Services.String())
 	var names []string
 	for _, name := range append([]string{b.VIP.Addr().String()}, master.Names...) {
 		if len(validation.IsDNS1123Subdomain(name)) == 0 && !slices.Contains(server.All("tls-san"), name) && !slices.Contains(names, name) {
@@ -191,7 +193,10 @@ func (b *board) join(ctx context.Context) error {
 	if s, err := b.awaitVoters(ctx); err != nil || host.Look(ctx).Runs || s.Role == api.RoleMaster {
 		return err
 	}
-	return cmp.Or(systemctl(ctx, "enable", found.Standby), systemctl(ctx, "restart", "--no-block", found.Standby))
+	if err := systemctl(ctx, "enable", found.Standby); err != nil {
+		return err
+	}
+	return b.restartUnit(ctx, found.Standby)
 }
 
 func (b *board) pointAtVIP(ctx context.Context, found detect.Found) error {

@@ -64,7 +64,7 @@ func (b *board) renew(ctx context.Context) error {
 		return err
 	}
 	if unit, _ := b.runningK3s(ctx); unit != "" {
-		if err := systemctl(ctx, "restart", unit); err != nil {
+		if err := b.restartUnit(ctx, unit); err != nil {
 			return err
 		}
 	}
@@ -100,7 +100,16 @@ func (b *board) backUp(ctx context.Context) error {
 
 // oldProgram returns where the k3s of before lies during an upgrade.
 func (b *board) oldProgram(ctx context.Context) string {
-	return b.programOf(ctx, host.Look(ctx)) + ".before-relevo"
+	return b.programOf(ctx, host.Look(ctx)) + replacedSuffix
+}
+
+// cleanUpAfterUpgrade deletes what this or an earlier upgrade of k3s has replaced, and nothing needs any more.
+func (b *board) cleanUpAfterUpgrade(ctx context.Context) {
+	s, _ := settings(host.Look(ctx)) // nothing is marked in a wrong directory
+	err := errors.Join(ignoreMissing(os.Remove(b.oldProgram(ctx))), removeReplaced(s.Dir()))
+	if err != nil {
+		b.Warn("files of an earlier k3s were not deleted: " + err.Error())
+	}
 }
 
 // replaceK3s puts the new program in place, and lets it unpack itself now and not in a takeover. What runs goes on.
@@ -125,12 +134,21 @@ func (b *board) replaceK3s(ctx context.Context) error {
 		}
 		_, m.Stale = b.runningK3s(ctx)
 		_ = os.Remove(b.oldProgram(ctx)) // of a step that was cut off
-		if err := cmp.Or(b.note(m), os.Link(path, b.oldProgram(ctx))); err != nil {
+		if err := b.note(m); err != nil {
 			return err
 		}
-		if err := b.takeFromStore(ctx, path, filepath.Join(s.Dir(), "agent", "images")); err != nil {
+		if err := os.Link(path, b.oldProgram(ctx)); err != nil {
 			return err
 		}
+		if err := markReplaced(s.Dir()); err != nil {
+			return err
+		}
+		if err := b.takeFromStore(ctx, path, s.Dir()); err != nil {
+			return err
+		}
+	}
+	if err := importOnce(s.Dir()); err != nil {
+		return err
 	}
 	_, _ = run(ctx, "env", "K3S_DATA_DIR="+s.Dir(), path, "kubectl", "version", "--client") // else its start does it
 	return nil
@@ -152,10 +170,12 @@ func (b *board) rehearseK3s(ctx context.Context) error {
 	if err == nil {
 		err = errors.New(cmp.Or(r.Error, r.Why+"; --no-rehearsal goes on without this proof"))
 	}
-	path := b.programOf(ctx, host.Look(ctx))
+	found := host.Look(ctx)
+	path := b.programOf(ctx, found)
 	if ctx.Err() == nil && os.Rename(b.oldProgram(ctx), path) == nil {
+		s, _ := settings(found) // replaceK3s has read them
 		return errors.Join(fmt.Errorf("k3s %s has not served a copy of the cluster, so the version of before is back: %w", b.Version, err),
-			durable.Sync(filepath.Dir(path)), os.Remove(update.MarkerFile(b.cfg.DataDir)))
+			durable.Sync(filepath.Dir(path)), restoreArchives(s.Dir()), os.Remove(update.MarkerFile(b.cfg.DataDir)))
 	}
 	return err
 }
@@ -164,7 +184,7 @@ func (b *board) rehearseK3s(ctx context.Context) error {
 func (b *board) restartK3s(ctx context.Context) error {
 	m, err := update.ReadMarker(b.cfg.DataDir)
 	if unit, invocation := b.runningK3s(ctx); m != nil && unit != "" && invocation == m.Stale {
-		return systemctl(ctx, "restart", unit)
+		return b.restartUnit(ctx, unit)
 	}
 	return err
 }

@@ -221,6 +221,9 @@ func showPlan(p *page, job *api.Job) {
 	} else if job.Version != "" {
 		p.text("k3s         %s", job.Version)
 	}
+	if job.PodNetwork != "" {
+		p.text("Networks    pods %s, services %s", job.PodNetwork, job.ServiceNetwork)
+	}
 	if job.VIP != "" {
 		p.text("Virtual IP  %s; keep it out of the addresses that the router gives away", job.VIP)
 		p.line()
