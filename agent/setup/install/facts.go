@@ -153,6 +153,10 @@ func (b *board) describeK3s(ctx context.Context, f *plan.Facts) {
 	} else if port, err := strconv.Atoi(s.Get("https-listen-port")); err == nil && found.Agent == nil {
 		f.Port = port
 	}
+	if datastore, _ := s.Datastore(); f.Marker.Half() && f.Marker.Brought && !exists(datastore) {
+		// A server that an earlier run has started, and that exits before it has made a cluster, is started again.
+		found.Runs, found.Problem = false, ""
+	}
 	if f.Other = b.other(found, err); f.Other != "" {
 		return
 	}

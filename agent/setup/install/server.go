@@ -54,7 +54,12 @@ func (b *board) startServer(ctx context.Context) error {
 	if err := cmp.Or(systemctl(ctx, "enable", unit), systemctl(ctx, "start", "--no-block", unit)); err != nil {
 		return err
 	}
-	return b.awaitServer(ctx, unit)
+	err = b.awaitServer(ctx, unit)
+	if errors.As(err, new(fatal)) {
+		// Else it would make the cluster from settings that the operator is still correcting.
+		return errors.Join(err, systemctl(ctx, "disable", "--now", unit))
+	}
+	return err
 }
 
 // vouch makes sure that no candidate has the data of a cluster. If there was one, which was taken back, the voters
