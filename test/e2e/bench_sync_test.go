@@ -31,7 +31,7 @@ func (b *bench) synchronous(p func(string, ...any)) {
 			client := &node{c.lab.Host("n4")}
 			watches = append(watches, fmt.Sprintf("| %s | %s |", name, c.watchesAfterCuts(client)))
 			for _, clients := range []int{1, 8} {
-				costs = append(costs, fmt.Sprintf("| %s | %d | %s |", name, clients, c.costOfConfirming(client, clients)))
+				costs = append(costs, fmt.Sprintf("| %s | %d | %s |", name, clients, c.costOfConfirming(client, c.nodes[1-syncCuts%2], clients)))
 			}
 		})
 	}
@@ -52,11 +52,19 @@ func (b *bench) synchronous(p func(string, ...any)) {
 	}
 }
 
+// TestK3sGateCost logs what a synchronous copy costs the k3s of RELEVO_K3S, whose inner port is gated, too.
+func TestK3sGateCost(t *testing.T) {
+	c := newCluster(t, options{k3s: k3sVersion})
+	c.nodes[2].setSynchronous(t, false)
+	for _, clients := range []int{1, 8} {
+		t.Logf("| k3s | %d | %s |", clients, c.costOfConfirming(c.nodes[3], c.nodes[1], clients))
+	}
+}
+
 // costOfConfirming returns the cells with the time of a write and its ratio.
-func (c *cluster) costOfConfirming(from *node, clients int) string {
+func (c *cluster) costOfConfirming(from, standby *node, clients int) string {
 	t := c.t
 	var off, on, ratio sample
-	standby := c.nodes[1-syncCuts%2]
 	for turn := range syncTurns {
 		for confirmers, times := range []*sample{&off, &on} {
 			standby.setSynchronous(t, confirmers == 1)

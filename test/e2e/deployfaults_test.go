@@ -100,6 +100,28 @@ func TestDeployFaults(t *testing.T) {
 	n3.types(t, "deploy k3s", 0, "Nothing is missing.")
 }
 
+// TestDeployCrashLoop gives first the server and then an agent a setting with which k3s exits.
+func TestDeployCrashLoop(t *testing.T) {
+	t.Parallel()
+	c := newBareCluster(t, hosts.Options{})
+	n1, n2 := c.nodes[0], c.nodes[1]
+	_, ofServer := hosts.K3sHere()
+	n1.k3sSettings(t, ofServer+"cluster-cidr: 10.42.0.0\n")
+	c.found(t, n2)
+	const deploy = "deploy k3s --yes --worker n2" + atVIP
+	n1.types(t, deploy, 1, "n1, step start", "k3s.service exits at each start: invalid cluster-cidr 10.42.0.0")
+	if hosts.RealK3s() != "" { // its kubelet fails after the API has started
+		n1.must(t, "sed -i s/fail-cgroupv1=false/fail-cgroupv1=true/ /etc/rancher/k3s/config.yaml; sed -i /cluster-cidr/d /etc/rancher/k3s/server.yaml")
+		n1.types(t, deploy, 1, "exits at each start", "cgroup v1")
+		n1.must(t, "sed -i s/fail-cgroupv1=true/fail-cgroupv1=false/ /etc/rancher/k3s/config.yaml")
+	}
+	n1.must(t, "sed -i /cluster-cidr/d /etc/rancher/k3s/server.yaml")
+	n2.k3sSettings(t, "nonsense: true\n")
+	n1.types(t, deploy, 1, "n2, step join", "k3s-agent.service exits at each start: flag provided but not defined: -nonsense")
+	n2.must(t, "sed -i /nonsense/d /etc/rancher/k3s/config.yaml")
+	n1.runsJob(t, deploy, func() {})
+}
+
 // TestDeployUndo takes all boards back, and deploys anew.
 func TestDeployUndo(t *testing.T) {
 	t.Parallel()
@@ -114,6 +136,7 @@ func TestDeployUndo(t *testing.T) {
 	if out := n2.must(t, "k3s-uninstall.sh; k3s-agent-uninstall.sh"); !strings.Contains(out, "relevo deploy undo") {
 		t.Errorf("the scripts do not tell of relevo's copy: %s", out)
 	}
+	ok(t, n2.ConfigureK3s(t.Context()))
 	n4.types(t, deploy, 0, "n2 standby yes", "n1 is master in term 3, 2 standbys ready")
 	n2.must(t, "cd /etc/rancher/k3s; grep -q kube.home.example server.yaml; grep -q 0644 server.yaml; grep -q /srv/k3s config.yaml")
 	master := c.waitMaster(time.Minute, "", 0).Master.Node
@@ -124,8 +147,8 @@ func TestDeployUndo(t *testing.T) {
 	}
 	n4.types(t, "deploy undo --yes "+master, 0, "the cluster itself, with all its objects and keys")
 	c.node(master).checkNoK3s(t)
-	if hosts.RealK3s() != "" { // its program lay in the data directory
-		return
+	for _, n := range c.nodes {
+		ok(t, n.ConfigureK3s(t.Context()))
 	}
 	n4.waitPrints(t, "relevo status", "is no candidate any more")
 	n2.k3sSettings(t, ofServer)

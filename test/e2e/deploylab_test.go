@@ -26,9 +26,10 @@ import (
 // bareCluster has four boards with relevo's package and no Kubernetes, and a server with a release of k3s.
 type bareCluster struct {
 	*cluster
-	version string
-	good    map[string][]byte // the release
-	token   string
+	version  string            // that is stable
+	deployed string            // that was stable at first
+	good     map[string][]byte // the release
+	token    string
 
 	mu     sync.Mutex
 	files  map[string][]byte // what the server gives out
@@ -46,8 +47,9 @@ func newBareCluster(t *testing.T, o hosts.Options, cgroupOff ...string) *bareClu
 	hs, err := c.lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4")
 	ok(t, err)
 	ok(t, c.lab.Boot(within(t, 2*time.Minute)))
-	c.good, c.version, err = c.lab.K3sRelease(within(t, 5*time.Minute), k3sVersion)
+	c.good, c.version, err = c.lab.K3sRelease(within(t, 5*time.Minute), hosts.RealK3s(), k3sVersion)
 	ok(t, err)
+	c.deployed = c.version
 	c.serve(c.good, 0)
 	g, ctx := errgroup.WithContext(within(t, 3*time.Minute))
 	for _, h := range hs {

@@ -9,9 +9,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math"
 	"net"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -19,6 +21,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/dynamic"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/hosts"
@@ -100,7 +103,10 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 		for k, from := range []*node{n4, m, n4, m} {
 			ws = append(ws, c.startWriter(from, fmt.Sprintf("kept%d-%d-%d", s.Term, i, k)))
 		}
-		ws[3].waitFor(t, 10, time.Minute)
+		if inner := c.innerClient(m); inner != nil {
+			ws = append(ws, c.startWriterWith(fmt.Sprintf("inner%d-%d", s.Term, i), 20*time.Millisecond, creator(inner)))
+		}
+		ws[len(ws)-1].waitFor(t, 10, time.Minute)
 		c.waitProtected(2)
 		if i%2 == 0 {
 			ok(t, m.LinkDown(within(t, 10*time.Second)))
@@ -126,6 +132,20 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 	if !t.Failed() {
 		t.Logf("the master was cut off %d times and lost its power %d times, under %d acknowledged writes", (n+1)/2, n/2, acknowledged)
 	}
+}
+
+// innerClient returns a client on a master at the address that k3s gives its scheduler; nil = the master has no k3s.
+func (c *cluster) innerClient(master *node) dynamic.ResourceInterface {
+	kubeconfig, err := master.ReadFile(within(c.t, 30*time.Second), hosts.K3sDir+"/server/cred/scheduler.kubeconfig")
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	ok(c.t, err)
+	config := c.restConfig(hosts.VIP, master, 2*time.Second)
+	config.Host = string(regexp.MustCompile(`https://[\d.:]+`).Find(kubeconfig))
+	client, err := dynamic.NewForConfig(config)
+	ok(c.t, err)
+	return client.Resource(configMaps).Namespace("default")
 }
 
 // waitOpen waits until a host has no rule that holds packets.

@@ -85,9 +85,16 @@ func (c *cluster) haveDoor(t *testing.T, want string) {
 // publishK3s makes the release stable that is some minor versions after the deployed one.
 func (c *bareCluster) publishK3s(t *testing.T, after int) {
 	var minor int
-	_, err := fmt.Sscanf(k3sVersion, "v1.%d", &minor)
+	_, err := fmt.Sscanf(c.deployed, "v1.%d", &minor)
 	ok(t, err)
-	files, version, err := c.lab.K3sRelease(within(t, 5*time.Minute), fmt.Sprintf("v1.%d.0+k3s1", minor+after))
+	binary := ""
+	if hosts.RealK3s() != "" && after == 1 { // other versions are only published to be refused
+		binary = hosts.NextK3s()
+		if binary == "" {
+			t.Fatal("an upgrade of a real k3s needs RELEVO_K3S_NEXT")
+		}
+	}
+	files, version, err := c.lab.K3sRelease(within(t, 5*time.Minute), binary, fmt.Sprintf("v1.%d.0+k3s1", minor+after))
 	ok(t, err)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -255,6 +262,7 @@ func TestUpgradeK3s(t *testing.T) {
 
 	c.run("a board with a new card gets its Node back", func(t *testing.T) {
 		n4.must(t, "k3s-agent-uninstall.sh; rm -r /etc/rancher/node /var/lib/relevo/deploy.json")
+		ok(t, n4.ConfigureK3s(t.Context()))
 		old, err := n1.job(t.Context())
 		ok(t, err)
 		n1.must(t, "systemd-run --quiet --collect relevo deploy k3s -y")

@@ -104,7 +104,7 @@ func (h *Host) runsControlPlane(units []string) (runs, frozen bool) {
 		}
 		for _, pid := range strings.Fields(string(procs)) {
 			comm, err := os.ReadFile("/proc/" + pid + "/comm")
-			name := strings.TrimSpace(string(comm))
+			name := strings.TrimSuffix(strings.TrimSpace(string(comm)), "-server") // a real k3s becomes k3s-server
 			if err == nil && (u != PodsUnit && name+".service" == u || u == PodsUnit && (name == "etcd" || name == "kube-apiserver")) {
 				v, err := cgroupEvent(cg, "frozen")
 				return true, err == nil && v == "1"

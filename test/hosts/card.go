@@ -27,8 +27,18 @@ fi
 mkdir -p "$1/card/upper" "$1/card/work"
 mount -t overlay rlv-"$2" -o lowerdir="$3",upperdir="$1/card/upper",workdir="$1/card/work" "$1/root"`
 
+// flatRootScript follows cardScript for a real k3s, whose containerd cannot put its overlays on another.
+const flatRootScript = `
+[ -e "$1/card/flat" ] || cp -a "$1/root" "$1/card/flat"
+umount "$1/root"
+mount --bind "$1/card/flat" "$1/root"`
+
 func (h *Host) mountCard(ctx context.Context) error {
-	_, err := h.lab.sh(ctx, cardScript, h.dir, h.Name, h.lab.base, strconv.Itoa(h.lab.opts.CardMB))
+	script := cardScript
+	if h.lab.opts.realK3s() {
+		script += flatRootScript
+	}
+	_, err := h.lab.sh(ctx, script, h.dir, h.Name, h.lab.base, strconv.Itoa(h.lab.opts.CardMB))
 	if _, limits := os.Stat(throttle + "read_bps_device"); err == nil && limits == nil && h.lab.opts.CardMB > 0 {
 		err = h.limitCard(ctx) // a lab that was killed has left its limits
 	}

@@ -41,7 +41,8 @@ func (h *Host) Command(ctx context.Context, args ...string) (c *exec.Cmd, releas
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: run %s: %w", h.Name, args[0], err)
 	}
-	c = exec.CommandContext(ctx, "nsenter", append([]string{"--target=" + strconv.Itoa(pid),
+	// nsenter keeps its capabilities, and with CAP_SYS_TIME a command could set the clock of this machine.
+	c = exec.CommandContext(ctx, "setpriv", append([]string{"--bounding-set=-sys_time", "nsenter", "--target=" + strconv.Itoa(pid),
 		"--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--wd=/", "--"}, args...)...)
 	c.Env = hostEnv
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}

@@ -134,7 +134,7 @@ func (h *Host) PowerOn(ctx context.Context) error {
 				return
 			}
 			h.lab.opts.Log("%s: reboots", h.Name)
-			if c, err = h.container(); err != nil {
+			if c, err = h.restartContainer(); err != nil {
 				h.lab.opts.Log("%s: does not come back: %v", h.Name, err)
 				return
 			}
@@ -146,6 +146,16 @@ func (h *Host) PowerOn(ctx context.Context) error {
 // rebooted is the exit status of systemd-nspawn --keep-unit when the host asked for a reboot. The
 // caller has to start it again.
 const rebooted = 133
+
+// restartContainer starts a host that has asked for a reboot.
+func (h *Host) restartContainer() (*exec.Cmd, error) {
+	if h.lab.opts.realK3s() { // flannel's interfaces and rules do not outlive a boot
+		if err := h.addLink(context.Background()); err != nil {
+			return nil, err
+		}
+	}
+	return h.container()
+}
 
 // container starts the host's systemd.
 func (h *Host) container() (*exec.Cmd, error) {
@@ -161,15 +171,21 @@ func (h *Host) container() (*exec.Cmd, error) {
 	defer cgroup.Close()
 	// Not bound to a context, because the host runs until its power is cut.
 	c := h.lab.command(context.Background(), "systemd-nspawn", "--quiet", "--settings=no",
-		"--directory="+h.dir+"/root", "--boot", "--machine="+h.lab.name+"-"+h.Name, "--hostname="+h.Name,
+		"--directory="+h.dir+"/root", "--machine="+h.lab.name+"-"+h.Name, "--hostname="+h.Name,
 		"--register=no", "--keep-unit", "--network-namespace-path=/run/netns/"+h.Name,
-		"--capability=all", "--system-call-filter=@keyring", "--resolv-conf=off", "--timezone=off", "--link-journal=no", "--console=read-only")
+		"--capability=all", "--drop-capability=CAP_SYS_TIME", // the clock is this machine's
+		"--system-call-filter=@keyring", "--resolv-conf=off", "--timezone=off", "--link-journal=no", "--console=read-only")
 	if h.lab.opts.Apps { // the overlays of containers cannot write to the overlay that is the host's root
 		dir := h.dir + "/card/containerd"
 		if err := os.MkdirAll(h.lab.path(dir), 0o700); err != nil {
 			return nil, err
 		}
 		c.Args = append(c.Args, "--bind="+dir+":/var/lib/containerd")
+	}
+	if h.lab.opts.realK3s() {
+		c.Args = append(c.Args, "--system-call-filter=bpf", k3sBoot)
+	} else {
+		c.Args = append(c.Args, "--boot")
 	}
 	c.Stdout, c.Stderr = console, console
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // seconds returns a context that limits one step. No test asserts how long a step takes.
@@ -60,6 +62,15 @@ func TestHosts(t *testing.T) {
 	lab := NewLab(t, Options{})
 	h := must(lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4"))(t)
 	ok(t, lab.Boot(seconds(t, 120)))
+
+	t.Run("none may set the clock", func(t *testing.T) {
+		sets := strings.Fields(must(h[0].Script(seconds(t, 10), "grep -h CapBnd /proc/1/status /proc/self/status | cut -f2"))(t))
+		for i, who := range []string{"systemd", "a command"} {
+			if must(strconv.ParseUint(sets[i], 16, 64))(t)&(1<<unix.CAP_SYS_TIME) != 0 {
+				t.Errorf("%s has CAP_SYS_TIME", who)
+			}
+		}
+	})
 
 	t.Run("each is itself", func(t *testing.T) {
 		seen := map[string]bool{}

@@ -26,9 +26,6 @@ const (
 	k3sServer = "/etc/rancher/k3s/server.yaml" // named by the server's K3S_CONFIG_FILE
 )
 
-// RealK3s returns the k3s program that RELEVO_K3S names. "" = tests use the stand-in of test/k3s.
-func RealK3s() string { return os.Getenv("RELEVO_K3S") }
-
 // k3sUnitText is the unit that k3s's installer writes, without its modprobe lines. %[1]s is the
 // name, %[2]s the type, %[3]s the command.
 const k3sUnitText = `[Unit]
@@ -170,17 +167,17 @@ func (h *Host) Kubeconfig(ctx context.Context, path string) (*Kube, error) {
 	return parseKubeconfig(text)
 }
 
-// installK3sPrograms installs the stand-in. With a real k3s, which is in the base image, it
-// installs the image for its pods.
+// installK3sPrograms installs the stand-in, or a real k3s with its images.
 func (h *Host) installK3sPrograms(ctx context.Context, standin string) error {
-	if RealK3s() != "" {
-		return errors.Join(h.WriteFile(ctx, K3sProgram, []byte(k3sWrapper), 0o755), h.installPauseImage(ctx, standin)) // BarePi removes the first
+	if RealK3s() == "" {
+		return h.CopyIn(ctx, standin, K3sProgram, 0o755)
 	}
-	if err := h.CopyIn(ctx, standin, K3sProgram, 0o755); err != nil {
+	images, err := k3sImages(ctx, h.lab.opts.Out, RealK3s(), standin)
+	if err != nil {
 		return err
 	}
-	_, err := h.Run(ctx, "sh", "-ec", `mkdir -p "$1"; ln -sf /usr/local/bin/kine /usr/local/bin/kube-apiserver "$1"`, "sh", K3sDir+"/data/current/bin")
-	return err
+	return errors.Join(h.CopyIn(ctx, RealK3s(), K3sProgram, 0o755), h.prepareForRealK3s(ctx),
+		h.WriteFile(ctx, K3sDir+"/agent/images/images.tar", images, 0o600), h.WriteFile(ctx, K3sDir+"/agent/images/.cache.json", nil, 0o600))
 }
 
 var kubeconfigData = regexp.MustCompile(`(certificate-authority|client-certificate|client-key)-data: (\S+)`)

@@ -1,83 +1,66 @@
 package hosts
 
 import (
-	"archive/tar"
-	"bytes"
 	"context"
-	"crypto/sha256"
 	_ "embed"
-	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
-	"time"
+	"path/filepath"
+	"strings"
 )
 
-// k3sServerExtra are settings that every server needs on test hosts. Its own manifests need images
-// from the internet, and no Debian package has flannel's plugin.
-const k3sServerExtra = "disable: [coredns, servicelb, traefik, local-storage, metrics-server]\nflannel-backend: none\n"
+// RealK3s returns the k3s binary that RELEVO_K3S names. "" = tests use the stand-in of test/k3s.
+func RealK3s() string { return os.Getenv("RELEVO_K3S") }
 
-// k3sNodeExtra are settings that every node needs on test hosts: their disks are overlays, which
-// cannot be stacked further, and their kernel has cgroup v1 and settings that they may not change.
-const k3sNodeExtra = "snapshotter: native\npause-image: " + pauseImage + "\nkubelet-arg: [fail-cgroupv1=false]\nkube-proxy-arg: [conntrack-max-per-core=0]\n"
+// NextK3s returns the newer binary that RELEVO_K3S_NEXT names, for upgrades.
+func NextK3s() string { return os.Getenv("RELEVO_K3S_NEXT") }
 
-// k3sContainerd is k3s's template of containerd's configuration, for containers that may neither
-// load AppArmor profiles nor lower OOM scores.
-const k3sContainerd = `[plugins.opt]
-  path = "{{ .NodeConfig.Containerd.Opt }}"
-[plugins.cri]
-  sandbox_image = "{{ .NodeConfig.AgentConfig.PauseImage }}"
-  disable_apparmor = true
+func (o Options) realK3s() bool { return o.K3s && RealK3s() != "" }
+
+// k3sServerExtra are settings that every server needs on test hosts, which cannot pull the images of its manifests.
+// A test that wants CoreDNS takes it out of the list.
+const k3sServerExtra = "disable: [coredns, servicelb, traefik, local-storage, metrics-server]\nflannel-backend: vxlan\n"
+
+// k3sNodeExtra are settings that every node needs on test hosts: they have cgroup v1, and see the disk of this machine.
+const k3sNodeExtra = "kubelet-arg: [fail-cgroupv1=false, eviction-hard=memory.available<10Mi, image-gc-high-threshold=100]\n"
+
+// k3sContainerd adds to k3s's configuration of containerd, for hosts that may not lower OOM scores.
+const k3sContainerd = `version = 3
+[plugins.'io.containerd.cri.v1.runtime']
   restrict_oom_score_adj = true
-[plugins.cri.containerd]
-  snapshotter = "{{ .NodeConfig.AgentConfig.Snapshotter }}"
-[plugins.cri.containerd.runtimes.runc]
-  runtime_type = "io.containerd.runc.v2"
 `
 
-// k3sPackages lists programs that the k3s release archive bundles.
-var k3sPackages = []string{"runc", "containerd", "containernetworking-plugins", "iptables", "conntrack"}
+//go:embed k3sboot.sh
+var k3sBootScript string
 
-// k3sWrapper is /usr/local/bin/k3s on the hosts. It sets up the cgroups that a kubelet needs, and
-// runs k3s.
-//
-//go:embed k3s.sh
-var k3sWrapper string
+const k3sBoot = "/usr/local/lib/boot-for-k3s"
 
-// k3sLayerScript puts k3s, the program $1, into a layer with its packages. $2 is the folder for
-// programs. stdin is the wrapper.
-const k3sLayerScript = `chroot "$root" systemctl disable --quiet containerd.service
-program=$1 bin=$2
-mkdir -p "$root$bin" "$root/opt/cni" "$root/etc/cni/net.d"
-cp "$program" "$root$bin/k3s"; chmod 755 "$root$bin/k3s"
-for name in k3s-server k3s-agent containerd kubectl crictl ctr; do ln -s k3s "$root$bin/$name"; done
-"$root$bin/containerd" --version 2>&1 | grep -q 'containerd/containerd\|k3s-io/containerd\|rancher/containerd' || rm "$root$bin/containerd" "$root$bin/ctr" # then Debian's serves
-ln -s /usr/lib/cni "$root/opt/cni/bin"
-cat >"$root/usr/local/bin/k3s"; chmod 755 "$root/usr/local/bin/k3s"
-echo '{"cniVersion": "0.4.0", "name": "pods", "type": "bridge", "bridge": "cni0", "isGateway": true,
- "ipam": {"type": "host-local", "subnet": "10.42.99.0/24"}}' >"$root/etc/cni/net.d/10-pods.conf"
-`
-
-// k3sLayer creates the folder with k3s and its packages, once for each program. It returns the
-// overlay's lower layers: this folder, then the base image.
-func k3sLayer(ctx context.Context, out io.Writer, base string) (string, error) {
-	program := RealK3s()
-	st, err := os.Stat(program)
-	if err != nil {
-		return "", fmt.Errorf("RELEVO_K3S: %w", err)
-	}
-	return layer{
-		name: "k3s", packages: k3sPackages, script: k3sLayerScript, stdin: k3sWrapper,
-		args: []string{program, K3sDir + "/data/current/bin"}, version: fmt.Sprint(st.Size(), st.ModTime()),
-	}.on(ctx, out, base)
+// k3sLayer has no part of k3s. Its packages are on every Raspberry Pi OS, or in a released k3s.
+var k3sLayer = layer{
+	name: "k3s", packages: []string{"iptables", "conntrack", "ipset", "rsync"},
+	script: `cat >"$root$1"; chmod 755 "$root$1"`, stdin: k3sBootScript, args: []string{k3sBoot},
 }
 
-// removePodCgroups removes the cgroups that k3s.sh and pods.sh create. They are outside of the lab's
+// prepareForRealK3s writes what a real k3s needs on a test host, but for k3sNodeExtra.
+func (h *Host) prepareForRealK3s(ctx context.Context) error {
+	for path, text := range map[string]string{
+		K3sDir + "/agent/etc/containerd/config-v3.toml.d/host.toml": k3sContainerd,
+		"/etc/rancher/k3s/registries.yaml":                          `mirrors: {"*": {endpoint: ["http://` + Registry + `"]}}` + "\n",
+		"/etc/resolv.conf":                                          "nameserver " + SwitchIP + "\n", // without one k3s takes a public resolver
+	} {
+		if err := h.WriteFile(ctx, path, []byte(text), 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removePodCgroups removes the cgroups that k3sboot.sh and pods.sh create. They are outside of the lab's
 // cgroup, so they survive the hosts.
 func (l *Lab) removePodCgroups() error {
-	if (!l.opts.K3s || RealK3s() == "") && !l.opts.Kubeadm && !l.opts.Apps {
+	if !l.opts.realK3s() && !l.opts.Kubeadm && !l.opts.Apps {
 		return nil
 	}
 	for _, h := range l.hosts {
@@ -117,62 +100,29 @@ spec:
 
 const pauseImage = "docker.io/rancher/pause:3.1"
 
-// installPauseImage gives a host the pause image, which k3s imports at its start. The stand-in is
-// the program in it.
-func (h *Host) installPauseImage(ctx context.Context, standin string) error {
-	program, err := os.ReadFile(standin)
-	if err != nil {
-		return err
+// k3sImages returns the image archive for a k3s; binary "" = for the stand-in. It has the stand-in as the pause image, and
+// for a real k3s conda-forge's CoreDNS, under the names in the k3s-images.txt of its release.
+func k3sImages(ctx context.Context, out io.Writer, binary, standin string) ([]byte, error) {
+	pause := image{refs: []string{pauseImage}, name: "pause", binary: standin}
+	if binary == "" {
+		return imageArchive(pause)
 	}
-	image, err := imageTar(pauseImage, "pause", "pause", program)
+	list, err := os.ReadFile(filepath.Join(filepath.Dir(binary), "k3s-images.txt"))
 	if err != nil {
-		return err
+		return nil, fmt.Errorf("put k3s-images.txt of the release beside %s: %w", binary, err)
 	}
-	for name, text := range map[string][]byte{
-		"images/pause.tar": image, "etc/containerd/config.toml.tmpl": []byte(k3sContainerd),
-	} {
-		if err := h.WriteFile(ctx, K3sDir+"/agent/"+name, text, 0o600); err != nil {
-			return err
+	dns := image{name: "coredns"}
+	for _, ref := range strings.Fields(string(list)) {
+		switch {
+		case strings.Contains(ref, "pause:"):
+			pause.refs = append(pause.refs, ref)
+		case strings.Contains(ref, "coredns:"):
+			dns.refs = append(dns.refs, ref)
 		}
 	}
-	return nil
-}
-
-// imageTar returns an image whose containers run a program, in the format of `docker save`. files are
-// those of tarOf.
-func imageTar(ref, program string, files ...any) ([]byte, error) {
-	layer, err := tarOf(files...)
+	dns.binary, err = CoreDNS(ctx, out)
 	if err != nil {
 		return nil, err
 	}
-	sum := sha256.Sum256(layer)
-	config, err := json.Marshal(map[string]any{
-		"architecture": "amd64", "os": "linux", "config": map[string]any{"Entrypoint": []string{"/" + program}, "Env": []string{"PATH=/"}},
-		"rootfs": map[string]any{"type": "layers", "diff_ids": []string{"sha256:" + hex.EncodeToString(sum[:])}},
-	})
-	if err != nil {
-		return nil, err
-	}
-	manifest, err := json.Marshal([]any{map[string]any{"Config": "config.json", "RepoTags": []string{ref}, "Layers": []string{"layer.tar"}}})
-	if err != nil {
-		return nil, err
-	}
-	return tarOf("layer.tar", layer, "config.json", config, "manifest.json", manifest)
-}
-
-// tarOf returns a tar archive. files alternates names and contents.
-func tarOf(files ...any) ([]byte, error) {
-	var out bytes.Buffer
-	w := tar.NewWriter(&out)
-	for i := 0; i < len(files); i += 2 {
-		text := files[i+1].([]byte)
-		err := w.WriteHeader(&tar.Header{Name: files[i].(string), Mode: 0o755, Size: int64(len(text)), ModTime: time.Unix(0, 0)})
-		if err != nil {
-			return nil, err
-		}
-		if _, err := w.Write(text); err != nil {
-			return nil, err
-		}
-	}
-	return out.Bytes(), w.Close()
+	return imageArchive(pause, dns)
 }

@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -12,30 +13,30 @@ import (
 	"slices"
 )
 
-// K3sRelease returns the files of a release of k3s for this machine by their names: the stand-in, or the script that
-// runs the k3s of RELEVO_K3S. It also returns the version that the program tells.
-func (l *Lab) K3sRelease(ctx context.Context, version string) (files map[string][]byte, _ string, err error) {
-	path, err := BuildK3s(ctx, l.opts.Out, version)
+// K3sRelease returns the files of a release of k3s for this machine by their names, and its version. It has a real k3s,
+// or with binary "" the stand-in in the given version.
+func (l *Lab) K3sRelease(ctx context.Context, binary, version string) (files map[string][]byte, _ string, err error) {
+	standin, err := BuildK3s(ctx, l.opts.Out, version)
 	if err != nil {
 		return nil, "", err
 	}
-	standin, err := os.ReadFile(path)
+	images, err := k3sImages(ctx, l.opts.Out, binary, standin)
 	if err != nil {
 		return nil, "", err
 	}
-	image, err := imageTar(pauseImage, "pause", "pause", standin)
+	binary = cmp.Or(binary, standin)
+	content, err := os.ReadFile(binary)
 	if err != nil {
 		return nil, "", err
 	}
-	files = map[string][]byte{"k3s": standin, "k3s-airgap-images-amd64.tar": image}
-	if RealK3s() != "" {
-		out, err := output(exec.CommandContext(ctx, RealK3s(), "--version"))
-		if _, err2 := fmt.Sscanf(string(out), "k3s version %s", &version); err != nil || err2 != nil {
-			return nil, "", fmt.Errorf("RELEVO_K3S tells no version: %w", errors.Join(err, err2))
-		}
-		files["k3s"] = []byte(k3sWrapper)
+	out, err := output(exec.CommandContext(ctx, binary, "--version"))
+	if err != nil {
+		return nil, "", fmt.Errorf("%s --version: %w", binary, err)
 	}
-	return WithSums(files), version, nil
+	if _, err := fmt.Sscanf(out, "%s version %s", new(string), &version); err != nil {
+		return nil, "", fmt.Errorf("%s --version prints %q: %w", binary, out, err)
+	}
+	return WithSums(map[string][]byte{"k3s": content, "k3s-airgap-images-amd64.tar": images}), version, nil
 }
 
 // WithSums returns the files of a release for amd64 with their right sums.
@@ -65,7 +66,6 @@ ExecStart=/bin/sh -c 'echo cpuset cpu io $$(head -1 /boot/firmware/cmdline.txt |
 WantedBy=multi-user.target
 END
 printf '[Service]\nBindReadOnlyPaths=/run/controllers:/sys/fs/cgroup/cgroup.controllers\n' >/etc/systemd/system/relevo-step@.service.d/pi.conf
-rm -f /usr/local/bin/k3s
 systemctl daemon-reload
 systemctl enable --quiet --now firmware.service
 `
@@ -75,14 +75,21 @@ func (h *Host) BarePi(ctx context.Context, cgroup bool) error {
 	if _, err := h.Run(ctx, "sh", "-ec", firmware, "sh", map[bool]string{true: " cgroup_enable=memory"}[cgroup]); err != nil {
 		return err
 	}
-	if h.lab.opts.Apps { // for the stand-in, which has none of its own
+	if h.lab.opts.Apps && RealK3s() == "" { // for the stand-in, which has none of its own
 		if err := h.startContainerd(ctx, "pause", ""); err != nil {
 			return err
 		}
 	}
-	if err := h.WriteFile(ctx, "/usr/local/bin/sudo", []byte(hostCommands["/usr/local/bin/sudo"]), 0o755); err != nil || RealK3s() == "" {
+	if err := h.WriteFile(ctx, "/usr/local/bin/sudo", []byte(hostCommands["/usr/local/bin/sudo"]), 0o755); err != nil {
 		return err
 	}
-	return errors.Join(h.WriteFile(ctx, K3sDir+"/agent/etc/containerd/config.toml.tmpl", []byte(k3sContainerd), 0o600),
-		h.WriteFile(ctx, k3sConf, []byte(k3sNodeExtra), 0o600))
+	return h.ConfigureK3s(ctx)
+}
+
+// ConfigureK3s gives a host without k3s the settings that a real one needs there. Uninstalling k3s deletes them.
+func (h *Host) ConfigureK3s(ctx context.Context) error {
+	if RealK3s() == "" {
+		return nil
+	}
+	return errors.Join(h.prepareForRealK3s(ctx), h.WriteFile(ctx, k3sConf, []byte(k3sNodeExtra), 0o600))
 }

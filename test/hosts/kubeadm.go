@@ -3,14 +3,11 @@ package hosts
 import (
 	"cmp"
 	"context"
-	"debug/elf"
 	_ "embed"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
-	"strings"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -78,7 +75,7 @@ func podsLayer(ctx context.Context, out io.Writer, base string) (string, error) 
 		}
 		paths := map[string]string{"etcd": etcd, "pause": pause}
 		for ref, name := range podImages() {
-			if err := writeImage(filepath.Join(dir, name+".tar"), ref, name, cmp.Or(paths[name], filepath.Join(programs, name))); err != nil {
+			if err := WriteImage(filepath.Join(dir, name+".tar"), ref, name, cmp.Or(paths[name], filepath.Join(programs, name))); err != nil {
 				return fmt.Errorf("make the image %s: %w", ref, err)
 			}
 		}
@@ -91,38 +88,6 @@ func podsLayer(ctx context.Context, out io.Writer, base string) (string, error) 
 		name: "pods", packages: []string{"containerd", "runc", "containernetworking-plugins", "iptables", "conntrack"},
 		script: podsLayerScript, stdin: podsScript, args: []string{programs, images},
 	}.on(ctx, out, base)
-}
-
-// writeImage writes an image with one program to a file. Some programs of conda-forge need the system's
-// dynamic linker to start, although they use no library.
-func writeImage(to, ref, name, program string) error {
-	var files []any
-	f, err := elf.Open(program)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if s := f.Section(".interp"); s != nil {
-		path, err := s.Data()
-		if err != nil {
-			return err
-		}
-		linker := strings.TrimRight(string(path), "\x00")
-		text, err := os.ReadFile(linker)
-		if err != nil {
-			return err
-		}
-		files = append(files, linker[1:], text)
-	}
-	text, err := os.ReadFile(program)
-	if err != nil {
-		return err
-	}
-	image, err := imageTar(ref, name, append(files, name, text)...)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(to, image, 0o600)
 }
 
 // kubeletUnit and kubeletDropIn are those of kubeadm's packages. The command lies in run-pods on the hosts.

@@ -133,6 +133,8 @@ func Image(ctx context.Context, o Options) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
+	case o.realK3s():
+		return k3sLayer.on(ctx, o.Out, base)
 	case o.Apps && o.K3s:
 		base, err = appsLayer(ctx, o.Out, base)
 		programs, errKube := kubeLayer(ctx, o.Out)
@@ -141,8 +143,6 @@ func Image(ctx context.Context, o Options) (string, error) {
 		return appsLayer(ctx, o.Out, base)
 	case o.Kubeadm:
 		return podsLayer(ctx, o.Out, base)
-	case o.K3s && RealK3s() != "":
-		return k3sLayer(ctx, o.Out, base)
 	case o.Kube || o.K3s:
 		programs, err := kubeLayer(ctx, o.Out)
 		return programs + ":" + base, err

@@ -49,6 +49,10 @@ func (o *options) agent(ctx context.Context, server string) error {
 	if err := startShim(o.dataDir); err != nil {
 		return err
 	}
+	if err := importImages(o.dataDir); err != nil {
+		return err
+	}
+	logLine("info", "Running kubelet")
 	hash, err := password()
 	if err != nil {
 		return err
@@ -236,15 +240,14 @@ func startShim(dataDir string) error {
 			return nil
 		}
 	}
-	exe, err := os.Executable()
+	bin, err := unpack(dataDir)
 	if err != nil {
 		return err
 	}
-	shim := filepath.Join(dataDir, "data", "current", "bin", shimName)
-	if err := errors.Join(os.MkdirAll(filepath.Dir(shim), 0o755), os.MkdirAll(filepath.Dir(pidFile), 0o700), symlink(exe, shim)); err != nil {
+	if err := os.MkdirAll(filepath.Dir(pidFile), 0o700); err != nil {
 		return err
 	}
-	cmd := exec.Command(shim)
+	cmd := exec.Command(filepath.Join(bin, shimName))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", shimName, err)

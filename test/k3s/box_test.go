@@ -26,10 +26,11 @@ import (
 // box looks like a separate machine to k3s. It has the files of this machine, keeps its writes in
 // memory, and has a network with one address and no way out.
 type box struct {
-	t    *testing.T
-	pid  string
-	root string // its root folder as this process sees it
-	old  bool   // the program is k3s v1.21, not a later release
+	t      *testing.T
+	pid    string
+	root   string // its root folder as this process sees it
+	binary string // that the tests run, in the box
+	old    bool   // the program is k3s v1.21, not a later release
 }
 
 const boxIP = "10.77.9.1"
@@ -44,8 +45,10 @@ mount -t overlay box -o lowerdir=/,upperdir="$1/upper",workdir="$1/work" "$1/roo
 mount --rbind /dev "$1/root/dev"
 mount --rbind /sys "$1/root/sys"
 mount -t proc proc "$1/root/proc"
+mount --bind -o ro "$1/root/proc/sys" "$1/root/proc/sys" # k3s must not tune this machine
 mount -t tmpfs run "$1/root/run"
 rm -rf "$1/root/etc/rancher" "$1/root/var/lib/rancher" "$1/root/usr/local/bin/k3s"
+rm -f "$1/root/etc/resolv.conf"; echo nameserver 10.77.9.254 >"$1/root/etc/resolv.conf"
 ip link set lo up
 ip link add eth0 type veth peer name away
 ip link set away up
@@ -75,7 +78,7 @@ func newBox(t *testing.T, program string) *box {
 	if line, err := bufio.NewReader(out).ReadString('\n'); line != "ready\n" {
 		t.Fatalf("no box: %q, %v: %s", line, err, said.Bytes())
 	}
-	b := &box{t: t, pid: strconv.Itoa(c.Process.Pid)}
+	b := &box{t: t, pid: strconv.Itoa(c.Process.Pid), binary: hosts.K3sProgram}
 	b.root = "/proc/" + b.pid + "/root"
 	ok(t, os.Symlink(program, b.root+"/usr/local/bin/k3s"))
 	text, code := b.run(nil, "--version")
@@ -117,7 +120,7 @@ func (b *box) read(path string) string {
 
 // command runs k3s in the box.
 func (b *box) command(ctx context.Context, env []string, args ...string) *exec.Cmd {
-	c := exec.CommandContext(ctx, "nsenter", append([]string{"--target=" + b.pid, "--mount", "--net", "--root", "--wd=/", "--", "/usr/local/bin/k3s"}, args...)...)
+	c := exec.CommandContext(ctx, "nsenter", append([]string{"--target=" + b.pid, "--mount", "--net", "--root", "--wd", "--", b.binary}, args...)...)
 	c.Env = append([]string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root"}, env...)
 	c.WaitDelay = 2 * time.Second
 	return c

@@ -145,8 +145,6 @@ func (o *options) identity() error {
 		{"client-scheduler", "client-ca", "system:kube-scheduler", "", "scheduler"},
 		{"client-kube-apiserver", "client-ca", "system:apiserver", "system:masters", "api-server"},
 		{"client-k3s-cloud-controller", "client-ca", "k3s-cloud-controller-manager", "", "cloud-controller"},
-		{"client-kube-proxy", "client-ca", "system:kube-proxy", "", ""},
-		{"client-k3s-controller", "client-ca", "system:k3s-controller", "", ""},
 		{"client-auth-proxy", "request-header-ca", "system:auth-proxy", "", ""},
 		{"etcd/client", "etcd/server-ca", "etcd-client", "", ""},
 		{"etcd/server-client", "etcd/server-ca", "etcd-server", "", ""},
@@ -205,7 +203,7 @@ contexts:
 - name: Default
   context: {cluster: local, user: user}
 current-context: Default
-`, o.port, ca, pair), 0o600)
+`, o.innerPort(), ca, pair), 0o600)
 }
 
 // adminConfig writes the kubeconfig that people copy, which contains everything.

@@ -38,9 +38,8 @@ func TestK3sContract(t *testing.T) {
 		program, err := hosts.BuildK3s(t.Context(), os.Stderr, version)
 		ok(t, err)
 		b := newBox(t, program)
-		ok(t, os.MkdirAll(b.path(dataDir+"/data/current/bin"), 0o755))
 		for _, p := range []string{bin.Kine, bin.APIServer} {
-			ok(t, os.Symlink(p, b.path(dataDir+"/data/current/bin/"+filepath.Base(p))))
+			ok(t, os.Symlink(p, b.path("/usr/local/bin/"+filepath.Base(p))))
 		}
 		contract(t, b)
 	})
@@ -58,8 +57,9 @@ func contract(t *testing.T, b *box) {
 		name string
 		do   func(*box)
 	}{
-		{"command line", commandLine}, {"keys", keys}, {"files of configuration", configFiles},
-		{"first start", firstStart}, {"agents", agents}, {"tokens", wrongToken}, {"changed files", changedFiles},
+		{"command line", commandLine}, {"file name", fileName}, {"unpacking", unpacking}, {"failures", failures},
+		{"keys", keys}, {"files of configuration", configFiles},
+		{"first start", firstStart}, {"agents", agents}, {"ports and images", portsAndImages}, {"tokens", wrongToken}, {"changed files", changedFiles},
 	} {
 		if !t.Run(step.name, func(t *testing.T) {
 			at := *b
@@ -80,6 +80,14 @@ func (b *box) wantExit(status int, says string, env []string, args ...string) {
 	}
 }
 
+// wantUnpacked is wantExit for the binary that the launcher unpacks and becomes. Only that reads the files before --help.
+func (b *box) wantUnpacked(status int, says string, env []string, args ...string) {
+	b.t.Helper()
+	unpacked := *b
+	unpacked.binary = dataDir + "/data/current/bin/k3s-" + args[0]
+	unpacked.wantExit(status, says, env, args...)
+}
+
 func commandLine(b *box) {
 	b.wantExit(0, "server", nil)
 	b.wantExit(0, "agent", nil, "--help")
@@ -97,18 +105,19 @@ func keys(b *box) {
 	file := confDir + "/config.yaml"
 	for _, key := range []string{"tls-san", "advertise-address", "cluster-cidr", "disable", "write-kubeconfig-mode", "https-listen-port"} {
 		b.write(file, key+": x\n")
-		b.wantExit(1, "flag provided but not defined: -"+key, nil, "agent", "--help")
+		b.wantUnpacked(1, "flag provided but not defined: -"+key, nil, "agent", "--help")
 	}
 	for _, key := range []string{"node-ip", "node-name", "node-label", "node-taint", "kubelet-arg", "data-dir", "token", "server", "flannel-iface", "private-registry"} {
 		b.write(file, key+": x\n")
-		b.wantExit(0, "node-label", nil, "agent", "--help")
-		b.wantExit(0, "tls-san", nil, "server", "--help")
+		b.wantUnpacked(0, "node-label", nil, "agent", "--help")
+		b.wantUnpacked(0, "tls-san", nil, "server", "--help")
 	}
 	b.write(file, "nonsense: x\n")
+	b.wantExit(0, "node-label", nil, "agent", "--help")
 	if b.old {
-		b.wantExit(1, "flag provided but not defined: -nonsense", nil, "server", "--help")
+		b.wantUnpacked(1, "flag provided but not defined: -nonsense", nil, "server", "--help")
 	} else {
-		b.wantExit(0, "tls-san", nil, "server", "--help")
+		b.wantUnpacked(0, "tls-san", nil, "server", "--help")
 	}
 }
 
@@ -119,18 +128,18 @@ func configFiles(b *box) {
 	usual, other, third := confDir+"/config.yaml", confDir+"/other.yaml", confDir+"/third.yaml"
 	b.write(other, "node-name: x\n")
 	b.write(usual, bad)
-	b.wantExit(0, "node-label", []string{"K3S_CONFIG_FILE=" + other}, "agent", "--help")
-	b.wantExit(0, "node-label", nil, "agent", "--config="+other, "--help")
-	b.wantExit(0, "node-label", nil, "agent", "-c", other, "--help")
+	b.wantUnpacked(0, "node-label", []string{"K3S_CONFIG_FILE=" + other}, "agent", "--help")
+	b.wantUnpacked(0, "node-label", nil, "agent", "--config="+other, "--help")
+	b.wantUnpacked(0, "node-label", nil, "agent", "-c", other, "--help")
 	b.write(third, bad)
-	b.wantExit(0, "node-label", []string{"K3S_CONFIG_FILE=" + other}, "agent", "--config="+third, "--help")
-	b.wantExit(1, "tls-san", []string{"K3S_CONFIG_FILE=" + third}, "agent", "--config="+other, "--help")
+	b.wantUnpacked(0, "node-label", []string{"K3S_CONFIG_FILE=" + other}, "agent", "--config="+third, "--help")
+	b.wantUnpacked(1, "tls-san", []string{"K3S_CONFIG_FILE=" + third}, "agent", "--config="+other, "--help")
 	ok(b.t, os.Remove(b.path(usual)))
-	b.wantExit(0, "node-label", nil, "agent", "--help")
+	b.wantUnpacked(0, "node-label", nil, "agent", "--help")
 	b.write(usual+".d/10-more.yaml", bad)
-	b.wantExit(1, "tls-san", nil, "agent", "--help")
+	b.wantUnpacked(1, "tls-san", nil, "agent", "--help")
 	ok(b.t, os.Rename(b.path(usual+".d/10-more.yaml"), b.path(usual+".d/10-more.conf")))
-	b.wantExit(0, "node-label", nil, "agent", "--help")
+	b.wantUnpacked(0, "node-label", nil, "agent", "--help")
 	ok(b.t, os.RemoveAll(b.path(usual+".d")))
 }
 
@@ -146,7 +155,7 @@ var serverFiles = map[string]fs.FileMode{
 func init() {
 	for _, pair := range []string{
 		"server-ca", "client-ca", "request-header-ca", "etcd/server-ca", "etcd/peer-ca", "client-admin", "client-controller",
-		"client-scheduler", "client-kube-apiserver", "client-kube-proxy", "client-k3s-controller", "client-k3s-cloud-controller",
+		"client-scheduler", "client-kube-apiserver", "client-k3s-cloud-controller",
 		"client-auth-proxy", "serving-kube-apiserver", "etcd/client", "etcd/server-client", "etcd/peer-server-client",
 	} {
 		serverFiles["tls/"+pair+".crt"], serverFiles["tls/"+pair+".key"] = 0o644, 0o600
@@ -257,7 +266,7 @@ func agents(b *box) {
 	b.server(nil, sameServer...)
 	_, _, secret := splitToken(b.read(dataDir + "/server/token"))
 	other := "K10" + strings.Repeat("0", 64) + "::server:" + secret
-	for i, c := range []struct{ token, says string }{{"wrong", "401 Unauthorized"}, {other, "CA"}} {
+	for i, c := range []struct{ token, says string }{{"wrong", "authorized"}, {other, "CA"}} {
 		dir := fmt.Sprintf("/var/lib/agent%d", i)
 		p := b.start(nil, "agent", "--server=https://127.0.0.1:6443", "--token="+c.token, "--data-dir="+dir, "--node-ip="+boxIP, fmt.Sprintf("--lb-server-port=%d", 7444+10*i))
 		p.waitOutput(c.says)

@@ -1,14 +1,15 @@
 // Command k3s replaces k3s in tests on machines that cannot get it. It has the command line,
 // the configuration files and the directories of k3s (/var/lib/rancher/k3s and /etc/rancher).
 // Inside it runs upstream kine (SQLite) and kube-apiserver as its children, from
-// DATA_DIR/data/current/bin or PATH. They die with it, like the parts of the single k3s process.
+// PATH. They die with it, like the parts of the single k3s process.
 //
 // contract_test.go describes what relevo depends on, and k3s itself passes it, too. On hosts with
 // a containerd it also runs upstream's controllers, scheduler, kubelet and kube-proxy. The rest of
-// k3s is missing: there is no supervisor in front of the API, and agents log in with the token alone.
+// k3s is missing: the public port only forwards to the API, and agents log in with the token alone.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -18,6 +19,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"syscall"
+	"time"
 )
 
 // version is set by the linker.
@@ -31,9 +33,14 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	if err := run(ctx, os.Args[1:]); err != nil && ctx.Err() == nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "k3s:", err)
+		logLine("fatal", "Error: "+err.Error())
+		logLine("info", "Shutting down") // the last line of k3s seldom has the reason, either
 		os.Exit(1)
 	}
+}
+
+func logLine(level, message string) {
+	fmt.Fprintf(os.Stderr, "time=%q level=%s msg=%q\n", time.Now().Format(time.RFC3339), level, message)
 }
 
 const usage = `k3s - a stand-in of k3s for the tests of relevo
@@ -50,18 +57,24 @@ func run(ctx context.Context, args []string) error {
 	}
 	switch cmd {
 	case "--version", "-v":
-		fmt.Printf("k3s version %s (standin)\ngo version %s\n", version, runtime.Version())
+		fmt.Printf("%s version %s (standin)\ngo version %s\n", filepath.Base(os.Args[0]), version, runtime.Version())
 		return nil
 	case "--help", "-h", "help":
 		fmt.Print(usage)
 		return nil
+	case "kubectl":
+		_, err := unpack(cmp.Or(os.Getenv("K3S_DATA_DIR"), defaultDataDir))
+		return err
 	case "server", "agent":
 		o, err := parse(cmd, args[1:])
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
+		}
+		if err := o.checkNetworks(); err != nil {
+			return err
+		}
+		switch {
 		case cmd == "server":
-			os.Setenv("PATH", filepath.Join(o.dataDir, "data", "current", "bin")+":"+os.Getenv("PATH"))
 			return o.server(ctx)
 		case o.token == "":
 			return errors.New("--token is required")

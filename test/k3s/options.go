@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,8 @@ import (
 
 	"go.yaml.in/yaml/v2"
 )
+
+const defaultDataDir = "/var/lib/rancher/k3s"
 
 // options holds the settings of both commands, from flags, environment and configuration files.
 type options struct {
@@ -75,7 +78,7 @@ func parse(cmd string, args []string) (*options, error) {
 	}
 	var config string
 	str(&config, "K3S_CONFIG_FILE", "/etc/rancher/k3s/config.yaml", "config", "c")
-	str(&o.dataDir, "K3S_DATA_DIR", "/var/lib/rancher/k3s", "data-dir", "d")
+	str(&o.dataDir, "K3S_DATA_DIR", defaultDataDir, "data-dir", "d")
 	str(&o.token, "K3S_TOKEN", "", "token", "t")
 	str(&o.nodeIP, "", "", "node-ip", "i")
 	str(&o.nodeName, "K3S_NODE_NAME", host, "node-name")
@@ -96,6 +99,9 @@ func parse(cmd string, args []string) (*options, error) {
 		name, bare := strings.CutSuffix(k, "!")
 		f.Var(unused{bare}, name, "")
 	}
+	if unpacked := filepath.Base(os.Args[0]) == "k3s-"+cmd; !unpacked && slices.Contains(args, "--help") {
+		return o, f.Parse(args) // the launcher of a release answers by itself
+	}
 	read, err := fromFiles(configOf(args))
 	if err != nil {
 		return nil, err
@@ -111,6 +117,17 @@ func parse(cmd string, args []string) (*options, error) {
 		})
 	}
 	return o, f.Parse(append(read, args...))
+}
+
+// checkNetworks refuses pod networks that do not parse.
+func (o *options) checkNetworks() error {
+	isComma := func(r rune) bool { return r == ',' }
+	for _, network := range strings.FieldsFunc(o.clusterCIDR, isComma) {
+		if _, err := netip.ParsePrefix(network); err != nil {
+			return fmt.Errorf("invalid cluster-cidr %s: %w", network, err)
+		}
+	}
+	return nil
 }
 
 // configOf returns the configuration file. The environment variable wins over --config.

@@ -14,6 +14,8 @@ import (
 	"runtime"
 	"syscall"
 	"time"
+
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 )
 
 // server runs the datastore, the API and this host as a node, until ctx ends or one of them
@@ -32,7 +34,7 @@ func (o *options) server(ctx context.Context) error {
 	if err := os.Remove(sock); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	died := make(chan error, 5)
+	died := make(chan error, 6)
 	kine, err := o.child(died, "kine", "--endpoint", "sqlite://"+filepath.Join(dir, "db", "state.db")+"?_journal=WAL&cache=shared&_busy_timeout=30000",
 		"--listen-address", "unix://"+sock, "--metrics-bind-address", "0")
 	if err != nil {
@@ -67,7 +69,7 @@ func (o *options) server(ctx context.Context) error {
 		}
 	}
 	crt := func(name string) string { return filepath.Join(dir, "tls", name) }
-	args := []string{"--etcd-servers=unix://" + sock, "--secure-port=" + o.port, "--allow-privileged=true",
+	args := []string{"--etcd-servers=unix://" + sock, "--bind-address=127.0.0.1", "--secure-port=" + o.innerPort(), "--endpoint-reconciler-type=none", "--allow-privileged=true",
 		"--tls-cert-file=" + crt("serving-kube-apiserver.crt"), "--tls-private-key-file=" + crt("serving-kube-apiserver.key"),
 		"--client-ca-file=" + crt("client-ca.crt"), "--cert-dir=" + crt("temporary-certs"),
 		"--service-account-key-file=" + crt("service.key"), "--service-account-signing-key-file=" + crt("service.current.key"),
@@ -76,9 +78,14 @@ func (o *options) server(ctx context.Context) error {
 		"--requestheader-username-headers=X-Remote-User", "--requestheader-group-headers=X-Remote-Group", "--requestheader-extra-headers-prefix=X-Remote-Extra-",
 		"--proxy-client-cert-file=" + crt("client-auth-proxy.crt"), "--proxy-client-key-file=" + crt("client-auth-proxy.key"),
 		"--authorization-mode=Node,RBAC", "--service-cluster-ip-range=" + o.serviceCIDR}
-	if o.advertise != "" {
-		args = append(args, "--advertise-address="+o.advertise)
+	if o.advertise == "" {
+		address, err := utilnet.ChooseHostInterface()
+		if err != nil {
+			return err
+		}
+		o.advertise = address.String()
 	}
+	args = append(args, "--advertise-address="+o.advertise)
 	api, err := o.child(died, "kube-apiserver", args...)
 	if err != nil {
 		return err
@@ -90,14 +97,19 @@ func (o *options) server(ctx context.Context) error {
 		return err
 	}
 	if err := waitUntil(ctx, died, func() bool {
-		res, err := client.Get(url + "/readyz")
+		res, err := client.Get("https://127.0.0.1:" + o.innerPort() + "/readyz")
 		if err == nil {
 			res.Body.Close()
 		}
-		return err == nil && res.StatusCode == http.StatusOK
+		return err == nil && res.StatusCode == http.StatusOK && o.publishEndpoints(ctx, client) == nil
 	}); err != nil {
 		return fmt.Errorf("wait for the API: %w", err)
 	}
+	public, err := net.Listen("tcp", ":"+o.port)
+	if err != nil {
+		return err
+	}
+	go func() { died <- o.forward(public) }()
 	if err := notify("READY=1\nSTATUS=k3s is up and running"); err != nil {
 		return err
 	}
@@ -134,6 +146,7 @@ func (o *options) wait(ctx context.Context, died <-chan error) error {
 func (o *options) child(died chan<- error, name string, args ...string) (*exec.Cmd, error) {
 	cmd := exec.Command(name, args...)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET=") // only k3s itself says when it is ready
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	started := make(chan error, 1)
 	go func() {
