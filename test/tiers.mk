@@ -82,8 +82,8 @@ programs:
 	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
 
 # These tests on hosts run only with SLOW=1, or by name. Whole agents or a shorter test cover the main path of most.
-# Deploying, applications, domains, health and changes of address run on hosts only here.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Walk|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployAdopted|DeployUndo|Domains|Guest|Health)$$ \
+# Domains, health and changes of address run on hosts only here.
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Walk|MainJob|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployCrashLoop|DeployAdopted|DeployUndo|Domains|Guest|Health)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
