@@ -26,9 +26,12 @@ func (e *SkipError) Error() string { return "no test hosts on this machine: " + 
 const (
 	cacheEnv     = "RELEVO_TEST_CACHE"  // folder for images, programs, disks of running labs, and logs
 	mirrorEnv    = "RELEVO_TEST_MIRROR" // Debian mirror for the images
+	debianEnv    = "RELEVO_TEST_DEBIAN" // code name of the hosts' Debian release
 	defaultCache = "/var/cache/relevo-test"
-	suite        = "bookworm"
 )
+
+// suite is part of every image's digest, so the images of several releases share one cache.
+var suite = cmp.Or(os.Getenv(debianEnv), "bookworm")
 
 // basePackages lists what hosts have besides Debian's minimal system: what Raspberry Pi OS Lite has
 // and relevo or its tests use.

@@ -19,7 +19,7 @@ type layer struct {
 
 // layerScript installs the packages $4 into the folder $1/upper, on top of the base image $2. $3 is the
 // Debian mirror, $5 the script that follows. The remaining arguments are the script's.
-const layerScript = `set -e
+var layerScript = `set -e
 layer=$1 base=$2 mirror=$3 packages=$4 script=$5; shift 5
 mkdir "$layer/upper" "$layer/work" "$layer/root"
 root=$layer/root
