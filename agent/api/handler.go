@@ -6,13 +6,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
+	"os"
 	"slices"
 	"strconv"
-	"strings"
 )
 
 func (s *Server) socketHandler() http.Handler {
@@ -109,8 +107,9 @@ func bounded(h http.Handler) http.Handler {
 // answers through a browser on the LAN, with a name that resolves to this host (DNS rebinding).
 func (s *Server) checkHost(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !ownName(r.Host, s.cfg.Node) {
-			writeError(w, http.StatusForbidden, "this agent does not answer requests for that host name: use its IP address")
+		hostname, _ := os.Hostname() // without it the other names still count
+		if !isOwnHost(r.Host, s.cfg.Node, hostname, os.DirFS("/etc")) {
+			writeError(w, http.StatusForbidden, "this agent does not answer requests for that host name: use its IP address, or add its full name to its /etc/hosts")
 			return
 		}
 		if o := r.Header.Get("Origin"); o != "" {
@@ -121,19 +120,6 @@ func (s *Server) checkHost(h http.Handler) http.Handler {
 		}
 		h.ServeHTTP(w, r)
 	})
-}
-
-func ownName(host, node string) bool {
-	name := host
-	if h, _, err := net.SplitHostPort(host); err == nil {
-		name = h
-	}
-	name = strings.TrimSuffix(strings.TrimPrefix(name, "["), "]")
-	if _, err := netip.ParseAddr(name); err == nil {
-		return true
-	}
-	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	return name == "localhost" || node != "" && (name == node || name == node+".local")
 }
 
 // emptyIfNil replaces a nil list by an empty one: scripts expect [], not null.

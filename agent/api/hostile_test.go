@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -68,6 +69,8 @@ func FuzzRequest(f *testing.F) {
 		f.Add("GET", "/readyz", "n1.local:80", "http://n1.local:80", "", i)
 		f.Add("GET", "/v1/explain?term=-1", "[::1]:80", "", "\x00", i)
 	}
+	hostname, _ := os.Hostname()
+	ownLabel, _, _ := strings.Cut(strings.ToLower(hostname), ".")
 	roles := []AccessRole{NoAccess, StatusOnly, Viewer, Operator, Admin}
 	f.Fuzz(func(t *testing.T, method, target, host, origin, body string, role uint8) {
 		r, err := http.NewRequest(method, "http://relevo"+target, strings.NewReader(body))
@@ -118,7 +121,8 @@ func FuzzRequest(f *testing.F) {
 			name = strings.ToLower(strings.TrimSuffix(h.URL.Hostname(), "."))
 		}
 		_, noIP := netip.ParseAddr(name)
-		if noIP != nil && !slices.Contains([]string{"n1", "n1.local", "localhost"}, name) || method != "GET" && method != "HEAD" && method != "" {
+		label, _, _ := strings.Cut(name, ".") // TestOwnHost covers the domains, which depend on the machine
+		if noIP != nil && !slices.Contains([]string{"n1", ownLabel, "localhost"}, label) || method != "GET" && method != "HEAD" && method != "" {
 			t.Fatalf("%s %s is answered to who asks for %q", method, target, r.Host)
 		}
 	})

@@ -56,7 +56,7 @@ type Config struct {
 	// Listen is the ip:port of the read-only listener; "" = off.
 	Listen string
 	// Node is this host's name in the cluster. The read-only listener answers requests for it,
-	// for localhost and for IP addresses.
+	// for the host name, for localhost and for IP addresses; see isOwnHost.
 	Node   string
 	Source Source
 	// Remote accepts the connections of clients with the certificate of an access. Grants knows

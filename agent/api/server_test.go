@@ -257,6 +257,8 @@ func TestTCP(t *testing.T) {
 		{"ready", "/readyz", nil, 200},
 		{"own name", "/healthz", func(r *http.Request) { r.Host = "n1:7948" }, 200},
 		{"own name on the LAN", "/healthz", func(r *http.Request) { r.Host = "N1.local" }, 200},
+		{"own full name", "/metrics", func(r *http.Request) { r.Host = "n1.home.arpa:7948" }, 200},
+		{"own name in a foreign domain", "/metrics", func(r *http.Request) { r.Host = "n1.evil.example:7948" }, 403},
 		{"localhost", "/healthz", func(r *http.Request) { r.Host = "localhost:7948" }, 200},
 		{"IPv6", "/healthz", func(r *http.Request) { r.Host = "[fe80::1]:7948" }, 200},
 		{"rebinding", "/healthz", func(r *http.Request) { r.Host = "evil.example" }, 403},
