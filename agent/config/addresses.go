@@ -20,7 +20,7 @@ func interfaceName(p *string) setter {
 		}
 		// The kernel's own rule: at most 15 bytes, no slash, no space, no colon.
 		if len(s) == 0 || len(s) > 15 || s == "." || s == ".." || strings.ContainsAny(s, "/: \t") {
-			d.fail(n, path, "%s is not the name of a network interface, such as eth0 or wlan0", quote(s))
+			d.fail(n, path, "%s is not the name of a network interface, such as eth0 or wlan0; address labels (eth0:1) and long alternative names are not supported", quote(s))
 			return
 		}
 		*p = s
@@ -50,7 +50,7 @@ func checkHost(h string) error {
 		return nil
 	}
 	ok := len(h) > 0 && len(h) <= 253
-	for _, label := range strings.Split(h, ".") {
+	for _, label := range strings.Split(strings.TrimSuffix(h, "."), ".") {
 		ok = ok && len(label) > 0 && len(label) <= 63 && label[0] != '-' && label[len(label)-1] != '-'
 		for _, c := range label {
 			ok = ok && (c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '-' || c == '_')
@@ -68,6 +68,12 @@ func hostPort(s string) (string, error) {
 	if checkHost(s) == nil {
 		return net.JoinHostPort(s, ""), nil
 	}
+	if bracketed, err := netip.ParseAddrPort(s + ":0"); err == nil {
+		return net.JoinHostPort(bracketed.Addr().String(), ""), nil
+	}
+	if strings.Contains(s, "/") {
+		return "", fmt.Errorf("%s is not a host to join: URLs, networks and Serf's name/host are not supported; write host or host:port", quote(s))
+	}
 	h, port, err := net.SplitHostPort(s)
 	if err != nil || checkHost(h) != nil {
 		return "", fmt.Errorf("%s is not a host to join: host, host:port or [IPv6]:port is needed%s", quote(s), addressSlip(cmp.Or(h, s)))
@@ -78,15 +84,27 @@ func hostPort(s string) (string, error) {
 	return s, nil
 }
 
+// expandListen replaces the short forms :port and localhost:port, which most servers accept.
+func expandListen(s string) string {
+	host, port, err := net.SplitHostPort(s)
+	switch {
+	case err == nil && host == "":
+		return "0.0.0.0:" + port
+	case err == nil && host == "localhost":
+		return "127.0.0.1:" + port
+	}
+	return s
+}
+
 func listen(p *string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
 		s, ok := d.text(n, path, "an address such as 127.0.0.1:7948")
 		if !ok {
 			return
 		}
-		ap, err := netip.ParseAddrPort(s)
+		ap, err := netip.ParseAddrPort(expandListen(s))
 		if err != nil {
-			d.fail(n, path, `%s is not an address to listen on: ip:port is needed, such as 127.0.0.1:7948 or 0.0.0.0:7948; "" = off%s`, quote(s), addressSlip(s))
+			d.fail(n, path, `%s is not an address to listen on: names are not supported, and ip:port is needed, such as 127.0.0.1:7948 or 0.0.0.0:7948; "" = off%s`, quote(s), addressSlip(s))
 			return
 		}
 		if ap.Port() == 0 || ap.Addr().IsMulticast() {
@@ -101,6 +119,14 @@ func apiURL(p *string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
 		s, ok := d.text(n, path, "a URL such as https://127.0.0.1:6443")
 		if !ok {
+			return
+		}
+		if strings.HasPrefix(s, "unix") || strings.Contains(s, ",") {
+			d.fail(n, path, "%s: unix sockets and lists of endpoints are not supported: write one URL, such as https://127.0.0.1:6443", quote(s))
+			return
+		}
+		if !strings.Contains(s, "://") {
+			d.fail(n, path, "%s is not a URL, such as https://127.0.0.1:6443: an address without a scheme is not supported", quote(s))
 			return
 		}
 		u, err := url.Parse(s)
@@ -118,7 +144,7 @@ func apiURL(p *string) setter {
 		case u.Scheme != "https" && !(u.Scheme == "http" && isLoopback(u.Hostname())):
 			d.fail(n, path, "%s: https is needed (http is allowed on loopback only): the agent sends credentials there", quote(s))
 		case u.User != nil || u.RawQuery != "" || u.Fragment != "" || strings.Trim(u.Path, "/") != "":
-			d.fail(n, path, "%s: only scheme, host and port are allowed, such as https://127.0.0.1:6443", quote(s))
+			d.fail(n, path, "%s: a user, path or query is not supported: only scheme, host and port are allowed, such as https://127.0.0.1:6443", quote(s))
 		default:
 			*p = strings.TrimRight(s, "/")
 		}
@@ -133,7 +159,11 @@ func vipAddress(p *netip.Prefix) setter {
 			return
 		}
 		pre, err := netip.ParsePrefix(strings.ReplaceAll(s, " ", ""))
-		if err != nil || !pre.Addr().Is4() {
+		if pre.Addr().Is6() {
+			d.fail(n, path, "%s: %s is needed; IPv6 is not supported", quote(s), want)
+			return
+		}
+		if err != nil {
 			d.fail(n, path, "%s: %s is needed%s", quote(s), want, addressSlip(s))
 			return
 		}

@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -33,33 +34,46 @@ func orOffText(d time.Duration) string {
 // does not read such values as numbers, as YAML 1.1 would.
 func timeOfDay(p *time.Duration) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
-		t, err := time.Parse("15:04", n.Value)
-		if n.Kind != yaml.ScalarNode || err != nil {
-			d.fail(n, path, "is %s: a time of day such as \"03:00\" is needed", describe(n))
+		t, ok := parseTimeOfDay(n.Value)
+		if n.Kind != yaml.ScalarNode || !ok {
+			d.fail(n, path, "is %s: a time of day such as \"03:00\" is needed; %s", describe(n), unsupportedTimes)
 			return
 		}
-		*p = time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute
+		*p = t
 	}
+}
+
+const unsupportedTimes = "seconds, time zones, and the expressions of cron and OnCalendar= are not supported"
+
+// parseTimeOfDay reads HH:MM, and HH:MM:00 as systemd writes it.
+func parseTimeOfDay(s string) (time.Duration, bool) {
+	if strings.Count(s, ":") == 2 {
+		s = strings.TrimSuffix(s, ":00")
+	}
+	t, err := time.Parse("15:04", s)
+	return time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute, err == nil
 }
 
 func timeOfDayText(d time.Duration) string {
 	return fmt.Sprintf("%02d:%02d", int(d.Hours()), int(d.Minutes())%60)
 }
 
-// mebibytes reads an amount such as 600MiB or 1 GiB and stores it in bytes. People write MB and M
-// for the same.
+// mebibytes reads an amount such as 600MiB or 1.5 GiB and stores it in bytes, rounded down to whole MiB.
+// People write MB for the same, systemd M, and Kubernetes Mi.
 func mebibytes(p *int64, low, high int64) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
-		number := strings.TrimRight(n.Value, "GMIBgmib")
-		size := map[string]int64{"m": 1, "mb": 1, "mib": 1, "g": 1024, "gb": 1024, "gib": 1024}[strings.ToLower(n.Value[len(number):])]
-		v, err := strconv.ParseInt(strings.TrimSpace(number), 10, 32)
-		switch v *= size; {
-		case n.Kind != yaml.ScalarNode || size == 0 || err != nil:
-			d.fail(n, path, "is %s: an amount such as 600MiB is needed", describe(n))
-		case v < low || v > high:
+		number := strings.TrimRight(n.Value, "KMGIBkmgib")
+		unit := strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(n.Value[len(number):]), "b"), "i")
+		size := map[string]float64{"k": 1.0 / 1024, "m": 1, "g": 1024}[unit]
+		v, err := strconv.ParseFloat(strings.TrimSpace(number), 64)
+		v *= size
+		switch {
+		case n.Kind != yaml.ScalarNode || size == 0 || err != nil || math.IsNaN(v):
+			d.fail(n, path, "is %s: an amount such as 600MiB is needed; bytes, percentages and infinity are not supported", describe(n))
+		case v < float64(low) || v > float64(high):
 			d.fail(n, path, "%s is out of range: %dMiB to %dMiB are allowed", n.Value, low, high)
 		default:
-			*p = v << 20
+			*p = int64(v) << 20
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"gopkg.in/yaml.v3"
 )
 
 // Backup configures the backups that this host writes; see docs/backup.md.
@@ -42,21 +43,59 @@ func backup(c *Backup) []field {
 				value("months", integer(&c.Keep.Months, 0, 120)),
 			}
 		}),
-		value("recipients", list(&c.Recipients, 16, Recipient)),
+		value("recipients", recipients(&c.Recipients)),
 		value("applications", boolean(&c.Applications)),
 	}
 }
 
+func recipients(p *[]string) setter {
+	return func(d *decoder, n *yaml.Node, path string) {
+		list(p, 16, Recipient)(d, n, path)
+		if err := CheckRecipientMix(*p); err != nil {
+			d.fail(n, path, "%v", err)
+		}
+	}
+}
+
+const (
+	postQuantumPrefix = "age1pq1"
+	classicKeyLength  = 62
+)
+
 // Recipient checks a public key of age, and returns it as age writes it.
 func Recipient(s string) (string, error) {
+	const advice = "use the public key that `age-keygen` or `age-keygen -pq` prints"
 	key := strings.ToLower(strings.TrimSpace(s))
-	if strings.HasPrefix(key, "age-secret-key-") {
+	var err error
+	switch {
+	case strings.Contains(key, "age-secret-key-"), strings.Contains(key, "age-plugin-"), strings.Contains(key, "private key-----"):
 		return "", errors.New("is a private key, which must not be on this host: `age-keygen -y FILE` prints its public one, age1…")
+	case strings.HasPrefix(key, "ssh-"), strings.HasPrefix(key, "ecdsa-"), strings.HasPrefix(key, "sk-"):
+		// age's package for them would add 200 kB to the binary.
+		return "", fmt.Errorf("%s: SSH keys are not supported: %s", quote(s), advice)
+	case strings.HasPrefix(key, postQuantumPrefix):
+		_, err = age.ParseHybridRecipient(key)
+	case !strings.HasPrefix(key, "age1"):
+		return "", fmt.Errorf("%s does not begin with age1, and files of recipients are not supported: %s", quote(s), advice)
+	case strings.Count(key, "1") > 1 && len(key) != classicKeyLength: // age1NAME1…, rather than an l that was read as 1
+		return "", fmt.Errorf("%s: keys of age plugins and hardware tokens are not supported: %s", quote(s), advice)
+	default:
+		_, err = age.ParseX25519Recipient(key)
 	}
-	if _, err := age.ParseX25519Recipient(key); err != nil {
-		return "", fmt.Errorf("%s is no public key as `age-keygen` prints it, or has a typing error: age1 and 58 more characters", quote(s))
+	if err != nil {
+		return "", fmt.Errorf("%s is incomplete or has a typing error: `age-keygen -y FILE` prints the public key again", quote(s))
 	}
 	return key, nil
+}
+
+// CheckRecipientMix refuses what age would refuse only when a backup is due. The keys are results of [Recipient].
+func CheckRecipientMix(keys []string) error {
+	for _, key := range keys {
+		if strings.HasPrefix(key, postQuantumPrefix) != strings.HasPrefix(keys[0], postQuantumPrefix) {
+			return errors.New("post-quantum keys (age1pq1…) cannot be mixed with classic ones, which would undo their protection: use one kind")
+		}
+	}
+	return nil
 }
 
 func (w *writer) backup(c Backup) {

@@ -196,7 +196,7 @@ var errorCases = []struct {
 	{"same port", head + "peer: {port: 7946}\n", []string{`:2:14: peer.port: 7946 is both gossip.port and peer.port`}},
 	{"same port, other way", head + "gossip: {port: 7947}\n", []string{`:2:16: gossip.port: 7947 is both`}},
 	{"http port", head + "http: {listen: '0.0.0.0:7946'}\n", []string{`http.listen: port 7946 is taken`}},
-	{"listen", head + "http: {listen: ':7948'}\n", []string{`http.listen: ":7948" is not an address to listen on`}},
+	{"listen", head + "http: {listen: 'pi1:7948'}\n", []string{`http.listen: "pi1:7948" is not an address to listen on`}},
 	{"relative", head + "data_dir: relevo\n", []string{`data_dir: "relevo" is not absolute`}},
 	{"unclean", head + "data_dir: /var/lib/../x/\n", []string{`data_dir: "/var/lib/../x/" is not in its shortest form: write /var/x`}},
 	{"root", head + "data_dir: /\n", []string{`data_dir: "/" is the whole file system`}},
@@ -238,7 +238,7 @@ var errorCases = []struct {
 	{"url port", candidateURL("https://a:0"), []string{`port "0" is out of range`}},
 	{"url none", candidateURL("a:1"), []string{`"a:1" is not a URL`}},
 	{"units", strings.Replace(candidate1(""), "[a.service]", "[a, relevo.service, b@.service, 'x y.service', -.service, b.timer]", 1), []string{
-		`units[0]: "a": the name of a systemd service is needed`, `units[1]: "relevo.service" is the agent itself`, `units[2]: "b@.service" is a template`,
+		`units[1]: "relevo.service" is the agent itself`, `units[2]: "b@.service" is a template`,
 		`units[3]: "x y.service" is not a name for a systemd service: ' '`, `units[4]: "-.service" is not a name`, `units[5]: "b.timer": the name of a systemd service`}},
 	{"no units", strings.Replace(candidate1(""), "[a.service]", "[]", 1), []string{`candidate.control_plane.units: is empty: at least one service`}},
 	{"standby unit", candidate1("") + "    standby_units: [a.service]\n", []string{`standby_units[0]: "a.service" is also in units`}},

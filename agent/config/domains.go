@@ -33,20 +33,20 @@ func dns(c *DNS) []field {
 	}
 }
 
-// dnsListen also takes an address without a port, and :port.
+// dnsListen also takes an address without a port.
 func dnsListen(p *string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
 		s, ok := d.text(n, path, "an address such as 0.0.0.0:53")
 		if !ok {
 			return
 		}
-		for _, form := range []string{"%s", "%s:53", "[%s]:53", "0.0.0.0%s"} {
-			if at, err := netip.ParseAddrPort(fmt.Sprintf(form, s)); err == nil && at.Port() != 0 && !at.Addr().IsMulticast() {
+		for _, form := range []string{"%s", "%s:53", "[%s]:53"} {
+			if at, err := netip.ParseAddrPort(fmt.Sprintf(form, expandListen(s))); err == nil && at.Port() != 0 && !at.Addr().IsMulticast() {
 				*p = at.String()
 				return
 			}
 		}
-		d.fail(n, path, `%s is not an address to listen on: ip or ip:port is needed, such as 0.0.0.0:53; "" = off%s`, quote(s), addressSlip(s))
+		d.fail(n, path, `%s is not an address to listen on: names are not supported, and ip or ip:port is needed, such as 0.0.0.0:53; "" = off%s`, quote(s), addressSlip(s))
 	}
 }
 
@@ -56,7 +56,7 @@ func network(s string) (string, error) {
 	}
 	p, err := netip.ParsePrefix(s)
 	if err != nil {
-		return "", fmt.Errorf("%s is not a network, such as 192.168.2.0/24", quote(s))
+		return "", fmt.Errorf("%s is not a network, such as 192.168.2.0/24; names, netmasks and shortened addresses are not supported", quote(s))
 	}
 	return p.Masked().String(), nil
 }

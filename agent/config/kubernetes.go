@@ -96,6 +96,10 @@ func namespace(s string) (string, error) {
 
 func selector(p *string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
+		if n.Kind == yaml.MappingNode {
+			d.fail(n, path, "is a section, but matchLabels and matchExpressions are not supported: write it as for `kubectl get -l`, such as announce=lan")
+			return
+		}
 		s, ok := d.text(n, path, "a label selector such as announce=lan")
 		if !ok {
 			return

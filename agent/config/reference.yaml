@@ -194,7 +194,8 @@ backup:
     days: 7
     weeks: 4
     months: 6
-  # Public keys, age1…, to which backups are encrypted. [] = they are not.
+  # Public keys to which backups are encrypted: all from `age-keygen`, or all from
+  # `age-keygen -pq`. SSH and plugin keys are not supported. [] = no encryption.
   recipients: []
   # Also write the data of each installed application, in a file beside the backup.
   applications: false

@@ -56,16 +56,19 @@ func parseWindow(text string) (w Window, err error) {
 	var times []time.Duration
 	for _, word := range words {
 		var days []int
-		for part := range strings.FieldsFuncSeq(word, func(r rune) bool { return r == '-' || r == '–' }) {
+		for part := range strings.FieldsFuncSeq(strings.ReplaceAll(word, "..", "-"), func(r rune) bool { return r == '-' || r == '–' }) {
 			day := slices.IndexFunc([]time.Weekday{0, 1, 2, 3, 4, 5, 6}, func(d time.Weekday) bool {
 				return len(part) > 2 && strings.HasPrefix(strings.ToLower(d.String()), part)
 			})
-			t, err := time.Parse("15:04", strings.Replace(part, "24:00", "0:00", 1))
+			if part == "24:00" || part == "24:00:00" {
+				part = "0:00"
+			}
+			t, isTime := parseTimeOfDay(part)
 			switch {
 			case day >= 0 && len(times) == 0:
 				days = append(days, day)
-			case err == nil:
-				times = append(times, time.Duration(t.Hour())*time.Hour+time.Duration(t.Minute())*time.Minute)
+			case isTime:
+				times = append(times, t)
 			default:
 				return w, fmt.Errorf("has %s, which is no day before the times, and no time", quote(part))
 			}
@@ -95,7 +98,7 @@ func updates(c *Updates) []field {
 			}
 			var err error
 			if c.Window, err = parseWindow(n.Value); err != nil {
-				d.fail(n, path, "%v: write it as \"Sun 03:00-05:00\"", err)
+				d.fail(n, path, "%v: write it as \"Sun 03:00-05:00\"; %s", err, unsupportedTimes)
 			}
 		}),
 		value("renew_at", func(d *decoder, n *yaml.Node, path string) {

@@ -103,6 +103,9 @@ func integer(p *int, low, high int) setter {
 			d.fail(n, path, "is %s: a whole number from %d to %d is needed", describe(n), low, high)
 			return
 		}
+		if err != nil { // YAML also has 0x1f and 8_000
+			v, err = strconv.ParseInt(n.Value, 0, 64)
+		}
 		if err != nil || v < int64(low) || v > int64(high) {
 			d.fail(n, path, "%s is out of range: %d to %d are allowed", n.Value, low, high)
 			return
@@ -173,6 +176,8 @@ func checkPath(s string) error {
 	switch {
 	case s == "":
 		return fmt.Errorf("is empty: an absolute path is needed")
+	case !filepath.IsAbs(s) && strings.Contains(s, ":"): // not quoted: a URL may have a password
+		return fmt.Errorf("is not absolute: URLs and remote locations are not supported; write a path on this host, beginning with /")
 	case !filepath.IsAbs(s):
 		return fmt.Errorf("%s is not absolute: it must begin with /", quote(s))
 	case len(s) > 1024:
@@ -290,9 +295,12 @@ func identityPath(s string) (string, error) { return s, checkPath(s) }
 // unit accepts names of systemd services. Other units have no processes of their own, which the
 // fence could hold back or kill.
 func unit(s string) (string, error) {
+	if s != "" && !strings.Contains(s, ".") { // as systemctl does
+		s += ".service"
+	}
 	base, ok := strings.CutSuffix(s, ".service")
 	if !ok {
-		return "", fmt.Errorf("%s: the name of a systemd service is needed, ending in .service", quote(s))
+		return "", fmt.Errorf("%s: the name of a systemd service is needed, ending in .service; other unit types are not supported", quote(s))
 	}
 	if len(s) > 255 || base == "" || strings.HasPrefix(base, "@") || strings.HasPrefix(base, "-") {
 		return "", fmt.Errorf("%s is not a name for a systemd service", quote(s))

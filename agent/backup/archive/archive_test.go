@@ -76,6 +76,32 @@ func TestKeys(t *testing.T) {
 	}
 }
 
+func TestPostQuantumKey(t *testing.T) {
+	key, err := age.GenerateHybridIdentity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	file, once := sealed(t, key.Recipient().String())
+	parsed, err := ParseKeys([]byte("AGE-PLUGIN-YUBIKEY-1QQQ\n" + key.String()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(open(t, file, parsed...), open(t, file, once...)); err != nil {
+		t.Error(err)
+	}
+	if bytes.Contains(file, []byte("-> X25519 ")) {
+		t.Error("a classic key opens the backup, too")
+	}
+}
+
+func TestUnsupportedKeys(t *testing.T) {
+	for _, text := range []string{"-----BEGIN OPENSSH PRIVATE KEY-----\n", "-----BEGIN RSA PRIVATE KEY-----\n", "ssh-ed25519 AAAA", "# slot 1\nAGE-PLUGIN-YUBIKEY-1QQQ"} {
+		if _, err := ParseKeys([]byte(text)); err == nil || !strings.Contains(err.Error(), "not supported") {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
 // TestDamage cuts a file off after each byte, and changes each. None may open as something else.
 func TestDamage(t *testing.T) {
 	key := newKey(t)

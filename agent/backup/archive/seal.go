@@ -30,18 +30,15 @@ var ErrWrongKey = errors.New("it is encrypted to another key")
 func Seal(w io.Writer, recipients []string) (_ io.WriteCloser, once []Key, err error) {
 	var s sealer
 	if len(recipients) > 0 {
-		own, err := age.GenerateX25519Identity()
+		to, err := age.ParseRecipients(strings.NewReader(strings.Join(recipients, "\n")))
 		if err != nil {
 			return nil, nil, err
 		}
-		to := []age.Recipient{own.Recipient()}
-		for _, text := range recipients {
-			r, err := age.ParseX25519Recipient(text)
-			if err != nil {
-				return nil, nil, err
-			}
-			to = append(to, r)
+		own, public, err := generateKeyLike(to[0])
+		if err != nil {
+			return nil, nil, err
 		}
+		to = append(to, public)
 		if s.encrypted, err = age.Encrypt(w, to...); err != nil {
 			return nil, nil, err
 		}
@@ -49,6 +46,22 @@ func Seal(w io.Writer, recipients []string) (_ io.WriteCloser, once []Key, err e
 	}
 	s.Writer, err = gzip.NewWriterLevel(w, gzip.BestSpeed) // a Pi Zero may be the one that writes
 	return s, once, err
+}
+
+// generateKeyLike returns a key pair of the same kind as other: age does not mix post-quantum and classic recipients.
+func generateKeyLike(other age.Recipient) (Key, age.Recipient, error) {
+	if _, postQuantum := other.(*age.HybridRecipient); postQuantum {
+		key, err := age.GenerateHybridIdentity()
+		if err != nil {
+			return nil, nil, err
+		}
+		return key, key.Recipient(), nil
+	}
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		return nil, nil, err
+	}
+	return key, key.Recipient(), nil
 }
 
 type sealer struct {
@@ -120,6 +133,8 @@ var errBrokenSeal = fmt.Errorf("%w, or cut off", ErrDamaged)
 
 // ParseKeys reads a file of age-keygen, however an editor has saved it. An error never quotes the file.
 func ParseKeys(text []byte) (keys []Key, err error) {
+	const advice = "use a key file of age-keygen, or decrypt the backup with `age -d -i KEY` first"
+	errNoKey := errors.New("no line begins with AGE-SECRET-KEY-")
 	n := 0
 	for line := range bytes.Lines(plaintext.Decode(text)) {
 		n++
@@ -128,18 +143,23 @@ func ParseKeys(text []byte) (keys []Key, err error) {
 		case word == "" || word[0] == '#' || strings.HasPrefix(word, "PUBLIC KEY:"):
 			continue
 		case strings.HasPrefix(word, "AGE1"):
-			return nil, fmt.Errorf("line %d is a public key: the private one begins with AGE-SECRET-KEY-1", n)
+			return nil, fmt.Errorf("line %d is a public key: the private one begins with AGE-SECRET-KEY-", n)
 		case strings.HasPrefix(word, "AGE-ENCRYPTION.ORG/"), strings.HasPrefix(word, "-----BEGIN AGE"):
 			return nil, errors.New("it is encrypted itself: `age -d` shows the key in it")
+		case strings.HasPrefix(word, "-----BEGIN"), strings.HasPrefix(word, "SSH-"):
+			return nil, errors.New("SSH keys and other PEM files are not supported: " + advice)
+		case strings.HasPrefix(word, "AGE-PLUGIN-"): // another line may have the key
+			errNoKey = errors.New("keys of age plugins are not supported: " + advice)
+			continue
 		}
-		key, err := age.ParseX25519Identity(word)
+		parsed, err := age.ParseIdentities(strings.NewReader(word))
 		if err != nil {
-			return nil, fmt.Errorf("line %d is no private key of age, or has a typing error: it begins with AGE-SECRET-KEY-1 and has 74 characters", n)
+			return nil, fmt.Errorf("line %d is no private key of age, or has a typing error: a key is AGE-SECRET-KEY-1 or AGE-SECRET-KEY-PQ-1, and 58 more characters", n)
 		}
-		keys = append(keys, key)
+		keys = append(keys, parsed...)
 	}
 	if len(keys) == 0 {
-		return nil, errors.New("it has no line that begins with AGE-SECRET-KEY-1")
+		return nil, errNoKey
 	}
 	return keys, nil
 }

@@ -25,6 +25,7 @@ func Truth(s string) (v, ok bool) {
 // units has what people write after a number, as a duration.
 var units = map[string]time.Duration{
 	"ns": time.Nanosecond, "us": time.Microsecond, "µs": time.Microsecond, "μs": time.Microsecond, "ms": time.Millisecond,
+	"usec": time.Microsecond, "msec": time.Millisecond,
 	"s": time.Second, "sec": time.Second, "secs": time.Second, "second": time.Second, "seconds": time.Second,
 	"m": time.Minute, "min": time.Minute, "mins": time.Minute, "minute": time.Minute, "minutes": time.Minute,
 	"h": time.Hour, "hr": time.Hour, "hrs": time.Hour, "hour": time.Hour, "hours": time.Hour,
@@ -32,7 +33,7 @@ var units = map[string]time.Duration{
 	"w": 7 * 24 * time.Hour, "week": 7 * 24 * time.Hour, "weeks": 7 * 24 * time.Hour,
 }
 
-var errNoDuration = errors.New("write a number with a unit (ms, s, m, h, d)")
+var errNoDuration = errors.New("write a number with a unit (ms, s, m, h, d); months, years and calendar expressions are not supported")
 
 // Duration accepts what [time.ParseDuration] does, and also days, weeks, whole words, capitals
 // and spaces: 6 s, 6 seconds, 7d, 1 week.

@@ -18,6 +18,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -157,17 +158,10 @@ func (d *days) String() string {
 // Set reads 90m, 12h, 30d, 1y.
 func (d *days) Set(s string) error {
 	invalid := fmt.Errorf("%q is not a valid duration: write for instance 12h, 30d or 1y", s)
-	for unit, length := range map[string]time.Duration{"d": 24 * time.Hour, "y": 365 * 24 * time.Hour} {
-		if number, ok := strings.CutSuffix(s, unit); ok {
-			n, err := strconv.Atoi(number)
-			if err != nil || n < 1 || n > 4000 {
-				return invalid
-			}
-			*d = days(time.Duration(n) * length)
-			return nil
-		}
+	if years, err := strconv.ParseUint(strings.TrimSuffix(s, "y"), 10, 16); err == nil && strings.HasSuffix(s, "y") {
+		s = fmt.Sprintf("%dd", 365*years)
 	}
-	t, err := time.ParseDuration(s)
+	t, err := plaintext.Duration(s)
 	if err != nil || t <= 0 {
 		return invalid
 	}

@@ -72,6 +72,9 @@ func newBackupCommand(a *app) *cobra.Command {
 			}
 			w.Config.Backup.Recipients = recipients
 		}
+		if err := config.CheckRecipientMix(recipients); err != nil {
+			return fmt.Errorf("--recipient: %w", err)
+		}
 		conf := &w.Config.Backup
 		if conf.Folder = w.Folder; f.Changed("applications") {
 			conf.Applications = applications

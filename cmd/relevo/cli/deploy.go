@@ -81,7 +81,11 @@ func newDeployK3sCommand(a *app) *cobra.Command {
 
 // k3sSource adds what the person's environment and folder say.
 func (a *app) k3sSource(s api.K3sSource) (_ api.K3sSource, err error) {
-	if s = release.FromEnvironment(s, a.env); s.From != "" && !release.IsURL(s.From) && a.context == "" {
+	s = release.FromEnvironment(s, a.env)
+	if scheme, _, found := strings.Cut(s.From, "://"); found && scheme != "file" && !release.IsURL(s.From) {
+		return s, fmt.Errorf("mirrors at %s:// are not supported: give --from an http or https URL, or a directory", scheme)
+	}
+	if s.From != "" && !release.IsURL(s.From) && a.context == "" {
 		s.From, err = filepath.Abs(strings.TrimPrefix(s.From, "file://"))
 	}
 	return s, err

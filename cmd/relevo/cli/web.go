@@ -35,7 +35,7 @@ func newWebCommand(a *app) *cobra.Command {
 	plain := cmd.Flags().String("plain", "", "loopback `address` and port for plain HTTP, for a proxy on this host")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if at, err := netip.ParseAddrPort(*plain); *plain != "" && (err != nil || !at.Addr().IsLoopback()) {
-			return permanentError{fmt.Errorf("--plain %q is not a loopback address with a port, and sessions must not cross the network unencrypted: write for instance 127.0.0.1:7080", *plain)}
+			return permanentError{fmt.Errorf("--plain %q is not a loopback address with a port, and sessions must not cross the network unencrypted: write for instance 127.0.0.1:7080; host names are not supported", *plain)}
 		}
 		if _, _, err := net.SplitHostPort(*listen); err != nil {
 			return permanentError{fmt.Errorf("--listen %q is not an address with a port: write for instance :7443", *listen)}
