@@ -3,7 +3,8 @@ SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
 .DEFAULT_GOAL := help
 
-VERSION ?= $(shell v=$$(git describe --tags --match 'v*' 2>/dev/null) && echo "$${v\#v}" || echo "0.1.0~$$(git rev-list --count HEAD 2>/dev/null || echo 0)")
+# Derived once, at its first use. make ignores the exit status of $(shell).
+VERSION ?= $(eval VERSION := $(or $(shell packaging/version),$(error packaging/version failed)))$(VERSION)
 SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || echo 0)
 MTIME = $(shell date -u -d @$(SOURCE_DATE_EPOCH) +%Y-%m-%dT%H:%M:%SZ)
 LDFLAGS = -s -w -X main.release=$(VERSION)
@@ -59,6 +60,7 @@ DIST ?= dist
 COMPRESSION ?= xz
 
 deb: ## dist/relevo_VERSION_{armhf,armel,arm64,amd64}.deb, relevo-web, relevo-apps and relevo-cloudy, reproducible
+	@[[ '$(VERSION)' =~ ^[0-9][0-9A-Za-z.+~]*$$ ]] || { echo 'VERSION=$(VERSION) is not a version for these packages: write it like 1.2.3 or 1.2.3~rc1' >&2; exit 1; }
 	@rm -rf $(DIST) && mkdir -p $(DIST)/stage
 	@printf 'relevo (%s) stable; urgency=medium\n\n  * See /usr/share/doc/relevo/CHANGELOG.md.\n\n -- %s  %s\n' '$(VERSION)' "$$MAINTAINER" \
 		"$$(date -uR -d @$(SOURCE_DATE_EPOCH))" | gzip -9n > $(DIST)/stage/changelog.gz
@@ -69,6 +71,7 @@ deb: ## dist/relevo_VERSION_{armhf,armel,arm64,amd64}.deb, relevo-web, relevo-ap
 		IFS=: read -r deb arch arm <<< "$$a"; bin=$(DIST)/stage/relevo-$$deb; out=$(DIST)/relevo_$(VERSION)_$$deb.deb; \
 		small=(); [ -z "$$arm" ] || small=($(SMALL)); \
 		GOARCH=$$arch GOARM=$$arm $(GOBUILD) "$${small[@]}" -o $$bin ./cmd/relevo; \
+		GOOS=linux GOARCH=$$arch GOARM=$$arm packaging/notices | gzip -9n > $$bin-notices.gz; \
 		sed -e "s|\$${ARCH}|$$deb|; s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${BIN}|$$bin|; s|\$${COMPRESSION}|$(COMPRESSION)|; s|\$${STAGE}|$(DIST)/stage|" nfpm.yaml > $$bin.yaml; \
 		$(TOOL) nfpm package -f $$bin.yaml -p deb -t $$out > /dev/null; \
 		echo "built $$out, $$(stat -c %s $$out | numfmt --to=si)B (binary $$(stat -c %s $$bin | numfmt --to=si)B)"; \
@@ -79,18 +82,19 @@ deb: ## dist/relevo_VERSION_{armhf,armel,arm64,amd64}.deb, relevo-web, relevo-ap
 deb_for_all = sed -e "s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${STAGE}|$(DIST)/stage|" packaging/$(1)/nfpm.yaml > $(DIST)/stage/$(1).yaml; \
 	$(TOOL) nfpm package -f $(DIST)/stage/$(1).yaml -p deb -t $(2) > /dev/null; echo "built $(2), $$(stat -c %s $(2) | numfmt --to=si)B"
 
-lintian: ## check the packages in dist/ (lintian)
+# Goals of one command line keep their order with -j, too.
+lintian: $(filter deb apt,$(MAKECMDGOALS)) ## check the packages in dist/ (lintian)
 	lintian --fail-on error,warning $(DIST)/*.deb
 
 APT ?= apt
-apt: ## apt/, a repository of dist/ that is signed with gpg's APT_KEY= and will be at APT_URL= (apt-utils, gpg)
-	@[ -n '$(APT_KEY)' -a -n '$(APT_URL)' -a -d $(DIST)/stage ] || { echo "type \`make deb\`, and then \`make apt APT_KEY=FINGERPRINT APT_URL=https://…\`" >&2; exit 1; }
+apt: $(filter deb,$(MAKECMDGOALS)) ## apt/, a repository of dist/ that is signed with gpg's APT_KEY= and will be at APT_URL= (apt-utils, gpg, gpgv)
+	@[ -n '$(APT_KEY)' -a -n '$(APT_URL)' ] || { echo 'the key or the URL is missing: type `make apt APT_KEY=FINGERPRINT APT_URL=https://…`' >&2; exit 1; }
+	@# relevo-web is built last, so its package also shows that `make deb` finished.
+	@[ -e $(DIST)/relevo-web_$(VERSION)_all.deb ] || { echo '$(DIST) lacks packages of version $(VERSION): type `make deb`' >&2; exit 1; }
 	@gpg --batch --export $(APT_KEY) > $(DIST)/stage/keyring.gpg
 	@printf '%s\n' 'Types: deb' 'URIs: $(APT_URL)' 'Suites: stable' 'Components: main' 'Signed-By: /usr/share/keyrings/relevo-archive-keyring.gpg' > $(DIST)/stage/relevo.sources
 	@$(call deb_for_all,apt,$(DIST)/relevo-archive-keyring_$(VERSION)_all.deb)
-	@mkdir -p $(APT)/pool && cp $(DIST)/*.deb $(APT)/pool/
-	@cp $(DIST)/relevo-archive-keyring_$(VERSION)_all.deb $(APT)/relevo-archive-keyring.deb
-	@packaging/apt/index $(APT) $(firstword $(APT_KEY))
+	@packaging/apt/publish $(DIST) $(APT) $(APT_KEY)
 	@echo "built $(APT), to be served at $(APT_URL)"
 
 clean: ## remove what was built

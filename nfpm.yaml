@@ -1,7 +1,8 @@
 name: relevo
 arch: ${ARCH}
 platform: linux
-version: ${VERSION}
+version: "${VERSION}"
+version_schema: none # or nfpm rewrites it here, and not in dependencies
 section: admin
 priority: optional
 maintainer: ${MAINTAINER}
@@ -101,6 +102,9 @@ contents:
     file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: packaging/copyright
     dst: /usr/share/doc/relevo/copyright
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: ${BIN}-notices.gz
+    dst: /usr/share/doc/relevo/third-party-notices.gz
     file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: ${STAGE}/changelog.gz
     dst: /usr/share/doc/relevo/changelog.gz

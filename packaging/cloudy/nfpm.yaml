@@ -1,7 +1,8 @@
 name: relevo-cloudy
 arch: all
 platform: linux
-version: ${VERSION}
+version: "${VERSION}"
+version_schema: none # or nfpm rewrites it here, and not in dependencies
 section: admin
 priority: optional
 maintainer: ${MAINTAINER}

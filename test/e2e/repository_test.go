@@ -4,24 +4,26 @@ package e2e
 
 import (
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"relevo.dev/relevo/test/hosts"
+	"relevo.dev/relevo/test/release"
 )
 
-// TestRepository uses what `make apt` builds as docs/install.md says.
+// TestRepository uses what `make apt` builds in a tagged clone as docs/install.md says, through a change of the key.
 func TestRepository(t *testing.T) {
 	t.Parallel()
-	ok(t, hosts.Install(t.Context(), os.Stderr, map[string]string{"apt-ftparchive": "apt-utils", "gpg": "gpg", "gpg-agent": "gpg-agent"}))
-	dir := t.TempDir()
-	shell(t, `export GNUPGHOME=$(mktemp -d); trap 'gpgconf --kill gpg-agent; rm -rf "$GNUPGHOME"' EXIT
-gpg --batch --passphrase '' --quick-generate-key tests@localhost.invalid ed25519 sign
-cp -r "$2" "$1/dist"; mkdir -p "$1/apt/pool"; cp "$3" "$1/apt/pool"
-make -C ../.. apt VERSION="$4" DIST="$1/dist" APT="$1/apt" APT_KEY=tests@localhost.invalid APT_URL="$5"`,
-		dir, filepath.Dir(debFile(t, version)), releasedDeb(t, "0.0.2"), version, aptServer)
+	ok(t, hosts.Install(t.Context(), os.Stderr, map[string]string{"apt-ftparchive": "apt-utils", "gpg": "gpg", "gpgv": "gpgv", "gpg-agent": "gpg-agent"}))
+	const version = "1.0.0~rc1"
+	const publish = "; make deb apt APT_URL=" + aptServer
+	clone := release.NewClone(t, ".")
+	dir := clone.Dir
+	clone.GenerateKey("old")
+	clone.GenerateKey("new")
+	shell(t, `mkdir -p "$1/apt/pool"; cp "$2" "$1/apt/pool"`, dir, releasedDeb(t, "0.0.2"))
+	clone.Must("git tag v1.0.0-rc1" + publish + " APT_KEY=old")
 	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{})}
 	hs, err := c.lab.AddHosts(t.Context(), "n1")
 	ok(t, err)
@@ -36,6 +38,19 @@ apt-get install -y ./relevo-archive-keyring.deb; apt-get update --error-on=any; 
 	if control := n.must(t, "apt-cache show relevo="+version); !strings.Contains(control, "Multi-Arch: foreign") || strings.Contains(control, "relevo.dev") {
 		t.Errorf("the package says:\n%s", control)
 	}
+	upgradeTo := func(version string) {
+		t.Helper()
+		if out := n.must(t, "apt-get update --error-on=any 2>&1"); strings.Contains(out, "W: ") {
+			t.Errorf("apt warns:\n%s", out)
+		}
+		n.must(t, "apt-get upgrade -y")
+		n.waitPrints(t, "relevo status -o json", `"version": "`+version+`"`)
+	}
+	clone.Must("git tag v1.0.0" + publish + " APT_KEY='new old'")
+	upgradeTo("1.0.0")
+	clone.Must("git commit --allow-empty -m next; rm apt/pool/*~rc1_*" + publish + " APT_KEY=new")
+	upgradeTo("1.0.0+1")
+	clone.Must("tar -cf release.tar apt packaging/apt/try")
 	if now := n.must(t, "md5sum /etc/relevo/gossip.key"); now != id {
 		t.Error("the upgrade has changed the key")
 	}
@@ -44,6 +59,15 @@ apt-get purge -y relevo relevo-web; test ! -e /etc/relevo -a ! -e /etc/kernel/po
 apt-get install -y relevo; relevo init --yes; systemctl is-active relevo`)
 
 	shell(t, `sed -i 's/^Label: relevo/Label: other/' "$1/apt/dists/stable/InRelease"`, dir)
-	n.fails(t, "apt-get update --error-on=any", "BADSIG")
+	n.fails(t, "apt-get update --error-on=any", "signature")
 	n.must(t, "apt-get purge -y relevo-archive-keyring; apt-get update --error-on=any")
+
+	// The release workflow runs this before it publishes.
+	const try = "cd /srv; packaging/apt/try apt 1.0.0+1"
+	ok(t, n.CopyIn(within(t, time.Minute), dir+"/release.tar", "/srv/release.tar", 0o644))
+	n.fails(t, "tar -C /srv -xf /srv/release.tar; "+try, "use a host without relevo")
+	// relevo-apps depends on rsync, and the host reaches no Debian mirror.
+	n.must(t, `mkdir -p /srv/rsync/DEBIAN; printf 'Package: rsync\nVersion: 1\nArchitecture: all\n' >/srv/rsync/DEBIAN/control
+dpkg-deb --build /srv/rsync; dpkg -i /srv/rsync.deb`)
+	n.must(t, "apt-get purge -y relevo; "+try)
 }
