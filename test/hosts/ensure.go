@@ -28,10 +28,11 @@ const (
 	mirrorEnv    = "RELEVO_TEST_MIRROR" // Debian mirror for the images
 	debianEnv    = "RELEVO_TEST_DEBIAN" // code name of the hosts' Debian release
 	defaultCache = "/var/cache/relevo-test"
+	defaultSuite = "bookworm"
 )
 
 // suite is part of every image's digest, so the images of several releases share one cache.
-var suite = cmp.Or(os.Getenv(debianEnv), "bookworm")
+var suite = cmp.Or(os.Getenv(debianEnv), defaultSuite)
 
 // basePackages lists what hosts have besides Debian's minimal system: what Raspberry Pi OS Lite has
 // and relevo or its tests use.
@@ -78,11 +79,16 @@ func Base(ctx context.Context, out io.Writer) (base string, err error) {
 	}
 	// Without the hook, the package usrmerge brings all of Perl.
 	args := []string{"--variant=minbase", "--hook-dir=/usr/share/mmdebstrap/hooks/merged-usr", "--include=" + strings.Join(basePackages, ","), suite}
-	return Cached(ctx, out, "base-"+digest(args, baseSetup), func(dir string) error {
+	setup := baseSetup
+	if suite != defaultSuite {
+		// From Debian 13 on this unit fails without libkmod. A host must not load modules into the shared kernel anyway.
+		setup += "ln -sf /dev/null etc/systemd/system/systemd-modules-load.service\n"
+	}
+	return Cached(ctx, out, "base-"+digest(args, setup), func(dir string) error {
 		if _, err := output(exec.CommandContext(ctx, "mmdebstrap", append(args, dir, mirror())...)); err != nil {
 			return fmt.Errorf("mmdebstrap of %s from %s (%s names another mirror): %w", suite, mirror(), mirrorEnv, err)
 		}
-		_, err := output(exec.CommandContext(ctx, "sh", "-c", baseSetup, "sh", dir))
+		_, err := output(exec.CommandContext(ctx, "sh", "-c", setup, "sh", dir))
 		return err
 	})
 }
