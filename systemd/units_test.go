@@ -35,7 +35,7 @@ func TestExposure(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		t.Skip("SKIPPED: no systemd-analyze here")
 	}
-	for name, most := range map[string]float64{"relevo.service": 2.0, "relevo-packet@.service": 1.6, "relevo-web.service": 1.5} {
+	for name, most := range map[string]float64{"relevo.service": 2.1, "relevo-packet@.service": 1.7, "relevo-web.service": 1.6} {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -46,6 +46,21 @@ func TestExposure(t *testing.T) {
 		wider := strings.NewReplacer("CAP_NET_ADMIN", "CAP_NET_ADMIN CAP_NET_RAW", "AF_NETLINK", "AF_NETLINK AF_PACKET", "DynamicUser=yes", "User=root", "User=relevo-web", "User=root").Replace(string(text))
 		if e := exposure(t, name, wider); e <= most {
 			t.Errorf("%s with more rights: exposure %.1f all the same", name, e)
+		}
+	}
+}
+
+// TestUnitsAllowBothWordSizes: no unit kills an ARM binary whose word size differs from systemd's.
+func TestUnitsAllowBothWordSizes(t *testing.T) {
+	units, _ := filepath.Glob("*.service")
+	for _, unit := range units {
+		text, err := os.ReadFile(unit)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, allowed, restricted := strings.Cut(string(text), "\nSystemCallArchitectures=")
+		if restricted && !strings.HasPrefix(allowed, "native arm arm64") {
+			t.Errorf("%s does not allow both arm and arm64", unit)
 		}
 	}
 }
