@@ -50,7 +50,7 @@ func (m *Manager) RunSandbox(ctx context.Context, s Sandbox) error {
 		{Name: "TimeoutStartUSec", Value: v(uint64(s.Limit.Microseconds()))},
 		{Name: "TimeoutStopUSec", Value: v(uint64(time.Second.Microseconds()))},
 		{Name: "StandardOutput", Value: v("null")},
-		{Name: "StandardError", Value: v("null")},
+		{Name: "StandardError", Value: v("journal")}, // the error of a failed job points there
 		{Name: "PrivateNetwork", Value: v(true)},
 		{Name: "TemporaryFileSystem", Value: v([]mount{{"/run", "mode=0755"}, {"/var/log", "mode=0755"}})},
 		{Name: "TasksMax", Value: v(uint64(512))},

@@ -164,29 +164,29 @@ func RunRehearsal(ctx context.Context, path string) error {
 		return err
 	}
 	if err := setUpNetwork(spec.API.Addresses); err != nil {
-		return fmt.Errorf("set up the network of the rehearsal: %w", err)
+		return rehearse.Abort(spec, fmt.Errorf("set up the network of the rehearsal: %w", err))
 	}
 	c, err := kube.New(kube.Config{URL: spec.API.URL, ServerName: spec.API.ServerName, CAFile: spec.API.CAFile, TokenFile: spec.API.TokenFile,
 		ClientCertFile: spec.API.ClientCertFile, ClientKeyFile: spec.API.ClientKeyFile})
 	if err != nil {
-		return err
+		return rehearse.Abort(spec, fmt.Errorf("create the API client of the rehearsal: %w", err))
 	}
 	defer c.Close()
 	return rehearse.Inside(ctx, spec, c)
 }
 
 // setUpNetwork gives the empty network of the sandbox what an API server looks for when it starts: a
-// default route, and the addresses of the host. All lead to loopback. It refuses a network with any other
-// interface.
+// default route, and the addresses of the host. All lead to loopback.
 func setUpNetwork(addresses []string) error {
 	links, err := netlink.LinkList()
 	if err != nil {
 		return err
 	}
-	if len(links) != 1 || links[0].Attrs().Flags&net.FlagLoopback == 0 {
-		return errors.New("there are other interfaces than loopback: this is no sandbox")
+	loopback, err := sandboxLoopback(links)
+	if err != nil {
+		return err
 	}
-	if err := netlink.LinkSetUp(links[0]); err != nil {
+	if err := netlink.LinkSetUp(loopback); err != nil {
 		return err
 	}
 	for _, ip := range addresses {
@@ -194,9 +194,27 @@ func setUpNetwork(addresses []string) error {
 		if err != nil {
 			return err
 		}
-		if err := netlink.AddrAdd(links[0], a); err != nil {
+		if err := netlink.AddrAdd(loopback, a); err != nil {
 			return err
 		}
 	}
-	return netlink.RouteAdd(&netlink.Route{LinkIndex: links[0].Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}})
+	return netlink.RouteAdd(&netlink.Route{LinkIndex: loopback.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}})
+}
+
+// sandboxLoopback returns the loopback interface, unless the links are those of a connected host. Tunnel modules put
+// a fallback device into every new namespace (tunl0, sit0, gre0, ip6tnl0 and more), which stays down.
+func sandboxLoopback(links []netlink.Link) (netlink.Link, error) {
+	var loopback netlink.Link
+	for _, link := range links {
+		switch attrs := link.Attrs(); {
+		case attrs.Flags&net.FlagLoopback != 0:
+			loopback = link
+		case attrs.Flags&net.FlagUp != 0:
+			return nil, fmt.Errorf("interface %s is up, so the network is not isolated: check that PrivateNetwork= works with `sudo systemd-run -P -p PrivateNetwork=yes ip link`", attrs.Name)
+		}
+	}
+	if loopback == nil {
+		return nil, errors.New("the sandbox has no loopback interface")
+	}
+	return loopback, nil
 }

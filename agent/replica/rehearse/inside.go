@@ -76,6 +76,13 @@ type Asker interface {
 func Inside(ctx context.Context, s Spec, ask Asker) error {
 	var o outcome
 	err := runInside(ctx, s, ask, &o)
+	return writeOutcome(s, o, err)
+}
+
+// Abort reports an error that keeps the sandbox from calling Inside, and returns it.
+func Abort(s Spec, err error) error { return writeOutcome(s, outcome{}, err) }
+
+func writeOutcome(s Spec, o outcome, err error) error {
 	if err != nil {
 		o.Error = err.Error()
 	}
