@@ -28,6 +28,7 @@ const (
 	ForDryRun   = "dryrun" // the master does, and compares it
 	ForRestore  = "restore"
 	ParamKeys   = "keys"   // present = the control plane's keys are restored, too
+	ParamForce  = "force"  // present = a failed rehearsal does not prevent the restore
 	ParamCancel = "cancel" // present = the backup is removed from the host, and not restored
 	ParamNode   = "node"   // [Examined.Node]
 	ParamTicket = "ticket" // [Examined.Ticket]
@@ -122,6 +123,12 @@ type Examined struct {
 	NoMaster bool         `json:"no_master,omitempty"`
 	Warnings []string     `json:"warnings,omitempty"`
 	Ticket   string       `json:"ticket,omitempty"` // "" = the backup was not kept
+}
+
+// Restorable reports whether the backup may be restored. force overrides the result of a rehearsal, but not unusable
+// keys, which keep one from beginning: the promotion would refuse them, too.
+func (e Examined) Restorable(force bool) bool {
+	return e.Rehearsal.OK || force && e.Rehearsal.Depth != ""
 }
 
 // KindChange counts what a restore does to the objects of one kind.

@@ -60,9 +60,17 @@ func (k *Keeper) examine(ctx context.Context, q url.Values, body io.Reader) (fun
 	cfg := k.Cluster.Live.Load()
 	on := host.NewStage(cfg, StageName)
 	s.Stage = nil
-	c, err := staging.Unpack(ctx, body, cfg, on, 3) // the rehearsal copies it, and its datastore needs room to work
+	force := q.Has(api.ParamForce)
+	copies := int64(3) // the rehearsal copies it, and its datastore needs room to work
+	if force {
+		copies = 1
+	}
+	c, err := staging.Unpack(ctx, body, cfg, on, copies)
 	if err != nil {
 		s.mu.Unlock()
+		if !force && q.Get(api.ParamFor) != api.ForCheck {
+			err = staging.AdviseForce(err)
+		}
 		return nil, err
 	}
 	ctx, stop := k.whilePhaseLasts(ctx)
@@ -74,7 +82,10 @@ func (k *Keeper) examine(ctx context.Context, q url.Values, body io.Reader) (fun
 		if why := context.Cause(ctx); why != nil {
 			err = why
 		}
-		if err == nil && q.Get(api.ParamFor) == api.ForRestore && found.Rehearsal.OK {
+		if err == nil && !found.Rehearsal.OK {
+			k.Cluster.Log.Warn("the check of a backup failed", "backup", staging.About(c.Manifest), "force", force, "err", found.Rehearsal.Error)
+		}
+		if err == nil && q.Get(api.ParamFor) == api.ForRestore && found.Restorable(force) {
 			on.About = staging.About(c.Manifest)
 			s.Stage, s.manifest, s.ticket = on, c.Manifest, rand.Text()
 			found.Ticket = s.ticket
@@ -108,7 +119,8 @@ func (k *Keeper) try(ctx context.Context, on *host.Stage, c *archive.Contents, q
 		found.Rehearsal = api.Rehearsal{Node: k.node, At: begin.UTC(), Error: err.Error()}
 		return found, nil
 	}
-	if found.Rehearsal = on.Rehearse(ctx, 1, nil).Result(k.node, begin); !restores || !found.Rehearsal.OK {
+	found.Rehearsal = on.Rehearse(ctx, 1, nil).Result(k.node, begin)
+	if !restores || !found.Restorable(q.Has(api.ParamForce)) {
 		return found, nil
 	}
 	step("comparing it with what the cluster has now")

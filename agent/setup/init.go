@@ -30,6 +30,7 @@ type Init struct {
 	Cluster, Node, Vip     string
 	VoteOnly, Yes, NoStart bool
 	Another                bool // create a cluster even if there is one on this network
+	Force                  bool // restore a backup even if a check of this host fails
 
 	In      *bufio.Reader // nil = there is no terminal to ask on
 	Out     io.Writer

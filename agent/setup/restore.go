@@ -66,8 +66,12 @@ func (f *Init) Restore(ctx context.Context, file *job.File, by string) (started 
 	stage := host.NewStage(r.cfg, backup.StageName)
 	defer stage.Remove(ctx)
 	err = file.Read(ctx, "unpacking it", func(bare io.Reader) error {
+		if f.Force {
+			_, err := staging.Unpack(ctx, bare, r.cfg, stage, 1)
+			return err
+		}
 		_, err := staging.Unpack(ctx, bare, r.cfg, stage, 2)
-		return err
+		return staging.AdviseForce(err)
 	})
 	if err == nil {
 		err = stage.SetIdentity(ctx, staging.Identity(r.backup))
@@ -95,11 +99,6 @@ func (r *restoration) prepare(ctx context.Context, file *job.File) (err error) {
 	}
 	if id, err := peer.Load(r.target.PKI); err == nil && !r.hasLeft() {
 		return fmt.Errorf("%w: it is %s in %s; `sudo relevo restore FILE` restores there, or `sudo relevo leave` takes this host out first", peer.ErrExists, id.Node(), id.Cluster())
-	}
-	if r.InMemory != nil {
-		if what, _ := r.forgotten(r.InMemory); what != "" {
-			return fmt.Errorf("%s, also the cluster; %s", what, detect.StateAdvice)
-		}
 	}
 	r.backend = string(config.BackendAuto)
 	if r.Neighbours == nil || r.existing != nil && r.existing.MDNS.Backend == config.BackendOff {
@@ -229,28 +228,53 @@ func (r *restoration) network() detect.Network {
 	return n
 }
 
-// checkBoard refuses a board that could not serve the backup, or would do so beside another master.
+// checkBoard refuses a host that could not serve the backup, or would do so beside another master. Only the evidence
+// of another master is final: any other check may itself be wrong, so --force overrides it.
 func (r *restoration) checkBoard(ctx context.Context) error {
-	if now := time.Now(); now.Before(r.backup.At.Add(-24 * time.Hour)) {
-		return fmt.Errorf("this board's clock says %s, and the backup is of %s: set the clock, for instance with `sudo date -s`", now.Format(time.DateOnly), r.backup.At.Format(time.DateOnly))
+	doubts := r.hostProblems()
+	running, err := r.runs(ctx, r.cfg.Candidate.ControlPlane.Units)
+	if len(running) > 0 {
+		return fmt.Errorf("a control plane runs here: `sudo systemctl stop %s` first; its data will be kept aside", strings.Join(running, " "))
 	}
-	cp := r.cfg.Candidate.ControlPlane
-	if running, err := r.runs(ctx, cp.Units); err != nil || len(running) > 0 {
-		return cmp.Or(err, fmt.Errorf("a control plane runs here: `sudo systemctl stop %s` first; its data will be kept aside", strings.Join(running, " ")))
-	}
-	if err := r.files.checkPrograms(); err != nil {
-		return err
-	}
-	if err := OutsideVIP(r.cfg, r.survey); err != nil {
-		return fmt.Errorf("this board is in another network than the cluster was: %w", err)
+	if err != nil {
+		doubts = append(doubts, fmt.Errorf("check that no control plane runs here: %w", err))
 	}
 	v := r.cfg.Candidate.VIP
 	if n := r.network(); v != nil && n.Interface != "" {
-		if has, err := r.whoHas(ctx, n.Interface, v.Address.Addr()); err != nil || has != "" {
-			return cmp.Or(err, fmt.Errorf("the device %s has the virtual IP, %s: if that is a master of this cluster, `sudo relevo restore FILE` restores there; else switch it off", has, v.Address.Addr()))
+		has, err := r.whoHas(ctx, n.Interface, v.Address.Addr())
+		if has != "" {
+			return fmt.Errorf("the device %s has the virtual IP, %s: if that is a master of this cluster, `sudo relevo restore FILE` restores there; else switch it off", has, v.Address.Addr())
+		}
+		if err != nil {
+			doubts = append(doubts, fmt.Errorf("check that no old master has the virtual IP %s: %w", v.Address.Addr(), err))
 		}
 	}
-	return nil
+	if len(doubts) > 0 && !r.Force {
+		return fmt.Errorf("%w\nIf the check is mistaken, add --force to restore anyway", errors.Join(doubts...))
+	}
+	for _, doubt := range doubts {
+		r.Say("Ignored because of --force: %s", sanitize.Printable(doubt.Error()))
+	}
+	return ctx.Err()
+}
+
+// hostProblems lists the reasons why this host could not serve the backup.
+func (r *restoration) hostProblems() (problems []error) {
+	if r.InMemory != nil {
+		if what, _ := r.forgotten(r.InMemory); what != "" {
+			problems = append(problems, fmt.Errorf("%s, also the cluster; %s", what, detect.StateAdvice))
+		}
+	}
+	if now := time.Now(); now.Before(r.backup.At.Add(-24 * time.Hour)) {
+		problems = append(problems, fmt.Errorf("this board's clock says %s, and the backup is of %s: set the clock, for instance with `sudo date -s`", now.Format(time.DateOnly), r.backup.At.Format(time.DateOnly)))
+	}
+	if err := r.files.checkPrograms(); err != nil {
+		problems = append(problems, err)
+	}
+	if err := OutsideVIP(r.cfg, r.survey); err != nil {
+		problems = append(problems, fmt.Errorf("this board is in another network than the cluster was: %w", err))
+	}
+	return problems
 }
 
 // describe tells what is about to happen. alive lists the members that announce themselves.

@@ -3,6 +3,7 @@ package setup
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"maps"
 	"net/netip"
@@ -11,9 +12,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"relevo.dev/relevo/agent/backup/archive"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
 )
 
 // TestPlanSettings: the settings of a backup get this board's address and name, replace what an installer has left,
@@ -77,6 +80,49 @@ func TestSetBackupFolder(t *testing.T) {
 		c, _ := config.Load(path)
 		if err != nil || !c.Backup.Applications || c.Backup.Folder != "/media/my stick" || !slices.Equal(c.Backup.Recipients, []string{key}) || !bytes.Contains(got, []byte("# mine")) {
 			t.Errorf("%q became %q: %v", text, got, err)
+		}
+	}
+}
+
+// TestForcedRestore: --force overrides the checks of a new host, except those that have found another master.
+func TestForcedRestore(t *testing.T) {
+	cfg, err := config.Parse(strings.NewReader("cluster: home\nnode: new\ncandidate: {control_plane: {kind: k3s}, vip: {address: 192.168.1.200/24, port: 6443}}\n"), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for message, tc := range map[string]struct {
+		written            time.Time
+		programs, running  []string
+		holder             string
+		arpErr, systemdErr error
+		final              bool
+	}{
+		"set the clock":        {written: time.Now().AddDate(1, 0, 0)},
+		"lacks /bin/k3s":       {programs: []string{"/bin/k3s"}},
+		"no packet socket":     {arpErr: errors.New("no packet socket")},
+		"no systemd":           {systemdErr: errors.New("no systemd")},
+		"a control plane runs": {running: []string{"k3s.service"}, final: true},
+		"has the virtual IP":   {holder: "b8:27:eb:00:00:01", final: true},
+	} {
+		var out bytes.Buffer
+		manifest := archive.Manifest{At: tc.written, Programs: tc.programs}
+		r := restoration{cfg: cfg, backup: &archive.Contents{Manifest: manifest}, files: settingsPlan{root: t.TempDir(), backup: manifest}}
+		r.Init = &Init{
+			Out:    &out,
+			runs:   func(context.Context, []string) ([]string, error) { return tc.running, tc.systemdErr },
+			whoHas: func(context.Context, string, netip.Addr) (string, error) { return tc.holder, tc.arpErr },
+			survey: func(string) (detect.Network, error) {
+				return detect.Network{Interface: "eth0", Own: netip.MustParsePrefix("192.168.1.7/24")}, nil
+			},
+		}
+		err := r.checkBoard(t.Context())
+		if err == nil || !strings.Contains(err.Error(), message) || strings.Contains(err.Error(), "--force") == tc.final {
+			t.Errorf("%s: %v", message, err)
+		}
+		r.Force = true
+		err = r.checkBoard(t.Context())
+		if (err != nil) != tc.final || !tc.final && !strings.Contains(strings.Join(strings.Fields(out.String()), " "), message) {
+			t.Errorf("%s, with --force: %v\n%s", message, err, &out)
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/replica/files"
+	"relevo.dev/relevo/agent/replica/kine"
 )
 
 // Fits returns why a host with this configuration cannot start a backup.
@@ -70,6 +71,14 @@ func Unpack(ctx context.Context, bare io.Reader, cfg *config.Config, stage *host
 		err = errors.Join(err, stage.Remove(ctx))
 	}
 	return c, err
+}
+
+// AdviseForce adds the way out of a restore to an error of Unpack that is about disk space.
+func AdviseForce(err error) error {
+	if !errors.As(err, new(*kine.NoSpace)) {
+		return err
+	}
+	return fmt.Errorf("%w; with --force, room for one copy of the datastore is enough", err)
 }
 
 // Identity returns the control plane's keys in a backup.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -38,6 +39,7 @@ func initCommand(a *app, f setup.Init) *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	backup := cmd.Flags().String("restore", "", "begin from the backup in this `file`, where the cluster is gone")
+	cmd.Flags().BoolVar(&f.Force, "force", false, "with --restore: continue after a failed check of this host, unless it finds another master")
 	open := addKeyFlag(a, cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		f.Out = cmd.OutOrStdout()
@@ -46,6 +48,9 @@ func initCommand(a *app, f setup.Init) *cobra.Command {
 		}
 		if !f.Yes {
 			f.In = interactive(cmd.InOrStdin())
+		}
+		if *backup == "" && f.Force {
+			return errors.New("--force applies only to --restore: leave it out")
 		}
 		if *backup == "" {
 			return asRoot(runInit(cmd.Context(), a, &f))

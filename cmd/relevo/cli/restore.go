@@ -41,6 +41,7 @@ func newRestoreCommand(a *app) *cobra.Command {
 	dryRun := f.Bool("dry-run", false, "show what would change, and change nothing")
 	yes := f.BoolP("yes", "y", false, "do not ask")
 	keys := f.Bool("with-keys", false, "also put back the control plane's keys and manifests; with k3s that is always done")
+	force := f.Bool("force", false, "restore even if the control plane does not start on the backup in the sandbox")
 	f.VarP(&out, "output", "o", "with --dry-run: table, json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx, in := cmd.Context(), interactive(cmd.InOrStdin())
@@ -68,6 +69,9 @@ func newRestoreCommand(a *app) *cobra.Command {
 		if *keys {
 			q.Set(api.ParamKeys, "yes")
 		}
+		if *force {
+			q.Set(api.ParamForce, "yes")
+		}
 		found, err := file.Examine(ctx, agent, q)
 		if progress.End(); err != nil {
 			return fmt.Errorf("nothing was changed: %w", err)
@@ -75,6 +79,7 @@ func newRestoreCommand(a *app) *cobra.Command {
 		q = maps.Clone(q)
 		q.Set(api.ParamNode, found.Node)
 		q.Set(api.ParamTicket, found.Ticket)
+		refusal := restoreRefusal(found, *force)
 		found.Ticket = ""
 		plan := restorePlan{contents.Manifest, found}
 		if err := a.print(out, plan, func(p *page) { showRestore(p, plan) }); err != nil || *dryRun {
@@ -83,8 +88,8 @@ func newRestoreCommand(a *app) *cobra.Command {
 			}
 			return err
 		}
-		if !found.Rehearsal.OK {
-			return errors.New("nothing was changed, since the backup has not passed its check: choose another, or mend what the line above says")
+		if refusal != nil {
+			return refusal
 		}
 		if agreed, err := (setup.Dialogue{In: in, Yes: *yes, Out: a.stdout}).Insisted("\nRestore it"); err != nil || !agreed {
 			q.Set(api.ParamCancel, "yes")
@@ -93,6 +98,22 @@ func newRestoreCommand(a *app) *cobra.Command {
 		return a.restore(ctx, agent, q, progress)
 	}
 	return cmd
+}
+
+// restoreRefusal returns why the examined backup is not restored, or nil.
+func restoreRefusal(found api.Examined, force bool) error {
+	const failed = "nothing was changed, since the backup has not passed its check: "
+	switch {
+	case found.Rehearsal.OK:
+		return nil
+	case !found.Restorable(true):
+		return errors.New(failed + "choose another, or fix the cause shown above")
+	case !force:
+		return errors.New(failed + "choose another, fix the cause shown above, or add --force to restore it anyway")
+	case found.Ticket == "":
+		return fmt.Errorf(failed+"--force needs a newer relevo on %s; upgrade the package there", found.Node)
+	}
+	return nil
 }
 
 // restore has a candidate serve the backup that it has examined.
@@ -123,7 +144,9 @@ func (a *app) restore(ctx context.Context, agent *api.Client, q url.Values, prog
 
 func showRestore(p *page, plan restorePlan) {
 	describeBackup(p, plan.Manifest)
-	if showStart(p, plan.Rehearsal); !plan.Rehearsal.OK {
+	showStart(p, plan.Rehearsal)
+	if !plan.Rehearsal.OK && len(plan.Changes) == 0 { // only --force compares such a backup
+		showWarnings(p, plan.Warnings)
 		return
 	}
 	var rows [][]span
