@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-var errNoPressure = errors.New("the kernel does not measure pressure: add psi=1 to its command line (/boot/firmware/cmdline.txt of a Raspberry Pi)")
+var errNoPressure = errors.New("the kernel does not measure pressure: add psi=1 to its command line (cmdline.txt of a Raspberry Pi)")
 
 func (m *Monitor) collectPressure(_ context.Context, r *Report) error {
 	var first error

@@ -43,7 +43,11 @@ func (h hostRoot) memoryCgroup() api.Finding {
 	if len(h.read("proc/cgroups")) == 0 && len(h.read("sys/fs/cgroup/cgroup.controllers")) == 0 {
 		return api.Finding{Check: "memory cgroup", Result: api.FindingUnknown, What: "whether it is there cannot be seen", Do: "as root `cat /proc/cgroups` shows it: the line of memory has to end in 1"}
 	}
-	return api.Finding{Check: "memory cgroup", Result: api.FindingWrong, What: "the kernel has none: kubelet and k3s do not start", Do: "add cgroup_enable=memory cgroup_memory=1 to the line in /boot/firmware/cmdline.txt, and reboot"}
+	where := "the kernel's command line"
+	if paths := CmdlineFiles(string(h)); len(paths) > 0 {
+		where = "the line in " + strings.Join(paths, " and ")
+	}
+	return api.Finding{Check: "memory cgroup", Result: api.FindingWrong, What: "the kernel has none: kubelet and k3s do not start", Do: "add cgroup_enable=memory cgroup_memory=1 to " + where + ", and reboot"}
 }
 
 // PowerSave judges the answer of a wireless interface's driver. on means that the board sleeps
@@ -68,7 +72,7 @@ func Wireless(root, ifname string) bool {
 // "" = there is none. They are files that the agent reads and puts in place.
 func Owners(root string, paths ...string) string {
 	for _, p := range paths {
-		st, err := os.Lstat(filepath.Join(root, p))
+		st, err := os.Stat(filepath.Join(root, p))
 		if err != nil {
 			continue
 		}

@@ -1,7 +1,6 @@
 package install
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,21 +10,11 @@ import (
 	"strings"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
 )
-
-// cmdlineFile returns the kernel's command line on a Pi; "" = there is none. Since Debian 12 /boot/cmdline.txt only
-// tells where it has gone.
-func cmdlineFile(root string) string {
-	for _, path := range []string{"boot/firmware/cmdline.txt", "boot/cmdline.txt"} {
-		if path = filepath.Join(root, path); bytes.Contains(plaintext.Decode([]byte(readText(path))), []byte("root=")) {
-			return path
-		}
-	}
-	return ""
-}
 
 // cgroup asks the controllers: newer kernels leave memory out of /proc/cgroups, and keep cgroup_disable= in their
 // command line when it is on.
@@ -36,7 +25,7 @@ func cgroup(root string) string {
 		return plan.CgroupV1
 	case slices.Contains(strings.Fields(string(controllers)), "memory"):
 		return plan.CgroupOK
-	case cmdlineFile(root) != "":
+	case len(detect.CmdlineFiles(root)) > 0:
 		return plan.CgroupOff
 	}
 	return plan.CgroupMissing
@@ -68,7 +57,6 @@ func withMemoryCgroup(text []byte) ([]byte, error) {
 
 // turnCgroupOn edits cmdline.txt and boots. The step is given again after the boot, and ends then.
 func (b *board) turnCgroupOn(ctx context.Context) error {
-	path := cmdlineFile("/")
 	switch state := cgroup("/"); {
 	case state == plan.CgroupOK:
 		_, err := b.awaitVoters(ctx)
@@ -76,23 +64,40 @@ func (b *board) turnCgroupOn(ctx context.Context) error {
 	case state != plan.CgroupOff:
 		return errors.New("it has no memory cgroup, and no cmdline.txt that could turn it on: boot it with cgroup_enable=memory")
 	}
-	old := []byte(readText(path))
-	text, err := withMemoryCgroup(old)
-	if err == nil && bytes.Equal(old, text) && b.Boot != bootID() {
-		return fmt.Errorf("it has booted with cgroup_enable=memory in %s, and still has no memory cgroup: compare that with /proc/cmdline, since config.txt may name another file", path)
-	}
-	if err == nil && !bytes.Equal(old, text) {
-		if err = writeNew(path+".before-relevo", string(old), 0o644); err == nil {
-			err = durable.Edit(path, func([]byte) ([]byte, error) { return text, nil })
-		}
-	}
+	paths := detect.CmdlineFiles("/")
+	changed, err := editCmdlines(paths)
 	if err != nil {
-		return fmt.Errorf("add cgroup_enable=memory to %s: %w", path, err)
+		return err
+	}
+	if !changed && b.Boot != bootID() {
+		return fmt.Errorf("the host has booted with cgroup_enable=memory in %s, and still has no memory cgroup: compare that with /proc/cmdline, since the boot loader may read another file", strings.Join(paths, " and "))
 	}
 	if err := b.until(ctx, func() error { return b.mayBoot(ctx) }); err != nil {
 		return err
 	}
 	return b.restart(ctx)
+}
+
+// editCmdlines turns the memory cgroup on in each file, and keeps the old one beside it.
+func editCmdlines(paths []string) (changed bool, err error) {
+	for _, path := range paths {
+		old := readText(path)
+		text, err := withMemoryCgroup([]byte(old))
+		if err != nil {
+			return changed, fmt.Errorf("add cgroup_enable=memory to %s: %w", path, err)
+		}
+		if string(text) == old {
+			continue
+		}
+		if err := writeNew(path+".before-relevo", old, 0o644); err != nil {
+			return changed, fmt.Errorf("keep a copy of %s: %w", path, err)
+		}
+		if err := durable.Edit(path, func([]byte) ([]byte, error) { return text, nil }); err != nil {
+			return changed, fmt.Errorf("add cgroup_enable=memory to %s: %w", path, err)
+		}
+		changed = true
+	}
+	return changed, nil
 }
 
 // restart reboots this board, and returns only if that fails.
