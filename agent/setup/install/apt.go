@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,9 +9,11 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"time"
 
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/update/turns"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // upgrade installs new packages that others need, such as a kernel, and removes none. Packages on hold stay.
@@ -18,8 +21,9 @@ var upgrade = []string{"apt-get", "upgrade", "--with-new-pkgs", "--fix-broken", 
 	"-oDpkg::Options::=--force-confdef", "-oDpkg::Options::=--force-confold", "-oDpkg::Use-Pty=0", "-oAPT::Keep-Downloaded-Packages=false"}
 
 const (
-	aptUnit = "relevo-apt.service"
-	aptLog  = step.Dir + "/apt.log"
+	aptUnit   = "relevo-apt.service"
+	aptLog    = step.Dir + "/apt.log"
+	aptStatus = step.Dir + "/apt.status" // the exit status, or the name of a signal
 	// shownPackages is how many names a board tells.
 	shownPackages = 40
 )
@@ -78,6 +82,8 @@ func aptFailure(out string, err error) error {
 			return fmt.Errorf("the package %s has failed: %s; "+aptLog+" there has what it said: mend that, or remove the package, "+
 				"or go back with `sudo apt-get install %s=VERSION` and `sudo apt-mark hold %[3]s`",
 				strings.Join(packages, ", "), strings.TrimSpace(lines[i+1]), packages[0])
+		case strings.HasPrefix(line, "E: Failed to fetch") && !strings.Contains(out, "No space left"):
+			return fmt.Errorf("apt-get says: %.300s; check its way to the internet, and its sources", strings.TrimPrefix(line, "E: "))
 		case strings.HasPrefix(line, "E: "), strings.HasPrefix(line, "dpkg: error:"), strings.HasPrefix(line, "dpkg: unrecoverable"):
 			return fmt.Errorf("apt-get says: %.300s", strings.TrimPrefix(line, "E: "))
 		}
@@ -89,14 +95,11 @@ func aptFailure(out string, err error) error {
 // nor the step's limit ends dpkg in the middle of a package. Nobody is asked: defaults are taken, and edited files stay.
 func (b *board) apt(ctx context.Context, command ...string) error {
 	return b.until(ctx, func() error {
-		if s, err := b.systemd.State(ctx, aptUnit); err != nil || !s.Down() {
+		if !b.aptIsDown(ctx) {
 			return errors.New("waiting for the apt-get of an earlier run")
 		}
 		b.Note(command[0] + " " + command[1])
-		_ = os.Remove(aptLog) // there may be none
-		_, err := run(ctx, "systemd-run", append([]string{"--unit=" + aptUnit, "--wait", "--collect", "--quiet", "--nice=10", "-pCPUWeight=20", "-pIOWeight=20",
-			"-pEnvironmentFile=-/etc/environment", "-pStandardOutput=append:" + aptLog, "-pKillMode=process", "env", "LC_ALL=C", "DEBIAN_FRONTEND=noninteractive",
-			"APT_LISTCHANGES_FRONTEND=none", "APT_LISTBUGS_FRONTEND=none", "UCF_FORCE_CONFFOLD=1"}, command...)...)
+		err := b.runAptUnit(ctx, command)
 		out := readText(aptLog)
 		switch {
 		case err == nil || ctx.Err() != nil:
@@ -108,13 +111,41 @@ func (b *board) apt(ctx context.Context, command ...string) error {
 	})
 }
 
+// runAptUnit runs a command in aptUnit until it ends. It polls, because `systemd-run --wait` needs the D-Bus daemon,
+// which DietPi lacks, and a direct connection to systemd ends when a package has systemd re-execute itself.
+func (b *board) runAptUnit(ctx context.Context, command []string) error {
+	_ = os.Remove(aptLog) // neither may exist
+	_ = os.Remove(aptStatus)
+	args := []string{"--unit=" + aptUnit, "--collect", "--quiet", "--nice=10", "-pCPUWeight=20", "-pIOWeight=20",
+		"-pEnvironmentFile=-/etc/environment", "-pStandardOutput=append:" + aptLog, "-pKillMode=process",
+		"-pExecStopPost=/bin/sh -c 'printenv EXIT_STATUS >" + aptStatus + "'",
+		"env", "LC_ALL=C", "DEBIAN_FRONTEND=noninteractive", "APT_LISTCHANGES_FRONTEND=none", "APT_LISTBUGS_FRONTEND=none", "UCF_FORCE_CONFFOLD=1"}
+	if _, err := run(ctx, "systemd-run", append(args, command...)...); err != nil {
+		return err
+	}
+	for !b.aptIsDown(ctx) {
+		if !wait.For(ctx, 500*time.Millisecond) {
+			return fmt.Errorf("wait for %s: %w", aptUnit, ctx.Err())
+		}
+	}
+	if status := strings.TrimSpace(readText(aptStatus)); status != "0" {
+		return fmt.Errorf("exit status %s; %s and `journalctl -u %s` there show why", cmp.Or(status, "unknown"), aptLog, aptUnit)
+	}
+	return nil
+}
+
+func (b *board) aptIsDown(ctx context.Context) bool {
+	s, err := b.systemd.State(ctx, aptUnit)
+	return err == nil && s.Down()
+}
+
 func (b *board) fetchPackages(ctx context.Context) error {
 	// A package that a power cut has left half done would make apt-get refuse. One that fails is named by the upgrade.
 	if broken, _ := os.ReadDir("/var/lib/dpkg/updates"); len(broken) > 0 {
 		_ = b.apt(ctx, "dpkg", "--configure", "--pending", "--force-confdef", "--force-confold")
 	}
 	if err := b.apt(ctx, "apt-get", "update", "--quiet", "-oAPT::Update::Error-Mode=any"); err != nil {
-		return fmt.Errorf("%w; check its way to the internet, and its sources", err)
+		return err
 	}
 	return b.apt(ctx, append(upgrade, "--download-only")...)
 }
