@@ -27,7 +27,7 @@ func export(man *Manifest, read func(*Entry) ([]byte, error)) (x Export, err err
 			}
 		}
 	}
-	x.Manifest, err = json.MarshalIndent(Manifest{Version: man.Version, Digest: man.Digest, Entries: man.Entries, More: man.More}, "", " ")
+	x.Manifest, err = json.MarshalIndent(Manifest{Version: man.Version, Digest: man.Digest, Entries: man.Entries, More: man.More, Aliases: man.Aliases}, "", " ")
 	return x, err
 }
 

@@ -41,6 +41,9 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 		return Installed{}, fmt.Errorf("install the identity: %w", err)
 	}
 	var done Installed
+	if err := man.installAliases(); err != nil {
+		return done, fmt.Errorf("install the identity: %w", err)
+	}
 	all := man.Entries
 	for _, k := range man.Kept { // the master may have lost these by accident
 		all = append(all, k.Entry)
@@ -54,10 +57,11 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 		if waits := spec.Hidden[e.Path]; waits != "" {
 			e.Path = waits
 		}
-		wrote, err := installEntry(dir, e, cmp.Or(rootOf(e.Path, spec.Roots), rootOf(e.Path, man.More), e.Path))
+		base := spec.installBase(e, cmp.Or(rootOf(e.Path, spec.Roots), rootOf(e.Path, man.More), e.Path))
+		wrote, err := installEntry(dir, e, base)
 		if err == nil && e.Kind == kindFile && rootOf(e.Path, spec.Stored) != "" {
 			var changed bool
-			if changed, err = resetTime(e.Path, rootOf(e.Path, spec.Roots)); changed {
+			if changed, err = resetTime(e.Path, base); changed {
 				timed = append(timed, e.Path)
 			}
 		}
@@ -79,8 +83,8 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 }
 
 // resetTime sets a file's modification time to epoch, and reports whether it was another.
-func resetTime(path, root string) (bool, error) {
-	r, err := os.OpenRoot(filepath.Dir(root))
+func resetTime(path, base string) (bool, error) {
+	r, err := os.OpenRoot(base)
 	if err != nil {
 		return false, err
 	}
@@ -100,19 +104,18 @@ func resetTime(path, root string) (bool, error) {
 	return err == nil, err
 }
 
-// installEntry puts one entry in place. It works inside an os.Root of the folder above the
-// configured root, so that no link on the way leads out.
-func installEntry(dir string, e *Entry, root string) (wrote bool, err error) {
-	above := filepath.Dir(root)
-	if err := os.MkdirAll(above, 0o755); err != nil {
+// installEntry puts one entry in place. It works inside an os.Root of base, so that no link
+// on the way leads out.
+func installEntry(dir string, e *Entry, base string) (wrote bool, err error) {
+	if err := os.MkdirAll(base, 0o755); err != nil {
 		return false, err
 	}
-	r, err := os.OpenRoot(above)
+	r, err := os.OpenRoot(base)
 	if err != nil {
 		return false, err
 	}
 	defer r.Close()
-	rel, err := filepath.Rel(above, e.Path)
+	rel, err := filepath.Rel(base, e.Path)
 	if err != nil {
 		return false, err
 	}

@@ -34,6 +34,8 @@ func LayOut(dir string, roots []string, under string) error {
 		err := r.MkdirAll(parent, 0o700)
 		switch {
 		case err != nil:
+		case e.Kind == kindLink && filepath.IsAbs(e.Target): // it would lead to this host's own files
+			err = r.Symlink(filepath.Join(under, filepath.Clean(e.Target)), rel)
 		case e.Kind == kindLink:
 			err = r.Symlink(e.Target, rel)
 		case e.Kind == kindFile:

@@ -83,6 +83,9 @@ type Manifest struct {
 	// More lists the roots beyond those of the configuration; see [Spec]. An older release would refuse their
 	// entries, so a standby has to ask for them.
 	More []string `json:"more,omitempty"`
+	// Aliases maps directories above entries of More to the configured root that each is another name of. An older
+	// release ignores them.
+	Aliases map[string]string `json:"aliases,omitempty"`
 	// Kept lists the files that a mirror has beyond that. The master sends none.
 	Kept []Kept `json:"kept,omitempty"`
 }
@@ -126,6 +129,9 @@ func parseManifest(r io.Reader, roots []string) (*Manifest, error) {
 	}
 	if len(m.More) > maxMore {
 		return nil, fmt.Errorf("the identity has %d further roots, more than %d", len(m.More), maxMore)
+	}
+	if err := m.checkAliases(roots); err != nil {
+		return nil, err
 	}
 	roots = slices.Concat(roots, m.More)
 	if len(m.Kept) > maxEntries {

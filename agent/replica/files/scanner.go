@@ -110,6 +110,7 @@ func (s *Scanner) scan() {
 	s.man, s.err = nil, nil
 	if s.spec.More != nil {
 		m.More = slices.DeleteFunc(s.spec.More(), func(root string) bool { return rootOf(root, s.spec.Roots) != "" })
+		m.Aliases = findAliases(s.spec.Roots, m.More)
 	}
 	s.roots = slices.Concat(s.spec.Roots, m.More)
 	for _, root := range s.roots {
@@ -120,11 +121,11 @@ func (s *Scanner) scan() {
 		}
 		root = filepath.Clean(root)
 		list := func(at string) error {
-			return filepath.WalkDir(at, func(path string, d fs.DirEntry, err error) error {
+			return s.spec.walk(at, s.roots, func(path string, d fs.DirEntry, err error) error {
 				if err != nil {
 					return err
 				}
-				e, ok, err := s.entry(path, root+strings.TrimPrefix(path, at), sums)
+				e, ok, err := s.entry(path, filepath.Join(root, strings.TrimPrefix(path, at)), sums)
 				if err != nil || !ok {
 					return err
 				}

@@ -78,7 +78,7 @@ func (s *Scanner) watchFolders(w *fsnotify.Watcher, roots []string) bool {
 	folders, complete := []string{}, true
 	for _, root := range roots {
 		folders = append(folders, filepath.Dir(root)) // to notice that the root itself is replaced
-		err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+		err := s.spec.walk(root, roots, func(path string, d fs.DirEntry, err error) error {
 			if err == nil && d.IsDir() && len(folders) < maxFolders {
 				folders = append(folders, path)
 			}
