@@ -210,7 +210,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 		}
 		fmt.Fprintf(out, "  agent          started, now and at every boot\n\n")
 		s := p.awaitAgent(ctx, out)
-		j.FollowVIP(ctx, kubeadm.Dir, s.VIP, func(ctx context.Context) error { return systemctl(ctx, "restart", kubeadm.KubeletUnit) })
+		j.FollowVIP(ctx, kubeadm.Dir, s, func(ctx context.Context) error { return systemctl(ctx, "restart", kubeadm.KubeletUnit) })
 		fmt.Fprint(out, p.nextSteps(true))
 		return nil
 	}

@@ -2,7 +2,6 @@ package setup
 
 import (
 	"context"
-	"net/netip"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint"
@@ -10,15 +9,12 @@ import (
 )
 
 // FollowVIP offers to give the virtual IP to the kubelet of this host, if it knows only one master's own address.
-func (e Dialogue) FollowVIP(ctx context.Context, dir string, vip *api.VIP, restart func(ctx context.Context) error) {
-	if vip == nil {
+func (e Dialogue) FollowVIP(ctx context.Context, dir string, s api.Status, restart func(ctx context.Context) error) {
+	at := endpoint.VIPOf(s)
+	if !at.IsValid() {
 		return
 	}
-	at, err := netip.ParsePrefix(vip.Address)
-	if err != nil {
-		return
-	}
-	k, err := endpoint.OwnKubelet(ctx, dir, at.Addr())
+	k, err := endpoint.OwnKubelet(ctx, dir, at)
 	if k == nil && err == nil {
 		return
 	}

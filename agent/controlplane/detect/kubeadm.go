@@ -61,7 +61,7 @@ func (l examiner) kubeadm() Found {
 	case !l.exists(filepath.Join(f.Datastore, "member")):
 		f.New = !l.Runs(kubeadm.KubeletUnit)
 	}
-	if a := usableAddr(kubeadm.Endpoint(l.kubeadmDir())); a.IsValid() && a != own.Address {
+	if a := usableAddr(kubeadm.Endpoint(l.kubeadmDir()).Hostname()); a.IsValid() && a != own.Address {
 		f.Told = []netip.Addr{a}
 	}
 	return f

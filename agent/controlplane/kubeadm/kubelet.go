@@ -14,19 +14,16 @@ import (
 
 var server = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^(\s*server:\s*["']?)([^\s"']+)`) })
 
-// Endpoint returns the host at which administrators reach the API, as the master's files have it; "" = they do
+// Endpoint returns the URL at which administrators reach the API, as the master's files have it. It is empty if they do
 // not tell.
-func Endpoint(dir string) string {
-	text, err := durable.ReadBounded(filepath.Join(dir, "admin.conf"), maxFile)
-	if err != nil {
-		return ""
-	}
+func Endpoint(dir string) *url.URL {
+	text, _ := durable.ReadBounded(filepath.Join(dir, "admin.conf"), maxFile) // a missing file names no server
 	if m := server().FindSubmatch(text); m != nil {
 		if u, err := url.Parse(string(m[2])); err == nil {
-			return u.Hostname()
+			return u
 		}
 	}
-	return ""
+	return &url.URL{}
 }
 
 // followMaster gives the kubelet the server that administrators use, if it has this host's own. A host that

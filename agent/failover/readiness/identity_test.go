@@ -81,9 +81,6 @@ func TestJudgeCerts(t *testing.T) {
 		oneFinding(t, name+" on the master", judgeCerts(tc.certs, tc.served, tc.kind, now), tc.master)
 		oneFinding(t, name+" on a standby", judgeMirroredCerts(tc.certs, tc.served, tc.n, tc.kind, now), tc.mirror)
 	}
-	for endpoint, want := range map[string]string{"10.0.0.100": "", "10.0.0.1": "Kubernetes uses 10.0.0.1", "api.lan": "", "": ""} {
-		oneFinding(t, "endpoint "+endpoint, judgeEndpoint(endpoint, vip.vip), want)
-	}
 	oneFinding(t, "served", judgeServedCert(good.Certificate, vip, config.KindK3s, now), "")
 	oneFinding(t, "served, not named", judgeServedCert(certificate(t, "x", false, 300, "127.0.0.1").Certificate, vip, config.KindK3s, now), "does not name [10.0.0.100]")
 	oneFinding(t, "served, ends", judgeServedCert(certificate(t, "x", false, 3, "127.0.0.1", "10.0.0.100").Certificate, vip, config.KindK3s, now), "ends on")

@@ -15,7 +15,6 @@ import (
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
-	"relevo.dev/relevo/agent/controlplane/kubeadm"
 )
 
 // inspectAPI inspects what the API server on this master tells its clients. It adds the version and the
@@ -32,7 +31,7 @@ func (c *Checker) inspectAPI(ctx context.Context, facts *controlplane.Facts) (ou
 	}
 	vip := c.cluster.VIP()
 	if vip.IsValid() && traits(kind).Pods {
-		out = append(out, judgeEndpoint(kubeadm.Endpoint(kubeadm.Dir), vip)...)
+		out = append(out, c.inspectEndpoint(ctx)...)
 	} else if vip.IsValid() {
 		at, err := api.Advertised(ctx)
 		if err == nil && len(at) > 0 && !slices.Equal(at, []netip.Addr{vip}) {
@@ -47,17 +46,6 @@ func (c *Checker) inspectAPI(ctx context.Context, facts *controlplane.Facts) (ou
 		out = append(out, judgeServedCert(chain[0], c.apiNames(), kind, time.Now())...)
 	}
 	return out
-}
-
-// judgeEndpoint judges where the nodes and people of a cluster of kubeadm look for the API. Each master
-// advertises its own address there, and the next one takes it out; so only the endpoint matters. A DNS name is
-// its owner's business.
-func judgeEndpoint(endpoint string, vip netip.Addr) []controlplane.Obstacle {
-	if at, err := netip.ParseAddr(endpoint); err != nil || at == vip {
-		return nil
-	}
-	return []controlplane.Obstacle{{What: fmt.Sprintf("Kubernetes uses %s, an address of one host, and not the virtual IP %s: nodes would lose the API with that host", endpoint, vip),
-		Do: "on the master: sudo relevo kubernetes endpoint move"}}
 }
 
 func joinAddrs(l []netip.Addr) string {

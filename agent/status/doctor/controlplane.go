@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -147,18 +146,20 @@ func checkCertificate(ctx context.Context, c config.API, vip string) api.Finding
 	return f
 }
 
-// checkKubelet warns of a kubelet of kubeadm that knows the API at a board's own address. dir is kubeadm's folder.
+// checkKubelet warns of a kubelet of kubeadm that knows the API at another address or port than the virtual IP's.
+// dir is kubeadm's folder.
 func checkKubelet(ctx context.Context, dir string, st *api.Status) []api.Finding {
-	if st == nil || st.VIP == nil {
+	if st == nil {
 		return nil
 	}
-	vip, err := netip.ParsePrefix(st.VIP.Address)
-	if err != nil {
+	vip := endpoint.VIPOf(*st)
+	if !vip.IsValid() {
 		return nil
 	}
-	k, _ := endpoint.OwnKubelet(ctx, dir, vip.Addr()) // only root may read its file
+	k, _ := endpoint.OwnKubelet(ctx, dir, vip) // only root may read its file
 	if k == nil {
 		return nil
 	}
-	return []api.Finding{{Check: "kubelet", Result: api.FindingWarning, What: "it knows the API at " + k.Server + ", and loses Kubernetes when another host is the master", Do: endpoint.KubeletCommand(k.Want)}}
+	return []api.Finding{{Check: "kubelet", Result: api.FindingWarning, What: "it knows the API at " + k.Server + ", and loses Kubernetes when another host is the master",
+		Do: "after `sudo relevo kubernetes endpoint move` on the master: " + endpoint.KubeletCommand(k.Want)}}
 }

@@ -64,6 +64,7 @@ func newEndpointMoveCommand(a *app, path *string) *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVarP(&e.Yes, "yes", "y", false, "do not ask")
+	replaceName := cmd.Flags().Bool("replace-name", false, "use the virtual IP instead of a DNS name that leads elsewhere")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		e.In = interactive(cmd.InOrStdin())
 		m, err := openEndpoint(cmd.Context(), *path)
@@ -71,6 +72,9 @@ func newEndpointMoveCommand(a *app, path *string) *cobra.Command {
 			return asRoot(err)
 		}
 		defer m.Close()
+		if *replaceName {
+			m.ReplaceName()
+		}
 		return e.move(cmd.Context(), a, m)
 	}
 	return cmd
@@ -218,6 +222,9 @@ func (e endpointMover) move(ctx context.Context, a *app, m *endpoint.Move) error
 		e.Say("  %s: done", s.Name)
 	}
 	e.Say("\nThe cluster uses the virtual IP. %s\n", nodesAdvice("it", "https://"+m.Target))
+	if m.KubeletLeftBehind(ctx) {
+		e.Say("Run that command on this host as well: its kubelet uses the old endpoint.\n")
+	}
 	others, err := m.Others(ctx)
 	if err != nil { // the cluster was moved all the same
 		e.Say("Something else may name the master's own address: %s.\n", sanitize.Printable(err.Error()))
@@ -254,7 +261,11 @@ func (e endpointMover) restore(ctx context.Context, m *endpoint.Move, certificat
 			return fmt.Errorf("take %s back: %w; `sudo relevo kubernetes endpoint restore` goes on from there", s.Name, err)
 		}
 	}
-	e.Say("\nThe cluster uses the master's own address again. %s", nodesAdvice("it", m.Own()))
+	server := m.Own()
+	if i := slices.IndexFunc(states, func(s endpoint.State) bool { return s.Name == "cluster-info" }); i >= 0 {
+		server = states[i].Was
+	}
+	e.Say("\nThe cluster uses %s again. %s", server, nodesAdvice("it", server))
 	return nil
 }
 

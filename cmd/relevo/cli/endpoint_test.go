@@ -73,7 +73,7 @@ func TestKubeletFollowsVIP(t *testing.T) {
 	var out bytes.Buffer
 	follow := func(yes bool, vip *api.VIP) string {
 		out.Reset()
-		endpointMover{setup.Dialogue{Yes: yes, Out: &out}}.FollowVIP(t.Context(), k.Dir, vip, func(context.Context) error { restarts++; return nil })
+		endpointMover{setup.Dialogue{Yes: yes, Out: &out}}.FollowVIP(t.Context(), k.Dir, api.Status{VIP: vip}, func(context.Context) error { restarts++; return nil })
 		return out.String()
 	}
 	if said := follow(true, vip) + follow(true, nil) + follow(true, &api.VIP{}); said != "" {

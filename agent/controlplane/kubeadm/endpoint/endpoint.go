@@ -75,10 +75,10 @@ func Open(ctx context.Context, cfg Config) (*Move, error) {
 		return nil, err
 	}
 	m := &Move{cfg: cfg, lookup: resolve(ctx)}
-	if file := pod.Flag("tls-cert-file"); !strings.HasSuffix(file, "/pki/apiserver.crt") {
+	if file := pod.Flag("tls-cert-file"); !strings.HasSuffix(file, "/pki/apiserver.crt") && !sameFile(pod.OnHost(file), filepath.Join(cfg.Dir, "pki", "apiserver.crt")) {
 		m.certFile = file
 	}
-	if m.own, err = netip.ParseAddrPort(net.JoinHostPort(pod.Flag("advertise-address"), cmp.Or(pod.Flag("secure-port"), "6443"))); err != nil {
+	if m.own, err = netip.ParseAddrPort(listenAddress(pod)); err != nil {
 		return nil, fmt.Errorf("%s does not tell where the API server listens: %w; give it --advertise-address with this host's address", manifest, err)
 	}
 	if m.roots, err = readRoots(filepath.Join(cfg.Dir, "pki", "ca.crt")); err != nil {
@@ -91,13 +91,29 @@ func Open(ctx context.Context, cfg Config) (*Move, error) {
 		m.Close()
 		return nil, fmt.Errorf("read the cluster's endpoint: %w", err)
 	}
-	m.Target, m.Obstacle = target(m.Endpoint, netip.AddrPortFrom(cfg.VIP, m.own.Port()), m.lookup)
+	m.Target, m.Obstacle = target(m.Endpoint, m.vip(), m.lookup)
 	m.steps = m.places()
 	return m, nil
 }
 
+func listenAddress(apiServer kubeadm.Pod) string {
+	return net.JoinHostPort(apiServer.Flag("advertise-address"), cmp.Or(apiServer.Flag("secure-port"), "6443"))
+}
+
+// sameFile reports whether two paths lead to one file. Kubespray's manifests name ssl/, to which pki is a link.
+func sameFile(a, b string) bool {
+	first, _ := os.Stat(a) // a missing file is the same as no other
+	second, _ := os.Stat(b)
+	return os.SameFile(first, second)
+}
+
+// ReplaceName lets the move replace a DNS name that does not lead to the virtual IP, such as the master's host name.
+func (m *Move) ReplaceName() { m.Obstacle = nil }
+
 // Own returns the address of the API server on this host, as a kubeconfig has it.
 func (m *Move) Own() string { return "https://" + m.own.String() }
+
+func (m *Move) vip() netip.AddrPort { return netip.AddrPortFrom(m.cfg.VIP, m.own.Port()) }
 
 // Close ends the connections to the API server.
 func (m *Move) Close() { m.api.close() }
@@ -115,15 +131,16 @@ func readRoots(path string) (*x509.CertPool, error) {
 }
 
 // target returns the endpoint that leads to the virtual IP. That is the one of now if it does already. A DNS name
-// that leads elsewhere is an obstacle: who gives it another address moves all nodes at once.
+// that leads elsewhere is an obstacle: who gives it another address moves all nodes at once. The port is always the
+// API's: a proxy on another one does not move with the master.
 func target(now string, vip netip.AddrPort, lookup lookup) (string, error) {
-	host, port := split(now)
+	host, _ := split(now)
 	err := leads(host, vip.Addr(), lookup)
 	switch _, noAddress := netip.ParseAddr(host); {
 	case err == nil:
-		return net.JoinHostPort(host, cmp.Or(port, fmt.Sprint(vip.Port()))), nil
+		return net.JoinHostPort(host, fmt.Sprint(vip.Port())), nil
 	case host != "" && noAddress != nil:
-		return vip.String(), fmt.Errorf("the cluster's endpoint is the name %s, and %w: give that name the address %s, in DNS or in /etc/hosts of every node, and nothing else has to change", host, err, vip.Addr())
+		return vip.String(), fmt.Errorf("the cluster's endpoint is the name %s, and %w: give that name the address %s, in DNS or in /etc/hosts of every node, and nothing else has to change; or `sudo relevo kubernetes endpoint move --replace-name` uses that address instead of the name", host, err, vip.Addr())
 	}
 	return vip.String(), nil
 }
@@ -137,6 +154,16 @@ func split(endpoint string) (host, port string) {
 		return host, port
 	}
 	return strings.Trim(endpoint, "[]"), ""
+}
+
+// reaches reports whether an endpoint, which may be a URL, leads to the API's port at the virtual IP.
+func reaches(endpoint string, vip netip.AddrPort, lookup lookup) bool {
+	host, port := split(endpoint)
+	if strings.HasPrefix(endpoint, "https://") {
+		port = cmp.Or(port, "443")
+	}
+	// kubeadm adds the API's port to a controlPlaneEndpoint without one.
+	return (port == "" || port == fmt.Sprint(vip.Port())) && leads(host, vip.Addr(), lookup) == nil
 }
 
 // leads returns an error that tells where a host leads, an address or a DNS name, if not to the virtual IP.

@@ -12,7 +12,9 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 
+	relevoapi "relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/util/durable"
 )
@@ -26,12 +28,9 @@ type Kubelet struct {
 	text   string
 }
 
-// OwnKubelet returns the kubelet of this host if it has to be changed, else nil. The one of the master has not: it
-// uses the API server beside it.
-func OwnKubelet(ctx context.Context, dir string, vip netip.Addr) (*Kubelet, error) {
-	if _, err := os.Stat(kubeadm.Manifest(dir, "kube-apiserver")); err == nil {
-		return nil, nil
-	}
+// OwnKubelet returns the kubelet of this host if it has to be changed, else nil. vip has the API's port, or 0 if that
+// is not known. The master's kubelet may use the API server beside it.
+func OwnKubelet(ctx context.Context, dir string, vip netip.AddrPort) (*Kubelet, error) {
 	path := filepath.Join(dir, "kubelet.conf")
 	text, err := durable.ReadBounded(path, maxFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -44,11 +43,47 @@ func OwnKubelet(ctx context.Context, dir string, vip netip.Addr) (*Kubelet, erro
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	host, port := split(server)
-	if leads(host, vip, resolve(ctx)) == nil {
+	if usesLocalAPI(dir, server) {
 		return nil, nil
 	}
-	return &Kubelet{Server: server, Want: "https://" + net.JoinHostPort(vip.String(), cmp.Or(port, "443")), path: path, text: string(text)}, nil
+	if vip.Port() == 0 {
+		_, port := split(server)
+		if vip, err = netip.ParseAddrPort(net.JoinHostPort(vip.Addr().String(), cmp.Or(port, "443"))); err != nil {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
+	}
+	if reaches(server, vip, resolve(ctx)) {
+		return nil, nil
+	}
+	return &Kubelet{Server: server, Want: "https://" + vip.String(), path: path, text: string(text)}, nil
+}
+
+// usesLocalAPI reports whether server is the API server that runs on this host.
+func usesLocalAPI(dir, server string) bool {
+	if _, err := os.Stat(kubeadm.Manifest(dir, "kube-apiserver")); err != nil {
+		return false
+	}
+	pod, err := kubeadm.Read(dir, "kube-apiserver")
+	return err == nil && server == "https://"+listenAddress(pod)
+}
+
+// KubeletLeftBehind reports whether the master's own kubelet uses the old endpoint, and has to be changed like the others.
+func (m *Move) KubeletLeftBehind(ctx context.Context) bool {
+	k, _ := OwnKubelet(ctx, m.cfg.Dir, m.vip()) // a file that cannot be read gives no advice
+	return k != nil
+}
+
+// VIPOf returns the virtual IP in a status, with the API's port if there is a master. It is invalid if there is none.
+func VIPOf(s relevoapi.Status) netip.AddrPort {
+	if s.VIP == nil {
+		return netip.AddrPort{}
+	}
+	vip, _ := netip.ParsePrefix(s.VIP.Address)
+	var served netip.AddrPort
+	if s.Master != nil {
+		served, _ = netip.ParseAddrPort(strings.TrimPrefix(s.Master.APIURL, "https://"))
+	}
+	return netip.AddrPortFrom(vip.Addr(), served.Port())
 }
 
 // Check tries whether the API of the kubelet's cluster answers at the virtual IP.

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint"
 	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint/endpointtest"
 )
@@ -254,13 +256,13 @@ func TestKubelet(t *testing.T) {
 	c := endpointtest.New(t)
 	conf := c.Read("admin.conf")
 	c.Write("kubelet.conf", conf)
-	if k, err := endpoint.OwnKubelet(t.Context(), c.Dir, c.VIP); k != nil || err != nil {
+	if k, err := endpoint.OwnKubelet(t.Context(), c.Dir, netip.AddrPortFrom(c.VIP, 0)); k != nil || err != nil {
 		t.Errorf("the master's: %+v, %v", k, err)
 	}
 	if err := os.Remove(filepath.Join(c.Dir, "manifests/kube-apiserver.yaml")); err != nil {
 		t.Fatal(err)
 	}
-	k, err := endpoint.OwnKubelet(t.Context(), c.Dir, c.VIP)
+	k, err := endpoint.OwnKubelet(t.Context(), c.Dir, netip.AddrPortFrom(c.VIP, 0))
 	if err != nil || k == nil || k.Server != c.Own() || k.Want != c.AtVIP() {
 		t.Fatalf("%+v, %v", k, err)
 	}
@@ -274,7 +276,28 @@ func TestKubelet(t *testing.T) {
 	if err := k.Change(); err != nil || c.Read("kubelet.conf") != strings.Replace(conf, c.Own(), c.AtVIP(), 1) {
 		t.Errorf("%v\n%s", err, c.Read("kubelet.conf"))
 	}
-	if k, err := endpoint.OwnKubelet(t.Context(), c.Dir, c.VIP); k != nil || err != nil {
+	if k, err := endpoint.OwnKubelet(t.Context(), c.Dir, netip.AddrPortFrom(c.VIP, 0)); k != nil || err != nil {
 		t.Errorf("changed already: %+v, %v", k, err)
+	}
+}
+
+// TestMoveFromProxyPort: the virtual IP with another port than the API's does not count as moved.
+func TestMoveFromProxyPort(t *testing.T) {
+	c := endpointtest.New(t)
+	c.HoldVIP()
+	conf := strings.Replace(c.Read("admin.conf"), c.Own(), "https://"+c.VIP.String()+":8443", 1)
+	c.Write("admin.conf", conf)
+	c.Write("kubelet.conf", conf)
+	m := open(t, c)
+	if err := move(t, m); err != nil || !strings.Contains(c.Read("admin.conf"), c.AtVIP()) {
+		t.Errorf("%v\n%s", err, c.Read("admin.conf"))
+	}
+	status := api.Status{VIP: &api.VIP{Address: c.VIP.String() + "/8"}, Master: &api.Master{APIURL: c.AtVIP()}}
+	k, err := endpoint.OwnKubelet(t.Context(), c.Dir, endpoint.VIPOf(status))
+	if k == nil || k.Want != c.AtVIP() || !m.KubeletLeftBehind(t.Context()) {
+		t.Errorf("the kubelet: %+v, %v", k, err)
+	}
+	if err := restore(t, m); err != nil || c.Read("admin.conf") != conf {
+		t.Errorf("%v\n%s", err, c.Read("admin.conf"))
 	}
 }

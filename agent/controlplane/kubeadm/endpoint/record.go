@@ -86,8 +86,7 @@ func (m *Move) look(ctx context.Context, s Step) (State, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return State{Step: s, Done: true, Missing: true}, nil
 	}
-	host, _ := split(value)
-	done := value == s.want || !s.Stays && leads(host, m.cfg.VIP, m.lookup) == nil
+	done := value == s.want || !s.Stays && reaches(value, m.vip(), m.lookup)
 	was, noted := r[s.Name]
 	return State{Step: s, Now: value, Done: whole && done, Was: was.Was, CanUndo: noted}, err
 }
