@@ -10,6 +10,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/systemd"
 )
@@ -33,16 +34,22 @@ func Examine(ctx context.Context, cfg *config.Config, c *api.Client) []api.Findi
 		out = append(out, checkFence(cfg.Fence.Command))
 	}
 	out = append(out, checkHooks(hooks.DefaultDir)...)
+	found := host.Look(ctx)
+	out = append(out, checkFirewalls(ctx, m, found)...)
 	if cfg.Candidate == nil {
-		out = append(out, checkWorker(host.Look(ctx))...)
-		out = append(out, checkKubelet(ctx, kubeadm.Dir, st)...)
+		out = append(out, checkWorker(found)...)
 	}
+	out = append(out, checkKubelet(ctx, kubeadm.Dir, st)...)
 	if cfg.Candidate == nil || st != nil && st.Removed != nil { // the host never takes over
 		return out
 	}
 	out = append(out, checkHandOver(ctx, cfg.DataDir))
 	out = append(out, checkOwners(ctx, m, cfg)...)
+	if cfg.Candidate.Replica.Synchronous {
+		out = append(out, judgeGate(gate.Probe()))
+	}
 	cp := cfg.Candidate.ControlPlane
+	out = append(out, checkLinks(cp)...)
 	for _, u := range cp.Units {
 		out = append(out, checkUnit(ctx, m, u))
 	}

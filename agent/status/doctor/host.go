@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"sort"
 	"strings"
 	"time"
@@ -187,8 +186,7 @@ func powerSave(ifname string) (on bool, err error) {
 // checkOwners checks files of the control plane that root does not own. The agent can only write
 // them if its unit has the capability CAP_DAC_OVERRIDE.
 func checkOwners(ctx context.Context, m *systemd.Manager, cfg *config.Config) []api.Finding {
-	cp := cfg.Candidate.ControlPlane
-	foreign := detect.Owners("/", append([]string{cp.Datastore.Data(), filepath.Dir(cp.Datastore.Data())}, cp.Identity...)...)
+	foreign := detect.Owners("/", writtenPaths(cfg.Candidate.ControlPlane)...)
 	if foreign == "" {
 		return nil
 	}

@@ -1,0 +1,45 @@
+package gate
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+
+	"golang.org/x/sys/unix"
+)
+
+// ErrNotProbed means that [Probe] could not try the gate, which says nothing about the kernel's modules.
+var ErrNotProbed = errors.New("cannot create a network namespace for the test")
+
+// Probe returns why this kernel cannot hold an API's responses, or nil. It shuts a gate in a new network namespace, so
+// the rules and the queue of a running master are not touched. That needs CAP_SYS_ADMIN.
+func Probe() error {
+	result := make(chan error)
+	go func() { result <- probeOnThread() }()
+	return <-result
+}
+
+// probeOnThread needs a goroutine of its own: a thread that cannot return to its namespace has to end with it.
+func probeOnThread() error {
+	runtime.LockOSThread()
+	original, err := os.Open("/proc/thread-self/ns/net")
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNotProbed, err)
+	}
+	defer original.Close()
+	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+		return fmt.Errorf("%w: %w", ErrNotProbed, err)
+	}
+	defer func() { // this may be the main thread, which never ends, and whose namespace /proc/net shows
+		if unix.Setns(int(original.Fd()), unix.CLONE_NEWNET) == nil {
+			runtime.UnlockOSThread()
+		}
+	}()
+	queue, err := New(6443).Shut()
+	if err != nil {
+		return err
+	}
+	queue.Close()
+	return nil
+}
