@@ -142,7 +142,7 @@ var guestCallsTold = map[string]bool{
 	ops.PathAccess: false, ops.PathIssue: false, ops.PathAccesses: false, drain.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
 	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, ops.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathPromise: false, rolling.Path: false,
 
-	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, story.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
+	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, story.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
 	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,

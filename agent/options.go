@@ -65,6 +65,8 @@ type Options struct {
 	BackupJob func(ctx context.Context) error
 	// Steps runs the steps of jobs; nil = relevo-step@.service does.
 	Steps jobs.Units
+	// Kubelet describes the unit that makes this host a Node; nil = systemd does, unless Host is given.
+	Kubelet func(ctx context.Context, c *config.Candidate, master bool) host.Kubelet
 	// Fence switches a host off by a device; nil = fence.command.
 	Fence func(ctx context.Context, o mastership.FenceOrder) error
 }

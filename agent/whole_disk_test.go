@@ -96,15 +96,24 @@ func (d *testData) OwnRevision(context.Context) (uint64, error) {
 	return d.own.last(), nil
 }
 
+func (d *testData) Missing(context.Context) string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.deleted {
+		return "state.db"
+	}
+	return ""
+}
+
 // testSource gives the whole datastore away with each answer.
 type testSource struct {
 	h  *testHost
 	hc host.Config
 }
 
-func (s *testSource) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+func (s *testSource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	term := s.hc.Cluster.ServedTerm()
-	if term == 0 {
+	if term == 0 || (*testData)(s.h).Missing(r.Context()) != "" {
 		http.Error(w, "not the master", http.StatusServiceUnavailable)
 		return
 	}

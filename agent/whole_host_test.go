@@ -61,11 +61,14 @@ type testHost struct {
 	startErr     error  // it does not start
 	program      string // version of kube-apiserver; "" = the host has no inspector
 	faults       []controlplane.Obstacle
-	standing     int // how often the standby units were started
+	standing     int    // how often the standby units were started
+	byHand       string // what a person has done to its units
+	kubelet      host.Kubelet
 
 	// The disk.
 	own, copy dataState     // the host's own datastore, and its copy of the master's
 	installed uint64        // the term for which the copy became the datastore
+	deleted   bool          // the datastore
 	begun     bool          // it is noted that the control plane writes to the datastore
 	bumpErr   error         // why the revisions do not jump
 	fresh     lease.Time    // when the copy was equal to the master's datastore
@@ -105,7 +108,7 @@ func (d dataState) last() uint64 {
 func (h *testHost) newAgent() *agent {
 	limits := health.DefaultThresholds()
 	limits.Earliest = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC) // fake time begins in 2000
-	return newAgent(h.cfg, Options{Health: limits, HealthRoot: cmp.Or(h.machine, h.w.machine), Units: h, Hooks: h.hook, HooksDir: filepath.Join(h.dir, "hooks.d"), HooksNote: filepath.Join(h.dir, "told"), HooksOwner: os.Getuid(), Version: "test", Log: h.logger(), Host: h.fakes, Net: h.w.netOf(h), Clock: h.w.now, Wall: h.wall, Machine: uint64(h.ip[len(h.ip)-1]), Exit: h.exit, Restarting: h.isUpgraded, Probe: h.probe, Fence: h.w.fenceDevice, Services: h.openServices, BackupJob: h.writeBackup, Steps: &h.steps})
+	return newAgent(h.cfg, Options{Health: limits, HealthRoot: cmp.Or(h.machine, h.w.machine), Units: h, Hooks: h.hook, HooksDir: filepath.Join(h.dir, "hooks.d"), HooksNote: filepath.Join(h.dir, "told"), HooksOwner: os.Getuid(), Version: "test", Log: h.logger(), Host: h.fakes, Net: h.w.netOf(h), Clock: h.w.now, Wall: h.wall, Machine: uint64(h.ip[len(h.ip)-1]), Exit: h.exit, Restarting: h.isUpgraded, Probe: h.probe, Fence: h.w.fenceDevice, Services: h.openServices, BackupJob: h.writeBackup, Steps: &h.steps, Kubelet: h.inspectKubelet})
 }
 
 func (h *testHost) wall() time.Time { return time.Now().Add(time.Duration(h.ahead.Load())) }
@@ -379,6 +382,12 @@ func (h *testHost) FailedUnits(context.Context) ([]string, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.broken, nil
+}
+
+func (h *testHost) inspectKubelet(context.Context, *config.Candidate, bool) host.Kubelet {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.kubelet
 }
 
 // failUnits sets the failed units of this host.

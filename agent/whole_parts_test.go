@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/host/vip"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica/rehearse"
 	"relevo.dev/relevo/agent/replica/revlog"
@@ -151,6 +152,12 @@ func (p *testPlane) EnterStandby(context.Context) error {
 
 func (p *testPlane) LeaveStandby(context.Context) error { return nil }
 
+func (p *testPlane) ByHand(context.Context, time.Duration) (string, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.byHand, false
+}
+
 // testAPI is the API of the host's own control plane.
 type testAPI testHost
 
@@ -252,12 +259,41 @@ func (i *testInspector) Look(context.Context) (controlplane.Facts, []controlplan
 	return controlplane.Facts{Kind: "units", Programs: []controlplane.Program{{Name: "kube-apiserver", Version: i.program}}}, slices.Clone(i.faults)
 }
 
+func (i *testInspector) Gone(ctx context.Context) *controlplane.Obstacle {
+	_, faults := i.Look(ctx)
+	if len(faults) == 0 || !faults[0].Gone {
+		return nil
+	}
+	return &faults[0]
+}
+
 // testKubernetes holds what a new master tidies in Kubernetes. All hosts share it.
 type testKubernetes struct {
 	mu     sync.Mutex
 	lost   map[string]bool // Nodes that are marked; true = as out of service
 	leases []string        // hosts whose leases were cleared
 	fails  int             // so many calls fail
+	nodes  []kube.Node
+	lists  int // how often they were listed
+}
+
+func (c *testKubernetes) Nodes(context.Context) ([]kube.Node, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.lists++
+	return c.nodes, nil
+}
+
+func (c *testKubernetes) setNodes(nodes ...kube.Node) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.nodes = nodes
+}
+
+func (c *testKubernetes) listed() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.lists
 }
 
 func (c *testKubernetes) call() error {
@@ -317,8 +353,7 @@ func (c *testKubernetes) marked() map[string]bool {
 
 // The parts below have nothing to complain of.
 
-func (*testPlane) Check(context.Context) error                          { return nil }
-func (*testPlane) ByHand(context.Context, time.Duration) (string, bool) { return "", false }
+func (*testPlane) Check(context.Context) error { return nil }
 
 func (*testAPI) Lists(context.Context) bool                          { return false }
 func (*testAPI) Version(context.Context) (string, error)             { return "", errors.ErrUnsupported }

@@ -38,6 +38,9 @@ type State struct {
 	Restart  string
 	Restarts int
 	Age      time.Duration // since it became active; 0 = it never did
+	Started  time.Duration // since its last start began; 0 = there was none
+	Queued   bool          // a job for it waits or runs
+	File     string        // from which it was loaded
 }
 
 // Outlived reports whether processes of the unit may continue after it is stopped.
@@ -334,11 +337,22 @@ func (m *Manager) State(ctx context.Context, unit string) (State, error) {
 		restarts, _ := q["NRestarts"].(uint32)
 		s.Restarts = int(restarts)
 	}
-	var now unix.Timespec
-	if since, _ := p["ActiveEnterTimestampMonotonic"].(uint64); since > 0 && unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) == nil {
-		s.Age = time.Duration(now.Nano()) - time.Duration(since)*time.Microsecond
+	s.Age, s.Started = elapsed(p["ActiveEnterTimestampMonotonic"]), elapsed(p["InactiveExitTimestampMonotonic"])
+	s.File = str("FragmentPath")
+	if job, _ := p["Job"].([]any); len(job) > 0 { // (uo): its ID and its path
+		s.Queued = job[0] != uint32(0)
 	}
 	return s, nil
+}
+
+// elapsed returns the time since a monotonic timestamp of systemd; 0 if that is not set.
+func elapsed(timestamp any) time.Duration {
+	var now unix.Timespec
+	since, _ := timestamp.(uint64)
+	if since == 0 || unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) != nil {
+		return 0
+	}
+	return time.Duration(now.Nano()) - time.Duration(since)*time.Microsecond
 }
 
 // FailedUnits returns the names of the failed units.

@@ -22,6 +22,8 @@ const (
 	CodeMasterChanging   Code = "master-changing"
 	CodeMasterUnfit      Code = "master-unfit"
 	CodeAPIDown          Code = "api-down"
+	CodeAPIDownStopped   Code = "api-down.stopped"
+	CodeAPIDownGone      Code = "api-down.gone"
 	CodeAPIUnchecked     Code = "api-unchecked"
 	CodeVIPMissing       Code = "vip-missing"
 	CodeVIPTwice         Code = "vip-twice"
@@ -76,6 +78,13 @@ const (
 	CodeCondition   Code = "condition"
 	CodeClock       Code = "clock"
 	CodeMachineID   Code = "machine-id"
+)
+
+// A Node of Kubernetes.
+const (
+	CodeKubeletDown  Code = "kubelet-down"
+	CodeKubeletGone  Code = "kubelet-down.gone"
+	CodeNodeNotReady Code = "node-not-ready"
 )
 
 // The agent that answers.

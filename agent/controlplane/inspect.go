@@ -20,6 +20,8 @@ type Obstacle struct {
 	Blocks bool   `json:"blocks,omitempty"`
 	What   string `json:"what"`
 	Do     string `json:"do,omitempty"`
+	// Gone means that a part of the control plane was removed or masked.
+	Gone bool `json:"gone,omitempty"`
 }
 
 // Facts describes the control plane of a candidate to the other hosts.
@@ -145,10 +147,16 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 			found = append(found, Obstacle{What: err.Error(), Do: "see whether systemd works: systemctl status"})
 			continue
 		case s.Load == loadNotFound && standby && i.kind.Traits().OneProgram:
-			found = append(found, Obstacle{What: "there is no unit " + u + ": while another host is the master, this host is no node of the cluster", Do: "install k3s's agent beside its server (docs/k3s.md), or write `standby_units: []` under candidate.control_plane if you want that"})
+			found = append(found, Obstacle{Gone: true, What: "there is no unit " + u + ": while another host is the master, this host is no node of the cluster", Do: "install k3s's agent beside its server with `sudo relevo deploy k3s`, or write `standby_units: []` under candidate.control_plane if you want that"})
 			continue
-		case s.Load != "loaded":
-			found = append(found, Obstacle{Blocks: !standby, What: fmt.Sprintf("the unit %s is %s", u, s.Load), Do: "install it, or correct candidate.control_plane in the configuration"})
+		}
+		if gone := UnitGone(ctx, i.cfg.Systemd, u, s, i.adviseInstall()); gone != nil {
+			gone.Blocks = !standby
+			found = append(found, *gone)
+			continue
+		}
+		if s.Load != "loaded" {
+			found = append(found, Obstacle{Blocks: !standby, What: fmt.Sprintf("the unit %s is %s", u, s.Load), Do: i.adviseInstall()})
 			continue
 		}
 		e, err := i.cfg.Systemd.Exec(ctx, u)

@@ -167,6 +167,9 @@ func (u *Units) AnyActive(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
+// StoppedByHand follows the name of a unit in the result of [Units.ByHand]. Other members search for it.
+const StoppedByHand = " was stopped by hand"
+
 // ByHand tells what a person has done to the units within the time in which the API has not worked; "" = nothing.
 // failed means that a unit is down because it has failed.
 func (u *Units) ByHand(ctx context.Context, within time.Duration) (what string, failed bool) {
@@ -179,7 +182,7 @@ func (u *Units) ByHand(ctx context.Context, within time.Duration) (what string, 
 		case s.Down() && s.Restart != "always" && s.Result != "success": // k3s also ends with an error when it is stopped
 			failed = true
 		case s.Down(), s.Active == "deactivating" && s.Result == "success":
-			what = n + " was stopped by hand"
+			what = n + StoppedByHand
 		case s.Restarts == 0 && (s.Active == "activating" || s.Age < within):
 			what = cmp.Or(what, n+" was restarted by hand")
 		}

@@ -71,7 +71,27 @@ func (d *Dataset) Verify(ctx context.Context) error {
 }
 
 // CheckSpace checks whether the copy has room at the datastore's path.
-func (d *Dataset) CheckSpace(context.Context) error { return d.store().space() }
+func (d *Dataset) CheckSpace(context.Context) error {
+	err := d.store().space()
+	var failed *fs.PathError
+	if errors.Is(err, fs.ErrNotExist) && errors.As(err, &failed) && failed.Path != d.Copy {
+		return MissingDirError(failed.Path)
+	}
+	return err
+}
+
+// MissingDirError names a directory that a takeover needs. relevo does not create it, since it may be a mount point.
+type MissingDirError string
+
+func (e MissingDirError) Error() string { return "the data directory " + string(e) + " is missing" }
+
+// Missing returns the path of the control plane's own database if it does not exist.
+func (d *Dataset) Missing(context.Context) string {
+	if _, err := os.Stat(d.File()); errors.Is(err, fs.ErrNotExist) {
+		return d.File()
+	}
+	return ""
+}
 
 // CheckRebuild checks whether kine has room to rebuild its database when it starts on the copy.
 func (d *Dataset) CheckRebuild(context.Context) error { return d.store().rebuild() }

@@ -20,6 +20,7 @@ import (
 // objects of earlier masters.
 type Kubernetes interface {
 	takeover.Cluster
+	Nodes(ctx context.Context) ([]kube.Node, error)
 	// Lost lists the hosts, by relevo's names, whose Node objects are marked as lost.
 	Lost(ctx context.Context) ([]string, error)
 	// MarkOff marks the Node of a host as out of service, so that Kubernetes frees its pods and volumes. addr finds a
@@ -172,6 +173,14 @@ func (k *kubeCluster) MarkLost(ctx context.Context, s takeover.Succession) (stri
 		did = append(did, "node "+name+" marked as lost")
 	}
 	return strings.Join(did, "; "), errors.Join(failed, err)
+}
+
+func (k *kubeCluster) Nodes(ctx context.Context) ([]kube.Node, error) {
+	c, err := k.api.connect(false)
+	if err != nil {
+		return nil, err
+	}
+	return c.NodeList(ctx)
 }
 
 // Lost lists the hosts whose Nodes are marked.

@@ -33,6 +33,8 @@ type Data interface {
 	// OwnRevision returns the highest revision of the datastore at the control plane's own path; 0 if
 	// there is none.
 	OwnRevision(ctx context.Context) (uint64, error)
+	// Missing returns the path of that datastore if it does not exist; "" = it does, or that is not known.
+	Missing(ctx context.Context) string
 	// FreeSpace returns the free space and the size, in bytes, of the file system with the datastore.
 	FreeSpace(ctx context.Context) (free, total uint64, err error)
 	// TryWrite writes a block beside the datastore and waits until it is on the disk, which may take
@@ -156,6 +158,8 @@ type Hot interface {
 // inspector inspects this host's control plane.
 type inspector interface {
 	Look(ctx context.Context) (controlplane.Facts, []controlplane.Obstacle)
+	// Gone returns why a unit neither runs nor can be started; nil = there is no such unit.
+	Gone(ctx context.Context) *controlplane.Obstacle
 	// Copied finds out whether this host could work with the copied identity.
 	Copied(ctx context.Context, kept func(path string) ([]byte, error)) []controlplane.Obstacle
 }

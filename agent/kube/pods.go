@@ -104,6 +104,7 @@ type Node struct {
 	Labels                      map[string]string
 	Memory                      string // that pods may request
 	Closed                      string // why it takes no new pod; "" = it does
+	NotReady                    string // why; "" = it is Ready, or has no such condition yet
 	Unheard                     bool   // its kubelet has been silent for a while
 	Off                         bool   // somebody has said that it is out of service
 }
@@ -129,6 +130,7 @@ func (c *Client) NodeList(ctx context.Context) (nodes []Node, err error) {
 			Spec   struct{ Taints []taint }
 			Status struct {
 				Addresses   []struct{ Type, Address string }
+				Conditions  []struct{ Type, Status, Message string }
 				Allocatable struct{ Memory string }
 				NodeInfo    struct{ Architecture string }
 			}
@@ -140,6 +142,11 @@ func (c *Client) NodeList(ctx context.Context) (nodes []Node, err error) {
 		for _, a := range item.Status.Addresses {
 			if a.Type == "InternalIP" && n.Address == "" {
 				n.Address = a.Address
+			}
+		}
+		for _, c := range item.Status.Conditions {
+			if c.Type == "Ready" && c.Status != "True" {
+				n.NotReady = cmp.Or(c.Message, "its condition Ready is "+c.Status)
 			}
 		}
 		for _, t := range item.Spec.Taints { // a cordon and a kubelet that is not ready become taints, too

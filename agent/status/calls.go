@@ -11,18 +11,20 @@ import (
 const (
 	PathAudit = "/v1/audit"
 	PathDay   = "/v1/day"
+	PathNodes = "/v1/nodes"
 	PathReach = "/v1/reach"
 	PathSeen  = "/v1/seen"
 )
 
 // Register mounts the calls in which other members ask about this host.
 func (r *Reporter) Register(mux *rpc.Mux) {
-	rpc.HandleGuests(mux, cluster.PathSummary, func(ctx context.Context, _ string, _ cluster.Empty) (Summary, error) {
-		return r.summarize(ctx), nil
+	rpc.HandleGuests(mux, cluster.PathSummary, func(ctx context.Context, _ string, req summaryRequest) (Summary, error) {
+		return r.summarize(ctx, req), nil
 	})
 	rpc.HandleGuests(mux, PathSeen, r.parts.Timeline.Lines)
 	rpc.HandleGuests(mux, PathAudit, r.handleAudit)
 	rpc.HandleGuests(mux, cluster.PathHistory, r.handleHistory)
 	rpc.HandleGuests(mux, PathReach, r.handleReach)
 	rpc.HandleGuests(mux, PathDay, r.handleDay)
+	rpc.HandleGuests(mux, PathNodes, r.handleNodes)
 }

@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -26,7 +27,7 @@ func (in observations) mastershipProblems(out *problemList, s api.Status) {
 		*out = append(*out, *p)
 	}
 	addressProblem(out, s)
-	if s.Master != nil {
+	if s.Master != nil && in.answers[s.Master.Node].Gone == nil {
 		if why := in.answers[s.Master.Node].Unfit; why != "" {
 			out.critical(api.CodeMasterUnfit, about{Node: s.Master.Node}, s.Master.Node+" should not stay the master", why, "correct that, or get a standby ready: the first one that is ready takes over")
 		}
@@ -81,6 +82,20 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 		return critical(api.CodeAPIDown, about{Node: m.Node}, "the control plane of "+m.Node+" does not come up", m.API+"; it goes on, since no other host could take over", in.lookAtControlPlane(m.Node)+"; `sudo relevo doctor` there may tell why")
 	case m.State != api.MasterServes:
 		return &api.Problem{Severity: api.Warning, Code: api.CodeMasterChanging, Values: about{Node: m.Node}, What: "the master " + m.Node + " is " + string(m.State), Why: changing(m.State), Do: "wait: this passes; `journalctl -u relevo` on " + m.Node + " shows how far it is"}
+	case in.answers[m.Node].Gone != nil:
+		gone := in.answers[m.Node].Gone
+		do := "on " + m.Node + ": " + gone.Do
+		if s.Failover.Possible {
+			do = "wait some seconds: " + s.Failover.To + " takes over"
+		}
+		return critical(api.CodeAPIDownGone, about{Node: m.Node}, "the control plane of the master "+m.Node+" is gone", gone.What, do)
+	case strings.Contains(m.API, controlplane.StoppedByHand):
+		unit, _, _ := strings.Cut(m.API, controlplane.StoppedByHand)
+		do := "on " + m.Node + ": `sudo systemctl start " + unit + "`"
+		if s.Failover.Possible {
+			do += "; or `sudo relevo switchover` hands over now"
+		}
+		return critical(api.CodeAPIDownStopped, about{Node: m.Node, Name: unit}, "the API of the master "+m.Node+" does not work", m.API, do)
 	case api.Unchecked(m.API):
 		return critical(api.CodeAPIUnchecked, about{Node: m.Node}, "it is not known whether the API of the master "+m.Node+" works", m.API+"; that stops nothing", "correct that, or candidate.control_plane.api in relevo.yaml: `sudo relevo config show` on "+m.Node+" has the settings")
 	case m.API != "ok" && m.API != "":

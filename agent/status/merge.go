@@ -27,6 +27,7 @@ type observations struct {
 	answers     map[string]Summary
 	failed      map[string]error // members that did not answer
 	members     []gossip.Member
+	nodes       []kubeNode // none = not known
 	ownProblems []api.Problem
 	clocks      map[string]time.Duration // how far ahead those members are whose clock is far from the others
 	restarting  []string                 // members that reboot on purpose
@@ -34,11 +35,15 @@ type observations struct {
 }
 
 // Status returns the state of the cluster as this host and the other members see it.
-func (r *Reporter) Status(ctx context.Context) (api.Status, error) { return merge(r.observe(ctx)), nil }
+func (r *Reporter) Status(ctx context.Context) (api.Status, error) {
+	in := r.observe(ctx)
+	in.nodes = r.askNodes(ctx, in.master())
+	return merge(in), nil
+}
 
 // observe asks all members.
 func (r *Reporter) observe(ctx context.Context) observations {
-	answers, failed := r.AskAll(ctx)
+	answers, failed := r.askAll(ctx, summaryRequest{Kubelet: true})
 	view, err := r.viewFrom(answers)
 	neighbours := r.parts.Services.Neighbours()
 	in := observations{

@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/health"
 )
 
@@ -53,11 +54,14 @@ func (in observations) problems(s api.Status) []api.Problem {
 			told = append(told, *p)
 		}
 	}
+	if !working { // a job stops and starts kubelets, and checks them itself
+		out = append(out, in.nodeProblems()...)
+	}
 	for _, p := range told {
 		p.Severity = api.Warning
 		out = append(out, p)
 	}
-	out = in.excuse(append(out, in.ownProblems...))
+	out = in.excuse(append(in.withoutRepeatedUnits(out), in.ownProblems...))
 	slices.SortStableFunc(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })
 	return out
 }
@@ -80,7 +84,13 @@ func (in observations) standbyProblems(out *problemList, s api.Status) {
 		*out = append(*out, checkProblems(st)...)
 	}
 	for _, node := range in.answered() {
+		// An uninstaller removes several parts, and the first stands for all.
+		toldGone := in.answers[node].Gone != nil && in.answers[node].Phase == lease.Master.String()
 		for _, f := range limited(in.answers[node].Findings) {
+			if f.Gone && toldGone {
+				continue
+			}
+			toldGone = toldGone || f.Gone
 			// The reason why a standby is not ready is in the list already.
 			if !slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Node == node && st.Why == readiness.Sentence(f) }) {
 				out.warn(api.CodeObstacle, about{Node: node}, node+": "+f.What, "", cmp.Or(f.Do, doctorOn(node)))

@@ -29,6 +29,7 @@ import (
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/update"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/health"
 )
 
@@ -42,6 +43,9 @@ type Reporter struct {
 
 	// boardFindings holds what the last check of the board found wrong; nil = not checked yet.
 	boardFindings atomic.Pointer[[]api.Finding]
+
+	ownKubelet wait.Query[host.Kubelet]
+	nodes      wait.Query[[]kubeNode]
 }
 
 // Parts holds the components that a [Reporter] reads.
@@ -63,6 +67,8 @@ type Parts struct {
 	Timeline    *timeline.Log
 	Root        string // the folder that has this host's /etc; "/" outside tests
 	Features    Features
+	// Kubelet replaces [host.InspectKubelet] in tests.
+	Kubelet func(ctx context.Context, c *config.Candidate, master bool) host.Kubelet
 }
 
 // Features holds the components that add to the answers, whichever they are.

@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/health"
@@ -62,10 +63,15 @@ type Summary struct {
 	Recovering bool `json:"recovering,omitempty"`
 	// Suspended is set while the vote of this host does not count: the others have to renew it.
 	Suspended bool `json:"suspended,omitempty"`
+	// Gone is the part of this master's control plane that was removed.
+	Gone *controlplane.Obstacle `json:"gone,omitempty"`
+	// NodeName is the name of this host in Kubernetes. It and Kubelet are sent on request only.
+	NodeName string       `json:"node_name,omitempty"`
+	Kubelet  host.Kubelet `json:"kubelet,omitzero"`
 }
 
 // summarize describes this host.
-func (r *Reporter) summarize(ctx context.Context) Summary {
+func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 	s := Summary{Version: r.cluster.Version, Role: r.cluster.Role(), Term: r.cluster.Term.Load(), Lease: -1, APIError: r.parts.Mastership.APIError(), Health: r.parts.Monitor.Latest(), Conditions: r.parts.Monitor.Conditions(),
 		Phase: "none", Arbiter: r.cluster.Quorum.Leader(), System: r.systemID(), Recovering: r.cluster.Recovering.Load(), Suspended: r.cluster.Quorum.Suspended(), Unfit: r.parts.Mastership.Unfit()}
 	if v, err := r.cluster.OwnView(); err == nil && v.Includes(r.node) {
@@ -77,6 +83,10 @@ func (r *Reporter) summarize(ctx context.Context) Summary {
 	if c := r.cluster.Config.Candidate; c != nil {
 		s.Kind = string(c.ControlPlane.Kind)
 	}
+	if req.Kubelet {
+		s.NodeName, s.Kubelet = r.cluster.KubernetesNode(), r.ownKubelet.Get(ctx, kubeletPatience, r.kubelet)
+	}
+	s.Gone = r.parts.Mastership.Gone()
 	_, s.Findings = r.parts.Readiness.Found()
 	if f := r.boardFindings.Load(); f != nil {
 		s.Board = *f
@@ -122,14 +132,19 @@ func (r *Reporter) standby(c lease.CandidateReport) *api.Standby {
 // AskAll returns the summaries of this host and of every other member that is alive. It takes at
 // most 1.5 s.
 func (r *Reporter) AskAll(ctx context.Context) (answers map[string]Summary, failed map[string]error) {
+	return r.askAll(ctx, summaryRequest{})
+}
+
+func (r *Reporter) askAll(ctx context.Context, req summaryRequest) (answers map[string]Summary, failed map[string]error) {
 	answers, failed = map[string]Summary{}, map[string]error{}
 	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
 	defer cancel()
 	var mu sync.Mutex
-	answers[r.node] = r.summarize(ctx)
+	own := make(chan Summary, 1)
+	go func() { own <- r.summarize(ctx, req) }()
 	r.cluster.EachOther(func(node string) {
 		var s Summary
-		err := r.cluster.Port.PostJSON(ctx, node, cluster.PathSummary, cluster.Empty{}, &s)
+		err := r.cluster.Port.PostJSON(ctx, node, cluster.PathSummary, req, &s)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
@@ -141,6 +156,7 @@ func (r *Reporter) AskAll(ctx context.Context) (answers map[string]Summary, fail
 			answers[node] = accepted(node, s)
 		}
 	})
+	answers[r.node] = <-own
 	for node, s := range answers {
 		view, backup := s.View, s.Backup // they have the cluster's time already
 		s = cluster.InClusterTime(r.cluster, node, s)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/host"
@@ -22,6 +23,8 @@ type executor struct {
 	mu     sync.Mutex
 	wanted *job               // nil = nothing new
 	cancel context.CancelFunc // of the job under way
+
+	enteredStandby atomic.Bool // the start of the standby units has ended, with or without success
 
 	wake   chan struct{}   // something may be wanted; buffered by one
 	kills  chan struct{}   // buffered by one
@@ -127,6 +130,7 @@ func (e *executor) run(ctx context.Context, standby bool) error {
 		}
 		j, jobCtx, cancel := e.next(ctx)
 		f.stop()
+		e.enteredStandby.Store(false)
 		if j == nil {
 			<-f.ended
 			return nil

@@ -41,6 +41,7 @@ func (e *executor) follow(ctx context.Context, before *following) *following {
 		if err := e.takeover.ControlPlane.EnterStandby(ctx); err != nil && ctx.Err() == nil {
 			e.log.Error("standby units not started", "err", err)
 		}
+		e.enteredStandby.Store(ctx.Err() == nil)
 	})
 	go func() {
 		wg.Wait()

@@ -43,6 +43,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/failover/drain"
@@ -85,6 +86,9 @@ type Supervisor struct {
 	trouble  atomic.Pointer[trouble] // of this master; nil = none
 	apiError atomic.Pointer[string]  // see APIError
 	workedAt atomic.Int64            // when the API last worked, by the lease's clock
+
+	gone       atomic.Pointer[controlplane.Obstacle] // see Gone
+	promotedAt atomic.Int64                          // see ServingFor
 }
 
 // Config holds what a [Supervisor] needs.

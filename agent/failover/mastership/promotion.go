@@ -13,6 +13,7 @@ import (
 func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover.StepRecord) {
 	s.readiness.Failures.Clear()
 	s.steps.Store(&steps)
+	s.promotedAt.Store(int64(s.cluster.Clock()))
 	text := s.node + " " + takeover.Summary(steps)
 	if s.wasPromoted(term) {
 		text = strings.Replace(text, takeover.PromotedIn, "resumed its term in ", 1)

@@ -2,6 +2,7 @@ package mastership
 
 import (
 	"context"
+	"time"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host/takeover"
@@ -14,6 +15,16 @@ func (s *Supervisor) Adopted() bool { return s.adopted }
 // Steps returns the steps of this host's newest promotion; nil = there was none since the agent
 // started.
 func (s *Supervisor) Steps() *[]takeover.StepRecord { return s.steps.Load() }
+
+// ServingFor returns the time since this master's promotion.
+func (s *Supervisor) ServingFor() time.Duration {
+	return s.cluster.Clock() - lease.Time(s.promotedAt.Load())
+}
+
+// EntersStandby reports whether this candidate has yet to start the units of a standby.
+func (s *Supervisor) EntersStandby() bool {
+	return s.executor != nil && !s.executor.enteredStandby.Load()
+}
 
 // Post hands an event to the controller.
 func (s *Supervisor) Post(ctx context.Context, ev lease.Event) { s.controller.post(ctx, ev) }

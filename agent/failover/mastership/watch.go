@@ -69,6 +69,7 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 	var announced reminder
 	check := apiCheck{s: s}
 	defer check.end()
+	var parts goneCheck
 	for {
 		select {
 		case <-ctx.Done():
@@ -82,10 +83,15 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 			check.end()
 			disk, space, announced = diskHealth{}, diskSpace{}, reminder{}
 			s.trouble.Store(nil)
+			s.gone.Store(nil)
 			if phase != lease.Promoting { // else it tells why that takes long
 				s.apiError.Store(nil)
 			}
 			continue
+		}
+		gone := s.datastoreGone(ctx, &parts)
+		if gone != nil { // before anything that may wait: the standbys stay ready only for max_lag
+			s.shouldLeave(gone.What, s.cluster.Clock())
 		}
 		s.tendAddress(ctx, &announced)
 		s.unmarkReturned(ctx)
@@ -94,8 +100,17 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
+		if gone == nil {
+			gone = s.unitGone(ctx, &parts, err)
+		}
+		s.gone.Store(gone)
 		s.noteHealth(ctx, err, s.reasonToLeave(ctx, &disk, space.why), asked)
 	}
+}
+
+// noStandbyHelps reports whether the API may well work, or would fail on a standby in the same way.
+func noStandbyHelps(apiErr error) bool {
+	return errors.Is(apiErr, takeover.ErrUnchecked) || errors.Is(apiErr, host.ErrAlike)
 }
 
 // noteHealth notes what a look at this master found at a moment: the error of its API, and why it should
@@ -105,7 +120,7 @@ func (s *Supervisor) noteHealth(ctx context.Context, apiErr error, leave string,
 	if apiErr != nil {
 		text = apiErr.Error()
 	}
-	if errors.Is(apiErr, takeover.ErrUnchecked) || errors.Is(apiErr, host.ErrAlike) { // no standby would do better
+	if noStandbyHelps(apiErr) {
 		if was := s.apiError.Load(); was == nil || *was != text {
 			s.log.Warn("the API is not known to work, and this host stays the master", "err", apiErr)
 		}
@@ -161,9 +176,12 @@ func (s *Supervisor) shouldLeave(why string, at lease.Time) {
 // that are allowed in an hour, and no host could follow a master that is lost.
 const slowDiskStay = time.Hour
 
-// reasonToLeave returns why this host should step down at once, or "": hardly any room for its datastore,
+// reasonToLeave returns why this host should step down at once, or "": a removed control plane, hardly any room for its datastore,
 // a virtual IP that the LAN does not reach here, a health condition that weighs enough, or a disk that fails.
 func (s *Supervisor) reasonToLeave(ctx context.Context, disk *diskHealth, noSpace string) string {
+	if gone := s.Gone(); gone != nil {
+		return gone.What
+	}
 	if noSpace != "" {
 		return noSpace
 	}

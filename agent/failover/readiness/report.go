@@ -16,9 +16,9 @@ import (
 //
 // phase is that of this host's lease. running reports whether the units of its control plane run.
 func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.CandidateReport {
-	served := c.cluster.Quorum.State().Served
+	state := c.cluster.Quorum.State()
 	newest := c.servedLast()
-	blocks, doubt := c.blocker(newest)
+	blocks, doubt := c.blocker(newest, state.Holder != c.node && !state.Released)
 	s := situation{
 		conditions:       c.monitor.Conditions(),
 		phase:            phase,
@@ -26,7 +26,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 		blocker:          blocks,
 		promotionBlocker: c.promotionBlocker(now),
 		copy:             c.host.Follower.Position(),
-		served:           served,
+		served:           state.Served,
 	}
 	r := lease.CandidateReport{
 		Node: c.node, Machine: c.cluster.Machine, TTL: c.cluster.Config.LeaseTTL, Running: running,

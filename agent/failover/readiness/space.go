@@ -12,8 +12,13 @@ import (
 
 // inspectSpace checks whether a takeover would have room on the disk, while there is time to make some.
 func inspectSpace(ctx context.Context, d host.Data) []controlplane.Obstacle {
+	err := d.CheckSpace(ctx)
+	var missing host.MissingDirError
+	if errors.As(err, &missing) {
+		return []controlplane.Obstacle{{Blocks: true, Gone: true, What: missing.Error(), Do: "mount its disk; if it was deleted: `sudo mkdir -p " + string(missing) + "`"}}
+	}
 	var full *kine.NoSpace
-	if errors.As(d.CheckSpace(ctx), &full) {
+	if errors.As(err, &full) {
 		return []controlplane.Obstacle{{Blocks: true, What: "a takeover would find no room for the copy in " + full.Dir, Do: adviseSpace(full)}}
 	}
 	if errors.As(d.CheckRebuild(ctx), &full) {

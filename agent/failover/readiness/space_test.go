@@ -60,3 +60,16 @@ func TestInspectSpace(t *testing.T) {
 		}
 	}
 }
+
+// TestInspectSpaceWithoutDirectory: a takeover would fail at its first step.
+func TestInspectSpaceWithoutDirectory(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "k3s")
+	d := &host.Dataset{DataDir: dir, Path: filepath.Join(dir, "server/db/state.db"), Copy: dir + ".db"}
+	if err := os.WriteFile(d.Copy, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	found := inspectSpace(t.Context(), d)
+	if len(found) != 1 || !found[0].Blocks || found[0].What != "the data directory "+dir+" is missing" {
+		t.Errorf("found %+v", found)
+	}
+}

@@ -1,0 +1,99 @@
+package status
+
+import (
+	"context"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/deploy"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// Kubelets and Nodes are queried only when somebody asks for the status, so an idle cluster does no work for them.
+const (
+	kubeletPatience = 300 * time.Millisecond // a fifth of cluster.SummaryLimit
+	nodesPatience   = time.Second
+)
+
+// summaryRequest is ignored by older releases.
+type summaryRequest struct {
+	Kubelet bool `json:"kubelet,omitempty"`
+}
+
+// kubeNode is a Node as the master's API has it.
+type kubeNode struct {
+	Name     string `json:"name"`
+	Address  string `json:"address,omitempty"`
+	NotReady string `json:"not_ready,omitempty"` // why; "" = it is Ready, or may still become so after a change of the master
+}
+
+// kubelet describes the unit that makes this host a Node.
+func (r *Reporter) kubelet(ctx context.Context) host.Kubelet {
+	inspect, cfg := r.parts.Kubelet, r.cluster.Config
+	if inspect == nil && r.cluster.Simulated {
+		return host.Kubelet{}
+	}
+	if inspect == nil {
+		inspect = host.InspectKubelet
+	}
+	phase := r.cluster.Phase()
+	entering := phase != lease.Master && r.parts.Mastership.EntersStandby()
+	k := inspect(ctx, cfg.Candidate, phase == lease.Master)
+	switch {
+	case phase != r.cluster.Phase(), entering && k.State == host.KubeletStopped:
+		k.State = host.KubeletChanging
+	case k.State == host.KubeletAbsent:
+		// The units of a deployment have known names. Without its marker, the Node's condition decides.
+		marker, _ := deploy.ReadMarker(cfg.DataDir)
+		if marker != nil && marker.Whole && marker.Role == api.RoleWorker {
+			k.State = host.KubeletStopped
+		}
+	}
+	return k
+}
+
+// askNodes returns the Nodes of Kubernetes; none while no master serves, or if it runs an older release.
+func (r *Reporter) askNodes(ctx context.Context, master *api.Master) []kubeNode {
+	if master == nil || master.State != api.MasterServes || master.API != "ok" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
+	defer cancel()
+	if master.Node == r.node {
+		return r.nodes.Get(ctx, nodesPatience, r.listNodes)
+	}
+	var nodes []kubeNode
+	if err := r.cluster.Port.PostJSON(ctx, master.Node, PathNodes, cluster.Empty{}, &nodes); err != nil {
+		r.cluster.Log.Debug("cannot ask the master for the Nodes", "err", err)
+		return nil
+	}
+	sanitize.All(&nodes, sanitize.MaxItems)
+	return nodes
+}
+
+func (r *Reporter) handleNodes(ctx context.Context, _ string, _ cluster.Empty) ([]kubeNode, error) {
+	return r.nodes.Get(ctx, nodesPatience, r.listNodes), nil
+}
+
+func (r *Reporter) listNodes(ctx context.Context) (nodes []kubeNode) {
+	if r.host == nil || r.host.Kubernetes == nil || r.cluster.Phase() != lease.Master {
+		return nil
+	}
+	all, err := r.host.Kubernetes.Nodes(ctx)
+	if err != nil {
+		r.cluster.WarnOnce("cannot list the Nodes, so the status omits those that are NotReady", err)
+		return nil
+	}
+	settled := r.parts.Mastership.ServingFor() >= host.KubeletGrace
+	for _, n := range all {
+		node := kubeNode{Name: n.Name, Address: n.Address}
+		if settled {
+			node.NotReady = sanitize.Line(n.NotReady, 300)
+		}
+		nodes = append(nodes, node)
+	}
+	return nodes
+}
