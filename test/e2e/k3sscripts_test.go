@@ -65,9 +65,9 @@ func (c *bareCluster) waitProblems(t *testing.T, command string, want ...api.Cod
 }
 
 // followAdvice waits for a problem, types its command on a host, and waits until all is well.
-func (c *bareCluster) followAdvice(t *testing.T, n *node, command string, code api.Code) {
+func (c *bareCluster) followAdvice(t *testing.T, n *node, command string, codes ...api.Code) {
 	t.Helper()
-	c.waitProblems(t, command, code)
+	c.waitProblems(t, command, codes...)
 	c.nodes[3].types(t, "status", 3)
 	n.must(t, command)
 	c.waitProblems(t, "")
@@ -91,7 +91,10 @@ func TestK3sKillall(t *testing.T) {
 	t.Log("a deployment ends beside that Node")
 	standby.must(t, "k3s-agent-uninstall.sh")
 	c.waitProblems(t, "relevo deploy k3s", api.CodeNodeNotReady, api.CodeObstacle)
-	master.types(t, "deploy k3s --yes --no-switchover", 3, "Done in")
+	said, _ := master.says(t, "deploy k3s --yes --no-switchover")
+	if !strings.Contains(said, "Done in") || !strings.Contains(said, "the Node n3 is NotReady") {
+		t.Fatal("the deployment has failed, or is silent about the Node")
+	}
 	worker.must(t, "systemctl kill --signal CONT k3s-agent")
 	c.waitProblems(t, "")
 
@@ -101,6 +104,17 @@ func TestK3sKillall(t *testing.T) {
 		c.followAdvice(t, master, command, api.CodeAPIDownStopped)
 	}
 	c.waitMasterSeenBy(time.Minute, worker, 2)
+
+	t.Log("the master is stopped, and masked")
+	standby.must(t, "k3s-killall.sh; mv /etc/systemd/system/k3s.service /usr/lib/systemd/system; systemctl mask k3s")
+	c.waitMasterSeenBy(3*time.Minute, worker, 3)
+	c.followAdvice(t, standby, "systemctl unmask k3s.service", api.CodeStandbyUnready, api.CodeNoFailoverUnready, api.CodeWritesUnprotected)
+	c.acknowledge(t)
+
+	t.Log("the master is stopped, and its data is deleted: it becomes a standby by itself")
+	master.must(t, "k3s-killall.sh; rm -r "+hosts.K3sDir+"/server")
+	c.waitMasterSeenBy(3*time.Minute, worker, 4)
+	c.waitProblems(t, "")
 }
 
 // TestK3sUninstall removes parts of the master's k3s under a writer, and then a worker's.
