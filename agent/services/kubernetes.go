@@ -14,6 +14,9 @@ import (
 	"relevo.dev/relevo/agent/services/kubesvc"
 )
 
+// APITrouble begins the text of a problem with reading the Services. Other members search for it.
+const APITrouble = "Services of Kubernetes: "
+
 // One agent alone offers the Services of Kubernetes: the master's, or the arbiter's where no agent runs a
 // control plane. When this duty moves, the former agent goes on offering what it knew until the next one
 // does, for a while: so no service disappears in between. Two agents that offer at the same time do not
@@ -119,7 +122,7 @@ func (k *kubeServices) begin(ctx context.Context, cfg config.Kubernetes, api con
 	}
 	source, end, err := open(cfg, api)
 	if err != nil {
-		k.set(k.entries, []catalog.Problem{{Text: "Services of Kubernetes: " + err.Error()}})
+		k.set(k.entries, []catalog.Problem{{Text: APITrouble + err.Error()}})
 		return false
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -171,7 +174,7 @@ func (k *kubeServices) show() {
 		}
 	}
 	if t := k.source.Trouble(); t != "" {
-		problems = append(problems, catalog.Problem{Text: "Services of Kubernetes: " + t})
+		problems = append(problems, catalog.Problem{Text: APITrouble + t})
 	}
 	k.set(entries, problems)
 }

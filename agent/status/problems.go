@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/health"
 )
 
@@ -62,6 +63,11 @@ func (in observations) problems(s api.Status) []api.Problem {
 		out = append(out, p)
 	}
 	out = in.excuse(append(in.withoutRepeatedUnits(out), in.ownProblems...))
+	if m := s.Master; m != nil && m.API != "" && m.API != "ok" && !api.Unchecked(m.API) { // the cause is a problem already
+		out = slices.DeleteFunc(out, func(p api.Problem) bool {
+			return p.Code == api.CodeServiceMistake && strings.HasPrefix(p.Why, services.APITrouble)
+		})
+	}
 	slices.SortStableFunc(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })
 	return out
 }
