@@ -116,7 +116,7 @@ func (c *cluster) writeBackups(t *testing.T, on *node) string {
 		t.Errorf("%s lists %+v; want two, of which the first was started", master.Name, list.Backups)
 	}
 	on.waitPrints(t, "curl -s 127.0.0.1:7948/metrics", "relevo_backup_ok 1")
-	t.Log(master.must(t, "relevo status; relevo backup list"))
+	t.Log(master.must(t, "relevo status || test $? = 3; relevo backup list")) // without a pod network, Nodes are NotReady
 
 	on.fails(t, "for bs in 1M 1M 1k 1k; do dd if=/dev/zero bs=$bs >>"+stick+"/filling 2>/dev/null || sync -f "+stick+"; done; relevo backup", "no space left on device: make room there")
 	master.waitPrints(t, "relevo status", "the last backup on "+on.Name+" has failed")
