@@ -95,6 +95,7 @@ func inspected(t *testing.T, f func(t *testing.T, w *world, n1, n2 *testHost)) {
 		w.steady("n1", 1)
 		n1.confirmedBy("n2")
 		n1.requestFor(time.Second)
+		n1.answersAll(time.Second) // a write in flight does not survive the deletion of the datastore
 		f(t, w, n1, n2)
 	})
 }

@@ -179,9 +179,8 @@ func (c *Checker) compareWithMaster(ctx context.Context, facts controlplane.Fact
 // blocker returns the first finding that keeps this host from taking over, as a sentence; "" = none.
 //
 // A host with the newest data of the cluster (newest) goes on with its own, as it would without relevo. So it is
-// not compared with the last master, and what is found about its control plane is only a doubt. A unit that is gone
-// blocks it while another host holds the term (replaced), or that host would give up a slow start in its favour.
-func (c *Checker) blocker(newest, replaced bool) (blocks, doubt string) {
+// not compared with the last master, and what is found about its control plane is only a doubt.
+func (c *Checker) blocker(newest bool) (blocks, doubt string) {
 	first := func(all []controlplane.Obstacle) string {
 		if i := slices.IndexFunc(all, func(f controlplane.Obstacle) bool { return f.Blocks }); i >= 0 {
 			return Sentence(all[i])
@@ -192,8 +191,7 @@ func (c *Checker) blocker(newest, replaced bool) (blocks, doubt string) {
 	address := c.inspectAddress()
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	gone := slices.ContainsFunc(in.findings, func(f controlplane.Obstacle) bool { return f.Gone && f.Blocks })
-	if newest && !(gone && replaced) {
+	if newest {
 		return first(address), first(in.findings)
 	}
 	return first(slices.Concat(in.findings, address, in.compared)), ""

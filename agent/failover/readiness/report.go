@@ -16,9 +16,9 @@ import (
 //
 // phase is that of this host's lease. running reports whether the units of its control plane run.
 func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.CandidateReport {
-	state := c.cluster.Quorum.State()
+	served := c.cluster.Quorum.State().Served
 	newest := c.servedLast()
-	blocks, doubt := c.blocker(newest, state.Holder != c.node && !state.Released)
+	blocks, doubt := c.blocker(newest)
 	s := situation{
 		conditions:       c.monitor.Conditions(),
 		phase:            phase,
@@ -26,7 +26,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 		blocker:          blocks,
 		promotionBlocker: c.promotionBlocker(now),
 		copy:             c.host.Follower.Position(),
-		served:           state.Served,
+		served:           served,
 	}
 	r := lease.CandidateReport{
 		Node: c.node, Machine: c.cluster.Machine, TTL: c.cluster.Config.LeaseTTL, Running: running,

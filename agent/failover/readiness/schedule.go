@@ -55,7 +55,7 @@ func (c *Checker) unrehearsed(now time.Time) (why string, due bool) {
 		return "this host cannot rehearse", false
 	}
 	settings, known := c.settings()
-	blocks, _ := c.blocker(false, false)
+	blocks, _ := c.blocker(false)
 	pos, state := c.host.Follower.Position(), c.cluster.Quorum.State()
 	c.checks.mu.Lock()
 	last := c.checks.last.Rehearsed
