@@ -86,3 +86,5 @@ func (roomy) CheckSpace(context.Context) error   { return nil }
 func (roomy) CheckRebuild(context.Context) error { return nil }
 
 func (noCopy) Confirms() <-chan struct{} { return nil }
+
+func (tokenLooker) Gone(context.Context) *controlplane.Obstacle { return nil }
