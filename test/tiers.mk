@@ -83,7 +83,7 @@ programs:
 
 # These tests on hosts run only with SLOW=1, or by name. Whole agents or a shorter test cover the main path of most.
 # Domains, health and changes of address run on hosts only here.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Walk|MainJob|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployCrashLoop|DeployAdopted|DeployUndo|Domains|Guest|Health)$$ \
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|Unattended|RebootAll|UpgradeK3s|Repository|Walk|MainJob|Systems|K3sKillall|K3sUninstall|Apps|AppFaults|AppFence|Deploy|DeployFaults|DeployCrashLoop|DeployAdopted|DeployUndo|Domains|Guest|Health)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
@@ -108,7 +108,7 @@ nemesis: ## N= random faults on hosts from SEED= (FAULT= in their names), with a
 
 # KUBERNETES lists the other versions that test-all tries: the API server of test/kube, and releases of conda-forge.
 KUBERNETES ?= source 1.33.4 1.31.4
-test-all: ## .ci/run, and the slow and the rare: wall clocks, cards, random faults, other Kubernetes versions, booted ARM (root)
+test-all: ## .ci/run, and the slow and the rare: wall clocks, cards, random faults, other Kubernetes versions, Debian 13, booted ARM (root)
 	$(as_root)
 	.ci/run
 	GOARCH=arm64 $(GOBUILD) -o /dev/null ./cmd/relevo
@@ -116,4 +116,5 @@ test-all: ## .ci/run, and the slow and the rare: wall clocks, cards, random faul
 	$(MAKE) verdict SKIPS=.ci/skips RECORDS="race race-whole"
 	$(MAKE) e2e SKIPS=.ci/skips SLOW=1 LABS=2 RUN=Test
 	for v in $(KUBERNETES); do RELEVO_TEST_KUBERNETES=$$v $(MAKE) e2e SKIPS=.ci/skips RUN='^Test(Outages|Kubeadm|K3s)$$'; done
+	RELEVO_TEST_DEBIAN=trixie $(MAKE) e2e SKIPS=.ci/skips RUN='^Test(Outages|Upkeep)/^(Switchover|Failover|Package)|^TestRepository|^TestUpdate\b'
 	$(MAKE) test-arm SKIPS=.ci/skips

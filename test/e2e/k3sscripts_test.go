@@ -153,4 +153,12 @@ func TestK3sUninstall(t *testing.T) {
 	worker.must(t, "k3s-agent-uninstall.sh")
 	c.waitProblems(t, "relevo deploy k3s", api.CodeKubeletGone)
 	c.deployScriptsCluster(t, "")
+
+	t.Log("without a ready standby the master keeps its term, and is repaired in place")
+	c.nodes[1].must(t, "k3s-uninstall.sh")
+	c.waitProtected(0)
+	c.nodes[0].must(t, "k3s-uninstall.sh")
+	c.waitProblems(t, "relevo deploy k3s", api.CodeAPIDownGone, api.CodeStandbyUnready, api.CodeNoFailoverUnready, api.CodeWritesUnprotected)
+	c.deployScriptsCluster(t, "")
+	c.waitMasterSeenBy(time.Minute, voter, 5)
 }

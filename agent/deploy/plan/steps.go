@@ -177,7 +177,7 @@ func (d *Draft) addSteps(j *Builder, vip netip.Prefix) {
 	if d.lacks(m) && m.ours() {
 		inTurn([]*Board{m}, always(Units, Start, Candidate, Join))
 	} else if d.lacks(m) { // a server that runs must not send its agents to an address that nobody has yet
-		inTurn([]*Board{m}, always(slices.Concat(when(!m.Server, Units, Start), []string{Candidate, Units}, when(!d.advertises(), Advertise), []string{Join})...))
+		inTurn([]*Board{m}, always(slices.Concat(when(!m.Server || m.Candidate && (!m.ServerUnit || m.Version == ""), Units, Start), []string{Candidate, Units}, when(!d.advertises(), Advertise), []string{Join})...))
 	}
 	each(others, always(Units, Join))
 	each(changed, always(Node))

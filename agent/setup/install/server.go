@@ -45,8 +45,11 @@ func serverUnit(ctx context.Context) (string, error) {
 // startServer lets the first server make the cluster. relevo adopts it afterwards, as it would one of a person.
 func (b *board) startServer(ctx context.Context) error {
 	unit, err := serverUnit(ctx)
-	if err != nil || b.cfg.Candidate != nil { // then the agent starts it
+	if err != nil {
 		return err
+	}
+	if b.cfg.Candidate != nil {
+		return b.startReinstalled(ctx, unit)
 	}
 	if err := b.vouch(ctx); err != nil {
 		return err
@@ -60,6 +63,18 @@ func (b *board) startServer(ctx context.Context) error {
 		return errors.Join(err, systemctl(ctx, "disable", "--now", unit))
 	}
 	return err
+}
+
+// startReinstalled starts the server of a master whose k3s was uninstalled. The agent starts it only in a promotion.
+func (b *board) startReinstalled(ctx context.Context, unit string) error {
+	s, err := b.awaitVoters(ctx)
+	if err != nil || s.Master == nil || s.Master.Node != b.cfg.Node || s.Master.State != api.MasterServes {
+		return err
+	}
+	if path := host.DatasetOf(b.cfg).Missing(ctx); path != "" {
+		return fmt.Errorf("the datastore %s is missing, so k3s would begin an empty cluster: `relevo status` tells what to do", path)
+	}
+	return systemctl(ctx, "start", "--no-block", unit)
 }
 
 // vouch makes sure that no candidate has the data of a cluster. If there was one, which was taken back, the voters

@@ -38,7 +38,8 @@ func prepare(ctx context.Context) (path []string, err error) {
 	g.Go(func() error { _, err := hosts.ControlPlane(ctx, out); return err })
 	g.Go(func() error {
 		// Unit tests compare with these, and are skipped without them.
-		if err := hosts.Install(ctx, out, map[string]string{"bzip2": "bzip2", "groff": "groff-base", "perl": "perl", "dbus-daemon": "dbus-daemon", "systemd-analyze": "systemd", "git": "git", "rsync": "rsync"}); err != nil {
+		if err := hosts.Install(ctx, out, map[string]string{"bzip2": "bzip2", "groff": "groff-base", "perl": "perl", "dbus-daemon": "dbus-daemon", "systemd-analyze": "systemd", "git": "git", "rsync": "rsync",
+			"apt-ftparchive": "apt-utils", "gpg": "gpg", "gpg-agent": "gpg-agent", "gpgv": "gpgv"}); err != nil {
 			return err
 		}
 		if _, err := hosts.EnsureBrowser(ctx, out); err != nil {
