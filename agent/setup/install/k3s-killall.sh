@@ -29,7 +29,7 @@ done
 rm -rf /run/netns/cni-* /var/lib/cni
 
 for link in /sys/class/net/cni0/brif/* cni0 flannel.1 flannel-v6.1 flannel-wg flannel-wg-v6 kube-ipvs0; do
-	[ ! -e "/sys/class/net/${link##*/}" ] || ip link delete "${link##*/}"
+	! ip link show "${link##*/}" >/dev/null 2>&1 || ip link delete "${link##*/}"
 done
 for tables in iptables ip6tables; do
 	rules=$($tables-save 2>/dev/null) || continue
