@@ -120,11 +120,20 @@ func (h *testHost) takesOverFrom(old *testHost) {
 	}
 }
 
+func (h *testHost) reportsCase(want api.Case) {
+	h.w.t.Helper()
+	s, err := h.ask().Status(h.w.t.Context())
+	if !slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Case == want }) {
+		h.w.t.Errorf("%s reports %+v (%v), want the case %q", h.name, s.Problems, err, want)
+	}
+}
+
 func TestWholeUnitGone(t *testing.T) {
 	inspected(t, func(t *testing.T, w *world, n1, n2 *testHost) {
 		n1.stopByHand()
 		time.Sleep(time.Minute)
-		w.allReport("on n1: `sudo systemctl start k3s.service`; or `sudo relevo switchover`", api.CodeAPIDownStopped)
+		w.allReport("on n1: `sudo systemctl start k3s.service`; or `sudo relevo switchover`", api.CodeAPIDown)
+		n2.reportsCase(api.CaseStopped)
 
 		n2.set(func() { n2.readyAt = time.Now().Add(80 * time.Second) })
 		n1.installVersion("v1.34.1", unitGone, controlplane.Obstacle{Gone: true, What: "there is no unit k3s-agent.service"})
@@ -147,7 +156,8 @@ func TestWholeUnitGoneStays(t *testing.T) {
 		w.missed("n2")
 		n1.stopByHand()
 		time.Sleep(time.Minute)
-		w.allReport("on n1: `sudo relevo deploy k3s`", api.CodeAPIDownGone, api.CodeBoardLost, api.CodeNoFailoverSwitchOn, api.CodeWritesUnprotected)
+		w.allReport("on n1: `sudo relevo deploy k3s`", api.CodeAPIDown, api.CodeBoardLost, api.CodeNoFailoverSwitchOn, api.CodeWritesUnprotected)
+		n1.reportsCase(api.CaseGone)
 		n2.boot()
 		w.follows("n1", 2)
 	})

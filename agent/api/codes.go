@@ -11,6 +11,16 @@ type Values struct {
 	Name  string `json:"name,omitempty"`  // of what is no board, such as a service, a file or a condition
 }
 
+// Case narrows a released [Code] down. Scripts compare codes, so a state keeps its code when it gets advice of its own.
+// The web UI looks for the texts of CODE.CASE first.
+type Case string
+
+// The cases of [CodeAPIDown].
+const (
+	CaseStopped Case = "stopped"
+	CaseGone    Case = "gone"
+)
+
 // The master.
 const (
 	CodeNoMasterYet      Code = "no-master-yet"
@@ -22,8 +32,6 @@ const (
 	CodeMasterChanging   Code = "master-changing"
 	CodeMasterUnfit      Code = "master-unfit"
 	CodeAPIDown          Code = "api-down"
-	CodeAPIDownStopped   Code = "api-down.stopped"
-	CodeAPIDownGone      Code = "api-down.gone"
 	CodeAPIUnchecked     Code = "api-unchecked"
 	CodeVIPMissing       Code = "vip-missing"
 	CodeVIPTwice         Code = "vip-twice"

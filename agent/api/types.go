@@ -193,6 +193,7 @@ type Problem struct {
 	Do       string   `json:"do,omitempty"`  // advice
 	// Code and Values say the same to a program, such as the page. An older agent gives none.
 	Code   Code   `json:"code,omitempty"`
+	Case   Case   `json:"case,omitempty"`
 	Values Values `json:"values,omitzero"`
 }
 

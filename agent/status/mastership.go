@@ -88,14 +88,18 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 		if s.Failover.Possible {
 			do = "wait some seconds: " + s.Failover.To + " takes over"
 		}
-		return critical(api.CodeAPIDownGone, about{Node: m.Node}, "the control plane of the master "+m.Node+" is gone", gone.What, do)
+		p := critical(api.CodeAPIDown, about{Node: m.Node}, "the control plane of the master "+m.Node+" is gone", gone.What, do)
+		p.Case = api.CaseGone
+		return p
 	case strings.Contains(m.API, controlplane.StoppedByHand):
 		unit, _, _ := strings.Cut(m.API, controlplane.StoppedByHand)
 		do := "on " + m.Node + ": `sudo systemctl start " + unit + "`"
 		if s.Failover.Possible {
 			do += "; or `sudo relevo switchover` hands over now"
 		}
-		return critical(api.CodeAPIDownStopped, about{Node: m.Node, Name: unit}, "the API of the master "+m.Node+" does not work", m.API, do)
+		p := critical(api.CodeAPIDown, about{Node: m.Node, Name: unit}, "the API of the master "+m.Node+" does not work", m.API, do)
+		p.Case = api.CaseStopped
+		return p
 	case api.Unchecked(m.API):
 		return critical(api.CodeAPIUnchecked, about{Node: m.Node}, "it is not known whether the API of the master "+m.Node+" works", m.API+"; that stops nothing", "correct that, or candidate.control_plane.api in relevo.yaml: `sudo relevo config show` on "+m.Node+" has the settings")
 	case m.API != "ok" && m.API != "":

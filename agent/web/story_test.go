@@ -48,6 +48,9 @@ func TestPageTranslatesProblems(t *testing.T) {
 		{Code: api.CodeCondition, Values: api.Values{Node: "pi4", Name: "Hot"}},
 		{Code: api.CodeNeighbourName, Values: api.Values{Name: markup}},
 		{Code: api.CodeDomainSilent, Values: api.Values{Name: "x`reboot`"}},
+		{Code: api.CodeAPIDown, Case: api.CaseStopped, Values: api.Values{Node: "pi1", Name: "k3s.service"}},
+		{Code: api.CodeAPIDown, Case: api.CaseGone, Values: api.Values{Node: "pi2"}},
+		{Code: api.CodeAPIDown, Case: "newer", Values: api.Values{Node: "pi3"}},
 		{What: "an older agent", Do: "wait"},
 		{Code: "no-failover.newer", What: "a newer agent", Do: "wait"},
 		{Code: api.CodeBoardLost, What: "no values", Do: "wait"},
@@ -55,8 +58,8 @@ func TestPageTranslatesProblems(t *testing.T) {
 	answers["status"] = status
 	b, url, _ := open(t, answers)
 	for language, texts := range map[string][]string{
-		"es": {"pi5 está apagada o no tiene red.", "de pi4 y pi5.", "Dale aire"},
-		"ca": {"pi5 està apagada o no té xarxa.", "de pi4 i pi5.", "Dona-li aire"},
+		"es": {"pi5 está apagada o no tiene red.", "de pi4 y pi5.", "Dale aire", "Se ha detenido.", "del maestro pi2", "no funciona en pi3"},
+		"ca": {"pi5 està apagada o no té xarxa.", "de pi4 i pi5.", "Dona-li aire", "S’ha aturat.", "del mestre pi2", "no funciona a pi3"},
 	} {
 		b.Call("Emulation.setUserAgentOverride", map[string]any{"userAgent": "test", "acceptLanguage": language}, nil)
 		b.Open(url)

@@ -101,7 +101,7 @@ func TestK3sKillall(t *testing.T) {
 	t.Log("the master is stopped")
 	for _, command := range []string{"systemctl start k3s.service", "relevo switchover"} {
 		master.must(t, "k3s-killall.sh")
-		c.followAdvice(t, master, command, api.CodeAPIDownStopped)
+		c.followAdvice(t, master, command, api.CodeAPIDown)
 	}
 	c.waitMasterSeenBy(time.Minute, worker, 2)
 
@@ -147,18 +147,22 @@ func TestK3sUninstall(t *testing.T) {
 		c.acknowledge(t)
 		c.waitProblems(t, "relevo deploy k3s", api.CodeStandbyUnready, api.CodeNoFailoverUnready, api.CodeWritesUnprotected)
 		voter.types(t, "status", 3, "the standby "+master.Name+" is not ready")
+		if master.must(t, "ls /etc/rancher/k3s 2>/dev/null || true") == "" {
+			ok(t, master.ConfigureK3s(t.Context()))
+		}
 		c.deployScriptsCluster(t, "")
 	}
 
 	worker.must(t, "k3s-agent-uninstall.sh")
 	c.waitProblems(t, "relevo deploy k3s", api.CodeKubeletGone)
+	ok(t, worker.ConfigureK3s(t.Context()))
 	c.deployScriptsCluster(t, "")
 
 	t.Log("without a ready standby the master keeps its term, and is repaired in place")
 	c.nodes[1].must(t, "k3s-uninstall.sh")
 	c.waitProtected(0)
 	c.nodes[0].must(t, "k3s-uninstall.sh")
-	c.waitProblems(t, "relevo deploy k3s", api.CodeAPIDownGone, api.CodeStandbyUnready, api.CodeNoFailoverUnready, api.CodeWritesUnprotected)
+	c.waitProblems(t, "relevo deploy k3s", api.CodeAPIDown, api.CodeStandbyUnready, api.CodeNoFailoverUnready, api.CodeWritesUnprotected)
 	c.deployScriptsCluster(t, "")
 	c.waitMasterSeenBy(time.Minute, voter, 5)
 }

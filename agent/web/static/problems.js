@@ -30,14 +30,15 @@ function filled(key, values) {
   return text(key)?.match(/\{\w+/g)?.some(name => !values[name.slice(1)]) ? '' : text(key) && t(key, values);
 }
 
-export function problem({code = '', values = {}, what, why, do: todo}) {
+export function problem({code = '', case: narrower, values = {}, what, why, do: todo}) {
   if (code === 'condition' && text(`remedy.${values.name}`)) {
     return condition({type: values.name, message: what, advice: todo}, `${values.node}: ${word('condition', values.name)}`);
   }
   // A name from the network must not be able to begin a command, or a line.
   const plain = value => value?.replace(/[`\n]/g, ' ');
   const all = {here: known.status.node, node: values.node && list(plain(values.node).split(', ')), other: plain(values.other), name: plain(values.name)};
-  const title = filled(`problem.${code}`, all) ?? filled(`problem.${code.split('.')[0]}`, all);
-  const next = filled(`advice.${code}`, all);
+  const key = narrower && text(`advice.${code}.${narrower}`) ? `${code}.${narrower}` : code;
+  const title = filled(`problem.${key}`, all) ?? filled(`problem.${code.split('.')[0]}`, all);
+  const next = filled(`advice.${key}`, all);
   return title && next ? explained(title, next, [what, why, todo]) : untranslated(said(what), why, todo);
 }
