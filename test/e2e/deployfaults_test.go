@@ -129,6 +129,9 @@ func TestDeployUndo(t *testing.T) {
 	n1, n2, n4 := c.nodes[0], c.nodes[1], c.nodes[3]
 	_, ofServer := hosts.K3sHere()
 	n1.k3sSettings(t, ofServer+"tls-san: [kube.home.example]\nwrite-kubeconfig-mode: \"0644\"\nhttps-listen-port: 7000\ndata-dir: /srv/k3s\n")
+	// Only pods need what ConfigureK3s puts there, and it would hide what a deployment leaves in the default directory.
+	const removeDefaultDir = "rm -rf " + hosts.K3sDir
+	c.each(t, removeDefaultDir)
 	c.found(t, c.nodes[1:]...)
 	const deploy = "deploy k3s --yes" + atVIP
 	n4.types(t, deploy+" --no-switchover", 0, "n4 worker")
@@ -137,6 +140,7 @@ func TestDeployUndo(t *testing.T) {
 		t.Errorf("the scripts do not tell of relevo's copy: %s", out)
 	}
 	ok(t, n2.ConfigureK3s(t.Context()))
+	n2.must(t, removeDefaultDir)
 	n4.types(t, deploy, 0, "n2 standby yes", "n1 is master in term 3, 2 standbys ready")
 	n2.must(t, "cd /etc/rancher/k3s; grep -q kube.home.example server.yaml; grep -q 0644 server.yaml; grep -q /srv/k3s config.yaml")
 	master := c.waitMaster(time.Minute, "", 0).Master.Node
@@ -158,6 +162,8 @@ func TestDeployUndo(t *testing.T) {
 	t.Log("once more, on the board that has kept the term")
 	n2.types(t, "deploy undo --yes n3", 0)
 	n2.types(t, "deploy undo --yes n2", 0)
+	ok(t, n2.ConfigureK3s(t.Context()))
+	ok(t, c.node("n3").ConfigureK3s(t.Context()))
 	n2.k3sSettings(t, ofServer)
 	n2.types(t, deploy, 0, "n2 is master in term", "1 standby ready")
 }
@@ -209,6 +215,7 @@ func TestDeployAdopted(t *testing.T) {
 	ok(t, c.lab.BringK3s(within(t, 5*time.Minute), k3sVersion, c.hostsOf(c.nodes...)...))
 	_, ofServer := hosts.K3sHere()
 	n1.k3sSettings(t, "# our kitchen\n"+ofServer+"agent-token: for-the-agents\n")
+	ok(t, n1.AddK3sPods(t.Context()))
 	const install = "curl -sfL https://get.k3s.io | INSTALL_K3S_SKIP_DOWNLOAD=true "
 	n1.must(t, install+"sh -s - --node-label=room=kitchen")
 	url, token := fmt.Sprintf("https://%s:6443", n1.IP), n1.must(t, "cat "+hosts.K3sDir+"/server/agent-token")

@@ -40,6 +40,13 @@ func k3sRehearsalTest(t *testing.T, c *cluster) {
 		return text
 	}
 	c.waitStandby(2*time.Minute, sb.Name)
+	if hosts.RealK3s() != "" { // its agent changes the host until pods, flannel and kube-proxy run
+		c.podPIDs(sb)
+		sb.waitPrints(t, "ip route | grep -c flannel.1", "2")
+		for _, rule := range []string{"-A FLANNEL-FWD", "-A KUBE-ROUTER-INPUT", "--to-destination " + hosts.VIP} {
+			sb.waitPrints(t, "iptables-save", rule)
+		}
+	}
 	before := traces()
 	if r := rehearse(); !r.OK || r.Depth != "control plane" {
 		t.Fatalf("the rehearsal did not start the control plane: %+v", r)

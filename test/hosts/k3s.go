@@ -125,10 +125,8 @@ func (l *Lab) InstallK3s(ctx context.Context, version string, hosts ...*Host) (*
 		return nil, fmt.Errorf("install k3s: %w", err)
 	}
 	first := hosts[0]
-	if RealK3s() != "" {
-		if err := first.WriteFile(ctx, K3sDir+"/server/manifests/pods.yaml", []byte(podManifest), 0o600); err != nil {
-			return nil, err
-		}
+	if err := first.AddK3sPods(ctx); err != nil {
+		return nil, err
 	}
 	if _, err := first.Run(ctx, "systemctl", "enable", "--now", "--quiet", K3sUnit); err != nil {
 		return nil, fmt.Errorf("start k3s on %s: %w", first.Name, err)

@@ -81,6 +81,14 @@ func K3sPods() (name string, processes int) {
 	return "pause", 2
 }
 
+// AddK3sPods makes the host's server run the pods of K3sPods. The stand-in runs them unasked.
+func (h *Host) AddK3sPods(ctx context.Context) error {
+	if RealK3s() == "" {
+		return nil
+	}
+	return h.WriteFile(ctx, K3sDir+"/server/manifests/pods.yaml", []byte(podManifest), 0o600)
+}
+
 // podManifest is a manifest that the first server applies: a pod on every node. It uses the pause
 // image, because no other is available.
 const podManifest = `apiVersion: apps/v1
