@@ -15,7 +15,7 @@ import (
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/jobs/step"
-	"relevo.dev/relevo/agent/update/turns"
+	updateplan "relevo.dev/relevo/agent/update/plan"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -57,9 +57,9 @@ func (s *testSteps) Await(ctx context.Context, id string) (out step.Outcome, err
 	switch out.State = api.JobDone; {
 	case o.Question:
 		out.Answer, err = json.Marshal(map[string]any{
-			plan.AskFacts:   plan.Facts{Machine: "aarch64", Memory: 4 << 30, Free: 1e10, Route: true, Name: id, Networks: []netip.Prefix{netip.MustParsePrefix("10.0.0.1/24")}},
-			turns.AskFacts:  turns.Facts{Waiting: api.Waiting{Expiry: s.ends}},
-			plan.AskRelease: plan.Release{Version: "v1.36.3+k3s1", From: "stick"}, plan.AskAddress: "10.0.0.250/24"}[o.Name])
+			plan.AskFacts:       plan.Facts{Machine: "aarch64", Memory: 4 << 30, Free: 1e10, Route: true, Name: id, Networks: []netip.Prefix{netip.MustParsePrefix("10.0.0.1/24")}},
+			updateplan.AskFacts: updateplan.Facts{Waiting: api.Waiting{Expiry: s.ends}},
+			plan.AskRelease:     plan.Release{Version: "v1.36.3+k3s1", From: "stick"}, plan.AskAddress: "10.0.0.250/24"}[o.Name])
 	case o.Name == s.fails:
 		out = step.Failed(errors.New("the disk is full"))
 	case o.Name == s.boots:

@@ -10,7 +10,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/status/story"
-	"relevo.dev/relevo/agent/update/turns"
+	updateplan "relevo.dev/relevo/agent/update/plan"
 )
 
 // TestWholeWindow: all boards have the window, and one update begins in it, not before.
@@ -24,7 +24,7 @@ func TestWholeWindow(t *testing.T) {
 		w.start()
 		w.enrolled(3)
 		v1 := w.host("v1")
-		w.until(15*time.Minute, "the update begins", func() bool { time.Sleep(5 * time.Second); return v1.steps.count(turns.Fetch) > 0 })
+		w.until(15*time.Minute, "the update begins", func() bool { time.Sleep(5 * time.Second); return v1.steps.count(updateplan.Fetch) > 0 })
 		if time.Now().Before(opens) {
 			t.Error("it has begun before its window")
 		}
@@ -34,7 +34,7 @@ func TestWholeWindow(t *testing.T) {
 			if h.job().State == api.JobDone {
 				led++
 			}
-			if n := h.steps.count(turns.Check); n != 1 {
+			if n := h.steps.count(updateplan.Check); n != 1 {
 				t.Errorf("%s has had %d turns", h.name, n)
 			}
 		}
@@ -59,7 +59,7 @@ func TestWholeRenewal(t *testing.T) {
 		w.start()
 		w.ready("n1", 1)
 		w.host("m4").crash()
-		w.until(12*time.Minute, "the renewal has ended", func() bool { time.Sleep(5 * time.Second); return v3.steps.count(turns.Check) > 0 })
+		w.until(12*time.Minute, "the renewal has ended", func() bool { time.Sleep(5 * time.Second); return v3.steps.count(updateplan.Check) > 0 })
 		if time.Now().Before(opens) {
 			t.Error("it has begun before its time")
 		}
@@ -69,7 +69,7 @@ func TestWholeRenewal(t *testing.T) {
 		}
 		w.follows("n1", 2)
 		time.Sleep(3 * time.Minute)
-		if got := fmt.Sprint(n1.steps.count(turns.Renew), n2.steps.count(turns.Renew), v3.steps.count(turns.Renew)); got != "0 0 1" {
+		if got := fmt.Sprint(n1.steps.count(updateplan.Renew), n2.steps.count(updateplan.Renew), v3.steps.count(updateplan.Renew)); got != "0 0 1" {
 			t.Errorf("n1, n2 and v3 have renewed %s times", got)
 		}
 	})
@@ -80,7 +80,7 @@ func TestWholePlannedRestart(t *testing.T) {
 	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
 		w.ready("n1", 1)
 		n1, n2 := w.host("n1"), w.host("n2")
-		_ = n2.steps.with(func() { n2.steps.boots = turns.Reboot })
+		_ = n2.steps.with(func() { n2.steps.boots = updateplan.Reboot })
 		if _, err := n1.ask().Do(t.Context(), api.Order{Verb: api.VerbReboot, To: "n2"}); err != nil {
 			t.Fatal(err)
 		}

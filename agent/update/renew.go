@@ -8,7 +8,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/update/turns"
+	"relevo.dev/relevo/agent/update/plan"
 )
 
 const (
@@ -32,7 +32,7 @@ func (p *Planner) keepCertificates(ctx context.Context) {
 		}
 		c, err := p.look(ctx, false)
 		if err == nil {
-			_, err = p.jobs.Carry(ctx, api.Order{By: byCertificates + c.Here}, api.Done{}, turns.Renewal(c))
+			_, err = p.jobs.Carry(ctx, api.Order{By: byCertificates + c.Here}, api.Done{}, plan.Renewal(c))
 		}
 		if err != nil {
 			p.cluster.Log.Warn("the certificates of k3s are not renewed today", "err", err)

@@ -1,4 +1,4 @@
-// Package update is the agent's part in `relevo update`, `reboot` and `upgrade k3s`. It asks the boards, lets package turns
+// Package update is the agent's part in `relevo update`, `reboot` and `upgrade k3s`. It asks the boards, lets package plan
 // decide, and hands the steps to package jobs. It installs nothing itself.
 package update
 
@@ -23,11 +23,11 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/cluster/rpc"
-	"relevo.dev/relevo/agent/deploy/plan"
+	deployplan "relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/update/turns"
+	"relevo.dev/relevo/agent/update/plan"
 	"relevo.dev/relevo/agent/util/durable"
 )
 
@@ -63,13 +63,13 @@ func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time
 	}
 	switch spec := *cmp.Or(o.Update, &api.UpdateSpec{}); o.Verb {
 	case api.VerbReboot:
-		return p.jobs.Carry(ctx, o, d, turns.Reboots(c, spec, o.To))
+		return p.jobs.Carry(ctx, o, d, plan.Reboots(c, spec, o.To))
 	case api.VerbUpgrade:
 		wanted := *cmp.Or(o.Deploy, &api.DeploySpec{})
 		to, why := p.findRelease(ctx, c, wanted)
-		return p.jobs.Carry(ctx, o, d, turns.Upgrade(c, spec, wanted.K3sSource, to, why))
+		return p.jobs.Carry(ctx, o, d, plan.Upgrade(c, spec, wanted.K3sSource, to, why))
 	default:
-		job := turns.Update(c, spec, until)
+		job := plan.Update(c, spec, until)
 		if busy != nil { // a person only looks
 			job.Obstacles = []string{"a job runs, so this is changing: `relevo update status` shows how far it is"}
 		}
@@ -79,31 +79,31 @@ func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time
 
 // findRelease finds the version that is named; or else that of an upgrade which has begun, or the next on the way to the
 // stable one.
-func (p *Planner) findRelease(ctx context.Context, c turns.Cluster, spec api.DeploySpec) (r plan.Release, why string) {
+func (p *Planner) findRelease(ctx context.Context, c plan.Cluster, spec api.DeploySpec) (r deployplan.Release, why string) {
 	if c.Serves() == "" {
 		return r, ""
 	}
 	version := cmp.Or(spec.Version, c.Begun())
 	ask := func(version string) error {
-		r = plan.Release{Version: version}
+		r = deployplan.Release{Version: version}
 		if len(c.Arches(version)) == 0 { // all boards have it
 			return nil
 		}
 		r.Version = ""
-		return p.jobs.Ask(ctx, c.Here, plan.AskRelease, plan.Args{Version: version, Source: spec.K3sSource, Arches: c.Arches(version)}, &r)
+		return p.jobs.Ask(ctx, c.Here, deployplan.AskRelease, deployplan.Args{Version: version, Source: spec.K3sSource, Arches: c.Arches(version)}, &r)
 	}
 	err := ask(version)
 	if channel := c.Nearer(r.Version); err == nil && version == "" && channel != "" && !filepath.IsAbs(spec.From) {
 		err = ask(channel)
 	}
 	if err != nil {
-		return plan.Release{}, err.Error()
+		return deployplan.Release{}, err.Error()
 	}
 	return r, ""
 }
 
 // look asks all members for their facts.
-func (p *Planner) look(ctx context.Context, packages bool) (c turns.Cluster, err error) {
+func (p *Planner) look(ctx context.Context, packages bool) (c plan.Cluster, err error) {
 	p.looking.Lock()
 	defer p.looking.Unlock()
 	if err := p.cluster.Arbiter.Await(ctx); err != nil {
@@ -114,7 +114,7 @@ func (p *Planner) look(ctx context.Context, packages bool) (c turns.Cluster, err
 		return c, err
 	}
 	members := p.cluster.KnownMembers()
-	c = turns.Cluster{Here: p.cluster.Config.Node, Now: p.cluster.Now(), Paused: v.Pause.Phase != "", Boards: make([]turns.Board, len(members))}
+	c = plan.Cluster{Here: p.cluster.Config.Node, Now: p.cluster.Now(), Paused: v.Pause.Phase != "", Boards: make([]plan.Board, len(members))}
 	var wg sync.WaitGroup
 	for i, m := range members {
 		b := &c.Boards[i]
@@ -131,8 +131,8 @@ func (p *Planner) look(ctx context.Context, packages bool) (c turns.Cluster, err
 			b.Absent, b.Silent = "it does not answer", true
 		default:
 			wg.Go(func() {
-				if err := p.jobs.Ask(ctx, b.Node, turns.AskFacts, turns.Turn{Packages: packages}, &b.Facts); err != nil {
-					b.Facts, b.Absent, b.Silent = turns.Facts{}, err.Error(), errors.Is(err, jobs.ErrSilent)
+				if err := p.jobs.Ask(ctx, b.Node, plan.AskFacts, plan.Args{Packages: packages}, &b.Facts); err != nil {
+					b.Facts, b.Absent, b.Silent = plan.Facts{}, err.Error(), errors.Is(err, jobs.ErrSilent)
 				}
 				b.Astray = p.cluster.ClockAhead(b.Node).Abs() > time.Hour
 			})

@@ -1,5 +1,5 @@
 // Package plan decides what `relevo deploy` does: which board gets which role, and the steps that are missing for
-// that. It is pure: facts go in, and a job comes out. Package install gathers the facts, and has the steps.
+// that. It is pure: facts go in, and a job comes out. Package steps gathers the facts, and has the steps.
 package plan
 
 import (

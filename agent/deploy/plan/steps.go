@@ -1,9 +1,6 @@
 package plan
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -11,6 +8,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/deploy/release"
+	"relevo.dev/relevo/agent/jobs"
 )
 
 // Question is a step that a board has to answer before the plan is complete.
@@ -75,44 +73,14 @@ func (d *Draft) advertises() bool {
 	return d.master.API != nil && slices.Equal(d.master.API.Advertised, []netip.Addr{d.vip})
 }
 
-// Builder collects the steps of a job.
-type Builder struct {
-	api.Job
-	stage int
-}
-
-// Next begins a stage.
-func (j *Builder) Next() { j.stage++ }
-
-// Add adds steps of one board.
-func (j *Builder) Add(node string, args any, names ...string) {
-	text, _ := json.Marshal(args) // it has nothing that JSON lacks
-	for _, name := range names {
-		j.Steps = append(j.Steps, api.JobStep{Name: name, Node: node, Stage: j.stage, Args: text, OnMaster: name == Node || name == DNS || name == DeleteNode || name == Reclaim,
-			StepProgress: api.StepProgress{State: api.JobPlanned}})
-	}
-}
-
-// Seal ends a plan. The digest has what a person was shown and what the steps will do, without the sizes that change.
-func (j *Builder) Seal() api.Job {
-	if len(j.Obstacles) > 0 {
-		j.Steps = nil
-	}
-	h := sha256.New()
-	fmt.Fprintln(h, j.Verb, j.Version, j.From, j.VIP, j.PodNetwork, j.ServiceNetwork)
-	for _, b := range j.Boards {
-		fmt.Fprintln(h, b.Node, b.Role, b.Goes)
-	}
-	for _, s := range j.Steps {
-		fmt.Fprintln(h, s.Node, s.Name)
-	}
-	j.State, j.Digest = api.JobPlanned, hex.EncodeToString(h.Sum(nil)[:8])
-	return j.Job
+// NewBuilder returns a builder that knows which steps of a deployment run on the master.
+func NewBuilder(job api.Job) *jobs.Builder {
+	return &jobs.Builder{Job: job, OnMaster: []string{Node, DNS, DeleteNode, Reclaim}}
 }
 
 // Job completes the plan with the answers to [Draft.Needs].
 func (d *Draft) Job(files Release, vip netip.Prefix) api.Job {
-	j := &Builder{Job: api.Job{Verb: api.VerbDeploy, Obstacles: slices.Compact(d.obstacles), Warnings: d.warnings, From: files.From}}
+	j := NewBuilder(api.Job{Verb: api.VerbDeploy, Obstacles: slices.Compact(d.obstacles), Warnings: d.warnings, From: files.From})
 	if d.master == nil {
 		return j.Seal()
 	}
@@ -131,7 +99,7 @@ func (d *Draft) Job(files Release, vip netip.Prefix) api.Job {
 	return j.Seal()
 }
 
-func (d *Draft) addSteps(j *Builder, vip netip.Prefix) {
+func (d *Draft) addSteps(j *jobs.Builder, vip netip.Prefix) {
 	m, changed := d.master, d.where(d.lacks)
 	args := func(b *Board) Args {
 		r := d.roles[b.Node]
@@ -207,7 +175,7 @@ func when(needed bool, names ...string) []string {
 	return nil
 }
 
-func (d *Draft) describe(j *Builder, files Release) {
+func (d *Draft) describe(j *jobs.Builder, files Release) {
 	has := func(node, name string) bool {
 		return slices.ContainsFunc(j.Steps, func(s api.JobStep) bool { return s.Name == name && (node == "" || s.Node == node) })
 	}

@@ -10,7 +10,7 @@ import (
 
 // Undo plans to take back what deployments have added to a board: k3s with its data, or only the role of a candidate.
 func Undo(c Cluster, node string) api.Job {
-	j := &Builder{Job: api.Job{Verb: api.VerbDeployUndo}}
+	j := NewBuilder(api.Job{Verb: api.VerbDeployUndo})
 	c = c.withoutFormerMaster()
 	b := c.board(strings.ToLower(node))
 	if b == nil {

@@ -206,7 +206,9 @@ func findInFolder(folder, wanted string) (Source, string, error) {
 
 // Board has a release in the store of a member, which the agent of this host asks.
 type Board struct {
-	Agent         *api.Client
+	Agent interface {
+		Stream(ctx context.Context, path string, q url.Values, body io.Reader) (io.ReadCloser, error)
+	}
 	Node, Version string
 }
 

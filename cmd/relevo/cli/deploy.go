@@ -1,23 +1,19 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/apps/data"
-	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/deploy/release"
 	"relevo.dev/relevo/agent/jobs/step"
-	"relevo.dev/relevo/agent/setup/install"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
@@ -179,21 +175,11 @@ func newJobStopCommand(a *app, what string) *cobra.Command {
 func newStepCommand(a *app) *cobra.Command {
 	return &cobra.Command{Use: "step ID", Hidden: true, Args: cobra.ExactArgs(1), Short: "Carry out a step of a job; systemd starts it",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			list := install.Steps()
-			maps.Copy(list, data.Board{Root: data.Root, Run: step.Dir, Node: kubernetesNode, Pipe: []string{"/usr/bin/relevo", "app-pipe"}}.Steps())
-			if err := step.Run(cmd.Context(), step.Dir, args[0], list, a.stdout); err != nil {
+			if err := step.Run(cmd.Context(), step.Dir, args[0], agent.RootSteps(), a.stdout); err != nil {
 				return fmt.Errorf("the agent has systemd start this command for `relevo deploy` and `relevo app`, it is not for use by hand: %w", err)
 			}
 			return nil
 		}}
-}
-
-func kubernetesNode() (string, error) {
-	cfg, err := config.Load(config.DefaultPath)
-	if err != nil {
-		return "", err
-	}
-	return cmp.Or(cfg.Kubernetes.Node, cfg.Node), nil
 }
 
 // giveKubeconfig writes an administrator's kubeconfig for the person behind sudo. A file that is there stays.

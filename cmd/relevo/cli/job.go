@@ -14,7 +14,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/setup"
-	"relevo.dev/relevo/agent/update/turns"
+	updateplan "relevo.dev/relevo/agent/update/plan"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -26,8 +26,8 @@ var stepTitles = map[string]string{
 	plan.Join: "set the agent up", plan.Node: "wait for its Node", plan.Copy: "copy the cluster's data", plan.DNS: "run CoreDNS twice", plan.Switchover: "take over",
 	plan.Finish: "tidy up", plan.Status: "check the cluster",
 	plan.Resign: "stop being a candidate", plan.Uninstall: "remove k3s", plan.DeleteNode: "delete its Node", plan.Forget: "tidy up",
-	turns.Fetch: "download packages", turns.Install: "install packages", turns.Reboot: "restart", turns.Renew: "renew certificates", turns.Check: "check it",
-	turns.Backup: "have a backup written", turns.Replace: "replace k3s", turns.Rehearse: "try it on a copy", turns.Restart: "restart k3s",
+	updateplan.Fetch: "download packages", updateplan.Install: "install packages", updateplan.Reboot: "restart", updateplan.Renew: "renew certificates", updateplan.Check: "check it",
+	updateplan.Backup: "have a backup written", updateplan.Replace: "replace k3s", updateplan.Rehearse: "try it on a copy", updateplan.Restart: "restart k3s",
 }
 
 func title(s api.JobStep) string { return cmp.Or(stepTitles[s.Name], s.Name) }
@@ -68,7 +68,7 @@ func (j *jobCommand) run(cmd *cobra.Command, o api.Order) error {
 			return err
 		}
 	}
-	if j.out == formatTable && !j.dryRun && slices.ContainsFunc(job.Steps, func(s api.JobStep) bool { return s.Name == turns.Reboot }) {
+	if j.out == formatTable && !j.dryRun && slices.ContainsFunc(job.Steps, func(s api.JobStep) bool { return s.Name == updateplan.Reboot }) {
 		fmt.Fprint(j.stdout, "If this board restarts, the work goes on without this command, and `relevo update status` shows it.\n\n")
 	}
 	switch {

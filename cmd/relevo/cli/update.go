@@ -10,7 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/deploy/plan"
-	"relevo.dev/relevo/agent/update/turns"
+	updateplan "relevo.dev/relevo/agent/update/plan"
 )
 
 func addEvictFlag(cmd *cobra.Command) *time.Duration {
@@ -101,7 +101,7 @@ func showWaiting(p *page, job *api.Job) {
 		}
 		if expiry.text = "until " + w.Expiry.Format(time.DateOnly); w.Expiry.IsZero() {
 			expiry.text = "-"
-		} else if time.Until(w.Expiry) < turns.RenewBefore {
+		} else if time.Until(w.Expiry) < updateplan.RenewBefore {
 			expiry = span{yellow, expiry.text + ", due"}
 		}
 		rows = append(rows, []span{{bold, b.Node}, {text: string(b.Role)}, packages, lists, reboot, {text: dash(w.K3s)}, expiry})

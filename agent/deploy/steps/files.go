@@ -1,4 +1,4 @@
-package install
+package steps
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/deploy/release"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/util/durable"
 )
 
@@ -25,13 +26,13 @@ const (
 	program = binDir + "/k3s"
 )
 
-func (b *board) findRelease(ctx context.Context) (r plan.Release, err error) {
-	src, version, err := release.Find(ctx, b.Source, b.Version)
+func (t *task) findRelease(ctx context.Context) (r plan.Release, err error) {
+	src, version, err := release.Find(ctx, t.Source, t.Version)
 	if err != nil {
 		return r, err
 	}
 	r.Version, r.From = version, src.String()
-	for _, arch := range b.Arches {
+	for _, arch := range t.Arches {
 		if images, err := release.Check(ctx, src, arch); err != nil {
 			return r, err
 		} else if !images {
@@ -42,30 +43,30 @@ func (b *board) findRelease(ctx context.Context) (r plan.Release, err error) {
 }
 
 // download fills the store from which the other boards fetch.
-func (b *board) download(ctx context.Context) error {
-	src, _, err := release.Find(ctx, b.Source, b.Version)
+func (t *task) download(ctx context.Context) error {
+	src, _, err := release.Find(ctx, t.Source, t.Version)
 	if err != nil {
 		return err
 	}
-	return b.fill(ctx, src, b.Arches...)
+	return t.fill(ctx, src, t.Arches...)
 }
 
-func (b *board) fetch(ctx context.Context) error {
-	return b.fill(ctx, release.Board{Agent: b.agent, Node: b.Giver, Version: b.Version}, release.ArchOf(machine()))
+func (t *task) fetch(ctx context.Context) error {
+	return t.fill(ctx, release.Board{Agent: t.Agent, Node: t.Giver, Version: t.Version}, release.ArchOf(step.Machine()))
 }
 
-func (b *board) fill(ctx context.Context, src release.Source, arches ...release.Arch) error {
-	dir, err := b.store()
+func (t *task) fill(ctx context.Context, src release.Source, arches ...release.Arch) error {
+	dir, err := t.store(t.Version)
 	if err != nil {
 		return err
 	}
 	for _, other := range release.Versions(filepath.Dir(dir)) {
-		if other != b.Version {
+		if other != t.Version {
 			_ = os.RemoveAll(filepath.Join(filepath.Dir(dir), other)) // it only takes room
 		}
 	}
 	for _, arch := range arches {
-		if err := release.Fetch(ctx, src, arch, dir, b); err != nil {
+		if err := release.Fetch(ctx, src, arch, dir, t.Report); err != nil {
 			return err
 		}
 	}
@@ -73,74 +74,74 @@ func (b *board) fill(ctx context.Context, src release.Source, arches ...release.
 }
 
 // begin notes what is about to be added, before anything is.
-func (b *board) begin(ctx context.Context) error {
-	m, err := deploy.ReadMarker(b.cfg.DataDir)
+func (t *task) begin(ctx context.Context) error {
+	m, err := deploy.ReadMarker(t.Config.DataDir)
 	if err != nil {
 		return err
 	}
 	found := host.Look(ctx)
-	if b.Bare && found.Kind != detect.Nothing && b.Role != api.RoleVoter {
+	if t.Bare && found.Kind != detect.Nothing && t.Role != api.RoleVoter {
 		return fmt.Errorf("it has got %s since the plan was made, which is left alone: run the command again", found.What)
 	}
 	if m == nil {
 		m = &plan.Marker{}
 	}
-	m.Role, m.Chosen, m.Version, m.VIP, m.Whole = b.Role, b.Chosen, b.Version, b.VIP.Addr(), false
-	m.Brought = m.Brought || b.Bare && b.Role != api.RoleVoter
-	m.ServerUnit = m.ServerUnit || b.serves() && found.Server == nil
-	m.Candidate = m.Candidate || b.serves() && b.cfg.Candidate == nil
-	return b.mark(m)
+	m.Role, m.Chosen, m.Version, m.VIP, m.Whole = t.Role, t.Chosen, t.Version, t.VIP.Addr(), false
+	m.Brought = m.Brought || t.Bare && t.Role != api.RoleVoter
+	m.ServerUnit = m.ServerUnit || t.serves() && found.Server == nil
+	m.Candidate = m.Candidate || t.serves() && t.Config.Candidate == nil
+	return t.mark(m)
 }
 
-func (b *board) serves() bool { return b.Role == api.RoleMaster || b.Role == api.RoleStandby }
+func (t *task) serves() bool { return t.Role == api.RoleMaster || t.Role == api.RoleStandby }
 
 // finish notes that all is done and proven, and empties the store.
-func (b *board) finish(context.Context) error {
-	if err := os.RemoveAll(release.Store(b.cfg.DataDir)); err != nil || b.Role == "" {
+func (t *task) finish(context.Context) error {
+	if err := os.RemoveAll(release.Store(t.Config.DataDir)); err != nil || t.Role == "" {
 		return err
 	}
-	m, err := b.marker()
+	m, err := t.marker()
 	if err != nil {
 		return err
 	}
 	syscall.Sync() // systemctl and k3s do not, and the mark must not outlive what it stands for
 	m.Whole = true
-	return b.mark(m)
+	return t.mark(m)
 }
 
 // dataDir returns k3s's on this board. A new standby gets the master's, since copied files keep their paths.
-func (b *board) dataDir(s *k3s.Settings, m *plan.Marker) string {
-	if m.Brought && b.serves() && s.From("data-dir") == "" {
-		return b.DataDir
+func (t *task) dataDir(s *k3s.Settings, m *plan.Marker) string {
+	if m.Brought && t.serves() && s.From("data-dir") == "" {
+		return t.DataDir
 	}
 	return s.Dir()
 }
 
 // installProgram puts program and images in place. The program comes last, so a board that has it has all.
-func (b *board) installProgram(ctx context.Context) error {
-	m, err := b.marker()
+func (t *task) installProgram(ctx context.Context) error {
+	m, err := t.marker()
 	if err != nil {
 		return err
 	}
 	found := host.Look(ctx)
-	s, err := settings(found)
+	s, err := Settings(found)
 	if err != nil {
 		return err
 	}
-	dataDir, path := b.dataDir(s, m), b.programOf(ctx, found)
-	if !exists(path) {
-		if err := b.takeFromStore(ctx, path, dataDir); err != nil {
+	dataDir, path := t.dataDir(s, m), t.BinaryPath(ctx, found)
+	if !step.Exists(path) {
+		if err := t.InstallRelease(ctx, t.Version, path, dataDir, nil); err != nil {
 			return err
 		}
 	}
-	if err := importOnce(dataDir); err != nil {
+	if err := ImportOnce(dataDir); err != nil {
 		return err
 	}
 	if !m.Brought {
 		return nil
 	}
 	for _, name := range []string{"kubectl", "crictl", "ctr"} {
-		if _, err := exec.LookPath(name); err != nil && !exists(filepath.Join(binDir, name)) {
+		if _, err := exec.LookPath(name); err != nil && !step.Exists(filepath.Join(binDir, name)) {
 			if err := os.Symlink("k3s", filepath.Join(binDir, name)); err != nil {
 				return err
 			}
@@ -149,9 +150,9 @@ func (b *board) installProgram(ctx context.Context) error {
 	return nil
 }
 
-// importOnce keeps k3s from importing its image archives again at each takeover.
-func importOnce(dataDir string) error {
-	if !exists(k3s.ImagesDir(dataDir)) {
+// ImportOnce keeps k3s from importing its image archives again at each takeover.
+func ImportOnce(dataDir string) error {
+	if !step.Exists(k3s.ImagesDir(dataDir)) {
 		return nil
 	}
 	if err := writeNew(k3s.ImageCache(dataDir), "", 0o644); err != nil {
@@ -161,31 +162,31 @@ func importOnce(dataDir string) error {
 	return nil
 }
 
-// takeFromStore installs the binary at path, and its images.
-func (b *board) takeFromStore(ctx context.Context, path, dataDir string) error {
-	dir, err := b.store()
+// InstallRelease installs the binary at path, and its images. It calls beforeImages, unless nil, if the release has any.
+func (k K3s) InstallRelease(ctx context.Context, version, path, dataDir string, beforeImages func() error) error {
+	dir, err := k.store(version)
 	if err != nil {
 		return err
 	}
-	arch := release.ArchOf(machine())
+	arch := release.ArchOf(step.Machine())
 	// It is tried beside its place: the store may lie on a disk that runs nothing.
 	trial := filepath.Join(filepath.Dir(path), ".k3s.new")
 	defer os.Remove(trial)
 	if err := place(ctx, filepath.Join(dir, arch.Program()), trial, 0o755); err != nil {
 		return err
 	}
-	if version, err := versionOf(ctx, trial); err != nil {
-		return fmt.Errorf("%s does not run on this %s, so it is not installed: it may be for another architecture; replace the files of the release (%w)", arch.Program(), machine(), err)
-	} else if version != b.Version {
-		return fmt.Errorf("%s is k3s %.40s, and not %s, so it is not installed: name the version of the files with --version", arch.Program(), version, b.Version)
+	if got, err := k.VersionOf(ctx, trial); err != nil {
+		return fmt.Errorf("%s does not run on this %s, so it is not installed: it may be for another architecture; replace the files of the release (%w)", arch.Program(), step.Machine(), err)
+	} else if got != version {
+		return fmt.Errorf("%s is k3s %.40s, and not %s, so it is not installed: name the version of the files with --version", arch.Program(), got, version)
 	}
 	for _, name := range arch.Images() {
 		from := filepath.Join(dir, name)
-		if !exists(from) {
+		if !step.Exists(from) {
 			continue
 		}
-		if exists(path) { // an upgrade
-			if err := setArchivesAside(dataDir); err != nil {
+		if beforeImages != nil {
+			if err := beforeImages(); err != nil {
 				return err
 			}
 		}

@@ -1,4 +1,4 @@
-package install
+package steps
 
 import (
 	"cmp"
@@ -15,9 +15,11 @@ import (
 	"relevo.dev/relevo/agent/deploy"
 	"relevo.dev/relevo/agent/deploy/release"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 func removeAll(paths ...string) (err error) {
@@ -28,42 +30,42 @@ func removeAll(paths ...string) (err error) {
 }
 
 // resign ends the role of a candidate, and deletes the cluster's data and keys here. The board stays a worker.
-func (b *board) resign(ctx context.Context) error {
-	m, err := b.marker()
+func (t *task) resign(ctx context.Context) error {
+	m, err := t.marker()
 	if err != nil {
 		return err
 	}
-	if s, err := b.awaitVoters(ctx); err != nil || b.cfg.Candidate != nil && !b.First && (s.Master == nil || s.Role == api.RoleMaster) {
+	if s, err := t.AwaitQuorum(ctx); err != nil || t.Config.Candidate != nil && !t.First && (s.Master == nil || s.Role == api.RoleMaster) {
 		return cmp.Or(err, errors.New("the master has changed since the plan was made, and this board may have the newest data: run the command again"))
 	}
 	m.Undoing, m.Whole = true, false
-	if err := b.mark(m); err != nil || !m.Candidate && !m.Brought {
+	if err := t.mark(m); err != nil || !m.Candidate && !m.Brought {
 		return err
 	}
 	found := host.Look(ctx)
-	s, err := settings(found)
+	s, err := Settings(found)
 	if err != nil {
 		return err
 	}
 	unit := cmp.Or(append(found.Units, serverName+".service")...)
 	if found.Server != nil { // before it is freed from the lease, or it would start at the next boot
-		if err := systemctl(ctx, "disable", unit); err != nil {
+		if err := t.Systemctl(ctx, "disable", unit); err != nil {
 			return err
 		}
 		syscall.Sync()
 	}
-	if b.cfg.Candidate != nil {
-		if err := b.leaveCandidates(ctx); err != nil {
+	if t.Config.Candidate != nil {
+		if err := t.leaveCandidates(ctx); err != nil {
 			return err
 		}
 	}
-	if err := b.systemd.Stop(ctx, unit); err != nil {
+	if err := t.Systemd.Stop(ctx, unit); err != nil {
 		return err
 	}
 	dropIns := filepath.Join(host.UnitDir, unit+".d")
 	gone := []string{filepath.Join(s.Dir(), "server"), filepath.Join(dropIns, "50-relevo.conf"), leasefile.DefaultPath}
 	for _, name := range []string{"replica", "takeover.json", "checks.json", "running"} {
-		gone = append(gone, filepath.Join(b.cfg.DataDir, name))
+		gone = append(gone, filepath.Join(t.Config.DataDir, name))
 	}
 	if m.ServerUnit {
 		gone = append(gone, filepath.Join(dropIns, "40-config.conf"), "/etc/rancher/k3s/server.yaml", "/etc/rancher/k3s/server.yaml.d", "/etc/rancher/k3s/k3s.yaml",
@@ -73,61 +75,61 @@ func (b *board) resign(ctx context.Context) error {
 		return err
 	}
 	_ = os.Remove(dropIns) // if it is empty
-	if err := b.systemd.Reload(ctx); err != nil || m.Brought || found.Agent == nil {
+	if err := t.Systemd.Reload(ctx); err != nil || m.Brought || found.Agent == nil {
 		return err
 	}
-	return cmp.Or(systemctl(ctx, "enable", found.Standby), systemctl(ctx, "start", "--no-block", found.Standby))
+	return cmp.Or(t.Systemctl(ctx, "enable", found.Standby), t.Systemctl(ctx, "start", "--no-block", found.Standby))
 }
 
 // leaveCandidates stops the agent, which gives back a term that it has, and starts it without the section.
-func (b *board) leaveCandidates(ctx context.Context) error {
-	err := b.systemd.Stop(ctx, host.Unit)
+func (t *task) leaveCandidates(ctx context.Context) error {
+	err := t.Systemd.Stop(ctx, host.Unit)
 	if err == nil {
 		err = durable.Edit(config.DefaultPath, func(was []byte) ([]byte, error) {
 			return config.Edit(was, config.DefaultPath, map[string]any{"candidate": nil})
 		})
 	}
-	return errors.Join(err, systemctl(context.WithoutCancel(ctx), "start", "--no-block", host.Unit))
+	return errors.Join(err, t.Systemctl(context.WithoutCancel(ctx), "start", "--no-block", host.Unit))
 }
 
 // uninstall runs the scripts that a person could run, written anew: they may be missing, or cut off in their work.
-func (b *board) uninstall(ctx context.Context) error {
-	m, err := b.marker()
+func (t *task) uninstall(ctx context.Context) error {
+	m, err := t.marker()
 	if err != nil || !m.Undoing || !m.Brought {
 		return cmp.Or(err, errors.New("no deployment has brought its k3s, so it stays"))
 	}
-	s, err := settings(host.Look(ctx))
+	s, err := Settings(host.Look(ctx))
 	if err != nil {
 		return err
 	}
 	for _, text := range []string{killallText, uninstallText} {
 		if text, err = script(text, agentName, s.Dir()); err == nil {
-			_, err = run(ctx, "sh", "-c", text)
+			_, err = t.Run(ctx, "sh", "-c", text)
 		}
 		if err != nil {
 			return fmt.Errorf("remove k3s: %w", err)
 		}
 	}
-	if exists(program) {
+	if step.Exists(program) {
 		return errors.New("k3s stays, since it has a unit in /etc/systemd/system that no deployment has written: remove that, and run the command again")
 	}
 	return nil
 }
 
 // deleteNode lets Kubernetes start the board's pods elsewhere at once, and forget its password.
-func (b *board) deleteNode(ctx context.Context) error {
-	return b.withAPI(ctx, func(c *kube.Client) error { return c.DeleteNode(ctx, b.Name) })
+func (t *task) deleteNode(ctx context.Context) error {
+	return t.withAPI(ctx, func(c *kube.Client) error { return c.DeleteNode(ctx, t.Name) })
 }
 
 // silence is longer than a kubelet that runs leaves its lease alone.
 const silence = 30 * time.Second
 
 // reclaimNode deletes the Node of a board that was replaced, since k3s would keep asking for its password.
-func (b *board) reclaimNode(ctx context.Context) error {
+func (t *task) reclaimNode(ctx context.Context) error {
 	var first string
 	var since time.Time
-	return b.withAPI(ctx, func(c *kube.Client) error {
-		renewed, err := c.NodeRenewed(ctx, b.Name)
+	return t.withAPI(ctx, func(c *kube.Client) error {
+		renewed, err := c.NodeRenewed(ctx, t.Name)
 		if err == nil && since.IsZero() {
 			first, since = renewed, time.Now()
 		}
@@ -135,19 +137,19 @@ func (b *board) reclaimNode(ctx context.Context) error {
 		case err != nil:
 			return err
 		case renewed != first:
-			return fatal{fmt.Errorf("another host runs as the Node %s: switch that off, or give this board another node-name in its /etc/rancher/k3s/config.yaml", b.Name)}
+			return wait.Permanent(fmt.Errorf("another host runs as the Node %s: switch that off, or give this board another node-name in its /etc/rancher/k3s/config.yaml", t.Name))
 		case time.Since(since) < silence:
 			return errors.New("making sure that no other host runs as this Node")
 		}
-		return c.DeleteNode(ctx, b.Name)
+		return c.DeleteNode(ctx, t.Name)
 	})
 }
 
-func (b *board) forget(ctx context.Context) error {
+func (t *task) forget(ctx context.Context) error {
 	syscall.Sync()
-	if err := removeAll(release.Store(b.cfg.DataDir), deploy.MarkerFile(b.cfg.DataDir)); err != nil {
+	if err := removeAll(release.Store(t.Config.DataDir), deploy.MarkerFile(t.Config.DataDir)); err != nil {
 		return err
 	}
-	_, err := b.awaitVoters(ctx)
+	_, err := t.AwaitQuorum(ctx)
 	return err
 }

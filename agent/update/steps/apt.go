@@ -1,4 +1,4 @@
-package install
+package steps
 
 import (
 	"cmp"
@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/jobs/step"
-	"relevo.dev/relevo/agent/update/turns"
+	"relevo.dev/relevo/agent/update/plan"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -59,8 +59,8 @@ func listAfter(out, heading string) (words []string) {
 }
 
 // halfInstalled names a package whose installation has not ended.
-func halfInstalled(ctx context.Context) error {
-	out, _ := run(ctx, "dpkg-query", "--show", "--showformat=${Package} ${db:Status-Status}\n") // a board may have no dpkg
+func (t *task) halfInstalled(ctx context.Context) error {
+	out, _ := t.Run(ctx, "dpkg-query", "--show", "--showformat=${Package} ${db:Status-Status}\n") // a board may have no dpkg
 	for line := range strings.Lines(out) {
 		if name, state, _ := strings.Cut(strings.TrimSpace(line), " "); state == "unpacked" || strings.HasPrefix(state, "half-") {
 			return fmt.Errorf("the package %s is %s: `sudo apt-get install --fix-broken` there finishes it, or shows why not", name, state)
@@ -93,66 +93,66 @@ func aptFailure(out string, err error) error {
 
 // apt runs apt-get or dpkg, after others that have the lock. It has a unit of its own, so that neither `relevo update stop`
 // nor the step's limit ends dpkg in the middle of a package. Nobody is asked: defaults are taken, and edited files stay.
-func (b *board) apt(ctx context.Context, command ...string) error {
-	return b.until(ctx, func() error {
-		if !b.aptIsDown(ctx) {
+func (t *task) apt(ctx context.Context, command ...string) error {
+	return t.Until(ctx, func() error {
+		if !t.aptIsDown(ctx) {
 			return errors.New("waiting for the apt-get of an earlier run")
 		}
-		b.Note(command[0] + " " + command[1])
-		err := b.runAptUnit(ctx, command)
-		out := readText(aptLog)
+		t.Note(command[0] + " " + command[1])
+		err := t.runAptUnit(ctx, command)
+		out := step.ReadText(aptLog)
 		switch {
 		case err == nil || ctx.Err() != nil:
 			return err
 		case strings.Contains(out, "Could not get lock") || strings.Contains(out, "locked by another process"):
 			return errors.New("waiting for another program that has the lock of apt")
 		}
-		return fatal{aptFailure(out, err)}
+		return wait.Permanent(aptFailure(out, err))
 	})
 }
 
 // runAptUnit runs a command in aptUnit until it ends. It polls, because `systemd-run --wait` needs the D-Bus daemon,
 // which DietPi lacks, and a direct connection to systemd ends when a package has systemd re-execute itself.
-func (b *board) runAptUnit(ctx context.Context, command []string) error {
+func (t *task) runAptUnit(ctx context.Context, command []string) error {
 	_ = os.Remove(aptLog) // neither may exist
 	_ = os.Remove(aptStatus)
 	args := []string{"--unit=" + aptUnit, "--collect", "--quiet", "--nice=10", "-pCPUWeight=20", "-pIOWeight=20",
 		"-pEnvironmentFile=-/etc/environment", "-pStandardOutput=append:" + aptLog, "-pKillMode=process",
 		"-pExecStopPost=/bin/sh -c 'printenv EXIT_STATUS >" + aptStatus + "'",
 		"env", "LC_ALL=C", "DEBIAN_FRONTEND=noninteractive", "APT_LISTCHANGES_FRONTEND=none", "APT_LISTBUGS_FRONTEND=none", "UCF_FORCE_CONFFOLD=1"}
-	if _, err := run(ctx, "systemd-run", append(args, command...)...); err != nil {
+	if _, err := t.Run(ctx, "systemd-run", append(args, command...)...); err != nil {
 		return err
 	}
-	for !b.aptIsDown(ctx) {
+	for !t.aptIsDown(ctx) {
 		if !wait.For(ctx, 500*time.Millisecond) {
 			return fmt.Errorf("wait for %s: %w", aptUnit, ctx.Err())
 		}
 	}
-	if status := strings.TrimSpace(readText(aptStatus)); status != "0" {
+	if status := strings.TrimSpace(step.ReadText(aptStatus)); status != "0" {
 		return fmt.Errorf("exit status %s; %s and `journalctl -u %s` there show why", cmp.Or(status, "unknown"), aptLog, aptUnit)
 	}
 	return nil
 }
 
-func (b *board) aptIsDown(ctx context.Context) bool {
-	s, err := b.systemd.State(ctx, aptUnit)
+func (t *task) aptIsDown(ctx context.Context) bool {
+	s, err := t.Systemd.State(ctx, aptUnit)
 	return err == nil && s.Down()
 }
 
-func (b *board) fetchPackages(ctx context.Context) error {
+func (t *task) fetchPackages(ctx context.Context) error {
 	// A package that a power cut has left half done would make apt-get refuse. One that fails is named by the upgrade.
 	if broken, _ := os.ReadDir("/var/lib/dpkg/updates"); len(broken) > 0 {
-		_ = b.apt(ctx, "dpkg", "--configure", "--pending", "--force-confdef", "--force-confold")
+		_ = t.apt(ctx, "dpkg", "--configure", "--pending", "--force-confdef", "--force-confold")
 	}
-	if err := b.apt(ctx, "apt-get", "update", "--quiet", "-oAPT::Update::Error-Mode=any"); err != nil {
+	if err := t.apt(ctx, "apt-get", "update", "--quiet", "-oAPT::Update::Error-Mode=any"); err != nil {
 		return err
 	}
-	return b.apt(ctx, append(upgrade, "--download-only")...)
+	return t.apt(ctx, append(upgrade, "--download-only")...)
 }
 
-func (b *board) installPackages(ctx context.Context) error {
+func (t *task) installPackages(ctx context.Context) error {
 	if broken, _ := os.ReadDir("/var/lib/dpkg/updates"); len(broken) > 0 { // this step is repeated after a power cut
-		if err := b.fetchPackages(ctx); err != nil {
+		if err := t.fetchPackages(ctx); err != nil {
 			return err
 		}
 	}
@@ -160,19 +160,19 @@ func (b *board) installPackages(ctx context.Context) error {
 	if err != nil || len(names) == 0 {
 		return err
 	}
-	m, err := b.takeTurn(ctx)
+	m, err := t.takeTurn(ctx)
 	if m == nil {
 		return err
 	}
 	m.Packages = slices.Compact(slices.Sorted(slices.Values(append(m.Packages, names...))))
-	if err := b.note(m); err != nil {
+	if err := t.note(m); err != nil {
 		return err
 	}
-	return b.apt(ctx, upgrade...)
+	return t.apt(ctx, upgrade...)
 }
 
 // describePackages tells what apt knows. It does not ask the sources.
-func describePackages(ctx context.Context, f *turns.Facts) {
+func describePackages(ctx context.Context, f *plan.Facts) {
 	names, kept, err := waitingPackages(ctx)
 	if errors.Is(err, exec.ErrNotFound) {
 		f.NoApt = "it has no apt-get"

@@ -1,4 +1,4 @@
-package install
+package steps
 
 import (
 	"net/netip"
@@ -8,6 +8,7 @@ import (
 
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/deploy/plan"
+	"relevo.dev/relevo/agent/jobs/step"
 )
 
 // clusterNetworks returns the pod network and the service network of a server with these settings.
@@ -46,7 +47,7 @@ func privateRoutes() (networks []netip.Prefix) {
 	for _, route := range routes {
 		add(route.Dst.String())
 	}
-	for line := range strings.Lines(readText("/etc/resolv.conf") + "\n" + readText("/run/systemd/resolve/resolv.conf")) {
+	for line := range strings.Lines(step.ReadText("/etc/resolv.conf") + "\n" + step.ReadText("/run/systemd/resolve/resolv.conf")) {
 		if fields := strings.Fields(line); len(fields) > 1 && fields[0] == "nameserver" {
 			add(fields[1] + "/32")
 		}

@@ -1,8 +1,9 @@
-package install
+package steps
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -15,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/deploy/release"
+	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -81,7 +83,7 @@ func TestArguments(t *testing.T) {
 		{VIP: netip.MustParsePrefix("fe80::1/64")}, {Arches: []release.Arch{"../x"}}, {Source: api.K3sSource{From: "stick"}},
 	} {
 		text, _ := json.Marshal(a)
-		for name, s := range Steps() {
+		for name, s := range List(nil) {
 			if _, err := s.Do(context.Background(), text, nil); err == nil || !strings.Contains(err.Error(), "not understood") {
 				t.Errorf("%s with %s: %v", name, text, err)
 			}
@@ -103,8 +105,8 @@ func TestEnvironment(t *testing.T) {
 	}
 	s, _ := k3s.Read(filepath.Dir(path), systemd.Exec{Args: []string{k3s.Agent}, EnvironmentFiles: []string{"/env"}})
 	info, _ := os.Stat(path)
-	if s.Get("token") != token || strings.Count(readText(path), "\n") != 2 || info.Mode() != 0o600 {
-		t.Errorf("%v %q", info.Mode(), readText(path))
+	if s.Get("token") != token || strings.Count(step.ReadText(path), "\n") != 2 || info.Mode() != 0o600 {
+		t.Errorf("%v %q", info.Mode(), step.ReadText(path))
 	}
 }
 
@@ -114,5 +116,20 @@ func TestScriptsParse(t *testing.T) {
 		if out, err := exec.Command("sh", "-nc", text).CombinedOutput(); err != nil || strings.Contains(text, "@D") || strings.Contains(text, "@N") {
 			t.Errorf("%v: %s", err, out)
 		}
+	}
+}
+
+func TestVersionUnderAnotherName(t *testing.T) {
+	path := filepath.Join(t.TempDir(), ".k3s.new")
+	noErrors(t, writeNew(path, "#!/bin/sh\necho \"${0##*/} version v1.36.3+k3s1 (0)\"; echo go version go1.26.5\n", 0o755))
+	if got, err := (K3s{Host: &step.Host{Run: step.RunCommand}}).VersionOf(t.Context(), path); got != "v1.36.3+k3s1" {
+		t.Errorf("%q, %v", got, err)
+	}
+}
+
+func noErrors(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -1,4 +1,4 @@
-package install
+package steps
 
 import (
 	"cmp"
@@ -12,16 +12,17 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // withAPI repeats a check of the API on this board, which is the master. The master may change meanwhile, and the
 // leader then gives the step to the next one.
-func (b *board) withAPI(ctx context.Context, check func(*kube.Client) error) error {
-	if c := b.cfg.Candidate; c == nil || c.VIP == nil {
+func (t *task) withAPI(ctx context.Context, check func(*kube.Client) error) error {
+	if c := t.Config.Candidate; c == nil || c.VIP == nil {
 		return errors.New("the master is no candidate with a virtual IP")
 	}
-	return b.watchUnit(ctx, b.cfg.Candidate.ControlPlane.Units[0]).until(ctx, func() error {
-		c, err := openAPI(b.cfg.Candidate.ControlPlane.DataDir, b.cfg.Candidate.VIP.Port)
+	return t.watchUnit(ctx, t.Config.Candidate.ControlPlane.Units[0]).until(ctx, func() error {
+		c, err := openAPI(t.Config.Candidate.ControlPlane.DataDir, t.Config.Candidate.VIP.Port)
 		if err != nil {
 			return err
 		}
@@ -32,10 +33,10 @@ func (b *board) withAPI(ctx context.Context, check func(*kube.Client) error) err
 
 // awaitNode waits for a sign of life from the kubelet of a board. That its Node is Ready would say too much: with
 // `flannel-backend: none` that takes a network which the person installs later.
-func (b *board) awaitNode(ctx context.Context) error {
+func (t *task) awaitNode(ctx context.Context) error {
 	var first *string
-	return b.withAPI(ctx, func(c *kube.Client) error {
-		renewed, err := c.NodeRenewed(ctx, b.Name)
+	return t.withAPI(ctx, func(c *kube.Client) error {
+		renewed, err := c.NodeRenewed(ctx, t.Name)
 		if err == nil && first == nil {
 			first = &renewed
 		}
@@ -49,11 +50,11 @@ func (b *board) awaitNode(ctx context.Context) error {
 // unreadyLimit is how long a standby that has its copy may stay unready. Then a person has to correct something.
 const unreadyLimit = 2 * time.Minute
 
-func (b *board) awaitCopy(ctx context.Context) error {
+func (t *task) awaitCopy(ctx context.Context) error {
 	copying := time.Now()
-	return b.until(ctx, func() error {
-		s, err := b.status(ctx)
-		i := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Node == b.cfg.Node })
+	return t.Until(ctx, func() error {
+		s, err := t.Status(ctx)
+		i := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Node == t.Config.Node })
 		switch {
 		case err != nil || s.Role == api.RoleMaster:
 			return err
@@ -65,7 +66,7 @@ func (b *board) awaitCopy(ctx context.Context) error {
 			copying = time.Now()
 		}
 		if err = errors.New("it is not ready: " + s.Standbys[i].Why); time.Since(copying) > unreadyLimit {
-			err = fatal{err}
+			err = wait.Permanent(err)
 		}
 		return err
 	})
@@ -76,13 +77,13 @@ const dnsLimit = 3 * time.Minute
 
 // doubleDNS makes two pods of k3s's one CoreDNS. Its manifest spreads them over hosts and names no number, so the
 // number stays when the next master applies it again.
-func (b *board) doubleDNS(ctx context.Context) error {
+func (t *task) doubleDNS(ctx context.Context) error {
 	if s := host.Look(ctx).Server; s != nil && slices.Contains(s.All("disable"), "coredns") {
 		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, dnsLimit)
 	defer cancel()
-	err := b.withAPI(limited, func(c *kube.Client) error {
+	err := t.withAPI(limited, func(c *kube.Client) error {
 		replicas, err := c.DNSReplicas(limited)
 		switch {
 		case err != nil:
@@ -99,46 +100,15 @@ func (b *board) doubleDNS(ctx context.Context) error {
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		b.Warn("CoreDNS does not run on two boards yet, so names could fail after a failover: `kubectl -n kube-system describe pods -l k8s-app=kube-dns` shows why (" + err.Error() + ")")
+		t.Warn("CoreDNS does not run on two boards yet, so names could fail after a failover: `kubectl -n kube-system describe pods -l k8s-app=kube-dns` shows why (" + err.Error() + ")")
 		return nil
 	}
 	return err
 }
 
 // takeOver makes this board the master by a switchover.
-func (b *board) takeOver(ctx context.Context) error {
-	return b.switchover(ctx, b.cfg.Node, "to start k3s "+b.Version+" there")
-}
-
-// switchover makes a board the master; "" = any but this one.
-func (b *board) switchover(ctx context.Context, to, why string) error {
-	order := api.Order{Verb: api.VerbSwitchover, To: to, By: b.By, Why: why}
-	var after uint64 // the term before the switchover; 0 = it has not begun
-	return b.within(ctx, slow, func() error {
-		s, err := b.status(ctx)
-		switch m := s.Master; {
-		case err != nil:
-			return err
-		case m == nil || m.State != api.MasterServes || m.API != "ok" && !strings.HasPrefix(m.API, "not checked") || m.Term == after:
-			return errors.New("the master changes")
-		case m.Node == to || to == "" && m.Node != b.cfg.Node:
-			return nil
-		case after > 0:
-			return fatal{fmt.Errorf("the switchover has failed, and %s is the master: `relevo history` shows why", m.Node)}
-		}
-		order.DryRun = true
-		done, err := b.agent.Do(ctx, order)
-		if err == nil && done.Plan != nil && !done.Plan.Possible {
-			err = errors.New("a switchover is not possible yet: " + strings.Join(done.Plan.Wrong(), "; "))
-		}
-		if order.DryRun = false; err == nil {
-			done, err = b.agent.Do(ctx, order)
-		}
-		if err == nil {
-			after, err = done.Term, errors.New("the master changes")
-		}
-		return err
-	})
+func (t *task) takeOver(ctx context.Context) error {
+	return t.Switchover(ctx, t.Config.Node, "to start k3s "+t.Version+" there")
 }
 
 // How long the cluster may take to calm down after the last change, and how long a mere warning is waited for.
@@ -148,13 +118,13 @@ const (
 )
 
 // awaitStatus waits for the problems that pass, and tells the others.
-func (b *board) awaitStatus(ctx context.Context) error {
+func (t *task) awaitStatus(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, settleLimit)
 	defer cancel()
 	var s *api.Status
 	begin := time.Now()
-	err := b.until(limited, func() error {
-		now, err := b.status(limited)
+	err := t.Until(limited, func() error {
+		now, err := t.Status(limited)
 		if err != nil {
 			return err
 		}
@@ -171,7 +141,7 @@ func (b *board) awaitStatus(ctx context.Context) error {
 		return err
 	}
 	for _, p := range s.Problems {
-		b.Warn(strings.TrimSuffix(p.What+": "+p.Do, ": "))
+		t.Warn(strings.TrimSuffix(p.What+": "+p.Do, ": "))
 	}
 	return nil
 }

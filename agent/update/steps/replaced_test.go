@@ -1,4 +1,4 @@
-package install
+package steps
 
 import (
 	"errors"
@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/controlplane/k3s"
+	deploysteps "relevo.dev/relevo/agent/deploy/steps"
+	"relevo.dev/relevo/agent/jobs/step"
 )
 
 func noErrors(t *testing.T, errs ...error) {
@@ -31,21 +33,13 @@ func wantEntries(t *testing.T, dir string, want ...string) {
 	}
 }
 
-func TestVersionUnderAnotherName(t *testing.T) {
-	path := filepath.Join(t.TempDir(), ".k3s.new")
-	noErrors(t, writeNew(path, "#!/bin/sh\necho \"${0##*/} version v1.36.3+k3s1 (0)\"; echo go version go1.26.5\n", 0o755))
-	if got, err := versionOf(t.Context(), path); got != "v1.36.3+k3s1" {
-		t.Errorf("%q, %v", got, err)
-	}
-}
-
 func TestReplacedArchives(t *testing.T) {
 	dataDir := t.TempDir()
 	images, paths := k3s.ImagesDir(dataDir), archivePaths(dataDir)
 	old, next := paths[2], paths[0]
 	noErrors(t, writeNew(old, "old", 0o644), writeNew(images+"/own.tar", "", 0o644))
 	upgrade := func() {
-		noErrors(t, setArchivesAside(dataDir), writeNew(next, "new", 0o644), importOnce(dataDir))
+		noErrors(t, setArchivesAside(dataDir), writeNew(next, "new", 0o644), deploysteps.ImportOnce(dataDir))
 	}
 	upgrade()
 	upgrade() // as after a power cut
@@ -60,7 +54,7 @@ func TestReplacedReleases(t *testing.T) {
 	dataDir := t.TempDir()
 	data := dataDir + "/data/"
 	unpack := func(name string) {
-		noErrors(t, writeNew(data+name+"/bin/cat", readText("/bin/cat"), 0o755), ignoreMissing(os.Rename(data+"current", data+"previous")), os.Symlink(data+name, data+"current"))
+		noErrors(t, writeNew(data+name+"/bin/cat", step.ReadText("/bin/cat"), 0o755), ignoreMissing(os.Rename(data+"current", data+"previous")), os.Symlink(data+name, data+"current"))
 	}
 	unpack("by-hand")
 	for _, name := range []string{"with-pod", "with-plugin", "unused", "installed"} {
@@ -76,4 +70,11 @@ func TestReplacedReleases(t *testing.T) {
 	wantEntries(t, data, "by-hand", "cni", "current", "installed", "with-plugin", "with-pod")
 	noErrors(t, input.Close(), shim.Wait(), removeReplaced(dataDir))
 	wantEntries(t, data, "by-hand", "cni", "current", "installed", "with-plugin")
+}
+
+func writeNew(path, text string, mode os.FileMode) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(path, []byte(text), mode)
 }

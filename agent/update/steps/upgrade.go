@@ -1,4 +1,4 @@
-package install
+package steps
 
 import (
 	"cmp"
@@ -14,10 +14,13 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/k3s"
+	deploysteps "relevo.dev/relevo/agent/deploy/steps"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/update"
-	"relevo.dev/relevo/agent/update/turns"
+	"relevo.dev/relevo/agent/update/plan"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // firstExpiry returns when the first certificate ends that a start of k3s renews; zero = there is none. A standby's
@@ -28,7 +31,7 @@ func firstExpiry(dataDir string, serves bool) (first time.Time) {
 		files = slices.Concat(files, k3s.ServerCertificates)
 	}
 	for _, file := range files {
-		if block, _ := pem.Decode([]byte(readText(filepath.Join(dataDir, file)))); block != nil {
+		if block, _ := pem.Decode([]byte(step.ReadText(filepath.Join(dataDir, file)))); block != nil {
 			if c, err := x509.ParseCertificate(block.Bytes); err == nil && (first.IsZero() || c.NotAfter.Before(first)) {
 				first = c.NotAfter
 			}
@@ -38,11 +41,11 @@ func firstExpiry(dataDir string, serves bool) (first time.Time) {
 }
 
 // runningK3s returns the unit of k3s that runs, and the ID of this run of it.
-func (b *board) runningK3s(ctx context.Context) (unit, invocation string) {
+func (t *task) runningK3s(ctx context.Context) (unit, invocation string) {
 	found := host.Look(ctx)
 	for _, unit := range append([]string{found.Standby}, found.Units...) {
-		if s, err := b.systemd.State(ctx, unit); err == nil && !s.Down() {
-			invocation, _ = run(ctx, "systemctl", "show", "--property=InvocationID", "--value", unit)
+		if s, err := t.Systemd.State(ctx, unit); err == nil && !s.Down() {
+			invocation, _ = t.Run(ctx, "systemctl", "show", "--property=InvocationID", "--value", unit)
 			return unit, invocation
 		}
 	}
@@ -50,9 +53,9 @@ func (b *board) runningK3s(ctx context.Context) (unit, invocation string) {
 }
 
 // renew restarts k3s, whose pods go on. A master hands over instead: the server renews them when it starts on the standby.
-func (b *board) renew(ctx context.Context) error {
+func (t *task) renew(ctx context.Context) error {
 	due := func() error {
-		if f, _ := b.updateFacts(ctx); !f.Expiry.IsZero() && time.Until(f.Expiry) < turns.RenewBefore {
+		if f, _ := t.updateFacts(ctx); !f.Expiry.IsZero() && time.Until(f.Expiry) < plan.RenewBefore {
 			return fmt.Errorf("a certificate of k3s still ends on %s: `sudo k3s certificate check` there names it", f.Expiry.Format(time.DateOnly))
 		}
 		return nil
@@ -60,22 +63,22 @@ func (b *board) renew(ctx context.Context) error {
 	if due() == nil {
 		return nil
 	}
-	if m, err := b.takeTurn(ctx); m == nil || due() == nil {
+	if m, err := t.takeTurn(ctx); m == nil || due() == nil {
 		return err
 	}
-	if unit, _ := b.runningK3s(ctx); unit != "" {
-		if err := b.restartUnit(ctx, unit); err != nil {
+	if unit, _ := t.runningK3s(ctx); unit != "" {
+		if err := t.RestartUnit(ctx, unit); err != nil {
 			return err
 		}
 	}
-	return b.within(ctx, quick, due)
+	return t.Within(ctx, step.Quick, due)
 }
 
 // backUp has the board with a folder for backups write one.
-func (b *board) backUp(ctx context.Context) error {
-	before, err := b.awaitVoters(ctx)
+func (t *task) backUp(ctx context.Context) error {
+	before, err := t.AwaitQuorum(ctx)
 	if err == nil && !slices.ContainsFunc(before.Backups, func(w api.BackupWriter) bool { return w.Running }) {
-		_, err = b.agent.Do(ctx, api.Order{Verb: api.VerbBackup, By: b.By, Why: "before an upgrade of k3s"})
+		_, err = t.Agent.Do(ctx, api.Order{Verb: api.VerbBackup, By: t.By, Why: "before an upgrade of k3s"})
 	}
 	if err != nil {
 		return fmt.Errorf("%w; after a backup by hand, or to do without one, add --no-backup", err)
@@ -84,81 +87,81 @@ func (b *board) backUp(ctx context.Context) error {
 		return w.Newest != nil && !w.Running && !slices.ContainsFunc(before.Backups, func(was api.BackupWriter) bool { return was.Newest != nil && was.Newest.At.Equal(w.Newest.At) })
 	}
 	ran := time.Now()
-	return b.until(ctx, func() error {
-		s, err := b.status(ctx)
+	return t.Until(ctx, func() error {
+		s, err := t.Status(ctx)
 		switch {
 		case err != nil || slices.ContainsFunc(s.Backups, isNew):
 			return err
 		case slices.ContainsFunc(s.Backups, func(w api.BackupWriter) bool { return w.Running }):
 			ran = time.Now()
 		case time.Since(ran) > 30*time.Second:
-			return fatal{errors.New("no backup was written: `relevo backup list` shows why")}
+			return wait.Permanent(errors.New("no backup was written: `relevo backup list` shows why"))
 		}
 		return errors.New("it is being written")
 	})
 }
 
 // oldProgram returns where the k3s of before lies during an upgrade.
-func (b *board) oldProgram(ctx context.Context) string {
-	return b.programOf(ctx, host.Look(ctx)) + replacedSuffix
+func (t *task) oldProgram(ctx context.Context) string {
+	return t.BinaryPath(ctx, host.Look(ctx)) + replacedSuffix
 }
 
 // cleanUpAfterUpgrade deletes what this or an earlier upgrade of k3s has replaced, and nothing needs any more.
-func (b *board) cleanUpAfterUpgrade(ctx context.Context) {
-	s, _ := settings(host.Look(ctx)) // nothing is marked in a wrong directory
-	err := errors.Join(ignoreMissing(os.Remove(b.oldProgram(ctx))), removeReplaced(s.Dir()))
+func (t *task) cleanUpAfterUpgrade(ctx context.Context) {
+	s, _ := deploysteps.Settings(host.Look(ctx)) // nothing is marked in a wrong directory
+	err := errors.Join(ignoreMissing(os.Remove(t.oldProgram(ctx))), removeReplaced(s.Dir()))
 	if err != nil {
-		b.Warn("files of an earlier k3s were not deleted: " + err.Error())
+		t.Warn("files of an earlier k3s were not deleted: " + err.Error())
 	}
 }
 
 // replaceK3s puts the new program in place, and lets it unpack itself now and not in a takeover. What runs goes on.
-func (b *board) replaceK3s(ctx context.Context) error {
+func (t *task) replaceK3s(ctx context.Context) error {
 	found := host.Look(ctx)
-	path := b.programOf(ctx, found)
-	s, err := settings(found)
+	path := t.BinaryPath(ctx, found)
+	s, err := deploysteps.Settings(found)
 	if err != nil {
 		return err
 	}
-	if version, _ := versionOf(ctx, path); version != b.Version {
-		now, err := b.awaitVoters(ctx)
+	if version, _ := t.VersionOf(ctx, path); version != t.Version {
+		now, err := t.AwaitQuorum(ctx)
 		if err == nil && now.Role == api.RoleMaster {
 			err = errors.New("it has become the master meanwhile, whose program is replaced last")
 		}
 		if err != nil {
 			return err
 		}
-		m, err := b.takeTurn(ctx)
+		m, err := t.takeTurn(ctx)
 		if err != nil {
 			return err
 		}
-		_, m.Stale = b.runningK3s(ctx)
-		_ = os.Remove(b.oldProgram(ctx)) // of a step that was cut off
-		if err := b.note(m); err != nil {
+		_, m.Stale = t.runningK3s(ctx)
+		_ = os.Remove(t.oldProgram(ctx)) // of a step that was cut off
+		if err := t.note(m); err != nil {
 			return err
 		}
-		if err := os.Link(path, b.oldProgram(ctx)); err != nil {
+		if err := os.Link(path, t.oldProgram(ctx)); err != nil {
 			return err
 		}
 		if err := markReplaced(s.Dir()); err != nil {
 			return err
 		}
-		if err := b.takeFromStore(ctx, path, s.Dir()); err != nil {
+		if err := t.InstallRelease(ctx, t.Version, path, s.Dir(), func() error { return setArchivesAside(s.Dir()) }); err != nil {
 			return err
 		}
 	}
-	if err := importOnce(s.Dir()); err != nil {
+	if err := deploysteps.ImportOnce(s.Dir()); err != nil {
 		return err
 	}
-	_, _ = run(ctx, "env", "K3S_DATA_DIR="+s.Dir(), path, "kubectl", "version", "--client") // else its start does it
+	_, _ = t.Run(ctx, "env", "K3S_DATA_DIR="+s.Dir(), path, "kubectl", "version", "--client") // else its start does it
 	return nil
 }
 
 // rehearseK3s starts the new version on a copy. If that fails the old one comes back, since a failover would fail, too.
-func (b *board) rehearseK3s(ctx context.Context) error {
+func (t *task) rehearseK3s(ctx context.Context) error {
 	var r api.Rehearsal
-	err := b.within(ctx, turnLimit, func() error {
-		done, err := b.agent.Do(ctx, api.Order{Verb: api.VerbRehearse, To: b.cfg.Node, By: b.By})
+	err := t.Within(ctx, turnLimit, func() error {
+		done, err := t.Agent.Do(ctx, api.Order{Verb: api.VerbRehearse, To: t.Config.Node, By: t.By})
 		if err == nil && len(done.Rehearsed) == 1 {
 			r = done.Rehearsed[0]
 		}
@@ -171,20 +174,20 @@ func (b *board) rehearseK3s(ctx context.Context) error {
 		err = errors.New(cmp.Or(r.Error, r.Why+"; --no-rehearsal goes on without this proof"))
 	}
 	found := host.Look(ctx)
-	path := b.programOf(ctx, found)
-	if ctx.Err() == nil && os.Rename(b.oldProgram(ctx), path) == nil {
-		s, _ := settings(found) // replaceK3s has read them
-		return errors.Join(fmt.Errorf("k3s %s has not served a copy of the cluster, so the version of before is back: %w", b.Version, err),
-			durable.Sync(filepath.Dir(path)), restoreArchives(s.Dir()), os.Remove(update.MarkerFile(b.cfg.DataDir)))
+	path := t.BinaryPath(ctx, found)
+	if ctx.Err() == nil && os.Rename(t.oldProgram(ctx), path) == nil {
+		s, _ := deploysteps.Settings(found) // replaceK3s has read them
+		return errors.Join(fmt.Errorf("k3s %s has not served a copy of the cluster, so the version of before is back: %w", t.Version, err),
+			durable.Sync(filepath.Dir(path)), restoreArchives(s.Dir()), os.Remove(update.MarkerFile(t.Config.DataDir)))
 	}
 	return err
 }
 
 // restartK3s restarts the agent of k3s if it is still the old program. Its pods go on.
-func (b *board) restartK3s(ctx context.Context) error {
-	m, err := update.ReadMarker(b.cfg.DataDir)
-	if unit, invocation := b.runningK3s(ctx); m != nil && unit != "" && invocation == m.Stale {
-		return b.restartUnit(ctx, unit)
+func (t *task) restartK3s(ctx context.Context) error {
+	m, err := update.ReadMarker(t.Config.DataDir)
+	if unit, invocation := t.runningK3s(ctx); m != nil && unit != "" && invocation == m.Stale {
+		return t.RestartUnit(ctx, unit)
 	}
 	return err
 }

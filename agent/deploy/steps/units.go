@@ -1,4 +1,4 @@
-package install
+package steps
 
 import (
 	"cmp"
@@ -21,6 +21,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/util/durable"
 )
 
@@ -45,44 +46,44 @@ func uninstallFile(name string) string { return filepath.Join(binDir, name+"-uni
 
 // script fills in one of the two scripts.
 func script(text, name, dataDir string) (string, error) {
-	return strings.NewReplacer("@NAME@", name, "@DATA_DIR@", dataDir).Replace(text), check(plan.Args{DataDir: dataDir})
+	return strings.NewReplacer("@NAME@", name, "@DATA_DIR@", dataDir).Replace(text), plan.Args{DataDir: dataDir}.Validate()
 }
 
 // writeUnits adds the units that the role needs, and gives k3s its settings. It starts nothing.
-func (b *board) writeUnits(ctx context.Context) error {
-	m, err := b.marker()
+func (t *task) writeUnits(ctx context.Context) error {
+	m, err := t.marker()
 	if err != nil {
 		return err
 	}
 	var master api.K3sKeys
-	if b.Role == api.RoleStandby {
-		if master, err = b.keys(ctx, api.ForServer); err != nil {
+	if t.Role == api.RoleStandby {
+		if master, err = t.keys(ctx, api.ForServer); err != nil {
 			return err
 		}
 	}
 	// k3s's uninstaller deletes the server's file, and leaves the drop-in that names it.
-	if dropIn := unitFile(serverName) + ".d/40-config.conf"; !exists(k3s.ServerFile) && strings.Contains(readText(dropIn), k3s.ServerFile) {
-		if err := cmp.Or(os.Remove(dropIn), b.systemd.Reload(ctx)); err != nil {
+	if dropIn := unitFile(serverName) + ".d/40-config.conf"; !step.Exists(k3s.ServerFile) && strings.Contains(step.ReadText(dropIn), k3s.ServerFile) {
+		if err := cmp.Or(os.Remove(dropIn), t.Systemd.Reload(ctx)); err != nil {
 			return err
 		}
 	}
 	found := host.Look(ctx)
-	s, err := settings(found)
+	s, err := Settings(found)
 	if err != nil {
 		return err
 	}
-	dataDir := b.dataDir(s, m)
+	dataDir := t.dataDir(s, m)
 	if found.Agent == nil {
-		err = b.writeUnit(ctx, agentName, k3s.Agent, dataDir, found, nil)
+		err = t.writeUnit(ctx, agentName, k3s.Agent, dataDir, found, nil)
 	}
-	if err == nil && found.Server == nil && b.serves() {
-		err = b.writeUnit(ctx, serverName, k3s.Server, dataDir, found, map[string]string{"K3S_AGENT_TOKEN": master.AgentToken})
+	if err == nil && found.Server == nil && t.serves() {
+		err = t.writeUnit(ctx, serverName, k3s.Server, dataDir, found, map[string]string{"K3S_AGENT_TOKEN": master.AgentToken})
 	}
-	if err := cmp.Or(err, b.systemd.Reload(ctx)); err != nil {
+	if err := cmp.Or(err, t.Systemd.Reload(ctx)); err != nil {
 		return err
 	}
 	found = host.Look(ctx)
-	wishes, err := b.wishes(found, m, dataDir, master)
+	wishes, err := t.wishes(found, m, dataDir, master)
 	if err != nil {
 		return err
 	}
@@ -90,19 +91,19 @@ func (b *board) writeUnits(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("give k3s its settings: %w; docs/k3s.md, \"Settings of k3s\", tells how to do it by hand", err)
 	}
-	return b.write(ctx, changes)
+	return t.write(ctx, changes)
 }
 
-func (b *board) write(ctx context.Context, changes k3s.Plan) error {
+func (t *task) write(ctx context.Context, changes k3s.Plan) error {
 	if _, err := changes.Write("/"); err != nil {
 		return fmt.Errorf("write the settings of k3s: %w", err)
 	}
-	return b.systemd.Reload(ctx)
+	return t.Systemd.Reload(ctx)
 }
 
 // writeUnit writes a unit, with the files that belong to it before it. It is the same node as the unit that is there.
-func (b *board) writeUnit(ctx context.Context, name, command, dataDir string, found detect.Found, env map[string]string) error {
-	line, text := b.programOf(ctx, found)+" "+command, envText(b.proxyForPulls())
+func (t *task) writeUnit(ctx context.Context, name, command, dataDir string, found detect.Found, env map[string]string) error {
+	line, text := t.BinaryPath(ctx, found)+" "+command, envText(t.proxyForPulls())
 	if sibling := cmp.Or(found.Agent, found.Server); sibling != nil {
 		args, inherited := sibling.OfNode()
 		for _, arg := range args {
@@ -135,86 +136,86 @@ func envText(env map[string]string) string {
 }
 
 // proxyForPulls gives the proxy of the download to containerd alone: k3s itself would send the traffic between nodes there.
-func (b *board) proxyForPulls() map[string]string {
-	u, err := url.Parse(b.Source.Proxy)
-	if err != nil || b.Source.Proxy == "" {
+func (t *task) proxyForPulls() map[string]string {
+	u, err := url.Parse(t.Source.Proxy)
+	if err != nil || t.Source.Proxy == "" {
 		return nil
 	}
 	if a, _ := netip.ParseAddr(u.Hostname()); a.IsLoopback() || u.Hostname() == "localhost" { // it is on one board only
 		return nil
 	}
-	return map[string]string{"CONTAINERD_HTTP_PROXY": b.Source.Proxy, "CONTAINERD_HTTPS_PROXY": b.Source.Proxy, "CONTAINERD_NO_PROXY": b.Source.NoProxy}
+	return map[string]string{"CONTAINERD_HTTP_PROXY": t.Source.Proxy, "CONTAINERD_HTTPS_PROXY": t.Source.Proxy, "CONTAINERD_NO_PROXY": t.Source.NoProxy}
 }
 
 // wishes returns the settings that k3s needs for the role.
-func (b *board) wishes(found detect.Found, m *plan.Marker, dataDir string, master api.K3sKeys) (out []k3s.FlagValue, err error) {
+func (t *task) wishes(found detect.Found, m *plan.Marker, dataDir string, master api.K3sKeys) (out []k3s.FlagValue, err error) {
 	wish := func(needed bool, flag, value string) {
 		if needed {
 			out = append(out, k3s.FlagValue{Flag: flag, Value: value})
 		}
 	}
 	agent, server := found.Agent, found.Server
-	if agent == nil || b.serves() && server == nil {
+	if agent == nil || t.serves() && server == nil {
 		return nil, errors.New("systemd does not know the units of k3s that were written: `systemctl status k3s k3s-agent` shows why")
 	}
 	hostname, err := os.Hostname()
-	wish(m.Brought && agent.From("node-name") == "" && b.Name != strings.ToLower(hostname), "node-name", strconv.Quote(b.Name))
-	if err != nil || !b.serves() {
+	wish(m.Brought && agent.From("node-name") == "" && t.Name != strings.ToLower(hostname), "node-name", strconv.Quote(t.Name))
+	if err != nil || !t.serves() {
 		return out, err
 	}
-	n, err := host.Survey(b.cfg.Interface)
-	n, _ = n.Of(b.VIP.Addr())
+	n, err := host.Survey(t.Config.Interface)
+	n, _ = n.Of(t.VIP.Addr())
 	wish(agent.From("node-ip")+server.From("node-ip") == "", "node-ip", n.Own.Addr().String())
 	wish(server.Dir() != dataDir, "data-dir", dataDir)
-	wish(server.Get("https-listen-port") != strconv.Itoa(b.Port), "https-listen-port", strconv.Itoa(b.Port))
-	wish(b.First && b.Pods.IsValid() && server.From("cluster-cidr") == "", "cluster-cidr", b.Pods.String())
-	wish(b.First && b.Services.IsValid() && server.From("service-cidr") == "", "service-cidr", b.Services.String())
+	wish(server.Get("https-listen-port") != strconv.Itoa(t.Port), "https-listen-port", strconv.Itoa(t.Port))
+	wish(t.First && t.Pods.IsValid() && server.From("cluster-cidr") == "", "cluster-cidr", t.Pods.String())
+	wish(t.First && t.Services.IsValid() && server.From("service-cidr") == "", "service-cidr", t.Services.String())
 	var names []string
-	for _, name := range append([]string{b.VIP.Addr().String()}, master.Names...) {
+	for _, name := range append([]string{t.VIP.Addr().String()}, master.Names...) {
 		if len(validation.IsDNS1123Subdomain(name)) == 0 && !slices.Contains(server.All("tls-san"), name) && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
 	wish(len(names) > 0, "tls-san", strings.Join(names, ", "))
 	wish(master.KubeconfigMode != "" && server.From("write-kubeconfig-mode") == "", "write-kubeconfig-mode", strconv.QuoteToASCII(master.KubeconfigMode))
-	wish(true, "advertise-address", b.VIP.Addr().String())
+	wish(true, "advertise-address", t.VIP.Addr().String())
 	return append(out, server.Lacks(master.Settings)...), err
 }
 
 // join lets the agent's unit join at the virtual IP, and starts it unless the server runs here.
-func (b *board) join(ctx context.Context) error {
+func (t *task) join(ctx context.Context) error {
 	found := host.Look(ctx)
 	if found.Agent == nil {
 		return errors.New("it has no unit that runs `k3s agent`: run the command again")
 	}
-	if err := b.pointAtVIP(ctx, found); err != nil {
+	if err := t.pointAtVIP(ctx, found); err != nil {
 		return err
 	}
-	if s, err := b.awaitVoters(ctx); err != nil || host.Look(ctx).Runs || s.Role == api.RoleMaster {
+	if s, err := t.AwaitQuorum(ctx); err != nil || host.Look(ctx).Runs || s.Role == api.RoleMaster {
 		return err
 	}
-	if err := systemctl(ctx, "enable", found.Standby); err != nil {
+	if err := t.Systemctl(ctx, "enable", found.Standby); err != nil {
 		return err
 	}
-	return b.restartUnit(ctx, found.Standby)
+	return t.RestartUnit(ctx, found.Standby)
 }
 
-func (b *board) pointAtVIP(ctx context.Context, found detect.Found) error {
+func (t *task) pointAtVIP(ctx context.Context, found detect.Found) error {
 	was, from, unit := found.Agent.Get("server"), found.Agent.From("server"), found.Standby
 	at, _ := url.Parse(was)
 	byName := at != nil && at.Hostname() != "" && strings.Trim(at.Hostname(), "0123456789.:") != "" // it may lead to the virtual IP
-	want := b.apiURL()
+	want := t.apiURL()
 	if byName {
 		want = was
 	}
-	e, err := b.systemd.Exec(ctx, unit)
+	e, err := t.Systemd.Exec(ctx, unit)
 	if err != nil {
 		return err
 	}
 	// A server that read `server:` in config.yaml would try to join another.
 	inConfig := strings.Contains(from, " line ")
 	if (was == "" || inConfig) && slices.Contains(e.EnvironmentFiles, envFile(unit)) {
-		k, err := b.keys(ctx, api.ForNode)
+		k, err := t.keys(ctx, api.ForNode)
 		if err != nil {
 			return err
 		}
@@ -224,7 +225,7 @@ func (b *board) pointAtVIP(ctx context.Context, found detect.Found) error {
 		if inConfig {
 			changes, err := k3s.Without("/", "server", "token", "token-file")
 			if err == nil {
-				err = b.write(ctx, changes)
+				err = t.write(ctx, changes)
 			}
 			if err != nil {
 				return err
@@ -234,11 +235,11 @@ func (b *board) pointAtVIP(ctx context.Context, found detect.Found) error {
 		dropIns, _ := filepath.Glob(filepath.Join(host.UnitDir, unit+".d", "*.conf"))
 		changes := k3s.Plan{Files: map[string][]byte{}}
 		for _, path := range slices.Concat(e.EnvironmentFiles, dropIns, []string{filepath.Join(host.UnitDir, unit)}) {
-			if text := readText(path); strings.Contains(text, was) {
+			if text := step.ReadText(path); strings.Contains(text, was) {
 				changes.Files[path] = []byte(strings.ReplaceAll(text, was, want))
 			}
 		}
-		if err := b.write(ctx, changes); err != nil {
+		if err := t.write(ctx, changes); err != nil {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-package turns
+package plan
 
 import (
 	"fmt"
@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/deploy/plan"
+	deployplan "relevo.dev/relevo/agent/deploy/plan"
 )
 
 const old, next = "v1.35.9+k3s1", "v1.36.10+k3s1"
@@ -44,7 +44,7 @@ func TestPlans(t *testing.T) {
 		return Update(shelf(change), api.UpdateSpec{}, time.Time{})
 	}
 	upgrade := func(version string, change func(a, b, c, d *Board)) api.Job {
-		return Upgrade(shelf(change), api.UpdateSpec{}, api.K3sSource{}, plan.Release{Version: version}, "")
+		return Upgrade(shelf(change), api.UpdateSpec{}, api.K3sSource{}, deployplan.Release{Version: version}, "")
 	}
 	renewal := func(change func(a, b, c, d *Board)) api.Job { return Renewal(shelf(change)) }
 	late := time.Unix(1e9, 0).Add(renewAlone - 1)

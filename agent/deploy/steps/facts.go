@@ -1,4 +1,4 @@
-package install
+package steps
 
 import (
 	"cmp"
@@ -28,6 +28,7 @@ import (
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/deploy/release"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/avahi/lan"
 	"relevo.dev/relevo/health/storage"
@@ -37,37 +38,24 @@ import (
 // others has a folder of each Kubernetes that package detect does not know.
 var others = [][2]string{{"/var/lib/rancher/rke2", "RKE2"}, {"/var/lib/k0s", "k0s"}, {"/var/snap/microk8s", "MicroK8s"}}
 
-func (b *board) facts(ctx context.Context) (f plan.Facts, err error) {
-	if f.Marker, err = deploy.ReadMarker(b.cfg.DataDir); err != nil {
+func (t *task) facts(ctx context.Context) (f plan.Facts, err error) {
+	if f.Marker, err = deploy.ReadMarker(t.Config.DataDir); err != nil {
 		return f, err
 	}
-	if stored := release.Versions(release.Store(b.cfg.DataDir)); len(stored) > 0 {
+	if stored := release.Versions(release.Store(t.Config.DataDir)); len(stored) > 0 {
 		f.Stored = release.Version(stored[len(stored)-1])
 	}
-	b.describeK3s(ctx, &f)
-	return f, b.describeHost(&f)
+	t.Describe(ctx, &f)
+	return f, t.describeHost(&f)
 }
 
-func readText(path string) string {
-	text, _ := os.ReadFile(path) // what is not there says nothing
-	return string(text)
-}
-
-func machine() string {
-	var u unix.Utsname
-	_ = unix.Uname(&u) // it fails only for a wrong pointer
-	return unix.ByteSliceToString(u.Machine[:])
-}
-
-func bootID() string { return strings.TrimSpace(readText("/proc/sys/kernel/random/boot_id")) }
-
-func (b *board) describeHost(f *plan.Facts) error {
-	f.Machine, f.Boot, f.Free, f.Cgroup = machine(), bootID(), release.Free(f.DataDir), cgroup("/")
-	if _, err := fmt.Sscanf(readText("/proc/meminfo"), "MemTotal: %d", &f.Memory); err != nil {
+func (t *task) describeHost(f *plan.Facts) error {
+	f.Machine, f.Boot, f.Free, f.Cgroup = step.Machine(), t.BootID(), release.Free(f.DataDir), cgroup("/")
+	if _, err := fmt.Sscanf(step.ReadText("/proc/meminfo"), "MemTotal: %d", &f.Memory); err != nil {
 		return fmt.Errorf("read /proc/meminfo: %w", err)
 	}
 	f.Memory <<= 10
-	for _, dir := range []string{f.DataDir, binDir, host.UnitDir, b.cfg.DataDir} {
+	for _, dir := range []string{f.DataDir, binDir, host.UnitDir, t.Config.DataDir} {
 		if kind, _ := storage.InMemory("/", dir); kind != "" {
 			f.Volatile = fmt.Sprintf("%s lies in memory (%s), and would be gone after a boot", dir, kind)
 		} else if errors.Is(unix.Access(cmp.Or(storage.Under(dir).Point, "/"), unix.W_OK), unix.EROFS) {
@@ -78,7 +66,7 @@ func (b *board) describeHost(f *plan.Facts) error {
 		f.Early = time.Until(program.ModTime()) > 24*time.Hour
 	}
 	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
-		f.Ports = append(f.Ports, listening(table, readText("/proc/net/"+table))...)
+		f.Ports = append(f.Ports, listening(table, step.ReadText("/proc/net/"+table))...)
 	}
 	slices.Sort(f.Ports)
 	f.Ports = slices.Compact(f.Ports)
@@ -86,7 +74,7 @@ func (b *board) describeHost(f *plan.Facts) error {
 	if err != nil {
 		return err
 	}
-	n, err := host.Survey(b.cfg.Interface)
+	n, err := host.Survey(t.Config.Interface)
 	for _, x := range append([]detect.Network{n}, n.Beside...) {
 		f.Networks = append(f.Networks, x.Own)
 	}
@@ -111,28 +99,28 @@ func listening(table, text string) (ports []int) {
 	return ports
 }
 
-// settings returns those of a host's server and agent. Without a unit they are what a new one would read: people write
+// Settings returns those of a host's server and agent. Without a unit they are what a new one would read: people write
 // config.yaml before they install k3s.
-func settings(found detect.Found) (*k3s.Settings, error) {
+func Settings(found detect.Found) (*k3s.Settings, error) {
 	if s := cmp.Or(found.Server, found.Agent); s != nil {
 		return s, nil
 	}
 	return k3s.Read("/", systemd.Exec{Path: program, Args: []string{k3s.Server}})
 }
 
-// programOf returns the k3s that the units of this host run, or would.
-func (b *board) programOf(ctx context.Context, found detect.Found) string {
+// BinaryPath returns the k3s that the units of this host run, or would.
+func (k K3s) BinaryPath(ctx context.Context, found detect.Found) string {
 	for _, unit := range append(slices.Clone(found.Units), found.Standby) {
-		if e, _ := b.systemd.Exec(ctx, unit); filepath.Base(e.Path) == "k3s" {
+		if e, _ := k.Systemd.Exec(ctx, unit); filepath.Base(e.Path) == "k3s" {
 			return e.Path
 		}
 	}
 	return program
 }
 
-// versionOf runs a k3s, which also shows that it fits this processor. k3s begins its answer with the name of its file.
-func versionOf(ctx context.Context, path string) (string, error) {
-	out, err := run(ctx, path, "--version")
+// VersionOf runs a k3s, which also shows that it fits this processor. k3s begins its answer with the name of its file.
+func (k K3s) VersionOf(ctx context.Context, path string) (string, error) {
+	out, err := k.Run(ctx, path, "--version")
 	for line := range strings.Lines(out) {
 		if f := strings.Fields(line); len(f) > 2 && f[1] == "version" && (f[0] == filepath.Base(path) || strings.HasPrefix(f[0], "k3s")) {
 			return f[2], nil
@@ -141,27 +129,27 @@ func versionOf(ctx context.Context, path string) (string, error) {
 	return "", cmp.Or(err, fmt.Errorf("`%s --version` prints no version of k3s, but %.80q", path, out))
 }
 
-func (b *board) describeK3s(ctx context.Context, f *plan.Facts) {
+func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 	found := host.Look(ctx)
-	s, err := settings(found)
+	s, err := Settings(found)
 	f.DataDir, f.Port, f.Told = s.Dir(), cmp.Or(found.Port, 6443), found.Told
-	f.ServerUnit, f.AgentUnit, f.Password = found.Server != nil, found.Agent != nil, exists("/etc/rancher/node/password")
-	if c := b.cfg.Candidate; c != nil {
+	f.ServerUnit, f.AgentUnit, f.Password = found.Server != nil, found.Agent != nil, step.Exists("/etc/rancher/node/password")
+	if c := k.Config.Candidate; c != nil {
 		if f.Candidate = true; c.VIP != nil {
 			f.VIP, f.Port = c.VIP.Address, c.VIP.Port
 		}
 	} else if port, err := strconv.Atoi(s.Get("https-listen-port")); err == nil && found.Agent == nil {
 		f.Port = port
 	}
-	if datastore, _ := s.Datastore(); f.Marker.Half() && f.Marker.Brought && !exists(datastore) {
+	if datastore, _ := s.Datastore(); f.Marker.Half() && f.Marker.Brought && !step.Exists(datastore) {
 		// A server that an earlier run has started, and that exits before it has made a cluster, is started again.
 		found.Runs, found.Problem = false, ""
 	}
-	if f.Other = b.other(found, err); f.Other != "" {
+	if f.Other = k.other(found, err); f.Other != "" {
 		return
 	}
-	if path := b.programOf(ctx, found); exists(path) {
-		if f.Version, err = versionOf(ctx, path); err != nil {
+	if path := k.BinaryPath(ctx, found); step.Exists(path) {
+		if f.Version, err = k.VersionOf(ctx, path); err != nil {
 			f.Other = "a k3s that does not run (" + err.Error() + ")"
 		}
 	}
@@ -170,13 +158,13 @@ func (b *board) describeK3s(ctx context.Context, f *plan.Facts) {
 	if f.Name = strings.ToLower(node.Get("node-name")); f.Name == "" {
 		f.Name = strings.ToLower(hostname)
 		if found.Kind == detect.Nothing || f.Marker.Half() && f.Marker.Brought {
-			f.Name = b.cfg.Node // which is unique, as the host name of a Pi seldom is
+			f.Name = k.Config.Node // which is unique, as the host name of a Pi seldom is
 		}
 	}
 	if at, err := url.Parse(node.Get("server")); err == nil {
 		f.Joins = at.Hostname()
 	}
-	f.Server = found.Runs || exists(filepath.Join(f.DataDir, "server", "db"))
+	f.Server = found.Runs || step.Exists(filepath.Join(f.DataDir, "server", "db"))
 	if f.CA = digestOfCA(filepath.Join(f.DataDir, "agent", "server-ca.crt")); f.Server {
 		f.CA = cmp.Or(digestOfCA(filepath.Join(f.DataDir, "server", "tls", "server-ca.crt")), f.CA)
 	}
@@ -192,13 +180,13 @@ func (b *board) describeK3s(ctx context.Context, f *plan.Facts) {
 }
 
 // other describes a Kubernetes here that no deployment can work with; "" = there is none.
-func (b *board) other(found detect.Found, unreadable error) string {
+func (k K3s) other(found detect.Found, unreadable error) string {
 	for _, o := range others {
-		if exists(o[0]) {
+		if step.Exists(o[0]) {
 			return o[1]
 		}
 	}
-	switch c := b.cfg.Candidate; {
+	switch c := k.Config.Candidate; {
 	case unreadable != nil:
 		return "settings of k3s that cannot be read (" + strings.ReplaceAll(unreadable.Error(), "\n", "; ") + ")"
 	case found.Kind != detect.Nothing && found.Server == nil && found.Agent == nil:
@@ -223,7 +211,7 @@ func noServer(s *k3s.Settings) string {
 }
 
 func digestOfCA(path string) string {
-	block, _ := pem.Decode([]byte(readText(path)))
+	block, _ := pem.Decode([]byte(step.ReadText(path)))
 	if block == nil {
 		return ""
 	}
@@ -277,12 +265,12 @@ func askAPI(ctx context.Context, dataDir string, port int) (*plan.APIFacts, erro
 }
 
 // freeAddress returns the virtual IP: the wanted one if nobody has it, or else one that is free.
-func (b *board) freeAddress(ctx context.Context) (none netip.Prefix, err error) {
-	n, err := host.Survey(b.cfg.Interface)
+func (t *task) freeAddress(ctx context.Context) (none netip.Prefix, err error) {
+	n, err := host.Survey(t.Config.Interface)
 	if err != nil {
 		return none, err
 	}
-	s, err := b.agent.Status(ctx)
+	s, err := t.Agent.Status(ctx)
 	if err != nil {
 		return none, err
 	}
@@ -295,8 +283,8 @@ func (b *board) freeAddress(ctx context.Context) (none netip.Prefix, err error) 
 		at, _ := n.Of(a)
 		return host.WhoHas(ctx, at.Interface, a)
 	}
-	a, err := netip.ParseAddr(b.Wanted)
-	if b.Wanted == "" {
+	a, err := netip.ParseAddr(t.Wanted)
+	if t.Wanted == "" {
 		a, err = n.Free(ctx, owner)
 	} else if vip, has := n.Adopted(a); has {
 		return vip, nil

@@ -1,4 +1,4 @@
-package install
+package steps
 
 // An upgrade of k3s replaces the binary, the image archive, and the directory into which the binary unpacks itself.
 // They are kept while a rollback or a running pod needs them, and no longer.
@@ -13,6 +13,7 @@ import (
 
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/deploy/release"
+	"relevo.dev/relevo/agent/jobs/step"
 )
 
 const (
@@ -24,13 +25,13 @@ const (
 
 // archivePaths returns the paths that the image archive of a release may have.
 func archivePaths(dataDir string) (paths []string) {
-	for _, name := range release.ArchOf(machine()).Images() {
+	for _, name := range release.ArchOf(step.Machine()).Images() {
 		paths = append(paths, filepath.Join(k3s.ImagesDir(dataDir), name))
 	}
 	return paths
 }
 
-func isSetAside(path string) bool { return exists(path + replacedSuffix) }
+func isSetAside(path string) bool { return step.Exists(path + replacedSuffix) }
 
 func ignoreMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
@@ -86,7 +87,7 @@ func removeReplaced(dataDir string) error {
 	entries, _ := os.ReadDir(data) // a host without k3s has none
 	for _, entry := range entries {
 		dir := filepath.Join(data, entry.Name())
-		if !entry.IsDir() || !exists(filepath.Join(dir, replacedMark)) {
+		if !entry.IsDir() || !step.Exists(filepath.Join(dir, replacedMark)) {
 			continue
 		}
 		if linksInto(entry.Name(), data+"/current", data+"/cni/*", "/opt/cni/bin", "/opt/cni/bin/*", "/proc/[0-9]*/exe") {

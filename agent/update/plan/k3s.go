@@ -1,4 +1,4 @@
-package turns
+package plan
 
 import (
 	"cmp"
@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/deploy/plan"
+	deployplan "relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/deploy/release"
 )
 
@@ -91,7 +91,7 @@ func (c Cluster) noUpgrade(version string) string {
 
 // Upgrade plans the way to a release of k3s, or what is left of it. No kubelet may be newer than its API server, so agents
 // restart only when the new server runs. why is the reason if the release was not found.
-func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to plan.Release, why string) api.Job {
+func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to deployplan.Release, why string) api.Job {
 	j, boards := c.begin(api.VerbUpgrade, "")
 	if why = cmp.Or(c.noUpgrade(to.Version), why); why != "" {
 		j.Obstacles = append(j.Obstacles, why)
@@ -103,9 +103,7 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to plan.Relea
 		return j.Seal()
 	}
 	j.Version = to.Version
-	args := func(b Board) Args {
-		return Args{Args: plan.Args{Version: to.Version, Giver: c.Here, Name: b.Name}}
-	}
+	args := func(b Board) Args { return Args{Name: b.Name, Version: to.Version} }
 	boards = slices.DeleteFunc(boards, func(b Board) bool { return b.K3s == "" || b.K3s == to.Version && !b.Unfinished })
 	moves := c.Serves() != to.Version
 	if len(boards) == 0 {
@@ -119,7 +117,7 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to plan.Relea
 	}
 	if arches := c.Arches(to.Version); len(arches) > 0 {
 		j.From = to.From
-		j.Add(c.Here, plan.Args{Version: to.Version, Source: source, Arches: arches}, plan.Download)
+		j.Add(c.Here, deployplan.Args{Version: to.Version, Source: source, Arches: arches}, deployplan.Download)
 		for _, arch := range to.NoImages {
 			j.Warnings = append(j.Warnings, "the release has no images for "+string(arch)+" there, so these boards pull them from the internet")
 		}
@@ -127,7 +125,7 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to plan.Relea
 	j.Next()
 	for _, b := range boards {
 		if b.K3s != to.Version {
-			j.Add(b.Node, args(b), plan.Fetch)
+			j.Add(b.Node, deployplan.Args{Version: to.Version, Giver: c.Here}, deployplan.Fetch)
 		}
 	}
 	if moves {
@@ -140,7 +138,7 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to plan.Relea
 			}
 		}
 		j.Next()
-		j.Add(standbys[0].Node, args(standbys[0]), plan.Switchover)
+		j.Add(standbys[0].Node, args(standbys[0]), deployplan.Switchover)
 		if !slices.ContainsFunc(boards, func(b Board) bool { return b.Node == standbys[0].Node }) {
 			boards = append(boards, standbys[0])
 		}
@@ -148,12 +146,12 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to plan.Relea
 	slices.Reverse(boards) // the old master first: until it has the new program it cannot take over
 	for _, b := range boards {
 		j.Next()
-		j.Add(b.Node, args(b), Replace, Restart, plan.Node, Check)
+		j.Add(b.Node, args(b), Replace, Restart, deployplan.Node, Check)
 	}
 	j.Next()
 	for _, b := range j.Boards {
 		if b.Node == c.Here || slices.ContainsFunc(boards, func(o Board) bool { return o.Node == b.Node }) {
-			j.Add(b.Node, Args{}, plan.Finish)
+			j.Add(b.Node, Args{}, deployplan.Finish)
 		}
 	}
 	return j.Seal()

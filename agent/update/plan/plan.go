@@ -1,6 +1,6 @@
-// Package turns decides in which order boards are updated, restarted or given a newer k3s, and with which steps. It has
+// Package plan decides in which order boards are updated, restarted or given a newer k3s, and with which steps. It has
 // no I/O and no clock.
-package turns
+package plan
 
 import (
 	"cmp"
@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/deploy/plan"
+	deployplan "relevo.dev/relevo/agent/deploy/plan"
+	"relevo.dev/relevo/agent/jobs"
 )
 
 // The steps. Each looks on its board whether it has something to do, since the plan knows only old lists of packages.
@@ -18,7 +19,7 @@ const (
 	AskFacts = "update-facts"
 	Fetch    = "update-fetch"   // refreshes the lists, and downloads
 	Install  = "update-install" // installs
-	Reboot   = "update-reboot"  // restarts the board, if a package asks for it or Turn.Reboot does
+	Reboot   = "update-reboot"  // restarts the board, if a package asks for it or Args.Force does
 	Renew    = "update-renew"   // restarts k3s for new certificates
 	Check    = "update-check"   // waits until the board is as it was
 
@@ -28,20 +29,19 @@ const (
 	Restart  = "k3s-restart"
 )
 
-// Turn holds the arguments that these steps have beside those of a deployment.
-type Turn struct {
-	Packages bool          `json:"packages,omitempty"` // AskFacts: ask apt
-	Reboot   bool          `json:"reboot,omitempty"`
-	Urgent   bool          `json:"urgent,omitempty"` // the board stays on, so it waits for no missing voter or standby
-	Evict    time.Duration `json:"evict,omitempty"`
-	Until    time.Time     `json:"until,omitzero"` // no board begins later
+// Args holds the arguments of these steps.
+type Args struct {
+	Name      string        `json:"name,omitempty"`     // of the host's Node
+	Version   string        `json:"version,omitempty"`  // of k3s
+	Packages  bool          `json:"packages,omitempty"` // AskFacts: query apt
+	Force     bool          `json:"reboot,omitempty"`   // reboot even if no package requires it
+	Urgent    bool          `json:"urgent,omitempty"`   // the host stays on, so it waits for no missing voter or standby
+	Evict     time.Duration `json:"evict,omitempty"`
+	WindowEnd time.Time     `json:"until,omitzero"` // no host begins its turn later
 }
 
-// Args holds all arguments of a step.
-type Args struct {
-	plan.Args
-	Turn
-}
+// Validate refuses arguments that would mean something else in a path.
+func (a Args) Validate() error { return deployplan.Args{Name: a.Name}.Validate() }
 
 // Facts is what a board tells.
 type Facts struct {
@@ -97,8 +97,8 @@ func (c Cluster) inOrder() []Board {
 }
 
 // begin lists the boards that are meant, and what speaks against the work. "" means all.
-func (c Cluster) begin(verb api.Verb, only string) (j *plan.Builder, boards []Board) {
-	j = &plan.Builder{Job: api.Job{Verb: verb}}
+func (c Cluster) begin(verb api.Verb, only string) (j *jobs.Builder, boards []Board) {
+	j = deployplan.NewBuilder(api.Job{Verb: verb})
 	voters := 0
 	for _, b := range c.inOrder() {
 		if b.Voter {
@@ -152,7 +152,7 @@ func Update(c Cluster, spec api.UpdateSpec, until time.Time) api.Job {
 		}
 	}
 	for _, b := range boards {
-		args := Args{Args: plan.Args{Name: b.Name}, Turn: Turn{Evict: evict(spec), Until: until}}
+		args := Args{Name: b.Name, Evict: evict(spec), WindowEnd: until}
 		if j.Next(); b.NoApt == "" {
 			j.Add(b.Node, args, Install)
 		}
@@ -180,7 +180,7 @@ func Renewal(c Cluster) api.Job {
 	for _, b := range boards {
 		if due(b) {
 			j.Next()
-			j.Add(b.Node, Args{Args: plan.Args{Name: b.Name}, Turn: Turn{Urgent: true}}, Renew, Check)
+			j.Add(b.Node, Args{Name: b.Name, Urgent: true}, Renew, Check)
 		}
 	}
 	return j.Seal()
@@ -196,7 +196,7 @@ func Reboots(c Cluster, spec api.UpdateSpec, only string) api.Job {
 	}
 	for _, b := range boards {
 		j.Next()
-		j.Add(b.Node, Args{Args: plan.Args{Name: b.Name}, Turn: Turn{Reboot: true, Evict: evict(spec)}}, Reboot, Check)
+		j.Add(b.Node, Args{Name: b.Name, Force: true, Evict: evict(spec)}, Reboot, Check)
 	}
 	return j.Seal()
 }

@@ -1,4 +1,4 @@
-package install
+package steps
 
 import (
 	"context"
@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/deploy/plan"
+	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
 )
@@ -56,10 +56,10 @@ func withMemoryCgroup(text []byte) ([]byte, error) {
 }
 
 // turnCgroupOn edits cmdline.txt and boots. The step is given again after the boot, and ends then.
-func (b *board) turnCgroupOn(ctx context.Context) error {
+func (t *task) turnCgroupOn(ctx context.Context) error {
 	switch state := cgroup("/"); {
 	case state == plan.CgroupOK:
-		_, err := b.awaitVoters(ctx)
+		_, err := t.AwaitQuorum(ctx)
 		return err
 	case state != plan.CgroupOff:
 		return errors.New("it has no memory cgroup, and no cmdline.txt that could turn it on: boot it with cgroup_enable=memory")
@@ -69,19 +69,19 @@ func (b *board) turnCgroupOn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !changed && b.Boot != bootID() {
+	if !changed && t.Boot != t.BootID() {
 		return fmt.Errorf("the host has booted with cgroup_enable=memory in %s, and still has no memory cgroup: compare that with /proc/cmdline, since the boot loader may read another file", strings.Join(paths, " and "))
 	}
-	if err := b.until(ctx, func() error { return b.mayBoot(ctx) }); err != nil {
+	if err := t.Until(ctx, func() error { return t.CanReboot(ctx) }); err != nil {
 		return err
 	}
-	return b.restart(ctx)
+	return t.Reboot(ctx)
 }
 
 // editCmdlines turns the memory cgroup on in each file, and keeps the old one beside it.
 func editCmdlines(paths []string) (changed bool, err error) {
 	for _, path := range paths {
-		old := readText(path)
+		old := step.ReadText(path)
 		text, err := withMemoryCgroup([]byte(old))
 		if err != nil {
 			return changed, fmt.Errorf("add cgroup_enable=memory to %s: %w", path, err)
@@ -98,26 +98,4 @@ func editCmdlines(paths []string) (changed bool, err error) {
 		changed = true
 	}
 	return changed, nil
-}
-
-// restart reboots this board, and returns only if that fails.
-func (b *board) restart(ctx context.Context) error {
-	b.Note("it restarts")
-	if err := b.Away(ctx); err != nil {
-		return err
-	}
-	if err := systemctl(ctx, "reboot"); err != nil {
-		return err
-	}
-	<-ctx.Done()
-	return errors.New("it has not restarted: `systemd-inhibit --list` there shows what holds it")
-}
-
-// mayBoot refuses while a master needs this board's vote.
-func (b *board) mayBoot(ctx context.Context) error {
-	s, err := b.status(ctx)
-	if err != nil || s.Master == nil || s.Role == api.RoleMember || s.Reserve || s.Quorum.Online-1 > s.Quorum.Voters/2 {
-		return err
-	}
-	return fmt.Errorf("it does not restart while the master needs its vote: %d of %d voters are there; switch the others on, or join another board", s.Quorum.Online, s.Quorum.Voters)
 }

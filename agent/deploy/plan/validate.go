@@ -1,0 +1,32 @@
+package plan
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"relevo.dev/relevo/agent/deploy/release"
+)
+
+// Validate refuses arguments that would mean something else in a path, a unit or a script.
+func (a Args) Validate() error {
+	const plain = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789/._-"
+	dir := a.DataDir
+	switch {
+	case a.Name != "" && len(validation.IsDNS1123Subdomain(a.Name)) > 0:
+		return fmt.Errorf("%.70q is no name of a Node", a.Name)
+	case dir != "" && (!filepath.IsAbs(dir) || filepath.Clean(dir) != dir || dir == "/" || strings.Trim(dir, plain) != ""):
+		return fmt.Errorf("%.70q is no plain path of a data directory", dir)
+	case a.Port < 0 || a.Port > 65535 || a.VIP.IsValid() && !a.VIP.Addr().Is4():
+		return fmt.Errorf("invalid API address %s:%d", a.VIP.Addr(), a.Port)
+	case slices.ContainsFunc(a.Arches, func(x release.Arch) bool { return !slices.Contains(release.Arches, x) }):
+		return errors.New("an architecture is unknown")
+	case a.Source.From != "" && !release.IsURL(a.Source.From) && !filepath.IsAbs(a.Source.From):
+		return fmt.Errorf("%.70q is neither a URL nor the whole path of a folder", a.Source.From)
+	}
+	return nil
+}

@@ -1,0 +1,148 @@
+package step
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/systemd"
+)
+
+// Time limits of steps. They allow for a slow SD card and a slow network.
+const (
+	Quick    = 5 * time.Minute
+	Slow     = 20 * time.Minute
+	Transfer = api.StreamLimit
+	Query    = 90 * time.Second
+)
+
+// Agent is the part of [api.Client] that steps use.
+type Agent interface {
+	Status(ctx context.Context) (api.Status, error)
+	Members(ctx context.Context) (api.Members, error)
+	Apps(ctx context.Context) (api.Apps, error)
+	K3sKeys(ctx context.Context, purpose string) (api.K3sKeys, error)
+	Do(ctx context.Context, o api.Order) (api.Done, error)
+	Stream(ctx context.Context, path string, q url.Values, body io.Reader) (io.ReadCloser, error)
+}
+
+// Systemd is the part of [systemd.Manager] that steps use.
+type Systemd interface {
+	State(ctx context.Context, unit string) (systemd.State, error)
+	Exec(ctx context.Context, unit string) (systemd.Exec, error)
+	Stop(ctx context.Context, unit string) error
+	Reload(ctx context.Context) error
+}
+
+// Host is the local host during one step.
+type Host struct {
+	*Report
+	Config  *config.Config
+	Agent   Agent
+	Systemd Systemd
+	// Run runs a command. It returns the combined output, also if the command fails.
+	Run func(ctx context.Context, name string, args ...string) (string, error)
+	// Root is the prefix of system paths. It is empty outside tests.
+	Root string
+}
+
+// Opener gives a step its [Host] for the duration of do.
+type Opener func(r *Report, do func(*Host) (any, error)) (any, error)
+
+// Local is the [Opener] of the real host.
+func Local(r *Report, do func(*Host) (any, error)) (any, error) {
+	for _, name := range []string{"https_proxy", "HTTPS_PROXY", "http_proxy", "HTTP_PROXY"} {
+		os.Unsetenv(name) // the proxy is for downloads, and cannot reach the API server
+	}
+	cfg, err := config.Load(config.DefaultPath)
+	if err != nil {
+		return nil, err
+	}
+	agent := api.NewClient(cfg.Socket)
+	defer agent.Close()
+	manager := systemd.NewManager()
+	defer manager.Close()
+	return do(&Host{Report: r, Config: cfg, Agent: agent, Systemd: manager, Run: RunCommand})
+}
+
+// Decode parses and validates the arguments of a step, which come from another member.
+func Decode(raw json.RawMessage, args interface{ Validate() error }) error {
+	err := json.Unmarshal(raw, args)
+	if err == nil {
+		err = args.Validate()
+	}
+	if err != nil {
+		return fmt.Errorf("the step is not understood: %w; upgrade relevo on all hosts to the same version", err)
+	}
+	return nil
+}
+
+// RunCommand is [Host.Run] on a real host. Its error has the last line of the output.
+func RunCommand(ctx context.Context, name string, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Env = append(os.Environ(), "LC_ALL=C")
+	cmd.WaitDelay = time.Second
+	out, err := cmd.CombinedOutput()
+	text := strings.TrimSpace(string(out))
+	if err != nil {
+		lastLine := text[strings.LastIndex(text, "\n")+1:]
+		return text, fmt.Errorf("%s %s: %w: %.300s", filepath.Base(name), args[0], err, lastLine)
+	}
+	return text, nil
+}
+
+// Systemctl runs systemctl.
+func (h *Host) Systemctl(ctx context.Context, args ...string) error {
+	_, err := h.Run(ctx, "systemctl", args...)
+	return err
+}
+
+// Until repeats a check until it passes, and shows its error as the step's progress meanwhile.
+func (r *Report) Until(ctx context.Context, check func() error) error { return r.Within(ctx, 0, check) }
+
+// Within is [Report.Until] with a timeout; see [wait.Retry].
+func (r *Report) Within(ctx context.Context, timeout time.Duration, check func() error) error {
+	return wait.Retry(ctx, timeout, func() error {
+		err := check()
+		if err != nil && !wait.IsPermanent(err) && ctx.Err() == nil {
+			r.Note(err.Error())
+		}
+		return err
+	})
+}
+
+// BootID returns the kernel's ID of the current boot.
+func (h *Host) BootID() string {
+	return strings.TrimSpace(ReadText(h.Root + "/proc/sys/kernel/random/boot_id"))
+}
+
+// Machine returns the architecture, as `uname -m` does.
+func Machine() string {
+	var u unix.Utsname
+	_ = unix.Uname(&u) // it fails only for an invalid pointer
+	return unix.ByteSliceToString(u.Machine[:])
+}
+
+// Exists reports whether a path exists. It does not follow a symbolic link.
+func Exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// ReadText returns the content of a file, or "" if it cannot be read.
+func ReadText(path string) string {
+	text, _ := os.ReadFile(path)
+	return string(text)
+}
