@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -110,23 +109,14 @@ func (r *configTests) try(ctx context.Context, path string, args, env []string) 
 	return string(out.text) + "\n" + string(log.text), err
 }
 
-var (
-	fatalPattern = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`level=fatal msg=("(?:[^"\\]|\\.){1,400}"|\S{1,400})`)
-	})
-	unknownFlagPattern = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`Unknown flag -*([\w-]{1,60}) found in config.yaml, skipping`)
-	})
-)
+var unknownFlagPattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`Unknown flag -*([\w-]{1,60}) found in config.yaml, skipping`)
+})
 
 // findingsIn reads the output of k3s. place tells where a setting is.
 func findingsIn(unit, text string, failed bool, place func(flag string) string) (out []Obstacle) {
-	if m := fatalPattern().FindStringSubmatch(text); failed && m != nil {
-		why, err := strconv.Unquote(m[1])
-		if err != nil {
-			why = m[1]
-		}
-		return []Obstacle{{Blocks: true, What: unit + " would not start. k3s says: " + why, Do: "correct its configuration: `systemctl cat " + unit + "` shows its arguments and files"}}
+	if why := k3s.FatalMessage(text); failed && why != "" {
+		return []Obstacle{{Blocks: true, What: fmt.Sprintf("%s would not start. k3s says: %.400s", unit, why), Do: "correct its configuration: `systemctl cat " + unit + "` shows its arguments and files"}}
 	}
 	for _, m := range unknownFlagPattern().FindAllStringSubmatch(text, 8) {
 		out = append(out, Obstacle{What: unit + ": k3s does not know the setting " + m[1] + " (" + place(m[1]) + "), and ignores it", Do: "correct the name in the configuration file, or remove the line"})

@@ -67,7 +67,7 @@ case "$1 $2" in
 esac
 `)
 	t.Setenv("NOTIFY_SOCKET", "relevo's own")
-	want := "k3s.service would not start. k3s says: " + filepath.Join(h.dir, "etc/config.yaml") + ", "
+	want := "k3s.service would not start. k3s says: " + filepath.Join(h.dir, "etc/config.yaml") + ","
 	if _, err := exec.LookPath("sh"); err != nil {
 		t.Skip(err)
 	}

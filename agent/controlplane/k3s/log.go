@@ -7,12 +7,16 @@ import (
 	"sync"
 )
 
+var fatalPattern = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`level=fatal msg=("(?:[^"\\\n]|\\.)*"|[^"\n].*)`)
+})
+
 // failurePatterns match the lines that explain a failure, the most telling kind first. The group is the message.
 var failurePatterns = sync.OnceValue(func() []*regexp.Regexp {
 	return []*regexp.Regexp{
 		// When one component fails, k3s logs this and stops the others, which then report errors of their own.
 		regexp.MustCompile(`(?m)level=error msg=("Shutdown request received: .*")$`),
-		regexp.MustCompile(`(?m)level=fatal msg=(.+)$`),
+		fatalPattern(),
 		regexp.MustCompile(`(?m)^((?:panic|fatal error|Error): .+)$`),
 		regexp.MustCompile(`(?m)^F\d{4} [^\]\n]*\] (.+)$`),
 		// systemd reports what k3s could not.
@@ -27,15 +31,26 @@ var failurePatterns = sync.OnceValue(func() []*regexp.Regexp {
 // none. That is seldom the last line, since k3s goes on logging while it shuts down.
 func Failure(journal string) string {
 	for _, pattern := range failurePatterns() {
-		matches := pattern.FindAllStringSubmatch(journal, -1)
-		if matches == nil {
-			continue
+		if message := lastMessage(pattern, journal); message != "" {
+			return message
 		}
-		message := unquoted(matches[len(matches)-1][1])
-		message = unquoted(strings.TrimPrefix(message, "Shutdown request received: "))
-		return strings.Join(strings.Fields(strings.TrimPrefix(message, "Error: ")), " ")
 	}
 	return ""
+}
+
+// FatalMessage returns the last message that k3s has logged as fatal; "" = there is none. Unlike [Failure] it ignores
+// crashes and errors, which do not prove that k3s refuses its settings.
+func FatalMessage(log string) string { return lastMessage(fatalPattern(), log) }
+
+// lastMessage returns the message of the last match, on one line.
+func lastMessage(pattern *regexp.Regexp, log string) string {
+	matches := pattern.FindAllStringSubmatch(log, -1)
+	if matches == nil {
+		return ""
+	}
+	message := unquoted(matches[len(matches)-1][1])
+	message = unquoted(strings.TrimPrefix(message, "Shutdown request received: "))
+	return strings.Join(strings.Fields(strings.TrimPrefix(message, "Error: ")), " ")
 }
 
 func unquoted(text string) string {

@@ -36,6 +36,18 @@ func TestFailure(t *testing.T) {
 	}
 }
 
+func TestFatalMessage(t *testing.T) {
+	for log, want := range map[string]string{
+		`level=fatal msg="Error: no \"x\"" field=1`: `no "x"`,
+		"level=fatal msg=no":                        "no",
+		"panic: nil map":                            "",
+	} {
+		if got := FatalMessage(log + shutdownLog); got != want {
+			t.Errorf("%q: %q, want %q", log, got, want)
+		}
+	}
+}
+
 func FuzzFailure(f *testing.F) {
 	for log := range failureLogs {
 		f.Add(log)

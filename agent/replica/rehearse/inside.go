@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -18,6 +17,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/util/durable"
 )
 
@@ -173,11 +173,5 @@ func (t *tail) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := strings.ToValidUTF8(cmp.Or(string(t.why), string(t.b)), "?")
-	const fatal = "level=fatal msg="
-	if i := strings.LastIndex(s, fatal); i >= 0 {
-		if q, err := strconv.QuotedPrefix(s[i+len(fatal):]); err == nil {
-			s, _ = strconv.Unquote(q)
-		}
-	}
-	return strings.Join(strings.Fields(s), " ")
+	return cmp.Or(k3s.FatalMessage(s), strings.Join(strings.Fields(s), " "))
 }
