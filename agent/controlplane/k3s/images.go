@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -14,6 +16,22 @@ func ImagesDir(dataDir string) string { return filepath.Join(dataDir, "agent", "
 // ImageCache returns the file in which k3s records the archives that it has imported. k3s never creates it. Without it
 // k3s imports all archives at each start, and so at each takeover.
 func ImageCache(dataDir string) string { return filepath.Join(ImagesDir(dataDir), ".cache.json") }
+
+// archiveSuffixes end the names of the files that k3s imports.
+var archiveSuffixes = []string{".tar", ".tar.lz4", ".tar.bz2", ".tbz", ".tar.gz", ".tgz", ".tar.zst", ".tzst"}
+
+// ImportsAtEachStart reports whether there are image archives and no [ImageCache]. What cannot be read does not count.
+func ImportsAtEachStart(dataDir string) bool {
+	if _, err := os.Stat(ImageCache(dataDir)); !errors.Is(err, fs.ErrNotExist) {
+		return false
+	}
+	found := false
+	_ = filepath.WalkDir(ImagesDir(dataDir)+"/", func(path string, _ fs.DirEntry, _ error) error {
+		found = found || slices.ContainsFunc(archiveSuffixes, func(suffix string) bool { return strings.HasSuffix(path, suffix) })
+		return nil
+	})
+	return found
+}
 
 // RoundImageTimes makes [ImageCache] effective, if it exists. k3s records the modification time of an archive in whole
 // seconds and compares it in nanoseconds, so a time with a fraction always looks newer.

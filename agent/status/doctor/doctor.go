@@ -58,6 +58,7 @@ func Examine(ctx context.Context, cfg *config.Config, c *api.Client) []api.Findi
 	}
 	if cp.Kind == config.KindK3s {
 		out = append(out, checkK3sStart(ctx, m, cfg))
+		out = append(out, checkK3sImages(cp.DataDir)...)
 	}
 	out = append(out, checkDNS(ctx, cfg, st)...)
 	out = append(out, checkSpace(datastorePath(cp)))

@@ -7,9 +7,23 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/systemd"
 )
+
+// checkK3sImages warns of image archives that delay each takeover.
+func checkK3sImages(dataDir string) []api.Finding {
+	if !k3s.ImportsAtEachStart(dataDir) {
+		return nil
+	}
+	return []api.Finding{{
+		Check:  "images of k3s",
+		Result: api.FindingWarning,
+		What:   "k3s imports the archives in " + k3s.ImagesDir(dataDir) + " at each start, which delays each takeover",
+		Do:     "`sudo touch " + k3s.ImageCache(dataDir) + "` makes k3s skip those that it has imported",
+	}}
+}
 
 // checkK3sStart checks whether this board can start a k3s server beside its present load.
 func checkK3sStart(ctx context.Context, m *systemd.Manager, cfg *config.Config) api.Finding {

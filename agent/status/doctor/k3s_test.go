@@ -35,6 +35,22 @@ func TestJudgeK3sStart(t *testing.T) {
 	}
 }
 
+func TestK3sImages(t *testing.T) {
+	for files, warnings := range map[string]int{"": 0, "list.txt a.tar.part": 0, "a.tar.zst": 1, "own/a.tgz": 1, "a.tar .cache.json": 0} {
+		dir := t.TempDir()
+		for _, name := range strings.Fields(files) {
+			path := filepath.Join(k3s.ImagesDir(dir), name)
+			if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, nil, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		got := checkK3sImages(dir)
+		if len(got) != warnings || warnings > 0 && !strings.Contains(got[0].Do, "`sudo touch "+dir+"/agent/images/.cache.json`") {
+			t.Errorf("%q: %+v", files, got)
+		}
+	}
+}
+
 func TestWorkerIsChecked(t *testing.T) {
 	for config, want := range map[string]string{
 		"node-name: n1\n": api.FindingOK,
