@@ -111,6 +111,7 @@ func (c *bareCluster) deployOnPage(t *testing.T, n *node) *browser.Browser {
 	b.Press("Deploy k3s")
 	b.See("k3s " + c.version)
 	b.See("Virtual IP 10.77.0.250")
+	b.See("Networks: pods 10.42.0.0/16, services 10.43.0.0/16")
 	b.Press("Other choices")
 	b.Type("Virtual IP: an unused address", hosts.VIP)
 	b.Press("Install")

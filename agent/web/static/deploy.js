@@ -14,6 +14,7 @@ export function picture(plan) {
   return [
     h('div.plan', plan.vip && h('p.address', t('deploy.vip'), ' ', h('code', plan.vip)), row(['master']), row(['standby']), row(['worker', 'voter'])),
     plan.version && h('p', `k3s ${plan.version}`, plan.from && [', ', t('deploy.from'), ' ', h('code', plan.from)]),
+    plan.pod_network && h('p', t('deploy.networks', {pods: plan.pod_network, services: plan.service_network})),
     h('div', notes('warning', plan.warnings), h('div', {role: 'alert'}, notes('critical', plan.obstacles))),
     !plan.obstacles && !plan.steps.length && h('p', t('deploy.nothing')),
   ];
