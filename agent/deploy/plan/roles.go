@@ -181,7 +181,7 @@ func (d *Draft) chooseVersionAndVIP() {
 	}
 	d.version = cmp.Or(m.Version, release.Version(wanted), wanted, stored)
 	if v := release.Version(wanted); v != "" && v != d.version {
-		d.refuse("%s has k3s %s, and this command upgrades nothing: leave --version out", m.Node, m.Version)
+		d.refuse("%s has k3s %s, and this command upgrades nothing: leave --version out, and unset INSTALL_K3S_VERSION", m.Node, m.Version)
 	}
 	asked, err := netip.ParseAddr(strings.TrimSpace(strings.Split(d.spec.VIP, "/")[0]))
 	switch {

@@ -30,15 +30,6 @@ const (
 	channels  = "https://update.k3s.io/v1-release/channels"
 )
 
-// FromEnvironment fills in what is empty from the variables that k3s's installer reads.
-func FromEnvironment(s api.K3sSource, env func(string) string) api.K3sSource {
-	s.From = cmp.Or(s.From, env("INSTALL_K3S_ARTIFACT_URL"))
-	s.Channels = cmp.Or(s.Channels, env("INSTALL_K3S_CHANNEL_URL"))
-	s.Proxy = cmp.Or(s.Proxy, env("https_proxy"), env("HTTPS_PROXY"), env("http_proxy"), env("HTTP_PROXY"))
-	s.NoProxy = cmp.Or(s.NoProxy, env("no_proxy"), env("NO_PROXY"))
-	return s
-}
-
 // IsURL reports whether a place is on the web, and no folder.
 func IsURL(place string) bool {
 	scheme, _, found := strings.Cut(strings.ToLower(place), "://")

@@ -27,7 +27,7 @@ const (
 )
 
 func (t *task) findRelease(ctx context.Context) (r plan.Release, err error) {
-	src, version, err := release.Find(ctx, t.Source, t.Version)
+	src, version, err := release.Find(ctx, t.Source, release.Wanted(t.Version, os.Getenv))
 	if err != nil {
 		return r, err
 	}

@@ -55,6 +55,7 @@ func newDeployK3sCommand(a *app) *cobra.Command {
 		if spec.K3sSource, err = a.k3sSource(spec.K3sSource); err != nil {
 			return err
 		}
+		spec.Version = release.Wanted(spec.Version, a.env)
 		if *to != "" {
 			if j.dryRun {
 				return errors.New("--download-to changes no board, and has no dry run: leave --dry-run out")
@@ -77,6 +78,9 @@ func newDeployK3sCommand(a *app) *cobra.Command {
 
 // k3sSource adds what the person's environment and folder say.
 func (a *app) k3sSource(s api.K3sSource) (_ api.K3sSource, err error) {
+	for _, warning := range release.Unsupported(a.env) {
+		fmt.Fprintln(a.stderr, "warning:", warning)
+	}
 	s = release.FromEnvironment(s, a.env)
 	if scheme, _, found := strings.Cut(s.From, "://"); found && scheme != "file" && !release.IsURL(s.From) {
 		return s, fmt.Errorf("mirrors at %s:// are not supported: give --from an http or https URL, or a directory", scheme)

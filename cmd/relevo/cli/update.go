@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/deploy/plan"
+	"relevo.dev/relevo/agent/deploy/release"
 	updateplan "relevo.dev/relevo/agent/update/plan"
 )
 
@@ -70,7 +71,7 @@ func newUpgradeCommand(a *app) *cobra.Command {
 		if to.K3sSource, err = a.k3sSource(to.K3sSource); err != nil {
 			return err
 		}
-		to.Version, j.show = strings.Join(args, ""), showTurns
+		to.Version, j.show = release.Wanted(strings.Join(args, ""), a.env), showTurns
 		j.pin = func(plan *api.Job) { to.Version = plan.Version }
 		return j.run(cmd, api.Order{Verb: api.VerbUpgrade, Deploy: &to, Update: &spec})
 	}
