@@ -149,6 +149,8 @@ func TestDeployUndo(t *testing.T) {
 		n.types(t, "deploy undo --yes "+n.Name, 0, "Done in")
 		n.checkNoK3s(t)
 	}
+	// The unit fails when it stops, as that of a busy k3s does.
+	c.node(master).must(t, `cd /run/systemd/system; mkdir -p k3s.service.d; printf '[Service]\nExecStopPost=/bin/false\n' >k3s.service.d/fail.conf; systemctl daemon-reload`)
 	n4.types(t, "deploy undo --yes "+master, 0, "the cluster itself, with all its objects and keys")
 	c.node(master).checkNoK3s(t)
 	for _, n := range c.nodes {
@@ -214,7 +216,8 @@ func TestDeployAdopted(t *testing.T) {
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	ok(t, c.lab.BringK3s(within(t, 5*time.Minute), k3sVersion, c.hostsOf(c.nodes...)...))
 	_, ofServer := hosts.K3sHere()
-	n1.k3sSettings(t, "# our kitchen\n"+ofServer+"agent-token: for-the-agents\n")
+	n1.k3sSettings(t, ofServer+"agent-token: for-the-agents\n")
+	n1.must(t, "sed -i '1i # our kitchen' /etc/rancher/k3s/config.yaml") // further down, a comment moves with its key
 	ok(t, n1.AddK3sPods(t.Context()))
 	const install = "curl -sfL https://get.k3s.io | INSTALL_K3S_SKIP_DOWNLOAD=true "
 	n1.must(t, install+"sh -s - --node-label=room=kitchen")

@@ -62,6 +62,8 @@ func (t *task) resign(ctx context.Context) error {
 	if err := t.Systemd.Stop(ctx, unit); err != nil {
 		return err
 	}
+	// A k3s that is slow to stop is killed, and systemd lists a failed unit even after its file is deleted.
+	_ = t.Systemctl(ctx, "reset-failed", unit) // an error means that the unit is not loaded
 	dropIns := filepath.Join(host.UnitDir, unit+".d")
 	gone := []string{filepath.Join(s.Dir(), "server"), filepath.Join(dropIns, "50-relevo.conf"), leasefile.DefaultPath}
 	for _, name := range []string{"replica", "takeover.json", "checks.json", "running"} {
