@@ -13,7 +13,7 @@ import (
 //	Run(ctx) error            runs until ctx ends; an error ends the agent
 //	Register(*rpc.Mux)        mounts the calls and questions that it answers
 //	Orders() []api.Action     lists the orders that it carries out, and on which host
-//	Problems() []api.Problem  adds to `relevo status`
+//	Problems() []api.Problem  adds to `relevo status`, on every member
 //	Metrics(*api.Set)         adds to /metrics
 //	Services() []api.Service  adds to `relevo services`
 type (

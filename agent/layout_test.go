@@ -93,6 +93,8 @@ func TestLayout(t *testing.T) {
 			switch name, ours := strings.CutPrefix(imported, module); {
 			case ours && p.name == "agent/lease":
 				t.Errorf("lease imports %s: decisions depend on nothing of ours", name)
+			case ours && p.name == "agent/status" && layer(name) >= layer("agent/services") && layer(name) < layer(p.name):
+				t.Errorf("status imports %s: a feature reports through status.Features", name)
 			case ours && layer(name) > layer(p.name):
 				t.Errorf("%s imports %s: imports point down", p.name, name)
 			}

@@ -58,14 +58,14 @@ func (a *agent) wire() {
 		ConfigPath: o.ConfigPath, Job: o.BackupJob}))
 
 	runner := add(a, jobs.New(c, a.audit, o.Steps))
-	add(a, deploy.New(c, a.audit, runner))
-	updates := add(a, update.New(c, runner))
-	applications := add(a, apps.New(c, a.audit, runner, a.mastership))
+	deployer := add(a, deploy.New(c, a.audit, runner))
+	add(a, update.New(c, runner))
+	add(a, apps.New(c, a.audit, runner, a.mastership))
 
 	add(a, story.New(c, a.services))
-	a.status = add(a, status.New(c, h, status.Parts{Apps: applications, Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
+	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
 		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
-		Jobs: runner, Updates: updates, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: a.door.reports}))
+		Jobs: runner, Deploy: deployer, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: a.door.reports}))
 	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,
 		Actions: a.door.actions}))
 }

@@ -141,3 +141,6 @@ const (
 	CodeAppDown         Code = "app-down"
 	CodeAppCopy         Code = "app-copy"
 )
+
+// ServicesTrouble begins the text of a problem with reading the Services. Other members search for it.
+const ServicesTrouble = "Services of Kubernetes: "

@@ -195,6 +195,8 @@ type Problem struct {
 	Code   Code   `json:"code,omitempty"`
 	Case   Case   `json:"case,omitempty"`
 	Values Values `json:"values,omitzero"`
+	// Host is the member that reports a problem of its own, if that is not the one that was asked.
+	Host string `json:"host,omitempty"`
 }
 
 // Members lists the hosts in the pool.

@@ -43,7 +43,7 @@ func (t *term) list(ctx context.Context) (out []installed, err error) {
 	return out, nil
 }
 
-// lookAtPods notes which applications do not run, for [Keeper.Troubles].
+// lookAtPods notes which applications do not run, for [Keeper.Problems].
 func (t *term) lookAtPods() {
 	all, _ := t.list(t.ctx) // an API that fails is a problem of its own
 	t.mu.Lock()
@@ -134,8 +134,8 @@ func (k *Keeper) memos() (t *term, all []memo) {
 	return t, all
 }
 
-// Troubles returns what is wrong with the applications, for the status of all members. Only the master knows it.
-func (k *Keeper) Troubles() (out []api.Problem) {
+// Problems returns what is wrong with the applications, for the status of all members. Only the master knows it.
+func (k *Keeper) Problems() (out []api.Problem) {
 	t, all := k.memos()
 	for _, m := range all {
 		switch r := &m.record; {

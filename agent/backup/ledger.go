@@ -220,3 +220,12 @@ func (k *Keeper) Metrics(s *api.Set) {
 		s.Bool("relevo_backup_ok", len(w.Problems) == 0)
 	}
 }
+
+// Problems returns the warnings about this host's backups.
+func (k *Keeper) Problems() []api.Problem {
+	w := k.Writer()
+	if w == nil {
+		return nil
+	}
+	return w.Problems
+}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/util/durable"
 )
@@ -24,4 +25,10 @@ func ReadMarker(dataDir string) (m *plan.Marker, err error) {
 		return nil, fmt.Errorf("read %s: %w; without that file, k3s here counts as installed by hand: delete it", MarkerFile(dataDir), err)
 	}
 	return m, nil
+}
+
+// IsWorker reports whether a finished deployment has made this host a worker.
+func (p *Planner) IsWorker() bool {
+	m, _ := ReadMarker(p.cluster.Config.DataDir) // the next deployment reports this error
+	return m != nil && m.Whole && m.Role == api.RoleWorker
 }

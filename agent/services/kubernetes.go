@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/kube"
@@ -13,9 +14,6 @@ import (
 	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/agent/services/kubesvc"
 )
-
-// APITrouble begins the text of a problem with reading the Services. Other members search for it.
-const APITrouble = "Services of Kubernetes: "
 
 // One agent alone offers the Services of Kubernetes: the master's, or the arbiter's where no agent runs a
 // control plane. When this duty moves, the former agent goes on offering what it knew until the next one
@@ -122,7 +120,7 @@ func (k *kubeServices) begin(ctx context.Context, cfg config.Kubernetes, api con
 	}
 	source, end, err := open(cfg, api)
 	if err != nil {
-		k.set(k.entries, []catalog.Problem{{Text: APITrouble + err.Error()}})
+		k.set(k.entries, []catalog.Problem{{Text: api.ServicesTrouble + err.Error()}})
 		return false
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -174,7 +172,7 @@ func (k *kubeServices) show() {
 		}
 	}
 	if t := k.source.Trouble(); t != "" {
-		problems = append(problems, catalog.Problem{Text: APITrouble + t})
+		problems = append(problems, catalog.Problem{Text: api.ServicesTrouble + t})
 	}
 	k.set(entries, problems)
 }

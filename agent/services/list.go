@@ -82,3 +82,18 @@ func (a *Announcer) browseOnDemand(ctx context.Context) error {
 		stop()
 	}
 }
+
+// Problems returns the conflicts with other clusters on this network, and the mistakes in the services of all members.
+func (a *Announcer) Problems() []api.Problem {
+	out := NeighbourProblems(a.Neighbours(), a.cluster.Identity.Cluster(), a.cluster.VIP())
+	for _, p := range a.Catalog.Problems() {
+		out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeServiceMistake, Values: api.Values{Node: p.Node},
+			What: "there is a mistake in the services of " + p.Node, Why: p.Text, Do: p.Advice()})
+	}
+	return out
+}
+
+// NeighbourFinding describes the other clusters on this network for `relevo doctor`.
+func (a *Announcer) NeighbourFinding() api.Finding {
+	return Finding(a.Neighbours(), a.cluster.Identity.Cluster(), a.cluster.VIP())
+}

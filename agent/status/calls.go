@@ -18,8 +18,12 @@ const (
 
 // Register mounts the calls in which other members ask about this host.
 func (r *Reporter) Register(mux *rpc.Mux) {
-	rpc.HandleGuests(mux, cluster.PathSummary, func(ctx context.Context, _ string, req summaryRequest) (Summary, error) {
-		return r.summarize(ctx, req), nil
+	rpc.HandleGuests(mux, cluster.PathSummary, func(ctx context.Context, from string, req summaryRequest) (Summary, error) {
+		s := r.summarize(ctx, req)
+		if r.cluster.Port.Guest(from) {
+			s.Problems = nil // some quote this host's configuration; a guest reads the keys for older releases
+		}
+		return s, nil
 	})
 	rpc.HandleGuests(mux, PathSeen, r.parts.Timeline.Lines)
 	rpc.HandleGuests(mux, PathAudit, r.handleAudit)

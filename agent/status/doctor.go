@@ -16,7 +16,6 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/services"
 )
 
 // maxSkew is how far two clocks may differ before times mislead people.
@@ -69,7 +68,7 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 	}
 	mdns := r.cluster.Config.MDNS.Backend != "off"
 	if mdns {
-		add(services.Finding(r.parts.Services.Neighbours(), r.cluster.Identity.Cluster(), r.cluster.VIP()))
+		add(r.parts.Services.NeighbourFinding())
 	}
 	if len(answers) == 0 {
 		add(api.Finding{Check: "ports", Result: api.FindingUnknown, What: "not tried: no other member is alive", Do: "switch another host on, or add one with `sudo relevo token create`"})

@@ -6,7 +6,6 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/deploy"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -47,8 +46,7 @@ func (r *Reporter) kubelet(ctx context.Context) host.Kubelet {
 		k.State = host.KubeletChanging
 	case k.State == host.KubeletAbsent:
 		// The units of a deployment have known names. Without its marker, the Node's condition decides.
-		marker, _ := deploy.ReadMarker(cfg.DataDir)
-		if marker != nil && marker.Whole && marker.Role == api.RoleWorker {
+		if r.parts.Deploy.IsWorker() {
 			k.State = host.KubeletStopped
 		}
 	}

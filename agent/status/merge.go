@@ -50,7 +50,7 @@ func (r *Reporter) observe(ctx context.Context) observations {
 		own: api.Status{Cluster: r.cluster.Identity.Cluster(), ClusterID: r.cluster.Identity.ClusterID(), Node: r.node, Version: r.cluster.Version,
 			Role: r.cluster.Role(), Term: max(r.cluster.Term.Load(), view.Term), Neighbours: neighbours},
 		candidate: r.cluster.Config.Candidate, view: view, viewErr: err, maxLag: r.cluster.Live.Load().MaxLag,
-		unknownCA: r.cluster.Port.MissedCA(time.Minute), answers: answers, failed: failed, members: r.cluster.KnownMembers(), ownProblems: r.ownProblems(neighbours),
+		unknownCA: r.cluster.Port.MissedCA(time.Minute), answers: answers, failed: failed, members: r.cluster.KnownMembers(), ownProblems: answers[r.node].Problems,
 	}
 	for _, m := range in.members {
 		if _, answers := answers[m.Node]; !answers && r.cluster.Restarts(m) {

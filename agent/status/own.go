@@ -7,8 +7,6 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/events/hooks"
-	"relevo.dev/relevo/agent/services"
-	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -23,12 +21,11 @@ type faults struct {
 	http        error // of the page with the metrics
 	unannounced []avahi.Published
 	node        string // why conditions are not written to Kubernetes
-	catalog     []catalog.Problem
 }
 
-// ownProblems returns what is wrong with the parts of this agent, and with other clusters nearby.
-func (r *Reporter) ownProblems(neighbours []api.Neighbour) []api.Problem {
-	f := faults{leaving: r.parts.Membership.IsLeaving(), suspended: r.cluster.Quorum.Suspended(), names: r.cluster.Pool.Err(), hooks: r.parts.Hooks.Problems(), config: r.parts.ConfigFile.Check(), http: r.cluster.API.TCPErr(), node: r.parts.Events.NodeError(), catalog: r.parts.Services.Catalog.Problems()}
+// ownProblems returns what is wrong with the parts of this agent, and what its features report.
+func (r *Reporter) ownProblems() []api.Problem {
+	f := faults{leaving: r.parts.Membership.IsLeaving(), suspended: r.cluster.Quorum.Suspended(), names: r.cluster.Pool.Err(), hooks: r.parts.Hooks.Problems(), config: r.parts.ConfigFile.Check(), http: r.cluster.API.TCPErr(), node: r.parts.Events.NodeError()}
 	if nodes := r.cluster.Awaited.Load(); nodes != nil {
 		f.awaited = *nodes
 	}
@@ -37,7 +34,7 @@ func (r *Reporter) ownProblems(neighbours []api.Neighbour) []api.Problem {
 			f.unannounced = append(f.unannounced, p)
 		}
 	}
-	out := services.NeighbourProblems(neighbours, r.cluster.Identity.Cluster(), r.cluster.VIP())
+	var out []api.Problem
 	for _, feature := range r.parts.Features.Problems {
 		out = append(out, feature.Problems()...)
 	}
@@ -76,9 +73,6 @@ func (f faults) problems() []api.Problem {
 	}
 	if f.node != "" {
 		out.warn(api.CodeConditionsUnwritten, about{}, "this host's conditions are not written to Kubernetes", f.node, "check the section `kubernetes` of relevo.yaml, and its token: `sudo relevo config check`")
-	}
-	for _, p := range f.catalog {
-		out.warn(api.CodeServiceMistake, about{Node: p.Node}, "there is a mistake in the services of "+p.Node, p.Text, p.Advice())
 	}
 	return out
 }

@@ -17,7 +17,6 @@ import (
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/health"
 )
 
@@ -45,27 +44,13 @@ func (in observations) problems(s api.Status) []api.Problem {
 	in.standbyProblems(&out, s)
 	writeProblems(&out, s)
 	in.memberProblems(&out, s)
-	for _, b := range s.Backups {
-		out = append(out, b.Problems...)
-	}
-	told := slices.Clone(limited(in.answers[in.view.Holder].Apps))
-	working := slices.ContainsFunc(in.answered(), func(node string) bool { return in.answers[node].Leads })
-	for _, node := range in.answered() {
-		if p := in.answers[node].Update; p != nil && !working {
-			told = append(told, *p)
-		}
-	}
-	if !working { // a job stops and starts kubelets, and checks them itself
+	if !in.jobRuns() { // a job stops and starts kubelets, and checks them itself
 		out = append(out, in.nodeProblems()...)
 	}
-	for _, p := range told {
-		p.Severity = api.Warning
-		out = append(out, p)
-	}
-	out = in.excuse(append(in.withoutRepeatedUnits(out), in.ownProblems...))
+	out = in.excuse(append(in.withoutRepeatedUnits(out), in.reportedProblems()...))
 	if m := s.Master; m != nil && m.API != "" && m.API != "ok" && !api.Unchecked(m.API) { // the cause is a problem already
 		out = slices.DeleteFunc(out, func(p api.Problem) bool {
-			return p.Code == api.CodeServiceMistake && strings.HasPrefix(p.Why, services.APITrouble)
+			return p.Code == api.CodeServiceMistake && strings.HasPrefix(p.Why, api.ServicesTrouble)
 		})
 	}
 	slices.SortStableFunc(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })

@@ -19,7 +19,6 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/events/hooks"
-	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/avahi"
 	"relevo.dev/relevo/health"
 )
@@ -95,9 +94,9 @@ func missingValue(p api.Problem) string {
 // Members may leave out reason and advice: they may have another release.
 func TestProblemsOfHostsHelp(t *testing.T) {
 	odd := errors.New("odd")
-	f := faults{leaving: true, names: odd, http: odd, node: "odd", hooks: []hooks.Problem{{Path: "/etc/x", Why: "odd"}}, unannounced: []avahi.Published{{Service: avahi.Service{Name: "Shop"}}}, catalog: []catalog.Problem{{Node: "n1", Text: "odd"}}}
+	f := faults{leaving: true, names: odd, http: odd, node: "odd", hooks: []hooks.Problem{{Path: "/etc/x", Why: "odd"}}, unannounced: []avahi.Published{{Service: avahi.Service{Name: "Shop"}}}}
 	own := f.problems()
-	if len(own) != 7 {
+	if len(own) != 6 {
 		t.Errorf("%d problems: %+v", len(own), own)
 	}
 	in := healthy()

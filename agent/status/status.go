@@ -13,8 +13,6 @@ import (
 	"sync/atomic"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/apps"
-	"relevo.dev/relevo/agent/backup"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/events"
@@ -25,10 +23,7 @@ import (
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/services"
-	"relevo.dev/relevo/agent/update"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/health"
 )
@@ -51,10 +46,6 @@ type Reporter struct {
 // Parts holds the components that a [Reporter] reads.
 type Parts struct {
 	Audit       *audit.Auditor
-	Apps        *apps.Keeper
-	Updates     *update.Planner
-	Jobs        *jobs.Runner
-	Backups     *backup.Keeper
 	ConfigFile  *config.Checker
 	Events      *events.Notifier
 	Hooks       *hooks.Runner // nil = no hook may run
@@ -62,11 +53,19 @@ type Parts struct {
 	Membership  *membership.Manager
 	Monitor     *health.Monitor
 	Readiness   *readiness.Checker
-	Services    *services.Announcer
 	Synchronous *synchronous.Guard
 	Timeline    *timeline.Log
 	Root        string // the folder that has this host's /etc; "/" outside tests
 	Features    Features
+	// These supply the parts of a status that are no problems.
+	Backups  interface{ Writer() *api.BackupWriter }
+	Deploy   interface{ IsWorker() bool }
+	Jobs     interface{ Leads() bool }
+	Services interface {
+		List() api.Services
+		Neighbours() []api.Neighbour
+		NeighbourFinding() api.Finding
+	}
 	// Kubelet replaces [host.InspectKubelet] in tests.
 	Kubelet func(ctx context.Context, c *config.Candidate, master bool) host.Kubelet
 }
@@ -79,7 +78,7 @@ type Features struct {
 }
 
 type (
-	// ProblemSource tells what a person has to mend on this host.
+	// ProblemSource reports what an operator has to fix. The status of every member shows it; see reported.go.
 	ProblemSource interface{ Problems() []api.Problem }
 	// MetricSource adds metrics that [api.Families] describes.
 	MetricSource interface{ Metrics(s *api.Set) }

@@ -53,10 +53,11 @@ type Summary struct {
 	Address *api.VIP `json:"address,omitempty"`
 	// Backup describes the backups that this host writes; null = none.
 	Backup *api.BackupWriter `json:"backup,omitempty"`
-	// Apps has what is wrong with the applications; only from the master.
-	Apps []api.Problem `json:"apps,omitempty"`
-	// Update tells of an update that has not ended on this host.
-	Update *api.Problem `json:"update,omitempty"`
+	// Problems has those of this agent and its features; null = an older release.
+	Problems []api.Problem `json:"problems"`
+	// Apps and Update repeat some of them for older releases.
+	Apps   []api.Problem `json:"apps,omitempty"`
+	Update *api.Problem  `json:"update,omitempty"`
 	// Leads is set while this host leads a job.
 	Leads bool `json:"leads,omitempty"`
 	// Recovering is set if this host is about to become the only voter.
@@ -91,8 +92,11 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 	if f := r.boardFindings.Load(); f != nil {
 		s.Board = *f
 	}
-	s.Address, s.Writes, s.Backup, s.Apps = r.address(), r.parts.Synchronous.Writes(), r.parts.Backups.Writer(), r.parts.Apps.Troubles()
-	s.Update, s.Leads = r.parts.Updates.Trouble(), r.parts.Jobs.Leads()
+	s.Address = r.address()
+	s.Writes = r.parts.Synchronous.Writes()
+	s.Backup = r.parts.Backups.Writer()
+	s.Leads = r.parts.Jobs.Leads()
+	s.setProblems(r.ownProblems())
 	if f := r.cluster.InMemory; f != nil {
 		s.Board = append(slices.Clip(s.Board), *f)
 	}
@@ -204,7 +208,7 @@ func accepted(node string, s Summary) Summary {
 		(&readiness.Results{Verified: st.Verified, Rehearsed: st.Rehearsed}).SetNode(node)
 	}
 	if b := s.Backup; b != nil {
-		b.Node, b.Problems = node, b.Problems[:min(len(b.Problems), 2)]
+		b.Node, b.Problems = node, b.Problems[:min(len(b.Problems), maxProblems)]
 		for i := range b.Problems {
 			b.Problems[i].Severity = api.Warning
 		}

@@ -203,8 +203,8 @@ func ReadMarker(dataDir string) (m *Marker, err error) {
 	return m, nil
 }
 
-// Trouble tells of an update that has stopped on this board, for all boards to show: nobody watches one that runs by itself.
-func (p *Planner) Trouble() *api.Problem {
+// Problems tells of an update that has stopped on this board, for all boards to show: nobody watches one that runs by itself.
+func (p *Planner) Problems() []api.Problem {
 	m, _ := ReadMarker(p.cluster.Config.DataDir) // the next update tells
 	if m == nil {
 		return nil
@@ -213,6 +213,6 @@ func (p *Planner) Trouble() *api.Problem {
 	if m.Stale != "" {
 		next = "upgrade k3s"
 	}
-	return &api.Problem{Code: api.CodeUpdateHalf, Values: api.Values{Node: p.cluster.Config.Node}, What: "the update or restart of " + p.cluster.Config.Node + " is not finished", Why: m.Failure,
-		Do: "`relevo update status` shows where it has stopped, and `sudo relevo " + next + "` goes on from there"}
+	return []api.Problem{{Severity: api.Warning, Code: api.CodeUpdateHalf, Values: api.Values{Node: p.cluster.Config.Node}, What: "the update or restart of " + p.cluster.Config.Node + " is not finished", Why: m.Failure,
+		Do: "`relevo update status` shows where it has stopped, and `sudo relevo " + next + "` goes on from there"}}
 }

@@ -30,13 +30,13 @@ function filled(key, values) {
   return text(key)?.match(/\{\w+/g)?.some(name => !values[name.slice(1)]) ? '' : text(key) && t(key, values);
 }
 
-export function problem({code = '', case: narrower, values = {}, what, why, do: todo}) {
+export function problem({code = '', case: narrower, values = {}, host, what, why, do: todo}) {
   if (code === 'condition' && text(`remedy.${values.name}`)) {
     return condition({type: values.name, message: what, advice: todo}, `${values.node}: ${word('condition', values.name)}`);
   }
   // A name from the network must not be able to begin a command, or a line.
   const plain = value => value?.replace(/[`\n]/g, ' ');
-  const all = {here: known.status.node, node: values.node && list(plain(values.node).split(', ')), other: plain(values.other), name: plain(values.name)};
+  const all = {here: plain(host) ?? known.status.node, node: values.node && list(plain(values.node).split(', ')), other: plain(values.other), name: plain(values.name)};
   const key = narrower && text(`advice.${code}.${narrower}`) ? `${code}.${narrower}` : code;
   const title = filled(`problem.${key}`, all) ?? filled(`problem.${code.split('.')[0]}`, all);
   const next = filled(`advice.${key}`, all);

@@ -1,0 +1,100 @@
+package status
+
+import (
+	"slices"
+	"strings"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+// setProblems fills in Problems, and the keys that older releases read instead.
+func (s *Summary) setProblems(all []api.Problem) {
+	s.Problems = append([]api.Problem{}, all...)
+	for _, p := range all {
+		switch {
+		case aboutApplication(p):
+			s.Apps = append(s.Apps, p)
+		case p.Code == api.CodeUpdateHalf:
+			s.Update = &p
+		}
+	}
+}
+
+// problems returns what a member of any release reports.
+func (s Summary) problems() []api.Problem {
+	if s.Problems != nil {
+		return s.Problems
+	}
+	all := slices.Clone(s.Apps)
+	if s.Update != nil {
+		all = append(all, *s.Update)
+	}
+	if s.Backup != nil {
+		all = append(all, s.Backup.Problems...)
+	}
+	return all
+}
+
+func aboutApplication(p api.Problem) bool { return strings.HasPrefix(string(p.Code), "app-") }
+
+// jobRuns reports whether a member leads a deployment or an update.
+func (in observations) jobRuns() bool {
+	return slices.ContainsFunc(in.answered(), func(node string) bool { return in.answers[node].Leads })
+}
+
+// reportedProblems returns what the agents and their features report, that of this host first.
+func (in observations) reportedProblems() []api.Problem {
+	var out []api.Problem
+	for _, p := range in.ownProblems {
+		if in.shows(in.own.Node, p, out) {
+			out = append(out, p)
+		}
+	}
+	for _, node := range in.answered() {
+		if node == in.own.Node {
+			continue
+		}
+		limit := len(out) + maxProblems
+		for _, p := range in.answers[node].problems() {
+			if len(out) < limit && in.shows(node, p, out) {
+				out = append(out, attributed(node, p))
+			}
+		}
+	}
+	return out
+}
+
+// shows reports whether a problem from node belongs in a status that already has listed.
+func (in observations) shows(node string, p api.Problem, listed []api.Problem) bool {
+	local := node == in.own.Node
+	switch p.Code {
+	case api.CodeCAWaits, api.CodeServiceMistake, api.CodeDomainSilent: // every member derives these from shared state
+		return local
+	case api.CodeLeft, api.CodeVoteSuspended: // the others report the effect on the quorum
+		return local
+	case api.CodeNeighbourVIP, api.CodeNeighbourName: // several members see the same neighbour
+		return local || !slices.ContainsFunc(listed, func(o api.Problem) bool { return o.Code == p.Code && o.Values == p.Values })
+	case api.CodeDeployHalf, api.CodeUndoHalf:
+		return local || !in.jobRuns()
+	case api.CodeUpdateHalf:
+		return !in.jobRuns()
+	}
+	return !aboutApplication(p) || node == in.view.Holder
+}
+
+// attributed names the member that a problem comes from. One member's word never makes the cluster critical.
+func attributed(node string, p api.Problem) api.Problem {
+	p.Severity = api.Warning
+	if aboutApplication(p) {
+		return p
+	}
+	p.Host = node
+	if slices.Contains(strings.Fields(strings.ReplaceAll(p.What, ":", " ")), node) {
+		return p
+	}
+	p.What = node + ": " + p.What
+	if p.Do != "" {
+		p.Do = "on " + node + ": " + p.Do
+	}
+	return p
+}

@@ -1,0 +1,54 @@
+package status
+
+import (
+	"encoding/json"
+	"slices"
+	"testing"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+func TestReportedProblems(t *testing.T) {
+	app := api.Problem{Code: api.CodeAppDown, What: "git is down"}
+	update := api.Problem{Code: api.CodeUpdateHalf, What: "the update of m4 is not finished"}
+	hook := api.Problem{Severity: api.Critical, Code: api.CodeHook, What: "a hook fails"}
+	neighbour := api.Problem{Code: api.CodeNeighbourName, What: "same name"}
+	current := func(problems ...api.Problem) (s Summary) {
+		s.setProblems(problems)
+		return s
+	}
+	older := func(problems ...api.Problem) Summary {
+		s := current(problems...)
+		s.Problems = nil
+		return s
+	}
+	for name, tt := range map[string]struct {
+		master, member Summary
+		want           []string
+	}{
+		"each host's own":        {current(hook), current(hook), []string{"m4: a hook fails", "n2: a hook fails"}},
+		"a code of tomorrow":     {current(), current(api.Problem{Code: "new", What: "odd"}), []string{"m4: odd"}},
+		"not twice":              {current(app), current(update), []string{update.What, app.What}},
+		"keys of older releases": {older(app), older(update), []string{update.What, app.What}},
+		"an older backup host":   {current(), Summary{Backup: &api.BackupWriter{Problems: []api.Problem{{What: "m4 has none"}}}}, []string{"m4 has none"}},
+		"an old master":          {current(), current(app), nil},
+		"during a job":           {Summary{Leads: true}, current(update, api.Problem{Code: api.CodeDeployHalf}), nil},
+		"one neighbour":          {current(neighbour), current(neighbour), []string{"m4: same name"}},
+	} {
+		in := healthy()
+		text, _ := json.Marshal(map[string]Summary{"n2": tt.master, "m4": tt.member})
+		if err := json.Unmarshal(text, &in.answers); err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, p := range in.reportedProblems() {
+			got = append(got, p.What)
+			if p.Severity != api.Warning || (p.Host == "") != aboutApplication(p) {
+				t.Errorf("%s: %+v", name, p)
+			}
+		}
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+}
