@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
@@ -205,7 +206,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 	if err := a.buildNet(ctx, keys); err != nil {
 		return err
 	}
-	a.cluster.API, err = api.Listen(api.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.door.mux.Questions, Streams: a.door.mux.Streams, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Now: a.cluster.Now, Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
+	a.cluster.API, err = server.Listen(server.Config{Socket: cfg.Socket, Group: "relevo", Others: api.AccessRole(cfg.Access.Others), Event: a.asked, Audit: a.status.Audit, Doctor: a.status.Doctor, Days: a.status.Days, Questions: a.door.mux.Questions, Streams: a.door.mux.Streams, Pages: a.ops, Listen: cfg.HTTP.Listen, Node: cfg.Node, Source: a.answers(), Now: a.cluster.Now, Remote: a.cluster.Port.Clients(), Grants: a.ops, Log: a.cluster.Log})
 	return err
 }
 

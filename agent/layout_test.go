@@ -33,8 +33,8 @@ var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/a
 
 // upward lists the places where a lower layer gets a function of a higher one, and why.
 var upward = map[string]string{
-	"agent: api.Config":                            "requests of people come in at the bottom, and status and ops answer them",
-	"agent/membership: api.Config":                 "the agent of a removed host answers them itself",
+	"agent: server.Config":                         "requests of people come in at the bottom, and status and ops answer them",
+	"agent/membership: server.Config":              "the agent of a removed host answers them itself",
 	"agent/web: api.NewRemoteClient":               "the page brings the connection of a session",
 	"agent/failover/switchover: host.Shutdowns":    "logind waits until the hand-over returns",
 	"agent/failover/mastership: takeover.Takeover": "a promotion that takes too long asks whether another host could take over",
@@ -44,7 +44,7 @@ var upward = map[string]string{
 }
 
 // components lists the packages with state that others share. A library that one of them owns may call its owner back.
-var components = strings.Fields(`agent/api agent/cluster agent/cluster/peer agent/cluster/rpc agent/events agent/host agent/host/takeover
+var components = strings.Fields(`agent/api agent/api/server agent/cluster agent/cluster/peer agent/cluster/rpc agent/events agent/host agent/host/takeover
 	agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect
 	agent/membership agent/membership/trust agent/membership/rolling agent/services agent/services/domains agent/backup agent/jobs agent/apps agent/deploy agent/update agent/status agent/ops`)
 
@@ -196,7 +196,7 @@ func handedUpward(t *testing.T, name string, set *token.FileSet, files []*ast.Fi
 
 // keeps reports whether a function may keep its arguments. The others call them before they return, or are the door.
 func keeps(function string) bool {
-	return !slices.Contains([]string{"CallArbiter", "EachOther", "Handle", "HandleGuests", "Serve", "Stream", "Offer", "Answer", "EachProgress", "Image", "Rehearse", "Restore"}, function)
+	return !slices.Contains([]string{"CallArbiter", "EachOther", "Handle", "HandleGuests", "Serve", "Stream", "Relay", "Offer", "Answer", "EachProgress", "Image", "Rehearse", "Restore"}, function)
 }
 
 // highest returns the highest layer whose functions an expression names, or whose type it has. The agent only passes on.

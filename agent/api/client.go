@@ -16,6 +16,13 @@ import (
 	"time"
 )
 
+// Limits that client and server share.
+const (
+	MaxHeader    = 8 << 10
+	AskTimeout   = 5 * time.Second // for the Source to answer one question
+	OrderTimeout = 5 * time.Minute // for one order: a master that leaves stops its control plane first
+)
+
 // maxAnswer limits the size of an answer: 50 hosts with 100 services each need less than 2 MiB.
 const maxAnswer = 8 << 20
 
@@ -47,7 +54,7 @@ func NewClient(socket string) *Client {
 		},
 		MaxIdleConns:           1,
 		IdleConnTimeout:        30 * time.Second,
-		MaxResponseHeaderBytes: maxHeader,
+		MaxResponseHeaderBytes: MaxHeader,
 	}
 	return c
 }
@@ -127,9 +134,9 @@ func (c *Client) Send(ctx context.Context, method, what string, body io.Reader) 
 
 func ask[T any](ctx context.Context, c *Client, method, what string, body io.Reader) (T, error) {
 	var v T
-	limit := 2 * askTimeout
+	limit := 2 * AskTimeout
 	if method == http.MethodPost {
-		limit = orderTimeout
+		limit = OrderTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -101,7 +101,7 @@ func TestHealthMetrics(t *testing.T) {
 		}
 	}
 	var b bytes.Buffer
-	if errs := appendMetrics(&b, HealthMetrics(r, cs)); len(errs) > 0 {
+	if errs := AppendMetrics(&b, HealthMetrics(r, cs)); len(errs) > 0 {
 		t.Error(errs)
 	}
 	if _, err := parseStrict(b.String()); err != nil {
@@ -123,7 +123,7 @@ func TestUnknownFamily(t *testing.T) {
 	s.Add("relevo_term", 1)
 	s.Add("relevo_tern", 1, "x")
 	var b bytes.Buffer
-	if errs := appendMetrics(&b, s.Metrics()); len(errs) != 1 || !strings.Contains(errs[0].Error(), "relevo_tern") || strings.Contains(b.String(), "tern") {
+	if errs := AppendMetrics(&b, s.Metrics()); len(errs) != 1 || !strings.Contains(errs[0].Error(), "relevo_tern") || strings.Contains(b.String(), "tern") {
 		t.Errorf("%v\n%s", errs, b.String())
 	}
 }

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"net/http"
 	"time"
 )
 
@@ -57,41 +56,6 @@ type Grants interface {
 
 // ErrUnchecked means that nobody answers who knows whether an access is valid.
 var ErrUnchecked = errors.New("this host cannot check the access")
-
-// pathLogout revokes the access that asks. Every access may do that.
-const pathLogout = "/v1/access/logout"
-
-// handleAccess registers the requests about accesses.
-func (s *Server) handleAccess(mux *http.ServeMux) {
-	g := s.cfg.Grants
-	if g == nil {
-		return
-	}
-	handleGet(mux, "/v1/access", g.AccessList, func(v *AccessList) { emptyIfNil(&v.Access) })
-	handlePost(mux, "/v1/access", func(ctx context.Context, in AccessRequest) (AccessCreated, error) {
-		who, _ := WhoOf(ctx)
-		if err := who.mayGive(in); err != nil {
-			return AccessCreated{}, &deniedError{err}
-		}
-		return g.AccessCreate(ctx, in)
-	}, AccessRequest.Target)
-	handlePost(mux, "/v1/access/revoke", func(ctx context.Context, in accessName) (Done, error) { return g.AccessRevoke(ctx, in.Name) },
-		func(in accessName) string { return in.Name })
-	handlePost(mux, pathLogout, func(ctx context.Context, _ struct{}) (Done, error) {
-		who, _ := WhoOf(ctx)
-		if !who.Remote {
-			return Done{}, errors.New("a local user has no access that could end")
-		}
-		return g.AccessRevoke(ctx, who.Name)
-	}, func(struct{}) string { return "" })
-}
-
-// deniedError means that the sender may never do this, in contrast to "not now".
-type deniedError struct{ error }
-
-type accessName struct {
-	Name string `json:"name"`
-}
 
 // AccessList returns all accesses.
 func (c *Client) AccessList(ctx context.Context) (AccessList, error) {

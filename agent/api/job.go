@@ -119,7 +119,9 @@ func (j Job) Public() *Job {
 	for i := range j.Steps {
 		j.Steps[i].Args = nil
 	}
-	emptyIfNil(&j.Boards)
+	if j.Boards == nil {
+		j.Boards = []JobBoard{} // scripts expect [], not null
+	}
 	return &j
 }
 

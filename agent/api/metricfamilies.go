@@ -158,7 +158,7 @@ func (s *Set) Add(name string, v float64, labels ...string) {
 	}
 	m := s.m[name]
 	if m == nil {
-		m = &Metric{Name: name, Help: f.Help, Type: f.Type} // an unknown family has no help; appendMetrics then refuses it with an error
+		m = &Metric{Name: name, Help: f.Help, Type: f.Type} // an unknown family has no help; AppendMetrics then refuses it with an error
 		s.m[name] = m
 		s.order = append(s.order, name)
 	}

@@ -36,9 +36,9 @@ type Sample struct {
 // Label distinguishes the samples of one family.
 type Label struct{ Name, Value string }
 
-// appendMetrics writes families in the Prometheus text format 0.0.4, sorted by name. It leaves
+// AppendMetrics writes families in the Prometheus text format 0.0.4, sorted by name. It leaves
 // out what the format does not allow, and returns an error for each.
-func appendMetrics(b *bytes.Buffer, families []Metric) []error {
+func AppendMetrics(b *bytes.Buffer, families []Metric) []error {
 	var errs []error
 	sorted := append([]Metric(nil), families...)
 	sort.SliceStable(sorted, func(i, j int) bool { return sorted[i].Name < sorted[j].Name })

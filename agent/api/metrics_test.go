@@ -78,7 +78,7 @@ func sample() []Metric {
 
 func TestMetricsText(t *testing.T) {
 	var b bytes.Buffer
-	if errs := appendMetrics(&b, sample()); len(errs) > 0 {
+	if errs := AppendMetrics(&b, sample()); len(errs) > 0 {
 		t.Fatal(errs)
 	}
 	got, err := parseStrict(b.String())
@@ -114,12 +114,12 @@ func TestMetricsRefused(t *testing.T) {
 		{Name: "ok", Help: "x", Type: Gauge, Samples: []Sample{{Labels: []Label{{"a", ""}, {"a", "b"}}}}},
 	} {
 		var b bytes.Buffer
-		if errs := appendMetrics(&b, []Metric{m}); len(errs) != 1 {
+		if errs := AppendMetrics(&b, []Metric{m}); len(errs) != 1 {
 			t.Errorf("%+v: %v\n%s", m, errs, b.String())
 		}
 	}
 	var b bytes.Buffer
-	if errs := appendMetrics(&b, []Metric{single("a", "x", Gauge, 1), single("b", "x", Gauge, 1), single("a", "x", Gauge, 2)}); len(errs) != 1 || strings.Count(b.String(), "\na ") != 1 {
+	if errs := AppendMetrics(&b, []Metric{single("a", "x", Gauge, 1), single("b", "x", Gauge, 1), single("a", "x", Gauge, 2)}); len(errs) != 1 || strings.Count(b.String(), "\na ") != 1 {
 		t.Errorf("%v\n%s", errs, b.String())
 	}
 }
@@ -138,7 +138,7 @@ func TestPromtool(t *testing.T) {
 		}
 	}
 	var b bytes.Buffer
-	appendMetrics(&b, fine)
+	AppendMetrics(&b, fine)
 	cmd := exec.CommandContext(t.Context(), tool, "check", "metrics")
 	cmd.Stdin = &b
 	if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
@@ -199,7 +199,7 @@ func FuzzMetrics(f *testing.F) {
 	f.Add("a:b", "h\\\n", "l", "\"\\\n", math.Inf(1))
 	f.Fuzz(func(t *testing.T, name, help, label, value string, v float64) {
 		var b bytes.Buffer
-		errs := appendMetrics(&b, []Metric{{Name: name, Help: help, Type: Gauge, Samples: []Sample{{Labels: []Label{{label, value}}, Value: v}}}})
+		errs := AppendMetrics(&b, []Metric{{Name: name, Help: help, Type: Gauge, Samples: []Sample{{Labels: []Label{{label, value}}, Value: v}}}})
 		if len(errs) > 0 || strings.HasSuffix(name, "_total") {
 			return
 		}

@@ -2,10 +2,8 @@ package api
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 	"time"
 )
 
@@ -85,30 +83,6 @@ type Order struct {
 	Digest string `json:"digest,omitempty"`
 }
 
-// IsDryRun reports whether the order is a dry run. It returns an error if a dry run is asked for
-// and the verb has none, because the order would really be carried out.
-func (o Order) IsDryRun() (bool, error) {
-	plans := append([]Verb{VerbSwitchover, VerbRecover, VerbLeave, VerbDeploy, VerbDeployUndo, VerbUpdates, VerbUpdate, VerbReboot, VerbUpgrade}, AppVerbs...)
-	if !o.DryRun || slices.Contains(plans, o.Verb) || o.Verb == VerbStepDown && !o.Force {
-		return o.DryRun, nil
-	}
-	return false, fmt.Errorf("%.40q cannot be tried without carrying it out, so nothing was done: only switchover, recover, deploy, app, update, reboot, upgrade and leave have a dry run", o.Action())
-}
-
-// nodes returns the nodes that an access must be allowed to change for this order.
-func (o Order) nodes() []string {
-	if slices.Contains([]Verb{VerbDomainInvite, VerbDomainAccept, VerbDomainRevoke, VerbDeploy, VerbDeployUndo, VerbJobStop, VerbUpdates, VerbUpdate, VerbReboot, VerbUpgrade}, o.Verb) || slices.Contains(AppVerbs, o.Verb) {
-		return []string{"the whole cluster"}
-	}
-	if o.Verb != VerbTokenCreate {
-		return []string{o.To}
-	}
-	if o.Token == nil || o.Token.Node == "" {
-		return []string{"hosts of any name"}
-	}
-	return []string{o.Token.Node}
-}
-
 // Place tells which host carries out an order.
 type Place int
 
@@ -143,9 +117,6 @@ type Done struct {
 	// App is set for the [AppVerbs].
 	App *AppPlan `json:"app,omitempty"`
 }
-
-// maxOrder limits the body of a request that changes something.
-const maxOrder = 4 << 10
 
 // Explanation tells why a term's master became master, and what the arbiter would do now.
 type Explanation struct {
@@ -187,56 +158,6 @@ type View struct {
 	Arbiter        string   `json:"arbiter"` // the arbiter, as this member sees it
 	LeaseRemaining *float64 `json:"lease_remaining_seconds"`
 	Copy           string   `json:"copy,omitempty"` // state of its copy of the datastore
-}
-
-const pathDo = "/v1/do"
-
-// handleOrders registers the request for orders. It checks the role that the verb needs.
-func (s *Server) handleOrders(mux *http.ServeMux) {
-	mux.HandleFunc("POST "+pathDo, func(w http.ResponseWriter, r *http.Request) {
-		who, _ := WhoOf(r.Context())
-		var o Order
-		dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxOrder))
-		dec.DisallowUnknownFields()
-		if err := dec.Decode(&o); err != nil {
-			writeError(w, http.StatusBadRequest, "the order is not understood: "+err.Error())
-			return
-		}
-		if err := who.May(o.Action(), s.cfg.Node, o.nodes()...); err != nil {
-			s.deny(w, who, o.Action(), err)
-			return
-		}
-		if rank[LowestRole(o.Action())] < rank[Operator] {
-			writeError(w, http.StatusBadRequest, fmt.Sprintf("%.40q is a question, not an order", o.Verb))
-			return
-		}
-		switch {
-		case who.Remote:
-			o.By = who.Name + " from " + who.From
-		case who.Role != Admin || o.By == "": // only an admin may name the person behind sudo
-			o.By = who.Name
-		}
-		e := Event{Who: who, Action: o.Action(), Target: o.To, Outcome: Carried, Why: o.Why}
-		if !who.Remote && who.Role == Admin {
-			e.Who.Name = o.By // the person behind sudo
-		}
-		looks, err := o.IsDryRun()
-		var d Done
-		if err == nil {
-			d, err = s.cfg.Source.Do(r.Context(), o)
-		}
-		if err != nil {
-			e.Outcome, e.Why = Refused, err.Error()
-		}
-		if !looks {
-			s.report(e)
-		}
-		if err != nil {
-			writeError(w, http.StatusConflict, err.Error())
-			return
-		}
-		writeJSON(w, d)
-	})
 }
 
 // Do gives the agent an order.

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"net/http"
 	"time"
 )
 
@@ -13,13 +12,6 @@ const PageUser = "relevo-web"
 
 // LoginLasts is how long the code of a [Login] works.
 const LoginLasts = 10 * time.Minute
-
-const (
-	pathPage        = "/v1/web"
-	pathCertificate = "/v1/web/certificate"
-	pathLogin       = "/v1/web/login"
-	pathSession     = "/v1/web/session"
-)
 
 // Page holds what `relevo web` has to know of the cluster. None of it is a secret.
 type Page struct {
@@ -62,52 +54,6 @@ type Pages interface {
 
 // ErrLoginOver means that a code is unknown, used or too old.
 var ErrLoginOver = errors.New("this link was used already, or is older than ten minutes: `sudo relevo web login` prints a new one")
-
-// pageRoutes returns the handler for the requests that [PageUser] may make. Anybody in the LAN can make the page
-// try a code, so only a success is written to the audit.
-func (s *Server) pageRoutes() *http.ServeMux {
-	mux, p := http.NewServeMux(), s.cfg.Pages
-	if p == nil {
-		return mux
-	}
-	handleGet(mux, pathPage, p.Page, func(*Page) {})
-	handlePost(mux, pathCertificate, p.PageCertificate, func(PageKey) string { return "" })
-	handlePost(mux, pathSession, func(ctx context.Context, l Login) (AccessCreated, error) {
-		made, err := p.Session(ctx, l)
-		if err == nil {
-			s.report(Event{Who: Who{Name: made.Access.Name, From: "the page"}, Action: "web session", Target: string(made.Access.Role), Outcome: Carried})
-		}
-		return made, err
-	}, func(Login) string { return "" })
-	return mux
-}
-
-// withPage adds the requests of the page to h, the handler of the socket.
-func (s *Server) withPage(h http.Handler) http.Handler {
-	page := s.pageRoutes()
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if _, pattern := page.Handler(r); pattern != "" {
-			if who := s.localCaller(r); who.Name == PageUser || who.Role == Admin {
-				page.ServeHTTP(w, r)
-				return
-			}
-		}
-		h.ServeHTTP(w, r)
-	})
-}
-
-// handleLogin registers the request for a login.
-func (s *Server) handleLogin(mux *http.ServeMux) {
-	if s.cfg.Pages == nil {
-		return
-	}
-	handlePost(mux, pathLogin, func(ctx context.Context, in AccessRequest) (Login, error) {
-		if who, _ := WhoOf(ctx); who.Remote { // the login would outlive the revocation of its maker
-			return Login{}, &deniedError{errors.New("a login is made on the host that has the page: type `sudo relevo web login` there")}
-		}
-		return s.cfg.Pages.Login(ctx, in)
-	}, AccessRequest.Target)
-}
 
 // Page returns what the web page has to know of the cluster.
 func (c *Client) Page(ctx context.Context) (Page, error) { return get[Page](ctx, c, "web") }

@@ -21,71 +21,16 @@ import (
 // StreamLimit limits a stream: a Pi Zero compresses about a megabyte a second.
 const StreamLimit = 6 * time.Hour
 
+// The trailer that carries the error of a stream, and the limit of its length.
 const (
-	errorTrailer = "Relevo-Error"
-	maxErrorText = 3000
+	ErrorTrailer = "Relevo-Error"
+	MaxErrorText = 3000
 )
-
-// withStreams adds the streams to h, the handler of the socket.
-func (s *Server) withStreams(h http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		serve := s.cfg.Streams[r.URL.Path]
-		if serve == nil || r.Method != http.MethodPost {
-			h.ServeHTTP(w, r)
-			return
-		}
-		who := s.localCaller(r)
-		if err := who.May(actionOf(r), s.cfg.Node); err != nil {
-			s.deny(w, who, changeOf(r), err)
-			return
-		}
-		who.Name = cmp.Or(sanitize.Line(r.URL.Query().Get(ParamBy), 64), who.Name)
-		ctx, cancel := LiftLimits(withCaller(r.Context(), who), w)
-		defer cancel()
-		serve(w, r.WithContext(ctx))
-	})
-}
-
-// LiftLimits gives a request the time of a stream.
-func LiftLimits(ctx context.Context, w http.ResponseWriter) (context.Context, context.CancelFunc) {
-	end, c := time.Now().Add(StreamLimit), http.NewResponseController(w)
-	_, _ = c.SetReadDeadline(end), c.SetWriteDeadline(end) // without deadlines there is nothing to lift
-	return context.WithDeadline(ctx, end)
-}
-
-// Refuse answers a stream that does not begin.
-func Refuse(w http.ResponseWriter, why error) {
-	writeError(w, http.StatusServiceUnavailable, why.Error())
-}
-
-// Stream answers with what write writes, at once, and then with its error, which it also returns.
-func Stream(w http.ResponseWriter, write func(io.Writer) error) error {
-	w.Header().Set("Trailer", errorTrailer)
-	out := flushing{w}
-	_, err := out.Write(nil)
-	if err == nil {
-		err = write(out)
-	}
-	if err != nil {
-		w.Header().Set(errorTrailer, sanitize.Line(err.Error(), maxErrorText))
-	}
-	return err
-}
-
-type flushing struct{ w http.ResponseWriter }
-
-func (f flushing) Write(p []byte) (int, error) {
-	n, err := f.w.Write(p)
-	if err == nil {
-		err = http.NewResponseController(f.w).Flush()
-	}
-	return n, err
-}
 
 // ErrNoStreams means that an agent does not know a stream.
 var ErrNoStreams = errors.New("its relevo is too old for this: upgrade it")
 
-// Streamed returns the body of an answer that [Stream] or [Refuse] gave. An error of the other side is that of its
+// Streamed returns the body of an answer that server.Stream or server.Refuse gave. An error of the other side is that of its
 // last Read.
 func Streamed(resp *http.Response) (io.ReadCloser, error) {
 	if resp.StatusCode == http.StatusOK {
@@ -95,10 +40,10 @@ func Streamed(resp *http.Response) (io.ReadCloser, error) {
 	if resp.StatusCode == http.StatusNotFound {
 		return nil, ErrNoStreams
 	}
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4*maxErrorText))
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4*MaxErrorText))
 	f := Failure{Error: strings.TrimSpace(string(text))} // the peer port refuses in plain text
 	_ = json.Unmarshal(text, &f)
-	return nil, errors.New(sanitize.Line(cmp.Or(f.Error, resp.Status), maxErrorText))
+	return nil, errors.New(sanitize.Line(cmp.Or(f.Error, resp.Status), MaxErrorText))
 }
 
 type streamed struct{ *http.Response }
@@ -108,8 +53,8 @@ func (s streamed) Close() error { return s.Body.Close() }
 func (s streamed) Read(p []byte) (int, error) {
 	n, err := s.Body.Read(p)
 	switch {
-	case err == io.EOF && s.Trailer.Get(errorTrailer) != "":
-		err = errors.New(sanitize.Line(s.Trailer.Get(errorTrailer), maxErrorText))
+	case err == io.EOF && s.Trailer.Get(ErrorTrailer) != "":
+		err = errors.New(sanitize.Line(s.Trailer.Get(ErrorTrailer), MaxErrorText))
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		err = errors.New("the agent has ended the connection: `journalctl -u relevo -n 50` shows why")
 	}

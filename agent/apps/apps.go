@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/apps/folder"
 	"relevo.dev/relevo/agent/cluster"
@@ -77,7 +78,7 @@ func (k *Keeper) Register(mux *rpc.Mux) {
 	mux.Port.Uploads = append(mux.Port.Uploads, api.PathAppData)
 	mux.Stream(api.PathAppBackup, k.sendBackup)
 	mux.Stream(api.PathAppUnpack, k.takeBackup)
-	mux.Questions = append(mux.Questions, api.Answer(api.PathApps, k.list))
+	mux.Questions = append(mux.Questions, server.Answer(api.PathApps, k.list))
 }
 
 // Orders lists the orders. The board that is asked has the folder.

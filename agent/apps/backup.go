@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/apps/plan"
 	"relevo.dev/relevo/agent/cluster"
@@ -79,10 +80,10 @@ func (k *Keeper) sendBackup(w http.ResponseWriter, r *http.Request) {
 	args := data.Args{Name: r.URL.Query().Get(api.ParamApp), Ticket: jobs.NewID()}
 	p, err := k.copyForBackup(r.Context(), args.Name)
 	if args.Version = p.Version; err != nil {
-		api.Refuse(w, err)
+		server.Refuse(w, err)
 		return
 	}
-	_ = api.Stream(w, func(out io.Writer) error { return k.transfer(r.Context(), p.BackupBoard, data.Pack, args, nil, out) }) // the caller gets the error
+	_ = server.Stream(w, func(out io.Writer) error { return k.transfer(r.Context(), p.BackupBoard, data.Pack, args, nil, out) }) // the caller gets the error
 }
 
 func (k *Keeper) asker(ctx context.Context) string {
@@ -115,7 +116,7 @@ func (k *Keeper) takeBackup(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	args := data.Args{Name: q.Get(api.ParamApp), Disk: q.Get(api.ParamDisk), Ticket: q.Get(api.ParamTicket)}
 	if err := k.transfer(r.Context(), q.Get(api.ParamNode), data.Unpack, args, r.Body, io.Discard); err != nil {
-		api.Refuse(w, err)
+		server.Refuse(w, err)
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
@@ -86,7 +87,7 @@ func (k *Keeper) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathKeys, k.giveKeys)
 	rpc.Handle(mux, PathList, func(context.Context, string, cluster.Empty) (api.Backups, error) { return k.own(), nil })
 	rpc.Handle(mux, PathBegin, k.beginFor)
-	mux.Questions = append(mux.Questions, api.Answer(api.PathBackups, k.list))
+	mux.Questions = append(mux.Questions, server.Answer(api.PathBackups, k.list))
 }
 
 // Run keeps the schedule, and tidies up after backups that were unpacked here, until ctx ends.
@@ -106,27 +107,31 @@ func (k *Keeper) passOn(to func(context.Context, url.Values) ([]string, error)) 
 		who, _ := api.WhoOf(r.Context())
 		q := r.URL.Query()
 		q.Set(api.ParamBy, who.Name+"@"+k.node)
-		nodes, err := to(r.Context(), q)
-		action := actionOf(r.URL.Path, q)
-		if k.Cluster.Identity.Guest() {
-			nodes, err = nil, fmt.Errorf("%s is a guest in this cluster, and a backup has all its secrets: type this on a member that is no guest", k.node)
-		}
-		var answer io.ReadCloser
-		for _, node := range nodes {
-			var refused error
-			if answer, refused = k.Cluster.Stream(r.Context(), node, r.URL.Path, q, r.Body); refused == nil {
-				break
+		err := server.Relay(w, func() (io.ReadCloser, error) {
+			if k.Cluster.Identity.Guest() {
+				return nil, fmt.Errorf("%s is a guest in this cluster, and a backup has all its secrets: type this on a member that is no guest", k.node)
 			}
-			err = errors.Join(err, fmt.Errorf("%s: %w", node, refused))
-		}
-		if answer == nil {
-			api.Refuse(w, errors.New(strings.ReplaceAll(err.Error(), "\n", "; ")))
-		} else {
-			err = api.Stream(w, func(out io.Writer) error { _, err := io.Copy(out, answer); return err })
-			answer.Close()
-		}
-		k.note(who, action, q.Get(api.ParamFile), err)
+			nodes, err := to(r.Context(), q)
+			if err != nil {
+				return nil, err
+			}
+			return k.openFirst(r, nodes, q)
+		})
+		k.note(who, actionOf(r.URL.Path, q), q.Get(api.ParamFile), err)
 	}
+}
+
+// openFirst returns the response of the first member that accepts a stream.
+func (k *Keeper) openFirst(r *http.Request, nodes []string, q url.Values) (io.ReadCloser, error) {
+	var refusals []string
+	for _, node := range nodes {
+		response, err := k.Cluster.Stream(r.Context(), node, r.URL.Path, q, r.Body)
+		if err == nil {
+			return response, nil
+		}
+		refusals = append(refusals, node+": "+err.Error())
+	}
+	return nil, errors.New(strings.Join(refusals, "; "))
 }
 
 // actionOf names a stream in the audit.
@@ -160,7 +165,7 @@ type work func(ctx context.Context, q url.Values, body io.Reader) (answer func(i
 // hands would not record it.
 func (k *Keeper) forMembers(begin work) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := api.LiftLimits(r.Context(), w)
+		ctx, cancel := server.LiftLimits(r.Context(), w)
 		defer cancel()
 		from, q := peer.NodeOf(r), r.URL.Query()
 		by, ok := strings.CutSuffix(q.Get(api.ParamBy), "@"+from)
@@ -178,9 +183,9 @@ func (k *Keeper) forMembers(begin work) http.Handler {
 			answer, err = begin(ctx, q, r.Body)
 		}
 		if err != nil {
-			api.Refuse(w, err)
+			server.Refuse(w, err)
 		} else {
-			err = api.Stream(w, answer)
+			err = server.Stream(w, answer)
 		}
 		k.Audit.RecordForwarded(from, by, actionOf(r.URL.Path, q), sanitize.Line(q.Get(api.ParamFile), 256), "", err)
 	})

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/events/hooks"
@@ -86,13 +87,13 @@ func (r record) with(n api.BackupNote, folder string, now time.Time) record {
 func (k *Keeper) takeNote(w http.ResponseWriter, r *http.Request) {
 	var n api.BackupNote
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxLedger)).Decode(&n); err != nil {
-		api.Refuse(w, fmt.Errorf("the note is not understood: %w", err))
+		server.Refuse(w, fmt.Errorf("the note is not understood: %w", err))
 		return
 	}
 	sanitize.All(&n, sanitize.MaxItems)
 	who, _ := api.WhoOf(r.Context())
 	if err := k.keep(who, n); err != nil {
-		api.Refuse(w, err)
+		server.Refuse(w, err)
 	}
 }
 

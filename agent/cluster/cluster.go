@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
@@ -51,7 +52,7 @@ type Directory struct {
 	Quorum        *quorum.Quorum // raft
 	Announcements Announcements  // mDNS
 	Arbiter       *ArbiterClient
-	API           *api.Server // for people and programs
+	API           *server.Server // for people and programs
 
 	Term atomic.Uint64 // the newest term that this host has heard of; mastership writes it
 	Seen statusTimes   // membership writes it

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/peer"
@@ -81,7 +82,7 @@ func (r *Runner) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathStep, r.handleStep)
 	rpc.HandleGuests(mux, PathOwn, func(context.Context, string, cluster.Empty) (led, error) { return r.own(), nil })
 	rpc.Handle(mux, PathStop, r.handleStop)
-	mux.Questions = append(mux.Questions, api.Answer(api.PathJob, func(ctx context.Context) (api.Jobs, error) { return r.look(ctx).Jobs, nil }))
+	mux.Questions = append(mux.Questions, server.Answer(api.PathJob, func(ctx context.Context) (api.Jobs, error) { return r.look(ctx).Jobs, nil }))
 }
 
 // Orders lists the order that ends a job.

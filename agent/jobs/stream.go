@@ -7,6 +7,7 @@ import (
 	"net/url"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
 )
@@ -24,13 +25,13 @@ func (r *Runner) Offer(mux *rpc.Mux, path string, give func(ctx context.Context,
 	mux.Stream(path, r.passOn)
 	mux.Serve(path, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		bothWays(w)
-		ctx, cancel := api.LiftLimits(req.Context(), w)
+		ctx, cancel := server.LiftLimits(req.Context(), w)
 		defer cancel()
 		if err := r.cluster.Enrolled(ctx, peer.NodeOf(req)); err != nil {
-			api.Refuse(w, err)
+			server.Refuse(w, err)
 			return
 		}
-		_ = api.Stream(w, func(out io.Writer) error { return give(ctx, out, Request{peer.NodeOf(req), req.URL.Query(), req.Body}) })
+		_ = server.Stream(w, func(out io.Writer) error { return give(ctx, out, Request{peer.NodeOf(req), req.URL.Query(), req.Body}) })
 	}))
 }
 
@@ -42,19 +43,15 @@ func bothWays(w http.ResponseWriter) {
 
 func (r *Runner) passOn(w http.ResponseWriter, req *http.Request) {
 	bothWays(w)
-	var answer io.ReadCloser
-	var err error
-	node := req.URL.Query().Get(api.ParamNode)
-	if node == "" {
-		node, err = r.cluster.Master(req.Context())
-	}
-	if err == nil {
-		answer, err = r.cluster.Stream(req.Context(), node, req.URL.Path, req.URL.Query(), req.Body)
-	}
-	if err != nil {
-		api.Refuse(w, err)
-		return
-	}
-	defer answer.Close()
-	_ = api.Stream(w, func(out io.Writer) error { _, err := io.Copy(out, answer); return err }) // the caller gets the error
+	_ = server.Relay(w, func() (io.ReadCloser, error) { // the caller gets the error
+		node := req.URL.Query().Get(api.ParamNode)
+		if node == "" {
+			master, err := r.cluster.Master(req.Context())
+			if err != nil {
+				return nil, err
+			}
+			node = master
+		}
+		return r.cluster.Stream(req.Context(), node, req.URL.Path, req.URL.Query(), req.Body)
+	})
 }

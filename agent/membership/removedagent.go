@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
@@ -38,7 +39,7 @@ func NewRemovedAgent(x Removal, cfg *config.Config, id *peer.Identity, version s
 // Run answers questions until ctx ends. It does not end with an error because of the removal: systemd
 // would start the agent again for ever, and nobody could ask it.
 func (a *RemovedAgent) Run(ctx context.Context) error {
-	server, err := api.Listen(api.Config{Socket: a.cfg.Socket, Group: "relevo", Others: api.AccessRole(a.cfg.Access.Others), Listen: a.cfg.HTTP.Listen, Node: a.cfg.Node, Source: a, Log: a.log,
+	server, err := server.Listen(server.Config{Socket: a.cfg.Socket, Group: "relevo", Others: api.AccessRole(a.cfg.Access.Others), Listen: a.cfg.HTTP.Listen, Node: a.cfg.Node, Source: a, Log: a.log,
 		Audit:  func(context.Context) (api.Audit, error) { return api.Audit{}, a.refusal() },
 		Doctor: a.Doctor})
 	if err != nil {

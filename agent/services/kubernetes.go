@@ -120,7 +120,7 @@ func (k *kubeServices) begin(ctx context.Context, cfg config.Kubernetes, api con
 	}
 	source, end, err := open(cfg, api)
 	if err != nil {
-		k.set(k.entries, []catalog.Problem{{Text: api.ServicesTrouble + err.Error()}})
+		k.set(k.entries, []catalog.Problem{apiProblem(err.Error())})
 		return false
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -172,7 +172,7 @@ func (k *kubeServices) show() {
 		}
 	}
 	if t := k.source.Trouble(); t != "" {
-		problems = append(problems, catalog.Problem{Text: api.ServicesTrouble + t})
+		problems = append(problems, apiProblem(t))
 	}
 	k.set(entries, problems)
 }
@@ -228,3 +228,5 @@ func (a *Announcer) kubernetesPlace() kubesvc.Place {
 	}
 	return p
 }
+
+func apiProblem(why string) catalog.Problem { return catalog.Problem{Text: api.ServicesTrouble + why} }

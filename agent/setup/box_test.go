@@ -13,6 +13,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/apitest"
+	"relevo.dev/relevo/agent/api/server"
 )
 
 var now = time.Date(2026, 11, 23, 3, 0, 0, 0, time.UTC)
@@ -96,4 +97,4 @@ func okStatus() api.Status {
 	return api.Status{Role: api.RoleVoter, Quorum: api.Quorum{HaveQuorum: true}}
 }
 
-func serve(t *testing.T, src api.Source) string { return apitest.Serve(t, api.Config{Source: src}) }
+func serve(t *testing.T, src api.Source) string { return apitest.Serve(t, server.Config{Source: src}) }

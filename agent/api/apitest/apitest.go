@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 	"testing"
 
-	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 )
 
 // Serve runs an agent's API on a socket until the test ends, and returns the path.
-func Serve(t *testing.T, cfg api.Config) string {
+func Serve(t *testing.T, cfg server.Config) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "rv")
 	if err != nil {
@@ -21,7 +21,7 @@ func Serve(t *testing.T, cfg api.Config) string {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	path := filepath.Join(dir, "s")
 	cfg.Socket, cfg.Log = path, slog.New(slog.DiscardHandler)
-	s, err := api.Listen(cfg)
+	s, err := server.Listen(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

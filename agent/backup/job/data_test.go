@@ -19,6 +19,7 @@ import (
 	"filippo.io/age"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/backup/archive"
 	"relevo.dev/relevo/agent/backup/folder"
 	"relevo.dev/relevo/agent/config"
@@ -40,7 +41,7 @@ func writer(t *testing.T, apps api.Apps, known ...api.Backup) Write {
 	})
 	mux.HandleFunc(api.PathAppBackup, func(w http.ResponseWriter, r *http.Request) {
 		name := r.URL.Query().Get(api.ParamApp)
-		api.Stream(w, func(out io.Writer) error {
+		server.Stream(w, func(out io.Writer) error {
 			return archive.WriteData(out, archive.DataManifest{Name: name}, func(*tar.Writer) error {
 				return map[string]error{"torn": errors.New("pi2 is off")}[name]
 			})

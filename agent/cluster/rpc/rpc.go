@@ -10,7 +10,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster/peer"
 )
 
@@ -28,7 +28,7 @@ type Func[In, Out any] func(ctx context.Context, from string, in In) (Out, error
 type Mux struct {
 	http.ServeMux
 	Port      peer.PortConfig // with Join, Why, Domains and Uploads
-	Questions []api.Question
+	Questions []server.Question
 	Streams   map[string]http.HandlerFunc
 
 	paths  []string

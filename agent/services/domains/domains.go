@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/events/audit"
@@ -92,7 +93,7 @@ func (e *Manager) Orders() []api.Action {
 // Register mounts the calls of other domains, of people and of members. Guests only read.
 func (e *Manager) Register(mux *rpc.Mux) {
 	mux.Port.Domains = e
-	mux.Questions = append(mux.Questions, api.Answer(api.PathDomains, e.Domains))
+	mux.Questions = append(mux.Questions, server.Answer(api.PathDomains, e.Domains))
 	rpc.HandleGuests(mux, PathNews, e.handleNews)
 	rpc.Handle(mux, PathRecord, e.handleRecord)
 	rpc.Handle(mux, PathCertify, e.handleCertify)

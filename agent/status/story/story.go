@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/rpc"
@@ -71,7 +72,7 @@ func New(c *cluster.Directory, s *services.Announcer) *Teller {
 // Register mounts Path, which guests may call, too, and the question of people.
 func (t *Teller) Register(mux *rpc.Mux) {
 	rpc.HandleGuests(mux, Path, func(context.Context, string, cluster.Empty) (notes, error) { return t.own(), nil })
-	mux.Questions = append(mux.Questions, api.Answer(api.PathEvents, t.Events))
+	mux.Questions = append(mux.Questions, server.Answer(api.PathEvents, t.Events))
 }
 
 // Run notes what changes until ctx ends.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster/peer"
 )
 
@@ -62,7 +63,7 @@ func TestAccess(t *testing.T) {
 		t.Fatal(err)
 	}
 	sock := filepath.Join(dir, "s")
-	s, err := api.Listen(api.Config{Socket: sock, Source: &fake{}, Grants: &grants{pki: pki}, Audit: audited, Log: slog.New(slog.DiscardHandler)})
+	s, err := server.Listen(server.Config{Socket: sock, Source: &fake{}, Grants: &grants{pki: pki}, Audit: audited, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

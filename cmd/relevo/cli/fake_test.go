@@ -11,6 +11,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/apitest"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/health"
 )
 
@@ -202,8 +203,8 @@ func dryRun(o api.Order) api.Done {
 // serve runs an agent's API on a socket until the test ends, and returns the path.
 func serve(t *testing.T, src api.Source) string {
 	t.Helper()
-	cfg := api.Config{Source: src}
-	cfg.Questions = []api.Question{api.Answer(api.PathDomains, func(context.Context) (api.Domains, error) {
+	cfg := server.Config{Source: src}
+	cfg.Questions = []server.Question{server.Answer(api.PathDomains, func(context.Context) (api.Domains, error) {
 		return api.Domains{Domain: "home", Peerings: []api.Peering{{Domain: "town", State: api.PeeringSilent, Why: "\x1b[2J"}}}, nil
 	})}
 	if f, ok := src.(*fake); ok && f.doctor.Findings != nil {

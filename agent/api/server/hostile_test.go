@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"relevo.dev/relevo/agent/api"
 )
 
 // called records what requests made the agent do, by the actions of the table.
@@ -18,37 +20,37 @@ type called struct {
 	actions []string
 }
 
-func (c *called) Do(ctx context.Context, o Order) (Done, error) {
+func (c *called) Do(ctx context.Context, o api.Order) (api.Done, error) {
 	c.actions = append(c.actions, o.Action())
 	return c.fake.Do(ctx, o)
 }
 
-func (c *called) Tokens(context.Context) (Tokens, error) {
+func (c *called) Tokens(context.Context) (api.Tokens, error) {
 	c.actions = append(c.actions, "tokens")
-	return Tokens{}, nil
+	return api.Tokens{}, nil
 }
 
-func (c *called) History(ctx context.Context) (History, error) {
+func (c *called) History(ctx context.Context) (api.History, error) {
 	c.actions = append(c.actions, "history")
 	return c.fake.History(ctx)
 }
 
-func (c *called) AccessList(context.Context) (AccessList, error) {
+func (c *called) AccessList(context.Context) (api.AccessList, error) {
 	c.actions = append(c.actions, "access")
-	return AccessList{}, nil
+	return api.AccessList{}, nil
 }
 
-func (c *called) AccessCreate(context.Context, AccessRequest) (AccessCreated, error) {
+func (c *called) AccessCreate(context.Context, api.AccessRequest) (api.AccessCreated, error) {
 	c.actions = append(c.actions, "access")
-	return AccessCreated{}, nil
+	return api.AccessCreated{}, nil
 }
 
-func (c *called) AccessRevoke(context.Context, string) (Done, error) {
+func (c *called) AccessRevoke(context.Context, string) (api.Done, error) {
 	c.actions = append(c.actions, "access")
-	return Done{}, nil
+	return api.Done{}, nil
 }
 
-func (c *called) Granted(string, string) (Access, error) { return Access{}, nil }
+func (c *called) Granted(string, string) (api.Access, error) { return api.Access{}, nil }
 
 // FuzzRequest checks that no request, however it is written, gets more than the table of roles
 // allows; that the read-only listener only reads, and only answers under the host's own names;
@@ -71,7 +73,7 @@ func FuzzRequest(f *testing.F) {
 	}
 	hostname, _ := os.Hostname()
 	ownLabel, _, _ := strings.Cut(strings.ToLower(hostname), ".")
-	roles := []AccessRole{NoAccess, StatusOnly, Viewer, Operator, Admin}
+	roles := []api.AccessRole{api.NoAccess, api.StatusOnly, api.Viewer, api.Operator, api.Admin}
 	f.Fuzz(func(t *testing.T, method, target, host, origin, body string, role uint8) {
 		r, err := http.NewRequest(method, "http://relevo"+target, strings.NewReader(body))
 		if err != nil || r.URL.Host != "relevo" {
@@ -83,7 +85,7 @@ func FuzzRequest(f *testing.F) {
 		if origin != "" {
 			r.Header.Set("Origin", origin)
 		}
-		who := Who{Name: "ann", Role: roles[int(role)%len(roles)]}
+		who := api.Who{Name: "ann", Role: roles[int(role)%len(roles)]}
 		src := &called{}
 		s := &Server{cfg: Config{Node: "n1", Source: src, Grants: src}}
 		answered := func(h http.Handler) *httptest.ResponseRecorder {
@@ -97,12 +99,12 @@ func FuzzRequest(f *testing.F) {
 			}
 			return w
 		}
-		answered(bounded(s.guard(s.routes(), func(*http.Request) Who { return who })))
+		answered(bounded(s.guard(s.routes(), func(*http.Request) api.Who { return who })))
 		for _, action := range src.actions {
-			if rank[who.Role] < rank[LowestRole(action)] || origin != "" {
+			if rank[who.Role] < rank[api.LowestRole(action)] || origin != "" {
 				t.Fatalf("%s did %q by %s %s %q", who.Role, action, method, target, body)
 			}
-			if r.URL.Path == pathDo && rank[who.Role] < rank[Operator] {
+			if r.URL.Path == pathDo && rank[who.Role] < rank[api.Operator] {
 				t.Fatalf("%s gave the order %q", who.Role, body)
 			}
 		}

@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"context"
@@ -8,58 +8,22 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/api"
 )
 
-// TestRules compares the table in docs/security.md with the one in the code, and checks that it
-// has every verb.
-func TestRules(t *testing.T) {
-	doc, err := os.ReadFile("../../docs/security.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var told []Rule
-	for _, m := range regexp.MustCompile(`(?m)^\| ([a-z -]+) \| (status|viewer|operator|admin) \| (.+) \|$`).FindAllStringSubmatch(string(doc), -1) {
-		told = append(told, Rule{m[1], AccessRole(m[2]), m[3]})
-	}
-	if !reflect.DeepEqual(told, Rules) {
-		t.Errorf("docs/security.md says\n%v\nthe code\n%v", told, Rules)
-	}
-	seen := map[string]bool{}
-	for _, r := range Rules {
-		if seen[r.Action] {
-			t.Errorf("%s is in the table twice", r.Action)
-		}
-		seen[r.Action] = true
-		if strings.HasSuffix(r.Action, " --force") && r.Role != Admin {
-			t.Errorf("%s is not an admin's", r.Action)
-		}
-	}
-	src, err := os.ReadFile("order.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	verbs := regexp.MustCompile(`Verb\w+ +Verb = "([a-z-]+)"`).FindAllStringSubmatch(string(src), -1)
-	if len(verbs) < 7 {
-		t.Fatalf("only %d verbs were found", len(verbs))
-	}
-	for _, v := range verbs {
-		if !seen[v[1]] {
-			t.Errorf("the verb %s is in no row of the table", v[1])
-		}
-	}
-}
+// rank states the order of the roles independently of package api.
+var rank = map[api.AccessRole]int{api.NoAccess: 0, api.StatusOnly: 1, api.Viewer: 2, api.Operator: 3, api.Admin: 4}
 
 // requests returns one request for each row of the table, and some that are in no row.
 func requests() map[string]*http.Request {
 	out := map[string]*http.Request{}
-	for _, r := range Rules {
+	for _, r := range api.Rules {
 		verb, _, force := strings.Cut(r.Action, " --force")
 		switch {
 		case slices.Contains([]string{"status", "members", "services", "health", "history", "explain"}, verb):
@@ -69,7 +33,7 @@ func requests() map[string]*http.Request {
 		case verb == "access" || verb == "audit" || verb == "doctor":
 			out[r.Action] = httptest.NewRequest(http.MethodGet, "/v1/"+verb, nil) // guard refuses it even if it has no handler
 		default:
-			b, _ := json.Marshal(Order{Verb: Verb(verb), Force: force})
+			b, _ := json.Marshal(api.Order{Verb: api.Verb(verb), Force: force})
 			out[r.Action] = httptest.NewRequest(http.MethodPost, "/v1/do", strings.NewReader(string(b)))
 		}
 	}
@@ -85,15 +49,15 @@ func TestEveryRole(t *testing.T) {
 	for role := range rank {
 		for action := range requests() {
 			var denials []string
-			s := &Server{cfg: Config{Source: &fake{}, Event: func(e Event) {
-				if e.Outcome == Denied {
+			s := &Server{cfg: Config{Source: &fake{}, Event: func(e api.Event) {
+				if e.Outcome == api.Denied {
 					denials = append(denials, e.Who.Name+" "+e.Action)
 				}
 			}}}
-			h := s.guard(s.routes(), func(*http.Request) Who { return Who{Name: "ann", Role: role} })
+			h := s.guard(s.routes(), func(*http.Request) api.Who { return api.Who{Name: "ann", Role: role} })
 			w := httptest.NewRecorder()
 			h.ServeHTTP(w, requests()[action])
-			may := rank[role] >= rank[LowestRole(action)]
+			may := rank[role] >= rank[api.LowestRole(action)]
 			if denied := w.Code == http.StatusForbidden; denied == may {
 				t.Errorf("%s as %s: %d %s", action, role, w.Code, w.Body)
 			}
@@ -106,17 +70,17 @@ func TestEveryRole(t *testing.T) {
 
 // TestLocalRoles checks the roles that follow from a client's user and groups.
 func TestLocalRoles(t *testing.T) {
-	s := &Server{cfg: Config{Group: "root", Others: StatusOnly}} // every host has gid 0
+	s := &Server{cfg: Config{Group: "root", Others: api.StatusOnly}} // every host has gid 0
 	for _, c := range []struct {
 		caller *process
-		want   AccessRole
+		want   api.AccessRole
 	}{
-		{&process{UID: 0}, Admin},
-		{&process{UID: uint32(os.Geteuid()), GID: 4711}, Admin},
-		{&process{UID: 4711, GID: 0}, Operator},
-		{&process{UID: 4711, GID: 4711, Groups: []uint32{1, 0}}, Operator},
-		{&process{UID: 4711, GID: 4711, Groups: []uint32{1}}, StatusOnly},
-		{nil, NoAccess},
+		{&process{UID: 0}, api.Admin},
+		{&process{UID: uint32(os.Geteuid()), GID: 4711}, api.Admin},
+		{&process{UID: 4711, GID: 0}, api.Operator},
+		{&process{UID: 4711, GID: 4711, Groups: []uint32{1, 0}}, api.Operator},
+		{&process{UID: 4711, GID: 4711, Groups: []uint32{1}}, api.StatusOnly},
+		{nil, api.NoAccess},
 	} {
 		r := httptest.NewRequest(http.MethodGet, "/", nil)
 		if c.caller != nil {
@@ -132,15 +96,15 @@ func TestLocalRoles(t *testing.T) {
 func TestBy(t *testing.T) {
 	s := &Server{cfg: Config{Source: &fake{}}}
 	for _, c := range []struct {
-		who  Who
+		who  api.Who
 		want string
 	}{
-		{Who{Name: "root", Role: Admin}, "by=eve"},
-		{Who{Name: "ann", Role: Operator}, "by=ann"},
-		{Who{Name: "laptop", From: "10.77.0.9", Role: Admin, Remote: true}, "by=laptop from 10.77.0.9"},
+		{api.Who{Name: "root", Role: api.Admin}, "by=eve"},
+		{api.Who{Name: "ann", Role: api.Operator}, "by=ann"},
+		{api.Who{Name: "laptop", From: "10.77.0.9", Role: api.Admin, Remote: true}, "by=laptop from 10.77.0.9"},
 	} {
 		w := httptest.NewRecorder()
-		s.guard(s.routes(), func(*http.Request) Who { return c.who }).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/v1/do", strings.NewReader(`{"verb":"pause","by":"eve"}`)))
+		s.guard(s.routes(), func(*http.Request) api.Who { return c.who }).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/v1/do", strings.NewReader(`{"verb":"pause","by":"eve"}`)))
 		if !strings.Contains(w.Body.String(), c.want) {
 			t.Errorf("%+v: %s", c.who, w.Body)
 		}
@@ -154,7 +118,7 @@ func TestOrigin(t *testing.T) {
 	r := httptest.NewRequest(http.MethodPost, "/v1/do", strings.NewReader(`{"verb":"pause"}`))
 	r.Header.Set("Origin", "https://example.org")
 	w := httptest.NewRecorder()
-	s.guard(s.routes(), func(*http.Request) Who { return Who{Name: "root", Role: Admin} }).ServeHTTP(w, r)
+	s.guard(s.routes(), func(*http.Request) api.Who { return api.Who{Name: "root", Role: api.Admin} }).ServeHTTP(w, r)
 	if w.Code != http.StatusForbidden {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
@@ -163,19 +127,19 @@ func TestOrigin(t *testing.T) {
 // TestPolicies checks accesses that are limited to nodes and actions.
 func TestPolicies(t *testing.T) {
 	for _, c := range []struct {
-		who    Who
+		who    api.Who
 		action string
 		to     string
 		why    string // "" = allowed
 	}{
-		{Who{Role: Operator, Nodes: []string{"n1"}}, "pause", "", ""},
-		{Who{Role: Operator, Nodes: []string{"n2"}}, "pause", "", "limited to n2"},
-		{Who{Role: Operator, Nodes: []string{"n1"}}, "step-down", "n2", "concerns n2"},
-		{Who{Role: Operator, Nodes: []string{"n1", "n2"}}, "step-down", "n2", ""},
-		{Who{Role: Operator, Actions: []string{"pause", "resume"}}, "pause", "", ""},
-		{Who{Role: Operator, Actions: []string{"pause", "resume"}}, "status", "", ""},
-		{Who{Role: Operator, Actions: []string{"pause"}}, "resume", "", "not among the actions"},
-		{Who{Role: Viewer, Actions: []string{"pause"}}, "pause", "", "needs the role operator"},
+		{api.Who{Role: api.Operator, Nodes: []string{"n1"}}, "pause", "", ""},
+		{api.Who{Role: api.Operator, Nodes: []string{"n2"}}, "pause", "", "limited to n2"},
+		{api.Who{Role: api.Operator, Nodes: []string{"n1"}}, "step-down", "n2", "concerns n2"},
+		{api.Who{Role: api.Operator, Nodes: []string{"n1", "n2"}}, "step-down", "n2", ""},
+		{api.Who{Role: api.Operator, Actions: []string{"pause", "resume"}}, "pause", "", ""},
+		{api.Who{Role: api.Operator, Actions: []string{"pause", "resume"}}, "status", "", ""},
+		{api.Who{Role: api.Operator, Actions: []string{"pause"}}, "resume", "", "not among the actions"},
+		{api.Who{Role: api.Viewer, Actions: []string{"pause"}}, "pause", "", "needs the role operator"},
 	} {
 		err := c.who.May(c.action, "n1", c.to)
 		if (err == nil) != (c.why == "") || err != nil && !strings.Contains(err.Error(), c.why) {
@@ -187,11 +151,11 @@ func TestPolicies(t *testing.T) {
 // TestLimitedGive checks that a limited access cannot give more than it has, neither with
 // another access nor with a token, and that each refusal is reported once.
 func TestLimitedGive(t *testing.T) {
-	all := Who{Name: "ann", Role: Admin}
+	all := api.Who{Name: "ann", Role: api.Admin}
 	node, action := all, all
 	node.Nodes, action.Actions = []string{"n1", "n2"}, []string{"access", "pause"}
 	for _, c := range []struct {
-		who        Who
+		who        api.Who
 		path, body string
 		code       int
 	}{
@@ -210,10 +174,10 @@ func TestLimitedGive(t *testing.T) {
 		{action, "/v1/do", `{"verb":"token-create"}`, 403},
 	} {
 		var told []string
-		s := &Server{cfg: Config{Node: "n1", Source: &fake{}, Grants: generous{}, Event: func(e Event) { told = append(told, e.Outcome) }}}
+		s := &Server{cfg: Config{Node: "n1", Source: &fake{}, Grants: generous{}, Event: func(e api.Event) { told = append(told, e.Outcome) }}}
 		w := httptest.NewRecorder()
-		s.guard(s.routes(), func(*http.Request) Who { return c.who }).ServeHTTP(w, httptest.NewRequest(http.MethodPost, c.path, strings.NewReader(c.body)))
-		want := map[int]string{200: Carried, 403: Denied}[c.code]
+		s.guard(s.routes(), func(*http.Request) api.Who { return c.who }).ServeHTTP(w, httptest.NewRequest(http.MethodPost, c.path, strings.NewReader(c.body)))
+		want := map[int]string{200: api.Carried, 403: api.Denied}[c.code]
 		if w.Code != c.code || len(told) != 1 || told[0] != want {
 			t.Errorf("limited to %v%v, %s %s: %d %s, told %v", c.who.Nodes, c.who.Actions, c.path, c.body, w.Code, w.Body, told)
 		}
@@ -221,10 +185,10 @@ func TestLimitedGive(t *testing.T) {
 }
 
 // generous creates every access.
-type generous struct{ Grants }
+type generous struct{ api.Grants }
 
-func (generous) AccessCreate(context.Context, AccessRequest) (AccessCreated, error) {
-	return AccessCreated{}, nil
+func (generous) AccessCreate(context.Context, api.AccessRequest) (api.AccessCreated, error) {
+	return api.AccessCreated{}, nil
 }
 
 // TestPeerGroups compares the groups of this process with what the kernel reports for its

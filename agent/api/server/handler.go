@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"bytes"
@@ -11,6 +11,8 @@ import (
 	"os"
 	"slices"
 	"strconv"
+
+	"relevo.dev/relevo/agent/api"
 )
 
 func (s *Server) socketHandler() http.Handler {
@@ -21,8 +23,8 @@ func (s *Server) socketHandler() http.Handler {
 func (s *Server) routes() http.Handler {
 	src := s.cfg.Source
 	mux := http.NewServeMux()
-	handleGet(mux, "/v1/status", src.Status, func(v *Status) { emptyIfNil(&v.Standbys); emptyIfNil(&v.Problems) })
-	handleGet(mux, "/v1/members", src.Members, func(v *Members) { emptyIfNil(&v.Members) })
+	handleGet(mux, "/v1/status", src.Status, func(v *api.Status) { emptyIfNil(&v.Standbys); emptyIfNil(&v.Problems) })
+	handleGet(mux, "/v1/members", src.Members, func(v *api.Members) { emptyIfNil(&v.Members) })
 	mux.HandleFunc("GET /v1/services", func(w http.ResponseWriter, r *http.Request) {
 		ask := src.Services
 		if r.URL.Query().Has("browse") {
@@ -30,32 +32,32 @@ func (s *Server) routes() http.Handler {
 		}
 		respond(w, r, ask, tidyServices)
 	})
-	handleGet(mux, "/v1/health", src.Health, func(v *Health) { emptyIfNil(&v.Nodes) })
-	handleGet(mux, "/v1/history", src.History, func(v *History) { emptyIfNil(&v.Changes) })
-	handleGet(mux, "/v1/rotation", src.Rotation, func(*Rotation) {})
-	handleGet(mux, "/v1/tokens", src.Tokens, func(v *Tokens) { emptyIfNil(&v.Tokens) })
+	handleGet(mux, "/v1/health", src.Health, func(v *api.Health) { emptyIfNil(&v.Nodes) })
+	handleGet(mux, "/v1/history", src.History, func(v *api.History) { emptyIfNil(&v.Changes) })
+	handleGet(mux, "/v1/rotation", src.Rotation, func(*api.Rotation) {})
+	handleGet(mux, "/v1/tokens", src.Tokens, func(v *api.Tokens) { emptyIfNil(&v.Tokens) })
 	mux.HandleFunc("GET /v1/explain", func(w http.ResponseWriter, r *http.Request) {
 		term, err := strconv.ParseUint(cmp.Or(r.URL.Query().Get("term"), "0"), 10, 64)
 		if err != nil {
 			writeError(w, http.StatusBadRequest, "the term must be a number")
 			return
 		}
-		respond(w, r, func(ctx context.Context) (Explanation, error) { return src.Explain(ctx, term) }, func(v *Explanation) { emptyIfNil(&v.Views) })
+		respond(w, r, func(ctx context.Context) (api.Explanation, error) { return src.Explain(ctx, term) }, func(v *api.Explanation) { emptyIfNil(&v.Views) })
 	})
 	s.handleOrders(mux)
 	s.handleAccess(mux)
 	if s.cfg.Doctor != nil {
-		handleGet(mux, "/v1/doctor", s.cfg.Doctor, func(v *Doctor) { emptyIfNil(&v.Findings) })
+		handleGet(mux, "/v1/doctor", s.cfg.Doctor, func(v *api.Doctor) { emptyIfNil(&v.Findings) })
 	}
 	s.handleLogin(mux)
 	if s.cfg.Days != nil {
-		handleGet(mux, "/v1/health/day", s.cfg.Days, func(*Days) {})
+		handleGet(mux, "/v1/health/day", s.cfg.Days, func(*api.Days) {})
 	}
 	for _, q := range s.cfg.Questions {
 		mux.HandleFunc("GET "+q.path, q.answer)
 	}
 	if s.cfg.Audit != nil {
-		handleGet(mux, "/v1/audit", s.cfg.Audit, func(v *Audit) { emptyIfNil(&v.Records) })
+		handleGet(mux, "/v1/audit", s.cfg.Audit, func(v *api.Audit) { emptyIfNil(&v.Records) })
 	}
 	mux.HandleFunc("GET /metrics", s.metrics)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -66,9 +68,9 @@ func (s *Server) routes() http.Handler {
 	})
 }
 
-func tidyServices(v *Services) {
+func tidyServices(v *api.Services) {
 	emptyIfNil(&v.Problems)
-	v.Services = append([]Service{}, v.Services...)
+	v.Services = append([]api.Service{}, v.Services...)
 	for i := range v.Services {
 		emptyIfNil(&v.Services[i].Addresses)
 	}
@@ -93,9 +95,9 @@ func bounded(h http.Handler) http.Handler {
 			writeError(w, http.StatusRequestEntityTooLarge, "this request takes no body")
 			return
 		}
-		limit := askTimeout
+		limit := api.AskTimeout
 		if r.Method == http.MethodPost {
-			limit = orderTimeout
+			limit = api.OrderTimeout
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), limit)
 		defer cancel()
@@ -194,7 +196,7 @@ func writeJSON(w http.ResponseWriter, v any) {
 }
 
 func writeError(w http.ResponseWriter, code int, why string) {
-	b, _ := json.Marshal(Failure{Error: why})
+	b, _ := json.Marshal(api.Failure{Error: why})
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	w.Write(append(b, '\n'))
@@ -216,7 +218,7 @@ func probe(ask func(context.Context) error) http.HandlerFunc {
 
 func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 	var b bytes.Buffer
-	for _, err := range appendMetrics(&b, slices.Concat(s.cfg.Source.Metrics(), ProcessMetrics())) {
+	for _, err := range api.AppendMetrics(&b, slices.Concat(s.cfg.Source.Metrics(), api.ProcessMetrics())) {
 		s.cfg.Log.Error("a metric was left out", "err", err)
 	}
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")

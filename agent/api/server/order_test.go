@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"io"
@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"relevo.dev/relevo/agent/api"
 )
 
 // TestOrder checks that only root may give orders here, and that an order with mistakes does
@@ -15,7 +17,7 @@ func TestOrder(t *testing.T) {
 	path := filepath.Join(shortDir(t), "s")
 	src := &fake{}
 	start(t, Config{Socket: path, Source: src})
-	c := NewClient(path)
+	c := api.NewClient(path)
 	defer c.Close()
 
 	s := &Server{cfg: Config{Source: src}}

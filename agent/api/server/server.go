@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -20,9 +21,6 @@ const (
 	maxSocketConns = 64
 	maxTCPConns    = 32
 	maxRemoteConns = 32
-	maxHeader      = 8 << 10
-	askTimeout     = 5 * time.Second // for the Source to answer one question
-	orderTimeout   = 5 * time.Minute // for one order: a master that leaves stops its control plane first
 	closeTimeout   = 2 * time.Second // for running requests when the agent stops
 	tcpRetry       = 5 * time.Second
 )
@@ -36,15 +34,15 @@ type Config struct {
 	Group string
 	// Others is the role of local users who are neither root nor in Group: NoAccess or
 	// StatusOnly; "" = NoAccess.
-	Others AccessRole
+	Others api.AccessRole
 	// Event receives every change that somebody made or asked for. nil = not reported.
-	Event func(Event)
+	Event func(api.Event)
 	// Audit answers /v1/audit; nil = there is no such request.
-	Audit func(context.Context) (Audit, error)
+	Audit func(context.Context) (api.Audit, error)
 	// Doctor lets the other members check this host; nil = there is no such request.
-	Doctor func(context.Context) (Doctor, error)
+	Doctor func(context.Context) (api.Doctor, error)
 	// Days answers /v1/health/day; nil = there is no such request.
-	Days func(context.Context) (Days, error)
+	Days func(context.Context) (api.Days, error)
 	// Now returns the time of day in the cluster, which answers have in their Date header; nil = this host's.
 	Now func() time.Time
 	// Questions are those that features answer.
@@ -52,17 +50,17 @@ type Config struct {
 	// Streams has what answers each stream, by its path.
 	Streams map[string]http.HandlerFunc
 	// Pages serves `relevo web`; nil = there are no such requests.
-	Pages Pages
+	Pages api.Pages
 	// Listen is the ip:port of the read-only listener; "" = off.
 	Listen string
 	// Node is this host's name in the cluster. The read-only listener answers requests for it,
 	// for the host name, for localhost and for IP addresses; see isOwnHost.
 	Node   string
-	Source Source
+	Source api.Source
 	// Remote accepts the connections of clients with the certificate of an access. Grants knows
 	// what each access allows. nil = no access from other hosts.
 	Remote net.Listener
-	Grants Grants
+	Grants api.Grants
 	Log    *slog.Logger
 }
 
@@ -82,7 +80,7 @@ func Listen(cfg Config) (*Server, error) {
 	if cfg.Socket == "" {
 		return &Server{cfg: cfg}, nil
 	}
-	l, err := listenSocket(cfg.Socket, cfg.Group, rank[cfg.Others] > rank[NoAccess], cfg.Log)
+	l, err := listenSocket(cfg.Socket, cfg.Group, cfg.Others.Includes(api.StatusOnly), cfg.Log)
 	if err != nil {
 		return nil, fmt.Errorf("listen on the socket %s: %w", cfg.Socket, err)
 	}
@@ -162,9 +160,9 @@ func (s *Server) serve(ctx context.Context, l net.Listener, h http.Handler, conn
 		Handler:           h,
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
-		WriteTimeout:      orderTimeout + 5*time.Second,
+		WriteTimeout:      api.OrderTimeout + 5*time.Second,
 		IdleTimeout:       60 * time.Second,
-		MaxHeaderBytes:    maxHeader,
+		MaxHeaderBytes:    api.MaxHeader,
 		ConnContext:       connContext,
 		ErrorLog:          slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelDebug),
 	}

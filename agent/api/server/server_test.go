@@ -1,7 +1,8 @@
-package api
+package server
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,58 +15,60 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"relevo.dev/relevo/agent/api"
 )
 
 // fake is a Source with fixed answers.
 type fake struct {
-	status  Status
+	status  api.Status
 	err     error // for most questions
 	sick    error // for Alive, Ready, Tokens and Rotation
-	metrics []Metric
+	metrics []api.Metric
 	asked   func(context.Context)
 }
 
-func (f *fake) Status(ctx context.Context) (Status, error) {
+func (f *fake) Status(ctx context.Context) (api.Status, error) {
 	if f.asked != nil {
 		f.asked(ctx)
 	}
 	return f.status, f.err
 }
-func (f *fake) Members(context.Context) (Members, error) {
-	return Members{Members: []Member{{Node: "n1", Role: RoleMaster}}}, f.err
+func (f *fake) Members(context.Context) (api.Members, error) {
+	return api.Members{Members: []api.Member{{Node: "n1", Role: api.RoleMaster}}}, f.err
 }
-func (f *fake) Browse(ctx context.Context) (Services, error) { return f.Services(ctx) }
+func (f *fake) Browse(ctx context.Context) (api.Services, error) { return f.Services(ctx) }
 
-func (f *fake) Services(context.Context) (Services, error) {
-	return Services{Services: []Service{{Name: "x"}}}, f.err
+func (f *fake) Services(context.Context) (api.Services, error) {
+	return api.Services{Services: []api.Service{{Name: "x"}}}, f.err
 }
-func (f *fake) Health(context.Context) (Health, error) {
-	return Health{Nodes: []NodeHealth{{Node: "n1"}}}, f.err
+func (f *fake) Health(context.Context) (api.Health, error) {
+	return api.Health{Nodes: []api.NodeHealth{{Node: "n1"}}}, f.err
 }
-func (f *fake) Explain(_ context.Context, term uint64) (Explanation, error) {
+func (f *fake) Explain(_ context.Context, term uint64) (api.Explanation, error) {
 	if term == 99 {
-		return Explanation{}, errors.New("term 99 is not in the history")
+		return api.Explanation{}, errors.New("term 99 is not in the history")
 	}
 	wait := 4.2
-	return Explanation{Term: 2, Arbiter: "n3", Possible: true, To: "n2", Wait: wait, Notes: []string{"n2: ready, revision 7, lag 0s"},
-		Change: &Change{Term: 2, Holder: "n1", Reason: "first master"}, Views: []View{{Node: "n1", Term: 2, Phase: "master", Arbiter: "n3", LeaseRemaining: &wait}}}, nil
+	return api.Explanation{Term: 2, Arbiter: "n3", Possible: true, To: "n2", Wait: wait, Notes: []string{"n2: ready, revision 7, lag 0s"},
+		Change: &api.Change{Term: 2, Holder: "n1", Reason: "first master"}, Views: []api.View{{Node: "n1", Term: 2, Phase: "master", Arbiter: "n3", LeaseRemaining: &wait}}}, nil
 }
 
-func (f *fake) Do(_ context.Context, o Order) (Done, error) {
+func (f *fake) Do(_ context.Context, o api.Order) (api.Done, error) {
 	if o.Why == "refuse" {
-		return Done{}, errors.New("nobody is ready to take over")
+		return api.Done{}, errors.New("nobody is ready to take over")
 	}
-	return Done{Text: fmt.Sprintf("%s to=%s why=%s force=%v by=%s", o.Verb, o.To, o.Why, o.Force, o.By), Term: 1}, nil
+	return api.Done{Text: fmt.Sprintf("%s to=%s why=%s force=%v by=%s", o.Verb, o.To, o.Why, o.Force, o.By), Term: 1}, nil
 }
 
-func (f *fake) History(context.Context) (History, error) {
-	return History{Changes: []Change{{Term: 3}}}, f.err
+func (f *fake) History(context.Context) (api.History, error) {
+	return api.History{Changes: []api.Change{{Term: 3}}}, f.err
 }
-func (f *fake) Rotation(context.Context) (Rotation, error) { return Rotation{}, f.sick }
-func (f *fake) Tokens(context.Context) (Tokens, error)     { return Tokens{}, f.sick }
-func (f *fake) Metrics() []Metric                          { return f.metrics }
-func (f *fake) Alive(context.Context) error                { return f.sick }
-func (f *fake) Ready(context.Context) error                { return f.sick }
+func (f *fake) Rotation(context.Context) (api.Rotation, error) { return api.Rotation{}, f.sick }
+func (f *fake) Tokens(context.Context) (api.Tokens, error)     { return api.Tokens{}, f.sick }
+func (f *fake) Metrics() []api.Metric                          { return f.metrics }
+func (f *fake) Alive(context.Context) error                    { return f.sick }
+func (f *fake) Ready(context.Context) error                    { return f.sick }
 
 // start runs a server until the test ends, and waits until it has stopped.
 func start(t *testing.T, cfg Config) *Server {
@@ -102,7 +105,7 @@ func shortDir(t *testing.T) string {
 func TestSocket(t *testing.T) {
 	path := filepath.Join(shortDir(t), "run", "relevo.sock")
 	remaining := 4.5
-	src := &fake{status: Status{Cluster: "home", Term: 3, Master: &Master{Node: "n1", LeaseRemaining: &remaining}}}
+	src := &fake{status: api.Status{Cluster: "home", Term: 3, Master: &api.Master{Node: "n1", LeaseRemaining: &remaining}}}
 	var caller process
 	src.asked = func(ctx context.Context) { caller, _ = processOf(ctx) }
 	start(t, Config{Socket: path, Group: "no such group", Source: src})
@@ -113,7 +116,7 @@ func TestSocket(t *testing.T) {
 	if _, err := os.Stat(path + ".new"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the first name of the socket is still there: %v", err)
 	}
-	c := NewClient(path)
+	c := api.NewClient(path)
 	defer c.Close()
 	st, err := c.Status(t.Context())
 	if err != nil || st.Cluster != "home" || st.Master == nil || *st.Master.LeaseRemaining != 4.5 || st.Degraded() {
@@ -122,7 +125,7 @@ func TestSocket(t *testing.T) {
 	if want := (process{PID: int32(os.Getpid()), UID: uint32(os.Getuid()), GID: uint32(os.Getgid())}); caller.PID != want.PID || caller.UID != want.UID || caller.GID != want.GID {
 		t.Errorf("the caller is %+v, want %+v", caller, want)
 	}
-	if v, err := c.Members(t.Context()); err != nil || v.Members[0].Role != RoleMaster {
+	if v, err := c.Members(t.Context()); err != nil || v.Members[0].Role != api.RoleMaster {
 		t.Errorf("members: %+v, %v", v, err)
 	}
 	if v, err := c.Services(t.Context()); err != nil || v.Services[0].Name != "x" {
@@ -134,14 +137,20 @@ func TestSocket(t *testing.T) {
 	if v, err := c.History(t.Context()); err != nil || v.Changes[0].Term != 3 {
 		t.Errorf("history: %+v, %v", v, err)
 	}
-	if v, err := get[map[string]any](t.Context(), c, "status"); err != nil || fmt.Sprint(v["problems"], v["standbys"], v["vip"]) != "[] [] <nil>" {
+	resp, err := c.Send(t.Context(), http.MethodGet, "status", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	var v map[string]any
+	if err := json.NewDecoder(resp.Body).Decode(&v); err != nil || fmt.Sprint(v["problems"], v["standbys"], v["vip"]) != "[] [] <nil>" {
 		t.Errorf("lists of none are %v, %v; vip is %v; %v", v["problems"], v["standbys"], v["vip"], err)
 	}
-	src.status.Problems = []Problem{{What: strings.Repeat("<", 4<<20)}} // escaped to six characters each it would exceed maxAnswer
+	src.status.Problems = []api.Problem{{What: strings.Repeat("<", 4<<20)}} // escaped to six characters each it would exceed maxAnswer
 	if st, err := c.Status(t.Context()); err != nil || len(st.Problems) != 1 || len(st.Problems[0].What) != 4<<20 {
 		t.Errorf("a long status: %v", err)
 	}
-	if _, err := get[Status](t.Context(), c, "nothing"); err == nil || !strings.Contains(err.Error(), "404") {
+	if _, err := c.Backups(t.Context()); err == nil || !strings.Contains(err.Error(), "404") {
 		t.Errorf("an unknown question: %v", err)
 	}
 	src.err = errors.New("no quorum store")
@@ -161,7 +170,7 @@ func TestSocketAfterCrash(t *testing.T) {
 	}
 	l.SetUnlinkOnClose(false)
 	l.Close() // the file stays, as after a kill
-	if _, err := NewClient(path).Status(t.Context()); !errors.Is(err, ErrNotRunning) {
+	if _, err := api.NewClient(path).Status(t.Context()); !errors.Is(err, api.ErrNotRunning) {
 		t.Errorf("a socket without a listener: %v", err)
 	}
 	s, err := Listen(Config{Socket: path})
@@ -182,30 +191,6 @@ func TestSocketAfterCrash(t *testing.T) {
 	}
 	if b, _ := os.ReadFile(path); string(b) != "precious" {
 		t.Error("a file in the way was removed")
-	}
-}
-
-func TestClientExplains(t *testing.T) {
-	c := NewClient(filepath.Join(t.TempDir(), "none"))
-	if _, err := c.Status(t.Context()); !errors.Is(err, ErrNotRunning) || !strings.Contains(err.Error(), "systemctl start relevo") {
-		t.Errorf("no socket: %v", err)
-	}
-	for _, why := range []error{nil, errors.New("it is starting")} {
-		c.Absent = func() error { return why }
-		if _, err := c.Status(t.Context()); errors.Is(err, ErrNotRunning) != (why == nil) || why != nil && err != why {
-			t.Errorf("no socket, since %v: %v", why, err)
-		}
-	}
-	if err := c.explain("status", &net.OpError{Op: "dial", Err: fs.ErrPermission}); !errors.Is(err, ErrNotAllowed) || !strings.Contains(err.Error(), "group") {
-		t.Errorf("no permission: %v", err)
-	}
-	if err := c.explain("status", os.ErrDeadlineExceeded); !strings.Contains(err.Error(), "no answer in time") {
-		t.Errorf("timeout: %v", err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := c.Status(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("cancelled: %v", err)
 	}
 }
 
@@ -241,7 +226,7 @@ func tcpAddr(t *testing.T, s *Server) net.Addr {
 }
 
 func TestTCP(t *testing.T) {
-	src := &fake{metrics: []Metric{single("relevo_term", "Newest term.", Gauge, 3)}}
+	src := &fake{metrics: []api.Metric{{Name: "relevo_term", Help: "Newest term.", Type: api.Gauge, Samples: []api.Sample{{Value: 3}}}}}
 	s := start(t, Config{Listen: "127.0.0.1:0", Node: "n1", Source: src})
 	addr := tcpAddr(t, s)
 	if code, body, h := fetch(t, addr, "/metrics", nil); code != 200 || !strings.Contains(body, "\nrelevo_term 3\n") ||
@@ -267,7 +252,7 @@ func TestTCP(t *testing.T) {
 		{"post", "/metrics", func(r *http.Request) { r.Method = "POST" }, 405},
 		{"body", "/metrics", func(r *http.Request) { r.Body, r.ContentLength = io.NopCloser(strings.NewReader("x")), 1 }, 413},
 		{"status is for the socket", "/v1/status", nil, 404},
-		{"header", "/healthz", func(r *http.Request) { r.Header.Set("X", strings.Repeat("x", 3*maxHeader)) }, 431},
+		{"header", "/healthz", func(r *http.Request) { r.Header.Set("X", strings.Repeat("x", 3*api.MaxHeader)) }, 431},
 	} {
 		if code, body, _ := fetch(t, addr, c.path, c.change); code != c.want {
 			t.Errorf("%s: %d %s, want %d", c.name, code, body, c.want)
@@ -331,7 +316,7 @@ func TestTCPTaken(t *testing.T) {
 			t.Fatal("no error")
 		}
 	}
-	if _, err := NewClient(path).Status(t.Context()); err != nil {
+	if _, err := api.NewClient(path).Status(t.Context()); err != nil {
 		t.Errorf("the socket does not work: %v", err)
 	}
 }

@@ -1,7 +1,6 @@
-package api
+package server
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -10,46 +9,36 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"relevo.dev/relevo/agent/api"
 )
-
-type callerKey struct{}
-
-// WhoOf returns who sent the request that a [Source] is answering, with the role.
-func WhoOf(ctx context.Context) (Who, bool) {
-	w, ok := ctx.Value(callerKey{}).(Who)
-	return w, ok
-}
-
-func withCaller(ctx context.Context, w Who) context.Context {
-	return context.WithValue(ctx, callerKey{}, w)
-}
 
 // guard passes a request to h if its sender may make it. handleOrders checks orders itself,
 // because their verb is in the body.
-func (s *Server) guard(h http.Handler, identify func(*http.Request) Who) http.Handler {
+func (s *Server) guard(h http.Handler, identify func(*http.Request) api.Who) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		caller := identify(r)
 		if r.Header.Get("Origin") != "" {
 			writeError(w, http.StatusForbidden, "requests from web pages are refused: use the relevo command")
 			return
 		}
-		logout := r.URL.Path == pathLogout && caller.Remote && rank[caller.Role] >= rank[Viewer]
+		logout := r.URL.Path == pathLogout && caller.Remote && caller.Role.Includes(api.Viewer)
 		if r.URL.Path != pathDo && !logout {
 			if err := caller.May(actionOf(r), s.cfg.Node); err != nil {
 				s.deny(w, caller, actionOf(r), err)
 				return
 			}
 		}
-		s.serveAudited(h, w, r.WithContext(withCaller(r.Context(), caller)), caller)
+		s.serveAudited(h, w, r.WithContext(api.WithWho(r.Context(), caller)), caller)
 	})
 }
 
-// actionOf returns the action of a request for [Rules]: the first word of its path after the
+// actionOf returns the action of a request for [api.Rules]: the first word of its path after the
 // version. A POST to the path of a mere question is another action, which the table does not
 // allow.
 func actionOf(r *http.Request) string {
 	word, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/v1"), "/"), "/")
-	if r.Method != http.MethodGet && r.Method != http.MethodHead && LowestRole(word) != Admin {
+	if r.Method != http.MethodGet && r.Method != http.MethodHead && api.LowestRole(word) != api.Admin {
 		return r.Method + " " + word
 	}
 	return word
@@ -66,29 +55,29 @@ func changeOf(r *http.Request) string {
 }
 
 // deny refuses a request and reports that.
-func (s *Server) deny(w http.ResponseWriter, caller Who, action string, err error) {
-	if errors.Is(err, ErrUnchecked) { // a page keeps its session then
+func (s *Server) deny(w http.ResponseWriter, caller api.Who, action string, err error) {
+	if errors.Is(err, api.ErrUnchecked) { // a page keeps its session then
 		writeError(w, http.StatusServiceUnavailable, err.Error())
 		return
 	}
-	s.report(Event{Who: caller, Action: action, Outcome: Denied, Why: err.Error()})
+	s.report(api.Event{Who: caller, Action: action, Outcome: api.Denied, Why: err.Error()})
 	writeError(w, http.StatusForbidden, err.Error())
 }
 
 // localCaller identifies a client of the socket by what the kernel knows about its process.
-func (s *Server) localCaller(r *http.Request) Who {
+func (s *Server) localCaller(r *http.Request) api.Who {
 	c, ok := processOf(r.Context())
 	if !ok {
-		return Who{Name: "an unknown user", From: "the socket", Role: NoAccess}
+		return api.Who{Name: "an unknown user", From: "the socket", Role: api.NoAccess}
 	}
-	w := Who{Name: userName(c.UID), From: fmt.Sprintf("the socket, uid %d", c.UID), Role: s.cfg.Others}
+	w := api.Who{Name: userName(c.UID), From: fmt.Sprintf("the socket, uid %d", c.UID), Role: s.cfg.Others}
 	switch gid, known := groupOf(s.cfg.Group); {
 	case c.UID == 0, c.UID == uint32(os.Geteuid()): // both could stop the agent and read its keys anyway
-		w.Role = Admin
-	case w.Name == PageUser:
-		w.Role = NoAccess
+		w.Role = api.Admin
+	case w.Name == api.PageUser:
+		w.Role = api.NoAccess
 	case known && (c.GID == gid || slices.Contains(c.Groups, gid)):
-		w.Role = Operator
+		w.Role = api.Operator
 	}
 	return w
 }
