@@ -79,6 +79,8 @@ spec:
             - --name=copyparty
             - --http-only
             - --chpw
+            # Without it, a WebDAV PUT to an existing file is stored under another name.
+            - --daw
             - -e2dsa
             - --hist=/cfg/index
             # The disk may also hold the board's system.

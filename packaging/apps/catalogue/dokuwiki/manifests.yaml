@@ -80,7 +80,7 @@ spec:
           image: docker.io/dokuwiki/dokuwiki:2026-07-14c
           ports:
             - {name: http, containerPort: 8080}
-          # Each call of health.php leaves a session file, so the frequent probe only connects.
+          # Each call of health.php leaves a session file, so the probes that repeat for ever only connect.
           startupProbe:
             httpGet: {path: /health.php, port: http}
             periodSeconds: 2
@@ -91,7 +91,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           livenessProbe:
-            httpGet: {path: /health.php, port: http}
+            tcpSocket: {port: http}
             periodSeconds: 30
             timeoutSeconds: 10
             failureThreshold: 6

@@ -35,8 +35,8 @@ spec:
               allow_anonymous false
               password_file /mosquitto/config/passwords
               persistence true
-              persistence_location /mosquitto/data/
-              # A copy has only what is on the disk. This saves each change at once, and nothing while there is none.
+              # Each save rewrites the whole database, so it goes to memory. A timed save would also write while idle.
+              persistence_location /mosquitto/live/
               autosave_on_changes true
               autosave_interval 1
               # Lines for each probe and each save would wear the card.
@@ -60,6 +60,37 @@ spec:
       containers:
         - name: mosquitto
           image: docker.io/library/eclipse-mosquitto:2.1.2-alpine
+          # Writes the database to the disk if it has changed: at most every five minutes, and when the broker stops.
+          command:
+            - /bin/sh
+            - -c
+            - |
+              live=/mosquitto/live/mosquitto.db
+              disk=/mosquitto/data/mosquitto.db
+              replace() { cp "$1" "$2.$3" && sync "$2.$3" && mv "$2.$3" "$2"; }
+              changed() { [ -e $live ] && ! cmp -s $live $disk; }
+              if [ -e $disk ] && [ ! -e $live ]; then
+                replace $disk $live first || exit
+              fi
+
+              mosquitto -c /mosquitto/config/mosquitto.conf &
+              broker=$!
+              while sleep 5; do
+                if changed; then
+                  replace $live $disk next
+                  sleep 300
+                fi
+              done &
+              saver=$!
+              trap 'kill $broker; wait $broker' TERM INT
+              wait $broker
+              status=$?
+
+              kill $saver
+              if changed; then
+                replace $live $disk last || exit
+              fi
+              exit $status
           ports:
             - {name: mqtt, containerPort: 1883}
           readinessProbe:
@@ -76,11 +107,14 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /mosquitto/config, readOnly: true}
             - {name: data, subPath: data, mountPath: /mosquitto/data}
+            - {name: live, mountPath: /mosquitto/live}
       volumes:
         - name: data
           persistentVolumeClaim: {claimName: data}
         - name: config
           emptyDir: {}
+        - name: live
+          emptyDir: {medium: Memory}
 ---
 apiVersion: v1
 kind: Service

@@ -69,6 +69,8 @@ spec:
           image: docker.io/bpatrik/pigallery2:3.5.2
           # The default port, 80, may need root.
           args: [--Server-port=8080]
+          env:
+            - {name: NODE_OPTIONS, value: --require=/app/preload/uploads.js}
           ports:
             - {name: http, containerPort: 8080}
           startupProbe:
@@ -97,9 +99,49 @@ spec:
             - {name: data, mountPath: /app/data/db, subPath: db}
             # Making the thumbnails again is slow on a small board.
             - {name: data, mountPath: /app/data/tmp, subPath: thumbnails}
+            - {name: preload, mountPath: /app/preload, readOnly: true}
       volumes:
         - name: data
           persistentVolumeClaim: {claimName: data}
+        - name: preload
+          configMap: {name: preload}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: preload
+data:
+  uploads.js: |
+    // PiGallery2 holds each upload in memory twice, and has no setting for that. This spools it to the disk instead.
+    // Check with each new version that file.buffer is only passed to fs.promises.writeFile, which also takes a stream.
+    const fs = require('fs/promises');
+    const {randomUUID} = require('crypto');
+    const {finished} = require('stream');
+
+    async function spool(request, upload) {
+      const path = '/app/data/tmp/upload-' + randomUUID();
+      const file = await fs.open(path, 'wx+', 0o600);
+      // Without a name it outlives no crash, and is in no copy of the data.
+      await fs.unlink(path);
+      let buffer;
+      finished(request.res, () => {
+        upload.destroy();
+        // A file that PiGallery2 is storing has to become whole, even if the browser has left.
+        if (!buffer) file.close().catch(console.error);
+      });
+      await file.writeFile(upload);
+      buffer = file.createReadStream({start: 0});
+      request.res.once('finish', () => buffer.destroy());
+      return {buffer};
+    }
+
+    require('/app/node_modules/multer').memoryStorage = () => ({
+      _handleFile: (request, file, done) => spool(request, file.stream).then((info) => done(null, info), done),
+      _removeFile(request, file, done) {
+        file.buffer?.destroy();
+        done(null);
+      },
+    });
 ---
 apiVersion: v1
 kind: Service
