@@ -96,3 +96,17 @@ func TestPurgeK3sFiles(t *testing.T) {
 		})
 	}
 }
+
+func TestPurgeKeepsBackups(t *testing.T) {
+	text, err := os.ReadFile("../../packaging/postrm")
+	if err != nil {
+		t.Fatal(err)
+	}
+	functions, _, _ := strings.Cut(string(text), "case \"$1\" in")
+	const backup = "lib/b/relevo-home-20261226T020000Z.tar.gz.age"
+	cmd := exec.Command("sh", "-ec", functions+"mkdir -p etc/pki lib/b; touch etc/pki/ca.key lib/term.json "+backup+"; own_files etc lib run; find *")
+	cmd.Dir = t.TempDir()
+	if left, err := cmd.Output(); err != nil || string(left) != "lib\nlib/b\n"+backup+"\n" {
+		t.Errorf("left are %q: %v", left, err)
+	}
+}

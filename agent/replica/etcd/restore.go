@@ -130,7 +130,7 @@ func setAside(path string, term uint64) (string, error) {
 	if err := os.Rename(path, to); err != nil {
 		return "", fmt.Errorf("set the data of etcd aside: %w", err)
 	}
-	return to, errors.Join(durable.Sync(filepath.Dir(path)), kept.Prune(path))
+	return to, errors.Join(durable.Sync(filepath.Dir(path)), kept.Prune(path, term))
 }
 
 // Install makes the copy the database of a data directory from which Aside has moved the old one. It may be

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -104,12 +105,14 @@ func toRemove(list []Datastore, limit int64) (out []Datastore) {
 	return out
 }
 
-// Prune removes the datastores beside path that are not kept.
-func Prune(path string) error {
+// Prune removes the datastores beside path that are not kept. term is that of the one just set aside. Those of
+// higher terms stay and displace nothing: they are from a cluster that was on this host before, and counted on its own.
+func Prune(path string, term uint64) error {
 	list, err := List(path)
 	if err != nil {
 		return err
 	}
+	list = slices.DeleteFunc(list, func(d Datastore) bool { return d.Term > term })
 	for _, a := range toRemove(list, keepBytes) {
 		for _, suffix := range []string{"-shm", "-wal", ""} {
 			if err := os.RemoveAll(a.Path + suffix); err != nil {

@@ -2,6 +2,8 @@ package kept
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -33,5 +35,19 @@ func TestSurplus(t *testing.T) {
 				t.Fatalf("%q, want %q", got, tt.gone)
 			}
 		})
+	}
+}
+
+// TestPruneInNewCluster: terms begin at 1 again when a cluster is founded anew on the same datastore.
+func TestPruneInNewCluster(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "state.db")
+	for _, term := range []uint64{40, 41, 2} {
+		if err := os.WriteFile(Name(path, term, 1), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	err := Prune(path, 2)
+	if left, _ := List(path); err != nil || len(left) != 3 {
+		t.Errorf("left are %+v: %v", left, err)
 	}
 }

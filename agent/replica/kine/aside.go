@@ -63,7 +63,7 @@ func Aside(ctx context.Context, path string, term uint64) (string, error) {
 	if err := moveWAL(path, newest); err != nil {
 		return "", fmt.Errorf("set %s aside: %w", path, err)
 	}
-	return newest, kept.Prune(path)
+	return newest, kept.Prune(path, term)
 }
 
 // moveStrayWAL moves a WAL without a database to the datastore that it belongs to: the power
