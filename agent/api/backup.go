@@ -62,7 +62,10 @@ type Backup struct {
 	// WithData lists the applications whose data lies beside File, in a file each, and WithoutData the others.
 	WithData    []string `json:"applications_with_data,omitempty"`
 	WithoutData []string `json:"applications_without_data,omitempty"`
-	Lacks       string   `json:"lacks,omitempty"` // tells people of those, and what to type
+	Lacks       string   `json:"lacks,omitempty"`  // tells people of those, and what to type
+	Manual      bool     `json:"manual,omitempty"` // written by hand, and so never pruned
+	// Retention tells people why the backup is kept, or that it is not; "" = not known.
+	Retention string `json:"retention,omitempty"`
 }
 
 // Good reports whether nothing is known against it.
@@ -75,7 +78,10 @@ func (b Backup) Started() bool { return b.Checked != nil && b.Checked.OK && b.Ch
 type Backups struct {
 	Backups []Backup       `json:"backups"` // newest first
 	Writers []BackupWriter `json:"writers"` // by name
-	Failed  []string       `json:"members_without_answer,omitempty"`
+	// Owner identifies the asked host as a writer: by cluster ID, name and hardware. An older agent gives none.
+	Owner     string   `json:"owner,omitempty"`
+	ClusterID string   `json:"cluster_id,omitempty"`
+	Failed    []string `json:"members_without_answer,omitempty"`
 }
 
 // BackupWriter describes a board that has a folder for backups, or has written one.
@@ -101,6 +107,8 @@ type BackupNote struct {
 	Failure string   `json:"failure,omitempty"` // why none was written
 	Pruned  []string `json:"pruned,omitempty"`
 	Gone    []string `json:"gone,omitempty"` // files that somebody else has taken out of the folder
+	// Plan has the File and the Retention of the backups that are left in the folder.
+	Plan []Backup `json:"plan,omitempty"`
 }
 
 // Progress is one line of a long answer.

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/url"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -70,6 +71,7 @@ func (k *Keeper) give(ctx context.Context, q url.Values, _ io.Reader) (func(io.W
 		defer stop()
 		err := k.Host.Saver.Image(ctx, own, func(image revlog.Image) error {
 			c.At, c.Term, c.Revision, c.DatastoreBytes = k.Cluster.Now().UTC().Truncate(time.Second), image.Notes.Term, image.Head, image.Size
+			c.Objects = countUserObjects(image.Keys)
 			return archive.Write(w, c, image.File)
 		})
 		if err != nil {
@@ -77,6 +79,26 @@ func (k *Keeper) give(ctx context.Context, q url.Values, _ io.Reader) (func(io.W
 		}
 		return nil
 	}, nil
+}
+
+// countUserObjects tells an emptied cluster from a full one; nil = not known. The size of a datastore cannot: deleted
+// objects stay in its free pages. Pods and events come and go by themselves, so they do not count.
+func countUserObjects(keys []string) *int64 {
+	if keys == nil {
+		return nil
+	}
+	var count int64
+	for _, key := range keys {
+		resource, name, _ := strings.Cut(strings.TrimPrefix(key, "/registry/"), "/")
+		if strings.HasPrefix(name, "kube-") || strings.HasSuffix(name, "/kube-root-ca.crt") {
+			continue
+		}
+		switch resource {
+		case "deployments", "statefulsets", "daemonsets", "cronjobs", "persistentvolumeclaims", "configmaps", "secrets":
+			count++
+		}
+	}
+	return &count
 }
 
 // contents gathers all of a backup but its database.

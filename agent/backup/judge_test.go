@@ -108,3 +108,11 @@ func TestStartDue(t *testing.T) {
 		t.Errorf("started: %s, want %s", got, want)
 	}
 }
+
+func TestCountUserObjects(t *testing.T) {
+	keys := strings.Fields(`/registry/deployments/shop/web /registry/secrets/default/kube-token compact_rev_key
+		/registry/deployments/kube-system/coredns /registry/configmaps/shop/kube-root-ca.crt /registry/pods/shop/web-1`)
+	if got := *countUserObjects(keys); got != 2 || countUserObjects(nil) != nil {
+		t.Errorf("counted %d, want 2, and nothing without keys", got)
+	}
+}

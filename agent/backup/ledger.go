@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -70,6 +71,11 @@ func (r record) with(n api.BackupNote, folder string, now time.Time) record {
 	if n.Written != nil {
 		r.Backups = slices.Insert(r.Backups[:min(len(r.Backups), sanitize.MaxItems-1)], 0, *n.Written)
 	}
+	for _, planned := range n.Plan {
+		if i := slices.IndexFunc(r.Backups, func(b api.Backup) bool { return b.File == planned.File }); i >= 0 {
+			r.Backups[i].Retention = planned.Retention
+		}
+	}
 	// A backup into another folder is a person's, who has seen its outcome. But the first may be about to become the folder.
 	if n.Folder == "" || n.Folder != folder && (folder != "" || n.Written == nil) {
 		return r
@@ -116,7 +122,7 @@ func (k *Keeper) keep(who api.Who, n api.BackupNote) error {
 		k.note(who, "backup write", n.Folder, errors.New(n.Failure))
 	}
 	if len(n.Pruned) > 0 {
-		k.note(who, "backup prune", fmt.Sprintf("%d in %s", len(n.Pruned), n.Folder), nil)
+		k.note(who, "backup prune", fmt.Sprintf("%d in %s", len(n.Pruned), filepath.Dir(n.Pruned[0])), nil)
 	}
 	l := &k.ledger
 	l.mu.Lock()
@@ -164,12 +170,18 @@ func (k *Keeper) own() (out api.Backups) {
 	return out
 }
 
+// owner differs for a cluster that was founded again (ID), one restored on a new host (name), and a copied card (hardware).
+func (k *Keeper) owner() string {
+	sum := sha256.Sum256(fmt.Appendln(nil, k.Cluster.Identity.ClusterID(), k.Cluster.Machine))
+	return fmt.Sprintf("%s-%x", k.node, sum[:8])
+}
+
 // list answers `relevo backup list`. A member speaks for itself alone.
 func (k *Keeper) list(ctx context.Context) (api.Backups, error) {
 	if k.Cluster.Identity.Guest() {
 		return api.Backups{}, fmt.Errorf("%s is a guest in this cluster, and gets no backups", k.node)
 	}
-	all := api.Backups{Backups: []api.Backup{}, Writers: []api.BackupWriter{}}
+	all := api.Backups{Backups: []api.Backup{}, Writers: []api.BackupWriter{}, Owner: k.owner(), ClusterID: k.Cluster.Identity.ClusterID()}
 	var mu sync.Mutex
 	add := func(node string, of api.Backups, err error) {
 		mu.Lock()

@@ -189,7 +189,7 @@ backup:
   at: "02:00"
   # How often the control plane is started on a new one, in a sandbox on a standby; or off.
   check_every: 168h
-  # The last backup of so many days, weeks and months stays, and all of the last two days.
+  # How many daily, weekly and monthly backups are retained, beside all of the last 48 hours.
   keep:
     days: 7
     weeks: 4

@@ -98,6 +98,10 @@ func (c *cluster) writeBackups(t *testing.T, on *node) string {
 		t.Errorf("the master gave the data, and there are standbys: %s", manifest)
 	}
 
+	if !regexp.MustCompile(`"objects": [1-9]`).MatchString(manifest) {
+		t.Errorf("the ConfigMaps were not counted: %s", manifest)
+	}
+
 	// Any member takes the order, and the board with the folder writes it in a service.
 	on.waitPrints(t, "relevo backup list", "writes into "+stick)
 	ok(t, c.installDeb(within(t, time.Minute), master, filepath.Join(filepath.Dir(debFile(t, version)), "relevo-web_"+version+"_all.deb")))
@@ -120,7 +124,9 @@ func (c *cluster) writeBackups(t *testing.T, on *node) string {
 
 	on.fails(t, "for bs in 1M 1M 1k 1k; do dd if=/dev/zero bs=$bs >>"+stick+"/filling 2>/dev/null || sync -f "+stick+"; done; relevo backup", "no space left on device: make room there")
 	master.waitPrints(t, "relevo status", "the last backup on "+on.Name+" has failed")
-	if left := on.must(t, "rm "+stick+"/filling; ls -A "+stick+" | grep -v lost+found"); len(strings.Fields(left)) != 2 {
+	on.types(t, "backup prune --yes", 0, "keep: manual", "keep: newest", "No backup is surplus")
+	master.types(t, "backup list", 3, "keep: manual", "keep: newest")
+	if left := on.must(t, "rm "+stick+"/filling; ls -A "+stick+" | grep -v -e lost+found -e json$"); len(strings.Fields(left)) != 2 {
 		t.Errorf("after a full disk the folder has %s", left)
 	}
 	on.fails(t, "head -c 9000 "+first.File+" >/root/cut; relevo restore /root/cut --yes", "it is cut off")

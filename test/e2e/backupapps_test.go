@@ -85,7 +85,7 @@ func TestBackupApplications(t *testing.T) {
 		n2.must(t, "head -c 110M /dev/urandom >"+notesData+"/huge")
 		n3.types(t, "backup --scheduled --no-start", 3, "Wrote "+stick, "lacks the data of notes", "no space left")
 		n1.waitPrints(t, "relevo status", "lacks data of applications")
-		if left := n3.must(t, "ls -A "+stick+" | grep -v lost+found"); len(strings.Fields(left)) != 4 {
+		if left := n3.must(t, "ls -A "+stick+" | grep -v -e lost+found -e json$"); len(strings.Fields(left)) != 4 {
 			t.Errorf("the folder has %s", left)
 		}
 	})

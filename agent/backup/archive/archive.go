@@ -69,6 +69,8 @@ type Manifest struct {
 	Links map[string]string `json:"links,omitempty"`
 	// Applications lists those that were installed. Their data is not in this file.
 	Applications []string `json:"applications,omitempty"`
+	// Objects counts the workloads, claims, ConfigMaps and Secrets outside the system's namespaces; nil = not known.
+	Objects *int64 `json:"objects,omitempty"`
 	// DatastoreBytes is the size of the database, and OtherBytes that of the other files without manifest and sums.
 	DatastoreBytes int64 `json:"datastore_bytes"`
 	OtherBytes     int64 `json:"other_bytes"`

@@ -3,10 +3,7 @@ package folder
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
-
-	"relevo.dev/relevo/agent/api"
 )
 
 // dataMark keeps a backup that a person has renamed from being taken for data, and pruned.
@@ -40,14 +37,4 @@ func dataAmong(entries []os.DirEntry, backup string) (applications []string) {
 		}
 	}
 	return applications
-}
-
-// lastWith returns the backups that are the last with the data of some applications. list has the newest first.
-func lastWith(list []api.Backup, applications []string) (files []string) {
-	for _, name := range applications {
-		if i := slices.IndexFunc(list, func(b api.Backup) bool { return slices.Contains(b.WithData, name) }); i >= 0 {
-			files = append(files, list[i].File)
-		}
-	}
-	return files
 }

@@ -1,11 +1,13 @@
 // Package folder keeps the folder of backups: whether it may be written to, what its files are called, and which of
-// them stay. It writes a file under a hidden name, and gives it that of a backup last.
+// them are this host's (index.go). It writes a file under a hidden name, and renames it last.
 package folder
 
 import (
-	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -15,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"relevo.dev/relevo/agent/backup/retention"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/health/storage"
@@ -76,11 +79,12 @@ func (p Place) Warnings(encrypted, keepsModes bool) (out []string) {
 // Folder is one that this process alone writes to.
 type Folder struct {
 	Place
-	lock *os.File
+	owner string // see api.Backups
+	lock  *os.File
 }
 
 // Open checks and locks a folder. It makes the last part of its path if that is missing. dataDir has relevo's state.
-func Open(path, dataDir string, wasApart bool) (*Folder, error) {
+func Open(path, dataDir, owner string, wasApart bool) (*Folder, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return nil, err
@@ -104,7 +108,7 @@ func Open(path, dataDir string, wasApart bool) (*Folder, error) {
 		lock.Close()
 		return nil, fmt.Errorf("%w in %s: `journalctl -t relevo-backup -f` shows how far it is", ErrBusy, p.Path)
 	}
-	return &Folder{p, lock}, nil
+	return &Folder{Place: p, owner: owner, lock: lock}, nil
 }
 
 // ErrBusy means that another process has the folder.
@@ -113,11 +117,13 @@ var ErrBusy = errors.New("another backup is being written")
 // Close unlocks the folder.
 func (f *Folder) Close() error { return f.lock.Close() }
 
+const makeRoom = "make room there, or lower backup.keep in relevo.yaml and type `sudo relevo backup prune`; with --dry-run it shows why each backup is kept"
+
 // explain adds the remedy to an error of the disk.
 func explain(err error) error {
 	for code, advice := range map[syscall.Errno]string{
-		unix.ENOSPC: "make room there, or lower backup.keep in relevo.yaml; no older backup was touched",
-		unix.EDQUOT: "make room there, or lower backup.keep in relevo.yaml; no older backup was touched",
+		unix.ENOSPC: makeRoom,
+		unix.EDQUOT: makeRoom,
 		unix.EFBIG:  "a file on FAT ends at 4 GB: format the disk as exFAT or ext4",
 		unix.EROFS:  "mount the disk writable; if it became read-only by itself, check it with fsck",
 		unix.EIO:    "the disk was pulled, or it fails: `sudo dmesg | tail` shows which",
@@ -129,17 +135,34 @@ func explain(err error) error {
 	return err
 }
 
+// checkMounted refuses a path that no longer leads to the directory that Open checked.
+func (f *Folder) checkMounted() error {
+	opened, err := f.lock.Stat()
+	if err != nil {
+		return explain(err)
+	}
+	if now, err := os.Stat(f.Path); err != nil || !os.SameFile(opened, now) {
+		return fmt.Errorf("%s was unmounted or replaced meanwhile: mount its disk, and run the command again", f.Path)
+	}
+	return nil
+}
+
 // Part is a file that is no backup yet.
 type Part struct {
 	*os.File
 	Spare    int64 // bytes of the disk that it leaves to backups of the cluster
 	folder   *Folder
 	unsynced int
+	hash     hash.Hash
+	written  int64
 }
 
 // Create begins a file. It replaces what an interrupted backup of this host has left.
-func (f *Folder) Create(node string) (*Part, error) {
-	path := filepath.Join(f.Path, ".relevo-"+cmp.Or(node, "backup")+".part")
+func (f *Folder) Create() (*Part, error) {
+	if err := f.checkMounted(); err != nil {
+		return nil, err
+	}
+	path := filepath.Join(f.Path, hiddenPrefix+f.owner+".part")
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, explain(err)
 	}
@@ -147,7 +170,7 @@ func (f *Folder) Create(node string) (*Part, error) {
 	if err != nil {
 		return nil, explain(err)
 	}
-	return &Part{File: file, folder: f}, nil
+	return &Part{File: file, folder: f, hash: sha256.New()}, nil
 }
 
 const (
@@ -164,6 +187,8 @@ func (p *Part) Write(b []byte) (int, error) {
 		}
 	}
 	n, err := p.File.Write(b)
+	p.hash.Write(b[:n])
+	p.written += int64(n)
 	if p.unsynced += n; err == nil && p.unsynced >= flushEvery {
 		return n, p.Flush()
 	}
@@ -197,23 +222,41 @@ func (p *Part) Flush() error {
 	return nil
 }
 
-// Publish gives the file the name of a backup, and returns its path.
-func (p *Part) Publish(name string) (string, error) {
-	path := filepath.Join(p.folder.Path, name)
-	if _, err := os.Lstat(path); err == nil {
-		return "", fmt.Errorf("%s: %w: try again in a second", path, fs.ErrExist)
-	}
-	if err := errors.Join(p.Close(), os.Rename(p.Name(), path)); err != nil {
-		return "", explain(err)
-	}
-	if err := p.folder.lock.Sync(); err != nil && !errors.Is(err, unix.EINVAL) { // some shares cannot sync a folder
-		return "", explain(err)
-	}
-	return path, nil
-}
-
 // Discard removes the file, unless it was published.
 func (p *Part) Discard() {
 	p.Close()
 	os.Remove(p.Name())
+}
+
+// Publish gives the file its name, which must be free, and returns its record for the index.
+func (p *Part) Publish(name string) (retention.File, error) {
+	if err := p.Close(); err != nil && !errors.Is(err, os.ErrClosed) { // closed by a try with another name
+		return retention.File{}, explain(err)
+	}
+	if err := renameNoReplace(p.Name(), filepath.Join(p.folder.Path, name)); err != nil {
+		return retention.File{}, explain(fmt.Errorf("create %s: %w", name, err))
+	}
+	return retention.File{Name: name, Bytes: p.written, SHA256: hex.EncodeToString(p.hash.Sum(nil))}, p.folder.sync()
+}
+
+// renameNoReplace fails if to exists. A lock does not keep other hosts out of a network share.
+func renameNoReplace(from, to string) error {
+	err := unix.Renameat2(unix.AT_FDCWD, from, unix.AT_FDCWD, to, unix.RENAME_NOREPLACE)
+	if !errors.Is(err, unix.EINVAL) && !errors.Is(err, errors.ErrUnsupported) {
+		return err
+	}
+	// NFS and some FUSE file systems lack the flag. An exclusive create reserves the name there.
+	reserved, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	reserved.Close()
+	return os.Rename(from, to)
+}
+
+func (f *Folder) sync() error {
+	if err := f.lock.Sync(); err != nil && !errors.Is(err, unix.EINVAL) { // some shares cannot sync a directory
+		return explain(err)
+	}
+	return nil
 }

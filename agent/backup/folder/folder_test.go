@@ -5,14 +5,12 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/health/storage"
 )
 
@@ -57,23 +55,23 @@ func TestWarnings(t *testing.T) {
 // interrupted one has left.
 func TestPart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
-	f, err := Open(dir, dir, false)
+	f, err := Open(dir, dir, "pi1-a", false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if _, err := Open(dir, dir, false); !errors.Is(err, ErrBusy) {
+	if _, err := Open(dir, dir, "pi1-a", false); !errors.Is(err, ErrBusy) {
 		t.Errorf("a second writer: %v", err)
 	}
 	at := time.Date(2026, 12, 26, 2, 0, 0, 0, time.UTC)
-	for _, name := range []string{Name("home-2", at, false), "Copy of " + Name("home", at, false), "relevo-.tar.gz", "notes"} {
+	for _, name := range []string{".relevo-pi1-b.part", "Copy of " + Name("home", at, false), "relevo-.tar.gz", "notes"} {
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	var part *Part
 	for range 2 {
-		if part, err = f.Create("pi1"); err != nil {
+		if part, err = f.Create(); err != nil {
 			t.Fatal(err)
 		}
 		defer part.Discard()
@@ -81,57 +79,25 @@ func TestPart(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if list, err := List(dir, "home"); len(list) > 0 || err != nil {
+	if list, err := List(dir); len(list) > 0 || err != nil {
 		t.Errorf("before it is published: %v, %v", list, err)
 	}
-	path, err := part.Publish(Name("home", at, true))
-	part.Discard()
-	if list, _ := List(dir, "home"); err != nil || !reflect.DeepEqual(list, []api.Backup{{File: path, At: at, Bytes: 4, Encrypted: true}}) {
-		t.Errorf("after it: %v, %v", list, err)
+	if _, err := part.Publish("notes"); !errors.Is(err, os.ErrExist) {
+		t.Errorf("under a name that is taken: %v", err)
 	}
-	if pruned, err := f.Prune("home", config.Keep{}, at.AddDate(9, 0, 0), nil, nil); len(pruned) > 0 || err != nil {
-		t.Errorf("the last one was pruned: %v, %v", pruned, err)
+	file, err := part.Publish(Name("home", at, true))
+	path := filepath.Join(dir, file.Name)
+	part.Discard()
+	if list, _ := List(dir); err != nil || !reflect.DeepEqual(list, []api.Backup{{File: path, At: at, Bytes: 4, Encrypted: true}}) {
+		t.Errorf("after it: %v, %v", list, err)
 	}
 	if left, _ := os.ReadDir(dir); len(left) != 5 {
 		t.Errorf("the folder has %v", left)
 	}
-}
-
-// nightly writes and prunes a backup each night, and returns the dates of those that stay.
-func nightly(list []api.Backup, from time.Time, nights int, check func(night int) *api.Rehearsal) ([]api.Backup, string) {
-	for night := range nights {
-		now := from.AddDate(0, 0, night)
-		list = append(list, api.Backup{File: now.Format("2006-01-02"), At: now, Checked: check(night)})
-		slices.SortFunc(list, func(a, b api.Backup) int { return b.At.Compare(a.At) })
-		surplus := Surplus(list, config.BackupDefaults().Keep, now)
-		list = slices.DeleteFunc(list, func(b api.Backup) bool { return slices.Contains(surplus, b.File) })
+	if err := errors.Join(os.Rename(dir, dir+".away"), os.Mkdir(dir, 0o700)); err != nil {
+		t.Fatal(err)
 	}
-	var names []string
-	for _, b := range list {
-		names = append(names, b.File)
-	}
-	return list, strings.Join(names, " ")
-}
-
-func TestSurplus(t *testing.T) {
-	day := func(y, m, d int) time.Time { return time.Date(y, time.Month(m), d, 2, 0, 0, 0, time.UTC) }
-	unchecked := func(int) *api.Rehearsal { return nil }
-	year, got := nightly(nil, day(2026, 1, 1), 360, unchecked)
-	const kept = "2026-12-26 2026-12-25 2026-12-24 2026-12-23 2026-12-22 2026-12-21 2026-12-20 2026-12-13 2026-12-06 2026-11-30 2026-10-31 2026-09-30 2026-08-31 2026-07-31"
-	if got != kept {
-		t.Errorf("after a year: %s", got)
-	}
-	if _, got := nightly(slices.Clone(year), day(2027, 1, 1), 300, func(int) *api.Rehearsal { return &api.Rehearsal{Error: "it does not start"} }); !strings.HasSuffix(got, kept) {
-		t.Errorf("backups that do not start have pushed good ones out: %s", got)
-	}
-	if _, got := nightly(slices.Clone(year), day(1970, 1, 1), 30, unchecked); !strings.HasPrefix(got, kept) {
-		t.Errorf("with a clock in 1970: %s", got)
-	}
-	if _, got := nightly(slices.Clone(year), day(2099, 1, 1), 1, unchecked); strings.Count(got, "2026") < 11 {
-		t.Errorf("with a clock in 2099: %s", got)
-	}
-	_, got = nightly(nil, day(2026, 1, 3), 300, func(night int) *api.Rehearsal { return map[int]*api.Rehearsal{0: {OK: true}}[night] })
-	if !strings.HasSuffix(got, "2026-01-03") {
-		t.Errorf("the only one that was started is gone: %s", got)
+	if _, err := f.Create(); err == nil || !strings.Contains(err.Error(), "unmounted") {
+		t.Errorf("in the bare mount point: %v", err)
 	}
 }

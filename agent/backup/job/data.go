@@ -38,14 +38,17 @@ func (w Write) installed(ctx context.Context, known []api.Backup) (names []strin
 
 // addData writes the data of applications beside a backup, if that is asked for, and notes what it lacks. unknown is
 // why there may be others.
-func (w Write) addData(ctx context.Context, dir *folder.Folder, b *api.Backup, names []string, unknown error) {
+func (w Write) addData(ctx context.Context, dir *folder.Folder, b *Written, names []string, unknown error) {
 	asked := w.Config.Backup.Applications
-	sortData(b, names, func(name string) (bool, error) {
+	sortData(&b.Backup, names, func(name string) (bool, error) {
 		if !asked {
 			return false, nil
 		}
 		return true, w.writeData(ctx, dir, b, name)
 	})
+	if asked {
+		b.entry.Missing = b.WithoutData
+	}
 	if asked && unknown != nil && b.Lacks == "" {
 		b.Lacks = lacks(b.File, "applications that the master has not named", unknown)
 	}
@@ -78,8 +81,8 @@ func lacks(file, what string, why error) string {
 }
 
 // writeData gives the file its name only when it was read back.
-func (w Write) writeData(ctx context.Context, dir *folder.Folder, b *api.Backup, name string) error {
-	part, err := dir.Create(w.Config.Node)
+func (w Write) writeData(ctx context.Context, dir *folder.Folder, b *Written, name string) error {
+	part, err := dir.Create()
 	if err != nil {
 		return err
 	}
@@ -96,8 +99,13 @@ func (w Write) writeData(ctx context.Context, dir *folder.Folder, b *api.Backup,
 	if _, err := (&File{Path: part.Name(), Keys: keys, Progress: w.Progress}).VerifyData(ctx, name); err != nil {
 		return fmt.Errorf("the disk does not return what was written to it: %w", err)
 	}
-	_, err = part.Publish(filepath.Base(folder.DataFile(b.File, name)))
-	return err
+	file, err := part.Publish(filepath.Base(folder.DataFile(b.File, name)))
+	if err != nil {
+		return err
+	}
+	file.Application = name
+	b.entry.Data = append(b.entry.Data, file)
+	return nil
 }
 
 // VerifyData checks the sum of a file with the data of an application.

@@ -32,12 +32,22 @@ func (silent) Count(int64, int64) {}
 
 // writer returns a Write for an agent with some applications. The stream of the one called torn breaks off.
 func writer(t *testing.T, apps api.Apps, known ...api.Backup) Write {
+	return (&fakeAgent{list: api.Backups{Backups: known}, now: time.Now()}).writer(t, apps)
+}
+
+// fakeAgent is a member of a cluster called home.
+type fakeAgent struct {
+	list api.Backups
+	now  time.Time
+}
+
+func (a *fakeAgent) writer(t *testing.T, apps api.Apps) Write {
 	mux := http.NewServeMux()
-	mux.HandleFunc(api.PathBackups, func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(api.Backups{Backups: known}) })
+	mux.HandleFunc(api.PathBackups, func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(a.list) })
 	mux.HandleFunc(api.PathApps, func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(apps) })
 	mux.HandleFunc(api.PathBackupNote, func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc(api.PathBackupRead, func(w http.ResponseWriter, r *http.Request) {
-		archive.Write(w, archive.Contents{Manifest: archive.Manifest{At: time.Now(), Cluster: "home", Datastore: "kine", Applications: r.URL.Query()[api.ParamApp]}}, strings.NewReader(""))
+		archive.Write(w, archive.Contents{Manifest: archive.Manifest{At: a.now, Cluster: "home", ClusterID: a.list.ClusterID, Datastore: "kine", Applications: r.URL.Query()[api.ParamApp]}}, strings.NewReader(""))
 	})
 	mux.HandleFunc(api.PathAppBackup, func(w http.ResponseWriter, r *http.Request) {
 		name := r.URL.Query().Get(api.ParamApp)

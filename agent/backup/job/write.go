@@ -3,6 +3,7 @@ package job
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/backup/archive"
 	"relevo.dev/relevo/agent/backup/folder"
+	"relevo.dev/relevo/agent/backup/retention"
 	"relevo.dev/relevo/agent/config"
 )
 
@@ -38,6 +40,8 @@ type Written struct {
 	api.Backup
 	Pruned   []string `json:"pruned,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
+
+	entry retention.Backup // for the index
 }
 
 // Run writes the backup, and tells the agent what became of it. A backup on which the control plane does not start is
@@ -47,31 +51,17 @@ func (w Write) Run(ctx context.Context) (out Written, err error) {
 	if err != nil {
 		return out, err
 	}
-	known := slices.DeleteFunc(all.Backups, func(b api.Backup) bool { return b.Node != w.Config.Node })
-	wasApart := slices.ContainsFunc(all.Writers, func(x api.BackupWriter) bool { return x.Node == w.Config.Node && x.Folder == w.Folder && x.Apart })
-	note := api.BackupNote{Folder: w.Folder}
-	dir, err := folder.Open(w.Folder, w.Config.DataDir, wasApart)
+	dir, err := w.open(all)
 	if errors.Is(err, folder.ErrBusy) {
 		return out, err
 	}
+	note := api.BackupNote{Folder: w.Folder}
 	if err == nil {
 		defer dir.Close()
-		known = slices.DeleteFunc(known, func(b api.Backup) bool {
-			if filepath.Dir(b.File) != dir.Path {
-				return false
-			}
-			_, err := os.Lstat(b.File)
-			if errors.Is(err, fs.ErrNotExist) {
-				note.Gone = append(note.Gone, b.File)
-			}
-			return errors.Is(err, fs.ErrNotExist)
-		})
-		out, err = w.write(ctx, dir, known)
+		out, note, err = w.writeAndPrune(ctx, dir, all)
 	}
 	if err != nil {
 		note.Failure = err.Error()
-	} else {
-		note.Written, note.Apart, note.Pruned = &out.Backup, !dir.Shared, out.Pruned
 	}
 	if ctx.Err() != nil && err != nil {
 		return out, errors.New("the backup was cut off, and nothing of it is left")
@@ -82,8 +72,49 @@ func (w Write) Run(ctx context.Context) (out Written, err error) {
 	return out, err
 }
 
+func (w Write) open(all api.Backups) (*folder.Folder, error) {
+	wasApart := slices.ContainsFunc(all.Writers, func(x api.BackupWriter) bool { return x.Node == w.Config.Node && x.Folder == w.Folder && x.Apart })
+	return folder.Open(w.Folder, w.Config.DataDir, cmp.Or(all.Owner, w.Config.Node), wasApart)
+}
+
+// known returns what this host has written, according to its agent.
+func (w Write) known(all api.Backups) []api.Backup {
+	return slices.DeleteFunc(slices.Clone(all.Backups), func(b api.Backup) bool { return b.Node != w.Config.Node })
+}
+
+// writeAndPrune also returns the note for the agent. A failure of retention never fails the backup.
+func (w Write) writeAndPrune(ctx context.Context, dir *folder.Folder, all api.Backups) (Written, api.BackupNote, error) {
+	note := api.BackupNote{Folder: w.Folder}
+	all.Backups = slices.DeleteFunc(w.known(all), func(b api.Backup) bool {
+		if filepath.Dir(b.File) != dir.Path {
+			return false
+		}
+		if _, err := os.Lstat(b.File); !errors.Is(err, fs.ErrNotExist) {
+			return false
+		}
+		note.Gone = append(note.Gone, b.File)
+		return true
+	})
+	p, pruneErr := w.newPruner(dir, all) // first: the new backup may get the name of one that is gone
+	out, err := w.write(ctx, dir, all.Backups)
+	if err != nil {
+		return out, note, err
+	}
+	if pruneErr == nil {
+		out.Pruned, pruneErr = p.afterBackup(ctx, out.entry)
+		note = p.note(note)
+	}
+	if pruneErr != nil {
+		out.Warnings = append(out.Warnings, "retention was not applied: "+pruneErr.Error())
+	}
+	note.Written = &out.Backup
+	note.Apart = !dir.Shared
+	note.Pruned = out.Pruned
+	return out, note, nil
+}
+
 func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup) (out Written, err error) {
-	part, err := dir.Create(w.Config.Node)
+	part, err := dir.Create()
 	if err != nil {
 		return out, fmt.Errorf("write a backup: %w", err)
 	}
@@ -110,15 +141,14 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 	if err != nil {
 		return out, err
 	}
-	out.Backup = api.Backup{Node: w.Config.Node, At: c.At, Bytes: fi.Size(), Revision: c.Revision, Encrypted: file.Encrypted}
+	out.Backup = api.Backup{Node: w.Config.Node, At: c.At, Bytes: fi.Size(), Revision: c.Revision, Encrypted: file.Encrypted, Manual: !w.Scheduled}
+	out.entry = retention.Backup{At: c.At, Objects: c.Objects, Manual: out.Manual}
 	out.Warnings = dir.Warnings(file.Encrypted, fi.Mode().Perm()&0o077 == 0)
-	file.Path, err = part.Publish(folder.Name(c.Cluster, c.At, file.Encrypted))
-	if errors.Is(err, fs.ErrExist) { // the one before was of the same second
-		file.Path, err = part.Publish(folder.Name(c.Cluster, c.At.Add(time.Second), file.Encrypted))
-	}
+	out.entry.File, err = publish(dir, part, c.Manifest, file.Encrypted)
 	if err != nil {
 		return out, fmt.Errorf("write a backup: %w", err)
 	}
+	file.Path = filepath.Join(dir.Path, out.entry.Name)
 	out.File = file.Path
 	if !w.NoStart && (!w.Scheduled || StartDue(known, w.Config.Backup.CheckEvery, c.At)) {
 		if found, err := file.Examine(ctx, w.Agent, url.Values{api.ParamFor: {api.ForCheck}, api.ParamBy: {w.By}, api.ParamFile: {file.Path}}); err != nil {
@@ -127,13 +157,24 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 			out.Checked = &found.Rehearsal
 		}
 	}
-	w.addData(ctx, dir, &out.Backup, applications, unknown)
-	if w.Scheduled && out.Good() {
-		if out.Pruned, err = dir.Prune(c.Cluster, w.Config.Backup.Keep, c.At.Local(), append(known, out.Backup), out.WithoutData); err != nil {
-			out.Warnings = append(out.Warnings, "older backups were not pruned: "+err.Error())
+	w.addData(ctx, dir, &out, applications, unknown)
+	out.entry.Started = out.Started()
+	out.entry.Failed = !out.Good()
+	return out, nil
+}
+
+// publish names a backup. Another host that shares the directory may take a free name first.
+func publish(dir *folder.Folder, part *folder.Part, m archive.Manifest, encrypted bool) (retention.File, error) {
+	for later := time.Duration(0); ; later += time.Second {
+		name, err := dir.FreeName(m.Cluster, m.At.Add(later), encrypted)
+		if err != nil {
+			return retention.File{}, err
+		}
+		file, err := part.Publish(name)
+		if !errors.Is(err, fs.ErrExist) || later == time.Minute {
+			return file, err
 		}
 	}
-	return out, nil
 }
 
 // fetch writes a stream of the agent while check reads it, and returns the key that opens the file.

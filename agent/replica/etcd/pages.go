@@ -20,6 +20,11 @@ func ReadPages(ctx context.Context, path string, use func(revlog.Image) error) e
 		if image.Head, image.Compact, err = position(tx); err == nil {
 			image.Notes, err = readNotes(tx)
 		}
+		if live, err := objects(ctx, tx, image.Head); err == nil { // the image is useful without them
+			for i := range live {
+				image.Keys = append(image.Keys, live[i].Name)
+			}
+		}
 		return err
 	})
 	if err != nil {

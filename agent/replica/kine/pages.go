@@ -32,6 +32,7 @@ func ReadPages(ctx context.Context, path string, use func(revlog.Image) error) e
 	if err := tx.QueryRowContext(ctx, `SELECT page_count * page_size FROM pragma_page_count, pragma_page_size`).Scan(&image.Size); err != nil {
 		return fail(err)
 	}
+	image.Keys, _ = liveKeys(ctx, tx) // the image is useful without them
 	rows, err := tx.QueryContext(ctx, `SELECT data FROM sqlite_dbpage ORDER BY pgno`)
 	if err != nil {
 		return fail(err)
@@ -39,6 +40,26 @@ func ReadPages(ctx context.Context, path string, use func(revlog.Image) error) e
 	defer rows.Close()
 	image.File = &pages{rows: rows}
 	return use(image)
+}
+
+func liveKeys(ctx context.Context, tx *sql.Tx) ([]string, error) {
+	rows, err := tx.QueryContext(ctx, `SELECT name FROM kine WHERE id IN (SELECT MAX(id) FROM kine GROUP BY name) AND deleted = 0`)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	var keys []string
+	for rows.Next() {
+		var key string
+		if err := rows.Scan(&key); err != nil {
+			return nil, err
+		}
+		keys = append(keys, key)
+	}
+	if err := rows.Err(); err != nil {
+		return nil, err
+	}
+	return keys, nil
 }
 
 // pages reads the pages of a database one after the other.

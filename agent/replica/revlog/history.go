@@ -30,6 +30,8 @@ type Image struct {
 	Position
 	Size int64
 	File io.Reader
+	// Keys lists the objects that exist; nil = they could not be read.
+	Keys []string
 }
 
 // maxAnchors limits how many rows SharesPast compares to find one that both databases have.

@@ -58,13 +58,8 @@ func newBackupCommand(a *app) *cobra.Command {
 			return err
 		}
 		configured := w.Config.Backup
-		if w.Folder = configured.Folder; len(args) > 0 {
-			if w.Folder, err = filepath.Abs(args[0]); err != nil {
-				return err
-			}
-		}
-		if w.Folder == "" {
-			return fmt.Errorf("%s has no backup.folder: name one, as in `sudo relevo backup /media/usb`", path)
+		if w.Folder, err = backupDirectory(cmd, w.Config, path, args); err != nil {
+			return err
 		}
 		for i, r := range recipients {
 			if recipients[i], err = config.Recipient(r); err != nil {
@@ -105,7 +100,7 @@ func newBackupCommand(a *app) *cobra.Command {
 		}
 		return d.OfferNightly(cmd.Context(), path, *conf, configured)
 	}
-	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a))
+	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a), newBackupPruneCommand(a))
 	return cmd
 }
 
@@ -131,9 +126,7 @@ func showWritten(p *page, w job.Written) {
 		showStart(p, *w.Checked)
 	}
 	showData(p, w.Backup)
-	if n := len(w.Pruned); n > 0 {
-		p.text("Pruned %s.", count(n, "older backup", "older backups"))
-	}
+	showPruned(p, w.Pruned)
 	showWarnings(p, w.Warnings)
 }
 
@@ -161,18 +154,19 @@ func newBackupListCommand(a *app) *cobra.Command {
 		short: "List the backups that the members have written, or those in a folder",
 		long: "List the backups that the members have written and not pruned, without a look at their\n" +
 			"disks. STARTED tells whether a control plane has served one. With FOLDER, list the files\n" +
-			"that are there, which needs no agent.\n\nExit code 3 if `relevo status` warns of backups.",
+			"that are there, which needs no agent. RETENTION is the plan as of the last backup.\n\nExit code 3 if `relevo status` warns of backups.",
 		args: cobra.MaximumNArgs(1),
 		ask: func(ctx context.Context, c *api.Client, args []string) (api.Backups, error) {
 			if len(args) == 0 {
 				return c.Backups(ctx)
 			}
-			found, err := folder.List(args[0], "")
+			found, err := folder.List(args[0])
 			if known, err := c.Backups(ctx); err == nil { // without an agent only the names tell
 				for i, f := range found {
 					if k := slices.IndexFunc(known.Backups, func(b api.Backup) bool { return filepath.Base(b.File) == filepath.Base(f.File) && b.Bytes == f.Bytes }); k >= 0 {
 						found[i].Node, found[i].Checked = known.Backups[k].Node, known.Backups[k].Checked
 						found[i].WithoutData, found[i].Lacks = known.Backups[k].WithoutData, known.Backups[k].Lacks
+						found[i].Manual, found[i].Retention = known.Backups[k].Manual, known.Backups[k].Retention
 					}
 				}
 			}
@@ -190,7 +184,7 @@ func newBackupListCommand(a *app) *cobra.Command {
 
 func showBackups(p *page, all api.Backups, args []string) {
 	var rows [][]span
-	heads := []string{"AGE", "SIZE", "STARTED", "HOST", "FILE", "WITH THE DATA OF"}
+	heads := []string{"AGE", "SIZE", "STARTED", "HOST", "FILE", "RETENTION", "WITH THE DATA OF"}
 	if !slices.ContainsFunc(all.Backups, func(b api.Backup) bool { return len(b.WithData) > 0 }) {
 		heads = heads[:len(heads)-1]
 	}
@@ -202,7 +196,7 @@ func showBackups(p *page, all api.Backups, args []string) {
 		case !b.Good():
 			started = span{red, "failed"}
 		}
-		rows = append(rows, []span{{text: dash(p.since(b.At))}, {text: size(float64(b.Bytes))}, started, {text: dash(b.Node)}, {text: b.File}, {text: dash(strings.Join(b.WithData, ", "))}}[:len(heads)])
+		rows = append(rows, []span{{text: dash(p.since(b.At))}, {text: size(float64(b.Bytes))}, started, {text: dash(b.Node)}, {text: b.File}, {text: dash(b.Retention)}, {text: dash(strings.Join(b.WithData, ", "))}}[:len(heads)])
 	}
 	switch {
 	case len(rows) > 0:

@@ -89,6 +89,9 @@ func examples() map[string]string {
 		"relevo backup list": `
   relevo backup list
   sudo relevo backup list /media/usb`,
+		"relevo backup prune": `
+  sudo relevo backup prune --dry-run
+  sudo relevo backup prune /media/usb --yes`,
 		"relevo backup check": `
   sudo relevo backup check /media/usb/relevo-home-20261226T020000Z.tar.gz`,
 		"relevo backup open": `
