@@ -109,6 +109,9 @@ func (d *Dataset) store() store {
 // Aside puts the datastore at the control plane's path aside.
 func (d *Dataset) Aside(ctx context.Context, term uint64) error {
 	d.source.Pause()
+	if err := d.forgetEarlierInstall(ctx, term); err != nil {
+		return err
+	}
 	return d.store().aside(ctx, term)
 }
 
@@ -152,14 +155,15 @@ func (d *Dataset) Bump(ctx context.Context, term, from uint64) error {
 	if from == 0 || from >= term {
 		from = term - 1
 	}
-	err := d.store().bump(ctx, term, int64(term-from)*kine.Gap)
-	if err == nil {
-		d.jumped.Store(true)
-		// This gap also covers what an earlier power cut lost.
-		err = d.written.renew()
+	defer d.source.Resume() // also after an error: the revisions may be raised, and Bump is not called again then
+	if err := d.forgetEarlierJump(ctx, term); err != nil {
+		return err
 	}
-	d.source.Resume() // also after an error: the revisions may be raised, and Bump is not called again then
-	return err
+	if err := d.store().bump(ctx, term, int64(term-from)*kine.Gap); err != nil {
+		return err
+	}
+	d.jumped.Store(true)
+	return d.written.renew() // this gap also covers what an earlier power cut lost
 }
 
 // CopyTerm returns the term of the master that the copy is of; 0 if there is no complete copy. A

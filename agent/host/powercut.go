@@ -44,6 +44,9 @@ func (d *Dataset) bumpAfterCut(ctx context.Context, term uint64, boot string) er
 	}
 	d.source.Pause()
 	defer d.source.Resume()
+	if err := d.forgetEarlierJump(ctx, term); err != nil {
+		return err
+	}
 	from, to, err := d.store().bumpAfterCut(ctx, term, boot)
 	if err != nil || to == 0 {
 		return err

@@ -32,6 +32,7 @@ type store interface {
 	// The others are about the control plane's own datastore. The error is
 	// fs.ErrNotExist if there is none.
 	ownNotes(ctx context.Context) (revlog.Notes, error)
+	setOwnNotes(ctx context.Context, n revlog.Notes) error
 	ownHead(ctx context.Context) (int64, error)
 	ownPosition(ctx context.Context) (revlog.Position, error) // while the datastore runs
 	ownFile() string
@@ -92,6 +93,10 @@ func (s kineStore) copyNotes(ctx context.Context) (revlog.Notes, error) {
 
 func (s kineStore) ownNotes(ctx context.Context) (revlog.Notes, error) {
 	return kine.ReadNotes(ctx, s.path)
+}
+
+func (s kineStore) setOwnNotes(ctx context.Context, n revlog.Notes) error {
+	return kine.WriteNotes(ctx, s.path, n)
 }
 
 func (s kineStore) ownHead(ctx context.Context) (head int64, err error) {
@@ -160,6 +165,10 @@ func (s etcdStore) copyNotes(ctx context.Context) (revlog.Notes, error) {
 }
 
 func (s etcdStore) ownNotes(context.Context) (revlog.Notes, error) { return etcd.ReadNotes(s.own.Dir) }
+
+func (s etcdStore) setOwnNotes(_ context.Context, n revlog.Notes) error {
+	return etcd.WriteNotes(s.own.Dir, n)
+}
 
 func (s etcdStore) ownHead(ctx context.Context) (int64, error) {
 	if _, err := os.Stat(s.ownFile()); err != nil {

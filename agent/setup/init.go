@@ -15,10 +15,12 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/util/durable"
 )
@@ -79,7 +81,7 @@ func (f *Init) Run(ctx context.Context) (started bool, err error) {
 	f.Config = p.Config
 	f.k3s.in, f.k3s.out, f.k3s.yes = f.In, f.Out, f.Yes
 	if id, err := peer.Load(p.PKI); err == nil && f.Cluster == "" {
-		return false, fmt.Errorf("%w: it is %s in %s, according to %s; `sudo relevo token create` lets other hosts join", peer.ErrExists, id.Node(), id.Cluster(), p.PKI)
+		return false, p.alreadyMember(id)
 	}
 	if f.InMemory != nil {
 		if what, _ := p.forgotten(f.InMemory); what != "" {
@@ -272,7 +274,10 @@ func (p *target) create(out io.Writer, cluster, node string) error {
 		return err
 	}
 	if id, err := peer.Load(p.PKI); err == nil {
-		return fmt.Errorf("%w: it is %s in %s, according to %s; `sudo relevo token create` lets other hosts join", peer.ErrExists, id.Node(), id.Cluster(), p.PKI)
+		return p.alreadyMember(id)
+	}
+	if err := p.setEarlierClusterAside(out); err != nil {
+		return err
 	}
 	// The certificates come last: a host that has them has everything else.
 	var undo []func()
@@ -307,5 +312,29 @@ func (p *target) create(out io.Writer, cluster, node string) error {
 	fmt.Fprintf(out, "  keys           %s and %s\n", p.PKI, p.Gossip)
 	fmt.Fprintf(out, "                 Keep a copy of both in a safe place: anyone who has them can add hosts.\n")
 	fmt.Fprintf(out, "  configuration  %s (%s)\n\n", p.Config, p.configState())
+	return nil
+}
+
+// alreadyMember refuses to create a cluster on a host that has the keys of one.
+func (p *target) alreadyMember(id *peer.Identity) error {
+	advice := "`sudo relevo token create` lets other hosts join"
+	was, _ := peer.Earlier(p.PKI, p.Gossip)
+	if _, removed := membership.Left(p.Data, was); removed != "" {
+		advice = "it takes no part in that cluster any more: `sudo relevo join TOKEN` joins again; to create a new cluster, run `sudo apt purge relevo`, which deletes its keys and its replica, and install the package again"
+	}
+	return fmt.Errorf("%w: it is %s in %s, according to %s; %s", peer.ErrExists, id.Node(), id.Cluster(), p.PKI, advice)
+}
+
+// setEarlierClusterAside empties the data directory of a host whose keys were deleted. With the vote and the term of
+// the earlier cluster, the agent would not adopt the control plane.
+func (p *target) setEarlierClusterAside(out io.Writer) error {
+	if _, err := os.Stat(filepath.Join(p.Data, cluster.QuorumDir)); err != nil || len(peer.Present(p.PKI)) > 0 {
+		return nil
+	}
+	dirs, err := p.setAside(peer.Membership{}, func(string) bool { return true }, false)
+	if err != nil {
+		return fmt.Errorf("move the state of an earlier cluster out of %s: %w", p.Data, err)
+	}
+	fmt.Fprintf(out, "The state of an earlier cluster was moved to %s.\n", strings.Join(dirs, " and "))
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/services"
@@ -425,5 +427,23 @@ func TestInitRace(t *testing.T) {
 		if err := f.decide(race{player{net, c.own}, c.own}); (err == nil) != c.founds || net.runs[c.own].Founds != c.founds {
 			t.Errorf("%s: %v", what, err)
 		}
+	}
+}
+
+// TestInitAfterDeletedKeys: a new cluster does not begin with the state of an earlier one.
+func TestInitAfterDeletedKeys(t *testing.T) {
+	dir := t.TempDir()
+	p, err := (Paths{Config: filepath.Join(dir, "relevo.yaml"), PKI: filepath.Join(dir, "pki"), Gossip: filepath.Join(dir, "gossip.key"), Data: filepath.Join(dir, "lib")}).resolve()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.MkdirAll(filepath.Join(p.Data, cluster.QuorumDir), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := p.create(io.Discard, "home", "n1"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(filepath.Join(p.Data, "left", cluster.QuorumDir)); err != nil {
+		t.Errorf("the earlier vote was not set aside: %v", err)
 	}
 }

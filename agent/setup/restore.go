@@ -331,6 +331,9 @@ func (r *restoration) carryOut(ctx context.Context, stage *host.Stage) error {
 			return err
 		}
 	}
+	if err := host.DatasetOf(cfg).ForgetTerms(ctx); err != nil {
+		return err
+	}
 	if book := r.backup.Files[archive.DomainsFile]; book != nil {
 		if err := durable.Replace(filepath.Join(cfg.DataDir, filepath.Base(archive.DomainsFile)), book, 0o600); err != nil {
 			return err

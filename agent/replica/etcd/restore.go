@@ -44,6 +44,14 @@ func ReadNotes(dataDir string) (n revlog.Notes, err error) {
 	return NotesBeside(dataDir)
 }
 
+// WriteNotes replaces the notes of the database in a data directory. etcd must not run.
+func WriteNotes(dataDir string, n revlog.Notes) error {
+	if err := update(Database(dataDir), func(tx *bolt.Tx) error { return writeNotes(tx, &n) }); err != nil {
+		return err
+	}
+	return writeBeside(dataDir, n)
+}
+
 // ReadCopyNotes returns the notes of a database that no etcd has open, such as a copy.
 func ReadCopyNotes(path string) (n revlog.Notes, err error) {
 	err = view(path, func(tx *bolt.Tx) error {

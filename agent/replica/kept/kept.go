@@ -105,14 +105,18 @@ func toRemove(list []Datastore, limit int64) (out []Datastore) {
 	return out
 }
 
-// Prune removes the datastores beside path that are not kept. term is that of the one just set aside. Those of
-// higher terms stay and displace nothing: they are from a cluster that was on this host before, and counted on its own.
-func Prune(path string, term uint64) error {
+// UpTo works like List, without the datastores of a term above the present one. Those are from an earlier cluster.
+func UpTo(path string, term uint64) ([]Datastore, error) {
 	list, err := List(path)
+	return slices.DeleteFunc(list, func(d Datastore) bool { return d.Term > term }), err
+}
+
+// Prune removes the datastores beside path that are not kept. term is the present one.
+func Prune(path string, term uint64) error {
+	list, err := UpTo(path, term)
 	if err != nil {
 		return err
 	}
-	list = slices.DeleteFunc(list, func(d Datastore) bool { return d.Term > term })
 	for _, a := range toRemove(list, keepBytes) {
 		for _, suffix := range []string{"-shm", "-wal", ""} {
 			if err := os.RemoveAll(a.Path + suffix); err != nil {

@@ -74,7 +74,7 @@ func moveStrayWAL(path string, term uint64) error {
 	if _, err := os.Lstat(path + "-wal"); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	list, err := kept.List(path)
+	list, err := kept.UpTo(path, term)
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 // serve, and after it the copy is whole.
 func BecomeCopy(ctx context.Context, path, copyPath string, n revlog.Notes) error {
 	fail := func(err error) error { return fmt.Errorf("make %s the copy %s: %w", path, copyPath, err) }
-	if err := seal(ctx, path, func(notes *revlog.Notes) { *notes = n }); err != nil {
+	if err := WriteNotes(ctx, path, n); err != nil {
 		return fail(err)
 	}
 	// SQLite would apply a WAL that the old copy has left to the new one. The database goes first, as in Aside.

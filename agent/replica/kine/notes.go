@@ -19,6 +19,11 @@ func ReadNotes(ctx context.Context, path string) (revlog.Notes, error) {
 	return readNotes(ctx, db)
 }
 
+// WriteNotes replaces the notes of the database at path. kine must not run.
+func WriteNotes(ctx context.Context, path string, n revlog.Notes) error {
+	return seal(ctx, path, func(notes *revlog.Notes) { *notes = n })
+}
+
 // readNotes returns empty notes for a database that relevo never wrote.
 func readNotes(ctx context.Context, q querier) (revlog.Notes, error) {
 	var n revlog.Notes

@@ -97,10 +97,11 @@ type database struct {
 	pos  revlog.Position
 }
 
-// newest returns the term of the newest promotion that the database went through.
-func (d database) newest() uint64 {
+// newest returns the revision to which the database jumped last. Unlike terms, revisions also grow from one cluster
+// to the next one that adopts the database.
+func (d database) newest() int64 {
 	if n := len(d.pos.Notes.Forks); n > 0 {
-		return d.pos.Notes.Forks[n-1].Term
+		return d.pos.Notes.Forks[n-1].Gap
 	}
 	return 0
 }
@@ -138,6 +139,9 @@ func reference(ctx context.Context, p Places) (ref database, rest []string, err 
 	ref = slices.MaxFunc(here, func(a, b database) int {
 		return cmp.Or(cmp.Compare(a.newest(), b.newest()), cmp.Compare(a.pos.Head, b.pos.Head))
 	})
+	if replica := here[len(here)-1]; otherCluster(ref.pos.Notes, replica.pos.Notes) {
+		ref = replica // it is always of the present cluster
+	}
 	if n := ref.pos.Notes; n.Cluster != "" && !n.Complete {
 		return ref, nil, fmt.Errorf("%w: the first copy, %s, is not complete yet; wait until `relevo status` calls this host a ready standby", ErrNoReference, ref.path)
 	}
@@ -168,9 +172,6 @@ func compare(ctx context.Context, s Store, path string, ref database) Kept {
 // diverged returns the first term of the present history that lacks writes of the old database,
 // and the last revision that both have. The term is 0 if the present history has everything.
 func diverged(old, present revlog.Notes) (term uint64, common int64, err error) {
-	if old.Cluster != "" && present.Cluster != "" && old.Cluster != present.Cluster {
-		return 0, 0, fmt.Errorf("%w: it is of cluster %q", ErrUnrelated, old.Cluster)
-	}
 	next, own := 0, 0 // index of the first promotion that is not common, in either list
 	for i, f := range present.Forks {
 		if j := slices.Index(old.Forks, f); j >= 0 {
@@ -178,6 +179,8 @@ func diverged(old, present revlog.Notes) (term uint64, common int64, err error) 
 		}
 	}
 	switch {
+	case next == 0 && otherCluster(old, present): // with a common jump, the present cluster has adopted it
+		return 0, 0, fmt.Errorf("%w: it is of cluster %q", ErrUnrelated, old.Cluster)
 	case next == 0 && max(len(present.Forks), len(old.Forks)) == revlog.MaxForks:
 		return 0, 0, fmt.Errorf("%w: there were more promotions since than the %d that are remembered", ErrUnrelated, revlog.MaxForks)
 	case next < len(present.Forks):
@@ -189,6 +192,10 @@ func diverged(old, present revlog.Notes) (term uint64, common int64, err error) 
 		return 0, 0, fmt.Errorf("%w: it went through the promotion of term %d, the newest datastore here did not; wait until this host follows the present master", ErrNoReference, old.Forks[own].Term)
 	}
 	return term, common, nil
+}
+
+func otherCluster(a, b revlog.Notes) bool {
+	return a.Cluster != "" && b.Cluster != "" && a.Cluster != b.Cluster
 }
 
 func sharesPast(ctx context.Context, s Store, path, ref string, common int64) error {

@@ -314,3 +314,22 @@ func TestDiverged(t *testing.T) {
 		})
 	}
 }
+
+// TestFindAdopted: the lost master's datastore went through term 1001 of an earlier cluster.
+func TestFindAdopted(t *testing.T) {
+	for _, earlier := range []string{"", "earlier"} {
+		p := places(t)
+		first := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
+		first.Put("/registry/configmaps/default/both", "1")
+		fork(t, first, p.Datastore)
+		note(t, p.Datastore, revlog.Notes{Cluster: earlier, Complete: true})
+		old := promote(t, p.Datastore, 1001, 1)
+		fork(t, old, p.Copy)
+		old.Put("/registry/secrets/default/new", "1")
+		note(t, p.Copy, revlog.Notes{Cluster: "home", Complete: true})
+		promote(t, p.Copy, 2, 1)
+		if f := find(t, p); f.Against != p.Copy || len(f.Kept) != 1 || f.Kept[0].Term != 2 || f.Kept[0].Changes() != 1 {
+			t.Errorf("after cluster %q: %+v", earlier, f)
+		}
+	}
+}
