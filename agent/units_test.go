@@ -102,7 +102,7 @@ func inspected(t *testing.T, f func(t *testing.T, w *world, n1, n2 *testHost)) {
 
 func (h *testHost) stopByHand() {
 	h.set(func() {
-		h.byHand = "k3s.service" + controlplane.StoppedByHand
+		h.byHand = controlplane.Intervention{Unit: "k3s.service", Stopped: true}
 		h.endLocked()
 	})
 }

@@ -61,8 +61,8 @@ type testHost struct {
 	startErr     error  // it does not start
 	program      string // version of kube-apiserver; "" = the host has no inspector
 	faults       []controlplane.Obstacle
-	standing     int    // how often the standby units were started
-	byHand       string // what a person has done to its units
+	standing     int                       // how often the standby units were started
+	byHand       controlplane.Intervention // what a person has done to its units
 	kubelet      host.Kubelet
 
 	// The disk.

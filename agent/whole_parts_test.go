@@ -152,7 +152,7 @@ func (p *testPlane) EnterStandby(context.Context) error {
 
 func (p *testPlane) LeaveStandby(context.Context) error { return nil }
 
-func (p *testPlane) ByHand(context.Context, time.Duration) (string, bool) {
+func (p *testPlane) ByHand(context.Context, time.Duration) (controlplane.Intervention, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.byHand, false

@@ -72,7 +72,13 @@ func (c *Client) Ahead() time.Duration {
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // Status returns the state of the cluster.
-func (c *Client) Status(ctx context.Context) (Status, error) { return get[Status](ctx, c, "status") }
+func (c *Client) Status(ctx context.Context) (Status, error) {
+	s, err := get[Status](ctx, c, "status")
+	if m := s.Master; m != nil {
+		m.APIFault = m.APIFault.OrLegacy(m.API)
+	}
+	return s, err
+}
 
 // Members returns the members of the pool.
 func (c *Client) Members(ctx context.Context) (Members, error) {
@@ -159,7 +165,7 @@ func ask[T any](ctx context.Context, c *Client, method, what string, body io.Rea
 			f.Error = resp.Status
 		}
 		if method == http.MethodPost {
-			return v, errors.New(f.Error) // the person knows what was asked
+			return v, codedError{f.Error, f.Code} // the person knows what was asked
 		}
 		return v, fmt.Errorf("ask the agent for %s: %s", what, f.Error)
 	}

@@ -15,6 +15,9 @@ type Values struct {
 // The web UI looks for the texts of CODE.CASE first.
 type Case string
 
+// CaseAPI is a [CodeServiceMistake] whose cause is the API of Kubernetes.
+const CaseAPI Case = "api"
+
 // The cases of [CodeAPIDown].
 const (
 	CaseStopped Case = "stopped"
@@ -141,6 +144,3 @@ const (
 	CodeAppDown         Code = "app-down"
 	CodeAppCopy         Code = "app-copy"
 )
-
-// ServicesTrouble begins the text of a problem with reading the Services. Other members search for it.
-const ServicesTrouble = "Services of Kubernetes: "

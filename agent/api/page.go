@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 	"time"
 )
 
@@ -53,7 +52,7 @@ type Pages interface {
 }
 
 // ErrLoginOver means that a code is unknown, used or too old.
-var ErrLoginOver = errors.New("this link was used already, or is older than ten minutes: `sudo relevo web login` prints a new one")
+var ErrLoginOver error = codedError{"this link was used already, or is older than ten minutes: `sudo relevo web login` prints a new one", FailureLoginOver}
 
 // Page returns what the web page has to know of the cluster.
 func (c *Client) Page(ctx context.Context) (Page, error) { return get[Page](ctx, c, "web") }

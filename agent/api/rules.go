@@ -121,7 +121,7 @@ func (o Order) rule() Rule {
 // and the verb has none, because the order would really be carried out.
 func (o Order) IsDryRun() (bool, error) {
 	if o.DryRun && !o.rule().DryRun {
-		return false, fmt.Errorf("%.40q cannot be tried without carrying it out, so nothing was done: it has no dry run", o.Action())
+		return false, Unsupported(fmt.Sprintf("%.40q cannot be tried without carrying it out, so nothing was done: it has no dry run", o.Action()))
 	}
 	return o.DryRun, nil
 }

@@ -1,9 +1,9 @@
 package api
 
 import (
-	"strings"
 	"time"
 
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/health"
 )
 
@@ -68,10 +68,10 @@ type Master struct {
 	// holder knows it; null if it does not answer.
 	LeaseRemaining *float64 `json:"lease_remaining_seconds"`
 	APIURL         string   `json:"api_url,omitempty"`
-	// API is "ok", "" = not known, or the reason why the API does not work. A reason that begins with
-	// "not checked" is why relevo cannot tell.
-	API   string      `json:"api,omitempty"`
-	State MasterState `json:"state,omitempty"`
+	// API is "ok", "" = not known, or the reason why the API does not work or cannot be checked.
+	API      string      `json:"api,omitempty"`
+	APIFault APIFault    `json:"api_fault,omitzero"` // the code of that reason
+	State    MasterState `json:"state,omitempty"`
 }
 
 // MasterState tells how far the holder of the lease is.
@@ -116,9 +116,10 @@ type Failover struct {
 }
 
 type Standby struct {
-	Node  string `json:"node"`
-	Ready bool   `json:"ready"`
-	Why   string `json:"why,omitempty"` // why it is not ready
+	Node   string       `json:"node"`
+	Ready  bool         `json:"ready"`
+	Why    string       `json:"why,omitempty"`    // why it is not ready
+	Reason lease.Reason `json:"reason,omitempty"` // the code of Why
 	// Revision is the newest one in its copy; LagRevisions is how many more the master has.
 	Revision     *uint64 `json:"revision"`
 	LagRevisions *uint64 `json:"lag_revisions"`
@@ -329,20 +330,4 @@ type Step struct {
 	Name    string  `json:"name"`
 	Seconds float64 `json:"seconds"`
 	Error   string  `json:"error,omitempty"`
-}
-
-// Failure is the body of every answer that reports an error.
-type Failure struct {
-	Error string `json:"error"`
-}
-
-// Unchecked reports whether the reason in [Master.API] is why relevo cannot tell if the API works.
-func Unchecked(reason string) bool { return strings.HasPrefix(reason, "not checked") }
-
-// Verdict returns such a reason as the end of a sentence about the API.
-func Verdict(reason string) string {
-	if Unchecked(reason) {
-		return "is " + reason
-	}
-	return "does not work: " + reason
 }

@@ -167,12 +167,25 @@ func (u *Units) AnyActive(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// StoppedByHand follows the name of a unit in the result of [Units.ByHand]. Other members search for it.
-const StoppedByHand = " was stopped by hand"
+// Intervention is what an operator has done to a unit. The zero value means nothing.
+type Intervention struct {
+	Unit    string
+	Stopped bool // else it was restarted
+}
 
-// ByHand tells what a person has done to the units within the time in which the API has not worked; "" = nothing.
+func (i Intervention) String() string {
+	switch {
+	case i.Unit == "":
+		return ""
+	case i.Stopped:
+		return i.Unit + " was stopped by hand"
+	}
+	return i.Unit + " was restarted by hand"
+}
+
+// ByHand tells what an operator has done to the units within the time in which the API has not worked.
 // failed means that a unit is down because it has failed.
-func (u *Units) ByHand(ctx context.Context, within time.Duration) (what string, failed bool) {
+func (u *Units) ByHand(ctx context.Context, within time.Duration) (what Intervention, failed bool) {
 	for _, n := range u.cfg.Units {
 		s, err := u.cfg.Manager.State(ctx, n)
 		switch {
@@ -182,9 +195,9 @@ func (u *Units) ByHand(ctx context.Context, within time.Duration) (what string, 
 		case s.Down() && s.Restart != "always" && s.Result != "success": // k3s also ends with an error when it is stopped
 			failed = true
 		case s.Down(), s.Active == "deactivating" && s.Result == "success":
-			what = n + StoppedByHand
+			what = Intervention{Unit: n, Stopped: true}
 		case s.Restarts == 0 && (s.Active == "activating" || s.Age < within):
-			what = cmp.Or(what, n+" was restarted by hand")
+			what = cmp.Or(what, Intervention{Unit: n})
 		}
 	}
 	return what, failed

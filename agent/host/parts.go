@@ -24,7 +24,7 @@ type ControlPlane interface {
 	takeover.ControlPlane
 	Check(ctx context.Context) error // whether systemd knows them
 	// ByHand tells whether a person has stopped or restarted them; see [controlplane.Units.ByHand].
-	ByHand(ctx context.Context, within time.Duration) (what string, failed bool)
+	ByHand(ctx context.Context, within time.Duration) (what controlplane.Intervention, failed bool)
 }
 
 // Data handles the datastore and the identity of the control plane on this host.

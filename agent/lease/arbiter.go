@@ -151,7 +151,7 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 		if was, known := a.reports[e.Node]; a.leading && (known || len(a.reports) < maxHosts) {
 			e.TTL = min(max(0, e.TTL), MaxTTL)
 			r := report{e.CandidateReport, now, was.fitAt}
-			if len(a.fact.Confirming()) > 0 && a.unfitReason(now, r) == "" {
+			if len(a.fact.Confirming()) > 0 && a.verdict(now, r).Reason == "" {
 				r.fitAt = now
 			}
 			a.reports[e.Node] = r

@@ -10,6 +10,7 @@ type CandidateReport struct {
 	Running      bool          // its control-plane units run
 	Ready        bool          // it could take over now: its copy and the identity are complete, and the host is healthy
 	Why          string        // why it is not ready
+	Reason       Reason        `json:",omitempty"` // the code of Why
 	Revision     uint64        // highest revision in its copy
 	FreshAge     time.Duration // the time since its copy was last known to be complete; <0 = not known since boot
 	Run          uint64        `json:",omitempty"` // see [Confirmer]

@@ -64,29 +64,29 @@ func (a *Arbiter) reservedForHolder(now Time) bool {
 	return a.fact.Released && a.releaseTo == a.fact.Holder && ok && now < last.at+a.tm.Blackout()
 }
 
-// unfitReason returns why a standby must not be chosen, "" if it may be.
-func (a *Arbiter) unfitReason(now Time, r report) string {
+// verdict tells whether a standby may be chosen, and if not, why.
+func (a *Arbiter) verdict(now Time, r report) Verdict {
+	v := Verdict{Node: r.Node, Revision: r.Revision}
 	lag, known := a.lag(r)
 	switch {
 	case a.reservedForHolder(now) && r.Node != a.fact.Holder:
-		return "only " + a.fact.Holder + " has all of the data: waiting for it"
+		v.Reason, v.Why = ReasonAwaitsNewer, "only "+a.fact.Holder+" has all of the data: waiting for it"
 	case a.justReleased(now, r):
-		return "it gave the term back a moment ago"
+		v.Reason, v.Why = ReasonJustReleased, "it gave the term back a moment ago"
 	case !r.Ready:
-		return "not ready: " + r.Why
+		v.Reason, v.Why, v.Reported = cmp.Or(r.Reason, ReasonOther), r.Why, true
 	case r.NeverPromote:
-		return "it is configured never to be promoted"
+		v.Reason, v.Why = ReasonNever, "it is configured never to be promoted"
 	case known && lag > a.policy.MaxLag:
-		return fmt.Sprintf("it is %v behind, more than max_lag allows", lag.Round(time.Millisecond))
+		v.Reason, v.Why = ReasonLag, fmt.Sprintf("it is %v behind, more than max_lag allows", lag.Round(time.Millisecond))
 	case known:
-		return ""
 	case !slices.Contains(a.fact.InSync, r.Node):
-		return "it was not in sync when the master was last seen"
+		v.Reason, v.Why = ReasonOutOfSync, "it was not in sync when the master was last seen"
 	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.tm.Blackout():
-		return fmt.Sprintf("it has restarted since it was in sync; waiting %v for %s",
+		v.Reason, v.Why = ReasonAwaitsNewer, fmt.Sprintf("it has restarted since it was in sync; waiting %v for %s",
 			max(time.Second, (a.termSince+a.tm.Blackout()-now).Round(time.Second)), a.fact.Holder)
 	}
-	return ""
+	return v
 }
 
 // choose returns the successor: the requested host if it is fit, else the one with the highest
@@ -119,9 +119,11 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 		if r.Node == a.fact.Holder && !a.fact.Released && !(forced && r.Node == wanted && r.Machine != a.fact.Machine) {
 			continue // unless a person wants another machine with this name
 		}
-		if why := a.unfitReason(now, r); why != "" && !(forced && r.Node == wanted) {
-			j.Why = append(j.Why, r.Node+": "+why)
-			j.Notes = append(j.Notes, fmt.Sprintf("%s: revision %d; %s", r.Node, r.Revision, why))
+		v := a.verdict(now, r)
+		j.Verdicts = append(j.Verdicts, v)
+		if v.Reason != "" && !(forced && r.Node == wanted) {
+			j.block(v.Reason, r.Node, v.Text())
+			j.Notes = append(j.Notes, fmt.Sprintf("%s: revision %d; %s", r.Node, r.Revision, v.Text()))
 			continue
 		}
 		lag, _ := a.lag(r)
@@ -135,7 +137,7 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 		}
 	}
 	if best == nil {
-		j.Why = append(j.Why, "no host is ready to take over")
+		j.block(ReasonNobodyReady, "", "no host is ready to take over")
 		return ""
 	}
 	return best.Node

@@ -107,7 +107,7 @@ func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 	r := a.reports[j.To]
 	if other := a.awaited(now); other != "" && a.outside(r) && j.Over && !forced {
 		j.Possible = false
-		j.Why = append(j.Why, "waiting for "+other+", which has writes that "+j.To+" may lack")
+		j.block(ReasonOther, "", "waiting for "+other+", which has writes that "+j.To+" may lack")
 		return
 	}
 	var names []string

@@ -10,27 +10,29 @@ import (
 // Judgement tells whether the arbiter gives the next term away, to which host, and why. `relevo
 // status` and `relevo explain` print it, and decide acts on it.
 type Judgement struct {
-	Due       bool     // the next term is to be proposed now
-	Over      bool     // the term may be taken away (S3), or was released
-	Possible  bool     // a host would follow if the holder were lost now
-	To        string   // that host
-	Lossless  bool     // it has every acknowledged write
-	Automatic bool     // it counts against MaxFailovers
-	Fenced    bool     // the term is over because a fence device confirmed that the holder is off
-	Reason    string   // why the term changes
-	By        string   // the person who asked
-	Why       []string // why no host is promoted
-	Evidence  []string // about the holder, a line each
-	Notes     []string // about the candidates, a line each
-	WaitUntil Time     // when the wait of S3 ends
-	FenceAt   Time     // when the fence device is asked; 0 = it is not
+	Due       bool      // the next term is to be proposed now
+	Over      bool      // the term may be taken away (S3), or was released
+	Possible  bool      // a host would follow if the holder were lost now
+	To        string    // that host
+	Lossless  bool      // it has every acknowledged write
+	Automatic bool      // it counts against MaxFailovers
+	Fenced    bool      // the term is over because a fence device confirmed that the holder is off
+	Reason    string    // why the term changes
+	By        string    // the person who asked
+	Why       []string  // why no host is promoted
+	Blockers  Blockers  // the same with codes
+	Verdicts  []Verdict // of the candidates
+	Evidence  []string  // about the holder, a line each
+	Notes     []string  // about the candidates, a line each
+	WaitUntil Time      // when the wait of S3 ends
+	FenceAt   Time      // when the fence device is asked; 0 = it is not
 }
 
 // Judge weighs the evidence at now. It changes nothing.
 func (a *Arbiter) Judge(now Time) Judgement {
 	var j Judgement
 	if !a.leading {
-		j.Why = []string{"this host is not the arbiter"}
+		j.block(ReasonOther, "", "this host is not the arbiter")
 		return j
 	}
 	if a.fact.ServedTerm == 0 && (a.fact.Term == 0 || a.fact.Released) {
@@ -79,22 +81,22 @@ func (a *Arbiter) Judge(now Time) Judgement {
 		// If the arbiter goes down together with the master, the next one knows only what is
 		// committed.
 		j.Possible = false
-		j.Why = append(j.Why, j.To+": caught up, and the voters are about to record it")
+		j.block(ReasonJustReady, j.To, "caught up, and the voters are about to record it")
 	}
 	j.Over = over
 	a.judgeLoss(now, forced, &j)
 	if a.fact.Pause != Running {
 		j.Possible = false
-		j.Why = append(j.Why, "the cluster is "+string(a.fact.Pause)+": no host is promoted")
+		j.block(ReasonOther, "", "the cluster is "+string(a.fact.Pause)+": no host is promoted")
 	}
 	if !forced && !a.fact.Released {
 		if a.fact.Voters < 3 {
 			j.Possible = false
-			j.Why = append(j.Why, CountVoters(a.fact.Voters)+": an automatic failover needs at least 3")
+			j.block(ReasonOther, "", CountVoters(a.fact.Voters)+": an automatic failover needs at least 3")
 		}
 		if n := a.recentFailovers(now); n >= a.policy.MaxFailovers && a.leaving == "" {
 			j.Possible = false
-			j.Why = append(j.Why, fmt.Sprintf("%d automatic failovers within an hour: a person must acknowledge them", n))
+			j.block(ReasonMaxFailovers, "", fmt.Sprintf("%d automatic failovers within an hour: a person must acknowledge them", n))
 		}
 	}
 	j.Due = over && j.Possible
@@ -116,13 +118,14 @@ func (a *Arbiter) silentFor(now Time) Time {
 // the founder.
 func (a *Arbiter) judgeFirst(now Time, j *Judgement) {
 	if now < a.termSince+a.tm.Stale() {
-		j.Why = []string{"no master yet: waiting to hear the candidates"}
+		j.block(ReasonOther, "", "no master yet: waiting to hear the candidates")
 		return
 	}
 	var running []string
 	var best, other *report
 	for _, r := range a.freshReports(now) {
 		j.Notes = append(j.Notes, fmt.Sprintf("%s: control plane running: %v, own revision %d", r.Node, r.Running, r.OwnRevision))
+		j.Verdicts = append(j.Verdicts, Verdict{Node: r.Node})
 		if r.Running {
 			running = append(running, r.Node)
 		}
@@ -138,7 +141,7 @@ func (a *Arbiter) judgeFirst(now Time, j *Judgement) {
 	}
 	switch {
 	case len(running) > 1:
-		j.Why = []string{fmt.Sprintf("%v all run a control plane: stop all but the right one", running)}
+		j.block(ReasonOther, "", fmt.Sprintf("%v all run a control plane: stop all but the right one", running))
 	case len(running) == 1:
 		j.Due, j.To, j.Reason = true, running[0], "first master: its control plane was running"
 	case best != nil:
@@ -146,14 +149,14 @@ func (a *Arbiter) judgeFirst(now Time, j *Judgement) {
 	case other != nil:
 		j.Due, j.To, j.Reason = true, other.Node, "first master: no host with data appeared"
 	default:
-		j.Why = []string{"no candidate has a control plane or data"}
+		j.block(ReasonOther, "", "no candidate has a control plane or data")
 	}
 	if a.fact.Pause != Running {
 		j.Due = false
 	}
 }
 
-// NoteOf returns the note about a node among those of a [Propose]; "" = there is none.
+// NoteOf returns the note about a node among those of a [Propose], to show it; "" = there is none.
 func NoteOf(notes []string, node string) string {
 	for _, n := range notes {
 		if strings.HasPrefix(n, node+": ") {

@@ -77,7 +77,7 @@
 //	S7      Gate.pass, Gate.belongs and Gate.onRecorded
 //	S8      Arbiter.onConfirmersAsked, Arbiter.choose and Arbiter.judgeLoss
 //
-// Arbiter.choose picks the host that follows, and Arbiter.unfitReason says why a host cannot.
+// Arbiter.choose picks the host that follows, and Arbiter.verdict says why a host cannot.
 //
 // Package sim plays whole clusters with these machines against these rules; controls.go lists
 // the protections that a test build can switch off to show that it would notice.

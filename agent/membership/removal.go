@@ -9,13 +9,13 @@ import (
 	"log/slog"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
@@ -157,8 +157,8 @@ func leftWhy(why string) string {
 // Text returns a sentence that tells when and by whom the host was removed, or that it has left.
 func (x Removal) Text(cluster string) string {
 	s, why := "this host was removed from the cluster "+cluster, x.Why
-	if reason, ok := strings.CutPrefix(why, hasLeft); ok {
-		s, why = "this host has left the cluster "+cluster, strings.TrimPrefix(reason, ": ")
+	if reason, ok := legacy.Left(why); ok {
+		s, why = "this host has left the cluster "+cluster, reason
 	} else if x.By != "" {
 		s += " by " + x.By
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -14,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
@@ -129,8 +129,9 @@ func (a *RemovedAgent) refusal() error {
 
 // Status reports the removal as the only problem.
 func (a *RemovedAgent) Status(context.Context) (api.Status, error) {
+	_, left := legacy.Left(a.Why)
 	return api.Status{Cluster: a.id.Cluster(), ClusterID: a.id.ClusterID(), Node: a.cfg.Node, Version: a.version, Role: api.RoleMember,
-		Removed:  &api.Removed{By: a.By, Why: a.Why, At: a.At.UTC(), Left: strings.HasPrefix(a.Why, hasLeft)},
+		Removed:  &api.Removed{By: a.By, Why: a.Why, At: a.At.UTC(), Left: left},
 		Problems: []api.Problem{{Severity: api.Critical, Code: api.CodeRemoved, What: a.Text(a.id.Cluster()), Do: a.advice()}}}, nil
 }
 

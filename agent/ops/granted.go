@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/legacy"
 )
 
 type (
@@ -24,7 +25,8 @@ type (
 		Access api.Access `json:"access"`
 		Why    string     `json:"why,omitempty"`
 		// Unsure marks the refusal of a member that could not ask the arbiter, as after a power cut of all hosts.
-		Unsure bool `json:"unsure,omitempty"`
+		Unsure  bool `json:"unsure,omitempty"`
+		Revoked bool `json:"revoked,omitempty"`
 	}
 )
 
@@ -65,8 +67,8 @@ func (h *Handler) HandleGranted(ctx context.Context, _ string, in GrantRequest) 
 	if in.Arbiter && !h.cluster.Quorum.IsLeader() {
 		return GrantReply{}, cluster.ErrNoArbiter
 	}
-	// This text is compared with that of an arbiter, which may run another version: do not change it.
-	revoked := GrantReply{Why: fmt.Sprintf("the access %.80s was revoked", in.Name)}
+	// Older releases compare this text: do not change it.
+	revoked := GrantReply{Why: fmt.Sprintf("the access %.80s was revoked", in.Name), Revoked: true}
 	if !in.Arbiter && h.Lookups.revoked(in.Serial) {
 		return revoked, nil
 	}
@@ -93,7 +95,7 @@ func (h *Handler) HandleGranted(ctx context.Context, _ string, in GrantRequest) 
 	if err == nil {
 		g, err = cluster.CallArbiter(ctx, h.cluster.Arbiter, PathGranted, in, h.HandleGranted)
 	}
-	h.Lookups.end(in.Serial, err == nil && g.Why == revoked.Why)
+	h.Lookups.end(in.Serial, err == nil && (g.Revoked || legacy.AccessRevoked(g.Why)))
 	if err != nil {
 		return unsure, nil
 	}

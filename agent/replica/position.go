@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -47,6 +48,8 @@ type Position struct {
 	// Err says, for people, why the copy does not follow or is incomplete at the moment; "" if
 	// all is well.
 	Err string
+	// Reason is the code of Err.
+	Reason lease.Reason
 }
 
 // Lag returns the number of revisions that the copy is behind, as last received.
@@ -61,6 +64,7 @@ type tracker struct {
 	streamErr        string        // why no rows arrive
 	stallErr         string        // see Position.Stalled
 	identityErr      string        // see Position.IdentityErr
+	identityReason   lease.Reason  // its code
 	committedAt      time.Duration // FreshAt of the rows that are on disk
 	changed          chan struct{} // closed at each update
 
@@ -89,9 +93,24 @@ func (t *tracker) update(f func(t *tracker)) {
 	}
 	t.pos.Complete = t.copyComplete && t.identityComplete
 	t.pos.Stalled, t.pos.IdentityErr = t.stallErr, t.identityErr
-	t.pos.Err = cmp.Or(t.pos.Unwritten, t.stallErr, t.streamErr, t.identityErr)
+	t.pos.Reason, t.pos.Err = t.fault()
 	close(t.changed)
 	t.changed = make(chan struct{})
+}
+
+// fault returns the gravest reason why the replica does not follow the master.
+func (t *tracker) fault() (lease.Reason, string) {
+	switch {
+	case t.pos.Unwritten != "":
+		return lease.ReasonUnwritten, t.pos.Unwritten
+	case t.stallErr != "":
+		return lease.ReasonStalled, t.stallErr
+	case t.streamErr != "":
+		return lease.ReasonOther, t.streamErr
+	case t.identityErr != "":
+		return cmp.Or(t.identityReason, lease.ReasonOther), t.identityErr
+	}
+	return "", ""
 }
 
 func (t *tracker) get() (Position, <-chan struct{}) {

@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"time"
 
-	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/kube"
@@ -229,4 +228,6 @@ func (a *Announcer) kubernetesPlace() kubesvc.Place {
 	return p
 }
 
-func apiProblem(why string) catalog.Problem { return catalog.Problem{Text: api.ServicesTrouble + why} }
+func apiProblem(why string) catalog.Problem {
+	return catalog.Problem{Text: "Services of Kubernetes: " + why, API: true}
+}

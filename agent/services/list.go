@@ -87,8 +87,12 @@ func (a *Announcer) browseOnDemand(ctx context.Context) error {
 func (a *Announcer) Problems() []api.Problem {
 	out := NeighbourProblems(a.Neighbours(), a.cluster.Identity.Cluster(), a.cluster.VIP())
 	for _, p := range a.Catalog.Problems() {
-		out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeServiceMistake, Values: api.Values{Node: p.Node},
-			What: "there is a mistake in the services of " + p.Node, Why: p.Text, Do: p.Advice()})
+		problem := api.Problem{Severity: api.Warning, Code: api.CodeServiceMistake, Values: api.Values{Node: p.Node},
+			What: "there is a mistake in the services of " + p.Node, Why: p.Text, Do: p.Advice()}
+		if p.API {
+			problem.Case = api.CaseAPI
+		}
+		out = append(out, problem)
 	}
 	return out
 }

@@ -2,7 +2,6 @@ package status
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -31,15 +30,14 @@ func measure(out *api.Standby, c lease.CandidateReport, head int64) {
 // agreeing returns why the arbiter would not promote a standby that calls itself ready. The standby has spoken
 // last, so a reason that it does not have any more is not repeated. old tells that the copy is older than
 // max_lag now.
-func agreeing(why, note string, old bool) string {
-	behind := strings.Contains(why, "more than max_lag allows")
+func agreeing(v lease.Verdict, old bool) (lease.Reason, string) {
 	switch {
-	case behind && old:
-		return "its copy is older than max_lag allows"
-	case behind || strings.Contains(note, "; not ready: "):
-		return "it became ready a moment ago, and the arbiter hears that with its next report"
+	case v.Reason == lease.ReasonLag && old:
+		return lease.ReasonLag, "its copy is older than max_lag allows"
+	case v.Reason == lease.ReasonLag || v.Reported:
+		return lease.ReasonJustReady, "it became ready a moment ago, and the arbiter hears that with its next report"
 	}
-	return why
+	return v.Reason, v.Why
 }
 
 // lastSeen describes a copy that may be promoted though it is old: the master is silent.
@@ -50,13 +48,12 @@ func lastSeen(st api.Standby) string {
 	return "its copy has what the master had when that was last heard"
 }
 
-// inOneVoice gives the failover the reasons that the standbys have.
-func inOneVoice(f *api.Failover, standbys []api.Standby) {
-	for i, why := range f.Why {
-		for _, st := range standbys {
-			if !st.Ready && strings.HasPrefix(why, st.Node+": ") {
-				f.Why[i] = st.Node + ": " + st.Why
-			}
+// unready returns the standby of that name if it is not ready.
+func unready(standbys []api.Standby, node string) *api.Standby {
+	for i, st := range standbys {
+		if st.Node == node && !st.Ready {
+			return &standbys[i]
 		}
 	}
+	return nil
 }

@@ -37,6 +37,7 @@ func TestOneLookAtACopy(t *testing.T) {
 		if c.verdict != "" {
 			f = mastership.Forecast{Why: []string{"n1: " + c.verdict, nobodyReady}, Notes: []string{"n1: revision 7; " + c.verdict}}
 		}
+		f.AddCodes()
 		arbiter.Forecast = &f
 		in.answers["n1"], in.answers["v3"] = own, arbiter
 		s := merge(in)

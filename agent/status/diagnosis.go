@@ -63,20 +63,23 @@ func (in observations) takeoverFinding(st api.Standby) api.Finding {
 	own := in.answers[st.Node]
 	switch {
 	case !st.Ready:
-		f.Result, f.Do = api.FindingWrong, readiness.Remedy(st.Why, own.Conditions, own.Findings)
+		f.Result = api.FindingWrong
+		f.Do, _ = readiness.Remedy(st.Reason, st.Why, own.Conditions, own.Findings)
 		f.What = "this host is not ready to take over: " + strings.TrimSuffix(cmp.Or(st.Why, "it gives no reason"), ": "+f.Do)
 	case st.Why != "":
-		f.Result, f.What, f.Do = api.FindingWarning, "this host could take over with what it has, but does not follow the master: "+st.Why, readiness.Remedy(st.Why, nil, nil)
+		f.Result, f.What = api.FindingWarning, "this host could take over with what it has, but does not follow the master: "+st.Why
+		f.Do, _ = readiness.Remedy(st.Reason, st.Why, nil, nil)
 	case st.Never:
 		f.What += ", when a person orders it (`never` in relevo.yaml)"
 	}
 	return f
 }
 
-// getReady tells on any host what helps a standby that is not ready.
-func (in observations) getReady(st api.Standby) string {
+// getReady tells on any host what helps a standby that is not ready, and whether waiting is enough.
+func (in observations) getReady(st api.Standby) (do string, passes bool) {
 	own := in.answers[st.Node]
-	return "on " + st.Node + ": " + readiness.Remedy(st.Why, own.Conditions, own.Findings)
+	do, passes = readiness.Remedy(st.Reason, st.Why, own.Conditions, own.Findings)
+	return "on " + st.Node + ": " + do, passes
 }
 
 // controlPlaneFindings tells what would hinder the control plane of this host. The reason why the host is not
@@ -95,7 +98,7 @@ func (in observations) controlPlaneFindings(s api.Status, own controlplane.Facts
 		if f.Blocks {
 			result = api.FindingWrong
 		}
-		out = append(out, api.Finding{Check: check, Result: result, What: f.What, Do: cmp.Or(f.Do, readiness.Remedy(f.What, nil, nil))})
+		out = append(out, api.Finding{Check: check, Result: result, What: f.What, Do: cmp.Or(f.Do, readiness.SeeJournal)})
 	}
 	if len(all) == 0 && own.Kind != "" { // else the agent has not looked yet
 		out = append(out, api.Finding{Check: check, Result: api.FindingOK, What: strings.TrimPrefix(own.Version()+"; ", "; ") + "its programs and settings are right"})

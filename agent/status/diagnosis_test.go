@@ -106,6 +106,7 @@ func TestDoctorTellsTheBlocker(t *testing.T) {
 		own := in.answers["n1"]
 		own.Standby = &api.Standby{Node: "n1", Why: c.why}
 		own.Findings = c.found
+		own.addCodes()
 		in.answers["n1"] = own
 		s := merge(in)
 		tellers := 0

@@ -164,7 +164,7 @@ func (r *Reporter) compare(answers []reached) []api.Finding {
 	for _, x := range answers {
 		if x.err != nil {
 			silent = append(silent, x.node)
-			away.add("%s does not answer: %v", x.node, inWords(x.err, PathReach, x.node))
+			away.add("%s does not answer: %v", x.node, inWords(x.err))
 			continue
 		}
 		heard = append(heard, x.node)

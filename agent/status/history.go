@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
-	"relevo.dev/relevo/agent/host/takeover"
-	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -59,23 +57,11 @@ func (r *Reporter) handleHistory(context.Context, string, cluster.Empty) (api.Hi
 // no new field, since an older agent would halt at it.
 func changeOf(h quorum.Change) api.Change {
 	c := api.Change{Term: h.Term, Holder: h.Holder, Previous: h.Previous, At: sanitize.Time(h.At), Automatic: h.Automatic, By: h.By, Reason: h.Reason, Notes: h.Notes, Released: h.Released}
-	if silent, ok := noted(h.Notes, h.Previous+": renewed "); ok && !h.Released {
+	if silent, ok := legacy.SilentFor(h.Notes, h.Previous); ok && !h.Released {
 		c.FailedAt = sanitize.Time(h.At.Add(-silent))
 	}
-	if took, ok := noted(h.Notes, h.Holder+" "+takeover.PromotedIn); ok {
-		c.ServedAt, c.Lossless = sanitize.Time(h.At.Add(took)), slices.Contains(h.Notes, lease.LosslessNote(h.Holder))
+	if took, ok := legacy.PromotedIn(h.Notes, h.Holder); ok {
+		c.ServedAt, c.Lossless = sanitize.Time(h.At.Add(took)), legacy.Lossless(h.Notes, h.Holder)
 	}
 	return c
-}
-
-// noted returns the duration that follows the beginning of a note.
-func noted(notes []string, beginning string) (time.Duration, bool) {
-	for _, note := range notes {
-		if rest, ok := strings.CutPrefix(note, beginning); ok {
-			word, _, _ := strings.Cut(rest, " ")
-			d, err := time.ParseDuration(strings.TrimSuffix(word, ":"))
-			return d, err == nil
-		}
-	}
-	return 0, false
 }

@@ -35,7 +35,7 @@ func (in observations) master() *api.Master {
 		m.LeaseRemaining = &a.Lease
 	}
 	if a.APIError != nil {
-		m.API = cmp.Or(*a.APIError, "ok")
+		m.API, m.APIFault = cmp.Or(*a.APIError, "ok"), a.APIFault
 	}
 	return m
 }

@@ -11,7 +11,6 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -91,8 +90,8 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 		p := critical(api.CodeAPIDown, about{Node: m.Node}, "the control plane of the master "+m.Node+" is gone", gone.What, do)
 		p.Case = api.CaseGone
 		return p
-	case strings.Contains(m.API, controlplane.StoppedByHand):
-		unit, _, _ := strings.Cut(m.API, controlplane.StoppedByHand)
+	case m.APIFault.Code == api.APIStopped:
+		unit := m.APIFault.Unit
 		do := "on " + m.Node + ": `sudo systemctl start " + unit + "`"
 		if s.Failover.Possible {
 			do += "; or `sudo relevo switchover` hands over now"
@@ -100,7 +99,7 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 		p := critical(api.CodeAPIDown, about{Node: m.Node, Name: unit}, "the API of the master "+m.Node+" does not work", m.API, do)
 		p.Case = api.CaseStopped
 		return p
-	case api.Unchecked(m.API):
+	case m.APIFault.Code == api.APIUnchecked:
 		return critical(api.CodeAPIUnchecked, about{Node: m.Node}, "it is not known whether the API of the master "+m.Node+" works", m.API+"; that stops nothing", "correct that, or candidate.control_plane.api in relevo.yaml: `sudo relevo config show` on "+m.Node+" has the settings")
 	case m.API != "ok" && m.API != "":
 		return critical(api.CodeAPIDown, about{Node: m.Node}, "the API of the master "+m.Node+" does not work", m.API, in.lookAtControlPlane(m.Node))
@@ -148,24 +147,23 @@ func (in observations) knownLost() bool {
 // failoverProblem tells why no standby would follow the master. told reports whether the same page tells what a
 // standby needs.
 func (in observations) failoverProblem(s api.Status, told func(node string) bool) api.Problem {
-	why := strings.Join(ownReasons(s), "; ")
-	lasts := s.Pause != nil || len(s.Standbys) == 0 || strings.Contains(why, mustAcknowledge) || strings.Contains(why, lastVoters)
+	_, blockers := in.failover(s.Standbys)
+	why := strings.Join(ownReasons(blockers, s.Standbys), "; ")
+	lasts := s.Pause != nil || len(s.Standbys) == 0 || blockers.Has(lease.ReasonMaxFailovers) || blockers.Has(lease.ReasonLastVoters)
 	if f := in.answers[in.view.Arbiter].Forecast; f != nil && f.Settling && !lasts {
 		return api.Problem{Severity: api.Warning, Code: api.CodeNoFailoverWait, What: "a failover is not possible yet", Why: why, Do: "wait some seconds: the master or the arbiter changed a moment ago"}
 	}
-	code, node, do := in.failoverAdvice(s, told)
+	code, node, do := in.failoverAdvice(s, blockers, told)
 	return api.Problem{Severity: api.Critical, Code: code, Values: about{Node: node}, What: "a failover would not work now", Why: why, Do: do}
 }
 
 // ownReasons returns why a failover is not possible, without what the problems of the standbys tell.
-func ownReasons(s api.Status) []string {
-	rest := slices.DeleteFunc(slices.Clone(s.Failover.Why), func(why string) bool {
-		return slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return !st.Ready && why == st.Node+": "+st.Why })
-	})
+func ownReasons(blockers lease.Blockers, standbys []api.Standby) []string {
+	rest := slices.DeleteFunc(slices.Clone(blockers), func(b lease.Blocker) bool { return unready(standbys, b.Node) != nil })
 	if len(rest) == 0 {
 		return []string{"no standby takes over by itself now"}
 	}
-	return rest
+	return rest.Lines()
 }
 
 // changing tells what a master does that does not serve yet, or no longer.
@@ -349,14 +347,8 @@ func pauseProblem(p *api.Pause, holder string) api.Problem {
 	return api.Problem{Severity: api.Warning, Code: api.CodePaused, What: "automatic failover is paused", Why: cmp.Or(p.Why, "ordered by "+cmp.Or(p.By, "a person")), Do: "`sudo relevo resume` when the work is done"}
 }
 
-// mustAcknowledge ends the arbiter's reason when max_failovers is reached.
-const mustAcknowledge = "a person must acknowledge them"
-
 // failoverAdvice returns what to do so that a failover works again, with its code and the boards that it concerns.
-func (in observations) failoverAdvice(s api.Status, told func(node string) bool) (code api.Code, node, do string) {
-	says := func(text string) bool {
-		return slices.ContainsFunc(s.Failover.Why, func(w string) bool { return strings.Contains(w, text) })
-	}
+func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, told func(node string) bool) (code api.Code, node, do string) {
 	lost := s.Master != nil && s.Master.State == api.MasterUnknown
 	unready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return !st.Ready })
 	switch {
@@ -364,17 +356,18 @@ func (in observations) failoverAdvice(s api.Status, told func(node string) bool)
 		return api.CodeNoFailoverForce, s.Master.Node, "if " + s.Master.Node + " is certainly off: `sudo relevo resume --force`"
 	case s.Pause != nil:
 		return api.CodeNoFailoverPaused, "", "`sudo relevo resume` when the work is done"
-	case says(lastVoters):
+	case blockers.Has(lease.ReasonLastVoters):
 		away := in.votersAway()
 		return api.CodeNoFailoverVoters, away.Values.Node, away.Do
-	case says(mustAcknowledge):
+	case blockers.Has(lease.ReasonMaxFailovers):
 		return api.CodeNoFailoverAcknowledge, "", "`relevo history` tells why the master changed so often; when that is mended: `sudo relevo acknowledge`"
 	case slices.ContainsFunc(s.Standbys, promotable):
 		return api.CodeNoFailoverWait, "", "wait some seconds: `relevo status --watch` shows when that is over"
 	case unready >= 0 && told(s.Standbys[unready].Node):
 		return api.CodeNoFailoverUnready, s.Standbys[unready].Node, "get " + s.Standbys[unready].Node + " ready, as told below"
 	case unready >= 0:
-		return api.CodeNoFailoverUnready, s.Standbys[unready].Node, "get a standby ready: " + in.getReady(s.Standbys[unready])
+		do, _ := in.getReady(s.Standbys[unready])
+		return api.CodeNoFailoverUnready, s.Standbys[unready].Node, "get a standby ready: " + do
 	case len(s.Standbys) == 0 && len(in.lostCandidates()) > 0:
 		return api.CodeNoFailoverSwitchOn, boards(in.lostCandidates()).Node, "switch " + strings.Join(in.lostCandidates(), " or ") + " on: it becomes a standby"
 	case len(s.Standbys) > 0 && lost:

@@ -102,8 +102,8 @@ func merge(in observations) api.Status {
 		return cmp.Compare(x.Node, y.Node)
 	})
 	s.ServicesOnly = in.servicesOnly(s)
-	s.Failover, s.MaxLag = in.failover(s.Standbys), in.maxLag.Seconds()
-	inOneVoice(&s.Failover, s.Standbys)
+	s.Failover, _ = in.failover(s.Standbys)
+	s.MaxLag = in.maxLag.Seconds()
 	if s.Role == api.RoleMaster && (s.Master == nil || s.Master.Node != s.Node) {
 		s.Role = api.RoleStandby // the term is over, and it stops at this moment
 	}

@@ -40,6 +40,7 @@ func healthy() observations {
 	for _, n := range []string{"n1", "n2", "v3"} {
 		s, v := in.answers[n], in.view
 		s.View = &v
+		s.addCodes()
 		in.answers[n] = s
 	}
 	for _, n := range []string{"n1", "n2", "v3", "m4"} {

@@ -109,7 +109,7 @@ func (r *Reporter) replicaMetrics(s *api.Set) {
 		s.Bool("relevo_replica_stalled", pos.Stalled != "")
 	}
 	s.Add("relevo_replica_revision", float64(pos.Revision))
-	if e := r.parts.Mastership.APIError(); e != nil && !api.Unchecked(*e) {
-		s.Bool("relevo_api_ready", *e == "")
+	if e := r.parts.Mastership.APIState(); e != nil && e.Fault.Code != api.APIUnchecked {
+		s.Bool("relevo_api_ready", e.Why == "")
 	}
 }

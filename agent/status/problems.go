@@ -48,9 +48,9 @@ func (in observations) problems(s api.Status) []api.Problem {
 		out = append(out, in.nodeProblems()...)
 	}
 	out = in.excuse(append(in.withoutRepeatedUnits(out), in.reportedProblems()...))
-	if m := s.Master; m != nil && m.API != "" && m.API != "ok" && !api.Unchecked(m.API) { // the cause is a problem already
+	if m := s.Master; m != nil && m.API != "" && m.API != "ok" && m.APIFault.Code != api.APIUnchecked { // the cause is a problem already
 		out = slices.DeleteFunc(out, func(p api.Problem) bool {
-			return p.Code == api.CodeServiceMistake && strings.HasPrefix(p.Why, api.ServicesTrouble)
+			return p.Code == api.CodeServiceMistake && p.Case == api.CaseAPI
 		})
 	}
 	slices.SortStableFunc(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })
@@ -63,8 +63,9 @@ func (in observations) standbyProblems(out *problemList, s api.Status) {
 		if s.Master != nil && s.Quorum.HaveQuorum { // without one no standby can take over, ready or not
 			switch {
 			case !st.Ready:
-				code, do := api.CodeStandbyUnready, in.getReady(st)
-				if strings.HasPrefix(do, "on "+st.Node+": wait") {
+				code := api.CodeStandbyUnready
+				do, passes := in.getReady(st)
+				if passes {
 					code = api.CodeStandbyUnreadyWait
 				}
 				out.warn(code, about{Node: st.Node}, "the standby "+st.Node+" is not ready", cmp.Or(st.Why, "it gives no reason"), do)

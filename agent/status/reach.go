@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,12 +75,7 @@ func (r *Reporter) handleReach(ctx context.Context, from string, in reachRequest
 }
 
 // inWords returns why a call to a member failed, without the route, which says nothing to people.
-func inWords(err error, route, node string) error {
-	if text, ok := strings.CutPrefix(errText(err), route+" on "+node+": "); ok {
-		return errors.New(text)
-	}
-	return err
-}
+func inWords(err error) error { return cmp.Or(errors.Unwrap(err), err) }
 
 // mtu returns the MTU of the interface that has this host's address; 0 = not known.
 func (r *Reporter) mtu() int {

@@ -19,7 +19,7 @@ import (
 // take over, whatever it says of itself.
 func confirmed(v cluster.View, st api.Standby) api.Standby {
 	if v.Holder != "" && !v.Includes(st.Node) && st.Ready {
-		st.Ready, st.Why = false, "the voters do not know it as a candidate"
+		st.Ready, st.Reason, st.Why = false, lease.ReasonNoCandidate, "the voters do not know it as a candidate"
 	}
 	return st
 }
@@ -31,8 +31,8 @@ func (in observations) judged(st api.Standby) api.Standby {
 	if !st.Ready || in.view.Holder == "" {
 		return st
 	}
-	refuse := func(format string, args ...any) api.Standby {
-		st.Ready, st.Why = false, fmt.Sprintf(format, args...)
+	refuse := func(reason lease.Reason, why string) api.Standby {
+		st.Ready, st.Reason, st.Why = false, reason, why
 		return st
 	}
 	age := copyAge(st)
@@ -40,20 +40,20 @@ func (in observations) judged(st api.Standby) api.Standby {
 	f := in.answers[in.view.Arbiter].Forecast
 	if f == nil {
 		if old {
-			return refuse("its copy was last complete %v ago, and no arbiter says whether that is the newest", age)
+			return refuse(lease.ReasonStale, fmt.Sprintf("its copy was last complete %v ago, and no arbiter says whether that is the newest", age))
 		}
 		return st
 	}
-	why, heard := verdict(f.Notes, st.Node)
+	verdict, heard := f.Verdict(st.Node)
 	switch {
 	case !heard && !f.Young:
-		return refuse("the arbiter %s does not hear from it", in.view.Arbiter)
+		return refuse(lease.ReasonUnheard, "the arbiter "+in.view.Arbiter+" does not hear from it")
 	case st.Never && old:
-		return refuse("its copy was last complete %v ago, more than max_lag allows", age)
-	case why != "" && !st.Never:
-		return refuse("%s", agreeing(why, lease.NoteOf(f.Notes, st.Node), old))
+		return refuse(lease.ReasonLag, fmt.Sprintf("its copy was last complete %v ago, more than max_lag allows", age))
+	case verdict.Reason != "" && !st.Never:
+		return refuse(agreeing(verdict, old))
 	case old:
-		st.Why = lastSeen(st)
+		st.Reason, st.Why = lease.ReasonOther, lastSeen(st)
 	}
 	return st
 }
@@ -66,52 +66,51 @@ func copyAge(st api.Standby) time.Duration {
 	return time.Duration(*st.LagSeconds * float64(time.Second)).Round(time.Second)
 }
 
-// verdict returns why the arbiter would not promote a node, "" if it would, according to its notes.
-// heard is false if they do not name the node.
-func verdict(notes []string, node string) (why string, heard bool) {
-	note := lease.NoteOf(notes, node)
-	if rest, judged := strings.CutPrefix(note, node+": revision "); judged {
-		_, why, _ = strings.Cut(rest, "; ")
+// failover tells what the arbiter would do if the master were lost now. The blockers are the reasons with their codes.
+func (in observations) failover(standbys []api.Standby) (api.Failover, lease.Blockers) {
+	impossible := func(to, why string) (api.Failover, lease.Blockers) {
+		return api.Failover{To: to, Why: []string{why}}, lease.Blockers{{Reason: lease.ReasonOther, Why: why}}
 	}
-	return strings.TrimPrefix(why, "not ready: "), note != ""
-}
-
-// nobodyReady is what the arbiter adds to its reasons if it can promote no host.
-const nobodyReady = "no host is ready to take over"
-
-// failover tells what the arbiter would do if the master were lost now.
-func (in observations) failover(standbys []api.Standby) api.Failover {
 	arbiter := in.view.Arbiter
 	f := in.answers[arbiter].Forecast
 	switch {
 	case arbiter == "":
-		return api.Failover{Why: []string{"there is no quorum"}}
+		return impossible("", "there is no quorum")
 	case f == nil:
-		return api.Failover{Why: []string{"the arbiter " + arbiter + " has not said yet whether a standby could take over: " + cmp.Or(errText(in.failed[arbiter]), "it was elected a moment ago")}}
+		return impossible("", "the arbiter "+arbiter+" has not said yet whether a standby could take over: "+cmp.Or(errText(in.failed[arbiter]), "it was elected a moment ago"))
 	}
 	if why := in.tooEarly(f); why != nil {
-		return api.Failover{To: f.To, Why: why}
+		return impossible(f.To, why[0])
 	}
-	out := api.Failover{Possible: f.Possible, To: f.To, Why: slices.Clone(f.Why)}
-	if i := slices.IndexFunc(standbys, func(st api.Standby) bool { return st.Node == f.To }); f.Possible && i >= 0 && !standbys[i].Ready {
+	out := api.Failover{Possible: f.Possible, To: f.To}
+	blockers := slices.Clone(f.Blockers)
+	if f.Possible && unready(standbys, f.To) != nil {
 		// It has said so a moment ago, and the arbiter hears it with the next report.
-		out.Why = append(out.Why, f.To+": "+standbys[i].Why)
+		blockers = append(blockers, lease.Blocker{Node: f.To})
 		next := slices.IndexFunc(standbys, promotable)
-		if out.Possible = next >= 0; out.Possible {
+		out.Possible = next >= 0
+		if out.Possible {
 			out.To = standbys[next].Node
 		}
 	}
-	if slices.ContainsFunc(standbys, func(st api.Standby) bool { return st.Ready }) && len(out.Why) > 1 {
-		// They are ready, but only a person promotes them.
-		out.Why = slices.DeleteFunc(out.Why, func(w string) bool { return w == nobodyReady })
+	for i, b := range blockers {
+		if st := unready(standbys, b.Node); st != nil { // the status gives one reason for each standby
+			blockers[i].Reason, blockers[i].Why = st.Reason, st.Why
+		}
+	}
+	if slices.ContainsFunc(standbys, func(st api.Standby) bool { return st.Ready }) && len(blockers) > 1 {
+		// They are ready, but only an operator promotes them.
+		blockers = slices.DeleteFunc(blockers, func(b lease.Blocker) bool { return b.Reason == lease.ReasonNobodyReady })
 	}
 	if why := in.masterTakesQuorum(); why != "" && out.Possible {
-		out.Possible, out.Why = false, append(out.Why, why)
+		out.Possible = false
+		blockers = append(blockers, lease.Blocker{Reason: lease.ReasonLastVoters, Why: why})
 	}
-	if !out.Possible && len(out.Why) == 0 {
-		out.Why = []string{"the arbiter " + arbiter + " gives no reason"}
+	if !out.Possible && len(blockers) == 0 {
+		return impossible(out.To, "the arbiter "+arbiter+" gives no reason")
 	}
-	return out
+	out.Why = blockers.Lines()
+	return out, blockers
 }
 
 // tooEarly returns what stands in the place of the reasons of an arbiter that is too new to know them; nil = they hold.
@@ -121,9 +120,6 @@ func (in observations) tooEarly(f *mastership.Forecast) []string {
 	}
 	return []string{"the arbiter " + in.view.Arbiter + " has not heard every standby yet, since it or the master changed a moment ago"}
 }
-
-// lastVoters is in the reason why nobody could follow a master that takes the quorum with it.
-const lastVoters = "is one of the last voters online"
 
 // masterTakesQuorum tells that the voters would have no majority if the master were lost now; "" = they
 // would. A master that does not answer may be lost already, and there is a quorum.
@@ -140,7 +136,7 @@ func (in observations) masterTakesQuorum() string {
 	if 2*left > voters {
 		return ""
 	}
-	return fmt.Sprintf("%s %s: without it %d of %d voters are left", m.Node, lastVoters, left, voters)
+	return fmt.Sprintf("%s is one of the last voters online: without it %d of %d voters are left", m.Node, left, voters)
 }
 
 // voters lists the voters that gossip hears, and the others.

@@ -84,8 +84,9 @@ func (s state) alive(node string) bool {
 }
 
 const (
-	stateNow = lease.Time(24 * time.Hour)
-	maxLag   = 10 * time.Second
+	stateNow    = lease.Time(24 * time.Hour)
+	nobodyReady = "no host is ready to take over"
+	maxLag      = 10 * time.Second
 )
 
 // silence is how long ago the master was last heard.
@@ -105,7 +106,7 @@ func (s state) reports() map[string]lease.CandidateReport {
 			r.FreshAge += 4 * time.Minute
 		}
 		if !r.Ready {
-			r.Why = "its copy is not complete"
+			r.Reason, r.Why = lease.ReasonIncomplete, "its copy is not complete"
 		}
 		out["n2"] = r
 	}
@@ -143,7 +144,8 @@ func (s state) forecast() *mastership.Forecast {
 		}
 	}
 	j := a.Judge(stateNow)
-	return &mastership.Forecast{Possible: j.Possible, To: j.To, Why: j.Why, Notes: j.Notes, Evidence: j.Evidence, Over: j.Over, Young: a.Young(stateNow), Settling: a.Settling(stateNow)}
+	return &mastership.Forecast{Possible: j.Possible, To: j.To, Why: j.Why, Notes: j.Notes, Evidence: j.Evidence, Over: j.Over, Young: a.Young(stateNow), Settling: a.Settling(stateNow),
+		Blockers: j.Blockers, Verdicts: j.Verdicts}
 }
 
 // observed returns what the asked host learns in the state.
@@ -198,7 +200,7 @@ func (s state) summary(node string) Summary {
 	if r, ok := s.reports()[node]; ok {
 		age, rev := r.FreshAge.Seconds(), r.Revision
 		out.Role, out.Phase = api.RoleStandby, "standby"
-		out.Standby = &api.Standby{Node: node, Ready: r.Ready, Why: r.Why, LagSeconds: &age, Revision: &rev, Never: r.NeverPromote}
+		out.Standby = &api.Standby{Node: node, Ready: r.Ready, Why: r.Why, Reason: r.Reason, LagSeconds: &age, Revision: &rev, Never: r.NeverPromote}
 	}
 	if node != "n1" {
 		return out
@@ -298,4 +300,19 @@ func contradictions(s api.Status) (out []string) {
 		must(serves && s.Quorum.HaveQuorum && s.Failover.Possible, "all is well, and yet something is missing")
 	}
 	return out
+}
+
+// TestSentencesMatchCodes: older releases read the arbiter's sentences, and have to find in them what the codes say.
+func TestSentencesMatchCodes(t *testing.T) {
+	eachState(func(st state) {
+		if st.own != "m6" {
+			return
+		}
+		f := st.forecast()
+		parsed := mastership.Forecast{Why: f.Why, Notes: f.Notes}
+		parsed.AddCodes()
+		if !slices.Equal(parsed.Blockers, f.Blockers) || !slices.Equal(parsed.Verdicts, f.Verdicts) {
+			t.Fatalf("%+v\nparsed: %+v\nsent:   %+v", st, parsed, f)
+		}
+	})
 }

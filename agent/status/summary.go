@@ -14,18 +14,20 @@ import (
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/health"
 )
 
 // Summary describes one agent and its host to another agent.
 type Summary struct {
-	Version  string   `json:"version"`
-	Role     api.Role `json:"role"`
-	Phase    string   `json:"phase"` // of its lease holder; "none" on a host that is no candidate
-	Term     uint64   `json:"term"`
-	Lease    float64  `json:"lease_seconds"` // left of its lease; <0 = it has none, or one without an end
-	APIError *string  `json:"api_error"`     // "" = the API works; null = not checked
+	Version  string       `json:"version"`
+	Role     api.Role     `json:"role"`
+	Phase    string       `json:"phase"` // of its lease holder; "none" on a host that is no candidate
+	Term     uint64       `json:"term"`
+	Lease    float64      `json:"lease_seconds"`      // left of its lease; <0 = it has none, or one without an end
+	APIError *string      `json:"api_error"`          // "" = the API works; null = not checked
+	APIFault api.APIFault `json:"api_fault,omitzero"` // the code of APIError
 	// Kind is that of its control plane; "" = it has none, or an older release.
 	Kind string `json:"kind,omitempty"`
 	// Unfit is why this master should hand over to the next standby that is ready.
@@ -73,8 +75,11 @@ type Summary struct {
 
 // summarize describes this host.
 func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
-	s := Summary{Version: r.cluster.Version, Role: r.cluster.Role(), Term: r.cluster.Term.Load(), Lease: -1, APIError: r.parts.Mastership.APIError(), Health: r.parts.Monitor.Latest(), Conditions: r.parts.Monitor.Conditions(),
+	s := Summary{Version: r.cluster.Version, Role: r.cluster.Role(), Term: r.cluster.Term.Load(), Lease: -1, Health: r.parts.Monitor.Latest(), Conditions: r.parts.Monitor.Conditions(),
 		Phase: "none", Arbiter: r.cluster.Quorum.Leader(), System: r.systemID(), Recovering: r.cluster.Recovering.Load(), Suspended: r.cluster.Quorum.Suspended(), Unfit: r.parts.Mastership.Unfit()}
+	if state := r.parts.Mastership.APIState(); state != nil {
+		s.APIError, s.APIFault = &state.Why, state.Fault
+	}
 	if v, err := r.cluster.OwnView(); err == nil && v.Includes(r.node) {
 		s.View = &v
 	}
@@ -120,7 +125,7 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 // standby describes this host's copy of the datastore.
 func (r *Reporter) standby(c lease.CandidateReport) *api.Standby {
 	pos := r.host.Follower.Position()
-	out := &api.Standby{Node: r.node, Ready: c.Ready, Why: c.Why, Priority: c.Priority, Never: c.NeverPromote}
+	out := &api.Standby{Node: r.node, Ready: c.Ready, Why: c.Why, Reason: c.Reason, Priority: c.Priority, Never: c.NeverPromote}
 	out.Version, _ = r.parts.Readiness.Found()
 	measure(out, c, pos.HeadRevision)
 	r.parts.Readiness.AddChecks(out)
@@ -128,7 +133,7 @@ func (r *Reporter) standby(c lease.CandidateReport) *api.Standby {
 		out.Hot, _, _ = r.host.Hot.Hot()
 	}
 	if out.Ready && pos.Err != "" {
-		out.Why = pos.Err
+		out.Reason, out.Why = pos.Reason, pos.Err
 	}
 	return out
 }
@@ -191,7 +196,7 @@ func silent(node string, err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("%s does not answer within %v", node, cluster.SummaryLimit)
 	}
-	return inWords(err, cluster.PathSummary, node)
+	return inWords(err)
 }
 
 // ofGuest returns the part of a summary that a guest is believed.
@@ -203,6 +208,7 @@ func (s Summary) ofGuest() Summary {
 // other members.
 func accepted(node string, s Summary) Summary {
 	sanitize.All(&s, sanitize.MaxItems)
+	s.addCodes()
 	if st := s.Standby; st != nil {
 		st.Node = node
 		(&readiness.Results{Verified: st.Verified, Rehearsed: st.Rehearsed}).SetNode(node)
@@ -217,4 +223,17 @@ func accepted(node string, s Summary) Summary {
 		s.View = nil
 	}
 	return s
+}
+
+// addCodes completes the summary of a member that runs an older release.
+func (s *Summary) addCodes() {
+	if s.APIError != nil {
+		s.APIFault = s.APIFault.OrLegacy(*s.APIError)
+	}
+	if s.Standby != nil && s.Standby.Reason == "" {
+		s.Standby.Reason = legacy.Reason(s.Standby.Why)
+	}
+	if s.Forecast != nil {
+		s.Forecast.AddCodes()
+	}
 }

@@ -171,7 +171,7 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 	made, err := s.cfg.Agent.Session(r.Context(), api.Login{Code: in.Code, PublicKey: pub})
 	if err != nil {
 		code := http.StatusServiceUnavailable
-		if err.Error() == api.ErrLoginOver.Error() { // only its text comes through the socket
+		if api.FailureOf(err) == api.FailureLoginOver {
 			code = http.StatusGone
 		}
 		fail(w, code, err.Error())

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host"
 )
 
@@ -111,10 +112,12 @@ func (c *childProcess) AnyActive(context.Context) (bool, error) {
 	return c.running(), nil
 }
 
-func (c *childProcess) Check(context.Context) error                          { return nil }
-func (c *childProcess) ByHand(context.Context, time.Duration) (string, bool) { return "", false }
-func (c *childProcess) EnterStandby(context.Context) error                   { return nil }
-func (c *childProcess) LeaveStandby(context.Context) error                   { return nil }
+func (c *childProcess) Check(context.Context) error { return nil }
+func (c *childProcess) ByHand(context.Context, time.Duration) (controlplane.Intervention, bool) {
+	return controlplane.Intervention{}, false
+}
+func (c *childProcess) EnterStandby(context.Context) error { return nil }
+func (c *childProcess) LeaveStandby(context.Context) error { return nil }
 
 // waitFor calls ok every 50 ms until it returns true.
 func waitFor(ctx context.Context, limit time.Duration, what string, ok func() bool) error {

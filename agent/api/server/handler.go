@@ -166,7 +166,7 @@ func handlePost[In, Out any](mux *http.ServeMux, path string, f func(context.Con
 		dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxOrder))
 		dec.DisallowUnknownFields()
 		if err := dec.Decode(&in); err != nil {
-			writeError(w, http.StatusBadRequest, "the request is not understood: "+err.Error())
+			writeFailure(w, http.StatusBadRequest, api.Unsupported("the request is not understood: "+err.Error()))
 			return
 		}
 		setTarget(w, target(in))
@@ -176,7 +176,7 @@ func handlePost[In, Out any](mux *http.ServeMux, path string, f func(context.Con
 		case errors.As(err, &denied):
 			writeError(w, http.StatusForbidden, err.Error())
 		case err != nil:
-			writeError(w, http.StatusConflict, err.Error())
+			writeFailure(w, http.StatusConflict, err)
 		default:
 			writeJSON(w, out)
 		}
@@ -196,7 +196,11 @@ func writeJSON(w http.ResponseWriter, v any) {
 }
 
 func writeError(w http.ResponseWriter, code int, why string) {
-	b, _ := json.Marshal(api.Failure{Error: why})
+	writeFailure(w, code, errors.New(why))
+}
+
+func writeFailure(w http.ResponseWriter, code int, err error) {
+	b, _ := json.Marshal(api.Failure{Error: err.Error(), Code: api.FailureOf(err)})
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	w.Write(append(b, '\n'))

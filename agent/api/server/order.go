@@ -21,7 +21,7 @@ func (s *Server) handleOrders(mux *http.ServeMux) {
 		dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxOrder))
 		dec.DisallowUnknownFields()
 		if err := dec.Decode(&o); err != nil {
-			writeError(w, http.StatusBadRequest, "the order is not understood: "+err.Error())
+			writeFailure(w, http.StatusBadRequest, api.Unsupported("the order is not understood: "+err.Error()))
 			return
 		}
 		if err := who.May(o.Action(), s.cfg.Node, o.Nodes()...); err != nil {
@@ -54,7 +54,7 @@ func (s *Server) handleOrders(mux *http.ServeMux) {
 			s.report(e)
 		}
 		if err != nil {
-			writeError(w, http.StatusConflict, err.Error())
+			writeFailure(w, http.StatusConflict, err)
 			return
 		}
 		writeJSON(w, d)

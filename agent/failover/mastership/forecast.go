@@ -3,12 +3,12 @@ package mastership
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -24,12 +24,32 @@ type Forecast struct {
 	Wait     float64  `json:"wait_seconds"`
 	Young    bool     `json:"young,omitempty"`    // the arbiter is new and may not have heard every candidate yet
 	Settling bool     `json:"settling,omitempty"` // the standbys may not follow a new master yet
+	// Blockers and Verdicts are Why and Notes with codes.
+	Blockers lease.Blockers  `json:"blockers,omitempty"`
+	Verdicts []lease.Verdict `json:"verdicts,omitempty"`
+}
+
+// AddCodes completes the forecast of an arbiter that runs an older release.
+func (f *Forecast) AddCodes() {
+	if len(f.Blockers) == 0 && len(f.Verdicts) == 0 {
+		f.Blockers, f.Verdicts = legacy.Blockers(f.Why), legacy.Verdicts(f.Notes)
+	}
+}
+
+// Verdict returns the arbiter's opinion of a candidate, if it hears from it.
+func (f *Forecast) Verdict(node string) (v lease.Verdict, heard bool) {
+	for _, v := range f.Verdicts {
+		if v.Node == node {
+			return v, true
+		}
+	}
+	return lease.Verdict{}, false
 }
 
 // StandbyCheck tells whether the arbiter would choose the standby to.
 func StandbyCheck(to string, f Forecast) api.Finding {
 	note := lease.NoteOf(f.Notes, to)
-	if strings.HasPrefix(note, to+": ready") {
+	if v, heard := f.Verdict(to); heard && v.Reason == "" {
 		return api.Finding{Check: "standby", Result: api.FindingOK, What: note}
 	}
 	return api.Finding{Check: "standby", Result: api.FindingWrong, What: cmp.Or(note, to+": the arbiter does not hear of it as a candidate"),
@@ -42,7 +62,8 @@ func (x Snapshot) Told() *Forecast {
 		return nil
 	}
 	f := x.Forecast
-	return &Forecast{Possible: f.Possible, To: f.To, Why: f.Why, Notes: f.Notes, Evidence: f.Evidence, Over: f.Over, Wait: max(0, f.WaitUntil-x.Now).Seconds(), Young: x.Young, Settling: x.Settling}
+	return &Forecast{Possible: f.Possible, To: f.To, Why: f.Why, Notes: f.Notes, Evidence: f.Evidence, Over: f.Over, Wait: max(0, f.WaitUntil-x.Now).Seconds(), Young: x.Young, Settling: x.Settling,
+		Blockers: f.Blockers, Verdicts: f.Verdicts}
 }
 
 // Forecast asks the arbiter what would happen if the master were lost. It waits for an arbiter.
@@ -71,6 +92,7 @@ func (s *Supervisor) ForecastNow(ctx context.Context) (Forecast, error) {
 		return Forecast{}, cluster.ErrNoArbiter
 	}
 	sanitize.All(got.Forecast, sanitize.MaxItems)
+	got.Forecast.AddCodes()
 	return *got.Forecast, nil
 }
 

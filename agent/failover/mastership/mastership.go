@@ -84,8 +84,8 @@ type Supervisor struct {
 	marked    chan struct{}
 
 	trouble  atomic.Pointer[trouble] // of this master; nil = none
-	apiError atomic.Pointer[string]  // see APIError
-	workedAt atomic.Int64            // when the API last worked, by the lease's clock
+	apiState atomic.Pointer[APIState]
+	workedAt atomic.Int64 // when the API last worked, by the lease's clock
 
 	gone       atomic.Pointer[controlplane.Obstacle] // see Gone
 	promotedAt atomic.Int64                          // see ServingFor

@@ -7,6 +7,7 @@ import (
 
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/legacy"
 )
 
 // promoted notes that this host has become the master. The executor calls it.
@@ -22,8 +23,7 @@ func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover
 		text += "; " + results
 	}
 	s.log.Info("this host is the master", "term", term, "steps", text)
-	unproven := takeover.Unproven(steps)
-	s.apiError.Store(&unproven)
+	s.apiState.Store(apiStateOf(takeover.Unproven(steps)))
 	s.workedAt.Store(int64(s.cluster.Clock()))
 	ctx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL)
 	defer cancel()
@@ -35,7 +35,8 @@ func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover
 // wasPromoted reports whether the history has this host's promotion for a term. An agent that restarts takes the steps again.
 func (s *Supervisor) wasPromoted(term uint64) bool {
 	return slices.ContainsFunc(s.cluster.Quorum.State().History, func(c quorum.Change) bool {
-		return c.Term == term && slices.ContainsFunc(c.Notes, func(note string) bool { return strings.HasPrefix(note, s.node+" "+takeover.PromotedIn) })
+		_, promoted := legacy.PromotedIn(c.Notes, s.node)
+		return c.Term == term && promoted
 	})
 }
 
@@ -48,8 +49,7 @@ func (s *Supervisor) relief(ctx context.Context, why error) bool {
 			return true
 		}
 	}
-	text := why.Error()
-	if s.apiError.Swap(&text) == nil {
+	if s.apiState.Swap(apiStateOf(why)) == nil {
 		s.log.Warn("the control plane does not come up, and goes on since no other host could take over", "err", why)
 		s.timeline.Note("lets its control plane go on, since no other host could take over: %v", why)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/legacy"
 )
 
 // PathReport is the path of the call with which a candidate tells the arbiter of itself.
@@ -27,6 +28,9 @@ func (c *controller) sendReport(ctx context.Context, now lease.Time) {
 // takeReport hands a report to the arbiter's machine.
 func (c *controller) takeReport(ctx context.Context, from string, in lease.CandidateReport) (cluster.Empty, error) {
 	in.Node = from
+	if in.Reason == "" {
+		in.Reason = legacy.Reason(in.Why)
+	}
 	c.post(ctx, lease.Reported{CandidateReport: in})
 	return cluster.Empty{}, nil
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
@@ -52,8 +53,24 @@ func (s *Supervisor) Unfit() string {
 	return ""
 }
 
-// APIError returns why this master's API does not work, "" if it does, and nil if that is not known.
-func (s *Supervisor) APIError() *string { return s.apiError.Load() }
+// APIState is the result of the last check of this master's API.
+type APIState struct {
+	Why   string // "" = the API works
+	Fault api.APIFault
+}
+
+func apiStateOf(err error) *APIState {
+	switch {
+	case err == nil:
+		return &APIState{}
+	case errors.Is(err, takeover.ErrUnchecked):
+		return &APIState{err.Error(), api.APIFault{Code: api.APIUnchecked}}
+	}
+	return &APIState{err.Error(), api.APIFault{Code: api.APIFailing}}
+}
+
+// APIState returns nil if the API was not checked.
+func (s *Supervisor) APIState() *APIState { return s.apiState.Load() }
 
 const watchInterval = 5 * time.Second
 
@@ -85,7 +102,7 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 			s.trouble.Store(nil)
 			s.gone.Store(nil)
 			if phase != lease.Promoting { // else it tells why that takes long
-				s.apiError.Store(nil)
+				s.apiState.Store(nil)
 			}
 			continue
 		}
@@ -116,12 +133,9 @@ func noStandbyHelps(apiErr error) bool {
 // noteHealth notes what a look at this master found at a moment: the error of its API, and why it should
 // step down at once.
 func (s *Supervisor) noteHealth(ctx context.Context, apiErr error, leave string, at lease.Time) {
-	text, before := "", s.trouble.Load()
-	if apiErr != nil {
-		text = apiErr.Error()
-	}
+	state, before := apiStateOf(apiErr), s.trouble.Load()
 	if noStandbyHelps(apiErr) {
-		if was := s.apiError.Load(); was == nil || *was != text {
+		if was := s.apiState.Load(); was == nil || *was != *state {
 			s.log.Warn("the API is not known to work, and this host stays the master", "err", apiErr)
 		}
 		apiErr = nil
@@ -141,7 +155,7 @@ func (s *Supervisor) noteHealth(ctx context.Context, apiErr error, leave string,
 		s.timeline.Note("finds its API working again")
 		s.trouble.Store(nil)
 	case apiErr != nil:
-		now := &trouble{why: text, since: at}
+		now := &trouble{why: state.Why, since: at}
 		if before != nil && !before.urgent {
 			now.since, now.byHand = before.since, before.byHand
 		} else {
@@ -151,13 +165,17 @@ func (s *Supervisor) noteHealth(ctx context.Context, apiErr error, leave string,
 		ctx, cancel := context.WithTimeout(ctx, watchInterval)
 		defer cancel()
 		what, failed := s.host.ControlPlane.ByHand(ctx, at-lease.Time(s.workedAt.Load()))
-		if now.byHand = (now.byHand || what != "") && !failed; what != "" && now.byHand {
-			text = fmt.Sprintf("%s; a standby takes over if the API is not back within %s", what, config.Short(s.byHandGrace()))
-			now.why = text
+		now.byHand = (now.byHand || what.Unit != "") && !failed
+		if what.Unit != "" && now.byHand {
+			state.Why = fmt.Sprintf("%s; a standby takes over if the API is not back within %s", what, config.Short(s.byHandGrace()))
+			now.why = state.Why
+			if what.Stopped {
+				state.Fault = api.APIFault{Code: api.APIStopped, Unit: what.Unit}
+			}
 		}
 		s.trouble.Store(now)
 	}
-	s.apiError.Store(&text)
+	s.apiState.Store(state)
 }
 
 // shouldLeave notes why this host should step down at once, as found at a moment.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
@@ -49,8 +50,8 @@ func TestNoteHealth(t *testing.T) {
 		for _, l := range after.Lines[len(before.Lines):] {
 			noted = append(noted, l.Text)
 		}
-		if got := strings.Join(noted, "; "); got != look.noted || s.Unfit() != look.unfit || *s.APIError() != look.apiError || (s.trouble.Load() != nil) != look.troubleRemain {
-			t.Errorf("%+v: noted %q, unfit %q, API %q, trouble %v", look, got, s.Unfit(), *s.APIError(), s.trouble.Load())
+		if got := strings.Join(noted, "; "); got != look.noted || s.Unfit() != look.unfit || s.APIState().Why != look.apiError || (s.trouble.Load() != nil) != look.troubleRemain {
+			t.Errorf("%+v: noted %q, unfit %q, API %q, trouble %v", look, got, s.Unfit(), s.APIState().Why, s.trouble.Load())
 		}
 	}
 }
@@ -76,4 +77,6 @@ func TestGraceBeginsAnew(t *testing.T) {
 // untouched is a control plane that no person has stopped.
 type untouched struct{ host.ControlPlane }
 
-func (untouched) ByHand(context.Context, time.Duration) (string, bool) { return "", false }
+func (untouched) ByHand(context.Context, time.Duration) (controlplane.Intervention, bool) {
+	return controlplane.Intervention{}, false
+}

@@ -6,6 +6,7 @@ import (
 
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/health"
 )
@@ -23,18 +24,21 @@ func TestRemedy(t *testing.T) {
 		"the agent stops it":              {running: true},
 		"when it has rested":              {promotionBlocker: "its promotion for term 3 failed 5s ago, and it rests for 25s more: no room"},
 		"wait while the data is copied":   {copy: replica.Position{Err: "not connected to a master yet"}},
-		"`identity:`":                     {copy: replica.Position{Err: `identity entry "/x": it is not below the identity in this host's configuration: /y`}},
-		"put these files back":            {copy: replica.Position{Err: "the identity on the master is incomplete: /x is missing"}},
+		"`identity:`":                     {copy: replica.Position{Reason: lease.ReasonIdentityOutside, Err: `identity entry "/x": it is not below the identity in this host's configuration: /y`}},
+		"put these files back":            {copy: replica.Position{Reason: lease.ReasonIdentityMissing, Err: "the identity on the master is incomplete: /x is missing"}},
 		"brought up to date":              {copy: ready, served: 4},
 		"whether its disk is full":        {copy: replica.Position{Complete: true, Unwritten: "rows from the master could not be written to the copy: no space left on device"}},
 		"the copy starts again by itself": {copy: replica.Position{Complete: true, Stalled: "the stream has stalled: the master had revision 7 5s ago, the copy has 6"}},
 	} {
-		why := s.notReady()
-		if got := Remedy(why, []health.Condition{dying}, []controlplane.Obstacle{unit}); why == "" || !strings.Contains(got, want) {
+		reason, why := s.notReady()
+		if parsed := legacy.Reason(why); parsed != reason && reason != lease.ReasonUnhealthy && reason != lease.ReasonObstacle {
+			t.Errorf("older releases take %q for %s, want %s", why, parsed, reason)
+		}
+		if got, _ := Remedy(reason, why, []health.Condition{dying}, []controlplane.Obstacle{unit}); why == "" || !strings.Contains(got, want) {
 			t.Errorf("%q: %q, want %q", why, got, want)
 		}
 	}
-	if Remedy("odd", nil, nil) == "" {
+	if do, _ := Remedy("odd", "odd", nil, nil); do == "" {
 		t.Error("an unknown reason has no action")
 	}
 }

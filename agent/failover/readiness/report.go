@@ -43,7 +43,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	}
 	live := c.cluster.Live.Load().Candidate
 	r.Priority, r.NeverPromote = live.Priority, live.Never
-	r.Why = s.notReady()
+	r.Reason, r.Why = s.notReady()
 	r.Ready = r.Why == ""
 	r.Doubt = doubt != "" || c.Failures.DidNotStart() != "" || !s.ownData && c.rehearsalFailed()
 	c.expectTakeover(r)
@@ -80,34 +80,45 @@ type situation struct {
 
 // notReady returns why a host must not take over; "" = it is ready. The first reason counts.
 //
-// The arbiter has reasons of its own, such as max_lag: see unfitReason in package lease.
-func (s *situation) notReady() string {
+// The arbiter has reasons of its own, such as max_lag: see Arbiter.verdict in package lease.
+func (s *situation) notReady() (lease.Reason, string) {
 	bad := health.Weigh(s.conditions).NotReady
 	switch {
 	case len(bad) > 0:
-		return bad[0].Message
+		return lease.ReasonUnhealthy, bad[0].Message
 	case s.phase == lease.Named:
-		return "it holds the term, and waits for its lease"
+		return lease.ReasonAwaitsLease, "it holds the term, and waits for its lease"
 	case s.phase != lease.Standby:
-		return "it is " + s.phase.String()
+		return lease.ReasonChanging, "it is " + s.phase.String()
 	case s.running:
-		return "its control plane still runs"
+		return lease.ReasonStillRunning, "its control plane still runs"
 	case s.blocker != "":
-		return s.blocker
+		return lease.ReasonObstacle, s.blocker
 	case s.promotionBlocker != "":
-		return s.promotionBlocker
+		return lease.ReasonPromotionFailed, s.promotionBlocker
 	case s.ownData:
-		return ""
+		return "", ""
 	case !s.copy.Complete && s.copy.Err != "":
-		return "its copy is not complete: " + s.copy.Err
+		return incompleteReason(s.copy.Reason), "its copy is not complete: " + s.copy.Err
 	case !s.copy.Complete:
-		return "its copy is not complete"
+		return lease.ReasonIncomplete, "its copy is not complete"
 	case s.copy.Term < s.served:
-		return fmt.Sprintf("its copy is of term %d, the newest is of term %d", s.copy.Term, s.served)
+		return lease.ReasonOldTerm, fmt.Sprintf("its copy is of term %d, the newest is of term %d", s.copy.Term, s.served)
 	case s.copy.Unwritten != "":
-		return s.copy.Unwritten
+		return lease.ReasonUnwritten, s.copy.Unwritten
+	case s.copy.Stalled != "":
+		return lease.ReasonStalled, s.copy.Stalled
 	}
-	return s.copy.Stalled
+	return "", ""
+}
+
+// incompleteReason prefers the cause of an incomplete replica if the operator has to correct it.
+func incompleteReason(cause lease.Reason) lease.Reason {
+	switch cause {
+	case lease.ReasonIdentityOutside, lease.ReasonIdentityLink, lease.ReasonIdentityMissing, lease.ReasonUnwritten:
+		return cause
+	}
+	return lease.ReasonIncomplete
 }
 
 // HasNewest reports whether this host's own datastore is there, and is the newest of the cluster.

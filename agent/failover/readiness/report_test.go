@@ -33,7 +33,7 @@ func TestNotReady(t *testing.T) {
 		}, "read-only"},
 	} {
 		tt.change()
-		if got := s.notReady(); got != tt.want {
+		if _, got := s.notReady(); got != tt.want {
 			t.Errorf("%s: %q, want %q", tt.what, got, tt.want)
 		}
 	}

@@ -101,8 +101,8 @@ func pauseCheck(p quorum.Pause) api.Finding {
 
 // masterCheck warns if this master's API does not work. That is no reason to stay.
 func (s *Switcher) masterCheck() api.Finding {
-	if e := s.mastership.APIError(); e != nil && *e != "" {
-		return api.Finding{Check: "master", Result: api.FindingWarning, What: "the API of " + s.node + " " + api.Verdict(*e)}
+	if e := s.mastership.APIState(); e != nil && e.Why != "" {
+		return api.Finding{Check: "master", Result: api.FindingWarning, What: "the API of " + s.node + " " + e.Fault.Describe(e.Why)}
 	}
 	return api.Finding{Check: "master", Result: api.FindingOK, What: s.node + " serves"}
 }

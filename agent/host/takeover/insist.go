@@ -3,7 +3,6 @@ package takeover
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/util/wait"
@@ -42,20 +41,15 @@ func (t *Takeover) insist(ctx context.Context, s step) (StepRecord, error) {
 	}
 }
 
-const unprovenText = "serves without proof: "
-
 func unproven(rec StepRecord, why error) StepRecord {
-	rec.Err, rec.Did = "", unprovenText+why.Error()
+	rec.Err, rec.Did, rec.unproven = "", "serves without proof: "+why.Error(), why
 	return rec
 }
 
-// Unproven returns why a promotion has ended without the proof that the API works; "" = it has that.
-func Unproven(records []StepRecord) string {
+// Unproven returns why a promotion has ended without the proof that the API works; nil = it has that.
+func Unproven(records []StepRecord) error {
 	if len(records) == 0 {
-		return ""
+		return nil
 	}
-	if why, is := strings.CutPrefix(records[len(records)-1].Did, unprovenText); is {
-		return why
-	}
-	return ""
+	return records[len(records)-1].unproven
 }

@@ -25,6 +25,8 @@ type StepRecord struct {
 	// Beside says that the step ran in parallel with the next one, so that its time is not
 	// added to the total.
 	Beside bool `json:"beside,omitempty"`
+
+	unproven error // see Unproven
 }
 
 // Journal remembers this host's newest takeover. Its file is written after each durable step,

@@ -37,7 +37,7 @@ func (h *Host) Switchover(ctx context.Context, to, why string) error {
 		switch m := s.Master; {
 		case err != nil:
 			return err
-		case m == nil || m.State != api.MasterServes || m.API != "ok" && !strings.HasPrefix(m.API, "not checked") || m.Term == after:
+		case m == nil || m.State != api.MasterServes || m.API != "ok" && m.APIFault.OrLegacy(m.API).Code != api.APIUnchecked || m.Term == after:
 			return errors.New("the master changes")
 		case m.Node == to || to == "" && m.Node != h.Config.Node:
 			return nil

@@ -164,6 +164,12 @@ func parseManifest(r io.Reader, roots []string) (*Manifest, error) {
 	return &m, nil
 }
 
+// The errors that the operator of a standby can correct.
+var (
+	ErrOutside    = errors.New("it is not below the identity in this host's configuration")
+	ErrIncomplete = errors.New("the identity on the master is incomplete")
+)
+
 func (e *Entry) check(roots []string) error {
 	bad := func(why string) error { return fmt.Errorf("identity entry %q: %s", e.Path, why) }
 	if strings.ContainsAny(e.Path+e.Target, "\x00\n") || len(e.Path) > 4096 || len(e.Target) > 4096 {
@@ -173,7 +179,7 @@ func (e *Entry) check(roots []string) error {
 		return bad("the path is not absolute and clean")
 	}
 	if rootOf(e.Path, roots) == "" {
-		return bad("it is not below the identity in this host's configuration: " + strings.Join(roots, ", "))
+		return fmt.Errorf("identity entry %q: %w: %s", e.Path, ErrOutside, strings.Join(roots, ", "))
 	}
 	if e.Mode&^0o777 != 0 {
 		return bad("invalid mode")

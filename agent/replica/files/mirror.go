@@ -206,7 +206,7 @@ func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (
 	}
 	for _, root := range man.More {
 		if m.spec.Accept == nil || filepath.Clean(root) != root || !m.spec.Accept(root) {
-			return fmt.Errorf("the master's control plane reads %q, and it is not below the identity in this host's configuration", root)
+			return fmt.Errorf("the master's control plane reads %q, and %w", root, ErrOutside)
 		}
 	}
 	if err := os.MkdirAll(filepath.Join(m.dir, "blobs"), 0o700); err != nil {
@@ -223,7 +223,7 @@ func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (
 		}
 	}
 	if err := checkComplete(man, m.spec.Needed, m.read); err != nil {
-		return fmt.Errorf("the identity on the master is incomplete: %w", err)
+		return fmt.Errorf("%w: %w", ErrIncomplete, err)
 	}
 	m.mu.Lock()
 	was := m.man

@@ -39,6 +39,7 @@ type Problem struct {
 	Node     string `json:"-"`
 	Text     string `json:"text"`               // where, and what is wrong
 	Balancer bool   `json:"balancer,omitempty"` // it is one with a LoadBalancer Service
+	API      bool   `json:"api,omitempty"`      // the Services of Kubernetes cannot be read
 }
 
 // Standing is the result of announcing an entry.

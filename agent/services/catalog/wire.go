@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -122,7 +123,7 @@ func cleanProblems(ps []Problem, node string) []Problem {
 			out = append(out, Problem{Node: node, Text: fmt.Sprintf("and %d more", len(ps)-i)})
 			break
 		}
-		out = append(out, Problem{node, avahi.Printable(p.Text, maxWhy), p.Balancer})
+		out = append(out, Problem{node, avahi.Printable(p.Text, maxWhy), p.Balancer, p.API || legacy.ServicesUnread(p.Text)})
 	}
 	return out
 }

@@ -37,6 +37,9 @@ export function verdict({term, master, failover, problems, pause, quorum, servic
   return {tone, title: t(`verdict.${tone}`), sentence};
 }
 
+// passes reports whether a problem ends by itself.
+const passes = ({code = ''}) => code.endsWith('.wait') || ['master-changing', 'board-restarts', 'vote-suspended'].includes(code);
+
 const problemCard = p => h(`li.card.edge.${p.severity === 'critical' ? 'critical' : 'warning'}`, problem(p));
 
 function masterCard({master, vip}) {
@@ -96,7 +99,7 @@ export function view() {
       h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', stale() && `${t('verdict.last')} `, sentence))),
     h('section', happened()),
     h('div', jobCard(known.job?.job)),
-    h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(p => p.do?.startsWith('wait')) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problemCard))]),
+    h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(passes) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problemCard))]),
     h('section', pages.length > 0 && [h('h2', t('view.services')), tiles(pages.slice(0, mostTiles)),
       pages.length > mostTiles && h('p', h('a', {href: '#services'}, t('services.more')))]),
     h('div.grid.fit', status.services_only ? [votersCard(status), kubernetesCard()] : [masterCard(status), standbysCard(status), votersCard(status), backupCard(status)]),

@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -49,9 +50,9 @@ func showExplanation(p *page, e api.Explanation) {
 		p.text("The arbiter, %s, says: if the master failed now, no standby would be promoted", e.Arbiter)
 	}
 	if !e.Possible {
-		for _, w := range e.Why {
-			if node, _, _ := strings.Cut(w, ": "); lease.NoteOf(e.Notes, node) == "" || len(e.Why) == 1 {
-				p.text("  because %s", w) // the notes have the others
+		for i, b := range legacy.Blockers(e.Why) {
+			if lease.NoteOf(e.Notes, b.Node) == "" || len(e.Why) == 1 {
+				p.text("  because %s", e.Why[i]) // the notes have the others
 			}
 		}
 	}

@@ -105,7 +105,7 @@ func (j *jobCommand) notBegun(obstacles []string) error {
 // orderPlanned gives an order that answers with a plan.
 func orderPlanned(ctx context.Context, c *api.Client, o api.Order) (api.Done, error) {
 	done, err := c.Do(ctx, o)
-	if err != nil && (strings.Contains(err.Error(), "is not understood") || strings.Contains(err.Error(), "cannot be tried")) || err == nil && done.Job == nil && done.App == nil {
+	if api.FailureOf(err) == api.FailureUnsupported || err == nil && done.Job == nil && done.App == nil {
 		err = errors.New("the agent of this board is too old for this: upgrade relevo here, or run `sudo systemctl restart relevo`")
 	}
 	return done, err

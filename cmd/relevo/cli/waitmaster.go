@@ -14,6 +14,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -100,7 +101,7 @@ func whyBack(h api.History, p api.Plan, after uint64) string {
 			failed = append(failed, fmt.Sprintf("%s got term %d, and did not keep it (%s)", ch.Previous, ch.Term-1, ch.Reason))
 		case ch.Term == after+1 && ch.Holder == p.From:
 			instead = ch.Reason
-			if _, why, found := strings.Cut(ch.Reason, "no standby has everything, so "+p.From+" goes on: "); found {
+			if why, found := legacy.NoStandbyComplete(ch.Reason, p.From); found {
 				instead = "no standby had all the data (" + strings.ReplaceAll(why, "\n", "; ") + ")"
 			} else if note := lease.NoteOf(ch.Notes, p.To); note != "" {
 				instead = "the standby was not chosen (" + note + ")"

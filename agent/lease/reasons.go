@@ -1,0 +1,108 @@
+package lease
+
+// Reason is a code for why a host is not promoted. It travels between hosts beside the sentence for operators, so its
+// values never change. An unknown value is from a newer release.
+type Reason string
+
+// The reasons that a candidate reports of itself.
+const (
+	ReasonOther           Reason = "other"
+	ReasonUnhealthy       Reason = "unhealthy"
+	ReasonObstacle        Reason = "obstacle"
+	ReasonAwaitsLease     Reason = "awaits-lease"
+	ReasonChanging        Reason = "changing"
+	ReasonStillRunning    Reason = "still-running"
+	ReasonPromotionFailed Reason = "promotion-failed"
+	ReasonIncomplete      Reason = "replica-incomplete"
+	ReasonOldTerm         Reason = "replica-old-term"
+	ReasonUnwritten       Reason = "replica-unwritten"
+	ReasonStalled         Reason = "replica-stalled"
+	ReasonIdentityOutside Reason = "identity-outside"
+	ReasonIdentityLink    Reason = "identity-link"
+	ReasonIdentityMissing Reason = "identity-missing"
+)
+
+// The reasons that the arbiter has against a candidate.
+const (
+	ReasonAwaitsNewer  Reason = "awaits-newer" // a host with newer data may yet come back
+	ReasonJustReleased Reason = "just-released"
+	ReasonNever        Reason = "never"
+	ReasonLag          Reason = "lag"
+	ReasonOutOfSync    Reason = "out-of-sync"
+	ReasonJustReady    Reason = "just-ready"
+)
+
+// The reasons against any failover.
+const (
+	ReasonNobodyReady  Reason = "nobody-ready"
+	ReasonMaxFailovers Reason = "max-failovers"
+)
+
+// The reasons that only show when the views of several hosts are compared.
+const (
+	ReasonNoCandidate Reason = "no-candidate"
+	ReasonUnheard     Reason = "unheard"
+	ReasonStale       Reason = "replica-stale"
+	ReasonLastVoters  Reason = "last-voters"
+)
+
+// Verdict is the arbiter's opinion of one candidate.
+type Verdict struct {
+	Node     string `json:"node"`
+	Revision uint64 `json:"revision"`
+	Reason   Reason `json:"reason,omitempty"` // "" = it may be promoted
+	Why      string `json:"why,omitempty"`
+	Reported bool   `json:"reported,omitempty"` // the reason is the candidate's own
+}
+
+// Text describes the verdict, without the name of the candidate.
+func (v Verdict) Text() string {
+	switch {
+	case v.Reason == "":
+		return "ready"
+	case v.Reported:
+		return "not ready: " + v.Why
+	}
+	return v.Why
+}
+
+// Blocker is one reason why no host is promoted.
+type Blocker struct {
+	Reason Reason `json:"reason"`
+	Node   string `json:"node,omitempty"` // "" = it concerns the cluster
+	Why    string `json:"why"`
+}
+
+// Blockers lists all of them.
+type Blockers []Blocker
+
+// Has reports whether one of them has the reason.
+func (all Blockers) Has(reason Reason) bool {
+	for _, b := range all {
+		if b.Reason == reason {
+			return true
+		}
+	}
+	return false
+}
+
+// Lines returns their sentences.
+func (all Blockers) Lines() (lines []string) {
+	for _, b := range all {
+		lines = append(lines, b.line())
+	}
+	return lines
+}
+
+func (b Blocker) line() string {
+	if b.Node == "" {
+		return b.Why
+	}
+	return b.Node + ": " + b.Why
+}
+
+func (j *Judgement) block(reason Reason, node, why string) {
+	b := Blocker{reason, node, why}
+	j.Blockers = append(j.Blockers, b)
+	j.Why = append(j.Why, b.line())
+}
