@@ -15,6 +15,13 @@ type Values struct {
 // The web UI looks for the texts of CODE.CASE first.
 type Case string
 
+// The cases of a cluster in which no master serves.
+const (
+	CaseBehind   Case = "behind"    // only a forced failover to [Values.Other] continues without the last master
+	CaseNeeded   Case = "needed"    // the lost host may have the newest data
+	CaseNoQuorum Case = "no-quorum" // the usual advice needs a quorum
+)
+
 // CaseAPI is a [CodeServiceMistake] whose cause is the API of Kubernetes.
 const CaseAPI Case = "api"
 

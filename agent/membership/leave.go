@@ -14,18 +14,29 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
+// StopAdvice ends the response to a request to leave.
+const StopAdvice = ". `systemctl disable --now relevo` stops the agent"
+
 // departure holds the result of leaving, so that this host leaves once.
 type departure struct {
 	busy chan struct{} // buffered by one, and full while this host leaves
 	done *api.Done     // nil = it has not left
 }
 
-// orderLeave carries out the order to leave, or only checks it.
+// orderLeave carries out the order to leave, or only checks it. A forced dry run checks only whether the others can
+// replace this host's vote.
 func (m *Manager) orderLeave(ctx context.Context, o api.Order, _ api.Done) (api.Done, error) {
 	if o.DryRun {
-		return api.Done{Text: m.node + " may leave"}, m.MayLeave()
+		return api.Done{Text: m.node + " may leave"}, m.prepareLeave(ctx, o)
 	}
 	return m.Leave(ctx, o)
+}
+
+func (m *Manager) prepareLeave(ctx context.Context, o api.Order) error {
+	if err := m.MayLeave(); err != nil || o.Force {
+		return err
+	}
+	return m.handOver(ctx, o)
 }
 
 // Leave takes this host out of the cluster. A second call waits for the first one and returns its
@@ -60,7 +71,7 @@ func (m *Manager) Leave(ctx context.Context, o api.Order) (api.Done, error) {
 // host out of the cluster from now on; nil = it is alone, and there is nobody to stay away from.
 func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard bool, away *Removal, err error) {
 	d.Term = m.cluster.Quorum.State().Term
-	if err := m.MayLeave(); err != nil && !o.Force {
+	if err := m.prepareLeave(ctx, o); err != nil && !o.Force {
 		return d, false, nil, fmt.Errorf("%w; --force leaves nevertheless", err)
 	}
 	// A handover takes longer than other calls may; the person waits for it, and so does `apt remove`.
@@ -70,7 +81,8 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 	if m.cluster.IsVoter(m.node) {
 		votes = "; the others replace its vote within seconds"
 	}
-	m.switcher.HandOver(ctx, m.node+" leaves the cluster")
+	m.switcher.HandOver(ctx, m.node+" leaves the cluster") // only with --force is there still a term to give back
+	warning := m.warnWithout(ctx, m.node)
 	if m.cluster.Quorum.IsLeader() {
 		if to := m.otherVoter(); to != "" {
 			if err := m.cluster.Quorum.TransferTo(ctx, to); err != nil {
@@ -96,7 +108,7 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 	if err := m.cluster.Pool.Leave(ctx); err != nil && (away == nil || away.Unconfirmed) {
 		return d, heard, nil, err
 	}
-	const stops = ". `systemctl disable --now relevo` stops the agent"
+	stops := warning + StopAdvice
 	switch {
 	case away == nil:
 		d.Text = m.node + " has left" + stops

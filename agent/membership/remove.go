@@ -28,7 +28,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 	case m.cluster.Roster().WasRemoved(o.To):
 		return d, fmt.Errorf("%s was removed already", o.To)
 	case alive && !o.Force && isMaster:
-		return d, fmt.Errorf("%s is the master, and it is alive: `relevo switchover` hands over without loss, then remove it. If the host was lost or stolen, --force removes it at once: a standby takes over when its lease has run out, with the data that was copied by then", o.To)
+		return d, fmt.Errorf("%s is the master, and it is alive: `relevo switchover` hands over without loss as soon as a standby is ready, then remove it. If the host was lost or stolen, --force removes it at once: a standby takes over when its lease has run out, with the data that was copied by then", o.To)
 	case o.To == m.node:
 		return d, fmt.Errorf("%s is the arbiter, which cannot remove itself: run `relevo leave` on it. If the host was lost or stolen, run `relevo remove --force` on another member", o.To)
 	case alive && !o.Force:
@@ -36,6 +36,12 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 	case alive && isMaster && s.Pause.Phase != quorum.Running:
 		return d, fmt.Errorf("%s is the master, and the cluster is %s, so nobody would take over: `relevo resume` first", o.To, s.Pause.Phase)
 	}
+	if !o.Force {
+		if err := m.checkDataSafe(ctx, o.To); err != nil {
+			return d, fmt.Errorf("%w; --force removes %s nevertheless", err, o.To)
+		}
+	}
+	warning := m.warnWithout(ctx, o.To)
 	hadCAKey := m.cluster.IsVoter(o.To) || m.trust.KeepsSpareKey(o.To)
 	accesses, tokens := m.cluster.Quorum.State().Doors(o.To)
 	tokens = slices.DeleteFunc(tokens, func(id string) bool {
@@ -56,7 +62,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 			m.log.Debug("a removed member stays in the gossip pool for now", "node", o.To, "err", err)
 		}
 	}
-	d.Text = o.To + " is removed: the others refuse it from now on and replace its vote within seconds, and the gossip key, which it knows, is being changed"
+	d.Text = o.To + " is removed: the others refuse it from now on and replace its vote within seconds, and the gossip key, which it knows, is being changed" + warning
 	if o.Force && len(accesses) > 0 {
 		d.Text += ". Accesses created on it are revoked: " + strings.Join(accesses, ", ")
 	}
@@ -106,6 +112,9 @@ func (m *Manager) Replace(ctx context.Context, o api.Order, d api.Done) (api.Don
 		return d, fmt.Errorf("%s is the arbiter, which cannot be replaced: stop it first", o.To)
 	case ok && other.Status == gossip.Alive:
 		return d, fmt.Errorf("%s is alive at %s: stop it first, or give the new host another name", o.To, other.Addr)
+	}
+	if err := m.checkDataSafe(ctx, o.To); err != nil {
+		return d, fmt.Errorf("%w; `sudo relevo remove %s --force` frees the name nevertheless", err, o.To)
 	}
 	d.Text = "the certificates of the former " + o.To + " are not accepted any more: the host with the invitation takes its name"
 	return d, m.cluster.Quorum.Apply(ctx, quorum.Replace(o.To, o.Key, o.By))

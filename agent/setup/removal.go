@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -16,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/setup/uninstall"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -63,6 +65,10 @@ func (r *removal) run(ctx context.Context) (err error) {
 	defer r.agent.Close()
 	if _, member := peer.Earlier(r.target.PKI, r.target.Gossip); !member && len(boundUnits()) == 0 {
 		return nil
+	}
+	apps, _ := r.agent.Apps(ctx) // without the agent they are not known
+	for _, warning := range apps.WarnWithout(r.cfg.Node) {
+		r.say("warning: %s", warning)
 	}
 	var switched uint64 // the term that this host has offered to a standby
 	var failed error    // why that offer was refused
@@ -173,23 +179,27 @@ func (r *removal) askAgent(ctx context.Context, f *uninstall.Facts) {
 			return
 		}
 		f.Members = members.Members
-		if _, err := c.Do(ctx, api.Order{Verb: api.VerbLeave, DryRun: true}); err != nil {
+		if _, err := c.Do(ctx, api.Order{Verb: api.VerbLeave, DryRun: true, Force: true}); err != nil {
 			f.Stays = err.Error()
 		}
 	}
 	f.Status = &s
+	if m := s.Master; f.Candidate && s.Pause != nil && m != nil && m.State == api.MasterUnknown {
+		f.APIDown = unreachable(ctx, m.APIURL)
+	}
 }
 
 // leave takes this host out of the cluster, and leaves a worker behind.
 func (r *removal) leave(ctx context.Context, f uninstall.Facts, step uninstall.Step) error {
 	left := f.Alone
 	if f.Status != nil {
-		done, err := r.agent.order(ctx, api.Order{Verb: api.VerbLeave, Why: "relevo was removed"})
+		force := step == uninstall.Go && f.Stays == "" // the control plane runs without this cluster, or nowhere
+		done, err := r.agent.order(ctx, api.Order{Verb: api.VerbLeave, Why: "relevo was removed", Force: force})
 		if err != nil && step == uninstall.Leave {
 			return uninstall.Failed(step, "this host could not leave its cluster: "+err.Error())
 		}
 		if left = err == nil; left {
-			r.say("%s", withoutAgentAdvice(done.Text))
+			r.say("%s", strings.TrimSuffix(done.Text, membership.StopAdvice))
 		}
 	}
 	if !left {

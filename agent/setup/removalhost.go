@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
@@ -29,10 +32,19 @@ func boundUnits() []string {
 	return paths
 }
 
-// withoutAgentAdvice cuts off how to stop the agent, which the removal does itself.
-func withoutAgentAdvice(text string) string {
-	text, _, _ = strings.Cut(text, ". `systemctl disable")
-	return text
+// unreachable reports whether nothing accepts connections at the URL of an API. An unknown URL proves nothing.
+func unreachable(ctx context.Context, apiURL string) bool {
+	u, err := url.Parse(apiURL)
+	if err != nil || u.Port() == "" {
+		return false
+	}
+	dialer := net.Dialer{Timeout: 2 * time.Second}
+	conn, err := dialer.DialContext(ctx, "tcp", u.Host)
+	if err != nil {
+		return true
+	}
+	conn.Close()
+	return false
 }
 
 func (r *removal) isKubeadm() bool { return r.cfg.Candidate.ControlPlane.Kind == config.KindKubeadm }

@@ -82,8 +82,11 @@ func addressProblem(out *problemList, s api.Status) {
 		out.warn(api.CodeVIPTwice, boards(s.VIP.Members), names+" has the virtual IP, too, and is not the master", "clients may end up there", "on "+names+": `sudo systemctl restart relevo` takes the address off")
 	}
 	if s.VIP != nil && s.VIP.Missing {
-		out.critical(api.CodeVIPMissing, about{Node: s.VIP.Holder}, "the master "+s.VIP.Holder+" does not have the virtual IP, "+s.VIP.Address, "so clients do not find the API",
-			"`journalctl -u relevo` on "+s.VIP.Holder+" tells why; `sudo relevo switchover` gives the term to another host")
+		do := "`journalctl -u relevo` on " + s.VIP.Holder + " tells why"
+		if s.Failover.Possible {
+			do += "; `sudo relevo switchover` gives the term to another host"
+		}
+		out.critical(api.CodeVIPMissing, about{Node: s.VIP.Holder}, "the master "+s.VIP.Holder+" does not have the virtual IP, "+s.VIP.Address, "so clients do not find the API", do)
 	}
 }
 

@@ -354,6 +354,8 @@ func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, tol
 	switch {
 	case s.Pause != nil && lost:
 		return api.CodeNoFailoverForce, s.Master.Node, "if " + s.Master.Node + " is certainly off: `sudo relevo resume --force`"
+	case s.Pause != nil && s.Pause.Phase == string(quorum.Resuming):
+		return api.CodeNoFailoverPaused, "", "wait some seconds: the pause is ending"
 	case s.Pause != nil:
 		return api.CodeNoFailoverPaused, "", "`sudo relevo resume` when the work is done"
 	case blockers.Has(lease.ReasonLastVoters):
@@ -371,7 +373,8 @@ func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, tol
 	case len(s.Standbys) == 0 && len(in.lostCandidates()) > 0:
 		return api.CodeNoFailoverSwitchOn, boards(in.lostCandidates()).Node, "switch " + strings.Join(in.lostCandidates(), " or ") + " on: it becomes a standby"
 	case len(s.Standbys) > 0 && lost:
-		return api.CodeNoFailoverByHand, s.Standbys[0].Node, "`sudo relevo failover " + s.Standbys[0].Node + " --force` promotes it by hand"
+		newest := cmp.Or(newestCopy(s.Standbys), &s.Standbys[0]).Node
+		return api.CodeNoFailoverByHand, newest, "`sudo relevo failover " + newest + " --force` promotes it by hand"
 	case len(s.Standbys) > 0:
 		return api.CodeNoFailoverNever, s.Standbys[0].Node, "take `never` out of relevo.yaml on " + s.Standbys[0].Node + ", or add a candidate with `sudo relevo token create`"
 	}

@@ -44,6 +44,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 	in.standbyProblems(&out, s)
 	writeProblems(&out, s)
 	in.memberProblems(&out, s)
+	in.adviseWithoutMaster(out, s)
 	if !in.jobRuns() { // a job stops and starts kubelets, and checks them itself
 		out = append(out, in.nodeProblems()...)
 	}

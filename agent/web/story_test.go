@@ -37,6 +37,30 @@ func TestPageTellsWhatHappened(t *testing.T) {
 	b.See("pi3 was found to have failed on ")
 }
 
+// TestPageAfterForcedFailover: the overview tells of the loss, and not that an earlier failover lost nothing.
+func TestPageAfterForcedFailover(t *testing.T) {
+	answers, now := crowd(5, 7), time.Now()
+	answers["history"] = api.History{Changes: []api.Change{
+		{Term: 3, Holder: "pi1", Previous: "pi2", By: "ann@pi1", At: now, ServedAt: now},
+		{Term: 2, Holder: "pi2", Previous: "pi1", Automatic: true, At: now, ServedAt: now, Lossless: true},
+	}}
+	answers["login"].(map[string]any)["role"] = api.Admin
+	answers["apps"] = api.Apps{Apps: []api.App{{Name: "gitea", Board: "pi9"}}}
+	status := answers["status"].(api.Status)
+	status.Problems = []api.Problem{
+		{Code: api.CodeNoFailoverUnready, Case: api.CaseBehind, Values: api.Values{Node: "pi3", Other: "pi3"}},
+		{What: "pi9 is lost", Do: "`sudo relevo remove pi9`"},
+	}
+	answers["status"] = status
+	b, _, _ := open(t, answers)
+	b.See("pi2 took over.")
+	b.Miss("Nothing was lost")
+	b.See("sudo relevo diff-lost on pi2")
+	b.See("Bring the last master back")
+	b.Press("Remove")
+	b.See("pi9 has the application gitea")
+}
+
 // TestPageTranslatesProblems: a code that the page knows is told in the language of the browser, and any other
 // problem in the agent's sentences.
 func TestPageTranslatesProblems(t *testing.T) {

@@ -46,6 +46,27 @@ func (f *Forecast) Verdict(node string) (v lease.Verdict, heard bool) {
 	return lease.Verdict{}, false
 }
 
+// LastResort returns the standby to promote by force if no host takes over by itself: the one with the newest
+// complete replica. It returns "" if there is none, or if that standby needs a repair or some time instead.
+func (f *Forecast) LastResort() string {
+	var newest lease.Verdict
+	for _, v := range f.Verdicts {
+		if v.Reason != lease.ReasonIncomplete && v.Revision > newest.Revision {
+			newest = v
+		}
+	}
+	switch newest.Reason {
+	case lease.ReasonLag, lease.ReasonOutOfSync, lease.ReasonOldTerm, lease.ReasonStalled, lease.ReasonNever:
+		return newest.Node
+	}
+	return ""
+}
+
+// ForceAdvice tells how to promote a standby that the arbiter does not choose, and what that costs.
+func ForceAdvice(node string) string {
+	return "`sudo relevo failover " + node + " --force` promotes " + node + ", and the writes that its replica lacks are lost"
+}
+
 // StandbyCheck tells whether the arbiter would choose the standby to.
 func StandbyCheck(to string, f Forecast) api.Finding {
 	note := lease.NoteOf(f.Notes, to)

@@ -39,6 +39,7 @@ type Facts struct {
 	Status   *api.Status // nil = the agent does not answer
 	Members  []api.Member
 	Stays    string // why the others cannot do without this host's vote; "" = they can
+	APIDown  bool   // in a paused cluster, neither the agent nor the API of the master is reachable
 }
 
 // Step is what to do next.
@@ -150,7 +151,7 @@ func (f Facts) asOther() Decision {
 	switch {
 	case s.Term == 0, !f.Candidate && len(f.otherCandidates()) == 0: // no control plane depends on relevo
 		return Decision{Step: Go}
-	case silent && s.Pause != nil: // as after the removal from a master that keeps the control plane
+	case silent && s.Pause != nil && !f.APIDown: // as after the removal from a master that keeps the control plane
 		return Decision{Step: Go}
 	case silent || m.State != api.MasterServes || f.Candidate && m.API != "ok":
 		return Decision{Wait, "no master serves, and the next one may need this host's vote or copy", []string{

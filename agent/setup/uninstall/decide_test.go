@@ -29,6 +29,7 @@ var changes = map[string]change{
 	"two voters":    func(f *Facts) { f.Status.Quorum.Voters = 2 },
 	"no quorum":     func(f *Facts) { f.Status.Quorum.HaveQuorum, f.Status.Master, f.Stays = false, nil, "no quorum" },
 	"paused":        func(f *Facts) { f.Status.Pause = &api.Pause{Phase: "paused"} },
+	"API down":      func(f *Facts) { f.APIDown = true },
 	"endless lease": func(f *Facts) { f.Paused = true },
 	"old data":      func(f *Facts) { f.Newest = false },
 	"starts":        func(f *Facts) { f.Status.Master = &api.Master{Node: "pi1", State: api.MasterStarting} },
@@ -83,6 +84,7 @@ func TestDecide(t *testing.T) {
 		{"pi2", "starts", Wait, "no master serves"},
 		{"pi2", "API fails", Wait, "no master serves"},
 		{"pi2", "master silent", Wait, "RELEVO_MASTER=elsewhere"},
+		{"pi2", "master silent, paused, API down", Wait, "vote or copy"},
 		{"pi2", "master silent, paused, vote needed", Go, ""},
 		{"pi2", "vote needed", Wait, "from pi1 first"},
 		{"pi2", "vote needed, paused", Wait, "from pi1 first"}, // it would not start after a boot

@@ -79,10 +79,12 @@ function invite(title) {
       present(title, [h('p', t('invite.type')), copyable(`sudo relevo join ${token}`), await ask('qr', token).then(qrCode, () => null)])));
 }
 
-function remove(title, to) {
+async function remove(title, to) {
   const alive = known.members?.members.some(m => m.node === to && m.status === 'alive');
   if (alive) return present(title, [h('p', t('remove.alive', {node: to})), copyable('sudo relevo leave')]);
-  present(title, [h('p', t('remove.lost', {node: to})), reason(false)], ({why}) => order(title, {verb: 'remove', to, why}), t('remove.confirm', {node: to}));
+  const {apps} = await ask('apps').catch(() => ({apps: []}));
+  const warnings = apps.filter(a => a.board === to || a.copy_board === to).map(a => h('p.note.warning', t('remove.app', {node: to, name: a.name})));
+  present(title, [h('p', t('remove.lost', {node: to})), warnings, reason(false)], ({why}) => order(title, {verb: 'remove', to, why}), t('remove.confirm', {node: to}));
 }
 
 function lost(title, to) {

@@ -84,8 +84,9 @@ function jobCard(job) {
 function happened() {
   const missing = node => known.members?.members.some(m => m.node === node && m.status === 'failed');
   const failovers = known.history?.changes.filter((c, i) => unplanned(c) && (age(c.at) < 86400 || i === 0 && missing(c.previous))) ?? [];
+  const lostSince = ({term}) => known.history.changes.some(c => c.term > term && c.previous !== c.holder && !c.lossless);
   return failovers.length > 0 && [h('h2', t('happened')),
-    h('div.card.stack', failovers.slice(0, mostFailovers).map(c => h('p', story(c))), h('p', h('a', {href: '#events'}, t('happened.more'))))];
+    h('div.card.stack', failovers.slice(0, mostFailovers).map(c => h('p', story(c, lostSince(c)))), h('p', h('a', {href: '#events'}, t('happened.more'))))];
 }
 
 export function view() {

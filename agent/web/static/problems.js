@@ -39,6 +39,6 @@ export function problem({code = '', case: narrower, values = {}, host, what, why
   const all = {here: plain(host) ?? known.status.node, node: values.node && list(plain(values.node).split(', ')), other: plain(values.other), name: plain(values.name)};
   const key = narrower && text(`advice.${code}.${narrower}`) ? `${code}.${narrower}` : code;
   const title = filled(`problem.${key}`, all) ?? filled(`problem.${code.split('.')[0]}`, all);
-  const next = filled(`advice.${key}`, all);
+  const next = filled(`advice.case.${narrower}`, all) ?? filled(`advice.${key}`, all); // some cases share their advice between codes
   return title && next ? explained(title, next, [what, why, todo]) : untranslated(said(what), why, todo);
 }

@@ -3,15 +3,16 @@
 import {t, number, moment} from './words.js';
 import {withCode} from './parts.js';
 
-// unplanned reports whether the master changed because one failed.
-export const unplanned = c => Boolean(c.previous) && c.previous !== c.holder && (c.automatic || Boolean(c.failed_at));
+// unplanned reports whether the master changed because one failed. A failover that an operator has asked for has by.
+export const unplanned = c => Boolean(c.previous) && c.previous !== c.holder && (c.automatic || Boolean(c.failed_at || c.by));
 
-// story says no more than the voters have noted. Without served_at the new master may not have come up.
-export function story(c) {
+// story says no more than the voters have noted. Without served_at the new master may not have come up. lostSince
+// means that a later change may have lost writes.
+export function story(c, lostSince = false) {
   const values = {...c, when: moment(c.failed_at ?? c.at), seconds: number(Math.round((Date.parse(c.served_at) - Date.parse(c.failed_at)) / 1000))};
   const keys = !c.previous || c.previous === c.holder ? ['story.master'] : [
     !unplanned(c) ? 'story.switchover' : c.released ? 'story.unfit' : c.failed_at ? 'story.failed' : 'story.missed',
     !c.served_at ? 'story.chosen' : unplanned(c) && (c.failed_at ? 'story.after' : 'story.took'),
-    c.served_at && (c.lossless ? 'story.lossless' : 'story.loss')];
+    c.served_at && (c.lossless ? !lostSince && 'story.lossless' : 'story.loss')];
   return withCode(keys.filter(Boolean).map(key => t(key, values)).join(' '));
 }

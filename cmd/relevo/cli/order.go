@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -19,6 +20,7 @@ type order struct {
 	to, force        string // help texts of the flags; "" = the command has no such flag
 	node             bool   // the command takes the name of a node as argument
 	follow           bool   // the command waits for the new master
+	departs          bool   // the command takes a host out of the cluster
 }
 
 // masterOrders are about who is the master, hostOrders about who belongs to the cluster.
@@ -47,17 +49,17 @@ var (
 			follow: true},
 	}
 	hostOrders = []order{
-		{verb: api.VerbLeave, use: "leave", short: "Remove this host from the cluster",
-			long:  "Remove this host from the cluster, and give its vote to another. A master hands over\nfirst. The host stays away, also after a restart, until it joins again with a new token.\n`apt remove relevo` does this automatically.",
-			force: "leave even if the others have no quorum to replace this host's vote"},
+		{verb: api.VerbLeave, use: "leave", short: "Remove this host from the cluster", departs: true,
+			long:  "Remove this host from the cluster, and give its vote to another. A master hands over\nfirst, and leaves only when its successor serves.\nThe host stays away, also after a restart, until it joins again with a new token.\n`apt remove relevo` does this automatically.",
+			force: "leave even if Kubernetes stops, or the others have no quorum to replace this host's vote"},
 		{verb: api.VerbLost, use: "lost NODE", short: "Say that a host is off, so that its pods and applications move", node: true,
 			long: "Say that a host is off. Kubernetes starts its pods elsewhere and frees its volumes at once, and\n" +
 				"its applications start on another board from their newest copy. Pull its plug first: on a host\n" +
 				"that is only cut off the containers go on, and two would write. It stays a member, and may return."},
-		{verb: api.VerbRemove, use: "remove NODE", short: "Remove a lost host from the cluster", node: true,
+		{verb: api.VerbRemove, use: "remove NODE", short: "Remove a lost host from the cluster", node: true, departs: true,
 			long: "Remove a host that has failed and will not come back. Another host gets its vote, its\n" +
 				"certificate is refused from then on, and the gossip key is changed.",
-			force: "remove it although it is alive, for instance because it was stolen; accesses and tokens that were created on it are revoked"},
+			force: "remove it although it may have the newest data or is alive, for instance because it was stolen; accesses and tokens that were created on it are revoked"},
 	}
 )
 
@@ -83,6 +85,10 @@ func (o order) command(a *app) *cobra.Command {
 	if o.force != "" {
 		cmd.Flags().BoolVar(&req.Force, "force", false, o.force)
 	}
+	var yes bool
+	if o.departs {
+		cmd.Flags().BoolVar(&yes, "yes", false, "do not ask if applications depend on the host")
+	}
 	var wait *masterWait
 	if o.follow {
 		wait = addWait(cmd, time.Minute)
@@ -97,6 +103,12 @@ func (o order) command(a *app) *cobra.Command {
 			return err
 		}
 		defer c.Close()
+		if o.departs {
+			d := setup.Dialogue{In: interactive(cmd.InOrStdin()), Out: a.stderr, Yes: yes || req.Force}
+			if err := confirmDeparture(cmd.Context(), c, req.To, d); err != nil {
+				return err
+			}
+		}
 		begin := a.now()
 		done, err := c.Do(cmd.Context(), req)
 		if err != nil {

@@ -57,6 +57,7 @@ func newTokenCreateCommand(a *app) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if replace != "" {
 			spec.Node, spec.Replace = replace, true
+			a.warnOfReplacement(cmd.Context(), replace)
 		}
 		if spec.Uses < 1 {
 			return fmt.Errorf("--uses %d: such a token would let no host in; leave --uses out for one host, or write how many: `relevo token create --uses 3`", spec.Uses)

@@ -1,0 +1,57 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// confirmDeparture warns and asks if applications depend on a host that is about to go; "" = the agent's host.
+func confirmDeparture(ctx context.Context, c *api.Client, node string, d setup.Dialogue) error {
+	apps, err := c.Apps(ctx)
+	if err != nil || len(apps.Apps) == 0 {
+		return nil // an agent without applications, or an error that the request itself reports better
+	}
+	if apps.Unknown != "" {
+		d.Say("Warning: applications on the host cannot be listed: %s", sanitize.Printable(apps.Unknown))
+	}
+	if node == "" {
+		s, err := c.Status(ctx)
+		if err != nil {
+			return err
+		}
+		node = s.Node
+	}
+	warnings := apps.WarnWithout(node)
+	if len(warnings) == 0 {
+		return nil
+	}
+	for _, warning := range warnings {
+		d.Say("Warning: %s", sanitize.Printable(warning))
+	}
+	yes, err := d.Insisted("Continue nevertheless")
+	if err != nil || yes {
+		return err
+	}
+	return errors.New("nothing was changed: follow the advice above, then run the command again")
+}
+
+// warnOfReplacement warns if a lost member, which a new host is to replace, may have the newest data. It does not
+// refuse: the same token lets the member itself join again.
+func (a *app) warnOfReplacement(ctx context.Context, node string) {
+	c, err := a.client()
+	if err != nil {
+		return
+	}
+	defer c.Close()
+	s, _ := c.Status(ctx) // the request for the token reports an unreachable agent
+	for _, p := range s.Problems {
+		if p.Case == api.CaseNeeded && p.Values.Node == node {
+			fmt.Fprintf(a.stderr, "Warning: no master serves, and %s may have the newest data. Follow `relevo status` before another host uses this token.\n", node)
+		}
+	}
+}

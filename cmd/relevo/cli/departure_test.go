@@ -1,0 +1,45 @@
+package cli
+
+import (
+	"context"
+	"os"
+	"strings"
+	"testing"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/apitest"
+)
+
+func TestDepartureWarnings(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("SKIPPED: only root may give orders")
+	}
+	status := okStatus()
+	status.Problems = []api.Problem{{Code: api.CodeBoardLost, Case: api.CaseNeeded, Values: api.Values{Node: "n6"}}}
+	apps := api.Answer(api.PathApps, func(context.Context) (api.Apps, error) {
+		return api.Apps{Apps: []api.App{
+			{Name: "gitea", State: api.AppRunning, Folder: "/data", Board: status.Node, CopyBoard: "n5"},
+			{Name: "wiki", State: api.AppWaiting, Folder: "/data", Board: "n6", CopyBoard: "n7"},
+			{Name: "photos", State: api.AppWaiting, Folder: "/data", Board: "n8"},
+		}}, nil
+	})
+	env := map[string]string{"RELEVO_SOCKET": apitest.Serve(t, api.Config{Source: &fake{status: status}, Questions: []api.Question{apps}})}
+	for _, tt := range []struct {
+		args, warning string
+		sent          bool
+	}{
+		{"leave", "relevo app move gitea", false},
+		{"leave --yes", "relevo app move gitea", true},
+		{"remove n5", "relevo app copy gitea --copy-on", false},
+		{"remove n6", "relevo lost n6", false},
+		{"remove n7", "only reachable copy of the application wiki", false},
+		{"remove n8 --force", "only data of the application photos", true},
+		{"remove n9", "", true},
+		{"token create --replace n6", "n6 may have the newest data", true},
+	} {
+		code, out, errs := relevo(t, env, strings.Fields(tt.args)...)
+		if (code == 0) != tt.sent || (out != "") != tt.sent || !strings.Contains(errs, tt.warning) {
+			t.Errorf("relevo %s: exit %d\n%s%s", tt.args, code, out, errs)
+		}
+	}
+}
