@@ -114,9 +114,15 @@ func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 	for _, m := range a.fact.Confirming() {
 		names = append(names, m.Node)
 	}
-	switch j.Lossless = a.hasAll(r) && a.fact.ServedTerm == a.fact.Term; {
+	// A confirmer leaves the set only when a response waits for it, so a forced one may be behind all the same.
+	v := a.verdict(now, r)
+	behind := v.Reason == ReasonLag || v.Reason == ReasonOutOfSync || v.Reported
+	j.Lossless = a.hasAll(r) && a.fact.ServedTerm == a.fact.Term && !behind
+	switch {
 	case j.Lossless:
 		j.Notes = append(j.Notes, LosslessNote(j.To))
+	case behind && a.hasAll(r):
+		j.Notes = append(j.Notes, "the last writes may be lost, since "+j.To+" is promoted by force")
 	case len(names) > 0 && !a.hasAll(r):
 		j.Notes = append(j.Notes, "the last writes may be lost, since "+strings.Join(names, " and ")+" confirmed them and cannot bring them")
 	default:
