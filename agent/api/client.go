@@ -72,13 +72,7 @@ func (c *Client) Ahead() time.Duration {
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // Status returns the state of the cluster.
-func (c *Client) Status(ctx context.Context) (Status, error) {
-	s, err := get[Status](ctx, c, "status")
-	if m := s.Master; m != nil {
-		m.APIFault = m.APIFault.OrLegacy(m.API)
-	}
-	return s, err
-}
+func (c *Client) Status(ctx context.Context) (Status, error) { return get[Status](ctx, c, "status") }
 
 // Members returns the members of the pool.
 func (c *Client) Members(ctx context.Context) (Members, error) {

@@ -221,7 +221,7 @@ func (in observations) quorumProblem(s api.Status) api.Problem {
 		code, v = api.CodeNoQuorum, boards(missing)
 		v.Other = in.heir(s)
 		what = "there is no quorum, so no standby can take over: " + of
-		do = "switch " + strings.Join(missing, " and ") + " on, or repair the network: then the cluster goes on by itself. Only if " + lost + " lost for good: `sudo relevo recover` on " + cmp.Or(v.Other, "a candidate that is left")
+		do = "switch " + strings.Join(missing, " and ") + " on, or repair the network: then the cluster goes on by itself. Only if " + lost + " lost for good: `sudo relevo recover` on " + cmp.Or(v.Other, "a candidate that is left") + ", two minutes after the loss was noticed"
 	}
 	return api.Problem{Severity: api.Critical, Code: code, Values: v, What: what, Why: in.left(s), Do: do}
 }

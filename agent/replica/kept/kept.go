@@ -106,9 +106,10 @@ func toRemove(list []Datastore, limit int64) (out []Datastore) {
 }
 
 // UpTo works like List, without the datastores of a term above the present one. Those are from an earlier cluster.
+// Term 0 means that the present one is not known.
 func UpTo(path string, term uint64) ([]Datastore, error) {
 	list, err := List(path)
-	return slices.DeleteFunc(list, func(d Datastore) bool { return d.Term > term }), err
+	return slices.DeleteFunc(list, func(d Datastore) bool { return term > 0 && d.Term > term }), err
 }
 
 // Prune removes the datastores beside path that are not kept. term is the present one.

@@ -37,7 +37,7 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, d setup.D
 	if err != nil || yes {
 		return err
 	}
-	return errors.New("nothing was changed: follow the advice above, then run the command again")
+	return errors.New("nothing was changed: move the applications as advised above, or add --yes")
 }
 
 // warnOfReplacement warns if a lost member, which a new host is to replace, may have the newest data. It does not

@@ -225,7 +225,7 @@ func masterDetails(p *page, m api.Master) []string {
 	case "ok":
 		works = "API works"
 	default:
-		works = "API " + m.APIFault.Describe(m.API)
+		works = "API " + m.APIFault.OrLegacy(m.API).Describe(m.API)
 	}
 	switch m.State {
 	case api.MasterUnknown:
