@@ -77,3 +77,28 @@ func TestBecomeCopy(t *testing.T) {
 		}
 	})
 }
+
+// TestWriteNotes: without the term of an earlier cluster, the data of a killed etcd jumps for a lower one, and loses
+// nothing.
+func TestWriteNotes(t *testing.T) {
+	each(t, func(t *testing.T, program string) {
+		dir := filepath.Join(t.TempDir(), "etcd")
+		s := etcdtest.Start(t, program, dir, "n1", nil)
+		for _, term := range []uint64{1001, 2} {
+			s.Put(fmt.Sprint("/registry/", term), "1", "")
+			want := fmt.Sprint(s.Objects())
+			s.Kill()
+			if err := WriteNotes(dir, revlog.Notes{}); err != nil {
+				t.Fatal(err)
+			}
+			jump, err := Bump(t.Context(), dir, term, 1000)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s = etcdtest.Start(t, program, dir, "n1", nil)
+			if got := fmt.Sprint(s.Objects()); got != want || s.Revision() < jump.To {
+				t.Errorf("term %d: revision %d after %+v, objects %s, want %s", term, s.Revision(), jump, got, want)
+			}
+		}
+	})
+}
