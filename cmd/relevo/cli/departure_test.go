@@ -8,6 +8,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/apitest"
+	"relevo.dev/relevo/agent/api/server"
 )
 
 func TestDepartureWarnings(t *testing.T) {
@@ -16,14 +17,14 @@ func TestDepartureWarnings(t *testing.T) {
 	}
 	status := okStatus()
 	status.Problems = []api.Problem{{Code: api.CodeBoardLost, Case: api.CaseNeeded, Values: api.Values{Node: "n6"}}}
-	apps := api.Answer(api.PathApps, func(context.Context) (api.Apps, error) {
+	apps := server.Answer(api.PathApps, func(context.Context) (api.Apps, error) {
 		return api.Apps{Apps: []api.App{
 			{Name: "gitea", State: api.AppRunning, Folder: "/data", Board: status.Node, CopyBoard: "n5"},
 			{Name: "wiki", State: api.AppWaiting, Folder: "/data", Board: "n6", CopyBoard: "n7"},
 			{Name: "photos", State: api.AppWaiting, Folder: "/data", Board: "n8"},
 		}}, nil
 	})
-	env := map[string]string{"RELEVO_SOCKET": apitest.Serve(t, api.Config{Source: &fake{status: status}, Questions: []api.Question{apps}})}
+	env := map[string]string{"RELEVO_SOCKET": apitest.Serve(t, server.Config{Source: &fake{status: status}, Questions: []server.Question{apps}})}
 	for _, tt := range []struct {
 		args, warning string
 		sent          bool
