@@ -9,57 +9,41 @@ import (
 	"slices"
 	"strings"
 
-	"gopkg.in/yaml.v3"
-
 	"relevo.dev/relevo/agent/util/plaintext"
+	"relevo.dev/relevo/agent/util/yamledit"
 )
 
 // Edit returns the text of a configuration with other values, and with its comments. Keys are paths, such as
 // candidate.vip.interface; a nil value removes one.
 func Edit(text []byte, name string, values map[string]any) ([]byte, error) {
-	var doc yaml.Node
-	if err := yaml.Unmarshal(plaintext.Decode(text), &doc); err != nil || len(doc.Content) != 1 {
-		return nil, errors.Join(fmt.Errorf("%s is no configuration", name), err)
-	}
-	for _, path := range slices.Sorted(maps.Keys(values)) {
-		if err := setKey(doc.Content[0], strings.Split(path, "."), values[path]); err != nil {
-			return nil, fmt.Errorf("%s: %s: %w", name, path, err)
+	text = Editable(text)
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		path := strings.Split(key, ".")
+		var err error
+		if values[key] == nil {
+			text, err = yamledit.Delete(text, path...)
+		} else {
+			text, err = yamledit.Set(text, values[key], path...)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	var out bytes.Buffer
-	enc := yaml.NewEncoder(&out)
-	enc.SetIndent(2)
-	if err := errors.Join(enc.Encode(&doc), enc.Close()); err != nil {
-		return nil, err
-	}
-	return out.Bytes(), nil
+	return text, nil
 }
 
-func setKey(section *yaml.Node, path []string, value any) error {
-	if section.Tag == "!!null" { // a key with nothing below it
-		*section = yaml.Node{Kind: yaml.MappingNode}
+// Editable prepares the text of a configuration for package yamledit. [Parse] also accepts other encodings and
+// no-break spaces, which are converted here. CRLF and the byte order mark of UTF-8 are kept.
+func Editable(text []byte) []byte {
+	const byteOrderMark = "\ufeff"
+	plain := plaintext.Decode(text)
+	if bytes.Contains(text, []byte("\r\n")) {
+		plain = bytes.ReplaceAll(plain, []byte("\n"), []byte("\r\n"))
 	}
-	if section.Kind != yaml.MappingNode {
-		return errors.New("it lies in no section")
+	if bytes.HasPrefix(text, []byte(byteOrderMark)) {
+		return append([]byte(byteOrderMark), plain...)
 	}
-	at := 0
-	for at < len(section.Content) && section.Content[at].Value != path[0] {
-		at += 2
-	}
-	if at == len(section.Content) {
-		if value == nil {
-			return nil
-		}
-		section.Content = append(section.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: path[0]}, &yaml.Node{Kind: yaml.MappingNode})
-	}
-	switch {
-	case len(path) > 1:
-		return setKey(section.Content[at+1], path[1:], value)
-	case value == nil:
-		section.Content = slices.Delete(section.Content, at, at+2)
-		return nil
-	}
-	return section.Content[at+1].Encode(value)
+	return plain
 }
 
 // SpellOut returns the text of a candidate's configuration with what live has taken from kubeadm's manifests: a new

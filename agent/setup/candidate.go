@@ -16,8 +16,8 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/controlplane/k3s"
-	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/yamledit"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -297,8 +297,11 @@ func (p *target) vip(found detect.Found) netip.Addr {
 func WithCandidate(text []byte, found detect.Found, vip netip.Prefix, synchronous bool, node string) ([]byte, *config.Config, error) {
 	found.Agent, found.Server = nil, nil // the name is set below, since the file may have the section `kubernetes:`
 	section, _ := found.CandidateYAML(vip, synchronous)
-	rest := strings.Replace(string(plaintext.Decode(text)), exampleCandidate, "", 1)
-	text = []byte(strings.TrimRight(rest, "\n") + "\n\n" + section)
+	text = bytes.Replace(config.Editable(text), []byte(exampleCandidate), nil, 1)
+	text, err := yamledit.Merge(text, section)
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", config.DefaultPath, err)
+	}
 	c, err := config.Parse(bytes.NewReader(text), config.DefaultPath)
 	if err != nil || cmp.Or(c.Kubernetes.Node, c.Node) == node {
 		return text, c, err

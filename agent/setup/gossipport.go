@@ -7,16 +7,14 @@ import (
 	"io"
 	"net"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
-
-	"gopkg.in/yaml.v3"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/yamledit"
 )
 
 // portOfMembers returns the gossip port of a cluster by the addresses that a member told, its own first. Every
@@ -74,38 +72,20 @@ func (p *target) adoptPort(out io.Writer) {
 
 // addGossipPort adds the key to a configuration file, and leaves the other lines as they are.
 func addGossipPort(path string, port int) error {
-	return durable.Edit(path, func(was []byte) ([]byte, error) { return textWithGossipPort(plaintext.Decode(was), port) })
+	return durable.Edit(path, func(was []byte) ([]byte, error) { return textWithGossipPort(was, port) })
 }
 
 func textWithGossipPort(text []byte, port int) ([]byte, error) {
-	var file struct{ Gossip yaml.Node }
-	var section struct{ Port *int }
-	if err := yaml.Unmarshal(text, &file); err != nil {
-		return nil, err
-	}
-	g := file.Gossip
-	if g.Kind == yaml.MappingNode && g.Decode(&section) == nil && section.Port != nil {
+	text = config.Editable(text)
+	if yamledit.Has(text, "gossip", "port") {
 		return nil, errors.New("it names a port of its own")
 	}
-	lines := strings.SplitAfter(strings.TrimSuffix(string(text), "\n")+"\n", "\n")
-	switch {
-	case g.IsZero():
-		lines = append(lines, fmt.Sprintf("\n# The cluster's port for gossip, tcp and udp.\ngossip:\n  port: %d\n", port))
-	case g.Kind == yaml.MappingNode && g.Style == yaml.FlowStyle:
-		lines[g.Line-1] = strings.Replace(lines[g.Line-1], "{", fmt.Sprintf("{port: %d, ", port), 1)
-	case g.Kind == yaml.MappingNode:
-		first := g.Content[0]
-		lines = slices.Insert(lines, first.Line-1, fmt.Sprintf("%*sport: %d\n", first.Column-1, "", port))
-	default: // a section without keys
-		lines = slices.Insert(lines, g.Line, fmt.Sprintf("  port: %d\n", port))
-	}
-	now := []byte(strings.Join(lines, ""))
-	c, err := config.Parse(bytes.NewReader(now), "the file with that port")
+	text, err := yamledit.Merge(text, fmt.Sprintf("# The cluster's port for gossip, tcp and udp.\ngossip:\n  port: %d\n", port))
 	if err != nil {
 		return nil, err
 	}
-	if c.Gossip.Port != port {
-		return nil, errors.New("its form is unusual")
+	if _, err := config.Parse(bytes.NewReader(text), "the file with that port"); err != nil {
+		return nil, err
 	}
-	return now, nil
+	return text, nil
 }

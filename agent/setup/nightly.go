@@ -3,13 +3,11 @@ package setup
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"slices"
-	"unicode/utf8"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/yamledit"
 )
 
 // OfferNightly offers to write a backup every night, with the folder, the recipients and the applications of conf.
@@ -63,28 +61,25 @@ func setBackupFolder(path string, conf config.Backup) error {
 	return durable.Edit(path, func(was []byte) ([]byte, error) { return textWithBackupFolder(was, path, conf) })
 }
 
-// textWithBackupFolder adds the section to a configuration. Only one that has it already is written anew as a whole.
-func textWithBackupFolder(was []byte, path string, conf config.Backup) (text []byte, err error) {
-	section := []byte("\n# Backups that this host writes: docs/backup.md.\n" + config.BackupSection(conf))
-	if bytes.Contains(was, []byte("\r\n")) {
-		section = bytes.ReplaceAll(section, []byte("\n"), []byte("\r\n"))
+// textWithBackupFolder sets the directory, the recipients and the applications of nightly backups in a configuration.
+func textWithBackupFolder(was []byte, path string, conf config.Backup) ([]byte, error) {
+	text, err := yamledit.Merge(config.Editable(was), "# Backups that this host writes: docs/backup.md.\n"+config.BackupSection(conf))
+	if err != nil {
+		return nil, err
 	}
-	check := func(text []byte) error {
-		c, err := config.Parse(bytes.NewReader(text), path)
-		if err == nil && c.Backup.Folder != conf.Folder {
-			err = errors.New("the new lines would have no effect")
-		}
-		return err
+	unset := map[string]any{}
+	if len(conf.Recipients) == 0 {
+		unset["backup.recipients"] = nil
 	}
-	text = slices.Concat(was, section)
-	if !utf8.Valid(was) || check(text) != nil {
-		values := map[string]any{"backup.folder": conf.Folder, "backup.recipients": append([]string{}, conf.Recipients...), "backup.applications": nil}
-		if conf.Applications {
-			values["backup.applications"] = true
-		}
-		if text, err = config.Edit(was, path, values); err == nil {
-			err = check(text)
-		}
+	if !conf.Applications {
+		unset["backup.applications"] = nil
 	}
-	return text, err
+	text, err = config.Edit(text, path, unset)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := config.Parse(bytes.NewReader(text), path); err != nil {
+		return nil, err
+	}
+	return text, nil
 }

@@ -13,8 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"gopkg.in/yaml.v3"
-
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/cluster"
@@ -22,7 +20,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/util/durable"
-	"relevo.dev/relevo/agent/util/plaintext"
+	"relevo.dev/relevo/agent/util/yamledit"
 )
 
 // A name belongs to a key and to a vote, and the certificate has it. So a host that is renamed
@@ -205,15 +203,12 @@ func readRenamed(p *target, was, name string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
-	text, err = renamed(plaintext.Decode(text), was, name, p.existing.Candidate != nil)
-	if err == nil {
-		var c *config.Config
-		if c, err = config.Parse(bytes.NewReader(text), p.Config); err == nil && (c.Node != name || c.Candidate != nil && c.Kubernetes.Node == "") {
-			err = errors.New("its form is unusual")
-		}
-	}
+	text, err = renamed(text, was, name, p.existing.Candidate != nil)
 	if err != nil {
-		return nil, fmt.Errorf("nothing was changed: relevo cannot write the new name into %s (%w): write `node: %s` there on a line of its own, and try again", p.Config, err, was)
+		return nil, fmt.Errorf("nothing was changed: relevo cannot write the new name into %s: %w; correct that line, and try again", p.Config, err)
+	}
+	if _, err := config.Parse(bytes.NewReader(text), p.Config); err != nil {
+		return nil, fmt.Errorf("nothing was changed, since the configuration would be invalid with the new name: %w", err)
 	}
 	return text, nil
 }
@@ -222,57 +217,12 @@ func readRenamed(p *target, was, name string) ([]byte, error) {
 // kubernetes.node if that is missing: its default is the name of the host, but the name in
 // Kubernetes does not change.
 func renamed(text []byte, was, name string, candidate bool) ([]byte, error) {
-	var doc yaml.Node
-	if err := yaml.Unmarshal(text, &doc); err != nil {
+	text, err := yamledit.Merge(config.Editable(text), "node: "+config.Scalar(name))
+	if err != nil {
 		return nil, err
 	}
-	if len(doc.Content) != 1 || doc.Content[0].Kind != yaml.MappingNode {
-		return nil, errors.New("it is not a list of settings")
+	if !candidate || yamledit.Has(text, "kubernetes", "node") {
+		return text, nil
 	}
-	root := doc.Content[0]
-	lines := strings.SplitAfter(string(text), "\n")
-	was, name = config.Scalar(was), config.Scalar(name)
-	var adds []string // new lines at the end
-	switch v := valueOf(root, "node"); {
-	case v == nil:
-		adds = append(adds, "node: "+name)
-	default:
-		l, col := v.Line-1, v.Column-1
-		raw := v.Value
-		if v.Style&(yaml.SingleQuotedStyle|yaml.DoubleQuotedStyle) != 0 {
-			raw = lines[l][col:col+1] + raw + lines[l][col:col+1]
-		}
-		rest, ok := strings.CutPrefix(lines[l][col:], raw)
-		if !ok {
-			return nil, fmt.Errorf("line %d has the name in an unusual form", v.Line)
-		}
-		lines[l] = lines[l][:col] + name + rest
-	}
-	if k := valueOf(root, "kubernetes"); candidate {
-		switch {
-		case k == nil:
-			adds = append(adds, "# The name of this host in Kubernetes, if it is another one.", "kubernetes:", "  node: "+was)
-		case k.Kind != yaml.MappingNode || len(k.Content) == 0 || k.Style&yaml.FlowStyle != 0:
-			return nil, fmt.Errorf("`kubernetes:` in line %d needs a line `node: %s`, the name of this host in Kubernetes", k.Line, was)
-		case valueOf(k, "node") == nil:
-			first := k.Content[0]
-			l := first.Line - 1
-			lines[l] = strings.Repeat(" ", first.Column-1) + "node: " + was + "\n" + lines[l]
-		}
-	}
-	out := strings.Join(lines, "")
-	if len(adds) > 0 {
-		out = strings.TrimRight(out, "\n") + "\n\n" + strings.Join(adds, "\n") + "\n"
-	}
-	return []byte(out), nil
-}
-
-// valueOf returns the value of a key in a mapping, nil if there is none.
-func valueOf(m *yaml.Node, key string) *yaml.Node {
-	for i := 0; m.Kind == yaml.MappingNode && i+1 < len(m.Content); i += 2 {
-		if m.Content[i].Value == key {
-			return m.Content[i+1]
-		}
-	}
-	return nil
+	return yamledit.Merge(text, "# The name of this host in Kubernetes, if it is another one.\nkubernetes:\n  node: "+config.Scalar(was))
 }

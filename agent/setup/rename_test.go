@@ -158,15 +158,16 @@ func TestRenamed(t *testing.T) {
 		want      string // or "!" and a part of the error
 	}{
 		{"cluster: home\nnode: n2 # this one\n", false, "cluster: home\nnode: kitchen # this one\n"},
-		{"{cluster: home, node: 'n2'}\n", false, "{cluster: home, node: kitchen}\n"},
-		{"cluster: home\nnode: \"n2\"", false, "cluster: home\nnode: kitchen"},
+		{"{cluster: home, node: 'n2'}\n", false, "{cluster: home, node: 'kitchen'}\n"},
+		{"cluster: home\nnode: \"n2\"", false, "cluster: home\nnode: \"kitchen\""},
 		{"cluster: home\n", false, "cluster: home\n\nnode: kitchen\n"}, // the name was the host name
 		{"node: n2\nkubernetes:\n    services: {}\n", true, "node: kitchen\nkubernetes:\n    node: n2\n    services: {}\n"},
 		{"node: n2\nkubernetes:\n  node: pi2\n", true, "node: kitchen\nkubernetes:\n  node: pi2\n"},
 		{"node: n2\n", true, "node: kitchen\n\n# The name of this host in Kubernetes, if it is another one.\nkubernetes:\n  node: n2\n"},
-		{"node: n2\nkubernetes: {}\n", true, "!`node: n2`"},
-		{"node: &x n2\n", false, "!in an unusual form"},
-		{"node: >\n  n2\n", false, "!in an unusual form"},
+		{"node: n2\nkubernetes: {}\n", true, "node: kitchen\nkubernetes: {node: n2}\n"},
+		{"node: &x n2\n", false, "node: &x kitchen\n"},
+		{"node: &x n2\ncluster: *x\n", false, "!its form is unusual"},
+		{"node: >\n  n2\n", false, "node: kitchen\n"},
 		{"- a\n", false, "!not a list of settings"},
 		{"node: [", false, "!yaml"},
 	} {

@@ -1,7 +1,6 @@
 package k3s
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"maps"
@@ -12,7 +11,10 @@ import (
 	"strconv"
 	"strings"
 
+	"gopkg.in/yaml.v3"
+
 	"relevo.dev/relevo/agent/controlplane/flags"
+	"relevo.dev/relevo/agent/util/yamledit"
 )
 
 // Critical lists the settings that must be the same on all servers: those for which k3s itself refuses a second
@@ -160,17 +162,36 @@ func (s *Settings) Readdress(root string, own netip.Prefix, has func(netip.Addr)
 			if err != nil || !inFile || !own.Contains(was) || has(was) {
 				continue
 			}
-			if path, err = filepath.EvalSymlinks(hostPath(root, file)); err == nil {
-				text, err = readSmallFile(path)
-			}
-			lines := bytes.SplitAfter(text, []byte("\n"))
-			line, _ := strconv.Atoi(at)
-			if err != nil || line < 1 || line > len(lines) {
-				return "", nil, err
-			}
-			lines[line-1] = bytes.Replace(lines[line-1], []byte(was.String()), []byte(own.Addr().String()), 1)
-			return path, bytes.Join(lines, nil), nil
+			return replaceAddress(hostPath(root, file), at, v.text, was, own.Addr())
 		}
 	}
 	return "", nil, nil
+}
+
+// replaceAddress returns the real path of a file, and its text with another address in one value of a line.
+func replaceAddress(file, line, value string, old, current netip.Addr) (path string, text []byte, err error) {
+	path, err = filepath.EvalSymlinks(file)
+	if err != nil {
+		return "", nil, err
+	}
+	text, err = readSmallFile(path)
+	if err != nil {
+		return "", nil, err
+	}
+	text, err = yamledit.Rewrite(text, func(n *yaml.Node) string {
+		if strconv.Itoa(n.Line) != line || scalarText(n) != value {
+			return n.Value
+		}
+		addresses := strings.Split(n.Value, ",")
+		for i, address := range addresses {
+			if strings.TrimSpace(address) == old.String() {
+				addresses[i] = strings.Replace(address, old.String(), current.String(), 1)
+			}
+		}
+		return strings.Join(addresses, ",")
+	})
+	if err != nil {
+		return "", nil, fmt.Errorf("change node-ip to %s in %s: %w", current, path, err)
+	}
+	return path, text, nil
 }

@@ -2,17 +2,18 @@ package kubeadm
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
+	"gopkg.in/yaml.v3"
+
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/yamledit"
 )
 
 // kubeconfigs lists the files with which the control plane and administrators reach the API.
@@ -110,37 +111,31 @@ func rename(text []byte, component string, from, own Board) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// From the end, so that a change moves no place that is still to come.
-	order := func(a, b place) int {
-		return cmp.Or(cmp.Compare(b.node.Line, a.node.Line), cmp.Compare(b.node.Column, a.node.Column))
+	if from == own {
+		return text, nil
 	}
-	slices.SortFunc(p.own, order)
-	lines := strings.SplitAfter(string(text), "\n")
-	for _, at := range slices.CompactFunc(p.own, func(a, b place) bool { return order(a, b) == 0 }) {
-		was := at.node.Value
-		now := Readdress(was, from.Address, own.Address)
-		switch at.flag {
-		case "name":
-			if before, is := strings.CutSuffix(now, from.Name); is {
-				now = before + own.Name
+	return yamledit.Rewrite(text, func(value *yaml.Node) string {
+		for _, at := range p.own {
+			if at.node.Line == value.Line && at.node.Column == value.Column {
+				return localValue(at.flag, value.Value, from, own)
 			}
-		case "initial-cluster":
-			now = replaceWord(now, from.Name+"=", own.Name+"=", "abcdefghijklmnopqrstuvwxyz0123456789.-", "")
 		}
-		if now = strings.ReplaceAll(now, "//"+from.Name+":", "//"+own.Name+":"); now == was {
-			continue
+		return value.Value
+	})
+}
+
+// localValue replaces one host's address and name by another's in the value of a flag.
+func localValue(flag, value string, from, own Board) string {
+	value = Readdress(value, from.Address, own.Address)
+	switch flag {
+	case "name":
+		if prefix, found := strings.CutSuffix(value, from.Name); found {
+			value = prefix + own.Name
 		}
-		var line []rune
-		if at.node.Line <= len(lines) {
-			line = []rune(lines[at.node.Line-1])
-		}
-		column := min(at.node.Column-1, len(line))
-		if !strings.Contains(string(line[column:]), was) {
-			return nil, fmt.Errorf("line %d names the host in a way that relevo cannot change: write the value on one line, without escapes, and save the file as UTF-8", at.node.Line)
-		}
-		lines[at.node.Line-1] = string(line[:column]) + strings.Replace(string(line[column:]), was, now, 1)
+	case "initial-cluster":
+		value = replaceWord(value, from.Name+"=", own.Name+"=", "abcdefghijklmnopqrstuvwxyz0123456789.-", "")
 	}
-	return []byte(strings.Join(lines, "")), nil
+	return strings.ReplaceAll(value, "//"+from.Name+":", "//"+own.Name+":")
 }
 
 // Readdress replaces one board's address by another's.
