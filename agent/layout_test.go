@@ -26,7 +26,7 @@ const module = "relevo.dev/relevo/"
 // layers orders the folders, the lowest first. One imports and calls only those before it, and those of its own
 // name. A folder that is not listed belongs to the one above it in the tree.
 var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/legacy agent/api
-	agent/controlplane/flags agent/controlplane/kubeadm
+	agent/kube/kubeconfig agent/controlplane/flags agent/controlplane/kubeadm
 	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
 	agent/failover/fence agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect
 	agent/membership agent/services agent/services/domains agent/backup agent/jobs agent/apps agent/deploy agent/update agent/status agent/setup agent/deploy/steps agent/update/steps agent/ops agent/web agent cmd`)
@@ -78,6 +78,19 @@ func sources(t *testing.T, set *token.FileSet) (out []source, imp types.Importer
 		}
 	}
 	return out, importer.ForCompiler(set, "gc", func(pkg string) (io.ReadCloser, error) { return os.Open(exports[pkg]) })
+}
+
+// TestSmallKubernetesClient keeps apimachinery's runtime out of the binary; see docs/dev/architecture.md, Size. Its
+// functions, such as those of api/errors, would not recognise the errors of package kube either.
+func TestSmallKubernetesClient(t *testing.T) {
+	const format = `{{range .Deps}}{{if eq . "k8s.io/apimachinery/pkg/runtime"}}{{$.ImportPath}}{{end}}{{end}}`
+	users, err := exec.Command("go", "list", "-deps", "-f", format, "../cmd/relevo").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(users) > 0 {
+		t.Errorf("use kube.IsNotFound, kube.ObjectMeta, kube.Quantity and the like: these packages link apimachinery's runtime:\n%s", users)
+	}
 }
 
 // TestLayout holds that imports and calls point down; see docs/dev/architecture.md.

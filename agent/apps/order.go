@@ -16,8 +16,6 @@ import (
 	"sync"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/apps/folder"
@@ -62,7 +60,7 @@ func (t *term) order(ctx context.Context, r request) (p api.AppPlan, err error) 
 	t.ordering.Lock()
 	defer t.ordering.Unlock()
 	for range 4 {
-		if p, err = t.orderOnce(ctx, r); !apierrors.IsConflict(err) {
+		if p, err = t.orderOnce(ctx, r); !kube.IsConflict(err) {
 			break
 		}
 	}

@@ -10,8 +10,6 @@ import (
 	"strconv"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/apps/folder"
@@ -312,7 +310,7 @@ func (t *task) forget(ctx context.Context) error {
 	}
 	err := t.label(ctx, "")
 	for _, path := range []string{"/api/v1/persistentvolumes/" + folder.Volume(t.Name), in(t.Name, ""), in(t.Name, "/configmaps/"+recordName)} {
-		if err == nil || apierrors.IsConflict(err) { // a namespace that is being deleted
+		if err == nil || kube.IsConflict(err) { // a namespace that is being deleted
 			err = t.api.Delete(ctx, path)
 		}
 	}

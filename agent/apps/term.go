@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/plan"
 	"relevo.dev/relevo/agent/cluster/gossip"
@@ -102,7 +100,7 @@ func (t *term) open() (err error) {
 	for _, s := range all {
 		t.tend(s.Name)
 	}
-	if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
+	if kube.IsForbidden(err) || kube.IsUnauthorized(err) {
 		return nil
 	}
 	return err

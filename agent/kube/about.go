@@ -14,7 +14,7 @@ func (c *Client) Version(ctx context.Context) (string, error) {
 	var v struct {
 		GitVersion string `json:"gitVersion"`
 	}
-	if err := Ask(ctx, c.Core.Get().AbsPath("/version"), &v); err != nil {
+	if err := c.Read(ctx, "/version", &v); err != nil {
 		return "", fmt.Errorf("ask the API for its version: %w", err)
 	}
 	return v.GitVersion[:min(len(v.GitVersion), 64)], nil
@@ -28,7 +28,7 @@ func (c *Client) Advertised(ctx context.Context) ([]netip.Addr, error) {
 			Addresses []string `json:"addresses"`
 		} `json:"endpoints"`
 	}
-	if err := Ask(ctx, c.Discovery.Get().Namespace("default").Resource("endpointslices").Name("kubernetes"), &s); err != nil {
+	if err := c.Read(ctx, DiscoveryV1+"/namespaces/default/endpointslices/kubernetes", &s); err != nil {
 		return nil, fmt.Errorf("ask the API which address it advertises: %w", err)
 	}
 	var out []netip.Addr

@@ -8,10 +8,9 @@ import (
 	"strings"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/watch"
-	"k8s.io/client-go/rest"
+	"io"
+	"net/http"
+	"net/url"
 
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -20,6 +19,8 @@ import (
 const (
 	canaryNamespace = "kube-system"
 	canaryName      = "relevo-canary"
+	canaryList      = "/api/v1/namespaces/" + canaryNamespace + "/configmaps"
+	canaryPath      = canaryList + "/" + canaryName
 	canaryOnly      = "metadata.name=" + canaryName // as a field selector
 
 	// writtenKey is the key of the newest mark in its data.
@@ -48,7 +49,7 @@ func (c *Client) Canary(ctx context.Context, node string, term uint64) (Canary, 
 	var out Canary
 	mark := fmt.Sprintf("%s term %d at %s", node, term, time.Now().UTC().Format(time.RFC3339Nano))
 	was, err := c.getCanary(ctx)
-	if err != nil && !apierrors.IsNotFound(err) {
+	if err != nil && !IsNotFound(err) {
 		return out, fmt.Errorf("canary: read before writing: %w", err)
 	}
 	if f := strings.Fields(was.Data[writtenKey]); len(f) > 2 {
@@ -68,15 +69,7 @@ func (c *Client) Canary(ctx context.Context, node string, term uint64) (Canary, 
 	if read.Data[writtenKey] != mark {
 		return out, fmt.Errorf("canary: read back %q, wrote %q: the API does not serve what it stored", read.Data[writtenKey], mark)
 	}
-	// Revision 0 asks the cache, which learns of the write as every watching client does.
-	ctx, cancel := context.WithTimeout(ctx, watchLimit)
-	defer cancel()
-	w, err := c.canaries(c.Core.Get()).Param("watch", "true").Param("fieldSelector", canaryOnly).Param("resourceVersion", "0").Watch(ctx)
-	if err == nil {
-		defer w.Stop()
-		err = waitForMark(ctx, w, mark)
-	}
-	if err != nil {
+	if err := c.waitForMark(ctx, mark); err != nil {
 		return out, inconclusive{fmt.Errorf("canary: written and read, but not seen in a watch yet: %v", err)}
 	}
 	return out, nil
@@ -85,7 +78,7 @@ func (c *Client) Canary(ctx context.Context, node string, term uint64) (Canary, 
 // TryCanary finds out whether the credentials allow the canary, and stores nothing.
 func (c *Client) TryCanary(ctx context.Context) error {
 	was, err := c.getCanary(ctx)
-	if err == nil || apierrors.IsNotFound(err) {
+	if err == nil || IsNotFound(err) {
 		_, err = c.putCanary(ctx, was.ResourceVersion, was.Data, true)
 	}
 	if err != nil {
@@ -94,55 +87,57 @@ func (c *Client) TryCanary(ctx context.Context) error {
 	return nil
 }
 
-// waitForMark waits until the watch brings the mark.
-func waitForMark(ctx context.Context, w watch.Interface, mark string) error {
+// waitForMark watches the canary until it has the mark.
+func (c *Client) waitForMark(ctx context.Context, mark string) error {
+	ctx, cancel := context.WithTimeout(ctx, watchLimit)
+	defer cancel()
+	// Revision 0 asks the cache, which learns of the write as every watching client does.
+	events, err := c.watch(ctx, canaryList, url.Values{"fieldSelector": {canaryOnly}, "resourceVersion": {"0"}})
+	if err != nil {
+		return err
+	}
+	defer events.Close()
 	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case ev, ok := <-w.ResultChan():
-			switch {
-			case !ok:
-				return errors.New("the watch ended before it saw what was written")
-			case ev.Type == watch.Error:
-				return fmt.Errorf("the watch failed: %w", apierrors.FromObject(ev.Object))
-			}
-			if m, ok := ev.Object.(*apiConfigMap); ok && m.Data[writtenKey] == mark {
-				return nil
-			}
+		var seen APIConfigMap
+		_, err := events.next(&seen)
+		switch {
+		case errors.Is(err, io.EOF):
+			return errors.New("the watch ended before it saw what was written")
+		case err != nil:
+			return fmt.Errorf("the watch failed: %w", err)
+		case seen.Data[writtenKey] == mark:
+			return nil
 		}
 	}
 }
 
-func (c *Client) canaries(r *rest.Request) *rest.Request {
-	return r.Namespace(canaryNamespace).Resource("configmaps")
-}
-
-func (c *Client) getCanary(ctx context.Context) (*apiConfigMap, error) {
-	out := &apiConfigMap{}
-	err := c.canaries(c.Core.Get()).Name(canaryName).Do(ctx).Into(out)
+func (c *Client) getCanary(ctx context.Context) (*APIConfigMap, error) {
+	out := &APIConfigMap{}
+	err := c.Do(ctx, Request{Path: canaryPath}, out)
 	return out, err
 }
 
 // putCanary replaces the canary of a version, or creates it if that is "". A bare API server
 // makes its namespace a moment after it is ready, so creation waits for that.
-func (c *Client) putCanary(ctx context.Context, version string, data map[string]string, dryRun bool) (*apiConfigMap, error) {
-	obj := &apiConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Name: canaryName, Namespace: canaryNamespace, ResourceVersion: version,
+func (c *Client) putCanary(ctx context.Context, version string, data map[string]string, dryRun bool) (*APIConfigMap, error) {
+	obj := &APIConfigMap{
+		APIVersion: "v1",
+		Kind:       "ConfigMap",
+		ObjectMeta: ObjectMeta{Name: canaryName, Namespace: canaryNamespace, ResourceVersion: version,
 			Labels: map[string]string{"app.kubernetes.io/managed-by": "relevo"}},
 		Data: data,
 	}
+	req := Request{Method: http.MethodPost, Path: canaryList, Body: obj}
+	if version != "" {
+		req = Request{Method: http.MethodPut, Path: canaryPath, Body: obj}
+	}
+	if dryRun {
+		req.Path += "?dryRun=All"
+	}
 	for {
-		req := c.Core.Post()
-		if version != "" {
-			req = c.Core.Put().Name(canaryName)
-		}
-		if dryRun {
-			req.Param("dryRun", "All")
-		}
-		out := &apiConfigMap{}
-		err := c.canaries(req).Body(obj).Do(ctx).Into(out)
-		if !apierrors.IsNotFound(err) || version != "" || !wait.For(ctx, 200*time.Millisecond) {
+		out := &APIConfigMap{}
+		err := c.Do(ctx, req, out)
+		if !IsNotFound(err) || version != "" || !wait.For(ctx, 200*time.Millisecond) {
 			return out, err
 		}
 	}
@@ -166,7 +161,7 @@ func (c *Client) canaryData(was map[string]string, host, mark string) map[string
 // ReadCanary returns the mark of the newest canary, "" if no promotion wrote one yet.
 func (c *Client) ReadCanary(ctx context.Context) (string, error) {
 	m, err := c.getCanary(ctx)
-	if apierrors.IsNotFound(err) {
+	if IsNotFound(err) {
 		return "", nil
 	}
 	if err != nil {

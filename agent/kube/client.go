@@ -9,7 +9,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,13 +18,14 @@ import (
 	"time"
 
 	"github.com/go-logr/logr"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
-	"k8s.io/client-go/rest"
 	"k8s.io/client-go/transport"
 	"k8s.io/client-go/util/flowcontrol"
 	"k8s.io/klog/v2"
 
+	"net/url"
+
+	"relevo.dev/relevo/agent/kube/kubeconfig"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -39,14 +39,16 @@ type Config struct {
 	ClientKeyFile  string
 	// Node is Kubernetes' name of this host, which the canary notes; "" = not known.
 	Node string
+	// NoProxy ignores a proxy in the environment.
+	NoProxy bool
 }
 
 // Client speaks with one API server.
 type Client struct {
-	Core      *rest.RESTClient // of core/v1
-	Discovery *rest.RESTClient // of discovery.k8s.io/v1
-	HTTP      *http.Client
-	cfg       Config
+	HTTP    *http.Client
+	base    *url.URL
+	limiter flowcontrol.RateLimiter
+	cfg     Config
 }
 
 const (
@@ -77,68 +79,76 @@ func New(cfg Config) (*Client, error) {
 }
 
 func newClient(cfg Config) (*Client, error) {
-	rc := rest.Config{
-		Host: cfg.URL, UserAgent: "relevo",
-		// client-go shares one transport among all clients of the same files, with the CA that
-		// the first of them read. A dial function of its own gives each client its own.
-		Dial:    Dial,
-		APIPath: "/api", ContentConfig: rest.ContentConfig{GroupVersion: &coreV1, NegotiatedSerializer: codecs()},
-		RateLimiter: flowcontrol.NewTokenBucketRateLimiter(50, 100), // a second, at once
-		// With HTTP/1.1 a request that times out closes its connection. With HTTP/2 the next
-		// requests would wait for the same dead host.
-		TLSClientConfig: rest.TLSClientConfig{ServerName: cfg.ServerName, CAFile: cfg.CAFile, CertFile: cfg.ClientCertFile, KeyFile: cfg.ClientKeyFile, NextProtos: []string{"http/1.1"}},
-	}
-	if cfg.TokenFile != "" {
-		// BearerTokenFile of rest.Config would go on with a refused token for up to a minute.
-		token := transport.NewCachedFileTokenSource(cfg.TokenFile)
-		if _, err := token.Token(); err != nil {
-			return nil, err
-		}
-		rc.Wrap(transport.ResettableTokenSourceWrapTransport(token))
-	}
-	tc, err := rc.TransportConfig()
+	base, err := url.Parse(cfg.URL)
 	if err != nil {
 		return nil, err
 	}
-	if strings.HasSuffix(cfg.ClientCertFile, ".conf") {
-		if _, err := KubeconfigCertificate(cfg.ClientCertFile); err != nil {
-			return nil, err
-		}
-		tc.TLS.CertFile, tc.TLS.KeyFile = "", ""
-		tc.TLS.GetCertHolder = &transport.GetCertHolder{GetCert: func() (*tls.Certificate, error) { return KubeconfigCertificate(cfg.ClientCertFile) }}
+	tc, err := transportConfig(cfg)
+	if err != nil {
+		return nil, err
 	}
 	rt, err := transport.New(tc)
 	if err != nil {
 		return nil, err
 	}
-	h := &http.Client{Transport: rt}
-	core, err := rest.RESTClientForConfigAndClient(&rc, h)
-	if err != nil {
+	return &Client{
+		HTTP:    &http.Client{Transport: rt},
+		base:    base,
+		limiter: flowcontrol.NewTokenBucketRateLimiter(50, 100), // a second, at once
+		cfg:     cfg,
+	}, nil
+}
+
+func transportConfig(cfg Config) (*transport.Config, error) {
+	tc := &transport.Config{
+		UserAgent: "relevo",
+		// client-go shares one transport among all clients of the same files, with the CA that
+		// the first of them read. A dial function of its own gives each client its own.
+		DialHolder: &transport.DialHolder{Dial: Dial},
+		// With HTTP/1.1 a request that times out closes its connection. With HTTP/2 the next
+		// requests would wait for the same dead host.
+		TLS: transport.TLSConfig{ServerName: cfg.ServerName, CAFile: cfg.CAFile, NextProtos: []string{"http/1.1"}},
+	}
+	if cfg.NoProxy {
+		tc.Proxy = http.ProxyURL(nil)
+	}
+	if cfg.TokenFile != "" {
+		// BearerTokenFile would continue with a refused token for up to a minute.
+		token := transport.NewCachedFileTokenSource(cfg.TokenFile)
+		if _, err := token.Token(); err != nil {
+			return nil, err
+		}
+		tc.Wrap(transport.ResettableTokenSourceWrapTransport(token))
+	}
+	if !kubeconfig.HoldsKeyPair(cfg.ClientCertFile) {
+		tc.TLS.CertFile = cfg.ClientCertFile
+		tc.TLS.KeyFile = cfg.ClientKeyFile
+		return tc, nil
+	}
+	// The certificate is read for each connection, since kubeadm renews it.
+	load := func() (*tls.Certificate, error) { return kubeconfigCertificate(cfg.ClientCertFile) }
+	if _, err := load(); err != nil {
 		return nil, err
 	}
-	rc.APIPath, rc.GroupVersion = "/apis", &discoveryV1
-	discovery, err := rest.RESTClientForConfigAndClient(&rc, h)
+	tc.TLS.GetCertHolder = &transport.GetCertHolder{GetCert: load}
+	return tc, nil
+}
+
+func kubeconfigCertificate(path string) (*tls.Certificate, error) {
+	cert, key, err := kubeconfig.KeyPair(path, kubeconfig.ReadFile)
 	if err != nil {
-		return nil, err
+		return nil, inconclusive{err}
 	}
-	return &Client{Core: core, Discovery: discovery, HTTP: h, cfg: cfg}, nil
+	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil {
+		return nil, inconclusive{fmt.Errorf("read the certificate in %s: %w", path, err)}
+	}
+	return &pair, nil
 }
 
 // Close closes the idle connections. client-go's transport hides them from
 // [http.Client.CloseIdleConnections].
 func (c *Client) Close() { utilnet.CloseIdleConnectionsFor(c.HTTP.Transport) }
-
-// Ask sends a request and decodes the JSON of the answer into a value.
-func Ask(ctx context.Context, r *rest.Request, into any) error {
-	raw, err := r.Timeout(Timeout).DoRaw(ctx)
-	if err != nil {
-		return err
-	}
-	if err := json.Unmarshal(raw, into); err != nil {
-		return fmt.Errorf("the API's answer: %w", err)
-	}
-	return nil
-}
 
 // Check is one line of /readyz?verbose.
 type Check struct {
@@ -238,9 +248,8 @@ func (e inconclusive) Unwrap() error { return e.error }
 // it does not accept the credentials, a rule of the cluster refuses the request, or its certificate does not fit
 // this host's settings or clock.
 func Inconclusive(err error) bool {
-	var status apierrors.APIStatus
-	if errors.As(err, &status) {
-		s := status.Status()
+	var s *StatusError
+	if errors.As(err, &s) {
 		return s.Code < 500 && s.Code != http.StatusConflict && s.Code != http.StatusTooManyRequests || strings.Contains(s.Message, "webhook")
 	}
 	var op *net.OpError

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"k8s.io/apimachinery/pkg/types"
+	"net/http"
 )
 
 const dnsScale = "/apis/apps/v1/namespaces/kube-system/deployments/coredns/scale"
@@ -30,7 +30,7 @@ func (c *Client) DNSReplicas(ctx context.Context) (int, error) {
 
 // ScaleDNS sets that number.
 func (c *Client) ScaleDNS(ctx context.Context, replicas int) error {
-	_, err := c.Core.Patch(types.MergePatchType).AbsPath(dnsScale).Body(fmt.Appendf(nil, `{"spec":{"replicas":%d}}`, replicas)).Timeout(Timeout).DoRaw(ctx)
+	err := c.Write(ctx, http.MethodPatch, dnsScale, map[string]any{"spec": map[string]int{"replicas": replicas}})
 	if err != nil {
 		return fmt.Errorf("scale the Deployment coredns: %w", err)
 	}

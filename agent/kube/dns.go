@@ -23,8 +23,8 @@ func (c *Client) DNSPods(ctx context.Context) (pods []DNSPod, exists bool, err e
 			}
 		}
 	}
-	r := c.Discovery.Get().Namespace("kube-system").Resource("endpointslices").Param("labelSelector", "kubernetes.io/service-name=kube-dns").Param("limit", "10")
-	if err := Ask(ctx, r, &list); err != nil {
+	const path = DiscoveryV1 + "/namespaces/kube-system/endpointslices?labelSelector=kubernetes.io/service-name=kube-dns&limit=10"
+	if err := c.Read(ctx, path, &list); err != nil {
 		return nil, false, fmt.Errorf("list the endpoints of the Service kube-dns: %w", err)
 	}
 	seen := map[DNSPod]bool{} // with IPv4 and IPv6 a pod is in two slices

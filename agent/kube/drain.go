@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-
 	"relevo.dev/relevo/agent/api"
 )
 
@@ -66,7 +64,7 @@ func (c *Client) evict(ctx context.Context, node string) (left []string, err err
 		}
 		if m.DeletionTimestamp == "" {
 			eviction := map[string]any{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": map[string]string{"name": m.Name, "namespace": m.Namespace}}
-			if err := c.Create(ctx, "/api/v1/namespaces/"+m.Namespace+"/pods/"+m.Name+"/eviction", eviction, nil); err != nil && !apierrors.IsNotFound(err) {
+			if err := c.Create(ctx, "/api/v1/namespaces/"+m.Namespace+"/pods/"+m.Name+"/eviction", eviction, nil); err != nil && !IsNotFound(err) {
 				why = strings.TrimSuffix(err.Error(), ".")
 			}
 		}

@@ -6,7 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"k8s.io/apimachinery/pkg/types"
+	"encoding/json"
+	"net/http"
 )
 
 // Lease holds what relevo reads of a coordination.k8s.io Lease.
@@ -38,19 +39,15 @@ const maxLeases = "200"
 func (c *Client) Leases(ctx context.Context) ([]Lease, error) {
 	var list struct {
 		Items []struct {
-			Metadata struct {
-				Name            string            `json:"name"`
-				ResourceVersion string            `json:"resourceVersion"`
-				Labels          map[string]string `json:"labels"`
-			} `json:"metadata"`
-			Spec struct {
+			Metadata ObjectMeta `json:"metadata"`
+			Spec     struct {
 				Holder  string    `json:"holderIdentity"`
 				Renewed time.Time `json:"renewTime"`
 				Seconds int       `json:"leaseDurationSeconds"`
 			} `json:"spec"`
 		} `json:"items"`
 	}
-	if err := Ask(ctx, c.Core.Get().AbsPath(leasesPath).Param("limit", maxLeases), &list); err != nil {
+	if err := c.Read(ctx, leasesPath+"?limit="+maxLeases, &list); err != nil {
 		return nil, fmt.Errorf("list the leases of kube-system: %w", err)
 	}
 	var out []Lease
@@ -67,7 +64,7 @@ func (c *Client) Leases(ctx context.Context) ([]Lease, error) {
 // API refuses that with a conflict, and ClearLease returns it as an error.
 func (c *Client) ClearLease(ctx context.Context, l Lease) error {
 	patch := fmt.Sprintf(`{"metadata":{"resourceVersion":%q},"spec":{"holderIdentity":null,"leaseDurationSeconds":1}}`, l.version)
-	err := c.Core.Patch(types.MergePatchType).AbsPath(leasesPath, l.Name).Timeout(Timeout).Body([]byte(patch)).Do(ctx).Error()
+	err := c.Write(ctx, http.MethodPatch, leasesPath+"/"+l.Name, json.RawMessage(patch))
 	if err != nil {
 		return fmt.Errorf("clear the lease %s of %s: %w", l.Name, l.Holder, err)
 	}

@@ -6,8 +6,6 @@ import (
 	"strings"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -21,12 +19,12 @@ const conditionPrefix = "Relevo"
 
 // NodeCondition is a condition as a Node has it.
 type NodeCondition struct {
-	Type          string      `json:"type"`
-	Status        string      `json:"status"` // True, False, Unknown
-	LastHeartbeat metav1.Time `json:"lastHeartbeatTime"`
-	LastChange    metav1.Time `json:"lastTransitionTime"`
-	Reason        string      `json:"reason,omitempty"`
-	Message       string      `json:"message,omitempty"`
+	Type          string    `json:"type"`
+	Status        string    `json:"status"` // True, False, Unknown
+	LastHeartbeat time.Time `json:"lastHeartbeatTime,omitzero"`
+	LastChange    time.Time `json:"lastTransitionTime,omitzero"`
+	Reason        string    `json:"reason,omitempty"`
+	Message       string    `json:"message,omitempty"`
 }
 
 // Condition is a condition of this host, its type without the prefix.
@@ -65,7 +63,7 @@ func (l *ledger) learn(has []NodeCondition) {
 	for _, c := range has {
 		if strings.HasPrefix(c.Type, conditionPrefix) {
 			l.written[c.Type] = c
-			if b := c.LastHeartbeat.Time; l.beat.IsZero() || b.Before(l.beat) {
+			if b := c.LastHeartbeat; l.beat.IsZero() || b.Before(l.beat) {
 				l.beat = b
 			}
 		}
@@ -86,13 +84,14 @@ func (l *ledger) next(want []Condition, now time.Time) (set []NodeCondition, gon
 		}
 		wanted[t] = true
 		if c.Status == "Unknown" && was.Status != "Unknown" && now.Sub(c.Since) < unknownFor {
-			if was.LastHeartbeat = (metav1.Time{Time: now.UTC().Truncate(time.Second)}); all {
+			if all {
+				was.LastHeartbeat = now.UTC().Truncate(time.Second)
 				set = append(set, was)
 			}
 			continue
 		}
-		n := NodeCondition{Type: t, Status: c.Status, Reason: cmp.Or(reason(c.Reason), c.Type), Message: sanitize.Cut(c.Message, 1024), LastHeartbeat: metav1.Time{Time: now.UTC().Truncate(time.Second)}}
-		n.LastChange = metav1.Time{Time: c.Since.UTC().Truncate(time.Second)}
+		n := NodeCondition{Type: t, Status: c.Status, Reason: cmp.Or(reason(c.Reason), c.Type), Message: sanitize.Cut(c.Message, 1024), LastHeartbeat: now.UTC().Truncate(time.Second)}
+		n.LastChange = c.Since.UTC().Truncate(time.Second)
 		if had && was.Status == n.Status {
 			n.LastChange = was.LastChange
 		}

@@ -2,13 +2,10 @@ package kube
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
+	"net/http"
 
 	"relevo.dev/relevo/agent/util/sanitize"
 )
@@ -30,7 +27,7 @@ func (w *NodeWriter) Write(ctx context.Context, want []Condition, now time.Time)
 	defer cancel()
 	if w.written == nil {
 		var n APINode
-		if err := w.c.Core.Get().Resource("nodes").Name(w.node).Timeout(Timeout).Do(ctx).Into(&n); err != nil {
+		if err := w.c.Read(ctx, nodesPath+"/"+w.node, &n); err != nil {
 			return w.explain("read", err)
 		}
 		w.learn(n.Status.Conditions)
@@ -60,11 +57,13 @@ func (w *NodeWriter) patch(ctx context.Context, set []NodeCondition, gone []stri
 	for _, t := range gone {
 		list = append(list, map[string]string{"type": t, "$patch": "delete"})
 	}
-	body, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": list}})
-	if err != nil {
-		return err
-	}
-	return w.c.Core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(w.node).SubResource("status").Timeout(Timeout).Body(body).Do(ctx).Error()
+	return w.c.Do(ctx, Request{
+		Method:      http.MethodPatch,
+		Path:        nodesPath + "/" + w.node + "/status",
+		Body:        map[string]any{"status": map[string]any{"conditions": list}},
+		ContentType: strategicPatch,
+		Timeout:     Timeout,
+	}, nil)
 }
 
 // create creates an event. Its uid is the Node's name, as in the kubelet's events, so that
@@ -74,29 +73,24 @@ func (w *NodeWriter) create(ctx context.Context, e event, now time.Time) error {
 	if e.Warning {
 		kind = "Warning"
 	}
-	at := metav1.Time{Time: now.UTC().Truncate(time.Second)}
-	body, err := json.Marshal(map[string]any{
+	at := now.UTC().Truncate(time.Second)
+	return w.c.Write(ctx, http.MethodPost, CoreV1+"/namespaces/default/events", map[string]any{
 		"apiVersion": "v1", "kind": "Event", "type": kind, "reason": e.Reason, "message": e.Message, "count": 1,
-		"metadata":       map[string]any{"generateName": sanitize.Cut(w.node, 40) + ".relevo-", "namespace": metav1.NamespaceDefault},
+		"metadata":       map[string]any{"generateName": sanitize.Cut(w.node, 40) + ".relevo-", "namespace": "default"},
 		"involvedObject": map[string]any{"apiVersion": "v1", "kind": "Node", "name": w.node, "uid": w.node},
 		"source":         map[string]any{"component": "relevo", "host": w.node},
 		"firstTimestamp": at, "lastTimestamp": at,
 	})
-	if err != nil {
-		return err
-	}
-	return w.c.Core.Post().AbsPath("/api/v1/namespaces", metav1.NamespaceDefault, "events").SetHeader("Content-Type", "application/json").
-		Timeout(Timeout).Body(body).Do(ctx).Error()
 }
 
 // explain adds to an error what a person can do.
 func (w *NodeWriter) explain(what string, err error) error {
 	switch {
-	case apierrors.IsNotFound(err):
+	case IsNotFound(err):
 		return fmt.Errorf("%s the Node %s: there is none: set kubernetes.node to the name that `kubectl get nodes` shows, or this host runs no kubelet: %w", what, w.node, err)
-	case apierrors.IsForbidden(err):
+	case IsForbidden(err):
 		return fmt.Errorf("%s the Node %s: not allowed: apply `relevo kubernetes rbac --conditions`: %w", what, w.node, err)
-	case apierrors.IsUnauthorized(err):
+	case IsUnauthorized(err):
 		return fmt.Errorf("%s the Node %s: the API does not accept the credentials: is the token expired? (`relevo kubernetes token` makes one): %w", what, w.node, err)
 	}
 	return fmt.Errorf("%s the Node %s: %w", what, w.node, err)

@@ -8,9 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/types"
+	"net/http"
 )
+
+const nodesPath = CoreV1 + "/nodes"
 
 // The marks on the Node of a lost master, and of any host that is said to be off.
 const (
@@ -51,8 +52,8 @@ const changeTries = 5
 func (c *Client) changeNode(ctx context.Context, name string, f func(*APINode) map[string]any) (bool, error) {
 	for try := 1; ; try++ {
 		var n APINode
-		err := c.Core.Get().Resource("nodes").Name(name).Timeout(Timeout).Do(ctx).Into(&n)
-		if apierrors.IsNotFound(err) {
+		err := c.Read(ctx, nodesPath+"/"+name, &n)
+		if IsNotFound(err) {
 			return false, nil
 		}
 		if err != nil {
@@ -64,12 +65,8 @@ func (c *Client) changeNode(ctx context.Context, name string, f func(*APINode) m
 		}
 		meta, _ := patch["metadata"].(map[string]any)
 		meta["resourceVersion"] = n.ResourceVersion // the patch replaces the whole list of taints
-		body, err := json.Marshal(patch)
-		if err != nil {
-			return false, err
-		}
-		err = c.Core.Patch(types.MergePatchType).Resource("nodes").Name(name).Timeout(Timeout).Body(body).Do(ctx).Error()
-		if apierrors.IsConflict(err) && try < changeTries {
+		err = c.Write(ctx, http.MethodPatch, nodesPath+"/"+name, patch)
+		if IsConflict(err) && try < changeTries {
 			continue
 		}
 		if err != nil {
@@ -113,8 +110,8 @@ func (c *Client) Unmark(ctx context.Context, name string) error {
 
 // Lost returns the names of the marked Nodes, by relevo's names of the hosts.
 func (c *Client) Lost(ctx context.Context) (map[string]string, error) {
-	var list APINodeList
-	if err := c.Core.Get().Resource("nodes").Param("labelSelector", LostMaster).Param("limit", "50").Timeout(Timeout).Do(ctx).Into(&list); err != nil {
+	var list struct{ Items []APINode }
+	if err := c.Read(ctx, nodesPath+"?limit=50&labelSelector="+LostMaster, &list); err != nil {
 		return nil, fmt.Errorf("list the nodes of lost masters: %w", err)
 	}
 	out := map[string]string{}

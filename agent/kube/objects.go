@@ -2,16 +2,10 @@ package kube
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"strings"
-
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 )
 
 // manager is relevo's name in the managed fields of what it applies.
@@ -19,36 +13,13 @@ const manager = "relevo"
 
 // send makes a request for an object of any kind. The path may have a query. An error has the API's own words.
 func (c *Client) send(ctx context.Context, method, path, contentType string, body, into any) error {
-	path, query, _ := strings.Cut(path, "?")
-	r := c.Core.Verb(method).AbsPath(path).Timeout(3 * Timeout) // admission and a slow card take their time
-	params, err := url.ParseQuery(query)
-	if err != nil {
-		return err
-	}
-	for key := range params {
-		r.Param(key, params.Get(key))
-	}
-	if body != nil {
-		text, err := json.Marshal(body)
-		if err != nil {
-			return err
-		}
-		r.SetHeader("Content-Type", contentType).Body(text)
-	}
-	raw, err := r.DoRaw(ctx)
-	var status metav1.Status
-	switch {
-	case err != nil && json.Unmarshal(raw, &status) == nil && status.Message != "":
-		return &apierrors.StatusError{ErrStatus: status}
-	case err != nil || into == nil:
-		return err
-	}
-	return json.Unmarshal(raw, into)
+	const timeout = 3 * Timeout // admission and a slow card take their time
+	return c.Do(ctx, Request{Method: method, Path: path, ContentType: contentType, Body: body, Timeout: timeout}, into)
 }
 
 // Get reads an object or a list. One that is not there leaves the value as it is.
 func (c *Client) Get(ctx context.Context, path string, into any) error {
-	if err := c.send(ctx, http.MethodGet, path, "", nil, into); err != nil && !apierrors.IsNotFound(err) {
+	if err := c.send(ctx, http.MethodGet, path, "", nil, into); err != nil && !IsNotFound(err) {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
 	return nil
@@ -61,12 +32,12 @@ func (c *Client) Create(ctx context.Context, path string, object, into any) erro
 
 // Merge changes some fields of an object. A resourceVersion in the patch makes it fail if the object has changed since.
 func (c *Client) Merge(ctx context.Context, path string, patch, into any) error {
-	return c.send(ctx, http.MethodPatch, path, string(types.MergePatchType), patch, into)
+	return c.send(ctx, http.MethodPatch, path, mergePatch, patch, into)
 }
 
 // Delete deletes an object if it is there.
 func (c *Client) Delete(ctx context.Context, path string) error {
-	if err := c.send(ctx, http.MethodDelete, path, "", nil, nil); err != nil && !apierrors.IsNotFound(err) {
+	if err := c.send(ctx, http.MethodDelete, path, "", nil, nil); err != nil && !IsNotFound(err) {
 		return fmt.Errorf("delete %s: %w", path, err)
 	}
 	return nil
@@ -76,22 +47,22 @@ const applying = "?fieldValidation=Strict&fieldManager=" + manager
 
 // Apply makes an object, or sets the fields that it names, whoever has changed them.
 func (c *Client) Apply(ctx context.Context, path string, object any) error {
-	return c.send(ctx, http.MethodPatch, path+applying+"&force=true", string(types.ApplyPatchType), object, nil)
+	return c.send(ctx, http.MethodPatch, path+applying+"&force=true", applyPatch, object, nil)
 }
 
 // Conflicts returns the fields that Apply would take from somebody else. It changes nothing.
 func (c *Client) Conflicts(ctx context.Context, path string, object any) (fields []string, err error) {
-	err = c.send(ctx, http.MethodPatch, path+applying+"&dryRun=All", string(types.ApplyPatchType), object, nil)
-	var refused *apierrors.StatusError
-	if !apierrors.IsConflict(err) || !errors.As(err, &refused) || refused.ErrStatus.Details == nil {
+	err = c.send(ctx, http.MethodPatch, path+applying+"&dryRun=All", applyPatch, object, nil)
+	var refused *StatusError
+	if !IsConflict(err) || !errors.As(err, &refused) || len(refused.Details.Causes) == 0 {
 		return nil, err
 	}
-	for _, cause := range refused.ErrStatus.Details.Causes {
+	for _, cause := range refused.Details.Causes {
 		_, by, _ := strings.Cut(cause.Message, `"`) // conflict with "kubectl-edit" using apps/v1
 		by, _, _ = strings.Cut(by, `"`)
 		fields = append(fields, strings.TrimPrefix(cause.Field, ".")+", set by "+by)
 	}
-	return fields, c.send(ctx, http.MethodPatch, path+applying+"&dryRun=All&force=true", string(types.ApplyPatchType), object, nil)
+	return fields, c.send(ctx, http.MethodPatch, path+applying+"&dryRun=All&force=true", applyPatch, object, nil)
 }
 
 // ErrKind means that an object cannot be in a namespace of this cluster.
@@ -123,5 +94,5 @@ func (c *Client) ListPath(ctx context.Context, namespace, apiVersion, kind strin
 // Refused reports whether the API has refused a request for what it says, so that another try is of no use.
 func Refused(err error) bool {
 	// The API server answers an unknown field, or one of another type, with 500.
-	return apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) || errors.Is(err, ErrKind) || err != nil && strings.Contains(err.Error(), "failed to create typed patch object")
+	return hasCode(err, http.StatusUnprocessableEntity) || hasCode(err, http.StatusBadRequest) || errors.Is(err, ErrKind) || err != nil && strings.Contains(err.Error(), "failed to create typed patch object")
 }

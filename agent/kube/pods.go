@@ -3,6 +3,7 @@ package kube
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -98,7 +99,7 @@ func (c *Client) Warning(ctx context.Context, p Pod) string {
 	return ""
 }
 
-// Node tells what a Node can take.
+// Node summarises an [APINode] for decisions about where pods can run.
 type Node struct {
 	Name, Architecture, Address string
 	Labels                      map[string]string
@@ -120,42 +121,40 @@ var closedBy = map[string]string{
 }
 
 // NodeList returns all Nodes.
-func (c *Client) NodeList(ctx context.Context) (nodes []Node, err error) {
-	var list struct {
-		Items []struct {
-			Metadata struct {
-				Name   string
-				Labels map[string]string
-			}
-			Spec   struct{ Taints []taint }
-			Status struct {
-				Addresses   []struct{ Type, Address string }
-				Conditions  []struct{ Type, Status, Message string }
-				Allocatable struct{ Memory string }
-				NodeInfo    struct{ Architecture string }
-			}
-		}
+func (c *Client) NodeList(ctx context.Context) ([]Node, error) {
+	var list struct{ Items []APINode }
+	if err := c.Get(ctx, nodesPath, &list); err != nil {
+		return nil, err
 	}
-	err = c.Get(ctx, "/api/v1/nodes", &list)
+	var nodes []Node
 	for _, item := range list.Items {
-		n := Node{Name: item.Metadata.Name, Labels: item.Metadata.Labels, Architecture: item.Status.NodeInfo.Architecture, Memory: item.Status.Allocatable.Memory}
-		for _, a := range item.Status.Addresses {
-			if a.Type == "InternalIP" && n.Address == "" {
-				n.Address = a.Address
-			}
-		}
-		for _, c := range item.Status.Conditions {
-			if c.Type == "Ready" && c.Status != "True" {
-				n.NotReady = cmp.Or(c.Message, "its condition Ready is "+c.Status)
-			}
-		}
-		for _, t := range item.Spec.Taints { // a cordon and a kubelet that is not ready become taints, too
-			n.Unheard = n.Unheard || t.Key == "node.kubernetes.io/unreachable"
-			if n.Off = n.Off || t.Key == outOfService; t.Effect != "PreferNoSchedule" {
-				n.Closed = cmp.Or(closedBy[t.Key], "it has the taint "+t.Key+", so it takes no pods")
-			}
-		}
-		nodes = append(nodes, n)
+		nodes = append(nodes, item.summary())
 	}
-	return nodes, err
+	return nodes, nil
+}
+
+func (n *APINode) summary() Node {
+	s := Node{Name: n.Name, Labels: n.Labels, Architecture: n.Status.NodeInfo.Architecture, Memory: n.Status.Allocatable.Memory}
+	for _, a := range n.Status.Addresses {
+		if a.Type == "InternalIP" && s.Address == "" {
+			s.Address = a.Address
+		}
+	}
+	for _, c := range n.Status.Conditions {
+		if c.Type == "Ready" && c.Status != "True" {
+			s.NotReady = cmp.Or(c.Message, "its condition Ready is "+c.Status)
+		}
+	}
+	for _, raw := range n.Spec.Taints { // a cordon and a kubelet that is not ready become taints, too
+		var t taint
+		if err := json.Unmarshal(raw, &t); err != nil {
+			continue
+		}
+		s.Unheard = s.Unheard || t.Key == "node.kubernetes.io/unreachable"
+		s.Off = s.Off || t.Key == outOfService
+		if t.Effect != "PreferNoSchedule" {
+			s.Closed = cmp.Or(closedBy[t.Key], "it has the taint "+t.Key+", so it takes no pods")
+		}
+	}
+	return s
 }

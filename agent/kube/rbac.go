@@ -2,7 +2,9 @@ package kube
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"net/url"
 	"strings"
 	"time"
@@ -98,7 +100,7 @@ func (c *Client) ReadToken(ctx context.Context, namespace string) (string, error
 			Token []byte `json:"token"`
 		} `json:"data"`
 	}
-	if err := Ask(ctx, c.Core.Get().AbsPath("/api/v1/namespaces", url.PathEscape(namespace), "secrets", account), &secret); err != nil {
+	if err := c.Read(ctx, CoreV1+"/namespaces/"+url.PathEscape(namespace)+"/secrets/"+account, &secret); err != nil {
 		return "", fmt.Errorf("read the Secret %s/%s: %w; make it with `relevo kubernetes rbac | kubectl apply -f -`", namespace, account, err)
 	}
 	if len(secret.Data.Token) == 0 {
@@ -116,8 +118,9 @@ func (c *Client) MakeToken(ctx context.Context, namespace string, lasts time.Dur
 			Token string `json:"token"`
 		} `json:"status"`
 	}
-	req := c.Core.Post().AbsPath("/api/v1/namespaces", url.PathEscape(namespace), "serviceaccounts", account, "token").SetHeader("Content-Type", "application/json").Body([]byte(body))
-	if err := Ask(ctx, req, &answer); err != nil {
+	path := CoreV1 + "/namespaces/" + url.PathEscape(namespace) + "/serviceaccounts/" + account + "/token"
+	req := Request{Method: http.MethodPost, Path: path, Body: json.RawMessage(body), Timeout: Timeout}
+	if err := c.Do(ctx, req, &answer); err != nil {
 		return "", fmt.Errorf("ask for a token of the ServiceAccount %s/%s: %w; make it with `relevo kubernetes rbac | kubectl apply -f -`", namespace, account, err)
 	}
 	if answer.Status.Token == "" {

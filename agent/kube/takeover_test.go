@@ -13,20 +13,12 @@ import (
 // send sends a request and returns the object in the answer.
 func send(t *testing.T, c *Client, verb, path, body string) map[string]any {
 	t.Helper()
-	kind := "application/json"
-	if verb == "PATCH" {
-		kind = "application/merge-patch+json"
-	}
-	raw, err := c.Core.Verb(verb).AbsPath(path).SetHeader("Content-Type", kind).Body([]byte(body)).DoRaw(t.Context())
-	if err != nil {
+	var out map[string]any
+	if err := c.Do(t.Context(), Request{Method: verb, Path: path, Body: json.RawMessage(body)}, &out); err != nil {
 		t.Fatalf("%s %s: %v", verb, path, err)
 	}
-	var out map[string]any
-	ok(t, json.Unmarshal(raw, &out))
 	return out
 }
-
-const nodesPath = "/api/v1/nodes"
 
 // realTakeover clears leases and marks Nodes of a real API server.
 func realTakeover(t *testing.T, r *realAPI) {
@@ -67,7 +59,7 @@ func realTakeover(t *testing.T, r *realAPI) {
 	const own = `{"key":"dedicated","value":"master","effect":"NoSchedule"}`
 	send(t, c, "POST", nodesPath, `{"apiVersion":"v1","kind":"Node","metadata":{"name":"pi-one","annotations":{"keep":"this"}},"spec":{"taints":[`+own+`]}}`)
 	look := func() (n APINode) {
-		ok(t, c.Core.Get().Resource("nodes").Name("pi-one").Do(ctx).Into(&n))
+		ok(t, c.Read(ctx, nodesPath+"/pi-one", &n))
 		return n
 	}
 	taints := func() string { b, _ := json.Marshal(look().Spec.Taints); return string(b) }

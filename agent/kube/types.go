@@ -2,49 +2,45 @@ package kube
 
 import (
 	"encoding/json"
-	"sync"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/runtime/serializer"
+	"time"
 )
 
 // The types of this file have only the fields that relevo reads and writes. Those of
 // k8s.io/api would add 3.4 MB to the ARMv6 binary, and a list of Nodes would take four times
 // the memory while it is decoded, on boards that have 512 MB.
 
-var (
-	coreV1      = schema.GroupVersion{Version: "v1"}
-	discoveryV1 = schema.GroupVersion{Group: "discovery.k8s.io", Version: "v1"}
+// The paths of API groups.
+const (
+	CoreV1      = "/api/v1"
+	DiscoveryV1 = "/apis/discovery.k8s.io/v1"
 )
 
-// codecs returns the codecs that know these types.
-var codecs = sync.OnceValue(func() runtime.NegotiatedSerializer {
-	s := runtime.NewScheme()
-	for kind, o := range map[string]runtime.Object{
-		"ConfigMap": &apiConfigMap{}, "Service": &APIService{}, "ServiceList": &APIServiceList{}, "Node": &APINode{}, "NodeList": &APINodeList{},
-	} {
-		s.AddKnownTypeWithName(coreV1.WithKind(kind), o)
-	}
-	s.AddKnownTypeWithName(discoveryV1.WithKind("EndpointSlice"), &APISlice{})
-	s.AddKnownTypeWithName(discoveryV1.WithKind("EndpointSliceList"), &APISliceList{})
-	metav1.AddToGroupVersion(s, coreV1) // errors, and the events of a watch
-	metav1.AddToGroupVersion(s, discoveryV1)
-	return serializer.NewCodecFactory(s).WithoutConversion()
-})
-
-// apiConfigMap carries the canary.
-type apiConfigMap struct {
-	metav1.TypeMeta   `json:",inline"`
-	metav1.ObjectMeta `json:"metadata,omitempty"`
-	Data              map[string]string `json:"data,omitempty"`
+// ObjectMeta is the metadata of any object.
+type ObjectMeta struct {
+	Name              string            `json:"name,omitempty"`
+	Namespace         string            `json:"namespace,omitempty"`
+	ResourceVersion   string            `json:"resourceVersion,omitempty"`
+	CreationTimestamp time.Time         `json:"creationTimestamp,omitzero"`
+	Labels            map[string]string `json:"labels,omitempty"`
+	Annotations       map[string]string `json:"annotations,omitempty"`
 }
 
+// Meta implements [Object].
+func (m ObjectMeta) Meta() ObjectMeta { return m }
+
+// APIConfigMap is a ConfigMap.
+type APIConfigMap struct {
+	APIVersion string `json:"apiVersion"`
+	Kind       string `json:"kind"`
+	ObjectMeta `json:"metadata"`
+	Data       map[string]string `json:"data,omitempty"`
+}
+
+// APIService is a Service.
 type APIService struct {
-	metav1.TypeMeta   `json:",inline"`
-	metav1.ObjectMeta `json:"metadata,omitempty"`
-	Spec              struct {
+	ObjectMeta `json:"metadata"`
+	Spec       struct {
 		Type        string   `json:"type"`
 		ClusterIP   string   `json:"clusterIP"`
 		ExternalIPs []string `json:"externalIPs"`
@@ -68,16 +64,15 @@ type APIService struct {
 	} `json:"status"`
 }
 
+// APIServiceList is a list of Services.
 type APIServiceList struct {
-	metav1.TypeMeta `json:",inline"`
-	metav1.ListMeta `json:"metadata,omitempty"`
-	Items           []APIService `json:"items"`
+	Items []APIService `json:"items"`
 }
 
+// APISlice is an EndpointSlice.
 type APISlice struct {
-	metav1.TypeMeta   `json:",inline"`
-	metav1.ObjectMeta `json:"metadata,omitempty"`
-	Endpoints         []struct {
+	ObjectMeta `json:"metadata"`
+	Endpoints  []struct {
 		NodeName   string `json:"nodeName"`
 		Conditions struct {
 			Ready *bool `json:"ready"` // nil = unknown, which counts as true
@@ -89,40 +84,35 @@ type APISlice struct {
 	} `json:"ports"`
 }
 
-type APISliceList struct {
-	metav1.TypeMeta `json:",inline"`
-	metav1.ListMeta `json:"metadata,omitempty"`
-	Items           []APISlice `json:"items"`
-}
-
+// APINode is a Node. Every read of Nodes decodes into it.
 type APINode struct {
-	metav1.TypeMeta   `json:",inline"`
-	metav1.ObjectMeta `json:"metadata,omitempty"`
-	Spec              struct {
-		Taints []json.RawMessage `json:"taints"` // written back as they are, with fields that relevo does not know
+	ObjectMeta `json:"metadata"`
+	Spec       struct {
+		Unschedulable bool              `json:"unschedulable"`
+		Taints        []json.RawMessage `json:"taints"` // written back as they are, with fields that relevo does not know
 	} `json:"spec"`
 	Status struct {
 		Addresses []struct {
 			Type    string `json:"type"`
 			Address string `json:"address"`
 		} `json:"addresses"`
-		Conditions []NodeCondition `json:"conditions"`
+		Conditions  []NodeCondition `json:"conditions"`
+		Allocatable struct {
+			Memory string `json:"memory"`
+		} `json:"allocatable"`
+		NodeInfo struct {
+			Architecture string `json:"architecture"`
+			BootID       string `json:"bootID"`
+		} `json:"nodeInfo"`
 	} `json:"status"`
 }
 
-type APINodeList struct {
-	metav1.TypeMeta `json:",inline"`
-	metav1.ListMeta `json:"metadata,omitempty"`
-	Items           []APINode `json:"items"`
+// Ready reports whether the Node's condition Ready is true.
+func (n *APINode) Ready() bool {
+	for _, c := range n.Status.Conditions {
+		if c.Type == "Ready" {
+			return c.Status == "True"
+		}
+	}
+	return false
 }
-
-// DeepCopyObject makes these types runtime.Objects. Nothing changes one of them after it was
-// decoded, so a copy may share what the original points to.
-
-func (o *apiConfigMap) DeepCopyObject() runtime.Object   { c := *o; return &c }
-func (o *APIService) DeepCopyObject() runtime.Object     { c := *o; return &c }
-func (o *APIServiceList) DeepCopyObject() runtime.Object { c := *o; return &c }
-func (o *APISlice) DeepCopyObject() runtime.Object       { c := *o; return &c }
-func (o *APISliceList) DeepCopyObject() runtime.Object   { c := *o; return &c }
-func (o *APINode) DeepCopyObject() runtime.Object        { c := *o; return &c }
-func (o *APINodeList) DeepCopyObject() runtime.Object    { c := *o; return &c }

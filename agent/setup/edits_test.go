@@ -91,7 +91,7 @@ func TestEditsInAnyOrder(t *testing.T) {
 		"UTF-16":            "\xff\xfe" + strings.Join(strings.Split(joinedWithNodeName, ""), "\x00") + "\x00",
 		"no-break spaces":   strings.ReplaceAll(joinedWithNodeName, "  ", "\u00a0\u00a0"),
 		"flow style":        "{cluster: home, node: 'n2'} # mine",
-		"indented":          "---\n  cluster: home # mine\n  node: n2\n  gossip:\n      key_file: /g\n  kubernetes:\n...\n",
+		"indented":          "---\n  cluster: home # mine\n  node: n2\n  gossip:\n      key_file: /g\n  kubernetes: {}\n...\n",
 	} {
 		t.Run(name, func(t *testing.T) { tryEdits(t, []byte(text), nil) })
 	}

@@ -92,9 +92,9 @@ func TestRename(t *testing.T) {
 	refused("kitchen", "has the data of the application wiki")
 	this.apps = ""
 	text := before["etc/relevo.yaml"]
-	os.WriteFile(b.path("etc/relevo.yaml"), []byte(strings.Replace(text, "node: n2", `node: "n\u0032"`, 1)), 0o644)
+	os.WriteFile(b.path("etc/relevo.yaml"), []byte(text+strings.Repeat("#", 64<<10-len(text))), 0o644) // no room for a longer name
 	before = tree(t, b.dir)
-	refused("kitchen", "line 6 has the name in an unusual form")
+	refused("kitchen", "nothing was changed, since the configuration would be invalid")
 	os.WriteFile(b.path("etc/relevo.yaml"), []byte(text), 0o644)
 	before = tree(t, b.dir)
 	l.no["leave --dry-run"] = errors.New("without n2 there are 2 voters, and of these v3 is away")

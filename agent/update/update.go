@@ -15,7 +15,6 @@ import (
 	"sync"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"relevo.dev/relevo/agent/api"
@@ -159,7 +158,7 @@ func (p *Planner) tendNode(ctx context.Context, out io.Writer, in jobs.Request) 
 	}
 	defer c.Close()
 	s, err := c.TendNode(ctx, o)
-	if err != nil && !apierrors.IsForbidden(err) { // own units may give relevo no rights on Nodes
+	if err != nil && !kube.IsForbidden(err) { // own units may give relevo no rights on Nodes
 		return err
 	}
 	return json.NewEncoder(out).Encode(s)

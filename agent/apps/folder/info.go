@@ -16,9 +16,9 @@ import (
 	"unicode/utf8"
 
 	"gopkg.in/yaml.v3"
-	"k8s.io/apimachinery/pkg/api/resource"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/plaintext"
 )
 
@@ -153,14 +153,10 @@ func (d Data) Check() error {
 
 // Bytes reads an amount as Kubernetes writes it; 0 = it is none.
 func Bytes(text string) int64 {
-	if len(text) > 20 || strings.ContainsAny(text, "eE") { // a large exponent takes minutes
+	if len(text) > 20 {
 		return 0
 	}
-	q, err := resource.ParseQuantity(text)
-	if err != nil {
-		return 0
-	}
-	return q.Value()
+	return kube.Quantity(text)
 }
 
 // clean returns an answer as the application gets it. Its error does not repeat the answer, which may be secret.

@@ -3,7 +3,6 @@ package job
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,13 +10,12 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"relevo.dev/relevo/agent/backup/archive"
 	"relevo.dev/relevo/agent/backup/staging"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
-	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/kube/kubeconfig"
 	"relevo.dev/relevo/agent/replica/rehearse"
 )
 
@@ -76,25 +74,13 @@ func writeKubeconfig(s rehearse.Served, address string) (path string, err error)
 	if err != nil {
 		return "", err
 	}
-	read := func(path string) (data []byte) {
-		if path != "" && err == nil {
-			data, err = os.ReadFile(path)
-		}
-		return data
-	}
-	ca, token, cert, key := read(s.API.CAFile), read(s.API.TokenFile), read(s.API.ClientCertFile), read(s.API.ClientKeyFile)
-	if err == nil && strings.HasSuffix(s.API.ClientCertFile, ".conf") {
-		cert, key, err = kube.KubeconfigPEM(s.API.ClientCertFile)
-	}
+	files := kubeconfig.Files{CA: s.API.CAFile, Cert: s.API.ClientCertFile, Key: s.API.ClientKeyFile, Token: s.API.TokenFile}
+	credentials, err := files.Load(kubeconfig.ReadFile)
 	if err != nil {
 		return "", err
 	}
-	type m = map[string]any
-	text, err := json.MarshalIndent(m{"apiVersion": "v1", "kind": "Config", "current-context": "backup",
-		"clusters": []m{{"name": "backup", "cluster": m{"server": u.Scheme + "://" + address, "certificate-authority-data": ca, "tls-server-name": cmp.Or(s.API.ServerName, u.Hostname())}}},
-		"users":    []m{{"name": "backup", "user": m{"client-certificate-data": cert, "client-key-data": key, "token": strings.TrimSpace(string(token))}}},
-		"contexts": []m{{"name": "backup", "context": m{"cluster": "backup", "user": "backup"}}},
-	}, "", " ")
+	cluster, user := credentials.Embed(u.Scheme+"://"+address, cmp.Or(s.API.ServerName, u.Hostname()))
+	text, err := kubeconfig.Marshal("backup", cluster, "backup", user)
 	if err != nil {
 		return "", err
 	}

@@ -4,26 +4,34 @@ import (
 	"errors"
 	"io/fs"
 	"net/url"
-	"os"
 	"path/filepath"
-	"regexp"
-	"sync"
 
-	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/kube/kubeconfig"
 )
 
-var server = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^(\s*server:\s*["']?)([^\s"']+)`) })
+// serverIn returns the server of one of kubeadm's kubeconfigs; "" = it names none. If an operator has added clusters
+// and chosen none, it is that of the first.
+func serverIn(text []byte) string {
+	file, err := kubeconfig.Parse(text)
+	if err != nil || len(file.Clusters) == 0 {
+		return ""
+	}
+	cluster, err := file.CurrentCluster()
+	if err != nil {
+		return file.Clusters[0].Cluster.Server
+	}
+	return cluster.Server
+}
 
 // Endpoint returns the URL at which administrators reach the API, as the master's files have it. It is empty if they do
 // not tell.
 func Endpoint(dir string) *url.URL {
-	text, _ := durable.ReadBounded(filepath.Join(dir, "admin.conf"), maxFile) // a missing file names no server
-	if m := server().FindSubmatch(text); m != nil {
-		if u, err := url.Parse(string(m[2])); err == nil {
-			return u
-		}
+	text, _ := kubeconfig.ReadFile(filepath.Join(dir, "admin.conf")) // a missing file names no server
+	u, err := url.Parse(serverIn(text))
+	if err != nil {
+		return &url.URL{}
 	}
-	return &url.URL{}
+	return u
 }
 
 // followMaster gives the kubelet the server that administrators use, if it has this host's own. A host that
@@ -31,25 +39,20 @@ func Endpoint(dir string) *url.URL {
 // workers, and kubelet.conf comes with the first start.
 func followMaster(dir string) error {
 	path := filepath.Join(dir, "kubelet.conf")
-	var texts [3][]byte
+	var servers [3]string
 	for i, p := range []string{filepath.Join(dir, "admin.conf"), filepath.Join(dir, "controller-manager.conf"), path} {
-		text, err := durable.ReadBounded(p, maxFile)
+		text, err := kubeconfig.ReadFile(p)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		texts[i] = text
+		servers[i] = serverIn(text)
 	}
-	text := texts[2]
-	masters, owns, now := server().FindSubmatch(texts[0]), server().FindSubmatch(texts[1]), server().FindSubmatch(text)
-	if masters == nil || owns == nil || now == nil || string(now[2]) != string(owns[2]) || string(masters[2]) == string(owns[2]) {
+	admin, local, kubelet := servers[0], servers[1], servers[2]
+	if admin == "" || local == "" || kubelet != local || admin == local {
 		return nil
 	}
-	fi, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	return durable.Replace(path, server().ReplaceAll(text, append([]byte("${1}"), masters[2]...)), fi.Mode().Perm())
+	return kubeconfig.SetServer(path, admin)
 }

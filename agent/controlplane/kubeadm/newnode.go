@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"relevo.dev/relevo/agent/kube/kubeconfig"
 	"relevo.dev/relevo/agent/util/durable"
 )
 
@@ -38,8 +39,8 @@ func AdmitKubelet(root, name string, master map[string][]byte) error {
 	if err != nil {
 		return fail(err)
 	}
-	at := server().FindSubmatch(master[filepath.Join(Dir, "admin.conf")])
-	if at == nil {
+	server := serverIn(master[filepath.Join(Dir, "admin.conf")])
+	if server == "" {
 		return fail(errors.New("admin.conf names no server"))
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -60,10 +61,15 @@ func AdmitKubelet(root, name string, master map[string][]byte) error {
 	}
 	// The kubelet renews its certificate by moving this link, and refuses to if it is a file.
 	const current, first = kubeletDir + "/pki/kubelet-client-current.pem", kubeletDir + "/pki/kubelet-client-restored.pem"
+	cluster := kubeconfig.Cluster{Server: server, CAData: base64.StdEncoding.EncodeToString(master[caPath])}
+	conf, err := kubeconfig.Marshal("kubernetes", cluster, user, kubeconfig.User{CertFile: current, KeyFile: current})
+	if err != nil {
+		return fail(err)
+	}
 	for path, text := range map[string][]byte{
 		caPath:                             master[caPath],
 		first:                              append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der})...),
-		filepath.Join(Dir, "kubelet.conf"): fmt.Appendf(nil, kubeletConf, base64.StdEncoding.EncodeToString(master[caPath]), at[2], user, current),
+		filepath.Join(Dir, "kubelet.conf"): conf,
 	} {
 		path = filepath.Join(root, path)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), durable.Replace(path, text, 0o600)); err != nil {
@@ -75,21 +81,3 @@ func AdmitKubelet(root, name string, master map[string][]byte) error {
 	}
 	return os.Symlink(first, filepath.Join(root, current))
 }
-
-const kubeletConf = `apiVersion: v1
-kind: Config
-clusters:
-- name: kubernetes
-  cluster:
-    certificate-authority-data: %s
-    server: %s
-users:
-- name: %[3]s
-  user:
-    client-certificate: %[4]s
-    client-key: %[4]s
-contexts:
-- name: default
-  context: {cluster: kubernetes, user: "%[3]s"}
-current-context: default
-`

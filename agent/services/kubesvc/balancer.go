@@ -3,13 +3,11 @@ package kubesvc
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/netip"
 	"slices"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/types"
+	"net/http"
 
 	"relevo.dev/relevo/agent/kube"
 )
@@ -86,15 +84,12 @@ func Assign(ctx context.Context, c *kube.Client, a Assignment) error {
 	for _, addr := range a.Addrs {
 		ingress = append(ingress, map[string]netip.Addr{"ip": addr})
 	}
-	list, err := json.Marshal(ingress)
-	if err == nil {
-		err = c.Core.Patch(types.MergePatchType).Namespace(a.Namespace).Resource("services").Name(a.Name).SubResource("status").
-			Body(fmt.Appendf(nil, `{"status": {"loadBalancer": {"ingress": %s}}}`, list)).Timeout(kube.Timeout).Do(ctx).Error()
-	}
+	patch := map[string]any{"status": map[string]any{"loadBalancer": map[string]any{"ingress": ingress}}}
+	err := c.Write(ctx, http.MethodPatch, kube.CoreV1+"/namespaces/"+a.Namespace+"/services/"+a.Name+"/status", patch)
 	switch {
-	case err == nil || apierrors.IsNotFound(err):
+	case err == nil || kube.IsNotFound(err):
 		return nil
-	case apierrors.IsForbidden(err):
+	case kube.IsForbidden(err):
 		return fmt.Errorf("give the Service %s an address: not allowed: apply `relevo kubernetes rbac --load-balancer`", a.key())
 	}
 	return fmt.Errorf("give the Service %s an address: %w", a.key(), err)

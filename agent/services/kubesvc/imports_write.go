@@ -3,15 +3,12 @@ package kubesvc
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/rest"
+	"net/http"
 
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/services/dns"
@@ -21,39 +18,31 @@ import (
 // only what differs, and touches only objects with its own label. It goes on after an error, and returns the first.
 func Import(ctx context.Context, c *kube.Client, namespace string, domains []dns.Domain) error {
 	services, endpoints := importsOf(domains)
-	ours, err := collection{c.Core, namespace, "services"}.keep(ctx, services)
+	ours, err := collection{c, kube.CoreV1, namespace, "services"}.keep(ctx, services)
 	if ours == nil {
 		return err
 	}
 	// A slice would send the clients of somebody else's Service to another domain.
 	maps.DeleteFunc(endpoints, func(_ string, s imported) bool { return !ours[s.Metadata.Labels[serviceLabel]] })
-	_, sliceErr := collection{c.Discovery, namespace, "endpointslices"}.keep(ctx, endpoints)
+	_, sliceErr := collection{c, kube.DiscoveryV1, namespace, "endpointslices"}.keep(ctx, endpoints)
 	return cmp.Or(err, sliceErr)
 }
 
 // collection is one kind of object in one namespace.
 type collection struct {
-	client              *rest.RESTClient
-	namespace, resource string
-}
-
-func (c collection) at(r *rest.Request) *rest.Request {
-	return r.Namespace(c.namespace).Resource(c.resource).Timeout(kube.Timeout)
+	client                     *kube.Client
+	group, namespace, resource string
 }
 
 // keep creates, changes and deletes objects. It returns the names of relevo's; nil = they are not known.
 func (c collection) keep(ctx context.Context, want map[string]imported) (ours map[string]bool, first error) {
+	list := c.group + "/namespaces/" + c.namespace + "/" + c.resource
 	var have struct{ Items []imported }
-	if err := kube.Ask(ctx, c.at(c.client.Get()).Param("labelSelector", managedLabel+"="+manager+","+sourceLabel), &have); err != nil {
+	if err := c.client.Read(ctx, list+"?labelSelector="+managedLabel+"="+manager+","+sourceLabel, &have); err != nil {
 		return nil, fmt.Errorf("list %s: %w", c.resource, err)
 	}
-	do := func(verb, name string, r *rest.Request) bool {
-		if o, ok := want[name]; ok {
-			body, _ := json.Marshal(o) // texts and numbers: this cannot fail
-			r = r.Body(body)
-		}
-		err := c.at(r).Do(ctx).Error()
-		if apierrors.IsAlreadyExists(err) {
+	succeeded := func(verb, name string, err error) bool {
+		if kube.IsAlreadyExists(err) {
 			err = fmt.Errorf("%w, and is not relevo's: delete it, or import into another namespace", err)
 		}
 		if err != nil && first == nil {
@@ -68,14 +57,14 @@ func (c collection) keep(ctx context.Context, want map[string]imported) (ours ma
 		ours[name] = wanted
 		maps.DeleteFunc(o.Metadata.Labels, func(key, _ string) bool { _, set := w.Metadata.Labels[key]; return !set }) // a mesh may add its own
 		if !wanted {
-			do("delete", name, c.client.Delete().Name(name))
+			succeeded("delete", name, c.client.Write(ctx, http.MethodDelete, list+"/"+name, nil))
 		} else if !reflect.DeepEqual(o, w) {
-			do("change", name, c.client.Patch(types.MergePatchType).Name(name))
+			succeeded("change", name, c.client.Write(ctx, http.MethodPatch, list+"/"+name, w))
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		if !ours[name] {
-			ours[name] = do("create", name, c.client.Post().SetHeader("Content-Type", "application/json"))
+			ours[name] = succeeded("create", name, c.client.Write(ctx, http.MethodPost, list, want[name]))
 		}
 	}
 	return ours, first

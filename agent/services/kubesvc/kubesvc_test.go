@@ -181,8 +181,8 @@ func TestFaultsOfSerfPublisher(t *testing.T) {
 	}
 	// An object that was deleted while no watch was open is missing in the next list.
 	s := newStore(10, func() {}, convertService)
-	s.Replace([]any{raw(t, "a"), raw(t, "b")}, "1")
-	s.Replace([]any{raw(t, "b")}, "9")
+	s.Replace([]kube.APIService{*raw(t, "a"), *raw(t, "b")})
+	s.Replace([]kube.APIService{*raw(t, "b")})
 	if svs, _ := s.values(); len(svs) != 1 || svs[0].Name != "b" {
 		t.Errorf("after a new list there are %v", svs)
 	}
@@ -333,7 +333,7 @@ func TestManyServices(t *testing.T) {
 	}
 	s := newStore(10, func() {}, convertService)
 	for i := range 30 {
-		s.Add(raw(t, fmt.Sprint("web-", i)))
+		s.Update(raw(t, fmt.Sprint("web-", i)))
 	}
 	if kept, _ := s.values(); len(kept) != 10 || !s.isFull() {
 		t.Errorf("%d kept, full: %v", len(kept), s.isFull())

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"encoding/json"
+
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/test/hosts"
@@ -42,7 +44,8 @@ func realImports(t *testing.T, r *realAPI) {
 	c.HTTP.Transport = writes
 	has := func(path, text string, want bool) {
 		t.Helper()
-		if got, err := admin.Core.Get().AbsPath(path).DoRaw(t.Context()); err != nil || strings.Contains(string(got), text) != want {
+		var got json.RawMessage
+		if err := admin.Do(t.Context(), kube.Request{Path: path}, &got); err != nil || strings.Contains(string(got), text) != want {
 			t.Errorf("%s has %s: %v, %v\n%s", path, text, !want, err, got)
 		}
 	}

@@ -7,29 +7,23 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"gopkg.in/yaml.v3"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/types"
 
 	"relevo.dev/relevo/agent/kube"
 )
 
 // send sends a request with an object and returns the error of the server.
 func (r *realAPI) send(c *kube.Client, verb, path, body string) error {
-	req := c.Core.Verb(verb).AbsPath(path).SetHeader("Content-Type", map[string]string{"PATCH": string(types.MergePatchType)}[verb])
-	if verb == http.MethodPost || verb == http.MethodPut {
-		req.SetHeader("Content-Type", "application/json")
-	}
+	req := kube.Request{Method: verb, Path: path}
 	if body != "" {
-		req = req.Body([]byte(body))
+		req.Body = json.RawMessage(body)
 	}
-	return req.Do(r.t.Context()).Error()
+	return c.Do(r.t.Context(), req, nil)
 }
 
 // clientOf returns a client with the token in a file.
@@ -52,7 +46,7 @@ func (r *realAPI) clear(names ...string) {
 	c := r.admin("")
 	for _, name := range append(names, "web") {
 		for _, path := range []string{services + "/" + name, slicesPath + "/" + name + "-x"} {
-			if err := r.send(c, "DELETE", path, ""); err != nil && !apierrors.IsNotFound(err) {
+			if err := r.send(c, "DELETE", path, ""); err != nil && !kube.IsNotFound(err) {
 				r.t.Error(err)
 			}
 		}
@@ -223,7 +217,7 @@ func realToken(t *testing.T, r *realAPI) {
 		{"POST", services, serviceText("evil", 30099)}, {"DELETE", services + "/web", ""}, {"POST", "/api/v1/namespaces/default/configmaps", `{"metadata": {"name": "x"}}`},
 		{"GET", "/api/v1/namespaces/kube-system/secrets", ""}, {"GET", "/api/v1/pods", ""}, {"PATCH", "/api/v1/nodes/n1/status", `{}`},
 	} {
-		if err := r.send(reader, w.verb, w.path, w.body); !apierrors.IsForbidden(err) {
+		if err := r.send(reader, w.verb, w.path, w.body); !kube.IsForbidden(err) {
 			t.Errorf("%s %s with the reader's token: %v, want it forbidden", w.verb, w.path, err)
 		}
 	}
@@ -245,9 +239,8 @@ func (r *realAPI) apply(c *kube.Client, doc string) {
 	path := map[string]string{"ServiceAccount": "/api/v1/namespaces/kube-system/serviceaccounts/", "Secret": "/api/v1/namespaces/kube-system/secrets/",
 		"Role": "/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles/", "RoleBinding": "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings/",
 		"ClusterRole": "/apis/rbac.authorization.k8s.io/v1/clusterroles/", "ClusterRoleBinding": "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/"}[o["kind"].(string)]
-	body, _ := json.Marshal(o)
 	name := o["metadata"].(map[string]any)["name"].(string)
-	err := c.Core.Patch(types.ApplyYAMLPatchType).AbsPath(path+name).Param("fieldManager", "test").Body(body).Do(r.t.Context()).Error()
+	err := c.Apply(r.t.Context(), path+name, o)
 	if err != nil {
 		r.t.Fatalf("apply %s: %v", doc, err)
 	}
@@ -289,7 +282,7 @@ func realConditions(t *testing.T, r *realAPI) {
 		t.Fatal(err)
 	}
 	var node kube.APINode
-	if err := c.Core.Get().Resource("nodes").Name("n1").Do(t.Context()).Into(&node); err != nil {
+	if err := c.Read(t.Context(), "/api/v1/nodes/n1", &node); err != nil {
 		t.Fatal(err)
 	}
 	got := map[string]string{}
@@ -299,17 +292,18 @@ func realConditions(t *testing.T, r *realAPI) {
 	if len(got) != 4 || got["Ready"] != "True" || got["ReadonlyFilesystem"] != "False" || got["RelevoDiskFull"] != "False" || got["RelevoHot"] != "False" {
 		t.Errorf("the Node has %v", got)
 	}
-	raw, err := c.Core.Get().AbsPath("/api/v1/namespaces/default/events").DoRaw(t.Context())
+	var raw json.RawMessage
+	err = c.Read(t.Context(), "/api/v1/namespaces/default/events", &raw)
 	if err != nil || strings.Count(string(raw), `"involvedObject":{"kind":"Node","name":"n1","uid":"n1"`) != 2 {
 		t.Errorf("events: %v %s", err, raw)
 	}
-	if err := writer.NewNodeWriter("n2").Write(t.Context(), []kube.Condition{full}, now); !apierrors.IsForbidden(err) {
+	if err := writer.NewNodeWriter("n2").Write(t.Context(), []kube.Condition{full}, now); !kube.IsForbidden(err) {
 		t.Errorf("writing to another Node than those named: %v", err)
 	}
-	if err := writer.NewNodeWriter("n9").Write(t.Context(), []kube.Condition{full}, now); !apierrors.IsNotFound(err) || !strings.Contains(err.Error(), "kubernetes.node") {
+	if err := writer.NewNodeWriter("n9").Write(t.Context(), []kube.Condition{full}, now); !kube.IsNotFound(err) || !strings.Contains(err.Error(), "kubernetes.node") {
 		t.Errorf("writing to no Node: %v", err)
 	}
-	if err := r.send(writer, "PATCH", "/api/v1/nodes/n1", `{"metadata": {"labels": {"a": "b"}}}`); !apierrors.IsForbidden(err) {
+	if err := r.send(writer, "PATCH", "/api/v1/nodes/n1", `{"metadata": {"labels": {"a": "b"}}}`); !kube.IsForbidden(err) {
 		t.Errorf("labelling a Node: %v", err)
 	}
 }

@@ -1,15 +1,11 @@
 package kubesvc
 
 import (
-	"fmt"
 	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
 	"sync"
-
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/tools/cache"
 
 	"relevo.dev/relevo/agent/kube"
 )
@@ -23,10 +19,10 @@ const (
 	maxSliceNodes = 100 // of an EndpointSlice
 )
 
-// store keeps small values of the objects that a reflector brings in: client-go's stores would
-// keep the objects. It calls changed when a value changes, which most updates do not do.
-type store[O metav1.Object, T any] struct {
-	convert func(O) (T, bool) // returns false for an object that is not wanted
+// store keeps small values of the objects that a [kube.Mirror] brings in.
+// It calls changed when a value changes, which most updates do not do.
+type store[O kube.Object, T any] struct {
+	convert func(*O) (T, bool) // returns false for an object that is not wanted
 	changed func()
 	limit   int
 
@@ -36,28 +32,24 @@ type store[O metav1.Object, T any] struct {
 	full   bool // an object was left out
 }
 
-func newStore[O metav1.Object, T any](limit int, changed func(), convert func(O) (T, bool)) *store[O, T] {
+func newStore[O kube.Object, T any](limit int, changed func(), convert func(*O) (T, bool)) *store[O, T] {
 	return &store[O, T]{convert: convert, changed: changed, limit: limit, m: map[string]T{}}
 }
 
-func keyOf(o metav1.Object) string { return o.GetNamespace() + "/" + o.GetName() }
+func keyOf(o kube.Object) string {
+	meta := o.Meta()
+	return meta.Namespace + "/" + meta.Name
+}
 
-// Add and the other exported methods implement [cache.ReflectorStore].
-func (s *store[O, T]) Add(obj any) error { return s.Update(obj) }
-
-func (s *store[O, T]) Update(obj any) error {
-	o, ok := obj.(O)
-	if !ok {
-		return fmt.Errorf("the API sent a %T, which nothing asked for", obj)
-	}
+// Update, Delete and Replace implement [kube.Store].
+func (s *store[O, T]) Update(o *O) {
 	v, want := s.convert(o)
 	s.mu.Lock()
-	changed := s.put(s.m, keyOf(o), v, want)
+	changed := s.put(s.m, keyOf(*o), v, want)
 	s.mu.Unlock()
 	if changed {
 		s.changed()
 	}
-	return nil
 }
 
 // put stores a value, or removes the old one if it is not wanted. It reports whether that
@@ -76,54 +68,31 @@ func (s *store[O, T]) put(m map[string]T, key string, v T, want bool) bool {
 	return !had || !reflect.DeepEqual(was, v)
 }
 
-func (s *store[O, T]) Delete(obj any) error {
-	o, ok := obj.(metav1.Object)
-	if !ok {
-		return fmt.Errorf("the API deleted a %T, which nothing asked for", obj)
-	}
+func (s *store[O, T]) Delete(o *O) {
 	s.mu.Lock()
-	_, had := s.m[keyOf(o)]
-	delete(s.m, keyOf(o))
+	_, had := s.m[keyOf(*o)]
+	delete(s.m, keyOf(*o))
 	s.mu.Unlock()
 	if had {
 		s.changed()
 	}
-	return nil
 }
 
 // Replace puts a whole list in place of the values in one step: after an hour without the API
 // server, a Service that is still there never seems to be gone.
-func (s *store[O, T]) Replace(objs []any, _ string) error {
+func (s *store[O, T]) Replace(objs []O) {
 	next := make(map[string]T, min(len(objs), s.limit))
 	s.mu.Lock()
 	s.full = false
-	for _, obj := range objs {
-		if o, ok := obj.(O); ok {
-			v, want := s.convert(o)
-			s.put(next, keyOf(o), v, want)
-		}
+	for _, o := range objs {
+		v, want := s.convert(&o)
+		s.put(next, keyOf(o), v, want)
 	}
 	changed := !s.synced || !reflect.DeepEqual(s.m, next)
 	s.m, s.synced = next, true
 	s.mu.Unlock()
 	if changed {
 		s.changed()
-	}
-	return nil
-}
-
-func (s *store[O, T]) Resync() error { return nil }
-
-// Transformer removes large fields that nothing reads: a reflector keeps all objects of a list
-// until the last one is there.
-func (s *store[O, T]) Transformer() cache.TransformFunc {
-	return func(obj any) (any, error) {
-		if o, ok := obj.(metav1.Object); ok {
-			o.SetManagedFields(nil)
-			o.SetFinalizers(nil)
-			o.SetOwnerReferences(nil)
-		}
-		return obj, nil
 	}
 }
 
@@ -143,7 +112,7 @@ func (s *store[O, T]) values() (vs []T, synced bool) {
 // convertService returns false for an object whose name no Service can have: it could be
 // neither announced nor named in a message.
 func convertService(o *kube.APIService) (Service, bool) {
-	s := Service{Namespace: o.Namespace, Name: o.Name, Created: o.CreationTimestamp.Time, Type: o.Spec.Type, Local: o.Spec.Policy == "Local",
+	s := Service{Namespace: o.Namespace, Name: o.Name, Created: o.CreationTimestamp, Type: o.Spec.Type, Local: o.Spec.Policy == "Local",
 		ExternalIPs: addrs(o.Spec.ExternalIPs), Families: o.Spec.IPFamilies[:min(len(o.Spec.IPFamilies), 2)], Annotations: keepAnnotations(o.Annotations)}
 	if o.Spec.ClusterIP == "None" {
 		s.Type = "ExternalName" // headless: only the pods themselves answer
@@ -209,7 +178,7 @@ func convertSlice(o *kube.APISlice) (Endpoints, bool) {
 }
 
 func convertNode(o *kube.APINode) (Node, bool) {
-	n := Node{Name: o.Name}
+	n := Node{Name: o.Name, Ready: o.Ready()}
 	for _, a := range o.Status.Addresses {
 		ip, err := netip.ParseAddr(a.Address)
 		if err != nil || !usable(ip) || len(n.Internal)+len(n.External) >= 2*maxAddrs {
@@ -221,9 +190,6 @@ func convertNode(o *kube.APINode) (Node, bool) {
 		case "ExternalIP":
 			n.External = append(n.External, ip.Unmap())
 		}
-	}
-	for _, c := range o.Status.Conditions {
-		n.Ready = n.Ready || c.Type == "Ready" && c.Status == "True"
 	}
 	return n, true
 }

@@ -5,17 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strconv"
 	"sync"
-	"time"
-
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	kubewait "k8s.io/apimachinery/pkg/util/wait"
-	"k8s.io/apimachinery/pkg/watch"
-	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/cache"
 
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
@@ -32,9 +22,9 @@ type Watcher struct {
 	first    chan struct{} // closed when the first Service is wanted
 	once     sync.Once
 
-	services *store[*kube.APIService, Service]
-	slices   *store[*kube.APISlice, Endpoints]
-	nodes    *store[*kube.APINode, Node]
+	services *store[kube.APIService, Service]
+	slices   *store[kube.APISlice, Endpoints]
+	nodes    *store[kube.APINode, Node]
 
 	mu       sync.Mutex
 	troubles map[string]error // by resource
@@ -94,10 +84,7 @@ func (w *Watcher) Trouble() string {
 }
 
 // note remembers how the last request for a resource went, and logs when that changes.
-func (w *Watcher) note(ctx context.Context, resource string, err error) {
-	if ctx.Err() != nil || apierrors.IsResourceExpired(err) || apierrors.IsGone(err) {
-		return // the watcher ends, or lists again
-	}
+func (w *Watcher) note(resource string, err error) {
 	if err != nil {
 		err = explainFollow(resource, err)
 	}
@@ -119,9 +106,9 @@ func (w *Watcher) note(ctx context.Context, resource string, err error) {
 // explainFollow adds to an error what a person can do.
 func explainFollow(resource string, err error) error {
 	switch {
-	case apierrors.IsUnauthorized(err):
+	case kube.IsUnauthorized(err):
 		return fmt.Errorf("follow %s: the API does not accept the credentials: is the token expired? (`relevo kubernetes token` makes one): %w", resource, err)
-	case apierrors.IsForbidden(err):
+	case kube.IsForbidden(err):
 		return fmt.Errorf("follow %s: not allowed: apply `relevo kubernetes rbac` and use its token: %w", resource, err)
 	}
 	return fmt.Errorf("follow %s: %w", resource, err)
@@ -131,74 +118,25 @@ func explainFollow(resource string, err error) error {
 // is wanted.
 func (w *Watcher) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	wg.Go(func() {
-		w.follow(ctx, w.c.Core, "services", w.selector, &kube.APIService{}, func() runtime.Object { return &kube.APIServiceList{} }, w.services)
-	})
+	wg.Go(func() { runMirror(ctx, w, kube.CoreV1, "services", w.selector, w.services) })
 	select {
 	case <-w.first:
-		wg.Go(func() {
-			w.follow(ctx, w.c.Discovery, "endpointslices", serviceLabel, &kube.APISlice{}, func() runtime.Object { return &kube.APISliceList{} }, w.slices)
-		})
-		wg.Go(func() {
-			w.follow(ctx, w.c.Core, "nodes", "", &kube.APINode{}, func() runtime.Object { return &kube.APINodeList{} }, w.nodes)
-		})
+		wg.Go(func() { runMirror(ctx, w, kube.DiscoveryV1, "endpointslices", serviceLabel, w.slices) })
+		wg.Go(func() { runMirror(ctx, w, kube.CoreV1, "nodes", "", w.nodes) })
 	case <-ctx.Done():
 	}
 	wg.Wait()
 	return nil
 }
 
-// follow lists and watches a resource until ctx ends. It begins anew after each error.
-func (w *Watcher) follow(ctx context.Context, rc *rest.RESTClient, resource, selector string, of runtime.Object, list func() runtime.Object, s cache.ReflectorStore) {
-	request := func(o metav1.ListOptions) *rest.Request {
-		return options(rc.Get().Resource(resource), selector, o)
+// runMirror keeps a store up to date until ctx ends.
+func runMirror[O kube.Object](ctx context.Context, w *Watcher, group, resource, selector string, s kube.Store[O]) {
+	mirror := kube.Mirror[O]{
+		Client:   w.c,
+		Path:     group + "/" + resource,
+		Selector: selector,
+		Store:    s,
+		Report:   func(err error) { w.note(resource, err) },
 	}
-	lw := &cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-			into := list()
-			err := request(o).Timeout(6 * kube.Timeout).Do(ctx).Into(into)
-			w.note(ctx, resource, err)
-			return into, err
-		},
-		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-			o.Watch = true
-			wi, err := request(o).Watch(ctx)
-			w.note(ctx, resource, err)
-			return wi, err
-		},
-	}
-	cache.NewReflectorWithOptions(lw, of, s, cache.ReflectorOptions{
-		Name: "relevo",
-		// A failover or a restart of the API server takes seconds.
-		Backoff: &kubewait.Backoff{Duration: 200 * time.Millisecond, Cap: 5 * time.Second, Steps: 8, Factor: 2, Jitter: 0.3},
-	}).RunWithContext(ctx)
-}
-
-// options adds the options of a reflector to a request.
-func options(r *rest.Request, selector string, o metav1.ListOptions) *rest.Request {
-	set := func(key, value string) {
-		if value != "" {
-			r = r.Param(key, value)
-		}
-	}
-	set("labelSelector", selector)
-	set("resourceVersion", o.ResourceVersion)
-	set("resourceVersionMatch", string(o.ResourceVersionMatch))
-	set("continue", o.Continue)
-	if o.Limit > 0 {
-		set("limit", strconv.FormatInt(o.Limit, 10))
-	}
-	if o.TimeoutSeconds != nil {
-		set("timeoutSeconds", strconv.FormatInt(*o.TimeoutSeconds, 10))
-	}
-	if o.Watch {
-		set("watch", "true")
-	}
-	if o.AllowWatchBookmarks {
-		set("allowWatchBookmarks", "true")
-	}
-	if o.SendInitialEvents != nil {
-		set("sendInitialEvents", strconv.FormatBool(*o.SendInitialEvents))
-	}
-	return r
+	mirror.Run(ctx)
 }

@@ -16,8 +16,7 @@ import (
 	"relevo.dev/relevo/agent/kube"
 )
 
-// fakeAPI lists its items and sends events to the open watches. It refuses the streamed lists of
-// newer servers, as older ones do.
+// fakeAPI lists its items and sends events to the open watches.
 type fakeAPI struct {
 	mu      sync.Mutex
 	version int
@@ -65,11 +64,6 @@ func (f *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	q := r.URL.Query()
-	if q.Get("sendInitialEvents") != "" {
-		f.mu.Unlock()
-		status(w, http.StatusUnprocessableEntity)
-		return
-	}
 	if q.Get("watch") == "" {
 		f.lists[resource]++
 		f.query[resource] = r.URL.RawQuery
@@ -113,7 +107,7 @@ func (f *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func status(w http.ResponseWriter, code int) {
-	reason := map[int]string{401: "Unauthorized", 403: "Forbidden", 422: "Invalid"}[code]
+	reason := map[int]string{401: "Unauthorized", 403: "Forbidden"}[code]
 	w.WriteHeader(code)
 	fmt.Fprintf(w, `{"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": %q, "code": %d, "message": "no"}`, reason, code)
 }
@@ -297,11 +291,11 @@ func TestWatcherIsQuiet(t *testing.T) {
 		}
 		return &n
 	}
-	s.Replace([]any{node("2026-01-01T00:00:00Z")}, "1")
+	s.Replace([]kube.APINode{*node("2026-01-01T00:00:00Z")})
 	for i := range 10 {
 		s.Update(node(fmt.Sprintf("2026-01-01T00:05:%02dZ", i)))
 	}
-	s.Replace([]any{node("2026-01-01T00:10:00Z")}, "2")
+	s.Replace([]kube.APINode{*node("2026-01-01T00:10:00Z")})
 	if calls != 1 {
 		t.Errorf("woken %d times, once is enough", calls)
 	}

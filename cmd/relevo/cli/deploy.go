@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -14,7 +13,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/deploy/release"
 	"relevo.dev/relevo/agent/jobs/step"
-	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/kube/kubeconfig"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -201,13 +200,13 @@ func giveKubeconfig(ctx context.Context, a *app, c *api.Client, p *page) error {
 	if err != nil {
 		return err
 	}
-	text, err := kubeAdmin{scheme: "https", at: k.At, ca: k.CA, cert: k.Cert, key: k.Key}.kubeconfig(s.Cluster)
+	text, err := kubeAdmin{scheme: "https", at: k.At, Credentials: kubeconfig.Credentials{CA: k.CA, Cert: k.Cert, Key: k.Key}}.kubeconfig(s.Cluster)
 	if err != nil {
 		return err
 	}
 	var path string
 	err = people[0].does(func() (err error) {
-		path, err = keepKubeconfig(filepath.Join(people[0].home, ".kube"), s.Cluster, text)
+		path, err = kubeconfig.Install(filepath.Join(people[0].home, ".kube"), s.Cluster, text)
 		return err
 	})
 	if err == nil {
@@ -216,26 +215,4 @@ func giveKubeconfig(ctx context.Context, a *app, c *api.Client, p *page) error {
 		p.text("  echo 'export KUBECONFIG=%s' >>~/.profile; . ~/.profile", path)
 	}
 	return err
-}
-
-// keepKubeconfig writes config, or beside one that names another cluster a file with the cluster's name.
-func keepKubeconfig(dir, cluster string, text []byte) (path string, err error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return "", err
-	}
-	ours, _, _ := currentOf(text)
-	for n := 0; n < 100; n++ {
-		path = filepath.Join(dir, map[int]string{0: "config", 1: "config-" + cluster}[n])
-		if n > 1 {
-			path = filepath.Join(dir, fmt.Sprintf("config-%s-%d", cluster, n))
-		}
-		if err = durable.New(path, text, 0o600); !errors.Is(err, os.ErrExist) {
-			break
-		}
-		old, _ := readRegular(path)
-		if theirs, _, err := currentOf(old); err == nil && theirs.CAData == ours.CAData && theirs.Server.Value == ours.Server.Value {
-			return path, nil
-		}
-	}
-	return path, err
 }

@@ -92,7 +92,7 @@ func TestKubeletFollowsVIP(t *testing.T) {
 	if said := follow(false, vip); restarts > 0 || !strings.Contains(said, "there is no terminal to ask on") {
 		t.Errorf("nobody agreed: %s", said)
 	}
-	k.Write("kubelet.conf", strings.Replace(conf, "server: ", "server: &unusual ", 1))
+	k.Write("kubelet.conf", strings.Replace(conf, "server: ", "server: &unusual ", 1)+"again: *unusual\n")
 	if said := follow(true, vip); restarts > 0 || !strings.Contains(said, "its form is unusual") {
 		t.Errorf("an unusual file: %s", said)
 	}

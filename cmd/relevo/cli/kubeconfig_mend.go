@@ -1,11 +1,9 @@
 package cli
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -23,11 +21,10 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-	"gopkg.in/yaml.v3"
 
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/kube/kubeconfig"
 	"relevo.dev/relevo/agent/setup"
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -89,7 +86,7 @@ func namesVIP(ctx context.Context, server string, admin kubeAdmin) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(admin.ca)
+	roots.AppendCertsFromPEM(admin.CA)
 	d := tls.Dialer{Config: &tls.Config{RootCAs: roots, ServerName: admin.at.Addr().String()}}
 	conn, err := d.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), strconv.Itoa(config.PortOf(server))))
 	if err != nil {
@@ -159,7 +156,7 @@ func (m mender) mendAll(people []person, kind config.Kind) error {
 		path := filepath.Join(p.home, ".kube", "config")
 		err := p.does(func() error { return m.mend(path) })
 		switch {
-		case errors.Is(err, fs.ErrNotExist) || errors.Is(err, errOtherClusters):
+		case errors.Is(err, fs.ErrNotExist) || errors.Is(err, kubeconfig.ErrOtherClusters):
 			if i == 0 {
 				m.say("%s does not name this cluster. This writes one that does, and keeps an old one beside it:\n\n  %s\n", path, newKubeconfig)
 			}
@@ -173,84 +170,29 @@ func (m mender) mendAll(people []person, kind config.Kind) error {
 	return errors.Join(errs...)
 }
 
-var errOtherClusters = errors.New("it has only other clusters")
-
 // mend changes one kubeconfig, if it has to and the person agrees.
 func (m mender) mend(path string) error {
-	old, err := readRegular(path)
+	repair, err := kubeconfig.PlanRepair(path, m.admin.CA, m.admin.server(), m.namesBoard)
 	if err != nil {
 		return err
 	}
-	now, was, err := m.mended(path, old)
-	if err != nil {
-		return err
-	}
-	if len(was) == 0 {
+	if len(repair.Replaced) == 0 {
 		m.say("%s names no single host of this cluster, and stays as it is.", path)
 		return nil
 	}
 	if target, err := filepath.EvalSymlinks(path); err == nil && strings.HasPrefix(target, "/etc/") {
 		return fmt.Errorf("it is a link to %s, which Kubernetes' own tools write anew", target)
 	}
-	m.say("%s names %s, so kubectl would fail when another host is the master.", path, sanitize.Printable(strings.Join(was, " and ")))
+	m.say("%s names %s, so kubectl would fail when another host is the master.", path, sanitize.Printable(strings.Join(repair.Replaced, " and ")))
 	if yes, err := m.agreed("Let it name " + m.admin.server() + ", and keep a copy of the old file"); err != nil || !yes {
 		m.say("It stays as it is: `%s` changes it later.\n", mendCommand)
 		return err
 	}
-	kept, err := overwrite(path, old, now)
+	kept, err := repair.Apply()
 	if err == nil {
 		m.say("It names %s now. The old file was saved as %s.\n", m.admin.server(), filepath.Base(kept))
 	}
 	return err
-}
-
-// mended returns a kubeconfig in which this cluster has the virtual IP, and the servers that it had before. Only
-// those values change, so that comments and unknown keys stay.
-func (m mender) mended(path string, text []byte) (now []byte, was []string, err error) {
-	var before, after kubeconfigFile
-	if err := yaml.Unmarshal(text, &before); err != nil {
-		return nil, nil, fmt.Errorf("it is no kubeconfig: %w", err)
-	}
-	lines := strings.SplitAfter(string(text), "\n")
-	want, ours := make([]string, len(before.Clusters)), false
-	for i, e := range slices.Backward(before.Clusters) { // from the end, since a line may have several
-		n := e.Cluster.Server
-		want[i] = n.Value
-		if !m.isOurs(path, e.Cluster) {
-			continue
-		}
-		if ours = true; !m.namesBoard(n.Value) || n.Line > len(lines) {
-			continue
-		}
-		line := []rune(lines[n.Line-1])
-		at := min(n.Column-1, len(line))
-		lines[n.Line-1] = string(line[:at]) + strings.Replace(string(line[at:]), n.Value, m.admin.server(), 1)
-		want[i] = m.admin.server()
-		if !slices.Contains(was, n.Value) {
-			was = append(was, n.Value)
-		}
-	}
-	if !ours {
-		return nil, nil, errOtherClusters
-	}
-	now = []byte(strings.Join(lines, ""))
-	if yaml.Unmarshal(now, &after) != nil || !slices.EqualFunc(after.Clusters, want, func(e kubeEntry, server string) bool {
-		alias := e.Cluster.Server.Alias // it would change with the value that it repeats
-		return e.Cluster.Server.Value == server && (alias == nil || len(was) == 0)
-	}) {
-		return nil, nil, errors.New("its form is unusual")
-	}
-	return now, was, nil
-}
-
-// isOurs recognises this cluster by its CA. Names and addresses do not tell: every k3s is "default" at 127.0.0.1.
-func (m mender) isOurs(path string, c kubeCluster) bool {
-	text, _ := base64.StdEncoding.DecodeString(c.CAData)
-	if c.CAData == "" && c.CAFile != "" {
-		text, _ = readRegular(besides(path, c.CAFile))
-	}
-	ours := certificatesIn(m.admin.ca)
-	return len(ours) > 0 && slices.ContainsFunc(certificatesIn(text), ours[0].Equal) // those after it may sign other clusters, too
 }
 
 // namesBoard reports whether a server is one board's. Another port is a tunnel or a proxy, and another DNS name may
@@ -265,46 +207,4 @@ func (m mender) namesBoard(server string) bool {
 	}
 	name, _, _ := strings.Cut(strings.ToLower(u.Hostname()), ".")
 	return name == "localhost" || name == m.node
-}
-
-// readRegular reads a file, and does not wait for a pipe or a device of that name.
-func readRegular(path string) ([]byte, error) {
-	fi, err := os.Stat(path)
-	if err != nil {
-		return nil, err
-	}
-	if !fi.Mode().IsRegular() {
-		return nil, errors.New("it is no regular file")
-	}
-	return durable.ReadBounded(path, maxKubeconfig)
-}
-
-// overwrite replaces the text old of a file by now, and returns where it has saved the old one. It writes into the
-// file itself, so that owner, mode and links stay; the copy is on the disk before.
-func overwrite(path string, old, now []byte) (kept string, err error) {
-	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NONBLOCK, 0)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	if is, err := io.ReadAll(io.LimitReader(f, maxKubeconfig+1)); err != nil || !bytes.Equal(is, old) {
-		return "", errors.New("another program has just changed it")
-	}
-	kept = path + ".before-relevo"
-	for i := 2; ; i++ {
-		if err = durable.New(kept, old, 0o600); !errors.Is(err, fs.ErrExist) {
-			break
-		}
-		kept = fmt.Sprintf("%s.before-relevo-%d", path, i)
-	}
-	if err != nil {
-		return "", fmt.Errorf("save a copy: %w", err)
-	}
-	if _, err = f.WriteAt(now, 0); err == nil {
-		err = errors.Join(f.Truncate(int64(len(now))), f.Sync())
-	}
-	if err != nil {
-		return "", fmt.Errorf("%w; %s has the old text", err, kept)
-	}
-	return kept, nil
 }

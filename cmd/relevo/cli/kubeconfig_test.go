@@ -19,6 +19,7 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/kube/kubeconfig"
 	"relevo.dev/relevo/agent/setup"
 )
 
@@ -57,14 +58,14 @@ func TestKubeconfigOfEachKind(t *testing.T) {
 		}
 		return nil, fs.ErrNotExist
 	}
-	certificate := kubeUser{CertData: b64("CERT"), KeyData: b64("KEY")}
+	certificate := kubeconfig.User{CertData: b64("CERT"), KeyData: b64("KEY")}
 	for candidate, want := range map[string]struct {
-		user          kubeUser
+		user          kubeconfig.User
 		name, refusal string
 	}{
 		"{kind: k3s}" + vip:     {user: certificate},
 		"{kind: kubeadm}" + vip: {user: certificate, name: "kubernetes"},
-		"{kind: units, units: [a.service], datastore: {kind: kine, path: /a/b}, api: {url: 'https://127.0.0.1:6443', ca_file: /etc/kubernetes/pki/ca.crt, token_file: /etc/kubernetes/token}}" + vip: {user: kubeUser{Token: "secret"}},
+		"{kind: units, units: [a.service], datastore: {kind: kine, path: /a/b}, api: {url: 'https://127.0.0.1:6443', ca_file: /etc/kubernetes/pki/ca.crt, token_file: /etc/kubernetes/token}}" + vip: {user: kubeconfig.User{Token: "secret"}},
 		"{kind: k3s, data_dir: /srv/k3s}" + vip: {refusal: "run this on the master"},
 		"{kind: k3s}":                           {refusal: "there is no virtual IP"},
 		"":                                      {refusal: "not a candidate"},
@@ -84,8 +85,12 @@ func TestKubeconfigOfEachKind(t *testing.T) {
 		}
 		out, err := admin.kubeconfig(cfg.Cluster)
 		noError(t, err)
-		cluster, user, err := currentOf(out)
-		if err != nil || user != want.user || cluster.Server.Value != "https://192.168.1.100:6443" || cluster.CAData != b64("CA") || cluster.ServerName != want.name || strings.Count(string(out), " server:") != 1 {
+		file, err := kubeconfig.Parse(out)
+		noError(t, err)
+		cluster, err := file.CurrentCluster()
+		noError(t, err)
+		user, err := file.CurrentUser()
+		if err != nil || user != want.user || cluster.Server != "https://192.168.1.100:6443" || cluster.CAData != b64("CA") || cluster.ServerName != want.name || strings.Count(string(out), " server:") != 1 {
 			t.Errorf("%s: %v\n%s", candidate, err, out)
 		}
 	}
@@ -94,7 +99,7 @@ func TestKubeconfigOfEachKind(t *testing.T) {
 func TestNamesVIP(t *testing.T) {
 	url, ca := apiServer(t)
 	for vip, names := range map[string]bool{"127.0.0.1:6443": true, "192.168.1.100:6443": false} {
-		if err := namesVIP(t.Context(), url, kubeAdmin{ca: ca, at: netip.MustParseAddrPort(vip)}); (err == nil) != names {
+		if err := namesVIP(t.Context(), url, kubeAdmin{Credentials: kubeconfig.Credentials{CA: ca}, at: netip.MustParseAddrPort(vip)}); (err == nil) != names {
 			t.Errorf("%s: %v", vip, err)
 		}
 	}
@@ -105,7 +110,7 @@ func mendLab(t *testing.T, answer string) (m mender, p person, out *strings.Buil
 	_, ca := apiServer(t)
 	p, out = person{os.Geteuid(), os.Getegid(), t.TempDir()}, &strings.Builder{}
 	noError(t, os.Mkdir(filepath.Join(p.home, ".kube"), 0o755))
-	admin := kubeAdmin{scheme: "https", at: netip.MustParseAddrPort("192.168.1.100:6443"), ca: ca}
+	admin := kubeAdmin{scheme: "https", at: netip.MustParseAddrPort("192.168.1.100:6443"), Credentials: kubeconfig.Credentials{CA: ca}}
 	return mender{admin, "pi1", out, setup.Dialogue{In: bufio.NewReader(strings.NewReader(answer)), Yes: false, Out: out}.Agreed}, p, out
 }
 
@@ -123,10 +128,10 @@ clusters:
 - {name: tunnel, cluster: {server: "https://127.0.0.1:16443", certificate-authority-data: OURS}}
 - {name: by-name, cluster: {server: "https://k8s.example:6443", certificate-authority-data: OURS}}
 unknown: stays
-`, "OURS", b64(string(m.admin.ca)))
+`, "OURS", b64(string(m.admin.CA)))
 	old, want := fmt.Sprintf(form, "https://127.0.0.1:6443", "https://pi1.local:6443"), fmt.Sprintf(form, m.admin.server(), m.admin.server())
 	link, file := filepath.Join(p.home, ".kube/config"), filepath.Join(p.home, "dotfile")
-	noError(t, errors.Join(os.WriteFile(file, []byte(old), 0o600), os.Chmod(file, 0o640), os.Symlink("../dotfile", link), os.WriteFile(filepath.Join(p.home, ".kube/ca.crt"), m.admin.ca, 0o600)))
+	noError(t, errors.Join(os.WriteFile(file, []byte(old), 0o600), os.Chmod(file, 0o640), os.Symlink("../dotfile", link), os.WriteFile(filepath.Join(p.home, ".kube/ca.crt"), m.admin.CA, 0o600)))
 	for _, step := range []struct{ text, says string }{{old, mendCommand}, {want, "saved as config.before-relevo"}, {want, "stays as it is"}} {
 		out.Reset()
 		noError(t, m.mendAll([]person{p}, config.KindK3s))
@@ -145,11 +150,11 @@ func TestMendLeavesAlone(t *testing.T) {
 	for name, c := range map[string]struct{ text, says string }{
 		"no file":        {"", newKubeconfig},
 		"other clusters": {"clusters: [{name: a, cluster: {server: 'https://10.0.0.1:6443'}}]", newKubeconfig},
-		"no YAML":        {"clusters: [", "it is no kubeconfig"},
+		"no YAML":        {"clusters: [", "the kubeconfig cannot be read"},
 		"a shared value": {"clusters:\n- cluster: {server: &s 'https://127.0.0.1:6443', certificate-authority-data: OURS}\n- cluster: {server: *s}\n", "its form is unusual"},
 	} {
 		m, p, out := mendLab(t, "yes\n")
-		path, text := filepath.Join(p.home, ".kube/config"), strings.ReplaceAll(c.text, "OURS", b64(string(m.admin.ca)))
+		path, text := filepath.Join(p.home, ".kube/config"), strings.ReplaceAll(c.text, "OURS", b64(string(m.admin.CA)))
 		if text != "" {
 			noError(t, os.WriteFile(path, []byte(text), 0o600))
 		}
@@ -168,7 +173,7 @@ func TestMendAsPerson(t *testing.T) {
 	m, p, _ := mendLab(t, "yes\nyes\n")
 	p.uid, p.gid = 54321, 54321
 	link, file := filepath.Join(p.home, ".kube/config"), filepath.Join(p.home, "file")
-	old := `{"clusters": [{"cluster": {"server": "https://192.168.1.10:6443", "certificate-authority-data": "` + b64(string(m.admin.ca)) + `"}}]}`
+	old := `{"clusters": [{"cluster": {"server": "https://192.168.1.10:6443", "certificate-authority-data": "` + b64(string(m.admin.CA)) + `"}}]}`
 	noError(t, errors.Join(os.Chmod(filepath.Dir(p.home), 0o755), os.Chmod(p.home, 0o755), os.Chown(filepath.Dir(link), p.uid, p.gid), os.WriteFile(file, []byte(old), 0o664), os.Chmod(file, 0o664), os.Symlink(file, link)))
 	err := m.mendAll([]person{p}, config.KindKubeadm)
 	if text, _ := os.ReadFile(file); !errors.Is(err, fs.ErrPermission) || string(text) != old {

@@ -27,11 +27,10 @@ var parts = []string{
 	"nothing was founded: %s, also the cluster; %s",
 	"%q is not an IPv4 address of this network", "%s is in use: %s", "%s is in use: %s answers for it",
 	// relevo rename
-	"this host has left the cluster as %s: %s", "its form is unusual", "it is not a list of settings", "line %d has the name in an unusual form",
-	"`kubernetes:` in line %d needs a line `node: %s`, the name of this host in Kubernetes",
+	"this host has left the cluster as %s: %s",
 	// the gossip port, kubeconfigs, and the wait for a master
-	"it names a port of its own", "its current context has no user with a certificate or a token", "cannot act as user %d", "it has only other clusters",
-	"it is a link to %s, which Kubernetes' own tools write anew", "it is no regular file", "another program has just changed it", "the agent has not answered",
+	"it names a port of its own", "cannot act as user %d",
+	"it is a link to %s, which Kubernetes' own tools write anew", "the agent has not answered",
 	// the boot partition
 	"%s is not a regular file of at most %d KiB",
 	"this host is not in a cluster yet: ",     // a constant follows

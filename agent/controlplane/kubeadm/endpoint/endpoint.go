@@ -24,7 +24,11 @@ import (
 	"slices"
 	"strings"
 
+	"crypto/tls"
+	"time"
+
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/durable"
 )
 
@@ -49,7 +53,7 @@ type Move struct {
 	cfg    Config
 	own    netip.AddrPort // where the API server on this host listens
 	roots  *x509.CertPool // of the cluster's CA
-	api    *api
+	api    *kube.Client
 	lookup lookup
 	// certFile is the API server's certificate if a person has given it another one than kubeadm; else "".
 	certFile string
@@ -84,7 +88,14 @@ func Open(ctx context.Context, cfg Config) (*Move, error) {
 	if m.roots, err = readRoots(filepath.Join(cfg.Dir, "pki", "ca.crt")); err != nil {
 		return nil, err
 	}
-	if m.api, err = openAPI(cfg.Dir, m.Own()); err != nil {
+	// Only the certificate of admin.conf is used: its server is going to change.
+	m.api, err = kube.New(kube.Config{
+		URL:            m.Own(),
+		CAFile:         filepath.Join(cfg.Dir, "pki", "ca.crt"),
+		ClientCertFile: filepath.Join(cfg.Dir, "admin.conf"),
+		NoProxy:        true,
+	})
+	if err != nil {
 		return nil, err
 	}
 	if m.Endpoint, _, err = m.readSettings(ctx); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -116,7 +127,7 @@ func (m *Move) Own() string { return "https://" + m.own.String() }
 func (m *Move) vip() netip.AddrPort { return netip.AddrPortFrom(m.cfg.VIP, m.own.Port()) }
 
 // Close ends the connections to the API server.
-func (m *Move) Close() { m.api.close() }
+func (m *Move) Close() { m.api.Close() }
 
 func readRoots(path string) (*x509.CertPool, error) {
 	text, err := durable.ReadBounded(path, maxFile)
@@ -189,4 +200,37 @@ func leads(host string, vip netip.Addr, lookup lookup) error {
 		return fmt.Errorf("it leads to %s", strings.Join(at, ", "))
 	}
 	return nil
+}
+
+// serves tries whether a server shows a certificate of the cluster's CA for a name, which may be an address.
+func serves(ctx context.Context, server, name string, roots *x509.CertPool) error {
+	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: 10 * time.Second}, Config: &tls.Config{RootCAs: roots, ServerName: name}}
+	c, err := d.DialContext(ctx, "tcp", server)
+	if err != nil {
+		return fmt.Errorf("connect to the API at %s: %w", server, err)
+	}
+	return c.Close()
+}
+
+// until repeats an attempt until it succeeds, for at most a minute: other programs notice a change later.
+func until(ctx context.Context, try func(ctx context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	t := time.NewTicker(200 * time.Millisecond)
+	defer t.Stop()
+	var last error
+	for {
+		err := try(ctx)
+		if err == nil {
+			return nil
+		}
+		if last == nil || ctx.Err() == nil { // the error before tells more than "deadline exceeded"
+			last = err
+		}
+		select {
+		case <-ctx.Done():
+			return last
+		case <-t.C:
+		}
+	}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,33 +15,34 @@ import (
 
 	relevoapi "relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
-	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/kube/kubeconfig"
 )
 
 // Kubelet is the kubelet of a worker that knows only one master's own address. It would lose the API when another
 // host becomes the master.
 type Kubelet struct {
-	Server string // that address
-	Want   string // the same with the virtual IP
-	path   string
-	text   string
+	Server  string // that address
+	Want    string // the same with the virtual IP
+	path    string
+	cluster kubeconfig.Cluster
 }
 
 // OwnKubelet returns the kubelet of this host if it has to be changed, else nil. vip has the API's port, or 0 if that
 // is not known. The master's kubelet may use the API server beside it.
 func OwnKubelet(ctx context.Context, dir string, vip netip.AddrPort) (*Kubelet, error) {
 	path := filepath.Join(dir, "kubelet.conf")
-	text, err := durable.ReadBounded(path, maxFile)
+	file, err := kubeconfig.Open(path, kubeconfig.ReadFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	server, err := serverOf(string(text))
+	cluster, err := file.CurrentCluster()
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+	server := cluster.Server
 	if usesLocalAPI(dir, server) {
 		return nil, nil
 	}
@@ -55,7 +55,7 @@ func OwnKubelet(ctx context.Context, dir string, vip netip.AddrPort) (*Kubelet, 
 	if reaches(server, vip, resolve(ctx)) {
 		return nil, nil
 	}
-	return &Kubelet{Server: server, Want: "https://" + vip.String(), path: path, text: string(text)}, nil
+	return &Kubelet{Server: server, Want: "https://" + vip.String(), path: path, cluster: cluster}, nil
 }
 
 // usesLocalAPI reports whether server is the API server that runs on this host.
@@ -88,15 +88,7 @@ func VIPOf(s relevoapi.Status) netip.AddrPort {
 
 // Check tries whether the API of the kubelet's cluster answers at the virtual IP.
 func (k *Kubelet) Check(ctx context.Context) error {
-	root, err := parse(k.text)
-	if err != nil {
-		return err
-	}
-	cluster := child(used(root), "cluster")
-	ca, err := base64.StdEncoding.DecodeString(value(cluster, "certificate-authority-data"))
-	if err == nil && len(ca) == 0 {
-		ca, err = durable.ReadBounded(value(cluster, "certificate-authority"), maxFile)
-	}
+	ca, err := k.cluster.CA(k.path, kubeconfig.ReadFile)
 	if err != nil {
 		return fmt.Errorf("%s: read its certificate authority: %w", k.path, err)
 	}
@@ -107,7 +99,7 @@ func (k *Kubelet) Check(ctx context.Context) error {
 }
 
 // Change makes the kubelet use the virtual IP from its next start on.
-func (k *Kubelet) Change() error { return rewrite(k.path, k.Want) }
+func (k *Kubelet) Change() error { return kubeconfig.SetServer(k.path, k.Want) }
 
 // KubeletCommand returns the command that people run on a worker to make its kubelet use a server.
 func KubeletCommand(server string) string {

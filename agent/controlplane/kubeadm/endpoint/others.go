@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"net/url"
 	"regexp"
 	"slices"
@@ -20,7 +19,7 @@ func (m *Move) Others(ctx context.Context) (out []string, err error) {
 				Metadata struct{ Continue string }
 				Items    []json.RawMessage
 			}
-			if err := m.api.ask(ctx, http.MethodGet, list.path+"?limit=100&continue="+url.QueryEscape(next), nil, &page); err != nil {
+			if err := m.api.Get(ctx, list.path+"?limit=100&continue="+url.QueryEscape(next), &page); err != nil {
 				return nil, fmt.Errorf("look for the master's own address: %w", err)
 			}
 			for _, item := range page.Items {

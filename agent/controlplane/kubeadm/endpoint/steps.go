@@ -5,17 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"gopkg.in/yaml.v3"
+
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
-	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/kube/kubeconfig"
+	"relevo.dev/relevo/agent/util/yamledit"
 )
 
-// maxFile limits a kubeconfig, in bytes. kubeadm's have some 6 KiB.
+// maxFile limits the record and the CA's certificate, in bytes.
 const maxFile = 1 << 20
 
 // Step is one place that names the endpoint.
@@ -109,35 +112,18 @@ func (m *Move) kubeconfig(name, text, server string) Step {
 	path := filepath.Join(m.cfg.Dir, name)
 	return Step{Name: name, Text: text, want: server,
 		read: func(context.Context) (string, bool, error) {
-			text, err := durable.ReadBounded(path, maxFile)
+			text, err := kubeconfig.ReadFile(path)
 			if err != nil {
 				return "", false, err
 			}
-			server, err := serverOf(string(text))
+			server, err := kubeconfig.Server(text)
 			if err != nil {
 				err = fmt.Errorf("%s: %w", path, err)
 			}
 			return server, true, err
 		},
-		write: func(_ context.Context, server string) error { return rewrite(path, server) },
+		write: func(_ context.Context, server string) error { return kubeconfig.SetServer(path, server) },
 	}
-}
-
-// rewrite gives a kubeconfig another server.
-func rewrite(path, server string) error {
-	text, err := durable.ReadBounded(path, maxFile)
-	if err != nil {
-		return err
-	}
-	now, err := withServer(string(text), server)
-	if err != nil {
-		return fmt.Errorf("%s: %w; write `server: %s` there yourself", path, err, server)
-	}
-	fi, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	return durable.Replace(path, []byte(now), fi.Mode().Perm())
 }
 
 // entry is a text in a ConfigMap.
@@ -151,9 +137,21 @@ var (
 
 func (e entry) path() string { return "/api/v1/namespaces/" + e.namespace + "/configmaps/" + e.name }
 
+// configMap reads the ConfigMap of an entry. The error is fs.ErrNotExist if there is none.
+func (m *Move) configMap(ctx context.Context, e entry) (kube.APIConfigMap, error) {
+	var c kube.APIConfigMap
+	if err := m.api.Get(ctx, e.path(), &c); err != nil {
+		return c, err
+	}
+	if c.ResourceVersion == "" {
+		return c, fs.ErrNotExist
+	}
+	return c, nil
+}
+
 // get returns the entry with a value in it. A ConfigMap without the entry is another program's, and left alone.
-func (m *Move) get(ctx context.Context, e entry, find func(text string) (string, error)) (configMap, string, error) {
-	c, err := m.api.configMap(ctx, e.path())
+func (m *Move) get(ctx context.Context, e entry, find func(text []byte) (string, error)) (kube.APIConfigMap, string, error) {
+	c, err := m.configMap(ctx, e)
 	if err != nil {
 		return c, "", err
 	}
@@ -161,24 +159,46 @@ func (m *Move) get(ctx context.Context, e entry, find func(text string) (string,
 	if !ok {
 		return c, "", fs.ErrNotExist
 	}
-	value, err := find(text)
+	value, err := find([]byte(text))
 	if err != nil {
 		err = fmt.Errorf("%s in the ConfigMap %s of %s: %w", e.key, e.name, e.namespace, err)
 	}
 	return c, value, err
 }
 
-// put writes a value into an entry.
-func (m *Move) put(ctx context.Context, e entry, value string, change func(text, value string) (string, error), annotations map[string]any) (was configMap, err error) {
-	was, err = m.api.configMap(ctx, e.path())
+// put writes a value into an entry, unless the ConfigMap changes meanwhile. An annotation of nil is removed.
+func (m *Move) put(ctx context.Context, e entry, value string, change func(text []byte, value string) ([]byte, error), annotations map[string]any) (was kube.APIConfigMap, err error) {
+	was, err = m.configMap(ctx, e)
 	if err != nil {
 		return was, err
 	}
-	text, err := change(was.Data[e.key], value)
+	text, err := change([]byte(was.Data[e.key]), value)
 	if err != nil {
 		return was, fmt.Errorf("%s in the ConfigMap %s: %w; write %q there with `kubectl -n %s edit configmap %[2]s`", e.key, e.name, err, value, e.namespace)
 	}
-	return was, m.api.change(ctx, e.path(), was, map[string]string{e.key: text}, annotations)
+	patch := map[string]any{
+		"metadata": map[string]any{"resourceVersion": was.ResourceVersion, "annotations": annotations},
+		"data":     map[string]string{e.key: string(text)},
+	}
+	return was, m.api.Merge(ctx, e.path(), patch, nil)
+}
+
+// endpointOf returns controlPlaneEndpoint of a ClusterConfiguration; "" = it has none.
+func endpointOf(text []byte) (string, error) {
+	var c struct {
+		Endpoint string `yaml:"controlPlaneEndpoint"`
+	}
+	err := yaml.Unmarshal(text, &c)
+	return c.Endpoint, err
+}
+
+// withEndpoint returns a ClusterConfiguration with another controlPlaneEndpoint; "" = without one.
+func withEndpoint(text []byte, endpoint string) ([]byte, error) {
+	const key = "controlPlaneEndpoint"
+	if endpoint == "" {
+		return yamledit.Delete(text, key)
+	}
+	return yamledit.Set(text, endpoint, key)
 }
 
 func (m *Move) readSettings(ctx context.Context) (string, bool, error) {
@@ -199,37 +219,37 @@ const (
 )
 
 func (m *Move) readProxy(ctx context.Context) (string, bool, error) {
-	c, server, err := m.get(ctx, proxyConfig, serverOf)
-	return server, c.Metadata.Annotations[pending] == "", err
+	c, server, err := m.get(ctx, proxyConfig, kubeconfig.Server)
+	return server, c.Annotations[pending] == "", err
 }
 
 // writeProxy changes what kube-proxy reads when it starts, and restarts it as `kubectl rollout restart` does.
 func (m *Move) writeProxy(ctx context.Context, server string) error {
-	if _, err := m.put(ctx, proxyConfig, server, withServer, map[string]any{pending: "true"}); err != nil {
+	if _, err := m.put(ctx, proxyConfig, server, kubeconfig.WithServer, map[string]any{pending: "true"}); err != nil {
 		return err
 	}
 	restarted := map[string]any{"kubectl.kubernetes.io/restartedAt": time.Now().Format(time.RFC3339)}
-	err := m.api.patch(ctx, proxyPods, map[string]any{"spec": map[string]any{"template": map[string]any{"metadata": map[string]any{"annotations": restarted}}}})
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // kube-proxy may run in another way
+	err := m.api.Merge(ctx, proxyPods, map[string]any{"spec": map[string]any{"template": map[string]any{"metadata": map[string]any{"annotations": restarted}}}}, nil)
+	if err != nil && !kube.IsNotFound(err) { // kube-proxy may run in another way
 		return fmt.Errorf("restart the pods of kube-proxy: %w", err)
 	}
-	return m.api.patch(ctx, proxyConfig.path(), map[string]any{"metadata": map[string]any{"annotations": map[string]any{pending: nil}}})
+	return m.api.Merge(ctx, proxyConfig.path(), map[string]any{"metadata": map[string]any{"annotations": map[string]any{pending: nil}}}, nil)
 }
 
 func (m *Move) readInfo(ctx context.Context) (string, bool, error) {
-	_, server, err := m.get(ctx, clusterInfo, serverOf)
+	_, server, err := m.get(ctx, clusterInfo, kubeconfig.Server)
 	return server, true, err
 }
 
 // writeInfo waits until the controller manager has signed the new text with each bootstrap token: a node that
 // joins with a token refuses any other signature.
 func (m *Move) writeInfo(ctx context.Context, server string) error {
-	was, err := m.put(ctx, clusterInfo, server, withServer, nil)
+	was, err := m.put(ctx, clusterInfo, server, kubeconfig.WithServer, nil)
 	if err != nil {
 		return err
 	}
 	return until(ctx, func(ctx context.Context) error {
-		now, err := m.api.configMap(ctx, clusterInfo.path())
+		now, err := m.configMap(ctx, clusterInfo)
 		if err != nil {
 			return err
 		}

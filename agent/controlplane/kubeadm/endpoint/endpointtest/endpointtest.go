@@ -65,6 +65,9 @@ contexts:
   name: x@kubernetes
 current-context: x@kubernetes
 kind: Config
+users:
+- name: x
+  user: {client-certificate: pki/ca.crt, client-key: pki/ca.key}
 `
 	manifest = `apiVersion: v1
 kind: Pod
