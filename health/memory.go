@@ -3,6 +3,8 @@ package health
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 )
 
 var (
@@ -15,6 +17,37 @@ func (m *Monitor) collectMemory(_ context.Context, r *Report) error {
 	if err != nil {
 		return orMissing(err, errNoMeminfo)
 	}
+	return parseMeminfo(b, r)
+}
+
+// MemoryTotal returns the size of the memory in bytes. root is "/" except in tests.
+func MemoryTotal(root string) (int64, error) {
+	r, err := readMeminfo(root)
+	return int64(r.MemoryTotal.v), err
+}
+
+// MemoryAvailable returns how many bytes the kernel can provide without swapping.
+func MemoryAvailable() (int64, error) {
+	r, err := readMeminfo("/")
+	if err != nil {
+		return 0, err
+	}
+	if !r.MemoryAvailable.known {
+		return 0, errors.New("/proc/meminfo has no valid MemAvailable")
+	}
+	return int64(r.MemoryAvailable.v), nil
+}
+
+func readMeminfo(root string) (*Report, error) {
+	r := &Report{}
+	text, err := os.ReadFile(filepath.Join(root, "/proc/meminfo"))
+	if err != nil {
+		return r, err
+	}
+	return r, parseMeminfo(text, r)
+}
+
+func parseMeminfo(b []byte, r *Report) error {
 	var total, available, swap, swapFree Value
 	for len(b) > 0 {
 		var l []byte

@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/kine"
 	"relevo.dev/relevo/agent/replica/revlog"
+	"relevo.dev/relevo/health/storage"
 )
 
 // Dataset is the real [Data]: the datastore and the identity of this host's control plane, and the copy
@@ -191,7 +192,7 @@ func (d *Dataset) Own(ctx context.Context) (takeover.OwnData, error) {
 
 // FreeSpace returns the free space and the size of the file system with the datastore.
 func (d *Dataset) FreeSpace(context.Context) (free, total uint64, err error) {
-	return kine.Left(d.store().folder())
+	return storage.Space(d.store().folder())
 }
 
 // TryWrite writes a block beside the datastore. A refused permission says nothing about the disk, and is

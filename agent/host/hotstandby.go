@@ -9,6 +9,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/hotstandby"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/files"
+	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -35,11 +36,11 @@ func newHotStandby(h Config, m *systemd.Manager, f *replica.Follower) (s *hotsta
 			_, err := files.Install(ctx, f.MirrorDir(), IdentityOf(&cp))
 			return err
 		},
-		Digest: f.Identity().Digest, Memory: MemoryAvailable, StartTimeout: cp.API.StartTimeout, Log: h.Log,
+		Digest: f.Identity().Digest, Memory: health.MemoryAvailable, StartTimeout: cp.API.StartTimeout, Log: h.Log,
 	}), ""
 }
 
 func hasRoom() bool {
-	free, err := MemoryAvailable()
+	free, err := health.MemoryAvailable()
 	return err == nil && free >= hotMemory && runtime.NumCPU() >= hotProcessors
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/health"
 )
 
 // Begin prepares the datastore for a start of the control plane. If the host went down while the control
@@ -79,14 +80,7 @@ type bootNote struct {
 	boot func() (string, error) // returns an ID of the present boot
 }
 
-// bootID returns the kernel's ID of the present boot.
-func bootID() (string, error) {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return "", fmt.Errorf("read the kernel's boot ID: %w", err)
-	}
-	return strings.TrimSpace(string(b)), nil
-}
+func bootID() (string, error) { return health.BootID("/") }
 
 // read returns the present boot, and the one in which the datastore was written to last; "" = the
 // control plane was stopped in order.

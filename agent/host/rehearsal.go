@@ -1,7 +1,6 @@
 package host
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -10,8 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -22,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/rehearse"
+	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -72,7 +70,7 @@ func (r *sandboxRehearser) Rehearse(ctx context.Context, term uint64) rehearse.R
 		Dir: r.dir(), Copy: r.copy, Store: datastoreOf(cp).rehearse, Datastore: cp.Datastore.Path, Mirror: r.mirror, Identity: cp.Identity, More: mirror.More(), DataDir: cp.DataDir, Term: term, Programs: programs,
 		API: rehearse.API{URL: cp.API.URL, ServerName: cp.API.ServerName, CAFile: cp.API.CAFile, TokenFile: cp.API.TokenFile, ClientCertFile: cp.API.ClientCertFile, ClientKeyFile: cp.API.ClientKeyFile,
 			Addresses: r.addresses()},
-		Memory: memory, Available: MemoryAvailable, Start: limit, Serve: r.serve,
+		Memory: memory, Available: health.MemoryAvailable, Start: limit, Serve: r.serve,
 		Sandbox: func(ctx context.Context, spec string) error {
 			box.Command = []string{"/usr/bin/relevo", "rehearsal", spec}
 			ended = r.systemd.RunSandbox(ctx, box)
@@ -139,22 +137,6 @@ func (r *sandboxRehearser) addresses() (out []string) {
 		}
 	}
 	return out
-}
-
-// MemoryAvailable returns how much memory the kernel can give without swapping, in bytes.
-func MemoryAvailable() (int64, error) {
-	f, err := os.Open("/proc/meminfo")
-	if err != nil {
-		return 0, err
-	}
-	defer f.Close()
-	for s := bufio.NewScanner(f); s.Scan(); {
-		if v, ok := strings.CutPrefix(s.Text(), "MemAvailable:"); ok {
-			kb, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(v, "kB")), 10, 64)
-			return kb << 10, err
-		}
-	}
-	return 0, errors.New("/proc/meminfo has no MemAvailable")
 }
 
 // RunRehearsal runs the rehearsal that the file at path describes. It is called in the sandbox.

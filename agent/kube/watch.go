@@ -49,15 +49,14 @@ type Mirror[O Object] struct {
 // Run works until ctx ends.
 func (m Mirror[O]) Run(ctx context.Context) {
 	// A failover or a restart of the API server takes seconds.
-	initial := kubewait.Backoff{Duration: 200 * time.Millisecond, Cap: 5 * time.Second, Steps: 8, Factor: 2, Jitter: 0.3}
-	backoff := initial
+	backoff := wait.Backoff{First: 200 * time.Millisecond, Longest: 5 * time.Second}
 	for {
 		started := time.Now()
 		m.listAndWatch(ctx)
 		if time.Since(started) > stableAfter {
-			backoff = initial
+			backoff.Reset()
 		}
-		if !wait.For(ctx, backoff.Step()) {
+		if !wait.For(ctx, kubewait.Jitter(backoff.Next(), 0.3)) {
 			return
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
 	"relevo.dev/relevo/agent/replica/revlog"
 	"relevo.dev/relevo/agent/replica/verify"
+	"relevo.dev/relevo/health/storage"
 )
 
 // fullDisk waits until the standby has everything of its master, the newest of it in memory
@@ -180,7 +181,7 @@ func TestBumpWithoutRoomToTidyUp(t *testing.T) {
 	}
 	w.DB.Close()
 	copyDB(t, w.Path, path)
-	room, _, err := kine.Left(dir)
+	room, _, err := storage.Space(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,11 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -66,10 +65,8 @@ func startAgent(ctx context.Context) error {
 }
 
 func systemctl(ctx context.Context, args ...string) error {
-	if b, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(string(b)))
-	}
-	return nil
+	_, err := step.RunCommand(ctx, "systemctl", args...)
+	return err
 }
 
 func unitsThatRun(ctx context.Context, units []string) (out []string, err error) {

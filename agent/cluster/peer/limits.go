@@ -7,6 +7,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"relevo.dev/relevo/agent/util/repeats"
 )
 
 // Limits of the port. A cluster has at most some 50 members; each keeps a raft, a control and a
@@ -179,29 +181,12 @@ func ipOf(a net.Addr) string {
 // refusalLog logs refusals, each kind and address once a minute, so that a peer which floods the
 // port does not flood the journal as well.
 type refusalLog struct {
-	mu   sync.Mutex
-	seen map[string]time.Time
+	filter repeats.Filter
 }
 
-const (
-	repeatAfter = time.Minute
-	maxRefusals = 64
-)
-
 func (c *refusalLog) warn(log *slog.Logger, msg string, from net.Addr, err error) {
-	now, key := time.Now(), msg+ipOf(from)
-	c.mu.Lock()
-	last, known := c.seen[key]
-	say := !known || now.Sub(last) >= repeatAfter
-	if say {
-		if c.seen == nil || len(c.seen) >= maxRefusals {
-			c.seen = map[string]time.Time{} // better to log one twice than to grow
-		}
-		c.seen[key] = now
-	}
-	c.mu.Unlock()
 	level := slog.LevelDebug
-	if say {
+	if c.filter.Allow(msg+ipOf(from), time.Minute) {
 		level = slog.LevelWarn
 	}
 	log.Log(context.Background(), level, msg, "from", ipOf(from), "err", err)

@@ -6,10 +6,11 @@ import (
 	"io"
 	"log"
 	"log/slog"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"relevo.dev/relevo/agent/util/repeats"
 )
 
 // logger passes raft's log on to slog. raft logs a lot, mostly about its own workings: everything
@@ -17,46 +18,23 @@ import (
 // another board is switched off. raft repeats them with every heartbeat, so the same one is shown
 // only once in repeatAfter.
 type logger struct {
-	to   *slog.Logger
-	name string
-	args []any
-	seen *seen
+	to     *slog.Logger
+	name   string
+	args   []any
+	filter *repeats.Filter
 }
 
-const (
-	repeatAfter = 5 * time.Minute
-	maxSeen     = 64
-)
-
-type seen struct {
-	mu   sync.Mutex
-	when map[string]time.Time
-}
+const repeatAfter = 5 * time.Minute
 
 func newLogger(to *slog.Logger) hclog.Logger {
-	return &logger{to: to, seen: &seen{when: map[string]time.Time{}}}
-}
-
-// again reports whether key was shown a short while ago, and notes it if not.
-func (s *seen) again(key string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := time.Now()
-	if t, ok := s.when[key]; ok && now.Sub(t) < repeatAfter {
-		return true
-	}
-	if len(s.when) >= maxSeen {
-		clear(s.when) // better to show one twice than to grow
-	}
-	s.when[key] = now
-	return false
+	return &logger{to: to, filter: &repeats.Filter{}}
 }
 
 func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 	at := slog.LevelDebug
 	if level >= hclog.Error && level != hclog.Off {
 		at = slog.LevelWarn
-		if l.seen.again(msg + peerOf(args)) {
+		if !l.filter.Allow(msg+peerOf(args), repeatAfter) {
 			at = slog.LevelDebug
 		}
 	}

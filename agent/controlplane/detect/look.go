@@ -22,6 +22,7 @@ import (
 	"sync"
 
 	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -219,10 +220,8 @@ const minMemory = 700 << 20
 
 // voteOnly returns the reason why a board can only vote; "" = it can run a control plane.
 func (h hostRoot) voteOnly(arch string) string {
-	if m := regexp.MustCompile(`MemTotal:\s+(\d+) kB`).FindSubmatch(h.read("proc/meminfo")); m != nil {
-		if kb, err := strconv.ParseInt(string(m[1]), 10, 64); err == nil && kb<<10 < minMemory {
-			return "it has " + strconv.FormatInt((kb<<10+5e5)/1e6, 10) + " MB of memory, and a control plane needs 1 GB"
-		}
+	if total, err := health.MemoryTotal(string(h)); err == nil && total < minMemory {
+		return "it has " + strconv.FormatInt((total+5e5)/1e6, 10) + " MB of memory, and a control plane needs 1 GB"
 	}
 	if arch == "arm" && bytes.Contains(h.read("proc/cpuinfo"), []byte("ARMv6")) {
 		return "its processor is an ARMv6, for which there is no Kubernetes any more"

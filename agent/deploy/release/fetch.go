@@ -16,6 +16,7 @@ import (
 
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/health/storage"
 )
 
 // Source has the files of one release.
@@ -258,9 +259,9 @@ func room(dir string, size, there int64) error {
 
 // Free returns the free bytes of the file system on which a folder lies or would lie.
 func Free(dir string) int64 {
-	var st syscall.Statfs_t
-	if err := syscall.Statfs(dir, &st); err != nil && dir != filepath.Dir(dir) {
+	free, _, err := storage.Space(dir)
+	if err != nil && dir != filepath.Dir(dir) {
 		return Free(filepath.Dir(dir))
 	}
-	return int64(st.Bavail) * int64(st.Bsize)
+	return int64(free)
 }

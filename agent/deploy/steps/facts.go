@@ -31,6 +31,7 @@ import (
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/avahi/lan"
+	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/health/storage"
 	"relevo.dev/relevo/systemd"
 )
@@ -51,10 +52,11 @@ func (t *task) facts(ctx context.Context) (f plan.Facts, err error) {
 
 func (t *task) describeHost(f *plan.Facts) error {
 	f.Machine, f.Boot, f.Free, f.Cgroup = step.Machine(), t.BootID(), release.Free(f.DataDir), cgroup("/")
-	if _, err := fmt.Sscanf(step.ReadText("/proc/meminfo"), "MemTotal: %d", &f.Memory); err != nil {
-		return fmt.Errorf("read /proc/meminfo: %w", err)
+	memory, err := health.MemoryTotal("/")
+	if err != nil {
+		return err
 	}
-	f.Memory <<= 10
+	f.Memory = memory
 	for _, dir := range []string{f.DataDir, binDir, host.UnitDir, t.Config.DataDir} {
 		if kind, _ := storage.InMemory("/", dir); kind != "" {
 			f.Volatile = fmt.Sprintf("%s lies in memory (%s), and would be gone after a boot", dir, kind)

@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -123,9 +124,10 @@ func (r *Report) Within(ctx context.Context, timeout time.Duration, check func()
 	})
 }
 
-// BootID returns the kernel's ID of the current boot.
+// BootID returns the kernel's ID of the current boot; "" = it cannot be read.
 func (h *Host) BootID() string {
-	return strings.TrimSpace(ReadText(h.Root + "/proc/sys/kernel/random/boot_id"))
+	id, _ := health.BootID(h.Root)
+	return id
 }
 
 // Machine returns the architecture, as `uname -m` does.

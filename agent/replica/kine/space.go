@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
+	"relevo.dev/relevo/health/storage"
 )
 
 // spaceMargin is left free for kine's WAL beside a restored datastore.
@@ -72,15 +72,6 @@ func sameFileSystem(a, b string) (bool, error) {
 	return x.dev == y.dev, err
 }
 
-// Left returns the free and the total bytes of the file system that dir is on.
-func Left(dir string) (free, total uint64, err error) {
-	var fs unix.Statfs_t
-	if err := unix.Statfs(dir, &fs); err != nil {
-		return 0, 0, fmt.Errorf("check the space in %s: %w", dir, err)
-	}
-	return fs.Bavail * uint64(fs.Bsize), fs.Blocks * uint64(fs.Bsize), nil
-}
-
 // NoSpace is the error of a file system with too little free space.
 type NoSpace struct {
 	Dir        string
@@ -93,7 +84,7 @@ func (e *NoSpace) Error() string {
 
 // Space checks that the file system of dir has need bytes free. If not, the error is a *NoSpace.
 func Space(dir string, need int64) error {
-	free, _, err := Left(dir)
+	free, _, err := storage.Space(dir)
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint"
 	"relevo.dev/relevo/agent/failover/readiness"
-	"relevo.dev/relevo/agent/replica/kine"
+	"relevo.dev/relevo/health/storage"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -93,7 +93,7 @@ func datastorePath(cp config.ControlPlane) string {
 func checkSpace(datastore string) api.Finding {
 	f := api.Finding{Check: "space", Result: api.FindingOK}
 	dir := filepath.Dir(datastore)
-	free, _, err := kine.Left(dir)
+	free, _, err := storage.Space(dir)
 	if err != nil {
 		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: fmt.Sprintf("cannot read the folder of the datastore: %v", err), Do: "create it, as on the master"}
 	}

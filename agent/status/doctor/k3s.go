@@ -8,7 +8,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/k3s"
-	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -32,7 +32,7 @@ func checkK3sStart(ctx context.Context, m *systemd.Manager, cfg *config.Config) 
 	if err != nil {
 		return api.Finding{Check: "start of k3s", Result: api.FindingUnknown, What: err.Error(), Do: askSystemd}
 	}
-	available, err := host.MemoryAvailable()
+	available, err := health.MemoryAvailable()
 	if err != nil {
 		return api.Finding{Check: "start of k3s", Result: api.FindingUnknown, What: err.Error(), Do: "see with `free -m` whether 500 MB are available"}
 	}

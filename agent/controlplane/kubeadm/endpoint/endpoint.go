@@ -30,6 +30,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // ErrNoMaster means that this host does not run the control plane now.
@@ -216,21 +217,5 @@ func serves(ctx context.Context, server, name string, roots *x509.CertPool) erro
 func until(ctx context.Context, try func(ctx context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	t := time.NewTicker(200 * time.Millisecond)
-	defer t.Stop()
-	var last error
-	for {
-		err := try(ctx)
-		if err == nil {
-			return nil
-		}
-		if last == nil || ctx.Err() == nil { // the error before tells more than "deadline exceeded"
-			last = err
-		}
-		select {
-		case <-ctx.Done():
-			return last
-		case <-t.C:
-		}
-	}
+	return wait.Retry(ctx, 0, func() error { return try(ctx) })
 }
