@@ -33,6 +33,9 @@ func Has(text []byte, path ...string) bool {
 
 // Set returns text with value at path. It adds the keys that are missing.
 func Set(text []byte, value any, path ...string) ([]byte, error) {
+	if s, ok := value.(string); ok {
+		return set(text, scalar(s), path) // Encode would drop a leading line break
+	}
 	var node yaml.Node
 	if err := node.Encode(value); err != nil {
 		return nil, err
