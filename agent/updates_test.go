@@ -104,3 +104,24 @@ func TestWholePlannedRestart(t *testing.T) {
 		}
 	})
 }
+
+// TestWholeFailedReboot: a host that fails after its reboot was refused is lost, not restarting.
+func TestWholeFailedReboot(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		w.ready("n1", 1)
+		n1, n2 := w.host("n1"), w.host("n2")
+		_ = n2.steps.with(func() { n2.steps.boots = updateplan.Reboot })
+		if _, err := n1.ask().Do(t.Context(), api.Order{Verb: api.VerbReboot, To: "n2"}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * step.AwaitLimit)
+		_ = n2.steps.with(func() { n2.steps.fails = updateplan.Reboot })
+		n1.jobEnds(api.JobFailed, "n2, step update-reboot")
+		time.Sleep(10 * time.Second)
+		n2.crash()
+		time.Sleep(2 * time.Minute)
+		if text := n1.says(); !strings.Contains(text, "the member n2 is lost") {
+			t.Error(text)
+		}
+	})
+}

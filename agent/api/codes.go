@@ -119,6 +119,7 @@ const (
 	CodeDeployHalf          Code = "deploy-half"
 	CodeBoardRestarts       Code = "board-restarts"
 	CodeUpdateHalf          Code = "update-half"
+	CodeUpdateSkipped       Code = "update-skipped"
 	CodeUndoHalf            Code = "undo-half"
 )
 

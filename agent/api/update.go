@@ -31,20 +31,31 @@ type Waiting struct {
 	Unfinished bool `json:"unfinished,omitempty"`
 }
 
-// PathUpdateNode is the stream by which a board has the master look at its Node. It takes a [NodeOrder], and answers
-// with a [NodeState].
+// PathUpdateNode is the stream by which a host sends a [NodeRequest] to the master, which responds with a [NodeState].
 const PathUpdateNode = "/v1/update/node"
 
-// NodeOrder without Drain and Open changes nothing.
-type NodeOrder struct {
-	Name  string `json:"name"`
-	Drain bool   `json:"drain,omitempty"` // cordon it, and ask its pods to leave
-	Open  bool   `json:"open,omitempty"`  // take relevo's own cordon back
+// NodeRequest asks for the state of a Node, and optionally changes it. Older masters ignore Only and Workloads.
+type NodeRequest struct {
+	Name      string   `json:"name"`
+	Drain     bool     `json:"drain,omitempty"`     // cordon it, and evict its pods
+	Only      []string `json:"only,omitempty"`      // limits Drain to the pods with these UIDs
+	Uncordon  bool     `json:"open,omitempty"`      // remove relevo's own cordon
+	Workloads bool     `json:"workloads,omitempty"` // list them; not with Drain
 }
 
-// NodeState tells how a Node is. It is empty for one that is not there.
+// NodeState is the state of a Node. It is empty if the Node does not exist.
 type NodeState struct {
-	Ready bool     `json:"ready,omitempty"`
-	Boot  string   `json:"boot,omitempty"` // as its kubelet has last told
-	Left  []string `json:"left,omitempty"` // pods that have not left yet, each with the reason
+	Ready         bool                `json:"ready,omitempty"`
+	Boot          string              `json:"boot,omitempty"` // the boot ID that its kubelet last reported
+	Remaining     []string            `json:"left,omitempty"` // pods that a drain still waits for, each with the reason
+	RemainingUIDs []string            `json:"left_uids,omitempty"`
+	Workloads     map[string]Workload `json:"workloads,omitempty"` // by kind, namespace and name
+}
+
+// Workload counts the pods of one controller in the whole cluster; for a DaemonSet, on one Node.
+type Workload struct {
+	Desired int      `json:"desired"`
+	Ready   int      `json:"ready"`
+	Local   []string `json:"local,omitempty"`  // a container ID for each ready pod on the Node
+	Reason  string   `json:"reason,omitempty"` // why a pod is not ready
 }

@@ -8,45 +8,34 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/schedule"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
 
-const (
-	// settleTime is how long after its start an agent begins no backup: disks, clock and copies come first.
-	settleTime = 10 * time.Minute
-	// againAfter is the pause after a try. It is also the longest sleep, since the clock may be set meanwhile.
-	againAfter = time.Hour
-)
+// minInterval separates two attempts. It is below an hour, so that hourly backups keep their time.
+const minInterval = 59 * time.Minute
 
 // keepSchedule runs the job when a backup is due or asked for, until ctx ends.
 func (k *Keeper) keepSchedule(ctx context.Context) {
-	notBefore := k.Cluster.Started.Add(settleTime)
-	for k.Cluster.Live.Await(ctx, func(c *config.Config) bool { return c.Backup.Folder != "" }) {
-		replaced := k.Cluster.Live.Replaced()
-		conf, now := k.Cluster.Live.Load().Backup, k.Cluster.Now().Local()
-		sleep := againAfter
-		if conf.Every > 0 {
-			k.ledger.mu.Lock()
-			sleep = min(againAfter, max(k.ledger.dueAt(conf, now).Sub(now), time.Until(notBefore)))
-			k.ledger.mu.Unlock()
-		}
-		if sleep > 0 {
-			select {
-			case <-ctx.Done():
-				continue
-			case <-replaced:
-				continue
-			case <-time.After(sleep):
-				continue
-			case <-k.asked:
+	schedule.Loop{Config: &k.Cluster.Live, Now: k.Cluster.Now, Started: k.Cluster.Started, Trigger: k.asked,
+		Next: func(c *config.Config, now time.Time) time.Time {
+			if c.Backup.Folder == "" || c.Backup.Every <= 0 {
+				return time.Time{}
 			}
-		}
-		notBefore = time.Now().Add(againAfter - time.Minute)
-		k.runJob(ctx, conf.Folder)
-	}
+			k.ledger.mu.Lock()
+			defer k.ledger.mu.Unlock()
+			return k.ledger.dueAt(c.Backup, now)
+		},
+		Do: func(c *config.Config, _ time.Time) time.Duration {
+			if c.Backup.Folder != "" { // a reload may have followed the request
+				k.runJob(ctx, c.Backup.Folder)
+			}
+			return minInterval
+		},
+	}.Run(ctx)
 }
 
 // runJob runs the job to its end. That tells the outcome itself, unless it is killed.

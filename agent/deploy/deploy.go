@@ -44,9 +44,9 @@ func (p *Planner) order(ctx context.Context, o api.Order, d api.Done) (api.Done,
 		return d, err
 	}
 	if o.Verb == api.VerbDeployUndo {
-		return p.jobs.Carry(ctx, o, d, plan.Undo(c, o.To))
+		return p.jobs.Submit(ctx, o, d, plan.Undo(c, o.To))
 	}
-	return p.jobs.Carry(ctx, o, d, p.plan(ctx, c, *cmp.Or(o.Deploy, &api.DeploySpec{})))
+	return p.jobs.Submit(ctx, o, d, p.plan(ctx, c, *cmp.Or(o.Deploy, &api.DeploySpec{})))
 }
 
 // look asks all members for their facts.

@@ -141,8 +141,7 @@ func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outc
 		units = step.Units{Dir: step.Dir, Manager: m}
 	}
 	if o.Stop {
-		r.away.Store(false)
-		r.cluster.SetTag(cluster.TagRestarts, "")
+		r.withdrawReboot(o.ID)
 		return step.Outcome{}, units.Stop(ctx, o.ID)
 	}
 	r.beginning.Lock()
@@ -155,8 +154,21 @@ func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outc
 		return step.Failed(err), nil
 	}
 	out, err := units.Await(ctx, o.ID)
-	if out.Away && !r.away.Swap(true) { // so that nobody is told to pull its plug
+	if !o.Question {
+		wait.Wake(r.seen)
+	}
+	if out.Ended() {
+		r.withdrawReboot(o.ID)
+	}
+	if out.Away && r.rebooting.Swap(o.ID) != o.ID { // so that nobody is told to pull its plug
 		r.cluster.SetTag(cluster.TagRestarts, strconv.FormatInt(r.cluster.Now().Add(bootPatience).Unix(), 10))
 	}
 	return out, err
+}
+
+// withdrawReboot tells the other members that the reboot which a step has announced is off.
+func (r *Runner) withdrawReboot(id string) {
+	if r.rebooting.CompareAndSwap(id, "") {
+		r.cluster.SetTag(cluster.TagRestarts, "")
+	}
 }

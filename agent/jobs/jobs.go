@@ -8,7 +8,6 @@
 package jobs
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -51,9 +50,10 @@ type Runner struct {
 	units   Units
 	node    string
 	wake    chan struct{}
+	seen    chan struct{} // see StepSeen
 
-	beginning sync.Mutex  // held while a step is started here
-	away      atomic.Bool // this board has told the others that it reboots
+	beginning sync.Mutex   // held while a step is started here
+	rebooting atomic.Value // the ID of the step for which this host has announced a reboot
 
 	mu     sync.Mutex
 	job    *api.Job // the last that this board has led; nil = none
@@ -63,7 +63,7 @@ type Runner struct {
 
 // New makes a Runner. units nil = those of systemd.
 func New(c *cluster.Directory, a *audit.Auditor, units Units) *Runner {
-	r := &Runner{cluster: c, audit: a, units: units, node: c.Config.Node, wake: make(chan struct{}, 1)}
+	r := &Runner{cluster: c, audit: a, units: units, node: c.Config.Node, wake: make(chan struct{}, 1), seen: make(chan struct{}, 1)}
 	text, err := durable.ReadBounded(r.file(), 4<<20)
 	if err == nil {
 		err = json.Unmarshal(text, &r.job)
@@ -163,6 +163,12 @@ func busy(j *api.Job) error {
 // Newest returns the job that runs, or else the last; nil = no board that answers has led one.
 func (r *Runner) Newest(ctx context.Context) *api.Job { return r.look(ctx).Job }
 
+// Running reports whether any host that responds leads a running job.
+func (r *Runner) Running(ctx context.Context) bool { return busy(r.Newest(ctx)) != nil }
+
+// StepSeen wakes its one receiver when a step that changes this host is running, or has run.
+func (r *Runner) StepSeen() <-chan struct{} { return r.seen }
+
 // Leads reports whether this board leads a job that runs.
 func (r *Runner) Leads() bool { return busy(r.own().Job) != nil }
 
@@ -174,23 +180,28 @@ func (r *Runner) MayLead(ctx context.Context) error {
 	return busy(r.Newest(ctx))
 }
 
-// Carry answers an order with its plan, and begins that unless it is a dry run.
-func (r *Runner) Carry(ctx context.Context, o api.Order, d api.Done, job api.Job) (_ api.Done, err error) {
-	switch d.Job = job.Public(); {
+// Submit responds to a request with its plan, and starts the job unless the request is a dry run.
+func (r *Runner) Submit(ctx context.Context, req api.Order, res api.Done, job api.Job) (_ api.Done, err error) {
+	res.Job = job.Public()
+	switch {
 	case ctx.Err() != nil:
-		err = ctx.Err()
-	case o.DryRun:
+		return res, ctx.Err()
+	case req.DryRun:
+		return res, nil
 	case len(job.Obstacles) > 0:
-		err = errors.New("nothing was begun: " + job.Obstacles[0])
-	case o.Digest != "" && o.Digest != job.Digest:
-		err = cmp.Or(r.MayLead(ctx), errors.New("nothing was begun, since the boards have changed after the plan was made: ask for it again"))
+		return res, errors.New("nothing was begun: " + job.Obstacles[0])
+	case req.Digest != "" && req.Digest != job.Digest:
+		if err := r.MayLead(ctx); err != nil {
+			return res, err
+		}
+		return res, errors.New("nothing was begun, since the boards have changed after the plan was made: ask for it again")
 	case len(job.Steps) == 0:
-		d.Text = "nothing is missing"
-	default:
-		d.Job, err = r.begin(ctx, job, o.By)
-		d.Text = "it has begun: `relevo " + job.Command() + " status` shows how far it is"
+		res.Text = "nothing is missing"
+		return res, nil
 	}
-	return d, err
+	res.Job, err = r.begin(ctx, job, req.By)
+	res.Text = "the job has begun: `relevo " + job.Command() + " status` shows its progress"
+	return res, err
 }
 
 // begin makes this board the leader of a plan, and returns the job at once.

@@ -128,11 +128,12 @@ func (r *Runner) runStep(ctx context.Context, j api.Job, n int) error {
 	return err
 }
 
-// change changes the job. What is lost of it in a power cut is only done again, so a disk that fails stops nothing.
+// change changes the job. Steps are idempotent, so a failed save is only logged.
 func (r *Runner) change(keep bool, f func(*api.Job)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if f(r.job); keep {
+	f(r.job)
+	if keep {
 		if err := r.save(r.job); err != nil {
 			r.cluster.Log.Warn("the progress of the job is not kept over a restart", "err", err)
 		}

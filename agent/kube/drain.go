@@ -2,73 +2,106 @@ package kube
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 )
 
-// cordoned is the annotation of a Node whose cordon is relevo's. A person's cordon stays.
-const cordoned = "relevo.dev/cordoned"
+// cordonAnnotation marks a cordon as relevo's. An operator's cordon is never removed.
+const cordonAnnotation = "relevo.dev/cordoned"
 
-// TendNode carries out an order for a Node. It does not wait for pods.
-func (c *Client) TendNode(ctx context.Context, o api.NodeOrder) (s api.NodeState, err error) {
-	var n struct {
-		Metadata struct {
-			ResourceVersion string
-			Annotations     map[string]string
-		}
-		Spec   struct{ Unschedulable bool }
-		Status struct {
-			Conditions []struct{ Type, Status string }
-			NodeInfo   struct{ BootID string }
-		}
+// stuckAfter is how long after its grace period a terminating pod still holds up a drain.
+const stuckAfter = time.Minute
+
+// MaintainNode applies a request to a Node, and returns its state. It does not wait for pods.
+func (c *Client) MaintainNode(ctx context.Context, req api.NodeRequest) (state api.NodeState, err error) {
+	var node APINode
+	if err := c.Get(ctx, "/api/v1/nodes/"+req.Name, &node); err != nil {
+		return state, err
 	}
-	path := "/api/v1/nodes/" + o.Name
-	if err := c.Get(ctx, path, &n); err != nil || n.Metadata.ResourceVersion == "" {
-		return s, err
+	if node.ResourceVersion == "" { // the host is not a Node
+		return state, nil
 	}
-	s.Ready, s.Boot = slices.Contains(n.Status.Conditions, struct{ Type, Status string }{"Ready", "True"}), n.Status.NodeInfo.BootID
-	set := func(note, closed any) error {
-		return c.Merge(ctx, path, map[string]any{"metadata": map[string]any{"annotations": map[string]any{cordoned: note}}, "spec": map[string]any{"unschedulable": closed}}, nil)
-	}
+	state.Boot = node.Status.NodeInfo.BootID
+	state.Ready = node.Ready()
 	switch {
-	case o.Open && n.Metadata.Annotations[cordoned] != "":
-		err = set(nil, nil)
-	case o.Drain && !n.Spec.Unschedulable:
-		err = set("for a restart", true)
+	case req.Uncordon && node.Annotations[cordonAnnotation] != "":
+		err = c.setCordon(ctx, req.Name, nil, false)
+	case req.Drain && !node.Spec.Unschedulable:
+		err = c.setCordon(ctx, req.Name, "for maintenance", true)
 	}
-	if o.Drain && err == nil {
-		s.Left, err = c.evict(ctx, o.Name)
+	if err != nil {
+		return state, err
 	}
-	return s, err
+	if req.Drain {
+		err = c.evictPods(ctx, req, &state)
+	} else if req.Workloads {
+		state.Workloads, err = c.workloads(ctx, req.Name)
+	}
+	return state, err
 }
 
-// evict asks the pods of a Node to leave, and returns those that are still there. Those that would not be made again
-// elsewhere stay: of a DaemonSet, of the kubelet, or of nobody.
-func (c *Client) evict(ctx context.Context, node string) (left []string, err error) {
-	type owner struct{ Kind string }
-	var pods struct {
-		Items []struct {
-			Metadata struct {
-				Name, Namespace, DeletionTimestamp string
-				OwnerReferences                    []owner
-			}
-		}
+// setCordon cordons or uncordons a Node. A nil annotation is deleted.
+func (c *Client) setCordon(ctx context.Context, node string, annotation any, unschedulable bool) error {
+	patch := map[string]any{
+		"metadata": map[string]any{"annotations": map[string]any{cordonAnnotation: annotation}},
+		"spec":     map[string]any{"unschedulable": unschedulable},
 	}
-	err = c.Get(ctx, "/api/v1/pods?fieldSelector=status.phase!=Failed,status.phase!=Succeeded,spec.nodeName="+node, &pods)
-	for _, p := range pods.Items {
-		m, why := p.Metadata, "it is ending"
-		if len(m.OwnerReferences) == 0 || slices.Contains(m.OwnerReferences, owner{"DaemonSet"}) || slices.Contains(m.OwnerReferences, owner{"Node"}) {
+	if err := c.Merge(ctx, "/api/v1/nodes/"+node, patch, nil); err != nil {
+		return fmt.Errorf("change the cordon of the Node %s: %w", node, err)
+	}
+	return nil
+}
+
+// evictPods evicts the pods that a controller would recreate elsewhere, and adds those worth waiting for to state.
+func (c *Client) evictPods(ctx context.Context, req api.NodeRequest, state *api.NodeState) error {
+	var pods struct{ Items []Pod }
+	if err := c.Get(ctx, "/api/v1/pods?fieldSelector=status.phase!=Failed,status.phase!=Succeeded,spec.nodeName="+req.Name, &pods); err != nil {
+		return err
+	}
+	for _, pod := range pods.Items {
+		meta := pod.Metadata
+		if pod.boundToNode() || len(req.Only) > 0 && !slices.Contains(req.Only, meta.UID) {
 			continue
 		}
-		if m.DeletionTimestamp == "" {
-			eviction := map[string]any{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": map[string]string{"name": m.Name, "namespace": m.Namespace}}
-			if err := c.Create(ctx, "/api/v1/namespaces/"+m.Namespace+"/pods/"+m.Name+"/eviction", eviction, nil); err != nil && !IsNotFound(err) {
-				why = strings.TrimSuffix(err.Error(), ".")
+		reason := "terminating"
+		if meta.DeletionTimestamp == "" {
+			eviction := map[string]any{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": map[string]string{"name": meta.Name, "namespace": meta.Namespace}}
+			err := c.Create(ctx, "/api/v1/namespaces/"+meta.Namespace+"/pods/"+meta.Name+"/eviction", eviction, nil)
+			if err != nil && !IsNotFound(err) {
+				reason = strings.TrimSuffix(err.Error(), ".")
 			}
 		}
-		left = append(left, m.Namespace+"/"+m.Name+": "+why)
+		// A dead kubelet confirms no termination, and a reboot may be what fixes it.
+		if !state.Ready || pod.stuckTerminating() {
+			continue
+		}
+		state.Remaining = append(state.Remaining, meta.Namespace+"/"+meta.Name+": "+reason)
+		state.RemainingUIDs = append(state.RemainingUIDs, meta.UID)
 	}
-	return left, err
+	return nil
+}
+
+func (p Pod) stuckTerminating() bool {
+	graceEnd, err := time.Parse(time.RFC3339, p.Metadata.DeletionTimestamp)
+	return err == nil && time.Since(graceEnd) > stuckAfter
+}
+
+// controller returns what recreates a pod. For a static pod, or one without a controller, that is the pod itself.
+func (p Pod) controller() (kind, name string) {
+	for _, owner := range p.Metadata.OwnerReferences {
+		if owner.Controller && owner.Kind != "Node" {
+			return owner.Kind, owner.Name
+		}
+	}
+	return "Pod", p.Metadata.Name
+}
+
+// boundToNode reports whether no other Node would get a replacement of the pod.
+func (p Pod) boundToNode() bool {
+	kind, _ := p.controller()
+	return kind == "Pod" || kind == "DaemonSet"
 }

@@ -13,6 +13,10 @@ import (
 type Pod struct {
 	Metadata struct {
 		Name, Namespace, UID, DeletionTimestamp string
+		OwnerReferences                         []struct {
+			Kind, Name string
+			Controller bool
+		}
 	}
 	Spec struct {
 		NodeName   string
@@ -30,6 +34,7 @@ type Pod struct {
 // ContainerStatus is what the kubelet tells of a container.
 type ContainerStatus struct {
 	Name             string
+	ContainerID      string
 	RestartCount     int
 	State, LastState struct {
 		Waiting, Terminated *struct {

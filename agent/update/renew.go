@@ -2,7 +2,6 @@ package update
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -22,17 +21,17 @@ func (p *Planner) keepCertificates(ctx context.Context) {
 	if c := p.cluster.Config.Candidate; c == nil || c.ControlPlane.Kind != config.KindK3s {
 		return
 	}
-	p.inEach(ctx, func(u config.Updates) config.Window { return u.Renewal }, func(_, end time.Time) time.Duration {
+	p.inEachWindow(ctx, func(u config.Updates) config.Window { return u.Renewal }, func(_, end time.Time) time.Duration {
 		tomorrow := end.Sub(p.cluster.Now())
 		if p.cluster.Phase() != lease.Master {
 			return tomorrow
 		}
-		if j := p.jobs.Newest(ctx); j != nil && strings.HasPrefix(j.By, byCertificates) && p.cluster.Now().Sub(j.Started).Abs() < renewPause {
+		if j := p.jobs.Newest(ctx); j != nil && isRenewal(j) && p.cluster.Now().Sub(j.Started).Abs() < renewPause {
 			return tomorrow
 		}
 		c, err := p.look(ctx, false)
 		if err == nil {
-			_, err = p.jobs.Carry(ctx, api.Order{By: byCertificates + c.Here}, api.Done{}, plan.Renewal(c))
+			_, err = p.jobs.Submit(ctx, api.Order{By: byCertificates + c.Here}, api.Done{}, plan.Renewal(c))
 		}
 		if err != nil {
 			p.cluster.Log.Warn("the certificates of k3s are not renewed today", "err", err)
@@ -41,3 +40,6 @@ func (p *Planner) keepCertificates(ctx context.Context) {
 		return renewPause
 	})
 }
+
+// isRenewal reports whether a job only renews certificates. Any other update starts with another step.
+func isRenewal(j *api.Job) bool { return len(j.Steps) > 0 && j.Steps[0].Name == plan.Renew }

@@ -5,29 +5,19 @@ package update
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
-	"io/fs"
 	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
-	"k8s.io/apimachinery/pkg/util/validation"
-
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/quorum"
-	"relevo.dev/relevo/agent/cluster/rpc"
 	deployplan "relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/jobs"
-	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/update/plan"
-	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Planner plans updates, and begins them.
@@ -62,27 +52,27 @@ func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time
 	}
 	switch spec := *cmp.Or(o.Update, &api.UpdateSpec{}); o.Verb {
 	case api.VerbReboot:
-		return p.jobs.Carry(ctx, o, d, plan.Reboots(c, spec, o.To))
+		return p.jobs.Submit(ctx, o, d, plan.Reboots(c, spec, o.To))
 	case api.VerbUpgrade:
 		wanted := *cmp.Or(o.Deploy, &api.DeploySpec{})
 		to, why := p.findRelease(ctx, c, wanted)
-		return p.jobs.Carry(ctx, o, d, plan.Upgrade(c, spec, wanted.K3sSource, to, why))
+		return p.jobs.Submit(ctx, o, d, plan.Upgrade(c, spec, wanted.K3sSource, to, why))
 	default:
 		job := plan.Update(c, spec, until)
 		if busy != nil { // a person only looks
 			job.Obstacles = []string{"a job runs, so this is changing: `relevo update status` shows how far it is"}
 		}
-		return p.jobs.Carry(ctx, o, d, job)
+		return p.jobs.Submit(ctx, o, d, job)
 	}
 }
 
 // findRelease finds the version that is named; or else that of an upgrade which has begun, or the next on the way to the
 // stable one.
 func (p *Planner) findRelease(ctx context.Context, c plan.Cluster, spec api.DeploySpec) (r deployplan.Release, why string) {
-	if c.Serves() == "" {
+	if c.MasterVersion() == "" {
 		return r, ""
 	}
-	version := cmp.Or(spec.Version, c.Begun())
+	version := cmp.Or(spec.Version, c.PendingVersion())
 	ask := func(version string) error {
 		r = deployplan.Release{Version: version}
 		if len(c.Arches(version)) == 0 { // all boards have it
@@ -92,7 +82,7 @@ func (p *Planner) findRelease(ctx context.Context, c plan.Cluster, spec api.Depl
 		return p.jobs.Ask(ctx, c.Here, deployplan.AskRelease, deployplan.Args{Version: version, Source: spec.K3sSource, Arches: c.Arches(version)}, &r)
 	}
 	err := ask(version)
-	if channel := c.Nearer(r.Version); err == nil && version == "" && channel != "" && !filepath.IsAbs(spec.From) {
+	if channel := c.NextChannel(r.Version); err == nil && version == "" && channel != "" && !filepath.IsAbs(spec.From) {
 		err = ask(channel)
 	}
 	if err != nil {
@@ -125,93 +115,18 @@ func (p *Planner) look(ctx context.Context, packages bool) (c plan.Cluster, err 
 		}
 		switch {
 		case p.cluster.Port.Guest(m.Node):
-			b.Absent = "it is a guest, and takes no steps"
+			b.SkipReason = "it is a guest, and takes no steps"
 		case m.Status != gossip.Alive:
-			b.Absent, b.Silent = "it does not answer", true
+			b.SkipReason, b.Unreachable = "it does not answer", true
 		default:
 			wg.Go(func() {
 				if err := p.jobs.Ask(ctx, b.Node, plan.AskFacts, plan.Args{Packages: packages}, &b.Facts); err != nil {
-					b.Facts, b.Absent, b.Silent = plan.Facts{}, err.Error(), errors.Is(err, jobs.ErrSilent)
+					b.Facts, b.SkipReason, b.Unreachable = plan.Facts{}, err.Error(), errors.Is(err, jobs.ErrSilent)
 				}
-				b.Astray = p.cluster.ClockAhead(b.Node).Abs() > time.Hour
+				b.ClockSkewed = p.cluster.ClockAhead(b.Node).Abs() > time.Hour
 			})
 		}
 	}
 	wg.Wait()
 	return c, ctx.Err()
-}
-
-// Register mounts the stream by which a step has its Node drained.
-func (p *Planner) Register(mux *rpc.Mux) { p.jobs.Offer(mux, api.PathUpdateNode, p.tendNode) }
-
-func (p *Planner) tendNode(ctx context.Context, out io.Writer, in jobs.Request) error {
-	var o api.NodeOrder
-	if err := json.NewDecoder(io.LimitReader(in.Body, 1<<10)).Decode(&o); err != nil || len(validation.IsDNS1123Subdomain(o.Name)) > 0 {
-		return errors.New("the request is not understood")
-	}
-	if p.cluster.Phase() != lease.Master {
-		return errors.New("the master changes")
-	}
-	c, err := kube.OpenMaster(p.cluster.Config.Candidate.ControlPlane.API)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	s, err := c.TendNode(ctx, o)
-	if err != nil && !kube.IsForbidden(err) { // own units may give relevo no rights on Nodes
-		return err
-	}
-	return json.NewEncoder(out).Encode(s)
-}
-
-// Marker lies on a board from the first change of an update until the board is known to be as it was.
-type Marker struct {
-	Failure  string   `json:"failure,omitempty"`
-	Before   *Before  `json:"before,omitempty"`   // nil = nothing was changed yet
-	Packages []string `json:"packages,omitempty"` // that were installed
-	// Step is the step that has restarted the board, which then had the ID Boot.
-	Step string `json:"step,omitempty"`
-	Boot string `json:"boot,omitempty"`
-	// Stale is the invocation of k3s's agent that was running when its program was replaced.
-	Stale string `json:"stale,omitempty"`
-}
-
-// Before tells how a board was.
-type Before struct {
-	Failed    []string `json:"failed,omitempty"`    // units
-	Candidate bool     `json:"candidate,omitempty"` // it was the master, or ready to be
-	Node      bool     `json:"node,omitempty"`      // its Node was ready
-	Apps      []string `json:"apps,omitempty"`      // that ran on it
-}
-
-// MarkerFile returns the path of the marker.
-func MarkerFile(dataDir string) string { return filepath.Join(dataDir, "update.json") }
-
-// ReadMarker returns the marker; nil = there is none.
-func ReadMarker(dataDir string) (m *Marker, err error) {
-	text, err := durable.ReadBounded(MarkerFile(dataDir), 1<<20)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &m)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w; delete it", MarkerFile(dataDir), err)
-	}
-	return m, nil
-}
-
-// Problems tells of an update that has stopped on this board, for all boards to show: nobody watches one that runs by itself.
-func (p *Planner) Problems() []api.Problem {
-	m, _ := ReadMarker(p.cluster.Config.DataDir) // the next update tells
-	if m == nil {
-		return nil
-	}
-	next := "update --apply"
-	if m.Stale != "" {
-		next = "upgrade k3s"
-	}
-	return []api.Problem{{Severity: api.Warning, Code: api.CodeUpdateHalf, Values: api.Values{Node: p.cluster.Config.Node}, What: "the update or restart of " + p.cluster.Config.Node + " is not finished", Why: m.Failure,
-		Do: "`relevo update status` shows where it has stopped, and `sudo relevo " + next + "` goes on from there"}}
 }

@@ -288,7 +288,7 @@ func TestUpgradeK3s(t *testing.T) {
 	c.run("a version that does not start on the copy", func(t *testing.T) {
 		good := c.files
 		c.serve(hosts.WithSums(map[string][]byte{"k3s": []byte("#!/bin/sh\n[ $1 = --version ] && echo k3s version " + c.version + "\n")}), 0)
-		n4.types(t, "upgrade k3s -y --no-backup", 1, "the version of before is back")
+		n4.types(t, "upgrade k3s -y --no-backup", 1, "the upgrade was rolled back")
 		n2.waitPrints(t, "k3s --version", old)
 		c.serve(good, 0)
 	})

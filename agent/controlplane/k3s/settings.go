@@ -170,6 +170,11 @@ func (s *Settings) From(flag string) string {
 	return v.from
 }
 
+// InConfigFile reports whether the value of a flag comes from config.yaml or one of its drop-ins.
+func (s *Settings) InConfigFile(flag string) bool {
+	return len(s.flags[flag]) > 0 && s.From(flag) != unitArguments
+}
+
 // lastValue returns the value in force of a flag that is no list.
 func (s *Settings) lastValue(flag string) (setting, bool) {
 	if all := s.flags[flag]; len(all) > 0 {

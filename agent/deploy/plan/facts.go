@@ -62,6 +62,8 @@ type Args struct {
 	DataDir string       `json:"data_dir,omitempty"`
 	// First means that there is no master yet, so this board becomes it.
 	First bool `json:"first,omitempty"`
+	// DrainFirst makes Resign drain the Node. An older host ignores it, whereas it would refuse a new step.
+	DrainFirst bool `json:"drain,omitempty"`
 	// The networks for the first server, where k3s's defaults do not fit.
 	Pods     netip.Prefix `json:"pods,omitzero"`
 	Services netip.Prefix `json:"services,omitzero"`

@@ -47,8 +47,9 @@ func Undo(c Cluster, node string) api.Job {
 		j.Warnings = append(j.Warnings, "the application "+name+" stops, and its data stays on "+b.Node+": `sudo relevo app move "+name+"` takes it to another board")
 	}
 	j.Boards = []api.JobBoard{out}
-	j.Add(b.Node, Args{Name: b.Name, DataDir: b.DataDir, First: len(rest) == 0},
-		slices.Concat([]string{Resign}, when(m.Brought, Uninstall), when(m.Brought && c.Master != "" && c.Master != b.Node, DeleteNode), []string{Forget})...)
+	removesNode := m.Brought && c.Master != "" && c.Master != b.Node
+	j.Add(b.Node, Args{Name: b.Name, DataDir: b.DataDir, First: len(rest) == 0, DrainFirst: removesNode && !m.Undoing},
+		slices.Concat([]string{Resign}, when(m.Brought, Uninstall), when(removesNode, DeleteNode), []string{Forget})...)
 	return j.Seal()
 }
 

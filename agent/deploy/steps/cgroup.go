@@ -37,7 +37,7 @@ func withMemoryCgroup(text []byte) ([]byte, error) {
 	wanted := []string{"cgroup_memory=1", "cgroup_enable=memory"}
 	first, rest, _ := strings.Cut(strings.ReplaceAll(string(plaintext.Decode(text)), "\r", "\n"), "\n")
 	if !strings.Contains(first, "root=") {
-		return nil, errors.New("its first line has no root=, and the firmware reads no other: put all on one line")
+		return nil, errors.New("the first line has no root=, and the firmware reads no other: put all on one line")
 	}
 	// Split and not Fields, so that a value in quotes keeps its blanks.
 	words := slices.DeleteFunc(strings.Split(strings.TrimSpace(first), " "), func(w string) bool { return w == "cgroup_disable=memory" || w == "cgroup_memory=0" })
@@ -55,16 +55,16 @@ func withMemoryCgroup(text []byte) ([]byte, error) {
 	return []byte(out), nil
 }
 
-// turnCgroupOn edits cmdline.txt and boots. The step is given again after the boot, and ends then.
-func (t *task) turnCgroupOn(ctx context.Context) error {
-	switch state := cgroup("/"); {
+// enableMemoryCgroup edits cmdline.txt and boots. The step is given again after the boot, and ends then.
+func (t *task) enableMemoryCgroup(ctx context.Context) error {
+	switch state := cgroup(t.Root + "/"); {
 	case state == plan.CgroupOK:
 		_, err := t.AwaitQuorum(ctx)
 		return err
 	case state != plan.CgroupOff:
-		return errors.New("it has no memory cgroup, and no cmdline.txt that could turn it on: boot it with cgroup_enable=memory")
+		return errors.New("the host has no memory cgroup, and no cmdline.txt that could turn it on: boot it with cgroup_enable=memory")
 	}
-	paths := detect.CmdlineFiles("/")
+	paths := detect.CmdlineFiles(t.Root + "/")
 	changed, err := editCmdlines(paths)
 	if err != nil {
 		return err
@@ -72,7 +72,7 @@ func (t *task) turnCgroupOn(ctx context.Context) error {
 	if !changed && t.Boot != t.BootID() {
 		return fmt.Errorf("the host has booted with cgroup_enable=memory in %s, and still has no memory cgroup: compare that with /proc/cmdline, since the boot loader may read another file", strings.Join(paths, " and "))
 	}
-	if err := t.Until(ctx, func() error { return t.CanReboot(ctx) }); err != nil {
+	if err := t.Until(ctx, func() error { return t.CheckSpareVote(ctx) }); err != nil {
 		return err
 	}
 	return t.Reboot(ctx)

@@ -36,7 +36,7 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// others has a folder of each Kubernetes that package detect does not know.
+// others has a directory of each Kubernetes that package detect does not know.
 var others = [][2]string{{"/var/lib/rancher/rke2", "RKE2"}, {"/var/lib/k0s", "k0s"}, {"/var/snap/microk8s", "MicroK8s"}}
 
 func (t *task) facts(ctx context.Context) (f plan.Facts, err error) {
@@ -47,11 +47,15 @@ func (t *task) facts(ctx context.Context) (f plan.Facts, err error) {
 		f.Stored = release.Version(stored[len(stored)-1])
 	}
 	t.Describe(ctx, &f)
-	return f, t.describeHost(&f)
+	err = t.describeHost(&f)
+	return f, err
 }
 
 func (t *task) describeHost(f *plan.Facts) error {
-	f.Machine, f.Boot, f.Free, f.Cgroup = step.Machine(), t.BootID(), release.Free(f.DataDir), cgroup("/")
+	f.Machine = step.Machine()
+	f.Boot = t.BootID()
+	f.Free = release.Free(f.DataDir)
+	f.Cgroup = cgroup("/")
 	memory, err := health.MemoryTotal("/")
 	if err != nil {
 		return err
@@ -81,7 +85,8 @@ func (t *task) describeHost(f *plan.Facts) error {
 		f.Networks = append(f.Networks, x.Own)
 	}
 	f.Routes = privateRoutes()
-	f.Route, f.Wireless = len(links.Defaults) > 0, strings.HasPrefix(n.Interface, "wl")
+	f.Route = len(links.Defaults) > 0
+	f.Wireless = strings.HasPrefix(n.Interface, "wl")
 	return err
 }
 
@@ -107,7 +112,7 @@ func Settings(found detect.Found) (*k3s.Settings, error) {
 	if s := cmp.Or(found.Server, found.Agent); s != nil {
 		return s, nil
 	}
-	return k3s.Read("/", systemd.Exec{Path: program, Args: []string{k3s.Server}})
+	return k3s.Read("/", systemd.Exec{Path: defaultBinary, Args: []string{k3s.Server}})
 }
 
 // BinaryPath returns the k3s that the units of this host run, or would.
@@ -117,28 +122,38 @@ func (k K3s) BinaryPath(ctx context.Context, found detect.Found) string {
 			return e.Path
 		}
 	}
-	return program
+	return defaultBinary
 }
 
 // VersionOf runs a k3s, which also shows that it fits this processor. k3s begins its answer with the name of its file.
 func (k K3s) VersionOf(ctx context.Context, path string) (string, error) {
 	out, err := k.Run(ctx, path, "--version")
+	if err != nil {
+		return "", err
+	}
 	for line := range strings.Lines(out) {
 		if f := strings.Fields(line); len(f) > 2 && f[1] == "version" && (f[0] == filepath.Base(path) || strings.HasPrefix(f[0], "k3s")) {
 			return f[2], nil
 		}
 	}
-	return "", cmp.Or(err, fmt.Errorf("`%s --version` prints no version of k3s, but %.80q", path, out))
+	return "", fmt.Errorf("`%s --version` prints no version of k3s, but %.80q", path, out)
 }
 
+// Describe fills in the facts about k3s.
 func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
-	found := host.Look(ctx)
+	found := k.Detect(ctx)
 	s, err := Settings(found)
-	f.DataDir, f.Port, f.Told = s.Dir(), cmp.Or(found.Port, 6443), found.Told
-	f.ServerUnit, f.AgentUnit, f.Password = found.Server != nil, found.Agent != nil, step.Exists("/etc/rancher/node/password")
+	f.DataDir = s.Dir()
+	f.Port = cmp.Or(found.Port, 6443)
+	f.Told = found.Told
+	f.ServerUnit = found.Server != nil
+	f.AgentUnit = found.Agent != nil
+	f.Password = step.Exists("/etc/rancher/node/password")
 	if c := k.Config.Candidate; c != nil {
-		if f.Candidate = true; c.VIP != nil {
-			f.VIP, f.Port = c.VIP.Address, c.VIP.Port
+		f.Candidate = true
+		if c.VIP != nil {
+			f.VIP = c.VIP.Address
+			f.Port = c.VIP.Port
 		}
 	} else if port, err := strconv.Atoi(s.Get("https-listen-port")); err == nil && found.Agent == nil {
 		f.Port = port
@@ -147,7 +162,8 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 		// A server that an earlier run has started, and that exits before it has made a cluster, is started again.
 		found.Runs, found.Problem = false, ""
 	}
-	if f.Other = k.other(found, err); f.Other != "" {
+	f.Other = k.unsupported(found, err)
+	if f.Other != "" {
 		return
 	}
 	if path := k.BinaryPath(ctx, found); step.Exists(path) {
@@ -157,7 +173,8 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 	}
 	node := cmp.Or(found.Agent, s)
 	hostname, _ := os.Hostname()
-	if f.Name = strings.ToLower(node.Get("node-name")); f.Name == "" {
+	f.Name = strings.ToLower(node.Get("node-name"))
+	if f.Name == "" {
 		f.Name = strings.ToLower(hostname)
 		if found.Kind == detect.Nothing || f.Marker.Half() && f.Marker.Brought {
 			f.Name = k.Config.Node // which is unique, as the host name of a Pi seldom is
@@ -167,22 +184,24 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 		f.Joins = at.Hostname()
 	}
 	f.Server = found.Runs || step.Exists(filepath.Join(f.DataDir, "server", "db"))
-	if f.CA = digestOfCA(filepath.Join(f.DataDir, "agent", "server-ca.crt")); f.Server {
+	f.CA = digestOfCA(filepath.Join(f.DataDir, "agent", "server-ca.crt"))
+	if f.Server {
 		f.CA = cmp.Or(digestOfCA(filepath.Join(f.DataDir, "server", "tls", "server-ca.crt")), f.CA)
 	}
-	if f.NoServer = noServer(s); found.Server == nil {
+	f.NoServer = noServer(s)
+	if found.Server == nil {
 		f.Settings = slices.Sorted(maps.Keys(s.Shared()))
 	}
 	f.Volumes = volumes(cmp.Or(s.Get("default-local-storage-path"), filepath.Join(f.DataDir, "storage")), f.DataDir)
 	f.Pods, f.Services = clusterNetworks(s)
 	f.Apps = data.Kept(data.Root)
 	if found.Runs {
-		f.API, _ = askAPI(ctx, f.DataDir, f.Port) // the steps wait for one that does not answer yet
+		f.API, _ = queryAPI(ctx, f.DataDir, f.Port) // the steps wait for one that does not answer yet
 	}
 }
 
-// other describes a Kubernetes here that no deployment can work with; "" = there is none.
-func (k K3s) other(found detect.Found, unreadable error) string {
+// unsupported describes a Kubernetes here that no deployment can work with; "" = there is none.
+func (k K3s) unsupported(found detect.Found, unreadable error) string {
 	for _, o := range others {
 		if step.Exists(o[0]) {
 			return o[1]
@@ -243,7 +262,7 @@ func openAPI(dataDir string, port int) (*kube.Client, error) {
 	return kube.New(kube.Config{URL: "https://127.0.0.1:" + strconv.Itoa(port), CAFile: tls + "/server-ca.crt", ClientCertFile: tls + "/client-admin.crt", ClientKeyFile: tls + "/client-admin.key"})
 }
 
-func askAPI(ctx context.Context, dataDir string, port int) (*plan.APIFacts, error) {
+func queryAPI(ctx context.Context, dataDir string, port int) (*plan.APIFacts, error) {
 	c, err := openAPI(dataDir, port)
 	if err != nil {
 		return nil, err
@@ -251,15 +270,17 @@ func askAPI(ctx context.Context, dataDir string, port int) (*plan.APIFacts, erro
 	defer c.Close()
 	var f plan.APIFacts
 	nodes, err := c.NodeList(ctx)
+	if err != nil {
+		return nil, err
+	}
 	for _, n := range nodes {
 		f.Nodes = append(f.Nodes, n.Name)
 	}
-	if err == nil {
-		f.Advertised, err = c.Advertised(ctx)
+	f.Advertised, err = c.Advertised(ctx)
+	if err != nil {
+		return nil, err
 	}
-	if err == nil {
-		f.DNS, err = c.DNSReplicas(ctx)
-	}
+	f.DNS, err = c.DNSReplicas(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -285,19 +306,38 @@ func (t *task) freeAddress(ctx context.Context) (none netip.Prefix, err error) {
 		at, _ := n.Of(a)
 		return host.WhoHas(ctx, at.Interface, a)
 	}
-	a, err := netip.ParseAddr(t.Wanted)
-	if t.Wanted == "" {
-		a, err = n.Free(ctx, owner)
-	} else if vip, has := n.Adopted(a); has {
-		return vip, nil
-	} else if why := n.Fits(a); why != "" {
-		err = fmt.Errorf("%s cannot be the virtual IP: %s", a, why)
-	} else if who, failed := owner(ctx, a); failed != nil || who != "" {
-		err = cmp.Or(failed, fmt.Errorf("%s cannot be the virtual IP: %s has it", a, who))
-	}
+	vip, err := chooseVIP(ctx, n, t.Wanted, owner)
 	if err != nil {
 		return none, fmt.Errorf("%w; choose an unused address with --vip", err)
 	}
-	n, _ = n.Of(a)
-	return netip.PrefixFrom(a, n.Own.Bits()), nil
+	return vip, nil
+}
+
+func chooseVIP(ctx context.Context, n detect.Network, wanted string, owner func(context.Context, netip.Addr) (string, error)) (none netip.Prefix, err error) {
+	withPrefix := func(a netip.Addr) netip.Prefix {
+		subnet, _ := n.Of(a)
+		return netip.PrefixFrom(a, subnet.Own.Bits())
+	}
+	if wanted == "" {
+		a, err := n.Free(ctx, owner)
+		return withPrefix(a), err
+	}
+	a, err := netip.ParseAddr(wanted)
+	if err != nil {
+		return none, err
+	}
+	if vip, adopted := n.Adopted(a); adopted {
+		return vip, nil
+	}
+	if why := n.Fits(a); why != "" {
+		return none, fmt.Errorf("%s cannot be the virtual IP: %s", a, why)
+	}
+	who, err := owner(ctx, a)
+	if err != nil {
+		return none, err
+	}
+	if who != "" {
+		return none, fmt.Errorf("%s cannot be the virtual IP: %s has it", a, who)
+	}
+	return withPrefix(a), nil
 }

@@ -2,7 +2,6 @@ package steps
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,15 +14,14 @@ import (
 	"relevo.dev/relevo/agent/deploy"
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/deploy/release"
-	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// Where k3s's installer puts the program.
+// Where k3s's installer puts the binary.
 const (
-	binDir  = "/usr/local/bin"
-	program = binDir + "/k3s"
+	binDir        = "/usr/local/bin"
+	defaultBinary = binDir + "/k3s"
 )
 
 func (t *task) findRelease(ctx context.Context) (r plan.Release, err error) {
@@ -33,16 +31,18 @@ func (t *task) findRelease(ctx context.Context) (r plan.Release, err error) {
 	}
 	r.Version, r.From = version, src.String()
 	for _, arch := range t.Arches {
-		if images, err := release.Check(ctx, src, arch); err != nil {
+		images, err := release.Check(ctx, src, arch)
+		if err != nil {
 			return r, err
-		} else if !images {
+		}
+		if !images {
 			r.NoImages = append(r.NoImages, arch)
 		}
 	}
 	return r, nil
 }
 
-// download fills the store from which the other boards fetch.
+// download fills the store from which the other hosts fetch.
 func (t *task) download(ctx context.Context) error {
 	src, _, err := release.Find(ctx, t.Source, t.Version)
 	if err != nil {
@@ -79,56 +79,64 @@ func (t *task) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	found := host.Look(ctx)
+	found := t.Detect(ctx)
 	if t.Bare && found.Kind != detect.Nothing && t.Role != api.RoleVoter {
-		return fmt.Errorf("it has got %s since the plan was made, which is left alone: run the command again", found.What)
+		return fmt.Errorf("the host has got %s since the plan was made, which is left alone: run the command again", found.What)
 	}
 	if m == nil {
 		m = &plan.Marker{}
 	}
-	m.Role, m.Chosen, m.Version, m.VIP, m.Whole = t.Role, t.Chosen, t.Version, t.VIP.Addr(), false
+	m.Role = t.Role
+	m.Chosen = t.Chosen
+	m.Version = t.Version
+	m.VIP = t.VIP.Addr()
+	m.Whole = false
 	m.Brought = m.Brought || t.Bare && t.Role != api.RoleVoter
-	m.ServerUnit = m.ServerUnit || t.serves() && found.Server == nil
-	m.Candidate = m.Candidate || t.serves() && t.Config.Candidate == nil
-	return t.mark(m)
+	m.ServerUnit = m.ServerUnit || t.runsServer() && found.Server == nil
+	m.Candidate = m.Candidate || t.runsServer() && t.Config.Candidate == nil
+	return t.saveMarker(m)
 }
 
-func (t *task) serves() bool { return t.Role == api.RoleMaster || t.Role == api.RoleStandby }
+func (t *task) runsServer() bool { return t.Role == api.RoleMaster || t.Role == api.RoleStandby }
 
 // finish notes that all is done and proven, and empties the store.
 func (t *task) finish(context.Context) error {
-	if err := os.RemoveAll(release.Store(t.Config.DataDir)); err != nil || t.Role == "" {
+	if err := os.RemoveAll(release.Store(t.Config.DataDir)); err != nil {
 		return err
 	}
-	m, err := t.marker()
+	if t.Role == "" { // the host only held the release
+		return nil
+	}
+	m, err := t.readMarker()
 	if err != nil {
 		return err
 	}
 	syscall.Sync() // systemctl and k3s do not, and the mark must not outlive what it stands for
 	m.Whole = true
-	return t.mark(m)
+	return t.saveMarker(m)
 }
 
-// dataDir returns k3s's on this board. A new standby gets the master's, since copied files keep their paths.
+// dataDir returns k3s's on this host. A new standby gets the master's, since copied files keep their paths.
 func (t *task) dataDir(s *k3s.Settings, m *plan.Marker) string {
-	if m.Brought && t.serves() && s.From("data-dir") == "" {
+	if m.Brought && t.runsServer() && s.From("data-dir") == "" {
 		return t.DataDir
 	}
 	return s.Dir()
 }
 
-// installProgram puts program and images in place. The program comes last, so a board that has it has all.
-func (t *task) installProgram(ctx context.Context) error {
-	m, err := t.marker()
+// installBinary puts binary and images in place. The binary comes last, so a host that has it has all.
+func (t *task) installBinary(ctx context.Context) error {
+	m, err := t.readMarker()
 	if err != nil {
 		return err
 	}
-	found := host.Look(ctx)
+	found := t.Detect(ctx)
 	s, err := Settings(found)
 	if err != nil {
 		return err
 	}
-	dataDir, path := t.dataDir(s, m), t.BinaryPath(ctx, found)
+	dataDir := t.dataDir(s, m)
+	path := t.BinaryPath(ctx, found)
 	if !step.Exists(path) {
 		if err := t.InstallRelease(ctx, t.Version, path, dataDir, nil); err != nil {
 			return err
@@ -175,9 +183,11 @@ func (k K3s) InstallRelease(ctx context.Context, version, path, dataDir string, 
 	if err := place(ctx, filepath.Join(dir, arch.Program()), trial, 0o755); err != nil {
 		return err
 	}
-	if got, err := k.VersionOf(ctx, trial); err != nil {
+	got, err := k.VersionOf(ctx, trial)
+	if err != nil {
 		return fmt.Errorf("%s does not run on this %s, so it is not installed: it may be for another architecture; replace the files of the release (%w)", arch.Program(), step.Machine(), err)
-	} else if got != version {
+	}
+	if got != version {
 		return fmt.Errorf("%s is k3s %.40s, and not %s, so it is not installed: name the version of the files with --version", arch.Program(), got, version)
 	}
 	for _, name := range arch.Images() {
@@ -195,23 +205,39 @@ func (k K3s) InstallRelease(ctx context.Context, version, path, dataDir string, 
 		}
 		break
 	}
-	return errors.Join(os.Rename(trial, path), durable.Sync(filepath.Dir(path)))
+	if err := os.Rename(trial, path); err != nil {
+		return err
+	}
+	return durable.Sync(filepath.Dir(path))
 }
 
-// place gives a file of the store a second name, which spares the card a copy where both lie on one file system.
+// place installs a file from the store.
 func place(ctx context.Context, from, to string, mode os.FileMode) error {
-	part := filepath.Join(filepath.Dir(to), "."+filepath.Base(to)+".part") // k3s imports no file with this ending
-	_ = os.Remove(part)
-	defer os.Remove(part)
-	err := os.MkdirAll(filepath.Dir(to), 0o755)
-	if err == nil && os.Link(from, part) != nil {
-		err = durable.Copy(ctx, from, part, mode)
-	}
-	if err == nil {
-		err = errors.Join(os.Chmod(part, mode), os.Rename(part, to), durable.Sync(filepath.Dir(to)))
-	}
-	if err != nil {
+	if err := linkOrCopy(ctx, from, to, mode); err != nil {
 		return fmt.Errorf("install %s: %w; make room there, or check that disk", to, err)
 	}
 	return nil
+}
+
+// linkOrCopy prefers a hard link, which spares the SD card a copy.
+func linkOrCopy(ctx context.Context, from, to string, mode os.FileMode) error {
+	dir := filepath.Dir(to)
+	part := filepath.Join(dir, "."+filepath.Base(to)+".part") // k3s imports no file with this ending
+	_ = os.Remove(part)
+	defer os.Remove(part)
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	if os.Link(from, part) != nil {
+		if err := durable.Copy(ctx, from, part, mode); err != nil {
+			return err
+		}
+	}
+	if err := os.Chmod(part, mode); err != nil {
+		return err
+	}
+	if err := os.Rename(part, to); err != nil {
+		return err
+	}
+	return durable.Sync(dir)
 }

@@ -8,7 +8,6 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/k3s"
-	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -83,7 +82,7 @@ func (k K3s) RestartUnit(ctx context.Context, unit string) error {
 		if err != nil || !state.Down() {
 			return watch.running(limited)
 		}
-		if s, err := k.Agent.Status(limited); err == nil && s.Role == api.RoleMaster && unit == host.Look(limited).Standby {
+		if s, err := k.Agent.Status(limited); err == nil && s.Role == api.RoleMaster && unit == k.Detect(limited).Standby {
 			return nil // a failover has put the server in its place
 		}
 		return wait.Permanent(errors.Join(watch.failure(limited, "has stopped"), startErr))

@@ -1,7 +1,6 @@
 package steps
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,16 +9,15 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// withAPI repeats a check of the API on this board, which is the master. The master may change meanwhile, and the
+// withAPI repeats a check of the API on this host, which is the master. The master may change meanwhile, and the
 // leader then gives the step to the next one.
 func (t *task) withAPI(ctx context.Context, check func(*kube.Client) error) error {
 	if c := t.Config.Candidate; c == nil || c.VIP == nil {
-		return errors.New("the master is no candidate with a virtual IP")
+		return errors.New("the master is not a candidate with a virtual IP")
 	}
 	return t.watchUnit(ctx, t.Config.Candidate.ControlPlane.Units[0]).until(ctx, func() error {
 		c, err := openAPI(t.Config.Candidate.ControlPlane.DataDir, t.Config.Candidate.VIP.Port)
@@ -31,42 +29,50 @@ func (t *task) withAPI(ctx context.Context, check func(*kube.Client) error) erro
 	})
 }
 
-// awaitNode waits for a sign of life from the kubelet of a board. That its Node is Ready would say too much: with
-// `flannel-backend: none` that takes a network which the person installs later.
+// awaitNode waits for a sign of life from the kubelet of a host. That its Node is Ready would say too much: with
+// `flannel-backend: none` that takes a network which the operator installs later.
 func (t *task) awaitNode(ctx context.Context) error {
 	var first *string
 	return t.withAPI(ctx, func(c *kube.Client) error {
 		renewed, err := c.NodeRenewed(ctx, t.Name)
-		if err == nil && first == nil {
+		if err != nil {
+			return err
+		}
+		if first == nil {
 			first = &renewed
 		}
-		if err == nil && renewed == *first {
-			err = errors.New("waiting for its kubelet; if this stays, `journalctl -u k3s-agent -u k3s` there shows why")
+		if renewed == *first {
+			return errors.New("waiting for the kubelet; if this stays, `journalctl -u k3s-agent -u k3s` there shows why")
 		}
-		return err
+		return nil
 	})
 }
 
-// unreadyLimit is how long a standby that has its copy may stay unready. Then a person has to correct something.
+// unreadyLimit is how long a standby that has its copy may stay unready. Then an operator has to correct something.
 const unreadyLimit = 2 * time.Minute
 
-func (t *task) awaitCopy(ctx context.Context) error {
-	copying := time.Now()
+// awaitReplica waits until this host is a ready standby.
+func (t *task) awaitReplica(ctx context.Context) error {
+	lastBehind := time.Now()
 	return t.Until(ctx, func() error {
 		s, err := t.Status(ctx)
-		i := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Node == t.Config.Node })
-		switch {
-		case err != nil || s.Role == api.RoleMaster:
+		if err != nil || s.Role == api.RoleMaster {
 			return err
-		case i < 0:
-			return errors.New("it is not listed as a standby yet")
-		case s.Standbys[i].Ready:
-			return nil
-		case s.Standbys[i].LagSeconds == nil || *s.Standbys[i].LagSeconds > s.MaxLag:
-			copying = time.Now()
 		}
-		if err = errors.New("it is not ready: " + s.Standbys[i].Why); time.Since(copying) > unreadyLimit {
-			err = wait.Permanent(err)
+		i := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Node == t.Config.Node })
+		if i < 0 {
+			return fmt.Errorf("%s is not listed as a standby yet", t.Config.Node)
+		}
+		standby := s.Standbys[i]
+		if standby.Ready {
+			return nil
+		}
+		if standby.LagSeconds == nil || *standby.LagSeconds > s.MaxLag {
+			lastBehind = time.Now()
+		}
+		err = errors.New("the standby is not ready: " + standby.Why)
+		if time.Since(lastBehind) > unreadyLimit {
+			return wait.Permanent(err)
 		}
 		return err
 	})
@@ -75,10 +81,10 @@ func (t *task) awaitCopy(ctx context.Context) error {
 // How long the pods of CoreDNS may take, with a pull of their image.
 const dnsLimit = 3 * time.Minute
 
-// doubleDNS makes two pods of k3s's one CoreDNS. Its manifest spreads them over hosts and names no number, so the
+// scaleDNS makes two pods of k3s's one CoreDNS. Its manifest spreads them over hosts and names no number, so the
 // number stays when the next master applies it again.
-func (t *task) doubleDNS(ctx context.Context) error {
-	if s := host.Look(ctx).Server; s != nil && slices.Contains(s.All("disable"), "coredns") {
+func (t *task) scaleDNS(ctx context.Context) error {
+	if s := t.Detect(ctx).Server; s != nil && slices.Contains(s.All("disable"), "coredns") {
 		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, dnsLimit)
@@ -91,13 +97,19 @@ func (t *task) doubleDNS(ctx context.Context) error {
 		case replicas == 0:
 			return errors.New("waiting for the Deployment coredns")
 		case replicas == 1:
-			return cmp.Or(c.ScaleDNS(limited, 2), errors.New("a second pod of CoreDNS starts"))
+			if err := c.ScaleDNS(limited, 2); err != nil {
+				return err
+			}
+			return errors.New("a second pod of CoreDNS is starting")
 		}
 		pods, _, err := c.DNSPods(limited)
-		if err == nil && !slices.ContainsFunc(pods, func(p kube.DNSPod) bool { return p.Node != pods[0].Node }) {
-			err = fmt.Errorf("waiting for CoreDNS on two boards; pods that are ready: %d", len(pods))
+		if err != nil {
+			return err
 		}
-		return err
+		if !slices.ContainsFunc(pods, func(p kube.DNSPod) bool { return p.Node != pods[0].Node }) {
+			return fmt.Errorf("waiting for CoreDNS on two boards; pods that are ready: %d", len(pods))
+		}
+		return nil
 	})
 	if err != nil && ctx.Err() == nil {
 		t.Warn("CoreDNS does not run on two boards yet, so names could fail after a failover: `kubectl -n kube-system describe pods -l k8s-app=kube-dns` shows why (" + err.Error() + ")")
@@ -106,7 +118,7 @@ func (t *task) doubleDNS(ctx context.Context) error {
 	return err
 }
 
-// takeOver makes this board the master by a switchover.
+// takeOver makes this host the master by a switchover.
 func (t *task) takeOver(ctx context.Context) error {
 	return t.Switchover(ctx, t.Config.Node, "to start k3s "+t.Version+" there")
 }
@@ -117,7 +129,7 @@ const (
 	warningLimit = 15 * time.Second
 )
 
-// awaitStatus waits for the problems that pass, and tells the others.
+// awaitStatus waits for transient problems to end, and reports the others as warnings.
 func (t *task) awaitStatus(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, settleLimit)
 	defer cancel()
@@ -131,7 +143,7 @@ func (t *task) awaitStatus(ctx context.Context) error {
 		s = &now
 		unready := slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return !st.Ready })
 		for _, p := range s.Problems {
-			if unready || time.Since(begin) < warningLimit || strings.HasPrefix(p.Do, "wait") || p.Severity == api.Critical && s.Quorum.Voters >= 3 && len(s.Standbys) > 0 {
+			if unready || time.Since(begin) < warningLimit || isTransient(p, now) {
 				return errors.New(p.What)
 			}
 		}
@@ -144,4 +156,16 @@ func (t *task) awaitStatus(ctx context.Context) error {
 		t.Warn(strings.TrimSuffix(p.What+": "+p.Do, ": "))
 	}
 	return nil
+}
+
+// isTransient reports whether a problem is expected to end by itself after a deployment.
+func isTransient(p api.Problem, s api.Status) bool {
+	switch p.Code {
+	case api.CodeMasterChanging, api.CodeBoardRestarts, api.CodeVoteSuspended:
+		return true
+	case api.CodeWritesUnprotected:
+		return len(s.Standbys) > 0
+	}
+	canFailOver := s.Quorum.Voters >= 3 && len(s.Standbys) > 0
+	return strings.HasSuffix(string(p.Code), ".wait") || p.Severity == api.Critical && canFailOver
 }

@@ -1,7 +1,6 @@
 package steps
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,16 +17,26 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-func serverUnit(ctx context.Context) (string, error) {
-	if found := host.Look(ctx); found.Server != nil {
-		return found.Units[0], nil
+var errNoServerUnit = errors.New("no unit runs `k3s server`: run the command again")
+
+func (t *task) serverUnit(ctx context.Context) (string, error) {
+	found := t.Detect(ctx)
+	if found.Server == nil {
+		return "", errNoServerUnit
 	}
-	return "", errors.New("it has no unit that runs `k3s server`: run the command again")
+	return found.Units[0], nil
 }
 
-// startServer lets the first server make the cluster. relevo adopts it afterwards, as it would one of a person.
+func (t *task) enableAndStart(ctx context.Context, unit string) error {
+	if err := t.Systemctl(ctx, "enable", unit); err != nil {
+		return err
+	}
+	return t.Systemctl(ctx, "start", "--no-block", unit)
+}
+
+// startServer lets the first server make the cluster. relevo adopts it afterwards, as it would one of an operator.
 func (t *task) startServer(ctx context.Context) error {
-	unit, err := serverUnit(ctx)
+	unit, err := t.serverUnit(ctx)
 	if err != nil {
 		return err
 	}
@@ -37,7 +46,7 @@ func (t *task) startServer(ctx context.Context) error {
 	if err := t.vouch(ctx); err != nil {
 		return err
 	}
-	if err := cmp.Or(t.Systemctl(ctx, "enable", unit), t.Systemctl(ctx, "start", "--no-block", unit)); err != nil {
+	if err := t.enableAndStart(ctx, unit); err != nil {
 		return err
 	}
 	err = t.awaitServer(ctx, unit)
@@ -61,15 +70,18 @@ func (t *task) startReinstalled(ctx context.Context, unit string) error {
 }
 
 // vouch makes sure that no candidate has the data of a cluster. If there was one, which was taken back, the voters
-// would wait for its data for ever: this board's takes its place.
+// would wait for its data for ever: this host's takes its place.
 func (t *task) vouch(ctx context.Context) error {
 	s, err := t.AwaitQuorum(ctx)
 	if err != nil {
 		return err
 	}
 	all, err := t.Agent.Members(ctx)
-	if err != nil || slices.ContainsFunc(all.Members, func(m api.Member) bool { return m.Candidate }) {
-		return cmp.Or(err, errors.New("the cluster has got a candidate since the plan was made: run the command again"))
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(all.Members, func(m api.Member) bool { return m.Candidate }) {
+		return errors.New("the cluster has got a candidate since the plan was made: run the command again")
 	}
 	if s.Term == 0 {
 		return nil
@@ -77,28 +89,34 @@ func (t *task) vouch(ctx context.Context) error {
 	return takeover.Vouch(filepath.Join(t.Config.DataDir, "takeover.json"), s.Term)
 }
 
-// awaitServer waits until the API of this board tells its clients the virtual IP.
+// awaitServer waits until the API of this host tells its clients the virtual IP.
 func (t *task) awaitServer(ctx context.Context, unit string) error {
 	watch := t.watchUnit(ctx, unit)
 	return t.Until(ctx, func() error {
 		if err := watch.running(ctx); err != nil {
 			return err
 		}
-		f, err := askAPI(ctx, t.DataDir, t.Port)
-		if err == nil && !slices.Equal(f.Advertised, []netip.Addr{t.VIP.Addr()}) {
-			err = fmt.Errorf("k3s tells its agents %v, and not the virtual IP", f.Advertised)
+		f, err := queryAPI(ctx, t.DataDir, t.Port)
+		if err != nil {
+			return err
 		}
-		return err
+		if !slices.Equal(f.Advertised, []netip.Addr{t.VIP.Addr()}) {
+			return fmt.Errorf("k3s advertises %v instead of the virtual IP", f.Advertised)
+		}
+		return nil
 	})
 }
 
 // advertise restarts a server that was there before, unless its new settings are in force.
 func (t *task) advertise(ctx context.Context) error {
-	unit, err := serverUnit(ctx)
-	if found := host.Look(ctx); err != nil || !found.Runs { // another board is the master by now
+	unit, err := t.serverUnit(ctx)
+	if err != nil {
 		return err
 	}
-	if f, err := askAPI(ctx, t.DataDir, t.Port); err != nil || !slices.Equal(f.Advertised, []netip.Addr{t.VIP.Addr()}) {
+	if !t.Detect(ctx).Runs { // another host is the master by now
+		return nil
+	}
+	if f, err := queryAPI(ctx, t.DataDir, t.Port); err != nil || !slices.Equal(f.Advertised, []netip.Addr{t.VIP.Addr()}) {
 		if err := t.Systemctl(ctx, "try-restart", "--no-block", unit); err != nil {
 			return err
 		}
@@ -113,44 +131,50 @@ func (t *task) becomeCandidate(ctx context.Context) error {
 			return err
 		}
 	}
-	unit, err := serverUnit(ctx)
+	unit, err := t.serverUnit(ctx)
 	if err != nil {
 		return err
 	}
-	var s api.Status
 	restarted, forced := false, false
-	return t.watchUnit(ctx, unit).until(ctx, func() (err error) {
-		s, err = t.Status(ctx)
+	return t.watchUnit(ctx, unit).until(ctx, func() error {
+		s, err := t.Status(ctx)
 		switch isCandidate := s.Role == api.RoleMaster || s.Role == api.RoleStandby; {
 		case err != nil:
 			return err
 		case !isCandidate && !restarted:
 			restarted = true
-			return cmp.Or(t.Systemctl(ctx, "restart", "--no-block", host.Unit), errors.New("its agent restarts"))
+			if err := t.Systemctl(ctx, "restart", "--no-block", host.Unit); err != nil {
+				return err
+			}
+			return errors.New("the agent is restarting")
 		case !isCandidate:
-			return errors.New("its agent restarts; if this stays, `journalctl -u relevo` there shows why")
+			return errors.New("the agent is restarting; if this stays, `journalctl -u relevo` there shows why")
 		case s.Master != nil && s.Master.State == api.MasterServes && s.Master.API == "ok":
 			return nil
 		case t.First && !forced && (s.Master == nil || s.Master.Node != t.Config.Node) && t.vouched(s):
 			_, err = t.Agent.Do(ctx, api.Order{Verb: api.VerbFailover, To: t.Config.Node, Force: true, By: t.By, Why: "a new k3s was deployed"})
-			forced = err == nil
+			if err != nil {
+				return err
+			}
+			forced = true
 		}
-		return cmp.Or(err, errors.New("waiting for the master's API"))
+		return errors.New("waiting for the master's API")
 	})
 }
 
-// vouched reports whether this board is the only candidate of a cluster that had another master. It has no copy, so
+// vouched reports whether this host is the only candidate of a cluster that had another master. It has no copy, so
 // the voters do not choose it by themselves.
 func (t *task) vouched(s api.Status) bool {
-	m, err := t.marker()
+	m, err := t.readMarker()
 	return err == nil && m.Brought && s.Term > 0 && !slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Node != t.Config.Node })
 }
 
 func (t *task) writeCandidate(ctx context.Context) error {
-	found, synchronous := host.Look(ctx), true
+	found := t.Detect(ctx)
 	if found.Server == nil {
-		return errors.New("it has no unit that runs `k3s server`: run the command again")
+		return errNoServerUnit
 	}
+	synchronous := true
 	if t.Role == api.RoleStandby {
 		master, err := t.keys(ctx, api.ForServer)
 		if err != nil {
@@ -165,7 +189,7 @@ func (t *task) writeCandidate(ctx context.Context) error {
 			err = host.Try(ctx, cfg)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("it does not become a candidate: %w", err)
+			return nil, fmt.Errorf("%s does not become a candidate: %w", t.Config.Node, err)
 		}
 		return text, nil
 	})

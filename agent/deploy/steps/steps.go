@@ -35,21 +35,21 @@ func List(open step.Opener) map[string]step.Step {
 		plan.Fetch:      change(step.Transfer, (*task).fetch),
 		plan.Reclaim:    change(step.Quick, (*task).reclaimNode),
 		plan.Begin:      change(step.Quick, (*task).begin),
-		plan.Cgroup:     change(step.Slow, (*task).turnCgroupOn),
-		plan.Program:    change(step.Slow, (*task).installProgram),
+		plan.Cgroup:     change(step.Slow, (*task).enableMemoryCgroup),
+		plan.Program:    change(step.Slow, (*task).installBinary),
 		plan.Units:      change(step.Quick, (*task).writeUnits),
 		plan.Start:      change(step.Slow, (*task).startServer),
 		plan.Candidate:  change(step.Slow, (*task).becomeCandidate),
 		plan.Advertise:  change(step.Slow, (*task).advertise),
 		plan.Join:       change(step.Slow, (*task).join),
 		plan.Node:       verify(2*step.Quick, (*task).awaitNode),
-		plan.Copy:       verify(step.Slow, (*task).awaitCopy),
-		plan.DNS:        change(2*step.Quick, (*task).doubleDNS),
+		plan.Copy:       verify(step.Slow, (*task).awaitReplica),
+		plan.DNS:        change(2*step.Quick, (*task).scaleDNS),
 		plan.Switchover: change(step.Slow, (*task).takeOver),
 		plan.Finish:     change(step.Quick, (*task).finish),
 		plan.Status:     verify(step.Quick, (*task).awaitStatus),
 
-		plan.Resign:     change(step.Quick, (*task).resign),
+		plan.Resign:     change(step.Slow, (*task).resign),
 		plan.Uninstall:  change(step.Slow, (*task).uninstall),
 		plan.DeleteNode: change(step.Quick, (*task).deleteNode),
 		plan.Forget:     change(step.Quick, (*task).forget),
@@ -81,10 +81,10 @@ func define(open step.Opener, limit time.Duration, readOnly bool, do func(*task,
 	}}
 }
 
-// store returns the folder with the files of the version.
+// store returns the directory with the files of the version.
 func (k K3s) store(version string) (string, error) {
 	if !release.IsVersion(version) {
-		return "", fmt.Errorf("%.40q is no version of k3s", version)
+		return "", fmt.Errorf("invalid k3s version %.40q", version)
 	}
 	return filepath.Join(release.Store(k.Config.DataDir), version), nil
 }
@@ -93,16 +93,16 @@ func (t *task) apiURL() string {
 	return (&url.URL{Scheme: "https", Host: fmt.Sprintf("%s:%d", t.VIP.Addr(), t.Port)}).String()
 }
 
-// marker returns that of a deployment which has begun here.
-func (t *task) marker() (*plan.Marker, error) {
+// readMarker returns the marker of a deployment that has begun here.
+func (t *task) readMarker() (*plan.Marker, error) {
 	m, err := deploy.ReadMarker(t.Config.DataDir)
 	if err == nil && m == nil {
-		err = errors.New("no deployment has begun on this board: run the command again")
+		err = errors.New("no deployment has begun on this host: run the command again")
 	}
 	return m, err
 }
 
-func (t *task) mark(m *plan.Marker) error {
+func (t *task) saveMarker(m *plan.Marker) error {
 	text, err := json.Marshal(m)
 	if err != nil {
 		return err
@@ -110,7 +110,7 @@ func (t *task) mark(m *plan.Marker) error {
 	return durable.Replace(deploy.MarkerFile(t.Config.DataDir), text, 0o600)
 }
 
-// keys asks the master, which may just be changing.
+// keys gets the tokens and settings of k3s from the master. It waits through a change of master.
 func (t *task) keys(ctx context.Context, purpose string) (k api.K3sKeys, err error) {
 	err = t.Until(ctx, func() (err error) {
 		k, err = t.Agent.K3sKeys(ctx, purpose)
@@ -119,7 +119,7 @@ func (t *task) keys(ctx context.Context, purpose string) (k api.K3sKeys, err err
 	return k, err
 }
 
-// writeNew writes a file unless there is one: a person may have changed it.
+// writeNew writes a file unless there is one: an operator may have changed it.
 func writeNew(path, text string, mode os.FileMode) error {
 	if step.Exists(path) {
 		return nil

@@ -12,7 +12,9 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/deploy"
+	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/deploy/release"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/jobs/step"
@@ -29,20 +31,57 @@ func removeAll(paths ...string) (err error) {
 	return err
 }
 
-// resign ends the role of a candidate, and deletes the cluster's data and keys here. The board stays a worker.
+// resign ends the role of a candidate, and deletes the cluster's data and keys here. The host stays a worker.
 func (t *task) resign(ctx context.Context) error {
-	m, err := t.marker()
+	m, err := t.readMarker()
 	if err != nil {
 		return err
 	}
-	if s, err := t.AwaitQuorum(ctx); err != nil || t.Config.Candidate != nil && !t.First && (s.Master == nil || s.Role == api.RoleMaster) {
-		return cmp.Or(err, errors.New("the master has changed since the plan was made, and this board may have the newest data: run the command again"))
-	}
-	m.Undoing, m.Whole = true, false
-	if err := t.mark(m); err != nil || !m.Candidate && !m.Brought {
+	if err := t.prepareUndo(ctx); err != nil {
+		if t.DrainFirst {
+			t.AbortDrain(ctx, t.Name)
+		}
 		return err
 	}
-	found := host.Look(ctx)
+	m.Undoing, m.Whole = true, false
+	if err := t.saveMarker(m); err != nil {
+		return err
+	}
+	if !m.Candidate && !m.Brought {
+		return nil
+	}
+	found := t.Detect(ctx)
+	if err := t.removeServer(ctx, found, m); err != nil {
+		return err
+	}
+	if m.Brought || found.Agent == nil {
+		return nil
+	}
+	return t.enableAndStart(ctx, found.Standby)
+}
+
+// drainTimeout limits the wait for pods before k3s is removed.
+const drainTimeout = 5 * time.Minute
+
+// prepareUndo drains the Node, and then checks that the cluster still does not depend on this host's data.
+func (t *task) prepareUndo(ctx context.Context) error {
+	if t.DrainFirst {
+		if err := t.Drain(ctx, t.Name, drainTimeout); err != nil {
+			return fmt.Errorf("k3s was not removed, since %w", err)
+		}
+	}
+	s, err := t.AwaitQuorum(ctx)
+	if err != nil {
+		return err
+	}
+	if t.Config.Candidate != nil && !t.First && (s.Master == nil || s.Role == api.RoleMaster) {
+		return errors.New("the master has changed since the plan was made, and this host may have the newest data: run the command again")
+	}
+	return nil
+}
+
+// removeServer stops the server, and deletes its data, its replica and what the deployment has added for it.
+func (t *task) removeServer(ctx context.Context, found detect.Found, m *plan.Marker) error {
 	s, err := Settings(found)
 	if err != nil {
 		return err
@@ -77,10 +116,7 @@ func (t *task) resign(ctx context.Context) error {
 		return err
 	}
 	_ = os.Remove(dropIns) // if it is empty
-	if err := t.Systemd.Reload(ctx); err != nil || m.Brought || found.Agent == nil {
-		return err
-	}
-	return cmp.Or(t.Systemctl(ctx, "enable", found.Standby), t.Systemctl(ctx, "start", "--no-block", found.Standby))
+	return t.Systemd.Reload(ctx)
 }
 
 // leaveCandidates stops the agent, which gives back a term that it has, and starts it without the section.
@@ -94,53 +130,58 @@ func (t *task) leaveCandidates(ctx context.Context) error {
 	return errors.Join(err, t.Systemctl(context.WithoutCancel(ctx), "start", "--no-block", host.Unit))
 }
 
-// uninstall runs the scripts that a person could run, written anew: they may be missing, or cut off in their work.
+// uninstall runs the embedded copies of k3s's scripts: an interrupted run may have deleted the installed ones.
 func (t *task) uninstall(ctx context.Context) error {
-	m, err := t.marker()
-	if err != nil || !m.Undoing || !m.Brought {
-		return cmp.Or(err, errors.New("no deployment has brought its k3s, so it stays"))
-	}
-	s, err := Settings(host.Look(ctx))
+	m, err := t.readMarker()
 	if err != nil {
 		return err
 	}
-	for _, text := range []string{killallText, uninstallText} {
-		if text, err = script(text, agentName, s.Dir()); err == nil {
-			_, err = t.Run(ctx, "sh", "-c", text)
-		}
+	if !m.Undoing || !m.Brought {
+		return errors.New("k3s stays, since no deployment has installed it")
+	}
+	s, err := Settings(t.Detect(ctx))
+	if err != nil {
+		return err
+	}
+	for _, template := range []string{killallText, uninstallText} {
+		text, err := script(template, agentName, s.Dir())
 		if err != nil {
+			return err
+		}
+		if _, err := t.Run(ctx, "sh", "-c", text); err != nil {
 			return fmt.Errorf("remove k3s: %w", err)
 		}
 	}
-	if step.Exists(program) {
+	if step.Exists(defaultBinary) {
 		return errors.New("k3s stays, since it has a unit in /etc/systemd/system that no deployment has written: remove that, and run the command again")
 	}
 	return nil
 }
 
-// deleteNode lets Kubernetes start the board's pods elsewhere at once, and forget its password.
+// deleteNode lets Kubernetes start the host's pods elsewhere at once, and forget its password.
 func (t *task) deleteNode(ctx context.Context) error {
 	return t.withAPI(ctx, func(c *kube.Client) error { return c.DeleteNode(ctx, t.Name) })
 }
 
-// silence is longer than a kubelet that runs leaves its lease alone.
-const silence = 30 * time.Second
+// kubeletTimeout is longer than the interval at which a kubelet renews its lease.
+const kubeletTimeout = 30 * time.Second
 
-// reclaimNode deletes the Node of a board that was replaced, since k3s would keep asking for its password.
+// reclaimNode deletes the Node of a host that was replaced, since k3s would keep asking for its password.
 func (t *task) reclaimNode(ctx context.Context) error {
 	var first string
 	var since time.Time
 	return t.withAPI(ctx, func(c *kube.Client) error {
 		renewed, err := c.NodeRenewed(ctx, t.Name)
-		if err == nil && since.IsZero() {
+		if err != nil {
+			return err
+		}
+		if since.IsZero() {
 			first, since = renewed, time.Now()
 		}
 		switch {
-		case err != nil:
-			return err
 		case renewed != first:
-			return wait.Permanent(fmt.Errorf("another host runs as the Node %s: switch that off, or give this board another node-name in its /etc/rancher/k3s/config.yaml", t.Name))
-		case time.Since(since) < silence:
+			return wait.Permanent(fmt.Errorf("another host runs as the Node %s: switch that off, or give this host another node-name in its /etc/rancher/k3s/config.yaml", t.Name))
+		case time.Since(since) < kubeletTimeout:
 			return errors.New("making sure that no other host runs as this Node")
 		}
 		return c.DeleteNode(ctx, t.Name)
@@ -149,7 +190,7 @@ func (t *task) reclaimNode(ctx context.Context) error {
 
 func (t *task) forget(ctx context.Context) error {
 	syscall.Sync()
-	if err := removeAll(release.Store(t.Config.DataDir), deploy.MarkerFile(t.Config.DataDir)); err != nil {
+	if err := removeAll(release.Store(t.Config.DataDir), deploy.MarkerFile(t.Config.DataDir), step.CordonFile(t.Config.DataDir)); err != nil {
 		return err
 	}
 	_, err := t.AwaitQuorum(ctx)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/schedule"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -95,7 +96,7 @@ func (c *Checker) rehearsalDue(now time.Time, last *api.Rehearsal) bool {
 	if conf.Every < 24*time.Hour {
 		return last == nil || Apart(now, last.At) >= conf.Every
 	}
-	day := now.Local()
+	day := now.In(schedule.Zone())
 	at := time.Date(day.Year(), day.Month(), day.Day(), 0, 0, 0, 0, day.Location()).Add(conf.At + c.jitter(time.Hour))
 	return !now.Before(at) && now.Before(at.Add(time.Hour))
 }

@@ -5,21 +5,33 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Status returns the cluster's, once this board's agent is part of it.
+// ClusterTimeout limits each wait for the cluster: for a quorum, a master, or a host that has rebooted.
+const ClusterTimeout = 10 * time.Minute
+
+// shutdownTimeout limits the wait for a shutdown that systemd has accepted. It allows for delay inhibitors.
+const shutdownTimeout = 10 * time.Minute
+
+var errMasterChanging = errors.New("waiting for the new master")
+
+// Status returns the status of the cluster. It fails while the local agent sees no quorum.
 func (h *Host) Status(ctx context.Context) (api.Status, error) {
 	s, err := h.Agent.Status(ctx)
-	if err == nil && !s.Quorum.HaveQuorum {
-		err = errors.New("its agent has not found the voters yet")
+	if err != nil {
+		return s, err
 	}
-	return s, err
+	if !s.Quorum.HaveQuorum {
+		return s, errors.New("the agent has not found a quorum yet")
+	}
+	return s, nil
 }
 
-// AwaitQuorum returns that status, for a step that may be repeated just after a boot.
+// AwaitQuorum repeats [Host.Status] until it succeeds, for a step that may run just after a boot.
 func (h *Host) AwaitQuorum(ctx context.Context) (s api.Status, err error) {
 	err = h.Until(ctx, func() (err error) {
 		s, err = h.Status(ctx)
@@ -28,55 +40,79 @@ func (h *Host) AwaitQuorum(ctx context.Context) (s api.Status, err error) {
 	return s, err
 }
 
-// Switchover makes a board the master; "" = any but this one.
-func (h *Host) Switchover(ctx context.Context, to, why string) error {
-	order := api.Order{Verb: api.VerbSwitchover, To: to, By: h.By, Why: why}
-	var after uint64 // the term before the switchover; 0 = it has not begun
+// Switchover makes a host the master. An empty name means any host but this one.
+func (h *Host) Switchover(ctx context.Context, to, reason string) error {
+	var oldTerm uint64 // 0 until the switchover has started
 	return h.Within(ctx, Slow, func() error {
 		s, err := h.Status(ctx)
-		switch m := s.Master; {
-		case err != nil:
+		if err != nil {
 			return err
-		case m == nil || m.State != api.MasterServes || m.API != "ok" && m.APIFault.OrLegacy(m.API).Code != api.APIUnchecked || m.Term == after:
-			return errors.New("the master changes")
+		}
+		switch m := s.Master; {
+		case m == nil || m.State != api.MasterServes || m.API != "ok" && m.APIFault.OrLegacy(m.API).Code != api.APIUnchecked || m.Term == oldTerm:
+			return errMasterChanging
 		case m.Node == to || to == "" && m.Node != h.Config.Node:
 			return nil
-		case after > 0:
+		case oldTerm > 0:
 			return wait.Permanent(fmt.Errorf("the switchover has failed, and %s is the master: `relevo history` shows why", m.Node))
 		}
-		order.DryRun = true
-		done, err := h.Agent.Do(ctx, order)
-		if err == nil && done.Plan != nil && !done.Plan.Possible {
-			err = errors.New("a switchover is not possible yet: " + strings.Join(done.Plan.Wrong(), "; "))
+		req := api.Order{Verb: api.VerbSwitchover, To: to, By: h.By, Why: reason, DryRun: true}
+		res, err := h.Agent.Do(ctx, req)
+		if err != nil {
+			return err
 		}
-		if order.DryRun = false; err == nil {
-			done, err = h.Agent.Do(ctx, order)
+		if res.Plan != nil && !res.Plan.Possible {
+			return errors.New("a switchover is not possible yet: " + strings.Join(res.Plan.Wrong(), "; "))
 		}
-		if err == nil {
-			after, err = done.Term, errors.New("the master changes")
+		req.DryRun = false
+		res, err = h.Agent.Do(ctx, req)
+		if err != nil {
+			return err
 		}
-		return err
+		oldTerm = res.Term
+		return errMasterChanging
 	})
 }
 
-// CanReboot refuses while a master needs this board's vote.
-func (h *Host) CanReboot(ctx context.Context) error {
+// CheckSpareVote fails while a master needs this host's vote.
+func (h *Host) CheckSpareVote(ctx context.Context) error {
 	s, err := h.Status(ctx)
-	if err != nil || s.Master == nil || s.Role == api.RoleMember || s.Reserve || s.Quorum.Online-1 > s.Quorum.Voters/2 {
+	if err != nil {
 		return err
 	}
-	return fmt.Errorf("it does not restart while the master needs its vote: %d of %d voters are there; switch the others on, or join another board", s.Quorum.Online, s.Quorum.Voters)
+	if s.Master == nil || s.Role == api.RoleMember || s.Reserve || s.Quorum.Online-1 > s.Quorum.Voters/2 {
+		return nil
+	}
+	return fmt.Errorf("%s cannot go down while the master needs its vote: %d of %d voters are online; switch the others on, or join another host",
+		h.Config.Node, s.Quorum.Online, s.Quorum.Voters)
 }
 
-// Reboot reboots this board, and returns only if that fails.
+// CheckInhibitors fails while a program holds a lock that blocks a shutdown. Not every version of systemd applies such
+// locks to root.
+func (h *Host) CheckInhibitors(ctx context.Context) error {
+	holders, _ := h.Inhibitors(ctx) // without logind there are none
+	if len(holders) == 0 {
+		return nil
+	}
+	return fmt.Errorf("a shutdown inhibitor blocks the reboot (%.300s): let that program finish, or stop it; `systemd-inhibit --list` on %s shows it",
+		strings.Join(holders, "; "), h.Config.Node)
+}
+
+// Reboot reboots the host. It always returns an error, which is that of ctx if the shutdown has ended the step.
 func (h *Host) Reboot(ctx context.Context) error {
-	h.Note("it restarts")
+	if err := h.CheckInhibitors(ctx); err != nil {
+		return err
+	}
+	h.Note("rebooting")
 	if err := h.Away(ctx); err != nil {
 		return err
 	}
 	if err := h.Systemctl(ctx, "reboot"); err != nil {
+		wait.For(ctx, AwaitLimit) // the shutdown may have killed systemctl just before this process
 		return err
 	}
-	<-ctx.Done()
-	return errors.New("it has not restarted: `systemd-inhibit --list` there shows what holds it")
+	if !wait.For(ctx, shutdownTimeout) {
+		return ctx.Err()
+	}
+	return fmt.Errorf("the shutdown has not started within %v: `systemctl list-jobs` and `systemd-inhibit --list` on %s show what delays it", shutdownTimeout, h.Config.Node)
 }

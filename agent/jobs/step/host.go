@@ -1,10 +1,12 @@
 package step
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"net/url"
 	"os"
 	"os/exec"
@@ -16,8 +18,11 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/health"
+	"relevo.dev/relevo/health/storage"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -55,6 +60,12 @@ type Host struct {
 	Systemd Systemd
 	// Run runs a command. It returns the combined output, also if the command fails.
 	Run func(ctx context.Context, name string, args ...string) (string, error)
+	// Detect finds the Kubernetes that is installed.
+	Detect func(ctx context.Context) detect.Found
+	// Inhibitors lists the programs that block a shutdown.
+	Inhibitors func(ctx context.Context) ([]string, error)
+	// Disk returns the mount point of a directory, and the bytes available there.
+	Disk func(dir string) (mount string, free int64)
 	// Root is the prefix of system paths. It is empty outside tests.
 	Root string
 }
@@ -75,7 +86,17 @@ func Local(r *Report, do func(*Host) (any, error)) (any, error) {
 	defer agent.Close()
 	manager := systemd.NewManager()
 	defer manager.Close()
-	return do(&Host{Report: r, Config: cfg, Agent: agent, Systemd: manager, Run: RunCommand})
+	return do(&Host{Report: r, Config: cfg, Agent: agent, Systemd: manager, Run: RunCommand,
+		Detect: host.Look, Inhibitors: systemd.Blockers, Disk: disk})
+}
+
+func disk(dir string) (mount string, free int64) {
+	mount = cmp.Or(storage.Under(dir).Point, dir)
+	available, _, err := storage.Space(mount)
+	if err != nil {
+		return mount, math.MaxInt64 // what cannot be measured stops nothing
+	}
+	return mount, int64(available)
 }
 
 // Decode parses and validates the arguments of a step, which come from another member.

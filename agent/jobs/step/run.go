@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -64,8 +65,9 @@ func (r *Report) Count(done, total int64) {
 
 // Warn adds something that a person should know although the step succeeds.
 func (r *Report) Warn(text string) {
-	if len(r.outcome.Warnings) < maxWarnings {
-		r.outcome.Warnings = append(r.outcome.Warnings, sanitize.Line(text, maxNote))
+	text = sanitize.Line(text, maxNote)
+	if len(r.outcome.Warnings) < maxWarnings && !slices.Contains(r.outcome.Warnings, text) {
+		r.outcome.Warnings = append(r.outcome.Warnings, text)
 	}
 }
 
@@ -120,7 +122,7 @@ func run(ctx context.Context, dir string, o Order, list map[string]Step, r *Repo
 		return nil, fmt.Errorf("its relevo does not know the step %.40q: upgrade it", o.Name)
 	}
 	if !s.Question {
-		lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+		lock, err := os.OpenFile(lockFile(dir), os.O_CREATE|os.O_RDWR, 0o600)
 		if err != nil {
 			return nil, err
 		}
@@ -144,3 +146,15 @@ func run(ctx context.Context, dir string, o Order, list map[string]Step, r *Repo
 }
 
 var errStopped = errors.New("it was stopped")
+
+func lockFile(dir string) string { return filepath.Join(dir, "lock") }
+
+// Running reports whether a step that changes the host is running.
+func Running(dir string) bool {
+	lock, err := os.Open(lockFile(dir))
+	if err != nil {
+		return false // none has run since the boot
+	}
+	defer lock.Close()
+	return unix.Flock(int(lock.Fd()), unix.LOCK_SH|unix.LOCK_NB) != nil
+}

@@ -19,30 +19,30 @@ func numbers(version string) []int {
 
 func compare(a, b string) int { return slices.Compare(numbers(a), numbers(b)) }
 
-// Serves returns the master's version of k3s; "" = it has none. Its program is replaced only after it has handed over.
-func (c Cluster) Serves() string {
-	for _, b := range c.with(api.RoleMaster) {
+// MasterVersion returns the master's version of k3s; "" = it has none. Its program is replaced only after it has handed over.
+func (c Cluster) MasterVersion() string {
+	for _, b := range c.withRole(api.RoleMaster) {
 		return b.K3s
 	}
 	return ""
 }
 
-// Begun returns the version of an upgrade that has not reached all boards; "" = there is none.
-func (c Cluster) Begun() (version string) {
+// PendingVersion returns the version of an upgrade that has not reached all boards; "" = there is none.
+func (c Cluster) PendingVersion() (version string) {
 	for _, b := range c.Boards {
-		if b.K3s != "" && (b.K3s != c.Serves() || b.Unfinished) && compare(b.K3s, version) > 0 {
+		if b.K3s != "" && (b.K3s != c.MasterVersion() || b.Unfinished) && compare(b.K3s, version) > 0 {
 			version = b.K3s
 		}
 	}
-	if version != "" && compare(version, c.Serves()) < 0 {
-		return c.Serves()
+	if version != "" && compare(version, c.MasterVersion()) < 0 {
+		return c.MasterVersion()
 	}
 	return version
 }
 
-// Nearer returns the channel to take in the place of a version that is too far or lies behind; "" = it will do.
-func (c Cluster) Nearer(version string) string {
-	switch now, then := numbers(c.Serves())[0], numbers(version)[0]; {
+// NextChannel returns the channel to take in the place of a version that is too far or lies behind; "" = it will do.
+func (c Cluster) NextChannel(version string) string {
+	switch now, then := numbers(c.MasterVersion())[0], numbers(version)[0]; {
 	case then > now+1:
 		return fmt.Sprint("v1.", now+1)
 	case then < now:
@@ -62,9 +62,9 @@ func (c Cluster) Arches(version string) (out []release.Arch) {
 	return slices.Compact(out)
 }
 
-// noUpgrade tells why the cluster cannot go to a version.
-func (c Cluster) noUpgrade(version string) string {
-	now := c.Serves()
+// upgradeObstacle tells why the cluster cannot go to a version.
+func (c Cluster) upgradeObstacle(version string) string {
+	now := c.MasterVersion()
 	newer := slices.IndexFunc(c.Boards, func(b Board) bool { return b.K3s != "" && compare(b.K3s, version) > 0 })
 	oldest := now
 	for _, b := range c.Boards {
@@ -83,7 +83,7 @@ func (c Cluster) noUpgrade(version string) string {
 		return fmt.Sprintf("%s has %s, and %s is older: Kubernetes cannot go back, since the older one may not read what the newer has stored; restore a backup from before instead", c.Boards[newer].Node, c.Boards[newer].K3s, version)
 	case numbers(version)[0] > numbers(oldest)[0]+1:
 		return fmt.Sprintf("from %s to %s would skip a minor version, which Kubernetes does not allow: type `sudo relevo upgrade k3s v1.%d` first", oldest, version, numbers(oldest)[0]+1)
-	case version != now && len(c.with(api.RoleStandby)) == 0:
+	case version != now && len(c.withRole(api.RoleStandby)) == 0:
 		return "the new version is tried on a standby and begins there, and there is none: `sudo relevo deploy k3s` adds one"
 	}
 	return ""
@@ -93,11 +93,12 @@ func (c Cluster) noUpgrade(version string) string {
 // restart only when the new server runs. why is the reason if the release was not found.
 func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to deployplan.Release, why string) api.Job {
 	j, boards := c.begin(api.VerbUpgrade, "")
-	if why = cmp.Or(c.noUpgrade(to.Version), why); why != "" {
+	why = cmp.Or(c.upgradeObstacle(to.Version), why)
+	if why != "" {
 		j.Obstacles = append(j.Obstacles, why)
 		return j.Seal()
 	}
-	begun := slices.ContainsFunc(boards, func(b Board) bool { return b.Upgrading || b.K3s != "" && b.K3s != c.Serves() })
+	begun := slices.ContainsFunc(boards, func(b Board) bool { return b.Upgrading || b.K3s != "" && b.K3s != c.MasterVersion() })
 	if i := slices.IndexFunc(boards, func(b Board) bool { return b.Unfinished }); i >= 0 && !begun {
 		j.Obstacles = append(j.Obstacles, "an update has stopped on "+boards[i].Node+": `sudo relevo update --apply` finishes that first")
 		return j.Seal()
@@ -105,12 +106,13 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to deployplan
 	j.Version = to.Version
 	args := func(b Board) Args { return Args{Name: b.Name, Version: to.Version} }
 	boards = slices.DeleteFunc(boards, func(b Board) bool { return b.K3s == "" || b.K3s == to.Version && !b.Unfinished })
-	moves := c.Serves() != to.Version
+	moves := c.MasterVersion() != to.Version
 	if len(boards) == 0 {
 		return j.Seal()
 	}
 	if moves && !spec.NoBackup {
-		if j.Add(c.Here, Args{}, Backup); !slices.ContainsFunc(c.Boards, func(b Board) bool { return b.BacksUp }) {
+		j.Add(c.Here, Args{}, Backup)
+		if !slices.ContainsFunc(c.Boards, func(b Board) bool { return b.BacksUp }) {
 			j.Obstacles = append(j.Obstacles, "a backup is the only way back, and no board has a folder for one: `sudo relevo backup FOLDER --nightly` sets it; "+
 				"after a backup by hand, or to do without one, add --no-backup")
 		}
@@ -130,10 +132,11 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to deployplan
 	}
 	if moves {
 		// One that has the new version already goes first.
-		standbys := slices.SortedStableFunc(slices.Values(c.with(api.RoleStandby)), func(a, b Board) int { return compare(b.K3s, a.K3s) })
+		standbys := slices.SortedStableFunc(slices.Values(c.withRole(api.RoleStandby)), func(a, b Board) int { return compare(b.K3s, a.K3s) })
 		for i, b := range standbys {
 			j.Next()
-			if j.Add(b.Node, args(b), Replace); i == 0 && !spec.NoRehearsal {
+			j.Add(b.Node, args(b), Replace)
+			if i == 0 && !spec.NoRehearsal {
 				j.Add(b.Node, args(b), Rehearse)
 			}
 		}

@@ -58,11 +58,11 @@ type Facts struct {
 type Board struct {
 	Node string
 	Facts
-	Role   api.Role // master, standby or member
-	Voter  bool
-	Absent string // why it takes no steps
-	Silent bool   // it would, but does not answer
-	Astray bool   // its clock is far from the cluster's
+	Role        api.Role // master, standby or member
+	Voter       bool
+	SkipReason  string // why it takes no steps
+	Unreachable bool   // it would, but does not answer
+	ClockSkewed bool   // its clock is far from the cluster's
 }
 
 // Cluster is all that a plan is made from.
@@ -83,15 +83,23 @@ const renewAlone = 45 * 24 * time.Hour
 // defaultEvict is how long pods may take to leave a board.
 const defaultEvict = 5 * time.Minute
 
-func (c Cluster) with(role api.Role) []Board {
-	return slices.DeleteFunc(slices.Clone(c.Boards), func(b Board) bool { return b.Role != role || b.Absent != "" })
+func (c Cluster) withRole(role api.Role) []Board {
+	return slices.DeleteFunc(slices.Clone(c.Boards), func(b Board) bool { return b.Role != role || b.SkipReason != "" })
 }
 
 // inOrder returns the boards with the master last, so that it hands over once, to a board that has had its turn. Before
 // all comes one at which an earlier run has stopped.
 func (c Cluster) inOrder() []Board {
 	rank := func(b Board) int {
-		return slices.Index([]bool{b.Unfinished, b.Role == api.RoleMember, b.Role == api.RoleStandby, true}, true)
+		switch {
+		case b.Unfinished:
+			return 0
+		case b.Role == api.RoleMember:
+			return 1
+		case b.Role == api.RoleStandby:
+			return 2
+		}
+		return 3
 	}
 	return slices.SortedFunc(slices.Values(c.Boards), func(a, b Board) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Node, b.Node)) })
 }
@@ -107,23 +115,24 @@ func (c Cluster) begin(verb api.Verb, only string) (j *jobs.Builder, boards []Bo
 		if only != "" && !strings.EqualFold(only, b.Node) {
 			continue
 		}
-		out := api.JobBoard{Node: b.Node, Role: b.Role, Why: b.Absent}
+		out := api.JobBoard{Node: b.Node, Role: b.Role, Why: b.SkipReason}
 		switch {
-		case b.Silent:
+		case b.Unreachable:
 			j.Obstacles = append(j.Obstacles, b.Node+" does not answer: switch it on; if it is gone for good, `sudo relevo remove "+b.Node+"`")
 		case b.Upgrading && verb != api.VerbUpgrade: // its new program must not start before the new server
 			j.Obstacles = append(j.Obstacles, "an upgrade of k3s has stopped on "+b.Node+": `sudo relevo upgrade k3s` finishes that first")
 			out.Waits = &b.Waiting
-		case b.Absent != "" && (only != "" || b.Role == api.RoleMaster): // the master drains the others
-			j.Obstacles = append(j.Obstacles, b.Node+": "+b.Absent)
-		case b.Absent != "":
-			out.Warnings = []string{"it is left out: " + b.Absent}
+		case b.SkipReason != "" && (only != "" || b.Role == api.RoleMaster): // the master drains the others
+			j.Obstacles = append(j.Obstacles, b.Node+": "+b.SkipReason)
+		case b.SkipReason != "":
+			out.Warnings = []string{"it is left out: " + b.SkipReason}
 		default:
-			out.Waits, boards = &b.Waiting, append(boards, b)
+			out.Waits = &b.Waiting
+			boards = append(boards, b)
 		}
 		j.Boards = append(j.Boards, out)
 	}
-	switch master := c.with(api.RoleMaster); {
+	switch master := c.withRole(api.RoleMaster); {
 	case len(j.Boards) == 0:
 		j.Obstacles = []string{fmt.Sprintf("%.70q is no member: `relevo members` lists them", only)}
 	case c.Paused:
@@ -131,7 +140,7 @@ func (c Cluster) begin(verb api.Verb, only string) (j *jobs.Builder, boards []Bo
 	case len(master) == 0 || verb == api.VerbUpgrade:
 	case voters < 3 && slices.ContainsFunc(boards, func(b Board) bool { return b.Voter }):
 		j.Warnings = []string{"with fewer than three voters the API is away while one of them restarts"}
-	case len(c.with(api.RoleStandby)) == 0 && slices.ContainsFunc(boards, func(b Board) bool { return b.Role == api.RoleMaster }):
+	case len(c.withRole(api.RoleStandby)) == 0 && slices.ContainsFunc(boards, func(b Board) bool { return b.Role == api.RoleMaster }):
 		j.Warnings = []string{"no standby can take over, so the API is away while " + master[0].Node + " restarts"}
 	}
 	return j, boards
@@ -141,24 +150,25 @@ func evict(spec api.UpdateSpec) time.Duration {
 	return cmp.Or(time.Duration(min(max(0, spec.Evict), 3600)*float64(time.Second)), defaultEvict)
 }
 
-// Update plans an update of all boards. All download first, so a line that fails stops it before anything is changed.
+// Update plans an update of all boards. All download first, so a network failure aborts it before anything is installed.
 func Update(c Cluster, spec api.UpdateSpec, until time.Time) api.Job {
 	j, boards := c.begin(api.VerbUpdate, "")
 	for _, b := range boards {
 		if b.NoApt == "" {
-			j.Add(b.Node, Args{}, Fetch)
+			j.Add(b.Node, Args{WindowEnd: until}, Fetch)
 		} else {
 			j.Warnings = append(j.Warnings, b.Node+" gets no packages: "+b.NoApt)
 		}
 	}
 	for _, b := range boards {
 		args := Args{Name: b.Name, Evict: evict(spec), WindowEnd: until}
-		if j.Next(); b.NoApt == "" {
+		j.Next()
+		if b.NoApt == "" {
 			j.Add(b.Node, args, Install)
 		}
 		j.Add(b.Node, args, Reboot)
 		switch due := !b.Expiry.IsZero() && b.Expiry.Sub(c.Now) < RenewBefore; {
-		case due && b.Astray: // no other board would accept them
+		case due && b.ClockSkewed: // no other board would accept them
 			j.Warnings = append(j.Warnings, "the certificates of k3s on "+b.Node+" are not renewed, since its clock is wrong: `relevo doctor` there tells more")
 		case due:
 			j.Add(b.Node, args, Renew)
@@ -171,8 +181,9 @@ func Update(c Cluster, spec api.UpdateSpec, until time.Time) api.Job {
 // Renewal plans the restarts of k3s that cannot wait for an update any longer. A board that is off holds nothing up, since
 // it gets new certificates when it starts. Neither does one whose certificates have ended: a restart has not helped.
 func Renewal(c Cluster) api.Job {
-	due := func(b Board) bool { return !b.Astray && b.Expiry.After(c.Now) && b.Expiry.Sub(c.Now) < renewAlone }
-	if c.Boards = slices.DeleteFunc(slices.Clone(c.Boards), func(b Board) bool { return b.Silent }); !slices.ContainsFunc(c.Boards, due) {
+	due := func(b Board) bool { return !b.ClockSkewed && b.Expiry.After(c.Now) && b.Expiry.Sub(c.Now) < renewAlone }
+	c.Boards = slices.DeleteFunc(slices.Clone(c.Boards), func(b Board) bool { return b.Unreachable })
+	if !slices.ContainsFunc(c.Boards, due) {
 		return api.Job{}
 	}
 	j, boards := c.begin(api.VerbUpdate, "")
@@ -190,7 +201,7 @@ func Renewal(c Cluster) api.Job {
 func Reboots(c Cluster, spec api.UpdateSpec, only string) api.Job {
 	j, boards := c.begin(api.VerbReboot, only)
 	for _, b := range c.Boards {
-		if b.Silent && b.Voter && len(boards) == 1 && boards[0].Voter {
+		if b.Unreachable && b.Voter && len(boards) == 1 && boards[0].Voter {
 			j.Warnings = append(j.Warnings, "the voter "+b.Node+" does not answer, and no board restarts while the master needs its vote")
 		}
 	}

@@ -55,29 +55,31 @@ func TestPlans(t *testing.T) {
 	}{
 		"the master is last":    {update(nil), "d:fetch b:fetch c:fetch a:fetch | d:install,reboot,check | b:install,reboot,check | c:install,reboot,check | a:install,reboot,check [] []"},
 		"it goes on":            {update(func(_, _, c, _ *Board) { c.Unfinished = true }), "a:fetch | c:install"},
-		"a board is silent":     {update(func(_, b, _, _ *Board) { b.Absent, b.Silent = "x", true }), " [b does not answer"},
-		"the master is too old": {update(func(a, _, _, _ *Board) { a.Absent = "upgrade it" }), " [a: upgrade it]"},
+		"a board is silent":     {update(func(_, b, _, _ *Board) { b.SkipReason, b.Unreachable = "x", true }), " [b does not answer"},
+		"the master is too old": {update(func(a, _, _, _ *Board) { a.SkipReason = "upgrade it" }), " [a: upgrade it]"},
 		"half an upgrade":       {update(func(_, b, _, _ *Board) { b.Upgrading = true }), " [an upgrade of k3s has stopped on b"},
 		"certificates":          {update(func(a, b, _, _ *Board) { a.Expiry, b.Expiry = soon, soon.Add(2) }), "b:install,reboot,check | c:install,reboot,check | a:install,reboot,renew,check"},
-		"and a wrong clock":     {update(func(a, _, _, _ *Board) { a.Expiry, a.Astray = soon, true }), "a:install,reboot,check [] [the certificates"},
-		"a renewal":             {renewal(func(a, b, c, d *Board) { a.Expiry, b.Expiry, c.Silent, d.Expiry = late, soon, true, late }), " a:renew,check | d:renew,check []"},
+		"and a wrong clock":     {update(func(a, _, _, _ *Board) { a.Expiry, a.ClockSkewed = soon, true }), "a:install,reboot,check [] [the certificates"},
+		"a renewal":             {renewal(func(a, b, c, d *Board) { a.Expiry, b.Expiry, c.Unreachable, d.Expiry = late, soon, true, late }), " a:renew,check | d:renew,check []"},
 		"in half an upgrade":    {renewal(func(a, b, _, _ *Board) { a.Expiry, b.Upgrading = late, true }), " [an upgrade of k3s has stopped"},
-		"none that helps":       {renewal(func(a, b, c, _ *Board) { a.Expiry, a.Astray, b.Expiry, c.Upgrading = late, true, time.Unix(1, 0), true }), "^ [] []"},
-		"one voter":             {update(func(_, b, c, _ *Board) { b.Voter, c.Voter = false, false }), "fewer than three voters"},
-		"no standby":            {update(func(_, b, c, _ *Board) { b.Role, c.Role = api.RoleMember, api.RoleMember }), "API is away while a restarts"},
-		"one reboot":            {Reboots(shelf(func(_, _, _, d *Board) { d.Silent = true }), api.UpdateSpec{}, "B"), " b:reboot,check [] []"},
-		"of nobody":             {Reboots(shelf(nil), api.UpdateSpec{}, "e"), `"e" is no member`},
-		"an upgrade":            {upgrade(next, nil), "d:backup,download | d:fetch b:fetch c:fetch a:fetch | b:replace,rehearse | c:replace | b:switchover | a:" + rest + " | c:" + rest + " | b:" + rest + " | d:" + rest + " | d:finish"},
-		"before a switchover":   {upgrade(next, func(_, _, c, _ *Board) { c.K3s = next }), "c:replace,rehearse | b:replace | c:switchover"},
-		"after it":              {upgrade(next, func(a, b, c, _ *Board) { a.K3s, b.K3s, c.K3s, c.Unfinished = next, next, next, true }), " d:download | d:fetch | d:" + rest + " | c:" + rest + " | c:finish d:finish []"},
-		"half an update":        {upgrade(old, func(_, b, _, _ *Board) { b.Unfinished = true }), " [an update has stopped on b"},
-		"a voter is off":        {Reboots(shelf(func(_, _, c, _ *Board) { c.Silent = true }), api.UpdateSpec{}, "b"), "[] [the voter c"},
-		"no backup":             {upgrade(next, func(_, _, _, d *Board) { d.BacksUp = false }), "add --no-backup"},
-		"nothing to do":         {upgrade(old, nil), "^ [] []"},
-		"too far":               {upgrade("v1.37.0+k3s1", nil), "type `sudo relevo upgrade k3s v1.36` first"},
-		"for one worker":        {upgrade(next, func(_, _, _, d *Board) { d.K3s = "v1.34.1+k3s1" }), "would skip a minor"},
-		"back":                  {upgrade("v1.35.8+k3s2", nil), "cannot go back"},
-		"kubeadm":               {upgrade("", func(a, _, _, _ *Board) { a.Kubeadm = true }), "kubeadm upgrade plan"},
+		"none that helps": {renewal(func(a, b, c, _ *Board) {
+			a.Expiry, a.ClockSkewed, b.Expiry, c.Upgrading = late, true, time.Unix(1, 0), true
+		}), "^ [] []"},
+		"one voter":           {update(func(_, b, c, _ *Board) { b.Voter, c.Voter = false, false }), "fewer than three voters"},
+		"no standby":          {update(func(_, b, c, _ *Board) { b.Role, c.Role = api.RoleMember, api.RoleMember }), "API is away while a restarts"},
+		"one reboot":          {Reboots(shelf(func(_, _, _, d *Board) { d.Unreachable = true }), api.UpdateSpec{}, "B"), " b:reboot,check [] []"},
+		"of nobody":           {Reboots(shelf(nil), api.UpdateSpec{}, "e"), `"e" is no member`},
+		"an upgrade":          {upgrade(next, nil), "d:backup,download | d:fetch b:fetch c:fetch a:fetch | b:replace,rehearse | c:replace | b:switchover | a:" + rest + " | c:" + rest + " | b:" + rest + " | d:" + rest + " | d:finish"},
+		"before a switchover": {upgrade(next, func(_, _, c, _ *Board) { c.K3s = next }), "c:replace,rehearse | b:replace | c:switchover"},
+		"after it":            {upgrade(next, func(a, b, c, _ *Board) { a.K3s, b.K3s, c.K3s, c.Unfinished = next, next, next, true }), " d:download | d:fetch | d:" + rest + " | c:" + rest + " | c:finish d:finish []"},
+		"half an update":      {upgrade(old, func(_, b, _, _ *Board) { b.Unfinished = true }), " [an update has stopped on b"},
+		"a voter is off":      {Reboots(shelf(func(_, _, c, _ *Board) { c.Unreachable = true }), api.UpdateSpec{}, "b"), "[] [the voter c"},
+		"no backup":           {upgrade(next, func(_, _, _, d *Board) { d.BacksUp = false }), "add --no-backup"},
+		"nothing to do":       {upgrade(old, nil), "^ [] []"},
+		"too far":             {upgrade("v1.37.0+k3s1", nil), "type `sudo relevo upgrade k3s v1.36` first"},
+		"for one worker":      {upgrade(next, func(_, _, _, d *Board) { d.K3s = "v1.34.1+k3s1" }), "would skip a minor"},
+		"back":                {upgrade("v1.35.8+k3s2", nil), "cannot go back"},
+		"kubeadm":             {upgrade("", func(a, _, _, _ *Board) { a.Kubeadm = true }), "kubeadm upgrade plan"},
 	} {
 		if got := "^" + text(c.Job); !strings.Contains(got, c.want) || len(c.Obstacles) > 0 && len(c.Steps) > 0 {
 			t.Errorf("%s:\n got%s\nwant %s", name, got, c.want)
@@ -86,8 +88,8 @@ func TestPlans(t *testing.T) {
 }
 
 func TestVersionToTake(t *testing.T) {
-	got := fmt.Sprintf("%q", []string{shelf(nil).Begun(), shelf(func(_, b, _, _ *Board) { b.K3s = next }).Begun(), shelf(func(a, _, _, _ *Board) { a.K3s = next }).Begun(),
-		shelf(nil).Nearer(next), shelf(nil).Nearer("v1.38.1+k3s1"), shelf(nil).Nearer("v1.34.1+k3s1")})
+	got := fmt.Sprintf("%q", []string{shelf(nil).PendingVersion(), shelf(func(_, b, _, _ *Board) { b.K3s = next }).PendingVersion(), shelf(func(a, _, _, _ *Board) { a.K3s = next }).PendingVersion(),
+		shelf(nil).NextChannel(next), shelf(nil).NextChannel("v1.38.1+k3s1"), shelf(nil).NextChannel("v1.34.1+k3s1")})
 	if want := fmt.Sprintf("%q", []string{"", next, next, "", "v1.36", "v1.35"}); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

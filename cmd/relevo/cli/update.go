@@ -15,16 +15,19 @@ import (
 )
 
 func addEvictFlag(cmd *cobra.Command) *time.Duration {
-	return cmd.Flags().Duration("evict-limit", 5*time.Minute, "`time` that pods may take to leave a board before its restart")
+	return cmd.Flags().Duration("evict-limit", 5*time.Minute, "maximum `time` to wait for a drain, or for a shutdown inhibitor")
 }
 
 func newUpdateCommand(a *app) *cobra.Command {
-	cmd := &cobra.Command{Use: "update", Short: "Show what waits on each board; --apply installs it, one board at a time", Args: cobra.NoArgs,
-		Long: "Show what waits on each board: packages, a reboot, the version of k3s and the end of its\n" +
-			"certificates. With --apply all boards download, and then each in its turn installs, restarts if a\n" +
-			"package asks for that, and renews certificates that end soon. The master hands over first. It stops\n" +
-			"at the first board that does not come back as it was, and goes on from there when it is run again."}
-	apply, evict, j := cmd.Flags().Bool("apply", false, "install it"), addEvictFlag(cmd), addJobFlags(a, cmd)
+	cmd := &cobra.Command{Use: "update", Short: "Show pending OS updates; --apply installs them, one host at a time", Args: cobra.NoArgs,
+		Long: "Show each host's pending apt upgrades, whether it needs a reboot, its k3s version, and when its\n" +
+			"k3s certificates expire.\n" +
+			"\n" +
+			"--apply starts a rolling update. All hosts download first. Then one host at a time installs, is\n" +
+			"drained and rebooted if a package requires it, and renews certificates that expire soon. The master\n" +
+			"goes last, after a switchover. The update stops at a host that does not recover; run it again to\n" +
+			"continue. A fault that existed before, such as a dead apt source, is reported and skipped."}
+	apply, evict, j := cmd.Flags().Bool("apply", false, "install the updates"), addEvictFlag(cmd), addJobFlags(a, cmd)
 	cmd.AddCommand(newJobStatusCommand(a, "update"), newJobStopCommand(a, "update"))
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		o := api.Order{Verb: api.VerbUpdate, Update: &api.UpdateSpec{Evict: evict.Seconds()}}
@@ -33,7 +36,7 @@ func newUpdateCommand(a *app) *cobra.Command {
 		}
 		j.show = func(p *page, job *api.Job) {
 			if showWaiting(p, job); !*apply && len(job.Obstacles) == 0 {
-				p.text("`sudo relevo update --apply` asks the sources again, and installs what waits.")
+				p.text("`sudo relevo update --apply` refreshes the package lists, and installs the updates.")
 			}
 		}
 		return j.run(cmd, o)
@@ -42,10 +45,11 @@ func newUpdateCommand(a *app) *cobra.Command {
 }
 
 func newRebootCommand(a *app) *cobra.Command {
-	cmd := &cobra.Command{Use: "reboot [NODE]", Short: "Restart a board, or all in turns, without a loss", Args: cobra.MaximumNArgs(1),
-		Long: "Restart a board when the quorum can do without it. A master hands over first, the data of its\n" +
-			"applications is copied, and its pods are asked to leave. The command ends when the board is as it was."}
-	all, evict, j := cmd.Flags().Bool("all", false, "all boards, one after the other"), addEvictFlag(cmd), addJobFlags(a, cmd)
+	cmd := &cobra.Command{Use: "reboot [NODE]", Short: "Drain and reboot a host, or all hosts one at a time", Args: cobra.MaximumNArgs(1),
+		Long: "Reboot a host once the quorum can spare it. A master switches over first. relevo copies application\n" +
+			"data, drains the Node, reboots, uncordons, and waits until the pods are ready again.\n" +
+			"A disruption budget or a shutdown inhibitor can block the reboot; the Node is then uncordoned."}
+	all, evict, j := cmd.Flags().Bool("all", false, "reboot all hosts, one at a time"), addEvictFlag(cmd), addJobFlags(a, cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if node := strings.Join(args, ""); *all == (node == "") {
 			j.show = showTurns
@@ -57,16 +61,17 @@ func newRebootCommand(a *app) *cobra.Command {
 }
 
 func newUpgradeCommand(a *app) *cobra.Command {
-	cmd := &cobra.Command{Use: "k3s [VERSION]", Short: "Bring k3s to a newer version, on all boards", Args: cobra.MaximumNArgs(1),
-		Long: "Bring k3s to a version or channel; by default to the next on the way to the stable one. It writes a\n" +
-			"backup, puts the program on the standbys, starts it on a copy of the cluster as a test, switches\n" +
-			"over, and restarts the other agents. Pods go on. No minor version is skipped, and there is no way\nback but the backup."}
+	cmd := &cobra.Command{Use: "k3s [VERSION]", Short: "Upgrade k3s on all hosts", Args: cobra.MaximumNArgs(1),
+		Long: "Upgrade k3s to a version or channel; by default to the stable one, one minor version at a time.\n" +
+			"relevo takes a backup, installs the binary on the standbys, tests it on a copy of the datastore,\n" +
+			"switches over, and restarts the other k3s agents. Pods keep running. A failed test is rolled back.\n" +
+			"After the switchover, the only way to downgrade is to restore the backup."}
 	var spec api.UpdateSpec
 	var to api.DeploySpec
 	f, j := cmd.Flags(), addJobFlags(a, cmd)
-	f.StringVar(&to.From, "from", "", "`folder` or URL of a mirror with the files of k3s (default: its releases)")
-	f.BoolVar(&spec.NoBackup, "no-backup", false, "write no backup first")
-	f.BoolVar(&spec.NoRehearsal, "no-rehearsal", false, "do not try the new version on a copy, as on a standby with too little memory")
+	f.StringVar(&to.From, "from", "", "`directory` or URL of a mirror with the files of k3s (default: its releases)")
+	f.BoolVar(&spec.NoBackup, "no-backup", false, "skip the backup")
+	f.BoolVar(&spec.NoRehearsal, "no-rehearsal", false, "skip the test on a copy of the datastore, for a standby with too little memory")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if to.K3sSource, err = a.k3sSource(to.K3sSource); err != nil {
 			return err
