@@ -83,11 +83,14 @@ func (d *document) insert(at *cursor, added *yaml.Node) splice {
 		from := d.end(node.Content[i-1])
 		s = splice{from, from, ", " + flowEntries(added, node.Content[0].Style)} // quoted like the first key, so JSON stays JSON
 	default:
-		previous := at.key()
-		if i > 0 {
-			previous = node.Content[i-1]
+		indent := node.Content[0].Column - 1
+		var from int
+		if i == 0 {
+			from = d.nextLine(d.end(at.key()))
+		} else {
+			from = d.skipInnerComments(d.nextLine(d.end(node.Content[i-1])), indent)
 		}
-		s = d.linesAt(d.nextLine(d.end(previous)), block(added, node.Content[0].Column-1, d.indentStep()))
+		s = d.linesAt(from, block(added, indent, d.indentStep()))
 	}
 	node.Content = slices.Insert(node.Content, i, added.Content...)
 	return s
@@ -174,8 +177,16 @@ func (d *document) paragraph(key *yaml.Node, from, to int) (int, int) {
 	if above < 0 || !d.has(d.lines[above], d.newline) {
 		return from, to
 	}
-	for d.has(to, margin+" ") && d.has(d.skip(to, " "), "#") {
-		to = d.nextLine(to)
+	return d.lines[above], d.skipInnerComments(to, len(margin))
+}
+
+// skipInnerComments skips the comment lines that are indented further than indent. They belong to the section above.
+func (d *document) skipInnerComments(line, indent int) int {
+	for {
+		text := d.skip(line, " ")
+		if text-line <= indent || !d.has(text, "#") {
+			return line
+		}
+		line = d.nextLine(line)
 	}
-	return d.lines[above], to
 }

@@ -36,6 +36,7 @@ var edits = []struct {
 	{"z: 1\na:\n    b: 1", "c.d.e", 2, "z: 1\na:\n    b: 1\nc:\n    d:\n        e: 2\n"},
 	{"s:\n   # of b\n   b: 1\n", "s.a", 2, "s:\n   a: 2\n   # of b\n   b: 1\n"},
 	{"s: # empty\n  #a: 1\nt: 1\n", "s.a", 2, "s: # empty\n  a: 2\n  #a: 1\nt: 1\n"},
+	{"s:\n  a: 1\n  #b: 2\n", "t", 2, "s:\n  a: 1\n  #b: 2\nt: 2\n"},
 	{"s: ~\n", "s.a", 2, "s: {a: 2}\n"},
 	{"s: {}\n", "s.a.b", 2, "s: {a: {b: 2}}\n"},
 	{"s: { b: 1, } # c\n", "s.a", 2, "s: { b: 1, a: 2, } # c\n"},
