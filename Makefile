@@ -10,7 +10,9 @@ MTIME = $(shell date -u -d @$(SOURCE_DATE_EPOCH) +%Y-%m-%dT%H:%M:%SZ)
 LDFLAGS = -s -w -X main.release=$(VERSION)
 GOBUILD = CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags '$(LDFLAGS)'
 # For 32-bit ARM code is not inlined, but for what runs all the time: docs/dev/architecture.md, Size.
-SMALL = $(foreach p,relevo.dev k8s.io sigs.k8s.io github.com gopkg.in go.yaml.in google.golang.org,'-gcflags=$(p)/...=-l -dwarf=false') \
+NOT_INLINED = relevo.dev k8s.io sigs.k8s.io github.com gopkg.in go.yaml.in google.golang.org filippo.io golang.org/x/net golang.org/x/text \
+	archive crypto/hpke crypto/x509 encoding/asn1 encoding/gob encoding/xml html mime regexp text
+SMALL = $(foreach p,$(NOT_INLINED),'-gcflags=$(p)/...=-l -dwarf=false') \
 	$(foreach p,relevo.dev/relevo/agent/replica github.com/hashicorp,'-gcflags=$(p)/...=-dwarf=false')
 BIN ?= bin/relevo
 TOOL = go tool -modfile=packaging/tools/go.mod

@@ -134,6 +134,12 @@ func (c *Client) Send(ctx context.Context, method, what string, body io.Reader) 
 
 func ask[T any](ctx context.Context, c *Client, method, what string, body io.Reader) (T, error) {
 	var v T
+	err := c.askInto(ctx, method, what, body, &v)
+	return v, err
+}
+
+// askInto is not generic, so that the binary has its code once and not for each type of response.
+func (c *Client) askInto(ctx context.Context, method, what string, body io.Reader, into any) error {
 	limit := 2 * AskTimeout
 	if method == http.MethodPost {
 		limit = OrderTimeout
@@ -142,16 +148,16 @@ func ask[T any](ctx context.Context, c *Client, method, what string, body io.Rea
 	defer cancel()
 	resp, err := c.Send(ctx, method, what, body)
 	if err != nil {
-		return v, err
+		return err
 	}
 	defer resp.Body.Close()
 	what, _, _ = strings.Cut(what, "?")
 	b, err := io.ReadAll(resp.Body)
 	if err != nil {
-		return v, c.explain(what, err)
+		return c.explain(what, err)
 	}
 	if len(b) > maxAnswer {
-		return v, fmt.Errorf("ask the agent for %s: the answer is larger than %d MiB", what, maxAnswer>>20)
+		return fmt.Errorf("ask the agent for %s: the answer is larger than %d MiB", what, maxAnswer>>20)
 	}
 	if resp.StatusCode != http.StatusOK {
 		var f Failure
@@ -159,14 +165,14 @@ func ask[T any](ctx context.Context, c *Client, method, what string, body io.Rea
 			f.Error = resp.Status
 		}
 		if method == http.MethodPost {
-			return v, codedError{f.Error, f.Code} // the person knows what was asked
+			return codedError{f.Error, f.Code} // the person knows what was asked
 		}
-		return v, fmt.Errorf("ask the agent for %s: %s", what, f.Error)
+		return fmt.Errorf("ask the agent for %s: %s", what, f.Error)
 	}
-	if err := json.Unmarshal(b, &v); err != nil {
-		return v, fmt.Errorf("ask the agent for %s: the answer is not understood (is the agent of another version?): %.300s", what, err) // the JSON error may quote the whole answer
+	if err := json.Unmarshal(b, into); err != nil {
+		return fmt.Errorf("ask the agent for %s: the answer is not understood (is the agent of another version?): %.300s", what, err) // the JSON error may quote the whole answer
 	}
-	return v, nil
+	return nil
 }
 
 // explain turns an error of the network into a message with advice.

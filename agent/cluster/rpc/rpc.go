@@ -67,6 +67,14 @@ func HandleGuests[In, Out any](m *Mux, path string, f Func[In, Out]) {
 // Handle mounts a call. A message that is no valid JSON is refused before f is called. Unknown
 // fields are ignored: hosts are upgraded one after the other, so a newer agent may send them.
 func Handle[In, Out any](m *Mux, path string, f Func[In, Out]) {
+	newMessage := func() any { return new(In) }
+	m.mount(path, newMessage, func(ctx context.Context, from string, in any) (any, error) {
+		return f(ctx, from, *in.(*In))
+	})
+}
+
+// mount is not generic, so that the binary has its code once and not for each call.
+func (m *Mux) mount(path string, newMessage func() any, f Func[any, any]) {
 	m.paths = append(m.paths, path)
 	m.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
 		from := peer.NodeOf(r)
@@ -74,9 +82,9 @@ func Handle[In, Out any](m *Mux, path string, f Func[In, Out]) {
 			http.Error(w, "no authenticated peer", http.StatusForbidden)
 			return
 		}
-		var in In
+		in := newMessage()
 		dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, MaxMessage))
-		if err := dec.Decode(&in); err != nil {
+		if err := dec.Decode(in); err != nil {
 			http.Error(w, fmt.Sprintf("bad message for %s: %v", path, err), http.StatusBadRequest)
 			return
 		}
