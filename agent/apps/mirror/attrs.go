@@ -1,0 +1,159 @@
+package mirror
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Attrs holds the metadata of a file or directory.
+type Attrs struct {
+	Mode, UID, GID uint32
+	ModTime        time.Time
+	Xattrs         map[string]string
+}
+
+// ReadAttrs returns the metadata of an open file or directory.
+func ReadAttrs(f *os.File) (Attrs, error) {
+	var st unix.Stat_t
+	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
+		return Attrs{}, pathError("stat", f.Name(), err)
+	}
+	xattrs, err := readXattrs(int(f.Fd()))
+	return Attrs{st.Mode &^ unix.S_IFMT, st.Uid, st.Gid, time.Unix(st.Mtim.Unix()), xattrs}, pathError("read the extended attributes of", f.Name(), err)
+}
+
+// maxXattr is the kernel's limit for a value, and for the list of names.
+const maxXattr = 64 << 10
+
+func readXattrs(fd int) (map[string]string, error) {
+	n, err := unix.Flistxattr(fd, nil)
+	if errors.Is(err, unix.ENOTSUP) || err == nil && n == 0 {
+		return nil, nil
+	}
+	buf := make([]byte, maxXattr)
+	if n, err = unix.Flistxattr(fd, buf); err != nil {
+		return nil, err
+	}
+	xattrs := map[string]string{}
+	for name := range strings.SplitSeq(string(buf[:n]), "\x00") {
+		// These describe the host or its file system, and not the data.
+		if name == "" || name == "security.selinux" || strings.HasPrefix(name, "btrfs.") || strings.HasPrefix(name, "trusted.") {
+			continue
+		}
+		n, err := unix.Fgetxattr(fd, name, buf)
+		if errors.Is(err, unix.ENODATA) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		xattrs[name] = string(buf[:n])
+	}
+	return xattrs, nil
+}
+
+// openEntry opens a file or directory for its content or metadata, without a write of its access time.
+func openEntry(root *os.Root, path string) (*os.File, error) {
+	return root.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOATIME, 0)
+}
+
+func attrsAt(root *os.Root, path string) (Attrs, error) {
+	f, err := openEntry(root, path)
+	if err != nil {
+		return Attrs{}, err
+	}
+	defer f.Close()
+	return ReadAttrs(f)
+}
+
+// Apply gives a file or directory this metadata.
+func (a Attrs) Apply(root *os.Root, path string) error {
+	f, err := openEntry(root, path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	// The owner comes first, since a change of it clears setuid and capabilities.
+	if err := f.Chown(int(a.UID), int(a.GID)); err != nil {
+		return err
+	}
+	if err := a.applyXattrs(int(f.Fd())); err != nil {
+		return pathError("set the extended attributes of", f.Name(), err)
+	}
+	if err := unix.Fchmod(int(f.Fd()), a.Mode); err != nil {
+		return pathError("chmod", f.Name(), err)
+	}
+	return root.Chtimes(path, time.Time{}, a.ModTime)
+}
+
+func (a Attrs) applyXattrs(fd int) error {
+	present, err := readXattrs(fd)
+	if err != nil {
+		return err
+	}
+	for name := range present {
+		if _, wanted := a.Xattrs[name]; wanted {
+			continue
+		}
+		if err := unix.Fremovexattr(fd, name); err != nil {
+			return err
+		}
+	}
+	for name, value := range a.Xattrs {
+		// A file system without extended attributes still gets the data. See [SupportsXattrs].
+		if err := unix.Fsetxattr(fd, name, []byte(value), 0); err != nil && !errors.Is(err, unix.ENOTSUP) {
+			return err
+		}
+	}
+	return nil
+}
+
+// SupportsXattrs reports whether the file system of a directory can store extended attributes.
+func SupportsXattrs(dir string) bool {
+	_, err := unix.Getxattr(dir, "user.relevo", nil)
+	return !errors.Is(err, unix.ENOTSUP)
+}
+
+const attrsSize = 24
+
+// encode returns the same bytes for equal attributes.
+func (a Attrs) encode() []byte {
+	b := binary.BigEndian.AppendUint64(nil, uint64(a.ModTime.Unix()))
+	for _, n := range []uint32{uint32(a.ModTime.Nanosecond()), a.Mode, a.UID, a.GID} {
+		b = binary.BigEndian.AppendUint32(b, n)
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.Xattrs)) {
+		b = append(b, name+"\x00"...)
+		b = binary.BigEndian.AppendUint32(b, uint32(len(a.Xattrs[name])))
+		b = append(b, a.Xattrs[name]...)
+	}
+	return b
+}
+
+func decodeAttrs(b []byte) (Attrs, error) {
+	if len(b) < attrsSize {
+		return Attrs{}, fmt.Errorf("%w: short attributes", ErrDamaged)
+	}
+	word := binary.BigEndian.Uint32
+	modTime := time.Unix(int64(binary.BigEndian.Uint64(b)), int64(word(b[8:])))
+	a := Attrs{word(b[12:]), word(b[16:]), word(b[20:]), modTime, map[string]string{}}
+	for b = b[attrsSize:]; len(b) > 0; {
+		name, rest, _ := bytes.Cut(b, []byte{0})
+		if len(rest) < 4 || word(rest) > uint32(len(rest)-4) {
+			return Attrs{}, fmt.Errorf("%w: short extended attribute", ErrDamaged)
+		}
+		end := 4 + word(rest)
+		a.Xattrs[string(name)] = string(rest[4:end])
+		b = rest[end:]
+	}
+	return a, nil
+}

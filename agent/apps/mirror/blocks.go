@@ -1,0 +1,130 @@
+package mirror
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"os"
+)
+
+const (
+	// pageSize is the unit in which a mirror is compared and written.
+	pageSize  = 4 << 10
+	chunkSize = 256 << 10
+	// maxBlocks limits the checksums of one file to 8 MB.
+	maxBlocks = 1 << 20
+	// maxFileSize keeps a block within a record.
+	maxFileSize = maxBlocks * (maxData / 4)
+)
+
+var zeroPage [pageSize]byte
+
+// blockSize returns how much of a file one checksum covers: a page, for files up to 4 GB.
+func blockSize(size int64) int {
+	block := pageSize
+	for size/int64(block) > maxBlocks {
+		block *= 2
+	}
+	return block
+}
+
+func isZero(b []byte) bool {
+	for ; len(b) > pageSize; b = b[pageSize:] {
+		if !bytes.Equal(b[:pageSize], zeroPage[:]) {
+			return false
+		}
+	}
+	return bytes.Equal(b, zeroPage[:len(b)])
+}
+
+// readPadded fills buf from a file. What lies past its end reads as zeros.
+func readPadded(f *os.File, buf []byte, offset int64) error {
+	n, err := f.ReadAt(buf, offset)
+	if err == io.EOF {
+		clear(buf[n:])
+		return nil
+	}
+	return err
+}
+
+// eachChunk calls use for the bytes from start to end of a file, in pieces that are multiples of block.
+func eachChunk(ctx context.Context, f *os.File, start, end int64, block int, use func(offset int64, chunk []byte) error) error {
+	buf := make([]byte, min(max(0, end-start), int64(max(chunkSize, block))))
+	for offset := start; offset < end; offset += int64(len(buf)) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		chunk := buf[:min(int64(len(buf)), end-offset)]
+		if err := readPadded(f, chunk, offset); err != nil {
+			return err
+		}
+		if err := use(offset, chunk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// eachRun divides size bytes into blocks, and calls use for each run of neighbours that selected accepts.
+func eachRun(size, block int, selected func(from, to int) bool, use func(from, to int) error) error {
+	start := 0
+	for from := 0; from < size; from += block {
+		to := min(from+block, size)
+		if selected(from, to) {
+			continue
+		}
+		if start < from {
+			if err := use(start, from); err != nil {
+				return err
+			}
+		}
+		start = to
+	}
+	if start < size {
+		return use(start, size)
+	}
+	return nil
+}
+
+// WriteSparse fills an empty file with size bytes, and leaves holes for pages of zeros.
+func WriteSparse(ctx context.Context, f *os.File, r io.Reader, size int64) error {
+	buf := make([]byte, min(size, chunkSize))
+	for offset := int64(0); offset < size; offset += chunkSize {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		chunk := buf[:min(chunkSize, size-offset)]
+		if _, err := io.ReadFull(r, chunk); err != nil {
+			return err
+		}
+		hasData := func(from, to int) bool { return !isZero(chunk[from:to]) }
+		err := eachRun(len(chunk), pageSize, hasData, func(from, to int) error {
+			_, err := f.WriteAt(chunk[from:to], offset+int64(from))
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return f.Truncate(size)
+}
+
+func writeAt(root *os.Root, path string, data []byte, offset int64) error {
+	f, err := root.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = f.WriteAt(data, offset)
+	return err
+}
+
+// resize sets the size of a file. flag is 0, or has os.O_CREATE.
+func resize(root *os.Root, path string, size int64, flag int) error {
+	f, err := root.OpenFile(path, os.O_WRONLY|flag, 0o600)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return f.Truncate(size)
+}

@@ -1,0 +1,218 @@
+package mirror
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+// Restore creates the directory to as a copy of a mirror, and takes that back through undo logs, the newest first.
+// It changes neither the mirror nor the logs, and the result shares no file with them.
+func Restore(ctx context.Context, to, mirror string, undos ...string) error {
+	c := copier{ctx: ctx, links: to + ".links"}
+	defer os.RemoveAll(c.links)
+	for _, dir := range []string{to, c.links} {
+		if err := os.RemoveAll(dir); err != nil {
+			return err
+		}
+		if err := os.Mkdir(dir, 0o700); err != nil {
+			return err
+		}
+	}
+	var err error
+	if c.root, err = os.OpenRoot(to); err != nil {
+		return err
+	}
+	defer c.root.Close()
+	if err := c.copyTree(mirror, "."); err != nil {
+		return err
+	}
+	for _, undo := range undos {
+		last, err := Batches(undo)
+		if err != nil {
+			return err
+		}
+		for n := last; n > 0; n-- {
+			if err := replay(ctx, c.root, undo, n, c.copyTree); err != nil {
+				return err
+			}
+		}
+	}
+	return Flush(to)
+}
+
+// RollBack takes a mirror back through an undo log, which is empty afterwards. It can be repeated after a power cut.
+func RollBack(ctx context.Context, mirror, undo string) error {
+	root, err := os.OpenRoot(mirror)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	moveBack := func(from, path string) error {
+		return inParent(root, path, func(parent int, base string) error { return unix.Renameat(unix.AT_FDCWD, from, parent, base) })
+	}
+	last, err := Batches(undo)
+	if err != nil {
+		return err
+	}
+	for n := last; n > 0; n-- {
+		if err := replay(ctx, root, undo, n, moveBack); err != nil {
+			return err
+		}
+		if err := Flush(mirror); err != nil {
+			return err
+		}
+		if err := os.Remove(filepath.Join(undo, strconv.Itoa(n))); err != nil {
+			return err
+		}
+		if err := durable.Sync(undo); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// replay applies one batch of an undo log. bringBack puts a removed entry at its path.
+func replay(ctx context.Context, root *os.Root, undo string, number int, bringBack func(from, path string) error) error {
+	f, err := os.Open(filepath.Join(undo, strconv.Itoa(number)))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	var attrs []record // They come last, since the other records change times.
+	for in := bufio.NewReaderSize(f, chunkSize); ; {
+		rec, err := readRecord(in)
+		if err != nil {
+			return pathError("read the undo log", f.Name(), err)
+		}
+		if rec.kind == kindPass {
+			break
+		}
+		if rec.kind == kindAttrs {
+			attrs = append(attrs, rec)
+		} else if err := undoRecord(ctx, root, undo, rec, bringBack); err != nil {
+			return err
+		}
+	}
+	for _, rec := range attrs {
+		if err := undoRecord(ctx, root, undo, rec, bringBack); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// undoRecord passes over a path that somebody has deleted from the mirror, so that all others are still restored.
+func undoRecord(ctx context.Context, root *os.Root, undo string, rec record, bringBack func(from, path string) error) error {
+	err := errors.Join(ctx.Err(), beforeChange())
+	if err != nil {
+		return err
+	}
+	switch rec.kind {
+	case kindAbsent:
+		err = root.RemoveAll(rec.path)
+	case kindFile:
+		err = resize(root, rec.path, rec.number, 0)
+	case kindData:
+		err = writeAt(root, rec.path, rec.data, rec.number)
+	case kindAttrs:
+		var attrs Attrs
+		if attrs, err = decodeAttrs(rec.data); err == nil {
+			err = attrs.Apply(root, rec.path)
+		}
+	case kindSaved:
+		from := filepath.Join(undo, removedDir, filepath.Base(string(rec.data)))
+		if _, err = os.Lstat(from); err != nil { // The entry was never moved, or is back already.
+			break
+		}
+		if err = root.RemoveAll(rec.path); err == nil {
+			err = bringBack(from, rec.path)
+		}
+	default:
+		err = fmt.Errorf("%w in %s: unknown kind %q", ErrDamaged, undo, rec.kind)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// copier copies trees into a root. Names of one file stay that, also across trees.
+type copier struct {
+	ctx   context.Context
+	root  *os.Root
+	links string // has a further name of each copy of a file with several, by the inode of the original
+}
+
+func (c copier) copyTree(from, to string) error {
+	return Walk(c.ctx, from, func(e *Entry) error {
+		return c.copyEntry(e, filepath.Join(to, e.Path))
+	}, func(e *Entry) error {
+		attrs, err := e.Attrs()
+		if err != nil {
+			return err
+		}
+		return attrs.Apply(c.root, filepath.Join(to, e.Path))
+	})
+}
+
+func (c copier) copyEntry(e *Entry, path string) error {
+	if e.IsDir() {
+		return c.root.MkdirAll(path, 0o700)
+	}
+	if e.IsSymlink() {
+		target, err := e.Target()
+		if err != nil {
+			return err
+		}
+		if err := c.root.Symlink(target, path); err != nil {
+			return err
+		}
+		return c.root.Lchown(path, int(e.Stat.Uid), int(e.Stat.Gid))
+	}
+	shared := filepath.Join(c.links, strconv.FormatUint(e.Stat.Ino, 10))
+	if e.Stat.Nlink > 1 {
+		err := inParent(c.root, path, func(parent int, base string) error { return unix.Linkat(unix.AT_FDCWD, shared, parent, base, 0) })
+		if !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	f, err := e.Open()
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := copyFile(c.ctx, c.root, path, f, e.Stat.Size); err != nil || e.Stat.Nlink == 1 {
+		return err
+	}
+	return inParent(c.root, path, func(parent int, base string) error { return unix.Linkat(parent, base, unix.AT_FDCWD, shared, 0) })
+}
+
+// copyFile creates a file with the content and attributes of another. On btrfs and XFS that writes no data.
+func copyFile(ctx context.Context, root *os.Root, path string, from *os.File, size int64) error {
+	attrs, err := ReadAttrs(from)
+	if err != nil {
+		return err
+	}
+	to, err := root.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	defer to.Close()
+	if unix.IoctlFileClone(int(to.Fd()), int(from.Fd())) != nil {
+		if err := WriteSparse(ctx, to, io.NewSectionReader(from, 0, size), size); err != nil {
+			return err
+		}
+	}
+	return attrs.Apply(root, path)
+}

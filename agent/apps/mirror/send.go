@@ -1,0 +1,370 @@
+package mirror
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// After a live pass that took longer than quickPass, so much has changed that another one shortens the pause.
+	quickPass     = time.Second
+	maxLivePasses = 4
+	// pausedBuffer is how much may change in the last pass before the pause has to wait for the network.
+	pausedBuffer = 32 << 20
+	// maxCachedSums limits the checksums that are kept between passes to 32 MB.
+	maxCachedSums = 4 << 20
+)
+
+// ErrTorn means that the source changed during the last pass.
+var ErrTorn = errors.New("changed during the pause")
+
+// ErrConnection means that the other end of a transfer has gone. That end knows why.
+var ErrConnection = errors.New("the transfer broke off")
+
+// Pauser stops those who write to a source.
+type Pauser interface {
+	// Pause returns when none of them runs.
+	Pause(ctx context.Context) error
+	// Resume lets them continue. It fails if the pause has not held until now. read has the paths of the files that
+	// were read in it, by inode number.
+	Resume(read map[uint64]string) error
+}
+
+// Sent describes the source as the mirror has it.
+type Sent struct {
+	Summary
+	// Settled means that no file can change without changing Version. One that was written through mmap a moment ago can.
+	Settled bool
+}
+
+// fileSums holds the checksums of a file as the receiver has it.
+type fileSums struct {
+	block int
+	sums  []uint64
+}
+
+type sender struct {
+	ctx  context.Context
+	dir  string
+	conn io.Writer
+	in   *bufio.Reader
+	out  []byte
+
+	// An entry that last changed before flushedAt is settled: any later write changes its stamp. Flushing write-protects
+	// all mapped pages, so that holds for mmap, too.
+	flushedAt time.Time
+	pausedAt  time.Time // zero = the source is in use
+
+	last, pass *pass
+}
+
+// pass holds what one walk through the source has found.
+type pass struct {
+	Sent
+	stamps     []uint64 // of the settled entries that the receiver has; sorted at the end
+	sums       map[string]fileSums
+	cachedSums int
+	firstName  map[Inode]string // of files with several
+	resent     map[Inode]bool
+	dirty      map[string]bool // open directories whose attributes have to be sent
+	read       map[uint64]string
+	torn       string // an entry that changed during the pause
+}
+
+// Send makes the mirror at the other end of conn equal to dir. With a nil Pauser, nothing may write to dir.
+func Send(ctx context.Context, conn io.ReadWriter, dir string, p Pauser) (Sent, error) {
+	s := &sender{ctx: ctx, dir: dir, conn: conn, in: bufio.NewReader(conn)}
+	known, err := s.receive(kindStamps)
+	if err != nil {
+		return Sent{}, err
+	}
+	s.pass = &pass{stamps: decodeSums(known.data)}
+	if err := s.livePasses(); err != nil {
+		return Sent{}, err
+	}
+	inconsistent, err := s.pausedPass(p)
+	if err != nil {
+		return Sent{}, err
+	}
+	// The stamps are valid after a failed pause, too. They keep the next attempt short.
+	end := record{kind: kindStamps, data: encodeSums(s.pass.stamps)}
+	if inconsistent == nil {
+		end.number = 1
+	}
+	s.out = end.appendTo(s.out)
+	if _, err := s.receive(kindPass); err != nil {
+		return Sent{}, err
+	}
+	return s.pass.Sent, inconsistent
+}
+
+func (s *sender) livePasses() error {
+	var previous time.Duration
+	for n := 1; ; n++ {
+		begin := time.Now()
+		s.flushedAt = nextTick()
+		if err := Flush(s.dir); err != nil {
+			return err
+		}
+		if err := s.walk(); err != nil {
+			return err
+		}
+		if err := s.flush(); err != nil {
+			return err
+		}
+		took := time.Since(begin)
+		if took < quickPass || n == maxLivePasses || n > 1 && took > previous*3/4 {
+			return nil
+		}
+		previous = took
+	}
+}
+
+// pausedPass makes the last pass. What proves it consistent is that no entry has changed since the pause began.
+func (s *sender) pausedPass(p Pauser) (inconsistent, err error) {
+	if p != nil {
+		if err := p.Pause(s.ctx); err != nil {
+			return err, nil
+		}
+	}
+	s.pausedAt = nextTick()
+	err = s.walk()
+	if p != nil {
+		inconsistent = p.Resume(s.pass.read)
+	}
+	if inconsistent == nil && s.pass.torn != "" {
+		inconsistent = fmt.Errorf("%s %w", filepath.Join(s.dir, s.pass.torn), ErrTorn)
+	}
+	return inconsistent, err
+}
+
+// kernelTime reads a clock that dates files.
+func kernelTime(clock int32) time.Time {
+	var ts unix.Timespec
+	_ = unix.ClockGettime(clock, &ts) // It fails only for an unknown clock.
+	return time.Unix(ts.Unix())
+}
+
+// nextTick returns a time that is later than the change time of every past write, and no later than that of any
+// future one. The clock that dates files advances only every few milliseconds.
+func nextTick() time.Time {
+	begin := kernelTime(unix.CLOCK_REALTIME)
+	for {
+		now := kernelTime(unix.CLOCK_REALTIME_COARSE)
+		if now.After(begin) || begin.Sub(now) > time.Second { // or the clock was set back
+			return now
+		}
+		_ = unix.Nanosleep(&unix.Timespec{Nsec: 1e6}, nil) // An early end only repeats the loop.
+	}
+}
+
+// changedSince reports whether an entry has changed between a time and now. A change time in the future is an old
+// one, from before the clock was set back.
+func changedSince(e *Entry, since time.Time) bool {
+	changed := time.Unix(e.Stat.Ctim.Unix())
+	return !changed.Before(since) && !changed.After(kernelTime(unix.CLOCK_REALTIME))
+}
+
+func (s *sender) walk() error {
+	s.last = s.pass
+	s.pass = &pass{Sent: Sent{Settled: true}, sums: map[string]fileSums{}, firstName: map[Inode]string{},
+		resent: map[Inode]bool{}, dirty: map[string]bool{}, read: map[uint64]string{}}
+	if err := Walk(s.ctx, s.dir, s.enter, s.leave); err != nil {
+		return err
+	}
+	slices.Sort(s.pass.stamps)
+	return s.send(record{kind: kindPass})
+}
+
+func (s *sender) enter(e *Entry) error {
+	p := s.pass
+	stamp, firstName := e.stamp(), ""
+	linked := e.IsFile() && e.Stat.Nlink > 1
+	if linked {
+		firstName = p.firstName[e.Inode()]
+		stamp = hashOf(firstName, int64(stamp))
+	}
+	p.add(e, firstName != "")
+	_, known := slices.BinarySearch(s.last.stamps, stamp)
+	known = known && !p.resent[e.Inode()]
+	if known {
+		s.cacheSums(e.Path, s.last.sums[e.Path])
+	} else if err := s.sendEntry(e, firstName); err != nil {
+		return err
+	}
+	if linked && firstName == "" {
+		p.firstName[e.Inode()] = e.Path
+		p.resent[e.Inode()] = !known
+	}
+	since := s.flushedAt
+	if e.Stat.Ctim.Nsec == 0 { // Some file systems keep whole seconds.
+		since = since.Add(-2 * time.Second)
+	}
+	if !changedSince(e, since) {
+		p.stamps = append(p.stamps, stamp)
+	} else if !e.IsDir() {
+		p.Settled = false
+	}
+	return nil
+}
+
+func (s *sender) leave(e *Entry) error {
+	s.checkUnchanged(e)
+	if !s.pass.dirty[e.Path] {
+		return nil
+	}
+	delete(s.pass.dirty, e.Path)
+	attrs, err := e.Attrs()
+	if err != nil {
+		return err
+	}
+	return s.send(record{kind: kindAttrs, path: e.Path, data: attrs.encode()})
+}
+
+func (s *sender) checkUnchanged(e *Entry) {
+	if !s.pausedAt.IsZero() && s.pass.torn == "" && (changedSince(e, s.pausedAt) || !e.unchanged()) {
+		s.pass.torn = e.Path
+	}
+}
+
+func (s *sender) sendEntry(e *Entry, firstName string) error {
+	defer s.checkUnchanged(e)
+	s.pass.dirty[filepath.Dir(e.Path)] = true
+	switch {
+	case e.IsDir():
+		s.pass.dirty[e.Path] = true
+		return s.send(record{kind: kindDir, path: e.Path, data: []byte(strings.Join(e.names, "\x00"))})
+	case firstName != "":
+		return s.send(record{kind: kindLink, path: e.Path, data: []byte(firstName)})
+	case e.IsFile():
+		return s.sendFile(e)
+	}
+	target, err := e.Target()
+	if err != nil {
+		return err
+	}
+	return s.send(record{kindSymlink, e.Path, packOwner(e.Stat.Uid, e.Stat.Gid), []byte(target)})
+}
+
+func packOwner(uid, gid uint32) int64 { return int64(uid)<<32 | int64(gid) }
+
+func (s *sender) sendFile(e *Entry) error {
+	if e.Stat.Size > maxFileSize {
+		return pathError("copy", e.Path, unix.EFBIG)
+	}
+	f, err := e.Open()
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	// A write dates the file before it changes it. This takes the inode's lock, and so waits for one that is under way.
+	_, _ = f.Seek(0, unix.SEEK_DATA)
+	attrs, err := ReadAttrs(f)
+	if err != nil {
+		return err
+	}
+	if !s.pausedAt.IsZero() {
+		s.pass.read[e.Stat.Ino] = e.Path
+	}
+	theirs, equal, err := s.remoteSums(e, attrs)
+	if err != nil {
+		return err
+	}
+	if err := s.send(record{kind: kindFile, path: e.Path, number: e.Stat.Size}); err != nil {
+		return err
+	}
+	if !equal {
+		if err := s.sendBlocks(f, e, theirs); err != nil {
+			return err
+		}
+	}
+	return s.send(record{kind: kindAttrs, path: e.Path, data: attrs.encode()})
+}
+
+// remoteSums returns the checksums of the receiver's file; nil if sending all of it is cheaper than asking.
+func (s *sender) remoteSums(e *Entry, attrs Attrs) (sums []uint64, equal bool, err error) {
+	size := e.Stat.Size
+	if cached := s.last.sums[e.Path]; cached.block == blockSize(size) {
+		return cached.sums, false, nil
+	}
+	if size <= chunkSize || !s.pausedAt.IsZero() && size < int64(pausedBuffer-len(s.out)) {
+		return nil, false, nil
+	}
+	s.out = record{kindAsk, e.Path, size, attrs.encode()}.appendTo(s.out)
+	response, err := s.receive(kindSums)
+	return decodeSums(response.data), response.number == 1, err
+}
+
+func (s *sender) sendBlocks(f *os.File, e *Entry, theirs []uint64) error {
+	block := blockSize(e.Stat.Size)
+	ours := make([]uint64, 0, e.Stat.Size/int64(block)+1)
+	err := eachChunk(s.ctx, f, 0, e.Stat.Size, block, func(offset int64, chunk []byte) error {
+		differs := func(from, to int) bool {
+			i := len(ours)
+			ours = append(ours, xxhash.Sum64(chunk[from:to]))
+			if i < len(theirs) {
+				return ours[i] != theirs[i]
+			}
+			return theirs == nil || !isZero(chunk[from:to]) // The receiver extends its file with zeros.
+		}
+		return eachRun(len(chunk), block, differs, func(from, to int) error {
+			return s.send(record{kindData, e.Path, offset + int64(from), chunk[from:to]})
+		})
+	})
+	// Files that are in use get the room in the cache, and not a library of old ones.
+	if e.Stat.Size > chunkSize && (s.pass.cachedSums < maxCachedSums/2 || !e.unchanged() || changedSince(e, s.flushedAt.Add(-time.Hour))) {
+		s.cacheSums(e.Path, fileSums{block, ours})
+	}
+	return err
+}
+
+func (s *sender) cacheSums(path string, f fileSums) {
+	if f.sums != nil && s.pass.cachedSums+len(f.sums) <= maxCachedSums {
+		s.pass.sums[path] = f
+		s.pass.cachedSums += len(f.sums)
+	}
+}
+
+func (s *sender) send(r record) error {
+	s.out = r.appendTo(s.out)
+	if len(s.out) < chunkSize || !s.pausedAt.IsZero() && len(s.out) < pausedBuffer {
+		return nil
+	}
+	return s.flush()
+}
+
+func (s *sender) flush() error {
+	if len(s.out) == 0 {
+		return nil
+	}
+	_, err := s.conn.Write(s.out)
+	s.out = s.out[:0]
+	return connectionError(err)
+}
+
+// receive sends what is buffered, and reads the response.
+func (s *sender) receive(want kind) (record, error) {
+	if err := s.flush(); err != nil {
+		return record{}, err
+	}
+	r, err := expect(s.in, want)
+	return r, connectionError(err)
+}
+
+func connectionError(err error) error {
+	if err == nil || errors.Is(err, ErrDamaged) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrConnection, err)
+}
