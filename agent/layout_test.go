@@ -38,6 +38,7 @@ var upward = map[string]string{
 	"agent/web: api.NewRemoteClient":               "the page brings the connection of a session",
 	"agent/failover/switchover: host.Shutdowns":    "logind waits until the hand-over returns",
 	"agent/failover/mastership: takeover.Takeover": "a promotion that takes too long asks whether another host could take over",
+	"agent: backup.Config":                         "a restore has the data of applications held first",
 	"agent/membership: rpc.Mux":                    "the port tells a removed host why it is refused",
 	"agent/membership/trust: rpc.Mux":              "the port lets hosts join",
 	"agent/services/domains: rpc.Mux":              "the port takes calls of other domains",

@@ -54,13 +54,13 @@ func (a *agent) wire() {
 	a.services = add(a, services.New(c, h, services.Outside{GossipOn: cmp.Or(o.Net, &Net{}).Gossip, OpenServices: o.Services}))
 	add(a, domains.New(c, a.audit, a.hooks, a.services))
 
-	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,
-		ConfigPath: o.ConfigPath, Job: o.BackupJob}))
-
 	runner := add(a, jobs.New(c, a.audit, o.Steps))
 	deployer := add(a, deploy.New(c, a.audit, runner))
 	add(a, update.New(c, runner))
-	add(a, apps.New(c, a.audit, runner, a.mastership))
+	applications := add(a, apps.New(c, a.audit, runner, a.mastership))
+
+	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,
+		ConfigPath: o.ConfigPath, Job: o.BackupJob, HoldData: applications.HoldData}))
 
 	add(a, story.New(c, a.services))
 	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,

@@ -29,7 +29,7 @@ const VerbLost Verb = "lost"
 // PathApps is the question that [Apps] answers.
 const PathApps = "/v1/apps"
 
-// PathAppData is the stream that leads rsync to the board ParamNode, which offers data under ParamTicket.
+// PathAppData is the stream that leads a step to the host ParamNode, which offers data under ParamTicket.
 const PathAppData = "/v1/apps/data"
 
 // AppSpec holds a person's choices. What is empty stays as it is, or is chosen for them.
@@ -40,10 +40,16 @@ type AppSpec struct {
 	Every   string            `json:"every,omitempty"`   // time between two copies
 	Host    string            `json:"host,omitempty"`    // its name before .local
 	Port    int               `json:"port,omitempty"`    // the node port that people open
-	Copy    string            `json:"copy,omitempty"`    // BOARD/N: the generation that a restore takes; "" = the newest
+	Copy    string            `json:"copy,omitempty"`    // the [AppCopy.Name] that a restore takes; "" = the newest
 	Cloudy  *bool             `json:"cloudy,omitempty"`  // announce it in Cloudy's ring; at first yes
 	Domains *bool             `json:"domains,omitempty"` // and to other domains; at first no
 	Backup  *AppBackup        `json:"backup,omitempty"`
+
+	// InPlace lets a copy become the data where there is no room for both, which deletes the older copies on that host.
+	// With VerbAppCopy it holds for later returns after a loss.
+	InPlace          *bool `json:"in_place,omitempty"`
+	AcceptEmpty      bool  `json:"accept_empty,omitempty"`       // copy the data although it was emptied
+	WithoutHostPaths bool  `json:"without_host_paths,omitempty"` // start on another host although [App.Uncopied] stays behind
 }
 
 // Words holds one text by language. It has "en".
@@ -106,11 +112,12 @@ type App struct {
 	Own   bool     `json:"own,omitempty"`    // its folder is in /etc/relevo/apps, so it needs an admin
 	Newer string   `json:"update,omitempty"` // the version of a folder that differs from what is installed
 
-	URL       string `json:"url,omitempty"`            // by name; only http and https open in a browser
-	ByAddress string `json:"url_by_address,omitempty"` // for clients without mDNS
-	Board     string `json:"board,omitempty"`
-	Folder    string `json:"folder,omitempty"`     // of its data there; "" = it keeps none
-	CopyBoard string `json:"copy_board,omitempty"` // has the newest copy; "" = there is none
+	URL       string   `json:"url,omitempty"`            // by name; only http and https open in a browser
+	ByAddress string   `json:"url_by_address,omitempty"` // for clients without mDNS
+	Board     string   `json:"board,omitempty"`
+	Folder    string   `json:"folder,omitempty"`     // of its data there; "" = it keeps none
+	CopyBoard string   `json:"copy_board,omitempty"` // has the newest copy; "" = there is none
+	Uncopied  []string `json:"uncopied,omitempty"`   // hostPath volumes, which no copy has
 	// Copied is the last moment at which that copy was known to equal the data.
 	Copied    time.Time   `json:"copied,omitzero"`
 	CopyPause float64     `json:"copy_pause_seconds,omitempty"` // how long it stood still for that copy
@@ -155,21 +162,22 @@ func (c *Client) Apps(ctx context.Context) (Apps, error) { return get[Apps](ctx,
 
 // AppPlan tells what an order does.
 type AppPlan struct {
-	Name      string   `json:"name"`
-	Version   string   `json:"version"`
-	Before    string   `json:"version_before,omitempty"`
-	Board     string   `json:"board,omitempty"`
-	Folder    string   `json:"folder,omitempty"`
-	CopyBoard string   `json:"copy_board,omitempty"`
-	URL       string   `json:"url,omitempty"`
-	ByAddress string   `json:"url_by_address,omitempty"`
-	Makes     []string `json:"makes,omitempty"`           // objects, as kubectl names them
-	ByHand    []string `json:"changed_by_hand,omitempty"` // what is overwritten
-	Goes      []string `json:"goes,omitempty"`            // objects and data that are deleted
-	Stays     []string `json:"stays,omitempty"`           // data that is kept
-	Warnings  []string `json:"warnings,omitempty"`
-	Obstacles []string `json:"obstacles,omitempty"` // why it cannot begin
-	Steps     []string `json:"steps"`               // none = nothing is to do
+	Name      string    `json:"name"`
+	Version   string    `json:"version"`
+	Before    string    `json:"version_before,omitempty"`
+	Board     string    `json:"board,omitempty"`
+	Folder    string    `json:"folder,omitempty"`
+	CopyBoard string    `json:"copy_board,omitempty"`
+	URL       string    `json:"url,omitempty"`
+	ByAddress string    `json:"url_by_address,omitempty"`
+	Makes     []string  `json:"makes,omitempty"`           // objects, as kubectl names them
+	ByHand    []string  `json:"changed_by_hand,omitempty"` // what is overwritten
+	Goes      []string  `json:"goes,omitempty"`            // objects and data that are deleted
+	Stays     []string  `json:"stays,omitempty"`           // data that is kept
+	Warnings  []string  `json:"warnings,omitempty"`
+	Obstacles []string  `json:"obstacles,omitempty"` // why it cannot begin
+	Steps     []string  `json:"steps"`               // none = nothing is to do
+	Copies    []AppCopy `json:"copies,omitempty"`    // what a restore can take
 	// BackupBoard gives or takes the data of a backup; its folder is below BackupDisk.
 	BackupBoard string `json:"backup_board,omitempty"`
 	BackupDisk  string `json:"backup_disk,omitempty"`
@@ -177,6 +185,15 @@ type AppPlan struct {
 	Digest string `json:"digest"`
 	// Logins has the names and new passwords of an order that has begun. They are shown only here.
 	Logins []AppLogin `json:"logins,omitempty"`
+}
+
+// AppCopy is a state of an application's data on some host.
+type AppCopy struct {
+	Name    string    `json:"name"`  // HOST/N, or HOST/DIRECTORY
+	At      time.Time `json:"at"`    // when it was made, or put aside
+	Size    int64     `json:"bytes"` // 0 = unknown
+	Version string    `json:"version,omitempty"`
+	Aside   bool      `json:"aside,omitempty"` // it was in use once, and is no regular copy
 }
 
 // AppLogin is the answer to a question of the type name or password.

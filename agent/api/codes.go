@@ -150,5 +150,6 @@ const (
 	CodeAppWaitsBackup  Code = "app-waits.backup"
 	CodeAppWaitsRestore Code = "app-waits.restore"
 	CodeAppDown         Code = "app-down"
+	CodeAppData         Code = "app-data"
 	CodeAppCopy         Code = "app-copy"
 )

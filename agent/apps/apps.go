@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"slices"
 	"strconv"
@@ -42,18 +43,20 @@ const (
 
 // Keeper takes orders for applications, and on the master keeps them.
 type Keeper struct {
-	cluster    *cluster.Directory
-	audit      *audit.Auditor
-	jobs       *jobs.Runner
-	mastership *mastership.Supervisor
-	shelf      folder.Shelf
-	phase      <-chan struct{}
-	term       atomic.Pointer[term] // nil = this host is not the master
+	cluster *cluster.Directory
+	audit   *audit.Auditor
+	jobs    *jobs.Runner
+	hosts   hosts
+	log     *slog.Logger
+	shelf   folder.Shelf
+	phase   <-chan struct{}
+	term    atomic.Pointer[term]     // nil = this host is not the master
+	held    atomic.Pointer[[]string] // see [term.held]
 }
 
 // New makes a Keeper.
 func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, m *mastership.Supervisor) *Keeper {
-	return &Keeper{cluster: c, audit: a, jobs: j, mastership: m, shelf: folder.Shelf{Catalogue: folder.Catalogue, Own: folder.Own}, phase: c.WatchPhase()}
+	return &Keeper{cluster: c, audit: a, jobs: j, hosts: members{c, j, m}, log: c.Log, shelf: folder.Shelf{Catalogue: folder.Catalogue, Own: folder.Own}, phase: c.WatchPhase()}
 }
 
 // Run keeps the applications whenever this host is the master.
@@ -70,7 +73,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// Register mounts the calls, the question, and the stream for rsync.
+// Register mounts the calls, the question, and the stream for copies.
 func (k *Keeper) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathOrder, k.handleOrder)
 	rpc.Handle(mux, PathList, k.handleList)
@@ -219,7 +222,7 @@ func older(a, b string) bool {
 // offerLimit is how long the step that offers data may take to start.
 const offerLimit = 30 * time.Second
 
-// giveData connects rsync on another board with the step that offers data here. The agent cannot read that itself.
+// giveData connects a step on another host with the step that offers data here. The agent cannot read that itself.
 func giveData(ctx context.Context, out io.Writer, in jobs.Request) error {
 	ticket := in.Query.Get(api.ParamTicket)
 	if !step.ValidID(ticket) {

@@ -35,8 +35,6 @@ func (d *draft) planBackup(ctx context.Context) (err error) {
 		return errors.New("the order is not understood")
 	case !d.alive(s.On.Board):
 		d.refuse("%s, which has its data, does not answer", s.On.Board)
-	case s.Half != nil:
-		d.refuse("an update was neither finished nor taken back: `relevo app %s` tells what to do", d.Name)
 	case d.alive(s.Second.Board):
 		d.to = s.Second
 	default:
@@ -48,7 +46,7 @@ func (d *draft) planBackup(ctx context.Context) (err error) {
 
 func (d *draft) planFromBackup(ctx context.Context) error {
 	s, b, on := d.s, d.App.Backup, d.named(d.App.On)
-	boards, err := d.survey(ctx, &s.Record)
+	boards, err := d.survey(ctx, &s.Record, data.Args{})
 	if err != nil {
 		return err
 	}
@@ -123,7 +121,7 @@ func (k *Keeper) takeBackup(w http.ResponseWriter, r *http.Request) {
 // transfer has a board carry out a step, which reads in and writes to out. Its audit has the step.
 func (k *Keeper) transfer(ctx context.Context, board, name string, args data.Args, in io.Reader, out io.Writer) error {
 	err := both(ctx, func(ctx context.Context) error {
-		_, err := k.jobs.Do(ctx, board, step.Order{Name: name, By: k.asker(ctx)}, args, nil)
+		_, err := k.hosts.Do(ctx, board, step.Order{Name: name, By: k.asker(ctx)}, args, nil)
 		return err
 	}, func(ctx context.Context) error {
 		if in == nil { // the end of the request would end the stream

@@ -18,17 +18,21 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
+// longestRetry limits the back-off after failed copies, each of which may have paused the application in vain.
+const longestRetry = 6 * time.Hour
+
 // routine retires stale data, and makes the copy that is due. It returns the time until the next one.
-func (t *term) routine(ctx context.Context, a *app, s *stored, b plan.Boards) (time.Duration, error) {
+func (t *task) routine(ctx context.Context, b plan.Boards) (time.Duration, error) {
+	a := t.a
 	if pause := time.Until(a.retry); pause > 0 {
 		return pause, nil
 	}
-	stale := slices.IndexFunc(s.Stale, func(st plan.Stale) bool { return b.Alive[st.Place.Board] })
-	replace := !s.Chosen && (s.Second.Board == "" || b.Off[s.Second.Board] || t.cluster.Roster().WasRemoved(s.Second.Board))
-	due := s.Copy == nil || s.Copy.Place.Board != s.Second.Board || !time.Now().Before(a.due)
+	stale := slices.IndexFunc(t.Stale, func(s plan.Stale) bool { return b.Alive[s.Place.Board] && time.Since(a.retireFailed) > retryAfter })
+	replace := !t.Chosen && (t.Second.Board == "" || b.Off[t.Second.Board] || t.hosts.WasRemoved(t.Second.Board))
+	due := t.Copy == nil || t.Copy.Place.Board != t.Second.Board || !time.Now().Before(a.due)
 	switch {
 	case stale >= 0:
-	case !s.Copies() && !(a.last && s.Half == nil) || !b.Alive[s.On.Board]:
+	case !t.Copies() && !(a.last && t.Half == nil) || !b.Alive[t.On.Board]:
 		return forever, nil
 	case !due && !replace:
 		return time.Until(a.due), nil
@@ -39,140 +43,219 @@ func (t *term) routine(ctx context.Context, a *app, s *stored, b plan.Boards) (t
 	case <-ctx.Done():
 		return 0, nil
 	}
-	task, before := &task{t, a, s}, s.copy()
+	before := t.copy()
 	var err error
 	switch {
 	case stale >= 0:
-		err = task.retire(ctx, s.Stale[stale].Place.Board)
+		err = t.retire(ctx, t.Stale[stale].Place.Board)
 	case replace:
-		err = task.chooseSecond(ctx)
+		err = t.chooseSecond(ctx)
 	default:
-		err = task.copyTo(ctx, s.Second)
+		err = t.copyTo(ctx, t.Second)
 	}
-	if ctx.Err() != nil {
+	switch {
+	case ctx.Err() != nil || data.CodeOf(err) == data.CodeOutdated:
+		return 0, err
+	case err != nil && stale >= 0: // That host's trouble must not stop the copies.
+		t.hosts.WarnOnce("the former data of the application "+a.name+" is not put aside", err)
+		a.retireFailed = time.Now()
+	case err != nil:
+		t.hosts.WarnOnce("the data of the application "+a.name+" is not copied", err)
+		t.remember(a, func(m *memo) { m.copyErr = err })
+		a.failures++
+		a.retry = time.Now().Add(wait.Backoff{First: min(retryAfter, t.Every), Longest: longestRetry}.After(a.failures))
+	}
+	if same(before, t.Record) { // Nothing is written while nothing changes.
 		return 0, nil
 	}
-	t.remember(a, func(m *memo) { m.copyErr = err })
-	if err != nil {
-		t.cluster.WarnOnce("the data of the application "+a.name+" is not copied", err)
-		a.retry = time.Now().Add(min(againAfter, s.Every))
-	}
-	if same(before, s.Record) { // nothing is written while nothing changes
-		return 0, nil
-	}
-	return 0, t.save(ctx, s)
+	return 0, t.save(ctx, t.stored)
 }
 
 func (t *task) chooseSecond(ctx context.Context) error {
-	boards, err := t.survey(ctx, &t.Record)
+	boards, err := t.survey(ctx, &t.Record, data.Args{})
 	if err != nil {
 		return err
 	}
 	second, why := plan.ChooseSecond(boards, t.Need(), "", t.On.Board)
 	if second.Board == "" {
-		return errors.New("no other board can take its copies: " + strings.Join(why, "; "))
+		return errors.New("no other host can take its copies: " + strings.Join(why, "; "))
 	}
 	t.Second = second
 	t.Remember(second)
 	return nil
 }
 
-// onBoard has a board carry out a step.
-func (t *task) onBoard(ctx context.Context, at plan.Place, name string, args data.Args, answer any) error {
-	args.Name, args.Disk = t.Name, at.Disk
-	o := step.Order{Name: name, By: "the application " + t.Name + "@" + t.cluster.Config.Node, Question: slices.Contains([]string{data.Look, data.Give, data.Take, data.Keep}, name)}
+// onHost runs a step on a host.
+func (t *task) onHost(ctx context.Context, at plan.Place, name string, args data.Args, result any) error {
+	args.Name, args.Disk, args.Revision = t.Name, at.Disk, t.stamp.Revision
+	o := step.Order{Name: name, By: "the application " + t.Name + "@" + t.hosts.Self(), Question: slices.Contains([]string{data.Look, data.Give, data.Take, data.Keep}, name)}
 	for begin := time.Now(); ; {
-		warnings, err := t.jobs.Do(ctx, at.Board, o, args, answer)
+		warnings, err := t.hosts.Do(ctx, at.Board, o, args, result)
 		for _, text := range warnings {
 			t.warn(at.Board + " " + text)
 		}
 		if err == nil {
 			return nil
 		}
-		if err.Error() != data.Busy || time.Since(begin) > api.StreamLimit || !wait.For(ctx, 2*time.Second) {
+		if data.CodeOf(err) != data.CodeBusy || time.Since(begin) > api.StreamLimit || !wait.For(ctx, 2*time.Second) {
 			return fmt.Errorf("%s: %w", at.Board, err)
 		}
 	}
 }
 
-// retire takes the stale data of a board out of use, if it has some.
-func (t *task) retire(ctx context.Context, board string) error {
+// look returns the facts of a host that can keep the data.
+func (t *task) look(ctx context.Context, at plan.Place, args data.Args) (f data.Facts, err error) {
+	if err := t.onHost(ctx, at, data.Look, args, &f); err != nil {
+		return f, err
+	}
+	if f.Unfit != "" {
+		return f, fmt.Errorf("%s: %s", at.Board, f.Unfit)
+	}
+	return f, nil
+}
+
+// retire takes the stale data of a host out of use, if it has some.
+func (t *task) retire(ctx context.Context, host string) error {
 	for _, s := range t.Stale {
-		if s.Place.Board == board && board != t.On.Board {
-			if err := t.onBoard(ctx, s.Place, data.Retire, data.Args{Copy: s.Same}, nil); err != nil {
+		if s.Place.Board == host && host != t.On.Board {
+			if err := t.onHost(ctx, s.Place, data.Retire, data.Args{Copy: s.Same}, nil); err != nil {
 				return err
 			}
 		}
 	}
-	t.Retired(board)
+	t.Retired(host)
 	return nil
 }
+
+// dataLoss is the failure of a copy that would displace good data. `relevo status` reports it at once.
+type dataLoss struct{ why, do string }
+
+func (e dataLoss) Error() string { return e.why + ": " + e.do }
+
+func dataGone(r *plan.Record) dataLoss {
+	return dataLoss{"the data of " + r.Name + " is gone from " + r.On.Board, restoreCommand(r.Name, "") + " starts it from its copy"}
+}
+
+func dataEmptied(r *plan.Record, how, flags string) dataLoss {
+	return dataLoss{"the data directory of " + r.Name + " on " + r.On.Board + " " + how,
+		restoreCommand(r.Name, flags) + " brings the data back; if that was intended, type `sudo relevo app copy " + r.Name + flagAcceptEmpty + "`"}
+}
+
+// checkSource refuses to copy data that is missing.
+func (t *task) checkSource(source, target data.Facts) error {
+	hadData := target.Newest != nil && !target.Newest.Empty && target.Format >= data.Format
+	if t.Copy != nil && t.Copy.Serial != 0 {
+		hadData = !t.Copy.Empty
+	}
+	switch {
+	case !source.HasData:
+		return dataGone(&t.Record)
+	case source.Empty && hadData && !t.acceptsEmpty():
+		return dataEmptied(&t.Record, "is empty, so it is not copied", "")
+	}
+	return nil
+}
+
+func (t *task) acceptsEmpty() bool { return t.Work != nil && t.Work.AcceptEmpty }
 
 // copyTo makes sure that the newest generation at a place equals the data.
 func (t *task) copyTo(ctx context.Context, to plan.Place) error {
 	if !t.alive(to.Board) {
 		return fmt.Errorf("%s, which gets its copies, does not answer", to.Board)
 	}
-	var source, target data.Facts
-	at := t.cluster.Now().UTC()
-	err := t.retire(ctx, to.Board)
-	if err == nil {
-		err = t.onBoard(ctx, t.On, data.Look, data.Args{Deep: true}, &source)
-	}
-	if err == nil {
-		err = t.onBoard(ctx, to, data.Look, data.Args{}, &target)
-	}
-	switch {
-	case err != nil:
+	if err := t.retire(ctx, to.Board); err != nil {
 		return err
-	case source.Unfit != "":
-		return fmt.Errorf("%s: %s", t.On.Board, source.Unfit)
-	case target.Unfit != "":
-		return fmt.Errorf("%s: %s", to.Board, target.Unfit)
-	case !source.HasData:
-		return fmt.Errorf("its data is gone from %s: `sudo relevo app restore %s` starts it from its copy", t.On.Board, t.Name)
+	}
+	at := t.hosts.Now().UTC()
+	source, err := t.look(ctx, t.On, data.Args{Deep: true})
+	if err != nil {
+		return err
+	}
+	target, err := t.look(ctx, to, data.Args{Verify: true})
+	if err != nil {
+		return err
+	}
+	if err := t.checkSource(source, target); err != nil {
+		t.remember(t.a, func(m *memo) { m.copyErr = err })
+		return err
 	}
 	c := target.Newest
-	if c == nil || c.Sum != source.Sum {
-		c = new(data.Copy)
-		ticket := jobs.NewID()
-		if err := t.fetch(ctx, to, ticket, source, c); err != nil {
-			return err
-		}
-		if err := t.onBoard(ctx, to, data.Keep, data.Args{Ticket: ticket, Copy: c}, nil); err != nil {
+	// Sum leaves out what changes with each temporary file. A move or an update needs that, too.
+	exact := min(source.Format, target.Format) >= data.Format
+	if c == nil || c.Sum != source.Sum || exact && (!c.Settled || c.Altered || t.Disrupted()) {
+		if c, err = t.transfer(ctx, to, source); err != nil {
 			return err
 		}
 		at = c.At
+		if t.Copy != nil && t.Copy.Place == to && target.Newest != nil && t.Copy.Serial != 0 && t.Copy.Shrunk(*c) && t.Shrunk == nil {
+			t.Shrunk = &plan.Shrunk{At: at, Before: fmt.Sprint(to.Board, "/", lastNumber(target))}
+		}
+	}
+	if t.Shrunk != nil && (t.acceptsEmpty() || at.Sub(t.Shrunk.At) > data.History) {
+		t.Shrunk = nil
 	}
 	if to.Board != t.On.Board {
-		if t.Work != nil { // the record is written anyway
-			c.At = at
-		}
-		if t.Work != nil || t.Copy == nil || t.Copy.Place != to || t.Copy.Sum != c.Sum {
-			t.Copy = &plan.Copy{Place: to, Copy: *c}
-		}
-		t.remember(t.a, func(m *memo) { m.checked, m.copyErr = at, nil })
-		t.a.due, t.a.last = time.Now().Add(t.Every), false
+		t.noteCopy(plan.Copy{Place: to, Copy: *c}, at)
 	}
 	return nil
 }
 
-func (t *task) fetch(ctx context.Context, to plan.Place, ticket string, source data.Facts, c *data.Copy) error {
-	pods, err := t.api.Pods(ctx, folder.Namespace(t.Name), folder.Label)
+// noteCopy notes that a generation equalled the data at a time.
+func (t *task) noteCopy(c plan.Copy, at time.Time) {
+	if t.Work != nil { // The record is written anyway.
+		c.At = at
+	}
+	if t.Work != nil || t.Copy == nil || t.Copy.Place != c.Place || t.Copy.Sum != c.Sum {
+		t.Copy = &c
+	}
+	t.remember(t.a, func(m *memo) { m.checked, m.copyErr = at, nil })
+	t.a.due, t.a.last, t.a.failures = time.Now().Add(t.Every), false, 0
+}
+
+// transfer makes a new generation.
+func (t *task) transfer(ctx context.Context, to plan.Place, source data.Facts) (*data.Copy, error) {
+	pods, err := t.podUIDs(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	offer := data.Args{Ticket: ticket}
-	for _, p := range pods {
-		offer.Pods = append(offer.Pods, p.Metadata.UID)
+	workloads, err := t.workloads(ctx, t.Name)
+	if err != nil {
+		return nil, err
 	}
-	return both(ctx, func(ctx context.Context) error {
-		err := t.onBoard(ctx, t.On, data.Give, offer, c)
-		c.At = t.cluster.Now().UTC().Add(-c.Pause)
+	c, ticket := new(data.Copy), jobs.NewID()
+	source.Copies = nil
+	err = both(ctx, func(ctx context.Context) error {
+		err := t.onHost(ctx, t.On, data.Give, data.Args{Ticket: ticket, Pods: pods, PauseLimit: workloads.PauseLimit()}, c)
+		c.At = t.hosts.Now().UTC().Add(-c.Pause)
 		return err
 	}, func(ctx context.Context) error {
-		return t.onBoard(ctx, to, data.Take, data.Args{Ticket: ticket, From: t.On.Board, Source: source}, nil)
+		return t.onHost(ctx, to, data.Take, data.Args{Ticket: ticket, From: t.On.Board, Source: source}, nil)
 	})
+	if err != nil {
+		return nil, err
+	}
+	c.Epoch, c.Serial, c.Version = t.stamp.Epoch, t.stamp.Serial, t.Release.Info.Version
+	moves := t.Work != nil && t.Work.Verb == api.VerbAppMove
+	return c, t.onHost(ctx, to, data.Keep, data.Args{Ticket: ticket, Copy: c, Stage: moves}, nil)
+}
+
+func (t *task) podUIDs(ctx context.Context) (uids []string, err error) {
+	pods, err := t.api.Pods(ctx, folder.Namespace(t.Name), folder.Label)
+	for _, p := range pods {
+		uids = append(uids, p.Metadata.UID)
+	}
+	return uids, err
+}
+
+// workloads returns the Deployments of an application as they are now, or with "" those of all.
+func (t *term) workloads(ctx context.Context, name string) (folder.Workloads, error) {
+	path := "/apis/apps/v1/deployments"
+	if name != "" {
+		path = deploymentsOf(name)
+	}
+	var list struct{ Items folder.Workloads }
+	err := t.api.Get(ctx, path+"?labelSelector="+folder.Label, &list)
+	return list.Items, err
 }
 
 // both runs the two ends of a transfer. When one fails the other has a moment to tell why: it may be the cause.
@@ -181,55 +264,88 @@ func both(ctx context.Context, give, take func(context.Context) error) error {
 	defer cancel()
 	run := func(end func(context.Context) error) error {
 		err := end(ctx)
-		if ctx.Err() != nil {
+		switch {
+		case ctx.Err() != nil:
 			return nil
-		}
-		if err != nil {
+		case data.CodeOf(err) == data.CodeEcho: // The other end may be rolling back.
+			time.AfterFunc(30*time.Second, cancel)
+		case err != nil:
 			time.AfterFunc(2*time.Second, cancel)
 		}
 		return err
 	}
 	given := make(chan error, 1)
 	go func() { given <- run(give) }()
-	errTake, errGive := run(take), <-given
-	if errTake != nil && errGive != nil && strings.Contains(errGive.Error(), "rsync:") { // only the echo of the other's failure
-		errGive = nil
+	errTake := run(take)
+	errGive := <-given
+	if errTake != nil && data.CodeOf(errGive) == data.CodeEcho {
+		return errTake
 	}
 	return cmp.Or(errGive, errTake, ctx.Err())
 }
 
-// back brings the data of before an update back. Until that has worked the application cannot run, so it insists.
+// back rolls the data back after a failed update. Until that has worked the application cannot run, so it insists.
 func (t *task) back(ctx context.Context) error {
 	return t.until(ctx, stopLimit, func(ctx context.Context) error {
+		source, err := t.look(ctx, t.Work.To, data.Args{})
+		if err != nil {
+			return err
+		}
 		ticket := jobs.NewID()
 		return both(ctx, func(ctx context.Context) error {
-			return t.onBoard(ctx, t.Work.To, data.Give, data.Args{Ticket: ticket, Copied: true}, nil)
+			return t.onHost(ctx, t.Work.To, data.Give, data.Args{Ticket: ticket, Copied: true}, nil)
 		}, func(ctx context.Context) error {
-			return t.onBoard(ctx, t.On, data.Back, data.Args{Ticket: ticket, From: t.Work.To.Board}, nil)
+			return t.onHost(ctx, t.On, data.Back, data.Args{Ticket: ticket, From: t.Work.To.Board, Source: data.Facts{Format: source.Format}}, nil)
 		})
 	})
 }
 
+// checkReturn refuses a return from a copy that lacks data, and notes the flags with which an operator accepts that.
+func (t *task) checkReturn(ctx context.Context) error {
+	workloads, err := t.workloads(ctx, t.Name)
+	if err != nil {
+		return err
+	}
+	if uncopied := workloads.Uncopied(); uncopied != "" {
+		t.remember(t.a, func(m *memo) { m.restoreFlags = flagWithoutHostPaths })
+		return errors.New(uncopied)
+	}
+	return nil
+}
+
 func (t *task) activate(ctx context.Context) error {
-	to := t.Work.To
-	if slices.ContainsFunc(t.Stale, func(s plan.Stale) bool { return s.Place.Board == to.Board && s.Same != nil }) { // then that data is the copy
-		if err := t.retire(ctx, to.Board); err != nil {
+	w := t.Work
+	args := data.Args{Ticket: w.Ticket, Number: w.Number, Aside: w.Aside, InPlace: w.InPlace}
+	if w.Verb == api.VerbLost {
+		args.InPlace = t.InPlace
+		if err := t.checkReturn(ctx); err != nil {
 			return err
 		}
 	}
-	var c data.Copy
-	name, ticket := data.Activate, t.Work.Ticket
-	if b := t.Work.Backup; b != nil {
-		name, ticket = data.PutBack, b.Ticket
+	if w.Aside == "" && slices.ContainsFunc(t.Stale, func(s plan.Stale) bool { return s.Place.Board == w.To.Board && s.Same != nil }) { // Then that data is the copy.
+		if err := t.retire(ctx, w.To.Board); err != nil {
+			return err
+		}
 	}
-	if err := t.onBoard(ctx, to, name, data.Args{Ticket: ticket, Number: t.Work.Number}, &c); err != nil {
+	name := data.Activate
+	if w.Backup != nil {
+		name, args.Ticket = data.PutBack, w.Backup.Ticket
+	} else if f, err := t.look(ctx, w.To, data.Args{}); err == nil && f.Format < data.Format && !args.InPlace {
+		args.Number = cmp.Or(args.Number, lastNumber(f)) // Without a number, that release deletes the other copies of large data.
+	}
+	var c data.Copy
+	err := t.onHost(ctx, w.To, name, args, &c)
+	if data.CodeOf(err) == data.CodeNoRoom {
+		t.remember(t.a, func(m *memo) { m.restoreFlags = flagInPlace })
+	}
+	if err != nil {
 		return err
 	}
 	if t.Copy != nil && t.Copy.Sum == c.Sum {
 		c.At = copied(&t.Record, t.memoOf(t.Name))
 	}
-	t.Copy = &plan.Copy{Place: to, Copy: c}
-	t.remember(t.a, func(m *memo) { m.checked = time.Time{} })
+	t.Copy = &plan.Copy{Place: w.To, Copy: c}
+	t.remember(t.a, func(m *memo) { m.checked, m.copyErr, m.restoreFlags = time.Time{}, nil, "" })
 	return nil
 }
 
@@ -241,12 +357,12 @@ func copied(r *plan.Record, m memo) time.Time {
 	return r.Copy.At
 }
 
-// purge deletes the folders on the boards that answer. An install that is taken back deletes none that has a file.
+// purge deletes the directories on the reachable hosts. An install that is rolled back deletes none that has a file.
 func (t *task) purge(ctx context.Context) error {
 	undoes := t.Work.Undoes != ""
 	for _, p := range t.Places {
 		if t.alive(p.Board) {
-			if err := t.onBoard(ctx, p, data.Purge, data.Args{Unused: undoes}, nil); err != nil && !undoes {
+			if err := t.onHost(ctx, p, data.Purge, data.Args{Unused: undoes}, nil); err != nil && !undoes {
 				return err
 			}
 		}

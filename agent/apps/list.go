@@ -3,6 +3,7 @@ package apps
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -19,18 +20,29 @@ import (
 // list tells how the installed applications are.
 func (t *term) list(ctx context.Context) (out []installed, err error) {
 	all, err := t.records(ctx)
-	var pods []kube.Pod
-	if err == nil && len(all) > 0 {
-		pods, err = t.api.Pods(ctx, "", folder.Label)
-	}
 	if err != nil {
 		return nil, err
 	}
+	var pods []kube.Pod
+	var workloads folder.Workloads
+	if len(all) > 0 {
+		if pods, err = t.api.Pods(ctx, "", folder.Label); err != nil {
+			return nil, err
+		}
+		if workloads, err = t.workloads(ctx, ""); err != nil {
+			return nil, err
+		}
+	}
 	for _, s := range all {
 		own := slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool { return p.Metadata.Namespace != folder.Namespace(s.Name) })
-		out = append(out, installed{t.describe(&s.Record, own), s.Shown().Sum})
+		a := t.describe(&s.Record, own)
+		its := slices.DeleteFunc(slices.Clone(workloads), func(w folder.Workload) bool { return w.Metadata.Namespace != folder.Namespace(s.Name) })
+		if a.Uncopied = its.HostPaths(); len(a.Uncopied) > 0 {
+			a.Warnings = append(slices.Clip(a.Warnings), its.Uncopied())
+		}
+		out = append(out, installed{a, s.Shown().Sum})
 		if t.memoOf(s.Name).interrupt == nil { // a person has restored its namespace
-			t.tend(s.Name)
+			t.enqueue(s.Name)
 		}
 	}
 	t.mu.Lock()
@@ -68,13 +80,18 @@ func (t *term) describe(r *plan.Record, pods []kube.Pod) api.App {
 	if r.Copy != nil {
 		a.CopyBoard, a.Copied, a.CopyPause = r.Copy.Place.Board, copied(r, m), r.Copy.Pause.Seconds()
 	}
-	if m.copyErr != nil && r.Copies() {
+	loss, lost := lossOf(r, m)
+	if lost {
+		a.Warnings = append(slices.Clip(a.Warnings), loss.Error())
+	} else if m.copyErr != nil && r.Copies() {
 		a.Warnings = append(slices.Clip(a.Warnings), "its data is not copied: "+m.copyErr.Error())
 	}
 	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
 	switch w := r.Work; {
 	case w != nil:
 		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: w.Verb, Step: w.Step(), Done: w.Done, Steps: len(w.Steps), Note: m.note, Undoing: w.Undoes != ""}
+	case t.unconsulted(r.Name) && r.Runs():
+		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: api.VerbAppStart, Step: plan.Await, Steps: 1, Note: cmp.Or(m.note, "comparing its record with those on the disks")}
 	case r.Removed:
 		a.State, a.URL, a.ByAddress = api.AppRemoved, "", ""
 	case r.Stopped:
@@ -85,7 +102,7 @@ func (t *term) describe(r *plan.Record, pods []kube.Pod) api.App {
 			a.State = api.AppDown
 		}
 	case r.Half != nil:
-		a.State, a.Why = api.AppDown, "an update was neither finished nor taken back: `sudo relevo app restore "+r.Name+"` starts the version of before from its copy, and `sudo relevo app update "+r.Name+"` tries again"
+		a.State, a.Why = api.AppDown, halfUpdated(r.Name)
 	case unready >= 0:
 		why, _ := pods[unready].Trouble()
 		a.State, a.Why = api.AppDown, cmp.Or(why, "its pod is not ready: `kubectl -n "+folder.Namespace(r.Name)+" describe pods` shows why")
@@ -99,21 +116,44 @@ func (t *term) describe(r *plan.Record, pods []kube.Pod) api.App {
 	return a
 }
 
+func halfUpdated(name string) string {
+	return "an update was neither finished nor rolled back: " + restoreCommand(name, "") + " starts the previous version from its copy, and `sudo relevo app update " + name + "` tries again"
+}
+
+// lossOf returns the sign that an application has lost its data, if there is one.
+func lossOf(r *plan.Record, m memo) (loss dataLoss, found bool) {
+	switch {
+	case !r.Copies():
+		return loss, false
+	case errors.As(m.copyErr, &loss):
+		return loss, true
+	case r.Shrunk != nil:
+		return dataEmptied(r, "has lost over nine tenths of its size", " --copy "+r.Shrunk.Before), true
+	}
+	return loss, false
+}
+
 // waiting tells what a person can do for an application whose board is silent.
 func (t *term) waiting(r *plan.Record) api.Problem {
 	p := api.Problem{Severity: api.Warning, Code: api.CodeAppWaits, Values: api.Values{Node: r.On.Board, Name: r.Name},
 		What: "the application " + r.Name + " waits for " + r.On.Board, Why: r.On.Board + " does not answer", Do: "switch " + r.On.Board + " on"}
-	switch gone := t.cluster.Roster().WasRemoved(r.On.Board); {
+	switch gone := t.hosts.WasRemoved(r.On.Board); {
 	case gone && (r.Copy == nil || !t.alive(r.Copy.Place.Board)):
 		p.Code, p.Why = api.CodeAppWaitsBackup, r.On.Board+" is no member any more, and no board that answers has a copy"
 		p.Do = "type `sudo relevo lost " + r.On.Board + "` if it is off; `sudo relevo app restore " + r.Name + " --from FILE` then brings the data of a backup back"
 	case r.Copy == nil:
-		p.Why += ", and no other board has a copy of its data"
+		p.Why += ", and no other host has a copy of its present data"
+		if t.boards(*r).Off[r.On.Board] {
+			p.Do += "; " + restoreCommand(r.Name, " --dry-run") + " lists older data"
+		}
 	case !t.alive(r.Copy.Place.Board):
 		p.Why += ", nor does " + r.Copy.Place.Board + ", which has its copy"
 	case t.boards(*r).Off[r.On.Board]:
 		p.Code = api.CodeAppWaitsRestore
-		p.Why, p.Do = r.On.Board+" is off, and it has not come back on "+r.Copy.Place.Board, "`sudo relevo app restore "+r.Name+"` tries again, and tells why not"
+		p.Why, p.Do = r.On.Board+" is off, and it has not come back on "+r.Copy.Place.Board, restoreCommand(r.Name, "")+" tries again, and tells why not"
+		if flags := t.memoOf(r.Name).restoreFlags; flags != "" && r.Failed != nil {
+			p.Why, p.Do = p.Why+": "+r.Failed.Why, restoreCommand(r.Name, flags)+" accepts that"
+		}
 	default:
 		p.Code, p.Values.Other = api.CodeAppWaitsLost, r.Copy.Place.Board
 		p.Do += "; or pull its plug and type `sudo relevo lost " + r.On.Board + "`, which starts it on " + r.Copy.Place.Board + " from its copy"
@@ -138,20 +178,29 @@ func (k *Keeper) memos() (t *term, all []memo) {
 func (k *Keeper) Problems() (out []api.Problem) {
 	t, all := k.memos()
 	for _, m := range all {
-		switch r := &m.record; {
+		r := &m.record
+		loss, lost := lossOf(r, m)
+		switch {
 		case r.Name == "" || r.Work != nil:
 		case r.Runs() && !t.alive(r.On.Board):
 			out = append(out, t.waiting(r))
+		case lost:
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppData, Values: api.Values{Name: r.Name, Node: r.On.Board},
+				What: "the application " + r.Name + " may have lost its data", Why: loss.why, Do: loss.do})
 		case r.Runs() && m.downFor > 1:
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppDown, Values: api.Values{Name: r.Name}, What: "the application " + r.Name + " does not run", Why: m.down,
 				Do: "`relevo app " + r.Name + "` tells more"})
-		case r.Copies() && m.copyErr != nil && (r.Copy == nil || k.cluster.Now().Sub(copied(r, m)) > 2*r.Every):
+		case r.Copies() && m.copyErr != nil && (r.Copy == nil || k.hosts.Now().Sub(copied(r, m)) > 2*r.Every):
 			what := "the application " + r.Name + " has no copy of its data"
 			if r.Copy != nil {
-				what = fmt.Sprintf("the copy of the application %s is %v old", r.Name, k.cluster.Now().Sub(copied(r, m)).Round(time.Minute))
+				what = fmt.Sprintf("the copy of the application %s is %v old", r.Name, k.hosts.Now().Sub(copied(r, m)).Round(time.Minute))
+			}
+			do := "fix that, and type `sudo relevo app copy " + r.Name + "`"
+			if second := r.Second.Board; second != "" && !t.alive(second) {
+				do = "switch " + second + " on; or choose another host with `sudo relevo app copy " + r.Name + " --copy-on HOST`"
 			}
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppCopy, Values: api.Values{Name: r.Name},
-				What: what, Why: m.copyErr.Error(), Do: "mend that, and type `sudo relevo app copy " + r.Name + "`"})
+				What: what, Why: m.copyErr.Error(), Do: do})
 		}
 	}
 	return out
@@ -162,7 +211,7 @@ func (k *Keeper) Metrics(s *api.Set) {
 	_, all := k.memos()
 	for _, m := range all {
 		if r := &m.record; r.Copy != nil && r.Copies() {
-			s.Add("relevo_app_copy_age_seconds", max(0, k.cluster.Now().Sub(copied(r, m))).Seconds(), r.Name)
+			s.Add("relevo_app_copy_age_seconds", max(0, k.hosts.Now().Sub(copied(r, m))).Seconds(), r.Name)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/apps/folder"
 	"relevo.dev/relevo/agent/apps/plan"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // pull has the images fetched on the board that will run the application, and on the one that would take it over: the
@@ -77,14 +78,14 @@ func (t *task) pullOn(ctx context.Context, at plan.Place, objects []folder.Objec
 		}
 		switch {
 		case p.Metadata.UID == "" || !t.alive(at.Board):
-			return lasting{fmt.Errorf("%s has gone away while it got the images", at.Board)}
+			return wait.Permanent(fmt.Errorf("%s has gone away while it got the images", at.Board))
 		case p.Status.Message != "" && p.Status.Phase == "Failed":
-			return lasting{fmt.Errorf("the kubelet of %s takes no pod: %s", at.Board, p.Status.Message)}
+			return wait.Permanent(fmt.Errorf("the kubelet of %s takes no pod: %s", at.Board, p.Status.Message))
 		}
 		got := 0
 		for _, s := range p.Status.ContainerStatuses {
 			if why := s.PullFailure(); why != "" {
-				return lasting{fmt.Errorf("%s cannot get an image: %s", at.Board, why)}
+				return wait.Permanent(fmt.Errorf("%s cannot get an image: %s", at.Board, why))
 			}
 			if w := s.State.Waiting; w == nil || w.Reason != "ContainerCreating" {
 				got++

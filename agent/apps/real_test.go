@@ -15,7 +15,7 @@ import (
 	"relevo.dev/relevo/agent/apps/folder"
 	"relevo.dev/relevo/agent/apps/plan"
 	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/test/hosts"
+	testhosts "relevo.dev/relevo/test/hosts"
 )
 
 func ok(t *testing.T, err error) {
@@ -27,8 +27,8 @@ func ok(t *testing.T, err error) {
 
 // TestCatalogue gives all applications to one real API server, so their ports and names must differ. No pod runs.
 func TestCatalogue(t *testing.T) {
-	server := hosts.StartAPIServer(t)
-	client, err := kube.New(kube.Config{URL: server.URL, CAFile: server.CAFile, TokenFile: server.File("token", hosts.LoopbackToken)})
+	server := testhosts.StartAPIServer(t)
+	client, err := kube.New(kube.Config{URL: server.URL, CAFile: server.CAFile, TokenFile: server.File("token", testhosts.LoopbackToken)})
 	ok(t, err)
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
@@ -99,7 +99,7 @@ func (a *tried) installAndUpdate(t *testing.T) {
 	ok(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), a.f.Version, "99.1")), &objects))
 	a.applyRelease(t, objects)
 	var d json.RawMessage
-	if ok(t, a.api.Get(a.ctx, a.deployments(), &d)); !strings.Contains(string(d), "99.1") {
+	if ok(t, a.api.Get(a.ctx, deploymentsOf(a.Name), &d)); !strings.Contains(string(d), "99.1") {
 		t.Error("the update has not changed the image")
 	}
 }

@@ -53,6 +53,9 @@ func (d *draft) planRelease(ctx context.Context) error {
 	if at.Port < 30000 || at.Port > 32767 { // the API does not tell its range, and checks it in no dry run
 		d.Warnings = append(d.Warnings, fmt.Sprintf("Kubernetes will refuse the port %d, unless you have widened its --service-node-port-range from 30000-32767", at.Port))
 	}
+	if uncopied := folder.WorkloadsOf(d.objects).Uncopied(); uncopied != "" {
+		d.Warnings = append(d.Warnings, uncopied)
+	}
 	if f.Level != folder.Restricted {
 		d.Warnings = append(d.Warnings, "its pods get the rights of Pod Security "+f.Level+": "+f.LevelWhy)
 	}
@@ -111,7 +114,7 @@ func logins(f *folder.Folder, answers, before, given map[string]string) (out []a
 
 // checkAddress refuses a port or a name that somebody else has.
 func (d *draft) checkAddress(ctx context.Context, at folder.Address) error {
-	if _, member := d.cluster.Member(at.Host); member {
+	if _, member := d.hosts.Member(at.Host); member {
 		d.refuse("%s.local is the name of a board: choose another with --host", at.Host)
 	}
 	var services kube.APIServiceList

@@ -25,8 +25,8 @@ const (
 	stopLimit  = 10 * time.Minute
 	startLimit = 15 * time.Minute
 	pullLimit  = 2 * time.Hour
-	// doorLimit is how long kube-proxy may take to lead to a pod that is ready.
-	doorLimit = 20 * time.Second
+	// nodePortTimeout limits the wait for kube-proxy to route to a ready pod.
+	nodePortTimeout = 20 * time.Second
 )
 
 // task is one step for one application. It may change the record, which is saved after it.
@@ -42,7 +42,7 @@ func (t *task) do(ctx context.Context, step string) error {
 	case plan.Pull:
 		return t.pull(ctx)
 	case plan.Folder:
-		return t.onBoard(ctx, t.On, data.Make, data.Args{Data: t.release().Data}, nil)
+		return t.onHost(ctx, t.On, data.Make, data.Args{Data: t.release().Data}, nil)
 	case plan.Apply:
 		return repeat(apiLimit, t.apply)
 	case plan.Commit:
@@ -53,7 +53,7 @@ func (t *task) do(ctx context.Context, step string) error {
 	case plan.Await:
 		return t.await(ctx)
 	case plan.Stop:
-		return repeat(stopLimit, t.stop)
+		return repeat(stopLimit, func(ctx context.Context) error { return t.endPods(ctx, false) })
 	case plan.CopyData:
 		return t.copyTo(ctx, t.Work.To)
 	case plan.Back:
@@ -72,25 +72,20 @@ func (t *task) do(ctx context.Context, step string) error {
 	return fmt.Errorf("the relevo of this master does not know the step %.30q: upgrade it", step)
 }
 
-// lasting marks an error that waiting does not cure.
-type lasting struct{ error }
-
-// until repeats f until it passes. Its error is shown meanwhile.
+// until retries f, and shows its error meanwhile.
 func (t *task) until(ctx context.Context, limit time.Duration, f func(context.Context) error) error {
-	begin := time.Now()
-	for pause := (wait.Backoff{First: 200 * time.Millisecond, Longest: time.Second}); ; {
+	err := wait.Retry(ctx, limit, func() error {
 		err := f(ctx)
-		if err == nil || errors.As(err, new(lasting)) || kube.Refused(err) {
-			return err
-		}
-		if time.Since(begin) > limit {
-			return fmt.Errorf("%w; relevo gave up after %v", err, limit)
+		if err == nil || kube.Refused(err) || data.CodeOf(err) == data.CodeOutdated {
+			return wait.Permanent(err)
 		}
 		t.remember(t.a, func(m *memo) { m.note = sanitize.Line(err.Error(), 500) })
-		if !wait.For(ctx, pause.Next()) {
-			return ctx.Err()
-		}
+		return err
+	})
+	if err != nil && !wait.IsPermanent(err) && ctx.Err() == nil {
+		return fmt.Errorf("%w; relevo gave up after %v", err, limit)
 	}
+	return err
 }
 
 func (t *task) warn(text string) {
@@ -111,7 +106,7 @@ func (t *task) release() *plan.Release {
 func (t *task) wanted(ctx context.Context) ([]folder.Object, error) {
 	objects, err := t.objects(ctx, t.Name, t.release())
 	if err == nil && objects == nil {
-		err = lasting{fmt.Errorf("its Secret %s was deleted: `sudo relevo app update %s` makes it again", releaseName(t.release().Number), t.Name)}
+		err = wait.Permanent(fmt.Errorf("its Secret %s was deleted: `sudo relevo app update %s` makes it again", releaseName(t.release().Number), t.Name))
 	}
 	return objects, err
 }
@@ -129,20 +124,37 @@ func (t *task) applyObject(ctx context.Context, o folder.Object) error {
 
 func (t *task) apply(ctx context.Context) error {
 	objects, err := t.wanted(ctx)
-	if err == nil {
-		err = t.api.Apply(ctx, in(t.Name, ""), folder.NamespaceOf(t.Name, t.release().Level))
+	if err != nil {
+		return err
+	}
+	// A new Deployment gets a pod at once, and the data may have changed its host while the application was removed.
+	if err := t.label(ctx, ""); err != nil {
+		return err
+	}
+	// First, since a node port may go from one Service to another.
+	if err := t.prune(ctx, objects); err != nil {
+		return err
+	}
+	return t.applyObjects(ctx, t.release(), objects)
+}
+
+func (t *task) applyObjects(ctx context.Context, release *plan.Release, objects []folder.Object) error {
+	if err := t.api.Apply(ctx, in(t.Name, ""), folder.NamespaceOf(t.Name, release.Level)); err != nil {
+		return err
 	}
 	volume, claim := folder.VolumeOf(t.Name, data.Path(t.Name))
 	path := "/api/v1/persistentvolumes/" + volume.Name()
 	var was metadata
-	if err = cmp.Or(err, t.api.Get(ctx, path, &was)); err != nil {
+	if err := t.api.Get(ctx, path, &was); err != nil {
 		return err
 	}
-	if was.Status.Phase == "Released" || was.Metadata.DeletionTimestamp != "" { // it would take no other claim
-		return cmp.Or(t.api.Delete(ctx, path), errors.New("its volume of before is being deleted"))
+	if was.Status.Phase == "Released" || was.Metadata.DeletionTimestamp != "" { // It would take no other claim.
+		if err := t.api.Delete(ctx, path); err != nil {
+			return err
+		}
+		return fmt.Errorf("waiting for the old PersistentVolume %s to be deleted", volume.Name())
 	}
-	// First, since a node port may go from one Service to another.
-	if err := cmp.Or(t.prune(ctx, objects), t.api.Apply(ctx, path, volume)); err != nil {
+	if err := t.api.Apply(ctx, path, volume); err != nil {
 		return err
 	}
 	for _, o := range append([]folder.Object{claim}, objects...) {
@@ -153,31 +165,31 @@ func (t *task) apply(ctx context.Context) error {
 	return nil
 }
 
-// both returns the objects of the release and of the next one.
-func (t *task) both(ctx context.Context) ([]folder.Object, error) {
-	now, err := t.objects(ctx, t.Name, &t.Release)
-	next, errNext := t.objects(ctx, t.Name, t.Work.Next)
-	return append(now, next...), cmp.Or(err, errNext)
-}
-
 // prune deletes what relevo has applied, but for some objects and the answers.
 func (t *task) prune(ctx context.Context, but []folder.Object) error {
-	all, err := t.both(ctx)
-	for _, o := range all {
-		if o.Kept() || slices.ContainsFunc(but, func(k folder.Object) bool { return k.Ref() == o.Ref() }) {
-			continue
+	for _, release := range t.Releases() {
+		objects, err := t.objects(ctx, t.Name, release)
+		if err != nil {
+			return err
 		}
-		if path, unknown := t.path(ctx, folder.Namespace(t.Name), o); unknown == nil {
-			err = cmp.Or(err, t.api.Delete(ctx, path))
-		} else if !errors.Is(unknown, kube.ErrKind) {
-			return unknown
+		for _, o := range objects {
+			if o.Kept() || slices.ContainsFunc(but, func(k folder.Object) bool { return k.Ref() == o.Ref() }) {
+				continue
+			}
+			path, err := t.path(ctx, folder.Namespace(t.Name), o)
+			if err == nil {
+				err = t.api.Delete(ctx, path)
+			}
+			if err != nil && !errors.Is(err, kube.ErrKind) {
+				return err
+			}
 		}
 	}
-	return err
+	return nil
 }
 
-func (t *task) deployments() string {
-	return "/apis/apps/v1/namespaces/" + folder.Namespace(t.Name) + "/deployments"
+func deploymentsOf(name string) string {
+	return "/apis/apps/v1/namespaces/" + folder.Namespace(name) + "/deployments"
 }
 
 type deployment struct {
@@ -196,10 +208,10 @@ type deployment struct {
 // scale scales the Deployments, and returns them as they were.
 func (t *task) scale(ctx context.Context, replicas int) ([]deployment, error) {
 	var list struct{ Items []deployment }
-	err := t.api.Get(ctx, t.deployments()+"?labelSelector="+folder.Label, &list)
+	err := t.api.Get(ctx, deploymentsOf(t.Name)+"?labelSelector="+folder.Label, &list)
 	for _, d := range list.Items {
 		if d.Spec.Replicas != replicas {
-			err = cmp.Or(err, t.api.Merge(ctx, t.deployments()+"/"+d.Metadata.Name+"/scale", folder.Object{"spec": folder.Object{"replicas": replicas}}, nil))
+			err = cmp.Or(err, t.api.Merge(ctx, deploymentsOf(t.Name)+"/"+d.Metadata.Name+"/scale", folder.Object{"spec": folder.Object{"replicas": replicas}}, nil))
 		}
 	}
 	return list.Items, err
@@ -223,21 +235,21 @@ func (t *task) label(ctx context.Context, node string) error {
 }
 
 func (t *task) start(ctx context.Context) error {
-	if !t.Runs() && !t.Work.Forward() {
-		return nil
-	}
 	if err := t.label(ctx, t.On.Node); err != nil {
 		return err
 	}
+	if !t.Runs() && !t.Work.Forward() {
+		return nil
+	}
 	all, err := t.scale(ctx, 1)
 	if err == nil && len(all) == 0 {
-		return lasting{fmt.Errorf("its Deployment was deleted: `sudo relevo app update %s` makes it again", t.Name)}
+		return wait.Permanent(fmt.Errorf("its Deployment was deleted: `sudo relevo app update %s` makes it again", t.Name))
 	}
 	return err
 }
 
-// stop returns when no pod is left. Only on a Node that is out of service it does not wait for the kubelet's word.
-func (t *task) stop(ctx context.Context) error {
+// endPods succeeds when no pod is left. It waits for the kubelet's word, unless it is forced or the Node is out of service.
+func (t *task) endPods(ctx context.Context, force bool) error {
 	all, err := t.scale(ctx, 0)
 	if err != nil {
 		return err
@@ -256,7 +268,7 @@ func (t *task) stop(ctx context.Context) error {
 	}
 	nodes, err := t.api.NodeList(ctx)
 	for _, p := range pods {
-		if slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Name == p.Spec.NodeName && n.Off }) {
+		if force || slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Name == p.Spec.NodeName && n.Off }) {
 			err = cmp.Or(err, t.api.Delete(ctx, in(t.Name, "/pods/"+p.Metadata.Name+"?gracePeriodSeconds=0")))
 		}
 	}
@@ -271,21 +283,21 @@ func (t *task) await(ctx context.Context) error {
 	err := t.until(ctx, startLimit, func(ctx context.Context) error {
 		var list struct{ Items []deployment }
 		pods, err := t.api.Pods(ctx, folder.Namespace(t.Name), folder.Label)
-		if err = cmp.Or(err, t.api.Get(ctx, t.deployments()+"?labelSelector="+folder.Label, &list)); err != nil {
+		if err = cmp.Or(err, t.api.Get(ctx, deploymentsOf(t.Name)+"?labelSelector="+folder.Label, &list)); err != nil {
 			return err
 		}
 		pods = slices.DeleteFunc(pods, func(p kube.Pod) bool { return p.Metadata.DeletionTimestamp != "" })
 		for _, d := range list.Items {
 			for _, c := range d.Status.Conditions {
 				if c.Type == "ReplicaFailure" && c.Status == "True" && len(pods) < len(list.Items) && d.Status.ObservedGeneration == d.Metadata.Generation {
-					return lasting{errors.New("Kubernetes refuses its pod: " + c.Message)}
+					return wait.Permanent(errors.New("Kubernetes refuses its pod: " + c.Message))
 				}
 			}
 		}
 		if i := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() }); i >= 0 {
 			why, broken := pods[i].Trouble()
 			if err = errors.New(cmp.Or(why, t.api.Warning(ctx, pods[i]), "it starts")); broken {
-				return lasting{err}
+				return wait.Permanent(err)
 			}
 			return err
 		}
@@ -295,7 +307,7 @@ func (t *task) await(ctx context.Context) error {
 		return nil
 	})
 	door := net.JoinHostPort(t.vip, strconv.Itoa(t.release().Address.Port))
-	if err == nil && t.until(ctx, doorLimit, func(ctx context.Context) error { return t.cluster.Reach(ctx, door, time.Second) }) != nil {
+	if err == nil && t.until(ctx, nodePortTimeout, func(ctx context.Context) error { return t.hosts.Reach(ctx, door, time.Second) }) != nil {
 		t.warn("its pod is ready, but nothing answers at " + door + ": check the targetPort of its Service, and that the master has kube-proxy and a pod network")
 	}
 	return err
@@ -308,6 +320,8 @@ func (t *task) forget(ctx context.Context) error {
 		t.failed[t.Name] = &api.AppFailure{Verb: t.Work.Verb, Why: why}
 		t.mu.Unlock()
 	}
+	// The witnesses keep only the revision, so that a host which is away now cannot bring the record back.
+	t.store(ctx, t.witnesses(&t.Record), data.State{Revision: t.stamp.Revision})
 	err := t.label(ctx, "")
 	for _, path := range []string{"/api/v1/persistentvolumes/" + folder.Volume(t.Name), in(t.Name, ""), in(t.Name, "/configmaps/"+recordName)} {
 		if err == nil || kube.IsConflict(err) { // a namespace that is being deleted

@@ -14,13 +14,15 @@ import (
 const (
 	recordName = "relevo-app"
 	recordKey  = "record.json"
+	stampKey   = "revision.json"
 	releaseKey = "objects.json"
 )
 
 // stored is a record with the version of its ConfigMap, so that no write overwrites one that it has not seen.
 type stored struct {
 	plan.Record
-	version string
+	stamp   plan.Stamp
+	version string // "" = Kubernetes has no record
 }
 
 type configMap struct {
@@ -38,6 +40,7 @@ func releaseName(number int) string              { return "relevo-release-" + st
 
 func (c configMap) record() (*stored, error) {
 	s := &stored{version: c.Metadata.ResourceVersion}
+	_ = json.Unmarshal([]byte(c.Data[stampKey]), &s.stamp) // An older release has written none.
 	err := json.Unmarshal([]byte(c.Data[recordKey]), &s.Record)
 	if err == nil && (!folder.ValidName(s.Name) || folder.Namespace(s.Name) != c.Metadata.Namespace || !s.Sound()) {
 		err = errors.New("it contradicts itself")
@@ -67,13 +70,24 @@ func (t *term) records(ctx context.Context) (all []*stored, err error) {
 	return all, err
 }
 
-// load returns the record of an application; nil = there is none.
-func (t *term) load(ctx context.Context, name string) (*stored, error) {
+// load returns the record of an application, or else a new one.
+func (t *term) load(ctx context.Context, name string) (s *stored, err error) {
 	var c configMap
-	if err := t.api.Get(ctx, in(name, "/configmaps/"+recordName), &c); err != nil || c.Metadata.ResourceVersion == "" {
+	if err := t.api.Get(ctx, in(name, "/configmaps/"+recordName), &c); err != nil {
 		return nil, err
 	}
-	return c.record()
+	s = &stored{Record: plan.Record{Name: name, Every: defaultEvery}}
+	if c.Metadata.ResourceVersion != "" {
+		if s, err = c.record(); err != nil {
+			return nil, err
+		}
+	}
+	if s.stamp.Cluster == "" {
+		var system metadata
+		err = t.api.Get(ctx, "/api/v1/namespaces/kube-system", &system)
+		s.stamp.Cluster = system.Metadata.UID
+	}
+	return s, err
 }
 
 func (t *term) save(ctx context.Context, s *stored) error {
@@ -81,8 +95,13 @@ func (t *term) save(ctx context.Context, s *stored) error {
 	if err != nil {
 		return err
 	}
+	s.stamp = s.stamp.Update(&s.Record, t.hosts.Now())
+	stamp, err := json.Marshal(s.stamp)
+	if err != nil {
+		return err
+	}
 	var now configMap
-	o := folder.Object{"data": map[string]string{recordKey: string(text)}, "metadata": map[string]any{"resourceVersion": s.version}}
+	o := folder.Object{"data": map[string]string{recordKey: string(text), stampKey: string(stamp)}, "metadata": map[string]any{"resourceVersion": s.version}}
 	if s.version == "" {
 		err = t.api.Create(ctx, in(s.Name, "/configmaps"), folder.New(s.Name, "v1", "ConfigMap", recordName, o), &now)
 	} else {

@@ -42,6 +42,8 @@ type Config struct {
 	Audit      *audit.Auditor
 	Hooks      *hooks.Runner
 	ConfigPath string
+	// HoldData keeps the pods of a backup away from the present data of applications, until done is called.
+	HoldData func(ctx context.Context, applications []string) (done func(restored bool))
 	// Job runs a scheduled backup to its end; nil = as a service of systemd.
 	Job func(ctx context.Context) error
 }

@@ -66,6 +66,8 @@ func (k *Keeper) serve(ctx context.Context, on *host.Stage, by string, tell func
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
+	done := k.HoldData(ctx, k.stage.manifest.Applications)
+	defer func() { done(on.Copied()) }()
 	k.Takeover.PlanRestore(state.Term+1, on)
 	defer k.Takeover.PlanRestore(0, nil)
 	k.Cluster.Log.Warn("this host is to serve a backup", "backup", on.About, "by", by)

@@ -90,7 +90,7 @@ func (r *Runner) carryOut(ctx context.Context, node string, o step.Order, patien
 			wait.For(ctx, time.Second/2)
 			continue
 		case out.State == api.JobFailed:
-			return out, errors.New(out.Note)
+			return out, &step.Error{Code: out.Code, Text: out.Note}
 		case out.State == api.JobDone:
 			return out, nil
 		}

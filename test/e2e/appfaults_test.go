@@ -54,7 +54,7 @@ func (n *node) slowLine(t *testing.T) {
 	n.must(t, "head -c 25M /dev/urandom >"+notesData+"/www/large; tc qdisc replace dev eth0 root tbf rate 20mbit burst 64k latency 20ms")
 }
 
-const receiving = "find /var/lib/relevo-apps/notes/copies/new -name '.large*' -size +1M"
+const receiving = `for d in /var/lib/relevo-apps/notes/copies/*; do [ -e $d/copy.json ] || find $d -name large -newer $d; done`
 
 // TestAppFaults cuts power and fills disks in the middle of the work on an application.
 func TestAppFaults(t *testing.T) {
@@ -134,10 +134,10 @@ func TestAppFaults(t *testing.T) {
 	c.run("a step that is killed lets the application go on", func(t *testing.T) {
 		toN1(t)
 		n2.writeNote(t, "more")
-		n2.must(t, "printf '#!/bin/sh\\n! ls /run/relevo/steps/*.paused >/dev/null 2>&1 || sleep 600\\nexec /usr/bin/rsync \"$@\"' >/usr/local/bin/rsync; chmod +x /usr/local/bin/rsync")
+		// A large file that changes all the time is read in the pause.
+		n2.must(t, "truncate -s 4G "+notesData+"/busy; systemd-run --unit=busy sh -c 'while sleep 0.1; do touch "+notesData+"/busy; done'")
 		n4.begins(t, api.VerbAppCopy, api.AppSpec{})
-		n2.waitPrints(t, "cat /proc/$(pidof -s httpd)/status", "T (stopped)")
-		n2.must(t, "rm /usr/local/bin/rsync; systemctl kill -s KILL 'relevo-step@*'")
+		n2.must(t, "until grep -q 'T (stopped)' /proc/$(pidof -s httpd)/status; do sleep 0.02; done; systemctl kill -s KILL 'relevo-step@*'; systemctl stop busy; rm "+notesData+"/busy")
 		guest.reads(t, "third", "third")
 		n4.waitAppIs(t, "notes", "the failure of the copy", func(a api.App) bool { return a.Work == nil && a.Failed != nil })
 	})
@@ -160,6 +160,9 @@ func TestAppFaults(t *testing.T) {
 		n1.waitPrints(t, "ls "+notesData+" 2>&1", "No such file")
 		n1.waitPrints(t, "umount "+stick+" && echo off", "off")
 		n4.types(t, "app copy notes", 1, "is the disk mounted?")
+		n3.must(t, "mkdir -p /mnt/usb")
+		n4.putNotes(t, "other")
+		n4.types(t, "app install other --port 30091 --on n3:/mnt/usb -y", 1, "no disk is mounted at /mnt/usb")
 		n1.must(t, "test -z \"$(ls "+stick+")\"")
 		n4.types(t, "app copy notes --copy-on n3", 0)
 	})

@@ -34,8 +34,9 @@ func TestShortWalk(t *testing.T) {
 	n1.waitPrints(t, "nft list table inet relevo_gate", "6444")
 
 	n3.putNotes(t, "notes")
-	guest := c.visitor("guest", n3.installs(t, "notes --on n2 --copy-on n1")[0])
-	n2.writeNote(t, "first")
+	guest := c.visitor("guest", n3.installs(t, "notes --on n1 --copy-on n2")[0])
+	n1.writeNote(t, "first")
+	n3.types(t, "app move notes -y", 0, "runs on n2")
 	guest.reads(t, "first", "first")
 
 	publishDoor(t, c.installDoor(t), 2, "[ $(hostname) != n1 ] || run-parts /etc/kernel/postinst.d")

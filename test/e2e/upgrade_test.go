@@ -17,7 +17,7 @@ import (
 
 // releases maps released versions to their commits. This version has to work beside each of them,
 // and to read what they stored.
-var releases = map[string]string{"0.0.1": "87a51ce", "0.0.2": "5873bf5"}
+var releases = map[string]string{"0.0.1": "87a51ce", "0.0.2": "5873bf5", "0.0.3": "c14b2752"}
 
 // releasedDeb builds the package of a release from the repository's history, once.
 func releasedDeb(t *testing.T, version string) string {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -16,10 +15,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"relevo.dev/relevo/agent/apps/mirror"
 	"relevo.dev/relevo/agent/backup/archive"
 )
 
-// The steps for backups. The archive travels through the socket of a ticket, as rsync's passes do.
+// The steps for backups. The archive travels through the socket of a ticket, as a copy does.
 const (
 	Pack    = "app-pack"     // sends the newest generation
 	Unpack  = "app-unpack"   // takes an archive into restored/
@@ -36,39 +36,34 @@ func (t *task) restored(name string) string { return filepath.Join(t.dir, "resto
 
 // connected calls use with the one connection that comes for the ticket.
 func (t *task) connected(ctx context.Context, use func(net.Conn) error) error {
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: Socket(t.Run, t.Ticket)})
+	l, err := t.Listen(t.Ticket)
 	if err != nil {
 		return err
 	}
 	defer l.Close()
-	defer context.AfterFunc(ctx, func() { l.Close() })()
-	_ = l.SetDeadline(time.Now().Add(nextPassLimit)) // fails only when it is closed
-	conn, err := l.Accept()
+	conn, err := accept(ctx, l)
 	if err != nil {
-		return fmt.Errorf("the board with the backup has not come: %w", err)
+		return err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	return use(conn)
 }
 
-// pack holds no lock, which would keep the application from coming back on this board. So it proves at its end that
-// the generation is still there: whatever deletes one or takes it into use begins by making it none.
+// pack must not keep the application from starting on this host, which may use up the generation. So it proves at its
+// end that the generation is still there.
 func (t *task) pack(ctx context.Context) error {
-	all := t.generations()
-	if len(all) == 0 {
-		return fmt.Errorf("it has no copy in %s", t.copies())
-	}
-	g := all[len(all)-1]
 	return t.connected(ctx, func(conn net.Conn) error {
+		g, err := t.pinNewest(ctx)
+		if err != nil {
+			return err
+		}
 		out := bufio.NewWriterSize(conn, streamBuffer)
-		err := archive.WriteData(out, archive.DataManifest{Name: t.Name, Version: t.Version, At: time.Now().UTC(), Bytes: g.Size}, func(tw *tar.Writer) error {
-			err := walk(ctx, g.data(), func(path string, st *unix.Stat_t) error {
-				return packEntry(tw, path, archive.DataDir+strings.TrimPrefix(path, g.data()), st)
-			})
-			var now Copy
-			if readJSON(filepath.Join(g.dir, copyFile), &now) != nil || !now.At.Equal(g.At) || !exists(g.data()) {
-				return fmt.Errorf("its copy was replaced while it was read: if that happens again, copy less often, with `sudo relevo app copy %s --every TIME`", t.Name)
+		err = archive.WriteData(out, archive.DataManifest{Name: t.Name, Version: t.Version, At: time.Now().UTC(), Bytes: g.Size}, func(tw *tar.Writer) error {
+			p := packer{tw, map[mirror.Inode]string{}}
+			err := mirror.Walk(ctx, g.data(), p.add, nil)
+			if !exists(g.path(copyFile)) || !exists(g.data()) {
+				return fmt.Errorf("the copy of %s was replaced while it was read: run the backup again", t.Name)
 			}
 			return err
 		})
@@ -79,30 +74,58 @@ func (t *task) pack(ctx context.Context) error {
 	})
 }
 
-func packEntry(tw *tar.Writer, path, name string, st *unix.Stat_t) (err error) {
-	h := &tar.Header{Format: tar.FormatPAX, Name: name, Mode: int64(st.Mode &^ unix.S_IFMT), Uid: int(st.Uid), Gid: int(st.Gid), ModTime: time.Unix(st.Mtim.Unix())}
-	switch st.Mode & unix.S_IFMT {
-	case unix.S_IFDIR:
-		h.Typeflag = tar.TypeDir
-	case unix.S_IFLNK:
+// xattrPrefix marks an extended attribute among the PAX records of an entry, as GNU tar does.
+const xattrPrefix = "SCHILY.xattr."
+
+var (
+	escapeXattr   = strings.NewReplacer("%", "%25", "=", "%3D")
+	unescapeXattr = strings.NewReplacer("%25", "%", "%3D", "=")
+)
+
+type packer struct {
+	*tar.Writer
+	firstName map[mirror.Inode]string
+}
+
+func (p packer) add(e *mirror.Entry) (err error) {
+	st := &e.Stat
+	h := &tar.Header{Format: tar.FormatPAX, Name: filepath.Join(archive.DataDir, e.Path), Mode: int64(st.Mode &^ unix.S_IFMT),
+		Uid: int(st.Uid), Gid: int(st.Gid), ModTime: time.Unix(st.Mtim.Unix()), PAXRecords: map[string]string{}}
+	if e.IsSymlink() {
 		h.Typeflag = tar.TypeSymlink
-		if h.Linkname, err = os.Readlink(path); err != nil {
+		if h.Linkname, err = e.Target(); err != nil {
 			return err
 		}
-	case unix.S_IFREG:
-		h.Typeflag, h.Size = tar.TypeReg, st.Size
-	default: // a socket or a pipe, in data that has become a generation
-		return nil
+		return p.WriteHeader(h)
 	}
-	if err := tw.WriteHeader(h); err != nil || h.Size == 0 {
-		return err
+	if first := p.firstName[e.Inode()]; first != "" {
+		h.Typeflag, h.Linkname = tar.TypeLink, first
+		return p.WriteHeader(h)
 	}
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	f, err := e.Open()
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	_, err = io.CopyN(tw, f, h.Size)
+	attrs, err := mirror.ReadAttrs(f)
+	if err != nil {
+		return err
+	}
+	for name, value := range attrs.Xattrs {
+		h.PAXRecords[xattrPrefix+escapeXattr.Replace(name)] = value
+	}
+	if e.IsDir() {
+		h.Typeflag = tar.TypeDir
+		return p.WriteHeader(h)
+	}
+	if st.Nlink > 1 {
+		p.firstName[e.Inode()] = h.Name
+	}
+	h.Typeflag, h.Size = tar.TypeReg, st.Size
+	if err := p.WriteHeader(h); err != nil {
+		return err
+	}
+	_, err = io.CopyN(p, f, h.Size)
 	return err
 }
 
@@ -115,17 +138,18 @@ func (t *task) unpack(ctx context.Context) error {
 	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
 		return err
 	}
-	ctx, full := t.watchRoom(ctx)
 	var m archive.DataManifest
-	err := t.connected(ctx, func(conn net.Conn) (err error) {
-		m, err = unpackInto(dir, t.Name, bufio.NewReaderSize(conn, streamBuffer))
-		return err
+	err := t.withinRoom(ctx, func(ctx context.Context) error {
+		return t.connected(ctx, func(conn net.Conn) (err error) {
+			m, err = unpackInto(ctx, dir, t.Name, bufio.NewReaderSize(conn, streamBuffer))
+			return err
+		})
 	})
-	if full() || errors.Is(err, unix.ENOSPC) {
+	if errors.Is(err, unix.ENOSPC) {
 		err = errors.New("its disk has no room for the data: free some, or choose another place with --to BOARD:FOLDER")
 	}
 	if err == nil {
-		err = flush(dir)
+		err = mirror.Flush(dir)
 	}
 	if err != nil {
 		_ = os.RemoveAll(dir) // else the next try does it
@@ -138,11 +162,12 @@ func (t *task) unpack(ctx context.Context) error {
 // through a link.
 type tree struct {
 	*os.Root
+	ctx  context.Context
 	open []*tar.Header // the folders that lead to the last entry; they get their modes and times when they are left
 }
 
-func unpackInto(dir, name string, bare io.Reader) (m archive.DataManifest, err error) {
-	var t tree
+func unpackInto(ctx context.Context, dir, name string, bare io.Reader) (m archive.DataManifest, err error) {
+	t := tree{ctx: ctx}
 	if t.Root, err = os.OpenRoot(dir); err != nil {
 		return m, err
 	}
@@ -183,6 +208,8 @@ func (t *tree) add(h *tar.Header, content io.Reader) error {
 			return err
 		}
 		return t.Lchown(h.Name, h.Uid, h.Gid)
+	case h.Typeflag == tar.TypeLink:
+		return t.Link(h.Linkname, h.Name)
 	case h.Typeflag != tar.TypeReg:
 		return fmt.Errorf("%w: %.200q is no file, folder or symbolic link", archive.ErrDamaged, h.Name)
 	}
@@ -190,20 +217,25 @@ func (t *tree) add(h *tar.Header, content io.Reader) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, content)
+	err = mirror.WriteSparse(t.ctx, f, content, h.Size)
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
 	return t.finish(h)
 }
 
-// finish sets the owner first, since that takes the bits for setuid and setgid away.
 func (t *tree) finish(h *tar.Header) error {
-	return errors.Join(t.Lchown(h.Name, h.Uid, h.Gid), t.Chmod(h.Name, h.FileInfo().Mode()&^fs.ModeType), t.Chtimes(h.Name, h.ModTime, h.ModTime))
+	attrs := mirror.Attrs{Mode: uint32(h.Mode), UID: uint32(h.Uid), GID: uint32(h.Gid), ModTime: h.ModTime, Xattrs: map[string]string{}}
+	for key, value := range h.PAXRecords {
+		if name, isXattr := strings.CutPrefix(key, xattrPrefix); isXattr {
+			attrs.Xattrs[unescapeXattr.Replace(name)] = value
+		}
+	}
+	return attrs.Apply(t.Root, h.Name)
 }
 
 // putBack leaves the note, by which a repeated step knows that it is done.
-func (t *task) putBack(ctx context.Context) (any, error) {
+func (t *task) putBack(context.Context) (any, error) {
 	var was activation
 	if readJSON(t.restored(restoredFile), &was) != nil || was.Ticket != t.Ticket {
 		return nil, errors.New("the data of the backup is not there any more: type the command again")
@@ -211,7 +243,7 @@ func (t *task) putBack(ctx context.Context) (any, error) {
 	if !exists(t.restored(archive.DataDir)) {
 		return was.Copy, nil
 	}
-	if err := t.retire(ctx); err != nil {
+	if err := t.putAside(); err != nil {
 		return nil, err
 	}
 	return was.Copy, rename(t.restored(archive.DataDir), t.data())

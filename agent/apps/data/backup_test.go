@@ -2,6 +2,7 @@ package data
 
 import (
 	"archive/tar"
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -15,15 +16,18 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"relevo.dev/relevo/agent/backup/archive"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/test/scratch"
 )
 
 // boardWith returns a task on a new board, in whose folder of the application a script has run.
 func boardWith(t *testing.T, script string) *task {
-	b := Board{Root: t.TempDir(), Run: t.TempDir()}
-	on := &task{Board: b, Args: Args{Name: "wiki", Ticket: "t"}, Report: new(step.Report), dir: filepath.Join(b.Root, "wiki")}
+	b := newHost(scratch.OnDisk(t), t.TempDir())
+	on := &task{Host: b, Args: Args{Name: "wiki", Ticket: "t"}, Report: new(step.Report), dir: filepath.Join(b.Root, "wiki")}
 	if err := on.open(); err != nil {
 		t.Fatal(err)
 	}
@@ -63,18 +67,19 @@ func (t *task) unpacks(ctx context.Context, bare []byte) error {
 
 const twoGenerations = `mkdir -p copies/1/data copies/2/data; echo {} | tee copies/1/copy.json >copies/2/copy.json; cd copies/2/data
 mkdir -p a/b empty; head -c 3000000 /dev/urandom >a/b/large; : >a/none; echo x >"$(printf 'caf\351\n: *')"; echo y >"a.$(printf %0200d 1)"
-ln -s /etc/passwd out; ln -s ../nowhere a/up; [ $(id -u) != 0 ] || chown -hR 1883:70000000 .
+ln a/b/large hard; ln -s /etc/passwd out; ln -s ../nowhere a/up; [ $(id -u) != 0 ] || chown -hR 1883:70000000 .
 chmod 4750 a/none; chmod 2770 a; chmod 1777 empty; touch -d '2001-02-03 04:05:06.789' a/b/large a/b`
 
 func TestBackupAndBack(t *testing.T) {
 	from, to := boardWith(t, twoGenerations), boardWith(t, "mkdir data; echo present >data/file")
+	ok(t, unix.Setxattr(from.dir+"/copies/2/data/hard", "user.a=b", []byte{0, 1}, 0))
 	var bare []byte
 	if err := errors.Join(from.asAgent(t.Context(), (*task).pack, func(c net.Conn) { bare, _ = io.ReadAll(c) }), to.unpacks(t.Context(), bare)); err != nil {
 		t.Fatal(err)
 	}
 	other := *to
 	other.Ticket = "other"
-	if _, err := other.putBack(t.Context()); err == nil || len(to.generations()) > 0 || to.script(t, "cat data/file") != "present\n" {
+	if _, err := other.putBack(t.Context()); err == nil || len(to.history().usable) > 0 || to.script(t, "cat data/file") != "present\n" {
 		t.Fatalf("what was only unpacked is in use: %v", err)
 	}
 	for range 2 {
@@ -82,9 +87,12 @@ func TestBackupAndBack(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const list = `; { find . -printf '%p %M %U:%G %l\n'; find . ! -type l -printf '%p %T@\n'; find . -type f -exec cksum {} +; } | sort`
+	const list = `; { find . -printf '%p %M %n %U:%G %l\n'; find . ! -type l -printf '%p %T@\n'; find . -type f -exec cksum {} +; } | sort`
 	if want, got := from.script(t, "cd copies/2/data"+list), to.script(t, "cd data"+list); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+	if n, err := unix.Getxattr(to.data()+"/hard", "user.a=b", nil); n != 2 {
+		t.Errorf("the extended attribute has %d bytes: %v", n, err)
 	}
 	if got := to.script(t, "cat aside-*/file"); got != "present\n" {
 		t.Errorf("aside lies %q", got)
@@ -105,8 +113,10 @@ func TestPackOfAGenerationThatGoes(t *testing.T) {
 		from := boardWith(t, twoGenerations)
 		var read error
 		err := from.asAgent(t.Context(), (*task).pack, func(c net.Conn) {
+			in := bufio.NewReader(c)
+			in.Peek(1)
 			from.script(t, script) // the socket holds less than the large file
-			_, read = archive.ReadData(c, "wiki", nil)
+			_, read = archive.ReadData(in, "wiki", nil)
 		})
 		if err == nil || !strings.Contains(err.Error(), "was replaced") || !errors.Is(read, archive.ErrDamaged) {
 			t.Errorf("after %s the step says %v, and the reader %v", script, err, read)

@@ -1,14 +1,18 @@
-// Package data has the steps of the root unit that touch the data of applications: it makes their folders, copies
-// them to another board, and puts a copy in place.
+// Package data has the steps of the root unit that touch the data of applications: it creates their directories, copies
+// them to another host, and puts a copy in place.
 //
-// On each board an application has one folder, [Root]/NAME, which may be a link to another disk:
+// On each host an application has one directory, [Root]/NAME, which may be a link to another disk:
 //
-//	data/             what its pods mount; only the board that runs it has this
-//	copies/N/data/    a generation; a higher N is newer. Files that did not change are hard links
-//	copies/N/copy.json
-//	copies/new/       one that is not whole yet; the next try goes on with it
-//	restored/data/    that of a backup, until it is put in place
-//	aside-TIME/       data of a board that was lost, for people
+//	data/               what its pods mount; only the host that runs it has this
+//	held/               the same during a restore of the cluster, when no new pod may mount it
+//	data.new/           a copy on its way to become the data
+//	copies/N/copy.json  a generation; a higher N is newer. Without this file its transfer has not ended
+//	copies/N/data/      its files, or else:
+//	copies/N/undo/      the log that turns generation N+1 into N
+//	restored/data/      that of a backup, until it is put in place
+//	aside-TIME/         data that was replaced
+//
+// [Root]/.state/NAME.json has the master's record of the application, which a restore of the cluster cannot turn back.
 //
 // Each step may be repeated, also after a power cut in its middle. Its arguments come from the master.
 package data
@@ -18,7 +22,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
+	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -29,66 +34,117 @@ import (
 
 	"relevo.dev/relevo/agent/apps/folder"
 	"relevo.dev/relevo/agent/jobs/step"
-	"relevo.dev/relevo/agent/util/durable"
 )
 
 // Root lies outside the folders of k3s and relevo, which their uninstallers delete.
 const Root = "/var/lib/relevo-apps"
 
+// Format is the version of the transfer and of the directory. Hosts that report none copy with rsync.
+const Format = 2
+
 // The names of the steps.
 const (
-	Look     = "app-look"     // answers with [Facts]
-	Make     = "app-make"     // makes the folder for the data
-	Give     = "app-give"     // offers the data to one Take, and pauses the application for its last pass; answers with [Copy]
-	Take     = "app-take"     // fetches it into copies/new
-	Keep     = "app-keep"     // makes that a generation
+	Look     = "app-look"     // returns [Facts]
+	Make     = "app-make"     // creates the directory for the data
+	Give     = "app-give"     // offers the data to one Take, and pauses the application for the last pass; returns [Copy]
+	Take     = "app-take"     // fetches it into an unfinished generation
+	Keep     = "app-keep"     // finishes that, and deletes the expired ones
 	Back     = "app-back"     // fetches a generation over the data
-	Activate = "app-activate" // makes the newest generation the data; answers with [Copy]
+	Activate = "app-activate" // makes a copy the data; returns [Copy]
 	Retire   = "app-retire"   // makes the data a generation, or puts it aside
 	Purge    = "app-purge"    // deletes all
 )
 
-// Busy is the failure of a step while one of an earlier master still works on that application.
-const Busy = "an earlier step still works on its data"
+// The codes of failures that the master acts on.
+const (
+	CodeBusy     = "busy"     // another step works on the application
+	CodeOutdated = "outdated" // the host has a newer record than the master
+	CodeEcho     = "echo"     // the other end of the transfer has failed
+	CodeNoRoom   = "no-room"  // a copy can become the data only in place
+)
+
+// busyText is all that a master before [Format] knows of CodeBusy.
+const busyText = "an earlier step still works on its data"
+
+// CodeOf returns the code of a step's failure, also from a host before [Format].
+func CodeOf(err error) string {
+	var coded *step.Error
+	switch {
+	case err == nil:
+		return ""
+	case errors.As(err, &coded) && coded.Code != "":
+		return coded.Code
+	case strings.HasSuffix(err.Error(), busyText):
+		return CodeBusy
+	case strings.Contains(err.Error(), "rsync:"):
+		return CodeEcho
+	}
+	return ""
+}
 
 // Args holds the arguments of all steps.
 type Args struct {
-	Name string `json:"name"`
-	Disk string `json:"disk,omitempty"` // the folder is below this one; "" = below Root
+	Name     string   `json:"name"`
+	Disk     string   `json:"disk,omitempty"`    // the directory is below this one; "" = below Root
+	Revision Revision `json:"revision,omitzero"` // of the master's record
 
-	Deep    bool        `json:"deep,omitempty"`    // Look: read the sum and size of the data
-	Data    folder.Data `json:"data,omitzero"`     // Make
-	Ticket  string      `json:"ticket,omitempty"`  // names one transfer, or one activation
-	Pods    []string    `json:"pods,omitempty"`    // Give: the UIDs of those to pause
-	Copied  bool        `json:"copied,omitempty"`  // Give: the newest generation, in the place of the data
-	From    string      `json:"from,omitempty"`    // Take and Back: the board that gives
-	Source  Facts       `json:"source,omitzero"`   // Take: what that has told
-	Copy    *Copy       `json:"copy,omitempty"`    // Keep; Retire: nil = put it aside
-	Number  int         `json:"number,omitempty"`  // Activate: the generation; 0 = the newest
-	Unused  bool        `json:"unused,omitempty"`  // Purge: only if it has no file
-	Version string      `json:"version,omitempty"` // Pack: of the application
+	Deep       bool          `json:"deep,omitempty"`        // Look: measure the data
+	Verify     bool          `json:"verify,omitempty"`      // Look: measure the newest generation
+	List       bool          `json:"list,omitempty"`        // Look: list what was put aside
+	Data       folder.Data   `json:"data,omitzero"`         // Make
+	Ticket     string        `json:"ticket,omitempty"`      // names one transfer, or one activation
+	Pods       []string      `json:"pods,omitempty"`        // Give: the UIDs of those to pause; Release: of those that may stay
+	PauseLimit time.Duration `json:"pause_limit,omitempty"` // Give
+	Copied     bool          `json:"copied,omitempty"`      // Give: the newest generation, in the place of the data
+	From       string        `json:"from,omitempty"`        // Take and Back: the host that gives
+	Source     Facts         `json:"source,omitzero"`       // Take and Back: what that has reported
+	Copy       *Copy         `json:"copy,omitempty"`        // Keep; Retire: what the data should equal
+	Stage      bool          `json:"stage,omitempty"`       // Keep: Activate will follow, so prepare the data
+	Number     int           `json:"number,omitempty"`      // Activate and Look: the generation; 0 = the newest
+	Aside      string        `json:"aside,omitempty"`       // Activate: a key of [Facts.Asides], in the place of a generation
+	InPlace    bool          `json:"in_place,omitempty"`    // Activate: without room, the other generations may be deleted
+	Unused     bool          `json:"unused,omitempty"`      // Purge: only if it has no file
+	Version    string        `json:"version,omitempty"`     // Pack: of the application
+	State      *State        `json:"state,omitempty"`       // Store
+	Names      []string      `json:"names,omitempty"`       // Hold and Unhold
 }
 
-// Facts tells how a board is for an application.
+// Facts describes a host for an application.
 type Facts struct {
-	NodeName string       `json:"node_name"`       // in Kubernetes
-	Unfit    string       `json:"unfit,omitempty"` // why it cannot keep the data
-	Memory   int64        `json:"memory"`          // available
-	Room     int64        `json:"room"`            // on the disk, without the reserve
-	HasData  bool         `json:"has_data,omitempty"`
-	Sum      string       `json:"sum,omitempty"` // changes with any file of the data
-	Size     int64        `json:"size,omitempty"`
-	Now      time.Time    `json:"now"` // by the clock that dates its files
-	Newest   *Copy        `json:"newest,omitempty"`
-	Copies   map[int]Copy `json:"copies,omitempty"` // all generations, by number
+	Format   int       `json:"format,omitempty"`
+	NodeName string    `json:"node_name"`       // in Kubernetes
+	Unfit    string    `json:"unfit,omitempty"` // why it cannot keep the data
+	Caveat   string    `json:"caveat,omitempty"`
+	Memory   int64     `json:"memory"` // available
+	Room     int64     `json:"room"`   // on the disk, without the reserve
+	HasData  bool      `json:"has_data,omitempty"`
+	Sum      string    `json:"sum,omitempty"` // changes with any file of the data
+	Size     int64     `json:"size,omitempty"`
+	Empty    bool      `json:"empty,omitempty"` // no file of the data has content
+	Now      time.Time `json:"now"`             // by the clock that dates its files
+
+	Newest *Copy           `json:"newest,omitempty"`
+	Copies map[int]Copy    `json:"copies,omitempty"` // generations by number; of many, a selection
+	Asides map[string]Copy `json:"asides,omitempty"` // by directory, with "data" itself
 }
 
 // Copy describes a generation.
 type Copy struct {
-	At    time.Time     `json:"at"`  // by the cluster's clock
-	Sum   string        `json:"sum"` // of the data that it was made from
-	Size  int64         `json:"size"`
-	Pause time.Duration `json:"pause,omitempty"`
+	At      time.Time     `json:"at"`  // by the cluster's clock
+	Sum     string        `json:"sum"` // of the data that it was made from
+	Size    int64         `json:"size"`
+	Pause   time.Duration `json:"pause,omitempty"`
+	Epoch   int64         `json:"epoch,omitempty"` // see [Revision]
+	Serial  int64         `json:"serial,omitempty"`
+	Version string        `json:"version,omitempty"` // of the application
+	Empty   bool          `json:"empty,omitempty"`   // no file has content
+	Settled bool          `json:"settled,omitempty"` // it equals the data for as long as Sum does
+	Altered bool          `json:"altered,omitempty"` // somebody has changed its files
+}
+
+// Shrunk reports whether a later copy has lost so much that the directory may have been emptied between the two.
+func (c Copy) Shrunk(later Copy) bool {
+	return !c.Empty && later.Empty || c.Size > 1<<20 && later.Size < c.Size/10
 }
 
 // Dir returns the folder of an application as people find it.
@@ -106,77 +162,152 @@ func Path(name string) string { return filepath.Join(Root, name, "data") }
 func Kept(root string) (names []string) {
 	entries, _ := os.ReadDir(root) // most boards have none
 	for _, e := range entries {
-		if exists(filepath.Join(root, e.Name(), "data")) {
+		if exists(filepath.Join(root, e.Name(), "data")) || exists(filepath.Join(root, e.Name(), heldDir)) {
 			names = append(names, e.Name())
 		}
 	}
 	return names
 }
 
-// Board is this host.
-type Board struct {
+// Host is what the steps need of this host.
+type Host struct {
 	Root, Run string                 // [Root] and [step.Dir]
 	Node      func() (string, error) // its name in Kubernetes
-	// Pipe is the command that connects its input and output to the ticket on a board. It gets both, and the pass.
-	Pipe []string
+	Listen    func(ticket string) (net.Listener, error)
+	// Dial sends the request to the ticket on a host, and returns the response, while both continue.
+	Dial func(ctx context.Context, host, ticket string, request io.Reader) (io.ReadCloser, error)
+	// Pipe is the command that does the same for rsync. It gets the host, the ticket and the pass.
+	Pipe  []string
+	Space func(dir string) (Space, error)
+	Users func(name string) (pods []string) // that may write to the data of an application
+}
+
+// Socket returns where a host offers data under a ticket.
+func Socket(run, ticket string) string { return filepath.Join(run, ticket+".sock") }
+
+// newHost returns a real host with these directories. The caller adds the ways to the agent.
+func newHost(root, run string) Host {
+	return Host{Root: root, Run: run, Space: diskSpace, Users: podsUsing,
+		Listen: func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) }}
+}
+
+// traits tells how a step is run.
+type traits int
+
+const (
+	routine   traits = 1 << iota // it waits for no step of another feature, and would flood the audit
+	exclusive                    // it runs alone on its application
+	slow                         // it may take hours
+	anytime                      // it runs with an outdated record, and while the data is held
+	hostWide                     // it is not about one application
+)
+
+var steps = map[string]struct {
+	traits
+	do func(*task, context.Context) (any, error)
+}{
+	Look:     {routine, (*task).look},
+	Give:     {routine | slow, (*task).give},
+	Take:     {routine | slow | exclusive, plain((*task).take)},
+	Keep:     {routine | slow | exclusive, plain((*task).keep)},
+	Make:     {exclusive, plain((*task).make)},
+	Back:     {slow | exclusive, plain((*task).back)},
+	Activate: {slow | exclusive, (*task).activate},
+	Retire:   {exclusive, plain((*task).retire)},
+	Purge:    {slow | exclusive, plain((*task).purge)},
+	Pack:     {routine | slow, plain((*task).pack)},
+	Unpack:   {routine | slow | exclusive, plain((*task).unpack)},
+	PutBack:  {exclusive, (*task).putBack},
+	Load:     {routine | anytime, (*task).load},
+	Store:    {routine | anytime, plain((*task).store)},
+	Hold:     {routine | anytime | hostWide, (*task).hold},
+	Unhold:   {routine | anytime | hostWide, plain((*task).unholdAll)},
+	Release:  {routine | anytime, plain((*task).release)},
 }
 
 // Steps returns the list.
-func (b Board) Steps() map[string]step.Step {
-	const quick, long = 30 * time.Minute, 6 * time.Hour
-	// Copies are made each hour. They wait for no other step, and would flood the audit.
-	routine := func(s step.Step) step.Step { s.Question = true; return s }
-	return map[string]step.Step{
-		Look:     routine(b.step(quick, false, (*task).look)),
-		Give:     routine(b.step(long, false, (*task).give)),
-		Take:     routine(b.step(long, true, plain((*task).take))),
-		Keep:     routine(b.step(quick, true, plain((*task).keep))),
-		Make:     b.step(quick, true, plain((*task).make)),
-		Back:     b.step(long, true, plain((*task).back)),
-		Activate: b.step(long, true, (*task).activate),
-		Retire:   b.step(quick, true, plain((*task).retire)),
-		Purge:    b.step(long, true, plain((*task).purge)),
-		Pack:     routine(b.step(long, false, plain((*task).pack))),
-		Unpack:   routine(b.step(long, true, plain((*task).unpack))),
-		PutBack:  b.step(quick, true, (*task).putBack),
+func (h Host) Steps() map[string]step.Step {
+	list := map[string]step.Step{}
+	for name, s := range steps {
+		limit := 30 * time.Minute
+		if s.traits&slow != 0 {
+			limit = 6 * time.Hour
+		}
+		list[name] = step.Step{Question: s.traits&routine != 0, Limit: limit, Do: func(ctx context.Context, args json.RawMessage, r *step.Report) (any, error) {
+			t := &task{Host: h, Report: r}
+			defer t.unlock()
+			if err := t.prepare(args, s.traits); err != nil {
+				return nil, err
+			}
+			return s.do(t, ctx)
+		}}
 	}
+	return list
 }
 
 // task is one step for one application.
 type task struct {
-	Board
+	Host
 	Args
 	*step.Report
-	dir string
+	dir   string
+	locks []*os.File
 }
 
 func plain(do func(*task, context.Context) error) func(*task, context.Context) (any, error) {
 	return func(t *task, ctx context.Context) (any, error) { return nil, do(t, ctx) }
 }
 
-func (b Board) step(limit time.Duration, alone bool, do func(*task, context.Context) (any, error)) step.Step {
-	return step.Step{Limit: limit, Do: func(ctx context.Context, args json.RawMessage, r *step.Report) (any, error) {
-		t := &task{Board: b, Report: r}
-		err := json.Unmarshal(args, &t.Args)
-		if err == nil {
-			err = t.Args.check()
+func (t *task) prepare(args json.RawMessage, is traits) error {
+	if err := json.Unmarshal(args, &t.Args); err != nil {
+		return fmt.Errorf("decode the step's arguments: %w", err)
+	}
+	if is&hostWide == 0 {
+		t.Names = []string{t.Name}
+	}
+	if err := t.Args.check(); err != nil {
+		return err
+	}
+	t.dir = filepath.Join(t.Root, t.Name)
+	if is&exclusive != 0 {
+		if _, err := t.lock(dataLock); err != nil {
+			return err
 		}
-		if err != nil {
-			return nil, fmt.Errorf("the step is not understood: %w", err)
-		}
-		if t.dir = filepath.Join(b.Root, t.Name); alone {
-			lock, err := os.OpenFile(filepath.Join(b.Run, "app-"+t.Name+".lock"), os.O_CREATE|os.O_RDWR, 0o600)
-			if err != nil {
-				return nil, err
-			}
-			defer lock.Close()
-			// It does not wait: its turn could come after the step that has replaced it.
-			if unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
-				return nil, errors.New(Busy)
-			}
-		}
-		return do(t, ctx)
-	}}
+	}
+	if is&anytime != 0 {
+		return nil
+	}
+	if err := t.checkRevision(); err != nil {
+		return err
+	}
+	return t.checkHold()
+}
+
+// The locks of an application.
+const (
+	dataLock = ".lock"
+	// copiesLock keeps the newest generation as it is while it is read. The application can start from it meanwhile.
+	copiesLock = ".copies"
+)
+
+// lock takes a lock until the step ends. It does not wait: its turn could come after the step that has replaced it.
+func (t *task) lock(which string) (*os.File, error) {
+	f, err := os.OpenFile(filepath.Join(t.Run, "app-"+t.Name+which), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
+		f.Close()
+		return nil, &step.Error{Code: CodeBusy, Text: busyText}
+	}
+	t.locks = append(t.locks, f)
+	return f, nil
+}
+
+func (t *task) unlock() {
+	for _, f := range t.locks {
+		f.Close()
+	}
 }
 
 // check refuses arguments that would mean something else in a path or a command.
@@ -185,12 +316,14 @@ func (a Args) check() error {
 		return !strings.HasPrefix(s, "-") && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789.-") == ""
 	}
 	switch {
-	case !folder.ValidName(a.Name):
-		return fmt.Errorf("%.50q is no name of an application", a.Name)
+	case slices.ContainsFunc(a.Names, func(name string) bool { return !folder.ValidName(name) }):
+		return fmt.Errorf("invalid name of an application in %.50q", a.Names)
+	case a.Aside != "" && !isAside(a.Aside):
+		return fmt.Errorf("invalid name of a copy: %.50q", a.Aside)
 	case a.Ticket != "" && !step.ValidID(a.Ticket) || !word(a.From) || slices.ContainsFunc(a.Pods, func(uid string) bool { return len(uid) < 32 || !word(uid) }):
-		return errors.New("its ticket, board or pod is none")
+		return errors.New("invalid ticket, host or pod in the step")
 	case a.Disk != "" && !ValidDisk(a.Disk):
-		return fmt.Errorf("%.70q is no plain path of a folder", a.Disk)
+		return fmt.Errorf("invalid directory %.70q", a.Disk)
 	}
 	return a.Data.Check()
 }
@@ -198,121 +331,4 @@ func (a Args) check() error {
 // ValidDisk reports whether a path is whole, and means the same in rsync's configuration.
 func ValidDisk(path string) bool {
 	return filepath.IsAbs(path) && filepath.Clean(path) == path && len(path) < 200 && !strings.ContainsFunc(path, func(r rune) bool { return r < ' ' || r == '%' || r == '\\' })
-}
-
-func (t *task) data() string { return filepath.Join(t.dir, "data") }
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
-
-// disk returns an existing folder on the disk that has, or will have, the data.
-func (t *task) disk() (string, error) {
-	want := ""
-	if t.Disk != "" {
-		want = Dir(t.Name, t.Disk)
-	}
-	link, _ := os.Readlink(t.dir)
-	switch {
-	case link != "" && !exists(t.dir):
-		return "", fmt.Errorf("its folder %s is not there: is the disk mounted?", link)
-	case exists(t.dir) && want != "" && link != want:
-		return "", fmt.Errorf("it has a folder of %s already, at %s and not on %s: if that has only copies, delete it, and the next copy is a whole one", t.Name, t.dir, t.Disk)
-	case exists(t.dir):
-		return t.dir, nil
-	case t.Disk == "" && exists(t.Root):
-		return t.Root, nil
-	case t.Disk == "":
-		return filepath.Dir(t.Root), nil
-	}
-	if info, err := os.Stat(t.Disk); err != nil || !info.IsDir() {
-		return "", fmt.Errorf("it has no folder %s: is the disk mounted?", t.Disk)
-	}
-	return t.Disk, nil
-}
-
-// open makes the folder of the application. A link whose disk is away is never replaced, or the data would go to the card.
-func (t *task) open() error {
-	if _, err := t.disk(); err != nil || exists(t.dir) {
-		return err
-	}
-	if err := os.MkdirAll(t.Root, 0o700); err != nil {
-		return err
-	}
-	if t.Disk == "" {
-		return os.Mkdir(t.dir, 0o700)
-	}
-	if err := os.MkdirAll(Dir(t.Name, t.Disk), 0o700); err != nil {
-		return err
-	}
-	if err := os.Symlink(Dir(t.Name, t.Disk), t.dir); err != nil {
-		return err
-	}
-	return durable.Sync(t.Root)
-}
-
-// make makes what is missing of the folders that the pods mount.
-func (t *task) make(context.Context) error {
-	if err := t.open(); err != nil {
-		return err
-	}
-	if err := os.Mkdir(t.data(), 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	root, err := os.OpenRoot(t.data()) // the application may have put links there
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	for _, name := range append([]string{"."}, t.Data.Folders...) {
-		if err := root.MkdirAll(name, 0o750); err != nil {
-			return err
-		}
-		for ; ; name = filepath.Dir(name) {
-			if err := root.Lchown(name, t.Data.UID, t.Data.GID); err != nil {
-				return err
-			}
-			if name == "." {
-				break
-			}
-		}
-	}
-	return flush(t.dir)
-}
-
-// flush waits until all that was written to the disk of a folder is on it.
-func flush(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return os.NewSyscallError("flush "+dir, unix.Syncfs(int(f.Fd())))
-}
-
-// purge deletes the folder, and the link to it.
-func (t *task) purge(ctx context.Context) error {
-	if _, err := os.Lstat(t.dir); err != nil {
-		return nil
-	}
-	dir, err := filepath.EvalSymlinks(t.dir)
-	if err != nil {
-		_, err = t.disk()
-		return err
-	}
-	if t.Unused {
-		if s, err := measure(ctx, dir); err != nil || s.files > 0 {
-			return err
-		}
-	}
-	entries, err := os.ReadDir(dir)
-	for _, e := range entries {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
-	}
-	if err == nil {
-		err = os.Remove(t.dir)
-		_ = os.Remove(dir) // the empty folder on another disk, which may be a mount point
-	}
-	return err
 }

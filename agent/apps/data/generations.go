@@ -1,187 +1,230 @@
 package data
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"time"
 
-	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/apps/mirror"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
+// The entries of a generation's directory.
 const (
-	// Generations is how many copies a board keeps.
-	Generations = 5
-	// copyLimit is the size up to which an application starts on a copy of a generation. A Pi writes that in half a minute.
-	copyLimit = 256 << 20
-	copyFile  = "copy.json"
+	copyFile    = "copy.json"
+	undoDir     = "undo"
+	stampsFile  = "stamps"       // lets the next transfer pass over unchanged files
+	fetchedFile = "fetched.json" // the transfer has ended with a consistent result
 )
+
+// stored is the content of copyFile.
+type stored struct {
+	Copy
+	Shape    uint64 `json:"shape,omitempty"`     // of its files when it was made; 0 = unknown
+	UndoSize int64  `json:"undo_size,omitempty"` // once a later generation has its files
+}
 
 type generation struct {
-	Copy
+	stored
 	number int
 	dir    string
+	full   bool // it has its files, and not an undo log
 }
 
-func (g generation) data() string { return filepath.Join(g.dir, "data") }
+func (g generation) path(name string) string { return filepath.Join(g.dir, name) }
+func (g generation) data() string            { return g.path("data") }
+func (g generation) save() error             { return writeJSON(g.path(copyFile), g.stored) }
 
-func (t *task) copies() string   { return filepath.Join(t.dir, "copies") }
-func (t *task) incoming() string { return filepath.Join(t.copies(), "new") }
-
-func readJSON(path string, into any) error {
-	text, err := durable.ReadBounded(path, 4<<10)
-	if err != nil {
+// remove deletes a generation. After a power cut, what is left has no number, and goes with the next one.
+func (g generation) remove() error {
+	trash := filepath.Join(filepath.Dir(g.dir), "deleted")
+	if err := os.RemoveAll(trash); err != nil {
 		return err
 	}
-	return json.Unmarshal(text, into)
-}
-
-func writeJSON(path string, v any) error {
-	text, err := json.Marshal(v)
-	if err != nil {
+	if err := rename(g.dir, trash); err != nil {
 		return err
 	}
-	return durable.Replace(path, text, 0o600)
+	return os.RemoveAll(trash)
 }
 
-// generations returns those that are whole, the oldest first.
-func (t *task) generations() (all []generation) {
-	entries, _ := os.ReadDir(t.copies()) // there may be none
+// measure summarises the files of a full generation, and notes whether somebody has changed them.
+func (g *generation) measure(ctx context.Context) (mirror.Summary, error) {
+	s, err := mirror.Measure(ctx, g.data())
+	if err == nil {
+		g.Altered = g.Altered || g.Shape != 0 && g.Shape != s.Shape
+		g.Empty = s.Bytes == 0
+	}
+	return s, err
+}
+
+// history is the content of copies/. What is neither in usable nor unfinished is left alone.
+type history struct {
+	dir        string
+	usable     []generation // the oldest first
+	unfinished *generation  // the last one, if its transfer has not ended
+	free       int          // the number for a generation that continues no other
+}
+
+func (t *task) history() history {
+	h := history{dir: filepath.Join(t.dir, "copies"), free: 1}
+	entries, _ := os.ReadDir(h.dir) // There may be none.
+	var numbers []int
 	for _, e := range entries {
-		g := generation{dir: filepath.Join(t.copies(), e.Name())}
-		var err error
-		if g.number, err = strconv.Atoi(e.Name()); err == nil && readJSON(filepath.Join(g.dir, copyFile), &g.Copy) == nil && exists(g.data()) {
-			all = append(all, g)
+		if n, err := strconv.Atoi(e.Name()); err == nil && n > 0 {
+			numbers = append(numbers, n)
 		}
 	}
-	slices.SortFunc(all, func(a, b generation) int { return cmp.Compare(a.number, b.number) })
-	return all
-}
-
-// thin deletes all but the newest generations, and what a power cut has left of others.
-func (t *task) thin(keep int) error {
-	all := t.generations()
-	all = all[max(0, len(all)-keep):]
-	entries, _ := os.ReadDir(t.copies())
-	for _, e := range entries {
-		dir := filepath.Join(t.copies(), e.Name())
-		if _, err := strconv.Atoi(e.Name()); err != nil || slices.ContainsFunc(all, func(g generation) bool { return g.dir == dir }) {
+	slices.Sort(numbers)
+	base := 0 // the last number whose files can be had
+	for _, n := range slices.Backward(numbers) {
+		g := h.at(n)
+		g.full = exists(g.data())
+		if !g.full && !exists(g.path(undoDir)) {
 			continue
 		}
-		_ = os.Remove(filepath.Join(dir, copyFile)) // first, so that half a generation is none
-		if err := os.RemoveAll(dir); err != nil {
-			return err
+		last := h.free == 1
+		h.free = max(h.free, n+1)
+		if !g.full && base != n+1 {
+			h.free = max(h.free, n+2) // Its log must never be applied to other files.
+			continue
 		}
+		base = n
+		err := readJSON(g.path(copyFile), &g.stored)
+		if last && errors.Is(err, fs.ErrNotExist) {
+			h.unfinished = &g
+		} else if err == nil {
+			h.usable = append(h.usable, g)
+		}
+	}
+	slices.Reverse(h.usable)
+	return h
+}
+
+func (h *history) at(number int) generation {
+	return generation{number: number, dir: filepath.Join(h.dir, strconv.Itoa(number))}
+}
+
+func (h *history) next() generation { return h.at(h.free) }
+
+func (h *history) newest() *generation {
+	if len(h.usable) == 0 {
+		return nil
+	}
+	return &h.usable[len(h.usable)-1]
+}
+
+// find returns a generation by its number, or with 0 the newest.
+func (h *history) find(number int) (*generation, error) {
+	for i, g := range slices.Backward(h.usable) {
+		if number == 0 || g.number == number {
+			return &h.usable[i], nil
+		}
+	}
+	return nil, fmt.Errorf("the copy is not in %s: `sudo relevo app restore %s --dry-run` lists those that exist", h.dir, filepath.Base(filepath.Dir(h.dir)))
+}
+
+// parent returns the generation whose files the unfinished one has taken over; nil = it began empty.
+func (h *history) parent() *generation {
+	if g := h.newest(); g != nil && !g.full && g.number == h.unfinished.number-1 {
+		return g
 	}
 	return nil
 }
 
-// nextDir returns the folder for a new generation.
-func (t *task) nextDir() (string, error) {
-	number := 1
-	if all := t.generations(); len(all) > 0 {
-		number += all[len(all)-1].number
-	}
-	return filepath.Join(t.copies(), strconv.Itoa(number)), t.thin(Generations)
-}
-
-// rename renames, and waits until that is on the disk.
-func rename(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
+// begin makes an unfinished generation, if possible of the newest one's files.
+func (h *history) begin() error {
+	g, newest := h.next(), h.newest()
+	if err := os.RemoveAll(g.dir); err != nil { // It has no files, but may have the notes of an earlier attempt.
 		return err
 	}
-	return errors.Join(durable.Sync(filepath.Dir(to)), durable.Sync(filepath.Dir(from)))
-}
-
-// keep makes a generation of what the Take with this ticket has fetched.
-func (t *task) keep(context.Context) error {
-	var in fetched
-	if err := readJSON(filepath.Join(t.incoming(), fetchedFile), &in); err != nil || in.Whole != t.Ticket || t.Ticket == "" || t.Copy == nil {
-		return errors.New("the copy that was fetched is not there any more")
-	}
-	dir, err := t.nextDir()
-	if err == nil {
-		err = writeJSON(filepath.Join(t.incoming(), copyFile), t.Copy)
-	}
-	if err == nil {
-		err = rename(t.incoming(), dir)
-	}
-	if err != nil {
+	if err := os.MkdirAll(g.dir, 0o700); err != nil {
 		return err
 	}
-	return t.thin(Generations)
-}
-
-// retire takes the data out of use. With Copy it is known to equal that, and becomes a generation.
-func (t *task) retire(context.Context) error {
-	if _, err := t.disk(); err != nil || !exists(t.data()) {
+	h.unfinished = &g
+	h.free++
+	if newest == nil || newest.number != g.number-1 {
+		return os.Mkdir(g.data(), 0o700)
+	}
+	if err := os.MkdirAll(newest.path(undoDir), 0o700); err != nil {
 		return err
 	}
-	if t.Copy == nil {
-		aside := filepath.Join(t.dir, "aside-"+time.Now().Format("2006-01-02-150405"))
-		for exists(aside) { // a clock that was set back
-			aside += "+"
+	_ = os.Rename(newest.path(stampsFile), g.path(stampsFile)) // Without them all content is compared.
+	if err := mirror.Flush(h.dir); err != nil {
+		return err
+	}
+	newest.full = false
+	return rename(newest.data(), g.data())
+}
+
+// rollBack gives up an unfinished generation, so that the newest one has its files again.
+func (h *history) rollBack(ctx context.Context) error {
+	g := h.unfinished
+	if g == nil {
+		return nil
+	}
+	if err := errors.Join(os.RemoveAll(g.path(fetchedFile)), os.RemoveAll(g.path(stampsFile))); err != nil {
+		return err
+	}
+	if parent := h.parent(); parent != nil {
+		if err := mirror.RollBack(ctx, g.data(), parent.path(undoDir)); err != nil {
+			return err
 		}
-		t.Warn("has put its data of before aside, in " + filepath.Join(Dir(t.Name, t.Disk), filepath.Base(aside)))
-		return rename(t.data(), aside)
+		if err := rename(g.data(), parent.data()); err != nil {
+			return err
+		}
+		parent.full = true
+		if err := os.RemoveAll(parent.path(undoDir)); err != nil {
+			return err
+		}
+	} else if before := h.at(g.number - 1); exists(before.path(undoDir)) && !exists(before.data()) {
+		return fmt.Errorf("%s cannot be read, and older copies depend on it: check the disk, and write {} into that file", before.path(copyFile))
 	}
-	dir, err := t.nextDir()
-	if err == nil {
-		err = os.MkdirAll(dir, 0o700)
-	}
-	if err == nil {
-		err = writeJSON(filepath.Join(dir, copyFile), t.Copy)
-	}
-	if err != nil {
-		return err
-	}
-	return rename(t.data(), filepath.Join(dir, "data"))
+	h.unfinished, h.free = nil, g.number
+	return g.remove()
 }
 
-// activation is noted before the data is made, so that a repeated step knows its own work from older data.
-type activation struct {
-	Ticket string `json:"ticket"`
-	Copy   Copy   `json:"copy"`
+// restore writes the files of a generation into a new directory.
+func (h *history) restore(ctx context.Context, g generation, to string) error {
+	var undos []string
+	for ; !exists(g.data()) && g.number < h.free; g = h.at(g.number + 1) {
+		undos = append(undos, g.path(undoDir))
+	}
+	slices.Reverse(undos)
+	return mirror.Restore(ctx, to, g.data(), undos...)
 }
 
-// activate makes the newest generation, or a chosen one, the data. That must share no file with a generation, since the application
-// writes into its files. So a small one is copied, and a large one is renamed after the others are deleted.
-func (t *task) activate(ctx context.Context) (any, error) {
-	var was activation
-	note := filepath.Join(t.dir, "activated.json")
-	if readJSON(note, &was) == nil && was.Ticket == t.Ticket && exists(t.data()) {
-		return was.Copy, nil
-	}
-	all := slices.DeleteFunc(t.generations(), func(g generation) bool { return t.Number != 0 && g.number != t.Number })
-	if _, err := t.disk(); err != nil || len(all) == 0 {
-		return nil, cmp.Or(err, fmt.Errorf("it has no copy in %s", t.copies()))
-	}
-	newest, half := all[len(all)-1], filepath.Join(t.dir, "data.new")
-	if free, err := room(t.dir); err == nil && t.Number != 0 && newest.Size > free { // one that a person has chosen costs no other
-		return nil, fmt.Errorf("its disk has no room for the %d MB of that copy: free some", newest.Size>>20+1)
-	}
-	t.Copy = nil
-	if err := errors.Join(os.RemoveAll(t.incoming()), os.RemoveAll(half), t.retire(ctx)); err != nil { // what is not whole may share files, too
+// pinNewest returns the newest generation with its files, which no transfer changes until the step ends.
+func (t *task) pinNewest(ctx context.Context) (*generation, error) {
+	if _, err := t.awaitLock(ctx, copiesLock); err != nil {
 		return nil, err
 	}
-	free, err := room(t.dir)
-	inPlace := t.Number == 0 && (err != nil || newest.Size > min(copyLimit, free))
-	if inPlace {
-		half, err = newest.data(), t.thin(1)
-	} else if err = rsync(ctx, newest.data()+"/", half); err == nil {
-		err = flush(half)
+	h := t.history()
+	if h.unfinished == nil {
+		return h.find(0)
 	}
-	if err == nil {
-		err = writeJSON(note, activation{t.Ticket, newest.Copy})
+	lock, err := t.awaitLock(ctx, dataLock)
+	if err != nil {
+		return nil, err
 	}
-	if err == nil {
-		err = rename(half, t.data())
+	defer lock.Close()
+	h = t.history()
+	if err := h.rollBack(ctx); err != nil {
+		return nil, err
 	}
-	return newest.Copy, err
+	return h.find(0)
+}
+
+func (t *task) awaitLock(ctx context.Context, which string) (*os.File, error) {
+	for {
+		lock, err := t.lock(which)
+		if CodeOf(err) != CodeBusy || !wait.For(ctx, time.Second) {
+			return lock, err
+		}
+	}
 }

@@ -2,176 +2,220 @@ package data
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
-	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
-	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/agent/apps/mirror"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
-// The passes of a transfer. The pipe sends one of them as its first byte.
-const (
-	livePass  = "l"
-	exactPass = "x"
-)
-
-const (
-	// After a live pass that took longer than quickPass, so much has changed that another one shortens the pause.
-	quickPass  = 2 * time.Second
-	livePasses = 3
-	// clockGrain is more than the step in which any file system keeps times.
-	clockGrain  = 2 * time.Second
-	fetchedFile = "fetched.json"
-)
-
-// fetched tells how far copies/new is.
+// fetched is the content of fetchedFile.
 type fetched struct {
-	Since time.Time `json:"since"`           // when the last pass began, by the clock of the board that gives
-	Whole string    `json:"whole,omitempty"` // the ticket of an exact pass that has ended
+	Ticket string `json:"whole"`
+	Shape  uint64 `json:"shape"`
 }
 
-// vanished is rsync's exit code if files were deleted while it ran.
-const vanished = 24
-
-// rsync copies with owners and modes, and compares times to the nanosecond: by seconds it misses the last writes.
-func rsync(ctx context.Context, args ...string) error {
-	cmd := exec.CommandContext(ctx, "rsync", append([]string{"--archive", "--no-D", "--numeric-ids", "--sparse", "--delete", "--modify-window=-1"}, args...)...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
-	cmd.WaitDelay = 5 * time.Second
-	said := &head{}
-	cmd.Stderr = said
-	if err := cmd.Run(); err != nil {
-		first, _, _ := strings.Cut(strings.TrimSpace(said.String()), "\n")
-		return fmt.Errorf("%s (rsync: %w)", strings.TrimPrefix(first, "relevo: "), err)
+// take fetches the data into an unfinished generation. One that an earlier attempt has left is continued.
+func (t *task) take(ctx context.Context) error {
+	if _, err := t.lock(copiesLock); err != nil {
+		return err
 	}
-	return nil
-}
-
-// head keeps the beginning of what is written to it.
-type head struct{ text []byte }
-
-func (h *head) String() string { return string(h.text) }
-
-func (h *head) Write(p []byte) (int, error) {
-	h.text = append(h.text, p[:min(len(p), 600-len(h.text))]...)
-	return len(p), nil
-}
-
-// pull makes one pass. No command line travels: the other board runs rsync as a daemon that offers one folder to read.
-func (t *task) pull(ctx context.Context, pass, to string, options ...string) error {
-	pipe := strings.Join(t.Pipe, " ") + " " + t.From + " " + t.Ticket + " " + pass
-	err := rsync(ctx, append(options, "--timeout=600", "--rsh="+pipe, "board::data/", to)...)
-	var exit *exec.ExitError
-	if pass == livePass && errors.As(err, &exit) && exit.ExitCode() == vanished {
-		return nil
+	if err := t.open(); err != nil {
+		return err
+	}
+	h := t.history()
+	if err := os.RemoveAll(filepath.Join(h.dir, "new")); err != nil { // the unfinished generation of an earlier release
+		return err
+	}
+	present, err := h.measureLast(ctx)
+	if err != nil {
+		return err
+	}
+	need := max(0, t.Source.Size-present.Size)
+	if len(h.usable) > 1 { // This copy will probably replace as much as the last one did.
+		if _, err := t.makeRoom(ctx, &h, need+h.usable[len(h.usable)-2].UndoSize); err != nil {
+			return err
+		}
+	}
+	if enough, err := t.makeRoom(ctx, &h, need); err != nil || !enough {
+		return errors.Join(t.noRoom(), err)
+	}
+	err = t.withinRoom(ctx, func(ctx context.Context) error { return t.fetch(ctx, h, present.Shape) })
+	if errors.Is(err, unix.ENOSPC) {
+		h = t.history()
+		return errors.Join(t.noRoom(), h.rollBack(ctx))
 	}
 	return err
 }
 
-// take fetches the data while the application runs, and then what has changed while it is paused.
-func (t *task) take(ctx context.Context) error {
-	begin := time.Now()
-	if err := t.open(); err != nil {
-		return err
+// measureLast summarises the files that the next transfer starts from.
+func (h *history) measureLast(ctx context.Context) (mirror.Summary, error) {
+	if h.unfinished != nil {
+		return mirror.Measure(ctx, h.unfinished.data())
 	}
-	to, note, need := filepath.Join(t.incoming(), "data"), filepath.Join(t.incoming(), fetchedFile), t.Source.Size
-	options := []string{"--partial"}
-	if all := t.generations(); len(all) > 0 {
-		options = append(options, "--link-dest="+all[len(all)-1].data())
-		need -= all[len(all)-1].Size
+	g := h.newest()
+	if g == nil || g.number != h.free-1 {
+		return mirror.Summary{}, nil
 	}
-	if s, err := measure(ctx, t.incoming()); err == nil {
-		need -= s.size
+	s, err := g.measure(ctx)
+	if err == nil && g.Altered {
+		err = g.save()
 	}
-	for keep := Generations - 1; ; keep-- {
-		free, err := room(t.dir)
-		if err != nil || free > max(0, need) {
-			break
-		}
-		if err := t.thin(max(1, keep)); err != nil || keep == 0 {
-			return errors.Join(err, t.noRoom())
-		}
-	}
-	if err := os.MkdirAll(to, 0o700); err != nil {
-		return err
-	}
-	ctx, full := t.watchRoom(ctx)
-	var in fetched
-	_ = readJSON(note, &in) // of a try that broke off; without it all files are doubted
-	err := error(nil)
-	for n, pass := 1, livePass; err == nil && in.Whole != t.Ticket; n++ {
-		if err = doubt(ctx, to, in.Since); err != nil {
-			break
-		}
-		began := time.Now()
-		in = fetched{Since: t.Source.Now.Add(began.Sub(begin))}
-		if err = writeJSON(note, in); err == nil {
-			err = t.pull(ctx, pass, to, options...)
-		}
-		if pass == exactPass {
-			in.Whole = t.Ticket
-		} else if n == livePasses || time.Since(began) < quickPass {
-			pass = exactPass
-		}
-	}
-	if err == nil {
-		err = flush(to)
-	}
-	if full() || err != nil && strings.Contains(err.Error(), "No space left") {
-		return errors.Join(t.noRoom(), os.RemoveAll(t.incoming()), t.thin(1))
-	}
-	if err != nil {
-		return err
-	}
-	return writeJSON(note, in)
+	return s, err
 }
 
 func (t *task) noRoom() error {
-	return fmt.Errorf("its disk has no room for the %d MB of %s: free some, or choose another place with `sudo relevo app copy %s --copy-on BOARD:FOLDER`", t.Source.Size>>20+1, t.Name, t.Name)
+	return fmt.Errorf("its disk has no room for the %d MB of %s: free some, or choose another place with `sudo relevo app copy %[2]s --copy-on HOST:DIRECTORY`", t.Source.Size>>20+1, t.Name)
 }
 
-// watchRoom ends a context when the disk is down to its reserve. full ends the watch, and reports whether it is.
-func (t *task) watchRoom(ctx context.Context) (_ context.Context, full func() bool) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	low := func() bool { free, err := room(t.dir); return err == nil && free < 0 }
-	was := false
-	wg.Go(func() {
-		for !was && wait.For(ctx, time.Second/4) {
-			was = low()
+func (t *task) fetch(ctx context.Context, h history, shape uint64) error {
+	if t.Source.Format < Format {
+		g, err := t.takeRsync(ctx, h)
+		if err != nil {
+			return err
 		}
-		cancel()
-	})
-	return ctx, func() bool { cancel(); wg.Wait(); return was || low() }
-}
-
-// doubt has rsync compare those files again that were written while a pass read them. A write sets the time of a file
-// before its content, so a torn copy can have the same size and time as the file.
-func doubt(ctx context.Context, dir string, since time.Time) error {
-	return walk(ctx, dir, func(path string, st *unix.Stat_t) error {
-		if st.Mode&unix.S_IFMT != unix.S_IFREG || st.Nlink > 1 || time.Unix(st.Mtim.Unix()).Before(since.Add(-clockGrain)) { // a link is part of a generation
-			return nil
+		return writeJSON(g.path(fetchedFile), fetched{Ticket: t.Ticket})
+	}
+	if h.unfinished == nil {
+		if err := h.begin(); err != nil {
+			return err
 		}
-		return unix.UtimesNanoAt(unix.AT_FDCWD, path, make([]unix.Timespec, 2), unix.AT_SYMLINK_NOFOLLOW)
-	})
+	}
+	g := h.unfinished
+	if err := os.RemoveAll(g.path(fetchedFile)); err != nil {
+		return err
+	}
+	target := mirror.Target{Dir: g.data(), Stamps: readStamps(g.path(stampsFile), shape)}
+	if before := h.at(g.number - 1); exists(before.path(undoDir)) && !exists(before.data()) {
+		target.Undo = before.path(undoDir)
+	}
+	got, err := t.receive(ctx, target)
+	if err != nil {
+		return err
+	}
+	if shape, err = writeStamps(ctx, g.path(stampsFile), g.data(), got.Stamps); err != nil {
+		return err
+	}
+	if !got.Consistent {
+		return errInconsistent
+	}
+	return writeJSON(g.path(fetchedFile), fetched{t.Ticket, shape})
 }
 
-// back makes the data equal to a generation again. Only what has changed travels.
+var errInconsistent = errors.New("the source changed during the last pass")
+
+// readStamps returns the stamps of the last transfer, if the files still have the shape that it left.
+func readStamps(path string, shape uint64) []byte {
+	content, err := os.ReadFile(path)
+	if err != nil || len(content) < 8 || binary.BigEndian.Uint64(content) != shape {
+		return nil
+	}
+	return content[8:]
+}
+
+func writeStamps(ctx context.Context, path, dir string, stamps []byte) (shape uint64, err error) {
+	s, err := mirror.Measure(ctx, dir)
+	if err != nil {
+		return 0, err
+	}
+	return s.Shape, durable.Replace(path, append(binary.BigEndian.AppendUint64(nil, s.Shape), stamps...), 0o600)
+}
+
+// receive connects to the host that gives, and takes what it sends.
+func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Received, error) {
+	request, send := io.Pipe()
+	defer send.Close()
+	defer context.AfterFunc(ctx, func() { request.Close() })()
+	response, err := t.Dial(ctx, t.From, t.Ticket, struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(strings.NewReader(mirrorPass), request), request})
+	if err != nil {
+		return mirror.Received{}, err
+	}
+	defer response.Close()
+	got, err := mirror.Receive(ctx, struct {
+		io.Reader
+		io.Writer
+	}{response, send}, target)
+	if err == nil {
+		_, _ = io.Copy(io.Discard, response) // The other host hangs up first, when it has the confirmation.
+	}
+	return got, err
+}
+
+// keep finishes the generation that the Take with this ticket has fetched.
+func (t *task) keep(ctx context.Context) error {
+	h := t.history()
+	var in fetched
+	if h.unfinished == nil || t.Copy == nil || readJSON(h.unfinished.path(fetchedFile), &in) != nil || in.Ticket != t.Ticket {
+		return errors.New("the copy that was fetched is not there any more")
+	}
+	if err := h.finish(ctx, stored{Copy: *t.Copy, Shape: in.Shape}); err != nil {
+		return err
+	}
+	h = t.history()
+	if t.Stage {
+		return t.stage(ctx, *h.newest())
+	}
+	if err := t.unstage(); err != nil {
+		return err
+	}
+	s, err := t.Space(t.dir)
+	if err != nil {
+		return err
+	}
+	return h.removeOldest(surplus(h.usable, s))
+}
+
+// finish makes the unfinished generation usable. If no file has changed, it replaces its parent.
+func (h *history) finish(ctx context.Context, as stored) error {
+	g := h.unfinished
+	if parent := h.parent(); parent != nil {
+		undo, err := mirror.Measure(ctx, parent.path(undoDir))
+		if err != nil {
+			return err
+		}
+		if undo.Files == 0 {
+			if err := rename(g.data(), parent.data()); err != nil {
+				return err
+			}
+			parent.stored = as
+			return errors.Join(parent.save(), os.Rename(g.path(stampsFile), parent.path(stampsFile)), os.RemoveAll(parent.path(undoDir)), g.remove())
+		}
+		parent.UndoSize = undo.Size
+		if err := parent.save(); err != nil {
+			return err
+		}
+	}
+	g.stored = as
+	if err := g.save(); err != nil {
+		return err
+	}
+	return os.Remove(g.path(fetchedFile))
+}
+
+// back makes the data equal to a generation again. Only what has changed is written.
 func (t *task) back(ctx context.Context) error {
 	if _, err := t.disk(); err != nil {
 		return err
 	}
-	if err := t.pull(ctx, exactPass, t.data(), "--delete-before"); err != nil {
-		return err
+	if t.Source.Format < Format {
+		if err := t.pullRsync(ctx, exactPass, t.data(), "--delete-before"); err != nil {
+			return err
+		}
+		return mirror.Flush(t.data())
 	}
-	return flush(t.data())
+	got, err := t.receive(ctx, mirror.Target{Dir: t.data(), TrustTimes: true})
+	if err == nil && !got.Consistent {
+		return errInconsistent
+	}
+	return err
 }

@@ -28,6 +28,9 @@ type Record struct {
 	Copy   *Copy         `json:"copy,omitempty"` // the newest on another board than On
 	Places []Place       `json:"places"`         // all that may have a folder of it
 	Stale  []Stale       `json:"stale,omitempty"`
+	Shrunk *Shrunk       `json:"shrunk,omitempty"`
+	// InPlace allows a return after a loss to delete the older copies, if it has no room otherwise.
+	InPlace bool `json:"in_place,omitempty"`
 
 	Work     *Work           `json:"work,omitempty"`
 	Failed   *api.AppFailure `json:"failed,omitempty"`
@@ -74,9 +77,23 @@ type Work struct {
 	Next   *Release       `json:"next,omitempty"`   // until it is committed
 	To     Place          `json:"to,omitzero"`      // gets the copies of this work, and the application if that moves
 	Backup *api.AppBackup `json:"backup,omitempty"` // a restore takes its data, in the place of a copy
-	Number int            `json:"number,omitempty"` // of the generation that a restore takes; 0 = the newest
+	Source
+	AcceptEmpty bool `json:"accept_empty,omitempty"` // the operator has emptied the data on purpose
 	// Undoes is why the order has failed. Then Steps bring back the state of before.
 	Undoes string `json:"undoes,omitempty"`
+}
+
+// Source tells what the step Activate takes.
+type Source struct {
+	Number  int    `json:"number,omitempty"`   // of a generation; 0 = the newest
+	Aside   string `json:"aside,omitempty"`    // data that is not in use, in the place of a generation
+	InPlace bool   `json:"in_place,omitempty"` // the plan has said that the older copies may be deleted
+}
+
+// Shrunk notes that the data has lost most of its size from one copy to the next.
+type Shrunk struct {
+	At     time.Time `json:"at"`
+	Before string    `json:"before"` // the name of the earlier copy
 }
 
 // Step returns the step that is next.
@@ -91,6 +108,9 @@ func (w *Work) passed(step string) bool { return slices.Contains(w.Steps[:w.Done
 func (w *Work) CanStop() bool {
 	return w.Undoes == "" && (slices.Contains(w.Steps, Start) || w.Verb == api.VerbAppCopy)
 }
+
+// OnlyWaits reports whether all is done but the wait for the pods, so that other work may replace it.
+func (w *Work) OnlyWaits() bool { return w.Step() == Await && w.Done == len(w.Steps)-1 }
 
 // Forward reports whether the work applies Next, and not the release of before.
 func (w *Work) Forward() bool {
@@ -140,6 +160,23 @@ func (r *Record) Remember(p Place) {
 	if p.Board != "" {
 		r.Places = append(slices.DeleteFunc(r.Places, func(o Place) bool { return o.Board == p.Board }), p)
 	}
+}
+
+// HasPlace reports whether a host may have a directory of the application.
+func (r *Record) HasPlace(host string) bool {
+	return slices.ContainsFunc(r.Places, func(p Place) bool { return p.Board == host })
+}
+
+// Releases returns those whose objects may exist.
+func (r *Record) Releases() []*Release {
+	next := r.Half
+	if r.Work != nil && r.Work.Next != nil {
+		next = r.Work.Next
+	}
+	if next == nil {
+		return []*Release{&r.Release}
+	}
+	return []*Release{&r.Release, next}
 }
 
 // Disk returns where a board has its folder; "" = in the usual place.

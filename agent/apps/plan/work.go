@@ -7,7 +7,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// The steps. Each may be repeated. Start and Await do nothing for an application that is stopped or removed.
+// The steps. Each may be repeated. Start and Await start no pod of an application that is stopped or removed.
 const (
 	Pull     = "pull"     // gets the images, before anything else is changed
 	Folder   = "folder"   // makes the folder for the data
@@ -48,11 +48,14 @@ func (r *Record) Begin(verb api.Verb, to Place, next *Release, ticket string) {
 	if i := slices.Index(r.Work.Steps, Start); r.Half != nil && next == nil && i >= 0 {
 		r.Work.Next, r.Work.Steps = r.Half, slices.Insert(r.Work.Steps, i, Apply)
 	}
+	if r.Half != nil && verb == api.VerbAppUpdate { // A copy of this data would displace the good one.
+		r.Work.Steps = slices.DeleteFunc(r.Work.Steps, func(step string) bool { return step == CopyData })
+	}
 	r.Remember(r.On)
 	r.Remember(r.Second)
 	r.Remember(to)
 	switch verb {
-	case api.VerbAppInstall, api.VerbAppStart, api.VerbAppRestore:
+	case api.VerbAppInstall, api.VerbAppUpdate, api.VerbAppStart, api.VerbAppRestore:
 		r.Stopped = false
 	case api.VerbAppStop:
 		r.Stopped = true
@@ -89,6 +92,9 @@ func (r *Record) switchBoard(now time.Time) {
 	w, from, copied := r.Work, r.On, r.Copy.Copy
 	r.On, r.Copy, r.CameBack = w.To, nil, nil
 	r.Retired(w.To.Board)
+	if w.Verb == api.VerbAppRestore {
+		r.Shrunk = nil
+	}
 	if w.Verb == api.VerbAppMove {
 		r.staleOn(from, &copied)
 		r.Copy = &Copy{from, copied}
@@ -114,6 +120,8 @@ func (r *Record) Fail(why string) {
 		back = []string{Remove, Purge, Forget}
 	case w.Verb == api.VerbAppInstall && w.Next != nil:
 		back = []string{Remove}
+	case w.Verb == api.VerbAppUpdate && !slices.Contains(w.Steps, CopyData):
+		back = []string{Stop}
 	case w.Verb == api.VerbAppUpdate && w.Reached(Start):
 		back = []string{Stop, Apply, Back, Start, Await}
 	case w.Verb == api.VerbAppUpdate && w.Reached(Apply):

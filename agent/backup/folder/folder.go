@@ -41,6 +41,15 @@ func below(path, dir string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }
 
+func placeOf(path string) Place {
+	_, _ = os.ReadDir(path) // has an automount mount it
+	fstab, _ := durable.ReadBounded("/etc/fstab", 1<<20)
+	return Place{Path: storage.Resolve("/", path), Mount: storage.Under(path), Fstab: string(fstab)}
+}
+
+// Unmounted returns the mount point of a path whose disk is missing; "" = none is.
+func Unmounted(path string) string { return placeOf(path).unmounted() }
+
 // unmounted returns the folder at which a disk is missing; "" = none is.
 func (p Place) unmounted() string {
 	for line := range strings.Lines(string(plaintext.Decode([]byte(p.Fstab)))) {
@@ -89,9 +98,8 @@ func Open(path, dataDir, owner string, wasApart bool) (*Folder, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, _ = os.ReadDir(path) // has an automount mount it
-	fstab, _ := durable.ReadBounded("/etc/fstab", 1<<20)
-	p := Place{Path: storage.Resolve("/", path), Mount: storage.Under(path), Fstab: string(fstab), WasApart: wasApart}
+	p := placeOf(path)
+	p.WasApart = wasApart
 	p.Shared = p.Mount.Where == storage.Under("/").Where || p.Mount.Where == storage.Under(dataDir).Where
 	if point := p.unmounted(); point != "" {
 		return nil, fmt.Errorf("no disk is mounted at %s, so a backup would fill this board's own: plug it in and mount it; `lsblk -f` shows the disks", point)

@@ -110,6 +110,9 @@ func Run(ctx context.Context, dir, id string, list map[string]Step, log io.Write
 	if err != nil {
 		r.outcome = Failed(errors.New(sanitize.Line(err.Error(), maxNote)))
 	}
+	if coded, ok := errors.AsType[*Error](err); ok {
+		r.outcome.Code = coded.Code
+	}
 	if err != nil || !o.Question { // the journal lies on the card
 		fmt.Fprintln(log, sanitize.Line(o.Name, 40)+":", r.outcome.State, r.outcome.Note)
 	}

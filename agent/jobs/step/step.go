@@ -48,8 +48,14 @@ type Order struct {
 type Outcome struct {
 	api.StepProgress
 	Away   bool            `json:"away,omitempty"` // the board boots now
+	Code   string          `json:"code,omitempty"` // of an [Error]
 	Answer json.RawMessage `json:"answer,omitempty"`
 }
+
+// Error is a failure that the caller of a step tells from others by its code.
+type Error struct{ Code, Text string }
+
+func (e *Error) Error() string { return e.Text }
 
 // Ended reports whether the step is done or has failed.
 func (o Outcome) Ended() bool { return o.State == api.JobDone || o.State == api.JobFailed }

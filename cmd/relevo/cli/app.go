@@ -97,6 +97,9 @@ func copyOf(p *page, x api.App) span {
 	if x.CopyBoard == "" {
 		return span{yellow, "none yet"}
 	}
+	if len(x.Uncopied) > 0 {
+		return span{yellow, "partial, " + p.since(x.Copied) + " old, on " + x.CopyBoard}
+	}
 	return span{text: p.since(x.Copied) + " old, on " + x.CopyBoard}
 }
 
@@ -159,6 +162,9 @@ func newAppCheckCommand(a *app) *cobra.Command {
 				f, mistakes := folder.Read(dir)
 				if f != nil {
 					fmt.Fprintln(a.stdout, sanitize.Printable(fmt.Sprintf("%s: no mistake in %s %s, with %s", dir, f.Name, f.Version, count(len(f.Objects), "manifest", "manifests"))))
+					if uncopied := folder.WorkloadsOf(f.Objects).Uncopied(); uncopied != "" {
+						fmt.Fprintln(a.stdout, sanitize.Printable(dir+": note: "+uncopied))
+					}
 					continue
 				}
 				for _, text := range mistakes {

@@ -32,7 +32,7 @@ var appOrders = []appOrder{
 			"Ctrl-C. `relevo app NAME` lists its questions; each has a default. After `remove` it comes\nback with its data."},
 	{api.VerbAppUpdate, "Update an application, or change its answers",
 		"Update an application to what its folder has now, or change its answers or its address. Its data\n" +
-			"is copied first. If it does not come up, images and data of before come back. What was changed\nby hand is shown before it is overwritten."},
+			"is copied first. If the new version fails to start, images and data are rolled back. What was\nchanged by hand is shown before it is overwritten."},
 	{api.VerbAppStop, "Stop an application", "Stop an application. If it is just being installed, updated or moved, that is taken back instead."},
 	{api.VerbAppStart, "Start an application", "Start an application, and wait until it answers."},
 	{api.VerbAppMove, "Move an application to another board, with its data",
@@ -72,7 +72,7 @@ func (o appOrder) command(a *app) *cobra.Command {
 	cmd := &cobra.Command{Use: workName(o.verb) + " NAME", Short: o.short, Long: o.long, Args: cobra.ExactArgs(1)}
 	var spec api.AppSpec
 	var set, files []string
-	var cloudy, domains, purge bool
+	var cloudy, domains, purge, inPlace bool
 	f, j := cmd.Flags(), addJobFlags(a, cmd)
 	if o.verb == api.VerbAppInstall || o.verb == api.VerbAppUpdate {
 		f.StringArrayVar(&set, "set", nil, "`KEY=answer` to one of its questions")
@@ -87,6 +87,9 @@ func (o appOrder) command(a *app) *cobra.Command {
 		f.StringVar(&spec.On, "on", "", "`board` that runs it; BOARD:FOLDER puts its data on another disk (default: the best)")
 	case api.VerbAppMove:
 		f.StringVar(&spec.On, "to", "", "`board` that runs it then, or BOARD:FOLDER (default: the one with its copy)")
+	case api.VerbAppCopy:
+		f.BoolVar(&spec.AcceptEmpty, "accept-empty", false, "confirm that its data was deleted on purpose")
+		f.BoolVar(&inPlace, "in-place", false, "after a host is lost, delete the older copies if it has no room to start otherwise")
 	case api.VerbAppRemove:
 		f.BoolVar(&purge, "purge", false, "delete its data and all copies, too")
 	}
@@ -94,12 +97,19 @@ func (o appOrder) command(a *app) *cobra.Command {
 		f.StringVar(&spec.CopyOn, "copy-on", "", "`board` that gets its copies, or BOARD:FOLDER")
 		f.StringVar(&spec.Every, "every", "", "`time` between two copies (at first 1h)")
 	}
+	if o.verb == api.VerbAppMove || o.verb == api.VerbAppRestore {
+		f.BoolVar(&inPlace, "in-place", false, "delete the older copies on the new host if it has no room to start otherwise")
+		f.BoolVar(&spec.WithoutHostPaths, "without-host-paths", false, "start it although the data in its hostPath volumes stays behind")
+	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if spec.Answers, err = readAnswers(set, files); err != nil {
 			return err
 		}
 		if f.Changed("cloudy") {
 			spec.Cloudy = &cloudy
+		}
+		if f.Changed("in-place") {
+			spec.InPlace = &inPlace
 		}
 		if f.Changed("domains") {
 			spec.Domains = &domains
@@ -111,7 +121,7 @@ func (o appOrder) command(a *app) *cobra.Command {
 		return j.runApp(cmd, order)
 	}
 	if o.verb == api.VerbAppRestore {
-		f.StringVar(&spec.Copy, "copy", "", "an older copy, by the `name` that --dry-run lists (default: the newest)")
+		f.StringVar(&spec.Copy, "copy", "", "an older copy or data that was put aside, by the `name` that --dry-run lists (default: the newest)")
 		j.addFromFlags(cmd, &spec)
 	}
 	return cmd
@@ -199,6 +209,7 @@ func (j *jobCommand) runApp(cmd *cobra.Command, o api.Order) error {
 }
 
 func showAppPlan(p *page, plan *api.AppPlan, withPlaces bool) {
+	showAppCopies(p, plan.Copies)
 	if withPlaces && len(plan.Steps) > 0 {
 		version := plan.Version
 		if plan.Before != "" && plan.Before != version {
@@ -206,7 +217,11 @@ func showAppPlan(p *page, plan *api.AppPlan, withPlaces bool) {
 		}
 		p.line(span{bold, plan.Name + " " + version})
 		p.text("Runs on   %s, with its data in %s", plan.Board, plan.Folder)
-		p.text("Copies    %s", cmp.Or(plan.CopyBoard, "none"))
+		copies := "none"
+		if plan.CopyBoard != "" {
+			copies = plan.CopyBoard + "; old ones are deleted after a week, or earlier if its disk fills up"
+		}
+		p.text("Copies    %s", copies)
 		p.text("Address   %s, or %s", plan.URL, plan.ByAddress)
 	}
 	for _, part := range []struct {
@@ -228,6 +243,25 @@ func showAppPlan(p *page, plan *api.AppPlan, withPlaces bool) {
 	} else if p.b.Len() > 0 {
 		p.line()
 	}
+}
+
+func showAppCopies(p *page, copies []api.AppCopy) {
+	if len(copies) == 0 {
+		return
+	}
+	var rows [][]span
+	for _, c := range copies {
+		what, size := "copied", "-"
+		if c.Aside {
+			what = "put aside"
+		}
+		if c.Size > 0 {
+			size = fmt.Sprintf("%.1f MB", float64(c.Size)/1e6)
+		}
+		rows = append(rows, []span{{bold, c.Name}, {text: what + " " + p.since(c.At) + " ago"}, {text: size}, {text: dash(c.Version)}})
+	}
+	p.table([]string{"--copy", "WHEN", "SIZE", "VERSION"}, rows)
+	p.line()
 }
 
 // followApp shows the steps until the work has ended, through a change of the master, too. nil = the application is gone.
@@ -274,7 +308,10 @@ func showAppEnd(p *page, plan *api.AppPlan, x *api.App) {
 	default:
 		p.text("%s is %s.", x.Name, x.State)
 	}
-	if slices.Equal(plan.Steps, []string{"copy"}) {
+	copied := slices.Equal(plan.Steps, []string{"copy"})
+	if copied && len(x.Uncopied) > 0 {
+		p.text("Only %s was copied to %s.", x.Folder, x.CopyBoard)
+	} else if copied {
 		p.text("%s has a copy of its data as it is now.", x.CopyBoard)
 	}
 	showAppNotes(p, *x)

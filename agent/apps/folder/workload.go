@@ -1,0 +1,112 @@
+package folder
+
+import (
+	"cmp"
+	"encoding/json"
+	"path"
+	"slices"
+	"strings"
+	"time"
+)
+
+// HostPathsShared, as "true" on a pod template, says that its hostPath volumes have the same content on every host.
+const HostPathsShared = "relevo.dev/host-paths-shared"
+
+// Workload has the fields of a Deployment that matter for copies of its data.
+type Workload struct {
+	Metadata struct{ Namespace string }
+	Spec     struct {
+		Template struct {
+			Metadata struct{ Annotations map[string]string }
+			Spec     struct {
+				Containers, InitContainers []workloadContainer
+				Volumes                    []struct {
+					Name     string
+					HostPath *struct{ Path, Type string }
+				}
+			}
+		}
+	}
+}
+
+type workloadContainer struct {
+	LivenessProbe, ReadinessProbe, StartupProbe *probe
+	VolumeMounts                                []volumeMount
+}
+
+type volumeMount struct {
+	Name     string
+	ReadOnly bool
+}
+
+type probe struct {
+	TCPSocket                                       any
+	PeriodSeconds, TimeoutSeconds, FailureThreshold int
+}
+
+// Workloads is the Deployments of one application.
+type Workloads []Workload
+
+// WorkloadsOf returns those among some manifests.
+func WorkloadsOf(objects []Object) (all Workloads) {
+	for _, o := range objects {
+		var w Workload
+		text, _ := json.Marshal(o) // It came from JSON.
+		if o.Runs() && json.Unmarshal(text, &w) == nil {
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// PauseLimit returns how long the pods can stand still before a probe acts; 0 = for ever.
+func (all Workloads) PauseLimit() (limit time.Duration) {
+	for _, w := range all {
+		pod := w.Spec.Template.Spec
+		for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
+			for _, p := range []*probe{c.LivenessProbe, c.ReadinessProbe, c.StartupProbe} {
+				if p == nil || p.TCPSocket != nil { // The kernel accepts connections for a stopped process.
+					continue
+				}
+				// The first failing probe may begin with the pause. A fifth is left for the pod to catch up.
+				seconds := (cmp.Or(p.FailureThreshold, 3)-1)*cmp.Or(p.PeriodSeconds, 10) + cmp.Or(p.TimeoutSeconds, 1)
+				allowed := time.Duration(seconds) * time.Second * 4 / 5
+				limit = min(cmp.Or(limit, allowed), allowed)
+			}
+		}
+	}
+	return limit
+}
+
+// systemPaths have no data of an application.
+var systemPaths = []string{"/dev", "/proc", "/sys", "/run", "/var/run", "/lib/modules", "/etc/localtime", "/etc/timezone"}
+
+// HostPaths returns the paths on the host that the pods can write data to. No copy has that data.
+func (all Workloads) HostPaths() (paths []string) {
+	for _, w := range all {
+		pod := w.Spec.Template.Spec
+		for _, v := range pod.Volumes {
+			if v.HostPath == nil || w.Spec.Template.Metadata.Annotations[HostPathsShared] == "true" {
+				continue
+			}
+			hostPath := path.Clean(v.HostPath.Path)
+			system := v.HostPath.Type == "Socket" || slices.ContainsFunc(systemPaths, func(dir string) bool { return strings.HasPrefix(hostPath+"/", dir+"/") })
+			writable := slices.ContainsFunc(slices.Concat(pod.Containers, pod.InitContainers), func(c workloadContainer) bool {
+				return slices.Contains(c.VolumeMounts, volumeMount{Name: v.Name})
+			})
+			if writable && (!system || strings.HasPrefix(hostPath, "/run/media/")) && !slices.Contains(paths, hostPath) {
+				paths = append(paths, hostPath)
+			}
+		}
+	}
+	return paths
+}
+
+// Uncopied returns a warning about [Workloads.HostPaths]; "" = there are none.
+func (all Workloads) Uncopied() string {
+	paths := all.HostPaths()
+	if len(paths) == 0 {
+		return ""
+	}
+	return "the data in the hostPath " + strings.Join(paths, ", ") + " is in no copy and no backup, and does not move"
+}
