@@ -27,7 +27,7 @@ export SOURCE_DATE_EPOCH MAINTAINER HOMEPAGE
 export CGO_ENABLED = 0
 export GOFLAGS := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 
-.PHONY: help build demo bench deb lintian apt soak model fuzz clean
+.PHONY: help build demo docs bench deb lintian apt soak model fuzz clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-9s %s\n", $$1, $$2}'
@@ -40,6 +40,9 @@ demo: ## a master is killed, a standby takes over: four agents on loopback, no r
 	@echo "building the demo (the first time takes a minute or two) ..."
 	@go build -o bin/demo ./test/demo
 	@bin/demo
+
+docs: ## write docs/reference and docs/metrics.md anew, from the code
+	@go test -vet off -count 1 -run '^Test(Reference|MetricsPage)$$' ./test/docs ./agent/api -update
 
 include test/tiers.mk
 

@@ -105,7 +105,7 @@ const (
 	CodeNodeNotReady Code = "node-not-ready"
 )
 
-// The agent that answers.
+// One agent.
 const (
 	CodeRemoved             Code = "removed"
 	CodeLeft                Code = "left"

@@ -22,7 +22,7 @@ var update = flag.Bool("update", false, "write docs/metrics.md anew")
 // TestMetricsPage compares docs/metrics.md with the families. The text before its table is
 // written by hand.
 func TestMetricsPage(t *testing.T) {
-	const path, mark = "../../docs/metrics.md", "<!-- made by: go test ./agent/api -update -->\n"
+	const path, mark = "../../docs/metrics.md", "<!-- made by: make docs -->\n"
 	was, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -45,7 +45,7 @@ func TestMetricsPage(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if b.String() != string(was) {
-		t.Errorf("%s differs from the families: run go test ./agent/api -update", path)
+		t.Errorf("%s differs from the families: run make docs", path)
 	}
 }
 

@@ -105,6 +105,7 @@ func check(t *testing.T, lines []line) []string {
 type answer struct {
 	Wrong    []string
 	Examples map[string]string
+	Help     []struct{ Path, Usage, Short, Long, Flags, Example string }
 }
 
 // ask runs testdata/parse.go as a part of relevo.

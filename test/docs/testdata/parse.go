@@ -1,6 +1,6 @@
 // This file is compiled into package cli by TestCommands alone: only there is the
 // tree of commands. It parses command lines, carries none of them out,
-// and lists the examples of the help.
+// and lists the examples and the help.
 
 package cli
 
@@ -10,6 +10,7 @@ import (
 	"os"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 func init() {
@@ -25,7 +26,8 @@ func init() {
 	answer := struct {
 		Wrong    []string
 		Examples map[string]string // by command
-	}{make([]string, len(lines)), map[string]string{}}
+		Help     []help
+	}{make([]string, len(lines)), map[string]string{}, listHelp(root)}
 	for i, l := range lines {
 		if err := parse(l.Args, l.Part); err != nil {
 			answer.Wrong[i] = err.Error()
@@ -34,6 +36,25 @@ func init() {
 	listExamples(root, answer.Examples)
 	json.NewEncoder(os.Stdout).Encode(answer)
 	os.Exit(0)
+}
+
+type help struct{ Path, Usage, Short, Long, Flags, Example string }
+
+func listHelp(cmd *cobra.Command) []help {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.AddFlagSet(cmd.LocalFlags())
+	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
+		if cmd.Root().PersistentFlags().Lookup(f.Name) == nil {
+			flags.AddFlag(f)
+		}
+	})
+	all := []help{{cmd.CommandPath(), cmd.UseLine(), cmd.Short, cmd.Long, flags.FlagUsages(), cmd.Example}}
+	for _, c := range cmd.Commands() {
+		if c.IsAvailableCommand() && cmd.Name() != "completion" { // the command for each shell says the same
+			all = append(all, listHelp(c)...)
+		}
+	}
+	return all
 }
 
 func listExamples(cmd *cobra.Command, out map[string]string) {
