@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/events/hooks"
 )
 
@@ -115,6 +116,22 @@ func TestWholeHooks(t *testing.T) {
 		w.host("n1").boot()
 		w.until(time.Minute, "the hook hears that it is back", func() bool {
 			return v4.hookHeard(func(e hooks.Event) bool { return e.Event == hooks.Member && e.Node == "n1" && e.Status == "alive" })
+		})
+	})
+}
+
+// TestWholeProblemOfAnotherHost: a check on one member finds the broken hook of another.
+func TestWholeProblemOfAnotherHost(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		v3 := w.host("v3")
+		dir := filepath.Join(v3.dir, "hooks.d")
+		if err := errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(filepath.Join(dir, "all"), nil, 0o755), os.Chmod(dir, 0o777)); err != nil {
+			t.Fatal(err)
+		}
+		v3.failUnits("door.service") // an event, for which the hooks are read
+		w.until(time.Minute, "n2 reports it", func() bool {
+			s, err := w.host("n2").ask().Status(t.Context())
+			return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Code == api.CodeHook && p.Host == "v3" })
 		})
 	})
 }

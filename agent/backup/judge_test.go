@@ -116,3 +116,12 @@ func TestCountUserObjects(t *testing.T) {
 		t.Errorf("counted %d, want 2, and nothing without keys", got)
 	}
 }
+
+// TestNotePlan: `relevo backup prune` updates the list, and does not hide that the last backup has failed.
+func TestNotePlan(t *testing.T) {
+	r := record{Folder: "/mnt", Failure: "full", Backups: []api.Backup{{File: "new"}, {File: "old"}}}
+	r = r.with(api.BackupNote{Pruned: []string{"old"}, Plan: []api.Backup{{File: "new", Retention: "keep"}}}, "/mnt", time.Now())
+	if len(r.Backups) != 1 || r.Backups[0].Retention != "keep" || r.Failure != "full" {
+		t.Errorf("%+v", r)
+	}
+}
