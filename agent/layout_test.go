@@ -29,7 +29,7 @@ var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/l
 	agent/kube/kubeconfig agent/controlplane/flags agent/controlplane/kubeadm
 	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
 	agent/failover/fence agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect
-	agent/membership agent/services agent/services/domains agent/backup agent/jobs agent/apps agent/deploy agent/update agent/status agent/setup agent/deploy/steps agent/update/steps agent/ops agent/web agent cmd`)
+	agent/membership agent/services agent/services/domains agent/backup agent/jobs agent/apps agent/deploy agent/update agent/status agent/setup agent/backup/bootstrap agent/deploy/steps agent/update/steps agent/ops agent/web agent cmd`)
 
 // upward lists the places where a lower layer gets a function of a higher one, and why.
 var upward = map[string]string{

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"strconv"
@@ -9,6 +10,8 @@ import (
 
 	"filippo.io/age"
 	"gopkg.in/yaml.v3"
+
+	"relevo.dev/relevo/agent/util/yamledit"
 )
 
 // Backup configures the backups that this host writes; see docs/backup.md.
@@ -124,4 +127,27 @@ func BackupSection(c Backup) string {
 		w.raw(1, "applications", "true")
 	}
 	return w.b.String()
+}
+
+// SetBackup sets the directory, the recipients and the applications of nightly backups in a configuration.
+func SetBackup(was []byte, path string, conf Backup) ([]byte, error) {
+	text, err := yamledit.Merge(Editable(was), "# Backups that this host writes: docs/backup.md.\n"+BackupSection(conf))
+	if err != nil {
+		return nil, err
+	}
+	unset := map[string]any{}
+	if len(conf.Recipients) == 0 {
+		unset["backup.recipients"] = nil
+	}
+	if !conf.Applications {
+		unset["backup.applications"] = nil
+	}
+	text, err = Edit(text, path, unset)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := Parse(bytes.NewReader(text), path); err != nil {
+		return nil, err
+	}
+	return text, nil
 }

@@ -48,14 +48,14 @@ func settled(ctx context.Context, c *api.Client) (api.Status, error) {
 	}
 }
 
-// systemdRuns reports whether this process can start units: systemd runs, and the user is root.
-func systemdRuns() bool {
+// SystemdRuns reports whether this process can start units: systemd runs, and the user is root.
+func SystemdRuns() bool {
 	_, err := os.Stat("/run/systemd/system")
 	return err == nil && os.Geteuid() == 0
 }
 
-// startAgent starts or restarts the agent, and enables it at every boot.
-func startAgent(ctx context.Context) error {
+// StartAgent starts or restarts the agent, and enables it at every boot.
+func StartAgent(ctx context.Context) error {
 	for _, args := range [][]string{{"enable", "relevo.service"}, {"restart", "--no-block", "relevo.service"}} {
 		if err := systemctl(ctx, args...); err != nil {
 			return fmt.Errorf("this host is a member now, but its agent does not start: %w; `journalctl -u relevo -n 50` shows why", err)
@@ -69,8 +69,9 @@ func systemctl(ctx context.Context, args ...string) error {
 	return err
 }
 
-func unitsThatRun(ctx context.Context, units []string) (out []string, err error) {
-	if !systemdRuns() {
+// UnitsThatRun returns those of units that are neither inactive nor failed.
+func UnitsThatRun(ctx context.Context, units []string) (out []string, err error) {
+	if !SystemdRuns() {
 		return nil, nil
 	}
 	m := systemd.NewManager()
@@ -87,8 +88,9 @@ func unitsThatRun(ctx context.Context, units []string) (out []string, err error)
 	return out, nil
 }
 
-func agentUnit(ctx context.Context, verb string) error {
-	if !systemdRuns() {
+// AgentUnit applies a verb of systemctl to the agent. Without systemd it does nothing.
+func AgentUnit(ctx context.Context, verb string) error {
+	if !SystemdRuns() {
 		return nil
 	}
 	return systemctl(ctx, verb, "relevo.service")

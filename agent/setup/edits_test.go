@@ -44,14 +44,14 @@ var configEdits = []configEdit{
 	{
 		"backup --nightly",
 		func(text []byte, _ *config.Config) ([]byte, error) {
-			return textWithBackupFolder(text, "", config.Backup{Folder: "/media/a, b", Applications: true})
+			return config.SetBackup(text, "", config.Backup{Folder: "/media/a, b", Applications: true})
 		},
 		func(c *config.Config) bool { return c.Backup.Folder == "/media/a, b" && c.Backup.Applications },
 	},
 	{
 		"backup --nightly, without applications",
 		func(text []byte, _ *config.Config) ([]byte, error) {
-			return textWithBackupFolder(text, "", config.Backup{Folder: "/mnt"})
+			return config.SetBackup(text, "", config.Backup{Folder: "/mnt"})
 		},
 		func(c *config.Config) bool { return c.Backup.Folder == "/mnt" && !c.Backup.Applications },
 	},

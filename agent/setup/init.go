@@ -59,7 +59,7 @@ type Init struct {
 
 // NewInit returns one with the parts of this host.
 func NewInit() Init {
-	return Init{Neighbours: services.Neighbours, again: lookAgain, begin: beginFounding, Look: host.Look, runs: unitsThatRun, survey: host.Survey, whoHas: host.WhoHas, systemd: systemdRuns, Try: host.Try, k3s: newK3sFiles()}
+	return Init{Neighbours: services.Neighbours, again: lookAgain, begin: beginFounding, Look: host.Look, runs: UnitsThatRun, survey: host.Survey, whoHas: host.WhoHas, systemd: SystemdRuns, Try: host.Try, k3s: newK3sFiles()}
 }
 
 // End withdraws the announcement that a cluster is being created here.
@@ -107,7 +107,7 @@ func (f *Init) Run(ctx context.Context) (started bool, err error) {
 		f.Say("  - sudo relevo token create, which prints the command for the other hosts")
 		return false, nil
 	}
-	if err := startAgent(ctx); err != nil {
+	if err := StartAgent(ctx); err != nil {
 		return false, err
 	}
 	if c, err := config.Load(p.Config); err == nil {
@@ -266,7 +266,7 @@ func (p *target) create(out io.Writer, cluster, node string) error {
 	if err := peer.ValidCluster(cluster); err != nil {
 		return fmt.Errorf("create the cluster: %w; choose another name with --cluster", err)
 	}
-	node, err := ownName(node, os.Hostname)
+	node, err := OwnName(node, os.Hostname)
 	if err != nil {
 		return err
 	}
@@ -294,7 +294,7 @@ func (p *target) create(out io.Writer, cluster, node string) error {
 	if p.written {
 		undo = append(undo, func() { os.Remove(p.Config) })
 	}
-	marker := filepath.Join(p.Data, bootstrapMarker)
+	marker := filepath.Join(p.Data, BootstrapMarker)
 	if err := os.MkdirAll(p.Data, 0o700); err != nil {
 		return fail(fmt.Errorf("create the data directory: %w", err))
 	}

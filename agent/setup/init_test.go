@@ -163,12 +163,12 @@ func TestInitStandby(t *testing.T) {
 // TestOwnName checks that a host never joins under the name localhost.
 func TestOwnName(t *testing.T) {
 	for host, want := range map[string]string{"Pi-One.local": "pi-one", "localhost": "", "localhost.localdomain": "", "bad_name": ""} {
-		got, err := ownName("", func() (string, error) { return host, nil })
+		got, err := OwnName("", func() (string, error) { return host, nil })
 		if got != want || (err == nil) != (want != "") || err != nil && !strings.Contains(err.Error(), "--node") {
 			t.Errorf("%s: %q, %v", host, got, err)
 		}
 	}
-	if got, err := ownName("n1", nil); got != "n1" || err != nil {
+	if got, err := OwnName("n1", nil); got != "n1" || err != nil {
 		t.Errorf("%q, %v", got, err)
 	}
 }

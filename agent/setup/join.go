@@ -124,7 +124,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 	if p.existing != nil {
 		node = cmp.Or(node, p.existing.Node)
 	}
-	node, err := ownName(node, os.Hostname)
+	node, err := OwnName(node, os.Hostname)
 	if err != nil {
 		return err
 	}
@@ -204,8 +204,8 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 	if err != nil { // the host is a member all the same, so start the agent
 		fmt.Fprintf(out, "%s.\n", sanitize.Printable(err.Error()))
 	}
-	if !j.NoStart && systemdRuns() {
-		if err := startAgent(ctx); err != nil {
+	if !j.NoStart && SystemdRuns() {
+		if err := StartAgent(ctx); err != nil {
 			return err
 		}
 		fmt.Fprintf(out, "  agent          started, now and at every boot\n\n")

@@ -31,7 +31,7 @@ type k3sFiles struct {
 
 func newK3sFiles() k3sFiles {
 	return k3sFiles{root: "/", reload: func(ctx context.Context) error {
-		if !systemdRuns() {
+		if !SystemdRuns() {
 			return nil
 		}
 		m := systemd.NewManager()

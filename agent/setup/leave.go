@@ -35,9 +35,9 @@ type localHost struct {
 }
 
 func newLocalHost() localHost {
-	return localHost{lease: leasefile.DefaultPath, apps: data.Root, clock: leasefile.Boottime, runs: unitsThatRun, config: config.DefaultPath,
-		stop:          func(ctx context.Context) error { return agentUnit(ctx, "stop") },
-		start:         func(ctx context.Context) error { return agentUnit(ctx, "start") },
+	return localHost{lease: leasefile.DefaultPath, apps: data.Root, clock: leasefile.Boottime, runs: UnitsThatRun, config: config.DefaultPath,
+		stop:          func(ctx context.Context) error { return AgentUnit(ctx, "stop") },
+		start:         func(ctx context.Context) error { return AgentUnit(ctx, "start") },
 		announceLeave: func(ctx context.Context) error { return announceLeave(ctx, api.NewClient(config.DefaultSocket)) }}
 }
 

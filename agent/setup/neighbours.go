@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// lookFor limits the search for existing clusters before a new one is created. Agents answer
+	// LookFor limits the search for existing clusters before a new one is created. Agents answer
 	// within a fraction of a second.
-	lookFor = 3 * time.Second
+	LookFor = 3 * time.Second
 	// lookAgain limits the search after the new cluster has settled. A cluster that was created on
 	// another host at the same moment is announced by then.
 	lookAgain = 5 * time.Second
@@ -103,7 +103,7 @@ func (f *Init) lookAround(ctx context.Context, p *target) error {
 	if f.backend == "" {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookFor)
+	ctx, cancel := context.WithTimeout(ctx, LookFor)
 	defer cancel()
 	f.near = f.Neighbours(ctx, f.backend)
 	name := f.Cluster

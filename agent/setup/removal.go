@@ -140,7 +140,7 @@ func (r *removal) look(ctx context.Context) uninstall.Facts {
 		f.Starting = s.Active == "active" || s.Active == "activating" && s.Sub == "start"
 	}
 	r.askAgent(ctx, &f)
-	_, err := os.Stat(filepath.Join(r.cfg.DataDir, bootstrapMarker))
+	_, err := os.Stat(filepath.Join(r.cfg.DataDir, BootstrapMarker))
 	founds := err == nil
 	others, known := trust.OtherMembers(r.cfg.DataDir, f.Node)
 	f.Alone = others == 0 && (known || founds)
@@ -150,7 +150,7 @@ func (r *removal) look(ctx context.Context) uninstall.Facts {
 	lease, err := leasefile.Read(leasefile.DefaultPath)
 	leased := err == nil
 	f.Paused = leased && lease.Deadline == leasefile.Forever
-	running, _ := unitsThatRun(ctx, r.cfg.Candidate.ControlPlane.Units)
+	running, _ := UnitsThatRun(ctx, r.cfg.Candidate.ControlPlane.Units)
 	runs := len(running) > 0 || r.kubeadmRuns()
 	own, _ := takeover.OwnTerm(filepath.Join(r.cfg.DataDir, "takeover.json"))
 	noted, err := mastership.NotedTerm(r.cfg.DataDir)

@@ -21,9 +21,9 @@ import (
 	"relevo.dev/relevo/health/storage"
 )
 
-// bootstrapMarker names a file in the data directory. With it the agent starts the vote of a new
+// BootstrapMarker names a file in the data directory. With it the agent starts the vote of a new
 // cluster, instead of waiting until the members of an existing one add it.
-const bootstrapMarker = "bootstrap"
+const BootstrapMarker = "bootstrap"
 
 // Paths holds the flags for the paths of configuration, keys and state. A missing flag means
 // the path in the configuration or, without a configuration, the default.
@@ -129,8 +129,8 @@ func (p *target) warnOfMemory(out io.Writer, inMemory func(folder string) (strin
 // Here tells in which kind of memory a folder of this machine lies.
 func Here(folder string) (string, error) { return storage.InMemory("/", folder) }
 
-// ownName returns the name of this host in the cluster: node, or by default the host name.
-func ownName(node string, hostname func() (string, error)) (string, error) {
+// OwnName returns the name of this host in the cluster: node, or by default the host name.
+func OwnName(node string, hostname func() (string, error)) (string, error) {
 	if node == "" {
 		name, err := hostname()
 		if err != nil {
@@ -160,7 +160,7 @@ func (p *target) configState() string {
 // removeBootstrapMarker removes what an interrupted `relevo init` may have left: this host must not
 // start a vote of its own.
 func (p *target) removeBootstrapMarker() error {
-	if err := os.Remove(filepath.Join(p.Data, bootstrapMarker)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(filepath.Join(p.Data, BootstrapMarker)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the marker of an earlier `relevo init`: %w", err)
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/backup"
+	"relevo.dev/relevo/agent/backup/bootstrap"
 	"relevo.dev/relevo/agent/backup/folder"
 	"relevo.dev/relevo/agent/backup/job"
 	"relevo.dev/relevo/agent/config"
@@ -98,7 +99,7 @@ func newBackupCommand(a *app) *cobra.Command {
 		if out == formatTable && (configured.Folder == "" || configured.Folder == w.Folder) {
 			d.In = interactive(cmd.InOrStdin())
 		}
-		return d.OfferNightly(cmd.Context(), path, *conf, configured)
+		return bootstrap.OfferNightly(cmd.Context(), d, path, *conf, configured)
 	}
 	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a), newBackupPruneCommand(a))
 	return cmd

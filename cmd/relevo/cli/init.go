@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/backup/bootstrap"
 	"relevo.dev/relevo/agent/backup/job"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/setup"
@@ -90,7 +91,7 @@ func runInit(ctx context.Context, a *app, f *setup.Init) error {
 // restoreInit brings the cluster of a backup back, and waits until its API works.
 func restoreInit(ctx context.Context, a *app, f *setup.Init, file *job.File) error {
 	begin := a.now()
-	started, err := f.Restore(ctx, file, a.env("SUDO_USER"))
+	started, err := bootstrap.Restore(ctx, f, file, a.env("SUDO_USER"))
 	if err != nil || !started {
 		return err
 	}

@@ -1,4 +1,4 @@
-package setup
+package bootstrap
 
 import (
 	"bytes"
@@ -15,8 +15,10 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/backup/archive"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/setup"
 )
 
 // TestPlanSettings: the settings of a backup get this board's address and name, replace what an installer has left,
@@ -48,9 +50,7 @@ func TestPlanSettings(t *testing.T) {
 	if err := p.checkPrograms(); err == nil || !strings.Contains(err.Error(), "INSTALL_K3S_VERSION=v1.34.3+k3s1") {
 		t.Errorf("without k3s: %v", err)
 	}
-	to := newK3sFiles()
-	to.root, to.out, to.reload = root, io.Discard, func(context.Context) error { return nil }
-	if err := p.write(t.Context(), &to, nil); err != nil {
+	if err := p.write(io.Discard, nil); err != nil {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
@@ -106,23 +106,33 @@ func TestForcedRestore(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		manifest := archive.Manifest{At: tc.written, Programs: tc.programs}
-		r := restoration{cfg: cfg, backup: &archive.Contents{Manifest: manifest}, files: settingsPlan{root: t.TempDir(), backup: manifest}}
-		r.Init = &Init{
-			Out:    &out,
+		r := restoration{
+			cfg: cfg, backup: &archive.Contents{Manifest: manifest}, files: settingsPlan{root: t.TempDir(), backup: manifest},
+			Init:   &setup.Init{Out: &out},
 			runs:   func(context.Context, []string) ([]string, error) { return tc.running, tc.systemdErr },
 			whoHas: func(context.Context, string, netip.Addr) (string, error) { return tc.holder, tc.arpErr },
 			survey: func(string) (detect.Network, error) {
 				return detect.Network{Interface: "eth0", Own: netip.MustParsePrefix("192.168.1.7/24")}, nil
 			},
 		}
-		err := r.checkBoard(t.Context())
+		err := r.checkHost(t.Context())
 		if err == nil || !strings.Contains(err.Error(), message) || strings.Contains(err.Error(), "--force") == tc.final {
 			t.Errorf("%s: %v", message, err)
 		}
 		r.Force = true
-		err = r.checkBoard(t.Context())
+		err = r.checkHost(t.Context())
 		if (err != nil) != tc.final || !tc.final && !strings.Contains(strings.Join(strings.Fields(out.String()), " "), message) {
 			t.Errorf("%s, with --force: %v\n%s", message, err, &out)
+		}
+	}
+}
+
+func TestFreeName(t *testing.T) {
+	var r restoration
+	r.state.State.Trust.Removed = []quorum.Removed{{Node: "pi1"}, {Node: "pi1-2"}}
+	for hostname, want := range map[string]string{"pi1": "pi1-3", "pi2": "pi2"} {
+		if got := r.freeName(hostname); got != want {
+			t.Errorf("%s becomes %s, want %s", hostname, got, want)
 		}
 	}
 }

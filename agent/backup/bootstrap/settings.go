@@ -1,4 +1,4 @@
-package setup
+package bootstrap
 
 import (
 	"bytes"
@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"net/netip"
@@ -21,6 +22,8 @@ import (
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/setup"
 )
 
 // settingsPlan holds the units and settings of a backup as they go onto a new board.
@@ -63,7 +66,8 @@ func planSettings(root string, b *archive.Contents, cfg *config.Config, own neti
 		case err != nil:
 			return p, err
 		case !bytes.Equal(there, text):
-			p.files[path], p.replaced = text, append(p.replaced, path)
+			p.files[path] = text
+			p.replaced = append(p.replaced, path)
 		}
 	}
 	for path, to := range b.Links {
@@ -124,24 +128,47 @@ func (p *settingsPlan) describe() (lines []string) {
 	return lines
 }
 
-// write writes the files, and gives a kubelet its credentials. master has the keys of the control plane.
-func (p *settingsPlan) write(ctx context.Context, to *k3sFiles, master map[string][]byte) error {
-	if err := to.write(k3s.Plan{Files: p.files, Links: p.links}); err != nil {
+func (p *settingsPlan) hasStaticPods() bool { return controlplane.KindOf(p.cp.Kind).Traits().Pods }
+
+// write writes the files, and gives a kubelet its credentials. identity has the keys of the control plane.
+func (p *settingsPlan) write(out io.Writer, identity map[string][]byte) error {
+	plan := k3s.Plan{Files: p.files, Links: p.links}
+	saved, err := plan.Write(p.root)
+	for _, path := range plan.Paths() {
+		if saved[path] != "" {
+			fmt.Fprintf(out, "The old %s was saved as %s.\n", path, saved[path])
+		}
+	}
+	if err != nil {
 		return err
 	}
-	// A takeover makes no such folder: it may be a disk that is not mounted. Here a person has said that it is new.
+	// A takeover does not create this directory, since it may be on an unmounted disk. Here the host is known to be new.
 	dir := cmp.Or(p.cp.DataDir, filepath.Dir(p.cp.Datastore.Data()))
 	if err := os.MkdirAll(filepath.Join(p.root, dir), 0o700); err != nil {
 		return err
 	}
-	pods := controlplane.KindOf(p.cp.Kind).Traits().Pods
-	if pods {
-		if err := errors.Join(kubeadm.AdmitKubelet(p.root, p.node, master), os.MkdirAll(filepath.Join(p.root, kubeadm.Dir, "manifests"), 0o700)); err != nil {
+	if !p.hasStaticPods() {
+		return nil
+	}
+	if err := kubeadm.AdmitKubelet(p.root, p.node, identity); err != nil {
+		return err
+	}
+	return os.MkdirAll(filepath.Join(p.root, kubeadm.Dir, "manifests"), 0o700)
+}
+
+// activate has systemd read the new units, and starts the kubelet that static pods need.
+func (p *settingsPlan) activate(ctx context.Context) error {
+	if !setup.SystemdRuns() {
+		return nil
+	}
+	commands := [][]string{{"daemon-reload"}}
+	if p.hasStaticPods() {
+		commands = append(commands, []string{"enable", kubeadm.KubeletUnit}, []string{"restart", "--no-block", kubeadm.KubeletUnit})
+	}
+	for _, args := range commands {
+		if _, err := step.RunCommand(ctx, "systemctl", args...); err != nil {
 			return err
 		}
 	}
-	if err := to.reload(ctx); err != nil || !pods || !systemdRuns() {
-		return err
-	}
-	return errors.Join(systemctl(ctx, "enable", kubeadm.KubeletUnit), systemctl(ctx, "restart", "--no-block", kubeadm.KubeletUnit))
+	return nil
 }

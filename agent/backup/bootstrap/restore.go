@@ -1,4 +1,6 @@
-package setup
+// Package bootstrap has the commands that change this host's setup for backups: `relevo init --restore`, and the
+// schedule that `relevo backup` offers. They run beside the agent, as root.
+package bootstrap
 
 import (
 	"bytes"
@@ -30,6 +32,7 @@ import (
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
@@ -40,8 +43,14 @@ import (
 // be its master are removed, and stop when they learn of that. The backup becomes this host's copy, and the agent
 // does the rest as for any standby.
 type restoration struct {
-	*Init
-	*target
+	*setup.Init // the flags and the terminal
+	target      setup.Host
+
+	// Tests replace these.
+	runs   func(ctx context.Context, units []string) ([]string, error)
+	survey func(ifname string) (detect.Network, error)
+	whoHas func(ctx context.Context, ifname string, ip netip.Addr) (string, error)
+
 	by      string
 	backup  *archive.Contents
 	state   backup.State
@@ -52,44 +61,48 @@ type restoration struct {
 	files   settingsPlan
 }
 
-// Restore does `relevo init --restore`, and starts the agent if it can.
-func (f *Init) Restore(ctx context.Context, file *job.File, by string) (started bool, err error) {
-	p, err := f.resolve()
+// Restore runs `relevo init --restore`, and starts the agent if it can. by is the user behind sudo.
+func Restore(ctx context.Context, flags *setup.Init, file *job.File, by string) (started bool, err error) {
+	target, err := setup.OpenHost(flags.Paths)
 	if err != nil {
 		return false, err
 	}
-	f.Config, f.k3s.out = p.Config, f.Out
-	r := &restoration{Init: f, target: p, by: cmp.Or(by, "root")}
+	flags.Config = target.Config
+	r := &restoration{Init: flags, target: target, by: cmp.Or(by, "root"), runs: setup.UnitsThatRun, survey: host.Survey, whoHas: host.WhoHas}
 	if err := r.prepare(ctx, file); err != nil {
 		return false, fmt.Errorf("nothing was changed: %w", err)
 	}
 	stage := host.NewStage(r.cfg, backup.StageName)
 	defer stage.Remove(ctx)
-	err = file.Read(ctx, "unpacking it", func(bare io.Reader) error {
-		if f.Force {
+	if err := r.unpack(ctx, file, stage); err != nil {
+		return false, fmt.Errorf("nothing was changed: %w", err)
+	}
+	if err := r.apply(ctx, stage); err != nil {
+		return false, fmt.Errorf("the restore is not complete: %w; fix that, and run the command again", err)
+	}
+	if flags.NoStart || target.Config != config.DefaultPath || !setup.SystemdRuns() {
+		r.Say("Next:\n  - sudo systemctl enable --now relevo")
+		return false, nil
+	}
+	return true, setup.StartAgent(ctx)
+}
+
+func (r *restoration) unpack(ctx context.Context, file *job.File, stage *host.Stage) error {
+	err := file.Read(ctx, "unpacking it", func(bare io.Reader) error {
+		if r.Force {
 			_, err := staging.Unpack(ctx, bare, r.cfg, stage, 1)
 			return err
 		}
 		_, err := staging.Unpack(ctx, bare, r.cfg, stage, 2)
 		return staging.AdviseForce(err)
 	})
-	if err == nil {
-		err = stage.SetIdentity(ctx, staging.Identity(r.backup))
-	}
-	if err == nil {
-		err = stage.Claim(ctx, r.backup.ClusterID, r.state.State.Served, 0)
-	}
 	if err != nil {
-		return false, fmt.Errorf("nothing was changed: %w", err)
+		return err
 	}
-	if err := r.carryOut(ctx, stage); err != nil {
-		return false, fmt.Errorf("the restore is not complete: %w; mend that, and run the command again", err)
+	if err := stage.SetIdentity(ctx, staging.Identity(r.backup)); err != nil {
+		return err
 	}
-	if f.NoStart || p.Config != config.DefaultPath || !f.systemd() {
-		f.Say("Next:\n  - sudo systemctl enable --now relevo")
-		return false, nil
-	}
-	return true, startAgent(ctx)
+	return stage.Claim(ctx, r.backup.ClusterID, r.state.State.Served, 0)
 }
 
 // prepare reads the backup, makes sure that this host should restore it, and asks. It changes nothing.
@@ -100,18 +113,16 @@ func (r *restoration) prepare(ctx context.Context, file *job.File) (err error) {
 	if id, err := peer.Load(r.target.PKI); err == nil && !r.hasLeft() {
 		return fmt.Errorf("%w: it is %s in %s; `sudo relevo restore FILE` restores there, or `sudo relevo leave` takes this host out first", peer.ErrExists, id.Node(), id.Cluster())
 	}
-	r.backend = string(config.BackendAuto)
-	if r.Neighbours == nil || r.existing != nil && r.existing.MDNS.Backend == config.BackendOff {
-		r.backend = ""
-	}
-	searched := time.After(lookFor)
-	neighbours := r.looking(ctx)
-	defer neighbours()
 	if r.backup, err = file.Verify(ctx); err != nil {
 		return err
 	}
 	if err := json.Unmarshal(r.backup.Files[archive.StateFile], &r.state); err != nil || r.state.State.Cluster != r.backup.ClusterID {
 		return fmt.Errorf("%s cannot be used: it lacks the members of its cluster", file.Path)
+	}
+	for _, m := range r.state.State.Trust.Members {
+		if slices.Contains(r.state.Candidates, m.Node) && !m.Guest || m.Node == r.backup.Node || m.Node == r.state.State.Holder {
+			r.removed = append(r.removed, m.Node)
+		}
 	}
 	if err := r.configure(); err != nil {
 		return err
@@ -119,67 +130,66 @@ func (r *restoration) prepare(ctx context.Context, file *job.File) (err error) {
 	if r.files, err = planSettings("/", r.backup, r.cfg, r.ownAddress()); err != nil {
 		return err
 	}
-	if err := r.checkBoard(ctx); err != nil {
+	if err := r.checkHost(ctx); err != nil {
 		return err
 	}
-	if r.backend != "" {
-		<-searched
+	r.describe(r.announcedMembers(ctx))
+	agreed, err := setup.Dialogue{In: r.In, Yes: r.Yes, Out: r.Out}.Insisted("Restore it on this board")
+	if err != nil {
+		return err
 	}
-	var alive []string
-	for _, n := range neighbours() {
+	if !agreed {
+		return errors.New("you did not agree")
+	}
+	return nil
+}
+
+// announcedMembers returns the members of the backup's cluster that mDNS still finds.
+func (r *restoration) announcedMembers(ctx context.Context) []string {
+	if c := r.target.Existing(); r.Neighbours == nil || c != nil && c.MDNS.Backend == config.BackendOff {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, setup.LookFor)
+	defer cancel()
+	for _, n := range r.Neighbours(ctx, string(config.BackendAuto)) {
 		if n.ClusterID == r.backup.ClusterID {
-			alive = n.Nodes
+			return n.Nodes
 		}
-	}
-	r.describe(alive)
-	if agreed, err := (Dialogue{In: r.In, Yes: r.Yes, Out: r.Out}).Insisted("Restore it on this board"); err != nil || !agreed {
-		return cmp.Or(err, errors.New("you did not agree"))
 	}
 	return nil
 }
 
 // hasLeft reports whether this host has left its cluster, or was removed.
 func (r *restoration) hasLeft() bool {
-	if r.existing == nil {
+	if r.target.Existing() == nil {
 		return false
 	}
-	gone, err := membership.ReadRemoval(r.existing)
+	gone, err := membership.ReadRemoval(r.target.Existing())
 	return err == nil && gone != nil
 }
 
-// configure chooses this host's name, and makes its configuration of that in the backup. One that is there stays: a
-// person has written it, or an earlier try.
-func (r *restoration) configure() error {
-	trust := r.state.State.Trust
-	taken := func(name string) bool {
-		_, member := trust.Member(name)
-		return member || slices.ContainsFunc(trust.Removed, func(x quorum.Removed) bool { return x.Node == name })
-	}
-	for _, m := range trust.Members {
-		if slices.Contains(r.state.Candidates, m.Node) && !m.Guest || m.Node == r.backup.Node || m.Node == r.state.State.Holder {
-			r.removed = append(r.removed, m.Node)
-		}
-	}
-	hostname, err := ownName("", os.Hostname)
-	if r.existing != nil && !r.hasLeft() {
-		r.cfg, r.node = r.existing, cmp.Or(r.Node, r.existing.Node)
-		if err := r.checkConfig(r.backup.Cluster, r.node); err != nil {
+// configure chooses this host's name, and derives its configuration from that in the backup. An existing one is kept:
+// an operator has written it, or an earlier attempt.
+func (r *restoration) configure() (err error) {
+	hostname, hostnameErr := setup.OwnName("", os.Hostname)
+	switch existing := r.target.Existing(); {
+	case existing != nil && !r.hasLeft():
+		r.cfg = existing
+		r.node = cmp.Or(r.Node, existing.Node)
+		if err := r.target.CheckConfig(r.backup.Cluster, r.node); err != nil {
 			return err
 		}
-	} else if r.node = r.Node; r.node == "" {
-		// Members that still live know the name with another key, and would refuse this host.
-		r.node = hostname
-		for n := 2; err == nil && taken(r.node); n++ {
-			r.node = fmt.Sprintf("%.59s-%d", hostname, n)
-		}
-	}
-	if r.node == "" {
-		return err
+	case r.Node != "":
+		r.node = r.Node
+	case hostnameErr != nil:
+		return hostnameErr
+	default:
+		r.node = r.freeName(hostname)
 	}
 	if err := peer.ValidNode(r.node); err != nil {
 		return err
 	}
-	if taken(r.node) {
+	if r.isTaken(r.node) {
 		return fmt.Errorf("%s is the name of a host in the backup, and members that still live would refuse another board under it: choose a new one, with --node and in %s if that exists", r.node, r.target.Config)
 	}
 	if r.cfg == nil {
@@ -194,6 +204,21 @@ func (r *restoration) configure() error {
 		return fmt.Errorf("%s does not let this host vote and be the master: remove the file to get that of the backup", r.target.Config)
 	}
 	return staging.Fits(r.backup.Manifest, r.cfg)
+}
+
+// isTaken reports whether surviving members know a name with another key, and so would refuse this host.
+func (r *restoration) isTaken(name string) bool {
+	trust := r.state.State.Trust
+	_, member := trust.Member(name)
+	return member || slices.ContainsFunc(trust.Removed, func(x quorum.Removed) bool { return x.Node == name })
+}
+
+func (r *restoration) freeName(hostname string) string {
+	name := hostname
+	for n := 2; r.isTaken(name); n++ {
+		name = fmt.Sprintf("%.59s-%d", hostname, n)
+	}
+	return name
 }
 
 // newConfig returns the configuration in the backup without what was true of the old host alone.
@@ -228,9 +253,9 @@ func (r *restoration) network() detect.Network {
 	return n
 }
 
-// checkBoard refuses a host that could not serve the backup, or would do so beside another master. Only the evidence
+// checkHost refuses a host that could not serve the backup, or would do so beside another master. Only the evidence
 // of another master is final: any other check may itself be wrong, so --force overrides it.
-func (r *restoration) checkBoard(ctx context.Context) error {
+func (r *restoration) checkHost(ctx context.Context) error {
 	doubts := r.hostProblems()
 	running, err := r.runs(ctx, r.cfg.Candidate.ControlPlane.Units)
 	if len(running) > 0 {
@@ -261,8 +286,8 @@ func (r *restoration) checkBoard(ctx context.Context) error {
 // hostProblems lists the reasons why this host could not serve the backup.
 func (r *restoration) hostProblems() (problems []error) {
 	if r.InMemory != nil {
-		if what, _ := r.forgotten(r.InMemory); what != "" {
-			problems = append(problems, fmt.Errorf("%s, also the cluster; %s", what, detect.StateAdvice))
+		if err := r.target.CheckPersistent(r.InMemory); err != nil {
+			problems = append(problems, err)
 		}
 	}
 	if now := time.Now(); now.Before(r.backup.At.Add(-24 * time.Hour)) {
@@ -271,7 +296,7 @@ func (r *restoration) hostProblems() (problems []error) {
 	if err := r.files.checkPrograms(); err != nil {
 		problems = append(problems, err)
 	}
-	if err := OutsideVIP(r.cfg, r.survey); err != nil {
+	if err := setup.OutsideVIP(r.cfg, r.survey); err != nil {
 		problems = append(problems, fmt.Errorf("this board is in another network than the cluster was: %w", err))
 	}
 	return problems
@@ -301,24 +326,26 @@ func (r *restoration) describe(alive []string) {
 	}
 }
 
-// carryOut writes all. The certificate of this host comes last, so the command can be run again until then.
-func (r *restoration) carryOut(ctx context.Context, stage *host.Stage) error {
+// apply writes everything. The certificate of this host comes last, so the command can be run again until then.
+func (r *restoration) apply(ctx context.Context, stage *host.Stage) error {
 	cfg := r.cfg
 	if r.hasLeft() {
-		was, _ := peer.Earlier(r.target.PKI, r.target.Gossip)
-		if err := agentUnit(ctx, "stop"); err != nil {
-			return err
-		}
-		if _, err := r.setAside(was, func(name string) bool { return name != backup.StageName }, true); err != nil {
+		if err := r.target.SetMembershipAside(ctx, backup.StageName); err != nil {
 			return err
 		}
 	}
 	if r.text != nil {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(r.target.Config), 0o755), durable.Replace(r.target.Config, r.text, 0o644)); err != nil {
+		if err := os.MkdirAll(filepath.Dir(r.target.Config), 0o755); err != nil {
+			return err
+		}
+		if err := durable.Replace(r.target.Config, r.text, 0o644); err != nil {
 			return err
 		}
 	}
-	if err := r.files.write(ctx, &r.k3s, staging.Identity(r.backup).Files); err != nil {
+	if err := r.files.write(r.Out, staging.Identity(r.backup).Files); err != nil {
+		return err
+	}
+	if err := r.files.activate(ctx); err != nil {
 		return err
 	}
 	stage.About = staging.About(r.backup.Manifest)
@@ -326,7 +353,7 @@ func (r *restoration) carryOut(ctx context.Context, stage *host.Stage) error {
 		return err
 	}
 	// With what an earlier membership has left, the agent might take another datastore on this host for the newest.
-	for _, name := range []string{bootstrapMarker, "takeover.json", "term.json", "trust.json", "removed.json"} {
+	for _, name := range []string{setup.BootstrapMarker, "takeover.json", "term.json", "trust.json", "removed.json"} {
 		if err := os.Remove(filepath.Join(cfg.DataDir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}

@@ -1,0 +1,63 @@
+package bootstrap
+
+import (
+	"context"
+	"fmt"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+// OfferNightly offers to write a backup every night, with the folder, the recipients and the applications of conf.
+// present is what the configuration at path has.
+func OfferNightly(ctx context.Context, d setup.Dialogue, path string, conf, present config.Backup) error {
+	folder := conf.Folder
+	question := "Write one into " + folder + " every night"
+	differs := "are not encrypted to these keys"
+	switch {
+	case present.Folder != folder:
+	case conf.Applications == present.Applications:
+		question = "Encrypt the nightly ones to these keys, too"
+	case conf.Applications:
+		question = "Write the nightly ones like this one, with the data of applications"
+		differs = "have no data of applications"
+	default:
+		question = "Write the nightly ones like this one, without the data of applications"
+		differs = "have the data of applications"
+	}
+	if d.In == nil && !d.Yes {
+		switch present.Folder {
+		case "":
+			d.Say("To write one every night, run this again with --nightly.")
+		case folder:
+			d.Say("The nightly ones %s: to change that, run this again with --nightly.", differs)
+		}
+		return nil
+	}
+	if agreed, err := d.Agreed(question); err != nil || !agreed {
+		return err
+	}
+	if err := setBackupFolder(path, conf); err != nil {
+		return fmt.Errorf("the backup is written, but %s was not changed: %w; add these lines, then `sudo systemctl reload relevo`:\n%s", path, err, config.BackupSection(conf))
+	}
+	if path == config.DefaultPath {
+		if err := setup.AgentUnit(ctx, "reload"); err != nil {
+			return err
+		}
+	}
+	how := "not encrypted"
+	if len(conf.Recipients) > 0 {
+		how = "encrypted"
+	}
+	if conf.Applications {
+		how += ", with the data of applications"
+	}
+	d.Say("This board writes one, "+how+", every %s, at %02d:%02d, and keeps the last of %d days, %d weeks and %d months: see `backup:` in %s.",
+		config.Short(conf.Every), int(conf.At.Hours()), int(conf.At.Minutes())%60, conf.Keep.Days, conf.Keep.Weeks, conf.Keep.Months, path)
+	return nil
+}
+
+func setBackupFolder(path string, conf config.Backup) error {
+	return durable.Edit(path, func(was []byte) ([]byte, error) { return config.SetBackup(was, path, conf) })
+}
