@@ -89,6 +89,10 @@ func Plan(list []Backup, conf config.Backup, zone *time.Location) Reasons {
 	if i := slices.IndexFunc(good, func(b Backup) bool { return b.Started }); i >= 0 {
 		reasons.keep(good[i], "newest that was started")
 	}
+	// A check may fail through the host's fault. So a failed backup keeps its own place, without taking a good one's.
+	intact := slices.DeleteFunc(slices.Clone(list), func(b Backup) bool { return b.Manual || b.Changed || b.At.After(good[0].At) })
+	reasons.keepFuller(intact)
+	reasons.keepPeriods(intact, conf.Keep, zone, "")
 	for _, b := range list {
 		if good[0].At.Sub(b.At) < recent {
 			reasons.keep(b, "last 48 hours")

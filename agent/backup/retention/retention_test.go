@@ -65,6 +65,11 @@ func TestPlan(t *testing.T) {
 	if _, got := nightly(list, day(2027, 1, 26), 2, full); !strings.Contains(got, "1970-01-30") {
 		t.Errorf("the last days were pruned when the clock was corrected: %s", got)
 	}
+	list = slices.Clone(year)
+	list[len(list)-1].Failed = true
+	if _, got := nightly(list, next, 1, full); !strings.HasSuffix(got, "2026-07-31") {
+		t.Errorf("a failed check has cost the only backup of July: %s", got)
+	}
 	list, _ = nightly(nil, day(2026, 1, 3), 1, Backup{Started: true})
 	if _, got := nightly(list, day(2026, 1, 4), 300, Backup{}); !strings.HasSuffix(got, "2026-01-03") {
 		t.Errorf("the only one that was started is gone: %s", got)
