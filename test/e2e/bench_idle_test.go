@@ -53,8 +53,8 @@ func (b *bench) idle(p func(string, ...any)) {
 	time.Sleep(time.Minute)
 	minutes := time.Since(begin).Minutes()
 	after := b.usages()
-	p("Over a minute without a change, with a synchronous copy; `serf agent` on the same hosts, as a measure. Own memory is that part of RSS that cannot be given back: the rest are pages of the")
-	p("program's file, of which the kernel maps more than are used while memory is plenty.\n")
+	p("Over a minute without a change, with a synchronous copy; `serf agent` on the same hosts is the baseline. Own memory is the unreclaimable part of RSS; the rest is mapped from the")
+	p("binary, generously while memory is plentiful.\n")
 	p("| process | RSS MB | own memory MB | CPU s/min | voluntary switches/s | written to disk kB/min |\n|---|---|---|---|---|---|")
 	for _, n := range c.nodes {
 		role := "voter or member only"

@@ -28,7 +28,7 @@ func (b *bench) powerCuts(p func(string, ...any)) {
 	l.write(p)
 	m := b.replicaBenchmarks("Cut")
 	p("The same without hosts, more often (`go test ./agent/replica -bench Cut`): the cable of a real kine and of its agent's stream is pulled %.0f times under %.0f writes/s; %.0f of %.0f", m["Cut rounds"], m["Cut writes/s"], m["Cut lost"], m["Cut acked"])
-	p("acknowledged writes are not in the copy, in %.0f rounds none.\n", m["Cut rounds-without"])
+	p("acknowledged writes are missing from the replica, in %.0f rounds none.\n", m["Cut rounds-without"])
 	p("| median | 90th percentile | 99th percentile | most |\n|---|---|---|---|")
 	p("| %.1f | %.1f | **%.1f** | %.1f |", m["Cut ms-median"], m["Cut ms-p90"], m["Cut ms-p99"], m["Cut ms-most"])
 }
@@ -65,7 +65,7 @@ func (b *bench) cutPower(l *losses, i int) {
 func (l *losses) write(p func(string, ...any)) {
 	p("Power cut at full replication: %d rounds, %d clients that write to kine itself through the virtual IP, %.0f writes/s at the median; the link goes", len(l.age), kineClients, l.writes.at(0.5))
 	p("down first, for clients and standbys in the same instant. %d of %d acknowledged writes were lost. Age of the oldest lost write of a round (0 where", l.lost, l.acked)
-	p("nothing was lost: %d rounds; nor is an answer older that was read a moment after the cut), by the clients' clock, in ms; aim: 50 at the 99th percentile.\n", l.none)
+	p("nothing was lost: %d rounds; also 0 for a response read just after the cut), by the clients' clock, in ms; aim: 50 at the 99th percentile.\n", l.none)
 
 	p("| least | median | 90th percentile | most |\n|---|---|---|---|")
 	p("| %.1f | %.1f | %.1f | %.1f |\n", l.age.at(0), l.age.at(0.5), l.age.at(0.9), l.age.at(1))
@@ -111,14 +111,14 @@ func (b *bench) replication(p func(string, ...any)) {
 		ws = append(ws, c.startWriter(c.nodes[3], fmt.Sprintf("lag%d", i)))
 	}
 	busy := b.lagUnder(ws)
-	p("Lag of both standbys as `relevo status` tells it, over 20 s, everything on %d cores; aim: under 0.25 s at 200 writes/s.\n", runtime.NumCPU())
+	p("Lag of both standbys as reported by `relevo status`, over 20 s, everything on %d cores; aim: under 0.25 s at 200 writes/s.\n", runtime.NumCPU())
 	p("| load | writes/s | lag, median, s | 95th percentile | most | in revisions |\n|---|---|---|---|---|---|")
 	p("%s", paced.row("eight clients of kine, paced"))
 	p("%s", busy.row("eight clients of the API server, as fast as it goes"))
 	m := b.replicaResults
 	p("\nThe rest is measured without hosts. The master's write throughput with one standby that tails (kine, four clients, 1 KiB a write; the standby takes everything and stores nothing: it would be")
-	p("another host): 0.4 s without, 0.4 s with one, 0.4 s without, %.0f times in one run. Each time with a standby has, compared with its two neighbours, a share, of which", m["Tailing/shared rounds"])
-	p("the median and the middle half are here; control is the two neighbours compared with one another. CPU is the time that a write costs kine (and the API server), and all else: the")
+	p("another host): 0.4 s without, 0.4 s with one, 0.4 s without, %.0f times in one run. Share is the throughput with a standby relative to the two adjacent periods, as", m["Tailing/shared rounds"])
+	p("median and interquartile range; control compares those two periods with each other. CPU is the time that a write costs kine (and the API server), and all else: the")
 	p("clients, and the master's end of the stream. Aim: 0.95.\n")
 	p("| processors | share | control | writes/s without, with | CPU of the servers, µs | of all else, µs |\n|---|---|---|---|---|---|")
 	for _, x := range []struct{ name, what string }{
@@ -135,7 +135,7 @@ func (b *bench) replication(p func(string, ...any)) {
 	}
 	one := func(unit string) float64 { return 1000 / m["Tailing/etcd1 writes/s-"+unit] }
 	p("\netcd turns each change into JSON for the standby. A write of one client takes %.2f ms with a standby and %.2f without, on this disk; a card needs milliseconds to flush it.\n", one("tailed"), one("alone"))
-	p("First copy of 100 000 rows of 1 KiB over loopback: %.1f s, %.1f MB of the agent's memory at most, %.0f MB written; aims: 20 s, 32 MB.\n", m["FirstCopy s"], m["FirstCopy MB-peak"], m["FirstCopy MB-written"])
+	p("Initial sync of 100 000 rows of 1 KiB over loopback: %.1f s, %.1f MB of the agent's memory at most, %.0f MB written; aims: 20 s, 32 MB.\n", m["FirstCopy s"], m["FirstCopy MB-peak"], m["FirstCopy MB-written"])
 	p("What a standby writes for an idle API server, which renews two leases every 10 s: %.0f kB/min with a `sync_interval` of 1 s, %.0f with 30 s (the default), %.0f with 60 s.",
 		m["Idle/1s kB/min"], m["Idle/30s kB/min"], m["Idle/60s kB/min"])
 }

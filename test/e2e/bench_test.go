@@ -62,7 +62,9 @@ func TestBench(t *testing.T) {
 		{"Race", b.race}, {"Race on SD cards", b.raceOnCards}, {"Synchronous copy and watches", b.synchronous},
 		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication", b.replication},
 		{"Backups", b.backups}, {"Idle cost", b.idle}, {"Size", b.size},
-		{"What is lost with a synchronous copy", nil}, {"Failover with k3s and kubeadm", nil}, {"Domains", nil}, // other tests measure these
+		// Other tests measure these. A section that is not listed is dropped from the page.
+		{"What is lost with a synchronous copy", nil}, {"Failover with k3s and kubeadm", nil}, {"Domains", nil},
+		{"Applications", nil}, {"Rolling updates", nil}, {"Web UI", nil}, {"Tested versions", nil},
 	}
 	if wanted.MatchString("Replication") {
 		b.replicaResults = b.replicaBenchmarks("FirstCopy|Idle|Tailing")
@@ -100,9 +102,9 @@ const head = `# Benchmarks
 
 ` + "`make bench`" + ` writes this page (as root; ` + "`make bench RUN=lost`" + ` measures one part again). Four hosts share
 one machine with %d cores, Linux %s. They are containers with real systemd, avahi, kine on SQLite and
-kube-apiserver. Compare the figures with each other, not with those of a board: a Raspberry Pi is slower,
-and its hosts do not share the cores. Each part has the machine's load average; about 1 is this
-measurement alone.
+kube-apiserver. Compare the figures only with each other: Raspberry Pis are slower, but do not share cores.
+Each figure describes the code of its date. A load average of about 1 means that nothing else ran.
+Sections without a load average are copied from the tests that they name.
 `
 
 type bench struct {
@@ -226,7 +228,7 @@ func (b *bench) failovers(p func(string, ...any)) {
 	for range failovers {
 		b.failover()
 	}
-	p("%d times, with a client that writes all the while and no synchronous copy; seconds.\n", failovers)
+	p("%d times, under continuous writes, with asynchronous replication; seconds.\n", failovers)
 	p("| step | least | median | most |\n|---|---|---|---|")
 	p("| bare start of kine + kube-apiserver until /readyz, without relevo (%d times) | %s |", len(b.bare), b.bare.row())
 	for _, name := range []string{"term committed, after the power cut", "verify", "aside", "install", "bump", "vip", "units", "readyz", "canary"} {

@@ -76,17 +76,20 @@ func writeRaceOnCards(p func(string, ...any), of []*race) {
 	t.row("written a write, all cards, kB", func(r *race) string { return fmt.Sprintf("%.0f", r.writeBytes/1e3) })
 }
 
-const raceMethod = `The same four hosts, API server, clients and faults for each, one after the other; n4 has the clients. relevo has two
-candidates and a voter, as ` + "`init`" + ` sets it up, with a hot standby, or with that and the shortest lease. etcd has three members with an API server each, and keepalived as kubeadm's guide sets it
-up. kine on S3 has two servers, its ` + "`t4`" + ` store, and the S3 server on n3. The last one is started on n2 on a backup made just before the
-writes; the time in which a person notices and types is not in it. n1 leads and has the virtual IP; its power is cut %d times while a client
-writes. The first write is that of a new client, of which one starts every 0.1 s; the watch was open before, with client-go's defaults. %d clients write for writes/s; one
-client with 10 writes/s for what a write costs: what has reached the cards after 10 s, since kine and the standbys write the rest later,
-all at once. A flush is the command that a card gets for an fsync.
+const raceMethod = `relevo against other high-availability setups, with the same hosts, API server, clients (on n4) and faults:
+
+- **relevo:** two candidates and a voter; with the defaults, a hot standby, or a hot standby and the shortest lease.
+- **etcd:** three members, each with an API server, and keepalived as in kubeadm's guide.
+- **kine on S3:** two servers with kine's t4 store, and the S3 server on n3.
+- **1 server:** restored on n2 from a backup taken just before the writes, excluding the operator's reaction time.
+
+n1 leads and has the virtual IP. Its power is cut %d times under writes. A new client attempts the first write every 0.1 s;
+the watch was already open, with client-go's defaults. Throughput uses %d clients. Cost per write uses one client at 10 writes/s
+and counts what has reached the disks after 10 s; kine and the standbys write the rest later, in one batch. A flush is an fsync as the disk sees it.
 `
 
-const raceOnCardsMethod = `The same with cards that do what the class A1 asks for (500 writes and 1500 reads a second, 10 MB/s written) on the bus of a Raspberry Pi 3
-(25 MB/s), and at a power cut or switchover nothing in the page cache but what the running programs use. Bytes are counted for 30 s without a
+const raceOnCardsMethod = `The same with disks throttled to SD class A1 (500 writes and 1500 reads a second, 10 MB/s written) on the bus of a Raspberry Pi 3
+(25 MB/s), and a cold page cache at each power cut or switchover. Bytes are counted for 30 s without a
 client and 30 s with 10 writes/s, each up to a sync; they include the journals of ext4 and systemd.`
 
 // flushes adds up those of all cards.
