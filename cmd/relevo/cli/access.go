@@ -25,8 +25,8 @@ import (
 func newAccessCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "access",
-		Short: "Give people access from other hosts",
-		Long: "Give people access from other hosts. Each person gets a file with a key, a role and an\n" +
+		Short: "Manage credentials for remote users",
+		Long: "Manage credentials for remote users. Each user gets a file with a key, a role and an\n" +
 			"expiry date. docs/security.md lists what each role may do.",
 	}
 	cmd.AddCommand(newAccessCreateCommand(a), newAccessListCommand(a), newAccessRevokeCommand(a))
@@ -40,10 +40,9 @@ func newAccessCreateCommand(a *app) *cobra.Command {
 	out := ""
 	cmd := &cobra.Command{
 		Use:   "create NAME",
-		Short: "Create an access file for NAME",
-		Long: "Create an access file, with which NAME can use relevo from another host, over the port\n" +
-			"that the agents use. Keep the file secret. It expires early if the cluster's CA is\n" +
-			"changed.",
+		Short: "Create a credential file for NAME",
+		Long: "Create a credential file with which NAME can use relevo remotely, over the agents' peer\n" +
+			"port. Keep the file secret. Rotating the cluster's CA invalidates it.",
 		Args: cobra.ExactArgs(1),
 	}
 	cmd.Flags().StringVar(&role, "role", role, "viewer, operator or admin")
@@ -103,7 +102,7 @@ func (a *app) createAccess(ctx context.Context, r api.AccessRequest, out string)
 func newAccessListCommand(a *app) *cobra.Command {
 	return question[api.AccessList]{
 		use:   "list",
-		short: "List who has access from other hosts",
+		short: "List the credentials of remote users and browsers",
 		ask: func(ctx context.Context, c *api.Client, _ []string) (api.AccessList, error) {
 			return c.AccessList(ctx)
 		},
@@ -130,7 +129,7 @@ func showAccess(p *page, l api.AccessList) {
 func newAccessRevokeCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke NAME",
-		Short: "Revoke the access of NAME, effective at once",
+		Short: "Revoke the credential NAME immediately",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.client()

@@ -28,7 +28,7 @@ const checkLimit = 8 * time.Second
 
 // addCheck adds --check to `relevo status`: one line for monitoring, in place of the page.
 func addCheck(a *app, cmd *cobra.Command) {
-	check := cmd.Flags().Bool("check", false, "answer as a monitoring plug-in: one line, and exit code 0, 1, 2 or 3")
+	check := cmd.Flags().Bool("check", false, "act as a Nagios plug-in: one line, and exit code 0, 1, 2 or 3")
 	cmd.MarkFlagsMutuallyExclusive("check", "watch")
 	cmd.MarkFlagsMutuallyExclusive("check", "output")
 	show := cmd.RunE

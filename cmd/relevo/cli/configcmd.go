@@ -20,10 +20,10 @@ func newConfigCommand(a *app) *cobra.Command {
 	cmd.AddCommand(
 		&cobra.Command{
 			Use:   "check [FILE]",
-			Short: "Check a configuration file for mistakes",
-			Long: "Check a configuration file for mistakes, and print each with line and column. As root also\n" +
+			Short: "Validate a configuration file",
+			Long: "Validate a configuration file, and print each error with line and column. As root also\n" +
 				"check whether the agent of this host can start with it: it may name another host, or an\n" +
-				"interface that is not there. Nothing is changed, and the agent need not run. The default\n" +
+				"interface that is missing. Nothing is changed, and the agent need not run. The default\n" +
 				"FILE is " + config.DefaultPath + ".",
 			Args: cobra.MaximumNArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error {

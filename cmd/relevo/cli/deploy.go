@@ -27,27 +27,28 @@ func newDeployK3sCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "k3s",
 		Short: "Install k3s on all members, or add what a k3s cluster lacks",
-		Long: "Install k3s on all members: a master, standbys and workers, with a virtual IP. The command\n" +
-			"shows its plan, asks once, and ends with a switchover there and back as its test. Type it on\n" +
-			"one board; that one downloads k3s and passes it on. The work goes on if you press Ctrl-C.\n\n" +
-			"Run it again after an error, or when a board has joined: it changes only what is missing. A\n" +
-			"k3s cluster that is there gets its standbys. No Kubernetes is overwritten or upgraded.\n\n" +
-			"Without internet, fill a stick with --download-to on any machine, and name it with --from.\n" +
-			"A board with settings for the cluster in /etc/rancher/k3s/config.yaml becomes the master.\n\n" +
-			"Exit code 3 means that it is done with warnings; with --dry-run, that it would be refused.",
+		Long: "Install a highly available k3s on all members: a master, standbys and workers, with a\n" +
+			"virtual IP. The command shows its plan, asks once, and tests the result with a switchover\n" +
+			"and back. Run it on one host, which downloads and distributes k3s. The deployment\n" +
+			"continues after Ctrl-C.\n\n" +
+			"Run it again after an error or to add a new member: it changes only what is missing. An\n" +
+			"existing k3s cluster gets standbys, and is never overwritten or upgraded.\n\n" +
+			"For an air-gapped install, use --download-to on any machine, then --from. A host with\n" +
+			"cluster-wide settings in /etc/rancher/k3s/config.yaml becomes the master.\n\n" +
+			"Exit code 3: finished with warnings or, with --dry-run, would be refused.",
 		Args: cobra.NoArgs,
 	}
 	var spec api.DeploySpec
 	f := cmd.Flags()
 	f.StringVar(&spec.Version, "version", "", "`version` of k3s, such as 1.36.3, or a channel (default: the cluster's, or stable)")
-	f.StringVar(&spec.From, "from", "", "`folder` or URL of a mirror with the files of k3s (default: its releases)")
+	f.StringVar(&spec.From, "from", "", "`directory` or mirror URL with the k3s release files (default: its releases)")
 	f.StringVar(&spec.VIP, "vip", "", "virtual IP, the `address` that moves with the master (default: a free one)")
 	f.StringVar(&spec.Master, "master", "", "`node` that becomes the first master")
-	f.StringSliceVar(&spec.Standbys, "standby", nil, "`names` of the boards that become standbys (default: the best two)")
-	f.StringSliceVar(&spec.Workers, "worker", nil, "`names` of boards that only run pods")
-	f.StringSliceVar(&spec.Voters, "voter", nil, "`names` of boards that get no k3s")
-	f.BoolVar(&spec.NoSwitchover, "no-switchover", false, "leave the test out, which stops the API twice for some seconds")
-	to := f.String("download-to", "", "only fill this `folder` with the files of k3s, for --from")
+	f.StringSliceVar(&spec.Standbys, "standby", nil, "`names` of the hosts that become standbys (default: the best two)")
+	f.StringSliceVar(&spec.Workers, "worker", nil, "`names` of hosts that only run pods")
+	f.StringSliceVar(&spec.Voters, "voter", nil, "`names` of hosts that get no k3s")
+	f.BoolVar(&spec.NoSwitchover, "no-switchover", false, "skip the final test, which interrupts the API twice for a few seconds")
+	to := f.String("download-to", "", "only download k3s into this `directory`, for --from")
 	arches := f.StringSlice("arch", []string{"arm64", "armhf", "amd64"}, "with --download-to: the `architectures`")
 	j := addJobFlags(a, cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
@@ -115,10 +116,10 @@ func downloadTo(ctx context.Context, a *app, spec api.DeploySpec, folder string,
 func newDeployUndoCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "undo NODE",
-		Short: "Take back what deploy has added to one board",
-		Long: "Take back what `relevo deploy k3s` has added to one board. It says first which data goes, and\n" +
-			"asks. The board stays a member. A k3s that was there before stays, as a worker. The master\n" +
-			"can be taken back only as the last board, and the cluster ends with it.",
+		Short: "Roll back the deployment on one host",
+		Long: "Roll back `relevo deploy k3s` on one host. The command lists the data that it would\n" +
+			"delete, and asks. The host remains a member. A k3s that predates the deployment remains as\n" +
+			"a worker. The master must go last, which destroys the Kubernetes cluster.",
 		Args: cobra.ExactArgs(1),
 	}
 	j := addJobFlags(a, cmd)
@@ -130,8 +131,8 @@ func newDeployUndoCommand(a *app) *cobra.Command {
 
 func newJobStatusCommand(a *app, what string) *cobra.Command {
 	return question[api.Jobs]{
-		use: "status", short: "Show how far the last " + what + " is",
-		long: "Show how far the last " + what + " is, on any member. Exit code 3 means that it has failed.",
+		use: "status", short: "Show the progress of the last " + what,
+		long: "Show the progress of the last " + what + ", on any member. Exit code 3 means that it has failed.",
 		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Jobs, error) { return c.Job(ctx) },
 		show: func(p *page, v api.Jobs, _ []string) {
 			if v.Job == nil {
@@ -157,8 +158,8 @@ func newJobStatusCommand(a *app, what string) *cobra.Command {
 
 func newJobStopCommand(a *app, what string) *cobra.Command {
 	return &cobra.Command{
-		Use: "stop", Short: "End the " + what + " that runs", Args: cobra.NoArgs,
-		Long: "End the " + what + " that runs. The boards stay as they are, and the same command goes on from there.",
+		Use: "stop", Short: "Stop the running " + what, Args: cobra.NoArgs,
+		Long: "Stop the running " + what + ". Nothing is rolled back; repeat the original command to resume.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client()
 			if err != nil {

@@ -37,7 +37,7 @@ func newDiffLostCommand(a *app) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&q.config, "config", q.config, "configuration `file`")
-	cmd.Flags().StringVar(&q.write, "write", "", "write the lost values into this new `folder`")
+	cmd.Flags().StringVar(&q.write, "write", "", "write the lost values into this new `directory`")
 	cmd.Flags().BoolVar(&q.all, "all", false, "also list what Kubernetes writes for itself: leases, events")
 	cmd.Flags().VarP(&q.out, "output", "o", "table, json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

@@ -18,14 +18,12 @@ func newDoctorCommand(a *app) *cobra.Command {
 	out := formatTable
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Find problems on this host that would disturb a failover",
-		Long: "Find problems on this host that would disturb a failover. The agent inspects the control\n" +
-			"plane anew, and tells whether this host could take over. The command checks the hardware\n" +
-			"watchdog, the fence, the control plane's units, the names in the API's certificate, disk\n" +
-			"space, clock, SD card and board. The other members check whether they reach this host's\n" +
-			"ports, see it by mDNS, and have the same time, version and MTU. As root it also checks\n" +
-			"whether another device uses the same addresses, and on the master whether CoreDNS would\n" +
-			"outlive it.\n\n" +
+		Short: "Check this host for problems that would affect a failover",
+		Long: "Check this host for problems that would affect a failover: readiness to take over,\n" +
+			"hardware watchdog, fencing, control-plane units, the API certificate's SANs, disk space,\n" +
+			"clock, SD card and board. The other members check that they reach its ports, see it by\n" +
+			"mDNS, and have the same time, version and MTU. As root it also looks for address conflicts\n" +
+			"and, on the master, whether CoreDNS would survive a failover.\n\n" +
 			"Nothing is changed. Exit code 3 if something is wrong.",
 		Args: cobra.NoArgs,
 	}

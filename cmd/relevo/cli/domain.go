@@ -22,9 +22,9 @@ func newDomainCommand(a *app) *cobra.Command {
 	list := question[api.Domains]{
 		use:   "domain",
 		short: "List, invite and revoke other clusters that share services with this one",
-		long: "List the other domains that this cluster knows. A domain is a cluster as others see it:\n" +
-			"they get the services that it publishes, and nothing else. STATE is invited, connected,\n" +
-			"silent (its services are gone until it is heard again; the exit code is 3) or ended.",
+		long: "List the peered domains. A domain is a cluster as other clusters see it: they get only its\n" +
+			"published services. STATE is invited, connected, silent or ended. A silent domain is\n" +
+			"unreachable: its services are not listed, and the exit code is 3.",
 		args: unknownCommand,
 		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Domains, error) { return c.Domains(ctx) },
 		show: func(p *page, d api.Domains, _ []string) { showDomains(p, d) },
@@ -53,10 +53,10 @@ const asUsage = "the `name` that the other domain gets here (default: its own)"
 func newDomainInviteCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "invite",
-		Short: "Print a line with which one other domain can connect to this one",
-		Long: "Print a line with which one other domain can connect to this one. It holds a secret, is\n" +
-			"shown once and stored nowhere. The domain that accepts calls the one that invites, so\n" +
-			"invite in the one that is not behind NAT.",
+		Short: "Print a peering invitation for another domain",
+		Long: "Print an invitation for one other domain to peer with this one. It contains a secret, is\n" +
+			"shown once and is not stored. The accepting domain opens the connection, so invite from\n" +
+			"the one that is not behind NAT.",
 		Args: cobra.NoArgs,
 	}
 	ttl := days(24 * time.Hour)
@@ -79,9 +79,9 @@ func newDomainInviteCommand(a *app) *cobra.Command {
 func newDomainAcceptCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "accept LINE...",
-		Short: "Connect to the domain that printed this line",
-		Long: "Connect to the domain that printed this line. From then on each lists what the other\n" +
-			"publishes. With - the line is read from the standard input.",
+		Short: "Accept another domain's invitation",
+		Long: "Accept another domain's invitation. Each then lists the services that the other publishes.\n" +
+			"With - the invitation is read from standard input.",
 		Args: cobra.MinimumNArgs(1),
 	}
 	name := cmd.Flags().String("as", "", asUsage)

@@ -26,9 +26,9 @@ const endpointLong = "A cluster that `kubeadm init` made without controlPlaneEnd
 func newKubernetesEndpointCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "endpoint",
-		Short: "Show whether a cluster of kubeadm uses the virtual IP, and move it there",
-		Long: endpointLong + "This command shows what leads to the\n" +
-			"virtual IP already; `move` changes the rest, and `restore` takes that back. Run it as root on\n" +
+		Short: "Show whether a kubeadm cluster uses the virtual IP, and move it there",
+		Long: endpointLong + "This command shows what uses the\n" +
+			"virtual IP already; `move` changes the rest, and `restore` rolls that back. Run it as root on\n" +
 			"the master.",
 		Args: cobra.NoArgs,
 	}
@@ -64,7 +64,7 @@ func newEndpointMoveCommand(a *app, path *string) *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVarP(&e.Yes, "yes", "y", false, "do not ask")
-	replaceName := cmd.Flags().Bool("replace-name", false, "use the virtual IP instead of a DNS name that leads elsewhere")
+	replaceName := cmd.Flags().Bool("replace-name", false, "use the virtual IP instead of a DNS name that resolves to another address")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		e.In = interactive(cmd.InOrStdin())
 		m, err := openEndpoint(cmd.Context(), *path)
@@ -84,10 +84,10 @@ func newEndpointRestoreCommand(a *app, path *string) *cobra.Command {
 	e := endpointMover{setup.Dialogue{Out: a.stdout}}
 	cmd := &cobra.Command{
 		Use:   "restore",
-		Short: "Take back what `move` changed",
-		Long: "Take back what `relevo kubernetes endpoint move` changed, so that the cluster uses the\n" +
-			"master's own address again. The API server's certificate goes on to name the virtual IP,\n" +
-			"for nodes that still use it. When none does, --certificate takes that back as well.",
+		Short: "Roll back `move`",
+		Long: "Roll back `relevo kubernetes endpoint move`, so that the cluster uses the master's own\n" +
+			"address again. The API server's certificate keeps the virtual IP for Nodes that still use\n" +
+			"it. Once none does, --certificate removes it.",
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVarP(&e.Yes, "yes", "y", false, "do not ask")

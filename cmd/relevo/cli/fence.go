@@ -14,12 +14,11 @@ import (
 func newFenceCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "fence",
-		Short: "Stop the control plane when the lease ends without an agent",
-		Long: "Stop this host's control plane when its lease ends without an agent.\n\n" +
-			"systemd runs this whenever the agent ends (ExecStopPost=). As long as the lease lasts,\n" +
-			"the control plane keeps running, and a systemd timer stops it at the end of the lease.\n" +
-			"If the agent is back before that, it renews the lease and removes the timer. Without a\n" +
-			"lease there is nothing to stop.",
+		Short: "Fence this host if its lease expires while the agent is down",
+		Long: "Self-fencing: stop this host's control plane if its lease expires while the agent is down.\n\n" +
+			"systemd runs this whenever the agent exits (ExecStopPost=). It sets a timer that stops the\n" +
+			"control plane when the lease expires. If the agent returns first, it renews the lease and\n" +
+			"removes the timer. Without a lease there is nothing to stop.",
 		Args: cobra.NoArgs,
 	}
 	file := cmd.Flags().String("file", leasefile.DefaultPath, "`file` in which the agent records the lease")

@@ -17,7 +17,7 @@ func newHealthCommand(a *app) *cobra.Command {
 	return question[api.Health]{
 		use:   "health [NODE]",
 		short: "Show the health of the hosts",
-		long:  "Show the health of all hosts, or the details of one.\n\nExit code 3 if one of these hosts has a problem, or is off or cut off.",
+		long:  "Show the health of all hosts, or the details of one.\n\nExit code 3 if one of these hosts has a problem, or is unreachable.",
 		args:  cobra.MaximumNArgs(1),
 		ask: func(ctx context.Context, c *api.Client, args []string) (api.Health, error) {
 			h, err := c.Health(ctx)

@@ -14,10 +14,9 @@ import (
 func newHistoryCommand(a *app) *cobra.Command {
 	cmd := question[api.History]{
 		use:   "history",
-		short: "List the changes of master, newest first",
-		long: "List the changes of master, newest first. With --audit: list who did what, and from\n" +
-			"where, as all members recorded it: orders (also refused and denied ones), access, terms,\n" +
-			"votes.",
+		short: "List failovers and switchovers, newest first",
+		long: "List failovers and switchovers, newest first. With --audit, list the merged audit log of\n" +
+			"all members: requests (including refused and denied ones), credentials, terms and votes.",
 		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.History, error) { return c.History(ctx) },
 		show: func(p *page, h api.History, _ []string) { showHistory(p, h) },
 	}.command(a)
@@ -27,7 +26,7 @@ func newHistoryCommand(a *app) *cobra.Command {
 		show: func(p *page, v api.Audit, _ []string) { showAudit(p, v) },
 	}.command(a)
 	var who bool
-	cmd.Flags().BoolVar(&who, "audit", false, "list who did what, and from where")
+	cmd.Flags().BoolVar(&who, "audit", false, "show the audit log: who did what, and from where")
 	terms := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !who {

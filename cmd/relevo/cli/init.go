@@ -35,11 +35,11 @@ func initCommand(a *app, f setup.Init) *cobra.Command {
 			"On a terminal it asks for what it cannot detect. Nothing that exists is overwritten.\n\n" +
 			"If another cluster is announced on this network, you probably want to join that one. A\n" +
 			"second cluster is created only if you confirm it, or with --another; --yes is not enough.\n\n" +
-			"With --restore this board becomes the master of the cluster in a backup, at its virtual\n" +
-			"IP. It needs the programs of the control plane; units and settings are in the backup.",
+			"With --restore this host becomes the master of the cluster in a backup, at its virtual\n" +
+			"IP. It needs the control-plane binaries; units and settings are in the backup.",
 		Args: cobra.NoArgs,
 	}
-	backup := cmd.Flags().String("restore", "", "begin from the backup in this `file`, where the cluster is gone")
+	backup := cmd.Flags().String("restore", "", "disaster recovery: recreate a lost cluster from this backup `file`")
 	cmd.Flags().BoolVar(&f.Force, "force", false, "with --restore: continue after a failed check of this host, unless it finds another master")
 	open := addKeyFlag(a, cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

@@ -18,12 +18,12 @@ func newJoinCommand() *cobra.Command {
 			"upper or lower case, with or without hyphens.\n\n" +
 			"FILE holds a token, the whole line `sudo relevo join …`, or an invitation from\n" +
 			"`relevo invite`; - reads the same from the standard input.\n\n" +
-			"A host that has the programs and units of the control plane becomes a candidate, which can\n" +
+			"A host that has the binaries and units of the control plane becomes a candidate, which can\n" +
 			"take over. With --candidate it becomes one before they are installed: the command writes\n" +
 			"the settings of the master, and tells what is missing here and how to copy it.\n\n" +
 			"A membership in another cluster is never overwritten. With --leave-old this host leaves\n" +
 			"its old cluster as soon as the new one has accepted it, and moves the old keys, state and\n" +
-			"configuration into a folder beside them. A master is refused.",
+			"configuration into a directory beside them. A master is refused.",
 		Args: cobra.MinimumNArgs(1), // a token may be typed with spaces
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] != "-" && !j.Yes {
@@ -37,7 +37,7 @@ func newJoinCommand() *cobra.Command {
 	cmd.Flags().StringArrayVar(&j.Address, "address", nil, "`host[:port]` of a member, if mDNS does not reach it; can be repeated")
 	cmd.Flags().DurationVar(&j.Wait, "wait", j.Wait, "how long to look for members by mDNS")
 	cmd.Flags().BoolVar(&j.Leave, "leave-old", false, "leave the cluster of an earlier membership; its files are kept")
-	cmd.Flags().BoolVar(&j.Candidate, "candidate", false, "make this host a candidate, also if parts of the control plane are missing")
+	cmd.Flags().BoolVar(&j.Candidate, "candidate", false, "make this host a candidate, even if parts of the control plane are missing")
 	cmd.Flags().BoolVarP(&j.Yes, "yes", "y", false, "do not ask, and change the settings of k3s and the kubelet that need it")
 	cmd.Flags().BoolVar(&j.NoStart, "no-start", false, "do not start the agent")
 	addPathFlags(cmd, &f, true)

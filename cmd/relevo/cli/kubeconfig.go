@@ -22,17 +22,16 @@ import (
 func newKubernetesConfigCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "config",
-		Short: "Print a kubeconfig for the virtual IP, or mend yours",
-		Long: "Print an administrator's kubeconfig for the virtual IP, with its certificates inside. It\n" +
-			"works whichever host is the master, and on any machine: keep it secret. Run it as root on\n" +
-			"the master or on a standby. With your own units it has the credentials of\n" +
-			"candidate.control_plane.api.\n\n" +
-			"--mend prints none. It changes ~/.kube/config, yours and root's, where that names a single\n" +
-			"host of this cluster, and keeps a copy of the old file.",
+		Short: "Print a kubeconfig for the virtual IP, or update yours",
+		Long: "Print an admin kubeconfig for the virtual IP, with embedded certificates. It survives\n" +
+			"failovers and works on any machine: keep it secret. Run it as root on the master or a\n" +
+			"standby. With your own units it has the credentials of candidate.control_plane.api.\n\n" +
+			"--mend instead updates ~/.kube/config, yours and root's, where it points at a single host\n" +
+			"of this cluster. It keeps a copy of the old file.",
 		Args: cobra.NoArgs,
 	}
 	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")
-	mend := cmd.Flags().Bool("mend", false, "make ~/.kube/config name the virtual IP")
+	mend := cmd.Flags().Bool("mend", false, "point ~/.kube/config at the virtual IP")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if os.Geteuid() != 0 {
 			return errors.New("only root may read the credentials of Kubernetes' administrator: run it with sudo")

@@ -16,11 +16,11 @@ import (
 func newKubernetesCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "kubernetes",
-		Short: "Lead kubectl and Kubernetes to the virtual IP; accounts for relevo",
-		Long: "Print a kubeconfig for the virtual IP, move a cluster of kubeadm there, or create a Kubernetes\n" +
-			"account for relevo. The master's agent works without one: it uses the credentials of\n" +
-			"candidate.control_plane.api. An account of its own lets you limit its rights, and lets\n" +
-			"other hosts write their conditions to their Nodes.",
+		Short: "Manage the kubeconfig, the API endpoint and relevo's ServiceAccount",
+		Long: "Print a kubeconfig for the virtual IP, migrate a kubeadm cluster to it, or create a\n" +
+			"ServiceAccount for relevo. By default the master's agent uses the credentials of\n" +
+			"candidate.control_plane.api. A ServiceAccount lets you limit its permissions, and lets\n" +
+			"other hosts report their Node conditions.",
 	}
 	cmd.AddCommand(newKubernetesConfigCommand(a), newKubernetesEndpointCommand(a), newKubernetesRBACCommand(a), newKubernetesTokenCommand(a))
 	return cmd
@@ -31,7 +31,7 @@ const kubeNamespace = "kube-system"
 func newKubernetesRBACCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rbac",
-		Short: "Print the manifests of an account that can only read Services",
+		Short: "Print the manifests of a read-only ServiceAccount",
 		Long: "Print manifests for `kubectl apply -f -`: a ServiceAccount relevo that can only read\n" +
 			"Services, EndpointSlices and Nodes, and the Secret with its token. With --conditions it\n" +
 			"can also write events and the status of Nodes; --nodes limits that to some Nodes.",
@@ -39,10 +39,10 @@ func newKubernetesRBACCommand(a *app) *cobra.Command {
 	}
 	r := kube.RBAC{}
 	cmd.Flags().StringVarP(&r.Namespace, "namespace", "n", kubeNamespace, "`namespace` of the ServiceAccount")
-	cmd.Flags().BoolVar(&r.Conditions, "conditions", false, "also allow to write conditions of Nodes, and events")
+	cmd.Flags().BoolVar(&r.Conditions, "conditions", false, "also allow writing Node conditions and events")
 	cmd.Flags().StringSliceVar(&r.Nodes, "nodes", nil, "`names` of the Nodes whose conditions it can write (default: all)")
-	cmd.Flags().BoolVar(&r.Balancer, "load-balancer", false, "also allow to give Services an address, for kubernetes.load_balancer")
-	cmd.Flags().StringVar(&r.Import, "import", "", "also allow to write Services in this `namespace`, for domains.import")
+	cmd.Flags().BoolVar(&r.Balancer, "load-balancer", false, "also allow assigning Service addresses, for kubernetes.load_balancer")
+	cmd.Flags().StringVar(&r.Import, "import", "", "also allow writing Services in this `namespace`, for domains.import")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if err := checkNamespace(r.Namespace); err != nil {
 			return err
@@ -74,7 +74,7 @@ func checkNamespace(n string) error {
 func newKubernetesTokenCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
-		Short: "Print the token of that account, on the master",
+		Short: "Print that ServiceAccount's token, on the master",
 		Long: "Print the token of the account that `relevo kubernetes rbac` describes. The command gets\n" +
 			"it from the API server, with the credentials of candidate.control_plane.api, so run it as\n" +
 			"root on the master. The token does not expire unless you set --duration. After you\n" +

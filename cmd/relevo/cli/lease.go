@@ -23,7 +23,7 @@ func newLeaseCommand() *cobra.Command {
 		Short: "Exit 0 if this host holds the master lease, 1 if not",
 		Long: "Exit 0 if this host holds the master lease now, 1 if not.\n\n" +
 			"The control plane's units run this before they start (ExecCondition=), so nothing can\n" +
-			"start them without the lease: neither a boot, nor Restart=, nor a person.",
+			"start them without the lease: neither a boot, nor Restart=, nor an operator.",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if hotstandby.MayStart(hotstandby.MarkPath, ownUnit(), leasefile.Boottime()) {

@@ -33,18 +33,19 @@ var (
 			long: "Turn automatic failover on again after `relevo pause`. No standby is promoted before the\n" +
 				"master has confirmed it: until then it may run the control plane without a lease.",
 			force: "do not wait for the master: you confirm that no control plane is running"},
-		{verb: api.VerbFailover, use: "failover", short: "Promote a standby when this does not happen automatically",
-			long: "Promote a standby when this does not happen automatically: after too many failovers,\nwith fewer than three voters, or when the copy is too old. It still waits until the old\n" +
-				"lease has ended, so there are never two masters.",
-			to:     "`node` to promote (default: the one with the newest copy)",
-			force:  "ignore readiness, lag, the failover limit and the number of voters; writes that the copy lacks are lost",
+		{verb: api.VerbFailover, use: "failover", short: "Promote a standby manually",
+			long: "Promote a standby manually: after too many failovers, with fewer than three voters, or\n" +
+				"when the replica lags too far. To prevent split brain, it still waits for the old lease to\n" +
+				"expire.",
+			to:     "`node` to promote (default: the one with the newest replica)",
+			force:  "ignore readiness, lag, the failover limit and the number of voters; writes that the replica lacks are lost",
 			follow: true},
-		{verb: api.VerbAcknowledge, use: "acknowledge", short: "Confirm that you have looked into the last failovers",
-			long: "Confirm that you have looked into the last failovers. They no longer count against\nmax_failovers, so automatic failover is possible again."},
-		{verb: api.VerbStepDown, use: "step-down", short: "Make the master stop; see switchover",
-			long: "Make the master stop. Without --force this does the same as `relevo switchover`. With\n" +
+		{verb: api.VerbAcknowledge, use: "acknowledge", short: "Acknowledge recent failovers, to reset the failover limit",
+			long: "Acknowledge recent failovers. They no longer count against\nmax_failovers, so automatic failover is possible again."},
+		{verb: api.VerbStepDown, use: "step-down", short: "Demote the master; see switchover",
+			long: "Demote the master. Without --force this does the same as `relevo switchover`. With\n" +
 				"--force the master stops even if no standby is ready, and writes that no standby has\nmay be lost.",
-			to:     "`node` that takes over (default: the one with the newest copy)",
+			to:     "`node` that takes over (default: the one with the newest replica)",
 			force:  "stop the master even if checks fail",
 			follow: true},
 	}
@@ -52,14 +53,14 @@ var (
 		{verb: api.VerbLeave, use: "leave", short: "Remove this host from the cluster", departs: true,
 			long:  "Remove this host from the cluster, and give its vote to another. A master hands over\nfirst, and leaves only when its successor serves.\nThe host stays away, also after a restart, until it joins again with a new token.\n`apt remove relevo` does this automatically.",
 			force: "leave even if Kubernetes stops, or the others have no quorum to replace this host's vote"},
-		{verb: api.VerbLost, use: "lost NODE", short: "Say that a host is off, so that its pods and applications move", node: true,
+		{verb: api.VerbLost, use: "lost NODE", short: "Declare a host powered off, so that its pods and applications move", node: true,
 			long: "Say that a host is off. Kubernetes starts its pods elsewhere and frees its volumes at once, and\n" +
 				"its applications start on another board from their newest copy. Pull its plug first: on a host\n" +
 				"that is only cut off the containers go on, and two would write. It stays a member, and may return."},
 		{verb: api.VerbRemove, use: "remove NODE", short: "Remove a lost host from the cluster", node: true, departs: true,
 			long: "Remove a host that has failed and will not come back. Another host gets its vote, its\n" +
 				"certificate is refused from then on, and the gossip key is changed.",
-			force: "remove it although it may have the newest data or is alive, for instance because it was stolen; accesses and tokens that were created on it are revoked"},
+			force: "remove it although it may have the newest data or is alive, for instance because it was stolen; credentials and tokens created on it are revoked"},
 	}
 )
 

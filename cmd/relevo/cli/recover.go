@@ -22,19 +22,17 @@ func newRecoverCommand(a *app) *cobra.Command {
 	out := formatTable
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Continue with this host when most voters are lost for good",
-		Long: "Continue with this host when most of the voters are lost for good: burnt, stolen, or with\n" +
-			"dead cards. With two hosts only one votes, so this is how the other one takes over.\n" +
-			"Without a quorum the cluster cannot tell a lost host from one that is out of reach, so you\n" +
-			"must confirm that the lost hosts are off and will not come back as they are. If one did,\n" +
-			"there would be two masters until it meets a member.\n\n" +
-			"The command first shows which voters are missing and since when, how old this host's copy\n" +
-			"of the datastore is, and whether anything answers at the addresses of the lost hosts. Then\n" +
-			"it refuses, or asks for their names. This host keeps everything that the voters agreed on,\n" +
-			"becomes the only voter, and starts the control plane from its copy. The lost hosts are\n" +
-			"removed. Other members that are alive follow automatically.\n\n" +
-			"If a majority of the voters is alive, use `relevo failover` and `relevo remove` instead.\n" +
-			"With --dry-run, exit code 3 means that the recovery would be refused.",
+		Short: "Recover from a permanent loss of quorum",
+		Long: "Recover from a permanent loss of quorum. In a two-host cluster only one host votes, so\n" +
+			"this is how the other takes over. Without quorum, relevo cannot tell a dead host from a\n" +
+			"partitioned one, so you must confirm that the lost hosts are off and will stay off. One\n" +
+			"that returns can cause a split brain until it reaches a member.\n\n" +
+			"The command shows which voters are missing and since when, the age of this host's replica,\n" +
+			"and whether the lost hosts' addresses respond. It then refuses, or asks for their names.\n" +
+			"This host keeps the Raft state, becomes the only voter, and starts the control plane from\n" +
+			"its replica. The lost hosts are removed; surviving members follow automatically.\n\n" +
+			"If you still have quorum, use `relevo failover` and `relevo remove` instead. With\n" +
+			"--dry-run, exit code 3 means that the recovery would be refused.",
 		Args: cobra.NoArgs,
 	}
 	f := cmd.Flags()

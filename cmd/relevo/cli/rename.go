@@ -16,7 +16,7 @@ func newRenameCommand(a *app) *cobra.Command {
 		Short: "Give this host another name in the cluster",
 		Long: "Give this host another name in the cluster. The host joins under the new name, leaves\n" +
 			"under the old one, which is refused from then on, and writes the new name into the\n" +
-			"configuration. It keeps its copy of the datastore and, as a rule, its vote: the cluster\n" +
+			"configuration. It keeps its replica and, usually, its vote: the cluster\n" +
 			"chooses the voters again. Its names in Linux and Kubernetes do not change.\n\n" +
 			"The master cannot be renamed, and neither can a host whose vote cannot be replaced now.",
 		Args: cobra.ExactArgs(1),

@@ -19,15 +19,15 @@ type check struct {
 }
 
 func newReplicaCommand(a *app) *cobra.Command {
-	cmd := &cobra.Command{Use: "replica", Short: "Check the copies that standbys keep"}
+	cmd := &cobra.Command{Use: "replica", Short: "Check the standbys' replicas"}
 	cmd.AddCommand(check{
-		verb: api.VerbVerify, use: "verify [NODE]", short: "Compare a standby's copy with the master's datastore",
-		long: "Compare the copy of a standby (default: of each) with the master's datastore, row by\n" +
-			"row, by checksums of ranges, which takes little network traffic. A copy that differs is\n" +
-			"set aside and replaced; until that is done its host is not ready to take over.\n\n" +
-			"The agents do this automatically every candidate.replica.verify_interval.\n" +
-			"Exit code 3 if a copy differs, or could not be compared.",
-		compareOnly: "do not replace a copy that differs",
+		verb: api.VerbVerify, use: "verify [NODE]", short: "Compare a standby's replica with the master's datastore",
+		long: "Compare a standby's replica (default: all) with the master's datastore, using range\n" +
+			"checksums, which need little network traffic. A replica that differs is set aside and\n" +
+			"resynchronised; until then its host is not ready.\n\n" +
+			"The agents do this automatically every candidate.replica.verify_interval. Exit code 3 if a\n" +
+			"replica differs or could not be compared.",
+		compareOnly: "do not replace a replica that differs",
 		failed: func(d api.Done) bool {
 			for _, v := range d.Verified {
 				if !v.Equal {
@@ -70,13 +70,13 @@ func (k check) command(a *app) *cobra.Command {
 
 func newRehearseCommand(a *app) *cobra.Command {
 	return check{
-		verb: api.VerbRehearse, use: "rehearse [NODE]", short: "Rehearse a promotion on a standby, without disturbing it",
-		long: "Rehearse a promotion on a standby (default: on each), without disturbing it. The copy is\n" +
-			"restored into a scratch folder and checked, and its revisions jump ahead, as in a real\n" +
-			"takeover. If there is enough memory, the standby's control plane is started on it, in an\n" +
-			"isolated network. It must become ready and serve what the last promotion wrote.\n\n" +
-			"The agents do this automatically every candidate.rehearsal.every.\n" +
-			"Exit code 3 if the rehearsal failed.",
+		verb: api.VerbRehearse, use: "rehearse [NODE]", short: "Test a failover in a sandbox on a standby",
+		long: "Test a failover on a standby (default: all), without affecting the cluster. The replica is\n" +
+			"restored into a scratch directory and checked, and its revision is bumped, as in a real\n" +
+			"takeover. If there is enough memory, a control plane is started on it in an isolated\n" +
+			"network. It must become ready and serve what the last promotion wrote.\n\n" +
+			"The agents do this automatically every candidate.rehearsal.every. Exit code 3 if the\n" +
+			"rehearsal failed.",
 		failed: func(d api.Done) bool {
 			for _, r := range d.Rehearsed {
 				if !r.OK {

@@ -105,12 +105,12 @@ func (e permanentError) Unwrap() error { return e.error }
 func newRootCommand(a *app) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "relevo",
-		Short: "A Kubernetes master that survives the loss of its host",
-		Long: "relevo keeps standbys for the only Kubernetes master of a cluster. When the master's\n" +
-			"host fails, a standby takes over with its data and its virtual IP.\n\n" +
-			"`relevo status` tells how the cluster is and what to do. A new cluster begins with\n" +
-			"`sudo relevo init` on the master's host. Exit codes: 0 success, 1 error, 2 wrong command\n" +
-			"line, 3 the command worked and found problems.",
+		Short: "High availability for a single Kubernetes master",
+		Long: "relevo adds high availability to a Kubernetes cluster with a single master. Standbys keep\n" +
+			"a replica of the datastore. When the master fails, one takes over with its virtual IP. A\n" +
+			"quorum lease and fencing prevent split brain.\n\n" +
+			"Create a cluster with `sudo relevo init` on the master. `relevo status` shows problems and\n" +
+			"their fixes. Exit codes: 0 success, 1 error, 2 usage error, 3 problems found.",
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
@@ -119,7 +119,7 @@ func newRootCommand(a *app) *cobra.Command {
 		socket = config.DefaultSocket
 	}
 	root.PersistentFlags().StringVar(&a.socket, "socket", socket, "`path` of the agent's socket; also $RELEVO_SOCKET")
-	root.PersistentFlags().StringVar(&a.context, "context", a.env("RELEVO_CONTEXT"), "access `file` from `relevo access create`, to reach a cluster over the network; also $RELEVO_CONTEXT")
+	root.PersistentFlags().StringVar(&a.context, "context", a.env("RELEVO_CONTEXT"), "credential `file` from `relevo access create`, to reach a cluster over the network; also $RELEVO_CONTEXT")
 
 	for _, g := range []struct {
 		id, title string

@@ -13,12 +13,12 @@ import (
 func newRotateCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rotate",
-		Short: "Change the keys that all members share",
-		Long: "Change the keys that all members share. The cluster keeps running meanwhile. A member\n" +
-			"that is switched off gets the new keys when it is back: its certificate identifies it.",
+		Short: "Rotate the cluster's keys",
+		Long: "Rotate the cluster's keys, without downtime. An offline member authenticates with its\n" +
+			"certificate and gets the new keys when it returns.",
 	}
 	for _, what := range []struct{ what, short string }{
-		{"gossip-key", "Change the gossip key, in three steps that every member follows"},
+		{"gossip-key", "Rotate the gossip key on all members"},
 		{"tokens", "Revoke all tokens that were created so far"},
 	} {
 		cmd.AddCommand(&cobra.Command{Use: what.what, Short: what.short, Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error {
@@ -27,7 +27,7 @@ func newRotateCommand(a *app) *cobra.Command {
 	}
 	cmd.AddCommand(newRotateCACommand(a), question[api.Rotation]{
 		use:   "status",
-		short: "Show the progress of a key change",
+		short: "Show the progress of a key rotation",
 		ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Rotation, error) { return c.Rotation(ctx) },
 		show:  func(p *page, r api.Rotation, _ []string) { showRotation(p, r) },
 	}.command(a))
@@ -42,16 +42,16 @@ func newRotateCACommand(a *app) *cobra.Command {
 		Long: "Replace the cluster's CA and all certificates, for instance after a voter was stolen:\n" +
 			"every voter has the CA's key (`relevo remove` the stolen one first). First all members\n" +
 			"trust the new CA beside the old one, then each gets a new certificate for its key, then\n" +
-			"the old CA is dropped. Nothing stops meanwhile. For a member that is switched off, and\n" +
+			"the old CA is dropped. There is no downtime. For a member that is switched off, and\n" +
 			"for no other, the old CA stays trusted until the member is back or removed.\n\n" +
 			"Unused tokens are revoked. Files from `relevo access create` stop working with the old\n" +
 			"CA: create them again.\n\n" +
-			"--cancel undoes the change until the new CA issues certificates. If all members that\n" +
+			"--cancel rolls it back until the new CA issues certificates. If all members that\n" +
 			"are online answer, that takes only seconds.",
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVar(&o.Finish, "finish", false, "finish a change that waits for members; they have to join again with a token")
-	cancel := cmd.Flags().Bool("cancel", false, "undo a change that has just begun, before the new CA issues certificates")
+	cmd.Flags().BoolVar(&o.Finish, "finish", false, "finish a rotation that waits for members; they have to join again with a token")
+	cancel := cmd.Flags().Bool("cancel", false, "roll back a rotation that has just begun, before the new CA issues certificates")
 	cmd.Flags().BoolVar(&o.Force, "force", false, "with --finish: also leave out members that are online")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if o.Force && !o.Finish {

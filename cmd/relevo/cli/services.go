@@ -34,7 +34,7 @@ func newServicesCommand(a *app) *cobra.Command {
 			"/etc/relevo/services.d, of Kubernetes, and of Cloudy's ring. HEALTH is ok (its check\n" +
 			"passes), unchecked, checking, failing (it is not announced meanwhile) or refused (it\n" +
 			"cannot be announced; WHY gives the reason). What other domains publish is listed, too.\n" +
-			"-o haproxy prints a configuration of HAProxy for the web pages among them all.\n\n" +
+			"-o haproxy prints an HAProxy configuration for all HTTP services.\n\n" +
 			"With --browse: list what other hosts announce on the LAN, also those without relevo.\n" +
 			"This takes some seconds.",
 		flags: func(cmd *cobra.Command) {

@@ -16,10 +16,10 @@ func newStatusCommand(a *app) *cobra.Command {
 	cmd := question[api.Status]{
 		use:   "status",
 		short: "Show the state of the cluster, problems first",
-		long: "Show the state of the cluster, problems first: the master, the voters, how far each\n" +
-			"standby is behind, and whether the cluster would survive the loss of its master now.\n\n" +
-			"Exit code 3 if there are problems. With --check the exit codes are those of monitoring\n" +
-			"plug-ins: 0 OK, 1 warning, 2 critical, 3 the agent does not answer.",
+		long: "Show the state of the cluster, problems first: master, quorum, replication lag, and\n" +
+			"whether a failover would work now.\n\n" +
+			"Exit code 3 if there are problems. With --check the exit codes are those of Nagios\n" +
+			"plug-ins: 0 OK, 1 warning, 2 critical, 3 the agent does not respond.",
 		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Status, error) { return c.Status(ctx) },
 		show: func(p *page, s api.Status, _ []string) { showStatus(p, s) },
 		code: func(s api.Status) int {

@@ -18,17 +18,16 @@ func newSwitchoverCommand(a *app) *cobra.Command {
 	out := formatTable
 	cmd := &cobra.Command{
 		Use:   "switchover",
-		Short: "Move the mastership to a standby, without loss",
-		Long: "Move the mastership to a standby, without loss. relevo first checks quorum, data,\n" +
-			"identity, disk space, health and more. Then the control plane stops, the standby gets\n" +
-			"the last writes, both hosts compare checksums, and only then the standby becomes the\n" +
-			"master. If it fails on the way, another standby that has all the data takes over; if\n" +
-			"there is none, the old master continues.\n\n" +
+		Short: "Make a standby the master, without data loss",
+		Long: "Make a standby the master, without data loss. relevo first checks quorum, replica, keys,\n" +
+			"disk space, health and more. It then stops the control plane, replicates the last writes,\n" +
+			"compares checksums, and promotes the standby. If that fails, another up-to-date standby\n" +
+			"takes over, or else the old master resumes.\n\n" +
 			"--dry-run lists every check and changes nothing. Exit code 3 then means that the\n" +
 			"switchover would be refused.",
 	}
 	f := cmd.Flags()
-	f.StringVar(&req.To, "to", "", "`node` that takes over (default: the one with the newest copy)")
+	f.StringVar(&req.To, "to", "", "`node` that takes over (default: the one with the newest replica)")
 	argumentFor(cmd, "to", "NODE")
 	f.StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
 	f.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")

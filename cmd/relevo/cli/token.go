@@ -46,7 +46,7 @@ func newTokenCreateCommand(a *app) *cobra.Command {
 	cmd.Flags().StringVar(&spec.Node, "node", "", "the only host `name` that may join with it (default: any free name)")
 	argumentFor(cmd, "node", "NAME")
 	cmd.Flags().StringVar(&replace, "replace", "", "let a new host replace the dead member `NODE`, whose certificates are refused then")
-	cmd.Flags().BoolVar(&spec.Guest, "guest", false, "hosts that join with it are guests: they see everything and decide nothing")
+	cmd.Flags().BoolVar(&spec.Guest, "guest", false, "hosts that join with it are guests: read-only members without a vote")
 	name := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if err := name(cmd, args); err != nil || replace == "" || spec.Node == "" && !spec.Guest {

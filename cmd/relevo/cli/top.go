@@ -26,7 +26,7 @@ func newTopCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top",
 		Short: "Show all hosts, updated live",
-		Long: "Show all hosts, updated live: role, temperature, CPU, memory, disk, lag of the copy, and\n" +
+		Long: "Show all hosts, updated live: role, temperature, CPU, memory, disk, replication lag and\n" +
 			"problems. Press q or Ctrl-C to quit. If the output is not a terminal, the table is\n" +
 			"printed once.",
 		Args: cobra.NoArgs,

@@ -25,14 +25,14 @@ const (
 func newWebCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "web",
-		Short: "Serve the web page, and log browsers in",
-		Long: "Serve the web page of the cluster. The package relevo-web runs this as\n" +
+		Short: "Serve the web UI, and create logins for it",
+		Long: "Serve the web UI. The package relevo-web runs this as\n" +
 			"relevo-web.service, with the flags in /etc/default/relevo-web.\n" +
-			"`sudo relevo web login` lets a browser in. See docs/web.md.",
+			"`sudo relevo web login` prints a login link. See docs/web.md.",
 		Args: unknownCommand,
 	}
 	listen := cmd.Flags().String("listen", ":7443", "`address` and port for HTTPS")
-	plain := cmd.Flags().String("plain", "", "loopback `address` and port for plain HTTP, for a proxy on this host")
+	plain := cmd.Flags().String("plain", "", "loopback `address` and port for plain HTTP, for a reverse proxy on this host")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if at, err := netip.ParseAddrPort(*plain); *plain != "" && (err != nil || !at.Addr().IsLoopback()) {
 			return permanentError{fmt.Errorf("--plain %q is not a loopback address with a port, and sessions must not cross the network unencrypted: write for instance 127.0.0.1:7080; host names are not supported", *plain)}

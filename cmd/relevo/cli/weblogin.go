@@ -26,9 +26,9 @@ const longestCookie = 400 * 24 * time.Hour
 func newWebLoginCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "login [NAME]",
-		Short: "Print a link and a QR code that log one browser in",
+		Short: "Print a one-time login link and QR code for the web UI",
 		Long: "Print a link and a QR code that work once, for ten minutes. The browser that opens it\n" +
-			"gets an access called NAME: `relevo access list` shows it, `relevo access revoke` ends it.",
+			"gets a credential called NAME; see `relevo access list` and `relevo access revoke`.",
 		Args: cobra.MaximumNArgs(1),
 	}
 	ttl := days(90 * 24 * time.Hour)
