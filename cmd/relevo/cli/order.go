@@ -54,9 +54,10 @@ var (
 			long:  "Remove this host from the cluster, and give its vote to another. A master hands over\nfirst, and leaves only when its successor serves.\nThe host stays away, also after a restart, until it joins again with a new token.\n`apt remove relevo` does this automatically.",
 			force: "leave even if Kubernetes stops, or the others have no quorum to replace this host's vote"},
 		{verb: api.VerbLost, use: "lost NODE", short: "Declare a host powered off, so that its pods and applications move", node: true,
-			long: "Say that a host is off. Kubernetes starts its pods elsewhere and frees its volumes at once, and\n" +
-				"its applications start on another board from their newest copy. Pull its plug first: on a host\n" +
-				"that is only cut off the containers go on, and two would write. It stays a member, and may return."},
+			long: "Declare a host powered off (manual fencing). Kubernetes reschedules its pods and frees its\n" +
+				"volumes at once, and its applications start elsewhere from their newest copy. Unplug it\n" +
+				"first: a host that is only partitioned keeps running its containers, so there would be two\n" +
+				"writers. It remains a member, and may return."},
 		{verb: api.VerbRemove, use: "remove NODE", short: "Remove a lost host from the cluster", node: true, departs: true,
 			long: "Remove a host that has failed and will not come back. Another host gets its vote, its\n" +
 				"certificate is refused from then on, and the gossip key is changed.",

@@ -46,7 +46,7 @@ func newRotateCACommand(a *app) *cobra.Command {
 			"for no other, the old CA stays trusted until the member is back or removed.\n\n" +
 			"Unused tokens are revoked. Files from `relevo access create` stop working with the old\n" +
 			"CA: create them again.\n\n" +
-			"--cancel rolls it back until the new CA issues certificates. If all members that\n" +
+			"--cancel rolls back, but only before the new CA issues certificates. If all members that\n" +
 			"are online answer, that takes only seconds.",
 		Args: cobra.NoArgs,
 	}
