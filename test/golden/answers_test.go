@@ -12,7 +12,17 @@ import (
 	"testing"
 )
 
-var record = flag.Bool("record", false, "write what this release answers into testdata")
+var record = flag.String("record", "", "write what this release answers into this directory of testdata")
+
+// records returns the files of all releases whose name matches a pattern.
+func records(t *testing.T, pattern string) []string {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join("testdata", "*", pattern+".json"))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no record of %s: %v", pattern, err)
+	}
+	return files
+}
 
 // answers is the content of a file in testdata: answers in JSON by question.
 type answers map[string]any
@@ -24,11 +34,14 @@ var identity = map[string]string{
 }
 
 // varying has the keys whose values depend on time, chance or the machine.
-var varying = keys("cluster_id", "version", "since", "at", "fresh_at", "knew", "lease_remaining_seconds", "wait_seconds", "lag_seconds", "seconds",
+var varying = keys("cluster_id", "version", "since", "at", "fresh_at", "knew", "served_at", "lease_remaining_seconds", "wait_seconds", "lag_seconds", "seconds",
 	"revision", "lag_revisions", "online", "leader", "arbiter", "over", "api_url", "port", "txt[]", "result", "by")
 
 // sentences has the keys with text for people, whose wording may change.
-var sentences = keys("what", "why", "why[]", "do", "reason", "notes[]", "text", "copy", "holder[]", "description")
+var sentences = keys("what", "why", "why[]", "do", "reason", "notes[]", "text", "copy", "holder[]", "description", "not_rehearsed")
+
+// machineProblems has the codes of problems that only some machines show.
+var machineProblems = keys("condition", "board-setup", "machine-id")
 
 func keys(names ...string) map[string]bool {
 	m := map[string]bool{}
@@ -42,7 +55,7 @@ func keys(names ...string) map[string]bool {
 func placeholder(key string, v any) any {
 	switch v.(type) {
 	case string:
-		if slices.Contains([]string{"since", "at", "fresh_at", "knew"}, key) {
+		if slices.Contains([]string{"since", "at", "fresh_at", "knew", "served_at"}, key) {
 			return "2026-01-01T00:00:00Z"
 		}
 		return "…"
@@ -72,6 +85,12 @@ func flatten(path, key string, v any, out map[string]string) {
 			switch {
 			case o == nil:
 				flatten(path+"[]", key+"[]", e, out)
+			case key == "problems" && o["code"] != nil:
+				flatten(fmt.Sprintf("%s[%v]", path, o["code"]), key+"[]", e, out)
+				// Releases without codes know a problem by its severity alone.
+				o = maps.Clone(o)
+				maps.DeleteFunc(o, func(k string, _ any) bool { return k != id && !sentences[k] })
+				flatten(path, key, []any{o}, out)
 			case id != "":
 				flatten(fmt.Sprintf("%s[%v]", path, o[id]), key+"[]", e, out)
 			default:
@@ -128,13 +147,17 @@ func trim(key string, v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		delete(v, "members_without_answer") // exists only until gossip notices the loss
+		delete(v, "failed_at")              // exists only if the arbiter has outlived the master
 		for k := range v {
 			v[k] = trim(k, v[k])
 		}
 	case []any:
 		have, few := map[string]string{}, []any{}
 		for _, e := range v {
-			if _, ok := e.(map[string]any); ok {
+			if o, ok := e.(map[string]any); ok {
+				if machineProblems[fmt.Sprint(o["code"])] {
+					continue
+				}
 				e = trim(key, e)
 			} else {
 				e = trim(key+"[]", e)
@@ -155,7 +178,7 @@ func trim(key string, v any) any {
 
 func read(t *testing.T, name string) answers {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join("testdata", name+".json"))
+	b, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +198,9 @@ func write(t *testing.T, name string, a answers) {
 	if err := enc.Encode(a); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join("testdata", name+".json"), b.Bytes(), 0o644); err != nil {
+	dir := filepath.Join("testdata", *record)
+	must(t, os.MkdirAll(dir, 0o755))
+	if err := os.WriteFile(filepath.Join(dir, name+".json"), b.Bytes(), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }

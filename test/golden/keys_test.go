@@ -18,13 +18,15 @@ func emptyAnswers() map[string]any {
 	return map[string]any{
 		"status": &api.Status{}, "members": &api.Members{}, "services": &api.Services{}, "health": &api.Health{}, "history": &api.History{},
 		"audit": &api.Audit{}, "explain": &api.Explanation{}, "doctor": &[]api.Finding{}, "tokens": &api.Tokens{}, "rotation": &api.Rotation{}, "done": &api.Done{},
+		"access": &api.AccessList{}, "domains": &api.Domains{},
+		"apps": &api.Apps{}, "backups": &api.Backups{}, "job": &api.Jobs{},
 	}
 }
 
 // TestTypes decodes each old answer into today's types, which must know all keys, and encodes it
 // again. This covers keys that the cluster of TestCluster never shows, such as neighbours.
 func TestTypes(t *testing.T) {
-	if *record {
+	if *record != "" {
 		for name, full := range map[string]bool{"keys": true, "zero": false} {
 			all := answers{}
 			for name, v := range emptyAnswers() {
@@ -34,12 +36,11 @@ func TestTypes(t *testing.T) {
 			write(t, name, all)
 		}
 	}
-	files, err := filepath.Glob("testdata/*.json")
-	if err != nil || len(files) < 2 {
-		t.Fatalf("%d files: %v", len(files), err)
-	}
-	for _, f := range files {
-		state := strings.TrimSuffix(filepath.Base(f), ".json")
+	for _, state := range records(t, "*") {
+		// Since the second release the command line adds aliases of keys, which only TestCluster can compare.
+		if name := filepath.Base(state); name != "keys.json" && name != "zero.json" && !strings.Contains(state, "87a51ce") {
+			continue
+		}
 		for name, old := range read(t, state) {
 			for _, line := range changed(name, old, decode(t, name, old)) {
 				t.Errorf("%s: %s", state, line)
@@ -82,7 +83,18 @@ func fill(v reflect.Value, full bool) {
 		v.Set(reflect.New(v.Type().Elem()))
 		fill(v.Elem(), full)
 		return
+	case reflect.Map:
+		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+		fill(key, true)
+		fill(value, full)
+		v.Set(reflect.MakeMap(v.Type()))
+		v.SetMapIndex(key, value)
+		return
 	case reflect.Slice:
+		if raw, ok := v.Addr().Interface().(*json.RawMessage); ok {
+			*raw = json.RawMessage("{}")
+			return
+		}
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		fill(v.Index(0), full)
 		return

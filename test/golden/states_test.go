@@ -36,7 +36,8 @@ var states = []struct {
 		c.hosts[0].kill()
 	}, func(s api.Status) bool {
 		return s.Term == 2 && s.Master != nil && s.Master.API == "ok" && s.Quorum.Online == 2 && // gossip has noticed, too
-			slices.ContainsFunc(s.Standbys, followsTerm2)
+			slices.ContainsFunc(s.Standbys, followsTerm2) &&
+			len(s.Problems) > 0 && s.Problems[0].Severity == api.Critical // the cluster has settled
 	}, all},
 	{"no-quorum", func(t *testing.T, c *cluster) { c.hosts[1].kill() }, func(s api.Status) bool {
 		return !s.Quorum.HaveQuorum // alone, gossip needs 40 s more to notice
@@ -48,8 +49,7 @@ func followsTerm2(b api.Standby) bool { return b.Ready && b.Revision != nil && *
 
 var all = []string{"status", "explain", "history", "services", "doctor"}
 
-// TestCluster brings a cluster into each state, and compares its answers with those of the first
-// release.
+// TestCluster brings a cluster into each state, and compares its answers with those of each release.
 func TestCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for a real failover")
@@ -60,7 +60,7 @@ func TestCluster(t *testing.T) {
 		begin := time.Now()
 		s.enter(t, c)
 		until(t, patience, s.name, func() string { return c.status(s.is) })
-		if *record {
+		if *record != "" {
 			out := answers{}
 			for _, q := range s.questions {
 				a, err := c.question(q)
@@ -69,14 +69,19 @@ func TestCluster(t *testing.T) {
 			}
 			write(t, s.name, out)
 		}
-		old := read(t, s.name)
 		for _, q := range s.questions {
 			until(t, patience/4, s.name+": relevo "+q, func() string {
 				now, err := c.question(q)
 				if err != nil {
 					return err.Error()
 				}
-				return strings.Join(changed(q, old[q], now), "\n")
+				var lines []string
+				for _, file := range records(t, s.name) {
+					for _, line := range changed(q, read(t, file)[q], now) {
+						lines = append(lines, file+": "+line)
+					}
+				}
+				return strings.Join(lines, "\n")
 			})
 		}
 		t.Logf("%s: %v", s.name, time.Since(begin).Round(time.Millisecond))
