@@ -20,6 +20,7 @@ func TestAppRestore(t *testing.T) {
 		for _, n := range nodes {
 			ok(t, n.CopyIn(within(t, time.Minute), deb, "/root/relevo.deb", 0o644))
 			n.must(t, "dpkg --force-confold -i /root/relevo.deb")
+			n3.waitPrints(t, "relevo app >&2 && echo serves", "serves")
 			c.waitSteady(2 * time.Minute)
 		}
 	}

@@ -83,13 +83,27 @@ func (t *task) drainAndReboot(ctx context.Context) error {
 
 // drain evicts the pods. Application data is copied before, so that little is left to copy while the application is down.
 func (t *task) drain(ctx context.Context) error {
-	if err := t.copyApps(ctx); err != nil {
-		return err
+	var copied []string
+	for _, app := range t.localApps(ctx) {
+		if app.CopyBoard == "" || app.State == api.AppRemoved {
+			continue
+		}
+		// This fault is older than the turn, and would block every reboot. The data stays on this host.
+		if err := t.copyApp(ctx, app.Name); err != nil {
+			t.Warn(fmt.Sprintf("%s reboots without a fresh copy of %s: %v", t.Config.Node, app.Name, err))
+			continue
+		}
+		copied = append(copied, app.Name)
 	}
 	if err := t.Drain(ctx, t.Name, t.Evict); err != nil {
 		return fmt.Errorf("%w; --evict-limit sets the timeout", err)
 	}
-	return t.copyApps(ctx)
+	for _, name := range copied {
+		if err := t.copyApp(ctx, name); err != nil {
+			return fmt.Errorf("the data of %s was not copied: %w", name, err)
+		}
+	}
+	return nil
 }
 
 // localApps returns the applications on this host.
@@ -106,19 +120,6 @@ func (t *task) localApps(ctx context.Context) []api.App {
 		return err
 	})
 	return slices.DeleteFunc(all.Apps, func(a api.App) bool { return a.Board != t.Config.Node })
-}
-
-// copyApps updates the replicas of this host's applications.
-func (t *task) copyApps(ctx context.Context) error {
-	for _, app := range t.localApps(ctx) {
-		if app.CopyBoard == "" || app.State == api.AppRemoved {
-			continue
-		}
-		if err := t.copyApp(ctx, app.Name); err != nil {
-			return fmt.Errorf("the data of %s was not copied: %w", app.Name, err)
-		}
-	}
-	return nil
 }
 
 func (t *task) copyApp(ctx context.Context, name string) error {

@@ -168,6 +168,14 @@ func TestFailedRebootLeavesNoCordon(t *testing.T) {
 	}
 }
 
+func TestRebootDespiteCopiesThatFailedBefore(t *testing.T) {
+	test(t, "full", func(h *fakeHost) {
+		h.runApp()
+		h.OnOrder = func(api.Order) (api.Done, error) { return api.Done{}, errors.New("pi1 is full") }
+		h.reboots()
+	})
+}
+
 func TestUpdatePostponesABlockedReboot(t *testing.T) {
 	for reason, fault := range map[string]func(*fakeHost){
 		"inhibitor":         func(h *fakeHost) { h.Inhibitors = []string{"dd: writing"} },
@@ -175,7 +183,12 @@ func TestUpdatePostponesABlockedReboot(t *testing.T) {
 		"initramfs-tools":   func(h *fakeHost) { h.output["--show"] = "initramfs-tools half-configured optional" },
 		"pi1 is full": func(h *fakeHost) {
 			h.runApp()
-			h.OnOrder = func(api.Order) (api.Done, error) { return api.Done{}, errors.New("pi1 is full") }
+			h.OnOrder = func(api.Order) (api.Done, error) {
+				if h.Cordoned {
+					return api.Done{}, errors.New("pi1 is full")
+				}
+				return api.Done{}, nil
+			}
 		},
 	} {
 		test(t, reason, func(h *fakeHost) {
