@@ -44,7 +44,7 @@ func (t *task) retire(ctx context.Context) error {
 	if _, err := t.disk(); err != nil || !exists(t.data()) {
 		return err
 	}
-	if t.Copy == nil || len(t.Users(t.Name)) > 0 {
+	if t.Copy == nil || len(t.Users(t.Name)) > 0 || isSymlink(t.data()) || mountBelow(t.data()) != "" {
 		return t.putAside()
 	}
 	s, err := mirror.Measure(ctx, t.data())

@@ -338,3 +338,13 @@ func TestMappingOutsideThePause(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestDataBehindASymlink(t *testing.T) {
+	p := newPair(t, scratch.InMemory)
+	p.sh(p.on, "mv data ../mine; ln -s ../mine data")
+	c := p.change("echo 1 >count")
+	ok(t, p.do(p.on, Retire, Args{Copy: &c}, nil))
+	if got := p.activate(0, "cat count") + p.sh(p.on, "cat aside-*/count"); got != "11" {
+		t.Errorf("the copy and the former data have %q", got)
+	}
+}

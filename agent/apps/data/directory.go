@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -27,6 +28,23 @@ func (t *task) data() string { return filepath.Join(t.dir, "data") }
 func exists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
+}
+
+func isSymlink(path string) bool {
+	_, err := os.Readlink(path)
+	return err == nil
+}
+
+// mountBelow returns a mount point inside a directory; "" = there is none. What is mounted there is not relevo's to delete.
+func mountBelow(dir string) string {
+	dir = storage.Resolve("/", dir)
+	mounts, _ := os.ReadFile("/proc/self/mountinfo")
+	for line := range strings.Lines(string(mounts)) {
+		if fields := strings.Fields(line); len(fields) > 4 && strings.HasPrefix(storage.Unescape(fields[4]), dir+"/") {
+			return storage.Unescape(fields[4])
+		}
+	}
+	return ""
 }
 
 // disk returns an existing folder on the disk that has, or will have, the data.
@@ -115,6 +133,9 @@ func (t *task) purge(ctx context.Context) error {
 	if err != nil {
 		_, err = t.disk()
 		return err
+	}
+	if point := mountBelow(dir); point != "" {
+		return fmt.Errorf("another file system is mounted at %s, and would be emptied: unmount it first", point)
 	}
 	if t.Unused {
 		if s, err := mirror.Measure(ctx, dir); err != nil || s.Files > 0 {

@@ -199,3 +199,13 @@ func TestGenerationsWithAnOlderRelease(t *testing.T) {
 		}
 	}
 }
+
+func TestMountedLibraryIsNeverDeleted(t *testing.T) {
+	p := newPair(t, scratch.InMemory)
+	c := p.change("mkdir photos; mount -t tmpfs none photos; echo mine >photos/one")
+	defer p.sh(p.on, "umount $(find . -name photos)")
+	ok(t, p.do(p.on, Retire, Args{Copy: &c}, nil))
+	if err := p.do(p.on, Purge, Args{}, nil); err == nil || p.sh(p.on, "cat aside-*/photos/one") != "mine" {
+		t.Errorf("the purge ends with %v", err)
+	}
+}

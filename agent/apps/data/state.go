@@ -99,12 +99,9 @@ func (t *task) hold(context.Context) (any, error) {
 		if err := os.WriteFile(t.holdNote(name), nil, 0o600); err != nil {
 			return nil, err
 		}
-		if !exists(t.held(name)) {
-			if err := rename(filepath.Join(t.Root, name, "data"), t.held(name)); err != nil {
-				return nil, err
-			}
-		}
-		held[name] = State{Held: true}
+		// A mount point cannot be renamed, which must not keep the others from being held.
+		_ = rename(filepath.Join(t.Root, name, "data"), t.held(name))
+		held[name] = State{Held: exists(t.held(name))}
 	}
 	return held, nil
 }

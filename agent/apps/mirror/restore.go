@@ -34,7 +34,7 @@ func Restore(ctx context.Context, to, mirror string, undos ...string) error {
 		return err
 	}
 	defer c.root.Close()
-	if err := c.copyTree(mirror, "."); err != nil {
+	if err := c.copyTree(mirror+"/", "."); err != nil {
 		return err
 	}
 	for _, undo := range undos {

@@ -180,7 +180,7 @@ func (s *sender) walk() error {
 	s.last = s.pass
 	s.pass = &pass{Sent: Sent{Settled: true}, sums: map[string]fileSums{}, firstName: map[Inode]string{},
 		resent: map[Inode]bool{}, dirty: map[string]bool{}, read: map[uint64]string{}}
-	if err := Walk(s.ctx, s.dir, s.enter, s.leave); err != nil {
+	if err := Walk(s.ctx, s.dir+"/", s.enter, s.leave); err != nil {
 		return err
 	}
 	slices.Sort(s.pass.stamps)

@@ -108,7 +108,7 @@ func hashOf(text string, numbers ...int64) uint64 {
 }
 
 // Walk calls enter for top and all below it, sorted by name, and leave for each directory after its entries; leave may
-// be nil. It follows no link, and passes over what vanishes meanwhile.
+// be nil. It follows no link, unless top ends with a slash, and passes over what vanishes meanwhile.
 func Walk(ctx context.Context, top string, enter, leave func(*Entry) error) error {
 	if err := walk(ctx, &Entry{Path: ".", parent: unix.AT_FDCWD, name: top}, enter, leave); err != nil {
 		return fmt.Errorf("%s: %w", top, err)
@@ -211,7 +211,7 @@ func (s *Summary) add(e *Entry, further bool) {
 // Measure summarises a tree. It reads no file.
 func Measure(ctx context.Context, top string) (s Summary, err error) {
 	seen := map[Inode]bool{}
-	err = Walk(ctx, top, func(e *Entry) error {
+	err = Walk(ctx, top+"/", func(e *Entry) error {
 		s.add(e, seen[e.Inode()])
 		if e.IsFile() && e.Stat.Nlink > 1 {
 			seen[e.Inode()] = true
