@@ -35,7 +35,7 @@ func TestDeploy(t *testing.T) {
 	for _, n := range c.nodes[:3] {
 		n.must(t, `cd /usr/local/bin; test -x k3s-killall.sh -a -x k3s-uninstall.sh -a -x k3s-agent-uninstall.sh -a "$(readlink crictl)" = k3s
 			test -e /var/lib/rancher/k3s/agent/images/.cache.json -a ! -e /var/lib/relevo/k3s
-			test "$(stat -c %a /etc/systemd/system/k3s-agent.service.env)" = 600; grep -q flannel-backend /etc/rancher/k3s/server.yaml`)
+			test "$(stat -c %a /etc/systemd/system/k3s-agent.service.env)" = 600; grep -q servicelb /etc/rancher/k3s/server.yaml`)
 	}
 	if audit := n1.must(t, "relevo history --audit"); !regexp.MustCompile(`tablet.*step program +n3`).MatchString(audit) {
 		t.Errorf("the audit lacks a step:\n%s", audit)
