@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"gopkg.in/yaml.v3"
@@ -111,8 +112,9 @@ func rename(text []byte, component string, from, own Board) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if from == own {
-		return text, nil
+	changes := func(at place) bool { return localValue(at.flag, at.node.Value, from, own) != at.node.Value }
+	if !slices.ContainsFunc(p.own, changes) {
+		return text, nil // also if its encoding could not be edited
 	}
 	return yamledit.Rewrite(text, func(value *yaml.Node) string {
 		for _, at := range p.own {
