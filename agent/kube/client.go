@@ -14,6 +14,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
@@ -22,8 +23,6 @@ import (
 	"k8s.io/client-go/transport"
 	"k8s.io/client-go/util/flowcontrol"
 	"k8s.io/klog/v2"
-
-	"net/url"
 
 	"relevo.dev/relevo/agent/kube/kubeconfig"
 	"relevo.dev/relevo/agent/util/wait"

@@ -2,12 +2,11 @@ package kube
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
-
-	"encoding/json"
-	"net/http"
 )
 
 // Lease holds what relevo reads of a coordination.k8s.io Lease.

@@ -3,9 +3,8 @@ package kube
 import (
 	"context"
 	"fmt"
-	"time"
-
 	"net/http"
+	"time"
 
 	"relevo.dev/relevo/agent/util/sanitize"
 )

@@ -5,10 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
-
-	"net/http"
 )
 
 const nodesPath = CoreV1 + "/nodes"

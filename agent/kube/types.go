@@ -2,7 +2,6 @@ package kube
 
 import (
 	"encoding/json"
-
 	"time"
 )
 

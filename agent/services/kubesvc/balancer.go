@@ -4,10 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"slices"
-
-	"net/http"
 
 	"relevo.dev/relevo/agent/kube"
 )

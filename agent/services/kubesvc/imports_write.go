@@ -5,10 +5,9 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"reflect"
 	"slices"
-
-	"net/http"
 
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/services/dns"

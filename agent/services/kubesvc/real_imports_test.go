@@ -4,13 +4,12 @@ package kubesvc
 
 import (
 	"context"
+	"encoding/json"
 	"net/http"
 	"net/netip"
 	"strings"
 	"testing"
 	"time"
-
-	"encoding/json"
 
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/services/dns"

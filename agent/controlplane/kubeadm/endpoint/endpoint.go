@@ -12,6 +12,7 @@ package endpoint
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -23,8 +24,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"crypto/tls"
 	"time"
 
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
