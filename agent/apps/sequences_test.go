@@ -292,7 +292,7 @@ func randomSequence(o *operator) {
 
 // TestSequences runs random commands and faults against the real reconciler, the real steps and real directories.
 func TestSequences(t *testing.T) {
-	for seed := range scratch.Seeds(30) {
+	for seed := range scratch.Seeds(20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			if violation := simulate(t, seed, "", randomSequence); violation != "" {

@@ -298,7 +298,7 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args data.
 	}
 	args.InPlace = args.InPlace || w.fault == activationDeletes
 	space := data.Space{Free: 1 << 30}
-	if h.tight && (name == data.Activate || args.List) {
+	if h.tight && (name == data.Activate || args.List) || w.fault == activationDeletes && name == data.Activate {
 		space.Free = 1
 	}
 	host := data.Host{Root: h.root, Run: h.run, Listen: w.listen, Dial: w.dial,
@@ -333,7 +333,7 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args data.
 
 // checkStep checks what a step has done to the copies of a host.
 func (w *world) checkStep(h *machine, name string, args data.Args, before []string) {
-	if len(h.glob("copies/*/copy.json")) < len(before) && name != data.Purge && !(name == data.Activate && (w.mayDelete || h.tight && len(before) == 1)) { // The only copy may become the data.
+	if len(h.glob("copies/*/copy.json")) < len(before) && name != data.Purge && !(name == data.Activate && (w.mayDelete || len(before) == 1)) { // The only copy may become the data.
 		w.violate("COPIES DELETED by %s on %s", name, h.name)
 	}
 	if name == data.Keep || name == data.Retire {

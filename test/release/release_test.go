@@ -125,7 +125,7 @@ func TestNotices(t *testing.T) {
 	}
 	notices := output("packaging/notices")
 	modules := output("go", "list", "-deps", "-f", "{{with .Module}}{{if .Version}}{{.Path}}@{{.Version}}:{{end}}{{end}}", "./cmd/relevo")
-	for _, want := range append(strings.Fields(modules), "== go1.", "The Go Authors", "Mozilla Public License, version 2.0", ": NOTICE", ": third_party/forked/golang/LICENSE") {
+	for _, want := range append(strings.Fields(modules), "== go1.", "The Go Authors", "Mozilla Public License, version 2.0", ": NOTICE", "/third_party/forked/golang/LICENSE") {
 		if !strings.Contains(notices, want) {
 			t.Errorf("the notices lack %q", want)
 		}

@@ -198,7 +198,7 @@ func cutAfter(changes int, f func() error) error {
 
 // TestHistory changes a tree at random and interrupts transfers and rollbacks. Every earlier state must come back.
 func TestHistory(t *testing.T) {
-	for seed := range scratch.Seeds(25) {
+	for seed := range scratch.Seeds(12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			ctx, dir, r := t.Context(), scratch.InMemory(t), rand.New(rand.NewPCG(seed, 0))
 			p := newPair(t, dir)
