@@ -87,15 +87,20 @@ func reachable(h hosts) (names []string) {
 	return names
 }
 
+// askTimeout keeps a host whose disk hangs from holding up a restore, or the return of an application.
+const askTimeout = 30 * time.Second
+
 // askAll runs a step on several hosts at once, and returns the states that each has reported. Hosts that fail are left out.
 func askAll(ctx context.Context, h hosts, names []string, name string, args data.Args) map[string]map[string]data.State {
+	limited, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
 	results := map[string]map[string]data.State{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, host := range names {
 		wg.Go(func() {
 			var states map[string]data.State
-			if err := h.Ask(ctx, host, name, args, &states); err != nil {
+			if err := h.Ask(limited, host, name, args, &states); err != nil {
 				if ctx.Err() == nil {
 					h.WarnOnce("the step "+name+" has failed on "+host, err)
 				}
