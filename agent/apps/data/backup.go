@@ -204,10 +204,7 @@ func (t *tree) add(h *tar.Header, content io.Reader) error {
 		t.open = append(t.open, h)
 		return t.Mkdir(h.Name, 0o700)
 	case h.Typeflag == tar.TypeSymlink:
-		if err := t.Symlink(h.Linkname, h.Name); err != nil {
-			return err
-		}
-		return t.Lchown(h.Name, h.Uid, h.Gid)
+		return attrsOf(h).Symlink(t.Root, h.Linkname, h.Name)
 	case h.Typeflag == tar.TypeLink:
 		return t.Link(h.Linkname, h.Name)
 	case h.Typeflag != tar.TypeReg:
@@ -224,14 +221,16 @@ func (t *tree) add(h *tar.Header, content io.Reader) error {
 	return t.finish(h)
 }
 
-func (t *tree) finish(h *tar.Header) error {
+func (t *tree) finish(h *tar.Header) error { return attrsOf(h).Apply(t.Root, h.Name) }
+
+func attrsOf(h *tar.Header) mirror.Attrs {
 	attrs := mirror.Attrs{Mode: uint32(h.Mode), UID: uint32(h.Uid), GID: uint32(h.Gid), ModTime: h.ModTime, Xattrs: map[string]string{}}
 	for key, value := range h.PAXRecords {
 		if name, isXattr := strings.CutPrefix(key, xattrPrefix); isXattr {
 			attrs.Xattrs[unescapeXattr.Replace(name)] = value
 		}
 	}
-	return attrs.Apply(t.Root, h.Name)
+	return attrs
 }
 
 // putBack leaves the note, by which a repeated step knows that it is done.

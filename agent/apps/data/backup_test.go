@@ -68,7 +68,7 @@ func (t *task) unpacks(ctx context.Context, bare []byte) error {
 const twoGenerations = `mkdir -p copies/1/data copies/2/data; echo {} | tee copies/1/copy.json >copies/2/copy.json; cd copies/2/data
 mkdir -p a/b empty; head -c 3000000 /dev/urandom >a/b/large; : >a/none; echo x >"$(printf 'caf\351\n: *')"; echo y >"a.$(printf %0200d 1)"
 ln a/b/large hard; ln -s /etc/passwd out; ln -s ../nowhere a/up; [ $(id -u) != 0 ] || chown -hR 1883:70000000 .
-chmod 4750 a/none; chmod 2770 a; chmod 1777 empty; touch -d '2001-02-03 04:05:06.789' a/b/large a/b`
+chmod 4750 a/none; chmod 2770 a; chmod 1777 empty; touch -d '2001-02-03 04:05:06.789' a/b/large a/b; touch -d 2300-01-01 a/none`
 
 func TestBackupAndBack(t *testing.T) {
 	from, to := boardWith(t, twoGenerations), boardWith(t, "mkdir data; echo present >data/file")
@@ -87,7 +87,7 @@ func TestBackupAndBack(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const list = `; { find . -printf '%p %M %n %U:%G %l\n'; find . ! -type l -printf '%p %T@\n'; find . -type f -exec cksum {} +; } | sort`
+	const list = `; { find . -printf '%p %M %n %U:%G %l\n'; find . -printf '%p %T@\n'; find . -type f -exec cksum {} +; } | sort`
 	if want, got := from.script(t, "cd copies/2/data"+list), to.script(t, "cd data"+list); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}

@@ -92,7 +92,26 @@ func (a Attrs) Apply(root *os.Root, path string) error {
 	if err := unix.Fchmod(int(f.Fd()), a.Mode); err != nil {
 		return pathError("chmod", f.Name(), err)
 	}
-	return root.Chtimes(path, time.Time{}, a.ModTime)
+	return a.applyTime(root, path)
+}
+
+// applyTime differs from os.Chtimes in that it follows no link, and takes years after 2262.
+func (a Attrs) applyTime(root *os.Root, path string) error {
+	modTime, _ := unix.TimeToTimespec(a.ModTime) // A 32-bit host turns a time after 2038 into 1970.
+	return inParent(root, "set the time of", path, func(parent int, base string) error {
+		return unix.UtimesNanoAt(parent, base, []unix.Timespec{{Nsec: unix.UTIME_OMIT}, modTime}, unix.AT_SYMLINK_NOFOLLOW)
+	})
+}
+
+// Symlink creates a symbolic link with this owner and time.
+func (a Attrs) Symlink(root *os.Root, target, path string) error {
+	if err := root.Symlink(target, path); err != nil {
+		return err
+	}
+	if err := root.Lchown(path, int(a.UID), int(a.GID)); err != nil {
+		return err
+	}
+	return a.applyTime(root, path)
 }
 
 func (a Attrs) applyXattrs(fd int) error {

@@ -128,7 +128,7 @@ func (b *batch) remove(path string) error {
 	}
 	name := fmt.Sprintf("%d.%d", b.number, len(b.changes))
 	b.queue(0, func() error {
-		return inParent(b.root, path, func(parent int, base string) error {
+		return inParent(b.root, "move", path, func(parent int, base string) error {
 			return unix.Renameat(parent, base, unix.AT_FDCWD, filepath.Join(b.undo, removedDir, name))
 		})
 	})
@@ -150,14 +150,14 @@ func (b *batch) replace(path string, exists bool, create func() error) error {
 	return err
 }
 
-// inParent makes a system call that links or moves an entry across the border of a root.
-func inParent(root *os.Root, path string, call func(parent int, base string) error) error {
+// inParent makes a system call that os.Root lacks.
+func inParent(root *os.Root, op, path string, call func(parent int, base string) error) error {
 	parent, err := openEntry(root, filepath.Dir(path))
 	if err != nil {
 		return err
 	}
 	defer parent.Close()
-	return pathError("move or link", filepath.Join(root.Name(), path), call(int(parent.Fd()), filepath.Base(path)))
+	return pathError(op, filepath.Join(root.Name(), path), call(int(parent.Fd()), filepath.Base(path)))
 }
 
 // commit stores the records, and then makes the changes.

@@ -105,7 +105,7 @@ func describe(t testing.TB, dir string) string {
 		name := strings.TrimPrefix(path, dir)
 		fmt.Fprintf(&b, "\n%q %o %d:%d ", name, st.Mode, st.Uid, st.Gid)
 		if target, err := os.Readlink(path); err == nil {
-			b.WriteString(target)
+			fmt.Fprint(&b, target, st.Mtim)
 			return nil
 		}
 		if firstName[st.Ino] == "" {

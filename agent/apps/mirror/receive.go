@@ -107,7 +107,7 @@ func (r *receiver) handle(rec record) error {
 		clear(r.claimed)
 		return r.commit()
 	}
-	if rec.path == "" || rec.path == "." && rec.kind != kindDir && rec.kind != kindAttrs || rec.kind != kindSymlink && (rec.number < 0 || rec.number > maxFileSize) {
+	if rec.path == "" || rec.path == "." && rec.kind != kindDir && rec.kind != kindAttrs || rec.number < 0 || rec.number > maxFileSize {
 		return fmt.Errorf("%w: invalid path or size", ErrDamaged)
 	}
 	if rec.kind == kindData {
@@ -168,17 +168,17 @@ func (r *receiver) directory(rec record, present fs.FileInfo) error {
 }
 
 func (r *receiver) symlink(rec record, present fs.FileInfo) error {
-	if target, err := r.root.Readlink(rec.path); err == nil && present != nil && target == string(rec.data) {
-		if st := present.Sys().(*syscall.Stat_t); packOwner(st.Uid, st.Gid) == rec.number {
+	attrs, err := decodeAttrs(rec.data[:min(len(rec.data), attrsSize)])
+	if err != nil {
+		return err
+	}
+	target := string(rec.data[attrsSize:])
+	if now, err := r.root.Readlink(rec.path); err == nil && present != nil && now == target {
+		if st := present.Sys().(*syscall.Stat_t); st.Uid == attrs.UID && st.Gid == attrs.GID && present.ModTime().Equal(attrs.ModTime) {
 			return nil
 		}
 	}
-	return r.replace(rec.path, present != nil, func() error {
-		if err := r.root.Symlink(string(rec.data), rec.path); err != nil {
-			return err
-		}
-		return r.root.Lchown(rec.path, int(uint32(rec.number>>32)), int(uint32(rec.number)))
-	})
+	return r.replace(rec.path, present != nil, func() error { return attrs.Symlink(r.root, target, rec.path) })
 }
 
 func (r *receiver) link(rec record, present fs.FileInfo) error {

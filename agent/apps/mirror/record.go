@@ -26,7 +26,7 @@ const (
 	kindFile    kind = 'f' // the path is a regular file of the size number
 	kindData    kind = 'b' // the file has this data at the offset number
 	kindAttrs   kind = 'a' // the file or directory has these attributes
-	kindSymlink kind = 's' // the path is a symbolic link with this target; number has its owner and group
+	kindSymlink kind = 's' // the path is a symbolic link with these attributes, followed by its target
 	kindLink    kind = 'h' // the path is a hard link to this path
 	kindAsk     kind = '?' // asks for the checksums of a file that has the size number and these attributes
 	kindSums    kind = '=' // the checksums of its blocks; with number 1 the file needs no comparison

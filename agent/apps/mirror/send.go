@@ -254,10 +254,8 @@ func (s *sender) sendEntry(e *Entry, firstName string) error {
 	if err != nil {
 		return err
 	}
-	return s.send(record{kindSymlink, e.Path, packOwner(e.Stat.Uid, e.Stat.Gid), []byte(target)})
+	return s.send(record{kind: kindSymlink, path: e.Path, data: append(e.symlinkAttrs().encode(), target...)})
 }
-
-func packOwner(uid, gid uint32) int64 { return int64(uid)<<32 | int64(gid) }
 
 func (s *sender) sendFile(e *Entry) error {
 	if e.Stat.Size > maxFileSize {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sys/unix"
@@ -72,6 +73,10 @@ func (e *Entry) Attrs() (Attrs, error) {
 	}
 	defer f.Close()
 	return ReadAttrs(f)
+}
+
+func (e *Entry) symlinkAttrs() Attrs {
+	return Attrs{UID: e.Stat.Uid, GID: e.Stat.Gid, ModTime: time.Unix(e.Stat.Mtim.Unix())}
 }
 
 // Target returns that of a symbolic link.
