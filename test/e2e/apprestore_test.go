@@ -51,7 +51,7 @@ func TestAppRestore(t *testing.T) {
 	n1.writeNote(t, "fourth")
 	for _, file := range []string{"/root/later/*Z.tar.gz", backup} {
 		c.waitSteady(2 * time.Minute)
-		n3.types(t, "restore --yes "+file, 0, "Restored in")
+		n3.types(t, "restore --yes "+file, 0, "are not rolled back", "Restored in")
 		restored := time.Now()
 		n3.waitApp(t, "notes", api.AppRunning, "n1")
 		t.Logf("it runs %.0f s after the restore", time.Since(restored).Seconds())

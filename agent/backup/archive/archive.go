@@ -81,7 +81,7 @@ func (m *Manifest) AboutData() string {
 	if len(m.Applications) == 0 {
 		return ""
 	}
-	return "The data of " + strings.Join(m.Applications, ", ") + " is not restored with the cluster. An application that still has its data keeps it, with its host and version. Afterwards `sudo relevo app restore NAME --from FILE` restores the data, from a backup that has it."
+	return "The data of " + strings.Join(m.Applications, ", ") + " is not restored with the cluster: afterwards `sudo relevo app restore NAME --from FILE` does that, from a backup that has it."
 }
 
 // Contents holds all of a backup but its database.

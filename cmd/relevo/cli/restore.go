@@ -81,6 +81,8 @@ func newRestoreCommand(a *app) *cobra.Command {
 		q.Set(api.ParamTicket, found.Ticket)
 		refusal := restoreRefusal(found, *force)
 		found.Ticket = ""
+		apps, _ := agent.Apps(ctx) // Without a master they are not known.
+		found.Warnings = append(found.Warnings, appsInRestore(apps.Apps)...)
 		plan := restorePlan{contents.Manifest, found}
 		if err := a.print(out, plan, func(p *page) { showRestore(p, plan) }); err != nil || *dryRun {
 			if !found.Rehearsal.OK {
@@ -98,6 +100,23 @@ func newRestoreCommand(a *app) *cobra.Command {
 		return a.restore(ctx, agent, q, progress)
 	}
 	return cmd
+}
+
+// appsInRestore corrects the list of changes, which compares only the datastores.
+func appsInRestore(apps []api.App) (notes []string) {
+	var names []string
+	for _, app := range apps {
+		if app.State != api.AppAvailable {
+			names = append(names, app.Name)
+		}
+		if app.State == api.AppWaiting {
+			notes = append(notes, fmt.Sprintf("relevo cannot reach %s: make sure that it is off, or its kubelet may start the backup's pod of %s on newer data", app.Board, app.Name))
+		}
+	}
+	if len(names) > 0 {
+		notes = append(notes, "these applications are not rolled back, even if their objects are listed above; one that has changed since the backup restarts: "+strings.Join(names, ", "))
+	}
+	return notes
 }
 
 // restoreRefusal returns why the examined backup is not restored, or nil.
