@@ -3,11 +3,14 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -73,40 +76,54 @@ func upgradeTest(t *testing.T, earlier string) {
 
 	upgrade(n3)
 	c.waitStandby(2*time.Minute, n3.Name)
+	c.waitSameStatus(n1.Name, 2, "")
 	switchover(n3, 2) // a new agent takes over an old master's data
 	c.waitStandby(2*time.Minute, n1.Name)
 	c.waitStandby(2*time.Minute, n2.Name)
-	n3.setSynchronous(t, true) // beside older agents that changes nothing, and status says so
-	n3.waitPrints(t, "relevo status", "has an older relevo")
+	c.waitSameStatus(n3.Name, 2, "")
+	n3.setSynchronous(t, true)
+	confirms := earlier >= "0.0.3"
+	if confirms {
+		c.waitProtected(2)
+	} else { // beside older agents the setting changes nothing, and status says so
+		n3.waitPrints(t, "relevo status", "has an older relevo")
+	}
 	w.waitFor(t, 100, time.Minute)
 	w.end()
 	if missing := c.check(w, n4); len(missing) > 0 {
 		t.Errorf("a planned change lost %v", missing)
 	}
 
+	upgrade(n4) // so that both releases see the failover
+	c.waitReady(2*time.Minute, n3.Name, 2)
 	w = c.startWriter(n4, "cut")
 	w.waitFor(t, 100, time.Minute)
 	cut := c.powerOff(n3)
 	s := c.waitMaster(2*time.Minute, "", 3) // an old agent takes over a new master's data
 	w.waitFor(t, 50, time.Minute)
 	w.end()
-	checkLoss(t, c.check(w, n4), cut)
+	missing := c.check(w, n4)
+	checkLoss(t, missing, cut)
+	if confirms && len(missing) > 0 {
+		t.Errorf("the failover lost the confirmed writes %v", missing)
+	}
+	c.waitSameStatus(s.Master.Node, 1, n3.Name)
 	ok(t, n3.Boot(within(t, time.Minute)))
 	c.waitStandby(2*time.Minute, n3.Name)
+	c.waitSameStatus(s.Master.Node, 2, "")
 
 	// A peering begins beside old agents, of which one is the master. They get it when they are upgraded.
 	school := c.addNodes("s1")[0]
 	ok(t, c.foundDomain(within(t, 2*time.Minute), now, "school", "", school))
 	school.offerPage(t, "Timetable", true)
 	n3.offerPage(t, "Photos", true)
-	for _, n := range []*node{n4, n1, n2} {
+	n4.peerWith(t, school) // it or n3 votes
+	school.waitPrints(t, "relevo services", "photos.home.internal")
+	n1.waitPrints(t, "relevo services", "Photos")
+	n4.waitPrints(t, "relevo services", "timetable.school.internal")
+	for _, n := range []*node{n1, n2} {
 		upgrade(n)
 		c.waitReady(2*time.Minute, s.Master.Node, 3)
-		if n == n4 { // it or n3 votes
-			n4.peerWith(t, school)
-			school.waitPrints(t, "relevo services", "photos.home.internal")
-			n1.waitPrints(t, "relevo services", "Photos")
-		}
 		n.waitPrints(t, "relevo services", "timetable.school.internal")
 	}
 	for _, n := range c.nodes[:3] {
@@ -134,5 +151,32 @@ func upgradeTest(t *testing.T, earlier string) {
 	var h api.History
 	if err := n4.ask(within(t, 20*time.Second), &h, "history"); err != nil || len(h.Changes) < 3 {
 		t.Errorf("the history has %d changes, want the 3 from before the upgrade: %+v, %v", len(h.Changes), h, err)
+	}
+}
+
+// waitSameStatus waits until `relevo status` on each running host, whatever its release, shows a working master and
+// so many ready standbys. It has to name the lost host; without one, it must show no problem.
+func (c *cluster) waitSameStatus(master string, standbys int, lost string) {
+	c.t.Helper()
+	for _, n := range c.nodes {
+		if !n.On() {
+			continue
+		}
+		ok(c.t, hosts.Until(within(c.t, time.Minute), "a correct status on "+n.Name, func(ctx context.Context) error {
+			var s api.Status
+			if err := n.ask(ctx, &s, "status"); err != nil {
+				return err
+			}
+			switch {
+			case s.Master == nil || s.Master.Node != master || s.Master.API != "ok":
+				return fmt.Errorf("the master is %+v", s.Master)
+			case len(s.Standbys) != standbys || slices.ContainsFunc(s.Standbys, func(b api.Standby) bool { return !b.Ready }):
+				return fmt.Errorf("the standbys are %+v", s.Standbys)
+			case lost == "" && (s.Degraded() || !s.Failover.Possible),
+				lost != "" && !slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, lost) }):
+				return fmt.Errorf("the problems are %+v", s.Problems)
+			}
+			return nil
+		}))
 	}
 }
