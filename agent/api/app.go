@@ -193,7 +193,8 @@ type AppCopy struct {
 	At      time.Time `json:"at"`    // when it was made, or put aside
 	Size    int64     `json:"bytes"` // 0 = unknown
 	Version string    `json:"version,omitempty"`
-	Aside   bool      `json:"aside,omitempty"` // it was in use once, and is no regular copy
+	Aside   bool      `json:"aside,omitempty"`   // it was in use once, and is no regular copy
+	Altered bool      `json:"altered,omitempty"` // the files that it is built from were changed outside relevo
 }
 
 // AppLogin is the answer to a question of the type name or password.

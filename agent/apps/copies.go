@@ -24,6 +24,11 @@ const longestRetry = 6 * time.Hour
 // routine retires stale data, and makes the copy that is due. It returns the time until the next one.
 func (t *task) routine(ctx context.Context, b plan.Boards) (time.Duration, error) {
 	a := t.a
+	t.remember(a, func(m *memo) {
+		if m.recheck {
+			m.recheck, a.due, a.retry = false, time.Time{}, time.Time{}
+		}
+	})
 	if pause := time.Until(a.retry); pause > 0 {
 		return pause, nil
 	}
@@ -177,6 +182,9 @@ func (t *task) copyTo(ctx context.Context, to plan.Place) error {
 	}
 	if err := t.checkSource(source, target); err != nil {
 		t.remember(t.a, func(m *memo) { m.copyErr = err })
+		if source.HasData { // The application may soon fill the directory with new files.
+			t.noteShrunk(to, target, at)
+		}
 		return err
 	}
 	c := target.Newest
@@ -187,8 +195,8 @@ func (t *task) copyTo(ctx context.Context, to plan.Place) error {
 			return err
 		}
 		at = c.At
-		if t.Copy != nil && t.Copy.Place == to && target.Newest != nil && t.Copy.Serial != 0 && t.Copy.Shrunk(*c) && t.Shrunk == nil {
-			t.Shrunk = &plan.Shrunk{At: at, Before: fmt.Sprint(to.Board, "/", lastNumber(target))}
+		if t.Copy != nil && t.Copy.Serial != 0 && t.Copy.Shrunk(*c) {
+			t.noteShrunk(to, target, at)
 		}
 	}
 	if t.Shrunk != nil && (t.acceptsEmpty() || at.Sub(t.Shrunk.At) > data.History) {
@@ -198,6 +206,13 @@ func (t *task) copyTo(ctx context.Context, to plan.Place) error {
 		t.noteCopy(plan.Copy{Place: to, Copy: *c}, at)
 	}
 	return nil
+}
+
+// noteShrunk notes the last copy from before the data was emptied.
+func (t *task) noteShrunk(place plan.Place, before data.Facts, at time.Time) {
+	if t.Shrunk == nil && t.Copy != nil && t.Copy.Place == place && before.Newest != nil {
+		t.Shrunk = &plan.Shrunk{At: at, Before: fmt.Sprint(place.Board, "/", lastNumber(before))}
+	}
 }
 
 // noteCopy notes that a generation equalled the data at a time.

@@ -14,7 +14,9 @@ import (
 	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/apps/folder"
 	"relevo.dev/relevo/agent/apps/plan"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // list tells how the installed applications are.
@@ -61,9 +63,18 @@ func (t *term) lookAtPods() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, is := range all {
-		if a := t.apps[is.Name]; a != nil && is.State == api.AppDown {
-			a.down, a.downFor = is.Why, a.downFor+1
-		} else if a != nil {
+		a := t.apps[is.Name]
+		if a == nil {
+			continue
+		}
+		down := is.State == api.AppDown
+		if down && a.downFor == 1 && a.copyErr == nil || !down && a.downFor > 1 && a.copyErr != nil {
+			a.recheck = true
+			wait.Wake(a.wake)
+		}
+		a.down = is.Why
+		a.downFor++
+		if !down {
 			a.downFor = 0
 		}
 	}
@@ -88,7 +99,7 @@ func (t *term) describe(r *plan.Record, pods []kube.Pod) api.App {
 	}
 	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
 	switch w := r.Work; {
-	case w != nil:
+	case w != nil && (!w.OnlyWaits() || t.alive(r.On.Board)):
 		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: w.Verb, Step: w.Step(), Done: w.Done, Steps: len(w.Steps), Note: m.note, Undoing: w.Undoes != ""}
 	case t.unconsulted(r.Name) && r.Runs():
 		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: api.VerbAppStart, Step: plan.Await, Steps: 1, Note: cmp.Or(m.note, "comparing its record with those on the disks")}
@@ -128,7 +139,7 @@ func lossOf(r *plan.Record, m memo) (loss dataLoss, found bool) {
 	case errors.As(m.copyErr, &loss):
 		return loss, true
 	case r.Shrunk != nil:
-		return dataEmptied(r, "has lost over nine tenths of its size", " --copy "+r.Shrunk.Before), true
+		return dataEmptied(r, "was emptied, or has lost over nine tenths of its size", " --copy "+r.Shrunk.Before), true
 	}
 	return loss, false
 }
@@ -137,7 +148,14 @@ func lossOf(r *plan.Record, m memo) (loss dataLoss, found bool) {
 func (t *term) waiting(r *plan.Record) api.Problem {
 	p := api.Problem{Severity: api.Warning, Code: api.CodeAppWaits, Values: api.Values{Node: r.On.Board, Name: r.Name},
 		What: "the application " + r.Name + " waits for " + r.On.Board, Why: r.On.Board + " does not answer", Do: "switch " + r.On.Board + " on"}
-	switch gone := t.hosts.WasRemoved(r.On.Board); {
+	gone := t.hosts.WasRemoved(r.On.Board)
+	if gone {
+		p.Why = r.On.Board + " is not a member any more, so the application is neither copied nor managed"
+		p.Do = "to keep all its data, let " + r.On.Board + " join again (`relevo token create`), and move the application"
+	} else if m, _ := t.hosts.Member(r.On.Board); m.Status == gossip.Left {
+		p.Do += ", or start its agent; if it has left the cluster, let it join again, which keeps all data"
+	}
+	switch {
 	case gone && (r.Copy == nil || !t.alive(r.Copy.Place.Board)):
 		p.Code, p.Why = api.CodeAppWaitsBackup, r.On.Board+" is no member any more, and no board that answers has a copy"
 		p.Do = "type `sudo relevo lost " + r.On.Board + "` if it is off; `sudo relevo app restore " + r.Name + " --from FILE` then brings the data of a backup back"
@@ -181,7 +199,7 @@ func (k *Keeper) Problems() (out []api.Problem) {
 		r := &m.record
 		loss, lost := lossOf(r, m)
 		switch {
-		case r.Name == "" || r.Work != nil:
+		case r.Name == "" || r.Work != nil && (!r.Runs() || t.alive(r.On.Board) || t.boards(*r).Off[r.On.Board]):
 		case r.Runs() && !t.alive(r.On.Board):
 			out = append(out, t.waiting(r))
 		case lost:

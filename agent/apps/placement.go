@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -50,7 +51,10 @@ func (d *draft) planBoards(ctx context.Context) error {
 		s.On, why = d.firstBoard(boards, need, on, copyOn, d.formerHost(ctx))
 		runs = s.On
 	case d.Verb == api.VerbAppMove:
-		d.to, why = plan.Choose(boards, need, on, s.On.Board)
+		d.to, why = plan.Choose(boards, need, cmp.Or(on, s.Second.Board), s.On.Board)
+		if on == "" && why != nil {
+			d.to, why = plan.Choose(boards, need, "", s.On.Board)
+		}
 		if runs = d.to; !d.alive(s.On.Board) {
 			why = []string{s.On.Board + " is off, so only its copy can move: `sudo relevo app restore " + d.Name + "`"}
 		}

@@ -27,7 +27,12 @@ func restoreCommand(name, flags string) string {
 // planRestore chooses among what is on the disks. It names the others, too: the newest may have the damage already.
 func (d *draft) planRestore(ctx context.Context) error {
 	look := data.Args{List: true}
-	_, asked, _ := strings.Cut(strings.ToLower(d.App.Copy), "/")
+	name := d.App.Copy
+	if shrunk := d.s.Shrunk; name == "" && shrunk != nil && d.s.Half == nil && d.alive(d.s.On.Board) {
+		name = shrunk.Before
+		d.Warnings = append(d.Warnings, name+" is the last copy from before the data was emptied")
+	}
+	_, asked, _ := strings.Cut(name, "/")
 	look.Number, _ = strconv.Atoi(asked) // Else it names no generation.
 	hosts, err := d.survey(ctx, &d.s.Record, look)
 	if err != nil {
@@ -35,8 +40,8 @@ func (d *draft) planRestore(ctx context.Context) error {
 	}
 	offers := d.s.Offers(hosts)
 	chosen, found := d.s.Newest(hosts)
-	if d.App.Copy != "" {
-		i := slices.IndexFunc(offers, func(o plan.Offer) bool { return strings.EqualFold(o.Name(), d.App.Copy) })
+	if name != "" {
+		i := slices.IndexFunc(offers, func(o plan.Offer) bool { return strings.EqualFold(o.Name(), name) })
 		if found = i >= 0; found {
 			chosen = offers[i]
 		}
@@ -46,16 +51,18 @@ func (d *draft) planRestore(ctx context.Context) error {
 		choice = "--from FILE takes the data of a backup, and `sudo relevo app remove " + d.Name + " --purge` gives the application up"
 	}
 	for _, o := range offers {
-		d.Copies = append(d.Copies, api.AppCopy{Name: o.Name(), At: o.At, Size: o.Size, Version: o.Version, Aside: o.Aside != ""})
+		d.Copies = append(d.Copies, api.AppCopy{Name: o.Name(), At: o.At, Size: o.Size, Version: o.Version, Aside: o.Aside != "", Altered: o.Altered})
 	}
 	recorded := d.s.Copy
 	switch {
-	case !found && d.App.Copy != "":
-		d.refuse("no reachable host has the copy %.70q; %s", d.App.Copy, choice)
-	case d.App.Copy == "" && recorded != nil && !d.alive(recorded.Place.Board):
+	case !found && name != "":
+		d.refuse("no reachable host has the copy %.70q; %s", name, choice)
+	case name == "" && recorded != nil && !d.alive(recorded.Place.Board):
 		d.refuse("%s, which has the newest copy, does not answer: switch it on; or %s", recorded.Place.Board, choice)
 	case !found:
 		d.refuse("no reachable host has a regular copy of %s; %s", d.Name, choice)
+	case chosen.Altered && d.App.Copy == "":
+		d.refuse("the files of the copy on %s were changed outside relevo, so it is taken only by name; %s", chosen.Host.Board, choice)
 	case chosen.Host.Absent != "":
 		d.refuse("%s cannot run %s: %s", chosen.Host.Board, d.Name, chosen.Host.Absent)
 	default:
@@ -72,6 +79,9 @@ func (d *draft) startFrom(o plan.Offer) {
 	}
 	age := d.hosts.Now().Sub(o.At).Round(time.Second)
 	d.Warnings = append(d.Warnings, fmt.Sprintf("%s starts on %s from a copy that is %v old; %s puts its data aside", d.Name, d.to.Board, age, d.s.On.Board))
+	if o.Altered {
+		d.Warnings = append(d.Warnings, "the files that this copy is built from were changed outside relevo")
+	}
 	if version := d.s.Release.Info.Version; o.Version != "" && o.Version != version {
 		d.Warnings = append(d.Warnings, "the data was written by version "+o.Version+", and "+version+" gets it")
 	}

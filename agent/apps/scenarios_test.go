@@ -77,6 +77,7 @@ func TestEmptiedDirectory(t *testing.T) {
 			}
 			o.written = ""
 		}
+		good := o.copies["n3/2"]
 		empty("n2")
 		before := maps.Clone(o.steps)
 		time.Sleep(24 * time.Hour)
@@ -85,8 +86,12 @@ func TestEmptiedDirectory(t *testing.T) {
 		if looks := o.steps[data.Look] - before[data.Look]; o.steps[data.Keep] != before[data.Keep] || looks > 20 {
 			o.violate("it was copied, or %d looks have not backed off", looks)
 		}
+		o.write() // It begins anew, and that is copied.
+		o.must("app copy notes")
 		o.must("app restore notes")
-		o.runs(1, "n3")
+		if o.runs(1, "n3"); !strings.HasPrefix(o.written, good) {
+			o.violate("it has %q, and not %q", o.written, good)
+		}
 
 		os.WriteFile(o.machine("n3").path("data/film"), make([]byte, 2<<20), 0o600)
 		o.must("app copy notes")
@@ -156,5 +161,27 @@ func TestUnchangedDataWritesNothing(t *testing.T) {
 		if !maps.Equal(before, o.steps) || revision != o.counter {
 			o.violate("the steps went from %v to %v, with %d writes to the API", before, o.steps, o.counter-revision)
 		}
+	})
+}
+
+func TestDamagedCopyIsTakenOnlyByName(t *testing.T) {
+	scenario(t, func(o *operator) {
+		os.Remove(o.machine("n3").path("copies/2/data/schema"))
+		o.refused("app restore notes", "changed outside relevo")
+		if p, _ := o.types("app restore notes --dry-run"); len(p.Copies) != 2 || !p.Copies[0].Altered {
+			o.violate("the plan lists %+v", p.Copies)
+		}
+		o.must("app restore notes --copy n3/2")
+	})
+}
+
+func TestHostAwayDuringWork(t *testing.T) {
+	scenario(t, func(o *operator) {
+		o.set(o.machine("n2"), poweredOff)
+		o.restoreCluster(0)
+		o.pass(10 * time.Second)
+		o.reports(api.CodeAppWaitsLost, "relevo lost n2")
+		o.set(o.machine("n2"), left)
+		o.reports(api.CodeAppWaitsLost, "let n2 join again")
 	})
 }

@@ -217,7 +217,7 @@ func (o *operator) bringUp() {
 	}
 }
 
-var advised = regexp.MustCompile("`sudo relevo ([^`A-Z]+)`|switch (n.) on")
+var advised = regexp.MustCompile("`sudo relevo ([^`A-Z]+)`|(?:switch|let) (n.) (?:on|join)")
 
 // heal follows the advice of the status until the application runs and has a copy.
 func (o *operator) heal() {

@@ -36,6 +36,7 @@ type memo struct {
 	note         string    // what the step waits for
 	stopBy       string    // the operator who wants the work ended
 	checked      time.Time // when the copy last equalled the data
+	recheck      bool      // it has gone down or come up, so the data may have gone or returned
 	copyErr      error
 	restoreFlags string // what a restore needs after a return has failed
 	down         string // why it does not run

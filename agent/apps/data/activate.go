@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -165,7 +166,8 @@ func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	if err != nil {
 		return "", Copy{}, err
 	}
-	if h.altered(ctx, g.number) {
+	h.markAltered(ctx)
+	if g.Altered {
 		t.Warn(fmt.Sprintf("has started it from a copy whose files were changed outside relevo: check the data, and see `sudo relevo app restore %s --dry-run` for other copies", t.Name))
 	}
 	if g.full && exists(t.stagedStamps()) {
@@ -187,18 +189,15 @@ func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	return g.data(), g.Copy, h.removeOldest(len(h.usable) - 1)
 }
 
-// altered reports whether somebody has changed the files that a generation is restored from.
-func (h *history) altered(ctx context.Context, number int) bool {
-	for _, g := range h.usable {
-		if g.number < number {
-			continue
-		}
-		if g.full {
+// markAltered marks the generations that are built from files which somebody has changed.
+func (h *history) markAltered(ctx context.Context) {
+	inherited := false
+	for i := range slices.Backward(h.usable) {
+		g := &h.usable[i]
+		if g.full && g.Shape != 0 {
 			_, _ = g.measure(ctx) // Restoring it reports what cannot be read.
 		}
-		if g.full || g.Altered {
-			return g.Altered
-		}
+		g.Altered = g.Altered || inherited && !g.full
+		inherited = g.Altered
 	}
-	return false
 }

@@ -90,7 +90,7 @@ type Args struct {
 
 	Deep       bool          `json:"deep,omitempty"`        // Look: measure the data
 	Verify     bool          `json:"verify,omitempty"`      // Look: measure the newest generation
-	List       bool          `json:"list,omitempty"`        // Look: list what was put aside
+	List       bool          `json:"list,omitempty"`        // Look: check all generations, and list what was put aside
 	Data       folder.Data   `json:"data,omitzero"`         // Make
 	Ticket     string        `json:"ticket,omitempty"`      // names one transfer, or one activation
 	Pods       []string      `json:"pods,omitempty"`        // Give: the UIDs of those to pause; Release: of those that may stay

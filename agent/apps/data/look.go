@@ -19,8 +19,8 @@ import (
 const (
 	// listed is how many of the newest generations a host reports, and how many of the others.
 	listed = 8
-	// listLimit is how long the sizes of what was put aside are counted: an operator waits.
-	listLimit = 2 * time.Second
+	// listLimit is how long the copies are measured for a list: an operator waits.
+	listLimit = 4 * time.Second
 )
 
 func (t *task) look(ctx context.Context) (_ any, err error) {
@@ -34,6 +34,12 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 		return f, nil
 	}
 	h := t.history()
+	if t.List {
+		limited, cancel := context.WithTimeout(ctx, listLimit)
+		defer cancel()
+		h.markAltered(limited)
+		f.Asides = t.asides(limited)
+	}
 	if g := h.newest(); g != nil {
 		if t.Verify && g.full {
 			if _, err := g.measure(ctx); err != nil {
@@ -43,9 +49,6 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 		f.Newest = &g.Copy
 	}
 	f.Copies = selectCopies(h.usable, t.Number)
-	if t.List {
-		f.Asides = t.asides(ctx)
-	}
 	if t.Deep && f.HasData {
 		s, err := mirror.Measure(ctx, t.data())
 		if err != nil {
@@ -94,8 +97,6 @@ func selectCopies(all []generation, asked int) map[int]Copy {
 }
 
 func (t *task) asides(ctx context.Context) map[string]Copy {
-	ctx, cancel := context.WithTimeout(ctx, listLimit)
-	defer cancel()
 	asides := map[string]Copy{}
 	entries, _ := os.ReadDir(t.dir) // There may be none.
 	for _, e := range slices.Backward(entries) {

@@ -258,9 +258,13 @@ func showAppCopies(p *page, copies []api.AppCopy) {
 		if c.Size > 0 {
 			size = fmt.Sprintf("%.1f MB", float64(c.Size)/1e6)
 		}
-		rows = append(rows, []span{{bold, c.Name}, {text: what + " " + p.since(c.At) + " ago"}, {text: size}, {text: dash(c.Version)}})
+		note := ""
+		if c.Altered {
+			note = "may be damaged"
+		}
+		rows = append(rows, []span{{bold, c.Name}, {text: what + " " + p.since(c.At) + " ago"}, {text: size}, {text: dash(c.Version)}, {red, note}})
 	}
-	p.table([]string{"--copy", "WHEN", "SIZE", "VERSION"}, rows)
+	p.table([]string{"--copy", "WHEN", "SIZE", "VERSION", "NOTE"}, rows)
 	p.line()
 }
 
