@@ -115,7 +115,7 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 	case !heard:
 		d.Text = fmt.Sprintf("%s has left, but none of the %d other members heard it: they take it for lost until somebody runs `relevo remove %[1]s` on one of them%[3]s", m.node, others, stops)
 	case away.Unconfirmed:
-		d.Text = fmt.Sprintf("%s has left%s, and stays away. Its name is taken until somebody runs `relevo remove %[1]s` on another member%[3]s", m.node, votes, stops)
+		d.Text = fmt.Sprintf("%s has left%s. It stays away. Its name is taken until somebody runs `relevo remove %[1]s` on another member%[3]s", m.node, votes, stops)
 	default:
 		d.Text = fmt.Sprintf("%s has left%s. It stays away, also after a restart, and another host may take its name; %s%s", m.node, votes, away.advice(), stops)
 	}

@@ -33,6 +33,9 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, d setup.D
 	for _, warning := range warnings {
 		d.Say("Warning: %s", sanitize.Printable(warning))
 	}
+	if d.In == nil { // Scripts have never needed --yes here.
+		return nil
+	}
 	yes, err := d.Insisted("Continue nevertheless")
 	if err != nil || yes {
 		return err

@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"bufio"
 	"context"
+	"io"
 	"os"
 	"strings"
 	"testing"
@@ -9,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/apitest"
 	"relevo.dev/relevo/agent/api/server"
+	"relevo.dev/relevo/agent/setup"
 )
 
 func TestDepartureWarnings(t *testing.T) {
@@ -27,20 +30,27 @@ func TestDepartureWarnings(t *testing.T) {
 	env := map[string]string{"RELEVO_SOCKET": apitest.Serve(t, server.Config{Source: &fake{status: status}, Questions: []server.Question{apps}})}
 	for _, tt := range []struct {
 		args, warning string
-		sent          bool
 	}{
-		{"leave", "relevo app move gitea", false},
-		{"leave --yes", "relevo app move gitea", true},
-		{"remove n5", "relevo app copy gitea --copy-on", false},
-		{"remove n6", "relevo lost n6", false},
-		{"remove n7", "only reachable copy of the application wiki", false},
-		{"remove n8 --force", "only data of the application photos", true},
-		{"remove n9", "", true},
-		{"token create --replace n6", "n6 may have the newest data", true},
+		{"leave", "relevo app move gitea"},
+		{"leave --yes", "relevo app move gitea"},
+		{"remove n5", "relevo app copy gitea --copy-on"},
+		{"remove n6", "relevo lost n6"},
+		{"remove n7", "only reachable copy of the application wiki"},
+		{"remove n8 --force", "only data of the application photos"},
+		{"remove n9", ""},
+		{"token create --replace n6", "n6 may have the newest data"},
 	} {
 		code, out, errs := relevo(t, env, strings.Fields(tt.args)...)
-		if (code == 0) != tt.sent || (out != "") != tt.sent || !strings.Contains(errs, tt.warning) {
+		if code != 0 || out == "" || !strings.Contains(errs, tt.warning) {
 			t.Errorf("relevo %s: exit %d\n%s%s", tt.args, code, out, errs)
+		}
+	}
+	client := api.NewClient(env["RELEVO_SOCKET"])
+	defer client.Close()
+	for reply, continues := range map[string]bool{"\n": false, "yes\n": true} {
+		d := setup.Dialogue{In: bufio.NewReader(strings.NewReader(reply)), Out: io.Discard}
+		if err := confirmDeparture(t.Context(), client, "", d); (err == nil) != continues {
+			t.Errorf("after the reply %q: %v", reply, err)
 		}
 	}
 }
