@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/apps/plan"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -33,7 +34,7 @@ func (t *task) routine(ctx context.Context, b plan.Boards) (time.Duration, error
 		return pause, nil
 	}
 	stale := slices.IndexFunc(t.Stale, func(s plan.Stale) bool { return b.Alive[s.Place.Board] && time.Since(a.retireFailed) > retryAfter })
-	replace := !t.Chosen && (t.Second.Board == "" || b.Off[t.Second.Board] || t.hosts.WasRemoved(t.Second.Board))
+	replace := !t.Chosen && (t.Second.Board == "" || b.Off[t.Second.Board]) || t.hosts.WasRemoved(t.Second.Board)
 	due := t.Copy == nil || t.Copy.Place.Board != t.Second.Board || !time.Now().Before(a.due)
 	switch {
 	case stale >= 0:
@@ -56,6 +57,9 @@ func (t *task) routine(ctx context.Context, b plan.Boards) (time.Duration, error
 	case replace:
 		err = t.chooseSecond(ctx)
 	default:
+		if t.lacksNode(ctx, t.Second) && t.chooseSecond(ctx) != nil { // A copy there is still better than none.
+			t.warn(t.Second.Board + ", which gets its copies, cannot run it: " + notANode)
+		}
 		err = t.copyTo(ctx, t.Second)
 	}
 	switch {
@@ -76,6 +80,12 @@ func (t *task) routine(ctx context.Context, b plan.Boards) (time.Duration, error
 	return 0, t.save(ctx, t.stored)
 }
 
+// lacksNode reports whether Kubernetes is known to have no Node for a place.
+func (t *term) lacksNode(ctx context.Context, p plan.Place) bool {
+	nodes, err := t.api.NodeList(ctx)
+	return err == nil && !slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Name == p.Node })
+}
+
 func (t *task) chooseSecond(ctx context.Context) error {
 	boards, err := t.survey(ctx, &t.Record, data.Args{})
 	if err != nil {
@@ -85,7 +95,10 @@ func (t *task) chooseSecond(ctx context.Context) error {
 	if second.Board == "" {
 		return errors.New("no other host can take its copies: " + strings.Join(why, "; "))
 	}
-	t.Second = second
+	if t.Chosen {
+		t.warn("its copies now go to " + second.Board + ", since " + t.Second.Board + " is not in the cluster any more")
+	}
+	t.Second, t.Chosen = second, false
 	t.Remember(second)
 	return nil
 }
@@ -138,7 +151,11 @@ type dataLoss struct{ why, do string }
 func (e dataLoss) Error() string { return e.why + ": " + e.do }
 
 func dataGone(r *plan.Record) dataLoss {
-	return dataLoss{"the data of " + r.Name + " is gone from " + r.On.Board, restoreCommand(r.Name, "") + " starts it from its copy"}
+	do := restoreCommand(r.Name, "") + " starts it from its copy"
+	if r.Copy == nil {
+		do = restoreCommand(r.Name, " --dry-run") + " lists older copies, and --from FILE takes a backup; `sudo relevo app remove " + r.Name + " --purge` gives it up"
+	}
+	return dataLoss{"the data of " + r.Name + " is gone from " + r.On.Board, do}
 }
 
 func dataEmptied(r *plan.Record, how, flags string) dataLoss {

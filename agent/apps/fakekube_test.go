@@ -137,6 +137,8 @@ func (k fakeKube) Merge(ctx context.Context, path string, patch, into any) error
 		convert(patch, &p)
 		convert(k.Objects[path], &present)
 		switch node, isNode := strings.CutPrefix(path, "/api/v1/nodes/"); {
+		case isNode && k.machine(node).noNode:
+			return &kube.StatusError{Code: http.StatusNotFound}
 		case isNode:
 			k.Labelled[node] = p.Metadata.Labels[folder.NodeLabel(appName)] != ""
 		case path == deploymentPath+"/scale":
@@ -197,11 +199,13 @@ func (k fakeKube) Pods(ctx context.Context, _, _ string) (pods []kube.Pod, err e
 func (k fakeKube) NodeList(ctx context.Context) (nodes []kube.Node, err error) {
 	err = k.request(ctx, func() error {
 		for _, h := range k.machines {
-			n := kube.Node{Name: h.name, Architecture: "arm64", Memory: "1Gi", Off: k.Off[h.name], Labels: map[string]string{}}
+			n := kube.Node{Name: h.name, Address: h.name, Architecture: "arm64", Memory: "1Gi", Off: k.Off[h.name], Labels: map[string]string{}}
 			if k.Labelled[h.name] {
 				n.Labels[folder.NodeLabel(appName)] = folder.Here
 			}
-			nodes = append(nodes, n)
+			if !h.noNode {
+				nodes = append(nodes, n)
+			}
 		}
 		return nil
 	})

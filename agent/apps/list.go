@@ -38,6 +38,9 @@ func (t *term) list(ctx context.Context) (out []installed, err error) {
 	for _, s := range all {
 		own := slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool { return p.Metadata.Namespace != folder.Namespace(s.Name) })
 		a := t.describe(&s.Record, own)
+		if a.State == api.AppDown && s.Half == nil && t.alive(s.On.Board) && t.lacksNode(ctx, s.On) {
+			a.Why = s.On.Board + ", which has its data, is not a Node any more: `sudo relevo app move " + s.Name + "` moves it without loss"
+		}
 		its := slices.DeleteFunc(slices.Clone(workloads), func(w folder.Workload) bool { return w.Metadata.Namespace != folder.Namespace(s.Name) })
 		if a.Uncopied = its.HostPaths(); len(a.Uncopied) > 0 {
 			a.Warnings = append(slices.Clip(a.Warnings), its.Uncopied())

@@ -197,13 +197,15 @@ func (t *term) survey(ctx context.Context, r *plan.Record, look data.Args) (boar
 	return boards, ctx.Err()
 }
 
+const notANode = "it is no Node of Kubernetes; with k3s, `sudo relevo deploy k3s` makes it one"
+
 func describeNode(b *plan.Board, addr string, nodes []kube.Node, pods []kube.Pod) {
 	i := slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Name == b.NodeName })
 	if i < 0 {
 		i = slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Address == addr })
 	}
 	if i < 0 {
-		b.Absent = "it is no Node of Kubernetes"
+		b.Absent = notANode
 		return
 	}
 	n := nodes[i]

@@ -185,3 +185,25 @@ func TestHostAwayDuringWork(t *testing.T) {
 		o.reports(api.CodeAppWaitsLost, "let n2 join again")
 	})
 }
+
+func TestSecondHostLeavesKubernetes(t *testing.T) {
+	scenario(t, func(o *operator) {
+		o.machine("n3").noNode = true
+		o.types("lost n2") // before the next copy has noticed it
+		o.heal()
+		time.Sleep(2 * time.Hour)
+		o.pass(time.Second)
+		if r := o.record(); r.On.Board == "n3" || r.Copy == nil || r.Copy.Place.Board == "n3" {
+			o.violate("it runs on %s, with the copy %+v", r.On.Board, r.Copy)
+		}
+	})
+}
+
+func TestChosenSecondHostIsRemoved(t *testing.T) {
+	scenario(t, func(o *operator) {
+		o.set(o.machine("n3"), left)
+		if o.runs(1, "n2"); o.record().Copy.Place.Board == "n3" {
+			o.violate("no other host has got a copy")
+		}
+	})
+}

@@ -235,7 +235,9 @@ func (t *task) label(ctx context.Context, node string) error {
 }
 
 func (t *task) start(ctx context.Context) error {
-	if err := t.label(ctx, t.On.Node); err != nil {
+	if err := t.label(ctx, t.On.Node); kube.IsNotFound(err) {
+		return wait.Permanent(err)
+	} else if err != nil {
 		return err
 	}
 	if !t.Runs() && !t.Work.Forward() {

@@ -130,6 +130,7 @@ func (t *task) consult(ctx context.Context) (replaced bool, err error) {
 		return false, errGone
 	case latest.Revision != t.stamp.Revision:
 		t.stamp.Outrank(latest.Revision)
+		t.Copy = nil // It was purged after the backup.
 	case t.stamp == t.stamp.Update(&t.Record, t.hosts.Now()): // Else an older master has written the record.
 		return false, nil
 	}

@@ -53,6 +53,7 @@ const (
 type machine struct {
 	name, root, run string
 	state           hostState
+	noNode          bool // it is a member of relevo only
 	tight           bool // its disk has no room for the data beside a copy
 }
 
