@@ -84,6 +84,8 @@ func upgradeTest(t *testing.T, earlier string) {
 	n3.setSynchronous(t, true)
 	confirms := earlier >= "0.0.3"
 	if confirms {
+		n1.setSynchronous(t, true)
+		n2.setSynchronous(t, true)
 		c.waitProtected(2)
 	} else { // beside older agents the setting changes nothing, and status says so
 		n3.waitPrints(t, "relevo status", "has an older relevo")
