@@ -90,6 +90,7 @@ func TestDeploy(t *testing.T) {
 
 func (n *node) checkNoK3s(t *testing.T) {
 	t.Helper()
+	n.must(t, "test ! -e /etc/rancher/k3s.before-undo/k3s.yaml")
 	if left := n.must(t, `set +e; ls -d /usr/local/bin/k3s* /usr/local/bin/crictl /etc/systemd/system/k3s* /etc/systemd/system/*.wants/k3s* /etc/rancher/k3s /var/lib/rancher/k3s /srv/k3s \
 		/var/lib/relevo/deploy.json /var/lib/relevo/replica 2>/dev/null; grep -s '^candidate' /etc/relevo/relevo.yaml; grep -ls '^containerd-shim\|^k3s\|^kine' /proc/[0-9]*/comm
 		systemctl --failed --plain --no-legend | grep k3s; true`); left != "" {

@@ -153,6 +153,7 @@ func TestDeployUndo(t *testing.T) {
 	c.node(master).must(t, `cd /run/systemd/system; mkdir -p k3s.service.d; printf '[Service]\nExecStopPost=/bin/false\n' >k3s.service.d/fail.conf; systemctl daemon-reload`)
 	n4.types(t, "deploy undo --yes "+master, 0, "the cluster itself, with all its objects and keys")
 	c.node(master).checkNoK3s(t)
+	n2.must(t, "cd /etc/rancher/k3s.before-undo; grep -q kube.home.example server.yaml; grep -q /srv/k3s config.yaml")
 	for _, n := range c.nodes {
 		ok(t, n.ConfigureK3s(t.Context()))
 	}

@@ -35,7 +35,7 @@ func Undo(c Cluster, node string) api.Job {
 	}
 	if m.Brought {
 		out.Role, out.Why = api.RoleVoter, "k3s is removed, and it stays a member"
-		out.Goes = append(out.Goes, fmt.Sprintf("its pods, their images, and k3s's files in %s and /etc/rancher/k3s", b.DataDir))
+		out.Goes = append(out.Goes, fmt.Sprintf("its pods, their images, and k3s's files in %s and /etc/rancher/k3s; a copy of the settings stays in %s", b.DataDir, KeptSettings))
 		for _, v := range b.Volumes {
 			out.Goes = append(out.Goes, "the volume "+v+", of which there is no copy")
 		}
@@ -76,3 +76,6 @@ func noUndo(c Cluster, b *Board, rest []Board) string {
 	}
 	return ""
 }
+
+// KeptSettings is where an undo leaves a copy of /etc/rancher/k3s.
+const KeptSettings = "/etc/rancher/k3s.before-undo"

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -37,6 +38,9 @@ func (t *task) resign(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := t.keepSettings(ctx); err != nil {
+		return err
+	}
 	if err := t.prepareUndo(ctx); err != nil {
 		if t.DrainFirst {
 			t.AbortDrain(ctx, t.Name)
@@ -58,6 +62,23 @@ func (t *task) resign(ctx context.Context) error {
 		return nil
 	}
 	return t.enableAndStart(ctx, found.Standby)
+}
+
+// keepSettings copies k3s's settings, which the operator may have written, but not the administrator's kubeconfig.
+func (t *task) keepSettings(ctx context.Context) error {
+	files, _ := filepath.Glob(t.Root + "/etc/rancher/k3s/*") // The pattern is valid.
+	files = slices.DeleteFunc(files, func(path string) bool { return filepath.Base(path) == "k3s.yaml" })
+	if len(files) == 0 {
+		return nil
+	}
+	kept := t.Root + plan.KeptSettings
+	if err := os.MkdirAll(kept, 0o700); err != nil {
+		return err
+	}
+	if _, err := t.Run(ctx, "cp", append([]string{"--archive", "--backup=numbered", "--target-directory=" + kept}, files...)...); err != nil {
+		return fmt.Errorf("keep a copy of k3s's settings in %s: %w", kept, err)
+	}
+	return nil
 }
 
 // drainTimeout limits the wait for pods before k3s is removed.
