@@ -135,7 +135,13 @@ data:
       return {buffer};
     }
 
-    require('/app/node_modules/multer').memoryStorage = () => ({
+    let multer = {};
+    try {
+      multer = require('/app/node_modules/multer');
+    } catch (err) {
+      console.error('uploads stay in memory:', err.message);
+    }
+    multer.memoryStorage = () => ({
       _handleFile: (request, file, done) => spool(request, file.stream).then((info) => done(null, info), done),
       _removeFile(request, file, done) {
         file.buffer?.destroy();
