@@ -117,6 +117,7 @@ func upgradeTest(t *testing.T, earlier string) {
 	// A peering begins beside old agents, of which one is the master. They get it when they are upgraded.
 	school := c.addNodes("s1")[0]
 	ok(t, c.foundDomain(within(t, 2*time.Minute), now, "school", "", school))
+	school.waitPrints(t, "relevo status", "arbiter s1") // foundDomain does not wait for a lone agent
 	school.offerPage(t, "Timetable", true)
 	n3.offerPage(t, "Photos", true)
 	n4.peerWith(t, school) // it or n3 votes
