@@ -124,7 +124,7 @@ func TestWholeJobs(t *testing.T) {
 
 		changed := deploy
 		changed.Digest = "of another plan"
-		v1.refusesOrder(changed, "the boards have changed")
+		v1.refusesOrder(changed, "the hosts have changed")
 		_ = v2.steps.with(func() { v2.steps.fails = plan.Program })
 		var refused [3]error
 		var all sync.WaitGroup

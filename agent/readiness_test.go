@@ -168,7 +168,7 @@ func TestWholeVerifyAndRehearse(t *testing.T) {
 	founded(t, "n1 n2 n3 v4", func(t *testing.T, w *world) {
 		v4 := w.host("v4")
 		verifyAndRehearse(t, v4, "n2")
-		for node, want := range map[string]string{"n1": "is the master", "v4": "keeps no copy", "n9": "no member"} {
+		for node, want := range map[string]string{"n1": "is the master", "v4": "keeps no replica", "n9": "no member"} {
 			if _, err := v4.ask().Do(t.Context(), api.Order{Verb: api.VerbVerify, To: node, By: "root"}); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("verify %s: %v", node, err)
 			}

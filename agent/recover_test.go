@@ -299,7 +299,7 @@ func TestWholeRecoverRefused(t *testing.T) {
 		}
 		n1.adopt(100)
 		w.start()
-		w.until(30*time.Second, "n2 has a copy", func() bool { return n1.phase() == lease.Master && n2.copyRevision() > 0 })
+		w.until(30*time.Second, "n2 has a replica", func() bool { return n1.phase() == lease.Master && n2.copyRevision() > 0 })
 		w.enrolled(2)
 		n1.crash()
 		n2.crash()

@@ -141,7 +141,7 @@ func (k *Keeper) chooseKeys(ctx context.Context, c *archive.Contents, master, wa
 	now, err := k.Host.Saver.Identity(master)
 	sameCA := err == nil && len(now.Files[cp.API.CAFile]) > 0 && bytes.Equal(now.Files[cp.API.CAFile], then.Files[cp.API.CAFile])
 	if !sameCA && c.ClusterID != k.Cluster.Identity.ClusterID() {
-		return then, fmt.Errorf("the backup is of another cluster, %s (%.8s…), and its Kubernetes has another CA: `sudo relevo backup open FILE` reads objects out of it, and `sudo relevo init --restore FILE` starts it on a new board", c.Cluster, c.ClusterID)
+		return then, fmt.Errorf("the backup is of another cluster, %s (%.8s…), and its Kubernetes has another CA: `sudo relevo backup open FILE` reads objects out of it, and `sudo relevo init --restore FILE` starts it on a new host", c.Cluster, c.ClusterID)
 	}
 	for _, path := range slices.Sorted(maps.Keys(then.Files)) {
 		if !bytes.Equal(then.Files[path], now.Files[path]) {

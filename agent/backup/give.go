@@ -42,9 +42,9 @@ func (k *Keeper) unfit() error {
 	case phase != lease.Standby:
 		return fmt.Errorf("it is %s", phase)
 	case pos.Err != "":
-		return errors.New("its copy is not ready: " + pos.Err)
+		return errors.New("its replica is not ready: " + pos.Err)
 	case !pos.Complete || pos.Term < k.Cluster.Term.Load() || pos.FreshAt == 0 || k.Cluster.Clock()-pos.FreshAt > k.Cluster.Live.Load().MaxLag:
-		return errors.New("its copy is behind")
+		return errors.New("its replica is behind")
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 	case checked != nil && !checked.Good() && checked.Checked.Node == "": // it got to no candidate
 		warn(api.CodeBackupDamaged, "the backup "+checked.File+" is damaged", checked.Checked.Error, "check that disk or replace it; then "+again)
 	case checked != nil && !checked.Good():
-		warn(api.CodeBackupUnstartable, "the control plane does not start on the backup "+checked.File, checked.Checked.Error, "`sudo relevo rehearse` tells whether a standby starts on its copy; then "+again)
+		warn(api.CodeBackupUnstartable, "the control plane does not start on the backup "+checked.File, checked.Checked.Error, "`sudo relevo rehearse` tells whether a standby starts on its replica; then "+again)
 	case conf.Every > 0 && w.Newest != nil && olderThan(w.Started, 2*max(conf.CheckEvery, conf.Every)) && conf.CheckEvery > 0:
 		why := "no candidate has taken it"
 		if checked != nil {

@@ -92,7 +92,7 @@ func (k *Keeper) order(ctx context.Context, o api.Order, d api.Done) (api.Done, 
 			return d, err
 		}
 	}
-	return d, errors.New("no such board with a folder for backups answers: type `sudo relevo backup /media/usb` on the one with the disk")
+	return d, errors.New("no such host with a folder for backups answers: type `sudo relevo backup /media/usb` on the one with the disk")
 }
 
 func (k *Keeper) beginFor(_ context.Context, from string, o api.Order) (d api.Done, err error) {

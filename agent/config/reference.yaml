@@ -26,7 +26,7 @@ advertise: ""
 # restarts the control plane.
 lease_ttl: 6s
 
-# A standby whose copy is older than this is not promoted automatically.
+# A standby whose replica is older than this is not promoted automatically.
 max_lag: 10s
 
 # Number of automatic failovers allowed within an hour. After that a person must look.
@@ -200,9 +200,9 @@ backup:
   # Also write the data of each installed application, in a file beside the backup.
   applications: false
 
-# Updates of all boards, which this host begins by itself. See docs/update.md.
+# Updates of all hosts, which this host begins by itself. See docs/update.md.
 updates:
-  # Days and local times, such as "Sun 03:00-05:00". No board begins after its end. "" = never.
+  # Days and local times, such as "Sun 03:00-05:00". No host begins after its end. "" = never.
   window: ""
   # Local time at which a master of k3s restarts k3s in turns, if certificates end within 45 days. "off" = it only warns.
   renew_at: "04:00"
@@ -231,7 +231,7 @@ candidate:
   # If two standbys are equally fresh, the one with the higher number is promoted: -100 to
   # 100.
   priority: 0
-  # true: this host keeps a copy, but only a person can promote it.
+  # true: this host keeps a replica, but only a person can promote it.
   never: false
 
   control_plane:
@@ -289,7 +289,7 @@ candidate:
       # 2m, since the kubelet is slow to restart an API server.
       grace: 30s
 
-  # The copy of the master's datastore that this host keeps while it is a standby.
+  # The replica of the master's datastore that this host keeps while it is a standby.
   replica:
     # true = no acknowledged write is lost when one host fails or is cut off: as the master
     # this host answers only when the standbys have the write, and as a standby it confirms
@@ -301,16 +301,16 @@ candidate:
     # good and, within the same time, this host's agent or power fails as well. A promotion
     # uses everything that has arrived, and an agent that was killed asks the master again.
     sync_interval: 30s
-    # How often the copy is compared with the master's datastore, row by row, with checksums.
-    # A copy that differs is set aside and made again. off = only with
+    # How often the replica is compared with the master's datastore, row by row, with checksums.
+    # A replica that differs is set aside and made again. off = only with
     # `relevo replica verify`.
     verify_interval: 24h
 
-  # A standby regularly tries a promotion without disturbing anything: it restores its copy
+  # A standby regularly tries a promotion without disturbing anything: it restores its replica
   # into a temporary folder, checks it, and starts the control plane with it in an isolated
   # network. `relevo status` shows when that was, and how long it took.
   rehearsal:
-    # It also does so with its first copy, and when settings or versions have changed. off =
+    # It also does so with its first replica, and when settings or versions have changed. off =
     # only with `relevo rehearse`.
     every: 168h
     # Begin of the hour in which it happens, in local time. Each host has its own minute.
@@ -319,7 +319,7 @@ candidate:
     # database is tried.
     memory: 600MiB
 
-  # Whether the API server of a standby runs already, read-only on the copy and closed to the
+  # Whether the API server of a standby runs already, read-only on the replica and closed to the
   # network, so that a takeover need not wait for its start. Only with kind units. auto = on a
   # host with four processors and 1 GiB of memory to spare.
   hot_standby: auto

@@ -25,7 +25,7 @@ func (unitsKind) describe(i *Inspector, execs map[string]systemd.Exec) (d descri
 		d.all += fmt.Sprintln(args)
 		keeps := func(f flags.Flag, path string) {
 			if filepath.IsAbs(path) && i.cfg.Datastore != "" && !samePlace(path, i.cfg.Datastore) {
-				d.flaw(fmt.Sprintf("the data is in %s, by %v, and relevo copies %s", path, f, i.cfg.Datastore), adviseDatastore(path))
+				d.flaw(fmt.Sprintf("the data is in %s, by %v, and relevo replicates %s", path, f, i.cfg.Datastore), adviseDatastore(path))
 			}
 		}
 		switch filepath.Base(e.Path) {

@@ -75,9 +75,9 @@ func judgeTokens(unit, sharing string, server *k3s.Settings, told k3s.Tokens, ha
 		return block("the master's k3s runs with the token of an agent, and "+unit+" has none: it could not open the datastore", k3s.AdviseServer(server, "token: THE-ONE-OF-THE-MASTER'S-K3S"))
 	case !told.Opens(has) && sharing != "":
 		return block(unit+" has another token than the master ("+told.ServerFrom+"): it could not open the datastore",
-			"remove it there, and give it only to the agent, as K3S_TOKEN in /etc/systemd/system/"+sharing+".env; the server takes the master's token from the copy")
+			"remove it there, and give it only to the agent, as K3S_TOKEN in /etc/systemd/system/"+sharing+".env; the server takes the master's token from the replica")
 	case !told.Opens(has):
-		return block(unit+" has another token than the master ("+told.ServerFrom+"): it could not open the datastore", "remove it there: then k3s takes the master's token from the copy")
+		return block(unit+" has another token than the master ("+told.ServerFrom+"): it could not open the datastore", "remove it there: then k3s takes the master's token from the replica")
 	case told.Admits(has):
 		return nil
 	case told.Agents == "":

@@ -53,7 +53,7 @@ func (d *Dataset) Verify(ctx context.Context) error {
 		return err
 	}
 	if !notes.Complete {
-		return errors.New("the first copy from a master never came to its end")
+		return errors.New("the first replica from a master never came to its end")
 	}
 	// A k3s agent that never was a server lacks the folders of one. The data directory itself is not
 	// made: it may be a disk that is not mounted.

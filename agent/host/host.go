@@ -32,7 +32,7 @@ import (
 )
 
 // ErrNoCopy refuses a question about the copy on a host that keeps none.
-var ErrNoCopy = errors.New("this host keeps no copy: ask a standby (`relevo status` lists them)")
+var ErrNoCopy = errors.New("this host keeps no replica: ask a standby (`relevo status` lists them)")
 
 // Config holds what a [Host] needs.
 type Config struct {

@@ -157,7 +157,7 @@ func (s *Stage) BecomeCopy(ctx context.Context, term uint64) (string, error) {
 		err = errors.Join(durable.Sync(s.database()), os.Rename(s.database(), to), durable.Sync(filepath.Dir(to)))
 	}
 	if err != nil {
-		return "", fmt.Errorf("make the backup this host's copy: %w", err)
+		return "", fmt.Errorf("make the backup this host's replica: %w", err)
 	}
 	s.copied.Store(true)
 	return "restored " + s.About, nil

@@ -194,7 +194,7 @@ func (r *Runner) Submit(ctx context.Context, req api.Order, res api.Done, job ap
 		if err := r.MayLead(ctx); err != nil {
 			return res, err
 		}
-		return res, errors.New("nothing was begun, since the boards have changed after the plan was made: ask for it again")
+		return res, errors.New("nothing was begun, since the hosts have changed after the plan was made: ask for it again")
 	case len(job.Steps) == 0:
 		res.Text = "nothing is missing"
 		return res, nil
@@ -207,7 +207,7 @@ func (r *Runner) Submit(ctx context.Context, req api.Order, res api.Done, job ap
 // begin makes this board the leader of a plan, and returns the job at once.
 func (r *Runner) begin(ctx context.Context, j api.Job, by string) (*api.Job, error) {
 	if len(j.Steps) > MaxSteps {
-		return nil, fmt.Errorf("the plan has %d steps, and a job at most %d: leave some boards out, and add them afterwards", len(j.Steps), MaxSteps)
+		return nil, fmt.Errorf("the plan has %d steps, and a job at most %d: leave some hosts out, and add them afterwards", len(j.Steps), MaxSteps)
 	}
 	r.mu.Lock()
 	second := r.claims
@@ -271,7 +271,7 @@ func (r *Runner) save(j *api.Job) error {
 func (r *Runner) orderStop(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
 	switch j := r.look(ctx).Job; {
 	case busy(j) == nil:
-		return d, errors.New("no board that answers leads a job: the same command with `status` in the place of `stop` shows the last one")
+		return d, errors.New("no host that answers leads a job: the same command with `status` in the place of `stop` shows the last one")
 	case j.Leader == r.node:
 		return r.handleStop(ctx, r.node, o)
 	default:
@@ -288,7 +288,7 @@ func (r *Runner) handleStop(_ context.Context, from string, o api.Order) (d api.
 		err = errors.New("it leads no job at this moment: try again")
 	} else {
 		r.stop(stopped{by})
-		d.Text = "the job is being stopped; the boards stay as they are now, and the same command goes on from there"
+		d.Text = "the job is being stopped; the hosts stay as they are now, and the same command goes on from there"
 	}
 	r.audit.RecordForwarded(from, by, string(api.VerbJobStop), "", "", err)
 	return d, err

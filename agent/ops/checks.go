@@ -30,7 +30,7 @@ func (h *Handler) checkStandbys(ctx context.Context, o api.Order, _ api.Done) (a
 	var texts []string
 	for _, node := range targets {
 		if node == v.Holder && !v.Released {
-			return d, fmt.Errorf("%s %s: %[2]s is the master, and keeps no copy", o.Verb, node)
+			return d, fmt.Errorf("%s %s: %[2]s is the master, and keeps no replica", o.Verb, node)
 		}
 		r, err := h.checkOn(ctx, node, readiness.CheckRequest{Kind: readiness.CheckKind(o.Verb), Keep: o.Keep, By: o.By})
 		if err != nil {
@@ -75,7 +75,7 @@ func (h *Handler) checkOn(ctx context.Context, node string, in readiness.CheckRe
 	}
 }
 
-const healingText = "the copy was set aside, and a new one is being made; until then this standby is not ready"
+const healingText = "the replica was set aside, and a new one is being made; until then this standby is not ready"
 
 func verifiedText(v api.Verification) string {
 	switch {

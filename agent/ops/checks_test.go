@@ -14,7 +14,7 @@ func TestCheckTexts(t *testing.T) {
 	for _, tt := range []struct{ got, want string }{
 		{verifiedText(api.Verification{Node: "n2", Equal: true, Rows: 5, Revision: 9}), "n2: equal to the master up to revision 9: 5 rows"},
 		{verifiedText(api.Verification{Node: "n2", Error: "no route"}), "n2: could not be compared: no route"},
-		{verifiedText(api.Verification{Node: "n2", Error: "the copy is damaged", Healing: true}), "a new one is being made"},
+		{verifiedText(api.Verification{Node: "n2", Error: "the replica is damaged", Healing: true}), "a new one is being made"},
 		{verifiedText(bad), "revision 7, /registry/x: not the same"},
 		{verifiedText(healed), "a new one is being made"},
 		{rehearsedText(api.Rehearsal{Node: "n2", Error: "kine ended"}), "n2: the rehearsal failed: kine ended"},

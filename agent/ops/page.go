@@ -23,7 +23,7 @@ import (
 func (h *Handler) Page(context.Context) (api.Page, error) {
 	c := h.cluster
 	if c.Identity.Guest() {
-		return api.Page{}, fmt.Errorf("%s is a guest, and a guest cannot have the page: install relevo-web on another host", h.node)
+		return api.Page{}, fmt.Errorf("%s is a guest, and a guest cannot have the web UI: install relevo-web on another host", h.node)
 	}
 	ca, err := peer.IssuingCA(c.Config.Peer.PKIDir)
 	if err != nil {
@@ -68,7 +68,7 @@ func (h *Handler) PageCertificate(ctx context.Context, k api.PageKey) (api.PageC
 func (h *Handler) handlePageCertificate(_ context.Context, _ string, in pageOrder) (api.PageCertificate, error) {
 	ca, err := peer.LoadAuthority(h.cluster.Config.Peer.PKIDir)
 	if err != nil {
-		return api.PageCertificate{}, fmt.Errorf("%s cannot sign the certificate of the page: %w", h.node, err)
+		return api.PageCertificate{}, fmt.Errorf("%s cannot sign the certificate of the web UI: %w", h.node, err)
 	}
 	chain, err := ca.CertifyPage(in.PublicKey, in.Hosts)
 	return api.PageCertificate{Chain: chain, Hosts: in.Hosts, CA: ca.Certificate().Raw}, err

@@ -260,15 +260,15 @@ func (h *Handler) checkCopy(s quorum.State, answers map[string]status.Summary) a
 	}
 	pos := h.host.Follower.Position()
 	if s.Served > 0 && !pos.Complete {
-		return api.Finding{Check: c.Check, Result: api.FindingWrong, What: "this host has no complete copy of the datastore: " + cmp.Or(own.Why, "it was never finished"), Do: "run this on another candidate, if one is left; if not, restore a backup"}
+		return api.Finding{Check: c.Check, Result: api.FindingWrong, What: "this host has no complete replica of the datastore: " + cmp.Or(own.Why, "it was never finished"), Do: "run this on another candidate, if one is left; if not, restore a backup"}
 	}
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
 		if x := answers[node].Standby; x != nil && x.Ready && x.Revision != nil && int64(*x.Revision) > pos.Revision {
-			c.What, c.Do = fmt.Sprintf("%s has a newer copy, up to revision %d; the one of this host ends at %d", node, *x.Revision, pos.Revision), "run this there instead"
+			c.What, c.Do = fmt.Sprintf("%s has a newer replica, up to revision %d; the one of this host ends at %d", node, *x.Revision, pos.Revision), "run this there instead"
 			return c
 		}
 	}
-	c.What = fmt.Sprintf("the copy ends at revision %d of term %d", pos.Revision, pos.Term)
+	c.What = fmt.Sprintf("the replica ends at revision %d of term %d", pos.Revision, pos.Term)
 	if pos.Term < s.Served {
 		c.What += fmt.Sprintf(". It is whole, but this host never followed the master of term %d: all that was accepted in that term is lost", s.Served)
 		c.Do = "continue only if that master cannot be repaired"

@@ -27,7 +27,7 @@ func (f *Follower) onStream(ctx context.Context, do func(ctx context.Context) er
 		if why == "" {
 			why = "it is busy"
 		}
-		return fmt.Errorf("the copy does not follow the master: %s: %w", why, ctx.Err())
+		return fmt.Errorf("the replica does not follow the master: %s: %w", why, ctx.Err())
 	}
 	return <-task.done // Run's goroutine has taken the task and always answers
 }
@@ -109,7 +109,7 @@ func (f *Follower) applyFrame(ctx context.Context, fr *frame) error {
 			if err := f.copy.SetNotes(ctx, n); err != nil {
 				return err
 			}
-			f.cfg.Log.Warn("the copy is too far behind for one transaction; it is incomplete until it has caught up", "revision", f.copy.Revision())
+			f.cfg.Log.Warn("the replica is too far behind for one transaction; it is incomplete until it has caught up", "revision", f.copy.Revision())
 		}
 		if f.copy.Dirty() > commitBytes && !f.holdsCommits() {
 			return f.commit(ctx)
@@ -166,7 +166,7 @@ func (f *Follower) applyHeader(ctx context.Context, fr *frame) error {
 	var why error
 	switch {
 	case n.Cluster != "" && n.Cluster != f.cfg.Cluster:
-		why = fmt.Errorf("it is a copy of cluster %q", n.Cluster)
+		why = fmt.Errorf("it is a replica of cluster %q", n.Cluster)
 	case h.head < pos:
 		why = fmt.Errorf("it has revision %d, the master only %d", pos, h.head)
 	case pos > 0 && h.hasAnchor:
@@ -213,7 +213,7 @@ func (f *Follower) applyBeat(ctx context.Context, fr *frame) error {
 			if err := f.commit(ctx); err != nil {
 				return err
 			}
-			f.cfg.Log.Info("the first copy is complete", "revision", f.copy.Revision())
+			f.cfg.Log.Info("the first replica is complete", "revision", f.copy.Revision())
 		}
 	}
 	if whole && f.Position().Unwritten != "" {
@@ -274,7 +274,7 @@ func (f *Follower) commit(ctx context.Context) error {
 		return nil
 	}
 	if f.cfg.Copies.InPlace() {
-		f.reading.stop(errors.New("the standby had to write to its copy while that was read"))
+		f.reading.stop(errors.New("the standby had to write to its replica while that was read"))
 	}
 	if err := f.copy.Commit(ctx); err != nil {
 		return err

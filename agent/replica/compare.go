@@ -55,7 +55,7 @@ func (f *Follower) Anew(ctx context.Context, why string) error {
 
 var (
 	// errCopyAgain ends a stream after the copy was set aside.
-	errCopyAgain = errors.New("the copy was set aside; copying again from the beginning")
+	errCopyAgain = errors.New("the replica was set aside; copying again from the beginning")
 	// errCopyAgainAsked is errCopyAgain where Anew asked for it, so that it is no failure of Anew.
 	errCopyAgainAsked = fmt.Errorf("%w, as requested", errCopyAgain)
 )

@@ -155,7 +155,7 @@ func (w *stallWatch) check(now time.Duration, head, revision int64, applied uint
 	switch {
 	case w.head != 0 && revision < w.head && applied == w.applied:
 		if now-w.since >= after {
-			return fmt.Sprintf("the stream has stalled: the master had revision %d %v ago, the copy has %d", w.head, (now - w.since).Round(time.Second), revision)
+			return fmt.Sprintf("the stream has stalled: the master had revision %d %v ago, the replica has %d", w.head, (now - w.since).Round(time.Second), revision)
 		}
 	case revision < head:
 		*w = stallWatch{head, now, applied}

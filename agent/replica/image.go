@@ -54,9 +54,9 @@ func (f *Follower) ReadImage(ctx context.Context, use func(revlog.Image) error) 
 		}
 		switch {
 		case !f.copy.Notes().Complete:
-			refused = errors.New("the copy is not complete")
+			refused = errors.New("the replica is not complete")
 		case !f.reading.set(end):
-			refused = errors.New("the copy is being read already")
+			refused = errors.New("the replica is being read already")
 		}
 		return nil
 	})

@@ -91,7 +91,7 @@ func (f *Follower) inherit(ctx context.Context) error {
 	if errors.Is(err, errStays) && ctx.Err() == nil {
 		if h.logged != err.Error() {
 			h.logged = err.Error()
-			f.cfg.Log.Info("this host's own datastore does not become its copy", "datastore", h.Own.String(), "why", err)
+			f.cfg.Log.Info("this host's own datastore does not become its replica", "datastore", h.Own.String(), "why", err)
 		}
 		return nil
 	}
@@ -135,7 +135,7 @@ func (f *Follower) tryInherit(ctx context.Context, h *Heritage) error {
 	if err != nil {
 		return stays(err)
 	}
-	f.cfg.Log.Info("this host's own datastore has become its copy", "term", term, "revision", f.copy.Revision())
+	f.cfg.Log.Info("this host's own datastore has become its replica", "term", term, "revision", f.copy.Revision())
 	return nil
 }
 
@@ -158,7 +158,7 @@ func (f *Follower) awaitSuccessor(ctx context.Context, h *Heritage) (term uint64
 		case o.Succeeded:
 			return o.Term, nil
 		}
-		f.tracker.update(func(t *tracker) { t.streamErr = "its own datastore becomes the copy as soon as the next master serves" })
+		f.tracker.update(func(t *tracker) { t.streamErr = "its own datastore becomes the replica as soon as the next master serves" })
 		select {
 		case <-ctx.Done():
 			return 0, context.Cause(ctx)

@@ -16,7 +16,7 @@ func (f *Follower) openCopy(ctx context.Context) error {
 		}
 	}
 	if err != nil && f.cfg.Copies.Unusable(err) {
-		f.cfg.Log.Error("the copy is damaged; setting it aside and copying again", "err", err)
+		f.cfg.Log.Error("the replica is damaged; setting it aside and copying again", "err", err)
 		if _, aerr := f.cfg.Copies.Aside(ctx, f.CopyPath(), f.cfg.Term()); aerr != nil {
 			return errors.Join(err, aerr)
 		}
@@ -34,7 +34,7 @@ func (f *Follower) openCopy(ctx context.Context) error {
 // counted in the Position before. It takes them back until another stream has brought them
 // again.
 func (f *Follower) closeCopy(ctx context.Context) error {
-	f.reading.stop(errors.New("the standby stopped following the master while its copy was read"))
+	f.reading.stop(errors.New("the standby stopped following the master while its replica was read"))
 	ctx = context.WithoutCancel(ctx)
 	err := f.commit(ctx)
 	if why := f.copy.WriteErr(); why != nil {
@@ -52,7 +52,7 @@ func (f *Follower) closeCopy(ctx context.Context) error {
 // one for the next stream. The old copy may hold the only trace of writes that a failover lost.
 // The error is never nil: it ends the stream.
 func (f *Follower) copyAgain(ctx context.Context, why error) error {
-	f.cfg.Log.Warn("the copy does not match the master's history; setting it aside and copying again", "revision", f.copy.Revision(), "why", why)
+	f.cfg.Log.Warn("the replica does not match the master's history; setting it aside and copying again", "revision", f.copy.Revision(), "why", why)
 	f.tracker.update((*tracker).newRun)
 	err := errors.Join(f.copy.Rollback(ctx), f.copy.Close(ctx))
 	if err != nil {

@@ -23,7 +23,7 @@ func (p Proof) String() string {
 }
 
 // ErrDiffers means that the copy and the master's datastore have different rows.
-var ErrDiffers = errors.New("the copy differs from the master's datastore")
+var ErrDiffers = errors.New("the replica differs from the master's datastore")
 
 // Prove compares the checksums of all rows above the revision after, on both sides. It commits the
 // rows in memory first.
@@ -36,7 +36,7 @@ var ErrDiffers = errors.New("the copy differs from the master's datastore")
 func (f *Follower) Prove(ctx context.Context, after, upTo int64) (Proof, error) {
 	p := Proof{After: after}
 	if err := f.Wait(ctx, func(pos Position) bool { return pos.Revision >= upTo }); err != nil {
-		return p, fmt.Errorf("the copy is at revision %d, the master at %d: %w", f.Position().Revision, upTo, err)
+		return p, fmt.Errorf("the replica is at revision %d, the master at %d: %w", f.Position().Revision, upTo, err)
 	}
 	r, err := f.openCommitted(ctx)
 	if err != nil {
@@ -69,7 +69,7 @@ func proveOnce(ctx context.Context, here, there revlog.Ask, after, upTo int64) (
 	case upTo > 0 && t.Head != upTo:
 		return p, fmt.Errorf("%w: its newest revision is %d, not %d", ErrDiffers, t.Head, upTo)
 	case upTo > 0 && h.Head != upTo:
-		return p, fmt.Errorf("%w: the copy's newest revision is %d, the master's %d", ErrDiffers, h.Head, upTo)
+		return p, fmt.Errorf("%w: the replica's newest revision is %d, the master's %d", ErrDiffers, h.Head, upTo)
 	case upTo == 0:
 		p.UpTo = min(h.Head, t.Head)
 	}

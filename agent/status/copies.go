@@ -33,7 +33,7 @@ func measure(out *api.Standby, c lease.CandidateReport, head int64) {
 func agreeing(v lease.Verdict, old bool) (lease.Reason, string) {
 	switch {
 	case v.Reason == lease.ReasonLag && old:
-		return lease.ReasonLag, "its copy is older than max_lag allows"
+		return lease.ReasonLag, "its replica is older than max_lag allows"
 	case v.Reason == lease.ReasonLag || v.Reported:
 		return lease.ReasonJustReady, "it became ready a moment ago, and the arbiter hears that with its next report"
 	}
@@ -43,9 +43,9 @@ func agreeing(v lease.Verdict, old bool) (lease.Reason, string) {
 // lastSeen describes a copy that may be promoted though it is old: the master is silent.
 func lastSeen(st api.Standby) string {
 	if n := st.LagRevisions; n != nil && *n > 0 {
-		return fmt.Sprintf("its copy lacks the last %d revisions that the master is known to have had", *n)
+		return fmt.Sprintf("its replica lacks the last %d revisions that the master is known to have had", *n)
 	}
-	return "its copy has what the master had when that was last heard"
+	return "its replica has what the master had when that was last heard"
 }
 
 // unready returns the standby of that name if it is not ready.

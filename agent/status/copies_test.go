@@ -26,9 +26,9 @@ func TestOneLookAtACopy(t *testing.T) {
 		"all is well":                       {0.3, 0, "", true, "", true},
 		"it has caught up since":            {0.3, 0, "it is 14.2s behind, more than max_lag allows", false, "it became ready a moment ago", false},
 		"it follows the new master by now":  {0.3, 0, "not ready: its copy is of term 2, the newest is of term 3", false, "it became ready a moment ago", false},
-		"it is behind":                      {300, 0, "it is 5m14.2s behind, more than max_lag allows", false, "its copy is older than max_lag allows", false},
-		"the master is lost":                {300, 0, "", true, "its copy has what the master had", true},
-		"the master is lost with some rows": {300, 4, "", true, "its copy lacks the last 4 revisions", true},
+		"it is behind":                      {300, 0, "it is 5m14.2s behind, more than max_lag allows", false, "its replica is older than max_lag allows", false},
+		"the master is lost":                {300, 0, "", true, "its replica has what the master had", true},
+		"the master is lost with some rows": {300, 4, "", true, "its replica lacks the last 4 revisions", true},
 	} {
 		in := healthy()
 		own, arbiter := in.answers["n1"], in.answers["v3"]

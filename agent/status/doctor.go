@@ -95,9 +95,9 @@ func describeHot(hot bool, memory int64, why string) api.Finding {
 	f := api.Finding{Check: "hot standby", Result: api.FindingOK}
 	switch {
 	case hot:
-		f.What = fmt.Sprintf("the API server runs already, on the copy; it takes %d MB of memory", memory/1e6)
+		f.What = fmt.Sprintf("the API server runs already, on the replica; it takes %d MB of memory", memory/1e6)
 	case why == "":
-		f.What = "the API server starts on the copy when that has been complete for half a minute"
+		f.What = "the API server starts on the replica when that has been complete for half a minute"
 	default:
 		f.What = "a takeover has to start the API server first: " + why
 	}

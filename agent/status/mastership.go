@@ -260,7 +260,7 @@ func (in observations) left(s api.Status) string {
 	if st := newestCopy(s.Standbys); st != nil && st.Node == in.view.Holder {
 		why += "; " + st.Node + " has all the data"
 	} else if st != nil {
-		why += fmt.Sprintf("; %s has a copy up to revision %d", st.Node, *st.Revision)
+		why += fmt.Sprintf("; %s has a replica up to revision %d", st.Node, *st.Revision)
 		if st.LagSeconds != nil {
 			why += fmt.Sprintf(", complete %v ago", copyAge(*st))
 		}

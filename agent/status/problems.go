@@ -96,7 +96,7 @@ func (in observations) standbyProblems(out *problemList, s api.Status) {
 func checkProblems(st api.Standby) []api.Problem {
 	var out problemList
 	if v := st.Verified; v != nil && !v.Equal && len(v.Differences) > 0 && !v.Healing {
-		out.critical(api.CodeCopyDiffers, about{Node: st.Node}, "the copy on "+st.Node+" is not what the master has",
+		out.critical(api.CodeCopyDiffers, about{Node: st.Node}, "the replica on "+st.Node+" is not what the master has",
 			fmt.Sprintf("revision %d, %s: %s", v.Differences[0].Revision, v.Differences[0].Key, v.Differences[0].Where),
 			"`sudo relevo replica verify "+st.Node+"` replaces it")
 	}

@@ -40,7 +40,7 @@ func (in observations) judged(st api.Standby) api.Standby {
 	f := in.answers[in.view.Arbiter].Forecast
 	if f == nil {
 		if old {
-			return refuse(lease.ReasonStale, fmt.Sprintf("its copy was last complete %v ago, and no arbiter says whether that is the newest", age))
+			return refuse(lease.ReasonStale, fmt.Sprintf("its replica was last complete %v ago, and no arbiter says whether that is the newest", age))
 		}
 		return st
 	}
@@ -49,7 +49,7 @@ func (in observations) judged(st api.Standby) api.Standby {
 	case !heard && !f.Young:
 		return refuse(lease.ReasonUnheard, "the arbiter "+in.view.Arbiter+" does not hear from it")
 	case st.Never && old:
-		return refuse(lease.ReasonLag, fmt.Sprintf("its copy was last complete %v ago, more than max_lag allows", age))
+		return refuse(lease.ReasonLag, fmt.Sprintf("its replica was last complete %v ago, more than max_lag allows", age))
 	case verdict.Reason != "" && !st.Never:
 		return refuse(agreeing(verdict, old))
 	case old:

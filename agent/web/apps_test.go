@@ -153,10 +153,10 @@ func (s *shop) has(selector, want string) {
 
 func TestPageInstallsAndBringsBack(t *testing.T) {
 	s := openShop(t, api.App{Name: "adguard", State: api.AppAvailable}, gitea())
-	s.has("main .stack button", "The board is off") // of the advice
-	s.Press("Boards")
+	s.has("main .stack button", "The host is off") // of the advice
+	s.Press("Hosts")
 	s.See("Does not answer")
-	s.has("#board-pi5 button", "The board is off,Remove")
+	s.has("#board-pi5 button", "The host is off,Remove")
 	s.change(func() {
 		if s.asked > 0 {
 			t.Error("other views ask for the applications")
@@ -186,7 +186,7 @@ func TestPageInstallsAndBringsBack(t *testing.T) {
 
 	s.set(installed("Gitea", api.AppWaiting))
 	s.See("Last copy: 20 minutes ago, on pi2.")
-	s.Press("The board is off: pi1")
+	s.Press("The host is off: pi1")
 	s.See("pull its plug")
 	s.Inspect("apps-lost")
 	s.Press("Yes, pi1 is off")
@@ -282,7 +282,7 @@ func TestPageOfApplications(t *testing.T) {
 	}{
 		{api.Viewer, ""},
 		{api.Operator, "Update,Stop,Copy now,Move,Remove,Install"},
-		{api.Admin, "Update,Stop,Copy now,Move,Remove,Delete data,The board is off,Install,Install"},
+		{api.Admin, "Update,Stop,Copy now,Move,Remove,Delete data,The host is off,Install,Install"},
 	} {
 		s.change(func() { s.role = r.role })
 		s.Open(s.url + "/#login=X")

@@ -108,7 +108,7 @@ func (i *identity) current(ctx context.Context) (*state, error) {
 		defer cancel()
 		err := i.refresh(ctx)
 		if err != nil && fmt.Sprint(i.err) != err.Error() {
-			i.cfg.Log.Warn("the page could not bring its certificate and its list of members up to date", "err", err)
+			i.cfg.Log.Warn("the web UI could not bring its certificate and its list of members up to date", "err", err)
 		}
 		i.asked, i.err = time.Now(), err
 	}

@@ -42,7 +42,7 @@ func Visit(ctx context.Context, listens netip.AddrPort, hosts []string) (Site, e
 	defer c.Close()
 	chain := c.(*tls.Conn).ConnectionState().PeerCertificates
 	if len(chain) != 2 || len(hosts) == 0 {
-		return Site{}, errors.New("what answers there is not relevo's page")
+		return Site{}, errors.New("what answers there is not relevo's web UI")
 	}
 	return Site{certifiedHost(chain[0], hosts), fmt.Sprintf("% X", sha256.Sum256(chain[0].Raw)), fmt.Sprintf("% X", sha256.Sum256(chain[1].Raw))}, nil
 }

@@ -101,7 +101,7 @@ func TestPageWithHostileNames(t *testing.T) {
 	b.See("hot standby")
 	// Force, and what the role does not permit, is no button.
 	equal("[...document.querySelectorAll('.stack button')].map(e => e.textContent).join()", "Acknowledge failovers,Copy,Copy")
-	for _, v := range [][2]string{{"Overview", "Agnp.exe"}, {"Boards", "OfANewerAgent"}, {"Events", "pi4: It is too hot"}, {"Who did what", "not allowed"}, {"Services", "Stopped answering 3 hours ago"}, {"List", "Micro-cloud"}} {
+	for _, v := range [][2]string{{"Overview", "Agnp.exe"}, {"Hosts", "OfANewerAgent"}, {"Events", "pi4: It is too hot"}, {"Who did what", "not allowed"}, {"Services", "Stopped answering 3 hours ago"}, {"List", "Micro-cloud"}} {
 		b.Press(v[0])
 		b.See(v[1])
 		b.Eval("document.querySelectorAll('details').forEach(e => e.open = true)")
@@ -114,7 +114,7 @@ func TestPageWithHostileNames(t *testing.T) {
 	equal("document.querySelector('tbody').innerText.split('\\t')[0]", "Service 9")
 	b.Type("Search", "CAMARA")
 	equal("[...document.querySelectorAll('tbody th')].map(e => e.textContent).join()", "Cámara")
-	b.Press("Boards")
+	b.Press("Hosts")
 	b.Wait("document.querySelector('.boards h2')?.textContent == 'pi4'") // the one with trouble
 
 	b.Eval("document.body.append(document.createElement('button'))")

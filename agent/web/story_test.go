@@ -32,7 +32,7 @@ func TestPageTellsWhatHappened(t *testing.T) {
 	b.Miss("pi3 was found")
 	b.See("Fridge\u2069 does not answer.")
 	b.Press("All events")
-	b.See("The board pi2 stopped answering.")
+	b.See("The host pi2 stopped answering.")
 	b.Miss("pause")
 	b.See("pi3 was found to have failed on ")
 }
@@ -125,7 +125,7 @@ func TestPageOutlivesItsStorage(t *testing.T) {
 		b.Eval("localStorage.clear(); window.old = true; location.reload()")
 		b.Wait("!window.old")
 	}
-	b.Press("Boards")
+	b.Press("Hosts")
 	b.See("Temperature")
 	reload()
 	b.See("Temperature")
@@ -154,6 +154,6 @@ func TestPageFitsTheScreen(t *testing.T) {
 	b.Press("Services")
 	b.Press("List")
 	atAllWidths("(e => e.scrollWidth <= e.clientWidth)(document.querySelector('.table'))")
-	b.Press("Boards")
+	b.Press("Hosts")
 	b.Wait("(e => e.firstChild.getBoundingClientRect().width >= e.clientWidth - 1)(document.querySelector('#board-pi1 .chart'))")
 }

@@ -82,7 +82,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: The copy of {{ $labels.instance }} is {{ $value | humanizeDuration }} old
+          summary: The replica of {{ $labels.instance }} is {{ $value | humanizeDuration }} old
           description: A standby that is further behind than max_lag (10 s) is not promoted.
 
       - alert: RelevoWritesNotProtected

@@ -180,7 +180,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: relevo, instance: n2}
             exp_annotations:
-              summary: "The copy of n2 is 1m 5s old"
+              summary: "The replica of n2 is 1m 5s old"
               description: "A standby that is further behind than max_lag (10 s) is not promoted."
   - interval: 1m
     input_series:

@@ -11,7 +11,7 @@ mtime: ${MTIME}
 description: |
   catalogue of applications for a relevo cluster
   Manifests and questions for Gitea, Syncthing, DokuWiki and others, which
-  `relevo app install` and the page install. It has no program and no image.
+  `relevo app install` and the web UI install. It has no program and no image.
 depends:
   - relevo (>= ${VERSION})
   - rsync

@@ -9,8 +9,8 @@ maintainer: ${MAINTAINER}
 homepage: ${HOMEPAGE}
 mtime: ${MTIME}
 description: |
-  web page of a relevo cluster
-  Shows whether all is well, the boards, the services and what has happened, in
+  web UI of a relevo cluster
+  Shows whether all is well, the hosts, the services and what has happened, in
   English, Spanish and Catalan. Runs under a user of its own, and needs a login.
 depends:
   - adduser

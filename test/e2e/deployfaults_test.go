@@ -42,7 +42,7 @@ func TestDeployFaults(t *testing.T) {
 
 	t.Log("files for another architecture")
 	c.serve(map[string][]byte{"k3s-arm64": nil}, 0)
-	n1.types(t, deploy, 1, "has no sha256sum-amd64.txt, which boards with amd64 need")
+	n1.types(t, deploy, 1, "has no sha256sum-amd64.txt, which hosts with amd64 need")
 	files["k3s"] = []byte("\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 9) + "\x02\x00\xb7\x00" + strings.Repeat("\x00", 100))
 	c.serve(hosts.WithSums(files), 0)
 	n1.types(t, deploy, 1, "k3s does not run on this x86_64")
@@ -251,7 +251,7 @@ func TestDeployAdopted(t *testing.T) {
 	n1.types(t, "deploy k3s", 0, "Nothing is missing.")
 
 	t.Log("a standby is taken back, and stays the worker that it was")
-	n1.types(t, "deploy undo n2 --yes", 0, "its k3s was there before, and stays", "its copy of the cluster's data and keys")
+	n1.types(t, "deploy undo n2 --yes", 0, "its k3s was there before, and stays", "its replica of the cluster's data and keys")
 	n2.must(t, "systemctl is-enabled k3s-agent; test ! -e /etc/systemd/system/k3s.service -a ! -e "+hosts.K3sDir+"/server")
 	if c.waitK3sAgent(n2); c.podPIDs(n2) != pods {
 		t.Error("its pods were restarted")

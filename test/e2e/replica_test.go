@@ -78,7 +78,7 @@ func replicaTests(t *testing.T, c *cluster) {
 		s, err := n4.status(within(t, 10*time.Second))
 		ok(t, err)
 		if !slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-			return p.Severity == api.Critical && strings.Contains(p.What, "the copy on "+sb.Name+" is not what the master has")
+			return p.Severity == api.Critical && strings.Contains(p.What, "the replica on "+sb.Name+" is not what the master has")
 		}) {
 			t.Errorf("the status has no critical problem about the copy: %+v", s.Problems)
 		}

@@ -208,10 +208,10 @@ func TestUpdate(t *testing.T) {
 		publishDoor(t, repository, 6, "")
 		n4.must(t, "apt-get update")
 		b := c.openPage(t, n1)
-		b.Press("Update the boards")
+		b.Press("Update the hosts")
 		b.See("Packages that wait: 1.")
 		b.Inspect("update-plan")
-		b.Press("Update the boards")
+		b.Press("Update the hosts")
 		b.See("Maintenance is running")
 		b.Inspect("update-progress")
 		n1.waitJob(t)
@@ -219,7 +219,7 @@ func TestUpdate(t *testing.T) {
 		c.haveDoor(t, "6 6 6 6")
 
 		boot := n4.must(t, "systemd-run --quiet -pExecStop='sleep 20' -pBefore=relevo.service -r true; "+bootID) // a shutdown that the page can see
-		b.Press("Boards")
+		b.Press("Hosts")
 		b.Wait(`document.querySelector('#board-n4 button')`)
 		b.Eval(`document.querySelector('#board-n4 button').click()`) // each board has one of that name
 		b.See("Its applications stop until it is back.")

@@ -73,7 +73,7 @@ func TestWalk(t *testing.T) {
 	c.waitProtected(2)
 	c.powerOff(n1)
 	waits := n2.waitApp(t, "gitea", api.AppWaiting, "n1")
-	b.Press("The board is off: n1")
+	b.Press("The host is off: n1")
 	b.Inspect("app-lost")
 	c.node(waits.CopyBoard).must(t, "test ! -e /var/lib/relevo-apps/gitea/data") // nothing moves without proof
 	b.Press("Yes, n1 is off")

@@ -27,7 +27,7 @@ func (s *Server) pageRoutes() *http.ServeMux {
 	handlePost(mux, pathSession, func(ctx context.Context, l api.Login) (api.AccessCreated, error) {
 		made, err := p.Session(ctx, l)
 		if err == nil {
-			s.report(api.Event{Who: api.Who{Name: made.Access.Name, From: "the page"}, Action: "web session", Target: string(made.Access.Role), Outcome: api.Carried})
+			s.report(api.Event{Who: api.Who{Name: made.Access.Name, From: "the web UI"}, Action: "web session", Target: string(made.Access.Role), Outcome: api.Carried})
 		}
 		return made, err
 	}, func(api.Login) string { return "" })
@@ -55,7 +55,7 @@ func (s *Server) handleLogin(mux *http.ServeMux) {
 	}
 	handlePost(mux, pathLogin, func(ctx context.Context, in api.AccessRequest) (api.Login, error) {
 		if who, _ := api.WhoOf(ctx); who.Remote { // the login would outlive the revocation of its maker
-			return api.Login{}, &deniedError{errors.New("a login is made on the host that has the page: type `sudo relevo web login` there")}
+			return api.Login{}, &deniedError{errors.New("a login is made on the host that has the web UI: type `sudo relevo web login` there")}
 		}
 		return s.cfg.Pages.Login(ctx, in)
 	}, api.AccessRequest.Target)

@@ -53,7 +53,7 @@ func OfferNightly(ctx context.Context, d setup.Dialogue, path string, conf, pres
 	if conf.Applications {
 		how += ", with the data of applications"
 	}
-	d.Say("This board writes one, "+how+", every %s, at %02d:%02d, and keeps the last of %d days, %d weeks and %d months: see `backup:` in %s.",
+	d.Say("This host writes one, "+how+", every %s, at %02d:%02d, and keeps the last of %d days, %d weeks and %d months: see `backup:` in %s.",
 		config.Short(conf.Every), int(conf.At.Hours()), int(conf.At.Minutes())%60, conf.Keep.Days, conf.Keep.Weeks, conf.Keep.Months, path)
 	return nil
 }

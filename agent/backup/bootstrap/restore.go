@@ -134,7 +134,7 @@ func (r *restoration) prepare(ctx context.Context, file *job.File) (err error) {
 		return err
 	}
 	r.describe(r.announcedMembers(ctx))
-	agreed, err := setup.Dialogue{In: r.In, Yes: r.Yes, Out: r.Out}.Insisted("Restore it on this board")
+	agreed, err := setup.Dialogue{In: r.In, Yes: r.Yes, Out: r.Out}.Insisted("Restore it on this host")
 	if err != nil {
 		return err
 	}
@@ -190,7 +190,7 @@ func (r *restoration) configure() (err error) {
 		return err
 	}
 	if r.isTaken(r.node) {
-		return fmt.Errorf("%s is the name of a host in the backup, and members that still live would refuse another board under it: choose a new one, with --node and in %s if that exists", r.node, r.target.Config)
+		return fmt.Errorf("%s is the name of a host in the backup, and members that still live would refuse another host under it: choose a new one, with --node and in %s if that exists", r.node, r.target.Config)
 	}
 	if r.cfg == nil {
 		if r.text, err = r.newConfig(hostname); err != nil {
@@ -291,13 +291,13 @@ func (r *restoration) hostProblems() (problems []error) {
 		}
 	}
 	if now := time.Now(); now.Before(r.backup.At.Add(-24 * time.Hour)) {
-		problems = append(problems, fmt.Errorf("this board's clock says %s, and the backup is of %s: set the clock, for instance with `sudo date -s`", now.Format(time.DateOnly), r.backup.At.Format(time.DateOnly)))
+		problems = append(problems, fmt.Errorf("this host's clock says %s, and the backup is of %s: set the clock, for instance with `sudo date -s`", now.Format(time.DateOnly), r.backup.At.Format(time.DateOnly)))
 	}
 	if err := r.files.checkPrograms(); err != nil {
 		problems = append(problems, err)
 	}
 	if err := setup.OutsideVIP(r.cfg, r.survey); err != nil {
-		problems = append(problems, fmt.Errorf("this board is in another network than the cluster was: %w", err))
+		problems = append(problems, fmt.Errorf("this host is in another network than the cluster was: %w", err))
 	}
 	return problems
 }
@@ -311,8 +311,8 @@ func (r *restoration) describe(alive []string) {
 	if v := r.cfg.Candidate.VIP; v != nil {
 		at = ", at " + v.Address.Addr().String()
 	}
-	say("This board becomes %s, its only voter and its master%s.", r.node, at)
-	say("The old candidates are removed, so that none is a master beside it: %s. Keep them off until this board serves. Other members follow by themselves.", strings.Join(r.removed, ", "))
+	say("This host becomes %s, its only voter and its master%s.", r.node, at)
+	say("The old candidates are removed, so that none is a master beside it: %s. Keep them off until this host serves. Other members follow by themselves.", strings.Join(r.removed, ", "))
 	for _, node := range alive {
 		if slices.Contains(r.removed, node) {
 			say("  %s is still announced. If it lives, it may have newer data than the backup: `sudo relevo recover` on it goes on with that.", node)

@@ -108,7 +108,7 @@ func (p *settingsPlan) checkPrograms() error {
 	case config.KindKubeadm:
 		advice = "install containerd and the kubelet as for `kubeadm join`, and do not join"
 	}
-	return fmt.Errorf("this board lacks %s, and a backup has no programs: %s", strings.Join(missing, " and "), advice)
+	return fmt.Errorf("this host lacks %s, and a backup has no programs: %s", strings.Join(missing, " and "), advice)
 }
 
 // describe lists the files for a person.

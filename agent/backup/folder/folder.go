@@ -77,7 +77,7 @@ func (p Place) Warnings(encrypted, keepsModes bool) (out []string) {
 	case p.Mount.Kind == "tmpfs" || p.Mount.Kind == "ramfs":
 		out = append(out, p.Path+" lies in memory, so the backup is gone after a boot")
 	case p.Shared:
-		out = append(out, p.Path+" lies on this board's own disk, and is lost with it: copy the backup elsewhere")
+		out = append(out, p.Path+" lies on this host's own disk, and is lost with it: copy the backup elsewhere")
 	}
 	if !encrypted && !keepsModes {
 		out = append(out, fmt.Sprintf("the backup has every secret of the cluster, and %s (%s) keeps no mode 0600, so others can read it: encrypt it to an age1… key, see docs/backup.md", p.Path, p.Mount.Kind))
@@ -102,7 +102,7 @@ func Open(path, dataDir, owner string, wasApart bool) (*Folder, error) {
 	p.WasApart = wasApart
 	p.Shared = p.Mount.Where == storage.Under("/").Where || p.Mount.Where == storage.Under(dataDir).Where
 	if point := p.unmounted(); point != "" {
-		return nil, fmt.Errorf("no disk is mounted at %s, so a backup would fill this board's own: plug it in and mount it; `lsblk -f` shows the disks", point)
+		return nil, fmt.Errorf("no disk is mounted at %s, so a backup would fill this host's own: plug it in and mount it; `lsblk -f` shows the disks", point)
 	}
 	if err := os.Mkdir(p.Path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, explain(fmt.Errorf("make the folder for backups: %w", err))
@@ -211,7 +211,7 @@ func (p *Part) checkRoom() error {
 	free := int64(s.Bavail) * int64(s.Bsize)
 	if p.folder.Shared {
 		if free -= spareRoom; free < 0 {
-			return fmt.Errorf("write to %s: the last %d MB of this board's own disk stay free: %w", p.folder.Path, spareRoom>>20, unix.ENOSPC)
+			return fmt.Errorf("write to %s: the last %d MB of this host's own disk stay free: %w", p.folder.Path, spareRoom>>20, unix.ENOSPC)
 		}
 	}
 	if free < p.Spare {

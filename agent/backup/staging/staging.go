@@ -26,7 +26,7 @@ func Fits(m archive.Manifest, cfg *config.Config) error {
 		return fmt.Errorf("%s runs no control plane: type this on the master or on a standby", cfg.Node)
 	}
 	if cp := cfg.Candidate.ControlPlane; m.Kind != string(cp.Kind) || m.Datastore != string(cp.Datastore.Kind) {
-		return fmt.Errorf("the backup is of %s, and %s runs %s: `sudo relevo init --restore FILE` starts it on a board that is in no cluster",
+		return fmt.Errorf("the backup is of %s, and %s runs %s: `sudo relevo init --restore FILE` starts it on a host that is in no cluster",
 			describe(m.Kind, m.Datastore), cfg.Node, describe(string(cp.Kind), string(cp.Datastore.Kind)))
 	}
 	return nil

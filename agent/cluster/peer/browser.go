@@ -60,7 +60,7 @@ func (a *Authority) browserAuthority() (*x509.Certificate, *ecdsa.PrivateKey, er
 func (a *Authority) CertifyPage(publicKey []byte, hosts []string) (chain [][]byte, err error) {
 	pub, err := ecdsa.ParseUncompressedPublicKey(elliptic.P256(), publicKey)
 	if err != nil {
-		return nil, fmt.Errorf("the key of the page is no P-256 key: %w", err)
+		return nil, fmt.Errorf("the key of the web UI is no P-256 key: %w", err)
 	}
 	ca, key, err := a.browserAuthority()
 	if err != nil {
@@ -83,7 +83,7 @@ func (a *Authority) CertifyPage(publicKey []byte, hosts []string) (chain [][]byt
 		}
 	}
 	if len(tmpl.DNSNames)+len(tmpl.IPAddresses) == 0 {
-		return nil, errors.New("the page has no name or address in a local network")
+		return nil, errors.New("the web UI has no name or address in a local network")
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, ca, pub, key)
 	return [][]byte{der, ca.Raw}, err

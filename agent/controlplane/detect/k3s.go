@@ -123,7 +123,7 @@ func (l examiner) k3sAgent(k k3sUnits) Found {
 	}
 	if k.server == nil {
 		f.Problem = "no unit here runs `k3s server`, so this host cannot be the server"
-		f.Do = "`sudo relevo deploy k3s` adds that when all boards have joined; it can vote meanwhile"
+		f.Do = "`sudo relevo deploy k3s` adds that when all hosts have joined; it can vote meanwhile"
 		return f
 	}
 	folder := filepath.Join(k.server.Dir(), "server")

@@ -184,13 +184,13 @@ func (s *Standby) start(ctx context.Context) error {
 		return fmt.Errorf("close the port of the API: %w", err)
 	}
 	if err := s.cfg.Systemd.StartService(ctx, systemd.Service{
-		Name: service, Description: "relevo: the copy of the master's datastore, read-only, for the API server of this standby",
+		Name: service, Description: "relevo: the replica of the master's datastore, read-only, for the API server of this standby",
 		Command: p.command, Environment: p.env, Write: []string{filepath.Dir(s.cfg.Copy)}, BindsTo: s.cfg.BindsTo,
 	}); err != nil {
 		return err
 	}
 	if err := awaitPort(ctx, p.datastore); err != nil {
-		return fmt.Errorf("the kine that reads the copy does not answer (`journalctl -u %s` tells why): %w", service, err)
+		return fmt.Errorf("the kine that reads the replica does not answer (`journalctl -u %s` tells why): %w", service, err)
 	}
 	m.StartUntil = s.cfg.Clock() + s.cfg.StartTimeout
 	if err := m.write(s.cfg.markPath); err != nil {
@@ -226,7 +226,7 @@ func (s *Standby) makePlan(ctx context.Context) (plan, error) {
 		return plan{}, err
 	}
 	if known, err := fileContains(p.command[0], refuses); err != nil || !known {
-		return plan{}, errors.Join(fmt.Errorf("%s may acknowledge writes to a copy that it cannot write: install kine 0.17.8 or later, which refuses them", p.command[0]), err)
+		return plan{}, errors.Join(fmt.Errorf("%s may acknowledge writes to a replica that it cannot write: install kine 0.17.8 or later, which refuses them", p.command[0]), err)
 	}
 	p.ports.api = s.cfg.Port
 	p.ports.user, err = s.cfg.Systemd.User(ctx, p.unit)
@@ -259,7 +259,7 @@ func (s *Standby) check(ctx context.Context) error {
 	}
 	switch {
 	case !os.SameFile(now.copy, was.copy):
-		return errors.New("the copy was begun anew")
+		return errors.New("the replica was begun anew")
 	case !os.SameFile(now.program, was.program) || !now.program.ModTime().Equal(was.program.ModTime()):
 		return fmt.Errorf("%s was replaced", p.program)
 	case now.identity != was.identity:
@@ -366,7 +366,7 @@ func (s *Standby) Resume(ctx context.Context, unit string) {
 func (s *Standby) giveUp(ctx context.Context, why error) {
 	s.cfg.Log.Info("the takeover has to start the API server", "why", why)
 	if err := s.cool(context.WithoutCancel(ctx)); err != nil {
-		s.cfg.Log.Error("the API server that ran on the copy did not end", "err", err)
+		s.cfg.Log.Error("the API server that ran on the replica did not end", "err", err)
 	}
 }
 

@@ -140,10 +140,10 @@ func (c Plane) Flaws(vip netip.Addr) (out []Flaw) {
 	if f := store.Last("listen-client-urls"); !slices.ContainsFunc(strings.Split(f.Value, ","), func(u string) bool {
 		return slices.Contains([]string{EtcdURL, "https://localhost:2379", "https://0.0.0.0:2379", "https://[::]:2379"}, u)
 	}) {
-		add("on the master, add "+EtcdURL+" to it", "relevo copies from etcd at %s, and etcd has %v", EtcdURL, f)
+		add("on the master, add "+EtcdURL+" to it", "relevo replicates from etcd at %s, and etcd has %v", EtcdURL, f)
 	}
 	if f := c.pods[apiServer].Flags.Last("etcd-servers"); strings.Contains(f.Value, ",") || !strings.HasSuffix(strings.TrimSuffix(f.Value, "/"), ":2379") {
-		add("relevo works with the one etcd that kubeadm makes", "the API server has %v, and relevo copies the etcd at %s", f, EtcdURL)
+		add("relevo works with the one etcd that kubeadm makes", "the API server has %v, and relevo replicates the etcd at %s", f, EtcdURL)
 	}
 	if c.DataDir() == "" {
 		add("on the master, mount a hostPath there", "etcd keeps its data in no folder of the host: %v", store.Last("data-dir"))

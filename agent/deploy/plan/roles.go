@@ -65,7 +65,7 @@ func (d *Draft) readFlags() {
 		for _, node := range f.nodes {
 			switch node = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(node)), ".local"); {
 			case d.board(node) == nil:
-				d.refuse("%.70q is no member: `relevo members` lists them, and `sudo relevo join TOKEN` on a board adds it", node)
+				d.refuse("%.70q is no member: `relevo members` lists them, and `sudo relevo join TOKEN` on a host adds it", node)
 			case d.roles[node] != nil && d.roles[node].Role != f.role:
 				d.refuse("%s is named as %s and as %s: give it one role", node, d.roles[node].Role, f.role)
 			default:
@@ -105,7 +105,7 @@ func (d *Draft) findMaster() {
 	switch {
 	case len(d.obstacles) > 0:
 	case m == nil:
-		d.refuse("no board can be the master: %s", d.whyNoMaster())
+		d.refuse("no host can be the master: %s", d.whyNoMaster())
 	case m.Absent != "" && d.Master != "":
 		d.refuse("the master, %s, is needed: %s", m.Node, m.Absent)
 	case m.Other != "":
@@ -154,7 +154,7 @@ func (d *Draft) firstMaster(asked []*Board) (*Board, string) {
 	if i := slices.IndexFunc(fit, func(b *Board) bool { return len(b.Settings) > 0 }); i >= 0 {
 		return fit[i], "its config.yaml has settings for the cluster"
 	}
-	return fit[0], "it has " + memory(fit[0].Memory) + " of memory, and no board is better suited"
+	return fit[0], "it has " + memory(fit[0].Memory) + " of memory, and no host is better suited"
 }
 
 func (d *Draft) noFirstMaster(b *Board) string {
@@ -186,7 +186,7 @@ func (d *Draft) chooseVersionAndVIP() {
 	asked, err := netip.ParseAddr(strings.TrimSpace(strings.Split(d.spec.VIP, "/")[0]))
 	switch {
 	case d.spec.VIP != "" && err != nil:
-		d.refuse("%.50q is no address: give --vip an unused IPv4 address of the boards' network", d.spec.VIP)
+		d.refuse("%.50q is no address: give --vip an unused IPv4 address of the hosts' network", d.spec.VIP)
 	case m.Candidate && asked.IsValid() && asked != m.VIP.Addr():
 		d.refuse("the cluster has the virtual IP %s: leave --vip out", m.VIP.Addr())
 	case m.Candidate:

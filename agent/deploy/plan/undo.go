@@ -29,9 +29,9 @@ func Undo(c Cluster, node string) api.Job {
 	out := api.JobBoard{Node: b.Node, Role: api.RoleWorker, Why: "its k3s was there before, and stays"}
 	switch {
 	case b.Server && len(rest) == 0:
-		out.Goes = append(out.Goes, "the cluster itself, with all its objects and keys: no other board has a copy, and `sudo relevo backup FOLDER` saves one")
+		out.Goes = append(out.Goes, "the cluster itself, with all its objects and keys: no other host has a replica, and `sudo relevo backup FOLDER` saves one")
 	case m.Candidate:
-		out.Goes = append(out.Goes, "its copy of the cluster's data and keys")
+		out.Goes = append(out.Goes, "its replica of the cluster's data and keys")
 	}
 	if m.Brought {
 		out.Role, out.Why = api.RoleVoter, "k3s is removed, and it stays a member"
@@ -44,7 +44,7 @@ func Undo(c Cluster, node string) api.Job {
 		j.Warnings = []string{"no standby is left afterwards, so the loss of " + c.Master + " ends the cluster"}
 	}
 	for _, name := range when(m.Brought, b.Apps...) {
-		j.Warnings = append(j.Warnings, "the application "+name+" stops, and its data stays on "+b.Node+": `sudo relevo app move "+name+"` takes it to another board")
+		j.Warnings = append(j.Warnings, "the application "+name+" stops, and its data stays on "+b.Node+": `sudo relevo app move "+name+"` takes it to another host")
 	}
 	j.Boards = []api.JobBoard{out}
 	removesNode := m.Brought && c.Master != "" && c.Master != b.Node
@@ -72,7 +72,7 @@ func noUndo(c Cluster, b *Board, rest []Board) string {
 		if c.Master == "" {
 			return "there is no master, and " + b.Node + " may have the newest data: `relevo status` tells what to do"
 		}
-		return b.Node + " is the master: move that with `sudo relevo switchover`; or, to end the cluster, take the other boards back first"
+		return b.Node + " is the master: move that with `sudo relevo switchover`; or, to end the cluster, take the other hosts back first"
 	}
 	return ""
 }

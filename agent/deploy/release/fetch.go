@@ -95,7 +95,7 @@ func readSums(ctx context.Context, src Source, arch Arch) (text []byte, sums map
 
 func explain(src Source, arch Arch, name string, err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s has no %s, which boards with %s need: check the version, or get the files with `relevo deploy k3s --download-to FOLDER --arch %[3]s`", src, name, arch)
+		return fmt.Errorf("%s has no %s, which hosts with %s need: check the version, or get the files with `relevo deploy k3s --download-to FOLDER --arch %[3]s`", src, name, arch)
 	}
 	return fmt.Errorf("get %s from %s: %w", name, src, err)
 }

@@ -90,7 +90,7 @@ func (w web) get(ctx context.Context, address string, offset int64, follow func(
 	}}
 	resp, err := client.Do(req)
 	if err != nil {
-		err = fmt.Errorf("%w; check the network and https_proxy; boards without internet take the files with --from", errors.Unwrap(err))
+		err = fmt.Errorf("%w; check the network and https_proxy; hosts without internet take the files with --from", errors.Unwrap(err))
 	}
 	return resp, err
 }
@@ -172,7 +172,7 @@ func (f Folder) Open(_ context.Context, name string, offset int64) (File, error)
 // findInFolder finds a release in a subfolder that is named as its version, or in the folder itself.
 func findInFolder(folder, wanted string) (Source, string, error) {
 	if _, err := os.ReadDir(folder); err != nil {
-		return nil, "", fmt.Errorf("%w: check the name, and with `findmnt` that the stick is mounted on this board", err)
+		return nil, "", fmt.Errorf("%w: check the name, and with `findmnt` that the stick is mounted on this host", err)
 	}
 	names, own := Versions(folder), Version(filepath.Base(folder))
 	fits := func(version string) bool {

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Removes the unit @NAME@. With the last unit of k3s its program and ALL ITS DATA go, local volumes too.
-# `relevo deploy k3s` has written this script. While relevo is installed, `sudo relevo deploy undo BOARD` does the
+# `relevo deploy k3s` has written this script. While relevo is installed, `sudo relevo deploy undo HOST` does the
 # same, says first which data goes, and also takes the board out of the standbys and the Nodes.
 [ "$(id -u)" = 0 ] || exec sudo "$0" "$@"
 data='@DATA_DIR@' bin=/usr/local/bin units=/etc/systemd/system
@@ -28,5 +28,5 @@ done
 rm -f $bin/k3s $bin/k3s-killall.sh $bin/@NAME@-uninstall.sh
 ! grep -qs /etc/rancher/k3s/server.yaml $units/k3s.service.d/40-config.conf || rm $units/k3s.service.d/40-config.conf
 if grep -qs '^candidate:' /etc/relevo/relevo.yaml; then
-	echo "relevo still keeps a copy of the cluster's data and keys here: \`sudo relevo deploy undo BOARD\` ends that, and \`sudo relevo deploy k3s\` installs k3s again"
+	echo "relevo still keeps a copy of the cluster's data and keys here: \`sudo relevo deploy undo HOST\` ends that, and \`sudo relevo deploy k3s\` installs k3s again"
 fi

@@ -107,12 +107,12 @@ func (t *task) scaleDNS(ctx context.Context) error {
 			return err
 		}
 		if !slices.ContainsFunc(pods, func(p kube.DNSPod) bool { return p.Node != pods[0].Node }) {
-			return fmt.Errorf("waiting for CoreDNS on two boards; pods that are ready: %d", len(pods))
+			return fmt.Errorf("waiting for CoreDNS on two hosts; pods that are ready: %d", len(pods))
 		}
 		return nil
 	})
 	if err != nil && ctx.Err() == nil {
-		t.Warn("CoreDNS does not run on two boards yet, so names could fail after a failover: `kubectl -n kube-system describe pods -l k8s-app=kube-dns` shows why (" + err.Error() + ")")
+		t.Warn("CoreDNS does not run on two hosts yet, so names could fail after a failover: `kubectl -n kube-system describe pods -l k8s-app=kube-dns` shows why (" + err.Error() + ")")
 		return nil
 	}
 	return err

@@ -160,7 +160,7 @@ func (e *executor) carryOutDemotion(ctx context.Context, j *job) bool {
 }
 
 // errStillFollows means that the follower did not end, so the copy cannot be moved.
-var errStillFollows = errors.New("the copy is still being written: does the disk answer?")
+var errStillFollows = errors.New("the replica is still being written: does the disk answer?")
 
 // carryOutPromotion makes this host the master. jobCtx ends when another job cuts it off. f is the last
 // follower, which was told to end.

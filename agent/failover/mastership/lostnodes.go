@@ -34,7 +34,7 @@ func (s *Supervisor) orderLost(ctx context.Context, o api.Order, d api.Done) (ap
 	if err := s.markOff(ctx, o.To, "off, says "+o.By); err != nil {
 		return d, err
 	}
-	d.Text = o.To + " counts as off until it answers again. Its pods start on other boards, and its applications from their copies: `relevo app` shows them"
+	d.Text = o.To + " counts as off until it answers again. Its pods start on other hosts, and its applications from their copies: `relevo app` shows them"
 	return d, nil
 }
 

@@ -16,7 +16,7 @@ func (s *Supervisor) forStandbys(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from := peer.NodeOf(r)
 		if !s.cluster.IsServer(from) {
-			http.Error(w, fmt.Sprintf("%s neither votes nor is a candidate, as far as %s knows: it gets no copy", from, s.node), http.StatusForbidden)
+			http.Error(w, fmt.Sprintf("%s neither votes nor is a candidate, as far as %s knows: it gets no replica", from, s.node), http.StatusForbidden)
 			return
 		}
 		h.ServeHTTP(w, r)

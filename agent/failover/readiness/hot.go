@@ -49,7 +49,7 @@ func (c *Checker) keepHot(ctx context.Context) error {
 			c.log.Info("the API server does not run on this standby: a takeover has to start it", "why", err, "retry", pause)
 			next = time.Now().Add(pause)
 		case hot && !was:
-			c.log.Info("hot standby: the API server runs on the copy", "memory_mb", memory>>20)
+			c.log.Info("hot standby: the API server runs on the replica", "memory_mb", memory>>20)
 			retry.Reset()
 		}
 		was = hot

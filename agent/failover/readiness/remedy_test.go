@@ -28,7 +28,7 @@ func TestRemedy(t *testing.T) {
 		"put these files back":            {copy: replica.Position{Reason: lease.ReasonIdentityMissing, Err: "the identity on the master is incomplete: /x is missing"}},
 		"brought up to date":              {copy: ready, served: 4},
 		"whether its disk is full":        {copy: replica.Position{Complete: true, Unwritten: "rows from the master could not be written to the copy: no space left on device"}},
-		"the copy starts again by itself": {copy: replica.Position{Complete: true, Stalled: "the stream has stalled: the master had revision 7 5s ago, the copy has 6"}},
+		"the replica starts again by itself": {copy: replica.Position{Complete: true, Stalled: "the stream has stalled: the master had revision 7 5s ago, the replica has 6"}},
 	} {
 		reason, why := s.notReady()
 		if parsed := legacy.Reason(why); parsed != reason && reason != lease.ReasonUnhealthy && reason != lease.ReasonObstacle {

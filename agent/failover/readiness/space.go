@@ -19,7 +19,7 @@ func inspectSpace(ctx context.Context, d host.Data) []controlplane.Obstacle {
 	}
 	var full *kine.NoSpace
 	if errors.As(err, &full) {
-		return []controlplane.Obstacle{{Blocks: true, What: "a takeover would find no room for the copy in " + full.Dir, Do: adviseSpace(full)}}
+		return []controlplane.Obstacle{{Blocks: true, What: "a takeover would find no room for the replica in " + full.Dir, Do: adviseSpace(full)}}
 	}
 	if errors.As(d.CheckRebuild(ctx), &full) {
 		return []controlplane.Obstacle{{What: "kine 0.14.15 and later rebuild their database when they start, and would fill the file system of " + full.Dir + " with it", Do: adviseSpace(full)}}

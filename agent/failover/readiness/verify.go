@@ -17,7 +17,7 @@ const (
 )
 
 // differences names for people where a row is that the other side lacks.
-var differences = map[revlog.Where]string{revlog.OnlyHere: "in the copy only", revlog.OnlyThere: "on the master only", revlog.Both: "not the same"}
+var differences = map[revlog.Where]string{revlog.OnlyHere: "in the replica only", revlog.OnlyThere: "on the master only", revlog.Both: "not the same"}
 
 // verify compares the copy with the master's datastore, and has the whole copied again if they differ. A copy
 // with one wrong row is not trusted with the others. The old copy is kept aside, so that people can look for
@@ -33,8 +33,8 @@ func (c *Checker) verify(ctx context.Context, in CheckRequest) {
 	}
 	switch {
 	case err != nil && kine.IsCorrupt(err) && ctx.Err() == nil:
-		v.Error = "the copy is damaged: " + err.Error()
-		c.log.Error("the copy is damaged", "by", in.By, "err", err)
+		v.Error = "the replica is damaged: " + err.Error()
+		c.log.Error("the replica is damaged", "by", in.By, "err", err)
 		if !in.Keep {
 			err := c.host.Copy.Anew(ctx, v.Error)
 			if v.Healing = err == nil; err != nil {
@@ -43,12 +43,12 @@ func (c *Checker) verify(ctx context.Context, in CheckRequest) {
 		}
 	case err != nil:
 		v.Error = errors.Join(err, context.Cause(ctx)).Error()
-		c.log.Warn("the copy could not be compared with the master's datastore", "by", in.By, "err", err)
+		c.log.Warn("the replica could not be compared with the master's datastore", "by", in.By, "err", err)
 	case v.Equal:
-		c.log.Info("the copy is equal to the master's datastore", "by", in.By, "rows", v.Rows, "revision", v.Revision, "took", time.Since(begin).Round(time.Millisecond))
+		c.log.Info("the replica is equal to the master's datastore", "by", in.By, "rows", v.Rows, "revision", v.Revision, "took", time.Since(begin).Round(time.Millisecond))
 	default:
 		d := v.Differences[0]
-		c.log.Error("the copy differs from the master's datastore", "by", in.By, "revision", d.Revision, "key", d.Key, "where", d.Where, "differences", len(v.Differences), "more", v.More)
+		c.log.Error("the replica differs from the master's datastore", "by", in.By, "revision", d.Revision, "key", d.Key, "where", d.Where, "differences", len(v.Differences), "more", v.More)
 		if !in.Keep {
 			err := c.host.Copy.Anew(ctx, fmt.Sprintf("it differs from the master's datastore at revision %d (%s)", d.Revision, d.Key))
 			if v.Healing = err == nil; err != nil {

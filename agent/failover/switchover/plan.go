@@ -117,7 +117,7 @@ func (s *Switcher) dataCheck(ctx context.Context, p *api.Plan) api.Finding {
 	}
 	begin := time.Now()
 	proof, err := prove(0, compareLimit)
-	c := api.Finding{Check: "data", Result: api.FindingOK, What: fmt.Sprintf("the copy on %s is equal: %v, compared in %v", p.To, proof, time.Since(begin).Round(time.Millisecond))}
+	c := api.Finding{Check: "data", Result: api.FindingOK, What: fmt.Sprintf("the replica on %s is equal: %v, compared in %v", p.To, proof, time.Since(begin).Round(time.Millisecond))}
 	const verify = "`relevo replica verify %s` finds the rows and copies anew"
 	for _, rows := range []int64{drain.TailRows, fewRows} {
 		if !errors.Is(err, context.DeadlineExceeded) {
@@ -129,7 +129,7 @@ func (s *Switcher) dataCheck(ctx context.Context, p *api.Plan) api.Finding {
 		}
 		proof, err = prove(max(0, own-rows), tailLimit)
 		c.Result, c.Do = api.FindingWarning, fmt.Sprintf(verify, p.To)
-		c.What = fmt.Sprintf("the whole copy was not compared within %v; the newest part is equal: %v", compareLimit, proof)
+		c.What = fmt.Sprintf("the whole replica was not compared within %v; the newest part is equal: %v", compareLimit, proof)
 	}
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):

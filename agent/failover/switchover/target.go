@@ -137,7 +137,7 @@ func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest
 		add(t.programsCheck(from))
 	}
 	add(api.Checked("units", t.host.ControlPlane.Check(ctx), "systemd knows every unit of the control plane", "install them as on "+from))
-	add(api.Checked("space", t.host.Data.CheckSpace(ctx), "there is room for the copy beside the old datastore", "make room"))
+	add(api.Checked("space", t.host.Data.CheckSpace(ctx), "there is room for the replica beside the old datastore", "make room"))
 	add(api.Checked("certificates", t.host.Data.Certificates(time.Now()), "those of the control plane are valid by this host's clock", "set the clock (timedatectl), or renew the certificates on "+from))
 	add(healthCheck(t.monitor.Conditions()))
 	if v := t.host.Address; v != nil {

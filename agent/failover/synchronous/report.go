@@ -62,7 +62,7 @@ func (g *Guard) Writes() *api.Writes {
 	switch {
 	case w.Protected:
 	case !w.Synchronous:
-		w.Why = "the copy is not synchronous"
+		w.Why = "replication is not synchronous"
 	case g.duty.Until == lease.Forever:
 		w.Why = "the cluster is paused"
 	case o.olderVoter != "":

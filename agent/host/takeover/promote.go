@@ -107,7 +107,7 @@ func (t *Takeover) restoreSteps(ctx context.Context, term uint64, own bool) ([]s
 		return []step{bump(j.OwnTerm)}, nil
 	}
 	if copyErr != nil {
-		return nil, fmt.Errorf("look at the copy: %w", copyErr)
+		return nil, fmt.Errorf("look at the replica: %w", copyErr)
 	}
 	if copyTerm == 0 && cut { // without a copy, the half-promoted datastore is the best that there is
 		return []step{bump(j.OwnTerm)}, nil

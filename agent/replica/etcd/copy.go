@@ -39,7 +39,7 @@ type state struct {
 
 // OpenCopy opens the copy at path, or begins an empty one. See Unusable for the error.
 func OpenCopy(path string) (*Copy, error) {
-	fail := func(err error) (*Copy, error) { return nil, fmt.Errorf("open the copy: %w", err) }
+	fail := func(err error) (*Copy, error) { return nil, fmt.Errorf("open the replica: %w", err) }
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return fail(err)
 	}

@@ -21,7 +21,7 @@ import (
 func BecomeCopy(ctx context.Context, dataDir, copyPath string, n revlog.Notes) error {
 	for _, step := range stepsToCopy(ctx, dataDir, copyPath, n) {
 		if err := step(); err != nil {
-			return fmt.Errorf("make the data of etcd in %s the copy %s: %w", dataDir, copyPath, err)
+			return fmt.Errorf("make the data of etcd in %s the replica %s: %w", dataDir, copyPath, err)
 		}
 	}
 	return nil

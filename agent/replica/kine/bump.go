@@ -92,7 +92,7 @@ type cause struct {
 }
 
 // errNoMark means that kine's first start, or the first copy, was interrupted.
-var errNoMark = errors.New("it has no row " + revlog.CompactKey + ": the copy is incomplete")
+var errNoMark = errors.New("it has no row " + revlog.CompactKey + ": the replica is incomplete")
 
 func jump(ctx context.Context, path string, why cause, gap int64) (Bumped, error) {
 	var b Bumped

@@ -42,28 +42,28 @@ const walPages = "1000"
 // and open again.
 func OpenCopy(ctx context.Context, path string) (*Copy, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return nil, fmt.Errorf("create the folder of the copy: %w", err)
+		return nil, fmt.Errorf("create the folder of the replica: %w", err)
 	}
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		if err := moveStrayWAL(path, 0); err != nil {
-			return nil, fmt.Errorf("begin a new copy: %w", err)
+			return nil, fmt.Errorf("begin a new replica: %w", err)
 		}
 	}
 	// The copy holds every Secret of the cluster, and SQLite would create it with the umask's mode.
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("open the copy: %w", err)
+		return nil, fmt.Errorf("open the replica: %w", err)
 	}
 	if err := f.Close(); err != nil {
-		return nil, fmt.Errorf("open the copy: %w", err)
+		return nil, fmt.Errorf("open the replica: %w", err)
 	}
 	db, err := openReadWrite(ctx, path, true, "journal_mode(WAL)", "synchronous(FULL)", "wal_autocheckpoint("+walPages+")", "cache_size(-1024)", "journal_size_limit(4194304)")
 	if err != nil {
-		return nil, fmt.Errorf("open the copy %s: %w", path, err)
+		return nil, fmt.Errorf("open the replica %s: %w", path, err)
 	}
 	c := &Copy{path: path, db: db}
 	if err := c.load(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("open the copy %s: %w", path, err), db.Close())
+		return nil, errors.Join(fmt.Errorf("open the replica %s: %w", path, err), db.Close())
 	}
 	return c, nil
 }
@@ -149,7 +149,7 @@ func (c *Copy) create(ctx context.Context, statements ...string) error {
 	return c.inTx(ctx, func(tx *sql.Tx) (err error) {
 		for _, st := range statements {
 			if _, err := tx.ExecContext(ctx, st); err != nil {
-				return fmt.Errorf("create the tables of the copy: %w", err)
+				return fmt.Errorf("create the tables of the replica: %w", err)
 			}
 		}
 		c.schema, err = readSchema(ctx, tx)
@@ -238,7 +238,7 @@ func (c *Copy) Retain(ctx context.Context, after, upTo int64, list []revlog.Surv
 func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int64, list []revlog.Survivor) (gone, fill []int64, err error) {
 	rows, err := tx.QueryContext(ctx, `SELECT `+metaColumns+` FROM kine WHERE id > ? AND id <= ? ORDER BY id`, after, upTo)
 	if err != nil {
-		return nil, nil, fmt.Errorf("compare the copy: %w", err)
+		return nil, nil, fmt.Errorf("compare the replica: %w", err)
 	}
 	defer rows.Close()
 	missing := func(s revlog.Survivor, here string) error {
@@ -252,7 +252,7 @@ func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int
 	for rows.Next() {
 		row, err := scanMeta(rows)
 		if err != nil {
-			return nil, nil, fmt.Errorf("compare the copy: %w", err)
+			return nil, nil, fmt.Errorf("compare the replica: %w", err)
 		}
 		for ; i < len(list) && list[i].ID < row.ID; i++ {
 			if err := missing(list[i], "nothing"); err != nil {
@@ -271,7 +271,7 @@ func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int
 		i++
 	}
 	if err := rows.Err(); err != nil {
-		return nil, nil, fmt.Errorf("compare the copy: %w", err)
+		return nil, nil, fmt.Errorf("compare the replica: %w", err)
 	}
 	for ; i < len(list); i++ {
 		if err := missing(list[i], "nothing"); err != nil {
@@ -328,7 +328,7 @@ func (c *Copy) CheckAnchor(ctx context.Context, a revlog.Anchor) error {
 		row, err = gapRow(a.ID), nil // a gap that kine filled after the copy had passed it
 	}
 	if err != nil {
-		return fmt.Errorf("compare the copy with the master: %w", err)
+		return fmt.Errorf("compare the replica with the master: %w", err)
 	}
 	if row.Sum() != a.Sum {
 		return fmt.Errorf("%w: revision %d", revlog.ErrMismatch, a.ID)
@@ -343,14 +343,14 @@ func (c *Copy) inTx(ctx context.Context, f func(*sql.Tx) error) error {
 		// The transaction outlives ctx: a follower that is stopped still commits what it has.
 		tx, err := c.db.BeginTx(context.WithoutCancel(ctx), nil)
 		if err != nil {
-			return fmt.Errorf("begin to write the copy: %w", err)
+			return fmt.Errorf("begin to write the replica: %w", err)
 		}
 		c.tx = tx
 	}
 	if c.insert == nil && c.schema.NameType != "" {
 		ins, err := c.tx.PrepareContext(context.WithoutCancel(ctx), `INSERT OR REPLACE INTO kine(`+rowColumns+`) VALUES(?,?,?,?,?,?,?,?,?)`)
 		if err != nil {
-			return errors.Join(fmt.Errorf("begin to write the copy: %w", err), c.Rollback(ctx))
+			return errors.Join(fmt.Errorf("begin to write the replica: %w", err), c.Rollback(ctx))
 		}
 		c.insert = ins
 	}
@@ -369,7 +369,7 @@ func (c *Copy) Commit(ctx context.Context) error {
 		return nil
 	}
 	if err := c.takeTx().Commit(); err != nil {
-		c.writeErr = fmt.Errorf("commit to the copy: %w", err)
+		c.writeErr = fmt.Errorf("commit to the replica: %w", err)
 		return errors.Join(c.writeErr, c.reload(context.WithoutCancel(ctx)))
 	}
 	return nil
@@ -382,7 +382,7 @@ func (c *Copy) Rollback(ctx context.Context) error {
 	}
 	err := c.takeTx().Rollback()
 	if err != nil && !errors.Is(err, sql.ErrTxDone) {
-		err = fmt.Errorf("roll back the copy: %w", err)
+		err = fmt.Errorf("roll back the replica: %w", err)
 	} else {
 		err = nil
 	}

@@ -15,7 +15,7 @@ import (
 // is closed, and gives it these notes. kine must not run. Until the rename the datastore stays one that kine can
 // serve, and after it the copy is whole.
 func BecomeCopy(ctx context.Context, path, copyPath string, n revlog.Notes) error {
-	fail := func(err error) error { return fmt.Errorf("make %s the copy %s: %w", path, copyPath, err) }
+	fail := func(err error) error { return fmt.Errorf("make %s the replica %s: %w", path, copyPath, err) }
 	if err := WriteNotes(ctx, path, n); err != nil {
 		return fail(err)
 	}

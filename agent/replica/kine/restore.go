@@ -48,7 +48,7 @@ func Verify(ctx context.Context, path string, full bool) (Info, error) {
 		return in, fmt.Errorf("verify %s: %w", path, err)
 	}
 	if len(m.Compacts) == 0 {
-		return in, fmt.Errorf("verify %s: it has no row %s: kine never ran on it, or the copy is incomplete", path, revlog.CompactKey)
+		return in, fmt.Errorf("verify %s: it has no row %s: kine never ran on it, or the replica is incomplete", path, revlog.CompactKey)
 	}
 	in.MaxID, in.Compact = m.Head, m.Compact
 

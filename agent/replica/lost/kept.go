@@ -143,7 +143,7 @@ func reference(ctx context.Context, p Places) (ref database, rest []string, err 
 		ref = replica // it is always of the present cluster
 	}
 	if n := ref.pos.Notes; n.Cluster != "" && !n.Complete {
-		return ref, nil, fmt.Errorf("%w: the first copy, %s, is not complete yet; wait until `relevo status` calls this host a ready standby", ErrNoReference, ref.path)
+		return ref, nil, fmt.Errorf("%w: the first replica, %s, is not complete yet; wait until `relevo status` calls this host a ready standby", ErrNoReference, ref.path)
 	}
 	for _, d := range here {
 		if d.path != ref.path {

@@ -162,7 +162,7 @@ func (r *run) steps(ctx context.Context) error {
 		{integrity, func() error {
 			newest, complete, err := r.Store.Verify(ctx, r.database)
 			if err == nil && !complete {
-				err = errors.New("the first copy from a master was never completed")
+				err = errors.New("the first replica from a master was never completed")
 			}
 			head = newest
 			return err
@@ -396,7 +396,7 @@ func (r *run) runPrograms(ctx context.Context, programs []Program) error {
 	case runErr != nil:
 		return runErr
 	case err == nil && r.marked && out.Canary == "":
-		return errors.New("the API does not serve the copy: it lacks the mark of the master")
+		return errors.New("the API does not serve the replica: it lacks the mark of the master")
 	}
 	return err
 }

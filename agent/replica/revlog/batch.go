@@ -18,7 +18,7 @@ var ErrReplaced = errors.New("the datastore file was replaced")
 
 // ErrMismatch means that the copy lacks a row that the master has, or has a different one. It
 // must be copied again.
-var ErrMismatch = errors.New("the copy differs from the master")
+var ErrMismatch = errors.New("the replica differs from the master")
 
 // Batch is the result of one read transaction.
 type Batch struct {

@@ -13,7 +13,7 @@ var (
 	// compacted already, so there is no revision at which they could be compared.
 	ErrBehind = errors.New("one side is behind the compaction of the other")
 	// ErrPartial means that one side is a first copy that is not complete yet.
-	ErrPartial = errors.New("the first copy is not complete yet")
+	ErrPartial = errors.New("the first replica is not complete yet")
 	// ErrReply means that the other side's answer does not match the query.
 	ErrReply = errors.New("the answer does not match the query")
 )

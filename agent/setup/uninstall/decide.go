@@ -154,7 +154,7 @@ func (f Facts) asOther() Decision {
 	case silent && s.Pause != nil && !f.APIDown: // as after the removal from a master that keeps the control plane
 		return Decision{Step: Go}
 	case silent || m.State != api.MasterServes || f.Candidate && m.API != "ok":
-		return Decision{Wait, "no master serves, and the next one may need this host's vote or copy", []string{
+		return Decision{Wait, "no master serves, and the next one may need this host's vote or replica", []string{
 			"`relevo status` tells how to get a master; then remove the package again", wayElsewhere}}
 	case f.Stays != "":
 		return Decision{Wait, fmt.Sprintf("the master, %s, needs this host's vote: %s", m.Node, f.Stays), []string{

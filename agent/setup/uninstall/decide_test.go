@@ -84,7 +84,7 @@ func TestDecide(t *testing.T) {
 		{"pi2", "starts", Wait, "no master serves"},
 		{"pi2", "API fails", Wait, "no master serves"},
 		{"pi2", "master silent", Wait, "RELEVO_MASTER=elsewhere"},
-		{"pi2", "master silent, paused, API down", Wait, "vote or copy"},
+		{"pi2", "master silent, paused, API down", Wait, "vote or replica"},
 		{"pi2", "master silent, paused, vote needed", Go, ""},
 		{"pi2", "vote needed", Wait, "from pi1 first"},
 		{"pi2", "vote needed, paused", Wait, "from pi1 first"}, // it would not start after a boot

@@ -113,7 +113,7 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to deployplan
 	if moves && !spec.NoBackup {
 		j.Add(c.Here, Args{}, Backup)
 		if !slices.ContainsFunc(c.Boards, func(b Board) bool { return b.BacksUp }) {
-			j.Obstacles = append(j.Obstacles, "a backup is the only way back, and no board has a folder for one: `sudo relevo backup FOLDER --nightly` sets it; "+
+			j.Obstacles = append(j.Obstacles, "a backup is the only way back, and no host has a folder for one: `sudo relevo backup FOLDER --nightly` sets it; "+
 				"after a backup by hand, or to do without one, add --no-backup")
 		}
 	}
@@ -121,7 +121,7 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to deployplan
 		j.From = to.From
 		j.Add(c.Here, deployplan.Args{Version: to.Version, Source: source, Arches: arches}, deployplan.Download)
 		for _, arch := range to.NoImages {
-			j.Warnings = append(j.Warnings, "the release has no images for "+string(arch)+" there, so these boards pull them from the internet")
+			j.Warnings = append(j.Warnings, "the release has no images for "+string(arch)+" there, so these hosts pull them from the internet")
 		}
 	}
 	j.Next()

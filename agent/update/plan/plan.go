@@ -202,7 +202,7 @@ func Reboots(c Cluster, spec api.UpdateSpec, only string) api.Job {
 	j, boards := c.begin(api.VerbReboot, only)
 	for _, b := range c.Boards {
 		if b.Unreachable && b.Voter && len(boards) == 1 && boards[0].Voter {
-			j.Warnings = append(j.Warnings, "the voter "+b.Node+" does not answer, and no board restarts while the master needs its vote")
+			j.Warnings = append(j.Warnings, "the voter "+b.Node+" does not answer, and no host restarts while the master needs its vote")
 		}
 	}
 	for _, b := range boards {

@@ -67,7 +67,7 @@ func showApps(p *page, v api.Apps, args []string) {
 		}
 	}
 	if len(installed) > 0 {
-		p.table([]string{"INSTALLED", "VERSION", "STATE", "BOARD", "OPEN", "COPY"}, installed)
+		p.table([]string{"INSTALLED", "VERSION", "STATE", "HOST", "OPEN", "COPY"}, installed)
 		p.line()
 	}
 	before := p.b.Len()
@@ -179,7 +179,7 @@ func newAppCheckCommand(a *app) *cobra.Command {
 
 // newAppPipeCommand returns the remote shell of the rsync that fetches data. It ignores the command that rsync adds.
 func newAppPipeCommand(a *app) *cobra.Command {
-	return &cobra.Command{Use: "app-pipe BOARD TICKET PASS REST...", Hidden: true, DisableFlagParsing: true, Args: cobra.MinimumNArgs(3), Short: "Connect rsync to another board; a step starts it",
+	return &cobra.Command{Use: "app-pipe HOST TICKET PASS REST...", Hidden: true, DisableFlagParsing: true, Args: cobra.MinimumNArgs(3), Short: "Connect rsync to another host; a step starts it",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.client()
 			if err != nil {

@@ -35,19 +35,19 @@ var appOrders = []appOrder{
 			"is copied first. If the new version fails to start, images and data are rolled back. What was\nchanged by hand is shown before it is overwritten."},
 	{api.VerbAppStop, "Stop an application", "Stop an application. If it is just being installed, updated or moved, that is taken back instead."},
 	{api.VerbAppStart, "Start an application", "Start an application, and wait until it answers."},
-	{api.VerbAppMove, "Move an application to another board, with its data",
-		"Move an application to another board. Its data is copied while it runs, and the rest after it\nhas stopped, so nothing is lost. Its address stays."},
-	{api.VerbAppCopy, "Copy the data of an application now", "Copy the data of an application to its second board now. The flags hold for later copies, too."},
+	{api.VerbAppMove, "Move an application to another host, with its data",
+		"Move an application to another host. Its data is copied while it runs, and the rest after it\nhas stopped, so nothing is lost. Its address stays."},
+	{api.VerbAppCopy, "Copy the data of an application now", "Copy the data of an application to its second host now. The flags hold for later copies, too."},
 	{api.VerbAppRestore, "Start an application from its newest copy",
-		"Start an application from its newest copy, on the board that has that: for when its data is gone\nor damaged. What was written since is missing. Its present data is put aside. With --from it\nstarts from the data in a backup instead."},
-	{api.VerbAppRemove, "Remove an application; its data stays", "Remove an application. Its data and its answers stay, and the command says where; --purge deletes\nthem, on all boards."},
+		"Start an application from its newest copy, on the host that has that: for when its data is gone\nor damaged. What was written since is missing. Its present data is put aside. With --from it\nstarts from the data in a backup instead."},
+	{api.VerbAppRemove, "Remove an application; its data stays", "Remove an application. Its data and its answers stay, and the command says where; --purge deletes\nthem, on all hosts."},
 }
 
 // appStepTitles says what each step does.
 var appStepTitles = map[string]string{
 	plan.Pull: "get the images", plan.Folder: "make its folder", plan.Apply: "make its objects", plan.Commit: "note its version", plan.Start: "start it",
 	plan.Await: "wait until it answers", plan.Stop: "stop it", plan.CopyData: "copy its data", plan.Back: "bring the data of before back", plan.Activate: "put the copy in place",
-	plan.Switch: "change its board", plan.Remove: "delete its objects", plan.Purge: "delete its data", plan.Forget: "delete its namespace",
+	plan.Switch: "change its host", plan.Remove: "delete its objects", plan.Purge: "delete its data", plan.Forget: "delete its namespace",
 }
 
 func workName(v api.Verb) string {
@@ -84,9 +84,9 @@ func (o appOrder) command(a *app) *cobra.Command {
 	}
 	switch o.verb {
 	case api.VerbAppInstall:
-		f.StringVar(&spec.On, "on", "", "`board` that runs it; BOARD:FOLDER puts its data on another disk (default: the best)")
+		f.StringVar(&spec.On, "on", "", "`host` that runs it; HOST:FOLDER puts its data on another disk (default: the best)")
 	case api.VerbAppMove:
-		f.StringVar(&spec.On, "to", "", "`board` that runs it then, or BOARD:FOLDER (default: the one with its copy)")
+		f.StringVar(&spec.On, "to", "", "`host` that runs it then, or HOST:FOLDER (default: the one with its copy)")
 	case api.VerbAppCopy:
 		f.BoolVar(&spec.AcceptEmpty, "accept-empty", false, "confirm that its data was deleted on purpose")
 		f.BoolVar(&inPlace, "in-place", false, "after a host is lost, delete the older copies if it has no room to start otherwise")
@@ -94,7 +94,7 @@ func (o appOrder) command(a *app) *cobra.Command {
 		f.BoolVar(&purge, "purge", false, "delete its data and all copies, too")
 	}
 	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppMove, api.VerbAppCopy}, o.verb) {
-		f.StringVar(&spec.CopyOn, "copy-on", "", "`board` that gets its copies, or BOARD:FOLDER")
+		f.StringVar(&spec.CopyOn, "copy-on", "", "`host` that gets its copies, or HOST:FOLDER")
 		f.StringVar(&spec.Every, "every", "", "`time` between two copies (at first 1h)")
 	}
 	if o.verb == api.VerbAppMove || o.verb == api.VerbAppRestore {

@@ -108,7 +108,7 @@ func newBackupCommand(a *app) *cobra.Command {
 // ownConfig reads the configuration of this host for a command that works on its disks.
 func (a *app) ownConfig(path string) (*config.Config, error) {
 	if a.context != "" {
-		return nil, errors.New("backups do not travel through --context: type this on one of the boards")
+		return nil, errors.New("backups do not travel through --context: type this on one of the hosts")
 	}
 	c, err := config.Load(path)
 	if errors.Is(err, os.ErrNotExist) && path == config.DefaultPath {
@@ -207,7 +207,7 @@ func showBackups(p *page, all api.Backups, args []string) {
 	case len(args) > 0:
 		p.text("%s has no file called relevo-CLUSTER-TIME.tar.gz.", args[0])
 	default:
-		p.text("There is no backup: `sudo relevo backup /media/usb` writes one, on the board with that disk.")
+		p.text("There is no backup: `sudo relevo backup /media/usb` writes one, on the host with that disk.")
 	}
 	for _, w := range all.Writers {
 		if w.Folder != "" {

@@ -108,7 +108,7 @@ func TestExitCodes(t *testing.T) {
 		stderr string
 	}{
 		{[]string{"version"}, exitOK, "relevo ", ""},
-		{nil, exitOK, "See how the cluster is:", ""},
+		{nil, exitOK, "Inspect the cluster:", ""},
 		{[]string{"status", "--help"}, exitOK, "Exit code 3", ""},
 		{[]string{"config"}, exitOK, "check ", ""},
 		{[]string{"config", "check", good}, exitOK, good + ": OK\n", ""},

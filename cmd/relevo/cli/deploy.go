@@ -58,12 +58,12 @@ func newDeployK3sCommand(a *app) *cobra.Command {
 		spec.Version = release.Wanted(spec.Version, a.env)
 		if *to != "" {
 			if j.dryRun {
-				return errors.New("--download-to changes no board, and has no dry run: leave --dry-run out")
+				return errors.New("--download-to changes no host, and has no dry run: leave --dry-run out")
 			}
 			return asRoot(downloadTo(cmd.Context(), a, spec, *to, *arches))
 		}
 		if f.Changed("arch") {
-			return errors.New("the boards tell their architectures themselves: leave --arch out, or add --download-to")
+			return errors.New("the hosts tell their architectures themselves: leave --arch out, or add --download-to")
 		}
 		j.pin = func(plan *api.Job) { // so that a channel is resolved once
 			if spec.VIP = plan.VIP; plan.From != "" {
@@ -109,7 +109,7 @@ func downloadTo(ctx context.Context, a *app, spec api.DeploySpec, folder string,
 		}
 	}
 	p.End()
-	fmt.Fprintf(a.stdout, "%s has k3s %s for %s, with the right checksums.\nOn the board with this folder: `sudo relevo deploy k3s --from FOLDER`\n", folder, version, strings.Join(names, ", "))
+	fmt.Fprintf(a.stdout, "%s has k3s %s for %s, with the right checksums.\nOn the host with this folder: `sudo relevo deploy k3s --from FOLDER`\n", folder, version, strings.Join(names, ", "))
 	return nil
 }
 
@@ -136,7 +136,7 @@ func newJobStatusCommand(a *app, what string) *cobra.Command {
 		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Jobs, error) { return c.Job(ctx) },
 		show: func(p *page, v api.Jobs, _ []string) {
 			if v.Job == nil {
-				p.text("No board that answers has led a deployment or an update.")
+				p.text("No host that answers has led a deployment or an update.")
 			} else {
 				p.text("%s has begun %s %s ago, which %s leads.", v.Job.By, v.Job.Name(), p.since(v.Job.Started), v.Job.Leader)
 				p.line()

@@ -159,7 +159,7 @@ func examples() map[string]string {
 		"relevo token create": `
   sudo relevo token create
   sudo relevo token create --uses 3 --ttl 1h
-  sudo relevo token create --replace pi2   # a new board for a dead one`,
+  sudo relevo token create --replace pi2   # a new host for a dead one`,
 		"relevo token list": `
   relevo token list`,
 		"relevo token revoke": `

@@ -69,7 +69,7 @@ func showExplanation(p *page, e api.Explanation) {
 		}
 		rows = append(rows, []span{{text: v.Node}, {text: fmt.Sprint(v.Term)}, {text: dash(strings.TrimPrefix(v.Phase, "none"))}, {text: dash(v.Arbiter)}, {text: left}, {text: dash(v.Copy)}})
 	}
-	p.table([]string{"MEMBER", "TERM", "PHASE", "ITS ARBITER", "LEASE LEFT", "ITS COPY"}, rows)
+	p.table([]string{"MEMBER", "TERM", "PHASE", "ITS ARBITER", "LEASE LEFT", "ITS REPLICA"}, rows)
 	for _, f := range e.Failed {
 		p.text("no answer from %s", f)
 	}

@@ -179,7 +179,7 @@ func boards() api.Health {
 func recoveryPlan(o api.Order) api.Done {
 	p := api.Plan{From: "n1", To: "n2", Term: 2, Possible: o.Why != "early", Lost: []string{"n1", "n3"}, Checks: []api.Finding{
 		{Check: "n1", Result: "ok", What: "missing since 2026-11-23 02:00:00, for 1h0m0s; nothing answers where it was"},
-		{Check: "data", Result: "warning", What: "the copy reaches to revision 1489 of term 2; it had everything 1h0m1s ago, at 2026-11-23 01:59:59. What the master took after that is lost"}}}
+		{Check: "data", Result: "warning", What: "the replica reaches to revision 1489 of term 2; it had everything 1h0m1s ago, at 2026-11-23 01:59:59. What the master took after that is lost"}}}
 	if !p.Possible {
 		p.Add(api.Finding{Check: "n3", Result: "wrong", What: "missing since 2026-11-23 02:59:50, for 10s", Do: "wait"})
 	}

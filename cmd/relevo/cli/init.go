@@ -107,7 +107,7 @@ func restoreInit(ctx context.Context, a *app, f *setup.Init, file *job.File) err
 	}
 	a.printMaster(m, begin)
 	f.Say("Old kubeconfigs, kubelets and tokens work as they did. To use an old candidate as a standby again, join it anew.\n" +
-		"Accesses, logins of the page and nightly backups have to be set up again.\n")
+		"Accesses, logins of the web UI and nightly backups have to be set up again.\n")
 	offerKubeconfig(ctx, a, f)
 	return welcome(ctx, a, f)
 }

@@ -69,7 +69,7 @@ func (j *jobCommand) run(cmd *cobra.Command, o api.Order) error {
 		}
 	}
 	if j.out == formatTable && !j.dryRun && slices.ContainsFunc(job.Steps, func(s api.JobStep) bool { return s.Name == updateplan.Reboot }) {
-		fmt.Fprint(j.stdout, "If this board restarts, the work goes on without this command, and `relevo update status` shows it.\n\n")
+		fmt.Fprint(j.stdout, "If this host restarts, the work goes on without this command, and `relevo update status` shows it.\n\n")
 	}
 	switch {
 	case len(job.Obstacles) > 0 || j.dryRun:
@@ -106,7 +106,7 @@ func (j *jobCommand) notBegun(obstacles []string) error {
 func orderPlanned(ctx context.Context, c *api.Client, o api.Order) (api.Done, error) {
 	done, err := c.Do(ctx, o)
 	if api.FailureOf(err) == api.FailureUnsupported || err == nil && done.Job == nil && done.App == nil {
-		err = errors.New("the agent of this board is too old for this: upgrade relevo here, or run `sudo systemctl restart relevo`")
+		err = errors.New("the agent of this host is too old for this: upgrade relevo here, or run `sudo systemctl restart relevo`")
 	}
 	return done, err
 }
@@ -213,7 +213,7 @@ func showPlan(p *page, job *api.Job) {
 		rows = append(rows, []span{{bold, b.Node}, {text: string(b.Role)}, change, {text: b.Why}})
 	}
 	if len(rows) > 0 {
-		p.table([]string{"BOARD", "ROLE", "CHANGES", "WHY"}, rows)
+		p.table([]string{"HOST", "ROLE", "CHANGES", "WHY"}, rows)
 		p.line()
 	}
 	if job.From != "" {
@@ -275,7 +275,7 @@ func showProgress(p *page, job *api.Job) {
 		bar := strings.Repeat("#", 10*done/len(steps)) + strings.Repeat("-", 10-10*done/len(steps))
 		rows = append(rows, []span{{bold, b.Node}, {text: string(b.Role)}, {text: "[" + bar + "]"}, now})
 	}
-	p.table([]string{"BOARD", "ROLE", "STEPS", "NOW"}, rows)
+	p.table([]string{"HOST", "ROLE", "STEPS", "NOW"}, rows)
 }
 
 func describeStep(s api.JobStep) string {

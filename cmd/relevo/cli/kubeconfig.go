@@ -120,7 +120,7 @@ func adminOf(cfg *config.Config, read kubeconfig.Reader) (kubeAdmin, error) {
 		k.Credentials, err = kubeconfig.Files{CA: cp.API.CAFile, Cert: cp.API.ClientCertFile, Key: cp.API.ClientKeyFile, Token: cp.API.TokenFile}.Load(read)
 	}
 	if err != nil {
-		return kubeAdmin{}, fmt.Errorf("read the credentials of Kubernetes' administrator: %w; a standby has them with its first copy: run this on the master, which `relevo status` names", err)
+		return kubeAdmin{}, fmt.Errorf("read the credentials of Kubernetes' administrator: %w; a standby has them with its first replica: run this on the master, which `relevo status` names", err)
 	}
 	return k, nil
 }

@@ -33,7 +33,7 @@ func newRestoreCommand(a *app) *cobra.Command {
 			"asks. Then the master stops, keeps its datastore aside, and starts on the backup with\n" +
 			"higher revisions, so that clients list again. The standbys follow by themselves. Without a\n" +
 			"master, a standby becomes it.\n\n" +
-			"Where the cluster is gone, use `relevo init --restore` on a new board. For single objects,\n" +
+			"Where the cluster is gone, use `relevo init --restore` on a new host. For single objects,\n" +
 			"use `relevo backup open`. With --dry-run, exit code 3 means that it does not start.",
 		Args: cobra.ExactArgs(1),
 	}
@@ -149,7 +149,7 @@ func (a *app) restore(ctx context.Context, agent *api.Client, q url.Values, prog
 			_, err := agent.Do(ctx, api.Order{Verb: api.VerbFailover, To: p.Promote, Force: true, By: a.env("SUDO_USER"), Why: "restore of a backup"})
 			return err
 		case p.Done != "":
-			fmt.Fprintf(a.stdout, "Restored in %s: %s\nThe standbys copy it anew; `relevo status` shows when they are ready.\n", human(a.now().Sub(begin).Round(time.Second)), sanitize.Printable(p.Done))
+			fmt.Fprintf(a.stdout, "Restored in %s: %s\nThe standbys replicate it again; `relevo status` shows when they are ready.\n", human(a.now().Sub(begin).Round(time.Second)), sanitize.Printable(p.Done))
 		default:
 			progress.Step(p.Step)
 		}

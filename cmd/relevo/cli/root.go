@@ -125,16 +125,16 @@ func newRootCommand(a *app) *cobra.Command {
 		id, title string
 		cmds      []*cobra.Command
 	}{
-		{"look", "See how the cluster is:", []*cobra.Command{newStatusCommand(a), newMembersCommand(a), newServicesCommand(a), newHealthCommand(a), newTopCommand(a), newHistoryCommand(a), newExplainCommand(a), newWebCommand(a)}},
+		{"look", "Inspect the cluster:", []*cobra.Command{newStatusCommand(a), newMembersCommand(a), newServicesCommand(a), newHealthCommand(a), newTopCommand(a), newHistoryCommand(a), newExplainCommand(a), newWebCommand(a)}},
 		{"master", "Move the master, and pause failover for maintenance:", append([]*cobra.Command{newSwitchoverCommand(a)}, newOrderCommands(a, masterOrders)...)},
 		{"hosts", "Create a cluster, add and remove hosts:", append([]*cobra.Command{newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a)}, newOrderCommands(a, hostOrders)...)},
 		{"deploy", "Install Kubernetes and applications:", []*cobra.Command{newDeployCommand(a), newAppCommand(a)}},
-		{"update", "Keep the boards up to date:", []*cobra.Command{newUpdateCommand(a), newRebootCommand(a), newUpgradeCommand(a)}},
+		{"update", "Keep the hosts up to date:", []*cobra.Command{newUpdateCommand(a), newRebootCommand(a), newUpgradeCommand(a)}},
 		{"backup", "Back up and restore:", []*cobra.Command{newBackupCommand(a), newRestoreCommand(a)}},
 		{"domains", "Share services with other clusters:", []*cobra.Command{newDomainCommand(a)}},
-		{"repair", "Find problems, check the copies, recover:", []*cobra.Command{newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a)}},
+		{"repair", "Find problems, check the replicas, recover:", []*cobra.Command{newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a)}},
 		{"keys", "Manage access and keys:", []*cobra.Command{newAccessCommand(a), newRotateCommand(a), newKubernetesCommand(a)}},
-		{"tool", "Configuration and this program:", []*cobra.Command{newConfigCommand(a), newVersionCommand(a)}},
+		{"tool", "Configuration, version and help:", []*cobra.Command{newConfigCommand(a), newVersionCommand(a)}},
 		{"systemd", "Started by systemd:", []*cobra.Command{newAgentCommand(a), newFirstbootCommand(a), newLeaseCommand(), newFenceCommand()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: g.id, Title: g.title})

@@ -55,7 +55,7 @@ func newRebootCommand(a *app) *cobra.Command {
 			j.show = showTurns
 			return j.run(cmd, api.Order{Verb: api.VerbReboot, To: node, Update: &api.UpdateSpec{Evict: evict.Seconds()}})
 		}
-		return errors.New("either one board or all can restart: type `sudo relevo reboot NODE`, or `sudo relevo reboot --all`")
+		return errors.New("either one host or all can restart: type `sudo relevo reboot NODE`, or `sudo relevo reboot --all`")
 	}
 	return cmd
 }
@@ -112,7 +112,7 @@ func showWaiting(p *page, job *api.Job) {
 		}
 		rows = append(rows, []span{{bold, b.Node}, {text: string(b.Role)}, packages, lists, reboot, {text: dash(w.K3s)}, expiry})
 	}
-	p.table([]string{"BOARD", "ROLE", "PACKAGES", "ASKED", "REBOOT", "K3S", "CERTIFICATES"}, rows)
+	p.table([]string{"HOST", "ROLE", "PACKAGES", "ASKED", "REBOOT", "K3S", "CERTIFICATES"}, rows)
 	p.line()
 	for _, b := range job.Boards {
 		if w := b.Waits; w != nil && w.Count > 0 {
@@ -148,11 +148,11 @@ func showTurns(p *page, job *api.Job) {
 		}
 	}
 	if len(rows) > 0 {
-		p.table([]string{"BOARD", "STEPS"}, rows)
+		p.table([]string{"HOST", "STEPS"}, rows)
 		p.line()
 	}
 	if len(rows) > 0 && job.Verb == api.VerbReboot {
-		p.text("A master hands over first. Applications are away until their board is back.")
+		p.text("A master hands over first. Applications are away until their host is back.")
 	}
 	showRemarks(p, job)
 }

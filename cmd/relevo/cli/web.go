@@ -41,7 +41,7 @@ func newWebCommand(a *app) *cobra.Command {
 			return permanentError{fmt.Errorf("--listen %q is not an address with a port: write for instance :7443", *listen)}
 		}
 		if a.env("STATE_DIRECTORY") != webStateDir {
-			return errors.New("the page runs as a service, under a user of its own: install the package relevo-web, then type `sudo relevo web login`")
+			return errors.New("the web UI runs as a service, under a user of its own: install the package relevo-web, then type `sudo relevo web login`")
 		}
 		var open [2]net.Listener
 		for i, at := range []string{*listen, *plain} {

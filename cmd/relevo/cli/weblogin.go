@@ -44,7 +44,7 @@ func newWebLoginCommand(a *app) *cobra.Command {
 			return errors.New("browsers forget a login after 400 days: choose a shorter --ttl, such as 1y")
 		}
 		if a.context != "" {
-			return errors.New("a login is made on the host that has the page: type `sudo relevo web login` there")
+			return errors.New("a login is made on the host that has the web UI: type `sudo relevo web login` there")
 		}
 		listens, err := webAddress()
 		if err != nil {
@@ -62,7 +62,7 @@ func newWebLoginCommand(a *app) *cobra.Command {
 		r := api.AccessRequest{Name: strings.ToLower(name), Role: api.AccessRole(strings.ToLower(*role)), Seconds: int64(time.Duration(ttl) / time.Second)}
 		site, err := web.Visit(ctx, listens, p.Hosts)
 		if err != nil {
-			return fmt.Errorf("open the page at %s: %w; `journalctl -u relevo-web -n 20` shows why", listens, err)
+			return fmt.Errorf("open the web UI at %s: %w; `journalctl -u relevo-web -n 20` shows why", listens, err)
 		}
 		link, err := pageURL(cmp.Or(*at, site.Host), listens.Port())
 		if err != nil {
@@ -82,7 +82,7 @@ func newWebLoginCommand(a *app) *cobra.Command {
 		}
 		fmt.Fprintf(a.stdout, "%s\n  %s\n\nThe link works once, for ten minutes. It logs a browser in as %s (%s) for %s.\n", drawQR(code, a.screen != nil), link, r.Name, r.Role, human(time.Duration(ttl)))
 		const half = 3 * 16
-		fmt.Fprintf(a.stdout, "A browser warns until it has the CA, which the page offers. Compare the SHA-256:\n\n  the page  %s\n            %s\n  its CA    %s\n            %s\n",
+		fmt.Fprintf(a.stdout, "A browser warns until it has the CA, which the web UI offers. Compare the SHA-256:\n\n  web UI    %s\n            %s\n  its CA    %s\n            %s\n",
 			site.Certificate[:half-1], site.Certificate[half:], site.CA[:half-1], site.CA[half:])
 		return nil
 	}
@@ -93,10 +93,10 @@ func newWebLoginCommand(a *app) *cobra.Command {
 func webAddress() (netip.AddrPort, error) {
 	text, err := os.ReadFile(webAddressFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return netip.AddrPort{}, errors.New("the page does not run on this host: install the package relevo-web, or see why it stopped with `systemctl status relevo-web`")
+		return netip.AddrPort{}, errors.New("the web UI does not run on this host: install the package relevo-web, or see why it stopped with `systemctl status relevo-web`")
 	}
 	if err != nil {
-		return netip.AddrPort{}, asRoot(fmt.Errorf("find the page: %w", err))
+		return netip.AddrPort{}, asRoot(fmt.Errorf("find the web UI: %w", err))
 	}
 	return netip.ParseAddrPort(string(text))
 }
