@@ -15,16 +15,25 @@ import (
 	"relevo.dev/relevo/health"
 )
 
+// TestSize limits what one browser loads: all files, and the texts of its language.
 func TestSize(t *testing.T) {
-	var packed bytes.Buffer
+	var common, texts int
 	fs.WalkDir(static, ".", func(name string, _ fs.DirEntry, _ error) error {
 		content, _ := static.ReadFile(name)
+		var packed bytes.Buffer
 		w := gzip.NewWriter(&packed)
 		w.Write(content)
-		return w.Close()
+		w.Close()
+		if strings.HasPrefix(name, "static/texts/") {
+			texts = max(texts, packed.Len())
+		} else {
+			common += packed.Len()
+		}
+		return nil
 	})
-	if t.Logf("%d bytes compressed", packed.Len()); packed.Len() > 60_000 {
-		t.Error("the page is larger than 60 kB")
+	t.Logf("%d bytes compressed", common+texts)
+	if common+texts > 60_000 {
+		t.Error("the web UI is larger than 60 kB")
 	}
 }
 
