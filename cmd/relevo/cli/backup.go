@@ -54,6 +54,7 @@ func newBackupCommand(a *app) *cobra.Command {
 	f.BoolVar(&w.Scheduled, "scheduled", false, "do as at night: start it only if that is due, and prune older ones")
 	f.StringVar(&path, "config", config.DefaultPath, "configuration `file`")
 	f.VarP(&out, "output", "o", "table, json or yaml")
+	yes := cmd.Flags().BoolP("yes", "y", false, "do not ask; only --nightly schedules backups")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if w.Config, err = a.ownConfig(path); err != nil {
 			return err
@@ -96,7 +97,7 @@ func newBackupCommand(a *app) *cobra.Command {
 			return err
 		}
 		d := setup.Dialogue{Yes: nightly, Out: a.stderr}
-		if out == formatTable && (configured.Folder == "" || configured.Folder == w.Folder) {
+		if !*yes && out == formatTable && (configured.Folder == "" || configured.Folder == w.Folder) {
 			d.In = interactive(cmd.InOrStdin())
 		}
 		return bootstrap.OfferNightly(cmd.Context(), d, path, *conf, configured)

@@ -126,3 +126,15 @@ func TestManual(t *testing.T) {
 		t.Errorf("groff: %v\n%s", err, out)
 	}
 }
+
+// TestEveryCommandTakesYes also fails for a command whose own --yes lacks the -y.
+func TestEveryCommandTakesYes(t *testing.T) {
+	for _, flag := range []string{"--yes", "-y"} {
+		visit(commandTree(), func(c *cobra.Command) {
+			err := c.ParseFlags([]string{flag})
+			if yes, _ := c.Flags().GetBool("yes"); err != nil || !yes {
+				t.Errorf("%s does not take %s: %v", c.CommandPath(), flag, err)
+			}
+		})
+	}
+}

@@ -89,7 +89,7 @@ func (o order) command(a *app) *cobra.Command {
 	}
 	var yes bool
 	if o.departs {
-		cmd.Flags().BoolVar(&yes, "yes", false, "do not ask if applications depend on the host")
+		cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask if applications depend on the host")
 	}
 	var wait *masterWait
 	if o.follow {

@@ -37,13 +37,13 @@ func newRecoverCommand(a *app) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringSliceVar(&lost, "lost", nil, "`names` of the lost hosts, for use without a terminal; needs --yes")
-	f.BoolVar(&yes, "yes", false, "do not ask: you confirm that the hosts in --lost are off for good")
+	f.BoolVarP(&yes, "yes", "y", false, "do not ask: you confirm that the hosts in --lost are off for good")
 	f.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")
 	f.StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
 	wait := addWait(cmd, 2*time.Minute)
 	f.VarP(&out, "output", "o", "with --dry-run: table, json or yaml")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if yes != (len(lost) > 0) {
+		if yes != (len(lost) > 0) && !req.DryRun {
 			return errors.New("use --lost and --yes together: --lost names the lost hosts, --yes confirms that they are off for good")
 		}
 		req.By = a.env("SUDO_USER")

@@ -120,6 +120,8 @@ func newRootCommand(a *app) *cobra.Command {
 	}
 	root.PersistentFlags().StringVar(&a.socket, "socket", socket, "`path` of the agent's socket; also $RELEVO_SOCKET")
 	root.PersistentFlags().StringVar(&a.context, "context", a.env("RELEVO_CONTEXT"), "credential `file` from `relevo access create`, to reach a cluster over the network; also $RELEVO_CONTEXT")
+	// A command that asks has its own --yes in the place of this one, so scripts need not know which commands ask.
+	root.PersistentFlags().BoolP("yes", "y", false, "do not ask; a command without questions ignores it")
 
 	for _, g := range []struct {
 		id, title string
