@@ -158,7 +158,9 @@ func (f *Follower) awaitSuccessor(ctx context.Context, h *Heritage) (term uint64
 		case o.Succeeded:
 			return o.Term, nil
 		}
-		f.tracker.update(func(t *tracker) { t.streamErr = "its own datastore becomes the replica as soon as the next master serves" })
+		f.tracker.update(func(t *tracker) {
+			t.streamErr = "its own datastore becomes the replica as soon as the next master serves"
+		})
 		select {
 		case <-ctx.Done():
 			return 0, context.Cause(ctx)

@@ -17,17 +17,17 @@ func TestRemedy(t *testing.T) {
 	dying := health.Condition{Type: health.ReadOnlyRoot, Status: health.Yes, For: 1e6, Message: "read-only", Advice: "replace the card"}
 	ready := replica.Position{Complete: true, Term: 3}
 	for want, s := range map[string]situation{
-		"replace the card":                {conditions: []health.Condition{dying}},
-		"install it":                      {blocker: Sentence(unit)},
-		"it takes over":                   {phase: lease.Named},
-		"a change of the master":          {phase: lease.Stopping},
-		"the agent stops it":              {running: true},
-		"when it has rested":              {promotionBlocker: "its promotion for term 3 failed 5s ago, and it rests for 25s more: no room"},
-		"wait while the data is copied":   {copy: replica.Position{Err: "not connected to a master yet"}},
-		"`identity:`":                     {copy: replica.Position{Reason: lease.ReasonIdentityOutside, Err: `identity entry "/x": it is not below the identity in this host's configuration: /y`}},
-		"put these files back":            {copy: replica.Position{Reason: lease.ReasonIdentityMissing, Err: "the identity on the master is incomplete: /x is missing"}},
-		"brought up to date":              {copy: ready, served: 4},
-		"whether its disk is full":        {copy: replica.Position{Complete: true, Unwritten: "rows from the master could not be written to the copy: no space left on device"}},
+		"replace the card":                   {conditions: []health.Condition{dying}},
+		"install it":                         {blocker: Sentence(unit)},
+		"it takes over":                      {phase: lease.Named},
+		"a change of the master":             {phase: lease.Stopping},
+		"the agent stops it":                 {running: true},
+		"when it has rested":                 {promotionBlocker: "its promotion for term 3 failed 5s ago, and it rests for 25s more: no room"},
+		"wait while the data is copied":      {copy: replica.Position{Err: "not connected to a master yet"}},
+		"`identity:`":                        {copy: replica.Position{Reason: lease.ReasonIdentityOutside, Err: `identity entry "/x": it is not below the identity in this host's configuration: /y`}},
+		"put these files back":               {copy: replica.Position{Reason: lease.ReasonIdentityMissing, Err: "the identity on the master is incomplete: /x is missing"}},
+		"brought up to date":                 {copy: ready, served: 4},
+		"whether its disk is full":           {copy: replica.Position{Complete: true, Unwritten: "rows from the master could not be written to the copy: no space left on device"}},
 		"the replica starts again by itself": {copy: replica.Position{Complete: true, Stalled: "the stream has stalled: the master had revision 7 5s ago, the replica has 6"}},
 	} {
 		reason, why := s.notReady()
