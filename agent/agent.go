@@ -24,6 +24,7 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/failover/synchronous"
@@ -57,6 +58,7 @@ type agent struct {
 	readiness   *readiness.Checker
 	mastership  *mastership.Supervisor
 	switcher    *switchover.Switcher
+	pods        *pods.Mover
 	synchronous *synchronous.Guard
 	trust       *trust.Registrar
 	rolling     *rolling.Queue
@@ -279,6 +281,7 @@ func (a *agent) runParts(ctx context.Context) error {
 			a.switcher.HandOver(ctx, "the agent was stopped")
 			a.synchronous.Leave(ctx)
 			a.switcher.SayGoodbye(ctx)
+			a.pods.AnnounceStop(ctx)
 		}
 		a.cluster.Log.Info("agent stops")
 		stop()

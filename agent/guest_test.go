@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/failover/drain"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/reconnect"
 	"relevo.dev/relevo/agent/failover/switchover"
@@ -144,7 +145,7 @@ var guestCallsTold = map[string]bool{
 
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, story.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
-	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false,
+	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false, pods.PathWitness: false, pods.PathStopping: false, pods.PathLosses: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
 	jobs.PathStep: false, jobs.PathStop: false, api.PathDeployFile: false, api.PathDeployKeys: false, jobs.PathOwn: true,
 	apps.PathOrder: false, apps.PathList: false, api.PathAppData: false, api.PathUpdateNode: false,

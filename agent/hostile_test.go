@@ -21,6 +21,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/failover/drain"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/reconnect"
 	"relevo.dev/relevo/agent/failover/switchover"
@@ -37,7 +38,7 @@ import (
 )
 
 // callPaths lists all calls that agents answer each other.
-var callPaths = []string{mastership.PathConfirmers, synchronous.PathConfirm + "?term=1", reconnect.Path, mastership.PathRenew, mastership.PathReport, mastership.PathRelease, mastership.PathRaftTerm, cluster.PathSummary, readiness.PathFacts, mastership.PathNote, ops.PathOrder, mastership.PathProbe, status.PathSeen, membership.PathWho, cluster.PathCheck,
+var callPaths = []string{mastership.PathConfirmers, synchronous.PathConfirm + "?term=1", reconnect.Path, pods.PathWitness, pods.PathStopping, pods.PathLosses, mastership.PathRenew, mastership.PathReport, mastership.PathRelease, mastership.PathRaftTerm, cluster.PathSummary, readiness.PathFacts, mastership.PathNote, ops.PathOrder, mastership.PathProbe, status.PathSeen, membership.PathWho, cluster.PathCheck,
 	status.PathReach, status.PathAudit, cluster.PathHistory, ops.PathAccess, ops.PathIssue, ops.PathAccesses, ops.PathGranted, ops.PathPage, status.PathDay, status.PathNodes, story.Path, drain.PathProve, switchover.PathTarget, switchover.PathPrepare, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
 	trust.PathRoster, trust.PathEnrol, trust.PathCertify, trust.PathCAKey, membership.PathDeclaration, cluster.PathMemberState, trust.PathRotation, membership.PathUnseat, membership.PathShun, mastership.PathReplica + "stream", mastership.PathReplica + "sums", mastership.PathReplica + "files", rolling.Path, membership.PathPromise}
 

@@ -3,10 +3,12 @@
 package agent
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/membership"
@@ -163,4 +165,19 @@ func TestNoLossNegativeControls(t *testing.T) {
 			t.Error("no write is lost")
 		}
 	})
+}
+
+// TestPodsNegativeControls: without each protection, pods move that TestWholePodsStay sees stay.
+func TestPodsNegativeControls(t *testing.T) {
+	for _, c := range podsStay {
+		t.Run(c.name, func(t *testing.T) {
+			pods.SwitchOff(c.protection)
+			defer pods.SwitchOff("")
+			bubble(t, podHosts, func(t *testing.T, w *world) {
+				if !strings.Contains(c.play(w), "delete m4") {
+					t.Error("the pod has not moved")
+				}
+			})
+		})
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/lease/leasefile"
@@ -67,6 +68,8 @@ type Options struct {
 	Steps jobs.Units
 	// Kubelet describes the unit that makes this host a Node; nil = systemd does, unless Host is given.
 	Kubelet func(ctx context.Context, c *config.Candidate, master bool) host.Kubelet
+	// Pods is the API for the pods of lost hosts; nil = that of the master, unless Host is given.
+	Pods pods.Kubernetes
 	// Fence switches a host off by a device; nil = fence.command.
 	Fence func(ctx context.Context, o mastership.FenceOrder) error
 }

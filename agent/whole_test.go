@@ -20,6 +20,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/test/memnet"
 )
@@ -53,6 +54,7 @@ type world struct {
 
 	kubernetes *testKubernetes
 	services   *fakeKube
+	pods       pods.Kubernetes                                          // nil = the cluster has none
 	lan        *testLAN                                                 // carries announcements; nil = none does
 	fence      func(ctx context.Context, o mastership.FenceOrder) error // nil = there is no device
 

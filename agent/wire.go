@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/failover/drain"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/reconnect"
 	"relevo.dev/relevo/agent/failover/switchover"
@@ -43,6 +44,7 @@ func (a *agent) wire() {
 		Outside: mastership.Outside{Exit: o.Exit, Fence: o.Fence, Probe: o.Probe}}))
 	a.synchronous = add(a, synchronous.New(c, h, a.mastership, a.readiness, a.timeline))
 	add(a, reconnect.New(c, h))
+	a.pods = add(a, pods.New(c, h, a.timeline, o.Pods))
 	a.switcher = add(a, switchover.New(c, h, a.mastership, a.readiness, drainer, a.timeline))
 	add(a, switchover.NewTarget(c, h, a.monitor, a.readiness))
 
@@ -65,7 +67,7 @@ func (a *agent) wire() {
 	add(a, story.New(c, a.services))
 	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
 		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
-		Jobs: runner, Deploy: deployer, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: a.door.reports}))
+		Jobs: runner, Deploy: deployer, Pods: a.pods, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: a.door.reports}))
 	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,
 		Actions: a.door.actions}))
 }

@@ -179,6 +179,7 @@ type K3sKeys struct {
 	Names          []string            `json:"names,omitempty"` // in the certificate of the API
 	KubeconfigMode string              `json:"kubeconfig_mode,omitempty"`
 	Synchronous    bool                `json:"synchronous,omitempty"`
+	PodFailover    bool                `json:"pod_failover,omitempty"`
 
 	At   netip.AddrPort `json:"at,omitzero"`
 	CA   []byte         `json:"ca,omitempty"` // PEM

@@ -302,6 +302,8 @@ type Days struct {
 // History lists the changes of master.
 type History struct {
 	Changes []Change `json:"changes"` // newest first
+	// Losses lists the hosts whose pods relevo failed over, newest first. It is empty while no master answers.
+	Losses []HostLoss `json:"losses,omitempty"`
 }
 
 type Change struct {

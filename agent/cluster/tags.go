@@ -29,6 +29,7 @@ const (
 	TagTrust     = "k" // Roster.Version
 	TagConfirms  = "q" // ConfirmsOn or ConfirmsOff; an older release has none
 	TagRestarts  = "b" // it reboots on purpose, and is due back by this Unix time
+	TagProcess   = "i" // differs with each start of the agent
 	TagDomains   = "d" // names its peerings, and the lists that it has from other domains
 )
 

@@ -142,7 +142,9 @@ type Candidate struct {
 	// promoted.
 	Priority int
 	// Never allows only a person to promote this host. It still keeps a copy.
-	Never        bool
+	Never bool
+	// PodFailover means that this host, as the master, acts on the pods of a lost host before Kubernetes does.
+	PodFailover  bool
 	ControlPlane ControlPlane
 	Replica      Replica
 	Rehearsal    Rehearsal

@@ -233,6 +233,9 @@ candidate:
   priority: 0
   # true: this host keeps a replica, but only a person can promote it.
   never: false
+  # true: while this host is the master, the pods of a lost host leave the endpoints within
+  # seconds, and those without data are replaced. New clusters get true. See docs/pods.md.
+  pod_failover: false
 
   control_plane:
     # units: the control plane consists of systemd services, listed below. k3s: it is a k3s

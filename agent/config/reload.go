@@ -4,7 +4,7 @@ import "reflect"
 
 // Reload takes over from next what the agent can change while it runs: log.level, max_lag,
 // max_failovers, fence, health except its probe, kubernetes, domains, backup, updates, join, candidate.priority,
-// candidate.never, candidate.replica except its sync_interval, and candidate.rehearsal except its
+// candidate.never, candidate.pod_failover, candidate.replica except its sync_interval, and candidate.rehearsal except its
 // memory. It returns the settings from now on, and the changed keys that wait for a restart.
 func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 	n := *c
@@ -16,6 +16,7 @@ func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 	if c.Candidate != nil && next.Candidate != nil {
 		cand := *c.Candidate
 		cand.Priority, cand.Never = next.Candidate.Priority, next.Candidate.Never
+		cand.PodFailover = next.Candidate.PodFailover
 		cand.Rehearsal.Every, cand.Rehearsal.At = next.Candidate.Rehearsal.Every, next.Candidate.Rehearsal.At
 		cand.Replica.VerifyInterval, cand.Replica.Synchronous = next.Candidate.Replica.VerifyInterval, next.Candidate.Replica.Synchronous
 		n.Candidate = &cand

@@ -88,6 +88,7 @@ func candidate(c *Candidate) []field {
 	return []field{
 		value("priority", integer(&c.Priority, -100, 100)),
 		value("never", boolean(&c.Never)),
+		value("pod_failover", boolean(&c.PodFailover)),
 		requiredSection("control_plane", func() []field {
 			return []field{
 				value("kind", oneOf(&cp.Kind, KindUnits, KindK3s, KindKubeadm)),

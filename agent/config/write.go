@@ -61,6 +61,7 @@ func (w *writer) candidate(c *Candidate) {
 	w.raw(0, "candidate", "")
 	w.raw(1, "priority", strconv.Itoa(c.Priority))
 	w.raw(1, "never", strconv.FormatBool(c.Never))
+	w.raw(1, "pod_failover", strconv.FormatBool(c.PodFailover))
 	cp := c.ControlPlane
 	w.raw(1, "control_plane", "")
 	w.str(2, "kind", string(cp.Kind))

@@ -10,9 +10,8 @@ const dnsScale = "/apis/apps/v1/namespaces/kube-system/deployments/coredns/scale
 
 // NodeRenewed returns when the kubelet of a Node last renewed its lease, by its own clock; "" = never.
 func (c *Client) NodeRenewed(ctx context.Context, name string) (string, error) {
-	var lease struct{ Spec struct{ RenewTime string } }
-	err := c.Get(ctx, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"+name, &lease)
-	return lease.Spec.RenewTime, err
+	lease, err := c.NodeLease(ctx, name)
+	return lease.RenewTime, err
 }
 
 // DeleteNode deletes a Node if it is there.

@@ -155,7 +155,7 @@ func (n *APINode) summary() Node {
 		if err := json.Unmarshal(raw, &t); err != nil {
 			continue
 		}
-		s.Unheard = s.Unheard || t.Key == "node.kubernetes.io/unreachable"
+		s.Unheard = s.Unheard || t.Key == TaintUnreachable
 		s.Off = s.Off || t.Key == outOfService
 		if t.Effect != "PreferNoSchedule" {
 			s.Closed = cmp.Or(closedBy[t.Key], "it has the taint "+t.Key+", so it takes no pods")

@@ -17,6 +17,7 @@ func TestReal(t *testing.T) {
 	(&realAPI{t, server}).awaitReady()
 	t.Run("Canary", func(t *testing.T) { realCanary(t, &realAPI{t, server}) })
 	t.Run("Takeover", func(t *testing.T) { realTakeover(t, &realAPI{t, server}) })
+	t.Run("Unreachable", func(t *testing.T) { realUnreachable(t, &realAPI{t, server}) })
 }
 
 // realAPI is the API server, for one test.

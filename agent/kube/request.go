@@ -23,6 +23,7 @@ import (
 const (
 	mergePatch     = "application/merge-patch+json"
 	strategicPatch = "application/strategic-merge-patch+json"
+	jsonPatch      = "application/json-patch+json"
 	applyPatch     = "application/apply-patch+yaml"
 )
 

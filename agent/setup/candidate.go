@@ -63,7 +63,7 @@ func (p *target) candidateOf(out io.Writer, found detect.Found, members []string
 			return
 		}
 		n, _ = n.Of(found.VIP())
-		p.candidate, _ = found.CandidateYAML(netip.PrefixFrom(found.VIP(), n.Own.Bits()), p.synchronous())
+		p.candidate, _ = found.CandidateYAML(netip.PrefixFrom(found.VIP(), n.Own.Bits()), p.features())
 		fmt.Fprintf(out, "This host can take over as the master: it has %s that connects to the virtual IP, %s.\n", found.What, found.VIP())
 	case like != nil:
 		p.becomeLike(out, found, like, survey)
@@ -99,15 +99,17 @@ func (p *target) ofMaster(found detect.Found) *config.Candidate {
 	return c
 }
 
-// synchronous reports whether the master has a synchronous copy.
-func (p *target) synchronous() bool { return p.told != nil && p.told.Synchronous }
+// features returns those of the master.
+func (p *target) features() detect.Features {
+	if p.told == nil {
+		return detect.Features{}
+	}
+	return detect.Features{Synchronous: p.told.Synchronous, PodFailover: p.told.PodFailover}
+}
 
 // section returns the master's settings as the section `candidate:`.
 func (p *target) section(c *config.Candidate) string {
-	if p.synchronous() {
-		return c.Shared() + detect.SynchronousYAML
-	}
-	return c.Shared()
+	return c.Shared() + p.features().YAML()
 }
 
 // forLater returns the master's settings as comments, for a host that is no candidate yet.
@@ -294,9 +296,9 @@ func (p *target) vip(found detect.Found) netip.Addr {
 
 // WithCandidate returns the text of a member's configuration with the section `candidate:` for what was found, and
 // with the name of its Node.
-func WithCandidate(text []byte, found detect.Found, vip netip.Prefix, synchronous bool, node string) ([]byte, *config.Config, error) {
+func WithCandidate(text []byte, found detect.Found, vip netip.Prefix, features detect.Features, node string) ([]byte, *config.Config, error) {
 	found.Agent, found.Server = nil, nil // the name is set below, since the file may have the section `kubernetes:`
-	section, _ := found.CandidateYAML(vip, synchronous)
+	section, _ := found.CandidateYAML(vip, features)
 	text = bytes.Replace(config.Editable(text), []byte(exampleCandidate), nil, 1)
 	text, err := yamledit.Merge(text, section)
 	if err != nil {

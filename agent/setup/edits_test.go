@@ -59,7 +59,7 @@ var configEdits = []configEdit{
 		"deploy",
 		func(text []byte, _ *config.Config) ([]byte, error) {
 			found := detect.Found{Kind: detect.K3sServer, What: "k3s", Unit: "k3s.service"}
-			text, _, err := WithCandidate(text, found, netip.MustParsePrefix("192.168.1.100/24"), true, "pi9")
+			text, _, err := WithCandidate(text, found, netip.MustParsePrefix("192.168.1.100/24"), detect.NewCluster, "pi9")
 			return text, err
 		},
 		func(c *config.Config) bool { return c.Candidate != nil && c.Kubernetes.Node == "pi9" },

@@ -244,7 +244,7 @@ func (f *Init) propose(ctx context.Context, p *target, found detect.Found) error
 	if err != nil {
 		return err
 	}
-	text, complete := found.CandidateYAML(vip, true)
+	text, complete := found.CandidateYAML(vip, detect.NewCluster)
 	p.candidate = text
 	if !complete {
 		f.Say("The credentials for the API server were not found: complete the section `candidate:` in %s.", p.Config)

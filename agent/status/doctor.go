@@ -66,6 +66,9 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 	case r.host.NotHot != "":
 		add(describeHot(false, 0, r.host.NotHot))
 	}
+	if c := r.cluster.Live.Load().Candidate; c != nil {
+		add(describePodFailover(c.PodFailover))
+	}
 	mdns := r.cluster.Config.MDNS.Backend != "off"
 	if mdns {
 		add(r.parts.Services.NeighbourFinding())
@@ -86,6 +89,15 @@ func notMeasured(last time.Time) api.Finding {
 	f := api.Finding{Check: "measurements", Result: api.FindingUnknown, What: "this host was not measured yet", Do: "run `relevo doctor` again; if this stays, `journalctl -k` tells whether a disk hangs"}
 	if !last.IsZero() {
 		f.What = "this host could not be measured in time: what is said of its disks, memory and units is from " + last.Format(time.TimeOnly)
+	}
+	return f
+}
+
+func describePodFailover(on bool) api.Finding {
+	f := api.Finding{Check: "pod failover", Result: api.FindingOK, What: "pods of a lost host leave the endpoints within seconds, and those without data are replaced"}
+	if !on {
+		f.What = "Kubernetes sends requests to a lost host for about a minute, and replaces its pods after six; to cut both to seconds, " +
+			"on each candidate write `pod_failover: true` under `candidate:` in relevo.yaml, then `sudo systemctl reload relevo`"
 	}
 	return f
 }

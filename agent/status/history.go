@@ -34,8 +34,8 @@ func (r *Reporter) History(ctx context.Context) (api.History, error) {
 		cmp.Or(strings.Join(failed, "; "), "none is known"))
 }
 
-// handleHistory returns the history that raft has told this host.
-func (r *Reporter) handleHistory(context.Context, string, cluster.Empty) (api.History, error) {
+// handleHistory returns the history that raft has told this host, and the lost hosts that the master knows.
+func (r *Reporter) handleHistory(ctx context.Context, _ string, _ cluster.Empty) (api.History, error) {
 	out := api.History{Changes: []api.Change{}}
 	s := r.cluster.Quorum.State()
 	if !r.cluster.Informed() { // its history may be old
@@ -50,6 +50,7 @@ func (r *Reporter) handleHistory(context.Context, string, cluster.Empty) (api.Hi
 		}
 		out.Changes = append(out.Changes, c)
 	}
+	out.Losses = r.parts.Pods.Losses(ctx)
 	return out, nil
 }
 

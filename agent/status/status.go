@@ -20,6 +20,7 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host"
@@ -53,6 +54,7 @@ type Parts struct {
 	Membership  *membership.Manager
 	Monitor     *health.Monitor
 	Readiness   *readiness.Checker
+	Pods        *pods.Mover
 	Synchronous *synchronous.Guard
 	Timeline    *timeline.Log
 	Root        string // the folder that has this host's /etc; "/" outside tests

@@ -50,15 +50,18 @@ type part struct {
 }
 
 // TestBench measures on test hosts and writes docs/dev/benchmarks.md. $BENCH limits it to the parts
-// whose titles match; the others keep their text.
+// whose titles match; the others keep their text. With $BENCH_SHARED it does not wait for other labs to end.
 func TestBench(t *testing.T) {
 	wanted, err := regexp.Compile("(?i)" + os.Getenv("BENCH"))
 	ok(t, err)
-	release, err := hosts.Reserve(t.Context())
-	ok(t, err)
-	defer release()
+	if os.Getenv("BENCH_SHARED") == "" {
+		release, err := hosts.Reserve(t.Context())
+		ok(t, err)
+		defer release()
+	}
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString("Failover")}
 	parts := []part{
+		{"Services after a power cut", b.services}, {"Services with k3s", nil}, {"Pods under packet loss", b.packetLoss},
 		{"Race", b.race}, {"Race on SD cards", b.raceOnCards}, {"Synchronous copy and watches", b.synchronous},
 		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication", b.replication},
 		{"Backups", b.backups}, {"Copies of applications", nil}, {"Idle cost", b.idle}, {"Size", b.size},

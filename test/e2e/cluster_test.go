@@ -60,6 +60,7 @@ type options struct {
 	// kubeadm makes the control plane
 	kubeadm bool
 	apps    bool           // with kubeadm: the pods of applications can run; see newAppsCluster
+	pods    bool           // with apps: n4 is a worker, and pod_failover is on
 	etcdDir string         // where kubeadm's etcd has its data; "" = default
 	small   bool           // n1 and n2 are candidates, n3 only votes, and n4 is not a member
 	hosts   func(*cluster) // called after the hosts have booted
@@ -161,6 +162,8 @@ func (c *cluster) setUp(o options, deb string) {
 	units := o.units()
 	if o.k3s != "" {
 		c.kube, err = lab.InstallK3s(ctx, o.k3s, hs[:3]...)
+	} else if o.pods {
+		c.kube, err = lab.InstallKubeadm(ctx, hs...)
 	} else if o.kubeadm {
 		c.kube, err = lab.InstallKubeadm(ctx, hs[:o.candidates()]...)
 	} else {
@@ -294,6 +297,9 @@ func config(name string, candidate bool, o options) string {
 	}
 	if candidate && !o.rehearse && !slow { // each rehearsal starts an API server
 		b.WriteString("  rehearsal: {every: off}\n")
+	}
+	if candidate && o.pods {
+		b.WriteString("  pod_failover: true\n")
 	}
 	if candidate && !o.async {
 		b.WriteString(synchronousKey)

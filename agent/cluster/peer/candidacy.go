@@ -17,12 +17,15 @@ type Candidacy struct {
 	Units   []UnitFiles `json:"units,omitempty"`
 	// K3s holds the settings that every k3s server of the cluster should have. The receiver chooses among them.
 	K3s map[string][]string `json:"k3s,omitempty"`
-	// Synchronous is not in Section: an older release would refuse that for the key.
+	// Synchronous and PodFailover are not in Section: an older release would refuse that for their keys.
 	Synchronous bool `json:"synchronous,omitempty"`
+	PodFailover bool `json:"pod_failover,omitempty"`
 }
 
 // Empty reports whether it tells nothing.
-func (c *Candidacy) Empty() bool { return c.Section == "" && len(c.K3s) == 0 && !c.Synchronous }
+func (c *Candidacy) Empty() bool {
+	return c.Section == "" && len(c.K3s) == 0 && !c.Synchronous && !c.PodFailover
+}
 
 // UnitFiles names the files that a unit of the control plane consists of.
 type UnitFiles struct {
@@ -55,7 +58,7 @@ func (c *Candidacy) received() *Candidacy {
 	if c.offered() == nil || ValidNode(c.Node) != nil {
 		return nil
 	}
-	out := Candidacy{Node: c.Node, Section: c.Section, K3s: c.K3s, Synchronous: c.Synchronous}
+	out := Candidacy{Node: c.Node, Section: c.Section, K3s: c.K3s, Synchronous: c.Synchronous, PodFailover: c.PodFailover}
 	if a, err := netip.ParseAddr(c.Address); err == nil && a.Zone() == "" {
 		out.Address = a.String()
 	}

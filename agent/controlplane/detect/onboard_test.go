@@ -162,7 +162,7 @@ func TestLook(t *testing.T) {
 			continue
 		}
 		vip := netip.MustParsePrefix("192.168.1.250/24")
-		text, complete := f.CandidateYAML(vip, true)
+		text, complete := f.CandidateYAML(vip, NewCluster)
 		if !complete {
 			t.Errorf("%s: not complete:\n%s", name, text)
 		}
@@ -173,14 +173,14 @@ func TestLook(t *testing.T) {
 		}
 	}
 	// Without a virtual IP the port becomes the API's.
-	text, _ := Found{Kind: K3sServer, Port: 7443}.CandidateYAML(netip.Prefix{}, true)
+	text, _ := Found{Kind: K3sServer, Port: 7443}.CandidateYAML(netip.Prefix{}, NewCluster)
 	if cfg, err := config.Parse(strings.NewReader("cluster: home\nnode: n1\n"+text), ""); err != nil || cfg.Candidate.ControlPlane.API.URL != "https://127.0.0.1:7443" {
 		t.Errorf("%v\n%s", err, text)
 	}
 	// If something is not known, the section is a comment that a person completes.
 	root := board(t, map[string]string{"etc/systemd/system/kine.service": "ExecStart=kine --endpoint sqlite:///k.db", "etc/systemd/system/kube-apiserver.service": "x"})
 	f := Look(root, told(root))
-	text, complete := f.CandidateYAML(netip.Prefix{}, true)
+	text, complete := f.CandidateYAML(netip.Prefix{}, NewCluster)
 	if cfg, err := config.Parse(strings.NewReader("cluster: home\nnode: n1\n"+text), ""); complete || err != nil || cfg.Candidate != nil {
 		t.Errorf("%v %v\n%s", complete, err, text)
 	}

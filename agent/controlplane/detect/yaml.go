@@ -14,7 +14,7 @@ import (
 // CandidateYAML returns the candidate section of a configuration for f; it has no virtual IP if vip
 // is invalid. If something could not be found out, complete is false and the section is a comment,
 // for a person to complete.
-func (f Found) CandidateYAML(vip netip.Prefix, synchronous bool) (text string, complete bool) {
+func (f Found) CandidateYAML(vip netip.Prefix, features Features) (text string, complete bool) {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	if s := cmp.Or(f.Agent, f.Server); s != nil && s.Get("node-name") != "" && s.Get("with-node-id") != "true" {
@@ -58,9 +58,7 @@ func (f Found) CandidateYAML(vip netip.Prefix, synchronous bool) (text string, c
 		line("  # the router gives away.")
 		line("  vip: {address: %s, port: %d}", vip, cmp.Or(f.Port, 6443))
 	}
-	if synchronous {
-		b.WriteString(SynchronousYAML)
-	}
+	b.WriteString(features.YAML())
 	if complete {
 		return b.String(), true
 	}
@@ -98,8 +96,28 @@ func quoted(list []string) string {
 	return strings.Join(out, ", ")
 }
 
-// SynchronousYAML ends the section `candidate:` in a cluster with a synchronous copy.
-const SynchronousYAML = `  # No acknowledged write is lost in a failover. Each answer of the API waits for the standbys
+// Features are the settings of a candidate that are on in a new cluster, and otherwise follow the master.
+type Features struct{ Synchronous, PodFailover bool }
+
+// NewCluster has the features of a new cluster.
+var NewCluster = Features{Synchronous: true, PodFailover: true}
+
+// YAML returns the last lines of the section `candidate:`.
+func (f Features) YAML() (text string) {
+	if f.PodFailover {
+		text += podFailoverYAML
+	}
+	if f.Synchronous {
+		text += synchronousYAML
+	}
+	return text
+}
+
+const podFailoverYAML = `  # The pods of a lost host leave the endpoints within seconds, and those without data are replaced.
+  pod_failover: true
+`
+
+const synchronousYAML = `  # No acknowledged write is lost in a failover. Each answer of the API waits for the standbys
   # that have this, so set it to false on one with Wi-Fi.
   replica: {synchronous: true}
 `

@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/setup"
@@ -174,17 +175,17 @@ func (t *task) writeCandidate(ctx context.Context) error {
 	if found.Server == nil {
 		return errNoServerUnit
 	}
-	synchronous := true
+	features := detect.NewCluster
 	if t.Role == api.RoleStandby {
 		master, err := t.keys(ctx, api.ForServer)
 		if err != nil {
 			return err
 		}
-		synchronous = master.Synchronous
+		features = detect.Features{Synchronous: master.Synchronous, PodFailover: master.PodFailover}
 	}
 	found.Port = t.Port
 	return durable.Edit(config.DefaultPath, func(was []byte) ([]byte, error) {
-		text, cfg, err := setup.WithCandidate(was, found, t.VIP, synchronous, t.Name)
+		text, cfg, err := setup.WithCandidate(was, found, t.VIP, features, t.Name)
 		if err == nil {
 			err = host.Try(ctx, cfg)
 		}

@@ -40,6 +40,7 @@ func (r *Registrar) handleCandidacy(ctx context.Context, _ string, _ cluster.Emp
 	c := peer.Candidacy{Node: r.node, Section: r.cluster.Config.Candidate.Shared()}
 	if live := r.cluster.Live.Load().Candidate; live != nil {
 		c.Synchronous = live.Replica.Synchronous
+		c.PodFailover = live.PodFailover
 	}
 	if c.Section != "" && r.host != nil && r.host.UnitFiles != nil {
 		c.Units = r.host.UnitFiles(ctx)

@@ -66,5 +66,5 @@ func judgeDNS(pods []kube.DNSPod, candidates []string) api.Finding {
 	if len(pods) > 1 {
 		do = fmt.Sprintf("move one of its pods, once another host is a ready node: `kubectl -n kube-system delete pod %s`", pods[0].Name)
 	}
-	return api.Finding{Check: dnsCheck, Result: api.FindingWarning, What: "CoreDNS runs only on " + nodes[0] + ": if that host is lost, pods find no names for some six minutes, although the API is back", Do: do}
+	return api.Finding{Check: dnsCheck, Result: api.FindingWarning, What: "CoreDNS runs only on " + nodes[0] + ": if that host is lost, pods find no names until it is replaced (some six minutes without pod_failover), although the API is back", Do: do}
 }

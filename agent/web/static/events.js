@@ -4,7 +4,7 @@ import {h} from './dom.js';
 import {t, word, number, ago, apart, date} from './words.js';
 import {ask, known, changed} from './cluster.js';
 import {badge, button, details, said, waiting} from './parts.js';
-import {story, unplanned} from './story.js';
+import {story, podsStory, unplanned} from './story.js';
 
 export let questions = ['history', 'history/events', 'health/day']; // those of the tab that is open
 const portion = 50;
@@ -36,6 +36,8 @@ const masters = () => (known.history?.changes ?? []).map(c => ({at: c.at, tone: 
   h('p', button(t('event.why'), () => toggle(c.term), {'aria-expanded': `${opened.has(c.term)}`})),
   opened.has(c.term) && explanation(c, opened.get(c.term))]}));
 
+const losses = () => (known.history?.losses ?? []).map(loss => ({at: loss.at, tone: loss.back_at && !loss.kept ? 'ok' : 'warning', draw: () => h('p', podsStory(loss))}));
+
 const comings = () => (known['history/events']?.events ?? []).map(e => ({at: e.at, tone: e.up ? 'ok' : e.planned ? 'off' : e.service ? 'warning' : 'critical', draw: () =>
   h('p', t(`event.${e.service ? 'service' : 'board'}.${e.up ? 'up' : e.planned ? 'restarts' : 'down'}`, {...e, service: apart(e.service)}),
     e.service && e.node && [' ', badge('off', e.node)])}));
@@ -50,7 +52,7 @@ const orders = () => (known.audit?.records ?? []).filter(r => r.action !== 'new 
   h('p.quiet', h('bdi', r.why))]}));
 
 const tabs = {
-  story: {questions, rows: () => [...masters(), ...comings(), ...conditions()]},
+  story: {questions, rows: () => [...masters(), ...losses(), ...comings(), ...conditions()]},
   audit: {questions: ['audit'], rows: orders},
 };
 

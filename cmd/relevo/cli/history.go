@@ -15,8 +15,9 @@ func newHistoryCommand(a *app) *cobra.Command {
 	cmd := question[api.History]{
 		use:   "history",
 		short: "List failovers and switchovers, newest first",
-		long: "List failovers and switchovers, newest first. With --audit, list the merged audit log of\n" +
-			"all members: requests (including refused and denied ones), credentials, terms and votes.",
+		long: "List failovers, switchovers and what became of the pods of lost hosts, newest first.\n" +
+			"With --audit, list the merged audit log of all members: requests (including refused and\n" +
+			"denied ones), credentials, terms and votes.",
 		ask:  func(ctx context.Context, c *api.Client, _ []string) (api.History, error) { return c.History(ctx) },
 		show: func(p *page, h api.History, _ []string) { showHistory(p, h) },
 	}.command(a)
@@ -75,9 +76,15 @@ func showHistory(p *page, h api.History) {
 		digits = max(digits, len(fmt.Sprint(c.Term)))
 	}
 	indent := strings.Repeat(" ", len("term ")+digits+1)
+	losses := h.Losses
 	for i, c := range h.Changes {
 		if i > 0 {
 			p.line()
+		}
+		for len(losses) > 0 && losses[0].At.After(c.At) {
+			showLoss(p, losses[0], indent)
+			p.line()
+			losses = losses[1:]
 		}
 		how := ""
 		switch {
@@ -111,5 +118,23 @@ func showHistory(p *page, h api.History) {
 		if len(steps) > 0 {
 			p.text(indent+"steps: %s", strings.Join(steps, ", "))
 		}
+	}
+	for _, loss := range losses {
+		p.line()
+		showLoss(p, loss, indent)
+	}
+}
+
+func showLoss(p *page, loss api.HostLoss, indent string) {
+	at := loss.At.In(p.now.Location()).Format(time.DateTime)
+	p.line(span{bold, fmt.Sprintf("%-*s%s", len(indent), "lost", loss.Node)}, span{text: ": its pods left the endpoints, " + at + " (" + p.since(loss.At) + " ago)"})
+	switch {
+	case !loss.BackAt.IsZero():
+		p.text(indent+"- pods replaced: %d; their services were back %s later", loss.Replaced, seconds(loss.BackAt.Sub(loss.At).Seconds()))
+	case loss.Replaced > 0:
+		p.text(indent+"- pods replaced: %d; not all their services were seen ready: `kubectl get pods -A` shows them", loss.Replaced)
+	}
+	for _, kept := range loss.Kept {
+		p.text(indent+"- %s was not replaced: it %s", kept.Pod, kept.Why)
 	}
 }

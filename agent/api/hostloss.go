@@ -1,0 +1,22 @@
+package api
+
+import "time"
+
+// HostLoss tells what relevo did about the pods of a lost host.
+type HostLoss struct {
+	Node string `json:"node"`
+	// At is when its pods were marked as not ready, which takes them out of the endpoints.
+	At time.Time `json:"at"`
+	// Replaced counts the pods that relevo deleted, so that they start on other hosts.
+	Replaced int `json:"replaced"`
+	// Kept lists the pods that were left to Kubernetes, apart from DaemonSets and static pods. It has 20 at most.
+	Kept []KeptPod `json:"kept,omitempty"`
+	// BackAt is when each workload with a replaced pod had a ready pod; zero = that was not seen, or none was replaced.
+	BackAt time.Time `json:"back_at,omitzero"`
+}
+
+// KeptPod is a pod of a lost host that relevo did not replace.
+type KeptPod struct {
+	Pod string `json:"pod"` // NAMESPACE/NAME
+	Why string `json:"why"`
+}

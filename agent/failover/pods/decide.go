@@ -1,0 +1,120 @@
+package pods
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/kube"
+)
+
+// evidence is what the master knows about a suspected host.
+type evidence struct {
+	paused  bool
+	planned bool // the host announced a reboot, or that its agent stops
+	deposed bool // it was the master until its lease ran out
+
+	leaseAge      time.Duration // since its kubelet renewed the Node lease
+	leaseDuration time.Duration // 0 = not known
+	serving       time.Duration // for how long this master could have received a renewal
+
+	voters    int
+	witnesses int // voters that reach neither its agent nor its kubelet
+
+	nodes      int
+	othersDown int // other Nodes that a voter or Kubernetes finds unreachable
+}
+
+// verdict is the outcome of [decide], worded for the log.
+type verdict string
+
+const (
+	lost        verdict = "the host is lost"
+	paused      verdict = "the cluster is paused"
+	planned     verdict = "the host announced its absence"
+	manyDown    verdict = "too many hosts are down"
+	renewing    verdict = "the Node lease is not overdue"
+	unconfirmed verdict = "no majority of the voters finds the host unreachable"
+	noNode      verdict = "the host is not a Node"
+)
+
+// final reports whether a verdict holds until the host is back. Otherwise the slowest host would count as lost
+// when many return, or when a pause ends.
+func (v verdict) final() bool { return v == paused || v == planned || v == manyDown || v == noNode }
+
+const (
+	defaultLeaseDuration = 40 * time.Second
+	// renewalSlack covers the kubelet's jitter of 4 %, and timestamps in whole seconds.
+	renewalSlack = 2 * time.Second
+)
+
+// decide tells whether a host is lost, or why not.
+func decide(e evidence) verdict {
+	switch {
+	case e.paused && !off("pause"):
+		return paused
+	case e.planned && !off("planned"):
+		return planned
+	case !e.overdue() && !off("lease"):
+		return renewing
+	case 2*e.witnesses <= e.voters && !off("witnesses"):
+		return unconfirmed
+	case e.othersDown > 0 && 3*(e.othersDown+1) > e.nodes && !off("many"):
+		return manyDown
+	}
+	return lost
+}
+
+// overdue reports whether the kubelet has missed a renewal, which is due after a quarter of the lease. The time without
+// an API does not count. A deposed master has missed a whole lease of relevo already, so it gets no more time.
+func (e evidence) overdue() bool {
+	if e.deposed && e.leaseAge >= e.serving {
+		return true
+	}
+	return min(e.leaseAge, e.serving) >= cmp.Or(e.leaseDuration, defaultLeaseDuration)/4+renewalSlack
+}
+
+// statelessVolumes are the keys of a volume whose content does not outlive its pod. Unknown types count as data.
+var statelessVolumes = []string{"name", "configMap", "secret", "projected", "downwardAPI", "emptyDir", "image"}
+
+// defaultToleration is how long Kubernetes leaves a pod on an unreachable Node.
+const defaultToleration = 5 * time.Minute
+
+// reasonToKeep tells why a pod of a lost host is left to Kubernetes; "" = it may be replaced now. The host may only be cut
+// off, so the pod must bear running beside its replacement. set is nil if the pod has no ReplicaSet.
+func reasonToKeep(pod kube.NodePod, set *kube.ReplicaSet) string {
+	switch {
+	case off("data"):
+		return ""
+	case pod.Owner.Kind == "":
+		return "has no controller"
+	case set == nil:
+		return "belongs to a " + pod.Owner.Kind
+	case set.Strategy == "Recreate":
+		return "has the strategy Recreate"
+	case set.Owned && set.Strategy != "RollingUpdate":
+		return "belongs to an unknown controller"
+	case set.Template.NodeName != "":
+		return "is pinned to the host"
+	case slices.ContainsFunc(set.Template.Tolerations, toleratesLoss), slices.ContainsFunc(pod.Spec.Tolerations, outlastsDefault):
+		return "has its own toleration"
+	}
+	for _, volume := range pod.Spec.Volumes {
+		for key := range volume {
+			if !slices.Contains(statelessVolumes, key) {
+				return "has a " + key + " volume"
+			}
+		}
+	}
+	return ""
+}
+
+// toleratesLoss includes NoSchedule: the replacement of such a pod could be scheduled to the lost host.
+func toleratesLoss(t kube.Toleration) bool {
+	return (t.Key == "" || t.Key == kube.TaintUnreachable) && t.Effect != "PreferNoSchedule"
+}
+
+// outlastsDefault finds a toleration that a webhook, a flag of the API server or an edit of the pod has extended.
+func outlastsDefault(t kube.Toleration) bool {
+	return toleratesLoss(t) && (t.TolerationSeconds == nil || *t.TolerationSeconds > int64(defaultToleration/time.Second))
+}

@@ -1,0 +1,100 @@
+package pods
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// The losses are stored in a ConfigMap. Raft's state can get no new field, and a term has room for few notes.
+const (
+	recordName = "relevo-lost-hosts"
+	recordPath = kube.CoreV1 + "/namespaces/kube-system/configmaps/" + recordName
+	recordKey  = "losses"
+	maxLosses  = 20
+	maxKept    = 20
+)
+
+// Losses asks the master for the lost hosts, newest first. It returns none if no master answers.
+func (m *Mover) Losses(ctx context.Context) (losses []api.HostLoss) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	var err error
+	if m.cluster.Phase() == lease.Master {
+		losses, err = m.handleLosses(ctx, "", cluster.Empty{})
+	} else if master, _ := m.cluster.Member(m.cluster.Quorum.State().Holder); master.Status == gossip.Alive {
+		err = m.cluster.Ask(ctx, master.Node, PathLosses, cluster.Empty{}, &losses)
+		sanitize.All(&losses, maxLosses)
+	}
+	if err != nil {
+		m.cluster.Log.Debug("cannot read the history of lost hosts", "err", err)
+	}
+	return losses
+}
+
+func (m *Mover) handleLosses(ctx context.Context, _ string, _ cluster.Empty) ([]api.HostLoss, error) {
+	if m.cluster.Phase() != lease.Master {
+		return nil, nil
+	}
+	if losses := m.recorded.Load(); losses != nil { // the web UI asks again and again
+		return *losses, nil
+	}
+	client, err := m.connect()
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	losses, err := readLosses(ctx, client)
+	if err != nil {
+		return nil, err
+	}
+	m.recorded.CompareAndSwap(nil, &losses)
+	return losses, nil
+}
+
+func readLosses(ctx context.Context, client Kubernetes) ([]api.HostLoss, error) {
+	var object kube.APIConfigMap
+	if err := client.Get(ctx, recordPath, &object); err != nil {
+		return nil, err
+	}
+	var losses []api.HostLoss
+	if json.Unmarshal([]byte(object.Data[recordKey]), &losses) != nil { // missing or damaged: the next loss starts it anew
+		return nil, nil
+	}
+	sanitize.All(&losses, maxLosses)
+	return losses, nil
+}
+
+// record adds a loss, or updates it.
+func (m *Mover) record(ctx context.Context, client Kubernetes, loss api.HostLoss) error {
+	m.recordMu.Lock()
+	defer m.recordMu.Unlock()
+	losses, err := readLosses(ctx, client)
+	if err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(losses, func(l api.HostLoss) bool { return l.Node == loss.Node && l.At.Equal(loss.At) }); i >= 0 {
+		losses[i] = loss
+	} else {
+		losses = append([]api.HostLoss{loss}, losses[:min(len(losses), maxLosses-1)]...)
+	}
+	text, err := json.Marshal(losses)
+	if err != nil {
+		return err
+	}
+	object := kube.APIConfigMap{APIVersion: "v1", Kind: "ConfigMap", ObjectMeta: kube.ObjectMeta{Name: recordName}, Data: map[string]string{recordKey: string(text)}}
+	if err := client.Apply(ctx, recordPath, object); err != nil {
+		return fmt.Errorf("write the ConfigMap %s: %w", recordName, err)
+	}
+	m.recorded.Store(&losses)
+	return nil
+}

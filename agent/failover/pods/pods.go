@@ -1,0 +1,215 @@
+// Package pods takes the pods of a lost host out of the endpoints, and has those without data replaced.
+//
+// Gossip or a failover raises a suspicion. The master then reads the Node lease and asks the voters (witness.go),
+// decides (decide.go, pure), does early what Kubernetes would do minutes later (suspect.go), and records it
+// (history.go). It leaves nothing behind that it would have to undo, and never claims that a host is off.
+package pods
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/events/timeline"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// The calls between members.
+const (
+	PathWitness  = "/v1/pods/witness"
+	PathStopping = "/v1/pods/stopping"
+	PathLosses   = "/v1/pods/losses"
+)
+
+// Kubernetes is the part of [kube.Client] that this package uses.
+type Kubernetes interface {
+	NodeList(ctx context.Context) ([]kube.Node, error)
+	NodeNames(ctx context.Context) (map[string]string, error)
+	NodeLease(ctx context.Context, node string) (kube.NodeLease, error)
+	NodePods(ctx context.Context, node string) ([]kube.NodePod, error)
+	ReplicaSetOf(ctx context.Context, pod kube.NodePod) (*kube.ReplicaSet, error)
+	ReadyOwners(ctx context.Context, namespace string) ([]string, error)
+	MarkUnreachable(ctx context.Context, node string, pods []kube.NodePod) error
+	WithdrawEndpoints(ctx context.Context, node string) error
+	DeletePod(ctx context.Context, pod kube.NodePod) error
+	Get(ctx context.Context, path string, into any) error
+	Apply(ctx context.Context, path string, object any) error
+	Close()
+}
+
+// Mover is this host's part: as the master, as a witness, and as a host that announces its absence.
+type Mover struct {
+	cluster   *cluster.Directory
+	host      *host.Host // nil = this host is no candidate
+	timeline  *timeline.Log
+	simulated Kubernetes
+	phases    <-chan struct{}
+	process   string // the value of cluster.TagProcess
+
+	stopped sync.Map // by host, the process that announced its end
+
+	surveying chan struct{} // held during a survey, so that suspects share one
+	survey    atomic.Pointer[survey]
+
+	recordMu sync.Mutex
+	recorded atomic.Pointer[[]api.HostLoss] // nil = not read since this host became the master
+}
+
+// New makes a Mover. simulated replaces the master's API in tests, and is nil otherwise.
+func New(c *cluster.Directory, h *host.Host, log *timeline.Log, simulated Kubernetes) *Mover {
+	m := &Mover{cluster: c, host: h, timeline: log, simulated: simulated, phases: c.WatchPhase(), process: rand.Text()[:6],
+		surveying: make(chan struct{}, 1)}
+	c.SetTag(cluster.TagProcess, m.process)
+	return m
+}
+
+// Register mounts the calls.
+func (m *Mover) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, PathWitness, m.handleWitness)
+	rpc.Handle(mux, PathStopping, m.handleStopping)
+	rpc.Handle(mux, PathLosses, m.handleLosses)
+}
+
+func (m *Mover) connect() (Kubernetes, error) {
+	if m.simulated != nil {
+		return m.simulated, nil
+	}
+	if m.cluster.Simulated {
+		return nil, errors.ErrUnsupported
+	}
+	return kube.OpenMaster(m.cluster.Config.Candidate.ControlPlane.API)
+}
+
+func (m *Mover) enabled() bool { return m.cluster.Live.Load().Candidate.PodFailover }
+
+// Run works until ctx ends.
+func (m *Mover) Run(ctx context.Context) error {
+	for m.host != nil && ctx.Err() == nil {
+		m.runPhase(ctx)
+	}
+	return nil
+}
+
+// runPhase returns when the phase or the setting has changed.
+func (m *Mover) runPhase(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	m.recorded.Store(nil)
+	enabled := m.enabled()
+	wg.Go(func() {
+		m.cluster.Live.Await(ctx, func(c *config.Config) bool { return c.Candidate.PodFailover != enabled })
+		cancel()
+	})
+	switch phase := m.cluster.Phase(); {
+	case enabled && phase == lease.Promoting:
+		wg.Go(func() { m.surveyAhead(ctx) })
+	case enabled && phase == lease.Master:
+		wg.Go(func() { m.watch(ctx) })
+	}
+	wait.On(ctx, m.phases)
+}
+
+// deposed returns the previous master if its lease ran out.
+func (m *Mover) deposed() string {
+	state := m.cluster.Quorum.State()
+	for _, change := range state.History {
+		if change.Term == state.Term && !change.Released && change.Previous != change.Holder {
+			return change.Previous
+		}
+	}
+	return ""
+}
+
+// watch examines a host once for each absence. Gossip lists only hosts that this agent has seen alive, so one that is
+// slow to boot after a blackout is not suspected.
+func (m *Mover) watch(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	changes := m.cluster.Pool.Watch()
+	defer m.cluster.Pool.Unwatch(changes)
+	servingSince := time.Now()
+	// After a failover the API may be back before gossip has given the old master up.
+	deposed := m.deposed()
+	if deposed != "" && m.askVoters(ctx, surveyLife).witnesses[deposed] == 0 {
+		deposed = ""
+	}
+	suspects := map[string]*suspect{}
+	for {
+		for _, member := range m.members() {
+			failed := member.Status == gossip.Failed
+			s := suspects[member.Node]
+			if (s == nil || s.returned.Load()) && (failed || member.Node == deposed) {
+				s = &suspect{Mover: m, member: member, deposed: member.Node == deposed, servingSince: servingSince, since: time.Now()}
+				suspects[member.Node] = s
+				wg.Go(func() { s.run(ctx) })
+			}
+			if s != nil && s.failed.Swap(failed) && !failed {
+				s.returned.Store(true)
+			}
+		}
+		deposed = ""
+		if !wait.On(ctx, changes) {
+			return
+		}
+	}
+}
+
+// members returns the other hosts of the cluster, without guests.
+func (m *Mover) members() []gossip.Member {
+	roster := m.cluster.Roster()
+	return slices.DeleteFunc(m.cluster.Pool.Members(), func(member gossip.Member) bool {
+		return member.Node == m.cluster.Config.Node || roster.WasRemoved(member.Node) || m.cluster.Port.Guest(member.Node)
+	})
+}
+
+type stopNotice struct {
+	Process string `json:"process"`
+}
+
+// AnnounceStop tells the candidates that this agent ends on purpose, as it does before any orderly reboot. Gossip would
+// be too slow for that. The notice names the process, so it lapses when the next one starts.
+func (m *Mover) AnnounceStop(ctx context.Context) {
+	if m.host != nil && m.host.Restarting != nil && m.host.Restarting(ctx) { // a master must be back within its lease
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, member := range m.members() {
+		if member.Status != gossip.Alive || member.Tags[cluster.TagCandidate] == "" {
+			continue
+		}
+		wg.Go(func() {
+			if err := m.cluster.Port.PostJSON(ctx, member.Node, PathStopping, stopNotice{m.process}, nil); err != nil {
+				m.cluster.Log.Debug("cannot tell a candidate that this agent stops", "node", member.Node, "err", err)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+func (m *Mover) handleStopping(_ context.Context, from string, in stopNotice) (cluster.Empty, error) {
+	m.stopped.Store(from, sanitize.Line(in.Process, 32))
+	return cluster.Empty{}, nil
+}
+
+// announced reports whether a host is away on purpose.
+func (m *Mover) announced(member gossip.Member) bool {
+	process, stopped := m.stopped.Load(member.Node)
+	return m.cluster.Restarts(member) || stopped && process == member.Tags[cluster.TagProcess]
+}

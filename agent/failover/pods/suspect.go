@@ -1,0 +1,263 @@
+package pods
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// suspect is one absence of a host.
+type suspect struct {
+	*Mover
+	member       gossip.Member
+	deposed      bool
+	since        time.Time
+	servingSince time.Time
+	failed       atomic.Bool // in gossip
+	returned     atomic.Bool
+
+	client    Kubernetes
+	node      kube.Node
+	renewTime string    // of the Node lease
+	renewSeen time.Time // when that value was first read
+	verdict   verdict
+	loss      api.HostLoss
+	awaited   map[string][]string // by namespace, the controllers that need a ready pod
+	wasReady  map[string]bool     // by UID
+}
+
+func (s *suspect) run(ctx context.Context) {
+	// Gossip may never give a deposed master up. Its next absence is a new one then.
+	defer func() { s.returned.CompareAndSwap(false, s.deposed && !s.failed.Load()) }()
+	var err error
+	s.client, err = s.connect()
+	if err != nil {
+		s.warn(err)
+		return
+	}
+	defer s.client.Close()
+	s.awaited = map[string][]string{}
+	s.wasReady = map[string]bool{}
+	s.poll(ctx, s.step)
+	if s.loss.At.IsZero() {
+		s.cluster.Log.Info("leaving the pods of an absent host to Kubernetes", "node", s.member.Node, "why", s.verdict)
+		return
+	}
+	if len(s.wasReady) == 0 && s.loss.Replaced == 0 { // it had no pods, or an earlier master has dealt with them
+		return
+	}
+	s.poll(ctx, s.save)
+	if len(s.awaited) == 0 || !s.poll(ctx, s.servicesBack) {
+		return
+	}
+	s.loss.BackAt = s.cluster.Now().UTC()
+	s.timeline.Note("sees a ready pod of each workload that it moved from %s", s.member.Node)
+	s.poll(ctx, s.save)
+}
+
+// poll repeats a step until it is done, ever more slowly. It gives up when Kubernetes acts by itself.
+func (s *suspect) poll(ctx context.Context, step func(context.Context) (done bool, err error)) bool {
+	for {
+		done, err := step(ctx)
+		if done && err == nil {
+			return true
+		}
+		if err != nil && ctx.Err() == nil {
+			s.warn(err)
+		}
+		age := time.Since(s.since)
+		if age > defaultToleration || !wait.For(ctx, 300*time.Millisecond+age/20) {
+			return false
+		}
+	}
+}
+
+func (s *suspect) warn(err error) {
+	s.cluster.WarnOnce("cannot fail over the pods of "+s.member.Node+"; Kubernetes does so after its own timeouts", err)
+}
+
+// step decides anew before each action.
+func (s *suspect) step(ctx context.Context) (done bool, err error) {
+	if s.returned.Load() {
+		return true, nil
+	}
+	s.verdict, err = s.judge(ctx)
+	if err != nil || s.verdict != lost {
+		return s.verdict.final() || s.verdict == renewing && !s.failed.Load(), err
+	}
+	if s.loss.At.IsZero() || s.node.NotReady == "" {
+		return false, s.withdraw(ctx)
+	}
+	// The scheduler goes by the controller's taint, and could choose the lost host again until that is there.
+	if !s.node.Unheard {
+		return false, nil
+	}
+	return true, s.replace(ctx)
+}
+
+// judge gathers the evidence. It troubles the voters only if the verdict depends on them.
+func (s *suspect) judge(ctx context.Context) (verdict, error) {
+	v, err := s.judgeWith(ctx, s.lastSurvey())
+	if v != unconfirmed {
+		return v, err
+	}
+	return s.judgeWith(ctx, s.askVoters(ctx, surveyLife))
+}
+
+func (s *suspect) judgeWith(ctx context.Context, votes survey) (verdict, error) {
+	nodes, err := s.client.NodeList(ctx)
+	if err != nil {
+		return "", err
+	}
+	names, err := s.client.NodeNames(ctx)
+	if err != nil {
+		return "", err
+	}
+	s.node = nodeOf(s.member, names, nodes)
+	if s.node.Name == "" {
+		return noNode, nil
+	}
+	serving := time.Since(s.servingSince)
+	lease, err := s.client.NodeLease(ctx, s.node.Name)
+	if err != nil {
+		return "", err
+	}
+	e := evidence{
+		paused: s.cluster.Quorum.State().Pause.Phase != quorum.Running, planned: s.announced(s.member), deposed: s.deposed,
+		leaseAge: s.leaseAge(lease), leaseDuration: lease.Duration, serving: serving,
+		voters: votes.voters, witnesses: votes.witnesses[s.member.Node], nodes: len(nodes),
+	}
+	unreachable := map[string]bool{}
+	for _, member := range s.members() {
+		if votes.witnesses[member.Node] > 0 {
+			unreachable[nodeOf(member, names, nodes).Name] = true
+		}
+	}
+	for _, n := range nodes {
+		if n.Name != s.node.Name && (n.Unheard || unreachable[n.Name]) {
+			e.othersDown++
+		}
+	}
+	// The voters know only the agent's address. The kubelet may use another network.
+	if addr := s.node.Address; e.witnesses > 0 && addr != "" && addr != s.member.Addr && !s.unreachable(ctx, addr, kubeletPort) {
+		e.witnesses = 0
+	}
+	return decide(e), nil
+}
+
+// leaseAge does not depend on the kubelet's clock. The API server shares that of this host, and if it is set back,
+// the time for which the lease was seen unchanged still grows.
+func (s *suspect) leaseAge(lease kube.NodeLease) time.Duration {
+	if s.renewSeen.IsZero() || lease.RenewTime != s.renewTime {
+		s.renewTime = lease.RenewTime
+		s.renewSeen = time.Now()
+	}
+	if lease.Written.IsZero() {
+		return time.Since(s.renewSeen)
+	}
+	return max(time.Since(s.renewSeen), time.Since(lease.Written))
+}
+
+// nodeOf returns the Node of a host, or one without a name. names has the Nodes of earlier masters.
+func nodeOf(host gossip.Member, names map[string]string, nodes []kube.Node) kube.Node {
+	for _, matches := range []func(kube.Node) bool{
+		func(n kube.Node) bool { return n.Name == names[host.Node] },
+		func(n kube.Node) bool { return n.Name == host.Node },
+		func(n kube.Node) bool { return n.Address == host.Addr },
+		func(n kube.Node) bool { return strings.HasPrefix(n.Name, host.Node+".") },
+	} {
+		if i := slices.IndexFunc(nodes, matches); i >= 0 {
+			return nodes[i]
+		}
+	}
+	return kube.Node{}
+}
+
+// withdraw takes all pods of the host out of the endpoints.
+func (s *suspect) withdraw(ctx context.Context) error {
+	pods, err := s.client.NodePods(ctx, s.node.Name)
+	if err != nil {
+		return err
+	}
+	for _, pod := range pods {
+		if pod.Ready {
+			s.wasReady[pod.UID] = true
+		}
+	}
+	if err := s.client.MarkUnreachable(ctx, s.node.Name, pods); err != nil {
+		return err
+	}
+	s.loss.Node = s.member.Node
+	s.loss.At = s.cluster.Now().UTC()
+	s.cluster.Log.Warn("a host is lost: its pods leave the endpoints", "node", s.member.Node, "pods", len(s.wasReady))
+	s.timeline.Note("takes the pods of %s out of the endpoints", s.member.Node)
+	if !s.deposed {
+		return nil
+	}
+	// The controller manager of a new master still has to win its election and fill its caches.
+	return s.client.WithdrawEndpoints(ctx, s.node.Name)
+}
+
+// replace deletes the pods without data. One that fails does not hold up the others.
+func (s *suspect) replace(ctx context.Context) error {
+	pods, err := s.client.NodePods(ctx, s.node.Name)
+	if err != nil {
+		return err
+	}
+	s.loss.Kept = nil
+	for _, pod := range pods {
+		if !pod.Terminating && pod.Owner.Kind != "DaemonSet" && pod.Owner.Kind != "Node" {
+			err = errors.Join(err, s.replacePod(ctx, pod))
+		}
+	}
+	return err
+}
+
+func (s *suspect) replacePod(ctx context.Context, pod kube.NodePod) error {
+	set, err := s.client.ReplicaSetOf(ctx, pod)
+	if err != nil {
+		return err
+	}
+	name := pod.Namespace + "/" + pod.Name
+	if why := reasonToKeep(pod, set); why != "" {
+		if len(s.loss.Kept) < maxKept {
+			s.loss.Kept = append(s.loss.Kept, api.KeptPod{Pod: name, Why: why})
+		}
+		return nil
+	}
+	if err := s.client.DeletePod(ctx, pod); err != nil {
+		return err
+	}
+	s.cluster.Log.Info("deleted a pod of a lost host, so that it is replaced", "node", s.member.Node, "pod", name)
+	s.loss.Replaced++
+	// A pod that was broken before is not waited for. If all were marked already, there is no telling.
+	if s.wasReady[pod.UID] || len(s.wasReady) == 0 {
+		s.awaited[pod.Namespace] = append(s.awaited[pod.Namespace], pod.Owner.Name)
+	}
+	return nil
+}
+
+// servicesBack asks for one ready pod of each workload, since anti-affinity may leave no host for the last replica.
+func (s *suspect) servicesBack(ctx context.Context) (bool, error) {
+	for namespace, owners := range s.awaited {
+		ready, err := s.client.ReadyOwners(ctx, namespace)
+		if err != nil || slices.ContainsFunc(owners, func(owner string) bool { return !slices.Contains(ready, owner) }) {
+			return false, err
+		}
+		delete(s.awaited, namespace)
+	}
+	return true, nil
+}
+
+func (s *suspect) save(ctx context.Context) (bool, error) {
+	return true, s.record(ctx, s.client, s.loss)
+}
