@@ -21,7 +21,7 @@ func TestPageTellsWhatHappened(t *testing.T) {
 		{Term: 4, Holder: "pi2", Previous: "pi5", Automatic: true, At: now.Add(-time.Hour), Released: true, ServedAt: now.Add(-time.Hour)},
 		{Term: 3, Holder: "pi5", Previous: "pi4", Automatic: true, At: now.Add(-2 * time.Hour)},
 		{Term: 2, Holder: "pi4", Previous: "pi3", Automatic: true, At: now.Add(-48 * time.Hour)},
-	}}
+	}, Losses: []api.HostLoss{{Node: "pi2", At: now, Replaced: 2, BackAt: now.Add(3 * time.Second)}}}
 	status := answers["status"].(api.Status)
 	status.Problems = []api.Problem{}
 	answers["status"] = status
@@ -33,6 +33,7 @@ func TestPageTellsWhatHappened(t *testing.T) {
 	b.See("Fridge\u2069 does not answer.")
 	b.Press("All events")
 	b.See("The host pi2 stopped answering.")
+	b.See("The services of those that were replaced were back 3")
 	b.Miss("pause")
 	b.See("pi3 was found to have failed on ")
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 )
@@ -15,5 +16,21 @@ func TestHistoryColumn(t *testing.T) {
 		if !strings.Contains(p.b.String(), want) {
 			t.Errorf("no %q in\n%s", want, p.b.String())
 		}
+	}
+}
+
+func TestHistoryLosses(t *testing.T) {
+	p := &page{now: now}
+	showHistory(p, api.History{Changes: []api.Change{{Term: 2, Holder: "pi2", At: now.Add(-time.Minute)}}, Losses: []api.HostLoss{
+		{Node: "pi1", At: now, Replaced: 2, BackAt: now.Add(3 * time.Second), Kept: []api.KeptPod{{Pod: "a/db-0", Why: "belongs to a StatefulSet"}}},
+		{Node: "pi4", At: now.Add(-time.Hour), Replaced: 1},
+	}})
+	rest := p.b.String()
+	for _, want := range []string{"lost    pi1", "were back 3", "a/db-0 was not replaced: it belongs", "term 2  pi2", "lost    pi4", "not all their services"} {
+		_, after, found := strings.Cut(rest, want)
+		if !found {
+			t.Fatalf("%q is missing or out of order in\n%s", want, p.b.String())
+		}
+		rest = after
 	}
 }
