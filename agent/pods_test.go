@@ -79,7 +79,7 @@ func (k *testPods) NodeList(context.Context) (nodes []kube.Node, err error) {
 	defer k.mu.Unlock()
 	k.lists++
 	for _, h := range k.w.hosts {
-		n := kube.Node{Name: h.name, Address: h.ip, Unheard: k.tainted(h.name)}
+		n := kube.Node{Name: h.name, Address: h.ip, Architecture: "arm64", Unheard: k.tainted(h.name)}
 		if !k.marked[h.name].IsZero() {
 			n.NotReady = "marked"
 		}

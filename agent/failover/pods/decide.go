@@ -35,7 +35,7 @@ const (
 	manyDown    verdict = "too many hosts are down"
 	renewing    verdict = "the Node lease is not overdue"
 	unconfirmed verdict = "no majority of the voters finds the host unreachable"
-	noNode      verdict = "the host is not a Node"
+	noNode      verdict = "the host has no Node with a kubelet"
 )
 
 // final reports whether a verdict holds until the host is back. Otherwise the slowest host would count as lost

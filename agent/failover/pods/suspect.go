@@ -123,7 +123,7 @@ func (s *suspect) judgeWith(ctx context.Context, votes survey) (verdict, error) 
 		return "", err
 	}
 	s.node = nodeOf(s.member, names, nodes)
-	if s.node.Name == "" {
+	if s.node.Architecture == "" { // no kubelet has ever reported, so none would undo a mark
 		return noNode, nil
 	}
 	serving := time.Since(s.servingSince)
