@@ -36,8 +36,11 @@ const (
 )
 
 const (
-	callTimeout = 5 * time.Second // for one D-Bus call; avahi-daemon answers in milliseconds
-	inboxSize   = 2048            // signals
+	busTimeout = 5 * time.Second // for D-Bus itself
+	// callTimeout limits a call to avahi-daemon, as libdbus does. While a whole LAN boots the daemon is seconds
+	// behind, and a caller that gives up and starts over only adds to its work.
+	callTimeout = 25 * time.Second
+	inboxSize   = 2048 // signals
 )
 
 // bus is a connection to D-Bus. One goroutine makes the calls and reads the signals, so it
@@ -72,7 +75,7 @@ func (in *inbox) DeliverSignal(_, _ string, s *dbus.Signal) {
 func dialBus(ctx context.Context, cfg Config) (*bus, error) {
 	ctx, stop := context.WithCancel(ctx)
 	// This ends the attempt if the bus accepts the connection but does not answer.
-	t := time.AfterFunc(callTimeout, stop)
+	t := time.AfterFunc(busTimeout, stop)
 	in := newInbox()
 	dial := cfg.dial
 	if dial == nil {
@@ -87,7 +90,7 @@ func dialBus(ctx context.Context, cfg Config) (*bus, error) {
 	conn, err := dial(ctx, in)
 	if err == nil && !t.Stop() {
 		conn.Close()
-		err = fmt.Errorf("no answer within %v", callTimeout)
+		err = fmt.Errorf("no answer within %v", busTimeout)
 	}
 	if err != nil {
 		stop()

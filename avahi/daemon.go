@@ -3,6 +3,7 @@ package avahi
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/godbus/dbus/v5"
@@ -45,6 +46,16 @@ func (d *daemon) run(ctx context.Context) {
 		d.useSubstitute(ctx, err.Error())
 		pause(ctx, busRetry)
 	}
+}
+
+// longestBackoff limits the result of backoff.
+const longestBackoff = 4 * time.Minute
+
+// backoff doubles first for each earlier failure. It takes up to a quarter off at random, because hosts that boot
+// together also fail together.
+func backoff(first time.Duration, failures int) time.Duration {
+	d := min(first<<min(failures, 10), longestBackoff)
+	return d - rand.N(d/4)
 }
 
 // pause waits. It returns false if ctx has ended.
@@ -92,6 +103,8 @@ func (d *daemon) session(ctx context.Context) (err error) {
 			d.onSignal(ctx, s, again)
 		case <-d.b.offersChangedIf(d.running):
 			d.publish(ctx, again)
+		case <-d.probeOverdue():
+			d.retryAfter(ctx, d.groups.restartStuck(ctx), again)
 		case <-again.C:
 			if d.running {
 				d.groups.retryRefused()
@@ -103,9 +116,21 @@ func (d *daemon) session(ctx context.Context) (err error) {
 	}
 }
 
+// probeOverdue delivers when avahi-daemon should have finished checking a name; nil if it checks none.
+func (d *daemon) probeOverdue() <-chan time.Time {
+	if !d.running {
+		return nil
+	}
+	g := d.groups.firstDue()
+	if g == nil {
+		return nil
+	}
+	return time.After(time.Until(g.due))
+}
+
 // listen subscribes to avahi-daemon's starts, stops and states. has tells whether it runs now.
 func (d *daemon) listen(ctx context.Context) (has bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, busTimeout)
 	defer cancel()
 	for _, m := range [][]dbus.MatchOption{
 		{dbus.WithMatchSender("org.freedesktop.DBus"), dbus.WithMatchMember("NameOwnerChanged"), dbus.WithMatchArg(0, busName)},
@@ -225,7 +250,7 @@ func (d *daemon) retryAfter(ctx context.Context, err error, again *time.Timer) {
 	}
 	if err != nil {
 		d.cfg.Log.Warn("avahi-daemon failed", "err", err)
-		again.Reset(callTimeout)
+		again.Reset(busTimeout)
 	} else if d.groups.anyRefused() {
 		again.Reset(offerRetry)
 	}

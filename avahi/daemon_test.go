@@ -322,3 +322,21 @@ func TestEndWhileHanging(t *testing.T) {
 		av.bus.down()
 	})
 }
+
+// avahi-daemon never ends the check of a name during which an interface went away.
+func TestStuckProbe(t *testing.T) {
+	fake(t, "avahi", func(t *testing.T, av *fakeAvahi, b *Announcements) {
+		av.start()
+		after(2 * time.Second)
+		b.Publish(map[string]Service{"x": {Name: "X", Type: "_http._tcp", Port: 80, Host: "vip", Addr: netip.MustParseAddr("10.0.0.9")}})
+		after(100 * time.Millisecond)
+		av.set(func() {
+			for _, g := range av.groups {
+				g.round++
+			}
+		})
+		after(time.Minute)
+		wantList(t, "announced", av.announced(), "X _http._tcp 80  at vip.local", "vip.local=10.0.0.9")
+		wantList(t, "stands", stands(b), "x announced X")
+	})
+}

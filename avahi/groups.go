@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/godbus/dbus/v5"
 	"github.com/miekg/dns"
@@ -17,6 +18,9 @@ const probingName = "avahi-daemon checks whether the name is free"
 // maxTries limits how many names are tried before a service is refused. A hostile host could
 // claim every name.
 const maxTries = 10
+
+// probeLimit is how long avahi-daemon may check a name. It needs a second or two.
+const probeLimit = 20 * time.Second
 
 // groups announces through avahi-daemon. Each service has an entry group, and so has each host
 // label of its own. It belongs to the goroutine of the bus.
@@ -35,6 +39,8 @@ type group struct {
 	name   string // the name that is tried or announced
 	tries  int
 	status status
+	due    time.Time // when the check of its name counts as stuck
+	stuck  int       // checks in a row that did not end
 }
 
 // hostKey begins the key of a host label. Host labels are handled like services without a type.
@@ -140,6 +146,7 @@ func (k *groups) fill(ctx context.Context, g *group, o offer) error {
 		switch word := avahiError(err); {
 		case err == nil:
 			g.offer = o
+			g.due = time.Now().Add(backoff(probeLimit, g.stuck))
 			k.setStatus(g, status{Waiting, g.name, probingName})
 			return nil
 		case word == "":
@@ -291,7 +298,7 @@ func (k *groups) onStateChanged(ctx context.Context, s *dbus.Signal) error {
 	case groupRegistering:
 		k.setStatus(g, status{Waiting, g.name, probingName})
 	case groupEstablished:
-		g.tries = 0
+		g.tries, g.stuck = 0, 0
 		reason := ""
 		if g.name != g.offer.Name {
 			reason = "another host has the name " + g.offer.Name
@@ -332,6 +339,30 @@ func (k *groups) onCollision(ctx context.Context, g *group) error {
 		}
 	}
 	return k.reconcile(ctx)
+}
+
+// firstDue returns the group whose check should end first; nil if no name is being checked.
+func (k *groups) firstDue() *group {
+	var first *group
+	for _, g := range k.have {
+		if g.offer.Name != "" && g.status.state == Waiting && (first == nil || g.due.Before(first.due)) {
+			first = g
+		}
+	}
+	return first
+}
+
+// restartStuck registers the overdue group again. If an interface goes away during the check, as that of a pod does,
+// avahi-daemon 0.8 waits for its probes for ever: remove_announcer does not lower n_probing, but a reset does.
+func (k *groups) restartStuck(ctx context.Context) error {
+	g := k.firstDue()
+	k.b.cfg.Log.Warn("avahi-daemon did not finish checking a name; registering it again", "name", g.name)
+	g.stuck++
+	o := g.offer
+	if err := k.reset(ctx, g); err != nil {
+		return err
+	}
+	return k.fill(ctx, g, o)
 }
 
 // invalidate empties every group, because avahi-daemon takes another host name and has dropped

@@ -27,16 +27,20 @@ const (
 // limits the objects of a connection, and the services of other hosts must not use up the room
 // for ours.
 func lookThroughAvahi(ctx context.Context, cfg Config, b *Announcements) {
-	for {
+	for failures := 0; ; failures++ {
+		begun := time.Now()
 		err := (&lookup{cfg: cfg, b: b}).run(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		cfg.Log.Warn("the search for services was interrupted", "err", err)
-		wait := busRetry
-		if errors.Is(err, errFlooded) {
-			wait = floodPause
+		if time.Since(begun) > longestBackoff {
+			failures = 0
 		}
+		wait := backoff(busRetry, failures)
+		if errors.Is(err, errFlooded) {
+			wait = max(wait, floodPause)
+		}
+		cfg.Log.Warn("the search for services was interrupted", "err", err, "again_in", wait.Round(time.Second))
 		if !pause(ctx, wait) {
 			return
 		}

@@ -257,3 +257,22 @@ func TestCleanEntry(t *testing.T) {
 		}
 	}
 }
+
+func TestSearchBacksOff(t *testing.T) {
+	fake(t, "avahi", func(t *testing.T, av *fakeAvahi, b *Announcements) {
+		av.start()
+		av.others(fakeService{name: "Web", typ: "_http._tcp", host: "pi9", addr: "10.0.0.9", port: 80})
+		after(2 * time.Second)
+		av.set(func() { av.frozen = true })
+		b.Browse("_http._tcp")
+		after(time.Hour)
+		if n := av.taken()["ServiceBrowserNew"]; n > 30 {
+			t.Errorf("the search began %d times in an hour", n)
+		}
+		av.set(func() { av.frozen = false })
+		after(5 * time.Minute)
+		if len(b.Found()) != 1 {
+			t.Errorf("found after the daemon has recovered: %v", list(b))
+		}
+	})
+}
