@@ -15,6 +15,26 @@ type clockStep struct {
 	known bool
 }
 
+// maxClockGap is the longest time between the readings of the two clocks for which they can be compared.
+const maxClockGap = 50 * time.Millisecond
+
+// readClocks returns the wall clock, and how far it was set since the last measurement. A process that is held up
+// between the two readings would take the delay for a step, so that round measures none and the next one covers it.
+func (m *Monitor) readClocks() (at time.Time, step Value) {
+	now := clockStep{mono: m.cfg.Clock(), known: true}
+	at = m.cfg.Now()
+	now.wall = at.Round(0)
+	if m.cfg.Clock()-now.mono > maxClockGap {
+		return at, Value{}
+	}
+	was := m.lastClocks
+	m.lastClocks = now
+	if !was.known {
+		return at, Value{}
+	}
+	return at, Of((now.wall.Sub(was.wall) - (now.mono - was.mono)).Seconds())
+}
+
 // syncStale is the age from which a synchronisation no longer counts. systemd-timesyncd asks at
 // least every 2048 s and touches its file each time, so by then five attempts have failed.
 const syncStale = 3 * time.Hour
@@ -23,15 +43,10 @@ var errNoSync = errors.New("cannot tell whether the clock follows a time server:
 
 func (m *Monitor) collectClock(_ context.Context, r *Report) error {
 	r.Clock.RTC = m.static.rtc
-	now := clockStep{wall: r.At.Round(0), mono: m.cfg.Clock(), known: true}
-	if was := m.lastClocks; was.known {
-		r.Clock.Step = Of((now.wall.Sub(was.wall) - (now.mono - was.mono)).Seconds())
-	}
-	m.lastClocks = now
 
 	const dir = "/run/systemd/timesync"
 	mark, err := m.files.stat(dir + "/synchronized")
-	if err == nil && now.wall.Sub(time.Unix(mark.Mtim.Unix())) < syncStale {
+	if err == nil && r.At.Sub(time.Unix(mark.Mtim.Unix())) < syncStale {
 		r.Clock.Synchronized = Yes
 		return nil
 	}

@@ -209,7 +209,8 @@ func (m *Monitor) collect(ctx context.Context, asked bool) (Report, []Change) {
 	defer m.round.Unlock()
 	now := m.cfg.Clock()
 	m.takeInventory(now)
-	r := Report{At: m.cfg.Now(), Board: m.static.board, Boot: m.static.boot, MemoryCgroup: m.static.memoryCgroup}
+	r := Report{Board: m.static.board, Boot: m.static.boot, MemoryCgroup: m.static.memoryCgroup}
+	r.At, r.Clock.Step = m.readClocks()
 	r.Power.SupplyAmperes = m.static.supply
 	for _, c := range collectors {
 		if err := c.collect(m, ctx, &r); err != nil {

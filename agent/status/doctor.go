@@ -163,6 +163,13 @@ func (r *Reporter) askReach(ctx context.Context) (answers []reached) {
 	return answers
 }
 
+// clockSkew estimates how far the member's clock is off. far is set only if the duration of the call cannot explain
+// that: the member may have read its clock at any moment of it.
+func (x reached) clockSkew() (skew time.Duration, far bool) {
+	skew = x.reply.Now.Sub(x.asked.Add(x.took / 2)).Abs()
+	return skew, skew > maxSkew+x.took/2
+}
+
 // compare checks the ports of this host, and what should be the same, or different, on all members.
 func (r *Reporter) compare(answers []reached) []api.Finding {
 	var away, ports, mtus, clocks, copied, versions remarks
@@ -191,7 +198,7 @@ func (r *Reporter) compare(answers []reached) []api.Finding {
 		if mtu > 0 && x.reply.MTU > 0 && mtu != x.reply.MTU {
 			mtus.add("%d here, %d on %s", mtu, x.reply.MTU, x.node)
 		}
-		if skew := x.reply.Now.Sub(x.asked.Add(x.took / 2)).Abs(); skew > maxSkew && ahead == 0 {
+		if skew, far := x.clockSkew(); far && ahead == 0 {
 			clocks.add("%s is %v off", x.node, skew.Round(time.Second))
 		}
 		if system != "" && system == x.reply.System {

@@ -16,3 +16,13 @@ func TestNotMeasured(t *testing.T) {
 		}
 	}
 }
+
+func TestSlowCallIsNoClockSkew(t *testing.T) {
+	asked := time.Now()
+	for ahead, want := range map[time.Duration]bool{0: false, time.Minute: false, -time.Minute: true, 2 * time.Minute: true} {
+		x := reached{asked: asked, took: time.Minute, reply: reachReply{Now: asked.Add(ahead)}}
+		if _, far := x.clockSkew(); far != want {
+			t.Errorf("clock read %v after the start of a call of a minute: far = %v", ahead, far)
+		}
+	}
+}
