@@ -88,4 +88,4 @@ func SystemID(root, cluster string) string {
 
 // NewMachineIDAdvice tells how to give a copied system a machine-id of its own. D-Bus' copy has to go, too:
 // systemd-machine-id-setup would take the ID from it.
-const NewMachineIDAdvice = "on one of them: `sudo rm -f /etc/machine-id /var/lib/dbus/machine-id; sudo systemd-machine-id-setup; sudo reboot`"
+const NewMachineIDAdvice = "on all but one of them: `sudo rm -f /etc/machine-id /var/lib/dbus/machine-id; sudo systemd-machine-id-setup; sudo reboot`"

@@ -163,13 +163,24 @@ func (in observations) memberProblems(out *problemList, s api.Status) {
 		out.warn(api.CodeClock, about{Node: node}, "the clock of "+node+" is "+offBy(in.clocks[node])+" the cluster's time", "relevo goes by the time that most members have, but logs and certificates on that host go by its own",
 			"on "+node+": `timedatectl` shows whether it is set over the network, and `sudo timedatectl set-ntp true` turns that on")
 	}
-	for i, node := range nodes {
-		for _, other := range nodes[i+1:] {
-			if id := in.answers[node].System; id != "" && id == in.answers[other].System {
-				out.warn(api.CodeMachineID, about{Node: node + ", " + other}, node+" and "+other+" have one machine-id: a card was copied after its first start",
-					"DHCP may give both the same address, and their journals cannot be told apart", host.NewMachineIDAdvice)
-			}
+	in.machineIDProblems(out)
+}
+
+// machineIDProblems adds one problem for each machine-id that several hosts have.
+func (in observations) machineIDProblems(out *problemList) {
+	hosts := map[string][]string{}
+	for _, node := range in.answered() {
+		id := in.answers[node].System
+		hosts[id] = append(hosts[id], node)
+	}
+	for _, id := range slices.Sorted(maps.Keys(hosts)) {
+		same := hosts[id]
+		last := len(same) - 1
+		if id == "" || last == 0 {
+			continue
 		}
+		out.warn(api.CodeMachineID, boards(same), strings.Join(same[:last], ", ")+" and "+same[last]+" have one machine-id: a card was copied after its first start",
+			"DHCP may give them the same address, and their journals cannot be told apart", host.NewMachineIDAdvice)
 	}
 }
 

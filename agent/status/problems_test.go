@@ -180,3 +180,13 @@ func TestFewVotersAdvice(t *testing.T) {
 		}
 	}
 }
+
+// Fifty copies of one card are one problem, not one for each pair.
+func TestCopiedCardsAreOneProblem(t *testing.T) {
+	in := observations{answers: map[string]Summary{"n1": {System: "a"}, "n2": {System: "a"}, "n3": {System: "a"}, "n4": {System: "b"}, "n5": {}, "n6": {}}}
+	var out problemList
+	in.memberProblems(&out, api.Status{})
+	if len(out) != 1 || !strings.HasPrefix(out[0].What, "n1, n2 and n3 have one machine-id") {
+		t.Errorf("%+v", out)
+	}
+}

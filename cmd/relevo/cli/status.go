@@ -58,7 +58,7 @@ func showStatus(p *page, s api.Status) {
 	p.line(span{bold, s.Cluster}, span{text: ": "}, word, span{text: " — " + s.Headline()})
 	if s.Degraded() {
 		p.line()
-		showProblems(p, s.Problems)
+		showProblems(p, foldProblems(s.Problems))
 	}
 	p.line()
 	p.table(nil, statusDetails(p, s))
@@ -147,7 +147,7 @@ func statusDetails(p *page, s api.Status) details {
 		row("Backup", backupDetails(p, w)...)
 	}
 	if len(s.Guests) > 0 {
-		row("Guests", strings.Join(s.Guests, ", "))
+		row("Guests", someOf(s.Guests))
 	}
 	if v := s.VIP; v != nil {
 		row("Address", v.Address, vipPlace(s))
