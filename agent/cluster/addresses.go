@@ -81,11 +81,9 @@ func (d *Directory) PeerAddrs() []string {
 
 // VoterAddrs lists the peer ports of other members that are alive and gossip that they vote.
 func (d *Directory) VoterAddrs() (out []string) {
-	for _, m := range d.Pool.Members() {
-		if m.Status == gossip.Alive && m.Node != d.Config.Node && m.Tags[TagVoter] != "" {
-			if at, err := d.Resolve(m.Node); err == nil {
-				out = append(out, at)
-			}
+	for _, node := range d.gossipedVoters() {
+		if at, err := d.Resolve(node); err == nil {
+			out = append(out, at)
 		}
 	}
 	return out[:min(len(out), maxListed)]

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -133,16 +134,15 @@ func (d *Directory) Voters(alone bool) []string {
 		}
 	}
 	add(d.Quorum.Leader())
-	members, known := d.Pool.Members(), d.Roster().Trust()
-	for _, enrolled := range []bool{true, false} { // whoever has the gossip key can invent the others
-		for _, m := range members {
-			if _, ok := known.Member(m.Node); ok == enrolled && m.Status == gossip.Alive && m.Tags[TagVoter] != "" {
-				add(m.Node)
-			}
-		}
+	for _, node := range d.gossipedVoters() {
+		add(node)
 	}
 	if alone {
-		for _, node := range d.Pool.Known() {
+		known := d.Pool.Known()
+		if len(known) > maxListed { // the voters are among them, so each attempt tries others
+			rand.Shuffle(len(known), func(i, j int) { known[i], known[j] = known[j], known[i] })
+		}
+		for _, node := range known {
 			add(node)
 		}
 		for _, node := range d.Announced() {
@@ -153,6 +153,28 @@ func (d *Directory) Voters(alone bool) []string {
 		}
 	}
 	return out[:min(len(out), maxListed)]
+}
+
+// gossipedVoters lists the other live members that may vote. Callers keep only the first few, and in a large cluster
+// most are in reserve and know nothing, so those with a vote come first. Members that are not enrolled come last:
+// whoever has the gossip key can invent them.
+func (d *Directory) gossipedVoters() []string {
+	var ranked [4][]string
+	roster := d.Roster().Trust()
+	for _, m := range d.Pool.Members() {
+		if m.Status != gossip.Alive || m.Node == d.Config.Node || m.Tags[TagVoter] == "" {
+			continue
+		}
+		rank := 0
+		if m.Tags[TagHasVote] == "" {
+			rank++
+		}
+		if _, enrolled := roster.Member(m.Node); !enrolled {
+			rank += 2
+		}
+		ranked[rank] = append(ranked[rank], m.Node)
+	}
+	return slices.Concat(ranked[:]...)
 }
 
 // PutFirst moves node to the front of nodes, or adds it there; "" changes nothing.

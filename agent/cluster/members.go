@@ -40,14 +40,7 @@ func (d *Directory) KnownMembers() (out []gossip.Member) {
 }
 
 // Member finds a member in the gossip pool.
-func (d *Directory) Member(node string) (gossip.Member, bool) {
-	for _, m := range d.Pool.Members() {
-		if m.Node == node {
-			return m, true
-		}
-	}
-	return gossip.Member{}, false
-}
+func (d *Directory) Member(node string) (gossip.Member, bool) { return d.Pool.Member(node) }
 
 // Standbys lists the candidates that are alive, without the master of v.
 func (d *Directory) Standbys(v View) (nodes []string) {

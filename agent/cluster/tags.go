@@ -15,7 +15,8 @@ const (
 	TagVersion   = "v" // of relevo
 	TagPeerPort  = "p"
 	TagCandidate = "c"
-	TagVoter     = "w"
+	TagVoter     = "w" // it may vote
+	TagHasVote   = "o" // it is one of the few that do; an older release has none
 	TagRenews    = "n" // its vote is taken away, and it will want another one
 	TagForgets   = "f" // its state lies in memory: it must not be a server of raft
 	TagRole      = "r"
@@ -94,6 +95,9 @@ func (d *Directory) ownTags() map[string]string {
 	}
 	if d.WantsVote() {
 		t[TagVoter] = "1"
+	}
+	if d.Quorum != nil && d.IsVoter(d.Config.Node) {
+		t[TagHasVote] = "1"
 	}
 	if d.Quorum != nil && d.Quorum.Suspended() {
 		t[TagRenews] = "1"

@@ -2,11 +2,13 @@ package membership
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // PathDeclaration is the route by which a member returns its [Declaration].
@@ -29,6 +31,7 @@ const (
 	declarationValid = 8 * time.Second         // age up to which a declaration counts
 	declarationFresh = 2500 * time.Millisecond // age up to which the member is not asked again
 	maxDeclarations  = 64                      // members asked in one round
+	enoughReserve    = 5                       // members in reserve that could replace all voters
 )
 
 func (m *Manager) handleDeclaration(context.Context, string, cluster.Empty) (Declaration, error) {
@@ -50,6 +53,31 @@ func (m *Manager) declarationOf(node string) (Declaration, bool) {
 	return d, ok && time.Since(d.at) < declarationValid
 }
 
+// worthAsking returns the members whose gossip tags ask for a change of the Raft servers. Members in reserve do so for
+// ever. While enough of them keep declaring that they would vote, the rest is left out.
+func (m *Manager) worthAsking(servers []quorum.Server) []gossip.Member {
+	var needed, declared, rest []gossip.Member
+	for _, other := range m.cluster.Pool.Members() {
+		if other.Status != gossip.Alive || other.Node == m.node || !wantsChange(servers, other) {
+			continue
+		}
+		server, _ := serverOf(servers, other.Node)
+		d, valid := m.declarationOf(other.Node)
+		switch {
+		case server || other.Tags[cluster.TagCandidate] != "":
+			needed = append(needed, other)
+		case valid && d.Voter && !d.Leaving && !d.Forgets:
+			declared = append(declared, other)
+		default:
+			rest = append(rest, other)
+		}
+	}
+	if len(declared) >= enoughReserve {
+		return append(needed, declared[:enoughReserve]...)
+	}
+	return slices.Concat(needed, declared, rest)
+}
+
 // askForDeclarations asks, on the arbiter, the members whose gossip tags ask for a change of the Raft
 // servers.
 func (m *Manager) askForDeclarations(ctx context.Context) {
@@ -62,9 +90,9 @@ func (m *Manager) askForDeclarations(ctx context.Context) {
 	}
 	var wg sync.WaitGroup
 	asked := 0
-	for _, other := range m.cluster.Pool.Members() {
-		if other.Status != gossip.Alive || other.Node == m.node || asked >= maxDeclarations || !wantsChange(servers, other) {
-			continue
+	for _, other := range m.worthAsking(servers) {
+		if asked >= maxDeclarations {
+			break
 		}
 		if d, ok := m.declarationOf(other.Node); ok && time.Since(d.at) < declarationFresh {
 			continue

@@ -97,7 +97,7 @@ func (a *Announcer) Watch(changed chan<- struct{}) { a.watchers = append(a.watch
 func (a *Announcer) catalogMembers() []catalog.Member {
 	var out []catalog.Member
 	for _, m := range a.cluster.Pool.Members() {
-		out = append(out, catalog.Member{Node: m.Node, Alive: m.Status == gossip.Alive, Left: m.Status == gossip.Left, Tag: m.Tags[cluster.TagCatalog]})
+		out = append(out, catalog.Member{Node: m.Node, Addr: m.Addr, Alive: m.Status == gossip.Alive, Left: m.Status == gossip.Left, Tag: m.Tags[cluster.TagCatalog]})
 	}
 	return out
 }

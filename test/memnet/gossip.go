@@ -70,6 +70,7 @@ func (g *Gossip) WriteTo(b []byte, addr string) (time.Time, error) {
 	}
 	select {
 	case to.packets <- &memberlist.Packet{Buf: append([]byte(nil), b...), From: udpAddr(g.ip, g.port), Timestamp: now}:
+		g.n.count(to.ip, len(b))
 	default:
 	}
 	return now, nil

@@ -11,26 +11,38 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net"
 	"os"
-	"slices"
 	"sync"
 	"time"
 )
 
 // Network is a set of hosts that can reach each other.
 type Network struct {
-	mu     sync.Mutex
-	hosts  map[string]*listener
-	cut    map[[2]string]bool
-	conns  map[*conn]struct{}
-	gossip map[string]*Gossip
+	mu       sync.Mutex
+	hosts    map[string]*listener
+	cut      map[[2]string]bool
+	conns    map[*conn]struct{}
+	gossip   map[string]*Gossip
+	received map[string]int // bytes, by host
 }
 
 // New returns a network without hosts.
 func New() *Network {
-	return &Network{hosts: map[string]*listener{}, cut: map[[2]string]bool{}, conns: map[*conn]struct{}{}}
+	return &Network{hosts: map[string]*listener{}, cut: map[[2]string]bool{}, conns: map[*conn]struct{}{}, received: map[string]int{}}
+}
+
+// Received returns how many bytes of streams and datagrams a host has received.
+func (n *Network) Received(host string) int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.received[host]
+}
+
+func (n *Network) count(host string, bytes int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.received[host] += bytes
 }
 
 func hostOf(addr string) string {
@@ -87,7 +99,12 @@ func (n *Network) Heal(a, b string) { n.setCut(a, b, false) }
 func (n *Network) setCut(a, b string, down bool) {
 	n.mu.Lock()
 	n.cut[[2]string{a, b}] = down
-	conns := slices.Collect(maps.Keys(n.conns))
+	var conns []*conn
+	for c := range n.conns {
+		if c.from == b && c.to == a { // the ends that read what a sends
+			conns = append(conns, c)
+		}
+	}
 	n.mu.Unlock()
 	for _, c := range conns { // without n.mu: a stream locks the network while it is locked itself
 		c.in.wake()
@@ -234,6 +251,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	c.in.buf = c.in.buf[n:]
 	c.in.wakeLocked()
 	c.in.mu.Unlock()
+	c.n.count(c.from, n)
 	return n, nil
 }
 

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,7 +36,7 @@ type Member struct {
 	Addr   string // IP address; if the member is gone, the last known one
 	Port   int    // gossip port
 	Status Status
-	Tags   map[string]string
+	Tags   map[string]string // shared: do not modify
 }
 
 // MaxTags limits the encoded size of all tags of a member, in bytes. It is memberlist's limit for a
@@ -60,7 +59,8 @@ type Config struct {
 	// OwnAddr reports whether this host has an address, on any interface; nil = not known. It must
 	// be quick.
 	OwnAddr func(netip.Addr) bool
-	// Believe returns the tags of a member that are credible; nil = all are. It must be quick.
+	// Believe returns the tags of a member that are credible; nil = all are. It must be quick,
+	// and must not modify tags.
 	Believe   func(node string, tags map[string]string) map[string]string
 	PeersFile string // file with the members' addresses; "" = do not store them
 	// Join returns addresses (host:port) that may be members: configured or discovered ones. It is
@@ -241,18 +241,35 @@ func (p *Pool) Members() []Member {
 		return nil
 	}
 	list := s.Members()
+	out := make([]Member, len(list))
 	for i := range list {
-		list[i].Tags = maps.Clone(list[i].Tags)
-		if p.cfg.Believe != nil {
-			list[i].Tags = p.cfg.Believe(list[i].Name, list[i].Tags)
+		out[i] = p.convert(&list[i])
+	}
+	slices.SortFunc(out, func(x, y Member) int { return cmp.Compare(x.Node, y.Node) })
+	return out
+}
+
+// Member returns one member.
+func (p *Pool) Member(node string) (Member, bool) {
+	s := p.currentSerf()
+	if s == nil {
+		return Member{}, false
+	}
+	for _, m := range s.Members() {
+		if m.Name == node {
+			return p.convert(&m), true
 		}
 	}
-	out := make([]Member, 0, len(list))
-	for _, m := range list {
-		out = append(out, Member{m.Name, m.Addr.String(), int(m.Port), status(m.Status), m.Tags})
+	return Member{}, false
+}
+
+// convert does not copy the tags: Serf replaces that map, and never modifies it.
+func (p *Pool) convert(m *serf.Member) Member {
+	tags := m.Tags
+	if p.cfg.Believe != nil {
+		tags = p.cfg.Believe(m.Name, tags)
 	}
-	sort.Slice(out, func(i, j int) bool { return out[i].Node < out[j].Node })
-	return out
+	return Member{m.Name, m.Addr.String(), int(m.Port), status(m.Status), tags}
 }
 
 // status converts Serf's state of a member.
@@ -269,12 +286,8 @@ func status(s serf.MemberStatus) Status {
 // Lookup returns the last known IP address of a member, even if it is gone or was met before this
 // agent started. False: this host never met it.
 func (p *Pool) Lookup(node string) (addr string, ok bool) {
-	if s := p.currentSerf(); s != nil {
-		for _, m := range s.Members() {
-			if m.Name == node {
-				return m.Addr.String(), true
-			}
-		}
+	if m, ok := p.Member(node); ok {
+		return m.Addr, true
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -20,6 +20,7 @@ const (
 	dialTimeout  = 5 * time.Second
 	maxErrorText = 1 << 10
 	maxNodes     = 128 // nodes to remember something of; more than a cluster has
+	smallCluster = 16  // members
 	// maxToNode stays below the other side's maxPerNode, to leave room for raft.
 	maxToNode = 24
 )
@@ -79,6 +80,9 @@ func (p *Port) dialAt(ctx context.Context, addr, node, proto string) (net.Conn, 
 		return nil, fmt.Errorf("connect to %s: the peer port is closed: %w", node, net.ErrClosed)
 	}
 	setTimeouts(c)
+	if proto == ProtoHTTP {
+		defer p.countHandshake(node)()
+	}
 	conf := p.cfg.Identity.mutualTLS(node, proto)
 	if proto == ProtoWhy {
 		conf = p.cfg.Identity.askWhyTLS()
@@ -110,6 +114,18 @@ func (p *Port) dialAt(ctx context.Context, addr, node, proto string) (net.Conn, 
 		return nil, fmt.Errorf("connect to %s at %s: %w", node, addr, explain(err))
 	}
 	return &peerConn{Conn: tc, node: node, closed: sync.OnceFunc(func() { p.untrack(c) })}, nil
+}
+
+// countHandshake counts an outgoing handshake until done is called.
+func (p *Port) countHandshake(node string) (done func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.handshakes[node]++
+	return func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		decrement(p.handshakes, node)
+	}
 }
 
 // Meet verifies that node answers at an address (host:port) with its certificate.
@@ -155,13 +171,23 @@ func (p *Port) transport(node string) (*http.Transport, error) {
 		},
 		MaxConnsPerHost:        maxToNode,
 		MaxIdleConnsPerHost:    4,
-		IdleConnTimeout:        4 * time.Minute, // less than the server's, which would close it under a request
+		IdleConnTimeout:        p.idleTimeout(),
 		ResponseHeaderTimeout:  30 * time.Second,
 		MaxResponseHeaderBytes: 16 << 10,
 		DisableCompression:     true,
 	}
 	p.transports[node] = t
 	return t, nil
+}
+
+// idleTimeout returns how long an unused connection is kept: less than on the server, which would close it under a
+// request. After a boot every member has called every other, and in a large cluster those connections take megabytes
+// and most of the traffic, for keepalive.
+func (p *Port) idleTimeout() time.Duration {
+	if r := p.cfg.Identity.rules.Load(); r != nil && len(r.Keys) > smallCluster {
+		return 75 * time.Second // outlasts a poll that comes once a minute
+	}
+	return 4 * time.Minute
 }
 
 // Do sends a request to node, over a kept connection if there is one. Of the request's URL only
@@ -179,24 +205,35 @@ func (p *Port) Do(node string, req *http.Request) (*http.Response, error) {
 	r := req.WithContext(req.Context()) // a copy: the caller's request stays as it is
 	r.URL = &url.URL{Scheme: "http", Host: node, Path: req.URL.Path, RawPath: req.URL.RawPath, RawQuery: req.URL.RawQuery}
 	r.Host = node // the scheme is http because the dialler does the TLS
+	sent := time.Now()
 	res, err := t.RoundTrip(r)
 	if err != nil {
 		p.dropIfSilent(node, err)
 		p.noteRefusal(node, err)
 		return nil, explain(err)
 	}
-	p.cfg.Identity.Clock.note(node, res.Header, !p.Guest(node))
+	if time.Since(sent) < ClocksAgree/2 { // else this process was held up, and the date may be that old
+		p.cfg.Identity.Clock.note(node, res.Header, !p.Guest(node))
+	}
 	return res, nil
 }
 
 // dropIfSilent closes the idle connections to a node that did not answer in time: if it lost its
 // power, they are dead as well.
+//
+// That also cancels the dials to it, so it is skipped while a single handshake is under way. A slow host that calls
+// fifty others finishes none in time, and would begin them all anew with each attempt.
 func (p *Port) dropIfSilent(node string, err error) {
 	var ne net.Error
 	if !errors.Is(err, context.DeadlineExceeded) && !(errors.As(err, &ne) && ne.Timeout()) {
 		return
 	}
-	p.dropIdle(node)
+	p.mu.Lock()
+	connecting := p.handshakes[node] == 1
+	p.mu.Unlock()
+	if !connecting {
+		p.dropIdle(node)
+	}
 }
 
 // dropIdle closes the idle connections to a node.

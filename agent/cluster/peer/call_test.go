@@ -1,9 +1,14 @@
 package peer
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // TestStatusError: a refusal is shown in the words of the host that refuses.
@@ -24,4 +29,39 @@ func TestUnknown(t *testing.T) {
 	if !Unknown(fmt.Errorf("x: %w", &StatusError{Status: 404})) || Unknown(&StatusError{Status: 503}) || Unknown(errors.New("no route to host")) || Unknown(nil) {
 		t.Error("wrong")
 	}
+}
+
+// slowStart delays the first write, as a slow processor delays a handshake.
+type slowStart struct {
+	net.Conn
+	once sync.Once
+}
+
+func (c *slowStart) Write(b []byte) (int, error) {
+	c.once.Do(func() { time.Sleep(2 * time.Second) })
+	return c.Conn.Write(b)
+}
+
+func TestSlowHandshakeServesNextCall(t *testing.T) {
+	ids := cluster(t, "n1", "n2")
+	synctest.Test(t, func(t *testing.T) {
+		nw := newLab()
+		a, stopA := nw.port(t, ids["n1"], "n1", nil, func(cfg *PortConfig) {
+			cfg.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				c, err := nw.Dialer("n1")(ctx, network, addr)
+				return &slowStart{Conn: c}, err
+			}
+		})
+		defer stopA()
+		_, stopB := nw.port(t, ids["n2"], "n2", handler())
+		defer stopB()
+		for _, want := range []error{context.DeadlineExceeded, nil} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			if err := a.PostJSON(ctx, "n2", "/who", nil, nil); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+			cancel()
+			time.Sleep(dialTimeout)
+		}
+	})
 }

@@ -77,10 +77,18 @@ func (c *Clock) Now() time.Time {
 // many the later time wins, since a clock that was never set is behind.
 func agreedTime(shown []time.Time) time.Time {
 	agree := func(a, b time.Time) bool { return a.Sub(b).Abs() <= ClocksAgree }
+	if agree(slices.MinFunc(shown, time.Time.Compare), slices.MaxFunc(shown, time.Time.Compare)) {
+		return shown[0] // the usual case, without comparing each clock with each other
+	}
 	var best time.Time
 	most := 0
 	for _, t := range shown {
-		n := len(slices.DeleteFunc(slices.Clone(shown), func(o time.Time) bool { return !agree(t, o) }))
+		n := 0
+		for _, other := range shown {
+			if agree(t, other) {
+				n++
+			}
+		}
 		if n > most || n == most && t.After(best) {
 			best, most = t, n
 		}

@@ -77,6 +77,7 @@ type Port struct {
 	closed     bool
 	open       map[net.Conn]remote        // the plain connections below TLS, in both directions
 	transports map[string]*http.Transport // by node
+	handshakes map[string]int             // unfinished ones of this host's HTTP calls, by node
 	shunned    map[string]time.Time       // end of the refusal, by node
 	guests     map[string]bool            // nodes that showed a guest's certificate
 }
@@ -100,7 +101,7 @@ func Listen(cfg PortConfig) (*Port, error) {
 		}
 		cfg.Listener = l
 	}
-	p := &Port{cfg: cfg, limits: newAdmission(maxConns, cfg.Friend), open: map[net.Conn]remote{}, transports: map[string]*http.Transport{}, guests: map[string]bool{}}
+	p := &Port{cfg: cfg, limits: newAdmission(maxConns, cfg.Friend), open: map[net.Conn]remote{}, transports: map[string]*http.Transport{}, handshakes: map[string]int{}, guests: map[string]bool{}}
 	p.raft = &RaftLayer{port: p, accepted: make(chan net.Conn), done: make(chan struct{})}
 	p.clients = &clientListener{chanListener: chanListener{addr: cfg.Listener.Addr(), conns: make(chan net.Conn), done: make(chan struct{})}}
 	p.server = &http.Server{

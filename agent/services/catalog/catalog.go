@@ -29,6 +29,7 @@ type Config struct {
 // Member describes another host.
 type Member struct {
 	Node  string
+	Addr  string // where its services are, unless they name an address
 	Alive bool
 	Left  bool   // it left on purpose
 	Tag   string // of its [Catalog.Tag]; "" = it has no catalog
@@ -67,6 +68,7 @@ type Catalog struct {
 	remotes  map[string]*remote
 	total    int // number of entries in remotes
 	rejected map[string]bool
+	addrs    map[string]string // of the members, this one included
 
 	publishMarked, publishAll bool
 }
@@ -278,8 +280,16 @@ func (c *Catalog) Answer(have Have) Answer {
 	return a
 }
 
-// Changes signals that the combined list or this member's tag may have changed.
+// Changes signals that the combined list, the address of a member or this member's tag may have changed.
 func (c *Catalog) Changes() <-chan struct{} { return c.changes }
+
+// Pace returns how long a loop that goes through all entries rests before it handles the next change. After a boot the
+// lists of the members arrive one by one, and a pass for each would cost more than all else.
+func (c *Catalog) Pace() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return min(time.Duration(c.total)*4*time.Millisecond, time.Second)
+}
 
 // Wake makes Run look at the members again.
 func (c *Catalog) Wake() { wait.Wake(c.wake) }

@@ -132,6 +132,7 @@ func (c *Catalog) due(now time.Time) (asks map[string]Have, wait time.Duration) 
 func (c *Catalog) updateMembers(members []Member, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.noteAddrs(members)
 	known := make(map[string]bool, len(members))
 	for _, m := range members {
 		if m.Node == c.cfg.Node {
@@ -151,6 +152,7 @@ func (c *Catalog) updateMembers(members []Member, now time.Time) {
 			r.alive, r.lost = m.Alive, time.Time{}
 			if !m.Alive && !m.Left {
 				r.lost = now
+				time.AfterFunc(keepOrphans, func() { wait.Wake(c.changes) }) // its orphans leave the list then
 			}
 			if len(r.entries)+len(r.problems) > 0 {
 				wait.Wake(c.changes)
@@ -179,6 +181,18 @@ func (c *Catalog) updateMembers(members []Member, now time.Time) {
 			delete(c.rejected, node)
 		}
 	}
+}
+
+// noteAddrs signals a change if a member has another address. c.mu is held.
+func (c *Catalog) noteAddrs(members []Member) {
+	addrs := make(map[string]string, len(members))
+	for _, m := range members {
+		addrs[m.Node] = m.Addr
+		if c.addrs[m.Node] != m.Addr {
+			wait.Wake(c.changes)
+		}
+	}
+	c.addrs = addrs
 }
 
 // recheckOne plans a request to a random member although its tag is known.

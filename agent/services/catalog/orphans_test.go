@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -51,4 +52,32 @@ func TestOrphans(t *testing.T) {
 	if got := names(c); got != "" {
 		t.Errorf("left on purpose: %q", got)
 	}
+}
+
+// Readers of the catalog do not poll, so it signals also what changes without a new list.
+func TestSignalsWithoutNewList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(Config{Node: "n4", Log: slog.New(slog.DiscardHandler)})
+		c.remotes["n1"] = &remote{alive: true}
+		for i, step := range []struct {
+			member Member
+			after  time.Duration
+			signal bool
+		}{
+			{Member{Node: "n1", Addr: "10.0.0.1", Alive: true}, 0, true},
+			{Member{Node: "n1", Addr: "10.0.0.1", Alive: true}, time.Hour, false},
+			{Member{Node: "n1", Addr: "10.0.0.2", Alive: true}, 0, true},
+			{Member{Node: "n1", Addr: "10.0.0.2"}, keepOrphans, true},
+		} {
+			c.updateMembers([]Member{step.member}, time.Now())
+			time.Sleep(step.after)
+			synctest.Wait()
+			if got := len(c.changes) > 0; got != step.signal {
+				t.Fatalf("step %d: signal = %v", i, got)
+			}
+			if step.signal {
+				<-c.changes
+			}
+		}
+	})
 }

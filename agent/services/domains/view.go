@@ -35,7 +35,10 @@ func (e *Manager) keepView(ctx context.Context) {
 	var told []string
 	wasUp := map[string]bool{}
 	for next := settling; wait.ForOr(ctx, next, e.changed); {
-		next = 5 * time.Second // the Services of a lost master end without a signal
+		next = lease.Forever
+		if len(e.book()) > 0 {
+			next = 5 * time.Second // a list that is only renewed moves its deadlines without a signal
+		}
 		var others []dns.Domain
 		for _, r := range e.book().Active() {
 			services, up := e.living(r.ID)
@@ -67,9 +70,9 @@ func (e *Manager) keepView(ctx context.Context) {
 			}
 		}
 		e.cluster.SetTag(cluster.TagDomains, e.tag())
-		if len(e.book()) == 0 && e.cluster.Config.DNS.Listen == "" && len(told) == 0 {
-			next = lease.Forever // nobody reads the view, and no service can end that hooks were told of
-		}
+		rest := min(next, e.services.Catalog.Pace())
+		wait.For(ctx, rest)
+		next -= rest
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Path is the call with which a member asks for the notes of this host.
@@ -80,6 +81,7 @@ func (t *Teller) Run(ctx context.Context) error {
 	members := t.cluster.Pool.Watch()
 	for {
 		t.look(t.cluster.Pool.Members(), t.catalog.All())
+		wait.For(ctx, t.catalog.Pace())
 		select {
 		case <-ctx.Done():
 			return nil

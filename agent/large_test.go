@@ -1,0 +1,69 @@
+package agent
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/services/catalog"
+)
+
+// idleCost is what agents use in a minute without a change, in bytes.
+type idleCost struct {
+	allocated int // by the mean agent; it stands in for processor time
+	arbiter   int // received by the arbiter
+}
+
+// TestWholeLargeCluster compares 5 hosts with 24, which is more than any list of members to ask has room for. It runs
+// alone, since allocations are counted for the whole process.
+func TestWholeLargeCluster(t *testing.T) {
+	small, large := idleCostOf(t, 5), idleCostOf(t, 24)
+	t.Logf("5 hosts: %+v; 24 hosts: %+v", small, large)
+	if large.allocated > 2*small.allocated || large.arbiter > 3*small.arbiter/2 {
+		t.Error("the cost of an idle agent grows with the cluster")
+	}
+}
+
+// idleCostOf grows a cluster whose voters come last by name, with ten services on each host.
+func idleCostOf(t *testing.T, size int) (cost idleCost) {
+	names := "n1 n2 v3 v4 v5"
+	for i := 6; i <= size; i++ {
+		names += fmt.Sprint(" a", i)
+	}
+	bubble(t, names, func(t *testing.T, w *world) {
+		n1 := w.hosts[0]
+		n1.adopt(100)
+		for i, h := range w.hosts {
+			h.boot()
+			var services []catalog.Entry
+			for port := 80; port < 90; port++ {
+				services = append(services, catalog.Entry{ID: fmt.Sprint(port), Name: fmt.Sprint(h.name, "-", port), Type: "_http._tcp", Port: port})
+			}
+			h.catalog().Set(catalog.File, services, nil)
+			if i == 4 {
+				w.until(time.Minute, "five hosts vote", func() bool { return len(n1.voters()) == 5 })
+				w.steady("n1", 1)
+			}
+		}
+		w.enrolled(size)
+		time.Sleep(time.Minute) // the work of the start
+
+		arbiter := w.host(n1.arbiter())
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		received := w.net.Received(arbiter.ip)
+		time.Sleep(time.Minute)
+		runtime.ReadMemStats(&after)
+		cost = idleCost{int(after.TotalAlloc-before.TotalAlloc) / size, w.net.Received(arbiter.ip) - received}
+
+		last := w.hosts[size-1]
+		if err := last.agent.cluster.Arbiter.Await(t.Context()); err != nil {
+			t.Errorf("%s finds no arbiter: %v", last.name, err)
+		}
+		if s, err := last.ask().Status(t.Context()); err != nil || s.Degraded() {
+			t.Errorf("status on %s: %+v, %v", last.name, s.Problems, err)
+		}
+	})
+	return cost
+}
