@@ -124,18 +124,24 @@ func (l *live) add(rows []revlog.Row) {
 		l.size += rows[i].Size()
 	}
 	l.ring, l.head = append(l.ring, rows...), rows[len(rows)-1].ID
+	if l.size > ringBytes {
+		l.trim()
+	}
+	l.notify()
+}
+
+// trim drops the oldest changes. It has to copy the rest, since streams read the ring without the lock, so it makes
+// room for many writes at once. l.mu is held.
+func (l *live) trim() {
 	drop := 0
-	for ; l.size > ringBytes && drop < len(l.ring); drop++ {
+	for ; l.size > ringBytes*3/4 && drop < len(l.ring); drop++ {
 		l.size -= l.ring[drop].Size()
 		l.from = l.ring[drop].ID
 	}
-	for ; drop > 0 && drop < len(l.ring) && l.ring[drop].ID == l.from; drop++ { // the rest of that revision
+	for ; drop < len(l.ring) && l.ring[drop].ID == l.from; drop++ { // the rest of that revision
 		l.size -= l.ring[drop].Size()
 	}
-	if drop > 0 {
-		l.ring = append(make([]revlog.Row, 0, len(l.ring)-drop), l.ring[drop:]...)
-	}
-	l.notify()
+	l.ring = append(make([]revlog.Row, 0, len(l.ring)), l.ring[drop:]...)
 }
 
 // probeNowAndThen looks for compactions as long as etcd is written to.
