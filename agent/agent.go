@@ -196,7 +196,7 @@ func (a *agent) build(ctx context.Context) (err error) {
 	a.audit = audit.NewAuditor(cfg.DataDir, cfg.Node, a.cluster.Term.Load, a.cluster.Now, a.opts.Journal, a.cluster.Log)
 	a.monitor = health.New(a.healthConfig())
 	a.hooks = a.newHooks()
-	a.cluster.Announcements = a.newAnnouncements(avahi.Config{Backend: string(cfg.MDNS.Backend), Browse: []string{cluster.AgentType, cluster.KubernetesType}, Host: cfg.Node, Log: a.cluster.Log})
+	a.cluster.Announcements = a.newAnnouncements(avahi.Config{Backend: string(cfg.MDNS.Backend), Browse: []string{cluster.AgentType, cluster.KubernetesType}, Tracked: a.cluster.IsLiveAgent, Host: cfg.Node, Log: a.cluster.Log})
 	if err := a.buildHost(ifname); err != nil {
 		return err
 	}

@@ -20,6 +20,9 @@ type Config struct {
 	Backend string
 	// Browse lists the types of services to look for all the time.
 	Browse []string
+	// Tracked reports whether the caller learns by other means that a found service moves or
+	// ends. Among many services, avahi-daemon is not asked to watch such a one. nil = none is.
+	Tracked func(Entry) bool
 	// Host is the name of this host in what zeroconf announces; "" = the host name of the
 	// system.
 	Host string

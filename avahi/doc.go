@@ -19,6 +19,7 @@
 //	daemon.go     follows avahi-daemon as it starts, runs and stops
 //	groups.go     announces through avahi-daemon
 //	lookup.go     finds services through avahi-daemon
+//	parking.go    which of them avahi-daemon need not watch
 //	zeroconf.go   announces without avahi-daemon
 //	rounds.go     finds services without avahi-daemon
 //	hosts.go      sends answers for host names and subtypes without avahi-daemon

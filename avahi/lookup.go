@@ -48,7 +48,7 @@ func lookThroughAvahi(ctx context.Context, cfg Config, b *Announcements) {
 }
 
 // lookup holds the browsers and resolvers of one connection. A resolver lives as long as its
-// service, because it reports changed texts and addresses.
+// service, because it reports changed texts and addresses; parking.go has the exception.
 type lookup struct {
 	cfg Config
 	b   *Announcements
@@ -60,7 +60,8 @@ type lookup struct {
 	byBrowser  map[dbus.ObjectPath]string
 	items      map[string]*item // by id
 	byPath     map[dbus.ObjectPath]*item
-	overflowed map[string]bool // the types of services for which there was no room
+	overflowed map[string]bool  // the types of services for which there was no room
+	review     <-chan time.Time // delivers when reviewParked is due; nil = it is not
 }
 
 // objects are the objects that avahi-daemon keeps for a connection; see [bus].
@@ -76,7 +77,9 @@ type item struct {
 	name, typ, domain string
 	local             bool
 	host              string          // where it was last found
-	resolver          dbus.ObjectPath // "" = there is none, because the service did not answer
+	resolver          dbus.ObjectPath // "" = there is none, because the service did not answer or is parked
+	entry             Entry           // as it was last found
+	parked            bool
 }
 
 func (l *lookup) run(ctx context.Context) error {
@@ -107,6 +110,8 @@ func (l *lookup) run(ctx context.Context) error {
 			err = l.reconcile(ctx, retry)
 		case <-retry.C:
 			err = l.retryUnanswered(ctx, retry)
+		case <-l.review:
+			err = l.reviewParked(ctx, retry)
 		case <-settle.C:
 			l.b.found.settled()
 		}
@@ -319,7 +324,7 @@ func (l *lookup) forget(ctx context.Context, it *item) error {
 // retryUnanswered asks again for everything that was not answered.
 func (l *lookup) retryUnanswered(ctx context.Context, retry *time.Timer) error {
 	for _, it := range l.items {
-		if it.resolver == "" {
+		if it.resolver == "" && !it.parked {
 			if err := l.resolve(ctx, it, retry); err != nil {
 				return err
 			}
@@ -385,5 +390,16 @@ func (l *lookup) onResolved(ctx context.Context, s *dbus.Signal, retry *time.Tim
 		e.TXT = append(e.TXT, string(t))
 	}
 	l.b.found.add(it.id, e)
+	isNew := it.entry.Type == ""
+	it.entry = e
+	if !l.crowded() {
+		return nil
+	}
+	if l.review == nil {
+		l.review = time.After(reviewEvery)
+	}
+	if isNew {
+		return l.park(ctx, it)
+	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -274,5 +275,39 @@ func TestSearchBacksOff(t *testing.T) {
 		if len(b.Found()) != 1 {
 			t.Errorf("found after the daemon has recovered: %v", list(b))
 		}
+	})
+}
+
+func TestTrackedServicesAreNotWatched(t *testing.T) {
+	var lost atomic.Bool
+	fake(t, "avahi", func(t *testing.T, av *fakeAvahi, b *Announcements) {
+		want := func(when string, resolvers int) {
+			t.Helper()
+			if n := av.count("resolver"); n > resolvers || len(b.Found()) != 50 {
+				t.Errorf("%s: %d resolvers for %d services", when, n, len(b.Found()))
+			}
+		}
+		av.start()
+		for i := range 50 {
+			av.others(fakeService{name: fmt.Sprint("pi", i), typ: "_http._tcp", host: "pi", addr: "10.0.0.9", port: 80})
+		}
+		b.Browse("_http._tcp")
+		after(2 * time.Second)
+		want("at first", fewServices)
+		after(time.Hour)
+		want("later", 0)
+
+		av.others(fakeService{name: "pi0", typ: "_http._tcp", host: "pi", addr: "10.0.0.10", port: 80})
+		lost.Store(true)
+		after(reviewEvery)
+		want("one is not tracked", 1)
+		if e := b.Found()[0]; e.Addr.String() != "10.0.0.10" {
+			t.Errorf("its new address is not found: %+v", e)
+		}
+		lost.Store(false)
+		after(reviewEvery)
+		want("it is tracked again", 0)
+	}, func(cfg *Config) {
+		cfg.Tracked = func(e Entry) bool { return e.Name != "pi0" || !lost.Load() }
 	})
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -36,4 +37,13 @@ const (
 // IsOurAgent reports whether an entry is that of an agent of this cluster.
 func (d *Directory) IsOurAgent(e avahi.Entry) bool {
 	return e.Type == AgentType && e.Value(TextCluster) == d.Identity.ClusterID()
+}
+
+// IsLiveAgent reports whether an entry is that of a member which gossip hears at the same address.
+func (d *Directory) IsLiveAgent(e avahi.Entry) bool {
+	if !d.IsOurAgent(e) {
+		return false
+	}
+	m, _ := d.Member(e.Name)
+	return m.Status == gossip.Alive && m.Addr == e.Addr.String()
 }

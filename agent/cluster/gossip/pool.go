@@ -160,6 +160,7 @@ func (p *Pool) settings(advertise string, events chan<- serf.Event) (*serf.Confi
 	ml.BindAddr, ml.BindPort = bind, p.cfg.Port
 	ml.AdvertiseAddr, ml.AdvertisePort = advertise, p.cfg.Port
 	ml.Keyring = p.ring
+	ml.EnableCompression = false // it allocates 64 KiB for each packet; members read both forms
 	ml.GossipInterval = 500 * time.Millisecond
 	ml.ProbeInterval, ml.ProbeTimeout = 2*time.Second, time.Second
 	ml.SuspicionMult = 3 // with slower probes that gives 6 s to object; the LAN profile has 4 s
