@@ -18,6 +18,7 @@ depends:
   - systemd
 recommends:
   - avahi-daemon
+  - ca-certificates
   - rsync
 suggests:
   - relevo-apps

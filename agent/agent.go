@@ -34,6 +34,7 @@ import (
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
+	"relevo.dev/relevo/agent/notify"
 	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
@@ -66,6 +67,8 @@ type agent struct {
 	services    *services.Announcer
 	status      *status.Reporter
 	ops         *ops.Handler
+
+	notifications *notify.Manager
 
 	removed  atomic.Pointer[membership.RemovedAgent] // what is left of the agent of a host that was removed; nil = it was not
 	recovers quorum.Recovery
@@ -277,6 +280,7 @@ func (a *agent) runParts(ctx context.Context) error {
 		case <-ctx.Done(): // a part failed
 		case <-asked.Done():
 			a.notify.Stopping()
+			a.notifications.AnnounceStop(ctx)
 			a.rolling.Await(ctx)
 			a.switcher.HandOver(ctx, "the agent was stopped")
 			a.synchronous.Leave(ctx)

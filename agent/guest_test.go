@@ -25,6 +25,7 @@ import (
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
+	"relevo.dev/relevo/agent/notify"
 	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/domains"
@@ -146,6 +147,7 @@ var guestCallsTold = map[string]bool{
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, story.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
 	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false, pods.PathWitness: false, pods.PathStopping: false, pods.PathLosses: false,
+	notify.PathSync: false, notify.PathRelay: false, notify.PathHook: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
 	jobs.PathStep: false, jobs.PathStop: false, api.PathDeployFile: false, api.PathDeployKeys: false, jobs.PathOwn: true,
 	apps.PathOrder: false, apps.PathList: false, api.PathAppData: false, api.PathUpdateNode: false,

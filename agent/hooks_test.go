@@ -39,10 +39,7 @@ func (h *testHost) hookHeard(is func(e hooks.Event) bool) bool {
 func TestWholeHooksRestart(t *testing.T) {
 	founded(t, "n1 n2 n3 v4", func(t *testing.T, w *world) {
 		v4 := w.host("v4")
-		dir := filepath.Join(v4.dir, "hooks.d")
-		if err := errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(filepath.Join(dir, "all"), []byte("#!/bin/sh\n"), 0o755)); err != nil {
-			t.Fatal(err)
-		}
+		v4.installHook()
 		told := func(status string, times int) func() bool {
 			return func() bool {
 				v4.mu.Lock()
@@ -79,10 +76,7 @@ func TestWholeHooksRestart(t *testing.T) {
 func TestWholeHooks(t *testing.T) {
 	founded(t, "n1 n2 n3 v4", func(t *testing.T, w *world) {
 		v4 := w.host("v4")
-		dir := filepath.Join(v4.dir, "hooks.d")
-		if err := errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(filepath.Join(dir, "all"), []byte("#!/bin/sh\n"), 0o755)); err != nil {
-			t.Fatal(err)
-		}
+		v4.installHook()
 		time.Sleep(5 * time.Minute)
 		v4.mu.Lock()
 		if len(v4.told) > 0 {

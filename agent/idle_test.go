@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 )
 
@@ -52,6 +53,9 @@ func TestWholeUnusedFeaturesSleep(t *testing.T) {
 			{map[string]int64{"followKubernetes": 0}, reload(func(c *config.Config) { c.Kubernetes.API.URL = "https://10.0.0.100:6443" })},
 			// Gossip tells followMembers of each round of joining, and a lone host has one in ten seconds.
 			{map[string]int64{"keepBook": 0, "callDomains": 0, "keepView": 0, "followMembers": 45}, func() { h.inviteDomain("") }},
+			{map[string]int64{"persist": 0, "pollStatus": 0, "coordinate": 90}, func() {
+				h.mustOrder(api.Order{Verb: api.VerbNotifyAdd, Notify: &api.NotifySpec{URL: "http://10.0.0.200/"}})
+			}},
 		} {
 			before := map[string]int64{}
 			for loop := range feature.loops {

@@ -22,6 +22,7 @@ import (
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
+	"relevo.dev/relevo/agent/notify"
 	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/domains"
@@ -31,7 +32,7 @@ import (
 )
 
 // wire makes the components, from the lowest layer up: each gets the ones that it calls. A new feature takes one
-// line, before status.
+// line, before ops.
 func (a *agent) wire() {
 	c, h, o := a.cluster, a.host, a.opts
 	notifier := add(a, events.New(c, a.hooks, o.HooksNote, a.monitor, a.timeline))
@@ -67,7 +68,8 @@ func (a *agent) wire() {
 	add(a, story.New(c, a.services))
 	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
 		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
-		Jobs: runner, Deploy: deployer, Pods: a.pods, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: a.door.reports}))
+		Jobs: runner, Deploy: deployer, Pods: a.pods, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: &a.door.reports}))
+	a.notifications = add(a, notify.New(c, a.hooks, a.status))
 	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,
 		Actions: a.door.actions}))
 }

@@ -133,6 +133,12 @@ const (
 	CodeNeighbourName  Code = "neighbour-name"
 )
 
+// Notifications.
+const (
+	CodeNotifyFailed   Code = "notify-failed"
+	CodeNotifyUnstored Code = "notify-unstored"
+)
+
 // Backups.
 const (
 	CodeBackupOld         Code = "backup-old"

@@ -73,6 +73,8 @@ type Order struct {
 	Token *TokenSpec `json:"token,omitempty"`
 	// Domain is for VerbDomainInvite and VerbDomainAccept.
 	Domain *DomainSpec `json:"domain,omitempty"`
+	// Notify is for the verbs about notification targets.
+	Notify *NotifySpec `json:"notify,omitempty"`
 	// Deploy is for VerbDeploy; nil = the defaults.
 	Deploy *DeploySpec `json:"deploy,omitempty"`
 	// Update is for VerbUpdate, VerbReboot and VerbUpgrade; nil = the defaults.
@@ -112,6 +114,8 @@ type Done struct {
 	Token string `json:"token,omitempty"`
 	// Rehearsed is set for VerbRehearse, by node.
 	Rehearsed []Rehearsal `json:"rehearsed,omitempty"`
+	// Tested is set for VerbNotifyAdd and VerbNotifyTest.
+	Tested []NotifyTarget `json:"tested,omitempty"`
 	// Job is set for the verbs that begin one.
 	Job *Job `json:"job,omitempty"`
 	// App is set for the [AppVerbs].

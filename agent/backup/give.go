@@ -126,8 +126,10 @@ func (k *Keeper) contents(ctx context.Context, own bool, by string) (archive.Con
 		return c, err
 	}
 	c.Files[archive.CACertFile], c.Files[archive.CAKeyFile], c.Files[archive.GossipFile] = keys.CACert, keys.CAKey, keys.Gossip
-	if book, err := durable.ReadBounded(filepath.Join(cfg.DataDir, filepath.Base(archive.DomainsFile)), 2<<20); err == nil {
-		c.Files[archive.DomainsFile] = book
+	for _, name := range archive.Books {
+		if book, err := durable.ReadBounded(filepath.Join(cfg.DataDir, filepath.Base(name)), 2<<20); err == nil {
+			c.Files[name] = book
+		}
 	}
 	state := State{Addresses: map[string]string{}}
 	for _, m := range k.Cluster.KnownMembers() {

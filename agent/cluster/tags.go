@@ -21,17 +21,18 @@ const (
 	TagForgets   = "f" // its state lies in memory: it must not be a server of raft
 	TagRole      = "r"
 	TagTerm      = "t"
-	TagMachine   = "m" // Directory.Machine
-	TagAPI       = "a" // address:port of the API, while this host serves it
-	TagHealth    = "h" // health.Digest of the conditions that hold
-	TagCatalog   = "s" // names the list of this host's services
-	TagCloudy    = "y" // address:port of this host in Cloudy's ring
-	TagCopy      = "l" // api.CopyAge of a standby
-	TagTrust     = "k" // Roster.Version
-	TagConfirms  = "q" // ConfirmsOn or ConfirmsOff; an older release has none
-	TagRestarts  = "b" // it reboots on purpose, and is due back by this Unix time
-	TagProcess   = "i" // differs with each start of the agent
-	TagDomains   = "d" // names its peerings, and the lists that it has from other domains
+	TagMachine   = "m"  // Directory.Machine
+	TagAPI       = "a"  // address:port of the API, while this host serves it
+	TagHealth    = "h"  // health.Digest of the conditions that hold
+	TagCatalog   = "s"  // names the list of this host's services
+	TagNotify    = "no" // its part in notifications, and whether it starts or stops
+	TagCloudy    = "y"  // address:port of this host in Cloudy's ring
+	TagCopy      = "l"  // api.CopyAge of a standby
+	TagTrust     = "k"  // Roster.Version
+	TagConfirms  = "q"  // ConfirmsOn or ConfirmsOff; an older release has none
+	TagRestarts  = "b"  // it reboots on purpose, and is due back by this Unix time
+	TagProcess   = "i"  // differs with each start of the agent
+	TagDomains   = "d"  // names its peerings, and the lists that it has from other domains
 )
 
 // Values of TagConfirms: whether candidate.replica.synchronous is set.
@@ -121,7 +122,7 @@ func (d *Directory) ownTags() map[string]string {
 func (d *Directory) MachineTag() string { return strconv.FormatUint(d.Machine, 16) }
 
 // guestTags lists what a guest may say of itself.
-var guestTags = []string{TagVersion, TagPeerPort, TagMachine, TagHealth, TagCatalog, TagCloudy, TagTrust}
+var guestTags = []string{TagVersion, TagPeerPort, TagMachine, TagHealth, TagCatalog, TagCloudy, TagTrust, TagNotify}
 
 // TrimTags drops the tags of a guest that claim more than a guest is.
 func (d *Directory) TrimTags(node string, tags map[string]string) map[string]string {

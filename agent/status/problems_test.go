@@ -148,8 +148,12 @@ func TestProblemsHaveActions(t *testing.T) {
 				return true
 			}
 			for _, p := range problems {
+				literal, ok := p.(*ast.CompositeLit)
+				if !ok { // a problem that was made elsewhere
+					continue
+				}
 				keys := map[string]bool{}
-				for _, e := range p.(*ast.CompositeLit).Elts {
+				for _, e := range literal.Elts {
 					if kv, ok := e.(*ast.KeyValueExpr); ok {
 						keys[fmt.Sprint(kv.Key)] = true
 					}

@@ -57,8 +57,8 @@ type Parts struct {
 	Pods        *pods.Mover
 	Synchronous *synchronous.Guard
 	Timeline    *timeline.Log
-	Root        string // the folder that has this host's /etc; "/" outside tests
-	Features    Features
+	Root        string    // the folder that has this host's /etc; "/" outside tests
+	Features    *Features // complete when all components are made
 	// These supply the parts of a status that are no problems.
 	Backups  interface{ Writer() *api.BackupWriter }
 	Deploy   interface{ IsWorker() bool }

@@ -27,6 +27,7 @@ var purposes = map[string]string{
 	"GET /v1/backups":          "the backups and schedules of all members",
 	"POST /v1/do":              "runs a [verb](#verbs)",
 	"GET /v1/doctor":           "has the other members check this host",
+	"GET /v1/notifications":    "notification targets, without their secrets",
 	"GET /v1/domains":          "peered clusters",
 	"GET /v1/explain":          "why the master was chosen, and what a failover would do; `?term=N` for an earlier term",
 	"GET /v1/health":           "measurements and conditions of all hosts",

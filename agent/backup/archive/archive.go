@@ -36,8 +36,10 @@ const (
 	CAKeyFile    = "relevo/pki/ca.key"
 	GossipFile   = "relevo/gossip.key"
 	StateFile    = "relevo/state.json"
-	DomainsFile  = "relevo/domains.json"
 )
+
+// Books lists the files that every member keeps in its data directory: the peerings and the notification targets.
+var Books = []string{"relevo/domains.json", "relevo/notify.json"}
 
 // Limits of an archive.
 const (

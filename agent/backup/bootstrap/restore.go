@@ -361,8 +361,12 @@ func (r *restoration) apply(ctx context.Context, stage *host.Stage) error {
 	if err := host.DatasetOf(cfg).ForgetTerms(ctx); err != nil {
 		return err
 	}
-	if book := r.backup.Files[archive.DomainsFile]; book != nil {
-		if err := durable.Replace(filepath.Join(cfg.DataDir, filepath.Base(archive.DomainsFile)), book, 0o600); err != nil {
+	for _, name := range archive.Books {
+		book := r.backup.Files[name]
+		if book == nil {
+			continue
+		}
+		if err := durable.Replace(filepath.Join(cfg.DataDir, filepath.Base(name)), book, 0o600); err != nil {
 			return err
 		}
 	}

@@ -47,6 +47,8 @@ func TestExamples(t *testing.T) {
 		{"ntfy", hot, []string{"Title: relevo home", "Priority: high", "Tags: warning", "https://ntfy.sh/CHANGE-ME\n", "n1: too hot\ngive it air\n"}},
 		{"ntfy", cool, []string{"Priority: default", "n1: no more Hot\n"}},
 		{"ntfy", dull, nil},
+		{"ntfy", Event{Event: ProblemEvent, Status: "began"}, nil}, // it would repeat the other events
+		{"mail", Event{Event: ProblemEvent, Status: "began"}, nil},
 		{"led", hot, led("1\n")},
 		{"led", other, led("9\n")}, // is not written
 		{"led", low, led("1\n")},

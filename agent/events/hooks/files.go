@@ -8,11 +8,16 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // scan updates the list of hooks, and of files that may not be run.
 func (r *Runner) scan() {
 	files, bad := r.list()
+	if installed := len(files) > 0; r.installed.Swap(installed) != installed {
+		wait.Wake(r.changed)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range bad {

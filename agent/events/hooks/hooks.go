@@ -20,10 +20,12 @@ import (
 	"sort"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -41,6 +43,8 @@ const (
 	Member    = "member"    // a host joined, was lost, or left
 	Services  = "services"  // a service came, went or moved, in this domain or in another
 	Backup    = "backup"    // this host has written a backup, or failed to
+
+	ProblemEvent = "problem" // a problem of the status began, flaps or ended
 )
 
 // Event describes what happened. Hooks rely on its JSON.
@@ -58,6 +62,10 @@ type Event struct {
 	Reason  string `json:"reason,omitempty"` // one word
 	Message string `json:"message,omitempty"`
 	Advice  string `json:"advice,omitempty"`
+
+	// Severity and Notification belong to a problem, whose Status is began, flapping or ended.
+	Severity     string            `json:"severity,omitempty"`
+	Notification *api.Notification `json:"notification,omitempty"`
 
 	File string `json:"file,omitempty"` // of a backup
 
@@ -77,7 +85,7 @@ func (e Event) env() []string {
 	for _, v := range [][2]string{
 		{"EVENT", e.Event}, {"TIME", e.At.UTC().Format(time.RFC3339)}, {"CLUSTER", e.Cluster}, {"HOST", e.Host}, {"NODE", e.Node}, {"SUBJECT", e.Subject},
 		{"CONDITION", e.Condition}, {"STATUS", e.Status}, {"REASON", e.Reason}, {"MESSAGE", e.Message}, {"ADVICE", e.Advice}, {"FILE", e.File},
-		{"ROLE", e.Role}, {"WAS", e.Was}, {"TERM", strconv.FormatUint(e.Term, 10)}, {"SKIPPED", strconv.Itoa(e.Skipped)},
+		{"SEVERITY", e.Severity}, {"ROLE", e.Role}, {"WAS", e.Was}, {"TERM", strconv.FormatUint(e.Term, 10)}, {"SKIPPED", strconv.Itoa(e.Skipped)},
 	} {
 		env = append(env, "RELEVO_"+v[0]+"="+sanitize.Line(v[1], maxText))
 	}
@@ -89,7 +97,12 @@ const maxText = 1000
 
 // key identifies the subject of the event: a newer event replaces an older one with the same
 // key.
-func (e Event) key() string { return e.Event + "\x00" + e.Node + "\x00" + e.Condition }
+func (e Event) key() string {
+	if e.Notification != nil {
+		return e.Notification.ID
+	}
+	return e.Event + "\x00" + e.Node + "\x00" + e.Condition
+}
 
 // Program runs a hook until it ends, and returns an error if it failed. After limit it kills
 // everything that the hook started. It returns early when ctx ends.
@@ -120,6 +133,9 @@ const (
 type Runner struct {
 	cfg  Config
 	kick chan struct{}
+
+	installed atomic.Bool
+	changed   chan struct{}
 
 	mu     sync.Mutex
 	posted queue           // events that the hooks have not got yet
@@ -170,7 +186,7 @@ type Problem struct{ Path, Why, Do string }
 
 // New returns a runner. It runs hooks after [Runner.Run] is called.
 func New(cfg Config) *Runner {
-	return &Runner{cfg: cfg, kick: make(chan struct{}, 1), hooks: map[string]hook{}, runs: map[string]int{"ok": 0, "failed": 0, "skipped": 0}}
+	return &Runner{cfg: cfg, kick: make(chan struct{}, 1), changed: make(chan struct{}, 1), hooks: map[string]hook{}, runs: map[string]int{"ok": 0, "failed": 0, "skipped": 0}}
 }
 
 // Post passes an event to the hooks and returns at once. On a nil Runner it does nothing.
@@ -186,6 +202,17 @@ func (r *Runner) Post(e Event) {
 	r.posted.add(e, 4*maxWaiting)
 	r.mu.Unlock()
 	wait.Wake(r.kick)
+}
+
+// Installed reports whether this host has a hook that may run.
+func (r *Runner) Installed() bool { return r != nil && r.installed.Load() }
+
+// Changed returns the channel that wakes its one reader when [Runner.Installed] changes.
+func (r *Runner) Changed() <-chan struct{} {
+	if r == nil {
+		return nil
+	}
+	return r.changed
 }
 
 // Problems returns the present problems by path.

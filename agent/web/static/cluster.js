@@ -8,7 +8,7 @@ export const known = {};
 export const link = {session: stored('session') ?? history.state, ended: '', detail: '', heard: 0, failures: {}};
 
 // Seconds after which a question is asked again. Most of them make the agent ask every board.
-const every = {status: 3, members: 3, job: 3, apps: 3, services: 3, 'services?browse': 6, health: 10, history: 6, 'history/events': 6, audit: 15, 'health/day': 60};
+const every = {status: 3, members: 3, job: 3, apps: 3, services: 3, 'services?browse': 6, health: 10, history: 6, 'history/events': 6, audit: 15, notifications: 6, 'health/day': 60};
 let asked = {};
 
 export function stored(key) {

@@ -10,8 +10,9 @@ import * as apps from './apps.js';
 import * as boards from './boards.js';
 import * as services from './services.js';
 import * as events from './events.js';
+import * as notifications from './notifications.js';
 
-const views = {overview, apps, boards, services, events};
+const views = {overview, apps, boards, services, events, notifications};
 const [header, main, footer] = ['header', 'main', 'footer'].map(tag => document.querySelector(tag));
 const current = () => Object.keys(views).find(name => location.hash === `#${name}`) ?? 'overview';
 const questions = () => ['status', 'services', ...views[current()].questions];

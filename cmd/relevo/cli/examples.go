@@ -99,6 +99,19 @@ func examples() map[string]string {
 		"relevo restore": `
   sudo relevo restore /media/usb/relevo-home-20261226T020000Z.tar.gz --dry-run
   sudo relevo restore relevo-home-20261226T020000Z.tar.gz.age --key key.txt`,
+		"relevo notify": `
+  relevo notify
+  sudo relevo notify add ntfy://ntfy.example.org/my-topic`,
+		"relevo notify add": `
+  sudo relevo notify add ntfy://ntfy.example.org/my-topic
+  sudo relevo notify add --heartbeat https://monitor.example.org/ping/5f1c`,
+		"relevo notify list": `
+  relevo notify list -o json`,
+		"relevo notify test": `
+  sudo relevo notify test
+  sudo relevo notify test mail`,
+		"relevo notify remove": `
+  sudo relevo notify remove 3fa91c`,
 		"relevo domain": `
   relevo domain
   sudo relevo domain invite`,

@@ -1,0 +1,139 @@
+package alert
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+const (
+	maxText     = 3000 // bytes before the footer: ntfy and Telegram take 4096
+	maxDetailed = 4    // problems with reason and advice in the text
+	maxAlerts   = 64
+	maxJSON     = 24 << 10 // of the problems in one notification
+)
+
+var (
+	severities = []api.Severity{api.Critical, api.Warning, api.Info}
+	states     = []api.AlertState{api.AlertBegan, api.AlertFlapping, api.AlertEnded}
+	prefixes   = map[api.AlertState]string{api.AlertFlapping: "Flapping: ", api.AlertEnded: "Resolved: "}
+)
+
+// clean bounds the texts of a problem and makes one line of each: they may quote anybody on the network.
+func clean(p api.Problem) api.Problem {
+	for _, text := range []*string{&p.What, &p.Why, &p.Do} {
+		*text = sanitize.Line(sanitize.Text(*text, 400), 400)
+	}
+	for _, name := range []*string{&p.Values.Node, &p.Values.Other, &p.Values.Name, (*string)(&p.Code), (*string)(&p.Case)} {
+		*name = sanitize.Line(*name, 128)
+	}
+	return p
+}
+
+// rank returns the index in severities of the worst problem. The effects of a planned shutdown are no alarm either.
+func (c change) rank() int {
+	rank := len(severities) - 1
+	if c.state == api.AlertEnded || c.problems[0].Severity == api.Info {
+		return rank
+	}
+	for _, p := range c.problems {
+		rank = min(rank, max(0, slices.Index(severities, p.Severity)))
+	}
+	return rank
+}
+
+func (c change) remark() string {
+	switch {
+	case c.state == api.AlertFlapping:
+		return fmt.Sprintf(" (it comes and goes; the next message follows when it has been stable for %.0f minutes)", calmTime.Minutes())
+	case c.episodes > 1:
+		return fmt.Sprintf(" (stable now, after at least %d occurrences)", c.episodes)
+	}
+	return ""
+}
+
+func compose(o Observation, changes []change, open int) api.Notification {
+	slices.SortStableFunc(changes, func(a, b change) int {
+		return cmp.Or(a.rank()-b.rank(), slices.Index(states, a.state)-slices.Index(states, b.state), cmp.Compare(a.problems[0].Severity, b.problems[0].Severity))
+	})
+	first := changes[0]
+	title := prefixes[first.state] + sanitize.Text(clean(first.problems[0]).What, 120)
+	if len(changes) > 1 {
+		title += fmt.Sprintf(" (and %d more)", len(changes)-1)
+	}
+	n := newNotification(o.Status, o.At, title)
+	n.State = first.state
+	n.Severity = severities[first.rank()]
+	n.Open = open
+
+	var lines []string
+	size := 0
+	for _, c := range changes {
+		for i, p := range c.problems {
+			p = clean(p)
+			line := "Also: " + p.What
+			if i == 0 {
+				line = cmp.Or(prefixes[c.state], "Problem: ") + p.What + c.remark()
+			}
+			if len(lines) < maxDetailed {
+				line += details(p)
+			}
+			lines = append(lines, line)
+			encoded, _ := sanitize.JSON(p) // strings always encode
+			size += len(encoded)
+			if size <= maxJSON && len(n.Problems) < maxAlerts {
+				n.Problems = append(n.Problems, api.Alert{State: c.state, Cause: c.key, Problem: p})
+			}
+		}
+	}
+	n.Message = body(lines, o.Status, o.At)
+	return n
+}
+
+func details(p api.Problem) string {
+	text := ""
+	if p.Why != "" {
+		text += "\n  Why: " + p.Why
+	}
+	if p.Do != "" {
+		text += "\n  Do: " + p.Do
+	}
+	return text
+}
+
+// Test returns a test message. It lists the present problems, since a new target has missed their beginning.
+func Test(s api.Status, at time.Time, l Ledger) api.Notification {
+	n := newNotification(s, at, "test message")
+	n.ID = fmt.Sprintf("%s-test-%d", s.Node, at.UnixNano())
+	n.State = api.AlertTest
+	n.Severity = api.Info
+	n.Open = len(l.Open)
+	lines := []string{"relevo reports here when a problem begins and when it ends."}
+	for _, p := range s.Problems {
+		lines = append(lines, "At present: "+clean(p).What)
+	}
+	n.Message = body(lines, s, at)
+	return n
+}
+
+func newNotification(s api.Status, at time.Time, title string) api.Notification {
+	return api.Notification{At: sanitize.Time(at).Truncate(time.Second), Cluster: s.Cluster, Sender: s.Node, Title: "[" + s.Cluster + "] " + title, Problems: []api.Alert{}}
+}
+
+func body(lines []string, s api.Status, at time.Time) string {
+	var b strings.Builder
+	for i, line := range lines {
+		if b.Len()+len(line) > maxText {
+			fmt.Fprintf(&b, "And %d more: see `relevo status`.\n", len(lines)-i)
+			break
+		}
+		b.WriteString(line + "\n")
+	}
+	fmt.Fprintf(&b, "\nNow: %s. Problems: %d.\nSeen from %s, %s.", sanitize.Line(s.Headline(), 300), len(s.Problems), s.Node, at.Format("2006-01-02 15:04 MST"))
+	return b.String()
+}

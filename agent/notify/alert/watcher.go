@@ -1,0 +1,165 @@
+package alert
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+const (
+	idleInterval = 15 * time.Second // between observations
+	busyInterval = 5 * time.Second  // while a message may be near
+	minGap       = 30 * time.Second // between messages
+	rejoinTime   = 2 * time.Minute  // for gossip to heal after a partition
+	// A cause flaps from its third episode on, until it has not changed for calmTime.
+	flapEpisodes = 3
+	calmTime     = 10 * time.Minute
+)
+
+// Watcher holds the timers of a sender. The zero value is ready to use.
+type Watcher struct {
+	tracks        map[string]*track
+	last          time.Duration // of the previous observation
+	quietUntil    time.Duration
+	isolatedUntil time.Duration
+	busy          bool
+}
+
+// track is the recent history of one cause.
+type track struct {
+	present  bool
+	open     bool          // the ledger had it in the previous observation
+	since    time.Duration // when present last changed
+	hold     time.Duration // in the previous observation
+	progress float64       // the part of its hold that has passed; the hold can change meanwhile
+	firm     bool          // the last two observations had it, without an excuse
+	counted  bool          // episodes includes the present one
+	episodes int
+}
+
+// change is news about one cause.
+type change struct {
+	key      string
+	state    api.AlertState
+	problems []api.Problem
+	due      bool // false = it only joins a message that is sent anyway
+	episodes int  // of a cause that flapped
+}
+
+// Interval returns the time until the next observation.
+func (w *Watcher) Interval() time.Duration {
+	if w.busy {
+		return busyInterval
+	}
+	return idleInterval
+}
+
+// Connected reports whether the sender has observed the cluster, and was not isolated lately. Its view then outranks
+// that of another sender.
+func (w *Watcher) Connected() bool { return w.last > w.isolatedUntil }
+
+// Observe returns the next ledger, and the notification that it has queued for the targets; nil = nothing has changed.
+func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *api.Notification) {
+	a := analyze(o, l)
+	w.advance(a)
+	w.busy = false
+	var changes []change
+	room := maxOpen - len(l.Open)
+	for _, key := range slices.Sorted(maps.Keys(w.tracks)) {
+		t := w.tracks[key]
+		entry, open := l.find(key)
+		c := t.judge(entry, open, a.causes[key], o.Now)
+		c.key = key
+		if !open && c.state != "" {
+			room--
+		}
+		if c.state != "" && (open || room >= 0) {
+			changes = append(changes, c)
+		}
+		w.busy = w.busy || !entry.Flapping && t.present != open && (open || t.hold == hold)
+	}
+	if o.Now < w.quietUntil || !slices.ContainsFunc(changes, func(c change) bool { return c.due }) {
+		return l, nil
+	}
+	w.quietUntil = o.Now + minGap
+	return l.record(o, changes, targets)
+}
+
+// advance updates the tracks.
+func (w *Watcher) advance(a analysis) {
+	// A sender that was suspended knows nothing about the time between.
+	elapsed := min(a.Now-w.last, 2*idleInterval)
+	w.last = a.Now
+	isolated := a.isolated()
+	if isolated {
+		w.isolatedUntil = a.Now + rejoinTime
+	}
+	if w.tracks == nil {
+		w.tracks = map[string]*track{}
+	}
+	keys := slices.Collect(maps.Keys(a.causes))
+	for _, e := range a.ledger.Open {
+		keys = append(keys, e.Key)
+	}
+	for _, key := range keys {
+		if w.tracks[key] == nil {
+			w.tracks[key] = &track{since: a.Now}
+		}
+	}
+	for key, t := range w.tracks {
+		entry, open := a.ledger.find(key)
+		c := a.causes[key]
+		present := c != nil || open && a.hides(entry)
+		if a.Now-t.since >= calmTime && !entry.Flapping {
+			t.episodes = 0
+		}
+		if present != t.present {
+			*t = track{present: present, since: a.Now, episodes: t.episodes}
+		}
+		if open && !t.open && !present { // another sender has reported it
+			t.since = a.Now
+		}
+		t.open = open
+		if c != nil {
+			t.age(c.hold, elapsed, isolated)
+		}
+		if !present && !open && t.episodes == 0 {
+			delete(w.tracks, key)
+		}
+	}
+}
+
+func (t *track) age(newHold, elapsed time.Duration, isolated bool) {
+	if t.hold != 0 {
+		t.progress += elapsed.Seconds() / max(t.hold, newHold).Seconds()
+	}
+	t.firm = t.hold == hold && newHold == hold
+	t.hold = newHold
+	// The sender's own loose cable must not make all other hosts flap.
+	if (t.firm && !isolated || t.progress >= 1) && !t.counted {
+		t.counted = true
+		t.episodes++
+	}
+}
+
+// judge returns the news about a cause; it has no state if there is none. c is nil if the observation lacks the cause.
+func (t *track) judge(e Entry, open bool, c *cause, now time.Duration) change {
+	stable := now - t.since
+	switch {
+	case e.Flapping && stable < calmTime:
+	case e.Flapping && !t.present:
+		return change{state: api.AlertEnded, problems: []api.Problem{e.Problem}, due: true, episodes: t.episodes}
+	case open && !t.present && stable > 0:
+		return change{state: api.AlertEnded, problems: []api.Problem{e.Problem}, due: stable >= hold}
+	case c == nil:
+	case e.Flapping:
+		return change{state: api.AlertBegan, problems: c.problems, due: true, episodes: t.episodes}
+	case t.episodes >= flapEpisodes:
+		return change{state: api.AlertFlapping, problems: c.problems, due: true}
+	case !open && (t.firm || t.progress >= 1):
+		return change{state: api.AlertBegan, problems: c.problems, due: t.progress >= 1}
+	}
+	return change{}
+}

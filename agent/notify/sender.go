@@ -1,0 +1,232 @@
+package notify
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/notify/alert"
+	"relevo.dev/relevo/agent/notify/target"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+const heartbeatInterval = time.Minute
+
+var retryBackoff = wait.Backoff{First: 5 * time.Second, Longest: 2 * time.Minute}
+
+// startSender makes this host the sender until stop is called.
+func (m *Manager) startSender(ctx context.Context) (stop func()) {
+	m.cluster.Log.Info("this host sends the notifications")
+	m.update(func(s *state) {
+		s.sends = true
+		m.watcher = alert.Watcher{}
+	})
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { m.pollStatus(ctx) })
+	return func() {
+		cancel()
+		wg.Wait()
+		m.update(func(s *state) {
+			s.sends = false
+			s.connected = false
+			s.failures = nil
+		})
+	}
+}
+
+// pollStatus is the loop of the sender. Each target has its own goroutine, so one that hangs delays no other.
+func (m *Manager) pollStatus(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	m.syncAll(ctx, m.peers(takesPart))
+	workers := map[string]chan struct{}{}
+	for {
+		n, interval := m.observe(ctx)
+		for _, r := range m.snapshot().recipients {
+			if workers[r.id] == nil {
+				wake := make(chan struct{}, 1)
+				workers[r.id] = wake
+				wg.Go(func() { m.serve(ctx, r.id, wake) })
+			} else if n != nil && r.Kind != target.Heartbeat {
+				wait.Wake(workers[r.id])
+			}
+		}
+		if n != nil {
+			m.cluster.Log.Info("notification", "id", n.ID, "title", n.Title)
+			m.hooks.Post(m.hookEvent(*n))
+			for _, node := range m.peers(func(p member) bool { return p.hooks && !p.Lost }) {
+				wg.Go(func() { m.postToHooks(ctx, node, *n) })
+			}
+		}
+		if !wait.For(ctx, interval) {
+			return
+		}
+	}
+}
+
+// observe returns the notification that it has queued, if any, and the time until the next observation.
+func (m *Manager) observe(ctx context.Context) (n *api.Notification, interval time.Duration) {
+	status, jobRuns := m.status.Attributed(ctx)
+	o := alert.Observation{Status: status, Job: jobRuns, Members: forDecision(m.members()), Now: m.cluster.Clock(), At: m.cluster.Now().Local()}
+	if ctx.Err() != nil { // then all members seem unreachable
+		return nil, 0
+	}
+	m.update(func(s *state) {
+		var ids []string
+		for _, r := range s.recipients {
+			if _, tried := s.failures[r.id]; !tried {
+				o.Untried = append(o.Untried, r.id)
+			}
+			if r.Kind != target.Heartbeat {
+				ids = append(ids, r.id)
+			}
+		}
+		s.ledger, n = m.watcher.Observe(s.ledger, o, ids)
+		s.connected = m.watcher.Connected()
+		interval = m.watcher.Interval()
+	})
+	return n, interval
+}
+
+// serve delivers to one target, in order, until the target is removed.
+func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
+	failures := 0
+	for ctx.Err() == nil {
+		if s := m.snapshot(); !s.connected && len(s.ledger.Pending(id)) > 0 && m.outranked(ctx) {
+			wait.For(ctx, checkInterval)
+			continue
+		}
+		s := m.snapshot()
+		r, ok := s.recipient(id)
+		if !ok {
+			return
+		}
+		pause := heartbeatInterval // a merged ledger can bring messages without a wake-up
+		var err error
+		switch pending := s.ledger.Pending(id); {
+		case r.Kind == target.Heartbeat:
+			err = m.deliver(ctx, r, api.Notification{}, failures)
+		case len(pending) > 0:
+			pause = 0
+			err = m.deliver(ctx, r, pending[0], failures)
+			if err == nil {
+				m.update(func(s *state) { s.ledger = s.ledger.Delivered(m.node, id, pending[0].ID) })
+				m.updateSuccessor(ctx)
+			}
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		if err == nil {
+			failures = 0
+			m.setFailure(r, "")
+		} else {
+			failures++
+			m.setFailure(r, err.Error())
+			pause = retryBackoff.After(failures)
+		}
+		wait.ForOr(ctx, pause, wake)
+	}
+}
+
+// outranked reports whether the majority has a sender of its own. A host that was cut off reaches its targets again
+// before gossip finds the others, and would tell the owner that those are lost.
+func (m *Manager) outranked(ctx context.Context) bool {
+	for _, resp := range m.syncAll(ctx, m.peers(func(p member) bool { return p.Eligible || p.Unheard })) {
+		if resp.Connected {
+			return true
+		}
+	}
+	return false
+}
+
+// updateSuccessor has the next sender fetch the ledger now. Gossip takes seconds, in which a power cut would
+// duplicate a message.
+func (m *Manager) updateSuccessor(ctx context.Context) {
+	others := slices.DeleteFunc(forDecision(m.members()), func(p alert.Member) bool { return p.Node == m.node })
+	if next := alert.Elect(others); next != "" {
+		_, _ = m.sync(ctx, next) // gossip is the fallback
+	}
+}
+
+// deliver tries from this host and then from one other, a different one each time: the fault may be this host's own
+// route, resolver or CA certificates.
+func (m *Manager) deliver(ctx context.Context, r recipient, n api.Notification, attempt int) error {
+	err := m.client.Send(ctx, r.Target, n)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	if others := m.peers(takesPart); len(others) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, target.Timeout+checkInterval)
+		defer cancel()
+		if m.cluster.Port.PostJSON(ctx, others[attempt%len(others)], PathRelay, relayRequest{r.id, n}, nil) == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// setFailure notes why a target fails; "" = it does not.
+func (m *Manager) setFailure(r recipient, why string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if why != "" && m.state.failures[r.id] == "" {
+		m.cluster.Log.Warn("cannot deliver to a notification target", "target", r.String(), "err", why)
+	}
+	failures := map[string]string{}
+	maps.Copy(failures, m.state.failures)
+	failures[r.id] = why
+	m.state.failures = failures
+}
+
+type relayRequest struct {
+	Target       string           `json:"target"`
+	Notification api.Notification `json:"notification"`
+}
+
+func (m *Manager) handleRelay(ctx context.Context, from string, req relayRequest) (cluster.Empty, error) {
+	if err := m.cluster.Enrolled(ctx, from); err != nil {
+		return cluster.Empty{}, err
+	}
+	r, ok := m.snapshot().recipient(req.Target)
+	if !ok {
+		return cluster.Empty{}, fmt.Errorf("%s does not have the notification target %.20q", m.node, req.Target)
+	}
+	return cluster.Empty{}, m.client.Send(ctx, r.Target, req.Notification)
+}
+
+// postToHooks makes one attempt, as for every event of hooks.
+func (m *Manager) postToHooks(ctx context.Context, node string, n api.Notification) {
+	if err := m.cluster.Ask(ctx, node, PathHook, n, nil); err != nil {
+		m.cluster.Log.Warn("cannot pass a notification to the hooks of a member", "node", node, "err", err)
+	}
+}
+
+func (m *Manager) handleHook(ctx context.Context, from string, n api.Notification) (cluster.Empty, error) {
+	if err := m.cluster.Enrolled(ctx, from); err != nil {
+		return cluster.Empty{}, err
+	}
+	n.Sender = from
+	m.hooks.Post(m.hookEvent(n))
+	return cluster.Empty{}, nil
+}
+
+func (m *Manager) hookEvent(n api.Notification) hooks.Event {
+	e := hooks.Event{Event: hooks.ProblemEvent, At: n.At, Subject: n.Title, Status: string(n.State), Severity: string(n.Severity), Message: n.Message,
+		Term: m.cluster.Term.Load(), Notification: &n}
+	if len(n.Problems) > 0 {
+		first := n.Problems[0]
+		e.Node = cmp.Or(first.Host, first.Values.Node)
+		e.Reason = string(first.Code)
+		e.Advice = first.Do
+	}
+	return e
+}

@@ -1,0 +1,281 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/notify/alert"
+	updateplan "relevo.dev/relevo/agent/update/plan"
+)
+
+const allWell = `Problems: 0\.`
+
+func (h *testHost) installHook() {
+	dir := filepath.Join(h.dir, "hooks.d")
+	if err := errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(filepath.Join(dir, "all"), []byte("#!/bin/sh\n"), 0o755)); err != nil {
+		h.w.t.Fatal(err)
+	}
+}
+
+// TestWholeNotifySenderDies: the master, which also sends, loses power. The hooks get the same message, and the
+// heartbeat continues.
+func TestWholeNotifySenderDies(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *world, o *owner) {
+		n1, v3 := w.host("n1"), w.host("v3")
+		if sender := v3.targets().Sender; sender != "n1" {
+			t.Fatalf("%q sends", sender)
+		}
+		v3.installHook()
+		v3.mustOrder(api.Order{Verb: api.VerbNotifyAdd, Notify: &api.NotifySpec{URL: "http://" + o.ip + "/ping", Heartbeat: true}})
+		n1.crash()
+		n := o.gets(time.Minute, `^critical \[home\] the member n1 is lost\n`, "Also: a failover would not work", "n2 is master")
+		pings := len(o.At("/ping"))
+		o.getsNothing(4 * time.Minute)
+		if got := len(o.At("/ping")) - pings; got != 4 {
+			t.Errorf("%d heartbeats in four minutes", got)
+		}
+		if !v3.hookHeard(func(e hooks.Event) bool { return e.Node == "n1" && reflect.DeepEqual(e.Notification, &n) }) {
+			t.Error("the hook did not get the message")
+		}
+		n1.boot()
+		o.gets(time.Minute, "Resolved: the member n1 is lost", allWell)
+		o.getsNothing(3 * time.Minute)
+	})
+}
+
+func TestWholeNotifyHooksAlone(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		v3 := w.host("v3")
+		v3.installHook()
+		w.host("n2").crash()
+		w.until(2*time.Minute, "the hook hears of it", func() bool {
+			return v3.hookHeard(func(e hooks.Event) bool {
+				return e.Event == hooks.ProblemEvent && e.Status == "began" && e.Reason == "board-lost"
+			})
+		})
+	})
+}
+
+// TestWholeNotifyStandbyBreaks also restarts all agents, which repeats nothing.
+func TestWholeNotifyStandbyBreaks(t *testing.T) {
+	whole(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		n1, n2 := w.host("n1"), w.host("n2")
+		n1.installVersion("v1.34.3")
+		n2.installVersion("v1.34.3")
+		n1.adopt(100)
+		w.start()
+		w.steady("n1", 1)
+		o, stop := w.newOwner("10.0.0.200")
+		defer stop()
+		o.subscribe(n1)
+		o.getsNothing(alert.StartupTime)
+		n2.installVersion("v1.34.3", controlplane.Obstacle{What: "a unit is missing", Blocks: true})
+		w.until(10*time.Minute, "the status shows it", func() bool {
+			time.Sleep(time.Second)
+			return strings.Contains(n1.says(), "a unit is missing")
+		})
+		o.gets(time.Minute, `^critical \[home\] the standby n2 is not ready\n`, "a unit is missing")
+		o.getsNothing(time.Minute)
+		for _, h := range w.hosts {
+			h.crash()
+		}
+		w.start()
+		o.getsNothing(4 * time.Minute)
+		n2.installVersion("v1.34.3")
+		o.gets(3*time.Minute, "Resolved: the standby n2 is not ready", allWell)
+	})
+}
+
+func TestWholeNotifyAPIDownAfterBoot(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *world, o *owner) {
+		for _, h := range w.hosts {
+			h.crash()
+			h.set(func() { h.readyAt = time.Now().Add(time.Hour) })
+		}
+		w.start()
+		o.gets(alert.StartupTime+time.Minute, `^critical .*(does not come up|no master)`)
+		o.getsNothing(5 * time.Minute)
+	})
+}
+
+func TestWholeNotifyNoQuorum(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *world, o *owner) {
+		n1, n2, v3 := w.host("n1"), w.host("n2"), w.host("v3")
+		n1.crash()
+		n2.crash()
+		o.gets(time.Minute, `^critical \[home\] there is no quorum`, "n1 is lost", "n2 is lost")
+		o.getsNothing(2 * time.Minute)
+
+		second, stop := w.newOwner("10.0.0.201")
+		defer stop()
+		if done := second.subscribe(v3); !strings.Contains(done.Text, "on 1 of 3 hosts") {
+			t.Error(done.Text)
+		}
+		v3.mustOrder(api.Order{Verb: api.VerbNotifyRemove, Notify: o.spec()})
+		n1.boot()
+		n2.boot()
+		second.gets(90*time.Second, "Resolved: there is no quorum", "Resolved: the member n1", allWell)
+		v3.crash()
+		second.gets(time.Minute, `\] the member v3 is lost\n`)
+		o.getsNothing(time.Minute)
+	})
+}
+
+func TestWholeNotifyPartition(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *world, o *owner) {
+		n1, v3 := w.host("n1"), w.host("v3")
+		o.pullCable(n1, true)
+		o.gets(time.Minute, "n1 is lost")
+		o.getsNothing(2 * time.Minute)
+		o.pullCable(n1, false)
+		o.gets(90*time.Second, `\] Resolved: the member n1 is lost\n`, allWell)
+		o.getsNothing(3 * time.Minute) // of what n1 believed meanwhile
+
+		w.isolate(v3, true) // both sides reach the owner
+		if a, b := o.gets(time.Minute), o.gets(time.Minute); (a.Sender == "v3") == (b.Sender == "v3") {
+			t.Errorf("the senders are %s and %s", a.Sender, b.Sender)
+		}
+		o.getsNothing(time.Minute)
+		w.isolate(v3, false)
+		o.gets(90*time.Second, "Resolved: the member v3", "Resolved: there is no quorum", allWell)
+		o.getsNothing(2 * time.Minute)
+	})
+}
+
+// TestWholeNotifyFlapping: two cables are loose for seven minutes, one of them the sender's.
+func TestWholeNotifyFlapping(t *testing.T) {
+	notified(t, "n1 n2 v3 m4", func(t *testing.T, w *world, o *owner) {
+		for i := range 14 {
+			o.pullCable(w.host("n1"), i%2 == 0)
+			time.Sleep(10 * time.Second)
+			o.pullCable(w.host("m4"), i%2 == 0)
+			time.Sleep(20 * time.Second)
+		}
+		time.Sleep(12 * time.Minute)
+		count, flapped := len(o.unread()), false
+		var last api.Notification
+		for range count {
+			last = o.gets(0)
+			if strings.Contains(last.Message, "no quorum") {
+				t.Error("the view of a host without a cable was sent")
+			}
+			flapped = flapped || last.State == api.AlertFlapping
+		}
+		if count > 10 || !flapped || last.Open != 0 {
+			t.Errorf("%d messages, flapping reported: %v, still open: %d", count, flapped, last.Open)
+		}
+	})
+}
+
+func TestWholeNotifyPlanned(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *world, o *owner) {
+		n1, n2, v3 := w.host("n1"), w.host("n2"), w.host("v3")
+		_ = n2.steps.with(func() { n2.steps.boots = updateplan.Reboot })
+		n1.mustOrder(api.Order{Verb: api.VerbReboot, To: "n2"})
+		time.Sleep(3 * step.AwaitLimit)
+		n2.crash()
+		o.getsNothing(2 * time.Minute)
+		_ = n2.steps.with(func() { n2.steps.boots = "" })
+		n2.boot()
+		n1.jobEnds(api.JobDone, "")
+		n1.mustOrder(api.Order{Verb: api.VerbUpdate})
+		n1.jobEnds(api.JobDone, "")
+
+		for _, h := range w.hosts {
+			h.shutdown()
+			o.getsNothing(90 * time.Second)
+		}
+		for _, h := range w.hosts {
+			h.crash()
+			h.boot()
+			o.getsNothing(40 * time.Second)
+		}
+		o.getsNothing(2 * time.Minute)
+
+		v3.shutdown()
+		o.getsNothing(9 * time.Minute)
+		o.gets(2*time.Minute, `^info \[home\] v3 was shut down and is still off\n`)
+		v3.boot()
+		o.gets(time.Minute, "Resolved", allWell)
+		v3.crash()
+		o.gets(time.Minute, "v3 is lost")
+	})
+}
+
+// TestWholeNotifyTargetDown: its messages outlive the sender, and take another host's route if they must.
+func TestWholeNotifyTargetDown(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *world, o *owner) {
+		n1, v3 := w.host("n1"), w.host("v3")
+		second, stop := w.newOwner("10.0.0.201")
+		defer stop()
+		second.subscribe(v3)
+		o.cutOff(true, w.hosts...)
+		v3.failUnits("door.service")
+		second.gets(time.Minute, "door.service")
+		second.gets(5*time.Minute, "cannot deliver to the notification target")
+		list := v3.targets()
+		if got := list.Targets[0]; got.Pending != 1 || got.Error == "" || !strings.Contains(v3.says(), "cannot deliver") {
+			t.Errorf("%+v; %s", list, v3.says())
+		}
+		if public := fmt.Sprint(list, v3.says(), w.log.text(), second.At(secretPath)[2].Body, v3.members()); strings.Contains(public, secretPath) {
+			t.Errorf("the secret is in %s", public)
+		}
+		n1.crash()
+		second.gets(time.Minute, `n1 is lost\n`)
+		second.getsNothing(time.Minute)
+		o.cutOff(false, v3)
+		o.gets(4*time.Minute, "door.service")
+		o.gets(time.Minute, "n1 is lost", "Seen from n2")
+		second.gets(time.Minute, "Resolved: n1 cannot deliver")
+		o.getsNothing(time.Minute)
+	})
+}
+
+func TestWholeNotifyWrongClock(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *world, o *owner) {
+		n1 := w.host("n1")
+		n1.ahead.Store(int64(-months))
+		if n := o.gets(time.Minute, "the clock of n1 is 242 days behind"); n.Sender != "n1" || time.Since(n.At).Abs() > time.Minute {
+			t.Errorf("sent by %s at %v", n.Sender, n.At)
+		}
+		n1.ahead.Store(int64(months))
+		o.getsNothing(time.Minute)
+		n1.ahead.Store(0)
+		o.gets(time.Minute, "Resolved", allWell)
+	})
+}
+
+// TestWholeNotifyNewHosts: a new member gets the targets, and a guest does not.
+func TestWholeNotifyNewHosts(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *world, o *owner) {
+		member, guest := w.newBoard("m4", "10.0.0.4"), w.newBoard("m5", "10.0.0.5")
+		member.joinAndBoot(w.token("n2", api.TokenSpec{}), "n1")
+		guest.joinAndBoot(w.token("n2", api.TokenSpec{Guest: true}), "n1")
+		o.getsNothing(time.Minute)
+		for h, want := range map[*testHost]bool{member: true, guest: false} {
+			if _, err := os.Stat(filepath.Join(h.dir, "notify.json")); (err == nil) != want {
+				t.Errorf("the targets on %s: %v", h.name, err)
+			}
+		}
+		guest.refusesOrder(api.Order{Verb: api.VerbNotifyTest}, "is a guest")
+		if done := member.mustOrder(api.Order{Verb: api.VerbNotifyAdd, Notify: o.spec()}); !strings.Contains(done.Text, "exists already") {
+			t.Error(done.Text)
+		}
+		guest.shutdown()
+		o.getsNothing(2 * time.Minute)
+		for _, name := range []string{"n1", "n2", "v3"} {
+			w.host(name).crash()
+		}
+		o.gets(3*time.Minute, "^critical .*no quorum", "Seen from m4")
+	})
+}

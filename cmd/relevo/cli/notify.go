@@ -1,0 +1,145 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/notify"
+	"relevo.dev/relevo/agent/notify/target"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+func newNotifyCommand(a *app) *cobra.Command {
+	list := question[api.Notifications]{
+		use:   "notify",
+		short: "Get a message when a problem begins or ends",
+		long: "List the targets that get a message when a problem of `relevo status` begins or ends. They\n" +
+			"are set once for the cluster. The exit code is 3 while delivery to one of them fails.",
+		args: unknownCommand,
+		ask: func(ctx context.Context, c *api.Client, _ []string) (api.Notifications, error) {
+			return c.Notifications(ctx)
+		},
+		show: func(p *page, n api.Notifications, _ []string) { showNotifications(p, n) },
+		code: func(n api.Notifications) int { return targetsCode(n.Targets) },
+	}
+	cmd := list.command(a)
+	list.use = "list"
+	list.short = "List the notification targets, without their secrets"
+	list.args = nil
+	test := &cobra.Command{
+		Use:   "test [TARGET]",
+		Short: "Send a test message to one target, or to all",
+		Long: "Send a test message from this host to one target, or to all. TARGET is an ID, a kind, a\n" +
+			"host or a URL. The exit code is 3 if a target does not accept it.",
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.orderNotify(cmd.Context(), targetOrder(api.VerbNotifyTest, strings.Join(args, "")))
+		},
+	}
+	remove := &cobra.Command{
+		Use:   "remove TARGET",
+		Short: "Remove a target, by its ID, kind, host or URL",
+		Args:  cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.orderNotify(cmd.Context(), targetOrder(api.VerbNotifyRemove, args[0]))
+		},
+	}
+	cmd.AddCommand(newNotifyAddCommand(a), list.command(a), test, remove)
+	return cmd
+}
+
+func newNotifyAddCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "add [URL]",
+		Short: "Add a target: ntfy, Telegram, mail, a webhook or a heartbeat",
+		Long: "Add a target for the whole cluster, and send it a test message. If that fails, the target\n" +
+			"is kept and the exit code is 3. Without URL it is read from standard input, which keeps\n" +
+			"its secret out of the shell's history and sudo's log.\n\n" +
+			"  ntfy      ntfy://HOST/TOPIC, or ntfy+http://HOST/TOPIC without TLS\n" +
+			"  Telegram  telegram://BOT_TOKEN@telegram?chats=CHAT_ID\n" +
+			"  mail      smtp://USER:PASSWORD@HOST:587?to=ADDRESS\n" +
+			"  webhook   any other http:// or https:// URL, which gets JSON",
+		Args: cobra.MaximumNArgs(1),
+	}
+	var spec api.NotifySpec
+	cmd.Flags().BoolVar(&spec.Heartbeat, "heartbeat", false, "request the URL every minute, for a service that alerts when the requests stop")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		spec.URL = strings.Join(args, "")
+		if len(args) == 0 || spec.URL == "-" {
+			if interactive(cmd.InOrStdin()) != nil {
+				fmt.Fprint(a.stderr, "URL: ")
+			}
+			line, err := bufio.NewReader(io.LimitReader(cmd.InOrStdin(), 2*target.MaxURL)).ReadString('\n')
+			if err != nil && err != io.EOF {
+				return fmt.Errorf("read the URL from standard input: %w", err)
+			}
+			spec.URL = strings.TrimSpace(line)
+		}
+		t, err := target.Parse(spec.URL, spec.Heartbeat)
+		if err != nil {
+			return fmt.Errorf("add a notification target: %w", err)
+		}
+		return a.orderNotify(cmd.Context(), api.Order{Verb: api.VerbNotifyAdd, To: t.String(), Notify: &spec})
+	}
+	return cmd
+}
+
+// targetOrder puts nothing but an ID into To, which the agent logs.
+func targetOrder(verb api.Verb, name string) api.Order {
+	if notify.IsID(name) {
+		return api.Order{Verb: verb, To: name}
+	}
+	return api.Order{Verb: verb, Notify: &api.NotifySpec{URL: name}}
+}
+
+func (a *app) orderNotify(ctx context.Context, o api.Order) error {
+	done, err := a.order(ctx, o)
+	if err != nil {
+		return err
+	}
+	if done.Text != "" {
+		fmt.Fprintln(a.stdout, sanitize.Printable(done.Text))
+	}
+	for _, t := range done.Tested {
+		result := "accepted the test"
+		if t.Error != "" {
+			result = fmt.Sprintf("failed the test: %s. If its URL is wrong: `sudo relevo notify remove %s`", t.Error, t.ID)
+		}
+		fmt.Fprintln(a.stdout, sanitize.Printable(fmt.Sprintf("%s (%s at %s) %s.", t.ID, t.Kind, t.Host, result)))
+	}
+	a.code = targetsCode(done.Tested)
+	return nil
+}
+
+func targetsCode(targets []api.NotifyTarget) int {
+	if slices.ContainsFunc(targets, func(t api.NotifyTarget) bool { return t.Error != "" }) {
+		return exitDegraded
+	}
+	return exitOK
+}
+
+func showNotifications(p *page, n api.Notifications) {
+	if len(n.Targets) == 0 {
+		p.text("The cluster has no notification target: `sudo relevo notify add URL` adds one.")
+		return
+	}
+	var rows [][]span
+	for _, t := range n.Targets {
+		rows = append(rows, []span{{text: t.ID}, {text: t.Kind}, {text: t.Host}, {text: strconv.Itoa(t.Pending)}, {red, t.Error}})
+	}
+	p.table([]string{"ID", "KIND", "HOST", "PENDING", "ERROR"}, rows)
+	p.line()
+	if n.Sender == "" {
+		p.text("No sender is reachable at the moment, so errors are not shown.")
+		return
+	}
+	p.text("%s sends the notifications.", n.Sender)
+}
