@@ -20,7 +20,8 @@ const (
 )
 
 // AppVerbs lists them.
-var AppVerbs = []Verb{VerbAppInstall, VerbAppUpdate, VerbAppStop, VerbAppStart, VerbAppMove, VerbAppCopy, VerbAppRemove, VerbAppPurge, VerbAppRestore}
+var AppVerbs = []Verb{VerbAppInstall, VerbAppUpdate, VerbAppStop, VerbAppStart, VerbAppMove, VerbAppCopy, VerbAppRemove, VerbAppPurge, VerbAppRestore,
+	VerbVolumeProtect, VerbVolumeUnprotect}
 
 // VerbLost says that the board To is off. Kubernetes frees its pods and volumes, and its applications start from
 // their copies.
@@ -50,6 +51,7 @@ type AppSpec struct {
 	InPlace          *bool `json:"in_place,omitempty"`
 	AcceptEmpty      bool  `json:"accept_empty,omitempty"`       // copy the data although it was emptied
 	WithoutHostPaths bool  `json:"without_host_paths,omitempty"` // start on another host although [App.Uncopied] stays behind
+	Purge            bool  `json:"purge,omitempty"`              // with VerbVolumeUnprotect: delete the copies
 }
 
 // Words holds one text by language. It has "en".
@@ -155,6 +157,9 @@ type Apps struct {
 	Apps     []App    `json:"apps"`
 	Unknown  string   `json:"unknown,omitempty"`  // why it is not known which are installed
 	Warnings []string `json:"warnings,omitempty"` // about the catalogue of the asked board
+
+	Namespaces  []App    `json:"namespaces,omitempty"`          // whose volumes are protected
+	Unprotected []string `json:"unprotected_volumes,omitempty"` // as NAMESPACE/CLAIM
 }
 
 // Apps returns the applications.

@@ -64,6 +64,8 @@ type Backup struct {
 	WithoutData []string `json:"applications_without_data,omitempty"`
 	Lacks       string   `json:"lacks,omitempty"`  // tells people of those, and what to type
 	Manual      bool     `json:"manual,omitempty"` // written by hand, and so never pruned
+	// Unprotected names the local volumes that no backup can have, for people.
+	Unprotected string `json:"unprotected_volumes,omitempty"`
 	// Retention tells people why the backup is kept, or that it is not; "" = not known.
 	Retention string `json:"retention,omitempty"`
 }

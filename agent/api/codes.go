@@ -159,3 +159,9 @@ const (
 	CodeAppData         Code = "app-data"
 	CodeAppCopy         Code = "app-copy"
 )
+
+// Local volumes.
+const (
+	CodeVolumeUnprotected Code = "volume-unprotected"
+	CodeVolumeExposed     Code = "volume-exposed"
+)

@@ -4,7 +4,7 @@ import "fmt"
 
 // WarnWithout tells what the applications lose if a host leaves the cluster or is removed, and how to prevent it.
 func (all Apps) WarnWithout(node string) (warnings []string) {
-	for _, app := range all.Apps {
+	for _, app := range all.WithNamespaces() {
 		if warning := app.warnWithout(node); warning != "" {
 			warnings = append(warnings, warning)
 		}
@@ -13,19 +13,20 @@ func (all Apps) WarnWithout(node string) (warnings []string) {
 }
 
 func (a App) warnWithout(node string) string {
+	subject := AppSubject(a.Name)
 	switch {
 	case a.Board != node && a.CopyBoard != node:
 		return ""
 	case a.State == AppRemoved:
 		return fmt.Sprintf("%s keeps data of the removed application %s", node, a.Name)
 	case a.Board != node && a.State == AppWaiting:
-		return fmt.Sprintf("%s has the only reachable copy of the application %s: if %s is off, `sudo relevo lost %[3]s` starts the application from it", node, a.Name, a.Board)
+		return fmt.Sprintf("%s has the only reachable copy of %s: if %s is off, `sudo relevo lost %[3]s` starts the application from it", node, subject, a.Board)
 	case a.Board != node:
-		return fmt.Sprintf("%s has the copy of the application %s: `sudo relevo app copy %[2]s --copy-on HOST` makes one on another host", node, a.Name)
+		return fmt.Sprintf("%s has the copy of %s: %s makes one on another host", node, subject, AppCommand("copy", a.Name, "--copy-on HOST"))
 	case a.State != AppWaiting:
-		return fmt.Sprintf("the application %s is on %s, where relevo could no longer copy or move it: `sudo relevo app move %[1]s` moves it first", a.Name, node)
+		return fmt.Sprintf("%s is on %s, where relevo could no longer copy or move it: %s moves it first", subject, node, AppCommand("move", a.Name))
 	case a.Folder != "" && a.CopyBoard == "":
-		return fmt.Sprintf("%s has the only data of the application %s: bring it back, or restore the application from a backup", node, a.Name)
+		return fmt.Sprintf("%s has the only data of %s: bring it back, or restore the application from a backup", node, subject)
 	}
-	return fmt.Sprintf("the application %s waits for %s: if that is off, `sudo relevo lost %[2]s` starts the application on another host first", a.Name, node)
+	return fmt.Sprintf("%s waits for %s: if that is off, `sudo relevo lost %[2]s` starts the application on another host first", subject, node)
 }

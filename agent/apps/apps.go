@@ -37,8 +37,9 @@ import (
 
 // Calls to the master.
 const (
-	PathOrder = "/v1/apps/order"
-	PathList  = "/v1/apps/list"
+	PathOrder   = "/v1/apps/order"
+	PathList    = "/v1/apps/list"
+	PathVolumes = "/v1/volumes/list"
 )
 
 // Keeper takes orders for applications, and on the master keeps them.
@@ -77,11 +78,12 @@ func (k *Keeper) Run(ctx context.Context) error {
 func (k *Keeper) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathOrder, k.handleOrder)
 	rpc.Handle(mux, PathList, k.handleList)
+	rpc.Handle(mux, PathVolumes, k.handleVolumes)
 	k.jobs.Offer(mux, api.PathAppData, giveData)
 	mux.Port.Uploads = append(mux.Port.Uploads, api.PathAppData)
 	mux.Stream(api.PathAppBackup, k.sendBackup)
 	mux.Stream(api.PathAppUnpack, k.takeBackup)
-	mux.Questions = append(mux.Questions, server.Answer(api.PathApps, k.list))
+	mux.Questions = append(mux.Questions, server.Answer(api.PathApps, k.list), server.Answer(api.PathVolumes, k.volumes))
 }
 
 // Orders lists the orders. The board that is asked has the folder.
@@ -97,6 +99,8 @@ type request struct {
 	api.Order
 	Admin  bool           `json:"admin,omitempty"`
 	Source *folder.Folder `json:"source,omitempty"`
+
+	automatic bool // the master follows a change of a namespace's claims
 }
 
 func (k *Keeper) order(ctx context.Context, o api.Order, d api.Done) (_ api.Done, err error) {
@@ -105,6 +109,11 @@ func (k *Keeper) order(ctx context.Context, o api.Order, d api.Done) (_ api.Done
 	r := request{Order: o, Admin: who.Role == api.Admin}
 	if o.Verb == api.VerbAppInstall || o.Verb == api.VerbAppUpdate {
 		if r.Source, err = k.shelf.Find(o.To); err != nil {
+			return d, err
+		}
+	}
+	if api.AppNamespace(o.To) != "" { // An older master would only call the name invalid.
+		if _, err := askMaster(ctx, k.cluster, PathVolumes, volumesRequest{}, k.handleVolumes); errors.Is(err, errTooOld) {
 			return d, err
 		}
 	}
@@ -127,12 +136,14 @@ func askMaster[In, Out any](ctx context.Context, c *cluster.Directory, path stri
 	sanitize.All(&out, sanitize.MaxItems)
 	switch {
 	case peer.Unknown(err):
-		err = fmt.Errorf("the relevo of the master, %s, is too old for applications: upgrade it", master)
+		err = fmt.Errorf("the relevo of the master, %s, is %w", master, errTooOld)
 	case err != nil && !errors.As(err, new(*peer.StatusError)):
 		err = fmt.Errorf("the master, %s, does not answer: `relevo status` shows whether a standby takes over", master)
 	}
 	return out, err
 }
+
+var errTooOld = errors.New("too old for this command: upgrade it")
 
 var errNoTerm = errors.New("the master does not serve at this moment: try again when `relevo status` shows that it does")
 
@@ -141,7 +152,9 @@ func (k *Keeper) handleOrder(ctx context.Context, from string, r request) (p api
 	switch {
 	case t == nil:
 		return p, errNoTerm
-	case !folder.ValidName(r.To) || !slices.Contains(api.AppVerbs, r.Verb) || r.App == nil:
+	case (r.Verb == api.VerbVolumeProtect || r.Verb == api.VerbVolumeUnprotect) && (api.AppNamespace(r.To) == "" || !data.ValidName(r.To)):
+		return p, fmt.Errorf("%.70q is not a namespace: `relevo volume` lists those with local volumes", api.AppNamespace(r.To))
+	case !data.ValidName(r.To) || !slices.Contains(api.AppVerbs, r.Verb) || r.App == nil:
 		return p, fmt.Errorf("no application is called %.50q: `relevo app` lists them", r.To)
 	case from == k.cluster.Config.Node:
 		return t.order(ctx, r)
@@ -174,6 +187,9 @@ func (k *Keeper) list(ctx context.Context) (api.Apps, error) {
 	limited, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	all, err := askMaster(limited, k.cluster, PathList, cluster.Empty{}, k.handleList)
+	if err == nil {
+		err = k.addVolumes(ctx, &out)
+	}
 	if err != nil {
 		out.Unknown = err.Error()
 	}
@@ -205,6 +221,21 @@ func (k *Keeper) list(ctx context.Context) (api.Apps, error) {
 	return out, nil
 }
 
+// addVolumes adds what backups, updates and removals have to know of local volumes.
+func (k *Keeper) addVolumes(ctx context.Context, to *api.Apps) error {
+	all, err := askMaster(ctx, k.cluster, PathVolumes, volumesRequest{}, k.handleVolumes)
+	if errors.Is(err, errTooOld) {
+		return nil
+	}
+	to.Namespaces = all.Namespaces
+	for _, v := range all.Volumes {
+		if !v.Managed {
+			to.Unprotected = append(to.Unprotected, v.Namespace+"/"+v.Claim)
+		}
+	}
+	return err
+}
+
 // older compares two versions by their numbers.
 func older(a, b string) bool {
 	numbers := func(version string) (out []int) {
@@ -231,7 +262,7 @@ func giveData(ctx context.Context, out io.Writer, in jobs.Request) error {
 	conn, err := net.Dial("unix", data.Socket(step.Dir, ticket))
 	for begin := time.Now(); err != nil; conn, err = net.Dial("unix", data.Socket(step.Dir, ticket)) {
 		if time.Since(begin) > offerLimit || !wait.For(ctx, 50*time.Millisecond) {
-			return errors.New("the other board offers no data")
+			return errors.New("the other host offers no data")
 		}
 	}
 	defer conn.Close()

@@ -94,9 +94,9 @@ func (k *Keeper) copyForBackup(ctx context.Context, name string) (api.AppPlan, e
 	o := request{Order: api.Order{Verb: api.VerbAppCopy, To: name, By: k.asker(ctx), App: &api.AppSpec{Backup: &api.AppBackup{}}}}
 	p, err := askMaster(ctx, k.cluster, PathOrder, o, k.handleOrder)
 	for err == nil && wait.For(ctx, time.Second/2) {
-		var all []installed
-		all, err = askMaster(ctx, k.cluster, PathList, cluster.Empty{}, k.handleList)
-		switch i := slices.IndexFunc(all, func(a installed) bool { return a.Name == name }); {
+		var all []api.App
+		all, err = k.listLike(ctx, name)
+		switch i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name }); {
 		case err != nil:
 		case i < 0 || all[i].Work != nil && all[i].Work.Verb != o.Verb:
 			err = errors.New("other work on it has come between: `relevo app` shows it")
@@ -107,6 +107,19 @@ func (k *Keeper) copyForBackup(ctx context.Context, name string) (api.AppPlan, e
 		}
 	}
 	return p, cmp.Or(err, ctx.Err())
+}
+
+// listLike returns the installed applications, or the protected namespaces if the name is that of one.
+func (k *Keeper) listLike(ctx context.Context, name string) (all []api.App, err error) {
+	if api.AppNamespace(name) != "" {
+		volumes, err := askMaster(ctx, k.cluster, PathVolumes, volumesRequest{}, k.handleVolumes)
+		return volumes.Namespaces, err
+	}
+	apps, err := askMaster(ctx, k.cluster, PathList, cluster.Empty{}, k.handleList)
+	for _, a := range apps {
+		all = append(all, a.App)
+	}
+	return all, err
 }
 
 // takeBackup has a board unpack the bare archive that root sends. It answers when that has ended.

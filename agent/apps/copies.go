@@ -66,10 +66,10 @@ func (t *task) routine(ctx context.Context, b plan.Boards) (time.Duration, error
 	case ctx.Err() != nil || data.CodeOf(err) == data.CodeOutdated:
 		return 0, err
 	case err != nil && stale >= 0: // That host's trouble must not stop the copies.
-		t.hosts.WarnOnce("the former data of the application "+a.name+" is not put aside", err)
+		t.hosts.WarnOnce("the former data of "+api.AppSubject(a.name)+" is not put aside", err)
 		a.retireFailed = time.Now()
 	case err != nil:
-		t.hosts.WarnOnce("the data of the application "+a.name+" is not copied", err)
+		t.hosts.WarnOnce("the data of "+api.AppSubject(a.name)+" is not copied", err)
 		t.remember(a, func(m *memo) { m.copyErr = err })
 		a.failures++
 		a.retry = time.Now().Add(wait.Backoff{First: min(retryAfter, t.Every), Longest: longestRetry}.After(a.failures))
@@ -106,7 +106,7 @@ func (t *task) chooseSecond(ctx context.Context) error {
 // onHost runs a step on a host.
 func (t *task) onHost(ctx context.Context, at plan.Place, name string, args data.Args, result any) error {
 	args.Name, args.Disk, args.Revision = t.Name, at.Disk, t.stamp.Revision
-	o := step.Order{Name: name, By: "the application " + t.Name + "@" + t.hosts.Self(), Question: slices.Contains([]string{data.Look, data.Give, data.Take, data.Keep}, name)}
+	o := step.Order{Name: name, By: api.AppSubject(t.Name) + "@" + t.hosts.Self(), Question: slices.Contains([]string{data.Look, data.Give, data.Take, data.Keep}, name)}
 	for begin := time.Now(); ; {
 		warnings, err := t.hosts.Do(ctx, at.Board, o, args, result)
 		for _, text := range warnings {
@@ -153,14 +153,14 @@ func (e dataLoss) Error() string { return e.why + ": " + e.do }
 func dataGone(r *plan.Record) dataLoss {
 	do := restoreCommand(r.Name, "") + " starts it from its copy"
 	if r.Copy == nil {
-		do = restoreCommand(r.Name, " --dry-run") + " lists older copies, and --from FILE takes a backup; `sudo relevo app remove " + r.Name + " --purge` gives it up"
+		do = restoreCommand(r.Name, " --dry-run") + " lists older copies, and --from FILE takes a backup; " + giveUpCommand(r.Name) + " gives it up"
 	}
 	return dataLoss{"the data of " + r.Name + " is gone from " + r.On.Board, do}
 }
 
 func dataEmptied(r *plan.Record, how, flags string) dataLoss {
 	return dataLoss{"the data directory of " + r.Name + " on " + r.On.Board + " " + how,
-		restoreCommand(r.Name, flags) + " brings the data back; if that was intended, type `sudo relevo app copy " + r.Name + flagAcceptEmpty + "`"}
+		restoreCommand(r.Name, flags) + " brings the data back; if that was intended, type " + api.AppCommand("copy", r.Name, flagAcceptEmpty)}
 }
 
 // checkSource refuses to copy data that is missing.
@@ -240,6 +240,9 @@ func (t *task) noteCopy(c plan.Copy, at time.Time) {
 	if t.Work != nil || t.Copy == nil || t.Copy.Place != c.Place || t.Copy.Sum != c.Sum {
 		t.Copy = &c
 	}
+	for i, claim := range t.Claims {
+		t.Claims[i].Copied = claim.Settled()
+	}
 	t.remember(t.a, func(m *memo) { m.checked, m.copyErr = at, nil })
 	t.a.due, t.a.last, t.a.failures = time.Now().Add(t.Every), false, 0
 }
@@ -250,7 +253,7 @@ func (t *task) transfer(ctx context.Context, to plan.Place, source data.Facts) (
 	if err != nil {
 		return nil, err
 	}
-	workloads, err := t.workloads(ctx, t.Name)
+	workloads, err := t.workloads(ctx, &t.Record)
 	if err != nil {
 		return nil, err
 	}
@@ -272,19 +275,33 @@ func (t *task) transfer(ctx context.Context, to plan.Place, source data.Facts) (
 }
 
 func (t *task) podUIDs(ctx context.Context) (uids []string, err error) {
-	pods, err := t.api.Pods(ctx, folder.Namespace(t.Name), folder.Label)
+	pods, err := t.pods(ctx)
 	for _, p := range pods {
 		uids = append(uids, p.Metadata.UID)
 	}
 	return uids, err
 }
 
-// workloads returns the Deployments of an application as they are now, or with "" those of all.
-func (t *term) workloads(ctx context.Context, name string) (folder.Workloads, error) {
-	path := "/apis/apps/v1/deployments"
-	if name != "" {
-		path = deploymentsOf(name)
+// pods returns those that may write to the data.
+func (t *task) pods(ctx context.Context) ([]kube.Pod, error) {
+	if t.Namespace() == "" {
+		return t.api.Pods(ctx, folder.Namespace(t.Name), folder.Label)
 	}
+	users, err := t.users(ctx, &t.Record)
+	return users.Pods(), err
+}
+
+// workloads returns what uses the data, as it is now.
+func (t *term) workloads(ctx context.Context, r *plan.Record) (folder.Workloads, error) {
+	if r.Namespace() == "" {
+		return t.deployments(ctx, deploymentsOf(r.Name))
+	}
+	users, err := t.users(ctx, r)
+	return workloadsOf(users), err
+}
+
+// deployments returns those of applications in a collection.
+func (t *term) deployments(ctx context.Context, path string) (folder.Workloads, error) {
 	var list struct{ Items folder.Workloads }
 	err := t.api.Get(ctx, path+"?labelSelector="+folder.Label, &list)
 	return list.Items, err
@@ -334,7 +351,7 @@ func (t *task) back(ctx context.Context) error {
 
 // checkReturn refuses a return from a copy that lacks data, and notes the flags with which an operator accepts that.
 func (t *task) checkReturn(ctx context.Context) error {
-	workloads, err := t.workloads(ctx, t.Name)
+	workloads, err := t.workloads(ctx, &t.Record)
 	if err != nil {
 		return err
 	}
@@ -348,6 +365,7 @@ func (t *task) checkReturn(ctx context.Context) error {
 func (t *task) activate(ctx context.Context) error {
 	w := t.Work
 	args := data.Args{Ticket: w.Ticket, Number: w.Number, Aside: w.Aside, InPlace: w.InPlace}
+	args.Claims = t.directories(func(plan.Claim) bool { return true })
 	if w.Verb == api.VerbLost {
 		args.InPlace = t.InPlace
 		if err := t.checkReturn(ctx); err != nil {

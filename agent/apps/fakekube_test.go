@@ -48,6 +48,9 @@ func (w *world) control() {
 	if containers, _ := w.Objects[deploymentPath].Containers(); w.Replicas > 0 && len(containers) > 0 {
 		fmt.Sscanf(containers[0].Image, "notes:%d", &version)
 	}
+	if w.isNamespace() {
+		version = 1
+	}
 	if p := w.Pod; p != nil {
 		p.Deleting = p.Deleting || p.Version != version
 		if p.Deleting && p.Node == "" || w.Off[p.Node] {
@@ -58,7 +61,7 @@ func (w *world) control() {
 		w.Pod = &pod{UID: fmt.Sprintf("%032d", w.next()), Version: version}
 	}
 	for _, h := range w.machines {
-		if w.Pod != nil && w.Pod.Node == "" && w.Labelled[h.name] && !w.Off[h.name] {
+		if w.Pod != nil && w.Pod.Node == "" && w.admits(h.name) && !w.Off[h.name] {
 			w.Pod.Node = h.name
 		}
 	}
@@ -75,6 +78,15 @@ func (k fakeKube) request(ctx context.Context, handle func() error) error {
 	}
 	defer k.control()
 	return handle()
+}
+
+func (k fakeKube) write(ctx context.Context, handle func() error) error {
+	return k.request(ctx, func() error {
+		if err := k.effect(); err != nil {
+			return err
+		}
+		return handle()
+	})
 }
 
 func (k fakeKube) Get(ctx context.Context, path string, into any) error {
@@ -103,7 +115,9 @@ func (k fakeKube) Get(ctx context.Context, path string, into any) error {
 func (k fakeKube) put(path string, object, into any) error {
 	var o folder.Object
 	convert(object, &o)
-	maps.Copy(o["metadata"].(map[string]any), folder.Object{"uid": path, "namespace": folder.Namespace(appName), "resourceVersion": fmt.Sprint(k.next())})
+	_, namespace, _ := strings.Cut(path, "/namespaces/")
+	namespace, _, _ = strings.Cut(namespace, "/")
+	maps.Copy(o["metadata"].(map[string]any), folder.Object{"uid": path, "namespace": namespace, "resourceVersion": fmt.Sprint(k.next())})
 	if path == deploymentPath && k.Objects[path] == nil {
 		k.Replicas = 1
 	}
@@ -112,7 +126,7 @@ func (k fakeKube) put(path string, object, into any) error {
 }
 
 func (k fakeKube) Create(ctx context.Context, path string, object, into any) error {
-	return k.request(ctx, func() error {
+	return k.write(ctx, func() error {
 		path += "/" + object.(folder.Object).Name()
 		if k.Objects[path] != nil {
 			return &kube.StatusError{Code: http.StatusConflict, Reason: "AlreadyExists"}
@@ -122,11 +136,11 @@ func (k fakeKube) Create(ctx context.Context, path string, object, into any) err
 }
 
 func (k fakeKube) Apply(ctx context.Context, path string, object any) error {
-	return k.request(ctx, func() error { return k.put(path, object, nil) })
+	return k.write(ctx, func() error { return k.put(path, object, nil) })
 }
 
 func (k fakeKube) Merge(ctx context.Context, path string, patch, into any) error {
-	return k.request(ctx, func() error {
+	return k.write(ctx, func() error {
 		var p, present struct {
 			Metadata struct {
 				ResourceVersion string
@@ -140,9 +154,11 @@ func (k fakeKube) Merge(ctx context.Context, path string, patch, into any) error
 		case isNode && k.machine(node).noNode:
 			return &kube.StatusError{Code: http.StatusNotFound}
 		case isNode:
-			k.Labelled[node] = p.Metadata.Labels[folder.NodeLabel(appName)] != ""
+			k.Labelled[node] = p.Metadata.Labels[folder.NodeLabel(k.name)] != ""
 		case path == deploymentPath+"/scale":
 			k.Replicas = p.Spec.Replicas
+		case strings.HasSuffix(path, acceptedName):
+			return k.put(path, patch, into)
 		case p.Metadata.ResourceVersion != present.Metadata.ResourceVersion:
 			return &kube.StatusError{Code: http.StatusConflict}
 		default:
@@ -153,10 +169,13 @@ func (k fakeKube) Merge(ctx context.Context, path string, patch, into any) error
 }
 
 func (k fakeKube) Delete(ctx context.Context, path string) error {
-	return k.request(ctx, func() error {
-		path, _, _ = strings.Cut(path, "?")
+	return k.write(ctx, func() error {
+		path, _, forced := strings.Cut(path, "?")
 		if k.Pod != nil && strings.HasSuffix(path, "/pods/"+k.Pod.UID) {
-			k.Pod = nil
+			k.Pod.Deleting = true
+			if forced {
+				k.Pod = nil
+			}
 		}
 		maps.DeleteFunc(k.Objects, func(key string, _ folder.Object) bool { return key == path || strings.HasPrefix(key, path+"/") })
 		return nil
@@ -199,15 +218,19 @@ func (k fakeKube) Pods(ctx context.Context, _, _ string) (pods []kube.Pod, err e
 func (k fakeKube) NodeList(ctx context.Context) (nodes []kube.Node, err error) {
 	err = k.request(ctx, func() error {
 		for _, h := range k.machines {
-			n := kube.Node{Name: h.name, Address: h.name, Architecture: "arm64", Memory: "1Gi", Off: k.Off[h.name], Labels: map[string]string{}}
-			if k.Labelled[h.name] {
-				n.Labels[folder.NodeLabel(appName)] = folder.Here
-			}
 			if !h.noNode {
-				nodes = append(nodes, n)
+				nodes = append(nodes, k.node(h.name))
 			}
 		}
 		return nil
 	})
 	return nodes, err
+}
+
+func (w *world) node(name string) kube.Node {
+	n := kube.Node{Name: name, Address: name, Architecture: "arm64", Memory: "1Gi", Off: w.Off[name], Labels: map[string]string{"kubernetes.io/hostname": name}}
+	if w.Labelled[name] {
+		n.Labels[folder.NodeLabel(w.name)] = folder.Here
+	}
+	return n
 }

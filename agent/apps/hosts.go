@@ -47,6 +47,7 @@ type kubernetes interface {
 	Pods(ctx context.Context, namespace, label string) ([]kube.Pod, error)
 	Warning(ctx context.Context, p kube.Pod) string
 	NodeList(ctx context.Context) ([]kube.Node, error)
+	WakeOnChange(ctx context.Context, collection string, wake chan<- struct{})
 }
 
 // members implements hosts for a running agent.

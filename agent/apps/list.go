@@ -31,7 +31,7 @@ func (t *term) list(ctx context.Context) (out []installed, err error) {
 		if pods, err = t.api.Pods(ctx, "", folder.Label); err != nil {
 			return nil, err
 		}
-		if workloads, err = t.workloads(ctx, ""); err != nil {
+		if workloads, err = t.deployments(ctx, "/apis/apps/v1/deployments"); err != nil {
 			return nil, err
 		}
 	}
@@ -42,9 +42,7 @@ func (t *term) list(ctx context.Context) (out []installed, err error) {
 			a.Why = s.On.Board + ", which has its data, is not a Node any more: `sudo relevo app move " + s.Name + "` moves it without loss"
 		}
 		its := slices.DeleteFunc(slices.Clone(workloads), func(w folder.Workload) bool { return w.Metadata.Namespace != folder.Namespace(s.Name) })
-		if a.Uncopied = its.HostPaths(); len(a.Uncopied) > 0 {
-			a.Warnings = append(slices.Clip(a.Warnings), its.Uncopied())
-		}
+		addUncopied(&a, its)
 		out = append(out, installed{a, s.Shown().Sum})
 		if t.memoOf(s.Name).interrupt == nil { // a person has restored its namespace
 			t.enqueue(s.Name)
@@ -60,9 +58,22 @@ func (t *term) list(ctx context.Context) (out []installed, err error) {
 	return out, nil
 }
 
+func addUncopied(a *api.App, workloads folder.Workloads) {
+	a.Uncopied = workloads.HostPaths()
+	if len(a.Uncopied) > 0 {
+		a.Warnings = append(slices.Clip(a.Warnings), workloads.Uncopied())
+	}
+}
+
 // lookAtPods notes which applications do not run, for [Keeper.Problems].
 func (t *term) lookAtPods() {
-	all, _ := t.list(t.ctx) // an API that fails is a problem of its own
+	// An API that fails is a problem of its own.
+	all, _ := t.list(t.ctx)
+	records, _ := t.namespaceRecords(t.ctx)
+	namespaces, _ := t.describeNamespaces(t.ctx, records)
+	for _, namespace := range namespaces {
+		all = append(all, installed{App: namespace})
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, is := range all {
@@ -87,6 +98,9 @@ func dataFolder(name string, p plan.Place) string {
 	return filepath.Join(data.Dir(name, p.Disk), "data")
 }
 
+// failDespiteRunning has the orders whose failure a running pod does not disprove.
+var failDespiteRunning = []api.Verb{api.VerbAppUpdate, api.VerbAppMove, api.VerbAppCopy, api.VerbAppRestore, api.VerbVolumeProtect, api.VerbVolumeUnprotect}
+
 func (t *term) describe(r *plan.Record, pods []kube.Pod) api.App {
 	m, release := t.memoOf(r.Name), r.Shown()
 	a := api.App{Name: r.Name, AppInfo: release.Info, Own: release.Own, Board: r.On.Board, Folder: dataFolder(r.Name, r.On), CameBack: r.CameBack, Failed: r.Failed, Warnings: r.Warnings}
@@ -106,7 +120,7 @@ func (t *term) describe(r *plan.Record, pods []kube.Pod) api.App {
 		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: w.Verb, Step: w.Step(), Done: w.Done, Steps: len(w.Steps), Note: m.note, Undoing: w.Undoes != ""}
 	case t.unconsulted(r.Name) && r.Runs():
 		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: api.VerbAppStart, Step: plan.Await, Steps: 1, Note: cmp.Or(m.note, "comparing its record with those on the disks")}
-	case r.Removed:
+	case r.Removed || r.Vacant():
 		a.State, a.URL, a.ByAddress = api.AppRemoved, "", ""
 	case r.Stopped:
 		a.State = api.AppStopped
@@ -123,7 +137,8 @@ func (t *term) describe(r *plan.Record, pods []kube.Pod) api.App {
 	case !slices.ContainsFunc(pods, kube.Pod.Ready):
 		a.State, a.Why = api.AppDown, "it has no pod: `sudo relevo app start "+r.Name+"` starts one, or tells why not"
 	default:
-		if a.State = api.AppRunning; r.Failed != nil && r.Failed.Verb != api.VerbAppUpdate && r.Failed.Verb != api.VerbAppMove && r.Failed.Verb != api.VerbAppCopy && r.Failed.Verb != api.VerbAppRestore {
+		a.State = api.AppRunning
+		if r.Failed != nil && !slices.Contains(failDespiteRunning, r.Failed.Verb) {
 			a.Failed = nil // it has come up by itself since
 		}
 	}
@@ -150,7 +165,7 @@ func lossOf(r *plan.Record, m memo) (loss dataLoss, found bool) {
 // waiting tells what a person can do for an application whose board is silent.
 func (t *term) waiting(r *plan.Record) api.Problem {
 	p := api.Problem{Severity: api.Warning, Code: api.CodeAppWaits, Values: api.Values{Node: r.On.Board, Name: r.Name},
-		What: "the application " + r.Name + " waits for " + r.On.Board, Why: r.On.Board + " does not answer", Do: "switch " + r.On.Board + " on"}
+		What: api.AppSubject(r.Name) + " waits for " + r.On.Board, Why: r.On.Board + " does not answer", Do: "switch " + r.On.Board + " on"}
 	gone := t.hosts.WasRemoved(r.On.Board)
 	if gone {
 		p.Why = r.On.Board + " is not a member any more, so the application is neither copied nor managed"
@@ -160,8 +175,8 @@ func (t *term) waiting(r *plan.Record) api.Problem {
 	}
 	switch {
 	case gone && (r.Copy == nil || !t.alive(r.Copy.Place.Board)):
-		p.Code, p.Why = api.CodeAppWaitsBackup, r.On.Board+" is no member any more, and no board that answers has a copy"
-		p.Do = "type `sudo relevo lost " + r.On.Board + "` if it is off; `sudo relevo app restore " + r.Name + " --from FILE` then brings the data of a backup back"
+		p.Code, p.Why = api.CodeAppWaitsBackup, r.On.Board+" is no member any more, and no host that answers has a copy"
+		p.Do = "type `sudo relevo lost " + r.On.Board + "` if it is off; " + restoreCommand(r.Name, " --from FILE") + " then brings the data of a backup back"
 	case r.Copy == nil:
 		p.Why += ", and no other host has a copy of its present data"
 		if t.boards(*r).Off[r.On.Board] {
@@ -198,6 +213,9 @@ func (k *Keeper) memos() (t *term, all []memo) {
 // Problems returns what is wrong with the applications, for the status of all members. Only the master knows it.
 func (k *Keeper) Problems() (out []api.Problem) {
 	t, all := k.memos()
+	if t == nil {
+		return nil
+	}
 	for _, m := range all {
 		r := &m.record
 		loss, lost := lossOf(r, m)
@@ -207,24 +225,24 @@ func (k *Keeper) Problems() (out []api.Problem) {
 			out = append(out, t.waiting(r))
 		case lost:
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppData, Values: api.Values{Name: r.Name, Node: r.On.Board},
-				What: "the application " + r.Name + " may have lost its data", Why: loss.why, Do: loss.do})
+				What: api.AppSubject(r.Name) + " may have lost its data", Why: loss.why, Do: loss.do})
 		case r.Runs() && m.downFor > 1:
-			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppDown, Values: api.Values{Name: r.Name}, What: "the application " + r.Name + " does not run", Why: m.down,
-				Do: "`relevo app " + r.Name + "` tells more"})
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppDown, Values: api.Values{Name: r.Name}, What: api.AppSubject(r.Name) + " does not run", Why: m.down,
+				Do: api.AppCommand("", r.Name) + " tells more"})
 		case r.Copies() && m.copyErr != nil && (r.Copy == nil || k.hosts.Now().Sub(copied(r, m)) > 2*r.Every):
-			what := "the application " + r.Name + " has no copy of its data"
+			what := api.AppSubject(r.Name) + " has no copy of its data"
 			if r.Copy != nil {
-				what = fmt.Sprintf("the copy of the application %s is %v old", r.Name, k.hosts.Now().Sub(copied(r, m)).Round(time.Minute))
+				what = fmt.Sprintf("the copy of %s is %v old", api.AppSubject(r.Name), k.hosts.Now().Sub(copied(r, m)).Round(time.Minute))
 			}
-			do := "fix that, and type `sudo relevo app copy " + r.Name + "`"
+			do := "fix that, and type " + api.AppCommand("copy", r.Name)
 			if second := r.Second.Board; second != "" && !t.alive(second) {
-				do = "switch " + second + " on; or choose another host with `sudo relevo app copy " + r.Name + " --copy-on HOST`"
+				do = "switch " + second + " on; or choose another host with " + api.AppCommand("copy", r.Name, "--copy-on HOST")
 			}
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppCopy, Values: api.Values{Name: r.Name},
 				What: what, Why: m.copyErr.Error(), Do: do})
 		}
 	}
-	return out
+	return append(out, t.volumeProblems(all)...)
 }
 
 // Metrics adds the age of each copy, on the master.

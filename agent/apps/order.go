@@ -82,7 +82,11 @@ func (t *term) orderOnce(ctx context.Context, r request) (api.AppPlan, error) {
 		return api.AppPlan{}, err
 	}
 	d := &draft{term: t, request: r, AppPlan: api.AppPlan{Name: r.To, Steps: []string{}}, s: s}
-	if s.Work != nil && s.Work.OnlyWaits() && slices.Contains([]api.Verb{api.VerbAppStop, api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, r.Verb) {
+	replacesWait := slices.Contains([]api.Verb{api.VerbAppStop, api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, r.Verb)
+	if s.Namespace() != "" { // Its pods may never become ready, for reasons of their own.
+		replacesWait = r.Verb != api.VerbAppStop
+	}
+	if s.Work != nil && s.Work.OnlyWaits() && replacesWait {
 		s.Work = nil
 	}
 	if s.Work != nil && r.Verb == api.VerbAppStop && s.Work.CanStop() {
@@ -102,7 +106,7 @@ func (t *term) orderOnce(ctx context.Context, r request) (api.AppPlan, error) {
 			d.CopyBoard = d.s.On.Board
 		}
 		if d.URL, d.ByAddress = release.Address.URLs(t.vip); !d.idle {
-			d.Steps = plan.Steps(r.Verb)
+			d.Steps = plan.Steps(d.Verb)
 		}
 	}
 	text, _ := json.Marshal([]any{r.Verb, r.App, release.Sum, d.Board, d.CopyBoard, d.Makes, d.ByHand, d.Goes, d.Steps}) // of strings: it cannot fail
@@ -141,7 +145,15 @@ func (d *draft) stopWork() (api.AppPlan, error) {
 
 func (d *draft) begin(ctx context.Context) (err error) {
 	ctx = context.WithoutCancel(ctx) // the person may miss the passwords, but no half is left
-	if d.s.version == "" {
+	if d.Verb == api.VerbVolumeProtect || d.Verb == api.VerbVolumeUnprotect {
+		if !d.automatic {
+			defer wait.Wake(d.volumesChanged)
+		}
+		accepted := d.Verb == api.VerbVolumeUnprotect
+		if err := d.noteAccepted(ctx, d.s.Namespace(), accepted); err != nil || accepted && d.s.version == "" {
+			return err
+		}
+	} else if d.s.version == "" {
 		err = d.api.Apply(ctx, in(d.Name, ""), folder.NamespaceOf(d.Name, d.next.Level))
 	}
 	if err == nil && d.next != nil {
@@ -149,11 +161,14 @@ func (d *draft) begin(ctx context.Context) (err error) {
 	}
 	if d.s.Begin(d.Verb, d.to, d.next, jobs.NewID()); err == nil {
 		d.s.Work.Backup, d.s.Work.Source, d.s.Work.AcceptEmpty = d.App.Backup, d.from, d.App.AcceptEmpty
+		if w := d.s.Work; d.App.Purge && d.Verb == api.VerbVolumeUnprotect {
+			w.Steps = slices.Insert(w.Steps, len(w.Steps)-1, plan.Purge)
+		}
 		err = d.save(ctx, d.s)
 	}
 	d.enqueue(d.Name) // a write whose answer is lost may have arrived
 	if err != nil {
-		return fmt.Errorf("it may not have begun: %w; `relevo app` shows how it is", err)
+		return fmt.Errorf("it may not have begun: %w; %s shows how it is", err, api.AppCommand("", d.Name))
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -165,15 +180,17 @@ func (d *draft) begin(ctx context.Context) (err error) {
 func (d *draft) plan(ctx context.Context) error {
 	s, spec, name := d.s, d.App, d.Name
 	installed := s.version != "" && !s.Removed
+	isApp := s.Namespace() == ""
 	switch v := d.Verb; {
-	case d.vip == "":
+	case d.vip == "" && isApp:
 		d.refuse("applications are opened at the virtual IP, and this cluster has none: set candidate.vip in relevo.yaml")
 	case !d.Admin && (d.Source != nil && (d.Source.Own || s.Release.Own) || strings.Contains(spec.On+spec.CopyOn, ":")):
 		d.refuse("a folder in %s, and another disk, need an admin: use sudo", folder.Own)
 	case !d.Admin && spec.InPlace != nil:
 		d.refuse("deleting copies needs an admin: use sudo")
 	case s.Work != nil:
-		d.refuse("relevo works on %s at this moment: `relevo app` shows how far it is", name)
+		d.refuse("relevo works on %s at this moment: %s shows how far it is", name, api.AppCommand("", name))
+	case !isApp: // planNamespace knows what it takes.
 	case v == api.VerbAppInstall && installed:
 		d.refuse("%s is installed: `sudo relevo app update %s` changes it", name, name)
 	case v != api.VerbAppInstall && s.version == "" || s.Removed && !slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppPurge, api.VerbAppRemove, api.VerbAppRestore}, v):
@@ -184,10 +201,18 @@ func (d *draft) plan(ctx context.Context) error {
 		d.refuse("%s is stopped, so nobody would see whether the update works: `sudo relevo app start %s` first", name, name)
 	case s.Half != nil && (v == api.VerbAppCopy || v == api.VerbAppMove): // Its data would displace the good copy.
 		d.refuse("%s", halfUpdated(name))
-	case spec.Backup != nil:
-		return d.planBackup(ctx)
-	case s.version != "" && !d.alive(s.On.Board) && v != api.VerbAppStart && v != api.VerbAppStop && !d.boards(s.Record).Off[s.On.Board]:
+	}
+	needsHost := s.version != "" && spec.Backup == nil && d.Verb != api.VerbAppStart && d.Verb != api.VerbAppStop && (isApp || len(s.Claims) > 0)
+	if len(d.Obstacles) == 0 && needsHost && !d.alive(s.On.Board) && !d.boards(s.Record).Off[s.On.Board] {
 		d.refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %s`", s.On.Board, s.On.Board)
+	}
+	if len(d.Obstacles) == 0 && !isApp {
+		if err := d.planNamespace(ctx); err != nil {
+			return err
+		}
+	}
+	if len(d.Obstacles) == 0 && spec.Backup != nil {
+		return d.planBackup(ctx)
 	}
 	if spec.Every != "" {
 		var err error

@@ -24,9 +24,9 @@ func (d *draft) named(text string) string {
 	switch was := d.s.Disk(board); {
 	case !has:
 	case !data.ValidDisk(filepath.Clean(disk)) || board == "":
-		d.refuse("%.100q names no board with a folder: write it as pi2:/mnt/usb", text)
+		d.refuse("%.100q names no host with a folder: write it as pi2:/mnt/usb", text)
 	case board == d.s.On.Board && was != filepath.Clean(disk):
-		d.refuse("its data on %s lies in %s: move it to another board, delete that folder, and move it back", board, data.Dir(d.Name, was))
+		d.refuse("its data on %s lies in %s: move it to another host, delete that folder, and move it back", board, data.Dir(d.Name, was))
 	default:
 		d.s.Remember(plan.Place{Board: board, Disk: filepath.Clean(disk)})
 	}
@@ -56,7 +56,7 @@ func (d *draft) planBoards(ctx context.Context) error {
 			d.to, why = plan.Choose(boards, need, "", s.On.Board)
 		}
 		if runs = d.to; !d.alive(s.On.Board) {
-			why = []string{s.On.Board + " is off, so only its copy can move: `sudo relevo app restore " + d.Name + "`"}
+			why = []string{s.On.Board + " is off, so only its copy can move: " + restoreCommand(d.Name, "")}
 		}
 	case on != "" && on != s.On.Board:
 		why = []string{fmt.Sprintf("its data lies on %s: `sudo relevo app move %s --to %s` moves it when it is installed", s.On.Board, d.Name, on)}
@@ -76,7 +76,7 @@ func (d *draft) planBoards(ctx context.Context) error {
 		case second.Board == "" && (copyOn != "" || d.Verb == api.VerbAppCopy):
 			d.Obstacles = append(d.Obstacles, why...)
 		case second.Board == "":
-			d.Warnings = append(d.Warnings, "no other board can take its copies, so its data is lost with "+runs.Board+": "+strings.Join(why, "; "))
+			d.Warnings = append(d.Warnings, "no other host can take its copies, so its data is lost with "+runs.Board+": "+strings.Join(why, "; "))
 		case len(why) > 0:
 			d.Warnings = append(d.Warnings, "it could not come back on "+second.Board+" now: "+why[0])
 		}
@@ -194,6 +194,9 @@ func (t *term) survey(ctx context.Context, r *plan.Record, look data.Args) (boar
 		}
 	}
 	wg.Wait()
+	if r.Namespace() != "" {
+		return boards, t.excludeMisfits(ctx, r, boards, nodes)
+	}
 	return boards, ctx.Err()
 }
 
@@ -211,10 +214,15 @@ func describeNode(b *plan.Board, addr string, nodes []kube.Node, pods []kube.Pod
 	n := nodes[i]
 	b.Node, b.Absent, b.Architecture, b.Unrequested = n.Name, n.Closed, n.Architecture, folder.Bytes(n.Memory)
 	for _, p := range pods {
-		for _, c := range p.Spec.Containers {
-			if p.Spec.NodeName == n.Name {
-				b.Unrequested -= folder.Bytes(c.Resources.Requests.Memory)
-			}
+		if p.Spec.NodeName == n.Name {
+			b.Unrequested -= requestedMemory(p)
 		}
 	}
+}
+
+func requestedMemory(p kube.Pod) (bytes int64) {
+	for _, c := range p.Spec.Containers {
+		bytes += folder.Bytes(c.Resources.Requests.Memory)
+	}
+	return bytes
 }

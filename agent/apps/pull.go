@@ -35,6 +35,8 @@ func (t *task) pull(ctx context.Context) error {
 	return err
 }
 
+var errPodRefused = errors.New("a quota or policy of the namespace refuses the pod that pulls")
+
 // pullOn makes a pod whose containers have the images and cannot start. Kubernetes has no other way to ask for a pull.
 func (t *task) pullOn(ctx context.Context, at plan.Place, objects []folder.Object) error {
 	var containers, secrets []folder.Object
@@ -42,7 +44,9 @@ func (t *task) pullOn(ctx context.Context, at plan.Place, objects []folder.Objec
 	for _, o := range objects {
 		all, names := o.Containers()
 		for _, name := range names {
-			secrets = append(secrets, folder.Object{"name": name})
+			if !slices.ContainsFunc(secrets, func(s folder.Object) bool { return s["name"] == name }) {
+				secrets = append(secrets, folder.Object{"name": name})
+			}
 		}
 		for _, c := range all {
 			if !slices.Contains(images, c.Image) {
@@ -66,7 +70,11 @@ func (t *task) pullOn(ctx context.Context, at plan.Place, objects []folder.Objec
 				}
 			}
 		}
-		return t.api.Apply(ctx, path, pod)
+		err := t.api.Apply(ctx, path, pod)
+		if t.Namespace() != "" && (kube.IsForbidden(err) || kube.Refused(err)) {
+			return wait.Permanent(fmt.Errorf("%w: %w", errPodRefused, err))
+		}
+		return err
 	})
 	if err != nil {
 		return err

@@ -115,7 +115,7 @@ func logins(f *folder.Folder, answers, before, given map[string]string) (out []a
 // checkAddress refuses a port or a name that somebody else has.
 func (d *draft) checkAddress(ctx context.Context, at folder.Address) error {
 	if _, member := d.hosts.Member(at.Host); member {
-		d.refuse("%s.local is the name of a board: choose another with --host", at.Host)
+		d.refuse("%s.local is the name of a host: choose another with --host", at.Host)
 	}
 	var services kube.APIServiceList
 	err := d.api.Get(ctx, "/api/v1/services", &services)

@@ -21,7 +21,14 @@ const (
 )
 
 func restoreCommand(name, flags string) string {
-	return "`sudo relevo app restore " + name + flags + "`"
+	return api.AppCommand("restore", name, flags)
+}
+
+func giveUpCommand(name string) string {
+	if api.AppNamespace(name) != "" {
+		return api.AppCommand("unprotect", name)
+	}
+	return api.AppCommand("remove", name, "--purge")
 }
 
 // planRestore chooses among what is on the disks. It names the others, too: the newest may have the damage already.
@@ -48,7 +55,7 @@ func (d *draft) planRestore(ctx context.Context) error {
 	}
 	choice := "--copy takes one of these, as listed"
 	if len(offers) == 0 {
-		choice = "--from FILE takes the data of a backup, and `sudo relevo app remove " + d.Name + " --purge` gives the application up"
+		choice = "--from FILE takes the data of a backup, and " + giveUpCommand(d.Name) + " gives it up"
 	}
 	for _, o := range offers {
 		d.Copies = append(d.Copies, api.AppCopy{Name: o.Name(), At: o.At, Size: o.Size, Version: o.Version, Aside: o.Aside != "", Altered: o.Altered})
@@ -122,7 +129,7 @@ func (d *draft) planMove(hosts []plan.Board, size int64) {
 		need -= min(size, host.Newest.Size)
 	}
 	if need > host.Room || d.App.InPlace != nil && *d.App.InPlace {
-		d.planInPlace(host, host.Newest != nil, "`sudo relevo app move "+d.Name+" --to "+host.Board+flagInPlace+"`")
+		d.planInPlace(host, host.Newest != nil, api.AppCommand("move", d.Name, "--to", host.Board, flagInPlace))
 	}
 }
 
@@ -132,7 +139,7 @@ func (d *draft) checkHostPaths(ctx context.Context) error {
 	if to.Board == "" || to.Node == d.s.On.Node {
 		return nil
 	}
-	workloads, err := d.workloads(ctx, d.Name)
+	workloads, err := d.workloads(ctx, &d.s.Record)
 	switch uncopied := workloads.Uncopied(); {
 	case uncopied == "":
 	case d.App.WithoutHostPaths:

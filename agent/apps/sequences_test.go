@@ -52,6 +52,10 @@ func (o *operator) source() *folder.Folder {
 	return f
 }
 
+// volumeVerbs also lets the random commands for an application stand for those of a namespace.
+var volumeVerbs = map[string]api.Verb{"protect": api.VerbVolumeProtect, "install": api.VerbVolumeProtect, "update": api.VerbVolumeProtect,
+	"unprotect": api.VerbVolumeUnprotect, "remove": api.VerbVolumeUnprotect}
+
 // types runs a command line as it follows `sudo relevo`.
 func (o *operator) types(line string) (api.AppPlan, error) {
 	words := strings.Fields(line)
@@ -63,11 +67,16 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 		return api.AppPlan{}, nil
 	}
 	r := request{Order: api.Order{Verb: api.Verb("app-" + words[1]), To: words[2], App: &api.AppSpec{}}, Admin: true, Source: o.source()}
+	if words[0] == "volume" || o.isNamespace() && r.To == appName {
+		r.To, r.Source = api.NamespaceApp(r.To), nil
+		r.Verb = cmp.Or(volumeVerbs[words[1]], r.Verb)
+	}
 	flags := flag.NewFlagSet(line, flag.PanicOnError)
 	flags.StringVar(&r.App.On, "on", "", "")
 	flags.StringVar(&r.App.On, "to", "", "")
 	flags.StringVar(&r.App.CopyOn, "copy-on", "", "")
 	flags.StringVar(&r.App.Copy, "copy", "", "")
+	flags.BoolVar(&r.App.Purge, "purge", false, "")
 	flags.BoolVar(&r.DryRun, "dry-run", false, "")
 	flags.BoolVar(&r.App.AcceptEmpty, "accept-empty", false, "")
 	flags.BoolVar(&r.App.WithoutHostPaths, "without-host-paths", false, "")
@@ -122,11 +131,15 @@ func (o *operator) backUp() {
 func (o *operator) restoreCluster(backup int) {
 	o.tell("restore of backup %d", backup)
 	var installed []string
-	if o.backups[backup].Objects[in(appName, "/configmaps/"+recordName)] != nil {
-		installed = []string{appName}
+	if o.backups[backup].Objects[recordPath(o.name)] != nil {
+		installed = []string{o.name}
 	}
 	done := o.keeper.HoldData(o.t.Context(), installed)
 	o.endTerm()
+	// Nothing holds the data of an unprotected volume, so its forgotten pod may overlap with the backup's.
+	if o.isNamespace() {
+		o.kill(func(c *container) bool { return readLog(o.machine(c.Node).path("held")) == "" })
+	}
 	o.datastore = o.backups[backup].clone()
 	maps.DeleteFunc(o.Off, func(node string, _ bool) bool { return o.machine(node).state == up })
 	o.control()
@@ -225,11 +238,15 @@ func (o *operator) heal() {
 	for range 20 {
 		o.pass(150 * time.Second)
 		all, _ = o.keeper.term.Load().list(o.t.Context())
+		volumes, _ := o.keeper.handleVolumes(o.t.Context(), "", volumesRequest{})
+		for _, namespace := range volumes.Namespaces {
+			all = append(all, installed{App: namespace})
+		}
 		problems := o.keeper.Problems()
 		switch {
 		case o.violation != "":
 			return
-		case len(problems) > 0:
+		case len(problems) > 0 && problems[0].Code != api.CodeVolumeUnprotected:
 			o.follow(problems[0].Why + ": " + problems[0].Do)
 		case len(all) > 0 && all[0].State == api.AppRunning && all[0].CopyBoard != "":
 			return

@@ -234,10 +234,17 @@ func (t *task) label(ctx context.Context, node string) error {
 	return set(node, folder.Here)
 }
 
-func (t *task) start(ctx context.Context) error {
-	if err := t.label(ctx, t.On.Node); kube.IsNotFound(err) {
+// labelHost lets the pods start on the host that has the data.
+func (t *task) labelHost(ctx context.Context) error {
+	err := t.label(ctx, t.On.Node)
+	if kube.IsNotFound(err) {
 		return wait.Permanent(err)
-	} else if err != nil {
+	}
+	return err
+}
+
+func (t *task) start(ctx context.Context) error {
+	if err := t.labelHost(ctx); err != nil {
 		return err
 	}
 	if !t.Runs() && !t.Work.Forward() {
@@ -296,23 +303,32 @@ func (t *task) await(ctx context.Context) error {
 				}
 			}
 		}
-		if i := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() }); i >= 0 {
-			why, broken := pods[i].Trouble()
-			if err = errors.New(cmp.Or(why, t.api.Warning(ctx, pods[i]), "it starts")); broken {
-				return wait.Permanent(err)
-			}
-			return err
-		}
-		if len(pods) < max(1, len(list.Items)) {
-			return errors.New("waiting for its pod")
-		}
-		return nil
+		return t.podsReady(ctx, pods, max(1, len(list.Items)))
 	})
 	door := net.JoinHostPort(t.vip, strconv.Itoa(t.release().Address.Port))
 	if err == nil && t.until(ctx, nodePortTimeout, func(ctx context.Context) error { return t.hosts.Reach(ctx, door, time.Second) }) != nil {
 		t.warn("its pod is ready, but nothing answers at " + door + ": check the targetPort of its Service, and that the master has kube-proxy and a pod network")
 	}
 	return err
+}
+
+// podsReady succeeds when there are enough pods, and all are ready.
+func (t *task) podsReady(ctx context.Context, pods []kube.Pod, least int) error {
+	for _, p := range pods {
+		if p.Ready() {
+			continue
+		}
+		why, broken := p.Trouble()
+		err := errors.New(cmp.Or(why, t.api.Warning(ctx, p), "it starts"))
+		if broken {
+			return wait.Permanent(err)
+		}
+		return err
+	}
+	if len(pods) < least {
+		return errors.New("waiting for its pod")
+	}
+	return nil
 }
 
 // forget deletes what is left in Kubernetes. The record goes last, so that the next master would go on.
@@ -325,7 +341,7 @@ func (t *task) forget(ctx context.Context) error {
 	// The witnesses keep only the revision, so that a host which is away now cannot bring the record back.
 	t.store(ctx, t.witnesses(&t.Record), data.State{Revision: t.stamp.Revision})
 	err := t.label(ctx, "")
-	for _, path := range []string{"/api/v1/persistentvolumes/" + folder.Volume(t.Name), in(t.Name, ""), in(t.Name, "/configmaps/"+recordName)} {
+	for _, path := range []string{"/api/v1/persistentvolumes/" + folder.Volume(t.Name), in(t.Name, ""), recordPath(t.Name)} {
 		if err == nil || kube.IsConflict(err) { // a namespace that is being deleted
 			err = t.api.Delete(ctx, path)
 		}

@@ -5,8 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path"
 	"strconv"
 
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps/claims"
+	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/apps/folder"
 	"relevo.dev/relevo/agent/apps/plan"
 )
@@ -16,6 +20,8 @@ const (
 	recordKey  = "record.json"
 	stampKey   = "revision.json"
 	releaseKey = "objects.json"
+	// The record of a protected namespace names directories that root moves, so it is out of the reach of its users.
+	systemConfigMaps = "/api/v1/namespaces/kube-system/configmaps"
 )
 
 // stored is a record with the version of its ConfigMap, so that no write overwrites one that it has not seen.
@@ -26,7 +32,7 @@ type stored struct {
 }
 
 type configMap struct {
-	Metadata struct{ Namespace, ResourceVersion string }
+	Metadata struct{ Name, Namespace, ResourceVersion string }
 	Data     map[string]string
 }
 
@@ -35,6 +41,13 @@ type secret struct{ Data map[string][]byte }
 // in returns the path of objects of the core group in the namespace of an application.
 func in(name, rest string) string { return "/api/v1/namespaces/" + folder.Namespace(name) + rest }
 
+func recordPath(name string) string {
+	if namespace := api.AppNamespace(name); namespace != "" {
+		return systemConfigMaps + "/relevo-volumes-" + namespace
+	}
+	return in(name, "/configmaps/"+recordName)
+}
+
 func releasePath(name string, number int) string { return in(name, "/secrets/"+releaseName(number)) }
 func releaseName(number int) string              { return "relevo-release-" + strconv.Itoa(number) }
 
@@ -42,8 +55,12 @@ func (c configMap) record() (*stored, error) {
 	s := &stored{version: c.Metadata.ResourceVersion}
 	_ = json.Unmarshal([]byte(c.Data[stampKey]), &s.stamp) // An older release has written none.
 	err := json.Unmarshal([]byte(c.Data[recordKey]), &s.Record)
-	if err == nil && (!folder.ValidName(s.Name) || folder.Namespace(s.Name) != c.Metadata.Namespace || !s.Sound()) {
+	found := "/api/v1/namespaces/" + c.Metadata.Namespace + "/configmaps/" + c.Metadata.Name
+	if err == nil && (!data.ValidName(s.Name) || recordPath(s.Name) != found || !s.Sound()) {
 		err = errors.New("it contradicts itself")
+	}
+	if err != nil && c.Metadata.Name != recordName {
+		return nil, fmt.Errorf("the ConfigMap %s in kube-system is not as relevo wrote it: %w; delete it, and relevo writes it again", c.Metadata.Name, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the ConfigMap %s in %s is not as relevo wrote it: %w; take the change back, or delete that namespace and install again, which keeps the data", recordName, c.Metadata.Namespace, err)
@@ -59,9 +76,18 @@ func (s *stored) copy() (r plan.Record) {
 }
 
 // records returns those of all applications. One that cannot be read is left out; an order for it tells why.
-func (t *term) records(ctx context.Context) (all []*stored, err error) {
+func (t *term) records(ctx context.Context) ([]*stored, error) {
+	return t.listRecords(ctx, "/api/v1/configmaps?labelSelector="+folder.Label+"&fieldSelector=metadata.name="+recordName)
+}
+
+// namespaceRecords returns those of the protected namespaces. An older master does not look for them.
+func (t *term) namespaceRecords(ctx context.Context) ([]*stored, error) {
+	return t.listRecords(ctx, systemConfigMaps+"?labelSelector="+claims.Label)
+}
+
+func (t *term) listRecords(ctx context.Context, query string) (all []*stored, err error) {
 	var list struct{ Items []configMap }
-	err = t.api.Get(ctx, "/api/v1/configmaps?labelSelector="+folder.Label+"&fieldSelector=metadata.name="+recordName, &list)
+	err = t.api.Get(ctx, query, &list)
 	for _, c := range list.Items {
 		if s, err := c.record(); err == nil {
 			all = append(all, s)
@@ -73,7 +99,7 @@ func (t *term) records(ctx context.Context) (all []*stored, err error) {
 // load returns the record of an application, or else a new one.
 func (t *term) load(ctx context.Context, name string) (s *stored, err error) {
 	var c configMap
-	if err := t.api.Get(ctx, in(name, "/configmaps/"+recordName), &c); err != nil {
+	if err := t.api.Get(ctx, recordPath(name), &c); err != nil {
 		return nil, err
 	}
 	s = &stored{Record: plan.Record{Name: name, Every: defaultEvery}}
@@ -101,11 +127,16 @@ func (t *term) save(ctx context.Context, s *stored) error {
 		return err
 	}
 	var now configMap
-	o := folder.Object{"data": map[string]string{recordKey: string(text), stampKey: string(stamp)}, "metadata": map[string]any{"resourceVersion": s.version}}
+	at, labels := recordPath(s.Name), map[string]string{folder.Label: s.Name}
+	if s.Namespace() != "" {
+		labels = map[string]string{claims.Label: s.Namespace()}
+	}
+	o := folder.Object{"apiVersion": "v1", "kind": "ConfigMap", "data": map[string]string{recordKey: string(text), stampKey: string(stamp)},
+		"metadata": map[string]any{"name": path.Base(at), "labels": labels, "resourceVersion": s.version}}
 	if s.version == "" {
-		err = t.api.Create(ctx, in(s.Name, "/configmaps"), folder.New(s.Name, "v1", "ConfigMap", recordName, o), &now)
+		err = t.api.Create(ctx, path.Dir(at), o, &now)
 	} else {
-		err = t.api.Merge(ctx, in(s.Name, "/configmaps/"+recordName), o, &now)
+		err = t.api.Merge(ctx, at, o, &now)
 	}
 	if err != nil {
 		return fmt.Errorf("write the record of %s: %w", s.Name, err)
@@ -125,7 +156,7 @@ func (t *term) saveRelease(ctx context.Context, name string, number int, objects
 
 // objects returns those of a release; none for one that is not stored.
 func (t *term) objects(ctx context.Context, name string, r *plan.Release) (objects []folder.Object, err error) {
-	if r == nil || r.Number == 0 {
+	if r == nil || r.Number == 0 || api.AppNamespace(name) != "" {
 		return nil, nil
 	}
 	var s secret

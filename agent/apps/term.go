@@ -44,10 +44,15 @@ type term struct {
 	added     chan struct{}
 	wg        sync.WaitGroup
 
+	volumesChanged chan struct{}
+
 	mu     sync.Mutex
 	apps   map[string]*app
 	off    map[string]bool            // Nodes that are out of service
 	failed map[string]*api.AppFailure // installs that were rolled back, and have no record any more
+
+	unprotected []string          // claims, as NAMESPACE/NAME, whose risk nobody has accepted
+	refusals    map[string]string // why a protected namespace cannot follow its claims
 }
 
 // serve keeps the applications until this host is not the master any more.
@@ -81,11 +86,13 @@ func (k *Keeper) serve(ctx context.Context) {
 // runTerm reconciles the applications until ctx ends.
 func (k *Keeper) runTerm(ctx context.Context, client kubernetes, vip string) {
 	t := &term{ctx: ctx, hosts: k.hosts, api: client, log: k.log, vip: vip, copying: make(chan struct{}, 2), added: make(chan struct{}, 1),
-		apps: map[string]*app{}, failed: map[string]*api.AppFailure{}}
+		apps: map[string]*app{}, failed: map[string]*api.AppFailure{}, volumesChanged: make(chan struct{}, 1)}
 	if held := k.held.Swap(nil); held != nil {
 		t.held = *held
 	}
 	k.term.Store(t)
+	t.wg.Go(func() { client.WakeOnChange(ctx, volumesPath, t.volumesChanged) })
+	t.wg.Go(t.followClaims)
 	t.watch()
 	t.mu.Lock() // No worker is started after this.
 	k.term.Store(nil)
@@ -96,6 +103,11 @@ func (k *Keeper) runTerm(ctx context.Context, client kubernetes, vip string) {
 // open finds the applications. Credentials that may not read them mean that there are none.
 func (t *term) open() error {
 	all, err := t.records(t.ctx)
+	if err == nil {
+		var namespaces []*stored
+		namespaces, err = t.namespaceRecords(t.ctx)
+		all = append(all, namespaces...)
+	}
 	if kube.IsForbidden(err) || kube.IsUnauthorized(err) {
 		return nil
 	}
@@ -209,9 +221,9 @@ func (t *term) fence(waited map[string]bool, since map[string]time.Time) {
 		if time.Since(since[board]) < fenceAfter || !t.hosts.CanFence(t.ctx) {
 			continue
 		}
-		t.log.Warn("asking the fence device to switch off a board that applications wait for", "node", board)
+		t.log.Warn("asking the fence device to switch off a host that applications wait for", "node", board)
 		if err := t.hosts.SwitchOff(t.ctx, board); err != nil {
-			t.log.Error("the board is not known to be off: its applications go on waiting", "node", board, "err", err)
+			t.log.Error("the host is not known to be off: its applications go on waiting", "node", board, "err", err)
 		}
 		delete(since, board)
 	}

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"encoding/json"
@@ -140,6 +141,9 @@ func (t *task) consult(ctx context.Context) (replaced bool, err error) {
 // adopt makes Kubernetes agree with a newer record. The record is written last, so the next master would repeat this.
 func (t *task) adopt(ctx context.Context, w *testimony) error {
 	r := &w.Record
+	if r.Namespace() != "" && r.Removed {
+		return cmp.Or(t.rebuildNamespace(ctx, r), errGone)
+	}
 	t.log.Warn("the disks have a newer record of an application than Kubernetes", "application", t.Name, "runs_on", r.On.Board)
 	agrees := t.version != "" && w.Stamp.Epoch == t.stamp.Epoch && w.Stamp.Lineage == t.stamp.Lineage &&
 		r.Stopped == t.Stopped && r.Removed == t.Removed && !r.Disrupted() && !t.Disrupted()
@@ -163,6 +167,9 @@ func (t *task) adopt(ctx context.Context, w *testimony) error {
 func (t *task) rebuild(ctx context.Context, w *testimony) error {
 	if err := t.label(ctx, ""); err != nil {
 		return err
+	}
+	if t.Namespace() != "" {
+		return t.rebuildNamespace(ctx, &w.Record)
 	}
 	if err := t.api.Apply(ctx, in(t.Name, ""), folder.NamespaceOf(t.Name, w.Record.Shown().Level)); err != nil {
 		return err
@@ -265,9 +272,6 @@ func (k *Keeper) HoldData(ctx context.Context, inBackup []string) (done func(res
 		for _, r := range t.known() {
 			held = append(held, r.Name)
 		}
-		if len(held)+len(inBackup) == 0 {
-			return func(bool) {}
-		}
 		t.suspend(true)
 	}
 	held = slices.DeleteFunc(append(held, inBackup...), invalidName)
@@ -289,4 +293,4 @@ func (k *Keeper) HoldData(ctx context.Context, inBackup []string) (done func(res
 	}
 }
 
-func invalidName(name string) bool { return !folder.ValidName(name) }
+func invalidName(name string) bool { return !data.ValidName(name) }

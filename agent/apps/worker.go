@@ -39,6 +39,7 @@ type memo struct {
 	recheck      bool      // it has gone down or come up, so the data may have gone or returned
 	copyErr      error
 	restoreFlags string // what a restore needs after a return has failed
+	misfit       string // why the pods of a namespace could not start on its second host
 	down         string // why it does not run
 	downFor      int    // so many looks in a row have found that
 }
@@ -136,7 +137,8 @@ func (t *term) reconcile(ctx context.Context, a *app) (time.Duration, error) {
 		return 0, err
 	}
 	// One that was installed before a restore of the cluster continues, even if the backup is older than it.
-	if s.version == "" && (!slices.Contains(t.held, a.name) || t.memoOf(a.name).consulted) {
+	// The volumes of a namespace outlive its record in any case.
+	if s.version == "" && s.Namespace() == "" && (!slices.Contains(t.held, a.name) || t.memoOf(a.name).consulted) {
 		return 0, errGone
 	}
 	task := &task{t, a, s}
@@ -162,6 +164,11 @@ func (t *term) reconcile(ctx context.Context, a *app) (time.Duration, error) {
 	case s.Work != nil:
 		return 0, task.work(ctx)
 	}
+	if s.Namespace() != "" && s.Runs() && b.Alive[s.On.Board] { // A Node that registers anew has lost its labels.
+		if err := task.labelHost(ctx); err != nil {
+			t.hosts.WarnOnce("the Node of "+api.AppSubject(a.name)+" is not labelled", err)
+		}
+	}
 	return task.routine(ctx, b)
 }
 
@@ -172,7 +179,11 @@ func (t *task) work(ctx context.Context) error {
 	t.remember(a, func(m *memo) { stopBy, m.stopBy = m.stopBy, "" })
 	err := errors.New(stopBy + " has stopped it")
 	if stopBy == "" || w.Undoes != "" {
-		err = t.do(ctx, w.Step())
+		do := t.do
+		if t.Namespace() != "" {
+			do = t.doForNamespace
+		}
+		err = do(ctx, w.Step())
 	}
 	switch {
 	case ctx.Err() != nil || data.CodeOf(err) == data.CodeOutdated:
@@ -187,6 +198,9 @@ func (t *task) work(ctx context.Context) error {
 		return errGone
 	default:
 		t.Advance(t.hosts.Now().UTC())
+		if t.Work == nil && t.Namespace() != "" {
+			wait.Wake(t.volumesChanged)
+		}
 		if t.Work == nil && !t.Runs() && (w.Verb == api.VerbAppStop || w.Verb == api.VerbAppRemove) {
 			a.due, a.last = time.Now(), t.Half == nil
 		}

@@ -38,6 +38,8 @@ const (
 	activationDeletes = "an activation deletes the older copies"
 	noWitnesses       = "the disks keep no record"
 	noHold            = "a restore does not hold the data"
+	noRetain          = "a volume keeps its reclaim policy while it is replaced"
+	noLink            = "a directory that is taken over leaves no link"
 )
 
 type hostState int
@@ -52,6 +54,7 @@ const (
 // machine is a host with real directories, on which the real steps run.
 type machine struct {
 	name, root, run string
+	app             string
 	state           hostState
 	noNode          bool // it is a member of relevo only
 	tight           bool // its disk has no room for the data beside a copy
@@ -70,6 +73,7 @@ func broken(version int) bool { return version%3 == 0 }
 // world is four hosts, Kubernetes and one application, whose data is a log of its writes. n1 to n3 vote.
 type world struct {
 	t       *testing.T
+	name    string // of the application
 	fault   string
 	keeper  *Keeper
 	endTerm func()
@@ -84,6 +88,12 @@ type world struct {
 	counter    int
 	steps      map[string]int
 
+	volumesChanged chan<- struct{}
+	nodeSelector   string // of the StatefulSet, as JSON
+	refusesVolumes bool
+	cutAt          int // the power is cut before this write or root step; 0 = it is not
+	isCut          bool
+
 	written   string            // the log that the application must find
 	copied    string            // what a return must have at least
 	replaced  []string          // logs that a restore or a return has replaced; they must stay on some disk
@@ -95,12 +105,12 @@ type world struct {
 }
 
 func newWorld(t *testing.T, fault string) *world {
-	w := &world{t: t, fault: fault, offers: map[string]chan net.Conn{}, steps: map[string]int{}, activated: map[string]string{}, copies: map[string]string{}}
+	w := &world{t: t, name: appName, fault: fault, offers: map[string]chan net.Conn{}, steps: map[string]int{}, activated: map[string]string{}, copies: map[string]string{}}
 	w.datastore = datastore{Labelled: map[string]bool{}, Off: map[string]bool{},
 		Objects: map[string]folder.Object{"/api/v1/namespaces/kube-system": {"metadata": map[string]any{"uid": "cluster"}}}}
 	for _, name := range []string{"n1", "n2", "n3", "n4"} {
 		dir := scratch.InMemory(t)
-		w.machines = append(w.machines, &machine{name: name, root: dir + "/apps", run: dir})
+		w.machines = append(w.machines, &machine{name: name, app: appName, root: dir + data.Root, run: dir})
 	}
 	w.keeper = &Keeper{hosts: w, log: slog.New(slog.DiscardHandler)}
 	w.beginTerm(w.machines[0])
@@ -119,7 +129,7 @@ func (w *world) beginTerm(master *machine) {
 		cancel()
 		wg.Wait()
 	}
-	wg.Go(func() { w.keeper.runTerm(ctx, fakeKube{w}, "10.0.0.1") })
+	wg.Go(func() { w.keeper.runTerm(ctx, claimsKube{fakeKube{w}}, "10.0.0.1") })
 	synctest.Wait()
 }
 
@@ -147,7 +157,7 @@ func (w *world) machine(name string) *machine {
 	return &machine{state: poweredOff}
 }
 
-func (h *machine) path(rest string) string { return filepath.Join(h.root, appName, rest) }
+func (h *machine) path(rest string) string { return filepath.Join(h.root, h.app, rest) }
 
 func (h *machine) glob(pattern string) []string {
 	paths, _ := filepath.Glob(h.path(pattern))
@@ -155,13 +165,16 @@ func (h *machine) glob(pattern string) []string {
 }
 
 func readLog(dir string) string {
-	text, _ := os.ReadFile(dir + "/log")
+	text, err := os.ReadFile(dir + "/log")
+	if err != nil {
+		text, _ = os.ReadFile(dir + "/" + claimName + "/log")
+	}
 	return string(text)
 }
 
 func (w *world) record() (r plan.Record) {
 	var c configMap
-	convert(w.Objects[in(appName, "/configmaps/"+recordName)], &c)
+	convert(w.Objects[recordPath(w.name)], &c)
 	json.Unmarshal([]byte(c.Data[recordKey]), &r)
 	return r
 }
@@ -195,7 +208,7 @@ func (w *world) runKubelets() {
 	if p.Deleting {
 		w.Pod = nil
 		w.control()
-	} else if root, err := os.OpenRoot(w.machine(p.Node).path("data")); err == nil {
+	} else if root, err := os.OpenRoot(w.mountSource(w.machine(p.Node))); err == nil {
 		w.start(&container{pod: *p, data: root})
 	}
 }
@@ -224,7 +237,7 @@ func (w *world) start(c *container) {
 func (w *world) write() {
 	r := w.record()
 	for _, c := range w.containers {
-		if fmt.Sprint(c.Version) == r.Release.Info.Version { // An update may still be rolled back.
+		if w.isNamespace() || fmt.Sprint(c.Version) == r.Release.Info.Version { // An update may still be rolled back.
 			w.written += fmt.Sprint(w.next(), " ")
 			c.data.WriteFile("log", []byte(w.written), 0o600)
 		}
@@ -235,7 +248,7 @@ func (w *world) write() {
 func (w *world) checkDisks() {
 	var logs []string
 	for _, h := range w.machines {
-		for _, dir := range append(h.glob("*"), h.glob("copies/*/data")...) {
+		for _, dir := range slices.Concat(h.glob("*"), h.glob("copies/*/data"), h.glob("../../rancher/k3s/storage/*"), h.glob("../../relevo-volumes/*")) {
 			logs = append(logs, readLog(dir))
 		}
 	}
@@ -296,6 +309,17 @@ func (w *world) Do(ctx context.Context, host string, o step.Order, args, result 
 func (w *world) runStep(ctx context.Context, h *machine, name string, args data.Args, result any) error {
 	if w.fault == noWitnesses && name == data.Store || w.fault == noHold && name == data.Hold {
 		return nil
+	}
+	if !slices.Contains([]string{data.Look, data.Locate, data.Load, data.Store, data.Give}, name) {
+		w.mu.Lock()
+		err := w.effect()
+		w.mu.Unlock()
+		if err != nil {
+			return err
+		}
+	}
+	if w.fault == noLink && name == data.Enclose {
+		defer os.Remove(h.run + args.Claims[0].Path)
 	}
 	args.InPlace = args.InPlace || w.fault == activationDeletes
 	space := data.Space{Free: 1 << 30}

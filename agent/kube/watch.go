@@ -138,6 +138,29 @@ func (m Mirror[O]) watch(ctx context.Context, version string) (string, error) {
 	}
 }
 
+// WakeOnChange leaves a wake-up whenever a collection has been listed or has changed. It returns when ctx ends, or the
+// credentials may not read the collection.
+func (c *Client) WakeOnChange(ctx context.Context, collection string, wake chan<- struct{}) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	report := func(err error) {
+		if IsForbidden(err) {
+			cancel()
+		}
+	}
+	Mirror[anyObject]{Client: c, Path: collection, Store: waker(wake), Report: report}.Run(ctx)
+}
+
+type anyObject struct {
+	ObjectMeta `json:"metadata"`
+}
+
+type waker chan<- struct{}
+
+func (w waker) Replace([]anyObject) { wait.Wake(w) }
+func (w waker) Update(*anyObject)   { wait.Wake(w) }
+func (w waker) Delete(*anyObject)   { wait.Wake(w) }
+
 // eventStream is an open watch.
 type eventStream struct {
 	io.Closer

@@ -76,7 +76,7 @@ func (r Rename) Run(ctx context.Context, out io.Writer, at Paths, name string) e
 		return err
 	}
 	if apps := data.Kept(r.host.apps); len(apps) > 0 { // their records know the board by its name
-		return fmt.Errorf("nothing was changed, since this host has the data of the application %s: `sudo relevo app move %[1]s` takes it to another host", apps[0])
+		return fmt.Errorf("nothing was changed, since this host has the data of %s: %s takes it to another host", api.AppSubject(apps[0]), api.AppCommand("move", apps[0]))
 	}
 	if _, err := r.Agent.order(ctx, api.Order{Verb: api.VerbLeave, DryRun: true}); err != nil {
 		if m, _ := peer.Earlier(p.PKI, p.Gossip); len(m.Key) > 0 {

@@ -35,7 +35,9 @@ func (s Summary) problems() []api.Problem {
 	return all
 }
 
-func aboutApplication(p api.Problem) bool { return strings.HasPrefix(string(p.Code), "app-") }
+func aboutApplication(p api.Problem) bool {
+	return strings.HasPrefix(string(p.Code), "app-") || strings.HasPrefix(string(p.Code), "volume-")
+}
 
 // jobRuns reports whether a member leads a deployment or an update.
 func (in observations) jobRuns() bool {

@@ -35,7 +35,7 @@ func readOnly(options []byte) bool {
 }
 
 // entry is a line that was not copied yet.
-type entry struct{ id, parent, device, point, here, kind, source, options []byte }
+type entry struct{ id, parent, device, root, point, here, kind, source, options []byte }
 
 func parse(line []byte) (e entry, ok bool) {
 	head, tail, ok := bytes.Cut(line, []byte(" - "))
@@ -45,7 +45,7 @@ func parse(line []byte) (e entry, ok bool) {
 	e.id, head, _ = bytes.Cut(head, []byte(" "))
 	e.parent, head, _ = bytes.Cut(head, []byte(" "))
 	e.device, head, _ = bytes.Cut(head, []byte(" "))
-	_, head, _ = bytes.Cut(head, []byte(" ")) // the folder of the file system that is mounted here
+	e.root, head, _ = bytes.Cut(head, []byte(" "))
 	e.point, head, _ = bytes.Cut(head, []byte(" "))
 	e.here, _, _ = bytes.Cut(head, []byte(" "))
 	e.kind, tail, _ = bytes.Cut(tail, []byte(" "))
@@ -164,6 +164,20 @@ func readMounts(root string) ([]byte, error) {
 	}
 	b, err := io.ReadAll(io.LimitReader(f, maxMountinfo))
 	return b, errors.Join(err, f.Close())
+}
+
+// Bind tells which directory of a file system is mounted where.
+type Bind struct{ Root, Point string }
+
+// Binds returns the mounts that a process sees; none if it has ended.
+func Binds(pid int) (all []Bind) {
+	mountinfo, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/mountinfo")
+	for line := range bytes.Lines(mountinfo) {
+		if e, ok := parse(line); ok {
+			all = append(all, Bind{Unescape(string(e.root)), string(e.point)})
+		}
+	}
+	return all
 }
 
 // Under returns the file system on which a folder of this machine lies, as this process sees it, or the

@@ -22,6 +22,7 @@ var purposes = map[string]string{
 	"POST /v1/access":          "creates a credential",
 	"POST /v1/access/revoke":   "revokes a credential",
 	"POST /v1/access/logout":   "revokes the caller's own credential",
+	"GET /v1/volumes":          "local volumes and protected namespaces",
 	"GET /v1/apps":             "available and installed applications",
 	"GET /v1/audit":            "the audit log of all members",
 	"GET /v1/backups":          "the backups and schedules of all members",

@@ -64,7 +64,7 @@ func TestBench(t *testing.T) {
 		{"Services after a power cut", b.services}, {"Services with k3s", nil}, {"Pods under packet loss", b.packetLoss},
 		{"Race", b.race}, {"Race on SD cards", b.raceOnCards}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication", b.replication},
-		{"Backups", b.backups}, {"Copies of applications", nil}, {"Idle cost", b.idle}, {"Size", b.size},
+		{"Backups", b.backups}, {"Copies of applications", nil}, {"Return of a protected namespace", b.volumes}, {"Idle cost", b.idle}, {"Size", b.size},
 		// Other tests measure those without a function. A section that is not listed is dropped from the page.
 		{"What is lost with a synchronous copy", nil}, {"Cost of a synchronous copy with k3s", nil}, {"Failover with k3s and kubeadm", nil}, {"Domains", nil},
 		{"Applications", nil}, {"Rolling updates", nil}, {"Web UI", nil}, {"Tested versions", nil},

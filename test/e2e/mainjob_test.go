@@ -15,8 +15,8 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestShortWalk is the shortest way through a deployment, an application and an update. The hosts have a route into k3s's
-// default networks.
+// TestShortWalk is the shortest way through a deployment, an application, a protected namespace and an update. The hosts have
+// a route into k3s's default networks.
 func TestShortWalk(t *testing.T) {
 	t.Parallel()
 	c := newBareCluster(t, hosts.Options{Apps: true})
@@ -33,11 +33,13 @@ func TestShortWalk(t *testing.T) {
 	n2.must(t, "grep -q 'service-cidr.*10.53.0.0/16' /etc/rancher/k3s/server.yaml")
 	n1.waitPrints(t, "nft list table inet relevo_gate", "6444")
 
+	c.createWiki(t, n1, false)
 	n3.putNotes(t, "notes")
 	guest := c.visitor("guest", n3.installs(t, "notes --on n1 --copy-on n2")[0])
 	n1.writeNote(t, "first")
 	n3.types(t, "app move notes -y", 0, "runs on n2")
 	guest.reads(t, "first", "first")
+	c.protectAndMoveWiki(t, n3, n1, n2)
 
 	publishDoor(t, c.installDoor(t), 2, "[ $(hostname) != n1 ] || run-parts /etc/kernel/postinst.d")
 	boot := n1.must(t, bootID)

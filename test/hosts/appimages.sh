@@ -42,6 +42,9 @@ end() {
 begin busybox
 end
 
+begin helper # of local-path-provisioner
+end
+
 begin gitea git 1000 /var/lib/gitea/git
 program "$conda/gitea" /app/gitea/gitea
 program /usr/bin/git /usr/bin/git

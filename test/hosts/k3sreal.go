@@ -109,7 +109,7 @@ spec:
 const pauseImage = "docker.io/rancher/pause:3.1"
 
 // k3sImages returns the image archive for a k3s; binary "" = for the stand-in. It has the stand-in as the pause image, and
-// for a real k3s conda-forge's CoreDNS, under the names in the k3s-images.txt of its release.
+// for a real k3s conda-forge's CoreDNS and local-path-provisioner, under the names in the k3s-images.txt of its release.
 func k3sImages(ctx context.Context, out io.Writer, binary, standin string) ([]byte, error) {
 	pause := image{refs: []string{pauseImage}, name: "pause", binary: standin}
 	if binary == "" {
@@ -119,18 +119,24 @@ func k3sImages(ctx context.Context, out io.Writer, binary, standin string) ([]by
 	if err != nil {
 		return nil, fmt.Errorf("put k3s-images.txt of the release beside %s: %w", binary, err)
 	}
-	dns := image{name: "coredns"}
+	dns, provisioner := image{name: "coredns"}, image{name: "local-path-provisioner"}
 	for _, ref := range strings.Fields(string(list)) {
 		switch {
 		case strings.Contains(ref, "pause:"):
 			pause.refs = append(pause.refs, ref)
 		case strings.Contains(ref, "coredns:"):
 			dns.refs = append(dns.refs, ref)
+		case strings.Contains(ref, "local-path-provisioner:"):
+			provisioner.refs = append(provisioner.refs, ref)
+			_, version, _ := strings.Cut(ref, ":")
+			if provisioner.binary, err = goInstall(ctx, out, "github.com/rancher/local-path-provisioner", version); err != nil {
+				return nil, err
+			}
 		}
 	}
 	dns.binary, err = CoreDNS(ctx, out)
 	if err != nil {
 		return nil, err
 	}
-	return imageArchive(pause, dns)
+	return imageArchive(pause, dns, provisioner)
 }

@@ -103,13 +103,19 @@ cp %[2]s/kubelet %[2]s/kube-proxy .`
 
 // Serf returns the path of a release of HashiCorp's agent.
 func Serf(ctx context.Context, out io.Writer, version string) (string, error) {
-	dir, err := Cached(ctx, out, "serf-"+version, func(dir string) error {
-		c := exec.CommandContext(ctx, "go", "install", "-trimpath", "-ldflags=-s", "github.com/hashicorp/serf/cmd/serf@"+version)
+	return goInstall(ctx, out, "github.com/hashicorp/serf/cmd/serf", version)
+}
+
+// goInstall returns the path of a release of a Go program.
+func goInstall(ctx context.Context, out io.Writer, pkg, version string) (string, error) {
+	name := filepath.Base(pkg)
+	dir, err := Cached(ctx, out, name+"-"+version, func(dir string) error {
+		c := exec.CommandContext(ctx, "go", "install", "-trimpath", "-ldflags=-s", pkg+"@"+version)
 		c.Dir, c.Env = dir, append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0", "GOWORK=off")
 		_, err := output(c)
 		return err
 	})
-	return filepath.Join(dir, "serf"), err
+	return filepath.Join(dir, name), err
 }
 
 // Cached returns a folder of the cache, which fill has filled once on this machine. It exists whole or not at all.

@@ -44,6 +44,7 @@ const imagePath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 // appImages has the tags of packaging/apps/catalogue.
 var appImages = []appImage{
 	{"busybox", "library/busybox", []string{"1.35.0", "1.35"}, map[string]any{"Cmd": []string{"sh"}, "Env": []string{imagePath}}},
+	{"helper", "rancher/mirrored-library-busybox", []string{"1.37.0"}, map[string]any{"Cmd": []string{"sh"}, "Env": []string{imagePath}}},
 	{"gitea", "gitea", []string{"1.27.2-rootless"}, map[string]any{
 		"User": "1000:1000", "WorkingDir": "/var/lib/gitea", "Entrypoint": []string{"/usr/local/bin/docker-entrypoint.sh"},
 		"Env": []string{

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/mirror"
 	"relevo.dev/relevo/agent/jobs/step"
 )
@@ -168,7 +169,7 @@ func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	}
 	h.markAltered(ctx)
 	if g.Altered {
-		t.Warn(fmt.Sprintf("has started it from a copy whose files were changed outside relevo: check the data, and see `sudo relevo app restore %s --dry-run` for other copies", t.Name))
+		t.Warn("has started it from a copy whose files were changed outside relevo: check the data, and see " + api.AppCommand("restore", t.Name, "--dry-run") + " for other copies")
 	}
 	if g.full && exists(t.stagedStamps()) {
 		if err := t.stage(ctx, *g); err != nil || exists(t.staged()) {

@@ -107,6 +107,7 @@ type Args struct {
 	Version    string        `json:"version,omitempty"`     // Pack: of the application
 	State      *State        `json:"state,omitempty"`       // Store
 	Names      []string      `json:"names,omitempty"`       // Hold and Unhold
+	Claims     []Claim       `json:"claims,omitempty"`      // the steps for a namespace; Activate and PutBack
 }
 
 // Facts describes a host for an application.
@@ -162,7 +163,7 @@ func Path(name string) string { return filepath.Join(Root, name, "data") }
 func Kept(root string) (names []string) {
 	entries, _ := os.ReadDir(root) // most boards have none
 	for _, e := range entries {
-		if exists(filepath.Join(root, e.Name(), "data")) || exists(filepath.Join(root, e.Name(), heldDir)) {
+		if hasData(filepath.Join(root, e.Name())) {
 			names = append(names, e.Name())
 		}
 	}
@@ -212,12 +213,15 @@ var steps = map[string]struct {
 	Keep:     {routine | slow | exclusive, plain((*task).keep)},
 	Make:     {exclusive, plain((*task).make)},
 	Back:     {slow | exclusive, plain((*task).back)},
-	Activate: {slow | exclusive, (*task).activate},
+	Activate: {slow | exclusive, provided((*task).activate)},
 	Retire:   {exclusive, plain((*task).retire)},
 	Purge:    {slow | exclusive, plain((*task).purge)},
 	Pack:     {routine | slow, plain((*task).pack)},
 	Unpack:   {routine | slow | exclusive, plain((*task).unpack)},
-	PutBack:  {exclusive, (*task).putBack},
+	PutBack:  {exclusive, provided((*task).putBack)},
+	Locate:   {routine | anytime, (*task).locate},
+	Enclose:  {exclusive, plain((*task).enclose)},
+	HandBack: {exclusive, (*task).handBack},
 	Load:     {routine | anytime, (*task).load},
 	Store:    {routine | anytime, plain((*task).store)},
 	Hold:     {routine | anytime | hostWide, (*task).hold},
@@ -316,8 +320,10 @@ func (a Args) check() error {
 		return !strings.HasPrefix(s, "-") && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789.-") == ""
 	}
 	switch {
-	case slices.ContainsFunc(a.Names, func(name string) bool { return !folder.ValidName(name) }):
+	case slices.ContainsFunc(a.Names, func(name string) bool { return !ValidName(name) }):
 		return fmt.Errorf("invalid name of an application in %.50q", a.Names)
+	case slices.ContainsFunc(a.Claims, Claim.invalid):
+		return errors.New("invalid name or path of a claim in the step")
 	case a.Aside != "" && !isAside(a.Aside):
 		return fmt.Errorf("invalid name of a copy: %.50q", a.Aside)
 	case a.Ticket != "" && !step.ValidID(a.Ticket) || !word(a.From) || slices.ContainsFunc(a.Pods, func(uid string) bool { return len(uid) < 32 || !word(uid) }):

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/mirror"
 	backupdir "relevo.dev/relevo/agent/backup/folder"
 	"relevo.dev/relevo/agent/util/durable"
@@ -38,10 +39,9 @@ func isSymlink(path string) bool {
 // mountBelow returns a mount point inside a directory; "" = there is none. What is mounted there is not relevo's to delete.
 func mountBelow(dir string) string {
 	dir = storage.Resolve("/", dir)
-	mounts, _ := os.ReadFile("/proc/self/mountinfo")
-	for line := range strings.Lines(string(mounts)) {
-		if fields := strings.Fields(line); len(fields) > 4 && strings.HasPrefix(storage.Unescape(fields[4]), dir+"/") {
-			return storage.Unescape(fields[4])
+	for _, m := range storage.Binds(os.Getpid()) {
+		if strings.HasPrefix(m.Point, dir+"/") {
+			return m.Point
 		}
 	}
 	return ""
@@ -143,10 +143,13 @@ func (t *task) purge(ctx context.Context) error {
 		}
 	}
 	entries, err := os.ReadDir(dir)
+	keepData := api.AppNamespace(t.Name) != "" && exists(t.data()) // Pods may still follow the links in it.
 	for _, e := range entries {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+		if e.Name() != "data" || !keepData {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+		}
 	}
-	if err == nil {
+	if err == nil && !keepData {
 		err = os.Remove(t.dir)
 		_ = os.Remove(dir) // the empty folder on another disk, which may be a mount point
 	}

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/mirror"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -126,7 +127,7 @@ func (h *history) find(number int) (*generation, error) {
 			return &h.usable[i], nil
 		}
 	}
-	return nil, fmt.Errorf("the copy is not in %s: `sudo relevo app restore %s --dry-run` lists those that exist", h.dir, filepath.Base(filepath.Dir(h.dir)))
+	return nil, fmt.Errorf("the copy is not in %s: %s lists those that exist", h.dir, api.AppCommand("restore", filepath.Base(filepath.Dir(h.dir)), "--dry-run"))
 }
 
 // parent returns the generation whose files the unfinished one has taken over; nil = it began empty.

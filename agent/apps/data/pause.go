@@ -14,9 +14,11 @@ import (
 	"syscall"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/folder"
 	"relevo.dev/relevo/agent/apps/mirror"
 	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/health/storage"
 )
 
 // MaxPause is how long an application may stand still for a copy, unless its probes allow less.
@@ -146,9 +148,11 @@ func processesOf(pods []string) []int {
 
 // podsUsing returns the UIDs of the pods on this host that have the volume of an application, and a process.
 func podsUsing(name string) (pods []string) {
-	mounts, _ := os.ReadFile("/proc/self/mountinfo")
-	for line := range strings.Lines(string(mounts)) {
-		podDir, _, found := strings.Cut(line, "/volumes/kubernetes.io~local-volume/"+folder.Volume(name)+" ")
+	if api.AppNamespace(name) != "" {
+		return podsMounting(name)
+	}
+	for _, m := range storage.Binds(os.Getpid()) {
+		podDir, found := strings.CutSuffix(m.Point, "/volumes/kubernetes.io~local-volume/"+folder.Volume(name))
 		if uid := filepath.Base(podDir); found && len(processesOf([]string{uid})) > 0 {
 			pods = append(pods, uid)
 		}

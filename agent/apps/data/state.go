@@ -7,8 +7,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/jobs/step"
 )
 
@@ -92,6 +94,11 @@ func (t *task) checkRevision() error {
 // hold hides the data of the named applications, and of all that run. It returns their names.
 func (t *task) hold(context.Context) (any, error) {
 	held := map[string]State{}
+	// The backup may have the volumes of a namespace as they were before or during a protection that has ended.
+	states, _ := filepath.Glob(t.statePath(api.NamespaceApp("*")))
+	for _, path := range states {
+		held[strings.TrimSuffix(filepath.Base(path), ".json")] = State{}
+	}
 	for _, name := range Kept(t.Root) {
 		if !slices.Contains(t.Names, name) && len(t.Users(name)) == 0 && !exists(t.held(name)) {
 			continue
@@ -100,7 +107,11 @@ func (t *task) hold(context.Context) (any, error) {
 			return nil, err
 		}
 		// A mount point cannot be renamed, which must not keep the others from being held.
-		_ = rename(filepath.Join(t.Root, name, "data"), t.held(name))
+		dir := filepath.Join(t.Root, name, "data")
+		if rename(dir, t.held(name)) == nil && api.AppNamespace(name) != "" {
+			// The runtime creates a missing hostPath when it restarts a container, but not behind a broken link.
+			_ = os.Symlink("held-for-a-restore", dir)
+		}
 		held[name] = State{Held: exists(t.held(name))}
 	}
 	return held, nil
@@ -121,7 +132,7 @@ func (t *task) unhold(name string) error {
 		return nil
 	}
 	dir := filepath.Join(t.Root, name, "data")
-	_ = os.Remove(dir) // only an empty one
+	_ = os.Remove(dir) // only an empty one, or a link
 	if exists(dir) {   // A step that was under way has put a copy in place.
 		dir = t.newAside(name)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/mirror"
 	"relevo.dev/relevo/agent/util/durable"
 )
@@ -72,7 +73,7 @@ func (h *history) measureLast(ctx context.Context) (mirror.Summary, error) {
 }
 
 func (t *task) noRoom() error {
-	return fmt.Errorf("its disk has no room for the %d MB of %s: free some, or choose another place with `sudo relevo app copy %[2]s --copy-on HOST:DIRECTORY`", t.Source.Size>>20+1, t.Name)
+	return fmt.Errorf("its disk has no room for the %d MB of %s: free some, or choose another place with %s", t.Source.Size>>20+1, t.Name, api.AppCommand("copy", t.Name, "--copy-on HOST:DIRECTORY"))
 }
 
 func (t *task) fetch(ctx context.Context, h history, shape uint64) error {

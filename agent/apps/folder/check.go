@@ -197,7 +197,7 @@ func (f *Folder) checkDeployment(m *mistakes, where string, in manifest) (reques
 	need(!usesHost || f.Level == privileged, "it uses the network, processes or files of the host: say why in app.yaml, security: {level: privileged, why: …}")
 	for i, c := range slices.Concat(pod.Containers, pod.InitContainers) {
 		_, tag, _ := strings.Cut(c.Image[strings.LastIndex(c.Image, "/")+1:], ":")
-		need(strings.ContainsAny(tag, digits), "the image %.80q needs the tag of a version, or another board could run another one", c.Image)
+		need(strings.ContainsAny(tag, digits), "the image %.80q needs the tag of a version, or another host could run another one", c.Image)
 		r, s := c.Resources, c.SecurityContext
 		need(r.Requests["cpu"] != nil && r.Requests["memory"] != nil && r.Limits["memory"] != nil, "the container %s needs requests for cpu and memory, and a limit for memory", c.Name)
 		if i < len(pod.Containers) {

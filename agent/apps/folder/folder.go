@@ -93,9 +93,9 @@ func (s Shelf) Find(name string) (*Folder, error) {
 	i := slices.IndexFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
 	switch {
 	case len(names) == 0:
-		return nil, errors.New("this board has no catalogue: `sudo apt install relevo-apps` brings it")
+		return nil, errors.New("this host has no catalogue: `sudo apt install relevo-apps` brings it")
 	case i < 0:
-		return nil, fmt.Errorf("this board has no folder for %.50q, only for %s", name, strings.Join(names, ", "))
+		return nil, fmt.Errorf("this host has no folder for %.50q, only for %s", name, strings.Join(names, ", "))
 	}
 	dir := filepath.Join(s.Own, names[i])
 	_, err := os.Stat(dir)

@@ -103,7 +103,7 @@ func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 		f.Architectures = append(f.Architectures, arch)
 	}
 	f.Memory = Bytes(strings.TrimSuffix(strings.ReplaceAll(in.Memory, " ", ""), "B"))
-	need("memory", f.Memory >= 1<<20, "give what must be free on its board, such as 256Mi")
+	need("memory", f.Memory >= 1<<20, "give what must be free on its host, such as 256Mi")
 
 	uid, gid, _ := strings.Cut(cmp.Or(in.Data.Owner, "1000"), ":")
 	var errUID, errGID error

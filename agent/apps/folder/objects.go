@@ -1,6 +1,7 @@
 package folder
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"slices"
@@ -23,13 +24,18 @@ const (
 const Label = "relevo.dev/app"
 
 // Namespace returns that of an application.
-func Namespace(name string) string { return "app-" + name }
+func Namespace(name string) string { return cmp.Or(api.AppNamespace(name), "app-"+name) }
 
 // Volume returns the name of its PersistentVolume.
 func Volume(name string) string { return "relevo-app-" + name }
 
 // NodeLabel returns the label of the one Node that has its data. A volume's affinity cannot be changed, and a label can.
-func NodeLabel(name string) string { return "data.relevo.dev/" + name }
+func NodeLabel(name string) string {
+	if namespace := api.AppNamespace(name); namespace != "" {
+		return "volumes.relevo.dev/" + namespace
+	}
+	return "data.relevo.dev/" + name
+}
 
 // Here is the value of that label.
 const Here = "here"
@@ -45,6 +51,9 @@ type Address struct {
 
 // URLs returns the address by name, and by the virtual IP.
 func (a Address) URLs(vip string) (byName, byAddress string) {
+	if a.Port == 0 { // A protected namespace has none.
+		return "", ""
+	}
 	port := ":" + strconv.Itoa(a.Port)
 	return a.Scheme + "://" + a.Host + ".local" + port, a.Scheme + "://" + vip + port
 }

@@ -66,7 +66,7 @@ func Choose(boards []Board, n Need, named, but string) (_ Place, why []string) {
 		return misfit != ""
 	})
 	if len(boards) == 0 && why == nil {
-		why = []string{"it needs another board than " + but}
+		why = []string{"it needs another host than " + but}
 	}
 	if len(boards) == 0 {
 		return Place{}, why

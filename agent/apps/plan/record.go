@@ -32,6 +32,9 @@ type Record struct {
 	// InPlace allows a return after a loss to delete the older copies, if it has no room otherwise.
 	InPlace bool `json:"in_place,omitempty"`
 
+	Claims       []Claim `json:"claims,omitempty"` // of a protected namespace
+	Unprotecting bool    `json:"unprotecting,omitempty"`
+
 	Work     *Work           `json:"work,omitempty"`
 	Failed   *api.AppFailure `json:"failed,omitempty"`
 	CameBack *api.AppReturn  `json:"came_back,omitempty"`
@@ -106,7 +109,7 @@ func (w *Work) passed(step string) bool { return slices.Contains(w.Steps[:w.Done
 
 // CanStop reports whether a person may have it taken back.
 func (w *Work) CanStop() bool {
-	return w.Undoes == "" && (slices.Contains(w.Steps, Start) || w.Verb == api.VerbAppCopy)
+	return w.Undoes == "" && (slices.Contains(w.Steps, Start) || w.Verb == api.VerbAppCopy || w.Verb == api.VerbVolumeProtect && w.Reached(CopyData))
 }
 
 // OnlyWaits reports whether all is done but the wait for the pods, so that other work may replace it.
@@ -126,10 +129,10 @@ func (r *Record) Shown() Release {
 }
 
 // Runs reports whether it should have pods.
-func (r *Record) Runs() bool { return !r.Stopped && !r.Removed }
+func (r *Record) Runs() bool { return !r.Stopped && !r.Removed && !r.Vacant() }
 
 // Copies reports whether its data is copied by the clock. Data of half an update would push the good copy out.
-func (r *Record) Copies() bool { return !r.Removed && r.Half == nil }
+func (r *Record) Copies() bool { return !r.Removed && r.Half == nil && !r.Vacant() && !r.handsBack() }
 
 // Sound reports whether a record that was read can be acted on.
 func (r *Record) Sound() bool {

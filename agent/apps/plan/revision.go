@@ -66,7 +66,7 @@ func (r *Record) Resume(displaced *Record, ticket string) {
 		r.staleOn(from, nil)
 	}
 	w := r.Work
-	if w != nil && !w.Reached(Stop) && slices.Contains(w.Steps, CopyData) { // It has changed nothing yet.
+	if w != nil && !w.Reached(Stop) && (slices.Contains(w.Steps, CopyData) || r.Unsettled()) { // It has changed nothing yet, or begins again by itself.
 		r.Work, w = nil, nil
 	}
 	switch {

@@ -39,6 +39,9 @@ func Steps(verb api.Verb) []string {
 		api.VerbAppCopy:    {CopyData},
 		api.VerbAppRemove:  {Stop, Remove},
 		api.VerbAppPurge:   {Stop, Remove, Purge, Forget},
+
+		api.VerbVolumeProtect:   {HandBack, Unbind, Enclose, Bind, CopyData, Pull},
+		api.VerbVolumeUnprotect: {HandBack, Unbind, Forget},
 	}[verb]
 }
 
@@ -51,6 +54,7 @@ func (r *Record) Begin(verb api.Verb, to Place, next *Release, ticket string) {
 	if r.Half != nil && verb == api.VerbAppUpdate { // A copy of this data would displace the good one.
 		r.Work.Steps = slices.DeleteFunc(r.Work.Steps, func(step string) bool { return step == CopyData })
 	}
+	r.Work.Steps = r.namespaceSteps(r.Work.Steps)
 	r.Remember(r.On)
 	r.Remember(r.Second)
 	r.Remember(to)
@@ -81,6 +85,7 @@ func (r *Record) Advance(now time.Time) {
 	case Switch:
 		r.switchBoard(now)
 	}
+	r.advanceClaims(w.Step())
 	if w.Done++; w.Done == len(w.Steps) {
 		if r.Work = nil; w.Undoes != "" {
 			r.Failed = &api.AppFailure{Verb: w.Verb, Why: w.Undoes}
@@ -158,6 +163,12 @@ func (r *Record) React(b Boards, ticket string) bool {
 	switch {
 	case w != nil && (w.Verb == api.VerbAppPurge || w.Verb == api.VerbAppRemove || w.Verb == api.VerbAppInstall && w.Undoes != ""):
 		return false // these need no board
+	case r.Namespace() != "" && (r.Removed || r.Vacant()):
+		return false
+	case w != nil && w.Verb == api.VerbVolumeUnprotect && r.Copy == nil:
+		return false
+	case w != nil && w.Verb == api.VerbVolumeProtect && !w.Reached(CopyData) && !off(r.On):
+		return false // A volume that is half replaced must not wait for the second host.
 	case w != nil && w.Undoes == "" && off(w.To) && w.To.Board != r.On.Board && !w.Reached(Start):
 		r.Fail(w.To.Board + " is off")
 	case !off(r.On) || w != nil && (w.Verb == api.VerbLost || w.Verb == api.VerbAppRestore) && !w.passed(Switch):

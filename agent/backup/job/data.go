@@ -19,21 +19,22 @@ import (
 // spareBackups is for how many backups of the cluster the data of applications leaves room.
 const spareBackups = 8
 
-// installed returns the names of the applications. If the master does not tell them, they are those of the last backup.
-func (w Write) installed(ctx context.Context, known []api.Backup) (names []string, err error) {
+// installed returns the names of the applications and protected namespaces, and the other local claims. If the master
+// does not tell them, they are those of the last backup.
+func (w Write) installed(ctx context.Context, known []api.Backup) (names, unprotected []string, err error) {
 	all, err := w.Agent.Apps(ctx)
 	if err == nil && all.Unknown != "" {
 		err = errors.New(all.Unknown)
 	}
 	if err != nil && len(known) > 0 {
-		return slices.Concat(known[0].WithData, known[0].WithoutData), err
+		return slices.Concat(known[0].WithData, known[0].WithoutData), nil, err
 	}
-	for _, a := range all.Apps {
+	for _, a := range all.WithNamespaces() {
 		if a.State != api.AppAvailable && a.State != api.AppRemoved {
 			names = append(names, a.Name)
 		}
 	}
-	return names, err
+	return names, all.Unprotected, err
 }
 
 // addData writes the data of applications beside a backup, if that is asked for, and notes what it lacks. unknown is

@@ -119,7 +119,7 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 		return out, fmt.Errorf("write a backup: %w", err)
 	}
 	defer part.Discard()
-	applications, unknown := w.installed(ctx, known)
+	applications, unprotected, unknown := w.installed(ctx, known)
 	w.Progress.Step("asking for the data")
 	keys, err := w.fetch(ctx, part, api.PathBackupRead, url.Values{api.ParamApp: applications}, func(bare io.Reader, counted *counter) error {
 		_, err := archive.Read(bare, func(m archive.Manifest) (io.Writer, error) {
@@ -156,6 +156,9 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 		} else {
 			out.Checked = &found.Rehearsal
 		}
+	}
+	if len(unprotected) > 0 {
+		out.Unprotected = api.SomeOf(unprotected)
 	}
 	w.addData(ctx, dir, &out, applications, unknown)
 	out.entry.Started = out.Started()

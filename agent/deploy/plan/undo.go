@@ -44,7 +44,7 @@ func Undo(c Cluster, node string) api.Job {
 		j.Warnings = []string{"no standby is left afterwards, so the loss of " + c.Master + " ends the cluster"}
 	}
 	for _, name := range when(m.Brought, b.Apps...) {
-		j.Warnings = append(j.Warnings, "the application "+name+" stops, and its data stays on "+b.Node+": `sudo relevo app move "+name+"` takes it to another host")
+		j.Warnings = append(j.Warnings, api.AppSubject(name)+" stops, and its data stays on "+b.Node+": "+api.AppCommand("move", name)+" takes it to another host")
 	}
 	j.Boards = []api.JobBoard{out}
 	removesNode := m.Brought && c.Master != "" && c.Master != b.Node

@@ -247,6 +247,8 @@ func volumes(dir, dataDir string) (out []string) {
 	if !strings.HasPrefix(dir, dataDir+"/") {
 		return nil
 	}
+	// The link of a protected volume leads out of it.
+	entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return e.Type() == os.ModeSymlink })
 	for _, e := range entries[:min(len(entries), most)] {
 		out = append(out, filepath.Join(dir, e.Name()))
 	}

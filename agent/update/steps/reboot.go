@@ -119,7 +119,7 @@ func (t *task) localApps(ctx context.Context) []api.App {
 		}
 		return err
 	})
-	return slices.DeleteFunc(all.Apps, func(a api.App) bool { return a.Board != t.Config.Node })
+	return slices.DeleteFunc(all.WithNamespaces(), func(a api.App) bool { return a.Board != t.Config.Node })
 }
 
 func (t *task) copyApp(ctx context.Context, name string) error {

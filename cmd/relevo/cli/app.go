@@ -25,12 +25,7 @@ func newAppCommand(a *app) *cobra.Command {
 			"open it, and how old the copy of its data is. With a name it tells all about one, and the\n" +
 			"questions that it asks. Exit code 3 means that one which should run does not.",
 		ask: askApps, show: showApps,
-		code: func(v api.Apps) int {
-			if v.Unknown != "" || slices.ContainsFunc(v.Apps, func(x api.App) bool { return x.State == api.AppDown || x.State == api.AppWaiting }) {
-				return exitDegraded
-			}
-			return exitOK
-		},
+		code: appsExitCode,
 	}.command(a)
 	cmd.Aliases = []string{"apps"}
 	for _, o := range appOrders {
@@ -38,6 +33,13 @@ func newAppCommand(a *app) *cobra.Command {
 	}
 	cmd.AddCommand(newAppCheckCommand(a))
 	return cmd
+}
+
+func appsExitCode(v api.Apps) int {
+	if v.Unknown != "" || slices.ContainsFunc(v.Apps, func(x api.App) bool { return x.State == api.AppDown || x.State == api.AppWaiting }) {
+		return exitDegraded
+	}
+	return exitOK
 }
 
 func askApps(ctx context.Context, c *api.Client, args []string) (api.Apps, error) {

@@ -59,4 +59,11 @@ func showData(p *page, b api.Backup) {
 	if b.Lacks != "" {
 		p.line(span{yellow, "Note: "}, span{text: b.Lacks})
 	}
+	showUnprotected(p, b)
+}
+
+func showUnprotected(p *page, b api.Backup) {
+	if b.Unprotected != "" {
+		p.line(span{yellow, "Note: "}, span{text: "the backup lacks the unprotected volumes " + b.Unprotected + ": see `relevo volume`"})
+	}
 }

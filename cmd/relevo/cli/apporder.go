@@ -48,13 +48,16 @@ var appStepTitles = map[string]string{
 	plan.Pull: "get the images", plan.Folder: "make its folder", plan.Apply: "make its objects", plan.Commit: "note its version", plan.Start: "start it",
 	plan.Await: "wait until it answers", plan.Stop: "stop it", plan.CopyData: "copy its data", plan.Back: "bring the data of before back", plan.Activate: "put the copy in place",
 	plan.Switch: "change its host", plan.Remove: "delete its objects", plan.Purge: "delete its data", plan.Forget: "delete its namespace",
+	plan.Enclose: "take over the directories", plan.Bind: "replace the PersistentVolumes", plan.HandBack: "hand the directories back", plan.Unbind: "restore the PersistentVolumes",
 }
+
+var unprotectStepTitles = map[string]string{plan.Purge: "delete the copies", plan.Forget: "delete its record"}
 
 func workName(v api.Verb) string {
 	if v == api.VerbLost {
 		return "return"
 	}
-	return strings.TrimPrefix(string(v), "app-")
+	return strings.TrimPrefix(strings.TrimPrefix(string(v), "app-"), "volume-")
 }
 
 func describeWork(w *api.AppWork) string {
@@ -62,7 +65,11 @@ func describeWork(w *api.AppWork) string {
 	if w.Undoing {
 		text += " has failed, going back"
 	}
-	if text += ": " + cmp.Or(appStepTitles[w.Step], w.Step); w.Note != "" {
+	title := cmp.Or(appStepTitles[w.Step], w.Step)
+	if w.Verb == api.VerbVolumeUnprotect {
+		title = cmp.Or(unprotectStepTitles[w.Step], title)
+	}
+	if text += ": " + title; w.Note != "" {
 		text += ": " + w.Note
 	}
 	return text
@@ -90,10 +97,12 @@ func (o appOrder) command(a *app) *cobra.Command {
 	case api.VerbAppCopy:
 		f.BoolVar(&spec.AcceptEmpty, "accept-empty", false, "confirm that its data was deleted on purpose")
 		f.BoolVar(&inPlace, "in-place", false, "after a host is lost, delete the older copies if it has no room to start otherwise")
+	case api.VerbVolumeUnprotect:
+		f.BoolVar(&spec.Purge, "purge", false, "delete its copies and the data that was put aside; the claims keep their data")
 	case api.VerbAppRemove:
 		f.BoolVar(&purge, "purge", false, "delete its data and all copies, too")
 	}
-	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppMove, api.VerbAppCopy}, o.verb) {
+	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppMove, api.VerbAppCopy, api.VerbVolumeProtect}, o.verb) {
 		f.StringVar(&spec.CopyOn, "copy-on", "", "`host` that gets its copies, or HOST:FOLDER")
 		f.StringVar(&spec.Every, "every", "", "`time` between two copies (at first 1h)")
 	}
@@ -168,7 +177,7 @@ func (j *jobCommand) runApp(cmd *cobra.Command, o api.Order) error {
 	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && o.Verb != api.VerbAppCopy
 	if j.out == formatTable || j.dryRun || len(p.Steps) == 0 {
 		if err := j.print(j.out, p, func(out *page) {
-			showAppPlan(out, p, asks && !slices.Contains([]api.Verb{api.VerbAppRemove, api.VerbAppPurge}, o.Verb))
+			showAppPlan(out, p, asks && !slices.Contains([]api.Verb{api.VerbAppRemove, api.VerbAppPurge, api.VerbVolumeUnprotect}, o.Verb))
 		}); err != nil {
 			return err
 		}
@@ -177,7 +186,7 @@ func (j *jobCommand) runApp(cmd *cobra.Command, o api.Order) error {
 		return j.notBegun(p.Obstacles)
 	}
 	if asks {
-		if err := j.agreed(cmd, o.Verb == api.VerbAppPurge || o.Verb == api.VerbAppRestore); err != nil {
+		if err := j.agreed(cmd, o.Verb == api.VerbAppPurge || o.App.Purge || o.Verb == api.VerbAppRestore); err != nil {
 			return err
 		}
 	}
@@ -215,14 +224,16 @@ func showAppPlan(p *page, plan *api.AppPlan, withPlaces bool) {
 		if plan.Before != "" && plan.Before != version {
 			version = plan.Before + " to " + version
 		}
-		p.line(span{bold, plan.Name + " " + version})
+		p.line(span{bold, cmp.Or(api.AppNamespace(plan.Name), plan.Name+" "+version)})
 		p.text("Runs on   %s, with its data in %s", plan.Board, plan.Folder)
 		copies := "none"
 		if plan.CopyBoard != "" {
 			copies = plan.CopyBoard + "; old ones are deleted after a week, or earlier if its disk fills up"
 		}
 		p.text("Copies    %s", copies)
-		p.text("Address   %s, or %s", plan.URL, plan.ByAddress)
+		if plan.URL != "" {
+			p.text("Address   %s, or %s", plan.URL, plan.ByAddress)
+		}
 	}
 	for _, part := range []struct {
 		title span
@@ -274,6 +285,7 @@ func (j *jobCommand) followApp(ctx context.Context, c *api.Client, name string) 
 	defer progress.End()
 	for heard := j.now(); ; {
 		v, err := c.Apps(ctx)
+		v.Apps = v.WithNamespaces()
 		i := slices.IndexFunc(v.Apps, func(x api.App) bool { return x.Name == name })
 		switch {
 		case err != nil || v.Unknown != "":
@@ -295,13 +307,20 @@ func (j *jobCommand) followApp(ctx context.Context, c *api.Client, name string) 
 			}
 		}
 		if !wait.For(ctx, time.Second/2) {
-			return nil, fmt.Errorf("the work goes on without this command: `relevo app` shows it, and `sudo relevo app stop %s` takes it back", name)
+			cancel := "stop"
+			if api.AppNamespace(name) != "" {
+				cancel = "cancel"
+			}
+			return nil, fmt.Errorf("the work goes on without this command: see %s, or type %s to take it back", api.AppCommand("", name), api.AppCommand(cancel, name))
 		}
 	}
 }
 
 func showAppEnd(p *page, plan *api.AppPlan, x *api.App) {
 	switch {
+	case api.AppNamespace(plan.Name) != "":
+		showNamespaceEnd(p, api.AppNamespace(plan.Name), x)
+		return
 	case x == nil || x.State == api.AppAvailable:
 		p.text("%s is not installed any more.", plan.Name)
 		return

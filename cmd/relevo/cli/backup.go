@@ -168,6 +168,7 @@ func newBackupListCommand(a *app) *cobra.Command {
 					if k := slices.IndexFunc(known.Backups, func(b api.Backup) bool { return filepath.Base(b.File) == filepath.Base(f.File) && b.Bytes == f.Bytes }); k >= 0 {
 						found[i].Node, found[i].Checked = known.Backups[k].Node, known.Backups[k].Checked
 						found[i].WithoutData, found[i].Lacks = known.Backups[k].WithoutData, known.Backups[k].Lacks
+						found[i].Unprotected = known.Backups[k].Unprotected
 						found[i].Manual, found[i].Retention = known.Backups[k].Manual, known.Backups[k].Retention
 					}
 				}
@@ -205,6 +206,7 @@ func showBackups(p *page, all api.Backups, args []string) {
 		if p.table(heads, rows); all.Backups[0].Lacks != "" {
 			p.line(span{yellow, "Note on the newest: "}, span{text: all.Backups[0].Lacks})
 		}
+		showUnprotected(p, all.Backups[0])
 	case len(args) > 0:
 		p.text("%s has no file called relevo-CLUSTER-TIME.tar.gz.", args[0])
 	default:

@@ -13,7 +13,7 @@ import (
 // confirmDeparture warns and asks if applications depend on a host that is about to go; "" = the agent's host.
 func confirmDeparture(ctx context.Context, c *api.Client, node string, d setup.Dialogue) error {
 	apps, err := c.Apps(ctx)
-	if err != nil || len(apps.Apps) == 0 {
+	if err != nil || len(apps.WithNamespaces()) == 0 {
 		return nil // an agent without applications, or an error that the request itself reports better
 	}
 	if apps.Unknown != "" {

@@ -47,6 +47,20 @@ func examples() map[string]string {
 		"relevo app restore": `
   sudo relevo app restore gitea --dry-run
   sudo relevo app restore gitea --from /media/usb/relevo-home-20261226T020000Z.tar.gz`,
+		"relevo volume protect": `
+  sudo relevo volume protect wiki
+  sudo relevo volume protect wiki --copy-on pi3:/mnt/usb --every 15m`,
+		"relevo volume unprotect": `
+  sudo relevo volume unprotect wiki`,
+		"relevo volume move": `
+  sudo relevo volume move wiki --to pi3`,
+		"relevo volume copy": `
+  sudo relevo volume copy wiki`,
+		"relevo volume restore": `
+  sudo relevo volume restore wiki --dry-run
+  sudo relevo volume restore wiki --copy pi3/6`,
+		"relevo volume cancel": `
+  sudo relevo volume cancel wiki`,
 		"relevo app remove": `
   sudo relevo app remove gitea
   sudo relevo app remove gitea --purge`,

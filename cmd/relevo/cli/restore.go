@@ -83,6 +83,9 @@ func newRestoreCommand(a *app) *cobra.Command {
 		found.Ticket = ""
 		apps, _ := agent.Apps(ctx) // Without a master they are not known.
 		found.Warnings = append(found.Warnings, appsInRestore(apps.Apps)...)
+		for _, namespace := range apps.Namespaces {
+			found.Warnings = append(found.Warnings, "the workloads of "+api.AppSubject(namespace.Name)+" are rolled back, and its volumes keep their present data and host")
+		}
 		plan := restorePlan{contents.Manifest, found}
 		if err := a.print(out, plan, func(p *page) { showRestore(p, plan) }); err != nil || *dryRun {
 			if !found.Rehearsal.OK {

@@ -1,0 +1,90 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// The verbs for the local volumes of a namespace. To is its [NamespaceApp]. A protected namespace also takes
+// [VerbAppMove], [VerbAppCopy] and [VerbAppRestore], and [VerbAppStop] cancels these.
+const (
+	VerbVolumeProtect   Verb = "volume-protect"
+	VerbVolumeUnprotect Verb = "volume-unprotect"
+)
+
+// PathVolumes is the question that [Volumes] answers.
+const PathVolumes = "/v1/volumes"
+
+// namespacePrefix has a dot, which the name of an application cannot have.
+const namespacePrefix = "ns."
+
+// NamespaceApp returns the name under which a protected namespace is kept among the applications.
+func NamespaceApp(namespace string) string { return namespacePrefix + namespace }
+
+// AppNamespace is the inverse of [NamespaceApp]. It returns "" for an ordinary application.
+func AppNamespace(name string) string {
+	if namespace, found := strings.CutPrefix(name, namespacePrefix); found {
+		return namespace
+	}
+	return ""
+}
+
+// AppSubject returns what messages call an application or a protected namespace.
+func AppSubject(name string) string {
+	if namespace := AppNamespace(name); namespace != "" {
+		return "the namespace " + namespace
+	}
+	return "the application " + name
+}
+
+// AppCommand returns a command for an application or a protected namespace, in backquotes. Without a verb it is the one
+// that shows its state.
+func AppCommand(verb, name string, flags ...string) string {
+	words := []string{"sudo", "relevo", "app", verb, name}
+	if namespace := AppNamespace(name); namespace != "" {
+		words = []string{"sudo", "relevo", "volume", verb, namespace}
+	}
+	if verb == "" {
+		words = words[1:]
+	}
+	line := strings.Join(append(words, flags...), " ")
+	return "`" + strings.Join(strings.Fields(line), " ") + "`"
+}
+
+// Volume is a claim that is bound to a directory on one host, and belongs to no application.
+type Volume struct {
+	Namespace string `json:"namespace"`
+	Claim     string `json:"claim"`
+	Host      string `json:"host,omitempty"`     // or the Node, if that is no member; "" = unknown
+	Bytes     *int64 `json:"bytes,omitempty"`    // in use; null = unknown
+	AtLeast   bool   `json:"at_least,omitempty"` // the time did not suffice to count all Bytes
+	Managed   bool   `json:"managed"`            // relevo copies it, and backups can have it
+	Protected bool   `json:"protected"`          // a second host has a copy
+	Accepted  bool   `json:"accepted,omitempty"` // the operator has left it unprotected on purpose
+}
+
+// Volumes lists the local volumes.
+type Volumes struct {
+	Volumes    []Volume `json:"volumes"`
+	Omitted    int      `json:"omitted,omitempty"` // so many more exist
+	Namespaces []App    `json:"namespaces"`        // the protected ones
+}
+
+// Volumes returns the local volumes.
+func (c *Client) Volumes(ctx context.Context) (Volumes, error) {
+	return get[Volumes](ctx, c, "volumes")
+}
+
+// WithNamespaces returns the applications and the protected namespaces.
+func (all Apps) WithNamespaces() []App { return slices.Concat(all.Apps, all.Namespaces) }
+
+// SomeOf lists the first few claims for a message.
+func SomeOf(claims []string) string {
+	const shown = 5
+	if len(claims) <= shown {
+		return strings.Join(claims, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(claims[:shown], ", "), len(claims)-shown)
+}

@@ -1,0 +1,102 @@
+package plan
+
+import (
+	"slices"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps/claims"
+	"relevo.dev/relevo/agent/apps/data"
+)
+
+// The steps of a protected namespace. Pods continue through all of them, and find their data after each. So one that
+// fails is not rolled back: the claims keep their states, and the next attempt continues from there.
+const (
+	Enclose  = "enclose"   // moves the directories of joining claims into the data, and leaves links
+	Bind     = "bind"      // replaces their PersistentVolumes by ones that follow the data
+	HandBack = "hand-back" // moves the directories of leaving claims out of the data, and leaves links
+	Unbind   = "unbind"    // gives those claims ordinary PersistentVolumes again
+)
+
+// Claim is a PersistentVolumeClaim of a protected namespace.
+type Claim struct {
+	data.Claim
+	Volume   claims.Volume `json:"volume"` // as it was before
+	Leaving  bool          `json:"leaving,omitempty"`
+	Returned string        `json:"returned,omitempty"` // its directory after HandBack
+	Copied   bool          `json:"copied,omitempty"`   // it has been in a copy
+}
+
+// Settled reports whether the claim's volume follows the data.
+func (c Claim) Settled() bool { return !c.Joining && !c.Leaving }
+
+// Namespace returns the protected namespace; "" = the record is that of an application.
+func (r *Record) Namespace() string { return api.AppNamespace(r.Name) }
+
+// ClaimNames returns the names of its claims.
+func (r *Record) ClaimNames() (names []string) {
+	for _, c := range r.Claims {
+		names = append(names, c.Name)
+	}
+	return names
+}
+
+// ClaimOf returns the claim of a PersistentVolume, or nil.
+func (r *Record) ClaimOf(v claims.Volume) *Claim {
+	for i, c := range r.Claims {
+		if c.Volume.Metadata.Name == v.Metadata.Name {
+			return &r.Claims[i]
+		}
+	}
+	return nil
+}
+
+// Unsettled reports whether a change of its claims has not been finished.
+func (r *Record) Unsettled() bool {
+	return r.Unprotecting || slices.ContainsFunc(r.Claims, func(c Claim) bool { return !c.Settled() })
+}
+
+// Vacant reports whether it is a protected namespace that has no claim left. Only its copies remain.
+func (r *Record) Vacant() bool {
+	return r.Namespace() != "" && !slices.ContainsFunc(r.Claims, func(c Claim) bool { return !c.Leaving || r.Unprotecting })
+}
+
+func (r *Record) handsBack() bool {
+	return slices.ContainsFunc(r.Claims, func(c Claim) bool { return c.Leaving })
+}
+
+// namespaceSteps fits the steps of an order to the claims.
+func (r *Record) namespaceSteps(steps []string) []string {
+	if i := slices.Index(steps, Switch); i >= 0 && r.Unsettled() { // Its host was lost in the middle of a change.
+		return slices.Insert(steps, i+1, Bind)
+	}
+	if r.Vacant() && slices.Contains(steps, Enclose) {
+		return []string{HandBack, Unbind}
+	}
+	if !r.handsBack() && slices.Contains(steps, Enclose) {
+		return steps[slices.Index(steps, Enclose):]
+	}
+	return steps
+}
+
+// advanceClaims notes what a step has done to the claims.
+func (r *Record) advanceClaims(step string) {
+	for i := range r.Claims {
+		c := &r.Claims[i]
+		if step == Switch && !c.Settled() { // What was handed back stays on the former host.
+			c.Joining, c.Leaving, c.Returned = true, false, ""
+		}
+		if step == Bind && !c.Leaving {
+			c.Joining = false
+		}
+	}
+	switch {
+	case step == Switch:
+		r.Unprotecting = false
+	case step == Unbind && r.Unprotecting:
+		// The witnesses keep this last record, so that a restore of the cluster can be told where the data went.
+		r.Removed = true
+		r.Release.Number++
+	case step == Unbind:
+		r.Claims = slices.DeleteFunc(r.Claims, func(c Claim) bool { return c.Leaving })
+	}
+}

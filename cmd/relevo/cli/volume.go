@@ -1,0 +1,139 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+var volumeOrders = []appOrder{
+	{api.VerbVolumeProtect, "Copy the local volumes of a namespace to a second host",
+		"Copy the local volumes of a namespace to a second host, every hour, and start its pods there when\n" +
+			"their host is lost. Their PersistentVolumes are replaced; pods keep running, and no manifest in\n" +
+			"the namespace changes. New claims are added by themselves."},
+	{api.VerbVolumeUnprotect, "Stop protecting a namespace, or accept that it is unprotected",
+		"Give the claims of a namespace ordinary PersistentVolumes again, on the host that has their data.\n" +
+			"Pods keep running. `relevo status` no longer warns of the namespace, also if it was never protected."},
+	{api.VerbAppMove, "Move a namespace's volumes and pods to another host",
+		"Move the volumes of a protected namespace to another host. The data is copied while the pods run,\nand the rest after they have stopped, so nothing is lost."},
+	{api.VerbAppCopy, "Copy the volumes of a namespace now", "Copy the volumes of a protected namespace to its second host now. The flags hold for later copies, too."},
+	{api.VerbAppRestore, "Roll the volumes of a namespace back to a copy or a backup",
+		"Restart the pods of a protected namespace on its newest copy, on the host that has that. What was\nwritten since is missing, and the present data is put aside. --from takes a backup instead."},
+	{api.VerbAppStop, "Cancel a move, copy or restore", "Cancel the move, copy or restore of a namespace. Its pods start again on the host that has the data."},
+}
+
+func newVolumeCommand(a *app) *cobra.Command {
+	cmd := question[api.Volumes]{
+		use: "volume [NAMESPACE]", short: "List local volumes; protect, move and restore them", args: cobra.MaximumNArgs(1),
+		long: "List the PersistentVolumeClaims whose data is on one host, such as those of k3s's local-path:\n" +
+			"their host, their size, whether they are protected, and the age of the copy. Exit code 3 means\nthat the pods of a protected namespace do not run.",
+		ask: askVolumes, show: showVolumes,
+		code: func(v api.Volumes) int { return appsExitCode(api.Apps{Apps: v.Namespaces}) },
+	}.command(a)
+	cmd.Aliases = []string{"volumes"}
+	for _, o := range volumeOrders {
+		sub := o.command(a)
+		sub.Use = workName(o.verb) + " NAMESPACE"
+		if o.verb == api.VerbAppStop {
+			sub.Use = "cancel NAMESPACE"
+		}
+		run := sub.RunE
+		sub.RunE = func(cmd *cobra.Command, args []string) error {
+			return run(cmd, []string{api.NamespaceApp(namespaceArgument(args[0]))})
+		}
+		cmd.AddCommand(sub)
+	}
+	return cmd
+}
+
+// namespaceArgument also takes a namespace as kubectl and the list of backups print it.
+func namespaceArgument(text string) string {
+	text = strings.ToLower(strings.TrimSpace(text))
+	for _, prefix := range []string{"namespace/", "namespaces/", "ns/", api.NamespaceApp("")} {
+		text = strings.TrimPrefix(text, prefix)
+	}
+	return text
+}
+
+func askVolumes(ctx context.Context, c *api.Client, args []string) (api.Volumes, error) {
+	v, err := c.Volumes(ctx)
+	if err != nil || len(args) == 0 || args[0] == "list" {
+		return v, err
+	}
+	namespace := namespaceArgument(args[0])
+	v.Volumes = slices.DeleteFunc(v.Volumes, func(x api.Volume) bool { return x.Namespace != namespace })
+	v.Namespaces = slices.DeleteFunc(v.Namespaces, func(x api.App) bool { return api.AppNamespace(x.Name) != namespace })
+	if len(v.Volumes)+len(v.Namespaces)+v.Omitted == 0 {
+		return v, fmt.Errorf("%.70q is neither a namespace with local volumes nor a command: see `relevo volume` and `relevo volume --help`", args[0])
+	}
+	return v, nil
+}
+
+func showVolumes(p *page, v api.Volumes, _ []string) {
+	var rows [][]span
+	advise := false
+	for _, x := range v.Volumes {
+		state, copied := span{yellow, "no"}, span{text: "-"}
+		i := slices.IndexFunc(v.Namespaces, func(n api.App) bool { return api.AppNamespace(n.Name) == x.Namespace })
+		switch {
+		case x.Protected && i >= 0:
+			state, copied = span{green, "yes"}, copyOf(p, v.Namespaces[i])
+		case i >= 0:
+			copied = span{yellow, "none yet"}
+		case x.Accepted:
+			state = span{text: "no, accepted"}
+		default:
+			advise = true
+		}
+		rows = append(rows, []span{{bold, x.Namespace}, {text: x.Claim}, {text: dash(x.Host)}, {text: volumeSize(x)}, state, copied})
+	}
+	if len(rows) == 0 {
+		p.text("No claim is bound to a local volume. `relevo app` lists the data of applications.")
+	} else {
+		p.table([]string{"NAMESPACE", "CLAIM", "HOST", "SIZE", "PROTECTED", "COPY"}, rows)
+	}
+	if v.Omitted > 0 {
+		p.text("%d more are not listed.", v.Omitted)
+	}
+	for _, x := range v.Namespaces {
+		showNamespaceNotes(p, x)
+	}
+	if advise {
+		p.line()
+		p.text("`sudo relevo volume protect NAMESPACE` copies the volumes of one to a second host.")
+	}
+}
+
+func volumeSize(v api.Volume) string {
+	switch {
+	case v.Bytes == nil:
+		return "-"
+	case v.AtLeast:
+		return "over " + size(float64(*v.Bytes))
+	}
+	return size(float64(*v.Bytes))
+}
+
+func showNamespaceNotes(p *page, x api.App) {
+	if x.State == api.AppRemoved {
+		x.Warnings = append(x.Warnings, "it has no claim any more; its copies are kept until "+api.AppCommand("unprotect", x.Name, "--purge"))
+	}
+	x.Name = api.AppNamespace(x.Name)
+	showAppNotes(p, x)
+}
+
+func showNamespaceEnd(p *page, namespace string, x *api.App) {
+	if x == nil {
+		p.text("The volumes of %s are not protected.", namespace)
+		return
+	}
+	if x.State != api.AppRemoved {
+		p.line(span{text: "The volumes of " + namespace + " are on " + x.Board + ". Copy: "}, copyOf(p, *x))
+	}
+	showNamespaceNotes(p, *x)
+}
