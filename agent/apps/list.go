@@ -70,7 +70,7 @@ func (t *term) lookAtPods() {
 	// An API that fails is a problem of its own.
 	all, _ := t.list(t.ctx)
 	records, _ := t.namespaceRecords(t.ctx)
-	namespaces, _ := t.describeNamespaces(t.ctx, records)
+	namespaces, _ := t.describeNamespaces(t.ctx, records, true)
 	for _, namespace := range namespaces {
 		all = append(all, installed{App: namespace})
 	}

@@ -39,7 +39,7 @@ type memo struct {
 	recheck      bool      // it has gone down or come up, so the data may have gone or returned
 	copyErr      error
 	restoreFlags string // what a restore needs after a return has failed
-	misfit       string // why the pods of a namespace could not start on its second host
+	usage        usage  // of a protected namespace
 	down         string // why it does not run
 	downFor      int    // so many looks in a row have found that
 }
