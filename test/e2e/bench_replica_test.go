@@ -115,8 +115,11 @@ func (b *bench) replication(p func(string, ...any)) {
 	p("| load | writes/s | lag, median, s | 95th percentile | most | in revisions |\n|---|---|---|---|---|---|")
 	p("%s", paced.row("eight clients of kine, paced"))
 	p("%s", busy.row("eight clients of the API server, as fast as it goes"))
-	m := b.replicaResults
-	p("\nThe rest is measured without hosts. The master's write throughput with one standby that tails (kine, four clients, 1 KiB a write; the standby takes everything and stores nothing: it would be")
+}
+
+func (b *bench) replicationCost(p func(string, ...any)) {
+	m := b.replicaBenchmarks("FirstCopy|Idle|Tailing")
+	p("This is measured without hosts. The master's write throughput with one standby that tails (kine, four clients, 1 KiB a write; the standby takes everything and stores nothing: it would be")
 	p("another host): 0.4 s without, 0.4 s with one, 0.4 s without, %.0f times in one run. Share is the throughput with a standby relative to the two adjacent periods, as", m["Tailing/shared rounds"])
 	p("median and interquartile range; control compares those two periods with each other. CPU is the time that a write costs kine (and the API server), and all else: the")
 	p("clients, and the master's end of the stream. Aim: 0.95.\n")
@@ -142,7 +145,7 @@ func (b *bench) replication(p func(string, ...any)) {
 
 // replicaBenchmarks runs benchmarks of agent/replica. It returns the results by benchmark and unit.
 func (b *bench) replicaBenchmarks(which string) map[string]float64 {
-	out, err := exec.CommandContext(b.t.Context(), "go", "test", "../../agent/replica", "-run", "^$", "-bench", which, "-benchtime", "1x", "-timeout", "20m").CombinedOutput()
+	out, err := exec.CommandContext(b.t.Context(), "go", "test", "../../agent/replica", "-run", "^$", "-bench", which, "-benchtime", "1x", "-timeout", "30m").CombinedOutput()
 	b.t.Logf("%s", out)
 	ok(b.t, err)
 	m := map[string]float64{}

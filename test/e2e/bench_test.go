@@ -63,14 +63,12 @@ func TestBench(t *testing.T) {
 	parts := []part{
 		{"Services after a power cut", b.services}, {"Services with k3s", nil}, {"Pods under packet loss", b.packetLoss},
 		{"Race", b.race}, {"Race on SD cards", b.raceOnCards}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
-		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication", b.replication},
+		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
+		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
 		{"Backups", b.backups}, {"Copies of applications", nil}, {"Return of a protected namespace", b.volumes}, {"Idle cost", b.idle}, {"Size", b.size},
 		// Other tests measure those without a function. A section that is not listed is dropped from the page.
 		{"What is lost with a synchronous copy", nil}, {"Cost of a synchronous copy with k3s", nil}, {"Failover with k3s and kubeadm", nil}, {"Domains", nil},
 		{"Applications", nil}, {"Rolling updates", nil}, {"Web UI", nil}, {"Tested versions", nil},
-	}
-	if wanted.MatchString("Replication") {
-		b.replicaResults = b.replicaBenchmarks("FirstCopy|Idle|Tailing")
 	}
 	kernel, _, _ := strings.Cut(first(os.ReadFile("/proc/sys/kernel/osrelease")), "-") // without the suffix of the build
 	const path = "../../docs/dev/benchmarks.md"
@@ -121,7 +119,6 @@ type bench struct {
 	lost, acked         []int
 	lostAge             sample // ms that a lost write was acknowledged before the cut
 	killAcked, killLost int
-	replicaResults      map[string]float64 // of agent/replica, measured before the hosts started
 	killGap             sample
 }
 
