@@ -1,6 +1,8 @@
 package api
 
 import (
+	"fmt"
+	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/lease"
@@ -198,6 +200,20 @@ type Problem struct {
 	Values Values `json:"values,omitzero"`
 	// Host is the member that reports a problem of its own, if that is not the one that was asked.
 	Host string `json:"host,omitempty"`
+}
+
+// FromReconciler reports whether a problem is about an application or a volume. Only a serving master knows those.
+func (p Problem) FromReconciler() bool {
+	return strings.HasPrefix(string(p.Code), "app-") || strings.HasPrefix(string(p.Code), "volume-")
+}
+
+// SomeOf lists the first names for a message, and counts the rest.
+func SomeOf(names []string) string {
+	const shown = 8
+	if len(names) <= shown {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
 }
 
 // Members lists the hosts in the pool.

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 )
@@ -79,12 +78,3 @@ func (c *Client) Volumes(ctx context.Context) (Volumes, error) {
 
 // WithNamespaces returns the applications and the protected namespaces.
 func (all Apps) WithNamespaces() []App { return slices.Concat(all.Apps, all.Namespaces) }
-
-// SomeOf lists the first few claims for a message.
-func SomeOf(claims []string) string {
-	const shown = 5
-	if len(claims) <= shown {
-		return strings.Join(claims, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(claims[:shown], ", "), len(claims)-shown)
-}

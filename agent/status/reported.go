@@ -12,7 +12,7 @@ func (s *Summary) setProblems(all []api.Problem) {
 	s.Problems = append([]api.Problem{}, all...)
 	for _, p := range all {
 		switch {
-		case aboutApplication(p):
+		case p.FromReconciler():
 			s.Apps = append(s.Apps, p)
 		case p.Code == api.CodeUpdateHalf:
 			s.Update = &p
@@ -33,10 +33,6 @@ func (s Summary) problems() []api.Problem {
 		all = append(all, s.Backup.Problems...)
 	}
 	return all
-}
-
-func aboutApplication(p api.Problem) bool {
-	return strings.HasPrefix(string(p.Code), "app-") || strings.HasPrefix(string(p.Code), "volume-")
 }
 
 // jobRuns reports whether a member leads a deployment or an update.
@@ -81,13 +77,13 @@ func (in observations) shows(node string, p api.Problem, listed []api.Problem) b
 	case api.CodeUpdateHalf:
 		return !in.jobRuns()
 	}
-	return !aboutApplication(p) || node == in.view.Holder
+	return !p.FromReconciler() || node == in.view.Holder
 }
 
 // attributed names the member that a problem comes from. One member's word never makes the cluster critical.
 func attributed(node string, p api.Problem) api.Problem {
 	p.Severity = api.Warning
-	if aboutApplication(p) {
+	if p.FromReconciler() {
 		return p
 	}
 	p.Host = node

@@ -43,7 +43,7 @@ func TestReportedProblems(t *testing.T) {
 		var got []string
 		for _, p := range in.reportedProblems() {
 			got = append(got, p.What)
-			if p.Severity != api.Warning || (p.Host == "") != aboutApplication(p) {
+			if p.Severity != api.Warning || (p.Host == "") != p.FromReconciler() {
 				t.Errorf("%s: %+v", name, p)
 			}
 		}

@@ -85,7 +85,7 @@ func namesAbsentHosts(p api.Problem) bool {
 
 // needsMaster reports whether an outage causes a problem, or hides it.
 func needsMaster(p api.Problem) bool {
-	return p.Case == api.CaseAPI || strings.HasPrefix(string(p.Code), "app-") || isOneOf(p, api.CodeNoFailover, api.CodeFewVoters, api.CodeVotersAway,
+	return p.Case == api.CaseAPI || p.FromReconciler() || isOneOf(p, api.CodeNoFailover, api.CodeFewVoters, api.CodeVotersAway,
 		api.CodeStandbyUnready, api.CodeStandbyBehind, api.CodeWritesUnprotected, api.CodeVIPMissing, api.CodeMasterUnfit, api.CodeAPIUnchecked,
 		api.CodeNoMasterYet, api.CodeKubeletDown, api.CodeNodeNotReady, api.CodeConditionsUnwritten, api.CodeAwaited, api.CodeObstacle)
 }

@@ -9,10 +9,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-const (
-	foldFrom = 4 // hosts with the same problem
-	maxNamed = 8 // hosts in one list
-)
+const foldFrom = 4 // hosts with the same problem
 
 // foldProblems keeps only the first of a problem that many hosts have, and names the other hosts in it.
 func foldProblems(all []api.Problem) []api.Problem {
@@ -31,7 +28,7 @@ func foldProblems(all []api.Problem) []api.Problem {
 		}
 		if same := hosts[kind]; len(same) >= foldFrom {
 			shown[kind] = true
-			p.What += fmt.Sprintf("; likewise %d other hosts: %s (`relevo status -o json` has each)", len(same)-1, someOf(same[1:]))
+			p.What += fmt.Sprintf("; likewise %d other hosts: %s (`relevo status -o json` has each)", len(same)-1, api.SomeOf(same[1:]))
 		}
 		out = append(out, p)
 	}
@@ -50,12 +47,4 @@ func withoutHost(p api.Problem) (kind api.Problem, host string) {
 		kind.What = p.Values.Name
 	}
 	return kind, host
-}
-
-// someOf lists the first hosts, and counts the rest.
-func someOf(hosts []string) string {
-	if len(hosts) <= maxNamed {
-		return strings.Join(hosts, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(hosts[:maxNamed], ", "), len(hosts)-maxNamed)
 }

@@ -147,7 +147,7 @@ func statusDetails(p *page, s api.Status) details {
 		row("Backup", backupDetails(p, w)...)
 	}
 	if len(s.Guests) > 0 {
-		row("Guests", someOf(s.Guests))
+		row("Guests", api.SomeOf(s.Guests))
 	}
 	if v := s.VIP; v != nil {
 		row("Address", v.Address, vipPlace(s))
