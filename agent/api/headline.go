@@ -28,6 +28,9 @@ func (s Status) Headline() string {
 	default:
 		parts = append(parts, "no standby ready")
 	}
+	if s.Failover.Manual {
+		parts = append(parts, "manual failover")
+	}
 	if s.Pause != nil {
 		parts = append(parts, s.Pause.Phase)
 	}

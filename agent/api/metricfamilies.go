@@ -31,6 +31,7 @@ var families = []Family{
 	{"relevo_voters", Gauge, nil, "Voters in the raft configuration. Absent on a host that neither votes nor is a candidate."},
 	{"relevo_paused", Gauge, nil, "1 while automatic failover is paused. Absent on a host that neither votes nor is a candidate."},
 	{"relevo_failover_possible", Gauge, nil, "1 if the loss of the master would be survived now. Only the arbiter knows."},
+	{"relevo_manual_failover_accepted", Gauge, nil, "1 if this host has accept_manual_failover, and the cluster has too few hosts for an automatic one."},
 	{"relevo_master_changes_total", Counter, []string{"kind"}, "Changes of the master that this agent has seen: automatic, or asked for by a person."},
 	{"relevo_members", Gauge, []string{"status"}, "Hosts in the pool, by status."},
 	{"relevo_member_condition", Gauge, []string{"node", "type"}, "1 for each condition of each member that holds, as it gossiped last; also of members that are lost."},

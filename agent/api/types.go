@@ -115,6 +115,8 @@ type Failover struct {
 	Possible bool     `json:"possible"`
 	To       string   `json:"to,omitempty"`  // the standby that would be promoted
 	Why      []string `json:"why,omitempty"` // why it is not possible
+	// Manual means that an operator could promote To, and that the owner has accepted that. Possible is false then.
+	Manual bool `json:"manual,omitempty"`
 }
 
 type Standby struct {

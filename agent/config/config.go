@@ -52,6 +52,8 @@ type Config struct {
 	MaxLag time.Duration
 	// MaxFailovers limits the automatic failovers within an hour; 0 = none.
 	MaxFailovers int
+	// AcceptManualFailover means that fewer than three voters are not reported as a problem.
+	AcceptManualFailover bool
 	// Voter allows this host to vote.
 	Voter bool
 

@@ -33,6 +33,10 @@ max_lag: 10s
 # 0 = no automatic failovers.
 max_failovers: 2
 
+# Two hosts cannot fail over automatically. true: that is not reported as a problem while the
+# standby is ready. It is enough on one host, and has no effect with three voters.
+accept_manual_failover: false
+
 # Whether this host may vote. With three voters the cluster survives the loss of one, with
 # five the loss of two.
 voter: true

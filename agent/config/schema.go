@@ -35,6 +35,7 @@ func schema(c *Config) []field {
 		value("lease_ttl", duration(&c.LeaseTTL, 3*time.Second, time.Minute)),
 		value("max_lag", duration(&c.MaxLag, time.Second, time.Hour)),
 		value("max_failovers", integer(&c.MaxFailovers, 0, 100)),
+		value("accept_manual_failover", boolean(&c.AcceptManualFailover)),
 		value("voter", boolean(&c.Voter)),
 		section("gossip", func() []field {
 			return []field{

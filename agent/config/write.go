@@ -23,6 +23,7 @@ func (c *Config) YAML() string {
 	w.raw(0, "lease_ttl", Short(c.LeaseTTL))
 	w.raw(0, "max_lag", Short(c.MaxLag))
 	w.raw(0, "max_failovers", strconv.Itoa(c.MaxFailovers))
+	w.raw(0, "accept_manual_failover", strconv.FormatBool(c.AcceptManualFailover))
 	w.raw(0, "voter", strconv.FormatBool(c.Voter))
 	w.raw(0, "gossip", "")
 	w.raw(1, "port", strconv.Itoa(c.Gossip.Port))

@@ -49,6 +49,8 @@ func (in observations) failoverFinding(s api.Status) api.Finding {
 		return api.Finding{Check: "failover", Result: api.FindingOK, What: "none is needed: the cluster " + s.Headline()}
 	case p != nil:
 		return asFinding("failover", *p)
+	case in.manualAccepted(s.Quorum):
+		return in.manualFinding(s)
 	case !s.Failover.Possible && s.Quorum.Voters < 3:
 		return asFinding("failover", in.fewVoters(s.Quorum))
 	case !s.Failover.Possible:

@@ -39,6 +39,8 @@ func (in observations) mastershipProblems(out *problemList, s api.Status) {
 	case s.Master == nil && s.Failover.Possible: // the master gave its term back, and any number can agree on the next
 	case !q.HaveQuorum: // nothing can be added now
 	case q.Voters < 3 && s.ServicesOnly: // nothing has to fail over
+	case in.manualAccepted(q):
+		*out = append(*out, in.manualProblems(s, func(string) bool { return true })...)
 	case q.Voters < 3 && len(forgetful) > 0 && in.willing()+len(forgetful) >= 3:
 		out.critical(api.CodeFewVotersMemory, boards(forgetful), "no automatic failover: fewer than 3 voters, since "+inMemory(forgetful), fmt.Sprintf("the cluster has %d", q.Voters), remember(forgetful))
 	case q.Voters < 3:
@@ -130,6 +132,9 @@ func (in observations) fewVoters(q api.Quorum) api.Problem {
 		why += ": of two hosts only one can vote"
 	}
 	code, do := api.CodeFewVoters, moreVoters
+	if len(in.view.Servers) == 2 {
+		do += ". To stay with two hosts and manual failover, add `accept_manual_failover: true` to " + config.DefaultPath + ", then `sudo systemctl reload relevo`"
+	}
 	if in.willing() >= 3 {
 		code, do = api.CodeFewVotersWait, "wait some seconds: enough hosts have joined, and get their votes now; if this stays, `sudo relevo doctor` on each shows which port is closed"
 	}

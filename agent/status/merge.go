@@ -103,6 +103,7 @@ func merge(in observations) api.Status {
 	})
 	s.ServicesOnly = in.servicesOnly(s)
 	s.Failover, _ = in.failover(s.Standbys)
+	in.markManual(&s)
 	s.MaxLag = in.maxLag.Seconds()
 	if s.Role == api.RoleMaster && (s.Master == nil || s.Master.Node != s.Node) {
 		s.Role = api.RoleStandby // the term is over, and it stops at this moment

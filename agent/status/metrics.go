@@ -29,6 +29,7 @@ func (r *Reporter) Metrics() []api.Metric {
 			}
 		}
 		s.Add("relevo_voters", float64(voters))
+		s.Bool("relevo_manual_failover_accepted", r.acceptsManualFailover(voters))
 	}
 	automatic, asked := r.parts.Mastership.Changes()
 	s.Add("relevo_master_changes_total", float64(automatic), "automatic")

@@ -60,6 +60,8 @@ type Summary struct {
 	// Apps and Update repeat some of them for older releases.
 	Apps   []api.Problem `json:"apps,omitempty"`
 	Update *api.Problem  `json:"update,omitempty"`
+	// AcceptsManual is this host's accept_manual_failover.
+	AcceptsManual bool `json:"accepts_manual,omitempty"`
 	// Leads is set while this host leads a job.
 	Leads bool `json:"leads,omitempty"`
 	// Recovering is set if this host is about to become the only voter.
@@ -100,6 +102,7 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 	s.Address = r.address()
 	s.Writes = r.parts.Synchronous.Writes()
 	s.Backup = r.parts.Backups.Writer()
+	s.AcceptsManual = r.cluster.Live.Load().AcceptManualFailover
 	s.Leads = r.parts.Jobs.Leads()
 	s.setProblems(r.ownProblems())
 	if f := r.cluster.InMemory; f != nil {

@@ -47,7 +47,11 @@ groups:
           description: Nobody can be promoted, and a master without the voters stops itself. `relevo members` shows who is missing.
 
       - alert: RelevoNoFailover
-        expr: max by (job) (relevo_failover_possible) == 0 unless on (job) (max by (job) (relevo_term) == 0 unless on (job) relevo_standby_ready)
+        # With accept_manual_failover, a ready standby is enough.
+        expr: >
+          max by (job) (relevo_failover_possible) == 0
+          unless on (job) (max by (job) (relevo_term) == 0 unless on (job) relevo_standby_ready)
+          unless on (job) (relevo_manual_failover_accepted == 1 and on (job) relevo_standby_ready == 1)
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -79,6 +79,28 @@ tests:
             exp_annotations:
               summary: "Nobody is the master"
               description: "No host has run the control plane for a minute. `relevo explain` tells why none does."
+  - name: manual failover, with a standby that is ready, then not ready, then off
+    interval: 1m
+    input_series:
+      - {series: 'relevo_failover_possible{job="relevo",instance="n1"}', values: '0x40'}
+      - {series: 'relevo_manual_failover_accepted{job="relevo",instance="n1"}', values: '1x40'}
+      - {series: 'relevo_standby_ready{job="relevo",instance="n2"}', values: '1x10 0x10 stale'}
+    alert_rule_test:
+      - {alertname: RelevoNoFailover, eval_time: 10m}
+      - alertname: RelevoNoFailover
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: relevo}
+            exp_annotations:
+              summary: "The loss of the master would not be survived"
+              description: "No standby could be promoted for five minutes. `relevo status` says why."
+      - alertname: RelevoNoFailover
+        eval_time: 39m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: relevo}
+            exp_annotations:
+              summary: "The loss of the master would not be survived"
+              description: "No standby could be promoted for five minutes. `relevo status` says why."
   - name: only services
     interval: 1m
     input_series:

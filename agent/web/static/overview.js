@@ -26,9 +26,9 @@ export function verdict({term, master, failover, problems, pause, quorum, servic
     const passes = quorum.have_quorum && (state === 'starting' || state === 'stopping');
     return {tone: passes ? 'warning' : 'critical', title: t(passes ? 'verdict.changing' : 'verdict.down'), sentence: `${who}.`};
   }
-  const sentence = servicesOnly ? t('services.only') : `${who}; ${t(pause ? 'failover.paused' : failover.possible ? 'failover.to' : 'failover.none', failover)}.`;
+  const sentence = servicesOnly ? t('services.only') : `${who}; ${t(pause ? 'failover.paused' : failover.possible ? 'failover.to' : failover.manual ? 'failover.manual' : 'failover.none', failover)}.`;
   if (pause) return {tone: 'warning', title: t('verdict.paused'), sentence};
-  const tone = !failover.possible && !servicesOnly || problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : 'ok';
+  const tone = !failover.possible && !failover.manual && !servicesOnly || problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : 'ok';
   const silent = [...new Set(known.services?.services.filter(s => s.health === 'failing').map(s => apart(s.name)))];
   if (tone === 'ok' && silent.length) {
     const title = t(`verdict.${['service', 'services'][silent.length - 1] ?? 'services.many'}`, {names: list(silent.slice(0, 2)), first: silent[0], more: silent.length - 1});

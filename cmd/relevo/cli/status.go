@@ -114,6 +114,8 @@ func statusDetails(p *page, s api.Status) details {
 
 	switch f := s.Failover; {
 	case s.ServicesOnly:
+	case f.Manual:
+		row("Failover", "manual, as accepted: an operator can promote "+f.To)
 	case f.Possible && f.To != "":
 		row("Failover", "would go to "+f.To)
 	case f.Possible:

@@ -1,0 +1,56 @@
+package status
+
+import (
+	"slices"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+// tooFewHosts reports whether the cluster lacks the hosts for three voters. If it has them and they do not vote, that
+// is a fault, which accept_manual_failover must not hide.
+func (in observations) tooFewHosts(voters int) bool { return voters < 3 && in.willing() < 3 }
+
+// manualAccepted reports whether the owner has accepted, on any member, that failover is manual.
+func (in observations) manualAccepted(q api.Quorum) bool {
+	accepts := func(node string) bool { return in.answers[node].AcceptsManual }
+	return q.HaveQuorum && in.tooFewHosts(q.Voters) && slices.ContainsFunc(in.answered(), accepts)
+}
+
+// acceptsManualFailover is this host's part of [observations.manualAccepted], for the metrics.
+func (r *Reporter) acceptsManualFailover(voters int) bool {
+	return r.cluster.Live.Load().AcceptManualFailover && observations{members: r.cluster.KnownMembers()}.tooFewHosts(voters)
+}
+
+// markManual sets [api.Failover.Manual] if it is accepted and a standby is ready.
+func (in observations) markManual(s *api.Status) {
+	ready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Ready })
+	if ready >= 0 && !s.Failover.Possible && in.manualAccepted(s.Quorum) {
+		s.Failover.Manual, s.Failover.To = true, s.Standbys[ready].Node
+	}
+}
+
+// manualProblems reports a manual failover that is due, or that would not work. For told see [observations.failoverProblem].
+func (in observations) manualProblems(s api.Status, told func(node string) bool) (out problemList) {
+	forecast := in.answers[in.view.Arbiter].Forecast
+	switch m := s.Master; {
+	case m == nil || m.State == api.MasterStarting || m.State == api.MasterStopping: // the master's state is a problem already
+	case s.Failover.Manual && m.State == api.MasterServes:
+	case s.Failover.Manual && s.Pause == nil:
+		out.critical(api.CodeNoFailoverByHand, about{Node: s.Failover.To}, "no standby takes over automatically", "failover is manual in this cluster",
+			"`sudo relevo failover "+s.Failover.To+" --force` promotes it")
+	case len(s.Standbys) > 0 && forecast != nil && forecast.Settling:
+		out.warn(api.CodeNoFailoverWait, about{}, "a manual failover is not possible yet", "the master or the arbiter changed a moment ago", "wait some seconds")
+	default:
+		code, node, do := in.failoverAdvice(s, nil, told)
+		out.critical(code, about{Node: node}, "a manual failover would not work now", "no standby can be promoted", do)
+	}
+	return out
+}
+
+// manualFinding tells the doctor the same, while the master serves.
+func (in observations) manualFinding(s api.Status) api.Finding {
+	if problems := in.manualProblems(s, func(node string) bool { return node == s.Node }); len(problems) > 0 {
+		return asFinding("failover", problems[0])
+	}
+	return api.Finding{Check: "failover", Result: api.FindingOK, What: "manual, as accepted: if " + s.Master.Node + " were lost now, an operator could promote " + s.Failover.To}
+}
