@@ -120,6 +120,7 @@ func TestWholeJoinCandidacy(t *testing.T) {
 		cp := &n1.cfg.Candidate.ControlPlane
 		cp.Kind, cp.Units, cp.Datastore.Kind, cp.Datastore.Path = config.KindUnits, []string{"kine.service"}, config.DatastoreKine, "/var/lib/kine/state.db"
 		cp.API.URL = "http://127.0.0.1:8080"
+		n1.cfg.LeaseTTL = 9 * time.Second
 		n1.adopt(100)
 		w.start()
 		w.steady("n1", 1)
@@ -128,6 +129,9 @@ func TestWholeJoinCandidacy(t *testing.T) {
 		in, err := m4.join(w.token("n1", api.TokenSpec{}), "m5", "v3")
 		if err != nil {
 			t.Fatal(err)
+		}
+		if in.LeaseTTL != n1.cfg.LeaseTTL {
+			t.Errorf("the lease_ttl is %v, not the master's", in.LeaseTTL)
 		}
 		c := in.Candidacy
 		if c == nil || c.Node != "n1" || c.Address != n1.ip || len(c.Units) != 1 || c.Units[0].Program != "/usr/local/bin/kine" {

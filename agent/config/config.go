@@ -26,6 +26,9 @@ import (
 // DefaultPath is the agent's configuration file.
 const DefaultPath = "/etc/relevo/relevo.yaml"
 
+// DefaultLeaseTTL is the default of lease_ttl.
+const DefaultLeaseTTL = 6 * time.Second
+
 // DefaultSocket is the agent's socket for the command line.
 const DefaultSocket = "/run/relevo/relevo.sock"
 
@@ -266,7 +269,7 @@ type VIP struct {
 func defaults() *Config {
 	c := &Config{
 		DataDir:      "/var/lib/relevo",
-		LeaseTTL:     6 * time.Second,
+		LeaseTTL:     DefaultLeaseTTL,
 		MaxLag:       10 * time.Second,
 		MaxFailovers: 2,
 		Voter:        true,

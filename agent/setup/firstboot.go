@@ -14,7 +14,6 @@ import (
 
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -159,12 +158,8 @@ func joinedBefore(at Paths, secret string) bool {
 	if err != nil {
 		return false
 	}
-	id, err := peer.Load(p.PKI)
-	if err != nil {
-		return false
-	}
-	was, _ := peer.Earlier(p.PKI, p.Gossip)
-	if left, removed := membership.Left(p.Data, was); left || removed != "" {
+	id := p.identity()
+	if id == nil {
 		return false
 	}
 	if t, err := peer.ParseToken(secret); err == nil {

@@ -31,6 +31,7 @@ func Invite(ctx context.Context, at Paths, node string, replaceBy Agent) ([]byte
 	}
 	if p.existing != nil {
 		inv = withGossipPort(inv, p.existing.Gossip.Port)
+		inv = withLeaseTTL(inv, p.existing.LeaseTTL)
 	}
 	return inv, nil
 }

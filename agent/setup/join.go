@@ -60,11 +60,6 @@ func (j Join) Run(ctx context.Context, f Paths, args []string, stdin io.Reader) 
 	if err := checkIPv4(p, host.Survey); err != nil && !j.atBoot { // at boot DHCP may be slower
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	if j.Leave {
-		if err := j.host.checkNotMaster(ctx, p); err != nil {
-			return err
-		}
-	}
 	from := args[0]
 	text := strings.Join(args, " ")
 	if !peer.LooksLikeToken(text) {
@@ -93,6 +88,14 @@ func (j Join) Run(ctx context.Context, f Paths, args []string, stdin io.Reader) 
 	if err != nil {
 		return err
 	}
+	if id := p.membershipFor(t); id != nil && (j.Node == "" || j.Node == id.Node()) {
+		return j.byTokenAgain(ctx, p, t, id)
+	}
+	if j.Leave {
+		if err := j.host.checkNotMaster(ctx, p); err != nil {
+			return err
+		}
+	}
 	return j.byToken(ctx, j.Out, p, t)
 }
 
@@ -101,7 +104,14 @@ func (j Join) byInvitation(ctx context.Context, p *target, text []byte, from str
 	if j.Candidate {
 		return errors.New("with an invitation this host asks no member, so it does not learn what a candidate runs: use a token, or leave --candidate out")
 	}
+	if id := p.membershipFrom(text); id != nil {
+		j.sayMember(id)
+		return nil
+	}
 	if j.Leave {
+		if err := j.host.checkNotMaster(ctx, p); err != nil {
+			return err
+		}
 		if err := j.leaveForInvitation(ctx, j.Out, p, text); err != nil {
 			return err
 		}
@@ -184,6 +194,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 		return err
 	}
 	p.adoptPort(out)
+	p.adoptLeaseTTL(out, in.LeaseTTL)
 	id, err := in.Install(p.PKI, p.Gossip)
 	if err != nil {
 		return err
@@ -329,6 +340,7 @@ func (p *target) byInvitation(out io.Writer, text []byte) error {
 		return err
 	}
 	p.adoptPort(out)
+	p.adoptLeaseTTL(out, leaseTTLOfInvitation(text))
 	fmt.Fprintf(out, "This host is now %s in the cluster %s (%.8s…).\n\n", id.Node(), id.Cluster(), id.ClusterID())
 	fmt.Fprintf(out, "  configuration  %s (%s)\n", p.Config, p.configState())
 	p.warnOfMemory(out, Here)

@@ -20,6 +20,10 @@ func (b box) member(t *testing.T, tok *peer.Token) string {
 // lets is member with a choice: the hosts can join as guests, and are told what the master runs.
 func (b box) lets(t *testing.T, tok *peer.Token, guest bool, tells ...*peer.Candidacy) string {
 	t.Helper()
+	cfg, err := config.Load(b.path("etc/relevo.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
 	id, err := peer.Load(b.path("etc/pki"))
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +43,7 @@ func (b box) lets(t *testing.T, tok *peer.Token, guest bool, tells ...*peer.Cand
 			if err != nil {
 				return peer.JoinReply{Code: peer.JoinNotNow, Error: err.Error()}
 			}
-			reply := peer.JoinReply{Cert: cert.Raw, Gossip: make([]byte, 32), Peers: []string{"192.0.2.1:7946"}}
+			reply := peer.JoinReply{Cert: cert.Raw, Gossip: make([]byte, 32), Peers: []string{"192.0.2.1:7946"}, LeaseTTL: cfg.LeaseTTL}
 			for _, c := range tells {
 				reply.Candidacy = c
 			}

@@ -37,6 +37,7 @@ type target struct {
 
 	port      int  // the cluster's gossip port; 0 = not known
 	portAdded bool // this command added it to the configuration that was there
+	ttlAdded  bool // the same for the cluster's lease_ttl
 
 	joinList  []string // gossip addresses of members
 	candidate string   // the section `candidate:`; "" = an example in comments
@@ -153,6 +154,9 @@ func (p *target) configState() string {
 	}
 	if p.portAdded {
 		return fmt.Sprintf("the cluster's gossip port, %d, was added", p.port)
+	}
+	if p.ttlAdded {
+		return "the cluster's lease_ttl was added"
 	}
 	return "not changed"
 }

@@ -91,6 +91,13 @@ func TestJoin(t *testing.T) {
 			t.Errorf("%s: %v, want %q: %s", line, err, want, out)
 		}
 	}
+	const state = "systemctl show -P MainPID relevo; find /etc/relevo -type f -printf '%p %T@\n' | grep -v ca.key | sort"
+	member := c.nodes[1]
+	before := member.must(t, state)
+	member.types(t, "join -y "+token, 0, "This host is already")
+	if after := member.must(t, state); after != before {
+		t.Errorf("a repeated join has changed\n%s\nto\n%s", before, after)
+	}
 	refused("as often as it may", "relevo join "+token)
 	slip := "0" + token[1:]
 	if token[0] == '0' {

@@ -70,6 +70,8 @@ type JoinReply struct {
 	Former [][]byte `json:"former,omitempty"`
 	// Candidacy is there if the control plane consists of own units. Older members do not send it.
 	Candidacy *Candidacy `json:"candidacy,omitempty"`
+	// LeaseTTL is the cluster's lease_ttl. Older members do not send it.
+	LeaseTTL time.Duration `json:"lease_ttl,omitempty"`
 }
 
 // Codes of a JoinReply, beside quorum.TokenCode.
@@ -168,6 +170,7 @@ type Joined struct {
 	Peers  []string // gossip addresses of members
 	// Candidacy is what this host needs to become a candidate; nil = the members did not tell.
 	Candidacy *Candidacy
+	LeaseTTL  time.Duration // the cluster's, not validated; 0 = the members did not tell
 }
 
 // Cluster returns the name of the cluster.
@@ -192,7 +195,7 @@ func (j *Joined) Install(dir, gossipKeyFile string) (*Identity, error) {
 			return nil, fmt.Errorf("install the trust files: %w", err)
 		}
 	}
-	if err := os.Remove(filepath.Join(dir, joinKeyFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := RemoveJoinKey(dir); err != nil {
 		return nil, fmt.Errorf("install the trust files: %w", err)
 	}
 	// This host may keep the key of a CA that was replaced while it was away.
@@ -292,6 +295,14 @@ func joinKey(dir string) (ed25519.PrivateKey, error) {
 		return nil, fmt.Errorf("make a key for this host: %w", err)
 	}
 	return key, nil
+}
+
+// RemoveJoinKey removes the key that [Join] keeps for another attempt, if there is one.
+func RemoveJoinKey(dir string) error {
+	if err := os.Remove(filepath.Join(dir, joinKeyFile)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // askToJoin asks one member. It sends nothing unless the member's CA is the one in the token and
@@ -405,6 +416,7 @@ func (a *JoinReply) joined(node string, ca *x509.Certificate, key ed25519.Privat
 		}
 	}
 	j.Candidacy = a.Candidacy.received()
+	j.LeaseTTL = a.LeaseTTL
 	return j, nil
 }
 

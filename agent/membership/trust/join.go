@@ -123,7 +123,7 @@ func (r *Registrar) HandleJoin(ctx context.Context, req *peer.JoinRequest) peer.
 	}
 	reply := peer.JoinReply{CA: ca.Certificate().Raw, Cert: cert.Raw, Gossip: keys[0], Former: keys[1:], Peers: r.cluster.GossipAddrs()}
 	if !rep.Guest {
-		reply.Candidacy = r.candidacy(ctx)
+		reply.Candidacy, reply.LeaseTTL = r.candidacy(ctx)
 	}
 	r.log.Warn("a host joins", "node", req.Node, "token", req.Token, "from", req.From().String())
 	r.timeline.Note("let %s in, from %s, with the token %s", req.Node, ip, req.Token)

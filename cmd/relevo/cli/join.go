@@ -21,6 +21,8 @@ func newJoinCommand() *cobra.Command {
 			"A host that has the binaries and units of the control plane becomes a candidate, which can\n" +
 			"take over. With --candidate it becomes one before they are installed: the command writes\n" +
 			"the settings of the master, and tells what is missing here and how to copy it.\n\n" +
+			"The host gets the cluster's lease_ttl, unless its configuration sets one. On a member, the\n" +
+			"command succeeds and changes nothing, except that it starts a stopped agent.\n\n" +
 			"A membership in another cluster is never overwritten. With --leave-old this host leaves\n" +
 			"its old cluster as soon as the new one has accepted it, and moves the old keys, state and\n" +
 			"configuration into a directory beside them. A master is refused.",
