@@ -53,7 +53,7 @@ func TestWholeManualFailover(t *testing.T) {
 		n2.boot()
 		healthy()
 
-		n2.freezeCopy()
+		w.fallBehind("n2")
 		n1.awaitCritical(api.CodeNoFailoverUnready)
 		n1.crash()
 		n2.awaitCritical(api.CodeNoQuorum)

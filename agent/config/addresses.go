@@ -10,17 +10,19 @@ import (
 	"strings"
 
 	"gopkg.in/yaml.v3"
+
+	"relevo.dev/relevo/agent/util/yamlread"
 )
 
 func interfaceName(p *string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.text(n, path, "the name of a network interface")
+		s, ok := d.Text(n, path, "the name of a network interface")
 		if !ok {
 			return
 		}
 		// The kernel's own rule: at most 15 bytes, no slash, no space, no colon.
 		if len(s) == 0 || len(s) > 15 || s == "." || s == ".." || strings.ContainsAny(s, "/: \t") {
-			d.fail(n, path, "%s is not the name of a network interface, such as eth0 or wlan0; address labels (eth0:1) and long alternative names are not supported", quote(s))
+			d.Fail(n, path, "%s is not the name of a network interface, such as eth0 or wlan0; address labels (eth0:1) and long alternative names are not supported", yamlread.Quote(s))
 			return
 		}
 		*p = s
@@ -29,16 +31,16 @@ func interfaceName(p *string) setter {
 
 func addr(p *netip.Addr) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.text(n, path, "an IP address")
+		s, ok := d.Text(n, path, "an IP address")
 		if !ok || s == "" {
 			return
 		}
 		a, err := netip.ParseAddr(strings.TrimSpace(s))
 		switch {
 		case err != nil:
-			d.fail(n, path, "%s is not an IP address, such as 192.168.1.10%s", quote(s), addressSlip(s))
+			d.Fail(n, path, "%s is not an IP address, such as 192.168.1.10%s", yamlread.Quote(s), addressSlip(s))
 		case a.IsUnspecified() || a.IsMulticast():
-			d.fail(n, path, "%s is not the address of one host", quote(s))
+			d.Fail(n, path, "%s is not the address of one host", yamlread.Quote(s))
 		default:
 			*p = a.Unmap()
 		}
@@ -57,7 +59,7 @@ func checkHost(h string) error {
 		}
 	}
 	if !ok || addressSlip(h) != "" {
-		return fmt.Errorf("%s is not a host name or IP address%s", quote(h), addressSlip(h))
+		return fmt.Errorf("%s is not a host name or IP address%s", yamlread.Quote(h), addressSlip(h))
 	}
 	return nil
 }
@@ -72,14 +74,14 @@ func hostPort(s string) (string, error) {
 		return net.JoinHostPort(bracketed.Addr().String(), ""), nil
 	}
 	if strings.Contains(s, "/") {
-		return "", fmt.Errorf("%s is not a host to join: URLs, networks and Serf's name/host are not supported; write host or host:port", quote(s))
+		return "", fmt.Errorf("%s is not a host to join: URLs, networks and Serf's name/host are not supported; write host or host:port", yamlread.Quote(s))
 	}
 	h, port, err := net.SplitHostPort(s)
 	if err != nil || checkHost(h) != nil {
-		return "", fmt.Errorf("%s is not a host to join: host, host:port or [IPv6]:port is needed%s", quote(s), addressSlip(cmp.Or(h, s)))
+		return "", fmt.Errorf("%s is not a host to join: host, host:port or [IPv6]:port is needed%s", yamlread.Quote(s), addressSlip(cmp.Or(h, s)))
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 || strconv.Itoa(n) != port {
-		return "", fmt.Errorf("%s: port %q is out of range: 1 to 65535 are allowed", quote(s), port)
+		return "", fmt.Errorf("%s: port %q is out of range: 1 to 65535 are allowed", yamlread.Quote(s), port)
 	}
 	return s, nil
 }
@@ -98,17 +100,17 @@ func expandListen(s string) string {
 
 func listen(p *string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.text(n, path, "an address such as 127.0.0.1:7948")
+		s, ok := d.Text(n, path, "an address such as 127.0.0.1:7948")
 		if !ok {
 			return
 		}
 		ap, err := netip.ParseAddrPort(expandListen(s))
 		if err != nil {
-			d.fail(n, path, `%s is not an address to listen on: names are not supported, and ip:port is needed, such as 127.0.0.1:7948 or 0.0.0.0:7948; "" = off%s`, quote(s), addressSlip(s))
+			d.Fail(n, path, `%s is not an address to listen on: names are not supported, and ip:port is needed, such as 127.0.0.1:7948 or 0.0.0.0:7948; "" = off%s`, yamlread.Quote(s), addressSlip(s))
 			return
 		}
 		if ap.Port() == 0 || ap.Addr().IsMulticast() {
-			d.fail(n, path, "%s is not an address to listen on: a port from 1 to 65535 on an address of this host is needed", quote(s))
+			d.Fail(n, path, "%s is not an address to listen on: a port from 1 to 65535 on an address of this host is needed", yamlread.Quote(s))
 			return
 		}
 		*p = ap.String()
@@ -117,34 +119,34 @@ func listen(p *string) setter {
 
 func apiURL(p *string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.text(n, path, "a URL such as https://127.0.0.1:6443")
+		s, ok := d.Text(n, path, "a URL such as https://127.0.0.1:6443")
 		if !ok {
 			return
 		}
 		if strings.HasPrefix(s, "unix") || strings.Contains(s, ",") {
-			d.fail(n, path, "%s: unix sockets and lists of endpoints are not supported: write one URL, such as https://127.0.0.1:6443", quote(s))
+			d.Fail(n, path, "%s: unix sockets and lists of endpoints are not supported: write one URL, such as https://127.0.0.1:6443", yamlread.Quote(s))
 			return
 		}
 		if !strings.Contains(s, "://") {
-			d.fail(n, path, "%s is not a URL, such as https://127.0.0.1:6443: an address without a scheme is not supported", quote(s))
+			d.Fail(n, path, "%s is not a URL, such as https://127.0.0.1:6443: an address without a scheme is not supported", yamlread.Quote(s))
 			return
 		}
 		u, err := url.Parse(s)
 		if err != nil || u.Hostname() == "" || checkHost(u.Hostname()) != nil || len(s) > 1024 {
-			d.fail(n, path, "%s is not a URL, such as https://127.0.0.1:6443", quote(s))
+			d.Fail(n, path, "%s is not a URL, such as https://127.0.0.1:6443", yamlread.Quote(s))
 			return
 		}
 		if port := u.Port(); port != "" {
 			if v, err := strconv.Atoi(port); err != nil || v < 1 || v > 65535 {
-				d.fail(n, path, "%s: port %s is out of range: 1 to 65535 are allowed", quote(s), quote(port))
+				d.Fail(n, path, "%s: port %s is out of range: 1 to 65535 are allowed", yamlread.Quote(s), yamlread.Quote(port))
 				return
 			}
 		}
 		switch {
 		case u.Scheme != "https" && !(u.Scheme == "http" && isLoopback(u.Hostname())):
-			d.fail(n, path, "%s: https is needed (http is allowed on loopback only): the agent sends credentials there", quote(s))
+			d.Fail(n, path, "%s: https is needed (http is allowed on loopback only): the agent sends credentials there", yamlread.Quote(s))
 		case u.User != nil || u.RawQuery != "" || u.Fragment != "" || strings.Trim(u.Path, "/") != "":
-			d.fail(n, path, "%s: a user, path or query is not supported: only scheme, host and port are allowed, such as https://127.0.0.1:6443", quote(s))
+			d.Fail(n, path, "%s: a user, path or query is not supported: only scheme, host and port are allowed, such as https://127.0.0.1:6443", yamlread.Quote(s))
 		default:
 			*p = strings.TrimRight(s, "/")
 		}
@@ -154,26 +156,26 @@ func apiURL(p *string) setter {
 func vipAddress(p *netip.Prefix) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
 		const want = "an IPv4 address with its prefix length, such as 192.168.1.100/24"
-		s, ok := d.text(n, path, want)
+		s, ok := d.Text(n, path, want)
 		if !ok {
 			return
 		}
 		pre, err := netip.ParsePrefix(strings.ReplaceAll(s, " ", ""))
 		if pre.Addr().Is6() {
-			d.fail(n, path, "%s: %s is needed; IPv6 is not supported", quote(s), want)
+			d.Fail(n, path, "%s: %s is needed; IPv6 is not supported", yamlread.Quote(s), want)
 			return
 		}
 		if err != nil {
-			d.fail(n, path, "%s: %s is needed%s", quote(s), want, addressSlip(s))
+			d.Fail(n, path, "%s: %s is needed%s", yamlread.Quote(s), want, addressSlip(s))
 			return
 		}
 		a := pre.Addr()
 		if a.IsUnspecified() || a.IsMulticast() || a.IsLoopback() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}) || pre.Bits() < 8 {
-			d.fail(n, path, "%s cannot be the address of a host on a LAN: %s is needed", quote(s), want)
+			d.Fail(n, path, "%s cannot be the address of a host on a LAN: %s is needed", yamlread.Quote(s), want)
 			return
 		}
 		if pre.Bits() <= 30 && (a == pre.Masked().Addr() || a == broadcast(pre)) {
-			d.fail(n, path, "%s is the network itself or its broadcast address: %s is needed", quote(s), want)
+			d.Fail(n, path, "%s is the network itself or its broadcast address: %s is needed", yamlread.Quote(s), want)
 			return
 		}
 		*p = pre

@@ -10,6 +10,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"relevo.dev/relevo/agent/util/plaintext"
+	"relevo.dev/relevo/agent/util/yamlread"
 )
 
 // orOff also accepts the word off, which means zero, and what means the same.
@@ -36,7 +37,7 @@ func timeOfDay(p *time.Duration) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
 		t, ok := parseTimeOfDay(n.Value)
 		if n.Kind != yaml.ScalarNode || !ok {
-			d.fail(n, path, "is %s: a time of day such as \"03:00\" is needed; %s", describe(n), unsupportedTimes)
+			d.Fail(n, path, "is %s: a time of day such as \"03:00\" is needed; %s", yamlread.Describe(n), unsupportedTimes)
 			return
 		}
 		*p = t
@@ -69,9 +70,9 @@ func mebibytes(p *int64, low, high int64) setter {
 		v *= size
 		switch {
 		case n.Kind != yaml.ScalarNode || size == 0 || err != nil || math.IsNaN(v):
-			d.fail(n, path, "is %s: an amount such as 600MiB is needed; bytes, percentages and infinity are not supported", describe(n))
+			d.Fail(n, path, "is %s: an amount such as 600MiB is needed; bytes, percentages and infinity are not supported", yamlread.Describe(n))
 		case v < float64(low) || v > float64(high):
-			d.fail(n, path, "%s is out of range: %dMiB to %dMiB are allowed", n.Value, low, high)
+			d.Fail(n, path, "%s is out of range: %dMiB to %dMiB are allowed", n.Value, low, high)
 		default:
 			*p = int64(v) << 20
 		}

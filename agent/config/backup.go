@@ -12,6 +12,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"relevo.dev/relevo/agent/util/yamledit"
+	"relevo.dev/relevo/agent/util/yamlread"
 )
 
 // Backup configures the backups that this host writes; see docs/backup.md.
@@ -55,7 +56,7 @@ func recipients(p *[]string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
 		list(p, 16, Recipient)(d, n, path)
 		if err := CheckRecipientMix(*p); err != nil {
-			d.fail(n, path, "%v", err)
+			d.Fail(n, path, "%v", err)
 		}
 	}
 }
@@ -75,18 +76,18 @@ func Recipient(s string) (string, error) {
 		return "", errors.New("is a private key, which must not be on this host: `age-keygen -y FILE` prints its public one, age1…")
 	case strings.HasPrefix(key, "ssh-"), strings.HasPrefix(key, "ecdsa-"), strings.HasPrefix(key, "sk-"):
 		// age's package for them would add 200 kB to the binary.
-		return "", fmt.Errorf("%s: SSH keys are not supported: %s", quote(s), advice)
+		return "", fmt.Errorf("%s: SSH keys are not supported: %s", yamlread.Quote(s), advice)
 	case strings.HasPrefix(key, postQuantumPrefix):
 		_, err = age.ParseHybridRecipient(key)
 	case !strings.HasPrefix(key, "age1"):
-		return "", fmt.Errorf("%s does not begin with age1, and files of recipients are not supported: %s", quote(s), advice)
+		return "", fmt.Errorf("%s does not begin with age1, and files of recipients are not supported: %s", yamlread.Quote(s), advice)
 	case strings.Count(key, "1") > 1 && len(key) != classicKeyLength: // age1NAME1…, rather than an l that was read as 1
-		return "", fmt.Errorf("%s: keys of age plugins and hardware tokens are not supported: %s", quote(s), advice)
+		return "", fmt.Errorf("%s: keys of age plugins and hardware tokens are not supported: %s", yamlread.Quote(s), advice)
 	default:
 		_, err = age.ParseX25519Recipient(key)
 	}
 	if err != nil {
-		return "", fmt.Errorf("%s is incomplete or has a typing error: `age-keygen -y FILE` prints the public key again", quote(s))
+		return "", fmt.Errorf("%s is incomplete or has a typing error: `age-keygen -y FILE` prints the public key again", yamlread.Quote(s))
 	}
 	return key, nil
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"relevo.dev/relevo/agent/util/yamlread"
 )
 
 // finish fills in what depends on other keys or on the host, and checks keys against each
@@ -36,20 +38,20 @@ func (d *decoder) nodeName(c *Config, hostname func() (string, error)) {
 	h, _, _ = strings.Cut(strings.ToLower(h), ".")
 	switch bad := checkName(h); {
 	case err != nil:
-		d.fail(d.nodes["node"], "node", "is not given, and the host name cannot be read: %v", err)
+		d.Fail(d.nodes["node"], "node", "is not given, and the host name cannot be read: %v", err)
 	case bad != nil:
-		d.fail(d.nodes["node"], "node", "is not given, and the host name is not a valid node name: %v; add `node: NAME`", bad)
+		d.Fail(d.nodes["node"], "node", "is not given, and the host name is not a valid node name: %v; add `node: NAME`", bad)
 	case h == "localhost":
-		d.fail(d.nodes["node"], "node", `is not given, and the host is called "localhost" like many others: name it with `+"`hostnamectl set-hostname NAME`, or add `node: NAME`")
+		d.Fail(d.nodes["node"], "node", `is not given, and the host is called "localhost" like many others: name it with `+"`hostnamectl set-hostname NAME`, or add `node: NAME`")
 	default:
 		c.Node = h
 		return
 	}
-	d.errs[len(d.errs)-1].Passing = true
+	d.Errors[len(d.Errors)-1].Passing = true
 }
 
 func (d *decoder) failed(path string) bool {
-	return slices.ContainsFunc(d.errs, func(e *Error) bool { return e.Path == path })
+	return slices.ContainsFunc(d.Errors, func(e *Error) bool { return e.Path == path })
 }
 
 func (d *decoder) joinPorts(c *Config) {
@@ -60,7 +62,7 @@ func (d *decoder) joinPorts(c *Config) {
 			c.Join[i] = net.JoinHostPort(h, strconv.Itoa(c.Gossip.Port))
 		}
 		if seen[c.Join[i]] {
-			d.fail(d.nodes["join="+s], fmt.Sprintf("join[%d]", i), "%s is in the list twice: remove one", quote(c.Join[i]))
+			d.Fail(d.nodes["join="+s], fmt.Sprintf("join[%d]", i), "%s is in the list twice: remove one", yamlread.Quote(c.Join[i]))
 		}
 		seen[c.Join[i]] = true
 	}
@@ -73,11 +75,11 @@ func (d *decoder) ports(c *Config) {
 		if n == nil {
 			n, path = d.nodes["gossip.port"], "gossip.port"
 		}
-		d.fail(n, path, "%d is both gossip.port and peer.port: choose another port for one of them", c.Peer.Port)
+		d.Fail(n, path, "%d is both gossip.port and peer.port: choose another port for one of them", c.Peer.Port)
 	}
 	if ap, err := netip.ParseAddrPort(c.HTTP.Listen); err == nil {
 		if p := int(ap.Port()); p == c.Gossip.Port || p == c.Peer.Port {
-			d.fail(d.nodes["http.listen"], "http.listen", "port %d is taken by gossip.port or peer.port: choose another one", p)
+			d.Fail(d.nodes["http.listen"], "http.listen", "port %d is taken by gossip.port or peer.port: choose another one", p)
 		}
 	}
 }
@@ -101,17 +103,17 @@ func (d *decoder) paths(c *Config) {
 			{cp.Datastore.Path, "the datastore (datastore.path), which is replicated separately"},
 		} {
 			if own.path != "" && (within(own.path, id) || within(id, own.path)) {
-				d.fail(at, path, "%s would copy %s to other hosts: name narrower paths", quote(id), own.what)
+				d.Fail(at, path, "%s would copy %s to other hosts: name narrower paths", yamlread.Quote(id), own.what)
 			}
 		}
 		for j, other := range cp.Identity {
 			if i != j && within(id, other) {
-				d.fail(at, path, "%s lies in %s, which is also in the list: remove one of them", quote(id), quote(other))
+				d.Fail(at, path, "%s lies in %s, which is also in the list: remove one of them", yamlread.Quote(id), yamlread.Quote(other))
 			}
 		}
 	}
 	if cp.Datastore.Path != "" && within(cp.Datastore.Path, c.Peer.PKIDir) {
-		d.fail(d.nodes["candidate.control_plane.datastore.path"], "candidate.control_plane.datastore.path", "%s lies in peer.pki_dir: choose another folder for one of them", quote(cp.Datastore.Path))
+		d.Fail(d.nodes["candidate.control_plane.datastore.path"], "candidate.control_plane.datastore.path", "%s lies in peer.pki_dir: choose another folder for one of them", yamlread.Quote(cp.Datastore.Path))
 	}
 }
 
@@ -119,11 +121,11 @@ func (d *decoder) units(c *Config) {
 	const base = "candidate.control_plane."
 	cp := c.Candidate.ControlPlane
 	if n := d.nodes[base+"units"]; n != nil && len(cp.Units) == 0 && len(n.Content) == 0 {
-		d.fail(n, base+"units", "is empty: at least one service is needed, such as [k3s.service]")
+		d.Fail(n, base+"units", "is empty: at least one service is needed, such as [k3s.service]")
 	}
 	for i, u := range cp.StandbyUnits {
 		if slices.Contains(cp.Units, u) {
-			d.fail(d.nodes[base+"standby_units="+u], fmt.Sprintf("%sstandby_units[%d]", base, i), "%s is also in units: a standby must not run it; remove it from one of the lists", quote(u))
+			d.Fail(d.nodes[base+"standby_units="+u], fmt.Sprintf("%sstandby_units[%d]", base, i), "%s is also in units: a standby must not run it; remove it from one of the lists", yamlread.Quote(u))
 		}
 	}
 }
@@ -134,6 +136,6 @@ func (d *decoder) address(c *Config) {
 		return
 	}
 	if c.Advertise == v.Address.Addr() {
-		d.fail(d.nodes["candidate.vip.address"], "candidate.vip.address", "%s is this host's own address (advertise): the virtual IP moves between hosts and must be a free one", v.Address.Addr())
+		d.Fail(d.nodes["candidate.vip.address"], "candidate.vip.address", "%s is this host's own address (advertise): the virtual IP moves between hosts and must be a free one", v.Address.Addr())
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/yamlread"
 )
 
 func hostN1() (string, error) { return "n1.example.org", nil }
@@ -71,7 +72,7 @@ candidate:
 // TestReferenceIsComplete checks that reference.yaml has exactly the keys of the schema, in its
 // order.
 func TestReferenceIsComplete(t *testing.T) {
-	root, err := document([]byte(reference(t)), "reference.yaml")
+	root, err := newDecoder("reference.yaml").document([]byte(reference(t)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +80,7 @@ func TestReferenceIsComplete(t *testing.T) {
 	var walk func(path string, n *yaml.Node)
 	walk = func(path string, n *yaml.Node) {
 		for i := 0; i+1 < len(n.Content); i += 2 {
-			p := join(path, n.Content[i].Value)
+			p := yamlread.Join(path, n.Content[i].Value)
 			have = append(have, p)
 			if n.Content[i+1].Kind == yaml.MappingNode {
 				walk(p, n.Content[i+1])

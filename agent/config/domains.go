@@ -5,6 +5,8 @@ import (
 	"net/netip"
 
 	"gopkg.in/yaml.v3"
+
+	"relevo.dev/relevo/agent/util/yamlread"
 )
 
 // Domains configures what is shared with other clusters; see docs/domains.md.
@@ -36,7 +38,7 @@ func dns(c *DNS) []field {
 // dnsListen also takes an address without a port.
 func dnsListen(p *string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.text(n, path, "an address such as 0.0.0.0:53")
+		s, ok := d.Text(n, path, "an address such as 0.0.0.0:53")
 		if !ok {
 			return
 		}
@@ -46,7 +48,7 @@ func dnsListen(p *string) setter {
 				return
 			}
 		}
-		d.fail(n, path, `%s is not an address to listen on: names are not supported, and ip or ip:port is needed, such as 0.0.0.0:53; "" = off%s`, quote(s), addressSlip(s))
+		d.Fail(n, path, `%s is not an address to listen on: names are not supported, and ip or ip:port is needed, such as 0.0.0.0:53; "" = off%s`, yamlread.Quote(s), addressSlip(s))
 	}
 }
 
@@ -56,7 +58,7 @@ func network(s string) (string, error) {
 	}
 	p, err := netip.ParsePrefix(s)
 	if err != nil {
-		return "", fmt.Errorf("%s is not a network, such as 192.168.2.0/24; names, netmasks and shortened addresses are not supported", quote(s))
+		return "", fmt.Errorf("%s is not a network, such as 192.168.2.0/24; names, netmasks and shortened addresses are not supported", yamlread.Quote(s))
 	}
 	return p.Masked().String(), nil
 }

@@ -11,6 +11,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/util/yamlread"
 )
 
 // Default locations of k3s.
@@ -37,7 +38,7 @@ func (d *decoder) controlPlane(c *Config) {
 		d.requireUnits(cp)
 	case KindK3s:
 		if cp.Datastore.Kind == DatastoreEtcd {
-			d.fail(d.nodes[controlPath+".datastore"], controlPath+".datastore.kind", "is etcd, and only a k3s with SQLite has a single master: remove the key")
+			d.Fail(d.nodes[controlPath+".datastore"], controlPath+".datastore.kind", "is etcd, and only a k3s with SQLite has a single master: remove the key")
 		}
 		d.k3s(c, cp)
 	case KindKubeadm:
@@ -50,12 +51,12 @@ func (d *decoder) given(key string) bool { return d.nodes[controlPath+"."+key] !
 
 func (d *decoder) requireUnits(cp *ControlPlane) {
 	if cp.DataDir != "" {
-		d.fail(d.nodes[controlPath+".data_dir"], controlPath+".data_dir", "is only for kind k3s, and this is kind units: remove it, or write `kind: k3s`")
+		d.Fail(d.nodes[controlPath+".data_dir"], controlPath+".data_dir", "is only for kind k3s, and this is kind units: remove it, or write `kind: k3s`")
 	}
 	missing := func(section, key string) {
 		path := controlPath + "." + key
 		if !d.given(key) && !d.failed(path) {
-			d.fail(d.nodes[section], path, "is missing")
+			d.Fail(d.nodes[section], path, "is missing")
 		}
 	}
 	missing(controlPath, "units")
@@ -83,7 +84,7 @@ func (d *decoder) etcd(cp *ControlPlane) {
 	if s.Kind != DatastoreEtcd {
 		for _, k := range []struct{ name, value string }{{"url", s.URL}, {"ca_file", s.CAFile}, {"client_cert_file", s.ClientCertFile}, {"client_key_file", s.ClientKeyFile}} {
 			if k.value != "" {
-				d.fail(d.nodes[path+"."+k.name], path+"."+k.name, "is only for kind etcd, and this is kind %s: remove it, or write `kind: etcd`", s.Kind)
+				d.Fail(d.nodes[path+"."+k.name], path+"."+k.name, "is only for kind etcd, and this is kind %s: remove it, or write `kind: etcd`", s.Kind)
 			}
 		}
 		return
@@ -95,10 +96,10 @@ func (d *decoder) etcd(cp *ControlPlane) {
 		s.URL = etcdURL
 	}
 	if strings.HasPrefix(s.URL, "https:") && s.CAFile == "" && !d.failed(path+".ca_file") {
-		d.fail(d.nodes[path], path+".ca_file", "is missing: the agent needs etcd's CA to recognise it")
+		d.Fail(d.nodes[path], path+".ca_file", "is missing: the agent needs etcd's CA to recognise it")
 	}
 	if (s.ClientCertFile == "") != (s.ClientKeyFile == "") && !d.failed(path+".client_cert_file") && !d.failed(path+".client_key_file") {
-		d.fail(d.nodes[path], path, "client_cert_file and client_key_file are needed together")
+		d.Fail(d.nodes[path], path, "client_cert_file and client_key_file are needed together")
 	}
 }
 
@@ -158,7 +159,7 @@ func (d *decoder) k3sIdentity(cp *ControlPlane, server string) {
 	}
 	for _, need := range []string{filepath.Join(server, "token"), filepath.Join(server, "tls")} {
 		if !slices.ContainsFunc(cp.Identity, func(id string) bool { return within(need, id) }) {
-			d.fail(d.nodes[path], path, "lacks %s: without it a standby would start another cluster; remove the key identity to copy everything that k3s needs", need)
+			d.Fail(d.nodes[path], path, "lacks %s: without it a standby would start another cluster; remove the key identity to copy everything that k3s needs", need)
 		}
 	}
 	for i, id := range cp.Identity {
@@ -168,7 +169,7 @@ func (d *decoder) k3sIdentity(cp *ControlPlane, server string) {
 			{filepath.Join(cp.DataDir, "agent"), "this node's own certificates and images"},
 		} {
 			if within(own.path, id) || within(id, own.path) {
-				d.fail(d.nodes[path+"="+id], fmt.Sprintf("%s[%d]", path, i), "%s would copy %s to other nodes: remove it from the list", quote(id), own.what)
+				d.Fail(d.nodes[path+"="+id], fmt.Sprintf("%s[%d]", path, i), "%s would copy %s to other nodes: remove it from the list", yamlread.Quote(id), own.what)
 			}
 		}
 	}

@@ -30,7 +30,7 @@ func (d *decoder) kubeadm(cp *ControlPlane) {
 			!d.given("datastore.kind") && cp.Datastore == Datastore{Kind: DatastoreKine, Path: cp.Datastore.Path}},
 	} {
 		if d.given(k.key) && !k.same {
-			d.fail(d.nodes[controlPath+"."+k.key], controlPath+"."+k.key, "follows from kind kubeadm: remove the key")
+			d.Fail(d.nodes[controlPath+"."+k.key], controlPath+"."+k.key, "follows from kind kubeadm: remove the key")
 		}
 	}
 	*cp = known

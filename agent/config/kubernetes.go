@@ -8,6 +8,8 @@ import (
 	"gopkg.in/yaml.v3"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"relevo.dev/relevo/agent/util/yamlread"
 )
 
 // Kubernetes configures what the agent does with the cluster on these hosts, apart from keeping
@@ -89,7 +91,7 @@ func kubernetes(k *Kubernetes) []field {
 
 func namespace(s string) (string, error) {
 	if len(validation.IsDNS1123Label(s)) > 0 {
-		return "", fmt.Errorf("%s is not a namespace: 1 to 63 of a-z, 0-9 and - (not at the ends) are allowed", quote(s))
+		return "", fmt.Errorf("%s is not a namespace: 1 to 63 of a-z, 0-9 and - (not at the ends) are allowed", yamlread.Quote(s))
 	}
 	return s, nil
 }
@@ -97,15 +99,15 @@ func namespace(s string) (string, error) {
 func selector(p *string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
 		if n.Kind == yaml.MappingNode {
-			d.fail(n, path, "is a section, but matchLabels and matchExpressions are not supported: write it as for `kubectl get -l`, such as announce=lan")
+			d.Fail(n, path, "is a section, but matchLabels and matchExpressions are not supported: write it as for `kubectl get -l`, such as announce=lan")
 			return
 		}
-		s, ok := d.text(n, path, "a label selector such as announce=lan")
+		s, ok := d.Text(n, path, "a label selector such as announce=lan")
 		if !ok {
 			return
 		}
 		if _, err := labels.Parse(s); err != nil || len(s) > 1024 {
-			d.fail(n, path, "%s is not a label selector, such as announce=lan,tier!=test: %v", quote(s), err)
+			d.Fail(n, path, "%s is not a label selector, such as announce=lan,tier!=test: %v", yamlread.Quote(s), err)
 			return
 		}
 		*p = s
@@ -114,12 +116,12 @@ func selector(p *string) setter {
 
 func nodeObject(p *string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.text(n, path, "the name of a Node")
+		s, ok := d.Text(n, path, "the name of a Node")
 		if !ok {
 			return
 		}
 		if len(validation.IsDNS1123Subdomain(s)) > 0 {
-			d.fail(n, path, "%s cannot be the name of a Node: see `kubectl get nodes`", quote(s))
+			d.Fail(n, path, "%s cannot be the name of a Node: see `kubectl get nodes`", yamlread.Quote(s))
 			return
 		}
 		*p = s
@@ -132,10 +134,10 @@ func (d *decoder) kubernetesAPI(c *Config) {
 	a := k.API
 	if a.URL == "" {
 		if a != (KubernetesAPI{}) && !d.failed("kubernetes.api.url") {
-			d.fail(d.nodes["kubernetes.api"], "kubernetes.api.url", "is missing: the other keys of kubernetes.api need it")
+			d.Fail(d.nodes["kubernetes.api"], "kubernetes.api.url", "is missing: the other keys of kubernetes.api need it")
 		}
 		if k.Conditions && c.Candidate == nil && !d.failed("kubernetes.api.url") {
-			d.fail(d.nodes["kubernetes.conditions"], "kubernetes.conditions", "needs kubernetes.api on a host that is not a candidate: add its url, ca_file and token_file")
+			d.Fail(d.nodes["kubernetes.conditions"], "kubernetes.conditions", "needs kubernetes.api on a host that is not a candidate: add its url, ca_file and token_file")
 		}
 		return
 	}
@@ -147,19 +149,19 @@ func (d *decoder) credentials(base string, a KubernetesAPI, needed string) {
 	at := func(key string) string { return base + "." + key }
 	if strings.HasPrefix(a.URL, "https:") {
 		if a.CAFile == "" && !d.failed(at("ca_file")) {
-			d.fail(d.nodes[base], at("ca_file"), "is missing: the agent needs the cluster's CA to recognise the API server")
+			d.Fail(d.nodes[base], at("ca_file"), "is missing: the agent needs the cluster's CA to recognise the API server")
 		}
 		if a.TokenFile == "" && a.ClientCertFile == "" && a.ClientKeyFile == "" && !d.failed(at("token_file")) && !d.failed(at("client_cert_file")) {
-			d.fail(d.nodes[base], at("token_file"), "is missing: token_file, or client_cert_file with client_key_file, %s", needed)
+			d.Fail(d.nodes[base], at("token_file"), "is missing: token_file, or client_cert_file with client_key_file, %s", needed)
 		}
 	}
 	switch {
 	case a.ClientCertFile != "" && a.ClientKeyFile == "":
-		d.fail(d.nodes[at("client_cert_file")], at("client_cert_file"), "has no key: client_key_file is needed with it")
+		d.Fail(d.nodes[at("client_cert_file")], at("client_cert_file"), "has no key: client_key_file is needed with it")
 	case a.ClientKeyFile != "" && a.ClientCertFile == "":
-		d.fail(d.nodes[at("client_key_file")], at("client_key_file"), "has no certificate: client_cert_file is needed with it")
+		d.Fail(d.nodes[at("client_key_file")], at("client_key_file"), "has no certificate: client_cert_file is needed with it")
 	case a.ClientCertFile != "" && a.TokenFile != "":
-		d.fail(d.nodes[at("token_file")], at("token_file"), "cannot be used together with client_cert_file: remove one of them")
+		d.Fail(d.nodes[at("token_file")], at("token_file"), "cannot be used together with client_cert_file: remove one of them")
 	}
 }
 

@@ -1,19 +1,16 @@
 package config
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"regexp"
-	"strconv"
-	"strings"
 
 	"gopkg.in/yaml.v3"
 
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/util/plaintext"
+	"relevo.dev/relevo/agent/util/yamlread"
 )
 
 // maxSize limits the configuration file, in bytes. reference.yaml has 11 KiB.
@@ -23,30 +20,7 @@ const maxSize = 64 << 10
 const maxErrors = 50
 
 // Error is one mistake in the file.
-type Error struct {
-	File         string
-	Line, Column int    // both from 1; Line 0 = the file as a whole
-	Path         string // such as candidate.vip.port; "" = no key
-	Msg          string // what is wrong, and what is allowed
-	// Passing means that the host has no usable name yet, and that the file itself may be
-	// right. A host may get its name after its agent starts.
-	Passing bool
-}
-
-// Error returns "file:line:column: key: message".
-func (e *Error) Error() string {
-	var b strings.Builder
-	b.WriteString(e.File)
-	if e.Line > 0 {
-		fmt.Fprintf(&b, ":%d:%d", e.Line, max(e.Column, 1))
-	}
-	b.WriteString(": ")
-	if e.Path != "" {
-		b.WriteString(e.Path + ": ")
-	}
-	b.WriteString(e.Msg)
-	return b.String()
-}
+type Error = yamlread.Error
 
 // Load reads and checks the file at path. It returns the errors of [Parse], or why the file
 // cannot be read and what to do.
@@ -81,13 +55,12 @@ func parse(r io.Reader, name string, hostname func() (string, error)) (*Config, 
 	if len(text) > maxSize {
 		return nil, &Error{File: name, Msg: fmt.Sprintf("is larger than %d KiB: this cannot be a relevo.yaml", maxSize>>10)}
 	}
-	text = plaintext.Decode(text)
-	root, err := document(text, name)
+	d := newDecoder(name)
+	root, err := d.document(plaintext.Decode(text))
 	if err != nil {
 		return nil, err
 	}
 	c := defaults()
-	d := &decoder{file: name, lines: strings.Split(string(text), "\n"), nodes: map[string]*yaml.Node{}}
 	d.section(root, "", schema(c))
 	d.finish(c, hostname)
 	if err := d.err(); err != nil {
@@ -97,45 +70,13 @@ func parse(r io.Reader, name string, hostname func() (string, error)) (*Config, 
 }
 
 // document returns the top mapping of the file.
-func document(text []byte, name string) (*yaml.Node, error) {
-	empty := &Error{File: name, Line: 1, Column: 1, Msg: "is empty: at least `cluster: NAME` is needed"}
-	dec := yaml.NewDecoder(bytes.NewReader(text))
-	var doc, more yaml.Node
-	if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
-		return nil, empty
-	} else if err != nil {
-		return nil, syntaxError(name, text, err)
+func (d *decoder) document(text []byte) (*yaml.Node, error) {
+	root, second := d.Parse(text)
+	switch {
+	case second != nil:
+		d.Fail(second, "", "a second document begins here: a file can only have one, remove the `---`")
+	case root == nil && len(d.Errors) == 0:
+		d.Fail(&yaml.Node{Line: 1, Column: 1}, "", "is empty: at least `cluster: NAME` is needed")
 	}
-	if err := dec.Decode(&more); err == nil {
-		return nil, &Error{File: name, Line: more.Line, Column: more.Column, Msg: "a second document begins here: a file can only have one, remove the `---`"}
-	} else if !errors.Is(err, io.EOF) {
-		return nil, syntaxError(name, text, err)
-	}
-	if doc.Kind != yaml.DocumentNode || len(doc.Content) != 1 {
-		return nil, empty
-	}
-	if root := doc.Content[0]; root.Kind != yaml.ScalarNode || root.Tag != "!!null" {
-		return root, nil
-	}
-	return nil, empty
-}
-
-// syntaxError names the mistake for which the YAML parser gave up. If it is no common one, it gives
-// the parser's own error a position.
-func syntaxError(name string, text []byte, err error) error {
-	if line, column, correction := findSyntaxMistake(string(text)); line > 0 {
-		return &Error{File: name, Line: line, Column: column, Msg: correction}
-	}
-	msg := err.Error()
-	e := &Error{File: name, Line: 1, Column: 1}
-	if m := regexp.MustCompile(`^yaml: line (\d+): `).FindStringSubmatch(msg); m != nil {
-		e.Line, _ = strconv.Atoi(m[1])
-		msg = msg[len(m[0]):]
-	}
-	if lines := bytes.Split(text, []byte("\n")); e.Line >= 1 && e.Line <= len(lines) {
-		line := lines[e.Line-1]
-		e.Column = 1 + len(line) - len(bytes.TrimLeft(line, " "))
-	}
-	e.Msg = "is not valid YAML near this line: " + strings.TrimPrefix(msg, "yaml: ")
-	return e
+	return root, d.err()
 }

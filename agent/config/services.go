@@ -67,10 +67,10 @@ func (d *decoder) cloudy(c *Config) {
 	}
 	p := c.Cloudy.Port
 	if c.Cloudy.Bridge && (p == c.Gossip.Port || p == c.Peer.Port) {
-		d.fail(d.nodes["cloudy.port"], "cloudy.port", "port %d is taken by gossip.port or peer.port: choose another one", p)
+		d.Fail(d.nodes["cloudy.port"], "cloudy.port", "port %d is taken by gossip.port or peer.port: choose another one", p)
 	}
 	if ap, err := netip.ParseAddrPort(c.HTTP.Listen); err == nil && c.Cloudy.Bridge && int(ap.Port()) == p {
-		d.fail(d.nodes["cloudy.port"], "cloudy.port", "port %d is taken by http.listen: choose another one", p)
+		d.Fail(d.nodes["cloudy.port"], "cloudy.port", "port %d is taken by http.listen: choose another one", p)
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"gopkg.in/yaml.v3"
+
+	"relevo.dev/relevo/agent/util/yamlread"
 )
 
 // Updates configures the updates that this host begins by itself; see docs/update.md.
@@ -70,7 +72,7 @@ func parseWindow(text string) (w Window, err error) {
 			case isTime:
 				times = append(times, t)
 			default:
-				return w, fmt.Errorf("has %s, which is no day before the times, and no time", quote(part))
+				return w, fmt.Errorf("has %s, which is no day before the times, and no time", yamlread.Quote(part))
 			}
 		}
 		for i := 0; len(days) > 0 && i <= (days[len(days)-1]-days[0]+7)%7; i++ { // Mon-Fri
@@ -78,7 +80,7 @@ func parseWindow(text string) (w Window, err error) {
 		}
 	}
 	if len(times) != 2 || times[0] == times[1] {
-		return w, fmt.Errorf("is %s, without a beginning and another end", quote(text))
+		return w, fmt.Errorf("is %s, without a beginning and another end", yamlread.Quote(text))
 	}
 	if w.Days == [7]bool{} {
 		w.Days = everyDay
@@ -98,7 +100,7 @@ func updates(c *Updates) []field {
 			}
 			var err error
 			if c.Window, err = parseWindow(n.Value); err != nil {
-				d.fail(n, path, "%v: write it as \"Sun 03:00-05:00\"; %s", err, unsupportedTimes)
+				d.Fail(n, path, "%v: write it as \"Sun 03:00-05:00\"; %s", err, unsupportedTimes)
 			}
 		}),
 		value("renew_at", func(d *decoder, n *yaml.Node, path string) {

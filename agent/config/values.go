@@ -5,31 +5,14 @@ import (
 	"log/slog"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"gopkg.in/yaml.v3"
 
 	"relevo.dev/relevo/agent/util/plaintext"
+	"relevo.dev/relevo/agent/util/yamlread"
 )
-
-// text returns the value of a text, or records that it is not one.
-func (d *decoder) text(n *yaml.Node, path, want string) (string, bool) {
-	if n.Kind != yaml.ScalarNode {
-		d.fail(n, path, "is %s: %s is needed", describe(n), want)
-		return "", false
-	}
-	if n.Tag != "!!str" && n.Tag != "!!timestamp" {
-		d.fail(n, path, "is %s: %s is needed (as text: %q)", describe(n), want, n.Value)
-		return "", false
-	}
-	if i := strings.IndexFunc(n.Value, func(r rune) bool { return r < ' ' || r == 0x7f || r == '\uFFFD' }); i >= 0 {
-		d.fail(n, path, "%s contains a control character", quote(n.Value))
-		return "", false
-	}
-	return n.Value, true
-}
 
 // orEmpty also accepts "".
 func orEmpty(p *string, set setter) setter {
@@ -57,14 +40,14 @@ func orZero(p *time.Duration, set setter) setter {
 // certificates.
 func checkName(s string) error {
 	if s == "" || len(s) > 63 {
-		return fmt.Errorf("%s: 1 to 63 characters are allowed", quote(s))
+		return fmt.Errorf("%s: 1 to 63 characters are allowed", yamlread.Quote(s))
 	}
 	for i, c := range s {
 		switch {
 		case c >= 'a' && c <= 'z' || c >= '0' && c <= '9':
 		case c == '-' && i > 0 && i < len(s)-1:
 		default:
-			return fmt.Errorf("%s: only a-z, 0-9 and - (not at the ends) are allowed", quote(s))
+			return fmt.Errorf("%s: only a-z, 0-9 and - (not at the ends) are allowed", yamlread.Quote(s))
 		}
 	}
 	return nil
@@ -72,12 +55,12 @@ func checkName(s string) error {
 
 func name(p *string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.text(n, path, "a name")
+		s, ok := d.Text(n, path, "a name")
 		if !ok {
 			return
 		}
 		if err := checkName(s); err != nil {
-			d.fail(n, path, "%v", err)
+			d.Fail(n, path, "%v", err)
 			return
 		}
 		*p = s
@@ -85,58 +68,15 @@ func name(p *string) setter {
 }
 
 func boolean(p *bool) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		v, ok := plaintext.Truth(n.Value)
-		if n.Kind != yaml.ScalarNode || !ok {
-			d.fail(n, path, "is %s: true or false is needed", describe(n))
-			return
-		}
-		*p = v
-	}
+	return func(d *decoder, n *yaml.Node, path string) { d.Boolean(p)(n, path) }
 }
 
-// integer accepts a number also in quotes.
 func integer(p *int, low, high int) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		v, err := strconv.ParseInt(strings.TrimSpace(n.Value), 10, 64)
-		if n.Kind != yaml.ScalarNode || n.Tag != "!!int" && (n.Tag != "!!str" || err != nil) {
-			d.fail(n, path, "is %s: a whole number from %d to %d is needed", describe(n), low, high)
-			return
-		}
-		if err != nil { // YAML also has 0x1f and 8_000
-			v, err = strconv.ParseInt(n.Value, 0, 64)
-		}
-		if err != nil || v < int64(low) || v > int64(high) {
-			d.fail(n, path, "%s is out of range: %d to %d are allowed", n.Value, low, high)
-			return
-		}
-		*p = int(v)
-	}
+	return func(d *decoder, n *yaml.Node, path string) { d.Integer(p, low, high)(n, path) }
 }
 
 func duration(p *time.Duration, low, high time.Duration) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		allowed := fmt.Sprintf("%s to %s are allowed", Short(low), Short(high))
-		if n.Kind == yaml.ScalarNode && (n.Tag == "!!int" || n.Tag == "!!float") {
-			d.fail(n, path, "%q has no unit: write %ss, for instance; %s", n.Value, n.Value, allowed)
-			return
-		}
-		s, ok := d.text(n, path, "a duration such as "+Short(low))
-		if !ok {
-			return
-		}
-		v, err := plaintext.Duration(s)
-		switch {
-		case err != nil:
-			d.fail(n, path, "%s is not a duration: %v; %s", quote(s), err, allowed)
-		case v < low:
-			d.fail(n, path, "%s is too short: %s", quote(s), allowed)
-		case v > high:
-			d.fail(n, path, "%s is too long: %s", quote(s), allowed)
-		default:
-			*p = v
-		}
-	}
+	return func(d *decoder, n *yaml.Node, path string) { d.Duration(p, low, high)(n, path) }
 }
 
 // oneOf accepts one of some words, in small or capital letters.
@@ -147,13 +87,13 @@ func oneOf[T ~string](p *T, allowed ...T) setter {
 			words[i] = string(a)
 		}
 		list := strings.Join(words, ", ")
-		s, ok := d.text(n, path, "one of "+list)
+		s, ok := d.Text(n, path, "one of "+list)
 		if !ok {
 			return
 		}
 		i := slices.IndexFunc(words, func(w string) bool { return strings.EqualFold(w, strings.TrimSpace(s)) })
 		if i < 0 {
-			d.fail(n, path, "%s is not known: allowed is %s", quote(s), list)
+			d.Fail(n, path, "%s is not known: allowed is %s", yamlread.Quote(s), list)
 			return
 		}
 		*p = allowed[i]
@@ -179,11 +119,11 @@ func checkPath(s string) error {
 	case !filepath.IsAbs(s) && strings.Contains(s, ":"): // not quoted: a URL may have a password
 		return fmt.Errorf("is not absolute: URLs and remote locations are not supported; write a path on this host, beginning with /")
 	case !filepath.IsAbs(s):
-		return fmt.Errorf("%s is not absolute: it must begin with /", quote(s))
+		return fmt.Errorf("%s is not absolute: it must begin with /", yamlread.Quote(s))
 	case len(s) > 1024:
-		return fmt.Errorf("%s is too long: at most 1024 bytes are allowed", quote(s))
+		return fmt.Errorf("%s is too long: at most 1024 bytes are allowed", yamlread.Quote(s))
 	case filepath.Clean(s) != s:
-		return fmt.Errorf("%s is not in its shortest form: write %s", quote(s), filepath.Clean(s))
+		return fmt.Errorf("%s is not in its shortest form: write %s", yamlread.Quote(s), filepath.Clean(s))
 	case s == "/":
 		return fmt.Errorf("%q is the whole file system: name a file or directory in it", s)
 	}
@@ -194,12 +134,12 @@ func absPath(p *string) setter { return pathOf(p, checkPath) }
 
 func pathOf(p *string, check func(string) error) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.text(n, path, "an absolute path")
+		s, ok := d.Text(n, path, "an absolute path")
 		if !ok {
 			return
 		}
 		if err := check(s); err != nil {
-			d.fail(n, path, "%v", err)
+			d.Fail(n, path, "%v", err)
 			return
 		}
 		*p = s
@@ -216,7 +156,7 @@ func socketPath(p *string) setter {
 			return err
 		}
 		if len(s) > maxSocket {
-			return fmt.Errorf("%s is too long for a unix socket: at most %d bytes are allowed", quote(s), maxSocket)
+			return fmt.Errorf("%s is too long for a unix socket: at most %d bytes are allowed", yamlread.Quote(s), maxSocket)
 		}
 		return nil
 	})
@@ -226,30 +166,30 @@ func socketPath(p *string) setter {
 func list(p *[]string, most int, item func(string) (string, error)) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
 		if n.Kind != yaml.SequenceNode {
-			d.fail(n, path, "is %s: a list is needed, such as [a, b]", describe(n))
+			d.Fail(n, path, "is %s: a list is needed, such as [a, b]", yamlread.Describe(n))
 			return
 		}
 		if len(n.Content) > most {
-			d.fail(n, path, "has %d entries: at most %d are allowed", len(n.Content), most)
+			d.Fail(n, path, "has %d entries: at most %d are allowed", len(n.Content), most)
 			return
 		}
 		out := []string{}
 		for i, c := range n.Content {
 			at := fmt.Sprintf("%s[%d]", path, i)
-			if !d.plain(c, at) {
+			if !d.Plain(c, at) || !d.straightQuotes(c, at) {
 				continue
 			}
-			s, ok := d.text(c, at, "a text")
+			s, ok := d.Text(c, at, "a text")
 			if !ok {
 				continue
 			}
 			s, err := item(s)
 			if err != nil {
-				d.fail(c, at, "%v", err)
+				d.Fail(c, at, "%v", err)
 				continue
 			}
 			if slices.Contains(out, s) {
-				d.fail(c, at, "%s is in the list twice: remove one", quote(s))
+				d.Fail(c, at, "%s is in the list twice: remove one", yamlread.Quote(s))
 				continue
 			}
 			out = append(out, s)
@@ -263,26 +203,26 @@ func list(p *[]string, most int, item func(string) (string, error)) setter {
 func command(p *[]string) setter {
 	return func(d *decoder, n *yaml.Node, path string) {
 		if n.Kind != yaml.SequenceNode || len(n.Content) > 32 {
-			d.fail(n, path, "is %s: a list of a program and at most 31 arguments is needed, such as [/usr/local/sbin/switch-off, --confirm]", describe(n))
+			d.Fail(n, path, "is %s: a list of a program and at most 31 arguments is needed, such as [/usr/local/sbin/switch-off, --confirm]", yamlread.Describe(n))
 			return
 		}
 		var out []string
 		for i, c := range n.Content {
 			at := fmt.Sprintf("%s[%d]", path, i)
-			if !d.plain(c, at) {
+			if !d.Plain(c, at) || !d.straightQuotes(c, at) {
 				continue
 			}
-			s, ok := d.text(c, at, "a text (in quotes)")
+			s, ok := d.Text(c, at, "a text (in quotes)")
 			if !ok {
 				continue
 			}
 			if i == 0 {
 				if err := checkPath(s); err != nil {
-					d.fail(c, at, "%v", err)
+					d.Fail(c, at, "%v", err)
 				}
 			}
 			if len(s) > 1024 {
-				d.fail(c, at, "is too long: at most 1024 bytes are allowed")
+				d.Fail(c, at, "is too long: at most 1024 bytes are allowed")
 			}
 			out = append(out, s)
 		}
@@ -300,19 +240,19 @@ func unit(s string) (string, error) {
 	}
 	base, ok := strings.CutSuffix(s, ".service")
 	if !ok {
-		return "", fmt.Errorf("%s: the name of a systemd service is needed, ending in .service; other unit types are not supported", quote(s))
+		return "", fmt.Errorf("%s: the name of a systemd service is needed, ending in .service; other unit types are not supported", yamlread.Quote(s))
 	}
 	if len(s) > 255 || base == "" || strings.HasPrefix(base, "@") || strings.HasPrefix(base, "-") {
-		return "", fmt.Errorf("%s is not a name for a systemd service", quote(s))
+		return "", fmt.Errorf("%s is not a name for a systemd service", yamlread.Quote(s))
 	}
 	for _, c := range base {
 		ok := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune(`:-_.\@`, c)
 		if !ok {
-			return "", fmt.Errorf("%s is not a name for a systemd service: %q is not allowed in it", quote(s), c)
+			return "", fmt.Errorf("%s is not a name for a systemd service: %q is not allowed in it", yamlread.Quote(s), c)
 		}
 	}
 	if strings.HasSuffix(base, "@") {
-		return "", fmt.Errorf("%s is a template: name an instance of it, such as %sa.service", quote(s), base)
+		return "", fmt.Errorf("%s is a template: name an instance of it, such as %sa.service", yamlread.Quote(s), base)
 	}
 	if s == "relevo.service" {
 		return "", fmt.Errorf("%q is the agent itself: it cannot be part of the control plane", s)

@@ -72,3 +72,15 @@ func Duration(s string) (time.Duration, error) {
 	}
 	return time.Duration(sum), nil
 }
+
+// FormatDuration formats a duration without trailing zeros: 1m, not 1m0s.
+func FormatDuration(d time.Duration) string {
+	s := d.String()
+	if strings.HasSuffix(s, "m0s") {
+		s = strings.TrimSuffix(s, "0s")
+	}
+	if strings.HasSuffix(s, "h0m") {
+		s = strings.TrimSuffix(s, "0m")
+	}
+	return s
+}

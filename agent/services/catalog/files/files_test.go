@@ -63,40 +63,40 @@ func TestYAMLMistakes(t *testing.T) {
 	for text, want := range map[string]string{
 		"name: x\ntype: http\nport: 80\n":                  `f:2:7: type: "http": something like _http._tcp is needed`,
 		"name: x\ntype: a b\nport: 80\n":                   `f:2:7: type: "a b": something like _http._tcp or _sip._udp`,
-		head + "port: 0\n":                                 `f:3:7: port: "0": a whole number from 1 to 65535`,
+		head + "port: 0\n":                                 `f:3:7: port: 0 is out of range: 1 to 65535`,
 		head + "port: 70000\n":                             "f:3:7: port",
 		head + "port: <b>\n":                               "f:3:7: port",
 		head + "port: 1e3\n":                               "f:3:7: port",
-		head:                                               "f:1:1: port is missing",
-		head + "port: 80\nprot: 1\n":                       `f:4:1: unknown key "prot": known are address, check`,
-		head + "port: 80\nport: 81\n":                      "f:4:1: port is given twice: first at line 3",
-		"name: ~\ntype: _http._tcp\nport: 80\n":            `f:1:7: name: a text is needed`,
-		"name: x\nType: _http._tcp\nport: 80\n":            `f:2:1: unknown key "Type": write type`,
+		head:                                               "f:1:1: port: is missing",
+		head + "port: 80\nprot: 1\n":                       `f:4:1: unknown key "prot": did you mean port?`,
+		head + "port: 80\nport: 81\n":                      "f:4:1: port: is given twice: first at line 3",
+		"name: ~\ntype: _http._tcp\nport: 80\n":            `f:1:1: name: has no value`,
+		"name: x\nType: _http._tcp\nport: 80\n":            `f:2:1: unknown key "Type": did you mean type?`,
 		head + "port: 80\nsubtypes: [printer]\n":           `f:4:12: subtypes: "printer": something like _printer is needed`,
 		"name: \"a\\u0007\"\ntype: _http._tcp\nport: 80\n": "f:1:7: name: \"a\\a\" contains control characters",
 		"name: \"\"\ntype: _http._tcp\nport: 80\n":         "f:1:7: name: is empty",
 		"name: " + strings.Repeat("x", 500) + "\ntype: _http._tcp\nport: 80\n": "f:1:7: name: it has 500 bytes",
 		head + "port: 80\ntxt: a=b\n":                                          "f:4:6: txt: a list",
 		head + "port: 80\ntxt: {a: [1]}\n":                                     "f:4:10: txt: \"a\"",
-		head + "port: 80\ncloudy: maybe\n":                                     "f:4:9: cloudy: \"maybe\": true or false",
+		head + "port: 80\ncloudy: maybe\n":                                     "f:4:9: cloudy: is the text \"maybe\": true or false",
 		head + "port: 80\naddress: 127.0.0.1\n":                                "f:4:10: address",
 		head + "port: 80\naddress: 0.0.0.0\n":                                  "f:4:10: address",
 		head + "port: 80\ncheck: {}\n":                                         "f:4:8: check: at least one of tcp, http and unit",
-		head + "port: 80\ncheck: true\n":                                       "f:4:8: a check is needed here, with keys: http, interval",
+		head + "port: 80\ncheck: true\n":                                       "f:4:8: check: is the truth value \"true\": a section with keys is needed (tcp, http",
 		head + "port: 80\ncheck: {tcp: x}\n":                                   "f:4:14: check.tcp",
 		head + "port: 80\ncheck: {http: 'ftp://x/'}\n":                         "f:4:15: check.http",
 		head + "port: 80\ncheck: {http: 'http://u:p@h/'}\n":                    "f:4:15: check.http",
 		head + "port: 80\ncheck: {unit: grafana}\n":                            "f:4:15: check.unit",
-		head + "port: 80\ncheck: {tcp: true, interval: 5}\n":                   "f:4:30: check.interval: \"5\" has no unit: a time from 1s to 1h is needed",
+		head + "port: 80\ncheck: {tcp: true, interval: 5}\n":                   "f:4:30: check.interval: \"5\" has no unit: write 5s, for instance; 1s to 1h are allowed",
 		head + "port: 80\ncheck: {tcp: true, interval: 1s, timeout: 5s}\n":     "f:4:8: check: the timeout of 5s is longer",
-		head + "port: &a 80\n":                                                 "f:3:7: port: anchors",
-		head + "port: !!int 80\n":                                              "f:3:7: port: anchors",
+		head + "port: &a 80\n":                                                 "f:3:7: port: has an anchor",
+		head + "port: !!int 80\n":                                              "f:3:7: port: has a tag",
 		"a: [\n":                                                               "f:1:1: is not valid YAML near this line",
-		"name: a\n\tb: c\n":                                                    "f:2:2: a tab cannot indent: use spaces",
-		"- name: a\n  port:80\n  type: b\n":                                    `f:2:3: a colon and a space are needed after a key: write "port: 80"`,
-		"name = a\nport: 80\n":                                                 `f:1:1: a colon and a space are needed after a key: write "name: a"`,
-		"# a: b: c\nport: 80 # x: y\nname: NAS: b\n":                           `f:3:1: a text with a colon needs quotes: write "name: \"NAS: b\""`,
-		"just text\n":                     "f:1:1: a service is needed here, with keys",
+		"name: a\n\tb: c\n":                                                    "f:2:2: YAML does not allow tabs for indentation: use spaces",
+		"- name: a\n  port:80\n  type: b\n":                                    `f:2:3: a space is missing after the colon: write "port: 80"`,
+		"name = a\nport: 80\n":                                                 `f:1:1: a colon and a space are needed after a key, and not =: write "name: a"`,
+		"# a: b: c\nport: 80 # x: y\nname: NAS: b\n":                           `f:3:1: a value with a colon and a space needs quotes: write "name: 'NAS: b'"`,
+		"just text\n":                     "f:1:1: is the text \"just text\": a section with keys is needed",
 		head + "port: 80\n---\nname: y\n": "f:4:1: a second document",
 	} {
 		_, errs := ParseYAML("f", []byte(text))
@@ -249,7 +249,7 @@ func TestSource(t *testing.T) {
 	await(t, ch, "three", func(d declared) bool { return len(d.entries) == 3 && len(d.problems) == 0 })
 	put(t, dir, "c.yaml", "name: C\ntype: _http._tcp\n")
 	await(t, ch, "a problem, and the rest goes on", func(d declared) bool {
-		return len(d.entries) == 3 && len(d.problems) == 1 && strings.HasPrefix(d.problems[0].Text, filepath.Join(dir, "c.yaml")+":1:1: port is missing")
+		return len(d.entries) == 3 && len(d.problems) == 1 && strings.HasPrefix(d.problems[0].Text, filepath.Join(dir, "c.yaml")+":1:1: port: is missing")
 	})
 	put(t, dir, "c.yaml", "name: C\ntype: _http._tcp\nport: 81\ncheck: {unit: x.service, interval: 1s, timeout: 1s}\n")
 	of := func(d declared) catalog.Entry {

@@ -16,6 +16,7 @@ import (
 
 	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/agent/services/catalog/check"
+	"relevo.dev/relevo/agent/util/yamlread"
 )
 
 // maxChecks limits the checks from all files together.
@@ -135,7 +136,7 @@ func parse(c content, node string) (entries []catalog.Entry, specs map[string]ch
 			}
 			if sv.Check != nil {
 				if len(specs) == maxChecks {
-					errs = append(errs, &Error{File: path, Msg: fmt.Sprintf("%s: a host can have %d checks: this service is left out", quote(e.Name), maxChecks)})
+					errs = append(errs, &Error{File: path, Msg: fmt.Sprintf("%s: a host can have %d checks: this service is left out", yamlread.Quote(e.Name), maxChecks)})
 					continue
 				}
 				specs[id] = *sv.Check

@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"relevo.dev/relevo/agent/util/plaintext"
+	"relevo.dev/relevo/agent/util/yamlread"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -38,11 +39,11 @@ func ParseXML(name string, text []byte) (out []Service, errs []*Error) {
 		return nil, []*Error{err}
 	}
 	fail := func(e *element, format string, args ...any) {
-		errs = append(errs, &Error{name, e.line, e.column, fmt.Sprintf(format, args...)})
+		errs = append(errs, &Error{File: name, Line: e.line, Column: e.column, Msg: fmt.Sprintf(format, args...)})
 	}
 	var notes []*Error // what is left out of a service that is announced all the same
 	note := func(e *element, format string, args ...any) {
-		notes = append(notes, &Error{name, e.line, e.column, fmt.Sprintf(format, args...)})
+		notes = append(notes, &Error{File: name, Line: e.line, Column: e.column, Msg: fmt.Sprintf(format, args...)})
 	}
 	if root.name != "service-group" {
 		fail(root, "<%.40s>: a <service-group> is needed", root.name)
@@ -105,7 +106,7 @@ func xmlService(e *element, s Service, fail, note func(*element, string, ...any)
 		case "port": // none or 0 is in order: _device-info._tcp only has texts
 			n, err := strconv.Atoi(cmp.Or(f.text, "0"))
 			if err != nil || n < 0 || n > 65535 {
-				fail(f, "port %s: a number from 0 to 65535 is needed", quote(f.text))
+				fail(f, "port %s: a number from 0 to 65535 is needed", yamlread.Quote(f.text))
 			}
 			s.Port = n
 		case "txt-record":
@@ -126,12 +127,12 @@ func xmlService(e *element, s Service, fail, note func(*element, string, ...any)
 		case "host-name":
 			label, rest, _ := strings.Cut(strings.TrimSuffix(f.text, "."), ".")
 			if rest != "" && !strings.EqualFold(rest, "local") {
-				fail(f, "host-name %s: only hosts in .local can be announced", quote(f.text))
+				fail(f, "host-name %s: only hosts in .local can be announced", yamlread.Quote(f.text))
 			}
 			s.Host = label
 		case "domain-name":
 			if d := strings.TrimSuffix(f.text, "."); d != "" && !strings.EqualFold(d, "local") {
-				fail(f, "domain-name %s: only local can be announced", quote(f.text))
+				fail(f, "domain-name %s: only local can be announced", yamlread.Quote(f.text))
 			}
 		default:
 			advice := ": there are <" + strings.Join(serviceElements, ">, <") + ">"
@@ -164,7 +165,7 @@ func txtRecord(e *element) (string, error) {
 		}
 		b, err := decode(value)
 		if err != nil {
-			return "", fmt.Errorf("the value of %s: %w", quote(key), err)
+			return "", fmt.Errorf("the value of %s: %w", yamlread.Quote(key), err)
 		}
 		return key + "=" + string(b), nil
 	}
@@ -182,7 +183,7 @@ func tree(name string, text []byte) (*element, *Error) {
 	isUTF8 := utf8.Valid(text)
 	text = plaintext.Decode(text)
 	if !isXML(text) {
-		return nil, &Error{name, 1, 1, "<service-group> is needed here: the name of a file in YAML ends in .yaml"}
+		return nil, &Error{File: name, Line: 1, Column: 1, Msg: "<service-group> is needed here: the name of a file in YAML ends in .yaml"}
 	}
 	dec := xml.NewDecoder(bytes.NewReader(text))
 	// The text is UTF-8 now, whatever the header says. Only of bytes that are no UTF-8 it has to be
@@ -205,7 +206,7 @@ func tree(name string, text []byte) (*element, *Error) {
 		case strings.Contains(msg, "entity &"):
 			msg += ": write &amp; for a single &"
 		}
-		return &Error{name, line, column, msg}
+		return &Error{File: name, Line: line, Column: column, Msg: msg}
 	}
 	for {
 		line, column := dec.InputPos()

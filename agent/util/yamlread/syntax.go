@@ -1,4 +1,4 @@
-package config
+package yamlread
 
 import (
 	"fmt"
@@ -9,9 +9,9 @@ import (
 
 // findSyntaxMistake returns the first line with a common mistake, and its column and the correction. A
 // parser of YAML often names a later line, and not the cause. Line 0 = there is none.
-func findSyntaxMistake(text string) (line, column int, correction string) {
+func (d *Decoder) findSyntaxMistake() (line, column int, correction string) {
 	var in indentation
-	for i, l := range strings.Split(text, "\n") {
+	for i, l := range d.lines {
 		s := strings.TrimSpace(l)
 		if s == "" || s[0] == '#' || s == "---" || s == "..." {
 			continue
@@ -21,13 +21,13 @@ func findSyntaxMistake(text string) (line, column int, correction string) {
 		if strings.Contains(l[:indent], "\t") {
 			return i + 1, column, "YAML does not allow tabs for indentation: use spaces"
 		}
-		for _, judge := range []func(string) string{signSlip, pairSlip, valueSlip} {
+		for _, judge := range []func(string) string{signSlip, d.pairSlip, valueSlip} {
 			if correction = judge(s); correction != "" {
 				return i + 1, column, correction
 			}
 		}
 		if _, _, pair := cutPair(s); indent == 0 && !pair && !strings.ContainsAny(s[:1], `-?[]{}"'`) {
-			return i + 1, column, fmt.Sprintf("%s is text without a key: remove it, or put # in front to make it a comment", quote(s))
+			return i + 1, column, fmt.Sprintf("%s is text without a key: remove it, or put # in front to make it a comment", Quote(s))
 		}
 		if correction = in.judge(s, indent); correction != "" {
 			return i + 1, column, correction
@@ -45,13 +45,13 @@ func signSlip(s string) string {
 	case first == ';' || strings.HasPrefix(s, "//"):
 		return fmt.Sprintf("a comment begins with #, and not with %c", first)
 	case first != '-' && unicode.Is(unicode.Pd, first), strings.HasPrefix(s[size:], " ") && strings.ContainsRune("•◦▪·*", first):
-		return fmt.Sprintf("an entry of a list begins with a hyphen, and not with %c: write %s", first, quote("- "+strings.TrimSpace(s[size:])))
+		return fmt.Sprintf("an entry of a list begins with a hyphen, and not with %c: write %s", first, Quote("- "+strings.TrimSpace(s[size:])))
 	}
 	return ""
 }
 
 // pairSlip judges what stands between a key and its value.
-func pairSlip(s string) string {
+func (d *Decoder) pairSlip(s string) string {
 	s, _, _ = strings.Cut(s, " #")
 	i := strings.IndexAny(s, ":=")
 	if i < 0 {
@@ -59,11 +59,12 @@ func pairSlip(s string) string {
 	}
 	key, v := strings.TrimSpace(strings.TrimPrefix(s[:i], "- ")), strings.TrimSpace(s[i+1:])
 	switch {
-	case v == "" || len(placesOf(normal(key))) == 0:
+	case v == "" || len(d.placesOf(normal(key))) == 0:
+	case s[i] == '=' && strings.HasPrefix(s, "- "): // an entry of a list, such as a TXT record
 	case s[i] == '=':
-		return fmt.Sprintf("a colon and a space are needed after a key, and not =: write %s", quote(key+": "+v))
+		return fmt.Sprintf("a colon and a space are needed after a key, and not =: write %s", Quote(key+": "+v))
 	case s[i+1] != ' ':
-		return fmt.Sprintf("a space is missing after the colon: write %s", quote(key+": "+v))
+		return fmt.Sprintf("a space is missing after the colon: write %s", Quote(key+": "+v))
 	}
 	return ""
 }
@@ -76,15 +77,15 @@ func valueSlip(s string) string {
 	}
 	switch first := v[0]; {
 	case key == "node" && first == '%':
-		return fmt.Sprintf("%s is not replaced here: remove this line, and the host name is used", quote(v))
+		return fmt.Sprintf("%s is not replaced here: remove this line, and the host name is used", Quote(v))
 	case strings.ContainsRune("%@`", rune(first)):
-		return fmt.Sprintf("a value that begins with %c needs quotes: write %s", first, quote(key+": '"+v+"'"))
+		return fmt.Sprintf("a value that begins with %c needs quotes: write %s", first, Quote(key+": '"+v+"'"))
 	case first == '"' || first == '\'':
 		if !strings.Contains(v[1:], v[:1]) {
 			return fmt.Sprintf("the value begins with %c, and the same sign is missing at its end", first)
 		}
 	case !strings.ContainsRune("[{|>&*!", rune(first)) && strings.Contains(v, ": "):
-		return fmt.Sprintf("a value with a colon and a space needs quotes: write %s", quote(key+": '"+v+"'"))
+		return fmt.Sprintf("a value with a colon and a space needs quotes: write %s", Quote(key+": '"+v+"'"))
 	}
 	return ""
 }
