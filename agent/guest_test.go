@@ -150,7 +150,7 @@ var guestCallsTold = map[string]bool{
 	notify.PathSync: false, notify.PathRelay: false, notify.PathHook: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
 	jobs.PathStep: false, jobs.PathStop: false, api.PathDeployFile: false, api.PathDeployKeys: false, jobs.PathOwn: true,
-	apps.PathOrder: false, apps.PathList: false, apps.PathVolumes: false, api.PathAppData: false, api.PathUpdateNode: false,
+	apps.PathOrder: false, apps.PathList: false, apps.PathLog: false, apps.PathVolumes: false, api.PathAppData: false, api.PathUpdateNode: false,
 	trust.PathRoster:  true,
 	trust.PathCertify: true, membership.PathGoodbye: true, cluster.PathMemberState: true, trust.PathRotation: true,
 }

@@ -60,6 +60,7 @@ func (a *agent) wire() {
 	runner := add(a, jobs.New(c, a.audit, o.Steps))
 	deployer := add(a, deploy.New(c, a.audit, runner))
 	add(a, update.New(c, runner))
+	add(a, apps.NewLogs(c, a.audit))
 	applications := add(a, apps.New(c, a.audit, runner, a.mastership))
 
 	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,

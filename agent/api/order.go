@@ -116,6 +116,8 @@ type Done struct {
 	Rehearsed []Rehearsal `json:"rehearsed,omitempty"`
 	// Tested is set for VerbNotifyAdd and VerbNotifyTest.
 	Tested []NotifyTarget `json:"tested,omitempty"`
+	// Logs is set for VerbAppLog, if the application has a container.
+	Logs []ContainerLog `json:"logs,omitempty"`
 	// Job is set for the verbs that begin one.
 	Job *Job `json:"job,omitempty"`
 	// App is set for the [AppVerbs].

@@ -73,6 +73,7 @@ var Rules = []Rule{
 	{Action: string(VerbAppMove), Role: Operator, DryRun: true, Scope: ScopeCluster, What: "move an application to another host without data loss"},
 	{Action: string(VerbAppCopy), Role: Operator, DryRun: true, Scope: ScopeCluster, What: "copy an application's data now"},
 	{Action: string(VerbAppRemove), Role: Operator, DryRun: true, Scope: ScopeCluster, What: "remove an application, and keep its data"},
+	{Action: string(VerbAppLog), Role: Admin, Scope: ScopeCluster, What: "read an application's log, which may hold secrets"},
 	{Action: string(VerbAppPurge), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "delete an application with its data"},
 	{Action: string(VerbAppRestore), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "start an application from a copy, which lacks the newest writes"},
 	{Action: "volumes", Role: Viewer, What: "list local volumes and their copies"},

@@ -36,6 +36,7 @@ func TestShortWalk(t *testing.T) {
 	c.createWiki(t, n1, false)
 	n3.putNotes(t, "notes")
 	guest := c.visitor("guest", n3.installs(t, "notes --on n1 --copy-on n2")[0])
+	n3.types(t, "app log notes", 0, "listening on 8080")
 	n1.writeNote(t, "first")
 	n3.types(t, "app move notes -y", 0, "runs on n2")
 	guest.reads(t, "first", "first")

@@ -28,8 +28,10 @@ func (o *options) startControllers(died chan<- error) error {
 const nodeKubeconfig = `{"apiVersion": "v1", "kind": "Config", "current-context": "a", "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
 "clusters": [{"name": "a", "cluster": {"server": %q, "certificate-authority": "server-ca.crt"}}], "users": [{"name": "a", "user": {"token": %q}}]}`
 
-// kubeletConfig leaves the disk alone: test hosts see that of their machine.
+// kubeletConfig leaves the disk alone: test hosts see that of their machine. The kubelet serves logs to anybody in
+// the lab, because this stand-in gives its agents no client CA.
 const kubeletConfig = `{"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration", "failSwapOn": false,
+"authentication": {"anonymous": {"enabled": true}}, "authorization": {"mode": "AlwaysAllow"},
 "evictionHard": {"memory.available": "10Mi"}, "imageGCHighThresholdPercent": 100}`
 
 // startKubelet starts upstream's kubelet and kube-proxy.

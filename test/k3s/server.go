@@ -77,7 +77,7 @@ func (o *options) server(ctx context.Context) error {
 		"--requestheader-client-ca-file=" + crt("request-header-ca.crt"), "--requestheader-allowed-names=system:auth-proxy",
 		"--requestheader-username-headers=X-Remote-User", "--requestheader-group-headers=X-Remote-Group", "--requestheader-extra-headers-prefix=X-Remote-Extra-",
 		"--proxy-client-cert-file=" + crt("client-auth-proxy.crt"), "--proxy-client-key-file=" + crt("client-auth-proxy.key"),
-		"--authorization-mode=Node,RBAC", "--service-cluster-ip-range=" + o.serviceCIDR}
+		"--kubelet-preferred-address-types=InternalIP", "--authorization-mode=Node,RBAC", "--service-cluster-ip-range=" + o.serviceCIDR}
 	if o.advertise == "" {
 		address, err := utilnet.ChooseHostInterface()
 		if err != nil {

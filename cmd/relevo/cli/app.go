@@ -31,7 +31,7 @@ func newAppCommand(a *app) *cobra.Command {
 	for _, o := range appOrders {
 		cmd.AddCommand(o.command(a))
 	}
-	cmd.AddCommand(newAppCheckCommand(a))
+	cmd.AddCommand(newAppLogCommand(a), newAppCheckCommand(a))
 	return cmd
 }
 

@@ -40,6 +40,8 @@ func examples() map[string]string {
   sudo relevo app stop gitea`,
 		"relevo app start": `
   sudo relevo app start gitea`,
+		"relevo app log": `
+  sudo relevo app log gitea`,
 		"relevo app move": `
   sudo relevo app move gitea --to pi3`,
 		"relevo app copy": `
