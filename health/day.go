@@ -21,6 +21,8 @@ type Day struct {
 	Disk         []Value `json:"disk_percent"`  // used, of the fullest one that can be written
 	Memory       []Value `json:"memory_percent"`
 	Load         []Value `json:"load"`
+	CPU          []Value `json:"cpu_percent"`
+	Traffic      []Value `json:"network_bytes_per_second"`
 	// Changes has the newest conditions that began or ended, the oldest first.
 	Changes []Change `json:"changes"`
 
@@ -35,8 +37,11 @@ func (d Day) with(now time.Duration, r Report, changes []Change) Day {
 		if len(series) == 0 {
 			more = 1
 		}
-		series = slices.Concat(series, make([]Value, more))
 		v.v = math.Round(v.v*100) / 100
+		if last := len(series) - 1; more == 0 && higher(series[last], v) == series[last] {
+			return series // most rounds bring no new maximum, and need no copy
+		}
+		series = slices.Concat(series, make([]Value, more))
 		series[len(series)-1] = higher(series[len(series)-1], v)
 		return series[max(0, len(series)-DayPoints):]
 	}
@@ -56,6 +61,7 @@ func (d Day) with(now time.Duration, r Report, changes []Change) Day {
 	return Day{
 		Temperature: add(d.Temperature, r.Temperature), UnderVoltage: add(d.UnderVoltage, low), Disk: add(d.Disk, disk),
 		Memory: add(d.Memory, usedPercent(r.MemoryAvailable, r.MemoryTotal)), Load: add(d.Load, r.Load1),
+		CPU: add(d.CPU, r.CPUPercent), Traffic: add(d.Traffic, r.Traffic),
 		Changes: all[max(0, len(all)-dayChanges):], step: step,
 	}
 }

@@ -219,6 +219,7 @@ func (m *Monitor) collect(ctx context.Context, asked bool) (Report, []Change) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	r.Traffic = traffic(&m.latest, &r)
 	m.judge.thresholds, m.judge.asked = m.thresholds, asked
 	changes := m.judge.Observe(now, &r)
 	m.latest, m.conditions, m.day = r, m.judge.Conditions(), m.day.with(now, r, changes)

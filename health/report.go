@@ -66,10 +66,12 @@ type Report struct {
 	Power   Power     `json:"power"`
 
 	// Links lists the network interfaces that have hardware.
-	Links []Link     `json:"links,omitempty"`
-	Clock ClockState `json:"clock"`
-	Units Units      `json:"units"`
-	Agent Self       `json:"agent"`
+	Links []Link `json:"links,omitempty"`
+	// Traffic is what all Links received and sent per second since the previous round.
+	Traffic Value      `json:"network_bytes_per_second"`
+	Clock   ClockState `json:"clock"`
+	Units   Units      `json:"units"`
+	Agent   Self       `json:"agent"`
 
 	// Unknown lists the collectors that could not measure, and why.
 	Unknown []Unknown `json:"unknown,omitempty"`

@@ -35,6 +35,8 @@ type Status struct {
 	Term uint64 `json:"term"`
 	// ServicesOnly means that the cluster has never had a master and has no candidate. It needs neither.
 	ServicesOnly bool `json:"services_only,omitempty"`
+	// NoDeploy means that `relevo deploy k3s` cannot apply: the cluster has another Kubernetes, or only ARMv6 hosts.
+	NoDeploy bool `json:"no_deploy,omitempty"`
 	// Master is null while nobody holds the lease.
 	Master   *Master   `json:"master"`
 	Quorum   Quorum    `json:"quorum"`

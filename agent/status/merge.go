@@ -101,6 +101,7 @@ func merge(in observations) api.Status {
 		}
 		return cmp.Compare(x.Node, y.Node)
 	})
+	s.NoDeploy = in.noDeploy()
 	s.ServicesOnly = in.servicesOnly(s)
 	s.Failover, _ = in.failover(s.Standbys)
 	in.markManual(&s)

@@ -29,7 +29,8 @@ type Summary struct {
 	APIError *string      `json:"api_error"`          // "" = the API works; null = not checked
 	APIFault api.APIFault `json:"api_fault,omitzero"` // the code of APIError
 	// Kind is that of its control plane; "" = it has none, or an older release.
-	Kind string `json:"kind,omitempty"`
+	Kind  string `json:"kind,omitempty"`
+	ARMv6 bool   `json:"armv6,omitempty"` // there is no k3s for its processor
 	// Unfit is why this master should hand over to the next standby that is ready.
 	Unfit   string        `json:"unfit,omitempty"`
 	Writes  *api.Writes   `json:"writes,omitempty"` // only from the master
@@ -103,6 +104,7 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 	s.Writes = r.parts.Synchronous.Writes()
 	s.Backup = r.parts.Backups.Writer()
 	s.AcceptsManual = r.cluster.Live.Load().AcceptManualFailover
+	s.ARMv6 = health.Machine() == "armv6l"
 	s.Leads = r.parts.Jobs.Leads()
 	s.setProblems(r.ownProblems())
 	if f := r.cluster.InMemory; f != nil {

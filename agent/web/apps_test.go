@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -83,8 +84,14 @@ func (s *shop) do(w http.ResponseWriter, r *http.Request) {
 	if !decode(w, r, &o) {
 		return
 	}
+	if o.Verb == api.VerbAppLog {
+		lines := append(slices.Repeat([]string{"2026/12/29 17:02:11 router: completed GET /api/healthz for 10.42.0.1:40112, 200 OK"}, 199), markup)
+		answer(w, http.StatusOK, api.Done{Logs: []api.ContainerLog{{Pod: "gitea-1", Container: "setup", Lines: lines}, {Pod: "gitea-1", Container: "gitea", Error: "it waits to start"}}})
+		return
+	}
 	done := api.Done{Text: o.To + " counts as off"}
-	if o.Verb != api.VerbLost {
+	cancels := o.Verb == api.VerbAppStop && o.To == "stuck"
+	if o.Verb != api.VerbLost && !cancels {
 		if done.App = planOf(o); !o.DryRun && o.Digest != done.App.Digest {
 			s.t.Errorf("the order has the digest %s, and its plan %s", o.Digest, done.App.Digest)
 		}
@@ -178,7 +185,7 @@ func TestPageInstallsAndBringsBack(t *testing.T) {
 	s.set(a)
 	s.See("Waiting until it answers: its pod starts")
 	s.has(".app h2", "Gitea,adguard")
-	s.has("#app-gitea :is(a, button)", "")
+	s.has("#app-gitea :is(a, button)", "Cancel,Log")
 	a.State, a.Work = api.AppRunning, nil
 	s.set(a)
 	s.See("No copy yet")
@@ -282,7 +289,7 @@ func TestPageOfApplications(t *testing.T) {
 	}{
 		{api.Viewer, ""},
 		{api.Operator, "Update,Stop,Copy now,Move,Remove,Install"},
-		{api.Admin, "Update,Stop,Copy now,Move,Remove,Delete data,The host is off,Install,Install"},
+		{api.Admin, "Update,Log,Stop,Copy now,Move,Remove,Delete data,The host is off,Install,Install"},
 	} {
 		s.change(func() { s.role = r.role })
 		s.Open(s.url + "/#login=X")
@@ -322,4 +329,23 @@ func TestPageOfApplications(t *testing.T) {
 	s.has("main img, dialog img, main a, #app-bad svg", "")
 	s.has("#app-bad h2, dialog h2", markup+",Update: "+markup)
 	s.Inspect("apps-hostile-dialog")
+}
+
+func TestPageOfAStuckInstall(t *testing.T) {
+	stuck := installed("Stuck", api.AppWorking)
+	stuck.Work = &api.AppWork{Verb: api.VerbAppInstall, Step: "pull", Steps: 6}
+	s := openShop(t, stuck)
+	s.Press("Applications")
+	s.Press("Log: Stuck")
+	s.See(markup)
+	s.See("it waits to start")
+	s.Inspect("apps-log")
+	s.Press("Close")
+	s.Wait("!document.querySelector('.log')") // it may hold secrets
+
+	s.Press("Cancel: Stuck")
+	s.See("is rolled back")
+	s.Inspect("apps-cancel")
+	s.Press("Stop this work")
+	s.ordered("app-stop stuck {}")
 }

@@ -29,15 +29,18 @@ func crowd(boards, services int) map[string]any {
 	days := api.Days{Step: health.DayStep.Seconds(), Nodes: map[string]health.Day{}}
 	for i := range boards {
 		name, role := fmt.Sprint("pi", i+1), []api.Role{api.RoleMaster, api.RoleStandby, api.RoleVoter, api.RoleMember}[min(i, 3)]
-		members.Members = append(members.Members, api.Member{Node: name, Status: "alive", Role: role, Voter: i < 3})
+		members.Members = append(members.Members, api.Member{Node: name, Status: "alive", Role: role, Voter: i < 3,
+			Candidate: i < 2, Address: fmt.Sprintf("192.168.100.%d:7945", 101+i), Version: "0.4.0"})
 		var d health.Day
 		for p := range health.DayPoints {
 			d.Temperature = append(d.Temperature, health.Of(math.Round(55+20*math.Sin(float64(p+9*i)/15))))
 			d.Load = append(d.Load, health.Of(float64(p*p%17)/10))
+			d.Traffic = append(d.Traffic, health.Of(float64(p*p%23)*1e5))
 			d.UnderVoltage = append(d.UnderVoltage, health.Of(0))
 		}
-		d.Memory, d.Disk = d.Temperature, d.Temperature
+		d.CPU, d.Memory, d.Disk = d.Temperature, d.Temperature, d.Temperature
 		n := api.NodeHealth{Node: name, Role: role, Report: &health.Report{Board: health.Board{Model: "Raspberry Pi 4 Model B"}, Temperature: health.Of(61), CPUs: health.Of(4),
+			CPUPercent: health.Of(12), Traffic: health.Of(34500), Disks: []health.Disk{{Total: health.Of(10), Free: health.Of(6)}},
 			Load1: health.Of(0.4), MemoryTotal: health.Of(4), MemoryAvailable: health.Of(3), Power: health.Power{UnderVoltage: health.No}}}
 		if i == 3 {
 			n.Conditions = []health.Condition{{Type: health.Hot, Status: health.Yes, Message: markup, Advice: "add a fan", Since: now}, {Type: "OfANewerAgent", Status: health.Yes}}
@@ -115,7 +118,7 @@ func TestPageWithHostileNames(t *testing.T) {
 	b.Type("Search", "CAMARA")
 	equal("[...document.querySelectorAll('tbody th')].map(e => e.textContent).join()", "Cámara")
 	b.Press("Hosts")
-	b.Wait("document.querySelector('.boards h2')?.textContent == 'pi4'") // the one with trouble
+	b.Wait("document.querySelector('.hosts th button')?.textContent == 'pi4'") // the one with trouble
 
 	b.Eval("document.body.append(document.createElement('button'))")
 	if !strings.Contains(b.Findings(), "button-name") {
@@ -151,7 +154,7 @@ func TestPageWithoutAnswers(t *testing.T) {
 // TestPageOfACrowd logs what the first view costs with 100 boards and 1000 services.
 func TestPageOfACrowd(t *testing.T) {
 	b, url, _ := open(t, crowd(100, 1000))
-	for _, v := range [][2]string{{"overview", ".tile"}, {"boards", ".chart"}, {"events", ".timeline"}, {"services", ".tile"}} {
+	for _, v := range [][2]string{{"overview", ".tile"}, {"boards", ".hosts"}, {"events", ".timeline"}, {"services", ".tile"}} {
 		b.Open(url + "/#" + v[0])
 		b.Wait("document.querySelector('" + v[1] + "')")
 		scripts, all := b.Scripting()

@@ -156,5 +156,7 @@ func TestPageFitsTheScreen(t *testing.T) {
 	b.Press("List")
 	atAllWidths("(e => e.scrollWidth <= e.clientWidth)(document.querySelector('.table'))")
 	b.Press("Hosts")
+	b.Press("pi1")
+	atAllWidths("(e => e.scrollWidth <= e.clientWidth)(document.querySelector('.table'))")
 	b.Wait("(e => e.firstChild.getBoundingClientRect().width >= e.clientWidth - 1)(document.querySelector('#board-pi1 .chart'))")
 }

@@ -220,8 +220,8 @@ func TestUpdate(t *testing.T) {
 
 		boot := n4.must(t, "systemd-run --quiet -pExecStop='sleep 20' -pBefore=relevo.service -r true; "+bootID) // a shutdown that the page can see
 		b.Press("Hosts")
-		b.Wait(`document.querySelector('#board-n4 button')`)
-		b.Eval(`document.querySelector('#board-n4 button').click()`) // each board has one of that name
+		b.Press("n4")
+		b.Press("Restart: n4")
 		b.See("Its applications stop until it is back.")
 		b.Press("Restart")
 		b.See("n4 is restarting, as planned.")

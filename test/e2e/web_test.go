@@ -63,6 +63,7 @@ func webTest(t *testing.T, c *cluster) {
 	const services = "/etc/relevo/services.d/household.yaml"
 	ok(t, master.WriteFile(within(t, time.Minute), services, []byte(householdServices), 0o644))
 	b.Wait(`document.querySelector('a[href="http://` + master.IP.String() + `:2342/"]')?.innerText.includes('Photo album')`)
+	b.Miss("Deploy k3s") // the cluster has its own units
 	b.Inspect("overview")
 	b.Press("Services")
 	b.See("relevo on home") // found in the LAN
@@ -78,6 +79,9 @@ func webTest(t *testing.T, c *cluster) {
 	b.Inspect("failover")
 	b.Press("Hosts")
 	b.See("Check its power")
+	b.See(n4.IP.String())
+	b.See("B/s")
+	b.Press(next)
 	b.Wait("document.querySelector('.chart')")
 	b.Inspect("boards")
 	ok(t, master.Boot(within(t, time.Minute)))
@@ -124,6 +128,7 @@ func webTest(t *testing.T, c *cluster) {
 	c.waitStandbyFresh(master.Name)
 	b.Open(link(on(c.node(next), "relevo web login desk --role operator --at "+hosts.VIP)))
 	b.Press("Hosts")
+	b.Press(master.Name)
 	b.Press("Switch over: " + master.Name)
 	b.See(master.Name + " can take over from " + next)
 	b.Inspect("switchover")

@@ -52,7 +52,7 @@ func (t *task) facts(ctx context.Context) (f plan.Facts, err error) {
 }
 
 func (t *task) describeHost(f *plan.Facts) error {
-	f.Machine = step.Machine()
+	f.Machine = health.Machine()
 	f.Boot = t.BootID()
 	f.Free = release.Free(f.DataDir)
 	f.Cgroup = cgroup("/")

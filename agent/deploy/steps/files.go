@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/deploy/release"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/health"
 )
 
 // Where k3s's installer puts the binary.
@@ -52,7 +53,7 @@ func (t *task) download(ctx context.Context) error {
 }
 
 func (t *task) fetch(ctx context.Context) error {
-	return t.fill(ctx, release.Board{Agent: t.Agent, Node: t.Giver, Version: t.Version}, release.ArchOf(step.Machine()))
+	return t.fill(ctx, release.Board{Agent: t.Agent, Node: t.Giver, Version: t.Version}, release.ArchOf(health.Machine()))
 }
 
 func (t *task) fill(ctx context.Context, src release.Source, arches ...release.Arch) error {
@@ -176,7 +177,7 @@ func (k K3s) InstallRelease(ctx context.Context, version, path, dataDir string, 
 	if err != nil {
 		return err
 	}
-	arch := release.ArchOf(step.Machine())
+	arch := release.ArchOf(health.Machine())
 	// It is tried beside its place: the store may lie on a disk that runs nothing.
 	trial := filepath.Join(filepath.Dir(path), ".k3s.new")
 	defer os.Remove(trial)
@@ -185,7 +186,7 @@ func (k K3s) InstallRelease(ctx context.Context, version, path, dataDir string, 
 	}
 	got, err := k.VersionOf(ctx, trial)
 	if err != nil {
-		return fmt.Errorf("%s does not run on this %s, so it is not installed: it may be for another architecture; replace the files of the release (%w)", arch.Program(), step.Machine(), err)
+		return fmt.Errorf("%s does not run on this %s, so it is not installed: it may be for another architecture; replace the files of the release (%w)", arch.Program(), health.Machine(), err)
 	}
 	if got != version {
 		return fmt.Errorf("%s is k3s %.40s, and not %s, so it is not installed: name the version of the files with --version", arch.Program(), got, version)

@@ -12,8 +12,8 @@ import (
 	"relevo.dev/relevo/agent/deploy"
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/deploy/release"
-	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/jobs/step/steptest"
+	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -72,7 +72,7 @@ func TestForeignK3sIsLeftAlone(t *testing.T) {
 }
 
 func TestInstallBinary(t *testing.T) {
-	arch := release.ArchOf(step.Machine())
+	arch := release.ArchOf(health.Machine())
 	for version, want := range map[string]api.JobState{worker.Version: done, "v1.30.0+k3s1": failed} {
 		steptest.Test(t, version, List, func(h *steptest.Host) {
 			store := filepath.Join(release.Store(h.Config.DataDir), worker.Version)

@@ -14,8 +14,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
@@ -149,13 +147,6 @@ func (r *Report) Within(ctx context.Context, timeout time.Duration, check func()
 func (h *Host) BootID() string {
 	id, _ := health.BootID(h.Root)
 	return id
-}
-
-// Machine returns the architecture, as `uname -m` does.
-func Machine() string {
-	var u unix.Utsname
-	_ = unix.Uname(&u) // it fails only for an invalid pointer
-	return unix.ByteSliceToString(u.Machine[:])
 }
 
 // Exists reports whether a path exists. It does not follow a symbolic link.

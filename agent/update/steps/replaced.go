@@ -14,6 +14,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/deploy/release"
 	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/health"
 )
 
 const (
@@ -25,7 +26,7 @@ const (
 
 // archivePaths returns the paths that the image archive of a release may have.
 func archivePaths(dataDir string) (paths []string) {
-	for _, name := range release.ArchOf(step.Machine()).Images() {
+	for _, name := range release.ArchOf(health.Machine()).Images() {
 		paths = append(paths, filepath.Join(k3s.ImagesDir(dataDir), name))
 	}
 	return paths

@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/update"
 	"relevo.dev/relevo/agent/update/plan"
+	"relevo.dev/relevo/health"
 )
 
 // List returns the steps by name.
@@ -90,7 +91,7 @@ func (t *task) facts(ctx context.Context) plan.Facts {
 	f := plan.Facts{
 		Waiting:   api.Waiting{Reboot: step.Exists(t.Root + update.RebootRequired), Unfinished: marker.Baseline != nil},
 		Name:      cmp.Or(t.Config.Kubernetes.Node, t.Config.Node),
-		Machine:   step.Machine(),
+		Machine:   health.Machine(),
 		Kubeadm:   t.Config.Candidate != nil && t.Config.Candidate.ControlPlane.Kind == config.KindKubeadm,
 		Upgrading: marker.OldK3s != "",
 		BacksUp:   t.Config.Backup.Folder != "",

@@ -7,8 +7,8 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/deploy/release"
-	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/update/plan"
+	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -18,7 +18,7 @@ func TestUpgrade(t *testing.T) {
 	upgrade := func(name, wantVersion string, steps func(*fakeHost)) {
 		test(t, name, func(h *fakeHost) {
 			h.Write("/bin/k3s", old)
-			h.Must(writeNew(filepath.Join(release.Store(h.Config.DataDir), next, release.ArchOf(step.Machine()).Program()), next, 0o644))
+			h.Must(writeNew(filepath.Join(release.Store(h.Config.DataDir), next, release.ArchOf(health.Machine()).Program()), next, 0o644))
 			h.Units["k3s-agent.service"] = systemd.State{Active: "active", Age: time.Minute}
 			h.output["show"] = "invocation-1"
 			steps(h)

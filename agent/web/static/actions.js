@@ -12,7 +12,7 @@ let step = 0; // an answer is shown only in the dialog that waits for it
 export const close = () => dialog.close();
 
 // present fills the dialog. With confirm it has a button, and confirm gets the values of the fields.
-export function present(title, content, confirm, label = title) {
+export function present(title, content, confirm, label = title, dismiss = t(confirm ? 'cancel' : 'close')) {
   step++;
   function onsubmit(event) {
     event.preventDefault();
@@ -20,7 +20,7 @@ export function present(title, content, confirm, label = title) {
   }
   show(dialog, h('form', {id: `step-${step}`, onsubmit},
     h('h2', {id: 'dialog-title', tabindex: -1}, title), content,
-    h('div.row.end', confirm && h('button.main', label), button(t(confirm ? 'cancel' : 'close'), close))));
+    h('div.row.end', confirm && h('button.main', label), button(dismiss, close))));
   if (!dialog.open) dialog.showModal();
   dialog.querySelector('h2').focus();
 }
@@ -127,11 +127,16 @@ const actions = {
   lost: ['admin', lost],
 };
 
-// action returns the button of an action, or false for somebody who may not do it.
+const applies = {
+  lost: node => !restarts(node),
+  deploy: () => !known.status.no_deploy && known.status.quorum.have_quorum,
+};
+
+// action returns the button of an action, or false if it does not apply or the role does not permit it.
 export function action(name, node) {
   const [role, begin] = actions[name];
   const title = t(`action.${name}`);
-  return may(role) && !(name === 'lost' && restarts(node)) && button(title, () => begin(title, node), {'aria-label': node && `${title}: ${node}`});
+  return may(role) && (applies[name]?.(node) ?? true) && button(title, () => begin(title, node), {'aria-label': node && `${title}: ${node}`});
 }
 
 // commands turns each command in a sentence of the agent into a button, or else lets it be copied.

@@ -5,7 +5,7 @@ import {t, word, ago, between} from './words.js';
 import {known, link, may} from './cluster.js';
 import {badge, copyable, initial, opening, said, translated, waiting} from './parts.js';
 import {action, commands} from './actions.js';
-import {appAction, title} from './install.js';
+import {appAction, cancelAction, logAction, title} from './install.js';
 
 export const questions = ['apps', 'members'];
 
@@ -62,6 +62,7 @@ function tile(app) {
       app.warnings?.map(text => note('warning', text))),
     h('div.row', state === 'running' && opens(app.url) && h('a.button', {...opening(app.url), 'aria-label': `${t('open')}: ${name}`}, t('open')),
       state === 'waits' && action('lost', app.board), next,
+      work && cancelAction(app), ['running', 'working', 'down'].includes(state) && logAction(app),
       rare.length > 0 && h('details', h('summary', {'aria-label': `${t('app.more')}: ${name}`}, t('app.more')), h('div.row', rare))));
 }
 

@@ -1,71 +1,89 @@
-// A card for each board, with its last day. Boards with trouble come first.
+// The hosts as a table, those with trouble first. A row opens to the host's last day and its actions.
 
 import {h} from './dom.js';
-import {t, word, number, ago, between} from './words.js';
-import {known, restarts} from './cluster.js';
-import {badge, details, waiting} from './parts.js';
+import {t, word, number, ago} from './words.js';
+import {known, restarts, changed} from './cluster.js';
+import {badge, button, details, waiting} from './parts.js';
 import {action} from './actions.js';
+import {chart} from './chart.js';
 import {condition, problem} from './problems.js';
 
 export const questions = ['members', 'health', 'health/day'];
-const height = 100;
-
-// chart draws a series from 0 to top over the whole width, a step for each value. An unknown value leaves a gap.
-function chart(series, top, format) {
-  const values = series?.filter(v => v != null) ?? [];
-  if (!values.length) return h('span');
-  const highest = Math.max(...values);
-  const d = series.map((v, x) => {
-    const y = Math.round(height - height * Math.max(0, v) / Math.max(top, highest));
-    return v == null ? '' : `${series[x - 1] == null ? `M${x} ${height}` : ''}V${y}h1${series[x + 1] == null ? `V${height}` : ''}`;
-  }).join('');
-  return h('svg.chart', {viewBox: `0 0 ${series.length} ${height}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': t('chart', {value: format(highest)})}, h('path', {d}));
-}
+const opened = new Set();
 
 const used = (free, total) => free != null && total ? 100 - 100 * free / total : null;
-const percent = v => `${Math.round(v)} %`;
 const most = values => values.reduce((a, b) => b == null || a != null && a > b ? a : b, null);
+const percent = {top: 100, format: v => `${Math.round(v)} %`};
 
-function figures(report, day = {}) {
-  const line = (name, value, format, series, top) => [h('dt', t(`figure.${name}`)),
-    h('dd', chart(series, top, format), value == null ? h('span.quiet', t('unknown')) : h('span', format(value)))];
-  const drives = report.drives ?? [];
-  const worn = most(drives.map(d => d.worn_percent));
-  return h('dl.figures',
-    line('temperature', report.temperature_celsius, v => `${Math.round(v)} °C`, day.temperature_celsius, 90),
-    line('power', report.power.under_voltage, low => t(low ? 'power.low' : 'power.good'), day.under_voltage, 1),
-    line('memory', used(report.memory_available_bytes, report.memory_total_bytes), percent, day.memory_percent, 100),
-    line('load', report.load1, number, day.load, report.cpus || 1),
-    line('disk', most((report.disks ?? []).filter(d => !d.read_only_meant).map(d => used(d.free_bytes, d.total_bytes))), percent, day.disk_percent, 100),
-    line('errors', most([...drives, ...report.ext4 ?? []].map(d => d.errors_total)), number),
-    worn != null && line('worn', worn, percent));
+// Each figure has its value in a report, and its key in a day.
+const figures = {
+  cpu: {...percent, series: 'cpu_percent', value: r => r.cpu_percent},
+  memory: {...percent, series: 'memory_percent', value: r => used(r.memory_available_bytes, r.memory_total_bytes)},
+  disk: {...percent, series: 'disk_percent', value: r => most((r.disks ?? []).filter(d => !d.read_only_meant).map(d => used(d.free_bytes, d.total_bytes)))},
+  network: {top: 10000, format: v => v < 1e6 ? `${number(v / 1e3)} kB/s` : `${number(v / 1e6)} MB/s`, series: 'network_bytes_per_second', value: r => r.network_bytes_per_second},
+  temperature: {top: 90, format: v => `${Math.round(v)} °C`, series: 'temperature_celsius', value: r => r.temperature_celsius},
+  load: {top: 1, format: number, series: 'load', value: r => r.load1},
+  power: {top: 1, binary: true, format: low => t(low ? 'power.low' : 'power.good'), series: 'under_voltage', value: r => r.power.under_voltage},
+  errors: {format: number, value: r => most([...r.drives ?? [], ...r.ext4 ?? []].map(d => d.errors_total))},
+  worn: {...percent, value: r => most((r.drives ?? []).map(d => d.worn_percent))},
+};
+
+function current(name, report) {
+  const value = report && figures[name].value(report);
+  return value == null ? '' : figures[name].format(value);
 }
 
-function card({node, report, why, role, member, wrong}) {
-  const day = known['health/day']?.nodes[node];
+const columns = [
+  ['column.address', ({member}) => member?.address.replace(/^\[|\]?:\d+$/g, '')],
+  ['column.version', ({member}) => member?.version],
+  ...['cpu', 'memory', 'disk', 'network', 'temperature'].map(name => [`figure.${name}`, ({report}) => current(name, report)]),
+];
+
+function lastDay({node, report, role}) {
+  const days = known['health/day'];
+  const all = Object.entries(figures).map(([name, figure]) =>
+    ({label: t(`figure.${name}`), value: current(name, report), plot: chart(days?.nodes[node]?.[figure.series], days?.step_seconds, figure)}));
+  return h('div.stack', h('p.quiet', h('bdi', report.board.model)),
+    h('div.row', role === 'standby' && action('switchover', node), role !== 'guest' && action('reboot', node), role !== 'master' && action('remove', node)),
+    h('ul.charts', all.filter(f => f.plot).map(f => h('li', h('p.row.apart', f.label, h('strong', f.value)), f.plot))),
+    h('p.quiet', all.some(f => f.plot) && t('chart.about')),
+    h('dl.facts', all.filter(f => !f.plot).map(f => [h('dt', f.label), h('dd', f.value || t('unknown'))])));
+}
+
+function unreachable({node, member, why}) {
   const restarting = restarts(node);
-  const remove = !restarting && action('remove', node);
+  if (restarting) return h('div.note', problem(restarting));
   const failed = member?.status === 'failed' && member.since;
-  return h(`li.card.edge.${!report && !restarting ? 'critical' : !report || wrong.length ? 'warning' : 'ok'}`, {id: `board-${node}`},
-    h('div.row', h('h2.large', node), report && role && role !== 'voter' && badge(role === 'master' ? 'main' : 'off', word('role', role)),
-      (member?.voter || member?.reserve) && badge('off', t(member.voter ? 'role.voter' : 'role.reserve'))),
-    h('p.quiet', h('bdi', report?.board.model)),
-    h('div', !report && (restarting ? h('div.note', problem(restarting)) : h('div.note', h('p', h('strong', failed ? t('silent.since', {ago: ago(member.since)}) : t('silent'))),
-      h('p', t('board.check')), !failed && details([why]))),
-    wrong.map(c => h('div.note', condition(c)))),
-    report && figures(report, day),
-    h('p.quiet.span', report && day?.load && t('chart.span', {span: between(0, day.load.length * known['health/day'].step_seconds * 1000)})),
-    h('div.row', report && role === 'standby' && action('switchover', node), report && role !== 'guest' && action('reboot', node), !report && action('lost', node),
-      report && role !== 'master' && remove),
-    !report && remove && h('div.folds', h('details', h('summary', t('otherwise')), remove)));
+  const remove = action('remove', node);
+  return h('div.note', h('p', h('strong', failed ? t('silent.since', {ago: ago(member.since)}) : t('silent'))), h('p', t('board.check')),
+    h('div.row', action('lost', node)), h('div.folds', remove && h('details', h('summary', t('otherwise')), remove), !failed && details([why])));
+}
+
+function toggle(node) {
+  if (!opened.delete(node)) opened.add(node);
+  changed();
+}
+
+function rows(host) {
+  const {node, report, role, member, wrong} = host;
+  const open = Boolean(report) && opened.has(node);
+  const tone = !report && !restarts(node) ? 'critical' : !report || wrong.length ? 'warning' : 'ok';
+  return h(`tbody.edge.${tone}`, {id: `board-${node}`},
+    h('tr', h('th', {scope: 'row'}, h('div.row', report ? button(node, () => toggle(node), {'aria-expanded': `${open}`}) : node,
+      report && role && role !== 'voter' && badge(role === 'master' ? 'main' : 'off', word('role', role)),
+      (member?.voter || member?.reserve) && badge('off', t(member.voter ? 'role.voter' : 'role.reserve')))),
+    columns.map(([key, value]) => h('td', {'data-column': t(key)}, h('bdi', value(host))))),
+    (open || tone !== 'ok') && h('tr', h('td', {colspan: columns.length + 1},
+      !report && unreachable(host), wrong.map(c => h('div.note', condition(c))), open && lastDay(host))));
 }
 
 export function view() {
   const members = new Map(known.members?.members.map(m => [m.node, m]));
-  const rank = b => !b.report ? 0 : b.wrong.length ? 1 : 2;
-  const boards = known.health?.nodes
+  const rank = host => !host.report ? 0 : host.wrong.length ? 1 : 2;
+  const hosts = known.health?.nodes
     .map(n => ({...n, member: members.get(n.node), wrong: n.conditions?.filter(c => c.status) ?? []}))
     .sort((a, b) => rank(a) - rank(b));
-  return [h('div.row.apart', h('h1', t('view.boards')), action('invite')),
-    boards ? h('ul.grid.boards', boards.map(card)) : waiting()];
+  const head = h('thead', h('tr', ['column.host', ...columns.map(([key]) => key)].map(key => h('th', {scope: 'col'}, t(key)))));
+  return [h('div.row.apart', h('h1', t('view.boards')), action('invite')), h('p.quiet', t('hosts.about')),
+    hosts ? h('div.card.table', h('table.hosts', head, hosts.map(rows))) : waiting()];
 }

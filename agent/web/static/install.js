@@ -101,3 +101,24 @@ export function appAction(verb, app) {
   return may(verb === 'purge' || app.own && ['install', 'update'].includes(verb) ? 'admin' : 'operator') &&
     button(label, () => propose(verb, app, fields(verb, app)), {'aria-label': `${label}: ${title(app)}`});
 }
+
+// cancelAction returns the button that ends work under way. In its last step, the wait for the pods, there is nothing
+// left to roll back, and the agent stops the application.
+export function cancelAction(app) {
+  const {verb, undoing, step, steps, steps_done: done} = app.work;
+  const head = `${t('cancel')}: ${title(app)}`;
+  const about = step === 'await' && done === steps - 1 ? t('about.app-stop') : t('about.app-cancel');
+  const confirm = () => present(head, h('p', about), () => order(head, {verb: 'app-stop', to: app.name, app: {}}, close), t('action.job-stop'), t('close'));
+  return may('operator') && !undoing && ['app-install', 'app-update', 'app-move', 'app-start'].includes(verb) &&
+    button(t('cancel'), confirm, {'aria-label': head});
+}
+
+// logAction returns the button that shows the end of the application's log.
+export function logAction(app) {
+  const head = `${t('app.log')}: ${title(app)}`;
+  const container = ({pod, container, lines, error}) => h('div', h('p', h('strong', container), ' ', h('span.quiet', pod)),
+    error ? notes('warning', [error]) : lines ? h('pre.log', {tabindex: 0}, lines.join('\n')) : h('p.quiet', t('app.log.empty')));
+  const read = () => order(head, {verb: 'app-log', to: app.name}, ({logs}) =>
+    present(head, logs?.map(container) ?? h('p', t('app.log.none')), read, t('app.log.refresh'), t('close')));
+  return may('admin') && button(t('app.log'), read, {'aria-label': head});
+}

@@ -5,7 +5,7 @@ import {t, number, ago, age, apart, list} from './words.js';
 import {known, stale} from './cluster.js';
 import {badge, copyable, details} from './parts.js';
 import {action} from './actions.js';
-import {problem} from './problems.js';
+import {byCause, problemCard} from './problems.js';
 import {progress} from './deploy.js';
 import {story, unplanned} from './story.js';
 import {allServices, tiles} from './services.js';
@@ -39,8 +39,6 @@ export function verdict({term, master, failover, problems, pause, quorum, servic
 
 // passes reports whether a problem ends by itself.
 const passes = ({code = ''}) => code.endsWith('.wait') || ['master-changing', 'board-restarts', 'vote-suspended'].includes(code);
-
-const problemCard = p => h(`li.card.edge.${p.severity === 'critical' ? 'critical' : 'warning'}`, problem(p));
 
 function masterCard({master, vip}) {
   const address = master?.api_url ?? vip?.address.split('/')[0];
@@ -100,10 +98,10 @@ export function view() {
       h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', stale() && `${t('verdict.last')} `, sentence))),
     h('section', happened()),
     h('div', jobCard(known.job?.job)),
-    h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(passes) ? 'problems.passing' : 'problems')), h('ul.stack', status.problems.map(problemCard))]),
+    h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(passes) ? 'problems.passing' : 'problems')), h('ul.stack', byCause(status.problems).map(problemCard))]),
     h('section', pages.length > 0 && [h('h2', t('view.services')), tiles(pages.slice(0, mostTiles)),
       pages.length > mostTiles && h('p', h('a', {href: '#services'}, t('services.more')))]),
-    h('div.grid.fit', status.services_only ? [votersCard(status), kubernetesCard()] : [masterCard(status), standbysCard(status), votersCard(status), backupCard(status)]),
+    h('div.grid.fit', status.services_only ? [votersCard(status), !status.no_deploy && kubernetesCard()] : [masterCard(status), standbysCard(status), votersCard(status), backupCard(status)]),
     h('section', buttons.length > 0 && [h('h2', t('actions')), h('div.row', buttons)]),
   ];
 }

@@ -5,12 +5,12 @@ import {h} from './dom.js';
 import {t, list, text, word} from './words.js';
 import {known} from './cluster.js';
 import {details, said, withCode} from './parts.js';
-import {commands} from './actions.js';
+import {action, commands} from './actions.js';
 
 // advice shows what to do, with its commands. render is for a text that is not the page's own.
 const advice = (what, render = withCode) => what && [h('p', h('strong', t('advice')), ' ', render(what)), commands(what)];
 
-// explained shows a title and advice. A second line of advice is a last resort, and is folded away.
+// explained returns a title, and then the advice. A second line of advice is a last resort, and is folded away.
 function explained(title, todo, sentences) {
   const [first, last] = todo.split('\n');
   return [h('p', h('strong', title)), advice(first),
@@ -41,4 +41,45 @@ export function problem({code = '', case: narrower, values = {}, host, what, why
   const title = filled(`problem.${key}`, all) ?? filled(`problem.${code.split('.')[0]}`, all);
   const next = filled(`advice.case.${narrower}`, all) ?? filled(`advice.${key}`, all); // some cases share their advice between codes
   return title && next ? explained(title, next, [what, why, todo]) : untranslated(said(what), why, todo);
+}
+
+// The codes that say that a host is down, the most telling first.
+const causes = ['master-silent', 'no-quorum', 'board-lost', 'board-silent'];
+// The advice for these only repeats that of their cause.
+const repeats = ['board-lost', 'board-silent', 'voters-away', 'no-failover.switch-on', 'no-failover.voters'];
+
+// hostsOf returns the hosts that a problem is about. Some problems name none, and follow from a lost standby.
+function hostsOf({code, values}) {
+  const down = () => known.members?.members.filter(m => m.candidate && m.status === 'failed').map(m => m.node);
+  return (code === 'writes-unprotected' && !known.status.standbys.length ? down() : values?.node?.split(', ')) ?? [];
+}
+
+// byCause puts the problems about a host that is down into one group, which begins with that cause.
+export function byCause(problems) {
+  const down = causes.flatMap(code => problems.filter(p => p.code?.split('.')[0] === code));
+  function causeOf(p) {
+    const hosts = hostsOf(p);
+    return hosts.length > 0 && down.find(c => hosts.every(host => hostsOf(c).includes(host))) || p;
+  }
+  const groups = new Map();
+  for (const p of problems) {
+    const cause = causeOf(p);
+    if (!groups.has(cause)) groups.set(cause, new Set([cause]));
+    groups.get(cause).add(p);
+  }
+  return [...groups.values()].map(group => [...group]);
+}
+
+// effect folds a problem away, unless it is critical and needs a step of its own.
+function effect(p) {
+  const [title, ...rest] = problem(p);
+  if (p.severity === 'critical' && !repeats.includes(p.code)) return h('li', title, rest);
+  return h('li', h('details', h('summary', [...title.firstChild.childNodes]), h('div', rest)));
+}
+
+export function problemCard(group) {
+  const [cause, ...effects] = group;
+  const waits = effects.find(p => p.code === 'app-waits.lost');
+  return h(`li.card.edge.${group.some(p => p.severity === 'critical') ? 'critical' : 'warning'}`, problem(cause),
+    effects.length > 0 && h('div.effects', h('p.quiet', t('problems.related')), h('ul', effects.map(effect)), h('div.row', waits && action('lost', waits.values.node))));
 }

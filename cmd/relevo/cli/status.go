@@ -104,6 +104,8 @@ func statusDetails(p *page, s api.Status) details {
 	row := rows.row
 
 	switch m := s.Master; {
+	case s.ServicesOnly && s.NoDeploy:
+		row("Master", "none is needed")
 	case s.ServicesOnly:
 		row("Master", "none is needed; `sudo relevo deploy k3s` installs Kubernetes")
 	case m == nil:
