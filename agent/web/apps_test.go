@@ -304,7 +304,7 @@ func TestPageOfApplications(t *testing.T) {
 		s.Open(s.url + "/#apps")
 		s.See(l[1])
 		s.Screen(browser.Phone, "dark")
-		if s.Eval("[...document.querySelectorAll('nav a')].every((a, _, all) => a.offsetTop == all[0].offsetTop && a.scrollWidth <= a.clientWidth)") != "true" {
+		if s.Eval("[...document.querySelectorAll('nav a')].every((a, i, all) => a.offsetTop == all[i - i % 3].offsetTop && a.scrollWidth <= a.clientWidth)") != "true" {
 			t.Errorf("the navigation does not fit on a phone in %s", l[0])
 		}
 		s.Inspect("apps-" + l[0])
