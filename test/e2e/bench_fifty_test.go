@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -34,7 +35,6 @@ type scale struct {
 	restarts, searches   int // of agents and of their searches, after that boot
 	failover, status     sample
 	idle                 []idleUse // by host; the first five vote
-	arbiter              int       // index of idle
 	justOff, longOff     shownStatus
 }
 
@@ -73,7 +73,9 @@ func (b *bench) fifty(p func(string, ...any)) {
 		{"received by the idle host, kB/min", 0, func(u idleUse) float64 { return u.received }},
 	} {
 		row(m.name+": mean of the voters", m.aim, func(s scale) float64 { return meanUse(s.idle[:5], m.of) })
-		row("… the arbiter", m.aim, func(s scale) float64 { return m.of(s.idle[s.arbiter]) })
+		row("… the highest of all", m.aim, func(s scale) float64 {
+			return m.of(slices.MaxFunc(s.idle, func(x, y idleUse) int { return cmp.Compare(m.of(x), m.of(y)) }))
+		})
 		p("| … mean of the other 45 | | %.2f | | |", meanUse(large.idle[5:], m.of))
 	}
 	row(fmt.Sprintf("power cut of the master to the first write, s: median of %d", scaleCuts), 1.2, func(s scale) float64 { return s.failover.at(0.5) })
@@ -135,8 +137,6 @@ func measureScale(t *testing.T, size int) (s scale) {
 	for range 5 { // the first has to connect to all members
 		s.status = append(s.status, c.runStatus(client).seconds)
 	}
-	now := c.waitFailoverPossible()
-	s.arbiter = slices.Index(c.nodes, c.node(now.Quorum.Leader))
 	t.Logf("after the idle minute: %+v", s)
 
 	for i := range scaleCuts {
