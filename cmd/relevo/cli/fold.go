@@ -11,34 +11,41 @@ import (
 
 const foldFrom = 4 // hosts with the same problem
 
-// foldProblems keeps only the first of a problem that many hosts have, and names the other hosts in it.
+// foldProblems keeps only the first of a problem that many hosts or services have, and names the others in it.
 func foldProblems(all []api.Problem) []api.Problem {
-	hosts := map[api.Problem][]string{}
+	subjects := map[api.Problem][]string{}
 	for _, p := range all {
-		if kind, host := withoutHost(p); host != "" && !slices.Contains(hosts[kind], host) {
-			hosts[kind] = append(hosts[kind], host)
+		if kind, subject := splitProblem(p); subject != "" && !slices.Contains(subjects[kind], subject) {
+			subjects[kind] = append(subjects[kind], subject)
 		}
 	}
 	var out []api.Problem
 	shown := map[api.Problem]bool{}
 	for _, p := range all {
-		kind, _ := withoutHost(p)
+		kind, _ := splitProblem(p)
 		if shown[kind] {
 			continue
 		}
-		if same := hosts[kind]; len(same) >= foldFrom {
+		if same := subjects[kind]; len(same) >= foldFrom {
 			shown[kind] = true
-			p.What += fmt.Sprintf("; likewise %d other hosts: %s (`relevo status -o json` has each)", len(same)-1, api.SomeOf(same[1:]))
+			noun := "hosts"
+			if p.Code == api.CodeUnannounced {
+				noun = "services"
+			}
+			p.What += fmt.Sprintf("; likewise %d other %s: %s (`relevo status -o json` has each)", len(same)-1, noun, api.SomeOf(same[1:]))
 		}
 		out = append(out, p)
 	}
 	return out
 }
 
-// withoutHost splits a problem into its host and what is equal on all hosts that have it. The evidence is left out,
+// splitProblem splits a problem into its host or service, and what is equal for all that have it. The evidence is left out,
 // since it has addresses and measurements. So has the message of a condition.
-func withoutHost(p api.Problem) (kind api.Problem, host string) {
-	host = cmp.Or(p.Values.Node, p.Host)
+func splitProblem(p api.Problem) (kind api.Problem, subject string) {
+	if p.Code == api.CodeUnannounced {
+		return api.Problem{Severity: p.Severity, Code: p.Code, Why: p.Why}, strings.TrimPrefix(p.Host+": "+p.Values.Name, ": ")
+	}
+	host := cmp.Or(p.Values.Node, p.Host)
 	if host == "" {
 		return p, ""
 	}

@@ -40,3 +40,13 @@ func TestProblemsOfOneHostAreNotFolded(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestUnannouncedServicesAreFolded(t *testing.T) {
+	var all []api.Problem
+	for i, host := range []string{"", "", "pi2", "pi2"} {
+		all = append(all, api.Problem{Code: api.CodeUnannounced, Host: host, Values: api.Values{Name: fmt.Sprint("web", i)}})
+	}
+	if got := foldProblems(all); len(got) != 1 || !strings.Contains(got[0].What, "3 other services: web1, pi2: web2, pi2: web3") {
+		t.Errorf("%+v", got)
+	}
+}
