@@ -74,7 +74,7 @@ relevo notify add http://%[4]s/s3cret
 relevo notify add 'http://%[4]s/bot1:s3cret/sendMessage?chat_id=5'
 relevo notify add --heartbeat http://%[4]s/ping`, token, n4.IP, mail.Addr(), web.Addr())))
 	allGet(1, "relevo reports here")
-	n1.waitPrints(t, "journalctl -u relevo", "this host sends the notifications")
+	n3.waitPrints(t, "relevo notify list", "sends the notifications")
 	t.Log(n3.must(t, "relevo notify list"))
 
 	c.waitSteady(2 * time.Minute)

@@ -61,6 +61,8 @@ func TestHiddenProblemHasNotEnded(t *testing.T) {
 	hot, app := problem(api.CodeCondition, "b"), problem(api.CodeAppDown, "")
 	s.see(time.Minute, hot, app)
 	s.see(time.Hour, problem(api.CodeMasterSilent, "b"))
+	s.see(time.Minute, hot) // the master has not looked at its applications yet
+	s.see(time.Minute, hot, app)
 	s.see(time.Hour, hot, app)
 	s.expect(t, "app-down  (and 1 more)", "the member b is lost (and 1 more)", "Resolved: the member b is lost (and 1 more)")
 }

@@ -83,11 +83,17 @@ func namesAbsentHosts(p api.Problem) bool {
 	return p.Code == api.CodeNoQuorum || isOneOf(p, api.CodeBoardLost, api.CodeBoardSilent, api.CodeBoardRestarts, api.CodeMasterSilent)
 }
 
+// foundByMaster reports whether a new master has to discover a problem again.
+func foundByMaster(p api.Problem) bool {
+	kind, _, _ := strings.Cut(string(p.Code), "-")
+	return kind == "app" || kind == "volume" || isOneOf(p, api.CodeKubeletDown, api.CodeNodeNotReady)
+}
+
 // needsMaster reports whether an outage causes a problem, or hides it.
 func needsMaster(p api.Problem) bool {
-	return p.Case == api.CaseAPI || p.FromReconciler() || isOneOf(p, api.CodeNoFailover, api.CodeFewVoters, api.CodeVotersAway,
+	return p.Case == api.CaseAPI || foundByMaster(p) || isOneOf(p, api.CodeNoFailover, api.CodeFewVoters, api.CodeVotersAway,
 		api.CodeStandbyUnready, api.CodeStandbyBehind, api.CodeWritesUnprotected, api.CodeVIPMissing, api.CodeMasterUnfit, api.CodeAPIUnchecked,
-		api.CodeNoMasterYet, api.CodeKubeletDown, api.CodeNodeNotReady, api.CodeConditionsUnwritten, api.CodeAwaited, api.CodeObstacle)
+		api.CodeNoMasterYet, api.CodeConditionsUnwritten, api.CodeAwaited, api.CodeObstacle)
 }
 
 // keyOf identifies a problem across observations and senders.

@@ -24,6 +24,8 @@ type Watcher struct {
 	last          time.Duration // of the previous observation
 	quietUntil    time.Duration
 	isolatedUntil time.Duration
+	term          uint64
+	servesSince   time.Duration // the master of term, as far as observed
 	busy          bool
 }
 
@@ -92,6 +94,11 @@ func (w *Watcher) advance(a analysis) {
 	// A sender that was suspended knows nothing about the time between.
 	elapsed := min(a.Now-w.last, 2*idleInterval)
 	w.last = a.Now
+	if a.Status.Term != w.term || a.causes[outageKey] != nil || a.Status.Master != nil && a.member(a.Status.Master.Node).Starting {
+		w.term = a.Status.Term
+		w.servesSince = a.Now
+	}
+	newMaster := a.Now-w.servesSince < StartupTime
 	isolated := a.isolated()
 	if isolated {
 		w.isolatedUntil = a.Now + rejoinTime
@@ -111,7 +118,7 @@ func (w *Watcher) advance(a analysis) {
 	for key, t := range w.tracks {
 		entry, open := a.ledger.find(key)
 		c := a.causes[key]
-		present := c != nil || open && a.hides(entry)
+		present := c != nil || open && (a.hides(entry) || newMaster && foundByMaster(entry.Problem))
 		if a.Now-t.since >= calmTime && !entry.Flapping {
 			t.episodes = 0
 		}
