@@ -169,7 +169,7 @@ func TestWholeNotifyFlapping(t *testing.T) {
 			if strings.Contains(last.Message, "no quorum") {
 				t.Error("the view of a host without a cable was sent")
 			}
-			flapped = flapped || last.State == api.AlertFlapping
+			flapped = flapped || strings.Contains(last.Message, "Flapping: ")
 		}
 		if count > 10 || !flapped || last.Open != 0 {
 			t.Errorf("%d messages, flapping reported: %v, still open: %d", count, flapped, last.Open)

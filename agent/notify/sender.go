@@ -26,7 +26,7 @@ func (m *Manager) startSender(ctx context.Context) (stop func()) {
 	m.cluster.Log.Info("this host sends the notifications")
 	m.update(func(s *state) {
 		s.sends = true
-		m.watcher = alert.Watcher{}
+		m.watcher.Restart()
 	})
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

@@ -62,7 +62,6 @@ func TestHiddenProblemHasNotEnded(t *testing.T) {
 	s.see(time.Minute, hot, app)
 	s.see(time.Hour, problem(api.CodeMasterSilent, "b"))
 	s.see(time.Minute, hot) // the master has not looked at its applications yet
-	s.see(time.Minute, hot, app)
 	s.see(time.Hour, hot, app)
 	s.expect(t, "app-down  (and 1 more)", "the member b is lost (and 1 more)", "Resolved: the member b is lost (and 1 more)")
 }
@@ -127,6 +126,16 @@ func TestShortIsolationIsRefuted(t *testing.T) {
 	}
 	if l := new(Watcher).Merge("c", Ledger{}, isolated.ledger); len(l.Queue) != 1 {
 		t.Errorf("a successor that has seen nothing drops the message: %+v", l)
+	}
+}
+
+func TestHalfHealedHostStaysIsolated(t *testing.T) {
+	s := newSender("a")
+	s.see(time.Second, problem(api.CodeNoQuorumAlone, ""))
+	s.Restart()
+	s.see(time.Minute, problem(api.CodeBoardLost, "b"))
+	if s.Connected() || !s.ledger.Isolated {
+		t.Errorf("its view counts as that of the majority: %+v", s.ledger)
 	}
 }
 

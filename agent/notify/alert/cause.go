@@ -85,8 +85,7 @@ func namesAbsentHosts(p api.Problem) bool {
 
 // foundByMaster reports whether a new master has to discover a problem again.
 func foundByMaster(p api.Problem) bool {
-	kind, _, _ := strings.Cut(string(p.Code), "-")
-	return kind == "app" || kind == "volume" || isOneOf(p, api.CodeKubeletDown, api.CodeNodeNotReady)
+	return p.FromReconciler() || isOneOf(p, api.CodeKubeletDown, api.CodeNodeNotReady)
 }
 
 // needsMaster reports whether an outage causes a problem, or hides it.

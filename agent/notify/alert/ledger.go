@@ -37,7 +37,7 @@ func (v Version) next(node string) Version {
 // Ledger is what the next sender needs to continue. Its methods return changed copies.
 type Ledger struct {
 	Version  Version  `json:"version,omitempty"`
-	Isolated bool     `json:"isolated,omitempty"` // the sender lacked most voters at its last message
+	Isolated bool     `json:"isolated,omitempty"` // the sender of the last message was not [Watcher.Connected]
 	Open     []Entry  `json:"open,omitempty"`
 	Queue    []Queued `json:"queue,omitempty"` // oldest first
 }
@@ -72,7 +72,6 @@ func (l Ledger) find(key string) (Entry, bool) {
 func (l Ledger) record(o Observation, changes []change, targets []string) (Ledger, *api.Notification) {
 	sender := o.Status.Node
 	l.Version = l.Version.next(sender)
-	l.Isolated = o.isolated()
 	l.Open = slices.Clone(l.Open)
 	number := l.Version[sender]
 	for _, c := range changes {

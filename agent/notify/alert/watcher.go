@@ -62,6 +62,9 @@ func (w *Watcher) Interval() time.Duration {
 // that of another sender.
 func (w *Watcher) Connected() bool { return w.last > w.isolatedUntil }
 
+// Restart forgets all timers but that of isolation: while a partition heals, its host may take the role again.
+func (w *Watcher) Restart() { *w = Watcher{isolatedUntil: w.isolatedUntil} }
+
 // Observe returns the next ledger, and the notification that it has queued for the targets; nil = nothing has changed.
 func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *api.Notification) {
 	a := analyze(o, l)
@@ -86,6 +89,7 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 		return l, nil
 	}
 	w.quietUntil = o.Now + minGap
+	l.Isolated = !w.Connected()
 	return l.record(o, changes, targets)
 }
 
@@ -93,14 +97,16 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 func (w *Watcher) advance(a analysis) {
 	// A sender that was suspended knows nothing about the time between.
 	elapsed := min(a.Now-w.last, 2*idleInterval)
+	if w.last == 0 { // one observation does not outrank an established sender
+		w.isolatedUntil = max(w.isolatedUntil, a.Now)
+	}
 	w.last = a.Now
 	if a.Status.Term != w.term || a.causes[outageKey] != nil || a.Status.Master != nil && a.member(a.Status.Master.Node).Starting {
 		w.term = a.Status.Term
 		w.servesSince = a.Now
 	}
 	newMaster := a.Now-w.servesSince < StartupTime
-	isolated := a.isolated()
-	if isolated {
+	if a.isolated() {
 		w.isolatedUntil = a.Now + rejoinTime
 	}
 	if w.tracks == nil {
@@ -130,7 +136,7 @@ func (w *Watcher) advance(a analysis) {
 		}
 		t.open = open
 		if c != nil {
-			t.age(c.hold, elapsed, isolated)
+			t.age(c.hold, elapsed, !w.Connected())
 		}
 		if !present && !open && t.episodes == 0 {
 			delete(w.tracks, key)
