@@ -20,7 +20,7 @@ type idleCost struct {
 func TestWholeLargeCluster(t *testing.T) {
 	small, large := idleCostOf(t, 5), idleCostOf(t, 24)
 	t.Logf("5 hosts: %+v; 24 hosts: %+v", small, large)
-	if large.allocated > 2*small.allocated || large.arbiter > 3*small.arbiter/2 {
+	if large.allocated > small.allocated || large.arbiter > 5*small.arbiter/4 {
 		t.Error("the cost of an idle agent grows with the cluster")
 	}
 }
