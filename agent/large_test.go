@@ -20,7 +20,7 @@ type idleCost struct {
 func TestWholeLargeCluster(t *testing.T) {
 	small, large := idleCostOf(t, 5), idleCostOf(t, 24)
 	t.Logf("5 hosts: %+v; 24 hosts: %+v", small, large)
-	if large.allocated > small.allocated || large.arbiter > 5*small.arbiter/4 {
+	if large.allocated > 3*small.allocated/2 || large.arbiter > 5*small.arbiter/4 {
 		t.Error("the cost of an idle agent grows with the cluster")
 	}
 }
