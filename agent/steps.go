@@ -6,6 +6,7 @@ import (
 	"relevo.dev/relevo/agent/apps/data"
 	deploysteps "relevo.dev/relevo/agent/deploy/steps"
 	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/poweroff"
 	updatesteps "relevo.dev/relevo/agent/update/steps"
 )
 
@@ -14,5 +15,6 @@ func RootSteps() map[string]step.Step {
 	list := deploysteps.List(step.Local)
 	maps.Copy(list, updatesteps.List(step.Local))
 	maps.Copy(list, data.Local().Steps())
+	maps.Copy(list, poweroff.Steps(step.Local))
 	return list
 }

@@ -24,6 +24,7 @@ import (
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/notify"
 	"relevo.dev/relevo/agent/ops"
+	"relevo.dev/relevo/agent/poweroff"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/domains"
 	"relevo.dev/relevo/agent/status"
@@ -61,6 +62,7 @@ func (a *agent) wire() {
 	deployer := add(a, deploy.New(c, a.audit, runner))
 	add(a, update.New(c, runner))
 	add(a, apps.NewLogs(c, a.audit))
+	add(a, poweroff.New(c, a.audit, runner, a.switcher))
 	applications := add(a, apps.New(c, a.audit, runner, a.mastership))
 
 	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,

@@ -118,6 +118,7 @@ const (
 	CodeConditionsUnwritten Code = "conditions-unwritten"
 	CodeDeployHalf          Code = "deploy-half"
 	CodeBoardRestarts       Code = "board-restarts"
+	CodePoweringOff         Code = "powering-off"
 	CodeUpdateHalf          Code = "update-half"
 	CodeUpdateSkipped       Code = "update-skipped"
 	CodeUndoHalf            Code = "undo-half"

@@ -64,6 +64,7 @@ var Rules = []Rule{
 	{Action: string(VerbUpdates), Role: Operator, DryRun: true, Scope: ScopeCluster, What: "list each host's pending updates"},
 	{Action: string(VerbUpdate), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "install pending updates as root, and reboot hosts that need it"},
 	{Action: string(VerbReboot), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "reboot hosts"},
+	{Action: string(VerbPoweroff), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "power off all hosts"},
 	{Action: string(VerbUpgrade), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "install a newer k3s, as root"},
 	{Action: "apps", Role: Viewer, What: "list applications and their state"},
 	{Action: string(VerbAppInstall), Role: Operator, DryRun: true, Scope: ScopeCluster, What: "install a catalogue application; a custom one or another disk needs an admin"},

@@ -10,6 +10,9 @@ const (
 	VerbUpgrade Verb = "upgrade" // brings k3s to the version in [Order.Deploy]
 )
 
+// VerbPoweroff shuts all hosts down. It responds when that has begun everywhere, with the results in [Done.Job].
+const VerbPoweroff Verb = "poweroff"
+
 // UpdateSpec holds a person's choices for these.
 type UpdateSpec struct {
 	Evict       float64 `json:"evict_seconds,omitempty"` // how long pods may take to leave a board; 0 = five minutes

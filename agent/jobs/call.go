@@ -38,6 +38,8 @@ const callLimit = 10 * time.Second
 // ErrSilent means that a board has given no outcome.
 var ErrSilent = errors.New("it does not answer")
 
+var errTooOld = errors.New("its relevo is too old for this: upgrade it")
+
 // Ask has a board carry out a step that changes nothing, and decodes the answer.
 func (r *Runner) Ask(ctx context.Context, node, name string, args, answer any) error {
 	_, err := r.single(ctx, node, step.Order{Name: name, Question: true}, questionPatience, args, answer)
@@ -48,6 +50,29 @@ func (r *Runner) Ask(ctx context.Context, node, name string, args, answer any) e
 // step is stopped when ctx ends.
 func (r *Runner) Do(ctx context.Context, node string, o step.Order, args, answer any) (warnings []string, err error) {
 	return r.single(ctx, node, o, patience, args, answer)
+}
+
+// Depart gives a host a step that shuts it down, and waits until its agent has ended or ctx has. It returns nil if the
+// host has announced the shutdown, and no failure since. On this host it returns at the announcement.
+func (r *Runner) Depart(ctx context.Context, node string, o step.Order) error {
+	o.ID = NewID()
+	announced := false
+	for heard := time.Now(); ; {
+		out, err := r.call(ctx, node, o)
+		switch {
+		case announced && (err != nil || ctx.Err() != nil), out.Away && node == r.node:
+			return nil
+		case peer.Unknown(err):
+			return errTooOld
+		case out.Ended():
+			return errors.New(out.Note)
+		case ctx.Err() != nil, err != nil && time.Since(heard) > questionPatience:
+			return ErrSilent
+		case err == nil:
+			heard, announced = time.Now(), out.Away
+		}
+		wait.For(ctx, step.AwaitLimit/4)
+	}
 }
 
 func (r *Runner) single(ctx context.Context, node string, o step.Order, patience time.Duration, args, answer any) (_ []string, err error) {
@@ -79,7 +104,7 @@ func (r *Runner) carryOut(ctx context.Context, node string, o step.Order, patien
 		case ctx.Err() != nil:
 			return out, context.Cause(ctx)
 		case peer.Unknown(err):
-			return out, errors.New("its relevo is too old for this: upgrade it")
+			return out, errTooOld
 		case errors.As(err, new(*peer.StatusError)) && time.Since(heard) < refusalPatience:
 			wait.For(ctx, time.Second/2)
 			continue

@@ -68,6 +68,8 @@ func (in observations) shows(node string, p api.Problem, listed []api.Problem) b
 	switch p.Code {
 	case api.CodeCAWaits, api.CodeServiceMistake, api.CodeDomainSilent: // every member derives these from shared state
 		return local
+	case api.CodePoweringOff: // every member is told
+		return local
 	case api.CodeLeft, api.CodeVoteSuspended: // the others report the effect on the quorum
 		return local
 	case api.CodeNeighbourVIP, api.CodeNeighbourName: // several members see the same neighbour

@@ -30,6 +30,7 @@ type Drainer struct {
 	lossless bool           // a switchover: only a standby that has everything gets the term
 	checked  int64          // if lossless: up to this revision the copies were equal before the stop
 	since    time.Time      // when the control plane was found stopped; zero = it was not yet
+	parked   time.Time      // until then the term is kept, see Park
 	busy     bool           // a call of Drain looks for a standby
 	result   *lease.Release // how the term is given back; nil = not known yet
 }
@@ -69,6 +70,22 @@ func (d *Drainer) BeginLossless(term uint64, checked int64) {
 
 func (d *Drainer) begin(term uint64) {
 	d.term, d.lossless, d.checked, d.since, d.result = term, false, 0, time.Time{}, nil
+	d.parked = time.Time{}
+}
+
+// Park holds the release of a term back for a time, whatever the standbys have.
+func (d *Drainer) Park(term uint64, limit time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.begin(term)
+	d.parked = time.Now().Add(limit)
+}
+
+// Parked reports whether Park still holds the term.
+func (d *Drainer) Parked(term uint64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.term == term && time.Now().Before(d.parked)
 }
 
 // Overdue reports whether the term is ready to be given back, and the time that standbys get has passed.
@@ -78,12 +95,12 @@ func (d *Drainer) Overdue(term uint64) bool {
 	return d.term == term && d.result != nil && time.Since(d.since) > lease.DrainLimit
 }
 
-// HoldsTerm reports whether a switchover still looks for a standby that has everything. Until it ends, the
+// HoldsTerm reports whether the master is parked, or a switchover still looks for a complete standby. Until it ends, the
 // term must not run out: the arbiter would give the next one to the standby that has the most.
 func (d *Drainer) HoldsTerm(term uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.term == term && d.lossless && d.result == nil
+	return d.term == term && (d.lossless || !d.parked.IsZero()) && d.result == nil
 }
 
 // Drain holds back the planned release r until a standby has everything. It returns the release to carry
@@ -101,7 +118,7 @@ func (d *Drainer) Drain(ctx context.Context, r lease.Release) (lease.Release, bo
 		defer d.mu.Unlock()
 		return *d.result, true
 	}
-	if d.busy {
+	if d.busy || time.Now().Before(d.parked) {
 		d.mu.Unlock()
 		return r, false
 	}

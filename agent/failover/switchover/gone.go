@@ -98,6 +98,9 @@ func (s *Switcher) tell(ctx context.Context, nodes []string, p presence) bool {
 // inVain returns why nobody gains if this host, whose control plane has stopped, waits until the term is given
 // back; "" = it is worth the wait.
 func (s *Switcher) inVain(ctx context.Context, term uint64, waited time.Duration) string {
+	if s.drain.Parked(term) {
+		return "the master is parked"
+	}
 	// A switchover ends by itself, and keeps the next term from a standby that lacks data. An agent that has
 	// just started needs a moment to find the others.
 	if s.drain.HoldsTerm(term) || !s.cluster.Pool.Ready() && waited < s.cluster.Config.LeaseTTL {

@@ -104,15 +104,25 @@ func (h *Host) Reboot(ctx context.Context) error {
 		return err
 	}
 	h.Note("rebooting")
+	return h.shutDown(ctx, "reboot")
+}
+
+// PowerOff is like [Host.Reboot], but ignores programs that block a shutdown.
+func (h *Host) PowerOff(ctx context.Context) error {
+	h.Note("powering off")
+	return h.shutDown(ctx, "poweroff", "--ignore-inhibitors")
+}
+
+func (h *Host) shutDown(ctx context.Context, args ...string) error {
 	if err := h.Away(ctx); err != nil {
 		return err
 	}
-	if err := h.Systemctl(ctx, "reboot"); err != nil {
+	if err := h.Systemctl(ctx, args...); err != nil {
 		wait.For(ctx, AwaitLimit) // the shutdown may have killed systemctl just before this process
 		return err
 	}
 	if !wait.For(ctx, shutdownTimeout) {
 		return ctx.Err()
 	}
-	return fmt.Errorf("the shutdown has not started within %v: `systemctl list-jobs` and `systemd-inhibit --list` on %s show what delays it", shutdownTimeout, h.Config.Node)
+	return fmt.Errorf("the shutdown has not started within %v: `systemctl list-jobs` and `systemd-inhibit --list` there show what delays it", shutdownTimeout)
 }

@@ -25,8 +25,10 @@ import (
 type Step struct {
 	// Question means that it changes nothing that is in use. Of the others a board carries out one at a time.
 	Question bool
-	Limit    time.Duration
-	Do       func(ctx context.Context, args json.RawMessage, r *Report) (answer any, err error)
+	// Urgent means that it does not wait for another step.
+	Urgent bool
+	Limit  time.Duration
+	Do     func(ctx context.Context, args json.RawMessage, r *Report) (answer any, err error)
 }
 
 // Report takes the progress of a step. One goroutine uses it.
@@ -124,7 +126,7 @@ func run(ctx context.Context, dir string, o Order, list map[string]Step, r *Repo
 	if !known || o.Question && !s.Question {
 		return nil, fmt.Errorf("its relevo does not know the step %.40q: upgrade it", o.Name)
 	}
-	if !s.Question {
+	if !s.Question && !s.Urgent {
 		lock, err := os.OpenFile(lockFile(dir), os.O_CREATE|os.O_RDWR, 0o600)
 		if err != nil {
 			return nil, err

@@ -21,6 +21,7 @@ export function verdict({term, master, failover, problems, pause, quorum, servic
   const broken = master?.api && master.api !== 'ok';
   const state = !master ? 'none' : master.state || (broken ? 'broken' : 'serves');
   const who = t(`master.${state}`, master);
+  if (problems.some(p => p.code === 'powering-off')) return {tone: 'warning', title: t('problem.powering-off'), sentence: ''};
   if (!term && deploying()) return {tone: 'warning', title: t('verdict.deploying'), sentence: `${who}.`};
   if (state !== 'serves' && !servicesOnly) {
     const passes = quorum.have_quorum && (state === 'starting' || state === 'stopping');

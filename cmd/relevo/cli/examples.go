@@ -90,6 +90,9 @@ func examples() map[string]string {
   relevo update status --watch`,
 		"relevo update stop": `
   sudo relevo update stop`,
+		"relevo poweroff": `
+  sudo relevo poweroff --all
+  sudo relevo poweroff --all --yes`,
 		"relevo reboot": `
   sudo relevo reboot pi2
   sudo relevo reboot --all --evict-limit 15m`,

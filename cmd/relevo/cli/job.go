@@ -13,6 +13,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/deploy/plan"
+	"relevo.dev/relevo/agent/poweroff"
 	"relevo.dev/relevo/agent/setup"
 	updateplan "relevo.dev/relevo/agent/update/plan"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -27,6 +28,7 @@ var stepTitles = map[string]string{
 	plan.Finish: "tidy up", plan.Status: "check the cluster",
 	plan.Resign: "stop being a candidate", plan.Uninstall: "remove k3s", plan.DeleteNode: "delete its Node", plan.Forget: "tidy up",
 	updateplan.Fetch: "download packages", updateplan.Install: "install packages", updateplan.Reboot: "restart", updateplan.Renew: "renew certificates", updateplan.Check: "check it",
+	poweroff.Stop: "stop the control plane", poweroff.Prove: "compare the replica", poweroff.Off: "power off",
 	updateplan.Backup: "have a backup written", updateplan.Replace: "replace k3s", updateplan.Rehearse: "try it on a copy", updateplan.Restart: "restart k3s",
 }
 

@@ -1,0 +1,74 @@
+package switchover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/failover/drain"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/replica"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// ParkLimit is how long a parked master waits for its shutdown or restart. Then it starts the control plane again.
+const ParkLimit = 3 * time.Minute
+
+// ErrNotHolder means that this host has no term to park.
+var ErrNotHolder = errors.New("the host is not the master")
+
+// Park stops the control plane and keeps the term, so no standby is promoted. The next agent on this host continues in
+// that term.
+func (s *Switcher) Park(ctx context.Context, why string) error {
+	if s.cluster.Phase() == lease.Standby {
+		return ErrNotHolder
+	}
+	term := s.cluster.Term.Load()
+	s.drain.Park(term, ParkLimit)
+	for {
+		switch s.cluster.Phase() {
+		case lease.Standby:
+			return ErrNotHolder
+		case lease.Releasing:
+			return nil
+		}
+		// The request is repeated because a holder ignores it while it stops for another reason.
+		s.mastership.Post(ctx, lease.StepDown{Term: term, Why: why, To: s.node})
+		if !wait.For(ctx, 100*time.Millisecond) {
+			return fmt.Errorf("wait for the control plane on %s to stop: %w", s.node, ctx.Err())
+		}
+	}
+}
+
+// ProveEqual compares a standby's replica and identity with those of this parked master. If the whole datastore takes too
+// long, the proof covers the newest revisions.
+func (s *Switcher) ProveEqual(ctx context.Context, node string) (proof replica.Proof, err error) {
+	head, err := s.readiness.OwnRevision(ctx)
+	if err != nil {
+		return proof, err
+	}
+	term := s.cluster.Term.Load()
+	prove := func(after int64, timeout time.Duration) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		req := drain.ProveRequest{Term: term, After: after, UpTo: int64(head)}
+		return wait.Retry(ctx, 0, func() error { return s.cluster.Port.PostJSON(ctx, node, drain.PathProve, req, &proof) })
+	}
+	err = prove(0, compareLimit-tailLimit)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = prove(max(0, int64(head)-drain.TailRows), tailLimit)
+	}
+	if err != nil {
+		return proof, err
+	}
+	return proof, wait.Retry(ctx, targetLimit, func() error {
+		for _, f := range s.askTarget(ctx, node, term) {
+			if f.Result == api.FindingWrong && (f.Check == "identity" || f.Check == "standby") {
+				return errors.New(f.What)
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,76 @@
+package cli
+
+import (
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+func newPoweroffCommand(a *app) *cobra.Command {
+	cmd := &cobra.Command{Use: "poweroff --all", Short: "Shut all hosts down, with equal replicas", Args: cobra.NoArgs,
+		Long: "Stop the control plane, compare each replica with its datastore, and power off all hosts, this one\n" +
+			"last. The cluster then starts again even if any one host does not.\n" +
+			"\n" +
+			"For a UPS, add --yes. The command returns within two minutes. Nothing stops it: no unreachable host,\n" +
+			"failed comparison, running job or shutdown inhibitor. Exit code 3 means a warning or a failed step."}
+	all := cmd.Flags().Bool("all", false, "power off every host; required")
+	j := addJobFlags(a, cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if !*all {
+			return errors.New("nothing was changed: `sudo relevo poweroff --all` shuts down the whole cluster, and `sudo poweroff` only this host")
+		}
+		return powerOff(cmd, j)
+	}
+	return cmd
+}
+
+func powerOff(cmd *cobra.Command, j *jobCommand) error {
+	c, err := j.client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	req := api.Order{Verb: api.VerbPoweroff, By: j.env("SUDO_USER"), DryRun: true}
+	if j.dryRun || !j.yes { // a UPS has no time for a plan that nobody reads
+		plan, err := orderJob(cmd.Context(), c, req)
+		if err != nil {
+			return err
+		}
+		if err := j.print(j.out, plan, func(p *page) { showTurns(p, plan) }); err != nil || j.dryRun {
+			return err
+		}
+		if err := j.agreed(cmd, false); err != nil {
+			return err
+		}
+	}
+	req.DryRun = false
+	job, err := orderJob(cmd.Context(), c, req)
+	if err != nil {
+		return err
+	}
+	if job.State != api.JobDone || len(job.Warnings) > 0 {
+		j.code = exitDegraded
+	}
+	return j.print(j.out, job, func(p *page) { showPoweroff(p, job) })
+}
+
+func showPoweroff(p *page, job *api.Job) {
+	var rows [][]span
+	for _, s := range job.Steps {
+		result := span{green, s.Note}
+		if s.State != api.JobDone {
+			result = span{red, "failed: " + s.Note}
+		}
+		rows = append(rows, []span{{bold, s.Node}, {text: title(s)}, result})
+	}
+	p.table([]string{"HOST", "STEP", "RESULT"}, rows)
+	p.line()
+	showRemarks(p, job)
+	if job.State != api.JobDone {
+		p.text("Run `sudo poweroff` on any host that stays on. To start the cluster, switch the master on first.")
+		return
+	}
+	p.text("Leave the power on until the hosts have halted. To start the cluster, switch them on in any order.")
+}
