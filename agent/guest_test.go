@@ -27,6 +27,8 @@ import (
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/notify"
 	"relevo.dev/relevo/agent/ops"
+	"relevo.dev/relevo/agent/poweroff"
+	"relevo.dev/relevo/agent/renumber"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/domains"
 	"relevo.dev/relevo/agent/status"
@@ -148,6 +150,7 @@ var guestCallsTold = map[string]bool{
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
 	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false, pods.PathWitness: false, pods.PathStopping: false, pods.PathLosses: false,
 	notify.PathSync: false, notify.PathRelay: false, notify.PathHook: false,
+	poweroff.PathAnnounce: false, poweroff.PathStop: false, renumber.PathState: false, api.PathVIPPark: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
 	jobs.PathStep: false, jobs.PathStop: false, api.PathDeployFile: false, api.PathDeployKeys: false, jobs.PathOwn: true,
 	apps.PathOrder: false, apps.PathList: false, apps.PathLog: false, apps.PathVolumes: false, api.PathAppData: false, api.PathUpdateNode: false,

@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/deploy/plan"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/jobs/step"
+	vipplan "relevo.dev/relevo/agent/renumber/plan"
 	updateplan "relevo.dev/relevo/agent/update/plan"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -59,6 +60,7 @@ func (s *testSteps) Await(ctx context.Context, id string) (out step.Outcome, err
 		out.Answer, err = json.Marshal(map[string]any{
 			plan.AskFacts:       plan.Facts{Machine: "aarch64", Memory: 4 << 30, Free: 1e10, Route: true, Name: id, Networks: []netip.Prefix{netip.MustParsePrefix("10.0.0.1/24")}},
 			updateplan.AskFacts: updateplan.Facts{Waiting: api.Waiting{Expiry: s.ends}},
+			vipplan.AskFacts:    vipplan.Facts{Inside: true, Stranded: true},
 			plan.AskRelease:     plan.Release{Version: "v1.36.3+k3s1", From: "stick"}, plan.AskAddress: "10.0.0.250/24"}[o.Name])
 	case o.Name == s.fails:
 		out = step.Failed(errors.New("the disk is full"))

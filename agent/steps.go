@@ -7,6 +7,7 @@ import (
 	deploysteps "relevo.dev/relevo/agent/deploy/steps"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/poweroff"
+	renumbersteps "relevo.dev/relevo/agent/renumber/steps"
 	updatesteps "relevo.dev/relevo/agent/update/steps"
 )
 
@@ -16,5 +17,6 @@ func RootSteps() map[string]step.Step {
 	maps.Copy(list, updatesteps.List(step.Local))
 	maps.Copy(list, data.Local().Steps())
 	maps.Copy(list, poweroff.Steps(step.Local))
+	maps.Copy(list, renumbersteps.List(step.Local))
 	return list
 }

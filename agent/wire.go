@@ -25,6 +25,7 @@ import (
 	"relevo.dev/relevo/agent/notify"
 	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/poweroff"
+	"relevo.dev/relevo/agent/renumber"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/domains"
 	"relevo.dev/relevo/agent/status"
@@ -63,6 +64,7 @@ func (a *agent) wire() {
 	add(a, update.New(c, runner))
 	add(a, apps.NewLogs(c, a.audit))
 	add(a, poweroff.New(c, a.audit, runner, a.switcher))
+	add(a, renumber.New(c, h, runner, a.switcher))
 	applications := add(a, apps.New(c, a.audit, runner, a.mastership))
 
 	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,

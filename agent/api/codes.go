@@ -44,6 +44,9 @@ const (
 	CodeAPIDown          Code = "api-down"
 	CodeAPIUnchecked     Code = "api-unchecked"
 	CodeVIPMissing       Code = "vip-missing"
+	CodeVIPOutside       Code = "vip-outside"
+	CodeVIPDeferred      Code = "vip-deferred"
+	CodeVIPHalf          Code = "vip-half"
 	CodeVIPTwice         Code = "vip-twice"
 )
 

@@ -42,6 +42,8 @@ func (s Status) masterWords() string {
 	switch {
 	case s.ServicesOnly:
 		return "announces services, and runs no Kubernetes"
+	case s.VIP != nil && s.VIP.Outside != "":
+		return "the virtual IP is unreachable"
 	case m == nil && s.Term == 0:
 		return "no master yet"
 	case m == nil && !s.Quorum.HaveQuorum:

@@ -89,6 +89,7 @@ type JobBoard struct {
 	Why      string   `json:"why"`
 	Warnings []string `json:"warnings,omitempty"`
 	Goes     []string `json:"goes,omitempty"`  // the data that is deleted
+	Files    []string `json:"files,omitempty"` // that a change of the virtual IP edits
 	Waits    *Waiting `json:"waits,omitempty"` // in the plan of an update
 }
 
@@ -127,6 +128,9 @@ func (j Job) Public() *Job {
 
 // Name returns what the job is, with its article.
 func (j Job) Name() string {
+	if j.Verb == VerbVIPSet {
+		return "a change of the virtual IP"
+	}
 	if strings.HasPrefix(string(j.Verb), "u") {
 		return "an " + string(j.Verb)
 	}
@@ -137,6 +141,9 @@ func (j Job) Name() string {
 func (j Job) Command() string {
 	if j.Verb == VerbDeploy || j.Verb == VerbDeployUndo {
 		return "deploy"
+	}
+	if j.Verb == VerbVIPSet {
+		return "vip"
 	}
 	return "update"
 }

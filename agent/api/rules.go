@@ -65,6 +65,7 @@ var Rules = []Rule{
 	{Action: string(VerbUpdate), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "install pending updates as root, and reboot hosts that need it"},
 	{Action: string(VerbReboot), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "reboot hosts"},
 	{Action: string(VerbPoweroff), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "power off all hosts"},
+	{Action: string(VerbVIPSet), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "change the virtual IP on all hosts, as root"},
 	{Action: string(VerbUpgrade), Role: Admin, DryRun: true, Scope: ScopeCluster, What: "install a newer k3s, as root"},
 	{Action: "apps", Role: Viewer, What: "list applications and their state"},
 	{Action: string(VerbAppInstall), Role: Operator, DryRun: true, Scope: ScopeCluster, What: "install a catalogue application; a custom one or another disk needs an admin"},

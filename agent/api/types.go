@@ -155,6 +155,8 @@ type VIP struct {
 	Missing   bool     `json:"missing,omitempty"` // the holder serves as the master, and does not have it
 	Rival     string   `json:"rival,omitempty"`   // hardware address of another device that also answers for it
 	Members   []string `json:"members,omitempty"` // other members that have the address, too
+	// Outside names the network that the candidates are in, if the address is in none of theirs.
+	Outside string `json:"outside,omitempty"`
 }
 
 // Pause describes a pause of automatic promotion.

@@ -62,3 +62,9 @@ type Workload struct {
 	Local   []string `json:"local,omitempty"`  // a container ID for each ready pod on the Node
 	Reason  string   `json:"reason,omitempty"` // why a pod is not ready
 }
+
+// VerbVIPSet moves the cluster to the virtual IP in [Order.To]. It responds with [Done.Job].
+const VerbVIPSet Verb = "vip-set"
+
+// PathVIPPark is the stream by which a step has its own agent stop the control plane and keep the term.
+const PathVIPPark = "/v1/vip/park"

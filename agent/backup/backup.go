@@ -207,7 +207,7 @@ func (k *Keeper) candidates(ctx context.Context) (standbys []string, master stri
 		master = v.Holder
 	}
 	if master == "" && len(standbys) == 0 {
-		err = errors.New("no host that can run the control plane is there: `relevo status` shows what is missing")
+		err = errors.New("no host that can run the control plane is there: `relevo status` shows what is missing; if all are lost, `sudo relevo init --restore FILE` starts a backup on a new host")
 	}
 	return standbys, master, err
 }

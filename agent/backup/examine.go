@@ -104,15 +104,19 @@ func (k *Keeper) examine(ctx context.Context, q url.Values, body io.Reader) (fun
 func (k *Keeper) try(ctx context.Context, on *host.Stage, c *archive.Contents, q url.Values, step func(string)) (found api.Examined, err error) {
 	master, restores := k.holdsTerm(), q.Get(api.ParamFor) != api.ForCheck
 	found = api.Examined{Node: k.node, NoMaster: restores && !master}
-	identity := staging.Identity(c)
+	identity, _, err := staging.Refreshed(c, time.Now(), staging.Move{})
+	if err != nil {
+		return found, err
+	}
 	if restores {
-		if identity, err = k.chooseKeys(ctx, c, master, q.Has(api.ParamKeys), &found); err != nil {
+		if identity, err = k.chooseKeys(ctx, c, identity, master, q.Has(api.ParamKeys), &found); err != nil {
 			return found, err
 		}
 	}
 	begin := k.Cluster.Now()
 	step("starting the control plane on it, in a sandbox on " + k.node)
-	if err = on.SetIdentity(ctx, identity); err == nil {
+	err = staging.AdviseKeys(on.SetIdentity(ctx, identity), c.Manifest)
+	if err == nil {
 		err = on.Claim(ctx, k.Cluster.Identity.ClusterID(), 1, 0)
 	}
 	if err != nil {
@@ -135,9 +139,8 @@ func (k *Keeper) try(ctx context.Context, on *host.Stage, c *archive.Contents, q
 //
 // The present keys stay where they can: they may have been renewed, or name a new virtual IP. k3s has its keys in its
 // datastore, too, and would refuse newer ones.
-func (k *Keeper) chooseKeys(ctx context.Context, c *archive.Contents, master, wanted bool, found *api.Examined) (files.Export, error) {
+func (k *Keeper) chooseKeys(ctx context.Context, c *archive.Contents, then files.Export, master, wanted bool, found *api.Examined) (files.Export, error) {
 	cp := k.Cluster.Config.Candidate.ControlPlane
-	then := staging.Identity(c)
 	now, err := k.Host.Saver.Identity(master)
 	sameCA := err == nil && len(now.Files[cp.API.CAFile]) > 0 && bytes.Equal(now.Files[cp.API.CAFile], then.Files[cp.API.CAFile])
 	if !sameCA && c.ClusterID != k.Cluster.Identity.ClusterID() {

@@ -97,7 +97,7 @@ func (k *Keeper) floor(ctx context.Context, s quorum.State, master bool) (int64,
 	case s.Pause.Phase != quorum.Running:
 		return 0, fmt.Errorf("the cluster is %s, so no host would be promoted: `sudo relevo resume` first", s.Pause.Phase)
 	case s.Served == 0:
-		return 0, errors.New("this cluster never had a master: `sudo relevo init --restore FILE` begins one from a backup")
+		return 0, errors.New("this cluster never had a master: run `sudo relevo leave --force` on a candidate, then `sudo relevo init --restore FILE` there")
 	case !master && k.Cluster.Phase() != lease.Standby:
 		return 0, errors.New("the master changes at the moment: run the command again")
 	case k.Cluster.Phase() == lease.Master:

@@ -235,7 +235,7 @@ func losesObjects(p Program) bool {
 	return p.Name == "kine" && slices.Contains([]string{"v0.17.3", "v0.17.4", "v0.17.5"}, p.Version)
 }
 
-// adviseVIP tells which line of a standby's configuration makes its virtual IP the master's.
+// adviseVIP tells how a standby gets the virtual IP of the master.
 func adviseVIP(own, master string) string {
 	here, err1 := netip.ParseAddrPort(own)
 	there, err2 := netip.ParseAddrPort(master)
@@ -244,7 +244,7 @@ func adviseVIP(own, master string) string {
 	case err1 != nil || err2 != nil:
 		return "write the same section `vip:` under candidate into relevo.yaml on all candidates" + then
 	case here.Addr() != there.Addr():
-		return fmt.Sprintf("on the standby, change `address:` under candidate.vip in /etc/relevo/relevo.yaml to %s%s", there.Addr(), then)
+		return fmt.Sprintf("`sudo relevo vip set %s` gives all hosts that of the master", there.Addr())
 	}
 	return fmt.Sprintf("on the standby, change `port:` under candidate.vip in /etc/relevo/relevo.yaml to %d%s", there.Port(), then)
 }

@@ -219,7 +219,7 @@ func TestDifferences(t *testing.T) {
 	for _, c := range []struct {
 		own      Facts
 		want, do string
-	}{{moved, "the virtual IP is 10.0.0.101:6443 here and 10.0.0.100:6443 on the master", "`address:` under candidate.vip in /etc/relevo/relevo.yaml to 10.0.0.100,"}, {without, "the virtual IP is none here", "`vip:`"}, {older, "", ""}} {
+	}{{moved, "the virtual IP is 10.0.0.101:6443 here and 10.0.0.100:6443 on the master", "`sudo relevo vip set 10.0.0.100`"}, {without, "the virtual IP is none here", "`vip:`"}, {older, "", ""}} {
 		if got := Compare(c.own, other); (len(got) == 1) != (c.want != "") || len(got) == 1 && (got[0].Blocks || !strings.Contains(got[0].What, c.want) || !strings.Contains(got[0].Do, c.do)) {
 			t.Errorf("%+v, want %q", got, c.want)
 		}

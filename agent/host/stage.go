@@ -83,13 +83,19 @@ func (s *Stage) accepted() files.Spec {
 	return spec
 }
 
+// ErrCertificates means that clients would reject a control plane with these keys.
+var ErrCertificates = errors.New("the certificates are not valid now")
+
 // SetIdentity puts the control plane's keys beside the database. They have to lie where this host has its own.
 func (s *Stage) SetIdentity(ctx context.Context, x files.Export) error {
 	if err := files.Import(ctx, s.mirror(), s.accepted(), x); err != nil {
 		return err
 	}
 	d := Dataset{DataDir: s.plane().DataDir, mirror: s.mirror(), identity: s.accepted(), ca: s.plane().API.CAFile}
-	return d.Certificates(time.Now())
+	if err := d.Certificates(time.Now()); err != nil {
+		return fmt.Errorf("%w: %w", ErrCertificates, err)
+	}
+	return nil
 }
 
 // Identity returns these keys.

@@ -180,7 +180,9 @@ func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outc
 	}
 	out, err := units.Await(ctx, o.ID)
 	if !o.Question {
-		wait.Wake(r.seen)
+		for _, w := range r.watchers {
+			wait.Wake(w)
+		}
 	}
 	if out.Ended() {
 		r.withdrawReboot(o.ID)

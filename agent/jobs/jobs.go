@@ -45,12 +45,12 @@ const MaxSteps = 800
 
 // Runner leads jobs, and passes the steps of other leaders to this board's unit.
 type Runner struct {
-	cluster *cluster.Directory
-	audit   *audit.Auditor
-	units   Units
-	node    string
-	wake    chan struct{}
-	seen    chan struct{} // see StepSeen
+	cluster  *cluster.Directory
+	audit    *audit.Auditor
+	units    Units
+	node     string
+	wake     chan struct{}
+	watchers []chan struct{} // see WatchSteps
 
 	beginning sync.Mutex   // held while a step is started here
 	rebooting atomic.Value // the ID of the step for which this host has announced a reboot
@@ -63,7 +63,7 @@ type Runner struct {
 
 // New makes a Runner. units nil = those of systemd.
 func New(c *cluster.Directory, a *audit.Auditor, units Units) *Runner {
-	r := &Runner{cluster: c, audit: a, units: units, node: c.Config.Node, wake: make(chan struct{}, 1), seen: make(chan struct{}, 1)}
+	r := &Runner{cluster: c, audit: a, units: units, node: c.Config.Node, wake: make(chan struct{}, 1)}
 	text, err := durable.ReadBounded(r.file(), 4<<20)
 	if err == nil {
 		err = json.Unmarshal(text, &r.job)
@@ -166,8 +166,13 @@ func (r *Runner) Newest(ctx context.Context) *api.Job { return r.look(ctx).Job }
 // Running reports whether any host that responds leads a running job.
 func (r *Runner) Running(ctx context.Context) bool { return busy(r.Newest(ctx)) != nil }
 
-// StepSeen wakes its one receiver when a step that changes this host is running, or has run.
-func (r *Runner) StepSeen() <-chan struct{} { return r.seen }
+// WatchSteps returns a channel that delivers when a step that changes this host is running, or has run. Call it before the
+// agent runs.
+func (r *Runner) WatchSteps() <-chan struct{} {
+	w := make(chan struct{}, 1)
+	r.watchers = append(r.watchers, w)
+	return w
+}
 
 // Leads reports whether this board leads a job that runs.
 func (r *Runner) Leads() bool { return busy(r.own().Job) != nil }

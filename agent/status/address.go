@@ -18,6 +18,13 @@ func (in observations) virtualIP() *config.VIP {
 		own = in.candidate.VIP
 	}
 	a := in.answers[in.view.Holder]
+	if a.VIP == "" && own == nil && in.networkWithoutVIP() != "" { // no standby can replace the lost master
+		for _, node := range in.answered() {
+			if in.answers[node].VIP != "" {
+				a = in.answers[node]
+			}
+		}
+	}
 	v := config.VIP{Port: a.VIPPort}
 	at, err := netip.ParsePrefix(a.VIP)
 	switch {
@@ -47,7 +54,13 @@ func (r *Reporter) address() *api.VIP {
 	if err != nil {
 		return nil
 	}
-	return &api.VIP{Interface: is.Interface, Held: is.Held, Rival: is.Rival}
+	out := &api.VIP{Interface: is.Interface, Held: is.Held, Rival: is.Rival}
+	for _, t := range a.Troubles() {
+		if t.Outside.IsValid() {
+			out.Outside = t.Outside.String()
+		}
+	}
+	return out
 }
 
 // describeVIP describes the virtual IP; nil = there is none. Each member knows whether it has the address, and
@@ -57,7 +70,7 @@ func (in observations) describeVIP(s api.Status) *api.VIP {
 	if v == nil {
 		return nil
 	}
-	out := &api.VIP{Address: v.Address.String(), Interface: v.Interface, Held: s.Role == api.RoleMaster}
+	out := &api.VIP{Address: v.Address.String(), Interface: v.Interface, Held: s.Role == api.RoleMaster, Outside: in.networkWithoutVIP()}
 	if own := in.answers[s.Node].Address; own != nil {
 		out.Held, out.Interface = own.Held, cmp.Or(own.Interface, v.Interface)
 	}

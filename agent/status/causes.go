@@ -32,3 +32,31 @@ func explainPoweroff(all problemList) problemList {
 	}
 	return all.without(slices.Concat(outage, departure))
 }
+
+// networkWithoutVIP returns the network of the candidates if each of them finds the virtual IP outside it; else "".
+func (in observations) networkWithoutVIP() (network string) {
+	for _, node := range in.answered() {
+		a := in.answers[node]
+		if a.VIP == "" {
+			continue
+		}
+		if a.Address == nil || a.Address.Outside == "" {
+			return ""
+		}
+		network = a.Address.Outside
+	}
+	return network
+}
+
+// explainNetwork puts one problem in the place of those that follow from a new subnet.
+func explainNetwork(all problemList, vip *api.VIP) problemList {
+	if vip == nil || vip.Outside == "" {
+		return all
+	}
+	var out problemList
+	address, _, _ := strings.Cut(vip.Address, "/")
+	out.critical(api.CodeVIPOutside, about{Name: vip.Outside}, "the virtual IP "+address+" is not in the hosts' network, "+vip.Outside,
+		"the network has changed, as with a new router, so clients and nodes do not reach the API",
+		"`sudo relevo vip set ADDRESS` moves the cluster to an unused address in "+vip.Outside)
+	return append(out, all.without(outage).without([]api.Code{api.CodeObstacle})...)
+}

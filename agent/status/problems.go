@@ -54,7 +54,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 			return p.Code == api.CodeServiceMistake && p.Case == api.CaseAPI
 		})
 	}
-	out = explainPoweroff(out)
+	out = explainPoweroff(explainNetwork(out, s.VIP))
 	slices.SortStableFunc(out, func(x, y api.Problem) int { return cmp.Compare(x.Severity, y.Severity) })
 	return out
 }

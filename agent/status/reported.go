@@ -76,6 +76,8 @@ func (in observations) shows(node string, p api.Problem, listed []api.Problem) b
 		return local || !slices.ContainsFunc(listed, func(o api.Problem) bool { return o.Code == p.Code && o.Values == p.Values })
 	case api.CodeDeployHalf, api.CodeUndoHalf:
 		return local || !in.jobRuns()
+	case api.CodeVIPDeferred, api.CodeVIPHalf: // several members have the same marker
+		return !in.jobRuns() && !slices.ContainsFunc(listed, func(o api.Problem) bool { return o.Code == p.Code })
 	case api.CodeUpdateHalf:
 		return !in.jobRuns()
 	}

@@ -60,7 +60,7 @@ type cordonGuard struct {
 func (p *Planner) guardCordon(ctx context.Context) {
 	cordonGuard{
 		file:     step.CordonFile(p.cluster.Config.DataDir),
-		wake:     p.jobs.StepSeen(),
+		wake:     p.stepSeen,
 		stepRuns: func() bool { return step.Running(step.Dir) },
 		jobRuns:  p.jobs.Running,
 		uncordon: p.uncordon,

@@ -22,13 +22,16 @@ import (
 
 // Planner plans updates, and begins them.
 type Planner struct {
-	cluster *cluster.Directory
-	jobs    *jobs.Runner
-	looking sync.Mutex // so that no board runs apt many times at once
+	cluster  *cluster.Directory
+	jobs     *jobs.Runner
+	stepSeen <-chan struct{}
+	looking  sync.Mutex // so that no board runs apt many times at once
 }
 
 // New makes a Planner.
-func New(c *cluster.Directory, j *jobs.Runner) *Planner { return &Planner{cluster: c, jobs: j} }
+func New(c *cluster.Directory, j *jobs.Runner) *Planner {
+	return &Planner{cluster: c, jobs: j, stepSeen: j.WatchSteps()}
+}
 
 // Orders lists the orders. The board that is asked leads.
 func (p *Planner) Orders() (out []api.Action) {

@@ -160,3 +160,15 @@ func TestPageFitsTheScreen(t *testing.T) {
 	atAllWidths("(e => e.scrollWidth <= e.clientWidth)(document.querySelector('.table'))")
 	b.Wait("(e => e.firstChild.getBoundingClientRect().width >= e.clientWidth - 1)(document.querySelector('#board-pi1 .chart'))")
 }
+
+// TestPageInAnotherSubnet: a master that serves at an unreachable address does not "work".
+func TestPageInAnotherSubnet(t *testing.T) {
+	answers := crowd(5, 7)
+	status := answers["status"].(api.Status)
+	status.Problems = []api.Problem{{Severity: api.Critical, Code: api.CodeVIPOutside, Values: api.Values{Name: "10.1.0.0/24"}}}
+	answers["status"] = status
+	b, _, _ := open(t, answers)
+	b.See("Kubernetes is unreachable.")
+	b.See("sudo relevo vip set ADDRESS")
+	b.Miss("It works")
+}

@@ -16,7 +16,7 @@ import (
 )
 
 // TestManualUnits types the manual's procedures on boards with units of their own, behind the
-// manual's firewall: an upgrade, another virtual IP, another network, a dead master, and the end of
+// manual's firewall: an upgrade, another virtual IP, other addresses, a dead master, and the end of
 // relevo.
 func TestManualUnits(t *testing.T) {
 	t.Parallel()
@@ -26,7 +26,7 @@ func TestManualUnits(t *testing.T) {
 		c.prepareManual(n)
 	}
 	// The API's certificate names these addresses, too.
-	vips := []string{hosts.VIP, "10.77.0.90", "10.77.0.89"}
+	vips := []string{hosts.VIP, "10.77.0.90"}
 
 	step := func(name string, f func(*testing.T)) {
 		if !t.Failed() { // each needs the one before
@@ -52,15 +52,10 @@ func TestManualUnits(t *testing.T) {
 
 	step("another virtual IP", func(t *testing.T) {
 		steps := manualBlocks(t, "operate.md", "Change the virtual IP", "sh")
-		master, standbys := c.roles()
-		here := []string{"192.168.1.100", vips[0], "192.168.1.200", vips[1], "pi2", standbys[0].Name}
-		for _, n := range standbys {
-			n.typeManual(t, steps[0], here...)
-		}
-		c.waitStandby(2*time.Minute, standbys[0].Name)
-		n4.typeManual(t, steps[1], here...)
-		master.typeManual(t, steps[0], here...)
-		c.waitReady(2*time.Minute, standbys[0].Name, 3)
+		master, _ := c.roles()
+		n4.types(t, "vip set 10.77.0.222 --yes", 1, "does not cover 10.77.0.222")
+		n4.typeManual(t, steps[0], "192.168.178.250", vips[1]+" --yes")
+		c.waitReady(2*time.Minute, master.Name, 0)
 		c.waitAPI(n4, vips[1])
 		for _, n := range c.nodes {
 			if out, err := n.Run(within(t, 10*time.Second), "ip", "-4", "address"); err != nil || strings.Contains(out, vips[0]+"/") {
@@ -70,29 +65,14 @@ func TestManualUnits(t *testing.T) {
 		c.waitNoProblems()
 	})
 
-	step("another network", func(t *testing.T) {
-		steps := manualBlocks(t, "operate.md", "Change the virtual IP", "sh")
-		sed := steps[0][:1]
-		master, standbys := c.roles()
-		// Typed on the master first, the address changes there at once.
-		master.typeManual(t, steps[0], "192.168.1.100", vips[1], "192.168.1.200", vips[2])
-		ok(t, hosts.Until(within(t, time.Minute), master.Name+" to have the new virtual IP alone", func(ctx context.Context) error {
-			out, err := master.Run(ctx, "ip", "-4", "address")
-			if err == nil && (strings.Contains(out, vips[1]+"/") || !strings.Contains(out, vips[2]+"/")) {
-				err = errors.New(out)
-			}
-			return err
-		}))
-		for _, n := range standbys {
-			n.typeManual(t, sed, "192.168.1.100", vips[1], "192.168.1.200", vips[2])
-		}
+	step("other host addresses", func(t *testing.T) {
 		for i, n := range c.nodes {
 			ok(t, n.Readdress(within(t, 10*time.Second), netip.AddrFrom4([4]byte{10, 77, 0, byte(60 + i)})))
 		}
 		ok(t, c.lab.PowerCut(within(t, 30*time.Second), c.hostsOf(c.nodes...)...))
 		ok(t, c.lab.Boot(within(t, 2*time.Minute)))
 		c.waitReady(2*time.Minute, "", 0)
-		c.waitAPI(n4, vips[2])
+		c.waitAPI(n4, vips[1])
 	})
 
 	step("a dead master", func(t *testing.T) {
@@ -130,7 +110,7 @@ func TestManualUnits(t *testing.T) {
 			}
 		}
 		c.checkUndisturbed(t, master, before)
-		c.waitAPI(n4, vips[2])
+		c.waitAPI(n4, vips[1])
 		for _, n := range c.nodes {
 			left, err := n.Script(within(t, 10*time.Second), `find /etc /var/lib /run /usr -name '*relevo*' ! -path '/var/lib/dpkg/*' ! -path '/etc/kubernetes/*' ! -name '*.relevo-aside-*' 2>/dev/null; systemctl list-units --all --plain --no-legend 'relevo*'`)
 			if err != nil || left != "" {
@@ -139,7 +119,7 @@ func TestManualUnits(t *testing.T) {
 		}
 		ok(t, master.PowerCut(within(t, 30*time.Second)))
 		ok(t, master.Boot(within(t, time.Minute)))
-		c.waitAPI(n4, vips[2])
+		c.waitAPI(n4, vips[1])
 	})
 }
 

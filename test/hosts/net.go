@@ -58,7 +58,7 @@ ip -n $2 address add $4 dev eth0
 ip -n $2 link set eth0 up
 ip -n $2 route add default via $5`
 	mac := fmt.Sprintf("02:52:4c:56:00:%02x", h.number)
-	_, err := h.lab.sh(ctx, script, bridgeNetns, h.Name, mac, fmt.Sprintf("%s/%d", h.IP, Prefix), SwitchIP)
+	_, err := h.lab.sh(ctx, script, bridgeNetns, h.Name, mac, fmt.Sprintf("%s/%d", h.IP, Prefix), gateway(h.IP))
 	if err != nil {
 		return fmt.Errorf("plug the network card of %s: %w", h.Name, err)
 	}
@@ -103,14 +103,24 @@ func setLink(name string, up bool) error {
 	return unix.IoctlIfreq(fd, unix.SIOCSIFFLAGS, r)
 }
 
-// Readdress replaces the host's address, as DHCP might. The new one is kept over boots.
+// gateway returns the address of the bridge in the subnet of ip.
+func gateway(ip netip.Addr) string {
+	b := ip.As4()
+	b[3] = 254
+	return netip.AddrFrom4(b).String()
+}
+
+// Readdress replaces the host's address, as DHCP might, also by one in another subnet. The new one is kept over boots.
 func (h *Host) Readdress(ctx context.Context, ip netip.Addr) error {
+	if _, err := h.lab.sh(ctx, "ip -n $1 address replace $2 dev br0", bridgeNetns, fmt.Sprintf("%s/%d", gateway(ip), Prefix)); err != nil {
+		return fmt.Errorf("give the bridge an address beside %s: %w", ip, err)
+	}
 	script := `set -e
 ip -n $1 address del $2 dev eth0
 ip -n $1 address add $3 dev eth0
 ip -n $1 route replace default via $4`
 	if h.On() {
-		if _, err := h.lab.sh(ctx, script, h.Name, fmt.Sprintf("%s/%d", h.IP, Prefix), fmt.Sprintf("%s/%d", ip, Prefix), SwitchIP); err != nil {
+		if _, err := h.lab.sh(ctx, script, h.Name, fmt.Sprintf("%s/%d", h.IP, Prefix), fmt.Sprintf("%s/%d", ip, Prefix), gateway(ip)); err != nil {
 			return fmt.Errorf("give %s the address %s: %w", h.Name, ip, err)
 		}
 	}

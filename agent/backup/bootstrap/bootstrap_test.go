@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/backup/archive"
+	"relevo.dev/relevo/agent/backup/staging"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
@@ -43,7 +44,7 @@ func TestPlanSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := planSettings(root, b, cfg, netip.MustParseAddr("192.168.1.77"))
+	p, err := planSettings(root, b, cfg, netip.MustParseAddr("192.168.1.77"), staging.Move{From: netip.MustParseAddr("192.168.1.200"), To: netip.MustParseAddr("192.168.1.2")})
 	if err != nil || !slices.Equal(slices.Sorted(maps.Keys(p.files)), []string{file, unit}) || len(p.left) != 5 || len(p.links) != 1 {
 		t.Fatalf("%+v, %v", p, err)
 	}
@@ -56,7 +57,7 @@ func TestPlanSettings(t *testing.T) {
 	for path, want := range map[string]string{
 		unit:                    "k3s server \\\n\t'--node-name' \\\n\t'new' \\\n\t--node-label=pi2\n",
 		unit + ".before-relevo": "k3s server\n",
-		file:                    "node-ip: 192.168.1.77\r\nnode-name: \"new\"\r\ntls-san: [192.168.1.200, pi2]\r\n",
+		file:                    "node-ip: 192.168.1.77\r\nnode-name: \"new\"\r\ntls-san: [192.168.1.2, pi2]\r\n",
 	} {
 		if got, err := os.ReadFile(root + path); string(got) != want {
 			t.Errorf("%s has %q (%v), want %q", path, got, err, want)
@@ -133,6 +134,51 @@ func TestFreeName(t *testing.T) {
 	for hostname, want := range map[string]string{"pi1": "pi1-3", "pi2": "pi2"} {
 		if got := r.freeName(hostname); got != want {
 			t.Errorf("%s becomes %s, want %s", hostname, got, want)
+		}
+	}
+}
+
+// TestRestoreAtAnotherVIP: a new subnet, or a device at the old address, leaves a way forward.
+func TestRestoreAtAnotherVIP(t *testing.T) {
+	saved := []byte("cluster: home\nnode: new\ncandidate: {control_plane: {kind: k3s}, vip: {address: 192.168.1.200/24, port: 6443}}\n")
+	for _, tc := range []struct{ own, flag, refusal string }{
+		{"10.1.0.7/22", "", "in 10.1.0.0/22 with --vip"},
+		{"10.1.0.7/22", "10.1.0.250", ""},
+		{"10.1.0.7/22", "10.1.0.7", "own address"},
+		{"10.1.0.7/22", "none", "cannot be a virtual IP"},
+		{"192.168.1.7/24", "", "another address with --vip"},
+		{"192.168.1.7/24", "192.168.1.201", "add --force"},
+	} {
+		cfg, err := config.Parse(bytes.NewReader(saved), "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		target, err := setup.OpenHost(setup.Paths{Config: filepath.Join(t.TempDir(), "relevo.yaml")})
+		if err != nil {
+			t.Fatal(err)
+		}
+		own := netip.MustParsePrefix(tc.own)
+		r := restoration{
+			cfg: cfg, text: saved, target: target, backup: &archive.Contents{Files: map[string][]byte{archive.ConfigFile: saved}},
+			Init:   &setup.Init{Vip: tc.flag},
+			runs:   func(context.Context, []string) ([]string, error) { return nil, nil },
+			survey: func(string) (detect.Network, error) { return detect.Network{Interface: "eth0", Own: own}, nil },
+			whoHas: func(_ context.Context, _ string, a netip.Addr) (string, error) {
+				if own.Contains(a) && a == cfg.Candidate.VIP.Address.Addr() {
+					return "a printer", nil
+				}
+				return "", nil
+			},
+		}
+		err = r.configureVIP()
+		if err == nil {
+			err = r.checkHost(t.Context())
+		}
+		if (err == nil) != (tc.refusal == "") || err != nil && !strings.Contains(err.Error(), tc.refusal) {
+			t.Errorf("%+v: %v", tc, err)
+		}
+		if err == nil && (!bytes.Contains(r.text, []byte("10.1.0.250/22")) || r.move.To.String() != tc.flag) {
+			t.Errorf("%+v: %v, %s", tc, r.move, r.text)
 		}
 	}
 }

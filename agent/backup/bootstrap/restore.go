@@ -32,6 +32,8 @@ import (
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/agent/renumber/plan"
+	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -59,6 +61,11 @@ type restoration struct {
 	text    []byte   // of the new relevo.yaml; nil = the one that is there counts
 	cfg     *config.Config
 	files   settingsPlan
+
+	formerVIP netip.Prefix // of the backup, if this host has another
+	move      staging.Move
+	identity  files.Export
+	reissued  []string // files of the identity that differ from the backup
 }
 
 // Restore runs `relevo init --restore`, and starts the agent if it can. by is the user behind sudo.
@@ -99,25 +106,25 @@ func (r *restoration) unpack(ctx context.Context, file *job.File, stage *host.St
 	if err != nil {
 		return err
 	}
-	if err := stage.SetIdentity(ctx, staging.Identity(r.backup)); err != nil {
-		return err
+	if err := stage.SetIdentity(ctx, r.identity); err != nil {
+		return staging.AdviseKeys(err, r.backup.Manifest)
 	}
 	return stage.Claim(ctx, r.backup.ClusterID, r.state.State.Served, 0)
 }
 
 // prepare reads the backup, makes sure that this host should restore it, and asks. It changes nothing.
 func (r *restoration) prepare(ctx context.Context, file *job.File) (err error) {
-	if r.Cluster != "" || r.Vip != "" || r.VoteOnly || r.Another {
-		return errors.New("the backup has the name and the virtual IP of the cluster: leave out --cluster, --vip, --vote-only and --another")
+	if r.Cluster != "" || r.VoteOnly || r.Another {
+		return errors.New("the backup has the name of the cluster, and this host becomes its master: leave out --cluster, --vote-only and --another")
 	}
 	if id, err := peer.Load(r.target.PKI); err == nil && !r.hasLeft() {
-		return fmt.Errorf("%w: it is %s in %s; `sudo relevo restore FILE` restores there, or `sudo relevo leave` takes this host out first", peer.ErrExists, id.Node(), id.Cluster())
+		return fmt.Errorf("%w: it is %s in %s; `sudo relevo restore FILE` restores there, or `sudo relevo leave --force` takes this host out first", peer.ErrExists, id.Node(), id.Cluster())
 	}
 	if r.backup, err = file.Verify(ctx); err != nil {
 		return err
 	}
 	if err := json.Unmarshal(r.backup.Files[archive.StateFile], &r.state); err != nil || r.state.State.Cluster != r.backup.ClusterID {
-		return fmt.Errorf("%s cannot be used: it lacks the members of its cluster", file.Path)
+		return fmt.Errorf("%s cannot be used: it lacks the members of its cluster; upgrade relevo if a newer release has written it, or choose another backup", file.Path)
 	}
 	for _, m := range r.state.State.Trust.Members {
 		if slices.Contains(r.state.Candidates, m.Node) && !m.Guest || m.Node == r.backup.Node || m.Node == r.state.State.Holder {
@@ -127,7 +134,14 @@ func (r *restoration) prepare(ctx context.Context, file *job.File) (err error) {
 	if err := r.configure(); err != nil {
 		return err
 	}
-	if r.files, err = planSettings("/", r.backup, r.cfg, r.ownAddress()); err != nil {
+	if err := r.configureVIP(); err != nil {
+		return err
+	}
+	r.identity, r.reissued, err = staging.Refreshed(r.backup, time.Now(), r.move)
+	if err != nil {
+		return err
+	}
+	if r.files, err = planSettings("/", r.backup, r.cfg, r.ownAddress(), r.move); err != nil {
 		return err
 	}
 	if err := r.checkHost(ctx); err != nil {
@@ -197,13 +211,16 @@ func (r *restoration) configure() (err error) {
 			return err
 		}
 		if r.cfg, err = config.Parse(bytes.NewReader(r.text), archive.ConfigFile+" of the backup"); err != nil {
-			return err
+			return fmt.Errorf("%w; install relevo %.40s, which has written the backup, or extract that file with tar and save a corrected one as %s", err, r.backup.Relevo, r.target.Config)
 		}
 	}
 	if r.cfg.Candidate == nil || !r.cfg.Voter {
 		return fmt.Errorf("%s does not let this host vote and be the master: remove the file to get that of the backup", r.target.Config)
 	}
-	return staging.Fits(r.backup.Manifest, r.cfg)
+	if staging.Fits(r.backup.Manifest, r.cfg) != nil {
+		return fmt.Errorf("%s has another control plane than the backup (%s): remove the file to get that of the backup", r.target.Config, staging.Versions(r.backup.Manifest))
+	}
+	return nil
 }
 
 // isTaken reports whether surviving members know a name with another key, and so would refuse this host.
@@ -268,11 +285,14 @@ func (r *restoration) checkHost(ctx context.Context) error {
 	if n := r.network(); v != nil && n.Interface != "" {
 		has, err := r.whoHas(ctx, n.Interface, v.Address.Addr())
 		if has != "" {
-			return fmt.Errorf("the device %s has the virtual IP, %s: if that is a master of this cluster, `sudo relevo restore FILE` restores there; else switch it off", has, v.Address.Addr())
+			return fmt.Errorf("the device %s has the virtual IP, %s: if that is a master of this cluster, `sudo relevo restore FILE` restores there; else switch it off, or choose another address with --vip", has, v.Address.Addr())
 		}
 		if err != nil {
 			doubts = append(doubts, fmt.Errorf("check that no old master has the virtual IP %s: %w", v.Address.Addr(), err))
 		}
+	}
+	if err := r.checkFormerVIP(ctx); err != nil {
+		doubts = append(doubts, err)
 	}
 	if len(doubts) > 0 && !r.Force {
 		return fmt.Errorf("%w\nIf the check is mistaken, add --force to restore anyway", errors.Join(doubts...))
@@ -296,8 +316,8 @@ func (r *restoration) hostProblems() (problems []error) {
 	if err := r.files.checkPrograms(); err != nil {
 		problems = append(problems, err)
 	}
-	if err := setup.OutsideVIP(r.cfg, r.survey); err != nil {
-		problems = append(problems, fmt.Errorf("this host is in another network than the cluster was: %w", err))
+	if setup.OutsideVIP(r.cfg, r.survey) != nil {
+		problems = append(problems, fmt.Errorf("the virtual IP %s is not in this host's network: choose an unused address in %s with --vip", r.cfg.Candidate.VIP.Address.Addr(), r.network().Own.Masked()))
 	}
 	return problems
 }
@@ -317,6 +337,15 @@ func (r *restoration) describe(alive []string) {
 		if slices.Contains(r.removed, node) {
 			say("  %s is still announced. If it lives, it may have newer data than the backup: `sudo relevo recover` on it goes on with that.", node)
 		}
+	}
+	if r.move.To.IsValid() {
+		say("The virtual IP was %s. Once this host serves, `sudo relevo vip set %s` moves the other members.", r.move.From, r.move.To)
+		for _, note := range plan.ByHand(r.cfg.Candidate.ControlPlane.Kind, r.move.To) {
+			say("Note: %s.", note)
+		}
+	}
+	if len(r.reissued) > 0 {
+		say("Reissued, because of their expiry or the virtual IP: %s.", strings.Join(r.reissued, ", "))
 	}
 	if text := b.AboutData(); text != "" {
 		say("%s", text)
@@ -342,7 +371,7 @@ func (r *restoration) apply(ctx context.Context, stage *host.Stage) error {
 			return err
 		}
 	}
-	if err := r.files.write(r.Out, staging.Identity(r.backup).Files); err != nil {
+	if err := r.files.write(r.Out, r.identity.Files); err != nil {
 		return err
 	}
 	if err := r.files.activate(ctx); err != nil {
@@ -369,6 +398,9 @@ func (r *restoration) apply(ctx context.Context, stage *host.Stage) error {
 		if err := durable.Replace(filepath.Join(cfg.DataDir, filepath.Base(name)), book, 0o600); err != nil {
 			return err
 		}
+	}
+	if err := r.markMove(); err != nil {
+		return err
 	}
 	keys := peer.Keys{CACert: r.backup.Files[archive.CACertFile], CAKey: r.backup.Files[archive.CAKeyFile], Gossip: r.backup.Files[archive.GossipFile]}
 	return peer.Restore(cfg.Peer.PKIDir, cfg.Gossip.KeyFile, r.node, keys, func(key []byte) error { return r.enrol(key, stage.About) })

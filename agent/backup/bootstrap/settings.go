@@ -18,11 +18,13 @@ import (
 	"strings"
 
 	"relevo.dev/relevo/agent/backup/archive"
+	"relevo.dev/relevo/agent/backup/staging"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/jobs/step"
+	vipplan "relevo.dev/relevo/agent/renumber/plan"
 	"relevo.dev/relevo/agent/setup"
 )
 
@@ -50,11 +52,11 @@ func isSetting(path string, cp *config.ControlPlane) bool {
 }
 
 // planSettings fits the settings in a backup to this board, whose address is own.
-func planSettings(root string, b *archive.Contents, cfg *config.Config, own netip.Addr) (settingsPlan, error) {
+func planSettings(root string, b *archive.Contents, cfg *config.Config, own netip.Addr, move staging.Move) (settingsPlan, error) {
 	p := settingsPlan{root: root, backup: b.Manifest, cp: cfg.Candidate.ControlPlane, node: cmp.Or(cfg.Kubernetes.Node, cfg.Node), files: map[string][]byte{}, links: map[string]string{}}
 	all := b.Below(archive.SettingsDir)
 	for _, path := range slices.Sorted(maps.Keys(all)) {
-		text := p.localize(all[path], own)
+		text := p.localize(all[path], own, move)
 		there, err := os.ReadFile(filepath.Join(root, path))
 		switch missing := errors.Is(err, fs.ErrNotExist); {
 		case !isSetting(path, &p.cp):
@@ -78,11 +80,10 @@ func planSettings(root string, b *archive.Contents, cfg *config.Config, own neti
 	return p, nil
 }
 
-// localize replaces the old host's address, and its name where a setting gives that to the Node.
-func (p *settingsPlan) localize(text []byte, own netip.Addr) []byte {
-	if was, err := netip.ParseAddr(p.backup.Address); err == nil && own.IsValid() {
-		text = []byte(kubeadm.Readdress(string(text), was, own))
-	}
+// localize replaces the virtual IP, the old host's address, and its name where a setting gives that to the Node.
+func (p *settingsPlan) localize(text []byte, own netip.Addr, move staging.Move) []byte {
+	was, _ := netip.ParseAddr(p.backup.Address) // an invalid address replaces nothing
+	text = vipplan.Replacements{was: own, move.From: move.To}.Apply(text)
 	if p.backup.KubernetesNode == "" {
 		return text
 	}
@@ -150,8 +151,8 @@ func (p *settingsPlan) write(out io.Writer, identity map[string][]byte) error {
 	if !p.hasStaticPods() {
 		return nil
 	}
-	if err := kubeadm.AdmitKubelet(p.root, p.node, identity); err != nil {
-		return err
+	if err := kubeadm.AdmitKubelet(p.root, p.node, identity); err != nil && !step.Exists(filepath.Join(p.root, kubeadm.Dir, "kubelet.conf")) {
+		return fmt.Errorf("%w; with an external CA, put its ca.crt into %s/pki, and a kubeconfig for system:node:%s at %[2]s/kubelet.conf", err, kubeadm.Dir, p.node)
 	}
 	return os.MkdirAll(filepath.Join(p.root, kubeadm.Dir, "manifests"), 0o700)
 }

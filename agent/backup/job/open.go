@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"time"
 
 	"relevo.dev/relevo/agent/backup/archive"
 	"relevo.dev/relevo/agent/backup/staging"
@@ -36,7 +37,11 @@ func (f *File) Open(ctx context.Context, cfg *config.Config, ready func(m archiv
 	if err != nil {
 		return err
 	}
-	if err = stage.SetIdentity(ctx, staging.Identity(c)); err == nil {
+	identity, _, err := staging.Refreshed(c, time.Now(), staging.Move{})
+	if err == nil {
+		err = stage.SetIdentity(ctx, identity)
+	}
+	if err == nil {
 		err = stage.Claim(ctx, c.ClusterID, 1, 0)
 	}
 	if err == nil {

@@ -56,7 +56,7 @@ func (s *Settings) readFiles(root, named string) error {
 	if strings.HasPrefix(s.file, "http://") || strings.HasPrefix(s.file, "https://") {
 		return fmt.Errorf("the configuration is at %s, and relevo reads only files of this host", Truncated(s.file))
 	}
-	paths, err := s.paths(root)
+	paths, err := s.Files(root)
 	if err != nil {
 		return err
 	}
@@ -97,8 +97,8 @@ func (s *Settings) readFiles(root, named string) error {
 	return nil
 }
 
-// paths returns the files to read. The first one may be missing.
-func (s *Settings) paths(root string) ([]string, error) {
+// Files returns the configuration files. The first one may be missing.
+func (s *Settings) Files(root string) ([]string, error) {
 	out := []string{s.file}
 	list, err := os.ReadDir(hostPath(root, s.file+".d"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

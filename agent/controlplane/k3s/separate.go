@@ -108,7 +108,7 @@ func Without(root string, flags ...string) (Plan, error) {
 // takeSettings removes settings from the files that the agent reads. It
 // returns them, and the links through which a server with its own file still reads the rest.
 func (p *Plan) takeSettings(root string, pick func(flag string) bool) (theirs []byte, links map[string]string, err error) {
-	paths, err := (&Settings{file: ConfigFile}).paths(root)
+	paths, err := (&Settings{file: ConfigFile}).Files(root)
 	if err != nil {
 		return nil, nil, err
 	}

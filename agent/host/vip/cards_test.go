@@ -296,3 +296,17 @@ func TestTroubles(t *testing.T) {
 	leased = true
 	sees(50*time.Second, keepalived, "", false)
 }
+
+// TestOutside tells another subnet from a pulled cable and from a missing DHCP server.
+func TestOutside(t *testing.T) {
+	a, err := New(Config{Prefix: netip.MustParsePrefix("10.77.0.100/24"), Usual: "eth0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for host, network := range map[string]string{"eth0 10.78.0.1/24": "10.78.0.0/24", "eth0- 10.78.0.1/24": "", "eth0 169.254.3.4/16": ""} {
+		want, _ := netip.ParsePrefix(network)
+		if got := a.findTroubles(hostOf(t, host)); len(got) != 1 || got[0].Outside != want {
+			t.Errorf("%s: %+v", host, got)
+		}
+	}
+}

@@ -124,7 +124,18 @@ func (v view) outside(ip netip.Addr) string {
 	if len(in) == 0 {
 		return "this host is in no network yet: is the cable in, does DHCP answer?"
 	}
-	return "it is in no network of this host, which is in " + strings.Join(in, " and ") + ": correct candidate.vip.address, or name its interface in candidate.vip.interface"
+	return "it is in no network of this host, which is in " + strings.Join(in, " and ") + ": run `sudo relevo vip set ADDRESS`, or name its interface in candidate.vip.interface"
+}
+
+// otherNetwork returns the network of a connected interface if that lacks ip, as behind a new router.
+func (v view) otherNetwork(ip netip.Addr, l netlink.Link) netip.Prefix {
+	i := slices.IndexFunc(v.addrs, func(ad netlink.Addr) bool { return ad.LinkIndex == l.Attrs().Index && isOwn(ad, ip) })
+	if i < 0 || !lan.Connected(l) || v.inNetwork(l, ip) {
+		return netip.Prefix{}
+	}
+	own, _ := netip.AddrFromSlice(v.addrs[i].IP.To4())
+	bits, _ := v.addrs[i].Mask.Size()
+	return netip.PrefixFrom(own, bits).Masked()
 }
 
 // unreachable returns why the LAN cannot reach ip at l, which home has chosen; "" = it can.

@@ -56,7 +56,7 @@ func TestHome(t *testing.T) {
 		"no other in its network":         {"eth0- 10.77.0.1/24, wlan0 192.168.1.1/24", desiredInterface{usual: "wlan0"}, "eth0", "eth0 is not connected"},
 		"nor an address":                  {"eth0-, wlan0 192.168.1.1/24", desiredInterface{usual: "wlan0", last: "eth0"}, "eth0", "eth0 is not connected"},
 		"DHCP does not answer":            {"eth0 169.254.3.4/16", desiredInterface{usual: "eth0"}, "eth0", "eth0 has no address of its own"},
-		"the configuration is wrong":      {"eth0 10.78.0.1/24, cni0 10.42.0.1/24", desiredInterface{usual: "eth0"}, "eth0", "it is in no network of this host, which is in 10.78.0.0/24 on eth0: correct"},
+		"the configuration is wrong":      {"eth0 10.78.0.1/24, cni0 10.42.0.1/24", desiredInterface{usual: "eth0"}, "eth0", "it is in no network of this host, which is in 10.78.0.0/24 on eth0: run"},
 		"a person knows better":           {"eth0 10.78.0.1/24", desiredInterface{usual: "eth0", sure: true}, "eth0", ""},
 		"the card is named":               {"eth0 10.77.0.1/24, wlan0 10.77.0.2/24", desiredInterface{named: "wlan0", usual: "eth0"}, "wlan0", ""},
 		"the named one is out":            {"eth0 10.77.0.1/24, wlan0- 10.77.0.2/24", desiredInterface{named: "wlan0", usual: "eth0"}, "wlan0", "wlan0 is not connected"},

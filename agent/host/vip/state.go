@@ -2,6 +2,7 @@ package vip
 
 import (
 	"fmt"
+	"net/netip"
 	"time"
 )
 
@@ -36,7 +37,9 @@ func (a *Address) Home() (string, error) {
 // Trouble is something that a person should know about the address on this host.
 type Trouble struct {
 	What, Do string
-	Cut      bool // the LAN does not reach the address here, so another host should have it
+	// Outside is the network of the address's interface, if that does not contain the address.
+	Outside netip.Prefix
+	Cut     bool // the LAN does not reach the address here, so another host should have it
 }
 
 // troubleAfter is for how long something must be wrong. A DHCP client or Wi-Fi may need some seconds.
@@ -79,7 +82,8 @@ func (a *Address) findTroubles(v view) (out []Trouble) {
 		return []Trouble{{What: err.Error(), Cut: true}}
 	}
 	if why := v.unreachable(a.IP(), l, w); why != "" {
-		out = append(out, Trouble{What: fmt.Sprintf("the LAN does not reach the virtual IP %v on this host: %s", a.IP(), why), Do: "check the network of this host with `ip address`", Cut: true})
+		out = append(out, Trouble{What: fmt.Sprintf("the LAN does not reach the virtual IP %v on this host: %s", a.IP(), why), Do: "check the network of this host with `ip address`",
+			Cut: true, Outside: v.otherNetwork(a.IP(), l)})
 	}
 	if has := v.holder(a.IP()); has != nil && !taken && !a.leased() {
 		out = append(out, Trouble{What: fmt.Sprintf("%v is on %s, though this host is not the master: another program has put it there", a.IP(), has.Attrs().Name),

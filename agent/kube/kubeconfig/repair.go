@@ -2,6 +2,8 @@ package kubeconfig
 
 import (
 	"bytes"
+	"crypto/sha256"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -58,6 +60,16 @@ type Repair struct {
 // PlanRepair plans to replace the stale URLs of one cluster by server. It recognises the cluster by its CA, since
 // names and addresses do not identify one: every k3s is "default" at 127.0.0.1.
 func PlanRepair(path string, ca []byte, server string, stale func(server string) bool) (*Repair, error) {
+	return PlanMove(path, Fingerprint(ca), func(old string) string {
+		if stale(old) {
+			return server
+		}
+		return old
+	})
+}
+
+// PlanMove plans to pass each URL of one cluster through move. ca is the [Fingerprint] of its CA.
+func PlanMove(path, ca string, move func(server string) string) (*Repair, error) {
 	text, err := ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -74,7 +86,8 @@ func PlanRepair(path string, ca []byte, server string, stale func(server string)
 		}
 		found = true
 		old := entry.Cluster.Server
-		if !stale(old) {
+		server := move(old)
+		if server == old {
 			continue
 		}
 		r.after, err = withServerAt(r.after, i, server)
@@ -91,14 +104,23 @@ func PlanRepair(path string, ca []byte, server string, stale func(server string)
 	return r, nil
 }
 
-// trusts compares only the first certificate of ca: those after it may sign other clusters, too.
-func (c Cluster) trusts(path string, ca []byte) bool {
+// Fingerprint identifies the first certificate of ca: those after it may sign other clusters, too. It is "" without one.
+func Fingerprint(ca []byte) string {
+	chain := Certificates(ca)
+	if len(chain) == 0 {
+		return ""
+	}
+	return fingerprint(chain[0])
+}
+
+func fingerprint(c *x509.Certificate) string { return fmt.Sprintf("%x", sha256.Sum256(c.Raw)) }
+
+func (c Cluster) trusts(path, ca string) bool {
 	trusted, err := c.CA(path, ReadFile)
 	if err != nil {
 		return false
 	}
-	chain := Certificates(ca)
-	return len(chain) > 0 && slices.ContainsFunc(Certificates(trusted), chain[0].Equal)
+	return slices.ContainsFunc(Certificates(trusted), func(cert *x509.Certificate) bool { return fingerprint(cert) == ca })
 }
 
 // Apply saves the old text beside the file, and returns that path. It then writes into the file itself, so that

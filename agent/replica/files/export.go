@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 
 	"relevo.dev/relevo/agent/util/durable"
@@ -67,4 +68,28 @@ func Import(ctx context.Context, dir string, spec Spec, x Export) error {
 		}
 		return io.NopCloser(bytes.NewReader(data)), nil
 	})
+}
+
+// With returns the identity with other contents for some of its files.
+func (x Export) With(contents map[string][]byte) (Export, error) {
+	if len(contents) == 0 {
+		return x, nil
+	}
+	var man Manifest
+	err := json.Unmarshal(x.Manifest, &man)
+	if err != nil {
+		return Export{}, fmt.Errorf("read the identity's manifest: %w", err)
+	}
+	all := maps.Clone(x.Files)
+	for i := range man.Entries {
+		e := &man.Entries[i]
+		if data, changed := contents[e.Path]; changed {
+			all[e.Path], e.Size, e.SHA256 = data, int64(len(data)), sumOf(data)
+		}
+	}
+	man.Digest, err = digest(man.Entries)
+	if err != nil {
+		return Export{}, err
+	}
+	return export(&man, func(e *Entry) ([]byte, error) { return all[e.Path], nil })
 }

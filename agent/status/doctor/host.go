@@ -118,11 +118,11 @@ func judgeVIP(ctx context.Context, n detect.Network, vip netip.Addr, here bool, 
 	}
 	if st != nil && st.VIP != nil && st.Master != nil && !strings.HasPrefix(st.VIP.Address, vip.String()+"/") {
 		return api.Finding{Check: check, Result: api.FindingWrong, What: fmt.Sprintf("relevo.yaml has %s on this host, but the master %s has %s", vip, st.Master.Node, st.VIP.Address),
-			Do: "write `address: " + st.VIP.Address + "` under candidate.vip in /etc/relevo/relevo.yaml here, then `sudo systemctl restart relevo`"}
+			Do: "`sudo relevo vip set " + st.VIP.Address + "` gives all hosts that of the master"}
 	}
 	_, adopted := n.Adopted(vip)
 	if why := n.Fits(vip); why != "" && !adopted {
-		return api.Finding{Check: check, Result: api.FindingWrong, What: fmt.Sprintf("%s: %s", vip, why), Do: "correct candidate.vip.address on all candidates"}
+		return api.Finding{Check: check, Result: api.FindingWrong, What: fmt.Sprintf("%s: %s", vip, why), Do: "`sudo relevo vip set ADDRESS` moves the cluster to an unused address of this network"}
 	}
 	n, _ = n.Of(vip)
 	other, err := ask(ctx, n.Interface, vip)

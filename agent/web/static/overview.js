@@ -22,6 +22,8 @@ export function verdict({term, master, failover, problems, pause, quorum, servic
   const state = !master ? 'none' : master.state || (broken ? 'broken' : 'serves');
   const who = t(`master.${state}`, master);
   if (problems.some(p => p.code === 'powering-off')) return {tone: 'warning', title: t('problem.powering-off'), sentence: ''};
+  if (problems.some(p => p.code === 'vip-outside')) return {tone: 'critical', title: t('verdict.unreachable'), sentence: t('verdict.network')};
+  if (problems.some(p => p.code === 'vip-missing')) return {tone: 'critical', title: t('verdict.unreachable'), sentence: `${who}.`};
   if (!term && deploying()) return {tone: 'warning', title: t('verdict.deploying'), sentence: `${who}.`};
   if (state !== 'serves' && !servicesOnly) {
     const passes = quorum.have_quorum && (state === 'starting' || state === 'stopping');

@@ -188,7 +188,7 @@ func newStepCommand(a *app) *cobra.Command {
 
 // giveKubeconfig writes an administrator's kubeconfig for the person behind sudo. A file that is there stays.
 func giveKubeconfig(ctx context.Context, a *app, c *api.Client, p *page) error {
-	people := kubectlUsers(a.env("SUDO_USER"))
+	people := kubeconfig.Owners(a.env("SUDO_USER"))
 	if a.context != "" || len(people) == 0 {
 		p.text("For kubectl, type `sudo relevo kubernetes config` on the master or a standby.")
 		return nil
@@ -206,8 +206,8 @@ func giveKubeconfig(ctx context.Context, a *app, c *api.Client, p *page) error {
 		return err
 	}
 	var path string
-	err = people[0].does(func() (err error) {
-		path, err = kubeconfig.Install(filepath.Join(people[0].home, ".kube"), s.Cluster, text)
+	err = people[0].Do(func() (err error) {
+		path, err = kubeconfig.Install(filepath.Join(people[0].Home, ".kube"), s.Cluster, text)
 		return err
 	})
 	if err == nil {

@@ -93,6 +93,13 @@ func examples() map[string]string {
 		"relevo poweroff": `
   sudo relevo poweroff --all
   sudo relevo poweroff --all --yes`,
+		"relevo vip set": `
+  sudo relevo vip set 192.168.178.250 --dry-run
+  sudo relevo vip set 192.168.178.250`,
+		"relevo vip status": `
+  relevo vip status --watch`,
+		"relevo vip stop": `
+  sudo relevo vip stop`,
 		"relevo reboot": `
   sudo relevo reboot pi2
   sudo relevo reboot --all --evict-limit 15m`,

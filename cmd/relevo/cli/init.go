@@ -36,7 +36,7 @@ func initCommand(a *app, f setup.Init) *cobra.Command {
 			"If another cluster is announced on this network, you probably want to join that one. A\n" +
 			"second cluster is created only if you confirm it, or with --another; --yes is not enough.\n\n" +
 			"With --restore this host becomes the master of the cluster in a backup, at its virtual\n" +
-			"IP. It needs the control-plane binaries; units and settings are in the backup.",
+			"IP or at --vip. It needs the control-plane binaries; units and settings are in the backup.",
 		Args: cobra.NoArgs,
 	}
 	backup := cmd.Flags().String("restore", "", "disaster recovery: recreate a lost cluster from this backup `file`")
@@ -106,7 +106,7 @@ func restoreInit(ctx context.Context, a *app, f *setup.Init, file *job.File) err
 		return fmt.Errorf("the backup is in place, and the agent goes on trying: %w", err)
 	}
 	a.printMaster(m, begin)
-	f.Say("Old kubeconfigs, kubelets and tokens work as they did. To use an old candidate as a standby again, join it anew.\n" +
+	f.Say("Old kubeconfigs, kubelets and tokens work at the virtual IP. To use an old candidate as a standby again, join it anew.\n" +
 		"Accesses, logins of the web UI and nightly backups have to be set up again.\n")
 	offerKubeconfig(ctx, a, f)
 	return welcome(ctx, a, f)

@@ -11,16 +11,11 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
-	"os"
-	"os/user"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/kube/kubeconfig"
@@ -62,7 +57,7 @@ func offerKubeconfig(ctx context.Context, a *app, f *setup.Init) {
 	if f.In == nil && !f.Yes {
 		m.agreed = func(string) (bool, error) { return false, nil }
 	}
-	if err := m.mendAll(kubectlUsers(a.env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind); err != nil {
+	if err := m.mendAll(kubeconfig.Owners(a.env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind); err != nil {
 		f.Say("%s.\n", sanitize.PrintableLines(err.Error()))
 	}
 }
@@ -73,7 +68,7 @@ func mendNow(ctx context.Context, a *app, cfg *config.Config, admin kubeAdmin) e
 		return fmt.Errorf("nothing was changed, since kubectl could not use the virtual IP: %w; `sudo relevo doctor` on the master tells what to do", err)
 	}
 	m := mender{admin: admin, node: cfg.Node, out: a.stdout, agreed: func(string) (bool, error) { return true, nil }}
-	return m.mendAll(kubectlUsers(a.env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind)
+	return m.mendAll(kubeconfig.Owners(a.env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind)
 }
 
 // namesVIP returns an error unless the API server that answers at a URL has a certificate of the cluster for the
@@ -96,49 +91,6 @@ func namesVIP(ctx context.Context, server string, admin kubeAdmin) error {
 	return nil
 }
 
-// person is a user of this host.
-type person struct {
-	uid, gid int
-	home     string
-}
-
-// kubectlUsers returns the person behind sudo, if there is one, and root.
-func kubectlUsers(sudoUser string) (out []person) {
-	for _, name := range slices.Compact([]string{sudoUser, "root"}) {
-		u, err := user.Lookup(name)
-		if err != nil {
-			continue
-		}
-		uid, uerr := strconv.Atoi(u.Uid)
-		gid, gerr := strconv.Atoi(u.Gid)
-		if uerr == nil && gerr == nil {
-			out = append(out, person{uid, gid, u.HomeDir})
-		}
-	}
-	return out
-}
-
-// does runs f with the person's rights on files. So no link in a home folder can lead root to a file that its
-// owner could not change, and new files belong to that owner.
-func (p person) does(f func() error) error {
-	if p.uid == os.Geteuid() {
-		return f()
-	}
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread() // these rights are the thread's; it stays locked, so it ends with the goroutine
-		err := errors.Join(unix.Setgroups([]int{p.gid}), unix.Setfsgid(p.gid), unix.Setfsuid(p.uid))
-		if now, _ := unix.SetfsuidRetUid(-1); err == nil && now != p.uid { // the call reports no failure
-			err = fmt.Errorf("cannot act as user %d", p.uid)
-		}
-		if err == nil {
-			err = f()
-		}
-		done <- err
-	}()
-	return <-done
-}
-
 // mender makes kubeconfigs name the virtual IP.
 type mender struct {
 	admin  kubeAdmin
@@ -150,11 +102,11 @@ type mender struct {
 func (m mender) say(format string, args ...any) { fmt.Fprintf(m.out, format+"\n", args...) }
 
 // mendAll mends the file of each person. The first is the one who reads the output.
-func (m mender) mendAll(people []person, kind config.Kind) error {
+func (m mender) mendAll(people []kubeconfig.Owner, kind config.Kind) error {
 	var errs []error
 	for i, p := range people {
-		path := filepath.Join(p.home, ".kube", "config")
-		err := p.does(func() error { return m.mend(path) })
+		path := filepath.Join(p.Home, ".kube", "config")
+		err := p.Do(func() error { return m.mend(path) })
 		switch {
 		case errors.Is(err, fs.ErrNotExist) || errors.Is(err, kubeconfig.ErrOtherClusters):
 			if i == 0 {

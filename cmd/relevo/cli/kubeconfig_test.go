@@ -106,10 +106,10 @@ func TestNamesVIP(t *testing.T) {
 }
 
 // mendLab returns a person's folder with ~/.kube, and a mender that gets the answer.
-func mendLab(t *testing.T, answer string) (m mender, p person, out *strings.Builder) {
+func mendLab(t *testing.T, answer string) (m mender, p kubeconfig.Owner, out *strings.Builder) {
 	_, ca := apiServer(t)
-	p, out = person{os.Geteuid(), os.Getegid(), t.TempDir()}, &strings.Builder{}
-	noError(t, os.Mkdir(filepath.Join(p.home, ".kube"), 0o755))
+	p, out = kubeconfig.Owner{UID: os.Geteuid(), GID: os.Getegid(), Home: t.TempDir()}, &strings.Builder{}
+	noError(t, os.Mkdir(filepath.Join(p.Home, ".kube"), 0o755))
 	admin := kubeAdmin{scheme: "https", at: netip.MustParseAddrPort("192.168.1.100:6443"), Credentials: kubeconfig.Credentials{CA: ca}}
 	return mender{admin, "pi1", out, setup.Dialogue{In: bufio.NewReader(strings.NewReader(answer)), Yes: false, Out: out}.Agreed}, p, out
 }
@@ -130,11 +130,11 @@ clusters:
 unknown: stays
 `, "OURS", b64(string(m.admin.CA)))
 	old, want := fmt.Sprintf(form, "https://127.0.0.1:6443", "https://pi1.local:6443"), fmt.Sprintf(form, m.admin.server(), m.admin.server())
-	link, file := filepath.Join(p.home, ".kube/config"), filepath.Join(p.home, "dotfile")
-	noError(t, errors.Join(os.WriteFile(file, []byte(old), 0o600), os.Chmod(file, 0o640), os.Symlink("../dotfile", link), os.WriteFile(filepath.Join(p.home, ".kube/ca.crt"), m.admin.CA, 0o600)))
+	link, file := filepath.Join(p.Home, ".kube/config"), filepath.Join(p.Home, "dotfile")
+	noError(t, errors.Join(os.WriteFile(file, []byte(old), 0o600), os.Chmod(file, 0o640), os.Symlink("../dotfile", link), os.WriteFile(filepath.Join(p.Home, ".kube/ca.crt"), m.admin.CA, 0o600)))
 	for _, step := range []struct{ text, says string }{{old, mendCommand}, {want, "saved as config.before-relevo"}, {want, "stays as it is"}} {
 		out.Reset()
-		noError(t, m.mendAll([]person{p}, config.KindK3s))
+		noError(t, m.mendAll([]kubeconfig.Owner{p}, config.KindK3s))
 		if text, _ := os.ReadFile(file); string(text) != step.text || !strings.Contains(out.String(), step.says) || !strings.Contains(out.String(), "export KUBECONFIG") {
 			t.Fatalf("want %q; it says:\n%s\nand leaves:\n%s", step.says, out, text)
 		}
@@ -154,11 +154,11 @@ func TestMendLeavesAlone(t *testing.T) {
 		"a shared value": {"clusters:\n- cluster: {server: &s 'https://127.0.0.1:6443', certificate-authority-data: OURS}\n- cluster: {server: *s}\n", "its form is unusual"},
 	} {
 		m, p, out := mendLab(t, "yes\n")
-		path, text := filepath.Join(p.home, ".kube/config"), strings.ReplaceAll(c.text, "OURS", b64(string(m.admin.CA)))
+		path, text := filepath.Join(p.Home, ".kube/config"), strings.ReplaceAll(c.text, "OURS", b64(string(m.admin.CA)))
 		if text != "" {
 			noError(t, os.WriteFile(path, []byte(text), 0o600))
 		}
-		err := m.mendAll([]person{p}, config.KindKubeadm)
+		err := m.mendAll([]kubeconfig.Owner{p}, config.KindKubeadm)
 		if now, _ := os.ReadFile(path); string(now) != text || !strings.Contains(fmt.Sprint(out, err), c.says) {
 			t.Errorf("%s: %v\n%s\n%s", name, err, out, now)
 		}
@@ -171,19 +171,19 @@ func TestMendAsPerson(t *testing.T) {
 		t.Skip("SKIPPED: only root may act as another user")
 	}
 	m, p, _ := mendLab(t, "yes\nyes\n")
-	p.uid, p.gid = 54321, 54321
-	link, file := filepath.Join(p.home, ".kube/config"), filepath.Join(p.home, "file")
+	p.UID, p.GID = 54321, 54321
+	link, file := filepath.Join(p.Home, ".kube/config"), filepath.Join(p.Home, "file")
 	old := `{"clusters": [{"cluster": {"server": "https://192.168.1.10:6443", "certificate-authority-data": "` + b64(string(m.admin.CA)) + `"}}]}`
-	noError(t, errors.Join(os.Chmod(filepath.Dir(p.home), 0o755), os.Chmod(p.home, 0o755), os.Chown(filepath.Dir(link), p.uid, p.gid), os.WriteFile(file, []byte(old), 0o664), os.Chmod(file, 0o664), os.Symlink(file, link)))
-	err := m.mendAll([]person{p}, config.KindKubeadm)
+	noError(t, errors.Join(os.Chmod(filepath.Dir(p.Home), 0o755), os.Chmod(p.Home, 0o755), os.Chown(filepath.Dir(link), p.UID, p.GID), os.WriteFile(file, []byte(old), 0o664), os.Chmod(file, 0o664), os.Symlink(file, link)))
+	err := m.mendAll([]kubeconfig.Owner{p}, config.KindKubeadm)
 	if text, _ := os.ReadFile(file); !errors.Is(err, fs.ErrPermission) || string(text) != old {
 		t.Fatalf("a link to root's file: %v\n%s", err, text)
 	}
-	noError(t, os.Chown(file, p.uid, 0))
-	noError(t, m.mendAll([]person{p}, config.KindKubeadm))
-	for path, gid := range map[string]int{file: 0, link + ".before-relevo": p.gid} {
+	noError(t, os.Chown(file, p.UID, 0))
+	noError(t, m.mendAll([]kubeconfig.Owner{p}, config.KindKubeadm))
+	for path, gid := range map[string]int{file: 0, link + ".before-relevo": p.GID} {
 		var st syscall.Stat_t
-		if err := syscall.Stat(path, &st); err != nil || int(st.Uid) != p.uid || int(st.Gid) != gid {
+		if err := syscall.Stat(path, &st); err != nil || int(st.Uid) != p.UID || int(st.Gid) != gid {
 			t.Errorf("%s belongs to %d:%d (%v)", path, st.Uid, st.Gid, err)
 		}
 	}

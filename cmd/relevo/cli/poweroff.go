@@ -9,7 +9,7 @@ import (
 )
 
 func newPoweroffCommand(a *app) *cobra.Command {
-	cmd := &cobra.Command{Use: "poweroff --all", Short: "Shut all hosts down, with equal replicas", Args: cobra.NoArgs,
+	cmd := &cobra.Command{Use: "poweroff", Short: "Shut all hosts down, with equal replicas", Args: cobra.NoArgs,
 		Long: "Stop the control plane, compare each replica with its datastore, and power off all hosts, this one\n" +
 			"last. The cluster then starts again even if any one host does not.\n" +
 			"\n" +

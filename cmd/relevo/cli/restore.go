@@ -129,7 +129,7 @@ func restoreRefusal(found api.Examined, force bool) error {
 	case found.Rehearsal.OK:
 		return nil
 	case !found.Restorable(true):
-		return errors.New(failed + "choose another, or fix the cause shown above")
+		return errors.New(failed + "choose another, or fix the cause shown above; `sudo relevo init --restore FILE` on a new host uses the backup's own settings")
 	case !force:
 		return errors.New(failed + "choose another, fix the cause shown above, or add --force to restore it anyway")
 	case found.Ticket == "":

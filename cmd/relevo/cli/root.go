@@ -131,7 +131,7 @@ func newRootCommand(a *app) *cobra.Command {
 		{"master", "Move the master, and pause failover for maintenance:", append([]*cobra.Command{newSwitchoverCommand(a)}, newOrderCommands(a, masterOrders)...)},
 		{"hosts", "Create a cluster, add and remove hosts:", append([]*cobra.Command{newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a), newRenameCommand(a)}, newOrderCommands(a, hostOrders)...)},
 		{"deploy", "Install Kubernetes and applications:", []*cobra.Command{newDeployCommand(a), newAppCommand(a), newVolumeCommand(a)}},
-		{"update", "Keep the hosts up to date:", []*cobra.Command{newUpdateCommand(a), newRebootCommand(a), newPoweroffCommand(a), newUpgradeCommand(a)}},
+		{"update", "Maintain the hosts:", []*cobra.Command{newUpdateCommand(a), newRebootCommand(a), newPoweroffCommand(a), newUpgradeCommand(a), newVIPCommand(a)}},
 		{"backup", "Back up and restore:", []*cobra.Command{newBackupCommand(a), newRestoreCommand(a)}},
 		{"domains", "Share services with other clusters:", []*cobra.Command{newDomainCommand(a)}},
 		{"repair", "Find problems, check the replicas, recover:", []*cobra.Command{newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a)}},
