@@ -1,6 +1,9 @@
 package api
 
-import "time"
+import (
+	"net/netip"
+	"time"
+)
 
 // The verbs that keep the boards up to date. They answer with [Done.Job], as those of a deployment do.
 const (
@@ -37,20 +40,23 @@ type Waiting struct {
 // PathUpdateNode is the stream by which a host sends a [NodeRequest] to the master, which responds with a [NodeState].
 const PathUpdateNode = "/v1/update/node"
 
-// NodeRequest asks for the state of a Node, and optionally changes it. Older masters ignore Only and Workloads.
+// NodeRequest asks for the state of a Node, and optionally changes it. Older masters ignore Only, Workloads and Address.
 type NodeRequest struct {
 	Name      string   `json:"name"`
 	Drain     bool     `json:"drain,omitempty"`     // cordon it, and evict its pods
 	Only      []string `json:"only,omitempty"`      // limits Drain to the pods with these UIDs
 	Uncordon  bool     `json:"open,omitempty"`      // remove relevo's own cordon
 	Workloads bool     `json:"workloads,omitempty"` // list them; not with Drain
+	// Address replaces [NodeState.Address]; not with Drain or Uncordon.
+	Address netip.Addr `json:"address,omitzero"`
 }
 
 // NodeState is the state of a Node. It is empty if the Node does not exist.
 type NodeState struct {
 	Ready         bool                `json:"ready,omitempty"`
-	Boot          string              `json:"boot,omitempty"` // the boot ID that its kubelet last reported
-	Remaining     []string            `json:"left,omitempty"` // pods that a drain still waits for, each with the reason
+	Address       netip.Addr          `json:"address,omitzero"` // its internal IPv4 address
+	Boot          string              `json:"boot,omitempty"`   // the boot ID that its kubelet last reported
+	Remaining     []string            `json:"left,omitempty"`   // pods that a drain still waits for, each with the reason
 	RemainingUIDs []string            `json:"left_uids,omitempty"`
 	Workloads     map[string]Workload `json:"workloads,omitempty"` // by kind, namespace and name
 }

@@ -27,7 +27,10 @@ func (c *Client) MaintainNode(ctx context.Context, req api.NodeRequest) (state a
 	}
 	state.Boot = node.Status.NodeInfo.BootID
 	state.Ready = node.Ready()
+	state.Address = node.internalIPv4()
 	switch {
+	case req.Address.Is4():
+		err = c.readdress(ctx, &node, req.Address)
 	case req.Uncordon && node.Annotations[cordonAnnotation] != "":
 		err = c.setCordon(ctx, req.Name, nil, false)
 	case req.Drain && !node.Spec.Unschedulable:

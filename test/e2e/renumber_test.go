@@ -34,15 +34,16 @@ func TestRenumberK3s(t *testing.T) {
 	n1.k3sSettings(t, ofServer)
 	n3.k3sSettings(t, "node-ip: "+n3.IP.String()+"\n")
 	c.found(t, n2, n3, n4)
-	n3.says(t, "deploy k3s --yes --no-switchover --worker n3 --worker n4"+atVIP)
+	c.waitEnrolled()
+	n3.waitPrints(t, "relevo members | grep -c alive", "4")
+	n3.types(t, "deploy k3s --yes --no-switchover --worker n3 --worker n4"+atVIP, 0)
 	var err error
 	c.kube, err = n1.K3sAdmin(within(t, 10*time.Second))
 	ok(t, err)
 	n3.types(t, "vip set "+n4.IP.String()+" --dry-run", 3, "has it")
 
 	t.Log("the hosts boot behind a new router")
-	n1.types(t, "poweroff --all --yes", 0, "n2 compare the replica equal")
-	c.waitOff(t)
+	ok(t, c.lab.PowerCut(within(t, time.Minute)))
 	c.renumber(t, 78)
 	for _, n := range c.nodes[:3] {
 		ok(t, n.PowerOn(within(t, time.Minute)))

@@ -130,17 +130,46 @@ func (t *task) awaitAPI(ctx context.Context) error {
 
 // restartKubelet leaves a stopped unit alone, such as the master's k3s agent.
 func (t *task) restartKubelet(ctx context.Context) error {
-	unit := t.kubeletUnit(t.Detect(ctx))
-	if unit == "" {
-		return nil
-	}
+	found := t.Detect(ctx)
+	unit := t.kubeletUnit(found)
 	if unit == kubeadm.KubeletUnit {
 		return t.Systemctl(ctx, "try-restart", unit)
 	}
-	if t.stopped(ctx, unit) {
+	if err := t.readdressNode(ctx, found); err != nil {
+		return err
+	}
+	if unit == "" || t.stopped(ctx, unit) {
 		return nil
 	}
 	return t.RestartUnit(ctx, unit)
+}
+
+// readdressNode corrects the address in the status of a k3s Node. k3s's cloud controller does that only every five
+// minutes, and until then its network policy controller makes k3s exit at each start.
+func (t *task) readdressNode(ctx context.Context, found detect.Found) error {
+	req := api.NodeRequest{Name: t.k3sNode(ctx, found)}
+	if req.Name == "" {
+		return nil
+	}
+	node, err := t.Node(ctx, req)
+	if err != nil || !node.Address.IsValid() {
+		return err
+	}
+	if has, err := t.has(node.Address); err != nil || has {
+		return err
+	}
+	lan, err := t.survey(t.Config.Interface)
+	if err != nil {
+		return err
+	}
+	req.Address = lan.Own.Addr()
+	for _, text := range found.Agent.All("node-ip") {
+		if a, err := netip.ParseAddr(text); err == nil && a.Is4() {
+			req.Address = a
+		}
+	}
+	_, err = t.Node(ctx, req)
+	return err
 }
 
 func (t *task) stopped(ctx context.Context, unit string) bool {

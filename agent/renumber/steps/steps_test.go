@@ -99,6 +99,20 @@ func TestSteps(t *testing.T) {
 			h.Error(h.Log)
 		}
 	})
+	steptest.Test(t, "the Node gets its address before k3s restarts", lan.list, func(h *steptest.Host) {
+		h.Units[h.Found.Standby] = systemd.State{Active: "active", Age: time.Minute}
+		h.OnNode = func(req api.NodeRequest, state *api.NodeState) error {
+			state.Address = netip.MustParseAddr("10.0.0.2")
+			if req.Address.IsValid() {
+				h.Log = append(h.Log, req.Address.String())
+			}
+			return nil
+		}
+		h.Step(plan.Kubelet, args, api.JobDone)
+		if len(h.Log) != 2 || h.Log[0] != "10.1.0.7" {
+			h.Error(h.Log)
+		}
+	})
 	steptest.Test(t, "the API has to be at the new address", lan.list, func(h *steptest.Host) {
 		h.Cluster.VIP = &api.VIP{Address: "10.0.0.250/24"}
 		h.Step(plan.Serve, args, api.JobFailed, "does not have 10.1.0.250")
