@@ -19,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/jobs"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/renumber/plan"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
@@ -62,6 +63,7 @@ func (p *Planner) handleState(context.Context, string, cluster.Empty) (s plan.St
 			s.VIP = c.VIP.Address
 		}
 	}
+	s.Holder = p.cluster.Phase() != lease.Standby
 	s.Marker, err = ReadMarker(p.cluster.Config.DataDir)
 	return s, err
 }
@@ -123,6 +125,9 @@ func (p *Planner) observe(ctx context.Context, address netip.Addr) (plan.Cluster
 	c.Hosts = askEach(c.Hosts, func(h *plan.Host) error {
 		err := p.cluster.Ask(ctx, h.Node, PathState, cluster.Empty{}, &h.State)
 		sanitize.All(&h.State, sanitize.MaxItems)
+		if h.Holder && view.Holder == "" { // just after a boot, raft has not replayed its log
+			h.Role = api.RoleMaster
+		}
 		if peer.Unknown(err) {
 			return errors.New("its relevo is too old for this: upgrade it")
 		}

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -65,9 +64,7 @@ func TestRenumberK3s(t *testing.T) {
 	n3.waitPrints(t, "relevo vip status -o json", "vip-write")
 	n4.waitPrints(t, "grep -F "+hosts.VIP+" /etc/systemd/system/k3s-agent.service.env", hosts.VIP)
 	c.waitNodesRenew(c.nodes, time.Now())
-	if j := n3.waitJob(t); j.State != api.JobDone {
-		t.Fatal(j.Error)
-	}
+	n3.waitPrints(t, "relevo vip status", "Done in")
 	c.checkNoAddress(t, c.nodes, "10.78.0.")
 	if nodes := c.kubeDo(t, "GET", "/api/v1/nodes", ""); strings.Contains(nodes, `"10.78.0.`) {
 		t.Errorf("a Node has an old address: %s", nodes)

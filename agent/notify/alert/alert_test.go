@@ -66,6 +66,13 @@ func TestHiddenProblemHasNotEnded(t *testing.T) {
 	s.expect(t, "app-down  (and 1 more)", "the member b is lost (and 1 more)", "Resolved: the member b is lost (and 1 more)")
 }
 
+func TestPoweroffIsQuiet(t *testing.T) {
+	s := newSender("a")
+	s.see(time.Minute, problem(api.CodeNoMaster, ""))
+	s.see(3*time.Minute, problem(api.CodePoweringOff, ""))
+	s.expect(t, "no-master ")
+}
+
 func TestExcusesEnd(t *testing.T) {
 	s := newSender("a")
 	s.Members = []Member{{Node: "b", Lost: true, Stopping: true}}

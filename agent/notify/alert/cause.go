@@ -68,7 +68,7 @@ func hostsOf(p api.Problem) []string {
 }
 
 func isOutage(p api.Problem) bool {
-	return isOneOf(p, api.CodeNoMaster, api.CodeMasterSilent, api.CodeMasterChanging, api.CodeAPIDown, api.CodeNoQuorum, api.CodeNoNetwork)
+	return isOneOf(p, api.CodeNoMaster, api.CodeMasterSilent, api.CodeMasterChanging, api.CodeAPIDown, api.CodeNoQuorum, api.CodeNoNetwork, api.CodeVIPOutside)
 }
 
 // isIsolation reports whether the sender lacks most voters. It cannot tell whether they are down or it is cut off.
@@ -106,7 +106,7 @@ func keyOf(p api.Problem) string {
 		return standbyPrefix + p.Values.Node
 	case isOneOf(p, api.CodeKubeletDown, api.CodeNodeNotReady) && p.Values.Node != "":
 		return "kubelet/" + p.Values.Node
-	case isOneOf(p, api.CodeNeighbourVIP, api.CodeNeighbourName): // whichever member sees it
+	case isOneOf(p, api.CodeNeighbourVIP, api.CodeNeighbourName, api.CodeVIPDeferred, api.CodeVIPHalf): // whichever member sees it
 		p.Host = ""
 	case p.Code == api.CodeNotifyFailed:
 		return targetKey(p.Values.Name)
@@ -155,7 +155,7 @@ func analyze(o Observation, l Ledger) analysis {
 }
 
 func isHalfDone(p api.Problem) bool {
-	return isOneOf(p, api.CodeDeployHalf, api.CodeUndoHalf, api.CodeUpdateHalf)
+	return isOneOf(p, api.CodeDeployHalf, api.CodeUndoHalf, api.CodeUpdateHalf, api.CodeVIPHalf, api.CodeVIPDeferred)
 }
 
 func (a analysis) member(node string) Member {
@@ -230,7 +230,7 @@ func (a analysis) causeOf(p api.Problem) *cause {
 
 func (a analysis) holdOf(p api.Problem) time.Duration {
 	ofCluster := isOutage(p) || needsMaster(p)
-	if keyOf(p) == pauseKey || a.Job && ofCluster {
+	if keyOf(p) == pauseKey || isOneOf(p, api.CodePoweringOff, api.CodeVIPDeferred) || a.Job && ofCluster {
 		return plannedHold
 	}
 	longest := hold
@@ -260,6 +260,8 @@ func (a analysis) holdOf(p api.Problem) time.Duration {
 func (a analysis) hides(e Entry) bool {
 	p := e.Problem
 	switch {
+	case a.listed[keyOf(api.Problem{Code: api.CodePoweringOff})]:
+		return true
 	case e.Key == outageKey:
 		return false
 	case strings.HasPrefix(e.Key, hostPrefix):

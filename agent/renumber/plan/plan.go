@@ -76,8 +76,9 @@ type Deferred struct {
 
 // State is what a host's agent reports.
 type State struct {
-	Kind   config.Kind  `json:"kind,omitempty"` // "" = no candidate
-	VIP    netip.Prefix `json:"vip,omitzero"`   // with which the agent runs
+	Kind   config.Kind  `json:"kind,omitempty"`   // "" = no candidate
+	VIP    netip.Prefix `json:"vip,omitzero"`     // with which the agent runs
+	Holder bool         `json:"holder,omitempty"` // it holds the term
 	Marker Marker       `json:"marker"`
 }
 

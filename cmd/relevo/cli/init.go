@@ -105,6 +105,9 @@ func restoreInit(ctx context.Context, a *app, f *setup.Init, file *job.File) err
 	if err != nil {
 		return fmt.Errorf("the backup is in place, and the agent goes on trying: %w", err)
 	}
+	if f.Vip != "" {
+		awaitVIPCertificate(ctx, f.Config)
+	}
 	a.printMaster(m, begin)
 	f.Say("Old kubeconfigs, kubelets and tokens work at the virtual IP. To use an old candidate as a standby again, join it anew.\n" +
 		"Accesses, logins of the web UI and nightly backups have to be set up again.\n")

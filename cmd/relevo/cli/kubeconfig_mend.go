@@ -21,6 +21,7 @@ import (
 	"relevo.dev/relevo/agent/kube/kubeconfig"
 	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 const (
@@ -60,6 +61,20 @@ func offerKubeconfig(ctx context.Context, a *app, f *setup.Init) {
 	if err := m.mendAll(kubeconfig.Owners(a.env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind); err != nil {
 		f.Say("%s.\n", sanitize.PrintableLines(err.Error()))
 	}
+}
+
+// awaitVIPCertificate waits for k3s, which serves its old certificate until it has stored the new one in the cluster.
+// offerKubeconfig reports any failure.
+func awaitVIPCertificate(ctx context.Context, configPath string) {
+	cfg, err := config.Load(configPath)
+	if err != nil {
+		return
+	}
+	admin, err := adminOf(cfg, identityReader(cfg, true))
+	if err != nil {
+		return
+	}
+	_ = wait.Retry(ctx, time.Minute, func() error { return namesVIP(ctx, admin.server(), admin) })
 }
 
 // mendNow carries out `relevo kubernetes config --mend`.
