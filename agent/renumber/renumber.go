@@ -31,6 +31,9 @@ const PathState = "/v1/vip/state"
 // pollInterval applies only while a move is deferred.
 const pollInterval = 10 * time.Second
 
+// gatherTime is how long a deferred move waits for hosts that have not found the others in the new network.
+const gatherTime = 2 * time.Minute
+
 // Planner plans moves of the virtual IP, and starts them.
 type Planner struct {
 	cluster  *cluster.Directory
@@ -159,6 +162,7 @@ func askEach(hosts []plan.Host, ask func(*plan.Host) error) []plan.Host {
 // Run starts a deferred move. Every host tries that, so one that boots late catches up.
 func (p *Planner) Run(ctx context.Context) error {
 	var started plan.Deferred // a job that has failed is left to the operator
+	unchangedAt := time.Now()
 	retry := wait.Backoff{First: pollInterval, Longest: 2 * time.Minute}
 	for ctx.Err() == nil {
 		m, _ := ReadMarker(p.cluster.Config.DataDir) // the command reports this error
@@ -167,10 +171,11 @@ func (p *Planner) Run(ctx context.Context) error {
 			continue
 		}
 		if !p.networkChanged(m.Next) {
+			unchangedAt = time.Now()
 			wait.For(ctx, pollInterval)
 			continue
 		}
-		if err := p.startDeferred(ctx, m.Next); err != nil {
+		if err := p.startDeferred(ctx, m.Next, time.Since(unchangedAt)); err != nil {
 			p.cluster.WarnOnce("the virtual IP does not move yet", err)
 			wait.For(ctx, retry.Next())
 			continue
@@ -188,10 +193,13 @@ func (p *Planner) networkChanged(next plan.Deferred) bool {
 	return p.host != nil && p.host.Address != nil && len(p.host.Address.Troubles()) > 0
 }
 
-func (p *Planner) startDeferred(ctx context.Context, next plan.Deferred) error {
+func (p *Planner) startDeferred(ctx context.Context, next plan.Deferred, waited time.Duration) error {
 	c, err := p.observe(ctx, next.Address)
 	if err != nil {
 		return err
+	}
+	if waited < gatherTime && slices.ContainsFunc(c.Hosts, func(h plan.Host) bool { return h.Unreachable }) {
+		return errors.New("waiting for all hosts to appear in the new network")
 	}
 	if !c.Due() {
 		return errors.New("the master has not changed to the network of " + next.Address.String())
