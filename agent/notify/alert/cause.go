@@ -260,7 +260,7 @@ func (a analysis) holdOf(p api.Problem) time.Duration {
 func (a analysis) hides(e Entry) bool {
 	p := e.Problem
 	switch {
-	case a.listed[keyOf(api.Problem{Code: api.CodePoweringOff})]:
+	case slices.ContainsFunc(a.Status.Problems, func(other api.Problem) bool { return other.Code == api.CodePoweringOff }):
 		return true
 	case e.Key == outageKey:
 		return false
