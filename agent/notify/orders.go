@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -67,7 +68,8 @@ func find(all []recipient, name string) ([]recipient, error) {
 	var found []recipient
 	for _, r := range all {
 		parsed, _ := target.Parse(name, r.Kind == target.Heartbeat) // name need not be a URL
-		if parsed == r.Target || slices.Contains([]string{"", r.id, string(r.Kind), r.Host}, strings.ToLower(name)) {
+		hostname, _, _ := net.SplitHostPort(r.Host)                 // it need not have a port
+		if parsed == r.Target || slices.Contains([]string{"", r.id, string(r.Kind), r.Host, hostname}, strings.ToLower(name)) {
 			found = append(found, r)
 		}
 	}

@@ -66,6 +66,18 @@ func TestHiddenProblemHasNotEnded(t *testing.T) {
 	s.expect(t, "app-down  (and 1 more)", "the member b is lost (and 1 more)", "Resolved: the member b is lost (and 1 more)")
 }
 
+func TestWaitingApplicationIsAlwaysReported(t *testing.T) {
+	lost, waits := problem(api.CodeBoardLost, "b"), problem(api.CodeAppWaitsLost, "b")
+	s := newSender("a")
+	s.see(time.Hour, lost, waits)
+	s.expect(t, "app-waits.lost b (and 1 more)")
+
+	s = newSender("a")
+	s.see(time.Minute, lost)
+	s.see(time.Hour, lost, waits)
+	s.expect(t, "board-lost b", "app-waits.lost b")
+}
+
 func TestPoweroffIsQuiet(t *testing.T) {
 	s := newSender("a")
 	s.see(time.Minute, problem(api.CodeNoMaster, ""))

@@ -201,7 +201,8 @@ func (a analysis) addAbsent(node string, p api.Problem) {
 // causeOf returns the cause that p follows from; nil = p is a cause itself.
 func (a analysis) causeOf(p api.Problem) *cause {
 	for _, node := range hostsOf(p) {
-		if c := a.causes[hostPrefix+node]; c != nil {
+		// An application that waits needs the owner's decision, and may become known after its host was reported.
+		if c := a.causes[hostPrefix+node]; c != nil && !isOneOf(p, api.CodeAppWaits) {
 			return c
 		}
 	}
