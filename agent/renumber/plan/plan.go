@@ -155,7 +155,14 @@ func (c Cluster) Job() api.Job {
 	j := deployplan.NewBuilder(api.Job{Verb: api.VerbVIPSet, VIP: c.Address.String()})
 	first := c.First()
 	if first == nil {
-		j.Obstacles = []string{"no candidate takes steps: switch one on, or upgrade its relevo; without Kubernetes, `sudo relevo deploy k3s --vip ADDRESS` installs it"}
+		for _, h := range c.Hosts {
+			if h.SkipReason != "" && !h.Unreachable && (h.Role == api.RoleMaster || h.Role == api.RoleStandby) {
+				j.Obstacles = append(j.Obstacles, h.Node+": "+h.SkipReason)
+			}
+		}
+		if len(j.Obstacles) == 0 {
+			j.Obstacles = []string{"no candidate takes steps: switch one on; without Kubernetes, `sudo relevo deploy k3s --vip ADDRESS` installs it"}
+		}
 		return j.Seal()
 	}
 	var hosts []Host
