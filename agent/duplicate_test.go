@@ -66,10 +66,10 @@ func TestWholeDuplicate(t *testing.T) {
 }
 
 // TestWholeSameMachineID: hosts whose card was copied after its first start have one machine-id. The status
-// warns of each pair, and the doctor of all.
+// and the doctor warn of all at once.
 func TestWholeSameMachineID(t *testing.T) {
 	founded(t, "n1 n2 n3", func(t *testing.T, w *world) { // which share one folder in place of /
-		told := func() (pairs int, found string) {
+		told := func() (named string, found string) {
 			t.Helper()
 			st, err := w.host("n2").ask().Status(t.Context())
 			d, err2 := w.host("n2").ask().Doctor(t.Context())
@@ -78,7 +78,7 @@ func TestWholeSameMachineID(t *testing.T) {
 			}
 			for _, p := range st.Problems {
 				if strings.Contains(p.What, "have one machine-id") {
-					pairs++
+					named += p.Values.Node
 				}
 			}
 			for _, f := range d.Findings {
@@ -86,10 +86,10 @@ func TestWholeSameMachineID(t *testing.T) {
 					found = f.Result + " " + f.What
 				}
 			}
-			return pairs, found
+			return named, found
 		}
-		if pairs, found := told(); pairs != 0 || !strings.HasPrefix(found, "ok ") {
-			t.Errorf("%d pairs, %s", pairs, found)
+		if named, found := told(); named != "" || !strings.HasPrefix(found, "ok ") {
+			t.Errorf("the status names %q, %s", named, found)
 		}
 		if err := os.MkdirAll(filepath.Join(w.machine, "etc"), 0o755); err != nil {
 			t.Fatal(err)
@@ -97,8 +97,8 @@ func TestWholeSameMachineID(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(w.machine, "etc/machine-id"), []byte("0123456789abcdef0123456789abcdef\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if pairs, found := told(); pairs != 3 || found != "warning a card was copied after its first start: n1 has the machine-id of this host; n3 has the machine-id of this host" {
-			t.Errorf("%d pairs, %s", pairs, found)
+		if named, found := told(); named != "n1, n2, n3" || found != "warning a card was copied after its first start: n1 has the machine-id of this host; n3 has the machine-id of this host" {
+			t.Errorf("the status names %q, %s", named, found)
 		}
 	})
 }

@@ -11,16 +11,24 @@ import (
 
 const foldFrom = 4 // hosts with the same problem
 
+// problemKind is what problems have in common that are shown as one.
+type problemKind struct {
+	severity     api.Severity
+	code         api.Code
+	variant      api.Case
+	text, advice string
+}
+
 // foldProblems keeps only the first of a problem that many hosts or services have, and names the others in it.
 func foldProblems(all []api.Problem) []api.Problem {
-	subjects := map[api.Problem][]string{}
+	subjects := map[problemKind][]string{}
 	for _, p := range all {
 		if kind, subject := splitProblem(p); subject != "" && !slices.Contains(subjects[kind], subject) {
 			subjects[kind] = append(subjects[kind], subject)
 		}
 	}
 	var out []api.Problem
-	shown := map[api.Problem]bool{}
+	shown := map[problemKind]bool{}
 	for _, p := range all {
 		kind, _ := splitProblem(p)
 		if shown[kind] {
@@ -41,17 +49,17 @@ func foldProblems(all []api.Problem) []api.Problem {
 
 // splitProblem splits a problem into its host or service, and what is equal for all that have it. The evidence is left out,
 // since it has addresses and measurements. So has the message of a condition.
-func splitProblem(p api.Problem) (kind api.Problem, subject string) {
+func splitProblem(p api.Problem) (kind problemKind, subject string) {
 	if p.Code == api.CodeUnannounced {
-		return api.Problem{Severity: p.Severity, Code: p.Code, Why: p.Why}, strings.TrimPrefix(p.Host+": "+p.Values.Name, ": ")
+		return problemKind{severity: p.Severity, code: p.Code, text: p.Why}, strings.TrimPrefix(p.Host+": "+p.Values.Name, ": ")
 	}
 	host := cmp.Or(p.Values.Node, p.Host)
 	if host == "" {
-		return p, ""
+		return problemKind{}, ""
 	}
-	kind = api.Problem{Severity: p.Severity, Code: p.Code, Case: p.Case, What: strings.ReplaceAll(p.What, host, "HOST"), Do: strings.ReplaceAll(p.Do, host, "HOST")}
+	kind = problemKind{severity: p.Severity, code: p.Code, variant: p.Case, text: strings.ReplaceAll(p.What, host, "HOST"), advice: strings.ReplaceAll(p.Do, host, "HOST")}
 	if p.Code == api.CodeCondition {
-		kind.What = p.Values.Name
+		kind.text = p.Values.Name
 	}
 	return kind, host
 }
