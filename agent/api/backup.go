@@ -44,9 +44,10 @@ const (
 
 // AppBackup marks the copy of an application as that for a backup, or has its restore take the data of one.
 type AppBackup struct {
-	Ticket  string `json:"ticket,omitempty"`  // under which [AppPlan.BackupBoard] has unpacked it
-	Version string `json:"version,omitempty"` // of the application that wrote the data
-	Bytes   int64  `json:"bytes,omitempty"`   // that the board needs room for
+	At      time.Time `json:"at,omitzero"`
+	Ticket  string    `json:"ticket,omitempty"`  // under which [AppPlan.BackupBoard] has unpacked it
+	Version string    `json:"version,omitempty"` // of the application that wrote the data
+	Bytes   int64     `json:"bytes,omitempty"`   // that the board needs room for
 }
 
 // Backup describes a file that was written whole, and read back.

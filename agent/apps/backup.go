@@ -67,6 +67,7 @@ func (d *draft) planFromBackup(ctx context.Context) error {
 	d.to, why = plan.Choose(boards, need, on, "")
 	d.Obstacles = append(d.Obstacles, why...)
 	d.Warnings = append(d.Warnings, "it starts from the backup, and lacks what was written since; the data that it has now is put aside")
+	d.warnOfClaimAges(b.At, nil)
 	if b.Version != s.Release.Info.Version {
 		d.Warnings = append(d.Warnings, fmt.Sprintf("the data was written by version %.40s, and %s gets it", b.Version, s.Release.Info.Version))
 	}

@@ -241,7 +241,9 @@ func (t *task) noteCopy(c plan.Copy, at time.Time) {
 		t.Copy = &c
 	}
 	for i, claim := range t.Claims {
-		t.Claims[i].Copied = claim.Settled()
+		if claim.Settled() && claim.FirstCopy.IsZero() {
+			t.Claims[i].FirstCopy = at
+		}
 	}
 	t.remember(t.a, func(m *memo) { m.checked, m.copyErr = at, nil })
 	t.a.due, t.a.last, t.a.failures = time.Now().Add(t.Every), false, 0

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/claims"
@@ -76,6 +77,28 @@ func (d *draft) checkRestart(inv inventory, users claims.Consumers) {
 	for _, v := range inv.unrecorded(&d.s.Record) {
 		if claim := v.Spec.ClaimRef.Name; len(users.Of(claim)) > 0 {
 			d.refuse("its pods also use the claim %s, which is not protected: type %s first", claim, api.AppCommand("protect", d.Name))
+		} else {
+			d.Warnings = append(d.Warnings, "the claim "+claim+" is not protected, and stays where and as it is")
+		}
+	}
+}
+
+// warnOfClaimAges names the claims that are newer than the data of a restore. It also names the last of the offers from before a
+// claim: if that was deleted and created again, the later ones lack its former data.
+func (d *draft) warnOfClaimAges(data time.Time, offers []plan.Offer) {
+	for _, c := range d.s.Claims {
+		if c.FirstCopy.IsZero() || data.Before(c.FirstCopy) {
+			d.Warnings = append(d.Warnings, "the claim "+c.Name+" is newer than that data: it starts empty, unless an earlier claim had its name")
+			continue
+		}
+		var last plan.Offer
+		for _, o := range offers {
+			if o.Aside == "" && o.At.Before(c.FirstCopy) && o.At.After(last.At) {
+				last = o
+			}
+		}
+		if last.Host != nil {
+			d.Warnings = append(d.Warnings, "if the claim "+c.Name+" has replaced a deleted one, --copy "+last.Name()+" is from before that")
 		}
 	}
 }
@@ -214,7 +237,11 @@ func (d *draft) commonNode(inv inventory, joining []claims.Volume, nodes []kube.
 		for _, name := range slices.Sorted(maps.Keys(byNode)) {
 			where = append(where, api.SomeOf(byNode[name])+" on "+name)
 		}
-		d.refuse("its volumes are spread over hosts (%s), and a namespace is copied and moved as a whole: give each host's workloads a namespace of their own", strings.Join(where, "; "))
+		advice := "give each host's workloads a namespace of their own"
+		if !d.s.Vacant() && len(byNode) == 2 && node != d.s.On.Node {
+			advice = api.AppCommand("move", d.Name, "--to HOST") + " brings the protected ones to the other host; or " + advice
+		}
+		d.refuse("its volumes are spread over hosts (%s), and a namespace is copied and moved as a whole: %s", strings.Join(where, "; "), advice)
 	}
 	return node
 }
@@ -254,7 +281,9 @@ func (d *draft) planCopies(ctx context.Context, size int64) error {
 	need := s.Need()
 	need.Size += size
 	second, why := plan.ChooseSecond(hosts, need, copyOn, s.On.Board)
-	if second.Board == "" {
+	if second.Board == "" && copyOn != "" {
+		d.Obstacles = append(d.Obstacles, why...)
+	} else if second.Board == "" {
 		d.refuse("no other host could take over: %s", strings.Join(why, "; "))
 	} else if len(why) > 0 {
 		d.Warnings = append(d.Warnings, "it could not come back on "+second.Board+" now: "+why[0])

@@ -75,6 +75,7 @@ func (d *draft) planRestore(ctx context.Context) error {
 	default:
 		d.Warnings = append(d.Warnings, "a copy that was made after the damage has it, too; "+choice)
 		d.startFrom(chosen)
+		d.warnOfClaimAges(chosen.At, offers)
 	}
 	return nil
 }

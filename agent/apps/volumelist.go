@@ -131,7 +131,7 @@ func (k *Keeper) handleVolumes(ctx context.Context, _ string, r volumesRequest) 
 		if s := recordOf(records, ref.Namespace); s != nil && s.ClaimOf(v) != nil {
 			row.Host = s.On.Board
 			row.Managed = s.ClaimOf(v).Settled()
-			row.Protected = row.Managed && s.ClaimOf(v).Copied && s.Copy != nil
+			row.Protected = row.Managed && !s.ClaimOf(v).FirstCopy.IsZero() && s.Copy != nil
 		}
 		out.Volumes = append(out.Volumes, row)
 	}
@@ -223,7 +223,7 @@ func (t *term) volumeProblems(all []memo) (out []api.Problem) {
 	defer t.mu.Unlock()
 	for _, m := range all {
 		r := &m.record
-		if why := cmp.Or(t.refusals[r.Name], m.usage.misfit); why != "" && t.alive(r.On.Board) {
+		if why := cmp.Or(t.refusals[r.Name], m.usage.misfit); why != "" {
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeVolumeExposed, Values: api.Values{Name: r.Namespace()},
 				What: api.AppSubject(r.Name) + " is not fully protected", Why: why,
 				Do: "fix that, and relevo continues by itself; or type " + api.AppCommand("unprotect", r.Name)})

@@ -139,7 +139,9 @@ func (t *term) syncClaims(ctx context.Context) (done bool) {
 			continue
 		}
 		done = false
-		if s.Work != nil && !s.Work.OnlyWaits() {
+		awaited := len(s.Claims) > 0 && !t.alive(s.On.Board) && !t.boards(s.Record).Off[s.On.Board]
+		if awaited || s.Work != nil && !s.Work.OnlyWaits() {
+			refusals[s.Name] = t.refusals[s.Name] // Only this goroutine writes them.
 			continue
 		}
 		r := request{Order: api.Order{Verb: api.VerbVolumeProtect, To: s.Name, App: &api.AppSpec{}}, Admin: true, automatic: true}

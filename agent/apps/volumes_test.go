@@ -43,6 +43,12 @@ func (o *operator) restarts(host string) {
 	o.write()
 }
 
+func (o *operator) warns(command, text string) {
+	if p, _ := o.types(command + " --dry-run"); !strings.Contains(strings.Join(p.Warnings, "\n"), text) {
+		o.violate("the plan warns %q, and not %q", p.Warnings, text)
+	}
+}
+
 // lists checks `relevo volume`.
 func (o *operator) lists(want string) {
 	all, err := o.keeper.handleVolumes(o.t.Context(), "", volumesRequest{Locate: true})
@@ -128,6 +134,13 @@ func TestProtectedNamespaceFollowsItsClaims(t *testing.T) {
 		o.provision("far", "n4")
 		o.pass(time.Minute)
 		o.reports(api.CodeVolumeExposed, "unprotect")
+		o.warns("volume move notes", "the claim far is not protected")
+		o.set(o.machine("n2"), cutOff)
+		o.pass(10 * time.Minute)
+		if p := o.keeper.Problems(); len(p) != 2 || !strings.Contains(p[1].Why, "spread over hosts") {
+			o.violate("while its host is away, the status has %+v", p)
+		}
+		o.set(o.machine("n2"), up)
 		o.deleteClaim("far")
 		o.must("volume move notes")
 
@@ -142,6 +155,7 @@ func TestProtectedNamespaceFollowsItsClaims(t *testing.T) {
 
 		o.provision("newer", "n3")
 		o.runs(1, "n3")
+		o.warns("volume restore notes --copy n3/1", "the claim newer is newer than that data")
 		o.must("volume restore notes --copy n3/1")
 		o.lists("data-notes-0 n3 true; newer n3 true")
 
@@ -164,6 +178,7 @@ func TestDeletedNamespaceComesBackFromItsCopy(t *testing.T) {
 		o.provision(claimName, "n4")
 		o.pass(time.Minute)
 		o.lists("data-notes-0 n4 true")
+		o.warns("volume restore notes", "--copy n3/2 is from before")
 		o.must("volume restore notes --copy n3/2")
 		o.runs(1, "n3")
 		if !strings.HasPrefix(o.written, before) {

@@ -279,16 +279,19 @@ func provided(put func(*task, context.Context) (any, error)) func(*task, context
 	}
 }
 
-// hasData reports whether the directory of an application has data in use. What a namespace has handed back are links.
+// hasData reports whether the directory of an application has data in use.
 func hasData(dir string) bool {
-	if exists(filepath.Join(dir, heldDir)) {
-		return true
+	data := filepath.Join(dir, "data")
+	return exists(filepath.Join(dir, heldDir)) || exists(data) && !onlyLinks(filepath.Base(dir), data)
+}
+
+// onlyLinks reports whether some data is that of a namespace which has handed all its directories back.
+func onlyLinks(name, data string) bool {
+	if api.AppNamespace(name) == "" {
+		return false
 	}
-	if api.AppNamespace(filepath.Base(dir)) == "" {
-		return exists(filepath.Join(dir, "data"))
-	}
-	entries, _ := os.ReadDir(filepath.Join(dir, "data")) // A host with only copies has none.
-	return slices.ContainsFunc(entries, os.DirEntry.IsDir)
+	entries, err := os.ReadDir(data)
+	return err == nil && !slices.ContainsFunc(entries, os.DirEntry.IsDir)
 }
 
 // podsMounting returns the UIDs of the pods with a process that has mounted data of a namespace. The kubelet has no

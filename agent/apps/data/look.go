@@ -100,7 +100,7 @@ func (t *task) asides(ctx context.Context) map[string]Copy {
 	asides := map[string]Copy{}
 	entries, _ := os.ReadDir(t.dir) // There may be none.
 	for _, e := range slices.Backward(entries) {
-		if !e.Type().IsRegular() && isAside(e.Name()) && len(asides) < 8*listed {
+		if !e.Type().IsRegular() && isAside(e.Name()) && !onlyLinks(t.Name, filepath.Join(t.dir, e.Name())) && len(asides) < 8*listed {
 			asides[e.Name()], _ = describeAside(ctx, filepath.Join(t.dir, e.Name())) // Then its size is unknown.
 		}
 	}

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"slices"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/claims"
@@ -20,10 +21,10 @@ const (
 // Claim is a PersistentVolumeClaim of a protected namespace.
 type Claim struct {
 	data.Claim
-	Volume   claims.Volume `json:"volume"` // as it was before
-	Leaving  bool          `json:"leaving,omitempty"`
-	Returned string        `json:"returned,omitempty"` // its directory after HandBack
-	Copied   bool          `json:"copied,omitempty"`   // it has been in a copy
+	Volume    claims.Volume `json:"volume"` // as it was before
+	Leaving   bool          `json:"leaving,omitempty"`
+	Returned  string        `json:"returned,omitempty"` // its directory after HandBack
+	FirstCopy time.Time     `json:"first_copy,omitzero"`
 }
 
 // Settled reports whether the claim's volume follows the data.

@@ -34,7 +34,7 @@ func (s *Supervisor) orderLost(ctx context.Context, o api.Order, d api.Done) (ap
 	if err := s.markOff(ctx, o.To, "off, says "+o.By); err != nil {
 		return d, err
 	}
-	d.Text = o.To + " counts as off until it answers again. Its pods start on other hosts, and its applications from their copies: `relevo app` shows them"
+	d.Text = o.To + " counts as off until it answers again. Its pods start on other hosts, and its applications and protected volumes from their copies: `relevo app` and `relevo volume` show them"
 	return d, nil
 }
 
@@ -59,7 +59,7 @@ func (s *Supervisor) markOff(ctx context.Context, host, why string) error {
 	m, _ := s.cluster.Member(host)
 	for begin := time.Now(); m.Status == gossip.Alive; m, _ = s.cluster.Member(host) {
 		if host == s.node || s.cluster.Ask(ctx, host, cluster.PathSummary, cluster.Empty{}, nil) == nil || time.Since(begin) > failLimit || !wait.For(ctx, time.Second/4) {
-			return fmt.Errorf("%s is on, since its agent answers: `sudo relevo app move NAME` moves an application without loss", host)
+			return fmt.Errorf("%s is on, since its agent answers: `sudo relevo app move NAME` moves an application without loss, and `sudo relevo volume move NAMESPACE` volumes", host)
 		}
 	}
 	s.marking.Lock()

@@ -35,7 +35,7 @@ func (j *jobCommand) addFromFlags(cmd *cobra.Command, spec *api.AppSpec) {
 			p.text("%s has %s of data, as it was %s ago.", file.Path, size(float64(m.Bytes)), p.since(m.At))
 			fmt.Fprint(j.stdout, p.b.String())
 		}
-		spec.Backup = &api.AppBackup{Ticket: jobs.NewID(), Version: m.Version, Bytes: m.Bytes}
+		spec.Backup = &api.AppBackup{At: m.At, Ticket: jobs.NewID(), Version: m.Version, Bytes: m.Bytes}
 		j.send = func(c *api.Client, p *api.AppPlan) error {
 			defer progress.End()
 			if err := file.SendData(cmd.Context(), c, p, spec.Backup.Ticket, j.env("SUDO_USER")); err != nil {

@@ -262,18 +262,18 @@ func showAppCopies(p *page, copies []api.AppCopy) {
 	}
 	var rows [][]span
 	for _, c := range copies {
-		what, size := "copied", "-"
+		what, bytes := "copied", "-"
 		if c.Aside {
 			what = "put aside"
 		}
 		if c.Size > 0 {
-			size = fmt.Sprintf("%.1f MB", float64(c.Size)/1e6)
+			bytes = size(float64(c.Size))
 		}
 		note := ""
 		if c.Altered {
 			note = "may be damaged"
 		}
-		rows = append(rows, []span{{bold, c.Name}, {text: what + " " + p.since(c.At) + " ago"}, {text: size}, {text: dash(c.Version)}, {red, note}})
+		rows = append(rows, []span{{bold, c.Name}, {text: what + " " + p.since(c.At) + " ago"}, {text: bytes}, {text: dash(c.Version)}, {red, note}})
 	}
 	p.table([]string{"--copy", "WHEN", "SIZE", "VERSION", "NOTE"}, rows)
 	p.line()
