@@ -63,9 +63,9 @@ func (a *agent) wire() {
 	deployer := add(a, deploy.New(c, a.audit, runner))
 	add(a, update.New(c, runner))
 	add(a, apps.NewLogs(c, a.audit))
-	add(a, poweroff.New(c, a.audit, runner, a.switcher))
 	add(a, renumber.New(c, h, runner, a.switcher))
 	applications := add(a, apps.New(c, a.audit, runner, a.mastership))
+	add(a, poweroff.New(c, a.audit, runner, a.switcher, applications))
 
 	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,
 		ConfigPath: o.ConfigPath, Job: o.BackupJob, HoldData: applications.HoldData}))

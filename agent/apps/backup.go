@@ -77,7 +77,7 @@ func (d *draft) planFromBackup(ctx context.Context) error {
 // sendBackup answers root with a bare archive of an application's data as it is now.
 func (k *Keeper) sendBackup(w http.ResponseWriter, r *http.Request) {
 	args := data.Args{Name: r.URL.Query().Get(api.ParamApp), Ticket: jobs.NewID()}
-	p, err := k.copyForBackup(r.Context(), args.Name)
+	p, err := k.copyNow(r.Context(), args.Name, &api.AppBackup{})
 	if args.Version = p.Version; err != nil {
 		server.Refuse(w, err)
 		return
@@ -90,9 +90,21 @@ func (k *Keeper) asker(ctx context.Context) string {
 	return who.Name + "@" + k.cluster.Config.Node
 }
 
-// copyForBackup returns when the newest generation on the board of the plan equals the data.
-func (k *Keeper) copyForBackup(ctx context.Context, name string) (api.AppPlan, error) {
-	o := request{Order: api.Order{Verb: api.VerbAppCopy, To: name, By: k.asker(ctx), App: &api.AppSpec{Backup: &api.AppBackup{}}}}
+// Copied returns the applications and protected namespaces that get copies; none if no master answers.
+func (k *Keeper) Copied(ctx context.Context) []api.App {
+	all, _ := k.list(ctx)
+	return slices.DeleteFunc(all.WithNamespaces(), func(a api.App) bool { return a.CopyBoard == "" || a.State == api.AppRemoved })
+}
+
+// Copy returns when the second host has the present data of an application or a protected namespace.
+func (k *Keeper) Copy(ctx context.Context, name string) error {
+	_, err := k.copyNow(ctx, name, nil)
+	return err
+}
+
+// copyNow returns when the newest generation on the host of the plan equals the data.
+func (k *Keeper) copyNow(ctx context.Context, name string, backup *api.AppBackup) (api.AppPlan, error) {
+	o := request{Order: api.Order{Verb: api.VerbAppCopy, To: name, By: k.asker(ctx), App: &api.AppSpec{Backup: backup}}}
 	p, err := askMaster(ctx, k.cluster, PathOrder, o, k.handleOrder)
 	for err == nil && wait.For(ctx, time.Second/2) {
 		var all []api.App

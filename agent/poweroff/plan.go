@@ -9,9 +9,10 @@ import (
 	"relevo.dev/relevo/agent/jobs"
 )
 
-// The steps. The master's agent runs Stop and Prove, and the root unit runs the others.
+// The steps. The master's agent runs Copy, Stop and Prove, and the root unit runs the others.
 const (
 	AskInhibitors = "poweroff-inhibitors"
+	Copy          = "poweroff-copy"
 	Stop          = "poweroff-stop"
 	Prove         = "poweroff-prove"
 	Off           = "poweroff"
@@ -22,6 +23,7 @@ type member struct {
 	node     string
 	role     api.Role
 	lost     bool
+	data     []string // the applications and protected namespaces on it
 	warnings []string
 }
 
@@ -58,6 +60,11 @@ func (s situation) plan() api.Job {
 	}
 	j.Warnings = s.warnings(master, standbys, lost)
 	if master != "" {
+		for _, m := range s.members {
+			if len(m.data) > 0 && !m.lost {
+				j.Add(m.node, nil, Copy)
+			}
+		}
 		j.Add(master, nil, Stop)
 		for _, node := range standbys {
 			j.Add(node, nil, Prove)

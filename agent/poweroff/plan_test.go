@@ -19,6 +19,7 @@ func TestPlan(t *testing.T) {
 		"on the standby": {func(s *situation) { s.here = "b" }, "0:a-stop 0:b-prove 1:c 2:a 3:b", ""},
 		"dead master":    {func(s *situation) { s.members[0].lost = true }, "1:b 2:c", "left out: a; there is no master"},
 		"dead standby":   {func(s *situation) { s.members[1].lost = true }, "0:a-stop 2:a 3:c", "only with a"},
+		"with data":      {func(s *situation) { s.members[1].data = []string{"ns.wiki"} }, "0:b-copy " + usual, ""},
 		"paused":         {func(s *situation) { s.paused = true }, usual, "only with a"},
 		"one voter":      {func(s *situation) { s.voters = 1 }, usual, "fewer than three"},
 		"running job":    {func(s *situation) { s.job = "an update" }, usual, "an update is running"},

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/peer"
@@ -34,9 +35,10 @@ const (
 	PathStop     = "/v1/poweroff/stop"
 )
 
-// With the short calls before them, the stop and three stages stay below the two minutes that the manual promises.
+// With the short calls before them, the copies, the stop and three stages stay below the three minutes that the manual promises.
 const (
 	askTimeout   = 5 * time.Second
+	copyTimeout  = 45 * time.Second
 	stopTimeout  = 25 * time.Second
 	stageTimeout = 25 * time.Second
 )
@@ -52,14 +54,15 @@ type Coordinator struct {
 	audit    *audit.Auditor
 	jobs     *jobs.Runner
 	switcher *switchover.Switcher
+	apps     *apps.Keeper
 
 	by        atomic.Pointer[string] // who powers the cluster off; nil = nobody
 	announced chan struct{}
 }
 
 // New returns a Coordinator.
-func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, s *switchover.Switcher) *Coordinator {
-	return &Coordinator{cluster: c, audit: a, jobs: j, switcher: s, announced: make(chan struct{}, 1)}
+func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, s *switchover.Switcher, k *apps.Keeper) *Coordinator {
+	return &Coordinator{cluster: c, audit: a, jobs: j, switcher: s, apps: k, announced: make(chan struct{}, 1)}
 }
 
 // Register mounts the calls.
@@ -154,7 +157,9 @@ func (c *Coordinator) order(ctx context.Context, req api.Order, res api.Done) (a
 	}
 	job := s.plan()
 	job.Leader, job.By, job.Started = s.here, req.By, c.cluster.Now().UTC()
-	c.execute(context.WithoutCancel(ctx), &job) // the caller's connection may pass through one of the hosts
+	ctx = context.WithoutCancel(ctx) // the caller's connection may pass through one of the hosts
+	c.copyData(ctx, s.members, job.Steps)
+	c.execute(ctx, &job)
 	job.State, job.Ended = api.JobDone, c.cluster.Now().UTC()
 	for _, st := range job.Steps {
 		c.cluster.Log.Info("poweroff", "node", st.Node, "step", st.Name, "state", string(st.State), "note", st.Note)
@@ -192,7 +197,37 @@ func (c *Coordinator) observe(ctx context.Context) situation {
 		}
 		s.members = append(s.members, member{node: m.Node, role: role, lost: m.Status != gossip.Alive})
 	}
+	limited, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	for _, app := range c.apps.Copied(limited) {
+		if i := slices.IndexFunc(s.members, func(m member) bool { return m.node == app.Board }); i >= 0 {
+			s.members[i].data = append(s.members[i].data, app.Name)
+		}
+	}
 	return s
+}
+
+// copyData runs the Copy steps, for the case that a host does not start again.
+func (c *Coordinator) copyData(ctx context.Context, members []member, steps []api.JobStep) {
+	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, m := range members {
+		i := slices.IndexFunc(steps, func(s api.JobStep) bool { return s.Node == m.node && s.Name == Copy })
+		if i < 0 {
+			continue
+		}
+		wg.Go(func() {
+			var failures []error
+			for _, name := range m.data {
+				if err := c.apps.Copy(ctx, name); err != nil {
+					failures = append(failures, fmt.Errorf("%s keeps its older copy: %w", api.AppSubject(name), err))
+				}
+			}
+			steps[i].StepProgress = result("copied "+api.SomeOf(m.data), errors.Join(failures...))
+		})
+	}
 }
 
 // askInhibitors adds warnings to the members. It also shows which of them take no steps.
@@ -218,7 +253,7 @@ func (c *Coordinator) askInhibitors(ctx context.Context, members []member) {
 	}
 }
 
-// execute runs all steps, whichever of them fail.
+// execute runs the other steps, whichever of them fail.
 func (c *Coordinator) execute(ctx context.Context, job *api.Job) {
 	first := slices.IndexFunc(job.Steps, func(s api.JobStep) bool { return s.Name == Off })
 	off := job.Steps[first:]
@@ -229,8 +264,8 @@ func (c *Coordinator) execute(ctx context.Context, job *api.Job) {
 		})
 	}
 	wg.Wait()
-	if first > 0 {
-		c.stop(ctx, job.By, &job.Steps[0], job.Steps[1:first])
+	if i := slices.IndexFunc(job.Steps, func(s api.JobStep) bool { return s.Name == Stop }); i >= 0 {
+		c.stop(ctx, job.By, &job.Steps[i], job.Steps[i+1:first])
 	}
 	for i := range off {
 		if i > 0 && off[i].Stage != off[i-1].Stage {

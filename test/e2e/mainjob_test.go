@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -15,8 +16,8 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestShortWalk is the shortest way through a deployment, an application, a protected namespace and an update. The hosts have
-// a route into k3s's default networks.
+// TestShortWalk is the shortest way through a deployment, an application, a protected namespace, an update and a poweroff.
+// The hosts have a route into k3s's default networks.
 func TestShortWalk(t *testing.T) {
 	t.Parallel()
 	c := newBareCluster(t, hosts.Options{Apps: true})
@@ -53,6 +54,12 @@ func TestShortWalk(t *testing.T) {
 	n3.waitPrints(t, "curl -sS --max-time 5 -u guest:"+guest.password+" "+notesURL+"first", "first")
 	n1.checkImports(t, 1)
 	n2.checkImports(t, 1)
+
+	n2.writeWiki(t, wikiData, "last")
+	n3.types(t, "poweroff --all --yes", 0, "copied notes, ns.wiki", "compare the replica equal")
+	c.waitOff(t)
+	ok(t, n1.PowerOn(within(t, time.Minute)))
+	n1.waitPrints(t, "cat "+path.Dir(wikiData)+"/copies/*/data/pages-wiki-0/text", "last")
 }
 
 // checkImports checks how often k3s has imported an image archive on a host.

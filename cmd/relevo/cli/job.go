@@ -29,7 +29,7 @@ var stepTitles = map[string]string{
 	plan.Finish: "tidy up", plan.Status: "check the cluster",
 	plan.Resign: "stop being a candidate", plan.Uninstall: "remove k3s", plan.DeleteNode: "delete its Node", plan.Forget: "tidy up",
 	updateplan.Fetch: "download packages", updateplan.Install: "install packages", updateplan.Reboot: "restart", updateplan.Renew: "renew certificates", updateplan.Check: "check it",
-	poweroff.Stop: "stop the control plane", poweroff.Prove: "compare the replica", poweroff.Off: "power off",
+	poweroff.Copy: "copy applications and volumes", poweroff.Stop: "stop the control plane", poweroff.Prove: "compare the replica", poweroff.Off: "power off",
 	vipplan.Defer: "store the address", vipplan.Write: "write the address", vipplan.Restart: "restart relevo", vipplan.Serve: "wait for the API", vipplan.Kubelet: "reconnect its Node", vipplan.Finish: "update kubeconfigs",
 	updateplan.Backup: "have a backup written", updateplan.Replace: "replace k3s", updateplan.Rehearse: "try it on a copy", updateplan.Restart: "restart k3s",
 }

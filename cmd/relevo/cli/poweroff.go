@@ -10,10 +10,10 @@ import (
 
 func newPoweroffCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{Use: "poweroff", Short: "Shut all hosts down, with equal replicas", Args: cobra.NoArgs,
-		Long: "Stop the control plane, compare each replica with its datastore, and power off all hosts, this one\n" +
-			"last. The cluster then starts again even if any one host does not.\n" +
+		Long: "Copy applications and protected volumes, stop the control plane, compare each replica with its\n" +
+			"datastore, and power off all hosts, this one last. The cluster then starts again even if any one\nhost does not.\n" +
 			"\n" +
-			"For a UPS, add --yes. The command returns within two minutes. Nothing stops it: no unreachable host,\n" +
+			"For a UPS, add --yes. The command returns within three minutes. Nothing stops it: no unreachable host,\n" +
 			"failed comparison, running job or shutdown inhibitor. Exit code 3 means a warning or a failed step."}
 	all := cmd.Flags().Bool("all", false, "power off every host; required")
 	j := addJobFlags(a, cmd)
