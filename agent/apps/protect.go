@@ -64,6 +64,7 @@ func (d *draft) planNamespace(ctx context.Context) error {
 	case d.Verb == api.VerbVolumeUnprotect:
 		d.planUnprotect(inv)
 	case d.Verb != api.VerbAppCopy:
+		d.Warnings = append(d.Warnings, "its pods on "+s.On.Board+" are deleted, and their replacements wait for the data")
 		d.checkRestart(inv, consumers.Of(s.ClaimNames()...))
 	}
 	return nil
@@ -88,7 +89,7 @@ func (d *draft) checkRestart(inv inventory, users claims.Consumers) {
 func (d *draft) warnOfClaimAges(data time.Time, offers []plan.Offer) {
 	for _, c := range d.s.Claims {
 		if c.FirstCopy.IsZero() || data.Before(c.FirstCopy) {
-			d.Warnings = append(d.Warnings, "the claim "+c.Name+" is newer than that data: it starts empty, unless an earlier claim had its name")
+			d.Warnings = append(d.Warnings, "the claim "+c.Name+" was protected after that data was copied: it starts empty, unless an earlier claim had its name")
 			continue
 		}
 		var last plan.Offer
@@ -185,6 +186,7 @@ func (d *draft) planJoining(ctx context.Context, inv inventory, consumers claims
 	}
 	s.On.Disk = found[0].Disk
 	s.Remember(s.On)
+	d.Warnings = append(d.Warnings, "each directory is renamed and leaves a link; its claim shows Lost for some seconds, and the pods keep running")
 	for i, at := range found {
 		c := plan.Claim{Claim: args.Claims[i], Volume: joining[i].Template()}
 		switch {

@@ -155,7 +155,7 @@ func TestProtectedNamespaceFollowsItsClaims(t *testing.T) {
 
 		o.provision("newer", "n3")
 		o.runs(1, "n3")
-		o.warns("volume restore notes --copy n3/1", "the claim newer is newer than that data")
+		o.warns("volume restore notes --copy n3/1", "the claim newer was protected after")
 		o.must("volume restore notes --copy n3/1")
 		o.lists("data-notes-0 n3 true; newer n3 true")
 

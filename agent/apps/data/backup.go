@@ -146,7 +146,7 @@ func (t *task) unpack(ctx context.Context) error {
 		})
 	})
 	if errors.Is(err, unix.ENOSPC) {
-		err = errors.New("its disk has no room for the data: free some, or choose another place with --to HOST:FOLDER")
+		err = errors.New("its disk has no room for the data: free some, or choose another place with --to HOST:DIRECTORY")
 	}
 	if err == nil {
 		err = mirror.Flush(dir)

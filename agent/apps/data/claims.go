@@ -270,7 +270,7 @@ func provided(put func(*task, context.Context) (any, error)) func(*task, context
 			if isDir(dir) {
 				continue
 			}
-			t.Warn("has started the claim " + c.Name + " empty, since it is newer than that copy")
+			t.Warn("has started the claim " + c.Name + " empty, since that copy lacks it")
 			if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o777), os.Chmod(dir, 0o777), durable.Sync(t.data())); err != nil {
 				return nil, err
 			}

@@ -14,7 +14,7 @@ import (
 // addFromFlags adds the flags with which `relevo app restore` takes the data from a backup.
 func (j *jobCommand) addFromFlags(cmd *cobra.Command, spec *api.AppSpec) {
 	from, open := cmd.Flags().String("from", "", "take the data from this backup `file`, in the place of its copy"), addKeyFlag(j.app, cmd)
-	cmd.Flags().StringVar(&spec.On, "to", "", "with --from: `host` that runs it then, or HOST:FOLDER (default: its own, or else the best)")
+	cmd.Flags().StringVar(&spec.On, "to", "", "with --from: `host` that runs it then, or HOST:DIRECTORY (default: its own, or else the best)")
 	restore := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !cmd.Flags().Changed("from") {

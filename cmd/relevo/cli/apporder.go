@@ -91,9 +91,9 @@ func (o appOrder) command(a *app) *cobra.Command {
 	}
 	switch o.verb {
 	case api.VerbAppInstall:
-		f.StringVar(&spec.On, "on", "", "`host` that runs it; HOST:FOLDER puts its data on another disk (default: the best)")
+		f.StringVar(&spec.On, "on", "", "`host` that runs it; HOST:DIRECTORY puts its data on another disk (default: the best)")
 	case api.VerbAppMove:
-		f.StringVar(&spec.On, "to", "", "`host` that runs it then, or HOST:FOLDER (default: the one with its copy)")
+		f.StringVar(&spec.On, "to", "", "`host` that runs it then, or HOST:DIRECTORY (default: the one with its copy)")
 	case api.VerbAppCopy:
 		f.BoolVar(&spec.AcceptEmpty, "accept-empty", false, "confirm that its data was deleted on purpose")
 		f.BoolVar(&inPlace, "in-place", false, "after a host is lost, delete the older copies if it has no room to start otherwise")
@@ -103,7 +103,7 @@ func (o appOrder) command(a *app) *cobra.Command {
 		f.BoolVar(&purge, "purge", false, "delete its data and all copies, too")
 	}
 	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppMove, api.VerbAppCopy, api.VerbVolumeProtect}, o.verb) {
-		f.StringVar(&spec.CopyOn, "copy-on", "", "`host` that gets its copies, or HOST:FOLDER")
+		f.StringVar(&spec.CopyOn, "copy-on", "", "`host` that gets its copies, or HOST:DIRECTORY")
 		f.StringVar(&spec.Every, "every", "", "`time` between two copies (at first 1h)")
 	}
 	if o.verb == api.VerbAppMove || o.verb == api.VerbAppRestore {

@@ -13,9 +13,9 @@ import (
 
 var volumeOrders = []appOrder{
 	{api.VerbVolumeProtect, "Copy the local volumes of a namespace to a second host",
-		"Copy the local volumes of a namespace to a second host, every hour, and start its pods there when\n" +
-			"their host is lost. Their PersistentVolumes are replaced; pods keep running, and no manifest in\n" +
-			"the namespace changes. New claims are added by themselves."},
+		"Copy the local volumes of a namespace to a second host, every hour. Its pods start there after\n" +
+			"`relevo lost` or the fence device. The PersistentVolumes are replaced; pods keep running, and no\n" +
+			"manifest in the namespace changes. New claims are added by themselves."},
 	{api.VerbVolumeUnprotect, "Stop protecting a namespace, or accept that it is unprotected",
 		"Give the claims of a namespace ordinary PersistentVolumes again, on the host that has their data.\n" +
 			"Pods keep running. `relevo status` no longer warns of the namespace, also if it was never protected."},
@@ -92,9 +92,9 @@ func showVolumes(p *page, v api.Volumes, _ []string) {
 		}
 		rows = append(rows, []span{{bold, x.Namespace}, {text: x.Claim}, {text: dash(x.Host)}, {text: volumeSize(x)}, state, copied})
 	}
-	if len(rows) == 0 {
+	if len(rows)+len(v.Namespaces) == 0 {
 		p.text("No claim is bound to a local volume. `relevo app` lists the data of applications.")
-	} else {
+	} else if len(rows) > 0 {
 		p.table([]string{"NAMESPACE", "CLAIM", "HOST", "SIZE", "PROTECTED", "COPY"}, rows)
 	}
 	if v.Omitted > 0 {
