@@ -226,6 +226,15 @@ var podsStay = []stayCase{
 		time.Sleep(40 * time.Second)
 		w.isolate(w.host("m5"), false)
 	}},
+	{"gossip revives a host that was lost in a pause", "spared", "", func(w *world, k *testPods) {
+		w.host("n1").mustOrder(api.Order{Verb: api.VerbPause})
+		k.powerOff("m4")
+		time.Sleep(time.Minute)
+		w.host("n1").mustOrder(api.Order{Verb: api.VerbResume})
+		w.host("m4").boot() // without its kubelet
+		time.Sleep(10 * time.Second)
+		w.host("m4").unplug()
+	}},
 	{"the pod must not run twice", "data", "mark m4", func(_ *world, k *testPods) {
 		k.locked(func() { k.strategy = "Recreate" })
 		k.powerOff("m4")

@@ -13,6 +13,7 @@ type evidence struct {
 	paused  bool
 	planned bool // the host announced a reboot, or that its agent stops
 	deposed bool // it was the master until its lease ran out
+	spared  bool // it had a final verdict, and its kubelet has not renewed since
 
 	leaseAge      time.Duration // since its kubelet renewed the Node lease
 	leaseDuration time.Duration // 0 = not known
@@ -33,6 +34,7 @@ const (
 	paused      verdict = "the cluster is paused"
 	planned     verdict = "the host announced its absence"
 	manyDown    verdict = "too many hosts are down"
+	spared      verdict = "the host has not been back since its pods were left to Kubernetes"
 	renewing    verdict = "the Node lease is not overdue"
 	unconfirmed verdict = "no majority of the voters finds the host unreachable"
 	noNode      verdict = "the host has no Node with a kubelet"
@@ -40,7 +42,9 @@ const (
 
 // final reports whether a verdict holds until the host is back. Otherwise the slowest host would count as lost
 // when many return, or when a pause ends.
-func (v verdict) final() bool { return v == paused || v == planned || v == manyDown || v == noNode }
+func (v verdict) final() bool {
+	return slices.Contains([]verdict{paused, planned, manyDown, spared, noNode}, v)
+}
 
 const (
 	defaultLeaseDuration = 40 * time.Second
@@ -55,6 +59,8 @@ func decide(e evidence) verdict {
 		return paused
 	case e.planned && !off("planned"):
 		return planned
+	case e.spared && !off("spared"):
+		return spared
 	case !e.overdue() && !off("lease"):
 		return renewing
 	case 2*e.witnesses <= e.voters && !off("witnesses"):

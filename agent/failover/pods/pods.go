@@ -60,6 +60,9 @@ type Mover struct {
 	process   string // the value of cluster.TagProcess
 
 	stopped sync.Map // by host, the process that announced its end
+	// spared has, by host, the renewal of its Node lease at a final verdict. Gossip cannot tell when that absence ends:
+	// a member that returns from a partition spreads old news, which revives dead hosts for a while.
+	spared sync.Map
 
 	surveying chan struct{} // held during a survey, so that suspects share one
 	survey    atomic.Pointer[survey]

@@ -48,6 +48,9 @@ func (s *suspect) run(ctx context.Context) {
 	s.awaited = map[string][]string{}
 	s.wasReady = map[string]bool{}
 	s.poll(ctx, s.step)
+	if s.verdict.final() && s.renewTime != "" {
+		s.spared.Store(s.member.Node, s.renewTime)
+	}
 	if s.loss.At.IsZero() {
 		s.cluster.Log.Info("leaving the pods of an absent host to Kubernetes", "node", s.member.Node, "why", s.verdict)
 		return
@@ -131,9 +134,10 @@ func (s *suspect) judgeWith(ctx context.Context, votes survey) (verdict, error) 
 	if err != nil {
 		return "", err
 	}
+	sparedAt, _ := s.spared.Load(s.member.Node)
 	e := evidence{
 		paused: s.cluster.Quorum.State().Pause.Phase != quorum.Running, planned: s.announced(s.member), deposed: s.deposed,
-		leaseAge: s.leaseAge(lease), leaseDuration: lease.Duration, serving: serving,
+		spared: sparedAt == lease.RenewTime, leaseAge: s.leaseAge(lease), leaseDuration: lease.Duration, serving: serving,
 		voters: votes.voters, witnesses: votes.witnesses[s.member.Node], nodes: len(nodes),
 	}
 	unreachable := map[string]bool{}
