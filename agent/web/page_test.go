@@ -71,9 +71,16 @@ func crowd(boards, services int) map[string]any {
 	}
 }
 
-// open logs a browser in at the real files, with made-up answers; a handler among them gives its own. While refusal
-// is not 0, it is their status.
+// open is logIn for a cluster that works, and waits for the overview.
 func open(t *testing.T, answers map[string]any) (b *browser.Browser, url string, refusal *atomic.Int32) {
+	b, url, refusal = logIn(t, answers)
+	b.See("pi1 is the master; pi2 would take over.")
+	return b, url, refusal
+}
+
+// logIn logs a browser in at the real files, with made-up answers; a handler among them gives its own. While refusal
+// is not 0, it is their status.
+func logIn(t *testing.T, answers map[string]any) (b *browser.Browser, url string, refusal *atomic.Int32) {
 	s, refusal := New(Config{StateDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}), new(atomic.Int32)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if question, ok := strings.CutPrefix(r.RequestURI, "/api/"); !ok {
@@ -89,7 +96,6 @@ func open(t *testing.T, answers map[string]any) (b *browser.Browser, url string,
 	t.Cleanup(srv.Close)
 	b = browser.Start(t, browser.Options{Hosts: []string{"127.0.0.1"}})
 	b.Open(srv.URL + "/#login=X")
-	b.See("pi1 is the master; pi2 would take over.")
 	return b, srv.URL, refusal
 }
 

@@ -167,7 +167,7 @@ func TestPageInAnotherSubnet(t *testing.T) {
 	status := answers["status"].(api.Status)
 	status.Problems = []api.Problem{{Severity: api.Critical, Code: api.CodeVIPOutside, Values: api.Values{Name: "10.1.0.0/24"}}}
 	answers["status"] = status
-	b, _, _ := open(t, answers)
+	b, _, _ := logIn(t, answers)
 	b.See("Kubernetes is unreachable.")
 	b.See("sudo relevo vip set ADDRESS")
 	b.Miss("It works")
