@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -246,7 +247,7 @@ func (p *Port) serveConn(ctx context.Context, c net.Conn, at *slot, web *chanLis
 	if err != nil {
 		c.Close()
 		pc.closed()
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && !errors.Is(err, io.EOF) { // a voter's probe only connects
 			p.noteRejected(err)
 			p.refusals.warn(p.cfg.Log, "refused a connection to the peer port", c.RemoteAddr(), err)
 		}
