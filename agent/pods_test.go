@@ -14,6 +14,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/kube"
 )
@@ -181,6 +182,28 @@ func TestWholePodsMove(t *testing.T) {
 	}
 }
 
+func TestWholePodsDuringPromotion(t *testing.T) {
+	t.Parallel()
+	const moved = "mark n1, withdraw n1, delete n1"
+	whole(t, podHosts, func(t *testing.T, w *world) {
+		k := startWithPods(w)
+		n2 := w.host("n2")
+		n2.set(func() { n2.readyAt = time.Now().Add(time.Minute) })
+		k.powerOff("n1")
+		time.Sleep(30 * time.Second)
+		if got := k.done(); got != "" {
+			t.Errorf("before the API served, relevo did %q", got)
+		}
+		n2.set(func() { n2.listsEarly = true })
+		w.until(20*time.Second, moved, func() bool { return k.done() == moved })
+		time.Sleep(time.Minute)
+		h, err := n2.ask().History(t.Context())
+		if k.done() != moved || err != nil || len(h.Losses) != 1 {
+			t.Errorf("after the promotion relevo has done %q, and the history has %+v (%v)", k.done(), h.Losses, err)
+		}
+	})
+}
+
 // stayCase is a situation in which the pod of m4 stays, thanks to one protection.
 type stayCase struct {
 	name, protection, want string
@@ -228,11 +251,15 @@ var podsStay = []stayCase{
 	}},
 	{"gossip revives a host that was lost in a pause", "spared", "", func(w *world, k *testPods) {
 		w.host("n1").mustOrder(api.Order{Verb: api.VerbPause})
-		k.powerOff("m4")
+		k.stopKubelet("m4")
+		w.isolate(w.host("m4"), true)
 		time.Sleep(time.Minute)
 		w.host("n1").mustOrder(api.Order{Verb: api.VerbResume})
-		w.host("m4").boot() // without its kubelet
-		time.Sleep(10 * time.Second)
+		w.isolate(w.host("m4"), false)
+		w.until(5*time.Minute, "gossip lists m4", func() bool {
+			member, _ := w.host("n1").agent.cluster.Member("m4")
+			return member.Status == gossip.Alive
+		})
 		w.host("m4").unplug()
 	}},
 	{"the pod must not run twice", "data", "mark m4", func(_ *world, k *testPods) {

@@ -55,6 +55,7 @@ type testHost struct {
 	apiErr       error         // of its health check
 	checkErr     error         // of the canary and of the health check, while clients are served
 	readyAt      time.Time     // before which its API is not ready
+	listsEarly   bool          // its API serves before that
 	answersIn    time.Duration // that a health check takes
 	rehearsals   int
 	rehearsalErr error

@@ -168,6 +168,12 @@ func (a *testAPI) WaitReady(ctx context.Context) error {
 	return spend(ctx, max(300*time.Millisecond, time.Until(at)))
 }
 
+func (a *testAPI) Lists(context.Context) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.listsEarly
+}
+
 func (a *testAPI) Canary(context.Context, uint64) error {
 	_, err := (*testHost)(a).write()
 	a.mu.Lock()
@@ -355,7 +361,6 @@ func (c *testKubernetes) marked() map[string]bool {
 
 func (*testPlane) Check(context.Context) error { return nil }
 
-func (*testAPI) Lists(context.Context) bool                          { return false }
 func (*testAPI) Version(context.Context) (string, error)             { return "", errors.ErrUnsupported }
 func (*testAPI) Advertised(context.Context) ([]netip.Addr, error)    { return nil, errors.ErrUnsupported }
 func (*testAPI) Served(context.Context) ([]*x509.Certificate, error) { return nil, nil }

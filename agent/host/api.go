@@ -190,3 +190,19 @@ func (k *kubeAPI) Served(ctx context.Context) ([]*x509.Certificate, error) {
 	}
 	return conn.ConnectionState().PeerCertificates, nil
 }
+
+// ServesEarly reports whether a client would be served although the promotion has not ended. The API server of a hot
+// standby does not count: it lists before it has the new revisions.
+func (h *Host) ServesEarly(ctx context.Context) bool {
+	if h.Hot != nil {
+		return false
+	}
+	if h.Address != nil {
+		if state, err := h.Address.State(); err != nil || !state.Held {
+			return false
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	return h.API.Lists(ctx)
+}

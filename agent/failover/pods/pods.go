@@ -106,7 +106,7 @@ func (m *Mover) Run(ctx context.Context) error {
 	return nil
 }
 
-// runPhase returns when the phase or the setting has changed.
+// runPhase returns when the phase or the setting has changed. A promotion and the mastership after it count as one phase.
 func (m *Mover) runPhase(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -118,13 +118,33 @@ func (m *Mover) runPhase(ctx context.Context) {
 		m.cluster.Live.Await(ctx, func(c *config.Config) bool { return c.Candidate.PodFailover != enabled })
 		cancel()
 	})
-	switch phase := m.cluster.Phase(); {
-	case enabled && phase == lease.Promoting:
-		wg.Go(func() { m.surveyAhead(ctx) })
-	case enabled && phase == lease.Master:
-		wg.Go(func() { m.watch(ctx) })
+	term := m.cluster.Quorum.State().Term
+	holdsTerm := func() bool {
+		phase := m.cluster.Phase()
+		return (phase == lease.Promoting || phase == lease.Master) && m.cluster.Quorum.State().Term == term
 	}
-	wait.On(ctx, m.phases)
+	if !enabled || !holdsTerm() {
+		wait.On(ctx, m.phases)
+		return
+	}
+	m.awaitAPI(ctx)
+	if ctx.Err() != nil || !holdsTerm() {
+		return
+	}
+	wg.Go(func() { m.watch(ctx) })
+	for wait.On(ctx, m.phases) && holdsTerm() {
+	}
+}
+
+// awaitAPI returns when the promotion ends or the API serves. k3s serves for seconds before it reports that to systemd.
+func (m *Mover) awaitAPI(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() { m.surveyAhead(ctx) })
+	for m.cluster.Phase() == lease.Promoting && !m.host.ServesEarly(ctx) && wait.ForOr(ctx, pollInterval, m.phases) {
+	}
 }
 
 // deposed returns the previous master if its lease ran out.

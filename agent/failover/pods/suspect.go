@@ -15,6 +15,8 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
+const pollInterval = 300 * time.Millisecond
+
 // suspect is one absence of a host.
 type suspect struct {
 	*Mover
@@ -78,7 +80,7 @@ func (s *suspect) poll(ctx context.Context, step func(context.Context) (done boo
 			s.warn(err)
 		}
 		age := time.Since(s.since)
-		if age > defaultToleration || !wait.For(ctx, 300*time.Millisecond+age/20) {
+		if age > defaultToleration || !wait.For(ctx, pollInterval+age/20) {
 			return false
 		}
 	}

@@ -111,7 +111,7 @@ func (t *Teller) prod(ctx context.Context) {
 		return
 	}
 	defer p.Close()
-	for t.cluster.Phase() == lease.Promoting && !t.lists(ctx) {
+	for t.cluster.Phase() == lease.Promoting && !t.host.ServesEarly(ctx) {
 		if !wait.ForOr(ctx, listPause, t.phases) {
 			return
 		}
@@ -121,15 +121,6 @@ func (t *Teller) prod(ctx context.Context) {
 			t.cluster.Log.Info("clients of the last master are told to connect again", "connections", len(clients), "err", err)
 		}
 	}
-}
-
-// lists reports whether a client that connects now would be served. The API server of a hot standby lists before it
-// has the new revisions.
-func (t *Teller) lists(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	s, err := t.host.Address.State()
-	return err == nil && s.Held && t.host.Hot == nil && t.host.API.Lists(ctx)
 }
 
 // tell sends the list to each standby when it has changed. It looks after each renewal, when the agent is awake
