@@ -66,7 +66,7 @@ func TestBench(t *testing.T) {
 	}
 	parts := []part{
 		{"Services after a power cut", b.services}, {"Services with k3s and kubeadm", nil}, {"Pods under packet loss", b.packetLoss},
-		{"Race", b.race}, {"Race on SD cards", b.raceOnCards}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", fifty},
+		{"Race", b.race}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", fifty},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
 		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
 		{"Backups", b.backups}, {"Copies of applications", nil}, {"Return of a protected namespace", b.volumes}, {"Idle cost", b.idle}, {"Size", b.size},

@@ -22,7 +22,8 @@ import (
 const (
 	raceRounds  = 3
 	raceWriters = 8
-	raceIdle    = 45 * time.Second
+	racePeriod  = 30 * time.Second // in which a standby stores its replica once
+	watchAge    = 5 * time.Second  // the standbys learn of a connection after the next renewal of the lease
 	racePace    = 100 * time.Millisecond
 	raceCard    = 1500 // MB
 	cutOffFor   = 20 * time.Second
@@ -41,7 +42,7 @@ type race struct {
 	lost, acked    int
 	wentBack       bool          // a resourceVersion is older after the failure
 	memory         []float64     // MB, of the rival's processes on n1, n2 and n3
-	perWrite, idle []hosts.Wear  // of n1, n2 and n3; idle is for raceIdle
+	perWrite, idle []hosts.Wear  // of n1, n2 and n3; idle is for racePeriod
 	writes         int           // that perWrite stands for
 	speed          float64       // acknowledged writes a second
 	cutOff         time.Duration // how long a leader without its peers acknowledges writes
@@ -51,41 +52,27 @@ type race struct {
 	switchover            sample  // longest time without a write; empty without relevo
 }
 
-// race compares relevo with what people would use instead.
+// race compares relevo with what people would use instead, on disks as slow as SD cards.
 func (b *bench) race(p func(string, ...any)) {
-	writeRace(p, b.eachRival(func(r *race) {
-		r.measureIdle()
-		r.measureLoad()
-		r.measureSwitchover(false)
-		r.measureFailures(false)
-		r.measureCutOff()
-	}))
-}
-
-// raceOnCards is race with disks as slow as SD cards.
-func (b *bench) raceOnCards(p func(string, ...any)) {
-	writeRaceOnCards(p, b.eachRival(func(r *race) {
-		syscall.Sync() // the programs were just installed, and what is not written yet cannot be dropped from the cache
-		ok(r.c.t, r.c.lab.LimitCards(within(r.c.t, time.Minute), hosts.ClassA1))
-		r.measureBytes()
-		r.measureLoad()
-		r.measureSwitchover(true)
-		r.measureFailures(true)
-	}))
-}
-
-func (b *bench) eachRival(measure func(r *race)) (all []*race) {
+	var all []*race
 	for _, v := range rivals {
 		b.t.Run(v.name, func(t *testing.T) {
 			r := newRace(t, v)
-			measure(r)
+			syscall.Sync() // the programs were just installed, and what is not written yet cannot be dropped from the cache
+			ok(t, r.c.lab.LimitCards(within(t, time.Minute), hosts.ClassA1))
+			r.measureIdle()
+			r.measureWrites()
+			r.measureSpeed()
+			r.measureSwitchover()
+			r.measureFailures()
+			r.measureCutOff()
 			all = append(all, r)
 		})
 	}
 	if b.t.Failed() || len(all) != len(rivals) {
 		b.t.Fatal("the race has no complete result")
 	}
-	return all
+	writeRace(p, all)
 }
 
 func newRace(t *testing.T, v rival) *race {
@@ -140,16 +127,9 @@ func (r *race) wear(since []hosts.Wear) (out []hosts.Wear) {
 	return out
 }
 
-// measureLoad measures how fast clients can write, and what a write costs when they do not hurry.
-func (r *race) measureLoad() {
+// measureSpeed measures how fast clients can write.
+func (r *race) measureSpeed() {
 	c, t := r.c, r.c.t
-	before, begin := r.wear(nil), time.Now()
-	w := c.startWriterWith("paced", 100*time.Millisecond, c.configMapCreator(hosts.VIP, r.client))
-	w.waitFor(t, 100, 5*time.Minute)
-	w.end()
-	r.perWrite, r.writes = r.wear(before), w.count()
-	t.Logf("%d paced writes in %.1f s: %+v", r.writes, time.Since(begin).Seconds(), r.perWrite)
-
 	var ws writers
 	for i := range raceWriters {
 		ws = append(ws, c.startWriter(r.client, fmt.Sprintf("fast%d", i)))
@@ -162,34 +142,32 @@ func (r *race) measureLoad() {
 	t.Logf("%.0f writes/s", r.speed)
 }
 
-// measureBytes measures what reaches the cards, with what the kernel would write later.
-func (r *race) measureBytes() {
-	c, t := r.c, r.c.t
-	written := func() (bytes float64) {
-		for _, n := range c.nodes {
-			_, err := n.Run(within(t, 2*time.Minute), "sync", "--file-system", "/")
-			ok(t, err)
-		}
-		for _, w := range r.wear(nil) {
-			bytes += float64(w.Bytes)
-		}
-		return bytes
+// written returns the bytes that have reached all cards, with what the kernel would write later.
+func (r *race) written() (bytes float64) {
+	for _, n := range r.c.nodes {
+		_, err := n.Run(within(r.c.t, 2*time.Minute), "sync", "--file-system", "/")
+		ok(r.c.t, err)
 	}
-	// Not a synchronisation: standbys store their copies every 30 s, and each period has to include that.
-	const period = 30 * time.Second
-	time.Sleep(period)
-	start := written()
-	time.Sleep(period)
-	idle := written()
-	w := c.startWriterWith("bytes", 100*time.Millisecond, c.configMapCreator(hosts.VIP, r.client))
-	time.Sleep(period)
+	for _, w := range r.wear(nil) {
+		bytes += float64(w.Bytes)
+	}
+	return bytes
+}
+
+// measureWrites measures what a write costs when the client does not hurry.
+func (r *race) measureWrites() {
+	bytes := r.written()
+	before := r.wear(nil)
+	w := r.c.startWriterWith("paced", racePace, r.c.configMapCreator(hosts.VIP, r.client))
+	time.Sleep(racePeriod)
 	w.end()
-	r.idleBytes, r.writeBytes = (idle-start)/period.Hours(), (written()-idle)/float64(w.count())
-	t.Logf("%.0f bytes an idle hour, %.0f a write", r.idleBytes, r.writeBytes)
+	r.perWrite, r.writes = r.wear(before), w.count()
+	r.writeBytes = (r.written() - bytes) / float64(r.writes)
+	r.c.t.Logf("%d paced writes: %+v, %.0f bytes each", r.writes, r.perWrite, r.writeBytes)
 }
 
 // measureSwitchover hands the mastership to n2 and back, under writes.
-func (r *race) measureSwitchover(cold bool) {
+func (r *race) measureSwitchover() {
 	if r.standby == nil {
 		return
 	}
@@ -197,9 +175,7 @@ func (r *race) measureSwitchover(cold bool) {
 	for _, to := range []*node{c.nodes[1], c.nodes[0]} {
 		c.waitSteady(2 * time.Minute)
 		r.standby(c, to)
-		if cold {
-			r.dropCaches()
-		}
+		r.dropCaches()
 		w := c.startWriter(r.client, "to-"+to.Name)
 		w.waitFor(t, 50, time.Minute)
 		_, err := to.Run(within(t, 2*time.Minute), "relevo", "switchover", to.Name)
@@ -215,10 +191,12 @@ func (r *race) dropCaches() { ok(r.c.t, os.WriteFile("/proc/sys/vm/drop_caches",
 
 // measureIdle measures what the rival costs while nobody uses it.
 func (r *race) measureIdle() {
-	time.Sleep(35 * time.Second) // not a synchronisation: what the start left behind is on the disk by then
+	time.Sleep(racePeriod) // not a synchronisation: what the start left behind is on the disk by then
+	bytes := r.written()
 	before := r.wear(nil)
-	time.Sleep(raceIdle)
+	time.Sleep(racePeriod)
 	r.idle = r.wear(before)
+	r.idleBytes = (r.written() - bytes) / racePeriod.Hours()
 	for _, n := range r.c.nodes {
 		out, err := n.Script(within(r.c.t, 10*time.Second), `for p in /proc/[0-9]*; do
 	case $(cat $p/comm) in relevo|kine|kube-apiserver|etcd|keepalived|versitygw) cat $p/smaps_rollup;; esac
@@ -228,11 +206,11 @@ done | awk '/^Pss:/ {n += $2} END {print n+0}'`)
 		ok(r.c.t, err)
 		r.memory = append(r.memory, kb/1000)
 	}
-	r.c.t.Logf("memory %v MB, idle for %v: %+v", r.memory, raceIdle, r.idle)
+	r.c.t.Logf("memory %v MB, idle for %v: %+v, %.0f bytes an hour", r.memory, racePeriod, r.idle, r.idleBytes)
 }
 
 // measureFailures cuts the power of n1 under writes.
-func (r *race) measureFailures(cold bool) {
+func (r *race) measureFailures() {
 	c, t := r.c, r.c.t
 	n1 := c.nodes[0]
 	for i := range raceRounds {
@@ -240,16 +218,15 @@ func (r *race) measureFailures(cold bool) {
 		var informer *informer
 		if i == 0 {
 			informer = c.startInformer(r.client)
+			time.Sleep(watchAge)
 		}
 		w := c.startWriter(r.client, fmt.Sprintf("round%d", i))
 		w.waitFor(t, 50, time.Minute)
 		if informer != nil {
 			informer.waitHas(t, w.newest().name, time.Minute)
 		}
-		if cold {
-			r.dropCaches()
-			w.waitFor(t, 20, time.Minute) // with what the running programs need
-		}
+		r.dropCaches()
+		w.waitFor(t, 20, time.Minute) // with what the running programs need
 		cut := c.powerOff(n1)
 		if r.byHand != nil {
 			r.byHand(r)
