@@ -183,7 +183,6 @@ func TestWholePodsMove(t *testing.T) {
 }
 
 func TestWholePodsDuringPromotion(t *testing.T) {
-	t.Parallel()
 	const moved = "mark n1, withdraw n1, delete n1"
 	whole(t, podHosts, func(t *testing.T, w *world) {
 		k := startWithPods(w)

@@ -79,7 +79,12 @@ func (d *testAddress) Owner(context.Context) (net.HardwareAddr, error) {
 	return nil, nil
 }
 
-func (d *testAddress) State() (vip.State, error) { return vip.State{}, errors.ErrUnsupported }
+func (d *testAddress) State() (vip.State, error) {
+	if (*testAPI)(d).Lists(context.Background()) {
+		return vip.State{Held: true}, nil
+	}
+	return vip.State{}, errors.ErrUnsupported
+}
 
 // testRehearsal is a rehearsal of three seconds.
 type testRehearsal struct{ h *testHost }
