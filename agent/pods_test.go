@@ -34,6 +34,7 @@ type testPods struct {
 	strategy string
 	failures int // so many deletions fail
 	lists    int
+	returned string // a Node that is ready, and still tainted
 }
 
 // controllerDelay is how long Kubernetes takes to taint a Node.
@@ -80,7 +81,7 @@ func (k *testPods) NodeList(context.Context) (nodes []kube.Node, err error) {
 	defer k.mu.Unlock()
 	k.lists++
 	for _, h := range k.w.hosts {
-		n := kube.Node{Name: h.name, Address: h.ip, Architecture: "arm64", Unheard: k.tainted(h.name)}
+		n := kube.Node{Name: h.name, Address: h.ip, Architecture: "arm64", Unheard: k.tainted(h.name) || h.name == k.returned}
 		if !k.marked[h.name].IsZero() {
 			n.NotReady = "marked"
 		}
@@ -166,6 +167,7 @@ func TestWholePodsMove(t *testing.T) {
 				time.Sleep(30 * time.Second)
 				k.locked(func() {
 					k.failures = 1
+					k.returned = "m5"
 					if k.lists > 0 {
 						t.Errorf("an idle master listed the Nodes %d times", k.lists)
 					}

@@ -149,7 +149,8 @@ func (s *suspect) judgeWith(ctx context.Context, votes survey) (verdict, error) 
 		}
 	}
 	for _, n := range nodes {
-		if n.Name != s.node.Name && (n.Unheard || unreachable[n.Name]) {
+		// A Node that is ready again keeps its taint until the controller's next pass, which a lost master never makes.
+		if n.Name != s.node.Name && (n.Unheard && n.NotReady != "" || unreachable[n.Name]) {
 			e.othersDown++
 		}
 	}
