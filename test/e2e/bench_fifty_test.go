@@ -29,13 +29,6 @@ const (
 	afterBoot = 90 * time.Second
 )
 
-// yieldingAvahi gives avahi-daemon the processor time that the other programs leave. Each daemon compares every record
-// on the LAN with its cache, and here fifty of them share a few cores. Linux shares those by session first.
-const yieldingAvahi = `[Service]
-Nice=19
-ExecStartPost=-/bin/sh -c 'echo 19 >/proc/${MAINPID}/autogroup'
-`
-
 // scale has the figures of one size of cluster. Times are in seconds.
 type scale struct {
 	bootAPI, bootSettled float64
@@ -63,7 +56,7 @@ func (b *bench) fifty(p func(string, ...any)) {
 		b.t.FailNow()
 	}
 	p("Each host runs systemd, avahi-daemon and an agent with %d services. Five vote, and three of those are candidates. All share the machine's cores, so", servicesEach)
-	p("the times of 50 hosts include waiting for each other, and avahi-daemon has the lowest priority. The idle minute begins %.0f s after the boot has settled. Own memory is the unreclaimable part of RSS.\n", afterBoot.Seconds())
+	p("the times of 50 hosts include waiting for each other. The idle minute begins %.0f s after the boot has settled. Own memory is the unreclaimable part of RSS.\n", afterBoot.Seconds())
 	p("| | 5 hosts | 50 hosts | ratio | aim |\n|---|---|---|---|---|")
 	row := func(name string, aim float64, of func(scale) float64) {
 		ratio := of(large) / of(small)
@@ -197,7 +190,6 @@ func newClusterOf(t *testing.T, size int) *cluster {
 	for i, n := range c.nodes {
 		ok(t, n.WriteFile(ctx, "/etc/relevo/relevo.yaml", []byte(config(n.Name, i < o.candidates(), o)), 0o640))
 		ok(t, writeServices(ctx, n))
-		ok(t, n.WriteFile(ctx, "/etc/systemd/system/avahi-daemon.service.d/bench.conf", []byte(yieldingAvahi), 0o644))
 	}
 	return c
 }
