@@ -65,7 +65,7 @@ func TestBench(t *testing.T) {
 		fifty = nil // fifty avahi-daemons starve two cores, and a failure would end the other parts
 	}
 	parts := []part{
-		{"Services after a power cut", b.services}, {"Services with k3s and kubeadm", nil}, {"Pods under packet loss", b.packetLoss},
+		{"Services after a power cut", b.services}, {"Services with k3s", nil}, {"Pods under packet loss", b.packetLoss},
 		{"Race", b.race}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", fifty},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
 		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
