@@ -6,6 +6,7 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -20,7 +21,7 @@ type Gossip struct {
 	packets chan *memberlist.Packet
 	streams chan net.Conn
 	l       net.Listener
-	once    sync.Once
+	closed  atomic.Bool // memberlist finishes a probe after its shutdown, which a stopped process cannot
 	wg      sync.WaitGroup
 }
 
@@ -61,6 +62,9 @@ func (g *Gossip) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 // WriteTo sends a datagram.
 func (g *Gossip) WriteTo(b []byte, addr string) (time.Time, error) {
 	now := time.Now()
+	if g.closed.Load() {
+		return now, net.ErrClosed
+	}
 	g.n.mu.Lock()
 	to := g.n.gossip[addr]
 	down := g.n.cut[[2]string{g.ip, hostOf(addr)}]
@@ -91,6 +95,9 @@ func (g *Gossip) StreamCh() <-chan net.Conn { return g.streams }
 
 // DialTimeout opens a connection.
 func (g *Gossip) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	if g.closed.Load() {
+		return nil, net.ErrClosed
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c, err := g.n.Dialer(g.ip)(ctx, "tcp", addr)
@@ -113,15 +120,16 @@ func (g *Gossip) IngestStream(net.Conn) error { return nil }
 
 // Shutdown closes the port.
 func (g *Gossip) Shutdown() error {
-	g.once.Do(func() {
-		g.n.mu.Lock()
-		if g.n.gossip[g.l.Addr().String()] == g {
-			delete(g.n.gossip, g.l.Addr().String())
-		}
-		g.n.mu.Unlock()
-		g.l.Close()
-		g.wg.Wait()
-	})
+	if g.closed.Swap(true) {
+		return nil
+	}
+	g.n.mu.Lock()
+	if g.n.gossip[g.l.Addr().String()] == g {
+		delete(g.n.gossip, g.l.Addr().String())
+	}
+	g.n.mu.Unlock()
+	g.l.Close()
+	g.wg.Wait()
 	return nil
 }
 
