@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -202,6 +203,7 @@ type cluster struct {
 	dir   string // "" = in memory
 	times timings
 	nodes map[string]*node
+	logs  map[string]*slog.Logger // by node; the others are quiet
 
 	// While stalled is set, followers do not finish applying commands.
 	stalled atomic.Bool
@@ -230,7 +232,7 @@ func quiet() *slog.Logger {
 }
 
 func (c *cluster) config(name string, first bool) Config {
-	cfg := Config{Node: name, Cluster: "home", Bootstrap: first, Voter: true, Stream: c.net.stream(name), Log: quiet().With("node", name), times: c.times}
+	cfg := Config{Node: name, Cluster: "home", Bootstrap: first, Voter: true, Stream: c.net.stream(name), Log: cmp.Or(c.logs[name], quiet()).With("node", name), times: c.times}
 	cfg.applied = func() {
 		if name != "n1" && c.stalled.Load() {
 			<-c.resume

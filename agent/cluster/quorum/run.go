@@ -52,6 +52,7 @@ func (q *Quorum) watch(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	role, leader := raft.Shutdown, "" // no role yet
+	var roleTerm uint64
 	for {
 		select {
 		case <-ctx.Done():
@@ -67,9 +68,11 @@ func (q *Quorum) watch(ctx context.Context) error {
 		case <-q.events:
 		case <-timer.C:
 		}
-		if now := q.raft.State(); now != role {
+		// A leadership can end and begin again between two checks. Only the term shows that.
+		term := q.raft.CurrentTerm()
+		if now := q.raft.State(); now != role || now == raft.Leader && term != roleTerm {
 			first := role == raft.Shutdown
-			role = now
+			role, roleTerm = now, term
 			q.applyRole(role)
 			if first {
 				q.electIfAlone()

@@ -3,6 +3,8 @@ package quorum
 import (
 	"context"
 	"errors"
+	"io"
+	"log/slog"
 	"os"
 	"os/exec"
 	"strings"
@@ -111,4 +113,33 @@ func TestTransferRestIsNeeded(t *testing.T) {
 		t.Errorf("raft was asked twice to make an unreachable voter the leader, and all went well:\n%s", out)
 	}
 	t.Logf("%.300s", out)
+}
+
+// TestLeadershipRegainedUnseen: n2 loses and regains the leadership while its watch waits for the journal.
+func TestLeadershipRegainedUnseen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		journal := make(chan struct{})
+		stall := func(_ []string, a slog.Attr) slog.Attr {
+			if a.Equal(slog.String("arbiter", "n2")) {
+				<-journal
+			}
+			return a
+		}
+		c.logs = map[string]*slog.Logger{"n2": slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: stall}))}
+		n1 := c.form(3, 0)
+		defer c.stopAll()
+		n2 := c.nodes["n2"]
+		for _, pair := range [][2]*node{{n1, n2}, {n2, n1}, {n1, n2}} {
+			from, to := pair[0], pair[1]
+			target := from.server(to.cfg.Node)
+			if err := from.raft.LeadershipTransferToServer(target.ID, target.Address).Error(); err != nil {
+				t.Error(err)
+			}
+			c.await(to.cfg.Node+" to lead", func() bool { return to.raft.State() == raft.Leader })
+			synctest.Wait()
+		}
+		close(journal)
+		c.await("n2 to be ready", n2.IsLeader)
+	})
 }
