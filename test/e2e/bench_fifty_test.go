@@ -29,6 +29,13 @@ const (
 	afterBoot = 90 * time.Second
 )
 
+// yieldingAvahi gives avahi-daemon a fifth of the agent's weight. On a real host CPUWeight=500 in relevo.service does
+// that, but test hosts have no CPU controller. Without one, Linux shares the processors by session first.
+const yieldingAvahi = `[Service]
+Nice=7
+ExecStartPost=-/bin/sh -c 'echo 7 >/proc/${MAINPID}/autogroup'
+`
+
 // scale has the figures of one size of cluster. Times are in seconds.
 type scale struct {
 	bootAPI, bootSettled float64
@@ -50,13 +57,14 @@ type shownStatus struct {
 // fifty compares a cluster of 5 hosts with one of 50.
 func (b *bench) fifty(p func(string, ...any)) {
 	var small, large scale
-	b.t.Run("5 hosts", func(t *testing.T) { small = measureScale(t, 5) })
 	b.t.Run("50 hosts", func(t *testing.T) { large = measureScale(t, 50) })
+	b.t.Run("5 hosts", func(t *testing.T) { small = measureScale(t, 5) })
 	if b.t.Failed() {
 		b.t.FailNow()
 	}
 	p("Each host runs systemd, avahi-daemon and an agent with %d services. Five vote, and three of those are candidates. All share the machine's cores, so", servicesEach)
-	p("the times of 50 hosts include waiting for each other. The idle minute begins %.0f s after the boot has settled. Own memory is the unreclaimable part of RSS.\n", afterBoot.Seconds())
+	p("the times of 50 hosts include waiting for each other, and avahi-daemon runs at nice 7 in place of the agent's `CPUWeight`, which test hosts ignore.")
+	p("The idle minute begins %.0f s after the boot has settled. Own memory is the unreclaimable part of RSS.\n", afterBoot.Seconds())
 	p("| | 5 hosts | 50 hosts | ratio | aim |\n|---|---|---|---|---|")
 	row := func(name string, aim float64, of func(scale) float64) {
 		ratio := of(large) / of(small)
@@ -115,7 +123,7 @@ func measureScale(t *testing.T, size int) (s scale) {
 	client := c.nodes[4]
 
 	begin := c.powerOnAtOnce(c.nodes)
-	ok(t, hosts.Until(within(t, 5*time.Minute), "a write through the virtual IP", func(ctx context.Context) error {
+	ok(t, hosts.Until(within(t, 10*time.Minute), "a write through the virtual IP", func(ctx context.Context) error {
 		_, err := c.client(client, 2*time.Second).Create(ctx, configMap(fmt.Sprint("boot", time.Now().UnixNano())), metav1.CreateOptions{})
 		return err
 	}))
@@ -190,6 +198,7 @@ func newClusterOf(t *testing.T, size int) *cluster {
 	for i, n := range c.nodes {
 		ok(t, n.WriteFile(ctx, "/etc/relevo/relevo.yaml", []byte(config(n.Name, i < o.candidates(), o)), 0o640))
 		ok(t, writeServices(ctx, n))
+		ok(t, n.WriteFile(ctx, "/etc/systemd/system/avahi-daemon.service.d/bench.conf", []byte(yieldingAvahi), 0o644))
 	}
 	return c
 }
