@@ -37,10 +37,12 @@ const (
 
 const (
 	busTimeout = 5 * time.Second // for D-Bus itself
-	// callTimeout limits a call to avahi-daemon, as libdbus does. While a whole LAN boots the daemon is seconds
+	// callTimeout limits a call to avahi-daemon. While a whole LAN boots, the daemon of a slow host is half a minute
 	// behind, and a caller that gives up and starts over only adds to its work.
-	callTimeout = 25 * time.Second
-	inboxSize   = 2048 // signals
+	callTimeout = 2 * time.Minute
+	// slowCall is the time of a call from which avahi-daemon counts as overloaded. Calls normally take milliseconds.
+	slowCall  = 500 * time.Millisecond
+	inboxSize = 2048 // signals
 )
 
 // bus is a connection to D-Bus. One goroutine makes the calls and reads the signals, so it

@@ -340,3 +340,22 @@ func TestStuckProbe(t *testing.T) {
 		wantList(t, "stands", stands(b), "x announced X")
 	})
 }
+
+// With fifty hosts, registering late names again kept all their daemons overloaded.
+func TestLateProbeIsLeftAlone(t *testing.T) {
+	fake(t, "avahi", func(t *testing.T, av *fakeAvahi, b *Announcements) {
+		av.start()
+		after(2 * time.Second)
+		av.set(func() { av.delay = 5 * time.Second })
+		services := map[string]Service{}
+		for _, name := range strings.Fields("a b c d e f g h i j") {
+			services[name] = Service{Name: name, Type: "_http._tcp", Port: 80}
+		}
+		b.Publish(services)
+		after(time.Hour)
+		if calls := av.taken(); calls["Commit"] != len(services) || len(av.announced()) != len(services) {
+			t.Errorf("announced %v with the calls %v", av.announced(), calls)
+		}
+		av.set(func() { av.delay = 0 })
+	})
+}

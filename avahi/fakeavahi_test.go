@@ -22,6 +22,7 @@ type fakeAvahi struct {
 	present bool
 	state   int32
 	frozen  bool              // takes calls and says nothing
+	delay   time.Duration     // of each call
 	refuses map[string]string // method → error
 	next    int
 	groups  map[string]*fakeGroup
@@ -103,6 +104,11 @@ func (f *fakeAvahi) setState(state int32) {
 
 // handle answers a call to the daemon or to the bus.
 func (f *fakeAvahi) handle(c *busClient, m call) {
+	var delay time.Duration
+	f.set(func() { delay = f.delay })
+	if m.dest == busName {
+		time.Sleep(delay)
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if m.member == "gone" {
@@ -211,6 +217,9 @@ func (f *fakeAvahi) group(c *busClient, m call) {
 	}
 	arg := func(i int) string { return m.body[i].(string) }
 	switch m.member {
+	case "GetState":
+		c.reply(m, g.state)
+		return
 	case "AddService":
 		s := fakeService{name: arg(3), typ: arg(4), host: arg(6), port: m.body[7].(uint16)}
 		for _, t := range m.body[8].([][]byte) {

@@ -354,8 +354,23 @@ func (k *groups) firstDue() *group {
 
 // restartStuck registers the overdue group again. If an interface goes away during the check, as that of a pod does,
 // avahi-daemon 0.8 waits for its probes for ever: remove_announcer does not lower n_probing, but a reset does.
+//
+// A check that is only late is left alone, because every daemon on the LAN has to process a new registration.
 func (k *groups) restartStuck(ctx context.Context) error {
 	g := k.firstDue()
+	asked := time.Now()
+	var state int32
+	err := k.bus.call(ctx, g.path, ifGroup+".GetState").Store(&state)
+	g.due = time.Now().Add(probeLimit)
+	if err != nil {
+		return fmt.Errorf("ask for the state of %s: %w", g.name, err)
+	}
+	if time.Since(asked) > slowCall {
+		return nil
+	}
+	if state == groupEstablished && len(k.bus.in.signals) > 0 { // its signal has not been read yet
+		return nil
+	}
 	k.b.cfg.Log.Warn("avahi-daemon did not finish checking a name; registering it again", "name", g.name)
 	g.stuck++
 	o := g.offer

@@ -62,6 +62,7 @@ type lookup struct {
 	byPath     map[dbus.ObjectPath]*item
 	overflowed map[string]bool  // the types of services for which there was no room
 	review     <-chan time.Time // delivers when reviewParked is due; nil = it is not
+	overloaded bool             // avahi-daemon is slow, so new resolvers wait for the next retry
 }
 
 // objects are the objects that avahi-daemon keeps for a connection; see [bus].
@@ -292,8 +293,18 @@ func (l *lookup) onService(ctx context.Context, s *dbus.Signal, retry *time.Time
 	return l.resolve(ctx, it, retry)
 }
 
+// resolve starts a resolver. Each one sends questions to all hosts, so among many services it yields to an overloaded
+// daemon: the daemons of the other hosts are probably overloaded as well.
 func (l *lookup) resolve(ctx context.Context, it *item, retry *time.Timer) error {
+	if l.overloaded {
+		return nil
+	}
+	asked := time.Now()
 	path, err := l.bus.newObject(ctx, "ServiceResolverNew", it.ifc, it.proto, it.name, it.typ, it.domain, protoIPv4, noFlags)
+	if l.crowded() && time.Since(asked) > slowCall {
+		l.overloaded = true
+		retry.Reset(backoff(resolveRetry, 0))
+	}
 	if avahiError(err) != "" {
 		retry.Reset(resolveRetry)
 		return nil
@@ -323,6 +334,7 @@ func (l *lookup) forget(ctx context.Context, it *item) error {
 
 // retryUnanswered asks again for everything that was not answered.
 func (l *lookup) retryUnanswered(ctx context.Context, retry *time.Timer) error {
+	l.overloaded = false
 	for _, it := range l.items {
 		if it.resolver == "" && !it.parked {
 			if err := l.resolve(ctx, it, retry); err != nil {

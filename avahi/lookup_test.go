@@ -267,7 +267,7 @@ func TestSearchBacksOff(t *testing.T) {
 		av.set(func() { av.frozen = true })
 		b.Browse("_http._tcp")
 		after(time.Hour)
-		if n := av.taken()["ServiceBrowserNew"]; n > 30 {
+		if n := av.taken()["ServiceBrowserNew"]; n > 20 {
 			t.Errorf("the search began %d times in an hour", n)
 		}
 		av.set(func() { av.frozen = false })
@@ -309,5 +309,27 @@ func TestTrackedServicesAreNotWatched(t *testing.T) {
 		want("it is tracked again", 0)
 	}, func(cfg *Config) {
 		cfg.Tracked = func(e Entry) bool { return e.Name != "pi0" || !lost.Load() }
+	})
+}
+
+func TestResolversYieldToOverloadedDaemon(t *testing.T) {
+	fake(t, "avahi", func(t *testing.T, av *fakeAvahi, b *Announcements) {
+		av.start()
+		for i := range 50 {
+			av.others(fakeService{name: fmt.Sprint("pi", i), typ: "_http._tcp", host: "pi", addr: "10.0.0.9", port: 80})
+		}
+		av.set(func() { av.delay = time.Second })
+		b.Browse("_http._tcp")
+		after(2 * time.Minute)
+		if n := av.taken()["ServiceResolverNew"]; n > 20 {
+			t.Errorf("%d resolvers were started on an overloaded daemon", n)
+		}
+		av.set(func() { av.delay = 0 })
+		after(time.Minute)
+		if n := len(b.Found()); n != 50 {
+			t.Errorf("%d of 50 services are found after the daemon has recovered", n)
+		}
+	}, func(cfg *Config) {
+		cfg.Tracked = func(Entry) bool { return true }
 	})
 }
