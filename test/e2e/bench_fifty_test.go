@@ -39,6 +39,7 @@ ExecStartPost=-/bin/sh -c 'echo 7 >/proc/${MAINPID}/autogroup'
 // scale has the figures of one size of cluster. Times are in seconds.
 type scale struct {
 	bootAPI, bootSettled float64
+	bootAnnounced        float64
 	restarts, searches   int // of agents and of their searches, after that boot
 	failover, status     sample
 	idle                 []idleUse // by host; the first five vote
@@ -88,7 +89,8 @@ func (b *bench) fifty(p func(string, ...any)) {
 	}
 	row(fmt.Sprintf("power cut of the master to the first write, s: median of %d", scaleCuts), 1.2, func(s scale) float64 { return s.failover.at(0.5) })
 	row("boot of all at once to the first write, s", 0, func(s scale) float64 { return s.bootAPI })
-	row("… until each agent lists all services and `status` is OK, s", 0, func(s scale) float64 { return s.bootSettled })
+	row("… until each agent lists all services, s", 0, func(s scale) float64 { return s.bootSettled })
+	row("… until `avahi-browse` finds them all and `status` is OK, s", 0, func(s scale) float64 { return s.bootAnnounced })
 	p("| … restarts of agents, and of Avahi searches | %d, %d | %d, %d | | |", small.restarts, small.searches, large.restarts, large.searches)
 	p("| `relevo status`, s: slowest of %d | %.2f | %.2f | | %s |", len(large.status), small.status.at(1), large.status.at(1), againstAim(large.status.at(1), 1, " s"))
 	off := func(when string, s shownStatus) {
@@ -130,8 +132,10 @@ func measureScale(t *testing.T, size int) (s scale) {
 	s.bootAPI = time.Since(begin).Seconds()
 	t.Logf("first write after %.0f s", s.bootAPI)
 	c.waitSettled()
+	s.bootSettled = time.Since(begin).Seconds()
+	c.waitAnnounced()
 	settled := time.Now()
-	s.bootSettled = settled.Sub(begin).Seconds()
+	s.bootAnnounced = settled.Sub(begin).Seconds()
 	for _, n := range c.nodes {
 		journal, err := n.Run(within(t, time.Minute), "journalctl", "--boot", "--unit=relevo.service", "--output=cat")
 		ok(t, err)
@@ -264,7 +268,7 @@ func (c *cluster) powerOnAtOnce(nodes []*node) time.Time {
 	return begin
 }
 
-// waitSettled waits until each agent lists the services of all, and the status has no problem.
+// waitSettled waits until each agent lists the services of all.
 func (c *cluster) waitSettled() {
 	ctx := within(c.t, 5*time.Minute)
 	for _, n := range c.nodes {
@@ -281,6 +285,16 @@ func (c *cluster) waitSettled() {
 			return err
 		}))
 	}
+}
+
+// waitAnnounced waits until mDNS has the services of all, and the status has no problem.
+func (c *cluster) waitAnnounced() {
+	want := len(c.nodes) * servicesEach
+	// One browser stays open, because each new one would ask all hosts again.
+	_, err := c.nodes[4].Script(within(c.t, 10*time.Minute), fmt.Sprintf(`avahi-browse -p _http._tcp >/run/browsed 2>&1 &
+until [ $(grep '^+;eth0;IPv4;Service' /run/browsed | sort -u | wc -l) -ge %d ]; do kill -0 $! || exit 1; sleep 1; done
+kill $!`, want))
+	ok(c.t, err)
 	c.waitStatusOf("no problem", func(s api.Status) bool { return !s.Degraded() })
 }
 
