@@ -138,12 +138,12 @@ func trimSlash(paths []string) []string {
 func raceEtcd(r *race) {
 	r.boot()
 	t, servers := r.c.t, r.c.nodes[:3]
-	bin, err := hosts.BuildRivals(within(t, 10*time.Minute), os.Stderr)
+	etcd, err := hosts.Etcd(within(t, 10*time.Minute), os.Stderr)
 	ok(t, err)
 	var members []string
 	for _, n := range servers {
 		members = append(members, fmt.Sprintf("%s=http://%s:2380", n.Name, n.IP))
-		ok(t, n.CopyIn(within(t, time.Minute), bin.Etcd, "/usr/local/bin/etcd", 0o755))
+		ok(t, n.CopyIn(within(t, time.Minute), etcd, "/usr/local/bin/etcd", 0o755))
 	}
 	r.serve(servers, func(n *node) string {
 		return fmt.Sprintf("/usr/local/bin/etcd --name %s --data-dir /var/lib/etcd --listen-client-urls http://127.0.0.1:2379 "+
@@ -198,15 +198,16 @@ WantedBy=multi-user.target
 func raceS3(r *race) {
 	r.boot()
 	t, store := r.c.t, r.c.nodes[2]
-	ctx := within(t, 10*time.Minute)
-	bin, err := hosts.BuildRivals(ctx, os.Stderr)
+	server, kine, err := hosts.S3Rival(t.Context(), os.Stderr)
 	ok(t, err)
-	ok(t, store.CopyIn(ctx, bin.S3, "/usr/local/bin/versitygw", 0o755))
+	ctx := within(t, 10*time.Minute)
+	ok(t, store.CopyIn(ctx, server, "/usr/local/bin/versitygw", 0o755))
 	ok(t, store.WriteFile(ctx, "/etc/systemd/system/s3.service", []byte(s3Unit), 0o600))
 	_, err = store.Script(ctx, "mkdir -p /var/lib/s3/kine; systemctl daemon-reload; systemctl enable -q --now s3")
 	ok(t, err)
 	r.serve(r.c.nodes[:2], func(n *node) string {
-		return fmt.Sprintf("/usr/local/bin/kine --endpoint t4:///var/lib/t4?node-id=%s --s3-bucket kine --s3-endpoint http://%s:7070 --s3-access-key race --s3-secret-key race-secret "+
+		ok(t, n.CopyIn(ctx, kine, "/usr/local/bin/kine-s3", 0o755))
+		return fmt.Sprintf("/usr/local/bin/kine-s3 --endpoint t4:///var/lib/t4?node-id=%s --s3-bucket kine --s3-endpoint http://%s:7070 --s3-access-key race --s3-secret-key race-secret "+
 			"--peer-bind-address 0.0.0.0:3380 --peer-advertise-address %s:3380 --metrics-bind-address 0 --listen-address 127.0.0.1:2379", n.Name, store.IP, n.IP)
 	})
 }

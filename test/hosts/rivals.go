@@ -5,16 +5,17 @@ import (
 	"io"
 )
 
-// Rivals has the paths of programs that relevo is compared with.
-type Rivals struct{ Etcd, S3 string }
-
-// BuildRivals builds etcd and an S3 server (test/rivals), once.
-func BuildRivals(ctx context.Context, out io.Writer) (r Rivals, err error) {
-	if r.Etcd, err = Etcd(ctx, out); err == nil {
-		r.S3, err = build(ctx, out, "test/rivals", goBuild+` "$PWD/versitygw" github.com/versity/versitygw/cmd/versitygw`)
-		r.S3 += "/versitygw"
+// S3Rival builds, once, an S3 server (test/rivals) and a kine that can use it. [Kine] has only the driver for SQLite.
+func S3Rival(ctx context.Context, out io.Writer) (server, kine string, err error) {
+	serverDir, err := build(ctx, out, "test/rivals", goBuild+` "$PWD/versitygw" github.com/versity/versitygw/cmd/versitygw`)
+	if err != nil {
+		return "", "", err
 	}
-	return r, err
+	kineDir, err := build(ctx, out, "test/kine", goBuild+` "$PWD/kine" .`)
+	if err != nil {
+		return "", "", err
+	}
+	return serverDir + "/versitygw", kineDir + "/kine", nil
 }
 
 // keepalivedLayer adds keepalived to the base image. The race starts it where it is needed.
