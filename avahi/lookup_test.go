@@ -271,7 +271,7 @@ func TestSearchBacksOff(t *testing.T) {
 			t.Errorf("the search began %d times in an hour", n)
 		}
 		av.set(func() { av.frozen = false })
-		after(5 * time.Minute)
+		after(callTimeout + longestBackoff + time.Second)
 		if len(b.Found()) != 1 {
 			t.Errorf("found after the daemon has recovered: %v", list(b))
 		}
