@@ -60,13 +60,9 @@ func TestBench(t *testing.T) {
 		defer release()
 	}
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString("Failover")}
-	fifty := b.fifty
-	if runtime.NumCPU() <= 2 && os.Getenv("BENCH") == "" {
-		fifty = nil // fifty avahi-daemons starve two cores, and a failure would end the other parts
-	}
 	parts := []part{
 		{"Services after a power cut", b.services}, {"Services with k3s", nil}, {"Pods under packet loss", b.packetLoss},
-		{"Race", b.race}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", fifty},
+		{"Race", b.race}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
 		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
 		{"Backups", b.backups}, {"Copies of applications", nil}, {"Return of a protected namespace", b.volumes}, {"Idle cost", b.idle}, {"Size", b.size},
