@@ -48,7 +48,7 @@ include test/tiers.mk
 
 bench: ## measure: failover, losses, replication, idle cost, size (root); RUN= chooses; writes docs/dev/benchmarks.md
 	$(as_root)
-	@SLOW=1 BENCH='$(RUN)' go test -tags e2e,bench -count 1 -timeout 240m -v -run '^TestBench' ./test/e2e
+	@SLOW=1 BENCH='$(RUN)' go test -tags e2e,bench -count 1 -timeout 6h -v -run '^TestBench' ./test/e2e
 	@go test -tags e2e,bench -count 1 -timeout 60m -v -run '^TestBench.*$(RUN)' ./agent/apps/data
 
 soak: ## the lease simulator for SOAK= (default 10m); prints a failing seed, shrunk
