@@ -59,12 +59,13 @@ func TestBench(t *testing.T) {
 		ok(t, err)
 		defer release()
 	}
-	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString("Failover")}
+	const failoverTitle = "Failover: power cut of the master"
+	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString(failoverTitle)}
 	parts := []part{
 		{"Services after a power cut", b.services}, {"Services with k3s", nil}, {"Pods under packet loss", b.packetLoss},
 		{"Race", b.race}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
-		{"Failover: power cut of the master", b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
+		{failoverTitle, b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
 		{"Backups", b.backups}, {"Copies of applications", nil}, {"Return of a protected namespace", b.volumes}, {"Idle cost", b.idle}, {"Size", b.size},
 		// Other tests measure those without a function. A section that is not listed is dropped from the page.
 		{"What is lost with a synchronous copy", nil}, {"Cost of a synchronous copy with k3s", nil}, {"Failover with k3s and kubeadm", nil}, {"Domains", nil},
