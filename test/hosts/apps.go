@@ -26,12 +26,6 @@ func appsLayer(ctx context.Context, out io.Writer, base string) (string, error) 
 	return layer{name: "apps", packages: []string{"rsync"}, script: appsLayerScript, args: []string{programs}}.on(ctx, out, base)
 }
 
-// appsKubelet has more lines for the KubeletConfiguration. The hosts see the disk of this machine, and how full that
-// is must neither evict pods nor remove images.
-const appsKubelet = `evictionHard: {memory.available: 10Mi}
-imageGCHighThresholdPercent: 100
-`
-
 // appsContainerd has more lines for containerd's configuration.
 const appsContainerd = `  [plugins."io.containerd.grpc.v1.cri".registry]
     config_path = "/etc/containerd/certs.d"

@@ -146,6 +146,9 @@ apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 cgroupDriver: cgroupfs
 failSwapOn: false
+# The hosts see the disk of this machine. How full that is must neither evict pods nor remove images.
+evictionHard: {memory.available: 10Mi}
+imageGCHighThresholdPercent: 100
 `
 
 // BringKubeadm gives hosts that are on what the packages of Kubernetes would, with the images.
@@ -193,12 +196,12 @@ func (l *Lab) InstallKubeadm(ctx context.Context, hosts ...*Host) (*Kube, error)
 	if err := l.BringKubeadm(ctx, hosts...); err != nil {
 		return nil, err
 	}
-	config, node := kubeadmConfig, ""
+	node := ""
 	if l.opts.Apps {
-		config, node = config+appsKubelet, ", taints: []"
+		node = ", taints: []"
 	}
 	for _, h := range hosts {
-		if err := h.WriteFile(ctx, "/root/kubeadm.yaml", fmt.Appendf(nil, config, h.Name, h.IP, line, kubernetesRelease(), node, etcdTag()), 0o600); err != nil {
+		if err := h.WriteFile(ctx, "/root/kubeadm.yaml", fmt.Appendf(nil, kubeadmConfig, h.Name, h.IP, line, kubernetesRelease(), node, etcdTag()), 0o600); err != nil {
 			return nil, err
 		}
 	}
