@@ -125,7 +125,7 @@ func measureScale(t *testing.T, size int) (s scale) {
 	client := c.nodes[4]
 
 	begin := c.powerOnAtOnce(c.nodes)
-	ok(t, hosts.Until(within(t, 10*time.Minute), "a write through the virtual IP", func(ctx context.Context) error {
+	ok(t, hosts.Until(within(t, 5*time.Minute), "a write through the virtual IP", func(ctx context.Context) error {
 		_, err := c.client(client, 2*time.Second).Create(ctx, configMap(fmt.Sprint("boot", time.Now().UnixNano())), metav1.CreateOptions{})
 		return err
 	}))
