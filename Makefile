@@ -79,14 +79,17 @@ deb: ## dist/relevo_VERSION_{armhf,armel,arm64,amd64}.deb, relevo-web, relevo-ap
 		GOARCH=$$arch GOARM=$$arm $(GOBUILD) "$${small[@]}" -o $$bin ./cmd/relevo; \
 		GOOS=linux GOARCH=$$arch GOARM=$$arm packaging/notices | gzip -9n > $$bin-notices.gz; \
 		sed -e "s|\$${ARCH}|$$deb|; s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${BIN}|$$bin|; s|\$${COMPRESSION}|$(COMPRESSION)|; s|\$${STAGE}|$(DIST)/stage|" nfpm.yaml > $$bin.yaml; \
-		$(TOOL) nfpm package -f $$bin.yaml -p deb -t $$out > /dev/null; \
+		$(call nfpm,$$bin.yaml,$$out); \
 		echo "built $$out, $$(stat -c %s $$out | numfmt --to=si)B (binary $$(stat -c %s $$bin | numfmt --to=si)B)"; \
 	done
 	@$(foreach p,apps cloudy web,$(call deb_for_all,$(p),$(DIST)/relevo-$(p)_$(VERSION)_all.deb);)
 
+# $(call nfpm,CONFIG,FILE) is quiet unless it fails. nfpm prints its errors to standard output.
+nfpm = log=$$($(TOOL) nfpm package -f $(1) -p deb -t $(2)) || { echo "$$log" >&2; exit 1; }
+
 # $(call deb_for_all,FOLDER,FILE) builds a package without a program.
 deb_for_all = sed -e "s|\$${VERSION}|$(VERSION)|; s|\$${MTIME}|$(MTIME)|; s|\$${STAGE}|$(DIST)/stage|" packaging/$(1)/nfpm.yaml > $(DIST)/stage/$(1).yaml; \
-	$(TOOL) nfpm package -f $(DIST)/stage/$(1).yaml -p deb -t $(2) > /dev/null; echo "built $(2), $$(stat -c %s $(2) | numfmt --to=si)B"
+	$(call nfpm,$(DIST)/stage/$(1).yaml,$(2)); echo "built $(2), $$(stat -c %s $(2) | numfmt --to=si)B"
 
 # Goals of one command line keep their order with -j, too.
 lintian: $(filter deb apt,$(MAKECMDGOALS)) ## check the packages in dist/ (lintian)
