@@ -22,6 +22,9 @@ RUN ?= .
 MAINTAINER ?= unofficial build <nobody@localhost.invalid>
 export SOURCE_DATE_EPOCH MAINTAINER HOMEPAGE
 
+# go.mod names the one Go that builds and tests relevo. Any other downloads it, even if it is set to GOTOOLCHAIN=local.
+export GOTOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
+
 # All builds have the same flags, so that a package is compiled once: for tests, tools and the .deb. None keeps
 # debugging data, which takes time to make.
 export CGO_ENABLED = 0

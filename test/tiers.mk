@@ -40,7 +40,7 @@ controls:
 	@$(call gotest,$@) -tags mutants -run NegativeControls ./agent/lease/sim ./agent
 
 lint: ## gofmt, staticcheck, vet of the tests with build tags, no file over 500 lines
-	@! gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
+	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
 	@git ls-files '*.go' | xargs wc -l | awk '$$1 > 500 && $$2 != "total" { print $$2 " has over 500 lines: split it"; bad = 1 } END { exit bad }'
 	go vet -tags $(ALL_TAGS) ./...
 	$(TOOL) staticcheck -tags $(ALL_TAGS) ./...
