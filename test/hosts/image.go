@@ -38,9 +38,14 @@ func (i image) layer() ([]byte, error) {
 		linker := strings.TrimRight(string(path), "\x00")
 		paths[linker[1:]] = linker
 	}
+	// Section 0 is reserved. In conda-forge's Go binaries an added program header lies over it, and makes it look like
+	// the dynamic section.
+	if len(f.Sections) > 0 {
+		f.Sections[0].Type = elf.SHT_NULL
+	}
 	libraries, err := f.ImportedLibraries()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("list the libraries of %s: %w", i.binary, err)
 	}
 	for _, name := range libraries {
 		paths["lib/"+name] = "/lib/x86_64-linux-gnu/" + name
