@@ -38,10 +38,10 @@ func boardImage(ctx context.Context, out io.Writer) (string, error) {
 			return err
 		})
 	}
-	fetched, err := made("board-debian-"+digest(boardFetchScript, suite), boardFetchScript, mirror(), suite)
+	fetched, err := made("board-debian-"+suite, boardFetchScript, mirror(), suite)
 	if err != nil {
 		return "", err
 	}
 	args := []string{fetched, strconv.Itoa(bootOffset), strconv.Itoa(shellPort)}
-	return made("board-card-"+digest(boardCardScript, args), boardCardScript, args...)
+	return made("board-card-"+digest(args), boardCardScript, args...)
 }

@@ -18,16 +18,17 @@ func EnsureBrowser(ctx context.Context, out io.Writer) (axe string, err error) {
 	if err := Install(ctx, out, map[string]string{"chromium": "chromium", "certutil": "libnss3-tools", "npm": "npm"}); err != nil {
 		return "", err
 	}
-	cache, err := cacheDir()
+	dir, err := Cached(ctx, out, "axe-core", func(dir string) error {
+		c := exec.CommandContext(ctx, "sh", "-ec", `npm pack --silent "$0"; tar xf ./*.tgz package/axe.min.js; rm ./*.tgz`, axeRelease)
+		c.Dir = dir
+		if _, err := output(c); err != nil {
+			return &SkipError{fmt.Sprintf("npm cannot get %s: %v", axeRelease, err)}
+		}
+		return nil
+	})
 	if err != nil {
 		return "", err
 	}
-	file := filepath.Join(cache, axeRelease+".js")
-	const get = `[ ! -e "$1" ] || exit 0; d=$(mktemp -d "$1.XXXX"); trap 'rm -rf "$d"' EXIT; cd "$d"
-npm pack --silent "$0"; tar xf ./*.tgz package/axe.min.js; mv package/axe.min.js "$1"`
-	if text, err := exec.CommandContext(ctx, "sh", "-ec", get, axeRelease, file).CombinedOutput(); err != nil {
-		return "", &SkipError{fmt.Sprintf("npm cannot get %s: %v\n%s", axeRelease, err, lastLines(string(text), 5))}
-	}
-	text, err := os.ReadFile(file)
+	text, err := os.ReadFile(filepath.Join(dir, "package/axe.min.js"))
 	return string(text), err
 }

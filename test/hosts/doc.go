@@ -15,7 +15,8 @@
 //
 // # Files
 //
-//   - ensure.go: tools and the base image; layer.go: packages on top of it; programs.go: kine, etcd, Kubernetes and the cache
+//   - ensure.go: tools and the base image; layer.go: packages on top of it; programs.go: kine, etcd, Kubernetes
+//   - cache.go: what is made once on a machine; source.go: the code that its keys cover
 //   - rivals.go: what relevo is compared with: etcd, keepalived, an S3 server
 //   - reserve.go: the places for labs, which all processes of a machine share
 //   - lab.go, anchor.sh: the lab, its mount namespace and cgroups, and what earlier labs left behind

@@ -84,7 +84,7 @@ func Base(ctx context.Context, out io.Writer) (base string, err error) {
 		// From Debian 13 on this unit fails without libkmod. A host must not load modules into the shared kernel anyway.
 		setup += "ln -sf /dev/null etc/systemd/system/systemd-modules-load.service\n"
 	}
-	return Cached(ctx, out, "base-"+digest(args, setup), func(dir string) error {
+	return Cached(ctx, out, "base-"+suite, func(dir string) error {
 		if _, err := output(exec.CommandContext(ctx, "mmdebstrap", append(args, dir, mirror())...)); err != nil {
 			return fmt.Errorf("mmdebstrap of %s from %s (%s names another mirror): %w", suite, mirror(), mirrorEnv, err)
 		}

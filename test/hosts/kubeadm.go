@@ -68,7 +68,11 @@ func podsLayer(ctx context.Context, out io.Writer, base string) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	images, err := Cached(ctx, out, "images-"+digest(programs, etcd, podImages()), func(dir string) error {
+	standin, err := filesDigest("test/k3s")
+	if err != nil {
+		return "", err
+	}
+	images, err := Cached(ctx, out, "images-"+digest(programs, etcd, standin), func(dir string) error {
 		pause, err := BuildK3s(ctx, out, "pause") // it waits when it is called so
 		if err != nil {
 			return err

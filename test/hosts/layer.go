@@ -14,7 +14,6 @@ type layer struct {
 	script   string // runs after the installation; $root is the hosts' root
 	stdin    string // of the script
 	args     []string
-	version  string // of what args name
 }
 
 // layerScript installs the packages $4 into the folder $1/upper, on top of the base image $2. $3 is the
@@ -40,7 +39,7 @@ rm -rf "$layer/work" "$root"`
 // on makes the layer for a base image, once. It returns the overlay's lower layers: this one, then
 // the base image.
 func (l layer) on(ctx context.Context, out io.Writer, base string) (string, error) {
-	name := l.name + "-" + digest(base, l.packages, layerScript, l.script, l.stdin, l.args, l.version)
+	name := l.name + "-" + digest(base, l)
 	dir, err := Cached(ctx, out, name, func(dir string) error {
 		args := []string{"--mount", "--", "sh", "-c", layerScript, "sh", dir, base, mirror(), strings.Join(l.packages, " "), l.script}
 		c := exec.CommandContext(ctx, "unshare", append(args, l.args...)...)

@@ -3,8 +3,6 @@ package hosts
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"time"
 )
 
 // kubernetesEnv chooses the Kubernetes of the tests: a version that conda-forge has, or "source" for kubeadm and
@@ -118,46 +115,9 @@ func goInstall(ctx context.Context, out io.Writer, pkg, version string) (string,
 	return filepath.Join(dir, name), err
 }
 
-// Cached returns a folder of the cache, which fill has filled once on this machine. It exists whole or not at all.
-// The name has to change with whatever the content depends on.
-func Cached(ctx context.Context, out io.Writer, name string, fill func(dir string) error) (string, error) {
-	cache, err := cacheDir()
-	if err != nil {
-		return "", err
-	}
-	dir := filepath.Join(cache, name)
-	if _, err := os.Stat(dir); err == nil {
-		return dir, nil
-	}
-	unlock, err := lock(ctx, dir+".lock")
-	if err != nil {
-		return "", err
-	}
-	defer unlock()
-	if _, err := os.Stat(dir); err == nil {
-		return dir, nil
-	}
-	fmt.Fprintf(out, "making %s (once)\n", dir)
-	start, tmp := time.Now(), dir+".new"
-	if err := errors.Join(os.RemoveAll(tmp), os.Mkdir(tmp, 0o755)); err != nil {
-		return "", err
-	}
-	if err := fill(tmp); err != nil {
-		return "", fmt.Errorf("make %s: %w", name, err)
-	}
-	fmt.Fprintf(out, "made %s in %.0f s\n", name, time.Since(start).Seconds())
-	return dir, os.Rename(tmp, dir)
-}
-
-// digest returns a short name for the things that a folder of the cache is made of.
-func digest(parts ...any) string {
-	sum := sha256.Sum256(fmt.Appendln(nil, parts...))
-	return hex.EncodeToString(sum[:6])
-}
-
 // fromCondaForge installs packages, and returns the folder of their programs.
 func fromCondaForge(ctx context.Context, out io.Writer, name string, packages ...string) (dir string, err error) {
-	dir, err = Cached(ctx, out, name, func(dir string) error {
+	dir, err = Cached(ctx, out, name+"-"+digest(packages), func(dir string) error {
 		if _, err := exec.LookPath("micromamba"); err != nil {
 			return &SkipError{name + " comes from conda-forge; install micromamba (https://mamba.readthedocs.io)"}
 		}
@@ -172,22 +132,17 @@ func fromCondaForge(ctx context.Context, out io.Writer, name string, packages ..
 const goBuild = `CGO_ENABLED=0 go build -C "$1" -trimpath -ldflags='-s -w' -o`
 
 // build runs a script in a new folder of the cache, and returns that. $1 is the folder of a module of this repository.
-// It builds again only when the script or a file of the module changes.
 func build(ctx context.Context, out io.Writer, module, script string) (string, error) {
 	root, err := repoRoot()
 	if err != nil {
 		return "", err
 	}
-	module = filepath.Join(root, module)
-	parts := []any{script}
-	for _, f := range []string{"go.mod", "go.sum", "main.go"} {
-		text, err := os.ReadFile(filepath.Join(module, f))
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return "", err
-		}
-		parts = append(parts, string(text))
+	files, err := filesDigest(module)
+	if err != nil {
+		return "", err
 	}
-	return Cached(ctx, out, "built-"+filepath.Base(module)+"-"+digest(parts...), func(dir string) error {
+	module = filepath.Join(root, module)
+	return Cached(ctx, out, "built-"+filepath.Base(module)+"-"+digest(script, files), func(dir string) error {
 		c := exec.CommandContext(ctx, "sh", "-ec", script, "sh", module)
 		c.Dir, c.Env = dir, append(os.Environ(), "GOWORK=off", "GOOS=", "GOARCH=")
 		_, err := output(c)

@@ -68,7 +68,7 @@ func appRegistry(ctx context.Context, out io.Writer) (program, storage string, e
 	if err := Install(ctx, out, map[string]string{"git": "git", "openssl": "openssl"}); err != nil {
 		return "", "", err
 	}
-	conda, err := fromCondaForge(ctx, out, "applications-"+digest(appPrograms), appPrograms...)
+	conda, err := fromCondaForge(ctx, out, "applications", appPrograms...)
 	if err != nil {
 		return "", "", err
 	}
@@ -80,7 +80,7 @@ func appRegistry(ctx context.Context, out io.Writer) (program, storage string, e
 	if err != nil {
 		return "", "", err
 	}
-	storage, err = Cached(ctx, out, "registry-"+digest(conda, appImagesScript, appImages), func(dir string) error {
+	storage, err = Cached(ctx, out, "registry-"+digest(conda, busybox), func(dir string) error {
 		c := exec.CommandContext(ctx, "sh", "-ec", appImagesScript, "sh", conda, filepath.Join(busybox, "../../bin/busybox"))
 		c.Dir = dir
 		if _, err := output(c); err != nil {
