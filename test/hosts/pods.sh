@@ -3,7 +3,8 @@
 # cgroup v1 alone, and the hosts see none but v2; so both get a view of v1, with a group of its own for
 # each host. Kernel settings that a kubelet wants are shown to it and not made.
 set -e
-controllers="cpu cpuacct cpuset memory pids devices freezer blkio"
+# Without blkio: the limits of a slow card apply to the root group alone, and pods must not escape them.
+controllers="cpu cpuacct cpuset memory pids devices freezer"
 case $1 in
 containerd) ;;
 inside)
