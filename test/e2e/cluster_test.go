@@ -58,14 +58,15 @@ type options struct {
 	etcd     bool          // the datastore is etcd instead of kine
 	rehearse bool          // standbys rehearse by themselves, as by default
 	// kubeadm makes the control plane
-	kubeadm bool
-	apps    bool           // with kubeadm: the pods of applications can run; see newAppsCluster
-	pods    bool           // with apps: n4 is a worker, and pod_failover is on
-	etcdDir string         // where kubeadm's etcd has its data; "" = default
-	small   bool           // n1 and n2 are candidates, n3 only votes, and n4 is not a member
-	hosts   func(*cluster) // called after the hosts have booted
-	k3s     string         // version of k3s as the control plane; "" = kine and kube-apiserver
-	bare    func(*node)    // called with n1 after its control plane has started, before relevo is installed
+	kubeadm   bool
+	apps      bool           // with kubeadm: the pods of applications can run; see newAppsCluster
+	pods      bool           // with apps: n4 is a worker, and pod_failover is on
+	etcdDir   string         // where kubeadm's etcd has its data; "" = default
+	small     bool           // n1 and n2 are candidates, n3 only votes, and n4 is not a member
+	slowHosts bool           // with small: the members are slow hosts
+	hosts     func(*cluster) // called after the hosts have booted
+	k3s       string         // version of k3s as the control plane; "" = kine and kube-apiserver
+	bare      func(*node)    // called with n1 after its control plane has started, before relevo is installed
 }
 
 // candidates returns the number of hosts that can be the master, from n1 on.
@@ -77,7 +78,19 @@ func (o options) candidates() int {
 }
 
 func (o options) lab() hosts.Options {
-	return hosts.Options{CardMB: o.card, Kube: o.k3s == "" && !o.kubeadm, K3s: o.k3s != "", Kubeadm: o.kubeadm, Apps: o.apps}
+	return hosts.Options{Slow: o.profiles(), CardMB: o.card, Kube: o.k3s == "" && !o.kubeadm, K3s: o.k3s != "", Kubeadm: o.kubeadm, Apps: o.apps}
+}
+
+// profiles returns the limits of slow hosts.
+func (o options) profiles() map[string]hosts.Profile {
+	if !o.slowHosts {
+		return nil
+	}
+	candidate := hosts.Profile{Cores: 0.4, MemoryMB: 900}
+	if o.kubeadm { // it asks for two processors and 1700 MB
+		candidate = hosts.Profile{Cores: 0.8, MemoryMB: 1800}
+	}
+	return map[string]hosts.Profile{"n1": candidate, "n2": candidate, "n3": {Cores: 0.1, MemoryMB: 430}}
 }
 
 // units returns the units of the control plane, in their start order.
@@ -131,6 +144,24 @@ func (c *cluster) startAudit(units ...string) {
 	})
 }
 
+// startAuditFor starts the audit that suits the hosts. A slow one may be unable to end a process, so there the test
+// fails if two hosts answer, for the API or for the virtual IP.
+func (c *cluster) startAuditFor(o options) {
+	if !o.slowHosts {
+		c.startAudit(o.units()...)
+		return
+	}
+	t := c.t
+	observer, err := c.lab.Observe(c.kube, c.hostsOf(c.nodes[:o.candidates()]...)...)
+	ok(t, err)
+	t.Cleanup(func() {
+		if err := observer.Stop(); err != nil {
+			t.Error(err)
+		}
+		t.Log(observer)
+	})
+}
+
 func (c *cluster) setUp(o options, deb string) {
 	t, lab := c.t, c.lab
 	t.Helper()
@@ -161,7 +192,7 @@ func (c *cluster) setUp(o options, deb string) {
 	}
 	units := o.units()
 	if o.k3s != "" {
-		c.kube, err = lab.InstallK3s(ctx, o.k3s, hs[:3]...)
+		c.kube, err = lab.InstallK3s(ctx, o.k3s, hs[:o.candidates()]...)
 	} else if o.pods {
 		c.kube, err = lab.InstallKubeadm(ctx, hs...)
 	} else if o.kubeadm {
@@ -184,7 +215,7 @@ func (c *cluster) setUp(o options, deb string) {
 		o.bare(c.nodes[0])
 		g.Go(install)
 	}
-	c.startAudit(units...)
+	c.startAuditFor(o)
 	ok(t, g.Wait())
 	for _, n := range c.nodes {
 		_, err := n.Run(ctx, "systemctl", "start", "--no-block", "relevo.service")
@@ -197,6 +228,9 @@ func (c *cluster) setUp(o options, deb string) {
 	c.term = 1
 	if o.k3s == "" && !o.kubeadm {
 		checkAdopted(t, c.nodes[0])
+	}
+	if o.slowHosts {
+		ok(t, lab.Throttle(ctx))
 	}
 }
 
@@ -292,10 +326,10 @@ func config(name string, candidate bool, o options) string {
 %[7]s  vip: {address: %[5]s/%[6]d, port: %[4]d}
 `, strings.Join(hosts.Units, ", "), datastore, strings.Join(hosts.Identity, ", "), hosts.APIPort, hosts.VIP, hosts.Prefix, grace)
 	}
-	if candidate && (o.hot || allHot()) {
+	if candidate && (o.hot || allHot() && !o.slowHosts) {
 		b.WriteString("  hot_standby: on\n")
 	}
-	if candidate && !o.rehearse && !slow { // each rehearsal starts an API server
+	if candidate && !o.rehearse && (!slow || o.slowHosts) { // each rehearsal starts an API server
 		b.WriteString("  rehearsal: {every: off}\n")
 	}
 	if candidate && o.pods {

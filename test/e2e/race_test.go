@@ -59,7 +59,7 @@ func (b *bench) race(p func(string, ...any)) {
 		b.t.Run(v.name, func(t *testing.T) {
 			r := newRace(t, v)
 			syscall.Sync() // the programs were just installed, and what is not written yet cannot be dropped from the cache
-			ok(t, r.c.lab.LimitCards(within(t, time.Minute), hosts.ClassA1))
+			ok(t, r.c.lab.Throttle(within(t, time.Minute)))
 			r.measureIdle()
 			r.measureWrites()
 			r.measureSpeed()
@@ -117,7 +117,7 @@ func (r *race) waitVirtualIP(n *node) {
 // wear returns what each card has written since an earlier call. nil = since the start.
 func (r *race) wear(since []hosts.Wear) (out []hosts.Wear) {
 	for i, n := range r.c.nodes {
-		w, err := n.Wear(within(r.c.t, 10*time.Second))
+		w, err := n.Wear()
 		ok(r.c.t, err)
 		if since != nil {
 			w = hosts.Wear{Flushes: w.Flushes - since[i].Flushes, Bytes: w.Bytes - since[i].Bytes}

@@ -48,7 +48,7 @@ func (s *shared) run(name string, test func(*testing.T, *cluster)) {
 			return
 		}
 		c := s.borrow(t)
-		c.startAudit(s.options.units()...)
+		c.startAuditFor(s.options)
 		c.settle()
 		test(t, c)
 	})
@@ -77,7 +77,7 @@ func (c *cluster) settle() {
 	c.t.Helper()
 	begin := time.Now()
 	c.waitSteady(2 * time.Minute)
-	s, err := c.nodes[3].status(within(c.t, 10*time.Second))
+	s, err := c.voter().status(within(c.t, 10*time.Second))
 	ok(c.t, err)
 	c.term = s.Term
 	for i, n := range c.nodes {
@@ -88,17 +88,20 @@ func (c *cluster) settle() {
 			c.nodes[0], c.nodes[i] = n, c.nodes[0]
 		}
 	}
-	for _, n := range c.nodes[1:3] {
+	for _, n := range c.nodes[1 : len(c.nodes)-1] {
 		c.waitStandby(2*time.Minute, n.Name)
 	}
 	c.t.Logf("the shared cluster is in order after %.1f s: %s is the master in term %d", time.Since(begin).Seconds(), s.Master.Node, s.Term)
 }
 
+// voter returns the member that only votes.
+func (c *cluster) voter() *node { return c.nodes[min(3, len(c.nodes)-1)] }
+
 // waitStandby waits until a host is a ready standby.
 func (c *cluster) waitStandby(d time.Duration, name string) {
 	c.t.Helper()
 	ok(c.t, hosts.Until(within(c.t, d), name+" to be a ready standby", func(ctx context.Context) error {
-		st, err := c.nodes[3].status(ctx)
+		st, err := c.voter().status(ctx)
 		if err != nil {
 			return err
 		}

@@ -5,6 +5,11 @@ set -e
 lab=$1 labs=$2
 mount --make-rprivate /
 
+# The limits of slow hosts are in cgroup v1.
+v1=/run/rlv-cgroup
+mkdir -p $v1
+mount --rbind /sys/fs/cgroup $v1
+
 # Show only cgroup2. systemd-nspawn would use v1 on a machine that mounts it.
 umount -l /sys/fs/cgroup/* 2>/dev/null || true
 umount -l /sys/fs/cgroup 2>/dev/null || true
@@ -17,6 +22,12 @@ mount -t tmpfs rlv-nspawn /run/systemd/nspawn
 
 # end NAME kills what runs in a lab's cgroup, and removes its cgroups and disks.
 end() {
+	# A process that waits for a stalled card cannot die, and the next user of a loop device would inherit its limits.
+	losetup -n -O MAJ:MIN,BACK-FILE | grep " $labs/$1/" | while read -r device _; do
+		for limit in "$v1"/blkio/blkio.throttle.*_device; do
+			[ ! -e "$limit" ] || echo "$device 0" >"$limit" || true
+		done
+	done
 	cg=/sys/fs/cgroup/$1
 	if [ -d "$cg" ]; then
 		echo 0 >"$cg/cgroup.freeze" || true
@@ -28,6 +39,7 @@ end() {
 		done
 		find "$cg" -depth -type d -exec rmdir {} \; || true
 	fi
+	find $v1/cpu/ $v1/memory/ -depth -type d -path "*/$1-slow-*" -exec rmdir {} \; 2>/dev/null || true
 	[ -d "$labs/$1" ] || return 0
 	grep " $labs/$1/" /proc/self/mounts | cut -d' ' -f2 | sort -r | while read -r m; do
 		umount -l "$m" || true

@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // cardScript creates the disk of a host. $1 is its folder, $2 its name, $3 the base image, $4 the
@@ -33,21 +34,33 @@ const flatRootScript = `
 umount "$1/root"
 mount --bind "$1/card/flat" "$1/root"`
 
+func (h *Host) hasCard() bool { return h.isSlow() || h.lab.opts.CardMB > 0 }
+
 func (h *Host) mountCard(ctx context.Context) error {
 	script := cardScript
-	if h.lab.opts.realK3s() {
+	if h.isSlow() {
+		script = slowCardScript
+	} else if h.lab.opts.realK3s() {
 		script += flatRootScript
 	}
 	_, err := h.lab.sh(ctx, script, h.dir, h.Name, h.lab.base, strconv.Itoa(h.lab.opts.CardMB))
-	if _, limits := os.Stat(throttle + "read_bps_device"); err == nil && limits == nil && h.lab.opts.CardMB > 0 {
-		err = h.limitCard(ctx) // a lab that was killed has left its limits
+	if err == nil && h.hasCard() && checkControllers() == nil {
+		err = h.limitCard(h.speed) // also without a limit, since a lab whose anchor was killed has left its own
 	}
 	return err
 }
 
+// unmountCard returns when the kernel has let go of the card. Other hosts have inherited its mounts, and lose them
+// only when the mount points are removed.
 func (h *Host) unmountCard(ctx context.Context) error {
-	_, err := h.lab.sh(ctx, `umount "$1/root"; ! mountpoint -q "$1/card" || umount "$1/card"`, h.dir)
-	return err
+	return Until(ctx, "the card of "+h.Name+" to be detached", func(ctx context.Context) error {
+		_, err := h.lab.sh(ctx, `set -e
+for m in "$1/root" "$1/card"; do
+	if mountpoint -q "$m"; then umount "$m"; rmdir "$m"; mkdir "$m"; fi
+done
+! losetup -j "$1/card.img" | grep .`, h.dir)
+		return err
+	})
 }
 
 // CardFails triggers a file system error on the host's card, which makes it read-only. It needs
@@ -71,17 +84,13 @@ func (h *Host) RepairCard(ctx context.Context) error {
 	if err := h.unmountCard(ctx); err != nil {
 		return err
 	}
-	// A host of another lab may have inherited the mount. Then the kernel would use the failed file system again.
-	if _, err := h.lab.sh(ctx, `set -e
-cp --sparse=always "$1/card.img" "$1/card.new"
-mv "$1/card.new" "$1/card.img"
-e2fsck -fy "$1/card.img" >&2 || [ $? -lt 4 ]`, h.dir); err != nil {
+	if _, err := h.lab.sh(ctx, `e2fsck -fy "$1/card.img" >&2 || [ $? -lt 4 ]`, h.dir); err != nil {
 		return fmt.Errorf("repair the card of %s: %w", h.Name, err)
 	}
 	return h.mountCard(ctx)
 }
 
-// CopyCard replaces the disk of a host that is off by a copy of another host's current disk.
+// CopyCard replaces the disk of a host that is off by a copy of another host's current disk. Neither may be slow.
 func (h *Host) CopyCard(ctx context.Context, from *Host) error {
 	if h.On() {
 		return fmt.Errorf("copy the card of %s to %s: %[2]s is on", from.Name, h.Name)
@@ -116,70 +125,39 @@ losetup -f --show "$1/disk.img"`, h.dir, strconv.Itoa(mb))
 	return device, nil
 }
 
-// Speed limits what a card does in a second. The zero value is no limit.
-type Speed struct{ Reads, Writes, ReadBytes, WrittenBytes int }
-
-// ClassA1 is what the SD Association asks of a card of class A1, on the bus of a Raspberry Pi 3.
-var ClassA1 = Speed{Reads: 1500, Writes: 500, ReadBytes: 25_000_000, WrittenBytes: 10_000_000}
-
-// throttle is where the kernel takes limits of block devices for all processes of the machine.
-const throttle = "/sys/fs/cgroup/blkio/blkio.throttle."
-
-// LimitCards slows the cards of all hosts down, until the lab is closed. It needs Options.CardMB.
-// The error is a [*SkipError] if the kernel cannot do it.
-func (l *Lab) LimitCards(ctx context.Context, s Speed) error {
-	l.speed = s
-	for _, h := range l.hosts {
-		if err := h.limitCard(ctx); errors.Is(err, fs.ErrNotExist) {
-			l.speed = Speed{}
-			return &SkipError{"cards cannot be slowed down without the blkio controller of cgroup v1"}
-		} else if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// limitCard gives the host's card the speed of its lab. The kernel keeps the limits of a loop device when it is
-// detached, for whoever gets it next.
-func (h *Host) limitCard(ctx context.Context) error {
-	device, err := h.cardDevice(ctx)
+// openCard opens the root of the host's card, and returns its device as major:minor. It proves from the descriptor that
+// this is the host's own image, since callers do to it what must never happen to a disk of this machine.
+func (h *Host) openCard() (card *os.File, device string, err error) {
+	card, err = os.Open(h.lab.path(h.dir + "/card"))
 	if err != nil {
-		return err
+		return nil, "", fmt.Errorf("open the card of %s: %w", h.Name, err)
 	}
-	number, err := os.ReadFile("/sys/block/" + device + "/dev")
+	var stat unix.Stat_t
+	errStat := unix.Fstat(int(card.Fd()), &stat)
+	device = fmt.Sprintf("%d:%d", unix.Major(stat.Dev), unix.Minor(stat.Dev))
+	backing, errLoop := os.ReadFile("/sys/dev/block/" + device + "/loop/backing_file")
+	own, errPath := filepath.EvalSymlinks(h.dir + "/card.img")
+	if err = errors.Join(errStat, errLoop, errPath); err == nil && string(backing) != own+"\n" {
+		err = fmt.Errorf("it holds %q", backing)
+	}
 	if err != nil {
-		return fmt.Errorf("set the speed of the card of %s: %w", h.Name, err)
+		card.Close()
+		return nil, "", fmt.Errorf("the device %s is not the card of %s: %w", device, h.Name, err)
 	}
-	s := h.lab.speed
-	for file, limit := range map[string]int{"read_iops": s.Reads, "write_iops": s.Writes, "read_bps": s.ReadBytes, "write_bps": s.WrittenBytes} {
-		line := fmt.Sprintf("%s %d", strings.TrimSpace(string(number)), limit)
-		if err := os.WriteFile(throttle+file+"_device", []byte(line), 0); err != nil {
-			return fmt.Errorf("set the speed of the card of %s: %w", h.Name, err)
-		}
-	}
-	return nil
-}
-
-// cardDevice returns the name of the block device that holds the host's card.
-func (h *Host) cardDevice(ctx context.Context) (string, error) {
-	out, err := h.lab.sh(ctx, `findmnt -n -o SOURCE "$1/card"`, h.dir)
-	if err != nil {
-		return "", fmt.Errorf("find the card of %s: %w", h.Name, err)
-	}
-	return strings.TrimPrefix(strings.TrimSpace(out), "/dev/"), nil
+	return card, device, nil
 }
 
 // Wear counts what a card has had to do since it was mounted.
 type Wear struct{ Flushes, Bytes int }
 
 // Wear returns what was written to the host's card. It needs Options.CardMB.
-func (h *Host) Wear(ctx context.Context) (Wear, error) {
-	device, err := h.cardDevice(ctx)
+func (h *Host) Wear() (Wear, error) {
+	card, device, err := h.openCard()
 	if err != nil {
 		return Wear{}, err
 	}
-	text, err := os.ReadFile("/sys/block/" + device + "/stat")
+	defer card.Close()
+	text, err := os.ReadFile("/sys/dev/block/" + device + "/stat")
 	if err != nil {
 		return Wear{}, fmt.Errorf("read the counters of the card of %s: %w", h.Name, err)
 	}

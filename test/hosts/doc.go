@@ -25,7 +25,8 @@
 //   - kube.go: kine and kube-apiserver as units, with certificates; loopback.go: the same API server without hosts
 //   - k3s.go: k3s as its installer leaves it; k3sreal.go, k3s.sh: what the real k3s needs in a container
 //   - board.go, boardexec.go: an emulated ARM board; boardimage.go, boardfetch.sh, boardcard.sh: its card
-//   - audit.go: which host ran the control plane when, on one clock
+//   - audit.go: which host ran the control plane when, on one clock; observer.go, vipprobe.go: which host answered
+//   - card.go: disks and their failures; slow.go: slow hosts
 //
 // # Isolation and cleanup
 //
@@ -37,6 +38,6 @@
 // # Limits
 //
 // The hosts share the machine's kernel. So the page cache survives a power cut: a write that was
-// not synced is still there. A test that needs such a write lost has to remove it. Clocks are
+// not synced is still there. Only a host with a [Profile] loses it. Clocks are
 // shared, too, and the kernel of a frozen host still answers ping and ARP.
 package hosts

@@ -45,6 +45,7 @@ func (h *Host) Command(ctx context.Context, args ...string) (c *exec.Cmd, releas
 	c = exec.CommandContext(ctx, "setpriv", append([]string{"--bounding-set=-sys_time", "nsenter", "--target=" + strconv.Itoa(pid),
 		"--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--wd=/", "--"}, args...)...)
 	c.Env = hostEnv
+	h.confine(c)
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
 	killGroup(c)
 	return c, func() { cgroup.Close() }, nil

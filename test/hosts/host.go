@@ -29,6 +29,12 @@ type Host struct {
 	dir       string // card, root and console.log, in the lab's mount namespace
 	cgroup    string // of everything the host runs, in the lab's mount namespace
 
+	profile               Profile // zero = a fast host
+	cpuGroup, memoryGroup string  // of a slow host, in cgroup v1
+
+	cardMu sync.Mutex // held while a power cut replaces the card's device
+	speed  Speed
+
 	mu    sync.Mutex
 	ended chan struct{} // closed when the container has ended; nil = never booted
 }
@@ -187,14 +193,15 @@ func (h *Host) container() (*exec.Cmd, error) {
 	} else {
 		c.Args = append(c.Args, "--boot")
 	}
+	h.confine(c)
 	c.Stdout, c.Stderr = console, console
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
 	return c, c.Start()
 }
 
 // PowerCut cuts the host's link, because its kernel would go on answering, and then kills all
-// processes at once. Writes stay on the disk, also those that were not synced; see the package
-// documentation. A host that is off is no error.
+// processes at once. Only a slow host loses the writes that were not synced.
+// A host that is off is no error.
 func (h *Host) PowerCut(ctx context.Context) error { return h.lab.PowerCut(ctx, h) }
 
 func (h *Host) kill() error {
@@ -202,7 +209,11 @@ func (h *Host) kill() error {
 		return nil
 	}
 	h.lab.opts.Log("%s: power cut", h.Name)
-	return h.writeCgroup("cgroup.kill", "1")
+	var err error
+	if h.isSlow() {
+		err = h.cutCard() // first, because the end of a container syncs the disk below its overlay
+	}
+	return errors.Join(err, h.writeCgroup("cgroup.kill", "1"))
 }
 
 // waitDead waits until no process of the host is left, and removes its network.

@@ -262,11 +262,13 @@ func TestLeftovers(t *testing.T) {
 func TestLimitsEnd(t *testing.T) {
 	lab := must(New(seconds(t, 60), Options{CardMB: 16}))(t)
 	h := must(lab.AddHosts(t.Context(), "n1"))(t)[0]
-	number := must(os.ReadFile("/sys/block/" + must(h.cardDevice(t.Context()))(t) + "/dev"))(t)
+	card, device, err := h.openCard()
+	ok(t, err)
+	card.Close()
 	limited := func() bool {
-		return strings.Contains(string(must(os.ReadFile(throttle+"write_iops_device"))(t)), strings.TrimSpace(string(number))+" ")
+		return strings.Contains(string(must(os.ReadFile(throttle+"write_iops_device"))(t)), device+" ")
 	}
-	err := lab.LimitCards(t.Context(), ClassA1)
+	err = lab.Throttle(t.Context())
 	if _, skip := errors.AsType[*SkipError](err); skip {
 		ok(t, lab.Close())
 		t.Skip(err)

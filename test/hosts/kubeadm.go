@@ -173,6 +173,8 @@ func (h *Host) startContainerd(ctx context.Context, images, script string) error
 	files, snapshotter, more := map[string]string{}, "native", ""
 	if h.lab.opts.Apps {
 		files, snapshotter, more = h.appsFiles(), "overlayfs", appsContainerd
+	} else if h.isSlow() {
+		snapshotter = "overlayfs" // the root is no overlay, and "native" would copy the image at each start
 	}
 	files["/etc/systemd/system/containerd.service.d/50-kernel.conf"] = containerdDropIn
 	files["/etc/containerd/config.toml"] = fmt.Sprintf(containerdConfig, snapshotter) + more

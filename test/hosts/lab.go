@@ -35,6 +35,8 @@ type Options struct {
 	// CardMB is the size of each host's card. 0 = a folder on this machine's disk. Only a card can
 	// be full or fail.
 	CardMB int
+	// Slow has the profiles of slow hosts, by name.
+	Slow map[string]Profile
 	// Kube adds the control plane's programs to the base image, so that InstallKube does not copy
 	// them to each host.
 	Kube bool
@@ -69,7 +71,6 @@ type Lab struct {
 	anchor *exec.Cmd
 	pipe   io.Closer // the anchor exits when it is closed
 	hosts  []*Host
-	speed  Speed        // of the cards
 	test   *currentTest // gets the events; nil without a test
 
 	mu    sync.Mutex
@@ -87,6 +88,9 @@ func New(ctx context.Context, o Options) (*Lab, error) {
 	}
 	if o.BootTimeout == 0 {
 		o.BootTimeout = time.Minute
+	}
+	if err := checkControllers(); err != nil && len(o.Slow) > 0 {
+		return nil, err
 	}
 	base, err := Image(ctx, o)
 	if err != nil {
@@ -185,12 +189,8 @@ func (l *Lab) startAnchor(labs string, place *os.File) error {
 
 // Close cuts the power of all hosts, and removes disks, networks and cgroups.
 func (l *Lab) Close() error {
-	var err error
-	if l.speed != (Speed{}) {
-		err = l.LimitCards(context.Background(), Speed{})
-	}
 	l.pipe.Close()
-	err = errors.Join(err, l.anchor.Wait())
+	err := l.anchor.Wait()
 	for _, h := range l.hosts {
 		h.waitEnded()
 	}
@@ -237,7 +237,12 @@ func (l *Lab) addHost(ctx context.Context, name string) (*Host, error) {
 	}
 	h := &Host{
 		Name: name, lab: l, number: n, IP: netip.AddrFrom4([4]byte{10, 77, 0, byte(n)}),
-		dir: filepath.Join(l.Dir, name), cgroup: "/sys/fs/cgroup/" + l.name + "/" + name,
+		dir: filepath.Join(l.Dir, name), cgroup: "/sys/fs/cgroup/" + l.name + "/" + name, profile: l.opts.Slow[name],
+	}
+	if h.isSlow() {
+		if err := h.addGroups(); err != nil {
+			return nil, err
+		}
 	}
 	if err := h.mountCard(ctx); err != nil {
 		return nil, err
@@ -273,10 +278,18 @@ func (l *Lab) PowerCut(ctx context.Context, hosts ...*Host) error {
 		errs = append(errs, h.LinkDown(ctx))
 	}
 	for _, h := range hosts {
+		h.cardMu.Lock()
+		defer h.cardMu.Unlock()
 		errs = append(errs, h.kill())
 	}
 	for _, h := range hosts {
-		errs = append(errs, h.waitDead(ctx))
+		err := h.waitDead(ctx)
+		if err == nil && h.isSlow() {
+			if err = h.unmountCard(ctx); err == nil {
+				err = h.mountCard(ctx)
+			}
+		}
+		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }

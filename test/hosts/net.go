@@ -23,22 +23,28 @@ const (
 	// Prefix is the prefix length of the network, 10.77.0.0/24.
 	Prefix = 24
 
-	maxHosts    = 90 // 10.77.0.100 and above are free for virtual addresses
-	bridgeNetns = "switch"
+	maxHosts     = 90 // 10.77.0.100 and above are free for virtual addresses
+	bridgeNetns  = "switch"
+	switchNumber = 254
 )
+
+// hardwareAddress returns the MAC address of a host or the bridge by its number.
+func hardwareAddress(number int) net.HardwareAddr {
+	return net.HardwareAddr{2, 'R', 'L', 'V', 0, byte(number)}
+}
 
 func (l *Lab) addBridge(ctx context.Context) error {
 	script := `set -e
 ip netns add $1
 ip -n $1 link set lo up
-ip -n $1 link add br0 address 02:52:4c:56:00:fe type bridge mcast_snooping 0 stp_state 0
+ip -n $1 link add br0 address $3 type bridge mcast_snooping 0 stp_state 0
 ip -n $1 address add $2 dev br0
 ip -n $1 link set br0 up
 ip netns exec $1 sh -c 'echo 0 >/proc/sys/net/ipv4/ip_forward; echo 0 >/proc/sys/net/ipv6/conf/all/forwarding'
 # A port of the bridge gets no address: Chromium runs here, and drops its requests when an address comes or goes.
 ip netns exec $1 sh -c 'echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6'
 ip netns exec $1 nft 'add table bridge rlv; add chain bridge rlv cut { type filter hook forward priority 0; }'`
-	if _, err := l.sh(ctx, script, bridgeNetns, fmt.Sprintf("%s/%d", SwitchIP, Prefix)); err != nil {
+	if _, err := l.sh(ctx, script, bridgeNetns, fmt.Sprintf("%s/%d", SwitchIP, Prefix), hardwareAddress(switchNumber).String()); err != nil {
 		return fmt.Errorf("make the bridge: %w", err)
 	}
 	return nil
@@ -57,7 +63,7 @@ ip -n $1 link set $2 master br0 up
 ip -n $2 address add $4 dev eth0
 ip -n $2 link set eth0 up
 ip -n $2 route add default via $5`
-	mac := fmt.Sprintf("02:52:4c:56:00:%02x", h.number)
+	mac := hardwareAddress(h.number).String()
 	_, err := h.lab.sh(ctx, script, bridgeNetns, h.Name, mac, fmt.Sprintf("%s/%d", h.IP, Prefix), gateway(h.IP))
 	if err != nil {
 		return fmt.Errorf("plug the network card of %s: %w", h.Name, err)
@@ -106,7 +112,7 @@ func setLink(name string, up bool) error {
 // gateway returns the address of the bridge in the subnet of ip.
 func gateway(ip netip.Addr) string {
 	b := ip.As4()
-	b[3] = 254
+	b[3] = switchNumber
 	return netip.AddrFrom4(b).String()
 }
 

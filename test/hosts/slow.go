@@ -1,0 +1,198 @@
+package hosts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Profile describes a slow host. Its whole root is on a card, and a power cut loses what was not synced. The limits
+// apply from [Lab.Throttle] on, so that a test can be set up at full speed.
+type Profile struct {
+	Cores    float64
+	MemoryMB int
+}
+
+func (h *Host) isSlow() bool { return h.profile != Profile{} }
+
+// slowCardScript mounts the card of a slow host, which it fills with the base image at first. The arguments are those
+// of cardScript. Direct I/O keeps this machine from caching the card a second time.
+//
+// systemd-nspawn gives each boot an ID, but the agent's sandbox mounts a new /proc, which has that of this machine.
+// Without the drop-in the agent could not know that its host has lost power.
+const slowCardScript = `set -e
+mkdir -p "$1/root" "$1/card"
+cd "$1"
+if ! [ -e card.img ]; then
+	mkdir -p more/etc/tmpfiles.d more/etc/systemd/system/relevo.service.d
+	id=/proc/sys/kernel/random/boot_id
+	echo "C /run/boot_id - - - - $id" >more/etc/tmpfiles.d/boot-id.conf
+	printf '[Service]\nBindReadOnlyPaths=/run/boot_id:%s\n' $id >more/etc/systemd/system/relevo.service.d/boot-id.conf
+	mount -t overlay rlv-"$2" -o lowerdir="$1/more:$3" root
+	mkfs.ext4 -q -m 0 -E lazy_itable_init=0 -L "$2" -d root card.img 8G
+	umount root
+fi
+mount -o loop,noatime,errors=remount-ro card.img card
+losetup --direct-io=on "$(findmnt -n -o SOURCE "$1/card")"
+mount --bind card root`
+
+// Speed limits what a card does in a second. The zero value is no limit.
+type Speed struct{ Reads, Writes, ReadBytes, WrittenBytes int }
+
+var (
+	// ClassA1 is what the SD Association asks of a card of class A1, on the bus of a Raspberry Pi 3.
+	ClassA1 = Speed{Reads: 1500, Writes: 500, ReadBytes: 25_000_000, WrittenBytes: 10_000_000}
+	// Stalled is a card that hardly responds.
+	Stalled = Speed{Reads: 1, Writes: 1, ReadBytes: ClassA1.ReadBytes, WrittenBytes: ClassA1.WrittenBytes}
+)
+
+// throttle is where the kernel takes limits of block devices for all processes of the machine.
+const throttle = "/sys/fs/cgroup/blkio/blkio.throttle."
+
+// checkControllers returns a [*SkipError] if this machine cannot slow hosts down.
+func checkControllers() error {
+	for _, file := range []string{throttle + "read_bps_device", "/sys/fs/cgroup/cpu/cpu.cfs_quota_us", "/sys/fs/cgroup/memory/memory.limit_in_bytes"} {
+		if _, err := os.Stat(file); err != nil {
+			return &SkipError{"slow hosts need the controllers blkio, cpu and memory of cgroup v1: " + err.Error()}
+		}
+	}
+	return nil
+}
+
+// Throttle gives all cards the speed of [ClassA1], and slow hosts the processor and memory of their profile, until the
+// lab is closed. The error is a [*SkipError] if the kernel cannot do it.
+func (l *Lab) Throttle(ctx context.Context) error {
+	if err := checkControllers(); err != nil {
+		return err
+	}
+	for _, h := range l.hosts {
+		if !h.hasCard() {
+			continue
+		}
+		// Else the card would begin with the backlog of the set-up.
+		if _, err := l.sh(ctx, `sync -f "$1/card"`, h.dir); err != nil {
+			return fmt.Errorf("sync the card of %s: %w", h.Name, err)
+		}
+		if err := h.SetSpeed(ClassA1); err != nil {
+			return err
+		}
+		if !h.isSlow() {
+			continue
+		}
+		const period = 20_000 // µs; a longer one would stop the host noticeably
+		set := func(file string, n int) error { return os.WriteFile(file, []byte(strconv.Itoa(n)), 0) }
+		if err := errors.Join(set(h.cpuGroup+"/cpu.cfs_period_us", period), set(h.cpuGroup+"/cpu.cfs_quota_us", int(h.profile.Cores*period)),
+			set(h.memoryGroup+"/memory.limit_in_bytes", h.profile.MemoryMB<<20)); err != nil {
+			return fmt.Errorf("limit processor and memory of %s: %w", h.Name, err)
+		}
+	}
+	return nil
+}
+
+// SetSpeed changes the speed of the host's card, also for later boots.
+func (h *Host) SetSpeed(s Speed) error {
+	h.cardMu.Lock()
+	defer h.cardMu.Unlock()
+	h.lab.opts.Log("%s: the card does %d reads and %d writes a second", h.Name, s.Reads, s.Writes)
+	h.speed = s
+	return h.limitCard(s)
+}
+
+// limitCard sets the limits of the card's loop device. The kernel keeps them when that is detached, for whoever gets
+// it next.
+func (h *Host) limitCard(s Speed) error {
+	card, device, err := h.openCard()
+	if err != nil {
+		return err
+	}
+	defer card.Close()
+	for file, limit := range map[string]int{"read_iops": s.Reads, "write_iops": s.Writes, "read_bps": s.ReadBytes, "write_bps": s.WrittenBytes} {
+		if err := os.WriteFile(throttle+file+"_device", fmt.Appendf(nil, "%s %d", device, limit), 0); err != nil {
+			return fmt.Errorf("set the speed of the card of %s: %w", h.Name, err)
+		}
+	}
+	return nil
+}
+
+// addGroups creates the cgroups that limit a slow host. They are below those of this process, whose limits thus
+// still apply. The anchor removes them.
+func (h *Host) addGroups() error {
+	own, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil {
+		return err
+	}
+	for controller, group := range map[string]*string{"cpu": &h.cpuGroup, "memory": &h.memoryGroup} {
+		m := regexp.MustCompile(`[:,]` + controller + `(?:,\w+)*:(.*)`).FindSubmatch(own)
+		if m == nil {
+			return fmt.Errorf("/proc/self/cgroup lacks the controller %s", controller)
+		}
+		*group = filepath.Join("/sys/fs/cgroup", controller, string(m[1]), h.lab.name+"-slow-"+h.Name)
+		if err := os.Mkdir(*group, 0o755); err != nil {
+			return err
+		}
+	}
+	// The quota is to set the host's pace, and not the other programs of a busy machine.
+	return os.WriteFile(h.cpuGroup+"/cpu.shares", []byte("8192"), 0)
+}
+
+// confine makes a command run within the limits of a slow host.
+func (h *Host) confine(c *exec.Cmd) {
+	if h.isSlow() {
+		const enter = `echo 0 >"$1/tasks"; echo 0 >"$2/tasks"; shift 2; exec "$@"`
+		c.Path, c.Args = "/bin/sh", append([]string{"sh", "-ec", enter, "sh", h.cpuGroup, h.memoryGroup}, c.Args...)
+	}
+}
+
+// cutCard makes the file system of a slow host write nothing more. Requests that wait for the throttle are completed,
+// or their processes could not be killed.
+func (h *Host) cutCard() error {
+	const shutdown, noLogFlush = 0x8004587d, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
+	card, _, err := h.openCard()
+	if err != nil {
+		return err
+	}
+	defer card.Close()
+	if err := h.limitCard(Speed{}); err != nil {
+		return err
+	}
+	if err := unix.IoctlSetPointerInt(int(card.Fd()), shutdown, noLogFlush); err != nil {
+		return fmt.Errorf("shut the card of %s down: %w", h.Name, err)
+	}
+	return nil
+}
+
+// WriteBulk writes to the host's card as the pull of an image does, and returns when the card has all of it.
+func (h *Host) WriteBulk(ctx context.Context, mb int) error {
+	h.lab.opts.Log("%s: writes %d MB", h.Name, mb)
+	_, err := h.Script(ctx, fmt.Sprintf("dd if=/dev/zero of=/var/tmp/bulk bs=1M count=%d conv=fsync; rm -f /var/tmp/bulk", mb))
+	return err
+}
+
+// LeakMemory runs a process on a slow host that grows by 20 MB a second, until the kernel kills it or ctx ends. To save
+// time it begins by taking all but 160 MB of what other processes leave.
+func (h *Host) LeakMemory(ctx context.Context) error {
+	stat, err := os.ReadFile(h.memoryGroup + "/memory.stat")
+	var used int
+	if err == nil {
+		_, rest, _ := strings.Cut(string(stat), "total_rss ")
+		_, err = fmt.Sscan(rest, &used)
+	}
+	if err != nil {
+		return fmt.Errorf("read the memory usage of %s: %w", h.Name, err)
+	}
+	h.lab.opts.Log("%s: leaks memory, of which %d MB are used", h.Name, used>>20)
+	const leak = `my $mb = 1 << 20; for (1 .. $ARGV[1]) { push @kept, "x" x $mb; select undef, undef, undef, 0.05 if $_ > $ARGV[0] }`
+	_, err = h.Script(ctx, fmt.Sprintf("choom -n 1000 -- perl -e '%s' -- %d %d || [ $? = 137 ]", leak, h.profile.MemoryMB-used>>20-160, h.profile.MemoryMB))
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}

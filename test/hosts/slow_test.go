@@ -1,0 +1,95 @@
+//go:build e2e
+
+package hosts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestSlowHost(t *testing.T) {
+	t.Parallel()
+	lab := NewLab(t, Options{Slow: map[string]Profile{"n1": {Cores: 0.4, MemoryMB: 200}}})
+	h := must(lab.AddHosts(t.Context(), "n1", "n2"))(t)
+	slow, fast := h[0], h[1]
+	ok(t, lab.Boot(seconds(t, 120)))
+	ok(t, lab.Throttle(seconds(t, 60)))
+	if card, _, err := fast.openCard(); err == nil {
+		card.Close()
+		t.Fatal("the disk of this machine passes for a card")
+	}
+	for _, pid := range []string{"1", "self"} {
+		// The cgroup namespace begins at the groups in which the host was started.
+		if groups := must(slow.Run(seconds(t, 30), "cat", "/proc/"+pid+"/cgroup"))(t); !strings.Contains(groups, ":memory:/\n") {
+			t.Errorf("the process %s is outside of the host's limits:\n%s", pid, groups)
+		}
+	}
+	if stat := string(must(os.ReadFile(slow.memoryGroup + "/memory.stat"))(t)); strings.Contains(stat, "total_rss 0\n") {
+		t.Errorf("the host's memory is not counted:\n%s", stat)
+	}
+
+	boot := must(slow.Script(seconds(t, 60), "cat /run/boot_id; echo kept >/srv/synced; sync /srv/synced /srv; echo lost >/srv/unsynced"))(t)
+	ok(t, slow.SetSpeed(Stalled))
+	ok(t, slow.PowerCut(seconds(t, 60)))
+	ok(t, slow.SetSpeed(ClassA1))
+	ok(t, slow.Boot(seconds(t, 120)))
+	if got := string(must(slow.ReadFile(seconds(t, 30), "/srv/synced"))(t)); got != "kept\n" {
+		t.Errorf("the synced file has %q", got)
+	}
+	if got, err := slow.ReadFile(seconds(t, 30), "/srv/unsynced"); len(got) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the file that was not synced has %q (%v), want it gone or empty", got, err)
+	}
+	if string(must(slow.ReadFile(seconds(t, 30), "/run/boot_id"))(t)) == boot {
+		t.Errorf("the boot ID is still %q", boot)
+	}
+}
+
+// TestObserverNegativeControls doubles the virtual IP and the API, in each way that only one probe can see.
+func TestObserverNegativeControls(t *testing.T) {
+	t.Parallel()
+	lab := NewLab(t, Options{})
+	h := must(lab.AddHosts(t.Context(), "n1", "n2"))(t)
+	ok(t, lab.Boot(seconds(t, 120)))
+	for _, h := range h {
+		must(h.Run(seconds(t, 30), "ip", "address", "add", VIP+"/32", "dev", "eth0"))(t)
+		s := &httptest.Server{Config: &http.Server{Handler: http.NotFoundHandler()}}
+		ok(t, h.Do(func() (err error) { s.Listener, err = net.Listen("tcp4", fmt.Sprint(":", APIPort)); return }))
+		s.StartTLS()
+		defer s.Close()
+	}
+	for _, c := range []struct{ name, arp, ip, want string }{
+		{"silent", "drop", "", ""},
+		{"ARP", "accept", "", "the virtual IP [ARP]"},
+		{"ping", "drop", "ip protocol icmp accept;", "the virtual IP [ping]"},
+		{"TCP", "drop", "ip saddr " + VIP + " ip protocol tcp accept;", "the virtual IP [TCP]"},
+		{"loopback", "drop", "oif lo accept;", "the API [127.0.0.1]"},
+		{"own address", "drop", "ip saddr 10.77.0.2 accept;", "the API [10.77.0.2]"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			must(h[1].Run(seconds(t, 30), "nft", fmt.Sprintf(`flush ruleset
+table arp t { chain c { type filter hook output priority 0; arp operation reply arp saddr ip %s %s; }; }
+table ip t { chain c { type filter hook output priority 0; policy drop; %s }; }`, VIP, c.arp, c.ip)))(t)
+			o := must(lab.Observe(&Kube{}, h...))(t)
+			waited := Until(seconds(t, 30), "the probes", func(context.Context) error {
+				found := errors.Join(o.check(theAPI), o.check(theVIP))
+				o.mu.Lock()
+				defer o.mu.Unlock()
+				if c.want == "" && len(o.answers[theAPI]) >= 10 || c.want != "" && strings.Contains(fmt.Sprint(found), "n2 answered for "+c.want) {
+					return nil
+				}
+				return fmt.Errorf("they found: %v", found)
+			})
+			if err := o.Stop(); waited != nil || (err == nil) != (c.want == "") {
+				t.Errorf("the observer says %v, want %q: %v\n%s", err, c.want, waited, o)
+			}
+		})
+	}
+}
