@@ -32,10 +32,12 @@ const slowCardScript = `set -e
 mkdir -p "$1/root" "$1/card"
 cd "$1"
 if ! [ -e card.img ]; then
-	mkdir -p more/etc/tmpfiles.d more/etc/systemd/system/relevo.service.d
-	id=/proc/sys/kernel/random/boot_id
-	echo "C /run/boot_id - - - - $id" >more/etc/tmpfiles.d/boot-id.conf
-	printf '[Service]\nBindReadOnlyPaths=/run/boot_id:%s\n' $id >more/etc/systemd/system/relevo.service.d/boot-id.conf
+	units=more/etc/systemd/system id=/proc/sys/kernel/random/boot_id
+	mkdir -p $units/relevo.service.d
+	printf '%s\n' [Unit] Requires=boot-id.service After=boot-id.service [Service] BindReadOnlyPaths=/run/boot_id:$id >$units/relevo.service.d/boot-id.conf
+	# nspawn has mounted a deleted file there, over which nothing can be mounted.
+	printf '%s\n' [Service] Type=oneshot RemainAfterExit=yes \
+		"ExecStart=sh -ec 'cat $id >/run/boot_id; umount $id; mount --bind /run/boot_id $id'" >$units/boot-id.service
 	mount -t overlay rlv-"$2" -o lowerdir="$1/more:$3" root
 	mkfs.ext4 -q -m 0 -E lazy_itable_init=0 -L "$2" -d root card.img 8G
 	umount root

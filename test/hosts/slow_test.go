@@ -36,7 +36,14 @@ func TestSlowHost(t *testing.T) {
 		t.Errorf("the host's memory is not counted:\n%s", stat)
 	}
 
-	boot := must(slow.Script(seconds(t, 60), "cat /run/boot_id; echo kept >/srv/synced; sync /srv/synced /srv; echo lost >/srv/unsynced"))(t)
+	// A command with "+" has other mounts, as the fence does.
+	const agent = "[Service]\nType=oneshot\nProtectProc=invisible\nExecStart=cp /proc/sys/kernel/random/boot_id /run/seen\nExecStart=+grep -f /run/seen /proc/sys/kernel/random/boot_id\n"
+	bootID := func() string {
+		ok(t, slow.WriteFile(seconds(t, 30), "/run/systemd/system/relevo.service", []byte(agent), 0o644))
+		return must(slow.Script(seconds(t, 60), "systemctl start relevo; cat /run/seen"))(t)
+	}
+	boot := bootID()
+	must(slow.Script(seconds(t, 60), "echo kept >/srv/synced; sync /srv/synced /srv; echo lost >/srv/unsynced"))(t)
 	ok(t, slow.SetSpeed(Stalled))
 	ok(t, slow.PowerCut(seconds(t, 60)))
 	ok(t, slow.SetSpeed(ClassA1))
@@ -47,7 +54,7 @@ func TestSlowHost(t *testing.T) {
 	if got, err := slow.ReadFile(seconds(t, 30), "/srv/unsynced"); len(got) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the file that was not synced has %q (%v), want it gone or empty", got, err)
 	}
-	if string(must(slow.ReadFile(seconds(t, 30), "/run/boot_id"))(t)) == boot {
+	if bootID() == boot {
 		t.Errorf("the boot ID is still %q", boot)
 	}
 }
