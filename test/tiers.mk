@@ -83,7 +83,7 @@ programs:
 
 # These tests on hosts run only with SLOW=1, or by name. Whole agents or a shorter test cover the main path of most.
 # Domains, health and changes of address run on hosts only here.
-SLOW_TESTS = ^Test(Card|WallClock|Nemesis|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|UpdateObstacles|Unattended|RebootAll|Poweroff|Renumber.*|UpgradeK3s|Repository|Walk|MainJob|Pods|Systems|K3sKillall|K3sUninstall|Apps|AppRestore|AppFaults|AppFence|Volumes|Deploy|DeployFaults|DeployCrashLoop|DeployAdopted|DeployUndo|Domains|Notify|Guest|Health)$$ \
+SLOW_TESTS = ^Test(Card|WallClock|Nemesis|SingleFaults|Recover|K3s|Etcd|EtcdAlone|Endpoint|ManualUnits|ManualK3s|Judgement|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|UpdateObstacles|Unattended|RebootAll|Poweroff|Renumber.*|UpgradeK3s|Repository|Walk|MainJob|Pods|Systems|K3sKillall|K3sUninstall|Apps|AppRestore|AppFaults|AppFence|Volumes|Deploy|DeployFaults|DeployCrashLoop|DeployAdopted|DeployUndo|Domains|Notify|Guest|Health)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
@@ -102,9 +102,13 @@ test-arm: ## an emulated ARMv6 and an ARMv7 board boot, install the package, joi
 	@$(call gotest,$@) -tags e2e,booted -parallel 1 -timeout 90m -run '^TestBooted' ./test/e2e
 	@$(call verdict,$@)
 
-nemesis: ## N= random faults on hosts from SEED= (FAULT= in their names), with all audits after each, and N= rounds of losses (root)
+nemesis: FORMAT = standard-verbose
+nemesis: ## N= rounds of two faults at a time on slow hosts, from SEED=, shared among KINDS=units,k3s,kubeadm; FAULT= in their names (root)
 	$(as_root)
-	@NEMESIS=$(or $(N),50) $(MAKE) --no-print-directory e2e SLOW=1 LABS=2 RUN='^Test(Nemesis|Loss)$$'
+	@echo 'The whole log is in $(RESULTS)/$@.log'
+	@$(call gotest,$@,NEMESIS=$(or $(N),100)) -tags e2e -parallel $(LABS) -timeout 12h -run '^TestNemesis$$' ./test/e2e | \
+		tee $(RESULTS)/$@.log | sed -un '/^=== Failed/,$$d; s/.*: nemesis: //p; s/.*: \(the whole journals\|two hosts answered\|SKIPPED\)/\1/p'
+	@! grep -q SKIPPED $(RESULTS)/$@.log
 
 # KUBERNETES lists the other versions that test-all tries: the API server of test/kube, and releases of conda-forge.
 KUBERNETES ?= source 1.33.4 1.31.4

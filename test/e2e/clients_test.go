@@ -217,13 +217,21 @@ type listing struct {
 // storedObjects lists the ConfigMaps that the API has.
 func (c *cluster) storedObjects(from *node) listing {
 	c.t.Helper()
-	list, err := c.client(from, 30*time.Second).List(within(c.t, time.Minute), metav1.ListOptions{})
+	stored, err := c.listObjects(within(c.t, time.Minute), from)
 	ok(c.t, err)
+	return stored
+}
+
+func (c *cluster) listObjects(ctx context.Context, from *node) (listing, error) {
+	list, err := c.client(from, 30*time.Second).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return listing{}, err
+	}
 	stored := listing{map[string]uint64{}, resourceVersion(list)}
 	for _, o := range list.Items {
 		stored.versions[o.GetName()] = resourceVersion(&o)
 	}
-	return stored
+	return stored, nil
 }
 
 // compare returns the acknowledged writes that are not in stored.

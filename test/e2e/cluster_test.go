@@ -488,7 +488,7 @@ func (c *cluster) waitMasterSeenBy(d time.Duration, n *node, term uint64) (maste
 
 // acknowledge permits automatic failovers again after too many.
 func (c *cluster) acknowledge(t *testing.T) {
-	_, err := c.nodes[3].Run(within(t, 20*time.Second), "relevo", "acknowledge")
+	_, err := c.voter().Run(within(t, 20*time.Second), "relevo", "acknowledge")
 	if err != nil && !strings.Contains(err.Error(), "already") {
 		t.Log(err)
 	}

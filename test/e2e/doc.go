@@ -12,7 +12,8 @@
 //   - fence_test.go: the agent of the master fails, its host does not
 //   - kubernetes_test.go: Services of Kubernetes in avahi-browse on another host
 //   - orders_test.go: pause, step-down, failover, acknowledge, remove
-//   - nemesis_test.go: faults, with all checks after each; random_test.go draws them; flood_test.go: one of them
+//   - singlefaults_test.go: faults, with all checks after each; random_test.go draws them; flood_test.go: one of them
+//   - slowhosts_test.go: the main job on slow hosts; nemesis_test.go: two faults at a time there, from slowfaults_test.go
 //   - network_test.go: a host without avahi-daemon, and hosts with new addresses
 //   - freeze_test.go: the master freezes until another host has the lease
 //   - package_test.go: install, upgrade, purge; removal_test.go: Kubernetes goes on without relevo

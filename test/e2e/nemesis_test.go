@@ -3,368 +3,216 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/hosts"
 )
 
-// nemesis is a fault. do causes it and ends it, except for cut links, which the caller heals.
-type nemesis struct {
-	name string
-	do   func(t *testing.T, c *cluster, r *rand.Rand)
-}
-
-// losesLease reports whether the fault can cut off the master together with its client. Such a
-// master acknowledges writes until its lease ends, and they are lost.
-func (n nemesis) losesLease() bool { return n.name == "halves" }
-
-// shortList counts the first faults, which no other test covers. TestNemesis draws from all.
-const shortList = 3
-
-var nemeses = []nemesis{
-	{"the API server hangs", func(t *testing.T, c *cluster, _ *rand.Rand) {
-		m := c.currentMaster()
-		_, err := m.Run(within(t, 10*time.Second), "systemctl", "kill", "--signal=STOP", "kube-apiserver.service")
-		ok(t, err)
-		s, err := c.nodes[3].status(within(t, 10*time.Second))
-		ok(t, err)
-		c.waitMasterSeenBy(3*time.Minute, c.nodes[3], s.Term+1) // after api.grace another host takes over
-	}},
-	{"one way: others do not hear the master", func(t *testing.T, c *cluster, r *rand.Rand) {
-		m := c.currentMaster()
-		for _, n := range c.nodes {
-			if n != m {
-				ok(t, c.lab.Cut(within(t, 10*time.Second), m.Host, n.Host))
-			}
+// TestNemesis causes two faults at a time on slow hosts, in NEMESIS=N rounds that the KINDS= of control plane share. SEED=S
+// repeats the faults of a run, and FAULT= limits it to rounds with a text in their name. It runs beside no other test,
+// since the agents of all labs see the machine's count of OOM kills.
+func TestNemesis(t *testing.T) {
+	known := map[string]options{"units": {}, "k3s": {k3s: k3sVersion}, "kubeadm": {kubeadm: true}}
+	kinds := strings.Split(cmp.Or(os.Getenv("KINDS"), "units,k3s,kubeadm"), ",")
+	seed, n := faultSeed(), rounds(12)
+	reportNemesis(t, "%d rounds, SEED=%d", n, seed)
+	results := make([][]roundResult, len(kinds))
+	t.Cleanup(func() {
+		for i, kind := range kinds {
+			reportNemesis(t, "%s: %s", kind, sumRounds(results[i]))
 		}
-		c.sleep(t, 20*time.Second)
-	}},
-	{"somebody else has the virtual IP", func(t *testing.T, c *cluster, _ *rand.Rand) {
-		n4 := c.nodes[3]
-		_, err := n4.Run(within(t, 10*time.Second), "ip", "address", "add", hosts.VIP+"/32", "dev", "eth0")
-		ok(t, err)
-		_, err = n4.Run(within(t, 2*time.Minute), "relevo", "step-down", "--why", "nemesis")
-		ok(t, err)
-		_, err = n4.Run(within(t, 10*time.Second), "ip", "address", "del", hosts.VIP+"/32", "dev", "eth0")
-		ok(t, err)
-	}},
-	{"a bridge: n1 and n2 do not hear each other", func(t *testing.T, c *cluster, r *rand.Rand) {
-		ok(t, c.lab.Partition(within(t, 10*time.Second), c.hostsOf(c.nodes[0]), c.hostsOf(c.nodes[1])))
-		c.sleep(t, 20*time.Second)
-	}},
-	{"a fifth of all packets is lost", func(t *testing.T, c *cluster, _ *rand.Rand) {
-		for _, a := range c.nodes {
-			for _, b := range c.nodes {
-				if a != b {
-					ok(t, c.lab.Loss(within(t, 10*time.Second), a.Host, b.Host, 20))
+		reportNemesis(t, "total: %s; SEED=%d", sumRounds(slices.Concat(results...)), seed)
+	})
+	for i, kind := range kinds {
+		t.Run(kind, func(t *testing.T) {
+			o, found := known[kind]
+			if !found {
+				t.Fatalf("KINDS has %q; choose among units,k3s,kubeadm", kind)
+			}
+			s := share(t, onSlowHosts(o))
+			var stored listing // by the rounds so far on this cluster
+			for round := i + 1; round <= n; round += len(kinds) {
+				pair, err := drawFaults(rand.New(rand.NewPCG(seed, uint64(round))), os.Getenv("FAULT"))
+				ok(t, err)
+				var r roundResult
+				played := false
+				begin, verdict := time.Now(), "ok"
+				if !s.run(fmt.Sprintf("%03d", round), func(t *testing.T, c *cluster) {
+					stored, played = c.playRound(round, pair, stored, &r), true
+				}) {
+					r.failed, verdict, stored = true, "FAILED", listing{}
+				} else if !played { // skipped, or left out by -run
+					continue
 				}
+				results[i] = append(results[i], r)
+				reportNemesis(t, "%03d %s %s in %.0f s: %s: %d new terms, %d writes, %d lost%s",
+					round, kind, verdict, time.Since(begin).Seconds(), pair, r.terms, r.writes, r.lost, r.notes)
 			}
-		}
-		c.sleep(t, 25*time.Second)
-	}},
-	{"the master's link flaps", func(t *testing.T, c *cluster, _ *rand.Rand) {
-		m := c.currentMaster()
-		for range 3 {
-			ok(t, m.LinkDown(within(t, 10*time.Second)))
-			c.sleep(t, 5*time.Second)
-			ok(t, m.LinkUp(within(t, 10*time.Second)))
-			c.sleep(t, 5*time.Second)
-		}
-	}},
-	{"power cut of the master", func(t *testing.T, c *cluster, r *rand.Rand) { c.powerCut(t, c.currentMaster(), r) }},
-	{"a flood of connections, and a power cut of the master", func(t *testing.T, c *cluster, _ *rand.Rand) { c.floodedFailover(t) }},
-	{"power cut of any host", func(t *testing.T, c *cluster, r *rand.Rand) { c.powerCut(t, c.randomNode(r), r) }},
-	{"blackout", func(t *testing.T, c *cluster, _ *rand.Rand) {
-		ok(t, c.lab.PowerCut(within(t, 30*time.Second)))
-		ok(t, c.lab.Boot(within(t, 2*time.Minute)))
-	}},
-	{"kill of an agent", func(t *testing.T, c *cluster, r *rand.Rand) { c.signal(t, c.randomNode(r), "relevo.service", "KILL") }},
-	{"SIGSTOP of an agent", func(t *testing.T, c *cluster, r *rand.Rand) { c.signal(t, c.randomNode(r), "relevo.service", "STOP") }},
-	{"kill of kine", func(t *testing.T, c *cluster, r *rand.Rand) { c.signal(t, c.currentMaster(), "kine.service", "KILL") }},
-	{"kill of the API server", func(t *testing.T, c *cluster, r *rand.Rand) {
-		c.signal(t, c.currentMaster(), "kube-apiserver.service", "KILL")
-	}},
-	{"the master freezes for a moment", func(t *testing.T, c *cluster, r *rand.Rand) {
-		m := c.currentMaster()
-		ok(t, m.Freeze(within(t, 10*time.Second)))
-		c.sleep(t, time.Duration(500+r.IntN(1500))*time.Millisecond)
-		ok(t, m.Thaw(within(t, 10*time.Second)))
-	}},
-	{"majority and minority", func(t *testing.T, c *cluster, r *rand.Rand) {
-		p := r.Perm(4)
-		ok(t, c.lab.Partition(within(t, 10*time.Second), c.hostsOf(c.nodes[p[0]]), c.hostsOf(c.nodes[p[1]], c.nodes[p[2]], c.nodes[p[3]])))
-		c.sleep(t, time.Duration(5+r.IntN(20))*time.Second)
-	}},
-	{"halves", func(t *testing.T, c *cluster, r *rand.Rand) {
-		p := r.Perm(4)
-		ok(t, c.lab.Partition(within(t, 10*time.Second), c.hostsOf(c.nodes[p[0]], c.nodes[p[1]]), c.hostsOf(c.nodes[p[2]], c.nodes[p[3]])))
-		c.sleep(t, time.Duration(5+r.IntN(20))*time.Second)
-	}},
-	{"the master's cable, with a client on the master", func(t *testing.T, c *cluster, _ *rand.Rand) { c.isolateMasterWithClient(t) }},
-	{"a ring", func(t *testing.T, c *cluster, _ *rand.Rand) {
-		for _, p := range [][2]int{{0, 2}, {2, 0}, {1, 3}, {3, 1}} {
-			ok(t, c.lab.Cut(within(t, 10*time.Second), c.nodes[p[0]].Host, c.nodes[p[1]].Host))
-		}
-		c.sleep(t, 20*time.Second)
-	}},
-	{"step-down", func(t *testing.T, c *cluster, _ *rand.Rand) {
-		_, err := c.nodes[3].Run(within(t, 2*time.Minute), "relevo", "step-down", "--why", "nemesis")
-		ok(t, err)
-	}},
-	{"an upgrade of all agents in the middle of a failover", func(t *testing.T, c *cluster, r *rand.Rand) {
-		m := c.currentMaster()
-		s, err := c.nodes[3].status(within(t, 10*time.Second))
-		ok(t, err)
-		ok(t, m.PowerCut(within(t, 30*time.Second)))
-		ok(t, hosts.Until(within(t, time.Minute), "a promotion", func(ctx context.Context) error {
-			now, err := c.nodes[3].status(ctx)
-			if err == nil && now.Term == s.Term {
-				err = errors.New("the term has not changed")
-			}
-			return err
-		}))
-		g, ctx := errgroup.WithContext(within(t, 2*time.Minute))
-		for _, n := range c.nodes {
-			if n != m {
-				g.Go(func() error { _, err := n.Run(ctx, "dpkg", "-i", "/root/relevo.deb"); return err })
-			}
-		}
-		ok(t, g.Wait())
-		ok(t, m.Boot(within(t, time.Minute)))
-	}},
-	{"the agent's loop hangs", func(t *testing.T, c *cluster, r *rand.Rand) { c.hangAgent(t, c.currentMaster()) }},
-	{"power cut of the master, and no packet sockets to be had", func(t *testing.T, c *cluster, _ *rand.Rand) { c.failoverWithoutAnnouncement(t) }},
-	{"systemctl restart of an agent", func(t *testing.T, c *cluster, r *rand.Rand) {
-		_, err := c.randomNode(r).Run(within(t, time.Minute), "systemctl", "restart", "relevo.service")
-		ok(t, err)
-	}},
-}
-
-// hangAgent blocks the agent's loop. Its file for the lease becomes a pipe that nobody reads. The
-// watchdog has to kill the agent, and the next one works.
-func (c *cluster) hangAgent(t *testing.T, n *node) {
-	before := c.restarts(n)
-	// The host itself removes the pipe, before the next agent can hang on it, too.
-	_, err := n.Script(within(t, time.Minute), `pid=$(systemctl show --property=MainPID --value relevo.service)
-until mkfifo /run/relevo/lease.new 2>/dev/null; do :; done
-while kill -0 "$pid" 2>/dev/null; do sleep 0.02; done
-rm -f /run/relevo/lease.new`)
-	ok(t, err)
-	c.waitRestarted(n, before)
-}
-
-// sleep is how long a fault lasts. It is no replacement for a wait.
-func (c *cluster) sleep(t *testing.T, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-t.Context().Done():
-	}
-}
-
-func (c *cluster) randomNode(r *rand.Rand) *node { return c.nodes[r.IntN(len(c.nodes))] }
-
-func (c *cluster) powerCut(t *testing.T, n *node, r *rand.Rand) {
-	ok(t, n.PowerCut(within(t, 30*time.Second)))
-	c.sleep(t, time.Duration(r.IntN(15))*time.Second)
-	ok(t, n.Boot(within(t, time.Minute)))
-}
-
-func (c *cluster) signal(t *testing.T, n *node, unit, signal string) {
-	_, err := n.Run(within(t, 10*time.Second), "systemctl", "kill", "--kill-whom=main", "--signal="+signal, unit)
-	ok(t, err)
-	c.sleep(t, 3*time.Second)
-}
-
-// runFaults causes faults one after the other, with all checks after each. seed decides their details.
-func runFaults(t *testing.T, c *cluster, list []nemesis, seed uint64) {
-	r := rand.New(rand.NewPCG(seed, 1))
-	c.waitSteady(time.Minute)
-	start := c.footprints(t)
-	var acked int
-	term := uint64(0)
-	for i, f := range list {
-		good := true
-		c.run(fmt.Sprintf("%03d %s", i+1, f.name), func(t *testing.T) {
-			good = false
-			if allHot() {
-				for _, s := range c.waitMaster(time.Minute, "", 0).Standbys {
-					c.waitHot(c.node(s.Node))
-				}
-			}
-			w := c.startWriter(c.nodes[3], fmt.Sprintf("nemesis%d", i))
-			w.waitFor(t, 30, time.Minute)
-			before, err := c.nodes[3].status(within(t, 10*time.Second))
-			ok(t, err)
-			f.do(t, c, r)
-			ok(t, c.lab.Heal(within(t, 10*time.Second)))
-			ended := time.Now()
-			c.waitReady(4*time.Minute, "", 0)
-			if !c.nodes[3].On() {
-				t.Fatal("n4 is off")
-			}
-			w.end()
-			term = c.checkInvariants(t, w, term, before, f.losesLease())
-			acked += w.count()
-			t.Logf("in order again %.1f s after the fault; term %d", time.Since(ended).Seconds(), term)
-			good = true
 		})
-		if !good {
-			t.Fatalf("stopped after %d faults; SEED=%d repeats them", i+1, seed)
-		}
-		c.acknowledge(t)
 	}
-	c.waitSteady(time.Minute)
-	end := c.footprints(t)
-	t.Logf("files and goroutines: %v at the start, %v at the end", start, end)
-	for name, n := range end {
-		if n.files > start[name].files+30 || n.goroutines > start[name].goroutines+40 {
-			t.Errorf("the agent of %s has %d file descriptors and %d goroutines, %d and %d at the start", name, n.files, n.goroutines, start[name].files, start[name].goroutines)
-		}
-	}
-	t.Logf("%d faults, %d acknowledged writes, term %d", len(list), acked, term)
 }
 
-// checkInvariants checks what has to hold after any fault, and returns the term. lastTerm is the term
-// after the previous fault, before the status just before this fault. losesLease is the fault's.
-func (c *cluster) checkInvariants(t *testing.T, w *writer, lastTerm uint64, before api.Status, losesLease bool) uint64 {
-	t.Helper()
-	n4 := c.nodes[3]
-	s, err := n4.status(within(t, 10*time.Second))
-	ok(t, err)
-	if s.Term < lastTerm {
-		t.Errorf("the term went back from %d to %d", lastTerm, s.Term)
-	}
-	// All acknowledged writes are there, with two exceptions: those in flight during a crash, and
-	// those of a master that was cut off with its client while its lease lasted.
-	switch missing := c.check(w, n4); {
-	case len(missing) > 0 && s.Term == before.Term:
-		t.Errorf("%d acknowledged writes are lost without a change of term", len(missing))
-	case len(missing) > 20 && !losesLease:
-		t.Errorf("%d acknowledged writes are lost", len(missing))
-	case len(missing) > 20:
-		c.checkLossOfOneLease(t, before, w, missing)
-	}
-	for _, n := range c.nodes[:3] {
-		is := n.Name == s.Master.Node
-		for _, u := range hosts.Units {
-			state, err := n.UnitState(within(t, 10*time.Second), u)
-			if allHot() && !is && u == hosts.Units[1] {
-				if conn, err := n4.DialContext(within(t, 5*time.Second), "tcp", fmt.Sprintf("%s:%d", n.IP, hosts.APIPort)); err == nil {
-					conn.Close()
-					t.Errorf("the API server of %s takes connections, but the master is %s", n.Name, s.Master.Node)
-				}
-			} else if err != nil || (state == "active") != is {
-				t.Errorf("%s on %s is %s (%v), but the master is %s", u, n.Name, state, err, s.Master.Node)
-			}
+// reportNemesis logs a line that `make nemesis` shows at once.
+func reportNemesis(t *testing.T, format string, args ...any) { t.Logf("nemesis: "+format, args...) }
+
+type roundResult struct {
+	failed              bool
+	terms, writes, lost int
+	notes               string
+}
+
+func sumRounds(all []roundResult) string {
+	var failed, terms, writes, lost, lossy int
+	for _, r := range all {
+		terms, writes, lost, lossy = terms+r.terms, writes+r.writes, lost+r.lost, lossy+min(r.lost, 1)
+		if r.failed {
+			failed++
 		}
 	}
-	checkVIP(t, c, n4, s.Master.Node)
-	c.checkARP(t, s.Master.Node)
-	if got := c.audit.Running(); len(got) != 1 || got[0] != s.Master.Node {
-		t.Errorf("%v run the control plane, want the master %s alone", got, s.Master.Node)
+	return fmt.Sprintf("%d rounds, %d failed; %d new terms; %d acknowledged writes, %d lost in %d rounds", len(all), failed, terms, writes, lost, lossy)
+}
+
+// playRound causes two faults under writes, waits until the cluster has healed, and returns what it stores then. Failovers
+// and outages are no failure.
+func (c *cluster) playRound(round int, pair faultPair, earlier listing, r *roundResult) listing {
+	t := c.t
+	if round%4 != 0 { // else the master may still be the arbiter
+		c.waitSteady(3 * time.Minute)
 	}
+	ws := c.startSlowWriters(c.waitHealed(), fmt.Sprint("round", round), 200*time.Millisecond)
+	master, before, begin := c.waitHealed(), c.termsAfter(0)[0].Term, time.Now()
+	t.Logf("%s: %s is the master in term %d; %s after %v, until %v", begin.Format("15:04:05.0"), master.Name, before, pair, pair.faults[1].after, pair.length)
+	byRole := map[string]*node{onMaster: master, onStandby: c.nodes[1-slices.Index(c.nodes, master)], onVoter: c.voter()}
+	r.notes = c.causeFaults(pair, byRole)
+	c.repairHosts(pair, byRole)
+	c.waitHealed()
+	ws[0].waitFor(t, 3, 3*time.Minute)
+	ws.end()
+
+	var stored listing
+	ok(t, hosts.Until(within(t, 3*time.Minute), "a list of the objects", func(ctx context.Context) (err error) {
+		stored, err = c.listObjects(ctx, c.outsider())
+		return err
+	}))
+	missing, changes := ws.compare(c, stored), c.termsAfter(before)
+	r.terms, r.writes, r.lost = len(changes), ws.count(), len(missing)
+	for name, version := range earlier.versions {
+		if stored.versions[name] != version {
+			missing = append(missing, write{name: name, rv: version})
+		}
+	}
+	older := len(missing) > r.lost
+	if r.lost = len(missing); r.lost == 0 {
+		c.acknowledge(t)
+		return stored
+	}
+
+	// The losses that docs/how-it-works.md states.
+	why, blackout := "", pair.hits(hitsPower, onMaster) && pair.hits(hitsPower, onStandby)
+	if blackout {
+		why = "master and standby lost power"
+	} else if !older {
+		why = c.whyUnprotected(pair, begin, changes)
+	}
+	if why == "" {
+		t.Fatalf("lost %s; the new terms: %+v", describeWrites(missing), changes)
+	}
+	r.notes += "; permitted, since " + why
+	if !pair.hits(hitsPower, onMaster) { // else no disk may have them, and nothing is set aside
+		c.voter().waitPrints(t, "relevo status || true", "relevo acknowledge")
+	}
+	c.acknowledge(t)
+	return stored
+}
+
+// whyUnprotected returns why a master was allowed to acknowledge writes alone since a moment; "" = it was not. What
+// happens to the master's own agent is no reason.
+func (c *cluster) whyUnprotected(pair faultPair, since time.Time, changes []api.Change) string {
+	switch {
+	case len(changes) == 0 && !pair.hits(hitsPower, onMaster):
+		return ""
+	case pair.hits(hitsFirewall, onMaster):
+		return "the master's firewall was flushed"
+	case len(changes) > 0 && !slices.ContainsFunc(changes, func(change api.Change) bool {
+		return !strings.Contains(strings.Join(change.Notes, "\n"), "no acknowledged write is lost")
+	}):
+		return ""
+	case len(changes) > 1:
+		return "a new master had no synchronous standby yet"
+	case pair.faults[0].role == onStandby || pair.faults[1].role == onStandby:
+		return "the only standby had failed"
+	}
+	for _, n := range c.nodes[:2] {
+		if strings.Contains(n.must(c.t, fmt.Sprintf("journalctl --unit=relevo --since=@%d", since.Unix())), "has not confirmed a write in time") {
+			return "the only standby did not confirm in time"
+		}
+	}
+	return ""
+}
+
+// termsAfter returns the history after a term, the newest first.
+func (c *cluster) termsAfter(term uint64) []api.Change {
 	var h api.History
-	ok(t, n4.ask(within(t, 10*time.Second), &h, "history"))
+	ok(c.t, hosts.Until(within(c.t, time.Minute), "the history", func(ctx context.Context) error { return c.voter().ask(ctx, &h, "history") }))
+	if len(h.Changes) == 0 || h.Changes[0].Term < term {
+		c.t.Fatalf("the history went back behind term %d: %+v", term, h.Changes)
+	}
 	for i := 1; i < len(h.Changes); i++ {
 		if h.Changes[i].Term != h.Changes[i-1].Term-1 {
-			t.Errorf("the history jumps: term %d after %d", h.Changes[i-1].Term, h.Changes[i].Term)
+			c.t.Errorf("the history jumps: term %d after %d", h.Changes[i-1].Term, h.Changes[i].Term)
 		}
 	}
-	return s.Term
+	return slices.DeleteFunc(h.Changes, func(change api.Change) bool { return change.Term <= term })
 }
 
-// checkLossOfOneLease checks the losses of a master that was cut off together with a client: writes
-// of one lease at most, and all of them are in its `relevo diff-lost`.
-func (c *cluster) checkLossOfOneLease(t *testing.T, at api.Status, w *writer, missing []write) {
-	t.Helper()
-	const lease = 6 * time.Second // the default lease_ttl
-	if d := missing[len(missing)-1].at.Sub(missing[0].at); d > lease {
-		t.Errorf("%d acknowledged writes are lost, of %v", len(missing), d)
+// causeFaults returns when both faults have ended, with a note on those whose command failed.
+func (c *cluster) causeFaults(pair faultPair, byRole map[string]*node) (notes string) {
+	t := c.t
+	ctx, lasts := within(t, 5*time.Minute), within(t, pair.length)
+	errs := make([]error, len(pair.faults))
+	var running sync.WaitGroup
+	for i, f := range pair.faults {
+		n := byRole[f.role]
+		others := slices.DeleteFunc(c.hostsOf(c.nodes...), func(h *hosts.Host) bool { return h == n.Host })
+		running.Go(func() {
+			c.sleep(t, f.after)
+			errs[i] = f.cause(ctx, victim{n, c.lab, others, lasts})
+		})
 	}
-	prefix, _, _ := strings.Cut(missing[0].name, "-")
-	diffLost(t, c, c.node(at.Master.Node), at.Term+1, prefix+"-", writers{w}, missing)
-}
-
-// isolateMasterWithClient pulls the master's cable while a client on that host writes. The copy is not synchronous
-// meanwhile: TestNoLoss has the same fault with one that is.
-func (c *cluster) isolateMasterWithClient(t *testing.T) {
-	synchronous := func(on bool, confirmers int) {
-		for _, n := range c.nodes[:3] {
-			n.setSynchronous(t, on)
-		}
-		c.waitProtected(confirmers)
-		c.waitSteady(time.Minute)
-	}
-	synchronous(false, 0)
-	m := c.currentMaster()
-	at, err := m.status(within(t, 10*time.Second))
+	<-lasts.Done()
+	err := c.lab.Heal(ctx)
+	running.Wait()
 	ok(t, err)
-	w := c.startWriter(m, fmt.Sprintf("alone%d", at.Term))
-	w.waitFor(t, 30, time.Minute)
-	ok(t, m.LinkDown(within(t, 10*time.Second)))
-	next := c.waitMasterSeenBy(time.Minute, c.nodes[3], at.Term+1)
-	ok(t, m.LinkUp(within(t, 10*time.Second)))
-	c.waitReady(2*time.Minute, next, at.Term+1)
-	c.waitStandby(2*time.Minute, m.Name)
-	w.end()
-	missing := c.check(w, c.nodes[3])
-	t.Logf("of a client on the master %d acknowledged writes are lost", len(missing))
-	if len(missing) == 0 {
-		t.Fatal("nothing is lost: the client was not cut off with the master")
-	}
-	c.checkLossOfOneLease(t, at, w, missing)
-	synchronous(true, 2)
-}
-
-// footprint has the resources that an agent may leak.
-type footprint struct{ files, goroutines int }
-
-// footprints returns the footprint of each agent that runs.
-func (c *cluster) footprints(t *testing.T) map[string]footprint {
-	out := map[string]footprint{}
-	for _, n := range c.nodes {
-		if !n.On() {
+	for i, err := range errs {
+		if !errors.Is(err, errCommand) {
+			ok(t, err)
 			continue
 		}
-		text, err := n.Script(within(t, 10*time.Second), `ls /proc/"$(systemctl show --property=MainPID --value relevo.service)"/fd | wc -l
-curl -sf http://127.0.0.1:7948/metrics | grep '^go_goroutines ' | cut -d' ' -f2`)
-		ok(t, err)
-		var f footprint
-		if _, err := fmt.Sscan(text, &f.files, &f.goroutines); err != nil {
-			t.Fatalf("%s: number of files and goroutines: %q: %v", n.Name, text, err)
-		}
-		out[n.Name] = f
+		t.Log(err)
+		notes += "; " + pair.faults[i].name + " did not complete"
 	}
-	return out
+	return notes
 }
 
-// checkARP checks that the ARP entries for the virtual IP lead to the master.
-func (c *cluster) checkARP(t *testing.T, master string) {
-	t.Helper()
-	text, err := c.node(master).Run(within(t, 10*time.Second), "ip", "-o", "link", "show", "eth0")
-	ok(t, err)
-	for _, n := range c.nodes {
-		if n.Name == master {
-			continue
+// repairHosts undoes what relevo cannot: it boots hosts, repeats an interrupted installation, and starts stopped agents.
+func (c *cluster) repairHosts(pair faultPair, byRole map[string]*node) {
+	if off := slices.DeleteFunc(c.hostsOf(c.nodes...), (*hosts.Host).On); len(off) > 0 {
+		ok(c.t, c.lab.Boot(within(c.t, 3*time.Minute), off...))
+	}
+	for _, f := range pair.faults {
+		if f.repair != "" {
+			byRole[f.role].must(c.t, f.repair)
 		}
-		ok(t, hosts.Until(within(t, 20*time.Second), "the ARP entry of "+n.Name+" to lead to the master", func(ctx context.Context) error {
-			out, err := n.Run(ctx, "ip", "neighbour", "show", hosts.VIP)
-			f := strings.Fields(out)
-			for i := range f {
-				if err == nil && f[i] == "lladdr" && i+1 < len(f) && !strings.Contains(text, f[i+1]) && !strings.Contains(out, "FAILED") {
-					err = fmt.Errorf("%s has %s at %s, the master %s is %s", n.Name, hosts.VIP, f[i+1], master, strings.TrimSpace(text))
-				}
-			}
-			return err
-		}))
 	}
 }

@@ -12,14 +12,19 @@ import (
 	"time"
 )
 
-// TestNemesis causes NEMESIS=N random faults, or each fault once in a random order. SEED=S repeats a run, and FAULT=
-// limits it to the faults with a text in their name.
-func TestNemesis(t *testing.T) {
-	t.Parallel()
-	seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
-	if err != nil {
-		seed = uint64(time.Now().Unix())
+// faultSeed returns SEED, or else a new seed.
+func faultSeed() uint64 {
+	if seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
+		return seed
 	}
+	return uint64(time.Now().Unix())
+}
+
+// TestSingleFaults causes NEMESIS=N random faults on fast hosts, or each fault once in a random order. SEED=S repeats a run, and FAULT=
+// limits it to the faults with a text in their name.
+func TestSingleFaults(t *testing.T) {
+	t.Parallel()
+	seed := faultSeed()
 	from := slices.DeleteFunc(slices.Clone(nemeses), func(f nemesis) bool { return !strings.Contains(f.name, os.Getenv("FAULT")) })
 	if len(from) == 0 {
 		t.Fatalf("no fault has FAULT=%q in its name", os.Getenv("FAULT"))

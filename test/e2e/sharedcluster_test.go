@@ -31,8 +31,8 @@ func share(t *testing.T, o options) *shared {
 }
 
 // run runs a subtest on a cluster that has a master and ready standbys. One that fails leaves no cluster to the next.
-func (s *shared) run(name string, test func(*testing.T, *cluster)) {
-	s.t.Run(name, func(t *testing.T) {
+func (s *shared) run(name string, test func(*testing.T, *cluster)) (passed bool) {
+	return s.t.Run(name, func(t *testing.T) {
 		t.Cleanup(func() {
 			if t.Failed() {
 				s.close(t)
@@ -49,7 +49,9 @@ func (s *shared) run(name string, test func(*testing.T, *cluster)) {
 		}
 		c := s.borrow(t)
 		c.startAuditFor(s.options)
-		c.settle()
+		if !s.options.slowHosts { // their tests do not rely on the order of the hosts, nor on the place of the arbiter
+			c.settle()
+		}
 		test(t, c)
 	})
 }
@@ -88,7 +90,7 @@ func (c *cluster) settle() {
 			c.nodes[0], c.nodes[i] = n, c.nodes[0]
 		}
 	}
-	for _, n := range c.nodes[1 : len(c.nodes)-1] {
+	for _, n := range c.nodes[1:3] {
 		c.waitStandby(2*time.Minute, n.Name)
 	}
 	c.t.Logf("the shared cluster is in order after %.1f s: %s is the master in term %d", time.Since(begin).Seconds(), s.Master.Node, s.Term)
