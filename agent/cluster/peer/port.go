@@ -74,6 +74,8 @@ type Port struct {
 	// [Port.MissedCA].
 	unknownCA atomic.Pointer[time.Time]
 
+	handlers sync.WaitGroup // that run; none begins once the port is closed
+
 	mu         sync.Mutex
 	closed     bool
 	open       map[net.Conn]remote        // the plain connections below TLS, in both directions
@@ -106,7 +108,7 @@ func Listen(cfg PortConfig) (*Port, error) {
 	p.raft = &RaftLayer{port: p, accepted: make(chan net.Conn), done: make(chan struct{})}
 	p.clients = &clientListener{chanListener: chanListener{addr: cfg.Listener.Addr(), conns: make(chan net.Conn), done: make(chan struct{})}}
 	p.server = &http.Server{
-		Handler:           http.HandlerFunc(p.serveRequest),
+		Handler:           http.HandlerFunc(p.serveUnlessClosed),
 		ReadHeaderTimeout: handshakeTimeout,
 		IdleTimeout:       5 * time.Minute,
 		MaxHeaderBytes:    8 << 10,
@@ -127,7 +129,7 @@ func (p *Port) Addr() net.Addr { return p.cfg.Listener.Addr() }
 // means that the port cannot go on.
 func (p *Port) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
-	var all, serving sync.WaitGroup
+	var all sync.WaitGroup
 	defer all.Wait()
 	defer cancel()
 	web := &chanListener{addr: p.Addr(), conns: make(chan net.Conn), done: make(chan struct{})}
@@ -136,23 +138,15 @@ func (p *Port) Run(ctx context.Context) error {
 	// that looks complete.
 	requests, endRequests := context.WithCancel(context.WithoutCancel(ctx))
 	p.server.BaseContext = func(net.Listener) context.Context { return requests }
-	p.server.ConnState = func(_ net.Conn, s http.ConnState) {
-		switch s {
-		case http.StateNew:
-			serving.Add(1)
-		case http.StateClosed, http.StateHijacked:
-			serving.Done()
-		}
-	}
-	all.Go(func() {
-		p.server.Serve(web)
-		serving.Wait() // Serve has returned, so no new ones begin
-	})
+	all.Go(func() { p.server.Serve(web) })
 	all.Go(func() {
 		<-ctx.Done()
 		close(web.done)
 		p.Close()
 		endRequests()
+		// Not for the connections: net/http keeps one whose request was cut off for half a second more,
+		// and a master's lease is running out.
+		p.handlers.Wait()
 	})
 	retry := wait.Backoff{First: 5 * time.Millisecond, Longest: time.Second}
 	for {
@@ -183,6 +177,18 @@ func (p *Port) Run(ctx context.Context) error {
 		}
 		all.Go(func() { p.serveConn(ctx, c, at, web) })
 	}
+}
+
+func (p *Port) serveUnlessClosed(w http.ResponseWriter, r *http.Request) {
+	p.mu.Lock()
+	if p.closed {
+		p.mu.Unlock()
+		panic(http.ErrAbortHandler) // to return would answer 200
+	}
+	p.handlers.Add(1)
+	p.mu.Unlock()
+	defer p.handlers.Done()
+	p.serveRequest(w, r)
 }
 
 // Close closes the listener and every connection.
