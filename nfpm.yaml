@@ -41,6 +41,9 @@ contents:
   - src: systemd/relevo-kubeadm-guard.service
     dst: /usr/lib/systemd/system/relevo-kubeadm-guard.service
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: systemd/relevo-lease-watch.service
+    dst: /usr/lib/systemd/system/relevo-lease-watch.service
+    file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: systemd/relevo-packet.socket
     dst: /usr/lib/systemd/system/relevo-packet.socket
     file_info: {mode: 0644, mtime: "${MTIME}"}

@@ -115,11 +115,7 @@ func TestWholeAgentKilled(t *testing.T) {
 		story := len(w.story())
 		n1.kill()
 		n1.boot()
-		w.until(2*time.Second, "the first renewal takes the fence's timer away", func() bool {
-			n1.mu.Lock()
-			defer n1.mu.Unlock()
-			return n1.guard == nil
-		})
+		time.Sleep(n1.cfg.LeaseTTL) // the lease of the old agent ends
 		w.ready("n1", 1)
 		for _, l := range w.story()[story:] {
 			if strings.Contains(l, "control plane") {
@@ -236,10 +232,6 @@ func TestWholeHangingAgent(t *testing.T) {
 	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
 		n1 := w.host("n1")
 		n1.set(func() { n1.hang = make(chan struct{}) })
-		time.Sleep(4 * time.Second)
-		if err := (*testPlane)(n1).Kill(t.Context()); err != nil { // as the timer of PID 1 does
-			t.Error(err)
-		}
 		w.until(time.Minute, "the agent of n1 ends itself", n1.endedItself)
 		n1.unplug()
 		close(n1.hang)

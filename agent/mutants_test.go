@@ -23,6 +23,7 @@ func TestWholeNegativeControls(t *testing.T) {
 			defer lease.SwitchOff("")
 			bubble(t, "n1 n2 n3", func(t *testing.T, w *world) {
 				w.mayOverlap = off != ""
+				w.hosts[0].noWatch = off == "deadline" // it would make up for the agent
 				w.hosts[0].adopt(100)
 				w.start()
 				w.steady("n1", 1)
@@ -37,6 +38,20 @@ func TestWholeNegativeControls(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestRejoinNegativeControls: an agent that empties the set after its restart loses writes.
+func TestRejoinNegativeControls(t *testing.T) {
+	lease.SwitchOff("rejoin")
+	defer lease.SwitchOff("")
+	bubble(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		w.hosts[0].adopt(100)
+		w.start()
+		w.steady("n1", 1)
+		if len(cutAfterRestart(w)) == 0 {
+			t.Error("no write is lost")
+		}
+	})
 }
 
 // TestGossipNegativeControls: with the protection switched off, a lie in gossip changes who votes.

@@ -160,7 +160,7 @@ func TestWholeMasterBootsAtOnce(t *testing.T) {
 	})
 }
 
-// TestWholeGateOutlivesAgent: the rule stays when the agent is killed, and goes when it ends in order. Each request
+// TestWholeGateOutlivesAgent: the rule stays when the agent is killed, and when it restarts. Each request
 // gets its answer.
 func TestWholeGateOutlivesAgent(t *testing.T) {
 	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
@@ -172,8 +172,8 @@ func TestWholeGateOutlivesAgent(t *testing.T) {
 			n1.set(func() { n1.restarting = true })
 			n1.ends()
 			w.isolate(n1, false)
-			if n1.request(); (*testGate)(n1).IsShut() != killed {
-				t.Errorf("killed: %v, but the rule is there: %v", killed, !killed)
+			if n1.request(); !(*testGate)(n1).IsShut() {
+				t.Errorf("killed: %v, and the rule is gone", killed)
 			}
 			n1.boot()
 			w.until(3*time.Second, "the request is answered", func() bool { return len(n1.acknowledged()) == had+1 })

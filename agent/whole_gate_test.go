@@ -7,6 +7,7 @@ import (
 
 	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/host/vip"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -22,6 +23,11 @@ type testKernel struct {
 	answered []uint64      // those that have reached their client
 	news     chan struct{} // for the queue
 
+	noFence error      // why the kernel cannot end a lease
+	fenceAt lease.Time // when it does; 0 = there is no fence
+	muted   bool
+	dropped []uint64 // the revisions whose answers the fence has dropped
+
 	connected, prodded []netip.AddrPort
 }
 
@@ -35,7 +41,7 @@ func (h *testHost) request() {
 			h.unsent = append(h.unsent, rev)
 			wait.Wake(h.news)
 		default:
-			h.answered = append(h.answered, rev)
+			h.sendLocked(rev)
 		}
 	})
 }
@@ -69,7 +75,7 @@ func (g *testGate) Open(stopped bool) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !stopped {
-		g.answered = append(g.answered, g.unsent...)
+		(*testHost)(g).sendLocked(g.unsent...)
 	}
 	g.shut, g.unsent = false, nil
 	return nil
@@ -102,7 +108,8 @@ func (q testQueue) Pass(packet uint32) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(q.unsent) > 0 && q.unsent[0] <= uint64(packet) {
-		q.answered, q.unsent = append(q.answered, q.unsent[0]), q.unsent[1:]
+		(*testHost)(q.testGate).sendLocked(q.unsent[0])
+		q.unsent = q.unsent[1:]
 	}
 	return nil
 }

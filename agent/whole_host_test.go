@@ -23,7 +23,7 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// testHost is a board. Its disk, its control plane, the note of the lease and the timer of PID 1 outlive its
+// testHost is a board. Its disk, its control plane, the note of the lease and the lease watch outlive its
 // agents.
 type testHost struct {
 	w             *world
@@ -45,13 +45,17 @@ type testHost struct {
 	exited     int  // exit code with which the agent ended itself
 
 	// The lease, as it is outside of the agent.
-	note  lease.Lease   // in /run
-	hang  chan struct{} // notes are not written until it is closed; nil = they are
-	guard *time.Timer   // of PID 1: it stops the control plane when the lease ends
+	note     lease.Lease   // in /run
+	hang     chan struct{} // notes are not written until it is closed; nil = they are
+	noteErr  error         // why notes cannot be written
+	watch    *time.Timer   // see testWatch
+	watchTTL time.Duration
+	noWatch  bool // it does not run
 
 	// The control plane.
 	running      bool
 	stubborn     bool          // it ignores being asked to stop, and has to be killed
+	unkillable   bool          // its processes and the agent wait for the disk, and cannot end
 	apiErr       error         // of its health check
 	checkErr     error         // of the canary and of the health check, while clients are served
 	readyAt      time.Time     // before which its API is not ready
@@ -121,6 +125,7 @@ func (h *testHost) boot() {
 	h.mu.Lock()
 	h.off, h.restarting, h.upgraded, h.fresh = false, false, false, 0
 	h.run++
+	h.watchTTL = h.cfg.LeaseTTL
 	h.mu.Unlock()
 	h.w.tell("%s boots", h.name)
 	done := make(chan error, 1)
@@ -207,6 +212,7 @@ func (h *testHost) unplug() {
 	h.mu.Lock()
 	h.off, h.restarting, h.running, h.note = true, true, false, lease.Lease{}
 	h.shut, h.unsent = false, nil
+	h.fenceAt, h.dropped = 0, nil
 	h.mu.Unlock()
 	h.w.planeStopped(h)
 }
@@ -219,28 +225,9 @@ func (h *testHost) kill() {
 	h.ends()
 }
 
-// fence does what ExecStopPost= does: it has PID 1 stop the control plane when the lease ends.
-func (h *testHost) fence() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.off || h.note.Term == 0 || h.note.Deadline == lease.Forever {
-		return
-	}
-	note := h.note
-	tm := lease.Timings{TTL: h.cfg.LeaseTTL}
-	h.guard = time.AfterFunc(note.Deadline-tm.StopBefore()-h.w.now(), func() {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		if h.note == note {
-			h.note = lease.Lease{}
-			h.endLocked()
-		}
-	})
-}
-
 // endLocked ends the control plane while mu is held.
 func (h *testHost) endLocked() {
-	if h.running {
+	if h.running && !h.unkillable {
 		h.running = false
 		h.w.planeStopped(h)
 	}
@@ -295,9 +282,9 @@ func (h *testHost) ignoreStops() {
 // fakes returns the parts of this board as the agent uses them.
 func (h *testHost) fakes(hc host.Config) (*host.Host, error) {
 	host := &host.Host{
-		ControlPlane: (*testPlane)(h), Data: (*testData)(h), API: (*testAPI)(h), LeaseNote: (*testNote)(h), KillTimer: (*testGuard)(h),
+		ControlPlane: (*testPlane)(h), Data: (*testData)(h), API: (*testAPI)(h), LeaseNote: (*testNote)(h), LeaseWatch: (*testWatch)(h),
 		Address: (*testAddress)(h), Follower: &testFollower{h, hc, make(chan struct{}, 1)}, Source: &testSource{h, hc}, Copy: &testCopy{h, hc}, Kubernetes: h.w.kubernetes, Rehearser: testRehearsal{h},
-		Gate: (*testGate)(h), Clients: (*testClients)(h),
+		Gate: (*testGate)(h), KernelFence: (*testFence)(h), Clients: (*testClients)(h),
 		Prepare: func(context.Context) error { return nil },
 		UnitFiles: func(context.Context) []peer.UnitFiles {
 			return []peer.UnitFiles{{Unit: "kine.service", Program: "/usr/local/bin/kine"}}

@@ -215,10 +215,10 @@ func (n *testNote) Write(term uint64, deadline lease.Time, _ bool) error {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !n.off {
+	if !n.off && n.noteErr == nil {
 		n.note = lease.Lease{Term: term, Deadline: deadline}
 	}
-	return nil
+	return n.noteErr
 }
 
 func (n *testNote) Remove() error {
@@ -232,33 +232,6 @@ func (n *testNote) Read() (lease.Lease, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.note, nil
-}
-
-// testGuard is the timer of PID 1 that stops the control plane.
-type testGuard testHost
-
-func (g *testGuard) Arm(_ context.Context, in time.Duration) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.guard != nil {
-		g.guard.Stop()
-	}
-	g.guard = time.AfterFunc(in, func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		(*testHost)(g).endLocked()
-	})
-	return nil
-}
-
-func (g *testGuard) Disarm(context.Context) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.guard != nil {
-		g.guard.Stop()
-		g.guard = nil
-	}
-	return nil
 }
 
 // testInspector reports the programs of a host's control plane, and what is wrong with them.

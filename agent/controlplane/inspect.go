@@ -117,6 +117,7 @@ type Inspector struct {
 	cfg      InspectorConfig
 	kind     Kind
 	execs    atomic.Pointer[map[string]systemd.Exec] // of the last look
+	ports    atomic.Pointer[[]uint16]                // of the last description
 	versions versions
 	refusals configTests
 	images   images
@@ -179,7 +180,7 @@ func (i *Inspector) Look(ctx context.Context) (Facts, []Obstacle) {
 	if len(execs) > 0 {
 		i.execs.Store(&execs)
 	}
-	d := i.kind.describe(i, execs)
+	d := i.describe(execs)
 	found = slices.Concat(found, i.kind.inspect(ctx, i, execs, &facts), d.flaws, i.checkKeepalived(ctx))
 	i.share(d, &facts)
 	return facts, found
@@ -201,7 +202,7 @@ func (i *Inspector) commands(ctx context.Context) map[string]systemd.Exec {
 
 // Flaws lists the settings that keep the control plane of this host from moving to another.
 func (i *Inspector) Flaws(ctx context.Context) []Obstacle {
-	return append(i.kind.describe(i, i.commands(ctx)).flaws, i.checkKeepalived(ctx)...)
+	return append(i.describe(i.commands(ctx)).flaws, i.checkKeepalived(ctx)...)
 }
 
 // More lists the files and folders that the control plane reads beyond the identity, and that standbys copy.
@@ -213,10 +214,26 @@ func (i *Inspector) More() []string {
 // APIPorts returns the ports on which the API answers, as far as the settings of the control plane name them.
 func (i *Inspector) APIPorts() []uint16 { return i.describeNow().ports }
 
+// LastAPIPorts returns these ports as they were last read. It never waits for the disk.
+func (i *Inspector) LastAPIPorts() []uint16 {
+	if ports := i.ports.Load(); ports != nil {
+		return *ports
+	}
+	return nil
+}
+
 func (i *Inspector) describeNow() description {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second) // systemd is asked only before the first look
 	defer cancel()
-	return i.kind.describe(i, i.commands(ctx))
+	return i.describe(i.commands(ctx))
+}
+
+func (i *Inspector) describe(execs map[string]systemd.Exec) description {
+	d := i.kind.describe(i, execs)
+	if ports := d.ports; len(ports) > 0 { // settings that cannot be read now do not change what runs
+		i.ports.Store(&ports)
+	}
+	return d
 }
 
 // MakeOwn fits the settings of the control plane to this host as it is now. own is its address in its network, and

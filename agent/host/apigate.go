@@ -1,12 +1,25 @@
 package host
 
 import (
+	"os"
 	"slices"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host/gate"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/lease/leasefile"
 )
+
+// apiPorts adds the ports that relevo.yaml names to those from the settings of the control plane.
+func apiPorts(c *config.Candidate, fromSettings []uint16) []uint16 {
+	ports := append(slices.Clone(fromSettings), uint16(config.PortOf(c.ControlPlane.API.URL)))
+	if c.VIP != nil {
+		ports = append(ports, uint16(c.VIP.Port))
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
 
 // apiGate is the [Gate] for every port of this host's API.
 type apiGate struct {
@@ -17,10 +30,31 @@ type apiGate struct {
 
 // Shut reads the ports each time, since the settings of the control plane may change while the agent runs.
 func (g apiGate) Shut() (gate.Queue, error) {
-	ports := append(g.inspector.APIPorts(), uint16(config.PortOf(g.candidate.ControlPlane.API.URL)))
-	if vip := g.candidate.VIP; vip != nil {
-		ports = append(ports, uint16(vip.Port))
+	return gate.New(apiPorts(g.candidate, g.inspector.APIPorts())...).Shut()
+}
+
+// apiFence is the [KernelFence] for the same ports and the virtual IP.
+type apiFence struct {
+	candidate *config.Candidate
+	inspector *controlplane.Inspector
+}
+
+func (f apiFence) Until(deadline lease.Time, muted bool) error {
+	if downgrading() {
+		return gate.Lift(false)
 	}
-	slices.Sort(ports)
-	return gate.New(slices.Compact(ports)...).Shut()
+	fence := gate.Fence{Ports: apiPorts(f.candidate, f.inspector.LastAPIPorts()), Muted: muted, Clock: leasefile.Boottime}
+	if vip := f.candidate.VIP; vip != nil {
+		fence.VIP = vip.Address.Addr()
+	}
+	return fence.Until(deadline)
+}
+
+func (apiFence) Lift(stopped bool) error { return gate.Lift(stopped) }
+
+// downgrading reports whether postrm has found the package replaced by a release that would neither renew nor
+// lift the kernel fence.
+func downgrading() bool {
+	_, err := os.Stat("/run/relevo/downgrade")
+	return err == nil
 }

@@ -1,5 +1,5 @@
 // Package host holds this machine as a candidate: the units of its control plane, its datastore and
-// identity, the virtual IP, the local API, and the timers that stop it all. Every member, a candidate or
+// identity, the virtual IP, the local API, and the fences that stop it all. Every member, a candidate or
 // not, also asks it for its address and for what tells one machine from another. It knows the machine and
 // the configuration. It asks the cluster for the newest term, and for the master's datastore.
 //
@@ -64,15 +64,18 @@ type Host struct {
 	Rehearser    rehearser // nil: no promotion is rehearsed
 	Saver        Saver     // nil: this host gives and takes no backup
 	LeaseNote    leaseNote
-	KillTimer    KillTimer // nil: only the agent itself stops the control plane
-	Hot          Hot       // nil: the control plane does not run on a standby
-	NotHot       string    // why, if the board is too small for it
+	KernelFence  KernelFence // nil: the kernel does not end the lease
+	LeaseWatch   LeaseWatch  // nil: only the agent itself stops the control plane
+	Hot          Hot         // nil: the control plane does not run on a standby
+	NotHot       string      // why, if the board is too small for it
 
 	// Leaving is called before a switchover takes the virtual IP from this host; see hotstandby.Refuse. nil: nothing is to do.
 	Leaving func(ctx context.Context) error
 	// Restarting reports whether the agent that is being stopped starts again at once, as in an
 	// upgrade. The control plane is left alone then. nil: it never does.
 	Restarting func(ctx context.Context) bool
+	// Downgrading reports whether the next agent is of a release without the kernel fence. nil: it never is.
+	Downgrading func() bool
 	// Inhibitors lists the programs that ask at the moment that this host is not restarted. nil: not known.
 	Inhibitors func(ctx context.Context) ([]string, error)
 	// Shutdowns holds back a shutdown or restart of the host, as long as logind allows, until before has
@@ -124,7 +127,9 @@ func New(h Config) (*Host, error) {
 		Rehearser:    &sandboxRehearser{cfg: h.Config, unit: "relevo-rehearsal", in: h.Config.DataDir, copy: follower.CopyPath(), mirror: follower.MirrorDir(), systemd: m, board: func() kubeadm.Board { return ownBoard(h) }},
 		Saver:        saver{h, follower, source, inspector, m},
 		LeaseNote:    note,
-		KillTimer:    &timerGuard{m},
+		KernelFence:  apiFence{c, inspector},
+		LeaseWatch:   unitWatch{m},
+		Downgrading:  downgrading,
 		Restarting:   func(ctx context.Context) bool { return m.Restarting(ctx, Unit) },
 		Inhibitors:   systemd.Blockers,
 		Shutdowns: func(ctx context.Context, tell func(time.Duration), before func(context.Context)) error {
@@ -140,6 +145,7 @@ func New(h Config) (*Host, error) {
 		Prepare: func(ctx context.Context) error {
 			if kind.OneProgram { // its agent needs the address, too
 				makeOwn(ctx, h, inspector)
+				inspector.APIPorts() // the first renewal needs them, and must not wait for the disk
 			}
 			if kind.Pods {
 				if err := prepareKubeadm(ctx, m, c.ControlPlane, h.Log); err != nil {

@@ -141,10 +141,18 @@ type leaseNote interface {
 	Read() (lease.Lease, error) // the zero lease if there is no note
 }
 
-// KillTimer kills the control plane after a time, whatever becomes of the agent.
-type KillTimer interface {
-	Arm(ctx context.Context, in time.Duration) error
-	Disarm(ctx context.Context) error
+// LeaseWatch is a process that stops the control plane when the noted lease ends, whatever becomes of the agent.
+type LeaseWatch interface {
+	Start(ctx context.Context) error
+	Stop(ctx context.Context) error
+}
+
+// KernelFence silences the API's ports and the virtual IP when the lease ends. See [gate.Fence].
+type KernelFence interface {
+	// Until sets that end. With muted the ports are silent at once.
+	Until(deadline lease.Time, muted bool) error
+	// Lift removes the fence. After the control plane has stopped, what it has not sent yet never leaves.
+	Lift(stopped bool) error
 }
 
 // Hot keeps the API server of a standby running on the copy. See package hotstandby.

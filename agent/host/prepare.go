@@ -38,8 +38,6 @@ func prepare(ctx context.Context, cp *controlplane.Units, m *systemd.Manager, un
 	if err := cp.Check(ctx); err != nil {
 		log.Error("the control plane cannot start on this host", "err", err)
 	}
-	// A timer that the fence armed while the agent was away stays until the first renewal: its moment
-	// is still right.
 	return cp.InstallDropIns(ctx)
 }
 

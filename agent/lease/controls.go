@@ -13,5 +13,6 @@ const (
 	offReceipt  = false // A accepts a release that is older than the newest ack
 	offRemoval  = false // H stops waiting for a standby before its removal is committed
 	offOutside  = false // A promotes a standby outside the set of confirmers
+	offRejoin   = false // H empties the set after a restart, and serves unprotected until a standby is back
 	offFirstAck = false // H starts units before its first renewal is acknowledged
 )

@@ -10,6 +10,8 @@ import (
 const (
 	// ConfirmWithin is how long an answer of the API waits for a standby before that is taken out of the set.
 	ConfirmWithin = time.Second
+	// RejoinWithin is how long the answers wait after a restart of the agent for a standby to confirm again.
+	RejoinWithin = 5 * time.Second
 	// askAgain is the pause between two requests for a set. The API may stand still meanwhile.
 	askAgain = 200 * time.Millisecond
 	// After a failure a standby, or the whole gate, rests for restFirst. That doubles up to restLongest, unless
@@ -36,6 +38,10 @@ type Gate struct {
 	unsure bool         // the voters may have confirmers that it does not know; nothing passes
 	asked  []Confirmers // sets that may be committed, or become so
 	askAt  Time
+
+	// rejoinBy is when a process that has found the rule gives up waiting for a standby, and asks for an empty
+	// set. It is Forever until the rule is read, and 0 when there is no such wait.
+	rejoinBy Time
 }
 
 // rule is the state of the kernel's rule.
@@ -86,7 +92,7 @@ func (r *rest) begin(now Time) {
 func NewGate(found bool, firstID uint64) *Gate {
 	g := &Gate{lastID: firstID, unsure: found}
 	if found {
-		g.rule = ruleFound
+		g.rule, g.rejoinBy = ruleFound, Forever
 	}
 	return g
 }
@@ -131,6 +137,7 @@ func (g *Gate) Step(now Time, ev Event) []Action {
 	case IsShut:
 		if e.N == g.shuts && (g.rule == ruleShutting || g.rule == ruleShut) {
 			g.rule, g.passed = ruleShut, max(g.passed, e.Revision)
+			g.rejoinBy = min(g.rejoinBy, now+RejoinWithin)
 			for i := range g.waits {
 				g.waits[i].since = now
 			}
@@ -167,6 +174,7 @@ func (g *Gate) onDuty(d Duty) (out []Action) {
 		g.unsure = !another && (g.unsure || len(g.waits) > 0 || len(g.asked) > 0)
 		g.forget()
 		g.offers, g.held, g.passed, g.owned = nil, nil, 0, false
+		g.rejoinBy = 0
 		if g.rule != ruleOpen {
 			g.rule, out = ruleOpen, []Action{Open{Stopped: true}}
 		}
@@ -239,6 +247,9 @@ func (g *Gate) decide(now Time) (out []Action) {
 	if !g.duty.Runs {
 		return nil
 	}
+	if now >= g.rejoinBy || !g.unsure || !g.duty.Wanted || g.rule == ruleBroken || offRejoin {
+		g.rejoinBy = 0
+	}
 	for i := range g.waits {
 		w := &g.waits[i]
 		if now >= g.lateAt(w) {
@@ -257,7 +268,7 @@ func (g *Gate) decide(now Time) (out []Action) {
 	}
 	out = append(out, g.ask(now)...)
 	switch needed := len(g.waits) > 0 || g.unsure; {
-	case needed && (g.rule == ruleOpen || g.rule == ruleFound):
+	case needed && (g.rule == ruleOpen || g.rule == ruleFound && g.duty.Leased): // before that the datastore is not read
 		g.rule, g.shuts = ruleShutting, g.shuts+1
 		out = append(out, Shut{g.shuts})
 	case !needed && g.rule != ruleOpen:
@@ -286,7 +297,8 @@ func (g *Gate) lateAt(w *wait) Time {
 // joinAt returns when the gate begins to wait for a standby that offers it.
 func (g *Gate) joinAt(o offer) Time {
 	d := g.duty
-	if o.Revision == 0 || !d.Serves || !d.Wanted || d.Until == Forever || g.unsure || g.rule == ruleBroken || len(g.waits) >= MaxConfirmers ||
+	admits := d.Serves && !g.unsure || d.Leased && g.rejoinBy != 0
+	if o.Revision == 0 || !admits || !d.Wanted || d.Until == Forever || g.rule == ruleBroken || len(g.waits) >= MaxConfirmers ||
 		slices.ContainsFunc(g.waits, func(w wait) bool { return w.Node == o.Node }) {
 		return Forever
 	}
@@ -299,8 +311,13 @@ func (g *Gate) belongs(w wait) bool {
 	return !w.leaving && (w.asked || g.rule == ruleShut && w.confirmed >= g.passed)
 }
 
-// mustAsk reports whether the committed set may be another than it should be.
+// mustAsk reports whether the committed set may be another than it should be. The set stays while the
+// control plane stops, and after a restart it is replaced in one step: writes would be unprotected just when a
+// failover is likely.
 func (g *Gate) mustAsk() bool {
+	if !g.duty.Leased || g.rejoinBy != 0 && !slices.ContainsFunc(g.waits, g.belongs) {
+		return false
+	}
 	return g.unsure || len(g.asked) > 0 || slices.ContainsFunc(g.waits, func(w wait) bool { return w.listed != g.belongs(w) })
 }
 
@@ -364,6 +381,9 @@ func (g *Gate) Wake() Time {
 	}
 	if g.mustAsk() {
 		at = min(at, g.askAt)
+	}
+	if g.rejoinBy != 0 {
+		at = min(at, g.rejoinBy)
 	}
 	return at
 }

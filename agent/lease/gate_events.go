@@ -7,6 +7,7 @@ type (
 		Term, Epoch uint64
 		Until       Time // the end of its lease; 0 = it has none
 		Runs        bool // its control plane may be running
+		Leased      bool // this process has had the lease renewed, and is not stopping the control plane
 		Serves      bool // it is the master, and the voters have recorded that
 		Listed      bool // the voters have confirmers for Term, as far as this host knows
 		Wanted      bool // writes are to be confirmed

@@ -41,6 +41,9 @@ type (
 	Units struct{ Active bool }
 	// NotRenewed reports that the renewal for Term was refused, or that nobody answered it.
 	NotRenewed struct{ Term uint64 }
+	// NotedLate reports that the noted lease was not extended before the moment to stop. The fence
+	// may be stopping the units, so the holder has to start them anew.
+	NotedLate struct{}
 	// ArbiterKnown reports that there is an arbiter again, or a new one. The holder renews at
 	// once, because its lease goes on running out.
 	ArbiterKnown struct{}
@@ -58,6 +61,7 @@ func (Acked) event()        {}
 func (Promoted) event()     {}
 func (Units) event()        {}
 func (NotRenewed) event()   {}
+func (NotedLate) event()    {}
 func (ArbiterKnown) event() {}
 func (StepDown) event()     {}
 
@@ -65,7 +69,7 @@ func (StepDown) event()     {}
 type (
 	// SendRenewal asks A to renew Term. The answer comes back as [Acked] or [NotRenewed].
 	SendRenewal struct{ Term, Epoch uint64 }
-	// SetLease writes the lease where the fence finds it, before anything starts.
+	// SetLease passes the lease to the kernel (S9) and to the fence, before anything starts.
 	SetLease struct {
 		Term     uint64
 		Deadline Time
@@ -193,6 +197,10 @@ func (h *Holder) Step(now Time, ev Event) []Action {
 		// soon: the next regular renewal may be the last one.
 		if e.Term == h.term && h.deadline > now && h.deadline != Forever {
 			h.nextSend = min(h.nextSend, now+h.tm.TTL/24)
+		}
+	case NotedLate:
+		if h.MayStart() && !offDeadline {
+			out = h.stop(now, "the lease was renewed too late")
 		}
 	case ArbiterKnown:
 		h.nextSend = now
@@ -421,6 +429,6 @@ func (h *Holder) Watchdog(now Time) Time {
 // Duty returns where this host stands, for its [Gate].
 func (h *Holder) Duty() Duty {
 	served := h.fact.names(h.node, h.term) && h.fact.ServedTerm == h.term
-	return Duty{Term: h.term, Epoch: h.fact.Epoch, Until: h.deadline, Runs: h.active,
+	return Duty{Term: h.term, Epoch: h.fact.Epoch, Until: h.deadline, Runs: h.active, Leased: h.MayStart(),
 		Serves: served && h.phase == Master, Listed: served && len(h.fact.Confirming()) > 0}
 }

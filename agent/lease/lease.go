@@ -40,6 +40,11 @@
 //	S8  A gives the next term to a member of the set, unless none can take it. It proposes no term
 //	    while a change of the set is under way, and no change after a term.
 //
+// A process that waits for its disk can neither act nor be killed, so S5 may fail. Then a last rule keeps both promises.
+//
+//	S9  The kernel of H silences the API's ports and the virtual IP at t_send + TTL, without a
+//	    process. The ports are also silent from the end of an agent until the next one has renewed.
+//
 // # Why this suffices
 //
 // Suppose that H runs the control plane in term T, and that another host is to run it in T+1.
@@ -49,7 +54,7 @@
 //  2. H counts its lease from the moment at which it sent a renewal (S1). A counts its wait
 //     from the moment at which it acknowledged that renewal, which is later, and waits longer
 //     than TTL by more than two clocks can drift apart. So the lease ends first, and H has
-//     stopped by then (S5).
+//     stopped by then (S5) or cannot be heard (S9).
 //  3. A new arbiter does not know what the old one acknowledged, so it waits from its own
 //     election. That is late enough. The old one had each ack confirmed by a quorum (S2), and
 //     some voter in that quorum also elected the new one. A voter that has voted for a new
@@ -68,7 +73,7 @@
 //
 // # Where the rules are
 //
-//	S1, S5  Holder.onAcked and Holder.enforce; `relevo fence` and the timers of systemd for an
+//	S1, S5  Holder.onAcked and Holder.enforce; `relevo fence --watch` for an
 //	        agent that hangs or crashes
 //	S2      Arbiter.refuseReason and Arbiter.onConfirmed
 //	S3      Arbiter.leaseEnd, Arbiter.Judge, and Step on [ReleaseAsked] and [FenceConfirmed]
@@ -76,6 +81,7 @@
 //	S6      Fact.names and Holder.onFact
 //	S7      Gate.pass, Gate.belongs and Gate.onRecorded
 //	S8      Arbiter.onConfirmersAsked, Arbiter.choose and Arbiter.judgeLoss
+//	S9      [SetLease] and [ClearLease], carried out by gate.Fence
 //
 // Arbiter.choose picks the host that follows, and Arbiter.verdict says why a host cannot.
 //

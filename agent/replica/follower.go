@@ -150,8 +150,8 @@ func (f *Follower) runRows(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return f.writeErr
 		}
-		if f.Position().FreshAt != before {
-			retry.Reset() // the stream worked for a while
+		if at := f.Position().FreshAt; at != before || at != 0 && f.cfg.Clock() < at+2*f.cfg.retryMax {
+			retry.Reset() // the master's agent may be restarting, and its API then waits for this standby
 		}
 		pause := retry.Next()
 		// A master may be away for days: once a minute is enough.

@@ -66,7 +66,8 @@ type Source struct {
 	wake           chan struct{} // closed when there may be something new
 	done           chan struct{} // closed when Run ends
 	streams        int
-	streamsChanged chan struct{} // receives when streams changed; capacity 1
+	reopens        chan chan struct{} // see reopenNow
+	streamsChanged chan struct{}      // receives when streams changed; capacity 1
 }
 
 // NewSource returns a source; [Source.Run] starts it.
@@ -82,7 +83,7 @@ func NewSource(cfg SourceConfig) *Source {
 	}
 	s := &Source{
 		cfg: cfg, scanner: files.NewScanner(files.Spec{Roots: cfg.Identity, MayMiss: cfg.MayMiss, Needed: cfg.Needed, More: cfg.More}, 2*cfg.beat),
-		readerErr: errNotRunning, wake: make(chan struct{}), done: make(chan struct{}), streamsChanged: make(chan struct{}, 1),
+		readerErr: errNotRunning, wake: make(chan struct{}), done: make(chan struct{}), reopens: make(chan chan struct{}), streamsChanged: make(chan struct{}, 1),
 	}
 	s.sums = verify.NewHandler(s.answer)
 	return s
@@ -117,6 +118,9 @@ func (s *Source) Run(ctx context.Context) error {
 				return nil
 			case <-tick.C:
 				check = true
+			case done := <-s.reopens:
+				s.reopen(ctx)
+				close(done)
 			case <-s.streamsChanged:
 				w.setFollowed(s.Streams() > 0)
 			case <-w.errors(): // events were lost; the next look finds the change
@@ -158,6 +162,19 @@ func (s *Source) reopen(ctx context.Context) {
 	}
 	r, err := s.cfg.Datastore.Open(ctx)
 	s.setReader(r, err)
+}
+
+// reopenNow has Run call reopen, and waits for that.
+func (s *Source) reopenNow(ctx context.Context) {
+	done := make(chan struct{})
+	select {
+	case s.reopens <- done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
 }
 
 var errNotServing = errors.New("this agent is not the master")
@@ -268,6 +285,10 @@ func (s *Source) answer(ctx context.Context, q revlog.Query) (revlog.Reply, erro
 // streams send up to it without their usual delay.
 func (s *Source) Revision(ctx context.Context) (int64, error) {
 	r, _, why := s.current()
+	if r == nil { // an agent that has just resumed its term cannot wait for the next heartbeat
+		s.reopenNow(ctx)
+		r, _, why = s.current()
+	}
 	if r == nil {
 		return 0, why
 	}

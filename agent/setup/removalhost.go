@@ -21,6 +21,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/failover/fence"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/util/durable"
@@ -55,9 +56,9 @@ func (r *removal) kubeadmRuns() bool {
 	return r.isKubeadm() && err == nil
 }
 
-// stopAgent stops the agent and what would act in its place. The timers run the program that is about to go.
+// stopAgent stops the agent and what would act in its place.
 func (r *removal) stopAgent(ctx context.Context) error {
-	for _, unit := range slices.Concat([]string{host.Unit, kubeadm.WatchUnit}, host.FenceUnits()) {
+	for _, unit := range []string{host.Unit, kubeadm.WatchUnit, host.LeaseWatchUnit} {
 		if err := r.systemd.Stop(ctx, unit); err != nil {
 			return err
 		}
@@ -69,7 +70,7 @@ func (r *removal) stopAgent(ctx context.Context) error {
 func (r *removal) endLease(ctx context.Context) error {
 	l, err := leasefile.Read(leasefile.DefaultPath)
 	if err != nil {
-		return nil // no lease, so nothing runs on it
+		return gate.Lift(true) // no lease, so nothing runs on it
 	}
 	l.Deadline, l.Start = leasefile.Boottime()+l.TTL, false // the units get as long to stop as ever
 	if err := leasefile.Write(leasefile.DefaultPath, l); err != nil {
@@ -146,6 +147,10 @@ func (r *removal) keepAddress() error {
 // giveBack makes the control plane and the virtual IP the host's own, without stopping either. It can be
 // repeated. Until its last step the host is still a member, whose agent would take all of it back.
 func (r *removal) giveBack(ctx context.Context) error {
+	// If the agent did not end in a pause, its rules would silence the API for good.
+	if err := errors.Join(gate.Open(false), gate.Lift(false)); err != nil {
+		return err
+	}
 	c := r.cfg.Candidate
 	standby, err := r.loaded(ctx, c.ControlPlane.StandbyUnits)
 	if err == nil && len(standby) > 0 {

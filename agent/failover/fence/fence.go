@@ -1,5 +1,5 @@
-// Package fence stops the control plane when the lease ends without an agent. relevo.service runs it whenever the
-// agent ends, as a process of its own.
+// Package fence stops the control plane when the lease ends without an agent. It runs in processes of its own:
+// beside each control plane as the lease watch, and whenever the agent has ended.
 package fence
 
 import (
@@ -10,83 +10,127 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
 
-// unitManager is the part of systemd that the fence needs.
-type unitManager interface {
-	controlplane.Manager
-	After(ctx context.Context, name string, d time.Duration, command ...string) error
-}
-
-// Fence stops the control plane of a host whose agent does not renew the lease. Tests replace clock,
-// systemd, release and open.
+// Fence stops the control plane of a host whose agent does not renew the lease.
 type Fence struct {
 	file    string // of the lease
+	watched bool   // the lease watch reads the same file
 	clock   func() time.Duration
-	systemd unitManager
+	systemd controlplane.Manager
 	out     io.Writer
 	release func(vip netip.Addr) error
-	open    func(stopped bool) error // the gate
+	mute    func() error
+	open    func(stopped bool) error // the gate and the kernel fence
 }
 
 // New makes the fence of this host for the lease in file. It tells out what it does.
 func New(file string, m *systemd.Manager, out io.Writer) *Fence {
-	return &Fence{file: file, clock: leasefile.Boottime, systemd: m, out: out, release: releaseVIP, open: gate.Open}
+	return &Fence{file: file, watched: file == leasefile.DefaultPath, clock: leasefile.Boottime, systemd: m, out: out, release: releaseVIP, mute: gate.Mute,
+		open: func(stopped bool) error { return errors.Join(gate.Open(stopped), gate.Lift(stopped)) }}
 }
 
-// Run stops the control plane if the lease has ended, and otherwise starts a timer that does so.
-// With now it is that timer, and starts no other.
+// Run follows the end of an agent. It stops the control plane if the lease has ended. Otherwise it silences the API,
+// whose writes nobody replicates now, and makes sure that the lease is watched. With now it does only the first.
 func (f *Fence) Run(ctx context.Context, now bool) error {
-	l, err := leasefile.Read(f.file)
-	if errors.Is(err, fs.ErrNotExist) {
-		f.openGate(true)
-		return nil
-	}
-	if err != nil {
-		// The file is damaged, so the end of the lease and the units are unknown. Stopped units
-		// cannot start without the file; the agent stops running ones when it is back.
-		return fmt.Errorf("fence: %w", err)
+	l, leased, err := f.read()
+	if !leased {
+		return err
 	}
 	left := l.StopAt() - f.clock()
 	switch {
 	case l.Deadline == leasefile.Forever:
 		fmt.Fprintf(f.out, "fence: the cluster is paused; the control plane keeps running\n")
-		f.openGate(false)
+		f.report(f.open(false))
 		return nil
-	case left > 0 && now:
-		return nil // the agent renewed the lease just before the timer fired
-	case left > 0:
-		exe, err := os.Executable()
-		if err != nil {
-			exe = "/usr/bin/relevo"
-		}
-		ctx, cancel := context.WithTimeout(ctx, left)
+	case left <= 0:
+		f.report(f.mute())
+		return f.Stop(ctx, l)
+	case now:
+		return nil
+	}
+	f.report(f.mute())
+	fmt.Fprintf(f.out, "fence: the lease of term %d has not ended: the control plane keeps running, and stops in %v unless the agent is back\n",
+		l.Term, left.Round(time.Millisecond))
+	if f.watched {
+		startCtx, cancel := context.WithTimeout(ctx, left)
 		defer cancel()
-		if err = f.systemd.After(ctx, host.FenceTimer, left, exe, "fence", "--now", "--file", filepath.Clean(f.file)); err == nil {
-			fmt.Fprintf(f.out, "fence: the lease of term %d has not ended: the control plane keeps running, and stops in %v unless the agent is back\n",
-				l.Term, left.Round(time.Millisecond))
+		if err = f.systemd.Start(startCtx, host.LeaseWatchUnit); err == nil {
 			return nil
 		}
-		// Without the timer nothing would stop the control plane later.
-		fmt.Fprintf(f.out, "fence: %v; stopping now\n", err)
+		f.report(err)
 	}
-	return f.Stop(ctx, l)
+	// No other process would stop the control plane.
+	wait.For(ctx, l.StopAt()-f.clock())
+	return f.Run(context.WithoutCancel(ctx), true)
 }
 
-// openGate removes the rule that holds the API's answers, since no agent would let them pass.
-func (f *Fence) openGate(stopped bool) {
-	if err := f.open(stopped); err != nil {
+// Watch stops the control plane when the lease is not renewed in time. It returns when there is no lease.
+func (f *Fence) Watch(ctx context.Context) error {
+	for {
+		now := f.clock() // before the file, or a stall in between would outdate a lease that is being renewed
+		l, leased, err := f.read()
+		if !leased {
+			return err
+		}
+		pause := l.StopAt() - now
+		switch {
+		case l.Deadline == leasefile.Forever:
+			pause = l.TTL / 2 // sooner than the first stop after a resume
+		case pause <= 0:
+			if err := f.Stop(ctx, l); err != nil {
+				return err
+			}
+		}
+		if !wait.For(ctx, now+pause-f.clock()) {
+			return nil
+		}
+	}
+}
+
+// Preload keeps the code for a stop in memory, so that a stalled disk is not asked for it. It locks each page that
+// the process touches, and stops a unit that does not exist. To lock the whole binary would read it from the card
+// during a failover.
+func (f *Fence) Preload(ctx context.Context) {
+	if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT); err != nil {
+		f.report(fmt.Errorf("lock the memory of the lease watch: %w", err))
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	u := controlplane.New(controlplane.Config{Units: []string{"relevo-no-such-unit.service"}, Manager: f.systemd})
+	_, _ = u.Stop(ctx), u.Kill(ctx) // only the pages matter
+}
+
+// read returns the lease. If there is none, it removes the rules that an agent may have left in the kernel.
+func (f *Fence) read() (l leasefile.Lease, leased bool, err error) {
+	l, err = leasefile.Read(f.file)
+	if errors.Is(err, fs.ErrNotExist) {
+		f.report(f.open(true))
+		return l, false, nil
+	}
+	if err != nil {
+		// The file is damaged, so the end of the lease and the units are unknown. Stopped units
+		// cannot start without the file; the agent stops running ones when it is back.
+		return l, false, fmt.Errorf("fence: %w", err)
+	}
+	return l, true, nil
+}
+
+// report prints an error that must not keep the fence from going on.
+func (f *Fence) report(err error) {
+	if err != nil {
 		fmt.Fprintf(f.out, "fence: %v\n", err)
 	}
 }
@@ -107,22 +151,31 @@ func (f *Fence) Stop(ctx context.Context, l leasefile.Lease) error {
 		fmt.Fprintf(f.out, "fence: %v; killing\n", err)
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
-		if err = u.Kill(ctx); err != nil {
+		err = u.Kill(ctx)
+		f.releaseAddress(l) // a killed process may wait for its disk for long
+		if err != nil {
 			return fmt.Errorf("fence: %w", err)
 		}
 		if err = u.Stop(ctx); err != nil { // Restart= must not bring them back
 			return fmt.Errorf("fence: %w", err)
 		}
 	}
-	if current, err := leasefile.Read(f.file); err == nil && current.Deadline != l.Deadline {
-		return nil // the agent is back and has renewed the lease
+	if f.renewed(l) {
+		return nil
 	}
-	f.openGate(true)
-	if l.VIP.IsValid() {
-		// Else this host would keep answering for the virtual IP when the next master takes it.
-		if err := f.release(l.VIP); err != nil {
-			fmt.Fprintf(f.out, "fence: %v\n", err)
-		}
-	}
+	f.releaseAddress(l) // first, or the host would answer for it once the kernel fence is lifted
+	f.report(f.open(true))
 	return leasefile.Remove(f.file)
+}
+
+// renewed reports whether an agent has renewed the lease since l was read. That agent finishes the stop.
+func (f *Fence) renewed(l leasefile.Lease) bool {
+	current, err := leasefile.Read(f.file)
+	return err == nil && current.Deadline != l.Deadline
+}
+
+func (f *Fence) releaseAddress(l leasefile.Lease) {
+	if l.VIP.IsValid() && !f.renewed(l) {
+		f.report(f.release(l.VIP))
+	}
 }

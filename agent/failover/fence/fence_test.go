@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"relevo.dev/relevo/agent/lease/leasefile"
@@ -21,7 +23,7 @@ type fakeUnits struct {
 	mu    sync.Mutex
 	calls []string
 	stuck bool // units do not stop before they are killed
-	fails bool // there are no timers
+	fails bool // no unit starts
 }
 
 func (u *fakeUnits) call(ctx context.Context, what string) error {
@@ -47,70 +49,89 @@ func (u *fakeUnits) Kill(ctx context.Context, _ string) error {
 	return u.call(ctx, "kill")
 }
 
-func (u *fakeUnits) After(ctx context.Context, _ string, d time.Duration, command ...string) error {
+func (u *fakeUnits) Start(ctx context.Context, unit string) error {
 	if u.fails {
 		return errors.New("no bus")
 	}
-	return u.call(ctx, "timer "+d.String()+" "+strings.Join(command[1:3], " "))
+	return u.call(ctx, "start "+unit)
 }
 
-func (*fakeUnits) Start(context.Context, string) error { return nil }
-func (*fakeUnits) Reload(context.Context) error        { return nil }
+func (*fakeUnits) Reload(context.Context) error { return nil }
 func (*fakeUnits) State(context.Context, string) (systemd.State, error) {
 	return systemd.State{}, nil
 }
 
+// newFence returns a fence whose clock begins at 0, with a function that notes a lease of 6 s.
+func newFence(t *testing.T, units *fakeUnits) (f *Fence, note func(deadline time.Duration)) {
+	begin := time.Now()
+	f = &Fence{file: filepath.Join(t.TempDir(), "lease"), watched: true, clock: func() time.Duration { return time.Since(begin) }, systemd: units, out: &bytes.Buffer{},
+		mute:    func() error { return units.call(t.Context(), "mute") },
+		open:    func(stopped bool) error { return units.call(t.Context(), fmt.Sprint("open ", stopped)) },
+		release: func(netip.Addr) error { return units.call(t.Context(), "release") }}
+	return f, func(deadline time.Duration) {
+		l := leasefile.Lease{Node: "n1", Term: 3, TTL: 6 * time.Second, Deadline: deadline, Units: []string{"kine.service", "kube-apiserver.service"}, VIP: netip.MustParseAddr("192.0.2.1")}
+		if err := leasefile.Write(f.file, l); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+const stop = "stop kube-apiserver.service, stop kine.service, release, open true"
+
 // TestFence checks that the control plane runs as long as the lease lasts, and not longer.
 func TestFence(t *testing.T) {
-	const end = 100 * time.Second // units are stopped 2 s before, and killed 1 s before
-	const stop = "stop kube-apiserver.service, stop kine.service, release 192.0.2.1"
 	for name, c := range map[string]struct {
-		now      time.Duration
-		deadline time.Duration
-		timer    bool // run by the timer
-		units    *fakeUnits
-		want     string
-		kept     bool // the lease file is still there
+		deadline     time.Duration // units are stopped 2 s before, and killed 1 s before
+		now          bool
+		stuck, fails bool
+		want         string
+		kept         bool // the lease file is still there
 	}{
-		"lease lasts":             {now: 95 * time.Second, deadline: end, want: "timer 3s fence --now", kept: true},
-		"lease lasts, no timer":   {now: 95 * time.Second, deadline: end, units: &fakeUnits{fails: true}, want: stop},
-		"renewed before the time": {now: 95 * time.Second, deadline: end, timer: true, kept: true},
-		"time to stop":            {now: 98 * time.Second, deadline: end, timer: true, want: stop},
-		"a unit does not stop":    {now: 98 * time.Second, deadline: end, units: &fakeUnits{stuck: true}, want: "kill, " + stop},
-		"paused":                  {now: 95 * time.Second, deadline: leasefile.Forever, kept: true},
+		"lease lasts":           {deadline: 5 * time.Second, want: "mute, start relevo-lease-watch.service", kept: true},
+		"lease lasts, no watch": {deadline: 5 * time.Second, fails: true, want: "mute, mute, " + stop},
+		"lease lasts, --now":    {deadline: 5 * time.Second, now: true, kept: true},
+		"time to stop":          {deadline: 2 * time.Second, now: true, want: "mute, " + stop},
+		"a unit does not stop":  {deadline: 2 * time.Second, stuck: true, want: "mute, kill, release, " + stop},
+		"paused":                {deadline: leasefile.Forever, want: "open false", kept: true},
+		"no lease":              {want: "open true"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if c.units == nil {
-				c.units = &fakeUnits{}
-			}
-			file := filepath.Join(t.TempDir(), "lease")
-			l := leasefile.Lease{Node: "n1", Term: 3, TTL: 6 * time.Second, Deadline: c.deadline, Units: []string{"kine.service", "kube-apiserver.service"}, VIP: netip.MustParseAddr("192.0.2.1")}
-			if err := leasefile.Write(file, l); err != nil {
-				t.Fatal(err)
-			}
-			var opened []bool
-			f := Fence{file: file, clock: func() time.Duration { return c.now }, systemd: c.units, out: &bytes.Buffer{},
-				open:    func(stopped bool) error { opened = append(opened, stopped); return nil },
-				release: func(ip netip.Addr) error { return c.units.call(t.Context(), "release "+ip.String()) }}
-			if err := f.Run(t.Context(), c.timer); err != nil {
-				t.Error(err)
-			}
-			if got := strings.Join(c.units.calls, ", "); got != c.want {
-				t.Errorf("it did %q, want %q", got, c.want)
-			}
-			// The gate stays shut only while the agent may come back to a control plane that runs.
-			if waits := c.kept && c.deadline != leasefile.Forever; waits != (len(opened) == 0) || !waits && opened[0] == c.kept {
-				t.Errorf("the gate was opened: %v", opened)
-			}
-			if _, err := os.Stat(file); (err == nil) != c.kept {
-				t.Errorf("the lease file: %v", err)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				units := &fakeUnits{stuck: c.stuck, fails: c.fails}
+				f, note := newFence(t, units)
+				if c.deadline != 0 {
+					note(c.deadline)
+				}
+				if err := f.Run(t.Context(), c.now); err != nil {
+					t.Error(err)
+				}
+				if got := strings.Join(units.calls, ", "); got != c.want {
+					t.Errorf("it did %q, want %q", got, c.want)
+				}
+				if _, err := os.Stat(f.file); (err == nil) != c.kept {
+					t.Errorf("the lease file: %v", err)
+				}
+			})
 		})
 	}
-	f := Fence{file: filepath.Join(t.TempDir(), "none"), out: &bytes.Buffer{}, open: func(bool) error { return nil }}
-	if err := f.Run(t.Context(), false); err != nil { // this host is not the master
-		t.Error(err)
-	}
+}
+
+// TestWatch: the watch sits out renewals and a pause, and stops the units 2 s before the last deadline.
+func TestWatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		units := &fakeUnits{}
+		f, note := newFence(t, units)
+		note(6 * time.Second)
+		time.AfterFunc(3*time.Second, func() { note(9 * time.Second) })
+		time.AfterFunc(6*time.Second, func() { note(leasefile.Forever) })
+		time.AfterFunc(60*time.Second, func() { note(66 * time.Second) })
+		if err := f.Watch(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if got := strings.Join(units.calls, ", "); !strings.HasPrefix(got, stop) || f.clock() != 64*time.Second {
+			t.Errorf("it did %q at %v", got, f.clock())
+		}
+	})
 }
 
 func (*fakeUnits) ResetFailed(context.Context, string) error { return nil }

@@ -22,14 +22,11 @@ func (c *controller) do(ctx context.Context, a lease.Action) {
 	case lease.SendRenewal:
 		c.sendRenewal(ctx, a)
 	case lease.SetLease:
+		c.kernelFence.set(ctx, a.Deadline)
 		c.writeLeaseNote(a.Term, a.Deadline)
-		if c.holder.Phase() == lease.Stopping {
-			c.executor.armTimer(a.Deadline - c.timings.KillBefore())
-		} else if c.timerArmed {
-			c.timerArmed = false
-			c.executor.disarmTimer()
-		}
 	case lease.ClearLease:
+		c.kernelFence.set(ctx, 0)
+		c.noted = 0
 		if err := c.host.LeaseNote.Remove(); err != nil {
 			c.log.Error("lease note not removed", "err", err)
 		}
@@ -37,7 +34,7 @@ func (c *controller) do(ctx context.Context, a lease.Action) {
 		c.pendingTerm, c.wentDown = a.Term, false
 		c.promotePending()
 	case lease.Demote:
-		c.demote(a)
+		c.demote(ctx, a)
 	case lease.Kill:
 		c.log.Warn("killing the control plane", "term", a.Term, "why", a.Why)
 		c.note("kills its control plane: %s", a.Why)
@@ -107,21 +104,19 @@ func (c *controller) propose(ctx context.Context, term uint64, cmd quorum.Comman
 func (c *controller) writeLeaseNote(term uint64, deadline lease.Time) {
 	if err := c.host.LeaseNote.Write(term, deadline, c.holder.MayStart()); err != nil {
 		c.log.Error("lease not noted: the fence acts on the older one", "term", term, "err", err)
+		return
 	}
+	c.noted = deadline
 }
 
-// demote has the executor stop the control plane. PID 1's timer kills it if this agent cannot.
-func (c *controller) demote(a lease.Demote) {
+// demote has the executor stop the control plane. The lease watch does so if this agent cannot.
+func (c *controller) demote(ctx context.Context, a lease.Demote) {
 	c.log.Warn("stopping the control plane", "term", a.Term, "why", a.Why)
 	c.note("stops its control plane: %s", a.Why)
 	c.pendingTerm = 0
-	c.timerArmed = true
-	deadline := c.holder.Deadline()
-	if deadline > 0 {
+	if deadline := c.holder.Deadline(); deadline > 0 {
 		c.writeLeaseNote(a.Term, deadline) // from here on the note forbids starting units
-	}
-	if deadline != lease.Forever {
-		c.executor.armTimer(deadline - c.timings.KillBefore())
+		c.kernelFence.restore(ctx)
 	}
 	c.executor.demote(a.Term)
 }

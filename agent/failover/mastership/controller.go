@@ -23,6 +23,8 @@ type controller struct {
 	quorum quorumAPI
 	peers  cluster.Peers
 
+	kernelFence *kernelFence
+
 	holder  *lease.Holder // nil on a host that is no candidate
 	arbiter *lease.Arbiter
 	events  chan lease.Event
@@ -40,7 +42,7 @@ type controller struct {
 	leader       string      // the arbiter as raft names it; "" = raft knows none
 	lastLeader   string      // the last arbiter that was another host
 	pendingTerm  uint64      // term to promote this host for, see promotePending; 0 = none
-	timerArmed   bool        // PID 1's timer may be armed
+	noted        lease.Time  // the deadline in the lease note; 0 = there is none
 	nextReport   lease.Time  // when to send the next report
 	phase        lease.Phase // as tellPhase told it last
 	late         lateness
@@ -111,6 +113,7 @@ type quorumAPI interface {
 func newController(cfg controllerConfig) *controller {
 	return &controller{
 		controllerConfig: cfg,
+		kernelFence:      newKernelFence(cfg.host, cfg.clock, cfg.log),
 		arbiter:          lease.NewArbiter(cfg.node, cfg.timings, cfg.policy),
 		events:           make(chan lease.Event, 256),
 		views:            make(chan func()),
@@ -127,7 +130,7 @@ func (c *controller) connect(q quorumAPI, peers cluster.Peers) { c.quorum, c.pee
 func (c *controller) resume(noted lease.Lease, active bool, newest lease.Fact) {
 	c.holder = lease.NewHolder(c.node, c.timings, noted, active)
 	c.newestTerm = newest
-	c.timerArmed = true // by the fence, if an earlier process ended; the first renewal disarms it
+	c.noted = noted.Deadline
 }
 
 // post hands an event to the loop. Calls started by background post their result with c.base: their
@@ -180,6 +183,7 @@ func (c *controller) background(ctx context.Context, limit time.Duration, f func
 func (c *controller) run(ctx context.Context) error {
 	defer c.calls.Wait()
 	c.base = ctx
+	c.calls.Go(func() { c.kernelFence.run(ctx) })
 	t := time.NewTimer(0)
 	defer t.Stop()
 	if c.newestTerm.Term > 0 {
@@ -209,6 +213,7 @@ func (c *controller) run(ctx context.Context) error {
 		if c.host != nil && now >= c.nextReport {
 			c.nextReport = now + c.timings.Renew()
 			c.sendReport(ctx, now)
+			c.kernelFence.sweep(ctx, now, c.holder.Duty())
 		}
 		t.Reset(max(time.Millisecond, c.wake(now)-now))
 	}
@@ -244,7 +249,7 @@ func (c *controller) step(ctx context.Context, ev lease.Event) {
 		c.stateCommitted(e)
 		c.doAll(ctx, c.arbiter.Step(now, ev))
 		if c.host != nil {
-			c.doAll(ctx, c.holder.Step(now, ev))
+			c.stepHolder(ctx, now, ev)
 			c.promotePending()
 		}
 	case lease.Acked, lease.Promoted, lease.Units, lease.StepDown, lease.ArbiterKnown, lease.NotRenewed:
@@ -252,15 +257,25 @@ func (c *controller) step(ctx context.Context, ev lease.Event) {
 			if a, ok := ev.(lease.Acked); ok {
 				c.late.note(now, a, c.quorum.RaftTerm(), c.timings.Renew())
 			}
-			c.doAll(ctx, c.holder.Step(now, ev))
+			c.stepHolder(ctx, now, ev)
 		}
 	case lease.Tick:
 		c.doAll(ctx, c.arbiter.Step(now, ev))
 		if c.host != nil {
-			c.doAll(ctx, c.holder.Step(now, ev))
+			c.stepHolder(ctx, now, ev)
 		}
 	default:
 		c.doAll(ctx, c.arbiter.Step(now, ev))
+	}
+}
+
+// stepHolder gives an event to the holder's machine. The lease watch goes by the note alone, so it may be stopping
+// the units if the note was not extended in time, whatever the machine has heard since.
+func (c *controller) stepHolder(ctx context.Context, now lease.Time, ev lease.Event) {
+	noted := c.noted
+	c.doAll(ctx, c.holder.Step(now, ev))
+	if now = c.clock(); noted != 0 && now >= noted-c.timings.StopBefore() && c.holder.MayStart() {
+		c.doAll(ctx, c.holder.Step(now, lease.NotedLate{}))
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -26,18 +25,16 @@ type executor struct {
 
 	enteredStandby atomic.Bool // the start of the standby units has ended, with or without success
 
-	wake   chan struct{}   // something may be wanted; buffered by one
-	kills  chan struct{}   // buffered by one
-	timers chan lease.Time // for PID 1's timer: when to kill, 0 = disarm; buffered by one
+	wake  chan struct{} // something may be wanted; buffered by one
+	kills chan struct{} // buffered by one
 }
 
 // executorConfig holds what an executor needs.
 type executorConfig struct {
 	takeover *takeover.Takeover
 	follower host.Follower
-	guard    host.KillTimer // PID 1's timer; nil = there is none
-	hot      host.Hot       // nil = nothing of the control plane runs on a standby
-	clock    leasefile.Clock
+	watch    host.LeaseWatch // nil = there is none
+	hot      host.Hot        // nil = nothing of the control plane runs on a standby
 	log      *slog.Logger
 
 	// post tells the controller what became of a job.
@@ -64,7 +61,7 @@ type job struct {
 }
 
 func newExecutor(cfg executorConfig) *executor {
-	return &executor{executorConfig: cfg, wake: make(chan struct{}, 1), kills: make(chan struct{}, 1), timers: make(chan lease.Time, 1)}
+	return &executor{executorConfig: cfg, wake: make(chan struct{}, 1), kills: make(chan struct{}, 1)}
 }
 
 // promote has this host promoted for term; for own, see job.
@@ -121,7 +118,6 @@ func (e *executor) run(ctx context.Context, standby bool) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { e.runKills(ctx) })
-	wg.Go(func() { e.runTimer(ctx) })
 	f := &following{stop: func() {}, ended: make(chan struct{})}
 	close(f.ended)
 	for {
@@ -152,7 +148,7 @@ func (e *executor) carryOutDemotion(ctx context.Context, j *job) bool {
 		e.log.Error("demotion cut off", "term", j.term, "err", err)
 		return false
 	}
-	e.disarmTimer()
+	e.stopWatch(ctx)
 	e.stopped(ctx)
 	e.post(ctx, lease.Units{Active: false})
 	e.takeover.Rest(ctx)
@@ -165,6 +161,7 @@ var errStillFollows = errors.New("the replica is still being written: does the d
 // carryOutPromotion makes this host the master. jobCtx ends when another job cuts it off. f is the last
 // follower, which was told to end.
 func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, f *following) {
+	e.startWatch(jobCtx)
 	var steps []takeover.StepRecord
 	// The follower must have ended in any case: the copy is about to be moved, or the master that it
 	// follows is this host.
@@ -202,5 +199,25 @@ func (e *executor) runKills(ctx context.Context) {
 				e.log.Error("control plane not killed", "err", err)
 			}
 		}
+	}
+}
+
+// startWatch starts the lease watch. A failure does not keep the cluster without a master: the other layers apply.
+func (e *executor) startWatch(ctx context.Context) {
+	if e.watch == nil {
+		return
+	}
+	if err := e.watch.Start(ctx); err != nil && ctx.Err() == nil {
+		e.log.Warn("the lease watch has not started yet", "err", err)
+	}
+}
+
+// stopWatch ends the lease watch. One that a disk has held up would otherwise stop the units of the next promotion.
+func (e *executor) stopWatch(ctx context.Context) {
+	if e.watch == nil {
+		return
+	}
+	if err := e.watch.Stop(ctx); err != nil && ctx.Err() == nil {
+		e.log.Warn("the lease watch has not stopped yet", "err", err)
 	}
 }

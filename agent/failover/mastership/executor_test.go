@@ -73,7 +73,6 @@ func testExecutor(t *testing.T, h *willingHost, f host.Follower, standby bool, p
 	e := newExecutor(executorConfig{
 		takeover:         takeover.New(takeover.Config{ControlPlane: h, Data: h, API: h, StartTimeout: lease.MaxTTL, Journal: j, Log: log}),
 		follower:         f,
-		clock:            func() lease.Time { return 0 },
 		log:              log,
 		post:             func(_ context.Context, ev lease.Event) { post(ev) },
 		promoted:         ignore,

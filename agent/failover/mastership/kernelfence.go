@@ -2,46 +2,163 @@ package mastership
 
 import (
 	"context"
+	"errors"
+	"log/slog"
+	"time"
 
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/lease/leasefile"
 )
 
-// armTimer has PID 1 kill the control plane at a moment, in case this agent cannot.
-func (e *executor) armTimer(at lease.Time) {
-	if e.guard == nil {
+const (
+	// fenceTries covers a stall, and a transaction that another program's flush has voided.
+	fenceTries = 3
+	// fenceRetryPause is the pause after a kernel has refused the fence. Each try may run modprobe.
+	fenceRetryPause = time.Minute
+	// fenceSweep is how often a host that needs no fence makes sure that it has none. A firewall that was saved
+	// on a master brings the rules back.
+	fenceSweep = 30 * time.Second
+)
+
+// kernelFence passes each deadline of the lease to the kernel (S9). That happens in a goroutine of its own, since
+// other programs may keep nftables locked for a while. All methods above run belong to the controller's loop.
+type kernelFence struct {
+	kernel host.KernelFence // nil = this host has none
+	clock  leasefile.Clock
+	log    *slog.Logger
+
+	orders  chan fenceOrder // buffered by one: the newest that run has not taken
+	last    fenceOrder
+	sweepAt lease.Time
+
+	retryAt lease.Time // of run; 0 = the kernel has not refused
+}
+
+// fenceOrder is the state that the fence should have.
+type fenceOrder struct {
+	deadline lease.Time // 0 = the control plane has stopped
+	muted    bool
+	done     chan struct{}
+}
+
+func (o fenceOrder) expires() bool { return o.deadline != 0 && o.deadline != lease.Forever }
+
+func newKernelFence(h *host.Host, clock leasefile.Clock, log *slog.Logger) *kernelFence {
+	f := &kernelFence{clock: clock, log: log, orders: make(chan fenceOrder, 1)}
+	if h != nil {
+		f.kernel = h.KernelFence
+	}
+	return f
+}
+
+// set passes a deadline on. It waits only if the kernel has no deadline yet: an extension is safe at any delay.
+func (f *kernelFence) set(ctx context.Context, deadline lease.Time) {
+	o := fenceOrder{deadline: deadline, muted: f.last.muted}
+	f.send(ctx, o, o.expires() && !f.last.expires())
+}
+
+// mute silences the API's ports for the rest of this process, and reports whether the lease has an end.
+func (f *kernelFence) mute(ctx context.Context) bool {
+	f.last.muted = true
+	if f.last.expires() {
+		f.send(ctx, f.last, true)
+	}
+	return f.last.expires()
+}
+
+// restore repeats the last order, in case another program has flushed the rules since the last renewal.
+func (f *kernelFence) restore(ctx context.Context) {
+	if f.last.expires() {
+		f.send(ctx, f.last, false)
+	}
+}
+
+// sweep lifts a fence that this host does not need, when that is due.
+func (f *kernelFence) sweep(ctx context.Context, now lease.Time, d lease.Duty) {
+	if now >= f.sweepAt && (d.Until == lease.Forever || d.Until == 0 && !d.Runs) {
+		f.sweepAt = now + fenceSweep
+		f.set(ctx, d.Until)
+	}
+}
+
+func (f *kernelFence) send(ctx context.Context, o fenceOrder, await bool) {
+	o.done = make(chan struct{})
+	f.last = o
+	if f.kernel == nil {
 		return
 	}
-	for {
+	select {
+	case <-f.orders:
+	default:
+	}
+	f.orders <- o
+	if await {
 		select {
-		case e.timers <- at:
-			return
-		default:
-		}
-		select { // drop an older moment that runTimer has not taken
-		case <-e.timers:
-		default:
+		case <-o.done:
+		case <-ctx.Done():
 		}
 	}
 }
 
-func (e *executor) disarmTimer() { e.armTimer(0) }
-
-// runTimer sets PID 1's timer. That may take a while, and the controller must not wait for it.
-func (e *executor) runTimer(ctx context.Context) {
+// run carries out the orders until ctx ends. The fence stays as it is then.
+func (f *kernelFence) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case at := <-e.timers:
-			var err error
-			if at == 0 {
-				err = e.guard.Disarm(ctx)
-			} else {
-				err = e.guard.Arm(ctx, max(0, at-e.clock()))
-			}
-			if err != nil && ctx.Err() == nil {
-				e.log.Error("PID 1's timer not set", "err", err)
-			}
+		case o := <-f.orders:
+			f.apply(o)
+			close(o.done)
 		}
 	}
+}
+
+func (f *kernelFence) apply(o fenceOrder) {
+	if !o.expires() {
+		f.lift(o.deadline == 0)
+		return
+	}
+	if f.clock() < f.retryAt {
+		return
+	}
+	err := tryFence(func() error { return f.kernel.Until(o.deadline, o.muted) })
+	switch {
+	case err == nil:
+		f.retryAt = 0
+	case errors.Is(err, gate.ErrStalled) || o.muted || f.clock() >= o.deadline:
+		f.log.Warn("the kernel keeps the previous end of the lease", "err", err)
+	case f.lift(false): // an older timeout would silence a master that has its lease
+		if f.retryAt == 0 {
+			f.log.Warn("the kernel cannot end the lease, so fencing depends on stopping the units", "err", err, "do", "sudo relevo doctor")
+		}
+		f.retryAt = f.clock() + fenceRetryPause
+	}
+}
+
+// lift removes the fence, and reports whether that has worked.
+func (f *kernelFence) lift(stopped bool) bool {
+	err := tryFence(func() error { return f.kernel.Lift(stopped) })
+	if err != nil {
+		f.log.Error("cannot lift the kernel fence, which may silence the API's ports", "err", err, "do", "sudo systemctl restart relevo")
+	}
+	return err == nil
+}
+
+func tryFence(change func() error) (err error) {
+	for range fenceTries {
+		if err = change(); err == nil {
+			break
+		}
+	}
+	return err
+}
+
+// Mute silences the API of a master whose agent is about to end, until the next agent renews the lease. It reports
+// whether a standby could take over meanwhile: false means that this host has no lease, or that the cluster is paused.
+func (s *Supervisor) Mute(ctx context.Context) (expires bool) {
+	c := s.controller
+	_ = c.view(ctx, func() { expires = c.kernelFence.mute(ctx) }) // without the loop `relevo fence` mutes it
+	return expires
 }

@@ -22,8 +22,8 @@
 //  3. The arbiter's machine decides: [lease.Ack] or [lease.Refuse]. reply hands that to renew, which
 //     answers the call.
 //  4. On the holder the answer becomes [lease.Acked] or [lease.NotRenewed]. After an Acked the
-//     holder's machine extends the lease with [lease.SetLease], which goes into the note that the
-//     fence reads. The first one of a term also brings [lease.Promote], for the executor.
+//     holder's machine extends the lease with [lease.SetLease], which goes to the kernel and into the
+//     note that the fence reads. The first one of a term also brings [lease.Promote], for the executor.
 //
 // A new check of the master belongs in reasonToLeave: the arbiter learns of its result with the next
 // renewal and decides whether the master steps down. A check that every host needs is a condition of
@@ -156,9 +156,8 @@ func (s *Supervisor) newExecutor(t *takeover.Takeover) *executor {
 	return newExecutor(executorConfig{
 		takeover:         t,
 		follower:         s.host.Follower,
-		guard:            s.host.KillTimer,
+		watch:            s.host.LeaseWatch,
 		hot:              s.host.Hot,
-		clock:            s.cluster.Clock,
 		log:              s.log,
 		post:             s.Post,
 		promoted:         s.promoted,
@@ -211,6 +210,9 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 	if err != nil {
 		// A damaged note is no lease; what runs is stopped as soon as the state is known.
 		s.log.Error("the note of the lease cannot be read", "err", err)
+	}
+	if !active && noted.Term == 0 {
+		s.executor.stopWatch(ctx)
 	}
 	if err := s.executor.takeover.Recover(ctx); err != nil {
 		s.log.Warn("what an earlier promotion did is not known", "err", err)

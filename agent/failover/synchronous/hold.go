@@ -13,8 +13,8 @@ import (
 )
 
 // readLimit is how long answers wait for the revision of the datastore. An SD card that is busy stops etcd for
-// seconds, and then all writes wait in any case.
-const readLimit = 3 * time.Second
+// many seconds. All writes wait then in any case, and it is the worst moment to serve unprotected.
+const readLimit = 25 * time.Second
 
 // keepRule carries out Shut and Open in their order, until ctx ends.
 func (g *Guard) keepRule(ctx context.Context) {

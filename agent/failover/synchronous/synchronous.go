@@ -198,21 +198,6 @@ func (g *Guard) ask(ctx context.Context, a lease.AskConfirmers) {
 	g.step(ev)
 }
 
-// leaveLimit is the time that an agent spends before its end. A master's lease is running out meanwhile.
-const leaveLimit = time.Second
-
-// Leave makes sure that no answer waits for this agent, which is about to end. A standby leaves the set. A master
-// empties it and removes the rule: the next agent may be of a release that does not know it.
-func (g *Guard) Leave(ctx context.Context) {
-	g.leaving.Store(true)
-	g.Reconsider()
-	ctx, cancel := context.WithTimeout(ctx, leaveLimit)
-	defer cancel()
-	g.await(ctx, func() bool {
-		return !g.confirming && len(g.todo) == 0 && (g.machine == nil || g.machine.IsOpen())
-	})
-}
-
 // await returns when done, which is called with the lock, or when ctx ends.
 func (g *Guard) await(ctx context.Context, done func() bool) {
 	defer context.AfterFunc(ctx, func() { g.change(func() {}) })()

@@ -1,7 +1,7 @@
-// Package gate has the kernel hold what leaves the API's port, until the agent lets it pass. It decides nothing:
-// package lease does.
+// Package gate has the kernel hold what leaves the API's port, until the agent lets it pass, and drop it once the lease
+// has ended ([Fence]). It decides nothing: package lease does.
 //
-// A table of its own in nftables sends each TCP packet with data from that port to a queue, on loopback and with
+// For the gate, a table in nftables sends each TCP packet with data from that port to a queue, on loopback and with
 // IPv6, too. The rule has no bypass: without an agent the packets are dropped, and TCP sends them again. The package
 // needs CAP_NET_ADMIN, and no program.
 package gate
@@ -86,13 +86,17 @@ func (g *Gate) writeRules() error {
 	target = append(target, make([]byte, 6)...) // iptables pads it to eight bytes
 	var errs []error
 	for _, queue := range []expr.Any{&expr.Queue{Num: queueNumber}, &expr.Target{Name: "NFQUEUE", Info: &target}} {
-		c := new(nftables.Conn)
+		c, err := dial()
+		if err != nil {
+			return err
+		}
 		replace(c, gateTable)
 		chain := c.AddChain(holding)
 		for _, rule := range g.rules(queue) {
 			c.AddRule(&nftables.Rule{Table: gateTable, Chain: chain, Exprs: rule})
 		}
-		err := c.Flush()
+		err = c.Flush()
+		c.CloseLasting()
 		if err == nil {
 			return nil
 		}
@@ -108,8 +112,10 @@ func replace(c *nftables.Conn, t *nftables.Table) {
 	c.AddTable(t)
 }
 
-// accept lets a packet go on to the next chain.
-var accept = &expr.Verdict{Kind: expr.VerdictAccept}
+var (
+	accept = &expr.Verdict{Kind: expr.VerdictAccept} // the packet goes on to the next chain
+	drop   = &expr.Verdict{Kind: expr.VerdictDrop}
+)
 
 // rules returns those of the gate.
 func (g *Gate) rules(queue expr.Any) [][]expr.Any {

@@ -3,25 +3,44 @@ package gate
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"runtime"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// ErrNotProbed means that [Probe] could not try the gate, which says nothing about the kernel's modules.
+// ErrNotProbed means that a probe could not run, which says nothing about the kernel's modules.
 var ErrNotProbed = errors.New("cannot create a network namespace for the test")
 
 // Probe returns why this kernel cannot hold an API's responses, or nil. It shuts a gate in a new network namespace, so
 // the rules and the queue of a running master are not touched. That needs CAP_SYS_ADMIN.
 func Probe() error {
+	return inNewNamespace(func() error {
+		queue, err := New(6443).Shut()
+		if err != nil {
+			return err
+		}
+		queue.Close()
+		return nil
+	})
+}
+
+// ProbeFence returns why this kernel cannot end a lease, or nil. It works like [Probe].
+func ProbeFence() error {
+	fence := Fence{Ports: []uint16{6443}, VIP: netip.AddrFrom4([4]byte{192, 0, 2, 1}), Clock: func() time.Duration { return 0 }}
+	return inNewNamespace(func() error { return fence.Until(time.Second) })
+}
+
+func inNewNamespace(probe func() error) error {
 	result := make(chan error)
-	go func() { result <- probeOnThread() }()
+	go func() { result <- probeOnThread(probe) }()
 	return <-result
 }
 
 // probeOnThread needs a goroutine of its own: a thread that cannot return to its namespace has to end with it.
-func probeOnThread() error {
+func probeOnThread(probe func() error) error {
 	runtime.LockOSThread()
 	original, err := os.Open("/proc/thread-self/ns/net")
 	if err != nil {
@@ -36,10 +55,5 @@ func probeOnThread() error {
 			runtime.UnlockOSThread()
 		}
 	}()
-	queue, err := New(6443).Shut()
-	if err != nil {
-		return err
-	}
-	queue.Close()
-	return nil
+	return probe()
 }

@@ -1,9 +1,11 @@
 package gate
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -71,13 +73,16 @@ func listen(g *Gate) (_ *queue, err error) {
 	}
 	q.watch.Go(func() {
 		for ctx.Err() == nil {
-			// What has changed does not matter, and an error means that messages were lost.
-			_, _ = q.changes.Receive()
-			wait.Wake(q.changed)
+			// The fence changes with each renewal. An error means that messages were lost.
+			if messages, err := q.changes.Receive(); err != nil || slices.ContainsFunc(messages, namesGate) {
+				wait.Wake(q.changed)
+			}
 		}
 	})
 	return q, nil
 }
+
+func namesGate(m netlink.Message) bool { return bytes.Contains(m.Data, []byte(gateTable.Name)) }
 
 func (q *queue) onPacket(a nfqueue.Attribute) int {
 	if a.PacketID != nil {

@@ -26,14 +26,29 @@ const silenceFor = 3 * time.Minute
 // on doing so for the sockets that are left, until the kernel forgets them.
 func silence() error {
 	c := new(nftables.Conn)
-	var left []nftables.SetElement
-	pad := make([]byte, 2) // each part of a key fills a register
-	for i, port := range heldPorts() {
+	ports := portsIn(c, holding)
+	for i, port := range ports {
 		chain := resetChain(gateTable)
 		if i == 0 {
 			c.AddChain(chain)
 		}
 		addReset(c, chain, header(0, 2), compare(expr.CmpOpEq, portBytes(port)...))
+	}
+	if err := addLate(c, ports); err != nil {
+		return err
+	}
+	if err := c.Flush(); err != nil {
+		return fmt.Errorf("reset the connections of the API that has stopped: %w", err)
+	}
+	return nil
+}
+
+// addLate adds the table for the sockets that are left, which it knows by their two ports. This host may be the master
+// again before they end, and a new client may have such a port. So only data from a socket without a program is reset.
+func addLate(c *nftables.Conn, ports []uint16) error {
+	var left []nftables.SetElement
+	pad := make([]byte, 2) // each part of a key fills a register
+	for _, port := range ports {
 		list, err := sockets.Of(port, sockets.Closing)
 		if err != nil {
 			return err
@@ -44,23 +59,12 @@ func silence() error {
 			}
 		}
 	}
-	if len(left) > 0 {
-		if err := addLate(c, left); err != nil {
-			return err
-		}
+	if len(left) == 0 {
+		return nil
 	}
-	if err := c.Flush(); err != nil {
-		return fmt.Errorf("reset the connections of the API that has stopped: %w", err)
-	}
-	return nil
-}
-
-// addLate adds the table for the sockets that are left, which it knows by their two ports. This host may be the master
-// again before they end, and a new client may have such a port. So only data from a socket without a program is reset.
-func addLate(c *nftables.Conn, left []nftables.SetElement) error {
 	c.AddTable(lateTable)
 	// The type is one that nft can read again, or a firewall that is saved with this table would not load.
-	set := &nftables.Set{Table: lateTable, Name: "connections", KeyType: nftables.MustConcatSetType(nftables.TypeInetService, nftables.TypeInetService), HasTimeout: true}
+	set := &nftables.Set{Table: lateTable, ID: 1, Name: "connections", KeyType: nftables.MustConcatSetType(nftables.TypeInetService, nftables.TypeInetService), HasTimeout: true}
 	if err := c.AddSet(set, left); err != nil {
 		return err
 	}
@@ -89,19 +93,19 @@ func addReset(c *nftables.Conn, chain *nftables.Chain, match ...expr.Any) {
 	const offset, reset = 13, 0x14
 	for _, then := range [][]expr.Any{
 		{&expr.Immediate{Register: 1, Data: []byte{reset}}, &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 1}},
-		{header(offset, 1), compare(expr.CmpOpNeq, reset), &expr.Verdict{Kind: expr.VerdictDrop}},
+		{header(offset, 1), compare(expr.CmpOpNeq, reset), drop},
 	} {
 		c.AddRule(&nftables.Rule{Table: chain.Table, Chain: chain, Exprs: slices.Concat(isTCP(expr.CmpOpEq), match, then)})
 	}
 }
 
-// heldPorts reads the ports from the rules, since the fence has no configuration. Only they have two bytes.
-func heldPorts() (ports []uint16) {
-	rules, _ := new(nftables.Conn).GetRules(gateTable, holding) // without rules nothing was held
+// portsIn reads the ports from the rules of a chain, since `relevo fence` has no configuration. Only they have two bytes.
+func portsIn(c *nftables.Conn, chain *nftables.Chain) (ports []uint16) {
+	rules, _ := c.GetRules(chain.Table, chain) // without rules nothing was held
 	for _, r := range rules {
 		for _, e := range r.Exprs {
-			if c, ok := e.(*expr.Cmp); ok && len(c.Data) == 2 {
-				ports = append(ports, binary.BigEndian.Uint16(c.Data))
+			if match, ok := e.(*expr.Cmp); ok && len(match.Data) == 2 {
+				ports = append(ports, binary.BigEndian.Uint16(match.Data))
 			}
 		}
 	}

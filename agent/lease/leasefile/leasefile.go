@@ -77,12 +77,25 @@ func Write(path string, l Lease) error {
 	fmt.Fprintf(&b, "term=%d\ndeadline=%d\nttl=%d\nnode=%s\nunits=%s\nvip=%s\nstart=%t\n", l.Term, int64(l.Deadline), int64(l.TTL), l.Node, strings.Join(l.Units, " "), vip, l.Start)
 	tmp := path + ".new"
 	if err := os.WriteFile(tmp, []byte(b.String()), 0o600); err != nil {
+		if errors.Is(err, unix.ENOSPC) && overwrite(path, b.String()) == nil {
+			return nil
+		}
 		return fmt.Errorf("write the lease: %w", err)
 	}
 	if err := os.Rename(tmp, path); err != nil {
 		return fmt.Errorf("write the lease: %w", err)
 	}
 	return nil
+}
+
+// overwrite reuses the page of the existing file. A full /run must not have the fence stop a healthy master.
+func overwrite(path, text string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(text)
+	return errors.Join(err, f.Truncate(int64(len(text))), f.Close())
 }
 
 // Remove deletes the file. It is no error if there is none.

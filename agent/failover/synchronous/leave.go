@@ -1,0 +1,72 @@
+package synchronous
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+const (
+	// leaveLimit is how long an agent that is about to end waits for a change of the set.
+	leaveLimit = time.Second
+	// catchUpPoll is the pause between two questions to the arbiter.
+	catchUpPoll = 100 * time.Millisecond
+)
+
+// Leave prepares the end of this agent. A standby leaves the set, so that no response waits for it.
+//
+// A master whose control plane keeps running cannot know when the next agent will come, and nothing is replicated
+// until then. So it silences its API, keeps the set and the rule, and ends when a standby has all that was
+// acknowledged. Only before a downgrade does it remove the rule, which the next agent may not know.
+func (g *Guard) Leave(ctx context.Context) {
+	if g.host == nil {
+		return
+	}
+	downgrading := g.host.Downgrading != nil && g.host.Downgrading()
+	if g.mastership.Mute(ctx) && !downgrading {
+		if err := g.awaitSuccessor(ctx); err != nil {
+			g.cluster.Log.Warn("the agent ends although a standby may lack the last writes", "err", err)
+		}
+		return
+	}
+	g.leaving.Store(true)
+	g.Reconsider()
+	ctx, cancel := context.WithTimeout(ctx, leaveLimit)
+	defer cancel()
+	g.await(ctx, func() bool {
+		return !g.confirming && len(g.todo) == 0 && (g.machine == nil || g.machine.IsOpen())
+	})
+}
+
+// awaitSuccessor returns nil when the standby that would take over has every acknowledged write, or when none would.
+// The lease is renewed meanwhile.
+func (g *Guard) awaitSuccessor(ctx context.Context) error {
+	g.mu.Lock()
+	confirmed := len(g.observed.confirmers) > 0
+	g.mu.Unlock()
+	if confirmed || len(g.cluster.Quorum.State().InSync) < 2 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lease.DrainLimit)
+	defer cancel()
+	head, err := g.host.Source.Revision(ctx)
+	if err != nil {
+		return fmt.Errorf("read the revision of the datastore: %w", err)
+	}
+	for {
+		f, err := g.mastership.ForecastNow(ctx)
+		if err == nil {
+			v, _ := f.Verdict(f.To)
+			if f.To == "" && !f.Young || v.Revision >= uint64(head) {
+				return nil
+			}
+			err = fmt.Errorf("the standby %s is at revision %d of %d", f.To, v.Revision, head)
+		}
+		if !wait.For(ctx, catchUpPoll) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,90 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"relevo.dev/relevo/agent/lease"
+)
+
+// testFence is the kernel fence. The tests of package gate hold the real one to the same.
+type testFence testHost
+
+func (f *testFence) Until(deadline lease.Time, muted bool) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.noFence == nil && !f.off {
+		f.fenceAt, f.muted = deadline, muted
+		(*testHost)(f).sendLocked()
+	}
+	return f.noFence
+}
+
+func (f *testFence) Lift(stopped bool) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if stopped {
+		f.dropped = nil
+	}
+	f.fenceAt, f.muted = 0, false
+	(*testHost)(f).sendLocked()
+	return nil
+}
+
+// sendLocked takes responses that have passed the gate. They reach their clients unless the fence drops them, and
+// then TCP sends them again later.
+func (h *testHost) sendLocked(revisions ...uint64) {
+	h.dropped = append(h.dropped, revisions...)
+	if h.fenceAt == 0 || !h.muted && h.w.now() < h.fenceAt {
+		h.answered, h.dropped = append(h.answered, h.dropped...), nil
+	}
+}
+
+// testWatch is relevo-lease-watch.service.
+type testWatch testHost
+
+func (x *testWatch) Start(context.Context) error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.lookLocked()
+	return nil
+}
+
+func (x *testWatch) Stop(context.Context) error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.stopLocked()
+	return nil
+}
+
+func (x *testWatch) stopLocked() {
+	if x.watch != nil {
+		x.watch.Stop()
+	}
+}
+
+// lookLocked kills a control plane whose lease is about to end, or else looks again later.
+func (x *testWatch) lookLocked() {
+	x.stopLocked()
+	if x.off || x.note.Term == 0 || x.noWatch {
+		return
+	}
+	tm := lease.Timings{TTL: x.watchTTL}
+	if left := x.note.Deadline - tm.KillBefore() - x.w.now(); left > 0 {
+		x.watch = time.AfterFunc(min(left, tm.TTL/2), func() { (*testHost)(x).set(x.lookLocked) })
+		return
+	}
+	if (*testHost)(x).endLocked(); !x.running {
+		x.note = lease.Lease{}
+	}
+}
+
+// fence does what ExecStopPost= does.
+func (h *testHost) fence() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.unkillable {
+		h.muted = true
+		(*testWatch)(h).lookLocked()
+	}
+}
