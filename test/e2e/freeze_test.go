@@ -14,8 +14,8 @@ import (
 // freezeTest freezes all processes of the master until another host has its lease, and thaws them.
 // Nothing on a frozen host can stop them in time, so both control planes run for a moment after the
 // thaw. The test checks that this ends at once, that the old master becomes a standby, and that its
-// kernel does not keep the virtual IP. It logs how long the moment was and how many writes the old
-// master acknowledged in it.
+// kernel does not keep the virtual IP. It logs how long the moment was. The old master must acknowledge
+// no write in it.
 func freezeTest(t *testing.T, c *cluster) {
 	c.waitSteady(time.Minute)
 	was, n4 := c.nodes[0], c.nodes[3]
@@ -25,7 +25,7 @@ func freezeTest(t *testing.T, c *cluster) {
 	ok(t, was.Freeze(within(t, 10*time.Second)))
 	m := c.waitMasterSeenBy(2*time.Minute, n4, c.term+1)
 
-	// The frozen kernel still answers ARP for the virtual IP. Clients have to reach the new master.
+	// The frozen host still has the virtual IP. Clients have to reach the new master.
 	w := c.startWriter(n4, "new")
 	w.waitFor(t, 50, time.Minute)
 	// Another client writes to the frozen host's own address.
@@ -51,7 +51,9 @@ func freezeTest(t *testing.T, c *cluster) {
 			t.Logf("exposure: the thawed host ran its control plane for %.0f ms", (s.To-max(s.From, thawed)).Seconds()*1000)
 		}
 	}
-	t.Logf("exposure: it acknowledged %d writes in that time", old.count())
+	if n := old.count(); n > 0 {
+		t.Errorf("the thawed host acknowledged %d writes", n)
+	}
 	w.waitFor(t, 20, time.Minute)
 	w.end()
 	c.waitReady(time.Minute, m, c.term+1)

@@ -14,6 +14,7 @@ func TestOutages(t *testing.T) {
 	s.run("Failover", failoverTest)
 	s.run("Synchronous", synchronousTest)
 	s.run("Freeze", freezeTest)
+	s.run("KernelFence", kernelFenceTest)
 	s.run("Blackout", blackoutTest)
 	s.run("ByHand", byHandTest)
 	s.run("Foreign", foreignTest)
