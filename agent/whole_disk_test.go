@@ -173,7 +173,14 @@ func (f *testFollower) Position() replica.Position {
 
 func (f *testFollower) Confirms() <-chan struct{} { return f.confirms }
 
-func (s *testSource) Revision(context.Context) (int64, error) { return int64(s.h.data().last()), nil }
+func (s *testSource) Revision(context.Context) (int64, error) {
+	s.h.mu.Lock()
+	defer s.h.mu.Unlock()
+	if s.h.off {
+		return 0, errOff
+	}
+	return int64(s.h.own.last()), nil
+}
 
 func (d *testData) WentDown() bool {
 	d.mu.Lock()

@@ -83,6 +83,7 @@ func (n *labNet) port(t *testing.T, id *Identity, at string, h http.Handler, mor
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- p.Run(ctx) }()
+	t.Cleanup(func() { time.Sleep(time.Second) }) // net/http lingers on broken connections, and a bubble must end empty
 	return p, func() {
 		t.Helper()
 		cancel()

@@ -65,7 +65,7 @@ func (g *Guard) awaitSuccessor(ctx context.Context) error {
 			}
 			err = fmt.Errorf("the standby %s is at revision %d of %d", f.To, v.Revision, head)
 		}
-		if !wait.For(ctx, catchUpPoll) {
+		if !g.cluster.Duty().Leased || !wait.For(ctx, catchUpPoll) {
 			return err
 		}
 	}
