@@ -22,6 +22,7 @@ const (
 // Gate is the state machine that decides when an answer of the API may leave the master (S7).
 type Gate struct {
 	duty   Duty
+	fresh  bool    // see [Duty.FreshUntil]; without that no standby is given up
 	offers []offer // by name
 
 	waits  []wait // the standbys without which nothing passes
@@ -69,6 +70,8 @@ type wait struct {
 	asked     bool // it is in a set that may be committed
 	listed    bool // it is in the committed set
 	leaving   bool
+	missed    int64 // if it leaves only for being late: the revision with which it may stay after all
+	excused   bool  // it has got more time since its last confirmation, because this process stood still
 }
 
 type held struct {
@@ -126,13 +129,13 @@ func (g *Gate) Step(now Time, ev Event) []Action {
 			return append(out, g.decide(now)...)
 		}
 	case Offered:
-		g.onOffered(e)
+		g.onOffered(now, e)
 	case Withdrawn:
 		if o := g.offer(e.Node); o != nil && o.Run == e.Run {
 			o.Revision = 0
 		}
 		if w := g.find(e.Confirmer); w != nil {
-			w.leaving = true
+			w.leaving, w.missed = true, 0
 		}
 	case IsShut:
 		if e.N == g.shuts && (g.rule == ruleShutting || g.rule == ruleShut) {
@@ -206,7 +209,7 @@ func (g *Gate) find(c Confirmer) *wait {
 	return nil
 }
 
-func (g *Gate) onOffered(e Offered) {
+func (g *Gate) onOffered(now Time, e Offered) {
 	if o := g.offer(e.Node); o != nil {
 		o.Offered = e
 	} else if len(g.offers) < maxHosts {
@@ -216,9 +219,13 @@ func (g *Gate) onOffered(e Offered) {
 	for i := range g.waits {
 		switch w := &g.waits[i]; {
 		case w.Confirmer == e.Confirmer:
+			w.excused = w.excused && e.Revision <= w.confirmed
 			w.confirmed = max(w.confirmed, e.Revision)
+			if w.missed != 0 && w.confirmed >= w.missed {
+				w.leaving, w.missed, w.since = false, 0, now
+			}
 		case w.Node == e.Node:
-			w.leaving = true
+			w.leaving, w.missed = true, 0
 		}
 	}
 }
@@ -247,20 +254,24 @@ func (g *Gate) decide(now Time) (out []Action) {
 	if !g.duty.Runs {
 		return nil
 	}
+	g.fresh = now < g.duty.FreshUntil
 	if now >= g.rejoinBy || !g.unsure || !g.duty.Wanted || g.rule == ruleBroken || offRejoin {
 		g.rejoinBy = 0
 	}
 	for i := range g.waits {
 		w := &g.waits[i]
-		if now >= g.lateAt(w) {
+		switch overdue := now - g.lateAt(w); {
+		case overdue > ConfirmWithin/4 && !w.excused: // the tick itself is late, so the fault may be this host's
+			w.since, w.excused = now, true
+		case overdue >= 0:
 			out = append(out, Late{w.Node})
 			o := g.offer(w.Node)
-			o.Revision, w.leaving = 0, true
+			o.Revision, w.leaving, w.missed = 0, true, g.newest()
 			o.rest.begin(now)
 		}
 		w.leaving = w.leaving || !g.duty.Wanted || g.rule == ruleBroken
 	}
-	g.waits = slices.DeleteFunc(g.waits, func(w wait) bool { return w.leaving && (!w.asked || offRemoval) })
+	g.waits = slices.DeleteFunc(g.waits, func(w wait) bool { return w.leaving && (!w.asked && g.fresh || offRemoval) })
 	for _, o := range g.offers {
 		if now >= g.joinAt(o) {
 			g.waits = append(g.waits, wait{Confirmer: o.Confirmer, confirmed: o.Revision, since: now})
@@ -276,6 +287,14 @@ func (g *Gate) decide(now Time) (out []Action) {
 		out = append(out, Open{})
 	}
 	return append(out, g.pass(now)...)
+}
+
+// newest returns the highest revision that has passed or waits.
+func (g *Gate) newest() int64 {
+	if len(g.held) == 0 {
+		return g.passed
+	}
+	return max(g.passed, g.held[len(g.held)-1].Revision)
 }
 
 // lateAt returns when a standby has been waited for too long.
@@ -311,11 +330,11 @@ func (g *Gate) belongs(w wait) bool {
 	return !w.leaving && (w.asked || g.rule == ruleShut && w.confirmed >= g.passed)
 }
 
-// mustAsk reports whether the committed set may be another than it should be. The set stays while the
-// control plane stops, and after a restart it is replaced in one step: writes would be unprotected just when a
-// failover is likely.
+// mustAsk reports whether the committed set may be another than it should be. The set stays while renewals are
+// overdue or the control plane stops, and after a restart it is replaced in one step: writes would be unprotected
+// just when a failover is likely.
 func (g *Gate) mustAsk() bool {
-	if !g.duty.Leased || g.rejoinBy != 0 && !slices.ContainsFunc(g.waits, g.belongs) {
+	if !g.duty.Leased || !g.fresh || g.rejoinBy != 0 && !slices.ContainsFunc(g.waits, g.belongs) {
 		return false
 	}
 	return g.unsure || len(g.asked) > 0 || slices.ContainsFunc(g.waits, func(w wait) bool { return w.listed != g.belongs(w) })

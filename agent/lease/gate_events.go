@@ -6,6 +6,7 @@ type (
 	Duty struct {
 		Term, Epoch uint64
 		Until       Time // the end of its lease; 0 = it has none
+		FreshUntil  Time // from then on renewals are overdue, and a failover may be near
 		Runs        bool // its control plane may be running
 		Leased      bool // this process has had the lease renewed, and is not stopping the control plane
 		Serves      bool // it is the master, and the voters have recorded that

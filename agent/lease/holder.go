@@ -429,6 +429,6 @@ func (h *Holder) Watchdog(now Time) Time {
 // Duty returns where this host stands, for its [Gate].
 func (h *Holder) Duty() Duty {
 	served := h.fact.names(h.node, h.term) && h.fact.ServedTerm == h.term
-	return Duty{Term: h.term, Epoch: h.fact.Epoch, Until: h.deadline, Runs: h.active, Leased: h.MayStart(),
+	return Duty{Term: h.term, Epoch: h.fact.Epoch, Until: h.deadline, FreshUntil: h.deadline - h.tm.Stale(), Runs: h.active, Leased: h.MayStart(),
 		Serves: served && h.phase == Master, Listed: served && len(h.fact.Confirming()) > 0}
 }

@@ -79,6 +79,7 @@ active [2] proctype Standby() {
 	:: d_step { confirmed[s] < has[s] -> confirmed[s]++ }      /* Offered */
 	:: d_step { !unsure && !(waits & bit_of(s)) -> waits = waits | bit_of(s) }
 	:: d_step { waits & ~leaving & bit_of(s) -> leaving = leaving | bit_of(s); drop() }   /* Late */
+	:: d_step { leaving & bit_of(s) -> leaving = leaving & ~bit_of(s) }                     /* it has caught up */
 	od
 }
 
