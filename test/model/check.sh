@@ -66,10 +66,12 @@ gate_off="GO_ON_BEFORE_REMOVAL PROMOTE_OUTSIDE RECORD_BEFORE_CATCHING_UP GO_ON_A
 for f in $gate_off SEE_PROTECTED; do red "$f" "-D$f"; done
 
 model=lease.pml
-off="NO_S3_WAIT NO_DRIFT_MARGIN NO_FENCE NO_STOP_AT NO_TERM_CHECK NO_FIRST_ACK NO_CONFIRM NO_RAFT_TERM ACK_WHILE_PROPOSED FORGET_RELEASE NO_EXEC_CONDITION NO_NOTE_START"
+off="NO_S3_WAIT NO_DRIFT_MARGIN NO_FENCE WATCH_AFTER_EXIT NO_TERM_CHECK NO_FIRST_ACK NO_CONFIRM NO_RAFT_TERM ACK_WHILE_PROPOSED FORGET_RELEASE NO_EXEC_CONDITION NO_NOTE_START"
 (
 	for f in $off; do red "$f" -DMAXTERM=2 "-D$f"; done
 	red GRANT_WHILE_PAUSED -DMAXTERM=2 -DMAXEPOCH=3 -DTTL=3 -DGRANT_WHILE_PAUSED
+	red NO_KERNEL_FENCE -DMAXTERM=2 -DDISK_STALLS -DNO_KERNEL_FENCE
+	red SEE_SILENCED -DMAXTERM=2 -DDISK_STALLS -DSEE_SILENCED
 	red SEE_FAILOVER -DMAXTERM=2 -DSEE_FAILOVER
 	red SEE_RETURN -DMAXTERM=3 -DTTL=3 -DSEE_RETURN
 	red SEE_RESUME -DMAXTERM=2 -DMAXEPOCH=3 -DTTL=3 -DSEE_RESUME
@@ -78,8 +80,10 @@ controls=$!
 holds two "a failover, and terms given back" -DMAXTERM=2
 holds three "three terms" -DMAXTERM=3 -DTTL=3 -DSTEPDOWN=0
 holds pause "pause and resume" -DMAXTERM=2 -DMAXEPOCH=3 -DTTL=3 -DSTEPDOWN=0
+holds stall "a disk that stalls for any time" -DMAXTERM=2 -DDISK_STALLS
+holds stalled_pause "the same with pause and resume" -DMAXTERM=2 -DMAXEPOCH=3 -DTTL=3 -DSTEPDOWN=0 -DDISK_STALLS
 wait $controls || { echo "model: the controls did not run"; exit 1; }
 [ ! -e "$dir/green" ] || { echo "model: FAILED: a protection can be switched off, and spin does not notice"; exit 1; }
 n=$(ls "$dir"/*.red | wc -l)
-[ "$n" = 22 ] || { echo "model: FAILED: $n of 22 controls ran"; exit 1; }
-echo "model: ok: $total states, at most one live control plane and no write lost in each; red, as they must be: $off GRANT_WHILE_PAUSED $gate_off; reached: a failover, the way back, a resume, a protected failover"
+[ "$n" = 24 ] || { echo "model: FAILED: $n of 24 controls ran"; exit 1; }
+echo "model: ok: $total states, at most one live control plane and no write lost in each; red, as they must be: $off GRANT_WHILE_PAUSED NO_KERNEL_FENCE $gate_off; reached: a silenced master, a failover, the way back, a resume, a protected failover"

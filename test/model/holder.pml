@@ -1,23 +1,23 @@
 /* The Holder: the agent of a candidate. See agent/lease/holder.go. */
 
 inline ClearLease(h) {
-	noteTerm[h] = 0; noteDeadline[h] = 0; noteStart[h] = 0; timer[h] = 0
+	noteTerm[h] = 0; noteDeadline[h] = 0; noteStart[h] = 0; watch[h] = 0; fenced[h] = 0
 }
 
 inline SetLease(h, end) {
 	noteTerm[h] = term[h]; noteDeadline[h] = end; deadline[h] = 1;
 	noteStart[h] = (phase[h] == Master);
-	timer[h] = (phase[h] == Stopping)
+#ifndef WATCH_AFTER_EXIT
+	watch[h] = watch[h] || phase[h] == Master;
+#endif
+	fenced[h] = 1; renews(h)
 }
 
-inline stop(h) {              /* Demote: from here on a timer in PID 1 limits the stop */
+inline stop(h) {              /* Demote */
 	if
 	:: phase[h] != Stopping ->
 		phase[h] = Stopping;
 		noteStart[h] = 0;
-#ifndef NO_FENCE
-		timer[h] = 1;
-#endif
 		if
 		:: units[h] == Up -> units[h] = Ending
 		:: else
@@ -45,20 +45,8 @@ inline stopped(h) {           /* the units are down, and nothing starts them aga
 }
 
 inline enforce(h) {           /* S1 and S5, after every event */
-#ifndef NO_STOP_AT
 	if
 	:: deadline[h] && at_deadline(h, StopBefore) && (phase[h] == Master || phase[h] == Named) -> stop(h)
-	:: else
-	fi;
-#endif
-	/* The sign of life. Near a stop PID 1 waits for a shorter time. */
-	watchdog[h] = Patience;
-	if
-	:: deadline[h] && noteDeadline[h] != Forever && noteDeadline[h] < Patience + KillBefore ->
-		if
-		:: noteDeadline[h] > KillBefore -> watchdog[h] = noteDeadline[h] - KillBefore
-		:: else -> watchdog[h] = 1
-		fi
 	:: else
 	fi
 }
@@ -89,7 +77,7 @@ inline onFact(h, was) {       /* factTerm, factReleased, factEpoch are new */
 		:: phase[h] == Releasing && factTerm[h] == term[h] -> phase[h] = Standby
 		:: else ->
 			if
-			:: phase[h] == Stopping || active(h) -> stop(h); timer[h] = 1
+			:: phase[h] == Stopping || active(h) -> stop(h)
 			:: else -> phase[h] = Standby; ClearLease(h)
 			fi
 		fi;
@@ -153,7 +141,7 @@ proctype Holder(byte h) {
 
 	:: d_step { alive[h] && phase[h] == Releasing && fact_names(h, term[h]) -> relMsg[h] = term[h]; enforce(h) }
 
-	:: d_step { alive[h] && (watchdog[h] != Patience || (deadline[h] && at_deadline(h, StopBefore))) -> enforce(h) }   /* Tick */
+	:: d_step { alive[h] && deadline[h] && at_deadline(h, StopBefore) -> enforce(h) }   /* Tick */
 #ifdef NO_FIRST_ACK
 	:: d_step { alive[h] && phase[h] == Named && !deadline[h] -> phase[h] = Master; SetLease(h, Lease); enforce(h) }
 #endif

@@ -1,8 +1,8 @@
-/* PID 1 of a host. It runs relevo.service with its watchdog and its ExecStopPost, and the
+/* PID 1 of a host. It runs relevo.service with its ExecStopPost, the lease watch, and the
  * units with their ExecCondition. */
 
 inline process_ends(h) {
-	alive[h] = 0; watchdog[h] = 0; sawDown[h] = 0; reqLost[h] = (req[h] != Idle);
+	alive[h] = 0; sawDown[h] = 0; reqLost[h] = (req[h] != Idle);
 	/* A renewal without a receiver only makes the arbiter wait longer. */
 	if
 	:: req[h] == Acked -> forget(h)
@@ -21,7 +21,7 @@ inline process_ends(h) {
 
 inline fence(h) {             /* relevo fence: it goes by the note */
 	if
-	:: noteTerm[h] != 0 && noteDeadline[h] != Forever -> timer[h] = 1
+	:: noteTerm[h] != 0 && noteDeadline[h] != Forever -> watch[h] = 1
 	:: else
 	fi
 }
@@ -31,8 +31,7 @@ inline fence(h) {             /* relevo fence: it goes by the note */
 #else
 #define may_start(h) noteStart[h]
 #endif
-#define kill_due(h) (timer[h] && at_deadline(h, KillBefore) && live(h))
-#define watchdog_due(h) (alive[h] && watchdog[h] == 0)
+#define kill_due(h) (watch[h] && at_deadline(h, KillBefore) && live(h))
 
 proctype PID1(byte h) {
 	do
@@ -63,7 +62,7 @@ proctype PID1(byte h) {
 #endif
 	:: d_step { units[h] == Ending -> units[h] = Down }
 	:: d_step { units[h] == Up -> units[h] = Down }           /* a crash */
-	:: d_step { timer[h] && at_deadline(h, StopBefore) && units[h] == Up -> units[h] = Ending }
+	:: d_step { watch[h] && at_deadline(h, StopBefore) && units[h] == Up -> units[h] = Ending }
 	:: d_step { kill_due(h) -> units[h] = Down }
 	/* A power cut, and the boot after it. */
 	:: d_step { alive[h] || live(h) || noteTerm[h] != 0 -> process_ends(h); units[h] = Down; ClearLease(h) }

@@ -1,17 +1,18 @@
-/* A small model of the lease, with the fence and the watchdog, for spin. The names are
- * those of agent/lease, and S1 to S6 are the rules in the comment of that package.
+/* A small model of the lease, with the lease watch and the kernel fence, for spin. The names are
+ * those of agent/lease, and S1 to S6 and S9 are the rules in the comment of that package.
  * `make model` checks the model. It also switches each protection off with -D, and then
  * spin must find a broken promise. docs/dev/testing.md says what is left out.
  *
  *   lease.pml    the state, the promises, the clock, and the start
  *   holder.pml   the agent of a candidate
- *   host.pml     PID 1 of a host: the fence, the watchdog, and the units
+ *   host.pml     PID 1 of a host: the lease watch, and the units
  *   arbiter.pml  the present arbiter, and Raft
  *
  * Time passes in ticks. The holder's clock is always slow and the arbiter's always fast,
  * by the greatest drift that is allowed: the worst case. No step of an agent or of the
  * network has to happen. An agent that does nothing hangs, is stopped, or has lost its
- * messages. Only PID 1 keeps time: the Clock waits for it.
+ * messages, and it need never die. Only the lease watch keeps time: the Clock waits for it.
+ * With DISK_STALLS not even that does, so units may run for ever, and only the kernel is left.
  */
 
 #ifndef STEPDOWN
@@ -41,9 +42,6 @@
 #else
 #define Wait       (TTL + DRIFT)  /* S3 */
 #endif
-#endif
-#ifndef Patience
-#define Patience   2          /* ticks for which PID 1 waits for a sign of life */
 #endif
 #define Forever    15         /* the deadline of a holder while the cluster is paused */
 
@@ -117,13 +115,18 @@ byte units[HOSTS];
 byte noteTerm[HOSTS];
 byte noteDeadline[HOSTS];
 bit  noteStart[HOSTS];        /* units may be started */
-bit  timer[HOSTS];            /* a timer in PID 1 kills the units at deadline - KillBefore */
-byte watchdog[HOSTS];
+bit  watch[HOSTS];            /* the lease watch runs, and kills the units at deadline - KillBefore */
+bit  fenced[HOSTS];           /* the kernel silences the API at the noted deadline (S9) */
 
 #define fact_names(h, t) (factTerm[h] == (t) && HolderOf[factTerm[h]] == (h) && !factReleased[h] && (t) != 0)
 #define committed_names(h, t) (Term == (t) && HolderOf[Term] == (h) && !Released)
 #define at_deadline(h, before) (noteDeadline[h] <= (before))
 #define live(h) (units[h] != Down)
+#if defined(DISK_STALLS) && !defined(NO_KERNEL_FENCE)
+#define counts(h) (live(h) && (!fenced[h] || noteDeadline[h] > 0))   /* it is heard */
+#else
+#define counts(h) live(h)
+#endif
 #define active(h) (live(h) || phase[h] == Master)
 
 inline forget(h) {            /* the renewal was answered or lost */
@@ -134,12 +137,16 @@ inline forget(h) {            /* the renewal was answered or lost */
 
 inline starts(h) {            /* at most one control plane, and only in the committed term */
 	units[h] = Up;
-	assert(!live(1 - h));
+	assert(!counts(1 - h));
 	assert(committed_names(h, noteTerm[h]))
 }
 
 inline commits() {            /* no control plane runs in the term that ends now */
-	assert(!live(0) && !live(1))
+	assert(!counts(0) && !counts(1))
+}
+
+inline renews(h) {            /* units that outlived their term are not heard again */
+	assert(!counts(h) || committed_names(h, noteTerm[h]))
 }
 
 #include "holder.pml"
@@ -159,17 +166,13 @@ proctype Clock() {
 	byte h;
 	do
 	:: d_step {
-#ifdef NO_FENCE
+#if defined(NO_FENCE) || defined(DISK_STALLS)
 		true ->
 #else
-		!kill_due(0) && !kill_due(1) && !watchdog_due(0) && !watchdog_due(1) ->
+		!kill_due(0) && !kill_due(1) ->
 #endif
 		for (h : 0 .. HOSTS - 1) {
 			older(noteDeadline[h]);
-			if              /* an agent without a lease or units may hang */
-			:: deadline[h] || live(h) -> older(watchdog[h])
-			:: else
-			fi;
 			older(reqEnd[h]);
 			if              /* too late to help: the same as lost */
 			:: req[h] != Idle && reqEnd[h] == 0 -> forget(h)
@@ -200,6 +203,9 @@ init {
 /* Witnesses: states that the model must be able to reach. */
 #ifdef SEE_FAILOVER
 active proctype witness() { atomic { Term == 2 && HolderOf[2] == 1 && !Released && units[1] == Up -> assert(false) } }
+#endif
+#ifdef SEE_SILENCED
+active proctype witness() { atomic { units[0] == Up && units[1] == Up -> assert(false) } }
 #endif
 #ifdef SEE_RETURN
 active proctype witness() { atomic { Term == 3 && HolderOf[2] == 1 && HolderOf[3] == 0 && units[0] == Up -> assert(false) } }

@@ -89,9 +89,10 @@ func (w *world) poll() {
 		if n.note.Term != 0 && n.note.Deadline > n.clock() {
 			w.recordRead(OpHeld, n, n.note.Term, w.now)
 		}
-		// What runs before the first term has no lease yet, and the moment after a thaw is
-		// measured elsewhere (thawBound).
-		if n.units != down && n.note.Term != 0 && (n.thawed < 0 || w.now-n.thawed >= thawBound) {
+		// What runs before the first term has no lease yet, and a host that has been unable
+		// to stop its units counts only if it is heard.
+		able := !n.stalled() && (n.thawed < 0 || w.now-n.thawed >= thawBound)
+		if n.units != down && n.note.Term != 0 && (able || n.heard()) {
 			w.recordRead(OpServed, n, n.note.Term, w.now)
 		}
 		if f := n.raft.applied; n.up && !n.stopped && f.Term > 0 {

@@ -18,7 +18,7 @@ func TestNegativeControls(t *testing.T) {
 		set  func(*Config)
 	}{
 		{"S3 wait", "S3 wait", nil},
-		{"the holder's own deadline", "deadline", func(c *Config) { c.NoStopPost = true }},
+		{"the holder's own deadline", "deadline", func(c *Config) { c.NoWatch = true }},
 		{"term check", "term", nil},
 		{"first ack", "first ack", nil},
 		{"the machine of the holder", "machine", func(c *Config) { c.Only = append(c.Only, "copied card", "switchover", "power cut") }},
@@ -28,7 +28,9 @@ func TestNegativeControls(t *testing.T) {
 			c.Faults, c.Length = 400, 5*time.Minute
 			c.Only = []string{"agent killed", "switchover", "slow network"}
 		}},
-		{"ExecStopPost", "", func(c *Config) { c.NoStopPost = true }},
+		{"the lease watch", "", func(c *Config) { c.NoWatch = true }},
+		{"a watch that needs no exit", "", func(c *Config) { c.WatchAfterExit, c.Only = true, []string{"agent cannot exit"} }},
+		{"the kernel fence", "", func(c *Config) { c.NoKernelFence, c.Only = true, []string{"disk stalls"} }},
 		{"ExecCondition", "", func(c *Config) { c.NoExecCondition = true }},
 		{"the end of ExecCondition", "", func(c *Config) {
 			// Rare: an agent is killed twice, and units start between the last kill of the

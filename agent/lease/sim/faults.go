@@ -68,6 +68,17 @@ var faults = []fault{
 		})
 		return fmt.Sprint(n.name, " for ", d)
 	}},
+	{"agent cannot exit", func(w *world) string { // it is restarted, and a thread waits for the disk
+		n, d := w.target(), w.faultTime()
+		n.exitAt = w.now + d
+		n.endAgent(true)
+		return fmt.Sprint(n.name, " for ", d)
+	}},
+	{"disk stalls", func(w *world) string {
+		n, d := w.target(), w.faultTime()
+		n.stall(d)
+		return fmt.Sprint(n.name, " for ", d)
+	}},
 	{"host frozen", func(w *world) string {
 		n, d := w.target(), w.faultTime()
 		n.freeze(d)

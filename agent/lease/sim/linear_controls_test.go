@@ -17,9 +17,9 @@ func TestNegativeControlsLinearizable(t *testing.T) {
 		set  func(*Config)
 	}{
 		{"S3 wait", "S3 wait", nil},
-		{"the holder's own deadline", "deadline", func(c *Config) { c.NoStopPost = true }},
+		{"the holder's own deadline", "deadline", func(c *Config) { c.NoWatch = true }},
 		{"term check", "term", nil},
-		{"ExecStopPost", "", func(c *Config) { c.NoStopPost = true }},
+		{"the lease watch", "", func(c *Config) { c.NoWatch = true }},
 		{"quorum confirmation", "", func(c *Config) {
 			c.NoConfirm, c.Faults = true, 40
 			c.Only = []string{"host frozen", "agent stopped", "halves", "bridge", "isolated", "one way", "slow network"}

@@ -44,16 +44,15 @@ type node struct {
 	stopped   bool   // SIGSTOP
 	deferred  []event
 
-	// The noted lease in /run, and the timer of PID 1.
+	// The noted lease in /run, and the units.
 	note          lease.Lease
-	timer         int // the armed timer; 0 = none
-	timers        int
 	persistedFact lease.Fact // the newest fact on this host's disk
 	units         unitState
 	served        bool // its units have run at least once
 	unitsLife     int
 	stubborn      bool // units ignore SIGTERM
 
+	layers
 	store
 	holder    *lease.Holder
 	arbiter   *lease.Arbiter
@@ -182,7 +181,7 @@ func (n *node) watchdog(life int) {
 	again()
 }
 
-// endAgent ends the agent's process for any reason. PID 1 then runs the fence.
+// endAgent ends the agent's process for any reason. PID 1 runs the fence once it has exited.
 func (n *node) endAgent(restart bool) {
 	if !n.up {
 		return
@@ -190,14 +189,14 @@ func (n *node) endAgent(restart bool) {
 	n.up, n.deferred = false, nil
 	n.life++
 	n.job++
-	boot := n.bootID()
-	n.w.after(n.w.between(5*time.Millisecond, 300*time.Millisecond), func() {
-		if n.powered && n.bootID() == boot && !n.up && !n.w.cfg.NoStopPost {
-			n.onHost(n.fence)
+	boot, exit := n.bootID(), max(0, n.exitAt-n.w.now)
+	n.w.after(exit+n.w.between(5*time.Millisecond, 300*time.Millisecond), func() {
+		if n.powered && n.bootID() == boot && !n.up {
+			n.onHost(n.afterExit)
 		}
 	})
 	if restart {
-		n.w.after(n.w.between(300*time.Millisecond, 3*time.Second), func() {
+		n.w.after(exit+n.w.between(300*time.Millisecond, 3*time.Second), func() {
 			if n.bootID() == boot {
 				n.onHost(n.startAgent)
 			}
@@ -222,8 +221,14 @@ func (n *node) stepHolder(ev lease.Event) {
 	if n.holder == nil {
 		return
 	}
-	for _, a := range n.holder.Step(n.clock(), ev) {
+	noted, now := n.note.Deadline, n.clock()
+	for _, a := range n.holder.Step(now, ev) {
 		n.doHolderAction(a)
+	}
+	if noted != 0 && now >= noted-n.w.tm.StopBefore() && n.holder.MayStart() {
+		for _, a := range n.holder.Step(now, lease.NotedLate{}) {
+			n.doHolderAction(a)
+		}
 	}
 	if n.gate != nil {
 		n.tellDuty()
@@ -253,23 +258,20 @@ func (n *node) doHolderAction(a lease.Action) {
 	case lease.SendRenewal:
 		n.renew(a)
 	case lease.SetLease:
-		n.note = lease.Lease(a)
-		n.timer = 0
-		if n.phase() == lease.Stopping {
-			n.armKillTimer()
-		}
+		n.setLease(lease.Lease(a))
 	case lease.ClearLease:
-		n.note = lease.Lease{}
-		n.timer = 0
+		n.setLease(lease.Lease{})
 	case lease.Promote:
 		w.trace("%s promotes itself for term %d", n.name, a.Term)
 		n.job++
+		if !w.cfg.WatchAfterExit {
+			n.startWatch()
+		}
 		n.promote(n.job, a.Term, 0)
 	case lease.Demote:
 		w.trace("%s demotes itself, term %d: %s", n.name, a.Term, a.Why)
 		n.job++
 		job := n.job
-		n.armKillTimer()
 		n.stopUnits()
 		n.waitDown(job)
 	case lease.Kill:
@@ -295,7 +297,7 @@ func (n *node) promote(job int, term uint64, step int) {
 			return
 		}
 		switch {
-		case n.w.chance(0.002) && !n.w.quiet && n.w.cfg.Faults != 0:
+		case n.w.chance(0.002) && !n.w.quiet && n.w.cfg.Faults != 0 && n.w.cfg.Faults != 1: // it is a fault of its own
 			n.stepHolder(lease.Promoted{Term: term, Err: errSim})
 			return
 		case step == 3:

@@ -117,7 +117,9 @@ func (cfg Config) String() string {
 		}
 	}
 	add(cfg.Loss != 0, "loss=%v", cfg.Loss)
-	add(cfg.NoStopPost, "nostoppost=true")
+	add(cfg.NoWatch, "nowatch=true")
+	add(cfg.WatchAfterExit, "watchafterexit=true")
+	add(cfg.NoKernelFence, "nokernelfence=true")
 	add(cfg.NoExecCondition, "noexeccondition=true")
 	add(cfg.NoStartMargin, "nostartmargin=true")
 	add(cfg.NoConfirm, "noconfirm=true")
@@ -160,8 +162,12 @@ func Parse(s string) (cfg Config, err error) {
 			cfg.Faults, e = strconv.Atoi(v)
 		case "loss":
 			cfg.Loss, e = strconv.ParseFloat(v, 64)
-		case "nostoppost":
-			cfg.NoStopPost, e = strconv.ParseBool(v)
+		case "nowatch":
+			cfg.NoWatch, e = strconv.ParseBool(v)
+		case "watchafterexit":
+			cfg.WatchAfterExit, e = strconv.ParseBool(v)
+		case "nokernelfence":
+			cfg.NoKernelFence, e = strconv.ParseBool(v)
 		case "noexeccondition":
 			cfg.NoExecCondition, e = strconv.ParseBool(v)
 		case "nostartmargin":

@@ -20,9 +20,9 @@ func TestNegativeControlsAreShrunk(t *testing.T) {
 		faults int // at most this many are needed
 	}{
 		{"S3 wait", func(*Config) {}, 2},
-		{"", func(c *Config) { c.NoStopPost = true }, 3},
+		{"", func(c *Config) { c.NoWatch = true }, 3},
 	} {
-		t.Run(cmp.Or(c.off, "ExecStopPost"), func(t *testing.T) {
+		t.Run(cmp.Or(c.off, "the lease watch"), func(t *testing.T) {
 			lease.SwitchOff(c.off)
 			defer lease.SwitchOff("")
 			cfg, r := Config{}, Result{}

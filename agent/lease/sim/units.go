@@ -12,16 +12,16 @@ var errSim = errors.New("simulated failure")
 // bootID tells one boot of the host from the next.
 func (n *node) bootID() int { return n.unitsLife >> 20 }
 
-// onHost runs f outside of the agent, as PID 1 or a unit. On a frozen host it runs after the
-// thaw.
+// onHost runs f outside of the agent, as PID 1 or a unit. On a frozen or stalled host it runs
+// when that has ended.
 func (n *node) onHost(f func()) {
 	if !n.powered {
 		return
 	}
-	if n.frozen {
+	if n.frozen || n.stalled() {
 		// It runs at most this much later than the thaw.
 		const late = 5 * time.Millisecond
-		boot, frozen := n.bootID(), n.frozenTo-n.w.now
+		boot, frozen := n.bootID(), max(n.frozenTo, n.stalledTo)-n.w.now
 		n.w.after(late*max(1, (frozen+late-1)/late), func() {
 			if n.bootID() == boot {
 				n.onHost(f)
@@ -102,48 +102,6 @@ func (n *node) killUnits() {
 	}
 }
 
-// fence plays `relevo fence`: it goes by the noted lease, and does not need the agent.
-func (n *node) fence() {
-	if n.note.Deadline == 0 || n.note.Deadline == lease.Forever {
-		return
-	}
-	n.timers++
-	n.timer = n.timers
-	mine := n.timer
-	stop := n.note.Deadline - n.w.tm.StopBefore() - n.clock()
-	kill := n.note.Deadline - n.w.tm.KillBefore() - n.clock()
-	n.w.trace("%s fence: stops the units in %v unless the agent renews", n.name, max(0, stop))
-	n.w.after(n.real(stop), func() {
-		n.onHost(func() {
-			if n.timer == mine {
-				n.stopUnits()
-			}
-		})
-	})
-	n.killTimer(kill, mine)
-}
-
-// armKillTimer plays the timer in PID 1 that the agent arms when it begins to stop. Whatever
-// happens to the agent, units that still run are killed in time.
-func (n *node) armKillTimer() {
-	if n.note.Deadline == lease.Forever || n.w.cfg.NoStopPost {
-		return
-	}
-	n.timers++
-	n.timer = n.timers
-	n.killTimer(n.note.Deadline-n.w.tm.KillBefore()-n.clock(), n.timer)
-}
-
-func (n *node) killTimer(kill time.Duration, mine int) {
-	n.w.after(n.real(kill), func() {
-		n.onHost(func() {
-			if n.timer == mine {
-				n.killUnits()
-			}
-		})
-	})
-}
-
 // powerCut takes everything from a host but its disk.
 func (n *node) powerCut() {
 	n.w.trace("%s loses power", n.name)
@@ -154,7 +112,7 @@ func (n *node) powerCut() {
 	n.shut, n.unsent = false, nil
 	n.units = down
 	n.unitsLife = (n.bootID() + 1) << 20
-	n.note, n.timer = lease.Lease{}, 0
+	n.note, n.layers, n.frozenTo = lease.Lease{}, layers{watches: n.watches}, 0
 	n.w.check()
 }
 

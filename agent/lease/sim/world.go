@@ -23,7 +23,9 @@ type Config struct {
 	Faults int           // how many faults happen; <0 = the seed decides
 	Loss   float64       // message loss during the whole schedule
 	// Protections outside of package lease that can be switched off (negative controls).
-	NoStopPost      bool          // systemd does not run the fence when the agent dies
+	NoWatch         bool          // no lease watch stops the units
+	WatchAfterExit  bool          // it starts only when the agent has exited
+	NoKernelFence   bool          // the kernel does not end the lease
 	NoExecCondition bool          // units start without a lease
 	NoStartMargin   bool          // units start until the last moment of a lease
 	NoConfirm       bool          // A acknowledges without asking a quorum
@@ -44,7 +46,7 @@ type Result struct {
 	Unsafe    bool   // it is a rule of safety, not of liveness
 	Failovers int
 	Fenced    int           // hosts that the fence switched off
-	Exposure  time.Duration // the longest time for which a thawed host ran beside the new master
+	Exposure  time.Duration // the longest time for which a thawed host ran, unheard, beside the new master
 	Steps     int
 	Faults    []string
 	Planned   int // the number of faults that the seed planned
@@ -251,12 +253,13 @@ func (w *world) deliver(e *event) {
 }
 
 // check runs after every change of a unit. It makes sure that at most one control plane is live
-// in real time.
+// in real time, on the hosts that are able to stop one.
 func (w *world) check() {
+	w.checkHeard()
 	var live []int
 	exposed := time.Duration(-1)
 	for _, n := range w.nodes {
-		if n.powered && !n.frozen && n.units != down {
+		if n.powered && !n.frozen && !n.stalled() && n.units != down {
 			live = append(live, n.id)
 			if n.thawed >= 0 && w.now-n.thawed < thawBound {
 				exposed = max(exposed, w.now-n.thawed)

@@ -81,11 +81,14 @@ func (w *world) write() {
 	w.after(w.between(time.Millisecond, 600*time.Millisecond), w.write)
 }
 
-// answer lets the answers up to that of a write reach their clients.
+// answer lets the answers up to that of a write pass the gate. They reach their clients when the kernel fence is open.
 func (n *node) answer(id int) {
 	for len(n.unsent) > 0 && n.unsent[0].id <= id {
-		r := n.unsent[0]
-		n.unsent = n.unsent[1:]
+		n.dropped, n.unsent = append(n.dropped, n.unsent[0]), n.unsent[1:]
+	}
+	for len(n.dropped) > 0 && n.fenceOpen() {
+		r := n.dropped[0]
+		n.dropped = n.dropped[1:]
 		n.w.res.Writes[r.id-1].Done = int64(n.w.now)
 		n.w.answered[n.ownTerm] = r
 		n.w.checkPromise(n.ownTerm)

@@ -36,7 +36,7 @@ func noLoss(r Result) error {
 // oneFault lets one host fail, or cuts it off, when writes are protected.
 func oneFault(seed uint64) Config {
 	return Config{Seed: seed, Length: 40 * time.Second, Calm: 30 * time.Second, Faults: 1, Writes: true,
-		Only: []string{"power cut", "isolated", "one way", "agent killed", "agent stopped", "host frozen"}}
+		Only: []string{"power cut", "isolated", "one way", "agent killed", "agent stopped", "host frozen", "agent cannot exit", "disk stalls"}}
 }
 
 // TestNoWriteIsLost holds the promise of the synchronous copy, as clients see it.
