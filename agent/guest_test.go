@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/failover/drain"
+	"relevo.dev/relevo/agent/failover/losses"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
@@ -149,6 +150,7 @@ var guestCallsTold = map[string]bool{
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, story.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
 	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false, pods.PathWitness: false, pods.PathStopping: false, pods.PathLosses: false,
+	readiness.PathPosition: false, losses.PathAcknowledge: false,
 	notify.PathSync: false, notify.PathRelay: false, notify.PathHook: false,
 	poweroff.PathAnnounce: false, poweroff.PathStop: false, renumber.PathState: false, api.PathVIPPark: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,

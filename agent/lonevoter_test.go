@@ -133,7 +133,8 @@ func TestWholeRemovalAtVirtualIP(t *testing.T) {
 
 // TestWholeLoneVoterGoesOn: the wait must not leave a cluster without a master that could have one.
 func TestWholeLoneVoterGoesOn(t *testing.T) {
-	serves := func(w *world) { w.until(30*time.Second, "n1 serves", func() bool { return w.master() == "n1" }) }
+	// It also waits ten leases for a standby that may have newer data.
+	serves := func(w *world) { w.until(90*time.Second, "n1 serves", func() bool { return w.master() == "n1" }) }
 	for name, f := range map[string]func(w *world, n1, n2 *testHost){
 		"the other is off": func(w *world, n1, n2 *testHost) {
 			n2.crash()

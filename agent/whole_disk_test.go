@@ -53,6 +53,7 @@ func (d *testData) Install(_ context.Context, term uint64) (string, error) {
 	if d.off {
 		return "", errOff
 	}
+	d.aside = append(d.aside, d.own)
 	d.own, d.copy, d.installed = d.copy, dataState{}, term // it moves
 	if d.cut != nil {
 		close(d.cut)
@@ -113,12 +114,13 @@ type testSource struct {
 
 func (s *testSource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	term := s.hc.Cluster.ServedTerm()
-	if term == 0 || (*testData)(s.h).Missing(r.Context()) != "" {
+	if term == 0 || s.Rewound() || (*testData)(s.h).Missing(r.Context()) != "" {
 		http.Error(w, "not the master", http.StatusServiceUnavailable)
 		return
 	}
 	s.h.mu.Lock()
 	d := dataState{Rows: s.h.own.Rows, Term: term}
+	s.h.sent = d.last()
 	s.h.mu.Unlock()
 	json.NewEncoder(w).Encode(d)
 }
@@ -136,6 +138,10 @@ func (f *testFollower) Run(ctx context.Context) error {
 		d, err := f.get(ctx)
 		f.h.mu.Lock()
 		if err == nil && !f.h.off && !f.h.stale && d.Term >= f.h.copy.Term {
+			if last := f.h.copy.last(); last > 0 && !hasRow(d.Rows, last) {
+				f.h.aside = append(f.h.aside, f.h.copy)
+				f.h.run++
+			}
 			f.h.copy, f.h.fresh = d, asked
 			wait.Wake(f.confirms)
 		}

@@ -83,6 +83,7 @@ type testHost struct {
 	cut       chan struct{} // closed when the copy has moved, and power is cut then; nil = it is not
 	readAhead []uint64      // the terms in which the agent read ahead for a takeover
 	testDisk
+	testHistory
 	testKernel
 	stick testStick
 
@@ -125,6 +126,7 @@ func (h *testHost) boot() {
 	h.mu.Lock()
 	h.off, h.restarting, h.upgraded, h.fresh = false, false, false, 0
 	h.run++
+	h.sent = 0
 	h.watchTTL = h.cfg.LeaseTTL
 	h.mu.Unlock()
 	h.w.tell("%s boots", h.name)
@@ -284,7 +286,7 @@ func (h *testHost) fakes(hc host.Config) (*host.Host, error) {
 	host := &host.Host{
 		ControlPlane: (*testPlane)(h), Data: (*testData)(h), API: (*testAPI)(h), LeaseNote: (*testNote)(h), LeaseWatch: (*testWatch)(h),
 		Address: (*testAddress)(h), Follower: &testFollower{h, hc, make(chan struct{}, 1)}, Source: &testSource{h, hc}, Copy: &testCopy{h, hc}, Kubernetes: h.w.kubernetes, Rehearser: testRehearsal{h},
-		Gate: (*testGate)(h), KernelFence: (*testFence)(h), Clients: (*testClients)(h),
+		Kept: (*testKept)(h), Gate: (*testGate)(h), KernelFence: (*testFence)(h), Clients: (*testClients)(h),
 		Prepare: func(context.Context) error { return nil },
 		UnitFiles: func(context.Context) []peer.UnitFiles {
 			return []peer.UnitFiles{{Unit: "kine.service", Program: "/usr/local/bin/kine"}}

@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/events"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/failover/drain"
+	"relevo.dev/relevo/agent/failover/losses"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
@@ -47,6 +48,7 @@ func (a *agent) wire() {
 		Outside: mastership.Outside{Exit: o.Exit, Fence: o.Fence, Probe: o.Probe}}))
 	a.synchronous = add(a, synchronous.New(c, h, a.mastership, a.readiness, a.timeline))
 	add(a, reconnect.New(c, h))
+	ledger := add(a, losses.New(c, h, a.readiness))
 	a.pods = add(a, pods.New(c, h, a.timeline, o.Pods))
 	a.switcher = add(a, switchover.New(c, h, a.mastership, a.readiness, drainer, a.timeline))
 	add(a, switchover.NewTarget(c, h, a.monitor, a.readiness))
@@ -76,7 +78,7 @@ func (a *agent) wire() {
 		Jobs: runner, Deploy: deployer, Pods: a.pods, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: &a.door.reports}))
 	a.notifications = add(a, notify.New(c, a.hooks, a.status))
 	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,
-		Actions: a.door.actions}))
+		Losses: ledger, Actions: a.door.actions}))
 }
 
 // newTakeover returns what promotes and demotes this host; nil = it is no candidate.

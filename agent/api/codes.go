@@ -50,6 +50,13 @@ const (
 	CodeVIPTwice         Code = "vip-twice"
 )
 
+// The data.
+const (
+	CodeDataOutdated     Code = "data-outdated"
+	CodeDataOutdatedWait Code = "data-outdated.wait"
+	CodeWritesLost       Code = "writes-lost"
+)
+
 // The voters.
 const (
 	CodeVotersUnknown   Code = "voters-unknown"

@@ -28,7 +28,7 @@ const (
 	VerbLeave Verb = "leave"
 	// VerbRemove takes out the member To, which is lost for good.
 	VerbRemove Verb = "remove"
-	// VerbAcknowledge resets the count of automatic failovers.
+	// VerbAcknowledge resets the count of automatic failovers, and ends the reports of lost writes.
 	VerbAcknowledge Verb = "acknowledge"
 	// VerbVerify compares the copy of the standby To ("" = of each standby) with the master's
 	// datastore. A copy that differs is made again, unless Keep is set.

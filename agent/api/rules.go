@@ -38,7 +38,7 @@ var Rules = []Rule{
 	{Action: string(VerbSwitchover), Role: Operator, DryRun: true, What: "make a standby the master without data loss, or do a dry run"},
 	{Action: string(VerbStepDown), Role: Operator, DryRun: true, What: "hand over to a standby without data loss"},
 	{Action: string(VerbFailover), Role: Operator, What: "promote a ready standby when no master is alive"},
-	{Action: string(VerbAcknowledge), Role: Operator, What: "reset the failover limit"},
+	{Action: string(VerbAcknowledge), Role: Operator, What: "reset the failover limit, and acknowledge lost writes"},
 	{Action: string(VerbVerify), Role: Operator, What: "compare a standby's replica with the master's datastore"},
 	{Action: string(VerbRehearse), Role: Operator, What: "test a promotion in a sandbox on a standby"},
 	{Action: string(VerbResume) + " --force", Role: Admin, What: "end a pause without the master's confirmation"},

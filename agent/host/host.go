@@ -69,6 +69,8 @@ type Host struct {
 	Hot          Hot         // nil: the control plane does not run on a standby
 	NotHot       string      // why, if the board is too small for it
 
+	// Kept has the old databases. nil: no lost writes are reported.
+	Kept KeptDatabases
 	// Leaving is called before a switchover takes the virtual IP from this host; see hotstandby.Refuse. nil: nothing is to do.
 	Leaving func(ctx context.Context) error
 	// Restarting reports whether the agent that is being stopped starts again at once, as in an
@@ -124,6 +126,7 @@ func New(h Config) (*Host, error) {
 		Source:       source,
 		Gate:         apiGate{gate.New(), c, inspector},
 		Copy:         follower,
+		Kept:         KeptData(h.Config),
 		Rehearser:    &sandboxRehearser{cfg: h.Config, unit: "relevo-rehearsal", in: h.Config.DataDir, copy: follower.CopyPath(), mirror: follower.MirrorDir(), systemd: m, board: func() kubeadm.Board { return ownBoard(h) }},
 		Saver:        saver{h, follower, source, inspector, m},
 		LeaseNote:    note,

@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/files"
+	"relevo.dev/relevo/agent/replica/lost"
 	"relevo.dev/relevo/agent/replica/rehearse"
 	"relevo.dev/relevo/agent/replica/revlog"
 )
@@ -80,6 +81,15 @@ type Source interface {
 	Run(ctx context.Context) error
 	IdentityDigest() (whole, configured string, err error)
 	Revision(ctx context.Context) (int64, error) // covers every write that the datastore has acknowledged
+	Rewound() bool                               // see [replica.Source.Rewound]
+	AcceptRewind()
+}
+
+// KeptDatabases reads the databases that this host has set aside. See [lost.Places].
+type KeptDatabases interface {
+	FindIn(ctx context.Context, term uint64, master bool) (lost.Found, error)
+	Count(ctx context.Context, f lost.Found, k lost.Kept) (objects int, err error)
+	Pin(k lost.Kept, on bool) error
 }
 
 // Gate has the kernel hold what leaves the API's port. See package gate.

@@ -15,6 +15,7 @@ const (
 	ReasonPromotionFailed Reason = "promotion-failed"
 	ReasonIncomplete      Reason = "replica-incomplete"
 	ReasonOldTerm         Reason = "replica-old-term"
+	ReasonOutdated        Reason = "data-outdated"
 	ReasonUnwritten       Reason = "replica-unwritten"
 	ReasonStalled         Reason = "replica-stalled"
 	ReasonIdentityOutside Reason = "identity-outside"

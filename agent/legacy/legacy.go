@@ -154,3 +154,8 @@ func Left(reason string) (why string, left bool) {
 	why, left = strings.CutPrefix(reason, "it left the cluster")
 	return strings.TrimPrefix(why, ": "), left
 }
+
+// IsRestore reports whether the reason of a change of master is `relevo restore` or `relevo init --restore`.
+func IsRestore(reason string) bool {
+	return strings.HasPrefix(reason, "restored ") || strings.Contains(reason, ": restore asked for by ") || strings.HasSuffix(reason, ": restore of a backup")
+}

@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/failover/losses"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/membership"
@@ -30,6 +31,7 @@ type Handler struct {
 	log        *slog.Logger
 	audit      *audit.Auditor
 	host       *host.Host
+	losses     *losses.Ledger
 	membership *membership.Manager
 	readiness  *readiness.Checker
 	status     *status.Reporter
@@ -47,6 +49,7 @@ type Config struct {
 	Cluster    *cluster.Directory
 	Audit      *audit.Auditor
 	Host       *host.Host // nil = this host is no candidate
+	Losses     *losses.Ledger
 	Membership *membership.Manager
 	Readiness  *readiness.Checker
 	Status     *status.Reporter
@@ -57,7 +60,7 @@ type Config struct {
 // New makes a Handler.
 func New(c Config) *Handler {
 	h := &Handler{cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, audit: c.Audit, host: c.Host,
-		membership: c.Membership, readiness: c.Readiness, status: c.Status, trust: c.Trust,
+		losses: c.Losses, membership: c.Membership, readiness: c.Readiness, status: c.Status, trust: c.Trust,
 		actions: map[api.Verb]api.Action{}, recoveries: make(chan quorum.Recovery, 1), failovers: make(chan orderedFailover, 1)}
 	for _, a := range slices.Concat(c.Actions, []api.Action{
 		{Verb: api.VerbPause, Do: h.pause}, {Verb: api.VerbResume, Do: h.resume}, {Verb: api.VerbAcknowledge, Do: h.acknowledge},

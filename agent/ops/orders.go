@@ -34,6 +34,9 @@ func (h *Handler) Do(ctx context.Context, o api.Order) (api.Done, error) {
 		return h.createToken(ctx, o)
 	}
 	d, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathOrder, o, h.order)
+	if err == nil && o.Verb == api.VerbAcknowledge { // from here, since the arbiter may run an older release
+		d.Text += h.losses.AcknowledgeAll(ctx)
+	}
 	if err == nil && o.Verb == api.VerbFailover && !o.DryRun {
 		h.followFailover(orderedFailover{o, d.Term, h.cluster.Quorum.Leader()})
 	}

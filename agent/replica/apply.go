@@ -258,6 +258,7 @@ func (f *Follower) publish(more func(*tracker)) {
 			t.pos.Revision = t.pos.Committed // a promotion would get no more
 		}
 		t.copyComplete = f.copy.Notes().Complete
+		t.pos.Unopened, t.pos.Unusable = false, !t.copyComplete || f.copy.Notes().Cluster != f.cfg.Cluster
 		if more != nil {
 			more(t)
 		}

@@ -125,6 +125,7 @@ func NewFollower(cfg FollowerConfig) *Follower {
 	f.tracker.update(func(t *tracker) {
 		t.identityComplete = len(cfg.Identity) == 0
 		t.streamErr = "not connected to a master yet"
+		t.pos.Unopened = true
 	})
 	return f
 }
@@ -174,6 +175,7 @@ func (f *Follower) runRows(ctx context.Context) error {
 func (f *Follower) follow(ctx context.Context) (err error) {
 	f.writeErr = nil
 	if err := f.openCopy(ctx); err != nil {
+		f.tracker.update(func(t *tracker) { t.pos.Unopened, t.pos.Unusable = false, true })
 		return err
 	}
 	defer func() { err = errors.Join(err, f.closeCopy(ctx)) }()

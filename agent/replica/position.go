@@ -33,6 +33,9 @@ type Position struct {
 	// Complete means that a promotion could use the copy and the identity: each was finished
 	// once.
 	Complete bool
+	// Unopened means that the follower has yet to read the replica, so Revision and Term are not known. Unusable means
+	// that they do not count: the replica is unreadable, incomplete or of another cluster.
+	Unopened, Unusable bool
 	// IdentityErr says, for people, why the identity is not as on the master; "" if it is.
 	IdentityErr string
 	// IdentityDigest is the digest of the mirrored identity, "" if there is none.

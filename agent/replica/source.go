@@ -55,6 +55,8 @@ type Source struct {
 	sums    *verify.Handler
 
 	lastHead atomic.Int64 // see Revision
+	sent     atomic.Int64 // the highest revision sent since this host began to serve
+	rewound  atomic.Bool
 
 	openMu sync.Mutex // held while the reader is opened or closed
 	paused bool       // guarded by openMu
@@ -150,6 +152,7 @@ func (s *Source) reopen(ctx context.Context) {
 	s.mu.Unlock()
 	switch {
 	case s.paused || !serving:
+		s.AcceptRewind()
 		s.closeReader(errNotServing)
 		return
 	case r != nil:
@@ -161,6 +164,9 @@ func (s *Source) reopen(ctx context.Context) {
 		s.closeReader(errors.Join(err, errors.New("the datastore is being reopened")))
 	}
 	r, err := s.cfg.Datastore.Open(ctx)
+	if err == nil {
+		_, _ = s.checkedMarks(ctx, r) // before new writes hide it; a stream reports the error
+	}
 	s.setReader(r, err)
 }
 

@@ -96,7 +96,7 @@ func (st *stream) run(ctx context.Context) error {
 }
 
 func (st *stream) sendHeader(ctx context.Context) error {
-	m, err := st.r.Marks(ctx)
+	m, err := st.src.checkedMarks(ctx, st.r)
 	if err != nil {
 		return st.readFailed(err)
 	}
@@ -126,6 +126,11 @@ func (st *stream) step(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, st.readFailed(err)
 	}
+	if max(b.Head, b.Compact) < st.pos { // the file may have been overwritten in place
+		if _, err := st.src.checkedMarks(ctx, st.r); err != nil {
+			return false, st.readFailed(err)
+		}
+	}
 	if len(b.Rows) > 0 {
 		st.torn = st.torn || b.Compact > st.pos
 		if err := st.send(&frame{kind: kindRows, rows: b.Rows, compact: b.Compact}); err != nil {
@@ -139,6 +144,7 @@ func (st *stream) step(ctx context.Context) (more bool, err error) {
 	if moved, err := st.sendCompaction(ctx, &b); err != nil || moved {
 		return moved, err
 	}
+	st.src.noteSent(b.Head)
 	f := &frame{kind: kindBeat, head: b.Head}
 	if identity, err := st.src.scanner.For(st.req); err != nil {
 		f.err = truncate(err.Error(), maxText)
@@ -252,6 +258,9 @@ func (st *stream) send(f *frame) error {
 			return errStreamEnd
 		}
 	default:
+	}
+	if st.src.Rewound() && f.kind != kindError {
+		return errRewound
 	}
 	term, serving := st.src.cfg.Term()
 	if !serving && f.kind != kindError {

@@ -246,6 +246,10 @@ func (in observations) suspended() (names []string) {
 func (in observations) suspendedProblem(s api.Status, missing []string) api.Problem {
 	names := strings.Join(in.suspended(), " and ")
 	alone := "`sudo relevo recover` on a voter whose disk is as it was"
+	intact := slices.DeleteFunc(slices.Clone(s.Standbys), func(st api.Standby) bool { return in.answers[st.Node].Suspended })
+	if st := newestCopy(intact); st != nil { // of two hosts only one votes
+		alone = "`sudo relevo recover` on " + st.Node
+	}
 	for _, v := range in.view.Servers {
 		if x, ok := in.answers[v.Node]; ok && v.Voter && !x.Suspended {
 			alone = "`sudo relevo recover` on " + v.Node

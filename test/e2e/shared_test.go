@@ -16,6 +16,7 @@ func TestOutages(t *testing.T) {
 	s.run("Freeze", freezeTest)
 	s.run("KernelFence", kernelFenceTest)
 	s.run("Blackout", blackoutTest)
+	s.run("OldImage", oldImageTest)
 	s.run("ByHand", byHandTest)
 	s.run("Foreign", foreignTest)
 	s.run("Faults", func(t *testing.T, c *cluster) { runFaults(t, c, nemeses[:shortList], 1) })

@@ -170,6 +170,11 @@ func (c *cluster) waitSameStatus(master string, standbys int, lost string) {
 			if err := n.ask(ctx, &s, "status"); err != nil {
 				return err
 			}
+			for _, p := range s.Problems {
+				if p.Code == api.CodeWritesLost { // the failover was asynchronous
+					c.node(p.Values.Node).must(c.t, "relevo acknowledge")
+				}
+			}
 			switch {
 			case s.Master == nil || s.Master.Node != master || s.Master.API != "ok":
 				return fmt.Errorf("the master is %+v", s.Master)

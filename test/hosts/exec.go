@@ -124,6 +124,11 @@ func (h *Host) runOnDisk(ctx context.Context, stdin io.Reader, script string, ar
 	return out, err
 }
 
+// ScriptOnDisk runs a shell script on the files of a host that is on or off.
+func (h *Host) ScriptOnDisk(ctx context.Context, script string) (stdout string, err error) {
+	return h.runOnDisk(ctx, nil, script)
+}
+
 // WriteFile atomically writes a file of a host that is on or off, and creates its folders.
 func (h *Host) WriteFile(ctx context.Context, path string, data []byte, mode fs.FileMode) error {
 	return h.write(ctx, path, bytes.NewReader(data), mode)

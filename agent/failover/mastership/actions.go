@@ -102,7 +102,7 @@ func (c *controller) propose(ctx context.Context, term uint64, cmd quorum.Comman
 
 // writeLeaseNote writes the lease where the fence and the units' ExecCondition read it.
 func (c *controller) writeLeaseNote(term uint64, deadline lease.Time) {
-	if err := c.host.LeaseNote.Write(term, deadline, c.holder.MayStart()); err != nil {
+	if err := c.host.LeaseNote.Write(term, deadline, c.holder.MayStart() && !c.data.due.Load()); err != nil {
 		c.log.Error("lease not noted: the fence acts on the older one", "term", term, "err", err)
 		return
 	}
@@ -113,6 +113,7 @@ func (c *controller) writeLeaseNote(term uint64, deadline lease.Time) {
 func (c *controller) demote(ctx context.Context, a lease.Demote) {
 	c.log.Warn("stopping the control plane", "term", a.Term, "why", a.Why)
 	c.note("stops its control plane: %s", a.Why)
+	c.data.abort()
 	c.pendingTerm = 0
 	if deadline := c.holder.Deadline(); deadline > 0 {
 		c.writeLeaseNote(a.Term, deadline) // from here on the note forbids starting units
@@ -130,8 +131,7 @@ func (c *controller) promotePending() {
 	}
 	term := c.pendingTerm
 	c.pendingTerm = 0
-	c.log.Info("promoting this host", "term", term)
-	c.executor.promote(term, c.ownIsNewest(term))
+	c.promoteIfNewest(term, c.ownIsNewest(term))
 }
 
 // ownIsNewest reports whether to serve the datastore at the control plane's own path in term, and not

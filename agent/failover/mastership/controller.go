@@ -46,6 +46,7 @@ type controller struct {
 	nextReport   lease.Time  // when to send the next report
 	phase        lease.Phase // as tellPhase told it last
 	late         lateness
+	data         dataCheck
 	wentDown     bool          // this host went down under its datastore, and has not been promoted since
 	lastProposal chan struct{} // see proposeInOrder
 
@@ -91,6 +92,7 @@ type controllerConfig struct {
 
 	// The others are those of cluster, readiness and drain; see [New].
 	mayRequestLease func() bool
+	comparer        dataComparer
 	report          func(now lease.Time, phase lease.Phase, active bool) lease.CandidateReport
 	lastOwnRevision func() uint64
 	holdsTerm       func(term uint64) bool

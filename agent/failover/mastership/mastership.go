@@ -145,6 +145,7 @@ func New(c Config) *Supervisor {
 		mayRequestLease: c.Cluster.BootChecked.Load,
 		report:          c.Readiness.Report,
 		lastOwnRevision: c.Readiness.LastOwnRevision,
+		comparer:        c.Readiness,
 		holdsTerm:       c.Drain.HoldsTerm,
 		drain:           c.Drain.Drain,
 	})
@@ -219,6 +220,8 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 	}
 	s.readiness.RefreshOwnRevision(ctx)
 	s.controller.resume(noted, active, s.cluster.TermAtStart)
+	s.controller.data.passed = active
+	s.controller.data.due.Store(!active)
 	s.controller.wentDown = !active && s.host.Data.WentDown()
 	if s.host.Address != nil && !active {
 		// A crash left the virtual IP here. Without the lease it is not this host's.

@@ -44,8 +44,12 @@ func (s *Supervisor) phaseMoved(p lease.Phase, d lease.Duty) {
 	served := uint64(0)
 	switch p {
 	case lease.Promoting, lease.Master, lease.Stopping, lease.Releasing:
-		if s.journal.Own() == d.Term {
+		if s.journal.Own() == d.Term && !s.controller.data.due.Load() {
 			served = d.Term
+		}
+	default:
+		if !d.Runs { // a stopped datastore may be replaced
+			s.controller.data.due.Store(true)
 		}
 	}
 	s.cluster.SetPhase(p, served)

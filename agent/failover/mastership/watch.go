@@ -93,6 +93,7 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 			return nil
 		case <-spaceTicker.C:
 			s.checkSpace(ctx, &space)
+			s.checkRewind(ctx)
 			continue
 		case <-t.C:
 		}

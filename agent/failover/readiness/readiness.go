@@ -6,6 +6,7 @@
 //   - checks.go compares the copy with the master's datastore (verify.go) and rehearses a promotion
 //     (rehearsal.go), at the times in schedule.go or when a person asks. A standby whose
 //     rehearsal failed is chosen last. A copy that is wrong is copied again, and is not ready until that is done.
+//   - survey.go asks the other candidates, before this host serves, whether one has newer data.
 //   - readahead.go uses the last seconds of a lost master's lease, and the time before a switchover.
 //
 // The package reads this host (package host), asks the master for its versions, and writes only its own
@@ -51,6 +52,12 @@ type Checker struct {
 
 	promotable        atomic.Bool
 	promotableChanged chan struct{}
+
+	outdated atomic.Pointer[Outdated]
+	awaited  atomic.Pointer[[]string] // the candidates that CompareData waits for
+
+	history        atomic.Value // History
+	historyChanged chan struct{}
 }
 
 // New makes a Checker. h and t are nil on a host that is no candidate.
@@ -59,12 +66,14 @@ func New(d *cluster.Directory, h *host.Host, t *takeover.Takeover, j *takeover.J
 		d.SetTag(cluster.TagCopy, string(api.CopyStale))
 	}
 	return &Checker{cluster: d, node: d.Config.Node, log: d.Log, host: h, takeover: t, journal: j, monitor: m,
-		reading: make(chan struct{}, 1), silence: time.NewTimer(lease.Forever), look: make(chan chan struct{}), promotableChanged: make(chan struct{}, 1)}
+		reading: make(chan struct{}, 1), silence: time.NewTimer(lease.Forever), look: make(chan chan struct{}), promotableChanged: make(chan struct{}, 1),
+		historyChanged: make(chan struct{}, 1)}
 }
 
 // Register mounts the calls with which other members ask about this host.
 func (c *Checker) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathFacts, c.handleFacts)
+	rpc.Handle(mux, PathPosition, c.handlePosition)
 	rpc.Handle(mux, cluster.PathCheck, c.HandleCheck)
 }
 

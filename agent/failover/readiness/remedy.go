@@ -26,6 +26,7 @@ var remedies = []struct {
 	{lease.ReasonLag, false, "`relevo health` shows whether its card or its network is slow, and `journalctl -u relevo` whether it follows the master"},
 	{lease.ReasonStale, false, "switch the last master on, or repair the network between the two: the replica then catches up by itself"},
 	{lease.ReasonOutOfSync, false, "switch the last master on: it has data that this replica lacks"},
+	{lease.ReasonOutdated, true, "wait: it becomes a standby when the host with the newer data serves"},
 	{lease.ReasonNoCandidate, true, "wait a minute after it has joined; if it stays so, `sudo systemctl restart relevo`"},
 	{lease.ReasonUnheard, false, "check its network: the arbiter must reach it, and it the arbiter"},
 	{lease.ReasonJustReady, true, "wait some seconds: this passes"},

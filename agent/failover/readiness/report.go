@@ -27,7 +27,9 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 		promotionBlocker: c.promotionBlocker(now),
 		copy:             c.host.Follower.Position(),
 		served:           served,
+		outdated:         c.Outdated(),
 	}
+	c.noteHistory(&s)
 	r := lease.CandidateReport{
 		Node: c.node, Machine: c.cluster.Machine, TTL: c.cluster.Config.LeaseTTL, Running: running,
 		Revision: uint64(max(0, s.copy.Revision)), Run: s.copy.Run, FreshAge: -1, OwnRevision: c.ownRevision.Load(),
@@ -76,6 +78,7 @@ type situation struct {
 	ownData          bool             // the host goes on with its own datastore and needs no copy
 	copy             replica.Position // of the master's datastore and identity
 	served           uint64           // the term that was served last
+	outdated         *Outdated        // nil = no host is known to have newer data
 }
 
 // notReady returns why a host must not take over; "" = it is ready. The first reason counts.
@@ -92,6 +95,8 @@ func (s *situation) notReady() (lease.Reason, string) {
 		return lease.ReasonChanging, "it is " + s.phase.String()
 	case s.running:
 		return lease.ReasonStillRunning, "its control plane still runs"
+	case s.outdated != nil:
+		return lease.ReasonOutdated, s.outdated.String()
 	case s.blocker != "":
 		return lease.ReasonObstacle, s.blocker
 	case s.promotionBlocker != "":
@@ -122,7 +127,9 @@ func incompleteReason(cause lease.Reason) lease.Reason {
 }
 
 // HasNewest reports whether this host's own datastore is there, and is the newest of the cluster.
-func (c *Checker) HasNewest() bool { return c.ownRevision.Load() > 0 && c.servedLast() }
+func (c *Checker) HasNewest() bool {
+	return c.ownRevision.Load() > 0 && c.servedLast() && c.Outdated() == nil
+}
 
 // servedLast reports whether this host served last, or was promoted since, as far as it knows. An agent that
 // starts without an arbiter knows what was agreed on up to its last snapshot only. Then the copy may tell of a

@@ -92,7 +92,7 @@ func foundByMaster(p api.Problem) bool {
 func needsMaster(p api.Problem) bool {
 	return p.Case == api.CaseAPI || foundByMaster(p) || isOneOf(p, api.CodeNoFailover, api.CodeFewVoters, api.CodeVotersAway,
 		api.CodeStandbyUnready, api.CodeStandbyBehind, api.CodeWritesUnprotected, api.CodeVIPMissing, api.CodeMasterUnfit, api.CodeAPIUnchecked,
-		api.CodeNoMasterYet, api.CodeConditionsUnwritten, api.CodeAwaited, api.CodeObstacle)
+		api.CodeNoMasterYet, api.CodeConditionsUnwritten, api.CodeAwaited, api.CodeObstacle, api.CodeDataOutdated)
 }
 
 // keyOf identifies a problem across observations and senders.
@@ -201,8 +201,8 @@ func (a analysis) addAbsent(node string, p api.Problem) {
 // causeOf returns the cause that p follows from; nil = p is a cause itself.
 func (a analysis) causeOf(p api.Problem) *cause {
 	for _, node := range hostsOf(p) {
-		// An application that waits needs the owner's decision, and may become known after its host was reported.
-		if c := a.causes[hostPrefix+node]; c != nil && !isOneOf(p, api.CodeAppWaits) {
+		// An application that waits and a loss need the owner's decision, and may become known after their host was reported.
+		if c := a.causes[hostPrefix+node]; c != nil && !isOneOf(p, api.CodeAppWaits, api.CodeWritesLost) {
 			return c
 		}
 	}

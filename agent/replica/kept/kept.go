@@ -112,13 +112,16 @@ func UpTo(path string, term uint64) ([]Datastore, error) {
 	return slices.DeleteFunc(list, func(d Datastore) bool { return term > 0 && d.Term > term }), err
 }
 
-// Prune removes the datastores beside path that are not kept. term is the present one.
+// Prune removes the datastores beside path that are neither kept nor pinned. term is the present one.
 func Prune(path string, term uint64) error {
 	list, err := UpTo(path, term)
 	if err != nil {
 		return err
 	}
 	for _, a := range toRemove(list, keepBytes) {
+		if isPinned(a.Path) {
+			continue
+		}
 		for _, suffix := range []string{"-shm", "-wal", ""} {
 			if err := os.RemoveAll(a.Path + suffix); err != nil {
 				return fmt.Errorf("remove a datastore that was set aside: %w", err)

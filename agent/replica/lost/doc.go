@@ -1,7 +1,7 @@
 // Package lost tells what a failover lost: the writes that an old master had acknowledged and the
 // new one never saw.
 //
-// It knows the databases on this host, and how their histories parted. It only reads them. What it
+// It knows the databases on this host, and how their histories parted. It changes none. What it
 // finds goes to the caller as a Report, and, if wanted, as files into a new folder.
 //
 // Before a promotion jumps the revisions ahead, it notes in the datastore up to which revision it has

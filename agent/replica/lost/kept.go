@@ -38,6 +38,8 @@ type Kept struct {
 	Common int64  `json:"last_common_revision"`
 	Head   int64  `json:"newest_revision"`
 	Err    error  `json:"-"` // why it cannot be compared
+	// Rewound means that a master went back in time during a term, and not by its promotion.
+	Rewound bool `json:"rewound,omitempty"`
 }
 
 // Lost reports whether the database has writes that the present master never saw.
@@ -53,6 +55,7 @@ type Found struct {
 	Terms   []uint64 // terms of the promotions that it went through, oldest first
 	Kept    []Kept   // oldest first
 	store   Store
+	term    uint64 // of the master that Against followed last
 }
 
 // Find looks for old databases, and for that of the present history, which is the one that went
@@ -78,7 +81,7 @@ func Find(ctx context.Context, p Places) (Found, error) {
 	if err != nil {
 		return f, err
 	}
-	f.Against = ref.path
+	f.Against, f.term = ref.path, ref.pos.Notes.Term
 	for _, fork := range ref.pos.Notes.Forks {
 		if !slices.Contains(f.Terms, fork.Term) { // revisions also jump after power cuts, within a term
 			f.Terms = append(f.Terms, fork.Term)
@@ -161,11 +164,14 @@ func compare(ctx context.Context, s Store, path string, ref database) Kept {
 		k.Err = markDamaged(s, err)
 		return k
 	}
+	if known, ok := pinned(path, pos.Head); ok {
+		return known
+	}
 	k.Head = pos.Head
-	if k.Term, k.Common, k.Err = diverged(pos.Notes, ref.pos.Notes); k.Err != nil || !k.Lost() {
+	if k.Term, k.Common, k.Err = diverged(pos.Notes, ref.pos.Notes); k.Err != nil {
 		return k
 	}
-	k.Err = sharesPast(ctx, s, path, ref.path, k.Common)
+	k.Err = findRewind(ctx, s, &k, database{path, pos}, ref)
 	return k
 }
 
@@ -188,6 +194,8 @@ func diverged(old, present revlog.Notes) (term uint64, common int64, err error) 
 		if own < len(old.Forks) { // the old database went through a promotion that the present history lacks
 			common = min(common, old.Forks[own].From)
 		}
+	case own < len(old.Forks) && present.Term >= old.Forks[own].Term: // that master went back to before its jump
+		term, common = old.Forks[own].Term, old.Forks[own].From
 	case own < len(old.Forks):
 		return 0, 0, fmt.Errorf("%w: it went through the promotion of term %d, the newest datastore here did not; wait until this host follows the present master", ErrNoReference, old.Forks[own].Term)
 	}
@@ -196,18 +204,6 @@ func diverged(old, present revlog.Notes) (term uint64, common int64, err error) 
 
 func otherCluster(a, b revlog.Notes) bool {
 	return a.Cluster != "" && b.Cluster != "" && a.Cluster != b.Cluster
-}
-
-func sharesPast(ctx context.Context, s Store, path, ref string, common int64) error {
-	return withReader(ctx, s, path, func(old Reader) error {
-		return withReader(ctx, s, ref, func(present Reader) error {
-			err := revlog.SharesPast(ctx, old, present, common)
-			if errors.Is(err, revlog.ErrMismatch) {
-				return fmt.Errorf("%w: %w", ErrUnrelated, err)
-			}
-			return markDamaged(s, err)
-		})
-	})
 }
 
 func position(ctx context.Context, s Store, path string) (pos revlog.Position, err error) {

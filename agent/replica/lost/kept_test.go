@@ -95,7 +95,7 @@ func TestFindAfterCut(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := find(t, p)
-	if !slices.Equal(f.Terms, []uint64{2}) || len(f.Kept) != 2 || !slices.Contains(f.Kept, Kept{Path: ahead, Term: 2, Common: common, Head: lost}) {
+	if !slices.Equal(f.Terms, []uint64{2}) || len(f.Kept) != 2 || !slices.Contains(f.Kept, Kept{Path: ahead, Term: 2, Common: common, Head: lost, Rewound: true}) {
 		t.Errorf("%+v", f)
 	}
 }
@@ -240,7 +240,7 @@ func TestFindBad(t *testing.T) {
 		{"of another cluster", func(t *testing.T, path string) { note(t, path, revlog.Notes{Cluster: "work", Complete: true}) }, ErrUnrelated},
 		{"of another history", func(t *testing.T, path string) {
 			w := kinetest.New(t, path, false)
-			w.Exec(`UPDATE kine SET value='other' WHERE id=4`)
+			w.Exec(`UPDATE kine SET value='other' WHERE id>2`)
 			w.DB.Close()
 		}, ErrUnrelated},
 	} {

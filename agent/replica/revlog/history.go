@@ -2,7 +2,6 @@ package revlog
 
 import (
 	"context"
-	"fmt"
 	"io"
 )
 
@@ -34,33 +33,7 @@ type Image struct {
 	Keys []string
 }
 
-// maxAnchors limits how many rows SharesPast compares to find one that both databases have.
-const maxAnchors = 200
-
 // Anchored is a database that can tell its newest row at or below a revision.
 type Anchored interface {
 	Anchor(ctx context.Context, atMost int64) (a Anchor, ok bool, err error)
-}
-
-// SharesPast compares the newest row at or below a revision that both databases have. The error
-// is ErrMismatch if the two rows differ: then the databases have different histories.
-func SharesPast(ctx context.Context, one, other Anchored, atMost int64) error {
-	for range maxAnchors {
-		a, ok, err := one.Anchor(ctx, atMost)
-		if err != nil || !ok {
-			return err
-		}
-		b, ok, err := other.Anchor(ctx, a.ID)
-		if err != nil {
-			return err
-		}
-		if ok && b.ID == a.ID {
-			if a.Sum != b.Sum {
-				return fmt.Errorf("%w: revision %d", ErrMismatch, a.ID)
-			}
-			return nil
-		}
-		atMost = a.ID - 1
-	}
-	return nil
 }

@@ -24,7 +24,8 @@ func newDiffLostCommand(a *app) *cobra.Command {
 			"never got. For each object it shows what is in the cluster now, and what to do. TERM is the\n" +
 			"term of the new master, as in `relevo history`; without it, list the failovers that lost\n" +
 			"something. Run it as root on the host that was the master before, once it is a standby: it\n" +
-			"keeps its old datastore, for the last two terms.\n\n" +
+			"keeps its old datastore, for the last two terms. If `relevo status` reports lost writes,\n" +
+			"it names the host and the term.\n\n" +
 			"Nothing is changed. Exit code 3 if something was lost.",
 		Args: func(cmd *cobra.Command, args []string) (err error) {
 			if err := cobra.MaximumNArgs(1)(cmd, args); err != nil || len(args) == 0 {
@@ -221,7 +222,11 @@ func showLost(p *page, r *lost.Report, saved bool) {
 		p.text("Nothing was lost: the master of term %d had everything when it took over.", r.Term)
 		return
 	}
-	p.text("When the master of term %d took over, it lacked %s of the master before. This host still has the old data, in %s.", r.Term, lastChanges(r.Changes()), r.Path)
+	if r.Rewound {
+		p.text("A master's datastore went back in time, so the master of term %d served without these changes. This host still has them, in %s.", r.Term, r.Path)
+	} else {
+		p.text("When the master of term %d took over, it lacked %s of the master before. This host still has the old data, in %s.", r.Term, lastChanges(r.Changes()), r.Path)
+	}
 	if len(r.Objects) > 0 {
 		p.line()
 		var rows [][]span
@@ -233,7 +238,9 @@ func showLost(p *page, r *lost.Report, saved bool) {
 		}
 		p.table([]string{"RESOURCE", "NAMESPACE", "NAME", "LOST", "IN THE CLUSTER NOW", "WHAT TO DO"}, rows)
 		p.line()
-		p.text("If `relevo history` says of term %d that no acknowledged write is lost, no client was told that these changes succeeded.", r.Term)
+		if !r.Rewound {
+			p.text("If `relevo history` says of term %d that no acknowledged write is lost, no client was told that these changes succeeded.", r.Term)
+		}
 		if values && !saved {
 			p.text("Use the files from which you made these objects, if you have them. If not, `sudo relevo diff-lost %d --write lost` saves what was lost into the folder lost.", r.Term)
 		}

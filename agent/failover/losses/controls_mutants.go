@@ -1,0 +1,8 @@
+//go:build mutants
+
+package losses
+
+var offReport, offPin bool
+
+// SwitchOff switches one protection off; "" switches all on.
+func SwitchOff(name string) { offReport, offPin = name == "report", name == "pin" }

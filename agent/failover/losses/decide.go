@@ -1,0 +1,26 @@
+package losses
+
+import (
+	"slices"
+
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/legacy"
+	"relevo.dev/relevo/agent/replica/lost"
+)
+
+// isLoss reports whether an old database has writes that a client may have seen acknowledged, and that no operator
+// chose to roll back.
+func isLoss(k lost.Kept, history []quorum.Change) bool {
+	if !k.Lost() || offReport {
+		return false
+	}
+	i := slices.IndexFunc(history, func(c quorum.Change) bool { return c.Term == k.Term })
+	if i < 0 || k.Rewound { // the history tells only how a term began
+		return true
+	}
+	c := history[i]
+	// The arbiter assumes that a holder which follows itself still has what it wrote.
+	lossless := c.Holder != c.Previous && slices.Contains(c.Notes, lease.LosslessNote(c.Holder))
+	return !lossless && !legacy.IsRestore(c.Reason)
+}

@@ -1,0 +1,39 @@
+package losses
+
+import (
+	"testing"
+
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/replica/lost"
+)
+
+func TestIsLoss(t *testing.T) {
+	lossless := []string{lease.LosslessNote("n2")}
+	for _, c := range []struct {
+		name   string
+		change quorum.Change
+		want   bool
+	}{
+		{"asynchronous failover", quorum.Change{}, true},
+		{"synchronous failover", quorum.Change{Notes: lossless}, false},
+		{"the holder follows itself", quorum.Change{Previous: "n2", Notes: lossless}, true},
+		{"forced failover", quorum.Change{By: "ann@n2"}, true},
+		{"restore", quorum.Change{Reason: "n2 gave the term back: restore asked for by ann: a backup"}, false},
+		{"forced restore", quorum.Change{Reason: "n1 gave the term back; asked for by ann@n2: restore of a backup"}, false},
+		{"init --restore", quorum.Change{Reason: "restored a backup, on n2"}, false},
+	} {
+		c.change.Term, c.change.Holder = 2, "n2"
+		history := []quorum.Change{c.change}
+		for k, want := range map[lost.Kept]bool{
+			{Term: 2, Common: 5, Head: 9}:                c.want,
+			{Term: 2, Common: 9, Head: 9}:                false,
+			{Term: 2, Common: 5, Head: 9, Rewound: true}: true,
+			{Term: 1, Common: 5, Head: 9}:                true,
+		} {
+			if isLoss(k, history) != want {
+				t.Errorf("%s, %+v: want %v", c.name, k, want)
+			}
+		}
+	}
+}

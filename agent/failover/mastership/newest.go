@@ -1,0 +1,93 @@
+package mastership
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/lease"
+)
+
+// dataComparer is the part of [readiness.Checker] that finds out whether another host has newer data.
+type dataComparer interface {
+	NeedsComparison(term uint64, own bool) bool
+	ReplicaIsNewer(ctx context.Context, patience time.Duration) bool
+	CompareData(ctx context.Context, term uint64, own bool, patience time.Duration) *readiness.Outdated
+}
+
+// dataCheck is the state of that comparison. The holder makes it, with its lease, so that it also works in a pause,
+// with a lone voter and under an arbiter of an older release.
+type dataCheck struct {
+	// due keeps units from starting, and standbys from following: they would set their newer replicas aside.
+	due    atomic.Bool
+	passed bool               // once, since this agent started
+	cancel context.CancelFunc // of the comparison under way
+}
+
+// abort ends the comparison under way. Its result is ignored.
+func (d *dataCheck) abort() {
+	if d.cancel != nil {
+		d.cancel()
+	}
+}
+
+// promoteIfNewest has the executor promote this host, or gives the term to a host with newer data.
+func (c *controller) promoteIfNewest(term uint64, own bool) {
+	if !c.data.due.Load() || !c.comparer.NeedsComparison(term, own) {
+		c.startPromotion(term, own)
+		return
+	}
+	patience := c.timings.Blackout()
+	if own && c.data.passed { // no card was swapped under this agent
+		patience = 0
+	}
+	ctx, cancel := context.WithCancel(c.base)
+	c.data.cancel = cancel
+	c.calls.Go(func() {
+		defer cancel()
+		if own && c.journal.Own() < term && c.comparer.ReplicaIsNewer(ctx, patience) {
+			own = false
+		}
+		outdated := c.comparer.CompareData(ctx, term, own, patience)
+		c.view(ctx, func() {
+			switch {
+			case ctx.Err() != nil:
+			case outdated != nil:
+				c.step(c.base, yieldTo(term, outdated))
+			default:
+				c.startPromotion(term, own)
+			}
+		})
+	})
+}
+
+func (c *controller) startPromotion(term uint64, own bool) {
+	c.data.passed = true
+	if c.data.due.Swap(false) {
+		c.writeLeaseNote(term, c.holder.Deadline())
+	}
+	c.log.Info("promoting this host", "term", term)
+	c.executor.promote(term, own)
+}
+
+func yieldTo(term uint64, o *readiness.Outdated) lease.StepDown {
+	return lease.StepDown{Term: term, To: o.Newer, Why: o.String(), Automatic: true}
+}
+
+// checkRewind hands over if the datastore was replaced by an older one under this master. In a pause nothing may stop
+// it, so the standbys follow it and report the loss.
+func (s *Supervisor) checkRewind(ctx context.Context) {
+	if s.cluster.Phase() != lease.Master || !s.host.Source.Rewound() {
+		return
+	}
+	if state := s.cluster.Quorum.State(); state.Pause.Phase == quorum.Running && s.readiness.NeedsComparison(state.Term, true) {
+		if outdated := s.readiness.CompareData(ctx, state.Term, true, 0); outdated != nil {
+			s.controller.data.due.Store(true)
+			s.Post(ctx, yieldTo(state.Term, outdated))
+			return
+		}
+	}
+	s.host.Source.AcceptRewind()
+}

@@ -1,0 +1,9 @@
+//go:build !mutants
+
+package readiness
+
+// These protections can be switched off in a test build (-tags mutants), as in agent/lease/controls.go.
+const (
+	offComparison = false // a holder starts without comparing its data with that of the other candidates
+	offPatience   = false // it waits for none that is silent
+)

@@ -1,0 +1,66 @@
+package readiness
+
+import (
+	"maps"
+	"slices"
+
+	"relevo.dev/relevo/agent/cluster/quorum"
+)
+
+// The voters know who served last, but not whether that host's disk has gone back in time since. Only the other
+// disks can tell. This file has the decisions, and survey.go asks the candidates.
+
+// dataPosition tells how new a datastore or a replica is. The zero value means no data.
+type dataPosition struct {
+	Term     uint64 `json:"term"`
+	Revision uint64 `json:"revision"`
+}
+
+// comparison holds what decides whether a host may serve its data.
+type comparison struct {
+	term     uint64 // that it holds
+	served   uint64 // the term that was served last
+	previous string // the holder of the term before
+	chosen   bool   // an operator chose this host for the term, or it is the first master
+	own      dataPosition
+}
+
+func newComparison(s quorum.State, term uint64, own dataPosition) comparison {
+	c := comparison{term: term, served: s.Served, chosen: s.Served == 0, own: own}
+	for _, change := range s.History {
+		if change.Term == term {
+			c.previous = change.Previous
+			c.chosen = c.chosen || change.By != ""
+		}
+	}
+	return c
+}
+
+// losesTo reports whether other has writes that this host must not serve without.
+func (c comparison) losesTo(other dataPosition) bool {
+	switch {
+	case other.Term < c.own.Term || other.Revision <= c.own.Revision:
+		return false
+	case other.Term >= c.term: // written after any choice that an operator made
+		return true
+	case other.Term > c.served: // a promotion that failed has only raised the revision
+		return false
+	}
+	return !c.chosen
+}
+
+// newest returns the host with the newest data, if this host loses to it.
+func (c comparison) newest(others map[string]dataPosition) (node string) {
+	for _, n := range slices.Sorted(maps.Keys(others)) {
+		if c.losesTo(others[n]) && others[n].Revision > others[node].Revision {
+			node = n
+		}
+	}
+	return node
+}
+
+// waitsFor reports whether a silent candidate is worth the wait. Before a new term, the arbiter has already waited for
+// the previous holder.
+func (c comparison) waitsFor(node string) bool {
+	return !offPatience && (c.served >= c.term || !c.chosen && node != c.previous)
+}

@@ -1,0 +1,45 @@
+//go:build mutants
+
+package agent
+
+import (
+	"testing"
+
+	"relevo.dev/relevo/agent/failover/losses"
+	"relevo.dev/relevo/agent/failover/readiness"
+)
+
+// TestOldImageNegativeControls: without each protection, a master serves older data than a standby has.
+func TestOldImageNegativeControls(t *testing.T) {
+	for _, c := range rewinds {
+		if c.protection == "" {
+			continue
+		}
+		t.Run(c.name, func(t *testing.T) {
+			readiness.SwitchOff(c.protection)
+			defer readiness.SwitchOff("")
+			bubble(t, c.hosts, func(t *testing.T, w *world) {
+				w.startReplicating()
+				if w.nextServes(c.play(w)) {
+					t.Error("nothing is lost")
+				}
+			})
+		})
+	}
+}
+
+// TestSilentLossNegativeControls: without each protection, a loss is silent or its data may be pruned.
+func TestSilentLossNegativeControls(t *testing.T) {
+	for _, off := range []string{"report", "pin"} {
+		t.Run(off, func(t *testing.T) {
+			losses.SwitchOff(off)
+			defer losses.SwitchOff("")
+			bubble(t, "n1 n2 v3", func(t *testing.T, w *world) {
+				w.startReplicating()
+				if reported, pinned := w.loseToAbsentStandby(); pinned || reported != (off == "pin") {
+					t.Errorf("reported: %v, pinned: %v", reported, pinned)
+				}
+			})
+		})
+	}
+}
