@@ -69,7 +69,7 @@ func TestWholeSlowRestart(t *testing.T) {
 				n1.confirmedBy("n2")
 				n1.set(func() { n1.noFence, n1.unkillable, n1.restarting = c.noFence, true, true })
 				n1.setSynchronous(c.synchronous)
-				n1.requestFor(2 * time.Second)
+				n1.requestFor(n1.cfg.LeaseTTL) // by then the agent has given up a fence that the kernel refuses
 				if !c.synchronous { // the standby lags when the agent is told to end
 					n2.freezeCopy()
 					time.AfterFunc(3*time.Second, func() { n2.set(func() { n2.stale = false }) })
@@ -110,14 +110,13 @@ func TestWholeProtectedThroughRestart(t *testing.T) {
 	})
 }
 
-// TestWholeStandbyDiesDuringRestart: the next agent does not wait for ever for a confirmer.
-func TestWholeStandbyDiesDuringRestart(t *testing.T) {
+// TestWholeNoConfirmerAfterRestart: the next agent does not wait for ever for a confirmer.
+func TestWholeNoConfirmerAfterRestart(t *testing.T) {
 	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
-		n1 := w.host("n1")
-		w.host("v3").becomeArbiter()
+		n1, n2 := w.host("n1"), w.host("n2")
 		n1.confirmedBy("n2")
 		n1.kill()
-		w.host("n2").unplug()
+		n2.set(func() { n2.stale, n2.fresh = true, 0 })
 		n1.request()
 		n1.boot()
 		w.until(10*time.Second, "the request is answered", func() bool { return len(n1.acknowledged()) == 1 })
@@ -130,7 +129,7 @@ func TestWholeLeaseNotedLate(t *testing.T) {
 	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
 		n1 := w.host("n1")
 		n1.set(func() { n1.noteErr = errors.New("too many open files") })
-		w.until(time.Minute, "the control plane stops", func() bool { return !n1.serving() })
+		w.until(time.Minute, "the control plane stops", func() bool { return w.stops() > 0 })
 		n1.set(func() { n1.noteErr = nil })
 		w.until(3*time.Second, "it runs again", n1.serving)
 		w.ready("n1", 1)
@@ -146,5 +145,26 @@ func TestWholeSavedFence(t *testing.T) {
 			n2.set(func() { lifted = n2.fenceAt == 0 })
 			return lifted
 		})
+	})
+}
+
+// TestWholeFenceChangesSeldom: the kernel gets every fourth renewal and delays no response, but a flush is repaired
+// with the next one.
+func TestWholeFenceChangesSeldom(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		n1 := w.host("n1")
+		n1.set(func() { n1.fenceChanges = 0 })
+		for range 400 {
+			time.Sleep(100 * time.Millisecond)
+			n1.set(func() {
+				if left := n1.fenceAt - w.now(); left < time.Second || n1.fenceChanges > 11 {
+					t.Errorf("the fence closes in %v, after %d changes", left, n1.fenceChanges)
+				}
+			})
+		}
+		for range 4 {
+			n1.set(func() { n1.fenceAt = 0 })
+			w.until(1100*time.Millisecond, "the fence is back", (*testFence)(n1).Intact)
+		}
 	})
 }

@@ -15,9 +15,16 @@ func (f *testFence) Until(deadline lease.Time, muted bool) error {
 	defer f.mu.Unlock()
 	if f.noFence == nil && !f.off {
 		f.fenceAt, f.muted = deadline, muted
+		f.fenceChanges++
 		(*testHost)(f).sendLocked()
 	}
 	return f.noFence
+}
+
+func (f *testFence) Intact() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.fenceAt != 0
 }
 
 func (f *testFence) Lift(stopped bool) error {

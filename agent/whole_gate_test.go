@@ -23,10 +23,11 @@ type testKernel struct {
 	answered []uint64      // those that have reached their client
 	news     chan struct{} // for the queue
 
-	noFence error      // why the kernel cannot end a lease
-	fenceAt lease.Time // when it does; 0 = there is no fence
-	muted   bool
-	dropped []uint64 // the revisions whose answers the fence has dropped
+	noFence      error      // why the kernel cannot end a lease
+	fenceAt      lease.Time // when it does; 0 = there is no fence
+	fenceChanges int
+	muted        bool
+	dropped      []uint64 // the revisions whose answers the fence has dropped
 
 	connected, prodded []netip.AddrPort
 }

@@ -50,6 +50,8 @@ func (f apiFence) Until(deadline lease.Time, muted bool) error {
 	return fence.Until(deadline)
 }
 
+func (apiFence) Intact() bool { return gate.HasFence() && !downgrading() }
+
 func (apiFence) Lift(stopped bool) error { return gate.Lift(stopped) }
 
 // downgrading reports whether postrm has found the package replaced by a release that would neither renew nor

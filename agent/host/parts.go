@@ -161,6 +161,8 @@ type LeaseWatch interface {
 type KernelFence interface {
 	// Until sets that end. With muted the ports are silent at once.
 	Until(deadline lease.Time, muted bool) error
+	// Intact reports whether the rules are still there.
+	Intact() bool
 	// Lift removes the fence. After the control plane has stopped, what it has not sent yet never leaves.
 	Lift(stopped bool) error
 }

@@ -115,7 +115,7 @@ type quorumAPI interface {
 func newController(cfg controllerConfig) *controller {
 	return &controller{
 		controllerConfig: cfg,
-		kernelFence:      newKernelFence(cfg.host, cfg.clock, cfg.log),
+		kernelFence:      newKernelFence(cfg.host, cfg.timings, cfg.clock, cfg.log),
 		arbiter:          lease.NewArbiter(cfg.node, cfg.timings, cfg.policy),
 		events:           make(chan lease.Event, 256),
 		views:            make(chan func()),

@@ -27,13 +27,16 @@ const (
 type kernelFence struct {
 	kernel host.KernelFence // nil = this host has none
 	clock  leasefile.Clock
+	margin time.Duration // how long before its deadline the kernel gets the next one
 	log    *slog.Logger
 
 	orders  chan fenceOrder // buffered by one: the newest that run has not taken
 	last    fenceOrder
 	sweepAt lease.Time
 
-	retryAt lease.Time // of run; 0 = the kernel has not refused
+	// These belong to run.
+	applied fenceOrder // what the kernel has
+	retryAt lease.Time // 0 = the kernel has not refused
 }
 
 // fenceOrder is the state that the fence should have.
@@ -45,8 +48,8 @@ type fenceOrder struct {
 
 func (o fenceOrder) expires() bool { return o.deadline != 0 && o.deadline != lease.Forever }
 
-func newKernelFence(h *host.Host, clock leasefile.Clock, log *slog.Logger) *kernelFence {
-	f := &kernelFence{clock: clock, log: log, orders: make(chan fenceOrder, 1)}
+func newKernelFence(h *host.Host, t lease.Timings, clock leasefile.Clock, log *slog.Logger) *kernelFence {
+	f := &kernelFence{clock: clock, margin: t.TTL * 3 / 10, log: log, orders: make(chan fenceOrder, 1)}
 	if h != nil {
 		f.kernel = h.KernelFence
 	}
@@ -104,18 +107,38 @@ func (f *kernelFence) send(ctx context.Context, o fenceOrder, await bool) {
 
 // run carries out the orders until ctx ends. The fence stays as it is then.
 func (f *kernelFence) run(ctx context.Context) {
+	var newest fenceOrder
+	var due <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case o := <-f.orders:
-			f.apply(o)
-			close(o.done)
+		case <-due:
+			f.apply(newest)
+		case newest = <-f.orders:
+			due = nil
+			if delay := f.delay(newest); delay > 0 {
+				due = time.After(delay)
+			} else {
+				f.apply(newest)
+			}
+			close(newest.done)
 		}
 	}
 }
 
+// delay returns how long an order may wait. Extensions are passed on seldom, because each change of nftables makes
+// iptables-save and iptables-restore begin again. With a change every second, kube-proxy might never finish on a Pi.
+func (f *kernelFence) delay(o fenceOrder) time.Duration {
+	extends := o.expires() && f.applied.expires() && o.deadline >= f.applied.deadline && o.muted == f.applied.muted
+	if !extends || !f.kernel.Intact() {
+		return 0
+	}
+	return f.applied.deadline - f.margin - f.clock()
+}
+
 func (f *kernelFence) apply(o fenceOrder) {
+	f.applied = fenceOrder{}
 	if !o.expires() {
 		f.lift(o.deadline == 0)
 		return
@@ -126,7 +149,7 @@ func (f *kernelFence) apply(o fenceOrder) {
 	err := tryFence(func() error { return f.kernel.Until(o.deadline, o.muted) })
 	switch {
 	case err == nil:
-		f.retryAt = 0
+		f.applied, f.retryAt = o, 0
 	case errors.Is(err, gate.ErrStalled) || o.muted || f.clock() >= o.deadline:
 		f.log.Warn("the kernel keeps the previous end of the lease", "err", err)
 	case f.lift(false): // an older timeout would silence a master that has its lease

@@ -152,6 +152,9 @@ func fenceSets(c *nftables.Conn) (all []*nftables.Set) {
 	return all
 }
 
+// HasFence reports whether the kernel has the rules of a fence. It changes nothing.
+func HasFence() bool { return len(portsIn(new(nftables.Conn), fenceChain)) > 0 }
+
 // Mute silences the ports of a fence until the next [Fence.Until]. Without a fence it does nothing.
 func Mute() error {
 	return withFence(func(c *nftables.Conn, sets []*nftables.Set) error {

@@ -144,7 +144,10 @@ func TestFenceAndFirewall(t *testing.T) {
 	c := new(nftables.Conn)
 	c.FlushRuleset()
 	must(t, c.Flush())
-	if must(t, f.Until(0)); speaks(t, server, client) {
+	if HasFence() {
+		t.Error("the flush is not noticed")
+	}
+	if must(t, f.Until(0)); !HasFence() || speaks(t, server, client) {
 		t.Error("the fence is not back after a flush")
 	}
 	must(t, ProbeFence())

@@ -73,7 +73,7 @@ func listen(g *Gate) (_ *queue, err error) {
 	}
 	q.watch.Go(func() {
 		for ctx.Err() == nil {
-			// The fence changes with each renewal. An error means that messages were lost.
+			// The fence changes all the time. An error means that messages were lost.
 			if messages, err := q.changes.Receive(); err != nil || slices.ContainsFunc(messages, namesGate) {
 				wait.Wake(q.changed)
 			}

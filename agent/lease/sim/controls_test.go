@@ -71,4 +71,4 @@ func TestNegativeControls(t *testing.T) {
 
 // searchFrom has the first seed of controls whose fault is found late. It only saves time: after a change of the
 // simulator the search goes on from there.
-var searchFrom = map[string]uint64{"the receipt of a release": 12168, "quorum confirmation": 12490}
+var searchFrom = map[string]uint64{"the receipt of a release": 17999, "quorum confirmation": 12509}
