@@ -70,7 +70,7 @@ func TestWholeSlowRestart(t *testing.T) {
 				n1.set(func() { n1.noFence, n1.unkillable, n1.restarting = c.noFence, true, true })
 				n1.setSynchronous(c.synchronous)
 				n1.requestFor(n1.cfg.LeaseTTL) // by then the agent has given up a fence that the kernel refuses
-				if !c.synchronous { // the standby lags when the agent is told to end
+				if !c.synchronous {            // the standby lags when the agent is told to end
 					n2.freezeCopy()
 					time.AfterFunc(3*time.Second, func() { n2.set(func() { n2.stale = false }) })
 					n1.requestFor(time.Second)

@@ -30,6 +30,7 @@ type apiGate struct {
 
 // Shut reads the ports each time, since the settings of the control plane may change while the agent runs.
 func (g apiGate) Shut() (gate.Queue, error) {
+	_ = os.Remove(ungatedPath) // if it exists: the standbys get all earlier writes before they confirm again
 	return gate.New(apiPorts(g.candidate, g.inspector.APIPorts())...).Shut()
 }
 

@@ -78,6 +78,8 @@ type Host struct {
 	Restarting func(ctx context.Context) bool
 	// Downgrading reports whether the next agent is of a release without the kernel fence. nil: it never is.
 	Downgrading func() bool
+	// UngatedTerm returns the term that [NoteIfUngated] has recorded; 0 = none. nil: there never is one.
+	UngatedTerm func() uint64
 	// Inhibitors lists the programs that ask at the moment that this host is not restarted. nil: not known.
 	Inhibitors func(ctx context.Context) ([]string, error)
 	// Shutdowns holds back a shutdown or restart of the host, as long as logind allows, until before has
@@ -134,6 +136,7 @@ func New(h Config) (*Host, error) {
 		LeaseWatch:   unitWatch{m},
 		Downgrading:  downgrading,
 		Restarting:   func(ctx context.Context) bool { return m.Restarting(ctx, Unit) },
+		UngatedTerm:  ungatedTerm,
 		Inhibitors:   systemd.Blockers,
 		Shutdowns: func(ctx context.Context, tell func(time.Duration), before func(context.Context)) error {
 			return systemd.Shutdowns(ctx, "relevo", shutdownReason, tell, before)

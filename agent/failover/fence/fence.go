@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -26,19 +27,20 @@ import (
 
 // Fence stops the control plane of a host whose agent does not renew the lease.
 type Fence struct {
-	file    string // of the lease
-	watched bool   // the lease watch reads the same file
-	clock   func() time.Duration
-	systemd controlplane.Manager
-	out     io.Writer
-	release func(vip netip.Addr) error
-	mute    func() error
-	open    func(stopped bool) error // the gate and the kernel fence
+	file     string // of the lease
+	watched  bool   // the lease watch reads the same file
+	clock    func() time.Duration
+	systemd  controlplane.Manager
+	out      io.Writer
+	release  func(vip netip.Addr) error
+	noteGate func(term uint64) error
+	mute     func() error
+	open     func(stopped bool) error // the gate and the kernel fence
 }
 
 // New makes the fence of this host for the lease in file. It tells out what it does.
 func New(file string, m *systemd.Manager, out io.Writer) *Fence {
-	return &Fence{file: file, watched: file == leasefile.DefaultPath, clock: leasefile.Boottime, systemd: m, out: out, release: releaseVIP, mute: gate.Mute,
+	return &Fence{file: file, watched: file == leasefile.DefaultPath, clock: leasefile.Boottime, systemd: m, out: out, release: releaseVIP, mute: gate.Mute, noteGate: host.NoteIfUngated,
 		open: func(stopped bool) error { return errors.Join(gate.Open(stopped), gate.Lift(stopped)) }}
 }
 
@@ -142,6 +144,9 @@ func releaseVIP(ip netip.Addr) error {
 // Stop stops the units, and kills those that have not stopped shortly before the lease ends.
 func (f *Fence) Stop(ctx context.Context, l leasefile.Lease) error {
 	fmt.Fprintf(f.out, "fence: the lease of term %d ends: stopping %s\n", l.Term, strings.Join(l.Units, ", "))
+	var noting sync.WaitGroup // beside the stop, which must not wait for nftables
+	noting.Go(func() { f.report(f.noteGate(l.Term)) })
+	defer noting.Wait()
 	u := controlplane.New(controlplane.Config{Units: l.Units, Manager: f.systemd})
 	grace := max(0, l.KillAt()-f.clock())
 	stopCtx, cancel := context.WithTimeout(ctx, grace)
@@ -163,6 +168,7 @@ func (f *Fence) Stop(ctx context.Context, l leasefile.Lease) error {
 	if f.renewed(l) {
 		return nil
 	}
+	noting.Wait()
 	f.releaseAddress(l) // first, or the host would answer for it once the kernel fence is lifted
 	f.report(f.open(true))
 	return leasefile.Remove(f.file)

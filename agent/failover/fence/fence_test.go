@@ -65,9 +65,10 @@ func (*fakeUnits) State(context.Context, string) (systemd.State, error) {
 func newFence(t *testing.T, units *fakeUnits) (f *Fence, note func(deadline time.Duration)) {
 	begin := time.Now()
 	f = &Fence{file: filepath.Join(t.TempDir(), "lease"), watched: true, clock: func() time.Duration { return time.Since(begin) }, systemd: units, out: &bytes.Buffer{},
-		mute:    func() error { return units.call(t.Context(), "mute") },
-		open:    func(stopped bool) error { return units.call(t.Context(), fmt.Sprint("open ", stopped)) },
-		release: func(netip.Addr) error { return units.call(t.Context(), "release") }}
+		noteGate: func(uint64) error { return nil },
+		mute:     func() error { return units.call(t.Context(), "mute") },
+		open:     func(stopped bool) error { return units.call(t.Context(), fmt.Sprint("open ", stopped)) },
+		release:  func(netip.Addr) error { return units.call(t.Context(), "release") }}
 	return f, func(deadline time.Duration) {
 		l := leasefile.Lease{Node: "n1", Term: 3, TTL: 6 * time.Second, Deadline: deadline, Units: []string{"kine.service", "kube-apiserver.service"}, VIP: netip.MustParseAddr("192.0.2.1")}
 		if err := leasefile.Write(f.file, l); err != nil {

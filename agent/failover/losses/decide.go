@@ -10,8 +10,8 @@ import (
 )
 
 // isLoss reports whether an old database has writes that a client may have seen acknowledged, and that no operator
-// chose to roll back.
-func isLoss(k lost.Kept, history []quorum.Change) bool {
+// chose to roll back. ungated is a term in which this host may have bypassed its confirmers.
+func isLoss(k lost.Kept, history []quorum.Change, ungated uint64) bool {
 	if !k.Lost() || offReport {
 		return false
 	}
@@ -21,6 +21,6 @@ func isLoss(k lost.Kept, history []quorum.Change) bool {
 	}
 	c := history[i]
 	// The arbiter assumes that a holder which follows itself still has what it wrote.
-	lossless := c.Holder != c.Previous && slices.Contains(c.Notes, lease.LosslessNote(c.Holder))
+	lossless := k.Term != ungated+1 && c.Holder != c.Previous && slices.Contains(c.Notes, lease.LosslessNote(c.Holder))
 	return !lossless && !legacy.IsRestore(c.Reason)
 }

@@ -46,6 +46,8 @@ type Ledger struct {
 	kept      host.KeptDatabases // nil = this host has none
 	path      string
 
+	ungatedTerm func() uint64 // see [host.Host]
+
 	entries atomic.Pointer[[]entry] // never changed in place, so that status waits for no disk
 	mu      sync.Mutex              // held during an update
 	saved   []entry
@@ -54,6 +56,10 @@ type Ledger struct {
 // New makes a Ledger. h is nil on a host that is no candidate.
 func New(c *cluster.Directory, h *host.Host, r *readiness.Checker) *Ledger {
 	l := &Ledger{cluster: c, readiness: r, path: filepath.Join(c.Config.DataDir, "losses.json")}
+	l.ungatedTerm = func() uint64 { return 0 }
+	if h != nil && h.UngatedTerm != nil {
+		l.ungatedTerm = h.UngatedTerm
+	}
 	var entries []entry
 	if h != nil && h.Kept != nil {
 		l.kept = h.Kept
@@ -137,7 +143,7 @@ func (l *Ledger) record(ctx context.Context, found lost.Found, k lost.Kept) erro
 			return all
 		})
 	}
-	if !isLoss(k, l.cluster.Quorum.State().History) {
+	if !isLoss(k, l.cluster.Quorum.State().History, l.ungatedTerm()) {
 		return nil
 	}
 	objects, err := l.kept.Count(ctx, found, k)
