@@ -30,7 +30,8 @@ const (
 type slowFault struct {
 	name   string
 	hits   component
-	weight int // how often it is drawn
+	weight int           // how often it is drawn
+	onset  time.Duration // about how long it takes to be felt
 	cause  func(context.Context, victim) error
 	repair string // a script for afterwards, where a person would have to act
 }
@@ -67,7 +68,7 @@ var slowFaults = []slowFault{
 		<-v.lasts.Done()
 		return errors.Join(err, v.SetSpeed(hosts.ClassA1))
 	}},
-	{name: "memory leak", hits: hitsResources, weight: 2, cause: func(_ context.Context, v victim) error { return asCommand(v.LeakMemory(v.lasts)) }},
+	{name: "memory leak", hits: hitsResources, weight: 2, onset: 10 * time.Second, cause: func(_ context.Context, v victim) error { return asCommand(v.LeakMemory(v.lasts)) }},
 	{name: "agent restart", hits: hitsAgent, weight: 2, cause: scriptFault("systemctl restart --no-block relevo")},
 	{name: "agent stop", hits: hitsAgent, weight: 1, cause: scriptFault("systemctl stop --no-block relevo"), repair: "systemctl start --no-block relevo"},
 	{name: "agent kill", hits: hitsAgent, weight: 1, cause: scriptFault("systemctl kill --kill-whom=main --signal=KILL relevo")},
@@ -136,7 +137,10 @@ func drawFaults(r *rand.Rand, text string) (faultPair, error) {
 	}
 	for range 1_000_000 {
 		first, second := pool[r.IntN(len(pool))], pool[r.IntN(len(pool))]
-		second.after = time.Duration(500+r.IntN(3500)) * time.Millisecond
+		if second.onset > first.onset {
+			first, second = second, first
+		}
+		second.after = first.onset + time.Duration(500+r.IntN(3500))*time.Millisecond
 		p := faultPair{[]plannedFault{first, second}, second.after + time.Duration(8+r.IntN(9))*time.Second}
 		// A host that is off or frozen would not notice the second one.
 		void := first.role == second.role && (first.name == second.name || first.hits == hitsPower || first.hits == hitsProcesses) ||
