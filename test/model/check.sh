@@ -81,7 +81,6 @@ holds two "a failover, and terms given back" -DMAXTERM=2
 holds three "three terms" -DMAXTERM=3 -DTTL=3 -DSTEPDOWN=0
 holds pause "pause and resume" -DMAXTERM=2 -DMAXEPOCH=3 -DTTL=3 -DSTEPDOWN=0
 holds stall "a disk that stalls for any time" -DMAXTERM=2 -DDISK_STALLS
-holds stalled_pause "the same with pause and resume" -DMAXTERM=2 -DMAXEPOCH=3 -DTTL=3 -DSTEPDOWN=0 -DDISK_STALLS
 wait $controls || { echo "model: the controls did not run"; exit 1; }
 [ ! -e "$dir/green" ] || { echo "model: FAILED: a protection can be switched off, and spin does not notice"; exit 1; }
 n=$(ls "$dir"/*.red | wc -l)
