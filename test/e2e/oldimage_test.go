@@ -25,26 +25,52 @@ func TestOldImageEtcd(t *testing.T) {
 	oldImageTests(newCluster(t, o), "/var/lib/etcd")
 }
 
+// TestOldImageMixed begins with an older release on all hosts but the master, and replicates asynchronously.
+func TestOldImageMixed(t *testing.T) {
+	t.Parallel()
+	old, now := releasedDeb(t, "0.0.4"), debFile(t, version)
+	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
+	c.setUp(options{ttl: longLease, async: true, extra: commonOptions.extra}, old)
+	upgrade := func(nodes ...*node) {
+		for _, n := range nodes {
+			ok(t, c.installDeb(within(t, time.Minute), n, now))
+			c.waitReady(2*time.Minute, "", 0)
+		}
+		c.settle()
+	}
+	upgrade(c.nodes[0])
+	c.bootOldImage(t, path.Dir(hosts.Datastore))
+	upgrade(c.node("n2"), c.node("n3"), c.node("n4"))
+
+	// A restore is no loss. What a master acknowledges while it is cut off is one.
+	m, n4 := c.nodes[0], c.nodes[3]
+	m.must(t, "mkdir /root/backups; relevo backup /root/backups")
+	c.writeToAllDisks("undone")
+	m.must(t, "relevo restore --yes /root/backups/*.tar*")
+	c.settle()
+	m = c.nodes[0]
+	w := c.startWriter(m, "alone")
+	w.waitFor(t, 10, time.Minute)
+	ok(t, c.lab.Partition(within(t, 10*time.Second), c.hostsOf(m), c.hostsOf(c.nodes[1:]...)))
+	w.waitFor(t, 10, time.Minute)
+	c.waitMasterSeenBy(2*time.Minute, n4, c.term+1)
+	w.end()
+	ok(t, c.lab.Heal(within(t, 10*time.Second)))
+	t.Logf("%+v", c.waitLossOn(m))
+	s, err := n4.status(within(t, 10*time.Second))
+	ok(t, err)
+	for _, p := range s.Problems {
+		if p.Code == api.CodeWritesLost && p.Values.Name != fmt.Sprint(c.term+1) {
+			t.Errorf("false alarm: %+v", p)
+		}
+	}
+}
+
 // oldImageTests takes the master's disk back in time. datastore is the directory of kine or etcd.
 func oldImageTests(c *cluster, datastore string) {
 	n4 := c.nodes[3]
 	c.settle()
-	c.run("the newest data wins", func(t *testing.T) {
-		m := c.currentMaster()
-		putBack := m.imageData(t, datastore, "/var/lib/relevo")
-		w := c.writeToAllDisks("image")
-		ok(t, c.lab.PowerCut(within(t, 30*time.Second)))
-		putBack()
-		pretendReboot(t, m)
-		for _, n := range c.nodes {
-			ok(t, n.PowerOn(within(t, time.Minute)))
-		}
-		c.settle()
-		if missing := c.check(w, n4); len(missing) > 0 {
-			t.Fatalf("%d of %d acknowledged writes are lost", len(missing), w.count())
-		}
-		c.waitNoProblems()
-	})
+	c.run("the newest data wins", func(t *testing.T) { c.bootOldImage(t, datastore) })
 
 	replaceByHand := func(t *testing.T, prefix string) (*node, *writer) {
 		m := c.currentMaster()
@@ -97,6 +123,24 @@ func oldImageTests(c *cluster, datastore string) {
 		}
 		c.waitNoProblems()
 	})
+}
+
+// bootOldImage cuts all power, and boots the master with an image that lacks 300 objects.
+func (c *cluster) bootOldImage(t *testing.T, datastore string) {
+	m := c.currentMaster()
+	putBack := m.imageData(t, datastore, "/var/lib/relevo")
+	w := c.writeToAllDisks("image")
+	ok(t, c.lab.PowerCut(within(t, 30*time.Second)))
+	putBack()
+	pretendReboot(t, m)
+	for _, n := range c.nodes {
+		ok(t, n.PowerOn(within(t, time.Minute)))
+	}
+	c.settle()
+	if missing := c.check(w, c.nodes[3]); len(missing) > 0 {
+		t.Fatalf("%d of %d acknowledged writes are lost", len(missing), w.count())
+	}
+	c.waitNoProblems()
 }
 
 // imageData copies directories of a running master at one moment, and returns what puts the copy back.
