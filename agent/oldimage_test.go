@@ -175,6 +175,18 @@ var rewinds = []struct {
 		defer w.bootHosts("n2", "n3")
 		return w.blackoutWithImage(func() { n2.copy, n2.cfg.Candidate.Priority = old, 9 })
 	}},
+	{"the standby fails at first", "n1 n2 v3", "comparison", func(w *world) uint64 {
+		n1, n2 := w.host("n1"), w.host("n2")
+		old, last := n1.data(), w.writeReplicated()
+		n2.set(func() { n2.startErr = errOff })
+		n1.crash()
+		n1.own = old
+		w.until(time.Minute, "n2 gets the term", func() bool { return n2.term() == 2 })
+		n1.boot()
+		w.until(2*time.Minute, "n1 gets the next", func() bool { return n2.term() == 3 })
+		n2.set(func() { n2.startErr = nil })
+		return last
+	}},
 	{"datastore replaced under the agent", "n1 n2 v3", "comparison", func(w *world) uint64 {
 		n1 := w.host("n1")
 		old, last := n1.data(), w.writeReplicated()

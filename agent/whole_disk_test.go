@@ -72,6 +72,7 @@ func (d *testData) Bump(_ context.Context, term, from uint64) error {
 	if d.bumpErr != nil {
 		return d.bumpErr
 	}
+	d.forks = append(d.forks, revlog.Fork{Term: term, From: int64(d.own.last())})
 	d.own = dataState{Rows: append(slices.Clip(d.own.Rows), d.own.last()+1_000_000*max(1, term-from)), Term: term}
 	return nil
 }

@@ -5,13 +5,20 @@ import (
 	"slices"
 
 	"relevo.dev/relevo/agent/replica/lost"
+	"relevo.dev/relevo/agent/replica/revlog"
 )
 
 // testHistory is what a host keeps of earlier data.
 type testHistory struct {
 	aside  []dataState
 	pinned bool
-	sent   uint64 // the newest revision that its agent gave to a standby
+	forks  []revlog.Fork // of its own promotions
+	sent   uint64        // the newest revision that its agent gave to a standby
+}
+
+func (d *testData) OwnPosition(context.Context) (p revlog.Position, err error) {
+	(*testHost)(d).set(func() { p.Notes.Forks = d.forks })
+	return p, nil
 }
 
 func (s *testSource) Rewound() (yes bool) {

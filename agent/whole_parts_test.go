@@ -18,7 +18,6 @@ import (
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica/rehearse"
-	"relevo.dev/relevo/agent/replica/revlog"
 )
 
 // testAddress is the virtual IP. A host that claims it tells all within reach, and they keep the last that
@@ -343,9 +342,6 @@ func (*testAPI) Version(context.Context) (string, error)             { return ""
 func (*testAPI) Advertised(context.Context) ([]netip.Addr, error)    { return nil, errors.ErrUnsupported }
 func (*testAPI) Served(context.Context) ([]*x509.Certificate, error) { return nil, nil }
 
-func (*testData) OwnPosition(context.Context) (revlog.Position, error) {
-	return revlog.Position{}, errors.ErrUnsupported
-}
 func (*testData) CheckSpace(context.Context) error   { return nil }
 func (*testData) CheckRebuild(context.Context) error { return nil }
 func (*testData) Certificates(time.Time) error       { return nil }

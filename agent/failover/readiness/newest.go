@@ -14,6 +14,8 @@ import (
 type dataPosition struct {
 	Term     uint64 `json:"term"`
 	Revision uint64 `json:"revision"`
+	// Inherited is the revision with which a promotion began that has not served; 0 = there is none.
+	Inherited uint64 `json:"inherited,omitempty"`
 }
 
 // comparison holds what decides whether a host may serve its data.
@@ -43,8 +45,8 @@ func (c comparison) losesTo(other dataPosition) bool {
 		return false
 	case other.Term >= c.term: // written after any choice that an operator made
 		return true
-	case other.Term > c.served: // a promotion that failed has only raised the revision
-		return false
+	case other.Term > c.served: // a promotion that failed has raised the revision
+		return !c.chosen && other.Inherited > c.own.Revision
 	}
 	return !c.chosen
 }

@@ -21,6 +21,10 @@ import (
 // PathPosition is the call that asks a member how new its data is.
 const PathPosition = "/v1/position"
 
+type positionRequest struct {
+	Served uint64 `json:"served"` // the term that was served last, as the caller knows
+}
+
 const (
 	positionTimeout = time.Second
 	positionRetry   = 250 * time.Millisecond
@@ -113,7 +117,7 @@ func (c *Checker) position(ctx context.Context, own bool) (dataPosition, error) 
 		if errors.Is(err, errDisk) || errors.Is(err, context.DeadlineExceeded) {
 			return dataPosition{}, err
 		}
-		return dataPosition{c.journal.Own(), revision}, nil
+		return dataPosition{Term: c.journal.Own(), Revision: revision}, nil
 	}
 	switch pos := c.host.Follower.Position(); {
 	case pos.Unopened:
@@ -121,20 +125,35 @@ func (c *Checker) position(ctx context.Context, own bool) (dataPosition, error) 
 	case pos.Unusable:
 		return dataPosition{}, nil
 	default:
-		return dataPosition{pos.Term, uint64(pos.Revision)}, nil
+		return dataPosition{Term: pos.Term, Revision: uint64(pos.Revision)}, nil
 	}
 }
 
 // handlePosition answers with the newest data on this host.
-func (c *Checker) handlePosition(ctx context.Context, _ string, _ cluster.Empty) (dataPosition, error) {
+func (c *Checker) handlePosition(ctx context.Context, _ string, in positionRequest) (dataPosition, error) {
 	if c.host == nil {
 		return dataPosition{}, nil
 	}
 	pos, err := c.position(ctx, false)
-	if own := (dataPosition{c.journal.Own(), c.LastOwnRevision()}); own.Term > pos.Term && own.Revision > 0 {
+	if own := (dataPosition{Term: c.journal.Own(), Revision: c.LastOwnRevision()}); own.Term > pos.Term && own.Revision > 0 {
 		pos = own
+		if own.Term > in.Served {
+			pos.Inherited = c.revisionAfter(ctx, in.Served)
+		}
 	}
 	return pos, err
+}
+
+// revisionAfter returns where this host's own datastore ended before its first promotion after a term; 0 = not known.
+func (c *Checker) revisionAfter(ctx context.Context, term uint64) (revision uint64) {
+	p, _ := c.host.Data.OwnPosition(ctx) // a datastore that cannot be read cannot win
+	for _, fork := range slices.Backward(p.Notes.Forks) {
+		if fork.Term <= term || fork.Term > c.journal.Own() { // the latter is of an earlier cluster
+			break
+		}
+		revision = uint64(fork.From)
+	}
+	return revision
 }
 
 // askPositions adds the missing answers to known. It returns the silent candidates that are alive or were in sync.
@@ -171,7 +190,7 @@ func (c *Checker) askPositions(ctx context.Context, state quorum.State, known ma
 }
 
 func (c *Checker) askPosition(ctx context.Context, node string, served uint64) (pos dataPosition, err error) {
-	if err := c.cluster.Port.PostJSON(ctx, node, PathPosition, cluster.Empty{}, &pos); !peer.Unknown(err) {
+	if err := c.cluster.Port.PostJSON(ctx, node, PathPosition, positionRequest{served}, &pos); !peer.Unknown(err) {
 		return pos, err
 	}
 	var summary struct {
@@ -192,7 +211,7 @@ func legacyPosition(s *api.Standby, served uint64) (dataPosition, error) {
 	case !s.Ready || s.Revision == nil:
 		return dataPosition{}, errUnopened
 	}
-	return dataPosition{served, *s.Revision}, nil
+	return dataPosition{Term: served, Revision: *s.Revision}, nil
 }
 
 // Problems tells why this host does not start its control plane.
