@@ -14,8 +14,8 @@ import (
 var errNoTables = errors.New("nf_tables is not available")
 
 // replyLimit bounds the life of a connection. The library expects a reply to each message of a transaction, and
-// would wait for ever when the kernel rejects it as a whole.
-const replyLimit = 2 * time.Second
+// would wait for ever when the kernel rejects it as a whole. The limit leaves time to load a module from a slow card.
+const replyLimit = 10 * time.Second
 
 // dial connects to nftables for a few transactions. The caller closes the connection with CloseLasting.
 func dial() (*nftables.Conn, error) {
