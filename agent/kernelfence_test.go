@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/lease"
 )
 
 var errNoFence = errors.New("this kernel has no nftables")
@@ -166,5 +169,22 @@ func TestWholeFenceChangesSeldom(t *testing.T) {
 			n1.set(func() { n1.fenceAt = 0 })
 			w.until(1100*time.Millisecond, "the fence is back", (*testFence)(n1).Intact)
 		}
+	})
+}
+
+// TestWholeRestartInPause: the API answers without an agent, and the next agent replicates those writes.
+func TestWholeRestartInPause(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		n1, n2 := w.host("n1"), w.host("n2")
+		n1.mustOrder(api.Order{Verb: api.VerbPause})
+		w.until(10*time.Second, "the holder knows", func() bool { return n1.leaseEnd() == lease.Forever })
+		n1.shutdown()
+		n1.requestFor(10 * time.Second)
+		if n := len(n1.acknowledged()); n != 200 {
+			t.Errorf("%d of 200 requests are answered", n)
+		}
+		n1.boot()
+		w.until(time.Minute, "n2 has the writes", func() bool { return n1.phase() == lease.Master && n2.copyRevision() == n1.data().last() })
+		w.undisturbed()
 	})
 }

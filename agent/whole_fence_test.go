@@ -92,6 +92,9 @@ func (h *testHost) fence() {
 	defer h.mu.Unlock()
 	if !h.unkillable {
 		h.muted = true
+		if h.note.Term == 0 || h.note.Deadline == lease.Forever {
+			h.fenceAt = 0
+		}
 		(*testWatch)(h).lookLocked()
 	}
 }

@@ -303,7 +303,10 @@ func (h *Holder) onAcked(now Time, e Acked) []Action {
 		end = Forever
 	}
 	h.inherited = false
-	if end <= h.deadline || end <= now {
+	// A process that has inherited the endless lease of a pause has to replicate what runs. Units that an operator
+	// has stopped stay down.
+	resumes := end == Forever && h.phase == Named && h.active
+	if end <= h.deadline && !resumes || end <= now {
 		return nil
 	}
 	h.deadline = end
