@@ -70,6 +70,12 @@ func (r *removal) run(ctx context.Context) (err error) {
 	for _, warning := range apps.WarnWithout(r.cfg.Node) {
 		r.say("warning: %s", warning)
 	}
+	status, _ := r.agent.Status(ctx) // likewise
+	for _, p := range status.Problems {
+		if p.Code == api.CodeWritesLost && p.Values.Node == r.cfg.Node {
+			r.say("warning: %s; no other host will report that, and a purge deletes what is kept in %s", p.What, r.cfg.DataDir)
+		}
+	}
 	var switched uint64 // the term that this host has offered to a standby
 	var failed error    // why that offer was refused
 	said, end := false, time.Now().Add(removalPatience)

@@ -172,6 +172,10 @@ func (q *diffLost) diff(ctx context.Context, a *app, p *page, f lost.Found) (any
 	if len(answer.Reports) == 0 {
 		return nil, errors.Join(append([]error{q.noDatastore(f)}, errs...)...)
 	}
+	// Beside a loss, another database of the same term must not say that nothing was lost.
+	if lossy := slices.DeleteFunc(slices.Clone(answer.Reports), func(r lost.Report) bool { return !r.Lost() }); len(lossy) > 0 {
+		answer.Reports = lossy
+	}
 	for i := range answer.Reports {
 		r := &answer.Reports[i]
 		if q.write != "" && r.Lost() {
