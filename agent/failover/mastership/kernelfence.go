@@ -19,7 +19,7 @@ const (
 	fenceRetryPause = time.Minute
 	// fenceSweep is how often a host that needs no fence makes sure that it has none. A firewall that was saved
 	// on a master brings the rules back.
-	fenceSweep = 30 * time.Second
+	fenceSweep = 5 * time.Second
 )
 
 // kernelFence passes each deadline of the lease to the kernel (S9). That happens in a goroutine of its own, since

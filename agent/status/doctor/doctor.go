@@ -45,6 +45,7 @@ func Examine(ctx context.Context, cfg *config.Config, c *api.Client) []api.Findi
 	}
 	out = append(out, checkHandOver(ctx, cfg.DataDir))
 	out = append(out, checkOwners(ctx, m, cfg)...)
+	out = append(out, checkSavedRules("/etc/nftables.conf")...)
 	out = append(out, judgeKernelFence(gate.ProbeFence()))
 	if cfg.Candidate.Replica.Synchronous {
 		out = append(out, judgeGate(gate.Probe()))

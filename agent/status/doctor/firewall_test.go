@@ -3,6 +3,7 @@ package doctor
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -66,7 +67,22 @@ func TestFirewalld(t *testing.T) {
 	}
 }
 
+func TestSavedRules(t *testing.T) {
+	path := t.TempDir() + "/nftables.conf"
+	for text, want := range map[string]int{"flush ruleset\r\ntable arp relevo_lease {\r\n}": 1, "# table inet relevo_gate\ntable inet filter {}": 0} {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got := checkSavedRules(path); len(got) != want {
+			t.Errorf("%q: %+v", text, got)
+		}
+	}
+}
+
 func TestJudgeGate(t *testing.T) {
+	if f := judgeKernelFence(errors.New("nf_tables is not available")); f.Result != api.FindingWarning || !strings.Contains(f.What, "cannot end the lease") {
+		t.Errorf("without nftables: %+v", f)
+	}
 	if f := judgeGate(errors.New("the kernel lacks tcp_diag")); f.Result != api.FindingWarning || !strings.Contains(f.Do, "modprobe") {
 		t.Errorf("without a module: %+v", f)
 	}
