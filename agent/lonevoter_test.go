@@ -119,7 +119,7 @@ func backAsAStranger(w *world) (n1 *testHost) {
 	n1.cfg.Candidate.VIP = &config.VIP{Address: netip.MustParsePrefix("10.0.0.100/24"), Port: 6443}
 	w.isolate(n1, true)
 	n1.boot()
-	time.Sleep(time.Minute)
+	time.Sleep(2 * time.Minute) // longer than its wait for a standby that may have newer data
 	return n1
 }
 

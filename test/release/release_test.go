@@ -19,7 +19,7 @@ func need(t *testing.T, tools ...string) {
 
 func TestVersionOrder(t *testing.T) {
 	need(t, "git", "make", "dpkg")
-	c := NewClone(t, "Makefile test/tiers.mk packaging/version")
+	c := NewClone(t, "Makefile go.mod test/tiers.mk packaging/version")
 	const show = `make -s --eval 'show: ; @echo $(VERSION)' show`
 	previous := "0.1.0~0"
 	for _, step := range []struct{ script, want string }{
