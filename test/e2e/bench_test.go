@@ -68,7 +68,7 @@ func TestBench(t *testing.T) {
 		{failoverTitle, b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
 		{"Backups", b.backups}, {"Copies of applications", nil}, {"Return of a protected namespace", b.volumes}, {"Idle cost", b.idle}, {"Size", b.size},
 		// Other tests measure those without a function. A section that is not listed is dropped from the page.
-		{"What is lost with a synchronous copy", nil}, {"Cost of a synchronous copy with k3s", nil}, {"Failover with k3s and kubeadm", nil}, {"Domains", nil},
+		{"What is lost with a synchronous copy", nil}, {"Two faults at a time on slow hosts", nil}, {"Cost of a synchronous copy with k3s", nil}, {"Failover with k3s and kubeadm", nil}, {"Domains", nil},
 		{"Applications", nil}, {"Rolling updates", nil}, {"Web UI", nil}, {"Tested versions", nil},
 	}
 	kernel, _, _ := strings.Cut(first(os.ReadFile("/proc/sys/kernel/osrelease")), "-") // without the suffix of the build
