@@ -114,7 +114,7 @@ func packageTests(t *testing.T, c *cluster) {
 		config, err := m.ReadFile(within(t, 10*time.Second), "/etc/relevo/relevo.yaml")
 		ok(t, err)
 		before := c.controlPlaneState(m)
-		w := c.startWriter(n4, "up")
+		w := c.startPatientWriter() // requests wait while the master has no agent, and then for a standby
 		errs := make([]error, len(c.nodes))
 		var all sync.WaitGroup
 		for i, n := range c.nodes {
