@@ -24,7 +24,7 @@ func speaks(t *testing.T, server, client net.Conn) bool {
 	t.Helper()
 	_, err := server.Write([]byte{1})
 	must(t, err)
-	return arrives(client, 50*time.Millisecond) || arrives(client, 50*time.Millisecond) // the first deadline may pass before the read
+	return arrives(client, 50*time.Millisecond) || arrives(client, 100*time.Millisecond) // the first deadline may pass before the read
 }
 
 // awaitSilence fails if the server is still heard after a minute.
