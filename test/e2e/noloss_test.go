@@ -156,7 +156,8 @@ func (n *node) waitOpen(t *testing.T) {
 
 // startPatientWriter starts a client that waits a minute for an answer.
 func (c *cluster) startPatientWriter() *writer {
-	return c.startWriterWith("patient", 50*time.Millisecond, creator(c.client(c.nodes[3], time.Minute)))
+	prefix := fmt.Sprint("patient", time.Now().UnixNano()) // tests that share a cluster must not reuse names
+	return c.startWriterWith(prefix, 50*time.Millisecond, creator(c.client(c.nodes[3], time.Minute)))
 }
 
 // goesOn waits until so many standbys confirm the writes of w, and checks that none of its requests has failed.

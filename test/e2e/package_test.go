@@ -138,7 +138,7 @@ func packageTests(t *testing.T, c *cluster) {
 			t.Errorf("the upgrade changed the configuration (%v):\n%s", err, now)
 		}
 		if missing := c.check(w, n4); len(missing) > 0 || w.errs > 0 {
-			t.Errorf("an upgrade lost %d writes and failed %d", len(missing), w.errs)
+			t.Errorf("an upgrade lost %d writes and failed %d: %v", len(missing), w.errs, w.last)
 		}
 	})
 
