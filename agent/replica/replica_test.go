@@ -280,6 +280,7 @@ func TestReplacedDatastore(t *testing.T) {
 		t.Fatal(err)
 	}
 	await(t, f, "the loss", func(p Position) bool { return p.Err != "" })
+	h.src.AcceptRewind() // as the agent would: the source may see the new datastore while it is still empty
 	w = kinetest.New(t, w.Path, false)
 	w.Random(rand.New(rand.NewPCG(7, 8)), 50)
 	w.Put("/registry/end", "1")
