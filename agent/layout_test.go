@@ -139,7 +139,7 @@ func TestLayout(t *testing.T) {
 	t.Run("it can fail", func(t *testing.T) {
 		f, err := parser.ParseFile(set, "wrong.go", `package agent
 			import ("context"; "`+module+`agent/membership/rolling"; "`+module+`agent/status")
-			func wire(r *status.Reporter) { rolling.New(nil, nil, func(ctx context.Context) bool { return r.Alive(ctx) == nil }) }`, 0)
+			func wire(r *status.Reporter) { rolling.New(nil, nil, nil, func(ctx context.Context) bool { return r.Alive(ctx) == nil }) }`, 0)
 		if err != nil || len(handedUpward(t, "agent", set, []*ast.File{f}, imp)) != 1 {
 			t.Errorf("a function of status for rolling is not found: %v", err)
 		}

@@ -57,6 +57,7 @@ func TestWholeShutdownWhileStopping(t *testing.T) {
 		n1 := w.host("n1")
 		w.until(time.Minute, "three vote", func() bool { return len(n1.voters()) == 3 })
 		n1.ignoreStops()
+		n1.uncover()
 		w.host("n2").shutdown()
 		w.host("n3").shutdown()
 		w.until(time.Minute, "n1 stops", func() bool { return n1.phase() == lease.Stopping })

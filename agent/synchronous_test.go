@@ -87,11 +87,14 @@ func TestWholeNoLoss(t *testing.T) {
 		if len(lost) > 0 || len(n1.acknowledged()) < 10 {
 			t.Errorf("of %d acknowledged writes these are lost: %v", len(n1.acknowledged()), lost)
 		}
+		w.isolate(n1, false)
+		n2.confirmedBy("n1")
 		if !n2.notedOfLastChange("no acknowledged write is lost") || (*testGate)(n1).IsShut() {
 			t.Errorf("the history has %q; the old master's rule is there: %v", n2.lastChange().Notes, (*testGate)(n1).IsShut())
 		}
-		w.isolate(n1, false)
-		n2.confirmedBy("n1")
+		if lost := n2.lostFrom(n1); len(lost) > 0 {
+			t.Errorf("the old master has acknowledged %v while it stopped", lost)
+		}
 	})
 }
 

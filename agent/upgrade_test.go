@@ -40,13 +40,14 @@ func (w *world) stops() (n int) {
 }
 
 // TestWholeUpgradeAtOnce: the packages of all boards are upgraded at the same moment. The agents restart one
-// after the other, and the control plane goes on. If nobody waited for the others, it would stop.
+// after the other, and the control plane goes on. If nobody waited for the others, one that cannot wait in silence would stop.
 func TestWholeUpgradeAtOnce(t *testing.T) {
 	for name, turns := range map[string]bool{"in turns": true, "together": false} {
 		t.Run(name, func(t *testing.T) {
 			founded(t, "n1 n2 v3 v4 m5", func(t *testing.T, w *world) {
 				w.enrolled(5)
 				w.steady("n1", 1)
+				w.host("n1").uncover()
 				w.restart(turns, "n2", "v3", "v4")
 				w.ready("n1", 1)
 				if n := w.stops(); (n > 0) == turns {

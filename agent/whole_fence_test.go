@@ -16,9 +16,32 @@ func (f *testFence) Until(deadline lease.Time, muted bool) error {
 	if f.noFence == nil && !f.off {
 		f.fenceAt, f.muted = deadline, muted
 		f.fenceChanges++
+		(*testHost)(f).fenceMovedLocked()
 		(*testHost)(f).sendLocked()
 	}
 	return f.noFence
+}
+
+func (f *testFence) Covers(context.Context) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.uncovered
+}
+
+// fenceMovedLocked tells the world from when on the control plane is silent, and that it is heard again.
+func (h *testHost) fenceMovedLocked() {
+	wasSilent := h.isSilent()
+	if h.mayWait || h.silentAt.Load() != 0 {
+		h.silentAt.Store(int64(h.fenceAt))
+	}
+	if wasSilent && !h.isSilent() && h.running {
+		h.w.planeStarted(h)
+	}
+}
+
+func (h *testHost) isSilent() bool {
+	at := lease.Time(h.silentAt.Load())
+	return at != 0 && h.w.now() >= at
 }
 
 func (f *testFence) Intact() bool {
@@ -34,6 +57,7 @@ func (f *testFence) Lift(stopped bool) error {
 		f.dropped = nil
 	}
 	f.fenceAt, f.muted = 0, false
+	(*testHost)(f).fenceMovedLocked()
 	(*testHost)(f).sendLocked()
 	return nil
 }
@@ -77,12 +101,16 @@ func (x *testWatch) lookLocked() {
 		return
 	}
 	tm := lease.Timings{TTL: x.watchTTL}
-	if left := x.note.Deadline - tm.KillBefore() - x.w.now(); left > 0 {
+	left := x.note.Deadline - tm.KillBefore() - x.w.now()
+	if left <= 0 && x.mayWait && x.fenceAt != 0 && x.w.now() < x.note.Deadline+tm.Silent() {
+		left = 100 * time.Millisecond
+	}
+	if left > 0 {
 		x.watch = time.AfterFunc(min(left, tm.TTL/2), func() { (*testHost)(x).set(x.lookLocked) })
 		return
 	}
 	if (*testHost)(x).endLocked(); !x.running {
-		x.note = lease.Lease{}
+		x.note, x.mayWait = lease.Lease{}, false
 	}
 }
 
@@ -94,6 +122,7 @@ func (h *testHost) fence() {
 		h.muted = true
 		if h.note.Term == 0 || h.note.Deadline == lease.Forever {
 			h.fenceAt = 0
+			h.fenceMovedLocked()
 		}
 		(*testWatch)(h).lookLocked()
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 
 	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/host/vip"
@@ -26,6 +27,9 @@ type testKernel struct {
 	noFence      error      // why the kernel cannot end a lease
 	fenceAt      lease.Time // when it does; 0 = there is no fence
 	fenceChanges int
+	uncovered    error        // why the fence does not apply to the API
+	mayWait      bool         // as noted in /run
+	silentAt     atomic.Int64 // fenceAt, if the control plane has been allowed to outlast it; see world.master
 	muted        bool
 	dropped      []uint64 // the revisions whose answers the fence has dropped
 

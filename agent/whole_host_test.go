@@ -214,7 +214,8 @@ func (h *testHost) unplug() {
 	h.mu.Lock()
 	h.off, h.restarting, h.running, h.note = true, true, false, lease.Lease{}
 	h.shut, h.unsent = false, nil
-	h.fenceAt, h.dropped = 0, nil
+	h.fenceAt, h.dropped, h.mayWait = 0, nil, false
+	h.silentAt.Store(0)
 	h.mu.Unlock()
 	h.w.planeStopped(h)
 }

@@ -223,8 +223,22 @@ func (n *testNote) Write(term uint64, deadline lease.Time, _ bool) error {
 func (n *testNote) Remove() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.note = lease.Lease{}
+	n.note, n.mayWait = lease.Lease{}, false
 	return nil
+}
+
+func (n *testNote) AllowWait(allowed bool) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.mayWait = allowed && !n.off
+	(*testHost)(n).fenceMovedLocked()
+	return nil
+}
+
+func (n *testNote) MayWait() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.mayWait
 }
 
 func (n *testNote) Read() (lease.Lease, error) {

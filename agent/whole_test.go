@@ -43,7 +43,7 @@ import (
 // hosts a vote, or one, or five.
 
 // world holds the hosts of one test and the network between them. It watches every control plane, and
-// fails the test when two run at once.
+// fails the test when two run at once, unless one waits in silence for its lease.
 type world struct {
 	t       *testing.T
 	net     *memnet.Network
@@ -193,7 +193,7 @@ func (w *world) planeStarted(h *testHost) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.note("%s runs the control plane", h.name)
-	if w.serving != nil && w.serving != h {
+	if w.serving != nil && w.serving != h && !w.serving.isSilent() {
 		w.overlaps++
 		if !w.mayOverlap {
 			w.t.Errorf("TWO MASTERS: %s runs the control plane, and so does %s", h.name, w.serving.name)
@@ -219,11 +219,11 @@ func (w *world) story() []string {
 	return slices.Clone(w.events)
 }
 
-// master returns the host whose control plane runs; "" = none does.
+// master returns the host whose control plane runs, and does not wait in silence; "" = there is none.
 func (w *world) master() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.serving == nil {
+	if w.serving == nil || w.serving.isSilent() {
 		return ""
 	}
 	return w.serving.name

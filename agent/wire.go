@@ -54,7 +54,7 @@ func (a *agent) wire() {
 	add(a, switchover.NewTarget(c, h, a.monitor, a.readiness))
 
 	a.trust = add(a, trust.New(c, h, a.audit, a.timeline))
-	a.rolling = add(a, rolling.New(c, h, o.Restarting))
+	a.rolling = add(a, rolling.New(c, h, a.mastership, o.Restarting))
 	a.membership = add(a, membership.New(membership.Config{Cluster: c, Host: h, Audit: a.audit, Notify: a.notify, Timeline: a.timeline,
 		Events: notifier, Mastership: a.mastership, Switcher: a.switcher, Trust: a.trust}))
 

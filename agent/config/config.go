@@ -21,6 +21,8 @@ import (
 	"net/netip"
 	"path/filepath"
 	"time"
+
+	"relevo.dev/relevo/agent/lease"
 )
 
 // DefaultPath is the agent's configuration file.
@@ -53,7 +55,7 @@ type Config struct {
 	LeaseTTL time.Duration
 	// MaxLag is how old a standby's copy may be for an automatic promotion.
 	MaxLag time.Duration
-	// MaxFailovers limits the automatic failovers within an hour; 0 = none.
+	// MaxFailovers limits the automatic failovers within an hour; 0 = none, [lease.Unlimited] = a backoff damps them.
 	MaxFailovers int
 	// AcceptManualFailover means that fewer than three voters are not reported as a problem.
 	AcceptManualFailover bool
@@ -271,7 +273,7 @@ func defaults() *Config {
 		DataDir:      "/var/lib/relevo",
 		LeaseTTL:     DefaultLeaseTTL,
 		MaxLag:       10 * time.Second,
-		MaxFailovers: 2,
+		MaxFailovers: lease.Unlimited,
 		Voter:        true,
 		Gossip:       Gossip{Port: DefaultGossipPort, KeyFile: "/etc/relevo/gossip.key"},
 		Peer:         Peer{Port: 7947, PKIDir: "/etc/relevo/pki"},

@@ -30,8 +30,8 @@ lease_ttl: 6s
 max_lag: 10s
 
 # Number of automatic failovers allowed within an hour. After that a person must look.
-# 0 = no automatic failovers.
-max_failovers: 2
+# 0 = no automatic failovers. unlimited = from the third on, each waits a little longer.
+max_failovers: unlimited
 
 # Two hosts cannot fail over automatically. true: that is not reported as a problem while the
 # standby is ready. It is enough on one host, and has no effect with three voters.

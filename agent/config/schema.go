@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"gopkg.in/yaml.v3"
+
+	"relevo.dev/relevo/agent/lease"
 )
 
 // setter checks the value n of the key at path and stores it, or records a mistake.
@@ -34,7 +36,7 @@ func schema(c *Config) []field {
 		value("advertise", addr(&c.Advertise)),
 		value("lease_ttl", duration(&c.LeaseTTL, 3*time.Second, time.Minute)),
 		value("max_lag", duration(&c.MaxLag, time.Second, time.Hour)),
-		value("max_failovers", integer(&c.MaxFailovers, 0, 100)),
+		value("max_failovers", integerOr("unlimited", lease.Unlimited, &c.MaxFailovers, 0, 100)),
 		value("accept_manual_failover", boolean(&c.AcceptManualFailover)),
 		value("voter", boolean(&c.Voter)),
 		section("gossip", func() []field {

@@ -75,6 +75,17 @@ func integer(p *int, low, high int) setter {
 	return func(d *decoder, n *yaml.Node, path string) { d.Integer(p, low, high)(n, path) }
 }
 
+// integerOr also accepts a word, which stands for a value outside of the range.
+func integerOr(word string, value int, p *int, low, high int) setter {
+	return func(d *decoder, n *yaml.Node, path string) {
+		if strings.EqualFold(strings.TrimSpace(n.Value), word) {
+			*p = value
+			return
+		}
+		d.Integer(p, low, high)(n, path)
+	}
+}
+
 func duration(p *time.Duration, low, high time.Duration) setter {
 	return func(d *decoder, n *yaml.Node, path string) { d.Duration(p, low, high)(n, path) }
 }

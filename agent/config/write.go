@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"relevo.dev/relevo/agent/lease"
 )
 
 // YAML returns c as a relevo.yaml that leaves nothing to defaults. Parsing it returns c again.
@@ -22,7 +24,11 @@ func (c *Config) YAML() string {
 	w.str(0, "advertise", advertise)
 	w.raw(0, "lease_ttl", Short(c.LeaseTTL))
 	w.raw(0, "max_lag", Short(c.MaxLag))
-	w.raw(0, "max_failovers", strconv.Itoa(c.MaxFailovers))
+	if c.MaxFailovers == lease.Unlimited {
+		w.raw(0, "max_failovers", "unlimited")
+	} else {
+		w.raw(0, "max_failovers", strconv.Itoa(c.MaxFailovers))
+	}
 	w.raw(0, "accept_manual_failover", strconv.FormatBool(c.AcceptManualFailover))
 	w.raw(0, "voter", strconv.FormatBool(c.Voter))
 	w.raw(0, "gossip", "")

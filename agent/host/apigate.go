@@ -1,14 +1,19 @@
 package host
 
 import (
+	"context"
+	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host/gate"
+	"relevo.dev/relevo/agent/host/sockets"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/avahi/lan"
 )
 
 // apiPorts adds the ports that relevo.yaml names to those from the settings of the control plane.
@@ -49,6 +54,26 @@ func (f apiFence) Until(deadline lease.Time, muted bool) error {
 		fence.VIP = vip.Address.Addr()
 	}
 	return fence.Until(deadline)
+}
+
+// Covers connects to each port at each address of this host. The other end has to be a socket of the host itself:
+// the packets of a port that is forwarded to a container do not pass the rules.
+func (f apiFence) Covers(ctx context.Context) error {
+	if f.candidate.ControlPlane.Kind != config.KindUnits { // k3s and kubeadm use the host's network
+		return nil
+	}
+	addrs, err := lan.Addresses()
+	if err != nil {
+		return fmt.Errorf("list this host's addresses: %w", err)
+	}
+	for _, port := range apiPorts(f.candidate, f.inspector.LastAPIPorts()) {
+		for _, a := range addrs {
+			if err := sockets.NotForwarded(ctx, netip.AddrPortFrom(netip.AddrFrom4([4]byte(a.IP.To4())), port)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 func (apiFence) Intact() bool { return gate.HasFence() && !downgrading() }

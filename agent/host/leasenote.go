@@ -27,6 +27,12 @@ func (n *LeaseNoteFile) Write(term uint64, deadline lease.Time, mayStart bool) e
 // Remove removes the note.
 func (n *LeaseNoteFile) Remove() error { return leasefile.Remove(n.Path) }
 
+// AllowWait notes whether the units may outlast the lease.
+func (n *LeaseNoteFile) AllowWait(allowed bool) error { return leasefile.AllowWait(n.Path, allowed) }
+
+// MayWait reports whether they may.
+func (n *LeaseNoteFile) MayWait() bool { return leasefile.MayWait(n.Path) }
+
 // Read returns the lease that is noted, the zero lease if none is.
 func (n *LeaseNoteFile) Read() (lease.Lease, error) {
 	l, err := leasefile.Read(n.Path)

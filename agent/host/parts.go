@@ -147,6 +147,8 @@ type Settings struct {
 // leaseNote keeps the lease where the fence and the units find it.
 type leaseNote interface {
 	Write(term uint64, deadline lease.Time, mayStart bool) error
+	AllowWait(allowed bool) error // see [leasefile.AllowWait]
+	MayWait() bool
 	Remove() error
 	Read() (lease.Lease, error) // the zero lease if there is no note
 }
@@ -161,6 +163,8 @@ type LeaseWatch interface {
 type KernelFence interface {
 	// Until sets that end. With muted the ports are silent at once.
 	Until(deadline lease.Time, muted bool) error
+	// Covers returns nil if the rules apply to all that the running API sends.
+	Covers(ctx context.Context) error
 	// Intact reports whether the rules are still there.
 	Intact() bool
 	// Lift removes the fence. After the control plane has stopped, what it has not sent yet never leaves.

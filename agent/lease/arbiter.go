@@ -9,7 +9,7 @@ import (
 // Policy holds the settings of an Arbiter.
 type Policy struct {
 	MaxLag       time.Duration
-	MaxFailovers int // automatic failovers per hour; after that a person must acknowledge them
+	MaxFailovers int // automatic failovers per hour; after that a person must acknowledge them. See [Unlimited]
 	// Fence tells that there is a fence device, which can switch a silent holder off and
 	// confirm it.
 	Fence bool
@@ -39,6 +39,7 @@ type Arbiter struct {
 	lastAck       Time   // when it was last acknowledged
 	lastAckID     uint64 // the ID of that renewal
 	renewingSince Time   // since when it has renewed without a gap
+	restartsAt    Time   // when it last announced a restart of its agent
 	duplicateAt   Time   // when another machine with its name last asked
 
 	// lastServingAck holds the moment at which a serving holder of any term was last
@@ -75,6 +76,7 @@ type Arbiter struct {
 	reports   map[string]report  // by host
 	releases  map[string]release // the last of each host
 	failovers map[uint64]Time    // when each automatic failover was committed, by term
+	pledges   pledges
 	evidence
 
 	inSyncProposedAt   Time     // when an in-sync set was last proposed
@@ -130,8 +132,14 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 		if e.WentDown && a.betterHeir(now) {
 			return []Action{Refuse{e.ID, e.From + " went down and may have lost its last writes, which a standby has: that takes over"}}
 		}
+		c := a.uncleared()
+		if c != (Claim{}) {
+			if err := a.Clear(now, c); err != nil {
+				return []Action{Refuse{e.ID, err.Error()}}
+			}
+		}
 		a.pending[e.ID] = e
-		return []Action{Confirm{e.ID}}
+		return []Action{Confirm{e.ID, c}}
 	case Confirmed:
 		return a.onConfirmed(now, e)
 	case ReleaseAsked:
@@ -219,7 +227,7 @@ func (a *Arbiter) setLeading(now Time, yes bool) {
 // has heard.
 func (a *Arbiter) forgetHolder() {
 	a.fencing, a.fenceRetryAt, a.fencedHolder = 0, 0, ""
-	a.newMachine, a.machineProposalAt, a.duplicateAt = 0, 0, 0
+	a.newMachine, a.machineProposalAt, a.duplicateAt, a.restartsAt = 0, 0, 0, 0
 	a.leaving, a.releaseTo, a.releaseWhy, a.releaseAutomatic, a.releaseProven = "", "", "", false, false
 	a.recording = nil
 	a.evidence.clear()
@@ -236,6 +244,10 @@ func (a *Arbiter) onFact(now Time, f Fact) {
 		if a.leading {
 			a.termSince = now
 		}
+	}
+	if f.Electorate != a.fact.Electorate {
+		// This process is new, or a majority of the present voters need not overlap with one that has pledged.
+		a.pledges.unknownAt = max(now, 1)
 	}
 	if f.Machine == a.newMachine {
 		a.newMachine = 0
@@ -261,9 +273,15 @@ func (a *Arbiter) onConfirmed(now Time, e Confirmed) []Action {
 	if why == "" && !e.OK {
 		why = "a quorum did not confirm that this host is still the arbiter"
 	}
+	if why == "" && a.uncleared() != (Claim{}) {
+		if err := a.Clear(now, e.Cleared); err != nil {
+			why = err.Error()
+		}
+	}
 	if why != "" {
 		return []Action{Refuse{e.ID, why}}
 	}
+	a.pledges.cleared, a.pledges.level = a.fact.claim(), e.Level
 	if alive, _ := a.Alive(now); !alive {
 		a.renewingSince = now
 	}
@@ -279,13 +297,22 @@ func (a *Arbiter) onConfirmed(now Time, e Confirmed) []Action {
 	case r.Serving && now >= a.leavingAt+a.tm.TTL/3:
 		a.leaving = "" // it stays after all. A renewal from before the order arrives earlier than that.
 	}
+	switch {
+	case r.Restarts:
+		a.restartsAt = now
+	case now >= a.restartsAt+a.tm.TTL/3: // as above
+		a.restartsAt = 0
+	}
 	a.noteTrouble(now, r)
 	ack := Ack{ID: e.ID}
 	if why := a.stepDownReason(now); why != "" && r.Serving {
-		if j := a.Judge(now); j.Possible {
-			ack.StepDown = why
-		} else {
+		switch j := a.Judge(now); {
+		case !j.Possible:
 			ack.Stay = why + ", but no host can follow: " + strings.Join(j.Why, "; ")
+		case now < a.staysUntil(now):
+			ack.Stay = why + ", but the master has just changed repeatedly; `sudo relevo acknowledge` ends the backoff"
+		default:
+			ack.StepDown = why
 		}
 	}
 	out := []Action{ack}
@@ -322,7 +349,7 @@ func (a *Arbiter) decide(now Time) []Action {
 	}
 	if set, changed := a.inSync(now); changed {
 		a.inSyncProposedAt, a.inSyncProposedTerm = now, a.fact.Term
-		p := ProposeInSync{Term: a.fact.Term, Nodes: set}
+		p := ProposeInSync{Term: a.fact.Term, Nodes: set, Tenure: a.tenure()}
 		if a.fact.ServedTerm == a.fact.Term {
 			p.Confirmers = a.fact.Confirmers
 		}

@@ -18,6 +18,8 @@ type CandidateReport struct {
 	NeverPromote bool // it takes part, but is never promoted automatically
 	// Doubt means that its promotion may fail, as a rehearsal did. It is chosen after those without one.
 	Doubt bool `json:",omitempty"`
+	// DiskBusy means that its disk does not finish a write now, so a promotion would take long.
+	DiskBusy bool `json:",omitempty"`
 	// For a cluster that has no master yet:
 	OwnRevision uint64 // highest revision in its own datastore; 0 = there is none
 	Founder     bool   // this host ran `relevo init`
@@ -51,6 +53,8 @@ type (
 		Leaving string
 		// WentDown tells that its host went down under the datastore, which has not been served since.
 		WentDown bool
+		// Restarts tells that its agent is about to restart, and that its control plane will wait for the next one.
+		Restarts bool
 	}
 	// Probed reports that From asked the API of the holder of Term through the network. Ever
 	// tells whether From has reached an API of this cluster before: a host that never did is no
@@ -68,8 +72,10 @@ type (
 	}
 	// Confirmed reports the answer of the quorum to [Confirm].
 	Confirmed struct {
-		ID uint64
-		OK bool
+		ID      uint64
+		OK      bool
+		Cleared Claim // what [Confirm] had asked the voters to clear
+		Level   int   // the lowest feature level among the voters
 	}
 	// ReleaseAsked reports that From gives Term back. Receipt is the ID of the newest renewal
 	// that was acknowledged to the process that sends this.
@@ -128,8 +134,11 @@ func (Failover) event()       {}
 // The actions of an Arbiter.
 type (
 	// Confirm asks a quorum whether this host still leads. The answer comes back as
-	// [Confirmed].
-	Confirm struct{ ID uint64 }
+	// [Confirmed]. Unless Clear is zero, a voter counts only if [Arbiter.Clear] accepts that holder.
+	Confirm struct {
+		ID    uint64
+		Clear Claim
+	}
 	// Ack grants a renewal. StepDown asks the holder to give the term back, and tells why. Stay
 	// tells that there is a reason to, but that no host can follow.
 	Ack struct {
@@ -178,6 +187,7 @@ type (
 		Term       uint64
 		Nodes      []string
 		Confirmers Confirmers
+		Tenure     Tenure
 	}
 	// Blocked tells why no host is promoted although Term is over.
 	Blocked struct {

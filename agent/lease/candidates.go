@@ -128,9 +128,12 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 		}
 		lag, _ := a.lag(r)
 		j.Notes = append(j.Notes, fmt.Sprintf("%s: ready, revision %d, lag %v", r.Node, r.Revision, lag.Round(time.Millisecond)))
+		if r.DiskBusy {
+			j.Notes[len(j.Notes)-1] += "; its disk is busy"
+		}
 		if best == nil || cmp.Or(
 			cmp.Compare(rank(r), rank(*best)),
-			cmp.Compare(r.Revision, best.Revision),
+			a.compareData(r, *best),
 			cmp.Compare(r.Priority, best.Priority),
 			cmp.Compare(best.Node, r.Node)) > 0 {
 			best = &r
@@ -141,6 +144,21 @@ func (a *Arbiter) choose(now Time, forced bool, j *Judgement) string {
 		return ""
 	}
 	return best.Node
+}
+
+// compareData prefers the higher revision, then the disk that responds. Among hosts that have every acknowledged
+// write the disk comes first.
+func (a *Arbiter) compareData(x, y report) int {
+	disk := 0
+	if x.DiskBusy != y.DiskBusy {
+		if disk = 1; x.DiskBusy {
+			disk = -1
+		}
+	}
+	if disk != 0 && a.hasAll(x) && a.hasAll(y) {
+		return disk
+	}
+	return cmp.Or(cmp.Compare(x.Revision, y.Revision), disk)
 }
 
 // inSync returns the hosts that have the newest data: the holder that serves, and the standbys
@@ -171,20 +189,8 @@ func (a *Arbiter) inSync(now Time) (set []string, changed bool) {
 		}
 	}
 	slices.Sort(set)
-	if a.inSyncBuffer = set; !first && slices.Equal(set, a.fact.InSync) {
+	if a.inSyncBuffer = set; !first && slices.Equal(set, a.fact.InSync) && a.tenure() == a.fact.Tenure {
 		return nil, false
 	}
 	return slices.Clone(set), true
-}
-
-// recentFailovers counts the automatic failovers of the last hour that no person has
-// acknowledged.
-func (a *Arbiter) recentFailovers(now Time) int {
-	n := 0
-	for term, at := range a.failovers {
-		if now-at < time.Hour && term > a.fact.AcknowledgedTerm {
-			n++
-		}
-	}
-	return n
 }

@@ -62,7 +62,7 @@ func (a *Arbiter) record(now Time) []Action {
 		nodes = append(nodes, m.Node)
 	}
 	slices.Sort(nodes)
-	return []Action{ProposeInSync{a.fact.Term, slices.Compact(nodes), *a.recording}}
+	return []Action{ProposeInSync{a.fact.Term, slices.Compact(nodes), *a.recording, a.fact.Tenure}}
 }
 
 // hasAll reports whether a host is known to have every write that the last master that served has acknowledged.

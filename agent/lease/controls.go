@@ -14,5 +14,8 @@ const (
 	offRemoval  = false // H stops waiting for a standby before its removal is committed
 	offOutside  = false // A promotes a standby outside the set of confirmers
 	offRejoin   = false // H empties the set after a restart, and serves unprotected until a standby is back
+	offFenced   = false // H lets its units outlast the lease although the kernel does not silence them
+	offPledge   = false // a voter clears the next holder while its pledge lasts
+	offBlind    = false // a voter that has just started assumes that it has given no pledge
 	offFirstAck = false // H starts units before its first renewal is acknowledged
 )

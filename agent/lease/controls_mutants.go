@@ -2,12 +2,12 @@
 
 package lease
 
-var offS3Wait, offDeadline, offTerm, offFirstAck, offMachine, offReceipt, offRemoval, offOutside, offRejoin bool
+var offS3Wait, offDeadline, offTerm, offFirstAck, offMachine, offReceipt, offRemoval, offOutside, offRejoin, offFenced, offPledge, offBlind bool
 
 // SwitchOff switches one protection off for the negative controls; "" switches all on. "term"
 // also switches off "machine", which would make up for it.
 func SwitchOff(what string) {
-	offRejoin = what == "rejoin"
+	offRejoin, offFenced, offPledge, offBlind = what == "rejoin", what == "fenced", what == "pledge", what == "blind"
 	offReceipt, offRemoval, offOutside = what == "receipt", what == "removal", what == "outside"
 	offS3Wait, offDeadline, offTerm, offFirstAck, offMachine = what == "S3 wait", what == "deadline", what == "term", what == "first ack", what == "machine" || what == "term"
 }

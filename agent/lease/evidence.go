@@ -126,6 +126,11 @@ func (a *Arbiter) holderEvidence(now Time) []string {
 	default:
 		out = append(out, fmt.Sprintf("%s: renewed %v ago", h, (now-a.lastAck).Round(10*time.Millisecond)))
 	}
+	if d := a.extraWait(); a.restartsAt != 0 && d > 0 {
+		out = append(out, fmt.Sprintf("%s: its agent restarts, so it is waited for %v longer", h, d))
+	} else if d > 0 {
+		out = append(out, fmt.Sprintf("%s: after repeated failovers it is waited for %v longer", h, d))
+	}
 	if a.duplicateAt > 0 && now < a.duplicateAt+a.tm.Blackout() {
 		out = append(out, fmt.Sprintf("%s: another machine of this name asked for its lease %v ago", h, (now-a.duplicateAt).Round(time.Second)))
 	}

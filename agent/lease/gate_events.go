@@ -9,6 +9,7 @@ type (
 		FreshUntil  Time // from then on renewals are overdue, and a failover may be near
 		Runs        bool // its control plane may be running
 		Leased      bool // this process has had the lease renewed, and is not stopping the control plane
+		Lapsed      bool // its lease has ended under this process, and the silent control plane waits for the next one
 		Serves      bool // it is the master, and the voters have recorded that
 		Listed      bool // the voters have confirmers for Term, as far as this host knows
 		Wanted      bool // writes are to be confirmed

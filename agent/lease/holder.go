@@ -11,7 +11,7 @@ type Phase int
 // The phases, in the order in which a mastership passes them.
 const (
 	Standby   Phase = iota // the host does not hold the lease
-	Named                  // the committed term names this host, which has no valid lease yet
+	Named                  // the committed term names this host, which has no valid lease; units that run are silent
 	Promoting              // the lease is valid, and the takeover runs
 	Master                 // the lease is valid, and the control plane runs
 	Stopping               // the control plane is being stopped
@@ -21,90 +21,6 @@ const (
 func (p Phase) String() string {
 	return [...]string{"standby", "named", "promoting", "master", "stopping", "releasing"}[p]
 }
-
-// The events of a Holder, besides [Fact] and [Tick].
-type (
-	// Acked reports that A acknowledged the renewal for Term that was sent at SentAt with
-	// Epoch.
-	Acked struct {
-		Term   uint64
-		SentAt Time
-		Epoch  uint64
-	}
-	// Promoted reports that the takeover for Term ended; Err is nil if the control plane runs.
-	Promoted struct {
-		Term uint64
-		Err  error
-	}
-	// Units reports on the control-plane units of this host. Active is false only if all of
-	// them have surely stopped.
-	Units struct{ Active bool }
-	// NotRenewed reports that the renewal for Term was refused, or that nobody answered it.
-	NotRenewed struct{ Term uint64 }
-	// NotedLate reports that the noted lease was not extended before the moment to stop. The fence
-	// may be stopping the units, so the holder has to start them anew.
-	NotedLate struct{}
-	// ArbiterKnown reports that there is an arbiter again, or a new one. The holder renews at
-	// once, because its lease goes on running out.
-	ArbiterKnown struct{}
-	// StepDown asks the holder to give the term back: for a switchover, a shutdown, or a dying
-	// host. To is the wanted successor, "" for the freshest standby. Automatic means that the
-	// arbiter asked, and no person.
-	StepDown struct {
-		Term      uint64
-		Why, To   string
-		Automatic bool
-	}
-)
-
-func (Acked) event()        {}
-func (Promoted) event()     {}
-func (Units) event()        {}
-func (NotRenewed) event()   {}
-func (NotedLate) event()    {}
-func (ArbiterKnown) event() {}
-func (StepDown) event()     {}
-
-// The actions of a Holder.
-type (
-	// SendRenewal asks A to renew Term. The answer comes back as [Acked] or [NotRenewed].
-	SendRenewal struct{ Term, Epoch uint64 }
-	// SetLease passes the lease to the kernel (S9) and to the fence, before anything starts.
-	SetLease struct {
-		Term     uint64
-		Deadline Time
-	}
-	// ClearLease removes what SetLease wrote.
-	ClearLease struct{}
-	// Promote starts the takeover for Term. Its end comes back as [Promoted].
-	Promote struct{ Term uint64 }
-	// Demote stops the takeover, if one runs, and the units. The end comes back as
-	// Units{false}.
-	Demote struct {
-		Term uint64
-		Why  string
-	}
-	// Kill kills every process of the units now.
-	Kill struct {
-		Term uint64
-		Why  string
-	}
-	// Release gives Term back. It is repeated until the committed state shows it.
-	Release struct {
-		Term      uint64
-		Why, To   string
-		Automatic bool
-		Proven    bool // the caller has found that To has all data
-	}
-)
-
-func (SendRenewal) action() {}
-func (SetLease) action()    {}
-func (ClearLease) action()  {}
-func (Promote) action()     {}
-func (Demote) action()      {}
-func (Kill) action()        {}
-func (Release) action()     {}
 
 // Lease is what [SetLease] wrote. After a restart of the agent the next Holder begins with it.
 type Lease struct {
@@ -129,6 +45,8 @@ type Holder struct {
 	stepDown   *StepDown // the order to give the term back after stopping; nil = the holder keeps the term
 	ordered    bool      // a person asked for stepDown, or switches the host off
 	inherited  bool      // the lease is that of an earlier process, with an end, and this one has no ack yet
+	fenced     bool      // see [Holder.SetFenced]
+	lapsed     bool      // the lease has ended under this process, and the units wait for the next one
 }
 
 // NewHolder returns the machine of node. was is the lease that an earlier process of this boot
@@ -170,6 +88,18 @@ func (h *Holder) Leaving() string {
 // Active reports whether units may be running.
 func (h *Holder) Active() bool { return h.active }
 
+// Overdue reports whether renewals have failed for so long that [Holder.SetFenced] matters.
+func (h *Holder) Overdue(now Time) bool { return h.deadline != 0 && now >= h.deadline-h.tm.Stale() }
+
+// SetFenced tells whether the kernel is seen to silence the whole API when the lease ends (S9). While the renewals
+// are overdue, the caller looks before each step.
+func (h *Holder) SetFenced(inForce bool) { h.fenced = inForce }
+
+// waits reports whether the units may outlast the lease, because the kernel silences them (S5).
+func (h *Holder) waits(now Time) bool {
+	return (h.fenced || offFenced) && h.active && (h.phase == Named || h.MayStart()) && h.deadline != 0 && now-h.tm.Silent() < h.deadline
+}
+
 // Step takes one event and returns the actions to carry out, in this order.
 func (h *Holder) Step(now Time, ev Event) []Action {
 	var out []Action
@@ -178,6 +108,11 @@ func (h *Holder) Step(now Time, ev Event) []Action {
 		out = h.onFact(now, e)
 	case Acked:
 		out = h.onAcked(now, e)
+	case Pledged:
+		if h.holds(e.Term) && h.deadline != 0 && h.ackedUntil != 0 {
+			h.ackedUntil = max(h.ackedUntil, e.SentAt+h.tm.TTL)
+			out = h.extend(now, e.SentAt+h.tm.TTL)
+		}
 	case Promoted:
 		if h.phase == Promoting && e.Term == h.term {
 			if e.Err == nil {
@@ -195,11 +130,15 @@ func (h *Holder) Step(now Time, ev Event) []Action {
 	case NotRenewed:
 		// A new arbiter refuses for a moment. A lease that is running out is asked for again
 		// soon: the next regular renewal may be the last one.
-		if e.Term == h.term && h.deadline > now && h.deadline != Forever {
+		if e.Term == h.term && (h.deadline > now || h.waits(now)) && h.deadline != Forever {
 			h.nextSend = min(h.nextSend, now+h.tm.TTL/24)
 		}
 	case NotedLate:
-		if h.MayStart() && !offDeadline {
+		switch {
+		case !h.MayStart() || offDeadline:
+		case h.waits(now) && !e.Failed:
+			h.phase, out = Promoting, []Action{Promote{h.term, true}}
+		default:
 			out = h.stop(now, "the lease was renewed too late")
 		}
 	case ArbiterKnown:
@@ -240,7 +179,7 @@ func (h *Holder) onFact(now Time, f Fact) []Action {
 		h.term, h.deadline, h.ackedUntil, h.phase, h.nextSend, h.stepDown = f.Term, 0, 0, Named, now, nil
 		if offFirstAck {
 			h.phase, h.active, h.deadline = Promoting, true, now+h.tm.TTL
-			out = append(out, SetLease{h.term, h.deadline}, Promote{h.term})
+			out = append(out, SetLease{h.term, h.deadline}, Promote{Term: h.term})
 		}
 	case h.phase != Standby && !f.names(h.node, h.term) && !offTerm: // S6
 		if f.Term == h.term && f.Released { // the release of this host is committed
@@ -291,10 +230,14 @@ func (h *Holder) onFact(now Time, f Fact) []Action {
 // even if the agent dies now.
 func (h *Holder) endLease(now Time, f Fact) Action { return SetLease{cmp.Or(h.term, f.Term), now} }
 
-// onAcked extends the lease, counted from the moment of sending (S1). The first ack of a term
-// starts the takeover (S4).
+// holds reports whether this host has term, and means to run the control plane in it.
+func (h *Holder) holds(term uint64) bool {
+	return h.fact.names(h.node, term) && term == h.term && h.phase != Releasing && h.phase != Standby
+}
+
+// onAcked extends the lease, counted from the moment of sending (S1).
 func (h *Holder) onAcked(now Time, e Acked) []Action {
-	if !h.fact.names(h.node, e.Term) || e.Term != h.term || h.phase == Releasing || h.phase == Standby {
+	if !h.holds(e.Term) {
 		return nil
 	}
 	end := e.SentAt + h.tm.TTL
@@ -303,6 +246,11 @@ func (h *Holder) onAcked(now Time, e Acked) []Action {
 		end = Forever
 	}
 	h.inherited = false
+	return h.extend(now, end)
+}
+
+// extend moves the deadline to end. A host that had no valid lease starts the takeover (S4).
+func (h *Holder) extend(now, end Time) []Action {
 	// A process that has inherited the endless lease of a pause has to replicate what runs. Units that an operator
 	// has stopped stay down.
 	resumes := end == Forever && h.phase == Named && h.active
@@ -312,18 +260,23 @@ func (h *Holder) onAcked(now Time, e Acked) []Action {
 	h.deadline = end
 	out := []Action{SetLease{h.term, end}}
 	if h.phase == Named && end-h.tm.StopBefore() > now {
-		h.phase, h.active = Promoting, true // S4
-		out = append(out, Promote{h.term})
+		h.phase, h.active, h.lapsed = Promoting, true, false
+		out = append(out, Promote{Term: h.term})
 	}
 	return out
 }
 
-// enforce begins to stop before the lease ends, and kills what does not stop (S1, S5). It runs
-// after every event.
+// enforce begins to stop before the lease ends, unless the units may wait, and kills what does not stop (S1, S5).
+// It runs after every event.
 func (h *Holder) enforce(now Time) []Action {
 	var out []Action
 	if late := now >= h.deadline-h.tm.StopBefore() && !offDeadline; late {
 		switch {
+		case h.waits(now):
+			if now >= h.deadline && h.MayStart() {
+				// The kernel is told again, since its timeouts do not count a suspend.
+				h.phase, h.lapsed, out = Named, true, []Action{SetLease{h.term, h.deadline}}
+			}
 		case h.phase == Promoting, h.phase == Master, h.phase == Named && h.deadline != 0:
 			// This also stops units that are not known to run: while the lease lasted, anybody
 			// could start them.
@@ -352,7 +305,16 @@ func (h *Holder) send(now Time) []Action {
 	if h.phase == Releasing {
 		return []Action{Release{h.term, h.stepDown.Why, h.stepDown.To, h.stepDown.Automatic, false}}
 	}
+	if h.needsPledges(now) {
+		return []Action{SendRenewal{h.term, h.fact.Epoch}, AskPledges{h.term}}
+	}
 	return []Action{SendRenewal{h.term, h.fact.Epoch}}
+}
+
+// needsPledges reports whether a renewal has failed, and the voters can stand in for the arbiter (S10). They only
+// extend a lease that an arbiter has given to this process.
+func (h *Holder) needsPledges(now Time) bool {
+	return h.fact.HasPledges() && h.ackedUntil != 0 && h.deadline != 0 && now+h.tm.TTL-2*h.tm.Renew() >= h.deadline
 }
 
 // stop begins to stop the units.
@@ -360,7 +322,7 @@ func (h *Holder) stop(now Time, why string) []Action {
 	if h.phase == Stopping {
 		return nil
 	}
-	h.phase, h.killAt, h.killing = Stopping, now+stopLimit*h.tm.TTL, false
+	h.phase, h.killAt, h.killing, h.lapsed = Stopping, now+stopLimit*h.tm.TTL, false, false
 	return []Action{Demote{h.term, why}}
 }
 
@@ -403,13 +365,17 @@ func (h *Holder) stopped(now Time) []Action {
 func (h *Holder) Wake(now Time) Time {
 	at := Forever
 	if h.deadline != 0 && h.deadline != Forever && now+h.tm.TTL/6 >= h.deadline-h.tm.StopBefore() {
-		at = now + h.tm.TTL/24 // Watchdog allows only short pauses now
+		at = now + h.tm.TTL/24 // Watchdog allows only short pauses now, and the kernel fence may vanish
 	}
 	if h.fact.names(h.node, h.term) || h.phase == Releasing {
 		at = min(at, h.nextSend)
 	}
-	if h.deadline != 0 && h.deadline != Forever && h.phase != Stopping {
+	switch {
+	case h.deadline == 0 || h.deadline == Forever || h.phase == Stopping:
+	case now < h.deadline-h.tm.StopBefore() || !h.waits(now):
 		at = min(at, h.deadline-h.tm.StopBefore())
+	case now < h.deadline:
+		at = min(at, h.deadline)
 	}
 	if h.phase == Stopping {
 		at = min(at, h.nextKill())
@@ -423,7 +389,7 @@ func (h *Holder) Wake(now Time) Time {
 // caller steps the machine at least every TTL/6, and at the moment at which a stop begins.
 func (h *Holder) Watchdog(now Time) Time {
 	d := h.tm.TTL / 3
-	if h.deadline == 0 || h.deadline == Forever {
+	if h.deadline == 0 || h.deadline == Forever || h.Overdue(now) && h.waits(now) {
 		return d
 	}
 	return max(h.tm.TTL/12, min(d, h.deadline-h.tm.StopBefore()-now+h.tm.TTL/12))
@@ -432,6 +398,6 @@ func (h *Holder) Watchdog(now Time) Time {
 // Duty returns where this host stands, for its [Gate].
 func (h *Holder) Duty() Duty {
 	served := h.fact.names(h.node, h.term) && h.fact.ServedTerm == h.term
-	return Duty{Term: h.term, Epoch: h.fact.Epoch, Until: h.deadline, FreshUntil: h.deadline - h.tm.Stale(), Runs: h.active, Leased: h.MayStart(),
+	return Duty{Term: h.term, Epoch: h.fact.Epoch, Until: h.deadline, FreshUntil: h.deadline - h.tm.Stale(), Runs: h.active, Leased: h.MayStart(), Lapsed: h.lapsed,
 		Serves: served && h.phase == Master, Listed: served && len(h.fact.Confirming()) > 0}
 }

@@ -44,7 +44,7 @@ func (a *Arbiter) Judge(now Time) Judgement {
 	over := false
 	j.WaitUntil = a.leaseEnd()
 	if offS3Wait {
-		j.WaitUntil = max(a.lastAck, a.termSince) + a.tm.TTL/3
+		j.WaitUntil = a.heardAt() + a.tm.TTL/3
 	}
 	switch {
 	case a.fact.Released:
@@ -94,7 +94,7 @@ func (a *Arbiter) Judge(now Time) Judgement {
 			j.Possible = false
 			j.block(ReasonOther, "", CountVoters(a.fact.Voters)+": an automatic failover needs at least 3")
 		}
-		if n := a.recentFailovers(now); n >= a.policy.MaxFailovers && a.leaving == "" {
+		if n, _ := a.recentFailovers(now); a.policy.MaxFailovers != Unlimited && n >= a.policy.MaxFailovers && a.leaving == "" {
 			j.Possible = false
 			j.block(ReasonMaxFailovers, "", fmt.Sprintf("%d automatic failovers within an hour: a person must acknowledge them", n))
 		}
@@ -110,7 +110,7 @@ func (a *Arbiter) Judge(now Time) Judgement {
 
 // silentFor returns how long ago the holder last renewed.
 func (a *Arbiter) silentFor(now Time) Time {
-	return (now - max(a.lastAck, a.termSince)).Round(10 * time.Millisecond)
+	return (now - a.heardAt()).Round(10 * time.Millisecond)
 }
 
 // judgeFirst judges a cluster in which no master has ever served. It chooses the host that runs

@@ -13,8 +13,8 @@
 // each change. All times are readings of a monotonic clock that counts suspend
 // (CLOCK_BOOTTIME). H and A never compare their readings with each other, only durations.
 //
-//	S1  H runs control-plane units only while now < t_send + TTL. t_send is the moment at
-//	    which H sent the newest renewal that was acknowledged for its term.
+//	S1  H's control plane is heard only while now < t_send + TTL. t_send is the moment at
+//	    which H sent the newest renewal that was acknowledged, or pledged (S10), for its term.
 //	S2  A acknowledges a renewal for (term, H) only if the replicated state names H for that
 //	    term and a quorum has just confirmed that A still leads. A notes the moment on its
 //	    own clock. H is one machine: a board with a copy of its SD card has the same name,
@@ -27,7 +27,8 @@
 //	S4  A candidate starts units only after its term is committed and its own first renewal
 //	    in that term is acknowledged.
 //	S5  H finishes stopping inside its lease. It begins TTL/3 before the end, and kills what
-//	    still runs TTL/6 before the end.
+//	    still runs TTL/6 before the end. Only while it sees that S9 covers its API may the units
+//	    wait for the next renewal instead, for ten TTL.
 //	S6  Everything that acts for the master carries the term. A host that sees a higher term
 //	    stands down.
 //
@@ -44,6 +45,16 @@
 //
 //	S9  The kernel of H silences the API's ports and the virtual IP at t_send + TTL, without a
 //	    process. The ports are also silent from the end of an agent until the next one has renewed.
+//
+// To elect an arbiter takes writes to the disks of a majority. To keep a lease takes none. These rules apply
+// once all voters have recorded a [Level] with them.
+//
+//	S10 H, if an arbiter has acknowledged this process, may ask the voters themselves. A voter whose
+//	    state names H pledges, in memory, to clear no other holder for the wait of S3. The pledges of a
+//	    majority count like an ack. A voter that has started pledges only when it has applied its log.
+//	S11 A acknowledges a new holder only when a majority has cleared it, unless the last term was
+//	    released. A voter does so if its state names that holder, it has no pledge to another, and the
+//	    wait of S3 has passed since its start and since the last change of the voters.
 //
 // # Why this suffices
 //
@@ -70,6 +81,9 @@
 //  7. While the cluster is paused H keeps its lease for ever, and A gives no term away. After
 //     the pause A first waits for a renewal which shows that H counts again, unless a person
 //     forces the end of the pause, and so vouches for H.
+//  8. With pledges H may outlast the commit of T+1, but not the first ack in it (S4). The majority
+//     that cleared T+1 shares a voter with each that pledged to H. That voter's pledge had run out,
+//     and it gives no other, since T+1 is in its log.
 //
 // # Where the rules are
 //
@@ -82,6 +96,8 @@
 //	S7      Gate.pass, Gate.belongs and Gate.onRecorded
 //	S8      Arbiter.onConfirmersAsked, Arbiter.choose and Arbiter.judgeLoss
 //	S9      [SetLease] and [ClearLease], carried out by gate.Fence
+//	S10     Holder.needsPledges and Arbiter.Pledge
+//	S11     Arbiter.uncleared and Arbiter.Clear
 //
 // Arbiter.choose picks the host that follows, and Arbiter.verdict says why a host cannot.
 //
@@ -119,6 +135,13 @@ func (t Timings) StopBefore() time.Duration { return t.TTL / 3 }
 
 // KillBefore returns how long before the end of its lease H kills what still runs (S5).
 func (t Timings) KillBefore() time.Duration { return t.TTL / 6 }
+
+// Silent returns how long a control plane that the kernel has silenced waits for the next renewal (S5). A switch
+// boots within that time.
+func (t Timings) Silent() time.Duration { return 10 * t.TTL }
+
+// Restart returns how much longer A waits for a holder that has announced a restart of its agent.
+func (t Timings) Restart() time.Duration { return 5 * t.TTL }
 
 // Wait returns how long A waits after the last ack (S3). The 2.1 % cover one clock that is 1 %
 // slow and another that is 1 % fast; real boards are off by less than 0.02 %. TTL/60 covers a
@@ -164,8 +187,11 @@ type Fact struct {
 	InSync           []string   // the hosts that had the newest data when a holder was last seen serving
 	ServedTerm       uint64     // the term of that holder; 0 = no master ever served
 	Confirmers       Confirmers // of that holder
+	Tenure           Tenure     // of that holder
+	Vacated          bool       // the term before Term was released
 	AcknowledgedTerm uint64     // a person has acknowledged the failovers up to this term
 	Voters           int
+	Electorate       string // names the voters; only compared
 }
 
 // names reports whether node holds term, and has not released it.

@@ -37,8 +37,11 @@ func (a *Arbiter) refuseReason(r Renewal) string {
 // plane before there was a lease, and goes on until its first renewal. No wait ends that.
 func (a *Arbiter) neverServed() bool { return a.fact.ServedTerm == 0 }
 
-// leaseEnd returns when the lease of the holder has surely run out (S3).
-func (a *Arbiter) leaseEnd() Time { return max(a.lastAck, a.termSince) + a.longerTimings().Wait() }
+// heardAt returns the moment from which S3 counts.
+func (a *Arbiter) heardAt() Time { return max(a.lastAck, a.termSince) }
+
+// leaseEnd returns when the lease of the holder has surely run out (S3), and it is not waited for any more.
+func (a *Arbiter) leaseEnd() Time { return a.heardAt() + a.longerTimings().Wait() + a.extraWait() }
 
 // longerTimings returns the timings of the holder or of this host, whichever has the longer
 // lease_ttl. They differ while a person changes the setting host by host.
@@ -70,9 +73,9 @@ func (a *Arbiter) quietUntil() Time {
 }
 
 // fenceFrom returns when the fence device may be asked. From then on the holder stops by
-// itself, so nothing is lost by switching it off.
+// itself or is about to fall silent, so little is lost by switching it off.
 func (a *Arbiter) fenceFrom() Time {
-	return max(a.lastAck, a.termSince) + a.longerTimings().TTL - a.longerTimings().StopBefore()
+	return a.heardAt() + a.longerTimings().TTL - a.longerTimings().StopBefore() + a.extraWait()
 }
 
 // changeMachine replaces the holder by another machine with the same name, such as a new board

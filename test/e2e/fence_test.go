@@ -13,8 +13,8 @@ import (
 )
 
 // TestFence makes the master's agent fail in several ways while its host lives. The control plane
-// has to stop before another one starts if the lease is lost, and must not be disturbed otherwise.
-// The audit checks that two never run at once.
+// has to be silent before another one starts if the lease is lost, and must not be disturbed otherwise.
+// The audit checks that two are never heard at once.
 func TestFence(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, options{extra: "max_failovers: 100\n", hosts: addKineChildren})
@@ -65,20 +65,39 @@ func TestFence(t *testing.T) {
 		c.checkUndisturbed(t, n1, before)
 	})
 
+	c.run("the switch reboots", func(t *testing.T) {
+		before := c.controlPlaneState(n1)
+		w := c.startPatientWriter()
+		w.waitFor(t, 10, time.Minute)
+		for _, n := range c.nodes {
+			ok(t, n.LinkDown(within(t, 10*time.Second)))
+		}
+		n1.waitPrints(t, "journalctl -u relevo | grep 'is silent, and waits'", "silent")
+		for _, n := range c.nodes {
+			ok(t, n.LinkUp(within(t, 10*time.Second)))
+		}
+		w.waitFor(t, 10, time.Minute)
+		w.end()
+		c.waitReady(time.Minute, "n1", 1)
+		c.checkUndisturbed(t, n1, before)
+	})
+
 	c.run("the cable is pulled", func(t *testing.T) {
+		before := c.controlPlaneState(n1)
 		ok(t, n1.LinkDown(within(t, 10*time.Second)))
 		pulled := c.audit.Since()
 		// n1 has no network, so ask n4 for the new master, and n1 on the host itself.
 		s := c.waitMasterSeenBy(2*time.Minute, n4, 2)
-		for _, u := range hosts.Units {
-			ok(t, c.waitDown(n1, u))
-		}
+		c.checkUndisturbed(t, n1, before) // it waits in silence, which the audit checks
 		out, err := n1.Run(within(t, 10*time.Second), "relevo", "status")
 		t.Logf("n1 without a network says (%v):\n%s", err, out)
 		if !strings.Contains(out, "quorum") {
 			t.Error("n1 does not say that it has no quorum")
 		}
 		ok(t, n1.LinkUp(within(t, 10*time.Second)))
+		for _, u := range hosts.Units {
+			ok(t, c.waitDown(n1, u))
+		}
 		c.waitReady(2*time.Minute, s, 2)
 		c.checkNoChildren(t, s)
 		t.Logf("the cable was pulled at %.3f s\n%s", pulled.Seconds(), c.audit)
@@ -96,10 +115,10 @@ func TestFence(t *testing.T) {
 		ok(t, err)
 		ok(t, m.LinkDown(within(t, 10*time.Second)))
 		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
+		ok(t, m.LinkUp(within(t, 10*time.Second)))
 		for _, u := range hosts.Units {
 			ok(t, c.waitDown(m, u))
 		}
-		ok(t, m.LinkUp(within(t, 10*time.Second)))
 		_, err = m.Script(within(t, 30*time.Second), "rm /etc/systemd/system/*.d/90-deaf.conf; systemctl daemon-reload")
 		ok(t, err)
 		c.waitReady(2*time.Minute, next, s.Term+1)

@@ -95,9 +95,12 @@ func TestKubeadm(t *testing.T) {
 		ok(t, err)
 		ok(t, m.LinkDown(within(t, 10*time.Second)))
 		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
-		if left := podProcesses(t, m); left != "" {
-			t.Errorf("%s still runs %s", m.Name, left)
-		}
+		ok(t, hosts.Until(within(t, 5*time.Minute), m.Name+" to end its wait", func(context.Context) error {
+			if left := podProcesses(t, m); left != "" {
+				return fmt.Errorf("it still runs %s", left)
+			}
+			return nil
+		}))
 		_, err = m.Script(within(t, 10*time.Second), "umount -l /etc/kubernetes/manifests")
 		ok(t, err)
 		ok(t, m.LinkUp(within(t, 10*time.Second)))

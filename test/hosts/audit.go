@@ -12,7 +12,8 @@ import (
 )
 
 // Audit records which hosts run the control plane. It samples the cgroups of the units from outside
-// every few milliseconds, on one clock. A frozen host counts as not running.
+// every few milliseconds, on one clock. A frozen host counts as not running. A host that has lost its lease may run beside
+// the next master, as long as its API takes no connection.
 type Audit struct {
 	units []string
 	start time.Time
@@ -24,6 +25,7 @@ type Audit struct {
 	spans   []Span
 	open    map[string]int // index of each running host's span
 	overlap []string
+	heard   map[int]bool // the spans that overlap has
 	samples int
 	longest time.Duration // longest time between two samples
 }
@@ -40,7 +42,7 @@ const auditEvery = 10 * time.Millisecond
 // Audit starts an audit of the units. The caller ends it with Stop.
 func (l *Lab) Audit(units ...string) *Audit {
 	ctx, stop := context.WithCancel(context.Background())
-	a := &Audit{units: units, start: time.Now(), stop: stop, done: make(chan struct{}), open: map[string]int{}}
+	a := &Audit{units: units, start: time.Now(), stop: stop, done: make(chan struct{}), open: map[string]int{}, heard: map[int]bool{}}
 	hosts := l.Hosts()
 	go func() {
 		defer close(a.done)
@@ -72,13 +74,6 @@ func (a *Audit) sample(hosts []*Host) {
 		now := time.Since(a.start)
 		switch {
 		case runs && !frozen && !was:
-			for other, j := range a.open {
-				// The other's last sample may be old. It counts if it still runs now that this one has begun.
-				if runs, frozen := hosts[slices.IndexFunc(hosts, func(h *Host) bool { return h.Name == other })].runsControlPlane(a.units); !runs || frozen {
-					continue
-				}
-				a.overlap = append(a.overlap, fmt.Sprintf("at %.3f s %s runs the control plane, and %s has since %.3f s", now.Seconds(), h.Name, other, a.spans[j].From.Seconds()))
-			}
 			a.open[h.Name] = len(a.spans)
 			a.spans = append(a.spans, Span{Host: h.Name, From: now})
 		case (!runs || frozen) && was:
@@ -87,6 +82,34 @@ func (a *Audit) sample(hosts []*Host) {
 		}
 		a.mu.Unlock()
 	}
+	for _, h := range hosts {
+		a.checkSilent(h)
+	}
+}
+
+// checkSilent makes sure that the API of h takes no connection if another host has begun to run since. Only this
+// goroutine changes the spans.
+func (a *Audit) checkSilent(h *Host) {
+	i, runs := a.open[h.Name]
+	j := slices.IndexFunc(a.spans, func(s Span) bool { return runs && s.To == 0 && s.From > a.spans[i].From })
+	if j < 0 || a.heard[i] {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 5*auditEvery) // a kernel answers at once, or has dropped the packet
+	defer cancel()
+	conn, err := h.DialContext(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", APIPort))
+	if err != nil {
+		return
+	}
+	conn.Close()
+	if runs, frozen := h.runsControlPlane(a.units); !runs || frozen { // k3s's agent may have the port by now
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.heard[i] = true
+	a.overlap = append(a.overlap, fmt.Sprintf("at %.3f s the API of %s takes connections, and %s has run the control plane since %.3f s",
+		a.Since().Seconds(), h.Name, a.spans[j].Host, a.spans[j].From.Seconds()))
 }
 
 // runsControlPlane reports whether a unit's main program is running, and whether the host is
@@ -140,8 +163,7 @@ func (a *Audit) Running() []string {
 	return out
 }
 
-// Stop ends the audit. The error lists every moment at which a second host began to run the control
-// plane.
+// Stop ends the audit. The error lists each host that was heard after another had begun to run the control plane.
 func (a *Audit) Stop() (spans []Span, err error) {
 	a.stop()
 	<-a.done

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Checks lease.pml and gate.pml with spin: that the promises hold, that each protection is missed when
+# Checks lease.pml, pledge.pml and gate.pml with spin: that the promises hold, that each protection is missed when
 # it is switched off, and that the model reaches the states that matter. The last line is
 # the result.
 set -eu -o pipefail
@@ -65,6 +65,11 @@ holds gate "no acknowledged write is lost"
 gate_off="GO_ON_BEFORE_REMOVAL PROMOTE_OUTSIDE RECORD_BEFORE_CATCHING_UP GO_ON_AFTER_RESTART GRANT_WHILE_RECORDING"
 for f in $gate_off SEE_PROTECTED; do red "$f" "-D$f"; done
 
+model=pledge.pml
+holds pledge "pledges end before the next holder is acknowledged"
+pledge_off="CLEAR_WHILE_PLEDGED CLEAR_UNKNOWN_TERM FORGET_PLEDGES NO_CATCH_UP"
+for f in $pledge_off SEE_OUTLASTED SEE_CLEARED; do red "$f" "-D$f"; done
+
 model=lease.pml
 off="NO_S3_WAIT NO_DRIFT_MARGIN NO_FENCE WATCH_AFTER_EXIT NO_TERM_CHECK NO_FIRST_ACK NO_CONFIRM NO_RAFT_TERM ACK_WHILE_PROPOSED FORGET_RELEASE NO_EXEC_CONDITION NO_NOTE_START"
 (
@@ -72,6 +77,8 @@ off="NO_S3_WAIT NO_DRIFT_MARGIN NO_FENCE WATCH_AFTER_EXIT NO_TERM_CHECK NO_FIRST
 	red GRANT_WHILE_PAUSED -DMAXTERM=2 -DMAXEPOCH=3 -DTTL=3 -DGRANT_WHILE_PAUSED
 	red NO_KERNEL_FENCE -DMAXTERM=2 -DDISK_STALLS -DNO_KERNEL_FENCE
 	red SEE_SILENCED -DMAXTERM=2 -DDISK_STALLS -DSEE_SILENCED
+	red WAIT_UNFENCED -DMAXTERM=2 -DWAITS -DNO_KERNEL_FENCE
+	red SEE_LAPSED -DMAXTERM=2 -DWAITS -DSEE_LAPSED
 	red SEE_FAILOVER -DMAXTERM=2 -DSEE_FAILOVER
 	red SEE_RETURN -DMAXTERM=3 -DTTL=3 -DSEE_RETURN
 	red SEE_RESUME -DMAXTERM=2 -DMAXEPOCH=3 -DTTL=3 -DSEE_RESUME
@@ -81,8 +88,9 @@ holds two "a failover, and terms given back" -DMAXTERM=2
 holds three "three terms" -DMAXTERM=3 -DTTL=3 -DSTEPDOWN=0
 holds pause "pause and resume" -DMAXTERM=2 -DMAXEPOCH=3 -DTTL=3 -DSTEPDOWN=0
 holds stall "a disk that stalls for any time" -DMAXTERM=2 -DDISK_STALLS
+holds waits "a control plane that waits in silence" -DMAXTERM=2 -DWAITS
 wait $controls || { echo "model: the controls did not run"; exit 1; }
 [ ! -e "$dir/green" ] || { echo "model: FAILED: a protection can be switched off, and spin does not notice"; exit 1; }
 n=$(ls "$dir"/*.red | wc -l)
-[ "$n" = 24 ] || { echo "model: FAILED: $n of 24 controls ran"; exit 1; }
-echo "model: ok: $total states, at most one live control plane and no write lost in each; red, as they must be: $off GRANT_WHILE_PAUSED NO_KERNEL_FENCE $gate_off; reached: a silenced master, a failover, the way back, a resume, a protected failover"
+[ "$n" = 32 ] || { echo "model: FAILED: $n of 32 controls ran"; exit 1; }
+echo "model: ok: $total states, at most one live control plane and no write lost in each; red, as they must be: $off GRANT_WHILE_PAUSED NO_KERNEL_FENCE WAIT_UNFENCED $pledge_off $gate_off; reached: a silenced master, one that resumes, a lease that outlasts its term, a failover, the way back, a resume, a protected failover"

@@ -44,9 +44,22 @@ inline stopped(h) {           /* the units are down, and nothing starts them aga
 	fi
 }
 
+#ifdef WAITS
+#define waits(h) (fenced[h] && units[h] == Up)   /* for any time; the watch may stop them whenever it likes */
+#else
+#define waits(h) false
+#endif
+
 inline enforce(h) {           /* S1 and S5, after every event */
 	if
-	:: deadline[h] && at_deadline(h, StopBefore) && (phase[h] == Master || phase[h] == Named) -> stop(h)
+	:: deadline[h] && at_deadline(h, StopBefore) && (phase[h] == Master || phase[h] == Named) && !waits(h) -> stop(h)
+#ifdef WAITS
+	:: deadline[h] && waits(h) && (phase[h] == Master || phase[h] == Named) ->
+		if
+		:: noteDeadline[h] == 0 -> phase[h] = Named
+		:: else
+		fi
+#endif
 	:: else
 	fi
 }

@@ -1,5 +1,5 @@
 /* A small model of the lease, with the lease watch and the kernel fence, for spin. The names are
- * those of agent/lease, and S1 to S6 and S9 are the rules in the comment of that package.
+ * those of agent/lease, and S1 to S6 and S9 to S11 are the rules in the comment of that package.
  * `make model` checks the model. It also switches each protection off with -D, and then
  * spin must find a broken promise. docs/dev/testing.md says what is left out.
  *
@@ -13,6 +13,7 @@
  * network has to happen. An agent that does nothing hangs, is stopped, or has lost its
  * messages, and it need never die. Only the lease watch keeps time: the Clock waits for it.
  * With DISK_STALLS not even that does, so units may run for ever, and only the kernel is left.
+ * With WAITS they may do so on purpose. pledge.pml, a model of its own, has S10 and S11.
  */
 
 #ifndef STEPDOWN
@@ -122,7 +123,7 @@ bit  fenced[HOSTS];           /* the kernel silences the API at the noted deadli
 #define committed_names(h, t) (Term == (t) && HolderOf[Term] == (h) && !Released)
 #define at_deadline(h, before) (noteDeadline[h] <= (before))
 #define live(h) (units[h] != Down)
-#if defined(DISK_STALLS) && !defined(NO_KERNEL_FENCE)
+#if (defined(DISK_STALLS) || defined(WAITS)) && !defined(NO_KERNEL_FENCE)
 #define counts(h) (live(h) && (!fenced[h] || noteDeadline[h] > 0))   /* it is heard */
 #else
 #define counts(h) live(h)
@@ -166,7 +167,7 @@ proctype Clock() {
 	byte h;
 	do
 	:: d_step {
-#if defined(NO_FENCE) || defined(DISK_STALLS)
+#if defined(NO_FENCE) || defined(DISK_STALLS) || defined(WAITS)
 		true ->
 #else
 		!kill_due(0) && !kill_due(1) ->
@@ -206,6 +207,9 @@ active proctype witness() { atomic { Term == 2 && HolderOf[2] == 1 && !Released 
 #endif
 #ifdef SEE_SILENCED
 active proctype witness() { atomic { units[0] == Up && units[1] == Up -> assert(false) } }
+#endif
+#ifdef SEE_LAPSED
+active proctype witness() { atomic { phase[0] == Named && deadline[0] && noteDeadline[0] == 0 && units[0] == Up -> skip }; atomic { phase[0] == Master && units[0] == Up -> assert(false) } }
 #endif
 #ifdef SEE_RETURN
 active proctype witness() { atomic { Term == 3 && HolderOf[2] == 1 && HolderOf[3] == 0 && units[0] == Up -> assert(false) } }

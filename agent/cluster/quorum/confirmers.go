@@ -8,17 +8,18 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// The set of confirmers travels in the list of the nodes that are in sync, under names that no node can have. An
+// The set of confirmers and the tenure travel in the list of the nodes that are in sync, under names that no node can have. An
 // agent of an older release halts at a command or a field that it does not know. These names mean nothing to it, and
-// as the arbiter it drops them, which empties the set.
+// as the arbiter it drops them, which empties the set and lowers the feature level.
 const (
-	setName    = "_set.%x.%d"      // ID, epoch
-	memberName = "_confirms.%x.%s" // run, node
+	setName    = "_set.%x.%d"       // ID, epoch
+	memberName = "_confirms.%x.%s"  // run, node
+	tenureName = "_tenure.%d.%x.%d" // level, machine, TTL
 )
 
-// InSync notes the nodes that have the newest data, now that the holder of term serves, and those that confirm
-// its writes.
-func InSync(term uint64, nodes []string, c lease.Confirmers) Command {
+// InSync notes the nodes that have the newest data, now that the holder of term serves, those that confirm
+// its writes, and its tenure.
+func InSync(term uint64, nodes []string, c lease.Confirmers, t lease.Tenure) Command {
 	var names []string
 	if c.ID != 0 {
 		names = append(names, fmt.Sprintf(setName, c.ID, c.Epoch))
@@ -26,10 +27,23 @@ func InSync(term uint64, nodes []string, c lease.Confirmers) Command {
 	for _, m := range c.Members {
 		names = append(names, fmt.Sprintf(memberName, m.Run, m.Node))
 	}
+	if t != (lease.Tenure{}) {
+		names = append(names, fmt.Sprintf(tenureName, t.Level, t.Machine, int64(t.TTL)))
+	}
 	return Command{Op: OpInSync, Term: term, Nodes: slices.Concat(nodes, names)}
 }
 
-// Synced returns what [InSync] has noted.
+// Tenure returns the tenure that [InSync] has noted.
+func (s State) Tenure() (t lease.Tenure) {
+	for _, name := range s.InSync {
+		if _, err := fmt.Sscanf(name, tenureName, &t.Level, &t.Machine, &t.TTL); err == nil {
+			return t
+		}
+	}
+	return lease.Tenure{}
+}
+
+// Synced returns the rest of what [InSync] has noted.
 func (s State) Synced() (nodes []string, c lease.Confirmers) {
 	for _, name := range s.InSync {
 		var m lease.Confirmer

@@ -18,6 +18,7 @@
 //	heartbeats.go, transfer.go       raft's calls and clocks
 //	quorum.go, run.go                Open, Run, and the methods
 //	confirm.go                       the proof for S2 and S3
+//	pledge.go                        what a voter has to know for S10
 //	plan.go                          which members should vote
 //	recover.go                       the way out after the loss of a majority
 //

@@ -19,6 +19,7 @@ const maxSnapshot = 6 << 20
 // one goroutine; state may be read from any.
 type fsm struct {
 	state   atomic.Pointer[State]
+	applied atomic.Uint64 // the index of the newest command in state
 	changed func()
 
 	once   sync.Once
@@ -60,10 +61,12 @@ func (f *fsm) Apply(entry *raft.Log) any {
 		return f.halt(fmt.Errorf("applying entry %d of the replicated log: %w", entry.Index, err))
 	}
 	next, err := f.state.Load().apply(c)
-	if err != nil {
+	if err == nil {
+		f.state.Store(&next)
+	}
+	if f.applied.Store(entry.Index); err != nil {
 		return err
 	}
-	f.state.Store(&next)
 	f.changed()
 	return nil
 }

@@ -82,6 +82,7 @@ type Quorum struct {
 	events  chan raft.Observation
 	fatal   chan error // receives the error when the disk does not keep promises any more
 
+	owed  uint64        // the index of the last command that the log had at the start, beyond the snapshot
 	ready atomic.Uint64 // the raft term in which this node leads and has applied its barrier
 
 	mu              sync.Mutex
@@ -178,6 +179,9 @@ func (q *Quorum) start() (err error) {
 				return fmt.Errorf("beginning the cluster %s on %s: %w", q.cfg.Cluster, q.cfg.Node, err)
 			}
 		}
+	}
+	if q.owed, err = s.lastCommand(); err != nil {
+		return err
 	}
 	if q.raft, err = raft.NewRaft(conf, q.fsm, s.logs, s.stable, s.snaps, q.trans); err != nil {
 		return errors.Join(err, q.fsm.stopped())

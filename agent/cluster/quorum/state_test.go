@@ -53,8 +53,8 @@ func TestCommands(t *testing.T) {
 		{"resume, an older answer", resuming, Resumed(4), "not resuming", nil},
 		{"grant while resuming", resuming, Command{Op: OpGrant, Term: 4, Holder: "n2"}, "resuming", nil},
 		{"resume by force", resuming, Command{Op: OpPause, Force: true}, "", func(s State) bool { return s.Pause.Phase == Running }},
-		{"in sync", paused, InSync(3, []string{"n1", "n2"}, lease.Confirmers{}), "", func(s State) bool { return s.Served == 3 && len(s.InSync) == 2 }},
-		{"in sync of an older term", paused, InSync(2, []string{"n1"}, lease.Confirmers{}), "does not serve", nil},
+		{"in sync", paused, InSync(3, []string{"n1", "n2"}, lease.Confirmers{}, lease.Tenure{}), "", func(s State) bool { return s.Served == 3 && len(s.InSync) == 2 }},
+		{"in sync of an older term", paused, InSync(2, []string{"n1"}, lease.Confirmers{}, lease.Tenure{}), "does not serve", nil},
 		{"grant, long reason", held, Command{Op: OpGrant, Term: 4, Holder: "n2", Reason: strings.Repeat("x", maxText+1)}, "at most", nil},
 		{"grant, escape codes", held, Command{Op: OpGrant, Term: 4, Holder: "n2", Reason: "\x1b[31m"}, "control character", nil},
 

@@ -34,18 +34,29 @@ type Fence struct {
 	out      io.Writer
 	release  func(vip netip.Addr) error
 	noteGate func(term uint64) error
+	intact   func() bool // the kernel has the rules of the fence
 	mute     func() error
 	open     func(stopped bool) error // the gate and the kernel fence
 }
 
 // New makes the fence of this host for the lease in file. It tells out what it does.
 func New(file string, m *systemd.Manager, out io.Writer) *Fence {
-	return &Fence{file: file, watched: file == leasefile.DefaultPath, clock: leasefile.Boottime, systemd: m, out: out, release: releaseVIP, mute: gate.Mute, noteGate: host.NoteIfUngated,
-		open: func(stopped bool) error { return errors.Join(gate.Open(stopped), gate.Lift(stopped)) }}
+	f := &Fence{file: file, watched: file == leasefile.DefaultPath, clock: leasefile.Boottime, systemd: m, out: out, release: releaseVIP, noteGate: host.NoteIfUngated,
+		intact: gate.HasFence, mute: gate.Mute, open: func(stopped bool) error { return errors.Join(gate.Open(stopped), gate.Lift(stopped)) }}
+	if !f.watched { // the kernel's rules belong to another lease
+		f.mute, f.open = func() error { return nil }, func(bool) error { return nil }
+	}
+	return f
 }
 
-// Run follows the end of an agent. It stops the control plane if the lease has ended. Otherwise it silences the API,
-// whose writes nobody replicates now, and makes sure that the lease is watched. With now it does only the first.
+// waits reports whether the units may outlast l at now, since the kernel silences them.
+func (f *Fence) waits(l leasefile.Lease, now time.Duration) bool {
+	return now < l.WaitUntil() && leasefile.MayWait(f.file) && f.intact()
+}
+
+// Run follows the end of an agent. It stops the control plane if the lease has ended and it may not wait. Otherwise it
+// silences the API, whose writes nobody replicates now, and makes sure that the lease is watched. With now it only
+// stops, and does not let the control plane wait.
 func (f *Fence) Run(ctx context.Context, now bool) error {
 	l, leased, err := f.read()
 	if !leased {
@@ -57,17 +68,16 @@ func (f *Fence) Run(ctx context.Context, now bool) error {
 		fmt.Fprintf(f.out, "fence: the cluster is paused; the control plane keeps running\n")
 		f.report(f.open(false))
 		return nil
-	case left <= 0:
+	case left <= 0 && (now || !f.waits(l, f.clock())):
 		f.report(f.mute())
 		return f.Stop(ctx, l)
 	case now:
 		return nil
 	}
 	f.report(f.mute())
-	fmt.Fprintf(f.out, "fence: the lease of term %d has not ended: the control plane keeps running, and stops in %v unless the agent is back\n",
-		l.Term, left.Round(time.Millisecond))
+	fmt.Fprintf(f.out, "fence: the control plane of term %d keeps running in silence, and is stopped unless the agent is back in time\n", l.Term)
 	if f.watched {
-		startCtx, cancel := context.WithTimeout(ctx, left)
+		startCtx, cancel := context.WithTimeout(ctx, max(left, time.Second))
 		defer cancel()
 		if err = f.systemd.Start(startCtx, host.LeaseWatchUnit); err == nil {
 			return nil
@@ -75,9 +85,13 @@ func (f *Fence) Run(ctx context.Context, now bool) error {
 		f.report(err)
 	}
 	// No other process would stop the control plane.
+	ctx = context.WithoutCancel(ctx)
 	wait.For(ctx, l.StopAt()-f.clock())
-	return f.Run(context.WithoutCancel(ctx), true)
+	return f.Run(ctx, true)
 }
+
+// flushPoll is how long a control plane without a lease may be heard after another program has flushed the firewall.
+const flushPoll = 100 * time.Millisecond
 
 // Watch stops the control plane when the lease is not renewed in time. It returns when there is no lease.
 func (f *Fence) Watch(ctx context.Context) error {
@@ -91,6 +105,8 @@ func (f *Fence) Watch(ctx context.Context) error {
 		switch {
 		case l.Deadline == leasefile.Forever:
 			pause = l.TTL / 2 // sooner than the first stop after a resume
+		case pause <= 0 && f.waits(l, now):
+			pause = flushPoll
 		case pause <= 0:
 			if err := f.Stop(ctx, l); err != nil {
 				return err
@@ -113,6 +129,7 @@ func (f *Fence) Preload(ctx context.Context) {
 	defer cancel()
 	u := controlplane.New(controlplane.Config{Units: []string{"relevo-no-such-unit.service"}, Manager: f.systemd})
 	_, _ = u.Stop(ctx), u.Kill(ctx) // only the pages matter
+	f.intact()
 }
 
 // read returns the lease. If there is none, it removes the rules that an agent may have left in the kernel.

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,6 +25,8 @@ type fakeUnits struct {
 	calls []string
 	stuck bool // units do not stop before they are killed
 	fails bool // no unit starts
+
+	flushed atomic.Bool // the kernel has lost the fence
 }
 
 func (u *fakeUnits) call(ctx context.Context, what string) error {
@@ -66,6 +69,7 @@ func newFence(t *testing.T, units *fakeUnits) (f *Fence, note func(deadline time
 	begin := time.Now()
 	f = &Fence{file: filepath.Join(t.TempDir(), "lease"), watched: true, clock: func() time.Duration { return time.Since(begin) }, systemd: units, out: &bytes.Buffer{},
 		noteGate: func(uint64) error { return nil },
+		intact:   func() bool { return !units.flushed.Load() },
 		mute:     func() error { return units.call(t.Context(), "mute") },
 		open:     func(stopped bool) error { return units.call(t.Context(), fmt.Sprint("open ", stopped)) },
 		release:  func(netip.Addr) error { return units.call(t.Context(), "release") }}
@@ -133,6 +137,33 @@ func TestWatch(t *testing.T) {
 			t.Errorf("it did %q at %v", got, f.clock())
 		}
 	})
+}
+
+// TestWatchWaits: a silenced control plane is stopped after ten leases, or as soon as nothing silences it.
+func TestWatchWaits(t *testing.T) {
+	for name, c := range map[string]struct {
+		after20s func(*Fence, *fakeUnits)
+		stopAt   time.Duration
+	}{
+		"nothing happens":   {func(*Fence, *fakeUnits) {}, 66 * time.Second},
+		"a flush":           {func(_ *Fence, u *fakeUnits) { u.flushed.Store(true) }, 20*time.Second + flushPoll},
+		"the agent objects": {func(f *Fence, _ *fakeUnits) { _ = leasefile.AllowWait(f.file, false) }, 20*time.Second + flushPoll},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				units := &fakeUnits{}
+				f, note := newFence(t, units)
+				note(6 * time.Second)
+				time.AfterFunc(20*time.Second+time.Millisecond, func() { c.after20s(f, units) })
+				if err := errors.Join(leasefile.AllowWait(f.file, true), f.Watch(t.Context())); err != nil {
+					t.Error(err)
+				}
+				if got := strings.Join(units.calls, ", "); !strings.Contains(got, stop) || f.clock() != c.stopAt || leasefile.MayWait(f.file) {
+					t.Errorf("it did %q at %v", got, f.clock())
+				}
+			})
+		})
+	}
 }
 
 func (*fakeUnits) ResetFailed(context.Context, string) error { return nil }

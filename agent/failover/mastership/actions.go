@@ -21,6 +21,8 @@ func (c *controller) do(ctx context.Context, a lease.Action) {
 	// The holder's machine.
 	case lease.SendRenewal:
 		c.sendRenewal(ctx, a)
+	case lease.AskPledges:
+		c.askPledges(ctx, a)
 	case lease.SetLease:
 		c.kernelFence.set(ctx, a.Deadline)
 		c.writeLeaseNote(a.Term, a.Deadline)
@@ -31,6 +33,9 @@ func (c *controller) do(ctx context.Context, a lease.Action) {
 			c.log.Error("lease note not removed", "err", err)
 		}
 	case lease.Promote:
+		if a.Late {
+			c.executor.distrustWatch()
+		}
 		c.pendingTerm, c.wentDown = a.Term, false
 		c.promotePending()
 	case lease.Demote:
@@ -44,13 +49,7 @@ func (c *controller) do(ctx context.Context, a lease.Action) {
 
 	// The arbiter's machine.
 	case lease.Confirm:
-		c.background(ctx, c.timings.TTL/3, func(ctx context.Context) {
-			err := c.quorum.Confirm(ctx, c.askRaftTerm)
-			if err != nil {
-				c.log.Debug("quorum did not confirm", "err", err)
-			}
-			c.post(c.base, lease.Confirmed{ID: a.ID, OK: err == nil})
-		})
+		c.confirm(ctx, a)
 	case lease.Ack:
 		c.reply(a.ID, answer{ok: true, stepDown: a.StepDown, stay: a.Stay})
 	case lease.Refuse:
@@ -73,7 +72,7 @@ func (c *controller) do(ctx context.Context, a lease.Action) {
 	case lease.ProposeRelease:
 		c.propose(ctx, a.Term, quorum.Release(a.Term, a.Holder, a.Why))
 	case lease.ProposeInSync:
-		c.proposeInOrder(ctx, quorum.InSync(a.Term, a.Nodes, a.Confirmers))
+		c.proposeInOrder(ctx, quorum.InSync(a.Term, a.Nodes, a.Confirmers, a.Tenure))
 	case lease.ProposeResumed:
 		c.propose(ctx, 0, quorum.Resumed(a.Epoch))
 	}
@@ -115,6 +114,7 @@ func (c *controller) demote(ctx context.Context, a lease.Demote) {
 	c.note("stops its control plane: %s", a.Why)
 	c.data.abort()
 	c.pendingTerm = 0
+	c.allowWait(false)
 	if deadline := c.holder.Deadline(); deadline > 0 {
 		c.writeLeaseNote(a.Term, deadline) // from here on the note forbids starting units
 		c.kernelFence.restore(ctx)

@@ -53,6 +53,9 @@ type controller struct {
 	waiting    map[uint64]chan answer // calls of renew that the arbiter's machine has not answered
 	lastID     uint64                 // of these calls
 	unanswered int                    // renewals that this host has sent and got no answer to
+	pledging   int                    // rounds of askPledges that are under way
+	restarts   bool                   // see [Supervisor.AnnounceRestart]
+	levels     levels
 
 	warned   string // the newest text of warnSeldom
 	warnedAt lease.Time
@@ -79,8 +82,7 @@ type controllerConfig struct {
 	// turned is called after each turn of the loop. If the next one does not come within limit, the loop
 	// hangs.
 	turned func(limit time.Duration)
-	// stateCommitted is called with each new agreed state, before the machines know it. It writes to the
-	// disk when the term changes.
+	// stateCommitted is called with each new agreed state, before the machines know it.
 	stateCommitted func(lease.Fact)
 	// phaseMoved is called on a candidate after each turn of the loop.
 	phaseMoved func(p lease.Phase, d lease.Duty)
@@ -107,7 +109,8 @@ type quorumAPI interface {
 	Leader() string
 	IsLeader() bool
 	RaftTerm() uint64
-	Suspended() bool
+	CaughtUp() bool
+	HeardArbiter() string
 	Apply(ctx context.Context, c quorum.Command) error
 	Confirm(ctx context.Context, ask func(ctx context.Context, node string) (uint64, error)) error
 }
@@ -192,7 +195,7 @@ func (c *controller) run(ctx context.Context) error {
 		// It does not become c.fact: the rest of the agreed state is not known yet, and ownIsNewest
 		// needs it.
 		c.stateCommitted(c.newestTerm)
-		c.doAll(ctx, c.holder.Step(c.clock(), c.newestTerm))
+		c.stepHolder(ctx, c.clock(), c.newestTerm)
 	}
 	c.observeQuorum(ctx)
 	for {
@@ -254,7 +257,7 @@ func (c *controller) step(ctx context.Context, ev lease.Event) {
 			c.stepHolder(ctx, now, ev)
 			c.promotePending()
 		}
-	case lease.Acked, lease.Promoted, lease.Units, lease.StepDown, lease.ArbiterKnown, lease.NotRenewed:
+	case lease.Acked, lease.Pledged, lease.Promoted, lease.Units, lease.StepDown, lease.ArbiterKnown, lease.NotRenewed:
 		if c.host != nil {
 			if a, ok := ev.(lease.Acked); ok {
 				c.late.note(now, a, c.quorum.RaftTerm(), c.timings.Renew())
@@ -275,9 +278,13 @@ func (c *controller) step(ctx context.Context, ev lease.Event) {
 // the units if the note was not extended in time, whatever the machine has heard since.
 func (c *controller) stepHolder(ctx context.Context, now lease.Time, ev lease.Event) {
 	noted := c.noted
+	if c.holder.Overdue(now) {
+		c.holder.SetFenced(c.isFenced())
+	}
 	c.doAll(ctx, c.holder.Step(now, ev))
-	if now = c.clock(); noted != 0 && now >= noted-c.timings.StopBefore() && c.holder.MayStart() {
-		c.doAll(ctx, c.holder.Step(now, lease.NotedLate{}))
+	if now = c.clock(); noted != 0 && now >= noted-c.timings.StopBefore() && c.holder.MayStart() && c.holder.Deadline() > noted {
+		c.holder.SetFenced(c.isFenced())
+		c.doAll(ctx, c.holder.Step(now, lease.NotedLate{Failed: c.noted == noted}))
 	}
 }
 
@@ -289,7 +296,9 @@ func (c *controller) tellPhase() {
 	if p := c.holder.Phase(); c.phase != p {
 		c.log.Info("phase", "phase", p.String(), "term", c.holder.Term())
 		c.note("is %v in term %d", p, c.holder.Term())
-		c.phase = p
+		if c.phase = p; c.holder.Duty().Lapsed {
+			c.log.Warn("the lease has ended: the control plane is silent, and waits for the voters", "term", c.holder.Term(), "at_most", c.timings.Silent())
+		}
 	}
 	c.phaseMoved(c.holder.Phase(), c.holder.Duty())
 }

@@ -36,8 +36,9 @@ func (testArbiter) Leader() string { return "n2" }
 
 func (testArbiter) IsLeader() bool { return true }
 
-func (testArbiter) RaftTerm() uint64 { return 7 }
-func (testArbiter) Suspended() bool  { return false }
+func (testArbiter) RaftTerm() uint64     { return 7 }
+func (testArbiter) CaughtUp() bool       { return true }
+func (testArbiter) HeardArbiter() string { return "" }
 
 func (q testArbiter) Confirm(ctx context.Context, _ func(context.Context, string) (uint64, error)) error {
 	return q.confirm(ctx)

@@ -24,6 +24,7 @@ type executor struct {
 	cancel context.CancelFunc // of the job under way
 
 	enteredStandby atomic.Bool // the start of the standby units has ended, with or without success
+	distrusted     atomic.Bool // see distrustWatch
 
 	wake  chan struct{} // something may be wanted; buffered by one
 	kills chan struct{} // buffered by one
@@ -74,6 +75,9 @@ func (e *executor) demote(term uint64) { e.want(&job{term: term}) }
 func (e *executor) kill() {
 	wait.Wake(e.kills)
 }
+
+// distrustWatch has the next promotion replace the lease watch, which may have begun to stop the units.
+func (e *executor) distrustWatch() { e.distrusted.Store(true) }
 
 // want replaces the job that has not begun and cuts off the one under way.
 func (e *executor) want(j *job) {
@@ -161,6 +165,9 @@ var errStillFollows = errors.New("the replica is still being written: does the d
 // carryOutPromotion makes this host the master. jobCtx ends when another job cuts it off. f is the last
 // follower, which was told to end.
 func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, f *following) {
+	if e.distrusted.Swap(false) {
+		e.stopWatch(ctx)
+	}
 	e.startWatch(jobCtx)
 	var steps []takeover.StepRecord
 	// The follower must have ended in any case: the copy is about to be moved, or the master that it

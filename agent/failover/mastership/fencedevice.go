@@ -54,7 +54,7 @@ func (s *Supervisor) fenceLimit() time.Duration {
 // off.
 func (s *Supervisor) switchOff(ctx context.Context, f lease.Fence) error {
 	confirmCtx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL/3)
-	err := s.cluster.Quorum.Confirm(confirmCtx, s.controller.askRaftTerm)
+	err := s.cluster.Quorum.Confirm(confirmCtx, s.controller.askRaftTerm(lease.Claim{}))
 	cancel()
 	if err != nil {
 		return fmt.Errorf("not asked: %w", err)

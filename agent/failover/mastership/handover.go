@@ -8,6 +8,7 @@ import (
 
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // stopwatch measures how long this host, as the master, takes from the beginning of a planned stop until the
@@ -36,10 +37,13 @@ const durationFile = "handover"
 // timeHandOver is called with each phase of this host's lease. At the end of a hand-over it keeps on disk how
 // long that took.
 func (s *Supervisor) timeHandOver(p lease.Phase) {
-	took, ended := s.handOver.enter(p)
-	if !ended {
-		return
+	if took, ended := s.handOver.enter(p); ended {
+		s.notes.handOver.Store(&took)
+		wait.Wake(s.notes.due)
 	}
+}
+
+func (s *Supervisor) saveHandOver(took time.Duration) {
 	if err := durable.Replace(filepath.Join(s.cluster.Config.DataDir, durationFile), []byte(took.String()+"\n"), 0o600); err != nil {
 		s.log.Warn("how long the hand-over took is not kept", "took", took, "err", err)
 	}

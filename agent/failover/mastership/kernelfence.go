@@ -185,3 +185,35 @@ func (s *Supervisor) Mute(ctx context.Context) (expires bool) {
 	_ = c.view(ctx, func() { expires = c.kernelFence.mute(ctx) }) // without the loop `relevo fence` mutes it
 	return expires
 }
+
+// checkCoverage lets a control plane that serves in term outlast its lease, if the kernel would silence it (S5).
+func (s *Supervisor) checkCoverage(ctx context.Context, term uint64) {
+	if s.host.KernelFence == nil {
+		return
+	}
+	err := s.host.KernelFence.Covers(ctx)
+	if ctx.Err() != nil { // nothing was learnt
+		return
+	}
+	if err != nil {
+		s.log.Warn("the kernel may not silence this API, so the control plane is stopped whenever renewals fail", "err", err)
+	}
+	c := s.controller
+	_ = c.view(ctx, func() {
+		if c.holder.Term() == term && c.holder.MayStart() {
+			c.allowWait(err == nil)
+		}
+	})
+}
+
+// allowWait notes for the lease watch, and for the next agent, whether the control plane may outlast its lease.
+func (c *controller) allowWait(allowed bool) {
+	if err := c.host.LeaseNote.AllowWait(allowed); err != nil {
+		c.log.Error("cannot note whether the control plane may outlast its lease", "err", err)
+	}
+}
+
+// isFenced reports whether it may, and the kernel has the rules now. The lease watch looks at the same.
+func (c *controller) isFenced() bool {
+	return c.host.KernelFence != nil && c.host.LeaseNote.MayWait() && c.host.KernelFence.Intact()
+}

@@ -25,6 +25,8 @@
 //     holder's machine extends the lease with [lease.SetLease], which goes to the kernel and into the
 //     note that the fence reads. The first one of a term also brings [lease.Promote], for the executor.
 //
+// When renewals fail, askPledges asks the voters themselves.
+//
 // A new check of the master belongs in reasonToLeave: the arbiter learns of its result with the next
 // renewal and decides whether the master steps down. A check that every host needs is a condition of
 // package health.
@@ -74,6 +76,7 @@ type Supervisor struct {
 	executor   *executor // nil on a host that is no candidate
 
 	lastTurn atomic.Int64 // when the controller's loop turned last
+	notes    notes
 	handOver stopwatch
 	changes  changeCount
 	adopted  bool // the control plane ran already when the agent started
@@ -115,7 +118,7 @@ type Outside struct {
 
 // New makes a Supervisor with its controller and, on a candidate, its executor.
 func New(c Config) *Supervisor {
-	s := &Supervisor{marked: make(chan struct{}, 1), cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, host: c.Host, readiness: c.Readiness,
+	s := &Supervisor{marked: make(chan struct{}, 1), notes: notes{due: make(chan struct{}, 1)}, cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, host: c.Host, readiness: c.Readiness,
 		audit: c.Audit, journal: c.Journal, monitor: c.Monitor, notify: c.Notify, timeline: c.Timeline, outside: c.Outside}
 	if s.outside.Exit == nil {
 		s.outside.Exit = os.Exit
@@ -175,7 +178,8 @@ func (s *Supervisor) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathRenew, s.controller.renew)
 	rpc.Handle(mux, PathReport, s.handleReport)
 	rpc.Handle(mux, PathRelease, s.controller.handleRelease)
-	rpc.Handle(mux, PathRaftTerm, s.controller.handleRaftTerm)
+	rpc.Handle(mux, PathRaftTerm, s.handleRaftTerm)
+	rpc.Handle(mux, PathPledge, s.controller.handlePledge)
 	rpc.Handle(mux, PathNote, s.handleNote)
 	rpc.Handle(mux, PathConfirmers, s.handleConfirmers)
 	rpc.Handle(mux, PathProbe, s.handleProbe)
@@ -239,7 +243,7 @@ const recoveryLimit = 45 * time.Second
 
 // Run runs the controller, the executor and the watches until ctx ends.
 func (s *Supervisor) Run(ctx context.Context) error {
-	loops := []func(context.Context) error{s.control, s.probeMaster, s.endIfHung}
+	loops := []func(context.Context) error{s.control, s.probeMaster, s.endIfHung, s.keepNotes}
 	if s.host != nil {
 		loops = append(loops, func(ctx context.Context) error { return s.executor.run(ctx, !s.adopted) }, s.watchMaster)
 	}
@@ -248,6 +252,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		g.Go(func() error { return loop(ctx) })
 	}
 	err := g.Wait()
+	s.writeNotes()
 	// With the control plane stopped the watchdog has nothing left to guard, and must not take the end of the
 	// other components for a hang.
 	if p := s.cluster.Phase(); (p == lease.Releasing || p == lease.Standby) && !s.cluster.Recovering.Load() {

@@ -2,6 +2,7 @@ package mastership
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/cluster/peer"
@@ -101,12 +102,22 @@ func (c *controller) agreedState() lease.Fact {
 		ServedTerm: s.Served, AcknowledgedTerm: s.Ack,
 	}
 	f.InSync, f.Confirmers = s.Synced()
-	if servers, err := c.quorum.Servers(); err == nil {
-		for _, server := range servers {
-			if server.Voter {
-				f.Voters++
-			}
+	f.Tenure = s.Tenure()
+	if n := len(s.History); n > 0 {
+		f.Vacated = s.History[n-1].Term == s.Term && s.History[n-1].Released
+	}
+	voters := c.voters()
+	f.Voters, f.Electorate = len(voters), strings.Join(voters, " ")
+	return f
+}
+
+// voters lists the voters of the newest configuration that this host's raft has, by name.
+func (c *controller) voters() (nodes []string) {
+	servers, _ := c.quorum.Servers() // none, if raft has stopped
+	for _, server := range servers {
+		if server.Voter {
+			nodes = append(nodes, server.Node)
 		}
 	}
-	return f
+	return nodes
 }

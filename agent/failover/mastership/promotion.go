@@ -27,6 +27,7 @@ func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover
 	s.workedAt.Store(int64(s.cluster.Clock()))
 	ctx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL)
 	defer cancel()
+	s.checkCoverage(ctx, term)
 	if err := s.addNote(ctx, term, text); err != nil {
 		s.log.Warn("the history lacks this promotion's times", "err", err)
 	}

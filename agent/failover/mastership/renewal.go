@@ -7,13 +7,11 @@ import (
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Paths of the calls about a renewal.
-const (
-	PathRenew    = "/v1/lease/renew"
-	PathRaftTerm = "/v1/raft/term"
-)
+// PathRenew is the path of the call that renews a lease.
+const PathRenew = "/v1/lease/renew"
 
 // RenewRequest asks the arbiter to renew a lease. The sender's name is not in it: the certificate of
 // the connection tells it.
@@ -30,6 +28,7 @@ type RenewRequest struct {
 	Grace      time.Duration `json:"grace,omitempty"`
 	Leaving    string        `json:"leaving,omitempty"`   // why the sender stops at a person's order
 	WentDown   bool          `json:"went_down,omitempty"` // see [lease.Renewal]
+	Restarts   bool          `json:"restarts,omitempty"`  // likewise
 }
 
 // RenewReply answers a RenewRequest.
@@ -39,10 +38,6 @@ type RenewReply struct {
 	StepDown string `json:"step_down,omitempty"` // why the holder must step down; the lease is renewed
 	Stay     string `json:"stay,omitempty"`      // why the holder should step down and cannot: nobody can follow
 	Receipt  uint64 `json:"receipt,omitempty"`   // identifies this acknowledgement
-}
-
-type raftTermReply struct {
-	RaftTerm uint64 `json:"raft_term"`
 }
 
 // answer is what the arbiter's machine decided about a renewal.
@@ -79,7 +74,7 @@ func (c *controller) renew(ctx context.Context, from string, in RenewRequest) (R
 		id = c.lastID
 		c.waiting[id] = ch
 		c.step(c.base, lease.Renewal{ID: id, From: from, Term: in.Term, Epoch: in.Epoch, Serving: in.Serving, Machine: in.Machine, TTL: in.TTL,
-			Trouble: in.Trouble, TroubleFor: in.TroubleFor, Grace: in.Grace, Leaving: in.Leaving, WentDown: in.WentDown})
+			Trouble: in.Trouble, TroubleFor: in.TroubleFor, Grace: in.Grace, Leaving: in.Leaving, WentDown: in.WentDown, Restarts: in.Restarts})
 	})
 	if err != nil {
 		return RenewReply{}, err
@@ -114,11 +109,7 @@ func (c *controller) sendRenewal(ctx context.Context, a lease.SendRenewal) {
 		return
 	}
 	c.unanswered++
-	req := RenewRequest{Machine: c.machine, Term: a.Term, Epoch: a.Epoch, TTL: c.timings.TTL, Serving: c.holder.Phase() == lease.Master, Leaving: c.holder.Leaving(), WentDown: c.wentDown}
-	if req.Serving {
-		req.Trouble, req.TroubleFor, req.Grace = c.masterTrouble()
-	}
-	last := c.lastLeader
+	req, last := c.renewRequest(a), c.lastLeader
 	c.background(ctx, c.timings.TTL/3, func(ctx context.Context) {
 		sent := c.clock() // the lease counts from before the request leaves (S1)
 		rep, err := cluster.CallArbiter(ctx, c.remoteArbiter, PathRenew, req, c.renew)
@@ -137,10 +128,45 @@ func (c *controller) sendRenewal(ctx context.Context, a lease.SendRenewal) {
 		case !rep.OK:
 			c.notRenewed(a.Term, rep.Why)
 		default:
-			c.post(c.base, lease.Acked{Term: a.Term, SentAt: sent, Epoch: a.Epoch})
-			c.followAdvice(a.Term, rep)
+			c.acked(req, sent, rep)
 		}
 	})
+}
+
+func (c *controller) renewRequest(a lease.SendRenewal) RenewRequest {
+	req := RenewRequest{Machine: c.machine, Term: a.Term, Epoch: a.Epoch, TTL: c.timings.TTL, Serving: c.holder.Phase() == lease.Master,
+		Leaving: c.holder.Leaving(), WentDown: c.wentDown, Restarts: c.restarts && c.holder.MayStart() && c.isFenced()}
+	if req.Serving {
+		req.Trouble, req.TroubleFor, req.Grace = c.masterTrouble()
+	}
+	return req
+}
+
+// acked takes the arbiter's consent to a request that left at sent.
+func (c *controller) acked(req RenewRequest, sent lease.Time, rep RenewReply) {
+	c.post(c.base, lease.Acked{Term: req.Term, SentAt: sent, Epoch: req.Epoch})
+	c.followAdvice(req.Term, rep)
+}
+
+// AnnounceRestart has each further renewal ask the arbiter to wait for this host's next agent. It returns after one
+// of them, which also leaves that agent the most time.
+func (s *Supervisor) AnnounceRestart(ctx context.Context) {
+	c := s.controller
+	ctx, cancel := context.WithTimeout(ctx, c.timings.TTL/3)
+	defer cancel()
+	var announced lease.Time // a later deadline is from such a renewal
+	for renewed := c.host == nil; !renewed; {
+		err := c.view(ctx, func() {
+			if !c.restarts {
+				c.restarts, announced = true, c.clock()+c.timings.TTL
+				c.step(c.base, lease.ArbiterKnown{})
+			}
+			renewed = c.holder.Deadline() == 0 || c.holder.Deadline() >= announced
+		})
+		if err != nil || !renewed && !wait.For(ctx, 10*time.Millisecond) {
+			return
+		}
+	}
 }
 
 // followAdvice does what the arbiter asks of a holder that reported trouble: with its API, its disk or its
@@ -170,20 +196,4 @@ func (c *controller) warnSeldom(what string, term uint64, why string) {
 			c.note("%s: %s", what, why)
 		}
 	})
-}
-
-// askRaftTerm asks another voter for its raft term, for [quorum.Quorum.Confirm].
-func (c *controller) askRaftTerm(ctx context.Context, node string) (uint64, error) {
-	var out raftTermReply
-	err := c.peers.PostJSON(ctx, node, PathRaftTerm, cluster.Empty{}, &out)
-	return out.RaftTerm, err
-}
-
-// handleRaftTerm answers askRaftTerm. The word of a host that forgot its vote counts for nothing: it may
-// have elected another arbiter.
-func (c *controller) handleRaftTerm(context.Context, string, cluster.Empty) (raftTermReply, error) {
-	if c.quorum.Suspended() {
-		return raftTermReply{}, errors.New("its vote is not renewed yet")
-	}
-	return raftTermReply{c.quorum.RaftTerm()}, nil
 }

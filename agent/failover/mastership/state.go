@@ -42,8 +42,8 @@ func (s *Supervisor) SetPolicy(ctx context.Context, p lease.Policy) error {
 // phaseMoved notes where this host stands.
 func (s *Supervisor) phaseMoved(p lease.Phase, d lease.Duty) {
 	served := uint64(0)
-	switch p {
-	case lease.Promoting, lease.Master, lease.Stopping, lease.Releasing:
+	switch {
+	case p >= lease.Promoting, d.Lapsed:
 		if s.journal.Own() == d.Term && !s.controller.data.due.Load() {
 			served = d.Term
 		}

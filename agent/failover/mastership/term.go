@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // termNote is the newest term that this host knew, in term.json. An agent that starts without a quorum
@@ -60,17 +61,25 @@ func writeTerm(path string, f lease.Fact) error {
 	return durable.Replace(path, b, 0o600)
 }
 
-// stateCommitted notes a new agreed state, and a new term on disk.
+// stateCommitted notes a new agreed state.
 func (s *Supervisor) stateCommitted(f lease.Fact) {
 	before := s.cluster.Term.Swap(max(f.Term, s.cluster.Term.Load()))
 	s.changes.count(s.cluster.Quorum.State())
 	s.cluster.NotifyChange()
 	s.cluster.GossipTags()
+	if f.Term != 0 {
+		s.auditTerm(f, before)
+		s.notes.term.Store(&f)
+		wait.Wake(s.notes.due)
+	}
+}
+
+// saveTerm writes the term to the disk, if it is new.
+func (s *Supervisor) saveTerm(f lease.Fact) {
 	noted, err := NotedTerm(s.cluster.Config.DataDir)
-	if err == nil && noted.Term == f.Term && noted.Holder == f.Holder && noted.Released == f.Released || f.Term == 0 {
+	if err == nil && noted.Term == f.Term && noted.Holder == f.Holder && noted.Released == f.Released {
 		return
 	}
-	s.auditTerm(f, before)
 	if s.cluster.Founder { // the cluster is founded, and this host must never found it again
 		if err := os.Remove(filepath.Join(s.cluster.Config.DataDir, "bootstrap")); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			s.log.Error("founder's mark not removed", "err", err)

@@ -35,6 +35,8 @@ func (c *Checker) expectTakeover(r lease.CandidateReport) {
 // readAhead calls Prepare each time the master becomes silent, until ctx ends.
 func (c *Checker) readAhead(ctx context.Context) error {
 	var readFor lease.Time // when the silence began for which this host has read
+	var writes sync.WaitGroup
+	defer writes.Wait()
 	for {
 		select {
 		case <-ctx.Done():
@@ -46,9 +48,21 @@ func (c *Checker) readAhead(ctx context.Context) error {
 			c.silence.Reset(silentAfter - age)
 		} else if heard != readFor {
 			readFor = heard
+			if c.writeBegan.CompareAndSwap(0, int64(c.cluster.Clock())) {
+				writes.Go(func() {
+					_ = c.host.Data.TryWrite(ctx) // only its duration matters here
+					c.writeBegan.Store(0)
+				})
+			}
 			c.Prepare(ctx, "the master is silent")
 		}
 	}
+}
+
+// diskBusy reports whether the write that readAhead has tried is taking long. The arbiter then prefers another standby.
+func (c *Checker) diskBusy(now lease.Time) bool {
+	began := lease.Time(c.writeBegan.Load())
+	return began != 0 && now-began >= time.Second
 }
 
 // Prepare reads what a takeover needs from the disk into memory and checks it, or as much as it can before ctx

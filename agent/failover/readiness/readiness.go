@@ -45,6 +45,7 @@ type Checker struct {
 
 	ownRevision atomic.Uint64      // see LastOwnRevision
 	silence     *time.Timer        // see expectTakeover
+	writeBegan  atomic.Int64       // see diskBusy; 0 = no write is under way
 	reading     chan struct{}      // has room for the one reader of this host's own datastore
 	look        chan chan struct{} // see InspectNow
 	inspected   inspection

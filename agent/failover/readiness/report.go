@@ -48,6 +48,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	r.Reason, r.Why = s.notReady()
 	r.Ready = r.Why == ""
 	r.Doubt = doubt != "" || c.Failures.DidNotStart() != "" || !s.ownData && c.rehearsalFailed()
+	r.DiskBusy = c.diskBusy(now)
 	c.expectTakeover(r)
 	if may := r.Ready && !r.NeverPromote; c.promotable.Swap(may) != may {
 		wait.Wake(c.promotableChanged)

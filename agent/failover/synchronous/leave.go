@@ -47,7 +47,7 @@ func (g *Guard) awaitSuccessor(ctx context.Context) error {
 	g.mu.Lock()
 	confirmed := len(g.observed.confirmers) > 0
 	g.mu.Unlock()
-	if confirmed || len(g.cluster.Quorum.State().InSync) < 2 {
+	if inSync, _ := g.cluster.Quorum.State().Synced(); confirmed || len(inSync) < 2 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, lease.DrainLimit)

@@ -2,9 +2,13 @@
 package sockets
 
 import (
+	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
@@ -21,6 +25,7 @@ type Socket struct {
 const (
 	Established = 1 << 1
 	Closing     = 1<<4 | 1<<9 | 1<<11 // FIN-WAIT-1, LAST-ACK, CLOSING: its own FIN is not acknowledged
+	halfOpen    = 1 << 3              // SYN-RECV
 )
 
 // Of lists the sockets of a port that are in one of the states. The kernel does the choosing: a node has
@@ -47,6 +52,25 @@ func Of(port uint16, states uint32) (list []Socket, err error) {
 		}
 	}
 	return list, nil
+}
+
+// NotForwarded connects to an address of this host. It returns nil if that is refused, or if the other end is a
+// socket of this host and on this port.
+func NotForwarded(ctx context.Context, to netip.AddrPort) error {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", to.String())
+	if errors.Is(err, unix.ECONNREFUSED) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	all, err := Of(to.Port(), Established|halfOpen)
+	from := conn.LocalAddr().(*net.TCPAddr).AddrPort()
+	if err == nil && !slices.ContainsFunc(all, func(s Socket) bool { return s.Remote.Port() == from.Port() && s.Local == to }) {
+		err = fmt.Errorf("%v is forwarded to another port or to a container", to)
+	}
+	return err
 }
 
 func end(family byte, address, port []byte) netip.AddrPort {

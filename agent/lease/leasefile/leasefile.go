@@ -66,6 +66,9 @@ func (l Lease) StopAt() time.Duration { return l.Deadline - lease.Timings{TTL: l
 // KillAt returns when the fence kills the units that still run.
 func (l Lease) KillAt() time.Duration { return l.Deadline - lease.Timings{TTL: l.TTL}.KillBefore() }
 
+// WaitUntil returns when the fence stops units that the kernel has silenced.
+func (l Lease) WaitUntil() time.Duration { return l.Deadline + lease.Timings{TTL: l.TTL}.Silent() }
+
 // Write replaces the file in one step, so that a reader never sees half of it. It does not
 // sync: tmpfs has no disk.
 func Write(path string, l Lease) error {
@@ -98,8 +101,27 @@ func overwrite(path, text string) error {
 	return errors.Join(err, f.Truncate(int64(len(text))), f.Close())
 }
 
-// Remove deletes the file. It is no error if there is none.
-func Remove(path string) error {
+// waitSuffix names an empty file beside the lease. Older releases refuse a new key in the lease itself.
+const waitSuffix = ".waits"
+
+// AllowWait notes whether the units may outlast the lease in path while the kernel silences them.
+func AllowWait(path string, allowed bool) error {
+	if allowed {
+		return os.WriteFile(path+waitSuffix, nil, 0o600)
+	}
+	return remove(path + waitSuffix)
+}
+
+// MayWait returns what [AllowWait] has noted.
+func MayWait(path string) bool {
+	_, err := os.Stat(path + waitSuffix)
+	return err == nil
+}
+
+// Remove deletes the lease. It is no error if there is none.
+func Remove(path string) error { return errors.Join(AllowWait(path, false), remove(path)) }
+
+func remove(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("delete the lease file: %w", err)
 	}

@@ -7,9 +7,9 @@ func (n *node) doArbiterAction(a lease.Action) {
 	w := n.w
 	switch a := a.(type) {
 	case lease.Confirm:
-		n.confirm(func(ok bool) { n.stepArbiter(lease.Confirmed{ID: a.ID, OK: ok}) })
+		n.confirm(a.Clear, func(ok bool) { n.stepArbiter(lease.Confirmed{ID: a.ID, OK: ok, Cleared: a.Clear, Level: w.level()}) })
 	case lease.Fence:
-		n.confirm(func(ok bool) {
+		n.confirm(lease.Claim{}, func(ok bool) {
 			if !ok {
 				n.stepArbiter(lease.FenceFailed{ID: a.ID})
 				return
@@ -32,7 +32,7 @@ func (n *node) doArbiterAction(a lease.Action) {
 			if f.Term+1 != a.Term || f.Pause != lease.Running {
 				return false
 			}
-			f.Term, f.Holder, f.Machine, f.TTL, f.Released = a.Term, a.Holder, a.Machine, a.TTL, false
+			f.Term, f.Holder, f.Machine, f.TTL, f.Vacated, f.Released = a.Term, a.Holder, a.Machine, a.TTL, f.Released, false
 			return true
 		}, func(ok bool) {
 			if answer(ok); !ok {
@@ -61,7 +61,7 @@ func (n *node) doArbiterAction(a lease.Action) {
 			if f.Term != a.Term || f.Released {
 				return false
 			}
-			f.InSync, f.ServedTerm, f.Confirmers = a.Nodes, a.Term, a.Confirmers
+			f.InSync, f.ServedTerm, f.Confirmers, f.Tenure = a.Nodes, a.Term, a.Confirmers, a.Tenure
 			return true
 		}, nil)
 	case lease.ProposeResumed:

@@ -90,8 +90,8 @@ func (w *world) poll() {
 			w.recordRead(OpHeld, n, n.note.Term, w.now)
 		}
 		// What runs before the first term has no lease yet, and a host that has been unable
-		// to stop its units counts only if it is heard.
-		able := !n.stalled() && (n.thawed < 0 || w.now-n.thawed >= thawBound)
+		// to stop its units, or may let them wait, counts only if it is heard.
+		able := !n.stalled() && !n.excused() && (n.thawed < 0 || w.now-n.thawed >= thawBound)
 		if n.units != down && n.note.Term != 0 && (able || n.heard()) {
 			w.recordRead(OpServed, n, n.note.Term, w.now)
 		}

@@ -28,6 +28,10 @@ func TestNegativeControls(t *testing.T) {
 			c.Faults, c.Length = 400, 5*time.Minute
 			c.Only = []string{"agent killed", "switchover", "slow network"}
 		}},
+		{"the fence under units that wait", "fenced", func(c *Config) { c.NoWatch, c.Only = true, []string{"isolated"} }},
+		{"a pledge", "pledge", func(c *Config) { c.Faults, c.Only = 12, []string{"bridge", "ring", "votes stall"} }},
+		{"the pledges that a voter may have forgotten", "blind", pledgesAndRestarts},
+		{"the log that a voter applies before it pledges", "", func(c *Config) { pledgesAndRestarts(c); c.NoCatchUp = true }},
 		{"the lease watch", "", func(c *Config) { c.NoWatch = true }},
 		{"a watch that needs no exit", "", func(c *Config) { c.WatchAfterExit, c.Only = true, []string{"agent cannot exit"} }},
 		{"the kernel fence", "", func(c *Config) { c.NoKernelFence, c.Only = true, []string{"disk stalls"} }},
@@ -67,6 +71,10 @@ func TestNegativeControls(t *testing.T) {
 			t.Logf("noticed after %d schedules, with seed %d: %s", done, failed, Run(mk(failed)).Violation)
 		})
 	}
+}
+
+func pledgesAndRestarts(c *Config) {
+	c.Faults, c.Only = 60, []string{"bridge", "ring", "one way", "votes stall", "agent killed"}
 }
 
 // searchFrom has the first seed of controls whose fault is found late. It only saves time: after a change of the

@@ -79,6 +79,44 @@ var faults = []fault{
 		n.stall(d)
 		return fmt.Sprint(n.name, " for ", d)
 	}},
+	{"votes stall", func(w *world) string { // a busy card holds raft up, and nothing else
+		n, d := w.target(), w.faultTime()
+		n.stallVotes(d)
+		return fmt.Sprint(n.name, " for ", d)
+	}},
+	{"no arbiter", func(w *world) string { // the arbiter is unplugged while the master's card is busy
+		d := w.faultTime()
+		for _, n := range w.nodes {
+			if n.units != down {
+				n.stallVotes(d + w.faultTime())
+			} else if f := func(i, j int) bool { return i == n.id || j == n.id }; n.raft.role == leader {
+				w.cut(true, f)
+				w.after(d, func() { w.cut(false, f) })
+			}
+		}
+		return fmt.Sprint("for ", d)
+	}},
+	{"switch off", func(w *world) string {
+		all := func(int, int) bool { return true }
+		w.cut(true, all)
+		w.after(w.faultTime(), func() { w.cut(false, all) })
+		return "all"
+	}},
+	{"agent restarted", func(w *world) string { // it announces that, and is slow to come back
+		n, d := w.target(), min(w.faultTime(), 4*w.tm.TTL)
+		if n.raft.role == leader { // it would make another voter the arbiter first
+			return "none"
+		}
+		life := n.life
+		n.restarts = n.mayWait
+		w.after(2*w.tm.Renew(), func() {
+			if n.life == life {
+				n.exitAt = w.now + d
+				n.endAgent(true)
+			}
+		})
+		return fmt.Sprint(n.name, " for ", d)
+	}},
 	{"host frozen", func(w *world) string {
 		n, d := w.target(), w.faultTime()
 		n.freeze(d)

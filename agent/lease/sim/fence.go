@@ -9,16 +9,17 @@ import (
 
 // ballot asks every voter whether a raft term is still its own, as quorum.Confirm does.
 type ballot struct {
-	yes  uint64        // a bit for each host that confirmed
-	done func(ok bool) // nil = it was called
+	clear lease.Claim   // zero = nobody has to be cleared
+	yes   uint64        // a bit for each host that confirmed
+	done  func(ok bool) // nil = it was called
 }
 
-func (n *node) confirm(told func(ok bool)) {
+func (n *node) confirm(c lease.Claim, told func(ok bool)) {
 	if n.w.cfg.NoConfirm {
 		told(true)
 		return
 	}
-	e := &message{term: n.raft.term, ballot: &ballot{1 << n.id, told}}
+	e := &message{term: n.raft.term, ballot: &ballot{c, 1 << n.id, told}}
 	n.countBallot(e)
 	for _, m := range n.w.nodes {
 		if m != n && n.voters().has(m) {
@@ -35,7 +36,7 @@ func (n *node) confirm(told func(ok bool)) {
 
 func (n *node) onConfirmAsked(from *node, e *message) {
 	answer := (*node).onConfirmNo
-	if n.raft.term == e.term && !n.suspended {
+	if n.raft.term == e.term && !n.suspended && (e.clear == lease.Claim{} || n.arbiter.Clear(n.clock(), e.clear) == nil) {
 		answer = (*node).onConfirmYes
 	}
 	n.w.sendMessage(n, from, answer, e)

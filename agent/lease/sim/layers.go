@@ -10,6 +10,8 @@ import (
 type layers struct {
 	silentAt lease.Time // when the kernel fence closes; 0 = there is none
 	muted    bool
+	mayWait  bool   // it is noted that the units may wait in silence
+	waited   bool   // that has been so since the units started
 	dropped  []*row // the answers that it has dropped, and that TCP sends again
 
 	watch   int // the number of the lease watch that runs; 0 = none does
@@ -24,6 +26,14 @@ func (n *node) stalled() bool { return n.w.now < n.stalledTo }
 // fenceOpen reports whether the kernel lets the API's packets leave (S9).
 func (n *node) fenceOpen() bool {
 	return n.silentAt == 0 || n.silentAt == lease.Forever || !n.muted && n.clock() < n.silentAt || n.w.cfg.NoKernelFence
+}
+
+// covered reports whether the agent finds that the kernel fence covers this host's API.
+func (n *node) covered() bool { return !n.w.cfg.older() && (n.w.cfg.Seed+uint64(n.id))%5 != 0 }
+
+// excused reports whether the units may run beside the next master: they are silent, and their wait has not ended.
+func (n *node) excused() bool {
+	return n.waited && !n.fenceOpen() && n.clock()-n.w.tm.Silent()-time.Second < n.silentAt
 }
 
 // heard reports whether a client could get an answer from this host.
@@ -48,9 +58,12 @@ func (n *node) setLease(l lease.Lease) {
 	reopens := !n.fenceOpen()
 	n.note, n.silentAt, n.muted = l, l.Deadline, false
 	if l.Term == 0 {
-		n.watch, n.dropped = 0, nil
+		n.watch, n.dropped, n.mayWait, n.waited = 0, nil, false, false
 	}
 	if reopens {
+		if n.fenceOpen() && n.units == up {
+			n.w.res.Resumed++
+		}
 		n.w.checkHeard()
 		n.answer(0)
 	}
@@ -77,6 +90,9 @@ func (n *node) startWatch() {
 			return
 		}
 		pause := min(n.note.Deadline-tm.StopBefore()-n.clock(), tm.TTL/2)
+		if pause <= 0 && n.mayWait && n.clock()-tm.Silent() < n.note.Deadline {
+			pause = tm.TTL / 24
+		}
 		if pause <= 0 {
 			n.stopUnits()
 			pause = n.note.Deadline - tm.KillBefore() - n.clock()

@@ -16,11 +16,12 @@ type register struct {
 	term     uint64
 	holder   string
 	released bool
+	read     uint64 // the newest term in which a holder has read, unless it was released
 }
 
 // model accepts a grant after the term before it, and a release of the present term. Every read
-// must see the present term and its holder, not yet released. A local read has only its lease
-// as an excuse: the holder of an old term must not be able to read at all.
+// must see the present term and its holder, not yet released. Pledges let a holder read locally
+// after the next grant, but only until a later holder has read.
 var model = porcupine.Model{
 	Init: func() any { return register{} },
 	Step: func(state, input, _ any) (bool, any) {
@@ -29,18 +30,21 @@ var model = porcupine.Model{
 		switch o.Kind {
 		case OpGrant:
 			if s.term+1 == o.Term {
-				return true, register{term: o.Term, holder: o.Holder}
+				return true, register{term: o.Term, holder: o.Holder, read: s.read}
 			}
 			return o.Done == Never, s // no host learnt that it was done
 		case OpRelease:
 			if here {
-				s.released = true
+				s.released, s.read = true, 0
 				return true, s
 			}
 			// Two arbiters, one after the other, may commit the same release.
 			return o.Done == Never || s.term == o.Term && s.holder == o.Holder, s
 		}
-		return here, s
+		if here {
+			s.read = o.Term
+		}
+		return here || o.Kind != OpRenewed && o.Term == s.read && o.Term < s.term, s
 	},
 }
 

@@ -61,6 +61,11 @@ type node struct {
 	votedBy   map[int]bool
 	votesFor  uint64
 
+	owed           int           // the entries of the log that this process has to apply before it pledges
+	heardLeader    lease.Time    // when the leader's last message came
+	votesStalledTo time.Duration // in real time: until then raft waits for the disk
+	restarts       bool          // the renewals announce a restart
+
 	lastReport        lease.CandidateReport // what it last reported
 	lastReportMessage *message              // the message for it, allocated once
 	renewalAnswers    map[uint64]func(bool)
@@ -130,8 +135,9 @@ func (n *node) startAgent() {
 	n.renewalAnswers, n.job, n.freshAt = map[uint64]func(bool){}, n.job+1, -1
 	n.raft = raft{term: n.raft.term, voted: n.raft.voted, log: n.raft.log, leader: -1, tick: n.tickRaft}
 	n.loopTimer, n.heardRuns = n.loop, map[string]uint64{}
-	n.appliedTo, n.votedBy = 0, nil
-	n.arbiter = lease.NewArbiter(n.name, n.w.tm, lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: 1 << 30, Fence: n.w.hasFence})
+	n.appliedTo, n.votedBy, n.owed, n.restarts = 0, nil, lastCommand(n.raft.log), false
+	n.arbiter = lease.NewArbiter(n.name, n.w.tm, lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: lease.Unlimited, Fence: n.w.hasFence})
+	n.arbiter.Step(n.clock(), lease.Fact{Electorate: n.voters().String()})
 	if n.candidate {
 		n.holder = lease.NewHolder(n.name, n.w.tm, n.note, n.units != down)
 	}
@@ -222,13 +228,15 @@ func (n *node) stepHolder(ev lease.Event) {
 		return
 	}
 	noted, now := n.note.Deadline, n.clock()
-	for _, a := range n.holder.Step(now, ev) {
-		n.doHolderAction(a)
-	}
-	if noted != 0 && now >= noted-n.w.tm.StopBefore() && n.holder.MayStart() {
-		for _, a := range n.holder.Step(now, lease.NotedLate{}) {
+	step := func(ev lease.Event) {
+		for _, a := range n.holder.Step(now, ev) {
 			n.doHolderAction(a)
 		}
+	}
+	n.holder.SetFenced(n.mayWait)
+	step(ev)
+	if noted != 0 && now >= noted-n.w.tm.StopBefore() && n.holder.MayStart() && n.holder.Deadline() > noted {
+		step(lease.NotedLate{})
 	}
 	if n.gate != nil {
 		n.tellDuty()
@@ -256,7 +264,9 @@ func (n *node) doHolderAction(a lease.Action) {
 	w := n.w
 	switch a := a.(type) {
 	case lease.SendRenewal:
-		n.renew(a)
+		n.renew(w.leaderOf(n), a)
+	case lease.AskPledges:
+		n.askPledges(a)
 	case lease.SetLease:
 		n.setLease(lease.Lease(a))
 	case lease.ClearLease:
@@ -264,6 +274,9 @@ func (n *node) doHolderAction(a lease.Action) {
 	case lease.Promote:
 		w.trace("%s promotes itself for term %d", n.name, a.Term)
 		n.job++
+		if a.Late {
+			n.watch = 0
+		}
 		if !w.cfg.WatchAfterExit {
 			n.startWatch()
 		}
@@ -271,6 +284,8 @@ func (n *node) doHolderAction(a lease.Action) {
 	case lease.Demote:
 		w.trace("%s demotes itself, term %d: %s", n.name, a.Term, a.Why)
 		n.job++
+		n.mayWait = false
+		w.res.Stops++
 		job := n.job
 		n.stopUnits()
 		n.waitDown(job)
@@ -278,7 +293,7 @@ func (n *node) doHolderAction(a lease.Action) {
 		w.trace("%s kills its units, term %d: %s", n.name, a.Term, a.Why)
 		n.killUnits()
 	case lease.Release:
-		n.askArbiter(lease.SendRenewal{Term: a.Term, Epoch: n.holder.Fact().Epoch}, func(to *node, receipt uint64) {
+		n.askArbiter(w.leaderOf(n), lease.SendRenewal{Term: a.Term, Epoch: n.holder.Fact().Epoch}, func(to *node, receipt uint64) {
 			if receipt != 0 {
 				w.send(n, to, func() {
 					to.stepArbiter(lease.ReleaseAsked{From: n.name, Machine: n.machine(), Term: a.Term, Receipt: receipt, Why: a.Why, To: a.To, Automatic: a.Automatic})
@@ -314,7 +329,9 @@ func (n *node) promote(job int, term uint64, step int) {
 			n.promote(job, term, 5) // not ready yet
 			return
 		case step == steps:
-			n.stepHolder(lease.Promoted{Term: term})
+			if n.stepHolder(lease.Promoted{Term: term}); n.holder.MayStart() && n.covered() {
+				n.mayWait, n.waited = true, true
+			}
 			return
 		}
 		n.promote(job, term, step+1)
@@ -333,9 +350,9 @@ func (n *node) waitDown(job int) {
 	})
 }
 
-func (n *node) renew(a lease.SendRenewal) {
+func (n *node) renew(to *node, a lease.SendRenewal) {
 	sent, real := n.clock(), n.w.now
-	n.askArbiter(a, func(_ *node, receipt uint64) {
+	n.askArbiter(to, a, func(_ *node, receipt uint64) {
 		if receipt == 0 {
 			n.stepHolder(lease.NotRenewed{Term: a.Term})
 			return
@@ -347,8 +364,8 @@ func (n *node) renew(a lease.SendRenewal) {
 
 // askArbiter asks the arbiter to acknowledge that n holds the term. A refused renewal has
 // receipt 0.
-func (n *node) askArbiter(a lease.SendRenewal, told func(to *node, receipt uint64)) {
-	to, life := n.w.leaderOf(n), n.life
+func (n *node) askArbiter(to *node, a lease.SendRenewal, told func(to *node, receipt uint64)) {
+	life, restarts := n.life, n.restarts
 	if to == nil {
 		return
 	}
@@ -367,7 +384,7 @@ func (n *node) askArbiter(a lease.SendRenewal, told func(to *node, receipt uint6
 				}
 			})
 		}
-		to.stepArbiter(lease.Renewal{ID: id, From: n.name, Term: a.Term, Machine: n.machine(), Epoch: a.Epoch, TTL: n.w.tm.TTL, Serving: serving, WentDown: wentDown})
+		to.stepArbiter(lease.Renewal{ID: id, From: n.name, Term: a.Term, Machine: n.machine(), Epoch: a.Epoch, TTL: n.w.tm.TTL, Serving: serving, WentDown: wentDown, Restarts: restarts})
 	})
 }
 

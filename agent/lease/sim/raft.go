@@ -56,7 +56,7 @@ func (n *node) resetElection() {
 func (n *node) tickRaft() {
 	r := &n.raft
 	n.afterLocal(heartbeat/2+n.w.between(0, heartbeat/2), r.tick)
-	if !n.voters().has(n) || n.suspended {
+	if !n.voters().has(n) || n.suspended || n.votesStalled() {
 		return
 	}
 	switch {
@@ -97,7 +97,7 @@ func (n *node) lastTerm() uint64 {
 func (n *node) askVote(from *node, term uint64, last int, lastTerm uint64) {
 	r := &n.raft
 	// A voter that hears from a leader ignores other candidates.
-	if n.suspended || r.role == leader || r.leader >= 0 && n.clock() < r.deadline-electionMin/2 {
+	if n.suspended || n.votesStalled() || r.role == leader || r.leader >= 0 && n.clock() < r.deadline-electionMin/2 {
 		return
 	}
 	if term > r.term {
@@ -189,6 +189,9 @@ func (n *node) replicate() {
 
 func (n *node) onReplicate(from *node, e *message) {
 	r := &n.raft
+	if n.votesStalled() {
+		return
+	}
 	if e.term < r.term {
 		theirs := r.term
 		n.w.send(n, from, func() {
@@ -198,6 +201,7 @@ func (n *node) onReplicate(from *node, e *message) {
 		})
 		return
 	}
+	n.heardLeader = n.clock()
 	n.becomeFollower(e.term, from.id)
 	// Never shorten what a later message of the same leader has already brought.
 	if len(e.log) >= len(r.log) || r.log[len(e.log)-1].term != e.term || r.log[len(r.log)-1].term != e.term {
@@ -263,7 +267,7 @@ func (n *node) apply() {
 		}
 	}
 	f := r.applied
-	f.Voters = n.voters().size()
+	f.Voters, f.Electorate = n.voters().size(), n.voters().String()
 	n.onFact(f)
 	if r.role == leader && r.ledTerm == 0 && r.commit >= r.barrier {
 		r.ledTerm = r.term

@@ -161,7 +161,7 @@ func (w *world) mend() {
 		w.spare.powerCut()
 	}
 	for _, n := range w.nodes[:w.res.Hosts] {
-		n.stubborn = false
+		n.stubborn, n.votesStalledTo = false, 0
 		if n.stopped {
 			n.stopped = false
 			n.resume()
@@ -185,7 +185,7 @@ func (w *world) settle() {
 func (w *world) masters() int {
 	live := 0
 	for _, n := range w.nodes {
-		if n.powered && n.units == up && n.phase() == lease.Master {
+		if n.powered && !n.frozen && n.units == up && n.phase() == lease.Master {
 			live++
 		}
 	}

@@ -28,7 +28,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func config(seed uint64) Config { return Config{Seed: seed, Length: 2 * time.Minute, Faults: -1} }
+func config(seed uint64) Config {
+	return Config{Seed: seed, Length: 2 * time.Minute, Faults: -1}
+}
 
 // play runs many schedules on all processors. It returns the first seed that failed, or 0.
 func play(first uint64, more func(done int64) bool, mk func(uint64) Config, unsafe bool) (failed uint64, total Result, done int64) {
@@ -46,6 +48,8 @@ func play(first uint64, more func(done int64) bool, mk func(uint64) Config, unsa
 				total.Failovers += r.Failovers
 				total.Steps += r.Steps
 				total.Fenced += r.Fenced
+				total.Pledged += r.Pledged
+				total.Resumed += r.Resumed
 				total.Exposure = max(total.Exposure, r.Exposure)
 				mu.Unlock()
 				if r.Violation != "" && (r.Unsafe || !unsafe) {
@@ -108,8 +112,31 @@ func TestSchedules(t *testing.T) {
 	if failed != 0 {
 		report(t, config(failed))
 	}
-	if total.Failovers == 0 || total.Fenced == 0 {
-		t.Error("no schedule had a failover, or none a fence: nothing was tested")
+	if total.Failovers == 0 || total.Fenced == 0 || total.Pledged == 0 || total.Resumed == 0 {
+		t.Errorf("a failover, a fence, pledges or a resumed control plane were in no schedule: %+v", total)
+	}
+}
+
+// TestHealthyMasterStays: a fault that leaves the master alive, and lets no other host get a majority without it,
+// stops nothing. Voters of an older release are the control.
+func TestHealthyMasterStays(t *testing.T) {
+	for _, fault := range []string{"no arbiter", "switch off", "agent restarted"} {
+		stops := map[bool]int{}
+		for seed := uint64(2); seed <= 800; seed += 2 { // not eager
+			cfg := Config{Seed: seed, Length: 50 * time.Second, Calm: 40 * time.Second, Faults: 1, Only: []string{fault}}
+			r, older := Run(cfg), cfg.older()
+			if r.Violation != "" {
+				t.Fatalf("%s, seed %d: %s", fault, seed, r.Violation)
+			}
+			if seed%5 != 0 && r.Stops+r.Failovers > 0 { // the kernel fence covers n1
+				if stops[older]++; !older {
+					t.Errorf("%s, seed %d: %d stops and %d failovers", r.Faults, seed, r.Stops, r.Failovers)
+				}
+			}
+		}
+		if stops[true] == 0 {
+			t.Errorf("control: %s has stopped no master of an older release", fault)
+		}
 	}
 }
 

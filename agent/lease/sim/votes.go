@@ -3,6 +3,7 @@ package sim
 import (
 	"math/bits"
 	"slices"
+	"strconv"
 )
 
 // hostSet is a set of hosts, one bit for each.
@@ -12,6 +13,7 @@ func (s hostSet) has(n *node) bool        { return s>>n.id&1 != 0 }
 func (s hostSet) with(n *node) hostSet    { return s | 1<<n.id }
 func (s hostSet) without(n *node) hostSet { return s &^ (1 << n.id) }
 func (s hostSet) size() int               { return bits.OnesCount16(uint16(s)) }
+func (s hostSet) String() string          { return strconv.Itoa(int(s)) }
 
 // voters returns who votes, as far as n knows.
 func (n *node) voters() hostSet {

@@ -31,6 +31,7 @@ type Config struct {
 	NoConfirm       bool          // A acknowledges without asking a quorum
 	LyingFence      bool          // the fence device confirms that a host is off although it runs
 	NoMemory        bool          // a host votes with an older copy of its vote
+	NoCatchUp       bool          // a voter pledges before it has applied its log
 	Only            []string      // the faults to choose from, by name; none = all
 	Clients         bool          // clients observe the cluster, see Result.Ops and Result.Views
 	Writes          bool          // clients write, and the copy is synchronous, see Result.Writes
@@ -46,6 +47,9 @@ type Result struct {
 	Unsafe    bool   // it is a rule of safety, not of liveness
 	Failovers int
 	Fenced    int           // hosts that the fence switched off
+	Pledged   int           // renewals by pledges
+	Resumed   int           // silent control planes that got their lease back
+	Stops     int           // of a control plane, by its agent
 	Exposure  time.Duration // the longest time for which a thawed host ran, unheard, beside the new master
 	Steps     int
 	Faults    []string
@@ -253,13 +257,13 @@ func (w *world) deliver(e *event) {
 }
 
 // check runs after every change of a unit. It makes sure that at most one control plane is live
-// in real time, on the hosts that are able to stop one.
+// in real time, on the hosts that are able to stop one and may not let it wait.
 func (w *world) check() {
 	w.checkHeard()
 	var live []int
 	exposed := time.Duration(-1)
 	for _, n := range w.nodes {
-		if n.powered && !n.frozen && !n.stalled() && n.units != down {
+		if n.powered && !n.frozen && !n.stalled() && n.units != down && !n.excused() {
 			live = append(live, n.id)
 			if n.thawed >= 0 && w.now-n.thawed < thawBound {
 				exposed = max(exposed, w.now-n.thawed)

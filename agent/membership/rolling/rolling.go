@@ -22,8 +22,10 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -53,6 +55,8 @@ const (
 	stuck = absence
 	// unheard is how long it waits for an arbiter: an election takes less.
 	unheard = 5 * time.Second
+	// diskLimit is how long it waits for a busy card.
+	diskLimit = 25 * time.Second
 	// waitLimit leaves time to stop within TimeoutStopSec= (45 s).
 	waitLimit = 35 * time.Second
 )
@@ -62,6 +66,7 @@ type Queue struct {
 	cluster    *cluster.Directory
 	log        *slog.Logger
 	host       *host.Host // nil = this host is no candidate
+	mastership *mastership.Supervisor
 	restarting func(ctx context.Context) bool
 	lock       restartLock // used while this host is the arbiter
 	leave      atomic.Bool
@@ -69,7 +74,7 @@ type Queue struct {
 
 // New makes a Queue. restarting reports whether the agent that is being stopped starts again at once; nil = systemd
 // tells.
-func New(c *cluster.Directory, h *host.Host, restarting func(ctx context.Context) bool) *Queue {
+func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, restarting func(ctx context.Context) bool) *Queue {
 	if restarting == nil {
 		restarting = func(ctx context.Context) bool {
 			m := systemd.NewManager()
@@ -77,16 +82,7 @@ func New(c *cluster.Directory, h *host.Host, restarting func(ctx context.Context
 			return m.Restarting(ctx, host.Unit)
 		}
 	}
-	return &Queue{cluster: c, log: c.Log, host: h, restarting: restarting}
-}
-
-// leaseEnd returns when the lease ends that this host has noted; 0 = it has none.
-func (q *Queue) leaseEnd() lease.Time {
-	if q.host == nil {
-		return 0
-	}
-	l, _ := q.host.LeaseNote.Read() // without a note there is nothing to wait for
-	return l.Deadline
+	return &Queue{cluster: c, log: c.Log, host: h, mastership: m, restarting: restarting}
 }
 
 // Register mounts the call.
@@ -125,6 +121,7 @@ func (q *Queue) Await(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, waitLimit)
 	defer cancel()
+	q.awaitDisk(ctx)
 	t := time.NewTicker(askPause)
 	defer t.Stop()
 	for why, since := "", time.Now(); ctx.Err() == nil; {
@@ -150,7 +147,17 @@ func (q *Queue) Await(ctx context.Context) {
 	}
 	q.leave.Store(true)
 	q.passOn(ctx)
-	q.awaitRenewal(ctx)
+	q.mastership.AnnounceRestart(ctx)
+}
+
+// awaitDisk waits until a candidate's card has finished a write. On a busy card the agent could neither exit nor
+// start, and nothing is replicated in between.
+func (q *Queue) awaitDisk(ctx context.Context) {
+	if q.host == nil {
+		return
+	}
+	var write wait.Query[error]
+	_ = write.Get(ctx, diskLimit, q.host.Data.TryWrite) // the restart is due in any case
 }
 
 // passOn makes another voter the arbiter. That can take a second, which a master should not spend
@@ -171,25 +178,6 @@ func (q *Queue) passOn(ctx context.Context) {
 				q.log.Info("another voter did not become the arbiter yet", "asked", others[i].Node, "err", err)
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
-	}
-}
-
-// awaitRenewal lets a master go just after a renewal, so that it has the most time to come back.
-func (q *Queue) awaitRenewal(ctx context.Context) {
-	was := q.leaseEnd()
-	if was == 0 || was == lease.Forever {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, q.cluster.Config.LeaseTTL/3)
-	defer cancel()
-	t := time.NewTicker(10 * time.Millisecond)
-	defer t.Stop()
-	for q.leaseEnd() == was {
 		select {
 		case <-ctx.Done():
 			return

@@ -41,7 +41,7 @@ var (
 			force:  "ignore readiness, lag, the failover limit and the number of voters; writes that the replica lacks are lost",
 			follow: true},
 		{verb: api.VerbAcknowledge, use: "acknowledge", short: "Acknowledge recent failovers and lost writes",
-			long: "Acknowledge recent failovers. They no longer count against\nmax_failovers, so automatic failover is possible again.\n\n" +
+			long: "Acknowledge recent failovers. They no longer count against\nmax_failovers, or for the backoff that delays the next failover.\n\n" +
 				"It also acknowledges the lost writes that `relevo status` reports. Their data may be pruned\nafterwards, so run `relevo diff-lost` first."},
 		{verb: api.VerbStepDown, use: "step-down", short: "Demote the master; see switchover",
 			long: "Demote the master. Without --force this does the same as `relevo switchover`. With\n" +

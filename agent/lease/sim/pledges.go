@@ -1,0 +1,83 @@
+package sim
+
+import (
+	"math/bits"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/lease"
+)
+
+// older reports whether the hosts have a release in which no voter gives pledges, and no control plane waits in silence.
+func (c Config) older() bool { return c.Seed%7 == 0 }
+
+// eager reports whether voters pledge although they hear an arbiter. Real ones do not, but safety must not depend on it.
+func (c Config) eager() bool { return c.Seed%2 == 1 }
+
+// level returns the feature level of the voters.
+func (w *world) level() int {
+	if w.cfg.older() {
+		return 0
+	}
+	return lease.Level
+}
+
+// askPledges asks every voter for a pledge, and follows one that names an arbiter.
+func (n *node) askPledges(a lease.AskPledges) {
+	w, life, sent, voters := n.w, n.life, n.clock(), n.voters()
+	var yes uint64
+	for _, m := range w.nodes {
+		if !voters.has(m) {
+			continue
+		}
+		w.send(n, m, func() {
+			arbiter, pledged := m.pledge(n, a.Term)
+			pledged = pledged && m.voters() == voters
+			w.send(m, n, func() {
+				if n.life != life {
+					return
+				}
+				if pledged && yes&(1<<m.id) == 0 {
+					if yes |= 1 << m.id; bits.OnesCount64(yes) == voters.size()/2+1 {
+						w.trace("%s has the pledges of a majority", n.name)
+						w.res.Pledged++
+						n.stepHolder(lease.Pledged{Term: a.Term, SentAt: sent})
+					}
+				}
+				if arbiter != nil && arbiter != w.leaderOf(n) {
+					n.renew(arbiter, lease.SendRenewal{Term: a.Term, Epoch: n.holder.Fact().Epoch})
+				}
+			})
+		})
+	}
+}
+
+// pledge answers that. A voter that hears an arbiter names it instead.
+func (n *node) pledge(holder *node, term uint64) (arbiter *node, pledged bool) {
+	r := &n.raft
+	if r.role == follower && r.leader >= 0 && n.clock() < n.heardLeader+electionMin && !n.w.cfg.eager() {
+		return n.w.leaderOf(n), false
+	}
+	if n.suspended || n.appliedTo < n.owed && !n.w.cfg.NoCatchUp {
+		return nil, false
+	}
+	if r.ledTerm != 0 {
+		arbiter = n
+	}
+	return arbiter, n.arbiter.Pledge(n.clock(), holder.name, lease.Claim{Term: term, Machine: holder.machine()}, n.w.tm.TTL) == nil
+}
+
+// lastCommand returns how many entries have to be applied for the state to have all commands of the log.
+func lastCommand(log []entry) int {
+	for i, e := range slices.Backward(log) {
+		if e.op != nil {
+			return i + 1
+		}
+	}
+	return 0
+}
+
+// stallVotes keeps a voter's disk from storing anything: its raft stands still, and the rest of its agent works.
+func (n *node) stallVotes(d time.Duration) { n.votesStalledTo = max(n.votesStalledTo, n.w.now+d) }
+
+func (n *node) votesStalled() bool { return n.w.now < n.votesStalledTo }
