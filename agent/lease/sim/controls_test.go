@@ -22,12 +22,7 @@ func TestNegativeControls(t *testing.T) {
 		{"term check", "term", nil},
 		{"first ack", "first ack", nil},
 		{"the machine of the holder", "machine", func(c *Config) { c.Only = append(c.Only, "copied card", "switchover", "power cut") }},
-		{"the receipt of a release", "receipt", func(c *Config) {
-			// Rare: an agent is killed after it released the term, and its message takes longer
-			// than the next process needs to serve.
-			c.Faults, c.Length = 400, 5*time.Minute
-			c.Only = []string{"agent killed", "switchover", "slow network"}
-		}},
+		{"the receipt of a release", "receipt", func(c *Config) { c.Only = []string{"late release"} }},
 		{"the fence under units that wait", "fenced", func(c *Config) { c.NoWatch, c.Only = true, []string{"isolated"} }},
 		{"a pledge", "pledge", func(c *Config) { c.Faults, c.Only = 12, []string{"bridge", "ring", "votes stall"} }},
 		{"the pledges that a voter may have forgotten", "blind", pledgesAndRestarts},
@@ -64,7 +59,7 @@ func TestNegativeControls(t *testing.T) {
 				}
 				return cfg
 			}
-			failed, _, done := play(max(1, searchFrom[c.name]), func(done int64) bool { return done < int64(6**schedules) }, mk, true)
+			failed, _, done := play(1, func(done int64) bool { return done < int64(6**schedules) }, mk, true)
 			if failed == 0 {
 				t.Fatalf("%d schedules did not notice that the protection was off", done)
 			}
@@ -72,11 +67,3 @@ func TestNegativeControls(t *testing.T) {
 		})
 	}
 }
-
-func pledgesAndRestarts(c *Config) {
-	c.Faults, c.Only = 60, []string{"bridge", "ring", "one way", "votes stall", "agent killed"}
-}
-
-// searchFrom has the first seed of controls whose fault is found late. It only saves time: after a change of the
-// simulator the search goes on from there.
-var searchFrom = map[string]uint64{"the receipt of a release": 17999, "quorum confirmation": 12509}

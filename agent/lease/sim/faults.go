@@ -41,6 +41,17 @@ func (w *world) cut(down bool, pairs func(i, j int) bool) {
 	}
 }
 
+func (w *world) isolate(n *node, d time.Duration) {
+	w.cutFor(d, func(i, j int) bool { return i == n.id || j == n.id })
+}
+
+func (w *world) cutFor(d time.Duration, pairs func(i, j int) bool) {
+	if !w.quiet {
+		w.cut(true, pairs)
+		w.after(d, func() { w.cut(false, pairs) })
+	}
+}
+
 var faults = []fault{
 	{"power cut", func(w *world) string {
 		n := w.target()
@@ -96,10 +107,9 @@ var faults = []fault{
 		}
 		return fmt.Sprint("for ", d)
 	}},
+	{"pledger restarts", (*world).restartPledger},
 	{"switch off", func(w *world) string {
-		all := func(int, int) bool { return true }
-		w.cut(true, all)
-		w.after(w.faultTime(), func() { w.cut(false, all) })
+		w.cutFor(w.faultTime(), func(int, int) bool { return true })
 		return "all"
 	}},
 	{"agent restarted", func(w *world) string { // it announces that, and is slow to come back
@@ -164,8 +174,7 @@ var faults = []fault{
 	}},
 	{"isolated", func(w *world) string {
 		n := w.target()
-		w.cut(true, func(i, j int) bool { return i == n.id || j == n.id })
-		w.after(w.faultTime(), func() { w.cut(false, func(i, j int) bool { return i == n.id || j == n.id }) })
+		w.isolate(n, w.faultTime())
 		return n.name
 	}},
 	{"one way", func(w *world) string {
@@ -235,18 +244,24 @@ var faults = []fault{
 		return n.name
 	}},
 	{"started by hand", func(w *world) string { n := w.anyHost(); n.onHost(n.startUnits); return n.name }},
-	{"switchover", func(w *world) string {
+	{"switchover", func(w *world) string { return w.target().switchOver() }},
+	{"late release", func(w *world) string {
 		n := w.target()
-		if n.holder != nil {
-			n.run(n.life, &event{to: n, do: func() { n.stepHolder(lease.StepDown{Term: n.holder.Term(), Why: "asked"}) }})
-		}
-		return n.name
+		n.releaseLate = w.faultTime()
+		return n.switchOver()
 	}},
 	{"pause", func(w *world) string {
 		w.setPause(lease.Paused)
 		w.after(w.faultTime(), func() { w.resumeUntil(20) })
 		return ""
 	}},
+}
+
+func (n *node) switchOver() string {
+	if n.holder != nil {
+		n.run(n.life, &event{to: n, do: func() { n.stepHolder(lease.StepDown{Term: n.holder.Term(), Why: "asked"}) }})
+	}
+	return n.name
 }
 
 // setPause plays a person who changes the pause on any host that believes it leads.

@@ -62,8 +62,10 @@ type node struct {
 	votesFor  uint64
 
 	owed           int           // the entries of the log that this process has to apply before it pledges
+	snapshot       int           // the next process begins with the state after so many entries
 	heardLeader    lease.Time    // when the leader's last message came
 	votesStalledTo time.Duration // in real time: until then raft waits for the disk
+	releaseLate    time.Duration // the next release takes so long, and its sender is killed
 	restarts       bool          // the renewals announce a restart
 
 	lastReport        lease.CandidateReport // what it last reported
@@ -147,6 +149,11 @@ func (n *node) startAgent() {
 	if n.persistedFact.Term > 0 {
 		n.stepHolder(n.persistedFact)
 	}
+	if n.snapshot > 0 && n.snapshot <= len(n.raft.log) {
+		n.raft.commit = n.snapshot
+		n.apply()
+	}
+	n.snapshot = 0
 	n.resetElection()
 	n.tickRaft()
 	n.loop()
@@ -294,10 +301,19 @@ func (n *node) doHolderAction(a lease.Action) {
 		n.killUnits()
 	case lease.Release:
 		n.askArbiter(w.leaderOf(n), lease.SendRenewal{Term: a.Term, Epoch: n.holder.Fact().Epoch}, func(to *node, receipt uint64) {
-			if receipt != 0 {
+			send := func() {
 				w.send(n, to, func() {
 					to.stepArbiter(lease.ReleaseAsked{From: n.name, Machine: n.machine(), Term: a.Term, Receipt: receipt, Why: a.Why, To: a.To, Automatic: a.Automatic})
 				})
+			}
+			switch late := n.releaseLate; {
+			case receipt == 0:
+			case late > 0:
+				n.releaseLate = 0
+				n.endAgent(true)
+				w.after(late, func() { send(); w.isolate(n, w.tm.TTL) }) // else it hears of the release at once
+			default:
+				send()
 			}
 		})
 	}

@@ -81,3 +81,29 @@ func lastCommand(log []entry) int {
 func (n *node) stallVotes(d time.Duration) { n.votesStalledTo = max(n.votesStalledTo, n.w.now+d) }
 
 func (n *node) votesStalled() bool { return n.w.now < n.votesStalledTo }
+
+// restartPledger cuts the master off from the arbiter alone. While it is being replaced, a voter that hears both
+// restarts, with a snapshot from before, and sometimes loses the arbiter too.
+func (w *world) restartPledger() string {
+	m := slices.IndexFunc(w.nodes, func(n *node) bool { return n.units == up })
+	a := slices.IndexFunc(w.nodes, func(n *node) bool { return n.up && n.raft.role == leader })
+	v := w.anyHost()
+	if m < 0 || a < 0 || m == a || v.id == m || v.id == a {
+		return "none"
+	}
+	between := func(x, y int) func(i, j int) bool {
+		return func(i, j int) bool { return i == x && j == y || i == y && j == x }
+	}
+	w.cutFor(5*w.tm.TTL, between(m, a))
+	snapshot, life, deaf := v.raft.commit, v.life, w.chance(0.5)
+	w.after(w.tm.TTL+w.between(0, 2*w.tm.TTL), func() {
+		if v.life != life || v.suspended {
+			return
+		}
+		v.snapshot = snapshot
+		if v.endAgent(true); deaf {
+			w.cutFor(w.tm.TTL, between(v.id, a))
+		}
+	})
+	return v.name
+}

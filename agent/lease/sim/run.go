@@ -161,7 +161,7 @@ func (w *world) mend() {
 		w.spare.powerCut()
 	}
 	for _, n := range w.nodes[:w.res.Hosts] {
-		n.stubborn, n.votesStalledTo = false, 0
+		n.stubborn, n.votesStalledTo, n.releaseLate = false, 0, 0
 		if n.stopped {
 			n.stopped = false
 			n.resume()

@@ -140,6 +140,22 @@ func TestHealthyMasterStays(t *testing.T) {
 	}
 }
 
+func pledgesAndRestarts(c *Config) {
+	c.Hosts, c.Only = 3, []string{"pledger restarts", "switchover", "late release"}
+}
+
+// TestRareFaults plays the faults that only the controls would meet often, with all protections on.
+func TestRareFaults(t *testing.T) {
+	mk := func(seed uint64) Config {
+		cfg := config(seed)
+		pledgesAndRestarts(&cfg)
+		return cfg
+	}
+	if failed, _, _ := play(*first, func(done int64) bool { return done < int64(*schedules/10) }, mk, false); failed != 0 {
+		report(t, mk(failed))
+	}
+}
+
 // TestNoFalseFailover checks that message loss alone does not change the master.
 func TestNoFalseFailover(t *testing.T) {
 	cfg := Config{Seed: 1, Length: 24 * time.Hour, Faults: 0, Loss: 0.05}

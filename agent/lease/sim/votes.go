@@ -42,6 +42,7 @@ const spent = 1 << 10
 // from the others, and does not vote until they have taken its vote and given it another (quorum.Suspend).
 func (n *node) forgets(old card) {
 	r := &n.raft
+	n.snapshot = 0
 	if n.w.cfg.NoMemory {
 		r.term, r.voted, r.log = old.term, old.voted, old.log
 		return
