@@ -16,6 +16,7 @@ import (
 //	Problems() []api.Problem  adds to `relevo status`, on every member
 //	Metrics(*api.Set)         adds to /metrics
 //	Services() []api.Service  adds to `relevo services`
+//	Findings() []api.Finding  adds to `relevo doctor`
 type (
 	runner    interface{ Run(context.Context) error }
 	registrar interface{ Register(*rpc.Mux) }
@@ -52,6 +53,9 @@ func add[T any](a *agent, component T) T {
 	}
 	if x, ok := c.(status.ServiceSource); ok {
 		d.reports.Services = append(d.reports.Services, x)
+	}
+	if x, ok := c.(status.FindingSource); ok {
+		d.reports.Findings = append(d.reports.Findings, x)
 	}
 	return component
 }

@@ -28,7 +28,7 @@ const module = "relevo.dev/relevo/"
 var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/legacy agent/api
 	agent/kube/kubeconfig agent/controlplane/flags agent/controlplane/kubeadm
 	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
-	agent/failover/fence agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/losses agent/failover/pods
+	agent/failover/fence agent/failover/resident agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/losses agent/failover/pods
 	agent/membership agent/services agent/services/domains agent/backup agent/jobs agent/apps agent/deploy agent/update agent/poweroff agent/renumber agent/status agent/notify agent/setup agent/backup/bootstrap agent/deploy/steps agent/update/steps agent/renumber/steps agent/ops agent/web agent cmd`)
 
 // upward lists the places where a lower layer gets a function of a higher one, and why.
@@ -254,7 +254,7 @@ func TestWholeDoor(t *testing.T) {
 				continue
 			}
 			for _, door := range []reflect.Type{reflect.TypeFor[runner](), reflect.TypeFor[registrar](), reflect.TypeFor[executor](),
-				reflect.TypeFor[status.ProblemSource](), reflect.TypeFor[status.MetricSource](), reflect.TypeFor[status.ServiceSource]()} {
+				reflect.TypeFor[status.ProblemSource](), reflect.TypeFor[status.MetricSource](), reflect.TypeFor[status.ServiceSource](), reflect.TypeFor[status.FindingSource]()} {
 				if _, has := reflect.TypeOf(c).MethodByName(door.Method(0).Name); has && !reflect.TypeOf(c).Implements(door) {
 					t.Errorf("%T has %s, but not as %v", c, door.Method(0).Name, door.Method(0).Type)
 				}

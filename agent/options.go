@@ -14,6 +14,7 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/pods"
+	"relevo.dev/relevo/agent/failover/resident"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/lease/leasefile"
@@ -70,6 +71,8 @@ type Options struct {
 	Kubelet func(ctx context.Context, c *config.Candidate, master bool) host.Kubelet
 	// Pods is the API for the pods of lost hosts; nil = that of the master, unless Host is given.
 	Pods pods.Kubernetes
+	// Memory locks the agent's memory; nil = the kernel does, unless Host is given.
+	Memory resident.Locker
 	// Fence switches a host off by a device; nil = fence.command.
 	Fence func(ctx context.Context, o mastership.FenceOrder) error
 }

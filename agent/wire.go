@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/reconnect"
+	"relevo.dev/relevo/agent/failover/resident"
 	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host/takeover"
@@ -48,6 +49,7 @@ func (a *agent) wire() {
 		Outside: mastership.Outside{Exit: o.Exit, Fence: o.Fence, Probe: o.Probe}}))
 	a.synchronous = add(a, synchronous.New(c, h, a.mastership, a.readiness, a.timeline))
 	add(a, reconnect.New(c, h))
+	add(a, resident.New(c, o.Memory))
 	ledger := add(a, losses.New(c, h, a.readiness))
 	a.pods = add(a, pods.New(c, h, a.timeline, o.Pods))
 	a.switcher = add(a, switchover.New(c, h, a.mastership, a.readiness, drainer, a.timeline))

@@ -69,6 +69,9 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 	if c := r.cluster.Live.Load().Candidate; c != nil {
 		add(describePodFailover(c.PodFailover))
 	}
+	for _, f := range r.parts.Features.Findings {
+		add(f.Findings()...)
+	}
 	mdns := r.cluster.Config.MDNS.Backend != "off"
 	if mdns {
 		add(r.parts.Services.NeighbourFinding())

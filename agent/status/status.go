@@ -77,6 +77,7 @@ type Features struct {
 	Problems []ProblemSource
 	Metrics  []MetricSource
 	Services []ServiceSource
+	Findings []FindingSource
 }
 
 type (
@@ -86,6 +87,8 @@ type (
 	MetricSource interface{ Metrics(s *api.Set) }
 	// ServiceSource lists services that are not in the catalog.
 	ServiceSource interface{ Services() []api.Service }
+	// FindingSource adds checks of this host to `relevo doctor`.
+	FindingSource interface{ Findings() []api.Finding }
 )
 
 // New makes a Reporter. h is nil on a host that is no candidate.

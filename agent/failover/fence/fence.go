@@ -14,13 +14,12 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/util/memlock"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
@@ -106,8 +105,8 @@ func (f *Fence) Watch(ctx context.Context) error {
 // the process touches, and stops a unit that does not exist. To lock the whole binary would read it from the card
 // during a failover.
 func (f *Fence) Preload(ctx context.Context) {
-	if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT); err != nil {
-		f.report(fmt.Errorf("lock the memory of the lease watch: %w", err))
+	if err := memlock.Touched(); err != nil {
+		f.report(err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -15,6 +15,7 @@ import (
 	bolterr "go.etcd.io/bbolt/errors"
 
 	"relevo.dev/relevo/agent/replica/revlog"
+	"relevo.dev/relevo/agent/util/memlock"
 )
 
 // Buckets of etcd's database, and the one in which relevo keeps its notes.
@@ -101,6 +102,9 @@ func withBolt(path string, o *bolt.Options, do func(db *bolt.DB) error) (err err
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
+	if fi, err := os.Stat(path); err == nil {
+		memlock.Exempt(db.Info().Data, fi.Size())
+	}
 	return do(db)
 }
 

@@ -1,0 +1,36 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"fmt"
+	"testing"
+)
+
+// agentMemory is what an agent has in memory, in MB.
+type agentMemory struct {
+	locked, unlocked float64
+	absent           float64 // of its binary
+}
+
+func (n *node) agentMemory(t *testing.T) (m agentMemory) {
+	t.Helper()
+	// smaps divides its own figure of locked memory among the processes that share a page.
+	out := n.must(t, `awk '/^[0-9a-f]+-/ { name = $6 } /^Size:/ { size = $2 } /^Rss:/ { rss = $2 }
+/^VmFlags:/ { if (/ lo /) locked += rss; else if (name !~ /^\[v/) unlocked += rss; if (name == "/usr/bin/relevo") absent += size - rss }
+END { print locked * 1024 / 1e6, unlocked * 1024 / 1e6, absent * 1024 / 1e6 }' /proc/$(systemctl show -P MainPID relevo)/smaps`)
+	_, err := fmt.Sscan(out, &m.locked, &m.unlocked, &m.absent)
+	ok(t, err)
+	return m
+}
+
+// checkResident checks that the agents of a small cluster cannot be paged out, within their units' sandbox.
+func (c *cluster) checkResident() {
+	for _, n := range c.nodes {
+		m := n.agentMemory(c.t)
+		c.t.Logf("the agent on %s, in MB: %+v", n.Name, m)
+		if m.locked == 0 || m.unlocked > 0 || n != c.voter() && m.absent > 0 {
+			c.t.Errorf("the agent on %s can be paged out", n.Name)
+		}
+	}
+}
