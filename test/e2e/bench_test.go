@@ -1,4 +1,4 @@
-//go:build bench
+//go:build e2e && bench
 
 package e2e
 
@@ -63,7 +63,7 @@ func TestBench(t *testing.T) {
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString(failoverTitle)}
 	parts := []part{
 		{"Services after a power cut", b.services}, {"Services with k3s", nil}, {"Pods under packet loss", b.packetLoss},
-		{"Race", b.race}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
+		{"Race", b.race}, {"Everyday events on slow hosts", b.everyday}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
 		{failoverTitle, b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
 		{"Backups", b.backups}, {"Copies of applications", nil}, {"Return of a protected namespace", b.volumes}, {"Idle cost", b.idle}, {"Size", b.size},
@@ -87,6 +87,9 @@ func TestBench(t *testing.T) {
 		var text strings.Builder
 		before := load()
 		x.make(func(format string, args ...any) { fmt.Fprintf(&text, format+"\n", args...) })
+		if text.Len() == 0 { // a trial, which only logs its results
+			continue
+		}
 		was[x.title] = fmt.Sprintf("Measured on %s; load average of the machine %s before, %s after.\n\n%s", time.Now().UTC().Format("2006-01-02"), before, load(), strings.TrimSpace(text.String()))
 		var doc strings.Builder // written after each part, because the next may fail
 		fmt.Fprintf(&doc, head, runtime.NumCPU(), kernel)
