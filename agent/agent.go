@@ -284,6 +284,7 @@ func (a *agent) runParts(ctx context.Context) error {
 			a.rolling.Await(ctx)
 			a.switcher.HandOver(ctx, "the agent was stopped")
 			a.synchronous.Leave(ctx)
+			a.membership.HandOverVote(ctx)
 			a.switcher.SayGoodbye(ctx)
 			a.pods.AnnounceStop(ctx)
 		}

@@ -22,6 +22,9 @@ const (
 	CaseNoQuorum Case = "no-quorum" // the usual advice needs a quorum
 )
 
+// CaseFirewall marks a problem with hosts that are on, and whose ports are blocked.
+const CaseFirewall Case = "firewall"
+
 // CaseAPI is a [CodeServiceMistake] whose cause is the API of Kubernetes.
 const CaseAPI Case = "api"
 
@@ -61,6 +64,7 @@ const (
 const (
 	CodeVotersUnknown   Code = "voters-unknown"
 	CodeVotersAway      Code = "voters-away"
+	CodeVoteElsewhere   Code = "vote-elsewhere"
 	CodeFewVoters       Code = "few-voters"
 	CodeFewVotersWait   Code = "few-voters.wait"
 	CodeFewVotersMemory Code = "few-voters.memory"
@@ -88,6 +92,7 @@ const (
 	CodeNoFailoverUnready     Code = "no-failover.unready"
 	CodeNoFailoverByHand      Code = "no-failover.by-hand"
 	CodeNoFailoverNever       Code = "no-failover.never"
+	CodeNoFailoverKey         Code = "no-failover.key"
 	CodeStandbyUnready        Code = "standby-unready"
 	CodeStandbyUnreadyWait    Code = "standby-unready.wait"
 	CodeStandbyBehind         Code = "standby-behind"

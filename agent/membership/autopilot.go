@@ -45,6 +45,9 @@ func (m *Manager) TendVoters(ctx context.Context, members []gossip.Member, since
 		m.timeline.Note("changes the voters: %s %s (%s)", step.Do, step.Node, step.Why)
 		m.audit.Note(audit.Record{By: "the arbiter", Action: string(step.Do), Target: step.Node, Outcome: api.Carried, Why: step.Why})
 	}
+	if len(steps) == 0 {
+		m.followMaster(ctx, servers, peers)
+	}
 	if len(steps) == 0 && s.Holder == m.node && !s.Released && m.cluster.Phase() == lease.Master { // else servers is out of date
 		m.moveArbiter(ctx, servers, since)
 	}

@@ -58,6 +58,10 @@ type Manager struct {
 	promises  promises
 	departed  chan Removal // buffered by one: this host has left, see watchRemoval
 
+	tend       chan struct{} // wakes the autopilot
+	stopping   atomic.Bool   // the agent stops
+	movingVote sync.Mutex
+
 	mu           sync.Mutex
 	declarations map[string]Declaration // by member; only the arbiter asks for them
 	goodbyes     map[string]time.Time   // when each member said that it leaves
@@ -80,7 +84,7 @@ type Config struct {
 func New(c Config) *Manager {
 	return &Manager{cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, audit: c.Audit, host: c.Host, notify: c.Notify, timeline: c.Timeline,
 		events: c.Events, mastership: c.Mastership, switcher: c.Switcher, trust: c.Trust,
-		departure: departure{busy: make(chan struct{}, 1)}, departed: make(chan Removal, 1)}
+		departure: departure{busy: make(chan struct{}, 1)}, departed: make(chan Removal, 1), tend: make(chan struct{}, 1)}
 }
 
 // Orders lists what people may order about members.

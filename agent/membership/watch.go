@@ -19,6 +19,7 @@ func (m *Manager) watchMembers(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-m.cluster.Pool.Changes():
+		case <-m.tend:
 		case <-t.C:
 		}
 		m.cluster.GossipTags()

@@ -51,7 +51,7 @@ func (h *Handler) recoveryFor(o api.Order, p api.Plan) (r quorum.Recovery, err e
 		return r, fmt.Errorf("nothing was changed: the missing voters are %s, but the order names %s", strings.Join(p.Lost, ","), cmp.Or(o.To, "none"))
 	}
 	r = quorum.Recovery{Lost: p.Lost, By: o.By, Why: cmp.Or(o.Why, "lost for good: "+strings.Join(p.Lost, ", ")), At: h.cluster.Now().UTC().Round(0)}
-	if h.host != nil {
+	if p.To == h.node {
 		r.Machine, r.TTL = h.cluster.Machine, h.cluster.Config.LeaseTTL
 	}
 	return r, nil

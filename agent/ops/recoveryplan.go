@@ -71,6 +71,8 @@ func (h *Handler) planRecovery(ctx context.Context) api.Plan {
 		case node == h.node:
 		case x.Recovering:
 			wrong(node, "it is recovering already", "wait until it has finished: this host then follows by itself")
+		case node == s.Holder && !s.Released && x.LacksCAKey:
+			p.To = node // it cannot recover, and stays the master
 		case node == s.Holder && !s.Released:
 			wrong(node, "it is the last master, and it is alive", "run this there: it has the newest data")
 		}
@@ -132,7 +134,11 @@ func (h *Handler) planRecovery(ctx context.Context) api.Plan {
 		}
 		wrong("CA", "this host does not have the key of the cluster's CA, by which members know each other", do)
 	}
-	p.Add(h.checkCopy(s, answers))
+	if p.To == "" || p.To == h.node {
+		p.Add(h.checkCopy(s, answers))
+	} else {
+		p.Add(api.Finding{Check: "data", Result: api.FindingOK, What: p.To + " is alive and stays the master: nothing is lost"})
+	}
 	p.Possible = len(p.Wrong()) == 0
 	return p
 }
@@ -256,6 +262,11 @@ func (h *Handler) checkCopy(s quorum.State, answers map[string]status.Summary) a
 		return c
 	}
 	if h.readiness.HasNewest() {
+		if v, err := h.cluster.OwnView(); err == nil && v.Holder != h.node {
+			c.What = fmt.Sprintf("this host has its own datastore, and never followed %s, the master of term %d: all that was accepted in that term is lost", v.Holder, v.Term)
+			c.Do = "continue only if that master cannot be repaired"
+			return c
+		}
 		return api.Finding{Check: c.Check, Result: api.FindingOK, What: "this host was the last master: nothing is lost"}
 	}
 	pos := h.host.Follower.Position()

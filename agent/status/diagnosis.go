@@ -34,7 +34,9 @@ func (in observations) quorumFinding(s api.Status) api.Finding {
 	online := fmt.Sprintf("%d of %s online", q.Online, lease.CountVoters(q.Voters))
 	switch {
 	case !q.HaveQuorum:
-		return asFinding("quorum", in.quorumProblem(s))
+		problems := problemList{in.quorumProblem(s)}
+		in.knocks.advise(problems)
+		return asFinding("quorum", problems[0])
 	case q.Online < q.Voters:
 		return asFinding("quorum", in.votersAway())
 	}

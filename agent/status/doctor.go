@@ -76,11 +76,18 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 	if mdns {
 		add(r.parts.Services.NeighbourFinding())
 	}
+	if f, ok := in.knocks.finding(); ok && (len(answers) == 0 || len(in.knocks.with(filtered)) > 0) {
+		add(f)
+		if len(answers) == 0 {
+			return d, nil
+		}
+	}
 	if len(answers) == 0 {
 		add(api.Finding{Check: "ports", Result: api.FindingUnknown, What: "not tried: no other member is alive", Do: "switch another host on, or add one with `sudo relevo token create`"})
 		return d, nil
 	}
-	add(r.compare(answers)...)
+	_, open := r.portsAdvice(ctx)
+	add(r.compare(answers, open)...)
 	if mdns {
 		add(checkMDNS(answers))
 	}
@@ -174,7 +181,7 @@ func (x reached) clockSkew() (skew time.Duration, far bool) {
 }
 
 // compare checks the ports of this host, and what should be the same, or different, on all members.
-func (r *Reporter) compare(answers []reached) []api.Finding {
+func (r *Reporter) compare(answers []reached, open string) []api.Finding {
 	var away, ports, mtus, clocks, copied, versions remarks
 	var heard, silent []string
 	peerPort, gossipPort, version := r.cluster.Config.Peer.Port, r.cluster.Config.Gossip.Port, r.cluster.Version
@@ -215,7 +222,7 @@ func (r *Reporter) compare(answers []reached) []api.Finding {
 	if len(heard) == 1 {
 		others = heard[0]
 	}
-	open := fmt.Sprintf("open them in the firewall of this host (`sudo ufw allow %d/tcp; sudo ufw allow %d`) and in any other on the way", peerPort, gossipPort)
+	open = "open them in the firewall of this host, and in any other on the way; " + open
 	if len(ports) == 0 && len(silent) > 0 {
 		open = "check the power and the network of " + strings.Join(silent, " and ")
 	}

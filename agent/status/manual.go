@@ -21,9 +21,9 @@ func (r *Reporter) acceptsManualFailover(voters int) bool {
 	return r.cluster.Live.Load().AcceptManualFailover && observations{members: r.cluster.KnownMembers()}.tooFewHosts(voters)
 }
 
-// markManual sets [api.Failover.Manual] if it is accepted and a standby is ready.
+// markManual sets [api.Failover.Manual] if it is accepted and a standby is ready, with the key that a recovery needs.
 func (in observations) markManual(s *api.Status) {
-	ready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Ready })
+	ready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Ready && !in.answers[st.Node].LacksCAKey })
 	if ready >= 0 && !s.Failover.Possible && in.manualAccepted(s.Quorum) {
 		s.Failover.Manual, s.Failover.To = true, s.Standbys[ready].Node
 	}
@@ -32,6 +32,7 @@ func (in observations) markManual(s *api.Status) {
 // manualProblems reports a manual failover that is due, or that would not work. For told see [observations.failoverProblem].
 func (in observations) manualProblems(s api.Status, told func(node string) bool) (out problemList) {
 	forecast := in.answers[in.view.Arbiter].Forecast
+	ready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Ready })
 	switch m := s.Master; {
 	case m == nil || m.State == api.MasterStarting || m.State == api.MasterStopping: // the master's state is a problem already
 	case s.Failover.Manual && m.State == api.MasterServes:
@@ -40,6 +41,10 @@ func (in observations) manualProblems(s api.Status, told func(node string) bool)
 			"`sudo relevo failover "+s.Failover.To+" --force` promotes it")
 	case len(s.Standbys) > 0 && forecast != nil && forecast.Settling:
 		out.warn(api.CodeNoFailoverWait, about{}, "a manual failover is not possible yet", "the master or the arbiter changed a moment ago", "wait some seconds")
+	case ready >= 0 && in.answers[s.Standbys[ready].Node].LacksCAKey:
+		node := s.Standbys[ready].Node
+		out.critical(api.CodeNoFailoverKey, about{Node: node}, "a manual failover would not work now", node+" does not have the CA's key",
+			"wait some seconds; if this stays, set `voter: true` in relevo.yaml on "+node+", then `sudo systemctl restart relevo`")
 	default:
 		code, node, do := in.failoverAdvice(s, nil, told)
 		out.critical(code, about{Node: node}, "a manual failover would not work now", "no standby can be promoted", do)

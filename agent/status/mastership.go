@@ -25,6 +25,7 @@ func (in observations) mastershipProblems(out *problemList, s api.Status) {
 	} else if p := in.masterProblem(s); p != nil {
 		*out = append(*out, *p)
 	}
+	in.voteProblem(out, s)
 	addressProblem(out, s)
 	if s.Master != nil && in.answers[s.Master.Node].Gone == nil {
 		if why := in.answers[s.Master.Node].Unfit; why != "" {
@@ -224,9 +225,14 @@ func (in observations) quorumProblem(s api.Status) api.Problem {
 			of = missing[0] + ", the only voter, does not answer"
 		}
 		code, v = api.CodeNoQuorum, boards(missing)
-		v.Other = in.heir(s)
+		var keyless bool
+		v.Other, keyless = in.heir(s)
 		what = "there is no quorum, so no standby can take over: " + of
-		do = "switch " + strings.Join(missing, " and ") + " on, or repair the network: then the cluster goes on by itself. Only if " + lost + " lost for good: `sudo relevo recover` on " + cmp.Or(v.Other, "a candidate that is left") + ", two minutes after the loss was noticed"
+		do = "switch " + strings.Join(missing, " and ") + " on, or repair the network: then the cluster goes on by itself. Only if " + lost + " lost for good: "
+		if keyless {
+			do += "copy /etc/relevo/pki/ca.key from the card of " + missing[0] + " to " + v.Other + ", since no host that is left has it, or restore a backup with `sudo relevo init --restore`. With the key: "
+		}
+		do += "`sudo relevo recover` on " + cmp.Or(v.Other, "a candidate that is left") + ", two minutes after the loss was noticed"
 	}
 	return api.Problem{Severity: api.Critical, Code: code, Values: v, What: what, Why: in.left(s), Do: do}
 }
@@ -323,16 +329,40 @@ func doNotAnswer(names []string) string {
 	return strings.Join(names, " and ") + " do not answer"
 }
 
-// heir names the host on which a person would recover the cluster: the last master, which has
-// everything, or else the standby with the newest copy; "" = neither answers.
-func (in observations) heir(s api.Status) string {
-	if _, ok := in.answers[in.view.Holder]; ok && in.view.Holder != "" {
-		return in.view.Holder
+// heir names the host on which a person would recover the cluster: the last master, which has everything, or else the
+// standby with the newest copy; "" = neither answers. If that one lacks the CA's key it is a host with the key, and
+// keyless tells that there is none.
+func (in observations) heir(s api.Status) (node string, keyless bool) {
+	if _, ok := in.answers[in.view.Holder]; ok {
+		node = in.view.Holder
+	} else if st := newestCopy(s.Standbys); st != nil {
+		node = st.Node
 	}
-	if st := newestCopy(s.Standbys); st != nil {
-		return st.Node
+	if !in.answers[node].LacksCAKey {
+		return node, false
 	}
-	return ""
+	if st := newestCopy(slices.DeleteFunc(slices.Clone(s.Standbys), func(st api.Standby) bool { return in.answers[st.Node].LacksCAKey })); st != nil {
+		return st.Node, false
+	}
+	for _, server := range in.view.Servers {
+		if x, ok := in.answers[server.Node]; ok && !x.LacksCAKey {
+			return server.Node, false
+		}
+	}
+	return node, true
+}
+
+// voteProblem reports a master that depends on the only voter, which is another host.
+func (in observations) voteProblem(out *problemList, s api.Status) {
+	master, voter := s.Master, s.Quorum.Leader
+	if master == nil || master.State != api.MasterServes || !s.Quorum.HaveQuorum || s.Quorum.Voters != 1 || in.votes(master.Node) {
+		return
+	}
+	do := "wait some seconds: the vote moves to the master. If this stays, upgrade relevo on " + voter
+	if m, _ := in.member(master.Node); m.Tags[cluster.TagVoter] == "" {
+		do = "on " + master.Node + ": set `voter: true` in relevo.yaml, then `sudo systemctl restart relevo`"
+	}
+	out.warn(api.CodeVoteElsewhere, about{Node: master.Node, Other: voter}, "the master "+master.Node+" stops if "+voter+" fails", voter+" has the only vote", do)
 }
 
 // newestCopy returns the standby with the highest revision; nil = none has a copy.

@@ -31,6 +31,7 @@ type observations struct {
 	ownProblems []api.Problem
 	clocks      map[string]time.Duration // how far ahead those members are whose clock is far from the others
 	restarting  []string                 // members that reboot on purpose
+	knocks      knocks
 	unplugged   []string                 // the interfaces of a host that has no network at all
 }
 
@@ -57,6 +58,7 @@ func (r *Reporter) observe(ctx context.Context) observations {
 			in.restarting = append(in.restarting, m.Node)
 		}
 	}
+	in.knocks = r.knockAtSilent(ctx, in)
 	in.clocks = map[string]time.Duration{}
 	for node := range answers {
 		if ahead := r.cluster.ClockAhead(node); ahead != 0 {

@@ -45,6 +45,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 	writeProblems(&out, s)
 	in.memberProblems(&out, s)
 	in.adviseWithoutMaster(out, s)
+	in.knocks.advise(out)
 	if !in.jobRuns() { // a job stops and starts kubelets, and checks them itself
 		out = append(out, in.nodeProblems()...)
 	}

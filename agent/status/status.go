@@ -42,6 +42,7 @@ type Reporter struct {
 
 	ownKubelet wait.Query[host.Kubelet]
 	nodes      wait.Query[[]kubeNode]
+	knocks     wait.Query[knocks]
 }
 
 // Parts holds the components that a [Reporter] reads.

@@ -69,6 +69,8 @@ type Summary struct {
 	Recovering bool `json:"recovering,omitempty"`
 	// Suspended is set while the vote of this host does not count: the others have to renew it.
 	Suspended bool `json:"suspended,omitempty"`
+	// LacksCAKey is set if `relevo recover` would be refused on this host.
+	LacksCAKey bool `json:"lacks_ca_key,omitempty"`
 	// Gone is the part of this master's control plane that was removed.
 	Gone *controlplane.Obstacle `json:"gone,omitempty"`
 	// NodeName is the name of this host in Kubernetes. It and Kubelet are sent on request only.
@@ -105,6 +107,7 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 	s.Backup = r.parts.Backups.Writer()
 	s.AcceptsManual = r.cluster.Live.Load().AcceptManualFailover
 	s.ARMv6 = health.Machine() == "armv6l"
+	s.LacksCAKey = r.parts.Membership.LacksCAKey()
 	s.Leads = r.parts.Jobs.Leads()
 	s.setProblems(r.ownProblems())
 	if f := r.cluster.InMemory; f != nil {

@@ -18,26 +18,9 @@ import (
 // again, it must not serve, has to say why, and can join again.
 func TestRecover(t *testing.T) {
 	t.Parallel()
-	deb := debFile(t, version)
-	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
-	hs, err := c.lab.AddHosts(t.Context(), "n1", "n2")
-	ok(t, err)
-	for _, h := range hs {
-		c.nodes = append(c.nodes, &node{h})
-	}
+	c := newPair(t, options{})
 	n1, n2 := c.nodes[0], c.nodes[1]
-	ok(t, c.lab.Boot(within(t, 2*time.Minute)))
 	ctx := within(t, 20*time.Minute)
-	c.kube, err = c.lab.InstallKube(ctx, hs...)
-	ok(t, err)
-	ok(t, hs[0].WaitUnit(within(t, time.Minute), hosts.Units[1], "active"))
-	c.startAudit(hosts.Units...)
-	ok(t, c.install(ctx, options{}, deb))
-	for _, n := range c.nodes {
-		_, err := n.Run(ctx, "systemctl", "start", "--no-block", "relevo.service")
-		ok(t, err)
-	}
-	c.waitMaster(2*time.Minute, "n1", 1)
 	w := c.startWriter(n2, "recover")
 	w.waitFor(t, 100, time.Minute)
 	refused := func(want string) {

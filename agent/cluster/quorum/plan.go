@@ -173,6 +173,18 @@ func Plan(servers []Server, members []Peer, left []string, holder string) []Step
 	return steps
 }
 
+// VoteBelongsTo reports whether the only voter should give its vote to the holder, which is there and may vote.
+func VoteBelongsTo(holder string, servers []Server, members []Peer) bool {
+	voters := 0
+	for _, s := range servers {
+		if s.Voter {
+			voters++
+		}
+	}
+	return voters == 1 && slices.Contains(servers, Server{Node: holder}) &&
+		slices.ContainsFunc(members, func(p Peer) bool { return p.Node == holder && p.WantsVoter && !p.Away })
+}
+
 // apart separates the members that are alive from the voters that are away.
 func apart(members []Peer) (alive, away []Peer) {
 	for _, p := range members {

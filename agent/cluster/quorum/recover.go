@@ -17,7 +17,7 @@ import (
 // voters cannot agree on that any more, so a person has to vouch for it.
 type Recovery struct {
 	Lost []string // voters to remove: they are off, and never come back with their present state
-	// Machine identifies this node's hardware, which holds the next term; 0 = this node cannot be
+	// Machine identifies this node's hardware, which holds the next term; 0 = this node is not to be
 	// the master, and the holder stays as it is.
 	Machine uint64
 	TTL     time.Duration // length of its lease

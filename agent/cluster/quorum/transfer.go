@@ -37,6 +37,27 @@ func (q *Quorum) TransferTo(ctx context.Context, node string) error {
 	return q.wait(ctx, what, &transfer{q.raft.LeadershipTransferToServer(s.ID, s.Address), q, node})
 }
 
+// GiveVoteTo makes another server the only voter in the place of this node. If it is interrupted both vote, and [Plan]
+// takes one vote away.
+func (q *Quorum) GiveVoteTo(ctx context.Context, node string) error {
+	if q.trans.heartbeats.isAway(raft.ServerID(node)) { // with its vote added, nothing more could be agreed on
+		return fmt.Errorf("giving the vote to %s: it cannot be reached", node)
+	}
+	if err := q.AddVoter(ctx, node); err != nil {
+		return err
+	}
+	if err := q.Demote(ctx, q.cfg.Node); err != nil {
+		return err
+	}
+	// Else it would notice only after a timeout that nobody leads, and that time would be taken from its lease.
+	s, self := q.server(node), []byte(q.cfg.Node)
+	now := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: self, Addr: self}}
+	if err := q.trans.TimeoutNow(s.ID, s.Address, now, &raft.TimeoutNowResponse{}); err != nil {
+		q.log.Info("the new voter elects itself a moment later", "node", node, "err", err)
+	}
+	return nil
+}
+
 // MayTransferTo reports whether node can be asked to become the arbiter.
 func (q *Quorum) MayTransferTo(node string) bool {
 	if q.times.transferRest == 0 {

@@ -11,29 +11,39 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/peer"
+	"relevo.dev/relevo/agent/cluster/quorum"
 )
 
 // The voters keep the CA's key: they sign certificates and statements with it. If there is only one
-// voter, one more host keeps a spare copy. Otherwise, if the voter were lost for good, nobody could
+// voter, the host that could vote in its place keeps a spare copy. Otherwise, if the voter were lost for good, nobody could
 // prove any more who is a member, nor that the lost voter is none (see `relevo recover`).
 
 // PathCAKey is the route by which a host gets the CA's key.
 const PathCAKey = "/v1/trust/ca-key"
 
 const (
-	// spareAfter is the time for which a host must have been the only one beside the only voter before it
-	// gets the CA's key. While a cluster is founded, every second host is that for a moment.
+	// spareAfter is how long a host waits for the spare copy while a third one may vote, too. Then the voters are
+	// about to be chosen, and it may not be among them.
 	spareAfter = time.Minute
 	// DropCAKeyAfter is the time without a vote after which a host deletes its copy of the CA's key.
 	DropCAKeyAfter = 10 * time.Minute
 )
 
-// KeepsSpareKey reports whether node keeps the spare copy of the CA's key: it is the only other Raft
-// server beside the only voter.
+// KeepsSpareKey reports whether node may keep the spare copy of the CA's key: it is a Raft server beside the only voter.
 func (r *Registrar) KeepsSpareKey(node string) bool {
 	servers, err := r.cluster.Servers()
-	return err == nil && len(servers) == 2 && r.cluster.IsServer(node) && !r.cluster.IsVoter(node)
+	if err != nil || !slices.Contains(servers, quorum.Server{Node: node}) {
+		return false
+	}
+	return len(slices.DeleteFunc(servers, func(s quorum.Server) bool { return !s.Voter })) == 1
+}
+
+// votersGrow reports whether three members may vote.
+func (r *Registrar) votersGrow() bool {
+	unwilling := func(m gossip.Member) bool { return m.Status != gossip.Alive || m.Tags[cluster.TagVoter] == "" }
+	return len(slices.DeleteFunc(r.cluster.Pool.Members(), unwilling)) >= 3
 }
 
 // keepCAKey fetches the keys of the trusted CAs if this host should keep them, and deletes them if it
@@ -44,7 +54,7 @@ func (r *Registrar) keepCAKey(ctx context.Context) {
 		if r.spareSince.IsZero() {
 			r.spareSince = time.Now()
 		}
-		if keeps = len(have) > 0 || time.Since(r.spareSince) >= spareAfter; !keeps {
+		if keeps = len(have) > 0 || !r.votersGrow() || time.Since(r.spareSince) >= spareAfter; !keeps {
 			return
 		}
 	} else {

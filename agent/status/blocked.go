@@ -1,0 +1,182 @@
+package status
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/status/doctor"
+)
+
+// A member behind a firewall looks like one that is off, except that its kernel still answers at the ports of Kubernetes.
+
+const (
+	knockLimit = 1300 * time.Millisecond // TCP repeats a lost SYN once in this time
+	maxKnocked = 8                       // members
+)
+
+// kubernetesPorts are those of the API and the kubelet.
+var kubernetesPorts = []int{6443, 10250}
+
+// silence tells why a member does not answer.
+type silence int
+
+const (
+	unexplained silence = iota
+	filtered            // it is on, and packets to relevo's ports get lost
+	refusing            // it is on, and refuses connections: its agent is stopped, or a firewall rejects them
+)
+
+// explainSilence judges the results of connecting to relevo's ports of a host, and to others.
+func explainSilence(relevo, others []error) silence {
+	refused := func(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }
+	answered := func(err error) bool { return err == nil || refused(err) }
+	switch {
+	case !slices.ContainsFunc(slices.Concat(relevo, others), answered):
+		return unexplained
+	case slices.ContainsFunc(relevo, func(err error) bool { return !answered(err) }):
+		return filtered
+	case slices.ContainsFunc(relevo, refused):
+		return refusing
+	}
+	return unexplained
+}
+
+// knocks holds what connecting to the silent members has shown.
+type knocks struct {
+	silence map[string]silence
+	ports   string // relevo's, in words
+	open    string // how to open them
+}
+
+// knockAtSilent examines the members without an answer. It waits for the result only if there is no recent one.
+func (r *Reporter) knockAtSilent(ctx context.Context, in observations) knocks {
+	var silent []gossip.Member
+	for _, m := range in.members {
+		if _, answers := in.answers[m.Node]; !answers && m.Status != gossip.Left && m.Addr != "" && len(silent) < maxKnocked {
+			silent = append(silent, m)
+		}
+	}
+	if len(silent) == 0 {
+		return knocks{}
+	}
+	knock := func(ctx context.Context) knocks { return r.knock(ctx, silent) }
+	k := r.knocks.Get(ctx, 0, knock)
+	if slices.ContainsFunc(silent, func(m gossip.Member) bool { _, known := k.silence[m.Node]; return !known }) {
+		k = r.knocks.Get(ctx, knockLimit+200*time.Millisecond, knock)
+	}
+	k.silence = maps.Clone(k.silence)
+	maps.DeleteFunc(k.silence, func(node string, _ silence) bool { _, answers := in.answers[node]; return answers })
+	return k
+}
+
+func (r *Reporter) knock(ctx context.Context, members []gossip.Member) knocks {
+	k := knocks{silence: map[string]silence{}}
+	results := make([][]error, len(members))
+	var wg sync.WaitGroup
+	for i, m := range members {
+		peerAddr, err := r.cluster.Resolve(m.Node)
+		if err != nil {
+			continue
+		}
+		addresses := []string{peerAddr}
+		for _, port := range append([]int{m.Port}, kubernetesPorts...) {
+			addresses = append(addresses, net.JoinHostPort(m.Addr, strconv.Itoa(port)))
+		}
+		results[i] = make([]error, len(addresses))
+		for j, address := range addresses {
+			wg.Go(func() { results[i][j] = r.cluster.Reach(ctx, address, knockLimit) })
+		}
+	}
+	wg.Go(func() { k.ports, k.open = r.portsAdvice(ctx) })
+	wg.Wait()
+	for i, m := range members {
+		own := min(2, len(results[i]))
+		k.silence[m.Node] = explainSilence(results[i][:own], results[i][own:])
+	}
+	return k
+}
+
+// portsAdvice names relevo's ports, and tells how to open them in this host's kind of firewall.
+func (r *Reporter) portsAdvice(ctx context.Context) (ports, open string) {
+	peer, gossip := r.cluster.Config.Peer.Port, r.cluster.Config.Gossip.Port
+	active := ""
+	if !r.cluster.Simulated {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		active = doctor.ActiveFirewall(ctx)
+	}
+	return fmt.Sprintf("tcp %d, tcp %d and udp %[2]d", peer, gossip), doctor.OpenPorts(active, peer, gossip)
+}
+
+// with returns the members with one kind of silence, by name.
+func (k knocks) with(kind silence) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(k.silence)), func(node string) bool { return k.silence[node] != kind })
+}
+
+// finding describes the members that are filtered, or else those that refuse; ok is false if there are none.
+func (k knocks) finding() (f api.Finding, ok bool) {
+	f = api.Finding{Check: "firewall", Result: api.FindingWrong}
+	if nodes := k.with(filtered); len(nodes) > 0 {
+		f.What = areOn(nodes) + ", but a firewall blocks relevo's ports"
+		f.Do = "allow " + k.ports + " between all hosts; " + k.open
+	} else if nodes := k.with(refusing); len(nodes) > 0 {
+		f.What = areOn(nodes) + ", but connections to relevo's ports are refused"
+		f.Do = "`sudo systemctl start relevo` there. If it runs, a firewall rejects them: allow " + k.ports + " between all hosts; " + k.open
+	}
+	return f, f.What != ""
+}
+
+func areOn(nodes []string) string {
+	if len(nodes) == 1 {
+		return nodes[0] + " is on"
+	}
+	return strings.Join(nodes, " and ") + " are on"
+}
+
+// advise replaces the advice to switch on hosts that are on.
+func (k knocks) advise(problems problemList) {
+	f, ok := k.finding()
+	if !ok {
+		return
+	}
+	on, blocked := k.with(filtered), true
+	if len(on) == 0 {
+		on, blocked = k.with(refusing), false
+	}
+	for i := range problems {
+		p := &problems[i]
+		switch p.Code {
+		case api.CodeNoQuorum, api.CodeNoQuorumAlone:
+		case api.CodeBoardLost, api.CodeBoardSilent, api.CodeMasterSilent, api.CodeVotersAway, api.CodeNoFailoverVoters, api.CodeNoFailoverSwitchOn:
+			if !blocked || p.Case == api.CaseNeeded { // an agent that was stopped is no riddle while the cluster works
+				continue
+			}
+		default:
+			continue
+		}
+		named := strings.Fields(strings.ReplaceAll(p.Values.Node, ",", " "))
+		rest := slices.DeleteFunc(slices.Clone(named), func(node string) bool { return slices.Contains(on, node) })
+		if len(named) > 0 && len(rest) == len(named) {
+			continue
+		}
+		advice := f.What + ": " + f.Do
+		if !blocked {
+			p.Do = advice + ". Otherwise " + p.Do // another device may have got the address
+			continue
+		}
+		if p.Case, p.Do = api.CaseFirewall, advice; len(rest) > 0 {
+			p.Do += ". Check the power and the network of " + strings.Join(rest, " and ")
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package status
+
+import (
+	"context"
+	"strings"
+	"syscall"
+	"testing"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+func TestExplainSilence(t *testing.T) {
+	dropped, refused, prohibited := context.DeadlineExceeded, syscall.ECONNREFUSED, syscall.EHOSTUNREACH
+	for name, c := range map[string]struct {
+		relevo, others []error
+		want           silence
+	}{
+		"off":                          {[]error{dropped, dropped}, []error{dropped, dropped}, unexplained},
+		"off, and ARP has given up":    {[]error{prohibited, prohibited}, []error{prohibited, prohibited}, unexplained},
+		"frozen":                       {[]error{nil, nil}, []error{nil, refused}, unexplained},
+		"ufw on a Node":                {[]error{dropped, dropped}, []error{dropped, nil}, filtered},
+		"firewalld without Kubernetes": {[]error{prohibited, prohibited}, []error{refused, refused}, filtered},
+		"only gossip is blocked":       {[]error{nil, dropped}, []error{dropped, dropped}, filtered},
+		"the agent is stopped":         {[]error{refused, refused}, []error{refused, nil}, refusing},
+	} {
+		if got := explainSilence(c.relevo, c.others); got != c.want {
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+// TestAdviceWithFirewall: only hosts that are on lose the advice to check their power.
+func TestAdviceWithFirewall(t *testing.T) {
+	k := knocks{silence: map[string]silence{"n2": filtered, "n3": unexplained}, ports: "PORTS", open: "COMMAND"}
+	var problems problemList
+	problems.critical(api.CodeNoQuorum, boards([]string{"n2", "n3"}), "", "", "switch n2 and n3 on")
+	problems.warn(api.CodeBoardLost, about{Node: "n3"}, "", "", "check its power")
+	k.advise(problems)
+	if p := problems[0]; p.Case != api.CaseFirewall || !strings.HasPrefix(p.Do, "n2 is on, but a firewall") || !strings.Contains(p.Do, "PORTS") ||
+		!strings.HasSuffix(p.Do, "COMMAND. Check the power and the network of n3") {
+		t.Errorf("without a quorum: %+v", p)
+	}
+	if p := problems[1]; p.Case != "" || p.Do != "check its power" {
+		t.Errorf("of the host that is off: %+v", p)
+	}
+}
