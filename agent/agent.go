@@ -24,7 +24,6 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/failover/mastership"
-	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/failover/synchronous"
@@ -32,6 +31,7 @@ import (
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/agent/membership/absence"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/notify"
@@ -59,7 +59,7 @@ type agent struct {
 	readiness   *readiness.Checker
 	mastership  *mastership.Supervisor
 	switcher    *switchover.Switcher
-	pods        *pods.Mover
+	absence     *absence.Announcer
 	synchronous *synchronous.Guard
 	trust       *trust.Registrar
 	rolling     *rolling.Queue
@@ -280,13 +280,13 @@ func (a *agent) runParts(ctx context.Context) error {
 		case <-ctx.Done(): // a part failed
 		case <-asked.Done():
 			a.notify.Stopping()
-			a.notifications.AnnounceStop(ctx)
+			a.absence.Begin(ctx)
+			a.notifications.Resign(ctx)
 			a.rolling.Await(ctx)
 			a.switcher.HandOver(ctx, "the agent was stopped")
 			a.synchronous.Leave(ctx)
 			a.membership.HandOverVote(ctx)
-			a.switcher.SayGoodbye(ctx)
-			a.pods.AnnounceStop(ctx)
+			a.absence.TellCandidates(ctx)
 		}
 		a.cluster.Log.Info("agent stops")
 		stop()

@@ -24,6 +24,7 @@ import (
 	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/agent/membership/absence"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/notify"
@@ -149,7 +150,7 @@ var guestCallsTold = map[string]bool{
 
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, story.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
-	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false, pods.PathWitness: false, pods.PathStopping: false, pods.PathLosses: false,
+	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false, pods.PathWitness: false, absence.Path: false, absence.PathStopping: false, pods.PathLosses: false,
 	readiness.PathPosition: false, losses.PathAcknowledge: false,
 	notify.PathSync: false, notify.PathRelay: false, notify.PathHook: false,
 	poweroff.PathAnnounce: false, poweroff.PathStop: false, renumber.PathState: false, api.PathVIPPark: false,

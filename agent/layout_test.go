@@ -107,7 +107,7 @@ func TestLayout(t *testing.T) {
 			switch name, ours := strings.CutPrefix(imported, module); {
 			case ours && p.name == "agent/lease":
 				t.Errorf("lease imports %s: decisions depend on nothing of ours", name)
-			case ours && p.name == "agent/status" && layer(name) >= layer("agent/services") && layer(name) < layer(p.name):
+			case ours && p.name == "agent/status" && layer(name) > layer("agent/failover/synchronous") && layer(name) < layer(p.name) && name != "agent/membership":
 				t.Errorf("status imports %s: a feature reports through status.Features", name)
 			case ours && layer(name) > layer(p.name):
 				t.Errorf("%s imports %s: imports point down", p.name, name)

@@ -6,14 +6,12 @@ import (
 	"errors"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/kube"
@@ -236,7 +234,7 @@ var podsStay = []stayCase{
 		k.powerOff("m4")
 	}},
 	{"relevo reboots the host", "planned", "", func(w *world, k *testPods) {
-		w.host("m4").agent.cluster.SetTag(cluster.TagRestarts, strconv.FormatInt(time.Now().Add(time.Hour).Unix(), 10))
+		w.host("m4").agent.cluster.PlanReboot(time.Hour)
 		time.Sleep(5 * time.Second)
 		k.powerOff("m4")
 	}},

@@ -22,6 +22,7 @@ import (
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/agent/membership/absence"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/notify"
@@ -51,12 +52,13 @@ func (a *agent) wire() {
 	add(a, reconnect.New(c, h))
 	add(a, resident.New(c, o.Memory))
 	ledger := add(a, losses.New(c, h, a.readiness))
-	a.pods = add(a, pods.New(c, h, a.timeline, o.Pods))
+	mover := add(a, pods.New(c, h, a.timeline, o.Pods))
 	a.switcher = add(a, switchover.New(c, h, a.mastership, a.readiness, drainer, a.timeline))
 	add(a, switchover.NewTarget(c, h, a.monitor, a.readiness))
 
 	a.trust = add(a, trust.New(c, h, a.audit, a.timeline))
 	a.rolling = add(a, rolling.New(c, h, o.Restarting))
+	a.absence = add(a, absence.New(c, a.rolling))
 	a.membership = add(a, membership.New(membership.Config{Cluster: c, Host: h, Audit: a.audit, Notify: a.notify, Timeline: a.timeline,
 		Events: notifier, Mastership: a.mastership, Switcher: a.switcher, Trust: a.trust}))
 
@@ -77,7 +79,7 @@ func (a *agent) wire() {
 	add(a, story.New(c, a.services))
 	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
 		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
-		Jobs: runner, Deploy: deployer, Pods: a.pods, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: &a.door.reports}))
+		Jobs: runner, Deploy: deployer, Pods: mover, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: &a.door.reports}))
 	a.notifications = add(a, notify.New(c, a.hooks, a.status))
 	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,
 		Losses: ledger, Actions: a.door.actions}))

@@ -42,6 +42,19 @@ func (d *Directory) KnownMembers() (out []gossip.Member) {
 // Member finds a member in the gossip pool.
 func (d *Directory) Member(node string) (gossip.Member, bool) { return d.Pool.Member(node) }
 
+// RoleOf returns what a member is for a plan: a guest, the master of v, a standby, or else a member, with a vote or without.
+func (d *Directory) RoleOf(m gossip.Member, v View) api.Role {
+	switch {
+	case d.Port.Guest(m.Node):
+		return api.RoleGuest
+	case m.Node == v.Holder && !v.Released && (m.Tags[TagCandidate] != "" || m.Tags[TagVersion] == ""): // without tags it may be a candidate
+		return api.RoleMaster
+	case m.Tags[TagCandidate] != "":
+		return api.RoleStandby
+	}
+	return api.RoleMember
+}
+
 // Standbys lists the candidates that are alive, without the master of v.
 func (d *Directory) Standbys(v View) (nodes []string) {
 	for _, m := range d.Pool.Members() {

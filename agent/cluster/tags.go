@@ -25,15 +25,19 @@ const (
 	TagAPI       = "a"  // address:port of the API, while this host serves it
 	TagHealth    = "h"  // health.Digest of the conditions that hold
 	TagCatalog   = "s"  // names the list of this host's services
-	TagNotify    = "no" // its part in notifications, and whether it starts or stops
+	TagNotify    = "no" // its part in notifications, and whether it starts
 	TagCloudy    = "y"  // address:port of this host in Cloudy's ring
 	TagCopy      = "l"  // api.CopyAge of a standby
 	TagTrust     = "k"  // Roster.Version
 	TagConfirms  = "q"  // ConfirmsOn or ConfirmsOff; an older release has none
-	TagRestarts  = "b"  // it reboots on purpose, and is due back by this Unix time
+	TagRestarts  = "b"  // the deadline of HostReboots, for older releases
+	TagAbsence   = "g"  // its planned Absence
 	TagProcess   = "i"  // differs with each start of the agent
 	TagDomains   = "d"  // names its peerings, and the lists that it has from other domains
 )
+
+// NotifyFlagStopping stands in TagNotify for Absence.Begun, for older releases.
+const NotifyFlagStopping = "x"
 
 // Values of TagConfirms: whether candidate.replica.synchronous is set.
 const (
@@ -122,7 +126,7 @@ func (d *Directory) ownTags() map[string]string {
 func (d *Directory) MachineTag() string { return strconv.FormatUint(d.Machine, 16) }
 
 // guestTags lists what a guest may say of itself.
-var guestTags = []string{TagVersion, TagPeerPort, TagMachine, TagHealth, TagCatalog, TagCloudy, TagTrust, TagNotify}
+var guestTags = []string{TagVersion, TagPeerPort, TagMachine, TagHealth, TagCatalog, TagCloudy, TagTrust, TagNotify, TagAbsence}
 
 // TrimTags drops the tags of a guest that claim more than a guest is.
 func (d *Directory) TrimTags(node string, tags map[string]string) map[string]string {
@@ -152,10 +156,4 @@ func Conditions(m gossip.Member) []health.Type {
 func TagNumber(s string) uint64 {
 	n, _ := strconv.ParseUint(s, 10, 64)
 	return n
-}
-
-// Restarts reports whether a member has said that it reboots, and is not overdue.
-func (d *Directory) Restarts(m gossip.Member) bool {
-	due, err := strconv.ParseInt(m.Tags[TagRestarts], 10, 64)
-	return err == nil && d.Now().Unix() < due
 }

@@ -5,11 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/jobs/step"
@@ -188,7 +186,7 @@ func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outc
 		r.withdrawReboot(o.ID)
 	}
 	if out.Away && r.rebooting.Swap(o.ID) != o.ID { // so that nobody is told to pull its plug
-		r.cluster.SetTag(cluster.TagRestarts, strconv.FormatInt(r.cluster.Now().Add(bootPatience).Unix(), 10))
+		r.cluster.PlanReboot(bootPatience)
 	}
 	return out, err
 }
@@ -196,6 +194,6 @@ func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outc
 // withdrawReboot tells the other members that the reboot which a step has announced is off.
 func (r *Runner) withdrawReboot(id string) {
 	if r.rebooting.CompareAndSwap(id, "") {
-		r.cluster.SetTag(cluster.TagRestarts, "")
+		r.cluster.CancelReboot()
 	}
 }

@@ -17,7 +17,6 @@ const (
 	flagInUse     = "u"
 	flagHooks     = "h"
 	flagStarting  = "b"
-	flagStopping  = "x"
 	flagSends     = "s"
 	flagConnected = "c"
 )
@@ -45,7 +44,7 @@ func (m *Manager) advertise() {
 	flag(flagInUse, true)
 	flag(flagHooks, m.hooks.Installed())
 	flag(flagStarting, time.Since(m.cluster.Started) < alert.StartupTime)
-	flag(flagStopping, s.stopping)
+	flag(cluster.NotifyFlagStopping, m.cluster.OwnAbsence().Begun)
 	flag(flagSends, s.sends)
 	flag(flagConnected, s.sends && s.connected)
 	tag += "." + s.book.digest() + "."
@@ -90,6 +89,7 @@ func (m *Manager) members() []member {
 func parseMember(g gossip.Member, trusted bool) member {
 	parts := strings.SplitN(g.Tags[cluster.TagNotify]+"..", ".", 4)
 	has := func(flag string) bool { return strings.Contains(parts[0], flag) }
+	absence := cluster.GossipedAbsence(g.Tags)
 	return member{trusted: trusted, hooks: trusted && has(flagHooks), book: parts[1], ledger: parts[2], Member: alert.Member{
 		Node:      g.Node,
 		Lost:      g.Status == gossip.Failed,
@@ -97,8 +97,8 @@ func parseMember(g gossip.Member, trusted bool) member {
 		Eligible:  trusted && has(flagInUse),
 		Candidate: g.Tags[cluster.TagCandidate] != "",
 		Starting:  has(flagStarting),
-		Stopping:  has(flagStopping),
-		Reboots:   g.Tags[cluster.TagRestarts] != "",
+		Stopping:  absence.Begun,
+		Reboots:   absence.Reason == cluster.HostReboots,
 		Sends:     has(flagSends),
 		Connected: has(flagConnected),
 	}}

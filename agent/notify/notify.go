@@ -61,7 +61,6 @@ type state struct {
 	storeErr   error
 
 	inUse         bool // the cluster has a target or a hook
-	stopping      bool
 	sends         bool
 	connected     bool              // see [alert.Watcher.Connected]
 	failures      map[string]string // of this sender, by target
@@ -118,12 +117,13 @@ func (m *Manager) Run(ctx context.Context) error {
 // gossipTime is four rounds of gossip, which acknowledges nothing.
 const gossipTime = 2 * time.Second
 
-// AnnounceStop tells the members that this agent stops on purpose. It returns at once if nobody watches.
-func (m *Manager) AnnounceStop(ctx context.Context) {
+// Resign stops sending after this agent has announced its absence, and gives gossip the time to spread that. It returns at
+// once if nobody watches.
+func (m *Manager) Resign(ctx context.Context) {
 	if !m.snapshot().inUse {
 		return
 	}
-	m.update(func(s *state) { s.stopping = true })
+	wait.Wake(m.changed)
 	wait.For(ctx, gossipTime)
 }
 
@@ -163,7 +163,7 @@ func (m *Manager) update(change func(*state)) {
 	if newBook || !before.ledger.Version.Covers(m.state.ledger.Version) {
 		wait.Wake(m.unsaved)
 	}
-	if newBook || before.stopping != m.state.stopping {
+	if newBook {
 		wait.Wake(m.changed)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -97,7 +96,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 			expired = time.After(switchover.ParkLimit)
 		case <-expired:
 			c.by.Store(nil)
-			c.cluster.SetTag(cluster.TagRestarts, "")
+			c.cluster.CancelReboot()
 		}
 	}
 }
@@ -108,7 +107,7 @@ func (c *Coordinator) handleAnnounce(ctx context.Context, from string, req reque
 	}
 	by := sanitize.Line(req.By, 128)
 	c.by.Store(&by)
-	c.cluster.SetTag(cluster.TagRestarts, strconv.FormatInt(c.cluster.Now().Add(switchover.ParkLimit).Unix(), 10))
+	c.cluster.PlanReboot(switchover.ParkLimit)
 	wait.Wake(c.announced)
 	return cluster.Empty{}, nil
 }
@@ -184,18 +183,9 @@ func (c *Coordinator) observe(ctx context.Context) situation {
 		}
 	}
 	for _, m := range c.cluster.KnownMembers() {
-		role := api.RoleMember
-		switch {
-		case m.Status == gossip.Left:
-			continue
-		case c.cluster.Port.Guest(m.Node):
-			role = api.RoleGuest
-		case m.Node == view.Holder && !view.Released:
-			role = api.RoleMaster
-		case m.Tags[cluster.TagCandidate] != "":
-			role = api.RoleStandby
+		if m.Status != gossip.Left {
+			s.members = append(s.members, member{node: m.Node, role: c.cluster.RoleOf(m, view), lost: m.Status != gossip.Alive})
 		}
-		s.members = append(s.members, member{node: m.Node, role: role, lost: m.Status != gossip.Alive})
 	}
 	limited, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

@@ -108,17 +108,12 @@ func (p *Planner) observe(ctx context.Context, address netip.Addr) (plan.Cluster
 		return c, err
 	}
 	for _, m := range p.cluster.KnownMembers() {
-		h := plan.Host{Node: m.Node, Role: api.RoleMember}
-		switch {
-		case m.Status == gossip.Left:
+		if m.Status == gossip.Left {
 			continue
-		case p.cluster.Port.Guest(m.Node):
-			h.Role, h.SkipReason = api.RoleGuest, "it is a guest"
-		case m.Tags[cluster.TagCandidate] == "":
-		case m.Node == view.Holder:
-			h.Role = api.RoleMaster
-		default:
-			h.Role = api.RoleStandby
+		}
+		h := plan.Host{Node: m.Node, Role: p.cluster.RoleOf(m, view), LastMaster: m.Node == view.Holder}
+		if h.Role == api.RoleGuest {
+			h.SkipReason = "it is a guest"
 		}
 		if m.Status != gossip.Alive {
 			h.SkipReason, h.Unreachable = "it is unreachable", true

@@ -15,7 +15,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/status/doctor"
+	"relevo.dev/relevo/agent/status/firewall"
 )
 
 // A member behind a firewall looks like one that is off, except that its kernel still answers at the ports of Kubernetes.
@@ -114,9 +114,9 @@ func (r *Reporter) portsAdvice(ctx context.Context) (ports, open string) {
 	if !r.cluster.Simulated {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		active = doctor.ActiveFirewall(ctx)
+		active = firewall.Active(ctx)
 	}
-	return fmt.Sprintf("tcp %d, tcp %d and udp %[2]d", peer, gossip), doctor.OpenPorts(active, peer, gossip)
+	return fmt.Sprintf("tcp %d, tcp %d and udp %[2]d", peer, gossip), firewall.OpenPorts(active, peer, gossip)
 }
 
 // with returns the members with one kind of silence, by name.

@@ -32,7 +32,7 @@ type observations struct {
 	clocks      map[string]time.Duration // how far ahead those members are whose clock is far from the others
 	restarting  []string                 // members that reboot on purpose
 	knocks      knocks
-	unplugged   []string                 // the interfaces of a host that has no network at all
+	unplugged   []string // the interfaces of a host that has no network at all
 }
 
 // Status returns the state of the cluster as this host and the other members see it.
@@ -54,7 +54,7 @@ func (r *Reporter) observe(ctx context.Context) observations {
 		unknownCA: r.cluster.Port.MissedCA(time.Minute), answers: answers, failed: failed, members: r.cluster.KnownMembers(), ownProblems: answers[r.node].Problems,
 	}
 	for _, m := range in.members {
-		if _, answers := answers[m.Node]; !answers && r.cluster.Restarts(m) {
+		if _, answers := answers[m.Node]; !answers && r.cluster.Excused(m).Reason == cluster.HostReboots {
 			in.restarting = append(in.restarting, m.Node)
 		}
 	}

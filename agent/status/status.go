@@ -20,7 +20,6 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/failover/mastership"
-	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host"
@@ -55,15 +54,17 @@ type Parts struct {
 	Membership  *membership.Manager
 	Monitor     *health.Monitor
 	Readiness   *readiness.Checker
-	Pods        *pods.Mover
 	Synchronous *synchronous.Guard
 	Timeline    *timeline.Log
 	Root        string    // the folder that has this host's /etc; "/" outside tests
 	Features    *Features // complete when all components are made
 	// These supply the parts of a status that are no problems.
-	Backups  interface{ Writer() *api.BackupWriter }
-	Deploy   interface{ IsWorker() bool }
-	Jobs     interface{ Leads() bool }
+	Backups interface{ Writer() *api.BackupWriter }
+	Deploy  interface{ IsWorker() bool }
+	Jobs    interface{ Leads() bool }
+	Pods    interface {
+		Losses(context.Context) []api.HostLoss
+	}
 	Services interface {
 		List() api.Services
 		Neighbours() []api.Neighbour

@@ -110,15 +110,10 @@ func (p *Planner) look(ctx context.Context, packages bool) (c plan.Cluster, err 
 	var wg sync.WaitGroup
 	for i, m := range members {
 		b := &c.Boards[i]
-		b.Node, b.Role, b.Voter = m.Node, api.RoleMember, slices.ContainsFunc(v.Servers, func(s quorum.Server) bool { return s.Node == m.Node && s.Voter })
-		if m.Node == v.Holder && !v.Released {
-			b.Role = api.RoleMaster
-		} else if m.Tags[cluster.TagCandidate] != "" {
-			b.Role = api.RoleStandby
-		}
+		b.Node, b.Role, b.Voter = m.Node, p.cluster.RoleOf(m, v), slices.ContainsFunc(v.Servers, func(s quorum.Server) bool { return s.Node == m.Node && s.Voter })
 		switch {
-		case p.cluster.Port.Guest(m.Node):
-			b.SkipReason = "it is a guest, and takes no steps"
+		case b.Role == api.RoleGuest:
+			b.Role, b.SkipReason = api.RoleMember, "it is a guest, and takes no steps" // as released in the job's JSON
 		case m.Status != gossip.Alive:
 			b.SkipReason, b.Unreachable = "it does not answer", true
 		default:

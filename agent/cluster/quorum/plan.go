@@ -173,6 +173,9 @@ func Plan(servers []Server, members []Peer, left []string, holder string) []Step
 	return steps
 }
 
+// CanSpareVoter reports whether a majority is left if one of the voters that are online stops.
+func CanSpareVoter(voters, online int) bool { return online-1 > voters/2 }
+
 // VoteBelongsTo reports whether the only voter should give its vote to the holder, which is there and may vote.
 func VoteBelongsTo(holder string, servers []Server, members []Peer) bool {
 	voters := 0

@@ -7,7 +7,6 @@ package pods
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"slices"
 	"sync"
@@ -23,15 +22,13 @@ import (
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
 // The calls between members.
 const (
-	PathWitness  = "/v1/pods/witness"
-	PathStopping = "/v1/pods/stopping"
-	PathLosses   = "/v1/pods/losses"
+	PathWitness = "/v1/pods/witness"
+	PathLosses  = "/v1/pods/losses"
 )
 
 // Kubernetes is the part of [kube.Client] that this package uses.
@@ -50,16 +47,14 @@ type Kubernetes interface {
 	Close()
 }
 
-// Mover is this host's part: as the master, as a witness, and as a host that announces its absence.
+// Mover is this host's part: as the master, and as a witness.
 type Mover struct {
 	cluster   *cluster.Directory
 	host      *host.Host // nil = this host is no candidate
 	timeline  *timeline.Log
 	simulated Kubernetes
 	phases    <-chan struct{}
-	process   string // the value of cluster.TagProcess
 
-	stopped sync.Map // by host, the process that announced its end
 	// spared has, by host, the renewal of its Node lease at a final verdict. Gossip cannot tell when that absence ends:
 	// a member that returns from a partition spreads old news, which revives dead hosts for a while.
 	spared sync.Map
@@ -73,16 +68,12 @@ type Mover struct {
 
 // New makes a Mover. simulated replaces the master's API in tests, and is nil otherwise.
 func New(c *cluster.Directory, h *host.Host, log *timeline.Log, simulated Kubernetes) *Mover {
-	m := &Mover{cluster: c, host: h, timeline: log, simulated: simulated, phases: c.WatchPhase(), process: rand.Text()[:6],
-		surveying: make(chan struct{}, 1)}
-	c.SetTag(cluster.TagProcess, m.process)
-	return m
+	return &Mover{cluster: c, host: h, timeline: log, simulated: simulated, phases: c.WatchPhase(), surveying: make(chan struct{}, 1)}
 }
 
 // Register mounts the calls.
 func (m *Mover) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathWitness, m.handleWitness)
-	rpc.Handle(mux, PathStopping, m.handleStopping)
 	rpc.Handle(mux, PathLosses, m.handleLosses)
 }
 
@@ -198,41 +189,4 @@ func (m *Mover) members() []gossip.Member {
 	return slices.DeleteFunc(m.cluster.Pool.Members(), func(member gossip.Member) bool {
 		return member.Node == m.cluster.Config.Node || roster.WasRemoved(member.Node) || m.cluster.Port.Guest(member.Node)
 	})
-}
-
-type stopNotice struct {
-	Process string `json:"process"`
-}
-
-// AnnounceStop tells the candidates that this agent ends on purpose, as it does before any orderly reboot. Gossip would
-// be too slow for that. The notice names the process, so it lapses when the next one starts.
-func (m *Mover) AnnounceStop(ctx context.Context) {
-	if m.host != nil && m.host.Restarting != nil && m.host.Restarting(ctx) { // a master must be back within its lease
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	var wg sync.WaitGroup
-	for _, member := range m.members() {
-		if member.Status != gossip.Alive || member.Tags[cluster.TagCandidate] == "" {
-			continue
-		}
-		wg.Go(func() {
-			if err := m.cluster.Port.PostJSON(ctx, member.Node, PathStopping, stopNotice{m.process}, nil); err != nil {
-				m.cluster.Log.Debug("cannot tell a candidate that this agent stops", "node", member.Node, "err", err)
-			}
-		})
-	}
-	wg.Wait()
-}
-
-func (m *Mover) handleStopping(_ context.Context, from string, in stopNotice) (cluster.Empty, error) {
-	m.stopped.Store(from, sanitize.Line(in.Process, 32))
-	return cluster.Empty{}, nil
-}
-
-// announced reports whether a host is away on purpose.
-func (m *Mover) announced(member gossip.Member) bool {
-	process, stopped := m.stopped.Load(member.Node)
-	return m.cluster.Restarts(member) || stopped && process == member.Tags[cluster.TagProcess]
 }

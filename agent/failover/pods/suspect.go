@@ -138,7 +138,7 @@ func (s *suspect) judgeWith(ctx context.Context, votes survey) (verdict, error) 
 	}
 	sparedAt, _ := s.spared.Load(s.member.Node)
 	e := evidence{
-		paused: s.cluster.Quorum.State().Pause.Phase != quorum.Running, planned: s.announced(s.member), deposed: s.deposed,
+		paused: s.cluster.Quorum.State().Pause.Phase != quorum.Running, planned: s.cluster.Excused(s.member).Lasting(), deposed: s.deposed,
 		spared: sparedAt == lease.RenewTime, leaseAge: s.leaseAge(lease), leaseDuration: lease.Duration, serving: serving,
 		voters: votes.voters, witnesses: votes.witnesses[s.member.Node], nodes: len(nodes),
 	}

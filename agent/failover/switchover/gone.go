@@ -13,60 +13,38 @@ import (
 
 // A master that is being switched off does not wait for members that are gone. Silence alone does not count:
 // a standby whose network falters for a moment is worth the wait. A member is gone when gossip has given it
-// up, or when it has said goodbye and no longer answers.
+// up, or when it has announced its absence and no longer answers.
 
-// PathPresence is the call with which a candidate says goodbye, or finds out whether another still answers.
+// PathPresence is the call with which a candidate finds out whether another still answers.
 const PathPresence = "/v1/switchover/presence"
 
-type presence struct {
-	Ends bool `json:"ends"` // the caller's agent ends, and does not start again at once
+// Presence is the message of that call.
+type Presence struct {
+	Ends bool `json:"ends"` // the caller's agent stops; older releases announce their absence so
 }
 
 const (
 	// presenceLimit limits one such call.
 	presenceLimit = time.Second
-	// goodbyeLasts is how long a goodbye counts. By then gossip knows, or the member is back.
+	// goodbyeLasts is how long Ends counts. By then gossip knows, or the member is back.
 	goodbyeLasts = time.Minute
 )
 
-// goodbyes holds when each candidate said goodbye last.
-type goodbyes struct {
-	mu sync.Mutex
-	at map[string]time.Time
-}
-
-func (g *goodbyes) note(node string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.at == nil {
-		g.at = map[string]time.Time{}
-	}
-	g.at[node] = time.Now()
-}
-
-// fromAll reports whether each of the nodes has said goodbye lately.
-func (g *goodbyes) fromAll(nodes []string) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return !slices.ContainsFunc(nodes, func(n string) bool { return time.Since(g.at[n]) > goodbyeLasts })
-}
-
 // Register mounts the call.
 func (s *Switcher) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathPresence, func(_ context.Context, from string, in presence) (cluster.Empty, error) {
-		if in.Ends {
-			s.goodbyes.note(from)
+	rpc.Handle(mux, PathPresence, func(_ context.Context, from string, in Presence) (cluster.Empty, error) {
+		if m, _ := s.cluster.Member(from); in.Ends {
+			s.cluster.NoteAbsence(from, m.Tags[cluster.TagProcess], cluster.AgentStops, goodbyeLasts)
 		}
 		return cluster.Empty{}, nil
 	})
 }
 
-// SayGoodbye tells the other candidates that this agent ends, unless it only restarts. Any of them may be the
-// master by the time it is switched off itself.
-func (s *Switcher) SayGoodbye(ctx context.Context) {
-	if s.host != nil && !s.restarts(ctx) {
-		s.tell(ctx, s.otherCandidates(), presence{Ends: true})
-	}
+// stays reports whether a member has not announced that it is going away.
+func (s *Switcher) stays(node string) bool {
+	m, _ := s.cluster.Member(node)
+	a := s.cluster.Excused(m)
+	return !a.Begun || !a.Lasting()
 }
 
 func (s *Switcher) restarts(ctx context.Context) bool {
@@ -78,15 +56,15 @@ func (s *Switcher) otherCandidates() []string {
 	return s.cluster.Standbys(cluster.View{Holder: s.node})
 }
 
-// tell calls all nodes at once, and reports whether one of them has taken the call.
-func (s *Switcher) tell(ctx context.Context, nodes []string, p presence) bool {
+// anyAnswers calls all nodes at once, and reports whether one of them has taken the call.
+func (s *Switcher) anyAnswers(ctx context.Context, nodes []string) bool {
 	ctx, cancel := context.WithTimeout(ctx, presenceLimit)
 	defer cancel()
 	var taken atomic.Bool
 	var wg sync.WaitGroup
 	for _, n := range nodes {
 		wg.Go(func() {
-			if s.cluster.Port.PostJSON(ctx, n, PathPresence, p, &cluster.Empty{}) == nil {
+			if s.cluster.Port.PostJSON(ctx, n, PathPresence, Presence{}, &cluster.Empty{}) == nil {
 				taken.Store(true)
 			}
 		})
@@ -106,7 +84,7 @@ func (s *Switcher) inVain(ctx context.Context, term uint64, waited time.Duration
 	if s.drain.HoldsTerm(term) || !s.cluster.Pool.Ready() && waited < s.cluster.Config.LeaseTTL {
 		return ""
 	}
-	if standbys := s.otherCandidates(); s.goodbyes.fromAll(standbys) && !s.tell(ctx, standbys, presence{}) {
+	if standbys := s.otherCandidates(); !slices.ContainsFunc(standbys, s.stays) && !s.anyAnswers(ctx, standbys) {
 		return "no standby is left"
 	}
 	// A host that has lost most of the others doubts its own network, so its gossip takes long to give them up.

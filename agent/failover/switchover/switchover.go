@@ -41,7 +41,6 @@ type Switcher struct {
 	readiness  *readiness.Checker
 	drain      *drain.Drainer
 	timeline   *timeline.Log
-	goodbyes   goodbyes
 }
 
 // New makes a Switcher.

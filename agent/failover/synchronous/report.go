@@ -87,7 +87,7 @@ func (g *Guard) aboutStandbys(members []gossip.Member) (why, do string) {
 		}
 		reason, remedy := "is not ready, or has not caught up", "wait some seconds, or get "+m.Node+" ready"
 		switch at, late := g.observed.late[m.Node]; {
-		case g.cluster.Restarts(m):
+		case g.cluster.Excused(m).Reason == cluster.HostReboots:
 			reason, remedy = "restarts on purpose", "wait until "+m.Node+" is back"
 		case m.Status != gossip.Alive:
 			reason, remedy = "is lost", "switch "+m.Node+" on"

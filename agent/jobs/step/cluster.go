@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -80,7 +81,7 @@ func (h *Host) CheckSpareVote(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.Master == nil || s.Role == api.RoleMember || s.Reserve || s.Quorum.Online-1 > s.Quorum.Voters/2 {
+	if s.Master == nil || s.Role == api.RoleMember || s.Reserve || quorum.CanSpareVoter(s.Quorum.Voters, s.Quorum.Online) {
 		return nil
 	}
 	return fmt.Errorf("%s cannot go down while the master needs its vote: %d of %d voters are online; switch the others on, or join another host",

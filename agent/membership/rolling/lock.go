@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/lease"
 )
 
@@ -43,7 +44,7 @@ func (d *restartLock) returned(node string) {
 // tooFew returns why no other voter may leave while some are away; "" = it may. If nobody is away,
 // there is nobody to wait for, also if the quorum needs every voter.
 func tooFew(voters int, away []string) string {
-	if len(away) == 0 || voters-len(away)-1 > voters/2 {
+	if len(away) == 0 || quorum.CanSpareVoter(voters, voters-len(away)) {
 		return ""
 	}
 	slices.Sort(away)

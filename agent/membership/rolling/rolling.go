@@ -80,6 +80,9 @@ func New(c *cluster.Directory, h *host.Host, restarting func(ctx context.Context
 	return &Queue{cluster: c, log: c.Log, host: h, restarting: restarting}
 }
 
+// Restarting reports whether the agent that is being stopped starts again at once.
+func (q *Queue) Restarting(ctx context.Context) bool { return q.restarting(ctx) }
+
 // leaseEnd returns when the lease ends that this host has noted; 0 = it has none.
 func (q *Queue) leaseEnd() lease.Time {
 	if q.host == nil {

@@ -101,6 +101,7 @@ type Host struct {
 	Facts
 	Node        string
 	Role        api.Role
+	LastMaster  bool // it holds the newest term, or has given it back
 	SkipReason  string // why it takes no steps
 	Unreachable bool
 }
@@ -116,7 +117,7 @@ type Cluster struct {
 // First returns the candidate that moves first: the last master, if it takes steps. The result is nil if no candidate does.
 func (c Cluster) First() (first *Host) {
 	for i, h := range c.Hosts {
-		if h.candidate() && h.SkipReason == "" && (first == nil || h.Role == api.RoleMaster) {
+		if h.candidate() && h.SkipReason == "" && (first == nil || h.Role == api.RoleMaster || h.LastMaster) {
 			first = &c.Hosts[i]
 		}
 	}

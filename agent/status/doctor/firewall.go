@@ -13,6 +13,8 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
+	"relevo.dev/relevo/agent/status/firewall"
+	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -26,7 +28,7 @@ func checkFirewalls(ctx context.Context, m *systemd.Manager, found detect.Found)
 	if len(networks) == 0 {
 		return nil
 	}
-	if ufwFilters(root) {
+	if firewall.UFWFilters(root) {
 		trusted, err := ufwTrusted(root)
 		out = append(out, ufw.judge(networks, trusted, err))
 	}
@@ -48,7 +50,7 @@ func clusterNetworks(root fs.FS, found detect.Found) []netip.Prefix {
 		}
 	}
 	const flannel = "run/flannel/subnet.env"
-	return parseNetworks(shellVariable(root, flannel, "FLANNEL_NETWORK"), shellVariable(root, flannel, "FLANNEL_IPV6_NETWORK"))
+	return parseNetworks(plaintext.ShellVariable(root, flannel, "FLANNEL_NETWORK"), plaintext.ShellVariable(root, flannel, "FLANNEL_IPV6_NETWORK"))
 }
 
 // parseNetworks returns the networks in comma-separated lists, and skips all else.
@@ -59,23 +61,6 @@ func parseNetworks(lists ...string) (networks []netip.Prefix) {
 		}
 	}
 	return networks
-}
-
-// shellVariable returns the last value that a file gives to a variable, in lower case.
-func shellVariable(root fs.FS, file, name string) (value string) {
-	text, _ := fs.ReadFile(root, file) // a missing file sets nothing
-	for line := range strings.Lines(string(text)) {
-		if rest, ok := strings.CutPrefix(strings.TrimSpace(line), name+"="); ok {
-			value = strings.ToLower(strings.Trim(rest, `"'`))
-		}
-	}
-	return value
-}
-
-// ufwFilters reports whether ufw is installed and on, and refuses what no rule allows.
-func ufwFilters(root fs.FS) bool {
-	_, err := fs.Stat(root, "usr/sbin/ufw")
-	return err == nil && shellVariable(root, "etc/ufw/ufw.conf", "ENABLED") == "yes" && shellVariable(root, "etc/default/ufw", "DEFAULT_INPUT_POLICY") != "accept"
 }
 
 // ufwTrusted returns the sources that may reach every port. It reads ufw's own notes of its rules, since the output of
@@ -125,20 +110,20 @@ func firewalldTrusted(zones string) (trusted []netip.Prefix) {
 	return trusted
 }
 
-// firewall has the commands of a firewall.
-type firewall struct {
+// frontend has the commands of a firewall.
+type frontend struct {
 	name   string
 	allow  string // followed by a network
 	reload string
 }
 
 var (
-	ufw       = firewall{name: "ufw", allow: "sudo ufw allow from "}
-	firewalld = firewall{name: "firewalld", allow: "sudo firewall-cmd --permanent --zone=trusted --add-source=", reload: " && sudo firewall-cmd --reload"}
+	ufw       = frontend{name: "ufw", allow: "sudo ufw allow from "}
+	firewalld = frontend{name: "firewalld", allow: "sudo firewall-cmd --permanent --zone=trusted --add-source=", reload: " && sudo firewall-cmd --reload"}
 )
 
 // judge only warns of a network that is not trusted, since narrower rules may be enough.
-func (f firewall) judge(networks, trusted []netip.Prefix, readErr error) api.Finding {
+func (f frontend) judge(networks, trusted []netip.Prefix, readErr error) api.Finding {
 	if readErr != nil {
 		return api.Finding{Check: f.name, Result: api.FindingUnknown, What: "cannot read the rules: " + readErr.Error(), Do: "run `relevo doctor` as root"}
 	}

@@ -9,6 +9,7 @@ import (
 	"testing/fstest"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/status/firewall"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/host/gate"
@@ -52,7 +53,7 @@ func TestUfw(t *testing.T) {
 	}
 	for policy, want := range map[string]bool{"DROP": true, "ACCEPT": false} {
 		root["etc/default/ufw"] = &fstest.MapFile{Data: fmt.Appendf(nil, "DEFAULT_INPUT_POLICY=%q\n", policy)}
-		if ufwFilters(root) != want {
+		if firewall.UFWFilters(root) != want {
 			t.Errorf("with the policy %s, want filtering: %v", policy, want)
 		}
 	}

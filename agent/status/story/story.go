@@ -96,7 +96,7 @@ func (t *Teller) look(members []gossip.Member, entries []catalog.Entry) {
 	up, planned := map[subject]bool{}, map[subject]bool{}
 	for _, m := range members {
 		up[subject{node: m.Node}] = m.Status == gossip.Alive
-		planned[subject{node: m.Node}] = m.Tags[cluster.TagRestarts] != ""
+		planned[subject{node: m.Node}] = cluster.GossipedAbsence(m.Tags).Reason == cluster.HostReboots
 	}
 	for _, e := range entries {
 		s := subject{e.Node, e.Name}
