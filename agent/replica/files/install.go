@@ -10,8 +10,11 @@ import (
 	"os/user"
 	"path/filepath"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/util/durable"
 )
@@ -48,60 +51,87 @@ func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
 	for _, k := range man.Kept { // the master may have lost these by accident
 		all = append(all, k.Entry)
 	}
-	var timed []string
 	for i := range all {
+		all[i].Path = cmp.Or(spec.Hidden[all[i].Path], all[i].Path)
+	}
+	var written atomic.Int64
+	install := func(e *Entry) error {
 		if err := ctx.Err(); err != nil {
-			return done, fmt.Errorf("install the identity: %w", err)
-		}
-		e := &all[i]
-		if waits := spec.Hidden[e.Path]; waits != "" {
-			e.Path = waits
+			return fmt.Errorf("install the identity: %w", err)
 		}
 		base := spec.installBase(e, cmp.Or(rootOf(e.Path, spec.Roots), rootOf(e.Path, man.More), e.Path))
 		wrote, err := installEntry(dir, e, base)
 		if err == nil && e.Kind == kindFile && rootOf(e.Path, spec.Stored) != "" {
-			var changed bool
-			if changed, err = resetTime(e.Path, base); changed {
-				timed = append(timed, e.Path)
-			}
+			err = resetTime(e.Path, base)
 		}
 		if err != nil {
-			return done, fmt.Errorf("install %s: %w", e.Path, err)
+			return fmt.Errorf("install %s: %w", e.Path, err)
 		}
 		if wrote {
-			done.Written++
+			written.Add(1)
 		}
+		return nil
 	}
-	// Syncing at the end is cheap: the first call also brings the other files to the disk.
-	for _, path := range timed {
-		if err := syncPath(path); err != nil {
-			return done, fmt.Errorf("install %s: %w", path, err)
-		}
+	err = installAll(all, install)
+	if done.Written = int(written.Load()); err != nil {
+		return done, err
 	}
 	done.Aside, done.Left = moveExtras(ctx, dir, spec, all)
 	return done, nil
 }
 
-// resetTime sets a file's modification time to epoch, and reports whether it was another.
-func resetTime(path, base string) (bool, error) {
+// parallelFiles is how many files are installed at once. Each waits for the disk up to five times, and the file system
+// serves all that wait with one flush.
+const parallelFiles = 16
+
+// installAll installs the folders and links in order, and then the files in them.
+func installAll(all []Entry, install func(*Entry) error) error {
+	byName := map[string][]*Entry{} // files of one name take turns: through a linked folder they may be the same
+	for i := range all {
+		if e, name := &all[i], filepath.Base(all[i].Path); e.Kind == kindFile {
+			byName[name] = append(byName[name], e)
+		} else if err := install(e); err != nil {
+			return err
+		}
+	}
+	var files errgroup.Group
+	files.SetLimit(parallelFiles)
+	for _, entries := range byName {
+		files.Go(func() error {
+			for _, e := range entries {
+				if err := install(e); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	return files.Wait()
+}
+
+// resetTime sets a file's modification time to epoch, on the disk.
+func resetTime(path, base string) error {
 	r, err := os.OpenRoot(base)
 	if err != nil {
-		return false, err
+		return err
 	}
 	defer r.Close()
 	rel, err := filepath.Rel(r.Name(), path)
 	if err != nil {
-		return false, err
+		return err
 	}
 	fi, err := r.Lstat(rel)
 	if err != nil || fi.ModTime().Equal(epoch) {
-		return false, err
+		return err
 	}
 	err = r.Chtimes(rel, time.Time{}, epoch)
 	if errors.Is(err, fs.ErrPermission) { // the file belongs to another user; its content is right, so go on
-		return false, nil
+		return nil
 	}
-	return err == nil, err
+	if err != nil {
+		return err
+	}
+	return syncPath(path)
 }
 
 // installEntry puts one entry in place. It works inside an os.Root of base, so that no link

@@ -100,7 +100,7 @@ func jump(ctx context.Context, path string, why cause, gap int64) (Bumped, error
 	if why.term == 0 || gap <= 0 {
 		return fail(fmt.Errorf("term %d and gap %d must be positive", why.term, gap))
 	}
-	db, err := openReadWrite(ctx, path, false, "synchronous(FULL)")
+	db, wal, err := openToCheckpoint(ctx, path)
 	if err != nil {
 		return fail(err)
 	}
@@ -126,7 +126,10 @@ func jump(ctx context.Context, path string, why cause, gap int64) (Bumped, error
 	if err := closeWithoutWAL(ctx, path, db); err != nil {
 		return fail(err)
 	}
-	if err := durable.Sync(filepath.Dir(path)); err != nil {
+	if wal { // if the deleted WAL comes back, it has what the database has
+		return b, nil
+	}
+	if err := durable.Sync(filepath.Dir(path)); err != nil { // a journal that came back would undo the jump
 		return fail(err)
 	}
 	return b, nil

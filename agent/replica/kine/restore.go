@@ -118,7 +118,7 @@ func Install(ctx context.Context, copyPath, dst string, term uint64) error {
 // seal changes the notes of a database that is about to be moved, and brings all of it into its
 // one file.
 func seal(ctx context.Context, path string, change func(*revlog.Notes)) error {
-	db, err := openReadWrite(ctx, path, false, "synchronous(FULL)")
+	db, _, err := openToCheckpoint(ctx, path)
 	if err != nil {
 		return err
 	}
@@ -144,6 +144,22 @@ func seal(ctx context.Context, path string, change func(*revlog.Notes)) error {
 		}
 	}
 	return closeWithoutWAL(ctx, path, db)
+}
+
+// openToCheckpoint opens a database for changes that count only after closeWithoutWAL. With a WAL their commits need not
+// wait for the disk: the checkpoint syncs the WAL before it touches the database, and a power cut loses whole transactions.
+func openToCheckpoint(ctx context.Context, path string) (db *sql.DB, wal bool, err error) {
+	if db, err = openReadWrite(ctx, path, false, "synchronous(FULL)"); err != nil {
+		return nil, false, err
+	}
+	var mode string
+	if err = db.QueryRowContext(ctx, "PRAGMA journal_mode").Scan(&mode); err == nil && mode == "wal" {
+		_, err = db.ExecContext(ctx, "PRAGMA synchronous=NORMAL")
+	}
+	if err != nil {
+		return nil, false, errors.Join(err, db.Close())
+	}
+	return db, mode == "wal", nil
 }
 
 // readerGrace is the time that closeWithoutWAL waits for programs that only read, such as
