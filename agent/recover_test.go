@@ -288,7 +288,7 @@ func (w *world) listen(addr string) (end func()) {
 	}
 }
 
-// TestWholeRecoverRefused: two boards were a cluster for seconds only, and one is lost. The other has no CA's
+// TestWholeRecoverRefused: one of two boards is lost. The other has lost the CA's
 // key, and does not know how old its copy is. With the key from a backup it may go on, as soon as nothing
 // answers that may be the master.
 func TestWholeRecoverRefused(t *testing.T) {
@@ -303,6 +303,9 @@ func TestWholeRecoverRefused(t *testing.T) {
 		w.enrolled(2)
 		n1.crash()
 		n2.crash()
+		if err := peer.DropAuthority(n2.cfg.Peer.PKIDir); err != nil {
+			t.Fatal(err)
+		}
 		n2.boot()
 		time.Sleep(ops.MissedFor + time.Minute)
 		n2.recoverRefused("n1", "does not have the key of the cluster's CA")

@@ -172,6 +172,7 @@ func TestWholeRecoverAsAdvised(t *testing.T) {
 		}},
 		"the old master, whose successor is lost": {"n1 n2", "n1", "n1", "never followed n2", func(w *world) {
 			w.startReplicating()
+			w.host("n1").freezeCopy()
 			w.host("n1").shutdown()
 			w.votesAlone(w.host("n2"))
 			w.host("n2").crash()

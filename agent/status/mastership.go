@@ -233,6 +233,10 @@ func (in observations) quorumProblem(s api.Status) api.Problem {
 			do += "copy /etc/relevo/pki/ca.key from the card of " + missing[0] + " to " + v.Other + ", since no host that is left has it, or restore a backup with `sudo relevo init --restore`. With the key: "
 		}
 		do += "`sudo relevo recover` on " + cmp.Or(v.Other, "a candidate that is left") + ", two minutes after the loss was noticed"
+		incomplete := func(st api.Standby) bool { return st.Node == v.Other && st.Reason == lease.ReasonIncomplete }
+		if len(s.Standbys) > 0 && v.Other == "" || slices.ContainsFunc(s.Standbys, incomplete) {
+			do += ". That needs a complete replica, which no host reports now; without one, restore a backup with `sudo relevo init --restore`"
+		}
 	}
 	return api.Problem{Severity: api.Critical, Code: code, Values: v, What: what, Why: in.left(s), Do: do}
 }
