@@ -89,6 +89,9 @@ func (w *world) switchTo(name string) {
 		return err == nil
 	})
 	w.inSync(name)
+	if h := w.host(name); len(w.hosts) == 2 && h.cfg.Voter {
+		w.votesAlone(h)
+	}
 }
 
 // nextServes reports whether the next control plane that runs has a row.
@@ -161,6 +164,7 @@ var rewinds = []struct {
 		n2.recoverWithout(strings.Join(n2.recoverable().Lost, ","))
 		return last
 	}},
+	{"lone voter that has given its vote away since", "n1 n2", "", func(w *world) uint64 { return rewindSwitchovers(w, "n2") }},
 	{"after poweroff", "n1 n2 v3", "", func(w *world) uint64 {
 		putBack, last := w.host("n1").image(), w.writeReplicated()
 		w.host("v3").powerOffAll()
@@ -201,10 +205,14 @@ func rewindInBlackout(w *world) uint64 {
 	return w.blackoutWithImage(w.host("n1").image())
 }
 
-func rewindTwoTerms(w *world) uint64 {
+func rewindTwoTerms(w *world) uint64 { return rewindSwitchovers(w, "n2", "n1") }
+
+// rewindSwitchovers gives n1 its image from before the switchovers to these hosts.
+func rewindSwitchovers(w *world, to ...string) uint64 {
 	putBack := w.host("n1").image()
-	w.switchTo("n2")
-	w.switchTo("n1")
+	for _, name := range to {
+		w.switchTo(name)
+	}
 	last, n1 := w.blackoutWithImage(putBack), w.host("n1")
 	w.start()
 	select {

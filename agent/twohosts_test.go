@@ -91,7 +91,6 @@ func TestWholeVoteFollowsMaster(t *testing.T) {
 	for name, change := range map[string]func(w *world, from, to *testHost){
 		"switchover": func(w *world, from, to *testHost) {
 			w.switchTo(to.name)
-			w.votesAlone(to)
 			from.crash()
 		},
 		"shutdown": func(w *world, from, _ *testHost) {
