@@ -74,6 +74,17 @@ func (o *operator) addHost(flags []string) error {
 		h = w.newBoard(name, ip)
 	}
 	h.joinAndBoot(w.token(o.at.name, spec), w.host(o.at.arbiter()).name)
+	if spec.Replace {
+		// It inherits a vote. If it hears of the arbiter before it has the log, it restarts to have that vote renewed.
+		select {
+		case err := <-h.done:
+			if err == nil || !strings.Contains(err.Error(), "lets the others renew the vote") {
+				return fmt.Errorf("the agent of %s ended: %w", h.name, err)
+			}
+			h.boot() // as systemd does
+		case <-time.After(5 * time.Second):
+		}
+	}
 	return nil
 }
 
