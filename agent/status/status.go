@@ -20,7 +20,6 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/failover/mastership"
-	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host"
@@ -42,6 +41,7 @@ type Reporter struct {
 
 	ownKubelet wait.Query[host.Kubelet]
 	nodes      wait.Query[[]kubeNode]
+	knocks     wait.Query[knocks]
 }
 
 // Parts holds the components that a [Reporter] reads.
@@ -54,15 +54,17 @@ type Parts struct {
 	Membership  *membership.Manager
 	Monitor     *health.Monitor
 	Readiness   *readiness.Checker
-	Pods        *pods.Mover
 	Synchronous *synchronous.Guard
 	Timeline    *timeline.Log
 	Root        string    // the folder that has this host's /etc; "/" outside tests
 	Features    *Features // complete when all components are made
 	// These supply the parts of a status that are no problems.
-	Backups  interface{ Writer() *api.BackupWriter }
-	Deploy   interface{ IsWorker() bool }
-	Jobs     interface{ Leads() bool }
+	Backups interface{ Writer() *api.BackupWriter }
+	Deploy  interface{ IsWorker() bool }
+	Jobs    interface{ Leads() bool }
+	Pods    interface {
+		Losses(context.Context) []api.HostLoss
+	}
 	Services interface {
 		List() api.Services
 		Neighbours() []api.Neighbour
@@ -77,6 +79,7 @@ type Features struct {
 	Problems []ProblemSource
 	Metrics  []MetricSource
 	Services []ServiceSource
+	Findings []FindingSource
 }
 
 type (
@@ -86,6 +89,8 @@ type (
 	MetricSource interface{ Metrics(s *api.Set) }
 	// ServiceSource lists services that are not in the catalog.
 	ServiceSource interface{ Services() []api.Service }
+	// FindingSource adds checks of this host to `relevo doctor`.
+	FindingSource interface{ Findings() []api.Finding }
 )
 
 // New makes a Reporter. h is nil on a host that is no candidate.

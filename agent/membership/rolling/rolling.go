@@ -85,6 +85,9 @@ func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, restartin
 	return &Queue{cluster: c, log: c.Log, host: h, mastership: m, restarting: restarting}
 }
 
+// Restarting reports whether the agent that is being stopped starts again at once.
+func (q *Queue) Restarting(ctx context.Context) bool { return q.restarting(ctx) }
+
 // Register mounts the call.
 func (q *Queue) Register(mux *rpc.Mux) { rpc.Handle(mux, Path, q.handle) }
 
