@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -8,14 +9,25 @@ import (
 
 // The size of a [Day].
 const (
-	DayStep    = 10 * time.Minute
-	DayPoints  = int(24 * time.Hour / DayStep)
+	DayStep   = 10 * time.Minute
+	DayPoints = int(24 * time.Hour / DayStep)
+	// EarlyStep is that of [Day.Early], which ends when it has DayPoints.
+	EarlyStep  = 30 * time.Second
+	earlyTime  = EarlyStep * time.Duration(DayPoints)
 	dayChanges = 32
 )
 
 // Day is the last day of a host. It is kept in memory, so it begins when the agent starts.
 type Day struct {
-	// Each series has the worst value of each DayStep, the present one last.
+	Series // with a point for each DayStep
+	// Early has a point for each EarlyStep while the day is too short for a chart; nil = that time is over.
+	Early *Series `json:"early,omitempty"`
+	// Changes has the newest conditions that began or ended, the oldest first.
+	Changes []Change `json:"changes"`
+}
+
+// Series has the worst value of each step, the present one last.
+type Series struct {
 	Temperature  []Value `json:"temperature_celsius"`
 	UnderVoltage []Value `json:"under_voltage"` // 0 or 1
 	Disk         []Value `json:"disk_percent"`  // used, of the fullest one that can be written
@@ -23,15 +35,27 @@ type Day struct {
 	Load         []Value `json:"load"`
 	CPU          []Value `json:"cpu_percent"`
 	Traffic      []Value `json:"network_bytes_per_second"`
-	// Changes has the newest conditions that began or ended, the oldest first.
-	Changes []Change `json:"changes"`
 
 	step int // of the last point, counted on the monotonic clock
 }
 
 // with returns the day after one more round. It leaves d as it is, since others may be reading it.
 func (d Day) with(now time.Duration, r Report, changes []Change) Day {
-	step := int(now / DayStep)
+	all := slices.Clip(d.Changes)
+	for _, c := range changes {
+		if c.Status == Yes || c.Was == Yes {
+			all = append(all, c)
+		}
+	}
+	next := Day{Series: d.Series.with(int(now/DayStep), r), Changes: all[max(0, len(all)-dayChanges):]}
+	if time.Duration(len(next.Load))*DayStep <= earlyTime {
+		early := cmp.Or(d.Early, &Series{}).with(int(now/EarlyStep), r)
+		next.Early = &early
+	}
+	return next
+}
+
+func (d Series) with(step int, r Report) Series {
 	add := func(series []Value, v Value) []Value {
 		more := min(max(0, step-d.step), DayPoints)
 		if len(series) == 0 {
@@ -52,17 +76,11 @@ func (d Day) with(now time.Duration, r Report, changes []Change) Day {
 		}
 	}
 	low := map[Truth]Value{No: Of(0), Yes: Of(1)}[r.Power.UnderVoltage]
-	all := slices.Clip(d.Changes)
-	for _, c := range changes {
-		if c.Status == Yes || c.Was == Yes {
-			all = append(all, c)
-		}
-	}
-	return Day{
+	return Series{
 		Temperature: add(d.Temperature, r.Temperature), UnderVoltage: add(d.UnderVoltage, low), Disk: add(d.Disk, disk),
 		Memory: add(d.Memory, usedPercent(r.MemoryAvailable, r.MemoryTotal)), Load: add(d.Load, r.Load1),
 		CPU: add(d.CPU, r.CPUPercent), Traffic: add(d.Traffic, r.Traffic),
-		Changes: all[max(0, len(all)-dayChanges):], step: step,
+		step: step,
 	}
 }
 

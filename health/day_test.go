@@ -16,10 +16,13 @@ func TestDay(t *testing.T) {
 	if !slices.Equal(first.Temperature, []Value{Of(-5)}) {
 		t.Errorf("a day was changed under its reader: %+v", first)
 	}
+	if got := d.Early.Temperature; len(got) != 43 || got[2] != Of(70) || got[4] != Of(50) || len(first.Early.Temperature) != 1 {
+		t.Errorf("want a point for each 30 s of the first minutes: %v", got)
+	}
 	for now := 2 * time.Hour; now < 72*time.Hour; now += time.Minute {
 		d = d.with(now, Report{Temperature: Of(1)}, hot)
 	}
-	if len(d.Temperature) != DayPoints || d.Temperature[0] != Of(1) || len(d.Changes) != dayChanges {
+	if len(d.Temperature) != DayPoints || d.Temperature[0] != Of(1) || len(d.Changes) != dayChanges || d.Early != nil {
 		t.Errorf("after three days: %d points, %d changes", len(d.Temperature), len(d.Changes))
 	}
 }

@@ -12,7 +12,7 @@ import (
 func well() Report {
 	return Report{
 		At: today, Uptime: Of(86400),
-		MemoryTotal: Of(1e9), MemoryAvailable: Of(5e8), OOMKills: Of(0), Pressure: Pressures{Memory: Pressure{Full60: Of(0)}},
+		MemoryTotal: Of(1e9), MemoryAvailable: Of(5e8), HostOOMKills: Of(0), Pressure: Pressures{Memory: Pressure{Full60: Of(0)}},
 		Disks:       []Disk{{Path: "/", Total: Of(32e9), Free: Of(20e9), Inodes: Of(2e6), InodesFree: Of(1e6), ReadOnly: No, State: true}},
 		Ext4:        []Ext4{{Device: "mmcblk0p2", Errors: Of(0)}},
 		Drives:      []Drive{{Name: "mmcblk0", WriteSeconds: Of(0.01), Errors: Of(0), WornPercent: Of(10), Reserve: Of(1), State: true}},
@@ -124,7 +124,7 @@ func TestConditions(t *testing.T) {
 		{Hot, []act{{min, still, No}, {20 * time.Second, set(temp, 81), No}, {min, set(temp, 79), No}, {min, set(temp, 81), Yes}, {10 * min, set(temp, 76), Yes}, {50 * time.Second, set(temp, 74), Yes}, {min, set(temp, 70), No}}},
 		{MemoryPressure, []act{{min, still, No}, {50 * time.Second, set(memory, 4e7), No}, {20 * time.Second, still, Yes}, {5 * min, set(memory, 6e7), Yes}, {2 * min, set(memory, 3e8), No}}},
 		{MemoryPressure, []act{{min, still, No}, {round, set(stall, 30), Yes}, {2 * min, set(stall, 1), No}}},
-		{MemoryPressure, []act{{min, still, No}, {round, func(r *Report) { r.OOMKills = Of(1) }, Yes}, {9 * min, still, Yes}, {4 * min, still, No}}},
+		{MemoryPressure, []act{{min, still, No}, {round, func(r *Report) { r.HostOOMKills = Of(1) }, Yes}, {9 * min, still, Yes}, {4 * min, still, No}}},
 		{ClockNotSynchronized, []act{{min, still, No}, {14 * min, func(r *Report) { r.Clock.Synchronized = No }, No}, {2 * min, still, Yes}, {round, func(r *Report) { r.Clock.Synchronized = Yes }, No}}},
 		{ClockJumped, []act{{min, still, No}, {round, func(r *Report) { r.Clock.Step = Of(-60) }, Yes}, {9 * min, func(r *Report) { r.Clock.Step = Of(0) }, Yes}, {2 * min, still, No}}},
 		{ClockJumped, []act{{min, still, No}, {round, func(r *Report) { r.Clock.Step = Of(56 * 365 * 86400) }, No}}},                    // out of 1970
@@ -424,7 +424,7 @@ func scramble(r *rand.Rand, scale float64) Report {
 		return Of(scale * (r.Float64() - 0.2))
 	}
 	truth := func() Truth { return Truth(r.IntN(3)) }
-	rep := Report{At: time.Unix(r.Int64N(1<<33), 0), Uptime: v(), MemoryTotal: v(), MemoryAvailable: v(), OOMKills: v(), Temperature: v(),
+	rep := Report{At: time.Unix(r.Int64N(1<<33), 0), Uptime: v(), MemoryTotal: v(), MemoryAvailable: v(), HostOOMKills: v(), Temperature: v(),
 		Power: Power{UnderVoltage: truth(), Throttled: truth()}, Clock: ClockState{Synchronized: truth(), Step: v(), RTC: truth()}, Writes: Writes{v(), v(), v()}}
 	for i := range r.IntN(3) {
 		name := fmt.Sprint(i)

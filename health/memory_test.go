@@ -14,3 +14,18 @@ func TestMemoryOfThisHost(t *testing.T) {
 		t.Error("a missing /proc/meminfo is not reported")
 	}
 }
+
+func TestKillsAtALimitAreNotTheHosts(t *testing.T) {
+	var c killCounter
+	for i, round := range []struct{ kills, stalls, want float64 }{
+		{7, 50, 0}, // before the agent's start
+		{8, 50, 0}, // at a limit
+		{9, 90, 1},
+		{10, 90, 2}, // the reclaim was in the round before
+		{11, 90, 2},
+	} {
+		if got := c.count(Of(round.kills), Of(round.stalls)); got != Of(round.want) {
+			t.Errorf("round %d: %v, want %v", i, got, round.want)
+		}
+	}
+}

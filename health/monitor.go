@@ -44,6 +44,7 @@ type Monitor struct {
 	files      *files
 	inventory  inventory
 	cpu        cpuTimes
+	kills      killCounter
 	lastClocks clockStep
 	voltage    underVoltage
 	packages   Value // the throttling counter of an x86 processor in the last round

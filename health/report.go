@@ -40,6 +40,9 @@ type Report struct {
 	SwapOut Value `json:"swap_out_bytes_total"`
 	// OOMKills of the kernel since its start. Source: /proc/vmstat.
 	OOMKills Value `json:"oom_kills_total"`
+	// HostOOMKills counts those since the agent's start for which the host itself was short of memory. The others
+	// hit the limit of their control group.
+	HostOOMKills Value `json:"host_oom_kills_total"`
 	// ZramData is the size of the data in all compressed swap devices, and ZramMemory the
 	// memory that they use. Unknown without such a device. Source: mm_stat of zram.
 	ZramData   Value `json:"zram_data_bytes"`

@@ -295,7 +295,7 @@ func lookMemory(l *findings, r *Report) {
 			return fmt.Sprintf("all programs waited for memory %.0f %% of the last minute", stall)
 		})
 	}
-	n, _ := l.growth("killed", "", r.OOMKills, countSpan)
+	n, _ := l.growth("killed", "", r.HostOOMKills, countSpan)
 	l.event("killed", n > 0, "OutOfMemory", func() string {
 		return fmt.Sprintf("the kernel killed %.0f programs for lack of memory in the last 10 minutes", n)
 	})

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"strings"
@@ -33,6 +34,7 @@ func (m *Monitor) collectSwap(_ context.Context, r *Report) error {
 	if err != nil {
 		return orMissing(err, errNoVmstat)
 	}
+	var stalls Value
 	for len(b) > 0 {
 		var l []byte
 		l, b = line(b)
@@ -51,7 +53,32 @@ func (m *Monitor) collectSwap(_ context.Context, r *Report) error {
 			if numbers(rest, n[:]) == 1 {
 				r.OOMKills = Of(n[0])
 			}
+		default:
+			if bytes.HasPrefix(key, []byte("allocstall")) && numbers(rest, n[:]) == 1 { // one for each zone
+				stalls = Of(stalls.v + n[0])
+			}
 		}
 	}
+	r.HostOOMKills = m.kills.count(r.OOMKills, stalls)
 	return nil
+}
+
+// killCounter tells the kills for the host's lack of memory from those at a control group's limit. The kernel has one
+// counter for both. But it reclaims memory before it kills, and counts an allocstall only if it does so for the host.
+type killCounter struct {
+	kills, stalls Value // of the previous round
+	stalled       bool  // in that round: a round may end between the reclaim and the kill
+	ofHost        float64
+}
+
+func (c *killCounter) count(kills, stalls Value) Value {
+	if !kills.known {
+		return Value{}
+	}
+	stalled := !stalls.known || c.stalls.known && stalls.v != c.stalls.v
+	if c.kills.known && kills.v > c.kills.v && (stalled || c.stalled) {
+		c.ofHost += kills.v - c.kills.v
+	}
+	c.kills, c.stalls, c.stalled = kills, stalls, stalled
+	return Of(c.ofHost)
 }

@@ -155,7 +155,7 @@ func boardDetails(p *page, node string, r *health.Report) details {
 	if _, ok := r.Pressure.CPU.Some60.Get(); ok {
 		row("Waiting", "for the CPU "+number(r.Pressure.CPU.Some60, "%.0f %%"), "for memory "+number(r.Pressure.Memory.Some60, "%.0f %%"), "for I/O "+number(r.Pressure.IO.Some60, "%.0f %%")+" of the last minute")
 	}
-	row("Memory", free(r.MemoryAvailable, r.MemoryTotal)+" free", known(r.OOMKills, "%.0f processes killed for lack of it"))
+	row("Memory", free(r.MemoryAvailable, r.MemoryTotal)+" free", known(r.OOMKills, "%.0f processes killed for lack of it, or at their limit"))
 	row("Swap", swap(r), zram(r))
 	row("Temperature", number(r.Temperature, "%.1f °C"), cooling(r))
 	row("Power", "under-voltage: "+r.Power.UnderVoltage.String(), known(r.Power.UnderVoltages, "%.0f times since the agent started"), "throttled: "+r.Power.Throttled.String(), known(r.Power.SupplyAmperes, "supply of %.1f A"))
