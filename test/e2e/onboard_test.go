@@ -62,8 +62,7 @@ func TestOnboard(t *testing.T) {
 			t.Fatal("init printed no token, did not ask for the name, or does not say that there is no Kubernetes")
 		}
 		token = m[1]
-		_, err = n1.Run(within(t, 10*time.Second), "relevo", "init")
-		wantDenied(t, err, "already belongs", "a second init")
+		n1.types(t, "init", 0, "This host is already", "Nothing was created or changed")
 	})
 
 	c.run("a card with a token", func(t *testing.T) {

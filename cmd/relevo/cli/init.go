@@ -32,7 +32,8 @@ func initCommand(a *app, f setup.Init) *cobra.Command {
 			"virtual IP, they are shown, and written if you agree.\n\n" +
 			"Run it on the current master. On a worker, and on a host whose control plane relevo cannot\n" +
 			"manage, it needs --vote-only.\n\n" +
-			"On a terminal it asks for what it cannot detect. Nothing that exists is overwritten.\n\n" +
+			"On a terminal it asks for what it cannot detect. Nothing that exists is overwritten.\n" +
+			"On a member it changes nothing, and succeeds unless a flag contradicts the host.\n\n" +
 			"If another cluster is announced on this network, you probably want to join that one. A\n" +
 			"second cluster is created only if you confirm it, or with --another; --yes is not enough.\n\n" +
 			"With --restore this host becomes the master of the cluster in a backup, at its virtual\n" +
@@ -76,6 +77,9 @@ func initCommand(a *app, f setup.Init) *cobra.Command {
 
 // runInit creates the cluster, and offers what else a new master needs.
 func runInit(ctx context.Context, a *app, f *setup.Init) error {
+	if f.Repeated(ctx) {
+		return nil
+	}
 	defer f.End()
 	started, err := f.Run(ctx)
 	if err != nil {

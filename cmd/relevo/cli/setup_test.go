@@ -133,7 +133,12 @@ func TestTrustRefuses(t *testing.T) {
 	}
 	a.must("", "init", "--cluster", "home", "--node", "n1")
 	os.Remove(a.path("lib/bootstrap"))
-	a.mustFail("already belongs", "", "init", "--cluster", "home", "--node", "n1")
+	for _, again := range [][]string{{"init", "--cluster", "home", "--node", "n1"}, {"init", "--yes"}} {
+		if out := a.must("", again...); !strings.Contains(out, "already n1 in the cluster home") {
+			t.Errorf("%q prints %s", again, out)
+		}
+	}
+	a.mustFail("calls this host n1", "", "init", "--cluster", "home", "--node", "n2")
 	a.mustFail("`cluster: home`", "", "init", "--cluster", "other")
 	if a.has("lib/bootstrap") || !a.has("etc/relevo.yaml") {
 		t.Error("a refused init left a marker, or took the configuration")
