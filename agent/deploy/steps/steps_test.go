@@ -133,3 +133,14 @@ func noErrors(t *testing.T, errs ...error) {
 		t.Fatal(err)
 	}
 }
+
+func TestProxyForPulls(t *testing.T) {
+	for proxy, want := range map[string]string{"192.0.2.10:3128": "http://192.0.2.10:3128", "u:p@proxy:3128": "http://u:p@proxy:3128",
+		"socks5://proxy": "socks5://proxy", "localhost:3128": "", "": ""} {
+		var task task
+		task.Source.Proxy = proxy
+		if got := task.proxyForPulls()["CONTAINERD_HTTPS_PROXY"]; got != want {
+			t.Errorf("%q: %q, want %q", proxy, got, want)
+		}
+	}
+}

@@ -153,14 +153,18 @@ func envText(env map[string]string) string {
 
 // proxyForPulls gives the proxy of the download to containerd alone: k3s itself would send the traffic between nodes there.
 func (t *task) proxyForPulls() map[string]string {
-	u, err := url.Parse(t.Source.Proxy)
+	proxy := t.Source.Proxy
+	if !strings.Contains(proxy, "://") { // as curl and the download read it
+		proxy = "http://" + proxy
+	}
+	u, err := url.Parse(proxy)
 	if err != nil || t.Source.Proxy == "" {
 		return nil
 	}
 	if a, _ := netip.ParseAddr(u.Hostname()); a.IsLoopback() || u.Hostname() == "localhost" { // it is on one host only
 		return nil
 	}
-	return map[string]string{"CONTAINERD_HTTP_PROXY": t.Source.Proxy, "CONTAINERD_HTTPS_PROXY": t.Source.Proxy, "CONTAINERD_NO_PROXY": t.Source.NoProxy}
+	return map[string]string{"CONTAINERD_HTTP_PROXY": proxy, "CONTAINERD_HTTPS_PROXY": proxy, "CONTAINERD_NO_PROXY": t.Source.NoProxy}
 }
 
 // requiredSettings returns the settings that k3s needs for the role.
