@@ -22,6 +22,8 @@ const (
 	DataDir = "data"
 )
 
+const useOriginal = "use the original file, since the checksum covers the archive itself, or copy the unpacked files into the data directory"
+
 // DataManifest describes the data of an application.
 type DataManifest struct {
 	Format  int       `json:"format"`
@@ -71,6 +73,8 @@ func ReadData(r io.Reader, name string, each func(*tar.Header, io.Reader) error)
 	switch {
 	case err != nil:
 		return m, explain(err)
+	case entry.Name != dataManifestFile && isRepacked(tr, entry.Name, dataManifestFile, dataSumFile):
+		return m, repackedError{useOriginal}
 	case entry.Name != dataManifestFile || json.NewDecoder(io.LimitReader(tr, maxManifest)).Decode(&m) != nil && m.Format <= Format:
 		return m, fmt.Errorf("%w with the data of an application: it does not begin with %s", ErrForeign, dataManifestFile)
 	case m.Format > Format:
@@ -97,7 +101,7 @@ func ReadData(r io.Reader, name string, each func(*tar.Header, io.Reader) error)
 		return m, explain(err)
 	}
 	if string(got) != string(want) {
-		return m, fmt.Errorf("%w: its checksum is wrong", ErrDamaged)
+		return m, fmt.Errorf("%w: its checksum is wrong; if it was unpacked and packed again, %s", ErrDamaged, useOriginal)
 	}
 	return m, readEnd(r)
 }

@@ -12,6 +12,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -132,6 +133,33 @@ func (in *reader) copyTo(w io.Writer, name string) error {
 	return err
 }
 
+// repackCommand puts the manifest first, which has to be read before any data is accepted.
+const repackCommand = "tar -czf ../repaired.tar.gz " + manifestFile + " $(ls | grep -vx " + manifestFile + ")"
+
+// repackedError is an [ErrForeign], so that nothing takes the file for one that relevo has written.
+type repackedError struct{ advice string }
+
+func (e repackedError) Error() string {
+	return "it was unpacked and packed again, and its files are in another order or directory: " + e.advice
+}
+
+func (repackedError) Is(target error) bool { return target == ErrForeign }
+
+// isRepacked reports whether an archive has files of all names, in any directory. first was read already.
+func isRepacked(r *tar.Reader, first string, names ...string) bool {
+	for range maxFiles {
+		if names = slices.DeleteFunc(names, func(name string) bool { return name == path.Base(first) }); len(names) == 0 {
+			return true
+		}
+		h, err := r.Next()
+		if err != nil || h.Size > MaxDatastore {
+			return false
+		}
+		first = h.Name
+	}
+	return false
+}
+
 func (in *reader) readManifest() error {
 	name, size, err := in.next()
 	switch {
@@ -139,6 +167,8 @@ func (in *reader) readManifest() error {
 		return err
 	case name == dataManifestFile:
 		return fmt.Errorf("%w for a cluster: it has the data of an application, for `sudo relevo app restore NAME --from FILE`", ErrForeign)
+	case err == nil && name != manifestFile && isRepacked(in.tar, name, sumsFile, manifestFile):
+		return repackedError{"`" + repackCommand + "` in the directory that has " + manifestFile + " restores the order"}
 	case errors.Is(err, tar.ErrHeader), errors.Is(err, io.EOF), errors.Is(err, ErrDamaged), err == nil && (name != manifestFile || size > maxManifest):
 		return fmt.Errorf("%w: it does not begin with %s", ErrForeign, manifestFile)
 	case err != nil:
