@@ -70,8 +70,20 @@ func (m *Manager) RunSandbox(ctx context.Context, s Sandbox) error {
 	})
 	if ctx.Err() != nil {
 		err = errors.Join(err, m.EndSandbox(context.WithoutCancel(ctx), s.Name))
+	} else if err != nil && !errors.Is(err, ErrCanceled) && m.shuttingDown(ctx) {
+		err = fmt.Errorf("%w; the host is shutting down: %w", err, ErrCanceled)
 	}
 	return err
+}
+
+// shuttingDown reports whether the host goes down. systemd then refuses new units, and ends those that run.
+func (m *Manager) shuttingDown(ctx context.Context) bool {
+	c, err := m.connect(ctx)
+	if err != nil {
+		return false
+	}
+	state, err := c.SystemStateContext(ctx)
+	return err == nil && state.Value.Value() == "stopping"
 }
 
 // Service is a program that PID 1 runs until it is told to end it. It has this host's network, and may

@@ -214,3 +214,12 @@ func TestScannerReadsCertificates(t *testing.T) {
 		t.Error("an empty key is whole")
 	}
 }
+
+func TestTemporary(t *testing.T) {
+	for name, want := range map[string]bool{".dynamic-cert.json2163911087": true, "ca.key.tmp": true, "token~": true, "ca.crt.new": true, "sedA1b2C3": true,
+		"dynamic-cert.json": false, "server-ca.key": false, "token": false, "ca.key.old": false} {
+		if got := (Kept{Entry: Entry{Path: "/tls/" + name}}).Temporary(); got != want {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}

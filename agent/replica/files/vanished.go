@@ -2,6 +2,8 @@ package files
 
 import (
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -13,6 +15,14 @@ const KeepVanished = 24 * time.Hour
 type Kept struct {
 	Entry
 	Since time.Time `json:"since"` // wall clock
+}
+
+// Temporary reports whether the name is one under which programs and editors prepare a file before they rename it.
+func (k Kept) Temporary() bool {
+	name := filepath.Base(k.Path)
+	ext := strings.TrimRight(filepath.Ext(name), "0123456789-")
+	return strings.HasPrefix(name, ".") || strings.HasPrefix(name, "#") || strings.HasSuffix(name, "~") || strings.Contains(name, ".tmp") ||
+		slices.Contains([]string{".new", ".part", ".swp", ".lock", ".dpkg-new", ".dpkg-tmp"}, ext) || len(name) == len("sedXXXXXX") && ext == "" && strings.HasPrefix(name, "sed")
 }
 
 // keepVanished adds to the manifest what the previous one had and this one lacks.
