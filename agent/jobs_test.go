@@ -36,6 +36,9 @@ type begunStep struct {
 }
 
 func (s *testSteps) Begin(_ context.Context, o step.Order) (bool, error) {
+	if known, ok := RootSteps()[o.Name]; !ok || o.Question && !known.Question { // as the root unit does
+		return false, errors.New("RootSteps has no such step: " + o.Name)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, there := s.began[o.ID]; there {

@@ -1,8 +1,6 @@
 package agent
 
 import (
-	"maps"
-
 	"relevo.dev/relevo/agent/apps/data"
 	deploysteps "relevo.dev/relevo/agent/deploy/steps"
 	"relevo.dev/relevo/agent/jobs/step"
@@ -11,12 +9,23 @@ import (
 	updatesteps "relevo.dev/relevo/agent/update/steps"
 )
 
-// RootSteps returns every step that relevo-step@.service runs as root.
+// RootSteps is the table of all that relevo-step@.service runs as root. Whole agents can begin no other step, so
+// the tests of a feature fail if its row is missing.
 func RootSteps() map[string]step.Step {
-	list := deploysteps.List(step.Local)
-	maps.Copy(list, updatesteps.List(step.Local))
-	maps.Copy(list, data.Local().Steps())
-	maps.Copy(list, poweroff.Steps(step.Local))
-	maps.Copy(list, renumbersteps.List(step.Local))
-	return list
+	all := map[string]step.Step{}
+	for _, feature := range []map[string]step.Step{
+		deploysteps.List(step.Local),
+		updatesteps.List(step.Local),
+		data.Local().Steps(),
+		poweroff.Steps(step.Local),
+		renumbersteps.List(step.Local),
+	} {
+		for name, s := range feature {
+			if _, taken := all[name]; taken {
+				panic("two features have the root step " + name)
+			}
+			all[name] = s
+		}
+	}
+	return all
 }

@@ -96,6 +96,17 @@ func TestWholeWebSessions(t *testing.T) {
 			stranger.want(question, "", 401, "")
 			viewer.with("Relevo-Session", "").want(question, "", 401, "") // as a service on another port of the board
 		}
+		for _, route := range api.Routes {
+			path := strings.TrimPrefix(route.Path, "/v1/")
+			if !route.ForBrowsers() {
+				continue
+			}
+			if got := viewer.send(path, ""); got.Code != 200 && got.Code != 503 { // some need Kubernetes
+				t.Errorf("%s: %d %s", route.Path, got.Code, got.Body)
+			}
+			stranger.want(path, "", 401, "")
+		}
+		viewer.want("notifications", "", 200, `"targets":[]`)
 		viewer.want("health/day", "", 200, `"n2":{"temperature_celsius":[`)
 		viewer.want("do", pause, 403, "needs the role operator")
 		operator.with("Sec-Fetch-Site", "same-site").want("do", pause, 403, "cross-origin")

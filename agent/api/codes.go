@@ -22,6 +22,12 @@ const (
 	CaseNoQuorum Case = "no-quorum" // the usual advice needs a quorum
 )
 
+// The cases of a master that does not answer.
+const (
+	CaseCountdown Case = "countdown" // [Values.Other] takes over in [Values.Name] seconds
+	CaseUndecided Case = "undecided" // the arbiter has not heard the standbys yet
+)
+
 // CaseAPI is a [CodeServiceMistake] whose cause is the API of Kubernetes.
 const CaseAPI Case = "api"
 

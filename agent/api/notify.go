@@ -33,7 +33,7 @@ type Notifications struct {
 // NotifyTarget describes one target.
 type NotifyTarget struct {
 	ID      string `json:"id"`
-	Kind    string `json:"kind"` // ntfy, telegram, mail, webhook, heartbeat
+	Kind    string `json:"kind"` // ntfy, telegram, mail, discord, slack, chat, gotify, pushover, webhook, heartbeat
 	Host    string `json:"host"`
 	Pending int    `json:"pending"`         // messages that it has not accepted yet
 	Error   string `json:"error,omitempty"` // why the last attempt failed
@@ -51,6 +51,8 @@ const (
 	AlertFlapping AlertState = "flapping"
 	AlertEnded    AlertState = "ended"
 	AlertTest     AlertState = "test"
+	// AlertFailover is the state of a notification that has a failover, and no problem.
+	AlertFailover AlertState = "failover"
 )
 
 // Notification is one message. Webhooks and hooks rely on its JSON.
@@ -65,6 +67,18 @@ type Notification struct {
 	Message  string     `json:"message"` // plain text
 	Problems []Alert    `json:"problems"`
 	Open     int        `json:"open"` // causes that were reported and have not ended
+	// Failovers lists those since the last notification, oldest first.
+	Failovers []FailoverReport `json:"failovers,omitempty"`
+}
+
+// FailoverReport is a failover in a notification.
+type FailoverReport struct {
+	Term      uint64  `json:"term"`
+	Failed    string  `json:"failed"`
+	Successor string  `json:"successor"`
+	Served    bool    `json:"served"`            // the successor's API came up
+	Seconds   float64 `json:"seconds,omitempty"` // from the last sign of the failed master until then; 0 = not known
+	Lossless  bool    `json:"lossless"`          // no acknowledged write was lost
 }
 
 // Alert is a problem in a notification.

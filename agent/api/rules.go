@@ -2,7 +2,7 @@ package api
 
 import "fmt"
 
-// Rule describes an action. docs/security.md has the same table.
+// Rule describes an action. The HTTP reference is generated from it.
 type Rule struct {
 	// Action names a question ("status"), a [Verb], or a verb with --force.
 	Action string
@@ -28,6 +28,7 @@ var Rules = []Rule{
 	{Action: "members", Role: Viewer, What: "list the members"},
 	{Action: "services", Role: Viewer, What: "list announced and discovered services"},
 	{Action: "health", Role: Viewer, What: "show host health"},
+	{Action: "pods", Role: Viewer, What: "list the names of the pods on each host"},
 	{Action: "history", Role: Viewer, What: "list failovers and switchovers"},
 	{Action: "explain", Role: Viewer, What: "explain failover decisions"},
 	{Action: "audit", Role: Viewer, What: "read the audit log"},

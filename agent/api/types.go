@@ -317,8 +317,9 @@ type NodeHealth struct {
 
 // Days has the last day of each member that answers.
 type Days struct {
-	Step  float64               `json:"step_seconds"` // between two points
-	Nodes map[string]health.Day `json:"nodes"`
+	Step      float64               `json:"step_seconds"`       // between two points
+	EarlyStep float64               `json:"early_step_seconds"` // the same in [health.Day.Early]
+	Nodes     map[string]health.Day `json:"nodes"`
 }
 
 // History lists the changes of master.

@@ -118,7 +118,7 @@ func CheckAccess(r api.AccessRequest) error {
 	}
 	for _, action := range r.Actions {
 		if !slices.ContainsFunc(api.Rules, func(x api.Rule) bool { return x.Action == action }) {
-			return fmt.Errorf("%q is no action that an access can be limited to: docs/security.md lists them", action)
+			return fmt.Errorf("%q is no action that an access can be limited to: docs/reference/http-api.md lists them", action)
 		}
 		if err := (api.Who{Name: r.Name, Role: r.Role, Remote: true}).May(action, ""); err != nil {
 			return err

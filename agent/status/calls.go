@@ -3,6 +3,8 @@ package status
 import (
 	"context"
 
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/rpc"
 )
@@ -12,11 +14,12 @@ const (
 	PathAudit = "/v1/audit"
 	PathDay   = "/v1/day"
 	PathNodes = "/v1/nodes"
+	PathPods  = "/v1/pods/list"
 	PathReach = "/v1/reach"
 	PathSeen  = "/v1/seen"
 )
 
-// Register mounts the calls in which other members ask about this host.
+// Register mounts the calls in which other members ask about this host, and the list of pods.
 func (r *Reporter) Register(mux *rpc.Mux) {
 	rpc.HandleGuests(mux, cluster.PathSummary, func(ctx context.Context, from string, req summaryRequest) (Summary, error) {
 		s := r.summarize(ctx, req)
@@ -31,4 +34,6 @@ func (r *Reporter) Register(mux *rpc.Mux) {
 	rpc.HandleGuests(mux, PathReach, r.handleReach)
 	rpc.HandleGuests(mux, PathDay, r.handleDay)
 	rpc.HandleGuests(mux, PathNodes, r.handleNodes)
+	rpc.Handle(mux, PathPods, r.handlePods)
+	mux.Questions = append(mux.Questions, server.Answer(api.PathPods, r.Pods))
 }

@@ -5,6 +5,9 @@ import (
 	"compress/gzip"
 	"encoding/json"
 	"io/fs"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"regexp"
 	"slices"
@@ -84,6 +87,34 @@ func TestTexts(t *testing.T) {
 	for _, key := range needed {
 		if english[key] == "" {
 			t.Errorf("there is no text %s", key)
+		}
+	}
+}
+
+// forwards reports whether a server has a route for a GET request.
+func forwards(s *Server, uri string) bool {
+	w := httptest.NewRecorder()
+	s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, uri, nil))
+	return w.Code != http.StatusNotFound && w.Code != http.StatusMethodNotAllowed
+}
+
+// TestViewsHaveRoutes checks that the server forwards all that the views poll.
+func TestViewsHaveRoutes(t *testing.T) {
+	s := New(Config{StateDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)})
+	scripts, _ := fs.Glob(static, "static/*.js")
+	var polled []string
+	for _, name := range scripts {
+		content, _ := static.ReadFile(name)
+		for _, m := range regexp.MustCompile(`'([^']+)'`).FindAllSubmatch(bytes.Join(regexp.MustCompile(`questions(?: =|:) \[.*?\]`).FindAll(content, -1), nil), -1) {
+			polled = append(polled, string(m[1]))
+		}
+	}
+	if !slices.Contains(polled, "notifications") || forwards(s, "/api/tokens") {
+		t.Fatalf("the test is blind: it finds %q", polled)
+	}
+	for _, question := range polled {
+		if !forwards(s, "/api/"+question) {
+			t.Errorf("there is no route for %s", question)
 		}
 	}
 }

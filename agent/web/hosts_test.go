@@ -8,27 +8,34 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/health"
 )
 
 func TestPageOfHosts(t *testing.T) {
 	answers := crowd(3, 7)
 	answers["members"].(api.Members).Members[2].Address = "[fd00:1234:5678:9abc:def0:1234:5678:9abc]:7945"
+	answers["health/day"].(api.Days).Nodes["pi1"] = health.Day{Early: &health.Series{CPU: []health.Value{health.Of(20), health.Of(60), health.Of(35)}}}
 	b, url, _ := open(t, answers)
 	for _, language := range []string{"es", "ca", "en"} {
 		b.Call("Emulation.setUserAgentOverride", map[string]any{"userAgent": "test", "acceptLanguage": language}, nil)
 		b.Open(url + "/#boards")
 		b.Press("pi2")
 		b.See("−24 h\n−12 h")
-		for _, width := range []int{768, 980} {
+		for _, width := range []int{768, 980, 1100} {
 			b.Screen(width, "light")
 			b.Wait("(e => e.scrollWidth <= e.clientWidth)(document.querySelector('.table'))")
 		}
 		b.Inspect("hosts-" + language)
 	}
-	b.See("192.168.100.101\t0.4.0\t12 %\t25 %\t40 %\t34.5 kB/s\t61 °C")
+	b.Wait(`document.getElementById('board-pi2').innerText.replace(/\s+/g, ' ').includes('192.168.100.102 0.4.0 12 % 25 % 40 % 34.5 kB/s 61 °C 3 days 2')`)
+	b.Wait(`[...document.querySelectorAll('#board-pi1 .bar path')].map(p => p.getBBox().width) == '12,25,40'`)
+	b.See("wiki/wiki-0")
 	b.See("2 MB/s\n1 MB/s\n0 kB/s")
 	b.Press("pi2")
 	b.Miss("−24 h")
+	b.Press("pi1")
+	b.See("−4 min\n−2 min")
+	b.Inspect("hosts-early")
 }
 
 // TestPageOfTwoHosts: manual failover is accepted, the cluster has no k3s, and then the standby dies.

@@ -26,7 +26,7 @@ func crowd(boards, services int) map[string]any {
 	var members api.Members
 	var nodes api.Health
 	now, lag := time.Now(), 0.1
-	days := api.Days{Step: health.DayStep.Seconds(), Nodes: map[string]health.Day{}}
+	days := api.Days{Step: health.DayStep.Seconds(), EarlyStep: health.EarlyStep.Seconds(), Nodes: map[string]health.Day{}}
 	for i := range boards {
 		name, role := fmt.Sprint("pi", i+1), []api.Role{api.RoleMaster, api.RoleStandby, api.RoleVoter, api.RoleMember}[min(i, 3)]
 		members.Members = append(members.Members, api.Member{Node: name, Status: "alive", Role: role, Voter: i < 3,
@@ -41,7 +41,7 @@ func crowd(boards, services int) map[string]any {
 		d.CPU, d.Memory, d.Disk = d.Temperature, d.Temperature, d.Temperature
 		n := api.NodeHealth{Node: name, Role: role, Report: &health.Report{Board: health.Board{Model: "Raspberry Pi 4 Model B"}, Temperature: health.Of(61), CPUs: health.Of(4),
 			CPUPercent: health.Of(12), Traffic: health.Of(34500), Disks: []health.Disk{{Total: health.Of(10), Free: health.Of(6)}},
-			Load1: health.Of(0.4), MemoryTotal: health.Of(4), MemoryAvailable: health.Of(3), Power: health.Power{UnderVoltage: health.No}}}
+			Uptime: health.Of(3 * 86400), Load1: health.Of(0.4), MemoryTotal: health.Of(4), MemoryAvailable: health.Of(3), Power: health.Power{UnderVoltage: health.No}}}
 		if i == 3 {
 			n.Conditions = []health.Condition{{Type: health.Hot, Status: health.Yes, Message: markup, Advice: "add a fan", Since: now}, {Type: "OfANewerAgent", Status: health.Yes}}
 			d.Changes = []health.Change{{Condition: n.Conditions[0]}}
@@ -61,6 +61,7 @@ func crowd(boards, services int) map[string]any {
 	}
 	return map[string]any{
 		"login": map[string]any{"name": "tablet", "role": api.Operator, "half": "secret"}, "members": members, "health": nodes, "health/day": days,
+		"pods":     api.Pods{Pods: []api.Pod{{Host: "pi2", Namespace: "wiki", Name: "wiki-0", Ready: true}, {Host: "pi2", Namespace: "default", Name: markup}}},
 		"services": api.Services{Services: list}, "services?browse": api.Services{},
 		"history":        api.History{Changes: []api.Change{{Term: 2, Holder: "pi1", Previous: "pi2", Automatic: true, At: now, Reason: markup}}},
 		"history/events": api.Happenings{Events: []api.Happening{{At: now, Node: "pi2"}, {At: now, Node: "pi2", Service: markup}}},
@@ -85,6 +86,8 @@ func logIn(t *testing.T, answers map[string]any) (b *browser.Browser, url string
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if question, ok := strings.CutPrefix(r.RequestURI, "/api/"); !ok {
 			s.ServeHTTP(w, r)
+		} else if r.Method == http.MethodGet && !forwards(s, r.RequestURI) {
+			t.Errorf("the web UI has no route for %s", r.RequestURI)
 		} else if code := refusal.Load(); code != 0 {
 			fail(w, int(code), "no")
 		} else if handler, ok := answers[question].(http.HandlerFunc); ok {

@@ -68,7 +68,7 @@ func TestPageTranslatesProblems(t *testing.T) {
 	answers := crowd(5, 7)
 	status := answers["status"].(api.Status)
 	status.Problems = []api.Problem{
-		{Code: api.CodeBoardLost, Values: api.Values{Node: "pi5"}, What: "the member pi5 is lost", Why: "gossip does not hear it"},
+		{Code: api.CodeBoardLost, Values: api.Values{Node: "pi5"}, What: "the member pi5 is lost", Why: "the other hosts get no response from it"},
 		{Code: api.CodeVotersAway, Values: api.Values{Node: "pi4, pi5"}},
 		{Code: api.CodeCondition, Values: api.Values{Node: "pi4", Name: "Hot"}},
 		{Code: api.CodeNeighbourName, Values: api.Values{Name: markup}},
@@ -95,7 +95,7 @@ func TestPageTranslatesProblems(t *testing.T) {
 		b.Miss("relevo remove") // not the first thing to do
 		b.Wait("![...document.querySelectorAll('code')].some(e => e.textContent == 'reboot')")
 		b.Press("Detal")
-		b.See("gossip does not hear it")
+		b.See("the other hosts get no response from it")
 	}
 }
 
@@ -142,7 +142,7 @@ func TestPageOutlivesItsStorage(t *testing.T) {
 func TestPageFitsTheScreen(t *testing.T) {
 	answers := crowd(3, 7)
 	answers["status"].(api.Status).Master.APIURL = "https://192.168.100.100:6443"
-	answers["health/day"].(api.Days).Nodes["pi1"] = health.Day{Load: []health.Value{health.Of(1)}}
+	answers["health/day"].(api.Days).Nodes["pi1"] = health.Day{Series: health.Series{Load: []health.Value{health.Of(1)}}}
 	b, _, _ := open(t, answers)
 	atAllWidths := func(script string) {
 		t.Helper()

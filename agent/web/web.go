@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -64,8 +65,10 @@ func New(cfg Config) *Server {
 	mux.HandleFunc("POST /api/logout", s.withSession(s.logout))
 	mux.HandleFunc("POST /api/qr", s.withSession(serveQR))
 	mux.HandleFunc("POST /api/do", s.withSession(forward))
-	for _, question := range []string{"status", "members", "services", "health", "health/day", "history", "history/events", "explain", "audit", "job", "apps"} {
-		mux.HandleFunc("GET /api/"+question, s.withSession(forward))
+	for _, route := range api.Routes {
+		if route.ForBrowsers() {
+			mux.HandleFunc("GET /api/"+strings.TrimPrefix(route.Path, "/v1/"), s.withSession(forward))
+		}
 	}
 	s.routes = http.NewCrossOriginProtection().Handler(http.MaxBytesHandler(mux, maxBody))
 	return s

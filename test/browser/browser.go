@@ -44,6 +44,7 @@ type Browser struct {
 
 	mu       sync.Mutex
 	requests []string
+	failed   []string // requests that got an error or no response
 	errors   []string
 }
 
@@ -136,7 +137,7 @@ func (b *Browser) read(from *os.File) {
 		}
 		var event struct {
 			Request struct{ URL string }
-			Entry   struct{ Source, Level string }
+			Entry   struct{ Source, Level, Text, URL string }
 		}
 		json.Unmarshal(m.Params, &event)
 		b.mu.Lock()
@@ -145,6 +146,8 @@ func (b *Browser) read(from *os.File) {
 			b.requests = append(b.requests, event.Request.URL)
 		case m.Method == "Runtime.exceptionThrown", event.Entry.Level == "error" && event.Entry.Source != "network": // tests make requests fail
 			b.errors = append(b.errors, string(m.Params))
+		case event.Entry.Level == "error":
+			b.failed = append(b.failed, event.Entry.URL+": "+event.Entry.Text)
 		}
 		b.mu.Unlock()
 	}

@@ -167,3 +167,25 @@ func (b *Browser) Inspect(name string) {
 		}
 	}
 }
+
+// OpenEveryView opens each view of the navigation, and waits for all that it polls. A request that fails meanwhile
+// fails the test.
+func (b *Browser) OpenEveryView() {
+	b.t.Helper()
+	b.Wait("document.querySelector('nav a')")
+	b.mu.Lock()
+	before := len(b.failed)
+	b.mu.Unlock()
+	b.Eval("import('/cluster.js').then(m => { window.cluster = m })")
+	for link := range strings.Lines(b.Eval(`[...document.querySelectorAll('nav a')].map(a => a.hash.slice(1) + ' ' + a.textContent).join('\n')`)) {
+		view, title, _ := strings.Cut(strings.TrimSpace(link), " ")
+		b.Eval("import('/" + view + ".js').then(m => { window.polled = m.questions })")
+		b.Press(title)
+		b.Wait("document.getElementById('view-" + view + "') && polled.every(q => cluster.known[q] || cluster.link.failures[q])")
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, request := range b.failed[before:] {
+		b.t.Errorf("a request has failed: %s", request)
+	}
+}

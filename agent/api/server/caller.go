@@ -37,7 +37,7 @@ func (s *Server) guard(h http.Handler, identify func(*http.Request) api.Who) htt
 // version. A POST to the path of a mere question is another action, which the table does not
 // allow.
 func actionOf(r *http.Request) string {
-	word, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/v1"), "/"), "/")
+	word := api.Route{Path: r.URL.Path}.Action()
 	if r.Method != http.MethodGet && r.Method != http.MethodHead && api.LowestRole(word) != api.Admin {
 		return r.Method + " " + word
 	}

@@ -25,7 +25,7 @@ func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
 	handleGet(mux, "/v1/status", src.Status, func(v *api.Status) { emptyIfNil(&v.Standbys); emptyIfNil(&v.Problems) })
 	handleGet(mux, "/v1/members", src.Members, func(v *api.Members) { emptyIfNil(&v.Members) })
-	mux.HandleFunc("GET /v1/services", func(w http.ResponseWriter, r *http.Request) {
+	handle(mux, http.MethodGet, "/v1/services", func(w http.ResponseWriter, r *http.Request) {
 		ask := src.Services
 		if r.URL.Query().Has("browse") {
 			ask = src.Browse
@@ -36,7 +36,7 @@ func (s *Server) routes() http.Handler {
 	handleGet(mux, "/v1/history", src.History, func(v *api.History) { emptyIfNil(&v.Changes) })
 	handleGet(mux, "/v1/rotation", src.Rotation, func(*api.Rotation) {})
 	handleGet(mux, "/v1/tokens", src.Tokens, func(v *api.Tokens) { emptyIfNil(&v.Tokens) })
-	mux.HandleFunc("GET /v1/explain", func(w http.ResponseWriter, r *http.Request) {
+	handle(mux, http.MethodGet, "/v1/explain", func(w http.ResponseWriter, r *http.Request) {
 		term, err := strconv.ParseUint(cmp.Or(r.URL.Query().Get("term"), "0"), 10, 64)
 		if err != nil {
 			writeError(w, http.StatusBadRequest, "the term must be a number")
@@ -54,12 +54,12 @@ func (s *Server) routes() http.Handler {
 		handleGet(mux, "/v1/health/day", s.cfg.Days, func(*api.Days) {})
 	}
 	for _, q := range s.cfg.Questions {
-		mux.HandleFunc("GET "+q.path, q.answer)
+		handle(mux, http.MethodGet, q.path, q.answer)
 	}
 	if s.cfg.Audit != nil {
 		handleGet(mux, "/v1/audit", s.cfg.Audit, func(v *api.Audit) { emptyIfNil(&v.Records) })
 	}
-	mux.HandleFunc("GET /metrics", s.metrics)
+	handle(mux, http.MethodGet, "/metrics", s.metrics)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if s.cfg.Now != nil && r.Method == http.MethodGet { // an order may take minutes
 			w.Header().Set("Date", s.cfg.Now().UTC().Format(http.TimeFormat))
@@ -80,9 +80,9 @@ func tidyServices(v *api.Services) {
 // on the LAN may not know.
 func (s *Server) tcpHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /metrics", s.metrics)
-	mux.HandleFunc("GET /healthz", probe(s.cfg.Source.Alive))
-	mux.HandleFunc("GET /readyz", probe(s.cfg.Source.Ready))
+	handle(mux, http.MethodGet, "/metrics", s.metrics)
+	handle(mux, http.MethodGet, "/healthz", probe(s.cfg.Source.Alive))
+	handle(mux, http.MethodGet, "/readyz", probe(s.cfg.Source.Ready))
 	return bounded(s.checkHost(mux))
 }
 
@@ -131,10 +131,18 @@ func emptyIfNil[T any](list *[]T) {
 	}
 }
 
+// handle mounts a route. One that [api.Routes] lacks would be missing from the reference and from the web UI.
+func handle(mux *http.ServeMux, method, path string, h http.HandlerFunc) {
+	if !api.IsRoute(method, path) {
+		panic(method + " " + path + " is not in api.Routes")
+	}
+	mux.HandleFunc(method+" "+path, h)
+}
+
 // handleGet registers one question; tidy completes the answer for JSON. Others may be reading
 // the lists of the answer: tidy replaces them and never changes them.
 func handleGet[T any](mux *http.ServeMux, path string, ask func(context.Context) (T, error), tidy func(*T)) {
-	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { respond(w, r, ask, tidy) })
+	handle(mux, http.MethodGet, path, func(w http.ResponseWriter, r *http.Request) { respond(w, r, ask, tidy) })
 }
 
 // Question is a request that only reads, with what answers it.
@@ -161,7 +169,7 @@ func respond[T any](w http.ResponseWriter, r *http.Request, ask func(context.Con
 // handlePost registers one request that changes something. guard has already checked the
 // sender. target describes the request for the audit.
 func handlePost[In, Out any](mux *http.ServeMux, path string, f func(context.Context, In) (Out, error), target func(In) string) {
-	mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
+	handle(mux, http.MethodPost, path, func(w http.ResponseWriter, r *http.Request) {
 		var in In
 		dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxOrder))
 		dec.DisallowUnknownFields()

@@ -15,7 +15,7 @@ const maxOrder = 4 << 10
 
 // handleOrders registers the request for orders. It checks the role that the verb needs.
 func (s *Server) handleOrders(mux *http.ServeMux) {
-	mux.HandleFunc("POST "+pathDo, func(w http.ResponseWriter, r *http.Request) {
+	handle(mux, http.MethodPost, pathDo, func(w http.ResponseWriter, r *http.Request) {
 		who, _ := api.WhoOf(r.Context())
 		var o api.Order
 		dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxOrder))

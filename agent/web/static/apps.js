@@ -15,7 +15,7 @@ const note = (tone, text, head) => text && h(`div.note.${tone}`, head && h('p', 
 
 const icon = app => initial(title(app), /^M[\w\s.,+-]+$/i.test(app.icon) && h('svg', {viewBox: '0 0 24 24'}, h('path', {d: app.icon})));
 
-function progress({step, note, undoing, steps, steps_done}, name) {
+export function progress({step, note, undoing, steps, steps_done}, name) {
   return [h('progress', {max: steps, value: steps_done, 'aria-label': name}), undoing && h('p', h('strong', t('app.undoing'))),
     h('p', h('span', {role: 'status'}, word('app.step', step)), note && [': ', said(note)])];
 }
@@ -26,13 +26,24 @@ function addresses({url, url_by_address: other}) {
 }
 
 // whereabouts says where the application and its data are.
-function whereabouts({state, board, folder, copy_board, copied, came_back: back}) {
+export function whereabouts({state, board, folder, copy_board, copied, came_back: back}) {
   if (state === 'removed') return folder && h('p.quiet', t('app.kept', {board}), ' ', h('code', folder));
   return [
     h('p.quiet', board && t(state === 'running' ? 'app.runs' : 'app.board', {board}), ' ', copy_board && copied && t('app.copied', {board: copy_board, ago: ago(copied)})),
     folder && !copy_board && state !== 'working' && h('p.note.warning', t('app.uncopied')),
     back && h('p.note.main', t('app.back', {ago: ago(back.at), from: back.from, age: between(back.copied, back.at)})),
   ];
+}
+
+export const stateBadge = ({state, work}) => badge(tones.get(state) ?? 'off', work ? word('app.work', work.verb) : word('app.state', state));
+
+// condition says what is wrong with an application.
+export function condition(app) {
+  const {state, failed} = app;
+  return [
+    state === 'waits' ? h('div.note.critical', h('p', said(app.why)), h('p', t(may('admin') ? 'app.waits' : 'app.waits.admin', app))) : note(tones.get(state) ?? 'off', app.why),
+    failed && note('critical', failed.why, t('app.failed', {work: word('app.work', failed.verb)})),
+    app.warnings?.map(text => note('warning', text))];
 }
 
 // orders returns the verbs that fit the state of an application: the next step, and the rare ones.
@@ -48,18 +59,16 @@ function orders({state, update, folder, failed}) {
 }
 
 function tile(app) {
-  const {state, work, failed} = app;
+  const {state, work} = app;
   const name = title(app);
   const [next, rare] = orders(app).map(verbs => verbs.map(verb => verb && appAction(verb, app)).filter(Boolean));
   return h('li.card.app', {id: `app-${app.name}`},
     h('div.tile', icon(app), h('div',
       h('div.row', h('h2', translated(app.title) ?? app.name),
-        state !== 'available' && badge(tones.get(state) ?? 'off', work ? word('app.work', work.verb) : word('app.state', state))),
+        state !== 'available' && stateBadge(app)),
       h('p.quiet', translated(app.about)))),
     h('div', work && progress(work, name), state === 'running' && addresses(app), state !== 'available' && whereabouts(app),
-      state === 'waits' ? h('div.note.critical', h('p', said(app.why)), h('p', t(may('admin') ? 'app.waits' : 'app.waits.admin', app))) : note(tones.get(state) ?? 'off', app.why),
-      failed && note('critical', failed.why, t('app.failed', {work: word('app.work', failed.verb)})),
-      app.warnings?.map(text => note('warning', text))),
+      condition(app)),
     h('div.row', state === 'running' && opens(app.url) && h('a.button', {...opening(app.url), 'aria-label': `${t('open')}: ${name}`}, t('open')),
       state === 'waits' && action('lost', app.board), next,
       work && cancelAction(app), ['running', 'working', 'down'].includes(state) && logAction(app),

@@ -1,19 +1,19 @@
 // The hosts as a table, those with trouble first. A row opens to the host's last day and its actions.
 
 import {h} from './dom.js';
-import {t, word, number, ago} from './words.js';
+import {t, word, number, ago, duration} from './words.js';
 import {known, restarts, changed} from './cluster.js';
-import {badge, button, details, waiting} from './parts.js';
+import {badge, button, details, said, waiting} from './parts.js';
 import {action} from './actions.js';
 import {chart} from './chart.js';
 import {condition, problem} from './problems.js';
 
-export const questions = ['members', 'health', 'health/day'];
+export const questions = ['members', 'health', 'health/day', 'pods'];
 const opened = new Set();
 
 const used = (free, total) => free != null && total ? 100 - 100 * free / total : null;
 const most = values => values.reduce((a, b) => b == null || a != null && a > b ? a : b, null);
-const percent = {top: 100, format: v => `${Math.round(v)} %`};
+const percent = {top: 100, share: true, format: v => `${Math.round(v)} %`};
 
 // Each figure has its value in a report, and its key in a day.
 const figures = {
@@ -33,21 +33,46 @@ function current(name, report) {
   return value == null ? '' : figures[name].format(value);
 }
 
+// bar shows a share. It is no <meter>, whose colours cannot be set in all browsers.
+function bar(value) {
+  const width = Math.max(1, Math.min(100, Math.round(value)));
+  return h(`svg.bar.${value >= 90 ? 'warning' : 'main'}`, {viewBox: '0 0 100 1', preserveAspectRatio: 'none', 'aria-hidden': true}, h('path', {d: `M0 0h${width}v1H0z`}));
+}
+
+function usage(name, report) {
+  const value = report && figures[name].value(report);
+  return [current(name, report), value != null && figures[name].share && bar(value)];
+}
+
+const podsOf = node => known.pods && !known.pods.unknown ? known.pods.pods.filter(p => p.host === node) : null;
+
 const columns = [
   ['column.address', ({member}) => member?.address.replace(/^\[|\]?:\d+$/g, '')],
   ['column.version', ({member}) => member?.version],
-  ...['cpu', 'memory', 'disk', 'network', 'temperature'].map(name => [`figure.${name}`, ({report}) => current(name, report)]),
+  ...['cpu', 'memory', 'disk', 'network', 'temperature'].map(name => [`figure.${name}`, ({report}) => usage(name, report)]),
+  ['column.uptime', ({report}) => report?.uptime_seconds != null && duration(report.uptime_seconds)],
+  ['column.pods', ({node}) => podsOf(node)?.length || ''],
 ];
+
+function pods(node) {
+  if (known.pods?.unknown) return !known.status.services_only && h('p.quiet', t('pods.unknown'), ' ', said(known.pods.unknown));
+  const here = podsOf(node);
+  return here && h('div', h('p', h('strong', t('column.pods'))), h('p.quiet', !here.length && t('pods.none'), known.pods.omitted && t('omitted', {n: known.pods.omitted})),
+    h('ul.pods', here.map(p => h('li', h('bdi', h('span.quiet', `${p.namespace}/`), p.name), ' ', !p.ready && badge('warning', t('pods.unready'))))));
+}
 
 function lastDay({node, report, role}) {
   const days = known['health/day'];
+  const day = days?.nodes[node];
+  const [series, step] = day?.early ? [day.early, days.early_step_seconds] : [day, days?.step_seconds];
   const all = Object.entries(figures).map(([name, figure]) =>
-    ({label: t(`figure.${name}`), value: current(name, report), plot: chart(days?.nodes[node]?.[figure.series], days?.step_seconds, figure)}));
+    ({label: t(`figure.${name}`), value: current(name, report), plot: chart(series?.[figure.series], step, figure)}));
   return h('div.stack', h('p.quiet', h('bdi', report.board.model)),
     h('div.row', role === 'standby' && action('switchover', node), role !== 'guest' && action('reboot', node), role !== 'master' && action('remove', node)),
     h('ul.charts', all.filter(f => f.plot).map(f => h('li', h('p.row.apart', f.label, h('strong', f.value)), f.plot))),
-    h('p.quiet', all.some(f => f.plot) && t('chart.about')),
-    h('dl.facts', all.filter(f => !f.plot).map(f => [h('dt', f.label), h('dd', f.value || t('unknown'))])));
+    h('p.quiet', all.some(f => f.plot) && t('chart.about', {step: duration(step)})),
+    h('dl.facts', all.filter(f => !f.plot).map(f => [h('dt', f.label), h('dd', f.value || t('unknown'))])),
+    pods(node));
 }
 
 function unreachable({node, member, why}) {

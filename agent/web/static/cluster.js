@@ -8,7 +8,8 @@ export const known = {};
 export const link = {session: stored('session') ?? history.state, ended: '', detail: '', heard: 0, failures: {}};
 
 // Seconds after which a question is asked again. Most of them make the agent ask every board.
-const every = {status: 3, members: 3, job: 3, apps: 3, services: 3, 'services?browse': 6, health: 10, history: 6, 'history/events': 6, audit: 15, notifications: 6, 'health/day': 60};
+const every = {status: 3, members: 3, job: 3, apps: 3, services: 3, 'services?browse': 6, health: 10, history: 6, 'history/events': 6, audit: 15, notifications: 6, 'health/day': 30,
+  pods: 15, volumes: 60};
 let asked = {};
 
 export function stored(key) {
@@ -95,8 +96,12 @@ export async function refresh(questions) {
   const session = link.session;
   const slower = Math.max(1, (known.members?.members.length ?? 0) / 20);
   for (const question of questions) {
-    if (performance.now() - (asked[question] ?? -Infinity) < every[question] * slower * 1000) continue;
+    if (performance.now() - (asked[question] ?? -Infinity) < (link.failures[question] ? Math.min(6, every[question]) : every[question]) * slower * 1000) continue;
     if (question !== 'status' && link.failures.status) return;
+    if (question === 'volumes' && !serves()) { // only a master knows them
+      delete link.failures[question];
+      continue;
+    }
     asked[question] = performance.now();
     const answer = await ask(question).catch(error => error);
     if (link.session !== session) return;
@@ -111,6 +116,9 @@ export async function refresh(questions) {
     }
   }
 }
+
+// serves reports whether a master runs a working API.
+export const serves = () => known.status?.master?.api === 'ok' && !known.status.master.state;
 
 // stale reports whether the screen may show what is no longer true.
 export const stale = () => Boolean(link.failures.status) || link.heard > 0 && Date.now() - link.heard > 25000;

@@ -1,7 +1,7 @@
-// The orders for an application. Each shows its plan first, and is carried out only as it was shown.
+// The orders for an application or a protected namespace. Each shows its plan first, and is carried out only as it was shown.
 
 import {h} from './dom.js';
-import {t, language} from './words.js';
+import {t, date, language} from './words.js';
 import {known, may} from './cluster.js';
 import {button, copyable, notes, said, translated} from './parts.js';
 import {close, order, present} from './actions.js';
@@ -13,6 +13,7 @@ function fields(verb, app) {
   const boards = (known.members?.members ?? []).filter(m => m.status === 'alive' && m.role !== 'guest').map(m => m.node);
   const own = (key, type, more) => ({own: true, key, type, text: t(`app.choose.${key}`), empty: t('app.any'), ...more});
   if (verb === 'move') return [own('on', 'choice', {choices: boards.filter(b => b !== app.board)})];
+  if (verb === 'protect') return [own('copy_on', 'choice', {choices: boards})];
   if (verb !== 'install' && verb !== 'update') return [];
   const asked = (app.questions ?? []).map(q => ({...q, text: translated(q.label) ?? q.key, empty: q.type === 'password' ? t('app.made') : ''}));
   const announced = [own('host', 'name', {empty: app.name}), own('port', 'number'), own('cloudy', 'bool', {default: 'true'}), own('domains', 'bool')];
@@ -21,13 +22,21 @@ function fields(verb, app) {
   return [...asked.filter(q => !q.once), ...announced].map(f => ({...f, default: '', empty: t('app.same'), ...f.type === 'bool' && {type: 'choice', choices: ['true', 'false'], bool: true}}));
 }
 
+// copyField offers the copies that the plan of a restore lists.
+function copyField(copies) {
+  const labels = new Map(copies.map(c => [c.name, `${date(c.at)} · ${c.name}`]));
+  return {own: true, key: 'copy', type: 'choice', text: t('app.choose.copy'), empty: t('app.newest'), choices: [...labels.keys()], labels};
+}
+
+const namespaceVerbs = ['protect', 'unprotect'];
+const isNamespace = app => app.name.startsWith('ns.');
 const fieldName = f => f.own ? f.key : `answer.${f.key}`;
 const preset = f => f.type === 'bool' ? `${f.default === 'true'}` : f.default ?? '';
 
 function field(f, value = preset(f)) {
   const name = fieldName(f);
   if (f.type === 'bool') return h('label.row', h('input', {type: 'checkbox', name, value: 'true', checked: value === 'true'}), f.text);
-  const option = c => h('option', {value: c, selected: c === value}, !c ? f.empty : f.bool ? t(`app.${c}`) : c);
+  const option = c => h('option', {value: c, selected: c === value}, !c ? f.empty : f.bool ? t(`app.${c}`) : f.labels?.get(c) ?? c);
   return h('label', f.text, f.type === 'choice' ? h('select', {name}, !f.default && option(''), f.choices?.map(option))
     : h('input', {name, value, placeholder: f.empty, type: ['password', 'number'].includes(f.type) && f.type, maxlength: 200,
       autocomplete: f.type === 'password' ? 'new-password' : 'off', autocapitalize: f.type !== 'text' && 'none'}));
@@ -73,8 +82,9 @@ const looks = plan => JSON.stringify({...plan, digest: ''});
 function propose(verb, app, all, values = {}, agreed) {
   const label = t(`app.${verb}`);
   const head = `${label}: ${title(app)}`;
-  const request = {verb: `app-${verb}`, to: app.name, app: spec(all, values)};
+  const request = {verb: `${namespaceVerbs.includes(verb) ? 'volume' : 'app'}-${verb}`, to: app.name, app: spec(all, values)};
   order(head, {...request, dry_run: true}, ({app: plan}) => {
+    if (verb === 'restore' && plan.copies) all = [copyField(plan.copies)];
     const ready = !plan.obstacles && plan.steps?.length > 0;
     const begin = () => order(head, {...request, digest: plan.digest}, done => verb === 'install' || done.app.logins ? begun(head, done.app) : close());
     if (ready && agreed && looks(agreed) === looks(plan)) return begin();
@@ -86,7 +96,7 @@ function propose(verb, app, all, values = {}, agreed) {
     const rare = all.filter(f => verb === 'update' || verb === 'install' && f.own);
     const draw = f => field(f, values[fieldName(f)]);
     present(head, [
-      ready && agreed ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.app-${verb}`)),
+      ready && agreed ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.${isNamespace(app) ? 'volume' : 'app'}-${verb}`)),
       consequences(plan), all.filter(f => !rare.includes(f)).map(draw), all.length > 0 && facts(plan),
       h('div', rare.length > 0 && h('details', {open: Boolean(plan.obstacles) || Object.keys(request.app).some(key => key !== 'answers')},
         h('summary', t('deploy.choose')), h('div.stack', rare.map(draw))),
@@ -98,7 +108,7 @@ function propose(verb, app, all, values = {}, agreed) {
 // appAction returns the button of an order, or false for somebody who may not give it.
 export function appAction(verb, app) {
   const label = t(`app.${verb}`);
-  return may(verb === 'purge' || app.own && ['install', 'update'].includes(verb) ? 'admin' : 'operator') &&
+  return may(['purge', 'restore', ...namespaceVerbs].includes(verb) || app.own && ['install', 'update'].includes(verb) ? 'admin' : 'operator') &&
     button(label, () => propose(verb, app, fields(verb, app)), {'aria-label': `${label}: ${title(app)}`});
 }
 
@@ -107,7 +117,7 @@ export function appAction(verb, app) {
 export function cancelAction(app) {
   const {verb, undoing, step, steps, steps_done: done} = app.work;
   const head = `${t('cancel')}: ${title(app)}`;
-  const about = step === 'await' && done === steps - 1 ? t('about.app-stop') : t('about.app-cancel');
+  const about = !isNamespace(app) && step === 'await' && done === steps - 1 ? t('about.app-stop') : t('about.app-cancel');
   const confirm = () => present(head, h('p', about), () => order(head, {verb: 'app-stop', to: app.name, app: {}}, close), t('action.job-stop'), t('close'));
   return may('operator') && !undoing && ['app-install', 'app-update', 'app-move', 'app-start'].includes(verb) &&
     button(t('cancel'), confirm, {'aria-label': head});

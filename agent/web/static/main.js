@@ -7,12 +7,13 @@ import {button, copyable, said, waiting} from './parts.js';
 import {present} from './actions.js';
 import * as overview from './overview.js';
 import * as apps from './apps.js';
+import * as volumes from './volumes.js';
 import * as boards from './boards.js';
 import * as services from './services.js';
 import * as events from './events.js';
 import * as notifications from './notifications.js';
 
-const views = {overview, apps, boards, services, events, notifications};
+const views = {overview, apps, volumes, boards, services, events, notifications};
 const [header, main, footer] = ['header', 'main', 'footer'].map(tag => document.querySelector(tag));
 const current = () => Object.keys(views).find(name => location.hash === `#${name}`) ?? 'overview';
 const questions = () => ['status', 'services', ...views[current()].questions];

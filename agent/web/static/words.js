@@ -27,6 +27,11 @@ let dates;
 
 export const number = n => numbers.format(n);
 
+export function size(bytes) {
+  const power = Math.min(4, Math.floor(Math.log10(Math.max(1, bytes)) / 3));
+  return `${number(bytes / 1000 ** power)} ${['B', 'kB', 'MB', 'GB', 'TB'][power]}`;
+}
+
 export function date(time) {
   dates ??= new Intl.DateTimeFormat(locale, {dateStyle: 'medium', timeStyle: 'medium'});
   return dates.format(new Date(time));
@@ -61,7 +66,9 @@ export function ago(time) {
   return relative.format(-n, unit);
 }
 
-export function between(from, to) {
-  const [n, unit] = rounded(Math.max(0, (new Date(to) - new Date(from)) / 1000));
+export function duration(seconds) {
+  const [n, unit] = rounded(Math.max(0, seconds));
   return n.toLocaleString(locale, {style: 'unit', unit, unitDisplay: 'long'});
 }
+
+export const between = (from, to) => duration((new Date(to) - new Date(from)) / 1000);

@@ -27,7 +27,7 @@ func newAccessCommand(a *app) *cobra.Command {
 		Use:   "access",
 		Short: "Manage credentials for remote users",
 		Long: "Manage credentials for remote users. Each user gets a file with a key, a role and an\n" +
-			"expiry date. docs/security.md lists what each role may do.",
+			"expiry date. docs/reference/http-api.md lists what each role may do.",
 	}
 	cmd.AddCommand(newAccessCreateCommand(a), newAccessListCommand(a), newAccessRevokeCommand(a))
 	return cmd

@@ -1,0 +1,64 @@
+// A card for each namespace with local volumes: where they are, how old their copy is, and what can be done.
+
+import {h} from './dom.js';
+import {t, word, size} from './words.js';
+import {known, link, may, hurry, serves} from './cluster.js';
+import {badge, waiting} from './parts.js';
+import {action} from './actions.js';
+import {appAction, cancelAction} from './install.js';
+import {condition, progress, stateBadge, whereabouts} from './apps.js';
+
+// Counting the bytes is work for the hosts, so `volumes` is asked seldom. `apps` has the state of each namespace.
+export const questions = ['apps', 'members', 'volumes'];
+
+let placed;
+
+// follow asks for the volumes again when a namespace has changed its hosts or its state.
+function follow(namespaces) {
+  const now = JSON.stringify(namespaces.map(n => [n.name, n.state, n.board, n.copy_board]));
+  if (placed != null && placed !== now) hurry();
+  placed = now;
+}
+
+function claim({claim: name, host, bytes, at_least: more, protected: copied}, app) {
+  return h('tr', h('th', {scope: 'row'}, h('bdi', name), ' ', app?.copy_board && !copied && badge('warning', t('volume.uncopied'))),
+    h('td', {'data-column': t('column.host')}, h('bdi', host || t('unknown'))),
+    h('td', {'data-column': t('column.size')}, h('bdi', bytes == null ? t('unknown') : `${more ? '> ' : ''}${size(bytes)}`)));
+}
+
+function verbs({state, copy_board: copy}) {
+  if (state === 'working' || state === 'waits') return [];
+  return state === 'removed' ? ['unprotect'] : ['move', 'copy', copy && 'restore', 'unprotect'];
+}
+
+function card(name, volumes, protectedApp) {
+  const app = {name: `ns.${name}`, ...protectedApp, title: {en: name}};
+  const {state, work} = app;
+  const accepted = volumes.every(v => v.accepted);
+  const head = h('thead', h('tr', ['column.claim', 'column.host', 'column.size'].map(key => h('th', {scope: 'col'}, t(key)))));
+  return h('li.card.app', {id: `volume-${name}`},
+    h('div.row', h('h2', h('bdi', name)), !state ? badge(accepted ? 'off' : 'warning', word('volume', accepted ? 'accepted' : 'unprotected'))
+      : state === 'running' && app.copy_board ? badge('ok', t('volume.protected')) : stateBadge(app)),
+    volumes.length > 0 && h('table', head, h('tbody', volumes.map(v => claim(v, protectedApp)))),
+    h('div', state ? [work && progress(work, name), whereabouts(app), condition(app)] : !accepted && h('p.quiet', t('volume.risk'))),
+    h('div.row', state === 'waits' && action('lost', app.board), work && cancelAction(app),
+      (state ? verbs(app) : ['protect']).map(verb => verb && appAction(verb, app))));
+}
+
+function list({volumes, omitted}, namespaces) {
+  const apps = new Map(namespaces.map(n => [n.name.replace(/^ns\./, ''), n]));
+  const names = [...new Set([...volumes.map(v => v.namespace), ...apps.keys()])].sort();
+  return [h('ul.grid.installed.volumes', names.map(name => card(name, volumes.filter(v => v.namespace === name), apps.get(name)))),
+    h('p.quiet', !names.length && t('volumes.none'), omitted && t('omitted', {n: omitted}), names.length > 0 && !may('admin') && t('volumes.admin'))];
+}
+
+function content() {
+  if (link.failures.volumes?.status === 404) return h('p.note.warning', t('volumes.older', known.status));
+  if (!serves()) return h('p.note.warning', t('volumes.unknown'));
+  if (!known.volumes) return link.failures.volumes ? null : waiting();
+  const namespaces = known.apps && !known.apps.unknown ? known.apps.namespaces ?? [] : known.volumes.namespaces ?? [];
+  follow(namespaces);
+  return list(known.volumes, namespaces);
+}
+
+export const view = () => [h('h1', t('view.volumes')), h('p.quiet', t('volumes.about')), content()];

@@ -1,0 +1,60 @@
+//go:build e2e
+
+package web
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+// TestPageOfVolumes has the states that TestShortWalk does not reach.
+func TestPageOfVolumes(t *testing.T) {
+	bytes, copied := int64(1_250_000_000), time.Now().Add(-12*time.Minute)
+	namespaces := []api.App{
+		{Name: "ns.wiki", State: api.AppRunning, Board: "pi1", Folder: "/data", CopyBoard: "pi2", Copied: copied},
+		{Name: "ns.shop", State: api.AppWorking, Board: "pi2", Work: &api.AppWork{Verb: api.VerbAppMove, Step: "copy", Done: 1, Steps: 5}},
+	}
+	answers := crowd(3, 7)
+	answers["login"] = api.Access{Name: "tablet", Role: api.Admin}
+	answers["apps"] = api.Apps{Namespaces: namespaces}
+	answers["volumes"] = api.Volumes{Namespaces: namespaces, Volumes: []api.Volume{
+		{Namespace: "photos", Claim: markup, Host: "pi3", Bytes: &bytes, AtLeast: true}, {Namespace: "scratch", Claim: "cache", Accepted: true},
+		{Namespace: "wiki", Claim: "pages-wiki-0", Host: "pi1", Bytes: &bytes, Managed: true, Protected: true}, {Namespace: "wiki", Claim: "new", Host: "pi1"}}}
+	orders := make(chan api.Order, 4)
+	answers["do"] = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var o api.Order
+		if !decode(w, r, &o) {
+			return
+		}
+		if !o.DryRun {
+			orders <- o
+		}
+		answer(w, http.StatusOK, api.Done{App: &api.AppPlan{Name: o.To, Steps: []string{"copy"}, Digest: "d", Copies: []api.AppCopy{{Name: "pi2/7", At: copied}}}})
+	})
+	b, _, _ := open(t, answers)
+	b.Press("Volumes")
+	b.Wait(`/pages-wiki-0\s+pi1\s+1.3 GB/.test(document.body.innerText)`)
+	b.See("Last copy: 12 minutes ago, on pi2.")
+	b.Inspect("volumes")
+	for _, c := range []struct {
+		button, namespace, field, value string
+		verb                            api.Verb
+	}{
+		{"Protect", "photos", "copy_on", "pi2", api.VerbVolumeProtect},
+		{"Move", "wiki", "on", "pi3", api.VerbAppMove},
+		{"Restore", "wiki", "copy", "pi2/7", api.VerbAppRestore},
+	} {
+		b.Press(c.button + ": " + c.namespace)
+		b.Wait("document.querySelector('dialog select[name=" + c.field + "]')")
+		b.Eval("document.querySelector('dialog select').value = '" + c.value + "'")
+		b.Inspect("volumes-" + c.field)
+		b.Press(c.button)
+		b.Wait("!document.querySelector('dialog[open]')")
+		if o := <-orders; o.Verb != c.verb || o.To != api.NamespaceApp(c.namespace) || o.Digest != "d" || o.App.CopyOn+o.App.On+o.App.Copy != c.value {
+			t.Errorf("%s: %+v, %+v", c.button, o, o.App)
+		}
+	}
+}
