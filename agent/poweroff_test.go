@@ -69,7 +69,24 @@ func TestWholePoweroff(t *testing.T) {
 						h.boot()
 					}
 				}
-				w.until(3*time.Minute, "there is a master", func() bool { return w.master() != "" })
+				counted := false
+				w.until(3*time.Minute, "there is a master", func() bool {
+					if c.dead == "n1" {
+						time.Sleep(time.Second)
+						said := n2.says()
+						counted = counted || strings.Contains(said, "s, unless n1 starts before that")
+						if strings.Contains(said, "no standby takes over by itself") {
+							t.Fatal(said)
+						}
+					}
+					return w.master() != ""
+				})
+				if c.dead == "n1" {
+					time.Sleep(10 * time.Second)
+					if h, err := n2.ask().History(t.Context()); err != nil || !counted || !h.Changes[0].Lossless {
+						t.Errorf("a countdown was shown: %v; the history has %+v, %v", counted, h, err)
+					}
+				}
 				if m := w.host(w.master()); !hasRow(m.data().Rows, last) || m.steps.count(poweroff.Off) != 1 {
 					t.Errorf("%s has the rows %v, want %d; its steps are %v", m.name, m.data().Rows, last, m.steps.names)
 				}

@@ -67,7 +67,7 @@ func (a *agent) wire() {
 	add(a, apps.NewLogs(c, a.audit))
 	add(a, renumber.New(c, h, runner, a.switcher))
 	applications := add(a, apps.New(c, a.audit, runner, a.mastership))
-	add(a, poweroff.New(c, a.audit, runner, a.switcher, applications))
+	add(a, poweroff.New(c, a.audit, runner, a.mastership, a.switcher, applications))
 
 	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,
 		ConfigPath: o.ConfigPath, Job: o.BackupJob, HoldData: applications.HoldData}))

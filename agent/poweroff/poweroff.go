@@ -22,6 +22,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/jobs/step"
@@ -50,19 +51,20 @@ type request struct {
 
 // Coordinator leads a shutdown, and takes part in one that another host leads.
 type Coordinator struct {
-	cluster  *cluster.Directory
-	audit    *audit.Auditor
-	jobs     *jobs.Runner
-	switcher *switchover.Switcher
-	apps     *apps.Keeper
+	cluster    *cluster.Directory
+	audit      *audit.Auditor
+	jobs       *jobs.Runner
+	mastership *mastership.Supervisor
+	switcher   *switchover.Switcher
+	apps       *apps.Keeper
 
 	by        atomic.Pointer[string] // who powers the cluster off; nil = nobody
 	announced chan struct{}
 }
 
 // New returns a Coordinator.
-func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, s *switchover.Switcher, k *apps.Keeper) *Coordinator {
-	return &Coordinator{cluster: c, audit: a, jobs: j, switcher: s, apps: k, announced: make(chan struct{}, 1)}
+func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, m *mastership.Supervisor, s *switchover.Switcher, k *apps.Keeper) *Coordinator {
+	return &Coordinator{cluster: c, audit: a, jobs: j, mastership: m, switcher: s, apps: k, announced: make(chan struct{}, 1)}
 }
 
 // Register mounts the calls.
@@ -127,15 +129,37 @@ func (c *Coordinator) handleStop(ctx context.Context, from string, req request) 
 		return nil, err
 	}
 	results := make([]api.StepProgress, min(len(req.Standbys), sanitize.MaxItems))
+	revisions := make([]int64, len(results))
 	var wg sync.WaitGroup
 	for i := range results {
 		wg.Go(func() {
 			proof, err := c.switcher.ProveEqual(ctx, req.Standbys[i])
 			results[i] = result("equal up to "+proof.String(), err)
+			revisions[i] = proof.UpTo
 		})
 	}
 	wg.Wait()
+	c.noteEqual(ctx, req.Standbys, results, revisions)
 	return results, nil
+}
+
+// noteEqual keeps the proofs for the case that this host does not start again.
+func (c *Coordinator) noteEqual(ctx context.Context, standbys []string, results []api.StepProgress, revisions []int64) {
+	var equal []string
+	var revision int64
+	for i, r := range results {
+		if r.State == api.JobDone {
+			equal, revision = append(equal, standbys[i]), revisions[i]
+		}
+	}
+	if len(equal) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if err := c.mastership.NoteEqual(ctx, revision, equal); err != nil {
+		c.cluster.Log.Warn("the history lacks that the replicas are equal", "err", err)
+	}
 }
 
 func result(note string, err error) api.StepProgress {

@@ -10,6 +10,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
@@ -41,8 +42,8 @@ func (r *Reporter) handleHistory(ctx context.Context, _ string, _ cluster.Empty)
 	if !r.cluster.Informed() { // its history may be old
 		return out, fmt.Errorf("%s is no voter or candidate yet", r.node)
 	}
-	for _, h := range slices.Backward(s.History) {
-		c := changeOf(h)
+	for i, h := range slices.Backward(s.History) {
+		c := changeOf(withPoweroffProof(h, s.History[:i]))
 		if steps := r.parts.Mastership.Steps(); steps != nil && h.Term == s.Term && h.Holder == r.node {
 			for _, step := range *steps {
 				c.Steps = append(c.Steps, api.Step{Name: step.Name, Seconds: step.Took.Seconds(), Error: step.Err})
@@ -52,6 +53,21 @@ func (r *Reporter) handleHistory(ctx context.Context, _ string, _ cluster.Empty)
 	}
 	out.Losses = r.parts.Pods.Losses(ctx)
 	return out, nil
+}
+
+// withPoweroffProof corrects the arbiter's note on the loss. It does not know that `relevo poweroff` has compared the replica.
+func withPoweroffProof(h quorum.Change, earlier []quorum.Change) quorum.Change {
+	if len(earlier) == 0 {
+		return h
+	}
+	before := earlier[len(earlier)-1]
+	if before.Term+1 == h.Term && legacy.EqualAtStop(before.Notes, h.Notes, h.Holder) {
+		h.Notes = slices.Clone(h.Notes)
+		if i := slices.IndexFunc(h.Notes, legacy.IsLossNote); i >= 0 {
+			h.Notes[i] = lease.LosslessNote(h.Holder)
+		}
+	}
+	return h
 }
 
 // changeOf describes a change of master. Its times and its loss are read from the notes: the replicated state can get

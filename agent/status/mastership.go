@@ -78,7 +78,7 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 	case m.State == api.MasterUnknown && in.resigned(m.Node):
 		return orWait(api.CodeNoMasterWait, critical(api.CodeNoMasterResigned, about{Node: m.Node}, "there is no master", "the last one, "+m.Node+", is no candidate any more", "give it the section `candidate:` back; or `sudo relevo deploy k3s` installs a new Kubernetes"))
 	case m.State == api.MasterUnknown:
-		return orWait(api.CodeMasterSilentWait, critical(api.CodeMasterSilent, about{Node: m.Node}, "the master "+m.Node+" does not answer", cmp.Or(errText(in.failed[m.Node]), "gossip has lost it"), "switch "+m.Node+" on, or repair its network: no standby takes over by itself"))
+		return orWait(api.CodeMasterSilentWait, critical(api.CodeMasterSilent, about{Node: m.Node}, "the master "+m.Node+" does not answer", cmp.Or(errText(in.failed[m.Node]), "the other hosts get no response from it"), "switch "+m.Node+" on, or repair its network: no standby takes over by itself"))
 	case m.State == api.MasterStarting && m.API != "":
 		return critical(api.CodeAPIDown, about{Node: m.Node}, "the control plane of "+m.Node+" does not come up", m.API+"; it goes on, since no other host could take over", in.lookAtControlPlane(m.Node)+"; `sudo relevo doctor` there may tell why")
 	case m.State != api.MasterServes:

@@ -45,6 +45,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 	writeProblems(&out, s)
 	in.memberProblems(&out, s)
 	in.adviseWithoutMaster(out, s)
+	out = in.explainSilentMaster(out, s)
 	if !in.jobRuns() { // a job stops and starts kubelets, and checks them itself
 		out = append(out, in.nodeProblems()...)
 	}
@@ -234,7 +235,7 @@ func remember(names []string) string {
 // whatOfTheLost tells what is known of a member that gossip does not hear. A voter that is away for long
 // loses its vote to another member.
 func (in observations) whatOfTheLost(m gossip.Member) string {
-	why := "gossip does not hear it"
+	why := "the other hosts get no response from it"
 	if m.Addr != "" {
 		why += "; its last address was " + m.Addr
 	}

@@ -1,0 +1,51 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/legacy"
+)
+
+// countdown returns the standby that takes over when the arbiter has waited long enough for the last master, and the
+// seconds until then. After a start of all hosts that master may only be slow to boot.
+func (in observations) countdown() (standby string, seconds int) {
+	f := in.answers[in.view.Arbiter].Forecast
+	if f == nil || in.view.Pause.Phase != "" || slices.ContainsFunc(f.Blockers, func(b lease.Blocker) bool { return b.Node == "" && b.Reason != lease.ReasonNobodyReady }) {
+		return "", 0
+	}
+	var best lease.Verdict
+	for _, v := range f.Verdicts {
+		if left, ok := legacy.AwaitsFor(v.Why); ok && v.Reason == lease.ReasonAwaitsNewer && (best.Node == "" || v.Revision > best.Revision) {
+			best, seconds = v, int(left.Seconds())
+		}
+	}
+	return best.Node, seconds
+}
+
+// explainSilentMaster corrects "no standby takes over by itself" while one will, or while the arbiter cannot tell yet.
+func (in observations) explainSilentMaster(all problemList, s api.Status) problemList {
+	i := slices.IndexFunc(all, func(p api.Problem) bool { return p.Code == api.CodeMasterSilent && p.Case == "" })
+	if i < 0 || s.Pause != nil || s.Quorum.Voters < 3 {
+		return all
+	}
+	p, f := &all[i], in.answers[in.view.Arbiter].Forecast
+	standby, seconds := in.countdown()
+	switch {
+	case standby != "":
+		p.Code, p.Case = api.CodeMasterSilentWait, api.CaseCountdown
+		p.Values.Other, p.Values.Name = standby, fmt.Sprint(seconds)
+		p.Do = fmt.Sprintf("wait: %s takes over in %d s, unless %s starts before that", standby, seconds, p.Values.Node)
+	case f == nil || f.Young || slices.ContainsFunc(f.Blockers, func(b lease.Blocker) bool { return b.Reason == lease.ReasonJustReady }):
+		p.Case = api.CaseUndecided
+		p.Do = "switch " + p.Values.Node + " on, or repair its network; in some seconds it is known whether a standby can take over"
+	default:
+		return all
+	}
+	return slices.DeleteFunc(all, func(p api.Problem) bool {
+		waits := p.Values.Node == standby && (p.Code == api.CodeStandbyUnready || p.Code == api.CodeStandbyUnreadyWait)
+		return waits || standby != "" && len(problemList{p}.without([]api.Code{api.CodeNoFailover})) == 0
+	})
+}
