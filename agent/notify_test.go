@@ -38,7 +38,7 @@ func TestWholeNotifySenderDies(t *testing.T) {
 		v3.installHook()
 		v3.mustOrder(api.Order{Verb: api.VerbNotifyAdd, Notify: &api.NotifySpec{URL: "http://" + o.ip + "/ping", Heartbeat: true}})
 		n1.crash()
-		n := o.gets(time.Minute, `^critical \[home\] the member n1 is lost\n`, "Also: a failover would not work", "n2 is master")
+		n := o.gets(time.Minute, `^critical \[home\] n1 failed, and n2 took over after \d+ s\n`, "Still down: n1", "Also: if n2 fails, Kubernetes stays down", "n2 is master")
 		pings := len(o.At("/ping"))
 		o.getsNothing(4 * time.Minute)
 		if got := len(o.At("/ping")) - pings; got != 4 {
@@ -48,8 +48,22 @@ func TestWholeNotifySenderDies(t *testing.T) {
 			t.Error("the hook did not get the message")
 		}
 		n1.boot()
-		o.gets(time.Minute, "Resolved: the member n1 is lost", allWell)
+		o.gets(time.Minute, "Resolved: n1 is back", allWell)
 		o.getsNothing(3 * time.Minute)
+	})
+}
+
+// TestWholeNotifyShortFailure: the master is back before its loss is a problem worth a message.
+func TestWholeNotifyShortFailure(t *testing.T) {
+	notified(t, "n1 n2 v3", func(t *testing.T, w *world, o *owner) {
+		n1 := w.host("n1")
+		n1.crash()
+		time.Sleep(15 * time.Second)
+		n1.boot()
+		o.gets(time.Minute, `^warning \[home\] n1 failed, and n2 took over after \d+ s\n`, "All hosts are up")
+		o.getsNothing(3 * time.Minute)
+		n1.mustOrder(api.Order{Verb: api.VerbSwitchover, To: "n1"})
+		o.getsNothing(2 * time.Minute)
 	})
 }
 
@@ -84,7 +98,7 @@ func TestWholeNotifyStandbyBreaks(t *testing.T) {
 			time.Sleep(time.Second)
 			return strings.Contains(n1.says(), "a unit is missing")
 		})
-		o.gets(time.Minute, `^critical \[home\] the standby n2 is not ready\n`, "a unit is missing")
+		o.gets(time.Minute, `^critical \[home\] Kubernetes runs, but cannot fail over: the standby n2 is not ready\n`, "a unit is missing")
 		o.getsNothing(time.Minute)
 		for _, h := range w.hosts {
 			h.crash()
@@ -113,7 +127,7 @@ func TestWholeNotifyNoQuorum(t *testing.T) {
 		n1, n2, v3 := w.host("n1"), w.host("n2"), w.host("v3")
 		n1.crash()
 		n2.crash()
-		o.gets(time.Minute, `^critical \[home\] there is no quorum`, "n1 is lost", "n2 is lost")
+		o.gets(time.Minute, `^critical \[home\] Kubernetes is down, unless only v3 is cut off: n1 and n2 are unreachable`, "Problem: n1 is unreachable", "Problem: n2 is unreachable")
 		o.getsNothing(2 * time.Minute)
 
 		second, stop := w.newOwner("10.0.0.201")
@@ -124,9 +138,9 @@ func TestWholeNotifyNoQuorum(t *testing.T) {
 		v3.mustOrder(api.Order{Verb: api.VerbNotifyRemove, Notify: o.spec()})
 		n1.boot()
 		n2.boot()
-		second.gets(90*time.Second, "Resolved: there is no quorum", "Resolved: the member n1", allWell)
+		second.gets(90*time.Second, "Resolved: Kubernetes runs again", "Resolved: n1 is back", allWell)
 		v3.crash()
-		second.gets(time.Minute, `\] the member v3 is lost\n`)
+		second.gets(time.Minute, `\] Kubernetes runs, but cannot fail over: v3 is unreachable\n`)
 		o.getsNothing(time.Minute)
 	})
 }
@@ -135,10 +149,10 @@ func TestWholeNotifyPartition(t *testing.T) {
 	notified(t, "n1 n2 v3", func(t *testing.T, w *world, o *owner) {
 		n1, v3 := w.host("n1"), w.host("v3")
 		o.pullCable(n1, true)
-		o.gets(time.Minute, "n1 is lost")
+		o.gets(time.Minute, "n1 is unreachable")
 		o.getsNothing(2 * time.Minute)
 		o.pullCable(n1, false)
-		o.gets(90*time.Second, `\] Resolved: the member n1 is lost\n`, allWell)
+		o.gets(90*time.Second, `\] Resolved: n1 is back\n`, allWell)
 		o.getsNothing(3 * time.Minute) // of what n1 believed meanwhile
 
 		w.isolate(v3, true) // both sides reach the owner
@@ -147,7 +161,7 @@ func TestWholeNotifyPartition(t *testing.T) {
 		}
 		o.getsNothing(time.Minute)
 		w.isolate(v3, false)
-		o.gets(90*time.Second, "Resolved: the member v3", "Resolved: there is no quorum", allWell)
+		o.gets(90*time.Second, "Resolved: v3 is back", "Resolved: Kubernetes runs again", allWell)
 		o.getsNothing(2 * time.Minute)
 	})
 }
@@ -208,7 +222,7 @@ func TestWholeNotifyPlanned(t *testing.T) {
 		v3.boot()
 		o.gets(time.Minute, "Resolved", allWell)
 		v3.crash()
-		o.gets(time.Minute, "v3 is lost")
+		o.gets(time.Minute, "v3 is unreachable")
 	})
 }
 
@@ -231,11 +245,11 @@ func TestWholeNotifyTargetDown(t *testing.T) {
 			t.Errorf("the secret is in %s", public)
 		}
 		n1.crash()
-		second.gets(time.Minute, `n1 is lost\n`)
+		second.gets(time.Minute, `n1 is unreachable\n`)
 		second.getsNothing(time.Minute)
 		o.cutOff(false, v3)
 		o.gets(4*time.Minute, "door.service")
-		o.gets(time.Minute, "n1 is lost", "Seen from n2")
+		o.gets(time.Minute, "n1 is unreachable", "Seen from n2")
 		second.gets(time.Minute, "Resolved: n1 cannot deliver")
 		o.getsNothing(time.Minute)
 	})
@@ -276,6 +290,6 @@ func TestWholeNotifyNewHosts(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "v3"} {
 			w.host(name).crash()
 		}
-		o.gets(3*time.Minute, "^critical .*no quorum", "Seen from m4")
+		o.gets(3*time.Minute, "^critical .*Kubernetes is down", "Seen from m4")
 	})
 }

@@ -1,4 +1,4 @@
-// Package notify tells the owner when a problem of the status begins and when it ends.
+// Package notify tells the owner of each failover, and when a problem of the status begins and ends.
 //
 // Every member but a guest stores the book of targets and the ledger of what was sent. One of them, the sender, polls
 // the status and delivers. Nothing goes through raft: that needs a quorum, and an older release halts at an unknown
@@ -75,7 +75,7 @@ func New(c *cluster.Directory, h *hooks.Runner, s *status.Reporter) *Manager {
 		node:       c.Config.Node,
 		hooks:      h,
 		status:     s,
-		client:     target.Client{Dial: c.Dial, Now: c.Now},
+		client:     target.Client{Dial: c.Dial, Now: c.Now, Roots: new(target.Roots)},
 		bookFile:   file{path: filepath.Join(c.Config.DataDir, bookFile), cluster: c.Identity.ClusterID()},
 		ledgerFile: file{path: filepath.Join(c.Config.DataDir, ledgerFile), cluster: c.Identity.ClusterID()},
 		changed:    make(chan struct{}, 1),

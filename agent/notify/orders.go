@@ -69,7 +69,8 @@ func find(all []recipient, name string) ([]recipient, error) {
 	for _, r := range all {
 		parsed, _ := target.Parse(name, r.Kind == target.Heartbeat) // name need not be a URL
 		hostname, _, _ := net.SplitHostPort(r.Host)                 // it need not have a port
-		if parsed == r.Target || slices.Contains([]string{"", r.id, string(r.Kind), r.Host, hostname}, strings.ToLower(name)) {
+		ntfy, _ := target.Parse(target.AsNtfy(name), false)
+		if parsed == r.Target || ntfy == r.Target || slices.Contains([]string{"", r.id, string(r.Kind), r.Host, hostname}, strings.ToLower(name)) {
 			found = append(found, r)
 		}
 	}
@@ -80,27 +81,34 @@ func find(all []recipient, name string) ([]recipient, error) {
 }
 
 func (m *Manager) add(ctx context.Context, spec api.NotifySpec, d api.Done) (api.Done, error) {
+	if !spec.Heartbeat && m.client.IsNtfy(ctx, spec.URL) {
+		spec.URL = target.AsNtfy(spec.URL)
+	}
 	t, err := target.Parse(spec.URL, spec.Heartbeat)
 	if err != nil {
 		return d, fmt.Errorf("add a notification target: %w", err)
 	}
+	ignored := ""
+	if parts := target.Ignored(spec.URL, spec.Heartbeat); len(parts) > 0 {
+		ignored = " These parts of the URL have no effect: " + strings.Join(parts, ", ") + "."
+	}
 	s := m.snapshot()
 	if i := slices.IndexFunc(s.recipients, func(r recipient) bool { return r.Target == t }); i >= 0 {
-		d.Text = fmt.Sprintf("The target %s exists already.", s.recipients[i])
+		d.Text = fmt.Sprintf("The target %s exists already.%s", s.recipients[i], ignored)
 		return d, nil
 	}
 	if len(s.recipients) >= maxTargets {
 		return d, fmt.Errorf("add a notification target: the limit is %d; `sudo relevo notify remove ID` makes room", maxTargets)
 	}
 	r := recipient{Target: t, id: shortHash([]byte(rand.Text()))[:idLength]}
-	if !s.inUse && len(s.ledger.Open) > 0 { // nobody who was told of these still listens
+	if !s.inUse && (len(s.ledger.Open) > 0 || s.ledger.Term != 0) { // nobody who was told of these still listens
 		m.update(func(s *state) { s.ledger = s.ledger.Cleared(m.node) })
 	}
 	where, err := m.commit(ctx, book{{ID: r.id, Number: s.book.nextNumber(), URL: spec.URL, Heartbeat: spec.Heartbeat}})
 	if err != nil {
 		return d, err
 	}
-	d.Text = fmt.Sprintf("Added the target %s %s.", r, where)
+	d.Text = fmt.Sprintf("Added the target %s %s.%s", r, where, ignored)
 	d.Tested = m.test(ctx, []recipient{r})
 	return d, nil
 }

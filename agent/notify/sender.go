@@ -76,6 +76,9 @@ func (m *Manager) pollStatus(ctx context.Context) {
 func (m *Manager) observe(ctx context.Context) (n *api.Notification, interval time.Duration) {
 	status, jobRuns := m.status.Attributed(ctx)
 	o := alert.Observation{Status: status, Job: jobRuns, Members: forDecision(m.members()), Now: m.cluster.Clock(), At: m.cluster.Now().Local()}
+	if status.Quorum.HaveQuorum && m.snapshot().ledger.NeedsHistory(status.Term) {
+		o.History, _ = m.status.History(ctx) // the next observation asks again
+	}
 	if ctx.Err() != nil { // then all members seem unreachable
 		return nil, 0
 	}
@@ -227,6 +230,8 @@ func (m *Manager) hookEvent(n api.Notification) hooks.Event {
 		e.Node = cmp.Or(first.Host, first.Values.Node)
 		e.Reason = string(first.Code)
 		e.Advice = first.Do
+	} else if len(n.Failovers) > 0 {
+		e.Node = n.Failovers[len(n.Failovers)-1].Failed
 	}
 	return e
 }

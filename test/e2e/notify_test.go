@@ -68,7 +68,7 @@ func TestNotify(t *testing.T) {
 	n2.fails(t, fmt.Sprintf("relevo notify add ntfy+http://%s:2586/s3cret >&2", n4.IP), "403 Forbidden")
 	t.Log(n2.must(t, fmt.Sprintf(`set -e
 relevo notify remove ntfy --yes
-echo ntfy+http://%s@%s:2586/s3cret | relevo notify add
+echo http://%s@%s:2586/s3cret | relevo notify add
 relevo notify add 'smtp://%s?to=ann@example.org'
 relevo notify add http://%[4]s/s3cret
 relevo notify add 'http://%[4]s/bot1:s3cret/sendMessage?chat_id=5'
@@ -79,10 +79,10 @@ relevo notify add --heartbeat http://%[4]s/ping`, token, n4.IP, mail.Addr(), web
 
 	c.waitSteady(2 * time.Minute)
 	ok(t, n1.PowerCut(within(t, time.Minute)))
-	allGet(2, "Problem: the member n1 is lost")
+	allGet(2, "Problem: n1 is unreachable")
 	n3.waitPrints(t, "cat /root/problems", "began n1")
 	ok(t, n1.Boot(within(t, time.Minute)))
-	allGet(3, "Resolved: the member n1 is lost")
+	allGet(3, "Resolved: n1 is back")
 	if len(in.At("/ping")) < 2 {
 		t.Error("no heartbeat after its test")
 	}

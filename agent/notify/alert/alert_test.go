@@ -25,7 +25,7 @@ type sender struct {
 }
 
 func newSender(node string) *sender {
-	return &sender{Observation: Observation{Status: api.Status{Cluster: "c", Node: node}}}
+	return &sender{Observation: Observation{Status: api.Status{Cluster: "c", Node: node}, Members: []Member{{Node: "b"}}}}
 }
 
 func (s *sender) step(problems []api.Problem) (n *api.Notification) {
@@ -63,7 +63,7 @@ func TestHiddenProblemHasNotEnded(t *testing.T) {
 	s.see(time.Hour, problem(api.CodeMasterSilent, "b"))
 	s.see(time.Minute, hot) // the master has not looked at its applications yet
 	s.see(time.Hour, hot, app)
-	s.expect(t, "app-down  (and 1 more)", "the member b is lost (and 1 more)", "Resolved: the member b is lost (and 1 more)")
+	s.expect(t, "app-down  (and 1 more)", "b is unreachable (and 1 more)", "Resolved: b is back (and 1 more)")
 }
 
 func TestWaitingApplicationIsAlwaysReported(t *testing.T) {
@@ -112,7 +112,7 @@ func TestFlappingThatStays(t *testing.T) {
 	}
 	s.see(time.Hour, lost)
 	s.see(time.Minute)
-	const began, ended = "board-lost b", "Resolved: board-lost b"
+	const began, ended = "board-lost b", "Resolved: b is back"
 	s.expect(t, began, ended, began, ended, "Flapping: "+began, began, ended)
 }
 

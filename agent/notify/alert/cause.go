@@ -36,6 +36,7 @@ type Observation struct {
 	Now     time.Duration // monotonic
 	At      time.Time     // only for the text
 	Status  api.Status
+	History api.History // if [Ledger.NeedsHistory]
 	Members []Member
 	Untried []string // targets with which this sender has no result yet
 	Job     bool     // a deployment, an update or the like is running
@@ -178,7 +179,7 @@ func (a analysis) add(p api.Problem) {
 func (a analysis) addAbsent(node string, p api.Problem) {
 	if p.Values.Node != node || !isOneOf(p, api.CodeBoardLost, api.CodeBoardSilent) {
 		p = api.Problem{Severity: api.Warning, Code: api.CodeBoardLost, Values: api.Values{Node: node},
-			What: "the member " + node + " is lost", Do: "check its power and its network"}
+			What: lostText(node), Do: "check its power and its network"}
 	}
 	c := &cause{hold: hold}
 	switch m := a.member(node); {

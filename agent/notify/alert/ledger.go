@@ -38,6 +38,7 @@ func (v Version) next(node string) Version {
 type Ledger struct {
 	Version  Version  `json:"version,omitempty"`
 	Isolated bool     `json:"isolated,omitempty"` // the sender of the last message was not [Watcher.Connected]
+	Term     uint64   `json:"term,omitempty"`     // the failovers up to it are reported; 0 = no sender has seen a term
 	Open     []Entry  `json:"open,omitempty"`
 	Queue    []Queued `json:"queue,omitempty"` // oldest first
 }
@@ -69,7 +70,7 @@ func (l Ledger) find(key string) (Entry, bool) {
 }
 
 // record applies changes, and queues their notification.
-func (l Ledger) record(o Observation, changes []change, targets []string) (Ledger, *api.Notification) {
+func (l Ledger) record(o Observation, changes []change, failovers []api.Change, targets []string) (Ledger, *api.Notification) {
 	sender := o.Status.Node
 	l.Version = l.Version.next(sender)
 	l.Open = slices.Clone(l.Open)
@@ -83,10 +84,12 @@ func (l Ledger) record(o Observation, changes []change, targets []string) (Ledge
 		p.Why, p.Do = "", ""
 		l.Open = append(l.Open, Entry{Key: c.key, Problem: p, Flapping: c.state == api.AlertFlapping, Sender: sender, Number: number})
 	}
-	n := compose(o, changes, len(l.Open))
+	n := compose(o, changes, failovers, len(l.Open))
 	n.ID = fmt.Sprintf("%s-%d-%d", sender, number, o.At.Unix())
 	// A target would read of its own failure only when that is over.
-	targets = slices.DeleteFunc(slices.Clone(targets), func(id string) bool { return len(changes) == 1 && changes[0].key == targetKey(id) })
+	targets = slices.DeleteFunc(slices.Clone(targets), func(id string) bool {
+		return len(changes) == 1 && len(failovers) == 0 && changes[0].key == targetKey(id)
+	})
 	if len(targets) > 0 {
 		l.Queue = append(slices.Clip(l.Queue), Queued{Notification: n, Targets: targets, Number: number})
 	}
@@ -158,6 +161,9 @@ func (w *Watcher) Merge(sender string, l, other Ledger) Ledger {
 		if !known && !unsent && e.Number > l.Version[e.Sender] {
 			l.Open = append(slices.Clip(l.Open), e)
 		}
+	}
+	if len(other.Queue) == 0 || l.Term == 0 { // else a failover may be among what is dropped
+		l.Term = max(l.Term, other.Term)
 	}
 	both := Version{}
 	maps.Copy(both, l.Version)

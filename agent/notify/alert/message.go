@@ -57,31 +57,48 @@ func (c change) remark() string {
 	return ""
 }
 
-func compose(o Observation, changes []change, open int) api.Notification {
+func compose(o Observation, changes []change, failovers []api.Change, open int) api.Notification {
 	slices.SortStableFunc(changes, func(a, b change) int {
 		return cmp.Or(a.rank()-b.rank(), slices.Index(states, a.state)-slices.Index(states, b.state), cmp.Compare(a.problems[0].Severity, b.problems[0].Severity))
 	})
-	first := changes[0]
-	title := prefixes[first.state] + sanitize.Text(clean(first.problems[0]).What, 120)
-	if len(changes) > 1 {
-		title += fmt.Sprintf(" (and %d more)", len(changes)-1)
+	n := newNotification(o.Status, o.At, "")
+	n.Open, n.State, n.Severity = open, api.AlertFailover, api.Warning
+	title, more := "", len(changes)-1
+	if len(changes) > 0 {
+		title = sanitize.Text(changes[0].headline(o.Status), 160)
+		n.State, n.Severity = changes[0].state, severities[changes[0].rank()]
 	}
-	n := newNotification(o.Status, o.At, title)
-	n.State = first.state
-	n.Severity = severities[first.rank()]
-	n.Open = open
-
 	var lines []string
+	for _, c := range failovers {
+		r := reportOf(c, o.Status)
+		n.Failovers = append(n.Failovers, r)
+		lines = append(lines, failoverText(r, c, o.History.Losses))
+		if serves(o.Status) || len(changes) == 0 { // an outage matters more
+			title = failoverTitle(r)
+			more = len(slices.DeleteFunc(slices.Clone(changes), func(other change) bool { return other.key == hostPrefix+c.Previous })) + len(failovers) - 1
+		}
+	}
+	if len(failovers) > 0 {
+		lines[len(lines)-1] += "\n" + stillDown(o.Status)
+		if n.Severity == api.Info {
+			n.Severity = api.Warning
+		}
+	}
+	if n.Title += title; more > 0 {
+		n.Title += fmt.Sprintf(" (and %d more)", more)
+	}
+
 	size := 0
 	for _, c := range changes {
 		for i, p := range c.problems {
 			p = clean(p)
-			line := "Also: " + p.What
+			told := clean(forOwner(p, o.Status))
+			line := "Also: " + told.What
 			if i == 0 {
-				line = cmp.Or(prefixes[c.state], "Problem: ") + p.What + c.remark()
+				line = cmp.Or(prefixes[c.state], "Problem: ") + c.summary(o.Status) + c.remark()
 			}
-			if len(lines) < maxDetailed {
-				line += details(p)
+			if len(lines)-len(failovers) < maxDetailed {
+				line += details(told)
 			}
 			lines = append(lines, line)
 			encoded, _ := sanitize.JSON(p) // strings always encode
@@ -113,9 +130,9 @@ func Test(s api.Status, at time.Time, l Ledger) api.Notification {
 	n.State = api.AlertTest
 	n.Severity = api.Info
 	n.Open = len(l.Open)
-	lines := []string{"relevo reports here when a problem begins and when it ends."}
+	lines := []string{"relevo reports here each failover, and when a problem begins and ends."}
 	for _, p := range s.Problems {
-		lines = append(lines, "At present: "+clean(p).What)
+		lines = append(lines, "At present: "+clean(forOwner(p, s)).What)
 	}
 	n.Message = body(lines, s, at)
 	return n

@@ -26,6 +26,7 @@ type Watcher struct {
 	isolatedUntil time.Duration
 	term          uint64
 	servesSince   time.Duration // the master of term, as far as observed
+	failoverSince time.Duration // when an unreported failover was first seen complete; 0 = there is none
 	busy          bool
 }
 
@@ -48,6 +49,7 @@ type change struct {
 	problems []api.Problem
 	due      bool // false = it only joins a message that is sent anyway
 	episodes int  // of a cause that flapped
+	members  []Member
 }
 
 // Interval returns the time until the next observation.
@@ -65,7 +67,7 @@ func (w *Watcher) Connected() bool { return w.last > w.isolatedUntil }
 // Restart forgets all timers but that of isolation: while a partition heals, its host may take the role again.
 func (w *Watcher) Restart() { *w = Watcher{isolatedUntil: w.isolatedUntil} }
 
-// Observe returns the next ledger, and the notification that it has queued for the targets; nil = nothing has changed.
+// Observe returns the next ledger, and the notification that it has queued for the targets; nil = there is no news.
 func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *api.Notification) {
 	a := analyze(o, l)
 	w.advance(a)
@@ -76,7 +78,7 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 		t := w.tracks[key]
 		entry, open := l.find(key)
 		c := t.judge(entry, open, a.causes[key], o.Now)
-		c.key = key
+		c.key, c.members = key, o.Members
 		if !open && c.state != "" {
 			room--
 		}
@@ -85,12 +87,24 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 		}
 		w.busy = w.busy || !entry.Flapping && t.present != open && (open || t.hold == hold)
 	}
-	if o.Now < w.quietUntil || !slices.ContainsFunc(changes, func(c change) bool { return c.due }) {
+	failovers, term := a.unreported()
+	if len(failovers) == 0 {
+		w.failoverSince = 0
+		if term != l.Term {
+			l.Term, l.Version = term, l.Version.next(o.Status.Node)
+		}
+	} else if w.failoverSince == 0 {
+		w.failoverSince = o.Now
+	}
+	w.busy = w.busy || len(failovers) > 0
+	// A failover has a hold, too, so that it shares its message with the loss of the host.
+	due := len(failovers) > 0 && o.Now-w.failoverSince >= hold || slices.ContainsFunc(changes, func(c change) bool { return c.due })
+	if o.Now < w.quietUntil || !due {
 		return l, nil
 	}
-	w.quietUntil = o.Now + minGap
-	l.Isolated = !w.Connected()
-	return l.record(o, changes, targets)
+	w.quietUntil, w.failoverSince = o.Now+minGap, 0
+	l.Isolated, l.Term = !w.Connected(), term
+	return l.record(o, changes, failovers, targets)
 }
 
 // advance updates the tracks.

@@ -4,13 +4,13 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/textproto"
+	"net/url"
 	"strings"
 	"time"
 
@@ -27,9 +27,8 @@ const maxResponse = 64 << 10
 type Client struct {
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Now is the time at which certificates must be valid: this host's own clock may be wrong.
-	Now func() time.Time
-
-	roots *x509.CertPool // nil = the system's
+	Now   func() time.Time
+	Roots *Roots
 }
 
 // failure is an error whose text is safe to log. Its detail comes from the server, which may repeat a secret.
@@ -78,46 +77,17 @@ func redact(err error) error {
 	case errors.As(err, &network):
 		return &failure{reason: network.Error()}
 	case errors.As(err, &certificate):
-		return &failure{reason: sanitize.Line(certificate.Error(), 200) + "; check the clock, and that ca-certificates is installed and has the server's CA"}
+		return &failure{reason: sanitize.Line(certificate.Error(), 200) + "; check the clock. For a CA of your own, on each host: copy it to /usr/local/share/ca-certificates/NAME.crt, and run `sudo update-ca-certificates`"}
 	case errors.As(err, &reply):
 		return &failure{fmt.Sprintf("the mail server refused with code %d", reply.Code), reply.Msg}
 	case errors.As(err, new(tls.RecordHeaderError)):
-		return &failure{reason: "the server does not use TLS on that port: use http://, ntfy+http:// or smtp://"}
+		return &failure{reason: "the server does not use TLS on that port: use http://, ntfy+http://, gotify+http:// or smtp://"}
 	}
 	return &failure{"the connection ended without a valid response", err.Error()}
 }
 
 func (c Client) tlsConfig(host string) *tls.Config {
-	return &tls.Config{ServerName: host, Time: c.Now, RootCAs: c.roots}
-}
-
-// payload returns the JSON for a target. It asks for no markup, so foreign text stays text.
-func (t Target) payload(n api.Notification) any {
-	switch t.Kind {
-	case Ntfy:
-		priority, tag := 3, "warning"
-		switch {
-		case n.Severity == api.Critical:
-			priority, tag = 4, "rotating_light"
-		case n.State == api.AlertEnded, n.State == api.AlertTest:
-			tag = "white_check_mark"
-		case n.Severity == api.Info:
-			priority, tag = 2, "information_source"
-		}
-		return map[string]any{"topic": t.to, "title": n.Title, "message": n.Message, "priority": priority, "tags": []string{tag}}
-	case Telegram:
-		message := map[string]any{
-			"chat_id":              t.to,
-			"text":                 n.Title + "\n\n" + n.Message,
-			"link_preview_options": map[string]any{"is_disabled": true},
-			"disable_notification": n.Severity == api.Info && n.State == api.AlertBegan,
-		}
-		if t.thread != 0 {
-			message["message_thread_id"] = t.thread
-		}
-		return message
-	}
-	return n
+	return &tls.Config{ServerName: host, Time: c.Now, RootCAs: c.Roots.current()}
 }
 
 func (t Target) request(ctx context.Context, n api.Notification) (*http.Request, error) {
@@ -133,33 +103,77 @@ func (t Target) request(ctx context.Context, n api.Notification) (*http.Request,
 		return nil, err
 	}
 	req.Header.Set("Content-Type", "application/json")
+	headers, _ := url.ParseQuery(t.header) // takeHeaders has encoded it
+	for name := range headers {
+		req.Header.Set(name, headers.Get(name))
+	}
 	return req, nil
 }
 
-// sendHTTP follows no redirect: that could carry a token elsewhere, or end at a login page that responds with 200.
+// exchange returns a response with the start of its body. It follows no redirect: that could carry a token elsewhere,
+// or end at a login page that responds with 200.
+func (c Client) exchange(t Target, req *http.Request, wantBody bool) (*http.Response, string, error) {
+	req.Header.Set("User-Agent", "relevo")
+	if t.user != "" || t.password != "" {
+		req.SetBasicAuth(t.user, t.password)
+	}
+	transport := &http.Transport{DialContext: c.Dial, DisableKeepAlives: true, MaxResponseHeaderBytes: maxResponse}
+	if req.URL.Scheme == "https" {
+		transport.TLSClientConfig = c.tlsConfig("")
+	}
+	defer transport.CloseIdleConnections() // also ends a dial that outlives its request
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		return nil, "", err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode/100 == 2 && !wantBody {
+		return resp, "", nil
+	}
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // the status is enough
+	return resp, string(body), nil
+}
+
 func (c Client) sendHTTP(ctx context.Context, t Target, n api.Notification) error {
 	req, err := t.request(ctx, n)
 	if err != nil {
 		return err
 	}
-	req.Header.Set("User-Agent", "relevo")
-	if t.user != "" || t.password != "" {
-		req.SetBasicAuth(t.user, t.password)
-	}
-	transport := &http.Transport{DialContext: c.Dial, TLSClientConfig: c.tlsConfig(""), DisableKeepAlives: true, MaxResponseHeaderBytes: maxResponse}
-	defer transport.CloseIdleConnections() // also ends a dial that outlives its request
-	resp, err := transport.RoundTrip(req)
+	resp, body, err := c.exchange(t, req, t.Kind == Webhook && n.State == api.AlertTest)
 	if err != nil {
 		return err
 	}
-	defer resp.Body.Close()
 	reason := fmt.Sprintf("the server responded with %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 	switch resp.StatusCode / 100 {
 	case 2:
+		if strings.Contains(body, `"event":"message","topic":`) {
+			return &failure{reason: "the server is ntfy, which shows a webhook's JSON as raw text: remove this target, and add " + ntfyForm + ", or ntfy+http://HOST/TOPIC without TLS"}
+		}
 		return nil
 	case 3:
 		return &failure{reason + "; add the URL that it redirects to instead", resp.Header.Get("Location")}
 	}
-	detail, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // the status is enough
-	return &failure{reason, string(detail)}
+	return &failure{reason, body}
+}
+
+// IsNtfy reports whether a URL that looks like any webhook's is a topic of an ntfy server. Only the server can tell.
+func (c Client) IsNtfy(ctx context.Context, text string) bool {
+	webhook, _ := Parse(text, false)
+	topic, err := Parse(AsNtfy(text), false)
+	if webhook.Kind != Webhook || err != nil {
+		return false
+	}
+	u, err := url.Parse(topic.endpoint)
+	if err != nil || u.Path != "/" { // ntfy runs below no path
+		return false
+	}
+	u.Path, u.RawQuery = "/v1/health", ""
+	ctx, cancel := context.WithTimeout(ctx, Timeout/4)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return false
+	}
+	_, body, _ := c.exchange(topic, req, true) // the test message reports a failure
+	return strings.TrimSpace(body) == `{"healthy":true}`
 }

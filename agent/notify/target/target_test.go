@@ -3,7 +3,6 @@ package target
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"io"
 	"mime"
@@ -30,7 +29,12 @@ var spellings = map[Target][]string{
 		"telegram://12:A-b@telegram?chats=-100:7", "tgram://bot12:A-b/-100:7/", "https://api.telegram.org/bot12:A-b/sendMessage?chat_id=-100&message_thread_id=7&text=hi"},
 	{Kind: Mail, Host: "mx:587", user: "a+b@x.org", password: "p#/? @", to: "a+b@x.org", from: "a+b@x.org", security: requiredSTARTTLS}: {
 		"smtp://a+b@x.org:p#/? @@mx", "SMTP://a%2Bb%40x.org:p%23%2F%3F%20%40@MX:587/?fromAddress=a+b@x.org&toAddresses=a+b@x.org"},
-	{Kind: Mail, Host: "mx:465", to: "a@x,b@x", from: "a@x", security: implicitTLS}:              {"smtps://mx?to=a@x, b@x", "smtp://mx:465?to=a@x&to=b@x"},
+	{Kind: Mail, Host: "mx:465", to: "a@x,b@x", from: "a@x", security: implicitTLS}: {"smtps://mx?to=a@x, b@x", "smtp://mx:465?to=a@x&to=b@x"},
+	{Kind: Mail, Host: "smtp.gmail.com:587", user: "ann@gmail.com", password: "p", to: "ann@gmail.com", from: "ann@gmail.com", security: requiredSTARTTLS}: {
+		"mailto://ann:p@gmail.com", "mailtos://gmail.com?user=ann&pass=p"},
+	{Kind: Mail, Host: "mx.x.org:465", user: "ann", password: "p", to: "b@y.org", from: "ann@x.org", security: implicitTLS}: {
+		"mailtos://ann:p@x.org?smtp=mx.x.org&mode=ssl&to=b@y.org"},
+	{Kind: Discord, Host: "discord.com", endpoint: "https://discord.com/api/webhooks/1/a"}:       {"discord://a@1", "https://discord.com/api/webhooks/1/a"},
 	{Kind: Webhook, Host: "[fd00::1]:8123", endpoint: "http://[fd00::1]:8123/api/webhook/X?a=b"}: {"http://[fd00::1]:8123/api/webhook/X?a=b#top"},
 }
 
@@ -70,6 +74,9 @@ func FuzzParse(f *testing.F) {
 			f.Add(text, false)
 		}
 	}
+	for _, text := range []string{"slack://hook:A-B-c@webhook", "pover://u@t/d", "gchat://s/k/t", "mmost://u@h/t", "gotify://h/t", "generic://h?@a=b", "ntfy://t?mode=cloud"} {
+		f.Add(text, false)
+	}
 	f.Fuzz(func(t *testing.T, text string, heartbeat bool) {
 		got, err := Parse(text, heartbeat)
 		if err != nil {
@@ -83,13 +90,11 @@ func FuzzParse(f *testing.F) {
 
 var sample = api.Notification{ID: "1", Cluster: "home", Sender: "pi1", Severity: api.Critical, Title: "Cámara\r\nBcc: x@y", Message: "<b>*x*</b>\n.\nQUIT"}
 
-// clientOf returns a client that reaches nothing but l, and trusts the certificate of server, which is for example.com.
-func clientOf(l net.Listener, server *httptest.Server) Client {
-	c := Client{roots: x509.NewCertPool(), Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+// clientOf returns a client that reaches nothing but l. The certificates of httptest are for example.com.
+func clientOf(l net.Listener) Client {
+	return Client{Roots: new(Roots), Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, l.Addr().String())
 	}}
-	c.roots.AddCert(server.Certificate())
-	return c
 }
 
 func send(t *testing.T, c Client, url string) error {
@@ -105,7 +110,8 @@ func TestSendHTTP(t *testing.T) {
 	var in inbox.Inbox
 	server := httptest.NewTLSServer(&in)
 	defer server.Close()
-	c := clientOf(server.Listener, server)
+	install(t, server)
+	c := clientOf(server.Listener)
 	for url, want := range map[string]inbox.Message{
 		"ntfy://tk_1@example.com/t":                        {Path: "/", Login: ":tk_1", Body: `{"message":"<b>*x*</b>\n.\nQUIT","priority":4,"tags":["rotating_light"],"title":"Cámara\r\nBcc: x@y","topic":"t"}`},
 		"https://example.com/bot1:a/sendMessage?chat_id=5": {Path: "/bot1:a/sendMessage", Body: `{"chat_id":"5","disable_notification":false,"link_preview_options":{"is_disabled":true},"text":"Cámara`},
@@ -133,7 +139,8 @@ func TestErrorsHaveNoSecret(t *testing.T) {
 		},
 	} {
 		server := httptest.NewTLSServer(handler)
-		err := send(t, clientOf(server.Listener, server), "https://example.com/s3cret")
+		install(t, server)
+		err := send(t, clientOf(server.Listener), "https://example.com/s3cret")
 		server.Close()
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret") {
 			t.Fatalf("%v, want %s", err, want)
@@ -147,6 +154,7 @@ func TestErrorsHaveNoSecret(t *testing.T) {
 func TestSendMail(t *testing.T) {
 	certified := httptest.NewTLSServer(nil)
 	defer certified.Close()
+	install(t, certified)
 	for _, c := range []struct {
 		url, login, refusal string
 		server              inbox.SMTP
@@ -168,7 +176,7 @@ func TestSendMail(t *testing.T) {
 		}
 		var in inbox.Inbox
 		go in.ServeSMTP(l, c.server)
-		err = send(t, clientOf(l, certified), c.url)
+		err = send(t, clientOf(l), c.url)
 		l.Close()
 		got := in.At(inbox.MailPath)
 		if c.refusal != "" {

@@ -1,0 +1,65 @@
+package alert
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+// masterIs starts the next term.
+func (s *sender) masterIs(c api.Change) {
+	s.Status.Term++
+	c.Term = s.Status.Term
+	s.Status.Quorum.HaveQuorum = true
+	s.Status.Master = &api.Master{Node: c.Holder, API: "ok"}
+	s.History.Changes = append([]api.Change{c}, s.History.Changes...)
+}
+
+func TestEachFailoverIsReportedOnce(t *testing.T) {
+	at := time.Unix(1e9, 0)
+	failover := api.Change{Previous: "a", Holder: "b", Automatic: true, FailedAt: at, ServedAt: at.Add(12 * time.Second)}
+	s := newSender("c")
+	s.masterIs(failover) // before anybody listened
+	s.see(time.Minute)
+	s.masterIs(api.Change{Previous: "b", Holder: "a", Released: true, ServedAt: at}) // a switchover
+	s.see(time.Minute)
+	s.expect(t)
+
+	s.masterIs(failover)
+	s.step(nil)
+	s.Watcher = Watcher{} // another sender
+	s.see(time.Minute)
+	if len(s.sent) != 1 || s.sent[0].State != api.AlertFailover || !strings.Contains(s.sent[0].Message, "may be missing: `sudo relevo diff-lost` on a lists them.\nAll hosts are up.") {
+		t.Errorf("%+v", s.sent)
+	}
+	s.Watcher = Watcher{}
+	s.see(time.Hour)
+	s.expect(t, "a failed, and b took over after 12 s")
+
+	s.masterIs(api.Change{Previous: "b", Holder: "a", Automatic: true}) // its promotion fails
+	s.masterIs(api.Change{Previous: "a", Holder: "c", Automatic: true, Released: true, ServedAt: at})
+	s.see(time.Minute, problem(api.CodeBoardLost, "b"))
+	if len(s.sent) != 1 || !strings.Contains(s.sent[0].Message, "b failed, and a could not take over") || !strings.Contains(s.sent[0].Message, "Still down: b.") {
+		t.Errorf("%+v", s.sent)
+	}
+}
+
+func TestEffectComesFirst(t *testing.T) {
+	unplugged := api.Problem{Severity: api.Critical, Code: api.CodeNoNetwork, What: "this host has no network: nothing is connected to eth0"}
+	serving, unknown := &api.Master{Node: "a", API: "ok"}, &api.Master{Node: "a", State: api.MasterUnknown}
+	lost := problem(api.CodeBoardLost, "b")
+	lost.What = lostText("b")
+	for want, status := range map[string]api.Status{
+		"Kubernetes is down, unless only c is cut off: c has no network: nothing is connected to eth0":                    {Master: unknown, Problems: []api.Problem{unplugged}},
+		"Kubernetes is down, unless only c is cut off: a and b are unreachable, and too few voters are left (and 2 more)": {Problems: []api.Problem{{Severity: api.Critical, Code: api.CodeNoQuorum, Values: api.Values{Node: "a, b"}}}},
+		"Kubernetes is down: no-master ":                          {Quorum: api.Quorum{HaveQuorum: true}, Problems: []api.Problem{problem(api.CodeNoMaster, "")}},
+		"Kubernetes runs, but cannot fail over: b is unreachable": {Master: serving, Quorum: api.Quorum{HaveQuorum: true}, Problems: []api.Problem{lost}},
+	} {
+		s := newSender("c")
+		s.Status.Term, s.Status.Master, s.Status.Quorum = 1, status.Master, status.Quorum
+		s.see(time.Minute, status.Problems...)
+		s.expect(t, want)
+	}
+}

@@ -1,0 +1,101 @@
+package alert
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"relevo.dev/relevo/agent/api"
+)
+
+// A status is read at a host's terminal, below its headline. A notification is read on a phone, often by its title alone.
+
+func serves(s api.Status) bool {
+	return s.Master != nil && s.Master.State == api.MasterServes && s.Master.API == "ok"
+}
+
+// effect tells what the owner has of Kubernetes; "" = the cluster has none. It claims no more than the sender can know.
+func effect(s api.Status, members []Member) string {
+	m := s.Master
+	switch {
+	case s.ServicesOnly, s.Term == 0 && (s.Quorum.HaveQuorum || !slices.ContainsFunc(members, func(m Member) bool { return m.Candidate })):
+		return ""
+	case s.VIP != nil && s.VIP.Outside != "":
+		return "Kubernetes is unreachable"
+	case !serves(s) && slices.ContainsFunc(s.Problems, isIsolation): // the other side may have a master
+		return "Kubernetes is down, unless only " + s.Node + " is cut off"
+	case m != nil && m.State == api.MasterServes && (m.API == "" || m.APIFault.Code == api.APIUnchecked):
+		return "Kubernetes may be down"
+	case !serves(s):
+		return "Kubernetes is down"
+	case !s.Quorum.HaveQuorum && s.Pause == nil:
+		return "Kubernetes is about to stop"
+	case !s.Failover.Possible && !s.Failover.Manual:
+		return "Kubernetes runs, but cannot fail over"
+	}
+	return "Kubernetes runs"
+}
+
+// subject returns the host that a problem calls "this host".
+func subject(p api.Problem, sender string) string {
+	if isOneOf(p, api.CodeCondition, api.CodeObstacle, api.CodeBoardSetup, api.CodeStandbyUnready, api.CodeStandbyBehind,
+		api.CodeRehearsalFailed, api.CodeMasterUnfit, api.CodeAPIDown) {
+		return cmp.Or(p.Host, p.Values.Node, sender)
+	}
+	return cmp.Or(p.Host, sender)
+}
+
+// forOwner rewords a problem for a reader who is at no host.
+func forOwner(p api.Problem, s api.Status) api.Problem {
+	name := subject(p, s.Node)
+	byName := strings.NewReplacer("this host", name, "This host", name, "nobody here knows", name+" cannot tell", "` here", "` on "+name, "then here:", "then on "+name+":")
+	for _, text := range []*string{&p.What, &p.Why, &p.Do} {
+		*text = byName.Replace(*text)
+	}
+	switch hosts := hostsOf(p); {
+	case p.Code == api.CodeNoQuorum && len(hosts) > 0:
+		p.What = unreachable(hosts) + ", and too few voters are left"
+	case p.Code == api.CodeBoardLost && p.What == lostText(p.Values.Node):
+		p.What = unreachable(hosts)
+	case isOneOf(p, api.CodeNoFailover) && p.Code != api.CodeNoFailoverWait && serves(s):
+		p.What = "if " + s.Master.Node + " fails, Kubernetes stays down"
+	}
+	return p
+}
+
+func lostText(node string) string { return "the member " + node + " is lost" }
+
+func unreachable(hosts []string) string {
+	switch last := len(hosts) - 1; {
+	case last == 0:
+		return hosts[0] + " is unreachable"
+	case last > 0 && last < 4:
+		return strings.Join(hosts[:last], ", ") + " and " + hosts[last] + " are unreachable"
+	}
+	return api.SomeOf(hosts) + " are unreachable"
+}
+
+// summary is the first line about a cause.
+func (c change) summary(s api.Status) string {
+	p := c.problems[0]
+	node, ofHost := strings.CutPrefix(c.key, hostPrefix)
+	switch {
+	case c.state != api.AlertEnded:
+	case ofHost && slices.ContainsFunc(c.members, func(m Member) bool { return m.Node == node }):
+		return node + " is back"
+	case ofHost:
+		return node + " is no longer a member"
+	case c.key == outageKey && serves(s):
+		return "Kubernetes runs again, on " + s.Master.Node
+	}
+	return clean(forOwner(p, s)).What
+}
+
+// headline puts the effect before a cause that concerns the whole cluster.
+func (c change) headline(s api.Status) string {
+	ofCluster := c.key == outageKey || strings.HasPrefix(c.key, hostPrefix) || strings.HasPrefix(c.key, standbyPrefix)
+	if e := effect(s, c.members); e != "" && c.state == api.AlertBegan && ofCluster && c.problems[0].Severity != api.Info {
+		return e + ": " + c.summary(s)
+	}
+	return prefixes[c.state] + c.summary(s)
+}
