@@ -25,6 +25,12 @@ const (
 // CaseFirewall marks a problem with hosts that are on, and whose ports are blocked.
 const CaseFirewall Case = "firewall"
 
+// The cases of a master that does not answer.
+const (
+	CaseCountdown Case = "countdown" // [Values.Other] takes over in [Values.Name] seconds
+	CaseUndecided Case = "undecided" // the arbiter has not heard the standbys yet
+)
+
 // CaseAPI is a [CodeServiceMistake] whose cause is the API of Kubernetes.
 const CaseAPI Case = "api"
 
