@@ -34,6 +34,7 @@ import (
 	"relevo.dev/relevo/agent/services/domains"
 	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/agent/status/story"
+	"relevo.dev/relevo/agent/storage"
 )
 
 // TestWholeGuest: a board joins as a guest, though its configuration makes it a voter and a candidate. All
@@ -155,7 +156,7 @@ var guestCallsTold = map[string]bool{
 	poweroff.PathAnnounce: false, poweroff.PathStop: false, renumber.PathState: false, api.PathVIPPark: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
 	jobs.PathStep: false, jobs.PathStop: false, api.PathDeployFile: false, api.PathDeployKeys: false, jobs.PathOwn: true,
-	apps.PathOrder: false, apps.PathList: false, apps.PathLog: false, apps.PathVolumes: false, api.PathAppData: false, api.PathUpdateNode: false,
+	storage.PathOrder: false, storage.PathApps: false, apps.PathLog: false, storage.PathVolumes: false, api.PathAppData: false, api.PathUpdateNode: false,
 	trust.PathRoster:  true,
 	trust.PathCertify: true, membership.PathGoodbye: true, cluster.PathMemberState: true, trust.PathRotation: true,
 }

@@ -3,11 +3,11 @@ package agent
 import (
 	"maps"
 
-	"relevo.dev/relevo/agent/apps/data"
 	deploysteps "relevo.dev/relevo/agent/deploy/steps"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/poweroff"
 	renumbersteps "relevo.dev/relevo/agent/renumber/steps"
+	storagesteps "relevo.dev/relevo/agent/storage/steps"
 	updatesteps "relevo.dev/relevo/agent/update/steps"
 )
 
@@ -15,7 +15,7 @@ import (
 func RootSteps() map[string]step.Step {
 	list := deploysteps.List(step.Local)
 	maps.Copy(list, updatesteps.List(step.Local))
-	maps.Copy(list, data.Local().Steps())
+	maps.Copy(list, storagesteps.Local().Steps())
 	maps.Copy(list, poweroff.Steps(step.Local))
 	maps.Copy(list, renumbersteps.List(step.Local))
 	return list

@@ -31,7 +31,9 @@ import (
 	"relevo.dev/relevo/agent/services/domains"
 	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/agent/status/story"
+	"relevo.dev/relevo/agent/storage"
 	"relevo.dev/relevo/agent/update"
+	"relevo.dev/relevo/agent/volumes"
 )
 
 // wire makes the components, from the lowest layer up: each gets the ones that it calls. A new feature takes one
@@ -66,11 +68,12 @@ func (a *agent) wire() {
 	add(a, update.New(c, runner))
 	add(a, apps.NewLogs(c, a.audit))
 	add(a, renumber.New(c, h, runner, a.switcher))
-	applications := add(a, apps.New(c, a.audit, runner, a.mastership))
+	keeper := add(a, storage.New(c, a.audit, runner, a.mastership, apps.NewWorkload, volumes.NewWorkload))
+	applications := add(a, apps.New(c, keeper, add(a, volumes.New(c, keeper))))
 	add(a, poweroff.New(c, a.audit, runner, a.switcher, applications))
 
 	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,
-		ConfigPath: o.ConfigPath, Job: o.BackupJob, HoldData: applications.HoldData}))
+		ConfigPath: o.ConfigPath, Job: o.BackupJob, HoldData: keeper.HoldData}))
 
 	add(a, story.New(c, a.services))
 	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,

@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/storage"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -46,7 +47,7 @@ func (l *Logs) Orders() []api.Action {
 }
 
 func (l *Logs) request(ctx context.Context, o api.Order, d api.Done) (_ api.Done, err error) {
-	d.Logs, err = askMaster(ctx, l.cluster, PathLog, o, l.handle)
+	d.Logs, err = storage.AskMaster(ctx, l.cluster, PathLog, o, l.handle)
 	return d, err
 }
 
@@ -56,7 +57,7 @@ func (l *Logs) handle(ctx context.Context, from string, o api.Order) ([]api.Cont
 		return nil, fmt.Errorf("no application is called %.50q: `relevo app` lists them", o.To)
 	}
 	if l.cluster.Phase() != lease.Master || l.cluster.Simulated {
-		return nil, errNoTerm
+		return nil, storage.ErrNoTerm
 	}
 	if from != l.cluster.Config.Node {
 		err := l.cluster.Enrolled(ctx, from)

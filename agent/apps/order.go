@@ -1,267 +1,219 @@
 package apps
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/apps/folder"
-	"relevo.dev/relevo/agent/apps/plan"
-	"relevo.dev/relevo/agent/jobs"
-	"relevo.dev/relevo/agent/kube"
-	"relevo.dev/relevo/agent/util/plaintext"
-	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/agent/storage"
+	"relevo.dev/relevo/agent/storage/plan"
+	"relevo.dev/relevo/agent/storage/steps"
 )
 
-const (
-	defaultEvery   = time.Hour
-	consultTimeout = 10 * time.Second
-	maxApps        = 24 // their list has to fit into one call
-)
-
-// draft is an order while it is planned.
+// draft is an order for an application while it is planned.
 type draft struct {
-	*term
-	request
-	api.AppPlan
-	s       *stored // as it will be; without a version if it is new
-	to      plan.Place
-	from    plan.Source
-	next    *plan.Release
-	objects []folder.Object
-	logins  []api.AppLogin
-	idle    bool // nothing is to do
+	*storage.Draft
+	workload *workload
+	source   *folder.Folder
+	objects  []folder.Object
 }
 
-func (d *draft) refuse(format string, args ...any) {
-	d.Obstacles = append(d.Obstacles, fmt.Sprintf(format, args...))
-}
-
-func same(a, b any) bool {
-	x, errX := json.Marshal(a)
-	y, errY := json.Marshal(b)
-	return errX == nil && errY == nil && bytes.Equal(x, y)
-}
-
-// order plans an order, and begins it unless it is a dry run. If a copy has changed the record meanwhile, it plans again.
-func (t *term) order(ctx context.Context, r request) (p api.AppPlan, err error) {
-	t.ordering.Lock()
-	defer t.ordering.Unlock()
-	if t.suspended.Load() {
-		return p, errNoTerm
-	}
-	// A plan must not rest on a record that a restore has turned back.
-	for begin := time.Now(); t.unconsulted(r.To) && time.Since(begin) < consultTimeout && wait.For(ctx, 100*time.Millisecond); {
-	}
-	for range 4 {
-		if p, err = t.orderOnce(ctx, r); !kube.IsConflict(err) {
-			break
-		}
-	}
-	return p, err
-}
-
-func (t *term) unconsulted(name string) bool {
-	m := t.memoOf(name)
-	return m.interrupt != nil && !m.consulted
-}
-
-func (t *term) orderOnce(ctx context.Context, r request) (api.AppPlan, error) {
-	s, err := t.load(ctx, r.To)
-	if err != nil {
-		return api.AppPlan{}, err
-	}
-	d := &draft{term: t, request: r, AppPlan: api.AppPlan{Name: r.To, Steps: []string{}}, s: s}
-	replacesWait := slices.Contains([]api.Verb{api.VerbAppStop, api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, r.Verb)
-	if s.Namespace() != "" { // Its pods may never become ready, for reasons of their own.
-		replacesWait = r.Verb != api.VerbAppStop
-	}
-	if s.Work != nil && s.Work.OnlyWaits() && replacesWait {
-		s.Work = nil
-	}
-	if s.Work != nil && r.Verb == api.VerbAppStop && s.Work.CanStop() {
-		return d.stopWork()
-	}
-	if err := d.plan(ctx); err != nil {
-		return api.AppPlan{}, err
-	}
-	if err := d.checkHostPaths(ctx); err != nil {
-		return api.AppPlan{}, err
-	}
-	release := cmp.Or(d.next, &d.s.Release)
-	d.Version = release.Info.Version
-	if on := cmp.Or(d.moveTo(), d.s.On); len(d.Obstacles) == 0 {
-		d.Board, d.Folder, d.CopyBoard = on.Board, dataFolder(d.Name, on), d.s.Second.Board
-		if d.CopyBoard == on.Board {
-			d.CopyBoard = d.s.On.Board
-		}
-		if d.URL, d.ByAddress = release.Address.URLs(t.vip); !d.idle {
-			d.Steps = plan.Steps(d.Verb)
-		}
-	}
-	text, _ := json.Marshal([]any{r.Verb, r.App, release.Sum, d.Board, d.CopyBoard, d.Makes, d.ByHand, d.Goes, d.Steps}) // of strings: it cannot fail
-	sum := sha256.Sum256(text)
-	switch d.AppPlan.Digest = hex.EncodeToString(sum[:8]); {
-	case r.DryRun:
-	case len(d.Obstacles) > 0:
-		err = errors.New("nothing was begun: " + d.Obstacles[0])
-	case r.Digest != "" && r.Digest != d.AppPlan.Digest:
-		err = errors.New("nothing was begun, since something has changed after the plan was made: ask for it again")
-	case !d.idle:
-		err = d.begin(ctx)
-	}
-	return d.AppPlan, err
-}
-
-func (d *draft) moveTo() plan.Place {
-	if d.Verb == api.VerbAppMove || d.Verb == api.VerbAppRestore {
-		return d.to
-	}
-	return plan.Place{}
-}
-
-func (d *draft) stopWork() (api.AppPlan, error) {
-	d.Steps, d.Warnings = []string{plan.Stop}, []string{"this ends its " + strings.TrimPrefix(string(d.s.Work.Verb), "app-") + ", and brings back how it was before"}
-	if !d.DryRun {
-		d.mu.Lock()
-		if a := d.apps[d.Name]; a != nil {
-			a.stopBy = d.By
-		}
-		d.mu.Unlock()
-		d.enqueue(d.Name)
-	}
-	return d.AppPlan, nil
-}
-
-func (d *draft) begin(ctx context.Context) (err error) {
-	ctx = context.WithoutCancel(ctx) // the person may miss the passwords, but no half is left
-	if d.Verb == api.VerbVolumeProtect || d.Verb == api.VerbVolumeUnprotect {
-		if !d.automatic {
-			defer wait.Wake(d.volumesChanged)
-		}
-		accepted := d.Verb == api.VerbVolumeUnprotect
-		if err := d.noteAccepted(ctx, d.s.Namespace(), accepted); err != nil || accepted && d.s.version == "" {
-			return err
-		}
-	} else if d.s.version == "" {
-		err = d.api.Apply(ctx, in(d.Name, ""), folder.NamespaceOf(d.Name, d.next.Level))
-	}
-	if err == nil && d.next != nil {
-		err = d.saveRelease(ctx, d.Name, d.next.Number, d.objects)
-	}
-	if d.s.Begin(d.Verb, d.to, d.next, jobs.NewID()); err == nil {
-		d.s.Work.Backup, d.s.Work.Source, d.s.Work.AcceptEmpty = d.App.Backup, d.from, d.App.AcceptEmpty
-		if w := d.s.Work; d.App.Purge && d.Verb == api.VerbVolumeUnprotect {
-			w.Steps = slices.Insert(w.Steps, len(w.Steps)-1, plan.Purge)
-		}
-		err = d.save(ctx, d.s)
-	}
-	d.enqueue(d.Name) // a write whose answer is lost may have arrived
-	if err != nil {
-		return fmt.Errorf("it may not have begun: %w; %s shows how it is", err, api.AppCommand("", d.Name))
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	delete(d.failed, d.Name)
-	d.Logins = d.logins
-	return nil
-}
-
-func (d *draft) plan(ctx context.Context) error {
-	s, spec, name := d.s, d.App, d.Name
-	installed := s.version != "" && !s.Removed
-	isApp := s.Namespace() == ""
-	switch v := d.Verb; {
-	case d.vip == "" && isApp:
-		d.refuse("applications are opened at the virtual IP, and this cluster has none: set candidate.vip in relevo.yaml")
-	case !d.Admin && (d.Source != nil && (d.Source.Own || s.Release.Own) || strings.Contains(spec.On+spec.CopyOn, ":")):
-		d.refuse("a folder in %s, and another disk, need an admin: use sudo", folder.Own)
-	case !d.Admin && spec.InPlace != nil:
-		d.refuse("deleting copies needs an admin: use sudo")
-	case s.Work != nil:
-		d.refuse("relevo works on %s at this moment: %s shows how far it is", name, api.AppCommand("", name))
-	case !isApp: // planNamespace knows what it takes.
-	case v == api.VerbAppInstall && installed:
-		d.refuse("%s is installed: `sudo relevo app update %s` changes it", name, name)
-	case v != api.VerbAppInstall && s.version == "" || s.Removed && !slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppPurge, api.VerbAppRemove, api.VerbAppRestore}, v):
-		d.refuse("%s is not installed: `relevo app` lists what is", name)
-	case (v == api.VerbAppInstall || v == api.VerbAppUpdate) && (d.Source == nil || d.Source.Name != name):
-		return errors.New("the order has no folder")
-	case v == api.VerbAppUpdate && s.Stopped && s.Half == nil:
-		d.refuse("%s is stopped, so nobody would see whether the update works: `sudo relevo app start %s` first", name, name)
-	case s.Half != nil && (v == api.VerbAppCopy || v == api.VerbAppMove): // Its data would displace the good copy.
-		d.refuse("%s", halfUpdated(name))
-	}
-	needsHost := s.version != "" && spec.Backup == nil && d.Verb != api.VerbAppStart && d.Verb != api.VerbAppStop && (isApp || len(s.Claims) > 0)
-	if len(d.Obstacles) == 0 && needsHost && !d.alive(s.On.Board) && !d.boards(s.Record).Off[s.On.Board] {
-		d.refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %s`", s.On.Board, s.On.Board)
-	}
-	if len(d.Obstacles) == 0 && !isApp {
-		if err := d.planNamespace(ctx); err != nil {
-			return err
-		}
-	}
-	if len(d.Obstacles) == 0 && spec.Backup != nil {
-		return d.planBackup(ctx)
-	}
-	if spec.Every != "" {
-		var err error
-		if s.Every, err = plaintext.Duration(spec.Every); err != nil || s.Every < time.Minute {
-			d.refuse("%.30q is no time between two copies: give 1m or more, such as 15m or 1d", spec.Every)
-		}
-	}
-	if spec.InPlace != nil && d.Verb == api.VerbAppCopy {
-		s.InPlace = *spec.InPlace
-	}
-	if len(d.Obstacles) > 0 {
+func (t *workload) Plan(ctx context.Context, base *storage.Draft) error {
+	d := &draft{Draft: base, workload: t}
+	d.Prepare = d.prepare
+	if !d.Admit(slices.Contains([]api.Verb{api.VerbAppStop, api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, d.Verb)) {
 		return nil
 	}
-	if s.Half != nil && d.Verb == api.VerbAppStart {
-		d.Warnings = append(d.Warnings, "version "+s.Half.Info.Version+" may have changed the data that "+s.Release.Info.Version+" gets now")
+	if d.checkState(); d.Refused() {
+		return nil
 	}
 	switch d.Verb {
 	case api.VerbAppInstall, api.VerbAppUpdate:
-		if installed {
-			d.checkData(ctx)
-		}
-		if err := d.planRelease(ctx); err != nil {
-			return err
-		}
-		return d.planBoards(ctx)
-	case api.VerbAppMove, api.VerbAppCopy:
-		return d.planBoards(ctx)
+		return d.planInstall(ctx)
+	case api.VerbAppMove:
+		return d.PlanMove(ctx)
+	case api.VerbAppCopy:
+		return d.PlanCopy(ctx)
 	case api.VerbAppRestore:
-		return d.planRestore(ctx)
-	case api.VerbAppStart:
-		d.checkData(ctx)
+		return d.PlanRestore(ctx)
 	case api.VerbAppRemove, api.VerbAppPurge:
 		return d.planRemoval(ctx)
+	case api.VerbAppStart:
+		d.planStart(ctx)
+	case api.VerbAppStop:
+	default:
+		d.Refuse("%s is an application, and not a namespace: see `relevo app --help`", d.Name)
 	}
 	return nil
 }
 
+// checkState refuses an order that the application cannot take as it is.
+func (d *draft) checkState() {
+	record, name := d.Record, d.Name
+	takenWhenRemoved := []api.Verb{api.VerbAppInstall, api.VerbAppPurge, api.VerbAppRemove, api.VerbAppRestore}
+	switch verb := d.Verb; {
+	case d.VIP == "":
+		d.Refuse("applications are opened at the virtual IP, and this cluster has none: set candidate.vip in relevo.yaml")
+	case verb == api.VerbAppInstall && !record.IsNew() && !record.Removed:
+		d.Refuse("%s is installed: `sudo relevo app update %s` changes it", name, name)
+	case verb != api.VerbAppInstall && record.IsNew() || record.Removed && !slices.Contains(takenWhenRemoved, verb):
+		d.Refuse("%s is not installed: `relevo app` lists what is", name)
+	case verb == api.VerbAppUpdate && record.Stopped && record.Half == nil:
+		d.Refuse("%s is stopped, so nobody would see whether the update works: `sudo relevo app start %s` first", name, name)
+	case record.Half != nil && (verb == api.VerbAppCopy || verb == api.VerbAppMove): // Its data would displace the good copy.
+		d.Refuse("%s", storage.HalfUpdated(name))
+	}
+}
+
+func (d *draft) prepare(ctx context.Context) error {
+	if d.Record.IsNew() {
+		if err := d.API.Apply(ctx, in(d.Name, ""), folder.NamespaceOf(d.Name, d.Next.Level)); err != nil {
+			return err
+		}
+	}
+	d.workload.mu.Lock()
+	delete(d.workload.failed, d.Name)
+	d.workload.mu.Unlock()
+	if d.Next == nil {
+		return nil
+	}
+	return saveRelease(ctx, d.API, d.Name, d.Next.Number, d.objects)
+}
+
+func (d *draft) planStart(ctx context.Context) {
+	if half := d.Record.Half; half != nil {
+		d.Warnings = append(d.Warnings, "version "+half.Info.Version+" may have changed the data that "+d.Record.Release.Info.Version+" gets now")
+	}
+	d.CheckData(ctx)
+}
+
+// planInstall plans an install or an update.
+func (d *draft) planInstall(ctx context.Context) error {
+	record := d.Record
+	if json.Unmarshal(d.Source, &d.source) != nil || d.source == nil || d.source.Name != d.Name {
+		return errors.New("the order has no folder")
+	}
+	if !d.Admin && (d.source.Own || record.Release.Own) {
+		d.Refuse("a folder in %s needs an admin: use sudo", folder.Own)
+		return nil
+	}
+	if !record.IsNew() && !d.RequireHost() {
+		return nil
+	}
+	if d.Verb == api.VerbAppUpdate {
+		d.CheckData(ctx)
+	}
+	if err := d.planRelease(ctx); err != nil {
+		return err
+	}
+	return d.planHosts(ctx)
+}
+
+// planHosts chooses where a release runs, and where its copies go.
+func (d *draft) planHosts(ctx context.Context) error {
+	record := d.Record
+	on, copyOn := d.ParseHost(d.App.On), d.ParseHost(d.App.CopyOn)
+	hosts, err := d.Survey(ctx, &record.Record, steps.Args{})
+	if err != nil || d.Refused() {
+		return err
+	}
+	need := record.Need()
+	need.AppInfo = d.Next.Info
+	switch {
+	case record.IsNew():
+		record.On, d.Obstacles = d.firstHost(hosts, need, on, copyOn, d.formerHost(ctx))
+	case on != "" && on != record.On.Host:
+		d.Refuse("its data lies on %s: `sudo relevo app move %s --to %s` moves it when it is installed", record.On.Host, d.Name, on)
+	default:
+		more := plan.Need{AppInfo: need.AppInfo}
+		if record.Runs() {
+			more.Memory -= record.Release.Info.Memory
+		}
+		_, d.Obstacles = plan.Choose(hosts, more, record.On.Host, "")
+	}
+	if d.Refused() {
+		return nil
+	}
+	if d.Verb == api.VerbAppInstall && !record.Chosen && !d.Alive(record.Second.Host) {
+		record.Second = plan.Place{}
+	}
+	d.PlanSecond(hosts, need, record.On, copyOn)
+	if d.Verb == api.VerbAppUpdate {
+		if d.Target = record.Second; !d.Alive(d.Target.Host) {
+			d.Target = record.On // for the way back
+		}
+	}
+	return nil
+}
+
+// formerHost returns where the disks say that an earlier installation has its data.
+func (d *draft) formerHost(ctx context.Context) string {
+	former := d.Succeed(ctx)
+	if former == nil {
+		return ""
+	}
+	if version := former.Release.Info.Version; older(d.Next.Info.Version, version) {
+		d.Warnings = append(d.Warnings, "the data was written by version "+version+", and "+d.Next.Info.Version+" gets it")
+	}
+	return former.On.Host
+}
+
+// firstHost chooses the host of a new application. Data that an earlier installation has left is never passed over.
+func (d *draft) firstHost(hosts []plan.HostInfo, need plan.Need, on, copyOn, former string) (plan.Place, []string) {
+	var with []string
+	for _, b := range hosts {
+		if b.HasData {
+			with = append(with, b.Host)
+		}
+	}
+	if on == "" && former != "" && !d.Alive(former) {
+		return plan.Place{}, []string{former + ", which has the data of " + d.Name + " from before, does not answer: switch it on; or choose another host with --on"}
+	}
+	if on == "" && slices.ContainsFunc(hosts, func(b plan.HostInfo) bool { return b.Host == former && (b.HasData || b.Absent != "" || b.Unfit != "") }) {
+		on = former
+	}
+	if on == "" && len(with) > 1 {
+		return plan.Place{}, []string{strings.Join(with, " and ") + " have data of " + d.Name + " from before: choose one with --on"}
+	}
+	if on == "" && len(with) == 1 {
+		on = with[0]
+	}
+	if slices.Contains(with, on) {
+		d.Warnings = append(d.Warnings, on+" has data of "+d.Name+" from before, which is used, with its accounts and passwords")
+		d.NewLogins = slices.DeleteFunc(d.NewLogins, func(l api.AppLogin) bool {
+			return slices.ContainsFunc(need.Questions, func(q api.AppQuestion) bool { return q.Once && storage.Same(q.Label, l.Label) })
+		})
+	}
+	if i := slices.IndexFunc(hosts, func(b plan.HostInfo) bool { return b.Newest != nil }); i >= 0 && len(with) == 0 {
+		d.Warnings = append(d.Warnings, d.Name+" starts empty, and "+hosts[i].Host+" has copies from before: afterwards "+storage.RestoreCommand(d.Name, " --dry-run")+" lists them")
+	}
+	for _, host := range with {
+		if host != on {
+			d.Warnings = append(d.Warnings, host+" has data of "+d.Name+" from before, which is not used: --on "+host+" uses it")
+		}
+	}
+	return plan.Choose(hosts, need, on, copyOn)
+}
+
 func (d *draft) planRemoval(ctx context.Context) error {
-	objects, err := d.term.objects(ctx, d.Name, &d.s.Release)
+	if !d.RequireHost() {
+		return nil
+	}
+	objects, err := loadRelease(ctx, d.API, d.Name, &d.Record.Release)
 	for _, o := range objects {
-		if !o.Kept() && !d.s.Removed {
+		if !o.Kept() && !d.Record.Removed {
 			d.Goes = append(d.Goes, o.Ref())
 		}
 	}
 	purge := d.Verb == api.VerbAppPurge
-	for _, p := range d.s.Places {
-		where := data.Dir(d.Name, p.Disk) + " on " + p.Board
+	for _, p := range d.Record.Places {
+		where := steps.Dir(d.Name, p.Disk) + " on " + p.Host
 		switch {
-		case purge && d.alive(p.Board):
+		case purge && d.Alive(p.Host):
 			d.Goes = append(d.Goes, where)
 		case purge:
 			d.Stays = append(d.Stays, where+", which does not answer: delete it there by hand")

@@ -10,30 +10,38 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/apps/folder"
-	"relevo.dev/relevo/agent/apps/plan"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/storage"
+	"relevo.dev/relevo/agent/storage/plan"
 )
 
 // planRelease makes the objects of an install or an update, and has the API try them.
 func (d *draft) planRelease(ctx context.Context) error {
-	f, was := d.Source, d.s.Release
-	var namespace metadata
-	var plain configMap
+	f, was := d.source, d.Record.Release
+	var namespace storage.Metadata
+	var plain storage.ConfigMap
 	var passwords secret
-	all, err := d.records(ctx)
-	old, errOld := d.term.objects(ctx, d.Name, &was)
-	err = cmp.Or(err, errOld, d.api.Get(ctx, in(d.Name, ""), &namespace), d.api.Get(ctx, in(d.Name, "/configmaps/"+folder.Answers), &plain),
-		d.api.Get(ctx, in(d.Name, "/secrets/"+folder.Passwords), &passwords))
+	all, err := d.Records(ctx, d.workload)
+	if err != nil {
+		return err
+	}
+	old, err := loadRelease(ctx, d.API, d.Name, &was)
+	if err != nil {
+		return err
+	}
+	for path, into := range map[string]any{"": &namespace, "/configmaps/" + folder.Answers: &plain, "/secrets/" + folder.Passwords: &passwords} {
+		if err := d.API.Get(ctx, in(d.Name, path), into); err != nil {
+			return err
+		}
+	}
 	there := namespace.Metadata.UID != ""
 	switch {
-	case err != nil:
-		return err
 	case namespace.Metadata.DeletionTimestamp != "":
-		d.refuse("the namespace %s is being deleted: try again when `kubectl get namespace %[1]s` finds it no more", folder.Namespace(d.Name))
+		d.Refuse("the namespace %s is being deleted: try again when `kubectl get namespace %[1]s` finds it no more", folder.Namespace(d.Name))
 	case there && namespace.Metadata.Labels[folder.Label] != d.Name:
-		d.refuse("the namespace %s is there, and relevo has not made it: delete it, or copy the folder to %s under another name", folder.Namespace(d.Name), folder.Own)
-	case d.s.version == "" && len(all) >= maxApps:
-		d.refuse("a cluster can have %d applications: purge one", maxApps)
+		d.Refuse("the namespace %s is there, and relevo has not made it: delete it, or copy the folder to %s under another name", folder.Namespace(d.Name), folder.Own)
+	case d.Record.IsNew() && len(all) >= storage.MaxRecords:
+		d.Refuse("a cluster can have %d applications: purge one", storage.MaxRecords)
 	}
 	before := map[string]string{}
 	maps.Copy(before, plain.Data)
@@ -42,29 +50,29 @@ func (d *draft) planRelease(ctx context.Context) error {
 	}
 	answers, wrong := f.Answer(d.App.Answers, before)
 	at := d.address(f)
-	d.next = &plan.Release{Number: was.Number + 1, Info: f.AppInfo, Sum: f.Sum(), Own: f.Own, Data: f.Data, Level: f.Level, Address: at}
+	d.Next = &plan.Release{Number: was.Number + 1, Info: f.AppInfo, Sum: f.Sum(), Own: f.Own, Data: f.Data, Level: f.Level, Address: at}
 	if d.Obstacles = append(d.Obstacles, wrong...); len(d.Obstacles) > 0 {
 		return nil
 	}
-	d.objects, d.Before, d.logins = f.Render(answers, at, d.vip), was.Info.Version, logins(f, answers, before, d.App.Answers)
+	d.objects, d.Before, d.NewLogins = f.Render(answers, at, d.VIP), was.Info.Version, logins(f, answers, before, d.App.Answers)
 	if older(f.Version, d.Before) {
 		d.Warnings = append(d.Warnings, "this goes back from "+d.Before+" to "+f.Version+", which may not read the data")
 	}
 	if at.Port < 30000 || at.Port > 32767 { // the API does not tell its range, and checks it in no dry run
 		d.Warnings = append(d.Warnings, fmt.Sprintf("Kubernetes will refuse the port %d, unless you have widened its --service-node-port-range from 30000-32767", at.Port))
 	}
-	if uncopied := folder.WorkloadsOf(d.objects).Uncopied(); uncopied != "" {
+	if uncopied := folder.TemplatesOf(d.objects).Uncopied(); uncopied != "" {
 		d.Warnings = append(d.Warnings, uncopied)
 	}
 	if f.Level != folder.Restricted {
 		d.Warnings = append(d.Warnings, "its pods get the rights of Pod Security "+f.Level+": "+f.LevelWhy)
 	}
-	if d.s.version == "" {
+	if d.Record.IsNew() {
 		volume, claim := folder.VolumeOf(d.Name, "")
 		d.Makes = []string{"namespace/" + folder.Namespace(d.Name), volume.Ref(), claim.Ref()}
 	}
 	for _, o := range old {
-		if !d.s.Removed && !slices.ContainsFunc(d.objects, func(n folder.Object) bool { return n.Ref() == o.Ref() }) {
+		if !d.Record.Removed && !slices.ContainsFunc(d.objects, func(n folder.Object) bool { return n.Ref() == o.Ref() }) {
 			d.Goes = append(d.Goes, o.Ref())
 		}
 	}
@@ -76,22 +84,22 @@ func (d *draft) planRelease(ctx context.Context) error {
 			return err
 		}
 	}
-	d.idle = d.Verb == api.VerbAppUpdate && d.s.Half == nil && was.Sum == d.next.Sum && same(old, d.objects) && len(d.Makes)+len(d.ByHand) == 0 && d.App.Every+d.App.CopyOn == ""
+	d.Idle = d.Verb == api.VerbAppUpdate && d.Record.Half == nil && was.Sum == d.Next.Sum && storage.Same(old, d.objects) && len(d.Makes)+len(d.ByHand) == 0 && d.App.Every+d.App.CopyOn == ""
 	return nil
 }
 
-func (d *draft) address(f *folder.Folder) folder.Address {
-	spec, at := d.App, d.s.Release.Address
+func (d *draft) address(f *folder.Folder) plan.Address {
+	spec, at := d.App, d.Record.Release.Address
 	at.Scheme, at.Port = f.Door().Name, cmp.Or(spec.Port, at.Port, f.Door().NodePort)
 	at.Host = cmp.Or(strings.TrimSuffix(strings.ToLower(spec.Host), ".local"), at.Host, d.Name)
-	if at.Cloudy = at.Cloudy || d.s.Release.Number == 0; spec.Cloudy != nil {
+	if at.Cloudy = at.Cloudy || d.Record.Release.Number == 0; spec.Cloudy != nil {
 		at.Cloudy = *spec.Cloudy
 	}
 	if spec.Domains != nil {
 		at.Domains = *spec.Domains
 	}
 	if !folder.ValidName(at.Host) {
-		d.refuse("%.70q can be no host name: give letters, digits and hyphens", spec.Host)
+		d.Refuse("%.70q can be no host name: give letters, digits and hyphens", spec.Host)
 	}
 	return at
 }
@@ -113,27 +121,27 @@ func logins(f *folder.Folder, answers, before, given map[string]string) (out []a
 }
 
 // checkAddress refuses a port or a name that somebody else has.
-func (d *draft) checkAddress(ctx context.Context, at folder.Address) error {
-	if _, member := d.hosts.Member(at.Host); member {
-		d.refuse("%s.local is the name of a host: choose another with --host", at.Host)
+func (d *draft) checkAddress(ctx context.Context, at plan.Address) error {
+	if _, member := d.Hosts.Member(at.Host); member {
+		d.Refuse("%s.local is the name of a host: choose another with --host", at.Host)
 	}
 	var services kube.APIServiceList
-	err := d.api.Get(ctx, "/api/v1/services", &services)
+	err := d.API.Get(ctx, "/api/v1/services", &services)
 	for _, s := range services.Items {
 		if s.Namespace == folder.Namespace(d.Name) {
 			continue
 		}
 		if strings.EqualFold(s.Annotations["relevo.dev/host"], at.Host) {
-			d.refuse("%s.local is the name of the Service %s/%s: choose another with --host", at.Host, s.Namespace, s.Name)
+			d.Refuse("%s.local is the name of the Service %s/%s: choose another with --host", at.Host, s.Namespace, s.Name)
 		}
 		for _, taken := range s.Spec.Ports {
 			mine := func(o folder.Object) bool {
 				return slices.ContainsFunc(o.NodePorts(), func(p folder.Port) bool { return p.NodePort == taken.NodePort })
 			}
 			if taken.NodePort == at.Port {
-				d.refuse("the port %d is taken by the Service %s/%s: choose another with --port", at.Port, s.Namespace, s.Name)
+				d.Refuse("the port %d is taken by the Service %s/%s: choose another with --port", at.Port, s.Namespace, s.Name)
 			} else if slices.ContainsFunc(d.objects, mine) {
-				d.refuse("the port %d is taken by the Service %s/%s: change that, or copy the folder to %s and change it there", taken.NodePort, s.Namespace, s.Name, folder.Own)
+				d.Refuse("the port %d is taken by the Service %s/%s: change that, or copy the folder to %s and change it there", taken.NodePort, s.Namespace, s.Name, folder.Own)
 			}
 		}
 	}
@@ -150,14 +158,14 @@ func (d *draft) try(ctx context.Context, o folder.Object, inOwn bool) error {
 		meta = maps.Clone(meta)
 		meta["name"], tried["metadata"] = "relevo-"+o.Name()[:min(len(o.Name()), 40)]+"-try", meta
 	}
-	var now metadata
+	var now storage.Metadata
 	var changed []string
-	path, err := d.path(ctx, namespace, tried)
+	path, err := objectPath(ctx, d.API, namespace, tried)
 	if err == nil {
-		changed, err = d.api.Conflicts(ctx, path, tried)
+		changed, err = d.API.Conflicts(ctx, path, tried)
 	}
 	if err == nil && inOwn {
-		err = d.api.Get(ctx, path, &now)
+		err = d.API.Get(ctx, path, &now)
 	}
 	for _, field := range changed {
 		d.ByHand = append(d.ByHand, o.Ref()+": "+field)
@@ -167,7 +175,7 @@ func (d *draft) try(ctx context.Context, o folder.Object, inOwn bool) error {
 	}
 	switch {
 	case kube.Refused(err):
-		d.refuse("Kubernetes refuses %s: %s", o.Ref(), strings.ReplaceAll(err.Error(), tried.Name(), o.Name()))
+		d.Refuse("Kubernetes refuses %s: %s", o.Ref(), strings.ReplaceAll(err.Error(), tried.Name(), o.Name()))
 	case inOwn: // the rules of default say nothing of another namespace
 		return err
 	}

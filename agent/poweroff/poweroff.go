@@ -54,14 +54,14 @@ type Coordinator struct {
 	audit    *audit.Auditor
 	jobs     *jobs.Runner
 	switcher *switchover.Switcher
-	apps     *apps.Keeper
+	apps     *apps.Catalogue
 
 	by        atomic.Pointer[string] // who powers the cluster off; nil = nobody
 	announced chan struct{}
 }
 
 // New returns a Coordinator.
-func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, s *switchover.Switcher, k *apps.Keeper) *Coordinator {
+func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, s *switchover.Switcher, k *apps.Catalogue) *Coordinator {
 	return &Coordinator{cluster: c, audit: a, jobs: j, switcher: s, apps: k, announced: make(chan struct{}, 1)}
 }
 

@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/membership"
+	storagesteps "relevo.dev/relevo/agent/storage/steps"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -35,7 +35,7 @@ type localHost struct {
 }
 
 func newLocalHost() localHost {
-	return localHost{lease: leasefile.DefaultPath, apps: data.Root, clock: leasefile.Boottime, runs: UnitsThatRun, config: config.DefaultPath,
+	return localHost{lease: leasefile.DefaultPath, apps: storagesteps.Root, clock: leasefile.Boottime, runs: UnitsThatRun, config: config.DefaultPath,
 		stop:          func(ctx context.Context) error { return AgentUnit(ctx, "stop") },
 		start:         func(ctx context.Context) error { return AgentUnit(ctx, "start") },
 		announceLeave: func(ctx context.Context) error { return announceLeave(ctx, api.NewClient(config.DefaultSocket)) }}

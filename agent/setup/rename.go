@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/membership"
+	storagesteps "relevo.dev/relevo/agent/storage/steps"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/yamledit"
 )
@@ -75,7 +75,7 @@ func (r Rename) Run(ctx context.Context, out io.Writer, at Paths, name string) e
 	if err := r.host.checkNotMaster(ctx, p); err != nil {
 		return err
 	}
-	if apps := data.Kept(r.host.apps); len(apps) > 0 { // their records know the board by its name
+	if apps := storagesteps.Kept(r.host.apps); len(apps) > 0 { // their records know the board by its name
 		return fmt.Errorf("nothing was changed, since this host has the data of %s: %s takes it to another host", api.AppSubject(apps[0]), api.AppCommand("move", apps[0]))
 	}
 	if _, err := r.Agent.order(ctx, api.Order{Verb: api.VerbLeave, DryRun: true}); err != nil {

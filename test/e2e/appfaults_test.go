@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/apps/plan"
+	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/test/hosts"
 )
 

@@ -22,6 +22,7 @@ import (
 	kubeyaml "sigs.k8s.io/yaml"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/storage/steps"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
 )
@@ -45,17 +46,10 @@ type Folder struct {
 	Name string `json:"name"`
 	Own  bool   `json:"own,omitempty"`
 	api.AppInfo
-	Data     Data     `json:"data"`
-	Level    string   `json:"level"` // of Pod Security
-	LevelWhy string   `json:"level_why,omitempty"`
-	Objects  []Object `json:"objects"`
-}
-
-// Data tells how the folder for an application's data is made.
-type Data struct {
-	UID     int      `json:"uid"`
-	GID     int      `json:"gid"`
-	Folders []string `json:"folders,omitempty"`
+	Data     steps.Layout `json:"data"`
+	Level    string       `json:"level"` // of Pod Security
+	LevelWhy string       `json:"level_why,omitempty"`
+	Objects  []Object     `json:"objects"`
 }
 
 // ValidName reports whether an application can have a name. It becomes part of paths, labels and host names.

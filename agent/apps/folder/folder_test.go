@@ -12,6 +12,7 @@ import (
 	"unicode/utf16"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/storage/plan"
 )
 
 const catalogue = "../../../packaging/apps/catalogue"
@@ -176,7 +177,7 @@ func TestAnswers(t *testing.T) {
 func TestRender(t *testing.T) {
 	f, _ := readTexts(example(t))
 	sum, hostile := f.Sum(), "\"'\n- ${x} $(y) {{z}}\r\n---\nkind: Pod"
-	objects := f.Render(map[string]string{"GREETING": hostile, "PASSWORD": `a"b $c`}, Address{Host: "wall", Port: 30500}, "10.0.0.5")
+	objects := f.Render(map[string]string{"GREETING": hostile, "PASSWORD": `a"b $c`}, plan.Address{Host: "wall", Port: 30500}, "10.0.0.5")
 	if f.Sum() != sum || len(objects) != 4 || !objects[3].Runs() {
 		t.Fatalf("the folder has changed, or the Deployment is not last: %v", objects)
 	}
@@ -202,7 +203,7 @@ func FuzzRead(f *testing.F) {
 		}
 		if folder != nil {
 			answers, _ := folder.Answer(nil, nil)
-			if _, err := json.Marshal(folder.Render(answers, Address{}, "")); err != nil {
+			if _, err := json.Marshal(folder.Render(answers, plan.Address{}, "")); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"slices"
 	"strconv"
@@ -19,6 +18,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/storage/steps"
 	"relevo.dev/relevo/agent/util/plaintext"
 )
 
@@ -111,7 +111,7 @@ func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 	f.Data.GID, errGID = strconv.Atoi(cmp.Or(gid, uid))
 	f.Data.Folders = in.Data.Folders
 	if err := f.Data.Check(); err != nil || errUID != nil || errGID != nil {
-		m.add(file, "data: %v", cmp.Or(err, errOwner))
+		m.add(file, "data: %v", cmp.Or(err, steps.ErrOwner))
 	}
 	f.Level, f.LevelWhy = strings.ToLower(cmp.Or(in.Security.Level, Restricted)), in.Security.Why
 	need("security", f.Level == Restricted || (f.Level == "baseline" || f.Level == privileged) && f.LevelWhy != "", "give level: baseline or privileged, and why")
@@ -134,21 +134,6 @@ func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 		}
 		f.Questions = append(f.Questions, q)
 	}
-}
-
-var errOwner = errors.New(`give the owner by numbers, such as "1000:1000"`)
-
-// Check refuses what would mean something else to root, who makes the folders.
-func (d Data) Check() error {
-	if d.UID < 0 || d.GID < 0 {
-		return errOwner
-	}
-	for _, name := range d.Folders {
-		if !fs.ValidPath(name) || name == "." {
-			return fmt.Errorf("%.50q is no folder inside the data, such as config or files/photos", name)
-		}
-	}
-	return nil
 }
 
 // Bytes reads an amount as Kubernetes writes it; 0 = it is none.

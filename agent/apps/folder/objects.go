@@ -1,13 +1,15 @@
 package folder
 
 import (
-	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"slices"
 	"strconv"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/storage/plan"
+	"relevo.dev/relevo/agent/storage/podspec"
+	"relevo.dev/relevo/agent/storage/steps"
 )
 
 // The objects that relevo makes beside the manifests, and the keys that it adds to the answers.
@@ -21,42 +23,13 @@ const (
 )
 
 // Label has the name of the application on all its objects and pods.
-const Label = "relevo.dev/app"
+const Label = plan.AppLabel
 
 // Namespace returns that of an application.
-func Namespace(name string) string { return cmp.Or(api.AppNamespace(name), "app-"+name) }
-
-// Volume returns the name of its PersistentVolume.
-func Volume(name string) string { return "relevo-app-" + name }
+func Namespace(name string) string { return "app-" + name }
 
 // NodeLabel returns the label of the one Node that has its data. A volume's affinity cannot be changed, and a label can.
-func NodeLabel(name string) string {
-	if namespace := api.AppNamespace(name); namespace != "" {
-		return "volumes.relevo.dev/" + namespace
-	}
-	return "data.relevo.dev/" + name
-}
-
-// Here is the value of that label.
-const Here = "here"
-
-// Address tells where an application is found.
-type Address struct {
-	Scheme  string `json:"scheme"`
-	Host    string `json:"host"` // before .local
-	Port    int    `json:"port"`
-	Cloudy  bool   `json:"cloudy,omitempty"`
-	Domains bool   `json:"domains,omitempty"`
-}
-
-// URLs returns the address by name, and by the virtual IP.
-func (a Address) URLs(vip string) (byName, byAddress string) {
-	if a.Port == 0 { // A protected namespace has none.
-		return "", ""
-	}
-	port := ":" + strconv.Itoa(a.Port)
-	return a.Scheme + "://" + a.Host + ".local" + port, a.Scheme + "://" + vip + port
-}
+func NodeLabel(name string) string { return "data.relevo.dev/" + name }
 
 // New returns an object of an application with the fields in rest.
 func New(app, apiVersion, kind, name string, rest Object) Object {
@@ -100,10 +73,10 @@ func NamespaceOf(name, level string) Object {
 // VolumeOf returns the PersistentVolume and the claim for the data at a path. Their size limits nothing.
 func VolumeOf(name, path string) (volume, itsClaim Object) {
 	size, modes := Object{"storage": "1Gi"}, []string{"ReadWriteOnce"}
-	here := Object{"matchExpressions": []Object{{"key": NodeLabel(name), "operator": "In", "values": []string{Here}}}}
-	return New(name, "v1", "PersistentVolume", Volume(name), Object{"spec": Object{"capacity": size, "accessModes": modes, "storageClassName": Volume(name),
+	here := Object{"matchExpressions": []Object{{"key": NodeLabel(name), "operator": "In", "values": []string{plan.Here}}}}
+	return New(name, "v1", "PersistentVolume", steps.VolumeName(name), Object{"spec": Object{"capacity": size, "accessModes": modes, "storageClassName": steps.VolumeName(name),
 			"persistentVolumeReclaimPolicy": "Retain", "local": Object{"path": path}, "nodeAffinity": Object{"required": Object{"nodeSelectorTerms": []Object{here}}}}}),
-		New(name, "v1", "PersistentVolumeClaim", claim, Object{"spec": Object{"accessModes": modes, "storageClassName": Volume(name), "volumeName": Volume(name),
+		New(name, "v1", "PersistentVolumeClaim", claim, Object{"spec": Object{"accessModes": modes, "storageClassName": steps.VolumeName(name), "volumeName": steps.VolumeName(name),
 			"resources": Object{"requests": size}}})
 }
 
@@ -111,7 +84,7 @@ func VolumeOf(name, path string) (volume, itsClaim Object) {
 func (o Object) Kept() bool { return o.Ref() == "configmap/"+Answers || o.Ref() == "secret/"+Passwords }
 
 // Render returns the answers and the manifests as they are applied. Deployments come last, when all that they need is there.
-func (f *Folder) Render(answers map[string]string, at Address, vip string) []Object {
+func (f *Folder) Render(answers map[string]string, at plan.Address, vip string) []Object {
 	plain, secret := map[string]any{keyHost: at.Host + ".local", keyAddress: vip, keyPort: strconv.Itoa(at.Port)}, map[string]any{}
 	for _, q := range f.Questions {
 		if q.Type == api.AskPassword {
@@ -147,7 +120,7 @@ func (f *Folder) Render(answers map[string]string, at Address, vip string) []Obj
 func (f *Folder) place(o Object) Object {
 	delete(o.at("spec"), "replicas") // so that stop and start need not apply, which would overwrite changes by hand
 	o.at("spec", "template", "metadata", "labels")[Label] = f.Name
-	o.at("spec", "template", "spec", "nodeSelector")[NodeLabel(f.Name)] = Here
+	o.at("spec", "template", "spec", "nodeSelector")[NodeLabel(f.Name)] = plan.Here
 	pod := o.at("spec", "template", "spec")
 	for _, c := range slices.Concat(list(pod, "containers"), list(pod, "initContainers")) {
 		c["terminationMessagePolicy"] = "FallbackToLogsOnError" // so that a failure is told in its own words
@@ -155,7 +128,7 @@ func (f *Folder) place(o Object) Object {
 	return o
 }
 
-func (f *Folder) announce(o Object, at Address) {
+func (f *Folder) announce(o Object, at plan.Address) {
 	if t := o.at("spec")["type"]; t != "NodePort" && t != "LoadBalancer" {
 		return
 	}
@@ -169,4 +142,18 @@ func (f *Folder) announce(o Object, at Address) {
 		notes["relevo.dev/host"] = at.Host
 	}
 	notes["relevo.dev/cloudy"], notes["relevo.dev/domains"] = strconv.FormatBool(at.Cloudy), strconv.FormatBool(at.Domains)
+}
+
+// TemplatesOf returns the pod templates of the Deployments among some manifests.
+func TemplatesOf(objects []Object) (all podspec.Templates) {
+	for _, o := range objects {
+		var deployment struct {
+			Spec struct{ Template podspec.Template }
+		}
+		text, _ := json.Marshal(o) // It came from JSON.
+		if o.Runs() && json.Unmarshal(text, &deployment) == nil {
+			all = append(all, deployment.Spec.Template)
+		}
+	}
+	return all
 }

@@ -20,7 +20,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/controlplane/k3s"
@@ -30,6 +29,7 @@ import (
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/kube"
+	storagesteps "relevo.dev/relevo/agent/storage/steps"
 	"relevo.dev/relevo/avahi/lan"
 	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/health/storage"
@@ -194,7 +194,7 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 	}
 	f.Volumes = volumes(cmp.Or(s.Get("default-local-storage-path"), filepath.Join(f.DataDir, "storage")), f.DataDir)
 	f.Pods, f.Services = clusterNetworks(s)
-	f.Apps = data.Kept(data.Root)
+	f.Apps = storagesteps.Kept(storagesteps.Root)
 	if found.Runs {
 		f.API, _ = queryAPI(ctx, f.DataDir, f.Port) // the steps wait for one that does not answer yet
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/jobs/step"
+	storagesteps "relevo.dev/relevo/agent/storage/steps"
 	"relevo.dev/relevo/agent/update"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -108,7 +108,7 @@ func (t *task) drain(ctx context.Context) error {
 
 // localApps returns the applications on this host.
 func (t *task) localApps(ctx context.Context) []api.App {
-	if len(data.Kept(t.Root+data.Root)) == 0 {
+	if len(storagesteps.Kept(t.Root+storagesteps.Root)) == 0 {
 		return nil
 	}
 	var all api.Apps

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/apps/data"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/jobs/step/steptest"
+	storagesteps "relevo.dev/relevo/agent/storage/steps"
 	"relevo.dev/relevo/agent/update"
 	"relevo.dev/relevo/agent/update/plan"
 )
@@ -99,7 +99,7 @@ func (h *fakeHost) holdPod() {
 }
 
 func (h *fakeHost) runApp() {
-	h.Write(data.Root+"/wiki/data/page", "")
+	h.Write(storagesteps.Root+"/wiki/data/page", "")
 	h.Applications = []api.App{{Name: "wiki", Board: "pi2", CopyBoard: "pi1", State: api.AppRunning}}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/apps/plan"
+	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -45,7 +45,7 @@ var appOrders = []appOrder{
 
 // appStepTitles says what each step does.
 var appStepTitles = map[string]string{
-	plan.Pull: "get the images", plan.Folder: "make its folder", plan.Apply: "make its objects", plan.Commit: "note its version", plan.Start: "start it",
+	plan.Pull: "get the images", plan.Directory: "make its folder", plan.Apply: "make its objects", plan.Commit: "note its version", plan.Start: "start it",
 	plan.Await: "wait until it answers", plan.Stop: "stop it", plan.CopyData: "copy its data", plan.Back: "bring the data of before back", plan.Activate: "put the copy in place",
 	plan.Switch: "change its host", plan.Remove: "delete its objects", plan.Purge: "delete its data", plan.Forget: "delete its namespace",
 	plan.Enclose: "take over the directories", plan.Bind: "replace the PersistentVolumes", plan.HandBack: "hand the directories back", plan.Unbind: "restore the PersistentVolumes",

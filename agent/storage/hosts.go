@@ -1,0 +1,117 @@
+package storage
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/jobs"
+	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/storage/steps"
+)
+
+// Hosts is what the reconciler needs of relevo's cluster.
+type Hosts interface {
+	Self() string
+	Now() time.Time
+	Member(name string) (gossip.Member, bool)
+	KnownMembers() []gossip.Member
+	IsVoter(name string) bool
+	IsGuest(name string) bool
+	WasRemoved(name string) bool
+	Reach(ctx context.Context, addr string, limit time.Duration) error
+	WarnOnce(what string, err error)
+
+	// Do and Ask run a step on a host. Ask gives up within seconds on one that does not respond.
+	Do(ctx context.Context, host string, o step.Order, args, result any) (warnings []string, err error)
+	Ask(ctx context.Context, host, name string, args, result any) error
+
+	CanFence(ctx context.Context) bool
+	SwitchOff(ctx context.Context, host string) error
+	Marked() <-chan struct{} // delivers when a Node was marked as out of service
+}
+
+// Kubernetes is the part of [kube.Client] that the reconciler uses.
+type Kubernetes interface {
+	Get(ctx context.Context, path string, into any) error
+	Create(ctx context.Context, path string, object, into any) error
+	Merge(ctx context.Context, path string, patch, into any) error
+	Apply(ctx context.Context, path string, object any) error
+	Delete(ctx context.Context, path string) error
+	Conflicts(ctx context.Context, path string, object any) (fields []string, err error)
+	ListPath(ctx context.Context, namespace, apiVersion, kind string) (string, error)
+	Pods(ctx context.Context, namespace, label string) ([]kube.Pod, error)
+	Warning(ctx context.Context, p kube.Pod) string
+	NodeList(ctx context.Context) ([]kube.Node, error)
+	WakeOnChange(ctx context.Context, collection string, wake chan<- struct{})
+}
+
+// members implements hosts for a running agent.
+type members struct {
+	*cluster.Directory
+	*jobs.Runner
+	mastership *mastership.Supervisor
+}
+
+func (m members) Self() string                { return m.Config.Node }
+func (m members) IsGuest(name string) bool    { return m.Port.Guest(name) }
+func (m members) WasRemoved(name string) bool { return m.Roster().WasRemoved(name) }
+func (m members) Marked() <-chan struct{}     { return m.mastership.Marked() }
+
+func (m members) Ask(ctx context.Context, host, name string, args, result any) error {
+	return m.Runner.Ask(ctx, host, name, args, result)
+}
+
+func (m members) SwitchOff(ctx context.Context, host string) error {
+	return m.mastership.SwitchOff(ctx, host)
+}
+
+func (m members) CanFence(ctx context.Context) bool {
+	if len(m.Live.Load().Fence.Command) == 0 {
+		return false
+	}
+	v, err := m.Agreed(ctx)
+	return err == nil && v.Pause.Phase == ""
+}
+
+// Reachable returns the members that take steps.
+func Reachable(h Hosts) (names []string) {
+	for _, m := range h.KnownMembers() {
+		if m.Status == gossip.Alive && !h.IsGuest(m.Node) {
+			names = append(names, m.Node)
+		}
+	}
+	return names
+}
+
+// askTimeout keeps a host whose disk hangs from holding up a restore, or the return of an application.
+const askTimeout = 30 * time.Second
+
+// askAll runs a step on several hosts at once, and returns the states that each has reported. Hosts that fail are left out.
+func askAll(ctx context.Context, h Hosts, names []string, name string, args steps.Args) map[string]map[string]steps.State {
+	limited, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	results := map[string]map[string]steps.State{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, host := range names {
+		wg.Go(func() {
+			var states map[string]steps.State
+			if err := h.Ask(limited, host, name, args, &states); err != nil {
+				if ctx.Err() == nil {
+					h.WarnOnce("the step "+name+" has failed on "+host, err)
+				}
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			results[host] = states
+		})
+	}
+	wg.Wait()
+	return results
+}

@@ -1,0 +1,202 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/storage/plan"
+	"relevo.dev/relevo/agent/storage/steps"
+)
+
+// ParseHost reads BOARD or BOARD:FOLDER, and notes the folder for that host.
+func (d *Draft) ParseHost(text string) string {
+	host, disk, has := strings.Cut(text, ":")
+	host = strings.ToLower(host)
+	switch was := d.Record.Disk(host); {
+	case !has:
+	case !steps.ValidDisk(filepath.Clean(disk)) || host == "":
+		d.Refuse("%.100q names no host with a folder: write it as pi2:/mnt/usb", text)
+	case host == d.Record.On.Host && was != filepath.Clean(disk):
+		d.Refuse("its data on %s lies in %s: move it to another host, delete that folder, and move it back", host, steps.Dir(d.Name, was))
+	default:
+		d.Record.Remember(plan.Place{Host: host, Disk: filepath.Clean(disk)})
+	}
+	return host
+}
+
+// PlanMove plans to move the data to another host, without loss.
+func (d *Draft) PlanMove(ctx context.Context) error {
+	if !d.RequireHost() {
+		return nil
+	}
+	record := d.Record
+	if !d.Alive(record.On.Host) {
+		d.Refuse("%s is off, so only its copy can move: %s", record.On.Host, RestoreCommand(d.Name, ""))
+		return nil
+	}
+	to, copyOn := d.ParseHost(d.App.On), d.ParseHost(d.App.CopyOn)
+	hosts, err := d.Survey(ctx, &record.Record, steps.Args{})
+	if err != nil || d.Refused() {
+		return err
+	}
+	need := record.Need()
+	target, why := plan.Choose(hosts, need, cmp.Or(to, record.Second.Host), record.On.Host)
+	if to == "" && why != nil {
+		target, why = plan.Choose(hosts, need, "", record.On.Host)
+	}
+	if d.Target, d.Obstacles = target, why; d.Refused() {
+		return nil
+	}
+	d.PlanSecond(hosts, need, target, copyOn)
+	d.checkRoomForMove(hosts, need.Size)
+	return d.checkLeftBehind(ctx)
+}
+
+// PlanCopy plans a copy, for the second host or for a backup.
+func (d *Draft) PlanCopy(ctx context.Context) error {
+	if d.App.Backup != nil {
+		d.planCopyForBackup()
+		return nil
+	}
+	if !d.RequireHost() {
+		return nil
+	}
+	record, copyOn := d.Record, d.ParseHost(d.App.CopyOn)
+	hosts, err := d.Survey(ctx, &record.Record, steps.Args{})
+	if err != nil || d.Refused() {
+		return err
+	}
+	if d.App.InPlace != nil {
+		record.InPlace = *d.App.InPlace
+	}
+	d.PlanSecond(hosts, record.Need(), record.On, copyOn)
+	if d.Target = record.Second; record.InPlace {
+		d.Warnings = append(d.Warnings, "if "+record.On.Host+" is lost and "+d.Target.Host+" has no room for the data beside its copies, the older copies are deleted")
+	}
+	return nil
+}
+
+// PlanSecond chooses the host for the copies of data that will be on runs, if one is named or there is none yet.
+func (d *Draft) PlanSecond(hosts []plan.HostInfo, need plan.Need, runs plan.Place, named string) {
+	record := d.Record
+	if named != "" || record.Second.Host == "" {
+		second, why := plan.ChooseSecond(hosts, need, named, runs.Host)
+		switch {
+		case second.Host == "" && (named != "" || d.Verb == api.VerbAppCopy):
+			d.Obstacles = append(d.Obstacles, why...)
+		case second.Host == "" && d.Verb == api.VerbVolumeProtect:
+			d.Refuse("no other host could take over: %s", strings.Join(why, "; "))
+		case second.Host == "":
+			d.Warnings = append(d.Warnings, "no other host can take its copies, so its data is lost with "+runs.Host+": "+strings.Join(why, "; "))
+		case len(why) > 0:
+			d.Warnings = append(d.Warnings, "it could not come back on "+second.Host+" now: "+why[0])
+		}
+		record.Second, record.Chosen = second, named != ""
+	}
+	for _, h := range hosts {
+		if h.Caveat != "" && (h.Host == runs.Host || h.Host == record.Second.Host) {
+			d.Warnings = append(d.Warnings, "on "+h.Host+", "+h.Caveat)
+		}
+	}
+}
+
+// Succeed makes a new record outrank the last one of its name that the disks have, and returns that; nil = there is none.
+func (d *Draft) Succeed(ctx context.Context) *plan.Record {
+	record, states := d.Record, map[string]witness{}
+	d.loadStates(ctx, d.Name, Reachable(d.Hosts), states)
+	latest := latestState(states, record.stamp.Revision)
+	record.stamp.Epoch = d.Hosts.Now().UnixMilli()
+	record.stamp.Outrank(latest.Revision)
+	w := decodeTestimony(d.Name, latest)
+	if w == nil {
+		return nil
+	}
+	for _, p := range w.Record.Places {
+		if !record.HasPlace(p.Host) {
+			record.Remember(p)
+		}
+	}
+	return &w.Record
+}
+
+// Survey asks all members how they are for an application.
+func (t *Term) Survey(ctx context.Context, r *plan.Record, look steps.Args) (hosts []plan.HostInfo, err error) {
+	nodes, err := t.API.NodeList(ctx)
+	if err != nil {
+		return nil, err
+	}
+	pods, err := t.API.Pods(ctx, "", "")
+	if err != nil {
+		return nil, err
+	}
+	members := t.Hosts.KnownMembers()
+	hosts = make([]plan.HostInfo, len(members))
+	var wg sync.WaitGroup
+	for i, m := range members {
+		b := &hosts[i]
+		b.Host, b.Disk, b.Master = m.Node, r.Disk(m.Node), m.Node == t.Hosts.Self()
+		switch {
+		case t.Hosts.IsGuest(m.Node):
+			b.Absent = "it is a guest, and gets no data"
+		case m.Status != gossip.Alive:
+			b.Absent = "it does not answer"
+		default:
+			wg.Go(func() {
+				args := look
+				args.Name, args.Disk = r.Name, b.Disk
+				if err := t.Hosts.Ask(ctx, m.Node, steps.Look, args, &b.Facts); err != nil {
+					b.Absent = err.Error()
+				} else {
+					describeNode(b, m.Addr, nodes, pods)
+				}
+			})
+		}
+	}
+	wg.Wait()
+	return hosts, cmp.Or(t.workload(r.Name).MarkMisfits(ctx, r, hosts, nodes), ctx.Err())
+}
+
+const notANode = "it is no Node of Kubernetes; with k3s, `sudo relevo deploy k3s` makes it one"
+
+func describeNode(b *plan.HostInfo, addr string, nodes []kube.Node, pods []kube.Pod) {
+	i := slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Name == b.NodeName })
+	if i < 0 {
+		i = slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Address == addr })
+	}
+	if i < 0 {
+		b.Absent = notANode
+		return
+	}
+	n := nodes[i]
+	b.Node, b.Absent, b.Architecture, b.Unrequested = n.Name, n.Closed, n.Architecture, kube.Quantity(n.Memory)
+	for _, p := range pods {
+		if p.Spec.NodeName == n.Name {
+			b.Unrequested -= RequestedMemory(p)
+		}
+	}
+}
+
+// RequestedMemory returns what the containers of a pod request.
+func RequestedMemory(p kube.Pod) (bytes int64) {
+	for _, c := range p.Spec.Containers {
+		bytes += kube.Quantity(c.Resources.Requests.Memory)
+	}
+	return bytes
+}
+
+// NodeNamed finds a Node. One that does not exist has only its name.
+func NodeNamed(nodes []kube.Node, name string) (kube.Node, bool) {
+	for _, n := range nodes {
+		if n.Name == name {
+			return n, true
+		}
+	}
+	return kube.Node{Name: name}, false
+}

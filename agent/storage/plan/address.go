@@ -1,0 +1,29 @@
+package plan
+
+import (
+	"strconv"
+)
+
+// AppLabel has the name of an application on all its objects and pods.
+const AppLabel = "relevo.dev/app"
+
+// Here is the value of the label on the one Node that has the data.
+const Here = "here"
+
+// Address tells where an application is found.
+type Address struct {
+	Scheme  string `json:"scheme"`
+	Host    string `json:"host"` // before .local
+	Port    int    `json:"port"`
+	Cloudy  bool   `json:"cloudy,omitempty"`
+	Domains bool   `json:"domains,omitempty"`
+}
+
+// URLs returns the address by name, and by the virtual IP.
+func (a Address) URLs(vip string) (byName, byAddress string) {
+	if a.Port == 0 { // A protected namespace has none.
+		return "", ""
+	}
+	port := ":" + strconv.Itoa(a.Port)
+	return a.Scheme + "://" + a.Host + ".local" + port, a.Scheme + "://" + vip + port
+}

@@ -1,0 +1,110 @@
+// Package podspec reads from pod templates what a copy or a move has to respect. It has no I/O.
+package podspec
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"strings"
+	"time"
+)
+
+// HostPathsShared, as "true" on a pod template, says that its hostPath volumes have the same content on every host.
+const HostPathsShared = "relevo.dev/host-paths-shared"
+
+// Template has the fields of a pod template that matter for copies and moves.
+type Template struct {
+	Metadata struct{ Annotations map[string]string }
+	Spec     struct {
+		Containers, InitContainers []Container
+		ImagePullSecrets           []struct{ Name string }
+		Volumes                    []struct {
+			Name     string
+			HostPath *struct{ Path, Type string }
+		}
+	}
+}
+
+// Container is one of a template.
+type Container struct {
+	Image, ImagePullPolicy                      string
+	LivenessProbe, ReadinessProbe, StartupProbe *probe
+	VolumeMounts                                []volumeMount
+}
+
+type volumeMount struct {
+	Name     string
+	ReadOnly bool
+}
+
+type probe struct {
+	TCPSocket                                       any
+	PeriodSeconds, TimeoutSeconds, FailureThreshold int
+}
+
+// Templates is those of all pods that use one set of directories.
+type Templates []Template
+
+// PauseLimit returns how long the pods can stand still before a probe acts; 0 = for ever.
+func (all Templates) PauseLimit() (limit time.Duration) {
+	for _, w := range all {
+		pod := w.Spec
+		for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
+			for _, p := range []*probe{c.LivenessProbe, c.ReadinessProbe, c.StartupProbe} {
+				if p == nil || p.TCPSocket != nil { // The kernel accepts connections for a stopped process.
+					continue
+				}
+				// The first failing probe may begin with the pause. A fifth is left for the pod to catch up.
+				seconds := (cmp.Or(p.FailureThreshold, 3)-1)*cmp.Or(p.PeriodSeconds, 10) + cmp.Or(p.TimeoutSeconds, 1)
+				allowed := time.Duration(seconds) * time.Second * 4 / 5
+				limit = min(cmp.Or(limit, allowed), allowed)
+			}
+		}
+	}
+	return limit
+}
+
+// systemPaths have no data of an application.
+var systemPaths = []string{"/dev", "/proc", "/sys", "/run", "/var/run", "/lib/modules", "/etc/localtime", "/etc/timezone"}
+
+// HostPaths returns the paths on the host that the pods can write data to. No copy has that data.
+func (all Templates) HostPaths() (paths []string) {
+	for _, w := range all {
+		pod := w.Spec
+		for _, v := range pod.Volumes {
+			if v.HostPath == nil || w.Metadata.Annotations[HostPathsShared] == "true" {
+				continue
+			}
+			hostPath := path.Clean(v.HostPath.Path)
+			system := v.HostPath.Type == "Socket" || slices.ContainsFunc(systemPaths, func(dir string) bool { return strings.HasPrefix(hostPath+"/", dir+"/") })
+			writable := slices.ContainsFunc(slices.Concat(pod.Containers, pod.InitContainers), func(c Container) bool {
+				return slices.Contains(c.VolumeMounts, volumeMount{Name: v.Name})
+			})
+			if writable && (!system || strings.HasPrefix(hostPath, "/run/media/")) && !slices.Contains(paths, hostPath) {
+				paths = append(paths, hostPath)
+			}
+		}
+	}
+	return paths
+}
+
+// Uncopied returns a warning about [Templates.HostPaths]; "" = there are none.
+func (all Templates) Uncopied() string {
+	paths := all.HostPaths()
+	if len(paths) == 0 {
+		return ""
+	}
+	return "the data in the hostPath " + strings.Join(paths, ", ") + " is in no copy and no backup, and does not move"
+}
+
+// PullSecrets returns the names of the Secrets with which the images are pulled.
+func (all Templates) PullSecrets() (names []string) {
+	for _, w := range all {
+		for _, s := range w.Spec.ImagePullSecrets {
+			if !slices.Contains(names, s.Name) {
+				names = append(names, s.Name)
+			}
+		}
+	}
+	return names
+}

@@ -1,0 +1,200 @@
+package storage
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/storage/plan"
+	"relevo.dev/relevo/agent/storage/steps"
+)
+
+// The flags by which an operator accepts a loss.
+const (
+	flagInPlace          = " --in-place"
+	flagWithoutHostPaths = " --without-host-paths"
+	flagAcceptEmpty      = " --accept-empty"
+)
+
+// RestoreCommand returns the command that restores some data, in backquotes.
+func RestoreCommand(name, flags string) string {
+	return api.AppCommand("restore", name, flags)
+}
+
+func giveUpCommand(name string) string {
+	if api.AppNamespace(name) != "" {
+		return api.AppCommand("unprotect", name)
+	}
+	return api.AppCommand("remove", name, "--purge")
+}
+
+// PlanRestore plans to replace the data by a copy, or by that of a backup.
+func (d *Draft) PlanRestore(ctx context.Context) (err error) {
+	if d.App.Backup != nil {
+		err = d.planFromBackup(ctx)
+		d.BackupBoard, d.BackupDisk = d.Target.Host, d.Target.Disk
+	} else if d.RequireHost() {
+		err = d.planFromCopy(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return d.checkLeftBehind(ctx)
+}
+
+// planFromCopy chooses among what is on the disks. It names the others, too: the newest may have the damage already.
+func (d *Draft) planFromCopy(ctx context.Context) error {
+	look := steps.Args{List: true}
+	name := d.App.Copy
+	if shrunk := d.Record.Shrunk; name == "" && shrunk != nil && d.Record.Half == nil && d.Alive(d.Record.On.Host) {
+		name = shrunk.Before
+		d.Warnings = append(d.Warnings, name+" is the last copy from before the data was emptied")
+	}
+	_, asked, _ := strings.Cut(name, "/")
+	look.Number, _ = strconv.Atoi(asked) // Else it names no generation.
+	hosts, err := d.Survey(ctx, &d.Record.Record, look)
+	if err != nil {
+		return err
+	}
+	offers := d.Record.Offers(hosts)
+	chosen, found := d.Record.Newest(hosts)
+	if name != "" {
+		i := slices.IndexFunc(offers, func(o plan.Offer) bool { return strings.EqualFold(o.Name(), name) })
+		if found = i >= 0; found {
+			chosen = offers[i]
+		}
+	}
+	choice := "--copy takes one of these, as listed"
+	if len(offers) == 0 {
+		choice = "--from FILE takes the data of a backup, and " + giveUpCommand(d.Name) + " gives it up"
+	}
+	for _, o := range offers {
+		d.Copies = append(d.Copies, api.AppCopy{Name: o.Name(), At: o.At, Size: o.Size, Version: o.Version, Aside: o.Aside != "", Altered: o.Altered})
+	}
+	recorded := d.Record.Copy
+	switch {
+	case !found && name != "":
+		d.Refuse("no reachable host has the copy %.70q; %s", name, choice)
+	case name == "" && recorded != nil && !d.Alive(recorded.Place.Host):
+		d.Refuse("%s, which has the newest copy, does not answer: switch it on; or %s", recorded.Place.Host, choice)
+	case !found:
+		d.Refuse("no reachable host has a regular copy of %s; %s", d.Name, choice)
+	case chosen.Altered && d.App.Copy == "":
+		d.Refuse("the files of the copy on %s were changed outside relevo, so it is taken only by name; %s", chosen.Where.Host, choice)
+	case chosen.Where.Absent != "":
+		d.Refuse("%s cannot run %s: %s", chosen.Where.Host, d.Name, chosen.Where.Absent)
+	default:
+		d.Warnings = append(d.Warnings, "a copy that was made after the damage has it, too; "+choice)
+		d.startFrom(chosen)
+		d.warnOfClaimAges(chosen.At, offers)
+	}
+	return nil
+}
+
+func (d *Draft) startFrom(o plan.Offer) {
+	d.Target, d.from.Number, d.from.Aside = o.Where.Place, o.Number, o.Aside
+	if recorded := d.Record.Copy; recorded != nil && recorded.Sum == o.Sum {
+		o.At = copied(&d.Record.Record, d.memoOf(d.Name))
+	}
+	age := d.Hosts.Now().Sub(o.At).Round(time.Second)
+	d.Warnings = append(d.Warnings, fmt.Sprintf("%s starts on %s from a copy that is %v old; %s puts its data aside", d.Name, d.Target.Host, age, d.Record.On.Host))
+	if o.Altered {
+		d.Warnings = append(d.Warnings, "the files that this copy is built from were changed outside relevo")
+	}
+	if version := d.Record.Release.Info.Version; o.Version != "" && o.Version != version {
+		d.Warnings = append(d.Warnings, "the data was written by version "+o.Version+", and "+version+" gets it")
+	}
+	switch {
+	case o.Aside != "" || o.Size <= o.Where.Room:
+	case o.Number != 0 && o.Number != lastNumber(o.Where.Facts):
+		d.Refuse("the disk of %s has no room for the %d MB of that copy: free some", d.Target.Host, o.Size>>20+1)
+	default:
+		d.planInPlace(o.Where, len(o.Where.Copies) > 1, RestoreCommand(d.Name, flagInPlace))
+	}
+}
+
+func lastNumber(f steps.Facts) (last int) {
+	for n := range f.Copies {
+		last = max(last, n)
+	}
+	return last
+}
+
+// planInPlace plans for a host that has no room for the data beside its copy, so that the copy has to become the data.
+func (d *Draft) planInPlace(host *plan.HostInfo, hasOlder bool, command string) {
+	if hasOlder && (d.App.InPlace == nil || !*d.App.InPlace) {
+		d.Refuse("the disk of %s has no room for the data beside its copies: free some; or type %s, which deletes the older copies there", host.Host, command)
+		return
+	}
+	d.from.InPlace = true
+	if hasOlder {
+		d.Goes = append(d.Goes, "the older copies on "+host.Host)
+	}
+	d.Warnings = append(d.Warnings, "without room for both, the copy on "+host.Host+" becomes the data")
+}
+
+// checkRoomForMove checks the room on the host that was chosen.
+func (d *Draft) checkRoomForMove(hosts []plan.HostInfo, size int64) {
+	host := &hosts[slices.IndexFunc(hosts, func(b plan.HostInfo) bool { return b.Host == d.Target.Host })]
+	need := 2 * size
+	if host.Newest != nil {
+		need -= min(size, host.Newest.Size)
+	}
+	if need > host.Room || d.App.InPlace != nil && *d.App.InPlace {
+		d.planInPlace(host, host.Newest != nil, api.AppCommand("move", d.Name, "--to", host.Host, flagInPlace))
+	}
+}
+
+// checkLeftBehind refuses to start the application on another host without the data that only its present one has.
+func (d *Draft) checkLeftBehind(ctx context.Context) error {
+	to := d.Target
+	if to.Host == "" || to.Node == d.Record.On.Node {
+		return nil
+	}
+	templates, err := d.workload(d.Name).Templates(ctx, &d.Record.Record)
+	switch uncopied := templates.Uncopied(); {
+	case uncopied == "":
+	case d.App.WithoutHostPaths:
+		d.Warnings = append(d.Warnings, uncopied)
+	default:
+		d.Refuse("%s: copy it from %s to %s if it is needed, and repeat the command with%s", uncopied, d.Record.On.Host, to.Host, flagWithoutHostPaths)
+	}
+	return err
+}
+
+// CheckData refuses to start an application whose data is not there: its pod would wait for ever.
+func (d *Draft) CheckData(ctx context.Context) {
+	var f steps.Facts
+	on := d.Record.On
+	switch {
+	case !d.Alive(on.Host) || d.Hosts.Ask(ctx, on.Host, steps.Look, steps.Args{Name: d.Name, Disk: on.Disk}, &f) != nil:
+	case f.Unfit != "" && !f.HasData:
+		d.Refuse("%s: %s", on.Host, f.Unfit)
+	case !f.HasData:
+		d.Refuse("%v", dataGone(&d.Record.Record))
+	}
+}
+
+// warnOfClaimAges names the claims that are newer than the data of a restore. It also names the last of the offers from before a
+// claim: if that was deleted and created again, the later ones lack its former data.
+func (d *Draft) warnOfClaimAges(copied time.Time, offers []plan.Offer) {
+	for _, c := range d.Record.Claims {
+		if c.FirstCopy.IsZero() || copied.Before(c.FirstCopy) {
+			d.Warnings = append(d.Warnings, "the claim "+c.Name+" was protected after that data was copied: it starts empty, unless an earlier claim had its name")
+			continue
+		}
+		var last plan.Offer
+		for _, o := range offers {
+			if o.Aside == "" && o.At.Before(c.FirstCopy) && o.At.After(last.At) {
+				last = o
+			}
+		}
+		if last.Where != nil {
+			d.Warnings = append(d.Warnings, "if the claim "+c.Name+" has replaced a deleted one, --copy "+last.Name()+" is from before that")
+		}
+	}
+}

@@ -1,0 +1,316 @@
+package steps
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"relevo.dev/relevo/agent/api"
+	backupdir "relevo.dev/relevo/agent/backup/folder"
+	"relevo.dev/relevo/agent/storage/mirror"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/health/storage"
+)
+
+// The steps for a protected namespace, whose data has a directory for each claim.
+const (
+	Locate   = "volume-locate"    // returns a [Location] for each claim
+	Enclose  = "volume-enclose"   // moves their directories into the data
+	HandBack = "volume-hand-back" // moves one out of it, and returns its path
+)
+
+const (
+	// returnedDir is beside [Root]. It takes a directory that cannot go back to its original path.
+	returnedDir = "relevo-volumes"
+	// measureLimit leaves time to answer the question of an operator.
+	measureLimit = 1500 * time.Millisecond
+)
+
+// Claim is the directory of a PersistentVolumeClaim.
+type Claim struct {
+	Name    string `json:"name"`
+	Path    string `json:"path"`              // before it was protected
+	Joining bool   `json:"joining,omitempty"` // it may still be there
+}
+
+func (c Claim) invalid() bool {
+	return len(validation.IsDNS1123Subdomain(c.Name)) > 0 || !filepath.IsAbs(c.Path)
+}
+
+// Location describes the directory of a claim.
+type Location struct {
+	Path    string `json:"path,omitempty"` // without symbolic links; "" = it does not exist
+	Disk    string `json:"disk,omitempty"` // the [Args.Disk] that puts the data on the same file system
+	Size    int64  `json:"size"`
+	AtLeast bool   `json:"at_least,omitempty"` // Size is incomplete
+	Unfit   string `json:"unfit,omitempty"`    // why it cannot be protected
+}
+
+// ValidName reports whether an application or a protected namespace can have a name.
+func ValidName(name string) bool {
+	return len(validation.IsDNS1123Label(cmp.Or(api.AppNamespace(name), name))) == 0
+}
+
+// ClaimPath returns what the pods mount for a protected claim.
+func ClaimPath(name, claim string) string { return filepath.Join(Path(name), claim) }
+
+// top returns what precedes the paths of Kubernetes on this host. Only tests have one.
+func (h Host) top() string { return strings.TrimSuffix(h.Root, Root) }
+
+func isDir(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.IsDir()
+}
+
+// isBelow reports whether a path is a directory or inside it.
+func isBelow(path, dir string) bool {
+	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
+}
+
+// Overlap reports whether one of two directories contains the other.
+func Overlap(a, b string) bool {
+	a, b = filepath.Clean(a), filepath.Clean(b)
+	return isBelow(a, b) || isBelow(b, a)
+}
+
+var (
+	// systemTrees belong to the host with all their content.
+	systemTrees = strings.Fields("/bin /boot /dev /etc /lib /proc /run /sbin /sys /usr /var/log /var/lib/containerd /var/lib/docker /var/lib/dpkg " +
+		"/var/lib/etcd /var/lib/kubelet /var/lib/relevo /var/lib/rancher/k3s/agent /var/lib/rancher/k3s/server")
+	// systemDirs may contain volumes.
+	systemDirs = strings.Fields("/home /media /mnt /opt /root /srv /tmp /var/tmp")
+	// localKinds are the file systems whose directories can be exchanged, and that no other host has.
+	localKinds = strings.Fields("ext2 ext3 ext4 xfs btrfs f2fs zfs bcachefs overlay tmpfs")
+)
+
+func ofSystem(path string) bool {
+	return slices.Contains(systemDirs, path) || filepath.Dir(path) == "/home" || slices.ContainsFunc(systemTrees, func(tree string) bool { return Overlap(path, tree) })
+}
+
+// checkMovable fails for a directory that relevo must not move.
+func (t *task) checkMovable(dir, claim string) error {
+	path, mount := strings.TrimPrefix(dir, t.top()), storage.Under(dir)
+	switch {
+	case dir == t.enclosed(claim):
+		return nil
+	case !isDir(dir):
+		return fmt.Errorf("%s is not a directory", path)
+	case ofSystem(path) || strings.Contains(path+"/", "/"+filepath.Base(Root)+"/"):
+		return fmt.Errorf("%s belongs to the host: give the volume a directory of its own", path)
+	case !slices.Contains(localKinds, mount.Kind):
+		return fmt.Errorf("%s is on %s, and not on a local Linux file system", path, mount.Kind)
+	case mount.Point == dir || mountBelow(dir) != "":
+		return fmt.Errorf("%s is a mount point, or contains one: give the volume a directory inside that file system", path)
+	}
+	return nil
+}
+
+// enclosed returns the directory of a protected claim, without links on the way to it.
+func (t *task) enclosed(claim string) string {
+	return filepath.Join(storage.Resolve("/", t.data()), claim)
+}
+
+func (t *task) locate(ctx context.Context) (any, error) {
+	var all []Location
+	end := time.Now().Add(measureLimit)
+	for i, c := range t.Claims {
+		share, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(len(t.Claims)-i))
+		all = append(all, t.locateClaim(share, c))
+		cancel()
+	}
+	return all, nil
+}
+
+func (t *task) locateClaim(ctx context.Context, c Claim) Location {
+	dir, err := filepath.EvalSymlinks(t.top() + c.Path)
+	if err != nil {
+		return Location{Unfit: err.Error()}
+	}
+	s, err := mirror.Measure(ctx, dir)
+	at := Location{Path: strings.TrimPrefix(dir, t.top()), Disk: t.Disk, Size: s.Size, AtLeast: err != nil}
+	if err := t.checkMovable(dir, c.Name); err != nil {
+		at.Unfit = err.Error()
+		return at
+	}
+	if point := storage.Under(dir).Point; point != storage.Under(t.data()).Point {
+		at.Disk = point
+		if exists(t.dir) {
+			at.Unfit = at.Path + " is on another file system than " + storage.Resolve("/", t.dir)
+		}
+	}
+	return at
+}
+
+func (t *task) enclose(context.Context) error {
+	if err := t.open(); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(t.data(), 0o700); err != nil {
+		return err
+	}
+	if err := mirror.Flush(t.dir); err != nil {
+		return err
+	}
+	for _, c := range t.Claims {
+		from, to := t.top()+c.Path, t.enclosed(c.Name)
+		if storage.Resolve("/", from) == to && isDir(to) {
+			continue
+		}
+		if err := t.checkMovable(from, c.Name); err != nil {
+			return err
+		}
+		if isDir(to) { // A copy has brought the directory of an earlier claim with this name.
+			aside := t.newAside(t.Name)
+			if err := os.Mkdir(aside, 0o700); err != nil {
+				return err
+			}
+			if err := rename(to, filepath.Join(aside, c.Name)); err != nil {
+				return err
+			}
+		}
+		if err := relocate(from, to); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// relocate moves a directory and leaves a link to it, in one atomic step. So the old path leads to the files at every
+// moment, also after a power cut, and running pods keep their mounts.
+func relocate(from, to string) error {
+	if isSymlink(to) {
+		if err := os.Remove(to); err != nil {
+			return err
+		}
+	}
+	if err := os.Symlink(to, to); err != nil {
+		return err
+	}
+	if err := durable.Sync(filepath.Dir(to)); err != nil {
+		return err
+	}
+	if err := unix.Renameat2(unix.AT_FDCWD, from, unix.AT_FDCWD, to, unix.RENAME_EXCHANGE); err != nil {
+		return errors.Join(fmt.Errorf("move %s to %s: %w", from, to, err), os.Remove(to))
+	}
+	return errors.Join(durable.Sync(filepath.Dir(to)), durable.Sync(filepath.Dir(from)))
+}
+
+func (t *task) handBack(context.Context) (any, error) {
+	if _, err := t.disk(); err != nil {
+		return nil, err
+	}
+	if len(t.Claims) != 1 {
+		return nil, errors.New("the step needs exactly one claim")
+	}
+	dir, err := t.handBackClaim(t.Claims[0])
+	return strings.TrimPrefix(dir, t.top()), err
+}
+
+func (t *task) handBackClaim(c Claim) (string, error) {
+	from, to := t.enclosed(c.Name), t.top()+c.Path
+	switch {
+	case c.Joining && isDir(to):
+		return to, nil
+	case isSymlink(from): // The step is repeated.
+		return os.Readlink(from)
+	case !isDir(from):
+		return from, nil
+	}
+	if !ofSystem(c.Path) && canTake(to, from) && os.MkdirAll(filepath.Dir(to), 0o755) == nil {
+		if err := relocate(from, to); !errors.Is(err, unix.EXDEV) { // Subvolumes of btrfs share a mount point.
+			return to, err
+		}
+	}
+	dir := filepath.Join(filepath.Dir(from), "../../..", returnedDir)
+	if storage.Under(dir).Point != storage.Under(from).Point { // The directory of the applications is a disk of its own.
+		dir = filepath.Join(filepath.Dir(from), "../..", "."+returnedDir)
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return "", err
+	}
+	to = filepath.Join(dir, api.AppNamespace(t.Name)+"_"+c.Name)
+	for exists(to) {
+		to += "_"
+	}
+	return to, relocate(from, to)
+}
+
+// canTake reports whether a path is on the file system of a directory, and has nothing but a link that relevo has left.
+func canTake(path, dir string) bool {
+	parent := filepath.Dir(path)
+	if backupdir.Unmounted(parent) != "" || storage.Under(parent).Point != storage.Under(dir).Point {
+		return false
+	}
+	if target, err := os.Readlink(path); err == nil {
+		return target == dir || target == path
+	}
+	return !exists(path)
+}
+
+// provided wraps a step that puts data in place. A claim that is newer than that data gets an empty directory, as a
+// provisioner makes it; else its pod would wait for ever.
+func provided(put func(*task, context.Context) (any, error)) func(*task, context.Context) (any, error) {
+	return func(t *task, ctx context.Context) (any, error) {
+		result, err := put(t, ctx)
+		if err != nil {
+			return nil, err
+		}
+		for _, c := range t.Claims {
+			dir := t.enclosed(c.Name)
+			if isDir(dir) {
+				continue
+			}
+			t.Warn("has started the claim " + c.Name + " empty, since that copy lacks it")
+			if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o777), os.Chmod(dir, 0o777), durable.Sync(t.data())); err != nil {
+				return nil, err
+			}
+		}
+		return result, nil
+	}
+}
+
+// hasData reports whether the directory of an application has data in use.
+func hasData(dir string) bool {
+	data := filepath.Join(dir, "data")
+	return exists(filepath.Join(dir, heldDir)) || exists(data) && !onlyLinks(filepath.Base(dir), data)
+}
+
+// onlyLinks reports whether some data is that of a namespace which has handed all its directories back.
+func onlyLinks(name, data string) bool {
+	if api.AppNamespace(name) == "" {
+		return false
+	}
+	entries, err := os.ReadDir(data)
+	return err == nil && !slices.ContainsFunc(entries, os.DirEntry.IsDir)
+}
+
+// podsMounting returns the UIDs of the pods with a process that has mounted data of a namespace. The kubelet has no
+// mount of its own for a hostPath.
+func podsMounting(name string) (pods []string) {
+	podGroup := regexp.MustCompile(`pod([0-9a-f-]{36})`)
+	for _, pid := range processes() {
+		groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // It may have ended.
+		match := podGroup.FindStringSubmatch(strings.ReplaceAll(string(groups), "_", "-"))
+		if match == nil || slices.Contains(pods, match[1]) {
+			continue
+		}
+		for _, m := range storage.Binds(pid) {
+			// A pod that mounts the host's root sees the kubelet's mounts for all others.
+			if strings.Contains(m.Root, "/"+name+"/") && !strings.Contains(m.Point, "/pods/") {
+				pods = append(pods, match[1])
+				break
+			}
+		}
+	}
+	return pods
+}

@@ -1,0 +1,222 @@
+package steps
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/api"
+	backupdir "relevo.dev/relevo/agent/backup/folder"
+	"relevo.dev/relevo/agent/storage/mirror"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/health/storage"
+)
+
+func (t *task) data() string { return filepath.Join(t.dir, "data") }
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+func isSymlink(path string) bool {
+	_, err := os.Readlink(path)
+	return err == nil
+}
+
+// mountBelow returns a mount point inside a directory; "" = there is none. What is mounted there is not relevo's to delete.
+func mountBelow(dir string) string {
+	dir = storage.Resolve("/", dir)
+	for _, m := range storage.Binds(os.Getpid()) {
+		if strings.HasPrefix(m.Point, dir+"/") {
+			return m.Point
+		}
+	}
+	return ""
+}
+
+// disk returns an existing folder on the disk that has, or will have, the data.
+func (t *task) disk() (string, error) {
+	want := ""
+	if t.Disk != "" {
+		want = Dir(t.Name, t.Disk)
+	}
+	link, _ := os.Readlink(t.dir)
+	switch {
+	case link != "" && !exists(t.dir):
+		return "", fmt.Errorf("the directory %s is not there: is the disk mounted?", link)
+	case exists(t.dir) && want != "" && link != want:
+		return "", fmt.Errorf("%s has a directory on this host already, at %s and not on %s: if that has only copies, delete it, and the next copy is a full one", t.Name, t.dir, t.Disk)
+	case exists(t.dir):
+		return t.dir, nil
+	}
+	dir := cmp.Or(t.Disk, t.Root)
+	if point := backupdir.Unmounted(dir); point != "" {
+		return "", fmt.Errorf("no disk is mounted at %s, so the data would go to the system disk: is the disk mounted? `lsblk -f` shows it", point)
+	}
+	if t.Disk == "" && !exists(t.Root) {
+		return filepath.Dir(t.Root), nil
+	}
+	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
+		return "", fmt.Errorf("there is no directory %s: is the disk mounted?", dir)
+	}
+	return dir, nil
+}
+
+// open makes the folder of the application. A link whose disk is away is never replaced, or the data would go to the card.
+func (t *task) open() error {
+	if _, err := t.disk(); err != nil || exists(t.dir) {
+		return err
+	}
+	if err := os.MkdirAll(t.Root, 0o700); err != nil {
+		return err
+	}
+	if t.Disk == "" {
+		return os.Mkdir(t.dir, 0o700)
+	}
+	if err := os.MkdirAll(Dir(t.Name, t.Disk), 0o700); err != nil {
+		return err
+	}
+	if err := os.Symlink(Dir(t.Name, t.Disk), t.dir); err != nil {
+		return err
+	}
+	return durable.Sync(t.Root)
+}
+
+// make makes what is missing of the folders that the pods mount.
+func (t *task) make(context.Context) error {
+	if err := t.open(); err != nil {
+		return err
+	}
+	if err := os.Mkdir(t.data(), 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	root, err := os.OpenRoot(t.data()) // the application may have put links there
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for _, name := range append([]string{"."}, t.Data.Folders...) {
+		if err := root.MkdirAll(name, 0o750); err != nil {
+			return err
+		}
+		for ; ; name = filepath.Dir(name) {
+			if err := root.Lchown(name, t.Data.UID, t.Data.GID); err != nil {
+				return err
+			}
+			if name == "." {
+				break
+			}
+		}
+	}
+	return mirror.Flush(t.dir)
+}
+
+// purge deletes the folder, and the link to it.
+func (t *task) purge(ctx context.Context) error {
+	if _, err := os.Lstat(t.dir); err != nil {
+		return nil
+	}
+	dir, err := filepath.EvalSymlinks(t.dir)
+	if err != nil {
+		_, err = t.disk()
+		return err
+	}
+	if point := mountBelow(dir); point != "" {
+		return fmt.Errorf("another file system is mounted at %s, and would be emptied: unmount it first", point)
+	}
+	if t.Unused {
+		if s, err := mirror.Measure(ctx, dir); err != nil || s.Files > 0 {
+			return err
+		}
+	}
+	entries, err := os.ReadDir(dir)
+	keepData := api.AppNamespace(t.Name) != "" && exists(t.data()) // Pods may still follow the links in it.
+	for _, e := range entries {
+		if e.Name() != "data" || !keepData {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+		}
+	}
+	if err == nil && !keepData {
+		err = os.Remove(t.dir)
+		_ = os.Remove(dir) // the empty folder on another disk, which may be a mount point
+	}
+	return err
+}
+
+// Space describes a file system, in bytes.
+type Space struct{ Free, Total int64 }
+
+// room returns how much may be written. A tenth stays free, or 2 GB of a large disk: on a full card the kubelet evicts
+// pods, and a standby loses its replica.
+func (s Space) room() int64 { return s.Free - min(s.Total/10, 2<<30) }
+
+func diskSpace(dir string) (Space, error) {
+	if slices.Contains([]string{"vfat", "msdos", "exfat"}, storage.Under(dir).Kind) {
+		return Space{}, fmt.Errorf("%s is on FAT, which keeps neither owners nor hard links: format that disk with ext4", dir)
+	}
+	free, total, err := storage.Space(dir)
+	return Space{int64(free), int64(total)}, err
+}
+
+// fits reports whether so many bytes may be written. If that cannot be measured, the write will tell.
+func (t *task) fits(size int64) bool {
+	s, err := t.Space(t.dir)
+	return err != nil || size <= s.room()
+}
+
+// withinRoom runs write, and cancels it when the disk is down to its reserve. The error is then ENOSPC.
+func (t *task) withinRoom(ctx context.Context, write func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for wait.For(ctx, time.Second/4) {
+			if !t.fits(0) {
+				cancel(unix.ENOSPC)
+			}
+		}
+	})
+	err := write(ctx)
+	cancel(nil)
+	wg.Wait()
+	if errors.Is(context.Cause(ctx), unix.ENOSPC) || !t.fits(0) {
+		return unix.ENOSPC
+	}
+	return err
+}
+
+func readJSON(path string, into any) error {
+	text, err := durable.ReadBounded(path, 64<<10)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(text, into)
+}
+
+func writeJSON(path string, v any) error {
+	text, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return durable.Replace(path, text, 0o600)
+}
+
+// rename renames, and waits until that is on the disk.
+func rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return errors.Join(durable.Sync(filepath.Dir(to)), durable.Sync(filepath.Dir(from)))
+}

@@ -1,0 +1,90 @@
+package steps
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strconv"
+	"time"
+
+	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/storage/mirror"
+)
+
+// The first byte of a connection tells what the other host wants.
+const (
+	mirrorPass = "m"
+	livePass   = "l" // of rsync
+	exactPass  = "x" // of rsync
+)
+
+// connectLimit is how long the other host may take to connect. It deletes and walks through directories before.
+const connectLimit = 30 * time.Minute
+
+func accept(ctx context.Context, l net.Listener) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectLimit)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { l.Close() })()
+	conn, err := l.Accept()
+	if err != nil {
+		return nil, fmt.Errorf("the other host has not connected for the transfer: %w", err)
+	}
+	return conn, nil
+}
+
+func (t *task) give(ctx context.Context) (any, error) {
+	l, err := t.Listen(t.Ticket)
+	if err != nil {
+		return nil, err
+	}
+	defer l.Close()
+	dir := t.data()
+	if t.Copied {
+		g, err := t.pinNewest(ctx)
+		if err != nil {
+			return nil, err
+		}
+		dir = g.data()
+	}
+	p := t.newPause()
+	sent, err := t.serve(ctx, l, dir, p)
+	switch {
+	case errors.Is(err, mirror.ErrTorn):
+		return nil, fmt.Errorf("the copy may be torn, and was not kept: %w; does something beside the application write to %s?", err, dir)
+	case errors.Is(err, mirror.ErrConnection):
+		return nil, &step.Error{Code: CodeEcho, Text: err.Error()}
+	}
+	return Copy{Sum: sumOf(sent.Summary), Size: sent.Size, Empty: sent.Bytes == 0, Settled: sent.Settled, Pause: p.took}, err
+}
+
+func sumOf(s mirror.Summary) string { return strconv.FormatUint(s.Version, 16) }
+
+// serve takes connections until one has got a consistent state of dir.
+func (t *task) serve(ctx context.Context, l net.Listener, dir string, p *pause) (mirror.Sent, error) {
+	for {
+		conn, err := accept(ctx, l)
+		if err != nil {
+			return mirror.Sent{}, err
+		}
+		defer conn.Close()
+		defer context.AfterFunc(ctx, func() { conn.Close() })()
+		pass := make([]byte, 1)
+		if _, err := io.ReadFull(conn, pass); err != nil {
+			return mirror.Sent{}, fmt.Errorf("%w: %w", mirror.ErrConnection, err)
+		}
+		switch string(pass) {
+		case mirrorPass:
+			return mirror.Send(ctx, conn, dir, p)
+		case exactPass:
+			summary, err := t.serveRsyncPaused(ctx, conn, dir, p)
+			return mirror.Sent{Summary: summary}, err
+		case livePass:
+			_ = mirror.Flush(dir)            // so that a later write through mmap dates its file
+			_ = t.serveRsync(ctx, conn, dir) // The other host judges it.
+		default:
+			return mirror.Sent{}, fmt.Errorf("unknown kind of transfer %q: upgrade relevo on this host", pass)
+		}
+	}
+}

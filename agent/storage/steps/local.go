@@ -1,0 +1,35 @@
+package steps
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"net/url"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/jobs/step"
+)
+
+// Local returns this host, which reaches the others through its agent.
+func Local() Host {
+	h := newHost(Root, step.Dir)
+	h.Node, h.Dial, h.Pipe = kubernetesNode, dialAgent, []string{"/usr/bin/relevo", "app-pipe"}
+	return h
+}
+
+func kubernetesNode() (string, error) {
+	cfg, err := config.Load(config.DefaultPath)
+	if err != nil {
+		return "", err
+	}
+	return cmp.Or(cfg.Kubernetes.Node, cfg.Node), nil
+}
+
+func dialAgent(ctx context.Context, host, ticket string, request io.Reader) (io.ReadCloser, error) {
+	cfg, err := config.Load(config.DefaultPath)
+	if err != nil {
+		return nil, err
+	}
+	return api.NewClient(cfg.Socket).Stream(ctx, api.PathAppData, url.Values{api.ParamNode: {host}, api.ParamTicket: {ticket}}, request)
+}

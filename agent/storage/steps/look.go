@@ -1,0 +1,122 @@
+package steps
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/storage/mirror"
+	"relevo.dev/relevo/health"
+	"relevo.dev/relevo/health/storage"
+)
+
+const (
+	// listed is how many of the newest generations a host reports, and how many of the others.
+	listed = 8
+	// listLimit is how long the copies are measured for a list: an operator waits.
+	listLimit = 4 * time.Second
+)
+
+func (t *task) look(ctx context.Context) (_ any, err error) {
+	f := Facts{Format: Format, Now: time.Now(), HasData: exists(t.data())}
+	if f.NodeName, err = t.Node(); err != nil {
+		return nil, err
+	}
+	f.Memory, _ = health.MemoryAvailable() // Then no application fits.
+	if err := t.lookAtDisk(&f); err != nil {
+		f.Unfit = err.Error()
+		return f, nil
+	}
+	h := t.history()
+	if t.List {
+		limited, cancel := context.WithTimeout(ctx, listLimit)
+		defer cancel()
+		h.markAltered(limited)
+		f.Asides = t.asides(limited)
+	}
+	if g := h.newest(); g != nil {
+		if t.Verify && g.full {
+			if _, err := g.measure(ctx); err != nil {
+				return nil, err
+			}
+		}
+		f.Newest = &g.Copy
+	}
+	f.Copies = selectCopies(h.usable, t.Number)
+	if t.Deep && f.HasData {
+		s, err := mirror.Measure(ctx, t.data())
+		if err != nil {
+			return nil, err
+		}
+		f.Sum, f.Size, f.Empty = sumOf(s), s.Size, s.Bytes == 0
+	}
+	return f, nil
+}
+
+func (t *task) lookAtDisk(f *Facts) error {
+	disk, err := t.disk()
+	if err != nil {
+		return err
+	}
+	s, err := t.Space(disk)
+	if err != nil {
+		return err
+	}
+	f.Room = s.room()
+	if t.Disk == "" {
+		return nil
+	}
+	if kind, _ := storage.InMemory("/", disk); kind != "" {
+		return fmt.Errorf("%s lies in memory (%s), and would be gone after a boot", t.Disk, kind)
+	}
+	switch {
+	case storage.Under(disk).Point == "/":
+		f.Caveat = t.Disk + " is on the system disk"
+	case !mirror.SupportsXattrs(disk):
+		f.Caveat = t.Disk + " cannot store extended attributes, so they are dropped there"
+	}
+	return nil
+}
+
+// selectCopies returns the newest generations, some across the whole history, the last before the data shrank, and
+// the one that was asked for.
+func selectCopies(all []generation, asked int) map[int]Copy {
+	copies := map[int]Copy{}
+	for i, g := range slices.Backward(all) {
+		if i >= len(all)-listed || i%(len(all)/listed) == 0 || g.number == asked || g.Shrunk(all[i+1].Copy) && len(copies) < 4*listed {
+			copies[g.number] = g.Copy
+		}
+	}
+	return copies
+}
+
+func (t *task) asides(ctx context.Context) map[string]Copy {
+	asides := map[string]Copy{}
+	entries, _ := os.ReadDir(t.dir) // There may be none.
+	for _, e := range slices.Backward(entries) {
+		if !e.Type().IsRegular() && isAside(e.Name()) && !onlyLinks(t.Name, filepath.Join(t.dir, e.Name())) && len(asides) < 8*listed {
+			asides[e.Name()], _ = describeAside(ctx, filepath.Join(t.dir, e.Name())) // Then its size is unknown.
+		}
+	}
+	return asides
+}
+
+// describeAside dates a directory by its last rename or change.
+func describeAside(ctx context.Context, dir string) (Copy, error) {
+	var st unix.Stat_t
+	if err := unix.Lstat(dir, &st); err != nil {
+		return Copy{}, &fs.PathError{Op: "stat", Path: dir, Err: err}
+	}
+	c := Copy{At: time.Unix(st.Ctim.Unix()).UTC()}
+	s, err := mirror.Measure(ctx, dir)
+	if err == nil {
+		c.Size, c.Empty = s.Size, s.Bytes == 0
+	}
+	return c, err
+}

@@ -1,0 +1,156 @@
+package steps
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/jobs/step"
+)
+
+// A restore of the cluster turns back all that Kubernetes knows of an application, and not its data. So the hosts keep
+// the master's record, too, and no new pod gets the data until the master has compared the two.
+const (
+	Load    = "app-load"    // returns the [State] by name
+	Store   = "app-store"   // replaces it
+	Hold    = "app-hold"    // hides the data from new pods. Those that run keep their mounts
+	Unhold  = "app-unhold"  // takes that back, after a restore that has not happened
+	Release = "app-release" // takes it back once no pod uses the data that Kubernetes has forgotten
+)
+
+const (
+	stateDir = ".state"
+	heldDir  = "held"
+	// holdLimit is how long held data waits for a new master. Then any step takes it back into use.
+	holdLimit = 15 * time.Minute
+)
+
+// Revision orders the records of an application.
+type Revision struct {
+	Cluster string `json:"cluster"` // the UID of kube-system, which a restore keeps
+	// Epoch grows when the data gets another host or another release. It follows the clock where it can, so that of
+	// two masters that knew nothing of each other the later one wins.
+	Epoch  int64 `json:"epoch"`
+	Serial int64 `json:"serial"` // grows with each other change
+}
+
+// After reports whether r is a later revision than o, in the same cluster.
+func (r Revision) After(o Revision) bool {
+	return r.Cluster == o.Cluster && (r.Epoch > o.Epoch || r.Epoch == o.Epoch && r.Serial > o.Serial)
+}
+
+// State is what a host keeps for the master.
+type State struct {
+	Revision Revision `json:"revision"`
+	Content  []byte   `json:"content,omitempty"` // none = the application was purged
+	Held     bool     `json:"held,omitempty"`
+}
+
+func (h Host) statePath(name string) string { return filepath.Join(h.Root, stateDir, name+".json") }
+func (h Host) held(name string) string      { return filepath.Join(h.Root, name, heldDir) }
+func (h Host) holdNote(name string) string  { return filepath.Join(h.Run, "app-"+name+".held") }
+
+// state returns the zero State for a file that is missing or damaged: other hosts have it, too.
+func (h Host) state(name string) State {
+	var s State
+	if readJSON(h.statePath(name), &s) != nil {
+		s = State{}
+	}
+	s.Held = exists(h.held(name))
+	return s
+}
+
+func (t *task) load(context.Context) (any, error) {
+	return map[string]State{t.Name: t.state(t.Name)}, nil
+}
+
+func (t *task) store(context.Context) error {
+	if t.State == nil {
+		return errors.New("the step has no state to store")
+	}
+	if err := t.checkRevision(); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Join(t.Root, stateDir), 0o700); err != nil {
+		return err
+	}
+	return writeJSON(t.statePath(t.Name), t.State)
+}
+
+// checkRevision refuses a master whose record was turned back.
+func (t *task) checkRevision() error {
+	if t.state(t.Name).Revision.After(t.Revision) {
+		return &step.Error{Code: CodeOutdated, Text: "this host has a newer record of " + t.Name + " than the master"}
+	}
+	return nil
+}
+
+// hold hides the data of the named applications, and of all that run. It returns their names.
+func (t *task) hold(context.Context) (any, error) {
+	held := map[string]State{}
+	// The backup may have the volumes of a namespace as they were before or during a protection that has ended.
+	states, _ := filepath.Glob(t.statePath(api.NamespaceApp("*")))
+	for _, path := range states {
+		held[strings.TrimSuffix(filepath.Base(path), ".json")] = State{}
+	}
+	for _, name := range Kept(t.Root) {
+		if !slices.Contains(t.Names, name) && len(t.Users(name)) == 0 && !exists(t.held(name)) {
+			continue
+		}
+		if err := os.WriteFile(t.holdNote(name), nil, 0o600); err != nil {
+			return nil, err
+		}
+		// A mount point cannot be renamed, which must not keep the others from being held.
+		dir := filepath.Join(t.Root, name, "data")
+		if rename(dir, t.held(name)) == nil && api.AppNamespace(name) != "" {
+			// The runtime creates a missing hostPath when it restarts a container, but not behind a broken link.
+			_ = os.Symlink("held-for-a-restore", dir)
+		}
+		held[name] = State{Held: exists(t.held(name))}
+	}
+	return held, nil
+}
+
+func (t *task) checkHold() error {
+	if !exists(t.held(t.Name)) {
+		return nil
+	}
+	if note, err := os.Stat(t.holdNote(t.Name)); err == nil && time.Since(note.ModTime()) < holdLimit {
+		return &step.Error{Code: CodeOutdated, Text: "the data of " + t.Name + " is held while the cluster is restored"}
+	}
+	return t.unhold(t.Name)
+}
+
+func (t *task) unhold(name string) error {
+	if !exists(t.held(name)) {
+		return nil
+	}
+	dir := filepath.Join(t.Root, name, "data")
+	_ = os.Remove(dir) // only an empty one, or a link
+	if exists(dir) {   // A step that was under way has put a copy in place.
+		dir = t.newAside(name)
+	}
+	return rename(t.held(name), dir)
+}
+
+func (t *task) unholdAll(context.Context) (err error) {
+	for _, name := range t.Names {
+		err = errors.Join(err, t.unhold(name))
+	}
+	return err
+}
+
+func (t *task) release(context.Context) error {
+	for _, pod := range t.Users(t.Name) {
+		if !slices.Contains(t.Pods, pod) {
+			return fmt.Errorf("waiting for the kubelet to end the pod %s, which still uses the data", pod)
+		}
+	}
+	return t.unhold(t.Name)
+}

@@ -1,0 +1,339 @@
+// Package steps has the steps of the root unit that touch the data of workloads: it creates their directories, copies
+// them to another host, and puts a copy in place.
+//
+// On each host an application has one directory, [Root]/NAME, which may be a link to another disk:
+//
+//	data/               what its pods mount; only the host that runs it has this
+//	held/               the same during a restore of the cluster, when no new pod may mount it
+//	data.new/           a copy on its way to become the data
+//	copies/N/copy.json  a generation; a higher N is newer. Without this file its transfer has not ended
+//	copies/N/data/      its files, or else:
+//	copies/N/undo/      the log that turns generation N+1 into N
+//	restored/data/      that of a backup, until it is put in place
+//	aside-TIME/         data that was replaced
+//
+// [Root]/.state/NAME.json has the master's record of the application, which a restore of the cluster cannot turn back.
+//
+// Each step may be repeated, also after a power cut in its middle. Its arguments come from the master.
+package steps
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/jobs/step"
+)
+
+// Root lies outside the folders of k3s and relevo, which their uninstallers delete.
+const Root = "/var/lib/relevo-apps"
+
+// Format is the version of the transfer and of the directory. Hosts that report none copy with rsync.
+const Format = 2
+
+// The names of the steps.
+const (
+	Look     = "app-look"     // returns [Facts]
+	Make     = "app-make"     // creates the directory for the data
+	Give     = "app-give"     // offers the data to one Take, and pauses the application for the last pass; returns [Copy]
+	Take     = "app-take"     // fetches it into an unfinished generation
+	Keep     = "app-keep"     // finishes that, and deletes the expired ones
+	Back     = "app-back"     // fetches a generation over the data
+	Activate = "app-activate" // makes a copy the data; returns [Copy]
+	Retire   = "app-retire"   // makes the data a generation, or puts it aside
+	Purge    = "app-purge"    // deletes all
+)
+
+// The codes of failures that the master acts on.
+const (
+	CodeBusy     = "busy"     // another step works on the application
+	CodeOutdated = "outdated" // the host has a newer record than the master
+	CodeEcho     = "echo"     // the other end of the transfer has failed
+	CodeNoRoom   = "no-room"  // a copy can become the data only in place
+)
+
+// busyText is all that a master before [Format] knows of CodeBusy.
+const busyText = "an earlier step still works on its data"
+
+// CodeOf returns the code of a step's failure, also from a host before [Format].
+func CodeOf(err error) string {
+	var coded *step.Error
+	switch {
+	case err == nil:
+		return ""
+	case errors.As(err, &coded) && coded.Code != "":
+		return coded.Code
+	case strings.HasSuffix(err.Error(), busyText):
+		return CodeBusy
+	case strings.Contains(err.Error(), "rsync:"):
+		return CodeEcho
+	}
+	return ""
+}
+
+// Args holds the arguments of all steps.
+type Args struct {
+	Name     string   `json:"name"`
+	Disk     string   `json:"disk,omitempty"`    // the directory is below this one; "" = below Root
+	Revision Revision `json:"revision,omitzero"` // of the master's record
+
+	Deep       bool          `json:"deep,omitempty"`        // Look: measure the data
+	Verify     bool          `json:"verify,omitempty"`      // Look: measure the newest generation
+	List       bool          `json:"list,omitempty"`        // Look: check all generations, and list what was put aside
+	Data       Layout        `json:"data,omitzero"`         // Make
+	Ticket     string        `json:"ticket,omitempty"`      // names one transfer, or one activation
+	Pods       []string      `json:"pods,omitempty"`        // Give: the UIDs of those to pause; Release: of those that may stay
+	PauseLimit time.Duration `json:"pause_limit,omitempty"` // Give
+	Copied     bool          `json:"copied,omitempty"`      // Give: the newest generation, in the place of the data
+	From       string        `json:"from,omitempty"`        // Take and Back: the host that gives
+	Source     Facts         `json:"source,omitzero"`       // Take and Back: what that has reported
+	Copy       *Copy         `json:"copy,omitempty"`        // Keep; Retire: what the data should equal
+	Stage      bool          `json:"stage,omitempty"`       // Keep: Activate will follow, so prepare the data
+	Number     int           `json:"number,omitempty"`      // Activate and Look: the generation; 0 = the newest
+	Aside      string        `json:"aside,omitempty"`       // Activate: a key of [Facts.Asides], in the place of a generation
+	InPlace    bool          `json:"in_place,omitempty"`    // Activate: without room, the other generations may be deleted
+	Unused     bool          `json:"unused,omitempty"`      // Purge: only if it has no file
+	Version    string        `json:"version,omitempty"`     // Pack: of the application
+	State      *State        `json:"state,omitempty"`       // Store
+	Names      []string      `json:"names,omitempty"`       // Hold and Unhold
+	Claims     []Claim       `json:"claims,omitempty"`      // the steps for a namespace; Activate and PutBack
+}
+
+// Facts describes a host for an application.
+type Facts struct {
+	Format   int       `json:"format,omitempty"`
+	NodeName string    `json:"node_name"`       // in Kubernetes
+	Unfit    string    `json:"unfit,omitempty"` // why it cannot keep the data
+	Caveat   string    `json:"caveat,omitempty"`
+	Memory   int64     `json:"memory"` // available
+	Room     int64     `json:"room"`   // on the disk, without the reserve
+	HasData  bool      `json:"has_data,omitempty"`
+	Sum      string    `json:"sum,omitempty"` // changes with any file of the data
+	Size     int64     `json:"size,omitempty"`
+	Empty    bool      `json:"empty,omitempty"` // no file of the data has content
+	Now      time.Time `json:"now"`             // by the clock that dates its files
+
+	Newest *Copy           `json:"newest,omitempty"`
+	Copies map[int]Copy    `json:"copies,omitempty"` // generations by number; of many, a selection
+	Asides map[string]Copy `json:"asides,omitempty"` // by directory, with "data" itself
+}
+
+// Copy describes a generation.
+type Copy struct {
+	At      time.Time     `json:"at"`  // by the cluster's clock
+	Sum     string        `json:"sum"` // of the data that it was made from
+	Size    int64         `json:"size"`
+	Pause   time.Duration `json:"pause,omitempty"`
+	Epoch   int64         `json:"epoch,omitempty"` // see [Revision]
+	Serial  int64         `json:"serial,omitempty"`
+	Version string        `json:"version,omitempty"` // of the application
+	Empty   bool          `json:"empty,omitempty"`   // no file has content
+	Settled bool          `json:"settled,omitempty"` // it equals the data for as long as Sum does
+	Altered bool          `json:"altered,omitempty"` // somebody has changed its files
+}
+
+// Shrunk reports whether a later copy has lost so much that the directory may have been emptied between the two.
+func (c Copy) Shrunk(later Copy) bool {
+	return !c.Empty && later.Empty || c.Size > 1<<20 && later.Size < c.Size/10
+}
+
+// Dir returns the folder of an application as people find it.
+func Dir(name, disk string) string {
+	if disk != "" {
+		return filepath.Join(disk, filepath.Base(Root), name)
+	}
+	return filepath.Join(Root, name)
+}
+
+// Path returns what its pods mount, which is the same on each board.
+func Path(name string) string { return filepath.Join(Root, name, "data") }
+
+// Kept returns the applications whose data, and not only a copy, lies below a root.
+func Kept(root string) (names []string) {
+	entries, _ := os.ReadDir(root) // most boards have none
+	for _, e := range entries {
+		if hasData(filepath.Join(root, e.Name())) {
+			names = append(names, e.Name())
+		}
+	}
+	return names
+}
+
+// Host is what the steps need of this host.
+type Host struct {
+	Root, Run string                 // [Root] and [step.Dir]
+	Node      func() (string, error) // its name in Kubernetes
+	Listen    func(ticket string) (net.Listener, error)
+	// Dial sends the request to the ticket on a host, and returns the response, while both continue.
+	Dial func(ctx context.Context, host, ticket string, request io.Reader) (io.ReadCloser, error)
+	// Pipe is the command that does the same for rsync. It gets the host, the ticket and the pass.
+	Pipe  []string
+	Space func(dir string) (Space, error)
+	Users func(name string) (pods []string) // that may write to the data of an application
+}
+
+// Socket returns where a host offers data under a ticket.
+func Socket(run, ticket string) string { return filepath.Join(run, ticket+".sock") }
+
+// newHost returns a real host with these directories. The caller adds the ways to the agent.
+func newHost(root, run string) Host {
+	return Host{Root: root, Run: run, Space: diskSpace, Users: podsUsing,
+		Listen: func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) }}
+}
+
+// traits tells how a step is run.
+type traits int
+
+const (
+	routine   traits = 1 << iota // it waits for no step of another feature, and would flood the audit
+	exclusive                    // it runs alone on its application
+	slow                         // it may take hours
+	anytime                      // it runs with an outdated record, and while the data is held
+	hostWide                     // it is not about one application
+)
+
+var table = map[string]struct {
+	traits
+	do func(*task, context.Context) (any, error)
+}{
+	Look:     {routine, (*task).look},
+	Give:     {routine | slow, (*task).give},
+	Take:     {routine | slow | exclusive, plain((*task).take)},
+	Keep:     {routine | slow | exclusive, plain((*task).keep)},
+	Make:     {exclusive, plain((*task).make)},
+	Back:     {slow | exclusive, plain((*task).back)},
+	Activate: {slow | exclusive, provided((*task).activate)},
+	Retire:   {exclusive, plain((*task).retire)},
+	Purge:    {slow | exclusive, plain((*task).purge)},
+	Pack:     {routine | slow, plain((*task).pack)},
+	Unpack:   {routine | slow | exclusive, plain((*task).unpack)},
+	PutBack:  {exclusive, provided((*task).putBack)},
+	Locate:   {routine | anytime, (*task).locate},
+	Enclose:  {exclusive, plain((*task).enclose)},
+	HandBack: {exclusive, (*task).handBack},
+	Load:     {routine | anytime, (*task).load},
+	Store:    {routine | anytime, plain((*task).store)},
+	Hold:     {routine | anytime | hostWide, (*task).hold},
+	Unhold:   {routine | anytime | hostWide, plain((*task).unholdAll)},
+	Release:  {routine | anytime, plain((*task).release)},
+}
+
+// Steps returns the list.
+func (h Host) Steps() map[string]step.Step {
+	list := map[string]step.Step{}
+	for name, s := range table {
+		limit := 30 * time.Minute
+		if s.traits&slow != 0 {
+			limit = 6 * time.Hour
+		}
+		list[name] = step.Step{Question: s.traits&routine != 0, Limit: limit, Do: func(ctx context.Context, args json.RawMessage, r *step.Report) (any, error) {
+			t := &task{Host: h, Report: r}
+			defer t.unlock()
+			if err := t.prepare(args, s.traits); err != nil {
+				return nil, err
+			}
+			return s.do(t, ctx)
+		}}
+	}
+	return list
+}
+
+// task is one step for one application.
+type task struct {
+	Host
+	Args
+	*step.Report
+	dir   string
+	locks []*os.File
+}
+
+func plain(do func(*task, context.Context) error) func(*task, context.Context) (any, error) {
+	return func(t *task, ctx context.Context) (any, error) { return nil, do(t, ctx) }
+}
+
+func (t *task) prepare(args json.RawMessage, is traits) error {
+	if err := json.Unmarshal(args, &t.Args); err != nil {
+		return fmt.Errorf("decode the step's arguments: %w", err)
+	}
+	if is&hostWide == 0 {
+		t.Names = []string{t.Name}
+	}
+	if err := t.Args.check(); err != nil {
+		return err
+	}
+	t.dir = filepath.Join(t.Root, t.Name)
+	if is&exclusive != 0 {
+		if _, err := t.lock(dataLock); err != nil {
+			return err
+		}
+	}
+	if is&anytime != 0 {
+		return nil
+	}
+	if err := t.checkRevision(); err != nil {
+		return err
+	}
+	return t.checkHold()
+}
+
+// The locks of an application.
+const (
+	dataLock = ".lock"
+	// copiesLock keeps the newest generation as it is while it is read. The application can start from it meanwhile.
+	copiesLock = ".copies"
+)
+
+// lock takes a lock until the step ends. It does not wait: its turn could come after the step that has replaced it.
+func (t *task) lock(which string) (*os.File, error) {
+	f, err := os.OpenFile(filepath.Join(t.Run, "app-"+t.Name+which), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	if unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
+		f.Close()
+		return nil, &step.Error{Code: CodeBusy, Text: busyText}
+	}
+	t.locks = append(t.locks, f)
+	return f, nil
+}
+
+func (t *task) unlock() {
+	for _, f := range t.locks {
+		f.Close()
+	}
+}
+
+// check refuses arguments that would mean something else in a path or a command.
+func (a Args) check() error {
+	word := func(s string) bool {
+		return !strings.HasPrefix(s, "-") && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789.-") == ""
+	}
+	switch {
+	case slices.ContainsFunc(a.Names, func(name string) bool { return !ValidName(name) }):
+		return fmt.Errorf("invalid name of an application in %.50q", a.Names)
+	case slices.ContainsFunc(a.Claims, Claim.invalid):
+		return errors.New("invalid name or path of a claim in the step")
+	case a.Aside != "" && !isAside(a.Aside):
+		return fmt.Errorf("invalid name of a copy: %.50q", a.Aside)
+	case a.Ticket != "" && !step.ValidID(a.Ticket) || !word(a.From) || slices.ContainsFunc(a.Pods, func(uid string) bool { return len(uid) < 32 || !word(uid) }):
+		return errors.New("invalid ticket, host or pod in the step")
+	case a.Disk != "" && !ValidDisk(a.Disk):
+		return fmt.Errorf("invalid directory %.70q", a.Disk)
+	}
+	return a.Data.Check()
+}
+
+// ValidDisk reports whether a path is whole, and means the same in rsync's configuration.
+func ValidDisk(path string) bool {
+	return filepath.IsAbs(path) && filepath.Clean(path) == path && len(path) < 200 && !strings.ContainsFunc(path, func(r rune) bool { return r < ' ' || r == '%' || r == '\\' })
+}

@@ -1,0 +1,125 @@
+package storage
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/storage/plan"
+	"relevo.dev/relevo/agent/storage/steps"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// Limits of steps, for a slow card and a slow line.
+const (
+	APILimit   = 3 * time.Minute
+	StopLimit  = 10 * time.Minute
+	StartLimit = 15 * time.Minute
+	pullLimit  = 2 * time.Hour
+)
+
+// object is one of Kubernetes, or a patch.
+type object = map[string]any
+
+// Task is one step for one record. It may change the record, which is saved after it.
+type Task struct {
+	*Term
+	*Stored
+	Finished bool // work has just ended
+
+	a        *worker
+	workload Workload
+}
+
+// NewTask returns a task for a record that has no worker.
+func (t *Term) NewTask(s *Stored) *Task {
+	return &Task{Term: t, Stored: s, a: &worker{name: s.Name}, workload: t.workload(s.Name)}
+}
+
+// For returns the task with another record of the same name.
+func (t *Task) For(r *plan.Record) *Task {
+	return &Task{Term: t.Term, Stored: &Stored{Record: *r}, a: t.a, workload: t.workload}
+}
+
+func (t *Task) do(ctx context.Context, step string) error {
+	switch step {
+	case plan.Stop:
+		return t.Until(ctx, StopLimit, func(ctx context.Context) error { return t.workload.Stop(ctx, t) })
+	case plan.Start:
+		return t.Until(ctx, APILimit, func(ctx context.Context) error { return t.workload.Start(ctx, t) })
+	case plan.Await:
+		return t.workload.Await(ctx, t)
+	case plan.CopyData:
+		return t.copyTo(ctx, t.Work.To)
+	case plan.Back:
+		return t.back(ctx)
+	case plan.Activate:
+		return t.activate(ctx)
+	case plan.Switch:
+		return nil
+	case plan.Purge:
+		return t.purge(ctx)
+	}
+	return t.workload.Do(ctx, t, step)
+}
+
+// UnknownStep is the failure for a step of a later release.
+func UnknownStep(step string) error {
+	return fmt.Errorf("the relevo of this master does not know the step %.30q: upgrade it", step)
+}
+
+// Until retries f, and shows its error meanwhile.
+func (t *Task) Until(ctx context.Context, limit time.Duration, f func(context.Context) error) error {
+	err := wait.Retry(ctx, limit, func() error {
+		err := f(ctx)
+		if err == nil || kube.Refused(err) || steps.CodeOf(err) == steps.CodeOutdated {
+			return wait.Permanent(err)
+		}
+		t.remember(t.a, func(m *memo) { m.note = sanitize.Line(err.Error(), 500) })
+		return err
+	})
+	if err != nil && !wait.IsPermanent(err) && ctx.Err() == nil {
+		return fmt.Errorf("%w; relevo gave up after %v", err, limit)
+	}
+	return err
+}
+
+// Warn adds a warning to the record.
+func (t *Task) Warn(text string) {
+	if text = sanitize.Line(text, 500); !slices.Contains(t.Warnings, text) {
+		t.Warnings = append(t.Warnings[max(0, len(t.Warnings)-3):], text)
+	}
+}
+
+// OnHost runs a step on a host.
+func (t *Task) OnHost(ctx context.Context, at plan.Place, name string, args steps.Args, result any) error {
+	args.Name, args.Disk, args.Revision = t.Name, at.Disk, t.stamp.Revision
+	o := step.Order{Name: name, By: api.AppSubject(t.Name) + "@" + t.Hosts.Self(), Question: slices.Contains([]string{steps.Look, steps.Give, steps.Take, steps.Keep}, name)}
+	for begin := time.Now(); ; {
+		warnings, err := t.Hosts.Do(ctx, at.Host, o, args, result)
+		for _, text := range warnings {
+			t.Warn(at.Host + " " + text)
+		}
+		if err == nil {
+			return nil
+		}
+		if steps.CodeOf(err) != steps.CodeBusy || time.Since(begin) > api.StreamLimit || !wait.For(ctx, 2*time.Second) {
+			return fmt.Errorf("%s: %w", at.Host, err)
+		}
+	}
+}
+
+// Directories returns those of some claims.
+func (t *Task) Directories(selected func(plan.Claim) bool) (all []steps.Claim) {
+	for _, c := range t.Claims {
+		if selected(c) {
+			all = append(all, c.Claim)
+		}
+	}
+	return all
+}

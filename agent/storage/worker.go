@@ -1,0 +1,209 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/jobs"
+	"relevo.dev/relevo/agent/storage/plan"
+	"relevo.dev/relevo/agent/storage/steps"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// worker is what the master knows of an application beside its record. One worker reconciles it.
+type worker struct {
+	name string
+	wake chan struct{}
+	memo // under term.mu
+
+	witnesses    map[string]witness // by host
+	due          time.Time          // of the next copy
+	retry        time.Time          // of the next attempt after a failure
+	failures     int                // of copies, in a row
+	gaveUp       time.Time          // when a return last failed
+	retireFailed time.Time
+	finished     bool // work has ended since the workload was last maintained
+	last         bool // it was stopped or removed, and what it wrote last is not copied yet
+}
+
+type memo struct {
+	record       plan.Record // as it was last read
+	consulted    bool        // the disks have no newer one
+	interrupt    context.CancelFunc
+	note         string    // what the step waits for
+	stopBy       string    // the operator who wants the work ended
+	checked      time.Time // when the copy last equalled the data
+	recheck      bool      // it has gone down or come up, so the data may have gone or returned
+	copyErr      error
+	restoreFlags string // what a restore needs after a return has failed
+	down         string // why it does not run
+	downFor      int    // so many looks in a row have found that
+}
+
+// Enqueue makes an application read its record again, and starts its worker if it has none.
+func (t *Term) Enqueue(name string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if a := t.workers[name]; a != nil {
+		a.interrupt()
+		wait.Wake(a.wake)
+		return
+	}
+	if t.ctx.Err() != nil || t.workload(name) == nil {
+		return
+	}
+	a := &worker{name: name, wake: make(chan struct{}, 1), memo: memo{interrupt: func() {}}, witnesses: map[string]witness{}}
+	a.due = time.Now().Add(time.Minute) // A new master has other things to do first.
+	t.workers[name] = a
+	t.wg.Go(func() { t.runWorker(a) })
+}
+
+// suspend stops all workers, or lets them continue.
+func (t *Term) suspend(suspended bool) {
+	t.suspended.Store(suspended)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, a := range t.workers {
+		a.interrupt()
+		wait.Wake(a.wake)
+	}
+}
+
+func (t *Term) remember(a *worker, change func(*memo)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	change(&a.memo)
+}
+
+func (t *Term) memoOf(name string) memo {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if a := t.workers[name]; a != nil {
+		return a.memo
+	}
+	return memo{}
+}
+
+// ErrGone means that a record has ended.
+var ErrGone = errors.New("the application has no record any more")
+
+// runWorker reconciles an application until it is gone.
+func (t *Term) runWorker(a *worker) {
+	backoff := wait.Backoff{First: time.Second / 2, Longest: 30 * time.Second}
+	for t.ctx.Err() == nil {
+		ctx, cancel := context.WithCancel(t.ctx)
+		t.remember(a, func(m *memo) { m.interrupt, m.note = cancel, "" })
+		pause, err := t.reconcile(ctx, a)
+		t.mu.Lock()
+		interrupted := ctx.Err() != nil
+		gone := errors.Is(err, ErrGone) && !interrupted // Else it was just installed again.
+		if gone {
+			delete(t.workers, a.name)
+		}
+		t.mu.Unlock()
+		cancel()
+		if steps.CodeOf(err) == steps.CodeOutdated {
+			clear(a.witnesses)
+		}
+		switch {
+		case gone:
+			return
+		case interrupted:
+			a.retry = time.Time{}
+			continue
+		case err != nil:
+			t.Hosts.WarnOnce("the application "+a.name+" cannot be reconciled", err)
+			t.remember(a, func(m *memo) { m.note = sanitize.Line(err.Error(), 500) })
+			pause = backoff.Next()
+		default:
+			backoff.Reset()
+		}
+		if pause > 0 && wait.ForOr(t.ctx, pause, a.wake) {
+			a.retry = time.Time{} // It is over, a host has come back, or an operator has changed something.
+		}
+	}
+}
+
+// reconcile does the next thing that an application needs, and returns how long nothing else is due.
+func (t *Term) reconcile(ctx context.Context, a *worker) (time.Duration, error) {
+	if t.suspended.Load() {
+		return forever, nil
+	}
+	s, err := t.load(ctx, a.name)
+	if err != nil {
+		return 0, err
+	}
+	// One that was installed before a restore of the cluster continues, even if the backup is older than it.
+	// The volumes of a namespace outlive its record in any case.
+	if s.IsNew() && !t.names(a.name).Persistent && (!slices.Contains(t.held, a.name) || t.memoOf(a.name).consulted) {
+		return 0, ErrGone
+	}
+	task := t.NewTask(s)
+	task.a = a
+	if replaced, err := task.consult(ctx); replaced || err != nil {
+		return 0, err
+	}
+	t.remember(a, func(m *memo) { m.record, m.consulted = s.copy(), true })
+	wait.Wake(t.added)
+	if err := task.ReleaseData(ctx); err != nil {
+		return 0, err
+	}
+	if err := task.publish(ctx); err != nil {
+		return 0, err
+	}
+	b := t.hostStates(s.Record)
+	rest := RetryAfter - time.Since(a.gaveUp)
+	switch {
+	case s.Work == nil && b.Off[s.On.Host] && rest > 0:
+		return rest, nil
+	case s.React(b, jobs.NewID()):
+		t.log.Warn("a host of an application is off", "application", a.name, "runs_on", s.On.Host)
+		return 0, t.save(ctx, s)
+	case s.Work != nil:
+		return 0, task.work(ctx)
+	}
+	task.Finished, a.finished = a.finished, false
+	if changed, err := task.workload.Maintain(ctx, task); err != nil {
+		return 0, err
+	} else if changed {
+		return 0, t.save(ctx, s)
+	}
+	return task.routine(ctx, b)
+}
+
+// work runs one step, and records its end.
+func (t *Task) work(ctx context.Context) error {
+	a, w := t.a, t.Work
+	var stopBy string
+	t.remember(a, func(m *memo) { stopBy, m.stopBy = m.stopBy, "" })
+	err := errors.New(stopBy + " has stopped it")
+	if stopBy == "" || w.Undoes != "" {
+		err = t.do(ctx, w.Step())
+	}
+	switch {
+	case ctx.Err() != nil || steps.CodeOf(err) == steps.CodeOutdated:
+		return err
+	case err != nil:
+		t.log.Warn("the work on an application has failed", "application", a.name, "order", string(w.Verb), "step", w.Step(), "err", err)
+		t.Fail(err.Error())
+		if w.Verb == api.VerbLost {
+			a.gaveUp = time.Now()
+		}
+	case w.Step() == plan.Forget:
+		return ErrGone
+	default:
+		t.Advance(t.Hosts.Now().UTC())
+		a.finished = t.Work == nil
+		if t.Work == nil && !t.Runs() && (w.Verb == api.VerbAppStop || w.Verb == api.VerbAppRemove) {
+			a.due, a.last = time.Now(), t.Half == nil
+		}
+	}
+	return t.save(ctx, t.Stored)
+}
+
+// Watches reports whether a record has a worker.
+func (t *Term) Watches(name string) bool { return t.memoOf(name).interrupt != nil }

@@ -1,0 +1,182 @@
+package claims
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/storage/podspec"
+)
+
+// Kinds has the kinds of consumers, each with the path of its API group. Pods cover the workloads of operators, and the
+// others what is scaled to zero or not due.
+var Kinds = []struct{ Name, Group string }{
+	{"statefulset", "/apis/apps/v1"}, {"deployment", "/apis/apps/v1"}, {"cronjob", "/apis/batch/v1"}, {"pod", "/api/v1"},
+}
+
+// Consumer is a pod, or a workload that creates pods.
+type Consumer struct {
+	ref      string // as kubectl names it
+	template podspec.Template
+	spec     podSpec
+	prefixes []string  // of the claims that a StatefulSet creates
+	wanted   bool      // it should have a pod at all times
+	pod      *kube.Pod // nil = it is a workload
+	owner    string    // the kind of a pod's controller
+}
+
+type podSpec struct {
+	NodeName     string
+	NodeSelector map[string]string
+	Affinity     struct {
+		NodeAffinity struct{ RequiredDuringSchedulingIgnoredDuringExecution *NodeSelector }
+	}
+	Volumes []struct{ PersistentVolumeClaim struct{ ClaimName string } }
+}
+
+type managedFields struct {
+	FieldsV1 struct {
+		Spec struct {
+			NodeName *struct{} `json:"f:nodeName"`
+		} `json:"f:spec"`
+	}
+}
+
+// NewConsumer decodes an object of one of the [Kinds].
+func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
+	var o struct {
+		Metadata struct {
+			Name          string
+			ManagedFields []managedFields
+		}
+		Spec struct {
+			Replicas    int
+			Template    json.RawMessage
+			JobTemplate struct {
+				Spec struct{ Template json.RawMessage }
+			}
+			VolumeClaimTemplates []struct{ Metadata struct{ Name string } }
+		}
+	}
+	if err := json.Unmarshal(object, &o); err != nil {
+		return Consumer{}, fmt.Errorf("decode a %s: %w", kind, err)
+	}
+	c := Consumer{ref: kind + "/" + o.Metadata.Name, wanted: o.Spec.Replicas > 0}
+	template := o.Spec.Template
+	for _, claim := range o.Spec.VolumeClaimTemplates {
+		c.prefixes = append(c.prefixes, claim.Metadata.Name+"-"+o.Metadata.Name+"-")
+	}
+	switch kind {
+	case "cronjob":
+		template = o.Spec.JobTemplate.Spec.Template
+	case "pod":
+		template = object
+	}
+	if err := errors.Join(json.Unmarshal(template, &struct{ Spec *podSpec }{&c.spec}), json.Unmarshal(template, &c.template)); err != nil {
+		return c, fmt.Errorf("decode %s: %w", c.ref, err)
+	}
+	if kind != "pod" {
+		return c, nil
+	}
+	if err := json.Unmarshal(object, &c.pod); err != nil {
+		return c, fmt.Errorf("decode %s: %w", c.ref, err)
+	}
+	for _, owner := range c.pod.Metadata.OwnerReferences {
+		c.owner = owner.Kind
+	}
+	// The scheduler's choice has no manager, and does not bind the next pod.
+	if !slices.ContainsFunc(o.Metadata.ManagedFields, func(m managedFields) bool { return m.FieldsV1.Spec.NodeName != nil }) {
+		c.spec.NodeName = ""
+	}
+	return c, nil
+}
+
+func (c Consumer) uses(claim string) bool {
+	if c.pod != nil && (c.pod.Status.Phase == "Succeeded" || c.pod.Status.Phase == "Failed") {
+		return false
+	}
+	for _, v := range c.spec.Volumes {
+		if v.PersistentVolumeClaim.ClaimName == claim {
+			return true
+		}
+	}
+	return slices.ContainsFunc(c.prefixes, func(prefix string) bool {
+		ordinal, found := strings.CutPrefix(claim, prefix)
+		_, err := strconv.ParseUint(ordinal, 10, 32)
+		return found && err == nil
+	})
+}
+
+// Consumers are those of one namespace.
+type Consumers []Consumer
+
+// Of returns those that mount one of some claims.
+func (all Consumers) Of(claims ...string) Consumers {
+	return slices.DeleteFunc(slices.Clone(all), func(c Consumer) bool { return !slices.ContainsFunc(claims, c.uses) })
+}
+
+// Pods returns the pods.
+func (all Consumers) Pods() (pods []kube.Pod) {
+	for _, c := range all {
+		if c.pod != nil {
+			pods = append(pods, *c.pod)
+		}
+	}
+	return pods
+}
+
+// Servers returns the pods that are meant to become ready, and how many there should be at least.
+func (all Consumers) Servers() (pods []kube.Pod, least int) {
+	for _, c := range all {
+		if c.wanted {
+			least++
+		}
+		if c.pod != nil && c.owner != "Job" && c.pod.Metadata.DeletionTimestamp == "" {
+			pods = append(pods, *c.pod)
+		}
+	}
+	return pods, least
+}
+
+// Templates returns the pod template of each consumer.
+func (all Consumers) Templates() (templates podspec.Templates) {
+	for _, c := range all {
+		templates = append(templates, c.template)
+	}
+	return templates
+}
+
+// Bare returns a pod that nothing would create again; "" = there is none.
+func (all Consumers) Bare() string {
+	for _, c := range all {
+		if c.pod != nil && c.owner == "" {
+			return c.ref
+		}
+	}
+	return ""
+}
+
+// Misfit tells why the pods could not follow their data to a Node; "" = they could.
+func (all Consumers) Misfit(n kube.Node) string {
+	for _, c := range all {
+		switch {
+		case c.owner == "DaemonSet":
+			return c.ref + " is pinned to its host by a DaemonSet"
+		case c.spec.NodeName != "" && c.spec.NodeName != n.Name:
+			return c.ref + " is pinned by its nodeName " + c.spec.NodeName
+		case !c.spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.matches(n):
+			return c.ref + " is pinned by its node affinity"
+		}
+		for _, key := range slices.Sorted(maps.Keys(c.spec.NodeSelector)) {
+			if want := c.spec.NodeSelector[key]; !requireLabel(key, want).matches(n) {
+				return c.ref + " is pinned by its nodeSelector " + key + "=" + want
+			}
+		}
+	}
+	return ""
+}

@@ -1,0 +1,194 @@
+// Package claims reads the Kubernetes objects around local volumes that relevo did not create, and derives the
+// PersistentVolumes that replace them. It has no I/O.
+package claims
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/storage/plan"
+)
+
+// Label has the protected namespace, on its PersistentVolumes and its record.
+const Label = "relevo.dev/volumes"
+
+// Retain is the reclaim policy under which nobody deletes the data.
+const Retain = "Retain"
+
+const (
+	hostnameLabel = "kubernetes.io/hostname"
+	provisionedBy = "pv.kubernetes.io/provisioned-by"
+	selectedNode  = "local.path.provisioner/selected-node"
+	lastApplied   = "kubectl.kubernetes.io/last-applied-configuration"
+)
+
+// managedBy maps the labels and annotations of tools that would fight over a replaced PersistentVolume to their names.
+var managedBy = map[string]string{
+	"meta.helm.sh/release-name":        "Helm",
+	"kustomize.toolkit.fluxcd.io/name": "Flux",
+	"argocd.argoproj.io/tracking-id":   "Argo CD",
+	"argocd.argoproj.io/instance":      "Argo CD",
+	"objectset.rio.cattle.io/hash":     "k3s or Fleet",
+}
+
+// Volume is a PersistentVolume, with all fields that a local one can have.
+type Volume struct {
+	Metadata struct {
+		Name              string            `json:"name"`
+		UID               string            `json:"uid,omitempty"`
+		DeletionTimestamp string            `json:"deletionTimestamp,omitempty"`
+		Labels            map[string]string `json:"labels,omitempty"`
+		Annotations       map[string]string `json:"annotations,omitempty"`
+		OwnerReferences   json.RawMessage   `json:"ownerReferences,omitempty"`
+	} `json:"metadata"`
+	Spec struct {
+		Placement
+		ClaimRef         *Reference        `json:"claimRef,omitempty"`
+		ReclaimPolicy    string            `json:"persistentVolumeReclaimPolicy"`
+		Capacity         map[string]string `json:"capacity"`
+		AccessModes      []string          `json:"accessModes"`
+		StorageClassName string            `json:"storageClassName,omitempty"`
+		MountOptions     []string          `json:"mountOptions,omitempty"`
+		VolumeMode       string            `json:"volumeMode,omitempty"`
+	} `json:"spec"`
+}
+
+// Placement has the fields of a volume that cannot be changed without replacing it.
+type Placement struct {
+	Local        *source   `json:"local,omitempty"`
+	HostPath     *source   `json:"hostPath,omitempty"`
+	NodeAffinity *affinity `json:"nodeAffinity,omitempty"`
+}
+
+type source struct {
+	Path string `json:"path"`
+	Type string `json:"type,omitempty"`
+}
+
+type affinity struct {
+	Required *NodeSelector `json:"required"`
+}
+
+// Reference names the claim of a volume.
+type Reference struct {
+	APIVersion string `json:"apiVersion,omitempty"`
+	Kind       string `json:"kind,omitempty"`
+	Namespace  string `json:"namespace"`
+	Name       string `json:"name"`
+	UID        string `json:"uid,omitempty"`
+}
+
+// Claim is a PersistentVolumeClaim.
+type Claim struct {
+	Metadata struct {
+		Namespace, Name, UID string
+		OwnerReferences      []struct{ Kind string }
+	}
+	Spec   struct{ VolumeName string }
+	Status struct{ Phase string }
+}
+
+// Path returns the directory of a volume; "" = it is not local.
+func (v Volume) Path() string {
+	switch {
+	case v.Spec.Local != nil:
+		return v.Spec.Local.Path
+	case v.Spec.HostPath != nil:
+		return v.Spec.HostPath.Path
+	}
+	return ""
+}
+
+// Foreign reports whether a volume is local, and not that of an application.
+func (v Volume) Foreign() bool { return v.Path() != "" && v.Metadata.Labels[plan.AppLabel] == "" }
+
+// ClaimAmong returns the claim that is bound to a volume. That of an ephemeral volume ends with its pod, and does not count.
+func (v Volume) ClaimAmong(all []Claim) (Claim, bool) {
+	for _, c := range all {
+		ephemeral := slices.Contains(c.Metadata.OwnerReferences, struct{ Kind string }{"Pod"})
+		if ref := v.Spec.ClaimRef; ref != nil && ref.UID == c.Metadata.UID && c.Spec.VolumeName == v.Metadata.Name && !ephemeral {
+			return c, true
+		}
+	}
+	return Claim{}, false
+}
+
+// Manager returns the tool whose manifests have the volume itself; "" = none is known.
+func (v Volume) Manager() string {
+	for _, key := range slices.Sorted(maps.Keys(managedBy)) {
+		if v.Metadata.Labels[key] != "" || v.Metadata.Annotations[key] != "" {
+			return managedBy[key]
+		}
+	}
+	return ""
+}
+
+// Provisioned reports whether a provisioner has created the volume, and not a person.
+func (v Volume) Provisioned() bool { return v.Metadata.Annotations[provisionedBy] != "" }
+
+// Nodes returns those that may have the data. If the affinity allows several, the pods of the claim decide.
+func (v Volume) Nodes(all []kube.Node, consumers Consumers) (names []string) {
+	for _, n := range all {
+		if v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required.matches(n) {
+			names = append(names, n.Name)
+		}
+	}
+	if len(names) < 2 {
+		return names
+	}
+	pods := consumers.Of(v.Spec.ClaimRef.Name).Pods()
+	return slices.DeleteFunc(names, func(name string) bool {
+		return !slices.ContainsFunc(pods, func(p kube.Pod) bool { return p.Spec.NodeName == name })
+	})
+}
+
+// Template returns the volume as it can be created again. It shares no map with v.
+func (v Volume) Template() Volume {
+	labels, annotations := map[string]string{}, map[string]string{}
+	maps.Copy(labels, v.Metadata.Labels)
+	maps.Copy(annotations, v.Metadata.Annotations)
+	delete(annotations, lastApplied) // It is large, and the record has to fit into a step.
+	v.Metadata.Labels, v.Metadata.Annotations = labels, annotations
+	v.Metadata.UID, v.Metadata.DeletionTimestamp = "", ""
+	return v
+}
+
+// Protected returns the volume at a path, on whichever Node has a label.
+func (v Volume) Protected(namespace, path, nodeLabel string) Volume {
+	v = v.Template()
+	v.Metadata.Labels[Label] = namespace
+	v.Spec.ReclaimPolicy = Retain // A provisioner would take the label's value for the name of a Node.
+	v.place(path, requireLabel(nodeLabel, plan.Here))
+	return v
+}
+
+// Returned returns the volume as it was originally, except that its data is at a path on a Node.
+func (v Volume) Returned(original Volume, path string, node kube.Node) Volume {
+	v = v.Template()
+	delete(v.Metadata.Labels, Label)
+	v.Spec.Placement, v.Spec.ReclaimPolicy = original.Spec.Placement, original.Spec.ReclaimPolicy
+	hostname := node.Labels[hostnameLabel]
+	if hostname == "" {
+		hostname = node.Name
+	}
+	v.place(path, requireLabel(hostnameLabel, hostname))
+	if v.Metadata.Annotations[selectedNode] != "" {
+		v.Metadata.Annotations[selectedNode] = node.Name
+	}
+	if old := original.Spec.HostPath; old != nil {
+		v.Spec.HostPath.Type = old.Type
+	}
+	return v
+}
+
+// place keeps the type of the volume: the kubelet applies a pod's fsGroup to a local one, and not to a hostPath.
+func (v *Volume) place(path string, on *NodeSelector) {
+	v.Spec.NodeAffinity = &affinity{on}
+	if v.Spec.Local != nil {
+		v.Spec.Local = &source{Path: path}
+		return
+	}
+	v.Spec.HostPath = &source{Path: path, Type: "Directory"} // With another type a pod could start on an empty directory.
+}

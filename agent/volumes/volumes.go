@@ -1,0 +1,66 @@
+// Package volumes protects the local PersistentVolumeClaims of a namespace, whose objects belong to somebody else. They
+// are one [storage.Workload]. inventory.go reads what exists, protect.go plans, and bind.go has the steps.
+package volumes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/storage"
+	"relevo.dev/relevo/agent/storage/steps"
+)
+
+// Service takes the orders that only namespaces have, and lists the volumes.
+type Service struct {
+	cluster *cluster.Directory
+	keeper  *storage.Keeper
+}
+
+// New makes a Service.
+func New(c *cluster.Directory, k *storage.Keeper) *Service { return &Service{c, k} }
+
+// Register mounts the call and the question.
+func (s *Service) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, storage.PathVolumes, s.handleList)
+	mux.Questions = append(mux.Questions, server.Answer(api.PathVolumes, func(ctx context.Context) (api.Volumes, error) { return s.List(ctx, true) }))
+}
+
+// Orders lists the orders.
+func (s *Service) Orders() []api.Action {
+	return storage.Actions(s.order, api.VerbVolumeProtect, api.VerbVolumeUnprotect)
+}
+
+func (s *Service) order(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+	name := strings.ToLower(o.To)
+	if api.AppNamespace(name) == "" || !steps.ValidName(name) {
+		return d, fmt.Errorf("%.70q is not a namespace: `relevo volume` lists those with local volumes", api.AppNamespace(name))
+	}
+	if _, err := s.List(ctx, false); errors.Is(err, storage.ErrTooOld) { // An older master would only call the name invalid.
+		return d, err
+	}
+	return s.keeper.Forward(ctx, o, d, nil)
+}
+
+// listRequest is the question to the master.
+type listRequest struct {
+	Locate bool `json:"locate"` // also find hosts and sizes
+}
+
+// List asks the master for the volumes; with locate also for their hosts and sizes.
+func (s *Service) List(ctx context.Context, locate bool) (api.Volumes, error) {
+	return storage.AskMaster(ctx, s.cluster, storage.PathVolumes, listRequest{Locate: locate}, s.handleList)
+}
+
+func (s *Service) handleList(ctx context.Context, _ string, r listRequest) (api.Volumes, error) {
+	w, err := storage.Serving[*Workload](s.keeper)
+	if err != nil {
+		return api.Volumes{Volumes: []api.Volume{}}, err
+	}
+	return w.List(ctx, r.Locate)
+}
