@@ -28,7 +28,7 @@ func ReadAttrs(f *os.File) (Attrs, error) {
 		return Attrs{}, pathError("stat", f.Name(), err)
 	}
 	xattrs, err := readXattrs(int(f.Fd()))
-	return Attrs{st.Mode &^ unix.S_IFMT, st.Uid, st.Gid, time.Unix(st.Mtim.Unix()), xattrs}, pathError("read the extended attributes of", f.Name(), err)
+	return Attrs{st.Mode &^ unix.S_IFMT, st.Uid, st.Gid, modTime(int(f.Fd()), "", &st), xattrs}, pathError("read the extended attributes of", f.Name(), err)
 }
 
 // maxXattr is the kernel's limit for a value, and for the list of names.
@@ -63,7 +63,7 @@ func readXattrs(fd int) (map[string]string, error) {
 
 // openEntry opens a file or directory for its content or metadata, without a write of its access time.
 func openEntry(root *os.Root, path string) (*os.File, error) {
-	return root.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOATIME, 0)
+	return OpenIn(root, path, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOATIME, 0)
 }
 
 func attrsAt(root *os.Root, path string) (Attrs, error) {
@@ -97,9 +97,8 @@ func (a Attrs) Apply(root *os.Root, path string) error {
 
 // applyTime differs from os.Chtimes in that it follows no link, and takes years after 2262.
 func (a Attrs) applyTime(root *os.Root, path string) error {
-	modTime, _ := unix.TimeToTimespec(a.ModTime) // A 32-bit host turns a time after 2038 into 1970.
 	return inParent(root, "set the time of", path, func(parent int, base string) error {
-		return unix.UtimesNanoAt(parent, base, []unix.Timespec{{Nsec: unix.UTIME_OMIT}, modTime}, unix.AT_SYMLINK_NOFOLLOW)
+		return setModTime(parent, base, a.ModTime)
 	})
 }
 

@@ -3,8 +3,13 @@ package mirror
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
+	"math"
 	"os"
+
+	"github.com/cespare/xxhash/v2"
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -47,22 +52,71 @@ func readPadded(f *os.File, buf []byte, offset int64) error {
 	return err
 }
 
-// eachChunk calls use for the bytes from start to end of a file, in pieces that are multiples of block.
-func eachChunk(ctx context.Context, f *os.File, start, end int64, block int, use func(offset int64, chunk []byte) error) error {
+// eachChunk calls use for the bytes from start to end of a file, in pieces that are multiples of block. A piece that lies
+// in a hole is not read, and has zeros.
+func eachChunk(ctx context.Context, f *os.File, start, end int64, block int, use func(offset int64, chunk []byte, hole bool) error) error {
 	buf := make([]byte, min(max(0, end-start), int64(max(chunkSize, block))))
+	var dataFrom int64 // the present hole ends here
+	zeroed := true
 	for offset := start; offset < end; offset += int64(len(buf)) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		chunk := buf[:min(int64(len(buf)), end-offset)]
-		if err := readPadded(f, chunk, offset); err != nil {
-			return err
+		if dataFrom <= offset && end-start > chunkSize {
+			dataFrom = nextData(f, offset)
 		}
-		if err := use(offset, chunk); err != nil {
+		hole := dataFrom >= offset+int64(len(chunk))
+		if !hole {
+			if err := readPadded(f, chunk, offset); err != nil {
+				return err
+			}
+		} else if !zeroed {
+			clear(buf)
+		}
+		zeroed = hole
+		if err := use(offset, chunk, hole); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// nextData returns the end of the hole at an offset, or else that offset.
+func nextData(f *os.File, offset int64) int64 {
+	next, err := f.Seek(offset, unix.SEEK_DATA)
+	switch {
+	case errors.Is(err, unix.ENXIO):
+		return math.MaxInt64
+	case err != nil:
+		return offset
+	}
+	return next
+}
+
+// summer computes the checksums of blocks, and that of a hole only once.
+type summer struct {
+	size int
+	zero uint64
+}
+
+func (s *summer) sum(block []byte, hole bool) uint64 {
+	if !hole {
+		return xxhash.Sum64(block)
+	}
+	if s.size != len(block) {
+		s.size, s.zero = len(block), xxhash.Sum64(block)
+	}
+	return s.zero
+}
+
+// writeData writes the pages of a chunk that are not zero.
+func writeData(f *os.File, offset int64, chunk []byte) error {
+	hasData := func(from, to int) bool { return !isZero(chunk[from:to]) }
+	return eachRun(len(chunk), pageSize, hasData, func(from, to int) error {
+		_, err := f.WriteAt(chunk[from:to], offset+int64(from))
+		return err
+	})
 }
 
 // eachRun divides size bytes into blocks, and calls use for each run of neighbours that selected accepts.
@@ -97,12 +151,7 @@ func WriteSparse(ctx context.Context, f *os.File, r io.Reader, size int64) error
 		if _, err := io.ReadFull(r, chunk); err != nil {
 			return err
 		}
-		hasData := func(from, to int) bool { return !isZero(chunk[from:to]) }
-		err := eachRun(len(chunk), pageSize, hasData, func(from, to int) error {
-			_, err := f.WriteAt(chunk[from:to], offset+int64(from))
-			return err
-		})
-		if err != nil {
+		if err := writeData(f, offset, chunk); err != nil {
 			return err
 		}
 	}
@@ -110,7 +159,7 @@ func WriteSparse(ctx context.Context, f *os.File, r io.Reader, size int64) error
 }
 
 func writeAt(root *os.Root, path string, data []byte, offset int64) error {
-	f, err := root.OpenFile(path, os.O_WRONLY, 0)
+	f, err := OpenIn(root, path, os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
@@ -121,7 +170,7 @@ func writeAt(root *os.Root, path string, data []byte, offset int64) error {
 
 // resize sets the size of a file. flag is 0, or has os.O_CREATE.
 func resize(root *os.Root, path string, size int64, flag int) error {
-	f, err := root.OpenFile(path, os.O_WRONLY|flag, 0o600)
+	f, err := OpenIn(root, path, os.O_WRONLY|flag, 0o600)
 	if err != nil {
 		return err
 	}

@@ -81,7 +81,7 @@ func (p *pair) transfer(ctx context.Context, pauser Pauser) (sent Sent, err erro
 	go func() {
 		defer close(done)
 		defer there.Close()
-		sent, err = Send(ctx, tap{there, p.see}, p.source, pauser)
+		sent, err = Send(ctx, tap{there, p.see}, p.source, "", pauser)
 	}()
 	got, errReceive := Receive(ctx, here, p.Target)
 	here.Close()

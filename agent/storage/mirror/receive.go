@@ -13,8 +13,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-
-	"github.com/cespare/xxhash/v2"
 )
 
 // Target describes the receiving end of a transfer.
@@ -204,10 +202,11 @@ func (r *receiver) sendSums(rec record, present fs.FileInfo) error {
 		}
 	}
 	var sums []uint64
+	var blocks summer
 	block := blockSize(rec.number)
-	err = eachChunk(r.ctx, f, 0, min(present.Size(), rec.number), block, func(_ int64, chunk []byte) error {
+	err = eachChunk(r.ctx, f, 0, min(present.Size(), rec.number), block, func(_ int64, chunk []byte, hole bool) error {
 		for b := range slices.Chunk(chunk, block) {
-			sums = append(sums, xxhash.Sum64(b))
+			sums = append(sums, blocks.sum(b, hole))
 		}
 		return nil
 	})
@@ -251,8 +250,8 @@ func (r *receiver) beginFile(rec record, present fs.FileInfo) error {
 		return err
 	}
 	r.queue(0, func() error { return resize(r.root, path, size, 0) })
-	return eachChunk(r.ctx, old, size, st.Size, pageSize, func(offset int64, chunk []byte) error {
-		if isZero(chunk) {
+	return eachChunk(r.ctx, old, size, st.Size, pageSize, func(offset int64, chunk []byte, hole bool) error {
+		if hole || isZero(chunk) {
 			return nil
 		}
 		return r.save(record{kindData, path, offset, chunk})

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -201,13 +200,22 @@ func copyFile(ctx context.Context, root *os.Root, path string, from *os.File, si
 	if err != nil {
 		return err
 	}
-	to, err := root.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	to, err := OpenIn(root, path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
 	defer to.Close()
 	if unix.IoctlFileClone(int(to.Fd()), int(from.Fd())) != nil {
-		if err := WriteSparse(ctx, to, io.NewSectionReader(from, 0, size), size); err != nil {
+		err := eachChunk(ctx, from, 0, size, pageSize, func(offset int64, chunk []byte, hole bool) error {
+			if hole {
+				return nil
+			}
+			return writeData(to, offset, chunk)
+		})
+		if err != nil {
+			return err
+		}
+		if err := to.Truncate(size); err != nil {
 			return err
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sys/unix"
 )
 
@@ -57,6 +56,7 @@ type fileSums struct {
 type sender struct {
 	ctx  context.Context
 	dir  string
+	boot string
 	conn io.Writer
 	in   *bufio.Reader
 	out  []byte
@@ -83,8 +83,11 @@ type pass struct {
 }
 
 // Send makes the mirror at the other end of conn equal to dir. With a nil Pauser, nothing may write to dir.
-func Send(ctx context.Context, conn io.ReadWriter, dir string, p Pauser) (Sent, error) {
-	s := &sender{ctx: ctx, dir: dir, conn: conn, in: bufio.NewReader(conn)}
+//
+// boot identifies this host's boot, and stamps from another one match nothing. After a power cut a file can have new
+// content with its old times, since fdatasync does not wait for those.
+func Send(ctx context.Context, conn io.ReadWriter, dir, boot string, p Pauser) (Sent, error) {
+	s := &sender{ctx: ctx, dir: dir, boot: boot, conn: conn, in: bufio.NewReader(conn)}
 	known, err := s.receive(kindStamps)
 	if err != nil {
 		return Sent{}, err
@@ -189,7 +192,7 @@ func (s *sender) walk() error {
 
 func (s *sender) enter(e *Entry) error {
 	p := s.pass
-	stamp, firstName := e.stamp(), ""
+	stamp, firstName := hashOf(s.boot, int64(e.stamp())), ""
 	linked := e.IsFile() && e.Stat.Nlink > 1
 	if linked {
 		firstName = p.firstName[e.Inode()]
@@ -307,14 +310,15 @@ func (s *sender) remoteSums(e *Entry, attrs Attrs) (sums []uint64, equal bool, e
 func (s *sender) sendBlocks(f *os.File, e *Entry, theirs []uint64) error {
 	block := blockSize(e.Stat.Size)
 	ours := make([]uint64, 0, e.Stat.Size/int64(block)+1)
-	err := eachChunk(s.ctx, f, 0, e.Stat.Size, block, func(offset int64, chunk []byte) error {
+	var sums summer
+	err := eachChunk(s.ctx, f, 0, e.Stat.Size, block, func(offset int64, chunk []byte, hole bool) error {
 		differs := func(from, to int) bool {
 			i := len(ours)
-			ours = append(ours, xxhash.Sum64(chunk[from:to]))
+			ours = append(ours, sums.sum(chunk[from:to], hole))
 			if i < len(theirs) {
 				return ours[i] != theirs[i]
 			}
-			return theirs == nil || !isZero(chunk[from:to]) // The receiver extends its file with zeros.
+			return theirs == nil || !hole && !isZero(chunk[from:to]) // The receiver extends its file with zeros.
 		}
 		return eachRun(len(chunk), block, differs, func(from, to int) error {
 			return s.send(record{kindData, e.Path, offset + int64(from), chunk[from:to]})

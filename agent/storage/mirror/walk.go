@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sys/unix"
@@ -76,7 +75,7 @@ func (e *Entry) Attrs() (Attrs, error) {
 }
 
 func (e *Entry) symlinkAttrs() Attrs {
-	return Attrs{UID: e.Stat.Uid, GID: e.Stat.Gid, ModTime: time.Unix(e.Stat.Mtim.Unix())}
+	return Attrs{UID: e.Stat.Uid, GID: e.Stat.Gid, ModTime: e.ModTime()}
 }
 
 // Target returns that of a symbolic link.

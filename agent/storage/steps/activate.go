@@ -23,14 +23,14 @@ func isAside(name string) bool {
 	return name == "data" || strings.HasPrefix(name, asidePrefix) && !strings.Contains(name, "/")
 }
 
-// putAside takes the data out of use, and keeps it until the application is purged.
-func (t *task) putAside() error {
+// putAside takes the data out of use, and keeps it until the application is purged. It returns its new name.
+func (t *task) putAside() (string, error) {
 	if !exists(t.data()) {
-		return nil
+		return "", nil
 	}
 	aside := t.newAside(t.Name)
 	t.Warn("has put its former data aside, in " + filepath.Join(Dir(t.Name, t.Disk), filepath.Base(aside)))
-	return rename(t.data(), aside)
+	return filepath.Base(aside), rename(t.data(), aside)
 }
 
 func (h Host) newAside(name string) string {
@@ -42,20 +42,24 @@ func (h Host) newAside(name string) string {
 }
 
 // retire takes the data out of use. Only data that is proven to equal a copy becomes a generation, and so expires.
-func (t *task) retire(ctx context.Context) error {
+func (t *task) retire(ctx context.Context) (any, error) {
 	if _, err := t.disk(); err != nil || !exists(t.data()) {
-		return err
+		return "", err
 	}
 	if t.Copy == nil || len(t.Users(t.Name)) > 0 || isSymlink(t.data()) || mountBelow(t.data()) != "" {
 		return t.putAside()
 	}
 	s, err := mirror.Measure(ctx, t.data())
 	if err != nil {
-		return err
+		return "", err
 	}
 	if sumOf(s) != t.Copy.Sum {
 		return t.putAside()
 	}
+	return "", t.makeGeneration(ctx, s)
+}
+
+func (t *task) makeGeneration(ctx context.Context, s mirror.Summary) error {
 	h := t.history()
 	if err := h.rollBack(ctx); err != nil {
 		return err
@@ -93,7 +97,7 @@ func (t *task) stage(ctx context.Context, g generation) error {
 	sent := make(chan error, 1)
 	go func() {
 		defer there.Close()
-		_, err := mirror.Send(ctx, there, g.data(), nil)
+		_, err := mirror.Send(ctx, there, g.data(), t.Boot, nil)
 		sent <- err
 	}()
 	got, err := mirror.Receive(ctx, here, target)
@@ -132,7 +136,7 @@ func (t *task) activate(ctx context.Context) (any, error) {
 	if dir == t.data() {
 		return c, nil
 	}
-	if err := t.putAside(); err != nil {
+	if _, err := t.putAside(); err != nil {
 		return nil, err
 	}
 	if err := writeJSON(note, activation{t.Ticket, c}); err != nil {
@@ -181,7 +185,7 @@ func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	}
 	switch {
 	case t.fits(g.Size):
-		return t.staged(), g.Copy, h.restore(ctx, *g, t.staged())
+		return t.staged(), g.Copy, t.withinRoom(ctx, func(ctx context.Context) error { return h.restore(ctx, *g, t.staged()) })
 	case g != h.newest() || !g.full:
 		return "", Copy{}, fmt.Errorf("its disk has no room for the %d MB of that copy: free some", g.Size>>20+1)
 	case !t.InPlace && len(h.usable) > 1:

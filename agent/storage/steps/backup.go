@@ -90,7 +90,7 @@ type packer struct {
 func (p packer) add(e *mirror.Entry) (err error) {
 	st := &e.Stat
 	h := &tar.Header{Format: tar.FormatPAX, Name: filepath.Join(archive.DataDir, e.Path), Mode: int64(st.Mode &^ unix.S_IFMT),
-		Uid: int(st.Uid), Gid: int(st.Gid), ModTime: time.Unix(st.Mtim.Unix()), PAXRecords: map[string]string{}}
+		Uid: int(st.Uid), Gid: int(st.Gid), ModTime: e.ModTime(), PAXRecords: map[string]string{}}
 	if e.IsSymlink() {
 		h.Typeflag = tar.TypeSymlink
 		if h.Linkname, err = e.Target(); err != nil {
@@ -210,7 +210,7 @@ func (t *tree) add(h *tar.Header, content io.Reader) error {
 	case h.Typeflag != tar.TypeReg:
 		return fmt.Errorf("%w: %.200q is no file, folder or symbolic link", archive.ErrDamaged, h.Name)
 	}
-	f, err := t.OpenFile(h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := mirror.OpenIn(t.Root, h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
@@ -242,7 +242,7 @@ func (t *task) putBack(context.Context) (any, error) {
 	if !exists(t.restored(archive.DataDir)) {
 		return was.Copy, nil
 	}
-	if err := t.putAside(); err != nil {
+	if _, err := t.putAside(); err != nil {
 		return nil, err
 	}
 	return was.Copy, rename(t.restored(archive.DataDir), t.data())

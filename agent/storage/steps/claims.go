@@ -101,10 +101,10 @@ func ofSystem(path string) bool {
 func (t *task) checkMovable(dir, claim string) error {
 	path, mount := strings.TrimPrefix(dir, t.top()), storage.Under(dir)
 	switch {
-	case dir == t.enclosed(claim):
-		return nil
 	case !isDir(dir):
 		return fmt.Errorf("%s is not a directory", path)
+	case dir == t.enclosed(claim):
+		return nil
 	case ofSystem(path) || strings.Contains(path+"/", "/"+filepath.Base(Root)+"/"):
 		return fmt.Errorf("%s belongs to the host: give the volume a directory of its own", path)
 	case !slices.Contains(localKinds, mount.Kind):
@@ -118,6 +118,16 @@ func (t *task) checkMovable(dir, claim string) error {
 // enclosed returns the directory of a protected claim, without links on the way to it.
 func (t *task) enclosed(claim string) string {
 	return filepath.Join(storage.Resolve("/", t.data()), claim)
+}
+
+// missingClaims names the claims that have no directory in the data. A link is none: a copy would have only the link.
+func (t *task) missingClaims() (names []string) {
+	for _, c := range t.Claims {
+		if !isDir(t.enclosed(c.Name)) {
+			names = append(names, c.Name)
+		}
+	}
+	return names
 }
 
 func (t *task) locate(ctx context.Context) (any, error) {

@@ -1,6 +1,7 @@
 package steps
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -44,5 +45,15 @@ func TestHandBackLeavesAnOccupiedPathAlone(t *testing.T) {
 	}
 	if kept := Kept(s.Root); len(kept) > 0 {
 		t.Errorf("links count as the data of %q", kept)
+	}
+}
+
+func TestLinkIsNoDirectoryOfAClaim(t *testing.T) {
+	top := t.TempDir()
+	s := &task{Host: newHost(top+Root, top), Report: new(step.Report), dir: top + Root + "/ns.wiki",
+		Args: Args{Name: "ns.wiki", Claims: []Claim{{Name: "pages", Path: ClaimPath("ns.wiki", "pages")}}}}
+	ok(t, errors.Join(os.MkdirAll(s.data(), 0o700), os.MkdirAll(top+"/srv/pages/one", 0o700), os.Symlink(top+"/srv/pages", s.enclosed("pages"))))
+	if err := s.enclose(t.Context()); err == nil || !exists(s.enclosed("pages")+"/one") || len(s.missingClaims()) != 1 {
+		t.Errorf("it ends with %v, and misses %q", err, s.missingClaims())
 	}
 }

@@ -9,18 +9,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/api"
 	backupdir "relevo.dev/relevo/agent/backup/folder"
 	"relevo.dev/relevo/agent/storage/mirror"
 	"relevo.dev/relevo/agent/util/durable"
-	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/health/storage"
 )
 
@@ -152,47 +146,6 @@ func (t *task) purge(ctx context.Context) error {
 	if err == nil && !keepData {
 		err = os.Remove(t.dir)
 		_ = os.Remove(dir) // the empty folder on another disk, which may be a mount point
-	}
-	return err
-}
-
-// Space describes a file system, in bytes.
-type Space struct{ Free, Total int64 }
-
-// room returns how much may be written. A tenth stays free, or 2 GB of a large disk: on a full card the kubelet evicts
-// pods, and a standby loses its replica.
-func (s Space) room() int64 { return s.Free - min(s.Total/10, 2<<30) }
-
-func diskSpace(dir string) (Space, error) {
-	if slices.Contains([]string{"vfat", "msdos", "exfat"}, storage.Under(dir).Kind) {
-		return Space{}, fmt.Errorf("%s is on FAT, which keeps neither owners nor hard links: format that disk with ext4", dir)
-	}
-	free, total, err := storage.Space(dir)
-	return Space{int64(free), int64(total)}, err
-}
-
-// fits reports whether so many bytes may be written. If that cannot be measured, the write will tell.
-func (t *task) fits(size int64) bool {
-	s, err := t.Space(t.dir)
-	return err != nil || size <= s.room()
-}
-
-// withinRoom runs write, and cancels it when the disk is down to its reserve. The error is then ENOSPC.
-func (t *task) withinRoom(ctx context.Context, write func(context.Context) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for wait.For(ctx, time.Second/4) {
-			if !t.fits(0) {
-				cancel(unix.ENOSPC)
-			}
-		}
-	})
-	err := write(ctx)
-	cancel(nil)
-	wg.Wait()
-	if errors.Is(context.Cause(ctx), unix.ENOSPC) || !t.fits(0) {
-		return unix.ENOSPC
 	}
 	return err
 }

@@ -56,7 +56,7 @@ func (t *task) give(ctx context.Context) (any, error) {
 	case errors.Is(err, mirror.ErrConnection):
 		return nil, &step.Error{Code: CodeEcho, Text: err.Error()}
 	}
-	return Copy{Sum: sumOf(sent.Summary), Size: sent.Size, Empty: sent.Bytes == 0, Settled: sent.Settled, Pause: p.took}, err
+	return Copy{Sum: sumOf(sent.Summary), Size: sent.Size, Empty: sent.Bytes == 0, Settled: sent.Settled, Pause: p.took, Boot: t.Boot}, err
 }
 
 func sumOf(s mirror.Summary) string { return strconv.FormatUint(s.Version, 16) }
@@ -76,7 +76,7 @@ func (t *task) serve(ctx context.Context, l net.Listener, dir string, p *pause) 
 		}
 		switch string(pass) {
 		case mirrorPass:
-			return mirror.Send(ctx, conn, dir, p)
+			return mirror.Send(ctx, conn, dir, t.Boot, p)
 		case exactPass:
 			summary, err := t.serveRsyncPaused(ctx, conn, dir, p)
 			return mirror.Sent{Summary: summary}, err

@@ -24,11 +24,13 @@ const (
 )
 
 func (t *task) look(ctx context.Context) (_ any, err error) {
-	f := Facts{Format: Format, Now: time.Now(), HasData: exists(t.data())}
+	f := Facts{Format: Format, Now: time.Now(), Boot: t.Boot, HasData: exists(t.data())}
 	if f.NodeName, err = t.Node(); err != nil {
 		return nil, err
 	}
 	f.Memory, _ = health.MemoryAvailable() // Then no application fits.
+	t.noteEviction()
+	f.SameDisk = t.chooseDisk()
 	if err := t.lookAtDisk(&f); err != nil {
 		f.Unfit = err.Error()
 		return f, nil
@@ -55,6 +57,7 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 			return nil, err
 		}
 		f.Sum, f.Size, f.Empty = sumOf(s), s.Size, s.Bytes == 0
+		f.Missing = t.missingClaims()
 	}
 	return f, nil
 }
@@ -64,7 +67,7 @@ func (t *task) lookAtDisk(f *Facts) error {
 	if err != nil {
 		return err
 	}
-	s, err := t.Space(disk)
+	s, err := t.space(disk)
 	if err != nil {
 		return err
 	}

@@ -1,9 +1,9 @@
 package steps
 
 import (
-	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -23,12 +22,13 @@ import (
 // MaxPause is how long an application may stand still for a copy, unless its probes allow less.
 const MaxPause = time.Minute
 
-// pause stops the processes of some pods. A signal works with each runtime and version of cgroups.
+// pause freezes the cgroups of some pods. Unlike SIGSTOP, no process can notice that.
 type pause struct {
 	pods  []string
 	limit time.Duration
-	note  string // lists the processes, which the unit resumes if this one is killed
+	note  string // has a value and a file on each line, by which the unit thaws them if this process is killed
 
+	frozen  []freezer
 	stopped []int
 	began   time.Time
 	took    time.Duration
@@ -37,13 +37,13 @@ type pause struct {
 }
 
 func (t *task) newPause() *pause {
-	return &pause{pods: t.Pods, limit: min(cmp.Or(t.PauseLimit, MaxPause), MaxPause), note: filepath.Join(t.Run, t.ID+".paused")}
+	return &pause{pods: t.Pods, limit: min(cmp.Or(t.PauseLimit, MaxPause), MaxPause), note: filepath.Join(t.Run, t.ID+".frozen")}
 }
 
 // Pause returns when no thread of the pods runs. They continue at the limit, however far the copy is.
 func (p *pause) Pause(ctx context.Context) error {
 	p.began = time.Now()
-	if err := p.stop(ctx); err != nil {
+	if err := p.freeze(ctx); err != nil {
 		p.end()
 		return err
 	}
@@ -51,24 +51,30 @@ func (p *pause) Pause(ctx context.Context) error {
 	return nil
 }
 
-func (p *pause) stop(ctx context.Context) error {
+func (p *pause) freeze(ctx context.Context) error {
+	all, err := freezersOf(p.pods)
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	p.frozen = slices.DeleteFunc(slices.Clone(all), freezer.isFrozen) // Whoever has frozen one thaws it.
+	var note strings.Builder
+	for _, f := range p.frozen {
+		fmt.Fprintln(&note, f.thawed, f.file)
+	}
+	if err := os.WriteFile(p.note, []byte(note.String()), 0o600); err != nil {
+		return err
+	}
 	for {
-		running := slices.DeleteFunc(processesOf(p.pods), func(pid int) bool { return !runs(strconv.Itoa(pid)) })
-		if len(running) == 0 {
-			return nil
-		}
-		for _, pid := range running {
-			if !slices.Contains(p.stopped, pid) {
-				p.stopped = append(p.stopped, pid)
+		for _, f := range p.frozen { // Version 1 may need several attempts.
+			if err := f.set(f.frozen); err != nil {
+				return fmt.Errorf("pause a pod: %w", err)
 			}
 		}
-		if err := os.WriteFile(p.note, []byte(strings.Trim(fmt.Sprint(p.stopped), "[]")), 0o600); err != nil {
-			return err
+		if !slices.ContainsFunc(all, func(f freezer) bool { return !f.isFrozen() }) {
+			p.stopped = processesOf(p.pods)
+			return nil
 		}
-		for _, pid := range running {
-			_ = syscall.Kill(pid, syscall.SIGSTOP) // It may have ended.
-		}
-		if !wait.For(ctx, 5*time.Millisecond) {
+		if !wait.For(ctx, 2*time.Millisecond) {
 			return ctx.Err()
 		}
 		if time.Since(p.began) > p.limit {
@@ -93,11 +99,13 @@ func (p *pause) Resume(read map[uint64]string) error {
 
 func (p *pause) end() {
 	p.once.Do(func() {
-		for _, pid := range p.stopped {
-			_ = syscall.Kill(pid, syscall.SIGCONT)
+		var err error
+		for _, f := range p.frozen {
+			err = errors.Join(err, f.set(f.thawed))
 		}
-		p.took = time.Since(p.began)
-		_ = os.Remove(p.note) // There is none if nothing ran.
+		if p.took = time.Since(p.began); err == nil { // Else the unit tries again.
+			_ = os.Remove(p.note) // There is none if nothing ran.
+		}
 	})
 }
 
@@ -164,18 +172,4 @@ func podsUsing(name string) (pods []string) {
 func inPod(groups string, pods []string) bool {
 	groups = strings.ReplaceAll(groups, "_", "-")
 	return slices.ContainsFunc(pods, func(uid string) bool { return strings.Contains(groups, "pod"+uid) })
-}
-
-func runs(pid string) bool {
-	threads, _ := filepath.Glob(filepath.Join("/proc", pid, "task/*/stat"))
-	return slices.ContainsFunc(threads, func(path string) bool {
-		stat, _ := os.ReadFile(path)
-		state := bytes.TrimSpace(stat[bytes.LastIndexByte(stat, ')')+1:])
-		if len(state) == 0 || bytes.ContainsAny(state[:1], "TtZX") {
-			return false
-		}
-		// One that has called vfork waits for its child, which is stopped, and cannot stop before that goes on.
-		waits, _ := os.ReadFile(filepath.Join(filepath.Dir(path), "wchan"))
-		return !slices.Contains([]string{"kernel_clone", "wait_for_vfork_done", "_do_fork"}, string(waits))
-	})
 }

@@ -110,21 +110,120 @@ func needRsync(t *testing.T) {
 
 // startPod starts one of the programs in the cgroup of a pod, and returns the pod's UID.
 func (p *pair) startPod(program string) string {
+	return p.startIn("cgroup2", p.on.Pipe[0], program, p.on.Root+"/a/data/bank.db")
+}
+
+// startIn returns when the command has printed something. hierarchy has the arguments of findmnt -t.
+func (p *pair) startIn(hierarchy string, command ...string) string {
 	uid := fmt.Sprintf("%032d", os.Getpid())
-	group := filepath.Join(p.sh(p.on, "findmnt -nt cgroup2 -o TARGET | head -1"), "relevo-test-pod"+uid)
+	group := filepath.Join(p.sh(p.on, "findmnt -no TARGET -t "+hierarchy+" | head -1"), "relevo-test-pod"+uid)
 	ok(p.T, os.Mkdir(group, 0o755))
-	p.Cleanup(func() { ok(p.T, os.Remove(group)) })
-	dir, err := os.Open(group)
-	ok(p.T, err)
-	defer dir.Close()
-	cmd := exec.Command(p.on.Pipe[0], program, p.on.Root+"/a/data/bank.db")
-	cmd.Stderr, cmd.SysProcAttr = os.Stderr, &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(dir.Fd()), Pdeathsig: syscall.SIGKILL}
+	cmd := exec.Command("sh", append([]string{"-c", `echo $$ >$0/cgroup.procs && exec "$@"`, group}, command...)...)
+	cmd.Dir, cmd.SysProcAttr = p.on.Root+"/a/data", &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.StdoutPipe()
 	ok(p.T, errors.Join(err, cmd.Start()))
-	p.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
+	p.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		defer cmd.Wait()
+		ok(p.T, hosts.Until(ctx, "the pod to end", func(context.Context) error {
+			for _, pid := range processesOf([]string{uid}) {
+				syscall.Kill(pid, syscall.SIGKILL)
+			}
+			return os.Remove(group)
+		}))
+	})
 	_, err = out.Read(make([]byte, 1))
 	ok(p.T, err)
 	return uid
+}
+
+// beats waits until the pod has created the file beat once more.
+func (p *pair) beats() {
+	p.Helper()
+	p.sh(p.on, "rm -f data/beat; timeout 30 sh -c 'until [ -e data/beat ]; do sleep 0.05; done'")
+}
+
+// A shell with job control takes a stopped job for one that has ended.
+const jobControl = `set -m; sh -c 'echo up; while sleep 0.05; do : >beat; done' & fg >/dev/null`
+
+func TestPauseIsNotNoticed(t *testing.T) {
+	hierarchies := []string{"cgroup2"}
+	if exists(cgroupRoot + "/freezer/cgroup.procs") {
+		hierarchies = append(hierarchies, "cgroup -O freezer")
+	}
+	unit, err := os.ReadFile("../../../systemd/relevo-step@.service")
+	ok(t, err)
+	_, thaw, _ := strings.Cut(string(unit), "ExecStopPost=-")
+	thaw, _, _ = strings.Cut(thaw, "\n")
+	for _, hierarchy := range hierarchies {
+		t.Run(hierarchy, func(t *testing.T) {
+			p := newPair(t, scratch.InMemory)
+			pods := []string{p.startIn(hierarchy, "bash", "-c", jobControl+"; touch noticed")}
+			_, err := p.copy(pods...)
+			ok(t, err)
+			p.beats()
+
+			killed := &pause{pods: pods, limit: time.Minute, note: p.on.Run + "/step.frozen"}
+			killed.began = time.Now()
+			ok(t, killed.freeze(t.Context()))
+			defer killed.end()
+			if len(killed.frozen) != 1 || !killed.frozen[0].isFrozen() {
+				t.Fatalf("not frozen: %v", killed.frozen)
+			}
+			p.sh(p.on, strings.NewReplacer("/run/relevo/steps/%i", p.on.Run+"/step", "$$", "$").Replace(thaw))
+			p.beats()
+			p.sh(p.on, "test ! -e data/noticed")
+		})
+	}
+}
+
+func TestTerminate(t *testing.T) {
+	p := newPair(t, scratch.InMemory)
+	args := Args{Pods: []string{p.startIn("cgroup2", "sh", "-c", `trap 'touch clean; exit' TERM; echo up; while sleep 0.05; do : >beat; done`)}}
+	p.on.KubeletRuns = func() bool { return true }
+	if p.do(p.on, Terminate, args, nil) == nil {
+		t.Error("pods were ended beside their kubelet")
+	}
+	p.beats()
+	p.on.KubeletRuns = func() bool { return false }
+	ok(t, p.do(p.on, Terminate, args, nil))
+	p.sh(p.on, "test -e data/clean")
+}
+
+// A file system image stands for the card. What it has at one moment is what a power cut leaves.
+func TestWriteWithOldTimesAfterAPowerCut(t *testing.T) {
+	p := newPair(t, scratch.InMemory)
+	p.sh(p.on, `truncate -s 32M card; mkfs.ext4 -q card; mount -o loop,commit=300 card data`)
+	defer p.sh(p.on, "umount data")
+	p.change("echo old >db; sync -f db")
+	stat := p.sh(p.on, "stat -c %z data/db")
+	p.sh(p.on, `echo new | dd of=data/db conv=notrunc,fdatasync status=none; cp card cut; umount data; mount -o loop cut data`)
+	if now := p.sh(p.on, "stat -c %z data/db; cat data/db"); now != stat+"\nnew" {
+		t.Fatalf("the cut has not left new content with the time %s: %s", stat, now)
+	}
+	for _, want := range []string{"old", "new"} { // The first is the control.
+		p.change("true")
+		if got := p.sh(p.second, "cat copies/*/data/db"); got != want {
+			t.Errorf("the copy has %q, want %q", got, want)
+		}
+		p.on.Boot = "next"
+	}
+}
+
+func TestCopyGoesToTheDiskWithTheVolumes(t *testing.T) {
+	p := newPair(t, scratch.InMemory)
+	ssd := p.on.Root + "/a/ssd"
+	p.sh(p.on, `mkdir ssd; truncate -s 32M image; mkfs.ext4 -q image; mount -o loop image ssd`)
+	defer p.sh(p.on, "umount ssd")
+	p.second.Root = scratch.InMemory(t) + Root
+	ok(t, errors.Join(os.MkdirAll(p.second.Root, 0o700), os.Symlink(ssd, p.second.top()+"/storage")))
+	for near, want := range map[string]string{"/storage/pvc-1": ssd, "/srv/pvc-1": ""} {
+		var f Facts
+		if ok(t, p.do(p.second, Look, Args{Near: near}, &f)); f.SameDisk != want || f.Unfit != "" {
+			t.Errorf("%s: %+v", near, f)
+		}
+	}
 }
 
 func TestCopiesUnderWrites(t *testing.T) {
@@ -175,7 +274,7 @@ func TestPauseEndsAtItsLimit(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	ok(t, hosts.Until(ctx, "the application to continue", func(context.Context) error {
-		if !runs(fmt.Sprint(stuck.stopped[0])) {
+		if stuck.frozen[0].isFrozen() {
 			return errors.New("it is paused")
 		}
 		return nil

@@ -61,7 +61,7 @@ func surplus(all []generation, s Space) int {
 		s.Free += g.cost()
 	}
 	all = all[old:]
-	n, _ := expendable(all, minGenerations, s.Total/5-s.Free)
+	n, _ := expendable(all, minGenerations, max(s.Total/5-s.Free, -s.room()))
 	if forStart, enough := expendable(all, minGenerations, all[len(all)-1].Size-s.room()); enough {
 		n = max(n, forStart)
 	}
@@ -80,7 +80,7 @@ func (h *history) removeOldest(n int) error {
 
 // makeRoom deletes old generations for a new one, but only if that is proven to be enough.
 func (t *task) makeRoom(ctx context.Context, h *history, need int64) (enough bool, err error) {
-	s, err := t.Space(t.dir)
+	s, err := t.space(t.dir)
 	if err != nil || need <= s.room() {
 		return true, nil
 	}

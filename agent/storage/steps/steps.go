@@ -43,15 +43,16 @@ const Format = 2
 
 // The names of the steps.
 const (
-	Look     = "app-look"     // returns [Facts]
-	Make     = "app-make"     // creates the directory for the data
-	Give     = "app-give"     // offers the data to one Take, and pauses the application for the last pass; returns [Copy]
-	Take     = "app-take"     // fetches it into an unfinished generation
-	Keep     = "app-keep"     // finishes that, and deletes the expired ones
-	Back     = "app-back"     // fetches a generation over the data
-	Activate = "app-activate" // makes a copy the data; returns [Copy]
-	Retire   = "app-retire"   // makes the data a generation, or puts it aside
-	Purge    = "app-purge"    // deletes all
+	Look      = "app-look"      // returns [Facts]
+	Make      = "app-make"      // creates the directory for the data
+	Give      = "app-give"      // offers the data to one Take, and pauses the application for the last pass; returns [Copy]
+	Take      = "app-take"      // fetches it into an unfinished generation
+	Keep      = "app-keep"      // finishes that, and deletes the expired ones
+	Back      = "app-back"      // fetches a generation over the data
+	Activate  = "app-activate"  // makes a copy the data; returns [Copy]
+	Retire    = "app-retire"    // makes the data a generation, or puts it aside; returns the name of that
+	Terminate = "app-terminate" // ends the processes of pods whose kubelet is dead
+	Purge     = "app-purge"     // deletes all
 )
 
 // The codes of failures that the master acts on.
@@ -90,9 +91,11 @@ type Args struct {
 	Deep       bool          `json:"deep,omitempty"`        // Look: measure the data
 	Verify     bool          `json:"verify,omitempty"`      // Look: measure the newest generation
 	List       bool          `json:"list,omitempty"`        // Look: check all generations, and list what was put aside
+	Near       string        `json:"near,omitempty"`        // Look: a new directory goes to the disk that has this path
+	Eviction   []string      `json:"eviction,omitempty"`    // Look: the kubelet's thresholds for free disk space, such as 5% or 1Gi
 	Data       Layout        `json:"data,omitzero"`         // Make
 	Ticket     string        `json:"ticket,omitempty"`      // names one transfer, or one activation
-	Pods       []string      `json:"pods,omitempty"`        // Give: the UIDs of those to pause; Release: of those that may stay
+	Pods       []string      `json:"pods,omitempty"`        // Give: the UIDs of those to pause; Terminate: to end; Release: of those that may stay
 	PauseLimit time.Duration `json:"pause_limit,omitempty"` // Give
 	Copied     bool          `json:"copied,omitempty"`      // Give: the newest generation, in the place of the data
 	From       string        `json:"from,omitempty"`        // Take and Back: the host that gives
@@ -106,7 +109,7 @@ type Args struct {
 	Version    string        `json:"version,omitempty"`     // Pack: of the application
 	State      *State        `json:"state,omitempty"`       // Store
 	Names      []string      `json:"names,omitempty"`       // Hold and Unhold
-	Claims     []Claim       `json:"claims,omitempty"`      // the steps for a namespace; Activate and PutBack
+	Claims     []Claim       `json:"claims,omitempty"`      // the steps for a namespace; Look, Activate and PutBack
 }
 
 // Facts describes a host for an application.
@@ -120,8 +123,11 @@ type Facts struct {
 	HasData  bool      `json:"has_data,omitempty"`
 	Sum      string    `json:"sum,omitempty"` // changes with any file of the data
 	Size     int64     `json:"size,omitempty"`
-	Empty    bool      `json:"empty,omitempty"` // no file of the data has content
-	Now      time.Time `json:"now"`             // by the clock that dates its files
+	Empty    bool      `json:"empty,omitempty"`     // no file of the data has content
+	Boot     string    `json:"boot,omitempty"`      // see [Host.Boot]
+	Missing  []string  `json:"missing,omitempty"`   // claims without a directory in the data
+	SameDisk string    `json:"same_disk,omitempty"` // the disk that Near has chosen
+	Now      time.Time `json:"now"`                 // by the clock that dates its files
 
 	Newest *Copy           `json:"newest,omitempty"`
 	Copies map[int]Copy    `json:"copies,omitempty"` // generations by number; of many, a selection
@@ -139,6 +145,7 @@ type Copy struct {
 	Version string        `json:"version,omitempty"` // of the application
 	Empty   bool          `json:"empty,omitempty"`   // no file has content
 	Settled bool          `json:"settled,omitempty"` // it equals the data for as long as Sum does
+	Boot    string        `json:"boot,omitempty"`    // of the host with the data. After another one Sum proves nothing
 	Altered bool          `json:"altered,omitempty"` // somebody has changed its files
 }
 
@@ -177,9 +184,11 @@ type Host struct {
 	// Dial sends the request to the ticket on a host, and returns the response, while both continue.
 	Dial func(ctx context.Context, host, ticket string, request io.Reader) (io.ReadCloser, error)
 	// Pipe is the command that does the same for rsync. It gets the host, the ticket and the pass.
-	Pipe  []string
-	Space func(dir string) (Space, error)
-	Users func(name string) (pods []string) // that may write to the data of an application
+	Pipe        []string
+	Space       func(dir string) (Space, error)
+	Boot        string // changes with each boot
+	KubeletRuns func() bool
+	Users       func(name string) (pods []string) // that may write to the data of an application
 }
 
 // Socket returns where a host offers data under a ticket.
@@ -187,7 +196,8 @@ func Socket(run, ticket string) string { return filepath.Join(run, ticket+".sock
 
 // newHost returns a real host with these directories. The caller adds the ways to the agent.
 func newHost(root, run string) Host {
-	return Host{Root: root, Run: run, Space: diskSpace, Users: podsUsing,
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // Linux has it.
+	return Host{Root: root, Run: run, Boot: strings.TrimSpace(string(boot)), KubeletRuns: kubeletRuns, Space: diskSpace, Users: podsUsing,
 		Listen: func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) }}
 }
 
@@ -206,26 +216,27 @@ var table = map[string]struct {
 	traits
 	do func(*task, context.Context) (any, error)
 }{
-	Look:     {routine, (*task).look},
-	Give:     {routine | slow, (*task).give},
-	Take:     {routine | slow | exclusive, plain((*task).take)},
-	Keep:     {routine | slow | exclusive, plain((*task).keep)},
-	Make:     {exclusive, plain((*task).make)},
-	Back:     {slow | exclusive, plain((*task).back)},
-	Activate: {slow | exclusive, provided((*task).activate)},
-	Retire:   {exclusive, plain((*task).retire)},
-	Purge:    {slow | exclusive, plain((*task).purge)},
-	Pack:     {routine | slow, plain((*task).pack)},
-	Unpack:   {routine | slow | exclusive, plain((*task).unpack)},
-	PutBack:  {exclusive, provided((*task).putBack)},
-	Locate:   {routine | anytime, (*task).locate},
-	Enclose:  {exclusive, plain((*task).enclose)},
-	HandBack: {exclusive, (*task).handBack},
-	Load:     {routine | anytime, (*task).load},
-	Store:    {routine | anytime, plain((*task).store)},
-	Hold:     {routine | anytime | hostWide, (*task).hold},
-	Unhold:   {routine | anytime | hostWide, plain((*task).unholdAll)},
-	Release:  {routine | anytime, plain((*task).release)},
+	Look:      {routine, (*task).look},
+	Give:      {routine | slow, (*task).give},
+	Take:      {routine | slow | exclusive, plain((*task).take)},
+	Keep:      {routine | slow | exclusive, plain((*task).keep)},
+	Make:      {exclusive, plain((*task).make)},
+	Back:      {slow | exclusive, plain((*task).back)},
+	Activate:  {slow | exclusive, provided((*task).activate)},
+	Retire:    {exclusive, (*task).retire},
+	Terminate: {0, plain((*task).terminate)},
+	Purge:     {slow | exclusive, plain((*task).purge)},
+	Pack:      {routine | slow, plain((*task).pack)},
+	Unpack:    {routine | slow | exclusive, plain((*task).unpack)},
+	PutBack:   {exclusive, provided((*task).putBack)},
+	Locate:    {routine | anytime, (*task).locate},
+	Enclose:   {exclusive, plain((*task).enclose)},
+	HandBack:  {exclusive, (*task).handBack},
+	Load:      {routine | anytime, (*task).load},
+	Store:     {routine | anytime, plain((*task).store)},
+	Hold:      {routine | anytime | hostWide, (*task).hold},
+	Unhold:    {routine | anytime | hostWide, plain((*task).unholdAll)},
+	Release:   {routine | anytime, plain((*task).release)},
 }
 
 // Steps returns the list.

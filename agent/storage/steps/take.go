@@ -169,7 +169,7 @@ func (t *task) keep(ctx context.Context) error {
 	if err := t.unstage(); err != nil {
 		return err
 	}
-	s, err := t.Space(t.dir)
+	s, err := t.space(t.dir)
 	if err != nil {
 		return err
 	}
@@ -214,7 +214,7 @@ func (t *task) back(ctx context.Context) error {
 		}
 		return mirror.Flush(t.data())
 	}
-	got, err := t.receive(ctx, mirror.Target{Dir: t.data(), TrustTimes: true})
+	got, err := t.receive(ctx, mirror.Target{Dir: t.data(), TrustTimes: t.Source.Newest != nil && t.Source.Newest.Boot == t.Boot})
 	if err == nil && !got.Consistent {
 		return errInconsistent
 	}

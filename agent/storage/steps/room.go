@@ -1,0 +1,127 @@
+package steps
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/health/storage"
+)
+
+// Space describes a file system, in bytes.
+type Space struct {
+	Free, Total int64
+	Watched     bool // by the kubelet
+
+	eviction int64 // with less free space the kubelet evicts pods
+}
+
+// room returns how much may be written. A tenth stays free, or 2 GB of a large disk, since a standby loses its replica on a
+// full card. So does the kubelet's threshold, with a margin for what is written between two checks.
+func (s Space) room() int64 {
+	return s.Free - max(min(s.Total/10, 2<<30), s.eviction+min(s.Total/50, 1<<30))
+}
+
+func diskSpace(dir string) (Space, error) {
+	if slices.Contains([]string{"vfat", "msdos", "exfat"}, storage.Under(dir).Kind) {
+		return Space{}, fmt.Errorf("%s is on FAT, which keeps neither owners nor hard links: format that disk with ext4", dir)
+	}
+	free, total, err := storage.Space(dir)
+	watched := slices.ContainsFunc(kubeletDirs, func(d string) bool { return exists(d) && storage.Under(d).Where == storage.Under(dir).Where })
+	return Space{Free: int64(free), Total: int64(total), Watched: watched}, err
+}
+
+// fits reports whether so many bytes may be written. If that cannot be measured, the write will tell.
+func (t *task) fits(size int64) bool {
+	s, err := t.space(t.dir)
+	return err != nil || size <= s.room()
+}
+
+// withinRoom runs write, and cancels it when the disk is down to its reserve. The error is then ENOSPC.
+func (t *task) withinRoom(ctx context.Context, write func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for wait.For(ctx, time.Second/4) {
+			if !t.fits(0) {
+				cancel(unix.ENOSPC)
+			}
+		}
+	})
+	err := write(ctx)
+	cancel(nil)
+	wg.Wait()
+	if errors.Is(context.Cause(ctx), unix.ENOSPC) || !t.fits(0) {
+		return unix.ENOSPC
+	}
+	return err
+}
+
+// kubeletDirs are on the disks whose free space the kubelet watches.
+var kubeletDirs = []string{"/var/lib/kubelet", "/var/lib/containerd", k3sAgentDir}
+
+const k3sAgentDir = "/var/lib/rancher/k3s/agent"
+
+func (h Host) evictionNote() string { return filepath.Join(h.Run, "eviction.json") }
+
+// noteEviction keeps the kubelet's thresholds for the steps that follow, also for those that no master orders.
+func (t *task) noteEviction() {
+	if len(t.Eviction) > 0 && !slices.Equal(t.Eviction, t.thresholds()) {
+		_ = writeJSON(t.evictionNote(), t.Eviction) // Then the defaults hold.
+	}
+}
+
+// thresholds returns those that were noted, or else the highest default of this host's kubelet.
+func (h Host) thresholds() (all []string) {
+	switch {
+	case readJSON(h.evictionNote(), &all) == nil:
+		return all
+	case exists(h.top() + k3sAgentDir):
+		return []string{"5%"}
+	}
+	return []string{"15%"}
+}
+
+// space describes the file system of a directory, with the kubelet's threshold.
+func (h Host) space(dir string) (Space, error) {
+	s, err := h.Space(dir)
+	if err != nil || !s.Watched {
+		return s, err
+	}
+	for _, threshold := range h.thresholds() {
+		bytes := kube.Quantity(threshold)
+		if number, isShare := strings.CutSuffix(threshold, "%"); isShare {
+			percent, _ := strconv.ParseFloat(number, 64) // The kubelet has checked it.
+			if bytes = 0; percent < 100 {                // 100% turns it off.
+				bytes = int64(percent / 100 * float64(s.Total))
+			}
+		}
+		s.eviction = max(s.eviction, bytes)
+	}
+	return s, nil
+}
+
+// chooseDisk puts a new directory on the disk that has the path Near, if that is a second one. It returns that disk.
+func (t *task) chooseDisk() string {
+	if t.Near == "" || t.Disk != "" || exists(t.dir) || isSymlink(t.dir) {
+		return ""
+	}
+	mount := storage.Under(t.top() + t.Near)
+	if mount.Point == storage.Under(t.Root).Point || mount.Point == "/" || !slices.Contains(localKinds, mount.Kind) || !ValidDisk(mount.Point) {
+		return ""
+	}
+	if kind, _ := storage.InMemory("/", mount.Point); kind == "" {
+		t.Disk = mount.Point
+	}
+	return t.Disk
+}
