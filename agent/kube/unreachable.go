@@ -51,6 +51,13 @@ type Placement struct {
 	NodeName    string
 	Tolerations []Toleration
 	Volumes     []map[string]json.RawMessage // the keys are "name" and the volume's type
+
+	Containers, InitContainers []struct {
+		VolumeMounts []struct {
+			Name     string
+			ReadOnly bool
+		}
+	}
 }
 
 // NodePod is a pod with what decides whether it may be replaced.

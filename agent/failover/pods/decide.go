@@ -2,7 +2,10 @@ package pods
 
 import (
 	"cmp"
+	"encoding/json"
+	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/kube"
@@ -107,12 +110,30 @@ func reasonToKeep(pod kube.NodePod, set *kube.ReplicaSet) string {
 	}
 	for _, volume := range pod.Spec.Volumes {
 		for key := range volume {
-			if !slices.Contains(statelessVolumes, key) {
+			if !slices.Contains(statelessVolumes, key) && !readsTimeZone(pod.Spec, volume) {
 				return "has a " + key + " volume"
 			}
 		}
 	}
 	return ""
+}
+
+// readsTimeZone reports whether a volume is the host's time zone, which no container can write to.
+func readsTimeZone(spec kube.Placement, volume map[string]json.RawMessage) bool {
+	var name string
+	var hostPath struct{ Path string }
+	if json.Unmarshal(volume["name"], &name) != nil || json.Unmarshal(volume["hostPath"], &hostPath) != nil {
+		return false
+	}
+	for _, c := range slices.Concat(spec.Containers, spec.InitContainers) {
+		for _, mount := range c.VolumeMounts {
+			if mount.Name == name && !mount.ReadOnly {
+				return false
+			}
+		}
+	}
+	file := path.Clean(hostPath.Path)
+	return file == "/etc/localtime" || file == "/etc/timezone" || strings.HasPrefix(file+"/", "/usr/share/zoneinfo/")
 }
 
 // toleratesLoss includes NoSchedule: the replacement of such a pod could be scheduled to the lost host.

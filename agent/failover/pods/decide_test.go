@@ -56,6 +56,9 @@ func TestReasonToKeep(t *testing.T) {
 		{"ReplicaSet", `{"tolerations": [{` + unreachable + `, "tolerationSeconds": 9000000000000}]}`, rolling, own},
 		{"ReplicaSet", `{"tolerations": [{}]}`, rolling, own},
 		{"ReplicaSet", `{"volumes": [{"persistentVolumeClaim": {}}]}`, rolling, "has a persistentVolumeClaim volume"},
+		{"ReplicaSet", `{"volumes": [{"name": "a", "hostPath": {"path": "/etc/localtime"}}], "containers": [{"volumeMounts": [{"name": "a", "readOnly": true}]}]}`, rolling, ""},
+		{"ReplicaSet", `{"volumes": [{"name": "a", "hostPath": {"path": "/etc/localtime"}}], "containers": [{"volumeMounts": [{"name": "a"}]}]}`, rolling, "has a hostPath volume"},
+		{"ReplicaSet", `{"volumes": [{"name": "a", "hostPath": {"path": "/srv"}}], "containers": [{"volumeMounts": [{"name": "a", "readOnly": true}]}]}`, rolling, "has a hostPath volume"},
 		{"ReplicaSet", `{"volumes": [{"future": {}}]}`, rolling, "has a future volume"},
 	} {
 		pod := kube.NodePod{Owner: kube.Owner{Kind: c.kind}}
