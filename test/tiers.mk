@@ -1,5 +1,5 @@
 # The tests, in tiers; docs/dev/testing.md explains them. Nothing here runs a failed test again.
-.PHONY: test unit controls vet lint vulns verdict race race-build armv6 prepare programs labs e2e test-arm nemesis test-all
+.PHONY: test unit controls vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm nemesis test-all
 
 RESULTS ?= .cache/results
 # LABS is the number of labs with hosts that run at once.
@@ -18,7 +18,7 @@ sudo = sudo env PATH="$$PATH"
 as_root = @[ $$(id -u) = 0 ] || { echo 'Debian hosts run as containers, which needs root. Type the command again, and before it: $(sudo)' >&2; exit 1; }
 
 # Compiler, linters and tests spend less time on garbage. Programs on hosts do not get this.
-test vet unit controls lint race race-build armv6 prepare programs labs: export GOGC = 300
+test vet unit controls lint race race-build armv6 bits32 prepare programs labs: export GOGC = 300
 
 test: vet ## vet, unit tests, simulator, whole agents, controls, golden files, docs, fuzz seeds; no root
 	@$(TOOL) -n gotestsum >/dev/null # or both of the next two compile it
@@ -71,6 +71,10 @@ armv6: ## build for ARMv6, check its size, and run the tests of health on an emu
 	@GOARCH=arm GOARM=6 $(GOBUILD) $(SMALL) -o .cache/relevo-armv6 ./cmd/relevo
 	@n=$$(stat -c %s .cache/relevo-armv6); echo "the ARMv6 program has $$n bytes, of 30000000 at most"; [ $$n -le 30000000 ]
 	@$(call gotest,$@,GOARCH=arm GOARM=6) -short -timeout 30m -exec 'qemu-arm-static -cpu arm1176' ./health
+
+# The kernel of a 64-bit PC runs these without emulation.
+bits32: ## run the tests of the packages that handle files, sizes and times as 32-bit programs
+	@$(call gotest,$@,GOARCH=386) -short -timeout 30m $(patsubst %,./agent/%,storage/steps storage/mirror backup/archive backup/folder config util/durable)
 
 prepare: # prints folders for PATH
 	@go run ./test/hosts/prepare

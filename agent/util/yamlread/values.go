@@ -99,8 +99,8 @@ func (d *Decoder) Integer(p *int, low, high int) Reader {
 func (d *Decoder) Duration(p *time.Duration, low, high time.Duration) Reader {
 	return func(n *yaml.Node, path string) {
 		allowed := fmt.Sprintf("%s to %s are allowed", plaintext.FormatDuration(low), plaintext.FormatDuration(high))
-		number, _ := strconv.Atoi(n.Value) // also in quotes
-		if n.Kind == yaml.ScalarNode && (n.Tag == "!!int" || n.Tag == "!!float" || number > 0) {
+		number, notNumber := strconv.ParseInt(n.Value, 10, 64) // also in quotes
+		if n.Kind == yaml.ScalarNode && (n.Tag == "!!int" || n.Tag == "!!float" || notNumber == nil && number > 0) {
 			d.Fail(n, path, "%q has no unit: write %ss, for instance; %s", n.Value, n.Value, allowed)
 			return
 		}
