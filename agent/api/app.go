@@ -52,6 +52,11 @@ type AppSpec struct {
 	AcceptEmpty      bool  `json:"accept_empty,omitempty"`       // copy the data although it was emptied
 	WithoutHostPaths bool  `json:"without_host_paths,omitempty"` // start on another host although [App.Uncopied] stays behind
 	Purge            bool  `json:"purge,omitempty"`              // with VerbVolumeUnprotect: delete the copies
+	AcceptLoss       bool  `json:"accept_loss,omitempty"`        // with VerbAppCopy: go on without what a lost host has put aside
+
+	// With VerbVolumeProtect: claims that are left as they are from now on, and those that are no longer. * matches any text.
+	Exclude []string `json:"exclude,omitempty"`
+	Include []string `json:"include,omitempty"`
 }
 
 // Words holds one text by language. It has "en".
@@ -150,6 +155,8 @@ type AppWork struct {
 type AppFailure struct {
 	Verb Verb   `json:"verb"`
 	Why  string `json:"why"`
+	// Switched means that the data is in its new place, and only the pods have not become ready.
+	Switched bool `json:"switched,omitempty"`
 }
 
 // Apps lists the applications by name.
@@ -183,6 +190,8 @@ type AppPlan struct {
 	Obstacles []string  `json:"obstacles,omitempty"` // why it cannot begin
 	Steps     []string  `json:"steps"`               // none = nothing is to do
 	Copies    []AppCopy `json:"copies,omitempty"`    // what a restore can take
+	Moves     []string  `json:"moves,omitempty"`     // claims that change their host, as sentences
+	Excluded  []string  `json:"excluded,omitempty"`  // see [AppSpec.Exclude]
 	// BackupBoard gives or takes the data of a backup; its folder is below BackupDisk.
 	BackupBoard string `json:"backup_board,omitempty"`
 	BackupDisk  string `json:"backup_disk,omitempty"`

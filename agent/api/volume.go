@@ -62,6 +62,7 @@ type Volume struct {
 	Managed   bool   `json:"managed"`            // relevo copies it, and backups can have it
 	Protected bool   `json:"protected"`          // a second host has a copy
 	Accepted  bool   `json:"accepted,omitempty"` // the operator has left it unprotected on purpose
+	Excluded  bool   `json:"excluded,omitempty"` // also Accepted, in a namespace that is protected
 }
 
 // Volumes lists the local volumes.

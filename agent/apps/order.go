@@ -25,7 +25,8 @@ type draft struct {
 func (t *workload) Plan(ctx context.Context, base *storage.Draft) error {
 	d := &draft{Draft: base, workload: t}
 	d.Prepare = d.prepare
-	if !d.Admit(slices.Contains([]api.Verb{api.VerbAppStop, api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, d.Verb)) {
+	moves := d.Record.Work != nil && d.Record.Work.Verb == api.VerbAppMove && d.Record.Work.CanStop() // A stop takes that back.
+	if !d.Admit(d.Verb == api.VerbAppStop && !moves || slices.Contains([]api.Verb{api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, d.Verb)) {
 		return nil
 	}
 	if d.checkState(); d.Refused() {

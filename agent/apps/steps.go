@@ -262,7 +262,7 @@ func (t *task) await(ctx context.Context) error {
 				}
 			}
 		}
-		return t.PodsReady(ctx, pods, max(1, len(list.Items)))
+		return t.PodsReady(ctx, pods, max(1, len(list.Items)), t.Work.Verb == api.VerbAppMove)
 	})
 	door := net.JoinHostPort(t.VIP, strconv.Itoa(t.release().Address.Port))
 	if err == nil && t.Until(ctx, nodePortTimeout, func(ctx context.Context) error { return t.Hosts.Reach(ctx, door, time.Second) }) != nil {

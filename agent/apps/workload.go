@@ -54,6 +54,9 @@ func (*workload) MarkMisfits(context.Context, *plan.Record, []plan.HostInfo, []k
 	return nil
 }
 
+// Tied finds nothing: an application has no other claim.
+func (*workload) Tied(context.Context, *plan.Record, plan.Place) (string, error) { return "", nil }
+
 func (t *workload) Pods(ctx context.Context, r *plan.Record) ([]kube.Pod, error) {
 	return t.API.Pods(ctx, folder.Namespace(r.Name), folder.Label)
 }

@@ -20,6 +20,9 @@ import (
 // longestRetry limits the back-off after failed copies, each of which may have paused the application in vain.
 const longestRetry = 6 * time.Hour
 
+// maxAsides is how many undecided ones a record keeps. All stay on their disks.
+const maxAsides = 4
+
 // routine retires stale data, and makes the copy that is due. It returns the time until the next one.
 func (t *Task) routine(ctx context.Context, b plan.Hosts) (time.Duration, error) {
 	a := t.a
@@ -47,7 +50,7 @@ func (t *Task) routine(ctx context.Context, b plan.Hosts) (time.Duration, error)
 	case <-ctx.Done():
 		return 0, nil
 	}
-	before := t.copy()
+	before := t.Clone()
 	var err error
 	switch {
 	case stale >= 0:
@@ -103,6 +106,7 @@ func (t *Task) chooseSecond(ctx context.Context) error {
 
 // look returns the facts of a host that can keep the data.
 func (t *Task) look(ctx context.Context, at plan.Place, args steps.Args) (f steps.Facts, err error) {
+	args.Eviction = t.eviction(ctx, at.Node)
 	if err := t.OnHost(ctx, at, steps.Look, args, &f); err != nil {
 		return f, err
 	}
@@ -116,8 +120,12 @@ func (t *Task) look(ctx context.Context, at plan.Place, args steps.Args) (f step
 func (t *Task) retire(ctx context.Context, host string) error {
 	for _, s := range t.Stale {
 		if s.Place.Host == host && host != t.On.Host {
-			if err := t.OnHost(ctx, s.Place, steps.Retire, steps.Args{Copy: s.Same}, nil); err != nil {
+			var aside string
+			if err := t.OnHost(ctx, s.Place, steps.Retire, steps.Args{Copy: s.Same}, &aside); err != nil {
 				return err
+			}
+			if s.Lost && aside != "" {
+				t.Asides = append(t.Asides[max(0, len(t.Asides)-maxAsides+1):], plan.Aside{Host: host, Name: aside})
 			}
 		}
 	}
@@ -152,6 +160,9 @@ func (t *Task) checkSource(source, target steps.Facts) error {
 	switch {
 	case !source.HasData:
 		return dataGone(&t.Record)
+	case len(source.Missing) > 0:
+		return dataLoss{"on " + t.On.Host + " the directory of " + api.SomeOf(source.Missing) + " is gone or only a link, so nothing is copied",
+			"move it back into " + dataFolder(t.Name, t.On) + "; or " + RestoreCommand(t.Name, "") + " starts from the last copy"}
 	case source.Empty && hadData && !t.acceptsEmpty():
 		return dataEmptied(&t.Record, "is empty, so it is not copied", "")
 	}
@@ -169,7 +180,7 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 		return err
 	}
 	at := t.Hosts.Now().UTC()
-	source, err := t.look(ctx, t.On, steps.Args{Deep: true})
+	source, err := t.look(ctx, t.On, steps.Args{Deep: true, Claims: t.Directories(plan.Claim.Settled)})
 	if err != nil {
 		return err
 	}
@@ -178,8 +189,8 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 		return err
 	}
 	if err := t.checkSource(source, target); err != nil {
-		t.remember(t.a, func(m *memo) { m.copyErr = err })
-		if source.HasData { // The application may soon fill the directory with new files.
+		t.remember(t.a, func(m *memo) { m.copyErr, m.missing = err, source.Missing })
+		if source.HasData && len(source.Missing) == 0 { // The application may soon fill the directory with new files.
 			t.noteShrunk(to, target, at)
 		}
 		return err
@@ -187,7 +198,9 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	c := target.Newest
 	// Sum leaves out what changes with each temporary file. A move or an update needs that, too.
 	exact := min(source.Format, target.Format) >= steps.Format
-	if c == nil || c.Sum != source.Sum || exact && (!c.Settled || c.Altered || t.Disrupted()) {
+	// A power cut can leave new content with old times. An older release stores no boot.
+	booted := c != nil && target.Boot != "" && c.Boot != source.Boot
+	if c == nil || c.Sum != source.Sum || booted || exact && (!c.Settled || c.Altered || t.Disrupted()) {
 		if c, err = t.transfer(ctx, to, source); err != nil {
 			return err
 		}
@@ -225,7 +238,7 @@ func (t *Task) noteCopy(c plan.Copy, at time.Time) {
 			t.Claims[i].FirstCopy = at
 		}
 	}
-	t.remember(t.a, func(m *memo) { m.checked, m.copyErr = at, nil })
+	t.remember(t.a, func(m *memo) { m.checked, m.copyErr, m.missing = at, nil, nil })
 	t.a.due, t.a.last, t.a.failures = time.Now().Add(t.Every), false, 0
 }
 
@@ -256,12 +269,9 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	return c, t.OnHost(ctx, to, steps.Keep, steps.Args{Ticket: ticket, Copy: c, Stage: moves}, nil)
 }
 
-func (t *Task) podUIDs(ctx context.Context) (uids []string, err error) {
+func (t *Task) podUIDs(ctx context.Context) ([]string, error) {
 	pods, err := t.workload.Pods(ctx, &t.Record)
-	for _, p := range pods {
-		uids = append(uids, p.Metadata.UID)
-	}
-	return uids, err
+	return uidsOf(pods), err
 }
 
 // both runs the two ends of a transfer. When one fails the other has a moment to tell why: it may be the cause.
@@ -301,7 +311,7 @@ func (t *Task) back(ctx context.Context) error {
 		return both(ctx, func(ctx context.Context) error {
 			return t.OnHost(ctx, t.Work.To, steps.Give, steps.Args{Ticket: ticket, Copied: true}, nil)
 		}, func(ctx context.Context) error {
-			return t.OnHost(ctx, t.On, steps.Back, steps.Args{Ticket: ticket, From: t.Work.To.Host, Source: steps.Facts{Format: source.Format}}, nil)
+			return t.OnHost(ctx, t.On, steps.Back, steps.Args{Ticket: ticket, From: t.Work.To.Host, Source: steps.Facts{Format: source.Format, Newest: source.Newest}}, nil)
 		})
 	})
 }
@@ -312,9 +322,13 @@ func (t *Task) checkReturn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if uncopied := templates.Uncopied(); uncopied != "" {
+	tied, err := t.workload.Tied(ctx, &t.Record, t.Work.To)
+	if err != nil {
+		return err
+	}
+	if why := cmp.Or(templates.Uncopied(), tied); why != "" {
 		t.remember(t.a, func(m *memo) { m.restoreFlags = flagWithoutHostPaths })
-		return errors.New(uncopied)
+		return errors.New(why)
 	}
 	return nil
 }

@@ -36,6 +36,7 @@ type Draft struct {
 	Record *Stored // as it will be
 
 	Target    plan.Place     // gets the copies of the work, and the data if that moves
+	Last      plan.Place     // where the data ends, if further work follows by itself
 	Next      *plan.Release  // that the work applies
 	Idle      bool           // nothing is to do
 	NewLogins []api.AppLogin // are shown once the work has begun
@@ -50,6 +51,15 @@ type Draft struct {
 // Refuse adds an obstacle.
 func (d *Draft) Refuse(format string, args ...any) {
 	d.Obstacles = append(d.Obstacles, fmt.Sprintf(format, args...))
+}
+
+// Note adds the warnings that are not empty.
+func (d *Draft) Note(warnings ...string) {
+	for _, text := range warnings {
+		if text != "" && !slices.Contains(d.Warnings, text) {
+			d.Warnings = append(d.Warnings, text)
+		}
+	}
 }
 
 // Refused reports whether there is an obstacle.
@@ -124,11 +134,14 @@ func (d *Draft) summarise() {
 	release := cmp.Or(d.Next, &d.Record.Release)
 	d.Version = release.Info.Version
 	if !d.Refused() {
-		on := d.Record.On
+		on := cmp.Or(d.Last, d.Record.On)
 		if d.Verb == api.VerbAppMove || d.Verb == api.VerbAppRestore {
 			on = d.Target
 		}
 		d.Board, d.Folder, d.CopyBoard = on.Host, dataFolder(d.Name, on), d.Record.Second.Host
+		if d.Last.Host != "" {
+			d.CopyBoard = d.Record.LastSecond.Host
+		}
 		if d.CopyBoard == on.Host {
 			d.CopyBoard = d.Record.On.Host
 		}
@@ -136,7 +149,7 @@ func (d *Draft) summarise() {
 			d.Steps = plan.Steps(d.Verb)
 		}
 	}
-	text, _ := json.Marshal([]any{d.Verb, d.App, release.Sum, d.Board, d.CopyBoard, d.Makes, d.ByHand, d.Goes, d.Steps}) // of strings: it cannot fail
+	text, _ := json.Marshal([]any{d.Verb, d.App, release.Sum, d.Board, d.CopyBoard, d.Makes, d.ByHand, d.Goes, d.Steps, d.Moves}) // of strings: it cannot fail
 	sum := sha256.Sum256(text)
 	d.AppPlan.Digest = hex.EncodeToString(sum[:8])
 }
@@ -182,7 +195,7 @@ func (d *Draft) cancel() {
 	}
 	d.mu.Lock()
 	if a := d.workers[d.Name]; a != nil {
-		a.stopBy = d.By
+		a.stopBy = cmp.Or(d.By, "an operator")
 	}
 	d.mu.Unlock()
 	d.Enqueue(d.Name)
@@ -193,6 +206,7 @@ func (d *Draft) BeginWork() {
 	d.Record.Begin(d.Verb, d.Target, d.Next, jobs.NewID())
 	w := d.Record.Work
 	w.Backup, w.Source, w.AcceptEmpty = d.App.Backup, d.from, d.App.AcceptEmpty
+	w.Lost = d.IsOff(&d.Record.Record)
 }
 
 func (d *Draft) begin(ctx context.Context) error {

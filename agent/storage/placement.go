@@ -3,6 +3,7 @@ package storage
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -73,6 +74,12 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 	if err != nil || d.Refused() {
 		return err
 	}
+	if d.App.AcceptLoss {
+		for _, a := range record.Asides {
+			d.Stays = append(d.Stays, filepath.Join(steps.Dir(d.Name, record.Disk(a.Host)), a.Name)+" on "+a.Host+", until you delete it")
+		}
+		record.Asides = nil
+	}
 	if d.App.InPlace != nil {
 		record.InPlace = *d.App.InPlace
 	}
@@ -103,6 +110,9 @@ func (d *Draft) PlanSecond(hosts []plan.HostInfo, need plan.Need, runs plan.Plac
 	for _, h := range hosts {
 		if h.Caveat != "" && (h.Host == runs.Host || h.Host == record.Second.Host) {
 			d.Warnings = append(d.Warnings, "on "+h.Host+", "+h.Caveat)
+		}
+		if h.Host == record.Second.Host && h.Host != runs.Host && h.Absent == "" && h.Room < roomToStart(h, need.Size) {
+			d.Note(fmt.Sprintf("%s has room for %d MB before its disk is too full for Kubernetes: too little to start there beside older copies", h.Host, max(0, h.Room)>>20))
 		}
 	}
 }
@@ -150,10 +160,14 @@ func (t *Term) Survey(ctx context.Context, r *plan.Record, look steps.Args) (hos
 		default:
 			wg.Go(func() {
 				args := look
-				args.Name, args.Disk = r.Name, b.Disk
+				args.Name, args.Disk, args.Eviction = r.Name, b.Disk, t.eviction(ctx, nodeOf(m, nodes))
+				if len(r.Claims) > 0 {
+					args.Near = filepath.Dir(r.Claims[0].Path)
+				}
 				if err := t.Hosts.Ask(ctx, m.Node, steps.Look, args, &b.Facts); err != nil {
 					b.Absent = err.Error()
 				} else {
+					b.Disk = cmp.Or(b.Disk, b.SameDisk)
 					describeNode(b, m.Addr, nodes, pods)
 				}
 			})
@@ -161,6 +175,24 @@ func (t *Term) Survey(ctx context.Context, r *plan.Record, look steps.Args) (hos
 	}
 	wg.Wait()
 	return hosts, cmp.Or(t.workload(r.Name).MarkMisfits(ctx, r, hosts, nodes), ctx.Err())
+}
+
+// nodeOf guesses the Node of a member before that has named it; "" = there is none.
+func nodeOf(m gossip.Member, nodes []kube.Node) string {
+	for _, n := range nodes {
+		if n.Name == m.Node || n.Address == m.Addr {
+			return n.Name
+		}
+	}
+	return ""
+}
+
+// roomToStart returns what a host needs for a copy of some size, and the data beside it.
+func roomToStart(h plan.HostInfo, size int64) int64 {
+	if h.Newest == nil {
+		return 2 * size
+	}
+	return 2*size - min(size, h.Newest.Size)
 }
 
 const notANode = "it is no Node of Kubernetes; with k3s, `sudo relevo deploy k3s` makes it one"

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/storage/plan"
+	"relevo.dev/relevo/agent/storage/steps"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -38,15 +40,16 @@ func (t *Task) LabelHost(ctx context.Context) error {
 	return err
 }
 
-// PodsReady succeeds when there are enough pods, and all are ready.
-func (t *Task) PodsReady(ctx context.Context, pods []kube.Pod, least int) error {
+// PodsReady succeeds when there are enough pods, and all are ready. With mayCrash it goes on waiting for one that
+// crashes, as many do until their database is up.
+func (t *Task) PodsReady(ctx context.Context, pods []kube.Pod, least int, mayCrash bool) error {
 	for _, p := range pods {
 		if p.Ready() {
 			continue
 		}
 		why, broken := p.Trouble()
 		err := errors.New(cmp.Or(why, t.API.Warning(ctx, p), "it starts"))
-		if broken {
+		if broken && !mayCrash {
 			return wait.Permanent(err)
 		}
 		return err
@@ -83,4 +86,52 @@ func (t *Task) DeletePods(ctx context.Context, pods []kube.Pod, except string, f
 
 func (t *Task) podPath(pod string) string {
 	return "/api/v1/namespaces/" + t.names(t.Name).Namespace + "/pods/" + pod
+}
+
+// stop ends the writers. Where the kubelet is silent and the agent is not, the agent ends them.
+func (t *Task) stop(ctx context.Context) error {
+	waiting := t.workload.Stop(ctx, t)
+	if waiting == nil || !t.Alive(t.On.Host) {
+		return waiting
+	}
+	nodes, err := t.API.NodeList(ctx)
+	if node, _ := NodeNamed(nodes, t.On.Node); err != nil || !node.Unheard {
+		return waiting
+	}
+	pods, err := t.workload.Pods(ctx, &t.Record)
+	pods = slices.DeleteFunc(pods, func(p kube.Pod) bool { return p.Spec.NodeName != t.On.Node || p.Metadata.DeletionTimestamp == "" })
+	if err != nil || len(pods) == 0 {
+		return waiting
+	}
+	if err := t.OnHost(ctx, t.On, steps.Terminate, steps.Args{Pods: uidsOf(pods)}, nil); err != nil {
+		return err
+	}
+	return t.DeletePods(ctx, pods, "", true)
+}
+
+func uidsOf(pods []kube.Pod) (uids []string) {
+	for _, p := range pods {
+		uids = append(uids, p.Metadata.UID)
+	}
+	return uids
+}
+
+// kubeletTimeout keeps a kubelet that hangs from delaying a plan.
+const kubeletTimeout = 2 * time.Second
+
+// eviction returns the free disk space below which the kubelet of a Node evicts pods; nothing if it does not tell.
+func (t *Term) eviction(ctx context.Context, node string) []string {
+	ctx, cancel := context.WithTimeout(ctx, kubeletTimeout)
+	defer cancel()
+	var answer struct {
+		KubeletConfig *struct{ EvictionHard, EvictionSoft map[string]string }
+	}
+	if node == "" || t.API.Get(ctx, "/api/v1/nodes/"+node+"/proxy/configz", &answer) != nil || answer.KubeletConfig == nil {
+		return nil
+	}
+	var all []string
+	for _, signal := range []string{"nodefs.available", "imagefs.available"} {
+		all = append(all, cmp.Or(answer.KubeletConfig.EvictionHard[signal], "0"), cmp.Or(answer.KubeletConfig.EvictionSoft[signal], "0"))
+	}
+	return all
 }

@@ -17,6 +17,7 @@ import (
 const (
 	flagInPlace          = " --in-place"
 	flagWithoutHostPaths = " --without-host-paths"
+	flagAcceptLoss       = " --accept-loss"
 	flagAcceptEmpty      = " --accept-empty"
 )
 
@@ -140,30 +141,35 @@ func (d *Draft) planInPlace(host *plan.HostInfo, hasOlder bool, command string) 
 // checkRoomForMove checks the room on the host that was chosen.
 func (d *Draft) checkRoomForMove(hosts []plan.HostInfo, size int64) {
 	host := &hosts[slices.IndexFunc(hosts, func(b plan.HostInfo) bool { return b.Host == d.Target.Host })]
-	need := 2 * size
-	if host.Newest != nil {
-		need -= min(size, host.Newest.Size)
-	}
-	if need > host.Room || d.App.InPlace != nil && *d.App.InPlace {
+	if roomToStart(*host, size) > host.Room || d.App.InPlace != nil && *d.App.InPlace {
 		d.planInPlace(host, host.Newest != nil, api.AppCommand("move", d.Name, "--to", host.Host, flagInPlace))
 	}
 }
 
-// checkLeftBehind refuses to start the application on another host without the data that only its present one has.
+// checkLeftBehind refuses to start the pods on another host without the data that only their present one has.
 func (d *Draft) checkLeftBehind(ctx context.Context) error {
-	to := d.Target
-	if to.Host == "" || to.Node == d.Record.On.Node {
+	record, to := &d.Record.Record, d.Target
+	if to.Host == "" || to.Node == record.On.Node {
 		return nil
 	}
-	templates, err := d.workload(d.Name).Templates(ctx, &d.Record.Record)
-	switch uncopied := templates.Uncopied(); {
-	case uncopied == "":
-	case d.App.WithoutHostPaths:
-		d.Warnings = append(d.Warnings, uncopied)
-	default:
-		d.Refuse("%s: copy it from %s to %s if it is needed, and repeat the command with%s", uncopied, d.Record.On.Host, to.Host, flagWithoutHostPaths)
+	templates, err := d.workload(d.Name).Templates(ctx, record)
+	if err != nil {
+		return err
 	}
-	return err
+	tied, err := d.workload(d.Name).Tied(ctx, record, to)
+	if err != nil {
+		return err
+	}
+	switch uncopied := templates.Uncopied(); {
+	case d.App.WithoutHostPaths:
+		d.Note(uncopied, tied)
+	case uncopied != "":
+		d.Refuse("%s: copy it from %s to %s if it is needed, and repeat the command with%s", uncopied, record.On.Host, to.Host, flagWithoutHostPaths)
+	case tied != "":
+		d.Refuse("%s, so it could not start on %s: protect that claim, too; or add%s, and the pod waits", tied, to.Host, flagWithoutHostPaths)
+	}
+	d.Note(templates.Devices())
+	return nil
 }
 
 // CheckData refuses to start an application whose data is not there: its pod would wait for ever.

@@ -74,10 +74,15 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 	} else if m.copyErr != nil && r.Copies() {
 		a.Warnings = append(slices.Clip(a.Warnings), "its data is not copied: "+m.copyErr.Error())
 	}
+	for _, aside := range r.Asides {
+		a.Warnings = append(slices.Clip(a.Warnings), undecided(r, aside).Error())
+	}
 	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
 	switch w := r.Work; {
 	case w != nil && (!w.OnlyWaits() || t.Alive(r.On.Host)):
 		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: w.Verb, Step: w.Step(), Done: w.Done, Steps: len(w.Steps), Note: m.note, Undoing: w.Undoes != ""}
+	case len(r.Gather) > 0 && t.Alive(r.On.Host):
+		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: api.VerbVolumeProtect, Step: plan.Enclose, Steps: 1, Note: m.note}
 	case t.unconsulted(r.Name) && r.Runs():
 		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: api.VerbAppStart, Step: plan.Await, Steps: 1, Note: cmp.Or(m.note, "comparing its record with those on the disks")}
 	case r.Removed || r.Vacant():
@@ -98,7 +103,7 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 		a.State, a.Why = api.AppDown, "it has no pod: `sudo relevo app start "+r.Name+"` starts one, or tells why not"
 	default:
 		a.State = api.AppRunning
-		if r.Failed != nil && !slices.Contains(failDespiteRunning, r.Failed.Verb) {
+		if r.Failed != nil && (r.Failed.Switched || !slices.Contains(failDespiteRunning, r.Failed.Verb)) {
 			a.Failed = nil // it has come up by itself since
 		}
 	}
@@ -122,6 +127,14 @@ func lossOf(r *plan.Record, m memo) (loss dataLoss, found bool) {
 	}
 	return loss, false
 }
+
+func undecided(r *plan.Record, a plan.Aside) dataLoss {
+	return dataLoss{a.Host + " is back, and has put aside data that may be newer than the copy which replaced it",
+		RestoreCommand(r.Name, " --copy "+a.Host+"/"+a.Name) + " goes back to that, and " + api.AppCommand("copy", r.Name, flagAcceptLoss) + " keeps the present data"}
+}
+
+// Missing returns the claims whose directory the last copy did not find.
+func (t *Term) Missing(name string) []string { return t.memoOf(name).missing }
 
 // waiting tells what a person can do for an application whose host is silent.
 func (t *Term) waiting(r *plan.Record) api.Problem {
@@ -153,7 +166,8 @@ func (t *Term) waiting(r *plan.Record) api.Problem {
 		}
 	default:
 		p.Code, p.Values.Other = api.CodeAppWaitsLost, r.Copy.Place.Host
-		p.Do += "; or pull its plug and type `sudo relevo lost " + r.On.Host + "`, which starts it on " + r.Copy.Place.Host + " from its copy"
+		p.Do += "; or pull its plug and type `sudo relevo lost " + r.On.Host + "`, which starts it on " + r.Copy.Place.Host + " from its copy, made " +
+			t.Hosts.Now().Sub(copied(r, t.memoOf(r.Name))).Round(time.Minute).String() + " ago"
 	}
 	return p
 }
@@ -201,6 +215,11 @@ func (k *Keeper) Problems() (out []api.Problem) {
 			}
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppCopy, Values: api.Values{Name: r.Name},
 				What: what, Why: m.copyErr.Error(), Do: do})
+		case len(r.Asides) > 0 && !r.Removed && !r.Vacant():
+			aside := r.Asides[len(r.Asides)-1]
+			loss := undecided(r, aside)
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppData, Values: api.Values{Name: r.Name, Node: aside.Host},
+				What: api.AppSubject(r.Name) + " runs without its last writes on " + aside.Host, Why: loss.why, Do: loss.do})
 		}
 	}
 	records := t.known()

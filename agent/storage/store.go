@@ -42,8 +42,8 @@ func (t *Term) decode(c ConfigMap) (*Stored, error) {
 	return s, err
 }
 
-// copy returns a record that shares nothing with this one.
-func (s *Stored) copy() (r plan.Record) {
+// Clone returns a record that shares nothing with this one.
+func (s *Stored) Clone() (r plan.Record) {
 	text, _ := json.Marshal(s.Record) // it came from JSON
 	_ = json.Unmarshal(text, &r)
 	return r

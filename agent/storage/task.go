@@ -49,7 +49,7 @@ func (t *Task) For(r *plan.Record) *Task {
 func (t *Task) do(ctx context.Context, step string) error {
 	switch step {
 	case plan.Stop:
-		return t.Until(ctx, StopLimit, func(ctx context.Context) error { return t.workload.Stop(ctx, t) })
+		return t.Until(ctx, StopLimit, t.stop)
 	case plan.Start:
 		return t.Until(ctx, APILimit, func(ctx context.Context) error { return t.workload.Start(ctx, t) })
 	case plan.Await:

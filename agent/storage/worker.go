@@ -39,9 +39,10 @@ type memo struct {
 	checked      time.Time // when the copy last equalled the data
 	recheck      bool      // it has gone down or come up, so the data may have gone or returned
 	copyErr      error
-	restoreFlags string // what a restore needs after a return has failed
-	down         string // why it does not run
-	downFor      int    // so many looks in a row have found that
+	missing      []string // claims whose directory the last copy did not find
+	restoreFlags string   // what a restore needs after a return has failed
+	down         string   // why it does not run
+	downFor      int      // so many looks in a row have found that
 }
 
 // Enqueue makes an application read its record again, and starts its worker if it has none.
@@ -147,7 +148,7 @@ func (t *Term) reconcile(ctx context.Context, a *worker) (time.Duration, error) 
 	if replaced, err := task.consult(ctx); replaced || err != nil {
 		return 0, err
 	}
-	t.remember(a, func(m *memo) { m.record, m.consulted = s.copy(), true })
+	t.remember(a, func(m *memo) { m.record, m.consulted = s.Clone(), true })
 	wait.Wake(t.added)
 	if err := task.ReleaseData(ctx); err != nil {
 		return 0, err
@@ -180,10 +181,11 @@ func (t *Task) work(ctx context.Context) error {
 	a, w := t.a, t.Work
 	var stopBy string
 	t.remember(a, func(m *memo) { stopBy, m.stopBy = m.stopBy, "" })
-	err := errors.New(stopBy + " has stopped it")
-	if stopBy == "" || w.Undoes != "" {
-		err = t.do(ctx, w.Step())
+	if stopBy != "" && w.Undoes == "" {
+		t.Cancel(stopBy + " has stopped it")
+		return t.save(ctx, t.Stored)
 	}
+	err := t.do(ctx, w.Step())
 	switch {
 	case ctx.Err() != nil || steps.CodeOf(err) == steps.CodeOutdated:
 		return err
@@ -207,3 +209,12 @@ func (t *Task) work(ctx context.Context) error {
 
 // Watches reports whether a record has a worker.
 func (t *Term) Watches(name string) bool { return t.memoOf(name).interrupt != nil }
+
+// Wake has a record maintained, without interrupting its work.
+func (t *Term) Wake(name string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if a := t.workers[name]; a != nil {
+		wait.Wake(a.wake)
+	}
+}

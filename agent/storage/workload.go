@@ -65,6 +65,9 @@ type Writers interface {
 	// MarkMisfits sets Absent for the hosts on which they could not run.
 	MarkMisfits(ctx context.Context, r *plan.Record, hosts []plan.HostInfo, nodes []kube.Node) error
 
+	// Tied tells which other volume keeps them from starting at a place; "" = none does.
+	Tied(ctx context.Context, r *plan.Record, at plan.Place) (string, error)
+
 	// Stop succeeds when none is left, and none can start. It is retried until then.
 	Stop(ctx context.Context, t *Task) error
 	// Start lets them start on the host that has the data. It is retried.

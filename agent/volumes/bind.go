@@ -80,6 +80,10 @@ func (t *task) bind(ctx context.Context) error {
 	if err := t.protectVolumes(ctx, func(c plan.Claim) bool { return !c.Leaving }); err != nil {
 		return err
 	}
+	t.Former = slices.DeleteFunc(t.Former, func(f plan.Former) bool {
+		c := claimOf(&t.Record, original(f.Claim))
+		return c != nil && !c.Leaving
+	})
 	return t.claimsBound(ctx)
 }
 
@@ -113,9 +117,12 @@ func (t *task) unbind(ctx context.Context) error {
 	node, _ := storage.NodeNamed(nodes, t.On.Node)
 	for _, c := range t.Claims {
 		old, bound := inv.present(c), inv.isBound(original(c))
+		if c.Leaving {
+			t.Former = withFormer(t.Former, plan.Former{Claim: c, On: t.On})
+		}
 		// A volume in neither form has been returned already, or replaced by the operator.
-		known := old.Metadata.Labels[claims.Label] != "" || storage.Same(old.Spec.Placement, original(c).Spec.Placement)
-		if !c.Leaving || !known || t.Removed && !bound {
+		known := old.IsProtected() || storage.Same(old.Spec.Placement, original(c).Spec.Placement)
+		if !c.Leaving || !known {
 			continue
 		}
 		returned := old.Returned(original(c), c.Returned, node)
@@ -136,7 +143,7 @@ func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error
 	name := old.Metadata.Name
 	path, exists := volumesPath+"/"+name, old.Metadata.UID != ""
 	if exists && old.Metadata.DeletionTimestamp == "" && storage.Same(old.Spec.Placement, next.Spec.Placement) {
-		if old.Spec.ReclaimPolicy == next.Spec.ReclaimPolicy || t.Removed {
+		if old.Spec.ReclaimPolicy == next.Spec.ReclaimPolicy {
 			return nil
 		}
 		return t.setPolicy(ctx, old, next.Spec.ReclaimPolicy)
@@ -194,7 +201,7 @@ func (t *task) followers(ctx context.Context) (claims.Consumers, error) {
 	}
 	var names []string
 	for _, c := range t.Claims {
-		if inv.isBound(original(c)) && inv.present(c).Metadata.Labels[claims.Label] != "" {
+		if inv.isBound(original(c)) && inv.present(c).IsProtected() {
 			names = append(names, c.Name)
 		}
 	}
@@ -224,7 +231,7 @@ func (t *task) usersReady(ctx context.Context) error {
 		return err
 	}
 	pods, least := users.Servers()
-	return t.PodsReady(ctx, pods, least)
+	return t.PodsReady(ctx, pods, least, true)
 }
 
 // pull has the images fetched on the other host. Only a move depends on that.
@@ -252,57 +259,4 @@ func (t *task) forget(ctx context.Context) error {
 	}
 	defer wait.Wake(t.workload.changed)
 	return t.API.Delete(ctx, recordPath(t.Name))
-}
-
-// rebuildNamespace makes the volumes agree with a record that a restore of the cluster has turned back.
-func (t *task) rebuildNamespace(ctx context.Context, r *plan.Record) error {
-	newer := &task{t.For(r), t.workload}
-	return t.Until(ctx, storage.APILimit, func(ctx context.Context) error {
-		if !r.Removed {
-			if err := t.Label(ctx, ""); err != nil {
-				return err
-			}
-			if err := newer.protectVolumes(ctx, func(c plan.Claim) bool { return !c.Joining }); err != nil {
-				return err
-			}
-			return newer.stopUsers(ctx, true)
-		}
-		// Its protection has ended since the backup.
-		if err := newer.unbind(ctx); err != nil {
-			return err
-		}
-		if err := newer.deleteStrays(ctx); err != nil {
-			return err
-		}
-		if err := newer.ReleaseData(ctx); err != nil {
-			return err
-		}
-		if err := t.workload.noteAccepted(ctx, r.Namespace(), true); err != nil {
-			return err
-		}
-		return newer.forget(ctx)
-	})
-}
-
-// deleteStrays deletes the pods that wait for a returned volume on the Node that it was on before.
-func (t *task) deleteStrays(ctx context.Context) error {
-	inv, err := t.workload.inventory(ctx)
-	if err != nil {
-		return err
-	}
-	nodes, err := t.API.NodeList(ctx)
-	if err != nil {
-		return err
-	}
-	all, err := t.workload.consumers(ctx, t.Namespace())
-	if err != nil {
-		return err
-	}
-	var names []string
-	for _, c := range t.Claims {
-		if inv.isBound(original(c)) && slices.Equal(inv.present(c).Nodes(nodes, nil), []string{t.On.Node}) {
-			names = append(names, c.Name)
-		}
-	}
-	return t.DeletePods(ctx, all.Of(names...).Pods(), t.On.Node, true)
 }

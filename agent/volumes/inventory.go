@@ -7,11 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/storage"
 	"relevo.dev/relevo/agent/storage/plan"
-	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/agent/volumes/claims"
 )
 
@@ -19,8 +16,8 @@ const (
 	volumesPath = "/api/v1/persistentvolumes"
 	// acceptedName is a ConfigMap whose keys are the namespaces that the operator leaves unprotected.
 	acceptedName = "relevo-unprotected"
-	// maxVolumes fit into one call.
-	maxVolumes = 200
+	// pageSize volumes fit into one call.
+	pageSize = 200
 	// settleTime lets a new volume get its claim, and a chart all its volumes.
 	settleTime = 3 * time.Second
 )
@@ -61,14 +58,46 @@ func (inv inventory) bound() []claims.Volume {
 
 func claimRef(v claims.Volume) string { return v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name }
 
-// unrecorded returns the bound volumes of a namespace that its record lacks.
-func (inv inventory) unrecorded(r *plan.Record) []claims.Volume {
-	return slices.DeleteFunc(inv.bound(), func(v claims.Volume) bool { return v.Spec.ClaimRef.Namespace != r.Namespace() || claimOf(r, v) != nil })
+func (inv inventory) boundIn(namespace string) []claims.Volume {
+	return slices.DeleteFunc(inv.bound(), func(v claims.Volume) bool { return v.Spec.ClaimRef.Namespace != namespace })
 }
 
-// matches reports whether a record has exactly the claims of its namespace.
+func (inv inventory) claimNames(namespace string) (names []string) {
+	for _, v := range inv.boundIn(namespace) {
+		names = append(names, v.Spec.ClaimRef.Name)
+	}
+	return names
+}
+
+// unrecorded returns the bound volumes of a namespace that its record lacks.
+func (inv inventory) unrecorded(r *plan.Record) []claims.Volume {
+	return slices.DeleteFunc(inv.boundIn(r.Namespace()), func(v claims.Volume) bool { return claimOf(r, v) != nil })
+}
+
+// joining returns those of them that are not excluded.
+func (inv inventory) joining(r *plan.Record) []claims.Volume {
+	return slices.DeleteFunc(inv.unrecorded(r), func(v claims.Volume) bool { return r.Excludes(v.Spec.ClaimRef.Name) })
+}
+
+// orphans returns those of them that have the protected form. Only a restore of the cluster makes such.
+func (inv inventory) orphans(r *plan.Record) []claims.Volume {
+	return slices.DeleteFunc(inv.unrecorded(r), func(v claims.Volume) bool { return !v.IsProtected() })
+}
+
+// tie tells which pod mounts both a claim that moves and one that stays; "" = none does.
+func (inv inventory) tie(consumers claims.Consumers, moving []string, namespace string, stays func(claims.Volume) bool) string {
+	for _, v := range inv.boundIn(namespace) {
+		claim := v.Spec.ClaimRef.Name
+		if pod := consumers.Sharing(claim, moving); pod != "" && stays(v) {
+			return pod + " also mounts the claim " + claim + ", which is not protected and stays on its host"
+		}
+	}
+	return ""
+}
+
+// matches reports whether a record has exactly the claims of its namespace, but for the excluded ones.
 func (inv inventory) matches(r *plan.Record) bool {
-	return len(inv.unrecorded(r)) == 0 && !slices.ContainsFunc(r.Claims, func(c plan.Claim) bool { return !inv.isBound(original(c)) })
+	return len(inv.joining(r)) == 0 && !slices.ContainsFunc(r.Claims, func(c plan.Claim) bool { return !inv.isBound(original(c)) || r.Excludes(c.Name) })
 }
 
 // consumers returns the pods and workloads of a namespace.
@@ -93,75 +122,6 @@ func (t *Workload) consumers(ctx context.Context, namespace string) (all claims.
 func (t *Workload) users(ctx context.Context, r *plan.Record) (claims.Consumers, error) {
 	all, err := t.consumers(ctx, r.Namespace())
 	return all.Of(r.ClaimNames()...), err
-}
-
-// followClaims keeps the records of protected namespaces equal to their claims, and notes the unprotected claims. It
-// sleeps while no PersistentVolume changes.
-func (t *Workload) followClaims(ctx context.Context) {
-	backoff := wait.Backoff{First: 10 * time.Second, Longest: storage.RetryAfter}
-	for wait.On(ctx, t.changed) {
-		backoff.Reset()
-		for wait.For(ctx, settleTime) && !t.syncClaims(ctx) {
-			wait.ForOr(ctx, backoff.Next(), t.changed)
-		}
-	}
-}
-
-// syncClaims reports whether nothing is left to do.
-func (t *Workload) syncClaims(ctx context.Context) (done bool) {
-	inv, err := t.inventory(ctx)
-	if err != nil {
-		return kube.IsForbidden(err)
-	}
-	records, err := t.Records(ctx, t)
-	if err != nil {
-		return kube.IsForbidden(err)
-	}
-	var unprotected []string
-	for _, v := range inv.bound() {
-		namespace := v.Spec.ClaimRef.Namespace
-		if recordOf(records, namespace) != nil {
-			continue
-		}
-		if v.Metadata.Labels[claims.Label] == namespace { // Its record was deleted, and the disks have it.
-			t.Enqueue(api.NamespaceApp(namespace))
-		}
-		if inv.accepted[namespace] == "" {
-			unprotected = append(unprotected, claimRef(v))
-		}
-	}
-	done = true
-	refusals := map[string]string{}
-	for _, s := range records {
-		if !s.Unsettled() && inv.matches(&s.Record) {
-			continue
-		}
-		done = false
-		awaited := len(s.Claims) > 0 && !t.Alive(s.On.Host) && !t.IsOff(&s.Record)
-		if awaited || s.Work != nil && !s.Work.OnlyWaits() {
-			refusals[s.Name] = t.refusals[s.Name] // Only this goroutine writes them.
-			continue
-		}
-		r := storage.Request{Order: api.Order{Verb: api.VerbVolumeProtect, To: s.Name, App: &api.AppSpec{}}, Admin: true, Automatic: true}
-		if p, _ := t.Order(ctx, r); len(p.Obstacles) > 0 { // Other failures are passing.
-			refusals[s.Name] = p.Obstacles[0]
-		} else if s.Unsettled() && s.Failed != nil {
-			refusals[s.Name] = s.Failed.Why
-		}
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.unprotected, t.refusals = unprotected, refusals
-	return done
-}
-
-func recordOf(records []*storage.Stored, namespace string) *storage.Stored {
-	for _, s := range records {
-		if s.Namespace() == namespace {
-			return s
-		}
-	}
-	return nil
 }
 
 // original returns the PersistentVolume of a claim as it was before its protection.

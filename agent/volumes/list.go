@@ -97,8 +97,8 @@ func (t *Workload) States(ctx context.Context) ([]api.App, error) {
 	return t.describeNamespaces(ctx, records, true)
 }
 
-// List returns the local volumes; with locate also their hosts and sizes.
-func (t *Workload) List(ctx context.Context, locate bool) (api.Volumes, error) {
+// List returns a page of the local volumes, after the first skip; with locate also their hosts and sizes.
+func (t *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes, error) {
 	out := api.Volumes{Volumes: []api.Volume{}}
 	records, err := t.Records(ctx, t)
 	if err != nil {
@@ -112,15 +112,20 @@ func (t *Workload) List(ctx context.Context, locate bool) (api.Volumes, error) {
 		return out, err
 	}
 	bound := inv.bound()
-	out.Omitted = max(0, len(bound)-maxVolumes)
+	bound = bound[min(max(0, skip), len(bound)):]
+	out.Omitted = max(0, len(bound)-pageSize)
 	bound = bound[:len(bound)-out.Omitted]
 	for _, v := range bound {
 		ref := v.Spec.ClaimRef
 		row := api.Volume{Namespace: ref.Namespace, Claim: ref.Name, Accepted: inv.accepted[ref.Namespace] != ""}
-		if s := recordOf(records, ref.Namespace); s != nil && claimOf(&s.Record, v) != nil {
+		s := recordOf(records, ref.Namespace)
+		if s != nil && s.Excludes(ref.Name) {
+			row.Accepted, row.Excluded = true, true
+		}
+		if s != nil && claimOf(&s.Record, v) != nil {
 			row.Host = s.On.Host
 			row.Managed = claimOf(&s.Record, v).Settled()
-			row.Protected = row.Managed && !claimOf(&s.Record, v).FirstCopy.IsZero() && s.Copy != nil
+			row.Protected = row.Managed && !claimOf(&s.Record, v).FirstCopy.IsZero() && s.Copy != nil && !slices.Contains(t.Missing(s.Name), ref.Name)
 		}
 		out.Volumes = append(out.Volumes, row)
 	}
@@ -172,23 +177,26 @@ func (t *Workload) measure(ctx context.Context, volumes []claims.Volume, rows []
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, host := range storage.Reachable(t.Hosts) {
-		var args steps.Args
-		var here []*api.Volume
-		for i, v := range volumes {
+		var here []int
+		for i := range rows {
 			if rows[i].Host == host {
-				args.Name = api.NamespaceApp(rows[i].Namespace)
-				args.Claims = append(args.Claims, steps.Claim{Name: rows[i].Claim, Path: v.Path()})
-				here = append(here, &rows[i])
+				here = append(here, i)
 			}
 		}
-		wg.Go(func() {
-			found, _ := t.locate(ctx, host, args) // Then the sizes are unknown.
-			for i, at := range found {
-				if at.Path != "" {
-					here[i].Bytes, here[i].AtLeast = &at.Size, at.AtLeast
-				}
+		for part := range slices.Chunk(here, maxClaims) { // So many fit into a step.
+			args := steps.Args{Name: api.NamespaceApp(rows[part[0]].Namespace)}
+			for _, i := range part {
+				args.Claims = append(args.Claims, steps.Claim{Name: rows[i].Claim, Path: volumes[i].Path()})
 			}
-		})
+			wg.Go(func() {
+				found, _ := t.locate(ctx, host, args) // Then the sizes are unknown.
+				for n, at := range found {
+					if row := &rows[part[n]]; at.Path != "" {
+						row.Bytes, row.AtLeast = &at.Size, at.AtLeast
+					}
+				}
+			})
+		}
 	}
 	wg.Wait()
 }

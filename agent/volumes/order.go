@@ -83,8 +83,11 @@ func (d *draft) checkState() {
 }
 
 func (d *draft) planRestart() {
-	d.Warnings = append(d.Warnings, "its pods on "+d.Record.On.Host+" are deleted, and their replacements wait for the data")
-	d.checkRestart(d.consumers.Of(d.Record.ClaimNames()...))
+	d.Note("its pods on " + d.Record.On.Host + " are deleted, and their replacements wait for the data")
+	d.refuseBare(d.consumers.Of(d.Record.ClaimNames()...))
+	for _, v := range d.inv.unrecorded(&d.Record.Record) {
+		d.Note("the claim " + v.Spec.ClaimRef.Name + " is not protected, and stays where and as it is")
+	}
 }
 
 // prepare notes whether the operator accepts the risk.

@@ -49,12 +49,31 @@ func (s *Service) order(ctx context.Context, o api.Order, d api.Done) (api.Done,
 
 // listRequest is the question to the master.
 type listRequest struct {
-	Locate bool `json:"locate"` // also find hosts and sizes
+	Locate bool `json:"locate"`         // also find hosts and sizes
+	Skip   int  `json:"skip,omitempty"` // so many volumes are known already
 }
 
 // List asks the master for the volumes; with locate also for their hosts and sizes.
 func (s *Service) List(ctx context.Context, locate bool) (api.Volumes, error) {
-	return storage.AskMaster(ctx, s.cluster, storage.PathVolumes, listRequest{Locate: locate}, s.handleList)
+	return allPages(func(skip int) (api.Volumes, error) {
+		return storage.AskMaster(ctx, s.cluster, storage.PathVolumes, listRequest{locate, skip}, s.handleList)
+	})
+}
+
+// maxPages bounds what a master can make this host read.
+const maxPages = 10
+
+// allPages joins the pages of the list. What does not arrive counts as omitted.
+func allPages(page func(skip int) (api.Volumes, error)) (api.Volumes, error) {
+	all, err := page(0)
+	for n := 1; err == nil && all.Omitted > 0 && n < maxPages; n++ {
+		next, err := page(len(all.Volumes))
+		if err != nil || next.Omitted >= all.Omitted { // An older master repeats the first page.
+			break
+		}
+		all.Volumes, all.Omitted = append(all.Volumes, next.Volumes...), next.Omitted
+	}
+	return all, err
 }
 
 func (s *Service) handleList(ctx context.Context, _ string, r listRequest) (api.Volumes, error) {
@@ -62,5 +81,5 @@ func (s *Service) handleList(ctx context.Context, _ string, r listRequest) (api.
 	if err != nil {
 		return api.Volumes{Volumes: []api.Volume{}}, err
 	}
-	return w.List(ctx, r.Locate)
+	return w.List(ctx, r.Locate, r.Skip)
 }

@@ -3,6 +3,7 @@ package volumes
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"sync"
 
 	"relevo.dev/relevo/agent/api"
@@ -94,6 +95,22 @@ func (t *Workload) MarkMisfits(ctx context.Context, r *plan.Record, hosts []plan
 	return nil
 }
 
+// Tied implements [storage.Writers].
+func (t *Workload) Tied(ctx context.Context, r *plan.Record, at plan.Place) (string, error) {
+	inv, err := t.inventory(ctx)
+	if err != nil {
+		return "", err
+	}
+	consumers, err := t.consumers(ctx, r.Namespace())
+	if err != nil {
+		return "", err
+	}
+	nodes, err := t.API.NodeList(ctx)
+	return inv.tie(consumers, r.ClaimNames(), r.Namespace(), func(v claims.Volume) bool {
+		return claimOf(r, v) == nil && !slices.Contains(v.Nodes(nodes, consumers), at.Node)
+	}), err
+}
+
 // Stop implements [storage.Writers].
 func (t *Workload) Stop(ctx context.Context, s *storage.Task) error {
 	return (&task{s, t}).stopUsers(ctx, false)
@@ -107,23 +124,21 @@ func (t *Workload) Await(ctx context.Context, s *storage.Task) error {
 	return s.Until(ctx, storage.StartLimit, (&task{s, t}).usersReady)
 }
 
-// Maintain labels the host again, since a Node that registers anew has lost its labels.
+// Maintain makes Kubernetes agree with the record, and goes on to gather its claims.
 func (t *Workload) Maintain(ctx context.Context, s *storage.Task) (bool, error) {
 	if s.Finished {
 		wait.Wake(t.changed)
 	}
-	if s.Runs() && s.Alive(s.On.Host) {
+	if s.Runs() && s.Alive(s.On.Host) { // A Node that registers anew has lost its labels.
 		if err := s.LabelHost(ctx); err != nil {
 			s.Hosts.WarnOnce("the Node of "+api.AppSubject(s.Name)+" is not labelled", err)
 		}
 	}
-	return false, nil
-}
-
-// Rebuild implements [storage.Workload].
-func (t *Workload) Rebuild(ctx context.Context, s *storage.Task, newer *storage.Testimony) error {
-	if err := (&task{s, t}).rebuildNamespace(ctx, &newer.Record); err != nil || !newer.Record.Removed {
-		return err
+	if len(s.Gather) > 0 && s.Alive(s.On.Host) {
+		return true, t.continueGather(ctx, s.Stored)
 	}
-	return storage.ErrGone
+	if err := (&task{s, t}).returnOrphans(ctx); err != nil {
+		s.Hosts.WarnOnce("a volume of "+api.AppSubject(s.Name)+" does not lead to its data", err)
+	}
+	return false, nil
 }

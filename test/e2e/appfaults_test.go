@@ -130,14 +130,15 @@ func TestAppFaults(t *testing.T) {
 		c.reboots(t, n3)
 		n3.waitPrints(t, "cat /var/lib/relevo-apps/notes/aside-*/www/late", "late")
 		n4.waitAppIs(t, "notes", "a new copy", func(a api.App) bool { return a.CopyBoard != "" })
+		n4.types(t, "app copy notes --accept-loss", 0, "until you delete it")
 	})
 	c.run("a step that is killed lets the application go on", func(t *testing.T) {
 		toN1(t)
 		n2.writeNote(t, "more")
 		// A large file that changes all the time is read in the pause.
-		n2.must(t, "truncate -s 4G "+notesData+"/busy; systemd-run --unit=busy sh -c 'while sleep 0.1; do touch "+notesData+"/busy; done'")
+		n2.must(t, "head -c 1G /dev/zero >"+notesData+"/busy; systemd-run --unit=busy sh -c 'while sleep 0.1; do touch "+notesData+"/busy; done'")
 		n4.begins(t, api.VerbAppCopy, api.AppSpec{})
-		n2.must(t, "until grep -q 'T (stopped)' /proc/$(pidof -s httpd)/status; do sleep 0.02; done; systemctl kill -s KILL 'relevo-step@*'; systemctl stop busy; rm "+notesData+"/busy")
+		n2.must(t, "until grep -qs 'frozen 1' /sys/fs/cgroup$(sed -n s/^0:://p /proc/$(pidof -s httpd)/cgroup)/cgroup.events; do sleep 0.02; done; systemctl kill -s KILL 'relevo-step@*'; systemctl stop busy; rm "+notesData+"/busy")
 		guest.reads(t, "third", "third")
 		n4.waitAppIs(t, "notes", "the failure of the copy", func(a api.App) bool { return a.Work == nil && a.Failed != nil })
 	})

@@ -33,6 +33,8 @@ const wikiManifest = `{"metadata": {"name": "wiki"}, "spec": {"selector": {"matc
 		"volumeMounts": [{"name": "pages", "mountPath": "/www/pages"}, {"name": "media", "mountPath": "/www/media"}]}]}},
 "volumeClaimTemplates": [{"metadata": {"name": "pages"}, "spec": %[3]s}, {"metadata": {"name": "media", "annotations": {"volumeType": "hostPath"}}, "spec": %[3]s}]}}`
 
+const wikiClaim = `{"accessModes": ["ReadWriteOnce"], "storageClassName": "local-path", "resources": {"requests": {"storage": "1Gi"}}}`
+
 // wikiVolume is what local-path-provisioner creates.
 const wikiVolume = `{"metadata": {"name": "pvc-%[1]s", "annotations": {"pv.kubernetes.io/provisioned-by": "rancher.io/local-path"}},
 "spec": {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "local-path", "persistentVolumeReclaimPolicy": "Delete",
@@ -51,8 +53,7 @@ func (c *cluster) createWiki(t *testing.T, on *node, provisioner bool) {
 			c.kubeDo(t, http.MethodPost, "/api/v1/persistentvolumes", fmt.Sprintf(wikiVolume, claim, kind, dir, on.Name))
 		}
 	}
-	const claim = `{"accessModes": ["ReadWriteOnce"], "storageClassName": "local-path", "resources": {"requests": {"storage": "1Gi"}}}`
-	c.kubeDo(t, http.MethodPost, wikiSet, fmt.Sprintf(wikiManifest, on.Name, hosts.Busybox, claim))
+	c.kubeDo(t, http.MethodPost, wikiSet, fmt.Sprintf(wikiManifest, on.Name, hosts.Busybox, wikiClaim))
 	c.kubeDo(t, http.MethodPost, wikiPath+"/services", `{"metadata": {"name": "wiki"}, "spec": {"type": "NodePort", "selector": {"app": "wiki"}, "ports": [{"port": 8080, "nodePort": 30095}]}}`)
 }
 
@@ -126,9 +127,54 @@ func (c *cluster) loseWiki(t *testing.T, console, on *node, text string) time.Du
 	c.powerOff(on)
 	console.waitPrints(t, "relevo volume || true", "sudo relevo lost "+on.Name)
 	begin := time.Now()
-	console.types(t, "lost "+on.Name, 0)
+	console.types(t, "lost "+on.Name, 0, "the namespace wiki has a copy on")
 	c.waitWiki(t, text)
 	return time.Since(begin)
+}
+
+// counterManifest is a Deployment beside the wiki. It notes each of its starts.
+const counterManifest = `{"metadata": {"name": "counter"}, "spec": {"selector": {"matchLabels": {"app": "counter"}},
+"template": {"metadata": {"labels": {"app": "counter"}}, "spec": {"terminationGracePeriodSeconds": 1,
+	"affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100,
+		"preference": {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["n3"]}]}}]}},
+	"volumes": [{"name": "rows", "persistentVolumeClaim": {"claimName": "rows-wiki-0"}}],
+	"containers": [{"name": "counter", "image": %q, "volumeMounts": [{"name": "rows", "mountPath": "/rows"}],
+		"command": ["sh", "-c", "trap exit TERM; echo start >>/rows/starts; while sleep 0.2; do echo >>/rows/rows; done"]}]}}}}`
+
+// gatherAndRestoreWiki adds a claim on n3 to the unprotected wiki on n1. It leaves all of them unprotected on n2.
+func (c *cluster) gatherAndRestoreWiki(t *testing.T) {
+	n2, n3, n4 := c.nodes[1], c.nodes[2], c.nodes[3]
+	if dir := storagePath + "/pvc_wiki_rows-wiki-0"; hosts.RealK3s() == "" {
+		n3.must(t, "mkdir -p "+dir)
+		c.kubeDo(t, http.MethodPost, "/api/v1/persistentvolumes", fmt.Sprintf(wikiVolume, "rows", "local", dir, "n3"))
+	}
+	c.kubeDo(t, http.MethodPost, wikiPath+"/persistentvolumeclaims", `{"metadata": {"name": "rows-wiki-0"}, "spec": `+wikiClaim+`}`)
+	c.kubeDo(t, http.MethodPost, "/apis/apps/v1/namespaces/wiki/deployments", fmt.Sprintf(counterManifest, hosts.Busybox))
+	n3.waitPrints(t, "cat "+storagePath+"/*rows-wiki-0/starts", "start")
+	n4.types(t, "volume protect wiki -y --on n3 --copy-on n2", 0, "Moves", "are on n3", "old, on n2")
+	c.waitWiki(t, "returned")
+	n3.must(t, "test -s /run/relevo/steps/eviction.json") // Its kubelet has told its thresholds.
+
+	t.Log("the namespace is deleted, and the cluster restored")
+	n4.must(t, "rm -rf "+stick+"/relevo-*")
+	n4.types(t, "backup --no-start "+stick, 0)
+	n3.writeWiki(t, wikiData, "deleted")
+	c.kubeDo(t, http.MethodDelete, wikiPath, "")
+	n4.waitPrints(t, "relevo volume || true", "it has no claim any more")
+	n4.types(t, "restore -y "+stick+"/relevo-*", 0)
+	n4.waitPrints(t, "echo $(relevo volume | grep -c 'n3 .* yes') protected", "3 protected")
+	n4.waitPrints(t, "relevo volume -o json || true", `"running"`)
+	c.waitWiki(t, "deleted")
+
+	t.Log("k3s is dead on the host of the volumes")
+	n3.writeWiki(t, wikiData, "last")
+	const dropIn = "/run/systemd/system/k3s-agent.service.d"
+	n3.must(t, "mkdir -p "+dropIn+`; printf '[Unit]\nConditionPathExists=/dead\n' >`+dropIn+"/dead.conf; systemctl daemon-reload; systemctl stop k3s-agent; pidof httpd")
+	n4.types(t, "volume move wiki -y", 0, "are on n2")
+	n3.must(t, "! pidof httpd")
+	c.waitWiki(t, "last")
+	n3.must(t, "rm "+dropIn+"/dead.conf; systemctl daemon-reload; systemctl start k3s-agent")
+	n4.types(t, "volume unprotect wiki -y --purge", 0, "are not protected")
 }
 
 // TestVolumes takes a StatefulSet through a move, the loss of its host, restores, and the end of its protection.
@@ -151,6 +197,7 @@ func TestVolumes(t *testing.T) {
 
 	t.Logf("the wiki answers %.1f s after `relevo lost`", c.loseWiki(t, n4, n3, "copied").Seconds())
 	ok(t, n3.Boot(within(t, time.Minute)))
+	n4.waitPrints(t, "relevo status || true", "--accept-loss")
 	n4.types(t, "volume restore wiki -y --to n1 --from "+stick+"/*ns.wiki*", 0, "are on n1")
 	c.waitWiki(t, "moved")
 
@@ -166,9 +213,10 @@ func TestVolumes(t *testing.T) {
 	}))
 	c.waitWiki(t, "returned")
 	n4.types(t, "volume", 0, "pages-wiki-0 n1", "no, accepted")
+	c.gatherAndRestoreWiki(t)
 	if hosts.RealK3s() != "" { // The provisioner owns the volumes again.
 		c.kubeDo(t, http.MethodDelete, wikiPath, "")
-		n1.waitPrints(t, "echo $(ls "+storagePath+" | wc -l) left", "0 left")
+		n2.waitPrints(t, "echo $(ls "+storagePath+" | wc -l) left", "0 left")
 	}
 	c.waitNoProblems()
 }

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"encoding/json"
+	"path"
 	"slices"
 	"time"
 
@@ -25,6 +26,12 @@ type Claim struct {
 	Leaving   bool            `json:"leaving,omitempty"`
 	Returned  string          `json:"returned,omitempty"` // its directory after HandBack
 	FirstCopy time.Time       `json:"first_copy,omitzero"`
+}
+
+// Former is a claim that was handed back. A restore of the cluster may bring back its volume, with an outdated place.
+type Former struct {
+	Claim
+	On Place `json:"on"`
 }
 
 // Settled reports whether the claim's volume follows the data.
@@ -94,3 +101,14 @@ func (r *Record) advanceClaims(step string) {
 
 // Ended reports whether its protection has ended, so that only the witnesses keep it.
 func (r *Record) Ended() bool { return r.Unprotecting && r.Removed }
+
+// Excludes reports whether the operator leaves a claim as it is.
+func (r *Record) Excludes(claim string) bool {
+	return slices.ContainsFunc(r.Excluded, func(pattern string) bool { return Matches(pattern, claim) })
+}
+
+// Matches reports whether a name fits a pattern of the shell. An invalid pattern matches nothing.
+func Matches(pattern, name string) bool {
+	matches, _ := path.Match(pattern, name)
+	return matches
+}

@@ -27,12 +27,18 @@ type Record struct {
 	Copy   *Copy         `json:"copy,omitempty"` // the newest on another host than On
 	Places []Place       `json:"places"`         // all that may have a folder of it
 	Stale  []Stale       `json:"stale,omitempty"`
+	Asides []Aside       `json:"asides,omitempty"`
 	Shrunk *Shrunk       `json:"shrunk,omitempty"`
 	// InPlace allows a return after a loss to delete the older copies, if it has no room otherwise.
 	InPlace bool `json:"in_place,omitempty"`
 
-	Claims       []Claim `json:"claims,omitempty"` // of a protected namespace
-	Unprotecting bool    `json:"unprotecting,omitempty"`
+	Claims   []Claim  `json:"claims,omitempty"` // of a protected namespace
+	Former   []Former `json:"former,omitempty"`
+	Excluded []string `json:"excluded,omitempty"` // patterns of claims that are left as they are
+	// Gather has the hosts that the data still moves to, in turn. The claims on each join it there.
+	Gather       []string `json:"gather,omitempty"`
+	LastSecond   Place    `json:"last_second,omitzero"` // gets the copies after these moves
+	Unprotecting bool     `json:"unprotecting,omitempty"`
 
 	Work     *Work           `json:"work,omitempty"`
 	Failed   *api.AppFailure `json:"failed,omitempty"`
@@ -68,6 +74,13 @@ type Copy struct {
 type Stale struct {
 	Place Place       `json:"place"`
 	Same  *steps.Copy `json:"same,omitempty"` // it equals this copy, so it becomes one; nil = it is put aside
+	Lost  bool        `json:"lost,omitempty"` // it has the writes since the copy that has replaced it
+}
+
+// Aside is data that a lost host has brought back, and that the operator has not decided on.
+type Aside struct {
+	Host string `json:"host"`
+	Name string `json:"name"`
 }
 
 // Work is an order that is carried out.
@@ -78,6 +91,8 @@ type Work struct {
 	Ticket string         `json:"ticket"`
 	Next   *Release       `json:"next,omitempty"`   // until it is committed
 	To     Place          `json:"to,omitzero"`      // gets the copies of this work, and the application if that moves
+	From   Place          `json:"from,omitzero"`    // had the data before Switch
+	Lost   bool           `json:"lost,omitempty"`   // that host was off when the work began
 	Backup *api.AppBackup `json:"backup,omitempty"` // a restore takes its data, in the place of a copy
 	Source
 	AcceptEmpty bool `json:"accept_empty,omitempty"` // the operator has emptied the data on purpose
@@ -198,5 +213,5 @@ func (r *Record) Retired(host string) {
 
 func (r *Record) staleOn(p Place, same *steps.Copy) {
 	r.Retired(p.Host)
-	r.Stale = append(r.Stale, Stale{p, same})
+	r.Stale = append(r.Stale, Stale{Place: p, Same: same})
 }

@@ -66,6 +66,9 @@ func (r *Record) Begin(verb api.Verb, to Place, next *Release, ticket string) {
 	case api.VerbAppRemove, api.VerbAppPurge:
 		r.Removed = true
 	}
+	if verb == api.VerbLost || verb == api.VerbAppRestore || verb == api.VerbVolumeUnprotect {
+		r.Gather = nil
+	}
 }
 
 // Advance notes that a step is done.
@@ -95,7 +98,8 @@ func (r *Record) Advance(now time.Time) {
 
 func (r *Record) switchHost(now time.Time) {
 	w, from, copied := r.Work, r.On, r.Copy.Copy
-	r.On, r.Copy, r.CameBack = w.To, nil, nil
+	r.On, r.Copy, r.CameBack, w.From = w.To, nil, nil, from
+	r.Asides = slices.DeleteFunc(r.Asides, func(a Aside) bool { return a == Aside{w.To.Host, w.Aside} })
 	r.Retired(w.To.Host)
 	if w.Verb == api.VerbAppRestore {
 		r.Shrunk = nil
@@ -105,6 +109,7 @@ func (r *Record) switchHost(now time.Time) {
 		r.Copy = &Copy{from, copied}
 	} else if from.Host != w.To.Host { // else a backup has replaced the data where it was
 		r.staleOn(from, nil)
+		r.Stale[len(r.Stale)-1].Lost = w.Lost || w.Verb == api.VerbLost
 		r.CameBack = &api.AppReturn{At: now, From: from.Host, Copied: copied.At}
 	}
 	if r.Second.Host == w.To.Host {
@@ -112,15 +117,33 @@ func (r *Record) switchHost(now time.Time) {
 	}
 }
 
+// Cancel ends the work for the operator. A move that has switched already moves back, with what was written since.
+func (r *Record) Cancel(why string) {
+	w := r.Work
+	if w.Verb != api.VerbAppMove || !w.passed(Switch) || w.From.Host == "" {
+		r.Fail(why)
+		return
+	}
+	r.Gather = nil
+	r.Work = &Work{Verb: w.Verb, Steps: []string{CopyData, Stop, CopyData, Activate, Switch, Start, Await}, Ticket: w.Ticket, To: w.From, Undoes: why}
+}
+
+// switches reports whether the work is still to give the data another place.
+func (w *Work) switches() bool { return slices.Contains(w.Steps, Switch) && !w.passed(Switch) }
+
 // Fail notes that a step has failed, and plans the way back.
 func (r *Record) Fail(why string) {
 	w := r.Work
 	var back []string
+	r.Gather = nil
 	switch {
 	case w.Undoes != "" && w.Reached(Start):
 		why = w.Undoes + "; and as it was before it does not come up either: " + why
 	case w.Undoes != "":
 		why = w.Undoes + "; the way back has failed, too: " + why
+		if w.switches() && w.Reached(Stop) {
+			back = []string{Start}
+		}
 	case w.Verb == api.VerbAppInstall && r.Release.Number == 0:
 		back = []string{Remove, Purge, Forget}
 	case w.Verb == api.VerbAppInstall && w.Next != nil:
@@ -142,7 +165,7 @@ func (r *Record) Fail(why string) {
 		r.staleOn(w.To, nil)
 	}
 	if r.Work, r.Failed = nil, nil; back == nil {
-		r.Failed = &api.AppFailure{Verb: w.Verb, Why: why}
+		r.Failed = &api.AppFailure{Verb: w.Verb, Why: why, Switched: w.passed(Switch) && w.Undoes == ""}
 		return
 	}
 	r.Work = &Work{Verb: w.Verb, Steps: back, Ticket: w.Ticket, Next: w.Next, To: w.To, Undoes: why}
@@ -175,7 +198,7 @@ func (r *Record) React(b Hosts, ticket string) bool {
 		return false
 	case r.Release.Number > 0 && r.Copy != nil && b.Alive[r.Copy.Place.Host] && (w == nil || w.Verb != api.VerbAppInstall || w.Next == nil):
 		r.Begin(api.VerbLost, r.Copy.Place, nil, ticket)
-		if w != nil && w.Verb == api.VerbAppMove && w.Undoes == "" && !w.passed(Switch) { // its copy may be in place already
+		if w != nil && w.Verb == api.VerbAppMove && w.switches() { // its copy may be in place already
 			r.Work.Ticket = w.Ticket
 		}
 	case w != nil && w.Undoes == "" && w.Verb != api.VerbAppStop:

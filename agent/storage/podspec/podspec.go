@@ -108,3 +108,25 @@ func (all Templates) PullSecrets() (names []string) {
 	}
 	return names
 }
+
+// everywhere has the devices that do not depend on what is plugged in.
+var everywhere = []string{"/dev/null", "/dev/zero", "/dev/random", "/dev/urandom", "/dev/shm", "/dev/fuse", "/dev/kmsg", "/dev/log", "/dev/net", "/dev/net/tun"}
+
+// Devices returns a warning about the devices that the pods mount; "" = there are none.
+func (all Templates) Devices() string {
+	var devices []string
+	for _, w := range all {
+		for _, v := range w.Spec.Volumes {
+			if v.HostPath == nil {
+				continue
+			}
+			if p := path.Clean(v.HostPath.Path); strings.HasPrefix(p, "/dev/") && !slices.Contains(everywhere, p) && !slices.Contains(devices, p) {
+				devices = append(devices, p)
+			}
+		}
+	}
+	if len(devices) == 0 {
+		return ""
+	}
+	return "its pods use " + strings.Join(devices, ", ") + ", and work only on a host that has the same"
+}

@@ -38,6 +38,7 @@ func object(format string, args ...any) (o folder.Object) {
 func (w *world) provision(claim, node string) {
 	volume := fmt.Sprint("pvc-", w.next())
 	os.MkdirAll(w.machine(node).run+storageDir+volume, 0o777)
+	os.WriteFile(w.machine(node).run+storageDir+volume+"/owner", []byte(volume), 0o600)
 	w.Objects[claimsPath+"/"+claim] = object(`{"metadata": {"namespace": "notes", "name": %q, "uid": %q}, "spec": {"volumeName": %[2]q}, "status": {"phase": "Bound"}}`, claim, volume)
 	w.Objects[volumesPath+"/"+volume] = object(`{"metadata": {"name": %q, "uid": "first", "annotations": {"pv.kubernetes.io/provisioned-by": "rancher.io/local-path"}},
 		"spec": {"persistentVolumeReclaimPolicy": "Delete", "claimRef": {"namespace": "notes", "uid": %[1]q, "name": %q}, "local": {"path": %q},
@@ -116,8 +117,8 @@ func (k claimsKube) Get(ctx context.Context, query string, into any) error {
 		}
 		if path.Base(collection) == "pods" && len(pods) > 0 {
 			p := object(`{"metadata": {"name": %q, "uid": %[1]q, "deletionTimestamp": %q, "ownerReferences": [{"kind": "StatefulSet"}]},
-				"spec": {"nodeName": %q, "nodeSelector": {%s}, "containers": [{"image": "notes:1"}], "volumes": [{"persistentVolumeClaim": {"claimName": %q}}]}}`,
-				pods[0].Metadata.UID, pods[0].Metadata.DeletionTimestamp, pods[0].Spec.NodeName, k.nodeSelector, claimName)
+				"spec": {"nodeName": %q, "nodeSelector": {%s}, "containers": [{"image": "notes:1"}], "volumes": [{"persistentVolumeClaim": {"claimName": %q}}, {"persistentVolumeClaim": {"claimName": %q}}]}}`,
+				pods[0].Metadata.UID, pods[0].Metadata.DeletionTimestamp, pods[0].Spec.NodeName, k.nodeSelector, claimName, k.alsoMounts)
 			p["status"] = pods[0].Status
 			items = append(items, p)
 		}

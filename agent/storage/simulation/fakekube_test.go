@@ -19,11 +19,12 @@ import (
 
 // datastore is what a backup of the simulated cluster has, and a restore turns back.
 type datastore struct {
-	Objects  map[string]folder.Object // by path
-	Replicas int
-	Pod      *pod
-	Labelled map[string]bool // Nodes
-	Off      map[string]bool
+	Objects     map[string]folder.Object // by path
+	Replicas    int
+	Uninstalled bool // the StatefulSet is deleted
+	Pod         *pod
+	Labelled    map[string]bool // Nodes
+	Off         map[string]bool
 }
 
 type pod struct {
@@ -53,7 +54,7 @@ func (w *world) control() {
 	if containers, _ := w.Objects[deploymentPath].Containers(); w.Replicas > 0 && len(containers) > 0 {
 		fmt.Sscanf(containers[0].Image, "notes:%d", &version)
 	}
-	if w.isNamespace() {
+	if w.isNamespace() && !w.Uninstalled {
 		version = 1
 	}
 	if p := w.Pod; p != nil {
@@ -233,7 +234,7 @@ func (k fakeKube) NodeList(ctx context.Context) (nodes []kube.Node, err error) {
 }
 
 func (w *world) node(name string) kube.Node {
-	n := kube.Node{Name: name, Address: name, Architecture: "arm64", Memory: "1Gi", Off: w.Off[name], Labels: map[string]string{"kubernetes.io/hostname": name}}
+	n := kube.Node{Name: name, Address: name, Architecture: "arm64", Memory: "1Gi", Off: w.Off[name], Unheard: w.machine(name).deadKubelet, Labels: map[string]string{"kubernetes.io/hostname": name}}
 	if w.Labelled[name] {
 		n.Labels[w.names().NodeLabel] = plan.Here
 	}

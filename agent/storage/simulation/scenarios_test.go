@@ -137,7 +137,8 @@ func TestDataThatWasPutAsideComesBack(t *testing.T) {
 		late := o.written
 		o.must("lost n2")
 		o.set(o.machine("n2"), up)
-		o.runs(1, "n3")
+		o.pass(time.Minute)
+		o.reports(api.CodeAppData, "app restore notes --copy n2/aside-")
 		p, _ := o.types("app restore notes --dry-run")
 		for _, c := range p.Copies {
 			if c.Aside {

@@ -29,11 +29,12 @@ type operator struct {
 	version  int
 	hostPath string // of the application's next version
 	backups  []datastore
+	logs     map[string]string // of the volumes that the pod has had
 }
 
 func simulate(t *testing.T, seed uint64, fault string, script func(*operator)) (violation string) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &operator{world: newWorld(t, fault), Rand: rand.New(rand.NewPCG(seed, 0)), version: 1}
+		o := &operator{world: newWorld(t, fault), Rand: rand.New(rand.NewPCG(seed, 0)), version: 1, logs: map[string]string{}}
 		script(o)
 		violation = o.violation
 	})
@@ -57,7 +58,7 @@ func (o *operator) source() json.RawMessage {
 
 // volumeVerbs also lets the random commands for an application stand for those of a namespace.
 var volumeVerbs = map[string]api.Verb{"protect": api.VerbVolumeProtect, "install": api.VerbVolumeProtect, "update": api.VerbVolumeProtect,
-	"unprotect": api.VerbVolumeUnprotect, "remove": api.VerbVolumeUnprotect}
+	"cancel": api.VerbAppStop, "unprotect": api.VerbVolumeUnprotect, "remove": api.VerbVolumeUnprotect}
 
 // types runs a command line as it follows `sudo relevo`.
 func (o *operator) types(line string) (api.AppPlan, error) {
@@ -83,6 +84,13 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 	flags.BoolVar(&r.DryRun, "dry-run", false, "")
 	flags.BoolVar(&r.App.AcceptEmpty, "accept-empty", false, "")
 	flags.BoolVar(&r.App.WithoutHostPaths, "without-host-paths", false, "")
+	flags.BoolVar(&r.App.AcceptLoss, "accept-loss", false, "")
+	for name, list := range map[string]*[]string{"exclude": &r.App.Exclude, "include": &r.App.Include} {
+		flags.Func(name, "", func(claim string) error {
+			*list = append(*list, claim)
+			return nil
+		})
+	}
 	r.App.InPlace = flags.Bool("in-place", false, "")
 	flags.Parse(words[3:])
 	p, err := o.keeper.Term().Order(o.t.Context(), r)
@@ -113,6 +121,7 @@ func (o *operator) set(h *machine, state hostState) {
 		delete(o.Off, h.name)
 		o.control()
 	case poweredOff:
+		h.boots++
 		o.kill(func(c *container) bool { return c.Node == h.name })
 	}
 	if o.master.state != up {
@@ -141,9 +150,9 @@ func (o *operator) restoreCluster(backup int) {
 	o.endTerm()
 	// Nothing holds the data of an unprotected volume, so its forgotten pod may overlap with the backup's.
 	if o.isNamespace() {
-		o.kill(func(c *container) bool { return readLog(o.machine(c.Node).path("held")) == "" })
+		o.kill(func(c *container) bool { return !c.mounts(o.machine(c.Node).glob("held/*")) })
 	}
-	o.datastore = o.backups[backup].clone()
+	o.switchVolume(func() { o.datastore = o.backups[backup].clone() })
 	maps.DeleteFunc(o.Off, func(node string, _ bool) bool { return o.machine(node).state == up })
 	o.control()
 	o.pass(2 * time.Second) // The kubelets are quicker than the reconciler.
@@ -272,6 +281,9 @@ func (o *operator) follow(advice string) {
 		o.version++
 	}
 	way := ways[o.IntN(len(ways))]
+	if strings.Contains(advice, "--accept-loss") && !o.isNamespace() { // What was put aside may be of half an update.
+		way = ways[len(ways)-1]
+	}
 	if way[2] != "" {
 		o.set(o.machine(way[2]), up)
 		return

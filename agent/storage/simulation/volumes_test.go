@@ -52,7 +52,7 @@ func (o *operator) warns(command, text string) {
 
 // lists checks `relevo volume`.
 func (o *operator) lists(want string) {
-	all, err := o.volumes().List(o.t.Context(), true)
+	all, err := o.volumes().List(o.t.Context(), true, 0)
 	var rows []string
 	for _, v := range all.Volumes {
 		rows = append(rows, fmt.Sprint(v.Claim, " ", v.Host, " ", v.Protected))
@@ -90,6 +90,9 @@ func TestProtectMoveLoseUnprotect(t *testing.T) {
 		o.types("lost n3")
 		o.runs(1, "n2")
 		o.set(o.machine("n3"), up)
+		o.pass(time.Minute)
+		o.reports(api.CodeAppData, "--accept-loss")
+		o.must("volume copy notes --accept-loss")
 		o.must("volume move notes --to n4")
 		o.must("volume unprotect notes --purge")
 		o.restarts("n4")
@@ -106,7 +109,8 @@ func TestProtectRefuses(t *testing.T) {
 		o.refused("volume protect notes", "pinned by its nodeSelector kubernetes.io/hostname=n2")
 		o.nodeSelector = ""
 		o.provision("far", "n4")
-		o.refused("volume protect notes", "spread over hosts (data-notes-0 on n2; far on n4)")
+		o.refused("volume protect notes --exclude near", "no local claim matches")
+		o.refused("volume protect notes --exclude *", "not excluded")
 		o.must("volume unprotect notes") // accepts the risk
 		o.runs(1, "n2")
 	})

@@ -60,6 +60,9 @@ type machine struct {
 	app             string
 	state           hostState
 	noNode          bool // it is a member of relevo only
+	deadKubelet     bool // its containers continue
+	noDevice        bool // the pod cannot start there
+	boots           int
 	tight           bool // its disk has no room for the data beside a copy
 }
 
@@ -67,7 +70,17 @@ type machine struct {
 type container struct {
 	pod
 	data   *os.Root
+	volume string
 	ending int // seconds since it was told to
+}
+
+// mounts reports whether the container has one of some directories.
+func (c *container) mounts(dirs []string) bool {
+	own, _ := c.data.Stat(".")
+	return slices.ContainsFunc(dirs, func(dir string) bool {
+		info, err := os.Lstat(dir)
+		return err == nil && os.SameFile(own, info)
+	})
 }
 
 // broken reports whether a version converts the data, and then crashes.
@@ -93,6 +106,7 @@ type world struct {
 
 	volumesChanged chan<- struct{}
 	nodeSelector   string // of the StatefulSet, as JSON
+	alsoMounts     string // a further claim of its pod
 	refusesVolumes bool
 	cutAt          int // the power is cut before this write or root step; 0 = it is not
 	isCut          bool
@@ -197,7 +211,10 @@ func (w *world) kill(selected func(*container) bool) {
 
 // runKubelets starts a pod at once, even while one that the API has forgotten still ends.
 func (w *world) runKubelets() {
-	connected := func(node string) bool { return w.machine(node).state == up || w.machine(node).state == left }
+	connected := func(node string) bool {
+		h := w.machine(node)
+		return (h.state == up || h.state == left) && !h.deadKubelet
+	}
 	p := w.Pod
 	w.kill(func(c *container) bool {
 		if connected(c.Node) && (p == nil || p.UID != c.UID || p.Node != c.Node || p.Deleting || c.ending > 0) {
@@ -211,8 +228,8 @@ func (w *world) runKubelets() {
 	if p.Deleting {
 		w.Pod = nil
 		w.control()
-	} else if root, err := os.OpenRoot(w.mountSource(w.machine(p.Node))); err == nil {
-		w.start(&container{pod: *p, data: root})
+	} else if root, err := os.OpenRoot(w.mountSource(w.machine(p.Node))); err == nil && !w.machine(p.Node).noDevice {
+		w.start(&container{pod: *p, data: root, volume: w.volumeOf(claimName).Metadata.Name})
 	}
 }
 
@@ -226,7 +243,7 @@ func (w *world) start(c *container) {
 	}
 	schema, _ := c.data.ReadFile("schema")
 	switch {
-	case len(w.containers) > 1:
+	case slices.ContainsFunc(w.containers, func(other *container) bool { return other != c && other.volume == c.volume }):
 		w.violate("TWO WRITERS")
 	case log != w.written:
 		w.violate("WRONG DATA: it starts on %q in place of %q", log, w.written)
@@ -240,7 +257,7 @@ func (w *world) start(c *container) {
 func (w *world) write() {
 	r := w.record()
 	for _, c := range w.containers {
-		if w.isNamespace() || fmt.Sprint(c.Version) == r.Release.Info.Version { // An update may still be rolled back.
+		if w.isNamespace() && c.volume == w.volumeOf(claimName).Metadata.Name || fmt.Sprint(c.Version) == r.Release.Info.Version { // An update may still be rolled back.
 			w.written += fmt.Sprint(w.next(), " ")
 			c.data.WriteFile("log", []byte(w.written), 0o600)
 		}
@@ -324,17 +341,23 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 	if w.fault == noLink && name == steps.Enclose {
 		defer os.Remove(h.run + args.Claims[0].Path)
 	}
+	if name == steps.Terminate {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.kill(func(c *container) bool { return c.Node == h.name && slices.Contains(args.Pods, c.UID) })
+		return nil
+	}
 	args.InPlace = args.InPlace || w.fault == activationDeletes
 	space := steps.Space{Free: 1 << 30}
 	if h.tight && (name == steps.Activate || args.List) || w.fault == activationDeletes && name == steps.Activate {
 		space.Free = 1
 	}
-	host := steps.Host{Root: h.root, Run: h.run, Listen: w.listen, Dial: w.dial,
+	host := steps.Host{Root: h.root, Run: h.run, Boot: fmt.Sprint(h.boots), Listen: w.listen, Dial: w.dial,
 		Node:  func() (string, error) { return h.name, nil },
 		Space: func(string) (steps.Space, error) { return space, nil },
 		Users: func(string) (pods []string) {
 			for _, c := range w.containers {
-				if c.Node == h.name {
+				if c.Node == h.name && (!w.isNamespace() || c.mounts(h.glob("*/"+claimName))) {
 					pods = append(pods, c.UID)
 				}
 			}

@@ -99,15 +99,18 @@ func (t *task) hold(context.Context) (any, error) {
 	for _, path := range states {
 		held[strings.TrimSuffix(filepath.Base(path), ".json")] = State{}
 	}
-	for _, name := range Kept(t.Root) {
-		if !slices.Contains(t.Names, name) && len(t.Users(name)) == 0 && !exists(t.held(name)) {
+	entries, _ := os.ReadDir(t.Root) // Most hosts have none.
+	for _, e := range entries {
+		name, dir := e.Name(), filepath.Join(t.Root, e.Name(), "data")
+		used := exists(dir) && (slices.Contains(t.Names, name) || len(t.Users(name)) > 0)
+		// A link that a claim has left may lead the volume of an earlier one with its name to the wrong data.
+		if !used && !onlyLinks(name, dir) && !exists(t.held(name)) {
 			continue
 		}
 		if err := os.WriteFile(t.holdNote(name), nil, 0o600); err != nil {
 			return nil, err
 		}
 		// A mount point cannot be renamed, which must not keep the others from being held.
-		dir := filepath.Join(t.Root, name, "data")
 		if rename(dir, t.held(name)) == nil && api.AppNamespace(name) != "" {
 			// The runtime creates a missing hostPath when it restarts a container, but not behind a broken link.
 			_ = os.Symlink("held-for-a-restore", dir)

@@ -80,3 +80,25 @@ func TestHostPathWithoutAffinity(t *testing.T) {
 		t.Errorf("returned: %+v", returned)
 	}
 }
+
+func TestSharingAndRepelling(t *testing.T) {
+	var all Consumers
+	const apart = `"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "db"}}}]}}`
+	for _, o := range [][2]string{
+		{"statefulset", `{"metadata": {"name": "db"}, "spec": {"template": {}, "volumeClaimTemplates": [{"metadata": {"name": "data"}}, {"metadata": {"name": "wal"}}]}}`},
+		{"pod", `{"metadata": {"name": "db-0", "labels": {"app": "db"}}, "spec": {` + apart + `, "volumes": [{"persistentVolumeClaim": {"claimName": "data-db-0"}}]}}`},
+		{"pod", `{"metadata": {"name": "db-1", "labels": {"app": "db"}}, "spec": {` + apart + `, "volumes": [{"persistentVolumeClaim": {"claimName": "data-db-1"}}]}}`},
+		{"pod", `{"metadata": {"name": "web"}, "spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "pages"}}]}}`},
+	} {
+		c, err := NewConsumer(o[0], []byte(o[1]))
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, c)
+	}
+	for claim, want := range map[string]string{"wal-db-0": "statefulset/db|", "data-db-1": "|pod/db-0 and pod/db-1", "pages": "|"} {
+		if got := all.Sharing(claim, []string{"data-db-0"}) + "|" + all.Of("data-db-0").Repelling(all.Of(claim)); got != want {
+			t.Errorf("%s: %q, want %q", claim, got, want)
+		}
+	}
+}

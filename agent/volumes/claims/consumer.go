@@ -27,14 +27,16 @@ type Consumer struct {
 	prefixes []string  // of the claims that a StatefulSet creates
 	wanted   bool      // it should have a pod at all times
 	pod      *kube.Pod // nil = it is a workload
-	owner    string    // the kind of a pod's controller
+	labels   map[string]string
+	owner    string // the kind of a pod's controller
 }
 
 type podSpec struct {
 	NodeName     string
 	NodeSelector map[string]string
 	Affinity     struct {
-		NodeAffinity struct{ RequiredDuringSchedulingIgnoredDuringExecution *NodeSelector }
+		NodeAffinity    struct{ RequiredDuringSchedulingIgnoredDuringExecution *NodeSelector }
+		PodAntiAffinity struct{ RequiredDuringSchedulingIgnoredDuringExecution []podTerm }
 	}
 	Volumes []struct{ PersistentVolumeClaim struct{ ClaimName string } }
 }
@@ -52,6 +54,7 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 	var o struct {
 		Metadata struct {
 			Name          string
+			Labels        map[string]string
 			ManagedFields []managedFields
 		}
 		Spec struct {
@@ -66,7 +69,7 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 	if err := json.Unmarshal(object, &o); err != nil {
 		return Consumer{}, fmt.Errorf("decode a %s: %w", kind, err)
 	}
-	c := Consumer{ref: kind + "/" + o.Metadata.Name, wanted: o.Spec.Replicas > 0}
+	c := Consumer{ref: kind + "/" + o.Metadata.Name, wanted: o.Spec.Replicas > 0, labels: o.Metadata.Labels}
 	template := o.Spec.Template
 	for _, claim := range o.Spec.VolumeClaimTemplates {
 		c.prefixes = append(c.prefixes, claim.Metadata.Name+"-"+o.Metadata.Name+"-")
@@ -97,19 +100,27 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 }
 
 func (c Consumer) uses(claim string) bool {
+	_, uses := c.ordinal(claim)
+	return uses
+}
+
+// ordinal returns which pod of a StatefulSet mounts a claim; "" = each does.
+func (c Consumer) ordinal(claim string) (ordinal string, uses bool) {
 	if c.pod != nil && (c.pod.Status.Phase == "Succeeded" || c.pod.Status.Phase == "Failed") {
-		return false
+		return "", false
 	}
 	for _, v := range c.spec.Volumes {
 		if v.PersistentVolumeClaim.ClaimName == claim {
-			return true
+			return "", true
 		}
 	}
-	return slices.ContainsFunc(c.prefixes, func(prefix string) bool {
+	for _, prefix := range c.prefixes {
 		ordinal, found := strings.CutPrefix(claim, prefix)
-		_, err := strconv.ParseUint(ordinal, 10, 32)
-		return found && err == nil
-	})
+		if _, err := strconv.ParseUint(ordinal, 10, 32); found && err == nil {
+			return ordinal, true
+		}
+	}
+	return "", false
 }
 
 // Consumers are those of one namespace.
@@ -179,4 +190,33 @@ func (all Consumers) Misfit(n kube.Node) string {
 		}
 	}
 	return ""
+}
+
+// Sharing returns a consumer whose pod mounts a claim together with one of some others; "" = there is none.
+func (all Consumers) Sharing(claim string, others []string) string {
+	for _, c := range all.Of(claim) {
+		mine, _ := c.ordinal(claim)
+		for _, other := range others {
+			if theirs, uses := c.ordinal(other); uses && (mine == "" || theirs == "" || mine == theirs) {
+				return c.ref
+			}
+		}
+	}
+	return ""
+}
+
+// Repelling returns two pods, one of each set, that the scheduler puts on no host together; "" = there are none.
+func (all Consumers) Repelling(others Consumers) string {
+	for _, a := range all {
+		for _, b := range others {
+			if a.pod != nil && b.pod != nil && a.ref != b.ref && (a.repels(b) || b.repels(a)) {
+				return a.ref + " and " + b.ref
+			}
+		}
+	}
+	return ""
+}
+
+func (c Consumer) repels(other Consumer) bool {
+	return slices.ContainsFunc(c.spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution, func(t podTerm) bool { return t.matches(other.labels) })
 }

@@ -60,3 +60,25 @@ func (r requirement) holds(labels map[string]string) bool {
 	bound, err := strconv.ParseInt(r.Values[0], 10, 64)
 	return err == nil && (r.Operator == "Gt" && number > bound || r.Operator == "Lt" && number < bound)
 }
+
+// podTerm is a term of a pod's required anti-affinity.
+type podTerm struct {
+	TopologyKey   string
+	LabelSelector *struct {
+		MatchLabels      map[string]string
+		MatchExpressions []requirement
+	}
+}
+
+// matches reports whether it keeps a pod with some labels off the same host. Other keys may be on no Node.
+func (t podTerm) matches(labels map[string]string) bool {
+	if t.LabelSelector == nil || t.TopologyKey != hostnameLabel {
+		return false
+	}
+	for key, value := range t.LabelSelector.MatchLabels {
+		if labels[key] != value {
+			return false
+		}
+	}
+	return allHold(t.LabelSelector.MatchExpressions, labels)
+}

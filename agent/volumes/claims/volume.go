@@ -125,6 +125,9 @@ func (v Volume) Manager() string {
 	return ""
 }
 
+// IsProtected reports whether the volume has the form that [Volume.Protected] gives it.
+func (v Volume) IsProtected() bool { return v.Metadata.Labels[Label] != "" }
+
 // Provisioned reports whether a provisioner has created the volume, and not a person.
 func (v Volume) Provisioned() bool { return v.Metadata.Annotations[provisionedBy] != "" }
 

@@ -22,8 +22,8 @@ func newAppCommand(a *app) *cobra.Command {
 	cmd := question[api.Apps]{
 		use: "app [NAME]", short: "List applications; install, update, move and remove them", args: cobra.MaximumNArgs(1),
 		long: "List the applications of the catalogue and those that are installed: where each runs, how to\n" +
-			"open it, and how old the copy of its data is. With a name it tells all about one, and the\n" +
-			"questions that it asks. Exit code 3 means that one which should run does not.",
+			"open it, and how old the copy of its data is. With a name, show the details and\n" +
+			"settings of one. Exit code 3 means that an application is down.",
 		ask: askApps, show: showApps,
 		code: appsExitCode,
 	}.command(a)
@@ -113,7 +113,9 @@ func showAppNotes(p *page, x api.App) {
 	if x.Why != "" {
 		note(red, x.Why)
 	}
-	if x.Failed != nil {
+	if x.Failed != nil && x.Failed.Switched {
+		note(red, "after its "+workName(x.Failed.Verb)+" the pods have not become ready: "+x.Failed.Why)
+	} else if x.Failed != nil {
 		note(red, "its last "+workName(x.Failed.Verb)+" has failed: "+x.Failed.Why)
 	}
 	if b := x.CameBack; b != nil {
@@ -156,9 +158,9 @@ func showApp(p *page, x api.App) {
 
 func newAppCheckCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "check FOLDER...", Short: "Find the mistakes in the folder of an application", Args: cobra.MinimumNArgs(1),
-		Long: "Find the mistakes in the folder of an application. It needs no agent and no cluster. What only\n" +
-			"the cluster knows, such as its kinds and the ports that are taken, `relevo app install --dry-run` finds.",
+		Use: "check FOLDER...", Short: "Validate the folder of an application", Args: cobra.MinimumNArgs(1),
+		Long: "Validate the folder of an application. This needs no agent and no cluster. To check kinds and\n" +
+			"ports against the cluster, too, use `relevo app install --dry-run`.",
 		RunE: func(_ *cobra.Command, dirs []string) (err error) {
 			for _, dir := range dirs {
 				f, mistakes := folder.Read(dir)

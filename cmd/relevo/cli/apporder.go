@@ -27,20 +27,20 @@ type appOrder struct {
 
 var appOrders = []appOrder{
 	{api.VerbAppInstall, "Install an application",
-		"Install an application. The command shows what will be made and where, asks, prints the address\n" +
-			"and the password, once, and waits until the application answers. The work goes on if you press\n" +
-			"Ctrl-C. `relevo app NAME` lists its questions; each has a default. After `remove` it comes\nback with its data."},
-	{api.VerbAppUpdate, "Update an application, or change its answers",
-		"Update an application to what its folder has now, or change its answers or its address. Its data\n" +
-			"is copied first. If the new version fails to start, images and data are rolled back. What was\nchanged by hand is shown before it is overwritten."},
-	{api.VerbAppStop, "Stop an application", "Stop an application. If it is just being installed, updated or moved, that is taken back instead."},
+		"Install an application. The command shows its plan and asks, prints the address and the\n" +
+			"password once, and waits until the application answers. Ctrl-C does not cancel it.\n" +
+			"`relevo app NAME` lists its settings; each has a default. An application that was removed\ngets its data back."},
+	{api.VerbAppUpdate, "Update an application, or change its settings",
+		"Update an application to the version in its folder, or change its settings or its address. Its data\n" +
+			"is copied first. If the new version fails to start, images and data are rolled back. The plan\nlists manual changes that will be overwritten."},
+	{api.VerbAppStop, "Stop an application", "Stop an application. During an install, update or move, this cancels that and rolls it back."},
 	{api.VerbAppStart, "Start an application", "Start an application, and wait until it answers."},
 	{api.VerbAppMove, "Move an application to another host, with its data",
 		"Move an application to another host. Its data is copied while it runs, and the rest after it\nhas stopped, so nothing is lost. Its address stays."},
-	{api.VerbAppCopy, "Copy the data of an application now", "Copy the data of an application to its second host now. The flags hold for later copies, too."},
-	{api.VerbAppRestore, "Start an application from its newest copy",
-		"Start an application from its newest copy, on the host that has that: for when its data is gone\nor damaged. What was written since is missing. Its present data is put aside. With --from it\nstarts from the data in a backup instead."},
-	{api.VerbAppRemove, "Remove an application; its data stays", "Remove an application. Its data and its answers stay, and the command says where; --purge deletes\nthem, on all hosts."},
+	{api.VerbAppCopy, "Copy the data of an application now", "Copy the data of an application to its second host now. --copy-on, --every and --in-place also\napply to later copies."},
+	{api.VerbAppRestore, "Restore an application from a copy or a backup",
+		"Start an application from its newest copy, on the host that has that copy. Use it when data is\nlost or damaged. Later writes are missing, and the present data is put aside. --copy takes an\nolder copy, and --from a backup."},
+	{api.VerbAppRemove, "Remove an application, and keep its data", "Remove an application. Its data and settings are kept, and the command says where. --purge deletes\nthem on all hosts."},
 }
 
 // appStepTitles says what each step does.
@@ -96,7 +96,12 @@ func (o appOrder) command(a *app) *cobra.Command {
 		f.StringVar(&spec.On, "to", "", "`host` that runs it then, or HOST:DIRECTORY (default: the one with its copy)")
 	case api.VerbAppCopy:
 		f.BoolVar(&spec.AcceptEmpty, "accept-empty", false, "confirm that its data was deleted on purpose")
+		f.BoolVar(&spec.AcceptLoss, "accept-loss", false, "keep the present data, and end the warning about what a lost host has put aside")
 		f.BoolVar(&inPlace, "in-place", false, "after a host is lost, delete the older copies if it has no room to start otherwise")
+	case api.VerbVolumeProtect:
+		f.StringSliceVar(&spec.Exclude, "exclude", nil, "`claims` to leave where they are, without a copy; * matches any text")
+		f.StringSliceVar(&spec.Include, "include", nil, "`claims` that are no longer excluded")
+		f.StringVar(&spec.On, "on", "", "`host` that gets all claims (default: the one with the most data)")
 	case api.VerbVolumeUnprotect:
 		f.BoolVar(&spec.Purge, "purge", false, "delete its copies and the data that was put aside; the claims keep their data")
 	case api.VerbAppRemove:
@@ -108,7 +113,7 @@ func (o appOrder) command(a *app) *cobra.Command {
 	}
 	if o.verb == api.VerbAppMove || o.verb == api.VerbAppRestore {
 		f.BoolVar(&inPlace, "in-place", false, "delete the older copies on the new host if it has no room to start otherwise")
-		f.BoolVar(&spec.WithoutHostPaths, "without-host-paths", false, "start it although the data in its hostPath volumes stays behind")
+		f.BoolVar(&spec.WithoutHostPaths, "without-host-paths", false, "start it although the data in its hostPath volumes or excluded claims stays behind")
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if spec.Answers, err = readAnswers(set, files); err != nil {
@@ -174,6 +179,9 @@ func (j *jobCommand) runApp(cmd *cobra.Command, o api.Order) error {
 		return err
 	}
 	p := done.App
+	if len(o.App.Exclude) > 0 && len(p.Excluded)+len(p.Obstacles) == 0 {
+		return errors.New("nothing was begun: the relevo of this host or of the master is too old for --exclude: upgrade it")
+	}
 	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && o.Verb != api.VerbAppCopy
 	if j.out == formatTable || j.dryRun || len(p.Steps) == 0 {
 		if err := j.print(j.out, p, func(out *page) {
@@ -208,13 +216,28 @@ func (j *jobCommand) runApp(cmd *cobra.Command, o api.Order) error {
 		fmt.Fprintln(j.stdout, out.b.String())
 	}
 	x, err := j.followApp(ctx, c, p.Name)
-	if err == nil && x != nil && x.Failed != nil && x.Failed.Verb == o.Verb {
-		err = fmt.Errorf("the %s of %s has failed: %s\nIts state now: %s. When that is mended, type the command again", workName(o.Verb), x.Name, x.Failed.Why, x.State)
+	if err == nil && x != nil {
+		err = failureOf(o.Verb, *x)
 	}
 	if err != nil && j.out == formatTable {
 		return err
 	}
 	return cmp.Or(err, j.print(j.out, appResult{p, x}, func(out *page) { showAppEnd(out, p, x) }))
+}
+
+// failureOf returns the error of an order whose work has ended; nil = it has succeeded.
+func failureOf(verb api.Verb, x api.App) error {
+	f, subject := x.Failed, cmp.Or(api.AppNamespace(x.Name), x.Name)
+	switch {
+	case f == nil || f.Verb != verb && (verb != api.VerbVolumeProtect || f.Verb != api.VerbAppMove): // Spread claims are moved.
+		return nil
+	case f.Switched && verb == api.VerbVolumeProtect:
+		return fmt.Errorf("the protected claims of %s have moved to %s, but their pods are not ready: %s\nWhen they are, type the command again", subject, x.Board, f.Why)
+	case f.Switched:
+		return fmt.Errorf("the data of %s is on %s now, but its pods are not ready: %s\nThey start by themselves when that is fixed, so do not repeat the command; type %s to move them elsewhere",
+			subject, x.Board, f.Why, api.AppCommand("move", x.Name, "--to HOST"))
+	}
+	return fmt.Errorf("the %s of %s has failed: %s\nIts state now: %s. When that is mended, type the command again", workName(verb), x.Name, f.Why, x.State)
 }
 
 func showAppPlan(p *page, plan *api.AppPlan, withPlaces bool) {
@@ -238,7 +261,8 @@ func showAppPlan(p *page, plan *api.AppPlan, withPlaces bool) {
 	for _, part := range []struct {
 		title span
 		lines []string
-	}{{span{text: "Makes     "}, plan.Makes}, {span{yellow, "Overwrites what was changed by hand: "}, plan.ByHand}, {span{red, "Deletes   "}, plan.Goes},
+	}{{span{text: "Makes     "}, plan.Makes}, {span{yellow, "Moves     "}, plan.Moves},
+		{span{yellow, "Overwrites what was changed by hand: "}, plan.ByHand}, {span{red, "Deletes   "}, plan.Goes},
 		{span{text: "Keeps     "}, plan.Stays}, {span{yellow, "Note: "}, plan.Warnings}} {
 		for _, text := range part.lines {
 			if len(plan.Obstacles) == 0 {

@@ -23,14 +23,14 @@ import (
 func newBackupCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup [FOLDER]",
-		Short: "Write a backup, list them, check one, or read objects out of one",
+		Short: "Create, list, verify and open backups",
 		Long: "Write a backup of the cluster into FOLDER (default: backup.folder of relevo.yaml), on any\n" +
 			"member. It is one file with the datastore, the keys and the settings, taken from a standby\n" +
-			"if there is one. The file is read back, and the control plane is started on it in a\n" +
-			"sandbox. Then the command offers to do that every night.\n\n" +
+			"if there is one. The file is verified, and a restore is tested in a sandbox.\n" +
+			"Then the command offers to schedule a nightly backup.\n\n" +
 			"The file has every secret of the cluster: --recipient encrypts it.\n" +
 			"With --applications the data of each application is written beside it, in a file each.\n" +
-			"Exit code 3 if it was written, and the control plane was not started on it, or it lacks\ndata that was asked for.",
+			"Exit code 3 if the backup was written, but the restore was not tested or requested data is missing.",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return fmt.Errorf("`relevo backup` takes only FOLDER: leave %q out", args[1])

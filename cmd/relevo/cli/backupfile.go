@@ -77,10 +77,10 @@ type checkedBackup struct {
 func newBackupCheckCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check FILE",
-		Short: "Check every sum of a backup, and start the control plane on it",
-		Long: "Check every sum of a backup, and have a standby, or else the master, start the control\n" +
-			"plane on it, in a sandbox. It must become ready and serve the objects.\n\n" +
-			"Exit code 1 if the file is damaged, 3 if it is whole and the control plane was not started, or\nif a file with the data of an application beside it is damaged.",
+		Short: "Verify checksums and test a restore",
+		Long: "Verify the checksums of a backup, and test a restore: a standby, or else the master, starts the\n" +
+			"control plane from it in a sandbox. It must become ready and serve the objects.\n\n" +
+			"Exit code 1 if the file is damaged, 3 if it is intact but the restore was not tested, or if an\napplication's data file beside it is damaged.",
 		Args: cobra.ExactArgs(1),
 	}
 	open, out := addKeyFlag(a, cmd), formatTable

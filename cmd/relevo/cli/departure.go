@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/setup"
@@ -41,6 +42,21 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, d setup.D
 		return err
 	}
 	return errors.New("nothing was changed: move the applications as advised above, or add --yes")
+}
+
+// describeCopies tells from which copy each application and protected namespace of a lost host would start.
+func (a *app) describeCopies(ctx context.Context, c *api.Client, node string) (lines []string) {
+	all, _ := c.Apps(ctx) // The order itself reports an agent that does not answer.
+	for _, x := range all.WithNamespaces() {
+		switch {
+		case !strings.EqualFold(x.Board, node) || x.State == api.AppRemoved:
+		case x.CopyBoard == "":
+			lines = append(lines, api.AppSubject(x.Name)+" has no copy, and waits for "+node)
+		default:
+			lines = append(lines, fmt.Sprintf("%s has a copy on %s that is %s old; later writes are only on %s", api.AppSubject(x.Name), x.CopyBoard, human(a.now().Sub(x.Copied)), node))
+		}
+	}
+	return lines
 }
 
 // warnOfReplacement warns if a lost member, which a new host is to replace, may have the newest data. It does not

@@ -112,6 +112,10 @@ func (o order) command(a *app) *cobra.Command {
 				return err
 			}
 		}
+		var copies []string
+		if o.verb == api.VerbLost { // Afterwards they are in use.
+			copies = a.describeCopies(cmd.Context(), c, req.To)
+		}
 		begin := a.now()
 		done, err := c.Do(cmd.Context(), req)
 		if err != nil {
@@ -119,6 +123,9 @@ func (o order) command(a *app) *cobra.Command {
 		}
 		if done.Text != "" {
 			fmt.Fprintln(a.stdout, sanitize.Printable(done.Text))
+		}
+		for _, line := range copies {
+			fmt.Fprintln(a.stdout, sanitize.Printable(line))
 		}
 		if !o.follow || wait.off() {
 			return nil

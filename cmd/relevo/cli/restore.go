@@ -27,14 +27,13 @@ type restorePlan struct {
 func newRestoreCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Put the cluster back to what a backup has",
-		Long: "Put the cluster back to what a backup has. The master first starts its control plane on\n" +
-			"the backup in a sandbox, and the command shows what would change, by kind of object, and\n" +
-			"asks. Then the master stops, keeps its datastore aside, and starts on the backup with\n" +
-			"higher revisions, so that clients list again. The standbys follow by themselves. Without a\n" +
-			"master, a standby becomes it.\n\n" +
-			"Where the cluster is gone, use `relevo init --restore` on a new host. For single objects,\n" +
-			"use `relevo backup open`. With --dry-run, exit code 3 means that it does not start.",
+		Short: "Restore the cluster from a backup",
+		Long: "Restore the cluster from a backup. The master first tests the backup in a sandbox, and the\n" +
+			"command shows what would change, by kind of object, and asks. Then the master stops, sets\n" +
+			"its datastore aside, and starts from the backup with higher revisions, so that clients list\n" +
+			"again. The standbys follow automatically. If there is no master, a standby is promoted.\n\n" +
+			"If the cluster is gone, use `relevo init --restore` on a new host. For single objects,\n" +
+			"use `relevo backup open`. With --dry-run, exit code 3 means that the test has failed.",
 		Args: cobra.ExactArgs(1),
 	}
 	open, out, f := addKeyFlag(a, cmd), formatTable, cmd.Flags()

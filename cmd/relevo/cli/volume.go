@@ -14,17 +14,18 @@ import (
 var volumeOrders = []appOrder{
 	{api.VerbVolumeProtect, "Copy the local volumes of a namespace to a second host",
 		"Copy the local volumes of a namespace to a second host, every hour. Its pods start there after\n" +
-			"`relevo lost` or the fence device. The PersistentVolumes are replaced; pods keep running, and no\n" +
-			"manifest in the namespace changes. New claims are added by themselves."},
+			"`relevo lost` or the fence device. The PersistentVolumes are replaced, and no manifest in the\n" +
+			"namespace changes. Claims on several hosts are first moved to one, which restarts their pods;\n" +
+			"other pods keep running. New claims on that host are added automatically."},
 	{api.VerbVolumeUnprotect, "Stop protecting a namespace, or accept that it is unprotected",
 		"Give the claims of a namespace ordinary PersistentVolumes again, on the host that has their data.\n" +
 			"Pods keep running. `relevo status` no longer warns of the namespace, also if it was never protected."},
 	{api.VerbAppMove, "Move a namespace's volumes and pods to another host",
 		"Move the volumes of a protected namespace to another host. The data is copied while the pods run,\nand the rest after they have stopped, so nothing is lost."},
-	{api.VerbAppCopy, "Copy the volumes of a namespace now", "Copy the volumes of a protected namespace to its second host now. The flags hold for later copies, too."},
-	{api.VerbAppRestore, "Roll the volumes of a namespace back to a copy or a backup",
+	{api.VerbAppCopy, "Copy the volumes of a namespace now", "Copy the volumes of a protected namespace to its second host now. --copy-on, --every and\n--in-place also apply to later copies."},
+	{api.VerbAppRestore, "Restore the volumes of a namespace from a copy or a backup",
 		"Restart the pods of a protected namespace on its newest copy, on the host that has that. What was\nwritten since is missing, and the present data is put aside. --from takes a backup instead."},
-	{api.VerbAppStop, "Cancel a move, copy or restore", "Cancel the move, copy or restore of a namespace. Its pods start again on the host that has the data."},
+	{api.VerbAppStop, "Cancel a move, copy or restore", "Cancel the move, copy or restore of a namespace. A move is rolled back, also while its pods wait to\nstart on the new host."},
 }
 
 func newVolumeCommand(a *app) *cobra.Command {
@@ -83,6 +84,8 @@ func showVolumes(p *page, v api.Volumes, _ []string) {
 		switch {
 		case x.Protected && i >= 0:
 			state, copied = span{green, "yes"}, copyOf(p, v.Namespaces[i])
+		case x.Excluded:
+			state = span{text: "no, excluded"}
 		case i >= 0:
 			copied = span{yellow, "none yet"}
 		case x.Accepted:
@@ -92,13 +95,13 @@ func showVolumes(p *page, v api.Volumes, _ []string) {
 		}
 		rows = append(rows, []span{{bold, x.Namespace}, {text: x.Claim}, {text: dash(x.Host)}, {text: volumeSize(x)}, state, copied})
 	}
-	if len(rows)+len(v.Namespaces) == 0 {
+	if len(rows)+len(v.Namespaces)+v.Omitted == 0 {
 		p.text("No claim is bound to a local volume. `relevo app` lists the data of applications.")
 	} else if len(rows) > 0 {
 		p.table([]string{"NAMESPACE", "CLAIM", "HOST", "SIZE", "PROTECTED", "COPY"}, rows)
 	}
 	if v.Omitted > 0 {
-		p.text("%d more are not listed.", v.Omitted)
+		p.text("%d volumes of the cluster could not be listed: the master is slow, or its relevo is older.", v.Omitted)
 	}
 	for _, x := range v.Namespaces {
 		showNamespaceNotes(p, x)

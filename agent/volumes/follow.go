@@ -1,0 +1,85 @@
+package volumes
+
+import (
+	"context"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/storage"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// followClaims keeps the records of protected namespaces equal to their claims, and notes the unprotected claims. It
+// sleeps while no PersistentVolume changes.
+func (t *Workload) followClaims(ctx context.Context) {
+	backoff := wait.Backoff{First: 10 * time.Second, Longest: storage.RetryAfter}
+	for wait.On(ctx, t.changed) {
+		backoff.Reset()
+		for wait.For(ctx, settleTime) && !t.syncClaims(ctx) {
+			wait.ForOr(ctx, backoff.Next(), t.changed)
+		}
+	}
+}
+
+// syncClaims reports whether nothing is left to do.
+func (t *Workload) syncClaims(ctx context.Context) (done bool) {
+	inv, err := t.inventory(ctx)
+	if err != nil {
+		return kube.IsForbidden(err)
+	}
+	records, err := t.Records(ctx, t)
+	if err != nil {
+		return kube.IsForbidden(err)
+	}
+	done = true
+	var unprotected []string
+	for _, v := range inv.bound() {
+		namespace := v.Spec.ClaimRef.Namespace
+		if recordOf(records, namespace) != nil {
+			continue
+		}
+		if v.IsProtected() { // Its record was deleted, and the disks have it.
+			t.Enqueue(api.NamespaceApp(namespace))
+			done = false
+		}
+		if inv.accepted[namespace] == "" || v.IsProtected() {
+			unprotected = append(unprotected, claimRef(v))
+		}
+	}
+	refusals := map[string]string{}
+	for _, s := range records {
+		if len(inv.orphans(&s.Record)) > 0 {
+			done = false
+			t.Wake(s.Name)
+		}
+		if !s.Unsettled() && inv.matches(&s.Record) {
+			continue
+		}
+		done = false
+		awaited := len(s.Claims) > 0 && !t.Alive(s.On.Host) && !t.IsOff(&s.Record)
+		if awaited || len(s.Gather) > 0 || s.Work != nil && !s.Work.OnlyWaits() {
+			refusals[s.Name] = t.refusals[s.Name] // Only this goroutine writes them.
+			continue
+		}
+		r := storage.Request{Order: api.Order{Verb: api.VerbVolumeProtect, To: s.Name, App: &api.AppSpec{}}, Admin: true, Automatic: true}
+		if p, _ := t.Order(ctx, r); len(p.Obstacles) > 0 { // Other failures are passing.
+			refusals[s.Name] = p.Obstacles[0]
+		} else if s.Unsettled() && s.Failed != nil {
+			refusals[s.Name] = s.Failed.Why
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.unprotected, t.refusals = unprotected, refusals
+	return done
+}
+
+func recordOf(records []*storage.Stored, namespace string) *storage.Stored {
+	for _, s := range records {
+		if s.Namespace() == namespace {
+			return s
+		}
+	}
+	return nil
+}
