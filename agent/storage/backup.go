@@ -21,7 +21,7 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// The agent of the host with the disk leads both ways of a backup, so the data passes no third board:
+// The agent of the host with the disk leads both ways of a backup, so the data passes no third host:
 //
 //	out   the master has a copy made → the host with that packs it ⇒ sendBackup → `relevo backup`
 //	back  `relevo app restore --from` → takeBackup ⇒ a host unpacks it → the master has it put in place

@@ -16,7 +16,7 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
-// ParseHost reads BOARD or BOARD:FOLDER, and notes the folder for that host.
+// ParseHost reads HOST or HOST:DIRECTORY, and notes the directory for that host.
 func (d *Draft) ParseHost(text string) string {
 	host, disk, has := strings.Cut(text, ":")
 	host = strings.ToLower(host)

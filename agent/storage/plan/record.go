@@ -25,7 +25,7 @@ type Record struct {
 	Chosen bool          `json:"chosen,omitempty"` // a person has named Second
 	Every  time.Duration `json:"every"`
 	Copy   *Copy         `json:"copy,omitempty"` // the newest on another host than On
-	Places []Place       `json:"places"`         // all that may have a folder of it
+	Places []Place       `json:"places"`         // all that may have a directory of it
 	Stale  []Stale       `json:"stale,omitempty"`
 	Asides []Aside       `json:"asides,omitempty"`
 	Shrunk *Shrunk       `json:"shrunk,omitempty"`
@@ -172,7 +172,7 @@ func (r *Record) InUse() []Place {
 	return slices.DeleteFunc(places, func(p Place) bool { return p.Host == "" })
 }
 
-// Remember notes that a place may get a folder.
+// Remember notes that a place may get a directory.
 func (r *Record) Remember(p Place) {
 	if p.Host != "" {
 		r.Places = append(slices.DeleteFunc(r.Places, func(o Place) bool { return o.Host == p.Host }), p)
@@ -196,7 +196,7 @@ func (r *Record) Releases() []*Release {
 	return []*Release{&r.Release, next}
 }
 
-// Disk returns where a host has its folder; "" = in the usual place.
+// Disk returns where a host has its directory; "" = in the usual place.
 func (r *Record) Disk(host string) string {
 	for _, p := range r.Places {
 		if p.Host == host {

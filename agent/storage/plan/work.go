@@ -10,7 +10,7 @@ import (
 // The steps. Each may be repeated. Start and Await start no pod of an application that is stopped or removed.
 const (
 	Pull      = "pull"     // gets the images, before anything else is changed
-	Directory = "folder"   // makes the folder for the data
+	Directory = "folder"   // makes the directory for the data
 	Apply     = "apply"    // applies a release, and deletes what only the other one has
 	Commit    = "commit"   // makes Next the release
 	Start     = "start"    // labels the Node of On, and scales to one
