@@ -143,7 +143,7 @@ const counterManifest = `{"metadata": {"name": "counter"}, "spec": {"selector": 
 
 // gatherAndRestoreWiki adds a claim on n3 to the unprotected wiki on n1. It leaves all of them unprotected on n2.
 func (c *cluster) gatherAndRestoreWiki(t *testing.T) {
-	n2, n3, n4 := c.nodes[1], c.nodes[2], c.nodes[3]
+	n3, n4 := c.nodes[2], c.nodes[3]
 	if dir := storagePath + "/pvc_wiki_rows-wiki-0"; hosts.RealK3s() == "" {
 		n3.must(t, "mkdir -p "+dir)
 		c.kubeDo(t, http.MethodPost, "/api/v1/persistentvolumes", fmt.Sprintf(wikiVolume, "rows", "local", dir, "n3"))
