@@ -1,11 +1,11 @@
 package agent
 
 import (
-	"relevo.dev/relevo/agent/apps/data"
 	deploysteps "relevo.dev/relevo/agent/deploy/steps"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/poweroff"
 	renumbersteps "relevo.dev/relevo/agent/renumber/steps"
+	storagesteps "relevo.dev/relevo/agent/storage/steps"
 	updatesteps "relevo.dev/relevo/agent/update/steps"
 )
 
@@ -16,7 +16,7 @@ func RootSteps() map[string]step.Step {
 	for _, feature := range []map[string]step.Step{
 		deploysteps.List(step.Local),
 		updatesteps.List(step.Local),
-		data.Local().Steps(),
+		storagesteps.Local().Steps(),
 		poweroff.Steps(step.Local),
 		renumbersteps.List(step.Local),
 	} {

@@ -55,14 +55,14 @@ type Coordinator struct {
 	jobs       *jobs.Runner
 	mastership *mastership.Supervisor
 	switcher   *switchover.Switcher
-	apps       *apps.Keeper
+	apps       *apps.Catalogue
 
 	by        atomic.Pointer[string] // who powers the cluster off; nil = nobody
 	announced chan struct{}
 }
 
 // New returns a Coordinator.
-func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, m *mastership.Supervisor, s *switchover.Switcher, k *apps.Keeper) *Coordinator {
+func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, m *mastership.Supervisor, s *switchover.Switcher, k *apps.Catalogue) *Coordinator {
 	return &Coordinator{cluster: c, audit: a, jobs: j, mastership: m, switcher: s, apps: k, announced: make(chan struct{}, 1)}
 }
 

@@ -1,0 +1,175 @@
+package steps
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/storage/mirror"
+	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/health/storage"
+)
+
+// MaxPause is how long an application may stand still for a copy, unless its probes allow less.
+const MaxPause = time.Minute
+
+// pause freezes the cgroups of some pods. Unlike SIGSTOP, no process can notice that.
+type pause struct {
+	pods  []string
+	limit time.Duration
+	note  string // has a value and a file on each line, by which the unit thaws them if this process is killed
+
+	frozen  []freezer
+	stopped []int
+	began   time.Time
+	took    time.Duration
+	timer   *time.Timer
+	once    sync.Once
+}
+
+func (t *task) newPause() *pause {
+	return &pause{pods: t.Pods, limit: min(cmp.Or(t.PauseLimit, MaxPause), MaxPause), note: filepath.Join(t.Run, t.ID+".frozen")}
+}
+
+// Pause returns when no thread of the pods runs. They continue at the limit, however far the copy is.
+func (p *pause) Pause(ctx context.Context) error {
+	p.began = time.Now()
+	if err := p.freeze(ctx); err != nil {
+		p.end()
+		return err
+	}
+	p.timer = time.AfterFunc(p.limit-time.Since(p.began), p.end)
+	return nil
+}
+
+func (p *pause) freeze(ctx context.Context) error {
+	all, err := freezersOf(p.pods)
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	p.frozen = slices.DeleteFunc(slices.Clone(all), freezer.isFrozen) // Whoever has frozen one thaws it.
+	var note strings.Builder
+	for _, f := range p.frozen {
+		fmt.Fprintln(&note, f.thawed, f.file)
+	}
+	if err := os.WriteFile(p.note, []byte(note.String()), 0o600); err != nil {
+		return err
+	}
+	for {
+		for _, f := range p.frozen { // Version 1 may need several attempts.
+			if err := f.set(f.frozen); err != nil {
+				return fmt.Errorf("pause a pod: %w", err)
+			}
+		}
+		if !slices.ContainsFunc(all, func(f freezer) bool { return !f.isFrozen() }) {
+			p.stopped = processesOf(p.pods)
+			return nil
+		}
+		if !wait.For(ctx, 2*time.Millisecond) {
+			return ctx.Err()
+		}
+		if time.Since(p.began) > p.limit {
+			return p.overrun()
+		}
+	}
+}
+
+func (p *pause) overrun() error {
+	return fmt.Errorf("the changed files could not be read in a pause of %v, the most that relevo and the pod's probes allow: stop the application for a copy, relax its probes, or move it to a faster disk", p.limit)
+}
+
+// Resume ends the pause, and fails if a process may have written meanwhile without a trace in the files' times.
+func (p *pause) Resume(read map[uint64]string) error {
+	defer p.end()
+	err := p.checkMappings(read)
+	if !p.timer.Stop() && len(p.stopped) > 0 {
+		return p.overrun()
+	}
+	return err
+}
+
+func (p *pause) end() {
+	p.once.Do(func() {
+		var err error
+		for _, f := range p.frozen {
+			err = errors.Join(err, f.set(f.thawed))
+		}
+		if p.took = time.Since(p.began); err == nil { // Else the unit tries again.
+			_ = os.Remove(p.note) // There is none if nothing ran.
+		}
+	})
+}
+
+// checkMappings fails if a process that was not paused has mapped one of the files for writing.
+func (p *pause) checkMappings(files map[uint64]string) error {
+	if len(files) == 0 {
+		return nil
+	}
+	for _, pid := range processes() {
+		if slices.Contains(p.stopped, pid) {
+			continue
+		}
+		mappings, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid)) // It may have ended.
+		for line := range strings.Lines(string(mappings)) {
+			fields := strings.Fields(line) // address, permissions, offset, device, inode, path
+			if len(fields) < 6 || fields[1] != "rw-s" {
+				continue
+			}
+			inode, _ := strconv.ParseUint(fields[4], 10, 64)
+			if path := files[inode]; path != "" && strings.HasSuffix(line, "/"+filepath.Base(path)+"\n") {
+				return fmt.Errorf("%s is mapped by process %d, and may have %w", path, pid, mirror.ErrTorn)
+			}
+		}
+	}
+	return nil
+}
+
+func processes() (pids []int) {
+	entries, _ := os.ReadDir("/proc")
+	for _, e := range entries {
+		if pid, err := strconv.Atoi(e.Name()); err == nil {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+func processesOf(pods []string) []int {
+	if len(pods) == 0 {
+		return nil
+	}
+	return slices.DeleteFunc(processes(), func(pid int) bool {
+		groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // It may have ended.
+		return !inPod(string(groups), pods)
+	})
+}
+
+// podsUsing returns the UIDs of the pods on this host that have the volume of an application, and a process.
+func podsUsing(name string) (pods []string) {
+	if api.AppNamespace(name) != "" {
+		return podsMounting(name)
+	}
+	for _, m := range storage.Binds(os.Getpid()) {
+		podDir, found := strings.CutSuffix(m.Point, "/volumes/kubernetes.io~local-volume/"+VolumeName(name))
+		if uid := filepath.Base(podDir); found && len(processesOf([]string{uid})) > 0 {
+			pods = append(pods, uid)
+		}
+	}
+	return pods
+}
+
+// inPod reports whether the cgroups of a process are those of one of some pods. The kubelet's driver for systemd
+// writes a UID with underscores.
+func inPod(groups string, pods []string) bool {
+	groups = strings.ReplaceAll(groups, "_", "-")
+	return slices.ContainsFunc(pods, func(uid string) bool { return strings.Contains(groups, "pod"+uid) })
+}
