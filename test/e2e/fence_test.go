@@ -17,7 +17,7 @@ import (
 // The audit checks that two are never heard at once.
 func TestFence(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, options{extra: "max_failovers: 100\n", hosts: addKineChildren})
+	c := newCluster(t, options{ttl: longLease, extra: "max_failovers: 100\n", hosts: addKineChildren})
 	n1, n2, n4 := c.nodes[0], c.nodes[1], c.nodes[3]
 	c.waitSteady(time.Minute)
 
