@@ -108,23 +108,29 @@ func noLossRounds(t *testing.T, c *cluster, n int) {
 		}
 		ws[len(ws)-1].waitFor(t, 10, time.Minute)
 		c.waitProtected(2)
+		patient := make(chan error, 1)
 		if i%2 == 0 {
 			ok(t, m.LinkDown(within(t, 10*time.Second)))
-			// A patient client on the master hears of the end, and does not have to find out by its pings.
-			_, err := local.Create(within(t, 2*time.Minute), configMap(fmt.Sprint("after", s.Term)), metav1.CreateOptions{})
-			if err == nil || strings.Contains(err.Error(), "client connection lost") {
-				t.Errorf("a write on the master that is cut off: %v", err)
-			}
+			ctx := within(t, 2*time.Minute)
+			go func() {
+				_, err := local.Create(ctx, configMap(fmt.Sprint("after", s.Term)), metav1.CreateOptions{})
+				patient <- err
+			}()
 		} else {
 			c.powerOff(m)
 		}
 		ws[1:].end() // the old master answers no more; one client goes on with the new one
 		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
-		c.checkNoLoss(ws.check(c, n4))
-		if acknowledged += ws.count(); m.On() {
-			m.waitOpen(t)
+		if m.On() {
 			ok(t, m.LinkUp(within(t, 10*time.Second)))
-		} else {
+			// A patient client on the old master hears of its end, and does not have to find out by its pings.
+			if err := <-patient; err == nil || strings.Contains(err.Error(), "client connection lost") {
+				t.Errorf("a write on the master that is cut off: %v", err)
+			}
+			m.waitOpen(t)
+		}
+		c.checkNoLoss(ws.check(c, n4))
+		if acknowledged += ws.count(); !m.On() {
 			ok(t, m.Boot(within(t, time.Minute)))
 		}
 		c.waitReady(2*time.Minute, next, s.Term+1)

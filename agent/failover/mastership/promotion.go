@@ -13,6 +13,7 @@ import (
 // promoted notes that this host has become the master. The executor calls it.
 func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover.StepRecord) {
 	s.readiness.Failures.Clear()
+	s.trouble.Store(nil) // from before a lease that lapsed, such as a missing link
 	s.steps.Store(&steps)
 	s.promotedAt.Store(int64(s.cluster.Clock()))
 	text := s.node + " " + takeover.Summary(steps)
