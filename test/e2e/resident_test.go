@@ -24,12 +24,12 @@ END { print locked * 1024 / 1e6, unlocked * 1024 / 1e6, absent * 1024 / 1e6 }' /
 	return m
 }
 
-// checkResident checks that the agents of a small cluster cannot be paged out, within their units' sandbox.
+// checkResident checks that the agents of a cluster of candidates cannot be paged out, within their units' sandbox.
 func (c *cluster) checkResident() {
 	for _, n := range c.nodes {
 		m := n.agentMemory(c.t)
 		c.t.Logf("the agent on %s, in MB: %+v", n.Name, m)
-		if m.locked == 0 || m.unlocked > 0 || n != c.voter() && m.absent > 0 {
+		if m.locked == 0 || m.unlocked > 0 || m.absent > 0 {
 			c.t.Errorf("the agent on %s can be paged out", n.Name)
 		}
 	}

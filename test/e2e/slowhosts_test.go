@@ -25,7 +25,6 @@ func TestSlowHosts(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, onSlowHosts(options{}))
 	c.waitSteady(2 * time.Minute) // an arbiter on the busy card could decide nothing
-	c.checkResident()
 	master := c.waitHealed()
 	ws := c.startSlowWriters(master, "restart", 50*time.Millisecond)
 	var bulk errgroup.Group

@@ -75,6 +75,7 @@ func TestTwoHosts(t *testing.T) {
 	}
 
 	healthy(n1, 1)
+	c.checkResident()
 	n1.must(t, "relevo switchover n2")
 	process := n2.must(t, apiProcess)
 	healthy(n2, 2)
