@@ -34,7 +34,7 @@ func TestPageOfHosts(t *testing.T) {
 	b.Press("pi2")
 	b.Miss("−24 h")
 	b.Press("pi1")
-	b.See("−4 min\n−2 min")
+	b.See("−1.5 min")
 	b.Inspect("hosts-early")
 }
 

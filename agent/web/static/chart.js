@@ -4,7 +4,6 @@ import {h} from './dom.js';
 import {t, number} from './words.js';
 
 const height = 100;
-const minPoints = 8; // or the first value would fill the plot
 
 // roundUp returns the next round number whose half is round, too.
 function roundUp(value) {
@@ -18,7 +17,6 @@ const before = seconds => seconds < 7200 ? `âˆ’${number(seconds / 60)} min` : `â
 export function chart(series, stepSeconds, {top, format, binary}) {
   const values = series?.filter(v => v != null) ?? [];
   if (!values.length) return null;
-  series = [...Array(Math.max(0, minPoints - series.length)).fill(null), ...series];
   const highest = Math.max(...values);
   const scale = highest > top ? roundUp(highest) : top;
   const d = series.map((v, x) => {
