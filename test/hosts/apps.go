@@ -41,13 +41,15 @@ const podNetwork = `{"cniVersion": "1.0.0", "name": "pods", "plugins": [{
 }]}
 `
 
-// podRoutes switches on forwarding at each start of containerd. Its lines %s set the routes to the pods of other hosts.
+// podRoutes switches on forwarding at each start of containerd. It shows the host the freezer of its pods, which have
+// cgroup v1 (see pods.sh). Its lines %s set the routes to the pods of other hosts.
 const podRoutes = `[Unit]
 After=network-online.target
 Wants=network-online.target
 
 [Service]
 ExecStartPre=unshare --mount sh -c 'mount -t proc proc /mnt; echo 1 >/mnt/sys/net/ipv4/ip_forward'
+ExecStartPre=sh -c 'mkdir -p /run/freezer; mountpoint -q /run/freezer || mount -t cgroup -o freezer cgroup /run/freezer'
 %s`
 
 // kubeProxyUnit leaves the settings of connection tracking alone, because all hosts share one kernel.

@@ -213,7 +213,12 @@ func (h *Host) kill() error {
 	if h.isSlow() {
 		err = h.cutCard() // first, because the end of a container syncs the disk below its overlay
 	}
-	return errors.Join(err, h.writeCgroup("cgroup.kill", "1"))
+	err = errors.Join(err, h.writeCgroup("cgroup.kill", "1"))
+	if h.lab.opts.Apps { // In cgroup v1 a pod that is paused for a copy dies only when it is thawed.
+		const thaw = `find /sys/fs/cgroup/freezer/rlv-*-"$0" -name freezer.state -exec sh -c 'for f; do echo THAWED >"$f"; done' sh {} +`
+		_ = exec.Command("sh", "-c", thaw, h.machineID).Run() // It may have had no pod.
+	}
+	return err
 }
 
 // waitDead waits until no process of the host is left, and removes its network.

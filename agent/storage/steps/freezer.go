@@ -9,49 +9,49 @@ import (
 	"strings"
 )
 
-const cgroupRoot = "/sys/fs/cgroup"
-
 // freezer is the control file of a pod's cgroup, with the values that it takes.
 type freezer struct{ file, frozen, thawed string }
 
-// freezersOf returns those of the pods that have a process.
-func freezersOf(pods []string) (all []freezer, err error) {
+// freezersOf returns those of the pods that have a process, and the processes in them. complete = each process has one.
+func freezersOf(pods []string) (all []freezer, pids []int, complete bool) {
+	complete = true
+	mounts, _ := os.ReadFile("/proc/self/mountinfo") // Then none has a freezer.
 	for _, pid := range processesOf(pods) {
-		groups, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
-		if err != nil { // It has ended.
+		groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // It may have ended.
+		f, found := findFreezer(string(groups), string(mounts), pods)
+		if !found {
+			complete = complete && !runs(pid)
 			continue
 		}
-		f, found := findFreezer(string(groups), pods)
-		if !found && runs(pid) {
-			return nil, fmt.Errorf("the pod of process %d cannot be paused, since %s has no freezer for it: enable that cgroup controller, or stop the pod for a copy", pid, cgroupRoot)
-		}
-		if found && !slices.Contains(all, f) {
+		if pids = append(pids, pid); !slices.Contains(all, f) {
 			all = append(all, f)
 		}
 	}
-	return all, nil
+	return all, pids, complete
 }
 
 // findFreezer reads the cgroups of a process. Version 1 comes first there, and is the one that its runtime uses.
-func findFreezer(groups string, pods []string) (freezer, bool) {
+func findFreezer(groups, mounts string, pods []string) (freezer, bool) {
 	for line := range strings.Lines(groups) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3) // number, controllers, path
-		if len(fields) < 3 || !inPod(fields[2], pods) {
+		if len(fields) < 3 || fields[1] != "" && fields[1] != "freezer" || !inPod(fields[2], pods) {
 			continue
 		}
-		dir := fields[2]
-		for inPod(filepath.Dir(dir), pods) {
-			dir = filepath.Dir(dir)
+		group := fields[2]
+		for inPod(filepath.Dir(group), pods) {
+			group = filepath.Dir(group)
 		}
-		var candidates []freezer
-		switch fields[1] {
-		case "freezer":
-			candidates = []freezer{{cgroupRoot + "/freezer" + dir + "/freezer.state", "FROZEN", "THAWED"}}
-		case "":
-			candidates = []freezer{{cgroupRoot + dir + "/cgroup.freeze", "1", "0"}, {cgroupRoot + "/unified" + dir + "/cgroup.freeze", "1", "0"}}
+		kind, f := "cgroup2", freezer{"cgroup.freeze", "1", "0"}
+		if fields[1] == "freezer" {
+			kind, f = "cgroup", freezer{"freezer.state", "FROZEN", "THAWED"}
 		}
-		for _, f := range candidates {
-			if exists(f.file) {
+		for mount := range strings.Lines(mounts) {
+			m := strings.Fields(mount) // The fourth is the group at its top, and the fifth its directory.
+			if !strings.Contains(mount, " - "+kind+" ") || !isBelow(group, m[3]) {
+				continue
+			}
+			if file := filepath.Join(m[4], strings.TrimPrefix(group, m[3]), f.file); exists(file) {
+				f.file = file
 				return f, true
 			}
 		}

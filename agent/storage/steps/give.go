@@ -51,6 +51,8 @@ func (t *task) give(ctx context.Context) (any, error) {
 	p := t.newPause()
 	sent, err := t.serve(ctx, l, dir, p)
 	switch {
+	case errors.Is(err, mirror.ErrTorn) && p.partial:
+		return nil, fmt.Errorf("the copy may be torn, and was not kept: %w; its pods cannot be paused, since this host has no cgroup freezer for them: mount one, or stop them for a copy", err)
 	case errors.Is(err, mirror.ErrTorn):
 		return nil, fmt.Errorf("the copy may be torn, and was not kept: %w; does something beside the application write to %s?", err, dir)
 	case errors.Is(err, mirror.ErrConnection):

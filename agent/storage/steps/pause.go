@@ -30,6 +30,7 @@ type pause struct {
 
 	frozen  []freezer
 	stopped []int
+	partial bool // a pod has no freezer. A copy then succeeds only if that writes nothing meanwhile
 	began   time.Time
 	took    time.Duration
 	timer   *time.Timer
@@ -52,9 +53,9 @@ func (p *pause) Pause(ctx context.Context) error {
 }
 
 func (p *pause) freeze(ctx context.Context) error {
-	all, err := freezersOf(p.pods)
-	if err != nil || len(all) == 0 {
-		return err
+	all, _, complete := freezersOf(p.pods)
+	if p.partial = !complete; len(all) == 0 {
+		return nil
 	}
 	p.frozen = slices.DeleteFunc(slices.Clone(all), freezer.isFrozen) // Whoever has frozen one thaws it.
 	var note strings.Builder
@@ -71,7 +72,7 @@ func (p *pause) freeze(ctx context.Context) error {
 			}
 		}
 		if !slices.ContainsFunc(all, func(f freezer) bool { return !f.isFrozen() }) {
-			p.stopped = processesOf(p.pods)
+			_, p.stopped, _ = freezersOf(p.pods)
 			return nil
 		}
 		if !wait.For(ctx, 2*time.Millisecond) {

@@ -149,7 +149,7 @@ const jobControl = `set -m; sh -c 'echo up; while sleep 0.05; do : >beat; done' 
 
 func TestPauseIsNotNoticed(t *testing.T) {
 	hierarchies := []string{"cgroup2"}
-	if exists(cgroupRoot + "/freezer/cgroup.procs") {
+	if exists("/sys/fs/cgroup/freezer/cgroup.procs") {
 		hierarchies = append(hierarchies, "cgroup -O freezer")
 	}
 	unit, err := os.ReadFile("../../../systemd/relevo-step@.service")
