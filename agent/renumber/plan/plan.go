@@ -101,7 +101,7 @@ type Host struct {
 	Facts
 	Node        string
 	Role        api.Role
-	LastMaster  bool // it holds the newest term, or has given it back
+	LastMaster  bool   // it holds the newest term, or has given it back
 	SkipReason  string // why it takes no steps
 	Unreachable bool
 }

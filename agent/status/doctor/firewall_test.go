@@ -9,10 +9,10 @@ import (
 	"testing/fstest"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/status/firewall"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/host/gate"
+	"relevo.dev/relevo/agent/status/firewall"
 	"relevo.dev/relevo/systemd"
 )
 
