@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -16,12 +15,13 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestShortWalk is the shortest way through a deployment, an application, a protected namespace, an update and a poweroff.
+// TestShortWalk is the shortest way through a deployment, an application, a protected namespace, an update, the web UI,
+// a failover with its message, a new virtual IP, a poweroff, a recovery and a restore. A feature that is unplugged fails here.
 // The hosts have a route into k3s's default networks.
 func TestShortWalk(t *testing.T) {
 	t.Parallel()
 	c := newBareCluster(t, hosts.Options{Apps: true})
-	n1, n2, n3 := c.nodes[0], c.nodes[1], c.nodes[2]
+	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	c.nodes = c.nodes[:3]
 	_, ofServer := hosts.K3sHere()
 	n1.k3sSettings(t, ofServer)
@@ -55,11 +55,12 @@ func TestShortWalk(t *testing.T) {
 	n1.checkImports(t, 1)
 	n2.checkImports(t, 1)
 
-	n2.writeWiki(t, wikiData, "last")
-	n3.types(t, "poweroff --all --yes", 0, "copied notes, ns.wiki", "compare the replica equal")
-	c.waitOff(t)
-	ok(t, n1.PowerOn(within(t, time.Minute)))
-	n1.waitPrints(t, "cat "+path.Dir(wikiData)+"/copies/*/data/pages-wiki-0/text", "last")
+	c.loseMaster(t, n3, n2, n1)
+	n3.types(t, "vip set "+nextVIP+" --yes", 0, "Done in")
+	n1.checkWikiAt(t, nextVIP)
+	c.startAlone(t, n3, n1, n2)
+	n2.checkWikiAt(t, nextVIP)
+	c.restoreOn(t, n2, n4)
 }
 
 // checkImports checks how often k3s has imported an image archive on a host.
