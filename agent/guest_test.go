@@ -151,6 +151,7 @@ var guestCallsTold = map[string]bool{
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false,
 	mastership.PathConfirmers: false, synchronous.PathConfirm: false, reconnect.Path: false, pods.PathWitness: false, pods.PathStopping: false, pods.PathLosses: false,
 	readiness.PathPosition: false, losses.PathAcknowledge: false,
+	status.PathPods: false,
 	notify.PathSync: false, notify.PathRelay: false, notify.PathHook: false,
 	poweroff.PathAnnounce: false, poweroff.PathStop: false, renumber.PathState: false, api.PathVIPPark: false,
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
