@@ -23,7 +23,10 @@ func TestWholeNegativeControls(t *testing.T) {
 			defer lease.SwitchOff("")
 			bubble(t, "n1 n2 n3", func(t *testing.T, w *world) {
 				w.mayOverlap = off != ""
-				w.hosts[0].noWatch = off == "deadline" // it would make up for the agent
+				if off == "deadline" { // the lease watch and the kernel would make up for the agent
+					w.hosts[0].noWatch = true
+					w.hosts[0].uncover()
+				}
 				w.hosts[0].adopt(100)
 				w.start()
 				w.steady("n1", 1)
