@@ -74,16 +74,9 @@ func (o *operator) addHost(flags []string) error {
 		h = w.newBoard(name, ip)
 	}
 	h.joinAndBoot(w.token(o.at.name, spec), w.host(o.at.arbiter()).name)
-	if spec.Replace {
-		// It inherits a vote. If it hears of the arbiter before it has the log, it restarts to have that vote renewed.
-		select {
-		case err := <-h.done:
-			if err == nil || !strings.Contains(err.Error(), "lets the others renew the vote") {
-				return fmt.Errorf("the agent of %s ended: %w", h.name, err)
-			}
-			h.boot() // as systemd does
-		case <-time.After(5 * time.Second):
-		}
+	if h.oldCard = spec.Replace; h.oldCard { // it inherits a vote, and may hear of the arbiter before it has the log
+		time.Sleep(5 * time.Second)
+		h.restartAfterOldVote()
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ func (h *testHost) image() (putBack func()) {
 	return func() {
 		h.w.tell("%s gets an old image of its card", h.name)
 		h.wipe()
+		h.oldCard = true
 		h.w.copyDisk(h.dir+"-card", h.dir)
 		h.set(func() { h.own, h.copy, h.installed, h.aside = own, replica, installed, nil })
 	}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,6 +37,8 @@ type testHost struct {
 	agent *agent
 	stop  context.CancelFunc
 	done  chan error
+	// oldCard means that its vote may be older than its promises. An agent that finds out ends, and is started again.
+	oldCard bool
 
 	ahead atomic.Int64 // how far its wall clock is ahead
 	steps testSteps
@@ -189,10 +192,30 @@ func (h *testHost) ends() {
 		return
 	}
 	h.stop()
-	if err := <-h.done; err != nil {
+	if err := <-h.done; err != nil && !h.foundOldVote(err) {
 		h.w.t.Errorf("the agent of %s ended with: %v", h.name, err)
 	}
 	h.done, h.agent = nil, nil
+}
+
+func (h *testHost) foundOldVote(err error) bool {
+	return h.oldCard && err != nil && strings.Contains(err.Error(), "lets the others renew the vote")
+}
+
+// restartAfterOldVote does what systemd does with an agent that has ended for that reason.
+func (h *testHost) restartAfterOldVote() {
+	if !h.oldCard {
+		return
+	}
+	select {
+	case err := <-h.done:
+		if h.foundOldVote(err) {
+			h.boot()
+		} else {
+			h.done <- err
+		}
+	default:
+	}
 }
 
 // shutdown stops the agent as `systemctl stop relevo` does.

@@ -233,6 +233,9 @@ func (w *world) master() string {
 func (w *world) until(limit time.Duration, what string, ok func() bool) {
 	w.t.Helper()
 	for begin := time.Now(); !ok(); time.Sleep(max(20*time.Millisecond, min(time.Since(begin)/500, 200*time.Millisecond))) {
+		for _, h := range w.hosts {
+			h.restartAfterOldVote()
+		}
 		if time.Since(begin) > limit {
 			w.t.Fatalf("after %v of fake time still not: %s", limit, what)
 		}
