@@ -122,6 +122,7 @@ func (q *Queue) Await(ctx context.Context) {
 	if !q.cluster.IsVoter(node) && q.cluster.Phase() == lease.Standby || !q.restarting(ctx) {
 		return
 	}
+	defer q.mastership.AnnounceRestart(ctx) // also if the wait has used its time up
 	ctx, cancel := context.WithTimeout(ctx, waitLimit)
 	defer cancel()
 	q.awaitDisk(ctx)
@@ -150,7 +151,6 @@ func (q *Queue) Await(ctx context.Context) {
 	}
 	q.leave.Store(true)
 	q.passOn(ctx)
-	q.mastership.AnnounceRestart(ctx)
 }
 
 // awaitDisk waits until a candidate's card has finished a write. On a busy card the agent could neither exit nor
