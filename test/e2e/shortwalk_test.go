@@ -138,6 +138,8 @@ func (c *bareCluster) loseMaster(t *testing.T, console, master, standby *node) {
 	console.waitPrints(t, "relevo status || true", "1 standby ready")
 	for _, what := range []string{"volume copy wiki", "app copy notes"} { // as soon as the host is in service again
 		console.waitPrints(t, "relevo "+what+" -y --copy-on "+master.Name+" 2>&1; echo exit $?", "exit 0")
+		console.waitPrints(t, "relevo status || true", what+" --accept-loss") // both wrote on after their last copy
+		console.waitPrints(t, "relevo "+what+" -y --accept-loss 2>&1; echo exit $?", "exit 0")
 	}
 }
 
