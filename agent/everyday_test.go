@@ -217,3 +217,21 @@ func TestWholeBusyStandbyComesLast(t *testing.T) {
 		})
 	}
 }
+
+// TestWholePromotionIsNoted: a new master knows no arbiter just when it notes its promotion, which the web UI and
+// notifications wait for.
+func TestWholePromotionIsNoted(t *testing.T) {
+	founded(t, "n1 n2 v3 v4 v5", func(t *testing.T, w *world) {
+		n2 := w.host("n2")
+		w.until(time.Minute, "five vote", func() bool { return len(n2.voters()) == 5 })
+		w.host("v3").becomeArbiter()
+		w.ready("n1", 1)
+		n2.set(func() { n2.readyAt = time.Now().Add(12 * time.Second) })
+		w.host("n1").crash()
+		w.until(time.Minute, "n2 is being promoted", func() bool { return n2.phase() == lease.Promoting })
+		release := w.holdRaft(n2)
+		w.follows("n1", 2)
+		release()
+		w.until(time.Minute, "the history has the promotion", func() bool { return n2.notedOfLastChange("n2 promoted in") })
+	})
+}

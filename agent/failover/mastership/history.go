@@ -3,13 +3,16 @@ package mastership
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // PathNote is the path of the call with which a master adds a note to the history of its term.
@@ -20,10 +23,24 @@ type noteRequest struct {
 	Text string `json:"text"`
 }
 
-// addNote has the arbiter add a note to the agreed history.
+// notePause is the pause before a note is sent again. By then this host has learnt whether the last try was committed.
+const notePause = 250 * time.Millisecond
+
+// addNote has the arbiter add a note to the agreed history. It waits out an election: a new master that is the
+// arbiter passes that duty on just when it notes its promotion.
 func (s *Supervisor) addNote(ctx context.Context, term uint64, text string) error {
-	_, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, PathNote, noteRequest{term, text}, s.handleNote)
-	return err
+	noted := func(c quorum.Change) bool {
+		return c.Term == term && slices.Contains(c.Notes, quorum.Note(term, text).Text)
+	}
+	for end := s.cluster.Clock() + cluster.ArbiterTimeout; ; {
+		_, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, PathNote, noteRequest{term, text}, s.handleNote)
+		if err == nil || s.cluster.Clock() >= end || !wait.For(ctx, notePause) {
+			return err
+		}
+		if slices.ContainsFunc(s.cluster.Quorum.State().History, noted) {
+			return nil
+		}
+	}
 }
 
 // handleNote takes a note on the arbiter, from the holder of the term alone.
