@@ -97,13 +97,13 @@ func TestTwoHosts(t *testing.T) {
 		}
 	}
 	setFirewall(kubernetesOnly)
-	for _, want := range []string{"is on, but a firewall blocks", "tcp 7947, tcp 7945 and udp 7945", "this host has nftables"} {
+	for _, want := range []string{"is on, but a firewall blocks", "tcp 7947, tcp 7946 and udp 7946", "this host has nftables"} {
 		for _, n := range c.nodes {
 			n.waitPrints(t, "relevo status -o json || true", want)
 			n.waitPrints(t, "relevo doctor -o json || true", want)
 		}
 	}
 	t.Log(n2.must(t, "relevo status || true; relevo doctor || true"))
-	setFirewall(strings.Replace(kubernetesOnly, "iif lo accept", "iif lo accept; tcp dport { 7947, 7945 } accept; udp dport 7945 accept", 1))
+	setFirewall(strings.Replace(kubernetesOnly, "iif lo accept", "iif lo accept; tcp dport { 7947, 7946 } accept; udp dport 7946 accept", 1))
 	healthy(n1, 3)
 }
