@@ -15,9 +15,10 @@ type agentMemory struct {
 
 func (n *node) agentMemory(t *testing.T) (m agentMemory) {
 	t.Helper()
-	// smaps divides its own figure of locked memory among the processes that share a page.
+	// smaps divides its own figure of locked memory among the processes that share a page. The state of getrandom is
+	// droppable (dp): it cannot be locked, and comes back without a disk.
 	out := n.must(t, `awk '/^[0-9a-f]+-/ { name = $6 } /^Size:/ { size = $2 } /^Rss:/ { rss = $2 }
-/^VmFlags:/ { if (/ lo /) locked += rss; else if (name !~ /^\[v/) unlocked += rss; if (name == "/usr/bin/relevo") absent += size - rss }
+/^VmFlags:/ { if (/ lo /) locked += rss; else if (name !~ /^\[v/ && !/ dp /) unlocked += rss; if (name == "/usr/bin/relevo") absent += size - rss }
 END { print locked * 1024 / 1e6, unlocked * 1024 / 1e6, absent * 1024 / 1e6 }' /proc/$(systemctl show -P MainPID relevo)/smaps`)
 	_, err := fmt.Sscan(out, &m.locked, &m.unlocked, &m.absent)
 	ok(t, err)
