@@ -128,7 +128,7 @@ func (p *Pool) runSession(ctx context.Context, advertise string) (next string, e
 	var wg sync.WaitGroup
 	ended := make(chan struct{})
 	wg.Go(func() { p.rejoin(sctx, s) })
-	wg.Go(func() { p.sendTags(sctx, s, applied) })
+	wg.Go(func() { p.sendTags(sctx, s, conf, applied) })
 	wg.Go(func() { p.observe(events, ended) })
 	defer func() {
 		cancel()
@@ -136,7 +136,7 @@ func (p *Pool) runSession(ctx context.Context, advertise string) (next string, e
 		p.running = false
 		p.mu.Unlock()
 		if p.sendsTags.Load() {
-			// SetTags would wait seconds for a broadcast that nobody sends any more. A newer one ends that.
+			// sendTags would wait seconds for a broadcast that nobody sends any more. A newer one ends that.
 			_ = s.Memberlist().UpdateNode(time.Nanosecond)
 		}
 		p.leaving.Wait() // Serf does not support Leave and Shutdown at the same time
@@ -213,24 +213,25 @@ func (p *Pool) memberEvent(me serf.MemberEvent) {
 }
 
 // sendTags gossips new tags. applied holds those that Serf began with.
-func (p *Pool) sendTags(ctx context.Context, s *serf.Serf, applied map[string]string) {
+//
+// It does what Serf's SetTags does, but changes conf under p.mu: the end of the session reads the tags there.
+func (p *Pool) sendTags(ctx context.Context, s *serf.Serf, conf *serf.Config, applied map[string]string) {
 	for {
 		p.mu.Lock()
-		tags := maps.Clone(p.tags)
+		changed := ctx.Err() == nil && !maps.Equal(p.tags, applied)
+		if changed {
+			applied = maps.Clone(p.tags)
+			conf.Tags = applied
+			p.sendsTags.Store(true)
+		}
 		p.mu.Unlock()
-		if !maps.Equal(tags, applied) {
+		if changed {
 			// An error means that no member took them in time. They stay set, and go out with the
 			// next exchange.
-			p.sendsTags.Store(true)
-			if ctx.Err() != nil {
-				p.sendsTags.Store(false)
-				return
-			}
-			if err := s.SetTags(maps.Clone(tags)); err != nil {
+			if err := s.Memberlist().UpdateNode(conf.BroadcastTimeout); err != nil {
 				p.log.Debug("tags not gossiped at once", "err", err)
 			}
 			p.sendsTags.Store(false)
-			applied = tags
 		}
 		select {
 		case <-ctx.Done():
