@@ -133,6 +133,26 @@ func TestWholeSwitchReboots(t *testing.T) {
 	}
 }
 
+// TestWholeSwitchRebootsTwice: the lease lapses again while the master resumes. The promotion that this cuts off is no failure.
+func TestWholeSwitchRebootsTwice(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		n1 := w.host("n1")
+		n1.set(func() { n1.readyAt = time.Now().Add(25 * time.Second) })
+		for range 2 {
+			for _, h := range w.hosts {
+				w.isolate(h, true)
+			}
+			w.until(time.Minute, "the lease has lapsed", func() bool { return n1.phase() == lease.Named })
+			for _, h := range w.hosts {
+				w.isolate(h, false)
+			}
+			w.until(time.Minute, "n1 has it again", func() bool { return n1.phase() != lease.Named })
+		}
+		w.ready("n1", 1)
+		w.undisturbed()
+	})
+}
+
 // TestWholeSilentMasterStops: a master that is cut off waits in silence beside the next one. It stops when it hears
 // of that, or when its firewall is flushed.
 func TestWholeSilentMasterStops(t *testing.T) {

@@ -186,14 +186,16 @@ func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, f *fol
 		err = jobCtx.Err()
 	case <-time.After(e.takeover.StartTimeout):
 	}
-	e.post(ctx, lease.Promoted{Term: j.term, Err: err})
-	switch {
-	case err != nil && jobCtx.Err() == nil:
-		e.promotionFailed(ctx, j.term, err)
-	case err == nil:
-		e.promoted(jobCtx, j.term, steps)
-		e.settled(jobCtx, j.term, e.takeover.Settle(jobCtx, e.succession(j.term)))
+	if jobCtx.Err() != nil { // being cut off is no failure: the next job may be a promotion for the same term
+		return
 	}
+	e.post(ctx, lease.Promoted{Term: j.term, Err: err})
+	if err != nil {
+		e.promotionFailed(ctx, j.term, err)
+		return
+	}
+	e.promoted(jobCtx, j.term, steps)
+	e.settled(jobCtx, j.term, e.takeover.Settle(jobCtx, e.succession(j.term)))
 }
 
 func (e *executor) runKills(ctx context.Context) {
