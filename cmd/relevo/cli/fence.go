@@ -19,7 +19,8 @@ func newFenceCommand() *cobra.Command {
 		Long: "Self-fencing: stop this host's control plane if its lease expires while the agent is down.\n\n" +
 			"systemd runs this whenever the agent exits (ExecStopPost=). It silences the API until the next\n" +
 			"agent renews the lease. relevo-lease-watch.service runs it with --watch beside the control\n" +
-			"plane, and stops that when the lease expires. Without a lease there is nothing to stop.",
+			"plane, and stops that when the lease expires, or ten lease periods later if the kernel\n" +
+			"silences it. Without a lease there is nothing to stop.",
 		Args: cobra.NoArgs,
 	}
 	file := cmd.Flags().String("file", leasefile.DefaultPath, "`file` in which the agent records the lease")
