@@ -3,10 +3,12 @@ package agent
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -151,7 +153,17 @@ func TestWholeNotifyPartition(t *testing.T) {
 		o.pullCable(n1, true)
 		o.gets(time.Minute, "n1 is unreachable")
 		o.getsNothing(2 * time.Minute)
-		o.pullCable(n1, false)
+		// The cable returns at the worst moment: as n1 connects to the owner, with its message that the others are lost.
+		var connected atomic.Bool
+		end := n1.dialBy(func(c net.Conn) net.Conn {
+			if !connected.Swap(true) {
+				w.isolate(n1, false)
+			}
+			return c
+		})
+		o.cutOff(false, n1)
+		w.until(3*time.Minute, "n1 connects to the owner", connected.Load)
+		end()
 		o.gets(90*time.Second, `\] Resolved: n1 is back\n`, allWell)
 		o.getsNothing(3 * time.Minute) // of what n1 believed meanwhile
 

@@ -3,10 +3,13 @@ package notify
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -103,10 +106,6 @@ func (m *Manager) observe(ctx context.Context) (n *api.Notification, interval ti
 func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
 	failures := 0
 	for ctx.Err() == nil {
-		if s := m.snapshot(); !s.connected && len(s.ledger.Pending(id)) > 0 && m.outranked(ctx) {
-			wait.For(ctx, checkInterval)
-			continue
-		}
 		s := m.snapshot()
 		r, ok := s.recipient(id)
 		if !ok {
@@ -125,13 +124,15 @@ func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
 				m.updateSuccessor(ctx)
 			}
 		}
-		if ctx.Err() != nil {
+		switch {
+		case ctx.Err() != nil:
 			return
-		}
-		if err == nil {
+		case errors.Is(err, errOutranked):
+			pause = checkInterval
+		case err == nil:
 			failures = 0
 			m.setFailure(r, "")
-		} else {
+		default:
 			failures++
 			m.setFailure(r, err.Error())
 			pause = retryBackoff.After(failures)
@@ -140,15 +141,17 @@ func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
 	}
 }
 
-// outranked reports whether the majority has a sender of its own. A host that was cut off reaches its targets again
-// before gossip finds the others, and would tell the owner that those are lost.
-func (m *Manager) outranked(ctx context.Context) bool {
+var errOutranked = errors.New("the majority has a sender of its own")
+
+// outranked reports whether the majority has a sender of its own, or a ledger that drops n. A host that was cut off
+// reaches its targets again before gossip finds the others, and would tell the owner that those are lost.
+func (m *Manager) outranked(ctx context.Context, r recipient, n api.Notification) bool {
 	for _, resp := range m.syncAll(ctx, m.peers(func(p member) bool { return p.Eligible || p.Unheard })) {
 		if resp.Connected {
 			return true
 		}
 	}
-	return false
+	return !slices.ContainsFunc(m.snapshot().ledger.Pending(r.id), func(p api.Notification) bool { return p.ID == n.ID })
 }
 
 // updateSuccessor has the next sender fetch the ledger now. Gossip takes seconds, in which a power cut would
@@ -163,8 +166,13 @@ func (m *Manager) updateSuccessor(ctx context.Context) {
 // deliver tries from this host and then from one other, a different one each time: the fault may be this host's own
 // route, resolver or CA certificates.
 func (m *Manager) deliver(ctx context.Context, r recipient, n api.Notification, attempt int) error {
-	err := m.client.Send(ctx, r.Target, n)
-	if err == nil || ctx.Err() != nil {
+	var err error
+	if r.Kind == target.Heartbeat || m.snapshot().connected {
+		err = m.client.Send(ctx, r.Target, n)
+	} else {
+		err = m.sendUnlessOutranked(ctx, r, n)
+	}
+	if err == nil || errors.Is(err, errOutranked) || ctx.Err() != nil {
 		return err
 	}
 	if others := m.peers(takesPart); len(others) > 0 {
@@ -173,6 +181,27 @@ func (m *Manager) deliver(ctx context.Context, r recipient, n api.Notification, 
 		if m.cluster.Port.PostJSON(ctx, others[attempt%len(others)], PathRelay, relayRequest{r.id, n}, nil) == nil {
 			return nil
 		}
+	}
+	return err
+}
+
+// sendUnlessOutranked asks the others once the target has accepted the connection. An earlier question could fail
+// just before the cable returns.
+func (m *Manager) sendUnlessOutranked(ctx context.Context, r recipient, n api.Notification) error {
+	var outranked atomic.Bool
+	client := m.client
+	client.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := m.client.Dial(ctx, network, addr)
+		if err == nil && m.outranked(ctx, r, n) {
+			outranked.Store(true)
+			conn.Close()
+			return nil, errOutranked
+		}
+		return conn, err
+	}
+	err := client.Send(ctx, r.Target, n)
+	if outranked.Load() || err != nil && m.outranked(ctx, r, n) { // another member must not relay it either
+		return errOutranked
 	}
 	return err
 }
