@@ -89,6 +89,15 @@ func (f *Fence) Run(ctx context.Context, now bool) error {
 	return f.Run(ctx, true)
 }
 
+// RunByHand is [Fence.Run] for a person. The agent may be running, so it leaves a master with a lease alone.
+func (f *Fence) RunByHand(ctx context.Context, now bool) error {
+	if l, err := leasefile.Read(f.file); err == nil && l.Deadline != leasefile.Forever && f.clock() < l.StopAt() {
+		fmt.Fprintf(f.out, "fence: the lease of term %d has not ended: the control plane keeps running\n", l.Term)
+		return nil
+	}
+	return f.Run(ctx, now)
+}
+
 // flushPoll is how long a control plane without a lease may be heard after another program has flushed the firewall.
 const flushPoll = 100 * time.Millisecond
 

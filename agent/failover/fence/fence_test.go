@@ -87,7 +87,7 @@ const stop = "stop kube-apiserver.service, stop kine.service, release, open true
 func TestFence(t *testing.T) {
 	for name, c := range map[string]struct {
 		deadline     time.Duration // units are stopped 2 s before, and killed 1 s before
-		now          bool
+		now, byHand  bool
 		stuck, fails bool
 		want         string
 		kept         bool // the lease file is still there
@@ -99,6 +99,9 @@ func TestFence(t *testing.T) {
 		"a unit does not stop":  {deadline: 2 * time.Second, stuck: true, want: "mute, kill, release, " + stop},
 		"paused":                {deadline: leasefile.Forever, want: "open false", kept: true},
 		"no lease":              {want: "open true"},
+		"by hand, lease lasts":  {deadline: 5 * time.Second, byHand: true, kept: true},
+		"by hand, time to stop": {deadline: 2 * time.Second, byHand: true, want: "mute, " + stop},
+		"by hand, paused":       {deadline: leasefile.Forever, byHand: true, want: "open false", kept: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -107,7 +110,11 @@ func TestFence(t *testing.T) {
 				if c.deadline != 0 {
 					note(c.deadline)
 				}
-				if err := f.Run(t.Context(), c.now); err != nil {
+				run := f.Run
+				if c.byHand {
+					run = f.RunByHand
+				}
+				if err := run(t.Context(), c.now); err != nil {
 					t.Error(err)
 				}
 				if got := strings.Join(units.calls, ", "); got != c.want {
@@ -119,6 +126,23 @@ func TestFence(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestFenceOutlastsItsSignal: without a lease watch, a fence that systemd terminates still stops the units in time.
+func TestFenceOutlastsItsSignal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		units := &fakeUnits{fails: true}
+		f, note := newFence(t, units)
+		note(5 * time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := f.Run(ctx, false); err != nil {
+			t.Error(err)
+		}
+		if got := strings.Join(units.calls, ", "); !strings.HasSuffix(got, stop) || f.clock() != 3*time.Second {
+			t.Errorf("it did %q at %v", got, f.clock())
+		}
+	})
 }
 
 // TestWatch: the watch sits out renewals and a pause, and stops the units 2 s before the last deadline.

@@ -38,11 +38,8 @@ func newFenceCommand() *cobra.Command {
 		if err := hotstandby.Clean(cmd.Context(), m); err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "fence: %v\n", err)
 		}
-		// Only systemd sets this. Typed beside a running agent, the command must not silence a healthy master.
-		_, agentEnded := os.LookupEnv("SERVICE_RESULT")
-		if l, err := leasefile.Read(*file); !agentEnded && err == nil && leasefile.Boottime() < l.StopAt() {
-			fmt.Fprintf(cmd.ErrOrStderr(), "fence: the lease of term %d has not ended: the control plane keeps running\n", l.Term)
-			return nil
+		if _, agentEnded := os.LookupEnv("SERVICE_RESULT"); !agentEnded { // only systemd sets it
+			return f.RunByHand(cmd.Context(), *now)
 		}
 		return f.Run(cmd.Context(), *now)
 	}
