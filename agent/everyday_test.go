@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/legacy"
 )
 
 // leveled waits until the voters have recorded that all of them give pledges.
@@ -92,6 +93,20 @@ func TestWholeLeaseWithoutArbiter(t *testing.T) {
 		release()
 		w.ready("n1", 1)
 		w.undisturbed()
+	})
+}
+
+// TestWholeCoverageUnknown: a check of the kernel fence that gets no response does not cost the history its note.
+func TestWholeCoverageUnknown(t *testing.T) {
+	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
+		n2 := w.host("n2")
+		n2.set(func() { n2.uncovered = errDropped })
+		w.host("n1").crash()
+		w.until(time.Minute, "the history has the promotion of n2", func() bool {
+			history := n2.state().History
+			_, noted := legacy.PromotedIn(history[len(history)-1].Notes, "n2")
+			return noted
+		})
 	})
 }
 

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"relevo.dev/relevo/agent/lease"
@@ -22,10 +23,17 @@ func (f *testFence) Until(deadline lease.Time, muted bool) error {
 	return f.noFence
 }
 
-func (f *testFence) Covers(context.Context) error {
+// errDropped, as a host's uncovered, stands for a firewall that drops the connection of the check.
+var errDropped = errors.New("no response")
+
+func (f *testFence) Covers(ctx context.Context) error {
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.uncovered
+	err := f.uncovered
+	f.mu.Unlock()
+	if err == errDropped {
+		<-ctx.Done()
+	}
+	return err
 }
 
 // fenceMovedLocked tells the world from when on the control plane is silent, and that it is heard again.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/host/takeover"
@@ -28,7 +29,9 @@ func (s *Supervisor) promoted(ctx context.Context, term uint64, steps []takeover
 	s.workedAt.Store(int64(s.cluster.Clock()))
 	ctx, cancel := context.WithTimeout(ctx, s.cluster.Config.LeaseTTL)
 	defer cancel()
-	s.checkCoverage(ctx, term)
+	var checking sync.WaitGroup // a firewall may drop the check's connection, and the note must not wait for that
+	checking.Go(func() { s.checkCoverage(ctx, term) })
+	defer checking.Wait()
 	if err := s.addNote(ctx, term, text); err != nil {
 		s.log.Warn("the history lacks this promotion's times", "err", err)
 	}
