@@ -29,11 +29,11 @@ func (e Dialogue) FollowVIP(ctx context.Context, dir string, s api.Status, resta
 }
 
 func (e Dialogue) moveKubelet(ctx context.Context, k *endpoint.Kubelet, restart func(ctx context.Context) error) error {
-	e.Say("The kubelet of this host knows only %s, and would lose Kubernetes with that master.", k.Server)
+	e.Say("The kubelet of this host points at %s, not the virtual IP, and will disconnect after a failover.", k.Server)
 	if err := k.Check(ctx); err != nil {
 		return err
 	}
-	if agreed, err := e.Agreed("Let it use the virtual IP, and start it again; pods keep running"); err != nil || !agreed {
+	if agreed, err := e.Agreed("Point it at the virtual IP and restart it; pods keep running"); err != nil || !agreed {
 		return err
 	}
 	if err := k.Change(); err != nil {

@@ -277,7 +277,7 @@ func (p *Port) PostJSON(ctx context.Context, node, path string, in, out any) err
 	switch {
 	case err != nil:
 		p.dropIfSilent(node, err)
-		return fmt.Errorf("%s on %s: its answer: %w", path, node, err)
+		return fmt.Errorf("%s on %s: read the response: %w", path, node, err)
 	case len(body) > MaxBody:
 		return fmt.Errorf("%s on %s: its answer has more than %d bytes", path, node, MaxBody)
 	case out == nil:
@@ -285,7 +285,7 @@ func (p *Port) PostJSON(ctx context.Context, node, path string, in, out any) err
 	}
 	if err := json.Unmarshal(body, out); err != nil {
 		// The error quotes the input: a number may be as long as the whole answer.
-		return fmt.Errorf("%s on %s: its answer: %s", path, node, oneLine([]byte(err.Error()), maxErrorText))
+		return fmt.Errorf("%s on %s: invalid response: %s", path, node, oneLine([]byte(err.Error()), maxErrorText))
 	}
 	return nil
 }

@@ -356,7 +356,7 @@ func askToJoin(ctx context.Context, cfg JoinConfig, key ed25519.PrivateKey, addr
 	}
 	var a JoinReply
 	if err := readFrame(tc, maxJoinReply, &a); err != nil {
-		return nil, nil, fmt.Errorf("its answer: %w", err)
+		return nil, nil, fmt.Errorf("read the response: %w", err)
 	}
 	if a.Code != "" || a.Error != "" {
 		return nil, a.See, &JoinError{oneLine([]byte(a.Code), 40), oneLine([]byte(a.Error), maxErrorText)}
@@ -389,16 +389,16 @@ func (t Token) verifyChain(chain []*x509.Certificate) (*x509.Certificate, error)
 func (a *JoinReply) joined(node string, ca *x509.Certificate, key ed25519.PrivateKey) (*Joined, error) {
 	cert, err := x509.ParseCertificate(a.Cert)
 	if err != nil {
-		return nil, fmt.Errorf("its answer: the certificate: %w", err)
+		return nil, fmt.Errorf("parse the issued certificate: %w", err)
 	}
 	id, err := newIdentity([]*x509.Certificate{ca}, cert, key)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("its answer: %w", err)
+		return nil, fmt.Errorf("the issued certificate is invalid: %w", err)
 	case !keyMatches(key, cert) || id.node != node:
-		return nil, fmt.Errorf("its answer: a certificate for %.80q on another key", id.node)
+		return nil, fmt.Errorf("the issued certificate, for %.80q, does not match this host's name and key", id.node)
 	case len(a.Gossip) != gossipKeySize:
-		return nil, fmt.Errorf("its answer: a gossip key of %d bytes", len(a.Gossip))
+		return nil, fmt.Errorf("the gossip key in the response has %d bytes instead of %d", len(a.Gossip), gossipKeySize)
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {

@@ -77,7 +77,7 @@ func TestCalls(t *testing.T) {
 		err := a.PostJSON(ctx, "n2", "/endless", nil, &who)
 		wants(t, err, "/endless on n2", "more than 1048576 bytes")
 		err = a.PostJSON(ctx, "n2", "/long", nil, new(uint64))
-		wants(t, err, "/long on n2: its answer: json: cannot unmarshal number 999")
+		wants(t, err, "/long on n2: invalid response: json: cannot unmarshal number 999")
 		if err != nil && len(err.Error()) > 2*maxErrorText {
 			t.Errorf("the error has %d bytes", len(err.Error()))
 		}

@@ -25,7 +25,7 @@ func Examine(ctx context.Context, cfg *config.Config, m controlplane.UnitReader,
 	if active {
 		certs, err := scanIdentity(files.NewScanner(spec, 0))
 		if err != nil {
-			return facts.Version(), append(out, controlplane.Obstacle{What: fmt.Sprintf("the identity is not whole: %v", err), Do: "put the files back: the standbys have what they had"})
+			return facts.Version(), append(out, controlplane.Obstacle{What: fmt.Sprintf("the control plane's keys and certificates are incomplete: %v", err), Do: "restore the missing files from a standby"})
 		}
 		return facts.Version(), append(out, judgeCerts(certs, "", cp.Kind, time.Now())...)
 	}

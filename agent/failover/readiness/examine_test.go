@@ -60,7 +60,7 @@ func TestExamine(t *testing.T) {
 	}
 	one(false, "kube-apiserver v1.34.2 here, v1.35.0 on the master")
 	put("pki/ca.key", "")
-	one(true, "the identity is not whole: "+filepath.Join(dir, "pki/ca.key")+" is empty")
+	one(true, "keys and certificates are incomplete: "+filepath.Join(dir, "pki/ca.key")+" is empty")
 	put("kube-apiserver", "#!/bin/sh\nexit 8\n")
 	put("pki/ca.key", "x")
 	one(true, "cannot start: `"+filepath.Join(dir, "kube-apiserver")+" --version` fails: exit status 8")

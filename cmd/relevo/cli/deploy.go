@@ -144,7 +144,7 @@ func newJobStatusCommand(a *app, what string) *cobra.Command {
 				showEnd(p, v.Job)
 			}
 			if len(v.Failed) > 0 {
-				p.text("No answer from %s, which may have led a later one.", strings.Join(v.Failed, ", "))
+				p.text("Unreachable, and may have a newer job: %s.", strings.Join(v.Failed, ", "))
 			}
 		},
 		code: func(v api.Jobs) int {
