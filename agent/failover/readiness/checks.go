@@ -67,6 +67,7 @@ type checks struct {
 	firstID uint64 // the agent's first check has the next one
 	lastID  uint64 // of the newest check
 	running bool   // the newest check is not over
+	cutOff  uint64 // the ID of the last check that ended without a result
 	// callOff ends the newest check if the schedule began it; nil = a person did.
 	callOff chan struct{}
 	jobs    chan checkJob // nil: this host keeps no copy
@@ -91,6 +92,8 @@ func (c *Checker) HandleCheck(_ context.Context, _ string, in CheckRequest) (Che
 		return CheckReply{}, host.ErrNoCopy
 	case in.ID <= s.firstID || in.ID > s.lastID:
 		return CheckReply{}, errors.New("the check was cut off: the agent was restarted")
+	case in.ID == s.cutOff: // the last results are those of an earlier check
+		return CheckReply{}, errors.New("the check was cut off by a shutdown or a promotion: try again when the host is a standby")
 	}
 	r := CheckReply{ID: in.ID, Over: in.ID < s.lastID || !s.running}
 	if r.Over {
@@ -127,10 +130,20 @@ func (c *Checker) begin(in CheckRequest, person bool) (CheckReply, error) {
 	return CheckReply{ID: s.lastID}, nil
 }
 
-func (s *checks) finish(id uint64) {
+func (s *checks) results() Results {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.last
+}
+
+// finish ends a check. before has the results from before it.
+func (s *checks) finish(id uint64, before Results) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running = id != s.lastID
+	if s.last == before {
+		s.cutOff = id
+	}
 }
 
 // runChecks carries out checks until ctx ends.
@@ -157,8 +170,9 @@ func (c *Checker) runChecks(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case j := <-s.jobs:
+			before := s.results()
 			c.check(ctx, j)
-			s.finish(j.id)
+			s.finish(j.id, before)
 		case <-t.C:
 			c.beginDue()
 		}

@@ -1,6 +1,10 @@
 package readiness
 
-import "testing"
+import (
+	"testing"
+
+	"relevo.dev/relevo/agent/api"
+)
 
 // TestCheckIsOver: a client that waits for a check learns of its end also when the next one has begun. An
 // agent that was restarted does not know the check.
@@ -15,12 +19,18 @@ func TestCheckIsOver(t *testing.T) {
 	if r, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: first.ID}); err != nil || r.Over {
 		t.Errorf("under way: %+v, %v", r, err)
 	}
-	s.finish(first.ID)
-	if _, err := c.HandleCheck(t.Context(), "n2", CheckRequest{Kind: checkVerify}); err != nil {
+	s.last.Rehearsed = &api.Rehearsal{OK: true}
+	s.finish(first.ID, Results{})
+	second, err := c.HandleCheck(t.Context(), "n2", CheckRequest{Kind: checkRehearse})
+	if err != nil {
 		t.Fatal(err)
 	}
 	if r, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: first.ID}); err != nil || !r.Over || r.ID != first.ID {
 		t.Errorf("over, and the next one under way: %+v, %v", r, err)
+	}
+	s.finish(second.ID, s.last)
+	if r, err := c.HandleCheck(t.Context(), "n2", CheckRequest{ID: second.ID}); err == nil {
+		t.Errorf("a check that was cut off has the result of the one before: %+v", r)
 	}
 	for _, id := range []uint64{7, 100, 103} {
 		if _, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: id}); err == nil {
@@ -43,7 +53,7 @@ func TestPersonComesFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-scheduled.calledOff
-	s.finish(scheduled.id)
+	s.finish(scheduled.id, s.last)
 	if r, err := c.HandleCheck(t.Context(), "n1", CheckRequest{ID: mine.ID}); err != nil || r.Over {
 		t.Errorf("the end of the other check ended this one: %+v, %v", r, err)
 	}

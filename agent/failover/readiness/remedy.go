@@ -32,7 +32,7 @@ var remedies = []struct {
 	{lease.ReasonJustReady, true, "wait some seconds: this passes"},
 	{lease.ReasonJustReleased, true, "wait some seconds: this passes"},
 	{lease.ReasonAwaitsNewer, true, "wait: the last master may come back with newer data"},
-	{lease.ReasonAwaitsLease, true, "wait some seconds: it takes over"},
+	{lease.ReasonAwaitsLease, true, "wait some seconds: it takes over, or becomes a standby if there is a newer term"},
 	{lease.ReasonChanging, true, "wait some seconds: a change of the master is under way"},
 }
 

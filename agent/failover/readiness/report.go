@@ -91,7 +91,7 @@ func (s *situation) notReady() (lease.Reason, string) {
 	case len(bad) > 0:
 		return lease.ReasonUnhealthy, bad[0].Message
 	case s.phase == lease.Named:
-		return lease.ReasonAwaitsLease, "it holds the term, and waits for its lease"
+		return lease.ReasonAwaitsLease, "it holds the newest term that it knows of, and waits for its lease"
 	case s.phase != lease.Standby:
 		return lease.ReasonChanging, "it is " + s.phase.String()
 	case s.running:
