@@ -40,7 +40,7 @@ func TestWholeNotifySenderDies(t *testing.T) {
 		v3.installHook()
 		v3.mustOrder(api.Order{Verb: api.VerbNotifyAdd, Notify: &api.NotifySpec{URL: "http://" + o.ip + "/ping", Heartbeat: true}})
 		n1.crash()
-		n := o.gets(time.Minute, `^critical \[home\] n1 failed, and n2 took over after \d+ s\n`, "Still down: n1", "Also: if n2 fails, Kubernetes stays down", "n2 is master")
+		n := o.gets(time.Minute, `^critical \[home\] n1 failed, and n2 took over after \d+ s\n`, "Unreachable now: n1", "Also: if n2 fails, Kubernetes stays down", "n2 is master")
 		pings := len(o.At("/ping"))
 		o.getsNothing(4 * time.Minute)
 		if got := len(o.At("/ping")) - pings; got != 4 {
@@ -62,7 +62,7 @@ func TestWholeNotifyShortFailure(t *testing.T) {
 		n1.crash()
 		time.Sleep(15 * time.Second)
 		n1.boot()
-		o.gets(time.Minute, `^warning \[home\] n1 failed, and n2 took over after \d+ s\n`, "All hosts are up")
+		o.gets(time.Minute, `^warning \[home\] n1 failed, and n2 took over after \d+ s\n`, "All members are up")
 		o.getsNothing(3 * time.Minute)
 		n1.mustOrder(api.Order{Verb: api.VerbSwitchover, To: "n1"})
 		o.getsNothing(2 * time.Minute)
@@ -246,6 +246,10 @@ func TestWholeNotifyTargetDown(t *testing.T) {
 		defer stop()
 		second.subscribe(v3)
 		o.cutOff(true, w.hosts...)
+		v3.mustOrder(api.Order{Verb: api.VerbNotifyTest, To: o.ip})
+		if got := v3.targets().Targets[0]; !strings.Contains(got.Error, "its last test from v3 failed") {
+			t.Errorf("after a failed test: %+v", got)
+		}
 		v3.failUnits("door.service")
 		second.gets(time.Minute, "door.service")
 		second.gets(5*time.Minute, "cannot deliver to the notification target")

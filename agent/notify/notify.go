@@ -64,6 +64,7 @@ type state struct {
 	sends         bool
 	connected     bool              // see [alert.Watcher.Connected]
 	failures      map[string]string // of this sender, by target
+	failedTests   map[string]string // from this host, by target
 	senderVersion alert.Version     // of the sender's ledger, as last heard
 }
 

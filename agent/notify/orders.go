@@ -145,16 +145,19 @@ func (m *Manager) commit(ctx context.Context, records book) (string, error) {
 
 // test sends from this host, once.
 func (m *Manager) test(ctx context.Context, recipients []recipient) []api.NotifyTarget {
-	status, _ := m.status.Attributed(ctx)
-	n := alert.Test(status, m.cluster.Now().Local(), m.snapshot().ledger)
+	status, jobRuns := m.status.Attributed(ctx)
+	n := alert.Test(alert.Observation{Status: status, Job: jobRuns, At: m.cluster.Now().Local()}, m.snapshot().ledger)
 	results := make([]api.NotifyTarget, len(recipients))
 	var wg sync.WaitGroup
 	for i, r := range recipients {
 		results[i] = r.describe()
 		wg.Go(func() {
+			why := ""
 			if err := m.client.Send(ctx, r.Target, n); err != nil {
 				results[i].Error = target.Explain(err)
+				why = "its last test from " + m.node + " failed: " + err.Error()
 			}
+			m.update(func(s *state) { s.failedTests = with(s.failedTests, r.id, why) })
 		})
 	}
 	wg.Wait()
@@ -179,7 +182,7 @@ func (m *Manager) List(ctx context.Context) (api.Notifications, error) {
 	for _, r := range s.recipients {
 		t := r.describe()
 		t.Pending = len(s.ledger.Pending(r.id))
-		t.Error = sanitize.Line(failures[r.id], sanitize.MaxText)
+		t.Error = sanitize.Line(cmp.Or(failures[r.id], s.failedTests[r.id]), sanitize.MaxText)
 		list.Targets = append(list.Targets, t)
 	}
 	return list, nil

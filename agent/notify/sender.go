@@ -213,10 +213,15 @@ func (m *Manager) setFailure(r recipient, why string) {
 	if why != "" && m.state.failures[r.id] == "" {
 		m.cluster.Log.Warn("cannot deliver to a notification target", "target", r.String(), "err", why)
 	}
-	failures := map[string]string{}
-	maps.Copy(failures, m.state.failures)
-	failures[r.id] = why
-	m.state.failures = failures
+	m.state.failures = with(m.state.failures, r.id, why)
+}
+
+// with returns a changed copy, since snapshots share the map.
+func with(old map[string]string, key, value string) map[string]string {
+	changed := map[string]string{}
+	maps.Copy(changed, old)
+	changed[key] = value
+	return changed
 }
 
 type relayRequest struct {

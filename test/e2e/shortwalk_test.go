@@ -123,7 +123,7 @@ func (c *bareCluster) loseMaster(t *testing.T, console, master, standby *node) {
 		t.Errorf("relevo has replaced no pod: %+v", loss)
 	}
 	n := waitFailoverMessage(t, in)
-	if f := n.Failovers[0]; f.Failed != master.Name || f.Successor != standby.Name || !f.Lossless || !strings.Contains(n.Message, "Still down: "+master.Name) {
+	if f := n.Failovers[0]; f.Failed != master.Name || f.Successor != standby.Name || !f.Lossless || !strings.Contains(n.Message, "Unreachable now: "+master.Name) {
 		t.Errorf("the message has %+v", n.Failovers)
 	}
 	b.Press("The host is off: " + master.Name)

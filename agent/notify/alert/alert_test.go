@@ -66,6 +66,21 @@ func TestHiddenProblemHasNotEnded(t *testing.T) {
 	s.expect(t, "app-down  (and 1 more)", "b is unreachable (and 1 more)", "Resolved: b is back (and 1 more)")
 }
 
+func TestShorterListHasNotEnded(t *testing.T) {
+	both := api.Problem{Severity: api.Warning, Code: api.CodeVolumeUnprotected, Values: api.Values{Name: "a"}, What: "a/x, b/y"}
+	rest := api.Problem{Severity: api.Warning, Code: api.CodeVolumeUnprotected, Values: api.Values{Name: "b"}, What: "b/y"}
+	s := newSender("a")
+	s.see(time.Minute, both)
+	s.see(time.Hour, rest)
+	s.expect(t, "a/x, b/y")
+
+	s.ledger.Open[0].Key = "of an older release"
+	s.see(time.Hour, rest)
+	s.expect(t, "b/y")
+	s.see(time.Hour)
+	s.expect(t, "Resolved: a/x, b/y (and 1 more)")
+}
+
 func TestWaitingApplicationIsAlwaysReported(t *testing.T) {
 	lost, waits := problem(api.CodeBoardLost, "b"), problem(api.CodeAppWaitsLost, "b")
 	s := newSender("a")

@@ -109,6 +109,8 @@ func keyOf(p api.Problem) string {
 		return "kubelet/" + p.Values.Node
 	case isOneOf(p, api.CodeNeighbourVIP, api.CodeNeighbourName, api.CodeVIPDeferred, api.CodeVIPHalf): // whichever member sees it
 		p.Host = ""
+	case isOneOf(p, api.CodeVolumeUnprotected, api.CodeCAWaits, api.CodeVIPTwice, api.CodeFewVoters, api.CodeVotersAway, api.CodeMachineID, api.CodeAwaited):
+		p.Values = api.Values{} // it lists several claims or hosts, and has not ended when the list becomes shorter
 	case p.Code == api.CodeNotifyFailed:
 		return targetKey(p.Values.Name)
 	}
@@ -270,6 +272,8 @@ func (a analysis) hides(e Entry) bool {
 		return a.member(p.Values.Node).Lost
 	case p.Code == api.CodeNotifyFailed: // a new sender has to try it first
 		return slices.Contains(a.Untried, p.Values.Name)
+	case a.listed[keyOf(p)]: // an older release may have given it another key
+		return true
 	case a.Job && isHalfDone(p), a.listed[e.Key], a.causeOf(p) != nil:
 		return true
 	}

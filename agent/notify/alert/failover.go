@@ -67,7 +67,9 @@ func failoverTitle(r api.FailoverReport) string {
 }
 
 // failoverText tells what happened, and what it cost.
-func failoverText(r api.FailoverReport, c api.Change, losses []api.HostLoss) string {
+func failoverText(r api.FailoverReport, c api.Change, o Observation) string {
+	losses := o.History.Losses
+	removed := !slices.ContainsFunc(o.Members, func(m Member) bool { return m.Node == c.Previous })
 	text := "Failover: " + failoverTitle(r) + "."
 	if c.Released || c.By != "" {
 		text += "\n  Why: " + sanitize.Line(sanitize.Text(c.Reason, 200), 200)
@@ -76,8 +78,13 @@ func failoverText(r api.FailoverReport, c api.Change, losses []api.HostLoss) str
 	case !r.Served:
 	case r.Lossless:
 		text += "\n  Nothing was lost that Kubernetes had saved."
+	case removed: // to start it could make a second master
+		text += "\n  The last changes in Kubernetes may be missing."
 	default:
 		text += "\n  The last changes in Kubernetes may be missing: `sudo relevo diff-lost` on " + r.Failed + " lists them."
+	}
+	if removed {
+		text += "\n  " + r.Failed + " is no longer a member: keep it switched off."
 	}
 	// Pods are moved before or after the API returns, and an earlier absence has a record of its own.
 	i := slices.IndexFunc(losses, func(l api.HostLoss) bool { return l.Node == c.Previous && !l.At.Before(c.At) })
@@ -108,8 +115,8 @@ func stillDown(s api.Status) string {
 		}
 	}
 	if len(names) == 0 {
-		return "All hosts are up."
+		return "All members are up."
 	}
 	slices.Sort(names)
-	return "Still down: " + sanitize.Line(strings.TrimSpace(api.SomeOf(slices.Compact(names))), 400) + "."
+	return "Unreachable now: " + sanitize.Line(strings.TrimSpace(api.SomeOf(slices.Compact(names))), 400) + "."
 }

@@ -21,6 +21,7 @@ func TestEachFailoverIsReportedOnce(t *testing.T) {
 	at := time.Unix(1e9, 0)
 	failover := api.Change{Previous: "a", Holder: "b", Automatic: true, FailedAt: at, ServedAt: at.Add(12 * time.Second)}
 	s := newSender("c")
+	s.Members = append(s.Members, Member{Node: "a"})
 	s.masterIs(failover) // before anybody listened
 	s.see(time.Minute)
 	s.masterIs(api.Change{Previous: "b", Holder: "a", Released: true, ServedAt: at}) // a switchover
@@ -31,7 +32,7 @@ func TestEachFailoverIsReportedOnce(t *testing.T) {
 	s.step(nil)
 	s.Watcher = Watcher{} // another sender
 	s.see(time.Minute)
-	if len(s.sent) != 1 || s.sent[0].State != api.AlertFailover || !strings.Contains(s.sent[0].Message, "may be missing: `sudo relevo diff-lost` on a lists them.\nAll hosts are up.") {
+	if len(s.sent) != 1 || s.sent[0].State != api.AlertFailover || !strings.Contains(s.sent[0].Message, "may be missing: `sudo relevo diff-lost` on a lists them.\nAll members are up.") {
 		t.Errorf("%+v", s.sent)
 	}
 	s.Watcher = Watcher{}
@@ -41,9 +42,30 @@ func TestEachFailoverIsReportedOnce(t *testing.T) {
 	s.masterIs(api.Change{Previous: "b", Holder: "a", Automatic: true}) // its promotion fails
 	s.masterIs(api.Change{Previous: "a", Holder: "c", Automatic: true, Released: true, ServedAt: at})
 	s.see(time.Minute, problem(api.CodeBoardLost, "b"))
-	if len(s.sent) != 1 || !strings.Contains(s.sent[0].Message, "b failed, and a could not take over") || !strings.Contains(s.sent[0].Message, "Still down: b.") {
+	if len(s.sent) != 1 || !strings.Contains(s.sent[0].Message, "b failed, and a could not take over") || !strings.Contains(s.sent[0].Message, "Unreachable now: b.") {
 		t.Errorf("%+v", s.sent)
 	}
+}
+
+func TestRemovedMasterStaysOff(t *testing.T) {
+	c := api.Change{Term: 2, Holder: "a", Previous: "gone"}
+	text := failoverText(api.FailoverReport{Failed: "gone", Successor: "a", Served: true}, c, Observation{Members: []Member{{Node: "a"}}})
+	if strings.Contains(text, "diff-lost") || !strings.Contains(text, "keep it switched off") {
+		t.Error(text)
+	}
+}
+
+// TestNoAllClearInAnOutage: a host's return is no good news by itself, and an outage is never a mere warning.
+func TestNoAllClearInAnOutage(t *testing.T) {
+	s := newSender("c")
+	s.Status.Term, s.Status.Quorum = 1, api.Quorum{HaveQuorum: true}
+	s.see(time.Minute, problem(api.CodeBoardLost, "b"), problem(api.CodeNoMaster, ""))
+	if s.sent[0].Severity != api.Critical {
+		t.Errorf("%s: %s", s.sent[0].Severity, s.sent[0].Title)
+	}
+	s.sent = nil
+	s.see(time.Minute, problem(api.CodeNoMaster, ""))
+	s.expect(t, "Resolved: b is back; Kubernetes is down")
 }
 
 func TestEffectComesFirst(t *testing.T) {
@@ -52,8 +74,8 @@ func TestEffectComesFirst(t *testing.T) {
 	lost := problem(api.CodeBoardLost, "b")
 	lost.What = lostText("b")
 	for want, status := range map[string]api.Status{
-		"Kubernetes is down, unless only c is cut off: c has no network: nothing is connected to eth0":                    {Master: unknown, Problems: []api.Problem{unplugged}},
-		"Kubernetes is down, unless only c is cut off: a and b are unreachable, and too few voters are left (and 2 more)": {Problems: []api.Problem{{Severity: api.Critical, Code: api.CodeNoQuorum, Values: api.Values{Node: "a, b"}}}},
+		"Kubernetes is down, unless only c is cut off: c has no network: nothing is connected to eth0":       {Master: unknown, Problems: []api.Problem{unplugged}},
+		"Kubernetes is down, unless only c is cut off: a and b are unreachable, and too few voters are left": {Problems: []api.Problem{{Severity: api.Critical, Code: api.CodeNoQuorum, Values: api.Values{Node: "a, b"}}}},
 		"Kubernetes is down: no-master ":                          {Quorum: api.Quorum{HaveQuorum: true}, Problems: []api.Problem{problem(api.CodeNoMaster, "")}},
 		"Kubernetes runs, but cannot fail over: b is unreachable": {Master: serving, Quorum: api.Quorum{HaveQuorum: true}, Problems: []api.Problem{lost}},
 	} {

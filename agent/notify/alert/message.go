@@ -57,14 +57,21 @@ func (c change) remark() string {
 	return ""
 }
 
+// names reports whether the summary of c tells of other already: a lost quorum names its unreachable hosts.
+func (c change) names(other change) bool {
+	node, ofHost := strings.CutPrefix(other.key, hostPrefix)
+	return ofHost && other.state == c.state && c.problems[0].Code == api.CodeNoQuorum && c.state == api.AlertBegan && slices.Contains(hostsOf(c.problems[0]), node)
+}
+
 func compose(o Observation, changes []change, failovers []api.Change, open int) api.Notification {
 	slices.SortStableFunc(changes, func(a, b change) int {
 		return cmp.Or(a.rank()-b.rank(), slices.Index(states, a.state)-slices.Index(states, b.state), cmp.Compare(a.problems[0].Severity, b.problems[0].Severity))
 	})
 	n := newNotification(o.Status, o.At, "")
 	n.Open, n.State, n.Severity = open, api.AlertFailover, api.Warning
-	title, more := "", len(changes)-1
+	title, more := "", 0
 	if len(changes) > 0 {
+		more = len(slices.DeleteFunc(slices.Clone(changes[1:]), changes[0].names))
 		title = sanitize.Text(changes[0].headline(o.Status), 160)
 		n.State, n.Severity = changes[0].state, severities[changes[0].rank()]
 	}
@@ -72,7 +79,7 @@ func compose(o Observation, changes []change, failovers []api.Change, open int) 
 	for _, c := range failovers {
 		r := reportOf(c, o.Status)
 		n.Failovers = append(n.Failovers, r)
-		lines = append(lines, failoverText(r, c, o.History.Losses))
+		lines = append(lines, failoverText(r, c, o))
 		if serves(o.Status) || len(changes) == 0 { // an outage matters more
 			title = failoverTitle(r)
 			more = len(slices.DeleteFunc(slices.Clone(changes), func(other change) bool { return other.key == hostPrefix+c.Previous })) + len(failovers) - 1
@@ -83,6 +90,9 @@ func compose(o Observation, changes []change, failovers []api.Change, open int) 
 		if n.Severity == api.Info {
 			n.Severity = api.Warning
 		}
+	}
+	if n.Severity == api.Warning && strings.Contains(title, kubernetesDown) { // the outage itself may be too young to be among the changes
+		n.Severity = api.Critical
 	}
 	if n.Title += title; more > 0 {
 		n.Title += fmt.Sprintf(" (and %d more)", more)
@@ -124,7 +134,8 @@ func details(p api.Problem) string {
 }
 
 // Test returns a test message. It lists the present problems, since a new target has missed their beginning.
-func Test(s api.Status, at time.Time, l Ledger) api.Notification {
+func Test(o Observation, l Ledger) api.Notification {
+	s, at := o.Status, o.At
 	n := newNotification(s, at, "test message")
 	n.ID = fmt.Sprintf("%s-test-%d", s.Node, at.UnixNano())
 	n.State = api.AlertTest
@@ -132,7 +143,9 @@ func Test(s api.Status, at time.Time, l Ledger) api.Notification {
 	n.Open = len(l.Open)
 	lines := []string{"relevo reports here each failover, and when a problem begins and ends."}
 	for _, p := range s.Problems {
-		lines = append(lines, "At present: "+clean(forOwner(p, s)).What)
+		if !o.Job || !isHalfDone(p) {
+			lines = append(lines, "At present: "+clean(forOwner(p, s)).What)
+		}
 	}
 	n.Message = body(lines, s, at)
 	return n

@@ -10,9 +10,13 @@ import (
 
 // A status is read at a host's terminal, below its headline. A notification is read on a phone, often by its title alone.
 
+const kubernetesDown = "Kubernetes is down"
+
 func serves(s api.Status) bool {
 	return s.Master != nil && s.Master.State == api.MasterServes && s.Master.API == "ok"
 }
+
+func isDown(s api.Status) bool { return !serves(s) && slices.ContainsFunc(s.Problems, isOutage) }
 
 // effect tells what the owner has of Kubernetes; "" = the cluster has none. It claims no more than the sender can know.
 func effect(s api.Status, members []Member) string {
@@ -23,11 +27,11 @@ func effect(s api.Status, members []Member) string {
 	case s.VIP != nil && s.VIP.Outside != "":
 		return "Kubernetes is unreachable"
 	case !serves(s) && slices.ContainsFunc(s.Problems, isIsolation): // the other side may have a master
-		return "Kubernetes is down, unless only " + s.Node + " is cut off"
+		return kubernetesDown + ", unless only " + s.Node + " is cut off"
 	case m != nil && m.State == api.MasterServes && (m.API == "" || m.APIFault.Code == api.APIUnchecked):
 		return "Kubernetes may be down"
 	case !serves(s):
-		return "Kubernetes is down"
+		return kubernetesDown
 	case !s.Quorum.HaveQuorum && s.Pause == nil:
 		return "Kubernetes is about to stop"
 	case !s.Failover.Possible && !s.Failover.Manual:
@@ -96,6 +100,8 @@ func (c change) headline(s api.Status) string {
 	ofCluster := c.key == outageKey || strings.HasPrefix(c.key, hostPrefix) || strings.HasPrefix(c.key, standbyPrefix)
 	if e := effect(s, c.members); e != "" && c.state == api.AlertBegan && ofCluster && c.problems[0].Severity != api.Info {
 		return e + ": " + c.summary(s)
+	} else if e != "" && c.state != api.AlertBegan && ofCluster && isDown(s) { // the title alone must not sound harmless
+		return prefixes[c.state] + c.summary(s) + "; " + e
 	}
 	return prefixes[c.state] + c.summary(s)
 }

@@ -63,6 +63,20 @@ func (o *options) takeHeaders() string {
 	return headers.Encode()
 }
 
+// dropFields removes Shoutrrr's $NAME=VALUE and Apprise's :NAME=VALUE, which add to the JSON there. Apprise's
+// -NAME=VALUE becomes NAME=VALUE, a parameter of the webhook.
+func (o *options) dropFields() {
+	var kept []string
+	for _, pair := range o.pairs {
+		isField := matches(`^[$:]`, unescape(pair))
+		o.ignore(isField, "the extra JSON fields")
+		if !isField {
+			kept = append(kept, strings.TrimPrefix(pair, "-"))
+		}
+	}
+	o.pairs = kept
+}
+
 // takePriority returns a number within limits, also for one of names, which count from lowest; "" = there is none.
 func (o *options) takePriority(lowest, highest int, names ...string) string {
 	text := strings.ToLower(o.take("priority"))

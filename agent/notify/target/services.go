@@ -146,6 +146,7 @@ func asGeneric(t Target, u *url.URL, o *options) Target {
 		value := o.take(option[0])
 		o.ignore(value != "" && !strings.EqualFold(value, option[1]), "the option "+option[0])
 	}
+	o.dropFields()
 	u.RawQuery = o.takeRest()
 	t.endpoint = u.String()
 	return t

@@ -36,7 +36,7 @@ func TestServices(t *testing.T) {
 			`{"device":"a,b","message":` + plain + `,"priority":1,"title":"T","token":"Tok","user":"Usr"}`},
 		{"ntfy://Pis?mode=cloud&priority=max&tags=pi https://ntfy.sh/Pis?priority=5&tags=pi ntfys://ntfy.sh?to=Pis&auth=token&priority=5&tags=pi", "https://ntfy.sh/",
 			`{"message":` + plain + `,"priority":5,"tags":["rotating_light","pi"],"title":"T","topic":"Pis"}`},
-		{"generic+http://h/a?k=v&template=json generic://h/a?disabletls=yes&k=v json://h/a?k=v", "http://h/a?k=v", `{"id":`},
+		{"generic+http://h/a?k=v&template=json generic://h/a?disabletls=yes&k=v json://h/a?k=v json://h/a?-k=v", "http://h/a?k=v", `{"id":`},
 	} {
 		for spelling := range strings.FieldsSeq(c.spellings) {
 			parsed, err := Parse(spelling, false)
@@ -67,6 +67,7 @@ func TestIgnored(t *testing.T) {
 		"smtp://mx/s3cret?to=a@x&usehtml=yes":       "the option usehtml, the path",
 		"slack://bot@T1/B2/c3/#ops":                 "the bot's name, the channel",
 		"generic://h/a?method=PUT&k=v":              "the option method",
+		"json://h/a?:k=v&%24l=w":                    "the extra JSON fields",
 		"https://h/a?k=v":                           "",
 	} {
 		if got := strings.Join(Ignored(text, false), ", "); got != want {

@@ -59,13 +59,15 @@ func newNotifyCommand(a *app) *cobra.Command {
 func newNotifyAddCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add [URL]",
-		Short: "Add a target: ntfy, Telegram, mail, a webhook or a heartbeat",
+		Short: "Add a target: ntfy, a chat, mail, a webhook or a heartbeat",
 		Long: "Add a target for the whole cluster, and send it a test message. If that fails, the target\n" +
 			"is kept and the exit code is 3. Without URL it is read from standard input, which keeps\n" +
 			"its secret out of the shell's history and sudo's log.\n\n" +
 			"  ntfy      ntfy://HOST/TOPIC, or ntfy+http://HOST/TOPIC without TLS\n" +
 			"  Telegram  telegram://BOT_TOKEN@telegram?chats=CHAT_ID\n" +
 			"  mail      smtp://USER:PASSWORD@HOST:587?to=ADDRESS\n" +
+			"  others    the URL that Gotify, Discord, Slack, Mattermost or Google Chat hands out,\n" +
+			"            or as Shoutrrr and Apprise write it, also for Pushover\n" +
 			"  webhook   any other http:// or https:// URL, which gets JSON",
 		Args: cobra.MaximumNArgs(1),
 	}
