@@ -270,11 +270,11 @@ func (p *target) create(out io.Writer, cluster, node string) error {
 	if err != nil {
 		return err
 	}
+	if id, err := peer.Load(p.PKI); err == nil { // first, or the advice would be to edit a member's configuration
+		return p.alreadyMember(id)
+	}
 	if err := p.checkConfig(cluster, node); err != nil {
 		return err
-	}
-	if id, err := peer.Load(p.PKI); err == nil {
-		return p.alreadyMember(id)
 	}
 	if err := p.setEarlierClusterAside(out); err != nil {
 		return err

@@ -138,11 +138,17 @@ func TestTrustRefuses(t *testing.T) {
 			t.Errorf("%q prints %s", again, out)
 		}
 	}
-	a.mustFail("calls this host n1", "", "init", "--cluster", "home", "--node", "n2")
-	a.mustFail("`cluster: home`", "", "init", "--cluster", "other")
+	a.mustFail("it is n1 in home", "", "init", "--cluster", "home", "--node", "n2")
+	a.mustFail("it is n1 in home", "", "init", "--cluster", "other")
 	if a.has("lib/bootstrap") || !a.has("etc/relevo.yaml") {
 		t.Error("a refused init left a marker, or took the configuration")
 	}
+	prepared := newBox(t)
+	os.MkdirAll(prepared.path("etc"), 0o700)
+	text, _ := os.ReadFile(a.path("etc/relevo.yaml"))
+	os.WriteFile(prepared.path("etc/relevo.yaml"), text, 0o600)
+	prepared.mustFail("calls this host n1", "", "init", "--cluster", "home", "--node", "n2")
+	prepared.mustFail("`cluster: home`", "", "init", "--cluster", "other")
 	b.mustFail("relevo init", "", "invite", "n2")
 	b.mustFail("no invitation", "hello", "join", "-")
 	b.mustFail("the input is empty", "", "join", "-")
