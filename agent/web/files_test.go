@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/health"
 )
 
@@ -75,6 +76,11 @@ func TestTexts(t *testing.T) {
 	for _, m := range codes {
 		if kind, _, _ := strings.Cut(m[1], "."); kind != string(api.CodeCondition) {
 			needed = append(needed, "problem."+kind, "advice."+m[1])
+		}
+	}
+	for _, verb := range []api.Verb{api.VerbAppInstall, api.VerbAppUpdate, api.VerbAppMove, api.VerbAppPurge, api.VerbVolumeProtect} {
+		for _, step := range plan.Steps(verb) {
+			needed = append(needed, "app.step."+step)
 		}
 	}
 	scripts, _ := fs.Glob(static, "static/*.js")
