@@ -79,6 +79,20 @@ func etcdOutages(t *testing.T, settings string) (o outages) {
 	return o
 }
 
+// etcdCuts is the number of clusters in which the master's requests are measured, since they vary most.
+const etcdCuts = 3
+
+// etcdRequests returns the seconds to the last failed request, after a power cut of the master in each of n new clusters.
+func etcdRequests(t *testing.T, n int) (seconds sample) {
+	for range n {
+		t.Run("repeat", func(t *testing.T) {
+			l := newEtcdPodLab(t, "")
+			seconds = append(seconds, l.cutPower(l.node("n1")).web)
+		})
+	}
+	return seconds
+}
+
 func (b *bench) services(p func(string, ...any)) {
 	var relevo, usual, short outages
 	b.t.Run("relevo", func(t *testing.T) { relevo = relevoOutages(t) })
@@ -86,13 +100,17 @@ func (b *bench) services(p func(string, ...any)) {
 	wg.Go(func() { b.t.Run("default", func(t *testing.T) { usual = etcdOutages(t, "") }) })
 	wg.Go(func() { b.t.Run("shortened", func(t *testing.T) { short = etcdOutages(t, shortTimeouts) }) })
 	wg.Wait()
+	requests := etcdRequests(b.t, etcdCuts-1)
 	if b.t.Failed() || slices.Contains([]outages{relevo, usual, short}, outages{}) {
 		b.t.Fatal("not all three clusters were measured")
 	}
+	requests = append(requests, usual.master.web)
+	usual.master.web = requests.at(0.5)
 	p("Four Nodes of kubeadm with real kubelets, controllers and kube-proxy. Each runs a web server and CoreDNS, and the host that")
 	p("loses its power also runs a single pod. Requests go to the node ports of two other hosts, and fail after a second.")
 	p("Seconds from one power cut each to the last failed request. The two clusters of etcd run at the same time, and lose their")
-	p("worker while the master is still off. Shortened: `node-monitor-grace-period` 20 s, default tolerations 30 s.\n")
+	p("worker while the master is still off. Shortened: `node-monitor-grace-period` 20 s, default tolerations 30 s.")
+	p("With etcd's defaults, the master's requests are the median of %d power cuts, from %.0f to %.0f s.\n", len(requests), requests.at(0), requests.at(1))
 	p("| | relevo | 3 × etcd, keepalived | the same, shortened | aims |\n|---|---|---|---|---|")
 	p("| master: first write | %.1f | %.1f | %.1f | |", relevo.master.write, usual.master.write, short.master.write)
 	rows := func(victim string, own, usual, short *outage, aim string, limit float64) {
