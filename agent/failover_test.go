@@ -9,6 +9,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/status"
 )
 
 // TestWholeAdoption: relevo takes over a running control plane without starting it anew.
@@ -144,6 +145,9 @@ func TestWholeBlackout(t *testing.T) {
 		for _, name := range []string{"n3", "v4", "n2"} {
 			w.host(name).boot()
 			time.Sleep(2 * time.Second)
+			if h, err := component[*status.Reporter](w.host(name)).History(t.Context()); err == nil && len(h.Changes) == 0 {
+				t.Errorf("%s claims that there has been no master", name)
+			}
 		}
 		time.Sleep(20 * time.Second)
 		if m := w.master(); m != "" {

@@ -127,7 +127,7 @@ func (p *Planner) Problems() []api.Problem {
 		return nil
 	}
 	node := p.cluster.Config.Node
-	code, what, command := api.CodeDeployHalf, "the deployment of k3s on "+node+" is not finished", "sudo relevo deploy k3s"
+	code, what, command := api.CodeDeployHalf, node+" has not finished its part in the deployment of k3s", "sudo relevo deploy k3s"
 	if m.Undoing {
 		code, what, command = api.CodeUndoHalf, "k3s on "+node+" is half taken back", "sudo relevo deploy undo "+node
 	}

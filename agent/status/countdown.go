@@ -25,6 +25,14 @@ func (in observations) countdown() (standby string, seconds int) {
 	return best.Node, seconds
 }
 
+// whenLeaseEnds tells how long the arbiter still waits for a silent master. A backoff makes that several leases.
+func (in observations) whenLeaseEnds() string {
+	if f := in.answers[in.view.Arbiter].Forecast; f != nil && f.Wait >= 1 {
+		return fmt.Sprintf("in %.0f s", f.Wait)
+	}
+	return "as soon as its lease has surely ended"
+}
+
 // explainSilentMaster corrects "no standby takes over by itself" while one will, or while the arbiter cannot tell yet.
 func (in observations) explainSilentMaster(all problemList, s api.Status) problemList {
 	i := slices.IndexFunc(all, func(p api.Problem) bool { return p.Code == api.CodeMasterSilent && p.Case == "" })

@@ -34,13 +34,18 @@ func (in observations) quorumFinding(s api.Status) api.Finding {
 	online := fmt.Sprintf("%d of %s online", q.Online, lease.CountVoters(q.Voters))
 	switch {
 	case !q.HaveQuorum:
-		problems := problemList{in.quorumProblem(s)}
-		in.knocks.advise(problems)
-		return asFinding("quorum", problems[0])
+		return in.advised("quorum", in.quorumProblem(s))
 	case q.Online < q.Voters:
-		return asFinding("quorum", in.votersAway())
+		return in.advised("quorum", in.votersAway())
 	}
 	return api.Finding{Check: "quorum", Result: api.FindingOK, What: online + ", the arbiter is " + q.Leader}
+}
+
+// advised makes a finding of a problem that a firewall may cause.
+func (in observations) advised(check string, p api.Problem) api.Finding {
+	problems := problemList{p}
+	in.knocks.advise(problems)
+	return asFinding(check, problems[0])
 }
 
 // failoverFinding tells what would follow the loss of the master.
@@ -50,13 +55,13 @@ func (in observations) failoverFinding(s api.Status) api.Finding {
 	case s.ServicesOnly:
 		return api.Finding{Check: "failover", Result: api.FindingOK, What: "none is needed: the cluster " + s.Headline()}
 	case p != nil:
-		return asFinding("failover", *p)
+		return in.advised("failover", *p)
 	case in.manualAccepted(s.Quorum):
 		return in.manualFinding(s)
 	case !s.Failover.Possible && s.Quorum.Voters < 3:
 		return asFinding("failover", in.fewVoters(s.Quorum))
 	case !s.Failover.Possible:
-		return asFinding("failover", in.failoverProblem(s, func(node string) bool { return node == s.Node }))
+		return in.advised("failover", in.failoverProblem(s, func(node string) bool { return node == s.Node }))
 	}
 	return api.Finding{Check: "failover", Result: api.FindingOK, What: s.Master.Node + " is the master; if it were lost now, " + s.Failover.To + " would take over"}
 }

@@ -87,7 +87,7 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 		return d, nil
 	}
 	_, open := r.portsAdvice(ctx)
-	add(r.compare(answers, open)...)
+	add(r.compare(answers, open, in.knocks.with(filtered))...)
 	if mdns {
 		add(checkMDNS(answers))
 	}
@@ -181,7 +181,8 @@ func (x reached) clockSkew() (skew time.Duration, far bool) {
 }
 
 // compare checks the ports of this host, and what should be the same, or different, on all members.
-func (r *Reporter) compare(answers []reached, open string) []api.Finding {
+// firewalled are the members that are on, though they do not answer.
+func (r *Reporter) compare(answers []reached, open string, firewalled []string) []api.Finding {
 	var away, ports, mtus, clocks, copied, versions remarks
 	var heard, silent []string
 	peerPort, gossipPort, version := r.cluster.Config.Peer.Port, r.cluster.Config.Gossip.Port, r.cluster.Version
@@ -223,6 +224,7 @@ func (r *Reporter) compare(answers []reached, open string) []api.Finding {
 		others = heard[0]
 	}
 	open = "open them in the firewall of this host, and in any other on the way; " + open
+	silent = slices.DeleteFunc(silent, func(node string) bool { return slices.Contains(firewalled, node) })
 	if len(ports) == 0 && len(silent) > 0 {
 		open = "check the power and the network of " + strings.Join(silent, " and ")
 	}

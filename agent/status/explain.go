@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -17,7 +18,7 @@ import (
 // lost now. Term 0 is the newest.
 func (r *Reporter) Explain(ctx context.Context, term uint64) (api.Explanation, error) {
 	h, err := r.History(ctx)
-	if err != nil {
+	if err != nil && (term != 0 || !errors.Is(err, errNotReplayed)) { // the members' views are of use without it
 		return api.Explanation{}, err
 	}
 	newest := r.cluster.Quorum.State().Term

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,6 +15,9 @@ import (
 	"relevo.dev/relevo/agent/legacy"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
+
+// errNotReplayed keeps a history that lacks its end from being told. After a start, raft replays its log only once it has an arbiter.
+var errNotReplayed = errors.New("cannot read the history, since it has had no quorum since its agent started")
 
 // History lists the changes of master, newest first. Raft tells it only to voters and candidates;
 // another host asks one of them.
@@ -41,6 +45,9 @@ func (r *Reporter) handleHistory(ctx context.Context, _ string, _ cluster.Empty)
 	s := r.cluster.Quorum.State()
 	if !r.cluster.Informed() { // its history may be old
 		return out, fmt.Errorf("%s is no voter or candidate yet", r.node)
+	}
+	if q := r.cluster.Quorum; q.Leader() == "" && !q.CaughtUp() {
+		return out, fmt.Errorf("%s %w: switch the other voters on; `relevo status` shows the last master", r.node, errNotReplayed)
 	}
 	for i, h := range slices.Backward(s.History) {
 		c := changeOf(withPoweroffProof(h, s.History[:i]))

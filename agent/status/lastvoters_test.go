@@ -50,20 +50,24 @@ func TestNewArbiter(t *testing.T) {
 }
 
 // TestNoStandbyLeft loses the only standby. Waiting does not help then, also just after a change of master.
+// A host that has been off since this agent started has no tags.
 func TestNoStandbyLeft(t *testing.T) {
-	in := state{master: "master", n2: "off", voters: 3, arbiter: true, own: "n1"}.observed()
-	in.answers[in.view.Arbiter].Forecast.Settling = true
-	for i := range in.members {
-		if in.members[i].Node == "n2" {
-			in.members[i].Tags = map[string]string{cluster.TagCandidate: "1"}
+	for want, tags := range map[string]map[string]string{
+		"switch n2 on: it becomes a standby":                                    {cluster.TagCandidate: "1"},
+		"switch n2 and n5 on: a host that can run the control plane becomes a standby": nil,
+	} {
+		in := state{master: "master", n2: "off", voters: 3, arbiter: true, own: "n1"}.observed()
+		in.answers[in.view.Arbiter].Forecast.Settling = true
+		for i := range in.members {
+			if in.members[i].Node == "n2" {
+				in.members[i].Tags = tags
+			}
+		}
+		problems := merge(in).Problems
+		if !slices.ContainsFunc(problems, func(p api.Problem) bool { return p.What == "a failover would not work now" && p.Do == want }) {
+			t.Errorf("no problem says %q: %+v", want, problems)
 		}
 	}
-	for _, p := range merge(in).Problems {
-		if p.What == "a failover would not work now" && p.Do == "switch n2 on: it becomes a standby" {
-			return
-		}
-	}
-	t.Errorf("no problem says what to do: %+v", merge(in).Problems)
 }
 
 // TestVoterAway loses a voter for a while. The status says what that means, and who takes its place or how a

@@ -60,7 +60,7 @@ func (in observations) lastResort(s api.Status) string {
 // needsData reports whether the next master may need the data on a lost member. `relevo remove` is refused then.
 func (in observations) needsData(s api.Status, node string) bool {
 	serves := s.Master != nil && s.Master.State == api.MasterServes && in.answers[s.Master.Node].Gone == nil
-	if s.Term == 0 || serves || s.Failover.To != "" {
+	if s.Term == 0 || serves || s.Failover.To != "" && node != in.view.Holder {
 		return false
 	}
 	m, _ := in.member(node)

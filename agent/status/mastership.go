@@ -66,7 +66,7 @@ func (in observations) masterProblem(s api.Status) *api.Problem {
 		}
 		p.Code, p.Values.Other, p.Do = code, s.Failover.To, "wait some seconds: "+s.Failover.To+" takes over"
 		if s.Master != nil {
-			p.Do = "wait: if it is lost, " + s.Failover.To + " takes over as soon as its lease has surely ended"
+			p.Do = "wait: if it is lost, " + s.Failover.To + " takes over " + in.whenLeaseEnds()
 		}
 		return p
 	}
@@ -415,6 +415,8 @@ func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, tol
 		return api.CodeNoFailoverUnready, s.Standbys[unready].Node, "get a standby ready: " + do
 	case len(s.Standbys) == 0 && len(in.lostCandidates()) > 0:
 		return api.CodeNoFailoverSwitchOn, boards(in.lostCandidates()).Node, "switch " + strings.Join(in.lostCandidates(), " or ") + " on: it becomes a standby"
+	case len(s.Standbys) == 0 && len(in.unheard()) > 0:
+		return api.CodeNoFailoverSwitchOn, boards(in.unheard()).Node, "switch " + strings.Join(in.unheard(), " and ") + " on: a host that can run the control plane becomes a standby"
 	case len(s.Standbys) > 0 && lost:
 		newest := cmp.Or(newestCopy(s.Standbys), &s.Standbys[0]).Node
 		return api.CodeNoFailoverByHand, newest, "`sudo relevo failover " + newest + " --force` promotes it by hand"

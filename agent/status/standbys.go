@@ -211,6 +211,16 @@ func (in observations) lostCandidates() (names []string) {
 	return names
 }
 
+// unheard lists the members that have been off since this agent started. It does not know whether they are candidates.
+func (in observations) unheard() (names []string) {
+	for _, m := range in.members {
+		if m.Status == gossip.Failed && len(m.Tags) == 0 {
+			names = append(names, m.Node)
+		}
+	}
+	return names
+}
+
 // promotable reports whether a standby may take over without a person.
 func promotable(st api.Standby) bool { return st.Ready && !st.Never }
 

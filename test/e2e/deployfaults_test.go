@@ -46,7 +46,7 @@ func TestDeployFaults(t *testing.T) {
 	files["k3s"] = []byte("\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 9) + "\x02\x00\xb7\x00" + strings.Repeat("\x00", 100))
 	c.serve(hosts.WithSums(files), 0)
 	n1.types(t, deploy, 1, "k3s does not run on this x86_64")
-	n2.waitPrints(t, "relevo status", "the deployment of k3s on n2 is not finished")
+	n2.waitPrints(t, "relevo status", "n2 has not finished its part in the deployment of k3s")
 	untouched()
 
 	t.Log("a download that breaks, and a full disk")

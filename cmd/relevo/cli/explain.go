@@ -31,10 +31,13 @@ func newExplainCommand(a *app) *cobra.Command {
 }
 
 func showExplanation(p *page, e api.Explanation) {
-	if e.Change == nil {
-		p.text(noMasterYet)
-	} else {
+	switch {
+	case e.Change != nil:
 		showHistory(p, api.History{Changes: []api.Change{*e.Change}})
+	case e.Arbiter == "":
+		p.text("No change of master is known here without an arbiter.")
+	default:
+		p.text(noMasterYet)
 	}
 	p.line()
 	switch {

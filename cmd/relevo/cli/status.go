@@ -114,8 +114,11 @@ func statusDetails(p *page, s api.Status) details {
 		row("Master", masterDetails(p, *m)...)
 	}
 
+	countdown := slices.IndexFunc(s.Problems, func(p api.Problem) bool { return p.Case == api.CaseCountdown })
 	switch f := s.Failover; {
 	case s.ServicesOnly:
+	case countdown >= 0:
+		row("Failover", fmt.Sprintf("to %s in %s s", s.Problems[countdown].Values.Other, s.Problems[countdown].Values.Name))
 	case f.Manual:
 		row("Failover", "manual, as accepted: an operator can promote "+f.To)
 	case f.Possible && f.To != "":
@@ -180,7 +183,10 @@ func statusDetails(p *page, s api.Status) details {
 		id = "cluster id " + id
 	}
 	vote := ""
-	if s.Reserve {
+	switch {
+	case s.Reserve && s.Quorum.Voters == 1: // nobody is left to give it one
+		vote = "gets a vote when there are three hosts that may vote"
+	case s.Reserve:
 		vote = "gets a vote if a voter is lost"
 	}
 	row("This host", s.Node, roleWord(s.Role, !s.Reserve), vote, "relevo "+s.Version, id)
