@@ -2,7 +2,6 @@ package systemd
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -14,8 +13,8 @@ import (
 
 // Notifier reports the state of this service to systemd. Without systemd it does nothing.
 type Notifier struct {
-	addr     *net.UnixAddr
-	watchdog bool // systemd expects signs of life
+	socket   string // "" = there is no systemd
+	watchdog bool   // systemd expects signs of life
 
 	mu     sync.Mutex
 	status string
@@ -27,7 +26,7 @@ type Notifier struct {
 func NewNotifier() *Notifier {
 	n := &Notifier{}
 	if s := os.Getenv("NOTIFY_SOCKET"); s != "" && (s[0] == '/' || s[0] == '@') {
-		n.addr = &net.UnixAddr{Name: s, Net: "unixgram"}
+		n.socket = s
 	}
 	pid := os.Getenv("WATCHDOG_PID")
 	if usec, err := strconv.ParseInt(os.Getenv("WATCHDOG_USEC"), 10, 64); err == nil && usec > 0 && (pid == "" || pid == strconv.Itoa(os.Getpid())) {
@@ -36,16 +35,23 @@ func NewNotifier() *Notifier {
 	return n
 }
 
-func (n *Notifier) send(state string) {
-	if n.addr == nil {
-		return
+// send waits while systemd's queue is full. If it fails, systemd notices a silent service by itself.
+func (n *Notifier) send(state string) { _ = n.sendWith(state, 0) }
+
+func (n *Notifier) sendWith(state string, flags int) error {
+	if n.socket == "" {
+		return nil
 	}
-	c, err := net.DialUnix("unixgram", nil, n.addr)
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return // systemd notices a silent service by itself
+		return err
 	}
-	defer c.Close()
-	c.Write([]byte(state))
+	defer unix.Close(fd)
+	for {
+		if err := unix.Sendto(fd, []byte(state), flags, &unix.SockaddrUnix{Name: n.socket}); err != unix.EINTR {
+			return err
+		}
+	}
 }
 
 // Ready reports that the service works.
@@ -76,21 +82,23 @@ func (n *Notifier) Status(s string) {
 // Pulse is a sign of life of the main loop. next is how long systemd may wait for the following
 // one. It replaces WatchdogSec=, because the loop may have reason to run less often than that.
 // While next stays the same, Pulse notifies systemd only four times in that period.
+//
+// It never waits: systemd reads nothing while it is paged out, and the loop renews the lease. What finds no room is
+// sent by the next call.
 func (n *Notifier) Pulse(next time.Duration) {
 	if !n.watchdog {
 		return
 	}
 	n.mu.Lock()
-	changed := next != n.next
-	due := changed || time.Since(n.pulsed) >= next/4
-	if due {
-		n.pulsed, n.next = time.Now(), next
-	}
-	n.mu.Unlock()
+	defer n.mu.Unlock()
+	state := "WATCHDOG=1"
 	switch {
-	case changed:
-		n.send(fmt.Sprintf("WATCHDOG_USEC=%d\nWATCHDOG=1", next.Microseconds()))
-	case due:
-		n.send("WATCHDOG=1")
+	case next != n.next:
+		state = fmt.Sprintf("WATCHDOG_USEC=%d\n%s", next.Microseconds(), state)
+	case time.Since(n.pulsed) < next/4:
+		return
+	}
+	if n.sendWith(state, unix.MSG_DONTWAIT) == nil {
+		n.pulsed, n.next = time.Now(), next
 	}
 }

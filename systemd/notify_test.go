@@ -8,6 +8,34 @@ import (
 	"time"
 )
 
+// TestPulseDoesNotWait: a systemd that is short of memory reads nothing for a while, and the lease must be renewed meanwhile.
+func TestPulseDoesNotWait(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "s")
+	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	t.Setenv("NOTIFY_SOCKET", path)
+	t.Setenv("WATCHDOG_USEC", "2000000")
+	t.Setenv("WATCHDOG_PID", "")
+	n := NewNotifier()
+	for i := range 5000 { // more than the kernel queues
+		n.Pulse(time.Hour + time.Duration(i))
+	}
+	n.Pulse(2 * time.Hour)
+	buf := make([]byte, 1024)
+	for told := ""; told != "WATCHDOG_USEC=7200000000\nWATCHDOG=1"; { // the new limit is told once there is room
+		l.SetReadDeadline(time.Now().Add(time.Minute))
+		k, err := l.Read(buf)
+		if err != nil {
+			t.Fatal(err)
+		}
+		told = string(buf[:k])
+		n.Pulse(2 * time.Hour)
+	}
+}
+
 func TestNotifier(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
