@@ -122,6 +122,7 @@ func TestBootedARMv7(t *testing.T) {
 
 	c.failOverByBoard(b, client, n1, n2, 1, false)
 	b.checkUnits()
+	checkBoardMemory(t, b)
 
 	// The master has only the board's vote and its own now, so the old master comes back first.
 	ok(t, n1.Boot(within(t, 2*time.Minute)))
@@ -131,6 +132,18 @@ func TestBootedARMv7(t *testing.T) {
 
 	c.failOverByBoard(b, client, n2, n1, 2, true)
 	b.checkUnits()
+	checkBoardMemory(t, b)
+}
+
+// checkBoardMemory checks what the ARMv6 program has locked as a voter, after it has decided a failover.
+func checkBoardMemory(t *testing.T, b *board) {
+	t.Helper()
+	m := readAgentMemory(t, b.sh)
+	t.Logf("the agent on the board, in MB: %+v", m)
+	const kernelPage = 0.005 // a 32-bit ARM kernel maps one page of its own, which cannot be locked
+	if m.locked == 0 || m.locked > 32 || m.unlocked > kernelPage {
+		t.Errorf("the voter has locked %.1f MB, and %.3f MB can be paged out; want at most 32, and none", m.locked, m.unlocked)
+	}
 }
 
 // failOverByBoard cuts the power of the master of a term under writes. The only other voters are the standby and

@@ -13,11 +13,16 @@ type agentMemory struct {
 	absent           float64 // of its binary
 }
 
-func (n *node) agentMemory(t *testing.T) (m agentMemory) {
+func (n *node) agentMemory(t *testing.T) agentMemory {
+	t.Helper()
+	return readAgentMemory(t, func(script string) string { return n.must(t, script) })
+}
+
+func readAgentMemory(t *testing.T, sh func(script string) string) (m agentMemory) {
 	t.Helper()
 	// smaps divides its own figure of locked memory among the processes that share a page. The state of getrandom is
 	// droppable (dp): it cannot be locked, and comes back without a disk.
-	out := n.must(t, `awk '/^[0-9a-f]+-/ { name = $6 } /^Size:/ { size = $2 } /^Rss:/ { rss = $2 }
+	out := sh(`awk '/^[0-9a-f]+-/ { name = $6 } /^Size:/ { size = $2 } /^Rss:/ { rss = $2 }
 /^VmFlags:/ { if (/ lo /) locked += rss; else if (name !~ /^\[v/ && !/ dp /) unlocked += rss; if (name == "/usr/bin/relevo") absent += size - rss }
 END { print locked * 1024 / 1e6, unlocked * 1024 / 1e6, absent * 1024 / 1e6 }' /proc/$(systemctl show -P MainPID relevo)/smaps`)
 	_, err := fmt.Sscan(out, &m.locked, &m.unlocked, &m.absent)
