@@ -38,11 +38,12 @@ func hexSum(h hash.Hash) []byte { return fmt.Appendf(nil, "%x\n", h.Sum(nil)) }
 const sumBytes = 2*sha256.Size + 1
 
 // WriteData writes a bare archive with the entries that fill adds. After an error it lacks its sum.
-func WriteData(w io.Writer, m DataManifest, fill func(*tar.Writer) error) error {
+func WriteData(w io.Writer, m DataManifest, fill func(DataWriter) error) error {
 	m.Format = Format
 	text, err := json.Marshal(m)
 	h := sha256.New()
-	tw := tar.NewWriter(io.MultiWriter(w, h))
+	raw := io.MultiWriter(w, h)
+	tw := tar.NewWriter(raw)
 	if err == nil {
 		err = tw.WriteHeader(&tar.Header{Name: dataManifestFile, Size: int64(len(text)), Mode: 0o600, ModTime: m.At})
 	}
@@ -50,7 +51,7 @@ func WriteData(w io.Writer, m DataManifest, fill func(*tar.Writer) error) error 
 		_, err = tw.Write(text)
 	}
 	if err == nil {
-		err = fill(tw)
+		err = fill(DataWriter{tw, raw})
 	}
 	if err == nil {
 		err = tw.WriteHeader(&tar.Header{Name: dataSumFile, Size: sumBytes, Mode: 0o600, ModTime: m.At})

@@ -10,7 +10,7 @@ import (
 
 func sampleData(t testing.TB) []byte {
 	var bare bytes.Buffer
-	if err := WriteData(&bare, DataManifest{Name: "wiki"}, func(tw *tar.Writer) error {
+	if err := WriteData(&bare, DataManifest{Name: "wiki"}, func(tw DataWriter) error {
 		err := tw.WriteHeader(&tar.Header{Name: "data/page", Size: 4})
 		_, errText := io.WriteString(tw, "text")
 		return errors.Join(err, errText)

@@ -1,7 +1,6 @@
 package job
 
 import (
-	"archive/tar"
 	"bytes"
 	"cmp"
 	"encoding/json"
@@ -52,7 +51,7 @@ func (a *fakeAgent) writer(t *testing.T, apps api.Apps) Write {
 	mux.HandleFunc(api.PathAppBackup, func(w http.ResponseWriter, r *http.Request) {
 		name := r.URL.Query().Get(api.ParamApp)
 		server.Stream(w, func(out io.Writer) error {
-			return archive.WriteData(out, archive.DataManifest{Name: name}, func(*tar.Writer) error {
+			return archive.WriteData(out, archive.DataManifest{Name: name}, func(archive.DataWriter) error {
 				return map[string]error{"torn": errors.New("pi2 is off")}[name]
 			})
 		})

@@ -59,7 +59,7 @@ func (t *task) pack(ctx context.Context) error {
 			return err
 		}
 		out := bufio.NewWriterSize(conn, streamBuffer)
-		err = archive.WriteData(out, archive.DataManifest{Name: t.Name, Version: t.Version, At: time.Now().UTC(), Bytes: g.Size}, func(tw *tar.Writer) error {
+		err = archive.WriteData(out, archive.DataManifest{Name: t.Name, Version: t.Version, At: time.Now().UTC(), Bytes: g.Size}, func(tw archive.DataWriter) error {
 			p := packer{tw, map[mirror.Inode]string{}}
 			err := mirror.Walk(ctx, g.data(), p.add, nil)
 			if !exists(g.path(copyFile)) || !exists(g.data()) {
@@ -83,7 +83,7 @@ var (
 )
 
 type packer struct {
-	*tar.Writer
+	archive.DataWriter
 	firstName map[mirror.Inode]string
 }
 
@@ -122,11 +122,30 @@ func (p packer) add(e *mirror.Entry) (err error) {
 		p.firstName[e.Inode()] = h.Name
 	}
 	h.Typeflag, h.Size = tar.TypeReg, st.Size
+	if st.Blocks*512+leastHole <= st.Size {
+		return p.WriteSparse(*h, f, extentsOf(f, st.Size))
+	}
 	if err := p.WriteHeader(h); err != nil {
 		return err
 	}
 	_, err = io.CopyN(p, f, h.Size)
 	return err
+}
+
+// leastHole is the shortest that is left out of an archive. Shorter ones compress well enough.
+const leastHole = 1 << 20
+
+// extentsOf returns the parts of a file that an archive has to store.
+func extentsOf(f *os.File, size int64) (extents []archive.Extent) {
+	shortest := max(leastHole, size/archive.MaxExtents)
+	for start, end := range mirror.Extents(f, size) {
+		if last := len(extents) - 1; last >= 0 && start-extents[last].Offset-extents[last].Length < shortest {
+			extents[last].Length = end - extents[last].Offset
+		} else {
+			extents = append(extents, archive.Extent{Offset: start, Length: end - start})
+		}
+	}
+	return extents
 }
 
 // unpack leaves nothing unless the archive is whole.

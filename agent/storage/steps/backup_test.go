@@ -20,6 +20,7 @@ import (
 
 	"relevo.dev/relevo/agent/backup/archive"
 	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/storage/mirror"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/test/scratch"
 )
@@ -107,6 +108,28 @@ func TestBackupAndBack(t *testing.T) {
 	}
 }
 
+func TestHolesAreLeftOut(t *testing.T) {
+	from, to := boardWith(t, `mkdir -p copies/1/data; echo {} >copies/1/copy.json; cd copies/1/data
+put() { printf "$3" | dd of="$1" bs=1 seek="$2" conv=notrunc status=none; }
+put disk 0 first; put disk 100000 near; put disk 50000000 far; put disk 3000000000 last; ln disk hard
+long=$(printf 'caf\351\n%0200d' 1); put "$long" 7000000 middle; truncate -s 20M "$long" void; echo plain >z`), boardWith(t, "")
+	var bare []byte
+	ok(t, from.asAgent(t.Context(), (*task).pack, func(c net.Conn) { bare, _ = io.ReadAll(io.LimitReader(c, 1<<20)) }))
+	ok(t, to.unpacks(t.Context(), bare))
+	ok(t, os.WriteFile(to.dir+"/bare.tar", bare, 0o600))
+	to.script(t, "mkdir gnu; tar -C gnu -xf bare.tar")
+	want, err := mirror.Digest(t.Context(), from.dir+"/copies/1/data")
+	ok(t, err)
+	for _, dir := range []string{to.restored("data"), to.dir + "/gnu/data"} {
+		if got, err := mirror.Digest(t.Context(), dir); got != want || err != nil {
+			t.Errorf("%s differs (%v): %s", dir, err, to.script(t, "ls -l "+dir))
+		}
+		if got := to.script(t, "cd "+dir+"; tail -c 4 hard; tail -c +7000001 caf* | head -c 6"); got != "lastmiddle" {
+			t.Errorf("%s has %q", dir, got)
+		}
+	}
+}
+
 // TestPackOfAGenerationThatGoes: the archive must not look whole.
 func TestPackOfAGenerationThatGoes(t *testing.T) {
 	for _, script := range []string{"rm copies/2/copy.json; rm -r copies/2/data/empty", "mv copies/2/data data"} {
@@ -146,7 +169,7 @@ func TestUnpackStaysInside(t *testing.T) {
 		{top, entry(tar.TypeFifo, "data/p", "")},
 	} {
 		var bare bytes.Buffer
-		if err := archive.WriteData(&bare, archive.DataManifest{Name: "wiki"}, func(tw *tar.Writer) (err error) {
+		if err := archive.WriteData(&bare, archive.DataManifest{Name: "wiki"}, func(tw archive.DataWriter) (err error) {
 			for _, h := range entries {
 				err = errors.Join(err, tw.WriteHeader(&h))
 			}
