@@ -21,7 +21,7 @@ func (d *draft) planRelease(ctx context.Context) error {
 	var namespace storage.Metadata
 	var plain storage.ConfigMap
 	var passwords secret
-	all, err := d.Records(ctx, d.workload)
+	all, err := d.Records(ctx, d.workload.RecordQuery())
 	if err != nil {
 		return err
 	}

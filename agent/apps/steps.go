@@ -79,7 +79,7 @@ func (t *task) pullOn(ctx context.Context, at plan.Place, objects []folder.Objec
 		}
 	}
 	// A new namespace forbids pods until it has its ServiceAccount.
-	return t.Pull(ctx, at, templates, func(error) bool { return false })
+	return t.Pull(ctx, at, templates, false)
 }
 
 // release returns the one that the work applies.

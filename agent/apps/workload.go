@@ -38,7 +38,8 @@ func in(name, rest string) string { return "/api/v1/namespaces/" + folder.Namesp
 
 func (*workload) Names(name string) (storage.Names, bool) {
 	return storage.Names{Namespace: folder.Namespace(name), NodeLabel: folder.NodeLabel(name), Record: in(name, "/configmaps/"+recordName),
-		RecordLabels: map[string]string{folder.Label: name}, Repair: "take the change back, or delete that namespace and install again, which keeps the data"}, folder.ValidName(name)
+		RecordLabels: map[string]string{folder.Label: name}, Repair: "take the change back, or delete that namespace and install again, which keeps the data",
+		GiveUp: api.AppCommand("remove", name, "--purge")}, folder.ValidName(name)
 }
 
 func (*workload) RecordQuery() string {
@@ -98,7 +99,7 @@ func (t *workload) States(ctx context.Context) (states []api.App, err error) {
 
 // list tells how the installed applications are.
 func (t *workload) list(ctx context.Context) (out []installed, err error) {
-	all, err := t.Records(ctx, t)
+	all, err := t.Records(ctx, t.RecordQuery())
 	if err != nil {
 		return nil, err
 	}

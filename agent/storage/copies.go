@@ -20,9 +20,6 @@ import (
 // longestRetry limits the back-off after failed copies, each of which may have paused the application in vain.
 const longestRetry = 6 * time.Hour
 
-// maxAsides is how many undecided ones a record keeps. All stay on their disks.
-const maxAsides = 4
-
 // routine retires stale data, and makes the copy that is due. It returns the time until the next one.
 func (t *Task) routine(ctx context.Context, b plan.Hosts) (time.Duration, error) {
 	a := t.a
@@ -31,6 +28,12 @@ func (t *Task) routine(ctx context.Context, b plan.Hosts) (time.Duration, error)
 			m.recheck, a.due, a.retry = false, time.Time{}, time.Time{}
 		}
 	})
+	if slices.ContainsFunc(t.Asides, plan.Aside.Uncompared) {
+		if t.compareAsides(ctx); ctx.Err() != nil {
+			return 0, nil
+		}
+		return 0, t.save(ctx, t.Stored)
+	}
 	if pause := time.Until(a.retry); pause > 0 {
 		return pause, nil
 	}
@@ -116,32 +119,15 @@ func (t *Task) look(ctx context.Context, at plan.Place, args steps.Args) (f step
 	return f, nil
 }
 
-// retire takes the stale data of a host out of use, if it has some.
-func (t *Task) retire(ctx context.Context, host string) error {
-	for _, s := range t.Stale {
-		if s.Place.Host == host && host != t.On.Host {
-			var aside string
-			if err := t.OnHost(ctx, s.Place, steps.Retire, steps.Args{Copy: s.Same}, &aside); err != nil {
-				return err
-			}
-			if s.Lost && aside != "" {
-				t.Asides = append(t.Asides[max(0, len(t.Asides)-maxAsides+1):], plan.Aside{Host: host, Name: aside})
-			}
-		}
-	}
-	t.Retired(host)
-	return nil
-}
-
 // dataLoss is the failure of a copy that would displace good data. `relevo status` reports it at once.
 type dataLoss struct{ why, do string }
 
 func (e dataLoss) Error() string { return e.why + ": " + e.do }
 
-func dataGone(r *plan.Record) dataLoss {
+func (t *Term) dataGone(r *plan.Record) dataLoss {
 	do := RestoreCommand(r.Name, "") + " starts it from its copy"
 	if r.Copy == nil {
-		do = RestoreCommand(r.Name, " --dry-run") + " lists older copies, and --from FILE takes a backup; " + giveUpCommand(r.Name) + " gives it up"
+		do = RestoreCommand(r.Name, " --dry-run") + " lists older copies, and --from FILE takes a backup; " + t.names(r.Name).GiveUp + " gives it up"
 	}
 	return dataLoss{"the data of " + r.Name + " is gone from " + r.On.Host, do}
 }
@@ -159,7 +145,7 @@ func (t *Task) checkSource(source, target steps.Facts) error {
 	}
 	switch {
 	case !source.HasData:
-		return dataGone(&t.Record)
+		return t.dataGone(&t.Record)
 	case len(source.Missing) > 0:
 		return dataLoss{"on " + t.On.Host + " the directory of " + api.SomeOf(source.Missing) + " is gone or only a link, so nothing is copied",
 			"move it back into " + dataFolder(t.Name, t.On) + "; or " + RestoreCommand(t.Name, "") + " starts from the last copy"}

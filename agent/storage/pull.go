@@ -18,8 +18,8 @@ import (
 var ErrPodRefused = errors.New("a quota or policy of the namespace refuses the pod that pulls")
 
 // Pull makes a pod whose containers have the images and cannot start. Kubernetes has no other way to ask for a pull.
-// refused tells the errors of its creation that end the attempt.
-func (t *Task) Pull(ctx context.Context, at plan.Place, templates podspec.Templates, refused func(error) bool) error {
+// In a foreign namespace a refusal of that pod ends the attempt, with [ErrPodRefused].
+func (t *Task) Pull(ctx context.Context, at plan.Place, templates podspec.Templates, foreign bool) error {
 	var containers, secrets []object
 	var images []string
 	for _, name := range templates.PullSecrets() {
@@ -42,7 +42,7 @@ func (t *Task) Pull(ctx context.Context, at plan.Place, templates podspec.Templa
 	defer func() { _ = t.API.Delete(t.ctx, path+"?gracePeriodSeconds=0") }() // it has no process
 	err := t.Until(ctx, APILimit, func(ctx context.Context) error {
 		err := t.API.Apply(ctx, path, pod)
-		if refused(err) {
+		if foreign && (kube.IsForbidden(err) || kube.Refused(err)) {
 			return wait.Permanent(fmt.Errorf("%w: %w", ErrPodRefused, err))
 		}
 		return err

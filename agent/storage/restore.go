@@ -26,13 +26,6 @@ func RestoreCommand(name, flags string) string {
 	return api.AppCommand("restore", name, flags)
 }
 
-func giveUpCommand(name string) string {
-	if api.AppNamespace(name) != "" {
-		return api.AppCommand("unprotect", name)
-	}
-	return api.AppCommand("remove", name, "--purge")
-}
-
 // PlanRestore plans to replace the data by a copy, or by that of a backup.
 func (d *Draft) PlanRestore(ctx context.Context) (err error) {
 	if d.App.Backup != nil {
@@ -71,7 +64,7 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	}
 	choice := "--copy takes one of these, as listed"
 	if len(offers) == 0 {
-		choice = "--from FILE takes the data of a backup, and " + giveUpCommand(d.Name) + " gives it up"
+		choice = "--from FILE takes the data of a backup, and " + d.names(d.Name).GiveUp + " gives it up"
 	}
 	for _, o := range offers {
 		d.Copies = append(d.Copies, api.AppCopy{Name: o.Name(), At: o.At, Size: o.Size, Version: o.Version, Aside: o.Aside != "", Altered: o.Altered})
@@ -181,7 +174,7 @@ func (d *Draft) CheckData(ctx context.Context) {
 	case f.Unfit != "" && !f.HasData:
 		d.Refuse("%s: %s", on.Host, f.Unfit)
 	case !f.HasData:
-		d.Refuse("%v", dataGone(&d.Record.Record))
+		d.Refuse("%v", d.dataGone(&d.Record.Record))
 	}
 }
 

@@ -74,7 +74,7 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 	} else if m.copyErr != nil && r.Copies() {
 		a.Warnings = append(slices.Clip(a.Warnings), "its data is not copied: "+m.copyErr.Error())
 	}
-	for _, aside := range r.Asides {
+	for _, aside := range undecidedAsides(r) {
 		a.Warnings = append(slices.Clip(a.Warnings), undecided(r, aside).Error())
 	}
 	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
@@ -194,6 +194,7 @@ func (k *Keeper) Problems() (out []api.Problem) {
 	for _, m := range all {
 		r := &m.record
 		loss, lost := lossOf(r, m)
+		asides := undecidedAsides(r)
 		switch {
 		case r.Name == "" || r.Work != nil && (!r.Runs() || t.Alive(r.On.Host) || t.IsOff(r)):
 		case r.Runs() && !t.Alive(r.On.Host):
@@ -215,8 +216,8 @@ func (k *Keeper) Problems() (out []api.Problem) {
 			}
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppCopy, Values: api.Values{Name: r.Name},
 				What: what, Why: m.copyErr.Error(), Do: do})
-		case len(r.Asides) > 0 && !r.Removed && !r.Vacant():
-			aside := r.Asides[len(r.Asides)-1]
+		case len(asides) > 0 && !r.Removed && !r.Vacant():
+			aside := asides[len(asides)-1]
 			loss := undecided(r, aside)
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppData, Values: api.Values{Name: r.Name, Node: aside.Host},
 				What: api.AppSubject(r.Name) + " runs without its last writes on " + aside.Host, Why: loss.why, Do: loss.do})

@@ -49,10 +49,10 @@ func (s *Stored) Clone() (r plan.Record) {
 	return r
 }
 
-// Records returns those of one kind. One that cannot be read is left out; an order for it tells why.
-func (t *Term) Records(ctx context.Context, of Directory) (all []*Stored, err error) {
+// Records returns those that the [Workload.RecordQuery] of one kind finds. One that cannot be read is left out; an order for it tells why.
+func (t *Term) Records(ctx context.Context, query string) (all []*Stored, err error) {
 	var list struct{ Items []ConfigMap }
-	err = t.API.Get(ctx, of.RecordQuery(), &list)
+	err = t.API.Get(ctx, query, &list)
 	for _, c := range list.Items {
 		if s, err := t.decode(c); err == nil {
 			all = append(all, s)

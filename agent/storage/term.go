@@ -111,7 +111,7 @@ func (t *Term) open() error {
 	var err error
 	for _, w := range t.workloads {
 		var records []*Stored
-		if records, err = t.Records(t.ctx, w); err != nil {
+		if records, err = t.Records(t.ctx, w.RecordQuery()); err != nil {
 			break
 		}
 		all = append(all, records...)

@@ -13,8 +13,12 @@ import (
 
 // Workload is what writes to a set of directories. One value serves all records of its kind for one term.
 type Workload interface {
-	Directory
 	Writers
+
+	// Names returns those for the name of a record; false = it is of another kind.
+	Names(name string) (Names, bool)
+	// RecordQuery returns the path that lists the ConfigMaps with its records.
+	RecordQuery() string
 
 	// Plan completes a draft, or adds obstacles to it. It changes nothing else.
 	Plan(ctx context.Context, d *Draft) error
@@ -37,14 +41,6 @@ type Workload interface {
 	Problems(records []plan.Record) []api.Problem
 }
 
-// Directory finds the Kubernetes objects of a workload.
-type Directory interface {
-	// Names returns those for the name of a record; false = it is of another kind.
-	Names(name string) (Names, bool)
-	// RecordQuery returns the path that lists the ConfigMaps with its records.
-	RecordQuery() string
-}
-
 // Names locates one workload in Kubernetes.
 type Names struct {
 	Namespace    string // of its pods
@@ -52,6 +48,7 @@ type Names struct {
 	Record       string // the path of its ConfigMap
 	RecordLabels map[string]string
 	Repair       string // what to do if that is damaged
+	GiveUp       string // the command that ends it when its data is gone, in backquotes
 	// Persistent means that its volumes outlive a deleted record, which is then fetched from the witnesses.
 	Persistent bool
 }

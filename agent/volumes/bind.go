@@ -244,7 +244,7 @@ func (t *task) pull(ctx context.Context) error {
 	if err != nil || len(users) == 0 {
 		return err
 	}
-	err = t.Pull(ctx, t.Work.To, users.Templates(), func(err error) bool { return kube.IsForbidden(err) || kube.Refused(err) })
+	err = t.Pull(ctx, t.Work.To, users.Templates(), true)
 	if err != nil && ctx.Err() == nil && (errors.Is(err, storage.ErrPodRefused) || !slices.Contains(t.Work.Steps, plan.Stop)) {
 		t.Warn(t.Work.To.Host + " has not fetched the images in advance: " + err.Error())
 		return nil

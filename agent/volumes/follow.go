@@ -28,7 +28,7 @@ func (t *Workload) syncClaims(ctx context.Context) (done bool) {
 	if err != nil {
 		return kube.IsForbidden(err)
 	}
-	records, err := t.Records(ctx, t)
+	records, err := t.Records(ctx, t.RecordQuery())
 	if err != nil {
 		return kube.IsForbidden(err)
 	}
@@ -59,7 +59,9 @@ func (t *Workload) syncClaims(ctx context.Context) (done bool) {
 		done = false
 		awaited := len(s.Claims) > 0 && !t.Alive(s.On.Host) && !t.IsOff(&s.Record)
 		if awaited || len(s.Gather) > 0 || s.Work != nil && !s.Work.OnlyWaits() {
-			refusals[s.Name] = t.refusals[s.Name] // Only this goroutine writes them.
+			t.mu.Lock()
+			refusals[s.Name] = t.refusals[s.Name]
+			t.mu.Unlock()
 			continue
 		}
 		r := storage.Request{Order: api.Order{Verb: api.VerbVolumeProtect, To: s.Name, App: &api.AppSpec{}}, Admin: true, Automatic: true}
@@ -73,6 +75,13 @@ func (t *Workload) syncClaims(ctx context.Context) (done bool) {
 	defer t.mu.Unlock()
 	t.unprotected, t.refusals = unprotected, refusals
 	return done
+}
+
+// forgetRefusal ends the advice for a namespace, until its claims have been looked at again.
+func (t *Workload) forgetRefusal(name string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.refusals, name)
 }
 
 func recordOf(records []*storage.Stored, namespace string) *storage.Stored {

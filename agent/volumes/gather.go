@@ -24,6 +24,14 @@ func (d *draft) refuseSpread(others []group) {
 	d.refuseClaim(others[0].claims[0].Name, "its volumes are spread over hosts (%s): %s brings them together", strings.Join(where, "; "), api.AppCommand("protect", d.Name))
 }
 
+// firstGroup returns the one that moves first: the smallest, unless that is already where all are to be.
+func (d *draft) firstGroup(groups []group) group {
+	if len(groups) > 1 && groups[0].host.Host == d.ParseHost(d.App.On) {
+		return groups[1]
+	}
+	return groups[0]
+}
+
 // planGather plans the moves, which end on the host last if that is named. It returns what all claims need.
 func (d *draft) planGather(hosts []plan.HostInfo, others []group, last string, need plan.Need) plan.Need {
 	record, from := d.Record, d.Record.On.Host

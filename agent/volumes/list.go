@@ -90,7 +90,7 @@ func (t *Workload) describeNamespace(r *plan.Record, u usage) api.App {
 
 // States implements [storage.Workload].
 func (t *Workload) States(ctx context.Context) ([]api.App, error) {
-	records, err := t.Records(ctx, t)
+	records, err := t.Records(ctx, t.RecordQuery())
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func (t *Workload) States(ctx context.Context) ([]api.App, error) {
 // List returns a page of the local volumes, after the first skip; with locate also their hosts and sizes.
 func (t *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes, error) {
 	out := api.Volumes{Volumes: []api.Volume{}}
-	records, err := t.Records(ctx, t)
+	records, err := t.Records(ctx, t.RecordQuery())
 	if err != nil {
 		return out, err
 	}

@@ -93,6 +93,7 @@ func (d *draft) planRestart() {
 // prepare notes whether the operator accepts the risk.
 func (d *draft) prepare(ctx context.Context) error {
 	if !d.Automatic {
+		d.workload.forgetRefusal(d.Name)
 		defer wait.Wake(d.workload.changed)
 	}
 	accepted := d.Verb == api.VerbVolumeUnprotect

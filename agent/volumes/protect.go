@@ -48,7 +48,7 @@ func (d *draft) planProtect(ctx context.Context) error {
 		return nil
 	}
 	if record.Vacant() {
-		d.chooseHost(groups[0])
+		d.chooseHost(d.firstGroup(groups))
 	}
 	var size int64
 	if i := slices.IndexFunc(groups, func(g group) bool { return g.host.Node == record.On.Node }); i >= 0 {
@@ -74,7 +74,7 @@ func (d *draft) planProtect(ctx context.Context) error {
 // planRecord begins the record of a namespace, with what the disks know of an earlier protection.
 func (d *draft) planRecord(ctx context.Context) error {
 	record := d.Record
-	all, err := d.Records(ctx, d.workload)
+	all, err := d.Records(ctx, d.workload.RecordQuery())
 	if err != nil {
 		return err
 	}

@@ -42,14 +42,15 @@ func recordPath(name string) string {
 }
 func nodeLabel(name string) string { return "volumes.relevo.dev/" + api.AppNamespace(name) }
 
-// Names implements [storage.Directory].
+// Names implements [storage.Workload].
 func (*Workload) Names(name string) (storage.Names, bool) {
 	namespace := api.AppNamespace(name)
 	return storage.Names{Namespace: namespace, NodeLabel: nodeLabel(name), Record: recordPath(name),
-		RecordLabels: map[string]string{claims.Label: namespace}, Repair: "delete it, and relevo writes it again", Persistent: true}, namespace != ""
+		RecordLabels: map[string]string{claims.Label: namespace}, Repair: "delete it, and relevo writes it again",
+		GiveUp: api.AppCommand("unprotect", name), Persistent: true}, namespace != ""
 }
 
-// RecordQuery implements [storage.Directory].
+// RecordQuery implements [storage.Workload].
 func (*Workload) RecordQuery() string { return systemConfigMaps + "?labelSelector=" + claims.Label }
 
 // Objects returns none: they belong to somebody else.

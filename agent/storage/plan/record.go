@@ -75,13 +75,20 @@ type Stale struct {
 	Place Place       `json:"place"`
 	Same  *steps.Copy `json:"same,omitempty"` // it equals this copy, so it becomes one; nil = it is put aside
 	Lost  bool        `json:"lost,omitempty"` // it has the writes since the copy that has replaced it
+	// Replacement is that copy.
+	Replacement *Copy `json:"replacement,omitempty"`
 }
 
 // Aside is data that a lost host has brought back, and that the operator has not decided on.
 type Aside struct {
 	Host string `json:"host"`
 	Name string `json:"name"`
+	// Replacement is the copy that has taken its place, until the two have been compared.
+	Replacement *Copy `json:"replacement,omitempty"`
 }
+
+// Uncompared reports whether it may still turn out to have nothing new.
+func (a Aside) Uncompared() bool { return a.Replacement != nil }
 
 // Work is an order that is carried out.
 type Work struct {

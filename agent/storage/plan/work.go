@@ -99,7 +99,7 @@ func (r *Record) Advance(now time.Time) {
 func (r *Record) switchHost(now time.Time) {
 	w, from, copied := r.Work, r.On, r.Copy.Copy
 	r.On, r.Copy, r.CameBack, w.From = w.To, nil, nil, from
-	r.Asides = slices.DeleteFunc(r.Asides, func(a Aside) bool { return a == Aside{w.To.Host, w.Aside} })
+	r.Asides = slices.DeleteFunc(r.Asides, func(a Aside) bool { return a.Host == w.To.Host && a.Name == w.Aside })
 	r.Retired(w.To.Host)
 	if w.Verb == api.VerbAppRestore {
 		r.Shrunk = nil
@@ -109,7 +109,9 @@ func (r *Record) switchHost(now time.Time) {
 		r.Copy = &Copy{from, copied}
 	} else if from.Host != w.To.Host { // else a backup has replaced the data where it was
 		r.staleOn(from, nil)
-		r.Stale[len(r.Stale)-1].Lost = w.Lost || w.Verb == api.VerbLost
+		if stale := &r.Stale[len(r.Stale)-1]; w.Lost || w.Verb == api.VerbLost {
+			stale.Lost, stale.Replacement = true, &Copy{w.To, copied}
+		}
 		r.CameBack = &api.AppReturn{At: now, From: from.Host, Copied: copied.At}
 	}
 	if r.Second.Host == w.To.Host {

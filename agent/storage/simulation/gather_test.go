@@ -26,7 +26,7 @@ func TestSpreadClaimsAreGathered(t *testing.T) {
 			o.fill("cache", "n3", 1)
 			o.fill("media", "n4", 2)
 			p, _ := o.types("volume protect notes --dry-run" + flags)
-			if p.Board != host || len(p.Moves) < 2 || len(p.Makes) != 3 {
+			if p.Board != host || len(p.Moves) != 2 || len(p.Makes) != 3 {
 				o.violate("the plan is %+v", p)
 			}
 			o.must("volume protect notes" + flags)
@@ -56,6 +56,22 @@ func TestReplicaOnAnotherHost(t *testing.T) {
 			o.lists(want)
 		})
 	}
+}
+
+func TestAdviceEndsOnceItIsFollowed(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.must("volume protect notes")
+		o.provision("data-notes-1", "n4")
+		o.pass(time.Minute)
+		o.machine("n4").noDevice = true // So the move lasts.
+		o.types("volume protect notes")
+		if o.pass(time.Minute); o.record().Work == nil || len(o.keeper.Problems()) > 0 {
+			o.violate("during %+v the status has %+v", o.record().Work, o.keeper.Problems())
+		}
+		o.machine("n4").noDevice = false
+		o.pass(time.Minute)
+		o.runs(1, "n4")
+	})
 }
 
 func TestExcludedClaimIsHandedBack(t *testing.T) {

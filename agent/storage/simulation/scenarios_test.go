@@ -151,6 +151,29 @@ func TestDataThatWasPutAsideComesBack(t *testing.T) {
 	})
 }
 
+func TestUnchangedDataIsNoLoss(t *testing.T) {
+	for _, hidden := range []bool{false, true} {
+		scenario(t, func(o *operator) {
+			o.copyNow()
+			size := len(o.written)
+			o.types("lost n2")
+			o.pass(time.Minute)
+			if hidden { // As after a write whose new times the power cut has lost, only the content differs from the copy.
+				os.WriteFile(o.machine("n3").glob("copies/*/data/log")[0], []byte(strings.Repeat("-", size)), 0o600)
+			}
+			o.set(o.machine("n2"), up)
+			if o.pass(time.Minute); len(o.machine("n2").glob("aside-*")) != 1 {
+				o.violate("n2 has not put its data aside")
+			}
+			if hidden {
+				o.reports(api.CodeAppData, "--accept-loss")
+			} else {
+				o.runs(1, "n3")
+			}
+		})
+	}
+}
+
 func TestUnchangedDataWritesNothing(t *testing.T) {
 	scenario(t, func(o *operator) {
 		time.Sleep(2 * time.Hour)

@@ -84,6 +84,7 @@ func TestProtectMoveLoseUnprotect(t *testing.T) {
 		o.must("volume move notes")
 		o.runs(1, "n3")
 		o.copyNow()
+		os.WriteFile(o.machine("n3").path("data/"+claimName+"/late"), nil, 0o600)
 		o.set(o.machine("n3"), poweredOff)
 		o.pass(10 * time.Minute)
 		o.reports(api.CodeAppWaitsLost, "relevo lost n3")

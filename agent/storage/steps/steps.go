@@ -51,6 +51,7 @@ const (
 	Back      = "app-back"      // fetches a generation over the data
 	Activate  = "app-activate"  // makes a copy the data; returns [Copy]
 	Retire    = "app-retire"    // makes the data a generation, or puts it aside; returns the name of that
+	Digest    = "app-digest"    // returns a checksum of the content of a generation, or of what was put aside
 	Terminate = "app-terminate" // ends the processes of pods whose kubelet is dead
 	Purge     = "app-purge"     // deletes all
 )
@@ -100,10 +101,10 @@ type Args struct {
 	Copied     bool          `json:"copied,omitempty"`      // Give: the newest generation, in the place of the data
 	From       string        `json:"from,omitempty"`        // Take and Back: the host that gives
 	Source     Facts         `json:"source,omitzero"`       // Take and Back: what that has reported
-	Copy       *Copy         `json:"copy,omitempty"`        // Keep; Retire: what the data should equal
+	Copy       *Copy         `json:"copy,omitempty"`        // Keep; Retire and Digest: what the data should equal
 	Stage      bool          `json:"stage,omitempty"`       // Keep: Activate will follow, so prepare the data
 	Number     int           `json:"number,omitempty"`      // Activate and Look: the generation; 0 = the newest
-	Aside      string        `json:"aside,omitempty"`       // Activate: a key of [Facts.Asides], in the place of a generation
+	Aside      string        `json:"aside,omitempty"`       // Activate and Digest: a key of [Facts.Asides], in the place of a generation
 	InPlace    bool          `json:"in_place,omitempty"`    // Activate: without room, the other generations may be deleted
 	Unused     bool          `json:"unused,omitempty"`      // Purge: only if it has no file
 	Version    string        `json:"version,omitempty"`     // Pack: of the application
@@ -224,6 +225,7 @@ var table = map[string]struct {
 	Back:      {slow | exclusive, plain((*task).back)},
 	Activate:  {slow | exclusive, provided((*task).activate)},
 	Retire:    {exclusive, (*task).retire},
+	Digest:    {routine | slow, (*task).digest},
 	Terminate: {0, plain((*task).terminate)},
 	Purge:     {slow | exclusive, plain((*task).purge)},
 	Pack:      {routine | slow, plain((*task).pack)},
