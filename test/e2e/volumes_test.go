@@ -109,13 +109,21 @@ func (c *cluster) protectAndMoveWiki(t *testing.T, console, from, to *node) {
 	}
 }
 
-// newWikiCluster deploys k3s on three hosts, and the wiki on n2. A real k3s runs its own provisioner.
-func newWikiCluster(t *testing.T) *bareCluster {
-	c := newBareCluster(t, hosts.Options{Apps: true})
+// deployWithProvisioner deploys k3s with three candidates. A real k3s runs its own provisioner.
+func (c *bareCluster) deployWithProvisioner(t *testing.T) {
 	_, ofServer := hosts.K3sHere()
 	c.nodes[0].k3sSettings(t, strings.Replace(ofServer, "local-storage, ", "", 1))
 	c.found(t, c.nodes[1:]...)
 	c.nodes[3].runsJob(t, "deploy k3s --yes --no-switchover --voter n4"+atVIP, func() {})
+	var err error
+	c.kube, err = c.nodes[0].K3sAdmin(within(t, 10*time.Second))
+	ok(t, err)
+}
+
+// newWikiCluster deploys k3s, and the wiki on n2.
+func newWikiCluster(t *testing.T) *bareCluster {
+	c := newBareCluster(t, hosts.Options{Apps: true})
+	c.deployWithProvisioner(t)
 	c.createWiki(t, c.nodes[1], hosts.RealK3s() != "")
 	return c
 }

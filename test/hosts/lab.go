@@ -51,6 +51,8 @@ type Options struct {
 	// Apps adds to Kubeadm, or to the stand-in of k3s, what the pods of applications need: a network, kube-proxy, and a registry on the bridge
 	// with the images of appImages. All hosts have rsync.
 	Apps bool
+	// Charts adds the images Postgres and Provisioner to the registry of Apps.
+	Charts bool
 }
 
 // Lab is a set of hosts on one bridge. Its methods may be called from several

@@ -24,8 +24,12 @@ const (
 	BusyboxOther = "docker.io/library/busybox:1.35"
 )
 
-//go:embed appimages.sh
-var appImagesScript string
+var (
+	//go:embed imagetools.sh
+	imageToolsScript string
+	//go:embed appimages.sh
+	appImagesScript string
+)
 
 // appPrograms are older than the tags of their images say: conda-forge has no newer ones. Their dependencies would
 // take longer to install than they do, and this machine has them.
@@ -33,7 +37,7 @@ var appPrograms = []string{"--no-deps", "gitea=1.25.5", "syncthing=2.0.15", "mos
 
 // appImage stands in for an image of upstream, with its name, user, command and environment.
 type appImage struct {
-	layer      string // in appimages.sh
+	layer      string // as its script names it
 	repository string // without the registry
 	tags       []string
 	config     map[string]any
@@ -81,19 +85,24 @@ func appRegistry(ctx context.Context, out io.Writer) (program, storage string, e
 		return "", "", err
 	}
 	storage, err = Cached(ctx, out, "registry-"+digest(conda, busybox), func(dir string) error {
-		c := exec.CommandContext(ctx, "sh", "-ec", appImagesScript, "sh", conda, filepath.Join(busybox, "../../bin/busybox"))
-		c.Dir = dir
-		if _, err := output(c); err != nil {
-			return err
-		}
-		for _, image := range appImages {
-			if err := image.store(dir); err != nil {
-				return fmt.Errorf("store the image %s: %w", image.repository, err)
-			}
-		}
-		return nil
+		return storeImages(ctx, dir, appImages, appImagesScript, conda, filepath.Join(busybox, "../../bin/busybox"))
 	})
 	return registry + "/docker-registry", storage, err
+}
+
+// storeImages runs the script that makes the layers of some images, and adds those to the registry's storage in dir.
+func storeImages(ctx context.Context, dir string, images []appImage, script string, args ...string) error {
+	c := exec.CommandContext(ctx, "sh", append([]string{"-ec", imageToolsScript + script, "sh"}, args...)...)
+	c.Dir = dir
+	if _, err := output(c); err != nil {
+		return err
+	}
+	for _, image := range images {
+		if err := image.store(dir); err != nil {
+			return fmt.Errorf("store the image %s: %w", image.repository, err)
+		}
+	}
+	return nil
 }
 
 // store moves the image's layer from dir into the registry's storage there. The layer is not compressed, which
@@ -148,6 +157,9 @@ storage:
 // startRegistry starts the registry on the bridge. It runs in the lab's cgroup, and so ends with the lab.
 func (l *Lab) startRegistry(ctx context.Context) error {
 	program, storage, err := appRegistry(ctx, l.opts.Out)
+	if err == nil && l.opts.Charts {
+		storage, err = chartRegistry(ctx, l.opts.Out, storage)
+	}
 	if err != nil {
 		return err
 	}

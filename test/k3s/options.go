@@ -22,7 +22,7 @@ type options struct {
 	advertise, nodeIP, nodeName     string
 	port, adminFile                 string
 	serviceCIDR, clusterCIDR        string
-	tlsSAN                          []string
+	tlsSAN, kubeletArgs             []string
 	disableAgent                    bool
 }
 
@@ -33,7 +33,7 @@ const (
 		"image-credential-provider-bin-dir image-credential-provider-config docker! container-runtime-endpoint default-runtime " +
 		"image-service-endpoint disable-default-registry-endpoint! pause-image snapshotter private-registry airgap-extra-registry " +
 		"bind-address node-external-ip node-internal-dns node-external-dns resolv-conf flannel-iface flannel-conf flannel-cni-conf " +
-		"vpn-auth vpn-auth-file kubelet-arg kube-proxy-arg protect-kernel-defaults! enable-pprof! rootless! prefer-bundled-bin! selinux! lb-server-port"
+		"vpn-auth vpn-auth-file kube-proxy-arg protect-kernel-defaults! enable-pprof! rootless! prefer-bundled-bin! selinux! lb-server-port"
 	agentKeys  = "disable-apiserver-lb!"
 	serverKeys = "advertise-port tls-san-security! service-node-port-range cluster-dns cluster-domain flannel-backend flannel-ipv6-masq! " +
 		"flannel-external-ip! egress-selector-mode servicelb-namespace write-kubeconfig-mode write-kubeconfig-group helm-job-image " +
@@ -83,6 +83,10 @@ func parse(cmd string, args []string) (*options, error) {
 	str(&o.nodeIP, "", "", "node-ip", "i")
 	str(&o.nodeName, "K3S_NODE_NAME", host, "node-name")
 	str(&o.url, "K3S_URL", "", "server", "s")
+	f.Func("kubelet-arg", "", func(arg string) error {
+		o.kubeletArgs = append(o.kubeletArgs, "--"+strings.TrimLeft(arg, "-"))
+		return nil
+	})
 	known := nodeKeys + " " + agentKeys
 	if cmd == "server" {
 		str(&o.agentToken, "K3S_AGENT_TOKEN", "", "agent-token")

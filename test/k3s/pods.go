@@ -43,7 +43,8 @@ func (o *options) startKubelet(died chan<- error, server string) error {
 		err = write(config, []byte(kubeletConfig), 0o600)
 	}
 	if err == nil {
-		_, err = o.child(died, runPods, "/usr/local/bin/kubelet", "--kubeconfig="+login, "--config="+config, "--hostname-override="+o.nodeName)
+		kubelet := []string{"/usr/local/bin/kubelet", "--kubeconfig=" + login, "--config=" + config, "--hostname-override=" + o.nodeName}
+		_, err = o.child(died, runPods, append(kubelet, o.kubeletArgs...)...)
 	}
 	if err == nil {
 		_, err = o.child(died, runPods, "/usr/local/bin/kube-proxy", "--kubeconfig="+login, "--cluster-cidr=10.244.0.0/16",
