@@ -116,6 +116,7 @@ func (c *bareCluster) loseMaster(t *testing.T, console, master, standby *node) {
 	}))
 
 	c.waitProtected(1)
+	master.writeNote(t, "late")
 	c.powerOff(master)
 	c.waitK3sServer(standby)
 	console.waitPod(t, "single-", standby.Name)
