@@ -81,7 +81,11 @@ func (p Pod) Trouble() (why string, lasting bool) {
 			return s.PullFailure(), true
 		case w != nil && ended != nil:
 			words := strings.TrimSpace(ended.Message)
-			return fmt.Sprintf("its container %s ends with code %d (%s): %s", s.Name, ended.ExitCode, ended.Reason, words[max(0, len(words)-300):]), s.RestartCount >= crashes
+			why = fmt.Sprintf("its container %s ends with code %d (%s)", s.Name, ended.ExitCode, ended.Reason)
+			if words != "" {
+				why += ": " + words[max(0, len(words)-300):]
+			}
+			return why, s.RestartCount >= crashes
 		case w != nil && w.Message != "":
 			return w.Reason + ": " + w.Message, false
 		}

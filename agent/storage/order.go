@@ -169,7 +169,7 @@ func (d *Draft) Admit(replacesWait bool) bool {
 	case !d.Admin && spec.InPlace != nil:
 		d.Refuse("deleting copies needs an admin: use sudo")
 	case record.Work != nil:
-		d.Refuse("relevo works on %s at this moment: %s shows how far it is", d.Name, api.AppCommand("", d.Name))
+		d.Refuse("relevo works on %s at this moment: %s shows how far it is", api.AppSubject(d.Name), api.AppCommand("", d.Name))
 	case spec.Every != "":
 		var err error
 		if record.Every, err = plaintext.Duration(spec.Every); err != nil || record.Every < time.Minute {

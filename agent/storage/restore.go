@@ -76,11 +76,11 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	case name == "" && recorded != nil && !d.Alive(recorded.Place.Host):
 		d.Refuse("%s, which has the newest copy, does not answer: switch it on; or %s", recorded.Place.Host, choice)
 	case !found:
-		d.Refuse("no reachable host has a regular copy of %s; %s", d.Name, choice)
+		d.Refuse("no reachable host has a regular copy of %s; %s", api.AppSubject(d.Name), choice)
 	case chosen.Altered && d.App.Copy == "":
 		d.Refuse("the files of the copy on %s were changed outside relevo, so it is taken only by name; %s", chosen.Where.Host, choice)
 	case chosen.Where.Absent != "":
-		d.Refuse("%s cannot run %s: %s", chosen.Where.Host, d.Name, chosen.Where.Absent)
+		d.Refuse("%s cannot run %s: %s", chosen.Where.Host, api.AppSubject(d.Name), chosen.Where.Absent)
 	default:
 		d.Warnings = append(d.Warnings, "a copy that was made after the damage has it, too; "+choice)
 		d.startFrom(chosen)
@@ -95,7 +95,7 @@ func (d *Draft) startFrom(o plan.Offer) {
 		o.At = copied(&d.Record.Record, d.memoOf(d.Name))
 	}
 	age := d.Hosts.Now().Sub(o.At).Round(time.Second)
-	d.Warnings = append(d.Warnings, fmt.Sprintf("%s starts on %s from a copy that is %v old; %s puts its data aside", d.Name, d.Target.Host, age, d.Record.On.Host))
+	d.Warnings = append(d.Warnings, fmt.Sprintf("%s starts on %s from a copy that is %v old; %s puts its data aside", api.AppSubject(d.Name), d.Target.Host, age, d.Record.On.Host))
 	if o.Altered {
 		d.Warnings = append(d.Warnings, "the files that this copy is built from were changed outside relevo")
 	}

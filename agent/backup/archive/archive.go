@@ -83,7 +83,7 @@ func (m *Manifest) AboutData() string {
 	if len(m.Applications) == 0 {
 		return ""
 	}
-	return "The data of " + strings.Join(m.Applications, ", ") + " is not restored with the cluster: afterwards `sudo relevo app restore NAME --from FILE` does that, from a backup that has it."
+	return "The data of " + strings.Join(m.Applications, ", ") + " is not restored with the cluster: afterwards `sudo relevo app restore NAME --from FILE` does that from a backup that has it, or `sudo relevo volume restore NAME --from FILE` for a namespace."
 }
 
 // Contents holds all of a backup but its database.
