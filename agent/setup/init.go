@@ -80,7 +80,7 @@ func (f *Init) Run(ctx context.Context) (started bool, err error) {
 	}
 	f.Config = p.Config
 	f.k3s.in, f.k3s.out, f.k3s.yes = f.In, f.Out, f.Yes
-	if id, err := peer.Load(p.PKI); err == nil && f.Cluster == "" {
+	if id, err := peer.Load(p.PKI); err == nil {
 		return false, p.alreadyMember(id)
 	}
 	if f.InMemory != nil {
@@ -270,11 +270,11 @@ func (p *target) create(out io.Writer, cluster, node string) error {
 	if err != nil {
 		return err
 	}
-	if id, err := peer.Load(p.PKI); err == nil { // first, or the advice would be to edit a member's configuration
-		return p.alreadyMember(id)
-	}
 	if err := p.checkConfig(cluster, node); err != nil {
 		return err
+	}
+	if id, err := peer.Load(p.PKI); err == nil {
+		return p.alreadyMember(id)
 	}
 	if err := p.setEarlierClusterAside(out); err != nil {
 		return err
