@@ -41,8 +41,12 @@ var releaseServer = "http://" + hosts.SwitchIP + ":8000"
 
 // newBareCluster installs the package. The boards in cgroupOff have the memory cgroup off, as a new card has.
 func newBareCluster(t *testing.T, o hosts.Options, cgroupOff ...string) *bareCluster {
+	return newBareClusterOf(t, debFile(t, version), o, cgroupOff...)
+}
+
+// newBareClusterOf is newBareCluster with any package.
+func newBareClusterOf(t *testing.T, deb string, o hosts.Options, cgroupOff ...string) *bareCluster {
 	o.K3s = true
-	deb := debFile(t, version)
 	c := &bareCluster{cluster: &cluster{t: t, lab: hosts.NewLab(t, o)}, sent: map[string]int{}}
 	hs, err := c.lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4")
 	ok(t, err)
