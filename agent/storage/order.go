@@ -169,7 +169,7 @@ func (d *Draft) Admit(replacesWait bool) bool {
 	case !d.Admin && spec.InPlace != nil:
 		d.Refuse("deleting copies needs an admin: use sudo")
 	case record.Work != nil:
-		d.Refuse("relevo works on %s at this moment: %s shows how far it is", api.AppSubject(d.Name), api.AppCommand("", d.Name))
+		d.Refuse("%s", Busy(d.Name))
 	case spec.Every != "":
 		var err error
 		if record.Every, err = plaintext.Duration(spec.Every); err != nil || record.Every < time.Minute {
@@ -226,4 +226,9 @@ func (d *Draft) begin(ctx context.Context) error {
 	}
 	d.Logins = d.NewLogins
 	return nil
+}
+
+// Busy returns the obstacle of an order that meets other work.
+func Busy(name string) string {
+	return "relevo works on " + api.AppSubject(name) + " at this moment: " + api.AppCommand("", name) + " shows how far it is"
 }

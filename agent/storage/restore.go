@@ -69,6 +69,7 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	for _, o := range offers {
 		d.Copies = append(d.Copies, api.AppCopy{Name: o.Name(), At: o.At, Size: o.Size, Version: o.Version, Aside: o.Aside != "", Altered: o.Altered})
 	}
+	slices.SortStableFunc(d.Copies, func(a, b api.AppCopy) int { return b.At.Compare(a.At) })
 	recorded := d.Record.Copy
 	switch {
 	case !found && name != "":
@@ -82,7 +83,9 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	case chosen.Where.Absent != "":
 		d.Refuse("%s cannot run %s: %s", chosen.Where.Host, api.AppSubject(d.Name), chosen.Where.Absent)
 	default:
-		d.Warnings = append(d.Warnings, "a copy that was made after the damage has it, too; "+choice)
+		if d.App.Copy == "" {
+			d.Warnings = append(d.Warnings, "if the data was damaged before this copy was made, choose an older one: "+choice)
+		}
 		d.startFrom(chosen)
 		d.warnOfClaimAges(chosen.At, offers)
 	}
@@ -181,9 +184,10 @@ func (d *Draft) CheckData(ctx context.Context) {
 // warnOfClaimAges names the claims that are newer than the data of a restore. It also names the last of the offers from before a
 // claim: if that was deleted and created again, the later ones lack its former data.
 func (d *Draft) warnOfClaimAges(copied time.Time, offers []plan.Offer) {
+	var newer []string
 	for _, c := range d.Record.Claims {
 		if c.FirstCopy.IsZero() || copied.Before(c.FirstCopy) {
-			d.Warnings = append(d.Warnings, "the claim "+c.Name+" was protected after that data was copied: it starts empty, unless an earlier claim had its name")
+			newer = append(newer, c.Name)
 			continue
 		}
 		var last plan.Offer
@@ -195,5 +199,9 @@ func (d *Draft) warnOfClaimAges(copied time.Time, offers []plan.Offer) {
 		if last.Where != nil {
 			d.Warnings = append(d.Warnings, "if the claim "+c.Name+" has replaced a deleted one, --copy "+last.Name()+" is from before that")
 		}
+	}
+	if len(newer) > 0 {
+		d.Warnings = append(d.Warnings, "claims that were created or restored after that data was copied: "+api.SomeOf(newer)+
+			"; each gets what the data has under its name, and starts empty if there is nothing")
 	}
 }

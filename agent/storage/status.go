@@ -166,8 +166,11 @@ func (t *Term) waiting(r *plan.Record) api.Problem {
 		}
 	default:
 		p.Code, p.Values.Other = api.CodeAppWaitsLost, r.Copy.Place.Host
-		p.Do += "; or pull its plug and type `sudo relevo lost " + r.On.Host + "`, which starts it on " + r.Copy.Place.Host + " from its copy, made " +
-			t.Hosts.Now().Sub(copied(r, t.memoOf(r.Name))).Round(time.Minute).String() + " ago"
+		age := "less than a minute" // a text that changed each second would be news each second
+		if d := t.Hosts.Now().Sub(copied(r, t.memoOf(r.Name))); d >= time.Minute {
+			age = d.Round(time.Minute).String()
+		}
+		p.Do += "; or pull its plug and type `sudo relevo lost " + r.On.Host + "`, which starts it on " + r.Copy.Place.Host + " from its copy, made " + age + " ago"
 	}
 	return p
 }

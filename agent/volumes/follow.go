@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -65,9 +66,11 @@ func (t *Workload) syncClaims(ctx context.Context) (done bool) {
 			continue
 		}
 		r := storage.Request{Order: api.Order{Verb: api.VerbVolumeProtect, To: s.Name, App: &api.AppSpec{}}, Admin: true, Automatic: true}
-		if p, _ := t.Order(ctx, r); len(p.Obstacles) > 0 { // Other failures are passing.
+		switch p, _ := t.Order(ctx, r); { // Other failures are passing.
+		case slices.Contains(p.Obstacles, storage.Busy(s.Name)): // An operator's order has come first.
+		case len(p.Obstacles) > 0:
 			refusals[s.Name] = p.Obstacles[0]
-		} else if s.Unsettled() && s.Failed != nil {
+		case s.Unsettled() && s.Failed != nil:
 			refusals[s.Name] = s.Failed.Why
 		}
 	}

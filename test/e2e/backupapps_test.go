@@ -97,7 +97,7 @@ func TestBackupApplications(t *testing.T) {
 		}
 		from := " --key /root/key --from /root/" + filepath.Base(with.File)
 		ok(t, c.lab.PowerCut(within(t, time.Minute), c.hostsOf(n1, n2, n3)...))
-		board.types(t, "init --yes --key /root/key --restore /root/"+filepath.Base(with.File), 0, "The data of notes is not restored with the cluster")
+		board.types(t, "init --yes --key /root/key --restore /root/"+filepath.Base(with.File), 0, "The data of the application notes is not restored with the cluster")
 		board.waitApp(t, "notes", api.AppWaiting, "n2")
 		board.types(t, "app restore notes -y"+from, 1, "sudo relevo lost n2")
 		board.types(t, "lost n2", 0)

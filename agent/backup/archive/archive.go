@@ -16,6 +16,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"relevo.dev/relevo/agent/api"
 )
 
 // Format is the version that this release writes. It reads all up to this one.
@@ -83,7 +85,13 @@ func (m *Manifest) AboutData() string {
 	if len(m.Applications) == 0 {
 		return ""
 	}
-	return "The data of " + strings.Join(m.Applications, ", ") + " is not restored with the cluster: afterwards `sudo relevo app restore NAME --from FILE` does that from a backup that has it, or `sudo relevo volume restore NAME --from FILE` for a namespace."
+	var subjects []string
+	for _, name := range m.Applications {
+		subjects = append(subjects, api.AppSubject(name))
+	}
+	first := m.Applications[0]
+	return "The data of " + strings.Join(subjects, ", ") + " is not restored with the cluster. Afterwards, " + api.AppCommand("restore", first, "--from FILE") +
+		" does that for " + subjects[0] + ", if the backup has a file with `app-" + first + "` in its name."
 }
 
 // Contents holds all of a backup but its database.

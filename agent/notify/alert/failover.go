@@ -95,7 +95,7 @@ func failoverText(r api.FailoverReport, c api.Change, o Observation) string {
 			kept = append(kept, p.Pod)
 		}
 		if len(kept) > 0 {
-			text += "; not replaced: " + sanitize.Line(sanitize.Text(api.SomeOf(kept), 200), 200)
+			text += "; left to Kubernetes or to `relevo lost`: " + sanitize.Line(sanitize.Text(api.SomeOf(kept), 200), 200)
 		}
 		text += "."
 	}

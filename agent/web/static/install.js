@@ -24,7 +24,7 @@ function fields(verb, app) {
 
 // copyField offers the copies that the plan of a restore lists.
 function copyField(copies) {
-  const labels = new Map([...copies].sort((a, b) => new Date(b.at) - new Date(a.at)).map(c => [c.name, `${date(c.at)} · ${c.name}`]));
+  const labels = new Map(copies.map(c => [c.name, `${date(c.at)} · ${c.name}`]));
   return {own: true, key: 'copy', type: 'choice', text: t('app.choose.copy'), empty: t('app.newest'), choices: [...labels.keys()], labels};
 }
 

@@ -83,7 +83,8 @@ func newRestoreCommand(a *app) *cobra.Command {
 		apps, _ := agent.Apps(ctx) // Without a master they are not known.
 		found.Warnings = append(found.Warnings, appsInRestore(apps.Apps)...)
 		for _, namespace := range apps.Namespaces {
-			found.Warnings = append(found.Warnings, "the workloads of "+api.AppSubject(namespace.Name)+" are rolled back, and its volumes keep their present data and host")
+			found.Warnings = append(found.Warnings, "the workloads of "+api.AppSubject(namespace.Name)+" are rolled back, and its protected volumes keep their present data and host; "+
+				"a claim that is not protected and was deleted since comes back without its data")
 		}
 		plan := restorePlan{contents.Manifest, found}
 		if err := a.print(out, plan, func(p *page) { showRestore(p, plan) }); err != nil || *dryRun {
