@@ -53,7 +53,7 @@ func TestNewArbiter(t *testing.T) {
 // A host that has been off since this agent started has no tags.
 func TestNoStandbyLeft(t *testing.T) {
 	for want, tags := range map[string]map[string]string{
-		"switch n2 on: it becomes a standby":                                    {cluster.TagCandidate: "1"},
+		"switch n2 on: it becomes a standby":                                           {cluster.TagCandidate: "1"},
 		"switch n2 and n5 on: a host that can run the control plane becomes a standby": nil,
 	} {
 		in := state{master: "master", n2: "off", voters: 3, arbiter: true, own: "n1"}.observed()
