@@ -65,7 +65,7 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 	m, release := t.memoOf(r.Name), r.Shown()
 	a := api.App{Name: r.Name, AppInfo: release.Info, Own: release.Own, Board: r.On.Host, Folder: dataFolder(r.Name, r.On), CameBack: r.CameBack, Failed: r.Failed, Warnings: r.Warnings}
 	a.URL, a.ByAddress = release.Address.URLs(t.VIP)
-	if r.Copy != nil {
+	if t.HasCopy(r) {
 		a.CopyBoard, a.Copied, a.CopyPause = r.Copy.Place.Host, copied(r, m), r.Copy.Pause.Seconds()
 	}
 	loss, lost := lossOf(r, m)
@@ -208,13 +208,13 @@ func (k *Keeper) Problems() (out []api.Problem) {
 		case r.Runs() && m.downFor > 1:
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppDown, Values: api.Values{Name: r.Name}, What: api.AppSubject(r.Name) + " does not run", Why: m.down,
 				Do: api.AppCommand("", r.Name) + " tells more"})
-		case r.Copies() && m.copyErr != nil && (r.Copy == nil || k.Hosts.Now().Sub(copied(r, m)) > 2*r.Every):
+		case r.Copies() && m.copyErr != nil && (!t.HasCopy(r) || k.Hosts.Now().Sub(copied(r, m)) > 2*r.Every):
 			what := api.AppSubject(r.Name) + " has no copy of its data"
-			if r.Copy != nil {
+			if t.HasCopy(r) {
 				what = fmt.Sprintf("the copy of %s is %v old", api.AppSubject(r.Name), k.Hosts.Now().Sub(copied(r, m)).Round(time.Minute))
 			}
 			do := "fix that, and type " + api.AppCommand("copy", r.Name)
-			if second := r.Second.Host; second != "" && !t.Alive(second) {
+			if second := r.Second.Host; second != "" && !t.Alive(second) && !t.Hosts.WasRemoved(second) {
 				do = "switch " + second + " on; or choose another host with " + api.AppCommand("copy", r.Name, "--copy-on HOST")
 			}
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppCopy, Values: api.Values{Name: r.Name},

@@ -174,6 +174,11 @@ func (t *Term) known() (records []plan.Record) {
 // IsOff reports whether the host with the data of a record is known to be off.
 func (t *Term) IsOff(r *plan.Record) bool { return t.hostStates(*r).Off[r.On.Host] }
 
+// HasCopy reports whether a member has a copy. One on a removed host is out of reach for good.
+func (t *Term) HasCopy(r *plan.Record) bool {
+	return r.Copy != nil && !t.Hosts.WasRemoved(r.Copy.Place.Host)
+}
+
 // Alive reports whether gossip hears a host.
 func (t *Term) Alive(host string) bool {
 	m, _ := t.Hosts.Member(host)

@@ -125,7 +125,7 @@ func (t *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 		if s != nil && claimOf(&s.Record, v) != nil {
 			row.Host = s.On.Host
 			row.Managed = claimOf(&s.Record, v).Settled()
-			row.Protected = row.Managed && !claimOf(&s.Record, v).FirstCopy.IsZero() && s.Copy != nil && !slices.Contains(t.Missing(s.Name), ref.Name)
+			row.Protected = row.Managed && !claimOf(&s.Record, v).FirstCopy.IsZero() && t.HasCopy(&s.Record) && !slices.Contains(t.Missing(s.Name), ref.Name)
 		}
 		out.Volumes = append(out.Volumes, row)
 	}

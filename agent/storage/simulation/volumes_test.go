@@ -65,6 +65,20 @@ func (o *operator) lists(want string) {
 	}
 }
 
+func TestCopyOnRemovedHostIsNone(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.must("volume protect notes --copy-on n3")
+		o.runs(1, "n2")
+		for _, h := range o.machines {
+			h.noNode = h.name != "n2"
+		}
+		o.set(o.machine("n3"), left)
+		o.pass(time.Minute)
+		o.lists("data-notes-0 n2 false")
+		o.reports(api.CodeAppCopy, "`sudo relevo volume copy notes`")
+	})
+}
+
 func TestProtectMoveLoseUnprotect(t *testing.T) {
 	volumeScenario(t, func(o *operator) {
 		original, running := o.volumeOf(claimName), o.containers[0]
