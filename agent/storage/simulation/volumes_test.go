@@ -175,7 +175,7 @@ func TestProtectedNamespaceFollowsItsClaims(t *testing.T) {
 
 		o.provision("newer", "n3")
 		o.runs(1, "n3")
-		o.warns("volume restore notes --copy n3/1", "the claim newer was protected after")
+		o.warns("volume restore notes --copy n3/1", "after that data was copied: newer;")
 		o.must("volume restore notes --copy n3/1")
 		o.lists("data-notes-0 n3 true; newer n3 true")
 
