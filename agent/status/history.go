@@ -17,7 +17,7 @@ import (
 )
 
 // errNotReplayed keeps a history that lacks its end from being told. After a start, raft replays its log only once it has an arbiter.
-var errNotReplayed = errors.New("cannot read the history, since it has had no quorum since its agent started")
+var errNotReplayed = errors.New("cannot read the history, since it has not caught up with a quorum after its start")
 
 // History lists the changes of master, newest first. Raft tells it only to voters and candidates;
 // another host asks one of them.
@@ -42,11 +42,13 @@ func (r *Reporter) History(ctx context.Context) (api.History, error) {
 // handleHistory returns the history that raft has told this host, and the lost hosts that the master knows.
 func (r *Reporter) handleHistory(ctx context.Context, _ string, _ cluster.Empty) (api.History, error) {
 	out := api.History{Changes: []api.Change{}}
-	s := r.cluster.Quorum.State()
+	q := r.cluster.Quorum
+	replayed := q.CaughtUp() // before the state is read
+	s := q.State()
 	if !r.cluster.Informed() { // its history may be old
 		return out, fmt.Errorf("%s is no voter or candidate yet", r.node)
 	}
-	if q := r.cluster.Quorum; q.Leader() == "" && !q.CaughtUp() {
+	if !replayed && (q.Leader() == "" || len(s.History) == 0) {
 		return out, fmt.Errorf("%s %w: switch the other voters on; `relevo status` shows the last master", r.node, errNotReplayed)
 	}
 	for i, h := range slices.Backward(s.History) {
