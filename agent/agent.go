@@ -38,6 +38,7 @@ import (
 	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
+	"relevo.dev/relevo/agent/volumelease"
 	"relevo.dev/relevo/avahi"
 	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"
@@ -69,6 +70,7 @@ type agent struct {
 	ops         *ops.Handler
 
 	notifications *notify.Manager
+	volumeLeases  *volumelease.Service
 
 	removed  atomic.Pointer[membership.RemovedAgent] // what is left of the agent of a host that was removed; nil = it was not
 	recovers quorum.Recovery
@@ -282,6 +284,7 @@ func (a *agent) runParts(ctx context.Context) error {
 			a.notify.Stopping()
 			a.absence.Begin(ctx)
 			a.notifications.Resign(ctx)
+			a.volumeLeases.Leave(ctx)
 			a.rolling.Await(ctx)
 			a.switcher.HandOver(ctx, "the agent was stopped")
 			a.synchronous.Leave(ctx)

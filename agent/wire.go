@@ -35,6 +35,7 @@ import (
 	"relevo.dev/relevo/agent/status/story"
 	"relevo.dev/relevo/agent/storage"
 	"relevo.dev/relevo/agent/update"
+	"relevo.dev/relevo/agent/volumelease"
 	"relevo.dev/relevo/agent/volumes"
 )
 
@@ -72,7 +73,8 @@ func (a *agent) wire() {
 	add(a, update.New(c, runner))
 	add(a, apps.NewLogs(c, a.audit))
 	add(a, renumber.New(c, h, runner, a.switcher))
-	keeper := add(a, storage.New(c, a.audit, runner, a.mastership, apps.NewWorkload, volumes.NewWorkload))
+	keeper := add(a, storage.New(c, a.audit, runner, a.mastership, mover, apps.NewWorkload, volumes.NewWorkload))
+	a.volumeLeases = add(a, volumelease.New(c, runner))
 	applications := add(a, apps.New(c, keeper, add(a, volumes.New(c, keeper))))
 	add(a, poweroff.New(c, a.audit, runner, a.mastership, a.switcher, applications))
 

@@ -54,6 +54,12 @@ type AppSpec struct {
 	Purge            bool  `json:"purge,omitempty"`              // with VerbVolumeUnprotect: delete the copies
 	AcceptLoss       bool  `json:"accept_loss,omitempty"`        // with VerbAppCopy: go on without what a lost host has put aside
 
+	// With VerbVolumeProtect, VerbAppInstall and VerbAppCopy: whether it starts from its copy by itself when its host is lost,
+	// after how long at the earliest, and how much that copy may lack.
+	AutoFailover *bool  `json:"auto_failover,omitempty"`
+	FailoverWait string `json:"failover_wait,omitempty"`
+	MaxLoss      string `json:"max_loss,omitempty"`
+
 	// With VerbVolumeProtect: claims that are left as they are from now on, and those that are no longer. * matches any text.
 	Exclude []string `json:"exclude,omitempty"`
 	Include []string `json:"include,omitempty"`
@@ -132,6 +138,17 @@ type App struct {
 	Work      *AppWork    `json:"work,omitempty"`
 	Failed    *AppFailure `json:"failed,omitempty"` // of the last work
 	Warnings  []string    `json:"warnings,omitempty"`
+
+	AutoFailover *AutoFailover `json:"auto_failover,omitempty"`         // null = it waits for a person or the fence device
+	CopyInterval float64       `json:"copy_interval_seconds,omitempty"` // with AutoFailover: as far as the disks allow
+}
+
+// AutoFailover describes the automatic failover of an application or a protected namespace.
+type AutoFailover struct {
+	Ready   bool    `json:"ready"`         // it would move if its host were lost now
+	Why     string  `json:"why,omitempty"` // it would not
+	Wait    float64 `json:"wait_seconds"`
+	MaxLoss float64 `json:"max_loss_seconds"`
 }
 
 // AppReturn tells that an application was started from a copy. What was written between Copied and the loss is missing.
@@ -139,6 +156,7 @@ type AppReturn struct {
 	At     time.Time `json:"at"`
 	From   string    `json:"from"` // the board that was lost
 	Copied time.Time `json:"copied"`
+	Lost   time.Time `json:"lost,omitzero"` // after an automatic failover: when that host was last heard
 }
 
 // AppWork tells how far the work on an application is.
@@ -192,6 +210,8 @@ type AppPlan struct {
 	Copies    []AppCopy `json:"copies,omitempty"`    // what a restore can take
 	Moves     []string  `json:"moves,omitempty"`     // claims that change their host, as sentences
 	Excluded  []string  `json:"excluded,omitempty"`  // see [AppSpec.Exclude]
+	// AutoFailover has the settings, if the order sets any. Nothing is ready before the work has ended.
+	AutoFailover *AutoFailover `json:"auto_failover,omitempty"`
 	// BackupBoard gives or takes the data of a backup; its folder is below BackupDisk.
 	BackupBoard string `json:"backup_board,omitempty"`
 	BackupDisk  string `json:"backup_disk,omitempty"`

@@ -180,6 +180,8 @@ const (
 	CodeAppDown         Code = "app-down"
 	CodeAppData         Code = "app-data"
 	CodeAppCopy         Code = "app-copy"
+	CodeAppMoved        Code = "app-moved"
+	CodeAppFailover     Code = "app-failover"
 )
 
 // Local volumes.

@@ -51,7 +51,7 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 // internet may be away by then.
 func (t *task) pull(ctx context.Context) error {
 	first, second := t.On, t.Second
-	if t.Work.Verb == api.VerbAppMove {
+	if t.Work.Verb == api.VerbAppMove || t.Work.Prefetches() {
 		first, second = t.Work.To, plan.Place{}
 	}
 	var objects []folder.Object

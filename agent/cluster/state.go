@@ -60,6 +60,17 @@ func (d *Directory) IsVoter(node string) bool {
 	return found && s.Voter
 }
 
+// VoterNames lists the hosts that have a vote, sorted.
+func (d *Directory) VoterNames() (names []string) {
+	servers, _ := d.Servers() // Then there are none.
+	for _, s := range servers {
+		if s.Voter {
+			names = append(names, s.Node)
+		}
+	}
+	return names
+}
+
 // IsServer reports whether node is in raft's configuration: it votes, or is a candidate.
 func (d *Directory) IsServer(node string) bool {
 	_, found := d.server(node)

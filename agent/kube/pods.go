@@ -19,8 +19,9 @@ type Pod struct {
 		}
 	}
 	Spec struct {
-		NodeName   string
-		Containers []struct {
+		NodeName    string
+		HostNetwork bool
+		Containers  []struct {
 			Resources struct{ Requests struct{ Memory string } }
 		}
 	}
@@ -28,6 +29,7 @@ type Pod struct {
 		Phase, Message                           string
 		Conditions                               []struct{ Type, Status, Message string }
 		InitContainerStatuses, ContainerStatuses []ContainerStatus
+		PodIPs                                   []struct{ IP string }
 	}
 }
 

@@ -18,4 +18,11 @@ const (
 	offPledge   = false // a voter clears the next holder while its pledge lasts
 	offBlind    = false // a voter that has just started assumes that it has given no pledge
 	offFirstAck = false // H starts units before its first renewal is acknowledged
+
+	offVolumeWait    = false // M does not wait for the end of a volume's lease
+	offVolumeRevoke  = false // M counts a voter that would still grant that lease
+	offVolumeBlind   = false // M counts a voter that has forgotten what it has granted
+	offVolumePods    = false // M moves although a pod is not known to be fenced
+	offVolumeEndless = false // H lifts its fence although no majority knows
+	offVolumeOrder   = false // a voter takes a late renewal for the newest
 )

@@ -38,7 +38,7 @@ func (t *Task) routine(ctx context.Context, b plan.Hosts) (time.Duration, error)
 		return pause, nil
 	}
 	stale := slices.IndexFunc(t.Stale, func(s plan.Stale) bool { return b.Alive[s.Place.Host] && time.Since(a.retireFailed) > RetryAfter })
-	replace := !t.Chosen && (t.Second.Host == "" || b.Off[t.Second.Host]) || t.Hosts.WasRemoved(t.Second.Host)
+	replace := !t.Chosen && (t.Second.Host == "" || b.Off[t.Second.Host] || t.secondOverdue(b)) || t.Hosts.WasRemoved(t.Second.Host)
 	due := t.Copy == nil || t.Copy.Place.Host != t.Second.Host || !time.Now().Before(a.due)
 	switch {
 	case stale >= 0:
@@ -46,6 +46,8 @@ func (t *Task) routine(ctx context.Context, b plan.Hosts) (time.Duration, error)
 		return forever, nil
 	case !due && !replace:
 		return time.Until(a.due), nil
+	case t.Leased() && !replace && t.rest(&t.Record) > 0:
+		return t.rest(&t.Record), nil
 	}
 	select {
 	case t.copying <- struct{}{}:
@@ -76,12 +78,26 @@ func (t *Task) routine(ctx context.Context, b plan.Hosts) (time.Duration, error)
 		t.Hosts.WarnOnce("the data of "+api.AppSubject(a.name)+" is not copied", err)
 		t.remember(a, func(m *memo) { m.copyErr = err })
 		a.failures++
-		a.retry = time.Now().Add(wait.Backoff{First: min(RetryAfter, t.Every), Longest: longestRetry}.After(a.failures))
+		backoff := wait.Backoff{First: min(RetryAfter, t.Every), Longest: longestRetry}
+		if t.Leased() {
+			backoff.Longest = RetryAfter
+		}
+		a.retry = time.Now().Add(backoff.After(a.failures))
 	}
 	if Same(before, t.Record) { // Nothing is written while nothing changes.
 		return 0, nil
 	}
 	return 0, t.save(ctx, t.Stored)
+}
+
+// secondOverdue reports whether data that is to fail over by itself has waited long enough for its second host.
+func (t *Task) secondOverdue(b plan.Hosts) bool {
+	if b.Alive[t.Second.Host] || !t.Leased() {
+		t.a.secondAway = time.Time{}
+		return false
+	}
+	t.a.secondAway = cmp.Or(t.a.secondAway, time.Now())
+	return time.Since(t.a.secondAway) >= RetryAfter
 }
 
 // LacksNode reports whether Kubernetes is known to have no Node for a place.
@@ -102,7 +118,7 @@ func (t *Task) chooseSecond(ctx context.Context) error {
 	if t.Chosen {
 		t.Warn("its copies now go to " + second.Host + ", since " + t.Second.Host + " is not in the cluster any more")
 	}
-	t.Second, t.Chosen = second, false
+	t.Second, t.Chosen, t.a.secondAway = second, false, time.Time{}
 	t.Remember(second)
 	return nil
 }
@@ -165,12 +181,16 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	if err := t.retire(ctx, to.Host); err != nil {
 		return err
 	}
-	at := t.Hosts.Now().UTC()
+	began, at := time.Now(), t.Hosts.Now().UTC()
 	source, err := t.look(ctx, t.On, steps.Args{Deep: true, Claims: t.Directories(plan.Claim.Settled)})
 	if err != nil {
 		return err
 	}
-	target, err := t.look(ctx, to, steps.Args{Verify: true})
+	verify := steps.Args{Verify: true}
+	if t.Leased() {
+		verify.Copy = &steps.Copy{At: at, Sum: source.Sum, Boot: source.Boot}
+	}
+	target, err := t.look(ctx, to, verify)
 	if err != nil {
 		return err
 	}
@@ -186,8 +206,15 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	exact := min(source.Format, target.Format) >= steps.Format
 	// A power cut can leave new content with old times. An older release stores no boot.
 	booted := c != nil && target.Boot != "" && c.Boot != source.Boot
-	if c == nil || c.Sum != source.Sum || booted || exact && (!c.Settled || c.Altered || t.Disrupted()) {
-		if c, err = t.transfer(ctx, to, source); err != nil {
+	unstaged := t.Leased() && c != nil && !target.Staged
+	stages := unstaged && target.Room > c.Size
+	t.remember(t.a, func(m *memo) { m.unstaged = unstaged && !stages })
+	if c == nil || c.Sum != source.Sum || booted || stages || target.Staged && !t.Leased() && t.Work != nil || exact && (!c.Settled || c.Altered || t.Disrupted()) {
+		recurs, sent := t.Leased() && t.Work == nil && c != nil && !booted && !stages, time.Now() // The others read all data, once.
+		if c, err = t.transfer(ctx, to, source); recurs {
+			t.charge(&t.Record, sent)
+		}
+		if err != nil {
 			return err
 		}
 		at = c.At
@@ -200,6 +227,11 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	}
 	if to.Host != t.On.Host {
 		t.noteCopy(plan.Copy{Place: to, Copy: *c}, at)
+	}
+	if t.Leased() {
+		t.a.due = began.Add(t.Every)
+		interval := time.Since(began) + max(0, t.rest(&t.Record))
+		t.remember(t.a, func(m *memo) { m.interval = interval })
 	}
 	return nil
 }
@@ -252,7 +284,11 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	}
 	c.Epoch, c.Serial, c.Version = t.stamp.Epoch, t.stamp.Serial, t.Release.Info.Version
 	moves := t.Work != nil && t.Work.Verb == api.VerbAppMove
-	return c, t.OnHost(ctx, to, steps.Keep, steps.Args{Ticket: ticket, Copy: c, Stage: moves}, nil)
+	standsBy := t.Leased() && to.Host != t.On.Host
+	if c.Transient = t.Leased() && t.Work == nil; standsBy {
+		ctx = t.ctx // A failover that interrupted it would have to compare all data.
+	}
+	return c, t.OnHost(ctx, to, steps.Keep, steps.Args{Ticket: ticket, Copy: c, Stage: moves, StandBy: standsBy}, nil)
 }
 
 func (t *Task) podUIDs(ctx context.Context) ([]string, error) {
@@ -349,7 +385,7 @@ func (t *Task) activate(ctx context.Context) error {
 		return err
 	}
 	if t.Copy != nil && t.Copy.Sum == c.Sum {
-		c.At = copied(&t.Record, t.memoOf(t.Name))
+		c.At = later(c.At, copied(&t.Record, t.memoOf(t.Name)))
 	}
 	t.Copy = &plan.Copy{Place: w.To, Copy: c}
 	t.remember(t.a, func(m *memo) { m.checked, m.copyErr, m.restoreFlags = time.Time{}, nil, "" })

@@ -7,10 +7,13 @@ import (
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
@@ -33,6 +36,15 @@ type Hosts interface {
 	CanFence(ctx context.Context) bool
 	SwitchOff(ctx context.Context, host string) error
 	Marked() <-chan struct{} // delivers when a Node was marked as out of service
+
+	// These serve an automatic failover.
+	Call(ctx context.Context, host, path string, in, out any) error
+	VoterNames() []string
+	IsCandidate(name string) bool
+	VolumeLease() lease.Timings
+	Paused() bool
+	WatchesPods() bool           // the master looks for lost hosts
+	CheckLost(host string) error // nil = it has found one lost; see [pods.Mover.CheckLost]
 }
 
 // Kubernetes is the part of [kube.Client] that the reconciler uses.
@@ -47,6 +59,7 @@ type Kubernetes interface {
 	Pods(ctx context.Context, namespace, label string) ([]kube.Pod, error)
 	Warning(ctx context.Context, p kube.Pod) string
 	NodeList(ctx context.Context) ([]kube.Node, error)
+	NodeLease(ctx context.Context, node string) (kube.NodeLease, error)
 	WakeOnChange(ctx context.Context, collection string, wake chan<- struct{})
 }
 
@@ -55,12 +68,27 @@ type members struct {
 	*cluster.Directory
 	*jobs.Runner
 	mastership *mastership.Supervisor
+	mover      *pods.Mover
 }
 
 func (m members) Self() string                { return m.Config.Node }
 func (m members) IsGuest(name string) bool    { return m.Port.Guest(name) }
 func (m members) WasRemoved(name string) bool { return m.Roster().WasRemoved(name) }
 func (m members) Marked() <-chan struct{}     { return m.mastership.Marked() }
+
+func (m members) WatchesPods() bool           { return m.mover.Enabled() }
+func (m members) CheckLost(host string) error { return m.mover.CheckLost(host) }
+func (m members) Paused() bool                { return m.Quorum.State().Pause.Phase != quorum.Running }
+func (m members) VolumeLease() lease.Timings  { return lease.Timings{TTL: m.Config.LeaseTTL}.Volume() }
+
+func (m members) IsCandidate(name string) bool {
+	member, _ := m.Member(name)
+	return member.Tags[cluster.TagCandidate] != ""
+}
+
+func (m members) Call(ctx context.Context, host, path string, in, out any) error {
+	return m.Directory.Ask(ctx, host, path, in, out)
+}
 
 func (m members) Ask(ctx context.Context, host, name string, args, result any) error {
 	return m.Runner.Ask(ctx, host, name, args, result)

@@ -116,6 +116,11 @@ func (t *Term) orderOnce(ctx context.Context, r Request) (api.AppPlan, error) {
 		d.cancel()
 		return d.AppPlan, nil
 	}
+	if !d.Refused() {
+		if err := d.planAuto(ctx); err != nil {
+			return api.AppPlan{}, err
+		}
+	}
 	d.summarise()
 	switch {
 	case r.DryRun:
@@ -158,7 +163,7 @@ func (d *Draft) summarise() {
 // replace work that only waits for the pods.
 func (d *Draft) Admit(replacesWait bool) bool {
 	record, spec := d.Record, d.App
-	if record.Work != nil && record.Work.OnlyWaits() && replacesWait {
+	if record.Work.Prefetches() || record.Work != nil && record.Work.OnlyWaits() && replacesWait {
 		record.Work = nil
 	}
 	switch {

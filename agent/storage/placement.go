@@ -79,6 +79,9 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 			d.Stays = append(d.Stays, filepath.Join(steps.Dir(d.Name, record.Disk(a.Host)), a.Name)+" on "+a.Host+", until you delete it")
 		}
 		record.Asides = nil
+		for i := range record.Stale { // Its host may never return.
+			record.Stale[i].Lost = false
+		}
 	}
 	if d.App.InPlace != nil {
 		record.InPlace = *d.App.InPlace

@@ -72,7 +72,7 @@ func (t *Task) DeletePods(ctx context.Context, pods []kube.Pod, except string, f
 	}
 	for _, p := range pods {
 		path := t.podPath(p.Metadata.Name)
-		if node, _ := NodeNamed(nodes, p.Spec.NodeName); force || node.Off {
+		if node, _ := NodeNamed(nodes, p.Spec.NodeName); force || node.Off || t.Revokes() {
 			path += "?gracePeriodSeconds=0"
 		} else if p.Metadata.DeletionTimestamp != "" {
 			continue

@@ -77,6 +77,7 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 	for _, aside := range undecidedAsides(r) {
 		a.Warnings = append(slices.Clip(a.Warnings), undecided(r, aside).Error())
 	}
+	t.describeAuto(&a, r, m)
 	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
 	switch w := r.Work; {
 	case w != nil && (!w.OnlyWaits() || t.Alive(r.On.Host)):
@@ -171,6 +172,9 @@ func (t *Term) waiting(r *plan.Record) api.Problem {
 			age = d.Round(time.Minute).String()
 		}
 		p.Do += "; or pull its plug and type `sudo relevo lost " + r.On.Host + "`, which starts it on " + r.Copy.Place.Host + " from its copy, made " + age + " ago"
+		if g := t.memoOf(r.Name).guarded; r.Leased() && g.obstacle != nil {
+			p.Why += "; it has not moved by itself: " + g.obstacle.Error()
+		}
 	}
 	return p
 }
@@ -198,7 +202,13 @@ func (k *Keeper) Problems() (out []api.Problem) {
 		r := &m.record
 		loss, lost := lossOf(r, m)
 		asides := undecidedAsides(r)
+		if back := r.Unaccepted(); back != nil && r.Runs() {
+			out = append(out, moved(r, back))
+			asides = slices.DeleteFunc(asides, func(a plan.Aside) bool { return a.Host == back.From })
+		}
+		exposed, isExposed := t.exposed(r, m)
 		switch {
+		case t.aboutToMove(r, m):
 		case r.Name == "" || r.Work != nil && (!r.Runs() || t.Alive(r.On.Host) || t.IsOff(r)):
 		case r.Runs() && !t.Alive(r.On.Host):
 			out = append(out, t.waiting(r))
@@ -217,8 +227,14 @@ func (k *Keeper) Problems() (out []api.Problem) {
 			if second := r.Second.Host; second != "" && !t.Alive(second) && !t.Hosts.WasRemoved(second) {
 				do = "switch " + second + " on; or choose another host with " + api.AppCommand("copy", r.Name, "--copy-on HOST")
 			}
-			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppCopy, Values: api.Values{Name: r.Name},
+			values := api.Values{Name: r.Name}
+			if r.Leased() && !t.Alive(r.Second.Host) { // It then shares the message about that host.
+				values.Node = r.Second.Host
+			}
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppCopy, Values: values,
 				What: what, Why: m.copyErr.Error(), Do: do})
+		case isExposed:
+			out = append(out, exposed)
 		case len(asides) > 0 && !r.Removed && !r.Vacant():
 			aside := asides[len(asides)-1]
 			loss := undecided(r, aside)

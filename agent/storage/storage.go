@@ -25,6 +25,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/lease"
@@ -55,8 +56,8 @@ type Keeper struct {
 }
 
 // New makes a Keeper.
-func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, m *mastership.Supervisor, kinds ...Kind) *Keeper {
-	return &Keeper{Hosts: members{c, j, m}, Log: c.Log, Kinds: kinds, cluster: c, audit: a, jobs: j, phase: c.WatchPhase()}
+func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, m *mastership.Supervisor, p *pods.Mover, kinds ...Kind) *Keeper {
+	return &Keeper{Hosts: members{c, j, m, p}, Log: c.Log, Kinds: kinds, cluster: c, audit: a, jobs: j, phase: c.WatchPhase()}
 }
 
 // Run keeps the applications whenever this host is the master.

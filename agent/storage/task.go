@@ -49,6 +49,9 @@ func (t *Task) For(r *plan.Record) *Task {
 func (t *Task) do(ctx context.Context, step string) error {
 	switch step {
 	case plan.Stop:
+		if err := t.confirmLoss(ctx); err != nil {
+			return err
+		}
 		return t.Until(ctx, StopLimit, t.stop)
 	case plan.Start:
 		return t.Until(ctx, APILimit, func(ctx context.Context) error { return t.workload.Start(ctx, t) })
@@ -61,11 +64,20 @@ func (t *Task) do(ctx context.Context, step string) error {
 	case plan.Activate:
 		return t.activate(ctx)
 	case plan.Switch:
-		return nil
+		return t.confirmLoss(ctx)
+	case plan.Revoke:
+		return t.revoke(ctx)
+	case plan.Settle:
+		return t.settle(ctx)
 	case plan.Purge:
 		return t.purge(ctx)
 	}
-	return t.workload.Do(ctx, t, step)
+	err := t.workload.Do(ctx, t, step)
+	if err != nil && ctx.Err() == nil && t.Work.Prefetches() {
+		t.Warn(t.Work.To.Host + " has not fetched the images in advance: " + err.Error())
+		return nil
+	}
+	return err
 }
 
 // UnknownStep is the failure for a step of a later release.

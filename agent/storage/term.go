@@ -47,7 +47,8 @@ type Term struct {
 
 	mu      sync.Mutex
 	workers map[string]*worker
-	off     map[string]bool // Nodes that are out of service
+	off     map[string]bool      // Nodes that are out of service
+	rested  map[string]time.Time // by host, when its disk may take the next frequent copy
 }
 
 // serve keeps the applications until this host is not the master any more.
@@ -80,7 +81,7 @@ func (k *Keeper) serve(ctx context.Context) {
 
 // NewTerm makes a Term that does nothing by itself.
 func NewTerm(ctx context.Context, hosts Hosts, client Kubernetes, kinds ...Kind) *Term {
-	t := &Term{Hosts: hosts, API: client, ctx: ctx, copying: make(chan struct{}, 2), added: make(chan struct{}, 1), workers: map[string]*worker{}}
+	t := &Term{Hosts: hosts, API: client, ctx: ctx, copying: make(chan struct{}, 2), added: make(chan struct{}, 1), workers: map[string]*worker{}, rested: map[string]time.Time{}}
 	for _, kind := range kinds {
 		t.workloads = append(t.workloads, kind(t))
 	}
@@ -254,6 +255,7 @@ func (t *Term) tell(before, now plan.Hosts) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, a := range t.workers {
+		wait.Wake(a.look)
 		if wait.Wake(a.wake); slices.ContainsFunc(a.record.InUse(), func(p plan.Place) bool { return now.Off[p.Host] && !before.Off[p.Host] }) {
 			a.interrupt()
 		}

@@ -182,7 +182,7 @@ func (t *Task) publish(ctx context.Context) error {
 	revision := t.stamp.Revision
 	hosts := slices.DeleteFunc(t.witnesses(&t.Record), func(host string) bool {
 		w := t.a.witnesses[host]
-		return w.Revision == revision || !w.failed.IsZero() || t.Disrupted() && w.Revision.Epoch == revision.Epoch && !t.HasPlace(host)
+		return w.Revision == revision || !w.failed.IsZero() || t.Disrupted() && w.Revision.Epoch == revision.Epoch && !t.HasPlace(host) && t.hasTerms(w)
 	})
 	if len(hosts) == 0 {
 		return nil
@@ -197,6 +197,12 @@ func (t *Task) publish(ctx context.Context) error {
 	}
 	t.store(ctx, hosts, steps.State{Revision: revision, Content: content})
 	return ctx.Err()
+}
+
+// hasTerms reports whether a witness would grant the leases that the record allows.
+func (t *Task) hasTerms(w witness) bool {
+	known := decodeTestimony(t.Name, w.State)
+	return known != nil && known.Record.Terms() == t.Terms()
 }
 
 // Tombstone leaves only the revision with the witnesses, so that a host which is away now cannot bring the record back.

@@ -18,7 +18,8 @@ import (
 type worker struct {
 	name string
 	wake chan struct{}
-	memo // under term.mu
+	look chan struct{} // wakes its guard
+	memo               // under term.mu
 
 	witnesses    map[string]witness // by host
 	due          time.Time          // of the next copy
@@ -26,8 +27,12 @@ type worker struct {
 	failures     int                // of copies, in a row
 	gaveUp       time.Time          // when a return last failed
 	retireFailed time.Time
-	finished     bool // work has ended since the workload was last maintained
-	last         bool // it was stopped or removed, and what it wrote last is not copied yet
+	finished     bool      // work has ended since the workload was last maintained
+	last         bool      // it was stopped or removed, and what it wrote last is not copied yet
+	secondAway   time.Time // since when the second host is silent
+
+	endGuard context.CancelFunc // nil = it has no guard
+	guarding steps.Revision     // of the record that the guard was last told of
 }
 
 type memo struct {
@@ -43,6 +48,12 @@ type memo struct {
 	restoreFlags string   // what a restore needs after a return has failed
 	down         string   // why it does not run
 	downFor      int      // so many looks in a row have found that
+
+	revision  steps.Revision // of record
+	guarded   guarded
+	attempted time.Time     // when an automatic failover last began
+	interval  time.Duration // between the last frequent copy and the next
+	unstaged  bool          // the second host has no room to prepare a failover
 }
 
 // Enqueue makes an application read its record again, and starts its worker if it has none.
@@ -57,7 +68,7 @@ func (t *Term) Enqueue(name string) {
 	if t.ctx.Err() != nil || t.workload(name) == nil {
 		return
 	}
-	a := &worker{name: name, wake: make(chan struct{}, 1), memo: memo{interrupt: func() {}}, witnesses: map[string]witness{}}
+	a := &worker{name: name, wake: make(chan struct{}, 1), look: make(chan struct{}, 1), memo: memo{interrupt: func() {}}, witnesses: map[string]witness{}}
 	a.due = time.Now().Add(time.Minute) // A new master has other things to do first.
 	t.workers[name] = a
 	t.wg.Go(func() { t.runWorker(a) })
@@ -71,6 +82,7 @@ func (t *Term) suspend(suspended bool) {
 	for _, a := range t.workers {
 		a.interrupt()
 		wait.Wake(a.wake)
+		wait.Wake(a.look)
 	}
 }
 
@@ -94,6 +106,7 @@ var ErrGone = errors.New("the application has no record any more")
 
 // runWorker reconciles an application until it is gone.
 func (t *Term) runWorker(a *worker) {
+	defer t.setGuard(a, new(Stored))
 	backoff := wait.Backoff{First: time.Second / 2, Longest: 30 * time.Second}
 	for t.ctx.Err() == nil {
 		ctx, cancel := context.WithCancel(t.ctx)
@@ -148,7 +161,7 @@ func (t *Term) reconcile(ctx context.Context, a *worker) (time.Duration, error) 
 	if replaced, err := task.consult(ctx); replaced || err != nil {
 		return 0, err
 	}
-	t.remember(a, func(m *memo) { m.record, m.consulted = s.Clone(), true })
+	t.remember(a, func(m *memo) { m.record, m.revision, m.consulted = s.Clone(), s.stamp.Revision, true })
 	wait.Wake(t.added)
 	if err := task.ReleaseData(ctx); err != nil {
 		return 0, err
@@ -156,6 +169,7 @@ func (t *Term) reconcile(ctx context.Context, a *worker) (time.Duration, error) 
 	if err := task.publish(ctx); err != nil {
 		return 0, err
 	}
+	t.setGuard(a, s)
 	b := t.hostStates(s.Record)
 	rest := RetryAfter - time.Since(a.gaveUp)
 	switch {
@@ -163,6 +177,8 @@ func (t *Term) reconcile(ctx context.Context, a *worker) (time.Duration, error) 
 		return rest, nil
 	case s.React(b, jobs.NewID()):
 		t.log.Warn("a host of an application is off", "application", a.name, "runs_on", s.On.Host)
+		return 0, t.save(ctx, s)
+	case task.beginFailover(), b.Alive[s.On.Host] && b.Alive[s.Second.Host] && s.BeginPrefetch(jobs.NewID()):
 		return 0, t.save(ctx, s)
 	case s.Work != nil:
 		return 0, task.work(ctx)
@@ -192,7 +208,7 @@ func (t *Task) work(ctx context.Context) error {
 	case err != nil:
 		t.log.Warn("the work on an application has failed", "application", a.name, "order", string(w.Verb), "step", w.Step(), "err", err)
 		t.Fail(err.Error())
-		if w.Verb == api.VerbLost {
+		if w.Verb == api.VerbLost && !w.Automatic() {
 			a.gaveUp = time.Now()
 		}
 	case w.Step() == plan.Forget:

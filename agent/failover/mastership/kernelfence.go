@@ -13,8 +13,6 @@ import (
 )
 
 const (
-	// fenceTries covers a stall, and a transaction that another program's flush has voided.
-	fenceTries = 3
 	// fenceRetryPause is the pause after a kernel has refused the fence. Each try may run modprobe.
 	fenceRetryPause = time.Minute
 	// fenceSweep is how often a host that needs no fence makes sure that it has none. A firewall that was saved
@@ -146,7 +144,7 @@ func (f *kernelFence) apply(o fenceOrder) {
 	if f.clock() < f.retryAt {
 		return
 	}
-	err := tryFence(func() error { return f.kernel.Until(o.deadline, o.muted) })
+	err := gate.Retry(func() error { return f.kernel.Until(o.deadline, o.muted) })
 	switch {
 	case err == nil:
 		f.applied, f.retryAt = o, 0
@@ -162,20 +160,11 @@ func (f *kernelFence) apply(o fenceOrder) {
 
 // lift removes the fence, and reports whether that has worked.
 func (f *kernelFence) lift(stopped bool) bool {
-	err := tryFence(func() error { return f.kernel.Lift(stopped) })
+	err := gate.Retry(func() error { return f.kernel.Lift(stopped) })
 	if err != nil {
 		f.log.Error("cannot lift the kernel fence, which may silence the API's ports", "err", err, "do", "sudo systemctl restart relevo")
 	}
 	return err == nil
-}
-
-func tryFence(change func() error) (err error) {
-	for range fenceTries {
-		if err = change(); err == nil {
-			break
-		}
-	}
-	return err
 }
 
 // Mute silences the API of a master whose agent is about to end, until the next agent renews the lease. It reports

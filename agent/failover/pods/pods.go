@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/events/timeline"
@@ -58,6 +59,8 @@ type Mover struct {
 	// spared has, by host, the renewal of its Node lease at a final verdict. Gossip cannot tell when that absence ends:
 	// a member that returns from a partition spreads old news, which revives dead hosts for a while.
 	spared sync.Map
+	// judged has, by host, the suspect that this master has last given a verdict.
+	judged sync.Map
 
 	surveying chan struct{} // held during a survey, so that suspects share one
 	survey    atomic.Pointer[survey]
@@ -87,7 +90,23 @@ func (m *Mover) connect() (Kubernetes, error) {
 	return kube.OpenMaster(m.cluster.Config.Candidate.ControlPlane.API)
 }
 
-func (m *Mover) enabled() bool { return m.cluster.Live.Load().Candidate.PodFailover }
+// CheckLost returns nil if this master has found a host lost, and it has not been back since; else why not.
+func (m *Mover) CheckLost(host string) error {
+	v := unconfirmed
+	if s, found := m.judged.Load(host); found && !s.(*suspect).returned.Load() {
+		v = *s.(*suspect).outcome.Load()
+	}
+	if m.cluster.Quorum.State().Pause.Phase != quorum.Running {
+		v = paused
+	}
+	if v == lost {
+		return nil
+	}
+	return errors.New(string(v))
+}
+
+// Enabled reports whether this host looks for lost hosts while it is the master.
+func (m *Mover) Enabled() bool { return m.cluster.Live.Load().Candidate.PodFailover }
 
 // Run works until ctx ends.
 func (m *Mover) Run(ctx context.Context) error {
@@ -104,7 +123,7 @@ func (m *Mover) runPhase(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	m.recorded.Store(nil)
-	enabled := m.enabled()
+	enabled := m.Enabled()
 	wg.Go(func() {
 		m.cluster.Live.Await(ctx, func(c *config.Config) bool { return c.Candidate.PodFailover != enabled })
 		cancel()
@@ -152,6 +171,7 @@ func (m *Mover) deposed() string {
 // watch examines a host once for each absence. Gossip lists only hosts that this agent has seen alive, so one that is
 // slow to boot after a blackout is not suspected.
 func (m *Mover) watch(ctx context.Context) {
+	defer m.judged.Clear()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	changes := m.cluster.Pool.Watch()

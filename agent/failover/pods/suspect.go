@@ -26,6 +26,7 @@ type suspect struct {
 	servingSince time.Time
 	failed       atomic.Bool // in gossip
 	returned     atomic.Bool
+	outcome      atomic.Pointer[verdict] // for [Mover.CheckLost]
 
 	client    Kubernetes
 	node      kube.Node
@@ -95,7 +96,10 @@ func (s *suspect) step(ctx context.Context) (done bool, err error) {
 	if s.returned.Load() {
 		return true, nil
 	}
-	s.verdict, err = s.judge(ctx)
+	if s.verdict, err = s.judge(ctx); err == nil {
+		s.outcome.Store(new(s.verdict))
+		s.judged.Store(s.member.Node, s)
+	}
 	if err != nil || s.verdict != lost {
 		return s.verdict.final() || s.verdict == renewing && !s.failed.Load(), err
 	}

@@ -53,26 +53,41 @@ type Fence struct {
 }
 
 // Until lets packets pass until deadline at the latest. It also restores rules that another program has removed.
-//
-// The kernel counts a timeout from its arrival, so a process that stalls after reading the clock would extend the
-// lease. Therefore the sets are new each time, and the rules switch to them only when the clock has shown that they
-// arrived promptly. That second step may be as late as it likes.
 func (f Fence) Until(deadline time.Duration) error {
 	c, err := dial()
 	if err != nil {
 		return err
 	}
 	defer c.CloseLasting()
-	old := fenceSets(c)
-	begin := f.Clock()
-	rules, err := f.addSets(c, deadline-begin-FenceSlack)
+	return renew(c, fenceChains, f.Clock, func(arrival time.Duration) ([]*nftables.Rule, error) { return f.addSets(c, deadline-arrival) })
+}
+
+// renew gives some chains the rules that addSets returns. That gets the latest time at which its sets may arrive.
+//
+// The kernel counts a timeout from its arrival, so a process that stalls after reading the clock would extend the
+// lease. Therefore the sets are new each time, and the rules switch to them only when the clock has shown that they
+// arrived promptly. That second step may be as late as it likes.
+func renew(c *nftables.Conn, chains []*nftables.Chain, clock func() time.Duration, addSets func(arrival time.Duration) ([]*nftables.Rule, error)) error {
+	old := setsOf(c, chains)
+	arrival := clock() + FenceSlack
+	rules, err := addSets(arrival)
 	if err != nil {
-		return fmt.Errorf("add sets with timeouts to the tables %s of nftables: %.200s", fenceTable.Name, err)
+		return fmt.Errorf("add sets with timeouts to the tables %s of nftables: %.200s", chains[0].Table.Name, err)
 	}
-	if f.Clock()-begin > FenceSlack {
+	if clock() > arrival {
 		return ErrStalled
 	}
-	return replaceFence(c, rules, old)
+	return replaceRules(c, chains, rules, old)
+}
+
+// Retry repeats a change of a fence. That covers a stall, and a transaction that another program's flush has voided.
+func Retry(change func() error) (err error) {
+	for range 3 {
+		if err = change(); err == nil {
+			break
+		}
+	}
+	return err
 }
 
 // addSets creates sets whose elements expire after timeout, and returns the rules that would use them.
@@ -124,10 +139,10 @@ func isLocalReset() []expr.Any {
 		header(flagsOffset, 1), &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{rst}, Xor: []byte{0}}, compare(expr.CmpOpNeq, 0))
 }
 
-// replaceFence replaces the rules and deletes the old sets, in one transaction. The chains always stay: when a
+// replaceRules replaces the rules and deletes the old sets, in one transaction. The chains always stay: when a
 // chain is deleted, the kernel drops the packets in the gate's queue.
-func replaceFence(c *nftables.Conn, rules []*nftables.Rule, old []*nftables.Set) error {
-	for _, chain := range fenceChains {
+func replaceRules(c *nftables.Conn, chains []*nftables.Chain, rules []*nftables.Rule, old []*nftables.Set) error {
+	for _, chain := range chains {
 		c.AddTable(chain.Table)
 		c.AddChain(chain)
 		c.FlushChain(chain)
@@ -139,13 +154,13 @@ func replaceFence(c *nftables.Conn, rules []*nftables.Rule, old []*nftables.Set)
 		c.DelSet(set)
 	}
 	if err := c.Flush(); err != nil {
-		return fmt.Errorf("write the rules of the tables %s of nftables: %.200s", fenceTable.Name, err)
+		return fmt.Errorf("write the rules of the tables %s of nftables: %.200s", chains[0].Table.Name, err)
 	}
 	return nil
 }
 
-func fenceSets(c *nftables.Conn) (all []*nftables.Set) {
-	for _, chain := range fenceChains {
+func setsOf(c *nftables.Conn, chains []*nftables.Chain) (all []*nftables.Set) {
+	for _, chain := range chains {
 		sets, _ := c.GetSets(chain.Table) // an error means that there is no such table
 		all = append(all, sets...)
 	}
@@ -180,7 +195,7 @@ func Lift(stopped bool) error {
 				resetErr = c.Flush()
 			}
 		}
-		return errors.Join(resetErr, replaceFence(c, nil, sets))
+		return errors.Join(resetErr, replaceRules(c, fenceChains, nil, sets))
 	})
 }
 
@@ -194,7 +209,7 @@ func withFence(change func(*nftables.Conn, []*nftables.Set) error) error {
 		return err
 	}
 	defer c.CloseLasting()
-	if sets := fenceSets(c); len(sets) > 0 {
+	if sets := setsOf(c, fenceChains); len(sets) > 0 {
 		return change(c, sets)
 	}
 	return nil

@@ -59,7 +59,7 @@ func TestFenceExpires(t *testing.T) {
 			t.Errorf("%s stays silent after a renewal", address)
 		}
 	}
-	if n := len(fenceSets(new(nftables.Conn))); n != 3 {
+	if n := len(setsOf(new(nftables.Conn), fenceChains)); n != 3 {
 		t.Errorf("the renewals have left %d sets, want 3", n)
 	}
 }

@@ -205,7 +205,7 @@ func (a analysis) addAbsent(node string, p api.Problem) {
 func (a analysis) causeOf(p api.Problem) *cause {
 	for _, node := range hostsOf(p) {
 		// An application that waits and a loss need the owner's decision, and may become known after their host was reported.
-		if c := a.causes[hostPrefix+node]; c != nil && !isOneOf(p, api.CodeAppWaits, api.CodeWritesLost) {
+		if c := a.causes[hostPrefix+node]; c != nil && !isOneOf(p, api.CodeAppWaits, api.CodeAppMoved, api.CodeWritesLost) {
 			return c
 		}
 	}

@@ -3,8 +3,8 @@ package mirror
 import (
 	"bufio"
 	"errors"
-	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -17,7 +17,7 @@ import (
 // An undo log is a directory:
 //
 //	1, 2, …      batches of records, each ended by kindPass. One describes the mirror before some changes
-//	removed/N.M  the files and directories that batch N has removed or replaced
+//	removed/…    the files and directories that the batches have removed or replaced
 //
 // A batch is on the disk before the first of its changes is made. So it can be replayed whether none, some or all of
 // them were made, and it can be replayed again.
@@ -126,7 +126,7 @@ func (b *batch) remove(path string) error {
 		b.queue(0, func() error { return b.root.RemoveAll(path) })
 		return nil
 	}
-	name := fmt.Sprintf("%d.%d", b.number, len(b.changes))
+	name := strconv.FormatUint(rand.Uint64(), 36) // It stays unique when logs are merged.
 	b.queue(0, func() error {
 		return inParent(b.root, "move", path, func(parent int, base string) error {
 			return unix.Renameat(parent, base, unix.AT_FDCWD, filepath.Join(b.undo, removedDir, name))

@@ -83,25 +83,16 @@ func RollBack(ctx context.Context, mirror, undo string) error {
 
 // replay applies one batch of an undo log. bringBack puts a removed entry at its path.
 func replay(ctx context.Context, root *os.Root, undo string, number int, bringBack func(from, path string) error) error {
-	f, err := os.Open(filepath.Join(undo, strconv.Itoa(number)))
-	if err != nil {
-		return err
-	}
-	defer f.Close()
 	var attrs []record // They come last, since the other records change times.
-	for in := bufio.NewReaderSize(f, chunkSize); ; {
-		rec, err := readRecord(in)
-		if err != nil {
-			return pathError("read the undo log", f.Name(), err)
-		}
-		if rec.kind == kindPass {
-			break
-		}
+	err := eachRecord(filepath.Join(undo, strconv.Itoa(number)), func(rec record) error {
 		if rec.kind == kindAttrs {
 			attrs = append(attrs, rec)
-		} else if err := undoRecord(ctx, root, undo, rec, bringBack); err != nil {
-			return err
+			return nil
 		}
+		return undoRecord(ctx, root, undo, rec, bringBack)
+	})
+	if err != nil {
+		return err
 	}
 	for _, rec := range attrs {
 		if err := undoRecord(ctx, root, undo, rec, bringBack); err != nil {
@@ -109,6 +100,24 @@ func replay(ctx context.Context, root *os.Root, undo string, number int, bringBa
 		}
 	}
 	return nil
+}
+
+// eachRecord reads a batch, up to the record that ends it.
+func eachRecord(batch string, use func(record) error) error {
+	f, err := os.Open(batch)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	for in := bufio.NewReaderSize(f, chunkSize); ; {
+		rec, err := readRecord(in)
+		if err != nil || rec.kind == kindPass {
+			return pathError("read the undo log", batch, err)
+		}
+		if err := use(rec); err != nil {
+			return err
+		}
+	}
 }
 
 // undoRecord passes over a path that somebody has deleted from the mirror, so that all others are still restored.

@@ -30,7 +30,8 @@ type Record struct {
 	Asides []Aside       `json:"asides,omitempty"`
 	Shrunk *Shrunk       `json:"shrunk,omitempty"`
 	// InPlace allows a return after a loss to delete the older copies, if it has no room otherwise.
-	InPlace bool `json:"in_place,omitempty"`
+	InPlace bool  `json:"in_place,omitempty"`
+	Auto    *Auto `json:"auto_failover,omitempty"` // nil = a lost host is waited for
 
 	Claims   []Claim  `json:"claims,omitempty"` // of a protected namespace
 	Former   []Former `json:"former,omitempty"`
@@ -100,6 +101,7 @@ type Work struct {
 	To     Place          `json:"to,omitzero"`      // gets the copies of this work, and the application if that moves
 	From   Place          `json:"from,omitzero"`    // had the data before Switch
 	Lost   bool           `json:"lost,omitempty"`   // that host was off when the work began
+	Heard  time.Time      `json:"heard,omitzero"`   // when its lease was last renewed; see [Work.Automatic]
 	Backup *api.AppBackup `json:"backup,omitempty"` // a restore takes its data, in the place of a copy
 	Source
 	AcceptEmpty bool `json:"accept_empty,omitempty"` // the operator has emptied the data on purpose

@@ -40,7 +40,11 @@ func (s Stamp) Update(r *Record, now time.Time) Stamp {
 	if r.Copy != nil {
 		copyPlace = r.Copy.Place
 	}
-	text, _ := json.Marshal([]any{lineage, r.Stopped, r.Removed, r.Second, r.Chosen, r.Every, r.InPlace, r.Stale, copyPlace, work}) // They came from JSON.
+	counted := []any{lineage, r.Stopped, r.Removed, r.Second, r.Chosen, r.Every, r.InPlace, r.Stale, copyPlace, work}
+	if r.Auto != nil { // Other records keep the digest that older releases give them.
+		counted = append(counted, r.Auto.Wait, r.Auto.MaxLoss, r.Leased())
+	}
+	text, _ := json.Marshal(counted) // They came from JSON.
 	sum := sha256.Sum256(text)
 	digest := hex.EncodeToString(sum[:8])
 	if digest != s.Digest {

@@ -75,6 +75,10 @@ func (r *Record) Begin(verb api.Verb, to Place, next *Release, ticket string) {
 func (r *Record) Advance(now time.Time) {
 	w := r.Work
 	switch w.Step() {
+	case Pull:
+		if r.Auto != nil && (w.Prefetches() || w.Verb == api.VerbVolumeProtect) {
+			r.Auto.Pulled = r.imagesOnSecond()
+		}
 	case Directory:
 		if w.Verb == api.VerbAppUpdate {
 			r.Half = w.Next
@@ -112,7 +116,7 @@ func (r *Record) switchHost(now time.Time) {
 		if stale := &r.Stale[len(r.Stale)-1]; w.Lost || w.Verb == api.VerbLost {
 			stale.Lost, stale.Replacement = true, &Copy{w.To, copied}
 		}
-		r.CameBack = &api.AppReturn{At: now, From: from.Host, Copied: copied.At}
+		r.CameBack = &api.AppReturn{At: now, From: from.Host, Copied: copied.At, Lost: w.Heard}
 	}
 	if r.Second.Host == w.To.Host {
 		r.Second, r.Chosen = from, r.Chosen && w.Verb == api.VerbAppMove
@@ -156,6 +160,8 @@ func (r *Record) Fail(why string) {
 		back = []string{Stop, Apply, Back, Start, Await}
 	case w.Verb == api.VerbAppUpdate && w.Reached(Apply):
 		back = []string{Apply, Start, Await}
+	case w.Automatic() && !w.passed(Switch):
+		back = w.backFromFailover()
 	case w.passed(Switch) || !w.Reached(Stop):
 	case r.Half != nil: // its data may be that of the new release, which the old one must not get
 	case w.Verb == api.VerbLost: // so that it runs if its host returns

@@ -17,6 +17,7 @@ type Template struct {
 	Metadata struct{ Annotations map[string]string }
 	Spec     struct {
 		Containers, InitContainers []Container
+		HostNetwork                bool
 		ImagePullSecrets           []struct{ Name string }
 		Volumes                    []struct {
 			Name     string
@@ -95,6 +96,22 @@ func (all Templates) Uncopied() string {
 		return ""
 	}
 	return "the data in the hostPath " + strings.Join(paths, ", ") + " is in no copy and no backup, and does not move"
+}
+
+// multusNetworks is the annotation that gives a pod further network interfaces.
+const multusNetworks = "k8s.v1.cni.cncf.io/networks"
+
+// Unfenced tells why the host's firewall cannot silence one of the pods; "" = it can silence all.
+func (all Templates) Unfenced() string {
+	for _, w := range all {
+		switch {
+		case w.Spec.HostNetwork:
+			return "a pod has hostNetwork, so its packets cannot be told from the host's: give it a Service or a hostPort in its place"
+		case w.Metadata.Annotations[multusNetworks] != "":
+			return "a pod has a further network by " + multusNetworks + ", whose packets do not pass the host's firewall"
+		}
+	}
+	return ""
 }
 
 // PullSecrets returns the names of the Secrets with which the images are pulled.

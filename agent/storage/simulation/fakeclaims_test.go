@@ -95,10 +95,14 @@ func (w *world) effect() error {
 // claimsKube adds volumes, claims and the StatefulSet to the API.
 type claimsKube struct{ fakeKube }
 
-func (k claimsKube) WakeOnChange(_ context.Context, _ string, wake chan<- struct{}) {
+func (k claimsKube) WakeOnChange(_ context.Context, collection string, wake chan<- struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.volumesChanged = wake
+	if collection == volumesPath {
+		k.volumesChanged = wake
+	} else {
+		k.podsChanged = wake
+	}
 	wait.Wake(wake)
 }
 

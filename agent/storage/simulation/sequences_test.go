@@ -91,6 +91,12 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 			return nil
 		})
 	}
+	flags.StringVar(&r.App.FailoverWait, "failover-wait", "", "")
+	flags.StringVar(&r.App.MaxLoss, "max-loss", "", "")
+	flags.BoolFunc("auto-failover", "", func(value string) error {
+		r.App.AutoFailover = new(value == "true")
+		return nil
+	})
 	r.App.InPlace = flags.Bool("in-place", false, "")
 	flags.Parse(words[3:])
 	p, err := o.keeper.Term().Order(o.t.Context(), r)
@@ -115,7 +121,7 @@ func (o *operator) must(line string) {
 // set changes the state of a host. A master that is lost has a successor.
 func (o *operator) set(h *machine, state hostState) {
 	o.tell("%s %s", h.name, []string{"is up", "loses power", "is cut off", "leaves"}[state])
-	h.state = state
+	h.state, h.heard = state, time.Now()
 	switch state {
 	case up:
 		delete(o.Off, h.name)

@@ -64,6 +64,10 @@ type machine struct {
 	noDevice        bool // the pod cannot start there
 	boots           int
 	tight           bool // its disk has no room for the data beside a copy
+
+	planned             bool     // it has announced its absence
+	covered             []uint32 // the pods of its lease
+	heard, kubeletHeard time.Time
 }
 
 // container has mounted the data, and follows the directory wherever that is moved.
@@ -105,6 +109,7 @@ type world struct {
 	steps      map[string]int
 
 	volumesChanged chan<- struct{}
+	podsChanged    chan<- struct{}
 	nodeSelector   string // of the StatefulSet, as JSON
 	alsoMounts     string // a further claim of its pod
 	refusesVolumes bool
@@ -199,10 +204,15 @@ func (w *world) record() (r plan.Record) {
 // pass lets time pass. Afterwards all other goroutines are blocked, so the test needs no lock.
 func (w *world) pass(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); {
-		time.Sleep(time.Second)
-		synctest.Wait()
+		w.passBriefly(time.Second)
 		w.runKubelets()
 	}
+}
+
+// passBriefly lets time pass in which the kubelets do nothing.
+func (w *world) passBriefly(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
 }
 
 func (w *world) kill(selected func(*container) bool) {
@@ -236,6 +246,7 @@ func (w *world) runKubelets() {
 func (w *world) start(c *container) {
 	w.tell("version %d starts on %s", c.Version, c.Node)
 	w.containers = append(w.containers, c)
+	wait.Wake(w.podsChanged)
 	log := readLog(c.data.Name())
 	if ordered, ok := w.activated[c.Node]; ok && ordered == log && log != w.written {
 		w.replaced = append(w.replaced, w.written)
@@ -243,7 +254,9 @@ func (w *world) start(c *container) {
 	}
 	schema, _ := c.data.ReadFile("schema")
 	switch {
-	case slices.ContainsFunc(w.containers, func(other *container) bool { return other != c && other.volume == c.volume }):
+	case slices.ContainsFunc(w.containers, func(other *container) bool {
+		return other != c && other.volume == c.volume && (other.Node == c.Node || !w.silenced(other))
+	}):
 		w.violate("TWO WRITERS")
 	case log != w.written:
 		w.violate("WRONG DATA: it starts on %q in place of %q", log, w.written)
@@ -257,6 +270,9 @@ func (w *world) start(c *container) {
 func (w *world) write() {
 	r := w.record()
 	for _, c := range w.containers {
+		if w.silenced(c) {
+			continue
+		}
 		if w.isNamespace() && c.volume == w.volumeOf(claimName).Metadata.Name || fmt.Sprint(c.Version) == r.Release.Info.Version { // An update may still be rolled back.
 			w.written += fmt.Sprint(w.next(), " ")
 			c.data.WriteFile("log", []byte(w.written), 0o600)
@@ -353,8 +369,9 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 		space.Free = 1
 	}
 	host := steps.Host{Root: h.root, Run: h.run, Boot: fmt.Sprint(h.boots), Listen: w.listen, Dial: w.dial,
-		Node:  func() (string, error) { return h.name, nil },
-		Space: func(string) (steps.Space, error) { return space, nil },
+		ProbeFence: func() error { return nil },
+		Node:       func() (string, error) { return h.name, nil },
+		Space:      func(string) (steps.Space, error) { return space, nil },
 		Users: func(string) (pods []string) {
 			for _, c := range w.containers {
 				if c.Node == h.name && (!w.isNamespace() || c.mounts(h.glob("*/"+claimName))) {

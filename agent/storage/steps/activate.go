@@ -14,6 +14,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/storage/mirror"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 const asidePrefix = "aside-"
@@ -93,6 +94,9 @@ func (t *task) stage(ctx context.Context, g generation) error {
 		return err
 	}
 	target := mirror.Target{Dir: t.staged(), Stamps: readStamps(t.stagedStamps(), present.Shape)}
+	if err := durable.Replace(t.stagedStamps(), nil, 0o600); err != nil { // It is no copy until the end.
+		return err
+	}
 	here, there := net.Pipe()
 	sent := make(chan error, 1)
 	go func() {
@@ -107,6 +111,15 @@ func (t *task) stage(ctx context.Context, g generation) error {
 	}
 	_, err = writeStamps(ctx, t.stagedStamps(), t.staged(), got.Stamps)
 	return err
+}
+
+// isStaged reports whether data.new has the files of a generation. It reads none of them.
+func (t *task) isStaged(ctx context.Context, g generation) bool {
+	if readStamps(t.stagedStamps(), g.Shape) == nil || g.Altered {
+		return false
+	}
+	present, err := mirror.Measure(ctx, t.staged())
+	return err == nil && present.Shape == g.Shape
 }
 
 // activation is noted before the data is in place, so that a repeated step knows its own work from older data.
@@ -164,6 +177,10 @@ func (t *task) prepareAside(ctx context.Context) (string, Copy, error) {
 // prepareGeneration returns a directory with the files of a generation, which shares none with the copies that stay.
 func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	h := t.history()
+	if g := h.newest(); g != nil && t.Number == 0 && t.isStaged(ctx, *g) {
+		g.At = t.confirmed(g.Copy)
+		return t.staged(), g.Copy, nil
+	}
 	if err := h.rollBack(ctx); err != nil {
 		return "", Copy{}, err
 	}

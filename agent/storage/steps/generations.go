@@ -165,10 +165,10 @@ func (h *history) begin() error {
 
 // rollBack gives up an unfinished generation, so that the newest one has its files again.
 func (h *history) rollBack(ctx context.Context) error {
-	g := h.unfinished
-	if g == nil {
-		return nil
+	if err := h.merge(ctx); err != nil || h.unfinished == nil {
+		return err
 	}
+	g := h.unfinished
 	if err := errors.Join(os.RemoveAll(g.path(fetchedFile)), os.RemoveAll(g.path(stampsFile))); err != nil {
 		return err
 	}

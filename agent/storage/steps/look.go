@@ -24,7 +24,12 @@ const (
 )
 
 func (t *task) look(ctx context.Context) (_ any, err error) {
-	f := Facts{Format: Format, Now: time.Now(), Boot: t.Boot, HasData: exists(t.data())}
+	f := Facts{Format: Format, Now: time.Now(), Boot: t.Boot, HasData: exists(t.data()), Leases: true, Staged: exists(t.stagedStamps())}
+	if t.Fence {
+		if err := t.ProbeFence(); err != nil {
+			f.Unfenced = err.Error()
+		}
+	}
 	if f.NodeName, err = t.Node(); err != nil {
 		return nil, err
 	}
@@ -48,7 +53,10 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 				return nil, err
 			}
 		}
-		f.Newest = &g.Copy
+		if now := t.Copy; now != nil && now.Sum == g.Sum && now.Boot == g.Boot && g.Settled && !g.Altered {
+			_ = writeJSON(t.confirmedNote(), now) // Then the copy counts as older than it is.
+		}
+		f.Newest, f.Confirmed = &g.Copy, t.confirmed(g.Copy)
 	}
 	f.Copies = selectCopies(h.usable, t.Number)
 	if t.Deep && f.HasData {
@@ -60,6 +68,18 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 		f.Missing = t.missingClaims()
 	}
 	return f, nil
+}
+
+// confirmedNote is in memory, so that data which does not change writes nothing to the disk.
+func (t *task) confirmedNote() string { return filepath.Join(t.Run, "app-"+t.Name+".confirmed") }
+
+// confirmed returns when a generation was last seen to equal the data.
+func (t *task) confirmed(c Copy) time.Time {
+	var last Copy
+	if readJSON(t.confirmedNote(), &last) == nil && last.Sum == c.Sum && last.At.After(c.At) {
+		return last.At
+	}
+	return c.At
 }
 
 func (t *task) lookAtDisk(f *Facts) error {

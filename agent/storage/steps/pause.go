@@ -58,11 +58,7 @@ func (p *pause) freeze(ctx context.Context) error {
 		return nil
 	}
 	p.frozen = slices.DeleteFunc(slices.Clone(all), freezer.isFrozen) // Whoever has frozen one thaws it.
-	var note strings.Builder
-	for _, f := range p.frozen {
-		fmt.Fprintln(&note, f.thawed, f.file)
-	}
-	if err := os.WriteFile(p.note, []byte(note.String()), 0o600); err != nil {
+	if err := writeThawNote(p.note, p.frozen); err != nil {
 		return err
 	}
 	for {
@@ -82,6 +78,14 @@ func (p *pause) freeze(ctx context.Context) error {
 			return p.overrun()
 		}
 	}
+}
+
+func writeThawNote(path string, frozen []freezer) error {
+	var note strings.Builder
+	for _, f := range frozen {
+		fmt.Fprintln(&note, f.thawed, f.file)
+	}
+	return os.WriteFile(path, []byte(note.String()), 0o600)
 }
 
 func (p *pause) overrun() error {

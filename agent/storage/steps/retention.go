@@ -54,15 +54,15 @@ func expendable(all []generation, keep int, bytes int64) (n int, enough bool) {
 }
 
 // surplus returns how many of the oldest generations go after a copy. History leaves a fifth of the disk free, since
-// the kubelet deletes images below 15 %, and if it can, the room to start the application.
-func surplus(all []generation, s Space) int {
+// the kubelet deletes images below 15 %, and if it can, the room to start the application, unless a copy stands by.
+func surplus(all []generation, s Space, staged bool) int {
 	old := expired(all)
 	for _, g := range all[:old] {
 		s.Free += g.cost()
 	}
 	all = all[old:]
 	n, _ := expendable(all, minGenerations, max(s.Total/5-s.Free, -s.room()))
-	if forStart, enough := expendable(all, minGenerations, all[len(all)-1].Size-s.room()); enough {
+	if forStart, enough := expendable(all, minGenerations, all[len(all)-1].Size-s.room()); enough && !staged {
 		n = max(n, forStart)
 	}
 	return old + n

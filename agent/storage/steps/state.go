@@ -52,16 +52,22 @@ type State struct {
 	Held     bool     `json:"held,omitempty"`
 }
 
-func (h Host) statePath(name string) string { return filepath.Join(h.Root, stateDir, name+".json") }
-func (h Host) held(name string) string      { return filepath.Join(h.Root, name, heldDir) }
-func (h Host) holdNote(name string) string  { return filepath.Join(h.Run, "app-"+name+".held") }
+// StatePath returns the file with the [State] of an application.
+func StatePath(root, name string) string { return filepath.Join(root, stateDir, name+".json") }
 
-// state returns the zero State for a file that is missing or damaged: other hosts have it, too.
-func (h Host) state(name string) State {
-	var s State
-	if readJSON(h.statePath(name), &s) != nil {
-		s = State{}
+func (h Host) held(name string) string     { return filepath.Join(h.Root, name, heldDir) }
+func (h Host) holdNote(name string) string { return filepath.Join(h.Run, "app-"+name+".held") }
+
+// ReadState returns the zero State for a file that is missing or damaged: other hosts have it, too.
+func ReadState(root, name string) (s State) {
+	if readJSON(StatePath(root, name), &s) != nil {
+		return State{}
 	}
+	return s
+}
+
+func (h Host) state(name string) State {
+	s := ReadState(h.Root, name)
 	s.Held = exists(h.held(name))
 	return s
 }
@@ -80,7 +86,7 @@ func (t *task) store(context.Context) error {
 	if err := os.MkdirAll(filepath.Join(t.Root, stateDir), 0o700); err != nil {
 		return err
 	}
-	return writeJSON(t.statePath(t.Name), t.State)
+	return writeJSON(StatePath(t.Root, t.Name), t.State)
 }
 
 // checkRevision refuses a master whose record was turned back.
@@ -95,7 +101,7 @@ func (t *task) checkRevision() error {
 func (t *task) hold(context.Context) (any, error) {
 	held := map[string]State{}
 	// The backup may have the volumes of a namespace as they were before or during a protection that has ended.
-	states, _ := filepath.Glob(t.statePath(api.NamespaceApp("*")))
+	states, _ := filepath.Glob(StatePath(t.Root, api.NamespaceApp("*")))
 	for _, path := range states {
 		held[strings.TrimSuffix(filepath.Base(path), ".json")] = State{}
 	}

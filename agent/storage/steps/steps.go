@@ -5,7 +5,7 @@
 //
 //	data/               what its pods mount; only the host that runs it has this
 //	held/               the same during a restore of the cluster, when no new pod may mount it
-//	data.new/           a copy on its way to become the data
+//	data.new/           a copy on its way to become the data, or one that stands by for an automatic failover
 //	copies/N/copy.json  a generation; a higher N is newer. Without this file its transfer has not ended
 //	copies/N/data/      its files, or else:
 //	copies/N/undo/      the log that turns generation N+1 into N
@@ -32,6 +32,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"relevo.dev/relevo/agent/host/gate"
 	"relevo.dev/relevo/agent/jobs/step"
 )
 
@@ -92,6 +93,7 @@ type Args struct {
 	Deep       bool          `json:"deep,omitempty"`        // Look: measure the data
 	Verify     bool          `json:"verify,omitempty"`      // Look: measure the newest generation
 	List       bool          `json:"list,omitempty"`        // Look: check all generations, and list what was put aside
+	Fence      bool          `json:"fence,omitempty"`       // Look: try whether the kernel can silence pods
 	Near       string        `json:"near,omitempty"`        // Look: a new directory goes to the disk that has this path
 	Eviction   []string      `json:"eviction,omitempty"`    // Look: the kubelet's thresholds for free disk space, such as 5% or 1Gi
 	Data       Layout        `json:"data,omitzero"`         // Make
@@ -101,8 +103,9 @@ type Args struct {
 	Copied     bool          `json:"copied,omitempty"`      // Give: the newest generation, in the place of the data
 	From       string        `json:"from,omitempty"`        // Take and Back: the host that gives
 	Source     Facts         `json:"source,omitzero"`       // Take and Back: what that has reported
-	Copy       *Copy         `json:"copy,omitempty"`        // Keep; Retire and Digest: what the data should equal
+	Copy       *Copy         `json:"copy,omitempty"`        // Keep; Retire and Digest: what the data should equal; Look: the data as it is now
 	Stage      bool          `json:"stage,omitempty"`       // Keep: Activate will follow, so prepare the data
+	StandBy    bool          `json:"stand_by,omitempty"`    // Keep: Activate may follow at any time
 	Number     int           `json:"number,omitempty"`      // Activate and Look: the generation; 0 = the newest
 	Aside      string        `json:"aside,omitempty"`       // Activate and Digest: a key of [Facts.Asides], in the place of a generation
 	InPlace    bool          `json:"in_place,omitempty"`    // Activate: without room, the other generations may be deleted
@@ -130,6 +133,11 @@ type Facts struct {
 	SameDisk string    `json:"same_disk,omitempty"` // the disk that Near has chosen
 	Now      time.Time `json:"now"`                 // by the clock that dates its files
 
+	Leases    bool      `json:"leases,omitempty"`   // its release knows automatic failover
+	Unfenced  string    `json:"unfenced,omitempty"` // why its kernel cannot silence pods
+	Staged    bool      `json:"staged,omitempty"`   // a copy stands by
+	Confirmed time.Time `json:"confirmed,omitzero"` // when the newest generation was last seen to equal the data
+
 	Newest *Copy           `json:"newest,omitempty"`
 	Copies map[int]Copy    `json:"copies,omitempty"` // generations by number; of many, a selection
 	Asides map[string]Copy `json:"asides,omitempty"` // by directory, with "data" itself
@@ -137,17 +145,18 @@ type Facts struct {
 
 // Copy describes a generation.
 type Copy struct {
-	At      time.Time     `json:"at"`  // by the cluster's clock
-	Sum     string        `json:"sum"` // of the data that it was made from
-	Size    int64         `json:"size"`
-	Pause   time.Duration `json:"pause,omitempty"`
-	Epoch   int64         `json:"epoch,omitempty"` // see [Revision]
-	Serial  int64         `json:"serial,omitempty"`
-	Version string        `json:"version,omitempty"` // of the application
-	Empty   bool          `json:"empty,omitempty"`   // no file has content
-	Settled bool          `json:"settled,omitempty"` // it equals the data for as long as Sum does
-	Boot    string        `json:"boot,omitempty"`    // of the host with the data. After another one Sum proves nothing
-	Altered bool          `json:"altered,omitempty"` // somebody has changed its files
+	At        time.Time     `json:"at"`  // by the cluster's clock
+	Sum       string        `json:"sum"` // of the data that it was made from
+	Size      int64         `json:"size"`
+	Pause     time.Duration `json:"pause,omitempty"`
+	Epoch     int64         `json:"epoch,omitempty"` // see [Revision]
+	Serial    int64         `json:"serial,omitempty"`
+	Version   string        `json:"version,omitempty"`   // of the application
+	Empty     bool          `json:"empty,omitempty"`     // no file has content
+	Settled   bool          `json:"settled,omitempty"`   // it equals the data for as long as Sum does
+	Boot      string        `json:"boot,omitempty"`      // of the host with the data. After another one Sum proves nothing
+	Altered   bool          `json:"altered,omitempty"`   // somebody has changed its files
+	Transient bool          `json:"transient,omitempty"` // the next generation may replace it
 }
 
 // Shrunk reports whether a later copy has lost so much that the directory may have been emptied between the two.
@@ -189,6 +198,7 @@ type Host struct {
 	Space       func(dir string) (Space, error)
 	Boot        string // changes with each boot
 	KubeletRuns func() bool
+	ProbeFence  func() error                      // see [gate.ProbePodFence]
 	Users       func(name string) (pods []string) // that may write to the data of an application
 }
 
@@ -198,7 +208,7 @@ func Socket(run, ticket string) string { return filepath.Join(run, ticket+".sock
 // newHost returns a real host with these directories. The caller adds the ways to the agent.
 func newHost(root, run string) Host {
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // Linux has it.
-	return Host{Root: root, Run: run, Boot: strings.TrimSpace(string(boot)), KubeletRuns: kubeletRuns, Space: diskSpace, Users: podsUsing,
+	return Host{Root: root, Run: run, Boot: strings.TrimSpace(string(boot)), KubeletRuns: kubeletRuns, ProbeFence: gate.ProbePodFence, Space: diskSpace, Users: podsUsing,
 		Listen: func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) }}
 }
 
@@ -238,6 +248,8 @@ var table = map[string]struct {
 	Store:     {routine | anytime, plain((*task).store)},
 	Hold:      {routine | anytime | hostWide, (*task).hold},
 	Unhold:    {routine | anytime | hostWide, plain((*task).unholdAll)},
+	Freeze:    {routine | anytime, plain((*task).freeze)},
+	Thaw:      {routine | anytime, (*task).thaw},
 	Release:   {routine | anytime, plain((*task).release)},
 }
 

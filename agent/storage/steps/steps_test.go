@@ -290,7 +290,7 @@ func TestRetention(t *testing.T) {
 				c.last(&all[i].Copy)
 			}
 		}
-		if got := surplus(all, c.space); got != c.want {
+		if got := surplus(all, c.space, false); got != c.want {
 			t.Errorf("%s: %d go, want %d", name, got, c.want)
 		}
 	}

@@ -35,6 +35,9 @@ func (t *task) take(ctx context.Context) error {
 	if err := os.RemoveAll(filepath.Join(h.dir, "new")); err != nil { // the unfinished generation of an earlier release
 		return err
 	}
+	if err := h.merge(ctx); err != nil {
+		return err
+	}
 	present, err := h.measureLast(ctx)
 	if err != nil {
 		return err
@@ -159,37 +162,54 @@ func (t *task) keep(ctx context.Context) error {
 	if h.unfinished == nil || t.Copy == nil || readJSON(h.unfinished.path(fetchedFile), &in) != nil || in.Ticket != t.Ticket {
 		return errors.New("the copy that was fetched is not there any more")
 	}
+	closing := h.grandparent()
+	if closing != nil && (!h.parent().Transient || h.replacesParent(*t.Copy)) {
+		closing = nil
+	}
 	if err := h.finish(ctx, stored{Copy: *t.Copy, Shape: in.Shape}); err != nil {
 		return err
 	}
 	h = t.history()
-	if t.Stage {
+	var err error
+	switch {
+	case t.Stage:
 		return t.stage(ctx, *h.newest())
+	case t.StandBy:
+		err = t.stage(ctx, *h.newest())
+	default:
+		err = t.unstage()
 	}
-	if err := t.unstage(); err != nil {
+	if err == nil && closing != nil {
+		err = closing.compact(ctx)
+		h = t.history()
+	}
+	if err != nil {
 		return err
 	}
 	s, err := t.space(t.dir)
 	if err != nil {
 		return err
 	}
-	return h.removeOldest(surplus(h.usable, s))
+	return h.removeOldest(surplus(h.usable, s, exists(t.staged())))
 }
 
-// finish makes the unfinished generation usable. If no file has changed, it replaces its parent.
+// finish makes the unfinished generation usable. It replaces its parent if no file has changed, or if that is thinned out.
 func (h *history) finish(ctx context.Context, as stored) error {
 	g := h.unfinished
+	if h.replacesParent(as.Copy) {
+		if err := writeJSON(g.path(mergeFile), as); err != nil {
+			return err
+		}
+		return h.merge(ctx)
+	}
 	if parent := h.parent(); parent != nil {
 		undo, err := mirror.Measure(ctx, parent.path(undoDir))
 		if err != nil {
 			return err
 		}
 		if undo.Files == 0 {
-			if err := rename(g.data(), parent.data()); err != nil {
-				return err
-			}
-			parent.stored = as
-			return errors.Join(parent.save(), os.Rename(g.path(stampsFile), parent.path(stampsFile)), os.RemoveAll(parent.path(undoDir)), g.remove())
+			as.Transient = as.Transient && parent.Transient
+			return h.replaceParent(as)
 		}
 		parent.UndoSize = undo.Size
 		if err := parent.save(); err != nil {

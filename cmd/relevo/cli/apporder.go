@@ -37,7 +37,7 @@ var appOrders = []appOrder{
 	{api.VerbAppStart, "Start an application", "Start an application, and wait until it answers."},
 	{api.VerbAppMove, "Move an application to another host, with its data",
 		"Move an application to another host. Its data is copied while it runs, and the rest after it\nhas stopped, so nothing is lost. Its address stays."},
-	{api.VerbAppCopy, "Copy the data of an application now", "Copy the data of an application to its second host now. --copy-on, --every and --in-place also\napply to later copies."},
+	{api.VerbAppCopy, "Copy the data of an application now", "Copy the data of an application to its second host now. --copy-on, --every and --in-place also\napply to later copies. --auto-failover lets it come back without a person."},
 	{api.VerbAppRestore, "Restore an application from a copy or a backup",
 		"Start an application from its newest copy, on the host that has that copy. Use it when data is\nlost or damaged. Later writes are missing, and the present data is put aside. --copy takes an\nolder copy, and --from a backup."},
 	{api.VerbAppRemove, "Remove an application, and keep its data", "Remove an application. Its data and settings are kept, and the command says where. --purge deletes\nthem on all hosts."},
@@ -48,6 +48,7 @@ var appStepTitles = map[string]string{
 	plan.Pull: "get the images", plan.Directory: "make its folder", plan.Apply: "make its objects", plan.Commit: "note its version", plan.Start: "start it",
 	plan.Await: "wait until it answers", plan.Stop: "stop it", plan.CopyData: "copy its data", plan.Back: "bring the data of before back", plan.Activate: "put the copy in place",
 	plan.Switch: "change its host", plan.Remove: "delete its objects", plan.Purge: "delete its data", plan.Forget: "delete its namespace",
+	plan.Revoke: "end the lease of its host", plan.Settle: "wait for the end of its former pods",
 	plan.Enclose: "take over the directories", plan.Bind: "replace the PersistentVolumes", plan.HandBack: "hand the directories back", plan.Unbind: "restore the PersistentVolumes",
 }
 
@@ -79,7 +80,7 @@ func (o appOrder) command(a *app) *cobra.Command {
 	cmd := &cobra.Command{Use: workName(o.verb) + " NAME", Short: o.short, Long: o.long, Args: cobra.ExactArgs(1)}
 	var spec api.AppSpec
 	var set, files []string
-	var cloudy, domains, purge, inPlace bool
+	var cloudy, domains, purge, inPlace, auto bool
 	f, j := cmd.Flags(), addJobFlags(a, cmd)
 	if o.verb == api.VerbAppInstall || o.verb == api.VerbAppUpdate {
 		f.StringArrayVar(&set, "set", nil, "`KEY=answer` to one of its questions")
@@ -111,6 +112,11 @@ func (o appOrder) command(a *app) *cobra.Command {
 		f.StringVar(&spec.CopyOn, "copy-on", "", "`host` that gets its copies, or HOST:DIRECTORY")
 		f.StringVar(&spec.Every, "every", "", "`time` between two copies (at first 1h)")
 	}
+	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppCopy, api.VerbVolumeProtect}, o.verb) {
+		f.BoolVar(&auto, "auto-failover", false, "copy every minute, and start from the copy without a person when its host is lost; =false ends that")
+		f.StringVar(&spec.FailoverWait, "failover-wait", "", "`time` for which its host has to be lost first (at first that of the lease, 25s)")
+		f.StringVar(&spec.MaxLoss, "max-loss", "", "`time` whose changes the copy may lack; an older one waits for you (at first 10m)")
+	}
 	if o.verb == api.VerbAppMove || o.verb == api.VerbAppRestore {
 		f.BoolVar(&inPlace, "in-place", false, "delete the older copies on the new host if it has no room to start otherwise")
 		f.BoolVar(&spec.WithoutHostPaths, "without-host-paths", false, "start it although the data in its hostPath volumes or excluded claims stays behind")
@@ -124,6 +130,9 @@ func (o appOrder) command(a *app) *cobra.Command {
 		}
 		if f.Changed("in-place") {
 			spec.InPlace = &inPlace
+		}
+		if f.Changed("auto-failover") {
+			spec.AutoFailover = &auto
 		}
 		if f.Changed("domains") {
 			spec.Domains = &domains
@@ -182,7 +191,11 @@ func (j *jobCommand) runApp(cmd *cobra.Command, o api.Order) error {
 	if len(o.App.Exclude) > 0 && len(p.Excluded)+len(p.Obstacles) == 0 {
 		return errors.New("nothing was begun: the relevo of this host or of the master is too old for --exclude: upgrade it")
 	}
-	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && o.Verb != api.VerbAppCopy
+	setsAuto := o.App.AutoFailover != nil && *o.App.AutoFailover || o.App.AutoFailover == nil && o.App.FailoverWait+o.App.MaxLoss != ""
+	if setsAuto && p.AutoFailover == nil && len(p.Obstacles) == 0 {
+		return errors.New("nothing was begun: the relevo of this host or of the master is too old for --auto-failover: upgrade it")
+	}
+	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && (o.Verb != api.VerbAppCopy || setsAuto)
 	if j.out == formatTable || j.dryRun || len(p.Steps) == 0 {
 		if err := j.print(j.out, p, func(out *page) {
 			showAppPlan(out, p, asks && !slices.Contains([]api.Verb{api.VerbAppRemove, api.VerbAppPurge, api.VerbVolumeUnprotect}, o.Verb))

@@ -1,0 +1,193 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/storage/plan"
+	"relevo.dev/relevo/agent/storage/steps"
+	"relevo.dev/relevo/agent/util/plaintext"
+)
+
+// This file has what the owner sees of an automatic failover: its plan, its state and its problems.
+
+const (
+	autoEvery      = time.Minute
+	defaultMaxLoss = 10 * time.Minute
+	// exposedAfter is how long an obstacle lasts before it is a problem. A pod takes a while to start.
+	exposedAfter = 2 * time.Minute
+)
+
+// planAuto takes the options of an automatic failover, after the rest of the order is planned.
+func (d *Draft) planAuto(ctx context.Context) error {
+	record, spec := d.Record, d.App
+	switch asked := spec.AutoFailover; {
+	case asked == nil && spec.FailoverWait == "" && spec.MaxLoss == "" && (record.Auto == nil || spec.Every == ""):
+		return nil
+	case !slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppCopy, api.VerbVolumeProtect}, d.Verb) && spec.Every == "":
+		d.Refuse("automatic failover is set with %s", api.AppCommand("copy", d.Name, "--auto-failover"))
+		return nil
+	case asked != nil && !*asked:
+		if record.Auto != nil && spec.Every == "" && record.Every == autoEvery {
+			record.Every = defaultEvery
+		}
+		record.Auto = nil
+		d.Note("after the loss of " + record.On.Host + " it waits for `sudo relevo lost " + record.On.Host + "` or the fence device")
+		return nil
+	case asked == nil && record.Auto == nil:
+		d.Refuse("--failover-wait and --max-loss apply to an automatic failover: add --auto-failover")
+		return nil
+	case record.Auto == nil:
+		if record.Auto = (&plan.Auto{MaxLoss: defaultMaxLoss}); spec.Every == "" {
+			record.Every = autoEvery
+		}
+	}
+	d.parseTime("--failover-wait", spec.FailoverWait, &record.Auto.Wait)
+	d.parseTime("--max-loss", spec.MaxLoss, &record.Auto.MaxLoss)
+	if !d.Refused() && record.Auto.MaxLoss < 2*record.Every {
+		d.Refuse("with a copy every %s, --max-loss has to be %s or more: raise it, or shorten --every", minutes(record.Every), minutes(2*record.Every))
+	}
+	if d.Refused() {
+		return nil
+	}
+	d.AutoFailover = &api.AutoFailover{Wait: d.failoverWait(record.Auto).Seconds(), MaxLoss: record.Auto.MaxLoss.Seconds()}
+	d.Note(fmt.Sprintf("when its host has been lost for %.0f s, it starts from its copy by itself and lacks the writes since then; a copy that lacks over %s waits for you",
+		d.AutoFailover.Wait, minutes(record.Auto.MaxLoss)),
+		fmt.Sprintf("a host that cannot reach most voters for %.0f s suspends these pods until it can", d.Hosts.VolumeLease().TTL.Seconds()),
+		"the second host keeps the data twice, so that it can start at once")
+	return d.checkAuto(ctx)
+}
+
+func (t *Term) failoverWait(a *plan.Auto) time.Duration {
+	return max(a.Wait, t.Hosts.VolumeLease().Wait()).Round(time.Second)
+}
+
+func (d *Draft) parseTime(flag, text string, into *time.Duration) {
+	if text == "" {
+		return
+	}
+	if value, err := plaintext.Duration(text); err != nil || value < 0 {
+		d.Refuse("%.30q is no time for %s: write it like 90s, 15m or 2h", text, flag)
+	} else {
+		*into = value
+	}
+}
+
+// checkAuto refuses what cannot be fenced, or could not start elsewhere.
+func (d *Draft) checkAuto(ctx context.Context) error {
+	record, voters := d.Record, d.Hosts.VoterNames()
+	if len(voters) < lease.VolumeVoters {
+		d.Refuse("automatic failover needs %d voters, and the cluster has %d: only a majority without the lost host can tell that its lease has ended; join another host", lease.VolumeVoters, len(voters))
+	}
+	if !d.Hosts.WatchesPods() {
+		d.Refuse("automatic failover needs candidate.pod_failover, which finds lost hosts: switch it on in relevo.yaml of the candidates")
+	}
+	hosts, err := d.Survey(ctx, &record.Record, steps.Args{Fence: true})
+	if err != nil {
+		return err
+	}
+	on, second := cmp.Or(d.Last, record.On), cmp.Or(record.LastSecond, record.Second)
+	for _, h := range hosts {
+		hasData := h.Host == on.Host || h.Host == second.Host
+		switch {
+		case !hasData && !slices.Contains(voters, h.Host) && !d.Hosts.IsCandidate(h.Host):
+		case h.Now.IsZero():
+			d.Refuse("%s has to take part, and cannot be asked: %s", h.Host, h.Absent)
+		case !h.Leases:
+			d.Refuse("the relevo of %s is too old for automatic failover: upgrade it", h.Host)
+		case hasData && h.Unfenced != "":
+			d.Refuse("%s cannot silence pods: %s", h.Host, h.Unfenced)
+		}
+	}
+	if !d.Refused() && d.Verb != api.VerbAppInstall {
+		if err := d.checkSecond(ctx, &record.Record, second); err != nil {
+			d.Refuse("it cannot fail over by itself: %v", err)
+		}
+	} else if !d.Refused() && second.Host == "" {
+		d.Refuse("it cannot fail over by itself: no other host takes its copies")
+	}
+	return nil
+}
+
+// autoObstacle tells why a record would not fail over now; nil = it would.
+func (t *Term) autoObstacle(r *plan.Record, m memo) error {
+	switch {
+	case m.guarded.host != r.On.Host:
+		return errors.New("its lease is being set up")
+	case m.guarded.obstacle != nil:
+		return m.guarded.obstacle
+	case !t.Hosts.WatchesPods():
+		return errors.New("candidate.pod_failover is off on the master")
+	case !t.HasCopy(r):
+		return errors.New("it has no copy")
+	case !t.Alive(r.Copy.Place.Host):
+		return fmt.Errorf("%s, which has its copy, does not answer", r.Copy.Place.Host)
+	case !r.CanFailOver():
+		return errors.New("other work on it has not been finished")
+	}
+	if age := t.Hosts.Now().Sub(copied(r, m)); age > r.Auto.MaxLoss {
+		return fmt.Errorf("its copy is %s old, and --max-loss allows %s", minutes(age), minutes(r.Auto.MaxLoss))
+	}
+	return nil
+}
+
+// describeAuto adds the state of an automatic failover.
+func (t *Term) describeAuto(a *api.App, r *plan.Record, m memo) {
+	if !r.Leased() || !r.Runs() {
+		return
+	}
+	a.CopyInterval = max(r.Every, m.interval).Round(time.Second).Seconds()
+	a.AutoFailover = &api.AutoFailover{Ready: true, Wait: t.failoverWait(r.Auto).Seconds(), MaxLoss: r.Auto.MaxLoss.Seconds()}
+	if err := t.autoObstacle(r, m); err != nil {
+		a.AutoFailover.Ready, a.AutoFailover.Why = false, err.Error()
+	}
+	if m.unstaged {
+		a.Warnings = append(slices.Clip(a.Warnings), r.Second.Host+" has no room for the data beside its copies, so a failover is slow or fails: free some")
+	}
+}
+
+// exposed returns the problem of a record that has been unable to fail over for a while. A pause is a problem of its own.
+func (t *Term) exposed(r *plan.Record, m memo) (p api.Problem, found bool) {
+	if !r.Leased() || !r.Runs() || t.Hosts.Paused() {
+		return p, false
+	}
+	err := t.autoObstacle(r, m)
+	settling := m.guarded.host != r.On.Host || !t.HasCopy(r) || m.checked.IsZero() && m.guarded.obstacle == nil
+	if err == nil || settling || m.guarded.obstacle != nil && time.Since(m.guarded.since) < exposedAfter {
+		return p, false
+	}
+	return api.Problem{Severity: api.Warning, Code: api.CodeAppFailover, Values: api.Values{Name: r.Name, Other: r.On.Host},
+		What: api.AppSubject(r.Name) + " would not fail over by itself", Why: err.Error(),
+		Do: "fix that; or type " + api.AppCommand("copy", r.Name, "--auto-failover=false")}, true
+}
+
+// moved is the one message about an automatic failover. It stays the same problem when the former host returns.
+func moved(r *plan.Record, back *api.AppReturn) api.Problem {
+	const layout = "2006-01-02 15:04:05"
+	from := back.From
+	do := "switch " + from + " on, which puts its newer data aside; " + RestoreCommand(r.Name, " --dry-run") + " then lists that, and --copy goes back to it"
+	for _, a := range r.Asides {
+		if a.Host == from {
+			do = from + " has put its newer data aside, in " + steps.Dir(r.Name, r.Disk(from)) + "/" + a.Name + "; " + RestoreCommand(r.Name, " --copy "+from+"/"+a.Name) + " goes back to that"
+		}
+	}
+	return api.Problem{Severity: api.Warning, Code: api.CodeAppMoved, Values: api.Values{Name: r.Name, Node: from, Other: r.On.Host},
+		What: api.AppSubject(r.Name) + " has moved from " + from + " to " + r.On.Host,
+		Why:  "it lacks what was written from " + back.Copied.UTC().Format(layout) + " until " + from + " was lost, at about " + back.Lost.UTC().Format(layout) + " UTC",
+		Do:   do + "; " + api.AppCommand("copy", r.Name, flagAcceptLoss) + " keeps the present data, and ends this message"}
+}
+
+// aboutToMove reports whether the host of a record is silent, and the owner need not decide anything yet.
+func (t *Term) aboutToMove(r *plan.Record, m memo) bool {
+	g := m.guarded
+	if !r.Leased() || t.Alive(r.On.Host) {
+		return false
+	}
+	return r.Revokes() || errors.Is(g.obstacle, lease.ErrVolumeHeld) || r.CanFailOver() && (g.obstacle == nil || time.Since(g.since) < t.Hosts.VolumeLease().Wait())
+}

@@ -1,0 +1,177 @@
+package mirror
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io/fs"
+	"math/big"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+)
+
+// Merge makes an undo log a part of the one before it, so that the state between the two is gone. It only renames, and
+// can be repeated after a power cut. Until it has succeeded neither log can be used.
+func Merge(older, newer string) error {
+	last, err := Batches(older)
+	if err != nil {
+		return err
+	}
+	var numbers []int
+	entries, _ := os.ReadDir(newer) // A repetition may find none.
+	for _, e := range entries {
+		if n, err := strconv.Atoi(e.Name()); err == nil {
+			numbers = append(numbers, n)
+		}
+	}
+	slices.Sort(numbers)
+	for _, n := range numbers {
+		last++
+		if err := move(filepath.Join(newer, strconv.Itoa(n)), filepath.Join(older, strconv.Itoa(last))); err != nil {
+			return err
+		}
+	}
+	entries, _ = os.ReadDir(filepath.Join(newer, removedDir))
+	for _, e := range entries {
+		if err := move(filepath.Join(newer, removedDir, e.Name()), filepath.Join(older, removedDir, e.Name())); err != nil {
+			return err
+		}
+	}
+	return Flush(older)
+}
+
+// CanMerge reports whether the removed entries of two logs have different names. Those of older releases need not.
+func CanMerge(older, newer string) bool {
+	entries, _ := os.ReadDir(filepath.Join(newer, removedDir))
+	_, err := os.Stat(filepath.Join(older, removedDir))
+	return err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		_, err := os.Lstat(filepath.Join(older, removedDir, e.Name()))
+		return err == nil
+	})
+}
+
+func move(from, to string) error {
+	if err := beforeChange(); err != nil {
+		return err
+	}
+	return pathError("move", from, unix.Rename(from, to))
+}
+
+// Compact frees the room that a merged log spends on the states in its middle: pages that an earlier batch has saved,
+// too, and files that have come and gone. The log can be used at any moment.
+func Compact(ctx context.Context, undo string) error {
+	last, err := Batches(undo)
+	c := compactor{undo: undo, pages: map[string]*big.Int{}, replaced: map[string]bool{}}
+	for n := 1; n <= last && err == nil; n++ {
+		err = errors.Join(ctx.Err(), c.compact(filepath.Join(undo, strconv.Itoa(n))))
+	}
+	return err
+}
+
+// compactor knows what the earlier batches restore. They are replayed last, so they have the last word.
+type compactor struct {
+	undo     string
+	pages    map[string]*big.Int // by path, a bit for each page that is overwritten
+	replaced map[string]bool     // paths that are removed or replaced, with all below them
+}
+
+// compact rewrites a batch if that halves it, and so writes less than it frees.
+func (c *compactor) compact(batch string) error {
+	var total, needless int
+	var gone []string
+	err := eachRecord(batch, func(rec record) error {
+		total += len(rec.data)
+		if c.overwrites(rec) {
+			needless += len(rec.data)
+		} else if rec.kind == kindSaved && c.replaces(rec.path) {
+			gone = append(gone, filepath.Base(string(rec.data)))
+		}
+		return nil
+	})
+	if err == nil && needless >= pageSize && 2*needless >= total {
+		err = c.rewrite(batch)
+	}
+	for _, name := range gone {
+		err = errors.Join(err, c.empty(filepath.Join(c.undo, removedDir, name)))
+	}
+	if err != nil {
+		return err
+	}
+	return eachRecord(batch, c.note)
+}
+
+func (c *compactor) replaces(path string) bool {
+	for ; path != "."; path = filepath.Dir(path) {
+		if c.replaced[path] {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *compactor) overwrites(rec record) bool {
+	if rec.kind != kindData || c.replaces(rec.path) {
+		return rec.kind == kindData
+	}
+	pages := c.pages[rec.path]
+	for page := rec.number / pageSize; pages != nil && pages.Bit(int(page)) == 1; page++ {
+		if (page+1)*pageSize >= rec.number+int64(len(rec.data)) {
+			return true
+		}
+	}
+	return false
+}
+
+// maxNotedPages bounds the memory for one file to 4 MB.
+const maxNotedPages = 32 << 20
+
+func (c *compactor) note(rec record) error {
+	switch rec.kind {
+	case kindAbsent:
+		c.replaced[rec.path] = true
+	case kindData:
+		if c.pages[rec.path] == nil {
+			c.pages[rec.path] = new(big.Int)
+		}
+		pages := c.pages[rec.path]
+		for page := (rec.number + pageSize - 1) / pageSize; (page+1)*pageSize <= rec.number+int64(len(rec.data)) && page < maxNotedPages; page++ {
+			pages.SetBit(pages, int(page), 1)
+		}
+	}
+	return nil
+}
+
+// empty frees the content of a removed file. The entry stays, since the records of earlier batches expect its type. A
+// file with other names is still needed under those.
+func (c *compactor) empty(path string) error {
+	return filepath.WalkDir(path, func(path string, e fs.DirEntry, err error) error {
+		var st unix.Stat_t
+		if err != nil || !e.Type().IsRegular() || unix.Lstat(path, &st) != nil || st.Nlink > 1 {
+			return nil // It was never moved, or stays as it is.
+		}
+		return errors.Join(beforeChange(), os.Truncate(path, 0))
+	})
+}
+
+func (c *compactor) rewrite(batch string) error {
+	f, err := os.OpenFile(filepath.Join(c.undo, pendingBatch), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	out := bufio.NewWriterSize(f, chunkSize)
+	err = eachRecord(batch, func(rec record) error {
+		if c.overwrites(rec) {
+			return nil
+		}
+		return rec.writeTo(out)
+	})
+	if err := errors.Join(err, record{kind: kindPass}.writeTo(out), out.Flush(), f.Sync()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return move(f.Name(), batch)
+}

@@ -1,0 +1,43 @@
+package steps
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// The steps for a volume whose lease has ended. The agent of its own host orders them.
+const (
+	Freeze = "app-freeze" // freezes some pods, and all others that use the data
+	Thaw   = "app-thaw"   // takes that back, and returns those of the pods that have a process
+)
+
+// suspendedNote has the format of a pause's note. postrm thaws by it.
+func (t *task) suspendedNote() string { return filepath.Join(t.Run, "app-"+t.Name+".suspended") }
+
+func (t *task) freeze(context.Context) error {
+	all, _, _ := freezersOf(slices.Concat(t.Pods, t.Users(t.Name))) // A pod without a freezer is still silent.
+	if err := writeThawNote(t.suspendedNote(), all); err != nil {
+		return err
+	}
+	var err error
+	for _, f := range all {
+		err = errors.Join(err, f.set(f.frozen))
+	}
+	return err
+}
+
+func (t *task) thaw(context.Context) (any, error) {
+	note, _ := os.ReadFile(t.suspendedNote()) // There is none if nothing was frozen.
+	for line := range strings.Lines(string(note)) {
+		value, file, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if err := (freezer{file: file}).set(value); err != nil {
+			return nil, err
+		}
+	}
+	running := slices.DeleteFunc(t.Pods, func(uid string) bool { return !slices.ContainsFunc(processesOf([]string{uid}), runs) })
+	return running, os.RemoveAll(t.suspendedNote())
+}

@@ -1,0 +1,118 @@
+// Package volumelease keeps the leases of the volumes that fail over by themselves: as the host of a volume (holder.go),
+// which has its pods silenced and frozen without one (suspend.go), and as a voter (voter.go). Package lease has the
+// rules, and the master's part is in package storage.
+package volumelease
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"os"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/host/gate"
+	"relevo.dev/relevo/agent/jobs"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/agent/storage"
+	"relevo.dev/relevo/agent/storage/steps"
+	"relevo.dev/relevo/health"
+)
+
+// PathRenew is the call with which a host asks a voter for its leases.
+const PathRenew = "/v1/volumes/lease/renew"
+
+// notePath has the leases of this boot, for the next agent.
+const notePath = "/run/relevo/volume-leases"
+
+// Kernel silences pods; see [gate.PodFence].
+type Kernel interface {
+	Until(deadlines map[netip.Addr]lease.Time) error
+	Intact() bool
+	Covers(addresses []netip.Addr) error
+}
+
+// Peers calls members, also this host.
+type Peers interface {
+	PostJSON(ctx context.Context, node, path string, in, out any) error
+}
+
+// Steps runs a step on a host.
+type Steps interface {
+	Ask(ctx context.Context, node, name string, args, answer any) error
+}
+
+// Service is this host's part.
+type Service struct {
+	cluster *cluster.Directory
+	holder  *holder
+	voter   *voter
+}
+
+// New makes a Service.
+func New(c *cluster.Directory, j *jobs.Runner) *Service {
+	boot, _ := health.BootID("/") // Without it a voter ignores this host after a boot, until it has run for longer than before.
+	h := newHolder(c.Config.Node, c.Clock, c.Log)
+	h.boot, h.timings, h.note = boot, lease.Timings{TTL: c.Config.LeaseTTL}.Volume(), notePath
+	h.kernel, h.peers, h.steps = gate.PodFence{Clock: c.Clock}, port{c}, j
+	return &Service{c, h, newVoter(steps.Root, c.Clock)}
+}
+
+// port calls through the peer port, which is opened after the components are made.
+type port struct{ *cluster.Directory }
+
+func (p port) PostJSON(ctx context.Context, node, path string, in, out any) error {
+	return p.Port.PostJSON(ctx, node, path, in, out)
+}
+
+// Register mounts the calls.
+func (s *Service) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, PathRenew, s.handleRenew)
+	rpc.Handle(mux, storage.PathLeaseWitness, s.voter.handleWitness)
+	rpc.Handle(mux, storage.PathLeaseCover, s.handleCover)
+}
+
+func (s *Service) handleRenew(ctx context.Context, from string, round lease.VolumeRound) (renewReply, error) {
+	if err := s.cluster.Enrolled(ctx, from); err != nil {
+		return renewReply{}, err
+	}
+	reply := s.voter.renew(ctx, from, round, s.cluster.VoterNames())
+	reply.Paused = s.cluster.Quorum.State().Pause.Phase != quorum.Running
+	return reply, nil
+}
+
+func (s *Service) handleCover(ctx context.Context, from string, c storage.Cover) (cluster.Empty, error) {
+	if err := s.cluster.Enrolled(ctx, from); err != nil {
+		return cluster.Empty{}, err
+	}
+	return cluster.Empty{}, s.holder.cover(ctx, c)
+}
+
+// Run renews the leases until ctx ends. Without any it sleeps.
+func (s *Service) Run(ctx context.Context) error {
+	if _, err := os.Stat(steps.Root); err == nil && !s.cluster.Simulated {
+		s.holder.resume()
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { s.holder.suspend(ctx) })
+	s.holder.run(ctx)
+	wg.Wait()
+	if errors.Is(context.Cause(ctx), membership.ErrRemoved) {
+		s.holder.abandon()
+	}
+	return nil
+}
+
+// leaveLimit is how long an agent that stops waits for the voters.
+const leaveLimit = 5 * time.Second
+
+// Leave asks for leases without an end, so that the pods continue while no agent runs.
+func (s *Service) Leave(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, leaveLimit)
+	defer cancel()
+	s.holder.leave(ctx)
+}
