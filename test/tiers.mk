@@ -37,7 +37,7 @@ unit:
 	@$(call gotest,$@) -timeout 20m ./...
 
 controls:
-	@$(call gotest,$@) -tags mutants -run NegativeControls ./agent/lease/sim ./agent
+	@$(call gotest,$@) -tags mutants -run NegativeControls ./agent/lease/sim ./agent/volumelease ./agent
 
 lint: ## gofmt, staticcheck, vet of the tests with build tags, no file over 500 lines
 	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
@@ -53,7 +53,7 @@ vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for
 # One processor: in Go 1.26 all timers of a synctest bubble share one context of the detector, which crashes when two
 # threads fire timers at once. The detector goes by what orders two accesses, so it needs no second processor.
 RACE_FLAGS = -race -short -cpu 1 '-gcflags=modernc.org/sqlite/lib=-race=false -d=checkptr=0 -dwarf=false'
-RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api cluster/... host/gate host/takeover host/vip replica/... kube services/kubesvc services/catalog/... failover/mastership) ./systemd ./avahi ./health
+RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api cluster/... host/gate host/takeover host/vip replica/... kube services/kubesvc services/catalog/... failover/mastership volumelease) ./systemd ./avahi ./health
 # These simulate hours or days, which takes a minute here. They run with SLOW=1, and without the detector in `make test`.
 RACE_SLOW = ^Test(IdleWritesNothing|TransferToTheUnreachable|RulesWithPromtool)$$
 # A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.

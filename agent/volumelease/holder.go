@@ -182,7 +182,7 @@ func (h *holder) begin() (round lease.VolumeRound, idle bool) {
 			round.Renewals = append(round.Renewals, lease.VolumeRenewal{Name: name, Endless: endless, Pods: l.Cover.Sums()})
 		}
 	}
-	if h.refusal = h.enforce(); h.refusal != nil { // A fence that cannot be renewed would silence pods that have their lease.
+	if h.refusal = h.enforce(h.timings.TTL / 2); h.refusal != nil { // A fence that cannot be renewed would silence pods that have their lease.
 		for i := range round.Renewals {
 			round.Renewals[i].Endless = true
 		}
@@ -273,7 +273,7 @@ func (h *holder) follow(l *held, replies []renewReply) {
 
 // settle carries out a change of the leases, and tells those who wait for one.
 func (h *holder) settle() {
-	if err := h.enforce(); err != nil {
+	if err := h.enforce(h.timings.TTL * 3 / 4); err != nil {
 		h.refusal = err
 	}
 	close(h.progress)
@@ -281,8 +281,9 @@ func (h *holder) settle() {
 	wait.Wake(h.changed)
 }
 
-// enforce notes the leases, and passes their deadlines to the kernel (V1).
-func (h *holder) enforce() error {
+// enforce notes the leases, and passes their deadlines to the kernel (V1). An extension waits until the kernel has less
+// than margin left, because each change of nftables makes kube-proxy's iptables-restore begin again.
+func (h *holder) enforce(margin time.Duration) error {
 	deadlines := map[netip.Addr]lease.Time{}
 	for _, l := range h.leases {
 		for _, address := range l.Cover.Addresses() {
@@ -292,8 +293,7 @@ func (h *holder) enforce() error {
 		}
 	}
 	noteErr := h.writeNote()
-	// Extensions are passed on seldom, because each change of nftables makes kube-proxy's iptables-restore begin again.
-	soon := h.clock() + h.timings.TTL*3/4
+	soon := h.clock() + margin
 	suffices := func(has, wanted lease.Time) bool { return has == wanted || soon < has && has < wanted }
 	if h.inKernel != nil && maps.EqualFunc(h.inKernel, deadlines, suffices) && (len(deadlines) == 0 || h.kernel.Intact()) {
 		return noteErr

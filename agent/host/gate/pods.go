@@ -54,12 +54,18 @@ func addPodSets(c *nftables.Conn, deadlines map[netip.Addr]time.Duration, arriva
 	for _, chain := range podChains {
 		c.AddTable(chain.Table)
 		for _, version := range []struct {
+			family   byte
 			protocol uint16
 			offset   uint32 // of the source address
 			key      nftables.SetDatatype
-		}{{unix.ETH_P_IP, 12, nftables.TypeIPAddr}, {unix.ETH_P_IPV6, 8, nftables.TypeIP6Addr}} {
+		}{{unix.NFPROTO_IPV4, unix.ETH_P_IP, 12, nftables.TypeIPAddr}, {unix.NFPROTO_IPV6, unix.ETH_P_IPV6, 8, nftables.TypeIP6Addr}} {
 			id++
 			set := &nftables.Set{Table: chain.Table, ID: id, Name: fmt.Sprintf("pods_%08x", rand.Uint32()), KeyType: version.key, HasTimeout: true}
+			// Each family has its own way to ask for the version. With another, nft could not load a saved firewall.
+			key, value := expr.MetaKeyNFPROTO, []byte{version.family}
+			if chain.Table.Family == nftables.TableFamilyBridge {
+				key, value = expr.MetaKeyPROTOCOL, binary.BigEndian.AppendUint16(nil, version.protocol)
+			}
 			var elements []nftables.SetElement
 			for address, deadline := range deadlines {
 				if uint32(address.BitLen()) != 8*version.key.Bytes {
@@ -70,7 +76,7 @@ func addPodSets(c *nftables.Conn, deadlines map[netip.Addr]time.Duration, arriva
 				}
 				source := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: version.offset, Len: version.key.Bytes}
 				rules = append(rules, &nftables.Rule{Table: chain.Table, Chain: chain, Exprs: []expr.Any{
-					&expr.Meta{Key: expr.MetaKeyPROTOCOL, Register: 1}, compare(expr.CmpOpEq, binary.BigEndian.AppendUint16(nil, version.protocol)...),
+					&expr.Meta{Key: key, Register: 1}, compare(expr.CmpOpEq, value...),
 					source, compare(expr.CmpOpEq, address.AsSlice()...), source, &expr.Lookup{SourceRegister: 1, SetName: set.Name, Invert: true}, drop}})
 			}
 			err = errors.Join(err, c.AddSet(set, elements))

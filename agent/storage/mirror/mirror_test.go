@@ -345,3 +345,50 @@ func FuzzReceive(f *testing.F) {
 		}
 	})
 }
+
+// TestMergedHistory merges and compacts logs, with power cuts. The states before and after them must come back.
+func TestMergedHistory(t *testing.T) {
+	for seed := range scratch.Seeds(24) {
+		ctx, dir, r := t.Context(), scratch.InMemory(t), rand.New(rand.NewPCG(seed, 1))
+		p := newPair(t, dir)
+		var states []string
+		for n := range 8 {
+			p.Undo, states = fmt.Sprint(dir, "/undo", n), append(states, describe(t, p.Dir))
+			scramble(r, p.source)
+			_, err := p.transfer(ctx, nil)
+			ok(t, err)
+			if n > 2 {
+				merge := func() error { return Merge(dir+"/undo2", p.Undo) }
+				ok(t, errors.Join(cutAfter(r.IntN(6), merge), merge()))
+			}
+		}
+		for _, changes := range []int{0, r.IntN(6), 1 << 30} {
+			ok(t, cutAfter(changes, func() error { return Compact(ctx, dir+"/undo2") }))
+			for n, undos := range map[int][]string{2: {dir + "/undo2"}, 1: {dir + "/undo2", dir + "/undo1"}} {
+				ok(t, Restore(ctx, dir+"/restored", p.Dir, undos...))
+				if got := describe(t, dir+"/restored"); got != states[n] {
+					t.Fatalf("seed %d, state %d after %d changes:%s\nwant:%s", seed, n, changes, got, states[n])
+				}
+			}
+		}
+	}
+}
+
+func TestCompactFreesWhatCameAndWent(t *testing.T) {
+	ctx, dir := t.Context(), scratch.InMemory(t)
+	p := newPair(t, dir)
+	const size = 1 << 20
+	for n := range 12 {
+		p.Undo = fmt.Sprint(dir, "/undo", n)
+		content := []byte(strings.Repeat(string(rune('a'+n)), size))
+		ok(t, errors.Join(os.WriteFile(p.source+"/table", content, 0o600), os.RemoveAll(fmt.Sprint(p.source, "/log", n-1)), os.WriteFile(fmt.Sprint(p.source, "/log", n), content, 0o600)))
+		_, err := p.transfer(ctx, nil)
+		if ok(t, err); n > 1 {
+			ok(t, Merge(dir+"/undo1", p.Undo))
+		}
+	}
+	ok(t, Compact(ctx, dir+"/undo1"))
+	if s, _ := Measure(ctx, dir+"/undo1"); s.Bytes < 2*size || s.Bytes > 3*size {
+		t.Errorf("the log has %d bytes, and needs those of the first table and the first log", s.Bytes)
+	}
+}

@@ -90,21 +90,28 @@ func (p *pair) do(b Host, name string, args Args, answer any) error {
 }
 
 // copy takes the steps that the master orders for a copy.
-func (p *pair) copy(pods ...string) (c Copy, err error) {
+func (p *pair) copy(pods ...string) (Copy, error) {
+	ticket, c, err := p.fetch(pods...)
+	if err != nil {
+		return c, err
+	}
+	return c, p.do(p.second, Keep, Args{Ticket: ticket, Copy: &c}, nil)
+}
+
+// fetch takes those before Keep.
+func (p *pair) fetch(pods ...string) (ticket string, c Copy, err error) {
 	p.tickets++
-	ticket := fmt.Sprint("t", p.tickets)
+	ticket = fmt.Sprint("t", p.tickets)
 	var source Facts
 	ok(p.T, p.do(p.on, Look, Args{Deep: true}, &source))
 	source.Format = p.format
 	given := make(chan error, 1)
 	go func() { given <- p.do(p.on, Give, Args{Ticket: ticket, Pods: pods, PauseLimit: p.pauseLimit}, &c) }()
 	if err := p.do(p.second, Take, Args{Ticket: ticket, From: "on", Source: source}, nil); err != nil && err != errInconsistent {
-		return Copy{}, err
+		return "", Copy{}, err
 	}
-	if err := <-given; err != nil {
-		return c, err
-	}
-	return c, p.do(p.second, Keep, Args{Ticket: ticket, Copy: &c}, nil)
+	err = <-given
+	return ticket, c, err
 }
 
 // change runs a script in the data, and copies that.

@@ -26,12 +26,14 @@ function addresses({url, url_by_address: other}) {
 }
 
 // whereabouts says where the application and its data are.
-export function whereabouts({state, board, folder, copy_board, copied, came_back: back}) {
+export function whereabouts({state, board, folder, copy_board, copied, came_back: back, auto_failover: auto, copy_interval_seconds: interval}) {
   if (state === 'removed') return folder && h('p.quiet', t('app.kept', {board}), ' ', h('code', folder));
   return [
     h('p.quiet', board && t(state === 'running' ? 'app.runs' : 'app.board', {board}), ' ', copy_board && copied && t('app.copied', {board: copy_board, ago: ago(copied)})),
     folder && !copy_board && state !== 'working' && h('p.note.warning', t('app.uncopied')),
-    back && h('p.note.main', t('app.back', {ago: ago(back.at), from: back.from, age: between(back.copied, back.at)})),
+    auto?.ready && h('p.quiet', t('app.auto', {wait: auto.wait_seconds, interval})),
+    auto && !auto.ready && state === 'running' && h('p.note.warning', t('app.auto.unready'), ' ', said(auto.why)),
+    back && h('p.note.main', t(back.lost ? 'app.back.auto' : 'app.back', {ago: ago(back.at), from: back.from, age: between(back.copied, back.lost ?? back.at)})),
   ];
 }
 
@@ -41,14 +43,14 @@ export const stateBadge = ({state, work}) => badge(tones.get(state) ?? 'off', wo
 export function condition(app) {
   const {state, failed} = app;
   return [
-    state === 'waits' ? h('div.note.critical', h('p', said(app.why)), h('p', t(may('admin') ? 'app.waits' : 'app.waits.admin', app))) : note(tones.get(state) ?? 'off', app.why),
+    state === 'waits' ? h('div.note.critical', h('p', said(app.why)), !app.auto_failover && h('p', t(may('admin') ? 'app.waits' : 'app.waits.admin', app))) : note(tones.get(state) ?? 'off', app.why),
     failed && note('critical', failed.why, t('app.failed', {work: word('app.work', failed.verb)})),
     app.warnings?.map(text => note('warning', text))];
 }
 
 // orders returns the verbs that fit the state of an application: the next step, and the rare ones.
 function orders({state, update, folder, failed}) {
-  const rare = [folder && 'copy', 'move', 'remove', 'purge'];
+  const rare = [folder && 'copy', folder && 'failover', 'move', 'remove', 'purge'];
   return new Map(Object.entries({
     available: [['install'], []],
     running: [[update && 'update'], ['stop', ...rare]],

@@ -13,11 +13,13 @@ function fields(verb, app) {
   const boards = (known.members?.members ?? []).filter(m => m.status === 'alive' && m.role !== 'guest').map(m => m.node);
   const own = (key, type, more) => ({own: true, key, type, text: t(`app.choose.${key}`), empty: t('app.any'), ...more});
   if (verb === 'move') return [own('on', 'choice', {choices: boards.filter(b => b !== app.board)})];
-  if (verb === 'protect') return [own('copy_on', 'choice', {choices: boards})];
+  const auto = own('auto_failover', 'bool', {default: `${Boolean(app.auto_failover)}`});
+  if (verb === 'protect') return [own('copy_on', 'choice', {choices: boards}), auto];
+  if (verb === 'failover') return [auto, own('failover_wait', 'name', {empty: t('app.same')}), own('max_loss', 'name', {empty: t('app.same')})];
   if (verb !== 'install' && verb !== 'update') return [];
   const asked = (app.questions ?? []).map(q => ({...q, text: translated(q.label) ?? q.key, empty: q.type === 'password' ? t('app.made') : ''}));
   const announced = [own('host', 'name', {empty: app.name}), own('port', 'number'), own('cloudy', 'bool', {default: 'true'}), own('domains', 'bool')];
-  if (app.state === 'available') return [...asked, own('on', 'choice', {choices: boards}), ...announced];
+  if (app.state === 'available') return [...asked, own('on', 'choice', {choices: boards}), auto, ...announced];
   // The page does not know the answers of before. They stay unless others are given.
   return [...asked.filter(q => !q.once), ...announced].map(f => ({...f, default: '', empty: t('app.same'), ...f.type === 'bool' && {type: 'choice', choices: ['true', 'false'], bool: true}}));
 }
@@ -82,7 +84,7 @@ const looks = plan => JSON.stringify({...plan, digest: ''});
 function propose(verb, app, all, values = {}, agreed) {
   const label = t(`app.${verb}`);
   const head = `${label}: ${title(app)}`;
-  const request = {verb: `${namespaceVerbs.includes(verb) ? 'volume' : 'app'}-${verb}`, to: app.name, app: spec(all, values)};
+  const request = {verb: `${namespaceVerbs.includes(verb) ? 'volume' : 'app'}-${verb === 'failover' ? 'copy' : verb}`, to: app.name, app: spec(all, values)};
   order(head, {...request, dry_run: true}, ({app: plan}) => {
     if (verb === 'restore' && plan.copies) all = [copyField(plan.copies)];
     const ready = !plan.obstacles && plan.steps?.length > 0;
@@ -96,7 +98,7 @@ function propose(verb, app, all, values = {}, agreed) {
     const rare = all.filter(f => verb === 'update' || verb === 'install' && f.own);
     const draw = f => field(f, values[fieldName(f)]);
     present(head, [
-      ready && agreed ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.${isNamespace(app) ? 'volume' : 'app'}-${verb}`)),
+      ready && agreed ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.${isNamespace(app) && verb !== 'failover' ? 'volume' : 'app'}-${verb}`)),
       consequences(plan), all.filter(f => !rare.includes(f)).map(draw), all.length > 0 && facts(plan),
       h('div', rare.length > 0 && h('details', {open: Boolean(plan.obstacles) || Object.keys(request.app).some(key => key !== 'answers')},
         h('summary', t('deploy.choose')), h('div.stack', rare.map(draw))),

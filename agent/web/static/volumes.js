@@ -28,7 +28,7 @@ function claim({claim: name, host, bytes, at_least: more, protected: copied}, ap
 
 function verbs({state, copy_board: copy}) {
   if (state === 'working' || state === 'waits') return [];
-  return state === 'removed' ? ['unprotect'] : ['move', 'copy', copy && 'restore', 'unprotect'];
+  return state === 'removed' ? ['unprotect'] : ['move', 'copy', 'failover', copy && 'restore', 'unprotect'];
 }
 
 function card(name, volumes, protectedApp) {

@@ -1,0 +1,193 @@
+package volumelease
+
+import (
+	"math/rand/v2"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/test/scratch"
+)
+
+var three = []string{"n1", "n2", "n3"}
+
+// hazards has, by the protection that it needs, a schedule that tempts the master to move while the pods can be heard.
+var hazards = map[string]func(*world){
+	"volume wait": func(w *world) {
+		w.cut()
+		w.pass(ttl / 2)
+		w.tryMove("n2", "n3")
+	},
+	"volume revoke": func(w *world) {
+		w.cut()
+		w.pass(2 * ttl)
+		w.tryMove("n2")
+		w.link(0, "n3")
+		w.pass(ttl)
+	},
+	"volume blind": func(w *world) {
+		w.link(-1, "n2")
+		w.pass(2 * ttl)
+		w.restart("n3")
+		w.tryMove("n2", "n3")
+	},
+	"volume pods": func(w *world) {
+		w.crash()
+		w.addPod()
+		w.pass(2 * ttl)
+		w.tryMove("n2", "n3")
+	},
+	"volume endless": func(w *world) {
+		w.cut()
+		w.stop()
+		w.pass(2 * ttl)
+		w.tryMove("n2", "n3")
+	},
+	"volume order": func(w *world) {
+		w.link(time.Minute, "n2", "n3")
+		w.pass(ttl / 2)
+		w.heal()
+		w.stop()
+		w.pass(3 * time.Minute)
+		w.tryMove("n2", "n3")
+	},
+}
+
+func TestHazards(t *testing.T) {
+	for name, script := range hazards {
+		if violation := simulate(t, three, script); violation != "" {
+			t.Errorf("%s: %s", name, violation)
+		}
+	}
+}
+
+func TestRandomSchedules(t *testing.T) {
+	moves := 0
+	for seed := range scratch.Seeds(150) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		voters := [][]string{three, {"n2", "n3", "n4"}, {"n1", "n2", "n3", "n4", "n5"}}[seed%3]
+		violation := simulate(t, voters, func(w *world) {
+			for range 30 {
+				voter := w.others()[r.IntN(len(w.others()))]
+				[]func(){w.cut, w.cut, w.heal, w.start, w.crash, w.stop,
+					func() { w.link(time.Duration(r.IntN(3)*r.IntN(30)-1)*time.Second, voter) },
+					func() { w.restart(voter) },
+					func() { w.with(func() { w.paused = r.IntN(3) == 0 }) },
+					func() {
+						if !w.moved {
+							w.addPod()
+						}
+						if w.endHost != nil && !w.moved {
+							w.cover()
+						}
+					},
+					func() { w.tryMove(w.others()...) },
+					func() { w.tryMove(w.others()...) },
+					func() { w.tryMove(voter) },
+				}[r.IntN(13)]()
+				w.pass(time.Duration(r.IntN(30)) * time.Second)
+			}
+			if w.moved {
+				moves++
+			}
+		})
+		if violation != "" {
+			t.Errorf("seed %d: %s", seed, violation)
+		}
+	}
+	if moves == 0 {
+		t.Error("no schedule has moved the volume")
+	}
+}
+
+func scenario(t *testing.T, script func(*world)) {
+	if violation := simulate(t, three, script); violation != "" {
+		t.Error(violation)
+	}
+}
+
+func TestSuspendedPodsContinue(t *testing.T) {
+	scenario(t, func(w *world) {
+		w.cut()
+		w.want("a short cut silences nothing", w.pass(ttl-5*time.Second) == 0)
+		w.pass(10 * time.Second)
+		w.want("the pods are silent and frozen", !w.heard() && w.frozen)
+		w.crash()
+		w.start()
+		w.heal()
+		w.pass(6 * time.Second)
+		w.want("the next agent lets them continue", w.heard() && !w.frozen)
+	})
+}
+
+func TestOldHostCleansUp(t *testing.T) {
+	scenario(t, func(w *world) {
+		w.cut()
+		w.pass(ttl + 2*time.Second)
+		w.want("it moves", w.tryMove("n2", "n3"))
+		w.heal()
+		w.pass(time.Minute)
+		w.want("the pods are thawed for the kubelet, and stay silent", !w.frozen && !w.heard())
+		w.stop()
+		w.start()
+		w.with(func() { w.ended = true })
+		w.pass(ttl)
+		_, err := os.Stat(w.holder.note)
+		w.want("nothing is left", len(w.kernel) == 0 && err != nil)
+	})
+}
+
+// Each of these leaves the pods running for good although no voter can be reached, and lets nothing move.
+func TestLeaseWithoutEnd(t *testing.T) {
+	for _, event := range []func(*world){
+		(*world).stop,
+		func(w *world) { w.with(func() { w.paused = true }) },
+		func(w *world) {
+			w.record.Auto = nil
+			w.store(w.names...)
+		},
+		func(w *world) { w.with(func() { w.names = three[:2] }) },
+	} {
+		scenario(t, func(w *world) {
+			event(w)
+			silent := w.pass(ttl)
+			w.cut()
+			w.start()
+			w.want("the pods are never silent", silent+w.pass(5*time.Minute) == 0 && len(w.kernel) == 0)
+			w.want("nothing moves", !w.tryMove("n2", "n3"))
+		})
+	}
+}
+
+func TestRestartsOfAgents(t *testing.T) {
+	scenario(t, func(w *world) {
+		w.stop()
+		w.start()
+		silent := w.pass(ttl)
+		w.crash()
+		w.start()
+		w.restart("n2")
+		w.restart("n3")
+		before := w.changes
+		w.want("the pods are never silent", silent+w.pass(10*ttl) == 0)
+		w.want("nftables changes at every other renewal at most", w.changes-before <= 32)
+		w.with(func() { w.kernel = nil })
+		w.pass(ttl / 6)
+		w.crash()
+		w.pass(ttl + 2*time.Second)
+		w.want("the fence is back, also after a flush", !w.heard() && w.tryMove("n2", "n3"))
+	})
+}
+
+func TestKernelWithoutFence(t *testing.T) {
+	scenario(t, func(w *world) {
+		w.with(func() { w.broken = true })
+		w.want("the pods are never silent", w.pass(3*ttl) == 0)
+		err := w.cover()
+		w.want("the master is told", err != nil && strings.Contains(err.Error(), "nf_tables_bridge"))
+		w.cut()
+		w.pass(3 * ttl)
+		w.want("nothing moves", !w.tryMove("n2", "n3"))
+	})
+}
