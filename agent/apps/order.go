@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -110,6 +111,12 @@ func (d *draft) planInstall(ctx context.Context) error {
 	}
 	if err := d.planRelease(ctx); err != nil {
 		return err
+	}
+	if auto := d.App.AutoFailover; auto != nil && *auto {
+		templates := folder.TemplatesOf(d.objects)
+		if why := cmp.Or(templates.Unfenced(), templates.Uncopied()); why != "" {
+			d.Refuse("it cannot fail over by itself: %s", why)
+		}
 	}
 	return d.planHosts(ctx)
 }

@@ -206,7 +206,7 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	exact := min(source.Format, target.Format) >= steps.Format
 	// A power cut can leave new content with old times. An older release stores no boot.
 	booted := c != nil && target.Boot != "" && c.Boot != source.Boot
-	unstaged := t.Leased() && c != nil && !target.Staged
+	unstaged := t.Leased() && c != nil && target.Leases && !target.Staged
 	stages := unstaged && target.Room > c.Size
 	t.remember(t.a, func(m *memo) { m.unstaged = unstaged && !stages })
 	if c == nil || c.Sum != source.Sum || booted || stages || target.Staged && !t.Leased() && t.Work != nil || exact && (!c.Settled || c.Altered || t.Disrupted()) {

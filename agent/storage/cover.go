@@ -104,13 +104,13 @@ func (t *Term) cover(ctx context.Context, r *plan.Record, revision steps.Revisio
 	if err := t.Hosts.Call(ctx, r.On.Host, PathLeaseCover, c, nil); err != nil {
 		return fmt.Errorf("%s holds no lease: %w", r.On.Host, err)
 	}
-	if err := t.checkSecond(ctx, r, r.Second); err != nil {
-		return err
+	if !r.Work.Automatic() { // The API is busy enough then.
+		err = t.checkSecond(ctx, r, r.Second)
 	}
-	if len(c.Sums()) < len(pods) {
+	if err == nil && len(c.Sums()) < len(pods) {
 		return errors.New("a pod has no address yet")
 	}
-	return nil
+	return err
 }
 
 // ReadTerms returns those of the record that the master has stored below a root.

@@ -27,6 +27,8 @@ const (
 	coverEvery = time.Minute
 	// failoverRetry is the pause between two attempts to move.
 	failoverRetry = 30 * time.Second
+	// stragglerWait is how much later than the others a host may return from an outage of many, as when it waits for DHCP.
+	stragglerWait = 2 * time.Minute
 	revokeLimit   = time.Minute
 	// kubeletSlack is how much later than its agent a kubelet may have been heard. No host boots within it.
 	kubeletSlack = 10 * time.Second
@@ -74,7 +76,7 @@ func (t *Term) guard(ctx context.Context, a *worker) {
 		pause := coverEvery
 		if found.obstacle != nil {
 			found.since = cmp.Or(m.guarded.since, time.Now())
-			pause = min(pause, time.Second/2+time.Since(found.since)/30)
+			pause = min(pause, t.retryPause(found))
 		}
 		if ctx.Err() != nil {
 			return
@@ -89,6 +91,17 @@ func (t *Term) guard(ctx context.Context, a *worker) {
 			wait.ForOr(ctx, pause, a.look)
 		}
 	}
+}
+
+// retryPause grows with the time for which there has been an obstacle, unless time alone ends that.
+func (t *Term) retryPause(g guarded) time.Duration {
+	switch {
+	case errors.Is(g.obstacle, lease.ErrVolumeHeld):
+		return time.Second / 2
+	case t.Alive(g.host):
+		return time.Second + time.Since(g.since)/2
+	}
+	return time.Second/2 + time.Since(g.since)/20
 }
 
 // judge returns when the silent host of the data was last heard, if the data is to move now.
@@ -110,11 +123,16 @@ func (t *Term) judge(ctx context.Context, r *plan.Record, m memo) (heard time.Ti
 	if err != nil {
 		return heard, err
 	}
+	if back := t.Hosts.LastReturn(); back.After(last) && t.Hosts.Now().Sub(back) < stragglerWait {
+		return heard, errStraggler
+	}
 	if err := cmp.Or(t.checkAge(ctx, r, m, last), t.checkSecond(ctx, r, r.Copy.Place)); err != nil {
 		return heard, err
 	}
 	return last, nil
 }
+
+var errStraggler = errors.New("other hosts have just returned, so it may follow")
 
 // lapsed returns when the host of the data was last heard, if its lease has ended; with revoked, for good (V4).
 func (t *Term) lapsed(ctx context.Context, r *plan.Record, revoked bool) (heard time.Time, err error) {

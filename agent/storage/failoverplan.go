@@ -189,5 +189,6 @@ func (t *Term) aboutToMove(r *plan.Record, m memo) bool {
 	if !r.Leased() || t.Alive(r.On.Host) {
 		return false
 	}
-	return r.Revokes() || errors.Is(g.obstacle, lease.ErrVolumeHeld) || r.CanFailOver() && (g.obstacle == nil || time.Since(g.since) < t.Hosts.VolumeLease().Wait())
+	return r.Revokes() || errors.Is(g.obstacle, lease.ErrVolumeHeld) || errors.Is(g.obstacle, errStraggler) ||
+		r.CanFailOver() && (g.obstacle == nil || time.Since(g.since) < t.Hosts.VolumeLease().Wait())
 }

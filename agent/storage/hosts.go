@@ -43,6 +43,7 @@ type Hosts interface {
 	IsCandidate(name string) bool
 	VolumeLease() lease.Timings
 	Paused() bool
+	LastReturn() time.Time       // when another member last came to life, in the cluster's time
 	WatchesPods() bool           // the master looks for lost hosts
 	CheckLost(host string) error // nil = it has found one lost; see [pods.Mover.CheckLost]
 }
@@ -80,6 +81,15 @@ func (m members) WatchesPods() bool           { return m.mover.Enabled() }
 func (m members) CheckLost(host string) error { return m.mover.CheckLost(host) }
 func (m members) Paused() bool                { return m.Quorum.State().Pause.Phase != quorum.Running }
 func (m members) VolumeLease() lease.Timings  { return lease.Timings{TTL: m.Config.LeaseTTL}.Volume() }
+
+func (m members) LastReturn() (last time.Time) {
+	for _, host := range Reachable(m) {
+		if since := m.Seen.Since(host); host != m.Self() && !since.IsZero() {
+			last = later(last, m.Now().Add(-time.Since(since)))
+		}
+	}
+	return last
+}
 
 func (m members) IsCandidate(name string) bool {
 	member, _ := m.Member(name)

@@ -14,7 +14,8 @@ import (
 func TestPageOfVolumes(t *testing.T) {
 	bytes, copied := int64(1_250_000_000), time.Now().Add(-12*time.Minute)
 	namespaces := []api.App{
-		{Name: "ns.wiki", State: api.AppRunning, Board: "pi1", Folder: "/data", CopyBoard: "pi2", Copied: copied},
+		{Name: "ns.wiki", State: api.AppRunning, Board: "pi1", Folder: "/data", CopyBoard: "pi2", Copied: copied,
+			CopyInterval: 60, AutoFailover: &api.AutoFailover{Ready: true, Wait: 25}},
 		{Name: "ns.shop", State: api.AppWorking, Board: "pi2", Work: &api.AppWork{Verb: api.VerbAppMove, Step: "copy", Done: 1, Steps: 5}},
 	}
 	answers := crowd(3, 7)
@@ -38,6 +39,7 @@ func TestPageOfVolumes(t *testing.T) {
 	b.Press("Volumes")
 	b.Wait(`/pages-wiki-0\s+pi1\s+1.3 GB/.test(document.body.innerText)`)
 	b.See("Last copy: 12 minutes ago, on pi2.")
+	b.See("It fails over by itself after 25 s, and is copied every 60 s while it changes.")
 	b.Inspect("volumes")
 	for _, c := range []struct {
 		button, namespace, field, value string
@@ -54,6 +56,21 @@ func TestPageOfVolumes(t *testing.T) {
 		b.Press(c.button)
 		b.Wait("!document.querySelector('dialog[open]')")
 		if o := <-orders; o.Verb != c.verb || o.To != api.NamespaceApp(c.namespace) || o.Digest != "d" || o.App.CopyOn+o.App.On+o.App.Copy != c.value {
+			t.Errorf("%s: %+v, %+v", c.button, o, o.App)
+		}
+	}
+	for _, c := range []struct {
+		button, namespace string
+		verb              api.Verb
+		on                bool
+	}{{"Protect", "photos", api.VerbVolumeProtect, true}, {"Automatic failover", "wiki", api.VerbAppCopy, false}} {
+		b.Press(c.button + ": " + c.namespace)
+		b.Wait("document.querySelector('dialog input[name=auto_failover]')")
+		b.Eval("document.querySelector('dialog input[name=auto_failover]').click()")
+		b.Inspect("volumes-auto-" + c.namespace)
+		b.Press(c.button)
+		b.Wait("!document.querySelector('dialog[open]')")
+		if o := <-orders; o.Verb != c.verb || o.App.AutoFailover == nil || *o.App.AutoFailover != c.on {
 			t.Errorf("%s: %+v, %+v", c.button, o, o.App)
 		}
 	}

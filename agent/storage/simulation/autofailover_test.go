@@ -27,6 +27,15 @@ func (*world) VolumeLease() lease.Timings { return lease.Timings{TTL: 24 * time.
 func (*world) Paused() bool               { return false }
 func (*world) WatchesPods() bool          { return true }
 
+func (w *world) LastReturn() (last time.Time) {
+	for _, h := range w.machines {
+		if h.state == up && h.heard.After(last) {
+			last = h.heard
+		}
+	}
+	return last
+}
+
 func (w *world) CheckLost(host string) error {
 	if w.machine(host).planned {
 		return errors.New("the host announced its absence")
@@ -156,6 +165,21 @@ func TestAutoFailoverWaits(t *testing.T) {
 			o.waits(why)
 		})
 	}
+}
+
+func TestAutoFailoverWaitsForStraggler(t *testing.T) {
+	autoScenario(t, func(o *operator) {
+		o.set(o.machine("n2"), cutOff)
+		o.set(o.machine("n3"), cutOff)
+		o.pass(time.Minute)
+		o.set(o.machine("n3"), up)
+		if o.pass(110 * time.Second); o.record().On.Host != "n2" {
+			o.violate("it has moved early")
+		}
+		if o.pass(time.Minute); o.record().On.Host != "n3" {
+			o.violate("it has not moved: %+v", o.keeper.Problems())
+		}
+	})
 }
 
 func TestAutoFailoverWithLongerWait(t *testing.T) {
