@@ -36,6 +36,7 @@ import (
 	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/agent/status/story"
 	"relevo.dev/relevo/agent/storage"
+	"relevo.dev/relevo/agent/volumelease"
 )
 
 // TestWholeGuest: a board joins as a guest, though its configuration makes it a voter and a candidate. All
@@ -159,6 +160,7 @@ var guestCallsTold = map[string]bool{
 	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
 	jobs.PathStep: false, jobs.PathStop: false, api.PathDeployFile: false, api.PathDeployKeys: false, jobs.PathOwn: true,
 	storage.PathOrder: false, storage.PathApps: false, apps.PathLog: false, storage.PathVolumes: false, api.PathAppData: false, api.PathUpdateNode: false,
+	volumelease.PathRenew: false, storage.PathLeaseCover: false, storage.PathLeaseWitness: false,
 	trust.PathRoster:  true,
 	trust.PathCertify: true, membership.PathGoodbye: true, cluster.PathMemberState: true, trust.PathRotation: true,
 }

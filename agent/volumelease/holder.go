@@ -23,6 +23,9 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
+// maxVoters bounds the calls of a round. It is far above what a cluster has.
+const maxVoters = 16
+
 // held is the lease of one volume.
 type held struct {
 	lease.VolumeHolder
@@ -89,7 +92,7 @@ func (h *holder) resume() {
 
 // cover takes the master's list of the pods that use a volume. It returns nil when a lease covers them.
 func (h *holder) cover(ctx context.Context, c storage.Cover) error {
-	if !steps.ValidName(c.Name) {
+	if !steps.ValidName(c.Name) || len(c.Voters) > maxVoters {
 		return errors.New("the request is not understood")
 	}
 	unfit := h.kernel.Covers(c.Addresses())
@@ -246,7 +249,7 @@ func (h *holder) end(round lease.VolumeRound, replies []renewReply) (granted boo
 		h.paused = slices.ContainsFunc(replies, func(r renewReply) bool { return r.Paused })
 	}
 	for _, reply := range replies {
-		if !granted && len(reply.Voters) > 0 && !slices.Equal(reply.Voters, round.Voters) {
+		if !granted && len(reply.Voters) > 0 && len(reply.Voters) <= maxVoters && !slices.Equal(reply.Voters, round.Voters) {
 			h.voters = reply.Voters
 		}
 	}
