@@ -14,7 +14,10 @@ const HostPathsShared = "relevo.dev/host-paths-shared"
 
 // Template has the fields of a pod template that matter for copies and moves.
 type Template struct {
-	Metadata struct{ Annotations map[string]string }
+	Metadata struct {
+		Name        string // of a pod
+		Annotations map[string]string
+	}
 	Spec     struct {
 		Containers, InitContainers []Container
 		HostNetwork                bool
@@ -103,12 +106,16 @@ const multusNetworks = "k8s.v1.cni.cncf.io/networks"
 
 // Unfenced tells why the host's firewall cannot silence one of the pods; "" = it can silence all.
 func (all Templates) Unfenced() string {
-	for _, w := range all {
+	for _, w := range slices.Backward(all) { // Pods come last, and have names.
+		pod := "a pod"
+		if w.Metadata.Name != "" {
+			pod = "the pod " + w.Metadata.Name
+		}
 		switch {
 		case w.Spec.HostNetwork:
-			return "a pod has hostNetwork, so its packets cannot be told from the host's: give it a Service or a hostPort in its place"
+			return pod + " has hostNetwork, so its packets cannot be told from the host's: give it a Service or a hostPort in its place"
 		case w.Metadata.Annotations[multusNetworks] != "":
-			return "a pod has a further network by " + multusNetworks + ", whose packets do not pass the host's firewall"
+			return pod + " has a further network by " + multusNetworks + ", whose packets do not pass the host's firewall"
 		}
 	}
 	return ""
