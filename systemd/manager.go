@@ -234,6 +234,11 @@ func (m *Manager) Stop(ctx context.Context, unit string) error {
 	return err
 }
 
+func unitExists(err error) bool {
+	var de godbus.Error
+	return errors.As(err, &de) && de.Name == "org.freedesktop.systemd1.UnitExists"
+}
+
 func noSuchUnit(err error) bool {
 	var de godbus.Error
 	return errors.As(err, &de) && de.Name == "org.freedesktop.systemd1.NoSuchUnit"

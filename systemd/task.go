@@ -57,8 +57,7 @@ func (m *Manager) RunTask(ctx context.Context, t Task) error {
 	}
 	begin := time.Now()
 	err = start()
-	var de godbus.Error
-	if errors.As(err, &de) && de.Name == "org.freedesktop.systemd1.UnitExists" {
+	if unitExists(err) {
 		// An earlier agent has started it, for an older event.
 		if err = m.Stop(ctx, t.Unit); err == nil {
 			err = start()
