@@ -234,15 +234,13 @@ func (m *Manager) Stop(ctx context.Context, unit string) error {
 	return err
 }
 
-func unitExists(err error) bool {
+// isError reports whether systemd has answered with the error of a name.
+func isError(err error, name string) bool {
 	var de godbus.Error
-	return errors.As(err, &de) && de.Name == "org.freedesktop.systemd1.UnitExists"
+	return errors.As(err, &de) && de.Name == "org.freedesktop.systemd1."+name
 }
 
-func noSuchUnit(err error) bool {
-	var de godbus.Error
-	return errors.As(err, &de) && de.Name == "org.freedesktop.systemd1.NoSuchUnit"
-}
+func noSuchUnit(err error) bool { return isError(err, "NoSuchUnit") }
 
 // Kill sends SIGKILL to every process of a unit. It is no error if there is none.
 //

@@ -57,7 +57,7 @@ func (m *Manager) RunTask(ctx context.Context, t Task) error {
 	}
 	begin := time.Now()
 	err = start()
-	if unitExists(err) {
+	if isError(err, "UnitExists") {
 		// An earlier agent has started it, for an older event.
 		if err = m.Stop(ctx, t.Unit); err == nil {
 			err = start()

@@ -70,7 +70,9 @@ func (m *Manager) RunSandbox(ctx context.Context, s Sandbox) error {
 	})
 	if ctx.Err() != nil {
 		err = errors.Join(err, m.EndSandbox(context.WithoutCancel(ctx), s.Name))
-	} else if unitExists(err) { // That of an earlier agent is slow to end, and may have touched the same files.
+	} else if isError(err, "TransactionIsDestructive") { // The unit that it binds to is stopping.
+		err = fmt.Errorf("%w: %w", err, ErrCanceled)
+	} else if isError(err, "UnitExists") { // That of an earlier agent is slow to end, and may have touched the same files.
 		err = errors.Join(fmt.Errorf("%w: %w", err, ErrCanceled), m.EndSandbox(ctx, s.Name))
 	} else if err != nil && !errors.Is(err, ErrCanceled) && m.shuttingDown(ctx) {
 		err = fmt.Errorf("%w; the host is shutting down: %w", err, ErrCanceled)

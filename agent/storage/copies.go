@@ -173,11 +173,18 @@ func (t *Task) checkSource(source, target steps.Facts) error {
 
 func (t *Task) acceptsEmpty() bool { return t.Work != nil && t.Work.AcceptEmpty }
 
+var errNoAnswer = errors.New("does not answer")
+
 // copyTo makes sure that the newest generation at a place equals the data.
 func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	if !t.Alive(to.Host) {
-		return fmt.Errorf("%s, which gets its copies, does not answer", to.Host)
+		return fmt.Errorf("%s, which gets its copies, %w", to.Host, errNoAnswer)
 	}
+	t.remember(t.a, func(m *memo) { // The copy may take long.
+		if errors.Is(m.copyErr, errNoAnswer) {
+			m.copyErr = nil
+		}
+	})
 	if err := t.retire(ctx, to.Host); err != nil {
 		return err
 	}

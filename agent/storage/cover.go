@@ -108,7 +108,7 @@ func (t *Term) cover(ctx context.Context, r *plan.Record, revision steps.Revisio
 		err = t.checkSecond(ctx, r, r.Second)
 	}
 	if err == nil && len(c.Sums()) < len(pods) {
-		return errors.New("a pod has no address yet")
+		return errors.New("its lease does not cover a new pod yet")
 	}
 	return err
 }
