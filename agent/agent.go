@@ -38,6 +38,7 @@ import (
 	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
+	"relevo.dev/relevo/agent/util/spool"
 	"relevo.dev/relevo/agent/volumelease"
 	"relevo.dev/relevo/avahi"
 	"relevo.dev/relevo/health"
@@ -144,6 +145,14 @@ func newAgent(cfg *config.Config, opts Options) *agent {
 	clock := opts.Clock
 	if clock == nil {
 		clock = leasefile.Boottime
+	}
+	// journald reads nothing while it is paged out or waits for the card, and the loop that renews the lease logs, too.
+	if send := opts.Journal; send != nil {
+		var entries spool.Queue
+		opts.Log = spool.Logger(opts.Log)
+		opts.Journal = func(message string, fields map[string]string) error {
+			return entries.Do(func() error { return send(message, fields) })
+		}
 	}
 	a := &agent{opts: opts, cluster: cluster.New(cfg, opts.Version, clock, opts.Log), notify: systemd.NewNotifier()}
 	a.cluster.Simulated = opts.Host != nil

@@ -40,6 +40,7 @@ type Options struct {
 	Clock leasefile.Clock                         // nil = CLOCK_BOOTTIME
 	Wall  func() time.Time                        // nil = this machine's time of day
 	// Journal writes an entry of the audit with fields. If it is nil or fails, the entry is logged.
+	// If it is set, Log goes to journald, too, and the agent does not wait long for either.
 	Journal func(message string, fields map[string]string) error
 	Health  health.Thresholds // the zero value = the configured ones
 	// HealthRoot replaces / where health is measured; "" = this machine. Agents in a test share one

@@ -27,7 +27,8 @@ import (
 // testHost is a board. Its disk, its control plane, the note of the lease and the lease watch outlive its
 // agents.
 type testHost struct {
-	memory testMemory
+	memory   testMemory
+	journald *testJournald // nil = the agent does not run under systemd
 
 	w             *world
 	name, ip, dir string
@@ -120,7 +121,7 @@ func (h *testHost) newAgent() *agent {
 	limits := health.DefaultThresholds()
 	limits.Earliest = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC) // fake time begins in 2000
 	limits.UnsyncedFor = 30 * 24 * time.Hour                      // the kernel is that of the machine that runs the test
-	return newAgent(h.cfg, Options{Health: limits, HealthRoot: cmp.Or(h.machine, h.w.machine), Units: h, Hooks: h.hook, HooksDir: filepath.Join(h.dir, "hooks.d"), HooksNote: filepath.Join(h.dir, "told"), HooksOwner: os.Getuid(), Version: "test", Log: h.logger(), Host: h.fakes, Net: h.w.netOf(h), Clock: h.w.now, Wall: h.wall, Machine: uint64(h.ip[len(h.ip)-1]), Exit: h.exit, Restarting: h.isUpgraded, Probe: h.probe, Fence: h.w.fenceDevice, Services: h.openServices, BackupJob: h.writeBackup, Steps: &h.steps, Kubelet: h.inspectKubelet, Pods: h.w.pods, Memory: &h.memory})
+	return newAgent(h.cfg, h.journald.attach(Options{Health: limits, HealthRoot: cmp.Or(h.machine, h.w.machine), Units: h, Hooks: h.hook, HooksDir: filepath.Join(h.dir, "hooks.d"), HooksNote: filepath.Join(h.dir, "told"), HooksOwner: os.Getuid(), Version: "test", Log: h.logger(), Host: h.fakes, Net: h.w.netOf(h), Clock: h.w.now, Wall: h.wall, Machine: uint64(h.ip[len(h.ip)-1]), Exit: h.exit, Restarting: h.isUpgraded, Probe: h.probe, Fence: h.w.fenceDevice, Services: h.openServices, BackupJob: h.writeBackup, Steps: &h.steps, Kubelet: h.inspectKubelet, Pods: h.w.pods, Memory: &h.memory}))
 }
 
 func (h *testHost) wall() time.Time { return time.Now().Add(time.Duration(h.ahead.Load())) }
