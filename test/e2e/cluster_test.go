@@ -87,7 +87,7 @@ func (o options) profiles() map[string]hosts.Profile {
 		return nil
 	}
 	candidate := hosts.Profile{Cores: 0.4, MemoryMB: 900}
-	if o.kubeadm { // it asks for two processors and 1700 MB
+	if o.kubeadm || o.k3s != "" && hosts.RealK3s() != "" { // both ask for two processors and at least 1700 MB
 		candidate = hosts.Profile{Cores: 0.8, MemoryMB: 1800}
 	}
 	return map[string]hosts.Profile{"n1": candidate, "n2": candidate, "n3": {Cores: 0.1, MemoryMB: 430}}

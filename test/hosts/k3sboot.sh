@@ -3,7 +3,8 @@
 # as it is. The kernel has the controllers in cgroup v1 alone, so systemd boots with the hybrid hierarchy, below a
 # group of its own for each host. Kernel settings that all hosts share are shown to the kubelet and not made.
 set -e
-controllers="cpu cpuacct cpuset memory pids devices freezer blkio name=systemd"
+# Without blkio: the limits of a slow card apply to the root group alone.
+controllers="cpu cpuacct cpuset memory pids devices freezer name=systemd"
 options() { case $1 in name=*) echo "none,$1" ;; *) echo "$1" ;; esac; }
 
 if [ "$1" != inside ]; then
