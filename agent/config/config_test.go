@@ -288,7 +288,7 @@ func TestK3sIsDerived(t *testing.T) {
 		Datastore: Datastore{Kind: DatastoreKine, Path: dir + "db/state.db"},
 		Identity:  []string{dir + "token", dir + "agent-token", dir + "tls", dir + "cred", dir + "manifests"},
 		API: API{URL: "https://127.0.0.1:6443", CAFile: dir + "tls/server-ca.crt", ClientCertFile: dir + "tls/client-admin.crt", ClientKeyFile: dir + "tls/client-admin.key",
-			StartTimeout: time.Minute, StartByBoard: true, Grace: 30 * time.Second},
+			StartTimeout: time.Minute, StartByBoard: true, Grace: 2 * time.Minute},
 	}
 	if !reflect.DeepEqual(cp, want) {
 		t.Errorf("%+v\nwant\n%+v", cp, want)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"gopkg.in/yaml.v3"
 
@@ -121,6 +122,9 @@ func (d *decoder) k3s(c *Config, cp *ControlPlane) {
 	}
 	if !d.given("datastore.path") {
 		cp.Datastore.Path = filepath.Join(server, "db", "state.db")
+	}
+	if !d.given("api.grace") {
+		cp.API.Grace = 2 * time.Minute // k3s is one large program, and stands still until the kernel has killed a pod that leaks memory
 	}
 	// A list that names the token or the keys is the whole identity. Any other is added to it.
 	needed := func(id string) bool {

@@ -292,8 +292,8 @@ candidate:
       # Default with k3s and kubeadm: 2m to 15m, first by the clock of this host's processor,
       # later by the time that its last rehearsal needed.
       start_timeout: 60s
-      # How long a master may stay master while its API does not work. Default with kubeadm:
-      # 2m, since the kubelet is slow to restart an API server.
+      # How long a master may stay master while its API does not work. Default with k3s and kubeadm:
+      # 2m, since k3s stands still while memory is short, and the kubelet is slow to restart an API server.
       grace: 30s
 
   # The replica of the master's datastore that this host keeps while it is a standby.
