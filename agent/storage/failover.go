@@ -52,9 +52,18 @@ func (t *Term) setGuard(a *worker, s *Stored) {
 	a.guarding = s.stamp.Revision
 }
 
+func (t *Term) wakeGuards() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, a := range t.workers {
+		wait.Wake(a.look)
+	}
+}
+
 // guarded is what a guard has found.
 type guarded struct {
-	host     string    // that it is about; "" = it has not looked yet
+	host     string // that it is about; "" = it has not looked yet
+	alive    bool
 	obstacle error     // why the data would not move now
 	since    time.Time // when an obstacle was first found
 	heard    time.Time // the lease has ended, and the host was last heard then; zero = it has not
@@ -63,19 +72,21 @@ type guarded struct {
 func (t *Term) guard(ctx context.Context, a *worker) {
 	for ctx.Err() == nil {
 		m := t.memoOf(a.name)
-		r, found := &m.record, guarded{host: m.record.On.Host}
+		r, found := &m.record, guarded{host: m.record.On.Host, alive: t.Alive(m.record.On.Host)}
 		switch {
 		case r.Revokes() || !r.Leased() || t.suspended.Load():
 			wait.On(ctx, a.look)
 			continue
-		case t.Alive(r.On.Host):
+		case found.alive:
 			found.obstacle = t.cover(ctx, r, m.revision)
 		default:
 			found.heard, found.obstacle = t.judge(ctx, r, m)
 		}
 		pause := coverEvery
 		if found.obstacle != nil {
-			found.since = cmp.Or(m.guarded.since, time.Now())
+			if found.since = time.Now(); m.guarded.obstacle != nil && m.guarded.alive == found.alive {
+				found.since = m.guarded.since
+			}
 			pause = min(pause, t.retryPause(found))
 		}
 		if ctx.Err() != nil {
@@ -98,7 +109,7 @@ func (t *Term) retryPause(g guarded) time.Duration {
 	switch {
 	case errors.Is(g.obstacle, lease.ErrVolumeHeld):
 		return time.Second / 2
-	case t.Alive(g.host):
+	case g.alive:
 		return time.Second + time.Since(g.since)/2
 	}
 	return time.Second/2 + time.Since(g.since)/20
@@ -194,7 +205,7 @@ func (t *Term) checkAge(ctx context.Context, r *plan.Record, m memo, heard time.
 		return fmt.Errorf("%s: %w", r.Copy.Place.Host, err)
 	}
 	if missing := heard.Sub(later(equal, f.Confirmed)); missing > r.Auto.MaxLoss {
-		return fmt.Errorf("its copy lacks the last %s, and --max-loss allows %s", minutes(missing), minutes(r.Auto.MaxLoss))
+		return fmt.Errorf("its copy lacks the last %s, and --max-loss allows %s", period(missing), period(r.Auto.MaxLoss))
 	}
 	return nil
 }
@@ -206,7 +217,13 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-func minutes(d time.Duration) string { return fmt.Sprintf("%.0f min", d.Minutes()) }
+// period is coarse above two minutes: a text that changed each second would be news each second.
+func period(d time.Duration) string {
+	if d < 2*time.Minute {
+		return fmt.Sprintf("%.0f s", d.Seconds())
+	}
+	return fmt.Sprintf("%.0f min", d.Minutes())
+}
 
 // checkSecond fails if the pods cannot be silenced, or could not start at a place.
 func (t *Term) checkSecond(ctx context.Context, r *plan.Record, at plan.Place) error {

@@ -51,16 +51,20 @@ func (d *Draft) planAuto(ctx context.Context) error {
 	d.parseTime("--failover-wait", spec.FailoverWait, &record.Auto.Wait)
 	d.parseTime("--max-loss", spec.MaxLoss, &record.Auto.MaxLoss)
 	if !d.Refused() && record.Auto.MaxLoss < 2*record.Every {
-		d.Refuse("with a copy every %s, --max-loss has to be %s or more: raise it, or shorten --every", minutes(record.Every), minutes(2*record.Every))
+		d.Refuse("with a copy every %s, --max-loss has to be %s or more: raise it, or shorten --every", period(record.Every), period(2*record.Every))
 	}
 	if d.Refused() {
 		return nil
 	}
 	d.AutoFailover = &api.AutoFailover{Wait: d.failoverWait(record.Auto).Seconds(), MaxLoss: record.Auto.MaxLoss.Seconds()}
-	d.Note(fmt.Sprintf("when its host has been lost for %.0f s, it starts from its copy by itself and lacks the writes since then; a copy that lacks over %s waits for you",
-		d.AutoFailover.Wait, minutes(record.Auto.MaxLoss)),
+	d.Note(fmt.Sprintf("it is copied every %s while it changes; when its host has been lost for %s, it starts from the last copy by itself, and lacks the later writes",
+		period(record.Every), period(d.failoverWait(record.Auto))),
+		"a copy that lacks over "+period(record.Auto.MaxLoss)+" waits for you",
 		fmt.Sprintf("a host that cannot reach most voters for %.0f s suspends these pods until it can", d.Hosts.VolumeLease().TTL.Seconds()),
 		"the second host keeps the data twice, so that it can start at once")
+	if spec.FailoverWait != "" && record.Auto.Wait < d.failoverWait(record.Auto)-time.Second {
+		d.Note("the wait cannot be shorter than the lease, which follows from lease_ttl")
+	}
 	return d.checkAuto(ctx)
 }
 
@@ -118,6 +122,8 @@ func (d *Draft) checkAuto(ctx context.Context) error {
 // autoObstacle tells why a record would not fail over now; nil = it would.
 func (t *Term) autoObstacle(r *plan.Record, m memo) error {
 	switch {
+	case t.Hosts.Paused():
+		return errors.New("the cluster is paused")
 	case m.guarded.host != r.On.Host:
 		return errors.New("its lease is being set up")
 	case m.guarded.obstacle != nil:
@@ -132,7 +138,7 @@ func (t *Term) autoObstacle(r *plan.Record, m memo) error {
 		return errors.New("other work on it has not been finished")
 	}
 	if age := t.Hosts.Now().Sub(copied(r, m)); age > r.Auto.MaxLoss {
-		return fmt.Errorf("its copy is %s old, and --max-loss allows %s", minutes(age), minutes(r.Auto.MaxLoss))
+		return fmt.Errorf("its copy is %s old, and --max-loss allows %s", period(age), period(r.Auto.MaxLoss))
 	}
 	return nil
 }
@@ -146,6 +152,9 @@ func (t *Term) describeAuto(a *api.App, r *plan.Record, m memo) {
 	a.AutoFailover = &api.AutoFailover{Ready: true, Wait: t.failoverWait(r.Auto).Seconds(), MaxLoss: r.Auto.MaxLoss.Seconds()}
 	if err := t.autoObstacle(r, m); err != nil {
 		a.AutoFailover.Ready, a.AutoFailover.Why = false, err.Error()
+	}
+	if m.interval > r.Auto.MaxLoss {
+		a.Warnings = append(slices.Clip(a.Warnings), "its disks allow a copy only every "+period(m.interval)+", so part of the time it would not fail over: raise --max-loss, or use faster disks")
 	}
 	if m.unstaged {
 		a.Warnings = append(slices.Clip(a.Warnings), r.Second.Host+" has no room for the data beside its copies, so a failover is slow or fails: free some")
@@ -168,7 +177,7 @@ func (t *Term) exposed(r *plan.Record, m memo) (p api.Problem, found bool) {
 }
 
 // moved is the one message about an automatic failover. It stays the same problem when the former host returns.
-func moved(r *plan.Record, back *api.AppReturn) api.Problem {
+func (t *Term) moved(r *plan.Record, back *api.AppReturn) api.Problem {
 	const layout = "2006-01-02 15:04:05"
 	from := back.From
 	do := "switch " + from + " on, which puts its newer data aside; " + RestoreCommand(r.Name, " --dry-run") + " then lists that, and --copy goes back to it"
@@ -179,14 +188,15 @@ func moved(r *plan.Record, back *api.AppReturn) api.Problem {
 	}
 	return api.Problem{Severity: api.Warning, Code: api.CodeAppMoved, Values: api.Values{Name: r.Name, Node: from, Other: r.On.Host},
 		What: api.AppSubject(r.Name) + " has moved from " + from + " to " + r.On.Host,
-		Why:  "it lacks what was written from " + back.Copied.UTC().Format(layout) + " until " + from + " was lost, at about " + back.Lost.UTC().Format(layout) + " UTC",
-		Do:   do + "; " + api.AppCommand("copy", r.Name, flagAcceptLoss) + " keeps the present data, and ends this message"}
+		Why: "it lacks what was written from " + back.Copied.UTC().Format(layout) + " until the pods on " + from + " fell silent, at " +
+			back.Lost.Add(t.Hosts.VolumeLease().TTL).UTC().Format(layout) + " UTC at the latest",
+		Do: do + "; " + api.AppCommand("copy", r.Name, flagAcceptLoss) + " keeps the present data, and ends this message"}
 }
 
 // aboutToMove reports whether the host of a record is silent, and the owner need not decide anything yet.
 func (t *Term) aboutToMove(r *plan.Record, m memo) bool {
 	g := m.guarded
-	if !r.Leased() || t.Alive(r.On.Host) {
+	if !r.Leased() || t.Alive(r.On.Host) || r.Copy == nil || !t.Alive(r.Copy.Place.Host) || t.Hosts.Paused() {
 		return false
 	}
 	return r.Revokes() || errors.Is(g.obstacle, lease.ErrVolumeHeld) || errors.Is(g.obstacle, errStraggler) ||

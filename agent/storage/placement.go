@@ -79,6 +79,9 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 			d.Stays = append(d.Stays, filepath.Join(steps.Dir(d.Name, record.Disk(a.Host)), a.Name)+" on "+a.Host+", until you delete it")
 		}
 		record.Asides = nil
+		if record.CameBack != nil && !record.CameBack.Lost.IsZero() {
+			record.CameBack = nil
+		}
 		for i := range record.Stale { // Its host may never return.
 			record.Stale[i].Lost = false
 		}

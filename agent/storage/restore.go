@@ -98,7 +98,11 @@ func (d *Draft) startFrom(o plan.Offer) {
 		o.At = copied(&d.Record.Record, d.memoOf(d.Name))
 	}
 	age := d.Hosts.Now().Sub(o.At).Round(time.Second)
-	d.Warnings = append(d.Warnings, fmt.Sprintf("%s starts on %s from a copy that is %v old; %s puts its data aside", api.AppSubject(d.Name), d.Target.Host, age, d.Record.On.Host))
+	from := fmt.Sprintf("a copy that is %v old", age)
+	if o.Aside != "" {
+		from = fmt.Sprintf("the data that was put aside %v ago", age)
+	}
+	d.Warnings = append(d.Warnings, fmt.Sprintf("%s starts on %s from %s; %s puts its data aside", api.AppSubject(d.Name), d.Target.Host, from, d.Record.On.Host))
 	if o.Altered {
 		d.Warnings = append(d.Warnings, "the files that this copy is built from were changed outside relevo")
 	}

@@ -90,6 +90,8 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 		a.State, a.URL, a.ByAddress = api.AppRemoved, "", ""
 	case r.Stopped:
 		a.State = api.AppStopped
+	case t.aboutToMove(r, m) && !t.IsOff(r):
+		a.State, a.Why = api.AppWaiting, r.On.Host+" does not answer; if it stays lost for "+period(t.failoverWait(r.Auto))+", this moves to "+r.Copy.Place.Host+" by itself"
 	case !t.Alive(r.On.Host):
 		p := t.waiting(r)
 		if a.State, a.Why = api.AppWaiting, p.Why+": "+p.Do; t.IsOff(r) {
@@ -172,8 +174,8 @@ func (t *Term) waiting(r *plan.Record) api.Problem {
 			age = d.Round(time.Minute).String()
 		}
 		p.Do += "; or pull its plug and type `sudo relevo lost " + r.On.Host + "`, which starts it on " + r.Copy.Place.Host + " from its copy, made " + age + " ago"
-		if g := t.memoOf(r.Name).guarded; r.Leased() && g.obstacle != nil {
-			p.Why += "; it has not moved by itself: " + g.obstacle.Error()
+		if m := t.memoOf(r.Name); r.Leased() && m.guarded.obstacle != nil {
+			p.Why += "; it has not moved by itself: " + m.guarded.obstacle.Error()
 		}
 	}
 	return p
@@ -203,7 +205,7 @@ func (k *Keeper) Problems() (out []api.Problem) {
 		loss, lost := lossOf(r, m)
 		asides := undecidedAsides(r)
 		if back := r.Unaccepted(); back != nil && r.Runs() {
-			out = append(out, moved(r, back))
+			out = append(out, t.moved(r, back))
 			asides = slices.DeleteFunc(asides, func(a plan.Aside) bool { return a.Host == back.From })
 		}
 		exposed, isExposed := t.exposed(r, m)

@@ -140,6 +140,7 @@ func (t *Term) watch() {
 	}
 	var before plan.Hosts
 	var looked time.Time
+	var paused bool
 	silent := map[string]time.Time{}
 	for {
 		records := t.known()
@@ -151,6 +152,10 @@ func (t *Term) watch() {
 			}
 			now := t.hostStates(records...)
 			t.tell(before, now)
+			if was := paused; was != t.Hosts.Paused() {
+				paused = !was
+				t.wakeGuards()
+			}
 			before, tick = now, time.After(watchEvery)
 		}
 		select {
@@ -252,10 +257,10 @@ func (t *Term) tell(before, now plan.Hosts) {
 	if maps.Equal(before.Alive, now.Alive) && maps.Equal(before.Off, now.Off) {
 		return
 	}
+	t.wakeGuards()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, a := range t.workers {
-		wait.Wake(a.look)
 		if wait.Wake(a.wake); slices.ContainsFunc(a.record.InUse(), func(p plan.Place) bool { return now.Off[p.Host] && !before.Off[p.Host] }) {
 			a.interrupt()
 		}

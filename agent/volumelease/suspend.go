@@ -78,3 +78,10 @@ func (h *holder) suspendOne(ctx context.Context, name string, next map[string]le
 		h.settle()
 	}
 }
+
+// frozen returns the volumes whose pods are frozen for lack of a lease.
+func (h *holder) frozen() []string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(h.leases)), func(name string) bool { return !h.leases[name].Frozen || h.clock() < h.leases[name].Deadline })
+}

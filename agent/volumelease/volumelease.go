@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/cluster/rpc"
@@ -105,6 +106,17 @@ func (s *Service) Run(ctx context.Context) error {
 		s.holder.abandon()
 	}
 	return nil
+}
+
+// Problems names the volumes whose pods are frozen here. The master cannot tell a host that is cut off.
+func (s *Service) Problems() (out []api.Problem) {
+	for _, name := range s.holder.frozen() {
+		node := s.holder.node
+		out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppSuspended, Values: api.Values{Name: name, Node: node},
+			What: api.AppSubject(name) + " is suspended on " + node, Why: "no majority of the voters renews its lease, so it may run on another host",
+			Do: "repair the network, or start the voters; its pods continue unless it has moved"})
+	}
+	return out
 }
 
 // leaveLimit is how long an agent that stops waits for the voters.

@@ -112,7 +112,7 @@ func TestSuspendedPodsContinue(t *testing.T) {
 		w.cut()
 		w.want("a short cut silences nothing", w.pass(ttl-5*time.Second) == 0)
 		w.pass(10 * time.Second)
-		w.want("the pods are silent and frozen", !w.heard() && w.frozen)
+		w.want("the pods are silent and frozen", !w.heard() && w.frozen && len((&Service{holder: w.holder}).Problems()) == 1)
 		w.crash()
 		w.start()
 		w.heal()

@@ -18,7 +18,7 @@ type Template struct {
 		Name        string // of a pod
 		Annotations map[string]string
 	}
-	Spec     struct {
+	Spec struct {
 		Containers, InitContainers []Container
 		HostNetwork                bool
 		ImagePullSecrets           []struct{ Name string }

@@ -119,12 +119,13 @@ func showAppNotes(p *page, x api.App) {
 		note(red, "its last "+workName(x.Failed.Verb)+" has failed: "+x.Failed.Why)
 	}
 	if f := x.AutoFailover; f != nil && f.Ready {
-		note(green, fmt.Sprintf("it fails over to %s by itself after %.0f s, and is copied every %.0f s while it changes", x.CopyBoard, f.Wait, x.CopyInterval))
+		note(green, fmt.Sprintf("it fails over to %s by itself after %s, and is copied every %s while it changes", x.CopyBoard,
+			human(time.Duration(f.Wait)*time.Second), human(time.Duration(x.CopyInterval)*time.Second)))
 	} else if f != nil && x.Work == nil && x.State != api.AppWaiting {
 		note(yellow, "it would not fail over by itself now: "+f.Why)
 	}
 	if b := x.CameBack; b != nil && !b.Lost.IsZero() {
-		note(bold, fmt.Sprintf("it moved by itself %s ago, and lacks what was written on %s in about the last %s", p.since(b.At), b.From, human(max(0, b.Lost.Sub(b.Copied)))))
+		note(bold, fmt.Sprintf("it moved by itself %s ago, from a copy that was %s old when %s was last heard", p.since(b.At), human(max(0, b.Lost.Sub(b.Copied))), b.From))
 	} else if b != nil {
 		note(bold, fmt.Sprintf("it came back %s ago in the place of %s, from a copy that was %s old", p.since(b.At), b.From, human(b.At.Sub(b.Copied))))
 	}

@@ -56,7 +56,7 @@ var unprotectStepTitles = map[string]string{plan.Purge: "delete the copies", pla
 
 func workName(v api.Verb) string {
 	if v == api.VerbLost {
-		return "return"
+		return "failover"
 	}
 	return strings.TrimPrefix(strings.TrimPrefix(string(v), "app-"), "volume-")
 }
