@@ -180,7 +180,7 @@ const (
 	CodeAppDown         Code = "app-down"
 	CodeAppData         Code = "app-data"
 	CodeAppCopy         Code = "app-copy"
-	CodeAppSuspended    Code = "app-suspended"
+	CodePodsSuspended   Code = "pods-suspended"
 	CodeAppMoved        Code = "app-moved"
 	CodeAppFailover     Code = "app-failover"
 )

@@ -112,7 +112,7 @@ func (s *Service) Run(ctx context.Context) error {
 func (s *Service) Problems() (out []api.Problem) {
 	for _, name := range s.holder.frozen() {
 		node := s.holder.node
-		out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppSuspended, Values: api.Values{Name: name, Node: node},
+		out = append(out, api.Problem{Severity: api.Warning, Code: api.CodePodsSuspended, Values: api.Values{Name: name, Node: node},
 			What: api.AppSubject(name) + " is suspended on " + node, Why: "no majority of the voters renews its lease, so it may run on another host",
 			Do: "repair the network, or start the voters; its pods continue unless it has moved"})
 	}
