@@ -39,7 +39,7 @@ if ! [ -e card.img ]; then
 	printf '%s\n' [Service] Type=oneshot RemainAfterExit=yes \
 		"ExecStart=sh -ec 'cat $id >/run/boot_id; umount $id; mount --bind /run/boot_id $id'" >$units/boot-id.service
 	mount -t overlay rlv-"$2" -o lowerdir="$1/more:$3" root
-	mkfs.ext4 -q -m 0 -E lazy_itable_init=0 -L "$2" -d root card.img 8G
+	mkfs.ext4 -q -m 0 -E lazy_itable_init=0 -L "$2" -d root card.img "$(($4 > 8192 ? $4 : 8192))"M
 	umount root
 fi
 mount -o loop,noatime,errors=remount-ro card.img card
@@ -69,8 +69,8 @@ func checkControllers() error {
 	return nil
 }
 
-// Throttle gives all cards the speed of [ClassA1], and slow hosts the processor and memory of their profile, until the
-// lab is closed. The error is a [*SkipError] if the kernel cannot do it.
+// Throttle gives all cards the speed of [ClassA1], and slow hosts the processor and memory of their profile.
+// The error is a [*SkipError] if the kernel cannot do it.
 func (l *Lab) Throttle(ctx context.Context) error {
 	if err := checkControllers(); err != nil {
 		return err
@@ -89,12 +89,34 @@ func (l *Lab) Throttle(ctx context.Context) error {
 		if !h.isSlow() {
 			continue
 		}
-		const period = 20_000 // µs; a longer one would stop the host noticeably
-		set := func(file string, n int) error { return os.WriteFile(file, []byte(strconv.Itoa(n)), 0) }
-		if err := errors.Join(set(h.cpuGroup+"/cpu.cfs_period_us", period), set(h.cpuGroup+"/cpu.cfs_quota_us", int(h.profile.Cores*period)),
-			set(h.memoryGroup+"/memory.limit_in_bytes", h.profile.MemoryMB<<20)); err != nil {
-			return fmt.Errorf("limit processor and memory of %s: %w", h.Name, err)
+		if err := h.limit(int(h.profile.Cores*cpuPeriod), h.profile.MemoryMB<<20); err != nil {
+			return err
 		}
+	}
+	return nil
+}
+
+// Unthrottle undoes [Lab.Throttle], for work between two measurements.
+func (l *Lab) Unthrottle() (err error) {
+	for _, h := range l.hosts {
+		if h.hasCard() {
+			err = errors.Join(err, h.SetSpeed(Speed{}))
+		}
+		if h.isSlow() {
+			err = errors.Join(err, h.limit(-1, -1))
+		}
+	}
+	return err
+}
+
+const cpuPeriod = 20_000 // µs; a longer one would stop the host noticeably
+
+// limit sets the µs that a slow host runs in each cpuPeriod, and the bytes of its memory. -1 = no limit.
+func (h *Host) limit(quota, memory int) error {
+	set := func(file string, n int) error { return os.WriteFile(file, []byte(strconv.Itoa(n)), 0) }
+	if err := errors.Join(set(h.cpuGroup+"/cpu.cfs_period_us", cpuPeriod), set(h.cpuGroup+"/cpu.cfs_quota_us", quota),
+		set(h.memoryGroup+"/memory.limit_in_bytes", memory)); err != nil {
+		return fmt.Errorf("limit processor and memory of %s: %w", h.Name, err)
 	}
 	return nil
 }

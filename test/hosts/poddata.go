@@ -1,0 +1,119 @@
+package hosts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// freezers returns the files that tell whether the host's present containers are frozen.
+func (h *Host) freezers() []string {
+	files, _ := filepath.Glob("/sys/fs/cgroup/freezer/rlv-pods-" + h.machineID + "/kubepods*/*/*pod*/*/freezer.state") // the pattern is valid
+	return files
+}
+
+func anyFrozen(freezers []string) bool {
+	return slices.ContainsFunc(freezers, func(file string) bool {
+		state, err := os.ReadFile(file)
+		return err == nil && string(state) != "THAWED\n"
+	})
+}
+
+// HasFrozenPod reports whether a container of the host is frozen.
+func (h *Host) HasFrozenPod() bool { return anyFrozen(h.freezers()) }
+
+// WatchPauses looks every 5 ms whether one of the host's present containers is frozen, and returns the pauses when ctx
+// has ended.
+func (h *Host) WatchPauses(ctx context.Context) (pauses []time.Duration, err error) {
+	freezers := h.freezers()
+	if len(freezers) == 0 {
+		return nil, fmt.Errorf("%s has no container to watch", h.Name)
+	}
+	var since time.Time
+	for tick := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-tick {
+		switch {
+		case !anyFrozen(freezers):
+			since = time.Time{}
+		case since.IsZero():
+			since, pauses = time.Now(), append(pauses, 0)
+		default:
+			pauses[len(pauses)-1] = time.Since(since)
+		}
+	}
+	return pauses, nil
+}
+
+// eachFile opens the regular files below a folder of the running host.
+func (h *Host) eachFile(dir string, use func(*os.File) error) error {
+	root, err := h.Path(dir)
+	if err != nil {
+		return err
+	}
+	return filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type().IsRegular() {
+			var f *os.File
+			if f, err = os.Open(name); err == nil {
+				defer f.Close()
+				return use(f)
+			}
+		}
+		if name != root && errors.Is(err, fs.ErrNotExist) { // a pod has removed it
+			return nil
+		}
+		return err
+	})
+}
+
+// DropCache takes the content of the files below a folder out of the page cache. Unwritten pages stay.
+func (h *Host) DropCache(dir string) error {
+	return h.eachFile(dir, func(f *os.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) })
+}
+
+const blockSize = 4096
+
+// Blocks has a hash of each 4 kB of some files. They go by their inodes, so renaming one changes nothing.
+type Blocks map[uint64][]uint64
+
+var blockSeed = maphash.MakeSeed()
+
+// Blocks reads the files below a folder.
+func (h *Host) Blocks(dir string) (Blocks, error) {
+	all, buffer := Blocks{}, make([]byte, 256*blockSize)
+	return all, h.eachFile(dir, func(f *os.File) error {
+		info, err := f.Stat()
+		for err == nil {
+			inode := info.Sys().(*syscall.Stat_t).Ino
+			var n int
+			n, err = f.Read(buffer)
+			for block := range slices.Chunk(buffer[:n], blockSize) {
+				all[inode] = append(all[inode], maphash.Bytes(blockSeed, block))
+			}
+		}
+		if err == io.EOF {
+			return nil
+		}
+		return err
+	})
+}
+
+// ChangedSince returns the bytes of the blocks that are new or differ.
+func (b Blocks) ChangedSince(before Blocks) (bytes int) {
+	for inode, hashes := range b {
+		for i, hash := range hashes {
+			if old := before[inode]; i >= len(old) || old[i] != hash {
+				bytes += blockSize
+			}
+		}
+	}
+	return bytes
+}
