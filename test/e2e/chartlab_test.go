@@ -30,12 +30,21 @@ type chartCluster struct {
 }
 
 func newChartCluster(t *testing.T) *chartCluster {
-	c := &chartCluster{bareCluster: newBareCluster(t, hosts.Options{Apps: true, Charts: true, CardMB: 6000})}
-	c.console = c.nodes[3]
+	return newChartClusterOn(t, hosts.Options{CardMB: 6000})
+}
+
+// newChartClusterOn is newChartCluster with other cards, or on slow hosts, of which n4 is a worker.
+func newChartClusterOn(t *testing.T, o hosts.Options) *chartCluster {
+	o.Apps, o.Charts = true, true
+	c := &chartCluster{bareCluster: newBareCluster(t, o)}
+	c.console, c.n4Works = c.nodes[3], len(o.Slow) > 0
 	for _, n := range c.nodes {
 		n.k3sSettings(t, fmt.Sprintf("kubelet-arg+: [eviction-hard=nodefs.available<%d%%%%]\n", evictionPercent))
 	}
 	c.deployWithProvisioner(t)
+	if len(o.Slow) > 0 {
+		c.endRehearsals(t)
+	}
 
 	helm, err := hosts.Helm(t.Context(), os.Stderr)
 	ok(t, err)

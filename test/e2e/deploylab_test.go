@@ -30,6 +30,8 @@ type bareCluster struct {
 	deployed string            // that was stable at first
 	good     map[string][]byte // the release
 	token    string
+	settings string // more lines of configuration, which found gives to the members
+	n4Works  bool   // deployWithProvisioner makes n4 a worker; else it gets no k3s
 
 	mu     sync.Mutex
 	files  map[string][]byte // what the server gives out
@@ -134,6 +136,14 @@ func (c *bareCluster) found(t *testing.T, others ...*node) {
 	for _, n := range others {
 		n.must(t, "relevo join "+c.token)
 	}
+	if c.settings == "" {
+		return
+	}
+	members := append([]*node{c.nodes[0]}, others...)
+	for _, n := range members {
+		n.must(t, "sed -i /^lease_ttl:/d /etc/relevo/relevo.yaml; echo '"+c.settings+"' >>/etc/relevo/relevo.yaml; systemctl restart relevo")
+	}
+	c.waitMembers(len(members), members...)
 }
 
 // k3sSettings gives a board settings for its server, as people write them before they install k3s.

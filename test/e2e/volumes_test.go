@@ -114,7 +114,11 @@ func (c *bareCluster) deployWithProvisioner(t *testing.T) {
 	_, ofServer := hosts.K3sHere()
 	c.nodes[0].k3sSettings(t, strings.Replace(ofServer, "local-storage, ", "", 1))
 	c.found(t, c.nodes[1:]...)
-	c.nodes[3].runsJob(t, "deploy k3s --yes --no-switchover --voter n4"+atVIP, func() {})
+	roles := "--voter n4"
+	if c.n4Works {
+		roles = "--master n1 --worker n4"
+	}
+	c.nodes[3].runsJob(t, "deploy k3s --yes --no-switchover "+roles+atVIP, func() {})
 	var err error
 	c.kube, err = c.nodes[0].K3sAdmin(within(t, 10*time.Second))
 	ok(t, err)

@@ -1,0 +1,198 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/test/hosts"
+)
+
+// directManifest is a pod that writes to a claim of the wiki, and has no address of its own.
+const directManifest = `{"metadata": {"name": "direct"}, "spec": {"selector": {"matchLabels": {"app": "direct"}},
+"template": {"metadata": {"labels": {"app": "direct"}}, "spec": {"terminationGracePeriodSeconds": 0, "hostNetwork": true,
+	"volumes": [{"name": "pages", "persistentVolumeClaim": {"claimName": "pages-wiki-0"}}],
+	"containers": [{"name": "direct", "image": %q, "command": ["sleep", "3600"], "volumeMounts": [{"name": "pages", "mountPath": "/pages"}]}]}}}}`
+
+// neighbourManifest is a pod of another namespace on the wiki's first host.
+const neighbourManifest = `{"metadata": {"name": "neighbour"}, "spec": {"nodeName": "n2", "terminationGracePeriodSeconds": 0,
+	"containers": [{"name": "web", "image": %q, "command": ["httpd", "-f", "-p", "8081", "-h", "/etc"]}]}}`
+
+// TestAutoFailover takes a namespace with --auto-failover through events that must not move it, and one that must.
+func TestAutoFailover(t *testing.T) {
+	t.Parallel()
+	l := newAutoWiki(t, hosts.Options{}, shortTTL)
+	for _, part := range []struct {
+		name string
+		run  func(*testing.T)
+	}{
+		{"a pod with hostNetwork is refused", l.refuseHostNetwork},
+		{"the namespace is protected", l.protectWiki},
+		{"the agent of its host is stopped", l.stopAgent},
+		{"its host is cut off with a hung agent", l.cutOffHung},
+		{"the old host returns", l.returnOldHost},
+		{"the switch is off", l.cutOffAll},
+		{"relevo is removed", l.removePackage},
+	} {
+		if !t.Failed() { // Each part builds on the one before.
+			l.run(part.name, func(t *testing.T) {
+				part.run(t)
+				l.waitServing(t, l.nodes...)
+				l.checkOneInstance(t)
+			})
+		}
+	}
+}
+
+func (l *autoLab) refuseHostNetwork(t *testing.T) {
+	const deployments = "/apis/apps/v1/namespaces/wiki/deployments"
+	l.kubeDo(t, http.MethodPost, "/api/v1/namespaces/default/pods", fmt.Sprintf(neighbourManifest, hosts.Busybox))
+	l.kubeDo(t, http.MethodPost, deployments, fmt.Sprintf(directManifest, hosts.Busybox))
+	l.waitObject(t, wikiPath+"/pods?labelSelector=app=direct", `"phase":"Running"`, true)
+	if said, code := l.voter().says(t, "volume protect wiki -y --auto-failover"); code == 0 || !strings.Contains(said, "direct") || !strings.Contains(said, "hostNetwork") {
+		t.Fatal("want a refusal that names the pod and the reason")
+	}
+	l.kubeDo(t, http.MethodDelete, deployments+"/direct", "")
+	l.waitObject(t, wikiPath+"/pods", `"app":"direct"`, false)
+}
+
+func (l *autoLab) protectWiki(t *testing.T) {
+	n2 := l.nodes[1]
+	n2.writeWiki(t, storagePath, "first")
+	before := n2.wikiProcess(t)
+	l.voter().types(t, "volume protect wiki -y --auto-failover --copy-on n3", 0, "old, on n3")
+	l.checkStays(t, n2, before)
+}
+
+// checkStays checks that the wiki is armed on a host, and has a process from before.
+func (l *autoLab) checkStays(t *testing.T, on *node, process string) {
+	t.Helper()
+	r := l.waitArmed(t)
+	l.waitServing(t, r.host)
+	if now := r.host.wikiProcess(t); r.host != on || now != process {
+		t.Fatalf("the wiki is process %s on %s, and was %s on %s", now, r.host.Name, process, on.Name)
+	}
+}
+
+// outlastLease returns when a lease has run out that was granted just now.
+func (l *autoLab) outlastLease(t *testing.T) { l.sleep(t, l.lease+l.lease/volumeLeaseFactor) }
+
+func (l *autoLab) stopAgent(t *testing.T) {
+	n2 := l.nodes[1]
+	before := n2.wikiProcess(t)
+	n2.must(t, "systemctl stop relevo")
+	l.outlastLease(t)
+	l.waitServing(t, n2)
+	n2.must(t, "systemctl start relevo")
+	l.checkStays(t, n2, before)
+}
+
+func (l *autoLab) podAddress(t *testing.T, pod string) string {
+	l.waitObject(t, pod, `"podIP":"`, true)
+	return regexp.MustCompile(`"podIP":"([^"]+)`).FindStringSubmatch(l.kubeDo(t, http.MethodGet, pod, ""))[1]
+}
+
+func (l *autoLab) cutOffHung(t *testing.T) {
+	n2, n3, console := l.nodes[1], l.nodes[2], l.voter()
+	// The kernel accepts connections for a pod that is only frozen.
+	const connects = `%s timeout 1 bash -c '</dev/tcp/%s/%d' && echo accepted || echo silent`
+	wiki, neighbour := l.podAddress(t, wikiPath+"/pods/wiki-0"), l.podAddress(t, "/api/v1/namespaces/default/pods/neighbour")
+	fromHost := fmt.Sprintf(connects, "", wiki, wikiPort)
+	fromNeighbour := fmt.Sprintf(connects, "nsenter -n -t "+n2.must(t, "pgrep -of 'httpd -f -p 808[1]'"), wiki, wikiPort)
+	n2.waitPrints(t, fromHost, "accepted")
+	n2.waitPrints(t, fromNeighbour, "accepted")
+	n2.writeWiki(t, wikiData, "copied")
+	console.types(t, "volume copy wiki", 0)
+	l.waitArmed(t)
+
+	n2.must(t, hangScript)
+	setCables(t, (*hosts.Host).LinkDown, n2)
+	cut := time.Now()
+	n2.writeWiki(t, wikiData, "newer")
+	l.waitServing(t, n3)
+	t.Logf("the wiki answers on n3 %.1f s after the cut", time.Since(cut).Seconds())
+	for _, script := range []string{fromHost, fromNeighbour} {
+		if got := n2.must(t, script); got != "silent" {
+			t.Errorf("%s: %s", script, got)
+		}
+	}
+	n2.waitPrints(t, fmt.Sprintf(connects, "", neighbour, 8081), "accepted")
+	n2.must(t, "grep 'State:.*stopped' /proc/$(systemctl show -P MainPID relevo)/status")
+	l.waitWiki(t, "copied")
+	l.checkOneInstance(t)
+	console.waitPrints(t, "relevo status | tr -s ' \n' ' '", "the namespace wiki has moved from n2 to n3")
+	console.says(t, "status")
+	if back := console.waitProtected(t, "the record of the move", hasComeBack).CameBack; back.From != "n2" || !back.Lost.After(back.Copied.Add(-l.lease)) {
+		t.Errorf("the record of the move is %+v", back)
+	}
+
+	t.Log("negative control: without the kernel's rules two instances serve")
+	const setFlags = `for family in inet bridge; do nft add table $family relevo_volumes "%s"; done`
+	n2.must(t, fmt.Sprintf(setFlags, "{ flags dormant; }"))
+	for _, n := range []*node{n2, n3, n2, n3} {
+		l.waitServing(t, n)
+	}
+	n2.must(t, fmt.Sprintf(setFlags, "{ }"))
+	if periods, err := l.pods.Take(); !errors.Is(err, hosts.ErrTwoInstances) {
+		t.Fatalf("the observer has missed it: %v\n%s", err, periods)
+	}
+}
+
+func (l *autoLab) returnOldHost(t *testing.T) {
+	n2, n3, console := l.nodes[1], l.nodes[2], l.voter()
+	l.waitServing(t, n3)
+	setCables(t, (*hosts.Host).LinkUp, n2)
+	n2.must(t, unhangScript)
+	dir := path.Dir(wikiData)
+	n2.waitPrints(t, "cat "+dir+"/aside-*/media-wiki-0/text", "newer")
+	n2.waitPrints(t, "pgrep -f 'httpd -p 808[0]' || echo gone", "gone")
+	n2.waitPrints(t, "nft list ruleset | sed -n '/relevo_volumes/,/^}/p' | grep drop || echo gone", "gone")
+	console.waitPrints(t, "relevo status || true", "--accept-loss")
+	l.waitWiki(t, "copied")
+	l.checkOneInstance(t)
+
+	aside := n2.must(t, "cd "+dir+"; echo aside-*")
+	console.types(t, "status", 3, "volume restore wiki")
+	console.types(t, "volume restore wiki -y --copy n2/"+aside, 0, "are on n2")
+	l.waitWiki(t, "newer")
+	console.types(t, "volume copy wiki --accept-loss", 0)
+	console.waitPrints(t, "relevo status | grep '"+movedText+"' || echo ended", "ended")
+}
+
+func (l *autoLab) cutOffAll(t *testing.T) {
+	host := l.waitArmed(t).host
+	before := host.wikiProcess(t)
+	setCables(t, (*hosts.Host).LinkDown, l.nodes...)
+	l.outlastLease(t)
+	ok(t, hosts.Until(within(t, time.Minute), "the pod to be frozen", func(context.Context) error {
+		if !host.HasFrozenPod() {
+			return errors.New("it runs")
+		}
+		return nil
+	}))
+	setCables(t, (*hosts.Host).LinkUp, l.nodes...)
+	l.checkStays(t, host, before)
+}
+
+func (l *autoLab) removePackage(t *testing.T) {
+	r := l.waitArmed(t)
+	if r.host == r.master {
+		l.makeMaster(t, l.candidateBeside(r.host, nil))
+	}
+	before := r.host.wikiProcess(t)
+	r.host.must(t, "apt-get remove -y -q relevo; ! nft list tables | grep relevo_volumes")
+	l.outlastLease(t)
+	l.waitServing(t, r.host)
+	l.waitWiki(t, "newer")
+	if now := r.host.wikiProcess(t); now != before {
+		t.Errorf("the wiki is process %q, and was %s", now, before)
+	}
+}
