@@ -169,7 +169,8 @@ func TestRestartsOfAgents(t *testing.T) {
 		w.start()
 		w.restart("n2")
 		w.restart("n3")
-		before := w.changes
+		var before int
+		w.with(func() { before = w.changes })
 		w.want("the pods are never silent", silent+w.pass(10*ttl) == 0)
 		w.want("nftables changes at every other renewal at most", w.changes-before <= 32)
 		w.with(func() { w.kernel = nil })

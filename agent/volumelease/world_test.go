@@ -222,13 +222,13 @@ func (w *world) want(what string, holds bool) {
 // PostJSON delivers a late call although its sender has given up.
 func (w *world) PostJSON(ctx context.Context, node, _ string, in, out any) error {
 	w.mu.Lock()
-	delay, v := w.delay[node], w.voters[node]
+	delay, v, names := w.delay[node], w.voters[node], w.names
 	w.mu.Unlock()
 	replied := make(chan renewReply, 1)
 	go func() {
 		if delay >= 0 {
 			time.Sleep(delay + time.Millisecond)
-			reply := v.renew(context.Background(), "n1", in.(lease.VolumeRound), w.names)
+			reply := v.renew(context.Background(), "n1", in.(lease.VolumeRound), names)
 			w.with(func() { reply.Paused = w.paused })
 			replied <- reply
 		}
