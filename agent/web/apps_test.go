@@ -288,8 +288,8 @@ func TestPageOfApplications(t *testing.T) {
 		want string
 	}{
 		{api.Viewer, ""},
-		{api.Operator, "Update,Stop,Copy now,Move,Remove,Install"},
-		{api.Admin, "Update,Log,Stop,Copy now,Move,Remove,Delete data,The host is off,Install,Install"},
+		{api.Operator, "Update,Stop,Copy now,Automatic failover,Move,Remove,Install"},
+		{api.Admin, "Update,Log,Stop,Copy now,Automatic failover,Move,Remove,Delete data,The host is off,Install,Install"},
 	} {
 		s.change(func() { s.role = r.role })
 		s.Open(s.url + "/#login=X")
