@@ -161,7 +161,8 @@ func (l *autoLab) returnOldHost(t *testing.T) {
 
 	aside := n2.must(t, "cd "+dir+"; echo aside-*")
 	console.types(t, "status", 3, "volume restore wiki")
-	console.types(t, "volume restore wiki -y --copy n2/"+aside, 0, "are on n2")
+	console.insists(t, "volume restore wiki -y --copy n2/"+aside) // The kubelet may return later than the agent.
+	l.waitServing(t, n2)
 	l.waitWiki(t, "newer")
 	console.types(t, "volume copy wiki --accept-loss", 0)
 	console.waitPrints(t, "relevo status | grep '"+movedText+"' || echo ended", "ended")
