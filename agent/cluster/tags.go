@@ -34,6 +34,8 @@ const (
 	TagAbsence   = "g"  // its planned Absence
 	TagProcess   = "i"  // differs with each start of the agent
 	TagDomains   = "d"  // names its peerings, and the lists that it has from other domains
+
+	TagDiskFailed = "e" // see DiskFailed
 )
 
 // NotifyFlagStopping stands in TagNotify for Absence.Begun, for older releases.
