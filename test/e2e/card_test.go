@@ -133,7 +133,7 @@ func TestCard(t *testing.T) {
 	})
 
 	c.run("the card of the master goes read-only", func(t *testing.T) {
-		leaves(t, false, func(m *node) { ok(t, m.CardFails(within(t, 10*time.Second))) }, func(m *node) {
+		leaves(t, false, func(m *node) { ok(t, m.CardFails()) }, func(m *node) {
 			ok(t, m.PowerCut(within(t, 30*time.Second)))
 			ok(t, m.RepairCard(within(t, time.Minute)))
 			ok(t, m.Boot(within(t, time.Minute)))

@@ -185,7 +185,7 @@ until [ -e /root/well ]; do sleep 0.1; done
 		m := c.currentMaster()
 		s, err := n4.status(within(t, 10*time.Second))
 		ok(t, err)
-		ok(t, m.CardFails(within(t, 10*time.Second)))
+		ok(t, m.CardFails())
 		begin := time.Now()
 		next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
 		var h api.History

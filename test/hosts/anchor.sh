@@ -22,10 +22,13 @@ mount -t tmpfs rlv-nspawn /run/systemd/nspawn
 
 # end NAME kills what runs in a lab's cgroup, and removes its cgroups and disks.
 end() {
-	# A process that waits for a stalled card cannot die, and the next user of a loop device would inherit its limits.
+	# A process that waits for a stalled or hung card cannot die, and the next user of a loop device would inherit its limits.
 	losetup -n -O MAJ:MIN,BACK-FILE | grep " $labs/$1/" | while read -r device _; do
 		for limit in "$v1"/blkio/blkio.throttle.*_device; do
 			[ ! -e "$limit" ] || echo "$device 0" >"$limit" || true
+		done
+		findmnt -rn -o MAJ:MIN,TARGET | grep "^$device $labs/$1/" | while read -r _ card; do
+			fsfreeze --unfreeze "$card" 2>/dev/null || true
 		done
 	done
 	cg=/sys/fs/cgroup/$1

@@ -63,19 +63,6 @@ done
 	})
 }
 
-// CardFails triggers a file system error on the host's card, which makes it read-only. It needs
-// Options.CardMB.
-func (h *Host) CardFails(ctx context.Context) error {
-	_, err := h.lab.sh(ctx, `set -e
-dev=$(findmnt -n -o SOURCE "$1/card")
-echo "the card of $2" >"/sys/fs/ext4/${dev##*/}/trigger_fs_error"`, h.dir, h.Name)
-	if err != nil {
-		return fmt.Errorf("make the card of %s fail: %w", h.Name, err)
-	}
-	h.lab.opts.Log("%s: the card fails, it is read-only", h.Name)
-	return nil
-}
-
 // RepairCard runs fsck on the card of a host that is off.
 func (h *Host) RepairCard(ctx context.Context) error {
 	if h.On() {

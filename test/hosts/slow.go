@@ -10,8 +10,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-
-	"golang.org/x/sys/unix"
 )
 
 // Profile describes a slow host. Its whole root is on a card, and a power cut loses what was not synced. The limits
@@ -35,6 +33,8 @@ if ! [ -e card.img ]; then
 	units=more/etc/systemd/system id=/proc/sys/kernel/random/boot_id
 	mkdir -p $units/relevo.service.d
 	printf '%s\n' [Unit] Requires=boot-id.service After=boot-id.service [Service] BindReadOnlyPaths=/run/boot_id:$id >$units/relevo.service.d/boot-id.conf
+	# The journal is lost with the card.
+	printf '%s\n' [Service] StandardOutput=journal+console >$units/relevo.service.d/console.conf
 	# nspawn has mounted a deleted file there, over which nothing can be mounted.
 	printf '%s\n' [Service] Type=oneshot RemainAfterExit=yes \
 		"ExecStart=sh -ec 'cat $id >/run/boot_id; umount $id; mount --bind /run/boot_id $id'" >$units/boot-id.service
@@ -54,6 +54,8 @@ var (
 	ClassA1 = Speed{Reads: 1500, Writes: 500, ReadBytes: 25_000_000, WrittenBytes: 10_000_000}
 	// Stalled is a card that hardly responds.
 	Stalled = Speed{Reads: 1, Writes: 1, ReadBytes: ClassA1.ReadBytes, WrittenBytes: ClassA1.WrittenBytes}
+	// Blocked is a card that completes no request. Unlike with [Host.HangCard], reads wait too, and the page cache takes writes.
+	Blocked = Speed{ReadBytes: 1, WrittenBytes: 1}
 )
 
 // throttle is where the kernel takes limits of block devices for all processes of the machine.
@@ -125,7 +127,7 @@ func (h *Host) limit(quota, memory int) error {
 func (h *Host) SetSpeed(s Speed) error {
 	h.cardMu.Lock()
 	defer h.cardMu.Unlock()
-	h.lab.opts.Log("%s: the card does %d reads and %d writes a second", h.Name, s.Reads, s.Writes)
+	h.lab.opts.Log("%s: the limits of the card are %+v", h.Name, s)
 	h.speed = s
 	return h.limitCard(s)
 }
@@ -173,24 +175,6 @@ func (h *Host) confine(c *exec.Cmd) {
 		const enter = `echo 0 >"$1/tasks"; echo 0 >"$2/tasks"; shift 2; exec "$@"`
 		c.Path, c.Args = "/bin/sh", append([]string{"sh", "-ec", enter, "sh", h.cpuGroup, h.memoryGroup}, c.Args...)
 	}
-}
-
-// cutCard makes the file system of a slow host write nothing more. Requests that wait for the throttle are completed,
-// or their processes could not be killed.
-func (h *Host) cutCard() error {
-	const shutdown, noLogFlush = 0x8004587d, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
-	card, _, err := h.openCard()
-	if err != nil {
-		return err
-	}
-	defer card.Close()
-	if err := h.limitCard(Speed{}); err != nil {
-		return err
-	}
-	if err := unix.IoctlSetPointerInt(int(card.Fd()), shutdown, noLogFlush); err != nil {
-		return fmt.Errorf("shut the card of %s down: %w", h.Name, err)
-	}
-	return nil
 }
 
 // WriteBulk writes to the host's card as the pull of an image does, and returns when the card has all of it.

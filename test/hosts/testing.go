@@ -97,6 +97,11 @@ func logHosts(t testing.TB, l *Lab) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	for _, h := range l.Hosts() {
+		if h.isSlow() { // or its journal may be out of reach
+			if err := errors.Join(h.SetSpeed(Speed{}), h.ThawCard()); err != nil {
+				t.Log(err)
+			}
+		}
 		if text, err := h.Script(ctx, "ip -o address show scope global; ip neighbour; ss -Htn"); err == nil {
 			t.Logf("--- %s, its addresses, neighbours and connections\n%s", h.Name, lastLines(text, 60))
 		}
