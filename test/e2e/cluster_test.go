@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -366,7 +367,16 @@ func (n *node) ask(ctx context.Context, v any, args ...string) error {
 	if err != nil && !(errors.As(err, &exit) && exit.ExitCode() == 3) {
 		return err
 	}
-	return json.Unmarshal([]byte(out), v)
+	err = json.Unmarshal([]byte(out), v)
+	if s, isStatus := v.(*api.Status); isStatus {
+		overlookClockJump(s)
+	}
+	return err
+}
+
+// overlookClockJump removes a warning that no test can cause or prevent: all hosts have the clock of this machine.
+func overlookClockJump(s *api.Status) {
+	s.Problems = slices.DeleteFunc(s.Problems, func(p api.Problem) bool { return p.Values.Name == string(health.ClockJumped) })
 }
 
 // agent returns a client for the socket of the host's agent.
@@ -388,7 +398,9 @@ func (n *node) status(ctx context.Context) (api.Status, error) {
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	return client.Status(ctx)
+	s, err := client.Status(ctx)
+	overlookClockJump(&s)
+	return s, err
 }
 
 // acknowledge permits automatic failovers again after too many.

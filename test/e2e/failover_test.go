@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,7 +16,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -77,13 +75,11 @@ func failoverTest(t *testing.T, c *cluster) {
 	c.waitNoProblems()
 }
 
-// waitNoProblems waits until the status has no problems. A jump of the clock does not count: the hosts share the
-// machine's clock, which its time service may set at any moment.
+// waitNoProblems waits until the status has no problems.
 func (c *cluster) waitNoProblems() {
 	c.t.Helper()
 	ok(c.t, hosts.Until(within(c.t, 30*time.Second), "no problems", func(ctx context.Context) error {
 		st, err := c.nodes[3].status(ctx)
-		st.Problems = slices.DeleteFunc(st.Problems, func(p api.Problem) bool { return p.Values.Name == string(health.ClockJumped) })
 		if err == nil && st.Degraded() {
 			err = fmt.Errorf("%+v", st.Problems)
 		}
