@@ -1,5 +1,5 @@
 # The tests, in tiers; docs/dev/testing.md explains them. Nothing here runs a failed test again.
-.PHONY: test unit controls vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm nemesis test-all
+.PHONY: test unit controls vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm nemesis disks test-all
 
 RESULTS ?= .cache/results
 # LABS is the number of labs with hosts that run at once.
@@ -87,7 +87,7 @@ programs:
 
 # These tests on hosts run only with SLOW=1, or by name. Whole agents or a shorter test cover the main path of most.
 # Domains, health and changes of address run on hosts only here.
-SLOW_TESTS = ^Test(KernelFence|FenceDoesNoHarm|Card|WallClock|Nemesis|SingleFaults|Recover|TwoHosts|K3s|Etcd|EtcdAlone|OldImage.*|Endpoint|ManualUnits|ManualK3s|Judgement|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|UpdateObstacles|Unattended|RebootAll|Poweroff|Renumber.*|UpgradeK3s|Repository|Walk|MainJob|Pods|Systems|K3sKillall|K3sUninstall|Apps|AppRestore|AppFaults|AppFence|Volumes|VolumesUpgrade|AutoFailoverFaults|AutoFailoverEveryday|Chart|Deploy|DeployFaults|DeployCrashLoop|DeployAdopted|DeployUndo|Domains|Notify|Guest|Health)$$ \
+SLOW_TESTS = ^Test(KernelFence|FenceDoesNoHarm|Card|WallClock|Nemesis|Disk.*|SingleFaults|Recover|TwoHosts|K3s|Etcd|EtcdAlone|OldImage.*|Endpoint|ManualUnits|ManualK3s|Judgement|Orders|HotStandby|Large|Removal|NoLoss|Backup|BackupApplications|Update|UpdateCuts|UpdateObstacles|Unattended|RebootAll|Poweroff|Renumber.*|UpgradeK3s|Repository|Walk|MainJob|Pods|Systems|K3sKillall|K3sUninstall|Apps|AppRestore|AppFaults|AppFence|Volumes|VolumesUpgrade|AutoFailoverFaults|AutoFailoverEveryday|Chart|Deploy|DeployFaults|DeployCrashLoop|DeployAdopted|DeployUndo|Domains|Notify|Guest|Health)$$ \
 	^TestOutages$$/^Faults$$ ^TestUse$$/^(Replica|KubernetesServices)$$ ^TestUpkeep$$/^(Rotate|Rename|Network)$$ \
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestKubeadm$$/^(switchover|a_promotion|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
@@ -106,11 +106,14 @@ test-arm: ## an emulated ARMv6 and an ARMv7 board boot, install the package, joi
 	@$(call gotest,$@) -tags e2e,booted -parallel 1 -timeout 90m -run '^TestBooted' ./test/e2e
 	@$(call verdict,$@)
 
-nemesis: FORMAT = standard-verbose
+nemesis disks: FORMAT = standard-verbose
 nemesis: ## N= rounds of two faults at a time on slow hosts, from SEED=, shared among KINDS=units,k3s,kubeadm; FAULT= in their names (root)
+disks: ## each fault of a disk in each role, N= times; SEED=, KINDS= and FAULT= as for nemesis (root)
+nemesis: N ?= 100
+nemesis disks:
 	$(as_root)
 	@echo 'The whole log is in $(RESULTS)/$@.log'
-	@$(call gotest,$@,NEMESIS=$(or $(N),100)) -tags e2e -parallel $(LABS) -timeout 12h -run '^TestNemesis$$' ./test/e2e | \
+	@$(call gotest,$@,NEMESIS=$(N)) -tags e2e -parallel $(LABS) -timeout 12h -run '(?i)^Test$@$$' ./test/e2e | \
 		tee $(RESULTS)/$@.log | sed -un '/^=== Failed/,$$d; s/.*: nemesis: //p; s/.*: \(the whole journals\|two hosts answered\|SKIPPED\)/\1/p'
 	@! grep -q SKIPPED $(RESULTS)/$@.log
 

@@ -54,7 +54,7 @@ func newEtcdPodLab(t *testing.T, settings string) *podLab {
 type outages struct{ master, worker *outage }
 
 func relevoOutages(t *testing.T) (o outages) {
-	l := newPodLab(t, 0)
+	l := newPodLab(t, options{})
 	l.waitSteady(2 * time.Minute)
 	o.worker = l.cutPower(l.node("n4"))
 	o.worker.waitSingle(t, 2*time.Minute)
@@ -143,7 +143,7 @@ var agentFaults = []string{
 }
 
 func measurePacketLoss(t *testing.T, duration time.Duration, p func(string, ...any)) {
-	l := newPodLab(t, 0)
+	l := newPodLab(t, options{})
 	before := l.waitPodsReady()
 	for _, from := range l.nodes {
 		from.must(t, "systemd-run --unit busy sh -c 'while :; do :; done'")

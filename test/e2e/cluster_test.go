@@ -65,6 +65,7 @@ type options struct {
 	etcdDir   string         // where kubeadm's etcd has its data; "" = default
 	small     bool           // n1 and n2 are candidates, n3 only votes, and n4 is not a member
 	slowHosts bool           // with small: the members are slow hosts
+	cards     bool           // the members have the cards of slow hosts, and no limits
 	hosts     func(*cluster) // called after the hosts have booted
 	k3s       string         // version of k3s as the control plane; "" = kine and kube-apiserver
 	bare      func(*node)    // called with n1 after its control plane has started, before relevo is installed
@@ -82,14 +83,19 @@ func (o options) lab() hosts.Options {
 	return hosts.Options{Slow: o.profiles(), CardMB: o.card, Kube: o.k3s == "" && !o.kubeadm, K3s: o.k3s != "", Kubeadm: o.kubeadm, Apps: o.apps}
 }
 
+func (o options) rootOnCard() bool { return o.slowHosts || o.cards }
+
 // profiles returns the limits of slow hosts.
 func (o options) profiles() map[string]hosts.Profile {
-	if !o.slowHosts {
+	if !o.rootOnCard() {
 		return nil
 	}
 	candidate := hosts.Profile{Cores: 0.4, MemoryMB: 900}
 	if o.kubeadm || o.k3s != "" && hosts.RealK3s() != "" { // both ask for two processors and at least 1700 MB
 		candidate = hosts.Profile{Cores: 0.8, MemoryMB: 1800}
+	}
+	if !o.small {
+		return map[string]hosts.Profile{"n1": candidate, "n2": candidate, "n3": candidate, "n4": candidate}
 	}
 	return map[string]hosts.Profile{"n1": candidate, "n2": candidate, "n3": {Cores: 0.1, MemoryMB: 430}}
 }
@@ -148,7 +154,7 @@ func (c *cluster) startAudit(units ...string) {
 // startAuditFor starts the audit that suits the hosts. A slow one may be unable to end a process, so there the test
 // fails if two hosts answer, for the API or for the virtual IP.
 func (c *cluster) startAuditFor(o options) {
-	if !o.slowHosts {
+	if !o.rootOnCard() {
 		c.startAudit(o.units()...)
 		return
 	}
@@ -232,6 +238,11 @@ func (c *cluster) setUp(o options, deb string) {
 	}
 	if o.slowHosts {
 		ok(t, lab.Throttle(ctx))
+	}
+	if o.cards {
+		for _, n := range c.nodes {
+			n.must(t, "sync -f /") // or the first fault would undo the set-up
+		}
 	}
 }
 
@@ -327,10 +338,10 @@ func config(name string, candidate bool, o options) string {
 %[7]s  vip: {address: %[5]s/%[6]d, port: %[4]d}
 `, strings.Join(hosts.Units, ", "), datastore, strings.Join(hosts.Identity, ", "), hosts.APIPort, hosts.VIP, hosts.Prefix, grace)
 	}
-	if candidate && (o.hot || allHot() && !o.slowHosts) {
+	if candidate && (o.hot || allHot() && !o.rootOnCard()) {
 		b.WriteString("  hot_standby: on\n")
 	}
-	if candidate && !o.rehearse && (!slow || o.slowHosts) { // each rehearsal starts an API server
+	if candidate && !o.rehearse && (!slow || o.rootOnCard()) { // each rehearsal starts an API server
 		b.WriteString("  rehearsal: {every: off}\n")
 	}
 	if candidate && o.pods {

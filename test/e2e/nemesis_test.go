@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,8 +22,7 @@ import (
 // repeats the faults of a run, and FAULT= limits it to rounds with a text in their name. It runs beside no other test,
 // since the agents of all labs see the machine's count of OOM kills.
 func TestNemesis(t *testing.T) {
-	known := map[string]options{"units": {}, "k3s": {k3s: k3sVersion}, "kubeadm": {kubeadm: true}}
-	kinds := strings.Split(cmp.Or(os.Getenv("KINDS"), "units,k3s,kubeadm"), ",")
+	kinds := chosenKinds()
 	seed, n := faultSeed(), rounds(12)
 	reportNemesis(t, "%d rounds, SEED=%d", n, seed)
 	results := make([][]roundResult, len(kinds))
@@ -36,11 +34,7 @@ func TestNemesis(t *testing.T) {
 	})
 	for i, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
-			o, found := known[kind]
-			if !found {
-				t.Fatalf("KINDS has %q; choose among units,k3s,kubeadm", kind)
-			}
-			s := share(t, onSlowHosts(o))
+			s := share(t, onSlowHosts(optionsOfKind(t, kind)))
 			var stored listing // by the rounds so far on this cluster
 			for round := i + 1; round <= n; round += len(kinds) {
 				pair, err := drawFaults(rand.New(rand.NewPCG(seed, uint64(round))), os.Getenv("FAULT"))

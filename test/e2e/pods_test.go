@@ -23,7 +23,7 @@ func TestPods(t *testing.T) {
 	if hosts.RealK3s() != "" {
 		l = newK3sPodLab(t)
 	} else {
-		l = newPodLab(t, 0)
+		l = newPodLab(t, options{})
 	}
 	n1, n2, n4 := l.node("n1"), l.node("n2"), l.node("n4")
 	l.addWorkload("statefulsets", "kept-stateful", 1, `"serviceName": "none",`, preferring(n4))

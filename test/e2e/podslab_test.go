@@ -102,9 +102,13 @@ func (l *podLab) addServices() {
 	l.waitPodsReady()
 }
 
-// newPodLab has relevo on kubeadm. ttl 0 = the default lease.
-func newPodLab(t *testing.T, ttl time.Duration) *podLab {
-	l := &podLab{cluster: newCluster(t, options{kubeadm: true, apps: true, pods: true, ttl: ttl, extra: "max_failovers: 100\n"})}
+// newPodLab has relevo on kubeadm.
+func newPodLab(t *testing.T, o options) *podLab {
+	o.kubeadm = true
+	o.apps = true
+	o.pods = true
+	o.extra = "max_failovers: 100\n"
+	l := &podLab{cluster: newCluster(t, o)}
 	l.addCoreDNS()
 	l.addServices()
 	return l

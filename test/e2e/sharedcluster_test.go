@@ -49,7 +49,7 @@ func (s *shared) run(name string, test func(*testing.T, *cluster)) (passed bool)
 		}
 		c := s.borrow(t)
 		c.startAuditFor(s.options)
-		if !s.options.slowHosts { // their tests do not rely on the order of the hosts, nor on the place of the arbiter
+		if !s.options.rootOnCard() { // their tests do not rely on the order of the hosts, nor on the place of the arbiter
 			c.settle()
 		}
 		test(t, c)
