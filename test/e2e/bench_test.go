@@ -63,14 +63,14 @@ func TestBench(t *testing.T) {
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString(failoverTitle)}
 	parts := []part{
 		{"Services after a power cut", b.services}, {"Services with k3s", nil}, {"Pods under packet loss", b.packetLoss},
-		{"Race", b.race}, {"Everyday events on slow hosts", b.everyday}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
+		{"Race", b.race}, {"Everyday events on slow hosts", b.everyday}, {"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
 		{failoverTitle, b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
 		{"Backups", b.backups}, {"Copies of applications", nil}, {"Return of a protected namespace", b.volumes},
 		{"Automatic failover of volumes", b.autoFailover}, {"Automatic failover of volumes with k3s", nil}, {"Automatic failover under faults", nil},
 		{"Idle cost", b.idle}, {"Size", b.size},
 		// Other tests measure those without a function. A section that is not listed is dropped from the page.
-		{"What is lost with a synchronous copy", nil}, {"Two faults at a time on slow hosts", nil}, {"Cost of a synchronous copy with k3s", nil}, {"Failover with k3s and kubeadm", nil}, {"Domains", nil},
+		{"What is lost with a synchronous copy", nil}, {"Two faults at a time on slow hosts", nil}, {"Cost of a synchronous copy with k3s", nil}, {"Deployment", nil}, {"Domains", nil},
 		{"Applications", nil}, {"Rolling updates", nil}, {"Web UI", nil}, {"Tested versions", nil},
 	}
 	kernel, _, _ := strings.Cut(first(os.ReadFile("/proc/sys/kernel/osrelease")), "-") // without the suffix of the build

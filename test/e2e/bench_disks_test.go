@@ -1,0 +1,128 @@
+//go:build e2e && bench
+
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/test/hosts"
+)
+
+const diskPatience = 2 * time.Minute
+
+const disksMethod = `The hosts and rivals of the [everyday events](#everyday-events-on-slow-hosts), with the [faults of a disk](testing.md#failing-disks).
+Seconds from the master's fault to the first write through another host, for a client that connects again after 1 s.
+Each run is listed; "none" is no write in %.0f s. Each etcd member serves the API server of its own host, and keepalived checks only that this answers.
+`
+
+// disks measures the first write after the master has lost its power or its disk, REPEATS times.
+func (b *bench) disks(p func(string, ...any)) {
+	repeats, err := strconv.Atoi(cmp.Or(os.Getenv("REPEATS"), "1"))
+	ok(b.t, err)
+	cut := diskFault{name: "power cut", cause: func(h *hosts.Host) error { return h.PowerCut(within(b.t, time.Minute)) }}
+	faults := []diskFault{cut, deadDisk, hungDisk}
+	measure := func(key string) *everydayRun {
+		rival := slowRivals[slices.IndexFunc(slowRivals, func(v slowRival) bool { return v.key == key })]
+		r := &everydayRun{slowRival: rival, silence: map[string]sample{}}
+		b.t.Run(key, func(t *testing.T) {
+			r.start(t)
+			for _, f := range slices.Repeat(faults, repeats) {
+				r.timeFirstWrite(f)
+			}
+		})
+		return r
+	}
+	relevo := measure("relevo")
+	etcd := measure("etcd")
+	if b.t.Failed() || relevo.acked == 0 || etcd.acked == 0 { // skipped, or left out by -run
+		return
+	}
+	aims := map[string]int{deadDisk.name: 15, hungDisk.name: 60}
+	p(disksMethod, diskPatience.Seconds())
+	p("| | %s | %s | relevo's median, beyond that of a power cut |\n|---|---|---|---|", relevo.name, etcd.name)
+	for _, f := range faults {
+		later := "–"
+		if aim, found := aims[f.name]; found {
+			later = fmt.Sprintf("%+.1f (aim: at most +%d)", relevo.silence[f.name].at(0.5)-relevo.silence[cut.name].at(0.5), aim)
+		}
+		p("| %s | %s | %s | %s |", f.name, listSeconds(relevo.silence[f.name]), listSeconds(etcd.silence[f.name]), later)
+	}
+	p("| acknowledged writes lost | %d of %d | %d of %d | |", relevo.lost, relevo.acked, etcd.lost, etcd.acked)
+}
+
+func listSeconds(s sample) string {
+	var texts []string
+	for _, seconds := range s {
+		texts = append(texts, strings.Replace(fmt.Sprintf("%.1f", seconds), "+Inf", "none", 1))
+	}
+	return strings.Join(texts, ", ")
+}
+
+// timeFirstWrite causes a fault of the master under writes. The repair runs at full speed.
+func (r *everydayRun) timeFirstWrite(f diskFault) {
+	c := r.c
+	t := c.t
+	master := r.settle()[onMaster]
+	ok(t, c.lab.Throttle(within(t, time.Minute)))
+	w := c.startWriterWith(fmt.Sprint("disk", r.acked), everydayPace, c.reconnectingCreator())
+	w.waitFor(t, 20, 2*time.Minute)
+	begin := time.Now()
+	ok(t, f.cause(master.Host))
+	seconds := math.Inf(1)
+	if at, err := c.firstWriteWithout(within(t, diskPatience), master, w); err == nil {
+		seconds = at.Sub(begin).Seconds()
+	} else {
+		t.Log(err)
+	}
+	t.Logf("disks: %s, %s: first write after %.1f s", r.key, f.name, seconds)
+	r.silence[f.name] = append(r.silence[f.name], seconds)
+
+	ok(t, c.lab.Unthrottle())
+	c.repairDisk(master)
+	r.settle()
+	w.waitFor(t, 8, 3*time.Minute)
+	r.lost += len(writers{w}.check(c, c.outsider()))
+	r.acked += w.count()
+}
+
+// firstWriteWithout returns the time of the first write since another host than old has the virtual IP. old may
+// acknowledge some after its fault.
+func (c *cluster) firstWriteWithout(ctx context.Context, old *node, w *writer) (at time.Time, err error) {
+	before := w.count()
+	err = hosts.Until(ctx, "a write through another host", func(context.Context) error {
+		count := w.count()
+		if !slices.ContainsFunc(c.nodes, func(n *node) bool { return n != old && n.ownsVirtualIP() }) {
+			before = count
+			return errors.New("none has the virtual IP")
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if len(w.acked) == before {
+			return fmt.Errorf("the last error: %v", w.last)
+		}
+		at = w.acked[before].at
+		return nil
+	})
+	return at, err
+}
+
+// ownsVirtualIP starts no program, which would take the time of a slow host.
+func (n *node) ownsVirtualIP() bool {
+	var addresses []net.Addr
+	err := n.Do(func() (err error) {
+		addresses, err = net.InterfaceAddrs()
+		return err
+	})
+	return err == nil && strings.Contains(fmt.Sprint(addresses), hosts.VIP+"/")
+}
