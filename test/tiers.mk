@@ -37,7 +37,7 @@ unit:
 	@$(call gotest,$@) -timeout 20m ./...
 
 controls:
-	@$(call gotest,$@) -tags mutants -run NegativeControls ./agent/lease/sim ./agent/volumelease ./agent
+	@$(call gotest,$@) -tags mutants -run NegativeControls ./agent/lease/sim ./agent/volumelease ./agent/storage/simulation ./agent
 
 lint: ## gofmt, staticcheck, vet of the tests with build tags, no file over 500 lines
 	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .

@@ -269,6 +269,9 @@ func (t *Task) beginFailover() bool {
 
 // revoke returns when the voters have the record that revokes the lease, and the lease has ended.
 func (t *Task) revoke(ctx context.Context) error {
+	if offRevoke {
+		return nil
+	}
 	return t.Until(ctx, revokeLimit, func(ctx context.Context) error {
 		if t.Alive(t.On.Host) {
 			return wait.Permanent(errBack(t.On.Host))
@@ -301,6 +304,9 @@ func (t *Task) confirmLoss(ctx context.Context) error {
 
 // settle waits without a limit: a host that is silent again may still run its deleted pods.
 func (t *Task) settle(ctx context.Context) error {
+	if offSettle {
+		return nil
+	}
 	for !t.IsOff(&t.Record) {
 		pods, err := t.podUIDs(ctx)
 		if err == nil && t.Alive(t.On.Host) {

@@ -39,16 +39,22 @@ type held struct {
 	unfit    error    // why its pods cannot be silenced
 }
 
-// holder renews the leases of this host.
-type holder struct {
-	node, boot string
-	note       string
-	timings    lease.Timings
-	clock      leasefile.Clock
-	log        *slog.Logger
-	kernel     Kernel
-	peers      Peers
-	steps      Steps
+// HolderConfig is what a [Holder] needs of its host.
+type HolderConfig struct {
+	Node      string
+	BootID    string
+	StateFile string // keeps the leases for the next agent of this boot
+	Timings   lease.Timings
+	Clock     leasefile.Clock
+	Log       *slog.Logger
+	Kernel    Kernel
+	Peers     Peers
+	Steps     Steps
+}
+
+// Holder renews the leases of this host's volumes, and fences their pods when a lease expires.
+type Holder struct {
+	config HolderConfig
 
 	due     chan struct{} // for run
 	changed chan struct{} // for suspend
@@ -63,17 +69,26 @@ type holder struct {
 	progress chan struct{}             // closed and replaced at the end of each round
 }
 
-func newHolder(node string, clock leasefile.Clock, log *slog.Logger) *holder {
-	return &holder{node: node, clock: clock, log: log, due: make(chan struct{}, 1), changed: make(chan struct{}, 1), leases: map[string]*held{}, progress: make(chan struct{})}
+// NewHolder returns a Holder without leases.
+func NewHolder(config HolderConfig) *Holder {
+	return &Holder{config: config, due: make(chan struct{}, 1), changed: make(chan struct{}, 1), leases: map[string]*held{}, progress: make(chan struct{})}
 }
 
-// resume continues with the leases of an earlier agent of this boot. If there were none, it removes the rules that a
+// Run renews the leases, and freezes and thaws their pods, until ctx ends.
+func (h *Holder) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	wg.Go(func() { h.suspend(ctx) })
+	h.renewLoop(ctx)
+	wg.Wait()
+}
+
+// Resume continues with the leases of an earlier agent of this boot. If there were none, it removes the rules that a
 // saved firewall may have brought back.
-func (h *holder) resume() {
+func (h *Holder) Resume() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var noted map[string]*held
-	text, err := durable.ReadBounded(h.note, 1<<20)
+	text, err := durable.ReadBounded(h.config.StateFile, 1<<20)
 	if err == nil {
 		err = json.Unmarshal(text, &noted)
 	}
@@ -83,19 +98,19 @@ func (h *holder) resume() {
 		}
 	}
 	if errors.Is(err, fs.ErrNotExist) && len(h.leases) == 0 {
-		err = h.kernel.Until(nil)
+		err = h.config.Kernel.Until(nil)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		h.log.Warn("cannot read the leases of this host's volumes", "err", err)
+		h.config.Log.Warn("cannot read the leases of this host's volumes", "err", err)
 	}
 }
 
-// cover takes the master's list of the pods that use a volume. It returns nil when a lease covers them.
-func (h *holder) cover(ctx context.Context, c storage.Cover) error {
+// Cover takes the master's list of the pods that use a volume. It returns nil when a lease covers them.
+func (h *Holder) Cover(ctx context.Context, c storage.Cover) error {
 	if !steps.ValidName(c.Name) || len(c.Voters) > maxVoters {
 		return errors.New("the request is not understood")
 	}
-	unfit := h.kernel.Covers(c.Addresses())
+	unfit := h.config.Kernel.Covers(c.Addresses())
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	l := h.leases[c.Name]
@@ -119,7 +134,7 @@ func (h *holder) cover(ctx context.Context, c storage.Cover) error {
 }
 
 // awaitRound is called with the lock, and releases it meanwhile.
-func (h *holder) awaitRound(ctx context.Context) bool {
+func (h *Holder) awaitRound(ctx context.Context) bool {
 	progress := h.progress
 	h.mu.Unlock()
 	defer h.mu.Lock()
@@ -127,7 +142,7 @@ func (h *holder) awaitRound(ctx context.Context) bool {
 }
 
 // hindrance tells why a lease should have no end; nil = it should have one.
-func (h *holder) hindrance(l *held) error {
+func (h *Holder) hindrance(l *held) error {
 	switch {
 	case h.leaving:
 		return errors.New("its agent is stopping")
@@ -142,20 +157,20 @@ func (h *holder) hindrance(l *held) error {
 }
 
 // exposure tells why the pods of a volume are not covered by a lease with an end; nil = they are.
-func (h *holder) exposure(l *held) error {
+func (h *Holder) exposure(l *held) error {
 	switch {
 	case h.hindrance(l) != nil:
 		return h.hindrance(l)
 	case h.refusal != nil:
 		return fmt.Errorf("its kernel cannot silence pods: %w", h.refusal)
-	case l.Deadline == lease.Forever || l.Deadline <= h.clock() || !slices.Equal(l.covered, l.Cover.Sums()):
+	case l.Deadline == lease.Forever || l.Deadline <= h.config.Clock() || !slices.Equal(l.covered, l.Cover.Sums()):
 		return errors.New("no majority of the voters has granted its lease")
 	}
 	return nil
 }
 
-// run sends one round after the other, for as long as there are leases.
-func (h *holder) run(ctx context.Context) {
+// renewLoop sends one round after the other, for as long as there are leases.
+func (h *Holder) renewLoop(ctx context.Context) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	for ctx.Err() == nil {
@@ -164,16 +179,16 @@ func (h *holder) run(ctx context.Context) {
 			wait.On(ctx, h.due)
 			continue
 		}
-		pause := h.timings.TTL / 24
+		pause := h.config.Timings.TTL / 24
 		if h.end(round, h.send(ctx, &calls, round)) {
-			pause = round.SentAt + h.timings.Renew() - h.clock()
+			pause = round.SentAt + h.config.Timings.Renew() - h.config.Clock()
 		}
 		wait.ForOr(ctx, pause, h.due)
 	}
 }
 
 // begin passes the leases to the kernel, and returns the next round.
-func (h *holder) begin() (round lease.VolumeRound, idle bool) {
+func (h *Holder) begin() (round lease.VolumeRound, idle bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.leases) == 0 {
@@ -181,33 +196,33 @@ func (h *holder) begin() (round lease.VolumeRound, idle bool) {
 	}
 	for name, l := range h.leases {
 		if !l.Moved {
-			endless := l.Begin(h.clock(), h.timings, h.hindrance(l) == nil)
+			endless := l.Begin(h.config.Clock(), h.config.Timings, h.hindrance(l) == nil)
 			round.Renewals = append(round.Renewals, lease.VolumeRenewal{Name: name, Endless: endless, Pods: l.Cover.Sums()})
 		}
 	}
-	if h.refusal = h.enforce(h.timings.TTL / 2); h.refusal != nil { // A fence that cannot be renewed would silence pods that have their lease.
+	if h.refusal = h.enforce(h.config.Timings.TTL / 2); h.refusal != nil { // A fence that cannot be renewed would silence pods that have their lease.
 		for i := range round.Renewals {
 			round.Renewals[i].Endless = true
 		}
 	}
-	round.Boot, round.SentAt, round.TTL, round.Voters = h.boot, h.clock(), h.timings.TTL, h.voters
+	round.Boot, round.SentAt, round.TTL, round.Voters = h.config.BootID, h.config.Clock(), h.config.Timings.TTL, h.voters
 	return round, false
 }
 
 // send returns the replies when a majority has granted everything, or all calls have ended. A call that is cancelled
 // loses its connection, so the others run on.
-func (h *holder) send(ctx context.Context, calls *sync.WaitGroup, round lease.VolumeRound) (replies []renewReply) {
+func (h *Holder) send(ctx context.Context, calls *sync.WaitGroup, round lease.VolumeRound) (replies []RenewReply) {
 	if len(round.Renewals) == 0 {
 		return nil
 	}
-	arrived := make(chan renewReply, len(round.Voters))
+	arrived := make(chan RenewReply, len(round.Voters))
 	for _, voter := range round.Voters {
 		calls.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, h.timings.Renew())
+			ctx, cancel := context.WithTimeout(ctx, h.config.Timings.Renew())
 			defer cancel()
-			var reply renewReply
-			if h.peers.PostJSON(ctx, voter, PathRenew, round, &reply) != nil {
-				reply = renewReply{}
+			var reply RenewReply
+			if h.config.Peers.PostJSON(ctx, voter, PathRenew, round, &reply) != nil {
+				reply = RenewReply{}
 			}
 			arrived <- reply
 		})
@@ -219,7 +234,7 @@ func (h *holder) send(ctx context.Context, calls *sync.WaitGroup, round lease.Vo
 	return replies
 }
 
-func grants(replies []renewReply, name string) (n int) {
+func grants(replies []RenewReply, name string) (n int) {
 	for _, reply := range replies {
 		if reply.Answers[name].Granted {
 			n++
@@ -229,7 +244,7 @@ func grants(replies []renewReply, name string) (n int) {
 }
 
 // end takes the replies to a round, and reports whether all its leases were granted.
-func (h *holder) end(round lease.VolumeRound, replies []renewReply) (granted bool) {
+func (h *Holder) end(round lease.VolumeRound, replies []RenewReply) (granted bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	granted = true
@@ -246,7 +261,7 @@ func (h *holder) end(round lease.VolumeRound, replies []renewReply) (granted boo
 		}
 	}
 	if granted {
-		h.paused = slices.ContainsFunc(replies, func(r renewReply) bool { return r.Paused })
+		h.paused = slices.ContainsFunc(replies, func(r RenewReply) bool { return r.Paused })
 	}
 	for _, reply := range replies {
 		if !granted && len(reply.Voters) > 0 && len(reply.Voters) <= maxVoters && !slices.Equal(reply.Voters, round.Voters) {
@@ -258,7 +273,7 @@ func (h *holder) end(round lease.VolumeRound, replies []renewReply) (granted boo
 }
 
 // follow takes in what voters with a newer record say of a volume.
-func (h *holder) follow(l *held, replies []renewReply) {
+func (h *Holder) follow(l *held, replies []RenewReply) {
 	newest := answer{Revision: l.Cover.Revision}
 	for _, reply := range replies {
 		if a := reply.Answers[l.Cover.Name]; a.Revision.After(newest.Revision) {
@@ -268,15 +283,15 @@ func (h *holder) follow(l *held, replies []renewReply) {
 	if l.revoked = false; newest.Revision == l.Cover.Revision {
 		return
 	}
-	l.revoked, l.unwanted = !newest.Terms.Allows(h.node), !newest.Terms.Leased
-	if host := newest.Terms.Host; host != "" && host != h.node {
-		l.Moved, l.Cover.Revision, l.Deadline = true, newest.Revision, min(l.Deadline, h.clock())
+	l.revoked, l.unwanted = !newest.Terms.Allows(h.config.Node), !newest.Terms.Leased
+	if host := newest.Terms.Host; host != "" && host != h.config.Node {
+		l.Moved, l.Cover.Revision, l.Deadline = true, newest.Revision, min(l.Deadline, h.config.Clock())
 	}
 }
 
 // settle carries out a change of the leases, and tells those who wait for one.
-func (h *holder) settle() {
-	if err := h.enforce(h.timings.TTL * 3 / 4); err != nil {
+func (h *Holder) settle() {
+	if err := h.enforce(h.config.Timings.TTL * 3 / 4); err != nil {
 		h.refusal = err
 	}
 	close(h.progress)
@@ -286,7 +301,7 @@ func (h *holder) settle() {
 
 // enforce notes the leases, and passes their deadlines to the kernel (V1). An extension waits until the kernel has less
 // than margin left, because each change of nftables makes kube-proxy's iptables-restore begin again.
-func (h *holder) enforce(margin time.Duration) error {
+func (h *Holder) enforce(margin time.Duration) error {
 	deadlines := map[netip.Addr]lease.Time{}
 	for _, l := range h.leases {
 		for _, address := range l.Cover.Addresses() {
@@ -296,13 +311,13 @@ func (h *holder) enforce(margin time.Duration) error {
 		}
 	}
 	noteErr := h.writeNote()
-	soon := h.clock() + margin
+	soon := h.config.Clock() + margin
 	suffices := func(has, wanted lease.Time) bool { return has == wanted || soon < has && has < wanted }
-	if h.inKernel != nil && maps.EqualFunc(h.inKernel, deadlines, suffices) && (len(deadlines) == 0 || h.kernel.Intact()) {
+	if h.inKernel != nil && maps.EqualFunc(h.inKernel, deadlines, suffices) && (len(deadlines) == 0 || h.config.Kernel.Intact()) {
 		return noteErr
 	}
 	h.inKernel = nil
-	err := gate.Retry(func() error { return h.kernel.Until(deadlines) })
+	err := gate.Retry(func() error { return h.config.Kernel.Until(deadlines) })
 	if err == nil {
 		h.inKernel = deadlines
 	}
@@ -310,19 +325,19 @@ func (h *holder) enforce(margin time.Duration) error {
 }
 
 // writeNote does not sync: /run has no disk.
-func (h *holder) writeNote() error {
+func (h *Holder) writeNote() error {
 	if len(h.leases) == 0 {
-		return os.RemoveAll(h.note)
+		return os.RemoveAll(h.config.StateFile)
 	}
 	text, _ := json.Marshal(h.leases) // It came from JSON.
-	if err := os.WriteFile(h.note+".new", text, 0o600); err != nil {
+	if err := os.WriteFile(h.config.StateFile+".new", text, 0o600); err != nil {
 		return err
 	}
-	return os.Rename(h.note+".new", h.note)
+	return os.Rename(h.config.StateFile+".new", h.config.StateFile)
 }
 
-// leave returns when no lease has an end and no pod is frozen, or ctx has ended.
-func (h *holder) leave(ctx context.Context) {
+// Leave returns when no lease has an end and no pod is frozen, or ctx has ended.
+func (h *Holder) Leave(ctx context.Context) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.leaving = true
@@ -330,26 +345,26 @@ func (h *holder) leave(ctx context.Context) {
 	wait.Wake(h.due)
 	for slices.ContainsFunc(slices.Collect(maps.Values(h.leases)), pending) {
 		if !h.awaitRound(ctx) {
-			h.log.Warn("the voters have not answered, so the pods of this host's volumes with automatic failover are suspended until an agent runs again")
+			h.config.Log.Warn("the voters have not answered, so the pods of this host's volumes with automatic failover are suspended until an agent runs again")
 			return
 		}
 	}
 }
 
 // abandon ends the leases that are still valid, on a host that was removed from the cluster. No master moves its volumes.
-func (h *holder) abandon() {
+func (h *Holder) abandon() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.leases) > 0 {
-		maps.DeleteFunc(h.leases, func(_ string, l *held) bool { return h.clock() < l.Deadline })
+		maps.DeleteFunc(h.leases, func(_ string, l *held) bool { return h.config.Clock() < l.Deadline })
 		h.settle()
 	}
 }
 
 // untilLapse returns the time until the next lease ends; 0 = none will.
-func (h *holder) untilLapse() (left time.Duration) {
+func (h *Holder) untilLapse() (left time.Duration) {
 	for _, l := range h.leases {
-		if rest := l.Deadline - h.clock(); l.Deadline != lease.Forever && rest > 0 && (left == 0 || rest < left) {
+		if rest := l.Deadline - h.config.Clock(); l.Deadline != lease.Forever && rest > 0 && (left == 0 || rest < left) {
 			left = rest
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"net/netip"
 	"os"
-	"sync"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -50,17 +49,15 @@ type Steps interface {
 // Service is this host's part.
 type Service struct {
 	cluster *cluster.Directory
-	holder  *holder
-	voter   *voter
+	holder  *Holder
+	voter   *Voter
 }
 
 // New makes a Service.
 func New(c *cluster.Directory, j *jobs.Runner) *Service {
 	boot, _ := health.BootID("/") // Without it a voter ignores this host after a boot, until it has run for longer than before.
-	h := newHolder(c.Config.Node, c.Clock, c.Log)
-	h.boot, h.timings, h.note = boot, lease.Timings{TTL: c.Config.LeaseTTL}.Volume(), notePath
-	h.kernel, h.peers, h.steps = gate.PodFence{Clock: c.Clock}, port{c}, j
-	return &Service{c, h, newVoter(steps.Root, c.Clock)}
+	holder := NewHolder(HolderConfig{Node: c.Config.Node, BootID: boot, StateFile: notePath, Timings: lease.Timings{TTL: c.Config.LeaseTTL}.Volume(), Clock: c.Clock, Log: c.Log, Kernel: gate.PodFence{Clock: c.Clock}, Peers: port{c}, Steps: j})
+	return &Service{c, holder, NewVoter(steps.Root, c.Clock)}
 }
 
 // port calls through the peer port, which is opened after the components are made.
@@ -73,15 +70,15 @@ func (p port) PostJSON(ctx context.Context, node, path string, in, out any) erro
 // Register mounts the calls.
 func (s *Service) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathRenew, s.handleRenew)
-	rpc.Handle(mux, storage.PathLeaseWitness, s.voter.handleWitness)
+	rpc.Handle(mux, storage.PathLeaseWitness, s.voter.Witness)
 	rpc.Handle(mux, storage.PathLeaseCover, s.handleCover)
 }
 
-func (s *Service) handleRenew(ctx context.Context, from string, round lease.VolumeRound) (renewReply, error) {
+func (s *Service) handleRenew(ctx context.Context, from string, round lease.VolumeRound) (RenewReply, error) {
 	if err := s.cluster.Enrolled(ctx, from); err != nil {
-		return renewReply{}, err
+		return RenewReply{}, err
 	}
-	reply := s.voter.renew(ctx, from, round, s.cluster.VoterNames())
+	reply := s.voter.Renew(ctx, from, round, s.cluster.VoterNames())
 	reply.Paused = s.cluster.Quorum.State().Pause.Phase != quorum.Running
 	return reply, nil
 }
@@ -90,18 +87,15 @@ func (s *Service) handleCover(ctx context.Context, from string, c storage.Cover)
 	if err := s.cluster.Enrolled(ctx, from); err != nil {
 		return cluster.Empty{}, err
 	}
-	return cluster.Empty{}, s.holder.cover(ctx, c)
+	return cluster.Empty{}, s.holder.Cover(ctx, c)
 }
 
 // Run renews the leases until ctx ends. Without any it sleeps.
 func (s *Service) Run(ctx context.Context) error {
 	if _, err := os.Stat(steps.Root); err == nil && !s.cluster.Simulated {
-		s.holder.resume()
+		s.holder.Resume()
 	}
-	var wg sync.WaitGroup
-	wg.Go(func() { s.holder.suspend(ctx) })
-	s.holder.run(ctx)
-	wg.Wait()
+	s.holder.Run(ctx)
 	if errors.Is(context.Cause(ctx), membership.ErrRemoved) {
 		s.holder.abandon()
 	}
@@ -111,7 +105,7 @@ func (s *Service) Run(ctx context.Context) error {
 // Problems names the volumes whose pods are frozen here. The master cannot tell a host that is cut off.
 func (s *Service) Problems() (out []api.Problem) {
 	for _, name := range s.holder.frozen() {
-		node := s.holder.node
+		node := s.holder.config.Node
 		out = append(out, api.Problem{Severity: api.Warning, Code: api.CodePodsSuspended, Values: api.Values{Name: name, Node: node},
 			What: api.AppSubject(name) + " is suspended on " + node, Why: "no majority of the voters renews its lease, so it may run on another host",
 			Do: "repair the network, or start the voters; its pods continue unless it has moved"})
@@ -126,5 +120,5 @@ const leaveLimit = 5 * time.Second
 func (s *Service) Leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaveLimit)
 	defer cancel()
-	s.holder.leave(ctx)
+	s.holder.Leave(ctx)
 }

@@ -133,7 +133,7 @@ func TestOldHostCleansUp(t *testing.T) {
 		w.start()
 		w.with(func() { w.ended = true })
 		w.pass(ttl)
-		_, err := os.Stat(w.holder.note)
+		_, err := os.Stat(w.holder.config.StateFile)
 		w.want("nothing is left", len(w.kernel) == 0 && err != nil)
 	})
 }

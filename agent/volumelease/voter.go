@@ -22,8 +22,8 @@ const maxLeases = 2 * storage.MaxRecords
 // diskPatience is how long a renewal waits for the disk. Afterwards the record that was last read counts.
 const diskPatience = 200 * time.Millisecond
 
-// renewReply answers a [lease.VolumeRound].
-type renewReply struct {
+// RenewReply answers a [lease.VolumeRound].
+type RenewReply struct {
 	Voters  []string          `json:"voters"`
 	Paused  bool              `json:"paused,omitempty"`
 	Answers map[string]answer `json:"answers,omitempty"` // by name; a voter without the record gives none
@@ -35,8 +35,8 @@ type answer struct {
 	Terms    plan.Terms     `json:"terms"`
 }
 
-// voter grants leases by the records that the master has stored on this host.
-type voter struct {
+// Voter grants leases by the records that the master has stored on this host.
+type Voter struct {
 	root    string
 	clock   leasefile.Clock
 	reading wait.Query[struct{}]
@@ -52,12 +52,13 @@ type witnessed struct {
 	file     os.FileInfo
 }
 
-func newVoter(root string, clock leasefile.Clock) *voter {
-	return &voter{root: root, clock: clock, volumes: map[string]*witnessed{}}
+// NewVoter returns a Voter that reads the records saved below root.
+func NewVoter(root string, clock leasefile.Clock) *Voter {
+	return &Voter{root: root, clock: clock, volumes: map[string]*witnessed{}}
 }
 
 // read takes in the record on the disk, if that has changed.
-func (v *voter) read(name string) {
+func (v *Voter) read(name string) {
 	if !steps.ValidName(name) {
 		return
 	}
@@ -84,9 +85,9 @@ func (v *voter) read(name string) {
 	}
 }
 
-// renew grants what the records allow (V2). voters is the list that this host knows.
-func (v *voter) renew(ctx context.Context, from string, round lease.VolumeRound, voters []string) renewReply {
-	reply := renewReply{Voters: voters, Answers: map[string]answer{}}
+// Renew grants what the records allow (V2). voters is the list that this host knows.
+func (v *Voter) Renew(ctx context.Context, from string, round lease.VolumeRound, voters []string) RenewReply {
+	reply := RenewReply{Voters: voters, Answers: map[string]answer{}}
 	if len(round.Renewals) > maxLeases || round.TTL <= 0 {
 		return reply
 	}
@@ -112,7 +113,7 @@ func (v *voter) renew(ctx context.Context, from string, round lease.VolumeRound,
 	return reply
 }
 
-func (v *voter) names() (names []string) {
+func (v *Voter) names() (names []string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for name := range v.volumes {
@@ -121,8 +122,8 @@ func (v *voter) names() (names []string) {
 	return names
 }
 
-// handleWitness changes nothing, so any member may ask.
-func (v *voter) handleWitness(_ context.Context, _ string, q storage.LeaseQuestion) (lease.VolumeWitness, error) {
+// Witness changes nothing, so any member may ask.
+func (v *Voter) Witness(_ context.Context, _ string, q storage.LeaseQuestion) (lease.VolumeWitness, error) {
 	v.read(q.Name)
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -38,11 +38,11 @@ type world struct {
 	began time.Time
 	names []string
 
-	holder  *holder
+	holder  *Holder
 	endHost func() // nil = no agent runs on n1
 
 	mu        sync.Mutex
-	voters    map[string]*voter
+	voters    map[string]*Voter
 	delay     map[string]time.Duration // of n1's calls, by voter; a negative one loses them
 	paused    bool
 	kernel    map[netip.Addr]lease.Time
@@ -59,7 +59,7 @@ type world struct {
 
 func simulate(t *testing.T, voters []string, script func(*world)) (violation string) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, dir: scratch.InMemory(t), began: time.Now(), names: voters, voters: map[string]*voter{}, delay: map[string]time.Duration{}}
+		w := &world{t: t, dir: scratch.InMemory(t), began: time.Now(), names: voters, voters: map[string]*Voter{}, delay: map[string]time.Duration{}}
 		w.record = plan.Record{Name: name, On: plan.Place{Host: "n1"}, Every: time.Minute, Auto: new(plan.Auto), Claims: make([]plan.Claim, 1)}
 		for _, voter := range voters {
 			w.restart(voter)
@@ -87,7 +87,7 @@ func (w *world) with(change func()) {
 }
 
 func (w *world) restart(voter string) {
-	w.with(func() { w.voters[voter] = newVoter(filepath.Join(w.dir, voter), w.clock) })
+	w.with(func() { w.voters[voter] = NewVoter(filepath.Join(w.dir, voter), w.clock) })
 }
 
 func (w *world) link(delay time.Duration, voters ...string) {
@@ -109,13 +109,11 @@ func (w *world) start() {
 	if w.endHost != nil {
 		return
 	}
-	h := newHolder("n1", w.clock, slog.New(slog.DiscardHandler))
-	h.boot, h.timings, h.note, h.kernel, h.peers, h.steps = "boot", lease.Timings{TTL: ttl}, w.dir+"/note", w, w, w
+	h := NewHolder(HolderConfig{Node: "n1", BootID: "boot", StateFile: w.dir + "/note", Timings: lease.Timings{TTL: ttl}, Clock: w.clock, Log: slog.New(slog.DiscardHandler), Kernel: w, Peers: w, Steps: w})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	h.resume()
-	wg.Go(func() { h.run(ctx) })
-	wg.Go(func() { h.suspend(ctx) })
+	h.Resume()
+	wg.Go(func() { h.Run(ctx) })
 	w.holder, w.endHost = h, func() {
 		cancel()
 		wg.Wait()
@@ -144,7 +142,7 @@ func (w *world) addPod() {
 func (w *world) cover() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
-	return w.holder.cover(ctx, storage.Cover{Name: name, Revision: w.revision, Voters: w.names, Pods: slices.Clone(w.pods)})
+	return w.holder.Cover(ctx, storage.Cover{Name: name, Revision: w.revision, Voters: w.names, Pods: slices.Clone(w.pods)})
 }
 
 // store gives some voters the next revision of the record.
@@ -174,7 +172,7 @@ func (w *world) tryMove(stored ...string) bool {
 	w.store(stored...)
 	q := lease.VolumeQuestion{Host: "n1", Voters: w.names, Revoked: true, Pods: storage.Cover{Pods: w.pods}.Sums(), Witnesses: map[string]lease.VolumeWitness{}}
 	for _, voter := range w.others() {
-		q.Witnesses[voter], _ = w.voters[voter].handleWitness(context.Background(), "", storage.LeaseQuestion{Name: name, Host: "n1"})
+		q.Witnesses[voter], _ = w.voters[voter].Witness(context.Background(), "", storage.LeaseQuestion{Name: name, Host: "n1"})
 	}
 	_, err := q.Lapsed()
 	if w.moved, w.record.Work = err == nil, nil; w.moved {
@@ -224,17 +222,17 @@ func (w *world) PostJSON(ctx context.Context, node, _ string, in, out any) error
 	w.mu.Lock()
 	delay, v, names := w.delay[node], w.voters[node], w.names
 	w.mu.Unlock()
-	replied := make(chan renewReply, 1)
+	replied := make(chan RenewReply, 1)
 	go func() {
 		if delay >= 0 {
 			time.Sleep(delay + time.Millisecond)
-			reply := v.renew(context.Background(), "n1", in.(lease.VolumeRound), names)
+			reply := v.Renew(context.Background(), "n1", in.(lease.VolumeRound), names)
 			w.with(func() { reply.Paused = w.paused })
 			replied <- reply
 		}
 	}()
 	select {
-	case *out.(*renewReply) = <-replied:
+	case *out.(*RenewReply) = <-replied:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

@@ -11,15 +11,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/storage"
 	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/agent/storage/steps"
 )
-
-// The leases are played here only as far as the master sees them. Package volumelease tests the real ones.
 
 func (*world) VoterNames() []string       { return []string{"n1", "n2", "n3"} }
 func (*world) IsCandidate(string) bool    { return true }
@@ -43,31 +39,8 @@ func (w *world) CheckLost(host string) error {
 	return nil
 }
 
-func (w *world) Call(_ context.Context, host, path string, in, out any) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.machine(host).state != up {
-		return jobs.ErrSilent
-	}
-	if path == storage.PathLeaseCover {
-		w.machine(host).covered = in.(storage.Cover).Sums()
-		return nil
-	}
-	q := in.(storage.LeaseQuestion)
-	h := w.machine(q.Host)
-	_, terms, _ := storage.ReadTerms(w.machine(host).root, q.Name)
-	return convert(lease.VolumeWitness{Revoked: !terms.Allows(q.Host), Silent: time.Since(h.heard), TTL: w.VolumeLease().TTL, Pods: h.covered, Voters: w.VoterNames()}, out)
-}
-
 func (k fakeKube) NodeLease(_ context.Context, node string) (kube.NodeLease, error) {
 	return kube.NodeLease{Written: k.machine(node).kubeletHeard}, nil
-}
-
-// silenced reports whether the lease of a container has ended.
-func (w *world) silenced(c *container) bool {
-	h := w.machine(c.Node)
-	_, terms, _ := storage.ReadTerms(w.master.root, w.name)
-	return h.covered != nil && (h.state == cutOff && time.Since(h.heard) > w.VolumeLease().TTL || !terms.Allows(h.name))
 }
 
 // autoScenario runs a script on an application that fails over by itself from n2 to n3.
@@ -153,10 +126,12 @@ func TestAutoFailoverWaits(t *testing.T) {
 			o.machine("n2").kubeletHeard = time.Now().Add(15 * time.Second)
 		},
 		"--max-loss allows 10 min": func(o *operator) {
-			o.set(o.machine("n3"), poweredOff)
+			o.set(o.machine("n3"), cutOff) // After a boot its vote would not count.
 			o.write()
 			o.pass(12 * time.Minute)
 			o.set(o.machine("n3"), up)
+			o.set(o.machine("n2"), poweredOff)
+			o.pass(time.Minute) // n3 has returned after the last renewal, so n2 first counts as a straggler.
 		},
 	} {
 		autoScenario(t, func(o *operator) {

@@ -204,7 +204,7 @@ func (k fakeKube) Pods(ctx context.Context, _, _ string) (pods []kube.Pod, err e
 		if p == nil {
 			return nil
 		}
-		status, deleted := `{"podIPs": [{"ip": "10.42.0.7"}]}`, ""
+		status, deleted := `{"podIPs": [{"ip": "`+p.address().String()+`"}]}`, ""
 		if p.Deleting {
 			deleted = "now"
 		}
@@ -212,7 +212,7 @@ func (k fakeKube) Pods(ctx context.Context, _, _ string) (pods []kube.Pod, err e
 			if c.UID == p.UID && broken(p.Version) {
 				status = `{"containerStatuses": [{"restartCount": 3, "state": {"waiting": {}}, "lastState": {"terminated": {}}}]}`
 			} else if c.UID == p.UID {
-				status = `{"podIPs": [{"ip": "10.42.0.7"}], "conditions": [{"type": "Ready", "status": "True"}]}`
+				status = `{"podIPs": [{"ip": "` + p.address().String() + `"}], "conditions": [{"type": "Ready", "status": "True"}]}`
 			}
 		}
 		return json.Unmarshal(fmt.Appendf(nil, `[{"metadata": {"name": %q, "uid": %[1]q, "namespace": %q, "deletionTimestamp": %q}, "spec": {"nodeName": %q}, "status": %s}]`,

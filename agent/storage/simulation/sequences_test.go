@@ -124,9 +124,13 @@ func (o *operator) set(h *machine, state hostState) {
 	h.state, h.heard = state, time.Now()
 	switch state {
 	case up:
+		o.startLeases(h)
 		delete(o.Off, h.name)
 		o.control()
 	case poweredOff:
+		o.crashLeases(h)
+		os.Remove(h.leaseFile())
+		h.fence = nil
 		h.boots++
 		o.kill(func(c *container) bool { return c.Node == h.name })
 	}

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"math"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -26,6 +27,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/jobs/step"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/storage"
 	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/agent/storage/steps"
@@ -65,9 +67,14 @@ type machine struct {
 	boots           int
 	tight           bool // its disk has no room for the data beside a copy
 
-	planned             bool     // it has announced its absence
-	covered             []uint32 // the pods of its lease
+	planned             bool // it has announced its absence
 	heard, kubeletHeard time.Time
+
+	leases        *leaseAgent               // nil while its agent does not run
+	fence         map[netip.Addr]lease.Time // when its kernel silences each pod
+	reachesVoters bool                      // although gossip finds it cut off
+	storeDelay    time.Duration             // how long its disk takes to save a record
+	storeFails    bool
 }
 
 // container has mounted the data, and follows the directory wherever that is moved.
@@ -135,9 +142,15 @@ func newWorld(t *testing.T, fault string) *world {
 		w.machines = append(w.machines, &machine{name: name, app: appName, root: dir + steps.Root, run: dir})
 	}
 	w.keeper = &storage.Keeper{Hosts: w, Log: slog.New(slog.DiscardHandler), Kinds: []storage.Kind{apps.NewWorkload, volumes.NewWorkload}}
+	for _, h := range w.machines {
+		w.startLeases(h)
+	}
 	w.beginTerm(w.machines[0])
 	t.Cleanup(func() {
 		w.endTerm()
+		for _, h := range w.machines {
+			w.crashLeases(h)
+		}
 		w.kill(func(*container) bool { return true })
 	})
 	return w
@@ -213,6 +226,7 @@ func (w *world) pass(d time.Duration) {
 func (w *world) passBriefly(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
+	w.checkOneInstance()
 }
 
 func (w *world) kill(selected func(*container) bool) {
@@ -327,6 +341,9 @@ func (w *world) KnownMembers() (all []gossip.Member) {
 func (w *world) Ask(ctx context.Context, host, name string, args, result any) error {
 	if w.machine(host).state != up || ctx.Err() != nil {
 		return jobs.ErrSilent
+	}
+	if h := w.machine(host); name == steps.Store && (h.storeFails || h.storeDelay > 0 && !wait.For(ctx, h.storeDelay)) {
+		return errors.New("input/output error")
 	}
 	return w.runStep(ctx, w.machine(host), name, args.(steps.Args), result)
 }

@@ -1,0 +1,9 @@
+//go:build !mutants
+
+package storage
+
+// A build with the tag mutants can switch these protections off, to show that the simulation notices.
+const (
+	offRevoke = false // a failover does not wait until the lease is revoked
+	offSettle = false // a failover that is rolled back does not wait for the end of the deleted pods
+)
