@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"sync"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/jobs"
-	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/agent/storage/steps"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -25,13 +23,8 @@ import (
 const (
 	// coverEvery repeats the list for a host whose agent has forgotten it.
 	coverEvery = time.Minute
-	// failoverRetry is the pause between two attempts to move.
-	failoverRetry = 30 * time.Second
-	// stragglerWait is how much later than the others a host may return from an outage of many, as when it waits for DHCP.
-	stragglerWait = 2 * time.Minute
-	revokeLimit   = time.Minute
-	// kubeletSlack is how much later than its agent a kubelet may have been heard. No host boots within it.
-	kubeletSlack = 10 * time.Second
+	// revokeLimit is how long a failover waits for the voters to save the revocation.
+	revokeLimit = time.Minute
 )
 
 // setGuard starts or ends the guard of a worker, and has it look again after a change of the record.
@@ -45,6 +38,7 @@ func (t *Term) setGuard(a *worker, s *Stored) {
 	case !s.Leased() && a.endGuard != nil:
 		a.endGuard()
 		a.endGuard = nil
+		a.takeFailoverRequest()
 		t.remember(a, func(m *memo) { m.guarded = guarded{} })
 	case s.Leased() && a.guarding != s.stamp.Revision:
 		wait.Wake(a.look)
@@ -60,154 +54,84 @@ func (t *Term) wakeGuards() {
 	}
 }
 
-// guarded is what a guard has found.
+// guarded is the last finding of a guard.
 type guarded struct {
-	host     string // that it is about; "" = it has not looked yet
-	alive    bool
-	obstacle error     // why the data would not move now
-	since    time.Time // when an obstacle was first found
-	heard    time.Time // the lease has ended, and the host was last heard then; zero = it has not
+	host     string // the primary that was checked; empty before the first check
+	alive    bool   // whether that host answered
+	decision plan.Decision
+	since    time.Time // since when the decision has been to wait
 }
 
+// guard checks a volume with automatic failover until ctx ends. When the volume is to move, it tells the worker.
 func (t *Term) guard(ctx context.Context, a *worker) {
 	for ctx.Err() == nil {
-		m := t.memoOf(a.name)
-		r, found := &m.record, guarded{host: m.record.On.Host, alive: t.Alive(m.record.On.Host)}
-		switch {
-		case r.Revokes() || !r.Leased() || t.suspended.Load():
+		state := t.memoOf(a.name)
+		if state.record.Revokes() || !state.record.Leased() || t.suspended.Load() {
 			wait.On(ctx, a.look)
 			continue
-		case found.alive:
-			found.obstacle = t.cover(ctx, r, m.revision)
-		default:
-			found.heard, found.obstacle = t.judge(ctx, r, m)
 		}
-		pause := coverEvery
-		if found.obstacle != nil {
-			if found.since = time.Now(); m.guarded.obstacle != nil && m.guarded.alive == found.alive {
-				found.since = m.guarded.since
-			}
-			pause = min(pause, t.retryPause(found))
-		}
+		report := t.checkPrimary(ctx, state)
 		if ctx.Err() != nil {
 			return
 		}
-		t.remember(a, func(m *memo) { m.guarded = found })
-		if !found.heard.IsZero() {
+		t.remember(a, func(m *memo) { m.guarded = report })
+		a.takeFailoverRequest() // This report replaces one that the worker has not acted on.
+		if !report.alive && !report.decision.Waits() {
+			select {
+			case a.failoverRequests <- report:
+			case <-ctx.Done():
+				return
+			}
 			t.Enqueue(a.name)
-			wait.For(ctx, time.Second) // The worker has begun then.
+			wait.For(ctx, time.Second) // Gives the worker time to begin.
 			continue
 		}
+		pause := report.nextCheck()
 		if wait.For(ctx, time.Second/4) { // Pods change in bursts.
 			wait.ForOr(ctx, pause, a.look)
 		}
 	}
 }
 
-// retryPause grows with the time for which there has been an obstacle, unless time alone ends that.
-func (t *Term) retryPause(g guarded) time.Duration {
+// checkPrimary keeps the fence of a live primary up to date. For a silent one it decides whether the volume moves.
+func (t *Term) checkPrimary(ctx context.Context, state memo) guarded {
+	primary := state.record.On.Host
+	report := guarded{host: primary, alive: t.Alive(primary)}
+	if !report.alive {
+		report.decision = t.observeAndDecide(ctx, state, plan.DecideFailover)
+	} else if err := t.cover(ctx, &state.record, state.revision); err != nil {
+		report.decision = plan.Decision{Reason: plan.ReasonNotPrepared, Err: err}
+	}
+	if report.decision.Waits() {
+		report.since = time.Now()
+		if previous := state.guarded; previous.decision.Waits() && previous.alive == report.alive {
+			report.since = previous.since
+		}
+	}
+	return report
+}
+
+// takeFailoverRequest removes and returns the guard's pending request to move the volume, if there is one.
+func (w *worker) takeFailoverRequest() (guarded, bool) {
+	select {
+	case request := <-w.failoverRequests:
+		return request, true
+	default:
+		return guarded{}, false
+	}
+}
+
+// nextCheck returns how long the guard sleeps. It backs off while an obstacle lasts, unless time alone removes that.
+func (g guarded) nextCheck() time.Duration {
 	switch {
-	case errors.Is(g.obstacle, lease.ErrVolumeHeld):
+	case !g.decision.Waits():
+		return coverEvery
+	case g.decision.Reason == plan.ReasonLeaseHeld:
 		return time.Second / 2
 	case g.alive:
-		return time.Second + time.Since(g.since)/2
+		return min(coverEvery, time.Second+time.Since(g.since)/2)
 	}
-	return time.Second/2 + time.Since(g.since)/20
-}
-
-// judge returns when the silent host of the data was last heard, if the data is to move now.
-func (t *Term) judge(ctx context.Context, r *plan.Record, m memo) (heard time.Time, err error) {
-	switch {
-	case r.Copy == nil:
-		return heard, errors.New("it has no copy")
-	case !r.CanFailOver():
-		return heard, errors.New("other work on it has not been finished")
-	case !t.Alive(r.Copy.Place.Host):
-		return heard, fmt.Errorf("%s, which has its copy, does not answer", r.Copy.Place.Host)
-	case time.Since(m.attempted) < failoverRetry:
-		return heard, errors.New("relevo has just tried it")
-	}
-	if err := t.Hosts.CheckLost(r.On.Host); err != nil {
-		return heard, err
-	}
-	last, err := t.lapsed(ctx, r, false)
-	if err != nil {
-		return heard, err
-	}
-	if back := t.Hosts.LastReturn(); back.After(last) && t.Hosts.Now().Sub(back) < stragglerWait {
-		return heard, errStraggler
-	}
-	if err := cmp.Or(t.checkAge(ctx, r, m, last), t.checkSecond(ctx, r, r.Copy.Place)); err != nil {
-		return heard, err
-	}
-	return last, nil
-}
-
-var errStraggler = errors.New("other hosts have just returned, so it may follow")
-
-// lapsed returns when the host of the data was last heard, if its lease has ended; with revoked, for good (V4).
-func (t *Term) lapsed(ctx context.Context, r *plan.Record, revoked bool) (heard time.Time, err error) {
-	q := lease.VolumeQuestion{Host: r.On.Host, Voters: t.Hosts.VoterNames(), Wait: r.Auto.Wait, Revoked: revoked, Witnesses: map[string]lease.VolumeWitness{}}
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, voter := range q.Voters {
-		if !t.Alive(voter) {
-			continue
-		}
-		wg.Go(func() {
-			var w lease.VolumeWitness
-			if t.Hosts.Call(ctx, voter, PathLeaseWitness, LeaseQuestion{r.Name, r.On.Host}, &w) == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				q.Witnesses[voter] = w
-			}
-		})
-	}
-	wg.Wait()
-	now := t.Hosts.Now()
-	if _, err := q.Lapsed(); err != nil { // The pods cost several requests.
-		return heard, err
-	}
-	pods, err := t.coveredPods(ctx, r)
-	if err != nil {
-		return heard, err
-	}
-	for _, p := range pods {
-		q.Pods = append(q.Pods, p.sum())
-	}
-	silent, err := q.Lapsed()
-	if err != nil {
-		return heard, err
-	}
-	heard = now.Add(-silent).UTC()
-	return heard, t.checkKubelet(ctx, r, heard)
-}
-
-// checkKubelet fails if the kubelet of a host has outlived its agent. The host may have booted then, and that kubelet
-// may have started pods which no fence knows. It starts none before it has reached the API.
-func (t *Term) checkKubelet(ctx context.Context, r *plan.Record, heard time.Time) error {
-	l, err := t.API.NodeLease(ctx, r.On.Node)
-	if err == nil && l.Written.After(heard.Add(kubeletSlack)) {
-		err = fmt.Errorf("the kubelet of %s has run without its agent, and may have started pods that are not fenced", r.On.Host)
-	}
-	return err
-}
-
-// checkAge fails if the copy lacks more than the owner allows. Of data that does not change, a new master knows only
-// when it was copied; the second host knows when that was last confirmed.
-func (t *Term) checkAge(ctx context.Context, r *plan.Record, m memo, heard time.Time) error {
-	equal := copied(r, m)
-	if heard.Sub(equal) <= r.Auto.MaxLoss {
-		return nil
-	}
-	var f steps.Facts
-	if err := t.Hosts.Ask(ctx, r.Copy.Place.Host, steps.Look, steps.Args{Name: r.Name, Disk: r.Copy.Place.Disk, Revision: m.revision}, &f); err != nil {
-		return fmt.Errorf("%s: %w", r.Copy.Place.Host, err)
-	}
-	if missing := heard.Sub(later(equal, f.Confirmed)); missing > r.Auto.MaxLoss {
-		return fmt.Errorf("its copy lacks the last %s, and --max-loss allows %s", period(missing), period(r.Auto.MaxLoss))
-	}
-	return nil
+	return min(coverEvery, time.Second/2+time.Since(g.since)/20)
 }
 
 func later(a, b time.Time) time.Time {
@@ -215,14 +139,6 @@ func later(a, b time.Time) time.Time {
 		return b
 	}
 	return a
-}
-
-// period is coarse above two minutes: a text that changed each second would be news each second.
-func period(d time.Duration) string {
-	if d < 2*time.Minute {
-		return fmt.Sprintf("%.0f s", d.Seconds())
-	}
-	return fmt.Sprintf("%.0f min", d.Minutes())
 }
 
 // checkSecond fails if the pods cannot be silenced, or could not start at a place.
@@ -256,14 +172,13 @@ func (t *Term) checkSecond(ctx context.Context, r *plan.Record, at plan.Place) e
 
 // beginFailover acts on the guard's verdict, and reports whether it has changed the record.
 func (t *Task) beginFailover() bool {
-	var found guarded
-	t.remember(t.a, func(m *memo) { found, m.guarded.heard = m.guarded, time.Time{} })
-	if found.heard.IsZero() || found.host != t.On.Host || t.Alive(t.On.Host) || !t.CanFailOver() {
+	request, requested := t.a.takeFailoverRequest()
+	if !requested || request.host != t.On.Host || t.Alive(t.On.Host) || !t.CanFailOver() {
 		return false
 	}
 	t.remember(t.a, func(m *memo) { m.attempted = time.Now() })
 	t.log.Warn("the lease of a lost host has ended: its volume moves", "volume", api.AppSubject(t.Name), "from", t.On.Host, "to", t.Copy.Place.Host)
-	t.BeginFailover(found.heard, jobs.NewID())
+	t.BeginFailover(request.decision.LastHeard, jobs.NewID())
 	return true
 }
 
@@ -280,11 +195,11 @@ func (t *Task) revoke(ctx context.Context) error {
 		if err := t.publish(ctx); err != nil {
 			return err
 		}
-		_, err := t.lapsed(ctx, &t.Record, true)
-		if errors.Is(err, lease.ErrVolumeHeld) {
+		decision := t.observeAndDecide(ctx, t.memoOf(t.Name), plan.DecideRevoked)
+		if decision.Reason == plan.ReasonLeaseHeld {
 			return wait.Permanent(errBack(t.On.Host))
 		}
-		return err
+		return decision.Err
 	})
 }
 
@@ -299,7 +214,11 @@ func (t *Task) confirmLoss(ctx context.Context) error {
 	case t.Alive(t.On.Host):
 		return errBack(t.On.Host)
 	}
-	return t.checkKubelet(ctx, &t.Record, t.Work.Heard)
+	nodeLease, err := t.API.NodeLease(ctx, t.On.Node)
+	if err != nil {
+		return err
+	}
+	return plan.CheckKubelet(t.On.Host, nodeLease.Written, t.Work.Heard)
 }
 
 // settle waits without a limit: a host that is silent again may still run its deleted pods.

@@ -3,7 +3,6 @@ package storage
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -51,15 +50,15 @@ func (d *Draft) planAuto(ctx context.Context) error {
 	d.parseTime("--failover-wait", spec.FailoverWait, &record.Auto.Wait)
 	d.parseTime("--max-loss", spec.MaxLoss, &record.Auto.MaxLoss)
 	if !d.Refused() && record.Auto.MaxLoss < 2*record.Every {
-		d.Refuse("with a copy every %s, --max-loss has to be %s or more: raise it, or shorten --every", period(record.Every), period(2*record.Every))
+		d.Refuse("with a copy every %s, --max-loss has to be %s or more: raise it, or shorten --every", plan.FormatDuration(record.Every), plan.FormatDuration(2*record.Every))
 	}
 	if d.Refused() {
 		return nil
 	}
 	d.AutoFailover = &api.AutoFailover{Wait: d.failoverWait(record.Auto).Seconds(), MaxLoss: record.Auto.MaxLoss.Seconds()}
 	d.Note(fmt.Sprintf("it is copied every %s while it changes; when its host has been lost for %s, it starts from the last copy by itself, and lacks the later writes",
-		period(record.Every), period(d.failoverWait(record.Auto))),
-		"a copy that lacks over "+period(record.Auto.MaxLoss)+" waits for you",
+		plan.FormatDuration(record.Every), plan.FormatDuration(d.failoverWait(record.Auto))),
+		"a copy that lacks over "+plan.FormatDuration(record.Auto.MaxLoss)+" waits for you",
 		fmt.Sprintf("a host that cannot reach most voters for %.0f s suspends these pods until it can", d.Hosts.VolumeLease().TTL.Seconds()),
 		"the second host keeps the data twice, so that it can start at once")
 	if spec.FailoverWait != "" && record.Auto.Wait < d.failoverWait(record.Auto)-time.Second {
@@ -119,30 +118,6 @@ func (d *Draft) checkAuto(ctx context.Context) error {
 	return nil
 }
 
-// autoObstacle tells why a record would not fail over now; nil = it would.
-func (t *Term) autoObstacle(r *plan.Record, m memo) error {
-	switch {
-	case t.Hosts.Paused():
-		return errors.New("the cluster is paused")
-	case m.guarded.host != r.On.Host:
-		return errors.New("its lease is being set up")
-	case m.guarded.obstacle != nil:
-		return m.guarded.obstacle
-	case !t.Hosts.WatchesPods():
-		return errors.New("candidate.pod_failover is off on the master")
-	case !t.HasCopy(r):
-		return errors.New("it has no copy")
-	case !t.Alive(r.Copy.Place.Host):
-		return fmt.Errorf("%s, which has its copy, does not answer", r.Copy.Place.Host)
-	case !r.CanFailOver():
-		return errors.New("other work on it has not been finished")
-	}
-	if age := t.Hosts.Now().Sub(copied(r, m)); age > r.Auto.MaxLoss {
-		return fmt.Errorf("its copy is %s old, and --max-loss allows %s", period(age), period(r.Auto.MaxLoss))
-	}
-	return nil
-}
-
 // describeAuto adds the state of an automatic failover.
 func (t *Term) describeAuto(a *api.App, r *plan.Record, m memo) {
 	if !r.Leased() || !r.Runs() {
@@ -150,11 +125,11 @@ func (t *Term) describeAuto(a *api.App, r *plan.Record, m memo) {
 	}
 	a.CopyInterval = max(r.Every, m.interval).Round(time.Second).Seconds()
 	a.AutoFailover = &api.AutoFailover{Ready: true, Wait: t.failoverWait(r.Auto).Seconds(), MaxLoss: r.Auto.MaxLoss.Seconds()}
-	if err := t.autoObstacle(r, m); err != nil {
-		a.AutoFailover.Ready, a.AutoFailover.Why = false, err.Error()
+	if forecast := t.forecastFailover(r, m); forecast.Waits() {
+		a.AutoFailover.Ready, a.AutoFailover.Why = false, forecast.Err.Error()
 	}
 	if m.interval > r.Auto.MaxLoss {
-		a.Warnings = append(slices.Clip(a.Warnings), "its disks allow a copy only every "+period(m.interval)+", so part of the time it would not fail over: raise --max-loss, or use faster disks")
+		a.Warnings = append(slices.Clip(a.Warnings), "its disks allow a copy only every "+plan.FormatDuration(m.interval)+", so part of the time it would not fail over: raise --max-loss, or use faster disks")
 	}
 	if m.unstaged {
 		a.Warnings = append(slices.Clip(a.Warnings), r.Second.Host+" has no room for the data beside its copies, so a failover is slow or fails: free some")
@@ -166,13 +141,15 @@ func (t *Term) exposed(r *plan.Record, m memo) (p api.Problem, found bool) {
 	if !r.Leased() || !r.Runs() || t.Hosts.Paused() {
 		return p, false
 	}
-	err := t.autoObstacle(r, m)
-	settling := m.guarded.host != r.On.Host || !t.HasCopy(r) || m.checked.IsZero() && m.guarded.obstacle == nil
-	if err == nil || settling || m.guarded.obstacle != nil && time.Since(m.guarded.since) < exposedAfter {
+	forecast := t.forecastFailover(r, m)
+	blocked := m.guarded.decision.Waits()
+	startingUp := m.guarded.host != r.On.Host || !t.HasCopy(r) || m.checked.IsZero() && !blocked
+	blockedBriefly := blocked && time.Since(m.guarded.since) < exposedAfter
+	if !forecast.Waits() || startingUp || blockedBriefly {
 		return p, false
 	}
 	return api.Problem{Severity: api.Warning, Code: api.CodeAppFailover, Values: api.Values{Name: r.Name, Other: r.On.Host},
-		What: api.AppSubject(r.Name) + " would not fail over by itself", Why: err.Error(),
+		What: api.AppSubject(r.Name) + " would not fail over by itself", Why: forecast.Err.Error(),
 		Do: "fix that; or type " + api.AppCommand("copy", r.Name, "--auto-failover=false")}, true
 }
 
@@ -199,6 +176,10 @@ func (t *Term) aboutToMove(r *plan.Record, m memo) bool {
 	if !r.Leased() || t.Alive(r.On.Host) || r.Copy == nil || !t.Alive(r.Copy.Place.Host) || t.Hosts.Paused() {
 		return false
 	}
-	return r.Revokes() || errors.Is(g.obstacle, lease.ErrVolumeHeld) || errors.Is(g.obstacle, errStraggler) ||
-		r.CanFailOver() && (g.obstacle == nil || time.Since(g.since) < t.Hosts.VolumeLease().Wait())
+	if r.Revokes() || g.decision.Reason == plan.ReasonLeaseHeld || g.decision.Reason == plan.ReasonStraggler {
+		return true
+	}
+	// Other obstacles are normal until the lease has had time to expire.
+	stuck := g.decision.Waits() && time.Since(g.since) >= t.Hosts.VolumeLease().Wait()
+	return r.CanFailOver() && !stuck
 }

@@ -91,7 +91,7 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 	case r.Stopped:
 		a.State = api.AppStopped
 	case t.aboutToMove(r, m) && !t.IsOff(r):
-		a.State, a.Why = api.AppWaiting, r.On.Host+" does not answer; if it stays lost for "+period(t.failoverWait(r.Auto))+", this moves to "+r.Copy.Place.Host+" by itself"
+		a.State, a.Why = api.AppWaiting, r.On.Host+" does not answer; if it stays lost for "+plan.FormatDuration(t.failoverWait(r.Auto))+", this moves to "+r.Copy.Place.Host+" by itself"
 	case !t.Alive(r.On.Host):
 		p := t.waiting(r)
 		if a.State, a.Why = api.AppWaiting, p.Why+": "+p.Do; t.IsOff(r) {
@@ -174,8 +174,8 @@ func (t *Term) waiting(r *plan.Record) api.Problem {
 			age = d.Round(time.Minute).String()
 		}
 		p.Do += "; or pull its plug and type `sudo relevo lost " + r.On.Host + "`, which starts it on " + r.Copy.Place.Host + " from its copy, made " + age + " ago"
-		if m := t.memoOf(r.Name); r.Leased() && m.guarded.obstacle != nil {
-			p.Why += "; it has not moved by itself: " + m.guarded.obstacle.Error()
+		if m := t.memoOf(r.Name); r.Leased() && m.guarded.decision.Waits() {
+			p.Why += "; it has not moved by itself: " + m.guarded.decision.Err.Error()
 		}
 	}
 	return p

@@ -31,8 +31,9 @@ type worker struct {
 	last         bool      // it was stopped or removed, and what it wrote last is not copied yet
 	secondAway   time.Time // since when the second host is silent
 
-	endGuard context.CancelFunc // nil = it has no guard
-	guarding steps.Revision     // of the record that the guard was last told of
+	failoverRequests chan guarded       // from the guard; holds at most one
+	endGuard         context.CancelFunc // nil = it has no guard
+	guarding         steps.Revision     // of the record that the guard was last told of
 }
 
 type memo struct {
@@ -68,7 +69,7 @@ func (t *Term) Enqueue(name string) {
 	if t.ctx.Err() != nil || t.workload(name) == nil {
 		return
 	}
-	a := &worker{name: name, wake: make(chan struct{}, 1), look: make(chan struct{}, 1), memo: memo{interrupt: func() {}}, witnesses: map[string]witness{}}
+	a := &worker{name: name, wake: make(chan struct{}, 1), look: make(chan struct{}, 1), failoverRequests: make(chan guarded, 1), memo: memo{interrupt: func() {}}, witnesses: map[string]witness{}}
 	a.due = time.Now().Add(time.Minute) // A new master has other things to do first.
 	t.workers[name] = a
 	t.wg.Go(func() { t.runWorker(a) })

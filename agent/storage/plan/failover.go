@@ -1,0 +1,262 @@
+package plan
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"relevo.dev/relevo/agent/lease"
+)
+
+const (
+	// failoverRetry is the pause between two attempts to move.
+	failoverRetry = 30 * time.Second
+	// stragglerWait is how much later than the others a host may return from an outage of many, as when it waits for DHCP.
+	stragglerWait = 2 * time.Minute
+	// kubeletSlack is how much later than its agent a kubelet may have been heard. No host boots within it.
+	kubeletSlack = 10 * time.Second
+)
+
+// Reason is the code for why a volume does not move.
+type Reason string
+
+// The reasons.
+const (
+	ReasonPaused          Reason = "paused"
+	ReasonLeasePending    Reason = "lease-pending"
+	ReasonNotPrepared     Reason = "not-prepared" // the pods are not fenced, or could not start on the copy target
+	ReasonPodFailoverOff  Reason = "pod-failover-off"
+	ReasonNoCopy          Reason = "no-copy"
+	ReasonCopyUnreachable Reason = "copy-unreachable"
+	ReasonCopyTooOld      Reason = "copy-too-old"
+	ReasonBusy            Reason = "busy"
+	ReasonJustTried       Reason = "just-tried"
+	ReasonHostNotLost     Reason = "host-not-lost"
+	ReasonLeaseHeld       Reason = "lease-held"
+	ReasonLeaseUnproven   Reason = "lease-unproven"
+	ReasonKubeletRan      Reason = "kubelet-ran"
+	ReasonStraggler       Reason = "straggler"
+	ReasonTargetUnfit     Reason = "target-unfit"
+	ReasonProbeFailed     Reason = "probe-failed"
+	ReasonProbeNeeded     Reason = "probe-needed" // not final; see [Decision.Needs]
+)
+
+// Probe names a part of an [Observation] that costs requests. It is fetched only when a decision depends on it.
+type Probe string
+
+// The probes, each named after the field that it fills.
+const (
+	ProbeVotes         Probe = "votes"
+	ProbePods          Probe = "pods"
+	ProbeKubeletHeard  Probe = "kubelet-heard"
+	ProbeCopyConfirmed Probe = "copy-confirmed"
+	ProbeTarget        Probe = "target"
+)
+
+// Result is the outcome of a [Probe].
+type Result[T any] struct {
+	Value T
+	Err   error
+}
+
+// Votes holds what the voters know of the primary's lease.
+type Votes struct {
+	Voters    []string
+	Witnesses map[string]lease.VolumeWitness // by voter, of those that have answered
+	At        time.Time                      // when the last one answered
+}
+
+// Observation is what the controller knows about one volume and its hosts.
+type Observation struct {
+	Now             time.Time
+	CopyHostAlive   bool
+	CopyHostRemoved bool
+	CopyCurrentAt   time.Time // when the copy was last seen to equal the data
+
+	// Forecast asks what would happen if the primary were lost now. The fields below it are then not read.
+	Forecast *Forecast
+
+	SinceAttempt time.Duration // since a failover last began
+	NotLost      error         // why the primary does not count as lost, or nil
+	LastReturn   time.Time     // when another member last came back
+
+	// Each of these is nil until its probe has run.
+	Votes         *Votes
+	Pods          *Result[[]uint32]  // the checksums of the pods that Kubernetes has on the primary
+	KubeletHeard  *Result[time.Time] // when the primary's kubelet last reached the API
+	CopyConfirmed *Result[time.Time] // CopyCurrentAt as the host of the copy remembers it
+	Target        *Result[struct{}]  // fails if the pods could not start on the host of the copy
+}
+
+// Forecast stands in for the facts that can be observed only after a loss.
+type Forecast struct {
+	Paused      bool
+	PodFailover bool      // the master looks for lost hosts
+	Guard       *Decision // the last finding of the volume's guard; nil if it has not checked this primary yet
+}
+
+// Decision says whether a volume moves.
+type Decision struct {
+	Reason    Reason    // empty if it moves
+	Err       error     // the reason in words, for the owner
+	Needs     Probe     // with [ReasonProbeNeeded]: add this to the observation, and decide again
+	LastHeard time.Time // if it moves: when the voters last heard the primary
+}
+
+// Waits reports whether the volume stays where it is.
+func (d Decision) Waits() bool { return d.Reason != "" }
+
+// waitFor returns the decision to stay, with a formatted explanation.
+func waitFor(reason Reason, format string, args ...any) Decision {
+	return Decision{Reason: reason, Err: fmt.Errorf(format, args...)}
+}
+
+// askFor returns the request to run a probe and decide again.
+func askFor(probe Probe) Decision { return Decision{Reason: ReasonProbeNeeded, Needs: probe} }
+
+// DecideFailover reports whether a volume with automatic failover moves to its copy now, or why it waits. With
+// seen.Forecast it reports whether the volume would move if its primary were lost.
+func DecideFailover(record *Record, seen Observation) Decision {
+	if seen.Forecast != nil {
+		if decision := seen.Forecast.checkPrepared(); decision.Waits() {
+			return decision
+		}
+	}
+	switch {
+	case record.Copy == nil || seen.CopyHostRemoved:
+		return waitFor(ReasonNoCopy, "it has no copy")
+	case !seen.CopyHostAlive:
+		return waitFor(ReasonCopyUnreachable, "%s, which has its copy, does not answer", record.Copy.Place.Host)
+	case !record.CanFailOver():
+		return waitFor(ReasonBusy, "other work on it has not been finished")
+	case seen.Forecast != nil:
+		return checkCopyAge(record, seen, seen.Now)
+	}
+
+	loss := checkPrimaryLost(record, seen)
+	if loss.Waits() {
+		return loss
+	}
+	if decision := checkCopyAge(record, seen, loss.LastHeard); decision.Waits() {
+		return decision
+	}
+	if seen.Target == nil {
+		return askFor(ProbeTarget)
+	}
+	if seen.Target.Err != nil {
+		return Decision{Reason: ReasonTargetUnfit, Err: seen.Target.Err}
+	}
+	return Decision{LastHeard: loss.LastHeard}
+}
+
+// DecideRevoked reports whether a failover that has begun may go on: the primary's lease has expired, and a majority
+// of the voters will never renew it (rule V4 in package lease).
+func DecideRevoked(record *Record, seen Observation) Decision {
+	return checkLeaseExpired(record, seen, true)
+}
+
+// checkPrepared waits unless a loss of the primary would be noticed, and its pods fenced.
+func (f *Forecast) checkPrepared() Decision {
+	switch {
+	case f.Paused:
+		return waitFor(ReasonPaused, "the cluster is paused")
+	case f.Guard == nil:
+		return waitFor(ReasonLeasePending, "its lease is being set up")
+	case f.Guard.Waits():
+		return *f.Guard
+	case !f.PodFailover:
+		return waitFor(ReasonPodFailoverOff, "candidate.pod_failover is off on the master")
+	}
+	return Decision{}
+}
+
+// checkPrimaryLost waits unless the primary is lost, its lease has expired, and it is not expected back soon.
+func checkPrimaryLost(record *Record, seen Observation) Decision {
+	if seen.SinceAttempt < failoverRetry {
+		return waitFor(ReasonJustTried, "relevo has just tried it")
+	}
+	if seen.NotLost != nil {
+		return Decision{Reason: ReasonHostNotLost, Err: seen.NotLost}
+	}
+	expiry := checkLeaseExpired(record, seen, false)
+	if expiry.Waits() {
+		return expiry
+	}
+	if seen.LastReturn.After(expiry.LastHeard) && seen.Now.Sub(seen.LastReturn) < stragglerWait {
+		return waitFor(ReasonStraggler, "other hosts have just returned, so it may follow")
+	}
+	return expiry
+}
+
+// checkLeaseExpired waits unless the votes prove that all pods on the primary are silenced. With mustBeRevoked, only
+// the voters that have saved the revocation count.
+func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Decision {
+	if seen.Votes == nil {
+		return askFor(ProbeVotes)
+	}
+	question := lease.VolumeQuestion{Host: record.On.Host, Voters: seen.Votes.Voters, Witnesses: seen.Votes.Witnesses, Wait: record.Auto.Wait, Revoked: mustBeRevoked}
+	if seen.Pods != nil {
+		question.Pods = seen.Pods.Value
+	}
+	silence, err := question.Lapsed()
+	switch {
+	case errors.Is(err, lease.ErrVolumeHeld):
+		return Decision{Reason: ReasonLeaseHeld, Err: err}
+	case err != nil:
+		return Decision{Reason: ReasonLeaseUnproven, Err: err}
+	case seen.Pods == nil:
+		return askFor(ProbePods)
+	case seen.Pods.Err != nil:
+		return Decision{Reason: ReasonProbeFailed, Err: seen.Pods.Err}
+	case seen.KubeletHeard == nil:
+		return askFor(ProbeKubeletHeard)
+	case seen.KubeletHeard.Err != nil:
+		return Decision{Reason: ReasonProbeFailed, Err: seen.KubeletHeard.Err}
+	}
+	lastHeard := seen.Votes.At.Add(-silence).UTC()
+	if err := CheckKubelet(record.On.Host, seen.KubeletHeard.Value, lastHeard); err != nil {
+		return Decision{Reason: ReasonKubeletRan, Err: err}
+	}
+	return Decision{LastHeard: lastHeard}
+}
+
+// CheckKubelet fails if the kubelet of a host has outlived its agent. The host may have booted then, and that kubelet
+// may have started pods which no fence knows. It starts none before it has reached the API.
+func CheckKubelet(host string, kubeletHeard, agentHeard time.Time) error {
+	if kubeletHeard.After(agentHeard.Add(kubeletSlack)) {
+		return fmt.Errorf("the kubelet of %s has run without its agent, and may have started pods that are not fenced", host)
+	}
+	return nil
+}
+
+// checkCopyAge waits if the copy lacks more of the time before lostAt than the owner allows.
+func checkCopyAge(record *Record, seen Observation, lostAt time.Time) Decision {
+	allowed := record.Auto.MaxLoss
+	missing := lostAt.Sub(seen.CopyCurrentAt)
+	if missing <= allowed {
+		return Decision{}
+	}
+	if seen.Forecast != nil {
+		return waitFor(ReasonCopyTooOld, "its copy is %s old, and --max-loss allows %s", FormatDuration(missing), FormatDuration(allowed))
+	}
+	// Of idle data a new master knows only when it was copied. The host of the copy knows when that was last confirmed.
+	if seen.CopyConfirmed == nil {
+		return askFor(ProbeCopyConfirmed)
+	}
+	if err := seen.CopyConfirmed.Err; err != nil {
+		return waitFor(ReasonProbeFailed, "%s: %w", record.Copy.Place.Host, err)
+	}
+	missing = min(missing, lostAt.Sub(seen.CopyConfirmed.Value))
+	if missing > allowed {
+		return waitFor(ReasonCopyTooOld, "its copy lacks the last %s, and --max-loss allows %s", FormatDuration(missing), FormatDuration(allowed))
+	}
+	return Decision{}
+}
+
+// FormatDuration prints seconds, or minutes from two minutes on, so that a message does not change every second.
+func FormatDuration(d time.Duration) string {
+	if d < 2*time.Minute {
+		return fmt.Sprintf("%.0f s", d.Seconds())
+	}
+	return fmt.Sprintf("%.0f min", d.Minutes())
+}
