@@ -26,7 +26,7 @@ type draft struct {
 func (t *workload) Plan(ctx context.Context, base *storage.Draft) error {
 	d := &draft{Draft: base, workload: t}
 	d.Prepare = d.prepare
-	moves := d.Record.Work != nil && d.Record.Work.Verb == api.VerbAppMove && d.Record.Work.CanStop() // A stop takes that back.
+	moves := d.Record.Work != nil && d.Record.Work.Verb == api.VerbAppMove && d.Record.Work.CanStop(Rules{}) // A stop takes that back.
 	if !d.Admit(d.Verb == api.VerbAppStop && !moves || slices.Contains([]api.Verb{api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, d.Verb)) {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (d *draft) checkState() {
 	case verb == api.VerbAppUpdate && record.Stopped && record.Half == nil:
 		d.Refuse("%s is stopped, so nobody would see whether the update works: `sudo relevo app start %s` first", name, name)
 	case record.Half != nil && (verb == api.VerbAppCopy || verb == api.VerbAppMove): // Its data would displace the good copy.
-		d.Refuse("%s", storage.HalfUpdated(name))
+		d.Refuse("%s", interruptedUpdateAdvice(name))
 	}
 }
 

@@ -27,14 +27,14 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 	switch step {
 	case plan.Pull:
 		return t.pull(ctx)
-	case plan.Directory:
+	case StepDirectory:
 		return t.OnHost(ctx, t.On, steps.Make, steps.Args{Data: t.release().Data}, nil)
-	case plan.Apply:
+	case StepApply:
 		return t.Until(ctx, storage.APILimit, t.apply)
 	case plan.Commit:
 		_ = t.API.Delete(ctx, releasePath(t.Name, t.Release.Number-1)) // else it goes with the namespace
 		return nil
-	case plan.Remove:
+	case StepRemove:
 		return t.Until(ctx, storage.APILimit, func(ctx context.Context) error { return t.prune(ctx, nil) })
 	case plan.Forget:
 		if why := t.Work.Undoes; why != "" {
@@ -84,7 +84,7 @@ func (t *task) pullOn(ctx context.Context, at plan.Place, objects []folder.Objec
 
 // release returns the one that the work applies.
 func (t *task) release() *plan.Release {
-	if t.Work.Forward() {
+	if appliesNext(t.Work) {
 		return t.Work.Next
 	}
 	return &t.Release
@@ -209,7 +209,7 @@ func (t *task) start(ctx context.Context) error {
 	if err := t.LabelHost(ctx); err != nil {
 		return err
 	}
-	if !t.Runs() && !t.Work.Forward() {
+	if !t.Runs() && !appliesNext(t.Work) {
 		return nil
 	}
 	all, err := t.scale(ctx, 1)
@@ -242,7 +242,7 @@ func (t *task) endPods(ctx context.Context, force bool) error {
 
 // await waits until each Deployment has a pod that is ready, and the virtual IP leads there.
 func (t *task) await(ctx context.Context) error {
-	if !t.Runs() && !t.Work.Forward() {
+	if !t.Runs() && !appliesNext(t.Work) {
 		return nil
 	}
 	err := t.Until(ctx, storage.StartLimit, func(ctx context.Context) error {

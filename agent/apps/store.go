@@ -76,7 +76,7 @@ func (t *task) rebuild(ctx context.Context, r *plan.Record, releases map[int][]f
 		return err
 	}
 	var objects []folder.Object
-	release := r.Applied()
+	release := appliedRelease(r)
 	if release != nil {
 		objects = releases[release.Number]
 	}

@@ -22,6 +22,7 @@ const (
 
 // workload implements [storage.Workload] for applications.
 type workload struct {
+	Rules
 	*storage.Term
 
 	mu     sync.Mutex
@@ -39,7 +40,7 @@ func in(name, rest string) string { return "/api/v1/namespaces/" + folder.Namesp
 func (*workload) Names(name string) (storage.Names, bool) {
 	return storage.Names{Namespace: folder.Namespace(name), NodeLabel: folder.NodeLabel(name), Record: in(name, "/configmaps/"+recordName),
 		RecordLabels: map[string]string{folder.Label: name}, Repair: "take the change back, or delete that namespace and install again, which keeps the data",
-		GiveUp: api.AppCommand("remove", name, "--purge")}, folder.ValidName(name)
+		GiveUp: api.AppCommand("remove", name, "--purge"), PendingAdvice: interruptedUpdateAdvice(name)}, folder.ValidName(name)
 }
 
 func (*workload) RecordQuery() string {

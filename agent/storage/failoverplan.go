@@ -29,7 +29,7 @@ func (d *Draft) planAuto(ctx context.Context) error {
 	switch asked := spec.AutoFailover; {
 	case asked == nil && spec.FailoverWait == "" && spec.MaxLoss == "" && (record.Auto == nil || spec.Every == ""):
 		return nil
-	case !slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppCopy, api.VerbVolumeProtect}, d.Verb) && spec.Every == "":
+	case !d.operation().SetsAutoFailover && spec.Every == "":
 		d.Refuse("automatic failover is set with %s", api.AppCommand("copy", d.Name, "--auto-failover"))
 		return nil
 	case asked != nil && !*asked:
@@ -108,7 +108,7 @@ func (d *Draft) checkAuto(ctx context.Context) error {
 			d.Refuse("%s cannot silence pods: %s", h.Host, h.Unfenced)
 		}
 	}
-	if !d.Refused() && d.Verb != api.VerbAppInstall {
+	if !d.Refused() && !d.operation().Installs {
 		if err := d.checkSecond(ctx, &record.Record, second); err != nil {
 			d.Refuse("it cannot fail over by itself: %v", err)
 		}

@@ -48,6 +48,9 @@ type Draft struct {
 	cancels bool // it ends the work that is under way
 }
 
+// operation describes the verb of the request.
+func (d *Draft) operation() plan.Operation { return plan.OperationOf(d.workload(d.Name), d.Verb) }
+
 // Refuse adds an obstacle.
 func (d *Draft) Refuse(format string, args ...any) {
 	d.Obstacles = append(d.Obstacles, fmt.Sprintf(format, args...))
@@ -151,7 +154,7 @@ func (d *Draft) summarise() {
 			d.CopyBoard = d.Record.On.Host
 		}
 		if d.URL, d.ByAddress = release.Address.URLs(d.VIP); !d.Idle {
-			d.Steps = plan.Steps(d.Verb)
+			d.Steps = d.operation().Steps
 		}
 	}
 	text, _ := json.Marshal([]any{d.Verb, d.App, release.Sum, d.Board, d.CopyBoard, d.Makes, d.ByHand, d.Goes, d.Steps, d.Moves}) // of strings: it cannot fail
@@ -167,7 +170,7 @@ func (d *Draft) Admit(replacesWait bool) bool {
 		record.Work = nil
 	}
 	switch {
-	case record.Work != nil && d.Verb == api.VerbAppStop && record.Work.CanStop():
+	case record.Work != nil && d.Verb == api.VerbAppStop && record.Work.CanStop(d.workload(d.Name)):
 		d.cancels = true
 	case !d.Admin && strings.Contains(spec.On+spec.CopyOn, ":"):
 		d.Refuse("another disk needs an admin: use sudo")
@@ -208,7 +211,7 @@ func (d *Draft) cancel() {
 
 // BeginWork gives the record the work that was planned. It stores nothing.
 func (d *Draft) BeginWork() {
-	d.Record.Begin(d.Verb, d.Target, d.Next, jobs.NewID())
+	d.Record.Begin(d.workload(d.Name), d.Verb, d.Target, d.Next, jobs.NewID())
 	w := d.Record.Work
 	w.Backup, w.Source, w.AcceptEmpty = d.App.Backup, d.from, d.App.AcceptEmpty
 	w.Lost = d.IsOff(&d.Record.Record)

@@ -104,7 +104,7 @@ func (d *Draft) PlanSecond(hosts []plan.HostInfo, need plan.Need, runs plan.Plac
 		switch {
 		case second.Host == "" && (named != "" || d.Verb == api.VerbAppCopy):
 			d.Obstacles = append(d.Obstacles, why...)
-		case second.Host == "" && d.Verb == api.VerbVolumeProtect:
+		case second.Host == "" && d.operation().NeedsCopyTarget:
 			d.Refuse("no other host could take over: %s", strings.Join(why, "; "))
 		case second.Host == "":
 			d.Warnings = append(d.Warnings, "no other host can take its copies, so its data is lost with "+runs.Host+": "+strings.Join(why, "; "))

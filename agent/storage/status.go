@@ -57,9 +57,6 @@ func dataFolder(name string, p plan.Place) string {
 	return filepath.Join(steps.Dir(name, p.Disk), "data")
 }
 
-// failDespiteRunning has the orders whose failure a running pod does not disprove.
-var failDespiteRunning = []api.Verb{api.VerbAppUpdate, api.VerbAppMove, api.VerbAppCopy, api.VerbAppRestore, api.VerbVolumeProtect, api.VerbVolumeUnprotect}
-
 // Describe returns the state of a record with its pods.
 func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 	m, release := t.memoOf(r.Name), r.Shown()
@@ -82,8 +79,6 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 	switch w := r.Work; {
 	case w != nil && (!w.OnlyWaits() || t.Alive(r.On.Host)):
 		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: w.Verb, Step: w.Step(), Done: w.Done, Steps: len(w.Steps), Note: m.note, Undoing: w.Undoes != ""}
-	case len(r.Gather) > 0 && t.Alive(r.On.Host):
-		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: api.VerbVolumeProtect, Step: plan.Enclose, Steps: 1, Note: m.note}
 	case t.unconsulted(r.Name) && r.Runs():
 		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: api.VerbAppStart, Step: plan.Await, Steps: 1, Note: cmp.Or(m.note, "comparing its record with those on the disks")}
 	case r.Removed || r.Vacant():
@@ -98,7 +93,7 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 			a.State = api.AppDown
 		}
 	case r.Half != nil:
-		a.State, a.Why = api.AppDown, HalfUpdated(r.Name)
+		a.State, a.Why = api.AppDown, t.names(r.Name).PendingAdvice
 	case unready >= 0:
 		why, _ := pods[unready].Trouble()
 		a.State, a.Why = api.AppDown, cmp.Or(why, "its pod is not ready: `kubectl -n "+t.names(r.Name).Namespace+" describe pods` shows why")
@@ -106,16 +101,11 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 		a.State, a.Why = api.AppDown, "it has no pod: `sudo relevo app start "+r.Name+"` starts one, or tells why not"
 	default:
 		a.State = api.AppRunning
-		if r.Failed != nil && (r.Failed.Switched || !slices.Contains(failDespiteRunning, r.Failed.Verb)) {
+		if r.Failed != nil && (r.Failed.Switched || !plan.OperationOf(t.workload(r.Name), r.Failed.Verb).ReportsWhileRunning) {
 			a.Failed = nil // it has come up by itself since
 		}
 	}
 	return a
-}
-
-// HalfUpdated tells what to do after an update that was interrupted.
-func HalfUpdated(name string) string {
-	return "an update was neither finished nor rolled back: " + RestoreCommand(name, "") + " starts the previous version from its copy, and `sudo relevo app update " + name + "` tries again"
 }
 
 // lossOf returns the sign that an application has lost its data, if there is one.
@@ -135,6 +125,9 @@ func undecided(r *plan.Record, a plan.Aside) dataLoss {
 	return dataLoss{a.Host + " is back, and has put aside data that may be newer than the copy which replaced it",
 		RestoreCommand(r.Name, " --copy "+a.Host+"/"+a.Name) + " goes back to that, and " + api.AppCommand("copy", r.Name, flagAcceptLoss) + " keeps the present data"}
 }
+
+// Progress returns what the worker of a record is waiting for, or "".
+func (t *Term) Progress(name string) string { return t.memoOf(name).note }
 
 // Missing returns the claims whose directory the last copy did not find.
 func (t *Term) Missing(name string) []string { return t.memoOf(name).missing }

@@ -146,7 +146,7 @@ func (t *Task) adopt(ctx context.Context, w *Testimony) error {
 		if err := t.workload.Rebuild(ctx, t, w); err != nil {
 			return fmt.Errorf("bring %s back to its state before the restore: %w", t.Name, err)
 		}
-		r.Resume(&t.Record, jobs.NewID())
+		r.Resume(t.workload, &t.Record, jobs.NewID())
 		// The ended pods were not waited for. Releasing the data does that.
 		if on, ok := t.a.witnesses[r.On.Host]; ok && on.failed.IsZero() {
 			on.Held = true

@@ -176,7 +176,7 @@ func (t *Term) reconcile(ctx context.Context, a *worker) (time.Duration, error) 
 	switch {
 	case s.Work == nil && b.Off[s.On.Host] && rest > 0:
 		return rest, nil
-	case s.React(b, jobs.NewID()):
+	case s.React(task.workload, b, jobs.NewID()):
 		t.log.Warn("a host of an application is off", "application", a.name, "runs_on", s.On.Host)
 		return 0, t.save(ctx, s)
 	case task.beginFailover(), b.Alive[s.On.Host] && b.Alive[s.Second.Host] && s.BeginPrefetch(jobs.NewID()):
@@ -199,7 +199,7 @@ func (t *Task) work(ctx context.Context) error {
 	var stopBy string
 	t.remember(a, func(m *memo) { stopBy, m.stopBy = m.stopBy, "" })
 	if stopBy != "" && w.Undoes == "" {
-		t.Cancel(stopBy + " has stopped it")
+		t.Cancel(t.workload, stopBy+" has stopped it")
 		return t.save(ctx, t.Stored)
 	}
 	err := t.do(ctx, w.Step())
@@ -208,16 +208,16 @@ func (t *Task) work(ctx context.Context) error {
 		return err
 	case err != nil:
 		t.log.Warn("the work on an application has failed", "application", a.name, "order", string(w.Verb), "step", w.Step(), "err", err)
-		t.Fail(err.Error())
+		t.Fail(t.workload, err.Error())
 		if w.Verb == api.VerbLost && !w.Automatic() {
 			a.gaveUp = time.Now()
 		}
 	case w.Step() == plan.Forget:
 		return ErrGone
 	default:
-		t.Advance(t.Hosts.Now().UTC())
+		t.Advance(t.workload, t.Hosts.Now().UTC())
 		a.finished = t.Work == nil
-		if t.Work == nil && !t.Runs() && (w.Verb == api.VerbAppStop || w.Verb == api.VerbAppRemove) {
+		if t.Work == nil && !t.Runs() && plan.OperationOf(t.workload, w.Verb).CopiesAfterwards {
 			a.due, a.last = time.Now(), t.Half == nil
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 // Workload is what writes to a set of directories. One value serves all records of its kind for one term.
 type Workload interface {
+	plan.Rules
 	Writers
 
 	// Names returns those for the name of a record; false = it is of another kind.
@@ -43,12 +44,13 @@ type Workload interface {
 
 // Names locates one workload in Kubernetes.
 type Names struct {
-	Namespace    string // of its pods
-	NodeLabel    string // of the one Node that has its data
-	Record       string // the path of its ConfigMap
-	RecordLabels map[string]string
-	Repair       string // what to do if that is damaged
-	GiveUp       string // the command that ends it when its data is gone, in backquotes
+	Namespace     string // of its pods
+	NodeLabel     string // of the one Node that has its data
+	Record        string // the path of its ConfigMap
+	RecordLabels  map[string]string
+	Repair        string // what to do if that is damaged
+	GiveUp        string // the command that ends it when its data is gone, in backquotes
+	PendingAdvice string // what to do while its record has a pending release
 	// Persistent means that its volumes outlive a deleted record, which is then fetched from the witnesses.
 	Persistent bool
 }

@@ -25,13 +25,13 @@ type task struct {
 func (w *Workload) Do(ctx context.Context, base *storage.Task, step string) error {
 	t := &task{base, w}
 	switch step {
-	case plan.Enclose:
+	case StepEnclose:
 		return t.enclose(ctx)
-	case plan.Bind:
+	case StepBind:
 		return t.Until(ctx, storage.APILimit, t.bind)
-	case plan.HandBack:
+	case StepHandBack:
 		return t.handBack(ctx)
-	case plan.Unbind:
+	case StepUnbind:
 		return t.Until(ctx, storage.APILimit, t.unbind)
 	case plan.Pull:
 		return t.pull(ctx)

@@ -73,6 +73,10 @@ func (t *Workload) describeNamespaces(ctx context.Context, records []*storage.St
 
 func (t *Workload) describeNamespace(r *plan.Record, u usage) api.App {
 	a := t.Describe(r, u.servers)
+	if r.Work == nil && len(r.Gather) > 0 && t.Alive(r.On.Host) { // It is between two moves that gather its claims.
+		a.State, a.Why, a.Failed = api.AppWorking, "", r.Failed
+		a.Work = &api.AppWork{Verb: api.VerbVolumeProtect, Step: StepEnclose, Steps: 1, Note: t.Progress(r.Name)}
+	}
 	if a.State == api.AppDown && len(u.servers) == 0 && t.Alive(r.On.Host) {
 		a.Why = "no pod uses its claims: `kubectl -n " + r.Namespace() + " get events` shows why"
 		if u.least == 0 {

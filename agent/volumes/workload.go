@@ -23,6 +23,7 @@ type object = map[string]any
 
 // Workload implements [storage.Workload] for protected namespaces.
 type Workload struct {
+	Rules
 	*storage.Term
 	changed chan struct{} // a PersistentVolume or a record has changed
 

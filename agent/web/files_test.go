@@ -15,7 +15,9 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps"
 	"relevo.dev/relevo/agent/storage/plan"
+	"relevo.dev/relevo/agent/volumes"
 	"relevo.dev/relevo/health"
 )
 
@@ -79,7 +81,7 @@ func TestTexts(t *testing.T) {
 		}
 	}
 	for _, verb := range []api.Verb{api.VerbAppInstall, api.VerbAppUpdate, api.VerbAppMove, api.VerbAppPurge, api.VerbVolumeProtect} {
-		for _, step := range plan.Steps(verb) {
+		for _, step := range append(plan.OperationOf(apps.Rules{}, verb).Steps, plan.OperationOf(volumes.Rules{}, verb).Steps...) {
 			needed = append(needed, "app.step."+step)
 		}
 	}

@@ -50,20 +50,17 @@ func (r *Record) CanFailOver() bool {
 		(w == nil || w.Verb == api.VerbAppCopy || w.OnlyWaits())
 }
 
-// BeginFailover begins the move away from a host that was last heard at some time. The pods are deleted late, so that
-// they can continue where they are if anything fails before. ticket is new.
-func (r *Record) BeginFailover(heard time.Time, ticket string) {
-	r.Begin(api.VerbLost, r.Copy.Place, nil, ticket)
-	r.Work.Steps, r.Work.Heard = []string{Revoke, Activate, Stop, Switch, Start, Await}, heard
+// BeginFailover begins the move to the copy, for a record that [Record.CanFailOver]. The pods are deleted late, so that
+// they can continue where they are if an earlier step fails. ticket is a fresh ID for the work.
+func (r *Record) BeginFailover(lastHeard time.Time, ticket string) {
+	r.setWork(&Work{Verb: api.VerbLost, Steps: []string{Revoke, Activate, Stop, Switch, Start, Await}, To: r.Copy.Place, Heard: lastHeard, Ticket: ticket})
 }
 
-// backFromFailover returns the way back from an automatic failover. A pod that was deleted may still run, and must have
-// ended before another one gets its data.
-func (w *Work) backFromFailover() []string {
-	if w.Reached(Stop) {
-		return []string{Settle, Start}
+// MarkImagesPulled notes that the copy target has the images of the current release, if a failover needs them.
+func (r *Record) MarkImagesPulled() {
+	if r.Auto != nil {
+		r.Auto.Pulled = r.imagesOnSecond()
 	}
-	return []string{Start}
 }
 
 func (r *Record) imagesOnSecond() string { return fmt.Sprint(r.Second.Host, " ", r.Release.Number) }

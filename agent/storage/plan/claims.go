@@ -10,15 +10,6 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
-// The steps of a protected namespace. Pods continue through all of them, and find their data after each. So one that
-// fails is not rolled back: the claims keep their states, and the next attempt continues from there.
-const (
-	Enclose  = "enclose"   // moves the directories of joining claims into the data, and leaves links
-	Bind     = "bind"      // replaces their PersistentVolumes by ones that follow the data
-	HandBack = "hand-back" // moves the directories of leaving claims out of the data, and leaves links
-	Unbind   = "unbind"    // gives those claims ordinary PersistentVolumes again
-)
-
 // Claim is a directory of the data that has come from elsewhere, and can be handed back.
 type Claim struct {
 	steps.Claim
@@ -58,45 +49,8 @@ func (r *Record) Vacant() bool {
 	return r.Namespace() != "" && !slices.ContainsFunc(r.Claims, func(c Claim) bool { return !c.Leaving || r.Unprotecting })
 }
 
-func (r *Record) handsBack() bool {
+func (r *Record) HasLeavingClaims() bool {
 	return slices.ContainsFunc(r.Claims, func(c Claim) bool { return c.Leaving })
-}
-
-// namespaceSteps fits the steps of an order to the claims.
-func (r *Record) namespaceSteps(steps []string) []string {
-	if i := slices.Index(steps, Switch); i >= 0 && r.Unsettled() { // Its host was lost in the middle of a change.
-		return slices.Insert(steps, i+1, Bind)
-	}
-	if r.Vacant() && slices.Contains(steps, Enclose) {
-		return []string{HandBack, Unbind}
-	}
-	if !r.handsBack() && slices.Contains(steps, Enclose) {
-		return steps[slices.Index(steps, Enclose):]
-	}
-	return steps
-}
-
-// advanceClaims notes what a step has done to the claims.
-func (r *Record) advanceClaims(step string) {
-	for i := range r.Claims {
-		c := &r.Claims[i]
-		if step == Switch && !c.Settled() { // What was handed back stays on the former host.
-			c.Joining, c.Leaving, c.Returned = true, false, ""
-		}
-		if step == Bind && !c.Leaving {
-			c.Joining = false
-		}
-	}
-	switch {
-	case step == Switch:
-		r.Unprotecting = false
-	case step == Unbind && r.Unprotecting:
-		// The witnesses keep this last record, so that a restore of the cluster can be told where the data went.
-		r.Removed = true
-		r.Release.Number++
-	case step == Unbind:
-		r.Claims = slices.DeleteFunc(r.Claims, func(c Claim) bool { return c.Leaving })
-	}
 }
 
 // Ended reports whether its protection has ended, so that only the witnesses keep it.

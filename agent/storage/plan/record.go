@@ -128,20 +128,18 @@ func (w *Work) Step() string { return w.Steps[w.Done] }
 // Reached reports whether a step has begun.
 func (w *Work) Reached(step string) bool { return slices.Contains(w.Steps[:w.Done+1], step) }
 
-func (w *Work) passed(step string) bool { return slices.Contains(w.Steps[:w.Done], step) }
+func (w *Work) Completed(step string) bool { return slices.Contains(w.Steps[:w.Done], step) }
 
-// CanStop reports whether a person may have it taken back.
-func (w *Work) CanStop() bool {
-	return w.Undoes == "" && (slices.Contains(w.Steps, Start) || w.Verb == api.VerbAppCopy || w.Verb == api.VerbVolumeProtect && w.Reached(CopyData))
+// CanStop reports whether an operator may cancel the work now. A rollback cannot be cancelled.
+func (w *Work) CanStop(rules Rules) bool {
+	if w.Undoes != "" {
+		return false
+	}
+	return slices.Contains(w.Steps, Start) || w.Verb == api.VerbAppCopy || w.Reached(OperationOf(rules, w.Verb).CancelableFrom)
 }
 
 // OnlyWaits reports whether all is done but the wait for the pods, so that other work may replace it.
 func (w *Work) OnlyWaits() bool { return w.Step() == Await && w.Done == len(w.Steps)-1 }
-
-// Forward reports whether the work applies Next, and not the release of before.
-func (w *Work) Forward() bool {
-	return w.Next != nil && w.Undoes == "" && (w.Verb == api.VerbAppInstall || w.Verb == api.VerbAppUpdate)
-}
 
 // Shown returns the release that people see.
 func (r *Record) Shown() Release {
@@ -155,7 +153,9 @@ func (r *Record) Shown() Release {
 func (r *Record) Runs() bool { return !r.Stopped && !r.Removed && !r.Vacant() }
 
 // Copies reports whether its data is copied by the clock. Data of half an update would push the good copy out.
-func (r *Record) Copies() bool { return !r.Removed && r.Half == nil && !r.Vacant() && !r.handsBack() }
+func (r *Record) Copies() bool {
+	return !r.Removed && r.Half == nil && !r.Vacant() && !r.HasLeavingClaims()
+}
 
 // Sound reports whether a record that was read can be acted on.
 func (r *Record) Sound() bool {

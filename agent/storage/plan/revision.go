@@ -62,7 +62,7 @@ func (r *Record) Disrupted() bool { return r.Work != nil && r.Work.Verb != api.V
 
 // Resume adjusts a record from the disks after all pods of the application were ended, so that it comes back to the
 // state that the record describes. displaced is the record that a restore of the cluster had brought back. ticket is new.
-func (r *Record) Resume(displaced *Record, ticket string) {
+func (r *Record) Resume(rules Rules, displaced *Record, ticket string) {
 	from := displaced.On
 	known := slices.ContainsFunc(r.Stale, func(s Stale) bool { return s.Place.Host == from.Host })
 	if from.Host != "" && from.Host != r.On.Host && !known && (r.Work == nil || r.Work.To.Host != from.Host) {
@@ -74,20 +74,9 @@ func (r *Record) Resume(displaced *Record, ticket string) {
 		r.Work, w = nil, nil
 	}
 	switch {
-	case w != nil && w.passed(Start):
+	case w != nil && w.Completed(Start):
 		w.Done = slices.Index(w.Steps, Start)
 	case w == nil && r.Runs() && r.Half == nil:
-		r.Begin(api.VerbAppStart, Place{}, nil, ticket)
+		r.Begin(rules, api.VerbAppStart, Place{}, nil, ticket)
 	}
-}
-
-// Applied returns the release whose objects should exist; nil = none.
-func (r *Record) Applied() *Release {
-	switch w := r.Work; {
-	case w != nil && w.Forward() && w.Reached(Apply):
-		return w.Next
-	case r.Removed || r.Release.Number == 0:
-		return nil
-	}
-	return &r.Release
 }

@@ -7,96 +7,64 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// The steps. Each may be repeated. Start and Await start no pod of an application that is stopped or removed.
+// The steps that storage runs or has to recognise. [Rules] add others. Records store these names, and each step may be
+// repeated. Start and Await start no pod of a workload that is stopped or removed.
 const (
-	Pull      = "pull"     // gets the images, before anything else is changed
-	Directory = "folder"   // makes the directory for the data
-	Apply     = "apply"    // applies a release, and deletes what only the other one has
-	Commit    = "commit"   // makes Next the release
-	Start     = "start"    // labels the Node of On, and scales to one
-	Await     = "await"    // waits until it answers
-	Stop      = "stop"     // returns when no pod of it can write
-	CopyData  = "copy"     // makes a generation at To
-	Back      = "back"     // brings that back over the data
-	Activate  = "activate" // makes it the data at To
-	Switch    = "switch"   // makes To the host whose data counts
-	Remove    = "remove"   // deletes its objects, but for answers and claim
-	Purge     = "purge"    // deletes its data on all hosts
-	Forget    = "forget"   // deletes namespace, volume and label
+	Pull     = "pull"     // fetches the images, before anything else is changed
+	Commit   = "commit"   // makes [Work.Next] the release
+	Start    = "start"    // lets the pods start on the primary
+	Await    = "await"    // waits until they are ready
+	Stop     = "stop"     // returns when no pod can write
+	CopyData = "copy"     // copies the data to [Work.To]
+	Back     = "back"     // overwrites the data with that copy
+	Activate = "activate" // turns the copy on [Work.To] into that host's data
+	Switch   = "switch"   // makes that host the primary
+	Purge    = "purge"    // deletes the data on all hosts
+	Forget   = "forget"   // deletes the record, and what is left in Kubernetes
 )
 
-// Steps returns those of an order. Update and move copy twice, so that the application is stopped only for the short
-// second copy.
-func Steps(verb api.Verb) []string {
-	return map[api.Verb][]string{
-		api.VerbAppInstall: {Pull, Directory, Apply, Commit, Start, Await},
-		api.VerbAppUpdate:  {Pull, CopyData, Stop, CopyData, Directory, Apply, Start, Await, Commit},
-		api.VerbAppMove:    {Pull, CopyData, Stop, CopyData, Activate, Switch, Start, Await},
-		api.VerbAppRestore: {Stop, Activate, Switch, Start, Await},
-		api.VerbLost:       {Stop, Activate, Switch, Start, Await},
-		api.VerbAppStop:    {Stop},
-		api.VerbAppStart:   {Start, Await},
-		api.VerbAppCopy:    {CopyData},
-		api.VerbAppRemove:  {Stop, Remove},
-		api.VerbAppPurge:   {Stop, Remove, Purge, Forget},
-
-		api.VerbVolumeProtect:   {HandBack, Unbind, Enclose, Bind, CopyData, Pull},
-		api.VerbVolumeUnprotect: {HandBack, Unbind, Forget},
-	}[verb]
-}
-
-// Begin begins work. ticket is new.
-func (r *Record) Begin(verb api.Verb, to Place, next *Release, ticket string) {
-	r.Work, r.Failed, r.Warnings = &Work{Verb: verb, Steps: Steps(verb), To: to, Next: next, Ticket: ticket}, nil, nil
-	if i := slices.Index(r.Work.Steps, Start); r.Half != nil && next == nil && i >= 0 {
-		r.Work.Next, r.Work.Steps = r.Half, slices.Insert(r.Work.Steps, i, Apply)
-	}
-	if r.Half != nil && verb == api.VerbAppUpdate { // A copy of this data would displace the good one.
-		r.Work.Steps = slices.DeleteFunc(r.Work.Steps, func(step string) bool { return step == CopyData })
-	}
-	r.Work.Steps = r.namespaceSteps(r.Work.Steps)
-	r.Remember(r.On)
-	r.Remember(r.Second)
-	r.Remember(to)
+// Begin gives the record new work for a verb. target and next may be zero; ticket is a fresh ID for the work.
+func (r *Record) Begin(rules Rules, verb api.Verb, target Place, next *Release, ticket string) {
+	r.setWork(&Work{Verb: verb, Steps: OperationOf(rules, verb).Steps, To: target, Next: next, Ticket: ticket})
 	switch verb {
-	case api.VerbAppInstall, api.VerbAppUpdate, api.VerbAppStart, api.VerbAppRestore:
+	case api.VerbAppStart, api.VerbAppRestore:
 		r.Stopped = false
 	case api.VerbAppStop:
 		r.Stopped = true
-	case api.VerbAppRemove, api.VerbAppPurge:
-		r.Removed = true
 	}
-	if verb == api.VerbLost || verb == api.VerbAppRestore || verb == api.VerbVolumeUnprotect {
-		r.Gather = nil
-	}
+	rules.Begun(r)
 }
 
-// Advance notes that a step is done.
-func (r *Record) Advance(now time.Time) {
+// setWork replaces the work, clears the outcome of the last one, and notes the hosts that may get a directory.
+func (r *Record) setWork(work *Work) {
+	r.Work, r.Failed, r.Warnings = work, nil, nil
+	r.Remember(r.On)
+	r.Remember(r.Second)
+	r.Remember(work.To)
+}
+
+// Advance notes the effect of the current step, which has succeeded, and goes to the next. After the last step the
+// record has no work.
+func (r *Record) Advance(rules Rules, now time.Time) {
 	w := r.Work
 	switch w.Step() {
 	case Pull:
-		if r.Auto != nil && (w.Prefetches() || w.Verb == api.VerbVolumeProtect) {
-			r.Auto.Pulled = r.imagesOnSecond()
-		}
-	case Directory:
-		if w.Verb == api.VerbAppUpdate {
-			r.Half = w.Next
+		if w.Prefetches() {
+			r.MarkImagesPulled()
 		}
 	case Commit:
 		r.Release, r.Removed, r.Half, w.Next = *w.Next, false, nil, nil
-	case Start:
-		if w.passed(Apply) && !w.Forward() {
-			r.Half = nil
-		}
 	case Switch:
 		r.switchHost(now)
 	}
-	r.advanceClaims(w.Step())
-	if w.Done++; w.Done == len(w.Steps) {
-		if r.Work = nil; w.Undoes != "" {
-			r.Failed = &api.AppFailure{Verb: w.Verb, Why: w.Undoes}
-		}
+	rules.StepDone(r)
+	w.Done++
+	if w.Done < len(w.Steps) {
+		return
+	}
+	r.Work = nil
+	if w.Undoes != "" {
+		r.Failed = &api.AppFailure{Verb: w.Verb, Why: w.Undoes}
 	}
 }
 
@@ -124,10 +92,10 @@ func (r *Record) switchHost(now time.Time) {
 }
 
 // Cancel ends the work for the operator. A move that has switched already moves back, with what was written since.
-func (r *Record) Cancel(why string) {
+func (r *Record) Cancel(rules Rules, why string) {
 	w := r.Work
-	if w.Verb != api.VerbAppMove || !w.passed(Switch) || w.From.Host == "" {
-		r.Fail(why)
+	if w.Verb != api.VerbAppMove || !w.Completed(Switch) || w.From.Host == "" {
+		r.Fail(rules, why)
 		return
 	}
 	r.Gather = nil
@@ -135,48 +103,60 @@ func (r *Record) Cancel(why string) {
 }
 
 // switches reports whether the work is still to give the data another place.
-func (w *Work) switches() bool { return slices.Contains(w.Steps, Switch) && !w.passed(Switch) }
+func (w *Work) switches() bool { return slices.Contains(w.Steps, Switch) && !w.Completed(Switch) }
 
-// Fail notes that a step has failed, and plans the way back.
-func (r *Record) Fail(why string) {
+// Fail notes that the current step has failed. It replaces the work by its rollback, or ends it if there is none.
+func (r *Record) Fail(rules Rules, why string) {
 	w := r.Work
-	var back []string
-	r.Gather = nil
-	switch {
-	case w.Undoes != "" && w.Reached(Start):
+	rollback := r.rollbackSteps(rules)
+	if w.Undoes != "" && w.Reached(Start) {
 		why = w.Undoes + "; and as it was before it does not come up either: " + why
-	case w.Undoes != "":
+	} else if w.Undoes != "" {
 		why = w.Undoes + "; the way back has failed, too: " + why
-		if w.switches() && w.Reached(Stop) {
-			back = []string{Start}
-		}
-	case w.Verb == api.VerbAppInstall && r.Release.Number == 0:
-		back = []string{Remove, Purge, Forget}
-	case w.Verb == api.VerbAppInstall && w.Next != nil:
-		back = []string{Remove}
-	case w.Verb == api.VerbAppUpdate && !slices.Contains(w.Steps, CopyData):
-		back = []string{Stop}
-	case w.Verb == api.VerbAppUpdate && w.Reached(Start):
-		back = []string{Stop, Apply, Back, Start, Await}
-	case w.Verb == api.VerbAppUpdate && w.Reached(Apply):
-		back = []string{Apply, Start, Await}
-	case w.Automatic() && !w.passed(Switch):
-		back = w.backFromFailover()
-	case w.passed(Switch) || !w.Reached(Stop):
-	case r.Half != nil: // its data may be that of the new release, which the old one must not get
-	case w.Verb == api.VerbLost: // so that it runs if its host returns
-		back = []string{Start}
-	case slices.Contains(w.Steps, Start):
-		back = []string{Start, Await}
 	}
-	if w.Reached(Activate) && !w.passed(Switch) {
+	r.Gather = nil
+	if w.Reached(Activate) && !w.Completed(Switch) { // The target may have data that will never be used.
 		r.staleOn(w.To, nil)
 	}
-	if r.Work, r.Failed = nil, nil; back == nil {
-		r.Failed = &api.AppFailure{Verb: w.Verb, Why: why, Switched: w.passed(Switch) && w.Undoes == ""}
+	if rollback == nil {
+		r.Work = nil
+		r.Failed = &api.AppFailure{Verb: w.Verb, Why: why, Switched: w.Completed(Switch) && w.Undoes == ""}
 		return
 	}
-	r.Work = &Work{Verb: w.Verb, Steps: back, Ticket: w.Ticket, Next: w.Next, To: w.To, Undoes: why}
+	r.Work = &Work{Verb: w.Verb, Steps: rollback, Ticket: w.Ticket, Next: w.Next, To: w.To, Undoes: why}
+	r.Failed = nil
+}
+
+// rollbackSteps returns the steps that undo the work after its current step has failed, or nil if there are none.
+func (r *Record) rollbackSteps(rules Rules) []string {
+	w := r.Work
+	if w.Undoes != "" {
+		// A rollback is not undone. But one that has stopped the pods to move them back starts them again.
+		if w.switches() && w.Reached(Stop) && !w.Reached(Start) {
+			return []string{Start}
+		}
+		return nil
+	}
+	if own := rules.Rollback(r); own != nil {
+		return own
+	}
+	switch {
+	case w.Completed(Switch): // The data has moved, and stays there.
+		return nil
+	case w.Automatic() && w.Reached(Stop): // A deleted pod may still run, and must end before another gets its data.
+		return []string{Settle, Start}
+	case w.Automatic():
+		return []string{Start}
+	case !w.Reached(Stop): // The pods still run.
+		return nil
+	case r.Half != nil: // The data may be that of the new release, which the old one must not get.
+		return nil
+	case w.Verb == api.VerbLost: // The pods start if the primary returns.
+		return []string{Start}
+	case slices.Contains(w.Steps, Start):
+		return []string{Start, Await}
+	}
+	return nil
 }
 
 // Hosts tells what is known of the hosts, by name.
@@ -187,32 +167,35 @@ type Hosts struct {
 	Off map[string]bool
 }
 
-// React changes the work for hosts that are off, and reports whether it has. ticket is new.
-func (r *Record) React(b Hosts, ticket string) bool {
+// React fails work that needs a host which is off, and recovers from the copy if the primary is off. It reports
+// whether it has changed the record. ticket is a fresh ID for new work.
+func (r *Record) React(rules Rules, hosts Hosts, ticket string) bool {
 	w := r.Work
-	off := func(p Place) bool { return b.Off[p.Host] }
-	switch {
-	case w != nil && (w.Verb == api.VerbAppPurge || w.Verb == api.VerbAppRemove || w.Verb == api.VerbAppInstall && w.Undoes != ""):
-		return false // these need no host
-	case r.Namespace() != "" && (r.Removed || r.Vacant()):
-		return false
-	case w != nil && w.Verb == api.VerbVolumeUnprotect && r.Copy == nil:
-		return false
-	case w != nil && w.Verb == api.VerbVolumeProtect && !w.Reached(CopyData) && !off(r.On):
-		return false // A volume that is half replaced must not wait for the second host.
-	case w != nil && w.Undoes == "" && off(w.To) && w.To.Host != r.On.Host && !w.Reached(Start):
-		r.Fail(w.To.Host + " is off")
-	case !off(r.On) || w != nil && (w.Verb == api.VerbLost || w.Verb == api.VerbAppRestore) && !w.passed(Switch):
-		return false
-	case r.Release.Number > 0 && r.Copy != nil && b.Alive[r.Copy.Place.Host] && (w == nil || w.Verb != api.VerbAppInstall || w.Next == nil):
-		r.Begin(api.VerbLost, r.Copy.Place, nil, ticket)
-		if w != nil && w.Verb == api.VerbAppMove && w.switches() { // its copy may be in place already
-			r.Work.Ticket = w.Ticket
-		}
-	case w != nil && w.Undoes == "" && w.Verb != api.VerbAppStop:
-		r.Fail(r.On.Host + " is off")
-	default:
+	primaryOff := hosts.Off[r.On.Host]
+	if rules.IgnoresHostLoss(r, primaryOff) {
 		return false
 	}
-	return true
+	goingForward := w != nil && w.Undoes == ""
+	needsTarget := goingForward && w.To.Host != r.On.Host && !w.Reached(Start)
+	if needsTarget && hosts.Off[w.To.Host] {
+		r.Fail(rules, w.To.Host+" is off")
+		return true
+	}
+	recovering := w != nil && (w.Verb == api.VerbLost || w.Verb == api.VerbAppRestore) && !w.Completed(Switch)
+	if !primaryOff || recovering {
+		return false
+	}
+	installing := r.Release.Number == 0 || w != nil && w.Next != nil && OperationOf(rules, w.Verb).Installs
+	if !installing && r.Copy != nil && hosts.Alive[r.Copy.Place.Host] {
+		if w != nil && w.Verb == api.VerbAppMove && w.switches() {
+			ticket = w.Ticket // The move may have activated the copy already.
+		}
+		r.Begin(rules, api.VerbLost, r.Copy.Place, nil, ticket)
+		return true
+	}
+	if goingForward && w.Verb != api.VerbAppStop {
+		r.Fail(rules, r.On.Host+" is off")
+		return true
+	}
+	return false
 }

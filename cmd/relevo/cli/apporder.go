@@ -12,11 +12,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/apps"
 	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/agent/volumes"
 )
 
 // appOrder describes a command that changes one application.
@@ -45,11 +47,11 @@ var appOrders = []appOrder{
 
 // appStepTitles says what each step does.
 var appStepTitles = map[string]string{
-	plan.Pull: "get the images", plan.Directory: "make its folder", plan.Apply: "make its objects", plan.Commit: "note its version", plan.Start: "start it",
+	plan.Pull: "get the images", apps.StepDirectory: "make its folder", apps.StepApply: "make its objects", plan.Commit: "note its version", plan.Start: "start it",
 	plan.Await: "wait until it answers", plan.Stop: "stop it", plan.CopyData: "copy its data", plan.Back: "bring the data of before back", plan.Activate: "put the copy in place",
-	plan.Switch: "change its host", plan.Remove: "delete its objects", plan.Purge: "delete its data", plan.Forget: "delete its namespace",
+	plan.Switch: "change its host", apps.StepRemove: "delete its objects", plan.Purge: "delete its data", plan.Forget: "delete its namespace",
 	plan.Revoke: "end the lease of its host", plan.Settle: "wait for the end of its former pods",
-	plan.Enclose: "take over the directories", plan.Bind: "replace the PersistentVolumes", plan.HandBack: "hand the directories back", plan.Unbind: "restore the PersistentVolumes",
+	volumes.StepEnclose: "take over the directories", volumes.StepBind: "replace the PersistentVolumes", volumes.StepHandBack: "hand the directories back", volumes.StepUnbind: "restore the PersistentVolumes",
 }
 
 var unprotectStepTitles = map[string]string{plan.Purge: "delete the copies", plan.Forget: "delete its record"}

@@ -1,4 +1,4 @@
-package plan
+package apps
 
 import (
 	"errors"
@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/storage/steps"
+	"relevo.dev/relevo/agent/storage/plan"
 )
 
 // content is the data of an application: how many writes it has, and the newest release that has opened it.
@@ -19,7 +19,7 @@ type content struct{ writes, release int }
 // world is a model of three hosts and of what the steps do to them.
 type world struct {
 	*rand.Rand
-	r        Record
+	r        plan.Record
 	data     map[string]content
 	copies   map[string]content
 	ticket   map[string]string // of the last activation
@@ -31,8 +31,8 @@ type world struct {
 	mutant   string
 }
 
-func (w *world) hosts() Hosts {
-	b := Hosts{Alive: map[string]bool{}, Off: map[string]bool{}}
+func (w *world) hosts() plan.Hosts {
+	b := plan.Hosts{Alive: map[string]bool{}, Off: map[string]bool{}}
 	for _, n := range []string{"a", "b", "c"} {
 		b.Alive[n], b.Off[n] = !w.cut[n] && !w.off[n], w.off[n] || w.cut[n] && w.mutant == "silence counts as proof"
 	}
@@ -46,11 +46,11 @@ func (w *world) step(name string) error {
 	r, alive := &w.r, w.hosts().Alive
 	work, on, to := r.Work, r.On.Host, r.Work.To.Host
 	switch name {
-	case Apply:
-		if w.applied = r.Release.Number; work.Forward() {
+	case StepApply:
+		if w.applied = r.Release.Number; appliesNext(work) {
 			w.applied = work.Next.Number
 		}
-	case Stop:
+	case plan.Stop:
 		for n := range w.pods {
 			if !alive[n] && !w.hosts().Off[n] {
 				return errStep
@@ -59,24 +59,24 @@ func (w *world) step(name string) error {
 				delete(w.pods, n)
 			}
 		}
-	case Start:
-		if _, has := w.data[on]; has && (r.Runs() || work.Forward()) && !w.off[on] {
+	case plan.Start:
+		if _, has := w.data[on]; has && (r.Runs() || appliesNext(work)) && !w.off[on] {
 			w.pods[on] = true
 		}
-	case CopyData:
+	case plan.CopyData:
 		if !alive[on] || !alive[to] {
 			return errStep
 		}
 		w.retire(to)
 		if w.copies[to] = w.data[on]; to != on {
-			r.Copy = &Copy{Place: work.To}
+			r.Copy = &plan.Copy{Place: work.To}
 		}
-	case Back:
+	case plan.Back:
 		if !alive[on] || !alive[to] {
 			return errStep
 		}
 		w.data[on] = w.copies[to]
-	case Activate:
+	case plan.Activate:
 		if !alive[to] {
 			return errStep
 		}
@@ -84,8 +84,8 @@ func (w *world) step(name string) error {
 		if _, has := w.data[to]; !has || w.ticket[to] != work.Ticket {
 			w.data[to], w.ticket[to] = w.copies[to], work.Ticket
 		}
-		r.Copy = &Copy{Place: work.To}
-	case Switch:
+		r.Copy = &plan.Copy{Place: work.To}
+	case plan.Switch:
 		if work.Verb != api.VerbAppMove {
 			w.written = w.data[to].writes // the loss that a person has accepted
 		}
@@ -131,27 +131,27 @@ func (w *world) write() error {
 func (w *world) order(n int) {
 	r, alive := &w.r, w.hosts().Alive
 	verb := []api.Verb{api.VerbAppUpdate, api.VerbAppMove, api.VerbAppCopy, api.VerbAppStop, api.VerbAppStart}[w.IntN(5)]
-	to := Place{Host: string(rune('a' + w.IntN(3)))}
+	to := plan.Place{Host: string(rune('a' + w.IntN(3)))}
 	// A way back that has failed is mended by a person, and is not modelled.
 	if !alive[r.On.Host] || !alive[to.Host] || to == r.On && verb != api.VerbAppUpdate || verb == api.VerbAppUpdate && r.Stopped || r.Half != nil {
 		return
 	}
-	var next *Release
+	var next *plan.Release
 	switch verb {
 	case api.VerbAppUpdate:
-		next = &Release{Number: r.Release.Number + 1}
+		next = &plan.Release{Number: r.Release.Number + 1}
 	case api.VerbAppStop, api.VerbAppStart:
-		to = Place{}
+		to = plan.Place{}
 	}
-	r.Begin(verb, to, next, fmt.Sprint(n))
+	r.Begin(Rules{}, verb, to, next, fmt.Sprint(n))
 	if w.log = append(w.log, string(verb)+" "+to.Host); verb == api.VerbAppMove && w.mutant == "a move copies only while it runs" {
 		r.Work.Steps = slices.Delete(r.Work.Steps, 3, 4)
 	}
 }
 
 func run(seed uint64, mutant string) (err error) {
-	a := Place{Host: "a"}
-	w := &world{Rand: rand.New(rand.NewPCG(seed, 1)), r: Record{On: a, Every: time.Hour, Release: Release{Number: 1}}, applied: 1, mutant: mutant,
+	a := plan.Place{Host: "a"}
+	w := &world{Rand: rand.New(rand.NewPCG(seed, 1)), r: plan.Record{On: a, Every: time.Hour, Release: plan.Release{Number: 1}}, applied: 1, mutant: mutant,
 		data: map[string]content{"a": {}}, copies: map[string]content{}, ticket: map[string]string{}, cut: map[string]bool{}, off: map[string]bool{}, pods: map[string]bool{"a": true}}
 	for n := 0; n < 300 && err == nil; n++ {
 		switch r, host, dice := &w.r, string(rune('a'+w.IntN(3))), w.IntN(40); {
@@ -164,19 +164,19 @@ func run(seed uint64, mutant string) (err error) {
 			w.log = append(w.log, host+" cut")
 		case dice < 8:
 			w.off[host], w.cut[host] = false, false
-		case r.React(w.hosts(), fmt.Sprint(n)):
+		case r.React(Rules{}, w.hosts(), fmt.Sprint(n)):
 			w.log = append(w.log, "react")
 		case r.Work == nil:
 			w.order(n)
 		default:
 			step := r.Work.Step()
-			if step == Back && mutant == "an update goes back without its data" {
-				r.Advance(time.Time{})
-			} else if w.step(step) != nil || w.IntN(12) == 0 && step != Switch && step != Commit {
-				r.Fail(step)
+			if step == plan.Back && mutant == "an update goes back without its data" {
+				r.Advance(Rules{}, time.Time{})
+			} else if w.step(step) != nil || w.IntN(12) == 0 && step != plan.Switch && step != plan.Commit {
+				r.Fail(Rules{}, step)
 				step += " fails"
 			} else if w.IntN(8) > 0 { // else the master is lost, and the next one repeats the step
-				r.Advance(time.Time{})
+				r.Advance(Rules{}, time.Time{})
 			}
 			w.log = append(w.log, step)
 		}
@@ -206,35 +206,14 @@ func TestPromises(t *testing.T) {
 }
 
 func TestFailedInstallLeavesNothing(t *testing.T) {
-	r := Record{On: Place{Host: "a"}}
-	r.Begin(api.VerbAppInstall, Place{}, &Release{Number: 1}, "t")
-	if r.Fail("no image"); !slices.Equal(r.Work.Steps, []string{Remove, Purge, Forget}) {
+	r := plan.Record{On: plan.Place{Host: "a"}}
+	r.Begin(Rules{}, api.VerbAppInstall, plan.Place{}, &plan.Release{Number: 1}, "t")
+	if r.Fail(Rules{}, "no image"); !slices.Equal(r.Work.Steps, []string{StepRemove, plan.Purge, plan.Forget}) {
 		t.Errorf("%v", r.Work)
 	}
-	r = Record{On: Place{Host: "a"}, Removed: true, Release: Release{Number: 1}}
-	r.Begin(api.VerbAppInstall, Place{}, &Release{Number: 2}, "t")
-	if r.Fail("no image"); !slices.Equal(r.Work.Steps, []string{Remove}) || !r.Removed {
+	r = plan.Record{On: plan.Place{Host: "a"}, Removed: true, Release: plan.Release{Number: 1}}
+	r.Begin(Rules{}, api.VerbAppInstall, plan.Place{}, &plan.Release{Number: 2}, "t")
+	if r.Fail(Rules{}, "no image"); !slices.Equal(r.Work.Steps, []string{StepRemove}) || !r.Removed {
 		t.Errorf("data that was kept would go: %v", r.Work)
-	}
-}
-
-func TestChoose(t *testing.T) {
-	host := func(name string, mb int64, change func(*HostInfo)) HostInfo {
-		b := HostInfo{Place: Place{Host: name}, Facts: steps.Facts{Memory: mb << 20, Room: 1 << 30}, Architecture: "arm64", Unrequested: mb << 20}
-		change(&b)
-		return b
-	}
-	hosts := []HostInfo{host("n1", 4000, func(b *HostInfo) { b.Master = true }), host("n2", 300, func(*HostInfo) {}), host("n3", 900, func(*HostInfo) {}),
-		host("n4", 900, func(b *HostInfo) { b.Architecture = "arm" }), host("n5", 900, func(b *HostInfo) { b.Room = 5 << 20 }), host("n6", 900, func(b *HostInfo) { b.Unrequested = 100 << 20 })}
-	need := Need{api.AppInfo{Architectures: []string{"amd64", "arm64"}, Memory: 512 << 20}, 10 << 20}
-	for _, c := range []struct{ named, but, want string }{{"", "", "n3"}, {"", "n3", "n1"}, {"n1", "", "n1"}, {"n2", "", "n2 has 300 MB free, 512 are needed"},
-		{"n4", "", "n4 is arm, and there is an image only for amd64 and arm64"}, {"n5", "", "the disk of n5 has room for 5 MB, 11 are needed"},
-		{"n6", "", "n6 has 100 MB free, 512 are needed"}, {"n3", "n3", "it needs another host than n3"}, {"n9", "", "n9 is no member: `relevo members` lists them"}} {
-		if p, why := Choose(hosts, need, c.named, c.but); p.Host+strings.Join(why, ";") != c.want {
-			t.Errorf("%+v: %v, %v", c, p, why)
-		}
-	}
-	if p, why := ChooseSecond(hosts[:2], need, "", "n1"); p.Host != "n2" || len(why) != 1 {
-		t.Errorf("a copy on a small host is better than none: %v, %v", p, why)
 	}
 }

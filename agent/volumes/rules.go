@@ -1,0 +1,103 @@
+package volumes
+
+import (
+	"slices"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/storage/plan"
+)
+
+// The steps that only protected namespaces have. Records store these names.
+//
+// Pods continue through all of them, and find their data after each. So one that fails is not rolled back: the claims
+// keep their states, and the next attempt continues from there.
+const (
+	StepEnclose  = "enclose"   // moves the directories of joining claims into the data, and leaves links
+	StepBind     = "bind"      // replaces their PersistentVolumes by ones that follow the data
+	StepHandBack = "hand-back" // moves the directories of leaving claims out of the data, and leaves links
+	StepUnbind   = "unbind"    // gives those claims ordinary PersistentVolumes again
+)
+
+// Rules implements [plan.Rules] for protected namespaces.
+type Rules struct{}
+
+// Operation describes protect and unprotect.
+func (Rules) Operation(verb api.Verb) plan.Operation {
+	switch verb {
+	case api.VerbVolumeProtect:
+		return plan.Operation{Steps: []string{StepHandBack, StepUnbind, StepEnclose, StepBind, plan.CopyData, plan.Pull}, CancelableFrom: plan.CopyData, NeedsCopyTarget: true, SetsAutoFailover: true, ReportsWhileRunning: true}
+	case api.VerbVolumeUnprotect:
+		return plan.Operation{Steps: []string{StepHandBack, StepUnbind, plan.Forget}, ReportsWhileRunning: true}
+	}
+	return plan.Operation{}
+}
+
+// Begun fits the steps of new work to the claims that are joining or leaving.
+func (Rules) Begun(record *plan.Record) {
+	work := record.Work
+	switchAt := slices.Index(work.Steps, plan.Switch)
+	switch {
+	case switchAt >= 0 && record.Unsettled(): // The primary was lost in the middle of a change.
+		work.Steps = slices.Insert(work.Steps, switchAt+1, StepBind)
+	case work.Verb == api.VerbVolumeProtect && record.Vacant():
+		work.Steps = []string{StepHandBack, StepUnbind}
+	case work.Verb == api.VerbVolumeProtect && !record.HasLeavingClaims():
+		work.Steps = work.Steps[slices.Index(work.Steps, StepEnclose):]
+	}
+	switch work.Verb {
+	case api.VerbLost, api.VerbAppRestore, api.VerbVolumeUnprotect:
+		record.Gather = nil // The moves that were planned are void.
+	}
+}
+
+// StepDone notes what the current step has done to the claims.
+func (Rules) StepDone(record *plan.Record) {
+	switch record.Work.Step() {
+	case plan.Pull:
+		if record.Work.Verb == api.VerbVolumeProtect {
+			record.MarkImagesPulled()
+		}
+	case plan.Switch:
+		// What was handed back stays on the former host, so each claim in the middle of a change joins again.
+		record.Unprotecting = false
+		for i := range record.Claims {
+			if claim := &record.Claims[i]; !claim.Settled() {
+				claim.Joining, claim.Leaving, claim.Returned = true, false, ""
+			}
+		}
+	case StepBind:
+		for i := range record.Claims {
+			if claim := &record.Claims[i]; !claim.Leaving {
+				claim.Joining = false
+			}
+		}
+	case StepUnbind:
+		if record.Unprotecting {
+			// The hosts keep this last record, so that a restore of the cluster can be told where the data went.
+			record.Removed = true
+			record.Release.Number++
+		} else {
+			record.Claims = slices.DeleteFunc(record.Claims, func(c plan.Claim) bool { return c.Leaving })
+		}
+	}
+}
+
+// Rollback returns nil: after a failed protect or unprotect the pods still run, and the next attempt continues.
+func (Rules) Rollback(*plan.Record) []string { return nil }
+
+// IgnoresHostLoss reports whether the namespace has nothing to recover, or work that must not be interrupted.
+func (Rules) IgnoresHostLoss(record *plan.Record, primaryOff bool) bool {
+	work := record.Work
+	switch {
+	case record.Removed || record.Vacant():
+		return true
+	case work == nil:
+		return false
+	case work.Verb == api.VerbVolumeUnprotect:
+		return record.Copy == nil
+	case work.Verb == api.VerbVolumeProtect:
+		// A PersistentVolume that is half replaced must not wait for the copy target.
+		return !work.Reached(plan.CopyData) && !primaryOff
+	}
+	return false
+}
