@@ -27,13 +27,13 @@ func (t *workload) Plan(ctx context.Context, base *storage.Draft) error {
 	d := &draft{Draft: base, workload: t}
 	d.Prepare = d.prepare
 	moves := d.Record.Work != nil && d.Record.Work.Verb == api.VerbAppMove && d.Record.Work.CanStop(Rules{}) // A stop takes that back.
-	if !d.Admit(d.Verb == api.VerbAppStop && !moves || slices.Contains([]api.Verb{api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, d.Verb)) {
+	if !d.Admit(d.Request.Verb == api.VerbAppStop && !moves || slices.Contains([]api.Verb{api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, d.Request.Verb)) {
 		return nil
 	}
 	if d.checkState(); d.Refused() {
 		return nil
 	}
-	switch d.Verb {
+	switch d.Request.Verb {
 	case api.VerbAppInstall, api.VerbAppUpdate:
 		return d.planInstall(ctx)
 	case api.VerbAppMove:
@@ -48,21 +48,21 @@ func (t *workload) Plan(ctx context.Context, base *storage.Draft) error {
 		d.planStart(ctx)
 	case api.VerbAppStop:
 	default:
-		d.Refuse("%s is an application, and not a namespace: see `relevo app --help`", d.Name)
+		d.Refuse("%s is an application, and not a namespace: see `relevo app --help`", d.Record.Name)
 	}
 	return nil
 }
 
 // checkState refuses an order that the application cannot take as it is.
 func (d *draft) checkState() {
-	record, name := d.Record, d.Name
+	record, name := d.Record, d.Record.Name
 	takenWhenRemoved := []api.Verb{api.VerbAppInstall, api.VerbAppPurge, api.VerbAppRemove, api.VerbAppRestore}
-	switch verb := d.Verb; {
+	switch verb := d.Request.Verb; {
 	case d.VIP == "":
 		d.Refuse("applications are opened at the virtual IP, and this cluster has none: set candidate.vip in relevo.yaml")
-	case verb == api.VerbAppInstall && !record.IsNew() && !record.Removed:
+	case verb == api.VerbAppInstall && !d.IsNew() && !record.Removed:
 		d.Refuse("%s is installed: `sudo relevo app update %s` changes it", name, name)
-	case verb != api.VerbAppInstall && record.IsNew() || record.Removed && !slices.Contains(takenWhenRemoved, verb):
+	case verb != api.VerbAppInstall && d.IsNew() || record.Removed && !slices.Contains(takenWhenRemoved, verb):
 		d.Refuse("%s is not installed: `relevo app` lists what is", name)
 	case verb == api.VerbAppUpdate && record.Stopped && record.Half == nil:
 		d.Refuse("%s is stopped, so nobody would see whether the update works: `sudo relevo app start %s` first", name, name)
@@ -72,23 +72,23 @@ func (d *draft) checkState() {
 }
 
 func (d *draft) prepare(ctx context.Context) error {
-	if d.Record.IsNew() {
-		if err := d.API.Apply(ctx, in(d.Name, ""), folder.NamespaceOf(d.Name, d.Next.Level)); err != nil {
+	if d.IsNew() {
+		if err := d.Kube.Apply(ctx, in(d.Record.Name, ""), folder.NamespaceOf(d.Record.Name, d.Next.Level)); err != nil {
 			return err
 		}
 	}
 	d.workload.mu.Lock()
-	delete(d.workload.failed, d.Name)
+	delete(d.workload.failed, d.Record.Name)
 	d.workload.mu.Unlock()
 	if d.Next == nil {
 		return nil
 	}
-	return saveRelease(ctx, d.API, d.Name, d.Next.Number, d.objects)
+	return saveRelease(ctx, d.Kube, d.Record.Name, d.Next.Number, d.objects)
 }
 
 func (d *draft) planStart(ctx context.Context) {
 	if half := d.Record.Half; half != nil {
-		d.Warnings = append(d.Warnings, "version "+half.Info.Version+" may have changed the data that "+d.Record.Release.Info.Version+" gets now")
+		d.Plan.Warnings = append(d.Plan.Warnings, "version "+half.Info.Version+" may have changed the data that "+d.Record.Release.Info.Version+" gets now")
 	}
 	d.CheckData(ctx)
 }
@@ -96,23 +96,23 @@ func (d *draft) planStart(ctx context.Context) {
 // planInstall plans an install or an update.
 func (d *draft) planInstall(ctx context.Context) error {
 	record := d.Record
-	if json.Unmarshal(d.Source, &d.source) != nil || d.source == nil || d.source.Name != d.Name {
+	if json.Unmarshal(d.Request.Source, &d.source) != nil || d.source == nil || d.source.Name != d.Record.Name {
 		return errors.New("the order has no folder")
 	}
-	if !d.Admin && (d.source.Own || record.Release.Own) {
+	if !d.Request.Admin && (d.source.Own || record.Release.Own) {
 		d.Refuse("a folder in %s needs an admin: use sudo", folder.Own)
 		return nil
 	}
-	if !record.IsNew() && !d.RequireHost() {
+	if !d.IsNew() && !d.RequireHost() {
 		return nil
 	}
-	if d.Verb == api.VerbAppUpdate {
+	if d.Request.Verb == api.VerbAppUpdate {
 		d.CheckData(ctx)
 	}
 	if err := d.planRelease(ctx); err != nil {
 		return err
 	}
-	if auto := d.App.AutoFailover; auto != nil && *auto {
+	if auto := d.Request.App.AutoFailover; auto != nil && *auto {
 		templates := folder.TemplatesOf(d.objects)
 		if why := cmp.Or(templates.Unfenced(), templates.Uncopied()); why != "" {
 			d.Refuse("it cannot fail over by itself: %s", why)
@@ -124,34 +124,34 @@ func (d *draft) planInstall(ctx context.Context) error {
 // planHosts chooses where a release runs, and where its copies go.
 func (d *draft) planHosts(ctx context.Context) error {
 	record := d.Record
-	on, copyOn := d.ParseHost(d.App.On), d.ParseHost(d.App.CopyOn)
-	hosts, err := d.Survey(ctx, &record.Record, steps.Args{})
+	on, copyOn := d.ParseHost(d.Request.App.On), d.ParseHost(d.Request.App.CopyOn)
+	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil || d.Refused() {
 		return err
 	}
 	need := record.Need()
 	need.AppInfo = d.Next.Info
 	switch {
-	case record.IsNew():
-		record.On, d.Obstacles = d.firstHost(hosts, need, on, copyOn, d.formerHost(ctx))
+	case d.IsNew():
+		record.On, d.Plan.Obstacles = d.firstHost(hosts, need, on, copyOn, d.formerHost(ctx))
 	case on != "" && on != record.On.Host:
-		d.Refuse("its data lies on %s: `sudo relevo app move %s --to %s` moves it when it is installed", record.On.Host, d.Name, on)
+		d.Refuse("its data lies on %s: `sudo relevo app move %s --to %s` moves it when it is installed", record.On.Host, d.Record.Name, on)
 	default:
 		more := plan.Need{AppInfo: need.AppInfo}
 		if record.Runs() {
 			more.Memory -= record.Release.Info.Memory
 		}
-		_, d.Obstacles = plan.Choose(hosts, more, record.On.Host, "")
+		_, d.Plan.Obstacles = plan.Choose(hosts, more, record.On.Host, "")
 	}
 	if d.Refused() {
 		return nil
 	}
-	if d.Verb == api.VerbAppInstall && !record.Chosen && !d.Alive(record.Second.Host) {
+	if d.Request.Verb == api.VerbAppInstall && !record.Chosen && !d.Hosts.Alive(record.Second.Host) {
 		record.Second = plan.Place{}
 	}
 	d.PlanSecond(hosts, need, record.On, copyOn)
-	if d.Verb == api.VerbAppUpdate {
-		if d.Target = record.Second; !d.Alive(d.Target.Host) {
+	if d.Request.Verb == api.VerbAppUpdate {
+		if d.Target = record.Second; !d.Hosts.Alive(d.Target.Host) {
 			d.Target = record.On // for the way back
 		}
 	}
@@ -165,7 +165,7 @@ func (d *draft) formerHost(ctx context.Context) string {
 		return ""
 	}
 	if version := former.Release.Info.Version; older(d.Next.Info.Version, version) {
-		d.Warnings = append(d.Warnings, "the data was written by version "+version+", and "+d.Next.Info.Version+" gets it")
+		d.Plan.Warnings = append(d.Plan.Warnings, "the data was written by version "+version+", and "+d.Next.Info.Version+" gets it")
 	}
 	return former.On.Host
 }
@@ -178,30 +178,30 @@ func (d *draft) firstHost(hosts []plan.HostInfo, need plan.Need, on, copyOn, for
 			with = append(with, b.Host)
 		}
 	}
-	if on == "" && former != "" && !d.Alive(former) {
-		return plan.Place{}, []string{former + ", which has the data of " + d.Name + " from before, does not answer: switch it on; or choose another host with --on"}
+	if on == "" && former != "" && !d.Hosts.Alive(former) {
+		return plan.Place{}, []string{former + ", which has the data of " + d.Record.Name + " from before, does not answer: switch it on; or choose another host with --on"}
 	}
 	if on == "" && slices.ContainsFunc(hosts, func(b plan.HostInfo) bool { return b.Host == former && (b.HasData || b.Absent != "" || b.Unfit != "") }) {
 		on = former
 	}
 	if on == "" && len(with) > 1 {
-		return plan.Place{}, []string{strings.Join(with, " and ") + " have data of " + d.Name + " from before: choose one with --on"}
+		return plan.Place{}, []string{strings.Join(with, " and ") + " have data of " + d.Record.Name + " from before: choose one with --on"}
 	}
 	if on == "" && len(with) == 1 {
 		on = with[0]
 	}
 	if slices.Contains(with, on) {
-		d.Warnings = append(d.Warnings, on+" has data of "+d.Name+" from before, which is used, with its accounts and passwords")
+		d.Plan.Warnings = append(d.Plan.Warnings, on+" has data of "+d.Record.Name+" from before, which is used, with its accounts and passwords")
 		d.NewLogins = slices.DeleteFunc(d.NewLogins, func(l api.AppLogin) bool {
 			return slices.ContainsFunc(need.Questions, func(q api.AppQuestion) bool { return q.Once && storage.Same(q.Label, l.Label) })
 		})
 	}
 	if i := slices.IndexFunc(hosts, func(b plan.HostInfo) bool { return b.Newest != nil }); i >= 0 && len(with) == 0 {
-		d.Warnings = append(d.Warnings, d.Name+" starts empty, and "+hosts[i].Host+" has copies from before: afterwards "+storage.RestoreCommand(d.Name, " --dry-run")+" lists them")
+		d.Plan.Warnings = append(d.Plan.Warnings, d.Record.Name+" starts empty, and "+hosts[i].Host+" has copies from before: afterwards "+storage.RestoreCommand(d.Record.Name, " --dry-run")+" lists them")
 	}
 	for _, host := range with {
 		if host != on {
-			d.Warnings = append(d.Warnings, host+" has data of "+d.Name+" from before, which is not used: --on "+host+" uses it")
+			d.Plan.Warnings = append(d.Plan.Warnings, host+" has data of "+d.Record.Name+" from before, which is not used: --on "+host+" uses it")
 		}
 	}
 	return plan.Choose(hosts, need, on, copyOn)
@@ -211,28 +211,28 @@ func (d *draft) planRemoval(ctx context.Context) error {
 	if !d.RequireHost() {
 		return nil
 	}
-	objects, err := loadRelease(ctx, d.API, d.Name, &d.Record.Release)
+	objects, err := loadRelease(ctx, d.Kube, d.Record.Name, &d.Record.Release)
 	for _, o := range objects {
 		if !o.Kept() && !d.Record.Removed {
-			d.Goes = append(d.Goes, o.Ref())
+			d.Plan.Goes = append(d.Plan.Goes, o.Ref())
 		}
 	}
-	purge := d.Verb == api.VerbAppPurge
+	purge := d.Request.Verb == api.VerbAppPurge
 	for _, p := range d.Record.Places {
-		where := steps.Dir(d.Name, p.Disk) + " on " + p.Host
+		where := steps.Dir(d.Record.Name, p.Disk) + " on " + p.Host
 		switch {
-		case purge && d.Alive(p.Host):
-			d.Goes = append(d.Goes, where)
+		case purge && d.Hosts.Alive(p.Host):
+			d.Plan.Goes = append(d.Plan.Goes, where)
 		case purge:
-			d.Stays = append(d.Stays, where+", which does not answer: delete it there by hand")
+			d.Plan.Stays = append(d.Plan.Stays, where+", which does not answer: delete it there by hand")
 		default:
-			d.Stays = append(d.Stays, where)
+			d.Plan.Stays = append(d.Plan.Stays, where)
 		}
 	}
-	if namespace := "the namespace " + folder.Namespace(d.Name) + ", with its answers and passwords"; purge {
-		d.Goes = append(d.Goes, namespace)
+	if namespace := "the namespace " + folder.Namespace(d.Record.Name) + ", with its answers and passwords"; purge {
+		d.Plan.Goes = append(d.Plan.Goes, namespace)
 	} else {
-		d.Stays = append(d.Stays, namespace)
+		d.Plan.Stays = append(d.Plan.Stays, namespace)
 	}
 	return err
 }

@@ -43,15 +43,15 @@ func TestCatalogue(t *testing.T) {
 	for _, name := range shelf.Names() {
 		f, err := shelf.Find(name)
 		ok(t, err)
-		a := &tried{ctx, f, &task{storage.NewTerm(ctx, nil, client, NewWorkload).NewTask(&storage.Stored{Record: plan.Record{Name: name}})}}
+		a := &tried{ctx, f, &task{storage.NewTerm(ctx, nil, client, "", NewWorkload).NewTask(&storage.Stored{Record: plan.Record{Name: name}})}}
 		all = append(all, a)
 		t.Run(name, a.installAndUpdate)
 	}
 	for _, a := range all {
-		a.Work = &plan.Work{Verb: api.VerbAppRemove}
+		a.Record.Work = &plan.Work{Verb: api.VerbAppRemove}
 		ok(t, a.prune(ctx, nil))
 		if left := a.versions(t); len(left) != 2 || !strings.HasPrefix(left[0], "configmap/answers") {
-			t.Errorf("%s: want only answers and passwords after its removal, not %v", a.Name, left)
+			t.Errorf("%s: want only answers and passwords after its removal, not %v", a.Record.Name, left)
 		}
 	}
 }
@@ -67,8 +67,8 @@ func (a *tried) installAndUpdate(t *testing.T) {
 	if len(wrong) > 0 {
 		t.Fatalf("the defaults do not do: %v", wrong)
 	}
-	at := plan.Address{Host: a.Name, Port: a.f.Door().NodePort}
-	ok(t, a.API.Apply(a.ctx, in(a.Name, ""), folder.NamespaceOf(a.Name, a.f.Level)))
+	at := plan.Address{Host: a.Record.Name, Port: a.f.Door().NodePort}
+	ok(t, a.Kube.Apply(a.ctx, in(a.Record.Name, ""), folder.NamespaceOf(a.Record.Name, a.f.Level)))
 	objects := a.f.Render(answers, at, "10.0.0.1")
 	a.applyRelease(t, objects)
 	first := a.versions(t)
@@ -77,14 +77,14 @@ func (a *tried) installAndUpdate(t *testing.T) {
 	}
 
 	// Pod Security judges pods, and only the controllers would make those.
-	ok(t, a.API.Create(a.ctx, in(a.Name, "/serviceaccounts"), folder.New(a.Name, "v1", "ServiceAccount", "default", folder.Object{}), nil))
+	ok(t, a.Kube.Create(a.ctx, in(a.Record.Name, "/serviceaccounts"), folder.New(a.Record.Name, "v1", "ServiceAccount", "default", folder.Object{}), nil))
 	for _, o := range objects {
 		var d struct {
 			Spec struct{ Template struct{ Spec folder.Object } }
 		}
 		if text, _ := json.Marshal(o); o.Runs() && json.Unmarshal(text, &d) == nil {
 			try := func() error {
-				return a.API.Create(a.ctx, in(a.Name, "/pods?dryRun=All"), folder.New(a.Name, "v1", "Pod", "a", folder.Object{"spec": d.Spec.Template.Spec}), nil)
+				return a.Kube.Create(a.ctx, in(a.Record.Name, "/pods?dryRun=All"), folder.New(a.Record.Name, "v1", "Pod", "a", folder.Object{"spec": d.Spec.Template.Spec}), nil)
 			}
 			ok(t, try())
 			d.Spec.Template.Spec["hostPID"] = true
@@ -100,38 +100,38 @@ func (a *tried) installAndUpdate(t *testing.T) {
 	ok(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), a.f.Version, "99.1")), &objects))
 	a.applyRelease(t, objects)
 	var d json.RawMessage
-	if ok(t, a.API.Get(a.ctx, deploymentsOf(a.Name), &d)); !strings.Contains(string(d), "99.1") {
+	if ok(t, a.Kube.Get(a.ctx, deploymentsOf(a.Record.Name), &d)); !strings.Contains(string(d), "99.1") {
 		t.Error("the update has not changed the image")
 	}
 }
 
 // applyRelease takes the part of an install or update that the API sees.
 func (a *tried) applyRelease(t *testing.T, objects []folder.Object) {
-	d := &draft{Draft: a.NewDraft(storage.Request{Order: api.Order{To: a.Name}}, a.Stored)}
+	d := &draft{Draft: a.NewDraft(storage.Request{Order: api.Order{To: a.Record.Name}})}
 	for _, o := range objects {
-		ok(t, d.try(a.ctx, o, a.Release.Number > 0))
+		ok(t, d.try(a.ctx, o, a.Record.Release.Number > 0))
 	}
-	if len(d.Obstacles)+len(d.ByHand) > 0 {
-		t.Fatalf("refused: %q; changed by hand: %q", d.Obstacles, d.ByHand)
+	if len(d.Plan.Obstacles)+len(d.Plan.ByHand) > 0 {
+		t.Fatalf("refused: %q; changed by hand: %q", d.Plan.Obstacles, d.Plan.ByHand)
 	}
-	next := &plan.Release{Number: a.Release.Number + 1, Level: a.f.Level}
-	a.Work = &plan.Work{Verb: api.VerbAppUpdate, Next: next}
-	ok(t, saveRelease(a.ctx, a.API, a.Name, next.Number, objects))
+	next := &plan.Release{Number: a.Record.Release.Number + 1, Level: a.f.Level}
+	a.Record.Work = &plan.Work{Verb: api.VerbAppUpdate, Next: next}
+	ok(t, saveRelease(a.ctx, a.Kube, a.Record.Name, next.Number, objects))
 	ok(t, a.apply(a.ctx))
-	a.Release = *next
+	a.Record.Release = *next
 }
 
 // versions lists the objects of the release that are there, each with its resource version.
 func (a *tried) versions(t *testing.T) (out []string) {
-	objects, err := loadRelease(a.ctx, a.API, a.Name, &a.Release)
+	objects, err := loadRelease(a.ctx, a.Kube, a.Record.Name, &a.Record.Release)
 	ok(t, err)
 	for _, o := range objects {
 		var is struct {
 			Metadata struct{ ResourceVersion, DeletionTimestamp string }
 		}
-		path, err := objectPath(a.ctx, a.API, folder.Namespace(a.Name), o)
+		path, err := objectPath(a.ctx, a.Kube, folder.Namespace(a.Record.Name), o)
 		ok(t, err)
-		if ok(t, a.API.Get(a.ctx, path, &is)); is.Metadata.ResourceVersion != "" && is.Metadata.DeletionTimestamp == "" {
+		if ok(t, a.Kube.Get(a.ctx, path, &is)); is.Metadata.ResourceVersion != "" && is.Metadata.DeletionTimestamp == "" {
 			out = append(out, o.Ref()+"@"+is.Metadata.ResourceVersion)
 		}
 	}

@@ -21,26 +21,26 @@ func (d *draft) planRelease(ctx context.Context) error {
 	var namespace storage.Metadata
 	var plain storage.ConfigMap
 	var passwords secret
-	all, err := d.Records(ctx, d.workload.RecordQuery())
+	all, err := d.workload.env.Records.List(ctx, d.workload.RecordQuery())
 	if err != nil {
 		return err
 	}
-	old, err := loadRelease(ctx, d.API, d.Name, &was)
+	old, err := loadRelease(ctx, d.Kube, d.Record.Name, &was)
 	if err != nil {
 		return err
 	}
 	for path, into := range map[string]any{"": &namespace, "/configmaps/" + folder.Answers: &plain, "/secrets/" + folder.Passwords: &passwords} {
-		if err := d.API.Get(ctx, in(d.Name, path), into); err != nil {
+		if err := d.Kube.Get(ctx, in(d.Record.Name, path), into); err != nil {
 			return err
 		}
 	}
 	there := namespace.Metadata.UID != ""
 	switch {
 	case namespace.Metadata.DeletionTimestamp != "":
-		d.Refuse("the namespace %s is being deleted: try again when `kubectl get namespace %[1]s` finds it no more", folder.Namespace(d.Name))
-	case there && namespace.Metadata.Labels[folder.Label] != d.Name:
-		d.Refuse("the namespace %s is there, and relevo has not made it: delete it, or copy the folder to %s under another name", folder.Namespace(d.Name), folder.Own)
-	case d.Record.IsNew() && len(all) >= storage.MaxRecords:
+		d.Refuse("the namespace %s is being deleted: try again when `kubectl get namespace %[1]s` finds it no more", folder.Namespace(d.Record.Name))
+	case there && namespace.Metadata.Labels[folder.Label] != d.Record.Name:
+		d.Refuse("the namespace %s is there, and relevo has not made it: delete it, or copy the folder to %s under another name", folder.Namespace(d.Record.Name), folder.Own)
+	case d.IsNew() && len(all) >= storage.MaxRecords:
 		d.Refuse("a cluster can have %d applications: purge one", storage.MaxRecords)
 	}
 	before := map[string]string{}
@@ -48,35 +48,35 @@ func (d *draft) planRelease(ctx context.Context) error {
 	for key, value := range passwords.Data {
 		before[key] = string(value)
 	}
-	answers, wrong := f.Answer(d.App.Answers, before)
+	answers, wrong := f.Answer(d.Request.App.Answers, before)
 	at := d.address(f)
 	d.Next = &plan.Release{Number: was.Number + 1, Info: f.AppInfo, Sum: f.Sum(), Own: f.Own, Data: f.Data, Level: f.Level, Address: at}
-	if d.Obstacles = append(d.Obstacles, wrong...); len(d.Obstacles) > 0 {
+	if d.Plan.Obstacles = append(d.Plan.Obstacles, wrong...); len(d.Plan.Obstacles) > 0 {
 		return nil
 	}
-	d.objects, d.Before, d.NewLogins = f.Render(answers, at, d.VIP), was.Info.Version, logins(f, answers, before, d.App.Answers)
-	if older(f.Version, d.Before) {
-		d.Warnings = append(d.Warnings, "this goes back from "+d.Before+" to "+f.Version+", which may not read the data")
+	d.objects, d.Plan.Before, d.NewLogins = f.Render(answers, at, d.VIP), was.Info.Version, logins(f, answers, before, d.Request.App.Answers)
+	if older(f.Version, d.Plan.Before) {
+		d.Plan.Warnings = append(d.Plan.Warnings, "this goes back from "+d.Plan.Before+" to "+f.Version+", which may not read the data")
 	}
 	if at.Port < 30000 || at.Port > 32767 { // the API does not tell its range, and checks it in no dry run
-		d.Warnings = append(d.Warnings, fmt.Sprintf("Kubernetes will refuse the port %d, unless you have widened its --service-node-port-range from 30000-32767", at.Port))
+		d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("Kubernetes will refuse the port %d, unless you have widened its --service-node-port-range from 30000-32767", at.Port))
 	}
 	if uncopied := folder.TemplatesOf(d.objects).Uncopied(); uncopied != "" {
-		d.Warnings = append(d.Warnings, uncopied)
+		d.Plan.Warnings = append(d.Plan.Warnings, uncopied)
 	}
 	if f.Level != folder.Restricted {
-		d.Warnings = append(d.Warnings, "its pods get the rights of Pod Security "+f.Level+": "+f.LevelWhy)
+		d.Plan.Warnings = append(d.Plan.Warnings, "its pods get the rights of Pod Security "+f.Level+": "+f.LevelWhy)
 	}
-	if d.Record.IsNew() {
-		volume, claim := folder.VolumeOf(d.Name, "")
-		d.Makes = []string{"namespace/" + folder.Namespace(d.Name), volume.Ref(), claim.Ref()}
+	if d.IsNew() {
+		volume, claim := folder.VolumeOf(d.Record.Name, "")
+		d.Plan.Makes = []string{"namespace/" + folder.Namespace(d.Record.Name), volume.Ref(), claim.Ref()}
 	}
 	for _, o := range old {
 		if !d.Record.Removed && !slices.ContainsFunc(d.objects, func(n folder.Object) bool { return n.Ref() == o.Ref() }) {
-			d.Goes = append(d.Goes, o.Ref())
+			d.Plan.Goes = append(d.Plan.Goes, o.Ref())
 		}
 	}
-	if err := d.checkAddress(ctx, at); err != nil || len(d.Obstacles) > 0 {
+	if err := d.checkAddress(ctx, at); err != nil || len(d.Plan.Obstacles) > 0 {
 		return err
 	}
 	for _, o := range d.objects {
@@ -84,14 +84,14 @@ func (d *draft) planRelease(ctx context.Context) error {
 			return err
 		}
 	}
-	d.Idle = d.Verb == api.VerbAppUpdate && d.Record.Half == nil && was.Sum == d.Next.Sum && storage.Same(old, d.objects) && len(d.Makes)+len(d.ByHand) == 0 && d.App.Every+d.App.CopyOn == ""
+	d.Idle = d.Request.Verb == api.VerbAppUpdate && d.Record.Half == nil && was.Sum == d.Next.Sum && storage.Same(old, d.objects) && len(d.Plan.Makes)+len(d.Plan.ByHand) == 0 && d.Request.App.Every+d.Request.App.CopyOn == ""
 	return nil
 }
 
 func (d *draft) address(f *folder.Folder) plan.Address {
-	spec, at := d.App, d.Record.Release.Address
+	spec, at := d.Request.App, d.Record.Release.Address
 	at.Scheme, at.Port = f.Door().Name, cmp.Or(spec.Port, at.Port, f.Door().NodePort)
-	at.Host = cmp.Or(strings.TrimSuffix(strings.ToLower(spec.Host), ".local"), at.Host, d.Name)
+	at.Host = cmp.Or(strings.TrimSuffix(strings.ToLower(spec.Host), ".local"), at.Host, d.Record.Name)
 	if at.Cloudy = at.Cloudy || d.Record.Release.Number == 0; spec.Cloudy != nil {
 		at.Cloudy = *spec.Cloudy
 	}
@@ -126,9 +126,9 @@ func (d *draft) checkAddress(ctx context.Context, at plan.Address) error {
 		d.Refuse("%s.local is the name of a host: choose another with --host", at.Host)
 	}
 	var services kube.APIServiceList
-	err := d.API.Get(ctx, "/api/v1/services", &services)
+	err := d.Kube.Get(ctx, "/api/v1/services", &services)
 	for _, s := range services.Items {
-		if s.Namespace == folder.Namespace(d.Name) {
+		if s.Namespace == folder.Namespace(d.Record.Name) {
 			continue
 		}
 		if strings.EqualFold(s.Annotations["relevo.dev/host"], at.Host) {
@@ -151,7 +151,7 @@ func (d *draft) checkAddress(ctx context.Context, at plan.Address) error {
 // try has the API check an object, and notes whether it is new or was changed by hand. Without its namespace it is
 // tried in default, under another name.
 func (d *draft) try(ctx context.Context, o folder.Object, inOwn bool) error {
-	namespace, tried := folder.Namespace(d.Name), o
+	namespace, tried := folder.Namespace(d.Record.Name), o
 	if !inOwn {
 		namespace, tried = "default", maps.Clone(o)
 		meta, _ := o["metadata"].(map[string]any)
@@ -160,18 +160,18 @@ func (d *draft) try(ctx context.Context, o folder.Object, inOwn bool) error {
 	}
 	var now storage.Metadata
 	var changed []string
-	path, err := objectPath(ctx, d.API, namespace, tried)
+	path, err := objectPath(ctx, d.Kube, namespace, tried)
 	if err == nil {
-		changed, err = d.API.Conflicts(ctx, path, tried)
+		changed, err = d.Kube.Conflicts(ctx, path, tried)
 	}
 	if err == nil && inOwn {
-		err = d.API.Get(ctx, path, &now)
+		err = d.Kube.Get(ctx, path, &now)
 	}
 	for _, field := range changed {
-		d.ByHand = append(d.ByHand, o.Ref()+": "+field)
+		d.Plan.ByHand = append(d.Plan.ByHand, o.Ref()+": "+field)
 	}
 	if now.Metadata.UID == "" {
-		d.Makes = append(d.Makes, o.Ref())
+		d.Plan.Makes = append(d.Plan.Makes, o.Ref())
 	}
 	switch {
 	case kube.Refused(err):

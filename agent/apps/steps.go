@@ -28,18 +28,18 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 	case plan.Pull:
 		return t.pull(ctx)
 	case StepDirectory:
-		return t.OnHost(ctx, t.On, steps.Make, steps.Args{Data: t.release().Data}, nil)
+		return t.OnHost(ctx, t.Record.On, steps.Make, steps.Args{Data: t.release().Data}, nil)
 	case StepApply:
 		return t.Until(ctx, storage.APILimit, t.apply)
 	case plan.Commit:
-		_ = t.API.Delete(ctx, releasePath(t.Name, t.Release.Number-1)) // else it goes with the namespace
+		_ = t.Kube.Delete(ctx, releasePath(t.Record.Name, t.Record.Release.Number-1)) // else it goes with the namespace
 		return nil
 	case StepRemove:
 		return t.Until(ctx, storage.APILimit, func(ctx context.Context) error { return t.prune(ctx, nil) })
 	case plan.Forget:
-		if why := t.Work.Undoes; why != "" {
+		if why := t.Record.Work.Undoes; why != "" {
 			w.mu.Lock()
-			w.failed[t.Name] = &api.AppFailure{Verb: t.Work.Verb, Why: why}
+			w.failed[t.Record.Name] = &api.AppFailure{Verb: t.Record.Work.Verb, Why: why}
 			w.mu.Unlock()
 		}
 		return t.Until(ctx, storage.APILimit, t.forget)
@@ -50,16 +50,16 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 // pull has the images fetched on the host that will run the application, and on the one that would take it over: the
 // internet may be away by then.
 func (t *task) pull(ctx context.Context) error {
-	first, second := t.On, t.Second
-	if t.Work.Verb == api.VerbAppMove || t.Work.Prefetches() {
-		first, second = t.Work.To, plan.Place{}
+	first, second := t.Record.On, t.Record.Second
+	if t.Record.Work.Verb == api.VerbAppMove || t.Record.Work.Prefetches() {
+		first, second = t.Record.Work.To, plan.Place{}
 	}
 	var objects []folder.Object
 	err := t.Until(ctx, storage.APILimit, func(ctx context.Context) (err error) { objects, err = t.wanted(ctx); return err })
 	if err == nil {
 		err = t.pullOn(ctx, first, objects)
 	}
-	if err == nil && t.Alive(second.Host) {
+	if err == nil && t.Hosts.Alive(second.Host) {
 		if err := t.pullOn(ctx, second, objects); err != nil {
 			t.Warn("it could not come back on " + second.Host + " now: " + err.Error())
 		}
@@ -84,25 +84,25 @@ func (t *task) pullOn(ctx context.Context, at plan.Place, objects []folder.Objec
 
 // release returns the one that the work applies.
 func (t *task) release() *plan.Release {
-	if appliesNext(t.Work) {
-		return t.Work.Next
+	if appliesNext(t.Record.Work) {
+		return t.Record.Work.Next
 	}
-	return &t.Release
+	return &t.Record.Release
 }
 
 // wanted returns the objects of that release.
 func (t *task) wanted(ctx context.Context) ([]folder.Object, error) {
-	objects, err := loadRelease(ctx, t.API, t.Name, t.release())
+	objects, err := loadRelease(ctx, t.Kube, t.Record.Name, t.release())
 	if err == nil && objects == nil {
-		err = wait.Permanent(fmt.Errorf("its Secret %s was deleted: `sudo relevo app update %s` makes it again", releaseName(t.release().Number), t.Name))
+		err = wait.Permanent(fmt.Errorf("its Secret %s was deleted: `sudo relevo app update %s` makes it again", releaseName(t.release().Number), t.Record.Name))
 	}
 	return objects, err
 }
 
 func (t *task) applyObject(ctx context.Context, o folder.Object) error {
-	path, err := objectPath(ctx, t.API, folder.Namespace(t.Name), o)
+	path, err := objectPath(ctx, t.Kube, folder.Namespace(t.Record.Name), o)
 	if err == nil {
-		err = t.API.Apply(ctx, path, o)
+		err = t.Kube.Apply(ctx, path, o)
 	}
 	if err != nil {
 		return fmt.Errorf("apply %s: %w", o.Ref(), err)
@@ -127,22 +127,22 @@ func (t *task) apply(ctx context.Context) error {
 }
 
 func (t *task) applyObjects(ctx context.Context, release *plan.Release, objects []folder.Object) error {
-	if err := t.API.Apply(ctx, in(t.Name, ""), folder.NamespaceOf(t.Name, release.Level)); err != nil {
+	if err := t.Kube.Apply(ctx, in(t.Record.Name, ""), folder.NamespaceOf(t.Record.Name, release.Level)); err != nil {
 		return err
 	}
-	volume, claim := folder.VolumeOf(t.Name, steps.Path(t.Name))
+	volume, claim := folder.VolumeOf(t.Record.Name, steps.Path(t.Record.Name))
 	path := "/api/v1/persistentvolumes/" + volume.Name()
 	var was storage.Metadata
-	if err := t.API.Get(ctx, path, &was); err != nil {
+	if err := t.Kube.Get(ctx, path, &was); err != nil {
 		return err
 	}
 	if was.Status.Phase == "Released" || was.Metadata.DeletionTimestamp != "" { // It would take no other claim.
-		if err := t.API.Delete(ctx, path); err != nil {
+		if err := t.Kube.Delete(ctx, path); err != nil {
 			return err
 		}
 		return fmt.Errorf("waiting for the old PersistentVolume %s to be deleted", volume.Name())
 	}
-	if err := t.API.Apply(ctx, path, volume); err != nil {
+	if err := t.Kube.Apply(ctx, path, volume); err != nil {
 		return err
 	}
 	for _, o := range append([]folder.Object{claim}, objects...) {
@@ -155,8 +155,8 @@ func (t *task) applyObjects(ctx context.Context, release *plan.Release, objects 
 
 // prune deletes what relevo has applied, but for some objects and the answers.
 func (t *task) prune(ctx context.Context, but []folder.Object) error {
-	for _, release := range t.Releases() {
-		objects, err := loadRelease(ctx, t.API, t.Name, release)
+	for _, release := range t.Record.Releases() {
+		objects, err := loadRelease(ctx, t.Kube, t.Record.Name, release)
 		if err != nil {
 			return err
 		}
@@ -164,9 +164,9 @@ func (t *task) prune(ctx context.Context, but []folder.Object) error {
 			if o.Kept() || slices.ContainsFunc(but, func(k folder.Object) bool { return k.Ref() == o.Ref() }) {
 				continue
 			}
-			path, err := objectPath(ctx, t.API, folder.Namespace(t.Name), o)
+			path, err := objectPath(ctx, t.Kube, folder.Namespace(t.Record.Name), o)
 			if err == nil {
-				err = t.API.Delete(ctx, path)
+				err = t.Kube.Delete(ctx, path)
 			}
 			if err != nil && !errors.Is(err, kube.ErrKind) {
 				return err
@@ -196,10 +196,10 @@ type deployment struct {
 // scale scales the Deployments, and returns them as they were.
 func (t *task) scale(ctx context.Context, replicas int) ([]deployment, error) {
 	var list struct{ Items []deployment }
-	err := t.API.Get(ctx, deploymentsOf(t.Name)+"?labelSelector="+folder.Label, &list)
+	err := t.Kube.Get(ctx, deploymentsOf(t.Record.Name)+"?labelSelector="+folder.Label, &list)
 	for _, d := range list.Items {
 		if d.Spec.Replicas != replicas {
-			err = cmp.Or(err, t.API.Merge(ctx, deploymentsOf(t.Name)+"/"+d.Metadata.Name+"/scale", folder.Object{"spec": folder.Object{"replicas": replicas}}, nil))
+			err = cmp.Or(err, t.Kube.Merge(ctx, deploymentsOf(t.Record.Name)+"/"+d.Metadata.Name+"/scale", folder.Object{"spec": folder.Object{"replicas": replicas}}, nil))
 		}
 	}
 	return list.Items, err
@@ -209,12 +209,12 @@ func (t *task) start(ctx context.Context) error {
 	if err := t.LabelHost(ctx); err != nil {
 		return err
 	}
-	if !t.Runs() && !appliesNext(t.Work) {
+	if !t.Record.Runs() && !appliesNext(t.Record.Work) {
 		return nil
 	}
 	all, err := t.scale(ctx, 1)
 	if err == nil && len(all) == 0 {
-		return wait.Permanent(fmt.Errorf("its Deployment was deleted: `sudo relevo app update %s` makes it again", t.Name))
+		return wait.Permanent(fmt.Errorf("its Deployment was deleted: `sudo relevo app update %s` makes it again", t.Record.Name))
 	}
 	return err
 }
@@ -225,7 +225,7 @@ func (t *task) endPods(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
-	pods, err := t.API.Pods(ctx, folder.Namespace(t.Name), folder.Label)
+	pods, err := t.Kube.Pods(ctx, folder.Namespace(t.Record.Name), folder.Label)
 	if err != nil {
 		return err
 	}
@@ -242,16 +242,16 @@ func (t *task) endPods(ctx context.Context, force bool) error {
 
 // await waits until each Deployment has a pod that is ready, and the virtual IP leads there.
 func (t *task) await(ctx context.Context) error {
-	if !t.Runs() && !appliesNext(t.Work) {
+	if !t.Record.Runs() && !appliesNext(t.Record.Work) {
 		return nil
 	}
 	err := t.Until(ctx, storage.StartLimit, func(ctx context.Context) error {
 		var list struct{ Items []deployment }
-		pods, err := t.API.Pods(ctx, folder.Namespace(t.Name), folder.Label)
+		pods, err := t.Kube.Pods(ctx, folder.Namespace(t.Record.Name), folder.Label)
 		if err != nil {
 			return err
 		}
-		if err := t.API.Get(ctx, deploymentsOf(t.Name)+"?labelSelector="+folder.Label, &list); err != nil {
+		if err := t.Kube.Get(ctx, deploymentsOf(t.Record.Name)+"?labelSelector="+folder.Label, &list); err != nil {
 			return err
 		}
 		pods = slices.DeleteFunc(pods, func(p kube.Pod) bool { return p.Metadata.DeletionTimestamp != "" })
@@ -262,7 +262,7 @@ func (t *task) await(ctx context.Context) error {
 				}
 			}
 		}
-		return t.PodsReady(ctx, pods, max(1, len(list.Items)), t.Work.Verb == api.VerbAppMove)
+		return t.PodsReady(ctx, pods, max(1, len(list.Items)), t.Record.Work.Verb == api.VerbAppMove)
 	})
 	door := net.JoinHostPort(t.VIP, strconv.Itoa(t.release().Address.Port))
 	if err == nil && t.Until(ctx, nodePortTimeout, func(ctx context.Context) error { return t.Hosts.Reach(ctx, door, time.Second) }) != nil {
@@ -275,9 +275,9 @@ func (t *task) await(ctx context.Context) error {
 func (t *task) forget(ctx context.Context) error {
 	t.Tombstone(ctx)
 	err := t.Label(ctx, "")
-	for _, path := range []string{"/api/v1/persistentvolumes/" + steps.VolumeName(t.Name), in(t.Name, ""), in(t.Name, "/configmaps/"+recordName)} {
+	for _, path := range []string{"/api/v1/persistentvolumes/" + steps.VolumeName(t.Record.Name), in(t.Record.Name, ""), in(t.Record.Name, "/configmaps/"+recordName)} {
 		if err == nil || kube.IsConflict(err) { // a namespace that is being deleted
-			err = t.API.Delete(ctx, path)
+			err = t.Kube.Delete(ctx, path)
 		}
 	}
 	return err

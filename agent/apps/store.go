@@ -50,7 +50,7 @@ func objectPath(ctx context.Context, client storage.Kubernetes, namespace string
 func (t *workload) Objects(ctx context.Context, r *plan.Record) (json.RawMessage, error) {
 	releases := map[int][]folder.Object{} // by number
 	for _, release := range r.Releases() {
-		objects, err := loadRelease(ctx, t.API, r.Name, release)
+		objects, err := loadRelease(ctx, t.env.Kube, r.Name, release)
 		if err != nil {
 			return nil, err
 		}
@@ -72,7 +72,7 @@ func (t *task) rebuild(ctx context.Context, r *plan.Record, releases map[int][]f
 	if err := t.Label(ctx, ""); err != nil {
 		return err
 	}
-	if err := t.API.Apply(ctx, in(t.Name, ""), folder.NamespaceOf(t.Name, r.Shown().Level)); err != nil {
+	if err := t.Kube.Apply(ctx, in(t.Record.Name, ""), folder.NamespaceOf(t.Record.Name, r.Shown().Level)); err != nil {
 		return err
 	}
 	var objects []folder.Object
@@ -85,11 +85,11 @@ func (t *task) rebuild(ctx context.Context, r *plan.Record, releases map[int][]f
 		if err := t.prune(ctx, objects); err != nil {
 			return err
 		}
-	case release.Number != t.Release.Number: // The old image must not get the data.
+	case release.Number != t.Record.Release.Number: // The old image must not get the data.
 		r.Work, r.Half = nil, release
 	}
 	for number, objects := range releases {
-		if err := saveRelease(ctx, t.API, t.Name, number, objects); err != nil {
+		if err := saveRelease(ctx, t.Kube, t.Record.Name, number, objects); err != nil {
 			return err
 		}
 	}

@@ -23,15 +23,15 @@ const (
 // workload implements [storage.Workload] for applications.
 type workload struct {
 	Rules
-	*storage.Term
+	env storage.Env
 
 	mu     sync.Mutex
 	failed map[string]*api.AppFailure // installs that were rolled back, and have no record any more
 }
 
 // NewWorkload is the [storage.Kind] of applications.
-func NewWorkload(t *storage.Term) storage.Workload {
-	return &workload{Term: t, failed: map[string]*api.AppFailure{}}
+func NewWorkload(env storage.Env) storage.Workload {
+	return &workload{env: env, failed: map[string]*api.AppFailure{}}
 }
 
 // in returns the path of objects of the core group in the namespace of an application.
@@ -60,7 +60,7 @@ func (*workload) MarkMisfits(context.Context, *plan.Record, []plan.HostInfo, []k
 func (*workload) Tied(context.Context, *plan.Record, plan.Place) (string, error) { return "", nil }
 
 func (t *workload) Pods(ctx context.Context, r *plan.Record) ([]kube.Pod, error) {
-	return t.API.Pods(ctx, folder.Namespace(r.Name), folder.Label)
+	return t.env.Kube.Pods(ctx, folder.Namespace(r.Name), folder.Label)
 }
 
 func (t *workload) Templates(ctx context.Context, r *plan.Record) (podspec.Templates, error) {
@@ -76,7 +76,7 @@ func (t *workload) templates(ctx context.Context, path string) (map[string]podsp
 			Spec     struct{ Template podspec.Template }
 		}
 	}
-	err := t.API.Get(ctx, path+"?labelSelector="+folder.Label, &list)
+	err := t.env.Kube.Get(ctx, path+"?labelSelector="+folder.Label, &list)
 	all := map[string]podspec.Templates{}
 	for _, d := range list.Items {
 		all[d.Metadata.Namespace] = append(all[d.Metadata.Namespace], d.Spec.Template)
@@ -100,14 +100,14 @@ func (t *workload) States(ctx context.Context) (states []api.App, err error) {
 
 // list tells how the installed applications are.
 func (t *workload) list(ctx context.Context) (out []installed, err error) {
-	all, err := t.Records(ctx, t.RecordQuery())
+	all, err := t.env.Records.List(ctx, t.RecordQuery())
 	if err != nil {
 		return nil, err
 	}
 	var pods []kube.Pod
 	var templates map[string]podspec.Templates
 	if len(all) > 0 {
-		if pods, err = t.API.Pods(ctx, "", folder.Label); err != nil {
+		if pods, err = t.env.Kube.Pods(ctx, "", folder.Label); err != nil {
 			return nil, err
 		}
 		if templates, err = t.templates(ctx, "/apis/apps/v1/deployments"); err != nil {
@@ -116,14 +116,14 @@ func (t *workload) list(ctx context.Context) (out []installed, err error) {
 	}
 	for _, s := range all {
 		own := slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool { return p.Metadata.Namespace != folder.Namespace(s.Name) })
-		a := t.Describe(&s.Record, own)
-		if a.State == api.AppDown && s.Half == nil && t.Alive(s.On.Host) && t.LacksNode(ctx, s.On) {
+		a := t.env.Records.Describe(&s.Record, own)
+		if a.State == api.AppDown && s.Half == nil && t.env.Hosts.Alive(s.On.Host) && storage.LacksNode(ctx, t.env.Kube, s.On) {
 			a.Why = s.On.Host + ", which has its data, is not a Node any more: `sudo relevo app move " + s.Name + "` moves it without loss"
 		}
 		storage.AddUncopied(&a, templates[folder.Namespace(s.Name)])
 		out = append(out, installed{a, s.Shown().Sum})
-		if !t.Watches(s.Name) { // a person has restored its namespace
-			t.Enqueue(s.Name)
+		if !t.env.Records.Watches(s.Name) { // a person has restored its namespace
+			t.env.Records.Enqueue(s.Name)
 		}
 	}
 	t.mu.Lock()

@@ -28,25 +28,25 @@ import (
 
 func (d *Draft) planCopyForBackup() {
 	switch record := d.Record; {
-	case !d.Alive(record.On.Host):
+	case !d.Hosts.Alive(record.On.Host):
 		d.Refuse("%s, which has its data, does not answer", record.On.Host)
-	case d.Alive(record.Second.Host):
+	case d.Hosts.Alive(record.Second.Host):
 		d.Target = record.Second
 	default:
 		d.Target = record.On
 	}
-	d.BackupBoard, d.BackupDisk = d.Target.Host, d.Target.Disk
+	d.Plan.BackupBoard, d.Plan.BackupDisk = d.Target.Host, d.Target.Disk
 }
 
 func (d *Draft) planFromBackup(ctx context.Context) error {
-	record, b, on := d.Record, d.App.Backup, d.ParseHost(d.App.On)
-	hosts, err := d.Survey(ctx, &record.Record, steps.Args{})
+	record, b, on := d.Record, d.Request.App.Backup, d.ParseHost(d.Request.App.On)
+	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil {
 		return err
 	}
 	// After `relevo init --restore` a new host may be the Node that the old one was.
 	heir := slices.IndexFunc(hosts, func(o plan.HostInfo) bool { return o.Node == record.On.Node })
-	if heir < 0 && !d.Alive(record.On.Host) && !d.IsOff(&record.Record) {
+	if heir < 0 && !d.Hosts.Alive(record.On.Host) && !d.controller.IsOff(record) {
 		d.Refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %[1]s`", record.On.Host)
 		return nil
 	}
@@ -59,11 +59,11 @@ func (d *Draft) planFromBackup(ctx context.Context) error {
 	}
 	var why []string
 	d.Target, why = plan.Choose(hosts, need, on, "")
-	d.Obstacles = append(d.Obstacles, why...)
-	d.Warnings = append(d.Warnings, "it starts from the backup, and lacks what was written since; the data that it has now is put aside")
+	d.Plan.Obstacles = append(d.Plan.Obstacles, why...)
+	d.Plan.Warnings = append(d.Plan.Warnings, "it starts from the backup, and lacks what was written since; the data that it has now is put aside")
 	d.warnOfClaimAges(b.At, nil)
 	if b.Version != record.Release.Info.Version {
-		d.Warnings = append(d.Warnings, fmt.Sprintf("the data was written by version %.40s, and %s gets it", b.Version, record.Release.Info.Version))
+		d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("the data was written by version %.40s, and %s gets it", b.Version, record.Release.Info.Version))
 	}
 	return nil
 }

@@ -104,7 +104,7 @@ func (t *Term) cover(ctx context.Context, r *plan.Record, revision steps.Revisio
 	if err := t.Hosts.Call(ctx, r.On.Host, PathLeaseCover, c, nil); err != nil {
 		return fmt.Errorf("%s holds no lease: %w", r.On.Host, err)
 	}
-	if !r.Work.Automatic() && t.Alive(r.Second.Host) { // Else the API is busy, or the obstacle is plain.
+	if !r.Work.Automatic() && t.Hosts.Alive(r.Second.Host) { // Else the API is busy, or the obstacle is plain.
 		err = t.checkSecond(ctx, r, r.Second)
 	}
 	if err == nil && len(c.Sums()) < len(pods) {

@@ -33,7 +33,7 @@ func (t *Term) setGuard(a *worker, s *Stored) {
 	case s.Leased() && a.endGuard == nil:
 		ctx, cancel := context.WithCancel(t.ctx)
 		a.endGuard = cancel
-		t.wg.Go(func() { t.API.WakeOnChange(ctx, "/api/v1/namespaces/"+t.names(a.name).Namespace+"/pods", a.look) })
+		t.wg.Go(func() { t.Kube.WakeOnChange(ctx, "/api/v1/namespaces/"+t.names(a.name).Namespace+"/pods", a.look) })
 		t.wg.Go(func() { t.guard(ctx, a) })
 	case !s.Leased() && a.endGuard != nil:
 		a.endGuard()
@@ -96,7 +96,7 @@ func (t *Term) guard(ctx context.Context, a *worker) {
 // checkPrimary keeps the fence of a live primary up to date. For a silent one it decides whether the volume moves.
 func (t *Term) checkPrimary(ctx context.Context, state memo) guarded {
 	primary := state.record.On.Host
-	report := guarded{host: primary, alive: t.Alive(primary)}
+	report := guarded{host: primary, alive: t.Hosts.Alive(primary)}
 	if !report.alive {
 		report.decision = t.observeAndDecide(ctx, state, plan.DecideFailover)
 	} else if err := t.cover(ctx, &state.record, state.revision); err != nil {
@@ -158,7 +158,7 @@ func (t *Term) checkSecond(ctx context.Context, r *plan.Record, at plan.Place) e
 	if at.Host == "" {
 		return errors.New("no other host takes its copies")
 	}
-	nodes, err := t.API.NodeList(ctx)
+	nodes, err := t.Kube.NodeList(ctx)
 	if err != nil {
 		return err
 	}
@@ -172,13 +172,13 @@ func (t *Term) checkSecond(ctx context.Context, r *plan.Record, at plan.Place) e
 
 // beginFailover acts on the guard's verdict, and reports whether it has changed the record.
 func (t *Task) beginFailover() bool {
-	request, requested := t.a.takeFailoverRequest()
-	if !requested || request.host != t.On.Host || t.Alive(t.On.Host) || !t.CanFailOver() {
+	request, requested := t.worker.takeFailoverRequest()
+	if !requested || request.host != t.Record.On.Host || t.Hosts.Alive(t.Record.On.Host) || !t.Record.CanFailOver() {
 		return false
 	}
-	t.remember(t.a, func(m *memo) { m.attempted = time.Now() })
-	t.log.Warn("the lease of a lost host has ended: its volume moves", "volume", api.AppSubject(t.Name), "from", t.On.Host, "to", t.Copy.Place.Host)
-	t.BeginFailover(request.decision.LastHeard, jobs.NewID())
+	t.updateState(func(m *memo) { m.attempted = time.Now() })
+	t.controller.log.Warn("the lease of a lost host has ended: its volume moves", "volume", api.AppSubject(t.Record.Name), "from", t.Record.On.Host, "to", t.Record.Copy.Place.Host)
+	t.Record.BeginFailover(request.decision.LastHeard, jobs.NewID())
 	return true
 }
 
@@ -188,16 +188,16 @@ func (t *Task) revoke(ctx context.Context) error {
 		return nil
 	}
 	return t.Until(ctx, revokeLimit, func(ctx context.Context) error {
-		if t.Alive(t.On.Host) {
-			return wait.Permanent(errBack(t.On.Host))
+		if t.Hosts.Alive(t.Record.On.Host) {
+			return wait.Permanent(errBack(t.Record.On.Host))
 		}
-		maps.DeleteFunc(t.a.witnesses, func(_ string, w witness) bool { return !w.failed.IsZero() })
+		maps.DeleteFunc(t.worker.witnesses, func(_ string, w witness) bool { return !w.failed.IsZero() })
 		if err := t.publish(ctx); err != nil {
 			return err
 		}
-		decision := t.observeAndDecide(ctx, t.memoOf(t.Name), plan.DecideRevoked)
+		decision := t.controller.observeAndDecide(ctx, t.controller.memoOf(t.Record.Name), plan.DecideRevoked)
 		if decision.Reason == plan.ReasonLeaseHeld {
-			return wait.Permanent(errBack(t.On.Host))
+			return wait.Permanent(errBack(t.Record.On.Host))
 		}
 		return decision.Err
 	})
@@ -209,16 +209,16 @@ func errBack(host string) error { return fmt.Errorf("%s is back, so nothing is m
 // deleted, so that they can continue, and afterwards, when a kubelet that comes later starts none.
 func (t *Task) confirmLoss(ctx context.Context) error {
 	switch {
-	case !t.Work.Automatic() || t.IsOff(&t.Record):
+	case !t.Record.Work.Automatic() || t.PrimaryIsOff():
 		return nil
-	case t.Alive(t.On.Host):
-		return errBack(t.On.Host)
+	case t.Hosts.Alive(t.Record.On.Host):
+		return errBack(t.Record.On.Host)
 	}
-	nodeLease, err := t.API.NodeLease(ctx, t.On.Node)
+	nodeLease, err := t.Kube.NodeLease(ctx, t.Record.On.Node)
 	if err != nil {
 		return err
 	}
-	return plan.CheckKubelet(t.On.Host, nodeLease.Written, t.Work.Heard)
+	return plan.CheckKubelet(t.Record.On.Host, nodeLease.Written, t.Record.Work.Heard)
 }
 
 // settle waits without a limit: a host that is silent again may still run its deleted pods.
@@ -226,13 +226,13 @@ func (t *Task) settle(ctx context.Context) error {
 	if offSettle {
 		return nil
 	}
-	for !t.IsOff(&t.Record) {
+	for !t.PrimaryIsOff() {
 		pods, err := t.podUIDs(ctx)
-		if err == nil && t.Alive(t.On.Host) {
-			if err = t.Hosts.Ask(ctx, t.On.Host, steps.Release, steps.Args{Name: t.Name, Pods: pods}, nil); err == nil {
+		if err == nil && t.Hosts.Alive(t.Record.On.Host) {
+			if err = t.Hosts.Ask(ctx, t.Record.On.Host, steps.Release, steps.Args{Name: t.Record.Name, Pods: pods}, nil); err == nil {
 				return nil
 			}
-			t.remember(t.a, func(m *memo) { m.note = sanitize.Line(err.Error(), 500) })
+			t.updateState(func(m *memo) { m.note = sanitize.Line(err.Error(), 500) })
 		}
 		if !wait.For(ctx, 2*time.Second) {
 			return ctx.Err()

@@ -25,12 +25,12 @@ const (
 
 // planAuto takes the options of an automatic failover, after the rest of the order is planned.
 func (d *Draft) planAuto(ctx context.Context) error {
-	record, spec := d.Record, d.App
+	record, spec := d.Record, d.Request.App
 	switch asked := spec.AutoFailover; {
 	case asked == nil && spec.FailoverWait == "" && spec.MaxLoss == "" && (record.Auto == nil || spec.Every == ""):
 		return nil
 	case !d.operation().SetsAutoFailover && spec.Every == "":
-		d.Refuse("automatic failover is set with %s", api.AppCommand("copy", d.Name, "--auto-failover"))
+		d.Refuse("automatic failover is set with %s", api.AppCommand("copy", d.Record.Name, "--auto-failover"))
 		return nil
 	case asked != nil && !*asked:
 		if record.Auto != nil && spec.Every == "" && record.Every == autoEvery {
@@ -55,13 +55,13 @@ func (d *Draft) planAuto(ctx context.Context) error {
 	if d.Refused() {
 		return nil
 	}
-	d.AutoFailover = &api.AutoFailover{Wait: d.failoverWait(record.Auto).Seconds(), MaxLoss: record.Auto.MaxLoss.Seconds()}
+	d.Plan.AutoFailover = &api.AutoFailover{Wait: d.controller.failoverWait(record.Auto).Seconds(), MaxLoss: record.Auto.MaxLoss.Seconds()}
 	d.Note(fmt.Sprintf("it is copied every %s while it changes; when its host has been lost for %s, it starts from the last copy by itself, and lacks the later writes",
-		plan.FormatDuration(record.Every), plan.FormatDuration(d.failoverWait(record.Auto))),
+		plan.FormatDuration(record.Every), plan.FormatDuration(d.controller.failoverWait(record.Auto))),
 		"a copy that lacks over "+plan.FormatDuration(record.Auto.MaxLoss)+" waits for you",
 		fmt.Sprintf("a host that cannot reach most voters for %.0f s suspends these pods until it can", d.Hosts.VolumeLease().TTL.Seconds()),
 		"the second host keeps the data twice, so that it can start at once")
-	if spec.FailoverWait != "" && record.Auto.Wait < d.failoverWait(record.Auto)-time.Second {
+	if spec.FailoverWait != "" && record.Auto.Wait < d.controller.failoverWait(record.Auto)-time.Second {
 		d.Note("the wait cannot be shorter than the lease, which follows from lease_ttl")
 	}
 	return d.checkAuto(ctx)
@@ -91,7 +91,7 @@ func (d *Draft) checkAuto(ctx context.Context) error {
 	if !d.Hosts.WatchesPods() {
 		d.Refuse("automatic failover needs candidate.pod_failover, which finds lost hosts: switch it on in relevo.yaml of the candidates")
 	}
-	hosts, err := d.Survey(ctx, &record.Record, steps.Args{Fence: true})
+	hosts, err := d.Survey(ctx, record, steps.Args{Fence: true})
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (d *Draft) checkAuto(ctx context.Context) error {
 		}
 	}
 	if !d.Refused() && !d.operation().Installs {
-		if err := d.checkSecond(ctx, &record.Record, second); err != nil {
+		if err := d.controller.checkSecond(ctx, record, second); err != nil {
 			d.Refuse("it cannot fail over by itself: %v", err)
 		}
 	} else if !d.Refused() && second.Host == "" {
@@ -143,7 +143,7 @@ func (t *Term) exposed(r *plan.Record, m memo) (p api.Problem, found bool) {
 	}
 	forecast := t.forecastFailover(r, m)
 	blocked := m.guarded.decision.Waits()
-	startingUp := m.guarded.host != r.On.Host || !t.HasCopy(r) || m.checked.IsZero() && !blocked
+	startingUp := m.guarded.host != r.On.Host || !HasCopy(t.Hosts, r) || m.checked.IsZero() && !blocked
 	blockedBriefly := blocked && time.Since(m.guarded.since) < exposedAfter
 	if !forecast.Waits() || startingUp || blockedBriefly {
 		return p, false
@@ -173,7 +173,7 @@ func (t *Term) moved(r *plan.Record, back *api.AppReturn) api.Problem {
 // aboutToMove reports whether the host of a record is silent, and the owner need not decide anything yet.
 func (t *Term) aboutToMove(r *plan.Record, m memo) bool {
 	g := m.guarded
-	if !r.Leased() || t.Alive(r.On.Host) || r.Copy == nil || !t.Alive(r.Copy.Place.Host) || t.Hosts.Paused() {
+	if !r.Leased() || t.Hosts.Alive(r.On.Host) || r.Copy == nil || !t.Hosts.Alive(r.Copy.Place.Host) || t.Hosts.Paused() {
 		return false
 	}
 	if r.Revokes() || g.decision.Reason == plan.ReasonLeaseHeld || g.decision.Reason == plan.ReasonStraggler {

@@ -22,6 +22,7 @@ type Hosts interface {
 	Self() string
 	Now() time.Time
 	Member(name string) (gossip.Member, bool)
+	Alive(name string) bool // gossip hears it
 	KnownMembers() []gossip.Member
 	IsVoter(name string) bool
 	IsGuest(name string) bool
@@ -89,6 +90,12 @@ func (m members) LastReturn() (last time.Time) {
 		}
 	}
 	return last
+}
+
+// Alive reports whether gossip hears a host.
+func (m members) Alive(name string) bool {
+	member, _ := m.Member(name)
+	return member.Status == gossip.Alive
 }
 
 func (m members) IsCandidate(name string) bool {

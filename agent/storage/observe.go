@@ -14,7 +14,7 @@ import (
 func (t *Term) observe(record *plan.Record, state memo) plan.Observation {
 	seen := plan.Observation{Now: t.Hosts.Now()}
 	if record.Copy != nil {
-		seen.CopyHostAlive = t.Alive(record.Copy.Place.Host)
+		seen.CopyHostAlive = t.Hosts.Alive(record.Copy.Place.Host)
 		seen.CopyHostRemoved = t.Hosts.WasRemoved(record.Copy.Place.Host)
 		seen.CopyCurrentAt = copied(record, state)
 	}
@@ -52,7 +52,7 @@ func (t *Term) observeAndDecide(ctx context.Context, state memo, decide decider)
 			checksums, err := t.podChecksums(ctx, record)
 			seen.Pods = &plan.Result[[]uint32]{Value: checksums, Err: err}
 		case plan.ProbeKubeletHeard:
-			nodeLease, err := t.API.NodeLease(ctx, record.On.Node)
+			nodeLease, err := t.Kube.NodeLease(ctx, record.On.Node)
 			seen.KubeletHeard = &plan.Result[time.Time]{Value: nodeLease.Written, Err: err}
 		case plan.ProbeCopyConfirmed:
 			var facts steps.Facts
@@ -74,7 +74,7 @@ func (t *Term) askVoters(ctx context.Context, record *plan.Record) *plan.Votes {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, voter := range votes.Voters {
-		if !t.Alive(voter) {
+		if !t.Hosts.Alive(voter) {
 			continue
 		}
 		wg.Go(func() {

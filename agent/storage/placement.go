@@ -25,7 +25,7 @@ func (d *Draft) ParseHost(text string) string {
 	case !steps.ValidDisk(filepath.Clean(disk)) || host == "":
 		d.Refuse("%.100q names no host with a folder: write it as pi2:/mnt/usb", text)
 	case host == d.Record.On.Host && was != filepath.Clean(disk):
-		d.Refuse("its data on %s lies in %s: move it to another host, delete that folder, and move it back", host, steps.Dir(d.Name, was))
+		d.Refuse("its data on %s lies in %s: move it to another host, delete that folder, and move it back", host, steps.Dir(d.Record.Name, was))
 	default:
 		d.Record.Remember(plan.Place{Host: host, Disk: filepath.Clean(disk)})
 	}
@@ -38,12 +38,12 @@ func (d *Draft) PlanMove(ctx context.Context) error {
 		return nil
 	}
 	record := d.Record
-	if !d.Alive(record.On.Host) {
-		d.Refuse("%s is off, so only its copy can move: %s", record.On.Host, RestoreCommand(d.Name, ""))
+	if !d.Hosts.Alive(record.On.Host) {
+		d.Refuse("%s is off, so only its copy can move: %s", record.On.Host, RestoreCommand(d.Record.Name, ""))
 		return nil
 	}
-	to, copyOn := d.ParseHost(d.App.On), d.ParseHost(d.App.CopyOn)
-	hosts, err := d.Survey(ctx, &record.Record, steps.Args{})
+	to, copyOn := d.ParseHost(d.Request.App.On), d.ParseHost(d.Request.App.CopyOn)
+	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil || d.Refused() {
 		return err
 	}
@@ -52,7 +52,7 @@ func (d *Draft) PlanMove(ctx context.Context) error {
 	if to == "" && why != nil {
 		target, why = plan.Choose(hosts, need, "", record.On.Host)
 	}
-	if d.Target, d.Obstacles = target, why; d.Refused() {
+	if d.Target, d.Plan.Obstacles = target, why; d.Refused() {
 		return nil
 	}
 	d.PlanSecond(hosts, need, target, copyOn)
@@ -62,21 +62,21 @@ func (d *Draft) PlanMove(ctx context.Context) error {
 
 // PlanCopy plans a copy, for the second host or for a backup.
 func (d *Draft) PlanCopy(ctx context.Context) error {
-	if d.App.Backup != nil {
+	if d.Request.App.Backup != nil {
 		d.planCopyForBackup()
 		return nil
 	}
 	if !d.RequireHost() {
 		return nil
 	}
-	record, copyOn := d.Record, d.ParseHost(d.App.CopyOn)
-	hosts, err := d.Survey(ctx, &record.Record, steps.Args{})
+	record, copyOn := d.Record, d.ParseHost(d.Request.App.CopyOn)
+	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil || d.Refused() {
 		return err
 	}
-	if d.App.AcceptLoss {
+	if d.Request.App.AcceptLoss {
 		for _, a := range record.Asides {
-			d.Stays = append(d.Stays, filepath.Join(steps.Dir(d.Name, record.Disk(a.Host)), a.Name)+" on "+a.Host+", until you delete it")
+			d.Plan.Stays = append(d.Plan.Stays, filepath.Join(steps.Dir(d.Record.Name, record.Disk(a.Host)), a.Name)+" on "+a.Host+", until you delete it")
 		}
 		record.Asides = nil
 		if record.CameBack != nil && !record.CameBack.Lost.IsZero() {
@@ -86,12 +86,12 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 			record.Stale[i].Lost = false
 		}
 	}
-	if d.App.InPlace != nil {
-		record.InPlace = *d.App.InPlace
+	if d.Request.App.InPlace != nil {
+		record.InPlace = *d.Request.App.InPlace
 	}
 	d.PlanSecond(hosts, record.Need(), record.On, copyOn)
 	if d.Target = record.Second; record.InPlace {
-		d.Warnings = append(d.Warnings, "if "+record.On.Host+" is lost and "+d.Target.Host+" has no room for the data beside its copies, the older copies are deleted")
+		d.Plan.Warnings = append(d.Plan.Warnings, "if "+record.On.Host+" is lost and "+d.Target.Host+" has no room for the data beside its copies, the older copies are deleted")
 	}
 	return nil
 }
@@ -102,20 +102,20 @@ func (d *Draft) PlanSecond(hosts []plan.HostInfo, need plan.Need, runs plan.Plac
 	if named != "" || record.Second.Host == "" {
 		second, why := plan.ChooseSecond(hosts, need, named, runs.Host)
 		switch {
-		case second.Host == "" && (named != "" || d.Verb == api.VerbAppCopy):
-			d.Obstacles = append(d.Obstacles, why...)
+		case second.Host == "" && (named != "" || d.Request.Verb == api.VerbAppCopy):
+			d.Plan.Obstacles = append(d.Plan.Obstacles, why...)
 		case second.Host == "" && d.operation().NeedsCopyTarget:
 			d.Refuse("no other host could take over: %s", strings.Join(why, "; "))
 		case second.Host == "":
-			d.Warnings = append(d.Warnings, "no other host can take its copies, so its data is lost with "+runs.Host+": "+strings.Join(why, "; "))
+			d.Plan.Warnings = append(d.Plan.Warnings, "no other host can take its copies, so its data is lost with "+runs.Host+": "+strings.Join(why, "; "))
 		case len(why) > 0:
-			d.Warnings = append(d.Warnings, "it could not come back on "+second.Host+" now: "+why[0])
+			d.Plan.Warnings = append(d.Plan.Warnings, "it could not come back on "+second.Host+" now: "+why[0])
 		}
 		record.Second, record.Chosen = second, named != ""
 	}
 	for _, h := range hosts {
 		if h.Caveat != "" && (h.Host == runs.Host || h.Host == record.Second.Host) {
-			d.Warnings = append(d.Warnings, "on "+h.Host+", "+h.Caveat)
+			d.Plan.Warnings = append(d.Plan.Warnings, "on "+h.Host+", "+h.Caveat)
 		}
 		if h.Host == record.Second.Host && h.Host != runs.Host && h.Absent == "" && h.Room < roomToStart(h, need.Size) {
 			d.Note(fmt.Sprintf("%s has room for %d MB before its disk is too full for Kubernetes: too little to start there beside older copies", h.Host, max(0, h.Room)>>20))
@@ -126,11 +126,11 @@ func (d *Draft) PlanSecond(hosts []plan.HostInfo, need plan.Need, runs plan.Plac
 // Succeed makes a new record outrank the last one of its name that the disks have, and returns that; nil = there is none.
 func (d *Draft) Succeed(ctx context.Context) *plan.Record {
 	record, states := d.Record, map[string]witness{}
-	d.loadStates(ctx, d.Name, Reachable(d.Hosts), states)
-	latest := latestState(states, record.stamp.Revision)
-	record.stamp.Epoch = d.Hosts.Now().UnixMilli()
-	record.stamp.Outrank(latest.Revision)
-	w := decodeTestimony(d.Name, latest)
+	d.controller.loadStates(ctx, d.Record.Name, Reachable(d.Hosts), states)
+	latest := latestState(states, d.stored.stamp.Revision)
+	d.stored.stamp.Epoch = d.Hosts.Now().UnixMilli()
+	d.stored.stamp.Outrank(latest.Revision)
+	w := decodeTestimony(d.Record.Name, latest)
 	if w == nil {
 		return nil
 	}
@@ -144,11 +144,11 @@ func (d *Draft) Succeed(ctx context.Context) *plan.Record {
 
 // Survey asks all members how they are for an application.
 func (t *Term) Survey(ctx context.Context, r *plan.Record, look steps.Args) (hosts []plan.HostInfo, err error) {
-	nodes, err := t.API.NodeList(ctx)
+	nodes, err := t.Kube.NodeList(ctx)
 	if err != nil {
 		return nil, err
 	}
-	pods, err := t.API.Pods(ctx, "", "")
+	pods, err := t.Kube.Pods(ctx, "", "")
 	if err != nil {
 		return nil, err
 	}

@@ -17,11 +17,11 @@ import (
 // Label gives the label of the data to one Node, after all others have lost it; to none for "".
 func (t *Task) Label(ctx context.Context, node string) error {
 	set := func(node string, value any) error {
-		return t.API.Merge(ctx, "/api/v1/nodes/"+node, object{"metadata": object{"labels": object{t.names(t.Name).NodeLabel: value}}}, nil)
+		return t.Kube.Merge(ctx, "/api/v1/nodes/"+node, object{"metadata": object{"labels": object{t.controller.names(t.Record.Name).NodeLabel: value}}}, nil)
 	}
-	nodes, err := t.API.NodeList(ctx)
+	nodes, err := t.Kube.NodeList(ctx)
 	for _, n := range nodes {
-		if n.Name != node && n.Labels[t.names(t.Name).NodeLabel] != "" {
+		if n.Name != node && n.Labels[t.controller.names(t.Record.Name).NodeLabel] != "" {
 			err = cmp.Or(err, set(n.Name, nil))
 		}
 	}
@@ -33,7 +33,7 @@ func (t *Task) Label(ctx context.Context, node string) error {
 
 // LabelHost lets the pods start on the host that has the data.
 func (t *Task) LabelHost(ctx context.Context) error {
-	err := t.Label(ctx, t.On.Node)
+	err := t.Label(ctx, t.Record.On.Node)
 	if kube.IsNotFound(err) {
 		return wait.Permanent(err)
 	}
@@ -48,7 +48,7 @@ func (t *Task) PodsReady(ctx context.Context, pods []kube.Pod, least int, mayCra
 			continue
 		}
 		why, broken := p.Trouble()
-		err := errors.New(cmp.Or(why, t.API.Warning(ctx, p), "it starts"))
+		err := errors.New(cmp.Or(why, t.Kube.Warning(ctx, p), "it starts"))
 		if broken && !mayCrash {
 			return wait.Permanent(err)
 		}
@@ -66,18 +66,18 @@ func (t *Task) DeletePods(ctx context.Context, pods []kube.Pod, except string, f
 	if len(pods) == 0 {
 		return nil
 	}
-	nodes, err := t.API.NodeList(ctx)
+	nodes, err := t.Kube.NodeList(ctx)
 	if err != nil {
 		return err
 	}
 	for _, p := range pods {
 		path := t.podPath(p.Metadata.Name)
-		if node, _ := NodeNamed(nodes, p.Spec.NodeName); force || node.Off || t.Revokes() {
+		if node, _ := NodeNamed(nodes, p.Spec.NodeName); force || node.Off || t.Record.Revokes() {
 			path += "?gracePeriodSeconds=0"
 		} else if p.Metadata.DeletionTimestamp != "" {
 			continue
 		}
-		if err := t.API.Delete(ctx, path); err != nil {
+		if err := t.Kube.Delete(ctx, path); err != nil {
 			return err
 		}
 	}
@@ -85,25 +85,27 @@ func (t *Task) DeletePods(ctx context.Context, pods []kube.Pod, except string, f
 }
 
 func (t *Task) podPath(pod string) string {
-	return "/api/v1/namespaces/" + t.names(t.Name).Namespace + "/pods/" + pod
+	return "/api/v1/namespaces/" + t.controller.names(t.Record.Name).Namespace + "/pods/" + pod
 }
 
 // stop ends the writers. Where the kubelet is silent and the agent is not, the agent ends them.
 func (t *Task) stop(ctx context.Context) error {
 	waiting := t.workload.Stop(ctx, t)
-	if waiting == nil || !t.Alive(t.On.Host) {
+	if waiting == nil || !t.Hosts.Alive(t.Record.On.Host) {
 		return waiting
 	}
-	nodes, err := t.API.NodeList(ctx)
-	if node, _ := NodeNamed(nodes, t.On.Node); err != nil || !node.Unheard {
+	nodes, err := t.Kube.NodeList(ctx)
+	if node, _ := NodeNamed(nodes, t.Record.On.Node); err != nil || !node.Unheard {
 		return waiting
 	}
-	pods, err := t.workload.Pods(ctx, &t.Record)
-	pods = slices.DeleteFunc(pods, func(p kube.Pod) bool { return p.Spec.NodeName != t.On.Node || p.Metadata.DeletionTimestamp == "" })
+	pods, err := t.workload.Pods(ctx, t.Record)
+	pods = slices.DeleteFunc(pods, func(p kube.Pod) bool {
+		return p.Spec.NodeName != t.Record.On.Node || p.Metadata.DeletionTimestamp == ""
+	})
 	if err != nil || len(pods) == 0 {
 		return waiting
 	}
-	if err := t.OnHost(ctx, t.On, steps.Terminate, steps.Args{Pods: uidsOf(pods)}, nil); err != nil {
+	if err := t.OnHost(ctx, t.Record.On, steps.Terminate, steps.Args{Pods: uidsOf(pods)}, nil); err != nil {
 		return err
 	}
 	return t.DeletePods(ctx, pods, "", true)
@@ -126,7 +128,7 @@ func (t *Term) eviction(ctx context.Context, node string) []string {
 	var answer struct {
 		KubeletConfig *struct{ EvictionHard, EvictionSoft map[string]string }
 	}
-	if node == "" || t.API.Get(ctx, "/api/v1/nodes/"+node+"/proxy/configz", &answer) != nil || answer.KubeletConfig == nil {
+	if node == "" || t.Kube.Get(ctx, "/api/v1/nodes/"+node+"/proxy/configz", &answer) != nil || answer.KubeletConfig == nil {
 		return nil
 	}
 	var all []string

@@ -34,14 +34,14 @@ func (t *Task) Pull(ctx context.Context, at plan.Place, templates podspec.Templa
 			}
 		}
 	}
-	name := "relevo-pull-" + t.Work.Ticket + "-" + at.Host
+	name := "relevo-pull-" + t.Record.Work.Ticket + "-" + at.Host
 	pod := object{"apiVersion": "v1", "kind": "Pod", "metadata": object{"name": name}, "spec": object{"nodeName": at.Node, "restartPolicy": "Never",
 		"containers": containers, "imagePullSecrets": secrets, "automountServiceAccountToken": false,
 		"securityContext": object{"runAsNonRoot": true, "runAsUser": 65534, "seccompProfile": object{"type": "RuntimeDefault"}}}}
 	path := t.podPath(name)
-	defer func() { _ = t.API.Delete(t.ctx, path+"?gracePeriodSeconds=0") }() // it has no process
+	defer func() { _ = t.Kube.Delete(t.controller.ctx, path+"?gracePeriodSeconds=0") }() // it has no process
 	err := t.Until(ctx, APILimit, func(ctx context.Context) error {
-		err := t.API.Apply(ctx, path, pod)
+		err := t.Kube.Apply(ctx, path, pod)
 		if foreign && (kube.IsForbidden(err) || kube.Refused(err)) {
 			return wait.Permanent(fmt.Errorf("%w: %w", ErrPodRefused, err))
 		}
@@ -56,11 +56,11 @@ func (t *Task) Pull(ctx context.Context, at plan.Place, templates podspec.Templa
 // pulled succeeds when the pod at path has all images.
 func (t *Task) pulled(ctx context.Context, at plan.Place, path string, images []string) error {
 	var p kube.Pod
-	if err := t.API.Get(ctx, path, &p); err != nil {
+	if err := t.Kube.Get(ctx, path, &p); err != nil {
 		return err
 	}
 	switch {
-	case p.Metadata.UID == "" || !t.Alive(at.Host):
+	case p.Metadata.UID == "" || !t.Hosts.Alive(at.Host):
 		return wait.Permanent(fmt.Errorf("%s has gone away while it got the images", at.Host))
 	case p.Status.Message != "" && p.Status.Phase == "Failed":
 		return wait.Permanent(fmt.Errorf("the kubelet of %s takes no pod: %s", at.Host, p.Status.Message))
@@ -75,7 +75,7 @@ func (t *Task) pulled(ctx context.Context, at plan.Place, path string, images []
 		}
 	}
 	if got < len(images) {
-		return errors.New(cmp.Or(t.API.Warning(ctx, p), at.Host+" gets "+images[got]))
+		return errors.New(cmp.Or(t.Kube.Warning(ctx, p), at.Host+" gets "+images[got]))
 	}
 	return nil
 }

@@ -62,7 +62,7 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 	m, release := t.memoOf(r.Name), r.Shown()
 	a := api.App{Name: r.Name, AppInfo: release.Info, Own: release.Own, Board: r.On.Host, Folder: dataFolder(r.Name, r.On), CameBack: r.CameBack, Failed: r.Failed, Warnings: r.Warnings}
 	a.URL, a.ByAddress = release.Address.URLs(t.VIP)
-	if t.HasCopy(r) {
+	if HasCopy(t.Hosts, r) {
 		a.CopyBoard, a.Copied, a.CopyPause = r.Copy.Place.Host, copied(r, m), r.Copy.Pause.Seconds()
 	}
 	loss, lost := lossOf(r, m)
@@ -77,7 +77,7 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 	t.describeAuto(&a, r, m)
 	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
 	switch w := r.Work; {
-	case w != nil && (!w.OnlyWaits() || t.Alive(r.On.Host)):
+	case w != nil && (!w.OnlyWaits() || t.Hosts.Alive(r.On.Host)):
 		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: w.Verb, Step: w.Step(), Done: w.Done, Steps: len(w.Steps), Note: m.note, Undoing: w.Undoes != ""}
 	case t.unconsulted(r.Name) && r.Runs():
 		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: api.VerbAppStart, Step: plan.Await, Steps: 1, Note: cmp.Or(m.note, "comparing its record with those on the disks")}
@@ -87,7 +87,7 @@ func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
 		a.State = api.AppStopped
 	case t.aboutToMove(r, m) && !t.IsOff(r):
 		a.State, a.Why = api.AppWaiting, r.On.Host+" does not answer; if it stays lost for "+plan.FormatDuration(t.failoverWait(r.Auto))+", this moves to "+r.Copy.Place.Host+" by itself"
-	case !t.Alive(r.On.Host):
+	case !t.Hosts.Alive(r.On.Host):
 		p := t.waiting(r)
 		if a.State, a.Why = api.AppWaiting, p.Why+": "+p.Do; t.IsOff(r) {
 			a.State = api.AppDown
@@ -144,7 +144,7 @@ func (t *Term) waiting(r *plan.Record) api.Problem {
 		p.Do += ", or start its agent; if it has left the cluster, let it join again, which keeps all data"
 	}
 	switch {
-	case gone && (r.Copy == nil || !t.Alive(r.Copy.Place.Host)):
+	case gone && (r.Copy == nil || !t.Hosts.Alive(r.Copy.Place.Host)):
 		p.Code, p.Why = api.CodeAppWaitsBackup, r.On.Host+" is no member any more, and no host that answers has a copy"
 		p.Do = "type `sudo relevo lost " + r.On.Host + "` if it is off; " + RestoreCommand(r.Name, " --from FILE") + " then brings the data of a backup back"
 	case r.Copy == nil:
@@ -152,7 +152,7 @@ func (t *Term) waiting(r *plan.Record) api.Problem {
 		if t.IsOff(r) {
 			p.Do += "; " + RestoreCommand(r.Name, " --dry-run") + " lists older data"
 		}
-	case !t.Alive(r.Copy.Place.Host):
+	case !t.Hosts.Alive(r.Copy.Place.Host):
 		p.Why += ", nor does " + r.Copy.Place.Host + ", which has its copy"
 	case t.IsOff(r):
 		p.Code = api.CodeAppWaitsRestore
@@ -204,8 +204,8 @@ func (k *Keeper) Problems() (out []api.Problem) {
 		exposed, isExposed := t.exposed(r, m)
 		switch {
 		case t.aboutToMove(r, m):
-		case r.Name == "" || r.Work != nil && (!r.Runs() || t.Alive(r.On.Host) || t.IsOff(r)):
-		case r.Runs() && !t.Alive(r.On.Host):
+		case r.Name == "" || r.Work != nil && (!r.Runs() || t.Hosts.Alive(r.On.Host) || t.IsOff(r)):
+		case r.Runs() && !t.Hosts.Alive(r.On.Host):
 			out = append(out, t.waiting(r))
 		case lost:
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppData, Values: api.Values{Name: r.Name, Node: r.On.Host},
@@ -213,17 +213,17 @@ func (k *Keeper) Problems() (out []api.Problem) {
 		case r.Runs() && m.downFor > 1:
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppDown, Values: api.Values{Name: r.Name}, What: api.AppSubject(r.Name) + " does not run", Why: m.down,
 				Do: api.AppCommand("", r.Name) + " tells more"})
-		case r.Copies() && m.copyErr != nil && (!t.HasCopy(r) || k.Hosts.Now().Sub(copied(r, m)) > 2*r.Every):
+		case r.Copies() && m.copyErr != nil && (!HasCopy(t.Hosts, r) || k.Hosts.Now().Sub(copied(r, m)) > 2*r.Every):
 			what := api.AppSubject(r.Name) + " has no copy of its data"
-			if t.HasCopy(r) {
+			if HasCopy(t.Hosts, r) {
 				what = fmt.Sprintf("the copy of %s is %v old", api.AppSubject(r.Name), k.Hosts.Now().Sub(copied(r, m)).Round(time.Minute))
 			}
 			do := "fix that, and type " + api.AppCommand("copy", r.Name)
-			if second := r.Second.Host; second != "" && !t.Alive(second) && !t.Hosts.WasRemoved(second) {
+			if second := r.Second.Host; second != "" && !t.Hosts.Alive(second) && !t.Hosts.WasRemoved(second) {
 				do = "switch " + second + " on; or choose another host with " + api.AppCommand("copy", r.Name, "--copy-on HOST")
 			}
 			values := api.Values{Name: r.Name}
-			if r.Leased() && !t.Alive(r.Second.Host) { // It then shares the message about that host.
+			if r.Leased() && !t.Hosts.Alive(r.Second.Host) { // It then shares the message about that host.
 				values.Node = r.Second.Host
 			}
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppCopy, Values: values,

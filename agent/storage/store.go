@@ -42,17 +42,10 @@ func (t *Term) decode(c ConfigMap) (*Stored, error) {
 	return s, err
 }
 
-// Clone returns a record that shares nothing with this one.
-func (s *Stored) Clone() (r plan.Record) {
-	text, _ := json.Marshal(s.Record) // it came from JSON
-	_ = json.Unmarshal(text, &r)
-	return r
-}
-
-// Records returns those that the [Workload.RecordQuery] of one kind finds. One that cannot be read is left out; an order for it tells why.
-func (t *Term) Records(ctx context.Context, query string) (all []*Stored, err error) {
+// List returns those that the [Workload.RecordQuery] of one kind finds. One that cannot be read is left out; an order for it tells why.
+func (t *Term) List(ctx context.Context, query string) (all []*Stored, err error) {
 	var list struct{ Items []ConfigMap }
-	err = t.API.Get(ctx, query, &list)
+	err = t.Kube.Get(ctx, query, &list)
 	for _, c := range list.Items {
 		if s, err := t.decode(c); err == nil {
 			all = append(all, s)
@@ -64,7 +57,7 @@ func (t *Term) Records(ctx context.Context, query string) (all []*Stored, err er
 // load returns the record of an application, or else a new one.
 func (t *Term) load(ctx context.Context, name string) (s *Stored, err error) {
 	var c ConfigMap
-	if err := t.API.Get(ctx, t.names(name).Record, &c); err != nil {
+	if err := t.Kube.Get(ctx, t.names(name).Record, &c); err != nil {
 		return nil, err
 	}
 	s = &Stored{Record: plan.Record{Name: name, Every: defaultEvery}}
@@ -75,7 +68,7 @@ func (t *Term) load(ctx context.Context, name string) (s *Stored, err error) {
 	}
 	if s.stamp.Cluster == "" {
 		var system Metadata
-		err = t.API.Get(ctx, "/api/v1/namespaces/kube-system", &system)
+		err = t.Kube.Get(ctx, "/api/v1/namespaces/kube-system", &system)
 		s.stamp.Cluster = system.Metadata.UID
 	}
 	return s, err
@@ -97,9 +90,9 @@ func (t *Term) save(ctx context.Context, s *Stored) error {
 	o := object{"apiVersion": "v1", "kind": "ConfigMap", "data": map[string]string{recordKey: string(text), stampKey: string(stamp)},
 		"metadata": map[string]any{"name": path.Base(at), "labels": labels, "resourceVersion": s.Version}}
 	if s.IsNew() {
-		err = t.API.Create(ctx, path.Dir(at), o, &now)
+		err = t.Kube.Create(ctx, path.Dir(at), o, &now)
 	} else {
-		err = t.API.Merge(ctx, at, o, &now)
+		err = t.Kube.Merge(ctx, at, o, &now)
 	}
 	if err != nil {
 		return fmt.Errorf("write the record of %s: %w", s.Name, err)

@@ -26,25 +26,47 @@ const (
 // object is one of Kubernetes, or a patch.
 type object = map[string]any
 
-// Task is one step for one record. It may change the record, which is saved after it.
+// Task is one pass of a worker over its record. It may change the record, which is saved afterwards.
 type Task struct {
-	*Term
-	*Stored
+	Record   *plan.Record // points into stored
+	Kube     Kubernetes
+	Hosts    Hosts
+	VIP      string
 	Finished bool // work has just ended
 
-	a        *worker
-	workload Workload
+	controller *Term
+	stored     *Stored
+	worker     *worker
+	workload   Workload
 }
 
-// NewTask returns a task for a record that has no worker.
+// NewTask returns a task for a record, with a worker state of its own.
 func (t *Term) NewTask(s *Stored) *Task {
-	return &Task{Term: t, Stored: s, a: &worker{name: s.Name}, workload: t.workload(s.Name)}
+	return &Task{Record: &s.Record, Kube: t.Kube, Hosts: t.Hosts, VIP: t.VIP, controller: t, stored: s, worker: &worker{name: s.Name}, workload: t.workload(s.Name)}
 }
 
-// For returns the task with another record of the same name.
+// For returns a task of the same worker for a shallow copy of another version of the record.
 func (t *Task) For(r *plan.Record) *Task {
-	return &Task{Term: t.Term, Stored: &Stored{Record: *r}, a: t.a, workload: t.workload}
+	other := t.controller.NewTask(&Stored{Record: *r})
+	other.worker = t.worker
+	return other
 }
+
+// NewDraft begins to plan a request on a copy of the task's record.
+func (t *Task) NewDraft(request Request) *Draft {
+	clone := *t.stored
+	clone.Record = t.Record.Clone()
+	return t.controller.newDraft(request, &clone)
+}
+
+// PrimaryIsOff reports whether the host with the data is known to be switched off.
+func (t *Task) PrimaryIsOff() bool { return t.controller.IsOff(t.Record) }
+
+// save writes the task's record to Kubernetes.
+func (t *Task) save(ctx context.Context) error { return t.controller.save(ctx, t.stored) }
+
+// updateState changes the shared state of the task's worker, under the controller's lock.
+func (t *Task) updateState(change func(*memo)) { t.controller.remember(t.worker, change) }
 
 func (t *Task) do(ctx context.Context, step string) error {
 	switch step {
@@ -58,7 +80,7 @@ func (t *Task) do(ctx context.Context, step string) error {
 	case plan.Await:
 		return t.workload.Await(ctx, t)
 	case plan.CopyData:
-		return t.copyTo(ctx, t.Work.To)
+		return t.copyTo(ctx, t.Record.Work.To)
 	case plan.Back:
 		return t.back(ctx)
 	case plan.Activate:
@@ -73,8 +95,8 @@ func (t *Task) do(ctx context.Context, step string) error {
 		return t.purge(ctx)
 	}
 	err := t.workload.Do(ctx, t, step)
-	if err != nil && ctx.Err() == nil && t.Work.Prefetches() {
-		t.Warn(t.Work.To.Host + " has not fetched the images in advance: " + err.Error())
+	if err != nil && ctx.Err() == nil && t.Record.Work.Prefetches() {
+		t.Warn(t.Record.Work.To.Host + " has not fetched the images in advance: " + err.Error())
 		return nil
 	}
 	return err
@@ -92,7 +114,7 @@ func (t *Task) Until(ctx context.Context, limit time.Duration, f func(context.Co
 		if err == nil || kube.Refused(err) || steps.CodeOf(err) == steps.CodeOutdated {
 			return wait.Permanent(err)
 		}
-		t.remember(t.a, func(m *memo) { m.note = sanitize.Line(err.Error(), 500) })
+		t.updateState(func(m *memo) { m.note = sanitize.Line(err.Error(), 500) })
 		return err
 	})
 	if err != nil && !wait.IsPermanent(err) && ctx.Err() == nil {
@@ -103,15 +125,15 @@ func (t *Task) Until(ctx context.Context, limit time.Duration, f func(context.Co
 
 // Warn adds a warning to the record.
 func (t *Task) Warn(text string) {
-	if text = sanitize.Line(text, 500); !slices.Contains(t.Warnings, text) {
-		t.Warnings = append(t.Warnings[max(0, len(t.Warnings)-3):], text)
+	if text = sanitize.Line(text, 500); !slices.Contains(t.Record.Warnings, text) {
+		t.Record.Warnings = append(t.Record.Warnings[max(0, len(t.Record.Warnings)-3):], text)
 	}
 }
 
 // OnHost runs a step on a host.
 func (t *Task) OnHost(ctx context.Context, at plan.Place, name string, args steps.Args, result any) error {
-	args.Name, args.Disk, args.Revision = t.Name, at.Disk, t.stamp.Revision
-	o := step.Order{Name: name, By: api.AppSubject(t.Name) + "@" + t.Hosts.Self(), Question: slices.Contains([]string{steps.Look, steps.Give, steps.Take, steps.Keep}, name)}
+	args.Name, args.Disk, args.Revision = t.Record.Name, at.Disk, t.stored.stamp.Revision
+	o := step.Order{Name: name, By: api.AppSubject(t.Record.Name) + "@" + t.Hosts.Self(), Question: slices.Contains([]string{steps.Look, steps.Give, steps.Take, steps.Keep}, name)}
 	for begin := time.Now(); ; {
 		warnings, err := t.Hosts.Do(ctx, at.Host, o, args, result)
 		for _, text := range warnings {
@@ -128,7 +150,7 @@ func (t *Task) OnHost(ctx context.Context, at plan.Place, name string, args step
 
 // Directories returns those of some claims.
 func (t *Task) Directories(selected func(plan.Claim) bool) (all []steps.Claim) {
-	for _, c := range t.Claims {
+	for _, c := range t.Record.Claims {
 		if selected(c) {
 			all = append(all, c.Claim)
 		}

@@ -31,7 +31,7 @@ const (
 // Term is this host's time as the master.
 type Term struct {
 	Hosts Hosts
-	API   Kubernetes
+	Kube  Kubernetes
 	VIP   string
 
 	ctx       context.Context
@@ -80,18 +80,18 @@ func (k *Keeper) serve(ctx context.Context) {
 }
 
 // NewTerm makes a Term that does nothing by itself.
-func NewTerm(ctx context.Context, hosts Hosts, client Kubernetes, kinds ...Kind) *Term {
-	t := &Term{Hosts: hosts, API: client, ctx: ctx, copying: make(chan struct{}, 2), added: make(chan struct{}, 1), workers: map[string]*worker{}, rested: map[string]time.Time{}}
+func NewTerm(ctx context.Context, hosts Hosts, client Kubernetes, vip string, kinds ...Kind) *Term {
+	t := &Term{Hosts: hosts, Kube: client, VIP: vip, ctx: ctx, copying: make(chan struct{}, 2), added: make(chan struct{}, 1), workers: map[string]*worker{}, rested: map[string]time.Time{}}
 	for _, kind := range kinds {
-		t.workloads = append(t.workloads, kind(t))
+		t.workloads = append(t.workloads, kind(t.Env()))
 	}
 	return t
 }
 
 // RunTerm reconciles the applications until ctx ends.
 func (k *Keeper) RunTerm(ctx context.Context, client Kubernetes, vip string) {
-	t := NewTerm(ctx, k.Hosts, client, k.Kinds...)
-	t.VIP, t.log = vip, k.Log
+	t := NewTerm(ctx, k.Hosts, client, vip, k.Kinds...)
+	t.log = k.Log
 	if held := k.held.Swap(nil); held != nil {
 		t.held = *held
 	}
@@ -112,7 +112,7 @@ func (t *Term) open() error {
 	var err error
 	for _, w := range t.workloads {
 		var records []*Stored
-		if records, err = t.Records(t.ctx, w.RecordQuery()); err != nil {
+		if records, err = t.List(t.ctx, w.RecordQuery()); err != nil {
 			break
 		}
 		all = append(all, records...)
@@ -181,14 +181,8 @@ func (t *Term) known() (records []plan.Record) {
 func (t *Term) IsOff(r *plan.Record) bool { return t.hostStates(*r).Off[r.On.Host] }
 
 // HasCopy reports whether a member has a copy. One on a removed host is out of reach for good.
-func (t *Term) HasCopy(r *plan.Record) bool {
-	return r.Copy != nil && !t.Hosts.WasRemoved(r.Copy.Place.Host)
-}
-
-// Alive reports whether gossip hears a host.
-func (t *Term) Alive(host string) bool {
-	m, _ := t.Hosts.Member(host)
-	return m.Status == gossip.Alive
+func HasCopy(hosts Hosts, r *plan.Record) bool {
+	return r.Copy != nil && !hosts.WasRemoved(r.Copy.Place.Host)
 }
 
 // hostStates tells how the hosts of some applications are.
@@ -198,7 +192,7 @@ func (t *Term) hostStates(records ...plan.Record) plan.Hosts {
 	defer t.mu.Unlock()
 	for _, r := range records {
 		for _, p := range r.Places {
-			b.Alive[p.Host] = t.Alive(p.Host)
+			b.Alive[p.Host] = t.Hosts.Alive(p.Host)
 			b.Off[p.Host] = t.off[p.Node] && !b.Alive[p.Host]
 		}
 	}
@@ -209,10 +203,10 @@ func (t *Term) hostStates(records ...plan.Record) plan.Hosts {
 func (t *Term) lookAtNodes(records []plan.Record, silent map[string]time.Time) {
 	var nodes []kube.Node
 	if slices.ContainsFunc(records, func(r plan.Record) bool {
-		return slices.ContainsFunc(r.InUse(), func(p plan.Place) bool { return !t.Alive(p.Host) })
+		return slices.ContainsFunc(r.InUse(), func(p plan.Place) bool { return !t.Hosts.Alive(p.Host) })
 	}) {
 		var err error
-		if nodes, err = t.API.NodeList(t.ctx); err != nil {
+		if nodes, err = t.Kube.NodeList(t.ctx); err != nil {
 			return
 		}
 	}
@@ -227,7 +221,7 @@ func (t *Term) lookAtNodes(records []plan.Record, silent map[string]time.Time) {
 	for _, r := range records {
 		m, _ := t.Hosts.Member(r.On.Host)
 		unheard := slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Name == r.On.Node && n.Unheard && !n.Off })
-		if m.Status == gossip.Failed && unheard && r.Runs() && r.Copy != nil && t.Alive(r.Copy.Place.Host) {
+		if m.Status == gossip.Failed && unheard && r.Runs() && r.Copy != nil && t.Hosts.Alive(r.Copy.Place.Host) {
 			waited[m.Node] = true
 		}
 	}

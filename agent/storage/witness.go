@@ -101,20 +101,20 @@ func (t *Term) loadStates(ctx context.Context, name string, hosts []string, know
 
 // consult compares the record with those on the disks, and reports whether it has stored another one.
 func (t *Task) consult(ctx context.Context) (replaced bool, err error) {
-	known := t.a.witnesses
+	known := t.worker.witnesses
 	maps.DeleteFunc(known, func(host string, w witness) bool {
-		return !t.Alive(host) || !w.failed.IsZero() && time.Since(w.failed) > RetryAfter
+		return !t.Hosts.Alive(host) || !w.failed.IsZero() && time.Since(w.failed) > RetryAfter
 	})
-	latest := steps.State{Revision: t.stamp.Revision}
+	latest := steps.State{Revision: t.stored.stamp.Revision}
 	var newer *Testimony
-	for r := &t.Record; ; r = &newer.Record { // A newer record may name further hosts.
-		t.loadStates(ctx, t.Name, t.witnesses(r), known)
+	for r := t.Record; ; r = &newer.Record { // A newer record may name further hosts.
+		t.controller.loadStates(ctx, t.Record.Name, t.controller.witnesses(r), known)
 		next := latestState(known, latest.Revision)
 		if next.Revision == latest.Revision {
 			break
 		}
 		latest = next
-		if newer = decodeTestimony(t.Name, latest); newer == nil {
+		if newer = decodeTestimony(t.Record.Name, latest); newer == nil {
 			break
 		}
 	}
@@ -123,44 +123,44 @@ func (t *Task) consult(ctx context.Context) (replaced bool, err error) {
 		return false, ctx.Err()
 	case newer != nil:
 		return true, t.adopt(ctx, newer)
-	case t.IsNew():
+	case t.stored.IsNew():
 		return false, ErrGone
-	case latest.Revision != t.stamp.Revision:
-		t.stamp.Outrank(latest.Revision)
-		t.Copy = nil // It was purged after the backup.
-	case t.stamp == t.stamp.Update(&t.Record, t.Hosts.Now()): // Else an older master has written the record.
+	case latest.Revision != t.stored.stamp.Revision:
+		t.stored.stamp.Outrank(latest.Revision)
+		t.Record.Copy = nil // It was purged after the backup.
+	case t.stored.stamp == t.stored.stamp.Update(t.Record, t.Hosts.Now()): // Else an older master has written the record.
 		return false, nil
 	}
-	return true, t.save(ctx, t.Stored)
+	return true, t.save(ctx)
 }
 
 // adopt makes Kubernetes agree with a newer record. The record is written last, so the next master would repeat this.
 func (t *Task) adopt(ctx context.Context, w *Testimony) error {
 	r := &w.Record
 	if !r.Ended() {
-		t.log.Warn("the disks have a newer record of an application than Kubernetes", "application", t.Name, "runs_on", r.On.Host)
+		t.controller.log.Warn("the disks have a newer record of an application than Kubernetes", "application", t.Record.Name, "runs_on", r.On.Host)
 	}
-	agrees := !t.IsNew() && w.Stamp.Epoch == t.stamp.Epoch && w.Stamp.Lineage == t.stamp.Lineage &&
-		r.Stopped == t.Stopped && r.Removed == t.Removed && !r.Disrupted() && !t.Disrupted()
+	agrees := !t.stored.IsNew() && w.Stamp.Epoch == t.stored.stamp.Epoch && w.Stamp.Lineage == t.stored.stamp.Lineage &&
+		r.Stopped == t.Record.Stopped && r.Removed == t.Record.Removed && !r.Disrupted() && !t.Record.Disrupted()
 	if !agrees || r.Ended() {
 		if err := t.workload.Rebuild(ctx, t, w); err != nil {
-			return fmt.Errorf("bring %s back to its state before the restore: %w", t.Name, err)
+			return fmt.Errorf("bring %s back to its state before the restore: %w", t.Record.Name, err)
 		}
-		r.Resume(t.workload, &t.Record, jobs.NewID())
+		r.Resume(t.workload, t.Record, jobs.NewID())
 		// The ended pods were not waited for. Releasing the data does that.
-		if on, ok := t.a.witnesses[r.On.Host]; ok && on.failed.IsZero() {
+		if on, ok := t.worker.witnesses[r.On.Host]; ok && on.failed.IsZero() {
 			on.Held = true
-			t.a.witnesses[r.On.Host] = on
+			t.worker.witnesses[r.On.Host] = on
 		}
 	}
-	t.Record, t.stamp = *r, w.Stamp
-	t.a.due = time.Now()
-	return t.save(ctx, t.Stored)
+	t.stored.Record, t.stored.stamp = *r, w.Stamp
+	t.worker.due = time.Now()
+	return t.save(ctx)
 }
 
 // ReleaseData ends the hold of a restore. The host refuses that while a pod runs that Kubernetes has forgotten.
 func (t *Task) ReleaseData(ctx context.Context) error {
-	for host, w := range t.a.witnesses {
+	for host, w := range t.worker.witnesses {
 		if !w.Held {
 			continue
 		}
@@ -168,30 +168,30 @@ func (t *Task) ReleaseData(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := t.Hosts.Ask(ctx, host, steps.Release, steps.Args{Name: t.Name, Pods: pods}, nil); err != nil {
+		if err := t.Hosts.Ask(ctx, host, steps.Release, steps.Args{Name: t.Record.Name, Pods: pods}, nil); err != nil {
 			return fmt.Errorf("%s: %w", host, err)
 		}
 		w.Held = false
-		t.a.witnesses[host] = w
+		t.worker.witnesses[host] = w
 	}
 	return nil
 }
 
 // publish stores the record on the witnesses that lack it. Voters are spared the steps within one epoch.
 func (t *Task) publish(ctx context.Context) error {
-	revision := t.stamp.Revision
-	hosts := slices.DeleteFunc(t.witnesses(&t.Record), func(host string) bool {
-		w := t.a.witnesses[host]
-		return w.Revision == revision || !w.failed.IsZero() || t.Disrupted() && w.Revision.Epoch == revision.Epoch && !t.HasPlace(host) && t.hasTerms(w)
+	revision := t.stored.stamp.Revision
+	hosts := slices.DeleteFunc(t.controller.witnesses(t.Record), func(host string) bool {
+		w := t.worker.witnesses[host]
+		return w.Revision == revision || !w.failed.IsZero() || t.Record.Disrupted() && w.Revision.Epoch == revision.Epoch && !t.Record.HasPlace(host) && t.hasTerms(w)
 	})
 	if len(hosts) == 0 {
 		return nil
 	}
-	objects, err := t.workload.Objects(ctx, &t.Record)
+	objects, err := t.workload.Objects(ctx, t.Record)
 	if err != nil {
 		return err
 	}
-	content, err := Testimony{Record: t.Record, Stamp: t.stamp, Objects: objects}.encode()
+	content, err := Testimony{Record: t.stored.Record, Stamp: t.stored.stamp, Objects: objects}.encode()
 	if err != nil {
 		return err
 	}
@@ -201,22 +201,22 @@ func (t *Task) publish(ctx context.Context) error {
 
 // hasTerms reports whether a witness would grant the leases that the record allows.
 func (t *Task) hasTerms(w witness) bool {
-	known := decodeTestimony(t.Name, w.State)
-	return known != nil && known.Record.Terms() == t.Terms()
+	known := decodeTestimony(t.Record.Name, w.State)
+	return known != nil && known.Record.Terms() == t.Record.Terms()
 }
 
 // Tombstone leaves only the revision with the witnesses, so that a host which is away now cannot bring the record back.
 func (t *Task) Tombstone(ctx context.Context) {
-	t.store(ctx, t.witnesses(&t.Record), steps.State{Revision: t.stamp.Revision})
+	t.store(ctx, t.controller.witnesses(t.Record), steps.State{Revision: t.stored.stamp.Revision})
 }
 
 func (t *Task) store(ctx context.Context, hosts []string, s steps.State) {
-	stored := askAll(ctx, t.Hosts, hosts, steps.Store, steps.Args{Name: t.Name, Revision: s.Revision, State: &s})
+	stored := askAll(ctx, t.Hosts, hosts, steps.Store, steps.Args{Name: t.Record.Name, Revision: s.Revision, State: &s})
 	for _, host := range hosts {
 		if _, ok := stored[host]; ok {
-			t.a.witnesses[host] = witness{State: s}
+			t.worker.witnesses[host] = witness{State: s}
 		} else if ctx.Err() == nil {
-			t.a.witnesses[host] = witness{failed: time.Now()}
+			t.worker.witnesses[host] = witness{failed: time.Now()}
 		}
 	}
 }

@@ -158,7 +158,7 @@ func (t *Term) reconcile(ctx context.Context, a *worker) (time.Duration, error) 
 		return 0, ErrGone
 	}
 	task := t.NewTask(s)
-	task.a = a
+	task.worker = a
 	if replaced, err := task.consult(ctx); replaced || err != nil {
 		return 0, err
 	}
@@ -195,33 +195,33 @@ func (t *Term) reconcile(ctx context.Context, a *worker) (time.Duration, error) 
 
 // work runs one step, and records its end.
 func (t *Task) work(ctx context.Context) error {
-	a, w := t.a, t.Work
+	a, w := t.worker, t.Record.Work
 	var stopBy string
-	t.remember(a, func(m *memo) { stopBy, m.stopBy = m.stopBy, "" })
+	t.controller.remember(a, func(m *memo) { stopBy, m.stopBy = m.stopBy, "" })
 	if stopBy != "" && w.Undoes == "" {
-		t.Cancel(t.workload, stopBy+" has stopped it")
-		return t.save(ctx, t.Stored)
+		t.Record.Cancel(t.workload, stopBy+" has stopped it")
+		return t.save(ctx)
 	}
 	err := t.do(ctx, w.Step())
 	switch {
 	case ctx.Err() != nil || steps.CodeOf(err) == steps.CodeOutdated:
 		return err
 	case err != nil:
-		t.log.Warn("the work on an application has failed", "application", a.name, "order", string(w.Verb), "step", w.Step(), "err", err)
-		t.Fail(t.workload, err.Error())
+		t.controller.log.Warn("the work on an application has failed", "application", a.name, "order", string(w.Verb), "step", w.Step(), "err", err)
+		t.Record.Fail(t.workload, err.Error())
 		if w.Verb == api.VerbLost && !w.Automatic() {
 			a.gaveUp = time.Now()
 		}
 	case w.Step() == plan.Forget:
 		return ErrGone
 	default:
-		t.Advance(t.workload, t.Hosts.Now().UTC())
-		a.finished = t.Work == nil
-		if t.Work == nil && !t.Runs() && plan.OperationOf(t.workload, w.Verb).CopiesAfterwards {
-			a.due, a.last = time.Now(), t.Half == nil
+		t.Record.Advance(t.workload, t.Hosts.Now().UTC())
+		a.finished = t.Record.Work == nil
+		if t.Record.Work == nil && !t.Record.Runs() && plan.OperationOf(t.workload, w.Verb).CopiesAfterwards {
+			a.due, a.last = time.Now(), t.Record.Half == nil
 		}
 	}
-	return t.save(ctx, t.Stored)
+	return t.save(ctx)
 }
 
 // Watches reports whether a record has a worker.

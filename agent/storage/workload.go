@@ -75,8 +75,33 @@ type Writers interface {
 	Await(ctx context.Context, t *Task) error
 }
 
-// Kind makes the Workload of a term.
-type Kind func(*Term) Workload
+// Kind makes the [Workload] of one kind, each time that this host becomes the master.
+type Kind func(Env) Workload
+
+// Env is what a [Workload] gets when it is made. Each call then brings the record that it is about.
+type Env struct {
+	Kube    Kubernetes
+	Hosts   Hosts
+	VIP     string // the virtual IP, or ""
+	Records Records
+}
+
+// Records lets a [Workload] list its records, and ask for work on them. It cannot write one.
+type Records interface {
+	List(ctx context.Context, query string) ([]*Stored, error)
+	Describe(record *plan.Record, pods []kube.Pod) api.App
+	IsOff(record *plan.Record) bool
+	Missing(name string) []string
+	Progress(name string) string
+	Watches(name string) bool
+
+	Enqueue(name string)
+	Wake(name string)
+	Order(ctx context.Context, request Request) (api.AppPlan, error)
+}
+
+// Env returns what the controller shares with its workloads.
+func (t *Term) Env() Env { return Env{Kube: t.Kube, Hosts: t.Hosts, VIP: t.VIP, Records: t} }
 
 // workload returns the one that a name belongs to; nil = there is none.
 func (t *Term) workload(name string) Workload {

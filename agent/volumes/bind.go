@@ -49,24 +49,24 @@ func (t *task) enclose(ctx context.Context) error {
 	if len(joining) == 0 {
 		return nil
 	}
-	return t.OnHost(ctx, t.On, steps.Enclose, steps.Args{Claims: joining}, nil)
+	return t.OnHost(ctx, t.Record.On, steps.Enclose, steps.Args{Claims: joining}, nil)
 }
 
 func (t *task) handBack(ctx context.Context) error {
-	for i := range t.Claims {
-		c := &t.Claims[i]
+	for i := range t.Record.Claims {
+		c := &t.Record.Claims[i]
 		if !c.Leaving {
 			continue
 		}
 		// On a host that is off, the data stays where it is.
-		c.Returned = steps.ClaimPath(t.Name, c.Name)
+		c.Returned = steps.ClaimPath(t.Record.Name, c.Name)
 		if c.Joining {
 			c.Returned = c.Path
 		}
-		if t.IsOff(&t.Record) {
+		if t.PrimaryIsOff() {
 			continue
 		}
-		if err := t.OnHost(ctx, t.On, steps.HandBack, steps.Args{Claims: []steps.Claim{c.Claim}}, &c.Returned); err != nil {
+		if err := t.OnHost(ctx, t.Record.On, steps.HandBack, steps.Args{Claims: []steps.Claim{c.Claim}}, &c.Returned); err != nil {
 			return err
 		}
 	}
@@ -80,8 +80,8 @@ func (t *task) bind(ctx context.Context) error {
 	if err := t.protectVolumes(ctx, func(c plan.Claim) bool { return !c.Leaving }); err != nil {
 		return err
 	}
-	t.Former = slices.DeleteFunc(t.Former, func(f plan.Former) bool {
-		c := claimOf(&t.Record, original(f.Claim))
+	t.Record.Former = slices.DeleteFunc(t.Record.Former, func(f plan.Former) bool {
+		c := claimOf(t.Record, original(f.Claim))
 		return c != nil && !c.Leaving
 	})
 	return t.claimsBound(ctx)
@@ -93,12 +93,12 @@ func (t *task) protectVolumes(ctx context.Context, selected func(plan.Claim) boo
 	if err != nil {
 		return err
 	}
-	for _, c := range t.Claims {
+	for _, c := range t.Record.Claims {
 		if !selected(c) || !inv.isBound(original(c)) {
 			continue
 		}
 		old := inv.present(c)
-		if err := t.replaceVolume(ctx, old, old.Protected(t.Namespace(), steps.ClaimPath(t.Name, c.Name), nodeLabel(t.Name))); err != nil {
+		if err := t.replaceVolume(ctx, old, old.Protected(t.Record.Namespace(), steps.ClaimPath(t.Record.Name, c.Name), nodeLabel(t.Record.Name))); err != nil {
 			return err
 		}
 	}
@@ -110,15 +110,15 @@ func (t *task) unbind(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	nodes, err := t.API.NodeList(ctx)
+	nodes, err := t.Kube.NodeList(ctx)
 	if err != nil {
 		return err
 	}
-	node, _ := storage.NodeNamed(nodes, t.On.Node)
-	for _, c := range t.Claims {
+	node, _ := storage.NodeNamed(nodes, t.Record.On.Node)
+	for _, c := range t.Record.Claims {
 		old, bound := inv.present(c), inv.isBound(original(c))
 		if c.Leaving {
-			t.Former = withFormer(t.Former, plan.Former{Claim: c, On: t.On})
+			t.Record.Former = withFormer(t.Record.Former, plan.Former{Claim: c, On: t.Record.On})
 		}
 		// A volume in neither form has been returned already, or replaced by the operator.
 		known := old.IsProtected() || storage.Same(old.Spec.Placement, original(c).Spec.Placement)
@@ -128,7 +128,7 @@ func (t *task) unbind(ctx context.Context) error {
 		returned := old.Returned(original(c), c.Returned, node)
 		if !bound { // Whoever has deleted the claim saw this policy.
 			returned.Spec.ReclaimPolicy = claims.Retain
-			t.Warn(fmt.Sprintf("the claim %s is gone, and its data is kept in the PersistentVolume %s, at %s on %s", c.Name, old.Metadata.Name, c.Returned, t.On.Host))
+			t.Warn(fmt.Sprintf("the claim %s is gone, and its data is kept in the PersistentVolume %s, at %s on %s", c.Name, old.Metadata.Name, c.Returned, t.Record.On.Host))
 		}
 		if err := t.replaceVolume(ctx, old, returned); err != nil {
 			return err
@@ -149,7 +149,7 @@ func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error
 		return t.setPolicy(ctx, old, next.Spec.ReclaimPolicy)
 	}
 	// Admission comes before the check of the name.
-	if err := t.API.Create(ctx, volumesPath+"?dryRun=All", next, nil); err != nil && !kube.IsAlreadyExists(err) {
+	if err := t.Kube.Create(ctx, volumesPath+"?dryRun=All", next, nil); err != nil && !kube.IsAlreadyExists(err) {
 		return fmt.Errorf("try the replacement of the PersistentVolume %s: %w", name, err)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), replaceLimit)
@@ -158,15 +158,15 @@ func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error
 		if err := t.setPolicy(ctx, old, claims.Retain); err != nil {
 			return err
 		}
-		if err := t.API.Delete(ctx, path); err != nil {
+		if err := t.Kube.Delete(ctx, path); err != nil {
 			return err
 		}
 		unblock := object{"metadata": object{"uid": old.Metadata.UID, "finalizers": nil}}
-		if err := t.API.Merge(ctx, path, unblock, nil); err != nil && !kube.IsNotFound(err) {
+		if err := t.Kube.Merge(ctx, path, unblock, nil); err != nil && !kube.IsNotFound(err) {
 			return fmt.Errorf("remove the finalizers of the PersistentVolume %s: %w", name, err)
 		}
 	}
-	if err := t.API.Create(ctx, volumesPath, next, nil); err != nil {
+	if err := t.Kube.Create(ctx, volumesPath, next, nil); err != nil {
 		return fmt.Errorf("create the PersistentVolume %s: %w", name, err)
 	}
 	return nil
@@ -174,7 +174,7 @@ func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error
 
 func (t *task) setPolicy(ctx context.Context, v claims.Volume, policy string) error {
 	patch := object{"metadata": object{"uid": v.Metadata.UID}, "spec": object{"persistentVolumeReclaimPolicy": policy}}
-	if err := t.API.Merge(ctx, volumesPath+"/"+v.Metadata.Name, patch, nil); err != nil {
+	if err := t.Kube.Merge(ctx, volumesPath+"/"+v.Metadata.Name, patch, nil); err != nil {
 		return fmt.Errorf("set the reclaim policy of the PersistentVolume %s: %w", v.Metadata.Name, err)
 	}
 	return nil
@@ -185,7 +185,7 @@ func (t *task) claimsBound(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, c := range t.Claims {
+	for _, c := range t.Record.Claims {
 		if claim, exists := original(c).ClaimAmong(inv.claims); exists && claim.Status.Phase != "Bound" && inv.present(c).Metadata.UID != "" {
 			return fmt.Errorf("waiting for Kubernetes to bind the claim %s again", c.Name)
 		}
@@ -200,12 +200,12 @@ func (t *task) followers(ctx context.Context) (claims.Consumers, error) {
 		return nil, err
 	}
 	var names []string
-	for _, c := range t.Claims {
+	for _, c := range t.Record.Claims {
 		if inv.isBound(original(c)) && inv.present(c).IsProtected() {
 			names = append(names, c.Name)
 		}
 	}
-	all, err := t.workload.consumers(ctx, t.Namespace())
+	all, err := t.workload.consumers(ctx, t.Record.Namespace())
 	return all.Of(names...), err
 }
 
@@ -227,7 +227,7 @@ func (t *task) usersReady(ctx context.Context) error {
 		return err
 	}
 	// The scheduler may have placed one before it saw the label go. Its kubelet refuses the volume.
-	if err := t.DeletePods(ctx, users.Pods(), t.On.Node, false); err != nil {
+	if err := t.DeletePods(ctx, users.Pods(), t.Record.On.Node, false); err != nil {
 		return err
 	}
 	pods, least := users.Servers()
@@ -238,15 +238,15 @@ func (t *task) usersReady(ctx context.Context) error {
 func (t *task) pull(ctx context.Context) error {
 	var users claims.Consumers
 	err := t.Until(ctx, storage.APILimit, func(ctx context.Context) (err error) {
-		users, err = t.workload.users(ctx, &t.Record)
+		users, err = t.workload.users(ctx, t.Record)
 		return err
 	})
 	if err != nil || len(users) == 0 {
 		return err
 	}
-	err = t.Pull(ctx, t.Work.To, users.Templates(), true)
-	if err != nil && ctx.Err() == nil && (errors.Is(err, storage.ErrPodRefused) || !slices.Contains(t.Work.Steps, plan.Stop)) {
-		t.Warn(t.Work.To.Host + " has not fetched the images in advance: " + err.Error())
+	err = t.Pull(ctx, t.Record.Work.To, users.Templates(), true)
+	if err != nil && ctx.Err() == nil && (errors.Is(err, storage.ErrPodRefused) || !slices.Contains(t.Record.Work.Steps, plan.Stop)) {
+		t.Warn(t.Record.Work.To.Host + " has not fetched the images in advance: " + err.Error())
 		return nil
 	}
 	return err
@@ -258,5 +258,5 @@ func (t *task) forget(ctx context.Context) error {
 		return err
 	}
 	defer wait.Wake(t.workload.changed)
-	return t.API.Delete(ctx, recordPath(t.Name))
+	return t.Kube.Delete(ctx, recordPath(t.Record.Name))
 }

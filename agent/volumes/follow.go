@@ -29,7 +29,7 @@ func (t *Workload) syncClaims(ctx context.Context) (done bool) {
 	if err != nil {
 		return kube.IsForbidden(err)
 	}
-	records, err := t.Records(ctx, t.RecordQuery())
+	records, err := t.env.Records.List(ctx, t.RecordQuery())
 	if err != nil {
 		return kube.IsForbidden(err)
 	}
@@ -41,7 +41,7 @@ func (t *Workload) syncClaims(ctx context.Context) (done bool) {
 			continue
 		}
 		if v.IsProtected() { // Its record was deleted, and the disks have it.
-			t.Enqueue(api.NamespaceApp(namespace))
+			t.env.Records.Enqueue(api.NamespaceApp(namespace))
 			done = false
 		}
 		if inv.accepted[namespace] == "" || v.IsProtected() {
@@ -52,21 +52,21 @@ func (t *Workload) syncClaims(ctx context.Context) (done bool) {
 	for _, s := range records {
 		if len(inv.orphans(&s.Record)) > 0 {
 			done = false
-			t.Wake(s.Name)
+			t.env.Records.Wake(s.Name)
 		}
 		if !s.Unsettled() && inv.matches(&s.Record) {
 			continue
 		}
 		done = false
-		awaited := len(s.Claims) > 0 && !t.Alive(s.On.Host) && !t.IsOff(&s.Record)
+		awaited := len(s.Claims) > 0 && !t.env.Hosts.Alive(s.On.Host) && !t.env.Records.IsOff(&s.Record)
 		if awaited || len(s.Gather) > 0 || s.Work != nil && !s.Work.OnlyWaits() {
 			t.mu.Lock()
 			refusals[s.Name] = t.refusals[s.Name]
 			t.mu.Unlock()
 			continue
 		}
-		r := storage.Request{Order: api.Order{Verb: api.VerbVolumeProtect, To: s.Name, App: &api.AppSpec{}}, Admin: true, Automatic: true}
-		switch p, _ := t.Order(ctx, r); { // Other failures are passing.
+		r := automaticProtect(s.Name)
+		switch p, _ := t.env.Records.Order(ctx, r); { // Other failures are passing.
 		case slices.Contains(p.Obstacles, storage.Busy(s.Name)): // An operator's order has come first.
 		case len(p.Obstacles) > 0:
 			refusals[s.Name] = p.Obstacles[0]

@@ -21,12 +21,12 @@ func (d *draft) refuseSpread(others []group) {
 	for _, g := range others {
 		where = append(where, api.SomeOf(g.names())+" on "+g.host.Host)
 	}
-	d.refuseClaim(others[0].claims[0].Name, "its volumes are spread over hosts (%s): %s brings them together", strings.Join(where, "; "), api.AppCommand("protect", d.Name))
+	d.refuseClaim(others[0].claims[0].Name, "its volumes are spread over hosts (%s): %s brings them together", strings.Join(where, "; "), api.AppCommand("protect", d.Record.Name))
 }
 
 // firstGroup returns the one that moves first: the smallest, unless that is already where all are to be.
 func (d *draft) firstGroup(groups []group) group {
-	if len(groups) > 1 && groups[0].host.Host == d.ParseHost(d.App.On) {
+	if len(groups) > 1 && groups[0].host.Host == d.ParseHost(d.Request.App.On) {
 		return groups[1]
 	}
 	return groups[0]
@@ -55,11 +55,11 @@ func (d *draft) planGather(hosts []plan.HostInfo, others []group, last string, n
 		}
 		d.refuseBare(users)
 		if len(why) > 0 && len(g.claims) == 0 {
-			d.Obstacles = append(d.Obstacles, why...)
+			d.Plan.Obstacles = append(d.Plan.Obstacles, why...)
 		} else if len(why) > 0 {
 			d.refuseClaim(g.claims[0].Name, "%s cannot join %s on %s: %s", api.SomeOf(moving), api.SomeOf(g.names()), g.host.Host, strings.Join(why, "; "))
 		}
-		d.Moves = append(d.Moves, api.SomeOf(moving)+" from "+from+" to "+g.host.Host+"; their pods restart")
+		d.Plan.Moves = append(d.Plan.Moves, api.SomeOf(moving)+" from "+from+" to "+g.host.Host+"; their pods restart")
 		record.Gather = append(record.Gather, g.host.Host)
 		d.Last, from, moving = to, g.host.Host, append(moving, g.names()...)
 		need.Size += g.size
@@ -83,29 +83,37 @@ func (d *draft) planSecondOfGather(hosts []plan.HostInfo, need plan.Need, named 
 	}
 }
 
-// continueGather begins the next join or move.
-func (t *Workload) continueGather(ctx context.Context, record *storage.Stored) error {
-	r := storage.Request{Order: api.Order{Verb: api.VerbVolumeProtect, To: record.Name, App: &api.AppSpec{}}, Admin: true, Automatic: true}
-	if record.Gather[0] != record.On.Host {
-		r.Verb, r.App.On = api.VerbAppMove, record.Gather[0]
+// continueGather begins the next part of bringing the claims together: the data moves to the next host of the route,
+// or, if it is there, that host's claims join it. If that is refused, the gathering fails.
+func (t *Workload) continueGather(ctx context.Context, current *storage.Task) error {
+	record := current.Record
+	nextHost := record.Gather[0]
+	arrived := nextHost == record.On.Host
+	request := automaticProtect(record.Name)
+	if !arrived {
+		request.Verb, request.App.On = api.VerbAppMove, nextHost
 	}
-	planned := *record
-	planned.Record = record.Clone()
-	if r.Verb == api.VerbVolumeProtect && len(record.Gather) == 1 {
+	d := current.NewDraft(request)
+	planned := d.Record
+	if arrived && len(record.Gather) == 1 {
 		planned.Second, planned.LastSecond = record.LastSecond, plan.Place{}
 	}
-	d := t.NewDraft(r, &planned)
 	if err := t.Plan(ctx, d); err != nil {
 		return err
 	}
 	if d.Refused() {
-		record.Gather, record.Failed = nil, &api.AppFailure{Verb: api.VerbVolumeProtect, Why: d.Obstacles[0]}
+		record.Gather, record.Failed = nil, &api.AppFailure{Verb: api.VerbVolumeProtect, Why: d.Plan.Obstacles[0]}
 		return nil
 	}
 	d.BeginWork()
-	if r.Verb == api.VerbVolumeProtect {
+	if arrived {
 		planned.Gather = planned.Gather[1:]
 	}
-	record.Record = planned.Record
+	*record = *planned
 	return nil
+}
+
+// automaticProtect returns the request with which the master itself brings a record in line with its claims.
+func automaticProtect(name string) storage.Request {
+	return storage.Request{Order: api.Order{Verb: api.VerbVolumeProtect, To: name, App: &api.AppSpec{}}, Admin: true, Automatic: true}
 }

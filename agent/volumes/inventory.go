@@ -31,15 +31,15 @@ type inventory struct {
 
 func (t *Workload) inventory(ctx context.Context) (inventory, error) {
 	var volumes struct{ Items []claims.Volume }
-	if err := t.API.Get(ctx, volumesPath, &volumes); err != nil {
+	if err := t.env.Kube.Get(ctx, volumesPath, &volumes); err != nil {
 		return inventory{}, err
 	}
 	var all struct{ Items []claims.Claim }
-	if err := t.API.Get(ctx, "/api/v1/persistentvolumeclaims", &all); err != nil {
+	if err := t.env.Kube.Get(ctx, "/api/v1/persistentvolumeclaims", &all); err != nil {
 		return inventory{}, err
 	}
 	var accepted storage.ConfigMap
-	err := t.API.Get(ctx, systemConfigMaps+"/"+acceptedName, &accepted)
+	err := t.env.Kube.Get(ctx, systemConfigMaps+"/"+acceptedName, &accepted)
 	foreign := slices.DeleteFunc(volumes.Items, func(v claims.Volume) bool { return !v.Foreign() })
 	return inventory{foreign, all.Items, accepted.Data}, err
 }
@@ -104,7 +104,7 @@ func (inv inventory) matches(r *plan.Record) bool {
 func (t *Workload) consumers(ctx context.Context, namespace string) (all claims.Consumers, err error) {
 	for _, kind := range claims.Kinds {
 		var list struct{ Items []json.RawMessage }
-		if err := t.API.Get(ctx, kind.Group+"/namespaces/"+namespace+"/"+kind.Name+"s", &list); err != nil {
+		if err := t.env.Kube.Get(ctx, kind.Group+"/namespaces/"+namespace+"/"+kind.Name+"s", &list); err != nil {
 			return nil, err
 		}
 		for _, item := range list.Items {

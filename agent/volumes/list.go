@@ -53,7 +53,7 @@ func (t *Workload) describeNamespaces(ctx context.Context, records []*storage.St
 	if len(records) == 0 {
 		return all, nil
 	}
-	nodes, err := t.API.NodeList(ctx)
+	nodes, err := t.env.Kube.NodeList(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -72,12 +72,12 @@ func (t *Workload) describeNamespaces(ctx context.Context, records []*storage.St
 }
 
 func (t *Workload) describeNamespace(r *plan.Record, u usage) api.App {
-	a := t.Describe(r, u.servers)
-	if r.Work == nil && len(r.Gather) > 0 && t.Alive(r.On.Host) { // It is between two moves that gather its claims.
+	a := t.env.Records.Describe(r, u.servers)
+	if r.Work == nil && len(r.Gather) > 0 && t.env.Hosts.Alive(r.On.Host) { // It is between two moves that gather its claims.
 		a.State, a.Why, a.Failed = api.AppWorking, "", r.Failed
-		a.Work = &api.AppWork{Verb: api.VerbVolumeProtect, Step: StepEnclose, Steps: 1, Note: t.Progress(r.Name)}
+		a.Work = &api.AppWork{Verb: api.VerbVolumeProtect, Step: StepEnclose, Steps: 1, Note: t.env.Records.Progress(r.Name)}
 	}
-	if a.State == api.AppDown && len(u.servers) == 0 && t.Alive(r.On.Host) {
+	if a.State == api.AppDown && len(u.servers) == 0 && t.env.Hosts.Alive(r.On.Host) {
 		a.Why = "no pod uses its claims: `kubectl -n " + r.Namespace() + " get events` shows why"
 		if u.least == 0 {
 			a.State, a.Why = api.AppStopped, ""
@@ -94,7 +94,7 @@ func (t *Workload) describeNamespace(r *plan.Record, u usage) api.App {
 
 // States implements [storage.Workload].
 func (t *Workload) States(ctx context.Context) ([]api.App, error) {
-	records, err := t.Records(ctx, t.RecordQuery())
+	records, err := t.env.Records.List(ctx, t.RecordQuery())
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (t *Workload) States(ctx context.Context) ([]api.App, error) {
 // List returns a page of the local volumes, after the first skip; with locate also their hosts and sizes.
 func (t *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes, error) {
 	out := api.Volumes{Volumes: []api.Volume{}}
-	records, err := t.Records(ctx, t.RecordQuery())
+	records, err := t.env.Records.List(ctx, t.RecordQuery())
 	if err != nil {
 		return out, err
 	}
@@ -129,7 +129,7 @@ func (t *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 		if s != nil && claimOf(&s.Record, v) != nil {
 			row.Host = s.On.Host
 			row.Managed = claimOf(&s.Record, v).Settled()
-			row.Protected = row.Managed && !claimOf(&s.Record, v).FirstCopy.IsZero() && t.HasCopy(&s.Record) && !slices.Contains(t.Missing(s.Name), ref.Name)
+			row.Protected = row.Managed && !claimOf(&s.Record, v).FirstCopy.IsZero() && storage.HasCopy(t.env.Hosts, &s.Record) && !slices.Contains(t.env.Records.Missing(s.Name), ref.Name)
 		}
 		out.Volumes = append(out.Volumes, row)
 	}
@@ -145,7 +145,7 @@ func (t *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 
 // findHosts fills in the hosts that the rows of some volumes lack.
 func (t *Workload) findHosts(ctx context.Context, volumes []claims.Volume, rows []api.Volume) error {
-	nodes, err := t.API.NodeList(ctx)
+	nodes, err := t.env.Kube.NodeList(ctx)
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (t *Workload) findHosts(ctx context.Context, volumes []claims.Volume, rows 
 		}
 		node, _ := storage.NodeNamed(nodes, on[0])
 		rows[i].Host = node.Name
-		for _, m := range t.Hosts.KnownMembers() {
+		for _, m := range t.env.Hosts.KnownMembers() {
 			if m.Addr == node.Address {
 				rows[i].Host = m.Node
 			}
@@ -180,7 +180,7 @@ func (t *Workload) measure(ctx context.Context, volumes []claims.Volume, rows []
 	ctx, cancel := context.WithTimeout(ctx, api.AskTimeout*3/5)
 	defer cancel()
 	var wg sync.WaitGroup
-	for _, host := range storage.Reachable(t.Hosts) {
+	for _, host := range storage.Reachable(t.env.Hosts) {
 		var here []int
 		for i := range rows {
 			if rows[i].Host == host {
@@ -209,7 +209,7 @@ func (t *Workload) locate(ctx context.Context, host string, args steps.Args) (fo
 	if len(args.Claims) == 0 {
 		return nil, nil
 	}
-	if err := t.Hosts.Ask(ctx, host, steps.Locate, args, &found); err != nil {
+	if err := t.env.Hosts.Ask(ctx, host, steps.Locate, args, &found); err != nil {
 		return nil, fmt.Errorf("find the volumes on %s: %w", host, err)
 	}
 	if len(found) != len(args.Claims) {

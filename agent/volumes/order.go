@@ -22,10 +22,10 @@ type draft struct {
 // Plan implements [storage.Workload].
 func (t *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	d := &draft{Draft: base, workload: t}
-	if d.Automatic && d.Record.Unprotecting {
-		d.Verb = api.VerbVolumeUnprotect
+	if d.Request.Automatic && d.Record.Unprotecting {
+		d.Request.Verb = api.VerbVolumeUnprotect
 	}
-	if !d.Admit(d.Verb != api.VerbAppStop) { // Its pods may never become ready, for reasons of their own.
+	if !d.Admit(d.Request.Verb != api.VerbAppStop) { // Its pods may never become ready, for reasons of their own.
 		return nil
 	}
 	if d.checkState(); d.Refused() {
@@ -37,11 +37,11 @@ func (t *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	if d.consumers, err = t.consumers(ctx, d.Record.Namespace()); err != nil {
 		return err
 	}
-	if d.Record.IsNew() && len(d.inv.unrecorded(&d.Record.Record)) == 0 {
-		d.Refuse("%s has no claim that is bound to a local volume: `relevo volume` lists those that exist", api.AppSubject(d.Name))
+	if d.IsNew() && len(d.inv.unrecorded(d.Record)) == 0 {
+		d.Refuse("%s has no claim that is bound to a local volume: `relevo volume` lists those that exist", api.AppSubject(d.Record.Name))
 		return nil
 	}
-	switch d.Verb {
+	switch d.Request.Verb {
 	case api.VerbVolumeProtect:
 		d.Prepare = d.prepare
 		return d.planProtect(ctx)
@@ -57,24 +57,24 @@ func (t *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 		d.planRestart()
 		return d.PlanRestore(ctx)
 	default:
-		d.Refuse("relevo manages only the volumes of %s: see `relevo volume --help`", api.AppSubject(d.Name))
+		d.Refuse("relevo manages only the volumes of %s: see `relevo volume --help`", api.AppSubject(d.Record.Name))
 	}
 	return nil
 }
 
 // checkState refuses an order that the namespace cannot take as it is.
 func (d *draft) checkState() {
-	record, subject := d.Record, api.AppSubject(d.Name)
-	changesClaims := d.Verb == api.VerbVolumeProtect || d.Verb == api.VerbVolumeUnprotect
+	record, subject := d.Record, api.AppSubject(d.Record.Name)
+	changesClaims := d.Request.Verb == api.VerbVolumeProtect || d.Request.Verb == api.VerbVolumeUnprotect
 	switch {
-	case d.Verb == api.VerbAppStop:
+	case d.Request.Verb == api.VerbAppStop:
 		d.Refuse("%s has no move, copy or restore to cancel", subject)
-	case record.IsNew() && (!changesClaims || d.Automatic):
-		d.Refuse("%s is not protected: type %s first", subject, api.AppCommand("protect", d.Name))
-	case record.Unprotecting && d.Verb != api.VerbVolumeUnprotect && d.Alive(record.On.Host):
-		d.Refuse("%s has not finished: type it again first", api.AppCommand("unprotect", d.Name))
-	case record.Unsettled() && !changesClaims && d.Alive(record.On.Host):
-		d.Refuse("%s has not finished: type it again first", api.AppCommand("protect", d.Name))
+	case d.IsNew() && (!changesClaims || d.Request.Automatic):
+		d.Refuse("%s is not protected: type %s first", subject, api.AppCommand("protect", d.Record.Name))
+	case record.Unprotecting && d.Request.Verb != api.VerbVolumeUnprotect && d.Hosts.Alive(record.On.Host):
+		d.Refuse("%s has not finished: type it again first", api.AppCommand("unprotect", d.Record.Name))
+	case record.Unsettled() && !changesClaims && d.Hosts.Alive(record.On.Host):
+		d.Refuse("%s has not finished: type it again first", api.AppCommand("protect", d.Record.Name))
 	case record.Vacant() && !changesClaims:
 		d.Refuse("%s has no claim: create its workloads again, and wait until `relevo volume` lists their claims", subject)
 	case changesClaims && len(record.Claims) > 0:
@@ -85,25 +85,25 @@ func (d *draft) checkState() {
 func (d *draft) planRestart() {
 	d.Note("its pods on " + d.Record.On.Host + " are deleted, and their replacements wait for the data")
 	d.refuseBare(d.consumers.Of(d.Record.ClaimNames()...))
-	for _, v := range d.inv.unrecorded(&d.Record.Record) {
+	for _, v := range d.inv.unrecorded(d.Record) {
 		d.Note("the claim " + v.Spec.ClaimRef.Name + " is not protected, and stays where and as it is")
 	}
 }
 
 // prepare notes whether the operator accepts the risk.
 func (d *draft) prepare(ctx context.Context) error {
-	if !d.Automatic {
-		d.workload.forgetRefusal(d.Name)
+	if !d.Request.Automatic {
+		d.workload.forgetRefusal(d.Record.Name)
 		defer wait.Wake(d.workload.changed)
 	}
-	accepted := d.Verb == api.VerbVolumeUnprotect
+	accepted := d.Request.Verb == api.VerbVolumeUnprotect
 	if err := d.workload.noteAccepted(ctx, d.Record.Namespace(), accepted); err != nil || !accepted {
 		return err
 	}
-	if d.Record.IsNew() {
+	if d.IsNew() {
 		return storage.ErrGone
 	}
-	if w := d.Record.Work; d.App.Purge {
+	if w := d.Record.Work; d.Request.App.Purge {
 		w.Steps = slices.Insert(w.Steps, len(w.Steps)-1, plan.Purge)
 	}
 	return nil

@@ -25,7 +25,7 @@ const maxClaims = 64
 // hosts, see gather.go.
 func (d *draft) planProtect(ctx context.Context) error {
 	record := d.Record
-	if record.IsNew() {
+	if d.IsNew() {
 		if err := d.planRecord(ctx); err != nil {
 			return err
 		}
@@ -44,7 +44,7 @@ func (d *draft) planProtect(ctx context.Context) error {
 		return err
 	}
 	if record.Vacant() && len(groups) == 0 {
-		d.Refuse("%s has no claim that is bound to a local volume and not excluded; a new one is protected by itself", api.AppSubject(d.Name))
+		d.Refuse("%s has no claim that is bound to a local volume and not excluded; a new one is protected by itself", api.AppSubject(d.Record.Name))
 		return nil
 	}
 	if record.Vacant() {
@@ -60,7 +60,7 @@ func (d *draft) planProtect(ctx context.Context) error {
 		record.Release.Number++
 	}
 	d.describeUsers()
-	if !d.Automatic {
+	if !d.Request.Automatic {
 		record.Gather = nil
 		return d.planHosts(ctx, groups, size)
 	}
@@ -74,7 +74,7 @@ func (d *draft) planProtect(ctx context.Context) error {
 // planRecord begins the record of a namespace, with what the disks know of an earlier protection.
 func (d *draft) planRecord(ctx context.Context) error {
 	record := d.Record
-	all, err := d.Records(ctx, d.workload.RecordQuery())
+	all, err := d.workload.env.Records.List(ctx, d.workload.RecordQuery())
 	if err != nil {
 		return err
 	}
@@ -90,28 +90,28 @@ func (d *draft) planRecord(ctx context.Context) error {
 
 func (d *draft) planExclusions() {
 	record, bound := d.Record, d.inv.boundIn(d.Record.Namespace())
-	for _, pattern := range d.App.Include {
+	for _, pattern := range d.Request.App.Include {
 		record.Excluded = slices.DeleteFunc(record.Excluded, func(excluded string) bool { return excluded == pattern || plan.Matches(pattern, excluded) })
 		if i := slices.IndexFunc(record.Excluded, func(excluded string) bool { return plan.Matches(excluded, pattern) }); i >= 0 {
 			d.Refuse("%.70q is excluded by the pattern %s: include that, and exclude the other claims by name", pattern, record.Excluded[i])
 		}
 	}
-	for _, pattern := range d.App.Exclude {
+	for _, pattern := range d.Request.App.Exclude {
 		switch {
 		case len(pattern) > validation.DNS1123SubdomainMaxLength || !slices.ContainsFunc(bound, func(v claims.Volume) bool { return plan.Matches(pattern, v.Spec.ClaimRef.Name) }):
-			d.Refuse("no local claim matches %.70q: %s lists them", pattern, api.AppCommand("", d.Name))
+			d.Refuse("no local claim matches %.70q: %s lists them", pattern, api.AppCommand("", d.Record.Name))
 		case len(record.Excluded) >= maxClaims:
 			d.Refuse("a namespace can have %d exclusions: use a pattern, such as 'data-redis-*'", maxClaims)
 		case !slices.Contains(record.Excluded, pattern):
 			record.Excluded = append(record.Excluded, pattern)
 		}
 	}
-	d.Excluded = record.Excluded
+	d.Plan.Excluded = record.Excluded
 }
 
 // refuseClaim refuses the order because of one claim.
 func (d *draft) refuseClaim(claim, format string, args ...any) {
-	d.Refuse("%s; or leave the claim out with %s", fmt.Sprintf(format, args...), api.AppCommand("protect", d.Name, "--exclude", claim))
+	d.Refuse("%s; or leave the claim out with %s", fmt.Sprintf(format, args...), api.AppCommand("protect", d.Record.Name, "--exclude", claim))
 }
 
 // group has the claims on one host that the record lacks.
@@ -125,7 +125,7 @@ func (g group) names() []string { return (&plan.Record{Claims: g.claims}).ClaimN
 
 // findGroups returns the claims that are to join, by host, the smallest first. It refuses those that cannot.
 func (d *draft) findGroups(ctx context.Context) (groups []group, err error) {
-	record, joining := d.Record, d.inv.joining(&d.Record.Record)
+	record, joining := d.Record, d.inv.joining(d.Record)
 	if len(joining) == 0 {
 		return nil, nil
 	}
@@ -133,7 +133,7 @@ func (d *draft) findGroups(ctx context.Context) (groups []group, err error) {
 		d.Refuse("a protected namespace can have %d local claims: exclude some, or move their workloads to another namespace", maxClaims)
 		return nil, nil
 	}
-	nodes, err := d.API.NodeList(ctx)
+	nodes, err := d.Kube.NodeList(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +145,7 @@ func (d *draft) findGroups(ctx context.Context) (groups []group, err error) {
 	if d.Refused() {
 		return nil, nil
 	}
-	hosts, err := d.Survey(ctx, &record.Record, steps.Args{})
+	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil {
 		return nil, err
 	}
@@ -175,8 +175,8 @@ func (d *draft) checkVolume(v claims.Volume, nodes []kube.Node) string {
 		d.refuseClaim(claim, "neither its volume nor a pod tells which Node has the claim %s: start its pod", claim)
 	case len(on) > 1:
 		d.refuseClaim(claim, "pods on %s use the claim %s, and each has a directory of its own: run them on one host", api.SomeOf(on), claim)
-	case d.Automatic && len(d.Record.Gather) == 0 && !v.Provisioned():
-		d.refuseClaim(claim, "the volume of the new claim %s was made by hand, so its directory is moved only by %s", claim, api.AppCommand("protect", d.Name))
+	case d.Request.Automatic && len(d.Record.Gather) == 0 && !v.Provisioned():
+		d.refuseClaim(claim, "the volume of the new claim %s was made by hand, so its directory is moved only by %s", claim, api.AppCommand("protect", d.Record.Name))
 	default:
 		here, _ := storage.NodeNamed(nodes, on[0])
 		for _, other := range d.inv.volumes {
@@ -191,7 +191,7 @@ func (d *draft) checkVolume(v claims.Volume, nodes []kube.Node) string {
 
 // locateGroup asks a host for the directories of some volumes.
 func (d *draft) locateGroup(ctx context.Context, host plan.HostInfo, volumes []claims.Volume) group {
-	g, args := group{host: host}, steps.Args{Name: d.Name, Disk: d.Record.Disk(host.Host)}
+	g, args := group{host: host}, steps.Args{Name: d.Record.Name, Disk: d.Record.Disk(host.Host)}
 	for _, v := range volumes {
 		args.Claims = append(args.Claims, steps.Claim{Name: v.Spec.ClaimRef.Name, Path: v.Path(), Joining: true})
 	}
@@ -215,7 +215,7 @@ func (d *draft) locateGroup(ctx context.Context, host plan.HostInfo, volumes []c
 		}
 		c.Path = at.Path
 		c.Volume, _ = json.Marshal(volumes[i].Template()) // It came from JSON.
-		d.Makes = append(d.Makes, "persistentvolume/"+volumes[i].Metadata.Name+" anew, for the claim "+c.Name)
+		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+volumes[i].Metadata.Name+" anew, for the claim "+c.Name)
 		g.claims = append(g.claims, c)
 		g.size += at.Size
 	}
@@ -246,7 +246,7 @@ func (d *draft) join(g group) {
 func (d *draft) describeUsers() {
 	record := d.Record
 	users := d.consumers.Of(record.ClaimNames()...)
-	if record.IsNew() {
+	if d.IsNew() {
 		d.refuseBare(users)
 	}
 	d.Note(users.Templates().Uncopied(), users.Templates().Devices())
@@ -256,7 +256,7 @@ func (d *draft) describeUsers() {
 		if !record.Excludes(claim) {
 			continue
 		}
-		d.Stays = append(d.Stays, "the claim "+claim+" as it is, without a copy")
+		d.Plan.Stays = append(d.Plan.Stays, "the claim "+claim+" as it is, without a copy")
 		if pod := d.consumers.Sharing(claim, protected); pod != "" {
 			d.Note(pod + " also mounts the excluded claim " + claim + ": its other data is copied, but it cannot start on another host")
 		}
@@ -280,13 +280,13 @@ func (d *draft) refuseBare(users claims.Consumers) {
 // planHosts plans the way to the claims on other hosts, and chooses the second host. A namespace that could not come
 // back on any is refused. size is that of the claims which join now.
 func (d *draft) planHosts(ctx context.Context, others []group, size int64) error {
-	record, copyOn := d.Record, d.ParseHost(d.App.CopyOn)
+	record, copyOn := d.Record, d.ParseHost(d.Request.App.CopyOn)
 	d.Target = record.Second
-	if copyOn == "" && d.App.On == "" && record.Second.Host != "" && len(others) == 0 {
+	if copyOn == "" && d.Request.App.On == "" && record.Second.Host != "" && len(others) == 0 {
 		return nil
 	}
-	last := d.ParseHost(d.App.On)
-	whole := record.Record
+	last := d.ParseHost(d.Request.App.On)
+	whole := *record
 	whole.Claims = slices.Clone(whole.Claims)
 	for _, g := range others {
 		record.Remember(g.host.Place)

@@ -21,7 +21,7 @@ import (
 func (w *Workload) Rebuild(ctx context.Context, displaced *storage.Task, newer *storage.Testimony) error {
 	t := &task{displaced.For(&newer.Record), w}
 	err := t.Until(ctx, storage.APILimit, func(ctx context.Context) error {
-		if t.Ended() {
+		if t.Record.Ended() {
 			return t.rebuildEnded(ctx, displaced)
 		}
 		if err := t.Label(ctx, ""); err != nil {
@@ -30,12 +30,12 @@ func (w *Workload) Rebuild(ctx context.Context, displaced *storage.Task, newer *
 		if err := t.protectVolumes(ctx, func(c plan.Claim) bool { return !c.Joining }); err != nil {
 			return err
 		}
-		if err := t.returnFormer(ctx, displaced.Claims, true); err != nil {
+		if err := t.returnFormer(ctx, displaced.Record.Claims, true); err != nil {
 			return err
 		}
 		return t.stopUsers(ctx, true)
 	})
-	if newer.Record.Former = t.Former; err == nil && t.Ended() {
+	if newer.Record.Former = t.Record.Former; err == nil && t.Record.Ended() {
 		return storage.ErrGone
 	}
 	return err
@@ -43,22 +43,22 @@ func (w *Workload) Rebuild(ctx context.Context, displaced *storage.Task, newer *
 
 // rebuildEnded undoes a protection that has ended since the backup.
 func (t *task) rebuildEnded(ctx context.Context, displaced *storage.Task) error {
-	t.Former, t.Claims = formerClaims(&t.Record), nil
-	if err := t.returnFormer(ctx, displaced.Claims, true); err != nil {
+	t.Record.Former, t.Record.Claims = formerClaims(t.Record), nil
+	if err := t.returnFormer(ctx, displaced.Record.Claims, true); err != nil {
 		return err
 	}
 	if err := t.ReleaseData(ctx); err != nil {
 		return err
 	}
-	if err := t.workload.noteAccepted(ctx, t.Namespace(), true); err != nil {
+	if err := t.workload.noteAccepted(ctx, t.Record.Namespace(), true); err != nil {
 		return err
 	}
 	inv, err := t.workload.inventory(ctx)
 	if err != nil {
 		return err
 	}
-	if len(inv.orphans(&t.Record)) > 0 { // The label is all that lets their pods run.
-		return t.API.Delete(ctx, recordPath(t.Name))
+	if len(inv.orphans(t.Record)) > 0 { // The label is all that lets their pods run.
+		return t.Kube.Delete(ctx, recordPath(t.Record.Name))
 	}
 	return t.forget(ctx)
 }
@@ -66,10 +66,10 @@ func (t *task) rebuildEnded(ctx context.Context, displaced *storage.Task) error 
 // returnOrphans mends the volumes that a restore has left without their directory, since its host was away or the master older.
 func (t *task) returnOrphans(ctx context.Context) error {
 	inv, err := t.workload.inventory(ctx)
-	if err != nil || len(inv.orphans(&t.Record)) == 0 {
+	if err != nil || len(inv.orphans(t.Record)) == 0 {
 		return err
 	}
-	r := t.Clone()
+	r := t.Record.Clone()
 	return (&task{t.For(&r), t.workload}).returnFormer(ctx, nil, false)
 }
 
@@ -101,16 +101,16 @@ func (t *task) returnFormer(ctx context.Context, inBackup []plan.Claim, restored
 	if err != nil {
 		return err
 	}
-	for _, v := range inv.orphans(&t.Record) {
-		if slices.ContainsFunc(t.Former, isFormer(v)) {
+	for _, v := range inv.orphans(t.Record) {
+		if slices.ContainsFunc(t.Record.Former, isFormer(v)) {
 			continue
 		}
 		if f, found := t.search(ctx, v, inBackup); found {
-			t.Former = withFormer(t.Former, f)
+			t.Record.Former = withFormer(t.Record.Former, f)
 		}
 	}
-	for _, f := range t.Former {
-		if c := claimOf(&t.Record, original(f.Claim)); c != nil && !c.Joining || !inv.isBound(original(f.Claim)) {
+	for _, f := range t.Record.Former {
+		if c := claimOf(t.Record, original(f.Claim)); c != nil && !c.Joining || !inv.isBound(original(f.Claim)) {
 			continue
 		}
 		if old := inv.present(f.Claim); restored || old.IsProtected() {
@@ -123,11 +123,11 @@ func (t *task) returnFormer(ctx context.Context, inBackup []plan.Claim, restored
 }
 
 func (t *task) returnVolume(ctx context.Context, f plan.Former, old claims.Volume, restored bool) error {
-	nodes, err := t.API.NodeList(ctx)
+	nodes, err := t.Kube.NodeList(ctx)
 	if err != nil {
 		return err
 	}
-	consumers, err := t.workload.consumers(ctx, t.Namespace())
+	consumers, err := t.workload.consumers(ctx, t.Record.Namespace())
 	if err != nil {
 		return err
 	}
@@ -138,7 +138,7 @@ func (t *task) returnVolume(ctx context.Context, f plan.Former, old claims.Volum
 		return nil // The operator has put it there.
 	}
 	// A kubelet keeps the path that it has once read for a pod. Without the label no new pod gets a Node meanwhile.
-	if restored && old.IsProtected() && t.Alive(f.On.Host) {
+	if restored && old.IsProtected() && t.Hosts.Alive(f.On.Host) {
 		if err := t.Label(ctx, ""); err != nil {
 			return err
 		}
@@ -159,16 +159,16 @@ func (t *task) hasOwnDirectory(ctx context.Context, v claims.Volume, nodes []str
 	if v.Metadata.UID == "" || len(nodes) != 1 {
 		return false
 	}
-	i := slices.IndexFunc(t.Places, func(p plan.Place) bool { return p.Node == nodes[0] })
-	return i < 0 || t.directoryAt(ctx, t.Places[i], v, v.Path()) == filepath.Clean(v.Path())
+	i := slices.IndexFunc(t.Record.Places, func(p plan.Place) bool { return p.Node == nodes[0] })
+	return i < 0 || t.directoryAt(ctx, t.Record.Places[i], v, v.Path()) == filepath.Clean(v.Path())
 }
 
 // directoryAt returns where a path leads on a host, if that could be the directory of a volume; else "".
 func (t *task) directoryAt(ctx context.Context, p plan.Place, v claims.Volume, path string) string {
-	if !t.Alive(p.Host) {
+	if !t.Hosts.Alive(p.Host) {
 		return ""
 	}
-	found, err := t.workload.locate(ctx, p.Host, steps.Args{Name: t.Name, Disk: p.Disk, Claims: []steps.Claim{{Name: v.Spec.ClaimRef.Name, Path: path}}})
+	found, err := t.workload.locate(ctx, p.Host, steps.Args{Name: t.Record.Name, Disk: p.Disk, Claims: []steps.Claim{{Name: v.Spec.ClaimRef.Name, Path: path}}})
 	if err != nil {
 		return ""
 	}
@@ -180,7 +180,7 @@ func (t *task) directoryAt(ctx context.Context, p plan.Place, v claims.Volume, p
 func (t *task) search(ctx context.Context, v claims.Volume, inBackup []plan.Claim) (plan.Former, bool) {
 	name := v.Spec.ClaimRef.Name
 	if c := claimOf(&plan.Record{Claims: inBackup}, v); c != nil {
-		for _, p := range t.Places {
+		for _, p := range t.Record.Places {
 			if t.directoryAt(ctx, p, v, c.Path) == c.Path {
 				f := plan.Former{Claim: *c, On: p}
 				f.Returned = c.Path
@@ -188,11 +188,11 @@ func (t *task) search(ctx context.Context, v claims.Volume, inBackup []plan.Clai
 			}
 		}
 	}
-	if slices.Contains(t.ClaimNames(), name) || slices.ContainsFunc(t.Former, func(f plan.Former) bool { return f.Name == name }) {
+	if slices.Contains(t.Record.ClaimNames(), name) || slices.ContainsFunc(t.Record.Former, func(f plan.Former) bool { return f.Name == name }) {
 		return plan.Former{}, false
 	}
-	f := plan.Former{On: t.On}
-	f.Name, f.Returned = name, t.directoryAt(ctx, t.On, v, v.Path())
+	f := plan.Former{On: t.Record.On}
+	f.Name, f.Returned = name, t.directoryAt(ctx, t.Record.On, v, v.Path())
 	f.Volume, _ = json.Marshal(v.Template()) // It came from JSON.
 	return f, f.Returned != ""
 }

@@ -12,25 +12,25 @@ import (
 
 func (d *draft) planUnprotect() {
 	record := d.Record
-	d.Warnings = append(d.Warnings, "the volumes of "+record.Namespace()+" get no copies and no place in backups, and `relevo status` does not warn of that")
-	if record.IsNew() {
+	d.Plan.Warnings = append(d.Plan.Warnings, "the volumes of "+record.Namespace()+" get no copies and no place in backups, and `relevo status` does not warn of that")
+	if d.IsNew() {
 		return
 	}
-	if !d.Alive(record.On.Host) && slices.ContainsFunc(record.Claims, func(c plan.Claim) bool { return d.inv.isBound(original(c)) }) {
-		d.Refuse("%s, which has its data, is off: switch it on, type %s first, or delete the claims", record.On.Host, storage.RestoreCommand(d.Name, ""))
+	if !d.Hosts.Alive(record.On.Host) && slices.ContainsFunc(record.Claims, func(c plan.Claim) bool { return d.inv.isBound(original(c)) }) {
+		d.Refuse("%s, which has its data, is off: switch it on, type %s first, or delete the claims", record.On.Host, storage.RestoreCommand(d.Record.Name, ""))
 	}
 	record.Unprotecting = true
 	record.Release.Number++
 	for i, c := range record.Claims {
 		record.Claims[i].Leaving = true
-		d.Makes = append(d.Makes, "persistentvolume/"+original(c).Metadata.Name+" anew, for the claim "+c.Name+" on "+record.On.Host)
+		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+original(c).Metadata.Name+" anew, for the claim "+c.Name+" on "+record.On.Host)
 	}
 	for _, p := range record.Places {
-		where := "the copies and the data put aside in " + steps.Dir(d.Name, p.Disk) + " on " + p.Host
-		if d.App.Purge && d.Alive(p.Host) {
-			d.Goes = append(d.Goes, where)
+		where := "the copies and the data put aside in " + steps.Dir(d.Record.Name, p.Disk) + " on " + p.Host
+		if d.Request.App.Purge && d.Hosts.Alive(p.Host) {
+			d.Plan.Goes = append(d.Plan.Goes, where)
 		} else {
-			d.Stays = append(d.Stays, where)
+			d.Plan.Stays = append(d.Plan.Stays, where)
 		}
 	}
 }
@@ -42,12 +42,12 @@ func (t *Workload) noteAccepted(ctx context.Context, namespace string, accepted 
 		value = "true"
 	}
 	o := object{"metadata": map[string]any{"name": acceptedName}, "data": object{namespace: value}}
-	err := t.API.Merge(ctx, systemConfigMaps+"/"+acceptedName, o, nil)
+	err := t.env.Kube.Merge(ctx, systemConfigMaps+"/"+acceptedName, o, nil)
 	switch {
 	case !kube.IsNotFound(err):
 		return err
 	case accepted:
-		return t.API.Create(ctx, systemConfigMaps, o, nil)
+		return t.env.Kube.Create(ctx, systemConfigMaps, o, nil)
 	}
 	return nil
 }

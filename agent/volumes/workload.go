@@ -24,7 +24,7 @@ type object = map[string]any
 // Workload implements [storage.Workload] for protected namespaces.
 type Workload struct {
 	Rules
-	*storage.Term
+	env     storage.Env
 	changed chan struct{} // a PersistentVolume or a record has changed
 
 	mu          sync.Mutex
@@ -34,8 +34,8 @@ type Workload struct {
 }
 
 // NewWorkload is the [storage.Kind] of protected namespaces.
-func NewWorkload(t *storage.Term) storage.Workload {
-	return &Workload{Term: t, changed: make(chan struct{}, 1), usages: map[string]usage{}}
+func NewWorkload(env storage.Env) storage.Workload {
+	return &Workload{env: env, changed: make(chan struct{}, 1), usages: map[string]usage{}}
 }
 
 func recordPath(name string) string {
@@ -60,7 +60,7 @@ func (*Workload) Objects(context.Context, *plan.Record) (json.RawMessage, error)
 // Run follows the claims.
 func (t *Workload) Run(ctx context.Context) {
 	var wg sync.WaitGroup
-	wg.Go(func() { t.API.WakeOnChange(ctx, volumesPath, t.changed) })
+	wg.Go(func() { t.env.Kube.WakeOnChange(ctx, volumesPath, t.changed) })
 	t.followClaims(ctx)
 	wg.Wait()
 }
@@ -107,7 +107,7 @@ func (t *Workload) Tied(ctx context.Context, r *plan.Record, at plan.Place) (str
 	if err != nil {
 		return "", err
 	}
-	nodes, err := t.API.NodeList(ctx)
+	nodes, err := t.env.Kube.NodeList(ctx)
 	return inv.tie(consumers, r.ClaimNames(), r.Namespace(), func(v claims.Volume) bool {
 		return claimOf(r, v) == nil && !slices.Contains(v.Nodes(nodes, consumers), at.Node)
 	}), err
@@ -131,16 +131,16 @@ func (t *Workload) Maintain(ctx context.Context, s *storage.Task) (bool, error) 
 	if s.Finished {
 		wait.Wake(t.changed)
 	}
-	if s.Runs() && s.Alive(s.On.Host) { // A Node that registers anew has lost its labels.
+	if s.Record.Runs() && s.Hosts.Alive(s.Record.On.Host) { // A Node that registers anew has lost its labels.
 		if err := s.LabelHost(ctx); err != nil {
-			s.Hosts.WarnOnce("the Node of "+api.AppSubject(s.Name)+" is not labelled", err)
+			s.Hosts.WarnOnce("the Node of "+api.AppSubject(s.Record.Name)+" is not labelled", err)
 		}
 	}
-	if len(s.Gather) > 0 && s.Alive(s.On.Host) {
-		return true, t.continueGather(ctx, s.Stored)
+	if len(s.Record.Gather) > 0 && s.Hosts.Alive(s.Record.On.Host) {
+		return true, t.continueGather(ctx, s)
 	}
 	if err := (&task{s, t}).returnOrphans(ctx); err != nil {
-		s.Hosts.WarnOnce("a volume of "+api.AppSubject(s.Name)+" does not lead to its data", err)
+		s.Hosts.WarnOnce("a volume of "+api.AppSubject(s.Record.Name)+" does not lead to its data", err)
 	}
 	return false, nil
 }

@@ -36,10 +36,10 @@ type Received struct {
 // receiver compares each record with the mirror as it was when the batch began. That is enough, since a batch lies
 // within one pass, a pass names each path once, and an entry that changes its type ends the batch.
 type receiver struct {
-	Target
-	*batch
-	ctx  context.Context
-	conn io.Writer
+	target Target
+	batch  *batch
+	ctx    context.Context
+	conn   io.Writer
 
 	claimed map[uint64]bool // inodes with several names that are a file of this pass
 	file    openFile
@@ -62,7 +62,7 @@ func Receive(ctx context.Context, conn io.ReadWriter, t Target) (Received, error
 		return Received{}, err
 	}
 	defer b.close()
-	r := &receiver{Target: t, batch: b, ctx: ctx, conn: conn, claimed: map[uint64]bool{}}
+	r := &receiver{target: t, batch: b, ctx: ctx, conn: conn, claimed: map[uint64]bool{}}
 	defer r.closeFile()
 	if err := r.respond(record{kind: kindStamps, data: t.Stamps}); err != nil {
 		return Received{}, err
@@ -91,10 +91,10 @@ func Receive(ctx context.Context, conn io.ReadWriter, t Target) (Received, error
 func (r *receiver) respond(rec record) error { return connectionError(rec.writeTo(r.conn)) }
 
 func (r *receiver) finish() error {
-	if err := r.commit(); err != nil {
+	if err := r.batch.commit(); err != nil {
 		return err
 	}
-	if err := Flush(r.Dir); err != nil {
+	if err := Flush(r.target.Dir); err != nil {
 		return err
 	}
 	return r.respond(record{kind: kindPass})
@@ -103,7 +103,7 @@ func (r *receiver) finish() error {
 func (r *receiver) handle(rec record) error {
 	if rec.kind == kindPass {
 		clear(r.claimed)
-		return r.commit()
+		return r.batch.commit()
 	}
 	if rec.path == "" || rec.path == "." && rec.kind != kindDir && rec.kind != kindAttrs || rec.number < 0 || rec.number > maxFileSize {
 		return fmt.Errorf("%w: invalid path or size", ErrDamaged)
@@ -111,7 +111,7 @@ func (r *receiver) handle(rec record) error {
 	if rec.kind == kindData {
 		return r.data(rec)
 	}
-	present, err := r.root.Lstat(rec.path)
+	present, err := r.batch.root.Lstat(rec.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -134,17 +134,17 @@ func (r *receiver) handle(rec record) error {
 
 // create makes a new file or directory. What it replaces goes at once, so that later records are not compared with it.
 func (r *receiver) create(path string, present fs.FileInfo, create func() error) error {
-	if err := r.replace(path, present != nil, create); err != nil || present == nil {
+	if err := r.batch.replace(path, present != nil, create); err != nil || present == nil {
 		return err
 	}
-	return r.commit()
+	return r.batch.commit()
 }
 
 func (r *receiver) directory(rec record, present fs.FileInfo) error {
 	if present == nil || !present.IsDir() {
-		return r.create(rec.path, present, func() error { return r.root.Mkdir(rec.path, 0o700) })
+		return r.create(rec.path, present, func() error { return r.batch.root.Mkdir(rec.path, 0o700) })
 	}
-	dir, err := openEntry(r.root, rec.path)
+	dir, err := openEntry(r.batch.root, rec.path)
 	if err != nil {
 		return err
 	}
@@ -158,7 +158,7 @@ func (r *receiver) directory(rec record, present fs.FileInfo) error {
 		if _, stays := slices.BinarySearch(wanted, name); stays {
 			continue
 		}
-		if err := r.remove(filepath.Join(rec.path, name)); err != nil {
+		if err := r.batch.remove(filepath.Join(rec.path, name)); err != nil {
 			return err
 		}
 	}
@@ -171,32 +171,32 @@ func (r *receiver) symlink(rec record, present fs.FileInfo) error {
 		return err
 	}
 	target := string(rec.data[attrsSize:])
-	if now, err := r.root.Readlink(rec.path); err == nil && present != nil && now == target {
+	if now, err := r.batch.root.Readlink(rec.path); err == nil && present != nil && now == target {
 		if st := present.Sys().(*syscall.Stat_t); st.Uid == attrs.UID && st.Gid == attrs.GID && present.ModTime().Equal(attrs.ModTime) {
 			return nil
 		}
 	}
-	return r.replace(rec.path, present != nil, func() error { return attrs.Symlink(r.root, target, rec.path) })
+	return r.batch.replace(rec.path, present != nil, func() error { return attrs.Symlink(r.batch.root, target, rec.path) })
 }
 
 func (r *receiver) link(rec record, present fs.FileInfo) error {
 	first := string(rec.data)
-	if info, err := r.root.Lstat(first); err == nil && present != nil && os.SameFile(info, present) {
+	if info, err := r.batch.root.Lstat(first); err == nil && present != nil && os.SameFile(info, present) {
 		return nil
 	}
-	return r.replace(rec.path, present != nil, func() error { return r.root.Link(first, rec.path) })
+	return r.batch.replace(rec.path, present != nil, func() error { return r.batch.root.Link(first, rec.path) })
 }
 
 func (r *receiver) sendSums(rec record, present fs.FileInfo) error {
 	if present == nil || !present.Mode().IsRegular() {
 		return r.respond(record{kind: kindSums})
 	}
-	f, err := openEntry(r.root, rec.path)
+	f, err := openEntry(r.batch.root, rec.path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if r.TrustTimes && present.Size() == rec.number {
+	if r.target.TrustTimes && present.Size() == rec.number {
 		if attrs, err := ReadAttrs(f); err == nil && bytes.Equal(attrs.encode(), rec.data) {
 			return r.respond(record{kind: kindSums, number: 1})
 		}
@@ -228,9 +228,9 @@ func (r *receiver) beginFile(rec record, present fs.FileInfo) error {
 	path, size := rec.path, rec.number
 	if present == nil || !present.Mode().IsRegular() {
 		r.file = openFile{path: path, size: size, changed: true}
-		return r.create(path, present, func() error { return resize(r.root, path, size, os.O_CREATE|os.O_EXCL) })
+		return r.create(path, present, func() error { return resize(r.batch.root, path, size, os.O_CREATE|os.O_EXCL) })
 	}
-	old, err := openEntry(r.root, path)
+	old, err := openEntry(r.batch.root, path)
 	if err != nil {
 		return err
 	}
@@ -246,15 +246,15 @@ func (r *receiver) beginFile(rec record, present fs.FileInfo) error {
 	if err := r.changeFile(); err != nil {
 		return err
 	}
-	if err := r.save(record{kind: kindFile, path: path, number: st.Size}); err != nil {
+	if err := r.batch.save(record{kind: kindFile, path: path, number: st.Size}); err != nil {
 		return err
 	}
-	r.queue(0, func() error { return resize(r.root, path, size, 0) })
+	r.batch.queue(0, func() error { return resize(r.batch.root, path, size, 0) })
 	return eachChunk(r.ctx, old, size, st.Size, pageSize, func(offset int64, chunk []byte, hole bool) error {
 		if hole || isZero(chunk) {
 			return nil
 		}
-		return r.save(record{kindData, path, offset, chunk})
+		return r.batch.save(record{kindData, path, offset, chunk})
 	})
 }
 
@@ -267,12 +267,12 @@ func (r *receiver) changeFile() error {
 	}
 	f.changed = true
 	if !f.shared {
-		return r.saveAttrs(f.path)
+		return r.batch.saveAttrs(f.path)
 	}
-	if err := r.replace(f.path, true, func() error { return copyFile(r.ctx, r.root, f.path, f.old, f.oldSize) }); err != nil {
+	if err := r.batch.replace(f.path, true, func() error { return copyFile(r.ctx, r.batch.root, f.path, f.old, f.oldSize) }); err != nil {
 		return err
 	}
-	return r.commit()
+	return r.batch.commit()
 }
 
 func (r *receiver) data(rec record) error {
@@ -292,11 +292,11 @@ func (r *receiver) data(rec record) error {
 			return err
 		}
 		path, offset, data := rec.path, rec.number+int64(from), bytes.Clone(rec.data[from:to])
-		r.queue(len(data), func() error { return writeAt(r.root, path, data, offset) })
+		r.batch.queue(len(data), func() error { return writeAt(r.batch.root, path, data, offset) })
 		if offset >= f.oldSize || f.shared {
 			return nil
 		}
-		return r.save(record{kindData, path, offset, old[from:min(int64(to), f.oldSize-rec.number)]})
+		return r.batch.save(record{kindData, path, offset, old[from:min(int64(to), f.oldSize-rec.number)]})
 	})
 }
 
@@ -307,8 +307,8 @@ func (r *receiver) attrs(rec record, present fs.FileInfo) error {
 		return err
 	}
 	isFile := rec.path == r.file.path
-	if present != nil && !(isFile && r.file.changed) && !r.touched[rec.path] {
-		now, err := attrsAt(r.root, rec.path)
+	if present != nil && !(isFile && r.file.changed) && !r.batch.touched[rec.path] {
+		now, err := attrsAt(r.batch.root, rec.path)
 		if err != nil || bytes.Equal(now.encode(), rec.data) {
 			return err
 		}
@@ -316,8 +316,8 @@ func (r *receiver) attrs(rec record, present fs.FileInfo) error {
 	if isFile {
 		err = r.changeFile()
 	} else {
-		err = r.saveAttrs(rec.path)
+		err = r.batch.saveAttrs(rec.path)
 	}
-	r.queue(len(rec.data), func() error { return attrs.Apply(r.root, rec.path) })
+	r.batch.queue(len(rec.data), func() error { return attrs.Apply(r.batch.root, rec.path) })
 	return err
 }

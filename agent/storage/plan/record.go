@@ -3,6 +3,7 @@
 package plan
 
 import (
+	"encoding/json"
 	"slices"
 	"time"
 
@@ -223,4 +224,13 @@ func (r *Record) Retired(host string) {
 func (r *Record) staleOn(p Place, same *steps.Copy) {
 	r.Retired(p.Host)
 	r.Stale = append(r.Stale, Stale{Place: p, Same: same})
+}
+
+// Clone returns a deep copy of the record.
+func (r *Record) Clone() Record {
+	// Neither call can fail: the record came from JSON.
+	var clone Record
+	text, _ := json.Marshal(r)
+	_ = json.Unmarshal(text, &clone)
+	return clone
 }

@@ -262,7 +262,7 @@ func (w *world) kind() storage.Kind {
 }
 
 func (w *world) names() storage.Names {
-	names, _ := w.kind()(nil).Names(w.name)
+	names, _ := w.kind()(storage.Env{}).Names(w.name)
 	return names
 }
 
@@ -275,5 +275,5 @@ func (w *world) states() ([]api.App, error) {
 	if w.isNamespace() {
 		return w.volumes().States(w.t.Context())
 	}
-	return w.kind()(w.keeper.Term()).States(w.t.Context())
+	return w.kind()(w.keeper.Term().Env()).States(w.t.Context())
 }

@@ -330,6 +330,8 @@ func (w *world) Member(name string) (gossip.Member, bool) {
 	return gossip.Member{Node: name, Status: gossip.Failed}, h.name != ""
 }
 
+func (w *world) Alive(name string) bool { return w.machine(name).state == up }
+
 func (w *world) KnownMembers() (all []gossip.Member) {
 	for _, h := range w.machines {
 		m, _ := w.Member(h.name)

@@ -29,8 +29,8 @@ func (t *task) putAside() (string, error) {
 	if !exists(t.data()) {
 		return "", nil
 	}
-	aside := t.newAside(t.Name)
-	t.Warn("has put its former data aside, in " + filepath.Join(Dir(t.Name, t.Disk), filepath.Base(aside)))
+	aside := t.host.newAside(t.args.Name)
+	t.report.Warn("has put its former data aside, in " + filepath.Join(Dir(t.args.Name, t.args.Disk), filepath.Base(aside)))
 	return filepath.Base(aside), rename(t.data(), aside)
 }
 
@@ -47,14 +47,14 @@ func (t *task) retire(ctx context.Context) (any, error) {
 	if _, err := t.disk(); err != nil || !exists(t.data()) {
 		return "", err
 	}
-	if t.Copy == nil || len(t.Users(t.Name)) > 0 || isSymlink(t.data()) || mountBelow(t.data()) != "" {
+	if t.args.Copy == nil || len(t.host.Users(t.args.Name)) > 0 || isSymlink(t.data()) || mountBelow(t.data()) != "" {
 		return t.putAside()
 	}
 	s, err := mirror.Measure(ctx, t.data())
 	if err != nil {
 		return "", err
 	}
-	if sumOf(s) != t.Copy.Sum {
+	if sumOf(s) != t.args.Copy.Sum {
 		return t.putAside()
 	}
 	return "", t.makeGeneration(ctx, s)
@@ -66,7 +66,7 @@ func (t *task) makeGeneration(ctx context.Context, s mirror.Summary) error {
 		return err
 	}
 	g := h.next()
-	g.stored = stored{Copy: *t.Copy, Shape: s.Shape}
+	g.stored = stored{Copy: *t.args.Copy, Shape: s.Shape}
 	if err := errors.Join(os.RemoveAll(g.dir), os.MkdirAll(g.dir, 0o700)); err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (t *task) stage(ctx context.Context, g generation) error {
 	sent := make(chan error, 1)
 	go func() {
 		defer there.Close()
-		_, err := mirror.Send(ctx, there, g.data(), t.Boot, nil)
+		_, err := mirror.Send(ctx, there, g.data(), t.host.Boot, nil)
 		sent <- err
 	}()
 	got, err := mirror.Receive(ctx, here, target)
@@ -132,14 +132,14 @@ type activation struct {
 func (t *task) activate(ctx context.Context) (any, error) {
 	var was activation
 	note := filepath.Join(t.dir, "activated.json")
-	if readJSON(note, &was) == nil && was.Ticket == t.Ticket && exists(t.data()) {
+	if readJSON(note, &was) == nil && was.Ticket == t.args.Ticket && exists(t.data()) {
 		return was.Copy, nil
 	}
 	if _, err := t.disk(); err != nil {
 		return nil, err
 	}
 	prepare := t.prepareGeneration
-	if t.Aside != "" {
+	if t.args.Aside != "" {
 		prepare = t.prepareAside
 	}
 	dir, c, err := prepare(ctx)
@@ -152,7 +152,7 @@ func (t *task) activate(ctx context.Context) (any, error) {
 	if _, err := t.putAside(); err != nil {
 		return nil, err
 	}
-	if err := writeJSON(note, activation{t.Ticket, c}); err != nil {
+	if err := writeJSON(note, activation{t.args.Ticket, c}); err != nil {
 		return nil, err
 	}
 	if err := rename(dir, t.data()); err != nil {
@@ -166,7 +166,7 @@ func (t *task) activate(ctx context.Context) (any, error) {
 
 // prepareAside returns a directory with the files of one that was put aside. Without room it is that one itself.
 func (t *task) prepareAside(ctx context.Context) (string, Copy, error) {
-	dir := filepath.Join(t.dir, t.Aside)
+	dir := filepath.Join(t.dir, t.args.Aside)
 	c, err := describeAside(ctx, dir)
 	if err != nil || dir == t.data() || !t.fits(c.Size) {
 		return dir, c, err
@@ -177,20 +177,20 @@ func (t *task) prepareAside(ctx context.Context) (string, Copy, error) {
 // prepareGeneration returns a directory with the files of a generation, which shares none with the copies that stay.
 func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	h := t.history()
-	if g := h.newest(); g != nil && t.Number == 0 && t.isStaged(ctx, *g) {
+	if g := h.newest(); g != nil && t.args.Number == 0 && t.isStaged(ctx, *g) {
 		g.At = t.confirmed(g.Copy)
 		return t.staged(), g.Copy, nil
 	}
 	if err := h.rollBack(ctx); err != nil {
 		return "", Copy{}, err
 	}
-	g, err := h.find(t.Number)
+	g, err := h.find(t.args.Number)
 	if err != nil {
 		return "", Copy{}, err
 	}
 	h.markAltered(ctx)
 	if g.Altered {
-		t.Warn("has started it from a copy whose files were changed outside relevo: check the data, and see " + api.AppCommand("restore", t.Name, "--dry-run") + " for other copies")
+		t.report.Warn("has started it from a copy whose files were changed outside relevo: check the data, and see " + api.AppCommand("restore", t.args.Name, "--dry-run") + " for other copies")
 	}
 	if g.full && exists(t.stagedStamps()) {
 		if err := t.stage(ctx, *g); err != nil || exists(t.staged()) {
@@ -205,8 +205,8 @@ func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 		return t.staged(), g.Copy, t.withinRoom(ctx, func(ctx context.Context) error { return h.restore(ctx, *g, t.staged()) })
 	case g != h.newest() || !g.full:
 		return "", Copy{}, fmt.Errorf("its disk has no room for the %d MB of that copy: free some", g.Size>>20+1)
-	case !t.InPlace && len(h.usable) > 1:
-		return "", Copy{}, &step.Error{Code: CodeNoRoom, Text: fmt.Sprintf("its disk has no room for the %d MB of %s beside the copies: free some, or add --in-place, which deletes the older copies there", g.Size>>20+1, t.Name)}
+	case !t.args.InPlace && len(h.usable) > 1:
+		return "", Copy{}, &step.Error{Code: CodeNoRoom, Text: fmt.Sprintf("its disk has no room for the %d MB of %s beside the copies: free some, or add --in-place, which deletes the older copies there", g.Size>>20+1, t.args.Name)}
 	}
 	return g.data(), g.Copy, h.removeOldest(len(h.usable) - 1)
 }

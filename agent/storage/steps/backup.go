@@ -36,7 +36,7 @@ func (t *task) restored(name string) string { return filepath.Join(t.dir, "resto
 
 // connected calls use with the one connection that comes for the ticket.
 func (t *task) connected(ctx context.Context, use func(net.Conn) error) error {
-	l, err := t.Listen(t.Ticket)
+	l, err := t.host.Listen(t.args.Ticket)
 	if err != nil {
 		return err
 	}
@@ -59,11 +59,11 @@ func (t *task) pack(ctx context.Context) error {
 			return err
 		}
 		out := bufio.NewWriterSize(conn, streamBuffer)
-		err = archive.WriteData(out, archive.DataManifest{Name: t.Name, Version: t.Version, At: time.Now().UTC(), Bytes: g.Size}, func(tw archive.DataWriter) error {
+		err = archive.WriteData(out, archive.DataManifest{Name: t.args.Name, Version: t.args.Version, At: time.Now().UTC(), Bytes: g.Size}, func(tw archive.DataWriter) error {
 			p := packer{tw, map[mirror.Inode]string{}}
 			err := mirror.Walk(ctx, g.data(), p.add, nil)
 			if !exists(g.path(copyFile)) || !exists(g.data()) {
-				return fmt.Errorf("the copy of %s was replaced while it was read: run the backup again", t.Name)
+				return fmt.Errorf("the copy of %s was replaced while it was read: run the backup again", t.args.Name)
 			}
 			return err
 		})
@@ -160,7 +160,7 @@ func (t *task) unpack(ctx context.Context) error {
 	var m archive.DataManifest
 	err := t.withinRoom(ctx, func(ctx context.Context) error {
 		return t.connected(ctx, func(conn net.Conn) (err error) {
-			m, err = unpackInto(ctx, dir, t.Name, bufio.NewReaderSize(conn, streamBuffer))
+			m, err = unpackInto(ctx, dir, t.args.Name, bufio.NewReaderSize(conn, streamBuffer))
 			return err
 		})
 	})
@@ -174,7 +174,7 @@ func (t *task) unpack(ctx context.Context) error {
 		_ = os.RemoveAll(dir) // else the next try does it
 		return err
 	}
-	return writeJSON(t.restored(restoredFile), activation{t.Ticket, Copy{At: m.At, Size: m.Bytes}})
+	return writeJSON(t.restored(restoredFile), activation{t.args.Ticket, Copy{At: m.At, Size: m.Bytes}})
 }
 
 // tree makes the entries of an archive. Each has to lie in a folder that an earlier one has made, so none is reached
@@ -255,7 +255,7 @@ func attrsOf(h *tar.Header) mirror.Attrs {
 // putBack leaves the note, by which a repeated step knows that it is done.
 func (t *task) putBack(context.Context) (any, error) {
 	var was activation
-	if readJSON(t.restored(restoredFile), &was) != nil || was.Ticket != t.Ticket {
+	if readJSON(t.restored(restoredFile), &was) != nil || was.Ticket != t.args.Ticket {
 		return nil, errors.New("the data of the backup is not there any more: type the command again")
 	}
 	if !exists(t.restored(archive.DataDir)) {

@@ -28,7 +28,7 @@ import (
 // boardWith returns a task on a new board, in whose folder of the application a script has run.
 func boardWith(t *testing.T, script string) *task {
 	b := newHost(scratch.OnDisk(t), t.TempDir())
-	on := &task{Host: b, Args: Args{Name: "wiki", Ticket: "t"}, Report: new(step.Report), dir: filepath.Join(b.Root, "wiki")}
+	on := &task{host: b, args: Args{Name: "wiki", Ticket: "t"}, report: new(step.Report), dir: filepath.Join(b.Root, "wiki")}
 	if err := on.open(); err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func (t *task) asAgent(ctx context.Context, do func(*task, context.Context) erro
 	ended := make(chan error, 1)
 	go func() { ended <- do(t, ctx); cancel() }()
 	for wait.For(ctx, time.Millisecond) {
-		if conn, err := net.Dial("unix", Socket(t.Run, t.Ticket)); err == nil {
+		if conn, err := net.Dial("unix", Socket(t.host.Run, t.args.Ticket)); err == nil {
 			use(conn)
 			conn.Close()
 			break
@@ -79,7 +79,7 @@ func TestBackupAndBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	other := *to
-	other.Ticket = "other"
+	other.args.Ticket = "other"
 	if _, err := other.putBack(t.Context()); err == nil || len(to.history().usable) > 0 || to.script(t, "cat data/file") != "present\n" {
 		t.Fatalf("what was only unpacked is in use: %v", err)
 	}

@@ -99,7 +99,7 @@ func ofSystem(path string) bool {
 
 // checkMovable fails for a directory that relevo must not move.
 func (t *task) checkMovable(dir, claim string) error {
-	path, mount := strings.TrimPrefix(dir, t.top()), storage.Under(dir)
+	path, mount := strings.TrimPrefix(dir, t.host.top()), storage.Under(dir)
 	switch {
 	case !isDir(dir):
 		return fmt.Errorf("%s is not a directory", path)
@@ -122,7 +122,7 @@ func (t *task) enclosed(claim string) string {
 
 // missingClaims names the claims that have no directory in the data. A link is none: a copy would have only the link.
 func (t *task) missingClaims() (names []string) {
-	for _, c := range t.Claims {
+	for _, c := range t.args.Claims {
 		if !isDir(t.enclosed(c.Name)) {
 			names = append(names, c.Name)
 		}
@@ -133,8 +133,8 @@ func (t *task) missingClaims() (names []string) {
 func (t *task) locate(ctx context.Context) (any, error) {
 	var all []Location
 	end := time.Now().Add(measureLimit)
-	for i, c := range t.Claims {
-		share, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(len(t.Claims)-i))
+	for i, c := range t.args.Claims {
+		share, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(len(t.args.Claims)-i))
 		all = append(all, t.locateClaim(share, c))
 		cancel()
 	}
@@ -142,12 +142,12 @@ func (t *task) locate(ctx context.Context) (any, error) {
 }
 
 func (t *task) locateClaim(ctx context.Context, c Claim) Location {
-	dir, err := filepath.EvalSymlinks(t.top() + c.Path)
+	dir, err := filepath.EvalSymlinks(t.host.top() + c.Path)
 	if err != nil {
 		return Location{Unfit: err.Error()}
 	}
 	s, err := mirror.Measure(ctx, dir)
-	at := Location{Path: strings.TrimPrefix(dir, t.top()), Disk: t.Disk, Size: s.Size, AtLeast: err != nil}
+	at := Location{Path: strings.TrimPrefix(dir, t.host.top()), Disk: t.args.Disk, Size: s.Size, AtLeast: err != nil}
 	if err := t.checkMovable(dir, c.Name); err != nil {
 		at.Unfit = err.Error()
 		return at
@@ -171,8 +171,8 @@ func (t *task) enclose(context.Context) error {
 	if err := mirror.Flush(t.dir); err != nil {
 		return err
 	}
-	for _, c := range t.Claims {
-		from, to := t.top()+c.Path, t.enclosed(c.Name)
+	for _, c := range t.args.Claims {
+		from, to := t.host.top()+c.Path, t.enclosed(c.Name)
 		if storage.Resolve("/", from) == to && isDir(to) {
 			continue
 		}
@@ -180,7 +180,7 @@ func (t *task) enclose(context.Context) error {
 			return err
 		}
 		if isDir(to) { // A copy has brought the directory of an earlier claim with this name.
-			aside := t.newAside(t.Name)
+			aside := t.host.newAside(t.args.Name)
 			if err := os.Mkdir(aside, 0o700); err != nil {
 				return err
 			}
@@ -219,15 +219,15 @@ func (t *task) handBack(context.Context) (any, error) {
 	if _, err := t.disk(); err != nil {
 		return nil, err
 	}
-	if len(t.Claims) != 1 {
+	if len(t.args.Claims) != 1 {
 		return nil, errors.New("the step needs exactly one claim")
 	}
-	dir, err := t.handBackClaim(t.Claims[0])
-	return strings.TrimPrefix(dir, t.top()), err
+	dir, err := t.handBackClaim(t.args.Claims[0])
+	return strings.TrimPrefix(dir, t.host.top()), err
 }
 
 func (t *task) handBackClaim(c Claim) (string, error) {
-	from, to := t.enclosed(c.Name), t.top()+c.Path
+	from, to := t.enclosed(c.Name), t.host.top()+c.Path
 	switch {
 	case c.Joining && isDir(to):
 		return to, nil
@@ -248,7 +248,7 @@ func (t *task) handBackClaim(c Claim) (string, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	to = filepath.Join(dir, api.AppNamespace(t.Name)+"_"+c.Name)
+	to = filepath.Join(dir, api.AppNamespace(t.args.Name)+"_"+c.Name)
 	for exists(to) {
 		to += "_"
 	}
@@ -275,12 +275,12 @@ func provided(put func(*task, context.Context) (any, error)) func(*task, context
 		if err != nil {
 			return nil, err
 		}
-		for _, c := range t.Claims {
+		for _, c := range t.args.Claims {
 			dir := t.enclosed(c.Name)
 			if isDir(dir) {
 				continue
 			}
-			t.Warn("has started the claim " + c.Name + " empty, since that copy lacks it")
+			t.report.Warn("has started the claim " + c.Name + " empty, since that copy lacks it")
 			if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o777), os.Chmod(dir, 0o777), durable.Sync(t.data())); err != nil {
 				return nil, err
 			}

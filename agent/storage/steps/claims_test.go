@@ -25,8 +25,8 @@ func TestSystemDirectoriesAreNotMoved(t *testing.T) {
 
 func TestHandBackLeavesAnOccupiedPathAlone(t *testing.T) {
 	top := t.TempDir()
-	s := &task{Host: newHost(top+Root, top), Report: new(step.Report), dir: top + Root + "/ns.wiki",
-		Args: Args{Name: "ns.wiki", Claims: []Claim{{Name: "pages", Path: "/srv/pages"}}}}
+	s := &task{host: newHost(top+Root, top), report: new(step.Report), dir: top + Root + "/ns.wiki",
+		args: Args{Name: "ns.wiki", Claims: []Claim{{Name: "pages", Path: "/srv/pages"}}}}
 	for dir, file := range map[string]string{top + "/srv/pages": "theirs", s.enclosed("pages"): "ours"} {
 		if err := os.MkdirAll(filepath.Join(dir, file), 0o700); err != nil {
 			t.Fatal(err)
@@ -43,15 +43,15 @@ func TestHandBackLeavesAnOccupiedPathAlone(t *testing.T) {
 			t.Errorf("%s is missing", path)
 		}
 	}
-	if kept := Kept(s.Root); len(kept) > 0 {
+	if kept := Kept(s.host.Root); len(kept) > 0 {
 		t.Errorf("links count as the data of %q", kept)
 	}
 }
 
 func TestLinkIsNoDirectoryOfAClaim(t *testing.T) {
 	top := t.TempDir()
-	s := &task{Host: newHost(top+Root, top), Report: new(step.Report), dir: top + Root + "/ns.wiki",
-		Args: Args{Name: "ns.wiki", Claims: []Claim{{Name: "pages", Path: ClaimPath("ns.wiki", "pages")}}}}
+	s := &task{host: newHost(top+Root, top), report: new(step.Report), dir: top + Root + "/ns.wiki",
+		args: Args{Name: "ns.wiki", Claims: []Claim{{Name: "pages", Path: ClaimPath("ns.wiki", "pages")}}}}
 	ok(t, errors.Join(os.MkdirAll(s.data(), 0o700), os.MkdirAll(top+"/srv/pages/one", 0o700), os.Symlink(top+"/srv/pages", s.enclosed("pages"))))
 	if err := s.enclose(t.Context()); err == nil || !exists(s.enclosed("pages")+"/one") || len(s.missingClaims()) != 1 {
 		t.Errorf("it ends with %v, and misses %q", err, s.missingClaims())

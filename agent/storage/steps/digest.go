@@ -18,7 +18,7 @@ func (t *task) digest(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.Copy == nil || t.Copy.Sum != sum {
+	if t.args.Copy == nil || t.args.Copy.Sum != sum {
 		return nil, errChanged
 	}
 	content, err := mirror.Digest(ctx, dir)
@@ -26,8 +26,8 @@ func (t *task) digest(ctx context.Context) (any, error) {
 }
 
 func (t *task) toDigest(ctx context.Context) (dir, sum string, err error) {
-	if t.Aside != "" {
-		dir = filepath.Join(t.dir, t.Aside)
+	if t.args.Aside != "" {
+		dir = filepath.Join(t.dir, t.args.Aside)
 		s, err := mirror.Measure(ctx, dir)
 		return dir, sumOf(s), err
 	}

@@ -44,24 +44,24 @@ func mountBelow(dir string) string {
 // disk returns an existing folder on the disk that has, or will have, the data.
 func (t *task) disk() (string, error) {
 	want := ""
-	if t.Disk != "" {
-		want = Dir(t.Name, t.Disk)
+	if t.args.Disk != "" {
+		want = Dir(t.args.Name, t.args.Disk)
 	}
 	link, _ := os.Readlink(t.dir)
 	switch {
 	case link != "" && !exists(t.dir):
 		return "", fmt.Errorf("the directory %s is not there: is the disk mounted?", link)
 	case exists(t.dir) && want != "" && link != want:
-		return "", fmt.Errorf("%s has a directory on this host already, at %s and not on %s: if that has only copies, delete it, and the next copy is a full one", t.Name, t.dir, t.Disk)
+		return "", fmt.Errorf("%s has a directory on this host already, at %s and not on %s: if that has only copies, delete it, and the next copy is a full one", t.args.Name, t.dir, t.args.Disk)
 	case exists(t.dir):
 		return t.dir, nil
 	}
-	dir := cmp.Or(t.Disk, t.Root)
+	dir := cmp.Or(t.args.Disk, t.host.Root)
 	if point := backupdir.Unmounted(dir); point != "" {
 		return "", fmt.Errorf("no disk is mounted at %s, so the data would go to the system disk: is the disk mounted? `lsblk -f` shows it", point)
 	}
-	if t.Disk == "" && !exists(t.Root) {
-		return filepath.Dir(t.Root), nil
+	if t.args.Disk == "" && !exists(t.host.Root) {
+		return filepath.Dir(t.host.Root), nil
 	}
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return "", fmt.Errorf("there is no directory %s: is the disk mounted?", dir)
@@ -74,19 +74,19 @@ func (t *task) open() error {
 	if _, err := t.disk(); err != nil || exists(t.dir) {
 		return err
 	}
-	if err := os.MkdirAll(t.Root, 0o700); err != nil {
+	if err := os.MkdirAll(t.host.Root, 0o700); err != nil {
 		return err
 	}
-	if t.Disk == "" {
+	if t.args.Disk == "" {
 		return os.Mkdir(t.dir, 0o700)
 	}
-	if err := os.MkdirAll(Dir(t.Name, t.Disk), 0o700); err != nil {
+	if err := os.MkdirAll(Dir(t.args.Name, t.args.Disk), 0o700); err != nil {
 		return err
 	}
-	if err := os.Symlink(Dir(t.Name, t.Disk), t.dir); err != nil {
+	if err := os.Symlink(Dir(t.args.Name, t.args.Disk), t.dir); err != nil {
 		return err
 	}
-	return durable.Sync(t.Root)
+	return durable.Sync(t.host.Root)
 }
 
 // make makes what is missing of the folders that the pods mount.
@@ -102,12 +102,12 @@ func (t *task) make(context.Context) error {
 		return err
 	}
 	defer root.Close()
-	for _, name := range append([]string{"."}, t.Data.Folders...) {
+	for _, name := range append([]string{"."}, t.args.Data.Folders...) {
 		if err := root.MkdirAll(name, 0o750); err != nil {
 			return err
 		}
 		for ; ; name = filepath.Dir(name) {
-			if err := root.Lchown(name, t.Data.UID, t.Data.GID); err != nil {
+			if err := root.Lchown(name, t.args.Data.UID, t.args.Data.GID); err != nil {
 				return err
 			}
 			if name == "." {
@@ -131,13 +131,13 @@ func (t *task) purge(ctx context.Context) error {
 	if point := mountBelow(dir); point != "" {
 		return fmt.Errorf("another file system is mounted at %s, and would be emptied: unmount it first", point)
 	}
-	if t.Unused {
+	if t.args.Unused {
 		if s, err := mirror.Measure(ctx, dir); err != nil || s.Files > 0 {
 			return err
 		}
 	}
 	entries, err := os.ReadDir(dir)
-	keepData := api.AppNamespace(t.Name) != "" && exists(t.data()) // Pods may still follow the links in it.
+	keepData := api.AppNamespace(t.args.Name) != "" && exists(t.data()) // Pods may still follow the links in it.
 	for _, e := range entries {
 		if e.Name() != "data" || !keepData {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))

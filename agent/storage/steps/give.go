@@ -35,13 +35,13 @@ func accept(ctx context.Context, l net.Listener) (net.Conn, error) {
 }
 
 func (t *task) give(ctx context.Context) (any, error) {
-	l, err := t.Listen(t.Ticket)
+	l, err := t.host.Listen(t.args.Ticket)
 	if err != nil {
 		return nil, err
 	}
 	defer l.Close()
 	dir := t.data()
-	if t.Copied {
+	if t.args.Copied {
 		g, err := t.pinNewest(ctx)
 		if err != nil {
 			return nil, err
@@ -58,7 +58,7 @@ func (t *task) give(ctx context.Context) (any, error) {
 	case errors.Is(err, mirror.ErrConnection):
 		return nil, &step.Error{Code: CodeEcho, Text: err.Error()}
 	}
-	return Copy{Sum: sumOf(sent.Summary), Size: sent.Size, Empty: sent.Bytes == 0, Settled: sent.Settled, Pause: p.took, Boot: t.Boot}, err
+	return Copy{Sum: sumOf(sent.Summary), Size: sent.Size, Empty: sent.Bytes == 0, Settled: sent.Settled, Pause: p.took, Boot: t.host.Boot}, err
 }
 
 func sumOf(s mirror.Summary) string { return strconv.FormatUint(s.Version, 16) }
@@ -78,7 +78,7 @@ func (t *task) serve(ctx context.Context, l net.Listener, dir string, p *pause) 
 		}
 		switch string(pass) {
 		case mirrorPass:
-			return mirror.Send(ctx, conn, dir, t.Boot, p)
+			return mirror.Send(ctx, conn, dir, t.host.Boot, p)
 		case exactPass:
 			summary, err := t.serveRsyncPaused(ctx, conn, dir, p)
 			return mirror.Sent{Summary: summary}, err

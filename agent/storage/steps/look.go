@@ -24,13 +24,13 @@ const (
 )
 
 func (t *task) look(ctx context.Context) (_ any, err error) {
-	f := Facts{Format: Format, Now: time.Now(), Boot: t.Boot, HasData: exists(t.data()), Leases: true, Staged: exists(t.stagedStamps())}
-	if t.Fence {
-		if err := t.ProbeFence(); err != nil {
+	f := Facts{Format: Format, Now: time.Now(), Boot: t.host.Boot, HasData: exists(t.data()), Leases: true, Staged: exists(t.stagedStamps())}
+	if t.args.Fence {
+		if err := t.host.ProbeFence(); err != nil {
 			f.Unfenced = err.Error()
 		}
 	}
-	if f.NodeName, err = t.Node(); err != nil {
+	if f.NodeName, err = t.host.Node(); err != nil {
 		return nil, err
 	}
 	f.Memory, _ = health.MemoryAvailable() // Then no application fits.
@@ -41,25 +41,25 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 		return f, nil
 	}
 	h := t.history()
-	if t.List {
+	if t.args.List {
 		limited, cancel := context.WithTimeout(ctx, listLimit)
 		defer cancel()
 		h.markAltered(limited)
 		f.Asides = t.asides(limited)
 	}
 	if g := h.newest(); g != nil {
-		if t.Verify && g.full {
+		if t.args.Verify && g.full {
 			if _, err := g.measure(ctx); err != nil {
 				return nil, err
 			}
 		}
-		if now := t.Copy; now != nil && now.Sum == g.Sum && now.Boot == g.Boot && g.Settled && !g.Altered {
+		if now := t.args.Copy; now != nil && now.Sum == g.Sum && now.Boot == g.Boot && g.Settled && !g.Altered {
 			_ = writeJSON(t.confirmedNote(), now) // Then the copy counts as older than it is.
 		}
 		f.Newest, f.Confirmed = &g.Copy, t.confirmed(g.Copy)
 	}
-	f.Copies = selectCopies(h.usable, t.Number)
-	if t.Deep && f.HasData {
+	f.Copies = selectCopies(h.usable, t.args.Number)
+	if t.args.Deep && f.HasData {
 		s, err := mirror.Measure(ctx, t.data())
 		if err != nil {
 			return nil, err
@@ -71,7 +71,9 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 }
 
 // confirmedNote is in memory, so that data which does not change writes nothing to the disk.
-func (t *task) confirmedNote() string { return filepath.Join(t.Run, "app-"+t.Name+".confirmed") }
+func (t *task) confirmedNote() string {
+	return filepath.Join(t.host.Run, "app-"+t.args.Name+".confirmed")
+}
 
 // confirmed returns when a generation was last seen to equal the data.
 func (t *task) confirmed(c Copy) time.Time {
@@ -87,22 +89,22 @@ func (t *task) lookAtDisk(f *Facts) error {
 	if err != nil {
 		return err
 	}
-	s, err := t.space(disk)
+	s, err := t.host.space(disk)
 	if err != nil {
 		return err
 	}
 	f.Room = s.room()
-	if t.Disk == "" {
+	if t.args.Disk == "" {
 		return nil
 	}
 	if kind, _ := storage.InMemory("/", disk); kind != "" {
-		return fmt.Errorf("%s lies in memory (%s), and would be gone after a boot", t.Disk, kind)
+		return fmt.Errorf("%s lies in memory (%s), and would be gone after a boot", t.args.Disk, kind)
 	}
 	switch {
 	case storage.Under(disk).Point == "/":
-		f.Caveat = t.Disk + " is on the system disk"
+		f.Caveat = t.args.Disk + " is on the system disk"
 	case !mirror.SupportsXattrs(disk):
-		f.Caveat = t.Disk + " cannot store extended attributes, so they are dropped there"
+		f.Caveat = t.args.Disk + " cannot store extended attributes, so they are dropped there"
 	}
 	return nil
 }
@@ -123,7 +125,7 @@ func (t *task) asides(ctx context.Context) map[string]Copy {
 	asides := map[string]Copy{}
 	entries, _ := os.ReadDir(t.dir) // There may be none.
 	for _, e := range slices.Backward(entries) {
-		if !e.Type().IsRegular() && isAside(e.Name()) && !onlyLinks(t.Name, filepath.Join(t.dir, e.Name())) && len(asides) < 8*listed {
+		if !e.Type().IsRegular() && isAside(e.Name()) && !onlyLinks(t.args.Name, filepath.Join(t.dir, e.Name())) && len(asides) < 8*listed {
 			asides[e.Name()], _ = describeAside(ctx, filepath.Join(t.dir, e.Name())) // Then its size is unknown.
 		}
 	}

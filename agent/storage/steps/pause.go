@@ -38,7 +38,7 @@ type pause struct {
 }
 
 func (t *task) newPause() *pause {
-	return &pause{pods: t.Pods, limit: min(cmp.Or(t.PauseLimit, MaxPause), MaxPause), note: filepath.Join(t.Run, t.ID+".frozen")}
+	return &pause{pods: t.args.Pods, limit: min(cmp.Or(t.args.PauseLimit, MaxPause), MaxPause), note: filepath.Join(t.host.Run, t.report.ID+".frozen")}
 }
 
 // Pause returns when no thread of the pods runs. They continue at the limit, however far the copy is.

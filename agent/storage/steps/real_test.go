@@ -17,8 +17,6 @@ import (
 	"testing"
 	"time"
 
-	_ "modernc.org/sqlite"
-
 	"relevo.dev/relevo/test/hosts"
 	"relevo.dev/relevo/test/scratch"
 )
@@ -97,7 +95,7 @@ func checkBank(t *testing.T, dir string) (moved int, err error) {
 
 // newest returns the files of the newest generation.
 func (p *pair) newest() string {
-	t := &task{Host: p.second, dir: p.second.Root + "/a"}
+	t := &task{host: p.second, dir: p.second.Root + "/a"}
 	defer t.unlock()
 	g, err := t.pinNewest(p.Context())
 	ok(p.T, err)

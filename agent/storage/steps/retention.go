@@ -80,7 +80,7 @@ func (h *history) removeOldest(n int) error {
 
 // makeRoom deletes old generations for a new one, but only if that is proven to be enough.
 func (t *task) makeRoom(ctx context.Context, h *history, need int64) (enough bool, err error) {
-	s, err := t.space(t.dir)
+	s, err := t.host.space(t.dir)
 	if err != nil || need <= s.room() {
 		return true, nil
 	}
@@ -94,7 +94,7 @@ func (t *task) makeRoom(ctx context.Context, h *history, need int64) (enough boo
 	if !enough {
 		return false, nil
 	}
-	t.Warn(fmt.Sprintf("has deleted the oldest %d of %d copies to make room for a new one", n, len(all)))
+	t.report.Warn(fmt.Sprintf("has deleted the oldest %d of %d copies to make room for a new one", n, len(all)))
 	return true, h.removeOldest(n)
 }
 

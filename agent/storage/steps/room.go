@@ -43,7 +43,7 @@ func diskSpace(dir string) (Space, error) {
 
 // fits reports whether so many bytes may be written. If that cannot be measured, the write will tell.
 func (t *task) fits(size int64) bool {
-	s, err := t.space(t.dir)
+	s, err := t.host.space(t.dir)
 	return err != nil || size <= s.room()
 }
 
@@ -76,8 +76,8 @@ func (h Host) evictionNote() string { return filepath.Join(h.Run, "eviction.json
 
 // noteEviction keeps the kubelet's thresholds for the steps that follow, also for those that no master orders.
 func (t *task) noteEviction() {
-	if len(t.Eviction) > 0 && !slices.Equal(t.Eviction, t.thresholds()) {
-		_ = writeJSON(t.evictionNote(), t.Eviction) // Then the defaults hold.
+	if len(t.args.Eviction) > 0 && !slices.Equal(t.args.Eviction, t.host.thresholds()) {
+		_ = writeJSON(t.host.evictionNote(), t.args.Eviction) // Then the defaults hold.
 	}
 }
 
@@ -113,15 +113,15 @@ func (h Host) space(dir string) (Space, error) {
 
 // chooseDisk puts a new directory on the disk that has the path Near, if that is a second one. It returns that disk.
 func (t *task) chooseDisk() string {
-	if t.Near == "" || t.Disk != "" || exists(t.dir) || isSymlink(t.dir) {
+	if t.args.Near == "" || t.args.Disk != "" || exists(t.dir) || isSymlink(t.dir) {
 		return ""
 	}
-	mount := storage.Under(t.top() + t.Near)
-	if mount.Point == storage.Under(t.Root).Point || mount.Point == "/" || !slices.Contains(localKinds, mount.Kind) || !ValidDisk(mount.Point) {
+	mount := storage.Under(t.host.top() + t.args.Near)
+	if mount.Point == storage.Under(t.host.Root).Point || mount.Point == "/" || !slices.Contains(localKinds, mount.Kind) || !ValidDisk(mount.Point) {
 		return ""
 	}
 	if kind, _ := storage.InMemory("/", mount.Point); kind == "" {
-		t.Disk = mount.Point
+		t.args.Disk = mount.Point
 	}
-	return t.Disk
+	return t.args.Disk
 }

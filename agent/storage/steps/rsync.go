@@ -37,7 +37,7 @@ open noatime = true
 // serveRsync serves one pass.
 func (t *task) serveRsync(ctx context.Context, conn net.Conn, dir string) error {
 	defer conn.Close()
-	config := filepath.Join(t.Run, t.Ticket+".rsyncd")
+	config := filepath.Join(t.host.Run, t.args.Ticket+".rsyncd")
 	defer os.Remove(config)
 	if err := os.WriteFile(config, fmt.Appendf(nil, daemon, dir), 0o600); err != nil {
 		return err
@@ -111,7 +111,7 @@ func (h *head) Write(p []byte) (int, error) {
 
 // pullRsync makes one pass. No command line travels: the other board runs rsync as a daemon that offers one folder to read.
 func (t *task) pullRsync(ctx context.Context, pass, to string, options ...string) error {
-	pipe := strings.Join(t.Pipe, " ") + " " + t.From + " " + t.Ticket + " " + pass
+	pipe := strings.Join(t.host.Pipe, " ") + " " + t.args.From + " " + t.args.Ticket + " " + pass
 	err := rsync(ctx, append(options, "--timeout=600", "--rsh="+pipe, "board::data/", to)...)
 	var exit *exec.ExitError
 	if pass == livePass && errors.As(err, &exit) && exit.ExitCode() == vanished {
@@ -140,7 +140,7 @@ func (t *task) takeRsync(ctx context.Context, h history) (generation, error) {
 		return g, err
 	}
 	// A write dates a file before it changes it, so a torn copy can have the size and time of its source.
-	doubted := t.Source.Now.Add(-time.Minute)
+	doubted := t.args.Source.Now.Add(-time.Minute)
 	err := mirror.Walk(ctx, g.data(), func(e *mirror.Entry) error {
 		if !e.IsFile() || e.Stat.Nlink > 1 || time.Unix(e.Stat.Mtim.Unix()).Before(doubted) {
 			return nil

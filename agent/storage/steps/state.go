@@ -73,26 +73,26 @@ func (h Host) state(name string) State {
 }
 
 func (t *task) load(context.Context) (any, error) {
-	return map[string]State{t.Name: t.state(t.Name)}, nil
+	return map[string]State{t.args.Name: t.host.state(t.args.Name)}, nil
 }
 
 func (t *task) store(context.Context) error {
-	if t.State == nil {
+	if t.args.State == nil {
 		return errors.New("the step has no state to store")
 	}
 	if err := t.checkRevision(); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Join(t.Root, stateDir), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Join(t.host.Root, stateDir), 0o700); err != nil {
 		return err
 	}
-	return writeJSON(StatePath(t.Root, t.Name), t.State)
+	return writeJSON(StatePath(t.host.Root, t.args.Name), t.args.State)
 }
 
 // checkRevision refuses a master whose record was turned back.
 func (t *task) checkRevision() error {
-	if t.state(t.Name).Revision.After(t.Revision) {
-		return &step.Error{Code: CodeOutdated, Text: "this host has a newer record of " + t.Name + " than the master"}
+	if t.host.state(t.args.Name).Revision.After(t.args.Revision) {
+		return &step.Error{Code: CodeOutdated, Text: "this host has a newer record of " + t.args.Name + " than the master"}
 	}
 	return nil
 }
@@ -101,65 +101,65 @@ func (t *task) checkRevision() error {
 func (t *task) hold(context.Context) (any, error) {
 	held := map[string]State{}
 	// The backup may have the volumes of a namespace as they were before or during a protection that has ended.
-	states, _ := filepath.Glob(StatePath(t.Root, api.NamespaceApp("*")))
+	states, _ := filepath.Glob(StatePath(t.host.Root, api.NamespaceApp("*")))
 	for _, path := range states {
 		held[strings.TrimSuffix(filepath.Base(path), ".json")] = State{}
 	}
-	entries, _ := os.ReadDir(t.Root) // Most hosts have none.
+	entries, _ := os.ReadDir(t.host.Root) // Most hosts have none.
 	for _, e := range entries {
-		name, dir := e.Name(), filepath.Join(t.Root, e.Name(), "data")
-		used := exists(dir) && (slices.Contains(t.Names, name) || len(t.Users(name)) > 0)
+		name, dir := e.Name(), filepath.Join(t.host.Root, e.Name(), "data")
+		used := exists(dir) && (slices.Contains(t.args.Names, name) || len(t.host.Users(name)) > 0)
 		// A link that a claim has left may lead the volume of an earlier one with its name to the wrong data.
-		if !used && !onlyLinks(name, dir) && !exists(t.held(name)) {
+		if !used && !onlyLinks(name, dir) && !exists(t.host.held(name)) {
 			continue
 		}
-		if err := os.WriteFile(t.holdNote(name), nil, 0o600); err != nil {
+		if err := os.WriteFile(t.host.holdNote(name), nil, 0o600); err != nil {
 			return nil, err
 		}
 		// A mount point cannot be renamed, which must not keep the others from being held.
-		if rename(dir, t.held(name)) == nil && api.AppNamespace(name) != "" {
+		if rename(dir, t.host.held(name)) == nil && api.AppNamespace(name) != "" {
 			// The runtime creates a missing hostPath when it restarts a container, but not behind a broken link.
 			_ = os.Symlink("held-for-a-restore", dir)
 		}
-		held[name] = State{Held: exists(t.held(name))}
+		held[name] = State{Held: exists(t.host.held(name))}
 	}
 	return held, nil
 }
 
 func (t *task) checkHold() error {
-	if !exists(t.held(t.Name)) {
+	if !exists(t.host.held(t.args.Name)) {
 		return nil
 	}
-	if note, err := os.Stat(t.holdNote(t.Name)); err == nil && time.Since(note.ModTime()) < holdLimit {
-		return &step.Error{Code: CodeOutdated, Text: "the data of " + t.Name + " is held while the cluster is restored"}
+	if note, err := os.Stat(t.host.holdNote(t.args.Name)); err == nil && time.Since(note.ModTime()) < holdLimit {
+		return &step.Error{Code: CodeOutdated, Text: "the data of " + t.args.Name + " is held while the cluster is restored"}
 	}
-	return t.unhold(t.Name)
+	return t.unhold(t.args.Name)
 }
 
 func (t *task) unhold(name string) error {
-	if !exists(t.held(name)) {
+	if !exists(t.host.held(name)) {
 		return nil
 	}
-	dir := filepath.Join(t.Root, name, "data")
+	dir := filepath.Join(t.host.Root, name, "data")
 	_ = os.Remove(dir) // only an empty one, or a link
 	if exists(dir) {   // A step that was under way has put a copy in place.
-		dir = t.newAside(name)
+		dir = t.host.newAside(name)
 	}
-	return rename(t.held(name), dir)
+	return rename(t.host.held(name), dir)
 }
 
 func (t *task) unholdAll(context.Context) (err error) {
-	for _, name := range t.Names {
+	for _, name := range t.args.Names {
 		err = errors.Join(err, t.unhold(name))
 	}
 	return err
 }
 
 func (t *task) release(context.Context) error {
-	for _, pod := range t.Users(t.Name) {
-		if !slices.Contains(t.Pods, pod) {
+	for _, pod := range t.host.Users(t.args.Name) {
+		if !slices.Contains(t.args.Pods, pod) {
 			return fmt.Errorf("waiting for the kubelet to end the pod %s, which still uses the data", pod)
 		}
 	}
-	return t.unhold(t.Name)
+	return t.unhold(t.args.Name)
 }

@@ -262,7 +262,7 @@ func (h Host) Steps() map[string]step.Step {
 			limit = 6 * time.Hour
 		}
 		list[name] = step.Step{Question: s.traits&routine != 0, Limit: limit, Do: func(ctx context.Context, args json.RawMessage, r *step.Report) (any, error) {
-			t := &task{Host: h, Report: r}
+			t := &task{host: h, report: r}
 			defer t.unlock()
 			if err := t.prepare(args, s.traits); err != nil {
 				return nil, err
@@ -275,11 +275,11 @@ func (h Host) Steps() map[string]step.Step {
 
 // task is one step for one application.
 type task struct {
-	Host
-	Args
-	*step.Report
-	dir   string
-	locks []*os.File
+	host   Host
+	args   Args
+	report *step.Report
+	dir    string
+	locks  []*os.File
 }
 
 func plain(do func(*task, context.Context) error) func(*task, context.Context) (any, error) {
@@ -287,16 +287,16 @@ func plain(do func(*task, context.Context) error) func(*task, context.Context) (
 }
 
 func (t *task) prepare(args json.RawMessage, is traits) error {
-	if err := json.Unmarshal(args, &t.Args); err != nil {
+	if err := json.Unmarshal(args, &t.args); err != nil {
 		return fmt.Errorf("decode the step's arguments: %w", err)
 	}
 	if is&hostWide == 0 {
-		t.Names = []string{t.Name}
+		t.args.Names = []string{t.args.Name}
 	}
-	if err := t.Args.check(); err != nil {
+	if err := t.args.check(); err != nil {
 		return err
 	}
-	t.dir = filepath.Join(t.Root, t.Name)
+	t.dir = filepath.Join(t.host.Root, t.args.Name)
 	if is&exclusive != 0 {
 		if _, err := t.lock(dataLock); err != nil {
 			return err
@@ -320,7 +320,7 @@ const (
 
 // lock takes a lock until the step ends. It does not wait: its turn could come after the step that has replaced it.
 func (t *task) lock(which string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(t.Run, "app-"+t.Name+which), os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := os.OpenFile(filepath.Join(t.host.Run, "app-"+t.args.Name+which), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
 	}

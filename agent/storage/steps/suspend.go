@@ -16,10 +16,12 @@ const (
 )
 
 // suspendedNote has the format of a pause's note. postrm thaws by it.
-func (t *task) suspendedNote() string { return filepath.Join(t.Run, "app-"+t.Name+".suspended") }
+func (t *task) suspendedNote() string {
+	return filepath.Join(t.host.Run, "app-"+t.args.Name+".suspended")
+}
 
 func (t *task) freeze(context.Context) error {
-	all, _, _ := freezersOf(slices.Concat(t.Pods, t.Users(t.Name))) // A pod without a freezer is still silent.
+	all, _, _ := freezersOf(slices.Concat(t.args.Pods, t.host.Users(t.args.Name))) // A pod without a freezer is still silent.
 	if err := writeThawNote(t.suspendedNote(), all); err != nil {
 		return err
 	}
@@ -38,6 +40,6 @@ func (t *task) thaw(context.Context) (any, error) {
 			return nil, err
 		}
 	}
-	running := slices.DeleteFunc(t.Pods, func(uid string) bool { return !slices.ContainsFunc(processesOf([]string{uid}), runs) })
+	running := slices.DeleteFunc(t.args.Pods, func(uid string) bool { return !slices.ContainsFunc(processesOf([]string{uid}), runs) })
 	return running, os.RemoveAll(t.suspendedNote())
 }

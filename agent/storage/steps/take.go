@@ -42,7 +42,7 @@ func (t *task) take(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	need := max(0, t.Source.Size-present.Size)
+	need := max(0, t.args.Source.Size-present.Size)
 	if len(h.usable) > 1 { // This copy will probably replace as much as the last one did.
 		if _, err := t.makeRoom(ctx, &h, need+h.usable[len(h.usable)-2].UndoSize); err != nil {
 			return err
@@ -76,16 +76,16 @@ func (h *history) measureLast(ctx context.Context) (mirror.Summary, error) {
 }
 
 func (t *task) noRoom() error {
-	return fmt.Errorf("its disk has no room for the %d MB of %s: free some, or choose another place with %s", t.Source.Size>>20+1, t.Name, api.AppCommand("copy", t.Name, "--copy-on HOST:DIRECTORY"))
+	return fmt.Errorf("its disk has no room for the %d MB of %s: free some, or choose another place with %s", t.args.Source.Size>>20+1, t.args.Name, api.AppCommand("copy", t.args.Name, "--copy-on HOST:DIRECTORY"))
 }
 
 func (t *task) fetch(ctx context.Context, h history, shape uint64) error {
-	if t.Source.Format < Format {
+	if t.args.Source.Format < Format {
 		g, err := t.takeRsync(ctx, h)
 		if err != nil {
 			return err
 		}
-		return writeJSON(g.path(fetchedFile), fetched{Ticket: t.Ticket})
+		return writeJSON(g.path(fetchedFile), fetched{Ticket: t.args.Ticket})
 	}
 	if h.unfinished == nil {
 		if err := h.begin(); err != nil {
@@ -110,7 +110,7 @@ func (t *task) fetch(ctx context.Context, h history, shape uint64) error {
 	if !got.Consistent {
 		return errInconsistent
 	}
-	return writeJSON(g.path(fetchedFile), fetched{t.Ticket, shape})
+	return writeJSON(g.path(fetchedFile), fetched{t.args.Ticket, shape})
 }
 
 var errInconsistent = errors.New("the source changed during the last pass")
@@ -137,7 +137,7 @@ func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Receiv
 	request, send := io.Pipe()
 	defer send.Close()
 	defer context.AfterFunc(ctx, func() { request.Close() })()
-	response, err := t.Dial(ctx, t.From, t.Ticket, struct {
+	response, err := t.host.Dial(ctx, t.args.From, t.args.Ticket, struct {
 		io.Reader
 		io.Closer
 	}{io.MultiReader(strings.NewReader(mirrorPass), request), request})
@@ -159,22 +159,22 @@ func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Receiv
 func (t *task) keep(ctx context.Context) error {
 	h := t.history()
 	var in fetched
-	if h.unfinished == nil || t.Copy == nil || readJSON(h.unfinished.path(fetchedFile), &in) != nil || in.Ticket != t.Ticket {
+	if h.unfinished == nil || t.args.Copy == nil || readJSON(h.unfinished.path(fetchedFile), &in) != nil || in.Ticket != t.args.Ticket {
 		return errors.New("the copy that was fetched is not there any more")
 	}
 	closing := h.grandparent()
-	if closing != nil && (!h.parent().Transient || h.replacesParent(*t.Copy)) {
+	if closing != nil && (!h.parent().Transient || h.replacesParent(*t.args.Copy)) {
 		closing = nil
 	}
-	if err := h.finish(ctx, stored{Copy: *t.Copy, Shape: in.Shape}); err != nil {
+	if err := h.finish(ctx, stored{Copy: *t.args.Copy, Shape: in.Shape}); err != nil {
 		return err
 	}
 	h = t.history()
 	var err error
 	switch {
-	case t.Stage:
+	case t.args.Stage:
 		return t.stage(ctx, *h.newest())
-	case t.StandBy:
+	case t.args.StandBy:
 		err = t.stage(ctx, *h.newest())
 	default:
 		err = t.unstage()
@@ -186,7 +186,7 @@ func (t *task) keep(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s, err := t.space(t.dir)
+	s, err := t.host.space(t.dir)
 	if err != nil {
 		return err
 	}
@@ -228,13 +228,13 @@ func (t *task) back(ctx context.Context) error {
 	if _, err := t.disk(); err != nil {
 		return err
 	}
-	if t.Source.Format < Format {
+	if t.args.Source.Format < Format {
 		if err := t.pullRsync(ctx, exactPass, t.data(), "--delete-before"); err != nil {
 			return err
 		}
 		return mirror.Flush(t.data())
 	}
-	got, err := t.receive(ctx, mirror.Target{Dir: t.data(), TrustTimes: t.Source.Newest != nil && t.Source.Newest.Boot == t.Boot})
+	got, err := t.receive(ctx, mirror.Target{Dir: t.data(), TrustTimes: t.args.Source.Newest != nil && t.args.Source.Newest.Boot == t.host.Boot})
 	if err == nil && !got.Consistent {
 		return errInconsistent
 	}

@@ -24,10 +24,12 @@ func kubeletRuns() bool {
 // terminate does what a dead kubelet cannot: it returns when the pods have no process. A kubelet that only lacks its API
 // would start them again. One that starts later gets its pods from the API, where these are deleted.
 func (t *task) terminate(ctx context.Context) error {
-	if t.KubeletRuns() {
+	if t.host.KubeletRuns() {
 		return errors.New("its kubelet runs, but does not report to the API, and would start the pods again: repair it, or stop k3s or the kubelet there")
 	}
-	running := func() []int { return slices.DeleteFunc(processesOf(t.Pods), func(pid int) bool { return !runs(pid) }) }
+	running := func() []int {
+		return slices.DeleteFunc(processesOf(t.args.Pods), func(pid int) bool { return !runs(pid) })
+	}
 	pids := running()
 	for _, pid := range pids {
 		if _, _, parent := status(pid); !slices.Contains(pids, parent) { // the first process of a container
