@@ -136,7 +136,7 @@ func (w *world) fallBehind(name string) {
 	w.t.Helper()
 	n1 := w.host("n1")
 	w.host(name).freezeCopy()
-	n1.mustWrite()
+	n1.request()
 	w.until(3*time.Minute, name+" is out of sync", func() bool { return !slices.Contains(n1.state().InSync, name) })
 }
 

@@ -22,8 +22,8 @@ func TestWholeBadDisk(t *testing.T) {
 		is  func(d *testDisk)
 		why string
 	}{
-		"refuses": {func(d *testDisk) { d.refuses = syscall.EROFS }, "its disk refuses a write: read-only file system"},
-		"hangs":   {func(d *testDisk) { d.hangs = make(chan struct{}) }, "the disk of its datastore has not answered"},
+		"refuses": {func(d *testDisk) { d.refuses = syscall.EROFS }, "its disk has failed: /nowhere refuses a write: read-only file system"},
+		"hangs":   {func(d *testDisk) { d.hangs = make(chan struct{}) }, "its disk has failed: /nowhere has not answered"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			founded(t, "n1 n2 n3", func(t *testing.T, w *world) {

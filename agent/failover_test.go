@@ -248,6 +248,7 @@ func TestWholeLateStandby(t *testing.T) {
 	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
 		n1, n2 := w.host("n1"), w.host("n2")
 		w.cut(n1, n2, true) // n2 gets no data, and still reaches the other voter
+		n1.request()
 		time.Sleep(time.Minute)
 		for range 5 {
 			if _, err := n1.write(); err != nil {

@@ -28,7 +28,7 @@ const module = "relevo.dev/relevo/"
 var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/legacy agent/api
 	agent/kube/kubeconfig agent/controlplane/flags agent/controlplane/kubeadm
 	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
-	agent/failover/fence agent/failover/resident agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/losses agent/failover/pods
+	agent/failover/fence agent/failover/resident agent/failover/diskwatch agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/losses agent/failover/pods
 	agent/membership agent/services agent/services/domains agent/backup agent/jobs agent/storage agent/volumelease agent/volumes agent/apps agent/deploy agent/update agent/poweroff agent/renumber agent/status agent/notify agent/setup agent/backup/bootstrap agent/deploy/steps agent/update/steps agent/renumber/steps agent/ops agent/web agent cmd`)
 
 // upward lists the places where a lower layer gets a function of a higher one, and why.

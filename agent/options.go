@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/failover/diskwatch"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/resident"
@@ -72,6 +73,8 @@ type Options struct {
 	Kubelet func(ctx context.Context, c *config.Candidate, master bool) host.Kubelet
 	// Pods is the API for the pods of lost hosts; nil = that of the master, unless Host is given.
 	Pods pods.Kubernetes
+	// Disk has data_dir; nil = that of this machine.
+	Disk diskwatch.Disk
 	// Memory locks the agent's memory; nil = the kernel does, unless Host is given.
 	Memory resident.Locker
 	// Fence switches a host off by a device; nil = fence.command.

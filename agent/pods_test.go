@@ -33,6 +33,8 @@ type testPods struct {
 	failures int // so many deletions fail
 	lists    int
 	returned string // a Node that is ready, and still tainted
+
+	diskFailed map[string]bool // the Nodes with that taint
 }
 
 // controllerDelay is how long Kubernetes takes to taint a Node.
@@ -40,6 +42,7 @@ const controllerDelay = 3 * time.Second
 
 func startWithPods(w *world) *testPods {
 	k := &testPods{w: w, silent: map[string]time.Time{}, marked: map[string]time.Time{}, record: []byte("{}"), strategy: "RollingUpdate"}
+	k.diskFailed = map[string]bool{}
 	w.pods = k
 	for _, h := range w.hosts[:2] {
 		h.cfg.Candidate.PodFailover = true
@@ -80,6 +83,7 @@ func (k *testPods) NodeList(context.Context) (nodes []kube.Node, err error) {
 	k.lists++
 	for _, h := range k.w.hosts {
 		n := kube.Node{Name: h.name, Address: h.ip, Architecture: "arm64", Unheard: k.tainted(h.name) || h.name == k.returned}
+		n.DiskFailed = k.diskFailed[h.name]
 		if !k.marked[h.name].IsZero() {
 			n.NotReady = "marked"
 		}
@@ -129,7 +133,7 @@ func (k *testPods) WithdrawEndpoints(_ context.Context, node string) error {
 func (k *testPods) DeletePod(_ context.Context, pod kube.NodePod) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.tainted(pod.Name) {
+	if !k.tainted(pod.Name) && !k.diskFailed[pod.Name] {
 		k.w.t.Errorf("the pod of %s is deleted while the scheduler could choose that host", pod.Name)
 	}
 	if k.failures > 0 {
@@ -166,7 +170,7 @@ func TestWholePodsMove(t *testing.T) {
 				k.locked(func() {
 					k.failures = 1
 					k.returned = "m5"
-					if k.lists > 0 {
+					if k.lists > 1 { // a new master looks once for the taints of failed disks
 						t.Errorf("an idle master listed the Nodes %d times", k.lists)
 					}
 				})

@@ -78,7 +78,7 @@ func TestWholeStandbyBehind(t *testing.T) {
 		if f := takeover(); f.Result != api.FindingOK || ready() != 1 {
 			t.Errorf("all is well: %+v, %v", f, ready())
 		}
-		n2.freezeCopy()
+		w.fallBehind("n2")
 		time.Sleep(time.Minute)
 		s, err := w.host("v3").ask().Status(t.Context())
 		if err != nil || len(s.Standbys) != 1 || s.Standbys[0].Ready {

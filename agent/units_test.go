@@ -174,6 +174,7 @@ func TestWholeDatastoreGone(t *testing.T) {
 // TestWholeDatastoreGoneLongAgo follows the advice for a standby that could not take over within max_lag.
 func TestWholeDatastoreGoneLongAgo(t *testing.T) {
 	inspected(t, func(t *testing.T, w *world, n1, n2 *testHost) {
+		n1.setSynchronous(false) // a confirmer is never too old
 		n1.mustOrder(api.Order{Verb: api.VerbPause})
 		n1.stopByHand()
 		n1.deleteDatastore()

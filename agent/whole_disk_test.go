@@ -120,6 +120,11 @@ func (s *testSource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.h.mu.Lock()
+	if s.h.unreadable {
+		s.h.mu.Unlock()
+		http.Error(w, "disk I/O error", http.StatusInternalServerError)
+		return
+	}
 	d := dataState{Rows: s.h.own.Rows, Term: term}
 	s.h.sent = d.last()
 	s.h.mu.Unlock()
@@ -186,6 +191,9 @@ func (s *testSource) Revision(context.Context) (int64, error) {
 	if s.h.off {
 		return 0, errOff
 	}
+	if s.h.unreadable {
+		return 0, errors.New("disk I/O error")
+	}
 	return int64(s.h.own.last()), nil
 }
 
@@ -200,6 +208,9 @@ type testDisk struct {
 	filled  uint64        // bytes of its file system, of 1 GiB
 	refuses error         // a write
 	hangs   chan struct{} // no write comes back until it is closed; nil = they do
+
+	stateErr   error // of data_dir
+	unreadable bool  // the datastore
 }
 
 // TryWrite tries a write on the file system of the datastore.

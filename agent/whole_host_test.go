@@ -121,7 +121,7 @@ func (h *testHost) newAgent() *agent {
 	limits := health.DefaultThresholds()
 	limits.Earliest = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC) // fake time begins in 2000
 	limits.UnsyncedFor = 30 * 24 * time.Hour                      // the kernel is that of the machine that runs the test
-	return newAgent(h.cfg, h.journald.attach(Options{Health: limits, HealthRoot: cmp.Or(h.machine, h.w.machine), Units: h, Hooks: h.hook, HooksDir: filepath.Join(h.dir, "hooks.d"), HooksNote: filepath.Join(h.dir, "told"), HooksOwner: os.Getuid(), Version: "test", Log: h.logger(), Host: h.fakes, Net: h.w.netOf(h), Clock: h.w.now, Wall: h.wall, Machine: uint64(h.ip[len(h.ip)-1]), Exit: h.exit, Restarting: h.isUpgraded, Probe: h.probe, Fence: h.w.fenceDevice, Services: h.openServices, BackupJob: h.writeBackup, Steps: &h.steps, Kubelet: h.inspectKubelet, Pods: h.w.pods, Memory: &h.memory}))
+	return newAgent(h.cfg, h.journald.attach(Options{Health: limits, HealthRoot: cmp.Or(h.machine, h.w.machine), Units: h, Hooks: h.hook, HooksDir: filepath.Join(h.dir, "hooks.d"), HooksNote: filepath.Join(h.dir, "told"), HooksOwner: os.Getuid(), Version: "test", Log: h.logger(), Host: h.fakes, Net: h.w.netOf(h), Clock: h.w.now, Wall: h.wall, Machine: uint64(h.ip[len(h.ip)-1]), Exit: h.exit, Restarting: h.isUpgraded, Probe: h.probe, Fence: h.w.fenceDevice, Services: h.openServices, BackupJob: h.writeBackup, Steps: &h.steps, Kubelet: h.inspectKubelet, Pods: h.w.pods, Memory: &h.memory, Disk: (*testStateDisk)(h)}))
 }
 
 func (h *testHost) wall() time.Time { return time.Now().Add(time.Duration(h.ahead.Load())) }

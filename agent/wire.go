@@ -10,6 +10,7 @@ import (
 	"relevo.dev/relevo/agent/deploy"
 	"relevo.dev/relevo/agent/events"
 	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/failover/diskwatch"
 	"relevo.dev/relevo/agent/failover/drain"
 	"relevo.dev/relevo/agent/failover/losses"
 	"relevo.dev/relevo/agent/failover/mastership"
@@ -45,11 +46,12 @@ func (a *agent) wire() {
 	c, h, o := a.cluster, a.host, a.opts
 	notifier := add(a, events.New(c, a.hooks, o.HooksNote, a.monitor, a.timeline))
 
+	disks := add(a, diskwatch.New(c, h, a.monitor, a.timeline, o.Disk))
 	promoter := a.newTakeover()
 	a.readiness = add(a, readiness.New(c, h, promoter, a.journal, a.monitor))
 	drainer := drain.New(c, a.readiness, a.timeline)
 	a.mastership = add(a, mastership.New(mastership.Config{Cluster: c, Host: h, Takeover: promoter, Readiness: a.readiness, Drain: drainer,
-		Audit: a.audit, Journal: a.journal, Monitor: a.monitor, Notify: a.notify, Timeline: a.timeline,
+		Audit: a.audit, Journal: a.journal, Monitor: a.monitor, Disks: disks, Notify: a.notify, Timeline: a.timeline,
 		Outside: mastership.Outside{Exit: o.Exit, Fence: o.Fence, Probe: o.Probe}}))
 	a.synchronous = add(a, synchronous.New(c, h, a.mastership, a.readiness, a.timeline))
 	add(a, reconnect.New(c, h))

@@ -77,6 +77,7 @@ const (
 	CodeNoQuorum        Code = "no-quorum"
 	CodeNoQuorumWait    Code = "no-quorum.wait"
 	CodeNoQuorumAlone   Code = "no-quorum.alone"
+	CodeNoQuorumDisk    Code = "no-quorum.disk"
 	CodeNoQuorumMemory  Code = "no-quorum.memory"
 	CodeNoQuorumRenewal Code = "no-quorum.renewal"
 	CodeNoNetwork       Code = "no-network"
@@ -94,6 +95,7 @@ const (
 	CodeNoFailoverForce       Code = "no-failover.force"
 	CodeNoFailoverAcknowledge Code = "no-failover.acknowledge"
 	CodeNoFailoverSwitchOn    Code = "no-failover.switch-on"
+	CodeNoFailoverDisk        Code = "no-failover.disk"
 	CodeNoFailoverVoters      Code = "no-failover.voters"
 	CodeNoFailoverUnready     Code = "no-failover.unready"
 	CodeNoFailoverByHand      Code = "no-failover.by-hand"
@@ -111,6 +113,7 @@ const (
 
 // A board.
 const (
+	CodeDiskFailed  Code = "disk-failed"
 	CodeBoardLost   Code = "board-lost"
 	CodeBoardSilent Code = "board-silent"
 	CodeBoardSetup  Code = "board-setup"

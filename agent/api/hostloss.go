@@ -13,6 +13,8 @@ type HostLoss struct {
 	Kept []KeptPod `json:"kept,omitempty"`
 	// BackAt is when each workload with a replaced pod had a ready pod; zero = that was not seen, or none was replaced.
 	BackAt time.Time `json:"back_at,omitzero"`
+	// DiskFailed is set if the host still answered. Then only the replaced pods left the endpoints.
+	DiskFailed bool `json:"disk_failed,omitempty"`
 }
 
 // KeptPod is a pod of a lost host that relevo did not replace.

@@ -91,7 +91,7 @@ func (c *ArbiterClient) Await(ctx context.Context) error {
 // raft; on others it returns "". It believes the majority, since a member may falsely gossip that it
 // votes.
 func (d *Directory) FindArbiter(ctx context.Context) (best string) {
-	if d.Informed() {
+	if d.Informed() && !d.StateDiskFailed() {
 		return ""
 	}
 	ctx, cancel := context.WithCancel(ctx)

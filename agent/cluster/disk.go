@@ -1,6 +1,9 @@
 package cluster
 
 import (
+	"context"
+	"fmt"
+
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/lease"
 )
@@ -16,6 +19,8 @@ type DiskFailure struct {
 	Since lease.Time `json:"-"`
 }
 
+func (f *DiskFailure) String() string { return "its disk has failed: " + f.Why }
+
 // DiskFailure returns the failure of this host's disk, or nil. Package diskwatch writes it.
 func (d *Directory) DiskFailure() *DiskFailure { return d.diskFailure.Load() }
 
@@ -28,6 +33,7 @@ func (d *Directory) StateDiskFailed() bool {
 // SetDiskFailure notes and gossips what DiskFailure returns.
 func (d *Directory) SetDiskFailure(failure *DiskFailure) {
 	d.diskFailure.Store(failure)
+	d.Quorum.SetDiskFailed(d.StateDiskFailed())
 	tag := ""
 	if d.StateDiskFailed() {
 		tag = "1"
@@ -37,3 +43,34 @@ func (d *Directory) SetDiskFailure(failure *DiskFailure) {
 
 // DiskFailed reports whether a member has gossiped that the disk with its data_dir has failed.
 func DiskFailed(m gossip.Member) bool { return m.Tags[TagDiskFailed] != "" }
+
+// AskDiskFailure asks a member itself for the failure of its disk. Whoever has the gossip key can forge its tag.
+func (d *Directory) AskDiskFailure(ctx context.Context, node string) (*DiskFailure, error) {
+	if node == d.Config.Node {
+		return d.DiskFailure(), nil
+	}
+	var summary struct {
+		DiskFailure *DiskFailure `json:"disk_failure"`
+	}
+	if err := d.Ask(ctx, node, PathSummary, Empty{}, &summary); err != nil {
+		return nil, fmt.Errorf("ask %s about its disk: %w", node, err)
+	}
+	return summary.DiskFailure, nil
+}
+
+// VotersDiskless reports whether the live voters lack a majority without those whose disk has failed. known names
+// one such member that gossip may not show yet, or is empty.
+func (d *Directory) VotersDiskless(known string) bool {
+	voters := d.VoterNames()
+	var sound, failed int
+	for _, node := range voters {
+		switch m, _ := d.Member(node); {
+		case m.Status != gossip.Alive:
+		case DiskFailed(m), node == known:
+			failed++
+		default:
+			sound++
+		}
+	}
+	return failed > 0 && 2*sound <= len(voters)
+}

@@ -23,12 +23,18 @@ type Known struct {
 }
 
 // Agreed returns what the voters agreed on. It asks the other members only if raft does not tell
-// this host.
+// this host, or cannot store what it hears.
 func (d *Directory) Agreed(ctx context.Context) (View, error) {
-	if v, err := d.OwnView(); err != nil || v.Includes(d.Config.Node) {
-		return v, err
+	own, err := d.OwnView()
+	informed := own.Includes(d.Config.Node)
+	if err != nil || informed && !d.StateDiskFailed() {
+		return own, err
 	}
-	return d.OthersView(ctx), nil
+	others := d.OthersView(ctx)
+	if informed && others.Arbiter == "" {
+		return own, nil
+	}
+	return others, nil
 }
 
 // Master returns the holder of the term, or an error if there is none.

@@ -34,11 +34,11 @@ type taint struct {
 	Effect string `json:"effect"`
 }
 
-// otherTaints returns the taints of a Node without the out-of-service one.
-func (n *APINode) otherTaints() []json.RawMessage {
+// taintsWithout returns the taints of a Node without those that have key.
+func (n *APINode) taintsWithout(key string) []json.RawMessage {
 	return slices.DeleteFunc(slices.Clone(n.Spec.Taints), func(raw json.RawMessage) bool {
 		var t taint
-		return json.Unmarshal(raw, &t) == nil && t.Key == outOfService
+		return json.Unmarshal(raw, &t) == nil && t.Key == key
 	})
 }
 
@@ -85,7 +85,7 @@ func (c *Client) MarkLost(ctx context.Context, name, host, why string, off bool)
 		if off {
 			notes[taintedBy] = "true"
 			raw, _ := json.Marshal(taint{outOfService, "nodeshutdown", "NoExecute"}) // of strings: it cannot fail
-			patch["spec"] = map[string]any{"taints": append(n.otherTaints(), raw)}
+			patch["spec"] = map[string]any{"taints": append(n.taintsWithout(outOfService), raw)}
 		}
 		return patch
 	})
@@ -100,9 +100,28 @@ func (c *Client) Unmark(ctx context.Context, name string) error {
 		patch := map[string]any{"metadata": map[string]any{
 			"labels": map[string]any{LostMaster: nil}, "annotations": map[string]any{LostMaster: nil, taintedBy: nil}}}
 		if n.Annotations[taintedBy] != "" {
-			patch["spec"] = map[string]any{"taints": n.otherTaints()}
+			patch["spec"] = map[string]any{"taints": n.taintsWithout(outOfService)}
 		}
 		return patch
+	})
+	return err
+}
+
+// taintDiskFailed keeps new pods from a Node whose disk has failed.
+const taintDiskFailed = "relevo.dev/disk-failed"
+
+// SetDiskFailed adds that taint to a Node, or removes it.
+func (c *Client) SetDiskFailed(ctx context.Context, name string, failed bool) error {
+	_, err := c.changeNode(ctx, name, func(n *APINode) map[string]any {
+		if n.summary().DiskFailed == failed {
+			return nil
+		}
+		taints := n.taintsWithout(taintDiskFailed)
+		if failed {
+			raw, _ := json.Marshal(taint{Key: taintDiskFailed, Effect: "NoSchedule"}) // of strings: it cannot fail
+			taints = append(taints, raw)
+		}
+		return map[string]any{"metadata": map[string]any{}, "spec": map[string]any{"taints": taints}}
 	})
 	return err
 }

@@ -119,10 +119,12 @@ type Node struct {
 	NotReady                    string // why; "" = it is Ready, or has no such condition yet
 	Unheard                     bool   // its kubelet has been silent for a while
 	Off                         bool   // somebody has said that it is out of service
+	DiskFailed                  bool   // see [Client.SetDiskFailed]
 }
 
 // closedBy explains the taints that nobody sets by hand.
 var closedBy = map[string]string{
+	taintDiskFailed:                      "its disk has failed: `relevo status` has the steps to replace it",
 	outOfService:                         "it still counts as off: try again a minute after it is back",
 	"node.kubernetes.io/unreachable":     "its kubelet is silent: try again when `kubectl get nodes` calls it Ready",
 	"node.kubernetes.io/not-ready":       "its kubelet is not ready: try again when `kubectl get nodes` calls it Ready",
@@ -162,6 +164,7 @@ func (n *APINode) summary() Node {
 			continue
 		}
 		s.Unheard = s.Unheard || t.Key == TaintUnreachable
+		s.DiskFailed = s.DiskFailed || t.Key == taintDiskFailed
 		s.Off = s.Off || t.Key == outOfService
 		if t.Effect != "PreferNoSchedule" {
 			s.Closed = cmp.Or(closedBy[t.Key], "it has the taint "+t.Key+", so it takes no pods")

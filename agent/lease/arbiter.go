@@ -45,6 +45,8 @@ type Arbiter struct {
 	// lastServingAck holds the moment at which a serving holder of any term was last
 	// acknowledged; 0 = not since this host leads.
 	lastServingAck Time
+	stalledFor     time.Duration // as that renewal told
+	votersDiskless bool          // see [Confirmed]
 
 	// What is under way. Until the outcome is known no renewal is acknowledged (S2). 0 = nothing.
 	proposed   uint64 // the term that was proposed
@@ -218,6 +220,8 @@ func (a *Arbiter) noteLeaving(now Time, r CandidateReport) {
 func (a *Arbiter) setLeading(now Time, yes bool) {
 	a.leading, a.termSince, a.lastAck, a.lastAckID, a.lastServingAck = yes, now, 0, 0, 0
 	a.proposed, a.releasing, a.requested = 0, 0, nil
+	a.stalledFor = 0
+	a.votersDiskless = false
 	a.forgetHolder()
 	clear(a.pending)
 	clear(a.reports)
@@ -290,7 +294,9 @@ func (a *Arbiter) onConfirmed(now Time, e Confirmed) []Action {
 	a.requested = nil   // the holder is alive, which voids the request for a failover
 	if r.Serving {
 		a.lastServingAck = now
+		a.stalledFor = max(0, r.StalledFor)
 	}
+	a.votersDiskless = e.VotersDiskless
 	switch {
 	case r.Leaving != "":
 		a.leaving, a.leavingAt = r.Leaving, now
@@ -305,11 +311,11 @@ func (a *Arbiter) onConfirmed(now Time, e Confirmed) []Action {
 	}
 	a.noteTrouble(now, r)
 	ack := Ack{ID: e.ID}
-	if why := a.stepDownReason(now); why != "" && r.Serving {
+	if why := a.stepDownReason(now); why != "" && (r.Serving || r.DiskFailed) {
 		switch j := a.Judge(now); {
 		case !j.Possible:
 			ack.Stay = why + ", but no host can follow: " + strings.Join(j.Why, "; ")
-		case now < a.staysUntil(now):
+		case now < a.staysUntil(now) && !r.DiskFailed:
 			ack.Stay = why + ", but the master has just changed repeatedly; `sudo relevo acknowledge` ends the backoff"
 		default:
 			ack.StepDown = why

@@ -55,6 +55,10 @@ type (
 		WentDown bool
 		// Restarts tells that its agent is about to restart, and that its control plane will wait for the next one.
 		Restarts bool
+		// DiskFailed tells that Trouble is the failure of its disk.
+		DiskFailed bool
+		// StalledFor tells for how long its disk has kept it from writing. It does so before the disk counts as failed.
+		StalledFor time.Duration
 	}
 	// Probed reports that From asked the API of the holder of Term through the network. Ever
 	// tells whether From has reached an API of this cluster before: a host that never did is no
@@ -76,6 +80,8 @@ type (
 		OK      bool
 		Cleared Claim // what [Confirm] had asked the voters to clear
 		Level   int   // the lowest feature level among the voters
+		// VotersDiskless means that the majority needs a voter whose disk has failed, so it can store no term.
+		VotersDiskless bool
 	}
 	// ReleaseAsked reports that From gives Term back. Receipt is the ID of the newest renewal
 	// that was acknowledged to the process that sends this.

@@ -45,21 +45,14 @@ func (a *Arbiter) freshReports(now Time) []report {
 	return out
 }
 
-// lag returns how far the copy of a standby is behind: the time between the moment at which it
-// was last complete and the newest ack to a holder that served. known is false if either moment
-// is unknown.
-func (a *Arbiter) lag(r report) (lag time.Duration, known bool) {
-	if r.FreshAge < 0 || a.lastServingAck == 0 {
-		return 0, false
-	}
-	return max(0, a.lastServingAck-(r.at-r.FreshAge)), true
-}
-
 // reservedForHolder reports whether the next term is kept for the last holder. It released its
 // term for a planned change, found that no other host has all of its data, and asks for the
 // next term itself. Any other host would lose writes, so the arbiter waits for it as long as it
 // waits for an unheard holder after a blackout.
 func (a *Arbiter) reservedForHolder(now Time) bool {
+	if a.reports[a.fact.Holder].Reason == ReasonDiskFailed {
+		return false
+	}
 	last, ok := a.releases[a.fact.Holder]
 	return a.fact.Released && a.releaseTo == a.fact.Holder && ok && now < last.at+a.tm.Blackout()
 }
@@ -73,13 +66,13 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 		v.Reason, v.Why = ReasonAwaitsNewer, "only "+a.fact.Holder+" has all of the data: waiting for it"
 	case a.justReleased(now, r):
 		v.Reason, v.Why = ReasonJustReleased, "it gave the term back a moment ago"
-	case !r.Ready:
+	case !a.isReady(r):
 		v.Reason, v.Why, v.Reported = cmp.Or(r.Reason, ReasonOther), r.Why, true
 	case r.NeverPromote:
 		v.Reason, v.Why = ReasonNever, "it is configured never to be promoted"
-	case known && lag > a.policy.MaxLag:
-		v.Reason, v.Why = ReasonLag, fmt.Sprintf("it is %v behind, more than max_lag allows", lag.Round(time.Millisecond))
+	case a.isCurrent(r):
 	case known:
+		v.Reason, v.Why = ReasonLag, fmt.Sprintf("it is %v behind, more than max_lag allows", lag.Round(time.Millisecond))
 	case !slices.Contains(a.fact.InSync, r.Node):
 		v.Reason, v.Why = ReasonOutOfSync, "it was not in sync when the master was last seen"
 	case r.FreshAge < 0 && !a.fact.Released && now < a.termSince+a.tm.Blackout():
@@ -162,7 +155,7 @@ func (a *Arbiter) compareData(x, y report) int {
 }
 
 // inSync returns the hosts that have the newest data: the holder that serves, and the standbys
-// whose lag is known and within max_lag. While no holder serves the committed set stays as it
+// that are ready and new enough. While no holder serves the committed set stays as it
 // is.
 func (a *Arbiter) inSync(now Time) (set []string, changed bool) {
 	first := a.fact.ServedTerm != a.fact.Term
@@ -174,7 +167,7 @@ func (a *Arbiter) inSync(now Time) (set []string, changed bool) {
 	}
 	set = append(a.inSyncBuffer[:0], a.fact.Holder)
 	for _, r := range a.reports {
-		if lag, known := a.lag(r); known && lag <= a.policy.MaxLag && r.Ready && r.Node != a.fact.Holder && a.isFresh(now, r) {
+		if a.isCurrent(r) && a.isReady(r) && r.Node != a.fact.Holder && a.isFresh(now, r) {
 			set = append(set, r.Node)
 		}
 	}

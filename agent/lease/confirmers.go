@@ -35,6 +35,8 @@ type ConfirmersAsked struct {
 	From                string
 	Machine, Term, Base uint64
 	Set                 Confirmers
+	// Unproven means that From has not seen its own disk work since it began to want Set.
+	Unproven bool
 }
 
 func (ConfirmersAsked) event() {}
@@ -46,7 +48,8 @@ func (a *Arbiter) Recording() bool { return a.recording != nil }
 func (a *Arbiter) onConfirmersAsked(now Time, e ConfirmersAsked) {
 	f := a.fact
 	if a.leading && f.names(e.From, e.Term) && e.Machine == f.Machine && f.ServedTerm == e.Term && a.proposed == 0 && a.releasing != e.Term &&
-		a.recording == nil && e.Base == f.Confirmers.ID && e.Set.Epoch == f.Epoch && e.Set.ID != 0 && len(e.Set.Members) <= MaxConfirmers {
+		a.recording == nil && e.Base == f.Confirmers.ID && e.Set.Epoch == f.Epoch && e.Set.ID != 0 && len(e.Set.Members) <= MaxConfirmers &&
+		!a.keepsConfirmers(now, e) {
 		a.recording, a.recordAt = &e.Set, now
 	}
 }
@@ -130,8 +133,8 @@ func (a *Arbiter) judgeLoss(now Time, forced bool, j *Judgement) {
 	}
 }
 
-// betterHeir reports whether the term should go to a confirmer and not back to its holder, whose host went down:
-// what it had not yet written to its disk is with the confirmers alone.
+// betterHeir reports whether the term should go to a confirmer and not back to its holder, whose host went down or
+// whose disk fails. A new arbiter has to hear the confirmers first.
 func (a *Arbiter) betterHeir(now Time) bool {
 	if a.fact.ServedTerm != a.fact.Term || len(a.fact.Confirming()) == 0 {
 		return false

@@ -19,6 +19,10 @@ const (
 	offBlind    = false // a voter that has just started assumes that it has given no pledge
 	offFirstAck = false // H starts units before its first renewal is acknowledged
 
+	offLagEnds  = false // A counts the time in which H could not write as lag
+	offAbandon  = false // H renews until its units have stopped
+	offUnproven = false // A empties the set of confirmers for a holder whose disk may have failed
+
 	offVolumeWait    = false // M does not wait for the end of a volume's lease
 	offVolumeRevoke  = false // M counts a voter that would still grant that lease
 	offVolumeBlind   = false // M counts a voter that has forgotten what it has granted

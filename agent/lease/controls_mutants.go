@@ -2,6 +2,8 @@
 
 package lease
 
+var offLagEnds, offAbandon, offUnproven bool
+
 var offS3Wait, offDeadline, offTerm, offFirstAck, offMachine, offReceipt, offRemoval, offOutside, offRejoin, offFenced, offPledge, offBlind bool
 
 var offVolumeWait, offVolumeRevoke, offVolumeBlind, offVolumePods, offVolumeEndless, offVolumeOrder bool
@@ -14,4 +16,7 @@ func SwitchOff(what string) {
 	offRejoin, offFenced, offPledge, offBlind = what == "rejoin", what == "fenced", what == "pledge", what == "blind"
 	offReceipt, offRemoval, offOutside = what == "receipt", what == "removal", what == "outside"
 	offS3Wait, offDeadline, offTerm, offFirstAck, offMachine = what == "S3 wait", what == "deadline", what == "term", what == "first ack", what == "machine" || what == "term"
+	offLagEnds = what == "lag ends"
+	offAbandon = what == "abandon"
+	offUnproven = what == "unproven"
 }

@@ -17,6 +17,7 @@ import (
 type evidence struct {
 	trouble      string // what the holder last reported; "" = its API works
 	troubleSince Time
+	diskFailed   bool // that is the trouble
 	grace        time.Duration
 	mendedAt     Time             // when trouble with a longer grace ended: a person has started the control plane again
 	probes       map[string]probe // by the host that asked
@@ -37,6 +38,7 @@ func newEvidence() evidence {
 
 func (e *evidence) clear() {
 	e.trouble, e.troubleSince, e.grace, e.mendedAt = "", 0, 0, 0
+	e.diskFailed = false
 	clear(e.probes)
 }
 
@@ -66,6 +68,7 @@ func (e *evidence) noteTrouble(now Time, r Renewal) {
 		e.mendedAt = now
 	}
 	e.trouble, e.troubleSince, e.grace = r.Trouble, now-max(0, r.TroubleFor), r.Grace
+	e.diskFailed = r.DiskFailed
 }
 
 // Probe returns how often every voter and every candidate asks the API of the holder.

@@ -42,6 +42,8 @@ type Holder struct {
 	nextSend   Time
 	killAt     Time // in Stopping: when units that still run are killed
 	killing    bool
+	abandonAt  Time // in Stopping: when the lease is no longer renewed
+	diskFailed bool
 	stepDown   *StepDown // the order to give the term back after stopping; nil = the holder keeps the term
 	ordered    bool      // a person asked for stepDown, or switches the host off
 	inherited  bool      // the lease is that of an earlier process, with an end, and this one has no ack yet
@@ -140,6 +142,12 @@ func (h *Holder) Step(now Time, ev Event) []Action {
 			h.phase, out = Promoting, []Action{Promote{h.term, true}}
 		default:
 			out = h.stop(now, "the lease was renewed too late")
+		}
+	case Disk:
+		h.diskFailed = e.Failed
+		h.nextSend = now
+		if h.killing {
+			h.killAt = now
 		}
 	case ArbiterKnown:
 		h.nextSend = now
@@ -285,6 +293,9 @@ func (h *Holder) enforce(now Time) []Action {
 	}
 	if h.phase == Stopping && now >= h.nextKill() {
 		h.killAt = now + h.tm.TTL/12
+		if h.abandoned(now) {
+			h.killAt = now + h.tm.Silent()
+		}
 		h.killing = true
 		out = append(out, Kill{h.term, "the units have not stopped in time"})
 	}
@@ -305,6 +316,9 @@ func (h *Holder) send(now Time) []Action {
 	if h.phase == Releasing {
 		return []Action{Release{h.term, h.stepDown.Why, h.stepDown.To, h.stepDown.Automatic, false}}
 	}
+	if h.abandons(now) {
+		return nil
+	}
 	if h.needsPledges(now) {
 		return []Action{SendRenewal{h.term, h.fact.Epoch}, AskPledges{h.term}}
 	}
@@ -323,11 +337,12 @@ func (h *Holder) stop(now Time, why string) []Action {
 		return nil
 	}
 	h.phase, h.killAt, h.killing, h.lapsed = Stopping, now+stopLimit*h.tm.TTL, false, false
+	h.abandonAt = now + 2*stopLimit*h.tm.TTL
 	return []Action{Demote{h.term, why}}
 }
 
 // stopLimit bounds a planned stop, in TTLs. It goes on renewing, so it may take longer than the
-// lease, but not for ever.
+// lease, but not for ever. Units that survive being killed for as long again are abandoned.
 const stopLimit = 5
 
 // nextKill returns when to kill: shortly before the lease ends, or when a planned stop has
@@ -364,7 +379,7 @@ func (h *Holder) stopped(now Time) []Action {
 // Wake returns when the machine next has something to do without an event.
 func (h *Holder) Wake(now Time) Time {
 	at := Forever
-	if h.deadline != 0 && h.deadline != Forever && now+h.tm.TTL/6 >= h.deadline-h.tm.StopBefore() {
+	if h.deadline != 0 && h.deadline != Forever && now+h.tm.TTL/6 >= h.deadline-h.tm.StopBefore() && !h.abandoned(now) {
 		at = now + h.tm.TTL/24 // Watchdog allows only short pauses now, and the kernel fence may vanish
 	}
 	if h.fact.names(h.node, h.term) || h.phase == Releasing {
@@ -389,7 +404,7 @@ func (h *Holder) Wake(now Time) Time {
 // caller steps the machine at least every TTL/6, and at the moment at which a stop begins.
 func (h *Holder) Watchdog(now Time) Time {
 	d := h.tm.TTL / 3
-	if h.deadline == 0 || h.deadline == Forever || h.Overdue(now) && h.waits(now) {
+	if h.deadline == 0 || h.deadline == Forever || h.Overdue(now) && h.waits(now) || h.abandoned(now) {
 		return d
 	}
 	return max(h.tm.TTL/12, min(d, h.deadline-h.tm.StopBefore()-now+h.tm.TTL/12))

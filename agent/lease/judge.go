@@ -62,6 +62,9 @@ func (a *Arbiter) Judge(now Time) Judgement {
 		over, j.Automatic = true, true
 		j.Reason = fmt.Sprintf("%s did not renew its lease for %v", a.fact.Holder, a.silentFor(now))
 	}
+	if a.diskFailed && over && !a.fact.Released {
+		j.Reason += "; " + a.trouble
+	}
 	if a.leaving != "" && over && !a.fact.Released {
 		j.Automatic = false
 		j.Reason += "; it was stopping: " + a.leaving
@@ -88,6 +91,10 @@ func (a *Arbiter) Judge(now Time) Judgement {
 	if a.fact.Pause != Running {
 		j.Possible = false
 		j.block(ReasonOther, "", "the cluster is "+string(a.fact.Pause)+": no host is promoted")
+	}
+	if a.votersDiskless && !over && !forced && a.fact.Voters >= 3 {
+		j.Possible = false
+		j.block(ReasonLastVoters, "", "too few voters have a disk on which to store the next term")
 	}
 	if !forced && !a.fact.Released {
 		if a.fact.Voters < 3 {

@@ -8,6 +8,7 @@ type Reason string
 const (
 	ReasonOther           Reason = "other"
 	ReasonUnhealthy       Reason = "unhealthy"
+	ReasonDiskFailed      Reason = "disk-failed"
 	ReasonObstacle        Reason = "obstacle"
 	ReasonAwaitsLease     Reason = "awaits-lease"
 	ReasonChanging        Reason = "changing"

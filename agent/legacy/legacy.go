@@ -155,7 +155,14 @@ func Left(reason string) (why string, left bool) {
 	return strings.TrimPrefix(why, ": "), left
 }
 
-// IsRestore reports whether the reason of a change of master is `relevo restore` or `relevo init --restore`.
-func IsRestore(reason string) bool {
-	return strings.HasPrefix(reason, "restored ") || strings.Contains(reason, ": restore asked for by ") || strings.HasSuffix(reason, ": restore of a backup")
+// IsRestore reports whether a term began with `relevo restore` or `relevo init --restore`. It reads only the beginning
+// of the reason, since an operator's text may follow, and the first step of the holder's promotion.
+func IsRestore(reason string, notes []string, holder string) bool {
+	if strings.HasPrefix(reason, "restored ") || strings.HasPrefix(reason, holder+" gave the term back: restore asked for by ") {
+		return true
+	}
+	return slices.ContainsFunc(notes, func(note string) bool {
+		total, steps, _ := strings.Cut(note, ": ")
+		return strings.HasPrefix(total, holder+" promoted in ") && strings.HasPrefix(steps, "restore ")
+	})
 }

@@ -57,7 +57,7 @@ func (m *Manager) TendVoters(ctx context.Context, members []gossip.Member, since
 // has the gossip key could have any voter taken for lost.
 func (m *Manager) replacesLive(ctx context.Context, steps []quorum.Step, peers []quorum.Peer) bool {
 	return !offAbsence && slices.ContainsFunc(steps, func(s quorum.Step) bool {
-		away := slices.ContainsFunc(peers, func(p quorum.Peer) bool { return p.Away && p.Node == s.Node })
+		away := slices.ContainsFunc(peers, func(p quorum.Peer) bool { return p.Away && !p.DiskFailed && p.Node == s.Node })
 		return s.Do == quorum.Demote && away && m.cluster.Ask(ctx, s.Node, PathDeclaration, cluster.Empty{}, &Declaration{}) == nil
 	})
 }
@@ -69,7 +69,7 @@ func (m *Manager) moveArbiter(ctx context.Context, servers []quorum.Server, sinc
 	best := ""
 	for _, sv := range servers {
 		other, ok := m.cluster.Member(sv.Node)
-		if sv.Voter && ok && other.Status == gossip.Alive && sv.Node != m.node && time.Since(since(sv.Node)) > 2*m.cluster.Config.LeaseTTL && m.cluster.Quorum.MayTransferTo(sv.Node) {
+		if sv.Voter && ok && other.Status == gossip.Alive && !cluster.DiskFailed(other) && sv.Node != m.node && time.Since(since(sv.Node)) > 2*m.cluster.Config.LeaseTTL && m.cluster.Quorum.MayTransferTo(sv.Node) {
 			if best == "" || other.Tags[cluster.TagCandidate] == "" {
 				best = sv.Node
 			}
@@ -115,6 +115,9 @@ func (m *Manager) PlanInput(servers []quorum.Server, members []gossip.Member, si
 				case ok && d.Forgets:
 					left = append(left, other.Node)
 					continue
+				case ok && d.DiskFailedFor > 0:
+					peers = append(peers, quorum.Peer{Node: other.Node, Away: true, DiskFailed: true, StableFor: d.DiskFailedFor})
+					continue
 				case ok:
 					p.WantsVoter, p.Candidate = d.Voter, d.Candidate
 				default: // it has not declared anything, so it stays what it is
@@ -144,6 +147,9 @@ func (m *Manager) PlanInput(servers []quorum.Server, members []gossip.Member, si
 // wantsChange reports whether the gossip tags of a member ask for a change of the Raft servers.
 func wantsChange(servers []quorum.Server, other gossip.Member) bool {
 	server, voter := serverOf(servers, other.Node)
+	if voter && cluster.DiskFailed(other) {
+		return true
+	}
 	return (other.Tags[cluster.TagVoter] != "") != voter || other.Tags[cluster.TagCandidate] != "" && !server || other.Tags[cluster.TagForgets] != "" && server
 }
 

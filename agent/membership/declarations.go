@@ -24,7 +24,9 @@ type Declaration struct {
 	Candidate bool `json:"candidate"`
 	Leaving   bool `json:"leaving,omitempty"`
 	Forgets   bool `json:"forgets,omitempty"` // it keeps nothing over a boot, so it must not be a server of raft
-	at        time.Time
+	// DiskFailedFor is positive while it can store no vote.
+	DiskFailedFor time.Duration `json:"disk_failed_for,omitempty"`
+	at            time.Time
 }
 
 const (
@@ -39,7 +41,11 @@ func (m *Manager) handleDeclaration(context.Context, string, cluster.Empty) (Dec
 }
 
 func (m *Manager) ownDeclaration() Declaration {
-	return Declaration{Voter: m.cluster.WantsVote(), Candidate: m.cluster.Config.Candidate != nil, Leaving: m.leaving.Load(), Forgets: m.cluster.Forgets}
+	d := Declaration{Voter: m.cluster.WantsVote(), Candidate: m.cluster.Config.Candidate != nil, Leaving: m.leaving.Load(), Forgets: m.cluster.Forgets}
+	if failure := m.cluster.DiskFailure(); failure != nil && failure.State {
+		d.DiskFailedFor = max(1, m.cluster.Clock()-failure.Since)
+	}
+	return d
 }
 
 // declarationOf returns the newest declaration of node, if there is a valid one.
@@ -66,7 +72,7 @@ func (m *Manager) worthAsking(servers []quorum.Server) []gossip.Member {
 		switch {
 		case server || other.Tags[cluster.TagCandidate] != "":
 			needed = append(needed, other)
-		case valid && d.Voter && !d.Leaving && !d.Forgets:
+		case valid && d.Voter && !d.Leaving && !d.Forgets && d.DiskFailedFor <= 0:
 			declared = append(declared, other)
 		default:
 			rest = append(rest, other)

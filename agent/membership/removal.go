@@ -154,6 +154,14 @@ func leftWhy(why string) string {
 	return hasLeft + ": " + why
 }
 
+// removedWhy returns the reason of a removal by a person, whose words must not pass for those of leftWhy.
+func removedWhy(why string) string {
+	if _, left := legacy.Left(why); left {
+		return `"` + why + `"`
+	}
+	return why
+}
+
 // Text returns a sentence that tells when and by whom the host was removed, or that it has left.
 func (x Removal) Text(cluster string) string {
 	s, why := "this host was removed from the cluster "+cluster, x.Why

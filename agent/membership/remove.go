@@ -48,7 +48,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 		k, _ := s.Trust.Token(id)
 		return k.Revoked || k.Used >= k.Uses || m.cluster.Now().After(k.Until)
 	})
-	expel := quorum.Expel(o.To, o.By, o.Why)
+	expel := quorum.Expel(o.To, o.By, removedWhy(o.Why))
 	expel.Force = o.Force
 	if err := m.expel(ctx, expel); err != nil {
 		return d, err

@@ -41,7 +41,7 @@ func (m *Manager) advertise() {
 			tag += name
 		}
 	}
-	flag(flagInUse, true)
+	flag(flagInUse, !s.standsBack)
 	flag(flagHooks, m.hooks.Installed())
 	flag(flagStarting, time.Since(m.cluster.Started) < alert.StartupTime)
 	flag(cluster.NotifyFlagStopping, m.cluster.OwnAbsence().Begun)
@@ -60,6 +60,7 @@ type member struct {
 	alert.Member
 	trusted      bool // it is enrolled and no guest, so it may have the URLs
 	hooks        bool
+	diskFailed   bool
 	book, ledger string
 }
 
@@ -90,7 +91,7 @@ func parseMember(g gossip.Member, trusted bool) member {
 	parts := strings.SplitN(g.Tags[cluster.TagNotify]+"..", ".", 4)
 	has := func(flag string) bool { return strings.Contains(parts[0], flag) }
 	absence := cluster.GossipedAbsence(g.Tags)
-	return member{trusted: trusted, hooks: trusted && has(flagHooks), book: parts[1], ledger: parts[2], Member: alert.Member{
+	return member{trusted: trusted, diskFailed: cluster.DiskFailed(g), hooks: trusted && has(flagHooks), book: parts[1], ledger: parts[2], Member: alert.Member{
 		Node:      g.Node,
 		Lost:      g.Status == gossip.Failed,
 		Unheard:   g.Tags[cluster.TagVersion] == "",
@@ -177,7 +178,10 @@ func (m *Manager) updateUse(members []member) bool {
 	if m.cluster.Identity.Guest() {
 		inUse = slices.ContainsFunc(members, takesPart)
 	}
+	isSound := func(p member) bool { return p.Node != m.node && takesPart(p) && !p.Stopping && !p.diskFailed }
+	standsBack := m.cluster.StateDiskFailed() && slices.ContainsFunc(members, isSound)
 	m.update(func(s *state) {
+		s.standsBack = standsBack
 		inUse = inUse || len(s.recipients) > 0
 		s.inUse = inUse
 	})

@@ -61,6 +61,7 @@ type state struct {
 	storeErr   error
 
 	inUse         bool // the cluster has a target or a hook
+	standsBack    bool // this host's disk has failed, so its view of the cluster ages, and another host can send
 	sends         bool
 	connected     bool              // see [alert.Watcher.Connected]
 	failures      map[string]string // of this sender, by target

@@ -19,10 +19,13 @@ var departure = []api.Code{api.CodeMasterSilent, api.CodeNoQuorum, api.CodeVoter
 
 // without drops the problems of some kinds, with all their variants, and those that blame the API.
 func (l problemList) without(kinds []api.Code) problemList {
-	return slices.DeleteFunc(l, func(p api.Problem) bool {
-		kind, _, _ := strings.Cut(string(p.Code), ".")
-		return slices.Contains(kinds, api.Code(kind)) || p.Case == api.CaseAPI
-	})
+	return slices.DeleteFunc(l, func(p api.Problem) bool { return isKind(p, kinds) || p.Case == api.CaseAPI })
+}
+
+// isKind reports whether a problem has one of some codes, or a variant of it.
+func isKind(p api.Problem, kinds []api.Code) bool {
+	kind, _, _ := strings.Cut(string(p.Code), ".")
+	return slices.Contains(kinds, api.Code(kind)) || slices.Contains(kinds, p.Code)
 }
 
 // explainPoweroff leaves out what follows from `relevo poweroff`.

@@ -194,6 +194,7 @@ func (in observations) quorumProblem(s api.Status) api.Problem {
 	forgot = slices.DeleteFunc(forgot, func(node string) bool {
 		return s.Quorum.Voters > 0 && !slices.Contains(in.view.Servers, quorum.Server{Node: node, Voter: true})
 	})
+	diskless := in.disklessVoters()
 	var what, do string
 	var code api.Code
 	var v about
@@ -212,6 +213,14 @@ func (in observations) quorumProblem(s api.Status) api.Problem {
 		do = "check the cable or the Wi-Fi of this host, and its address with `ip address`"
 	case len(in.suspended()) > 0 && 2*(len(missing)+len(in.suspended())) >= s.Quorum.Voters:
 		return in.suspendedProblem(s, missing)
+	case len(in.blocking(s)) == 0 && 2*(len(missing)+len(diskless)) >= s.Quorum.Voters:
+		code, v = api.CodeNoQuorumDisk, boards(diskless)
+		what = "there is no quorum, so no standby can take over: " + strings.Join(diskless, " and ") + " cannot store a vote"
+		do = seeDiskAdvice(diskless)
+		if len(missing) > 0 {
+			do = "switch " + strings.Join(missing, " and ") + " on, or " + do
+		}
+		do += ". If that is not possible: switch them off, and after two minutes `sudo relevo recover` on a candidate that is left"
 	case len(in.blocking(s)) == 0:
 		code = api.CodeNoQuorumWait
 		what = "there is no quorum: the voters have not agreed on an arbiter yet"
@@ -393,6 +402,7 @@ func pauseProblem(p *api.Pause, holder string) api.Problem {
 // failoverAdvice returns what to do so that a failover works again, with its code and the boards that it concerns.
 func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, told func(node string) bool) (code api.Code, node, do string) {
 	lost := s.Master != nil && s.Master.State == api.MasterUnknown
+	_, offline := in.voters()
 	unready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return !st.Ready })
 	switch {
 	case s.Pause != nil && lost:
@@ -401,6 +411,12 @@ func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, tol
 		return api.CodeNoFailoverPaused, "", "wait some seconds: the pause is ending"
 	case s.Pause != nil:
 		return api.CodeNoFailoverPaused, "", "`sudo relevo resume` when the work is done"
+	case blockers.Has(lease.ReasonLastVoters) && len(offline) == 0:
+		diskless := in.disklessVoters()
+		if len(diskless) == 0 || len(diskless) == 1 && len(in.reserve()) > 0 {
+			return api.CodeNoFailoverWait, "", "wait a minute: the voters are changing"
+		}
+		return api.CodeNoFailoverDisk, boards(diskless).Node, seeDiskAdvice(diskless)
 	case blockers.Has(lease.ReasonLastVoters):
 		away := in.votersAway()
 		return api.CodeNoFailoverVoters, away.Values.Node, away.Do

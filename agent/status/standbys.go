@@ -127,14 +127,19 @@ func (in observations) masterTakesQuorum() string {
 	m := in.master()
 	online, offline := in.voters()
 	voters, left := len(online)+len(offline), len(online)
-	if m == nil || m.State == api.MasterUnknown || voters < 3 {
+	unable := slices.DeleteFunc(slices.Clone(online), func(node string) bool { return !in.cannotVote(node) && !in.answers[node].Suspended })
+	if m == nil || m.State == api.MasterUnknown && len(unable) == 0 || voters < 3 {
 		return ""
 	}
-	if slices.Contains(online, m.Node) {
+	left -= len(unable)
+	if slices.Contains(online, m.Node) && !slices.Contains(unable, m.Node) {
 		left--
 	}
 	if 2*left > voters {
 		return ""
+	}
+	if len(unable) > 0 {
+		return fmt.Sprintf("%s cannot vote now: without the master %d of %d voters are left", strings.Join(unable, " and "), left, voters)
 	}
 	return fmt.Sprintf("%s is one of the last voters online: without it %d of %d voters are left", m.Node, left, voters)
 }
@@ -187,7 +192,7 @@ func areAway(nodes []string) string {
 // reserve lists the members that can take the place of a voter.
 func (in observations) reserve() (names []string) {
 	for _, m := range in.members {
-		if inReserve(m, in.votes(m.Node)) {
+		if inReserve(m, in.votes(m.Node)) && !in.cannotVote(m.Node) {
 			names = append(names, m.Node)
 		}
 	}

@@ -71,6 +71,8 @@ type Summary struct {
 	Suspended bool `json:"suspended,omitempty"`
 	// LacksCAKey is set if `relevo recover` would be refused on this host.
 	LacksCAKey bool `json:"lacks_ca_key,omitempty"`
+	// DiskFailure is set if a disk of this host has failed.
+	DiskFailure *cluster.DiskFailure `json:"disk_failure,omitempty"`
 	// Gone is the part of this master's control plane that was removed.
 	Gone *controlplane.Obstacle `json:"gone,omitempty"`
 	// NodeName is the name of this host in Kubernetes. It and Kubelet are sent on request only.
@@ -104,12 +106,15 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 	}
 	s.Address = r.address()
 	s.Writes = r.parts.Synchronous.Writes()
-	s.Backup = r.parts.Backups.Writer()
 	s.AcceptsManual = r.cluster.Live.Load().AcceptManualFailover
 	s.ARMv6 = health.Machine() == "armv6l"
-	s.LacksCAKey = r.parts.Membership.LacksCAKey()
-	s.Leads = r.parts.Jobs.Leads()
-	s.setProblems(r.ownProblems())
+	s.DiskFailure = r.cluster.DiskFailure()
+	if !r.cluster.StateDiskFailed() { // these would wait for the disk, or report its files as missing
+		s.Backup = r.parts.Backups.Writer()
+		s.LacksCAKey = r.parts.Membership.LacksCAKey()
+		s.Leads = r.parts.Jobs.Leads()
+		s.setProblems(r.ownProblems())
+	}
 	if f := r.cluster.InMemory; f != nil {
 		s.Board = append(slices.Clip(s.Board), *f)
 	}
@@ -185,7 +190,7 @@ func (r *Reporter) askAll(ctx context.Context, req summaryRequest) (answers map[
 
 // viewFrom works like [cluster.Directory.Agreed] with answers that are there already.
 func (r *Reporter) viewFrom(answers map[string]Summary) (cluster.View, error) {
-	if v, err := r.cluster.OwnView(); err != nil || v.Includes(r.node) {
+	if v, err := r.cluster.OwnView(); err != nil || v.Includes(r.node) && !r.cluster.StateDiskFailed() {
 		return v, err
 	}
 	return bestView(answers), nil
@@ -209,7 +214,8 @@ func silent(node string, err error) error {
 
 // ofGuest returns the part of a summary that a guest is believed.
 func (s Summary) ofGuest() Summary {
-	return Summary{Version: s.Version, Role: api.RoleGuest, Phase: "none", Term: s.Term, Lease: -1, Health: s.Health, Conditions: s.Conditions, Board: s.Board, System: s.System, Arbiter: s.Arbiter}
+	return Summary{Version: s.Version, Role: api.RoleGuest, Phase: "none", Term: s.Term, Lease: -1, Health: s.Health, Conditions: s.Conditions, Board: s.Board, System: s.System, Arbiter: s.Arbiter,
+		DiskFailure: s.DiskFailure}
 }
 
 // accepted returns the summary that node has sent, with its size limited, and without claims about

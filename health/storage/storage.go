@@ -218,10 +218,12 @@ func Resolve(root, p string) string {
 // blockSize is a block of ext4 and a page of most cards.
 const blockSize = 4 << 10
 
+const probeFile = "health.probe"
+
 // TryWrite overwrites one block of a file in folder, and waits until it is on the disk. Each try wears
 // an SD card.
 func TryWrite(folder string) error {
-	name := filepath.Join(folder, "health.probe")
+	name := filepath.Join(folder, probeFile)
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err == nil {
 		_, err = f.WriteAt(make([]byte, blockSize), 0)

@@ -120,5 +120,5 @@ func (q *Quorum) Confirm(ctx context.Context, ask func(ctx context.Context, node
 
 // leads reports whether this node leads in a raft term and knows all that was agreed on before.
 func (q *Quorum) leads(term uint64) bool {
-	return term != 0 && q.ready.Load() == term && q.raft.State() == raft.Leader && q.raft.CurrentTerm() == term
+	return term != 0 && !q.gate.abstains.Load() && q.ready.Load() == term && q.raft.State() == raft.Leader && q.raft.CurrentTerm() == term
 }

@@ -1,8 +1,10 @@
 package quorum
 
 import (
+	"errors"
 	"log/slog"
 	"runtime"
+	"slices"
 	"time"
 )
 
@@ -27,4 +29,17 @@ func (s *store) awaitDisk(log *slog.Logger, closing <-chan struct{}) {
 		}
 		last = time.Now()
 	}
+}
+
+// errAbstains is returned to raft instead of calling another server.
+var errAbstains = errors.New("the disk of this node has failed, so it cannot be the arbiter")
+
+// SetDiskFailed makes this node leave the arbiter's duty to the others, or ends that. A leader whose disk hangs agrees on
+// nothing more, but would go on sending heartbeats, and so keep them from electing another. The node still confirms
+// an arbiter and pledges, which needs no disk.
+func (q *Quorum) SetDiskFailed(failed bool) {
+	servers, _ := q.Servers() // none, if raft has stopped
+	voters := slices.DeleteFunc(servers, func(s Server) bool { return !s.Voter })
+	q.gate.abstains.Store(failed && len(voters) >= 3) // fewer could elect nobody
+	q.notify()
 }

@@ -69,6 +69,9 @@ func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 // AppendEntries sends a heartbeat, or a part of the log. If a part of the log was lost, it sends it
 // once more after the next heartbeat that arrives. A follower may take the same entries twice.
 func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if t.gate.abstains.Load() {
+		return errAbstains
+	}
 	if isHeartbeat(args) {
 		err := t.NetworkTransport.AppendEntries(id, target, args, resp)
 		t.heartbeats.note(id, err == nil)

@@ -13,6 +13,7 @@ import (
 type Peer struct {
 	Node       string
 	Away       bool          // it is a voter, and gossip does not hear it; only Node and StableFor count
+	DiskFailed bool          // it counts as away because of that
 	WantsVoter bool          // its configuration allows it to vote
 	Candidate  bool          // it can run the control plane
 	Soon       bool          // it will want a vote soon: it forgot its former one (see Suspend), or was not asked yet
@@ -46,6 +47,9 @@ const (
 	// voters is written to every card. Much longer would be wrong, too: as long as one of three voters is
 	// away, the loss of another one stops the cluster.
 	ReplaceAfter = 10 * time.Minute
+	// replaceFailedAfter is that time for a voter whose disk has failed. If it was the master, the takeover comes first:
+	// a change of the voters would delay it.
+	replaceFailedAfter = 30 * time.Second
 )
 
 // Plan returns the changes that the servers need, in order. It is a pure function; the arbiter
@@ -53,7 +57,8 @@ const (
 //
 //   - There are 1, 3 or 5 voters: the largest odd number of members that may vote and are there.
 //   - A voter loses its vote if it left, if it does not want to vote any more, or if it has been away for
-//     ReplaceAfter and a member in reserve takes its place. The number stays the same: the cluster never
+//     ReplaceAfter, or its disk has failed, and a member in reserve takes its place.
+//     The number stays the same: the cluster never
 //     gets smaller because boards are off. A voter that comes back is in reserve itself.
 //   - New voters are taken from the non-candidates first, because those do not carry the control plane.
 //     The holder comes last.
@@ -168,6 +173,9 @@ func Plan(servers []Server, members []Peer, left []string, holder string) []Step
 		// One at a time, and the new one first: so at no moment the loss of fewer hosts stops the cluster
 		// than before.
 		why := fmt.Sprintf("%s has been away for %.0f minutes", lost, ReplaceAfter.Minutes())
+		if slices.ContainsFunc(away, func(p Peer) bool { return p.Node == lost && p.DiskFailed }) {
+			why = "the disk of " + lost + " has failed"
+		}
 		steps = append(steps, Step{AddVoter, reserve[0].Node, why}, Step{Demote, lost, why})
 	}
 	return steps
@@ -210,7 +218,8 @@ func longestAway(keep []string, away []Peer) string {
 			continue
 		}
 		there--
-		if p.StableFor >= ReplaceAfter && (lost == nil || p.StableFor > lost.StableFor) {
+		due := p.StableFor >= ReplaceAfter || p.DiskFailed && p.StableFor >= replaceFailedAfter
+		if due && (lost == nil || p.StableFor > lost.StableFor) {
 			lost = &p
 		}
 	}

@@ -37,10 +37,11 @@ func (p Promise) Keeps(o Promise) bool { return p.Term >= o.Term && p.Index >= o
 // With returns the promise that has the newer term and the newer index of both.
 func (p Promise) With(o Promise) Promise { return Promise{max(p.Term, o.Term), max(p.Index, o.Index)} }
 
-// gate says what raft may do. It opens only: a store does not become old while it is in use.
+// gate says what raft may do. A store does not become old while it is in use, so only a failed disk closes it again.
 type gate struct {
 	unproven  atomic.Bool
 	suspended atomic.Pointer[Promise] // nil = this node may vote
+	abstains  atomic.Bool             // see [Quorum.SetDiskFailed]
 }
 
 // votes reports whether this node may vote, and may stand for election.

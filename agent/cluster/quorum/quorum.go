@@ -237,6 +237,9 @@ func (q *Quorum) Changes() <-chan struct{} { return q.changes }
 // Leader returns the arbiter as far as this node knows it, "" if it knows none.
 func (q *Quorum) Leader() string {
 	_, id := q.raft.LeaderWithID()
+	if q.gate.abstains.Load() && (string(id) == q.cfg.Node || time.Since(q.raft.LastContact()) >= q.times.detect) {
+		return "" // raft's loop may be waiting for the disk, and then forgets no leader
+	}
 	return string(id)
 }
 

@@ -65,6 +65,9 @@ func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	if !t.gate.votes() {
 		return errNoVote
 	}
+	if t.gate.abstains.Load() {
+		return errAbstains
+	}
 	for start := time.Now(); ; {
 		for wait := t.election.turn(id); wait > 0; wait = t.election.turn(id) {
 			if !t.sleep(wait) {
@@ -134,6 +137,9 @@ func (t *transport) pump() {
 func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	if !t.gate.votes() {
 		return errNoVote
+	}
+	if t.gate.abstains.Load() {
+		return errAbstains
 	}
 	return t.again(func() error { return t.NetworkTransport.RequestVote(id, target, args, resp) })
 }

@@ -22,5 +22,15 @@ func isLoss(k lost.Kept, history []quorum.Change, ungated uint64) bool {
 	c := history[i]
 	// The arbiter assumes that a holder which follows itself still has what it wrote.
 	lossless := k.Term != ungated+1 && c.Holder != c.Previous && slices.Contains(c.Notes, lease.LosslessNote(c.Holder))
-	return !lossless && !legacy.IsRestore(c.Reason)
+	return !lossless && !legacy.IsRestore(c.Reason, c.Notes, c.Holder)
+}
+
+// mayBeRestore reports whether the newest term was ordered, and its holder has yet to note how it was promoted.
+func mayBeRestore(history []quorum.Change) bool {
+	if len(history) == 0 {
+		return false
+	}
+	c := history[len(history)-1]
+	_, promoted := legacy.PromotedIn(c.Notes, c.Holder)
+	return c.By != "" && !promoted
 }

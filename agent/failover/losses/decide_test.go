@@ -23,7 +23,9 @@ func TestIsLoss(t *testing.T) {
 		{"the holder follows itself", quorum.Change{Previous: "n2", Notes: lossless}, true},
 		{"forced failover", quorum.Change{By: "ann@n2"}, true},
 		{"restore", quorum.Change{Reason: "n2 gave the term back: restore asked for by ann: a backup"}, false},
-		{"forced restore", quorum.Change{Reason: "n1 gave the term back; asked for by ann@n2: restore of a backup"}, false},
+		{"forced restore", quorum.Change{Reason: "n1 gave the term back; asked for by ann@n2: restore of a backup", Notes: []string{"n2 promoted in 3s: restore 1s, verify 2s"}}, false},
+		{"failover --why", quorum.Change{Reason: "n1 gave the term back; asked for by ann@n2: restore of a backup", Notes: []string{"n2 promoted in 2s: verify 2s"}}, true},
+		{"step-down --why", quorum.Change{Reason: "n2 gave the term back: step-down asked for by ann: restore asked for by bob"}, true},
 		{"init --restore", quorum.Change{Reason: "restored a backup, on n2"}, false},
 	} {
 		c.change.Term, c.change.Holder = 2, "n2"

@@ -98,7 +98,23 @@ func (l *Ledger) Run(ctx context.Context) error {
 	return nil
 }
 
+// awaitPromotion waits until the history tells whether a forced failover has restored a backup. The note may never come.
+func (l *Ledger) awaitPromotion(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, l.cluster.Config.Candidate.ControlPlane.API.StartTimeout)
+	defer cancel()
+	for {
+		changed := l.cluster.Changed()
+		if !mayBeRestore(l.cluster.Quorum.State().History) || !wait.On(ctx, changed) {
+			return
+		}
+	}
+}
+
 func (l *Ledger) scanUntilDone(ctx context.Context, h readiness.History) bool {
+	l.awaitPromotion(ctx)
+	if ctx.Err() != nil {
+		return false
+	}
 	retry := wait.Backoff{First: time.Second, Longest: time.Hour}
 	for {
 		err := l.scan(ctx, h)

@@ -27,7 +27,11 @@ func (c *controller) do(ctx context.Context, a lease.Action) {
 		c.kernelFence.set(ctx, a.Deadline)
 		c.writeLeaseNote(a.Term, a.Deadline)
 	case lease.ClearLease:
-		c.kernelFence.set(ctx, 0)
+		if c.keepsFence() {
+			c.kernelFence.set(ctx, c.clock())
+		} else {
+			c.kernelFence.set(ctx, 0)
+		}
 		c.noted = 0
 		if err := c.host.LeaseNote.Remove(); err != nil {
 			c.log.Error("lease note not removed", "err", err)

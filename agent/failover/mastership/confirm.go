@@ -53,6 +53,7 @@ func (l *levels) lowest(voters []string, recorded int) int {
 // confirm asks a majority of the voters whether this host is still the arbiter, and tells its machine.
 func (c *controller) confirm(ctx context.Context, a lease.Confirm) {
 	recorded := c.fact.Tenure.Level
+	diskless := c.diskless
 	c.background(ctx, c.timings.TTL/3, func(ctx context.Context) {
 		err := c.quorum.Confirm(ctx, c.askRaftTerm(a.Clear))
 		if err != nil {
@@ -60,6 +61,7 @@ func (c *controller) confirm(ctx context.Context, a lease.Confirm) {
 		}
 		c.levels.set(c.node, lease.Level)
 		done := lease.Confirmed{ID: a.ID, OK: err == nil, Cleared: a.Clear, Level: c.levels.lowest(c.voters(), recorded)}
+		done.VotersDiskless = c.disks.VotersDiskless(diskless)
 		_ = c.view(c.base, func() {
 			if a.Clear != (lease.Claim{}) { // the machine has to know the voters that were asked
 				c.observeQuorum(c.base)

@@ -18,6 +18,8 @@ type confirmersRequest struct {
 	Machine uint64           `json:"machine"`
 	Base    uint64           `json:"base"`
 	Set     lease.Confirmers `json:"set"`
+
+	Unproven bool `json:"unproven,omitempty"` // see [lease.ConfirmersAsked]
 }
 
 // recordLimit limits the wait for the voters. The gate asks again meanwhile.
@@ -25,9 +27,10 @@ const recordLimit = time.Second
 
 // AskConfirmers carries a request of the gate to the arbiter, and returns the answer as an event for the gate.
 func (s *Supervisor) AskConfirmers(ctx context.Context, a lease.AskConfirmers) (lease.Event, error) {
+	request := confirmersRequest{a.Term, s.cluster.Machine, a.Base, a.Set, s.isUnproven(ctx, a.Set)}
 	ctx, cancel := context.WithTimeout(ctx, recordLimit)
 	defer cancel()
-	r, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, PathConfirmers, confirmersRequest{a.Term, s.cluster.Machine, a.Base, a.Set}, s.handleConfirmers)
+	r, err := cluster.CallArbiter(ctx, s.cluster.Arbiter, PathConfirmers, request, s.handleConfirmers)
 	if peer.Unknown(err) {
 		return lease.NotKept{}, nil
 	}
@@ -47,7 +50,7 @@ func (s *Supervisor) handleConfirmers(ctx context.Context, from string, in confi
 	for {
 		changed, recording := s.cluster.Changed(), false
 		err := c.view(ctx, func() {
-			c.step(c.base, lease.ConfirmersAsked{From: from, Machine: in.Machine, Term: in.Term, Base: in.Base, Set: in.Set})
+			c.step(c.base, lease.ConfirmersAsked{From: from, Machine: in.Machine, Term: in.Term, Base: in.Base, Set: in.Set, Unproven: in.Unproven})
 			r, recording = lease.Recorded{Term: c.fact.ServedTerm, ID: c.fact.Confirmers.ID}, c.arbiter.Recording()
 		})
 		if err != nil || !recording {

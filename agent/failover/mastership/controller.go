@@ -47,6 +47,7 @@ type controller struct {
 	phase        lease.Phase // as tellPhase told it last
 	late         lateness
 	data         dataCheck
+	diskFailed   bool          // as the holder's machine knows
 	wentDown     bool          // this host went down under its datastore, and has not been promoted since
 	lastProposal chan struct{} // see proposeInOrder
 
@@ -56,6 +57,7 @@ type controller struct {
 	pledging   int                    // rounds of askPledges that are under way
 	restarts   bool                   // see [Supervisor.AnnounceRestart]
 	levels     levels
+	diskless   string // the sender of the newest renewal, if it can store no vote
 
 	warned   string // the newest text of warnSeldom
 	warnedAt lease.Time
@@ -74,6 +76,7 @@ type controllerConfig struct {
 	note          func(format string, args ...any) // writes into the timeline that `relevo explain` shows
 	remoteArbiter *cluster.ArbiterClient           // finds and calls the arbiter, which may be this host
 	journal       *takeover.Journal
+	disks         diskAPI
 
 	// These are nil on a host that is no candidate.
 	host     *host.Host
@@ -90,7 +93,8 @@ type controllerConfig struct {
 	fence      func(ctx context.Context, f lease.Fence) error
 	fenceLimit func() time.Duration
 	// masterTrouble returns what is wrong with this master, for how long, and how long it may be.
-	masterTrouble func() (why string, lasts, grace time.Duration)
+	masterTrouble    func() (why string, lasts, grace time.Duration)
+	writesStalledFor func() time.Duration
 
 	// The others are those of cluster, readiness and drain; see [New].
 	mayRequestLease func() bool
@@ -113,6 +117,12 @@ type quorumAPI interface {
 	HeardArbiter() string
 	Apply(ctx context.Context, c quorum.Command) error
 	Confirm(ctx context.Context, ask func(ctx context.Context, node string) (uint64, error)) error
+}
+
+// diskAPI is the part of [cluster.Directory] that knows of failed disks.
+type diskAPI interface {
+	DiskFailure() *cluster.DiskFailure
+	VotersDiskless(known string) bool
 }
 
 func newController(cfg controllerConfig) *controller {
@@ -218,7 +228,9 @@ func (c *controller) run(ctx context.Context) error {
 		if c.host != nil && now >= c.nextReport {
 			c.nextReport = now + c.timings.Renew()
 			c.sendReport(ctx, now)
-			c.kernelFence.sweep(ctx, now, c.holder.Duty())
+			if duty := c.holder.Duty(); duty.Runs || !c.keepsFence() {
+				c.kernelFence.sweep(ctx, now, duty)
+			}
 		}
 		t.Reset(max(time.Millisecond, c.wake(now)-now))
 	}
@@ -267,6 +279,7 @@ func (c *controller) step(ctx context.Context, ev lease.Event) {
 	case lease.Tick:
 		c.doAll(ctx, c.arbiter.Step(now, ev))
 		if c.host != nil {
+			c.observeDisk(ctx, now)
 			c.stepHolder(ctx, now, ev)
 		}
 	default:

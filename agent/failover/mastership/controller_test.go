@@ -54,26 +54,28 @@ func testConfig(t *testing.T, node string) controllerConfig {
 		t.Fatal(err)
 	}
 	return controllerConfig{
-		timeOfDay:       time.Now,
-		node:            node,
-		timings:         lease.Timings{TTL: 6 * time.Second},
-		policy:          lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: 2},
-		clock:           func() lease.Time { return time.Minute },
-		log:             log,
-		note:            func(string, ...any) {},
-		remoteArbiter:   &cluster.ArbiterClient{Node: node},
-		journal:         journal,
-		turned:          func(time.Duration) {},
-		stateCommitted:  func(lease.Fact) {},
-		phaseMoved:      func(lease.Phase, lease.Duty) {},
-		fence:           func(context.Context, lease.Fence) error { return nil },
-		fenceLimit:      func() time.Duration { return time.Second },
-		masterTrouble:   func() (string, time.Duration, time.Duration) { return "", 0, 0 },
-		mayRequestLease: func() bool { return true },
-		report:          func(lease.Time, lease.Phase, bool) lease.CandidateReport { return lease.CandidateReport{} },
-		lastOwnRevision: func() uint64 { return 0 },
-		holdsTerm:       func(uint64) bool { return false },
-		drain:           func(_ context.Context, r lease.Release) (lease.Release, bool) { return r, true },
+		disks:            soundDisks{},
+		writesStalledFor: func() time.Duration { return 0 },
+		timeOfDay:        time.Now,
+		node:             node,
+		timings:          lease.Timings{TTL: 6 * time.Second},
+		policy:           lease.Policy{MaxLag: 10 * time.Second, MaxFailovers: 2},
+		clock:            func() lease.Time { return time.Minute },
+		log:              log,
+		note:             func(string, ...any) {},
+		remoteArbiter:    &cluster.ArbiterClient{Node: node},
+		journal:          journal,
+		turned:           func(time.Duration) {},
+		stateCommitted:   func(lease.Fact) {},
+		phaseMoved:       func(lease.Phase, lease.Duty) {},
+		fence:            func(context.Context, lease.Fence) error { return nil },
+		fenceLimit:       func() time.Duration { return time.Second },
+		masterTrouble:    func() (string, time.Duration, time.Duration) { return "", 0, 0 },
+		mayRequestLease:  func() bool { return true },
+		report:           func(lease.Time, lease.Phase, bool) lease.CandidateReport { return lease.CandidateReport{} },
+		lastOwnRevision:  func() uint64 { return 0 },
+		holdsTerm:        func(uint64) bool { return false },
+		drain:            func(_ context.Context, r lease.Release) (lease.Release, bool) { return r, true },
 	}
 }
 
@@ -177,3 +179,8 @@ func TestViewGivenUp(t *testing.T) {
 		}
 	}
 }
+
+type soundDisks struct{}
+
+func (soundDisks) DiskFailure() *cluster.DiskFailure { return nil }
+func (soundDisks) VotersDiskless(string) bool        { return false }

@@ -59,6 +59,9 @@ func (s *Supervisor) markOff(ctx context.Context, host, why string) error {
 	m, _ := s.cluster.Member(host)
 	for begin := time.Now(); m.Status == gossip.Alive; m, _ = s.cluster.Member(host) {
 		if host == s.node || s.cluster.Ask(ctx, host, cluster.PathSummary, cluster.Empty{}, nil) == nil || time.Since(begin) > failLimit || !wait.For(ctx, time.Second/4) {
+			if cluster.DiskFailed(m) {
+				return fmt.Errorf("the disk of %[1]s has failed, but its pods may still run: cut the power of %[1]s, then `sudo relevo lost %[1]s`", host)
+			}
 			return fmt.Errorf("%s is on, since its agent answers: `sudo relevo app move NAME` moves an application without loss, and `sudo relevo volume move NAMESPACE` volumes", host)
 		}
 	}

@@ -48,6 +48,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/events/timeline"
+	"relevo.dev/relevo/agent/failover/diskwatch"
 	"relevo.dev/relevo/agent/failover/drain"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
@@ -68,6 +69,7 @@ type Supervisor struct {
 	audit     *audit.Auditor
 	journal   *takeover.Journal
 	monitor   *health.Monitor
+	disks     *diskwatch.Watcher
 	notify    *systemd.Notifier
 	timeline  *timeline.Log
 	outside   Outside
@@ -90,6 +92,9 @@ type Supervisor struct {
 	apiState atomic.Pointer[APIState]
 	workedAt atomic.Int64 // when the API last worked, by the lease's clock
 
+	wroteAfter atomic.Int64             // the datastore has got a revision after this moment
+	emptying   atomic.Pointer[emptying] // the newest
+
 	gone       atomic.Pointer[controlplane.Obstacle] // see Gone
 	promotedAt atomic.Int64                          // see ServingFor
 }
@@ -104,6 +109,7 @@ type Config struct {
 	Audit     *audit.Auditor
 	Journal   *takeover.Journal
 	Monitor   *health.Monitor
+	Disks     *diskwatch.Watcher
 	Notify    *systemd.Notifier
 	Timeline  *timeline.Log
 	Outside   Outside
@@ -119,7 +125,7 @@ type Outside struct {
 // New makes a Supervisor with its controller and, on a candidate, its executor.
 func New(c Config) *Supervisor {
 	s := &Supervisor{marked: make(chan struct{}, 1), notes: notes{due: make(chan struct{}, 1)}, cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, host: c.Host, readiness: c.Readiness,
-		audit: c.Audit, journal: c.Journal, monitor: c.Monitor, notify: c.Notify, timeline: c.Timeline, outside: c.Outside}
+		audit: c.Audit, journal: c.Journal, monitor: c.Monitor, disks: c.Disks, notify: c.Notify, timeline: c.Timeline, outside: c.Outside}
 	if s.outside.Exit == nil {
 		s.outside.Exit = os.Exit
 	}
@@ -127,30 +133,32 @@ func New(c Config) *Supervisor {
 		s.executor = s.newExecutor(c.Takeover)
 	}
 	s.controller = newController(controllerConfig{
-		node:            s.node,
-		machine:         c.Cluster.Machine,
-		timings:         lease.Timings{TTL: c.Cluster.Config.LeaseTTL},
-		policy:          Policy(c.Cluster.Config),
-		clock:           c.Cluster.Clock,
-		timeOfDay:       c.Cluster.Now,
-		log:             s.log,
-		note:            c.Timeline.Note,
-		remoteArbiter:   c.Cluster.Arbiter,
-		host:            c.Host,
-		executor:        s.executor,
-		journal:         c.Journal,
-		turned:          s.turned,
-		stateCommitted:  s.stateCommitted,
-		phaseMoved:      s.phaseMoved,
-		fence:           s.switchOff,
-		fenceLimit:      s.fenceLimit,
-		masterTrouble:   s.masterTrouble,
-		mayRequestLease: c.Cluster.BootChecked.Load,
-		report:          c.Readiness.Report,
-		lastOwnRevision: c.Readiness.LastOwnRevision,
-		comparer:        c.Readiness,
-		holdsTerm:       c.Drain.HoldsTerm,
-		drain:           c.Drain.Drain,
+		node:             s.node,
+		machine:          c.Cluster.Machine,
+		timings:          lease.Timings{TTL: c.Cluster.Config.LeaseTTL},
+		policy:           Policy(c.Cluster.Config),
+		clock:            c.Cluster.Clock,
+		timeOfDay:        c.Cluster.Now,
+		log:              s.log,
+		note:             c.Timeline.Note,
+		remoteArbiter:    c.Cluster.Arbiter,
+		host:             c.Host,
+		executor:         s.executor,
+		journal:          c.Journal,
+		turned:           s.turned,
+		stateCommitted:   s.stateCommitted,
+		phaseMoved:       s.phaseMoved,
+		fence:            s.switchOff,
+		fenceLimit:       s.fenceLimit,
+		masterTrouble:    s.masterTrouble,
+		writesStalledFor: s.writesStalledFor,
+		disks:            c.Cluster,
+		mayRequestLease:  c.Cluster.BootChecked.Load,
+		report:           c.Readiness.Report,
+		lastOwnRevision:  c.Readiness.LastOwnRevision,
+		comparer:         c.Readiness,
+		holdsTerm:        c.Drain.HoldsTerm,
+		drain:            c.Drain.Drain,
 	})
 	return s
 }

@@ -29,6 +29,9 @@ type RenewRequest struct {
 	Leaving    string        `json:"leaving,omitempty"`   // why the sender stops at a person's order
 	WentDown   bool          `json:"went_down,omitempty"` // see [lease.Renewal]
 	Restarts   bool          `json:"restarts,omitempty"`  // likewise
+	DiskFailed bool          `json:"disk_failed,omitempty"`
+	StalledFor time.Duration `json:"stalled_for,omitempty"`
+	Diskless   bool          `json:"diskless,omitempty"` // the sender can store no vote, either
 }
 
 // RenewReply answers a RenewRequest.
@@ -73,8 +76,13 @@ func (c *controller) renew(ctx context.Context, from string, in RenewRequest) (R
 		c.lastID++
 		id = c.lastID
 		c.waiting[id] = ch
+		c.diskless = ""
+		if in.Diskless {
+			c.diskless = from
+		}
 		c.step(c.base, lease.Renewal{ID: id, From: from, Term: in.Term, Epoch: in.Epoch, Serving: in.Serving, Machine: in.Machine, TTL: in.TTL,
-			Trouble: in.Trouble, TroubleFor: in.TroubleFor, Grace: in.Grace, Leaving: in.Leaving, WentDown: in.WentDown, Restarts: in.Restarts})
+			Trouble: in.Trouble, TroubleFor: in.TroubleFor, Grace: in.Grace, Leaving: in.Leaving, WentDown: in.WentDown, Restarts: in.Restarts,
+			DiskFailed: in.DiskFailed, StalledFor: in.StalledFor})
 	})
 	if err != nil {
 		return RenewReply{}, err
@@ -136,7 +144,12 @@ func (c *controller) sendRenewal(ctx context.Context, a lease.SendRenewal) {
 func (c *controller) renewRequest(a lease.SendRenewal) RenewRequest {
 	req := RenewRequest{Machine: c.machine, Term: a.Term, Epoch: a.Epoch, TTL: c.timings.TTL, Serving: c.holder.Phase() == lease.Master,
 		Leaving: c.holder.Leaving(), WentDown: c.wentDown, Restarts: c.restarts && c.holder.MayStart() && c.isFenced()}
-	if req.Serving {
+	if failure := c.disks.DiskFailure(); failure != nil {
+		req.DiskFailed = true
+		req.Diskless = failure.State
+	}
+	if req.Serving || req.DiskFailed {
+		req.StalledFor = c.writesStalledFor()
 		req.Trouble, req.TroubleFor, req.Grace = c.masterTrouble()
 	}
 	return req

@@ -23,11 +23,20 @@ type trouble struct {
 	byHand bool // a person has stopped or restarted the control plane
 }
 
+// currentTrouble returns nil if nothing is wrong. A failed disk does not depend on watchMaster, which may be waiting
+// for it.
+func (s *Supervisor) currentTrouble() *trouble {
+	if failure := s.cluster.DiskFailure(); failure != nil && s.cluster.Phase() != lease.Standby {
+		return &trouble{why: failure.String(), since: failure.Since, urgent: true}
+	}
+	return s.trouble.Load()
+}
+
 // masterTrouble returns what is wrong with this master, for how long it has been, and for how long it
 // may be.
 func (s *Supervisor) masterTrouble() (why string, lasts, grace time.Duration) {
 	grace = s.cluster.Config.Candidate.ControlPlane.API.Grace
-	if t := s.trouble.Load(); t != nil {
+	if t := s.currentTrouble(); t != nil {
 		why, lasts = sanitize.Text(t.why, maxWhy), s.cluster.Clock()-t.since
 		switch {
 		case t.urgent:
@@ -47,7 +56,7 @@ func (s *Supervisor) byHandGrace() time.Duration {
 
 // Unfit returns why this master should step down at once, or "".
 func (s *Supervisor) Unfit() string {
-	if t := s.trouble.Load(); t != nil && t.urgent {
+	if t := s.currentTrouble(); t != nil && t.urgent {
 		return t.why
 	}
 	return ""
@@ -81,7 +90,8 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 	defer t.Stop()
 	spaceTicker := time.NewTicker(spaceInterval)
 	defer spaceTicker.Stop()
-	var disk diskHealth
+	var quiet silence
+	var tookOver lease.Time // when this host followed another master; 0 = this agent has not seen it
 	var space diskSpace
 	var announced reminder
 	check := apiCheck{s: s}
@@ -99,7 +109,10 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 		}
 		if phase := s.cluster.Phase(); phase != lease.Master {
 			check.end()
-			disk, space, announced = diskHealth{}, diskSpace{}, reminder{}
+			quiet.readAt = 0
+			tookOver = 0
+			space = diskSpace{}
+			announced = reminder{}
 			s.trouble.Store(nil)
 			s.gone.Store(nil)
 			if phase != lease.Promoting { // else it tells why that takes long
@@ -122,7 +135,11 @@ func (s *Supervisor) watchMaster(ctx context.Context) error {
 			gone = s.unitGone(ctx, &parts, err)
 		}
 		s.gone.Store(gone)
-		s.noteHealth(ctx, err, s.reasonToLeave(ctx, &disk, space.why), asked)
+		s.checkSilence(ctx, &quiet)
+		if tookOver == 0 && s.steps.Load() != nil && s.succession(s.cluster.Term.Load()).Previous != "" {
+			tookOver = s.cluster.Clock()
+		}
+		s.noteHealth(ctx, err, s.reasonToLeave(tookOver, space.why), asked)
 	}
 }
 
@@ -196,8 +213,8 @@ func (s *Supervisor) shouldLeave(why string, at lease.Time) {
 const slowDiskStay = time.Hour
 
 // reasonToLeave returns why this host should step down at once, or "": a removed control plane, hardly any room for its datastore,
-// a virtual IP that the LAN does not reach here, a health condition that weighs enough, or a disk that fails.
-func (s *Supervisor) reasonToLeave(ctx context.Context, disk *diskHealth, noSpace string) string {
+// a virtual IP that the LAN does not reach here, or a health condition that weighs enough.
+func (s *Supervisor) reasonToLeave(tookOver lease.Time, noSpace string) string {
 	if gone := s.Gone(); gone != nil {
 		return gone.What
 	}
@@ -207,14 +224,13 @@ func (s *Supervisor) reasonToLeave(ctx context.Context, disk *diskHealth, noSpac
 	if why := s.cutOff(); why != "" {
 		return why
 	}
-	now := s.cluster.Clock()
-	if disk.tookOver == 0 && s.steps.Load() != nil && s.succession(s.cluster.Term.Load()).Previous != "" {
-		disk.tookOver = now
-	}
 	for _, c := range health.Weigh(s.monitor.Conditions()).Leave {
-		if c.Type != health.DiskSlow || disk.tookOver == 0 || now-disk.tookOver >= slowDiskStay {
+		if c.Type != health.DiskSlow || tookOver == 0 || s.cluster.Clock()-tookOver >= slowDiskStay {
 			return c.Message
 		}
 	}
-	return s.diskFailure(ctx, disk, now)
+	if err := s.disks.DatastoreFull(); err != nil {
+		return "the disk of its datastore refuses a write: " + err.Error()
+	}
+	return ""
 }

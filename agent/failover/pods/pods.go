@@ -2,7 +2,8 @@
 //
 // Gossip or a failover raises a suspicion. The master then reads the Node lease and asks the voters (witness.go),
 // decides (decide.go, pure), does early what Kubernetes would do minutes later (suspect.go), and records it
-// (history.go). It leaves nothing behind that it would have to undo, and never claims that a host is off.
+// (history.go). That leaves nothing behind that it would have to undo, and never claims that a host is off. disk.go
+// has the pods of a host that answers, and whose disk has failed.
 package pods
 
 import (
@@ -42,6 +43,7 @@ type Kubernetes interface {
 	ReadyOwners(ctx context.Context, namespace string) ([]string, error)
 	MarkUnreachable(ctx context.Context, node string, pods []kube.NodePod) error
 	WithdrawEndpoints(ctx context.Context, node string) error
+	SetDiskFailed(ctx context.Context, node string, failed bool) error
 	DeletePod(ctx context.Context, pod kube.NodePod) error
 	Get(ctx context.Context, path string, into any) error
 	Apply(ctx context.Context, path string, object any) error
@@ -64,6 +66,8 @@ type Mover struct {
 
 	surveying chan struct{} // held during a survey, so that suspects share one
 	survey    atomic.Pointer[survey]
+
+	evacuations sync.WaitGroup // watchDisks waits for them
 
 	recordMu sync.Mutex
 	recorded atomic.Pointer[[]api.HostLoss] // nil = not read since this host became the master
@@ -142,6 +146,7 @@ func (m *Mover) runPhase(ctx context.Context) {
 		return
 	}
 	wg.Go(func() { m.watch(ctx) })
+	wg.Go(func() { m.watchDisks(ctx) })
 	for wait.On(ctx, m.phases) && holdsTerm() {
 	}
 }

@@ -61,6 +61,11 @@ func (s *suspect) run(ctx context.Context) {
 	if len(s.wasReady) == 0 && s.loss.Replaced == 0 { // it had no pods, or an earlier master has dealt with them
 		return
 	}
+	s.recordLoss(ctx)
+}
+
+// recordLoss adds the loss to the history, and later when its services were back.
+func (s *suspect) recordLoss(ctx context.Context) {
 	s.poll(ctx, s.save)
 	if len(s.awaited) == 0 || !s.poll(ctx, s.servicesBack) {
 		return

@@ -17,6 +17,7 @@ var remedies = []struct {
 	{lease.ReasonIdentityOutside, false, "if the hosts run different releases of relevo, finish the upgrade; else make `identity:` under candidate.control_plane in /etc/relevo/relevo.yaml the same as on the master, then `sudo systemctl restart relevo`"},
 	{lease.ReasonIdentityLink, false, "add that path to `identity:` under candidate.control_plane in relevo.yaml on every candidate, then `sudo systemctl restart relevo`"},
 	{lease.ReasonIdentityMissing, false, "put these files back on the master: they are copied within seconds"},
+	{lease.ReasonDiskFailed, false, "repair or replace its disk: `relevo status` has the steps"},
 	{lease.ReasonUnwritten, false, "`df -h` and `journalctl -k` show whether its disk is full or fails"},
 	{lease.ReasonStalled, true, "wait a minute: the replica starts again by itself; if it stalls again, `sudo systemctl restart relevo` on the master"},
 	{lease.ReasonPromotionFailed, false, "`journalctl -u relevo` has the details: correct that; it may be chosen again when it has rested"},

@@ -20,6 +20,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	newest := c.servedLast()
 	blocks, doubt := c.blocker(newest)
 	s := situation{
+		diskFailure:      c.cluster.DiskFailure(),
 		conditions:       c.monitor.Conditions(),
 		phase:            phase,
 		running:          running,
@@ -71,6 +72,7 @@ func (c *Checker) promotionBlocker(now lease.Time) string {
 
 // situation holds all on which it depends whether a host is ready.
 type situation struct {
+	diskFailure      *cluster.DiskFailure
 	conditions       []health.Condition // of the board
 	phase            lease.Phase
 	running          bool             // the units of the control plane run
@@ -88,6 +90,8 @@ type situation struct {
 func (s *situation) notReady() (lease.Reason, string) {
 	bad := health.Weigh(s.conditions).NotReady
 	switch {
+	case s.diskFailure != nil:
+		return lease.ReasonDiskFailed, s.diskFailure.String()
 	case len(bad) > 0:
 		return lease.ReasonUnhealthy, bad[0].Message
 	case s.phase == lease.Named:

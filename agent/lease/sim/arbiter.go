@@ -17,9 +17,9 @@ func (n *node) doArbiterAction(a lease.Action) {
 			n.switchOff(a)
 		})
 	case lease.Ack:
-		n.answerRenewal(a.ID, true)
+		n.answerRenewal(a.ID, &a)
 	case lease.Refuse:
-		n.answerRenewal(a.ID, false)
+		n.answerRenewal(a.ID, nil)
 	case lease.Propose:
 		w.trace("%s gives term %d to %s: %s", n.name, a.Term, a.Holder, a.Reason)
 		if w.cfg.Writes {
@@ -75,9 +75,10 @@ func (n *node) doArbiterAction(a lease.Action) {
 	}
 }
 
-func (n *node) answerRenewal(id uint64, ok bool) {
+// answerRenewal refuses if ack is nil.
+func (n *node) answerRenewal(id uint64, ack *lease.Ack) {
 	if f := n.renewalAnswers[id]; f != nil {
 		delete(n.renewalAnswers, id)
-		f(ok)
+		f(ack)
 	}
 }

@@ -67,3 +67,21 @@ func TestNegativeControls(t *testing.T) {
 		})
 	}
 }
+
+// TestDiskNegativeControls: without D1 or D3 a hung master is never replaced, and without D4 a write is lost.
+func TestDiskNegativeControls(t *testing.T) {
+	for off, fault := range map[string]string{"lag ends": "disk hangs", "abandon": "disk hangs", "unproven": "disk drops off"} {
+		t.Run(off, func(t *testing.T) {
+			lease.SwitchOff(off)
+			defer lease.SwitchOff("")
+			for seed := uint64(1); seed <= 100; seed++ {
+				cfg := lastingDiskFault(seed, fault)
+				if err := checkRecovery(cfg, Run(cfg)); err != nil {
+					t.Logf("noticed with seed %d: %v", seed, err)
+					return
+				}
+			}
+			t.Error("no schedule noticed that the protection was off")
+		})
+	}
+}

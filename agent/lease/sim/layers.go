@@ -19,6 +19,7 @@ type layers struct {
 
 	exitAt    time.Duration // in real time: until then an agent that ends cannot exit
 	stalledTo time.Duration // in real time: until then no call to the disk returns
+	disk      disk
 }
 
 func (n *node) stalled() bool { return n.w.now < n.stalledTo }

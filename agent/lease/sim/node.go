@@ -67,10 +67,11 @@ type node struct {
 	votesStalledTo time.Duration // in real time: until then raft waits for the disk
 	releaseLate    time.Duration // the next release takes so long, and its sender is killed
 	restarts       bool          // the renewals announce a restart
+	toldDiskFailed bool          // to the holder
 
 	lastReport        lease.CandidateReport // what it last reported
 	lastReportMessage *message              // the message for it, allocated once
-	renewalAnswers    map[uint64]func(bool)
+	renewalAnswers    map[uint64]func(*lease.Ack)
 	job               int           // the takeover or stop under way; a change cuts it off
 	ownTerm           uint64        // on disk: the term that the host's own datastore belongs to
 	copyTerm          uint64        // on disk: the term that the standby's copy belongs to; 0 = there is none
@@ -121,9 +122,10 @@ func (n *node) phase() lease.Phase {
 
 // startAgent starts the agent's process, as systemd does.
 func (n *node) startAgent() {
-	if !n.powered || n.up {
+	if !n.powered || n.up || n.disk.fault != diskSound {
 		return
 	}
+	n.toldDiskFailed = false
 	n.w.trace("%s agent starts", n.name)
 	if n.older != nil {
 		if n.w.mayForget(n) {
@@ -134,7 +136,7 @@ func (n *node) startAgent() {
 	}
 	n.life++
 	n.up, n.stopped, n.deferred = true, false, nil
-	n.renewalAnswers, n.job, n.freshAt = map[uint64]func(bool){}, n.job+1, -1
+	n.renewalAnswers, n.job, n.freshAt = map[uint64]func(*lease.Ack){}, n.job+1, -1
 	n.raft = raft{term: n.raft.term, voted: n.raft.voted, log: n.raft.log, leader: -1, tick: n.tickRaft}
 	n.loopTimer, n.heardRuns = n.loop, map[string]uint64{}
 	n.appliedTo, n.votedBy, n.owed, n.restarts = 0, nil, lastCommand(n.raft.log), false
@@ -224,6 +226,7 @@ func (n *node) loop() {
 	at := min(now+n.w.tm.Renew(), n.arbiter.Wake(now))
 	if n.holder != nil {
 		n.stepHolder(lease.Tick{})
+		n.observeDisk()
 		at = min(at, n.holder.Wake(now))
 		n.sendReport()
 	}
@@ -331,6 +334,9 @@ func (n *node) promote(job int, term uint64, step int) {
 		case n.w.chance(0.002) && !n.w.quiet && n.w.cfg.Faults != 0 && n.w.cfg.Faults != 1: // it is a fault of its own
 			n.stepHolder(lease.Promoted{Term: term, Err: errSim})
 			return
+		case n.disk.fault != diskSound:
+			n.promote(job, term, step)
+			return
 		case step == 3:
 			if n.gate != nil {
 				n.install(term)
@@ -386,21 +392,27 @@ func (n *node) askArbiter(to *node, a lease.SendRenewal, told func(to *node, rec
 		return
 	}
 	serving, wentDown := n.phase() == lease.Master, n.wentDown && n.phase() == lease.Named
+	renewal := lease.Renewal{From: n.name, Term: a.Term, Machine: n.machine(), Epoch: a.Epoch, TTL: n.w.tm.TTL, Serving: serving, WentDown: wentDown, Restarts: restarts}
+	n.describeDisk(&renewal)
 	n.w.send(n, to, func() {
 		n.w.renewalIDs++
 		id := n.w.renewalIDs
-		to.renewalAnswers[id] = func(ok bool) {
+		to.renewalAnswers[id] = func(ack *lease.Ack) {
 			n.w.send(to, n, func() {
 				switch {
 				case n.life != life:
-				case ok:
+				case ack != nil:
 					told(to, id)
+					if ack.StepDown != "" && n.life == life {
+						n.stepHolder(lease.StepDown{Term: a.Term, Why: ack.StepDown, Automatic: true})
+					}
 				default:
 					told(to, 0)
 				}
 			})
 		}
-		to.stepArbiter(lease.Renewal{ID: id, From: n.name, Term: a.Term, Machine: n.machine(), Epoch: a.Epoch, TTL: n.w.tm.TTL, Serving: serving, WentDown: wentDown, Restarts: restarts})
+		renewal.ID = id
+		to.stepArbiter(renewal)
 	})
 }
 
@@ -414,7 +426,7 @@ func (n *node) sendReport() {
 		c.OwnRevision = 1
 	}
 	now, f := n.clock(), n.raft.applied
-	if m := n.w.node(f.Holder); m != nil && m != n && m.ownTerm == f.Term && m.powered && !m.frozen && m.units == up && !n.w.links[m.id][n.id].down && n.units == down {
+	if m := n.w.node(f.Holder); m != nil && m != n && m.ownTerm == f.Term && m.powered && !m.frozen && m.units == up && m.disk.readable() && n.disk.fault == diskSound && !n.w.links[m.id][n.id].down && n.units == down {
 		if n.gate != nil {
 			n.follow(m, m.own)
 		}
@@ -431,6 +443,10 @@ func (n *node) sendReport() {
 		c.FreshAge = 0
 	}
 	c.Ready = (own || n.copyTerm > 0 && n.copyTerm >= f.ServedTerm) && n.units == down && n.phase() == lease.Standby
+	if n.diskFailed() {
+		c.Ready = false
+		c.Reason = lease.ReasonDiskFailed
+	}
 	if n.lastReportMessage == nil || n.lastReport != c {
 		n.lastReport, n.lastReportMessage = c, &message{report: lease.Reported{CandidateReport: c}}
 	}

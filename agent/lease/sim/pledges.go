@@ -80,7 +80,7 @@ func lastCommand(log []entry) int {
 // stallVotes keeps a voter's disk from storing anything: its raft stands still, and the rest of its agent works.
 func (n *node) stallVotes(d time.Duration) { n.votesStalledTo = max(n.votesStalledTo, n.w.now+d) }
 
-func (n *node) votesStalled() bool { return n.w.now < n.votesStalledTo }
+func (n *node) votesStalled() bool { return n.w.now < n.votesStalledTo || n.disk.fault != diskSound }
 
 // restartPledger cuts the master off from the arbiter alone. While it is being replaced, a voter that hears both
 // restarts, with a snapshot from before, and sometimes loses the arbiter too.

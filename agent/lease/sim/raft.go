@@ -278,7 +278,7 @@ func (n *node) apply() {
 // propose appends an entry. done is called if the entry is committed while this host leads.
 func (n *node) propose(op func(*lease.Fact) bool, done func(ok bool)) {
 	r := &n.raft
-	if r.role != leader {
+	if r.role != leader || n.disk.fault != diskSound {
 		return
 	}
 	r.log = append(r.log[:len(r.log):len(r.log)], entry{r.term, op, n.voters()})

@@ -10,6 +10,14 @@ import (
 
 // leaderOf returns the host that n takes for the raft leader.
 func (w *world) leaderOf(n *node) *node {
+	if n.diskFailed() { // it asks the other voters
+		for _, m := range w.nodes {
+			if m.up && m.raft.role == leader && m.disk.fault == diskSound {
+				return m
+			}
+		}
+		return nil
+	}
 	if l := n.raft.leader; l >= 0 {
 		return w.nodes[l]
 	}
@@ -119,6 +127,10 @@ func (w *world) plan() {
 	if k < 0 {
 		k = 1 + w.rng.IntN(12)
 	}
+	faults := faults
+	if w.cfg.Disks {
+		faults = slices.Concat(faults, diskFaults)
+	}
 	for i := range k {
 		at := 5*time.Second + time.Duration(w.rng.Int64N(int64(w.cfg.Length)))
 		if w.chance(0.3) {
@@ -185,7 +197,7 @@ func (w *world) settle() {
 func (w *world) masters() int {
 	live := 0
 	for _, n := range w.nodes {
-		if n.powered && !n.frozen && n.units == up && n.phase() == lease.Master {
+		if n.powered && !n.frozen && n.units == up && n.phase() == lease.Master && n.disk.fault == diskSound {
 			live++
 		}
 	}

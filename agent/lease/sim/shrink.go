@@ -142,6 +142,11 @@ func (cfg Config) String() string {
 	add(cfg.Until != 0, "until=%v", cfg.Until)
 	add(cfg.Hosts != 0, "hosts=%d", cfg.Hosts)
 	add(cfg.OneTime, "onetime=true")
+	add(cfg.Writes, "writes=true")
+	add(cfg.Asynchronous, "asynchronous=true")
+	add(cfg.Disks, "disks=true")
+	add(cfg.Lasting, "lasting=true")
+	add(cfg.Calm != 0, "calm=%v", cfg.Calm)
 	add(cfg.Luck != 0, "luck=%d", cfg.Luck)
 	return strings.Join(s, ",")
 }
@@ -205,6 +210,16 @@ func Parse(s string) (cfg Config, err error) {
 			cfg.Hosts, e = strconv.Atoi(v)
 		case "luck":
 			cfg.Luck, e = strconv.ParseUint(v, 10, 64)
+		case "writes":
+			cfg.Writes, e = strconv.ParseBool(v)
+		case "asynchronous":
+			cfg.Asynchronous, e = strconv.ParseBool(v)
+		case "disks":
+			cfg.Disks, e = strconv.ParseBool(v)
+		case "lasting":
+			cfg.Lasting, e = strconv.ParseBool(v)
+		case "calm":
+			cfg.Calm, e = time.ParseDuration(v)
 		case "onetime":
 			cfg.OneTime, e = strconv.ParseBool(v)
 		default:

@@ -70,7 +70,7 @@ func (n *node) leaseHeld() bool {
 
 // startUnits starts the units for the agent, Restart=, a person or the boot.
 func (n *node) startUnits() {
-	if n.units != down && n.units != stopping || !n.leaseHeld() {
+	if n.units != down && n.units != stopping || !n.leaseHeld() || n.disk.fault != diskSound {
 		return
 	}
 	n.setUnits(starting)

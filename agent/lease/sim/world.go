@@ -35,6 +35,9 @@ type Config struct {
 	Only            []string      // the faults to choose from, by name; none = all
 	Clients         bool          // clients observe the cluster, see Result.Ops and Result.Views
 	Writes          bool          // clients write, and the copy is synchronous, see Result.Writes
+	Asynchronous    bool          // with Writes: no standby confirms them
+	Disks           bool          // disks fail while their hosts live on
+	Lasting         bool          // such a disk is never repaired
 	Calm            time.Duration // no fault happens for so long at the beginning
 	Blind           bool          // the simulator does not check its own invariants
 	Trace           func(string)
@@ -61,6 +64,8 @@ type Result struct {
 	Lossless  int  // terms that began with the word that no write is lost
 	Silent    bool // the master held answers back for long in the end
 	Protected bool // a standby confirmed writes in the end
+
+	DiskFailedAt time.Duration // when the last disk failed
 }
 
 // event happens at some time: do runs, in the agent's process of a node if to is set.

@@ -59,26 +59,30 @@ type promise struct {
 // write has a client on the master itself write, as nothing can cut such a client off.
 func (w *world) write() {
 	for _, n := range w.nodes {
-		if !n.powered || n.frozen || n.units != up {
-			continue
-		}
-		r := &row{len(w.res.Writes) + 1, n.own.head() + 1, n.own}
-		before := 0
-		if n.own != nil {
-			before = n.own.id
-		}
-		w.res.Writes = append(w.res.Writes, Write{r.id, before, int64(w.now), Never})
-		if n.own = r; w.chance(0.05) {
-			n.ownSaved = r
-		}
-		n.stream()
-		if n.unsent = append(n.unsent, r); n.shut {
-			n.run(n.life, &event{to: n, do: func() { n.stepGate(lease.Held{Packet: uint32(r.id), Revision: n.own.head()}) }})
-		} else {
-			n.answer(r.id)
+		if n.powered && !n.frozen && n.units == up && n.disk.fault == diskSound {
+			n.takeWrite()
 		}
 	}
 	w.after(w.between(time.Millisecond, 600*time.Millisecond), w.write)
+}
+
+func (n *node) takeWrite() {
+	w := n.w
+	r := &row{len(w.res.Writes) + 1, n.own.head() + 1, n.own}
+	before := 0
+	if n.own != nil {
+		before = n.own.id
+	}
+	w.res.Writes = append(w.res.Writes, Write{r.id, before, int64(w.now), Never})
+	if n.own = r; w.chance(0.05) {
+		n.ownSaved = r
+	}
+	n.stream()
+	if n.unsent = append(n.unsent, r); n.shut {
+		n.run(n.life, &event{to: n, do: func() { n.stepGate(lease.Held{Packet: uint32(r.id), Revision: n.own.head()}) }})
+	} else {
+		n.answer(r.id)
+	}
 }
 
 // answer lets the answers up to that of a write pass the gate. They reach their clients when the kernel fence is open.
@@ -121,14 +125,14 @@ func (n *node) install(term uint64) {
 
 // stream sends the master's datastore to the standbys.
 func (n *node) stream() {
-	if !n.up || n.stopped {
+	if !n.up || n.stopped || !n.disk.readable() {
 		return
 	}
 	data, term := n.own, n.ownTerm
 	for _, m := range n.w.nodes {
 		if m != n && m.candidate {
 			n.w.send(n, m, func() {
-				if m.raft.applied.Term == term && m.phase() == lease.Standby && !m.copy.has(data) {
+				if m.raft.applied.Term == term && m.phase() == lease.Standby && m.disk.fault == diskSound && !m.copy.has(data) {
 					m.follow(n, data)
 				}
 			})
@@ -145,7 +149,7 @@ func (n *node) follow(master *node, data *row) {
 	if n.copy = data; n.w.chance(0.05) || n.copyTerm != master.ownTerm {
 		n.copySaved = data
 	}
-	if e := (lease.Offered{Confirmer: lease.Confirmer{Node: n.name, Run: n.store.run}, Revision: data.head()}); !n.asynchronous {
+	if e := (lease.Offered{Confirmer: lease.Confirmer{Node: n.name, Run: n.store.run}, Revision: data.head()}); !n.asynchronous && !n.w.cfg.Asynchronous {
 		term := master.ownTerm
 		n.w.send(n, master, func() {
 			if master.ownTerm == term {
@@ -212,8 +216,9 @@ func (n *node) doGateAction(a lease.Action) {
 		if to == nil {
 			return
 		}
+		unproven := n.disk.fault != diskSound
 		w.send(n, to, func() {
-			to.stepArbiter(lease.ConfirmersAsked{From: n.name, Machine: n.machine(), Term: a.Term, Base: a.Base, Set: a.Set})
+			to.stepArbiter(lease.ConfirmersAsked{From: n.name, Machine: n.machine(), Term: a.Term, Base: a.Base, Set: a.Set, Unproven: unproven})
 			to.afterLocal(w.between(0, 30*time.Millisecond), func() {
 				f := to.raft.applied
 				w.send(to, n, func() {

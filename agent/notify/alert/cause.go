@@ -29,6 +29,7 @@ const (
 	pauseKey      = "paused"
 	hostPrefix    = "host/"
 	standbyPrefix = "standby/"
+	diskPrefix    = "disk/"
 )
 
 // Observation is the cluster as the sender sees it at one moment.
@@ -105,6 +106,8 @@ func keyOf(p api.Problem) string {
 		return pauseKey
 	case isOneOf(p, api.CodeStandbyUnready, api.CodeStandbyBehind), p.Code == api.CodeNoFailoverUnready:
 		return standbyPrefix + p.Values.Node
+	case p.Code == api.CodeDiskFailed:
+		return diskPrefix + p.Values.Node
 	case isOneOf(p, api.CodeKubeletDown, api.CodeNodeNotReady) && p.Values.Node != "":
 		return "kubelet/" + p.Values.Node
 	case isOneOf(p, api.CodeNeighbourVIP, api.CodeNeighbourName, api.CodeVIPDeferred, api.CodeVIPHalf): // whichever member sees it
@@ -208,6 +211,10 @@ func (a analysis) causeOf(p api.Problem) *cause {
 		if c := a.causes[hostPrefix+node]; c != nil && !isOneOf(p, api.CodeAppWaits, api.CodeAppMoved, api.CodeWritesLost) {
 			return c
 		}
+		// The status leaves the other problems of such a host out, which does not mean that they have ended.
+		if c := a.causes[diskPrefix+node]; c != nil && !p.FromReconciler() && p.Code != api.CodeDiskFailed {
+			return c
+		}
 	}
 	if c := a.causes[outageKey]; c != nil && needsMaster(p) {
 		return c
@@ -224,6 +231,9 @@ func (a analysis) causeOf(p api.Problem) *cause {
 	}
 	for _, key := range slices.Sorted(maps.Keys(a.causes)) {
 		node, absent := strings.CutPrefix(key, hostPrefix)
+		if !absent {
+			node, absent = strings.CutPrefix(key, diskPrefix)
+		}
 		m := a.member(node)
 		if absent && (m.Candidate || m.Unheard) || strings.HasPrefix(key, standbyPrefix) || key == pauseKey {
 			return a.causes[key]

@@ -97,7 +97,7 @@ func (c change) summary(s api.Status) string {
 
 // headline puts the effect before a cause that concerns the whole cluster.
 func (c change) headline(s api.Status) string {
-	ofCluster := c.key == outageKey || strings.HasPrefix(c.key, hostPrefix) || strings.HasPrefix(c.key, standbyPrefix)
+	ofCluster := c.key == outageKey || strings.HasPrefix(c.key, hostPrefix) || strings.HasPrefix(c.key, standbyPrefix) || strings.HasPrefix(c.key, diskPrefix)
 	if e := effect(s, c.members); e != "" && c.state == api.AlertBegan && ofCluster && c.problems[0].Severity != api.Info {
 		return e + ": " + c.summary(s)
 	} else if e != "" && c.state != api.AlertBegan && ofCluster && isDown(s) { // the title alone must not sound harmless

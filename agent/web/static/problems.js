@@ -44,9 +44,9 @@ export function problem({code = '', case: narrower, values = {}, host, what, why
 }
 
 // The codes that say that a host is down, the most telling first.
-const causes = ['master-silent', 'no-quorum', 'board-lost', 'board-silent'];
+const causes = ['master-silent', 'no-quorum', 'board-lost', 'board-silent', 'disk-failed'];
 // The advice for these only repeats that of their cause.
-const repeats = ['board-lost', 'board-silent', 'voters-away', 'no-failover.switch-on', 'no-failover.voters'];
+const repeats = ['board-lost', 'board-silent', 'voters-away', 'no-failover.switch-on', 'no-failover.voters', 'no-failover.disk'];
 
 // hostsOf returns the hosts that a problem is about. Some problems name none, and follow from a lost standby.
 function hostsOf({code, values}) {

@@ -127,7 +127,11 @@ func showHistory(p *page, h api.History) {
 
 func showLoss(p *page, loss api.HostLoss, indent string) {
 	at := loss.At.In(p.now.Location()).Format(time.DateTime)
-	p.line(span{bold, fmt.Sprintf("%-*s%s", len(indent), "lost", loss.Node)}, span{text: ": its pods left the endpoints, " + at + " (" + p.since(loss.At) + " ago)"})
+	what := "its pods left the endpoints"
+	if loss.DiskFailed {
+		what = "its disk failed"
+	}
+	p.line(span{bold, fmt.Sprintf("%-*s%s", len(indent), "lost", loss.Node)}, span{text: ": " + what + ", " + at + " (" + p.since(loss.At) + " ago)"})
 	switch {
 	case !loss.BackAt.IsZero():
 		p.text(indent+"- pods replaced: %d; their services were back %s later", loss.Replaced, seconds(loss.BackAt.Sub(loss.At).Seconds()))

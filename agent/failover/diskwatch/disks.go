@@ -1,0 +1,57 @@
+package diskwatch
+
+import (
+	"context"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/health"
+	"relevo.dev/relevo/health/storage"
+)
+
+// directory is a directory on a disk of this machine.
+type directory struct {
+	path    string
+	mount   storage.Mount
+	monitor *health.Monitor
+}
+
+// Check also goes by the health monitor, which sees the errors that ext4 counts.
+func (d directory) Check() error {
+	readOnly := func(disk health.Disk) bool {
+		return disk.ReadOnly == health.Yes && (disk.Path == d.path || disk.Path == d.mount.Point)
+	}
+	if slices.ContainsFunc(d.monitor.Latest().Disks, readOnly) {
+		return unix.EROFS
+	}
+	return storage.CheckMount(d.path)
+}
+
+func (d directory) CompletedWrites() string { return storage.CompletedWrites(d.mount.Device()) }
+
+// stateDisk has data_dir.
+type stateDisk struct{ directory }
+
+func (d stateDisk) Check() error {
+	if err := d.directory.Check(); err != nil {
+		return err
+	}
+	return storage.ReadBack(d.path)
+}
+
+func (d stateDisk) Write(context.Context) error { return storage.TryWrite(d.path) }
+
+// datastoreDisk has the datastore. That directory is another program's, so no file stays in it to be read back.
+type datastoreDisk struct {
+	directory
+	host *host.Host
+}
+
+func (d datastoreDisk) Write(ctx context.Context) error {
+	done := d.monitor.Writing()
+	err := d.host.Data.TryWrite(ctx)
+	done(err)
+	return err
+}

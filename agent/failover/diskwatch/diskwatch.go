@@ -1,0 +1,142 @@
+// Package diskwatch finds out that a disk of this host has failed: it refuses writes, is gone, or hangs. Each role
+// then gives up what needs a disk, see [cluster.Directory.DiskFailure].
+//
+// It probes data_dir and the directory of the datastore. It writes nothing to a disk that gives no cause for suspicion.
+package diskwatch
+
+import (
+	"context"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/events/timeline"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/health"
+	"relevo.dev/relevo/health/storage"
+)
+
+const kubeletDir = "/var/lib/kubelet"
+
+// Watcher watches the disks of this host.
+type Watcher struct {
+	cluster  *cluster.Directory
+	timeline *timeline.Log
+
+	probers   []*prober // that of data_dir comes first
+	datastore *prober   // nil on a host that is no candidate
+
+	mu       sync.Mutex
+	reported chan struct{} // closed at the next result
+}
+
+// New makes a Watcher. simulated replaces the disk with data_dir and the pods in tests, and is nil otherwise.
+func New(c *cluster.Directory, h *host.Host, monitor *health.Monitor, log *timeline.Log, simulated Disk) *Watcher {
+	w := &Watcher{cluster: c, timeline: log, reported: make(chan struct{})}
+	state := directory{c.Config.DataDir, storage.Under(c.Config.DataDir), monitor}
+	if simulated != nil {
+		w.add(state.path, simulated).hasPods = true
+	} else {
+		w.add(state.path, stateDisk{state}).hasPods = state.mount.Device() == storage.Under(kubeletDir).Device()
+	}
+	if h != nil {
+		data := directory{path: filepath.Dir(c.Config.Candidate.ControlPlane.Datastore.Data()), monitor: monitor}
+		if !c.Simulated {
+			data.mount = storage.Under(data.path)
+		}
+		w.datastore = w.add(data.path, datastoreDisk{data, h})
+	}
+	return w
+}
+
+func (w *Watcher) add(dir string, disk Disk) *prober {
+	p := &prober{dir: dir, disk: disk, clock: w.cluster.Clock, due: make(chan struct{}, 1), result: result{soundAt: w.cluster.Clock()}}
+	w.probers = append(w.probers, p)
+	return p
+}
+
+// Run probes until ctx ends.
+func (w *Watcher) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	for _, p := range w.probers {
+		wg.Go(func() { p.run(ctx, w.publish) })
+	}
+	wg.Wait()
+	return nil
+}
+
+// failure returns the gravest failure, or nil.
+func (w *Watcher) failure() *cluster.DiskFailure {
+	for _, p := range w.probers {
+		if why := p.latest().failure; why != "" {
+			return &cluster.DiskFailure{Why: why, State: p != w.datastore, Pods: p.hasPods, Since: w.cluster.Clock()}
+		}
+	}
+	return nil
+}
+
+// publish tells the other components of a failure that has begun, spread or ended.
+func (w *Watcher) publish() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	close(w.reported)
+	w.reported = make(chan struct{})
+
+	before := w.cluster.DiskFailure()
+	failure := w.failure()
+	switch {
+	case failure == nil && before != nil:
+		w.cluster.SetDiskFailure(nil)
+		w.cluster.Log.Info("the disk of this host works again")
+		w.timeline.Note("finds its disk working again")
+	case failure != nil && (before == nil || before.State != failure.State):
+		w.cluster.SetDiskFailure(failure)
+		w.cluster.Log.Error("the disk of this host has failed", "why", failure.Why)
+		w.timeline.Note("finds that its disk has failed: %s", failure.Why)
+	}
+}
+
+// StalledSince returns when a disk was last known to work, if it has failed or a probe of it is overdue.
+func (w *Watcher) StalledSince() (since lease.Time, stalled bool) {
+	for _, p := range w.probers {
+		if r := p.latest(); r.overdue || r.failure != "" {
+			return r.soundAt, true
+		}
+	}
+	return 0, false
+}
+
+// SoundSince reports whether each disk has passed a probe that began at since or later. It starts such a probe, and
+// waits for patience at most.
+func (w *Watcher) SoundSince(ctx context.Context, since lease.Time, patience time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for w.cluster.DiskFailure() == nil {
+		w.mu.Lock()
+		reported := w.reported
+		w.mu.Unlock()
+		sound := true
+		for _, p := range w.probers {
+			if p.latest().soundAt < since {
+				sound = false
+				wait.Wake(p.due)
+			}
+		}
+		if sound || !wait.On(ctx, reported) {
+			return sound
+		}
+	}
+	return false
+}
+
+// SuspectDatastore has a write tried beside the datastore of this candidate.
+func (w *Watcher) SuspectDatastore() {
+	w.datastore.suspected.Store(true)
+	wait.Wake(w.datastore.due)
+}
+
+// DatastoreFull returns why that write has found no room, or nil. A full disk has not failed.
+func (w *Watcher) DatastoreFull() error { return w.datastore.latest().full }

@@ -1,0 +1,143 @@
+package diskwatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/health/storage"
+)
+
+const (
+	probeInterval = 5 * time.Second
+	// hangLimit is how long a probe may take. Linux resets a USB disk after 30 s, and it then answers again or never.
+	hangLimit = 40 * time.Second
+	// A disk that has completed another write within quietLimit is only busy. It gets busyLimit instead.
+	quietLimit = 30 * time.Second
+	busyLimit  = 3 * time.Minute
+	// hangPoll is the time between two looks at a probe that has not returned.
+	hangPoll = time.Second
+	// retryPause lies between the two writes that have to fail.
+	retryPause = 250 * time.Millisecond
+)
+
+// Disk is the file system of one directory. Check and Write may block for ever.
+type Disk interface {
+	// Check looks for a failure without writing.
+	Check() error
+	// Write stores a block, which wears a card.
+	Write(ctx context.Context) error
+	// CompletedWrites returns a value that changes whenever the device completes a write of any process.
+	CompletedWrites() string
+}
+
+// isHung decides about a probe that has waited for some time, on a device that has been quiet for some time.
+func isHung(waited, quiet time.Duration) bool {
+	return waited >= hangLimit && quiet >= quietLimit || waited >= busyLimit
+}
+
+// result is what the probes of a directory have found.
+type result struct {
+	soundAt lease.Time // when the last good probe began
+	overdue bool       // a probe has not returned
+	failure string     // "" = the disk has not failed
+	full    error      // why the last write found no room
+}
+
+// prober probes one directory.
+type prober struct {
+	dir     string
+	disk    Disk
+	hasPods bool
+	clock   leasefile.Clock
+
+	due       chan struct{}
+	suspected atomic.Bool // the next probe writes
+	// checkFailed is set if the last Check has failed. One that keeps failing on a sound disk causes no more writes.
+	checkFailed bool
+
+	mu     sync.Mutex
+	result result
+}
+
+func (p *prober) latest() result {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.result
+}
+
+// run probes until ctx ends, and calls publish after each result. It does not wait for a probe that hangs then.
+func (p *prober) run(ctx context.Context, publish func()) {
+	report := func(r result) {
+		p.mu.Lock()
+		p.result = r
+		p.mu.Unlock()
+		publish()
+	}
+	for wait.ForOr(ctx, probeInterval, p.due) {
+		done := make(chan result, 1)
+		before := p.latest()
+		go func() { done <- p.probe(ctx, before) }()
+		p.await(ctx, done, report)
+	}
+}
+
+// await reports the result of a probe, and until then that it is overdue. It counts its own looks, so the time in
+// which the whole process stood still is not held against the disk.
+func (p *prober) await(ctx context.Context, done <-chan result, report func(result)) {
+	var waited, quiet time.Duration
+	completed := ""
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case r := <-done:
+			report(r)
+			return
+		case <-time.After(hangPoll):
+		}
+		waited += hangPoll
+		quiet += hangPoll
+		if count := p.disk.CompletedWrites(); count != completed {
+			completed = count
+			quiet = 0
+		}
+		r := p.latest()
+		r.overdue = true
+		if r.failure == "" && isHung(waited, quiet) {
+			r.failure = fmt.Sprintf("%s has not answered for over %v", p.dir, waited)
+		}
+		report(r)
+	}
+}
+
+// probe checks the disk. It writes only to settle a suspicion, or to see a failure end.
+func (p *prober) probe(ctx context.Context, before result) result {
+	began := p.clock()
+	checkFailed := storage.IsDiskError(p.disk.Check())
+	suspected := p.suspected.Swap(false) || checkFailed && !p.checkFailed
+	p.checkFailed = checkFailed
+	if !suspected && before.failure == "" && before.full == nil {
+		return result{soundAt: began}
+	}
+	err := p.disk.Write(ctx)
+	if storage.IsDiskError(err) && wait.For(ctx, retryPause) { // fsync also reports the error of an earlier write, once
+		err = p.disk.Write(ctx)
+	}
+	switch {
+	case storage.IsDiskError(err):
+		errno, _ := errors.AsType[unix.Errno](err)
+		return result{soundAt: before.soundAt, failure: fmt.Sprintf("%s refuses a write: %v", p.dir, errno)}
+	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
+		return result{soundAt: began, full: err}
+	}
+	return result{soundAt: began}
+}

@@ -1,0 +1,102 @@
+package sim
+
+import (
+	"fmt"
+	"time"
+
+	"relevo.dev/relevo/agent/lease"
+)
+
+// diskFault is the way in which a disk has failed while its host lives on.
+type diskFault int
+
+const (
+	diskSound diskFault = iota
+	diskReadOnly
+	diskGone
+	diskHung // nothing stops the units, either
+)
+
+// The timings of package diskwatch, and the default of api.grace.
+const (
+	probeInterval = 5 * time.Second
+	hangLimit     = 40 * time.Second
+	apiGrace      = 30 * time.Second
+)
+
+// disk is the state of a host's disk. The times are real ones.
+type disk struct {
+	fault    diskFault
+	soundAt  time.Duration // when the last good probe began
+	failedAt time.Duration // when the agent declares the failure
+}
+
+func (d disk) readable() bool { return d.fault <= diskReadOnly }
+
+// diskFaults happen with [Config.Disks].
+var diskFaults = []fault{
+	{"disk read-only", func(w *world) string { return w.target().failDisk(diskReadOnly) }},
+	{"disk drops off", func(w *world) string { return w.target().failDisk(diskGone) }},
+	{"disk hangs", func(w *world) string { return w.target().failDisk(diskHung) }},
+}
+
+// failDisk ends the disk of a host. With [Config.Lasting] nobody repairs it. Otherwise a disk that hangs comes back,
+// and a host with another fault is restarted.
+func (n *node) failDisk(fault diskFault) string {
+	w := n.w
+	if !n.powered || n.disk.fault != diskSound || n.stalled() || n == w.spare {
+		return "none"
+	}
+	lasts := min(3*w.faultTime(), faultsEnd(w.cfg)-w.now-1) // it ends before the world is mended
+	if w.cfg.Lasting {
+		lasts = time.Hour
+	}
+	soundAt := w.now - w.between(0, probeInterval)
+	n.disk = disk{fault: fault, soundAt: soundAt, failedAt: soundAt + probeInterval}
+	w.res.DiskFailedAt = w.now
+	if fault == diskHung {
+		n.disk.failedAt += hangLimit
+		n.stalledTo = w.now + lasts
+	}
+	if n.gate != nil && n.units == up && !n.frozen {
+		n.takeWrite() // it was committed a moment ago, and may not be readable for the standbys
+	}
+	boot := n.bootID()
+	w.after(lasts, func() {
+		switch {
+		case n.bootID() != boot:
+		case fault == diskHung:
+			n.disk = disk{}
+			n.thawed = w.now
+		default:
+			n.powerCut()
+			n.powerOn()
+		}
+	})
+	return fmt.Sprint(n.name, " for ", lasts)
+}
+
+// diskFailed reports whether the agent has found the failure.
+func (n *node) diskFailed() bool { return n.disk.fault != diskSound && n.w.now >= n.disk.failedAt }
+
+// observeDisk tells the holder when that changes.
+func (n *node) observeDisk() {
+	if failed := n.diskFailed(); failed != n.toldDiskFailed {
+		n.toldDiskFailed = failed
+		n.stepHolder(lease.Disk{Failed: failed})
+	}
+}
+
+// describeDisk adds to a renewal what the agent knows of its disk.
+func (n *node) describeDisk(r *lease.Renewal) {
+	r.Grace = apiGrace
+	if n.disk.fault != diskSound && n.w.now >= n.disk.soundAt+probeInterval {
+		r.StalledFor = n.w.now - n.disk.soundAt
+	}
+	if n.diskFailed() {
+		r.DiskFailed = true
+		r.Trouble = "its disk has failed"
+		r.TroubleFor = n.w.now - n.disk.failedAt
+		r.Grace = 1
+	}
+}

@@ -1,0 +1,68 @@
+package sim
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// outageBounds has, for each fault of a disk, the time within which an API takes writes again. With the longest lease
+// of the simulator a power cut takes up to 20 s.
+var outageBounds = map[string]time.Duration{"disk read-only": 35 * time.Second, "disk drops off": 35 * time.Second, "disk hangs": 80 * time.Second}
+
+// lastingDiskFault ends one disk for good, in a cluster that is in order.
+func lastingDiskFault(seed uint64, fault string) Config {
+	return Config{Seed: seed, Length: 2 * time.Minute, Calm: 30 * time.Second, Faults: 1, Only: []string{fault},
+		Disks: true, Lasting: true, Writes: true, Asynchronous: seed%4 == 1}
+}
+
+// checkRecovery holds a schedule with one such fault to its bound, and to losing no confirmed write.
+func checkRecovery(cfg Config, r Result) error {
+	if r.Violation != "" {
+		return fmt.Errorf("%s", r.Violation)
+	}
+	if err := noLoss(r); err != nil && !cfg.Asynchronous {
+		return err
+	}
+	bound := outageBounds[cfg.Only[0]]
+	for _, write := range r.Writes {
+		if write.Call > int64(r.DiskFailedAt) && write.Done <= int64(r.DiskFailedAt+bound) {
+			return nil
+		}
+	}
+	return fmt.Errorf("no API took a write within %v", bound)
+}
+
+// TestWritesResumeAfterDiskFailure: with a sound majority and a standby that has the writes, an API takes writes
+// again, whatever one disk does.
+func TestWritesResumeAfterDiskFailure(t *testing.T) {
+	for fault := range outageBounds {
+		failovers := 0
+		rounds := *schedules / 40
+		for seed := *first; seed < *first+uint64(rounds); seed++ {
+			cfg := lastingDiskFault(seed, fault)
+			r := Run(cfg)
+			if err := checkRecovery(cfg, r); err != nil {
+				_, story := replayed(cfg)
+				t.Fatalf("%s, seed %d: %v\n%s", fault, seed, err, story)
+			}
+			failovers += r.Failovers
+		}
+		if failovers < rounds/4 {
+			t.Errorf("%s: only %d of %d schedules hit the master", fault, failovers, rounds)
+		}
+	}
+}
+
+// TestDisksAmongOtherFaults holds the rules of safety while disks fail and return together with any other fault.
+func TestDisksAmongOtherFaults(t *testing.T) {
+	mk := func(seed uint64) Config {
+		cfg := config(seed)
+		cfg.Disks = true
+		cfg.Writes = true
+		return cfg
+	}
+	if failed, _, _ := play(*first, func(done int64) bool { return done < int64(*schedules/10) }, mk, false); failed != 0 {
+		report(t, mk(failed))
+	}
+}
