@@ -90,6 +90,7 @@ func TestWholeMasterDiskFails(t *testing.T) {
 					n1.request()
 					w.until(within, "n2 takes over", func() bool { return w.master() == "n2" })
 					n2.warns("the disk of n1 has failed", n1.dir)
+					n2.listsOnly(api.CodeNoFailoverDisk, api.CodeDiskFailed, api.CodeWritesUnprotected)
 					repair()
 					w.ready("n2", 2)
 					if lost := n2.lostFrom(n1); synchronous && (len(lost) > 0 || !n2.notedOfLastChange("no acknowledged write is lost")) {

@@ -32,6 +32,17 @@ func (in observations) disklessVoters() []string {
 	return slices.DeleteFunc(online, func(node string) bool { return !in.cannotVote(node) })
 }
 
+// disklessCandidates lists the hosts that would be standbys with a sound disk. An old master among them may never
+// finish stopping, or never hear of its successor.
+func (in observations) disklessCandidates() (names []string) {
+	for _, m := range in.members {
+		if m.Tags[cluster.TagCandidate] != "" && m.Node != in.view.Holder && in.diskFailure(m.Node) != nil {
+			names = append(names, m.Node)
+		}
+	}
+	return names
+}
+
 // diskEffects lists the kinds of problem that a host has because its disk has failed.
 var diskEffects = []api.Code{
 	api.CodeCondition, api.CodeObstacle, api.CodeBoardSetup, api.CodeBoardSilent, api.CodeMasterUnfit, api.CodeStandbyUnready,

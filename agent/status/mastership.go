@@ -429,6 +429,8 @@ func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, tol
 	case unready >= 0:
 		do, _ := in.getReady(s.Standbys[unready])
 		return api.CodeNoFailoverUnready, s.Standbys[unready].Node, "get a standby ready: " + do
+	case len(s.Standbys) == 0 && len(in.disklessCandidates()) > 0:
+		return api.CodeNoFailoverDisk, boards(in.disklessCandidates()).Node, seeDiskAdvice(in.disklessCandidates())
 	case len(s.Standbys) == 0 && len(in.lostCandidates()) > 0:
 		return api.CodeNoFailoverSwitchOn, boards(in.lostCandidates()).Node, "switch " + strings.Join(in.lostCandidates(), " or ") + " on: it becomes a standby"
 	case len(s.Standbys) == 0 && len(in.unheard()) > 0:

@@ -91,6 +91,8 @@ func (g *Guard) aboutStandbys(members []gossip.Member) (why, do string) {
 			reason, remedy = "restarts on purpose", "wait until "+m.Node+" is back"
 		case m.Status != gossip.Alive:
 			reason, remedy = "is lost", "switch "+m.Node+" on"
+		case cluster.DiskFailed(m):
+			reason, remedy = "has a failed disk", "repair or replace the disk of "+m.Node
 		case m.Tags[cluster.TagConfirms] == "":
 			reason, remedy = "has an older relevo", "upgrade relevo on "+m.Node
 		case m.Tags[cluster.TagConfirms] == cluster.ConfirmsOff:
