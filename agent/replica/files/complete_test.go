@@ -62,12 +62,12 @@ func TestHalfMadeIdentityIsRefused(t *testing.T) {
 		do   func(w *world)
 		want string
 	}{
-		"empty key":          {func(w *world) { w.put("pki/ca.key", "", 0o600) }, "pki/ca.key is empty"},
-		"empty certificate":  {func(w *world) { w.put("pki/api.crt", "", 0o644) }, "pki/api.crt is empty"},
+		"empty key":          {func(w *world) { w.put("pki/ca.key", "", 0o600) }, "pki/ca.key is damaged: it is empty"},
+		"empty certificate":  {func(w *world) { w.put("pki/api.crt", "", 0o644) }, "pki/api.crt is damaged: it is empty"},
 		"cut off":            {func(w *world) { w.put("pki/api.key", "-----BEGIN EC PRIVATE KEY-----\nMHc", 0o600) }, "pki/api.key is cut off"},
 		"another's key":      {func(w *world) { _, k := newKey(w.t); w.put("pki/api.key", k, 0o600) }, "pki/api.key is not the key of"},
 		"needed file gone":   {func(w *world) { os.Remove(filepath.Join(w.root, "tokens.csv")) }, "tokens.csv is missing"},
-		"needed file empty":  {func(w *world) { w.put("tokens.csv", "", 0o600) }, "tokens.csv is empty"},
+		"needed file empty":  {func(w *world) { w.put("tokens.csv", "", 0o600) }, "tokens.csv is damaged: it is empty"},
 		"no folder any more": {func(w *world) { os.RemoveAll(w.root) }, "no such file"},
 	} {
 		t.Run(name, func(t *testing.T) {

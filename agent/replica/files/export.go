@@ -58,7 +58,9 @@ func (s *Scanner) Export() (Export, error) {
 
 // Import makes x the identity that is mirrored in dir. It checks x as one that a master sends.
 func Import(ctx context.Context, dir string, spec Spec, x Export) error {
-	return NewMirror(dir, spec).Update(ctx, func(_ context.Context, e *Entry) (io.ReadCloser, error) {
+	m := NewMirror(dir, spec)
+	m.imports = true
+	return m.Update(ctx, func(_ context.Context, e *Entry) (io.ReadCloser, error) {
 		data, ok := x.Manifest, true
 		if e != nil {
 			data, ok = x.Files[e.Path]

@@ -30,6 +30,8 @@ type Mirror struct {
 	dir  string
 	spec Spec
 	now  func() time.Time // wall clock
+	// imports means that the files are those of a backup, which may be all that is left.
+	imports bool
 
 	mu    sync.Mutex
 	man   *Manifest
@@ -193,7 +195,7 @@ func load(dir string, roots []string) (*Manifest, error) {
 func blob(dir, sum string) string { return filepath.Join(dir, "blobs", sum) }
 
 // Update fetches the manifest (it calls get with nil) and the files that the mirror lacks. It
-// replaces the old manifest only if the new identity is complete. After an error the mirror is
+// replaces the old manifest only if the new identity is complete and undamaged. After an error the mirror is
 // as before. Files that vanished on the master are kept for a while.
 func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (io.ReadCloser, error)) error {
 	body, err := get(ctx, nil)
@@ -222,12 +224,15 @@ func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (
 			}
 		}
 	}
-	if err := checkComplete(man, m.spec.Needed, m.read); err != nil {
-		return fmt.Errorf("%w: %w", ErrIncomplete, err)
-	}
 	m.mu.Lock()
 	was := m.man
 	m.mu.Unlock()
+	if err := m.findDamage(was, man); err != nil && !m.imports && !offDamage {
+		return fmt.Errorf("%w: %w", ErrIncomplete, err)
+	}
+	if err := checkComplete(man, m.spec.Needed, m.read); err != nil {
+		return fmt.Errorf("%w: %w", ErrIncomplete, err)
+	}
 	man.keepVanished(was, m.spec.MayMiss, m.now())
 	return m.replace(man)
 }

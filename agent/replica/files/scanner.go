@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -45,6 +46,7 @@ type Scanner struct {
 	certsDigest      string
 	incomplete       error // result of Whole for the digest incompleteDigest
 	incompleteDigest string
+	judgedAt         time.Time
 }
 
 // hashed is a file's checksum, with the state of the file that it was computed from.
@@ -265,12 +267,17 @@ func (s *Scanner) Certificates() (*Manifest, []Cert, error) {
 	return m, s.certs, nil
 }
 
+// rejudgeAfter is when Whole reads unchanged files again: a disk that damages one leaves its times alone.
+const rejudgeAfter = time.Hour
+
 // Whole returns what the identity of a manifest lacks, nil if it is complete.
 func (s *Scanner) Whole(m *Manifest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.incompleteDigest != m.Digest {
-		s.incomplete, s.incompleteDigest = checkComplete(m, s.spec.Needed, readEntry), m.Digest
+	if s.incompleteDigest != m.Digest || time.Since(s.judgedAt) >= rejudgeAfter {
+		s.incomplete = cmp.Or(checkComplete(m, s.spec.Needed, readEntry), s.spec.damageIn(m.Entries...))
+		s.incompleteDigest = m.Digest
+		s.judgedAt = time.Now()
 	}
 	return s.incomplete
 }
@@ -306,6 +313,10 @@ func (s *Scanner) ServeFile(w http.ResponseWriter, r *http.Request) {
 	}
 	for _, e := range m.Entries {
 		if e.Path == path && e.Kind == kindFile && e.SHA256 == sum {
+			if err := s.spec.damageIn(e); err != nil && !r.URL.Query().Has(ChecksDamage) {
+				http.Error(w, err.Error(), http.StatusServiceUnavailable)
+				return
+			}
 			f, err := open(s.spec.where(path))
 			if errors.Is(err, fs.ErrNotExist) {
 				break

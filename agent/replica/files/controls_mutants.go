@@ -1,0 +1,5 @@
+//go:build mutants
+
+package files
+
+var offDamage bool
