@@ -137,6 +137,7 @@ func (f *Follower) applyFrame(ctx context.Context, fr *frame) error {
 			return fmt.Errorf("%w: survivors up to %d, mark at %d", errFrame, f.survivorsUpTo, want)
 		}
 		f.survivorsUpTo = 0
+		f.unjournaled = f.unjournaled || f.torn || compact > f.copy.Revision()
 		if err := f.copy.Mark(ctx, fr.compacts, fr.seq); err != nil {
 			return err
 		}
@@ -206,6 +207,7 @@ func (f *Follower) applyBeat(ctx context.Context, fr *frame) error {
 			return err
 		}
 		n.Complete, n.Term = true, fr.term
+		f.unjournaled = true
 		if err := f.copy.SetNotes(ctx, n); err != nil {
 			return err
 		}
@@ -216,8 +218,8 @@ func (f *Follower) applyBeat(ctx context.Context, fr *frame) error {
 			f.cfg.Log.Info("the first replica is complete", "revision", f.copy.Revision())
 		}
 	}
-	if whole && f.Position().Unwritten != "" {
-		// These rows were received before and then lost, so they count only once they are on disk.
+	if whole && (f.Position().Unwritten != "" || f.unjournaled && f.journal.enabled()) {
+		// Rows that were received before and then lost count only once they are on disk. So does a new term.
 		if err := f.commit(ctx); err != nil {
 			return err
 		}
@@ -280,6 +282,8 @@ func (f *Follower) commit(ctx context.Context) error {
 	if err := f.copy.Commit(ctx); err != nil {
 		return err
 	}
+	f.unjournaled = false
+	f.journal.trim(f.copy.Revision())
 	f.publish(func(t *tracker) { t.pos.Committed, t.committedAt = f.copy.Revision(), t.pos.FreshAt })
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 // Compare finds where the copy differs from the master's datastore, by checksums of ranges. It
 // commits the rows in memory first, so that they are compared too, and checks the copy's own
 // indexes. An error means only that the two could not be compared, unless the error says
-// that the copy is damaged.
+// that the copy is damaged, or is ErrMasterDamaged.
 func (f *Follower) Compare(ctx context.Context, limit int) (revlog.Comparison, error) {
 	r, err := f.openCommitted(ctx)
 	if err != nil {
@@ -23,6 +23,9 @@ func (f *Follower) Compare(ctx context.Context, limit int) (revlog.Comparison, e
 		return revlog.Comparison{}, errors.Join(err, r.Close())
 	}
 	c, err := revlog.Compare(ctx, r.Answer, f.askMaster(), limit)
+	for i := 0; err == nil && i < len(c.Differences); i++ {
+		err = f.blameMaster(ctx, r, c.Differences[i])
+	}
 	return c, errors.Join(err, r.Close())
 }
 

@@ -41,7 +41,11 @@ func (s *Source) readHead(ctx context.Context) (int64, error) {
 	if s.paused {
 		return 0, errNotServing
 	}
-	return s.cfg.Datastore.Head(ctx)
+	head, err := s.cfg.Datastore.Head(ctx)
+	if r, _, _ := s.current(); s.noteDamage(err) && r != nil {
+		return r.Head(ctx) // like kine, it may go on with the pages that it has in memory
+	}
+	return head, err
 }
 
 // confirmation holds the newest revision that the master told outside the stream.

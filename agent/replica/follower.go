@@ -43,21 +43,25 @@ type FollowerConfig struct {
 	// MayMiss lists those of Identity that may be absent. Needed lists files below it without
 	// which the identity is incomplete.
 	MayMiss, Needed []string
+	Applied         []string               // see [files.Spec]
 	Accept          func(path string) bool // see [files.Spec]
 	// Clock reads CLOCK_BOOTTIME.
 	Clock func() time.Duration
 	Log   *slog.Logger
 	// SyncEvery is the longest time that rows wait in memory before they are written, all at
-	// once with one fsync (default 30 s). If this agent is killed, or its host loses power, it
+	// once with one fsync (default 30 s). If this host loses power, it
 	// asks for them again. They are lost only if the master is lost for good within that time,
 	// too.
 	SyncEvery time.Duration
+	// JournalDir is a directory on a tmpfs in which these rows outlive the agent. "" = they do not.
+	JournalDir string
 	// Heritage is this host's own datastore, which may become the copy. nil = it never does.
 	Heritage *Heritage
 
 	// Tests set these lower.
 	stallAfter         time.Duration // silence, without even a heartbeat, that ends a stream (5 s)
 	confirmEvery       time.Duration // interval of the questions for the master's newest revision (2 s)
+	recheckEvery       time.Duration // interval of the checks of the mirrored identity (1 min)
 	retryMin, retryMax time.Duration // limits of the pause between two streams (250 ms, 5 s)
 }
 
@@ -73,6 +77,7 @@ const (
 type Follower struct {
 	cfg             FollowerConfig
 	tracker         *tracker
+	journal         *journal
 	mirror          *files.Mirror
 	identityDigests chan string // newest digest heard; capacity 1
 	tasks           chan streamTask
@@ -83,7 +88,9 @@ type Follower struct {
 	reading   reading
 
 	// Only Run's goroutine uses the rest.
-	copyChecked   bool // SQLite's entire check was run since this agent started
+	copyChecked   bool  // the entire check was run, and nothing has hinted at damage since
+	toReplay      int64 // what the previous agent has confirmed, until the journal is replayed
+	unjournaled   bool  // the open transaction has changes without which the journal cannot be replayed
 	copy          Copy
 	torn          bool  // the open transaction is not a state that the master ever had
 	survivorsUpTo int64 // survivors were compared up to here, since the last mark
@@ -109,6 +116,7 @@ func NewFollower(cfg FollowerConfig) *Follower {
 	def(&cfg.SyncEvery, 30*time.Second)
 	def(&cfg.stallAfter, 5*time.Second)
 	def(&cfg.confirmEvery, 2*time.Second)
+	def(&cfg.recheckEvery, time.Minute)
 	def(&cfg.retryMin, 250*time.Millisecond)
 	def(&cfg.retryMax, 5*time.Second)
 	if cfg.Log == nil {
@@ -120,8 +128,11 @@ func NewFollower(cfg FollowerConfig) *Follower {
 	if cfg.Copies == nil {
 		cfg.Copies = KineCopies{}
 	}
-	f := &Follower{cfg: cfg, tracker: newTracker(), identityDigests: make(chan string, 1), tasks: make(chan streamTask)}
-	f.mirror = files.NewMirror(f.MirrorDir(), files.Spec{Roots: cfg.Identity, MayMiss: cfg.MayMiss, Needed: cfg.Needed, Accept: cfg.Accept})
+	f := &Follower{cfg: cfg, identityDigests: make(chan string, 1), tasks: make(chan streamTask)}
+	f.journal = newJournal(cfg.JournalDir, cfg.Cluster, cfg.Log)
+	f.tracker = newTracker(f.journal)
+	f.toReplay = f.tracker.promised
+	f.mirror = files.NewMirror(f.MirrorDir(), files.Spec{Roots: cfg.Identity, MayMiss: cfg.MayMiss, Needed: cfg.Needed, Applied: cfg.Applied, Accept: cfg.Accept})
 	f.tracker.update(func(t *tracker) {
 		t.identityComplete = len(cfg.Identity) == 0
 		t.streamErr = "not connected to a master yet"
@@ -135,7 +146,8 @@ func NewFollower(cfg FollowerConfig) *Follower {
 // installed. An error means that the last rows could not be written. Run may be called again.
 func (f *Follower) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return f.runRows(ctx) })
+	f.copyChecked = false // a promotion may have failed for it
+	g.Go(func() error { return errors.Join(f.runRows(ctx), f.finishReplay(ctx)) })
 	if len(f.cfg.Identity) > 0 {
 		g.Go(func() error { return f.runIdentity(ctx) })
 	}
@@ -150,6 +162,9 @@ func (f *Follower) runRows(ctx context.Context) error {
 		err := f.follow(ctx)
 		if ctx.Err() != nil {
 			return f.writeErr
+		}
+		if f.cfg.Copies.Unusable(err) {
+			f.copyChecked = false
 		}
 		if at := f.Position().FreshAt; at != before || at != 0 && f.cfg.Clock() < at+2*f.cfg.retryMax {
 			retry.Reset() // the master's agent may be restarting, and its API then waits for this standby
@@ -178,6 +193,7 @@ func (f *Follower) follow(ctx context.Context) (err error) {
 		f.tracker.update(func(t *tracker) { t.pos.Unopened, t.pos.Unusable = false, true })
 		return err
 	}
+	f.journal.reset()
 	defer func() { err = errors.Join(err, f.closeCopy(ctx)) }()
 	running := ctx // outlives the stream, whose last frames are applied after its end
 	ctx, cancel := context.WithCancel(ctx)

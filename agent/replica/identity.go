@@ -22,6 +22,7 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 	var retry <-chan time.Time
 	var changed <-chan struct{} // ends the pause after a failure; nil = there is none
 	var want string
+	checkedAt := f.cfg.Clock()
 	for {
 		select {
 		case <-ctx.Done():
@@ -36,6 +37,13 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 			backoff.Reset()
 		}
 		retry, changed = nil, nil
+		if now := f.cfg.Clock(); now-checkedAt >= f.cfg.recheckEvery {
+			checkedAt = now
+			if err := f.mirror.Recheck(); err != nil {
+				f.cfg.Log.Error("the mirror of the identity cannot be used; fetching it again", "err", err)
+				f.publishIdentity(err)
+			}
+		}
 		if want == f.mirror.Digest() {
 			f.publishIdentity(f.mirror.Expire())
 			continue
@@ -46,6 +54,7 @@ func (f *Follower) runIdentity(ctx context.Context) error {
 			q, path := maps.Clone(query), pathIdentity
 			if e != nil {
 				path = pathFile
+				q.Set(files.ChecksDamage, "1")
 				q.Set("path", e.Path)
 				q.Set("sha256", e.SHA256)
 			}

@@ -31,7 +31,9 @@ type Heritage struct {
 	// Patience limits the wait for a successor to serve. After it the follower fetches everything.
 	Patience time.Duration
 
-	logged string // why it stays: the follower may try every few seconds, for days
+	logged      string // why it stays: the follower may try every few seconds, for days
+	checkedTerm uint64
+	checked     error // see damage
 }
 
 // Handover tells what the voters know about the end of this host's mastership.
@@ -51,6 +53,20 @@ type Movable interface {
 	// BecomeCopy moves it to path, in the place of a copy that is closed, and gives it these notes. Its program
 	// must not run. Wherever this fails or is cut off, all of the data is at one of the two places.
 	BecomeCopy(ctx context.Context, path string, n revlog.Notes) error
+	// FindDamage reads all of it; see [IsDamaged] for the error. full takes longer, and finds more.
+	FindDamage(ctx context.Context, full bool) error
+	// Aside moves it out of the way, and returns where it is now.
+	Aside(ctx context.Context, term uint64) (string, error)
+}
+
+// FindDamage implements [Movable].
+func (p Kine) FindDamage(ctx context.Context, full bool) error {
+	return kine.FindDamage(ctx, string(p), full)
+}
+
+// Aside implements [Movable].
+func (p Kine) Aside(ctx context.Context, term uint64) (string, error) {
+	return kine.Aside(ctx, string(p), term)
 }
 
 // File implements [Movable].
@@ -68,6 +84,12 @@ func (d Etcd) File() string { return etcd.Database(d.Dir) }
 func (d Etcd) BecomeCopy(ctx context.Context, path string, n revlog.Notes) error {
 	return etcd.BecomeCopy(ctx, d.Dir, path, n)
 }
+
+// FindDamage implements [Movable].
+func (d Etcd) FindDamage(ctx context.Context, _ bool) error { return etcd.FindDamage(ctx, d.Dir) }
+
+// Aside implements [Movable].
+func (d Etcd) Aside(_ context.Context, term uint64) (string, error) { return etcd.Aside(d.Dir, term) }
 
 // errStays means that the own datastore does not become the copy.
 var errStays = errors.New("it stays where it is")
@@ -99,6 +121,9 @@ func (f *Follower) inherit(ctx context.Context) error {
 }
 
 func (f *Follower) tryInherit(ctx context.Context, h *Heritage) error {
+	if damage := h.damage(ctx); damage != nil {
+		return f.discardHeritage(ctx, h, damage)
+	}
 	if !oneMount(filepath.Dir(h.Own.File()), f.cfg.Dir) {
 		return stays(fmt.Errorf("%s is on another file system", f.cfg.Dir))
 	}

@@ -23,12 +23,18 @@ type realMaster struct {
 	put     func(key, value string)
 	objects func() string // with their revisions and leases
 	kill    func()
+	flush   func() // ends it, with all of its data in the database's file
 }
 
+// starter promotes the host whose datastore is in dir.
+type starter func(dir, copyPath string, term uint64) realMaster
+
 // TestInheritKine switches between two real kines.
-func TestInheritKine(t *testing.T) {
+func TestInheritKine(t *testing.T) { switchAround(t, KineCopies{}, startKine(t)) }
+
+func startKine(t *testing.T) starter {
 	program := kinetest.Program(t)
-	switchAround(t, KineCopies{}, func(dir, copyPath string, term uint64) realMaster {
+	return func(dir, copyPath string, term uint64) realMaster {
 		path := filepath.Join(dir, "state.db")
 		if term > 1 {
 			if err := kine.Install(t.Context(), copyPath, path, term); err != nil {
@@ -45,33 +51,40 @@ func TestInheritKine(t *testing.T) {
 				t.Fatal(err)
 			}
 			return fmt.Sprint(revs)
-		}, s.Kill}
-	})
+		}, s.Kill, func() {
+			s.Kill()
+			noError(t, kinetest.New(t, path, false).DB.Close())
+		}}
+	}
 }
 
 // TestInheritEtcd switches between two real etcds.
 func TestInheritEtcd(t *testing.T) {
 	for _, program := range etcdtest.Programs(t) {
-		switchAround(t, EtcdCopies{}, func(dir, copyPath string, term uint64) realMaster {
-			if term > 1 {
-				if err := etcd.Install(t.Context(), copyPath, dir, term); err != nil {
-					t.Fatal(err)
-				}
-				if _, err := etcd.Bump(t.Context(), dir, term, kine.Gap); err != nil {
-					t.Fatal(err)
-				}
+		switchAround(t, EtcdCopies{}, startEtcd(t, program))
+	}
+}
+
+func startEtcd(t *testing.T, program string) starter {
+	return func(dir, copyPath string, term uint64) realMaster {
+		if term > 1 {
+			if err := etcd.Install(t.Context(), copyPath, dir, term); err != nil {
+				t.Fatal(err)
 			}
-			s := etcdtest.Start(t, program, dir, filepath.Base(dir), nil)
-			lease := sync.OnceValue(func() string { return s.Grant(900) })
-			return realMaster{Etcd{&etcd.Datastore{Dir: dir, Endpoint: etcd.Endpoint{URL: s.URL}}}, func(k, v string) { s.Put(k, v, lease()) },
-				func() string { return fmt.Sprint(s.Leases(), s.Objects()) }, s.Kill}
-		})
+			if _, err := etcd.Bump(t.Context(), dir, term, kine.Gap); err != nil {
+				t.Fatal(err)
+			}
+		}
+		s := etcdtest.Start(t, program, dir, filepath.Base(dir), nil)
+		lease := sync.OnceValue(func() string { return s.Grant(900) })
+		return realMaster{Etcd{&etcd.Datastore{Dir: dir, Endpoint: etcd.Endpoint{URL: s.URL}}}, func(k, v string) { s.Put(k, v, lease()) },
+			func() string { return fmt.Sprint(s.Leases(), s.Objects()) }, s.Kill, s.Stop}
 	}
 }
 
 // switchAround gives the mastership from one host to the other, back, and there again. So both are promoted with a
-// copy that was their datastore. start promotes the host whose datastore is in dir.
-func switchAround(t *testing.T, copies Copies, start func(dir, copyPath string, term uint64) realMaster) {
+// copy that was their datastore.
+func switchAround(t *testing.T, copies Copies, start starter) {
 	root := t.TempDir()
 	dirs := []string{filepath.Join(root, "a"), filepath.Join(root, "b")}
 	if err := errors.Join(os.Mkdir(dirs[0], 0o700), os.Mkdir(dirs[1], 0o700)); err != nil {

@@ -15,6 +15,11 @@ func (f *Follower) openCopy(ctx context.Context) error {
 			err = errors.Join(err, c.Close(ctx))
 		}
 	}
+	if err == nil && f.toReplay > 0 {
+		if err = f.journal.replay(ctx, c, f.toReplay); err != nil {
+			err = errors.Join(fmt.Errorf("store the writes that the previous agent confirmed: %w", err), c.Close(ctx))
+		}
+	}
 	if err != nil && f.cfg.Copies.Unusable(err) {
 		f.cfg.Log.Error("the replica is damaged; setting it aside and copying again", "err", err)
 		if _, aerr := f.cfg.Copies.Aside(ctx, f.CopyPath(), f.cfg.Term()); aerr != nil {
@@ -25,9 +30,21 @@ func (f *Follower) openCopy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	f.toReplay = 0
 	f.copy, f.torn, f.survivorsUpTo, f.copyChecked = c, false, 0, true
 	f.publish(func(t *tracker) { t.pos.Committed = c.Revision(); t.pos.Term = max(t.pos.Term, c.Notes().Term) })
 	return nil
+}
+
+// finishReplay gives a promotion what the previous agent has confirmed, however early it stops the follower.
+func (f *Follower) finishReplay(ctx context.Context) error {
+	if f.toReplay == 0 || len(f.journal.files()) == 0 {
+		return nil
+	}
+	if err := f.openCopy(context.WithoutCancel(ctx)); err != nil {
+		return err
+	}
+	return f.closeCopy(ctx)
 }
 
 // closeCopy commits what it can and closes the copy. Rows that could not be written were
@@ -45,6 +62,7 @@ func (f *Follower) closeCopy(ctx context.Context) error {
 		f.torn = false
 		f.publish(func(t *tracker) { t.pos.Committed = f.copy.Revision() })
 	}
+	f.journal.reset()
 	return errors.Join(err, f.copy.Close(ctx))
 }
 

@@ -13,8 +13,8 @@ import (
 // Position tells how far a standby's copy is.
 type Position struct {
 	// Revision is the highest id in the copy. The rows above Committed are in memory only. They
-	// are committed when the follower stops, as it does before a promotion, and lost if the
-	// agent is killed.
+	// are committed when the follower stops, as it does before a promotion, or by the next agent
+	// from the journal.
 	Revision int64
 	// Committed is the revision up to which the copy is on disk and survives a power cut.
 	Committed int64
@@ -71,15 +71,20 @@ type tracker struct {
 	committedAt      time.Duration // FreshAt of the rows that are on disk
 	changed          chan struct{} // closed at each update
 
+	journal  *journal
 	received int64         // the stream has brought everything up to here
 	caughtUp bool          // the copy has had everything in this stream
 	promised int64         // the highest Confirmed of this run
 	confirms chan struct{} // delivers when Confirmed or Run has changed
 }
 
-func newTracker() *tracker {
-	t := &tracker{changed: make(chan struct{}), confirms: make(chan struct{}, 1)}
+func newTracker(j *journal) *tracker {
+	t := &tracker{journal: j, changed: make(chan struct{}), confirms: make(chan struct{}, 1)}
 	t.newRun()
+	if run, promised := j.lastPromise(); promised > 0 { // publish ends that run if the copy falls short
+		t.pos.Run = run
+		t.promised = promised
+	}
 	return t
 }
 
@@ -87,9 +92,13 @@ func (t *tracker) update(f func(t *tracker)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	was := t.pos
+	promised := t.promised
 	f(t)
 	if t.pos.Confirmed = 0; t.caughtUp {
 		t.pos.Confirmed, t.promised = t.received, max(t.promised, t.received)
+	}
+	if t.promised != promised {
+		t.journal.setPromise(t.pos.Run, t.promised)
 	}
 	if t.pos.Confirmed != was.Confirmed || t.pos.Run != was.Run {
 		wait.Wake(t.confirms)

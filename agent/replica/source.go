@@ -42,6 +42,8 @@ type SourceConfig struct {
 	MayMiss, Needed []string
 	More            func() []string // see [files.Spec]
 	Log             *slog.Logger
+	// Poll does without inotify, for which a simulated clock cannot wait.
+	Poll bool
 
 	// beat is the interval of the heartbeats on an idle stream, and of the looks at the datastore
 	// without an event of inotify; 0 means 1 s. Tests set it lower.
@@ -54,9 +56,10 @@ type Source struct {
 	scanner *files.Scanner
 	sums    *verify.Handler
 
-	lastHead atomic.Int64 // see Revision
-	sent     atomic.Int64 // the highest revision sent since this host began to serve
-	rewound  atomic.Bool
+	lastHead  atomic.Int64 // see Revision
+	sent      atomic.Int64 // the highest revision sent since this host began to serve
+	rewound   atomic.Bool
+	metDamage atomic.Pointer[Damage]
 
 	openMu sync.Mutex // held while the reader is opened or closed
 	paused bool       // guarded by openMu
@@ -99,10 +102,12 @@ func (s *Source) Run(ctx context.Context) error {
 	defer s.stop()
 	scanCtx, stopScan := context.WithCancel(ctx)
 	var scan sync.WaitGroup
-	scan.Go(func() { _ = s.scanner.Run(scanCtx) })
+	if !s.cfg.Poll {
+		scan.Go(func() { _ = s.scanner.Run(scanCtx) })
+	}
 	defer scan.Wait()
 	defer stopScan()
-	w, err := newWaker(s.path())
+	w, err := newWaker(s.path(), s.cfg.Poll)
 	if err != nil { // out of inotify instances
 		s.cfg.Log.Warn("inotify is not available; the datastore's log is checked 100 times a second instead", "err", err)
 	}
@@ -167,6 +172,7 @@ func (s *Source) reopen(ctx context.Context) {
 	if err == nil {
 		_, _ = s.checkedMarks(ctx, r) // before new writes hide it; a stream reports the error
 	}
+	s.noteDamage(err)
 	s.setReader(r, err)
 }
 
@@ -284,7 +290,9 @@ func (s *Source) answer(ctx context.Context, q revlog.Query) (revlog.Reply, erro
 	if r == nil {
 		return revlog.Reply{}, why
 	}
-	return r.Answer(ctx, q)
+	reply, err := r.Answer(ctx, q)
+	s.noteDamage(err)
+	return reply, err
 }
 
 // Revision returns a revision that is at least that of every write which the datastore has acknowledged. The
@@ -299,6 +307,7 @@ func (s *Source) Revision(ctx context.Context) (int64, error) {
 		return 0, why
 	}
 	rev, err := r.Head(ctx)
+	s.noteDamage(err)
 	if _, tells := r.(notifier); !tells && err == nil && s.lastHead.Swap(rev) != rev {
 		s.wakeStreams()
 	}

@@ -29,6 +29,7 @@ type stream struct {
 	rc           *http.ResponseController
 	term         uint64
 	buf          []byte
+	forks        []revlog.Fork
 	pos          int64     // the standby has everything up to here
 	sentCompact  int64     // compact revision whose survivors were sent; -1 = none yet
 	lastCompact  int64     // compact revision last read; -1 = none yet
@@ -107,6 +108,7 @@ func (st *stream) sendHeader(ctx context.Context) error {
 	if h.forks, err = st.r.Forks(ctx); err != nil {
 		return st.readFailed(err)
 	}
+	st.forks = h.forks
 	if h.anchor, h.hasAnchor, err = st.r.Anchor(ctx, st.pos); err != nil {
 		return st.readFailed(err)
 	}
@@ -132,8 +134,12 @@ func (st *stream) step(ctx context.Context) (more bool, err error) {
 		}
 	}
 	if len(b.Rows) > 0 {
-		st.torn = st.torn || b.Compact > st.pos
-		if err := st.send(&frame{kind: kindRows, rows: b.Rows, compact: b.Compact}); err != nil {
+		compact := b.Compact
+		if st.src.MetDamage() != nil && st.continues(b.Rows) {
+			compact = min(compact, st.pos) // or the standby would wait for survivors that cannot be listed
+		}
+		st.torn = st.torn || compact > st.pos
+		if err := st.send(&frame{kind: kindRows, rows: b.Rows, compact: compact}); err != nil {
 			return false, err
 		}
 		st.pos = b.Rows[len(b.Rows)-1].ID
@@ -186,6 +192,11 @@ func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bo
 		}
 		if errors.Is(err, revlog.ErrCompacted) {
 			return true, nil
+		}
+		if st.src.noteDamage(err) && !st.torn && b.Compact <= st.pos {
+			// The standby is about to take over. It needs the new rows for that, and can keep the old ones.
+			st.sentCompact = b.Compact
+			return false, nil
 		}
 		if err != nil {
 			return false, st.readFailed(err)
@@ -243,6 +254,7 @@ func (st *stream) sendRowsDuring(ctx context.Context, read func()) error {
 
 // readFailed has the datastore reopened, unless the read failed because the standby hung up.
 func (st *stream) readFailed(err error) error {
+	st.src.noteDamage(err)
 	if !errors.Is(err, context.Canceled) {
 		st.src.markBad(st.r)
 	}
@@ -261,6 +273,9 @@ func (st *stream) send(f *frame) error {
 	}
 	if st.src.Rewound() && f.kind != kindError {
 		return errRewound
+	}
+	if err := checkRows(f.rows); st.src.noteDamage(err) {
+		return err
 	}
 	term, serving := st.src.cfg.Term()
 	if !serving && f.kind != kindError {

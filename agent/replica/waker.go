@@ -55,10 +55,13 @@ type logState struct {
 }
 
 // newWaker returns an idle waker. An error means that inotify is not available; the waker then
-// works by polling alone.
-func newWaker(path string) (*waker, error) {
+// works by polling alone, as it does with poll.
+func newWaker(path string, poll bool) (*waker, error) {
 	w := &waker{path: path, timer: time.NewTimer(time.Hour)}
 	w.timer.Stop()
+	if poll {
+		return w, nil
+	}
 	inotify, err := fsnotify.NewWatcher()
 	if err == nil {
 		w.inotify = inotify

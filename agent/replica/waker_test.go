@@ -20,7 +20,7 @@ func TestWakerChangesOver(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w, err := newWaker(path)
+	w, err := newWaker(path, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +97,7 @@ func TestWakerChangesOver(t *testing.T) {
 // TestWakerMakesDo checks a waker whose folder is created later, and one without inotify.
 func TestWakerMakesDo(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "db")
-	w, err := newWaker(filepath.Join(dir, "state.db"))
+	w, err := newWaker(filepath.Join(dir, "state.db"), false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,6 +35,7 @@ type state struct {
 	notes   revlog.Notes
 	pos     int64 // newest revision
 	compact int64
+	txID    int // of the last commit
 }
 
 // OpenCopy opens the copy at path, or begins an empty one. See Unusable for the error.
@@ -57,7 +58,7 @@ func OpenCopy(path string) (*Copy, error) {
 
 // Unusable reports whether an error means that the copy has to be made again.
 func Unusable(err error) bool {
-	for _, e := range []error{errDamaged, errEntry, ErrEmpty, bolterr.ErrInvalid, bolterr.ErrChecksum, bolterr.ErrVersionMismatch} {
+	for _, e := range []error{revlog.ErrDamaged, errEntry, ErrEmpty, bolterr.ErrInvalid, bolterr.ErrChecksum, bolterr.ErrVersionMismatch} {
 		if errors.Is(err, e) {
 			return true
 		}
@@ -89,6 +90,7 @@ func update(path string, do func(tx *bolt.Tx) error) error {
 func (c *Copy) load() error {
 	var s state
 	err := view(c.path, func(tx *bolt.Tx) (err error) {
+		s.txID = tx.ID()
 		if s.pos, s.compact, err = position(tx); err == nil {
 			s.notes, err = readNotes(tx)
 		}
@@ -257,6 +259,11 @@ func (c *Copy) Commit(ctx context.Context) error {
 }
 
 func (c *Copy) write(tx *bolt.Tx) error {
+	// bbolt falls back to the commit before if the page of the last one is damaged. These rows would follow a hole.
+	if tx.ID() <= c.saved.txID {
+		return fmt.Errorf("%w: it has lost its last commit", revlog.ErrDamaged)
+	}
+	c.txID = tx.ID()
 	keys := tx.Bucket(keyBucket)
 	for _, r := range c.gone {
 		for _, k := range [][]byte{r.bytes(), append(r.bytes(), tombstone)} {

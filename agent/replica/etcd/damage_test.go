@@ -44,6 +44,34 @@ func TestCopyIsDamaged(t *testing.T) {
 	}
 }
 
+// TestCopyLosesItsLastCommit: bbolt would go on from the commit before, and leave a hole in the revisions.
+func TestCopyLosesItsLastCommit(t *testing.T) {
+	c, err := OpenCopy(filepath.Join(t.TempDir(), "etcd.db"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	commit := func(id int64) error {
+		return errors.Join(c.Apply(t.Context(), []revlog.Row{{ID: id, Name: "a"}}), c.Commit(t.Context()))
+	}
+	if err := commit(2); err != nil {
+		t.Fatal(err)
+	}
+	data, _ := os.ReadFile(c.path)
+	clear(data[c.txID%2*os.Getpagesize():][:os.Getpagesize()])
+	if err := errors.Join(os.WriteFile(c.path, data, 0o600), commit(3)); !Unusable(err) {
+		t.Error(err)
+	}
+}
+
+func TestRepairNotes(t *testing.T) {
+	dir := t.TempDir()
+	_, err := OpenCopy(Database(dir))
+	err = errors.Join(err, WriteNotes(dir, revlog.Notes{Term: 7}), os.Truncate(notesFile(dir), 0), RepairNotes(dir))
+	if n, _ := NotesBeside(dir); err != nil || n.Term != 7 {
+		t.Errorf("%+v, %v", n, err)
+	}
+}
+
 // FuzzEntry reads any bytes as an entry. What it takes for one, it must write the same way.
 func FuzzEntry(f *testing.F) {
 	for _, r := range []revlog.Row{

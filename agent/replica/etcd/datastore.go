@@ -39,8 +39,8 @@ func (d *Datastore) Open(ctx context.Context) (*Reader, error) {
 // Head returns the newest revision, asked for anew.
 func (d *Datastore) Head(ctx context.Context) (int64, error) {
 	head, err := Head(ctx, d.Endpoint)
-	if err == nil {
-		return head, nil
+	if err == nil || ctx.Err() != nil {
+		return head, err
 	}
 	r, oerr := d.Open(ctx)
 	if oerr != nil {

@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"math"
 	"os"
 	"runtime/debug"
+	"syscall"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -70,7 +72,7 @@ func view(path string, do func(tx *bolt.Tx) error) error {
 		return fmt.Errorf("read the datastore: %w", err)
 	}
 	if fi.Size() < leastBytes {
-		return fmt.Errorf("read the datastore %s: %w: it has %d bytes", path, errDamaged, fi.Size())
+		return fmt.Errorf("read the datastore %s: %w: it has %d bytes", path, revlog.ErrDamaged, fi.Size())
 	}
 	err = withBolt(path, &bolt.Options{ReadOnly: true, Timeout: lockWait}, func(db *bolt.DB) error { return db.View(do) })
 	if err != nil {
@@ -91,10 +93,22 @@ func withBolt(path string, o *bolt.Options, do func(db *bolt.DB) error) (err err
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("%w: %v", errDamaged, p)
+			err = fmt.Errorf("%w: %v", revlog.ErrDamaged, p)
+		}
+	}()
+	var opening *os.File
+	o.OpenFile = func(name string, flag int, mode os.FileMode) (f *os.File, err error) {
+		opening, err = os.OpenFile(name, flag, mode)
+		return opening, err
+	}
+	defer func() {
+		if opening != nil { // Open has panicked, and its mapping would keep the lock for ever
+			_ = syscall.Flock(int(opening.Fd()), syscall.LOCK_UN)
+			opening.Close()
 		}
 	}()
 	db, err := bolt.Open(path, 0o600, o)
+	opening = nil
 	if errors.Is(err, bolterr.ErrTimeout) {
 		err = ErrInUse
 	}
@@ -126,9 +140,6 @@ func (f *file) check(ctx context.Context, full bool) error {
 	return f.view(func(tx *bolt.Tx) error { return check(ctx, tx, full) })
 }
 
-// errDamaged means that the file is not a whole database.
-var errDamaged = errors.New("the database is damaged")
-
 func check(ctx context.Context, tx *bolt.Tx, full bool) error {
 	b := tx.Bucket(keyBucket)
 	if b == nil {
@@ -137,19 +148,23 @@ func check(ctx context.Context, tx *bolt.Tx, full bool) error {
 	last := make([]byte, 0, revisionLen+1)
 	err := b.ForEach(func(k, v []byte) error {
 		if bytes.Compare(k, last) <= 0 {
-			return fmt.Errorf("%w: revisions are out of order", errDamaged)
+			return fmt.Errorf("%w: revisions are out of order", revlog.ErrDamaged)
 		}
 		last = append(last[:0], k...)
-		if _, _, err := parseEntry(k, v, false); err != nil {
-			return fmt.Errorf("%w: %w", errDamaged, err)
+		row, _, err := parseEntry(k, v, full)
+		if err != nil {
+			return fmt.Errorf("%w: %w", revlog.ErrDamaged, err)
 		}
-		return ctx.Err()
+		return cmp.Or(row.CheckValues(), ctx.Err())
 	})
 	if err != nil || !full {
 		return err
 	}
+	if err := touchPages(tx); err != nil {
+		return err
+	}
 	for bad := range tx.Check() {
-		err = errors.Join(err, fmt.Errorf("%w: %w", errDamaged, bad))
+		err = errors.Join(err, fmt.Errorf("%w: %w", revlog.ErrDamaged, bad))
 	}
 	return err
 }
@@ -202,7 +217,7 @@ func readNotes(tx *bolt.Tx) (n revlog.Notes, err error) {
 	}
 	err = b.ForEach(func(k, v []byte) error {
 		if err := n.Set(string(k), string(v)); err != nil {
-			return fmt.Errorf("relevo's note %s=%q: %w", k, v, err)
+			return fmt.Errorf("%w: relevo's note %s=%q: %w", revlog.ErrDamaged, k, v, err)
 		}
 		return nil
 	})

@@ -31,7 +31,9 @@ func stepsToCopy(ctx context.Context, dataDir, copyPath string, n revlog.Notes) 
 	member, db := memberDir(dataDir), Database(dataDir)
 	return []func() error{
 		func() error { return os.Chmod(db, 0o600) }, // it also keeps update from making one that is missing
-		func() error { return update(db, func(tx *bolt.Tx) error { return applyLog(ctx, tx, member) }) },
+		func() error {
+			return updateMember(dataDir, func(tx *bolt.Tx) error { return applyLog(ctx, tx, member) })
+		},
 		// The log goes before the note of how far it is applied, or all of it would be applied again.
 		func() error { return errors.Join(os.RemoveAll(logDir(member)), durable.Sync(member)) },
 		func() error {

@@ -79,7 +79,7 @@ func (k *killed) replay(ctx context.Context, tx *bolt.Tx, log string) error {
 	}
 	for _, e := range entries {
 		if err := p.apply(e.request); err != nil {
-			return fmt.Errorf("%w: a request in its log is malformed: %w", errDamaged, err)
+			return fmt.Errorf("%w: a request in its log is malformed: %w", revlog.ErrDamaged, err)
 		}
 	}
 	for i := range p.rows {

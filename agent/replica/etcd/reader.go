@@ -264,6 +264,7 @@ func (r *Reader) Anchor(ctx context.Context, atMost int64) (a revlog.Anchor, ok 
 		if row, ok, err = r.newest(ctx, atMost); !errors.Is(err, revlog.ErrCompacted) {
 			if err == nil && ok {
 				a = revlog.Anchor{ID: row.ID, Sum: row.Sum()}
+				err = row.CheckValues() // a standby would take damage for another history
 			}
 			break
 		}

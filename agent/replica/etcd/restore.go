@@ -46,7 +46,7 @@ func ReadNotes(dataDir string) (n revlog.Notes, err error) {
 
 // WriteNotes replaces the notes of the database in a data directory. etcd must not run.
 func WriteNotes(dataDir string, n revlog.Notes) error {
-	if err := update(Database(dataDir), func(tx *bolt.Tx) error { return writeNotes(tx, &n) }); err != nil {
+	if err := updateMember(dataDir, func(tx *bolt.Tx) error { return writeNotes(tx, &n) }); err != nil {
 		return err
 	}
 	return writeBeside(dataDir, n)
@@ -238,7 +238,7 @@ type Bumped struct {
 // begun.
 func Bump(ctx context.Context, dataDir string, term uint64, gap int64) (b Bumped, err error) {
 	var n revlog.Notes
-	err = update(Database(dataDir), func(tx *bolt.Tx) error {
+	err = updateMember(dataDir, func(tx *bolt.Tx) error {
 		if n, err = readNotes(tx); err != nil {
 			return err
 		}

@@ -45,7 +45,7 @@ func readNotes(ctx context.Context, q querier) (revlog.Notes, error) {
 			return n, fmt.Errorf("read relevo's notes: %w", err)
 		}
 		if err := n.Set(k, v); err != nil {
-			return n, fmt.Errorf("read relevo's notes: %s=%q: %w", k, v, err)
+			return n, fmt.Errorf("%w: relevo's note %s=%q: %w", revlog.ErrDamaged, k, v, err)
 		}
 	}
 	return n, rows.Err()

@@ -13,6 +13,8 @@ import (
 	"syscall"
 
 	"modernc.org/sqlite" // registers the driver "sqlite"; pure Go, so that CGO stays off
+
+	"relevo.dev/relevo/agent/replica/revlog"
 )
 
 // POSIX locks end when the process closes any descriptor of the file, as reading ahead does. Another program
@@ -83,7 +85,7 @@ func open(ctx context.Context, name string) (*sql.DB, error) {
 func IsCorrupt(err error) bool {
 	var e *sqlite.Error
 	if !errors.As(err, &e) {
-		return errors.Is(err, errDamaged)
+		return errors.Is(err, revlog.ErrDamaged)
 	}
 	switch e.Code() & 0xff {
 	case 11, 26: // SQLITE_CORRUPT, SQLITE_NOTADB
@@ -98,10 +100,8 @@ func isConstraint(err error) bool {
 	return errors.As(err, &e) && e.Code()&0xff == 19 // SQLITE_CONSTRAINT
 }
 
-var errDamaged = errors.New("the database is damaged")
-
 // check runs SQLite's quick check, or with full the one that also compares the indexes with the
-// table.
+// table, and that of the values.
 func check(ctx context.Context, q querier, full bool) error {
 	pragma := "PRAGMA quick_check(1)"
 	if full {
@@ -112,7 +112,10 @@ func check(ctx context.Context, q querier, full bool) error {
 		return fmt.Errorf("check the database: %w", err)
 	}
 	if res != "ok" {
-		return fmt.Errorf("%w: %s", errDamaged, strings.TrimSpace(res))
+		return fmt.Errorf("%w: %s", revlog.ErrDamaged, strings.TrimSpace(res))
+	}
+	if full {
+		return checkValues(ctx, q)
 	}
 	return nil
 }

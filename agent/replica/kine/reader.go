@@ -306,5 +306,5 @@ func anchor(ctx context.Context, q querier, atMost int64) (revlog.Anchor, bool, 
 	if err != nil {
 		return revlog.Anchor{}, false, err
 	}
-	return revlog.Anchor{ID: row.ID, Sum: row.Sum()}, true, nil
+	return revlog.Anchor{ID: row.ID, Sum: row.Sum()}, true, row.CheckValues() // a standby would take damage for another history
 }

@@ -1,0 +1,5 @@
+//go:build mutants
+
+package replica
+
+var offJournal, offZeros bool
