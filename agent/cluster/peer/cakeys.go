@@ -144,10 +144,10 @@ func KeepAuthority(dir string, pkcs8 ...[]byte) error {
 		return err
 	}
 	path := filepath.Join(dir, CAKeyFile)
-	keep, err := readKeys(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := checkPrivate(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	keep, _ := readKeys(path) // a damaged file is replaced
 	had, ours := len(keep), false
 	for _, der := range pkcs8 {
 		key, err := parseKey("the CA's key", der)

@@ -25,7 +25,9 @@ type termNote struct {
 // ReadTerm reads the newest term that an earlier process knew.
 func (s *Supervisor) ReadTerm() error {
 	f, err := NotedTerm(s.cluster.Config.DataDir)
-	if err != nil {
+	if errors.Is(err, errDamagedTerm) { // an agent that refused to start would stop no control plane either
+		s.log.Error("the newest term is not known until the voters tell it", "err", err)
+	} else if err != nil {
 		return err
 	}
 	s.cluster.TermAtStart = f
@@ -35,6 +37,8 @@ func (s *Supervisor) ReadTerm() error {
 }
 
 const termFile = "term.json"
+
+var errDamagedTerm = errors.New("is damaged")
 
 // NotedTerm returns the newest term that the agent with a data directory has known; term 0 = none.
 func NotedTerm(dataDir string) (lease.Fact, error) {
@@ -48,7 +52,7 @@ func NotedTerm(dataDir string) (lease.Fact, error) {
 	}
 	var n termNote
 	if err := json.Unmarshal(b, &n); err != nil || n.Term == 0 {
-		return lease.Fact{}, fmt.Errorf("%s is damaged (%w): move it away if `relevo status` on another host shows that this one is not the master", path, err)
+		return lease.Fact{}, fmt.Errorf("%s %w: the agent rewrites it when it reaches the voters", path, errDamagedTerm)
 	}
 	return lease.Fact{Term: n.Term, Holder: n.Holder, Released: n.Released}, nil
 }
