@@ -88,6 +88,7 @@ type testHost struct {
 	disk      chan struct{} // reads and moves hang until it is closed; nil = they do not
 	cut       chan struct{} // closed when the copy has moved, and power is cut then; nil = it is not
 	readAhead []uint64      // the terms in which the agent read ahead for a takeover
+	files     *filePlane    // nil = datastore and copy are the lists above
 	testDisk
 	testHistory
 	testKernel
@@ -242,6 +243,7 @@ func (h *testHost) unplug() {
 	h.shut, h.unsent = false, nil
 	h.fenceAt, h.dropped, h.mayWait = 0, nil, false
 	h.silentAt.Store(0)
+	h.files.closeDB()
 	h.mu.Unlock()
 	h.w.planeStopped(h)
 }
@@ -258,6 +260,7 @@ func (h *testHost) kill() {
 func (h *testHost) endLocked() {
 	if h.running && !h.unkillable {
 		h.running = false
+		h.files.closeDB()
 		h.w.planeStopped(h)
 	}
 }
@@ -326,6 +329,9 @@ func (h *testHost) fakes(hc host.Config) (*host.Host, error) {
 	}
 	if h.program != "" {
 		host.Inspector = (*testInspector)(h)
+	}
+	if h.files != nil {
+		h.files.attach(host, hc)
 	}
 	return host, nil
 }

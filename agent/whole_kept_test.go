@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/lost"
 	"relevo.dev/relevo/agent/replica/revlog"
 )
@@ -14,6 +15,8 @@ type testHistory struct {
 	pinned bool
 	forks  []revlog.Fork // of its own promotions
 	sent   uint64        // the newest revision that its agent gave to a standby
+
+	damageCheck chan struct{} // the search for damage hangs until it is closed; nil = it does not
 }
 
 func (d *testData) OwnPosition(context.Context) (p revlog.Position, err error) {
@@ -54,3 +57,14 @@ func (k *testKept) Pin(_ lost.Kept, on bool) error {
 	(*testHost)(k).set(func() { k.pinned = on })
 	return nil
 }
+
+func (d *testData) FindDamage(context.Context, bool) (string, error) {
+	var hangs chan struct{}
+	(*testHost)(d).set(func() { hangs = d.damageCheck })
+	if hangs != nil {
+		<-hangs
+	}
+	return "", nil
+}
+
+func (*testSource) MetDamage() *replica.Damage { return nil }

@@ -32,7 +32,7 @@ import (
 //     A method named after a state waits for it: ready, steady, enrolled, keyed, missed.
 //   - whole_host_test.go has a board: its power switch, its agent, and what can go wrong with it.
 //     whole_parts_test.go and whole_disk_test.go have what it gives its agent in place of systemd,
-//     Kubernetes and the datastore.
+//     Kubernetes and the datastore. whole_files_test.go has a datastore and an identity in real files.
 //   - whole_steps_test.go has what people do on a host, as joining, and the waits for it.
 //   - whole_inside_test.go reads inside running agents.
 //   - whole_lan_test.go carries announcements, and whole_intruder_test.go runs programs that are no agents.

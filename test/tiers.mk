@@ -37,7 +37,7 @@ unit:
 	@$(call gotest,$@) -timeout 20m ./...
 
 controls:
-	@$(call gotest,$@) -tags mutants -run NegativeControls ./agent/lease/sim ./agent/volumelease ./agent/storage/simulation ./agent
+	@$(call gotest,$@) -tags mutants -run NegativeControls ./agent/lease/sim ./agent/volumelease ./agent/storage/simulation ./agent/replica ./agent/replica/files ./agent
 
 lint: ## gofmt, staticcheck, vet of the tests with build tags, no file over 500 lines
 	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
@@ -80,7 +80,7 @@ prepare: # prints folders for PATH
 	@go run ./test/hosts/prepare
 
 # These packages have tests with real programs, and need no lab.
-WITH_PROGRAMS = $(patsubst %,./agent/%,apps storage/steps kube services/kubesvc controlplane/kubeadm web replica/etcd replica/kine replica/lost) ./avahi ./test/k3s
+WITH_PROGRAMS = $(patsubst %,./agent/%,apps storage/steps kube services/kubesvc controlplane/kubeadm web replica replica/etcd replica/kine replica/lost) ./avahi ./test/k3s
 programs:
 	$(as_root)
 	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts
@@ -125,6 +125,7 @@ test-all: ## .ci/run, and the slow and the rare: wall clocks, cards, random faul
 	GOARCH=arm64 $(GOBUILD) -o /dev/null ./cmd/relevo
 	PATH=$$PATH:$$($(MAKE) -s prepare) $(MAKE) race SLOW=1
 	$(MAKE) verdict SKIPS=.ci/skips RECORDS="race race-whole"
+	SLOW=1 go test -count 1 -timeout 60m -run TestWholeDamagedFiles ./agent
 	$(MAKE) e2e SKIPS=.ci/skips SLOW=1 LABS=2 RUN=Test
 	for v in $(KUBERNETES); do RELEVO_TEST_KUBERNETES=$$v $(MAKE) e2e SKIPS=.ci/skips RUN='^Test(Outages|Kubeadm|K3s)$$'; done
 	RELEVO_TEST_DEBIAN=trixie $(MAKE) e2e SKIPS=.ci/skips RUN='^Test(Outages|Upkeep)/^(Switchover|Failover|Package)|^TestRepository|^TestUpdate\b'

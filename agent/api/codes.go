@@ -61,6 +61,7 @@ const (
 
 // The data.
 const (
+	CodeDataDamaged      Code = "data-damaged"
 	CodeDataOutdated     Code = "data-outdated"
 	CodeDataOutdatedWait Code = "data-outdated.wait"
 	CodeWritesLost       Code = "writes-lost"

@@ -305,8 +305,8 @@ candidate:
     synchronous: false
     # How long new data may wait in memory before it is written to the card in one go. A
     # longer time spares the card. Data that waits is lost only if the master is lost for
-    # good and, within the same time, this host's agent or power fails as well. A promotion
-    # uses everything that has arrived, and an agent that was killed asks the master again.
+    # good and, within the same time, this host loses power as well. A promotion uses
+    # everything that has arrived, even if the agent was killed in between.
     sync_interval: 30s
     # How often the replica is compared with the master's datastore, row by row, with checksums.
     # A replica that differs is set aside and made again. off = only with

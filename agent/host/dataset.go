@@ -180,6 +180,9 @@ func (d *Dataset) CopyTerm(ctx context.Context) (uint64, error) {
 // Own describes the datastore at the control plane's own path. One that cannot be read counts as one
 // that no promotion put there.
 func (d *Dataset) Own(ctx context.Context) (takeover.OwnData, error) {
+	if fi, err := os.Stat(d.File()); err == nil && fi.Size() == 0 {
+		return takeover.OwnData{}, nil // the control plane would begin a new cluster in it
+	}
 	n, err := d.store().ownNotes(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
 		return takeover.OwnData{}, nil

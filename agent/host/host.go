@@ -44,6 +44,8 @@ type Config struct {
 	Cluster   *cluster.Directory
 	Journal   *takeover.Journal
 	Log       *slog.Logger
+	// ReplicaJournal is where confirmed writes outlive the agent; "" = nowhere. [New] sets it.
+	ReplicaJournal string
 }
 
 // Host joins the parts of a candidate. A member that is no candidate has none. [New] builds the real
@@ -104,6 +106,7 @@ func New(h Config) (*Host, error) {
 	kind := traits(c.ControlPlane)
 	m := systemd.NewManager()
 	inspector := NewInspector(c, m)
+	h.ReplicaJournal = filepath.Join(filepath.Dir(leasefile.DefaultPath), "replica")
 	source, follower, data := NewData(h, inspector.More)
 	data.makeOwn = func(ctx context.Context) { makeOwn(ctx, h, inspector) }
 	unitConfig := controlplane.Config{
@@ -187,11 +190,12 @@ func NewData(h Config, more func() []string) (*replica.Source, *replica.Follower
 	serving := func() (uint64, bool) { t := h.Cluster.ServedTerm(); return t, t != 0 }
 	source := replica.NewSource(replica.SourceConfig{
 		Datastore: store.own, Cluster: h.ClusterID, Term: serving, Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), More: more, Log: h.Log,
+		Poll: h.Cluster.Simulated,
 	})
 	follower := replica.NewFollower(replica.FollowerConfig{
 		Dir: filepath.Join(h.Config.DataDir, "replica"), Cluster: h.ClusterID, Copies: store.copies, Term: h.Cluster.Term.Load, Changed: h.Cluster.Changed, Get: h.Cluster.Follow,
 		Identity: cp.Identity, MayMiss: cp.MayMiss(), Needed: cp.Needed(), Accept: cp.CanCopy, Clock: h.Clock, Log: h.Log, SyncEvery: h.Config.Candidate.Replica.SyncInterval,
-		Heritage: heritage(h, store.own, source),
+		Applied: cp.Applied(), JournalDir: h.ReplicaJournal, Heritage: heritage(h, store.own, source),
 	})
 	data := DatasetOf(h.Config)
 	data.cluster, data.mirror, data.identity, data.ca, data.source = h.ClusterID, follower.MirrorDir(), IdentityOf(&cp), cp.API.CAFile, source

@@ -36,6 +36,8 @@ type Data interface {
 	OwnRevision(ctx context.Context) (uint64, error)
 	// Missing returns the path of that datastore if it does not exist; "" = it does, or that is not known.
 	Missing(ctx context.Context) string
+	// FindDamage describes damage in that datastore; see [Dataset.FindDamage].
+	FindDamage(ctx context.Context, beforeStart bool) (string, error)
 	// FreeSpace returns the free space and the size, in bytes, of the file system with the datastore.
 	FreeSpace(ctx context.Context) (free, total uint64, err error)
 	// TryWrite writes a block beside the datastore and waits until it is on the disk, which may take
@@ -83,6 +85,7 @@ type Source interface {
 	Revision(ctx context.Context) (int64, error) // covers every write that the datastore has acknowledged
 	Rewound() bool                               // see [replica.Source.Rewound]
 	AcceptRewind()
+	MetDamage() *replica.Damage
 }
 
 // KeptDatabases reads the databases that this host has set aside. See [lost.Places].

@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 
+	"relevo.dev/relevo/agent/replica/etcd"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/health"
 )
@@ -19,6 +20,11 @@ import (
 func (d *Dataset) Begin(ctx context.Context, term uint64, runs bool) error {
 	if d.makeOwn != nil && !runs {
 		d.makeOwn(ctx)
+	}
+	if d.Etcd != nil && !runs {
+		if err := etcd.RepairNotes(d.Etcd.Dir); err != nil {
+			d.log.Warn("standbys cannot follow without the notes beside etcd's database", "err", err)
+		}
 	}
 	now, last, err := d.written.read()
 	if err != nil || last == now || last != "" && runs {

@@ -35,6 +35,7 @@ type store interface {
 	setOwnNotes(ctx context.Context, n revlog.Notes) error
 	ownHead(ctx context.Context) (int64, error)
 	ownPosition(ctx context.Context) (revlog.Position, error) // while the datastore runs
+	findDamage(ctx context.Context, full bool) error
 	ownFile() string
 	folder() string // exists before the datastore does
 }
@@ -49,6 +50,10 @@ func (s kineStore) folder() string { return filepath.Dir(s.path) }
 func (s kineStore) verify(ctx context.Context) (revlog.Notes, error) {
 	info, err := kine.Verify(ctx, s.copy, false)
 	return info.Notes, err
+}
+
+func (s kineStore) findDamage(ctx context.Context, full bool) error {
+	return kine.FindDamage(ctx, s.path, full)
 }
 
 func (s kineStore) space() error { return kine.CheckSpace(s.copy, s.target()) }
@@ -134,6 +139,10 @@ func (s etcdStore) folder() string { return s.own.Dir }
 func (s etcdStore) verify(ctx context.Context) (revlog.Notes, error) {
 	info, err := etcd.Verify(ctx, s.copy, false)
 	return info.Notes, err
+}
+
+func (s etcdStore) findDamage(ctx context.Context, _ bool) error {
+	return etcd.FindDamage(ctx, s.own.Dir)
 }
 
 func (s etcdStore) space() error { return kine.CheckSpace(s.copy, filepath.Join(s.own.Dir, "member")) }

@@ -6,7 +6,7 @@ import (
 )
 
 // Confirmer is a standby that confirms writes. Run names the memory in which it keeps them: a standby that has
-// lost that, as in a restart of its agent, has another run and does not count.
+// lost that, as in a reboot, has another run and does not count.
 type Confirmer struct {
 	Node string
 	Run  uint64

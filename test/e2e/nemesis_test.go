@@ -144,6 +144,8 @@ func (c *cluster) whyUnprotected(pair faultPair, since time.Time, changes []api.
 		return ""
 	case len(changes) > 1:
 		return "a new master had no synchronous standby yet"
+	case pair.faults[0].role == onMaster && pair.faults[0].hits == hitsPower && pair.hits(hitsAgent, onStandby):
+		// What the standby has confirmed outlives its agent.
 	case pair.faults[0].role == onStandby || pair.faults[1].role == onStandby:
 		return "the only standby had failed"
 	}

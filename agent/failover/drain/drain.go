@@ -157,6 +157,8 @@ func (d *Drainer) tryDrain(ctx context.Context, r lease.Release, age time.Durati
 		after := max(0, int64(own)-TailRows)
 		if lossless {
 			after = checked
+		} else if d.readiness.Damage() != "" { // its rows cannot be compared
+			after = int64(own)
 		}
 		var to string
 		var p replica.Proof

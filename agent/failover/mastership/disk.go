@@ -52,7 +52,9 @@ func (s *Supervisor) checkSilence(ctx context.Context, quiet *silence) {
 // disk than the one that fails, and then goes on.
 func (s *Supervisor) writesStalledFor() time.Duration {
 	since, stalled := s.disks.StalledSince()
-	if !stalled {
+	if met := s.host.Source.MetDamage(); met != nil && !stalled { // what cannot be read back is as good as unwritten
+		since = s.cluster.Clock() - time.Since(met.Since)
+	} else if !stalled {
 		return 0
 	}
 	return s.cluster.Clock() - max(since, lease.Time(s.wroteAfter.Load()))
@@ -64,10 +66,13 @@ type emptying struct {
 	askedAt lease.Time // for the first time
 }
 
-// isUnproven reports whether a set is empty, and this host's own disk may be the reason (D4).
+// isUnproven reports whether a set is empty, and this host's own disk or a damaged datastore may be the reason (D4).
 func (s *Supervisor) isUnproven(ctx context.Context, set lease.Confirmers) bool {
 	if len(set.Members) > 0 {
 		return false
+	}
+	if s.host.Source.MetDamage() != nil {
+		return true
 	}
 	request := s.emptying.Load()
 	if request == nil || request.setID != set.ID {

@@ -157,6 +157,7 @@ func New(c Config) *Supervisor {
 		report:           c.Readiness.Report,
 		lastOwnRevision:  c.Readiness.LastOwnRevision,
 		comparer:         c.Readiness,
+		awaitHeir:        s.awaitHeir,
 		holdsTerm:        c.Drain.HoldsTerm,
 		drain:            c.Drain.Drain,
 	})

@@ -2,19 +2,23 @@ package mastership
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
-// dataComparer is the part of [readiness.Checker] that finds out whether another host has newer data.
+// dataComparer is the part of [readiness.Checker] that finds out whether another host has newer or sounder data.
 type dataComparer interface {
 	NeedsComparison(term uint64, own bool) bool
 	ReplicaIsNewer(ctx context.Context, patience time.Duration) bool
 	CompareData(ctx context.Context, term uint64, own bool, patience time.Duration) *readiness.Outdated
+	CheckBeforeStart(ctx context.Context) (damage string)
+	ForgetDamage()
 }
 
 // dataCheck is the state of that comparison. The holder makes it, with its lease, so that it also works in a pause,
@@ -33,8 +37,11 @@ func (d *dataCheck) abort() {
 	}
 }
 
-// promoteIfNewest has the executor promote this host, or gives the term to a host with newer data.
+// promoteIfNewest has the executor promote this host, or gives the term to a host with newer or undamaged data.
 func (c *controller) promoteIfNewest(term uint64, own bool) {
+	if c.data.due.Load() {
+		c.comparer.ForgetDamage()
+	}
 	if !c.data.due.Load() || !c.comparer.NeedsComparison(term, own) {
 		c.startPromotion(term, own)
 		return
@@ -50,12 +57,25 @@ func (c *controller) promoteIfNewest(term uint64, own bool) {
 		if own && c.journal.Own() < term && c.comparer.ReplicaIsNewer(ctx, patience) {
 			own = false
 		}
+		var damage string
+		if own {
+			damage = c.comparer.CheckBeforeStart(ctx)
+		}
+		deadline := c.clock() + patience
 		outdated := c.comparer.CompareData(ctx, term, own, patience)
+		var heir lease.Verdict
+		if damage != "" && outdated == nil {
+			heir = c.awaitHeir(ctx, deadline)
+		}
 		c.view(ctx, func() {
 			switch {
 			case ctx.Err() != nil:
 			case outdated != nil:
 				c.step(c.base, yieldTo(term, outdated))
+			case heir.Node != "":
+				// After a blackout the heir lacks the last writes. It may fetch those that can still be read.
+				c.data.due.Store(heir.Revision > c.lastOwnRevision())
+				c.step(c.base, lease.StepDown{Term: term, To: heir.Node, Why: damage, Automatic: true})
 			default:
 				c.startPromotion(term, own)
 			}
@@ -74,6 +94,34 @@ func (c *controller) startPromotion(term uint64, own bool) {
 
 func yieldTo(term uint64, o *readiness.Outdated) lease.StepDown {
 	return lease.StepDown{Term: term, To: o.Newer, Why: o.String(), Automatic: true}
+}
+
+// awaitHeir returns the standby that would get the next term if this host gave its own back; the zero value = none.
+// Until the deadline it waits for one that was in sync.
+func (s *Supervisor) awaitHeir(ctx context.Context, deadline lease.Time) lease.Verdict {
+	renew := s.controller.timings.Renew()
+	deadline = max(deadline, s.cluster.Clock()+2*renew) // for the next reports
+	for {
+		state := s.cluster.Quorum.State()
+		inSync, _ := state.Synced()
+		if state.Pause.Phase != quorum.Running || !slices.ContainsFunc(inSync, func(node string) bool { return node != s.node }) {
+			return lease.Verdict{}
+		}
+		f, _ := s.ForecastNow(ctx) // without an arbiter there is no heir
+		if heir := heirIn(f.Verdicts); heir.Node != "" || s.cluster.Clock() >= deadline || !wait.For(ctx, renew/2) {
+			return heir
+		}
+	}
+}
+
+// heirIn returns the standby with the newest replica among those that are ready, or only wait for the holder.
+func heirIn(verdicts []lease.Verdict) (heir lease.Verdict) {
+	for _, v := range verdicts {
+		if (v.Reason == "" || v.Reason == lease.ReasonAwaitsNewer) && v.Revision > heir.Revision {
+			heir = v
+		}
+	}
+	return heir
 }
 
 // checkRewind hands over if the datastore was replaced by an older one under this master. In a pause nothing may stop

@@ -212,11 +212,14 @@ func (s *Supervisor) shouldLeave(why string, at lease.Time) {
 // that are allowed in an hour, and no host could follow a master that is lost.
 const slowDiskStay = time.Hour
 
-// reasonToLeave returns why this host should step down at once, or "": a removed control plane, hardly any room for its datastore,
+// reasonToLeave returns why this host should step down at once, or "": a removed control plane, damaged data, hardly any room for its datastore,
 // a virtual IP that the LAN does not reach here, or a health condition that weighs enough.
 func (s *Supervisor) reasonToLeave(tookOver lease.Time, noSpace string) string {
 	if gone := s.Gone(); gone != nil {
 		return gone.What
+	}
+	if damage := s.readiness.Damage(); damage != "" {
+		return damage
 	}
 	if noSpace != "" {
 		return noSpace

@@ -6,4 +6,5 @@ package readiness
 const (
 	offComparison = false // a holder starts without comparing its data with that of the other candidates
 	offPatience   = false // it waits for none that is silent
+	offDamage     = false // it never checks its own data for damage
 )

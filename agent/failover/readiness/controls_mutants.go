@@ -2,7 +2,11 @@
 
 package readiness
 
-var offComparison, offPatience bool
+var offComparison, offPatience, offDamage bool
 
 // SwitchOff switches one protection off; "" switches all on.
-func SwitchOff(name string) { offComparison, offPatience = name == "comparison", name == "patience" }
+func SwitchOff(name string) {
+	offComparison = name == "comparison"
+	offPatience = name == "patience"
+	offDamage = name == "damage"
+}

@@ -27,7 +27,7 @@ func (c *Checker) inspectIdentity(served string) []controlplane.Obstacle {
 	}
 	certs, err := scanIdentity(id.Scan)
 	if err != nil {
-		return []controlplane.Obstacle{{What: fmt.Sprintf("the master's keys and certificates are incomplete: %v", err), Do: "restore the missing files from a standby, which has them in /var/lib/relevo/replica/identity"}}
+		return []controlplane.Obstacle{{What: fmt.Sprintf("the master's keys and certificates are incomplete: %v", err), Do: "restore these files from a standby, which has them in /var/lib/relevo/replica/identity"}}
 	}
 	return judgeCerts(certs, served, cp.Kind, time.Now())
 }
@@ -49,7 +49,8 @@ func (c *Checker) inspectMirror(served string) (out []controlplane.Obstacle) {
 		return nil
 	}
 	if pos := c.host.Follower.Position(); pos.Complete && pos.IdentityErr != "" {
-		out = append(out, controlplane.Obstacle{What: "its copy of the identity is an old one: " + pos.IdentityErr, Do: "look at the files on the master"})
+		out = append(out, controlplane.Obstacle{What: "its copy of the identity is an old one: " + pos.IdentityErr, Do: "repair the file on the master, or have a standby take over with the previous version: `sudo relevo step-down --force`. " +
+			"If it is meant to be empty, put an empty line into it"})
 	}
 	if kept := slices.DeleteFunc(slices.Clone(id.Mirror.Vanished()), files.Kept.Temporary); len(kept) > 0 {
 		out = append(out, controlplane.Obstacle{What: fmt.Sprintf("%s vanished on the master; the copy here is kept until %s", andMore(kept[0].Path, len(kept), "file"), kept[0].Since.Add(files.KeepVanished).Format(time.DateTime)),

@@ -7,6 +7,7 @@
 //     (rehearsal.go), at the times in schedule.go or when a person asks. A standby whose
 //     rehearsal failed is chosen last. A copy that is wrong is copied again, and is not ready until that is done.
 //   - survey.go asks the other candidates, before this host serves, whether one has newer data.
+//   - damage.go checks this host's own data, before and while it serves it.
 //   - readahead.go uses the last seconds of a lost master's lease, and the time before a switchover.
 //
 // The package reads this host (package host), asks the master for its versions, and writes only its own
@@ -57,6 +58,10 @@ type Checker struct {
 	outdated atomic.Pointer[Outdated]
 	awaited  atomic.Pointer[[]string] // the candidates that CompareData waits for
 
+	damage         atomic.Pointer[string] // see Damage
+	checkingDamage atomic.Bool
+	phaseChanged   <-chan struct{}
+
 	history        atomic.Value // History
 	historyChanged chan struct{}
 }
@@ -68,7 +73,7 @@ func New(d *cluster.Directory, h *host.Host, t *takeover.Takeover, j *takeover.J
 	}
 	return &Checker{cluster: d, node: d.Config.Node, log: d.Log, host: h, takeover: t, journal: j, monitor: m,
 		reading: make(chan struct{}, 1), silence: time.NewTimer(lease.Forever), look: make(chan chan struct{}), promotableChanged: make(chan struct{}, 1),
-		historyChanged: make(chan struct{}, 1)}
+		historyChanged: make(chan struct{}, 1), phaseChanged: d.WatchPhase()}
 }
 
 // Register mounts the calls with which other members ask about this host.
@@ -84,7 +89,7 @@ func (c *Checker) Run(ctx context.Context) error {
 		return nil
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	for _, run := range []func(context.Context) error{c.inspect, c.runChecks, c.readAhead, c.keepHot} {
+	for _, run := range []func(context.Context) error{c.inspect, c.runChecks, c.readAhead, c.keepHot, c.watchDamage} {
 		g.Go(func() error { return run(ctx) })
 	}
 	return g.Wait()

@@ -214,7 +214,7 @@ func legacyPosition(s *api.Standby, served uint64) (dataPosition, error) {
 	return dataPosition{Term: served, Revision: *s.Revision}, nil
 }
 
-// Problems tells why this host does not start its control plane.
+// Problems tells why this host does not start its control plane, or should not run it.
 func (c *Checker) Problems() []api.Problem {
 	if o := c.Outdated(); o != nil {
 		do := fmt.Sprintf("%s takes over if it is ready; if it does not, `sudo relevo failover %[1]s --force`. "+
@@ -231,5 +231,5 @@ func (c *Checker) Problems() []api.Problem {
 			What: c.node + " waits for " + nodes + ", which may have newer data",
 			Do:   fmt.Sprintf("switch %s on, or wait: %s starts after %v at most", nodes, c.node, lease.Timings{TTL: c.cluster.Config.LeaseTTL}.Blackout())}}
 	}
-	return nil
+	return c.damageProblems()
 }

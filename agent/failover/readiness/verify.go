@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/replica/kine"
+	"relevo.dev/relevo/agent/replica"
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
@@ -32,7 +32,7 @@ func (c *Checker) verify(ctx context.Context, in CheckRequest) {
 		v.Differences = append(v.Differences, api.RowDifference{Revision: d.Revision, Key: d.Name, Where: differences[d.Where]})
 	}
 	switch {
-	case err != nil && kine.IsCorrupt(err) && ctx.Err() == nil:
+	case err != nil && replica.IsDamaged(err) && ctx.Err() == nil:
 		v.Error = "the replica is damaged: " + err.Error()
 		c.log.Error("the replica is damaged", "by", in.By, "err", err)
 		if !in.Keep {
@@ -41,6 +41,9 @@ func (c *Checker) verify(ctx context.Context, in CheckRequest) {
 				v.Error += "; and it could not be copied again: " + err.Error()
 			}
 		}
+	case errors.Is(err, replica.ErrMasterDamaged):
+		v.Error = err.Error() + "; this replica is kept, and `sudo relevo step-down --force` has a standby take over"
+		c.log.Error("the master's datastore is damaged", "by", in.By, "err", err)
 	case err != nil:
 		v.Error = errors.Join(err, context.Cause(ctx)).Error()
 		c.log.Warn("the replica could not be compared with the master's datastore", "by", in.By, "err", err)
