@@ -75,13 +75,13 @@ func (a *agent) wire() {
 	add(a, update.New(c, runner))
 	add(a, apps.NewLogs(c, a.audit))
 	add(a, renumber.New(c, h, runner, a.switcher))
-	keeper := add(a, storage.New(c, a.audit, runner, a.mastership, mover, apps.NewWorkload, volumes.NewWorkload))
+	store := add(a, storage.New(c, a.audit, runner, a.mastership, mover, apps.NewWorkload, volumes.NewWorkload))
 	a.volumeLeases = add(a, volumelease.New(c, runner))
-	applications := add(a, apps.New(c, keeper, add(a, volumes.New(c, keeper))))
+	applications := add(a, apps.New(c, store, add(a, volumes.New(c, store))))
 	add(a, poweroff.New(c, a.audit, runner, a.mastership, a.switcher, applications))
 
 	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,
-		ConfigPath: o.ConfigPath, Job: o.BackupJob, HoldData: keeper.HoldData}))
+		ConfigPath: o.ConfigPath, Job: o.BackupJob, HoldData: store.HoldData}))
 
 	add(a, story.New(c, a.services))
 	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,

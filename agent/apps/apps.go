@@ -24,40 +24,41 @@ import (
 // Catalogue takes the orders that only applications have, and lists them. The host that is asked has the folders.
 type Catalogue struct {
 	cluster *cluster.Directory
-	keeper  *storage.Keeper
+	storage *storage.Service
 	volumes *volumes.Service
 	shelf   folder.Shelf
 }
 
-// New makes a Catalogue.
-func New(c *cluster.Directory, k *storage.Keeper, v *volumes.Service) *Catalogue {
-	return &Catalogue{cluster: c, keeper: k, volumes: v, shelf: folder.Shelf{Catalogue: folder.Catalogue, Own: folder.Own}}
+// New returns the Catalogue of an agent, with the packaged applications and the owner's own.
+func New(directory *cluster.Directory, service *storage.Service, v *volumes.Service) *Catalogue {
+	return &Catalogue{cluster: directory, storage: service, volumes: v, shelf: folder.Shelf{Catalogue: folder.Catalogue, Own: folder.Own}}
 }
 
-// Register mounts the call and the question.
-func (k *Catalogue) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, storage.PathApps, k.handleList)
-	mux.Questions = append(mux.Questions, server.Answer(api.PathApps, k.list))
+// Register adds the routes that list applications: one for other agents, and one for users.
+func (c *Catalogue) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, storage.PathApps, c.handleList)
+	mux.Questions = append(mux.Questions, server.Answer(api.PathApps, c.list))
 }
 
-// Orders lists the orders.
-func (k *Catalogue) Orders() []api.Action {
-	return storage.Actions(k.order, api.VerbAppInstall, api.VerbAppUpdate, api.VerbAppStart, api.VerbAppRemove, api.VerbAppPurge)
+// Orders returns the actions for the verbs that only applications have.
+func (c *Catalogue) Orders() []api.Action {
+	return storage.Actions(c.forward, api.VerbAppInstall, api.VerbAppUpdate, api.VerbAppStart, api.VerbAppRemove, api.VerbAppPurge)
 }
 
-func (k *Catalogue) order(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
-	if o.Verb != api.VerbAppInstall && o.Verb != api.VerbAppUpdate {
-		return k.keeper.Forward(ctx, o, d, nil)
+// forward sends an order to the master. For an install or update it adds the application's folder from this host.
+func (c *Catalogue) forward(ctx context.Context, order api.Order, reply api.Done) (api.Done, error) {
+	if order.Verb != api.VerbAppInstall && order.Verb != api.VerbAppUpdate {
+		return c.storage.Forward(ctx, order, reply, nil)
 	}
-	f, err := k.shelf.Find(strings.ToLower(o.To))
+	f, err := c.shelf.Find(strings.ToLower(order.To))
 	if err != nil {
-		return d, err
+		return reply, err
 	}
 	source, err := json.Marshal(f)
 	if err != nil {
-		return d, err
+		return reply, err
 	}
-	return k.keeper.Forward(ctx, o, d, source)
+	return c.storage.Forward(ctx, order, reply, source)
 }
 
 // installed is an application as the master tells of it.
@@ -66,32 +67,34 @@ type installed struct {
 	Sum string `json:"sum"` // of its folder
 }
 
-func (k *Catalogue) handleList(ctx context.Context, _ string, _ cluster.Empty) ([]installed, error) {
-	w, err := storage.Serving[*workload](k.keeper)
+// handleList returns the installed applications. It fails unless this host is the master.
+func (c *Catalogue) handleList(ctx context.Context, _ string, _ cluster.Empty) ([]installed, error) {
+	w, err := storage.ActiveWorkload[*workload](c.storage)
 	if err != nil {
 		return nil, err
 	}
 	return w.list(ctx)
 }
 
-// list joins what is installed with the folders of this host.
-func (k *Catalogue) list(ctx context.Context) (api.Apps, error) {
+// list returns the installed applications, from the master, and those that this host's catalogue offers. It marks the
+// installed ones for which the catalogue has an update.
+func (c *Catalogue) list(ctx context.Context) (api.Apps, error) {
 	out := api.Apps{Apps: []api.App{}}
 	limited, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	all, err := storage.AskMaster(limited, k.cluster, storage.PathApps, cluster.Empty{}, k.handleList)
+	all, err := storage.AskMaster(limited, c.cluster, storage.PathApps, cluster.Empty{}, c.handleList)
 	if err == nil {
-		err = k.addVolumes(ctx, &out)
+		err = c.addVolumes(ctx, &out)
 	}
 	if err != nil {
 		out.Unknown = err.Error()
 	}
-	names := k.shelf.Names()
+	names := c.shelf.Names()
 	if len(names) == 0 {
-		out.Warnings = []string{k.cluster.Config.Node + " has no catalogue: `sudo apt install relevo-apps` brings it"}
+		out.Warnings = []string{c.cluster.Config.Node + " has no catalogue: `sudo apt install relevo-apps` brings it"}
 	}
 	for _, name := range names {
-		f, err := k.shelf.Find(name)
+		f, err := c.shelf.Find(name)
 		if err != nil {
 			out.Warnings = append(out.Warnings, err.Error())
 			continue
@@ -103,7 +106,7 @@ func (k *Catalogue) list(ctx context.Context) (api.Apps, error) {
 		switch a := &all[i]; {
 		case a.State == api.AppAvailable || a.State == api.AppRemoved:
 			a.AppInfo, a.Own = f.AppInfo, a.Own || f.Own
-		case a.Sum != f.Sum() && !older(f.Version, a.Version):
+		case a.Sum != f.Checksum() && !isOlderVersion(f.Version, a.Version):
 			a.Newer, a.Questions, a.Own = f.Version, f.Questions, a.Own || f.Own
 		}
 	}
@@ -114,9 +117,10 @@ func (k *Catalogue) list(ctx context.Context) (api.Apps, error) {
 	return out, nil
 }
 
-// addVolumes adds what backups, updates and removals have to know of local volumes.
-func (k *Catalogue) addVolumes(ctx context.Context, to *api.Apps) error {
-	all, err := k.volumes.List(ctx, false)
+// addVolumes adds the protected namespaces and the unprotected claims to a list. A master that is too old to know them
+// adds none.
+func (c *Catalogue) addVolumes(ctx context.Context, to *api.Apps) error {
+	all, err := c.volumes.List(ctx, false)
 	if errors.Is(err, storage.ErrTooOld) {
 		return nil
 	}
@@ -129,8 +133,9 @@ func (k *Catalogue) addVolumes(ctx context.Context, to *api.Apps) error {
 	return err
 }
 
-// older compares two versions by their numbers.
-func older(a, b string) bool {
+// isOlderVersion reports whether version a is before b. It compares only the numbers in them, as far as both have
+// some.
+func isOlderVersion(a, b string) bool {
 	numbers := func(version string) (out []int) {
 		for _, part := range strings.FieldsFunc(version, func(r rune) bool { return r < '0' || r > '9' }) {
 			n, _ := strconv.Atoi(part)
@@ -144,10 +149,10 @@ func older(a, b string) bool {
 }
 
 // Copied returns the applications and protected namespaces that get copies; none if no master answers.
-func (k *Catalogue) Copied(ctx context.Context) []api.App {
-	all, _ := k.list(ctx)
+func (c *Catalogue) Copied(ctx context.Context) []api.App {
+	all, _ := c.list(ctx)
 	return slices.DeleteFunc(all.WithNamespaces(), func(a api.App) bool { return a.CopyBoard == "" || a.State == api.AppRemoved })
 }
 
 // Copy returns when the second host has the present data of an application or a protected namespace.
-func (k *Catalogue) Copy(ctx context.Context, name string) error { return k.keeper.Copy(ctx, name) }
+func (c *Catalogue) Copy(ctx context.Context, name string) error { return c.storage.Copy(ctx, name) }

@@ -38,30 +38,32 @@ type Logs struct {
 // NewLogs makes a Logs.
 func NewLogs(c *cluster.Directory, a *audit.Auditor) *Logs { return &Logs{cluster: c, audit: a} }
 
-// Register mounts the call.
+// Register adds the route on which the master returns an application's log.
 func (l *Logs) Register(mux *rpc.Mux) { rpc.Handle(mux, PathLog, l.handle) }
 
-// Orders lists the verb.
+// Orders returns the action that shows an application's log.
 func (l *Logs) Orders() []api.Action {
 	return []api.Action{{Verb: api.VerbAppLog, On: api.OnThisHost, Do: l.request}}
 }
 
-func (l *Logs) request(ctx context.Context, o api.Order, d api.Done) (_ api.Done, err error) {
-	d.Logs, err = storage.AskMaster(ctx, l.cluster, PathLog, o, l.handle)
-	return d, err
+// request fetches an application's log from the master, and adds it to the reply.
+func (l *Logs) request(ctx context.Context, order api.Order, reply api.Done) (_ api.Done, err error) {
+	reply.Logs, err = storage.AskMaster(ctx, l.cluster, PathLog, order, l.handle)
+	return reply, err
 }
 
-func (l *Logs) handle(ctx context.Context, from string, o api.Order) ([]api.ContainerLog, error) {
-	name := strings.ToLower(o.To)
+// handle reads an application's log from Kubernetes, on the master. A request from another host is audited.
+func (l *Logs) handle(ctx context.Context, from string, order api.Order) ([]api.ContainerLog, error) {
+	name := strings.ToLower(order.To)
 	if !folder.ValidName(name) {
-		return nil, fmt.Errorf("no application is called %.50q: `relevo app` lists them", o.To)
+		return nil, fmt.Errorf("no application is called %.50q: `relevo app` lists them", order.To)
 	}
 	if l.cluster.Phase() != lease.Master || l.cluster.Simulated {
-		return nil, storage.ErrNoTerm
+		return nil, storage.ErrNotServing
 	}
 	if from != l.cluster.Config.Node {
 		err := l.cluster.Enrolled(ctx, from)
-		l.audit.RecordForwarded(from, sanitize.Line(o.By, 128), string(api.VerbAppLog), name, "", err)
+		l.audit.RecordForwarded(from, sanitize.Line(order.By, 128), string(api.VerbAppLog), name, "", err)
 		if err != nil {
 			return nil, err
 		}

@@ -23,10 +23,11 @@ type draft struct {
 	objects  []folder.Object
 }
 
-func (t *workload) Plan(ctx context.Context, base *storage.Draft) error {
-	d := &draft{Draft: base, workload: t}
+// Plan checks a request for an application, and completes the draft according to its verb.
+func (w *workload) Plan(ctx context.Context, base *storage.Draft) error {
+	d := &draft{Draft: base, workload: w}
 	d.Prepare = d.prepare
-	moves := d.Record.Work != nil && d.Record.Work.Verb == api.VerbAppMove && d.Record.Work.CanStop(Rules{}) // A stop takes that back.
+	moves := d.Record.Work != nil && d.Record.Work.Verb == api.VerbAppMove && d.Record.Work.CanCancel(Rules{}) // A stop takes that back.
 	if !d.Admit(d.Request.Verb == api.VerbAppStop && !moves || slices.Contains([]api.Verb{api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, d.Request.Verb)) {
 		return nil
 	}
@@ -64,31 +65,34 @@ func (d *draft) checkState() {
 		d.Refuse("%s is installed: `sudo relevo app update %s` changes it", name, name)
 	case verb != api.VerbAppInstall && d.IsNew() || record.Removed && !slices.Contains(takenWhenRemoved, verb):
 		d.Refuse("%s is not installed: `relevo app` lists what is", name)
-	case verb == api.VerbAppUpdate && record.Stopped && record.Half == nil:
+	case verb == api.VerbAppUpdate && record.Stopped && record.PendingRelease == nil:
 		d.Refuse("%s is stopped, so nobody would see whether the update works: `sudo relevo app start %s` first", name, name)
-	case record.Half != nil && (verb == api.VerbAppCopy || verb == api.VerbAppMove): // Its data would displace the good copy.
+	case record.PendingRelease != nil && (verb == api.VerbAppCopy || verb == api.VerbAppMove): // Its data would displace the good copy.
 		d.Refuse("%s", interruptedUpdateAdvice(name))
 	}
 }
 
+// prepare creates the namespace of a new application and stores the objects of a new release, before the record is
+// saved. It also forgets the failure of an earlier install.
 func (d *draft) prepare(ctx context.Context) error {
 	if d.IsNew() {
-		if err := d.Kube.Apply(ctx, in(d.Record.Name, ""), folder.NamespaceOf(d.Record.Name, d.Next.Level)); err != nil {
+		if err := d.Kube.Apply(ctx, namespacePath(d.Record.Name, ""), folder.NamespaceOf(d.Record.Name, d.NextRelease.Level)); err != nil {
 			return err
 		}
 	}
 	d.workload.mu.Lock()
 	delete(d.workload.failed, d.Record.Name)
 	d.workload.mu.Unlock()
-	if d.Next == nil {
+	if d.NextRelease == nil {
 		return nil
 	}
-	return saveRelease(ctx, d.Kube, d.Record.Name, d.Next.Number, d.objects)
+	return saveRelease(ctx, d.Kube, d.Record.Name, d.NextRelease.Number, d.objects)
 }
 
+// planStart refuses to start an application without its data, and warns if an unfinished update may have changed that.
 func (d *draft) planStart(ctx context.Context) {
-	if half := d.Record.Half; half != nil {
-		d.Plan.Warnings = append(d.Plan.Warnings, "version "+half.Info.Version+" may have changed the data that "+d.Record.Release.Info.Version+" gets now")
+	if pending := d.Record.PendingRelease; pending != nil {
+		d.Plan.Warnings = append(d.Plan.Warnings, "version "+pending.Info.Version+" may have changed the data that "+d.Record.Release.Info.Version+" gets now")
 	}
 	d.CheckData(ctx)
 }
@@ -103,7 +107,7 @@ func (d *draft) planInstall(ctx context.Context) error {
 		d.Refuse("a folder in %s needs an admin: use sudo", folder.Own)
 		return nil
 	}
-	if !d.IsNew() && !d.RequireHost() {
+	if !d.IsNew() && !d.RequirePrimary() {
 		return nil
 	}
 	if d.Request.Verb == api.VerbAppUpdate {
@@ -114,7 +118,7 @@ func (d *draft) planInstall(ctx context.Context) error {
 	}
 	if auto := d.Request.App.AutoFailover; auto != nil && *auto {
 		templates := folder.TemplatesOf(d.objects)
-		if why := cmp.Or(templates.Unfenced(), templates.Uncopied()); why != "" {
+		if why := cmp.Or(templates.WhyUnfenceable(), templates.HostPathWarning()); why != "" {
 			d.Refuse("it cannot fail over by itself: %s", why)
 		}
 	}
@@ -130,98 +134,104 @@ func (d *draft) planHosts(ctx context.Context) error {
 		return err
 	}
 	need := record.Need()
-	need.AppInfo = d.Next.Info
+	need.AppInfo = d.NextRelease.Info
 	switch {
 	case d.IsNew():
-		record.On, d.Plan.Obstacles = d.firstHost(hosts, need, on, copyOn, d.formerHost(ctx))
-	case on != "" && on != record.On.Host:
-		d.Refuse("its data lies on %s: `sudo relevo app move %s --to %s` moves it when it is installed", record.On.Host, d.Record.Name, on)
+		record.Primary, d.Plan.Obstacles = d.chooseFirstPrimary(hosts, need, on, copyOn, d.formerHost(ctx))
+	case on != "" && on != record.Primary.Host:
+		d.Refuse("its data lies on %s: `sudo relevo app move %s --to %s` moves it when it is installed", record.Primary.Host, d.Record.Name, on)
 	default:
 		more := plan.Need{AppInfo: need.AppInfo}
-		if record.Runs() {
+		if record.ShouldRun() {
 			more.Memory -= record.Release.Info.Memory
 		}
-		_, d.Plan.Obstacles = plan.Choose(hosts, more, record.On.Host, "")
+		_, d.Plan.Obstacles = plan.ChooseHost(hosts, more, record.Primary.Host, "")
 	}
 	if d.Refused() {
 		return nil
 	}
-	if d.Request.Verb == api.VerbAppInstall && !record.Chosen && !d.Hosts.Alive(record.Second.Host) {
-		record.Second = plan.Place{}
+	if d.Request.Verb == api.VerbAppInstall && !record.CopyTargetPinned && !d.Hosts.Alive(record.CopyTarget.Host) {
+		record.CopyTarget = plan.Place{}
 	}
-	d.PlanSecond(hosts, need, record.On, copyOn)
+	d.PlanCopyTarget(hosts, need, record.Primary, copyOn)
 	if d.Request.Verb == api.VerbAppUpdate {
-		if d.Target = record.Second; !d.Hosts.Alive(d.Target.Host) {
-			d.Target = record.On // for the way back
+		if d.Target = record.CopyTarget; !d.Hosts.Alive(d.Target.Host) {
+			d.Target = record.Primary // for the way back
 		}
 	}
 	return nil
 }
 
-// formerHost returns where the disks say that an earlier installation has its data.
+// formerHost makes the new record supersede that of an earlier installation, and returns that one's primary, or "". It
+// warns if the data there is from a newer version.
 func (d *draft) formerHost(ctx context.Context) string {
-	former := d.Succeed(ctx)
+	former := d.SupersedeOldRecord(ctx)
 	if former == nil {
 		return ""
 	}
-	if version := former.Release.Info.Version; older(d.Next.Info.Version, version) {
-		d.Plan.Warnings = append(d.Plan.Warnings, "the data was written by version "+version+", and "+d.Next.Info.Version+" gets it")
+	if version := former.Release.Info.Version; isOlderVersion(d.NextRelease.Info.Version, version) {
+		d.Plan.Warnings = append(d.Plan.Warnings, "the data was written by version "+version+", and "+d.NextRelease.Info.Version+" gets it")
 	}
-	return former.On.Host
+	return former.Primary.Host
 }
 
-// firstHost chooses the host of a new application. Data that an earlier installation has left is never passed over.
-func (d *draft) firstHost(hosts []plan.HostInfo, need plan.Need, on, copyOn, former string) (plan.Place, []string) {
-	var with []string
-	for _, b := range hosts {
-		if b.HasData {
-			with = append(with, b.Host)
+// chooseFirstPrimary chooses the primary of a new application, or returns why there is none. It prefers a host with
+// data of an earlier installation, and warns of such data elsewhere. named and copyOn are the operator's choices, and
+// former is the earlier primary; each may be "".
+func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named, copyOn, former string) (plan.Place, []string) {
+	var withData []string
+	for _, host := range hosts {
+		if host.HasData {
+			withData = append(withData, host.Host)
 		}
 	}
-	if on == "" && former != "" && !d.Hosts.Alive(former) {
+	if named == "" && former != "" && !d.Hosts.Alive(former) {
 		return plan.Place{}, []string{former + ", which has the data of " + d.Record.Name + " from before, does not answer: switch it on; or choose another host with --on"}
 	}
-	if on == "" && slices.ContainsFunc(hosts, func(b plan.HostInfo) bool { return b.Host == former && (b.HasData || b.Absent != "" || b.Unfit != "") }) {
-		on = former
+	if named == "" && slices.ContainsFunc(hosts, func(host plan.HostInfo) bool {
+		return host.Host == former && (host.HasData || host.Unavailable != "" || host.Unfit != "")
+	}) {
+		named = former
 	}
-	if on == "" && len(with) > 1 {
-		return plan.Place{}, []string{strings.Join(with, " and ") + " have data of " + d.Record.Name + " from before: choose one with --on"}
+	if named == "" && len(withData) > 1 {
+		return plan.Place{}, []string{strings.Join(withData, " and ") + " have data of " + d.Record.Name + " from before: choose one with --on"}
 	}
-	if on == "" && len(with) == 1 {
-		on = with[0]
+	if named == "" && len(withData) == 1 {
+		named = withData[0]
 	}
-	if slices.Contains(with, on) {
-		d.Plan.Warnings = append(d.Plan.Warnings, on+" has data of "+d.Record.Name+" from before, which is used, with its accounts and passwords")
+	if slices.Contains(withData, named) {
+		d.Plan.Warnings = append(d.Plan.Warnings, named+" has data of "+d.Record.Name+" from before, which is used, with its accounts and passwords")
 		d.NewLogins = slices.DeleteFunc(d.NewLogins, func(l api.AppLogin) bool {
-			return slices.ContainsFunc(need.Questions, func(q api.AppQuestion) bool { return q.Once && storage.Same(q.Label, l.Label) })
+			return slices.ContainsFunc(need.Questions, func(q api.AppQuestion) bool { return q.Once && storage.EqualJSON(q.Label, l.Label) })
 		})
 	}
-	if i := slices.IndexFunc(hosts, func(b plan.HostInfo) bool { return b.Newest != nil }); i >= 0 && len(with) == 0 {
+	if i := slices.IndexFunc(hosts, func(b plan.HostInfo) bool { return b.Newest != nil }); i >= 0 && len(withData) == 0 {
 		d.Plan.Warnings = append(d.Plan.Warnings, d.Record.Name+" starts empty, and "+hosts[i].Host+" has copies from before: afterwards "+storage.RestoreCommand(d.Record.Name, " --dry-run")+" lists them")
 	}
-	for _, host := range with {
-		if host != on {
+	for _, host := range withData {
+		if host != named {
 			d.Plan.Warnings = append(d.Plan.Warnings, host+" has data of "+d.Record.Name+" from before, which is not used: --on "+host+" uses it")
 		}
 	}
-	return plan.Choose(hosts, need, on, copyOn)
+	return plan.ChooseHost(hosts, need, named, copyOn)
 }
 
+// planRemoval lists in the plan what a remove or purge deletes, and what it keeps.
 func (d *draft) planRemoval(ctx context.Context) error {
-	if !d.RequireHost() {
+	if !d.RequirePrimary() {
 		return nil
 	}
 	objects, err := loadRelease(ctx, d.Kube, d.Record.Name, &d.Record.Release)
-	for _, o := range objects {
-		if !o.Kept() && !d.Record.Removed {
-			d.Plan.Goes = append(d.Plan.Goes, o.Ref())
+	for _, object := range objects {
+		if !object.SurvivesRemoval() && !d.Record.Removed {
+			d.Plan.Goes = append(d.Plan.Goes, object.Ref())
 		}
 	}
 	purge := d.Request.Verb == api.VerbAppPurge
-	for _, p := range d.Record.Places {
-		where := steps.Dir(d.Record.Name, p.Disk) + " on " + p.Host
+	for _, place := range d.Record.Places {
+		where := steps.Dir(d.Record.Name, place.Disk) + " on " + place.Host
 		switch {
-		case purge && d.Hosts.Alive(p.Host):
+		case purge && d.Hosts.Alive(place.Host):
 			d.Plan.Goes = append(d.Plan.Goes, where)
 		case purge:
 			d.Plan.Stays = append(d.Plan.Stays, where+", which does not answer: delete it there by hand")

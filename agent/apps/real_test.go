@@ -43,7 +43,7 @@ func TestCatalogue(t *testing.T) {
 	for _, name := range shelf.Names() {
 		f, err := shelf.Find(name)
 		ok(t, err)
-		a := &tried{ctx, f, &task{storage.NewTerm(ctx, nil, client, "", NewWorkload).NewTask(&storage.Stored{Record: plan.Record{Name: name}})}}
+		a := &tried{ctx, f, &task{storage.NewController(ctx, nil, client, "", NewWorkload).NewTask(&storage.Stored{Record: plan.Record{Name: name}})}}
 		all = append(all, a)
 		t.Run(name, a.installAndUpdate)
 	}
@@ -63,12 +63,12 @@ type tried struct {
 }
 
 func (a *tried) installAndUpdate(t *testing.T) {
-	answers, wrong := a.f.Answer(nil, nil)
+	answers, wrong := a.f.ResolveAnswers(nil, nil)
 	if len(wrong) > 0 {
 		t.Fatalf("the defaults do not do: %v", wrong)
 	}
-	at := plan.Address{Host: a.Record.Name, Port: a.f.Door().NodePort}
-	ok(t, a.Kube.Apply(a.ctx, in(a.Record.Name, ""), folder.NamespaceOf(a.Record.Name, a.f.Level)))
+	at := plan.Address{Host: a.Record.Name, Port: a.f.MainPort().NodePort}
+	ok(t, a.Kube.Apply(a.ctx, namespacePath(a.Record.Name, ""), folder.NamespaceOf(a.Record.Name, a.f.Level)))
 	objects := a.f.Render(answers, at, "10.0.0.1")
 	a.applyRelease(t, objects)
 	first := a.versions(t)
@@ -77,14 +77,14 @@ func (a *tried) installAndUpdate(t *testing.T) {
 	}
 
 	// Pod Security judges pods, and only the controllers would make those.
-	ok(t, a.Kube.Create(a.ctx, in(a.Record.Name, "/serviceaccounts"), folder.New(a.Record.Name, "v1", "ServiceAccount", "default", folder.Object{}), nil))
+	ok(t, a.Kube.Create(a.ctx, namespacePath(a.Record.Name, "/serviceaccounts"), folder.NewObject(a.Record.Name, "v1", "ServiceAccount", "default", folder.Object{}), nil))
 	for _, o := range objects {
 		var d struct {
 			Spec struct{ Template struct{ Spec folder.Object } }
 		}
-		if text, _ := json.Marshal(o); o.Runs() && json.Unmarshal(text, &d) == nil {
+		if text, _ := json.Marshal(o); o.IsDeployment() && json.Unmarshal(text, &d) == nil {
 			try := func() error {
-				return a.Kube.Create(a.ctx, in(a.Record.Name, "/pods?dryRun=All"), folder.New(a.Record.Name, "v1", "Pod", "a", folder.Object{"spec": d.Spec.Template.Spec}), nil)
+				return a.Kube.Create(a.ctx, namespacePath(a.Record.Name, "/pods?dryRun=All"), folder.NewObject(a.Record.Name, "v1", "Pod", "a", folder.Object{"spec": d.Spec.Template.Spec}), nil)
 			}
 			ok(t, try())
 			d.Spec.Template.Spec["hostPID"] = true
@@ -100,7 +100,7 @@ func (a *tried) installAndUpdate(t *testing.T) {
 	ok(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), a.f.Version, "99.1")), &objects))
 	a.applyRelease(t, objects)
 	var d json.RawMessage
-	if ok(t, a.Kube.Get(a.ctx, deploymentsOf(a.Record.Name), &d)); !strings.Contains(string(d), "99.1") {
+	if ok(t, a.Kube.Get(a.ctx, deploymentsPath(a.Record.Name), &d)); !strings.Contains(string(d), "99.1") {
 		t.Error("the update has not changed the image")
 	}
 }
@@ -109,13 +109,13 @@ func (a *tried) installAndUpdate(t *testing.T) {
 func (a *tried) applyRelease(t *testing.T, objects []folder.Object) {
 	d := &draft{Draft: a.NewDraft(storage.Request{Order: api.Order{To: a.Record.Name}})}
 	for _, o := range objects {
-		ok(t, d.try(a.ctx, o, a.Record.Release.Number > 0))
+		ok(t, d.dryRun(a.ctx, o, a.Record.Release.Number > 0))
 	}
 	if len(d.Plan.Obstacles)+len(d.Plan.ByHand) > 0 {
 		t.Fatalf("refused: %q; changed by hand: %q", d.Plan.Obstacles, d.Plan.ByHand)
 	}
 	next := &plan.Release{Number: a.Record.Release.Number + 1, Level: a.f.Level}
-	a.Record.Work = &plan.Work{Verb: api.VerbAppUpdate, Next: next}
+	a.Record.Work = &plan.Work{Verb: api.VerbAppUpdate, NextRelease: next}
 	ok(t, saveRelease(a.ctx, a.Kube, a.Record.Name, next.Number, objects))
 	ok(t, a.apply(a.ctx))
 	a.Record.Release = *next

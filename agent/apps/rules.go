@@ -46,12 +46,12 @@ func (Rules) Begun(record *plan.Record) {
 	case api.VerbAppRemove, api.VerbAppPurge:
 		record.Removed = true
 	}
-	if record.Half == nil {
+	if record.PendingRelease == nil {
 		return
 	}
-	if start := slices.Index(work.Steps, plan.Start); start >= 0 && work.Next == nil {
+	if start := slices.Index(work.Steps, plan.Start); start >= 0 && work.NextRelease == nil {
 		// The committed release is applied again first. Next tells that step whose objects to delete.
-		work.Next = record.Half
+		work.NextRelease = record.PendingRelease
 		work.Steps = slices.Insert(work.Steps, start, StepApply)
 	}
 	if work.Verb == api.VerbAppUpdate { // A copy of this data would displace the good one.
@@ -65,9 +65,9 @@ func (Rules) StepDone(record *plan.Record) {
 	work := record.Work
 	switch {
 	case work.Step() == StepDirectory && work.Verb == api.VerbAppUpdate:
-		record.Half = work.Next
+		record.PendingRelease = work.NextRelease
 	case work.Step() == plan.Start && work.Completed(StepApply) && !appliesNext(work):
-		record.Half = nil
+		record.PendingRelease = nil
 	}
 }
 
@@ -79,7 +79,7 @@ func (Rules) Rollback(record *plan.Record) []string {
 	switch {
 	case install && record.Release.Number == 0: // A first install leaves nothing.
 		return []string{StepRemove, plan.Purge, plan.Forget}
-	case install && work.Next != nil: // The data of an earlier install stays.
+	case install && work.NextRelease != nil: // The data of an earlier install stays.
 		return []string{StepRemove}
 	case update && !slices.Contains(work.Steps, plan.CopyData): // It has made no copy to go back to.
 		return []string{plan.Stop}
@@ -97,20 +97,20 @@ func (Rules) IgnoresHostLoss(record *plan.Record, _ bool) bool {
 	if work == nil {
 		return false
 	}
-	undoesInstall := work.Verb == api.VerbAppInstall && work.Undoes != ""
+	undoesInstall := work.Verb == api.VerbAppInstall && work.RollbackReason != ""
 	return work.Verb == api.VerbAppRemove || work.Verb == api.VerbAppPurge || undoesInstall
 }
 
 // appliesNext reports whether the work applies its new release. A rollback and other verbs apply the committed one.
 func appliesNext(work *plan.Work) bool {
 	changesRelease := work.Verb == api.VerbAppInstall || work.Verb == api.VerbAppUpdate
-	return changesRelease && work.Next != nil && work.Undoes == ""
+	return changesRelease && work.NextRelease != nil && work.RollbackReason == ""
 }
 
 // appliedRelease returns the release whose objects should exist in Kubernetes, or nil if none should.
 func appliedRelease(record *plan.Record) *plan.Release {
 	if work := record.Work; work != nil && appliesNext(work) && work.Reached(StepApply) {
-		return work.Next
+		return work.NextRelease
 	}
 	if record.Removed || record.Release.Number == 0 {
 		return nil

@@ -31,8 +31,8 @@ type world struct {
 	mutant   string
 }
 
-func (w *world) hosts() plan.Hosts {
-	b := plan.Hosts{Alive: map[string]bool{}, Off: map[string]bool{}}
+func (w *world) hosts() plan.HostStates {
+	b := plan.HostStates{Alive: map[string]bool{}, Off: map[string]bool{}}
 	for _, n := range []string{"a", "b", "c"} {
 		b.Alive[n], b.Off[n] = !w.cut[n] && !w.off[n], w.off[n] || w.cut[n] && w.mutant == "silence counts as proof"
 	}
@@ -44,11 +44,11 @@ var errStep = errors.New("it failed")
 // step does what the master would. It fails if it needs a host that is away.
 func (w *world) step(name string) error {
 	r, alive := &w.r, w.hosts().Alive
-	work, on, to := r.Work, r.On.Host, r.Work.To.Host
+	work, on, to := r.Work, r.Primary.Host, r.Work.Target.Host
 	switch name {
 	case StepApply:
 		if w.applied = r.Release.Number; appliesNext(work) {
-			w.applied = work.Next.Number
+			w.applied = work.NextRelease.Number
 		}
 	case plan.Stop:
 		for n := range w.pods {
@@ -60,7 +60,7 @@ func (w *world) step(name string) error {
 			}
 		}
 	case plan.Start:
-		if _, has := w.data[on]; has && (r.Runs() || appliesNext(work)) && !w.off[on] {
+		if _, has := w.data[on]; has && (r.ShouldRun() || appliesNext(work)) && !w.off[on] {
 			w.pods[on] = true
 		}
 	case plan.CopyData:
@@ -69,7 +69,7 @@ func (w *world) step(name string) error {
 		}
 		w.retire(to)
 		if w.copies[to] = w.data[on]; to != on {
-			r.Copy = &plan.Copy{Place: work.To}
+			r.Copy = &plan.Copy{Place: work.Target}
 		}
 	case plan.Back:
 		if !alive[on] || !alive[to] {
@@ -84,7 +84,7 @@ func (w *world) step(name string) error {
 		if _, has := w.data[to]; !has || w.ticket[to] != work.Ticket {
 			w.data[to], w.ticket[to] = w.copies[to], work.Ticket
 		}
-		r.Copy = &plan.Copy{Place: work.To}
+		r.Copy = &plan.Copy{Place: work.Target}
 	case plan.Switch:
 		if work.Verb != api.VerbAppMove {
 			w.written = w.data[to].writes // the loss that a person has accepted
@@ -95,14 +95,14 @@ func (w *world) step(name string) error {
 
 func (w *world) retire(host string) {
 	for _, s := range w.r.Stale {
-		if s.Place.Host == host && host != w.r.On.Host {
-			if s.Same != nil {
+		if s.Place.Host == host && host != w.r.Primary.Host {
+			if s.EqualCopy != nil {
 				w.copies[host] = w.data[host]
 			}
 			delete(w.data, host)
 		}
 	}
-	w.r.Retired(host)
+	w.r.ClearStale(host)
 }
 
 // write lets the pods run, and checks the promises.
@@ -133,7 +133,7 @@ func (w *world) order(n int) {
 	verb := []api.Verb{api.VerbAppUpdate, api.VerbAppMove, api.VerbAppCopy, api.VerbAppStop, api.VerbAppStart}[w.IntN(5)]
 	to := plan.Place{Host: string(rune('a' + w.IntN(3)))}
 	// A way back that has failed is mended by a person, and is not modelled.
-	if !alive[r.On.Host] || !alive[to.Host] || to == r.On && verb != api.VerbAppUpdate || verb == api.VerbAppUpdate && r.Stopped || r.Half != nil {
+	if !alive[r.Primary.Host] || !alive[to.Host] || to == r.Primary && verb != api.VerbAppUpdate || verb == api.VerbAppUpdate && r.Stopped || r.PendingRelease != nil {
 		return
 	}
 	var next *plan.Release
@@ -151,7 +151,7 @@ func (w *world) order(n int) {
 
 func run(seed uint64, mutant string) (err error) {
 	a := plan.Place{Host: "a"}
-	w := &world{Rand: rand.New(rand.NewPCG(seed, 1)), r: plan.Record{On: a, Every: time.Hour, Release: plan.Release{Number: 1}}, applied: 1, mutant: mutant,
+	w := &world{Rand: rand.New(rand.NewPCG(seed, 1)), r: plan.Record{Primary: a, CopyInterval: time.Hour, Release: plan.Release{Number: 1}}, applied: 1, mutant: mutant,
 		data: map[string]content{"a": {}}, copies: map[string]content{}, ticket: map[string]string{}, cut: map[string]bool{}, off: map[string]bool{}, pods: map[string]bool{"a": true}}
 	for n := 0; n < 300 && err == nil; n++ {
 		switch r, host, dice := &w.r, string(rune('a'+w.IntN(3))), w.IntN(40); {
@@ -164,7 +164,7 @@ func run(seed uint64, mutant string) (err error) {
 			w.log = append(w.log, host+" cut")
 		case dice < 8:
 			w.off[host], w.cut[host] = false, false
-		case r.React(Rules{}, w.hosts(), fmt.Sprint(n)):
+		case r.HandleHostsOff(Rules{}, w.hosts(), fmt.Sprint(n)):
 			w.log = append(w.log, "react")
 		case r.Work == nil:
 			w.order(n)
@@ -180,7 +180,7 @@ func run(seed uint64, mutant string) (err error) {
 			}
 			w.log = append(w.log, step)
 		}
-		if err = w.write(); !w.r.Sound() {
+		if err = w.write(); !w.r.Valid() {
 			err = errors.New("the record is not sound")
 		}
 	}
@@ -206,12 +206,12 @@ func TestPromises(t *testing.T) {
 }
 
 func TestFailedInstallLeavesNothing(t *testing.T) {
-	r := plan.Record{On: plan.Place{Host: "a"}}
+	r := plan.Record{Primary: plan.Place{Host: "a"}}
 	r.Begin(Rules{}, api.VerbAppInstall, plan.Place{}, &plan.Release{Number: 1}, "t")
 	if r.Fail(Rules{}, "no image"); !slices.Equal(r.Work.Steps, []string{StepRemove, plan.Purge, plan.Forget}) {
 		t.Errorf("%v", r.Work)
 	}
-	r = plan.Record{On: plan.Place{Host: "a"}, Removed: true, Release: plan.Release{Number: 1}}
+	r = plan.Record{Primary: plan.Place{Host: "a"}, Removed: true, Release: plan.Release{Number: 1}}
 	r.Begin(Rules{}, api.VerbAppInstall, plan.Place{}, &plan.Release{Number: 2}, "t")
 	if r.Fail(Rules{}, "no image"); !slices.Equal(r.Work.Steps, []string{StepRemove}) || !r.Removed {
 		t.Errorf("data that was kept would go: %v", r.Work)

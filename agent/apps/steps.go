@@ -22,27 +22,28 @@ import (
 // task is a step for an application.
 type task struct{ *storage.Task }
 
+// Do runs one of the steps that storage leaves to applications.
 func (w *workload) Do(ctx context.Context, base *storage.Task, step string) error {
 	t := &task{base}
 	switch step {
 	case plan.Pull:
 		return t.pull(ctx)
 	case StepDirectory:
-		return t.OnHost(ctx, t.Record.On, steps.Make, steps.Args{Data: t.release().Data}, nil)
+		return t.RunOnHost(ctx, t.Record.Primary, steps.Make, steps.Args{Data: t.targetRelease().Data}, nil)
 	case StepApply:
-		return t.Until(ctx, storage.APILimit, t.apply)
+		return t.Retry(ctx, storage.APILimit, t.apply)
 	case plan.Commit:
 		_ = t.Kube.Delete(ctx, releasePath(t.Record.Name, t.Record.Release.Number-1)) // else it goes with the namespace
 		return nil
 	case StepRemove:
-		return t.Until(ctx, storage.APILimit, func(ctx context.Context) error { return t.prune(ctx, nil) })
+		return t.Retry(ctx, storage.APILimit, func(ctx context.Context) error { return t.prune(ctx, nil) })
 	case plan.Forget:
-		if why := t.Record.Work.Undoes; why != "" {
+		if why := t.Record.Work.RollbackReason; why != "" {
 			w.mu.Lock()
 			w.failed[t.Record.Name] = &api.AppFailure{Verb: t.Record.Work.Verb, Why: why}
 			w.mu.Unlock()
 		}
-		return t.Until(ctx, storage.APILimit, t.forget)
+		return t.Retry(ctx, storage.APILimit, t.forget)
 	}
 	return storage.UnknownStep(step)
 }
@@ -50,12 +51,12 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 // pull has the images fetched on the host that will run the application, and on the one that would take it over: the
 // internet may be away by then.
 func (t *task) pull(ctx context.Context) error {
-	first, second := t.Record.On, t.Record.Second
-	if t.Record.Work.Verb == api.VerbAppMove || t.Record.Work.Prefetches() {
-		first, second = t.Record.Work.To, plan.Place{}
+	first, second := t.Record.Primary, t.Record.CopyTarget
+	if t.Record.Work.Verb == api.VerbAppMove || t.Record.Work.IsPrefetch() {
+		first, second = t.Record.Work.Target, plan.Place{}
 	}
 	var objects []folder.Object
-	err := t.Until(ctx, storage.APILimit, func(ctx context.Context) (err error) { objects, err = t.wanted(ctx); return err })
+	err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) (err error) { objects, err = t.targetObjects(ctx); return err })
 	if err == nil {
 		err = t.pullOn(ctx, first, objects)
 	}
@@ -67,76 +68,80 @@ func (t *task) pull(ctx context.Context) error {
 	return err
 }
 
-// pullOn first applies the Secrets with which the images are pulled.
-func (t *task) pullOn(ctx context.Context, at plan.Place, objects []folder.Object) error {
+// pullOn fetches the images of some objects on a host, after applying the Secrets that the registry needs.
+func (t *task) pullOn(ctx context.Context, place plan.Place, objects []folder.Object) error {
 	templates := folder.TemplatesOf(objects)
-	for _, o := range objects {
-		if o.Kind() != "Secret" || !slices.Contains(templates.PullSecrets(), o.Name()) {
+	for _, object := range objects {
+		if object.Kind() != "Secret" || !slices.Contains(templates.PullSecrets(), object.Name()) {
 			continue
 		}
-		if err := t.Until(ctx, storage.APILimit, func(ctx context.Context) error { return t.applyObject(ctx, o) }); err != nil {
+		if err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) error { return t.applyObject(ctx, object) }); err != nil {
 			return err
 		}
 	}
 	// A new namespace forbids pods until it has its ServiceAccount.
-	return t.Pull(ctx, at, templates, false)
+	return t.PullImages(ctx, place, templates, false)
 }
 
-// release returns the one that the work applies.
-func (t *task) release() *plan.Release {
+// targetRelease returns the release that the work applies: the new one, or in a rollback the committed one.
+func (t *task) targetRelease() *plan.Release {
 	if appliesNext(t.Record.Work) {
-		return t.Record.Work.Next
+		return t.Record.Work.NextRelease
 	}
 	return &t.Record.Release
 }
 
-// wanted returns the objects of that release.
-func (t *task) wanted(ctx context.Context) ([]folder.Object, error) {
-	objects, err := loadRelease(ctx, t.Kube, t.Record.Name, t.release())
+// targetObjects loads the objects of the release that the work applies. A missing Secret is a permanent error.
+func (t *task) targetObjects(ctx context.Context) ([]folder.Object, error) {
+	objects, err := loadRelease(ctx, t.Kube, t.Record.Name, t.targetRelease())
 	if err == nil && objects == nil {
-		err = wait.Permanent(fmt.Errorf("its Secret %s was deleted: `sudo relevo app update %s` makes it again", releaseName(t.release().Number), t.Record.Name))
+		err = wait.Permanent(fmt.Errorf("its Secret %s was deleted: `sudo relevo app update %s` makes it again", releaseName(t.targetRelease().Number), t.Record.Name))
 	}
 	return objects, err
 }
 
-func (t *task) applyObject(ctx context.Context, o folder.Object) error {
-	path, err := objectPath(ctx, t.Kube, folder.Namespace(t.Record.Name), o)
+// applyObject creates or updates an object in the application's namespace.
+func (t *task) applyObject(ctx context.Context, object folder.Object) error {
+	path, err := objectPath(ctx, t.Kube, folder.Namespace(t.Record.Name), object)
 	if err == nil {
-		err = t.Kube.Apply(ctx, path, o)
+		err = t.Kube.Apply(ctx, path, object)
 	}
 	if err != nil {
-		return fmt.Errorf("apply %s: %w", o.Ref(), err)
+		return fmt.Errorf("apply %s: %w", object.Ref(), err)
 	}
 	return nil
 }
 
+// apply makes Kubernetes have exactly the objects of the work's release. No pod can start until the step Start.
 func (t *task) apply(ctx context.Context) error {
-	objects, err := t.wanted(ctx)
+	objects, err := t.targetObjects(ctx)
 	if err != nil {
 		return err
 	}
 	// A new Deployment gets a pod at once, and the data may have changed its host while the application was removed.
-	if err := t.Label(ctx, ""); err != nil {
+	if err := t.SetDataLabel(ctx, ""); err != nil {
 		return err
 	}
 	// First, since a node port may go from one Service to another.
 	if err := t.prune(ctx, objects); err != nil {
 		return err
 	}
-	return t.applyObjects(ctx, t.release(), objects)
+	return t.applyObjects(ctx, t.targetRelease(), objects)
 }
 
+// applyObjects applies the namespace, the PersistentVolume, its claim, and then the objects of a release. If an old
+// volume is in the way, it deletes that and fails, so that the caller retries.
 func (t *task) applyObjects(ctx context.Context, release *plan.Release, objects []folder.Object) error {
-	if err := t.Kube.Apply(ctx, in(t.Record.Name, ""), folder.NamespaceOf(t.Record.Name, release.Level)); err != nil {
+	if err := t.Kube.Apply(ctx, namespacePath(t.Record.Name, ""), folder.NamespaceOf(t.Record.Name, release.Level)); err != nil {
 		return err
 	}
 	volume, claim := folder.VolumeOf(t.Record.Name, steps.Path(t.Record.Name))
 	path := "/api/v1/persistentvolumes/" + volume.Name()
-	var was storage.Metadata
-	if err := t.Kube.Get(ctx, path, &was); err != nil {
+	var existing storage.Metadata
+	if err := t.Kube.Get(ctx, path, &existing); err != nil {
 		return err
 	}
-	if was.Status.Phase == "Released" || was.Metadata.DeletionTimestamp != "" { // It would take no other claim.
+	if existing.Status.Phase == "Released" || existing.Metadata.DeletionTimestamp != "" { // It would take no other claim.
 		if err := t.Kube.Delete(ctx, path); err != nil {
 			return err
 		}
@@ -145,26 +150,26 @@ func (t *task) applyObjects(ctx context.Context, release *plan.Release, objects 
 	if err := t.Kube.Apply(ctx, path, volume); err != nil {
 		return err
 	}
-	for _, o := range append([]folder.Object{claim}, objects...) {
-		if err := t.applyObject(ctx, o); err != nil {
+	for _, object := range append([]folder.Object{claim}, objects...) {
+		if err := t.applyObject(ctx, object); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// prune deletes what relevo has applied, but for some objects and the answers.
-func (t *task) prune(ctx context.Context, but []folder.Object) error {
+// prune deletes the objects of the record's releases, except for those in keep, the answers and the passwords.
+func (t *task) prune(ctx context.Context, keep []folder.Object) error {
 	for _, release := range t.Record.Releases() {
 		objects, err := loadRelease(ctx, t.Kube, t.Record.Name, release)
 		if err != nil {
 			return err
 		}
-		for _, o := range objects {
-			if o.Kept() || slices.ContainsFunc(but, func(k folder.Object) bool { return k.Ref() == o.Ref() }) {
+		for _, object := range objects {
+			if object.SurvivesRemoval() || slices.ContainsFunc(keep, func(k folder.Object) bool { return k.Ref() == object.Ref() }) {
 				continue
 			}
-			path, err := objectPath(ctx, t.Kube, folder.Namespace(t.Record.Name), o)
+			path, err := objectPath(ctx, t.Kube, folder.Namespace(t.Record.Name), object)
 			if err == nil {
 				err = t.Kube.Delete(ctx, path)
 			}
@@ -176,7 +181,8 @@ func (t *task) prune(ctx context.Context, but []folder.Object) error {
 	return nil
 }
 
-func deploymentsOf(name string) string {
+// deploymentsPath returns the API path of an application's Deployments.
+func deploymentsPath(name string) string {
 	return "/apis/apps/v1/namespaces/" + folder.Namespace(name) + "/deployments"
 }
 
@@ -196,20 +202,21 @@ type deployment struct {
 // scale scales the Deployments, and returns them as they were.
 func (t *task) scale(ctx context.Context, replicas int) ([]deployment, error) {
 	var list struct{ Items []deployment }
-	err := t.Kube.Get(ctx, deploymentsOf(t.Record.Name)+"?labelSelector="+folder.Label, &list)
+	err := t.Kube.Get(ctx, deploymentsPath(t.Record.Name)+"?labelSelector="+folder.Label, &list)
 	for _, d := range list.Items {
 		if d.Spec.Replicas != replicas {
-			err = cmp.Or(err, t.Kube.Merge(ctx, deploymentsOf(t.Record.Name)+"/"+d.Metadata.Name+"/scale", folder.Object{"spec": folder.Object{"replicas": replicas}}, nil))
+			err = cmp.Or(err, t.Kube.Merge(ctx, deploymentsPath(t.Record.Name)+"/"+d.Metadata.Name+"/scale", folder.Object{"spec": folder.Object{"replicas": replicas}}, nil))
 		}
 	}
 	return list.Items, err
 }
 
+// start labels the primary's Node, and scales the Deployments to one unless the application is to stay stopped.
 func (t *task) start(ctx context.Context) error {
-	if err := t.LabelHost(ctx); err != nil {
+	if err := t.LabelPrimary(ctx); err != nil {
 		return err
 	}
-	if !t.Record.Runs() && !appliesNext(t.Record.Work) {
+	if !t.Record.ShouldRun() && !appliesNext(t.Record.Work) {
 		return nil
 	}
 	all, err := t.scale(ctx, 1)
@@ -219,7 +226,8 @@ func (t *task) start(ctx context.Context) error {
 	return err
 }
 
-// endPods succeeds when no pod is left. It waits for the kubelet's word, unless it is forced or the Node is out of service.
+// endPods scales the Deployments to zero and deletes their pods. It returns nil only when none is left and none can
+// appear, so callers retry it. With force it does not wait for the kubelet.
 func (t *task) endPods(ctx context.Context, force bool) error {
 	all, err := t.scale(ctx, 0)
 	if err != nil {
@@ -240,18 +248,19 @@ func (t *task) endPods(ctx context.Context, force bool) error {
 	return errors.New("waiting for the end of a pod that has no Node yet")
 }
 
-// await waits until each Deployment has a pod that is ready, and the virtual IP leads there.
+// await waits until each Deployment has a ready pod. It then warns if the application does not answer at the virtual
+// IP.
 func (t *task) await(ctx context.Context) error {
-	if !t.Record.Runs() && !appliesNext(t.Record.Work) {
+	if !t.Record.ShouldRun() && !appliesNext(t.Record.Work) {
 		return nil
 	}
-	err := t.Until(ctx, storage.StartLimit, func(ctx context.Context) error {
+	err := t.Retry(ctx, storage.StartLimit, func(ctx context.Context) error {
 		var list struct{ Items []deployment }
 		pods, err := t.Kube.Pods(ctx, folder.Namespace(t.Record.Name), folder.Label)
 		if err != nil {
 			return err
 		}
-		if err := t.Kube.Get(ctx, deploymentsOf(t.Record.Name)+"?labelSelector="+folder.Label, &list); err != nil {
+		if err := t.Kube.Get(ctx, deploymentsPath(t.Record.Name)+"?labelSelector="+folder.Label, &list); err != nil {
 			return err
 		}
 		pods = slices.DeleteFunc(pods, func(p kube.Pod) bool { return p.Metadata.DeletionTimestamp != "" })
@@ -262,20 +271,21 @@ func (t *task) await(ctx context.Context) error {
 				}
 			}
 		}
-		return t.PodsReady(ctx, pods, max(1, len(list.Items)), t.Record.Work.Verb == api.VerbAppMove)
+		return t.CheckPodsReady(ctx, pods, max(1, len(list.Items)), t.Record.Work.Verb == api.VerbAppMove)
 	})
-	door := net.JoinHostPort(t.VIP, strconv.Itoa(t.release().Address.Port))
-	if err == nil && t.Until(ctx, nodePortTimeout, func(ctx context.Context) error { return t.Hosts.Reach(ctx, door, time.Second) }) != nil {
-		t.Warn("its pod is ready, but nothing answers at " + door + ": check the targetPort of its Service, and that the master has kube-proxy and a pod network")
+	address := net.JoinHostPort(t.VIP, strconv.Itoa(t.targetRelease().Address.Port))
+	if err == nil && t.Retry(ctx, nodePortTimeout, func(ctx context.Context) error { return t.Hosts.Reach(ctx, address, time.Second) }) != nil {
+		t.Warn("its pod is ready, but nothing answers at " + address + ": check the targetPort of its Service, and that the master has kube-proxy and a pod network")
 	}
 	return err
 }
 
-// forget deletes what is left in Kubernetes. The record goes last, so that the next master would go on.
+// forget deletes the application's Node label, volume, namespace and record. The record goes last, so that the next
+// master would continue.
 func (t *task) forget(ctx context.Context) error {
 	t.Tombstone(ctx)
-	err := t.Label(ctx, "")
-	for _, path := range []string{"/api/v1/persistentvolumes/" + steps.VolumeName(t.Record.Name), in(t.Record.Name, ""), in(t.Record.Name, "/configmaps/"+recordName)} {
+	err := t.SetDataLabel(ctx, "")
+	for _, path := range []string{"/api/v1/persistentvolumes/" + steps.VolumeName(t.Record.Name), namespacePath(t.Record.Name, ""), namespacePath(t.Record.Name, "/configmaps/"+recordName)} {
 		if err == nil || kube.IsConflict(err) { // a namespace that is being deleted
 			err = t.Kube.Delete(ctx, path)
 		}

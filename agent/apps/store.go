@@ -16,41 +16,46 @@ const releaseKey = "objects.json"
 
 type secret struct{ Data map[string][]byte }
 
-func releasePath(name string, number int) string { return in(name, "/secrets/"+releaseName(number)) }
+// releasePath returns the API path of the Secret with the objects of a release.
+func releasePath(name string, number int) string {
+	return namespacePath(name, "/secrets/"+releaseName(number))
+}
 
+// releaseName returns the name of the Secret with the objects of a release.
 func releaseName(number int) string { return "relevo-release-" + strconv.Itoa(number) }
 
-// saveRelease stores objects in a Secret, since they have the passwords.
+// saveRelease stores the objects of a release. They include passwords, so they go into a Secret.
 func saveRelease(ctx context.Context, client storage.Kubernetes, name string, number int, objects []folder.Object) error {
 	text, err := json.Marshal(objects)
 	if err != nil {
 		return err
 	}
-	return client.Apply(ctx, releasePath(name, number), folder.New(name, "v1", "Secret", releaseName(number), folder.Object{"data": map[string][]byte{releaseKey: text}}))
+	return client.Apply(ctx, releasePath(name, number), folder.NewObject(name, "v1", "Secret", releaseName(number), folder.Object{"data": map[string][]byte{releaseKey: text}}))
 }
 
-// loadRelease returns those of a release; none for one that is not stored.
-func loadRelease(ctx context.Context, client storage.Kubernetes, name string, r *plan.Release) (objects []folder.Object, err error) {
-	if r == nil || r.Number == 0 {
+// loadRelease returns the stored objects of a release, or nil if there are none.
+func loadRelease(ctx context.Context, client storage.Kubernetes, name string, release *plan.Release) (objects []folder.Object, err error) {
+	if release == nil || release.Number == 0 {
 		return nil, nil
 	}
 	var s secret
-	if err = client.Get(ctx, releasePath(name, r.Number), &s); err == nil && s.Data != nil {
+	if err = client.Get(ctx, releasePath(name, release.Number), &s); err == nil && s.Data != nil {
 		err = json.Unmarshal(s.Data[releaseKey], &objects)
 	}
 	return objects, err
 }
 
-// objectPath returns that of an object of an application.
-func objectPath(ctx context.Context, client storage.Kubernetes, namespace string, o folder.Object) (string, error) {
-	list, err := client.ListPath(ctx, namespace, o.APIVersion(), o.Kind())
-	return list + "/" + o.Name(), err
+// objectPath returns the API path of an object in a namespace.
+func objectPath(ctx context.Context, client storage.Kubernetes, namespace string, object folder.Object) (string, error) {
+	list, err := client.ListPath(ctx, namespace, object.APIVersion(), object.Kind())
+	return list + "/" + object.Name(), err
 }
 
-func (t *workload) Objects(ctx context.Context, r *plan.Record) (json.RawMessage, error) {
+// Objects returns the objects of the record's releases as JSON. The hosts save that beside the record, for Rebuild.
+func (w *workload) Objects(ctx context.Context, record *plan.Record) (json.RawMessage, error) {
 	releases := map[int][]folder.Object{} // by number
-	for _, release := range r.Releases() {
-		objects, err := loadRelease(ctx, t.env.Kube, r.Name, release)
+	for _, release := range record.Releases() {
+		objects, err := loadRelease(ctx, w.env.Kube, record.Name, release)
 		if err != nil {
 			return nil, err
 		}
@@ -61,22 +66,25 @@ func (t *workload) Objects(ctx context.Context, r *plan.Record) (json.RawMessage
 	return json.Marshal(releases)
 }
 
-func (*workload) Rebuild(ctx context.Context, t *storage.Task, newer *storage.Testimony) error {
+// Rebuild gives Kubernetes the objects of a newer record from the hosts' disks, after a restore of the cluster.
+func (*workload) Rebuild(ctx context.Context, current *storage.Task, newer *storage.SavedRecord) error {
 	var releases map[int][]folder.Object
 	_ = json.Unmarshal(newer.Objects, &releases) // They are left out if they are too large.
-	return (&task{t}).rebuild(ctx, &newer.Record, releases)
+	return (&task{current}).rebuild(ctx, &newer.Record, releases)
 }
 
-// rebuild gives Kubernetes the objects of a newer record, and leaves no pod.
-func (t *task) rebuild(ctx context.Context, r *plan.Record, releases map[int][]folder.Object) error {
-	if err := t.Label(ctx, ""); err != nil {
+// rebuild replaces the objects of the task's outdated record by those of a newer one, and ends all pods. releases has
+// the saved objects by release number. If they are missing or refused, the newer record is marked as an interrupted
+// update.
+func (t *task) rebuild(ctx context.Context, record *plan.Record, releases map[int][]folder.Object) error {
+	if err := t.SetDataLabel(ctx, ""); err != nil {
 		return err
 	}
-	if err := t.Kube.Apply(ctx, in(t.Record.Name, ""), folder.NamespaceOf(t.Record.Name, r.Shown().Level)); err != nil {
+	if err := t.Kube.Apply(ctx, namespacePath(t.Record.Name, ""), folder.NamespaceOf(t.Record.Name, record.DisplayRelease().Level)); err != nil {
 		return err
 	}
 	var objects []folder.Object
-	release := appliedRelease(r)
+	release := appliedRelease(record)
 	if release != nil {
 		objects = releases[release.Number]
 	}
@@ -86,7 +94,7 @@ func (t *task) rebuild(ctx context.Context, r *plan.Record, releases map[int][]f
 			return err
 		}
 	case release.Number != t.Record.Release.Number: // The old image must not get the data.
-		r.Work, r.Half = nil, release
+		record.Work, record.PendingRelease = nil, release
 	}
 	for number, objects := range releases {
 		if err := saveRelease(ctx, t.Kube, t.Record.Name, number, objects); err != nil {
@@ -96,11 +104,11 @@ func (t *task) rebuild(ctx context.Context, r *plan.Record, releases map[int][]f
 	if objects != nil {
 		err := t.applyObjects(ctx, release, objects)
 		if kube.Refused(err) {
-			r.Work, r.Half = nil, release
-			r.Failed = &api.AppFailure{Verb: api.VerbAppUpdate, Why: err.Error()}
+			record.Work, record.PendingRelease = nil, release
+			record.Failed = &api.AppFailure{Verb: api.VerbAppUpdate, Why: err.Error()}
 		} else if err != nil {
 			return err
 		}
 	}
-	return t.Until(ctx, storage.APILimit, func(ctx context.Context) error { return t.endPods(ctx, true) })
+	return t.Retry(ctx, storage.APILimit, func(ctx context.Context) error { return t.endPods(ctx, true) })
 }

@@ -34,49 +34,60 @@ func NewWorkload(env storage.Env) storage.Workload {
 	return &workload{env: env, failed: map[string]*api.AppFailure{}}
 }
 
-// in returns the path of objects of the core group in the namespace of an application.
-func in(name, rest string) string { return "/api/v1/namespaces/" + folder.Namespace(name) + rest }
-
-func (*workload) Names(name string) (storage.Names, bool) {
-	return storage.Names{Namespace: folder.Namespace(name), NodeLabel: folder.NodeLabel(name), Record: in(name, "/configmaps/"+recordName),
-		RecordLabels: map[string]string{folder.Label: name}, Repair: "take the change back, or delete that namespace and install again, which keeps the data",
-		GiveUp: api.AppCommand("remove", name, "--purge"), PendingAdvice: interruptedUpdateAdvice(name)}, folder.ValidName(name)
+// namespacePath returns the API path of an application's namespace, followed by rest.
+func namespacePath(name, rest string) string {
+	return "/api/v1/namespaces/" + folder.Namespace(name) + rest
 }
 
+// Names returns the Kubernetes names of an application, and whether an application can have this name.
+func (*workload) Names(name string) (storage.Names, bool) {
+	return storage.Names{Namespace: folder.Namespace(name), NodeLabel: folder.NodeLabel(name), Record: namespacePath(name, "/configmaps/"+recordName),
+		RecordLabels: map[string]string{folder.Label: name}, RepairAdvice: "take the change back, or delete that namespace and install again, which keeps the data",
+		GiveUpCommand: api.AppCommand("remove", name, "--purge"), PendingAdvice: interruptedUpdateAdvice(name)}, folder.ValidName(name)
+}
+
+// RecordQuery returns the API path that lists the records of all applications.
 func (*workload) RecordQuery() string {
 	return "/api/v1/configmaps?labelSelector=" + folder.Label + "&fieldSelector=metadata.name=" + recordName
 }
 
-func (*workload) Run(context.Context)                                   {}
-func (*workload) Problems([]plan.Record) []api.Problem                  { return nil }
+// Run returns at once: applications need no background work.
+func (*workload) Run(context.Context) {}
+
+// Problems returns none: storage finds all problems of applications.
+func (*workload) Problems([]plan.Record) []api.Problem { return nil }
+
+// Maintain does nothing: an idle application needs only its copies.
 func (*workload) Maintain(context.Context, *storage.Task) (bool, error) { return false, nil }
 
-// MarkMisfits marks none: app.yaml has all that an application needs.
-func (*workload) MarkMisfits(context.Context, *plan.Record, []plan.HostInfo, []kube.Node) error {
+// MarkUnfitHosts marks no host: an application's needs are all in its record, where storage checks them.
+func (*workload) MarkUnfitHosts(context.Context, *plan.Record, []plan.HostInfo, []kube.Node) error {
 	return nil
 }
 
-// Tied finds nothing: an application has no other claim.
-func (*workload) Tied(context.Context, *plan.Record, plan.Place) (string, error) { return "", nil }
+// WhyPinned returns "": an application has no other claim that could tie its pods to a host.
+func (*workload) WhyPinned(context.Context, *plan.Record, plan.Place) (string, error) { return "", nil }
 
-func (t *workload) Pods(ctx context.Context, r *plan.Record) ([]kube.Pod, error) {
-	return t.env.Kube.Pods(ctx, folder.Namespace(r.Name), folder.Label)
+// Pods returns the pods of an application.
+func (w *workload) Pods(ctx context.Context, record *plan.Record) ([]kube.Pod, error) {
+	return w.env.Kube.Pods(ctx, folder.Namespace(record.Name), folder.Label)
 }
 
-func (t *workload) Templates(ctx context.Context, r *plan.Record) (podspec.Templates, error) {
-	all, err := t.templates(ctx, deploymentsOf(r.Name))
-	return all[folder.Namespace(r.Name)], err
+// Templates returns the pod templates of an application's Deployments.
+func (w *workload) Templates(ctx context.Context, record *plan.Record) (podspec.Templates, error) {
+	all, err := w.templatesByNamespace(ctx, deploymentsPath(record.Name))
+	return all[folder.Namespace(record.Name)], err
 }
 
-// templates returns those of the applications' Deployments in a collection, by namespace.
-func (t *workload) templates(ctx context.Context, path string) (map[string]podspec.Templates, error) {
+// templatesByNamespace returns the pod templates of relevo's Deployments below an API path.
+func (w *workload) templatesByNamespace(ctx context.Context, path string) (map[string]podspec.Templates, error) {
 	var list struct {
 		Items []struct {
 			Metadata struct{ Namespace string }
 			Spec     struct{ Template podspec.Template }
 		}
 	}
-	err := t.env.Kube.Get(ctx, path+"?labelSelector="+folder.Label, &list)
+	err := w.env.Kube.Get(ctx, path+"?labelSelector="+folder.Label, &list)
 	all := map[string]podspec.Templates{}
 	for _, d := range list.Items {
 		all[d.Metadata.Namespace] = append(all[d.Metadata.Namespace], d.Spec.Template)
@@ -84,51 +95,58 @@ func (t *workload) templates(ctx context.Context, path string) (map[string]podsp
 	return all, err
 }
 
-func (t *workload) Stop(ctx context.Context, s *storage.Task) error {
-	return (&task{s}).endPods(ctx, false)
+// Stop makes one attempt to end the application's pods gracefully, and returns nil when none is left.
+func (w *workload) Stop(ctx context.Context, current *storage.Task) error {
+	return (&task{current}).endPods(ctx, false)
 }
-func (t *workload) Start(ctx context.Context, s *storage.Task) error { return (&task{s}).start(ctx) }
-func (t *workload) Await(ctx context.Context, s *storage.Task) error { return (&task{s}).await(ctx) }
 
-func (t *workload) States(ctx context.Context) (states []api.App, err error) {
-	all, err := t.list(ctx)
+// Start lets the application's pods start on the primary.
+func (w *workload) Start(ctx context.Context, s *storage.Task) error { return (&task{s}).start(ctx) }
+
+// Await waits until the application's pods are ready.
+func (w *workload) Await(ctx context.Context, s *storage.Task) error { return (&task{s}).await(ctx) }
+
+// States returns the status of each installed application.
+func (w *workload) States(ctx context.Context) (states []api.App, err error) {
+	all, err := w.list(ctx)
 	for _, a := range all {
 		states = append(states, a.App)
 	}
 	return states, err
 }
 
-// list tells how the installed applications are.
-func (t *workload) list(ctx context.Context) (out []installed, err error) {
-	all, err := t.env.Records.List(ctx, t.RecordQuery())
+// list returns the status of each installed application, and of installs that have failed and left no record. It
+// starts a worker for a record that has none.
+func (w *workload) list(ctx context.Context) (out []installed, err error) {
+	all, err := w.env.Records.List(ctx, w.RecordQuery())
 	if err != nil {
 		return nil, err
 	}
 	var pods []kube.Pod
 	var templates map[string]podspec.Templates
 	if len(all) > 0 {
-		if pods, err = t.env.Kube.Pods(ctx, "", folder.Label); err != nil {
+		if pods, err = w.env.Kube.Pods(ctx, "", folder.Label); err != nil {
 			return nil, err
 		}
-		if templates, err = t.templates(ctx, "/apis/apps/v1/deployments"); err != nil {
+		if templates, err = w.templatesByNamespace(ctx, "/apis/apps/v1/deployments"); err != nil {
 			return nil, err
 		}
 	}
-	for _, s := range all {
-		own := slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool { return p.Metadata.Namespace != folder.Namespace(s.Name) })
-		a := t.env.Records.Describe(&s.Record, own)
-		if a.State == api.AppDown && s.Half == nil && t.env.Hosts.Alive(s.On.Host) && storage.LacksNode(ctx, t.env.Kube, s.On) {
-			a.Why = s.On.Host + ", which has its data, is not a Node any more: `sudo relevo app move " + s.Name + "` moves it without loss"
+	for _, stored := range all {
+		own := slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool { return p.Metadata.Namespace != folder.Namespace(stored.Name) })
+		app := w.env.Records.Describe(&stored.Record, own)
+		if app.State == api.AppDown && stored.PendingRelease == nil && w.env.Hosts.Alive(stored.Primary.Host) && storage.LacksNode(ctx, w.env.Kube, stored.Primary) {
+			app.Why = stored.Primary.Host + ", which has its data, is not a Node any more: `sudo relevo app move " + stored.Name + "` moves it without loss"
 		}
-		storage.AddUncopied(&a, templates[folder.Namespace(s.Name)])
-		out = append(out, installed{a, s.Shown().Sum})
-		if !t.env.Records.Watches(s.Name) { // a person has restored its namespace
-			t.env.Records.Enqueue(s.Name)
+		storage.AddUncopied(&app, templates[folder.Namespace(stored.Name)])
+		out = append(out, installed{app, stored.DisplayRelease().Sum})
+		if !w.env.Records.HasWorker(stored.Name) { // a person has restored its namespace
+			w.env.Records.Enqueue(stored.Name)
 		}
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for name, failure := range t.failed {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for name, failure := range w.failed {
 		if !slices.ContainsFunc(all, func(s *storage.Stored) bool { return s.Name == name }) {
 			out = append(out, installed{App: api.App{Name: name, AppInfo: api.AppInfo{Title: api.Words{"en": name}}, State: api.AppAvailable, Failed: failure}})
 		}

@@ -20,12 +20,12 @@ import (
 // longestRetry limits the back-off after failed copies, each of which may have paused the application in vain.
 const longestRetry = 6 * time.Hour
 
-// routine retires stale data, and makes the copy that is due. It returns the time until the next one.
-func (t *Task) routine(ctx context.Context, b plan.Hosts) (time.Duration, error) {
-	a := t.worker
-	t.controller.remember(a, func(m *memo) {
-		if m.recheck {
-			m.recheck, a.due, a.retry = false, time.Time{}, time.Time{}
+// maintainCopies retires stale data, and makes the copy that is due. It returns the time until the next one.
+func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.Duration, error) {
+	w := t.worker
+	t.controller.updateState(w, func(state *workerState) {
+		if state.recheck {
+			state.recheck, w.nextCopyAt, w.retryAt = false, time.Time{}, time.Time{}
 		}
 	})
 	if slices.ContainsFunc(t.Record.Asides, plan.Aside.Uncompared) {
@@ -34,24 +34,26 @@ func (t *Task) routine(ctx context.Context, b plan.Hosts) (time.Duration, error)
 		}
 		return 0, t.save(ctx)
 	}
-	if pause := time.Until(a.retry); pause > 0 {
+	if pause := time.Until(w.retryAt); pause > 0 {
 		return pause, nil
 	}
-	stale := slices.IndexFunc(t.Record.Stale, func(s plan.Stale) bool { return b.Alive[s.Place.Host] && time.Since(a.retireFailed) > RetryAfter })
-	replace := !t.Record.Chosen && (t.Record.Second.Host == "" || b.Off[t.Record.Second.Host] || t.secondOverdue(b)) || t.Hosts.WasRemoved(t.Record.Second.Host)
-	due := t.Record.Copy == nil || t.Record.Copy.Place.Host != t.Record.Second.Host || !time.Now().Before(a.due)
+	stale := slices.IndexFunc(t.Record.Stale, func(s plan.StaleData) bool {
+		return hosts.Alive[s.Place.Host] && time.Since(w.retireFailedAt) > RetryAfter
+	})
+	replace := !t.Record.CopyTargetPinned && (t.Record.CopyTarget.Host == "" || hosts.Off[t.Record.CopyTarget.Host] || t.copyTargetOverdue(hosts)) || t.Hosts.WasRemoved(t.Record.CopyTarget.Host)
+	due := t.Record.Copy == nil || t.Record.Copy.Place.Host != t.Record.CopyTarget.Host || !time.Now().Before(w.nextCopyAt)
 	switch {
 	case stale >= 0:
-	case !t.Record.Copies() && !(a.last && t.Record.Half == nil) || !b.Alive[t.Record.On.Host]:
+	case !t.Record.WantsCopies() && !(w.needsFinalCopy && t.Record.PendingRelease == nil) || !hosts.Alive[t.Record.Primary.Host]:
 		return forever, nil
 	case !due && !replace:
-		return time.Until(a.due), nil
-	case t.Record.Leased() && !replace && t.controller.rest(t.Record) > 0:
-		return t.controller.rest(t.Record), nil
+		return time.Until(w.nextCopyAt), nil
+	case t.Record.NeedsLease() && !replace && t.controller.cooldown(t.Record) > 0:
+		return t.controller.cooldown(t.Record), nil
 	}
 	select {
-	case t.controller.copying <- struct{}{}:
-		defer func() { <-t.controller.copying }()
+	case t.controller.copySlots <- struct{}{}:
+		defer func() { <-t.controller.copySlots }()
 	case <-ctx.Done():
 		return 0, nil
 	}
@@ -59,101 +61,108 @@ func (t *Task) routine(ctx context.Context, b plan.Hosts) (time.Duration, error)
 	var err error
 	switch {
 	case stale >= 0:
-		err = t.retire(ctx, t.Record.Stale[stale].Place.Host)
+		err = t.retireStaleData(ctx, t.Record.Stale[stale].Place.Host)
 	case replace:
-		err = t.chooseSecond(ctx)
+		err = t.replaceCopyTarget(ctx)
 	default:
-		if LacksNode(ctx, t.Kube, t.Record.Second) && t.chooseSecond(ctx) != nil { // A copy there is still better than none.
-			t.Warn(t.Record.Second.Host + ", which gets its copies, cannot run it: " + notANode)
+		if LacksNode(ctx, t.Kube, t.Record.CopyTarget) && t.replaceCopyTarget(ctx) != nil { // A copy there is still better than none.
+			t.Warn(t.Record.CopyTarget.Host + ", which gets its copies, cannot run it: " + notANode)
 		}
-		err = t.copyTo(ctx, t.Record.Second)
+		err = t.copyTo(ctx, t.Record.CopyTarget)
 	}
 	switch {
 	case ctx.Err() != nil || steps.CodeOf(err) == steps.CodeOutdated:
 		return 0, err
 	case err != nil && stale >= 0: // That host's trouble must not stop the copies.
-		t.Hosts.WarnOnce("the former data of "+api.AppSubject(a.name)+" is not put aside", err)
-		a.retireFailed = time.Now()
+		t.Hosts.WarnOnce("the former data of "+api.AppSubject(w.name)+" is not put aside", err)
+		w.retireFailedAt = time.Now()
 	case err != nil:
-		t.Hosts.WarnOnce("the data of "+api.AppSubject(a.name)+" is not copied", err)
-		t.controller.remember(a, func(m *memo) { m.copyErr = err })
-		a.failures++
-		backoff := wait.Backoff{First: min(RetryAfter, t.Record.Every), Longest: longestRetry}
-		if t.Record.Leased() {
+		t.Hosts.WarnOnce("the data of "+api.AppSubject(w.name)+" is not copied", err)
+		t.controller.updateState(w, func(m *workerState) { m.copyErr = err })
+		w.copyFailures++
+		backoff := wait.Backoff{First: min(RetryAfter, t.Record.CopyInterval), Longest: longestRetry}
+		if t.Record.NeedsLease() {
 			backoff.Longest = RetryAfter
 		}
-		a.retry = time.Now().Add(backoff.After(a.failures))
+		w.retryAt = time.Now().Add(backoff.After(w.copyFailures))
 	}
-	if Same(before, t.stored.Record) { // Nothing is written while nothing changes.
+	if EqualJSON(before, t.stored.Record) { // Nothing is written while nothing changes.
 		return 0, nil
 	}
 	return 0, t.save(ctx)
 }
 
-// secondOverdue reports whether data that is to fail over by itself has waited long enough for its second host.
-func (t *Task) secondOverdue(b plan.Hosts) bool {
-	if b.Alive[t.Record.Second.Host] || !t.Record.Leased() {
-		t.worker.secondAway = time.Time{}
+// copyTargetOverdue reports whether the copy target of a volume with automatic failover has been silent for so long
+// that another should be chosen. It starts and resets that timer.
+func (t *Task) copyTargetOverdue(hosts plan.HostStates) bool {
+	if hosts.Alive[t.Record.CopyTarget.Host] || !t.Record.NeedsLease() {
+		t.worker.targetSilentSince = time.Time{}
 		return false
 	}
-	t.worker.secondAway = cmp.Or(t.worker.secondAway, time.Now())
-	return time.Since(t.worker.secondAway) >= RetryAfter
+	t.worker.targetSilentSince = cmp.Or(t.worker.targetSilentSince, time.Now())
+	return time.Since(t.worker.targetSilentSince) >= RetryAfter
 }
 
 // LacksNode reports whether Kubernetes is known to have no Node for a place.
-func LacksNode(ctx context.Context, client Kubernetes, p plan.Place) bool {
+func LacksNode(ctx context.Context, client Kubernetes, place plan.Place) bool {
 	nodes, err := client.NodeList(ctx)
-	return err == nil && !slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Name == p.Node })
+	return err == nil && !slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Name == place.Node })
 }
 
-func (t *Task) chooseSecond(ctx context.Context) error {
-	hosts, err := t.controller.Survey(ctx, t.Record, steps.Args{})
+// replaceCopyTarget surveys the hosts, and makes the best one the record's copy target.
+func (t *Task) replaceCopyTarget(ctx context.Context) error {
+	hosts, err := t.controller.survey(ctx, t.Record, steps.Args{})
 	if err != nil {
 		return err
 	}
-	second, why := plan.ChooseSecond(hosts, t.Record.Need(), "", t.Record.On.Host)
-	if second.Host == "" {
+	target, why := plan.ChooseCopyTarget(hosts, t.Record.Need(), "", t.Record.Primary.Host)
+	if target.Host == "" {
 		return errors.New("no other host can take its copies: " + strings.Join(why, "; "))
 	}
-	if t.Record.Chosen {
-		t.Warn("its copies now go to " + second.Host + ", since " + t.Record.Second.Host + " is not in the cluster any more")
+	if t.Record.CopyTargetPinned {
+		t.Warn("its copies now go to " + target.Host + ", since " + t.Record.CopyTarget.Host + " is not in the cluster any more")
 	}
-	t.Record.Second, t.Record.Chosen, t.worker.secondAway = second, false, time.Time{}
-	t.Record.Remember(second)
+	t.Record.CopyTarget, t.Record.CopyTargetPinned, t.worker.targetSilentSince = target, false, time.Time{}
+	t.Record.AddPlace(target)
 	return nil
 }
 
-// look returns the facts of a host that can keep the data.
-func (t *Task) look(ctx context.Context, at plan.Place, args steps.Args) (f steps.Facts, err error) {
-	args.Eviction = t.controller.eviction(ctx, at.Node)
-	if err := t.OnHost(ctx, at, steps.Look, args, &f); err != nil {
-		return f, err
+// inspect asks a host about the workload's data and copies. It fails if that host's disk cannot keep them.
+func (t *Task) inspect(ctx context.Context, place plan.Place, args steps.Args) (facts steps.Facts, err error) {
+	args.Eviction = t.controller.evictionThresholds(ctx, place.Node)
+	if err := t.RunOnHost(ctx, place, steps.Look, args, &facts); err != nil {
+		return facts, err
 	}
-	if f.Unfit != "" {
-		return f, fmt.Errorf("%s: %s", at.Host, f.Unfit)
+	if facts.Unfit != "" {
+		return facts, fmt.Errorf("%s: %s", place.Host, facts.Unfit)
 	}
-	return f, nil
+	return facts, nil
 }
 
-// dataLoss is the failure of a copy that would displace good data. `relevo status` reports it at once.
-type dataLoss struct{ why, do string }
+// dataLossError is the failure of a copy that would displace good data. `relevo status` reports it at once.
+type dataLossError struct{ why, advice string }
 
-func (e dataLoss) Error() string { return e.why + ": " + e.do }
+// Error returns the cause, followed by the advice.
+func (e dataLossError) Error() string { return e.why + ": " + e.advice }
 
-func (t *Term) dataGone(r *plan.Record) dataLoss {
-	do := RestoreCommand(r.Name, "") + " starts it from its copy"
-	if r.Copy == nil {
-		do = RestoreCommand(r.Name, " --dry-run") + " lists older copies, and --from FILE takes a backup; " + t.names(r.Name).GiveUp + " gives it up"
+// dataGoneError describes a data directory that is missing on the primary, and how to get it back.
+func (c *Controller) dataGoneError(record *plan.Record) dataLossError {
+	advice := RestoreCommand(record.Name, "") + " starts it from its copy"
+	if record.Copy == nil {
+		advice = RestoreCommand(record.Name, " --dry-run") + " lists older copies, and --from FILE takes a backup; " + c.namesOf(record.Name).GiveUpCommand + " gives it up"
 	}
-	return dataLoss{"the data of " + r.Name + " is gone from " + r.On.Host, do}
+	return dataLossError{"the data of " + record.Name + " is gone from " + record.Primary.Host, advice}
 }
 
-func dataEmptied(r *plan.Record, how, flags string) dataLoss {
-	return dataLoss{"the data directory of " + r.Name + " on " + r.On.Host + " " + how,
-		RestoreCommand(r.Name, flags) + " brings the data back; if that was intended, type " + api.AppCommand("copy", r.Name, flagAcceptEmpty)}
+// dataEmptiedError describes a data directory that has lost its content. how completes the sentence, and flags go into
+// the advised restore command.
+func dataEmptiedError(record *plan.Record, how, flags string) dataLossError {
+	return dataLossError{"the data directory of " + record.Name + " on " + record.Primary.Host + " " + how,
+		RestoreCommand(record.Name, flags) + " brings the data back; if that was intended, type " + api.AppCommand("copy", record.Name, flagAcceptEmpty)}
 }
 
-// checkSource refuses to copy data that is missing.
+// checkSource fails if the data on the primary is missing or has been emptied, so that no copy of it displaces a good
+// one.
 func (t *Task) checkSource(source, target steps.Facts) error {
 	hadData := target.Newest != nil && !target.Newest.Empty && target.Format >= steps.Format
 	if t.Record.Copy != nil && t.Record.Copy.Serial != 0 {
@@ -161,16 +170,17 @@ func (t *Task) checkSource(source, target steps.Facts) error {
 	}
 	switch {
 	case !source.HasData:
-		return t.controller.dataGone(t.Record)
+		return t.controller.dataGoneError(t.Record)
 	case len(source.Missing) > 0:
-		return dataLoss{"on " + t.Record.On.Host + " the directory of " + api.SomeOf(source.Missing) + " is gone or only a link, so nothing is copied",
-			"move it back into " + dataFolder(t.Record.Name, t.Record.On) + "; or " + RestoreCommand(t.Record.Name, "") + " starts from the last copy"}
+		return dataLossError{"on " + t.Record.Primary.Host + " the directory of " + api.SomeOf(source.Missing) + " is gone or only a link, so nothing is copied",
+			"move it back into " + dataFolder(t.Record.Name, t.Record.Primary) + "; or " + RestoreCommand(t.Record.Name, "") + " starts from the last copy"}
 	case source.Empty && hadData && !t.acceptsEmpty():
-		return dataEmptied(t.Record, "is empty, so it is not copied", "")
+		return dataEmptiedError(t.Record, "is empty, so it is not copied", "")
 	}
 	return nil
 }
 
+// acceptsEmpty reports whether the current work was requested with --accept-empty.
 func (t *Task) acceptsEmpty() bool { return t.Record.Work != nil && t.Record.Work.AcceptEmpty }
 
 var errNoAnswer = errors.New("does not answer")
@@ -180,94 +190,97 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	if !t.Hosts.Alive(to.Host) {
 		return fmt.Errorf("%s, which gets its copies, %w", to.Host, errNoAnswer)
 	}
-	t.updateState(func(m *memo) { // The copy may take long.
-		if errors.Is(m.copyErr, errNoAnswer) {
-			m.copyErr = nil
+	t.updateState(func(state *workerState) { // The copy may take long.
+		if errors.Is(state.copyErr, errNoAnswer) {
+			state.copyErr = nil
 		}
 	})
-	if err := t.retire(ctx, to.Host); err != nil {
+	if err := t.retireStaleData(ctx, to.Host); err != nil {
 		return err
 	}
 	began, at := time.Now(), t.Hosts.Now().UTC()
-	source, err := t.look(ctx, t.Record.On, steps.Args{Deep: true, Claims: t.Directories(plan.Claim.Settled)})
+	source, err := t.inspect(ctx, t.Record.Primary, steps.Args{Deep: true, Claims: t.ClaimDirectories(plan.Claim.Settled)})
 	if err != nil {
 		return err
 	}
 	verify := steps.Args{Verify: true}
-	if t.Record.Leased() {
+	if t.Record.NeedsLease() {
 		verify.Copy = &steps.Copy{At: at, Sum: source.Sum, Boot: source.Boot}
 	}
-	target, err := t.look(ctx, to, verify)
+	target, err := t.inspect(ctx, to, verify)
 	if err != nil {
 		return err
 	}
 	if err := t.checkSource(source, target); err != nil {
-		t.updateState(func(m *memo) { m.copyErr, m.missing = err, source.Missing })
+		t.updateState(func(m *workerState) { m.copyErr, m.missingClaims = err, source.Missing })
 		if source.HasData && len(source.Missing) == 0 { // The application may soon fill the directory with new files.
 			t.noteShrunk(to, target, at)
 		}
 		return err
 	}
-	c := target.Newest
+	copied := target.Newest
 	// Sum leaves out what changes with each temporary file. A move or an update needs that, too.
 	exact := min(source.Format, target.Format) >= steps.Format
 	// A power cut can leave new content with old times. An older release stores no boot.
-	booted := c != nil && target.Boot != "" && c.Boot != source.Boot
-	unstaged := t.Record.Leased() && c != nil && target.Leases && !target.Staged
-	stages := unstaged && target.Room > c.Size
-	t.updateState(func(m *memo) { m.unstaged = unstaged && !stages })
-	if c == nil || c.Sum != source.Sum || booted || stages || target.Staged && !t.Record.Leased() && t.Record.Work != nil || exact && (!c.Settled || c.Altered || t.Record.Disrupted()) {
-		recurs, sent := t.Record.Leased() && t.Record.Work == nil && c != nil && !booted && !stages, time.Now() // The others read all data, once.
-		if c, err = t.transfer(ctx, to, source); recurs {
-			t.controller.charge(t.Record, sent)
+	booted := copied != nil && target.Boot != "" && copied.Boot != source.Boot
+	unstaged := t.Record.NeedsLease() && copied != nil && target.Leases && !target.Staged
+	stages := unstaged && target.Room > copied.Size
+	t.updateState(func(m *workerState) { m.noRoomToStage = unstaged && !stages })
+	if copied == nil || copied.Sum != source.Sum || booted || stages || target.Staged && !t.Record.NeedsLease() && t.Record.Work != nil || exact && (!copied.Settled || copied.Altered || t.Record.HasDisruptiveWork()) {
+		recurs, sent := t.Record.NeedsLease() && t.Record.Work == nil && copied != nil && !booted && !stages, time.Now() // The others read all data, once.
+		if copied, err = t.transfer(ctx, to, source); recurs {
+			t.controller.startCooldown(t.Record, sent)
 		}
 		if err != nil {
 			return err
 		}
-		at = c.At
-		if t.Record.Copy != nil && t.Record.Copy.Serial != 0 && t.Record.Copy.Shrunk(*c) {
+		at = copied.At
+		if t.Record.Copy != nil && t.Record.Copy.Serial != 0 && t.Record.Copy.Shrunk(*copied) {
 			t.noteShrunk(to, target, at)
 		}
 	}
 	if t.Record.Shrunk != nil && (t.acceptsEmpty() || at.Sub(t.Record.Shrunk.At) > steps.History) {
 		t.Record.Shrunk = nil
 	}
-	if to.Host != t.Record.On.Host {
-		t.noteCopy(plan.Copy{Place: to, Copy: *c}, at)
+	if to.Host != t.Record.Primary.Host {
+		t.noteCopy(plan.Copy{Place: to, Copy: *copied}, at)
 	}
-	if t.Record.Leased() {
-		t.worker.due = began.Add(t.Record.Every)
-		interval := time.Since(began) + max(0, t.controller.rest(t.Record))
-		t.updateState(func(m *memo) { m.interval = interval })
+	if t.Record.NeedsLease() {
+		t.worker.nextCopyAt = began.Add(t.Record.CopyInterval)
+		interval := time.Since(began) + max(0, t.controller.cooldown(t.Record))
+		t.updateState(func(m *workerState) { m.copyInterval = interval })
 	}
 	return nil
 }
 
-// noteShrunk notes the last copy from before the data was emptied.
+// noteShrunk notes in the record that the data has lost most of its content, with the name of the last copy from
+// before. It keeps an earlier note. before describes the copies at the place.
 func (t *Task) noteShrunk(place plan.Place, before steps.Facts, at time.Time) {
 	if t.Record.Shrunk == nil && t.Record.Copy != nil && t.Record.Copy.Place == place && before.Newest != nil {
-		t.Record.Shrunk = &plan.Shrunk{At: at, Before: fmt.Sprint(place.Host, "/", lastNumber(before))}
+		t.Record.Shrunk = &plan.Shrunk{At: at, Before: fmt.Sprint(place.Host, "/", newestCopyNumber(before))}
 	}
 }
 
-// noteCopy notes that a generation equalled the data at a time.
-func (t *Task) noteCopy(c plan.Copy, at time.Time) {
+// noteCopy notes that a copy equalled the data at a time, and schedules the next one. Outside of work an unchanged
+// copy is noted only in memory, so that idle data causes no write.
+func (t *Task) noteCopy(copied plan.Copy, at time.Time) {
 	if t.Record.Work != nil { // The record is written anyway.
-		c.At = at
+		copied.At = at
 	}
-	if t.Record.Work != nil || t.Record.Copy == nil || t.Record.Copy.Place != c.Place || t.Record.Copy.Sum != c.Sum {
-		t.Record.Copy = &c
+	if t.Record.Work != nil || t.Record.Copy == nil || t.Record.Copy.Place != copied.Place || t.Record.Copy.Sum != copied.Sum {
+		t.Record.Copy = &copied
 	}
 	for i, claim := range t.Record.Claims {
 		if claim.Settled() && claim.FirstCopy.IsZero() {
 			t.Record.Claims[i].FirstCopy = at
 		}
 	}
-	t.updateState(func(m *memo) { m.checked, m.copyErr, m.missing = at, nil, nil })
-	t.worker.due, t.worker.last, t.worker.failures = time.Now().Add(t.Record.Every), false, 0
+	t.updateState(func(m *workerState) { m.copyCheckedAt, m.copyErr, m.missingClaims = at, nil, nil })
+	t.worker.nextCopyAt, t.worker.needsFinalCopy, t.worker.copyFailures = time.Now().Add(t.Record.CopyInterval), false, 0
 }
 
-// transfer makes a new generation.
+// transfer sends the data from the primary to a place, where it becomes the newest copy. The pods are paused for the
+// last pass.
 func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) (*steps.Copy, error) {
 	pods, err := t.podUIDs(ctx)
 	if err != nil {
@@ -277,34 +290,36 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	if err != nil {
 		return nil, err
 	}
-	c, ticket := new(steps.Copy), jobs.NewID()
+	copied, ticket := new(steps.Copy), jobs.NewID()
 	source.Copies = nil
-	err = both(ctx, func(ctx context.Context) error {
-		err := t.OnHost(ctx, t.Record.On, steps.Give, steps.Args{Ticket: ticket, Pods: pods, PauseLimit: templates.PauseLimit()}, c)
-		c.At = t.Hosts.Now().UTC().Add(-c.Pause)
+	err = runBothEnds(ctx, func(ctx context.Context) error {
+		err := t.RunOnHost(ctx, t.Record.Primary, steps.Give, steps.Args{Ticket: ticket, Pods: pods, PauseLimit: templates.PauseLimit()}, copied)
+		copied.At = t.Hosts.Now().UTC().Add(-copied.Pause)
 		return err
 	}, func(ctx context.Context) error {
-		return t.OnHost(ctx, to, steps.Take, steps.Args{Ticket: ticket, From: t.Record.On.Host, Source: source}, nil)
+		return t.RunOnHost(ctx, to, steps.Take, steps.Args{Ticket: ticket, From: t.Record.Primary.Host, Source: source}, nil)
 	})
 	if err != nil {
 		return nil, err
 	}
-	c.Epoch, c.Serial, c.Version = t.stored.stamp.Epoch, t.stored.stamp.Serial, t.Record.Release.Info.Version
+	copied.Epoch, copied.Serial, copied.Version = t.stored.stamp.Epoch, t.stored.stamp.Serial, t.Record.Release.Info.Version
 	moves := t.Record.Work != nil && t.Record.Work.Verb == api.VerbAppMove
-	standsBy := t.Record.Leased() && to.Host != t.Record.On.Host
-	if c.Transient = t.Record.Leased() && t.Record.Work == nil; standsBy {
+	standsBy := t.Record.NeedsLease() && to.Host != t.Record.Primary.Host
+	if copied.Transient = t.Record.NeedsLease() && t.Record.Work == nil; standsBy {
 		ctx = t.controller.ctx // A failover that interrupted it would have to compare all data.
 	}
-	return c, t.OnHost(ctx, to, steps.Keep, steps.Args{Ticket: ticket, Copy: c, Stage: moves, StandBy: standsBy}, nil)
+	return copied, t.RunOnHost(ctx, to, steps.Keep, steps.Args{Ticket: ticket, Copy: copied, Stage: moves, StandBy: standsBy}, nil)
 }
 
+// podUIDs returns the UIDs of the pods that use the data.
 func (t *Task) podUIDs(ctx context.Context) ([]string, error) {
 	pods, err := t.workload.Pods(ctx, t.Record)
 	return uidsOf(pods), err
 }
 
-// both runs the two ends of a transfer. When one fails the other has a moment to tell why: it may be the cause.
-func both(ctx context.Context, give, take func(context.Context) error) error {
+// runBothEnds runs the sender and the receiver of a transfer in parallel, and returns the error that is the likelier
+// cause. When one fails, the other gets a moment to report its own error before it is cancelled.
+func runBothEnds(ctx context.Context, give, take func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	run := func(end func(context.Context) error) error {
@@ -329,90 +344,93 @@ func both(ctx context.Context, give, take func(context.Context) error) error {
 	return cmp.Or(errGive, errTake, ctx.Err())
 }
 
-// back rolls the data back after a failed update. Until that has worked the application cannot run, so it insists.
-func (t *Task) back(ctx context.Context) error {
-	return t.Until(ctx, StopLimit, func(ctx context.Context) error {
-		source, err := t.look(ctx, t.Record.Work.To, steps.Args{})
+// rollBackData overwrites the data on the primary with the newest copy on the work's target. It retries, since the
+// workload cannot run until that has worked.
+func (t *Task) rollBackData(ctx context.Context) error {
+	return t.Retry(ctx, StopLimit, func(ctx context.Context) error {
+		source, err := t.inspect(ctx, t.Record.Work.Target, steps.Args{})
 		if err != nil {
 			return err
 		}
 		ticket := jobs.NewID()
-		return both(ctx, func(ctx context.Context) error {
-			return t.OnHost(ctx, t.Record.Work.To, steps.Give, steps.Args{Ticket: ticket, Copied: true}, nil)
+		return runBothEnds(ctx, func(ctx context.Context) error {
+			return t.RunOnHost(ctx, t.Record.Work.Target, steps.Give, steps.Args{Ticket: ticket, Copied: true}, nil)
 		}, func(ctx context.Context) error {
-			return t.OnHost(ctx, t.Record.On, steps.Back, steps.Args{Ticket: ticket, From: t.Record.Work.To.Host, Source: steps.Facts{Format: source.Format, Newest: source.Newest}}, nil)
+			return t.RunOnHost(ctx, t.Record.Primary, steps.Back, steps.Args{Ticket: ticket, From: t.Record.Work.Target.Host, Source: steps.Facts{Format: source.Format, Newest: source.Newest}}, nil)
 		})
 	})
 }
 
-// checkReturn refuses a return from a copy that lacks data, and notes the flags with which an operator accepts that.
-func (t *Task) checkReturn(ctx context.Context) error {
+// checkRecoverable fails if the pods need data that the copy lacks, such as a hostPath. It then notes the flag with
+// which an operator accepts that.
+func (t *Task) checkRecoverable(ctx context.Context) error {
 	templates, err := t.workload.Templates(ctx, t.Record)
 	if err != nil {
 		return err
 	}
-	tied, err := t.workload.Tied(ctx, t.Record, t.Record.Work.To)
+	tied, err := t.workload.WhyPinned(ctx, t.Record, t.Record.Work.Target)
 	if err != nil {
 		return err
 	}
-	if why := cmp.Or(templates.Uncopied(), tied); why != "" {
-		t.updateState(func(m *memo) { m.restoreFlags = flagWithoutHostPaths })
+	if why := cmp.Or(templates.HostPathWarning(), tied); why != "" {
+		t.updateState(func(m *workerState) { m.restoreFlags = flagWithoutHostPaths })
 		return errors.New(why)
 	}
 	return nil
 }
 
 func (t *Task) activate(ctx context.Context) error {
-	w := t.Record.Work
-	args := steps.Args{Ticket: w.Ticket, Number: w.Number, Aside: w.Aside, InPlace: w.InPlace}
-	args.Claims = t.Directories(func(plan.Claim) bool { return true })
-	if w.Verb == api.VerbLost {
+	work := t.Record.Work
+	args := steps.Args{Ticket: work.Ticket, Number: work.Number, Aside: work.Aside, InPlace: work.InPlace}
+	args.Claims = t.ClaimDirectories(func(plan.Claim) bool { return true })
+	if work.Verb == api.VerbLost {
 		args.InPlace = t.Record.InPlace
-		if err := t.checkReturn(ctx); err != nil {
+		if err := t.checkRecoverable(ctx); err != nil {
 			return err
 		}
 	}
-	if w.Aside == "" && slices.ContainsFunc(t.Record.Stale, func(s plan.Stale) bool { return s.Place.Host == w.To.Host && s.Same != nil }) { // Then that data is the copy.
-		if err := t.retire(ctx, w.To.Host); err != nil {
+	if work.Aside == "" && slices.ContainsFunc(t.Record.Stale, func(s plan.StaleData) bool { return s.Place.Host == work.Target.Host && s.EqualCopy != nil }) { // Then that data is the copy.
+		if err := t.retireStaleData(ctx, work.Target.Host); err != nil {
 			return err
 		}
 	}
 	name := steps.Activate
-	if w.Backup != nil {
-		name, args.Ticket = steps.PutBack, w.Backup.Ticket
-	} else if f, err := t.look(ctx, w.To, steps.Args{}); err == nil && f.Format < steps.Format && !args.InPlace {
-		args.Number = cmp.Or(args.Number, lastNumber(f)) // Without a number, that release deletes the other copies of large data.
+	if work.Backup != nil {
+		name, args.Ticket = steps.PutBack, work.Backup.Ticket
+	} else if facts, err := t.inspect(ctx, work.Target, steps.Args{}); err == nil && facts.Format < steps.Format && !args.InPlace {
+		args.Number = cmp.Or(args.Number, newestCopyNumber(facts)) // Without a number, that release deletes the other copies of large data.
 	}
-	var c steps.Copy
-	err := t.OnHost(ctx, w.To, name, args, &c)
+	var copied steps.Copy
+	err := t.RunOnHost(ctx, work.Target, name, args, &copied)
 	if steps.CodeOf(err) == steps.CodeNoRoom {
-		t.updateState(func(m *memo) { m.restoreFlags = flagInPlace })
+		t.updateState(func(m *workerState) { m.restoreFlags = flagInPlace })
 	}
 	if err != nil {
 		return err
 	}
-	if t.Record.Copy != nil && t.Record.Copy.Sum == c.Sum {
-		c.At = later(c.At, copied(t.Record, t.controller.memoOf(t.Record.Name)))
+	if t.Record.Copy != nil && t.Record.Copy.Sum == copied.Sum {
+		copied.At = later(copied.At, copyCurrentAt(t.Record, t.controller.stateOf(t.Record.Name)))
 	}
-	t.Record.Copy = &plan.Copy{Place: w.To, Copy: c}
-	t.updateState(func(m *memo) { m.checked, m.copyErr, m.restoreFlags = time.Time{}, nil, "" })
+	t.Record.Copy = &plan.Copy{Place: work.Target, Copy: copied}
+	t.updateState(func(m *workerState) { m.copyCheckedAt, m.copyErr, m.restoreFlags = time.Time{}, nil, "" })
 	return nil
 }
 
-// copied returns when the copy last equalled the data. A new master knows only when it was made.
-func copied(r *plan.Record, m memo) time.Time {
-	if m.checked.After(r.Copy.At) {
-		return m.checked
+// copyCurrentAt returns when the record's copy last equalled the data. A new master knows only when it was made.
+func copyCurrentAt(record *plan.Record, state workerState) time.Time {
+	if state.copyCheckedAt.After(record.Copy.At) {
+		return state.copyCheckedAt
 	}
-	return r.Copy.At
+	return record.Copy.At
 }
 
-// purge deletes the directories on the reachable hosts. An install that is rolled back deletes none that has a file.
+// purge deletes the workload's directories on all reachable hosts. A rollback deletes only those without files, and
+// ignores failures.
 func (t *Task) purge(ctx context.Context) error {
-	undoes := t.Record.Work.Undoes != ""
-	for _, p := range t.Record.Places {
-		if t.Hosts.Alive(p.Host) {
-			if err := t.OnHost(ctx, p, steps.Purge, steps.Args{Unused: undoes}, nil); err != nil && !undoes {
+	undoes := t.Record.Work.RollbackReason != ""
+	for _, place := range t.Record.Places {
+		if t.Hosts.Alive(place.Host) {
+			if err := t.RunOnHost(ctx, place, steps.Purge, steps.Args{Unused: undoes}, nil); err != nil && !undoes {
 				return err
 			}
 		}

@@ -15,23 +15,23 @@ import (
 
 // Calls of the master about the lease of a volume. Package volumelease answers them.
 const (
-	PathLeaseCover   = "/v1/volumes/lease/cover"   // takes a [Cover], and succeeds when a lease covers its pods
+	PathLeasePods    = "/v1/volumes/lease/cover"   // takes a [FencedPods], and succeeds when a lease covers its pods
 	PathLeaseWitness = "/v1/volumes/lease/witness" // takes a [LeaseQuestion]
 )
 
-// maxCovered pods of each lease fit into one call.
-const maxCovered = 64
+// maxFencedPods pods of each lease fit into one call.
+const maxFencedPods = 64
 
-// Cover tells the host of a volume which pods its lease is for.
-type Cover struct {
+// FencedPods tells the primary of a volume which pods it has to silence when its lease expires.
+type FencedPods struct {
 	Name     string         `json:"name"`
 	Revision steps.Revision `json:"revision"`
 	Voters   []string       `json:"voters"`
-	Pods     []CoveredPod   `json:"pods,omitempty"`
+	Pods     []FencedPod    `json:"pods,omitempty"`
 }
 
-// CoveredPod is one of them.
-type CoveredPod struct {
+// FencedPod identifies one pod to the packet filter and the cgroup freezer.
+type FencedPod struct {
 	UID       string       `json:"uid"`
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 }
@@ -42,82 +42,85 @@ type LeaseQuestion struct {
 	Host string `json:"host"`
 }
 
-// UIDs returns those of the pods.
-func (c Cover) UIDs() (all []string) {
-	for _, p := range c.Pods {
+// UIDs returns the UID of each pod.
+func (f FencedPods) UIDs() (all []string) {
+	for _, p := range f.Pods {
 		all = append(all, p.UID)
 	}
 	return all
 }
 
-// Addresses returns those of the pods.
-func (c Cover) Addresses() (all []netip.Addr) {
-	for _, p := range c.Pods {
+// Addresses returns the IP addresses of all pods.
+func (f FencedPods) Addresses() (all []netip.Addr) {
+	for _, p := range f.Pods {
 		all = append(all, p.Addresses...)
 	}
 	return all
 }
 
-// Sums returns a checksum of each pod that has an address.
-func (c Cover) Sums() (all []uint32) {
-	for _, p := range c.Pods {
+// Checksums returns a checksum of each pod that has an address.
+func (f FencedPods) Checksums() (all []uint32) {
+	for _, p := range f.Pods {
 		if len(p.Addresses) > 0 {
-			all = append(all, p.sum())
+			all = append(all, p.checksum())
 		}
 	}
 	return all
 }
 
-func (p CoveredPod) sum() uint32 { return crc32.ChecksumIEEE(fmt.Append(nil, p.UID, p.Addresses)) }
+// checksum stands for the pod's UID and addresses in a lease renewal.
+func (p FencedPod) checksum() uint32 { return crc32.ChecksumIEEE(fmt.Append(nil, p.UID, p.Addresses)) }
 
-// coveredPods returns the pods of a record on the host of its data.
-func (t *Term) coveredPods(ctx context.Context, r *plan.Record) (all []CoveredPod, err error) {
-	pods, err := t.workload(r.Name).Pods(ctx, r)
-	for _, p := range pods {
-		if p.Spec.NodeName != r.On.Node {
+// podsToFence returns the workload's pods on the primary with their addresses, sorted by UID.
+func (c *Controller) podsToFence(ctx context.Context, record *plan.Record) (all []FencedPod, err error) {
+	pods, err := c.workloadOf(record.Name).Pods(ctx, record)
+	for _, pod := range pods {
+		if pod.Spec.NodeName != record.Primary.Node {
 			continue
 		}
-		covered := CoveredPod{UID: p.Metadata.UID}
-		for _, ip := range p.Status.PodIPs {
+		fenced := FencedPod{UID: pod.Metadata.UID}
+		for _, ip := range pod.Status.PodIPs {
 			// The address of a pod in the host's network is the host's own.
-			if address, err := netip.ParseAddr(ip.IP); err == nil && !p.Spec.HostNetwork {
-				covered.Addresses = append(covered.Addresses, address)
+			if address, err := netip.ParseAddr(ip.IP); err == nil && !pod.Spec.HostNetwork {
+				fenced.Addresses = append(fenced.Addresses, address)
 			}
 		}
-		all = append(all, covered)
+		all = append(all, fenced)
 	}
-	slices.SortFunc(all, func(a, b CoveredPod) int { return strings.Compare(a.UID, b.UID) })
-	if len(all) > maxCovered {
-		return nil, fmt.Errorf("more than %d pods use its data", maxCovered)
+	slices.SortFunc(all, func(a, b FencedPod) int { return strings.Compare(a.UID, b.UID) })
+	if len(all) > maxFencedPods {
+		return nil, fmt.Errorf("more than %d pods use its data", maxFencedPods)
 	}
 	return all, err
 }
 
-// cover succeeds when the host of the data holds a lease for all its pods. If they cannot fail over, it still keeps
-// the list current: an address that a pod has given up may go to any other.
-func (t *Term) cover(ctx context.Context, r *plan.Record, revision steps.Revision) error {
-	pods, err := t.coveredPods(ctx, r)
+// prepareFailover sends the primary the pods that its lease has to fence. It fails unless all are fenced and could
+// start on the copy target. The list is sent in any case, since an address that a pod has given up may go to any
+// other.
+func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, revision steps.Revision) error {
+	pods, err := c.podsToFence(ctx, record)
 	if err != nil {
 		return err
 	}
-	c := Cover{r.Name, revision, t.Hosts.VoterNames(), pods}
-	if err := t.Hosts.Call(ctx, r.On.Host, PathLeaseCover, c, nil); err != nil {
-		return fmt.Errorf("%s holds no lease: %w", r.On.Host, err)
+	fenced := FencedPods{record.Name, revision, c.Hosts.VoterNames(), pods}
+	if err := c.Hosts.Call(ctx, record.Primary.Host, PathLeasePods, fenced, nil); err != nil {
+		return fmt.Errorf("%s holds no lease: %w", record.Primary.Host, err)
 	}
-	if !r.Work.Automatic() && t.Hosts.Alive(r.Second.Host) { // Else the API is busy, or the obstacle is plain.
-		err = t.checkSecond(ctx, r, r.Second)
+	if !record.Work.IsAutoFailover() && c.Hosts.Alive(record.CopyTarget.Host) { // Else the API is busy, or the obstacle is plain.
+		err = c.checkFailoverTarget(ctx, record, record.CopyTarget)
 	}
-	if err == nil && len(c.Sums()) < len(pods) {
+	if err == nil && len(fenced.Checksums()) < len(pods) {
 		return errors.New("its lease does not cover a new pod yet")
 	}
 	return err
 }
 
-// ReadTerms returns those of the record that the master has stored below a root.
-func ReadTerms(root, name string) (_ steps.Revision, _ plan.Terms, found bool) {
-	s := steps.ReadState(root, name)
-	if w := decodeTestimony(name, s); w != nil {
-		return s.Revision, w.Record.Terms(), true
+// ReadLeaseTerms reads the revision and the lease terms from the record that this host has saved below root. A purged
+// record is found, and has zero terms.
+func ReadLeaseTerms(root, name string) (_ steps.Revision, _ plan.LeaseTerms, found bool) {
+	state := steps.ReadState(root, name)
+	if saved := decodeSavedRecord(name, state); saved != nil {
+		return state.Revision, saved.Record.LeaseTerms(), true
 	}
-	return s.Revision, plan.Terms{}, s.Content == nil && s.Revision != steps.Revision{}
+	return state.Revision, plan.LeaseTerms{}, state.Content == nil && state.Revision != steps.Revision{}
 }

@@ -16,95 +16,99 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// A record with [plan.Auto] has a guard beside its worker. While the host of the data answers, the guard tells it which
+// A record with [plan.AutoFailover] has a guard beside its worker. While the host of the data answers, the guard tells it which
 // pods its lease is for. While that is silent, it asks the voters whether the lease has ended, and the worker then
 // begins the move.
 
 const (
-	// coverEvery repeats the list for a host whose agent has forgotten it.
-	coverEvery = time.Minute
+	// resendPodsEvery repeats the list for a host whose agent has forgotten it.
+	resendPodsEvery = time.Minute
 	// revokeLimit is how long a failover waits for the voters to save the revocation.
 	revokeLimit = time.Minute
 )
 
-// setGuard starts or ends the guard of a worker, and has it look again after a change of the record.
-func (t *Term) setGuard(a *worker, s *Stored) {
+// syncGuard starts or stops a worker's guard, the goroutine that watches for a failover, as the record requires. It
+// wakes a running guard if the record has changed.
+func (c *Controller) syncGuard(w *worker, stored *Stored) {
 	switch {
-	case s.Leased() && a.endGuard == nil:
-		ctx, cancel := context.WithCancel(t.ctx)
-		a.endGuard = cancel
-		t.wg.Go(func() { t.Kube.WakeOnChange(ctx, "/api/v1/namespaces/"+t.names(a.name).Namespace+"/pods", a.look) })
-		t.wg.Go(func() { t.guard(ctx, a) })
-	case !s.Leased() && a.endGuard != nil:
-		a.endGuard()
-		a.endGuard = nil
-		a.takeFailoverRequest()
-		t.remember(a, func(m *memo) { m.guarded = guarded{} })
-	case s.Leased() && a.guarding != s.stamp.Revision:
-		wait.Wake(a.look)
+	case stored.NeedsLease() && w.stopGuard == nil:
+		ctx, cancel := context.WithCancel(c.ctx)
+		w.stopGuard = cancel
+		c.wg.Go(func() {
+			c.Kube.WakeOnChange(ctx, "/api/v1/namespaces/"+c.namesOf(w.name).Namespace+"/pods", w.wakeGuard)
+		})
+		c.wg.Go(func() { c.runGuard(ctx, w) })
+	case !stored.NeedsLease() && w.stopGuard != nil:
+		w.stopGuard()
+		w.stopGuard = nil
+		w.takeFailoverRequest()
+		c.updateState(w, func(m *workerState) { m.guard = guardReport{} })
+	case stored.NeedsLease() && w.guardedRevision != stored.stamp.Revision:
+		wait.Wake(w.wakeGuard)
 	}
-	a.guarding = s.stamp.Revision
+	w.guardedRevision = stored.stamp.Revision
 }
 
-func (t *Term) wakeGuards() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, a := range t.workers {
-		wait.Wake(a.look)
+// wakeGuards makes all guards check their volumes now.
+func (c *Controller) wakeGuards() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range c.workers {
+		wait.Wake(w.wakeGuard)
 	}
 }
 
-// guarded is the last finding of a guard.
-type guarded struct {
+// guardReport is the last finding of a guard.
+type guardReport struct {
 	host     string // the primary that was checked; empty before the first check
 	alive    bool   // whether that host answered
 	decision plan.Decision
 	since    time.Time // since when the decision has been to wait
 }
 
-// guard checks a volume with automatic failover until ctx ends. When the volume is to move, it tells the worker.
-func (t *Term) guard(ctx context.Context, a *worker) {
+// runGuard checks a volume with automatic failover until ctx ends. When the volume is to move, it tells the worker.
+func (c *Controller) runGuard(ctx context.Context, w *worker) {
 	for ctx.Err() == nil {
-		state := t.memoOf(a.name)
-		if state.record.Revokes() || !state.record.Leased() || t.suspended.Load() {
-			wait.On(ctx, a.look)
+		state := c.stateOf(w.name)
+		if state.record.RevokesLease() || !state.record.NeedsLease() || c.suspended.Load() {
+			wait.On(ctx, w.wakeGuard)
 			continue
 		}
-		report := t.checkPrimary(ctx, state)
+		report := c.checkPrimary(ctx, state)
 		if ctx.Err() != nil {
 			return
 		}
-		t.remember(a, func(m *memo) { m.guarded = report })
-		a.takeFailoverRequest() // This report replaces one that the worker has not acted on.
+		c.updateState(w, func(m *workerState) { m.guard = report })
+		w.takeFailoverRequest() // This report replaces one that the worker has not acted on.
 		if !report.alive && !report.decision.Waits() {
 			select {
-			case a.failoverRequests <- report:
+			case w.failoverRequests <- report:
 			case <-ctx.Done():
 				return
 			}
-			t.Enqueue(a.name)
+			c.Enqueue(w.name)
 			wait.For(ctx, time.Second) // Gives the worker time to begin.
 			continue
 		}
 		pause := report.nextCheck()
 		if wait.For(ctx, time.Second/4) { // Pods change in bursts.
-			wait.ForOr(ctx, pause, a.look)
+			wait.ForOr(ctx, pause, w.wakeGuard)
 		}
 	}
 }
 
 // checkPrimary keeps the fence of a live primary up to date. For a silent one it decides whether the volume moves.
-func (t *Term) checkPrimary(ctx context.Context, state memo) guarded {
-	primary := state.record.On.Host
-	report := guarded{host: primary, alive: t.Hosts.Alive(primary)}
+func (c *Controller) checkPrimary(ctx context.Context, state workerState) guardReport {
+	primary := state.record.Primary.Host
+	report := guardReport{host: primary, alive: c.Hosts.Alive(primary)}
 	if !report.alive {
-		report.decision = t.observeAndDecide(ctx, state, plan.DecideFailover)
-	} else if err := t.cover(ctx, &state.record, state.revision); err != nil {
+		report.decision = c.observeAndDecide(ctx, state, plan.DecideFailover)
+	} else if err := c.prepareFailover(ctx, &state.record, state.revision); err != nil {
 		report.decision = plan.Decision{Reason: plan.ReasonNotPrepared, Err: err}
 	}
 	if report.decision.Waits() {
 		report.since = time.Now()
-		if previous := state.guarded; previous.decision.Waits() && previous.alive == report.alive {
+		if previous := state.guard; previous.decision.Waits() && previous.alive == report.alive {
 			report.since = previous.since
 		}
 	}
@@ -112,28 +116,29 @@ func (t *Term) checkPrimary(ctx context.Context, state memo) guarded {
 }
 
 // takeFailoverRequest removes and returns the guard's pending request to move the volume, if there is one.
-func (w *worker) takeFailoverRequest() (guarded, bool) {
+func (w *worker) takeFailoverRequest() (guardReport, bool) {
 	select {
 	case request := <-w.failoverRequests:
 		return request, true
 	default:
-		return guarded{}, false
+		return guardReport{}, false
 	}
 }
 
 // nextCheck returns how long the guard sleeps. It backs off while an obstacle lasts, unless time alone removes that.
-func (g guarded) nextCheck() time.Duration {
+func (g guardReport) nextCheck() time.Duration {
 	switch {
 	case !g.decision.Waits():
-		return coverEvery
+		return resendPodsEvery
 	case g.decision.Reason == plan.ReasonLeaseHeld:
 		return time.Second / 2
 	case g.alive:
-		return min(coverEvery, time.Second+time.Since(g.since)/2)
+		return min(resendPodsEvery, time.Second+time.Since(g.since)/2)
 	}
-	return min(coverEvery, time.Second/2+time.Since(g.since)/20)
+	return min(resendPodsEvery, time.Second/2+time.Since(g.since)/20)
 }
 
+// later returns the later of two times.
 func later(a, b time.Time) time.Time {
 	if b.After(a) {
 		return b
@@ -141,98 +146,102 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// checkSecond fails if the pods cannot be silenced, or could not start at a place.
-func (t *Term) checkSecond(ctx context.Context, r *plan.Record, at plan.Place) error {
-	w := t.workload(r.Name)
-	templates, err := w.Templates(ctx, r)
+// checkFailoverTarget fails if the pods cannot be silenced, or could not start at a place.
+func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Record, place plan.Place) error {
+	workload := c.workloadOf(record.Name)
+	templates, err := workload.Templates(ctx, record)
 	if err != nil {
 		return err
 	}
-	tied, err := w.Tied(ctx, r, at)
+	tied, err := workload.WhyPinned(ctx, record, place)
 	if err != nil {
 		return err
 	}
-	if why := cmp.Or(templates.Unfenced(), templates.Uncopied(), tied); why != "" {
+	if why := cmp.Or(templates.WhyUnfenceable(), templates.HostPathWarning(), tied); why != "" {
 		return errors.New(why)
 	}
-	if at.Host == "" {
+	if place.Host == "" {
 		return errors.New("no other host takes its copies")
 	}
-	nodes, err := t.Kube.NodeList(ctx)
+	nodes, err := c.Kube.NodeList(ctx)
 	if err != nil {
 		return err
 	}
-	host := []plan.HostInfo{{Place: at, Facts: steps.Facts{NodeName: at.Node}}}
-	describeNode(&host[0], "", nodes, nil)
-	if err := w.MarkMisfits(ctx, r, host, nodes); err != nil || host[0].Absent == "" {
+	host := []plan.HostInfo{{Place: place, Facts: steps.Facts{NodeName: place.Node}}}
+	addNodeInfo(&host[0], "", nodes, nil)
+	if err := workload.MarkUnfitHosts(ctx, record, host, nodes); err != nil || host[0].Unavailable == "" {
 		return err
 	}
-	return fmt.Errorf("its pods could not start on %s: %s", at.Host, host[0].Absent)
+	return fmt.Errorf("its pods could not start on %s: %s", place.Host, host[0].Unavailable)
 }
 
-// beginFailover acts on the guard's verdict, and reports whether it has changed the record.
+// beginFailover begins the failover that the guard has requested, unless the record or the primary has changed since.
+// It reports whether it has changed the record.
 func (t *Task) beginFailover() bool {
 	request, requested := t.worker.takeFailoverRequest()
-	if !requested || request.host != t.Record.On.Host || t.Hosts.Alive(t.Record.On.Host) || !t.Record.CanFailOver() {
+	if !requested || request.host != t.Record.Primary.Host || t.Hosts.Alive(t.Record.Primary.Host) || !t.Record.CanFailOver() {
 		return false
 	}
-	t.updateState(func(m *memo) { m.attempted = time.Now() })
-	t.controller.log.Warn("the lease of a lost host has ended: its volume moves", "volume", api.AppSubject(t.Record.Name), "from", t.Record.On.Host, "to", t.Record.Copy.Place.Host)
+	t.updateState(func(m *workerState) { m.failoverBeganAt = time.Now() })
+	t.controller.log.Warn("the lease of a lost host has ended: its volume moves", "volume", api.AppSubject(t.Record.Name), "from", t.Record.Primary.Host, "to", t.Record.Copy.Place.Host)
 	t.Record.BeginFailover(request.decision.LastHeard, jobs.NewID())
 	return true
 }
 
-// revoke returns when the voters have the record that revokes the lease, and the lease has ended.
+// revoke saves the record, which revokes the primary's lease, on the voters, and waits until a majority confirms that
+// the lease has expired for good. It fails at once if the primary is heard again.
 func (t *Task) revoke(ctx context.Context) error {
 	if offRevoke {
 		return nil
 	}
-	return t.Until(ctx, revokeLimit, func(ctx context.Context) error {
-		if t.Hosts.Alive(t.Record.On.Host) {
-			return wait.Permanent(errBack(t.Record.On.Host))
+	return t.Retry(ctx, revokeLimit, func(ctx context.Context) error {
+		if t.Hosts.Alive(t.Record.Primary.Host) {
+			return wait.Permanent(hostReturnedError(t.Record.Primary.Host))
 		}
-		maps.DeleteFunc(t.worker.witnesses, func(_ string, w witness) bool { return !w.failed.IsZero() })
-		if err := t.publish(ctx); err != nil {
+		maps.DeleteFunc(t.worker.hostRecords, func(_ string, w hostRecord) bool { return !w.failedAt.IsZero() })
+		if err := t.saveOnHosts(ctx); err != nil {
 			return err
 		}
-		decision := t.controller.observeAndDecide(ctx, t.controller.memoOf(t.Record.Name), plan.DecideRevoked)
+		decision := t.controller.observeAndDecide(ctx, t.controller.stateOf(t.Record.Name), plan.DecideRevoked)
 		if decision.Reason == plan.ReasonLeaseHeld {
-			return wait.Permanent(errBack(t.Record.On.Host))
+			return wait.Permanent(hostReturnedError(t.Record.Primary.Host))
 		}
 		return decision.Err
 	})
 }
 
-func errBack(host string) error { return fmt.Errorf("%s is back, so nothing is moved", host) }
+// hostReturnedError is the failure of a failover whose old primary answers again.
+func hostReturnedError(host string) error { return fmt.Errorf("%s is back, so nothing is moved", host) }
 
-// confirmLoss fails if the former host has returned during an automatic failover. It is asked before its pods are
-// deleted, so that they can continue, and afterwards, when a kubelet that comes later starts none.
+// confirmLoss fails if the old primary, or its kubelet, has returned during an automatic failover. It is called before
+// the pods are deleted, so that they can continue, and again before the primary is switched.
 func (t *Task) confirmLoss(ctx context.Context) error {
 	switch {
-	case !t.Record.Work.Automatic() || t.PrimaryIsOff():
+	case !t.Record.Work.IsAutoFailover() || t.PrimaryIsOff():
 		return nil
-	case t.Hosts.Alive(t.Record.On.Host):
-		return errBack(t.Record.On.Host)
+	case t.Hosts.Alive(t.Record.Primary.Host):
+		return hostReturnedError(t.Record.Primary.Host)
 	}
-	nodeLease, err := t.Kube.NodeLease(ctx, t.Record.On.Node)
+	nodeLease, err := t.Kube.NodeLease(ctx, t.Record.Primary.Node)
 	if err != nil {
 		return err
 	}
-	return plan.CheckKubelet(t.Record.On.Host, nodeLease.Written, t.Record.Work.Heard)
+	return plan.CheckKubelet(t.Record.Primary.Host, nodeLease.Written, t.Record.Work.LastHeard)
 }
 
-// settle waits without a limit: a host that is silent again may still run its deleted pods.
+// settle waits, after an aborted failover, until the primary confirms that the force-deleted pods have ended, or is
+// declared off. Before that a new pod would be a second writer, so there is no time limit.
 func (t *Task) settle(ctx context.Context) error {
 	if offSettle {
 		return nil
 	}
 	for !t.PrimaryIsOff() {
 		pods, err := t.podUIDs(ctx)
-		if err == nil && t.Hosts.Alive(t.Record.On.Host) {
-			if err = t.Hosts.Ask(ctx, t.Record.On.Host, steps.Release, steps.Args{Name: t.Record.Name, Pods: pods}, nil); err == nil {
+		if err == nil && t.Hosts.Alive(t.Record.Primary.Host) {
+			if err = t.Hosts.Ask(ctx, t.Record.Primary.Host, steps.Release, steps.Args{Name: t.Record.Name, Pods: pods}, nil); err == nil {
 				return nil
 			}
-			t.updateState(func(m *memo) { m.note = sanitize.Line(err.Error(), 500) })
+			t.updateState(func(m *workerState) { m.progress = sanitize.Line(err.Error(), 500) })
 		}
 		if !wait.For(ctx, 2*time.Second) {
 			return ctx.Err()

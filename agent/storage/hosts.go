@@ -45,7 +45,7 @@ type Hosts interface {
 	VolumeLease() lease.Timings
 	Paused() bool
 	LastReturn() time.Time       // when another member last came to life, in the cluster's time
-	WatchesPods() bool           // the master looks for lost hosts
+	PodFailoverEnabled() bool    // the master looks for lost hosts
 	CheckLost(host string) error // nil = it has found one lost; see [pods.Mover.CheckLost]
 }
 
@@ -65,69 +65,91 @@ type Kubernetes interface {
 	WakeOnChange(ctx context.Context, collection string, wake chan<- struct{})
 }
 
-// members implements hosts for a running agent.
-type members struct {
+// clusterHosts implements [Hosts] for a running agent.
+type clusterHosts struct {
 	*cluster.Directory
 	*jobs.Runner
 	mastership *mastership.Supervisor
 	mover      *pods.Mover
 }
 
-func (m members) Self() string                { return m.Config.Node }
-func (m members) IsGuest(name string) bool    { return m.Port.Guest(name) }
-func (m members) WasRemoved(name string) bool { return m.Roster().WasRemoved(name) }
-func (m members) Marked() <-chan struct{}     { return m.mastership.Marked() }
+// Self returns the name of this host.
+func (h clusterHosts) Self() string { return h.Config.Node }
 
-func (m members) WatchesPods() bool           { return m.mover.Enabled() }
-func (m members) CheckLost(host string) error { return m.mover.CheckLost(host) }
-func (m members) Paused() bool                { return m.Quorum.State().Pause.Phase != quorum.Running }
-func (m members) VolumeLease() lease.Timings  { return lease.Timings{TTL: m.Config.LeaseTTL}.Volume() }
+// IsGuest reports whether a member is a read-only guest.
+func (h clusterHosts) IsGuest(name string) bool { return h.Port.Guest(name) }
 
-func (m members) LastReturn() (last time.Time) {
-	for _, host := range Reachable(m) {
-		if since := m.Seen.Since(host); host != m.Self() && !since.IsZero() {
-			last = later(last, m.Now().Add(-time.Since(since)))
+// WasRemoved reports whether a host was removed from the cluster.
+func (h clusterHosts) WasRemoved(name string) bool { return h.Roster().WasRemoved(name) }
+
+// Marked returns a channel that delivers when a Node was marked as out of service.
+func (h clusterHosts) Marked() <-chan struct{} { return h.mastership.Marked() }
+
+// PodFailoverEnabled reports whether this host looks for lost hosts while it is the master.
+func (h clusterHosts) PodFailoverEnabled() bool { return h.mover.Enabled() }
+
+// CheckLost returns nil if pod failover has found a host lost, and otherwise why it has not.
+func (h clusterHosts) CheckLost(host string) error { return h.mover.CheckLost(host) }
+
+// Paused reports whether `relevo pause` is in effect.
+func (h clusterHosts) Paused() bool { return h.Quorum.State().Pause.Phase != quorum.Running }
+
+// VolumeLease returns the timings of a volume's lease, which follow from lease_ttl.
+func (h clusterHosts) VolumeLease() lease.Timings {
+	return lease.Timings{TTL: h.Config.LeaseTTL}.Volume()
+}
+
+// LastReturn returns when another member most recently became reachable, by the cluster's clock.
+func (h clusterHosts) LastReturn() (last time.Time) {
+	for _, host := range Reachable(h) {
+		if since := h.Seen.Since(host); host != h.Self() && !since.IsZero() {
+			last = later(last, h.Now().Add(-time.Since(since)))
 		}
 	}
 	return last
 }
 
 // Alive reports whether gossip hears a host.
-func (m members) Alive(name string) bool {
-	member, _ := m.Member(name)
+func (h clusterHosts) Alive(name string) bool {
+	member, _ := h.Member(name)
 	return member.Status == gossip.Alive
 }
 
-func (m members) IsCandidate(name string) bool {
-	member, _ := m.Member(name)
+// IsCandidate reports whether a member may become the master.
+func (h clusterHosts) IsCandidate(name string) bool {
+	member, _ := h.Member(name)
 	return member.Tags[cluster.TagCandidate] != ""
 }
 
-func (m members) Call(ctx context.Context, host, path string, in, out any) error {
-	return m.Directory.Ask(ctx, host, path, in, out)
+// Call sends a request to the agent of a host, and decodes the response into out.
+func (h clusterHosts) Call(ctx context.Context, host, path string, in, out any) error {
+	return h.Directory.Ask(ctx, host, path, in, out)
 }
 
-func (m members) Ask(ctx context.Context, host, name string, args, result any) error {
-	return m.Runner.Ask(ctx, host, name, args, result)
+// Ask runs a step on a host, and gives up within seconds if that does not respond.
+func (h clusterHosts) Ask(ctx context.Context, host, name string, args, result any) error {
+	return h.Runner.Ask(ctx, host, name, args, result)
 }
 
-func (m members) SwitchOff(ctx context.Context, host string) error {
-	return m.mastership.SwitchOff(ctx, host)
+// SwitchOff has the fence device cut the power of a host.
+func (h clusterHosts) SwitchOff(ctx context.Context, host string) error {
+	return h.mastership.SwitchOff(ctx, host)
 }
 
-func (m members) CanFence(ctx context.Context) bool {
-	if len(m.Live.Load().Fence.Command) == 0 {
+// CanFence reports whether a fence device is configured, and the cluster is not paused.
+func (h clusterHosts) CanFence(ctx context.Context) bool {
+	if len(h.Live.Load().Fence.Command) == 0 {
 		return false
 	}
-	v, err := m.Agreed(ctx)
+	v, err := h.Agreed(ctx)
 	return err == nil && v.Pause.Phase == ""
 }
 
-// Reachable returns the members that take steps.
-func Reachable(h Hosts) (names []string) {
-	for _, m := range h.KnownMembers() {
-		if m.Status == gossip.Alive && !h.IsGuest(m.Node) {
-			names = append(names, m.Node)
+// Reachable returns the members that can run steps: those that are alive and are not guests.
+func Reachable(hosts Hosts) (names []string) {
+	for _, member := range hosts.KnownMembers() {
+		if member.Status == gossip.Alive && !hosts.IsGuest(member.Node) {
+			names = append(names, member.Node)
 		}
 	}
 	return names
@@ -137,7 +159,7 @@ func Reachable(h Hosts) (names []string) {
 const askTimeout = 30 * time.Second
 
 // askAll runs a step on several hosts at once, and returns the states that each has reported. Hosts that fail are left out.
-func askAll(ctx context.Context, h Hosts, names []string, name string, args steps.Args) map[string]map[string]steps.State {
+func askAll(ctx context.Context, hosts Hosts, names []string, name string, args steps.Args) map[string]map[string]steps.State {
 	limited, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	results := map[string]map[string]steps.State{}
@@ -146,9 +168,9 @@ func askAll(ctx context.Context, h Hosts, names []string, name string, args step
 	for _, host := range names {
 		wg.Go(func() {
 			var states map[string]steps.State
-			if err := h.Ask(limited, host, name, args, &states); err != nil {
+			if err := hosts.Ask(limited, host, name, args, &states); err != nil {
 				if ctx.Err() == nil {
-					h.WarnOnce("the step "+name+" has failed on "+host, err)
+					hosts.WarnOnce("the step "+name+" has failed on "+host, err)
 				}
 				return
 			}

@@ -11,22 +11,22 @@ import (
 )
 
 // observe returns the facts about a volume's copy that cost no request.
-func (t *Term) observe(record *plan.Record, state memo) plan.Observation {
-	seen := plan.Observation{Now: t.Hosts.Now()}
+func (c *Controller) observe(record *plan.Record, state workerState) plan.Observation {
+	seen := plan.Observation{Now: c.Hosts.Now()}
 	if record.Copy != nil {
-		seen.CopyHostAlive = t.Hosts.Alive(record.Copy.Place.Host)
-		seen.CopyHostRemoved = t.Hosts.WasRemoved(record.Copy.Place.Host)
-		seen.CopyCurrentAt = copied(record, state)
+		seen.CopyHostAlive = c.Hosts.Alive(record.Copy.Place.Host)
+		seen.CopyHostRemoved = c.Hosts.WasRemoved(record.Copy.Place.Host)
+		seen.CopyCurrentAt = copyCurrentAt(record, state)
 	}
 	return seen
 }
 
 // forecastFailover reports whether a volume would move if its primary were lost now. It makes no request.
-func (t *Term) forecastFailover(record *plan.Record, state memo) plan.Decision {
-	seen := t.observe(record, state)
-	seen.Forecast = &plan.Forecast{Paused: t.Hosts.Paused(), PodFailover: t.Hosts.WatchesPods()}
-	if state.guarded.host == record.On.Host {
-		seen.Forecast.Guard = &state.guarded.decision
+func (c *Controller) forecastFailover(record *plan.Record, state workerState) plan.Decision {
+	seen := c.observe(record, state)
+	seen.Forecast = &plan.Forecast{Paused: c.Hosts.Paused(), PodFailover: c.Hosts.PodFailoverEnabled()}
+	if state.guard.host == record.Primary.Host {
+		seen.Forecast.Guard = &state.guard.decision
 	}
 	return plan.DecideFailover(record, seen)
 }
@@ -35,32 +35,32 @@ func (t *Term) forecastFailover(record *plan.Record, state memo) plan.Decision {
 type decider func(*plan.Record, plan.Observation) plan.Decision
 
 // observeAndDecide calls decide, and runs each probe that it asks for, until the decision is final.
-func (t *Term) observeAndDecide(ctx context.Context, state memo, decide decider) plan.Decision {
+func (c *Controller) observeAndDecide(ctx context.Context, state workerState, decide decider) plan.Decision {
 	record := &state.record
-	seen := t.observe(record, state)
-	seen.SinceAttempt = time.Since(state.attempted)
-	seen.NotLost = t.Hosts.CheckLost(record.On.Host)
+	seen := c.observe(record, state)
+	seen.SinceAttempt = time.Since(state.failoverBeganAt)
+	seen.NotLost = c.Hosts.CheckLost(record.Primary.Host)
 	for {
 		// A host may have returned during the last probe.
-		seen.Now = t.Hosts.Now()
-		seen.LastReturn = t.Hosts.LastReturn()
+		seen.Now = c.Hosts.Now()
+		seen.LastReturn = c.Hosts.LastReturn()
 		decision := decide(record, seen)
 		switch decision.Needs {
 		case plan.ProbeVotes:
-			seen.Votes = t.askVoters(ctx, record)
+			seen.Votes = c.askVoters(ctx, record)
 		case plan.ProbePods:
-			checksums, err := t.podChecksums(ctx, record)
+			checksums, err := c.podChecksums(ctx, record)
 			seen.Pods = &plan.Result[[]uint32]{Value: checksums, Err: err}
 		case plan.ProbeKubeletHeard:
-			nodeLease, err := t.Kube.NodeLease(ctx, record.On.Node)
+			nodeLease, err := c.Kube.NodeLease(ctx, record.Primary.Node)
 			seen.KubeletHeard = &plan.Result[time.Time]{Value: nodeLease.Written, Err: err}
 		case plan.ProbeCopyConfirmed:
 			var facts steps.Facts
 			args := steps.Args{Name: record.Name, Disk: record.Copy.Place.Disk, Revision: state.revision}
-			err := t.Hosts.Ask(ctx, record.Copy.Place.Host, steps.Look, args, &facts)
+			err := c.Hosts.Ask(ctx, record.Copy.Place.Host, steps.Look, args, &facts)
 			seen.CopyConfirmed = &plan.Result[time.Time]{Value: facts.Confirmed, Err: err}
 		case plan.ProbeTarget:
-			seen.Target = &plan.Result[struct{}]{Err: t.checkSecond(ctx, record, record.Copy.Place)}
+			seen.Target = &plan.Result[struct{}]{Err: c.checkFailoverTarget(ctx, record, record.Copy.Place)}
 		default:
 			return decision
 		}
@@ -68,18 +68,18 @@ func (t *Term) observeAndDecide(ctx context.Context, state memo, decide decider)
 }
 
 // askVoters asks all reachable voters, in parallel, when they last renewed the lease of a volume's primary.
-func (t *Term) askVoters(ctx context.Context, record *plan.Record) *plan.Votes {
-	votes := &plan.Votes{Voters: t.Hosts.VoterNames(), Witnesses: map[string]lease.VolumeWitness{}}
-	question := LeaseQuestion{Name: record.Name, Host: record.On.Host}
+func (c *Controller) askVoters(ctx context.Context, record *plan.Record) *plan.Votes {
+	votes := &plan.Votes{Voters: c.Hosts.VoterNames(), Witnesses: map[string]lease.VolumeWitness{}}
+	question := LeaseQuestion{Name: record.Name, Host: record.Primary.Host}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, voter := range votes.Voters {
-		if !t.Hosts.Alive(voter) {
+		if !c.Hosts.Alive(voter) {
 			continue
 		}
 		wg.Go(func() {
 			var answer lease.VolumeWitness
-			if err := t.Hosts.Call(ctx, voter, PathLeaseWitness, question, &answer); err != nil {
+			if err := c.Hosts.Call(ctx, voter, PathLeaseWitness, question, &answer); err != nil {
 				return // A missing answer counts against the move.
 			}
 			mu.Lock()
@@ -88,19 +88,19 @@ func (t *Term) askVoters(ctx context.Context, record *plan.Record) *plan.Votes {
 		})
 	}
 	wg.Wait()
-	votes.At = t.Hosts.Now()
+	votes.At = c.Hosts.Now()
 	return votes
 }
 
 // podChecksums returns a checksum of each pod on the primary, for comparison with the pods that its lease names.
-func (t *Term) podChecksums(ctx context.Context, record *plan.Record) ([]uint32, error) {
-	pods, err := t.coveredPods(ctx, record)
+func (c *Controller) podChecksums(ctx context.Context, record *plan.Record) ([]uint32, error) {
+	pods, err := c.podsToFence(ctx, record)
 	if err != nil {
 		return nil, err
 	}
 	var checksums []uint32
 	for _, pod := range pods {
-		checksums = append(checksums, pod.sum())
+		checksums = append(checksums, pod.checksum())
 	}
 	return checksums, nil
 }

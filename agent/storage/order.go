@@ -23,13 +23,13 @@ import (
 )
 
 const (
-	defaultEvery   = time.Hour
-	consultTimeout = 10 * time.Second
+	defaultCopyInterval = time.Hour
+	verifyTimeout       = 10 * time.Second
 	// MaxRecords of one kind fit into one call.
 	MaxRecords = 24
 )
 
-// Draft is an order while it is planned.
+// Draft is a request while it is planned.
 type Draft struct {
 	Request Request
 	Plan    api.AppPlan  // what the operator is shown
@@ -38,19 +38,19 @@ type Draft struct {
 	Hosts   Hosts
 	VIP     string
 
-	Target    plan.Place     // gets the copies of the work, and the data if that moves
-	Last      plan.Place     // where the data ends, if further work follows by itself
-	Next      *plan.Release  // that the work applies
-	Idle      bool           // nothing is to do
-	NewLogins []api.AppLogin // are shown once the work has begun
+	Target       plan.Place     // gets the copies of the work, and the data if that moves
+	FinalPrimary plan.Place     // where the data ends, if further work follows by itself
+	NextRelease  *plan.Release  // that the work applies
+	NothingToDo  bool           // nothing is to do
+	NewLogins    []api.AppLogin // are shown once the work has begun
 	// Prepare makes what the record needs in Kubernetes, before that is stored. It may change the record's new work.
 	// With [ErrGone] nothing is stored.
 	Prepare func(context.Context) error
 
-	controller *Term
+	controller *Controller
 	stored     *Stored
 	workload   Workload
-	from       plan.Source
+	source     plan.Source
 	cancels    bool // it ends the work that is under way
 }
 
@@ -59,13 +59,13 @@ func (d *Draft) operation() plan.Operation {
 	return plan.OperationOf(d.workload, d.Request.Verb)
 }
 
-// Refuse adds an obstacle.
+// Refuse adds a reason why the request cannot be carried out to the plan.
 func (d *Draft) Refuse(format string, args ...any) {
 	d.Plan.Obstacles = append(d.Plan.Obstacles, fmt.Sprintf(format, args...))
 }
 
-// Note adds the warnings that are not empty.
-func (d *Draft) Note(warnings ...string) {
+// Warn adds warnings to the plan, except for empty and repeated ones.
+func (d *Draft) Warn(warnings ...string) {
 	for _, text := range warnings {
 		if text != "" && !slices.Contains(d.Plan.Warnings, text) {
 			d.Plan.Warnings = append(d.Plan.Warnings, text)
@@ -73,45 +73,47 @@ func (d *Draft) Note(warnings ...string) {
 	}
 }
 
-// Refused reports whether there is an obstacle.
+// Refused reports whether the plan has a reason why the request cannot be carried out.
 func (d *Draft) Refused() bool { return len(d.Plan.Obstacles) > 0 }
 
-// Same reports whether two values have the same JSON.
-func Same(a, b any) bool {
+// EqualJSON reports whether two values have the same JSON.
+func EqualJSON(a, b any) bool {
 	x, errX := json.Marshal(a)
 	y, errY := json.Marshal(b)
 	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
-// Order plans an order, and begins it unless it is a dry run. If a copy has changed the record meanwhile, it plans again.
-func (t *Term) Order(ctx context.Context, r Request) (p api.AppPlan, err error) {
-	if t.workload(r.To) == nil || !slices.Contains(api.AppVerbs, r.Verb) || r.App == nil {
-		return p, fmt.Errorf("no application is called %.50q: `relevo app` lists them", r.To)
+// Submit plans an order, and begins it unless it is a dry run. If a copy has changed the record meanwhile, it plans again.
+func (c *Controller) Submit(ctx context.Context, request Request) (result api.AppPlan, err error) {
+	if c.workloadOf(request.To) == nil || !slices.Contains(api.AppVerbs, request.Verb) || request.App == nil {
+		return result, fmt.Errorf("no application is called %.50q: `relevo app` lists them", request.To)
 	}
-	t.ordering.Lock()
-	defer t.ordering.Unlock()
-	if t.suspended.Load() {
-		return p, ErrNoTerm
+	c.ordering.Lock()
+	defer c.ordering.Unlock()
+	if c.suspended.Load() {
+		return result, ErrNotServing
 	}
 	// A plan must not rest on a record that a restore has turned back.
-	for begin := time.Now(); t.unconsulted(r.To) && time.Since(begin) < consultTimeout && wait.For(ctx, 100*time.Millisecond); {
+	for begin := time.Now(); c.awaitsVerification(request.To) && time.Since(begin) < verifyTimeout && wait.For(ctx, 100*time.Millisecond); {
 	}
 	for range 4 {
-		if p, err = t.orderOnce(ctx, r); !kube.IsConflict(err) {
+		if result, err = c.planAndBegin(ctx, request); !kube.IsConflict(err) {
 			break
 		}
 	}
-	return p, err
+	return result, err
 }
 
-func (t *Term) unconsulted(name string) bool {
-	m := t.memoOf(name)
-	return m.interrupt != nil && !m.consulted
+// awaitsVerification reports whether a record has a worker that has not yet compared it with the records on the hosts'
+// disks.
+func (c *Controller) awaitsVerification(name string) bool {
+	state := c.stateOf(name)
+	return state.interrupt != nil && !state.verified
 }
 
 // newDraft begins to plan a request. Planning changes the record in memory only.
-func (t *Term) newDraft(r Request, stored *Stored) *Draft {
-	return &Draft{Request: r, Plan: api.AppPlan{Name: r.To, Steps: []string{}}, Record: &stored.Record, Kube: t.Kube, Hosts: t.Hosts, VIP: t.VIP, controller: t, stored: stored, workload: t.workload(r.To)}
+func (c *Controller) newDraft(request Request, stored *Stored) *Draft {
+	return &Draft{Request: request, Plan: api.AppPlan{Name: request.To, Steps: []string{}}, Record: &stored.Record, Kube: c.Kube, Hosts: c.Hosts, VIP: c.VIP, controller: c, stored: stored, workload: c.workloadOf(request.To)}
 }
 
 // IsNew reports whether the request would create the record.
@@ -119,57 +121,60 @@ func (d *Draft) IsNew() bool { return d.stored.IsNew() }
 
 // Survey asks all members for their room, memory and copies of a record. look has the options of [steps.Look].
 func (d *Draft) Survey(ctx context.Context, record *plan.Record, look steps.Args) ([]plan.HostInfo, error) {
-	return d.controller.Survey(ctx, record, look)
+	return d.controller.survey(ctx, record, look)
 }
 
-func (t *Term) orderOnce(ctx context.Context, r Request) (api.AppPlan, error) {
-	record, err := t.load(ctx, r.To)
+// planAndBegin loads a record, plans the request, and saves the new work. It saves nothing for a dry run, a refused
+// request, or a plan that differs from the one that the operator has confirmed.
+func (c *Controller) planAndBegin(ctx context.Context, request Request) (api.AppPlan, error) {
+	record, err := c.load(ctx, request.To)
 	if err != nil {
 		return api.AppPlan{}, err
 	}
-	d := t.newDraft(r, record)
-	if err := t.workload(r.To).Plan(ctx, d); err != nil {
+	d := c.newDraft(request, record)
+	if err := c.workloadOf(request.To).Plan(ctx, d); err != nil {
 		return api.AppPlan{}, err
 	}
 	if d.cancels {
-		d.cancel()
+		d.cancelWork()
 		return d.Plan, nil
 	}
 	if !d.Refused() {
-		if err := d.planAuto(ctx); err != nil {
+		if err := d.planAutoFailover(ctx); err != nil {
 			return api.AppPlan{}, err
 		}
 	}
 	d.summarise()
 	switch {
-	case r.DryRun:
+	case request.DryRun:
 	case d.Refused():
 		err = errors.New("nothing was begun: " + d.Plan.Obstacles[0])
-	case r.Digest != "" && r.Digest != d.Plan.Digest:
+	case request.Digest != "" && request.Digest != d.Plan.Digest:
 		err = errors.New("nothing was begun, since something has changed after the plan was made: ask for it again")
-	case !d.Idle:
+	case !d.NothingToDo:
 		err = d.begin(ctx)
 	}
 	return d.Plan, err
 }
 
-// summarise fills in what each plan shows, and its digest.
+// summarise fills in the version, hosts, URLs and steps that the plan shows. It adds a digest, by which a later
+// request proves that the operator has seen this very plan.
 func (d *Draft) summarise() {
-	release := cmp.Or(d.Next, &d.Record.Release)
+	release := cmp.Or(d.NextRelease, &d.Record.Release)
 	d.Plan.Version = release.Info.Version
 	if !d.Refused() {
-		on := cmp.Or(d.Last, d.Record.On)
+		primary := cmp.Or(d.FinalPrimary, d.Record.Primary)
 		if d.Request.Verb == api.VerbAppMove || d.Request.Verb == api.VerbAppRestore {
-			on = d.Target
+			primary = d.Target
 		}
-		d.Plan.Board, d.Plan.Folder, d.Plan.CopyBoard = on.Host, dataFolder(d.Record.Name, on), d.Record.Second.Host
-		if d.Last.Host != "" {
-			d.Plan.CopyBoard = d.Record.LastSecond.Host
+		d.Plan.Board, d.Plan.Folder, d.Plan.CopyBoard = primary.Host, dataFolder(d.Record.Name, primary), d.Record.CopyTarget.Host
+		if d.FinalPrimary.Host != "" {
+			d.Plan.CopyBoard = d.Record.FinalCopyTarget.Host
 		}
-		if d.Plan.CopyBoard == on.Host {
-			d.Plan.CopyBoard = d.Record.On.Host
+		if d.Plan.CopyBoard == primary.Host {
+			d.Plan.CopyBoard = d.Record.Primary.Host
 		}
-		if d.Plan.URL, d.Plan.ByAddress = release.Address.URLs(d.VIP); !d.Idle {
+		if d.Plan.URL, d.Plan.ByAddress = release.Address.URLs(d.VIP); !d.NothingToDo {
 			d.Plan.Steps = d.operation().Steps
 		}
 	}
@@ -178,48 +183,50 @@ func (d *Draft) summarise() {
 	d.Plan.Digest = hex.EncodeToString(sum[:8])
 }
 
-// Admit makes the checks that all orders have, and reports whether planning goes on. With replacesWait the order may
-// replace work that only waits for the pods.
+// Admit makes the checks that all requests share, applies --every, and reports whether planning goes on. A stop that
+// meets other work cancels that. With replacesWait the request may replace work that only waits for the pods.
 func (d *Draft) Admit(replacesWait bool) bool {
 	record, spec := d.Record, d.Request.App
-	if record.Work.Prefetches() || record.Work != nil && record.Work.OnlyWaits() && replacesWait {
+	if record.Work.IsPrefetch() || record.Work != nil && record.Work.OnlyAwaitsPods() && replacesWait {
 		record.Work = nil
 	}
 	switch {
-	case record.Work != nil && d.Request.Verb == api.VerbAppStop && record.Work.CanStop(d.workload):
+	case record.Work != nil && d.Request.Verb == api.VerbAppStop && record.Work.CanCancel(d.workload):
 		d.cancels = true
 	case !d.Request.Admin && strings.Contains(spec.On+spec.CopyOn, ":"):
 		d.Refuse("another disk needs an admin: use sudo")
 	case !d.Request.Admin && spec.InPlace != nil:
 		d.Refuse("deleting copies needs an admin: use sudo")
 	case record.Work != nil:
-		d.Refuse("%s", Busy(d.Record.Name))
+		d.Refuse("%s", BusyMessage(d.Record.Name))
 	case spec.Every != "":
 		var err error
-		if record.Every, err = plaintext.Duration(spec.Every); err != nil || record.Every < time.Minute {
+		if record.CopyInterval, err = plaintext.Duration(spec.Every); err != nil || record.CopyInterval < time.Minute {
 			d.Refuse("%.30q is no time between two copies: give 1m or more, such as 15m or 1d", spec.Every)
 		}
 	}
 	return !d.cancels && !d.Refused()
 }
 
-// RequireHost refuses the order while the host with the data is neither reachable nor known to be off. It reports
+// RequirePrimary refuses the order while the host with the data is neither reachable nor known to be off. It reports
 // whether planning goes on.
-func (d *Draft) RequireHost() bool {
-	if on := d.Record.On.Host; !d.Hosts.Alive(on) && !d.controller.IsOff(d.Record) {
-		d.Refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %[1]s`", on)
+func (d *Draft) RequirePrimary() bool {
+	if primary := d.Record.Primary.Host; !d.Hosts.Alive(primary) && !d.controller.PrimaryIsOff(d.Record) {
+		d.Refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %[1]s`", primary)
 	}
 	return !d.Refused()
 }
 
-func (d *Draft) cancel() {
+// cancelWork describes the cancellation in the plan and, unless this is a dry run, tells the worker to roll its work
+// back.
+func (d *Draft) cancelWork() {
 	d.Plan.Steps, d.Plan.Warnings = []string{plan.Stop}, []string{"this ends its " + strings.TrimPrefix(string(d.Record.Work.Verb), "app-") + ", and brings back how it was before"}
 	if d.Request.DryRun {
 		return
 	}
 	d.controller.mu.Lock()
-	if a := d.controller.workers[d.Record.Name]; a != nil {
-		a.stopBy = cmp.Or(d.Request.By, "an operator")
+	if w := d.controller.workers[d.Record.Name]; w != nil {
+		w.state.cancelledBy = cmp.Or(d.Request.By, "an operator")
 	}
 	d.controller.mu.Unlock()
 	d.controller.Enqueue(d.Record.Name)
@@ -227,12 +234,13 @@ func (d *Draft) cancel() {
 
 // BeginWork gives the record the work that was planned. It stores nothing.
 func (d *Draft) BeginWork() {
-	d.Record.Begin(d.workload, d.Request.Verb, d.Target, d.Next, jobs.NewID())
-	w := d.Record.Work
-	w.Backup, w.Source, w.AcceptEmpty = d.Request.App.Backup, d.from, d.Request.App.AcceptEmpty
-	w.Lost = d.controller.IsOff(d.Record)
+	d.Record.Begin(d.workload, d.Request.Verb, d.Target, d.NextRelease, jobs.NewID())
+	work := d.Record.Work
+	work.Backup, work.Source, work.AcceptEmpty = d.Request.App.Backup, d.source, d.Request.App.AcceptEmpty
+	work.PrimaryWasOff = d.controller.PrimaryIsOff(d.Record)
 }
 
+// begin saves the record with the planned work, and wakes its worker.
 func (d *Draft) begin(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx) // the person may miss the passwords, but no half is left
 	d.BeginWork()
@@ -252,7 +260,7 @@ func (d *Draft) begin(ctx context.Context) error {
 	return nil
 }
 
-// Busy returns the obstacle of an order that meets other work.
-func Busy(name string) string {
+// BusyMessage returns the refusal for a request that meets other work.
+func BusyMessage(name string) string {
 	return "relevo works on " + api.AppSubject(name) + " at this moment: " + api.AppCommand("", name) + " shows how far it is"
 }

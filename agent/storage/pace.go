@@ -9,18 +9,20 @@ import (
 // diskShare limits the frequent copies of all records together to one part in so many of a host's time.
 const diskShare = 5
 
-// rest returns how long the disks of a record are still left alone.
-func (t *Term) rest(r *plan.Record) time.Duration {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return time.Until(later(t.rested[r.On.Host], t.rested[r.Second.Host]))
+// cooldown returns how long the next frequent copy has to wait to spare the disks of the record's two hosts. It is not
+// positive if the copy may begin.
+func (c *Controller) cooldown(record *plan.Record) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Until(later(c.cooldownUntil[record.Primary.Host], c.cooldownUntil[record.CopyTarget.Host]))
 }
 
-// charge notes a transfer that has just ended.
-func (t *Term) charge(r *plan.Record, began time.Time) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, host := range []string{r.On.Host, r.Second.Host} {
-		t.rested[host] = later(t.rested[host], began).Add(diskShare * time.Since(began))
+// startCooldown accounts for a transfer that has just ended. It delays the next one on both hosts, so that copies take
+// at most 1/diskShare of their time.
+func (c *Controller) startCooldown(record *plan.Record, began time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, host := range []string{record.Primary.Host, record.CopyTarget.Host} {
+		c.cooldownUntil[host] = later(c.cooldownUntil[host], began).Add(diskShare * time.Since(began))
 	}
 }

@@ -16,30 +16,31 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
-// ParseHost reads HOST or HOST:DIRECTORY, and notes the directory for that host.
+// ParseHost returns the host of a flag's value HOST or HOST:DIRECTORY, and notes the directory in the record. It
+// refuses an invalid directory, and another one for the primary.
 func (d *Draft) ParseHost(text string) string {
-	host, disk, has := strings.Cut(text, ":")
+	host, disk, hasDisk := strings.Cut(text, ":")
 	host = strings.ToLower(host)
-	switch was := d.Record.Disk(host); {
-	case !has:
+	switch currentDisk := d.Record.Disk(host); {
+	case !hasDisk:
 	case !steps.ValidDisk(filepath.Clean(disk)) || host == "":
 		d.Refuse("%.100q names no host with a folder: write it as pi2:/mnt/usb", text)
-	case host == d.Record.On.Host && was != filepath.Clean(disk):
-		d.Refuse("its data on %s lies in %s: move it to another host, delete that folder, and move it back", host, steps.Dir(d.Record.Name, was))
+	case host == d.Record.Primary.Host && currentDisk != filepath.Clean(disk):
+		d.Refuse("its data on %s lies in %s: move it to another host, delete that folder, and move it back", host, steps.Dir(d.Record.Name, currentDisk))
 	default:
-		d.Record.Remember(plan.Place{Host: host, Disk: filepath.Clean(disk)})
+		d.Record.AddPlace(plan.Place{Host: host, Disk: filepath.Clean(disk)})
 	}
 	return host
 }
 
 // PlanMove plans to move the data to another host, without loss.
 func (d *Draft) PlanMove(ctx context.Context) error {
-	if !d.RequireHost() {
+	if !d.RequirePrimary() {
 		return nil
 	}
 	record := d.Record
-	if !d.Hosts.Alive(record.On.Host) {
-		d.Refuse("%s is off, so only its copy can move: %s", record.On.Host, RestoreCommand(d.Record.Name, ""))
+	if !d.Hosts.Alive(record.Primary.Host) {
+		d.Refuse("%s is off, so only its copy can move: %s", record.Primary.Host, RestoreCommand(d.Record.Name, ""))
 		return nil
 	}
 	to, copyOn := d.ParseHost(d.Request.App.On), d.ParseHost(d.Request.App.CopyOn)
@@ -48,14 +49,14 @@ func (d *Draft) PlanMove(ctx context.Context) error {
 		return err
 	}
 	need := record.Need()
-	target, why := plan.Choose(hosts, need, cmp.Or(to, record.Second.Host), record.On.Host)
+	target, why := plan.ChooseHost(hosts, need, cmp.Or(to, record.CopyTarget.Host), record.Primary.Host)
 	if to == "" && why != nil {
-		target, why = plan.Choose(hosts, need, "", record.On.Host)
+		target, why = plan.ChooseHost(hosts, need, "", record.Primary.Host)
 	}
 	if d.Target, d.Plan.Obstacles = target, why; d.Refused() {
 		return nil
 	}
-	d.PlanSecond(hosts, need, target, copyOn)
+	d.PlanCopyTarget(hosts, need, target, copyOn)
 	d.checkRoomForMove(hosts, need.Size)
 	return d.checkLeftBehind(ctx)
 }
@@ -66,7 +67,7 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 		d.planCopyForBackup()
 		return nil
 	}
-	if !d.RequireHost() {
+	if !d.RequirePrimary() {
 		return nil
 	}
 	record, copyOn := d.Record, d.ParseHost(d.Request.App.CopyOn)
@@ -75,155 +76,161 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 		return err
 	}
 	if d.Request.App.AcceptLoss {
-		for _, a := range record.Asides {
-			d.Plan.Stays = append(d.Plan.Stays, filepath.Join(steps.Dir(d.Record.Name, record.Disk(a.Host)), a.Name)+" on "+a.Host+", until you delete it")
+		for _, aside := range record.Asides {
+			d.Plan.Stays = append(d.Plan.Stays, filepath.Join(steps.Dir(d.Record.Name, record.Disk(aside.Host)), aside.Name)+" on "+aside.Host+", until you delete it")
 		}
 		record.Asides = nil
-		if record.CameBack != nil && !record.CameBack.Lost.IsZero() {
-			record.CameBack = nil
+		if record.LastRecovery != nil && !record.LastRecovery.Lost.IsZero() {
+			record.LastRecovery = nil
 		}
 		for i := range record.Stale { // Its host may never return.
-			record.Stale[i].Lost = false
+			record.Stale[i].HasLostWrites = false
 		}
 	}
 	if d.Request.App.InPlace != nil {
 		record.InPlace = *d.Request.App.InPlace
 	}
-	d.PlanSecond(hosts, record.Need(), record.On, copyOn)
-	if d.Target = record.Second; record.InPlace {
-		d.Plan.Warnings = append(d.Plan.Warnings, "if "+record.On.Host+" is lost and "+d.Target.Host+" has no room for the data beside its copies, the older copies are deleted")
+	d.PlanCopyTarget(hosts, record.Need(), record.Primary, copyOn)
+	if d.Target = record.CopyTarget; record.InPlace {
+		d.Plan.Warnings = append(d.Plan.Warnings, "if "+record.Primary.Host+" is lost and "+d.Target.Host+" has no room for the data beside its copies, the older copies are deleted")
 	}
 	return nil
 }
 
-// PlanSecond chooses the host for the copies of data that will be on runs, if one is named or there is none yet.
-func (d *Draft) PlanSecond(hosts []plan.HostInfo, need plan.Need, runs plan.Place, named string) {
+// PlanCopyTarget chooses the copy target for data that will be on primary, if the operator has named one or the record
+// has none. It warns of doubtful disks on both hosts.
+func (d *Draft) PlanCopyTarget(hosts []plan.HostInfo, need plan.Need, primary plan.Place, named string) {
 	record := d.Record
-	if named != "" || record.Second.Host == "" {
-		second, why := plan.ChooseSecond(hosts, need, named, runs.Host)
+	if named != "" || record.CopyTarget.Host == "" {
+		target, why := plan.ChooseCopyTarget(hosts, need, named, primary.Host)
 		switch {
-		case second.Host == "" && (named != "" || d.Request.Verb == api.VerbAppCopy):
+		case target.Host == "" && (named != "" || d.Request.Verb == api.VerbAppCopy):
 			d.Plan.Obstacles = append(d.Plan.Obstacles, why...)
-		case second.Host == "" && d.operation().NeedsCopyTarget:
+		case target.Host == "" && d.operation().NeedsCopyTarget:
 			d.Refuse("no other host could take over: %s", strings.Join(why, "; "))
-		case second.Host == "":
-			d.Plan.Warnings = append(d.Plan.Warnings, "no other host can take its copies, so its data is lost with "+runs.Host+": "+strings.Join(why, "; "))
+		case target.Host == "":
+			d.Plan.Warnings = append(d.Plan.Warnings, "no other host can take its copies, so its data is lost with "+primary.Host+": "+strings.Join(why, "; "))
 		case len(why) > 0:
-			d.Plan.Warnings = append(d.Plan.Warnings, "it could not come back on "+second.Host+" now: "+why[0])
+			d.Plan.Warnings = append(d.Plan.Warnings, "it could not come back on "+target.Host+" now: "+why[0])
 		}
-		record.Second, record.Chosen = second, named != ""
+		record.CopyTarget, record.CopyTargetPinned = target, named != ""
 	}
-	for _, h := range hosts {
-		if h.Caveat != "" && (h.Host == runs.Host || h.Host == record.Second.Host) {
-			d.Plan.Warnings = append(d.Plan.Warnings, "on "+h.Host+", "+h.Caveat)
+	for _, host := range hosts {
+		if host.Caveat != "" && (host.Host == primary.Host || host.Host == record.CopyTarget.Host) {
+			d.Plan.Warnings = append(d.Plan.Warnings, "on "+host.Host+", "+host.Caveat)
 		}
-		if h.Host == record.Second.Host && h.Host != runs.Host && h.Absent == "" && h.Room < roomToStart(h, need.Size) {
-			d.Note(fmt.Sprintf("%s has room for %d MB before its disk is too full for Kubernetes: too little to start there beside older copies", h.Host, max(0, h.Room)>>20))
+		if host.Host == record.CopyTarget.Host && host.Host != primary.Host && host.Unavailable == "" && host.Room < roomToStart(host, need.Size) {
+			d.Warn(fmt.Sprintf("%s has room for %d MB before its disk is too full for Kubernetes: too little to start there beside older copies", host.Host, max(0, host.Room)>>20))
 		}
 	}
 }
 
-// Succeed makes a new record outrank the last one of its name that the disks have, and returns that; nil = there is none.
-func (d *Draft) Succeed(ctx context.Context) *plan.Record {
-	record, states := d.Record, map[string]witness{}
-	d.controller.loadStates(ctx, d.Record.Name, Reachable(d.Hosts), states)
-	latest := latestState(states, d.stored.stamp.Revision)
+// SupersedeOldRecord gives a new record a higher revision than any earlier record of that name on the hosts' disks,
+// and takes over its places. It returns the earlier record, or nil.
+func (d *Draft) SupersedeOldRecord(ctx context.Context) *plan.Record {
+	record, states := d.Record, map[string]hostRecord{}
+	d.controller.loadHostRecords(ctx, d.Record.Name, Reachable(d.Hosts), states)
+	latest := newestState(states, d.stored.stamp.Revision)
 	d.stored.stamp.Epoch = d.Hosts.Now().UnixMilli()
 	d.stored.stamp.Outrank(latest.Revision)
-	w := decodeTestimony(d.Record.Name, latest)
-	if w == nil {
+	saved := decodeSavedRecord(d.Record.Name, latest)
+	if saved == nil {
 		return nil
 	}
-	for _, p := range w.Record.Places {
-		if !record.HasPlace(p.Host) {
-			record.Remember(p)
+	for _, place := range saved.Record.Places {
+		if !record.HasPlace(place.Host) {
+			record.AddPlace(place)
 		}
 	}
-	return &w.Record
+	return &saved.Record
 }
 
-// Survey asks all members how they are for an application.
-func (t *Term) Survey(ctx context.Context, r *plan.Record, look steps.Args) (hosts []plan.HostInfo, err error) {
-	nodes, err := t.Kube.NodeList(ctx)
+// survey asks all members in parallel for their room, memory and copies of a record, and marks those that could not
+// run its pods. look has the options of [steps.Look].
+func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps.Args) (hosts []plan.HostInfo, err error) {
+	nodes, err := c.Kube.NodeList(ctx)
 	if err != nil {
 		return nil, err
 	}
-	pods, err := t.Kube.Pods(ctx, "", "")
+	pods, err := c.Kube.Pods(ctx, "", "")
 	if err != nil {
 		return nil, err
 	}
-	members := t.Hosts.KnownMembers()
+	members := c.Hosts.KnownMembers()
 	hosts = make([]plan.HostInfo, len(members))
 	var wg sync.WaitGroup
-	for i, m := range members {
-		b := &hosts[i]
-		b.Host, b.Disk, b.Master = m.Node, r.Disk(m.Node), m.Node == t.Hosts.Self()
+	for i, member := range members {
+		host := &hosts[i]
+		host.Host, host.Disk, host.Master = member.Node, record.Disk(member.Node), member.Node == c.Hosts.Self()
 		switch {
-		case t.Hosts.IsGuest(m.Node):
-			b.Absent = "it is a guest, and gets no data"
-		case m.Status != gossip.Alive:
-			b.Absent = "it does not answer"
+		case c.Hosts.IsGuest(member.Node):
+			host.Unavailable = "it is a guest, and gets no data"
+		case member.Status != gossip.Alive:
+			host.Unavailable = "it does not answer"
 		default:
 			wg.Go(func() {
 				args := look
-				args.Name, args.Disk, args.Eviction = r.Name, b.Disk, t.eviction(ctx, nodeOf(m, nodes))
-				if len(r.Claims) > 0 {
-					args.Near = filepath.Dir(r.Claims[0].Path)
+				args.Name, args.Disk, args.Eviction = record.Name, host.Disk, c.evictionThresholds(ctx, guessNodeName(member, nodes))
+				if len(record.Claims) > 0 {
+					args.Near = filepath.Dir(record.Claims[0].Path)
 				}
-				if err := t.Hosts.Ask(ctx, m.Node, steps.Look, args, &b.Facts); err != nil {
-					b.Absent = err.Error()
+				if err := c.Hosts.Ask(ctx, member.Node, steps.Look, args, &host.Facts); err != nil {
+					host.Unavailable = err.Error()
 				} else {
-					b.Disk = cmp.Or(b.Disk, b.SameDisk)
-					describeNode(b, m.Addr, nodes, pods)
+					host.Disk = cmp.Or(host.Disk, host.SameDisk)
+					addNodeInfo(host, member.Addr, nodes, pods)
 				}
 			})
 		}
 	}
 	wg.Wait()
-	return hosts, cmp.Or(t.workload(r.Name).MarkMisfits(ctx, r, hosts, nodes), ctx.Err())
+	return hosts, cmp.Or(c.workloadOf(record.Name).MarkUnfitHosts(ctx, record, hosts, nodes), ctx.Err())
 }
 
-// nodeOf guesses the Node of a member before that has named it; "" = there is none.
-func nodeOf(m gossip.Member, nodes []kube.Node) string {
-	for _, n := range nodes {
-		if n.Name == m.Node || n.Address == m.Addr {
-			return n.Name
+// guessNodeName returns the Node with a member's name or address, or "".
+func guessNodeName(member gossip.Member, nodes []kube.Node) string {
+	for _, node := range nodes {
+		if node.Name == member.Node || node.Address == member.Addr {
+			return node.Name
 		}
 	}
 	return ""
 }
 
-// roomToStart returns what a host needs for a copy of some size, and the data beside it.
-func roomToStart(h plan.HostInfo, size int64) int64 {
-	if h.Newest == nil {
+// roomToStart returns the free bytes that a host needs for a copy of some size and for the data beside it. A copy that
+// it has already counts towards that.
+func roomToStart(host plan.HostInfo, size int64) int64 {
+	if host.Newest == nil {
 		return 2 * size
 	}
-	return 2*size - min(size, h.Newest.Size)
+	return 2*size - min(size, host.Newest.Size)
 }
 
 const notANode = "it is no Node of Kubernetes; with k3s, `sudo relevo deploy k3s` makes it one"
 
-func describeNode(b *plan.HostInfo, addr string, nodes []kube.Node, pods []kube.Pod) {
-	i := slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Name == b.NodeName })
+// addNodeInfo finds a host's Node by name or address, and fills in its architecture, its unrequested memory and
+// whether it takes pods.
+func addNodeInfo(host *plan.HostInfo, addr string, nodes []kube.Node, pods []kube.Pod) {
+	i := slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Name == host.NodeName })
 	if i < 0 {
 		i = slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Address == addr })
 	}
 	if i < 0 {
-		b.Absent = notANode
+		host.Unavailable = notANode
 		return
 	}
-	n := nodes[i]
-	b.Node, b.Absent, b.Architecture, b.Unrequested = n.Name, n.Closed, n.Architecture, kube.Quantity(n.Memory)
-	for _, p := range pods {
-		if p.Spec.NodeName == n.Name {
-			b.Unrequested -= RequestedMemory(p)
+	node := nodes[i]
+	host.Node, host.Unavailable, host.Architecture, host.UnrequestedMemory = node.Name, node.Closed, node.Architecture, kube.Quantity(node.Memory)
+	for _, pod := range pods {
+		if pod.Spec.NodeName == node.Name {
+			host.UnrequestedMemory -= RequestedMemory(pod)
 		}
 	}
 }
 
-// RequestedMemory returns what the containers of a pod request.
-func RequestedMemory(p kube.Pod) (bytes int64) {
-	for _, c := range p.Spec.Containers {
+// RequestedMemory returns the bytes of memory that the containers of a pod request.
+func RequestedMemory(pod kube.Pod) (bytes int64) {
+	for _, c := range pod.Spec.Containers {
 		bytes += kube.Quantity(c.Resources.Requests.Memory)
 	}
 	return bytes
@@ -231,9 +238,9 @@ func RequestedMemory(p kube.Pod) (bytes int64) {
 
 // NodeNamed finds a Node. One that does not exist has only its name.
 func NodeNamed(nodes []kube.Node, name string) (kube.Node, bool) {
-	for _, n := range nodes {
-		if n.Name == name {
-			return n, true
+	for _, node := range nodes {
+		if node.Name == name {
+			return node, true
 		}
 	}
 	return kube.Node{Name: name}, false

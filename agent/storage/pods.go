@@ -14,14 +14,15 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Label gives the label of the data to one Node, after all others have lost it; to none for "".
-func (t *Task) Label(ctx context.Context, node string) error {
+// SetDataLabel puts the label that the workload's pods and volumes require on one Node, after removing it from all
+// others. With "" no Node has it, so no new pod can start.
+func (t *Task) SetDataLabel(ctx context.Context, node string) error {
 	set := func(node string, value any) error {
-		return t.Kube.Merge(ctx, "/api/v1/nodes/"+node, object{"metadata": object{"labels": object{t.controller.names(t.Record.Name).NodeLabel: value}}}, nil)
+		return t.Kube.Merge(ctx, "/api/v1/nodes/"+node, object{"metadata": object{"labels": object{t.controller.namesOf(t.Record.Name).NodeLabel: value}}}, nil)
 	}
 	nodes, err := t.Kube.NodeList(ctx)
 	for _, n := range nodes {
-		if n.Name != node && n.Labels[t.controller.names(t.Record.Name).NodeLabel] != "" {
+		if n.Name != node && n.Labels[t.controller.namesOf(t.Record.Name).NodeLabel] != "" {
 			err = cmp.Or(err, set(n.Name, nil))
 		}
 	}
@@ -31,38 +32,39 @@ func (t *Task) Label(ctx context.Context, node string) error {
 	return set(node, plan.Here)
 }
 
-// LabelHost lets the pods start on the host that has the data.
-func (t *Task) LabelHost(ctx context.Context) error {
-	err := t.Label(ctx, t.Record.On.Node)
+// LabelPrimary labels the primary's Node, which lets the pods start there. A missing Node is a permanent error.
+func (t *Task) LabelPrimary(ctx context.Context) error {
+	err := t.SetDataLabel(ctx, t.Record.Primary.Node)
 	if kube.IsNotFound(err) {
 		return wait.Permanent(err)
 	}
 	return err
 }
 
-// PodsReady succeeds when there are enough pods, and all are ready. With mayCrash it goes on waiting for one that
-// crashes, as many do until their database is up.
-func (t *Task) PodsReady(ctx context.Context, pods []kube.Pod, least int, mayCrash bool) error {
-	for _, p := range pods {
-		if p.Ready() {
+// CheckPodsReady fails unless there are at least minPods pods and all are ready. A pod that crashes is a permanent
+// error, except with mayCrash: many crash until their database is up.
+func (t *Task) CheckPodsReady(ctx context.Context, pods []kube.Pod, minPods int, mayCrash bool) error {
+	for _, pod := range pods {
+		if pod.Ready() {
 			continue
 		}
-		why, broken := p.Trouble()
-		err := errors.New(cmp.Or(why, t.Kube.Warning(ctx, p), "it starts"))
+		why, broken := pod.Trouble()
+		err := errors.New(cmp.Or(why, t.Kube.Warning(ctx, pod), "it starts"))
 		if broken && !mayCrash {
 			return wait.Permanent(err)
 		}
 		return err
 	}
-	if len(pods) < least {
+	if len(pods) < minPods {
 		return errors.New("waiting for its pod")
 	}
 	return nil
 }
 
-// DeletePods deletes the pods that have a Node, except on one. It succeeds when there are none.
-func (t *Task) DeletePods(ctx context.Context, pods []kube.Pod, except string, force bool) error {
-	pods = slices.DeleteFunc(pods, func(p kube.Pod) bool { return p.Spec.NodeName == "" || p.Spec.NodeName == except })
+// DeletePods deletes the scheduled pods, except those on exceptNode. It returns nil only if there were none, so
+// callers retry it with a fresh list. It skips the grace period with force, or when the pod's kubelet cannot answer.
+func (t *Task) DeletePods(ctx context.Context, pods []kube.Pod, exceptNode string, force bool) error {
+	pods = slices.DeleteFunc(pods, func(p kube.Pod) bool { return p.Spec.NodeName == "" || p.Spec.NodeName == exceptNode })
 	if len(pods) == 0 {
 		return nil
 	}
@@ -70,11 +72,11 @@ func (t *Task) DeletePods(ctx context.Context, pods []kube.Pod, except string, f
 	if err != nil {
 		return err
 	}
-	for _, p := range pods {
-		path := t.podPath(p.Metadata.Name)
-		if node, _ := NodeNamed(nodes, p.Spec.NodeName); force || node.Off || t.Record.Revokes() {
+	for _, pod := range pods {
+		path := t.podPath(pod.Metadata.Name)
+		if node, _ := NodeNamed(nodes, pod.Spec.NodeName); force || node.Off || t.Record.RevokesLease() {
 			path += "?gracePeriodSeconds=0"
-		} else if p.Metadata.DeletionTimestamp != "" {
+		} else if pod.Metadata.DeletionTimestamp != "" {
 			continue
 		}
 		if err := t.Kube.Delete(ctx, path); err != nil {
@@ -84,36 +86,39 @@ func (t *Task) DeletePods(ctx context.Context, pods []kube.Pod, except string, f
 	return fmt.Errorf("waiting for the end of the pod %s on %s", pods[0].Metadata.Name, pods[0].Spec.NodeName)
 }
 
+// podPath returns the API path of a pod in the workload's namespace.
 func (t *Task) podPath(pod string) string {
-	return "/api/v1/namespaces/" + t.controller.names(t.Record.Name).Namespace + "/pods/" + pod
+	return "/api/v1/namespaces/" + t.controller.namesOf(t.Record.Name).Namespace + "/pods/" + pod
 }
 
-// stop ends the writers. Where the kubelet is silent and the agent is not, the agent ends them.
-func (t *Task) stop(ctx context.Context) error {
+// stopPods makes one attempt to end the workload's pods, and returns nil when none is left. If the primary's kubelet
+// is dead but its agent answers, the agent kills their processes.
+func (t *Task) stopPods(ctx context.Context) error {
 	waiting := t.workload.Stop(ctx, t)
-	if waiting == nil || !t.Hosts.Alive(t.Record.On.Host) {
+	if waiting == nil || !t.Hosts.Alive(t.Record.Primary.Host) {
 		return waiting
 	}
 	nodes, err := t.Kube.NodeList(ctx)
-	if node, _ := NodeNamed(nodes, t.Record.On.Node); err != nil || !node.Unheard {
+	if node, _ := NodeNamed(nodes, t.Record.Primary.Node); err != nil || !node.Unheard {
 		return waiting
 	}
 	pods, err := t.workload.Pods(ctx, t.Record)
-	pods = slices.DeleteFunc(pods, func(p kube.Pod) bool {
-		return p.Spec.NodeName != t.Record.On.Node || p.Metadata.DeletionTimestamp == ""
+	pods = slices.DeleteFunc(pods, func(pod kube.Pod) bool {
+		return pod.Spec.NodeName != t.Record.Primary.Node || pod.Metadata.DeletionTimestamp == ""
 	})
 	if err != nil || len(pods) == 0 {
 		return waiting
 	}
-	if err := t.OnHost(ctx, t.Record.On, steps.Terminate, steps.Args{Pods: uidsOf(pods)}, nil); err != nil {
+	if err := t.RunOnHost(ctx, t.Record.Primary, steps.Terminate, steps.Args{Pods: uidsOf(pods)}, nil); err != nil {
 		return err
 	}
 	return t.DeletePods(ctx, pods, "", true)
 }
 
+// uidsOf returns the UID of each pod.
 func uidsOf(pods []kube.Pod) (uids []string) {
-	for _, p := range pods {
-		uids = append(uids, p.Metadata.UID)
+	for _, pod := range pods {
+		uids = append(uids, pod.Metadata.UID)
 	}
 	return uids
 }
@@ -121,14 +126,15 @@ func uidsOf(pods []kube.Pod) (uids []string) {
 // kubeletTimeout keeps a kubelet that hangs from delaying a plan.
 const kubeletTimeout = 2 * time.Second
 
-// eviction returns the free disk space below which the kubelet of a Node evicts pods; nothing if it does not tell.
-func (t *Term) eviction(ctx context.Context, node string) []string {
+// evictionThresholds returns the amounts of free disk space below which the kubelet of a Node evicts pods, or nil if
+// it does not tell.
+func (c *Controller) evictionThresholds(ctx context.Context, node string) []string {
 	ctx, cancel := context.WithTimeout(ctx, kubeletTimeout)
 	defer cancel()
 	var answer struct {
 		KubeletConfig *struct{ EvictionHard, EvictionSoft map[string]string }
 	}
-	if node == "" || t.Kube.Get(ctx, "/api/v1/nodes/"+node+"/proxy/configz", &answer) != nil || answer.KubeletConfig == nil {
+	if node == "" || c.Kube.Get(ctx, "/api/v1/nodes/"+node+"/proxy/configz", &answer) != nil || answer.KubeletConfig == nil {
 		return nil
 	}
 	var all []string

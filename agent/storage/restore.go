@@ -31,7 +31,7 @@ func (d *Draft) PlanRestore(ctx context.Context) (err error) {
 	if d.Request.App.Backup != nil {
 		err = d.planFromBackup(ctx)
 		d.Plan.BackupBoard, d.Plan.BackupDisk = d.Target.Host, d.Target.Disk
-	} else if d.RequireHost() {
+	} else if d.RequirePrimary() {
 		err = d.planFromCopy(ctx)
 	}
 	if err != nil {
@@ -40,11 +40,12 @@ func (d *Draft) PlanRestore(ctx context.Context) (err error) {
 	return d.checkLeftBehind(ctx)
 }
 
-// planFromCopy chooses among what is on the disks. It names the others, too: the newest may have the damage already.
+// planFromCopy chooses the copy to restore: the one named by --copy, else the last before the data was emptied, else
+// the newest. The plan lists all others, since the newest may have the damage already.
 func (d *Draft) planFromCopy(ctx context.Context) error {
 	look := steps.Args{List: true}
 	name := d.Request.App.Copy
-	if shrunk := d.Record.Shrunk; name == "" && shrunk != nil && d.Record.Half == nil && d.Hosts.Alive(d.Record.On.Host) {
+	if shrunk := d.Record.Shrunk; name == "" && shrunk != nil && d.Record.PendingRelease == nil && d.Hosts.Alive(d.Record.Primary.Host) {
 		name = shrunk.Before
 		d.Plan.Warnings = append(d.Plan.Warnings, name+" is the last copy from before the data was emptied")
 	}
@@ -54,20 +55,20 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	offers := d.Record.Offers(hosts)
-	chosen, found := d.Record.Newest(hosts)
+	points := d.Record.RestorePoints(hosts)
+	chosen, found := d.Record.NewestCopy(hosts)
 	if name != "" {
-		i := slices.IndexFunc(offers, func(o plan.Offer) bool { return strings.EqualFold(o.Name(), name) })
+		i := slices.IndexFunc(points, func(o plan.RestorePoint) bool { return strings.EqualFold(o.Name(), name) })
 		if found = i >= 0; found {
-			chosen = offers[i]
+			chosen = points[i]
 		}
 	}
 	choice := "--copy takes one of these, as listed"
-	if len(offers) == 0 {
-		choice = "--from FILE takes the data of a backup, and " + d.controller.names(d.Record.Name).GiveUp + " gives it up"
+	if len(points) == 0 {
+		choice = "--from FILE takes the data of a backup, and " + d.controller.namesOf(d.Record.Name).GiveUpCommand + " gives it up"
 	}
-	for _, o := range offers {
-		d.Plan.Copies = append(d.Plan.Copies, api.AppCopy{Name: o.Name(), At: o.At, Size: o.Size, Version: o.Version, Aside: o.Aside != "", Altered: o.Altered})
+	for _, point := range points {
+		d.Plan.Copies = append(d.Plan.Copies, api.AppCopy{Name: point.Name(), At: point.At, Size: point.Size, Version: point.Version, Aside: point.Aside != "", Altered: point.Altered})
 	}
 	slices.SortStableFunc(d.Plan.Copies, func(a, b api.AppCopy) int { return b.At.Compare(a.At) })
 	recorded := d.Record.Copy
@@ -79,66 +80,71 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	case !found:
 		d.Refuse("no reachable host has a regular copy of %s; %s", api.AppSubject(d.Record.Name), choice)
 	case chosen.Altered && d.Request.App.Copy == "":
-		d.Refuse("the files of the copy on %s were changed outside relevo, so it is taken only by name; %s", chosen.Where.Host, choice)
-	case chosen.Where.Absent != "":
-		d.Refuse("%s cannot run %s: %s", chosen.Where.Host, api.AppSubject(d.Record.Name), chosen.Where.Absent)
+		d.Refuse("the files of the copy on %s were changed outside relevo, so it is taken only by name; %s", chosen.Location.Host, choice)
+	case chosen.Location.Unavailable != "":
+		d.Refuse("%s cannot run %s: %s", chosen.Location.Host, api.AppSubject(d.Record.Name), chosen.Location.Unavailable)
 	default:
 		if d.Request.App.Copy == "" {
 			d.Plan.Warnings = append(d.Plan.Warnings, "if the data was damaged before this copy was made, choose an older one: "+choice)
 		}
-		d.startFrom(chosen)
-		d.warnOfClaimAges(chosen.At, offers)
+		d.planRestorePoint(chosen)
+		d.warnOfClaimAges(chosen.At, points)
 	}
 	return nil
 }
 
-func (d *Draft) startFrom(o plan.Offer) {
-	d.Target, d.from.Number, d.from.Aside = o.Where.Place, o.Number, o.Aside
-	if recorded := d.Record.Copy; recorded != nil && recorded.Sum == o.Sum {
-		o.At = copied(d.Record, d.controller.memoOf(d.Record.Name))
+// planRestorePoint makes a restore point the source of the restore. It warns of its age and version, and checks that
+// its host has room.
+func (d *Draft) planRestorePoint(point plan.RestorePoint) {
+	d.Target, d.source.Number, d.source.Aside = point.Location.Place, point.Number, point.Aside
+	if recorded := d.Record.Copy; recorded != nil && recorded.Sum == point.Sum {
+		point.At = copyCurrentAt(d.Record, d.controller.stateOf(d.Record.Name))
 	}
-	age := d.Hosts.Now().Sub(o.At).Round(time.Second)
+	age := d.Hosts.Now().Sub(point.At).Round(time.Second)
 	from := fmt.Sprintf("a copy that is %v old", age)
-	if o.Aside != "" {
+	if point.Aside != "" {
 		from = fmt.Sprintf("the data that was put aside %v ago", age)
 	}
-	d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("%s starts on %s from %s; %s puts its data aside", api.AppSubject(d.Record.Name), d.Target.Host, from, d.Record.On.Host))
-	if o.Altered {
+	d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("%s starts on %s from %s; %s puts its data aside", api.AppSubject(d.Record.Name), d.Target.Host, from, d.Record.Primary.Host))
+	if point.Altered {
 		d.Plan.Warnings = append(d.Plan.Warnings, "the files that this copy is built from were changed outside relevo")
 	}
-	if version := d.Record.Release.Info.Version; o.Version != "" && o.Version != version {
-		d.Plan.Warnings = append(d.Plan.Warnings, "the data was written by version "+o.Version+", and "+version+" gets it")
+	if version := d.Record.Release.Info.Version; point.Version != "" && point.Version != version {
+		d.Plan.Warnings = append(d.Plan.Warnings, "the data was written by version "+point.Version+", and "+version+" gets it")
 	}
 	switch {
-	case o.Aside != "" || o.Size <= o.Where.Room:
-	case o.Number != 0 && o.Number != lastNumber(o.Where.Facts):
-		d.Refuse("the disk of %s has no room for the %d MB of that copy: free some", d.Target.Host, o.Size>>20+1)
+	case point.Aside != "" || point.Size <= point.Location.Room:
+	case point.Number != 0 && point.Number != newestCopyNumber(point.Location.Facts):
+		d.Refuse("the disk of %s has no room for the %d MB of that copy: free some", d.Target.Host, point.Size>>20+1)
 	default:
-		d.planInPlace(o.Where, len(o.Where.Copies) > 1, RestoreCommand(d.Record.Name, flagInPlace))
+		d.planInPlace(point.Location, len(point.Location.Copies) > 1, RestoreCommand(d.Record.Name, flagInPlace))
 	}
 }
 
-func lastNumber(f steps.Facts) (last int) {
-	for n := range f.Copies {
+// newestCopyNumber returns the highest number among a host's copies, or 0.
+func newestCopyNumber(facts steps.Facts) (last int) {
+	for n := range facts.Copies {
 		last = max(last, n)
 	}
 	return last
 }
 
-// planInPlace plans for a host that has no room for the data beside its copy, so that the copy has to become the data.
+// planInPlace plans to turn a host's copy itself into the data, for lack of room for both. That deletes the older
+// copies, so with hasOlder it needs --in-place, and the refusal advises command.
 func (d *Draft) planInPlace(host *plan.HostInfo, hasOlder bool, command string) {
 	if hasOlder && (d.Request.App.InPlace == nil || !*d.Request.App.InPlace) {
 		d.Refuse("the disk of %s has no room for the data beside its copies: free some; or type %s, which deletes the older copies there", host.Host, command)
 		return
 	}
-	d.from.InPlace = true
+	d.source.InPlace = true
 	if hasOlder {
 		d.Plan.Goes = append(d.Plan.Goes, "the older copies on "+host.Host)
 	}
 	d.Plan.Warnings = append(d.Plan.Warnings, "without room for both, the copy on "+host.Host+" becomes the data")
 }
 
-// checkRoomForMove checks the room on the host that was chosen.
+// checkRoomForMove plans an in-place move if the target lacks room for both the data and a copy, or if the operator
+// asks for that.
 func (d *Draft) checkRoomForMove(hosts []plan.HostInfo, size int64) {
 	host := &hosts[slices.IndexFunc(hosts, func(b plan.HostInfo) bool { return b.Host == d.Target.Host })]
 	if roomToStart(*host, size) > host.Room || d.Request.App.InPlace != nil && *d.Request.App.InPlace {
@@ -146,62 +152,64 @@ func (d *Draft) checkRoomForMove(hosts []plan.HostInfo, size int64) {
 	}
 }
 
-// checkLeftBehind refuses to start the pods on another host without the data that only their present one has.
+// checkLeftBehind refuses to start the pods on another host if they use a hostPath or an unprotected claim that would
+// stay behind. With --without-host-paths it only warns.
 func (d *Draft) checkLeftBehind(ctx context.Context) error {
 	record, to := d.Record, d.Target
-	if to.Host == "" || to.Node == record.On.Node {
+	if to.Host == "" || to.Node == record.Primary.Node {
 		return nil
 	}
 	templates, err := d.workload.Templates(ctx, record)
 	if err != nil {
 		return err
 	}
-	tied, err := d.workload.Tied(ctx, record, to)
+	tied, err := d.workload.WhyPinned(ctx, record, to)
 	if err != nil {
 		return err
 	}
-	switch uncopied := templates.Uncopied(); {
+	switch uncopied := templates.HostPathWarning(); {
 	case d.Request.App.WithoutHostPaths:
-		d.Note(uncopied, tied)
+		d.Warn(uncopied, tied)
 	case uncopied != "":
-		d.Refuse("%s: copy it from %s to %s if it is needed, and repeat the command with%s", uncopied, record.On.Host, to.Host, flagWithoutHostPaths)
+		d.Refuse("%s: copy it from %s to %s if it is needed, and repeat the command with%s", uncopied, record.Primary.Host, to.Host, flagWithoutHostPaths)
 	case tied != "":
 		d.Refuse("%s, so it could not start on %s: protect that claim, too; or add%s, and the pod waits", tied, to.Host, flagWithoutHostPaths)
 	}
-	d.Note(templates.Devices())
+	d.Warn(templates.DeviceWarning())
 	return nil
 }
 
 // CheckData refuses to start an application whose data is not there: its pod would wait for ever.
 func (d *Draft) CheckData(ctx context.Context) {
-	var f steps.Facts
-	on := d.Record.On
+	var facts steps.Facts
+	primary := d.Record.Primary
 	switch {
-	case !d.Hosts.Alive(on.Host) || d.Hosts.Ask(ctx, on.Host, steps.Look, steps.Args{Name: d.Record.Name, Disk: on.Disk}, &f) != nil:
-	case f.Unfit != "" && !f.HasData:
-		d.Refuse("%s: %s", on.Host, f.Unfit)
-	case !f.HasData:
-		d.Refuse("%v", d.controller.dataGone(d.Record))
+	case !d.Hosts.Alive(primary.Host) || d.Hosts.Ask(ctx, primary.Host, steps.Look, steps.Args{Name: d.Record.Name, Disk: primary.Disk}, &facts) != nil:
+	case facts.Unfit != "" && !facts.HasData:
+		d.Refuse("%s: %s", primary.Host, facts.Unfit)
+	case !facts.HasData:
+		d.Refuse("%v", d.controller.dataGoneError(d.Record))
 	}
 }
 
-// warnOfClaimAges names the claims that are newer than the data of a restore. It also names the last of the offers from before a
-// claim: if that was deleted and created again, the later ones lack its former data.
-func (d *Draft) warnOfClaimAges(copied time.Time, offers []plan.Offer) {
+// warnOfClaimAges warns of claims that are newer than the restored data, which was copied at copiedAt. For each other
+// claim it names the last copy from before the claim existed: if that was deleted and created again, later copies lack
+// its former data.
+func (d *Draft) warnOfClaimAges(copiedAt time.Time, points []plan.RestorePoint) {
 	var newer []string
-	for _, c := range d.Record.Claims {
-		if c.FirstCopy.IsZero() || copied.Before(c.FirstCopy) {
-			newer = append(newer, c.Name)
+	for _, claim := range d.Record.Claims {
+		if claim.FirstCopy.IsZero() || copiedAt.Before(claim.FirstCopy) {
+			newer = append(newer, claim.Name)
 			continue
 		}
-		var last plan.Offer
-		for _, o := range offers {
-			if o.Aside == "" && o.At.Before(c.FirstCopy) && o.At.After(last.At) {
-				last = o
+		var last plan.RestorePoint
+		for _, point := range points {
+			if point.Aside == "" && point.At.Before(claim.FirstCopy) && point.At.After(last.At) {
+				last = point
 			}
 		}
-		if last.Where != nil {
-			d.Plan.Warnings = append(d.Plan.Warnings, "if the claim "+c.Name+" has replaced a deleted one, --copy "+last.Name()+" is from before that")
+		if last.Location != nil {
+			d.Plan.Warnings = append(d.Plan.Warnings, "if the claim "+claim.Name+" has replaced a deleted one, --copy "+last.Name()+" is from before that")
 		}
 	}
 	if len(newer) > 0 {

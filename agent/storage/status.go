@@ -18,239 +18,243 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// AddUncopied adds the host paths that no copy has.
-func AddUncopied(a *api.App, templates podspec.Templates) {
-	a.Uncopied = templates.HostPaths()
-	if len(a.Uncopied) > 0 {
-		a.Warnings = append(slices.Clip(a.Warnings), templates.Uncopied())
+// AddUncopied adds to a workload's status the hostPath volumes of its pods, which no copy includes.
+func AddUncopied(app *api.App, templates podspec.Templates) {
+	app.Uncopied = templates.HostPaths()
+	if len(app.Uncopied) > 0 {
+		app.Warnings = append(slices.Clip(app.Warnings), templates.HostPathWarning())
 	}
 }
 
-// lookAtPods notes which applications do not run, for [Keeper.Problems].
-func (t *Term) lookAtPods() {
+// checkPods counts for each workload how many checks in a row have found it down, for [Service.Problems].
+func (c *Controller) checkPods() {
 	var all []api.App
-	for _, w := range t.workloads {
-		states, _ := w.States(t.ctx) // An API that fails is a problem of its own.
+	for _, workload := range c.workloads {
+		states, _ := workload.States(c.ctx) // An API that fails is a problem of its own.
 		all = append(all, states...)
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, is := range all {
-		a := t.workers[is.Name]
-		if a == nil {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, app := range all {
+		w := c.workers[app.Name]
+		if w == nil {
 			continue
 		}
-		down := is.State == api.AppDown
-		if down && a.downFor == 1 && a.copyErr == nil || !down && a.downFor > 1 && a.copyErr != nil {
-			a.recheck = true
-			wait.Wake(a.wake)
+		down := app.State == api.AppDown
+		if down && w.state.downChecks == 1 && w.state.copyErr == nil || !down && w.state.downChecks > 1 && w.state.copyErr != nil {
+			w.state.recheck = true
+			wait.Wake(w.wake)
 		}
-		a.down = is.Why
-		a.downFor++
+		w.state.downReason = app.Why
+		w.state.downChecks++
 		if !down {
-			a.downFor = 0
+			w.state.downChecks = 0
 		}
 	}
 }
 
-func dataFolder(name string, p plan.Place) string {
-	return filepath.Join(steps.Dir(name, p.Disk), "data")
+// dataFolder returns the directory of a workload's data at a place, as users find it.
+func dataFolder(name string, place plan.Place) string {
+	return filepath.Join(steps.Dir(name, place.Disk), "data")
 }
 
-// Describe returns the state of a record with its pods.
-func (t *Term) Describe(r *plan.Record, pods []kube.Pod) api.App {
-	m, release := t.memoOf(r.Name), r.Shown()
-	a := api.App{Name: r.Name, AppInfo: release.Info, Own: release.Own, Board: r.On.Host, Folder: dataFolder(r.Name, r.On), CameBack: r.CameBack, Failed: r.Failed, Warnings: r.Warnings}
-	a.URL, a.ByAddress = release.Address.URLs(t.VIP)
-	if HasCopy(t.Hosts, r) {
-		a.CopyBoard, a.Copied, a.CopyPause = r.Copy.Place.Host, copied(r, m), r.Copy.Pause.Seconds()
+// Describe returns the status of a workload as `relevo app` and `relevo volume` show it.
+func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
+	state, release := c.stateOf(record.Name), record.DisplayRelease()
+	app := api.App{Name: record.Name, AppInfo: release.Info, Own: release.Own, Board: record.Primary.Host, Folder: dataFolder(record.Name, record.Primary), CameBack: record.LastRecovery, Failed: record.Failed, Warnings: record.Warnings}
+	app.URL, app.ByAddress = release.Address.URLs(c.VIP)
+	if HasCopy(c.Hosts, record) {
+		app.CopyBoard, app.Copied, app.CopyPause = record.Copy.Place.Host, copyCurrentAt(record, state), record.Copy.Pause.Seconds()
 	}
-	loss, lost := lossOf(r, m)
+	loss, lost := suspectedDataLoss(record, state)
 	if lost {
-		a.Warnings = append(slices.Clip(a.Warnings), loss.Error())
-	} else if m.copyErr != nil && r.Copies() {
-		a.Warnings = append(slices.Clip(a.Warnings), "its data is not copied: "+m.copyErr.Error())
+		app.Warnings = append(slices.Clip(app.Warnings), loss.Error())
+	} else if state.copyErr != nil && record.WantsCopies() {
+		app.Warnings = append(slices.Clip(app.Warnings), "its data is not copied: "+state.copyErr.Error())
 	}
-	for _, aside := range undecidedAsides(r) {
-		a.Warnings = append(slices.Clip(a.Warnings), undecided(r, aside).Error())
+	for _, aside := range undecidedAsides(record) {
+		app.Warnings = append(slices.Clip(app.Warnings), asideError(record, aside).Error())
 	}
-	t.describeAuto(&a, r, m)
+	c.describeAutoFailover(&app, record, state)
 	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
-	switch w := r.Work; {
-	case w != nil && (!w.OnlyWaits() || t.Hosts.Alive(r.On.Host)):
-		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: w.Verb, Step: w.Step(), Done: w.Done, Steps: len(w.Steps), Note: m.note, Undoing: w.Undoes != ""}
-	case t.unconsulted(r.Name) && r.Runs():
-		a.State, a.Work = api.AppWorking, &api.AppWork{Verb: api.VerbAppStart, Step: plan.Await, Steps: 1, Note: cmp.Or(m.note, "comparing its record with those on the disks")}
-	case r.Removed || r.Vacant():
-		a.State, a.URL, a.ByAddress = api.AppRemoved, "", ""
-	case r.Stopped:
-		a.State = api.AppStopped
-	case t.aboutToMove(r, m) && !t.IsOff(r):
-		a.State, a.Why = api.AppWaiting, r.On.Host+" does not answer; if it stays lost for "+plan.FormatDuration(t.failoverWait(r.Auto))+", this moves to "+r.Copy.Place.Host+" by itself"
-	case !t.Hosts.Alive(r.On.Host):
-		p := t.waiting(r)
-		if a.State, a.Why = api.AppWaiting, p.Why+": "+p.Do; t.IsOff(r) {
-			a.State = api.AppDown
+	switch work := record.Work; {
+	case work != nil && (!work.OnlyAwaitsPods() || c.Hosts.Alive(record.Primary.Host)):
+		app.State, app.Work = api.AppWorking, &api.AppWork{Verb: work.Verb, Step: work.Step(), Done: work.Done, Steps: len(work.Steps), Note: state.progress, Undoing: work.RollbackReason != ""}
+	case c.awaitsVerification(record.Name) && record.ShouldRun():
+		app.State, app.Work = api.AppWorking, &api.AppWork{Verb: api.VerbAppStart, Step: plan.Await, Steps: 1, Note: cmp.Or(state.progress, "comparing its record with those on the disks")}
+	case record.Removed || record.Vacant():
+		app.State, app.URL, app.ByAddress = api.AppRemoved, "", ""
+	case record.Stopped:
+		app.State = api.AppStopped
+	case c.aboutToMove(record, state) && !c.PrimaryIsOff(record):
+		app.State, app.Why = api.AppWaiting, record.Primary.Host+" does not answer; if it stays lost for "+plan.FormatDuration(c.failoverWait(record.AutoFailover))+", this moves to "+record.Copy.Place.Host+" by itself"
+	case !c.Hosts.Alive(record.Primary.Host):
+		problem := c.silentPrimaryProblem(record)
+		if app.State, app.Why = api.AppWaiting, problem.Why+": "+problem.Do; c.PrimaryIsOff(record) {
+			app.State = api.AppDown
 		}
-	case r.Half != nil:
-		a.State, a.Why = api.AppDown, t.names(r.Name).PendingAdvice
+	case record.PendingRelease != nil:
+		app.State, app.Why = api.AppDown, c.namesOf(record.Name).PendingAdvice
 	case unready >= 0:
 		why, _ := pods[unready].Trouble()
-		a.State, a.Why = api.AppDown, cmp.Or(why, "its pod is not ready: `kubectl -n "+t.names(r.Name).Namespace+" describe pods` shows why")
+		app.State, app.Why = api.AppDown, cmp.Or(why, "its pod is not ready: `kubectl -n "+c.namesOf(record.Name).Namespace+" describe pods` shows why")
 	case !slices.ContainsFunc(pods, kube.Pod.Ready):
-		a.State, a.Why = api.AppDown, "it has no pod: `sudo relevo app start "+r.Name+"` starts one, or tells why not"
+		app.State, app.Why = api.AppDown, "it has no pod: `sudo relevo app start "+record.Name+"` starts one, or tells why not"
 	default:
-		a.State = api.AppRunning
-		if r.Failed != nil && (r.Failed.Switched || !plan.OperationOf(t.workload(r.Name), r.Failed.Verb).ReportsWhileRunning) {
-			a.Failed = nil // it has come up by itself since
+		app.State = api.AppRunning
+		if record.Failed != nil && (record.Failed.Switched || !plan.OperationOf(c.workloadOf(record.Name), record.Failed.Verb).ReportsWhileRunning) {
+			app.Failed = nil // it has come up by itself since
 		}
 	}
-	return a
+	return app
 }
 
-// lossOf returns the sign that an application has lost its data, if there is one.
-func lossOf(r *plan.Record, m memo) (loss dataLoss, found bool) {
+// suspectedDataLoss returns the evidence, if there is any, that a workload's data has vanished or was emptied.
+func suspectedDataLoss(record *plan.Record, state workerState) (loss dataLossError, found bool) {
 	switch {
-	case !r.Copies():
+	case !record.WantsCopies():
 		return loss, false
-	case errors.As(m.copyErr, &loss):
+	case errors.As(state.copyErr, &loss):
 		return loss, true
-	case r.Shrunk != nil:
-		return dataEmptied(r, "was emptied, or has lost over nine tenths of its size", " --copy "+r.Shrunk.Before), true
+	case record.Shrunk != nil:
+		return dataEmptiedError(record, "was emptied, or has lost over nine tenths of its size", " --copy "+record.Shrunk.Before), true
 	}
 	return loss, false
 }
 
-func undecided(r *plan.Record, a plan.Aside) dataLoss {
-	return dataLoss{a.Host + " is back, and has put aside data that may be newer than the copy which replaced it",
-		RestoreCommand(r.Name, " --copy "+a.Host+"/"+a.Name) + " goes back to that, and " + api.AppCommand("copy", r.Name, flagAcceptLoss) + " keeps the present data"}
+// asideError describes set-aside data that may have lost writes, with the commands that restore it or give it up.
+func asideError(record *plan.Record, aside plan.Aside) dataLossError {
+	return dataLossError{aside.Host + " is back, and has put aside data that may be newer than the copy which replaced it",
+		RestoreCommand(record.Name, " --copy "+aside.Host+"/"+aside.Name) + " goes back to that, and " + api.AppCommand("copy", record.Name, flagAcceptLoss) + " keeps the present data"}
 }
 
 // Progress returns what the worker of a record is waiting for, or "".
-func (t *Term) Progress(name string) string { return t.memoOf(name).note }
+func (c *Controller) Progress(name string) string { return c.stateOf(name).progress }
 
-// Missing returns the claims whose directory the last copy did not find.
-func (t *Term) Missing(name string) []string { return t.memoOf(name).missing }
+// MissingClaims returns the claims whose directory the last copy did not find.
+func (c *Controller) MissingClaims(name string) []string { return c.stateOf(name).missingClaims }
 
-// waiting tells what a person can do for an application whose host is silent.
-func (t *Term) waiting(r *plan.Record) api.Problem {
-	p := api.Problem{Severity: api.Warning, Code: api.CodeAppWaits, Values: api.Values{Node: r.On.Host, Name: r.Name},
-		What: api.AppSubject(r.Name) + " waits for " + r.On.Host, Why: r.On.Host + " does not answer", Do: "switch " + r.On.Host + " on"}
-	gone := t.Hosts.WasRemoved(r.On.Host)
+// silentPrimaryProblem describes a workload whose primary does not answer. The advice depends on whether that host was
+// removed or is off, and on whether a copy is reachable.
+func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
+	problem := api.Problem{Severity: api.Warning, Code: api.CodeAppWaits, Values: api.Values{Node: record.Primary.Host, Name: record.Name},
+		What: api.AppSubject(record.Name) + " waits for " + record.Primary.Host, Why: record.Primary.Host + " does not answer", Do: "switch " + record.Primary.Host + " on"}
+	gone := c.Hosts.WasRemoved(record.Primary.Host)
 	if gone {
-		p.Why = r.On.Host + " is not a member any more, so the application is neither copied nor managed"
-		p.Do = "to keep all its data, let " + r.On.Host + " join again (`relevo token create`), and move the application"
-	} else if m, _ := t.Hosts.Member(r.On.Host); m.Status == gossip.Left {
-		p.Do += ", or start its agent; if it has left the cluster, let it join again, which keeps all data"
+		problem.Why = record.Primary.Host + " is not a member any more, so the application is neither copied nor managed"
+		problem.Do = "to keep all its data, let " + record.Primary.Host + " join again (`relevo token create`), and move the application"
+	} else if member, _ := c.Hosts.Member(record.Primary.Host); member.Status == gossip.Left {
+		problem.Do += ", or start its agent; if it has left the cluster, let it join again, which keeps all data"
 	}
 	switch {
-	case gone && (r.Copy == nil || !t.Hosts.Alive(r.Copy.Place.Host)):
-		p.Code, p.Why = api.CodeAppWaitsBackup, r.On.Host+" is no member any more, and no host that answers has a copy"
-		p.Do = "type `sudo relevo lost " + r.On.Host + "` if it is off; " + RestoreCommand(r.Name, " --from FILE") + " then brings the data of a backup back"
-	case r.Copy == nil:
-		p.Why += ", and no other host has a copy of its present data"
-		if t.IsOff(r) {
-			p.Do += "; " + RestoreCommand(r.Name, " --dry-run") + " lists older data"
+	case gone && (record.Copy == nil || !c.Hosts.Alive(record.Copy.Place.Host)):
+		problem.Code, problem.Why = api.CodeAppWaitsBackup, record.Primary.Host+" is no member any more, and no host that answers has a copy"
+		problem.Do = "type `sudo relevo lost " + record.Primary.Host + "` if it is off; " + RestoreCommand(record.Name, " --from FILE") + " then brings the data of a backup back"
+	case record.Copy == nil:
+		problem.Why += ", and no other host has a copy of its present data"
+		if c.PrimaryIsOff(record) {
+			problem.Do += "; " + RestoreCommand(record.Name, " --dry-run") + " lists older data"
 		}
-	case !t.Hosts.Alive(r.Copy.Place.Host):
-		p.Why += ", nor does " + r.Copy.Place.Host + ", which has its copy"
-	case t.IsOff(r):
-		p.Code = api.CodeAppWaitsRestore
-		p.Why, p.Do = r.On.Host+" is off, and it has not come back on "+r.Copy.Place.Host, RestoreCommand(r.Name, "")+" tries again, and tells why not"
-		if flags := t.memoOf(r.Name).restoreFlags; flags != "" && r.Failed != nil {
-			p.Why, p.Do = p.Why+": "+r.Failed.Why, RestoreCommand(r.Name, flags)+" accepts that"
+	case !c.Hosts.Alive(record.Copy.Place.Host):
+		problem.Why += ", nor does " + record.Copy.Place.Host + ", which has its copy"
+	case c.PrimaryIsOff(record):
+		problem.Code = api.CodeAppWaitsRestore
+		problem.Why, problem.Do = record.Primary.Host+" is off, and it has not come back on "+record.Copy.Place.Host, RestoreCommand(record.Name, "")+" tries again, and tells why not"
+		if flags := c.stateOf(record.Name).restoreFlags; flags != "" && record.Failed != nil {
+			problem.Why, problem.Do = problem.Why+": "+record.Failed.Why, RestoreCommand(record.Name, flags)+" accepts that"
 		}
 	default:
-		p.Code, p.Values.Other = api.CodeAppWaitsLost, r.Copy.Place.Host
+		problem.Code, problem.Values.Other = api.CodeAppWaitsLost, record.Copy.Place.Host
 		age := "less than a minute" // a text that changed each second would be news each second
-		if d := t.Hosts.Now().Sub(copied(r, t.memoOf(r.Name))); d >= time.Minute {
+		if d := c.Hosts.Now().Sub(copyCurrentAt(record, c.stateOf(record.Name))); d >= time.Minute {
 			age = d.Round(time.Minute).String()
 		}
-		p.Do += "; or pull its plug and type `sudo relevo lost " + r.On.Host + "`, which starts it on " + r.Copy.Place.Host + " from its copy, made " + age + " ago"
-		if m := t.memoOf(r.Name); r.Leased() && m.guarded.decision.Waits() {
-			p.Why += "; it has not moved by itself: " + m.guarded.decision.Err.Error()
+		problem.Do += "; or pull its plug and type `sudo relevo lost " + record.Primary.Host + "`, which starts it on " + record.Copy.Place.Host + " from its copy, made " + age + " ago"
+		if state := c.stateOf(record.Name); record.NeedsLease() && state.guard.decision.Waits() {
+			problem.Why += "; it has not moved by itself: " + state.guard.decision.Err.Error()
 		}
 	}
-	return p
+	return problem
 }
 
-// memos returns what the master remembers of each application, by name.
-func (k *Keeper) memos() (t *Term, all []memo) {
-	if t = k.term.Load(); t == nil {
+// workerStates returns the controller and a snapshot of each worker's state, sorted by name. Both are nil unless this
+// host is the master.
+func (s *Service) workerStates() (controller *Controller, all []workerState) {
+	if controller = s.controller.Load(); controller == nil {
 		return nil, nil
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(t.workers)) {
-		all = append(all, t.workers[name].memo)
+	controller.mu.Lock()
+	defer controller.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(controller.workers)) {
+		all = append(all, controller.workers[name].state)
 	}
-	return t, all
+	return controller, all
 }
 
 // Problems returns what is wrong with the applications, for the status of all members. Only the master knows it.
-func (k *Keeper) Problems() (out []api.Problem) {
-	t, all := k.memos()
-	if t == nil {
+func (s *Service) Problems() (out []api.Problem) {
+	controller, all := s.workerStates()
+	if controller == nil {
 		return nil
 	}
-	for _, m := range all {
-		r := &m.record
-		loss, lost := lossOf(r, m)
-		asides := undecidedAsides(r)
-		if back := r.Unaccepted(); back != nil && r.Runs() {
-			out = append(out, t.moved(r, back))
-			asides = slices.DeleteFunc(asides, func(a plan.Aside) bool { return a.Host == back.From })
+	for _, state := range all {
+		record := &state.record
+		loss, lost := suspectedDataLoss(record, state)
+		asides := undecidedAsides(record)
+		if recovery := record.UnacceptedFailover(); recovery != nil && record.ShouldRun() {
+			out = append(out, controller.movedProblem(record, recovery))
+			asides = slices.DeleteFunc(asides, func(a plan.Aside) bool { return a.Host == recovery.From })
 		}
-		exposed, isExposed := t.exposed(r, m)
+		exposed, isExposed := controller.noFailoverProblem(record, state)
 		switch {
-		case t.aboutToMove(r, m):
-		case r.Name == "" || r.Work != nil && (!r.Runs() || t.Hosts.Alive(r.On.Host) || t.IsOff(r)):
-		case r.Runs() && !t.Hosts.Alive(r.On.Host):
-			out = append(out, t.waiting(r))
+		case controller.aboutToMove(record, state):
+		case record.Name == "" || record.Work != nil && (!record.ShouldRun() || controller.Hosts.Alive(record.Primary.Host) || controller.PrimaryIsOff(record)):
+		case record.ShouldRun() && !controller.Hosts.Alive(record.Primary.Host):
+			out = append(out, controller.silentPrimaryProblem(record))
 		case lost:
-			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppData, Values: api.Values{Name: r.Name, Node: r.On.Host},
-				What: api.AppSubject(r.Name) + " may have lost its data", Why: loss.why, Do: loss.do})
-		case r.Runs() && m.downFor > 1:
-			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppDown, Values: api.Values{Name: r.Name}, What: api.AppSubject(r.Name) + " does not run", Why: m.down,
-				Do: api.AppCommand("", r.Name) + " tells more"})
-		case r.Copies() && m.copyErr != nil && (!HasCopy(t.Hosts, r) || k.Hosts.Now().Sub(copied(r, m)) > 2*r.Every):
-			what := api.AppSubject(r.Name) + " has no copy of its data"
-			if HasCopy(t.Hosts, r) {
-				what = fmt.Sprintf("the copy of %s is %v old", api.AppSubject(r.Name), k.Hosts.Now().Sub(copied(r, m)).Round(time.Minute))
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppData, Values: api.Values{Name: record.Name, Node: record.Primary.Host},
+				What: api.AppSubject(record.Name) + " may have lost its data", Why: loss.why, Do: loss.advice})
+		case record.ShouldRun() && state.downChecks > 1:
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppDown, Values: api.Values{Name: record.Name}, What: api.AppSubject(record.Name) + " does not run", Why: state.downReason,
+				Do: api.AppCommand("", record.Name) + " tells more"})
+		case record.WantsCopies() && state.copyErr != nil && (!HasCopy(controller.Hosts, record) || s.Hosts.Now().Sub(copyCurrentAt(record, state)) > 2*record.CopyInterval):
+			what := api.AppSubject(record.Name) + " has no copy of its data"
+			if HasCopy(controller.Hosts, record) {
+				what = fmt.Sprintf("the copy of %s is %v old", api.AppSubject(record.Name), s.Hosts.Now().Sub(copyCurrentAt(record, state)).Round(time.Minute))
 			}
-			do := "fix that, and type " + api.AppCommand("copy", r.Name)
-			if second := r.Second.Host; second != "" && !t.Hosts.Alive(second) && !t.Hosts.WasRemoved(second) {
-				do = "switch " + second + " on; or choose another host with " + api.AppCommand("copy", r.Name, "--copy-on HOST")
+			do := "fix that, and type " + api.AppCommand("copy", record.Name)
+			if second := record.CopyTarget.Host; second != "" && !controller.Hosts.Alive(second) && !controller.Hosts.WasRemoved(second) {
+				do = "switch " + second + " on; or choose another host with " + api.AppCommand("copy", record.Name, "--copy-on HOST")
 			}
-			values := api.Values{Name: r.Name}
-			if r.Leased() && !t.Hosts.Alive(r.Second.Host) { // It then shares the message about that host.
-				values.Node = r.Second.Host
+			values := api.Values{Name: record.Name}
+			if record.NeedsLease() && !controller.Hosts.Alive(record.CopyTarget.Host) { // It then shares the message about that host.
+				values.Node = record.CopyTarget.Host
 			}
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppCopy, Values: values,
-				What: what, Why: m.copyErr.Error(), Do: do})
+				What: what, Why: state.copyErr.Error(), Do: do})
 		case isExposed:
 			out = append(out, exposed)
-		case len(asides) > 0 && !r.Removed && !r.Vacant():
+		case len(asides) > 0 && !record.Removed && !record.Vacant():
 			aside := asides[len(asides)-1]
-			loss := undecided(r, aside)
-			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppData, Values: api.Values{Name: r.Name, Node: aside.Host},
-				What: api.AppSubject(r.Name) + " runs without its last writes on " + aside.Host, Why: loss.why, Do: loss.do})
+			loss := asideError(record, aside)
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppData, Values: api.Values{Name: record.Name, Node: aside.Host},
+				What: api.AppSubject(record.Name) + " runs without its last writes on " + aside.Host, Why: loss.why, Do: loss.advice})
 		}
 	}
-	records := t.known()
+	records := controller.knownRecords()
 	slices.SortFunc(records, func(a, b plan.Record) int { return cmp.Compare(a.Name, b.Name) })
-	for _, w := range t.workloads {
-		out = append(out, w.Problems(records)...)
+	for _, workload := range controller.workloads {
+		out = append(out, workload.Problems(records)...)
 	}
 	return out
 }
 
-// Metrics adds the age of each copy, on the master.
-func (k *Keeper) Metrics(s *api.Set) {
-	_, all := k.memos()
-	for _, m := range all {
-		if r := &m.record; r.Copy != nil && r.Copies() {
-			s.Add("relevo_app_copy_age_seconds", max(0, k.Hosts.Now().Sub(copied(r, m))).Seconds(), r.Name)
+// Metrics adds the age of each workload's copy to a set of metrics. Only the master knows it.
+func (k *Service) Metrics(s *api.Set) {
+	_, all := k.workerStates()
+	for _, state := range all {
+		if record := &state.record; record.Copy != nil && record.WantsCopies() {
+			s.Add("relevo_app_copy_age_seconds", max(0, k.Hosts.Now().Sub(copyCurrentAt(record, state))).Seconds(), record.Name)
 		}
 	}
 }

@@ -41,31 +41,31 @@ const (
 	PathVolumes = "/v1/volumes/list"
 )
 
-// Keeper takes orders, and on the master reconciles the records.
-type Keeper struct {
+// Service takes requests on every host, and runs a [Controller] while this host is the master.
+type Service struct {
 	Hosts Hosts
 	Log   *slog.Logger
 	Kinds []Kind
 
-	cluster *cluster.Directory
-	audit   *audit.Auditor
-	jobs    *jobs.Runner
-	phase   <-chan struct{}
-	term    atomic.Pointer[Term]     // nil = this host is not the master
-	held    atomic.Pointer[[]string] // see [Term.held]
+	cluster    *cluster.Directory
+	audit      *audit.Auditor
+	jobs       *jobs.Runner
+	phase      <-chan struct{}
+	controller atomic.Pointer[Controller] // nil = this host is not the master
+	heldNames  atomic.Pointer[[]string]   // see [Controller.heldNames]
 }
 
-// New makes a Keeper.
-func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, m *mastership.Supervisor, p *pods.Mover, kinds ...Kind) *Keeper {
-	return &Keeper{Hosts: members{c, j, m, p}, Log: c.Log, Kinds: kinds, cluster: c, audit: a, jobs: j, phase: c.WatchPhase()}
+// New returns the Service of an agent, for some kinds of workloads.
+func New(directory *cluster.Directory, auditor *audit.Auditor, runner *jobs.Runner, m *mastership.Supervisor, p *pods.Mover, kinds ...Kind) *Service {
+	return &Service{Hosts: clusterHosts{directory, runner, m, p}, Log: directory.Log, Kinds: kinds, cluster: directory, audit: auditor, jobs: runner, phase: directory.WatchPhase()}
 }
 
-// Run keeps the applications whenever this host is the master.
-func (k *Keeper) Run(ctx context.Context) error {
+// Run runs a controller whenever this host is the master, until ctx ends.
+func (s *Service) Run(ctx context.Context) error {
 	for {
-		if k.cluster.Phase() == lease.Master && !k.cluster.Simulated {
-			k.serve(ctx)
-		} else if !wait.On(ctx, k.phase) {
+		if s.cluster.Phase() == lease.Master && !s.cluster.Simulated {
+			s.runWhileMaster(ctx)
+		} else if !wait.On(ctx, s.phase) {
 			return nil
 		}
 		if ctx.Err() != nil {
@@ -74,25 +74,25 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// Term returns the present one; nil = this host is not the master.
-func (k *Keeper) Term() *Term { return k.term.Load() }
+// Controller returns the running controller, or nil if this host is not the master.
+func (s *Service) Controller() *Controller { return s.controller.Load() }
 
-// Register mounts the call, and the streams for copies and backups.
-func (k *Keeper) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathOrder, k.handleOrder)
-	k.jobs.Offer(mux, api.PathAppData, giveData)
+// Register adds the handler for requests, and the streams for copies and backups, to the agent's routes.
+func (s *Service) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, PathOrder, s.handleOrder)
+	s.jobs.Offer(mux, api.PathAppData, proxyTransfer)
 	mux.Port.Uploads = append(mux.Port.Uploads, api.PathAppData)
-	mux.Stream(api.PathAppBackup, k.sendBackup)
-	mux.Stream(api.PathAppUnpack, k.takeBackup)
+	mux.Stream(api.PathAppBackup, s.sendBackup)
+	mux.Stream(api.PathAppUnpack, s.receiveBackup)
 }
 
-// Orders lists those that all workloads take.
-func (k *Keeper) Orders() []api.Action {
-	forward := func(ctx context.Context, o api.Order, d api.Done) (api.Done, error) { return k.Forward(ctx, o, d, nil) }
+// Orders returns the actions for the verbs that all workloads share. Each forwards its request to the master.
+func (s *Service) Orders() []api.Action {
+	forward := func(ctx context.Context, o api.Order, d api.Done) (api.Done, error) { return s.Forward(ctx, o, d, nil) }
 	return Actions(forward, api.VerbAppMove, api.VerbAppCopy, api.VerbAppRestore, api.VerbAppStop)
 }
 
-// Actions has the host that is asked take some orders.
+// Actions returns one action for each verb. All are handled by the same function, on the host that was asked.
 func Actions(do func(context.Context, api.Order, api.Done) (api.Done, error), verbs ...api.Verb) (actions []api.Action) {
 	for _, verb := range verbs {
 		actions = append(actions, api.Action{Verb: verb, On: api.OnThisHost, Do: do})
@@ -109,27 +109,28 @@ type Request struct {
 	Automatic bool `json:"-"` // the master itself has made it
 }
 
-// Forward sends an order to the master.
-func (k *Keeper) Forward(ctx context.Context, o api.Order, d api.Done, source json.RawMessage) (api.Done, error) {
+// Forward sends an order to the master, with the caller's role, and adds the master's plan to the reply. source is
+// what the workload adds on this host, such as an application's manifests.
+func (s *Service) Forward(ctx context.Context, order api.Order, reply api.Done, source json.RawMessage) (api.Done, error) {
 	who, _ := api.WhoOf(ctx)
-	o.To, o.App = strings.ToLower(o.To), cmp.Or(o.App, &api.AppSpec{})
-	p, err := AskMaster(ctx, k.cluster, PathOrder, Request{Order: o, Admin: who.Role == api.Admin, Source: source}, k.handleOrder)
-	if d.App = &p; err == nil && !o.DryRun {
-		d.Text = "it has begun: `relevo app` shows how far it is"
+	order.To, order.App = strings.ToLower(order.To), cmp.Or(order.App, &api.AppSpec{})
+	result, err := AskMaster(ctx, s.cluster, PathOrder, Request{Order: order, Admin: who.Role == api.Admin, Source: source}, s.handleOrder)
+	if reply.App = &result; err == nil && !order.DryRun {
+		reply.Text = "it has begun: `relevo app` shows how far it is"
 	}
-	return d, err
+	return reply, err
 }
 
 // AskMaster makes a call to the master, which may be this host.
-func AskMaster[In, Out any](ctx context.Context, c *cluster.Directory, path string, in In, local rpc.Func[In, Out]) (out Out, err error) {
-	master, err := c.Master(ctx)
+func AskMaster[In, Out any](ctx context.Context, directory *cluster.Directory, path string, in In, local rpc.Func[In, Out]) (out Out, err error) {
+	master, err := directory.Master(ctx)
 	switch {
 	case err != nil:
 		return out, err
-	case master == c.Config.Node:
+	case master == directory.Config.Node:
 		return local(ctx, master, in)
 	}
-	err = c.Port.PostJSON(ctx, master, path, in, &out)
+	err = directory.Port.PostJSON(ctx, master, path, in, &out)
 	sanitize.All(&out, sanitize.MaxItems)
 	switch {
 	case peer.Unknown(err):
@@ -142,32 +143,33 @@ func AskMaster[In, Out any](ctx context.Context, c *cluster.Directory, path stri
 
 // The failures of a call to the master.
 var (
-	ErrTooOld = errors.New("too old for this command: upgrade it")
-	ErrNoTerm = errors.New("the master does not serve at this moment: try again when `relevo status` shows that it does")
+	ErrTooOld     = errors.New("too old for this command: upgrade it")
+	ErrNotServing = errors.New("the master does not serve at this moment: try again when `relevo status` shows that it does")
 )
 
-func (k *Keeper) handleOrder(ctx context.Context, from string, r Request) (p api.AppPlan, err error) {
-	t := k.term.Load()
+// handleOrder submits a request to the controller. One from another host needs an enrolled sender, and is audited.
+func (s *Service) handleOrder(ctx context.Context, from string, request Request) (result api.AppPlan, err error) {
+	controller := s.controller.Load()
 	switch {
-	case t == nil:
-		return p, ErrNoTerm
-	case from == k.cluster.Config.Node:
-		return t.Order(ctx, r)
+	case controller == nil:
+		return result, ErrNotServing
+	case from == s.cluster.Config.Node:
+		return controller.Submit(ctx, request)
 	}
-	if err = k.cluster.Enrolled(ctx, from); err == nil {
-		p, err = t.Order(ctx, r)
+	if err = s.cluster.Enrolled(ctx, from); err == nil {
+		result, err = controller.Submit(ctx, request)
 	}
-	if !r.DryRun {
-		k.audit.RecordForwarded(from, sanitize.Line(r.By, 128), string(r.Verb), r.To, "", err)
+	if !request.DryRun {
+		s.audit.RecordForwarded(from, sanitize.Line(request.By, 128), string(request.Verb), request.To, "", err)
 	}
-	return p, err
+	return result, err
 }
 
 // offerLimit is how long the step that offers data may take to start.
 const offerLimit = 30 * time.Second
 
-// giveData connects a step on another host with the step that offers data here. The agent cannot read that itself.
-func giveData(ctx context.Context, out io.Writer, in jobs.Request) error {
+// proxyTransfer connects a step on another host with the step that offers data here. The agent cannot read that itself.
+func proxyTransfer(ctx context.Context, out io.Writer, in jobs.Request) error {
 	ticket := in.Query.Get(api.ParamTicket)
 	if !step.ValidID(ticket) {
 		return errors.New("the request is not understood")

@@ -18,86 +18,91 @@ const (
 // Stored is a record with the version of its ConfigMap, so that no write overwrites one that it has not seen.
 type Stored struct {
 	plan.Record
-	stamp   plan.Stamp
-	Version string
+	stamp           plan.Stamp
+	ResourceVersion string
 }
 
 // IsNew reports whether Kubernetes lacks the record.
-func (s *Stored) IsNew() bool { return s.Version == "" }
+func (s *Stored) IsNew() bool { return s.ResourceVersion == "" }
 
-// ConfigMap has the fields of one that are read.
+// ConfigMap has the fields of a Kubernetes ConfigMap that relevo reads.
 type ConfigMap struct {
 	Metadata struct{ Name, Namespace, ResourceVersion string }
 	Data     map[string]string
 }
 
-func (t *Term) decode(c ConfigMap) (*Stored, error) {
-	s := &Stored{Version: c.Metadata.ResourceVersion}
-	_ = json.Unmarshal([]byte(c.Data[stampKey]), &s.stamp) // An older release has written none.
-	err := json.Unmarshal([]byte(c.Data[recordKey]), &s.Record)
-	found := "/api/v1/namespaces/" + c.Metadata.Namespace + "/configmaps/" + c.Metadata.Name
-	if err == nil && (t.workload(s.Name) == nil || t.names(s.Name).Record != found || !s.Sound()) {
+// decodeRecord parses the record in a ConfigMap. It fails if the record is invalid, or does not belong in that
+// ConfigMap.
+func (c *Controller) decodeRecord(configMap ConfigMap) (*Stored, error) {
+	stored := &Stored{ResourceVersion: configMap.Metadata.ResourceVersion}
+	_ = json.Unmarshal([]byte(configMap.Data[stampKey]), &stored.stamp) // An older release has written none.
+	err := json.Unmarshal([]byte(configMap.Data[recordKey]), &stored.Record)
+	found := "/api/v1/namespaces/" + configMap.Metadata.Namespace + "/configmaps/" + configMap.Metadata.Name
+	if err == nil && (c.workloadOf(stored.Name) == nil || c.namesOf(stored.Name).Record != found || !stored.Valid()) {
 		err = errors.New("it contradicts itself")
 	}
-	return s, err
+	return stored, err
 }
 
-// List returns those that the [Workload.RecordQuery] of one kind finds. One that cannot be read is left out; an order for it tells why.
-func (t *Term) List(ctx context.Context, query string) (all []*Stored, err error) {
+// List returns the records that a [Workload.RecordQuery] finds. One that cannot be parsed is left out; a request for
+// it reports why.
+func (c *Controller) List(ctx context.Context, query string) (all []*Stored, err error) {
 	var list struct{ Items []ConfigMap }
-	err = t.Kube.Get(ctx, query, &list)
-	for _, c := range list.Items {
-		if s, err := t.decode(c); err == nil {
-			all = append(all, s)
+	err = c.Kube.Get(ctx, query, &list)
+	for _, configMap := range list.Items {
+		if stored, err := c.decodeRecord(configMap); err == nil {
+			all = append(all, stored)
 		}
 	}
 	return all, err
 }
 
-// load returns the record of an application, or else a new one.
-func (t *Term) load(ctx context.Context, name string) (s *Stored, err error) {
-	var c ConfigMap
-	if err := t.Kube.Get(ctx, t.names(name).Record, &c); err != nil {
+// load reads a record from its ConfigMap. If there is none, it returns a new record with the defaults.
+func (c *Controller) load(ctx context.Context, name string) (stored *Stored, err error) {
+	var configMap ConfigMap
+	if err := c.Kube.Get(ctx, c.namesOf(name).Record, &configMap); err != nil {
 		return nil, err
 	}
-	s = &Stored{Record: plan.Record{Name: name, Every: defaultEvery}}
-	if c.Metadata.ResourceVersion != "" {
-		if s, err = t.decode(c); err != nil {
-			return nil, fmt.Errorf("the ConfigMap %s in %s is not as relevo wrote it: %w; %s", c.Metadata.Name, c.Metadata.Namespace, err, t.names(name).Repair)
+	stored = &Stored{Record: plan.Record{Name: name, CopyInterval: defaultCopyInterval}}
+	if configMap.Metadata.ResourceVersion != "" {
+		if stored, err = c.decodeRecord(configMap); err != nil {
+			return nil, fmt.Errorf("the ConfigMap %s in %s is not as relevo wrote it: %w; %s", configMap.Metadata.Name, configMap.Metadata.Namespace, err, c.namesOf(name).RepairAdvice)
 		}
 	}
-	if s.stamp.Cluster == "" {
+	if stored.stamp.Cluster == "" {
 		var system Metadata
-		err = t.Kube.Get(ctx, "/api/v1/namespaces/kube-system", &system)
-		s.stamp.Cluster = system.Metadata.UID
+		err = c.Kube.Get(ctx, "/api/v1/namespaces/kube-system", &system)
+		stored.stamp.Cluster = system.Metadata.UID
 	}
-	return s, err
+	return stored, err
 }
 
-func (t *Term) save(ctx context.Context, s *Stored) error {
-	text, err := json.Marshal(s.Record)
+// save updates a record's revision, and writes both to its ConfigMap. It fails with a conflict if the ConfigMap has
+// changed since it was read.
+func (c *Controller) save(ctx context.Context, stored *Stored) error {
+	text, err := json.Marshal(stored.Record)
 	if err != nil {
 		return err
 	}
-	s.stamp = s.stamp.Update(&s.Record, t.Hosts.Now())
-	stamp, err := json.Marshal(s.stamp)
+	stored.stamp = stored.stamp.Update(&stored.Record, c.Hosts.Now())
+	stamp, err := json.Marshal(stored.stamp)
 	if err != nil {
 		return err
 	}
-	var now ConfigMap
-	names := t.names(s.Name)
-	at, labels := names.Record, names.RecordLabels
+	var written ConfigMap
+	names := c.namesOf(stored.Name)
+	recordPath, labels := names.Record, names.RecordLabels
 	o := object{"apiVersion": "v1", "kind": "ConfigMap", "data": map[string]string{recordKey: string(text), stampKey: string(stamp)},
-		"metadata": map[string]any{"name": path.Base(at), "labels": labels, "resourceVersion": s.Version}}
-	if s.IsNew() {
-		err = t.Kube.Create(ctx, path.Dir(at), o, &now)
+		"metadata": map[string]any{"name": path.Base(recordPath), "labels": labels, "resourceVersion": stored.ResourceVersion}}
+	if stored.IsNew() {
+		err = c.Kube.Create(ctx, path.Dir(recordPath), o, &written)
 	} else {
-		err = t.Kube.Merge(ctx, at, o, &now)
+		err = c.Kube.Merge(ctx, recordPath, o, &written)
 	}
 	if err != nil {
-		return fmt.Errorf("write the record of %s: %w", s.Name, err)
+		return fmt.Errorf("write the record of %s: %w", stored.Name, err)
 	}
-	s.Version = now.Metadata.ResourceVersion
+	stored.ResourceVersion = written.Metadata.ResourceVersion
 	return nil
 }
 

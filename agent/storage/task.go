@@ -23,7 +23,7 @@ const (
 	pullLimit  = 2 * time.Hour
 )
 
-// object is one of Kubernetes, or a patch.
+// object is a Kubernetes object or patch, ready for JSON.
 type object = map[string]any
 
 // Task is one pass of a worker over its record. It may change the record, which is saved afterwards.
@@ -34,20 +34,20 @@ type Task struct {
 	VIP      string
 	Finished bool // work has just ended
 
-	controller *Term
+	controller *Controller
 	stored     *Stored
 	worker     *worker
 	workload   Workload
 }
 
 // NewTask returns a task for a record, with a worker state of its own.
-func (t *Term) NewTask(s *Stored) *Task {
-	return &Task{Record: &s.Record, Kube: t.Kube, Hosts: t.Hosts, VIP: t.VIP, controller: t, stored: s, worker: &worker{name: s.Name}, workload: t.workload(s.Name)}
+func (c *Controller) NewTask(stored *Stored) *Task {
+	return &Task{Record: &stored.Record, Kube: c.Kube, Hosts: c.Hosts, VIP: c.VIP, controller: c, stored: stored, worker: &worker{name: stored.Name}, workload: c.workloadOf(stored.Name)}
 }
 
-// For returns a task of the same worker for a shallow copy of another version of the record.
-func (t *Task) For(r *plan.Record) *Task {
-	other := t.controller.NewTask(&Stored{Record: *r})
+// WithRecord returns a task of the same worker for a shallow copy of another version of the record.
+func (t *Task) WithRecord(record *plan.Record) *Task {
+	other := t.controller.NewTask(&Stored{Record: *record})
 	other.worker = t.worker
 	return other
 }
@@ -60,29 +60,30 @@ func (t *Task) NewDraft(request Request) *Draft {
 }
 
 // PrimaryIsOff reports whether the host with the data is known to be switched off.
-func (t *Task) PrimaryIsOff() bool { return t.controller.IsOff(t.Record) }
+func (t *Task) PrimaryIsOff() bool { return t.controller.PrimaryIsOff(t.Record) }
 
 // save writes the task's record to Kubernetes.
 func (t *Task) save(ctx context.Context) error { return t.controller.save(ctx, t.stored) }
 
 // updateState changes the shared state of the task's worker, under the controller's lock.
-func (t *Task) updateState(change func(*memo)) { t.controller.remember(t.worker, change) }
+func (t *Task) updateState(change func(*workerState)) { t.controller.updateState(t.worker, change) }
 
-func (t *Task) do(ctx context.Context, step string) error {
+// runStep carries out one step of the record's work. Steps that storage does not know go to the workload.
+func (t *Task) runStep(ctx context.Context, step string) error {
 	switch step {
 	case plan.Stop:
 		if err := t.confirmLoss(ctx); err != nil {
 			return err
 		}
-		return t.Until(ctx, StopLimit, t.stop)
+		return t.Retry(ctx, StopLimit, t.stopPods)
 	case plan.Start:
-		return t.Until(ctx, APILimit, func(ctx context.Context) error { return t.workload.Start(ctx, t) })
+		return t.Retry(ctx, APILimit, func(ctx context.Context) error { return t.workload.Start(ctx, t) })
 	case plan.Await:
 		return t.workload.Await(ctx, t)
 	case plan.CopyData:
-		return t.copyTo(ctx, t.Record.Work.To)
+		return t.copyTo(ctx, t.Record.Work.Target)
 	case plan.Back:
-		return t.back(ctx)
+		return t.rollBackData(ctx)
 	case plan.Activate:
 		return t.activate(ctx)
 	case plan.Switch:
@@ -95,26 +96,27 @@ func (t *Task) do(ctx context.Context, step string) error {
 		return t.purge(ctx)
 	}
 	err := t.workload.Do(ctx, t, step)
-	if err != nil && ctx.Err() == nil && t.Record.Work.Prefetches() {
-		t.Warn(t.Record.Work.To.Host + " has not fetched the images in advance: " + err.Error())
+	if err != nil && ctx.Err() == nil && t.Record.Work.IsPrefetch() {
+		t.Warn(t.Record.Work.Target.Host + " has not fetched the images in advance: " + err.Error())
 		return nil
 	}
 	return err
 }
 
-// UnknownStep is the failure for a step of a later release.
+// UnknownStep returns the error for a step that a newer release of relevo has written into a record.
 func UnknownStep(step string) error {
 	return fmt.Errorf("the relevo of this master does not know the step %.30q: upgrade it", step)
 }
 
-// Until retries f, and shows its error meanwhile.
-func (t *Task) Until(ctx context.Context, limit time.Duration, f func(context.Context) error) error {
+// Retry calls attempt until it succeeds, fails permanently, or the limit has passed. Meanwhile its last error is shown
+// as the progress of the work.
+func (t *Task) Retry(ctx context.Context, limit time.Duration, attempt func(context.Context) error) error {
 	err := wait.Retry(ctx, limit, func() error {
-		err := f(ctx)
+		err := attempt(ctx)
 		if err == nil || kube.Refused(err) || steps.CodeOf(err) == steps.CodeOutdated {
 			return wait.Permanent(err)
 		}
-		t.updateState(func(m *memo) { m.note = sanitize.Line(err.Error(), 500) })
+		t.updateState(func(m *workerState) { m.progress = sanitize.Line(err.Error(), 500) })
 		return err
 	})
 	if err != nil && !wait.IsPermanent(err) && ctx.Err() == nil {
@@ -123,36 +125,37 @@ func (t *Task) Until(ctx context.Context, limit time.Duration, f func(context.Co
 	return err
 }
 
-// Warn adds a warning to the record.
+// Warn adds a warning to the record, which keeps the last four different ones.
 func (t *Task) Warn(text string) {
 	if text = sanitize.Line(text, 500); !slices.Contains(t.Record.Warnings, text) {
 		t.Record.Warnings = append(t.Record.Warnings[max(0, len(t.Record.Warnings)-3):], text)
 	}
 }
 
-// OnHost runs a step on a host.
-func (t *Task) OnHost(ctx context.Context, at plan.Place, name string, args steps.Args, result any) error {
-	args.Name, args.Disk, args.Revision = t.Record.Name, at.Disk, t.stored.stamp.Revision
+// RunOnHost runs a step of package steps as root on a host, and decodes its result. It adds the step's warnings to the
+// record, and retries while an earlier step is still busy there.
+func (t *Task) RunOnHost(ctx context.Context, place plan.Place, name string, args steps.Args, result any) error {
+	args.Name, args.Disk, args.Revision = t.Record.Name, place.Disk, t.stored.stamp.Revision
 	o := step.Order{Name: name, By: api.AppSubject(t.Record.Name) + "@" + t.Hosts.Self(), Question: slices.Contains([]string{steps.Look, steps.Give, steps.Take, steps.Keep}, name)}
 	for begin := time.Now(); ; {
-		warnings, err := t.Hosts.Do(ctx, at.Host, o, args, result)
+		warnings, err := t.Hosts.Do(ctx, place.Host, o, args, result)
 		for _, text := range warnings {
-			t.Warn(at.Host + " " + text)
+			t.Warn(place.Host + " " + text)
 		}
 		if err == nil {
 			return nil
 		}
 		if steps.CodeOf(err) != steps.CodeBusy || time.Since(begin) > api.StreamLimit || !wait.For(ctx, 2*time.Second) {
-			return fmt.Errorf("%s: %w", at.Host, err)
+			return fmt.Errorf("%s: %w", place.Host, err)
 		}
 	}
 }
 
-// Directories returns those of some claims.
-func (t *Task) Directories(selected func(plan.Claim) bool) (all []steps.Claim) {
-	for _, c := range t.Record.Claims {
-		if selected(c) {
-			all = append(all, c.Claim)
+// ClaimDirectories returns the names and paths of the selected claims, as arguments for a step.
+func (t *Task) ClaimDirectories(selected func(plan.Claim) bool) (all []steps.Claim) {
+	for _, claim := range t.Record.Claims {
+		if selected(claim) {
+			all = append(all, claim.Claim)
 		}
 	}
 	return all

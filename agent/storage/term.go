@@ -28,8 +28,8 @@ const (
 	forever    = 24 * time.Hour
 )
 
-// Term is this host's time as the master.
-type Term struct {
+// Controller reconciles all records while this host is the master. It runs one worker for each.
+type Controller struct {
 	Hosts Hosts
 	Kube  Kubernetes
 	VIP   string
@@ -37,26 +37,26 @@ type Term struct {
 	ctx       context.Context
 	log       *slog.Logger
 	workloads []Workload
-	held      []string // names whose data was held for the restore that began this term
+	heldNames []string // names whose data was held for the restore that began this term
 
-	suspended atomic.Bool   // a restore of the cluster is about to end this term
-	ordering  sync.Mutex    // held while an order is planned and begun
-	copying   chan struct{} // limits the hourly copies that run at once
-	added     chan struct{}
-	wg        sync.WaitGroup
+	suspended    atomic.Bool   // a restore of the cluster is about to end this term
+	ordering     sync.Mutex    // held while an order is planned and begun
+	copySlots    chan struct{} // limits the hourly copies that run at once
+	recordLoaded chan struct{}
+	wg           sync.WaitGroup
 
-	mu      sync.Mutex
-	workers map[string]*worker
-	off     map[string]bool      // Nodes that are out of service
-	rested  map[string]time.Time // by host, when its disk may take the next frequent copy
+	mu            sync.Mutex
+	workers       map[string]*worker
+	offNodes      map[string]bool      // Nodes that are out of service
+	cooldownUntil map[string]time.Time // by host, when its disk may take the next frequent copy
 }
 
-// serve keeps the applications until this host is not the master any more.
-func (k *Keeper) serve(ctx context.Context) {
+// runWhileMaster keeps the applications until this host is not the master any more.
+func (s *Service) runWhileMaster(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		c := k.cluster.Config.Candidate
+		c := s.cluster.Config.Candidate
 		vip := ""
 		if c.VIP != nil {
 			vip = c.VIP.Address.Addr().String()
@@ -65,7 +65,7 @@ func (k *Keeper) serve(ctx context.Context) {
 		for {
 			if client, err := kube.OpenMaster(c.ControlPlane.API); err == nil {
 				defer client.Close()
-				k.RunTerm(ctx, client, vip)
+				s.RunController(ctx, client, vip)
 				return
 			}
 			if !wait.For(ctx, backoff.Next()) {
@@ -73,46 +73,47 @@ func (k *Keeper) serve(ctx context.Context) {
 			}
 		}
 	})
-	for k.cluster.Phase() == lease.Master && wait.On(ctx, k.phase) {
+	for s.cluster.Phase() == lease.Master && wait.On(ctx, s.phase) {
 	}
 	cancel()
 	wg.Wait()
 }
 
-// NewTerm makes a Term that does nothing by itself.
-func NewTerm(ctx context.Context, hosts Hosts, client Kubernetes, vip string, kinds ...Kind) *Term {
-	t := &Term{Hosts: hosts, Kube: client, VIP: vip, ctx: ctx, copying: make(chan struct{}, 2), added: make(chan struct{}, 1), workers: map[string]*worker{}, rested: map[string]time.Time{}}
+// NewController returns a Controller with one workload of each kind. It starts no goroutine.
+func NewController(ctx context.Context, hosts Hosts, client Kubernetes, vip string, kinds ...Kind) *Controller {
+	controller := &Controller{Hosts: hosts, Kube: client, VIP: vip, ctx: ctx, copySlots: make(chan struct{}, 2), recordLoaded: make(chan struct{}, 1), workers: map[string]*worker{}, cooldownUntil: map[string]time.Time{}}
 	for _, kind := range kinds {
-		t.workloads = append(t.workloads, kind(t.Env()))
+		controller.workloads = append(controller.workloads, kind(controller.Env()))
 	}
-	return t
+	return controller
 }
 
-// RunTerm reconciles the applications until ctx ends.
-func (k *Keeper) RunTerm(ctx context.Context, client Kubernetes, vip string) {
-	t := NewTerm(ctx, k.Hosts, client, vip, k.Kinds...)
-	t.log = k.Log
-	if held := k.held.Swap(nil); held != nil {
-		t.held = *held
+// RunController starts a controller, and returns when ctx has ended and all its goroutines have stopped.
+func (s *Service) RunController(ctx context.Context, client Kubernetes, vip string) {
+	controller := NewController(ctx, s.Hosts, client, vip, s.Kinds...)
+	controller.log = s.Log
+	if held := s.heldNames.Swap(nil); held != nil {
+		controller.heldNames = *held
 	}
-	k.term.Store(t)
-	for _, w := range t.workloads {
-		t.wg.Go(func() { w.Run(ctx) })
+	s.controller.Store(controller)
+	for _, workload := range controller.workloads {
+		controller.wg.Go(func() { workload.Run(ctx) })
 	}
-	t.watch()
-	t.mu.Lock() // No worker is started after this.
-	k.term.Store(nil)
-	t.mu.Unlock()
-	t.wg.Wait()
+	controller.watchHosts()
+	controller.mu.Lock() // No worker is started after this.
+	s.controller.Store(nil)
+	controller.mu.Unlock()
+	controller.wg.Wait()
 }
 
-// open finds the applications. Credentials that may not read them mean that there are none.
-func (t *Term) open() error {
+// startWorkers starts a worker for each record in Kubernetes, and for each workload whose data was held for a restore.
+// Credentials that may not read records mean that there are none.
+func (c *Controller) startWorkers() error {
 	var all []*Stored
 	var err error
-	for _, w := range t.workloads {
+	for _, workload := range c.workloads {
 		var records []*Stored
-		if records, err = t.List(t.ctx, w.RecordQuery()); err != nil {
+		if records, err = c.List(c.ctx, workload.RecordQuery()); err != nil {
 			break
 		}
 		all = append(all, records...)
@@ -120,143 +121,147 @@ func (t *Term) open() error {
 	if kube.IsForbidden(err) || kube.IsUnauthorized(err) {
 		return nil
 	}
-	names := slices.Clone(t.held)
-	for _, s := range all {
-		names = append(names, s.Name)
+	names := slices.Clone(c.heldNames)
+	for _, stored := range all {
+		names = append(names, stored.Name)
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		t.Enqueue(name)
+		c.Enqueue(name)
 	}
 	return err
 }
 
-// watch tells the applications when a host comes or goes. Without any it sleeps.
-func (t *Term) watch() {
-	for pause := (wait.Backoff{First: time.Second, Longest: time.Hour}); t.open() != nil; {
-		if !wait.For(t.ctx, pause.Next()) {
+// watchHosts tells the applications when a host comes or goes. Without any it sleeps.
+func (c *Controller) watchHosts() {
+	for pause := (wait.Backoff{First: time.Second, Longest: time.Hour}); c.startWorkers() != nil; {
+		if !wait.For(c.ctx, pause.Next()) {
 			return
 		}
 	}
-	var before plan.Hosts
+	var before plan.HostStates
 	var looked time.Time
 	var paused bool
-	silent := map[string]time.Time{}
+	lostSince := map[string]time.Time{}
 	for {
-		records := t.known()
+		records := c.knownRecords()
 		var tick <-chan time.Time
 		if len(records) > 0 {
-			if t.lookAtNodes(records, silent); time.Since(looked) > podsEvery {
+			if c.checkNodes(records, lostSince); time.Since(looked) > podsEvery {
 				looked = time.Now()
-				t.lookAtPods()
+				c.checkPods()
 			}
-			now := t.hostStates(records...)
-			t.tell(before, now)
-			if was := paused; was != t.Hosts.Paused() {
+			now := c.hostStates(records...)
+			c.notifyWorkers(before, now)
+			if was := paused; was != c.Hosts.Paused() {
 				paused = !was
-				t.wakeGuards()
+				c.wakeGuards()
 			}
 			before, tick = now, time.After(watchEvery)
 		}
 		select {
-		case <-t.ctx.Done():
+		case <-c.ctx.Done():
 			return
 		case <-tick:
-		case <-t.added:
-		case <-t.Hosts.Marked():
+		case <-c.recordLoaded:
+		case <-c.Hosts.Marked():
 		}
 	}
 }
 
-func (t *Term) known() (records []plan.Record) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, a := range t.workers {
-		records = append(records, a.record)
+// knownRecords returns the record that each worker has read last.
+func (c *Controller) knownRecords() (records []plan.Record) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range c.workers {
+		records = append(records, w.state.record)
 	}
 	return records
 }
 
-// IsOff reports whether the host with the data of a record is known to be off.
-func (t *Term) IsOff(r *plan.Record) bool { return t.hostStates(*r).Off[r.On.Host] }
+// PrimaryIsOff reports whether the host with the data of a record is known to be off.
+func (c *Controller) PrimaryIsOff(r *plan.Record) bool { return c.hostStates(*r).Off[r.Primary.Host] }
 
 // HasCopy reports whether a member has a copy. One on a removed host is out of reach for good.
-func HasCopy(hosts Hosts, r *plan.Record) bool {
-	return r.Copy != nil && !hosts.WasRemoved(r.Copy.Place.Host)
+func HasCopy(hosts Hosts, record *plan.Record) bool {
+	return record.Copy != nil && !hosts.WasRemoved(record.Copy.Place.Host)
 }
 
-// hostStates tells how the hosts of some applications are.
-func (t *Term) hostStates(records ...plan.Record) plan.Hosts {
-	b := plan.Hosts{Alive: map[string]bool{}, Off: map[string]bool{}}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, r := range records {
-		for _, p := range r.Places {
-			b.Alive[p.Host] = t.Hosts.Alive(p.Host)
-			b.Off[p.Host] = t.off[p.Node] && !b.Alive[p.Host]
+// hostStates reports which of the hosts of some records are alive, and which are known to be switched off.
+func (c *Controller) hostStates(records ...plan.Record) plan.HostStates {
+	hosts := plan.HostStates{Alive: map[string]bool{}, Off: map[string]bool{}}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, record := range records {
+		for _, place := range record.Places {
+			hosts.Alive[place.Host] = c.Hosts.Alive(place.Host)
+			hosts.Off[place.Host] = c.offNodes[place.Node] && !hosts.Alive[place.Host]
 		}
 	}
-	return b
+	return hosts
 }
 
-// lookAtNodes reads which Nodes are out of service, but only while a host that matters is silent.
-func (t *Term) lookAtNodes(records []plan.Record, silent map[string]time.Time) {
+// checkNodes notes which Nodes are out of service, and has the fence device switch off lost primaries whose workloads
+// could run from a copy. It asks Kubernetes only while a host in use is silent.
+func (c *Controller) checkNodes(records []plan.Record, lostSince map[string]time.Time) {
 	var nodes []kube.Node
-	if slices.ContainsFunc(records, func(r plan.Record) bool {
-		return slices.ContainsFunc(r.InUse(), func(p plan.Place) bool { return !t.Hosts.Alive(p.Host) })
+	if slices.ContainsFunc(records, func(record plan.Record) bool {
+		return slices.ContainsFunc(record.PlacesInUse(), func(p plan.Place) bool { return !c.Hosts.Alive(p.Host) })
 	}) {
 		var err error
-		if nodes, err = t.Kube.NodeList(t.ctx); err != nil {
+		if nodes, err = c.Kube.NodeList(c.ctx); err != nil {
 			return
 		}
 	}
 	off := map[string]bool{}
-	for _, n := range nodes {
-		off[n.Name] = n.Off
+	for _, node := range nodes {
+		off[node.Name] = node.Off
 	}
-	t.mu.Lock()
-	t.off = off
-	t.mu.Unlock()
-	waited := map[string]bool{}
-	for _, r := range records {
-		m, _ := t.Hosts.Member(r.On.Host)
-		unheard := slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Name == r.On.Node && n.Unheard && !n.Off })
-		if m.Status == gossip.Failed && unheard && r.Runs() && r.Copy != nil && t.Hosts.Alive(r.Copy.Place.Host) {
-			waited[m.Node] = true
+	c.mu.Lock()
+	c.offNodes = off
+	c.mu.Unlock()
+	lost := map[string]bool{}
+	for _, record := range records {
+		member, _ := c.Hosts.Member(record.Primary.Host)
+		unheard := slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Name == record.Primary.Node && n.Unheard && !n.Off })
+		if member.Status == gossip.Failed && unheard && record.ShouldRun() && record.Copy != nil && c.Hosts.Alive(record.Copy.Place.Host) {
+			lost[member.Node] = true
 		}
 	}
-	t.fence(waited, silent)
+	c.switchOffOverdue(lost, lostSince)
 }
 
-// fence has hosts switched off that applications have waited for. since has when each was first waited for.
-func (t *Term) fence(waited map[string]bool, since map[string]time.Time) {
-	maps.DeleteFunc(since, func(host string, _ time.Time) bool { return !waited[host] })
-	for host := range waited {
-		if since[host].IsZero() {
-			since[host] = time.Now()
+// switchOffOverdue asks the fence device to switch off each lost host that has been lost for fenceAfter. It keeps in
+// lostSince when each was first seen so.
+func (c *Controller) switchOffOverdue(lost map[string]bool, lostSince map[string]time.Time) {
+	maps.DeleteFunc(lostSince, func(host string, _ time.Time) bool { return !lost[host] })
+	for host := range lost {
+		if lostSince[host].IsZero() {
+			lostSince[host] = time.Now()
 		}
-		if time.Since(since[host]) < fenceAfter || !t.Hosts.CanFence(t.ctx) {
+		if time.Since(lostSince[host]) < fenceAfter || !c.Hosts.CanFence(c.ctx) {
 			continue
 		}
-		t.log.Warn("asking the fence device to switch off a host that applications wait for", "node", host)
-		if err := t.Hosts.SwitchOff(t.ctx, host); err != nil {
-			t.log.Error("the host is not known to be off: its applications go on waiting", "node", host, "err", err)
+		c.log.Warn("asking the fence device to switch off a host that applications wait for", "node", host)
+		if err := c.Hosts.SwitchOff(c.ctx, host); err != nil {
+			c.log.Error("the host is not known to be off: its applications go on waiting", "node", host, "err", err)
 		}
-		delete(since, host)
+		delete(lostSince, host)
 	}
 }
 
-// tell wakes the applications after a change of the hosts, and ends the steps that wait for one which is off.
-func (t *Term) tell(before, now plan.Hosts) {
+// notifyWorkers wakes all workers and guards if the state of a host has changed. It interrupts the workers that use a
+// host which has just been declared off.
+func (c *Controller) notifyWorkers(before, now plan.HostStates) {
 	if maps.Equal(before.Alive, now.Alive) && maps.Equal(before.Off, now.Off) {
 		return
 	}
-	t.wakeGuards()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, a := range t.workers {
-		if wait.Wake(a.wake); slices.ContainsFunc(a.record.InUse(), func(p plan.Place) bool { return now.Off[p.Host] && !before.Off[p.Host] }) {
-			a.interrupt()
+	c.wakeGuards()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range c.workers {
+		if wait.Wake(w.wake); slices.ContainsFunc(w.state.record.PlacesInUse(), func(p plan.Place) bool { return now.Off[p.Host] && !before.Off[p.Host] }) {
+			w.state.interrupt()
 		}
 	}
 }

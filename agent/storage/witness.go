@@ -22,99 +22,103 @@ import (
 // asks them before it acts. Most voters are up whenever there is a master, so one that knows is among them.
 
 const (
-	// maxTestimony fits into a step. maxUnpacked is far above two releases.
-	maxTestimony = 33 << 10
-	maxUnpacked  = 1 << 20
+	// maxSavedRecord fits into a step. maxUnpacked is far above two releases.
+	maxSavedRecord = 33 << 10
+	maxUnpacked    = 1 << 20
 )
 
-// Testimony is the content of a [steps.State].
-type Testimony struct {
+// SavedRecord is a record as the hosts keep it on their disks, in [steps.State.Content].
+type SavedRecord struct {
 	Record  plan.Record     `json:"record"`
 	Stamp   plan.Stamp      `json:"stamp"`
 	Objects json.RawMessage `json:"releases,omitempty"` // see [Workload.Objects]
 }
 
-func (w Testimony) encode() ([]byte, error) {
+// encode returns the saved record as compressed JSON. If that is too large for a step, the objects are left out.
+func (s SavedRecord) encode() ([]byte, error) {
 	var b bytes.Buffer
 	packed := gzip.NewWriter(&b)
-	if err := errors.Join(json.NewEncoder(packed).Encode(w), packed.Close()); err != nil {
+	if err := errors.Join(json.NewEncoder(packed).Encode(s), packed.Close()); err != nil {
 		return nil, err
 	}
-	if b.Len() > maxTestimony && w.Objects != nil {
-		w.Objects = nil
-		return w.encode()
+	if b.Len() > maxSavedRecord && s.Objects != nil {
+		s.Objects = nil
+		return s.encode()
 	}
 	return b.Bytes(), nil
 }
 
-// decodeTestimony returns nil for an application that was purged, and for content that cannot be acted on.
-func decodeTestimony(name string, s steps.State) *Testimony {
-	packed, err := gzip.NewReader(bytes.NewReader(s.Content))
+// decodeSavedRecord unpacks the record that a host has saved. It returns nil if the workload was purged, or if the
+// content is damaged or belongs to another name or revision.
+func decodeSavedRecord(name string, state steps.State) *SavedRecord {
+	packed, err := gzip.NewReader(bytes.NewReader(state.Content))
 	if err != nil {
 		return nil
 	}
-	var w Testimony
-	if json.NewDecoder(io.LimitReader(packed, maxUnpacked)).Decode(&w) != nil || w.Record.Name != name || !w.Record.Sound() || w.Stamp.Revision != s.Revision {
+	var saved SavedRecord
+	if json.NewDecoder(io.LimitReader(packed, maxUnpacked)).Decode(&saved) != nil || saved.Record.Name != name || !saved.Record.Valid() || saved.Stamp.Revision != state.Revision {
 		return nil
 	}
-	return &w
+	return &saved
 }
 
-// witness is what the master knows of one host's state.
-type witness struct {
+// hostRecord is what the controller knows of the record that one host has saved.
+type hostRecord struct {
 	steps.State
-	failed time.Time // when it last could not be read or written
+	failedAt time.Time // when it last could not be read or written
 }
 
-// witnesses returns the reachable ones of an application.
-func (t *Term) witnesses(r *plan.Record) []string {
-	return slices.DeleteFunc(Reachable(t.Hosts), func(host string) bool { return !r.HasPlace(host) && !t.Hosts.IsVoter(host) })
+// recordKeepers returns the reachable hosts that save a record: the voters, and those with a directory of the
+// workload.
+func (c *Controller) recordKeepers(record *plan.Record) []string {
+	return slices.DeleteFunc(Reachable(c.Hosts), func(host string) bool { return !record.HasPlace(host) && !c.Hosts.IsVoter(host) })
 }
 
-// latestState returns the newest record on some hosts' disks that is after a revision; else one with just that revision.
-func latestState(states map[string]witness, after steps.Revision) steps.State {
+// newestState returns the saved state with the highest revision. If none is later than after, it returns an empty
+// state with that revision.
+func newestState(states map[string]hostRecord, after steps.Revision) steps.State {
 	latest := steps.State{Revision: after}
-	for _, w := range states {
-		if w.Revision.After(latest.Revision) {
-			latest = w.State
+	for _, saved := range states {
+		if saved.Revision.After(latest.Revision) {
+			latest = saved.State
 		}
 	}
 	return latest
 }
 
-// loadStates adds the states of those hosts to known that it lacks. A host that fails blocks nothing: if it has a
-// newer record, it refuses the steps that would touch its data.
-func (t *Term) loadStates(ctx context.Context, name string, hosts []string, known map[string]witness) {
+// loadHostRecords reads the saved record from each of the hosts that is not in known yet, and adds it there. A host
+// that fails blocks nothing: if it has a newer record, it refuses the steps that would touch its data.
+func (c *Controller) loadHostRecords(ctx context.Context, name string, hosts []string, known map[string]hostRecord) {
 	hosts = slices.DeleteFunc(hosts, func(host string) bool {
 		_, asked := known[host]
 		return asked
 	})
-	results := askAll(ctx, t.Hosts, hosts, steps.Load, steps.Args{Name: name})
+	results := askAll(ctx, c.Hosts, hosts, steps.Load, steps.Args{Name: name})
 	for _, host := range hosts {
 		if states, ok := results[host]; ok {
-			known[host] = witness{State: states[name]}
+			known[host] = hostRecord{State: states[name]}
 		} else if ctx.Err() == nil {
-			known[host] = witness{failed: time.Now()}
+			known[host] = hostRecord{failedAt: time.Now()}
 		}
 	}
 }
 
-// consult compares the record with those on the disks, and reports whether it has stored another one.
-func (t *Task) consult(ctx context.Context) (replaced bool, err error) {
-	known := t.worker.witnesses
-	maps.DeleteFunc(known, func(host string, w witness) bool {
-		return !t.Hosts.Alive(host) || !w.failed.IsZero() && time.Since(w.failed) > RetryAfter
+// adoptNewestRecord compares the record with those on the disks, and reports whether it has stored another one.
+func (t *Task) adoptNewestRecord(ctx context.Context) (replaced bool, err error) {
+	known := t.worker.hostRecords
+	maps.DeleteFunc(known, func(host string, saved hostRecord) bool {
+		return !t.Hosts.Alive(host) || !saved.failedAt.IsZero() && time.Since(saved.failedAt) > RetryAfter
 	})
 	latest := steps.State{Revision: t.stored.stamp.Revision}
-	var newer *Testimony
-	for r := t.Record; ; r = &newer.Record { // A newer record may name further hosts.
-		t.controller.loadStates(ctx, t.Record.Name, t.controller.witnesses(r), known)
-		next := latestState(known, latest.Revision)
+	var newer *SavedRecord
+	for record := t.Record; ; record = &newer.Record { // A newer record may name further hosts.
+		t.controller.loadHostRecords(ctx, t.Record.Name, t.controller.recordKeepers(record), known)
+		next := newestState(known, latest.Revision)
 		if next.Revision == latest.Revision {
 			break
 		}
 		latest = next
-		if newer = decodeTestimony(t.Record.Name, latest); newer == nil {
+		if newer = decodeSavedRecord(t.Record.Name, latest); newer == nil {
 			break
 		}
 	}
@@ -134,34 +138,37 @@ func (t *Task) consult(ctx context.Context) (replaced bool, err error) {
 	return true, t.save(ctx)
 }
 
-// adopt makes Kubernetes agree with a newer record. The record is written last, so the next master would repeat this.
-func (t *Task) adopt(ctx context.Context, w *Testimony) error {
-	r := &w.Record
-	if !r.Ended() {
-		t.controller.log.Warn("the disks have a newer record of an application than Kubernetes", "application", t.Record.Name, "runs_on", r.On.Host)
+// adopt replaces the task's record by a newer one from the hosts' disks. If the two differ in more than copies and
+// settings, it first rebuilds the objects in Kubernetes. The record is written last, so the next master would repeat
+// this.
+func (t *Task) adopt(ctx context.Context, saved *SavedRecord) error {
+	record := &saved.Record
+	if !record.ProtectionEnded() {
+		t.controller.log.Warn("the disks have a newer record of an application than Kubernetes", "application", t.Record.Name, "runs_on", record.Primary.Host)
 	}
-	agrees := !t.stored.IsNew() && w.Stamp.Epoch == t.stored.stamp.Epoch && w.Stamp.Lineage == t.stored.stamp.Lineage &&
-		r.Stopped == t.Record.Stopped && r.Removed == t.Record.Removed && !r.Disrupted() && !t.Record.Disrupted()
-	if !agrees || r.Ended() {
-		if err := t.workload.Rebuild(ctx, t, w); err != nil {
+	agrees := !t.stored.IsNew() && saved.Stamp.Epoch == t.stored.stamp.Epoch && saved.Stamp.Lineage == t.stored.stamp.Lineage &&
+		record.Stopped == t.Record.Stopped && record.Removed == t.Record.Removed && !record.HasDisruptiveWork() && !t.Record.HasDisruptiveWork()
+	if !agrees || record.ProtectionEnded() {
+		if err := t.workload.Rebuild(ctx, t, saved); err != nil {
 			return fmt.Errorf("bring %s back to its state before the restore: %w", t.Record.Name, err)
 		}
-		r.Resume(t.workload, t.Record, jobs.NewID())
+		record.Resume(t.workload, t.Record, jobs.NewID())
 		// The ended pods were not waited for. Releasing the data does that.
-		if on, ok := t.worker.witnesses[r.On.Host]; ok && on.failed.IsZero() {
+		if on, ok := t.worker.hostRecords[record.Primary.Host]; ok && on.failedAt.IsZero() {
 			on.Held = true
-			t.worker.witnesses[r.On.Host] = on
+			t.worker.hostRecords[record.Primary.Host] = on
 		}
 	}
-	t.stored.Record, t.stored.stamp = *r, w.Stamp
-	t.worker.due = time.Now()
+	t.stored.Record, t.stored.stamp = *record, saved.Stamp
+	t.worker.nextCopyAt = time.Now()
 	return t.save(ctx)
 }
 
-// ReleaseData ends the hold of a restore. The host refuses that while a pod runs that Kubernetes has forgotten.
+// ReleaseData lets new pods mount the data again on each host that has hidden it for a restore of the cluster; see
+// [Service.HoldData]. A host refuses while a pod that Kubernetes has forgotten still uses the data.
 func (t *Task) ReleaseData(ctx context.Context) error {
-	for host, w := range t.worker.witnesses {
-		if !w.Held {
+	for host, saved := range t.worker.hostRecords {
+		if !saved.Held {
 			continue
 		}
 		pods, err := t.podUIDs(ctx)
@@ -171,18 +178,18 @@ func (t *Task) ReleaseData(ctx context.Context) error {
 		if err := t.Hosts.Ask(ctx, host, steps.Release, steps.Args{Name: t.Record.Name, Pods: pods}, nil); err != nil {
 			return fmt.Errorf("%s: %w", host, err)
 		}
-		w.Held = false
-		t.worker.witnesses[host] = w
+		saved.Held = false
+		t.worker.hostRecords[host] = saved
 	}
 	return nil
 }
 
-// publish stores the record on the witnesses that lack it. Voters are spared the steps within one epoch.
-func (t *Task) publish(ctx context.Context) error {
+// saveOnHosts saves the record on the disks of the voters and data hosts that lack its revision.
+func (t *Task) saveOnHosts(ctx context.Context) error {
 	revision := t.stored.stamp.Revision
-	hosts := slices.DeleteFunc(t.controller.witnesses(t.Record), func(host string) bool {
-		w := t.worker.witnesses[host]
-		return w.Revision == revision || !w.failed.IsZero() || t.Record.Disrupted() && w.Revision.Epoch == revision.Epoch && !t.Record.HasPlace(host) && t.hasTerms(w)
+	hosts := slices.DeleteFunc(t.controller.recordKeepers(t.Record), func(host string) bool {
+		saved := t.worker.hostRecords[host]
+		return saved.Revision == revision || !saved.failedAt.IsZero() || t.Record.HasDisruptiveWork() && saved.Revision.Epoch == revision.Epoch && !t.Record.HasPlace(host) && t.hasCurrentLeaseTerms(saved)
 	})
 	if len(hosts) == 0 {
 		return nil
@@ -191,32 +198,34 @@ func (t *Task) publish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	content, err := Testimony{Record: t.stored.Record, Stamp: t.stored.stamp, Objects: objects}.encode()
+	content, err := SavedRecord{Record: t.stored.Record, Stamp: t.stored.stamp, Objects: objects}.encode()
 	if err != nil {
 		return err
 	}
-	t.store(ctx, hosts, steps.State{Revision: revision, Content: content})
+	t.storeState(ctx, hosts, steps.State{Revision: revision, Content: content})
 	return ctx.Err()
 }
 
-// hasTerms reports whether a witness would grant the leases that the record allows.
-func (t *Task) hasTerms(w witness) bool {
-	known := decodeTestimony(t.Record.Name, w.State)
-	return known != nil && known.Record.Terms() == t.Record.Terms()
+// hasCurrentLeaseTerms reports whether a host's saved record grants the same leases as the task's record.
+func (t *Task) hasCurrentLeaseTerms(saved hostRecord) bool {
+	known := decodeSavedRecord(t.Record.Name, saved.State)
+	return known != nil && known.Record.LeaseTerms() == t.Record.LeaseTerms()
 }
 
-// Tombstone leaves only the revision with the witnesses, so that a host which is away now cannot bring the record back.
+// Tombstone replaces the record on the hosts' disks by its bare revision, so that a host which is away now cannot
+// bring a deleted record back.
 func (t *Task) Tombstone(ctx context.Context) {
-	t.store(ctx, t.controller.witnesses(t.Record), steps.State{Revision: t.stored.stamp.Revision})
+	t.storeState(ctx, t.controller.recordKeepers(t.Record), steps.State{Revision: t.stored.stamp.Revision})
 }
 
-func (t *Task) store(ctx context.Context, hosts []string, s steps.State) {
-	stored := askAll(ctx, t.Hosts, hosts, steps.Store, steps.Args{Name: t.Record.Name, Revision: s.Revision, State: &s})
+// storeState writes a state to the disks of some hosts, and notes for each whether that has succeeded.
+func (t *Task) storeState(ctx context.Context, hosts []string, state steps.State) {
+	stored := askAll(ctx, t.Hosts, hosts, steps.Store, steps.Args{Name: t.Record.Name, Revision: state.Revision, State: &state})
 	for _, host := range hosts {
 		if _, ok := stored[host]; ok {
-			t.worker.witnesses[host] = witness{State: s}
+			t.worker.hostRecords[host] = hostRecord{State: state}
 		} else if ctx.Err() == nil {
-			t.worker.witnesses[host] = witness{failed: time.Now()}
+			t.worker.hostRecords[host] = hostRecord{failedAt: time.Now()}
 		}
 	}
 }
@@ -224,32 +233,33 @@ func (t *Task) store(ctx context.Context, hosts []string, s steps.State) {
 // HoldData prepares a restore of the cluster on this host, whose backup has some applications. Their pods in the backup
 // may have an older image or another host, so no new pod gets any data until the next master has consulted the disks.
 // The caller calls done when the restore has ended.
-func (k *Keeper) HoldData(ctx context.Context, inBackup []string) (done func(restored bool)) {
+func (s *Service) HoldData(ctx context.Context, inBackup []string) (done func(restored bool)) {
 	var held []string
-	t := k.term.Load()
-	if t != nil {
-		for _, r := range t.known() {
-			held = append(held, r.Name)
+	controller := s.controller.Load()
+	if controller != nil {
+		for _, record := range controller.knownRecords() {
+			held = append(held, record.Name)
 		}
-		t.suspend(true)
+		controller.setSuspended(true)
 	}
 	held = slices.DeleteFunc(append(held, inBackup...), invalidName)
-	hosts := Reachable(k.Hosts)
-	for _, states := range askAll(ctx, k.Hosts, hosts, steps.Hold, steps.Args{Names: held}) {
+	hosts := Reachable(s.Hosts)
+	for _, states := range askAll(ctx, s.Hosts, hosts, steps.Hold, steps.Args{Names: held}) {
 		held = slices.AppendSeq(held, maps.Keys(states))
 	}
 	held = slices.DeleteFunc(held, invalidName)
-	k.held.Store(&held)
+	s.heldNames.Store(&held)
 	return func(restored bool) {
 		if restored {
 			return
 		}
-		k.held.Store(nil)
-		askAll(context.WithoutCancel(ctx), k.Hosts, hosts, steps.Unhold, steps.Args{Names: held})
-		if t != nil {
-			t.suspend(false)
+		s.heldNames.Store(nil)
+		askAll(context.WithoutCancel(ctx), s.Hosts, hosts, steps.Unhold, steps.Args{Names: held})
+		if controller != nil {
+			controller.setSuspended(false)
 		}
 	}
 }
 
+// invalidName reports whether no workload can have this name.
 func invalidName(name string) bool { return !steps.ValidName(name) }

@@ -14,224 +14,229 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// worker is what the master knows of an application beside its record. One worker reconciles it.
+// worker holds what the goroutine that reconciles one record keeps in memory.
 type worker struct {
-	name string
-	wake chan struct{}
-	look chan struct{} // wakes its guard
-	memo               // under term.mu
+	name      string
+	wake      chan struct{}
+	wakeGuard chan struct{} // wakes its guard
+	state     workerState   // under term.mu
 
-	witnesses    map[string]witness // by host
-	due          time.Time          // of the next copy
-	retry        time.Time          // of the next attempt after a failure
-	failures     int                // of copies, in a row
-	gaveUp       time.Time          // when a return last failed
-	retireFailed time.Time
-	finished     bool      // work has ended since the workload was last maintained
-	last         bool      // it was stopped or removed, and what it wrote last is not copied yet
-	secondAway   time.Time // since when the second host is silent
+	hostRecords       map[string]hostRecord // by host
+	nextCopyAt        time.Time             // of the next copy
+	retryAt           time.Time             // of the next attempt after a failure
+	copyFailures      int                   // of copies, in a row
+	recoveryFailedAt  time.Time             // when a recovery from the copy last failed
+	retireFailedAt    time.Time
+	finished          bool      // work has ended since the workload was last maintained
+	needsFinalCopy    bool      // it was stopped or removed, and what it wrote last is not copied yet
+	targetSilentSince time.Time // of the copy target
 
-	failoverRequests chan guarded       // from the guard; holds at most one
-	endGuard         context.CancelFunc // nil = it has no guard
-	guarding         steps.Revision     // of the record that the guard was last told of
+	failoverRequests chan guardReport   // from the guard; holds at most one
+	stopGuard        context.CancelFunc // nil = it has no guard
+	guardedRevision  steps.Revision     // of the record that the guard was last told of
 }
 
-type memo struct {
-	record       plan.Record // as it was last read
-	consulted    bool        // the disks have no newer one
-	interrupt    context.CancelFunc
-	note         string    // what the step waits for
-	stopBy       string    // the operator who wants the work ended
-	checked      time.Time // when the copy last equalled the data
-	recheck      bool      // it has gone down or come up, so the data may have gone or returned
-	copyErr      error
-	missing      []string // claims whose directory the last copy did not find
-	restoreFlags string   // what a restore needs after a return has failed
-	down         string   // why it does not run
-	downFor      int      // so many looks in a row have found that
+// workerState is the part of a worker that other goroutines use, under the controller's lock.
+type workerState struct {
+	record        plan.Record // as it was last read
+	verified      bool        // the disks have no newer one
+	interrupt     context.CancelFunc
+	progress      string    // what the step waits for
+	cancelledBy   string    // the operator who wants the work ended
+	copyCheckedAt time.Time // when the copy last equalled the data
+	recheck       bool      // it has gone down or come up, so the data may have gone or returned
+	copyErr       error
+	missingClaims []string // claims whose directory the last copy did not find
+	restoreFlags  string   // what a restore needs after a return has failed
+	downReason    string   // why it does not run
+	downChecks    int      // how many checks in a row have found it down
 
-	revision  steps.Revision // of record
-	guarded   guarded
-	attempted time.Time     // when an automatic failover last began
-	interval  time.Duration // between the last frequent copy and the next
-	unstaged  bool          // the second host has no room to prepare a failover
+	revision        steps.Revision // of record
+	guard           guardReport
+	failoverBeganAt time.Time     // when an automatic failover last began
+	copyInterval    time.Duration // between the last frequent copy and the next
+	noRoomToStage   bool          // the second host has no room to prepare a failover
 }
 
-// Enqueue makes an application read its record again, and starts its worker if it has none.
-func (t *Term) Enqueue(name string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if a := t.workers[name]; a != nil {
-		a.interrupt()
-		wait.Wake(a.wake)
+// Enqueue interrupts the worker of a record, so that it reads the record again. It starts a worker if there is none.
+func (c *Controller) Enqueue(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if w := c.workers[name]; w != nil {
+		w.state.interrupt()
+		wait.Wake(w.wake)
 		return
 	}
-	if t.ctx.Err() != nil || t.workload(name) == nil {
+	if c.ctx.Err() != nil || c.workloadOf(name) == nil {
 		return
 	}
-	a := &worker{name: name, wake: make(chan struct{}, 1), look: make(chan struct{}, 1), failoverRequests: make(chan guarded, 1), memo: memo{interrupt: func() {}}, witnesses: map[string]witness{}}
-	a.due = time.Now().Add(time.Minute) // A new master has other things to do first.
-	t.workers[name] = a
-	t.wg.Go(func() { t.runWorker(a) })
+	a := &worker{name: name, wake: make(chan struct{}, 1), wakeGuard: make(chan struct{}, 1), failoverRequests: make(chan guardReport, 1), state: workerState{interrupt: func() {}}, hostRecords: map[string]hostRecord{}}
+	a.nextCopyAt = time.Now().Add(time.Minute) // A new master has other things to do first.
+	c.workers[name] = a
+	c.wg.Go(func() { c.runWorker(a) })
 }
 
-// suspend stops all workers, or lets them continue.
-func (t *Term) suspend(suspended bool) {
-	t.suspended.Store(suspended)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, a := range t.workers {
-		a.interrupt()
-		wait.Wake(a.wake)
-		wait.Wake(a.look)
+// setSuspended stops all workers, or lets them continue.
+func (c *Controller) setSuspended(suspended bool) {
+	c.suspended.Store(suspended)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range c.workers {
+		w.state.interrupt()
+		wait.Wake(w.wake)
+		wait.Wake(w.wakeGuard)
 	}
 }
 
-func (t *Term) remember(a *worker, change func(*memo)) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	change(&a.memo)
+// updateState changes the shared state of a worker, under the controller's lock.
+func (c *Controller) updateState(w *worker, change func(*workerState)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change(&w.state)
 }
 
-func (t *Term) memoOf(name string) memo {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if a := t.workers[name]; a != nil {
-		return a.memo
+// stateOf returns a snapshot of a worker's shared state, or the zero value if the name has no worker.
+func (c *Controller) stateOf(name string) workerState {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if w := c.workers[name]; w != nil {
+		return w.state
 	}
-	return memo{}
+	return workerState{}
 }
 
 // ErrGone means that a record has ended.
 var ErrGone = errors.New("the application has no record any more")
 
-// runWorker reconciles an application until it is gone.
-func (t *Term) runWorker(a *worker) {
-	defer t.setGuard(a, new(Stored))
+// runWorker calls reconcile for one record until the record is deleted or the controller stops. It backs off after
+// errors.
+func (c *Controller) runWorker(w *worker) {
+	defer c.syncGuard(w, new(Stored))
 	backoff := wait.Backoff{First: time.Second / 2, Longest: 30 * time.Second}
-	for t.ctx.Err() == nil {
-		ctx, cancel := context.WithCancel(t.ctx)
-		t.remember(a, func(m *memo) { m.interrupt, m.note = cancel, "" })
-		pause, err := t.reconcile(ctx, a)
-		t.mu.Lock()
+	for c.ctx.Err() == nil {
+		ctx, cancel := context.WithCancel(c.ctx)
+		c.updateState(w, func(m *workerState) { m.interrupt, m.progress = cancel, "" })
+		pause, err := c.reconcile(ctx, w)
+		c.mu.Lock()
 		interrupted := ctx.Err() != nil
 		gone := errors.Is(err, ErrGone) && !interrupted // Else it was just installed again.
 		if gone {
-			delete(t.workers, a.name)
+			delete(c.workers, w.name)
 		}
-		t.mu.Unlock()
+		c.mu.Unlock()
 		cancel()
 		if steps.CodeOf(err) == steps.CodeOutdated {
-			clear(a.witnesses)
+			clear(w.hostRecords)
 		}
 		switch {
 		case gone:
 			return
 		case interrupted:
-			a.retry = time.Time{}
+			w.retryAt = time.Time{}
 			continue
 		case err != nil:
-			t.Hosts.WarnOnce("the application "+a.name+" cannot be reconciled", err)
-			t.remember(a, func(m *memo) { m.note = sanitize.Line(err.Error(), 500) })
+			c.Hosts.WarnOnce("the application "+w.name+" cannot be reconciled", err)
+			c.updateState(w, func(m *workerState) { m.progress = sanitize.Line(err.Error(), 500) })
 			pause = backoff.Next()
 		default:
 			backoff.Reset()
 		}
-		if pause > 0 && wait.ForOr(t.ctx, pause, a.wake) {
-			a.retry = time.Time{} // It is over, a host has come back, or an operator has changed something.
+		if pause > 0 && wait.ForOr(c.ctx, pause, w.wake) {
+			w.retryAt = time.Time{} // It is over, a host has come back, or an operator has changed something.
 		}
 	}
 }
 
 // reconcile does the next thing that an application needs, and returns how long nothing else is due.
-func (t *Term) reconcile(ctx context.Context, a *worker) (time.Duration, error) {
-	if t.suspended.Load() {
+func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, error) {
+	if c.suspended.Load() {
 		return forever, nil
 	}
-	s, err := t.load(ctx, a.name)
+	stored, err := c.load(ctx, w.name)
 	if err != nil {
 		return 0, err
 	}
 	// One that was installed before a restore of the cluster continues, even if the backup is older than it.
 	// The volumes of a namespace outlive its record in any case.
-	if s.IsNew() && !t.names(a.name).Persistent && (!slices.Contains(t.held, a.name) || t.memoOf(a.name).consulted) {
+	if stored.IsNew() && !c.namesOf(w.name).Persistent && (!slices.Contains(c.heldNames, w.name) || c.stateOf(w.name).verified) {
 		return 0, ErrGone
 	}
-	task := t.NewTask(s)
-	task.worker = a
-	if replaced, err := task.consult(ctx); replaced || err != nil {
+	task := c.NewTask(stored)
+	task.worker = w
+	if replaced, err := task.adoptNewestRecord(ctx); replaced || err != nil {
 		return 0, err
 	}
-	t.remember(a, func(m *memo) { m.record, m.revision, m.consulted = s.Clone(), s.stamp.Revision, true })
-	wait.Wake(t.added)
+	c.updateState(w, func(m *workerState) { m.record, m.revision, m.verified = stored.Clone(), stored.stamp.Revision, true })
+	wait.Wake(c.recordLoaded)
 	if err := task.ReleaseData(ctx); err != nil {
 		return 0, err
 	}
-	if err := task.publish(ctx); err != nil {
+	if err := task.saveOnHosts(ctx); err != nil {
 		return 0, err
 	}
-	t.setGuard(a, s)
-	b := t.hostStates(s.Record)
-	rest := RetryAfter - time.Since(a.gaveUp)
+	c.syncGuard(w, stored)
+	hosts := c.hostStates(stored.Record)
+	rest := RetryAfter - time.Since(w.recoveryFailedAt)
 	switch {
-	case s.Work == nil && b.Off[s.On.Host] && rest > 0:
+	case stored.Work == nil && hosts.Off[stored.Primary.Host] && rest > 0:
 		return rest, nil
-	case s.React(task.workload, b, jobs.NewID()):
-		t.log.Warn("a host of an application is off", "application", a.name, "runs_on", s.On.Host)
-		return 0, t.save(ctx, s)
-	case task.beginFailover(), b.Alive[s.On.Host] && b.Alive[s.Second.Host] && s.BeginPrefetch(jobs.NewID()):
-		return 0, t.save(ctx, s)
-	case s.Work != nil:
-		return 0, task.work(ctx)
+	case stored.HandleHostsOff(task.workload, hosts, jobs.NewID()):
+		c.log.Warn("a host of an application is off", "application", w.name, "runs_on", stored.Primary.Host)
+		return 0, c.save(ctx, stored)
+	case task.beginFailover(), hosts.Alive[stored.Primary.Host] && hosts.Alive[stored.CopyTarget.Host] && stored.BeginPrefetch(jobs.NewID()):
+		return 0, c.save(ctx, stored)
+	case stored.Work != nil:
+		return 0, task.advanceWork(ctx)
 	}
-	task.Finished, a.finished = a.finished, false
+	task.Finished, w.finished = w.finished, false
 	if changed, err := task.workload.Maintain(ctx, task); err != nil {
 		return 0, err
 	} else if changed {
-		return 0, t.save(ctx, s)
+		return 0, c.save(ctx, stored)
 	}
-	return task.routine(ctx, b)
+	return task.maintainCopies(ctx, hosts)
 }
 
-// work runs one step, and records its end.
-func (t *Task) work(ctx context.Context) error {
-	a, w := t.worker, t.Record.Work
+// advanceWork runs the current step of the record's work, and saves the outcome: the next step, or a rollback. If an
+// operator has cancelled the work, it begins the rollback instead.
+func (t *Task) advanceWork(ctx context.Context) error {
+	w, work := t.worker, t.Record.Work
 	var stopBy string
-	t.controller.remember(a, func(m *memo) { stopBy, m.stopBy = m.stopBy, "" })
-	if stopBy != "" && w.Undoes == "" {
+	t.controller.updateState(w, func(m *workerState) { stopBy, m.cancelledBy = m.cancelledBy, "" })
+	if stopBy != "" && work.RollbackReason == "" {
 		t.Record.Cancel(t.workload, stopBy+" has stopped it")
 		return t.save(ctx)
 	}
-	err := t.do(ctx, w.Step())
+	err := t.runStep(ctx, work.Step())
 	switch {
 	case ctx.Err() != nil || steps.CodeOf(err) == steps.CodeOutdated:
 		return err
 	case err != nil:
-		t.controller.log.Warn("the work on an application has failed", "application", a.name, "order", string(w.Verb), "step", w.Step(), "err", err)
+		t.controller.log.Warn("the work on an application has failed", "application", w.name, "order", string(work.Verb), "step", work.Step(), "err", err)
 		t.Record.Fail(t.workload, err.Error())
-		if w.Verb == api.VerbLost && !w.Automatic() {
-			a.gaveUp = time.Now()
+		if work.Verb == api.VerbLost && !work.IsAutoFailover() {
+			w.recoveryFailedAt = time.Now()
 		}
-	case w.Step() == plan.Forget:
+	case work.Step() == plan.Forget:
 		return ErrGone
 	default:
 		t.Record.Advance(t.workload, t.Hosts.Now().UTC())
-		a.finished = t.Record.Work == nil
-		if t.Record.Work == nil && !t.Record.Runs() && plan.OperationOf(t.workload, w.Verb).CopiesAfterwards {
-			a.due, a.last = time.Now(), t.Record.Half == nil
+		w.finished = t.Record.Work == nil
+		if t.Record.Work == nil && !t.Record.ShouldRun() && plan.OperationOf(t.workload, work.Verb).CopiesAfterwards {
+			w.nextCopyAt, w.needsFinalCopy = time.Now(), t.Record.PendingRelease == nil
 		}
 	}
 	return t.save(ctx)
 }
 
-// Watches reports whether a record has a worker.
-func (t *Term) Watches(name string) bool { return t.memoOf(name).interrupt != nil }
+// HasWorker reports whether a record has a worker.
+func (c *Controller) HasWorker(name string) bool { return c.stateOf(name).interrupt != nil }
 
-// Wake has a record maintained, without interrupting its work.
-func (t *Term) Wake(name string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if a := t.workers[name]; a != nil {
-		wait.Wake(a.wake)
+// Wake makes the worker of a record reconcile it again, without interrupting its current step.
+func (c *Controller) Wake(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if w := c.workers[name]; w != nil {
+		wait.Wake(w.wake)
 	}
 }

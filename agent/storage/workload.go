@@ -32,7 +32,7 @@ type Workload interface {
 	Objects(ctx context.Context, r *plan.Record) (json.RawMessage, error)
 	// Rebuild makes Kubernetes agree with a record that is newer than the task's, and leaves no writer.
 	// It returns [ErrGone] if that record has ended.
-	Rebuild(ctx context.Context, t *Task, newer *Testimony) error
+	Rebuild(ctx context.Context, t *Task, newer *SavedRecord) error
 
 	// Run does background work until ctx ends.
 	Run(ctx context.Context)
@@ -48,8 +48,8 @@ type Names struct {
 	NodeLabel     string // of the one Node that has its data
 	Record        string // the path of its ConfigMap
 	RecordLabels  map[string]string
-	Repair        string // what to do if that is damaged
-	GiveUp        string // the command that ends it when its data is gone, in backquotes
+	RepairAdvice  string // what to do if that is damaged
+	GiveUpCommand string // the command that ends it when its data is gone, in backquotes
 	PendingAdvice string // what to do while its record has a pending release
 	// Persistent means that its volumes outlive a deleted record, which is then fetched from the witnesses.
 	Persistent bool
@@ -61,11 +61,11 @@ type Writers interface {
 	Pods(ctx context.Context, r *plan.Record) ([]kube.Pod, error)
 	// Templates returns the templates of present and future pods.
 	Templates(ctx context.Context, r *plan.Record) (podspec.Templates, error)
-	// MarkMisfits sets Absent for the hosts on which they could not run.
-	MarkMisfits(ctx context.Context, r *plan.Record, hosts []plan.HostInfo, nodes []kube.Node) error
+	// MarkUnfitHosts sets Unavailable for the hosts on which the pods could not run.
+	MarkUnfitHosts(ctx context.Context, r *plan.Record, hosts []plan.HostInfo, nodes []kube.Node) error
 
-	// Tied tells which other volume keeps them from starting at a place; "" = none does.
-	Tied(ctx context.Context, r *plan.Record, at plan.Place) (string, error)
+	// WhyPinned explains which other volume keeps the pods from starting at a place, or returns "".
+	WhyPinned(ctx context.Context, r *plan.Record, at plan.Place) (string, error)
 
 	// Stop succeeds when none is left, and none can start. It is retried until then.
 	Stop(ctx context.Context, t *Task) error
@@ -90,42 +90,44 @@ type Env struct {
 type Records interface {
 	List(ctx context.Context, query string) ([]*Stored, error)
 	Describe(record *plan.Record, pods []kube.Pod) api.App
-	IsOff(record *plan.Record) bool
-	Missing(name string) []string
+	PrimaryIsOff(record *plan.Record) bool
+	MissingClaims(name string) []string
 	Progress(name string) string
-	Watches(name string) bool
+	HasWorker(name string) bool
 
 	Enqueue(name string)
 	Wake(name string)
-	Order(ctx context.Context, request Request) (api.AppPlan, error)
+	Submit(ctx context.Context, request Request) (api.AppPlan, error)
 }
 
 // Env returns what the controller shares with its workloads.
-func (t *Term) Env() Env { return Env{Kube: t.Kube, Hosts: t.Hosts, VIP: t.VIP, Records: t} }
+func (c *Controller) Env() Env { return Env{Kube: c.Kube, Hosts: c.Hosts, VIP: c.VIP, Records: c} }
 
-// workload returns the one that a name belongs to; nil = there is none.
-func (t *Term) workload(name string) Workload {
-	for _, w := range t.workloads {
-		if _, owns := w.Names(name); owns && steps.ValidName(name) {
-			return w
+// workloadOf returns the workload that a record's name belongs to, or nil if the name is invalid.
+func (c *Controller) workloadOf(name string) Workload {
+	for _, workload := range c.workloads {
+		if _, owns := workload.Names(name); owns && steps.ValidName(name) {
+			return workload
 		}
 	}
 	return nil
 }
 
-func (t *Term) names(name string) Names {
-	names, _ := t.workload(name).Names(name)
+// namesOf returns the Kubernetes names that belong to a record. Its name must be valid.
+func (c *Controller) namesOf(name string) Names {
+	names, _ := c.workloadOf(name).Names(name)
 	return names
 }
 
-// Serving returns the Workload of a type, while this host is the master.
-func Serving[W Workload](k *Keeper) (none W, err error) {
-	if t := k.term.Load(); t != nil {
-		for _, w := range t.workloads {
-			if found, ok := w.(W); ok {
+// ActiveWorkload returns the running controller's workload of the type W, or [ErrNotServing] if this host is not the
+// master.
+func ActiveWorkload[W Workload](service *Service) (none W, err error) {
+	if controller := service.controller.Load(); controller != nil {
+		for _, workload := range controller.workloads {
+			if found, ok := workload.(W); ok {
 				return found, nil
 			}
 		}
 	}
-	return none, ErrNoTerm
+	return none, ErrNotServing
 }

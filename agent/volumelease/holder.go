@@ -26,17 +26,17 @@ import (
 // maxVoters bounds the calls of a round. It is far above what a cluster has.
 const maxVoters = 16
 
-// held is the lease of one volume.
-type held struct {
+// heldLease is the lease of one volume.
+type heldLease struct {
 	lease.VolumeHolder
-	Cover  storage.Cover `json:"cover"`
-	Frozen bool          `json:"frozen,omitempty"` // its pods may be
-	Moved  bool          `json:"moved,omitempty"`  // another host has the volume
+	Pods   storage.FencedPods `json:"cover"`
+	Frozen bool               `json:"frozen,omitempty"` // its pods may be
+	Moved  bool               `json:"moved,omitempty"`  // another host has the volume
 
-	unwanted bool     // the owner has ended the automatic failover
-	revoked  bool     // the master is moving it
-	covered  []uint32 // the pods of the last renewal with an end that was granted
-	unfit    error    // why its pods cannot be silenced
+	disabled    bool     // the owner has ended the automatic failover
+	revoked     bool     // the master is moving it
+	grantedPods []uint32 // the pods of the last renewal with an end that was granted
+	fenceErr    error    // why its pods cannot be silenced
 }
 
 // HolderConfig is what a [Holder] needs of its host.
@@ -56,45 +56,45 @@ type HolderConfig struct {
 type Holder struct {
 	config HolderConfig
 
-	due     chan struct{} // for run
-	changed chan struct{} // for suspend
+	renewNow chan struct{} // wakes renewLoop
+	changed  chan struct{} // wakes freezeLoop
 
-	mu       sync.Mutex
-	leases   map[string]*held
-	voters   []string
-	paused   bool
-	leaving  bool
-	inKernel map[netip.Addr]lease.Time // nil = not known
-	refusal  error                     // of the kernel
-	progress chan struct{}             // closed and replaced at the end of each round
+	mu        sync.Mutex
+	leases    map[string]*heldLease
+	voters    []string
+	paused    bool
+	leaving   bool
+	inKernel  map[netip.Addr]lease.Time // nil = not known
+	kernelErr error                     // of the last attempt to set the deadlines
+	roundDone chan struct{}             // closed and replaced at the end of each round
 }
 
 // NewHolder returns a Holder without leases.
 func NewHolder(config HolderConfig) *Holder {
-	return &Holder{config: config, due: make(chan struct{}, 1), changed: make(chan struct{}, 1), leases: map[string]*held{}, progress: make(chan struct{})}
+	return &Holder{config: config, renewNow: make(chan struct{}, 1), changed: make(chan struct{}, 1), leases: map[string]*heldLease{}, roundDone: make(chan struct{})}
 }
 
 // Run renews the leases, and freezes and thaws their pods, until ctx ends.
 func (h *Holder) Run(ctx context.Context) {
 	var wg sync.WaitGroup
-	wg.Go(func() { h.suspend(ctx) })
+	wg.Go(func() { h.freezeLoop(ctx) })
 	h.renewLoop(ctx)
 	wg.Wait()
 }
 
-// Resume continues with the leases of an earlier agent of this boot. If there were none, it removes the rules that a
-// saved firewall may have brought back.
+// Resume loads the leases that an earlier agent of this boot has saved. If there were none, it removes the fence rules
+// that a saved firewall may have brought back.
 func (h *Holder) Resume() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var noted map[string]*held
+	var noted map[string]*heldLease
 	text, err := durable.ReadBounded(h.config.StateFile, 1<<20)
 	if err == nil {
 		err = json.Unmarshal(text, &noted)
 	}
-	for name, l := range noted {
-		if l != nil && h.leases[name] == nil {
-			h.leases[name], h.voters = l, l.Cover.Voters
+	for name, held := range noted {
+		if held != nil && h.leases[name] == nil {
+			h.leases[name], h.voters = held, held.Pods.Voters
 		}
 	}
 	if errors.Is(err, fs.ErrNotExist) && len(h.leases) == 0 {
@@ -105,44 +105,47 @@ func (h *Holder) Resume() {
 	}
 }
 
-// Cover takes the master's list of the pods that use a volume. It returns nil when a lease covers them.
-func (h *Holder) Cover(ctx context.Context, c storage.Cover) error {
-	if !steps.ValidName(c.Name) || len(c.Voters) > maxVoters {
+// SetPods takes the master's list of the pods that use a volume, and begins a lease if there is none. It waits for up
+// to three renewals, and returns nil when the pods are fenced by a granted lease.
+func (h *Holder) SetPods(ctx context.Context, fenced storage.FencedPods) error {
+	if !steps.ValidName(fenced.Name) || len(fenced.Voters) > maxVoters {
 		return errors.New("the request is not understood")
 	}
-	unfit := h.config.Kernel.Covers(c.Addresses())
+	fenceErr := h.config.Kernel.Covers(fenced.Addresses())
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	l := h.leases[c.Name]
+	held := h.leases[fenced.Name]
 	switch {
-	case l != nil && l.Cover.Revision.After(c.Revision), l != nil && l.Moved && !c.Revision.After(l.Cover.Revision):
+	case held != nil && held.Pods.Revision.After(fenced.Revision), held != nil && held.Moved && !fenced.Revision.After(held.Pods.Revision):
 		return errors.New("it has a newer record than the master")
-	case l == nil && len(h.leases) >= maxLeases:
+	case held == nil && len(h.leases) >= maxLeases:
 		return fmt.Errorf("it has %d leases already", maxLeases)
-	case l == nil:
-		l = &held{VolumeHolder: lease.VolumeHolder{Deadline: lease.Forever}}
-		h.leases[c.Name] = l
+	case held == nil:
+		held = &heldLease{VolumeHolder: lease.VolumeHolder{Deadline: lease.Forever}}
+		h.leases[fenced.Name] = held
 	}
-	l.Cover, l.Moved, l.unwanted, l.unfit, h.voters = c, false, false, unfit, c.Voters
-	for rounds := 0; h.exposure(l) != nil && rounds < 3; rounds++ { // One may be under way, and the next may only begin the lease.
-		wait.Wake(h.due)
+	held.Pods, held.Moved, held.disabled, held.fenceErr, h.voters = fenced, false, false, fenceErr, fenced.Voters
+	for rounds := 0; h.checkFenced(held) != nil && rounds < 3; rounds++ { // One may be under way, and the next may only begin the lease.
+		wait.Wake(h.renewNow)
 		if !h.awaitRound(ctx) {
 			break
 		}
 	}
-	return h.exposure(l)
+	return h.checkFenced(held)
 }
 
-// awaitRound is called with the lock, and releases it meanwhile.
+// awaitRound waits for the end of the next round of renewals, and returns false if ctx ends first. The caller holds
+// h.mu, which is released meanwhile.
 func (h *Holder) awaitRound(ctx context.Context) bool {
-	progress := h.progress
+	progress := h.roundDone
 	h.mu.Unlock()
 	defer h.mu.Lock()
 	return wait.On(ctx, progress)
 }
 
-// hindrance tells why a lease should have no end; nil = it should have one.
-func (h *Holder) hindrance(l *held) error {
+// checkMayExpire returns why a lease must be endless for now, or nil if it may have a deadline. An endless lease keeps
+// the pods running without the voters, and rules out a failover.
+func (h *Holder) checkMayExpire(held *heldLease) error {
 	switch {
 	case h.leaving:
 		return errors.New("its agent is stopping")
@@ -150,57 +153,60 @@ func (h *Holder) hindrance(l *held) error {
 		return errors.New("the cluster is paused")
 	case len(h.voters) < lease.VolumeVoters:
 		return fmt.Errorf("the cluster has fewer than %d voters", lease.VolumeVoters)
-	case l.unwanted:
+	case held.disabled:
 		return errors.New("the voters have another record")
 	}
-	return l.unfit
+	return held.fenceErr
 }
 
-// exposure tells why the pods of a volume are not covered by a lease with an end; nil = they are.
-func (h *Holder) exposure(l *held) error {
+// checkFenced returns nil if the voters have granted a lease with a deadline for exactly the current pods, and the
+// kernel enforces it. Otherwise it returns what is missing.
+func (h *Holder) checkFenced(held *heldLease) error {
 	switch {
-	case h.hindrance(l) != nil:
-		return h.hindrance(l)
-	case h.refusal != nil:
-		return fmt.Errorf("its kernel cannot silence pods: %w", h.refusal)
-	case l.Deadline == lease.Forever || l.Deadline <= h.config.Clock() || !slices.Equal(l.covered, l.Cover.Sums()):
+	case h.checkMayExpire(held) != nil:
+		return h.checkMayExpire(held)
+	case h.kernelErr != nil:
+		return fmt.Errorf("its kernel cannot silence pods: %w", h.kernelErr)
+	case held.Deadline == lease.Forever || held.Deadline <= h.config.Clock() || !slices.Equal(held.grantedPods, held.Pods.Checksums()):
 		return errors.New("no majority of the voters has granted its lease")
 	}
 	return nil
 }
 
-// renewLoop sends one round after the other, for as long as there are leases.
+// renewLoop renews all leases in rounds until ctx ends. It retries quickly after a failed round, and sleeps while
+// there are no leases.
 func (h *Holder) renewLoop(ctx context.Context) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	for ctx.Err() == nil {
-		round, idle := h.begin()
+		round, idle := h.beginRound()
 		if idle {
-			wait.On(ctx, h.due)
+			wait.On(ctx, h.renewNow)
 			continue
 		}
 		pause := h.config.Timings.TTL / 24
-		if h.end(round, h.send(ctx, &calls, round)) {
+		if h.endRound(round, h.askVoters(ctx, &calls, round)) {
 			pause = round.SentAt + h.config.Timings.Renew() - h.config.Clock()
 		}
-		wait.ForOr(ctx, pause, h.due)
+		wait.ForOr(ctx, pause, h.renewNow)
 	}
 }
 
-// begin passes the leases to the kernel, and returns the next round.
-func (h *Holder) begin() (round lease.VolumeRound, idle bool) {
+// beginRound passes the deadlines to the kernel, and returns the next request to the voters. idle means that there are
+// no leases.
+func (h *Holder) beginRound() (round lease.VolumeRound, idle bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.leases) == 0 {
 		return round, true
 	}
-	for name, l := range h.leases {
-		if !l.Moved {
-			endless := l.Begin(h.config.Clock(), h.config.Timings, h.hindrance(l) == nil)
-			round.Renewals = append(round.Renewals, lease.VolumeRenewal{Name: name, Endless: endless, Pods: l.Cover.Sums()})
+	for name, held := range h.leases {
+		if !held.Moved {
+			endless := held.Begin(h.config.Clock(), h.config.Timings, h.checkMayExpire(held) == nil)
+			round.Renewals = append(round.Renewals, lease.VolumeRenewal{Name: name, Endless: endless, Pods: held.Pods.Checksums()})
 		}
 	}
-	if h.refusal = h.enforce(h.config.Timings.TTL / 2); h.refusal != nil { // A fence that cannot be renewed would silence pods that have their lease.
+	if h.kernelErr = h.enforce(h.config.Timings.TTL / 2); h.kernelErr != nil { // A fence that cannot be renewed would silence pods that have their lease.
 		for i := range round.Renewals {
 			round.Renewals[i].Endless = true
 		}
@@ -209,9 +215,9 @@ func (h *Holder) begin() (round lease.VolumeRound, idle bool) {
 	return round, false
 }
 
-// send returns the replies when a majority has granted everything, or all calls have ended. A call that is cancelled
-// loses its connection, so the others run on.
-func (h *Holder) send(ctx context.Context, calls *sync.WaitGroup, round lease.VolumeRound) (replies []RenewReply) {
+// askVoters sends a round to all voters. It returns their replies as soon as a majority has granted every lease, or
+// all calls have ended. The remaining calls run on, since cancelling one would close its connection.
+func (h *Holder) askVoters(ctx context.Context, calls *sync.WaitGroup, round lease.VolumeRound) (replies []RenewReply) {
 	if len(round.Renewals) == 0 {
 		return nil
 	}
@@ -227,14 +233,15 @@ func (h *Holder) send(ctx context.Context, calls *sync.WaitGroup, round lease.Vo
 			arrived <- reply
 		})
 	}
-	lacksMajority := func(r lease.VolumeRenewal) bool { return 2*grants(replies, r.Name) <= len(round.Voters) }
+	lacksMajority := func(r lease.VolumeRenewal) bool { return 2*countGrants(replies, r.Name) <= len(round.Voters) }
 	for len(replies) < len(round.Voters) && slices.ContainsFunc(round.Renewals, lacksMajority) {
 		replies = append(replies, <-arrived)
 	}
 	return replies
 }
 
-func grants(replies []RenewReply, name string) (n int) {
+// countGrants returns how many replies grant the lease of a volume.
+func countGrants(replies []RenewReply, name string) (n int) {
 	for _, reply := range replies {
 		if reply.Answers[name].Granted {
 			n++
@@ -243,21 +250,22 @@ func grants(replies []RenewReply, name string) (n int) {
 	return n
 }
 
-// end takes the replies to a round, and reports whether all its leases were granted.
-func (h *Holder) end(round lease.VolumeRound, replies []RenewReply) (granted bool) {
+// endRound extends the leases that a majority has granted, and reports whether that is all of them. From the replies
+// it also learns of newer records, a pause, and other voters.
+func (h *Holder) endRound(round lease.VolumeRound, replies []RenewReply) (granted bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	granted = true
-	for _, r := range round.Renewals {
-		l := h.leases[r.Name]
-		l.End(round, r, grants(replies, r.Name))
-		granted = granted && l.Granted()
-		if l.Granted() && !r.Endless {
-			l.covered = r.Pods
+	for _, renewal := range round.Renewals {
+		held := h.leases[renewal.Name]
+		held.End(round, renewal, countGrants(replies, renewal.Name))
+		granted = granted && held.Granted()
+		if held.Granted() && !renewal.Endless {
+			held.grantedPods = renewal.Pods
 		}
-		h.follow(l, replies)
-		if l.unwanted && l.Granted() && r.Endless && !l.Frozen {
-			delete(h.leases, r.Name)
+		h.applyNewerRecord(held, replies)
+		if held.disabled && held.Granted() && renewal.Endless && !held.Frozen {
+			delete(h.leases, renewal.Name)
 		}
 	}
 	if granted {
@@ -268,49 +276,52 @@ func (h *Holder) end(round lease.VolumeRound, replies []RenewReply) (granted boo
 			h.voters = reply.Voters
 		}
 	}
-	h.settle()
+	h.applyChanges()
 	return granted
 }
 
-// follow takes in what voters with a newer record say of a volume.
-func (h *Holder) follow(l *held, replies []RenewReply) {
-	newest := answer{Revision: l.Cover.Revision}
+// applyNewerRecord updates a lease if a voter has a newer record than this host: the lease may have been revoked or
+// switched off, or the volume may have moved, which ends the lease at once.
+func (h *Holder) applyNewerRecord(held *heldLease, replies []RenewReply) {
+	newest := answer{Revision: held.Pods.Revision}
 	for _, reply := range replies {
-		if a := reply.Answers[l.Cover.Name]; a.Revision.After(newest.Revision) {
+		if a := reply.Answers[held.Pods.Name]; a.Revision.After(newest.Revision) {
 			newest = a
 		}
 	}
-	if l.revoked = false; newest.Revision == l.Cover.Revision {
+	if held.revoked = false; newest.Revision == held.Pods.Revision {
 		return
 	}
-	l.revoked, l.unwanted = !newest.Terms.Allows(h.config.Node), !newest.Terms.Leased
+	held.revoked, held.disabled = !newest.Terms.Allows(h.config.Node), !newest.Terms.Leased
 	if host := newest.Terms.Host; host != "" && host != h.config.Node {
-		l.Moved, l.Cover.Revision, l.Deadline = true, newest.Revision, min(l.Deadline, h.config.Clock())
+		held.Moved, held.Pods.Revision, held.Deadline = true, newest.Revision, min(held.Deadline, h.config.Clock())
 	}
 }
 
-// settle carries out a change of the leases, and tells those who wait for one.
-func (h *Holder) settle() {
+// applyChanges passes changed leases to the kernel, and wakes the goroutines that wait for a change. The caller holds
+// h.mu.
+func (h *Holder) applyChanges() {
 	if err := h.enforce(h.config.Timings.TTL * 3 / 4); err != nil {
-		h.refusal = err
+		h.kernelErr = err
 	}
-	close(h.progress)
-	h.progress = make(chan struct{})
+	close(h.roundDone)
+	h.roundDone = make(chan struct{})
 	wait.Wake(h.changed)
 }
 
-// enforce notes the leases, and passes their deadlines to the kernel (V1). An extension waits until the kernel has less
-// than margin left, because each change of nftables makes kube-proxy's iptables-restore begin again.
+// enforce saves the leases, and tells the kernel when to silence each pod address (rule V1 in package lease). An
+// extension is put off until the kernel has less than margin left, because each change of nftables makes kube-proxy's
+// iptables-restore begin again.
 func (h *Holder) enforce(margin time.Duration) error {
 	deadlines := map[netip.Addr]lease.Time{}
-	for _, l := range h.leases {
-		for _, address := range l.Cover.Addresses() {
-			if earlier, shared := deadlines[address]; l.Deadline != lease.Forever && (!shared || l.Deadline < earlier) {
-				deadlines[address] = l.Deadline
+	for _, held := range h.leases {
+		for _, address := range held.Pods.Addresses() {
+			if earlier, shared := deadlines[address]; held.Deadline != lease.Forever && (!shared || held.Deadline < earlier) {
+				deadlines[address] = held.Deadline
 			}
 		}
 	}
-	noteErr := h.writeNote()
+	noteErr := h.saveLeases()
 	soon := h.config.Clock() + margin
 	suffices := func(has, wanted lease.Time) bool { return has == wanted || soon < has && has < wanted }
 	if h.inKernel != nil && maps.EqualFunc(h.inKernel, deadlines, suffices) && (len(deadlines) == 0 || h.config.Kernel.Intact()) {
@@ -324,8 +335,9 @@ func (h *Holder) enforce(margin time.Duration) error {
 	return errors.Join(noteErr, err)
 }
 
-// writeNote does not sync: /run has no disk.
-func (h *Holder) writeNote() error {
+// saveLeases writes the leases to the state file, for the next agent of this boot. It does not sync, since /run is in
+// memory.
+func (h *Holder) saveLeases() error {
 	if len(h.leases) == 0 {
 		return os.RemoveAll(h.config.StateFile)
 	}
@@ -336,13 +348,14 @@ func (h *Holder) writeNote() error {
 	return os.Rename(h.config.StateFile+".new", h.config.StateFile)
 }
 
-// Leave returns when no lease has an end and no pod is frozen, or ctx has ended.
+// Leave asks for endless leases, so that the pods continue while no agent runs. It returns when all are granted and no
+// pod is frozen, or when ctx ends.
 func (h *Holder) Leave(ctx context.Context) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.leaving = true
-	pending := func(l *held) bool { return !l.Moved && (l.Deadline != lease.Forever || l.Frozen) }
-	wait.Wake(h.due)
+	pending := func(l *heldLease) bool { return !l.Moved && (l.Deadline != lease.Forever || l.Frozen) }
+	wait.Wake(h.renewNow)
 	for slices.ContainsFunc(slices.Collect(maps.Values(h.leases)), pending) {
 		if !h.awaitRound(ctx) {
 			h.config.Log.Warn("the voters have not answered, so the pods of this host's volumes with automatic failover are suspended until an agent runs again")
@@ -351,20 +364,21 @@ func (h *Holder) Leave(ctx context.Context) {
 	}
 }
 
-// abandon ends the leases that are still valid, on a host that was removed from the cluster. No master moves its volumes.
+// abandon drops the leases that are still valid, which lifts their fences. It is for a host that was removed from the
+// cluster, whose volumes no master will move.
 func (h *Holder) abandon() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.leases) > 0 {
-		maps.DeleteFunc(h.leases, func(_ string, l *held) bool { return h.config.Clock() < l.Deadline })
-		h.settle()
+		maps.DeleteFunc(h.leases, func(_ string, l *heldLease) bool { return h.config.Clock() < l.Deadline })
+		h.applyChanges()
 	}
 }
 
-// untilLapse returns the time until the next lease ends; 0 = none will.
-func (h *Holder) untilLapse() (left time.Duration) {
-	for _, l := range h.leases {
-		if rest := l.Deadline - h.config.Clock(); l.Deadline != lease.Forever && rest > 0 && (left == 0 || rest < left) {
+// untilNextExpiry returns the time until the next lease expires, or 0 if none will. The caller holds h.mu.
+func (h *Holder) untilNextExpiry() (left time.Duration) {
+	for _, held := range h.leases {
+		if rest := held.Deadline - h.config.Clock(); held.Deadline != lease.Forever && rest > 0 && (left == 0 || rest < left) {
 			left = rest
 		}
 	}

@@ -26,8 +26,8 @@ import (
 // PathRenew is the call with which a host asks a voter for its leases.
 const PathRenew = "/v1/volumes/lease/renew"
 
-// notePath has the leases of this boot, for the next agent.
-const notePath = "/run/relevo/volume-leases"
+// statePath has the leases of this boot, for the next agent.
+const statePath = "/run/relevo/volume-leases"
 
 // Kernel silences pods; see [gate.PodFence].
 type Kernel interface {
@@ -53,27 +53,29 @@ type Service struct {
 	voter   *Voter
 }
 
-// New makes a Service.
-func New(c *cluster.Directory, j *jobs.Runner) *Service {
+// New returns the lease holder and the voter of an agent.
+func New(directory *cluster.Directory, runner *jobs.Runner) *Service {
 	boot, _ := health.BootID("/") // Without it a voter ignores this host after a boot, until it has run for longer than before.
-	holder := NewHolder(HolderConfig{Node: c.Config.Node, BootID: boot, StateFile: notePath, Timings: lease.Timings{TTL: c.Config.LeaseTTL}.Volume(), Clock: c.Clock, Log: c.Log, Kernel: gate.PodFence{Clock: c.Clock}, Peers: port{c}, Steps: j})
-	return &Service{c, holder, NewVoter(steps.Root, c.Clock)}
+	holder := NewHolder(HolderConfig{Node: directory.Config.Node, BootID: boot, StateFile: statePath, Timings: lease.Timings{TTL: directory.Config.LeaseTTL}.Volume(), Clock: directory.Clock, Log: directory.Log, Kernel: gate.PodFence{Clock: directory.Clock}, Peers: port{directory}, Steps: runner})
+	return &Service{directory, holder, NewVoter(steps.Root, directory.Clock)}
 }
 
 // port calls through the peer port, which is opened after the components are made.
 type port struct{ *cluster.Directory }
 
+// PostJSON sends a request to a member, and decodes the response into out.
 func (p port) PostJSON(ctx context.Context, node, path string, in, out any) error {
 	return p.Port.PostJSON(ctx, node, path, in, out)
 }
 
-// Register mounts the calls.
+// Register adds the handlers of the holder and the voter to the agent's routes.
 func (s *Service) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathRenew, s.handleRenew)
 	rpc.Handle(mux, storage.PathLeaseWitness, s.voter.Witness)
-	rpc.Handle(mux, storage.PathLeaseCover, s.handleCover)
+	rpc.Handle(mux, storage.PathLeasePods, s.handlePods)
 }
 
+// handleRenew answers an enrolled host's request to renew its leases, and tells it whether the cluster is paused.
 func (s *Service) handleRenew(ctx context.Context, from string, round lease.VolumeRound) (RenewReply, error) {
 	if err := s.cluster.Enrolled(ctx, from); err != nil {
 		return RenewReply{}, err
@@ -83,11 +85,12 @@ func (s *Service) handleRenew(ctx context.Context, from string, round lease.Volu
 	return reply, nil
 }
 
-func (s *Service) handleCover(ctx context.Context, from string, c storage.Cover) (cluster.Empty, error) {
+// handlePods passes the list of pods to fence from an enrolled host, the master, to the holder.
+func (s *Service) handlePods(ctx context.Context, from string, fenced storage.FencedPods) (cluster.Empty, error) {
 	if err := s.cluster.Enrolled(ctx, from); err != nil {
 		return cluster.Empty{}, err
 	}
-	return cluster.Empty{}, s.holder.Cover(ctx, c)
+	return cluster.Empty{}, s.holder.SetPods(ctx, fenced)
 }
 
 // Run renews the leases until ctx ends. Without any it sleeps.
@@ -104,7 +107,7 @@ func (s *Service) Run(ctx context.Context) error {
 
 // Problems names the volumes whose pods are frozen here. The master cannot tell a host that is cut off.
 func (s *Service) Problems() (out []api.Problem) {
-	for _, name := range s.holder.frozen() {
+	for _, name := range s.holder.frozenVolumes() {
 		node := s.holder.config.Node
 		out = append(out, api.Problem{Severity: api.Warning, Code: api.CodePodsSuspended, Values: api.Values{Name: name, Node: node},
 			What: api.AppSubject(name) + " is suspended on " + node, Why: "no majority of the voters renews its lease, so it may run on another host",

@@ -144,7 +144,7 @@ func TestLeaseWithoutEnd(t *testing.T) {
 		(*world).stop,
 		func(w *world) { w.with(func() { w.paused = true }) },
 		func(w *world) {
-			w.record.Auto = nil
+			w.record.AutoFailover = nil
 			w.store(w.names...)
 		},
 		func(w *world) { w.with(func() { w.names = three[:2] }) },

@@ -30,9 +30,9 @@ type RenewReply struct {
 }
 
 type answer struct {
-	Granted  bool           `json:"granted,omitempty"`
-	Revision steps.Revision `json:"revision"`
-	Terms    plan.Terms     `json:"terms"`
+	Granted  bool            `json:"granted,omitempty"`
+	Revision steps.Revision  `json:"revision"`
+	Terms    plan.LeaseTerms `json:"terms"`
 }
 
 // Voter grants leases by the records that the master has stored on this host.
@@ -42,50 +42,52 @@ type Voter struct {
 	reading wait.Query[struct{}]
 
 	mu      sync.Mutex
-	volumes map[string]*witnessed
+	volumes map[string]*voterVolume
 }
 
-type witnessed struct {
+// voterVolume is what a voter knows of one volume: the last renewal, and the record on its disk.
+type voterVolume struct {
 	lease.VolumeVoter
 	revision steps.Revision
-	terms    plan.Terms
+	terms    plan.LeaseTerms
 	file     os.FileInfo
 }
 
 // NewVoter returns a Voter that reads the records saved below root.
 func NewVoter(root string, clock leasefile.Clock) *Voter {
-	return &Voter{root: root, clock: clock, volumes: map[string]*witnessed{}}
+	return &Voter{root: root, clock: clock, volumes: map[string]*voterVolume{}}
 }
 
-// read takes in the record on the disk, if that has changed.
-func (v *Voter) read(name string) {
+// reloadRecord reads the lease terms of a volume from this host's disk, if their file has changed.
+func (v *Voter) reloadRecord(name string) {
 	if !steps.ValidName(name) {
 		return
 	}
 	file, err := os.Stat(steps.StatePath(v.root, name))
 	v.mu.Lock()
-	w := v.volumes[name]
-	unchanged := err != nil || w != nil && os.SameFile(w.file, file) && w.file.ModTime().Equal(file.ModTime())
+	volume := v.volumes[name]
+	unchanged := err != nil || volume != nil && os.SameFile(volume.file, file) && volume.file.ModTime().Equal(file.ModTime())
 	v.mu.Unlock()
 	if unchanged {
 		return
 	}
-	revision, terms, found := storage.ReadTerms(v.root, name)
+	revision, terms, found := storage.ReadLeaseTerms(v.root, name)
 	if !found {
 		return
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if w = v.volumes[name]; w == nil {
-		w = new(witnessed)
-		v.volumes[name] = w
+	if volume = v.volumes[name]; volume == nil {
+		volume = new(voterVolume)
+		v.volumes[name] = volume
 	}
-	if !w.revision.After(revision) { // Another call may have read a later one.
-		w.revision, w.terms, w.file = revision, terms, file
+	if !volume.revision.After(revision) { // Another call may have read a later one.
+		volume.revision, volume.terms, volume.file = revision, terms, file
 	}
 }
 
-// Renew grants what the records allow (V2). voters is the list that this host knows.
+// Renew grants each lease of a round whose saved record allows the sender (rule V2 in package lease). It grants none
+// unless the sender counts the same voters as this host does.
 func (v *Voter) Renew(ctx context.Context, from string, round lease.VolumeRound, voters []string) RenewReply {
 	reply := RenewReply{Voters: voters, Answers: map[string]answer{}}
 	if len(round.Renewals) > maxLeases || round.TTL <= 0 {
@@ -93,26 +95,27 @@ func (v *Voter) Renew(ctx context.Context, from string, round lease.VolumeRound,
 	}
 	v.reading.Get(ctx, diskPatience, func(context.Context) (none struct{}) {
 		for _, name := range v.names() {
-			v.read(name)
+			v.reloadRecord(name)
 		}
 		return none
 	})
-	for _, r := range round.Renewals {
-		if !slices.Contains(v.names(), r.Name) { // The first renewal since this agent's start has to wait for the disk.
-			v.read(r.Name)
+	for _, renewal := range round.Renewals {
+		if !slices.Contains(v.names(), renewal.Name) { // The first renewal since this agent's start has to wait for the disk.
+			v.reloadRecord(renewal.Name)
 		}
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for _, r := range round.Renewals {
-		if w := v.volumes[r.Name]; w != nil {
-			granted := slices.Equal(voters, round.Voters) && w.terms.Allows(from) && w.Grant(v.clock(), from, round, r)
-			reply.Answers[r.Name] = answer{granted, w.revision, w.terms}
+	for _, renewal := range round.Renewals {
+		if volume := v.volumes[renewal.Name]; volume != nil {
+			granted := slices.Equal(voters, round.Voters) && volume.terms.Allows(from) && volume.Grant(v.clock(), from, round, renewal)
+			reply.Answers[renewal.Name] = answer{granted, volume.revision, volume.terms}
 		}
 	}
 	return reply
 }
 
+// names returns the volumes whose records the voter has read.
 func (v *Voter) names() (names []string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -122,14 +125,15 @@ func (v *Voter) names() (names []string) {
 	return names
 }
 
-// Witness changes nothing, so any member may ask.
+// Witness tells when this voter last renewed a host's lease, and whether its saved record revokes it. It grants
+// nothing, so any member may ask.
 func (v *Voter) Witness(_ context.Context, _ string, q storage.LeaseQuestion) (lease.VolumeWitness, error) {
-	v.read(q.Name)
+	v.reloadRecord(q.Name)
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	w := v.volumes[q.Name]
-	if w == nil {
+	volume := v.volumes[q.Name]
+	if volume == nil {
 		return lease.VolumeWitness{}, fmt.Errorf("it has no record of %.70q", q.Name)
 	}
-	return w.Witness(v.clock(), q.Host, !w.terms.Allows(q.Host)), nil
+	return volume.Witness(v.clock(), q.Host, !volume.terms.Allows(q.Host)), nil
 }

@@ -52,7 +52,7 @@ type world struct {
 	changes   int  // of nftables
 	record    plan.Record
 	revision  steps.Revision
-	pods      []storage.CoveredPod
+	pods      []storage.FencedPod
 	moved     bool
 	violation string
 }
@@ -60,7 +60,7 @@ type world struct {
 func simulate(t *testing.T, voters []string, script func(*world)) (violation string) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, dir: scratch.InMemory(t), began: time.Now(), names: voters, voters: map[string]*Voter{}, delay: map[string]time.Duration{}}
-		w.record = plan.Record{Name: name, On: plan.Place{Host: "n1"}, Every: time.Minute, Auto: new(plan.Auto), Claims: make([]plan.Claim, 1)}
+		w.record = plan.Record{Name: name, Primary: plan.Place{Host: "n1"}, CopyInterval: time.Minute, AutoFailover: new(plan.AutoFailover), Claims: make([]plan.Claim, 1)}
 		for _, voter := range voters {
 			w.restart(voter)
 		}
@@ -136,13 +136,13 @@ func (w *world) stop() {
 
 func (w *world) addPod() {
 	n := len(w.pods) + 1
-	w.pods = append(w.pods, storage.CoveredPod{UID: fmt.Sprintf("%032d", n), Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 42, 0, byte(n)})}})
+	w.pods = append(w.pods, storage.FencedPod{UID: fmt.Sprintf("%032d", n), Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 42, 0, byte(n)})}})
 }
 
 func (w *world) cover() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
-	return w.holder.Cover(ctx, storage.Cover{Name: name, Revision: w.revision, Voters: w.names, Pods: slices.Clone(w.pods)})
+	return w.holder.SetPods(ctx, storage.FencedPods{Name: name, Revision: w.revision, Voters: w.names, Pods: slices.Clone(w.pods)})
 }
 
 // store gives some voters the next revision of the record.
@@ -150,7 +150,7 @@ func (w *world) store(voters ...string) {
 	w.revision.Serial++
 	var content bytes.Buffer
 	packed := gzip.NewWriter(&content)
-	json.NewEncoder(packed).Encode(storage.Testimony{Record: w.record, Stamp: plan.Stamp{Revision: w.revision}})
+	json.NewEncoder(packed).Encode(storage.SavedRecord{Record: w.record, Stamp: plan.Stamp{Revision: w.revision}})
 	packed.Close()
 	text, _ := json.Marshal(steps.State{Revision: w.revision, Content: content.Bytes()})
 	for _, voter := range voters {
@@ -170,13 +170,13 @@ func (w *world) tryMove(stored ...string) bool {
 	w.record.Copy = new(plan.Copy)
 	w.record.BeginFailover(time.Now(), "ticket")
 	w.store(stored...)
-	q := lease.VolumeQuestion{Host: "n1", Voters: w.names, Revoked: true, Pods: storage.Cover{Pods: w.pods}.Sums(), Witnesses: map[string]lease.VolumeWitness{}}
+	q := lease.VolumeQuestion{Host: "n1", Voters: w.names, Revoked: true, Pods: storage.FencedPods{Pods: w.pods}.Checksums(), Witnesses: map[string]lease.VolumeWitness{}}
 	for _, voter := range w.others() {
 		q.Witnesses[voter], _ = w.voters[voter].Witness(context.Background(), "", storage.LeaseQuestion{Name: name, Host: "n1"})
 	}
 	_, err := q.Lapsed()
 	if w.moved, w.record.Work = err == nil, nil; w.moved {
-		w.record.On.Host = "n2"
+		w.record.Primary.Host = "n2"
 	}
 	w.store(stored...)
 	w.pass(0)
@@ -186,7 +186,7 @@ func (w *world) tryMove(stored ...string) bool {
 // heard reports whether the kernel lets some pod send.
 func (w *world) heard() (heard bool) {
 	w.with(func() {
-		heard = !w.ended && slices.ContainsFunc(storage.Cover{Pods: w.pods}.Addresses(), func(a netip.Addr) bool {
+		heard = !w.ended && slices.ContainsFunc(storage.FencedPods{Pods: w.pods}.Addresses(), func(a netip.Addr) bool {
 			deadline, fenced := w.kernel[a]
 			return !fenced || w.clock() < deadline
 		})

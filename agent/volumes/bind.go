@@ -21,22 +21,22 @@ type task struct {
 	workload *Workload
 }
 
-// Do implements [storage.Workload].
+// Do runs one of the steps that storage leaves to protected namespaces.
 func (w *Workload) Do(ctx context.Context, base *storage.Task, step string) error {
 	t := &task{base, w}
 	switch step {
 	case StepEnclose:
 		return t.enclose(ctx)
 	case StepBind:
-		return t.Until(ctx, storage.APILimit, t.bind)
+		return t.Retry(ctx, storage.APILimit, t.bind)
 	case StepHandBack:
 		return t.handBack(ctx)
 	case StepUnbind:
-		return t.Until(ctx, storage.APILimit, t.unbind)
+		return t.Retry(ctx, storage.APILimit, t.unbind)
 	case plan.Pull:
 		return t.pull(ctx)
 	case plan.Forget:
-		return t.Until(ctx, storage.APILimit, t.forget)
+		return t.Retry(ctx, storage.APILimit, t.forget)
 	}
 	return storage.UnknownStep(step)
 }
@@ -44,69 +44,76 @@ func (w *Workload) Do(ctx context.Context, base *storage.Task, step string) erro
 // replaceLimit is how long an agent that stops goes on to replace a PersistentVolume.
 const replaceLimit = 5 * time.Second
 
+// enclose has the primary move the directories of the joining claims into the data directory, which gets copied.
 func (t *task) enclose(ctx context.Context) error {
-	joining := t.Directories(func(c plan.Claim) bool { return c.Joining })
+	joining := t.ClaimDirectories(func(c plan.Claim) bool { return c.Joining })
 	if len(joining) == 0 {
 		return nil
 	}
-	return t.OnHost(ctx, t.Record.On, steps.Enclose, steps.Args{Claims: joining}, nil)
+	return t.RunOnHost(ctx, t.Record.Primary, steps.Enclose, steps.Args{Claims: joining}, nil)
 }
 
+// handBack has the primary move the directory of each leaving claim out of the data directory, and notes its new path.
 func (t *task) handBack(ctx context.Context) error {
 	for i := range t.Record.Claims {
-		c := &t.Record.Claims[i]
-		if !c.Leaving {
+		claim := &t.Record.Claims[i]
+		if !claim.Leaving {
 			continue
 		}
 		// On a host that is off, the data stays where it is.
-		c.Returned = steps.ClaimPath(t.Record.Name, c.Name)
-		if c.Joining {
-			c.Returned = c.Path
+		claim.ReturnedPath = steps.ClaimPath(t.Record.Name, claim.Name)
+		if claim.Joining {
+			claim.ReturnedPath = claim.Path
 		}
 		if t.PrimaryIsOff() {
 			continue
 		}
-		if err := t.OnHost(ctx, t.Record.On, steps.HandBack, steps.Args{Claims: []steps.Claim{c.Claim}}, &c.Returned); err != nil {
+		if err := t.RunOnHost(ctx, t.Record.Primary, steps.HandBack, steps.Args{Claims: []steps.Claim{claim.Claim}}, &claim.ReturnedPath); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// bind gives the claims that stay PersistentVolumes which follow the data. It fails until Kubernetes has bound them
+// again.
 func (t *task) bind(ctx context.Context) error {
-	if err := t.LabelHost(ctx); err != nil {
+	if err := t.LabelPrimary(ctx); err != nil {
 		return err
 	}
 	if err := t.protectVolumes(ctx, func(c plan.Claim) bool { return !c.Leaving }); err != nil {
 		return err
 	}
-	t.Record.Former = slices.DeleteFunc(t.Record.Former, func(f plan.Former) bool {
-		c := claimOf(t.Record, original(f.Claim))
-		return c != nil && !c.Leaving
+	t.Record.FormerClaims = slices.DeleteFunc(t.Record.FormerClaims, func(former plan.FormerClaim) bool {
+		claim := claimOf(t.Record, originalVolume(former.Claim))
+		return claim != nil && !claim.Leaving
 	})
-	return t.claimsBound(ctx)
+	return t.checkClaimsBound(ctx)
 }
 
-// protectVolumes gives some claims the PersistentVolumes that follow the data.
+// protectVolumes replaces the PersistentVolumes of the selected claims by ones that point into the data directory, on
+// whichever Node has the data label.
 func (t *task) protectVolumes(ctx context.Context, selected func(plan.Claim) bool) error {
-	inv, err := t.workload.inventory(ctx)
+	inv, err := t.workload.readInventory(ctx)
 	if err != nil {
 		return err
 	}
-	for _, c := range t.Record.Claims {
-		if !selected(c) || !inv.isBound(original(c)) {
+	for _, claim := range t.Record.Claims {
+		if !selected(claim) || !inv.isBound(originalVolume(claim)) {
 			continue
 		}
-		old := inv.present(c)
-		if err := t.replaceVolume(ctx, old, old.Protected(t.Record.Namespace(), steps.ClaimPath(t.Record.Name, c.Name), nodeLabel(t.Record.Name))); err != nil {
+		old := inv.currentVolume(claim)
+		if err := t.replaceVolume(ctx, old, old.Protected(t.Record.Namespace(), steps.ClaimPath(t.Record.Name, claim.Name), nodeLabel(t.Record.Name))); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// unbind gives each leaving claim an ordinary PersistentVolume at the path to which it was handed back, and notes it
+// as a former claim. It fails until Kubernetes has bound the claims again.
 func (t *task) unbind(ctx context.Context) error {
-	inv, err := t.workload.inventory(ctx)
+	inv, err := t.workload.readInventory(ctx)
 	if err != nil {
 		return err
 	}
@@ -114,27 +121,27 @@ func (t *task) unbind(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	node, _ := storage.NodeNamed(nodes, t.Record.On.Node)
-	for _, c := range t.Record.Claims {
-		old, bound := inv.present(c), inv.isBound(original(c))
-		if c.Leaving {
-			t.Record.Former = withFormer(t.Record.Former, plan.Former{Claim: c, On: t.Record.On})
+	node, _ := storage.NodeNamed(nodes, t.Record.Primary.Node)
+	for _, claim := range t.Record.Claims {
+		old, bound := inv.currentVolume(claim), inv.isBound(originalVolume(claim))
+		if claim.Leaving {
+			t.Record.FormerClaims = withFormerClaim(t.Record.FormerClaims, plan.FormerClaim{Claim: claim, Place: t.Record.Primary})
 		}
 		// A volume in neither form has been returned already, or replaced by the operator.
-		known := old.IsProtected() || storage.Same(old.Spec.Placement, original(c).Spec.Placement)
-		if !c.Leaving || !known {
+		known := old.IsProtected() || storage.EqualJSON(old.Spec.Placement, originalVolume(claim).Spec.Placement)
+		if !claim.Leaving || !known {
 			continue
 		}
-		returned := old.Returned(original(c), c.Returned, node)
+		returned := old.Unprotected(originalVolume(claim), claim.ReturnedPath, node)
 		if !bound { // Whoever has deleted the claim saw this policy.
 			returned.Spec.ReclaimPolicy = claims.Retain
-			t.Warn(fmt.Sprintf("the claim %s is gone, and its data is kept in the PersistentVolume %s, at %s on %s", c.Name, old.Metadata.Name, c.Returned, t.Record.On.Host))
+			t.Warn(fmt.Sprintf("the claim %s is gone, and its data is kept in the PersistentVolume %s, at %s on %s", claim.Name, old.Metadata.Name, claim.ReturnedPath, t.Record.Primary.Host))
 		}
 		if err := t.replaceVolume(ctx, old, returned); err != nil {
 			return err
 		}
 	}
-	return t.claimsBound(ctx)
+	return t.checkClaimsBound(ctx)
 }
 
 // replaceVolume deletes a PersistentVolume and creates it again, since its path and affinity cannot be changed. The claim
@@ -142,11 +149,11 @@ func (t *task) unbind(ctx context.Context) error {
 func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error {
 	name := old.Metadata.Name
 	path, exists := volumesPath+"/"+name, old.Metadata.UID != ""
-	if exists && old.Metadata.DeletionTimestamp == "" && storage.Same(old.Spec.Placement, next.Spec.Placement) {
+	if exists && old.Metadata.DeletionTimestamp == "" && storage.EqualJSON(old.Spec.Placement, next.Spec.Placement) {
 		if old.Spec.ReclaimPolicy == next.Spec.ReclaimPolicy {
 			return nil
 		}
-		return t.setPolicy(ctx, old, next.Spec.ReclaimPolicy)
+		return t.setReclaimPolicy(ctx, old, next.Spec.ReclaimPolicy)
 	}
 	// Admission comes before the check of the name.
 	if err := t.Kube.Create(ctx, volumesPath+"?dryRun=All", next, nil); err != nil && !kube.IsAlreadyExists(err) {
@@ -155,7 +162,7 @@ func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), replaceLimit)
 	defer cancel()
 	if exists {
-		if err := t.setPolicy(ctx, old, claims.Retain); err != nil {
+		if err := t.setReclaimPolicy(ctx, old, claims.Retain); err != nil {
 			return err
 		}
 		if err := t.Kube.Delete(ctx, path); err != nil {
@@ -172,89 +179,97 @@ func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error
 	return nil
 }
 
-func (t *task) setPolicy(ctx context.Context, v claims.Volume, policy string) error {
-	patch := object{"metadata": object{"uid": v.Metadata.UID}, "spec": object{"persistentVolumeReclaimPolicy": policy}}
-	if err := t.Kube.Merge(ctx, volumesPath+"/"+v.Metadata.Name, patch, nil); err != nil {
-		return fmt.Errorf("set the reclaim policy of the PersistentVolume %s: %w", v.Metadata.Name, err)
+// setReclaimPolicy patches a PersistentVolume. The UID in the patch keeps it from changing a successor of the same
+// name.
+func (t *task) setReclaimPolicy(ctx context.Context, volume claims.Volume, policy string) error {
+	patch := object{"metadata": object{"uid": volume.Metadata.UID}, "spec": object{"persistentVolumeReclaimPolicy": policy}}
+	if err := t.Kube.Merge(ctx, volumesPath+"/"+volume.Metadata.Name, patch, nil); err != nil {
+		return fmt.Errorf("set the reclaim policy of the PersistentVolume %s: %w", volume.Metadata.Name, err)
 	}
 	return nil
 }
 
-func (t *task) claimsBound(ctx context.Context) error {
-	inv, err := t.workload.inventory(ctx)
+// checkClaimsBound fails while a claim of the record and its PersistentVolume both exist, and are not bound.
+func (t *task) checkClaimsBound(ctx context.Context) error {
+	inv, err := t.workload.readInventory(ctx)
 	if err != nil {
 		return err
 	}
-	for _, c := range t.Record.Claims {
-		if claim, exists := original(c).ClaimAmong(inv.claims); exists && claim.Status.Phase != "Bound" && inv.present(c).Metadata.UID != "" {
-			return fmt.Errorf("waiting for Kubernetes to bind the claim %s again", c.Name)
+	for _, entry := range t.Record.Claims {
+		if claim, exists := originalVolume(entry).ClaimAmong(inv.claims); exists && claim.Status.Phase != "Bound" && inv.currentVolume(entry).Metadata.UID != "" {
+			return fmt.Errorf("waiting for Kubernetes to bind the claim %s again", entry.Name)
 		}
 	}
 	return nil
 }
 
-// followers returns the pods and workloads that the label of the data governs.
-func (t *task) followers(ctx context.Context) (claims.Consumers, error) {
-	inv, err := t.workload.inventory(ctx)
+// protectedConsumers returns the pods and workloads that mount a protected PersistentVolume, and so run only on the
+// Node with the data label.
+func (t *task) protectedConsumers(ctx context.Context) (claims.Consumers, error) {
+	inv, err := t.workload.readInventory(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var names []string
-	for _, c := range t.Record.Claims {
-		if inv.isBound(original(c)) && inv.present(c).IsProtected() {
-			names = append(names, c.Name)
+	for _, claim := range t.Record.Claims {
+		if inv.isBound(originalVolume(claim)) && inv.currentVolume(claim).IsProtected() {
+			names = append(names, claim.Name)
 		}
 	}
 	all, err := t.workload.consumers(ctx, t.Record.Namespace())
-	return all.Of(names...), err
+	return all.Mounting(names...), err
 }
 
-// stopUsers succeeds when no pod has a Node. Without the label their replacements stay Pending, so nothing is scaled.
-func (t *task) stopUsers(ctx context.Context, force bool) error {
-	if err := t.Label(ctx, ""); err != nil {
+// stopConsumers removes the data label and deletes the pods that use the protected claims. It returns nil when none is
+// scheduled. Without the label their replacements stay Pending, so nothing has to be scaled.
+func (t *task) stopConsumers(ctx context.Context, force bool) error {
+	if err := t.SetDataLabel(ctx, ""); err != nil {
 		return err
 	}
-	users, err := t.followers(ctx)
+	consumers, err := t.protectedConsumers(ctx)
 	if err != nil {
 		return err
 	}
-	return t.DeletePods(ctx, users.Pods(), "", force)
+	return t.DeletePods(ctx, consumers.Pods(), "", force)
 }
 
-func (t *task) usersReady(ctx context.Context) error {
-	users, err := t.followers(ctx)
+// checkConsumersReady fails until the pods that use the protected claims are ready. It deletes those that are not on
+// the primary.
+func (t *task) checkConsumersReady(ctx context.Context) error {
+	consumers, err := t.protectedConsumers(ctx)
 	if err != nil {
 		return err
 	}
 	// The scheduler may have placed one before it saw the label go. Its kubelet refuses the volume.
-	if err := t.DeletePods(ctx, users.Pods(), t.Record.On.Node, false); err != nil {
+	if err := t.DeletePods(ctx, consumers.Pods(), t.Record.Primary.Node, false); err != nil {
 		return err
 	}
-	pods, least := users.Servers()
-	return t.PodsReady(ctx, pods, least, true)
+	pods, least := consumers.Servers()
+	return t.CheckPodsReady(ctx, pods, least, true)
 }
 
-// pull has the images fetched on the other host. Only a move depends on that.
+// pull fetches the pods' images on the work's target. A failure is only a warning if the work stops no pods, or if the
+// namespace forbids the pod that pulls.
 func (t *task) pull(ctx context.Context) error {
-	var users claims.Consumers
-	err := t.Until(ctx, storage.APILimit, func(ctx context.Context) (err error) {
-		users, err = t.workload.users(ctx, t.Record)
+	var consumers claims.Consumers
+	err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) (err error) {
+		consumers, err = t.workload.consumersOf(ctx, t.Record)
 		return err
 	})
-	if err != nil || len(users) == 0 {
+	if err != nil || len(consumers) == 0 {
 		return err
 	}
-	err = t.Pull(ctx, t.Record.Work.To, users.Templates(), true)
+	err = t.PullImages(ctx, t.Record.Work.Target, consumers.Templates(), true)
 	if err != nil && ctx.Err() == nil && (errors.Is(err, storage.ErrPodRefused) || !slices.Contains(t.Record.Work.Steps, plan.Stop)) {
-		t.Warn(t.Record.Work.To.Host + " has not fetched the images in advance: " + err.Error())
+		t.Warn(t.Record.Work.Target.Host + " has not fetched the images in advance: " + err.Error())
 		return nil
 	}
 	return err
 }
 
-// forget deletes the record last, so that the next master would go on.
+// forget removes the data label, and then the record. In this order the next master would continue.
 func (t *task) forget(ctx context.Context) error {
-	if err := t.Label(ctx, ""); err != nil {
+	if err := t.SetDataLabel(ctx, ""); err != nil {
 		return err
 	}
 	defer wait.Wake(t.workload.changed)

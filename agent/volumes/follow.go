@@ -13,84 +13,85 @@ import (
 
 // followClaims keeps the records of protected namespaces equal to their claims, and notes the unprotected claims. It
 // sleeps while no PersistentVolume changes.
-func (t *Workload) followClaims(ctx context.Context) {
+func (w *Workload) followClaims(ctx context.Context) {
 	backoff := wait.Backoff{First: 10 * time.Second, Longest: storage.RetryAfter}
-	for wait.On(ctx, t.changed) {
+	for wait.On(ctx, w.changed) {
 		backoff.Reset()
-		for wait.For(ctx, settleTime) && !t.syncClaims(ctx) {
-			wait.ForOr(ctx, backoff.Next(), t.changed)
+		for wait.For(ctx, settleTime) && !w.syncClaims(ctx) {
+			wait.ForOr(ctx, backoff.Next(), w.changed)
 		}
 	}
 }
 
 // syncClaims reports whether nothing is left to do.
-func (t *Workload) syncClaims(ctx context.Context) (done bool) {
-	inv, err := t.inventory(ctx)
+func (w *Workload) syncClaims(ctx context.Context) (done bool) {
+	inv, err := w.readInventory(ctx)
 	if err != nil {
 		return kube.IsForbidden(err)
 	}
-	records, err := t.env.Records.List(ctx, t.RecordQuery())
+	records, err := w.env.Records.List(ctx, w.RecordQuery())
 	if err != nil {
 		return kube.IsForbidden(err)
 	}
 	done = true
 	var unprotected []string
-	for _, v := range inv.bound() {
-		namespace := v.Spec.ClaimRef.Namespace
+	for _, volume := range inv.bound() {
+		namespace := volume.Spec.ClaimRef.Namespace
 		if recordOf(records, namespace) != nil {
 			continue
 		}
-		if v.IsProtected() { // Its record was deleted, and the disks have it.
-			t.env.Records.Enqueue(api.NamespaceApp(namespace))
+		if volume.IsProtected() { // Its record was deleted, and the disks have it.
+			w.env.Records.Enqueue(api.NamespaceApp(namespace))
 			done = false
 		}
-		if inv.accepted[namespace] == "" || v.IsProtected() {
-			unprotected = append(unprotected, claimRef(v))
+		if inv.accepted[namespace] == "" || volume.IsProtected() {
+			unprotected = append(unprotected, claimRef(volume))
 		}
 	}
 	refusals := map[string]string{}
-	for _, s := range records {
-		if len(inv.orphans(&s.Record)) > 0 {
+	for _, stored := range records {
+		if len(inv.orphans(&stored.Record)) > 0 {
 			done = false
-			t.env.Records.Wake(s.Name)
+			w.env.Records.Wake(stored.Name)
 		}
-		if !s.Unsettled() && inv.matches(&s.Record) {
+		if !stored.ClaimsChanging() && inv.matches(&stored.Record) {
 			continue
 		}
 		done = false
-		awaited := len(s.Claims) > 0 && !t.env.Hosts.Alive(s.On.Host) && !t.env.Records.IsOff(&s.Record)
-		if awaited || len(s.Gather) > 0 || s.Work != nil && !s.Work.OnlyWaits() {
-			t.mu.Lock()
-			refusals[s.Name] = t.refusals[s.Name]
-			t.mu.Unlock()
+		awaited := len(stored.Claims) > 0 && !w.env.Hosts.Alive(stored.Primary.Host) && !w.env.Records.PrimaryIsOff(&stored.Record)
+		if awaited || len(stored.GatherRoute) > 0 || stored.Work != nil && !stored.Work.OnlyAwaitsPods() {
+			w.mu.Lock()
+			refusals[stored.Name] = w.refusals[stored.Name]
+			w.mu.Unlock()
 			continue
 		}
-		r := automaticProtect(s.Name)
-		switch p, _ := t.env.Records.Order(ctx, r); { // Other failures are passing.
-		case slices.Contains(p.Obstacles, storage.Busy(s.Name)): // An operator's order has come first.
-		case len(p.Obstacles) > 0:
-			refusals[s.Name] = p.Obstacles[0]
-		case s.Unsettled() && s.Failed != nil:
-			refusals[s.Name] = s.Failed.Why
+		request := automaticProtect(stored.Name)
+		switch result, _ := w.env.Records.Submit(ctx, request); { // Other failures are passing.
+		case slices.Contains(result.Obstacles, storage.BusyMessage(stored.Name)): // An operator's order has come first.
+		case len(result.Obstacles) > 0:
+			refusals[stored.Name] = result.Obstacles[0]
+		case stored.ClaimsChanging() && stored.Failed != nil:
+			refusals[stored.Name] = stored.Failed.Why
 		}
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.unprotected, t.refusals = unprotected, refusals
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.unprotected, w.refusals = unprotected, refusals
 	return done
 }
 
-// forgetRefusal ends the advice for a namespace, until its claims have been looked at again.
-func (t *Workload) forgetRefusal(name string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.refusals, name)
+// forgetRefusal stops reporting why a namespace is not fully protected, until its claims are checked again.
+func (w *Workload) forgetRefusal(name string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.refusals, name)
 }
 
+// recordOf returns the record of a namespace, or nil.
 func recordOf(records []*storage.Stored, namespace string) *storage.Stored {
-	for _, s := range records {
-		if s.Namespace() == namespace {
-			return s
+	for _, stored := range records {
+		if stored.Namespace() == namespace {
+			return stored
 		}
 	}
 	return nil

@@ -15,99 +15,104 @@ import (
 // them, the protected ones move to each other host in turn, and the claims there join them. These are the ordinary
 // moves and joins, so a failure or a power cut leaves a namespace that runs, and that is protected in part.
 
-// refuseSpread leaves it to the operator whether pods are restarted for new claims on other hosts.
-func (d *draft) refuseSpread(others []group) {
-	where := []string{api.SomeOf(d.Record.ClaimNames()) + " on " + d.Record.On.Host}
-	for _, g := range others {
-		where = append(where, api.SomeOf(g.names())+" on "+g.host.Host)
+// refuseSpread refuses to protect new claims on other hosts than the primary automatically. Bringing them together
+// restarts pods, which the operator has to ask for.
+func (d *draft) refuseSpread(others []claimGroup) {
+	where := []string{api.SomeOf(d.Record.ClaimNames()) + " on " + d.Record.Primary.Host}
+	for _, group := range others {
+		where = append(where, api.SomeOf(group.names())+" on "+group.host.Host)
 	}
 	d.refuseClaim(others[0].claims[0].Name, "its volumes are spread over hosts (%s): %s brings them together", strings.Join(where, "; "), api.AppCommand("protect", d.Record.Name))
 }
 
-// firstGroup returns the one that moves first: the smallest, unless that is already where all are to be.
-func (d *draft) firstGroup(groups []group) group {
+// firstGroup returns the claims whose host becomes the first primary. groups is sorted by size, and the smallest moves
+// first, unless its host is where --on wants all to end.
+func (d *draft) firstGroup(groups []claimGroup) claimGroup {
 	if len(groups) > 1 && groups[0].host.Host == d.ParseHost(d.Request.App.On) {
 		return groups[1]
 	}
 	return groups[0]
 }
 
-// planGather plans the moves, which end on the host last if that is named. It returns what all claims need.
-func (d *draft) planGather(hosts []plan.HostInfo, others []group, last string, need plan.Need) plan.Need {
-	record, from := d.Record, d.Record.On.Host
-	if i := slices.IndexFunc(others, func(g group) bool { return g.host.Host == last }); i >= 0 {
+// planGather plans the route on which the data visits the host of each other group, whose claims join it there. The
+// route ends on finalHost, if that is given. It refuses moves that cannot work, and returns what all claims need
+// together.
+func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost string, need plan.Need) plan.Need {
+	record, from := d.Record, d.Record.Primary.Host
+	if i := slices.IndexFunc(others, func(g claimGroup) bool { return g.host.Host == finalHost }); i >= 0 {
 		others = slices.Concat(others[:i], others[i+1:], others[i:i+1])
-	} else if last != "" && (last != from || len(others) > 0) {
-		others = append(others, group{host: plan.HostInfo{Place: plan.Place{Host: last}}})
+	} else if finalHost != "" && (finalHost != from || len(others) > 0) {
+		others = append(others, claimGroup{host: plan.HostInfo{Place: plan.Place{Host: finalHost}}})
 	}
 	moving := record.ClaimNames()
-	for _, g := range others {
-		users, theirs := d.consumers.Of(moving...), d.consumers.Of(g.names()...)
-		to, why := plan.Choose(hosts, need, g.host.Host, "")
-		if pods := users.Repelling(theirs); pods != "" {
+	for _, group := range others {
+		consumers, theirs := d.consumers.Mounting(moving...), d.consumers.Mounting(group.names()...)
+		to, why := plan.ChooseHost(hosts, need, group.host.Host, "")
+		if pods := consumers.AntiAffinePair(theirs); pods != "" {
 			why = append(why, pods+" must run on different hosts")
 		}
-		if uncopied := users.Templates().Uncopied(); uncopied != "" {
+		if uncopied := consumers.Templates().HostPathWarning(); uncopied != "" {
 			why = append(why, uncopied)
 		}
-		if tied := d.inv.tie(d.consumers, moving, record.Namespace(), func(v claims.Volume) bool { return record.Excludes(v.Spec.ClaimRef.Name) }); tied != "" {
+		if tied := d.inventory.whyPinned(d.consumers, moving, record.Namespace(), func(v claims.Volume) bool { return record.Excludes(v.Spec.ClaimRef.Name) }); tied != "" {
 			why = append(why, tied)
 		}
-		d.refuseBare(users)
-		if len(why) > 0 && len(g.claims) == 0 {
+		d.refuseBarePods(consumers)
+		if len(why) > 0 && len(group.claims) == 0 {
 			d.Plan.Obstacles = append(d.Plan.Obstacles, why...)
 		} else if len(why) > 0 {
-			d.refuseClaim(g.claims[0].Name, "%s cannot join %s on %s: %s", api.SomeOf(moving), api.SomeOf(g.names()), g.host.Host, strings.Join(why, "; "))
+			d.refuseClaim(group.claims[0].Name, "%s cannot join %s on %s: %s", api.SomeOf(moving), api.SomeOf(group.names()), group.host.Host, strings.Join(why, "; "))
 		}
-		d.Plan.Moves = append(d.Plan.Moves, api.SomeOf(moving)+" from "+from+" to "+g.host.Host+"; their pods restart")
-		record.Gather = append(record.Gather, g.host.Host)
-		d.Last, from, moving = to, g.host.Host, append(moving, g.names()...)
-		need.Size += g.size
+		d.Plan.Moves = append(d.Plan.Moves, api.SomeOf(moving)+" from "+from+" to "+group.host.Host+"; their pods restart")
+		record.GatherRoute = append(record.GatherRoute, group.host.Host)
+		d.FinalPrimary, from, moving = to, group.host.Host, append(moving, group.names()...)
+		need.Size += group.size
 		need.Memory += requestedMemory(theirs)
 	}
 	return need
 }
 
-// planSecondOfGather chooses the second host for the end of the moves. Until then the copies serve the moves.
-func (d *draft) planSecondOfGather(hosts []plan.HostInfo, need plan.Need, named string) {
+// planFinalCopyTarget chooses the copy target for the time after the claims are gathered. Until then the copies go to
+// the first host of the route, which shortens that move.
+func (d *draft) planFinalCopyTarget(hosts []plan.HostInfo, need plan.Need, named string) {
 	record := d.Record
-	if !record.Chosen || record.Second.Host == d.Last.Host {
-		record.Second = plan.Place{}
+	if !record.CopyTargetPinned || record.CopyTarget.Host == d.FinalPrimary.Host {
+		record.CopyTarget = plan.Place{}
 	}
-	d.PlanSecond(hosts, need, d.Last, named)
-	record.LastSecond = record.Second
-	for _, h := range hosts {
-		if h.Host == record.Gather[0] {
-			record.Second = h.Place
+	d.PlanCopyTarget(hosts, need, d.FinalPrimary, named)
+	record.FinalCopyTarget = record.CopyTarget
+	for _, host := range hosts {
+		if host.Host == record.GatherRoute[0] {
+			record.CopyTarget = host.Place
 		}
 	}
 }
 
 // continueGather begins the next part of bringing the claims together: the data moves to the next host of the route,
 // or, if it is there, that host's claims join it. If that is refused, the gathering fails.
-func (t *Workload) continueGather(ctx context.Context, current *storage.Task) error {
+func (w *Workload) continueGather(ctx context.Context, current *storage.Task) error {
 	record := current.Record
-	nextHost := record.Gather[0]
-	arrived := nextHost == record.On.Host
+	nextHost := record.GatherRoute[0]
+	arrived := nextHost == record.Primary.Host
 	request := automaticProtect(record.Name)
 	if !arrived {
 		request.Verb, request.App.On = api.VerbAppMove, nextHost
 	}
 	d := current.NewDraft(request)
 	planned := d.Record
-	if arrived && len(record.Gather) == 1 {
-		planned.Second, planned.LastSecond = record.LastSecond, plan.Place{}
+	if arrived && len(record.GatherRoute) == 1 {
+		planned.CopyTarget, planned.FinalCopyTarget = record.FinalCopyTarget, plan.Place{}
 	}
-	if err := t.Plan(ctx, d); err != nil {
+	if err := w.Plan(ctx, d); err != nil {
 		return err
 	}
 	if d.Refused() {
-		record.Gather, record.Failed = nil, &api.AppFailure{Verb: api.VerbVolumeProtect, Why: d.Plan.Obstacles[0]}
+		record.GatherRoute, record.Failed = nil, &api.AppFailure{Verb: api.VerbVolumeProtect, Why: d.Plan.Obstacles[0]}
 		return nil
 	}
 	d.BeginWork()
 	if arrived {
-		planned.Gather = planned.Gather[1:]
+		planned.GatherRoute = planned.GatherRoute[1:]
 	}
 	*record = *planned
 	return nil

@@ -29,66 +29,73 @@ type inventory struct {
 	accepted map[string]string
 }
 
-func (t *Workload) inventory(ctx context.Context) (inventory, error) {
+// readInventory reads the local PersistentVolumes that belong to no application, all claims, and the namespaces that
+// are left unprotected on purpose.
+func (w *Workload) readInventory(ctx context.Context) (inventory, error) {
 	var volumes struct{ Items []claims.Volume }
-	if err := t.env.Kube.Get(ctx, volumesPath, &volumes); err != nil {
+	if err := w.env.Kube.Get(ctx, volumesPath, &volumes); err != nil {
 		return inventory{}, err
 	}
 	var all struct{ Items []claims.Claim }
-	if err := t.env.Kube.Get(ctx, "/api/v1/persistentvolumeclaims", &all); err != nil {
+	if err := w.env.Kube.Get(ctx, "/api/v1/persistentvolumeclaims", &all); err != nil {
 		return inventory{}, err
 	}
 	var accepted storage.ConfigMap
-	err := t.env.Kube.Get(ctx, systemConfigMaps+"/"+acceptedName, &accepted)
+	err := w.env.Kube.Get(ctx, systemConfigMaps+"/"+acceptedName, &accepted)
 	foreign := slices.DeleteFunc(volumes.Items, func(v claims.Volume) bool { return !v.Foreign() })
 	return inventory{foreign, all.Items, accepted.Data}, err
 }
 
-func (inv inventory) isBound(v claims.Volume) bool {
-	_, bound := v.ClaimAmong(inv.claims)
+// isBound reports whether the claim of a volume exists, and refers to it.
+func (inv inventory) isBound(volume claims.Volume) bool {
+	_, bound := volume.ClaimAmong(inv.claims)
 	return bound
 }
 
-// bound returns the volumes that have a claim, by namespace and claim.
+// bound returns the volumes that have a claim, sorted by namespace and claim.
 func (inv inventory) bound() []claims.Volume {
 	bound := slices.DeleteFunc(slices.Clone(inv.volumes), func(v claims.Volume) bool { return !inv.isBound(v) })
 	slices.SortFunc(bound, func(a, b claims.Volume) int { return cmp.Compare(claimRef(a), claimRef(b)) })
 	return bound
 }
 
+// claimRef returns NAMESPACE/NAME of a bound volume's claim.
 func claimRef(v claims.Volume) string { return v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name }
 
+// boundIn returns the volumes that have a claim in a namespace.
 func (inv inventory) boundIn(namespace string) []claims.Volume {
 	return slices.DeleteFunc(inv.bound(), func(v claims.Volume) bool { return v.Spec.ClaimRef.Namespace != namespace })
 }
 
+// claimNames returns the names of a namespace's claims that are bound to local volumes.
 func (inv inventory) claimNames(namespace string) (names []string) {
-	for _, v := range inv.boundIn(namespace) {
-		names = append(names, v.Spec.ClaimRef.Name)
+	for _, volume := range inv.boundIn(namespace) {
+		names = append(names, volume.Spec.ClaimRef.Name)
 	}
 	return names
 }
 
 // unrecorded returns the bound volumes of a namespace that its record lacks.
-func (inv inventory) unrecorded(r *plan.Record) []claims.Volume {
-	return slices.DeleteFunc(inv.boundIn(r.Namespace()), func(v claims.Volume) bool { return claimOf(r, v) != nil })
+func (inv inventory) unrecorded(record *plan.Record) []claims.Volume {
+	return slices.DeleteFunc(inv.boundIn(record.Namespace()), func(v claims.Volume) bool { return claimOf(record, v) != nil })
 }
 
-// joining returns those of them that are not excluded.
-func (inv inventory) joining(r *plan.Record) []claims.Volume {
-	return slices.DeleteFunc(inv.unrecorded(r), func(v claims.Volume) bool { return r.Excludes(v.Spec.ClaimRef.Name) })
+// joining returns the bound volumes of a namespace that are neither in its record nor excluded.
+func (inv inventory) joining(record *plan.Record) []claims.Volume {
+	return slices.DeleteFunc(inv.unrecorded(record), func(v claims.Volume) bool { return record.Excludes(v.Spec.ClaimRef.Name) })
 }
 
-// orphans returns those of them that have the protected form. Only a restore of the cluster makes such.
-func (inv inventory) orphans(r *plan.Record) []claims.Volume {
-	return slices.DeleteFunc(inv.unrecorded(r), func(v claims.Volume) bool { return !v.IsProtected() })
+// orphans returns the bound volumes that point into the data directory although the record lacks them. Only a restore
+// of the cluster leaves such volumes.
+func (inv inventory) orphans(record *plan.Record) []claims.Volume {
+	return slices.DeleteFunc(inv.unrecorded(record), func(v claims.Volume) bool { return !v.IsProtected() })
 }
 
-// tie tells which pod mounts both a claim that moves and one that stays; "" = none does.
-func (inv inventory) tie(consumers claims.Consumers, moving []string, namespace string, stays func(claims.Volume) bool) string {
-	for _, v := range inv.boundIn(namespace) {
-		claim := v.Spec.ClaimRef.Name
-		if pod := consumers.Sharing(claim, moving); pod != "" && stays(v) {
+// whyPinned names a pod that mounts both a moving claim and a volume that stays on its host, or returns "".
+func (inv inventory) whyPinned(consumers claims.Consumers, moving []string, namespace string, stays func(claims.Volume) bool) string {
+	for _, volume := range inv.boundIn(namespace) {
+		claim := volume.Spec.ClaimRef.Name
+		if pod := consumers.Sharing(claim, moving); pod != "" && stays(volume) {
 			return pod + " also mounts the claim " + claim + ", which is not protected and stays on its host"
 		}
 	}
@@ -96,15 +103,15 @@ func (inv inventory) tie(consumers claims.Consumers, moving []string, namespace 
 }
 
 // matches reports whether a record has exactly the claims of its namespace, but for the excluded ones.
-func (inv inventory) matches(r *plan.Record) bool {
-	return len(inv.joining(r)) == 0 && !slices.ContainsFunc(r.Claims, func(c plan.Claim) bool { return !inv.isBound(original(c)) || r.Excludes(c.Name) })
+func (inv inventory) matches(record *plan.Record) bool {
+	return len(inv.joining(record)) == 0 && !slices.ContainsFunc(record.Claims, func(c plan.Claim) bool { return !inv.isBound(originalVolume(c)) || record.Excludes(c.Name) })
 }
 
 // consumers returns the pods and workloads of a namespace.
-func (t *Workload) consumers(ctx context.Context, namespace string) (all claims.Consumers, err error) {
+func (w *Workload) consumers(ctx context.Context, namespace string) (all claims.Consumers, err error) {
 	for _, kind := range claims.Kinds {
 		var list struct{ Items []json.RawMessage }
-		if err := t.env.Kube.Get(ctx, kind.Group+"/namespaces/"+namespace+"/"+kind.Name+"s", &list); err != nil {
+		if err := w.env.Kube.Get(ctx, kind.Group+"/namespaces/"+namespace+"/"+kind.Name+"s", &list); err != nil {
 			return nil, err
 		}
 		for _, item := range list.Items {
@@ -118,35 +125,35 @@ func (t *Workload) consumers(ctx context.Context, namespace string) (all claims.
 	return all, nil
 }
 
-// users returns the consumers of a record's claims.
-func (t *Workload) users(ctx context.Context, r *plan.Record) (claims.Consumers, error) {
-	all, err := t.consumers(ctx, r.Namespace())
-	return all.Of(r.ClaimNames()...), err
+// consumersOf returns the pods and workloads that mount a claim of the record.
+func (w *Workload) consumersOf(ctx context.Context, record *plan.Record) (claims.Consumers, error) {
+	all, err := w.consumers(ctx, record.Namespace())
+	return all.Mounting(record.ClaimNames()...), err
 }
 
-// original returns the PersistentVolume of a claim as it was before its protection.
-func original(c plan.Claim) (v claims.Volume) {
-	_ = json.Unmarshal(c.Volume, &v) // One that cannot be read matches no volume.
-	return v
+// originalVolume returns the PersistentVolume of a claim as it was before its protection.
+func originalVolume(claim plan.Claim) (volume claims.Volume) {
+	_ = json.Unmarshal(claim.Volume, &volume) // One that cannot be read matches no volume.
+	return volume
 }
 
-// claimOf returns the claim of a PersistentVolume, or nil.
-func claimOf(r *plan.Record, v claims.Volume) *plan.Claim {
-	for i, c := range r.Claims {
-		if original(c).Metadata.Name == v.Metadata.Name {
-			return &r.Claims[i]
+// claimOf returns the record's entry for a PersistentVolume, or nil.
+func claimOf(record *plan.Record, volume claims.Volume) *plan.Claim {
+	for i, claim := range record.Claims {
+		if originalVolume(claim).Metadata.Name == volume.Metadata.Name {
+			return &record.Claims[i]
 		}
 	}
 	return nil
 }
 
-// present returns the PersistentVolume of a claim as it is now. After an interrupted replacement that is the recorded one,
+// currentVolume returns the PersistentVolume of a claim as it is now. After an interrupted replacement that is the recorded one,
 // without a UID.
-func (inv inventory) present(c plan.Claim) claims.Volume {
-	for _, v := range inv.volumes {
-		if v.Metadata.Name == original(c).Metadata.Name {
-			return v
+func (inv inventory) currentVolume(claim plan.Claim) claims.Volume {
+	for _, volume := range inv.volumes {
+		if volume.Metadata.Name == originalVolume(claim).Metadata.Name {
+			return volume
 		}
 	}
-	return original(c)
+	return originalVolume(claim)
 }

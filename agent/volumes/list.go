@@ -19,99 +19,104 @@ import (
 
 // usage is what the pods and workloads of a protected namespace were at the last look.
 type usage struct {
-	version   string // of the record
-	servers   []kube.Pod
-	least     int
-	templates podspec.Templates
-	misfit    string // why the pods could not start on the second host
+	version     string // of the record
+	servers     []kube.Pod
+	minPods     int
+	templates   podspec.Templates
+	targetUnfit string // why the pods could not start on the second host
 }
 
+// healthy reports whether all expected pods are ready, and could also start on the copy target.
 func (u usage) healthy() bool {
-	return u.misfit == "" && len(u.servers) >= u.least && !slices.ContainsFunc(u.servers, func(p kube.Pod) bool { return !p.Ready() })
+	return u.targetUnfit == "" && len(u.servers) >= u.minPods && !slices.ContainsFunc(u.servers, func(p kube.Pod) bool { return !p.Ready() })
 }
 
-func (t *Workload) lookAtUsage(ctx context.Context, s *storage.Stored, nodes []kube.Node) (usage, error) {
-	users, err := t.users(ctx, &s.Record)
+// refreshUsage reads the pods and workloads that use a namespace's claims, checks them against the copy target, and
+// caches the result.
+func (w *Workload) refreshUsage(ctx context.Context, stored *storage.Stored, nodes []kube.Node) (usage, error) {
+	consumers, err := w.consumersOf(ctx, &stored.Record)
 	if err != nil {
 		return usage{}, err
 	}
-	u := usage{version: s.Version, templates: users.Templates()}
-	u.servers, u.least = users.Servers()
-	if second, found := storage.NodeNamed(nodes, s.Second.Node); found && users.Misfit(second) != "" {
-		u.misfit = "its pods could not start on " + s.Second.Host + ": " + users.Misfit(second)
+	u := usage{version: stored.ResourceVersion, templates: consumers.Templates()}
+	u.servers, u.minPods = consumers.Servers()
+	if second, found := storage.NodeNamed(nodes, stored.CopyTarget.Node); found && consumers.WhyUnfit(second) != "" {
+		u.targetUnfit = "its pods could not start on " + stored.CopyTarget.Host + ": " + consumers.WhyUnfit(second)
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.usages[s.Name] = u
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.usages[stored.Name] = u
 	return u, nil
 }
 
 // describeNamespaces returns the state of the protected namespaces. Each takes four requests, and commands ask twice a
 // second. So one that was healthy is read again only with refresh, or when its record has changed.
-func (t *Workload) describeNamespaces(ctx context.Context, records []*storage.Stored, refresh bool) ([]api.App, error) {
+func (w *Workload) describeNamespaces(ctx context.Context, records []*storage.Stored, refresh bool) ([]api.App, error) {
 	all := []api.App{}
 	if len(records) == 0 {
 		return all, nil
 	}
-	nodes, err := t.env.Kube.NodeList(ctx)
+	nodes, err := w.env.Kube.NodeList(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range records {
-		t.mu.Lock()
-		u := t.usages[s.Name]
-		t.mu.Unlock()
-		if refresh || u.version != s.Version || !u.healthy() {
-			if u, err = t.lookAtUsage(ctx, s, nodes); err != nil {
+	for _, stored := range records {
+		w.mu.Lock()
+		u := w.usages[stored.Name]
+		w.mu.Unlock()
+		if refresh || u.version != stored.ResourceVersion || !u.healthy() {
+			if u, err = w.refreshUsage(ctx, stored, nodes); err != nil {
 				return nil, err
 			}
 		}
-		all = append(all, t.describeNamespace(&s.Record, u))
+		all = append(all, w.describeNamespace(&stored.Record, u))
 	}
 	return all, nil
 }
 
-func (t *Workload) describeNamespace(r *plan.Record, u usage) api.App {
-	a := t.env.Records.Describe(r, u.servers)
-	if r.Work == nil && len(r.Gather) > 0 && t.env.Hosts.Alive(r.On.Host) { // It is between two moves that gather its claims.
-		a.State, a.Why, a.Failed = api.AppWorking, "", r.Failed
-		a.Work = &api.AppWork{Verb: api.VerbVolumeProtect, Step: StepEnclose, Steps: 1, Note: t.env.Records.Progress(r.Name)}
+// describeNamespace returns the status of a protected namespace: that of storage, adjusted for what only namespaces
+// have.
+func (w *Workload) describeNamespace(record *plan.Record, u usage) api.App {
+	app := w.env.Records.Describe(record, u.servers)
+	if record.Work == nil && len(record.GatherRoute) > 0 && w.env.Hosts.Alive(record.Primary.Host) { // It is between two moves that gather its claims.
+		app.State, app.Why, app.Failed = api.AppWorking, "", record.Failed
+		app.Work = &api.AppWork{Verb: api.VerbVolumeProtect, Step: StepEnclose, Steps: 1, Note: w.env.Records.Progress(record.Name)}
 	}
-	if a.State == api.AppDown && len(u.servers) == 0 && t.env.Hosts.Alive(r.On.Host) {
-		a.Why = "no pod uses its claims: `kubectl -n " + r.Namespace() + " get events` shows why"
-		if u.least == 0 {
-			a.State, a.Why = api.AppStopped, ""
+	if app.State == api.AppDown && len(u.servers) == 0 && w.env.Hosts.Alive(record.Primary.Host) {
+		app.Why = "no pod uses its claims: `kubectl -n " + record.Namespace() + " get events` shows why"
+		if u.minPods == 0 {
+			app.State, app.Why = api.AppStopped, ""
 		}
 	}
-	storage.AddUncopied(&a, u.templates)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if exposed := cmp.Or(t.refusals[r.Name], u.misfit); exposed != "" {
-		a.Warnings = append(slices.Clip(a.Warnings), "not fully protected: "+exposed)
+	storage.AddUncopied(&app, u.templates)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if exposed := cmp.Or(w.refusals[record.Name], u.targetUnfit); exposed != "" {
+		app.Warnings = append(slices.Clip(app.Warnings), "not fully protected: "+exposed)
 	}
-	return a
+	return app
 }
 
-// States implements [storage.Workload].
-func (t *Workload) States(ctx context.Context) ([]api.App, error) {
-	records, err := t.env.Records.List(ctx, t.RecordQuery())
+// States returns the freshly read status of each protected namespace.
+func (w *Workload) States(ctx context.Context) ([]api.App, error) {
+	records, err := w.env.Records.List(ctx, w.RecordQuery())
 	if err != nil {
 		return nil, err
 	}
-	return t.describeNamespaces(ctx, records, true)
+	return w.describeNamespaces(ctx, records, true)
 }
 
 // List returns a page of the local volumes, after the first skip; with locate also their hosts and sizes.
-func (t *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes, error) {
+func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes, error) {
 	out := api.Volumes{Volumes: []api.Volume{}}
-	records, err := t.env.Records.List(ctx, t.RecordQuery())
+	records, err := w.env.Records.List(ctx, w.RecordQuery())
 	if err != nil {
 		return out, err
 	}
-	if out.Namespaces, err = t.describeNamespaces(ctx, records, false); err != nil {
+	if out.Namespaces, err = w.describeNamespaces(ctx, records, false); err != nil {
 		return out, err
 	}
-	inv, err := t.inventory(ctx)
+	inv, err := w.readInventory(ctx)
 	if err != nil {
 		return out, err
 	}
@@ -119,68 +124,70 @@ func (t *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 	bound = bound[min(max(0, skip), len(bound)):]
 	out.Omitted = max(0, len(bound)-pageSize)
 	bound = bound[:len(bound)-out.Omitted]
-	for _, v := range bound {
-		ref := v.Spec.ClaimRef
+	for _, volume := range bound {
+		ref := volume.Spec.ClaimRef
 		row := api.Volume{Namespace: ref.Namespace, Claim: ref.Name, Accepted: inv.accepted[ref.Namespace] != ""}
-		s := recordOf(records, ref.Namespace)
-		if s != nil && s.Excludes(ref.Name) {
+		stored := recordOf(records, ref.Namespace)
+		if stored != nil && stored.Excludes(ref.Name) {
 			row.Accepted, row.Excluded = true, true
 		}
-		if s != nil && claimOf(&s.Record, v) != nil {
-			row.Host = s.On.Host
-			row.Managed = claimOf(&s.Record, v).Settled()
-			row.Protected = row.Managed && !claimOf(&s.Record, v).FirstCopy.IsZero() && storage.HasCopy(t.env.Hosts, &s.Record) && !slices.Contains(t.env.Records.Missing(s.Name), ref.Name)
+		if stored != nil && claimOf(&stored.Record, volume) != nil {
+			row.Host = stored.Primary.Host
+			row.Managed = claimOf(&stored.Record, volume).Settled()
+			row.Protected = row.Managed && !claimOf(&stored.Record, volume).FirstCopy.IsZero() && storage.HasCopy(w.env.Hosts, &stored.Record) && !slices.Contains(w.env.Records.MissingClaims(stored.Name), ref.Name)
 		}
 		out.Volumes = append(out.Volumes, row)
 	}
 	if !locate {
 		return out, nil
 	}
-	if err := t.findHosts(ctx, bound, out.Volumes); err != nil {
+	if err := w.findHosts(ctx, bound, out.Volumes); err != nil {
 		return out, err
 	}
-	t.measure(ctx, bound, out.Volumes)
+	w.fillSizes(ctx, bound, out.Volumes)
 	return out, nil
 }
 
-// findHosts fills in the hosts that the rows of some volumes lack.
-func (t *Workload) findHosts(ctx context.Context, volumes []claims.Volume, rows []api.Volume) error {
-	nodes, err := t.env.Kube.NodeList(ctx)
+// findHosts fills in the host of each row that lacks one, if exactly one Node can have its volume. rows[i] describes
+// volumes[i].
+func (w *Workload) findHosts(ctx context.Context, volumes []claims.Volume, rows []api.Volume) error {
+	nodes, err := w.env.Kube.NodeList(ctx)
 	if err != nil {
 		return err
 	}
-	for i, v := range volumes {
+	for i, volume := range volumes {
 		if rows[i].Host != "" {
 			continue
 		}
-		on := v.Nodes(nodes, nil)
-		if len(on) == 0 {
-			consumers, err := t.consumers(ctx, rows[i].Namespace)
+		candidates := volume.Nodes(nodes, nil)
+		if len(candidates) == 0 {
+			consumers, err := w.consumers(ctx, rows[i].Namespace)
 			if err != nil {
 				return err
 			}
-			on = v.Nodes(nodes, consumers)
+			candidates = volume.Nodes(nodes, consumers)
 		}
-		if len(on) != 1 {
+		if len(candidates) != 1 {
 			continue
 		}
-		node, _ := storage.NodeNamed(nodes, on[0])
+		node, _ := storage.NodeNamed(nodes, candidates[0])
 		rows[i].Host = node.Name
-		for _, m := range t.env.Hosts.KnownMembers() {
-			if m.Addr == node.Address {
-				rows[i].Host = m.Node
+		for _, member := range w.env.Hosts.KnownMembers() {
+			if member.Addr == node.Address {
+				rows[i].Host = member.Node
 			}
 		}
 	}
 	return nil
 }
 
-// measure fills in the sizes that the hosts report in time.
-func (t *Workload) measure(ctx context.Context, volumes []claims.Volume, rows []api.Volume) {
+// fillSizes asks the hosts in parallel for the sizes of their volumes, and fills in those that arrive in time. rows[i]
+// describes volumes[i].
+func (w *Workload) fillSizes(ctx context.Context, volumes []claims.Volume, rows []api.Volume) {
 	ctx, cancel := context.WithTimeout(ctx, api.AskTimeout*3/5)
 	defer cancel()
 	var wg sync.WaitGroup
-	for _, host := range storage.Reachable(t.env.Hosts) {
+	for _, host := range storage.Reachable(w.env.Hosts) {
 		var here []int
 		for i := range rows {
 			if rows[i].Host == host {
@@ -193,10 +200,10 @@ func (t *Workload) measure(ctx context.Context, volumes []claims.Volume, rows []
 				args.Claims = append(args.Claims, steps.Claim{Name: rows[i].Claim, Path: volumes[i].Path()})
 			}
 			wg.Go(func() {
-				found, _ := t.locate(ctx, host, args) // Then the sizes are unknown.
-				for n, at := range found {
-					if row := &rows[part[n]]; at.Path != "" {
-						row.Bytes, row.AtLeast = &at.Size, at.AtLeast
+				found, _ := w.locate(ctx, host, args) // Then the sizes are unknown.
+				for n, location := range found {
+					if row := &rows[part[n]]; location.Path != "" {
+						row.Bytes, row.AtLeast = &location.Size, location.AtLeast
 					}
 				}
 			})
@@ -205,11 +212,12 @@ func (t *Workload) measure(ctx context.Context, volumes []claims.Volume, rows []
 	wg.Wait()
 }
 
-func (t *Workload) locate(ctx context.Context, host string, args steps.Args) (found []steps.Location, err error) {
+// locate asks a host for the real path, disk and size of each claim in args, in that order.
+func (w *Workload) locate(ctx context.Context, host string, args steps.Args) (found []steps.Location, err error) {
 	if len(args.Claims) == 0 {
 		return nil, nil
 	}
-	if err := t.env.Hosts.Ask(ctx, host, steps.Locate, args, &found); err != nil {
+	if err := w.env.Hosts.Ask(ctx, host, steps.Locate, args, &found); err != nil {
 		return nil, fmt.Errorf("find the volumes on %s: %w", host, err)
 	}
 	if len(found) != len(args.Claims) {
@@ -218,23 +226,23 @@ func (t *Workload) locate(ctx context.Context, host string, args steps.Args) (fo
 	return found, nil
 }
 
-// Problems names the claims that the loss of their host would take along.
-func (t *Workload) Problems(records []plan.Record) (out []api.Problem) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, r := range records {
-		if why := cmp.Or(t.refusals[r.Name], t.usages[r.Name].misfit); why != "" {
-			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeVolumeExposed, Values: api.Values{Name: r.Namespace()},
-				What: api.AppSubject(r.Name) + " is not fully protected", Why: why,
-				Do: "fix that, and relevo continues by itself; or type " + api.AppCommand("unprotect", r.Name)})
+// Problems reports the namespaces that are only partly protected, and the local volumes that have no copy.
+func (w *Workload) Problems(records []plan.Record) (out []api.Problem) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, record := range records {
+		if why := cmp.Or(w.refusals[record.Name], w.usages[record.Name].targetUnfit); why != "" {
+			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeVolumeExposed, Values: api.Values{Name: record.Namespace()},
+				What: api.AppSubject(record.Name) + " is not fully protected", Why: why,
+				Do: "fix that, and relevo continues by itself; or type " + api.AppCommand("unprotect", record.Name)})
 		}
 	}
-	if len(t.unprotected) == 0 {
+	if len(w.unprotected) == 0 {
 		return out
 	}
-	first, _, _ := strings.Cut(t.unprotected[0], "/")
+	first, _, _ := strings.Cut(w.unprotected[0], "/")
 	name := api.NamespaceApp(first)
 	return append(out, api.Problem{Severity: api.Warning, Code: api.CodeVolumeUnprotected, Values: api.Values{Name: first},
-		What: "local volumes have no copy: " + api.SomeOf(t.unprotected), Why: "their data is lost with its host, and is in no backup",
+		What: "local volumes have no copy: " + api.SomeOf(w.unprotected), Why: "their data is lost with its host, and is in no backup",
 		Do: api.AppCommand("protect", name) + " copies those of one namespace, and " + api.AppCommand("unprotect", name) + " accepts the risk"})
 }

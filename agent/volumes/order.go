@@ -15,13 +15,13 @@ import (
 type draft struct {
 	*storage.Draft
 	workload  *Workload
-	inv       inventory
+	inventory inventory
 	consumers claims.Consumers
 }
 
-// Plan implements [storage.Workload].
-func (t *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
-	d := &draft{Draft: base, workload: t}
+// Plan checks a request for a namespace, and completes the draft according to its verb.
+func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
+	d := &draft{Draft: base, workload: w}
 	if d.Request.Automatic && d.Record.Unprotecting {
 		d.Request.Verb = api.VerbVolumeUnprotect
 	}
@@ -31,13 +31,13 @@ func (t *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	if d.checkState(); d.Refused() {
 		return nil
 	}
-	if d.inv, err = t.inventory(ctx); err != nil {
+	if d.inventory, err = w.readInventory(ctx); err != nil {
 		return err
 	}
-	if d.consumers, err = t.consumers(ctx, d.Record.Namespace()); err != nil {
+	if d.consumers, err = w.consumers(ctx, d.Record.Namespace()); err != nil {
 		return err
 	}
-	if d.IsNew() && len(d.inv.unrecorded(d.Record)) == 0 {
+	if d.IsNew() && len(d.inventory.unrecorded(d.Record)) == 0 {
 		d.Refuse("%s has no claim that is bound to a local volume: `relevo volume` lists those that exist", api.AppSubject(d.Record.Name))
 		return nil
 	}
@@ -71,40 +71,44 @@ func (d *draft) checkState() {
 		d.Refuse("%s has no move, copy or restore to cancel", subject)
 	case d.IsNew() && (!changesClaims || d.Request.Automatic):
 		d.Refuse("%s is not protected: type %s first", subject, api.AppCommand("protect", d.Record.Name))
-	case record.Unprotecting && d.Request.Verb != api.VerbVolumeUnprotect && d.Hosts.Alive(record.On.Host):
+	case record.Unprotecting && d.Request.Verb != api.VerbVolumeUnprotect && d.Hosts.Alive(record.Primary.Host):
 		d.Refuse("%s has not finished: type it again first", api.AppCommand("unprotect", d.Record.Name))
-	case record.Unsettled() && !changesClaims && d.Hosts.Alive(record.On.Host):
+	case record.ClaimsChanging() && !changesClaims && d.Hosts.Alive(record.Primary.Host):
 		d.Refuse("%s has not finished: type it again first", api.AppCommand("protect", d.Record.Name))
 	case record.Vacant() && !changesClaims:
 		d.Refuse("%s has no claim: create its workloads again, and wait until `relevo volume` lists their claims", subject)
 	case changesClaims && len(record.Claims) > 0:
-		d.RequireHost()
+		d.RequirePrimary()
 	}
 }
 
+// planRestart warns that a move or restore restarts the pods and leaves unprotected claims behind. It refuses pods
+// that nothing would create again.
 func (d *draft) planRestart() {
-	d.Note("its pods on " + d.Record.On.Host + " are deleted, and their replacements wait for the data")
-	d.refuseBare(d.consumers.Of(d.Record.ClaimNames()...))
-	for _, v := range d.inv.unrecorded(d.Record) {
-		d.Note("the claim " + v.Spec.ClaimRef.Name + " is not protected, and stays where and as it is")
+	d.Warn("its pods on " + d.Record.Primary.Host + " are deleted, and their replacements wait for the data")
+	d.refuseBarePods(d.consumers.Mounting(d.Record.ClaimNames()...))
+	for _, volume := range d.inventory.unrecorded(d.Record) {
+		d.Warn("the claim " + volume.Spec.ClaimRef.Name + " is not protected, and stays where and as it is")
 	}
 }
 
-// prepare notes whether the operator accepts the risk.
+// prepare runs before the record of a protect or unprotect is saved. It stores whether the namespace is unprotected on
+// purpose, and adds the step for --purge. Unprotecting a namespace that has no record ends here, with
+// [storage.ErrGone].
 func (d *draft) prepare(ctx context.Context) error {
 	if !d.Request.Automatic {
 		d.workload.forgetRefusal(d.Record.Name)
 		defer wait.Wake(d.workload.changed)
 	}
 	accepted := d.Request.Verb == api.VerbVolumeUnprotect
-	if err := d.workload.noteAccepted(ctx, d.Record.Namespace(), accepted); err != nil || !accepted {
+	if err := d.workload.setRiskAccepted(ctx, d.Record.Namespace(), accepted); err != nil || !accepted {
 		return err
 	}
 	if d.IsNew() {
 		return storage.ErrGone
 	}
-	if w := d.Record.Work; d.Request.App.Purge {
-		w.Steps = slices.Insert(w.Steps, len(w.Steps)-1, plan.Purge)
+	if work := d.Record.Work; d.Request.App.Purge {
+		work.Steps = slices.Insert(work.Steps, len(work.Steps)-1, plan.Purge)
 	}
 	return nil
 }

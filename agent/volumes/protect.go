@@ -21,21 +21,22 @@ import (
 // maxClaims keeps the record of a namespace small enough for its witnesses.
 const maxClaims = 64
 
-// planProtect makes the record equal to the claims that exist. Claims on the host of the data join it. For those on other
-// hosts, see gather.go.
+// planProtect brings the record in line with the namespace's claims. Deleted and excluded claims leave, and new ones
+// on the primary join. For new ones on other hosts it plans moves, but only at an operator's request. Each change of
+// the claims counts as a new release.
 func (d *draft) planProtect(ctx context.Context) error {
 	record := d.Record
 	if d.IsNew() {
-		if err := d.planRecord(ctx); err != nil {
+		if err := d.planNewRecord(ctx); err != nil {
 			return err
 		}
 	}
 	d.planExclusions()
-	for i, c := range record.Claims {
-		record.Claims[i].Leaving = c.Leaving || !d.inv.isBound(original(c)) || record.Excludes(c.Name)
+	for i, claim := range record.Claims {
+		record.Claims[i].Leaving = claim.Leaving || !d.inventory.isBound(originalVolume(claim)) || record.Excludes(claim.Name)
 	}
 	// Once no claim is left, new ones may be on another host. So the old ones go first, by themselves.
-	if record.Vacant() && record.Unsettled() {
+	if record.Vacant() && record.ClaimsChanging() {
 		record.Release.Number++
 		return nil
 	}
@@ -48,31 +49,31 @@ func (d *draft) planProtect(ctx context.Context) error {
 		return nil
 	}
 	if record.Vacant() {
-		d.chooseHost(d.firstGroup(groups))
+		d.setPrimary(d.firstGroup(groups))
 	}
 	var size int64
-	if i := slices.IndexFunc(groups, func(g group) bool { return g.host.Node == record.On.Node }); i >= 0 {
+	if i := slices.IndexFunc(groups, func(g claimGroup) bool { return g.host.Node == record.Primary.Node }); i >= 0 {
 		size = groups[i].size
 		d.join(groups[i])
 		groups = slices.Delete(groups, i, i+1)
 	}
-	if record.Unsettled() {
+	if record.ClaimsChanging() {
 		record.Release.Number++
 	}
-	d.describeUsers()
+	d.planConsumers()
 	if !d.Request.Automatic {
-		record.Gather = nil
+		record.GatherRoute = nil
 		return d.planHosts(ctx, groups, size)
 	}
-	if len(groups) > 0 && !record.Unsettled() && len(record.Gather) == 0 {
+	if len(groups) > 0 && !record.ClaimsChanging() && len(record.GatherRoute) == 0 {
 		d.refuseSpread(groups)
 		return nil
 	}
 	return d.planHosts(ctx, nil, size)
 }
 
-// planRecord begins the record of a namespace, with what the disks know of an earlier protection.
-func (d *draft) planRecord(ctx context.Context) error {
+// planNewRecord begins the record of a namespace, with what the disks know of an earlier protection.
+func (d *draft) planNewRecord(ctx context.Context) error {
 	record := d.Record
 	all, err := d.workload.env.Records.List(ctx, d.workload.RecordQuery())
 	if err != nil {
@@ -81,15 +82,16 @@ func (d *draft) planRecord(ctx context.Context) error {
 	if len(all) >= storage.MaxRecords {
 		d.Refuse("a cluster can have %d protected namespaces: unprotect one", storage.MaxRecords)
 	}
-	if earlier := d.Succeed(ctx); earlier != nil {
-		record.Former = formerClaims(earlier)
+	if earlier := d.SupersedeOldRecord(ctx); earlier != nil {
+		record.FormerClaims = formerClaims(earlier)
 	}
 	record.Places = slices.DeleteFunc(record.Places, func(p plan.Place) bool { return d.Hosts.WasRemoved(p.Host) })
 	return nil
 }
 
+// planExclusions applies --include and --exclude to the record's patterns of excluded claims.
 func (d *draft) planExclusions() {
-	record, bound := d.Record, d.inv.boundIn(d.Record.Namespace())
+	record, bound := d.Record, d.inventory.boundIn(d.Record.Namespace())
 	for _, pattern := range d.Request.App.Include {
 		record.Excluded = slices.DeleteFunc(record.Excluded, func(excluded string) bool { return excluded == pattern || plan.Matches(pattern, excluded) })
 		if i := slices.IndexFunc(record.Excluded, func(excluded string) bool { return plan.Matches(excluded, pattern) }); i >= 0 {
@@ -114,18 +116,19 @@ func (d *draft) refuseClaim(claim, format string, args ...any) {
 	d.Refuse("%s; or leave the claim out with %s", fmt.Sprintf(format, args...), api.AppCommand("protect", d.Record.Name, "--exclude", claim))
 }
 
-// group has the claims on one host that the record lacks.
-type group struct {
+// claimGroup has the claims on one host that the record lacks.
+type claimGroup struct {
 	host   plan.HostInfo
 	claims []plan.Claim
 	size   int64
 }
 
-func (g group) names() []string { return (&plan.Record{Claims: g.claims}).ClaimNames() }
+// names returns the names of the group's claims.
+func (g claimGroup) names() []string { return (&plan.Record{Claims: g.claims}).ClaimNames() }
 
 // findGroups returns the claims that are to join, by host, the smallest first. It refuses those that cannot.
-func (d *draft) findGroups(ctx context.Context) (groups []group, err error) {
-	record, joining := d.Record, d.inv.joining(d.Record)
+func (d *draft) findGroups(ctx context.Context) (groups []claimGroup, err error) {
+	record, joining := d.Record, d.inventory.joining(d.Record)
 	if len(joining) == 0 {
 		return nil, nil
 	}
@@ -138,9 +141,9 @@ func (d *draft) findGroups(ctx context.Context) (groups []group, err error) {
 		return nil, err
 	}
 	byNode := map[string][]claims.Volume{}
-	for _, v := range joining {
-		node := d.checkVolume(v, nodes)
-		byNode[node] = append(byNode[node], v)
+	for _, volume := range joining {
+		node := d.checkVolume(volume, nodes)
+		byNode[node] = append(byNode[node], volume)
 	}
 	if d.Refused() {
 		return nil, nil
@@ -157,140 +160,143 @@ func (d *draft) findGroups(ctx context.Context) (groups []group, err error) {
 		}
 		groups = append(groups, d.locateGroup(ctx, hosts[i], byNode[node]))
 	}
-	slices.SortStableFunc(groups, func(a, b group) int { return cmp.Compare(a.size, b.size) })
+	slices.SortStableFunc(groups, func(a, b claimGroup) int { return cmp.Compare(a.size, b.size) })
 	return groups, nil
 }
 
 // checkVolume returns the Node of a volume, and refuses one that cannot be replaced.
-func (d *draft) checkVolume(v claims.Volume, nodes []kube.Node) string {
-	claim, on := v.Spec.ClaimRef.Name, v.Nodes(nodes, d.consumers)
+func (d *draft) checkVolume(volume claims.Volume, nodes []kube.Node) string {
+	claim, candidates := volume.Spec.ClaimRef.Name, volume.Nodes(nodes, d.consumers)
 	switch {
-	case v.Manager() != "":
-		d.refuseClaim(claim, "%s manages the PersistentVolume %s itself, and would see its replacement as drift: let a StorageClass provide the claim %s", v.Manager(), v.Metadata.Name, claim)
-	case v.Metadata.DeletionTimestamp != "":
+	case volume.Manager() != "":
+		d.refuseClaim(claim, "%s manages the PersistentVolume %s itself, and would see its replacement as drift: let a StorageClass provide the claim %s", volume.Manager(), volume.Metadata.Name, claim)
+	case volume.Metadata.DeletionTimestamp != "":
 		d.Refuse("the PersistentVolume of the claim %s is being deleted", claim)
-	case v.IsProtected():
+	case volume.IsProtected():
 		d.Refuse("the claim %s was protected before, and its directory has not been found: switch on all hosts that had it; or delete the claim", claim)
-	case len(on) == 0:
+	case len(candidates) == 0:
 		d.refuseClaim(claim, "neither its volume nor a pod tells which Node has the claim %s: start its pod", claim)
-	case len(on) > 1:
-		d.refuseClaim(claim, "pods on %s use the claim %s, and each has a directory of its own: run them on one host", api.SomeOf(on), claim)
-	case d.Request.Automatic && len(d.Record.Gather) == 0 && !v.Provisioned():
+	case len(candidates) > 1:
+		d.refuseClaim(claim, "pods on %s use the claim %s, and each has a directory of its own: run them on one host", api.SomeOf(candidates), claim)
+	case d.Request.Automatic && len(d.Record.GatherRoute) == 0 && !volume.Provisioned():
 		d.refuseClaim(claim, "the volume of the new claim %s was made by hand, so its directory is moved only by %s", claim, api.AppCommand("protect", d.Record.Name))
 	default:
-		here, _ := storage.NodeNamed(nodes, on[0])
-		for _, other := range d.inv.volumes {
-			if other.Metadata.Name != v.Metadata.Name && steps.Overlap(v.Path(), other.Path()) && len(other.Nodes([]kube.Node{here}, nil)) > 0 {
-				d.refuseClaim(claim, "the claim %s shares %s with the PersistentVolume %s: give each a directory of its own", claim, v.Path(), other.Metadata.Name)
+		here, _ := storage.NodeNamed(nodes, candidates[0])
+		for _, other := range d.inventory.volumes {
+			if other.Metadata.Name != volume.Metadata.Name && steps.Overlap(volume.Path(), other.Path()) && len(other.Nodes([]kube.Node{here}, nil)) > 0 {
+				d.refuseClaim(claim, "the claim %s shares %s with the PersistentVolume %s: give each a directory of its own", claim, volume.Path(), other.Metadata.Name)
 			}
 		}
-		return on[0]
+		return candidates[0]
 	}
 	return ""
 }
 
-// locateGroup asks a host for the directories of some volumes.
-func (d *draft) locateGroup(ctx context.Context, host plan.HostInfo, volumes []claims.Volume) group {
-	g, args := group{host: host}, steps.Args{Name: d.Record.Name, Disk: d.Record.Disk(host.Host)}
-	for _, v := range volumes {
-		args.Claims = append(args.Claims, steps.Claim{Name: v.Spec.ClaimRef.Name, Path: v.Path(), Joining: true})
+// locateGroup asks a host for the directories of some volumes, and returns them as claims that are to join. It refuses
+// directories that cannot be moved, or that lie on different disks.
+func (d *draft) locateGroup(ctx context.Context, host plan.HostInfo, volumes []claims.Volume) claimGroup {
+	group, args := claimGroup{host: host}, steps.Args{Name: d.Record.Name, Disk: d.Record.Disk(host.Host)}
+	for _, volume := range volumes {
+		args.Claims = append(args.Claims, steps.Claim{Name: volume.Spec.ClaimRef.Name, Path: volume.Path(), Joining: true})
 	}
 	found, err := d.workload.locate(ctx, host.Host, args)
 	if err != nil {
 		d.Refuse("%v", err)
-		return g
+		return group
 	}
 	// Of two disks, the one with the films is what people want to leave out.
 	smallest := slices.Index(found, slices.MinFunc(found, func(a, b steps.Location) int { return cmp.Compare(a.Size, b.Size) }))
-	g.host.Disk = found[smallest].Disk
-	for i, at := range found {
-		c := plan.Claim{Claim: args.Claims[i]}
+	group.host.Disk = found[smallest].Disk
+	for i, location := range found {
+		claim := plan.Claim{Claim: args.Claims[i]}
 		switch {
-		case at.Unfit != "":
-			d.refuseClaim(c.Name, "the claim %s cannot be protected: on %s, %s", c.Name, host.Host, at.Unfit)
-		case at.Disk != g.host.Disk && found[smallest].Unfit == "":
-			d.refuseClaim(c.Name, "the claims %s and %s are on different disks of %s: put them on one", args.Claims[smallest].Name, c.Name, host.Host)
+		case location.Unfit != "":
+			d.refuseClaim(claim.Name, "the claim %s cannot be protected: on %s, %s", claim.Name, host.Host, location.Unfit)
+		case location.Disk != group.host.Disk && found[smallest].Unfit == "":
+			d.refuseClaim(claim.Name, "the claims %s and %s are on different disks of %s: put them on one", args.Claims[smallest].Name, claim.Name, host.Host)
 		case !volumes[i].Provisioned():
-			d.Note("the PersistentVolume " + volumes[i].Metadata.Name + " was made by hand: applying its manifest fails while it is protected, and on " + host.Host + " only root can follow the link at " + at.Path)
+			d.Warn("the PersistentVolume " + volumes[i].Metadata.Name + " was made by hand: applying its manifest fails while it is protected, and on " + host.Host + " only root can follow the link at " + location.Path)
 		}
-		c.Path = at.Path
-		c.Volume, _ = json.Marshal(volumes[i].Template()) // It came from JSON.
-		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+volumes[i].Metadata.Name+" anew, for the claim "+c.Name)
-		g.claims = append(g.claims, c)
-		g.size += at.Size
+		claim.Path = location.Path
+		claim.Volume, _ = json.Marshal(volumes[i].Template()) // It came from JSON.
+		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+volumes[i].Metadata.Name+" anew, for the claim "+claim.Name)
+		group.claims = append(group.claims, claim)
+		group.size += location.Size
 	}
-	return g
+	return group
 }
 
-// chooseHost gives a namespace without claims the host of some.
-func (d *draft) chooseHost(g group) {
+// setPrimary makes the host of a group the primary of a namespace that has no protected claim yet.
+func (d *draft) setPrimary(group claimGroup) {
 	record := d.Record
-	record.On = g.host.Place
-	record.Release.Info.Architectures = []string{g.host.Architecture}
-	record.Retired(record.On.Host)
-	if record.Second.Host == record.On.Host {
-		record.Second, record.Chosen, record.Copy = plan.Place{}, false, nil
+	record.Primary = group.host.Place
+	record.Release.Info.Architectures = []string{group.host.Architecture}
+	record.ClearStale(record.Primary.Host)
+	if record.CopyTarget.Host == record.Primary.Host {
+		record.CopyTarget, record.CopyTargetPinned, record.Copy = plan.Place{}, false, nil
 	}
 }
 
-// join adds the claims that are on the host of the data.
-func (d *draft) join(g group) {
+// join adds a group of claims, which are on the primary, to the record.
+func (d *draft) join(group claimGroup) {
 	record := d.Record
-	record.On.Disk = g.host.Disk
-	record.Remember(record.On)
-	record.Claims = append(record.Claims, g.claims...)
-	d.Note("each directory is renamed and leaves a link; its claim shows Lost for some seconds, and the pods keep running")
+	record.Primary.Disk = group.host.Disk
+	record.AddPlace(record.Primary)
+	record.Claims = append(record.Claims, group.claims...)
+	d.Warn("each directory is renamed and leaves a link; its claim shows Lost for some seconds, and the pods keep running")
 }
 
-// describeUsers notes what the pods need, and warns of what does not follow the data.
-func (d *draft) describeUsers() {
+// planConsumers notes the memory that the pods request, and warns of host paths, devices and excluded claims, which do
+// not move with the data.
+func (d *draft) planConsumers() {
 	record := d.Record
-	users := d.consumers.Of(record.ClaimNames()...)
+	consumers := d.consumers.Mounting(record.ClaimNames()...)
 	if d.IsNew() {
-		d.refuseBare(users)
+		d.refuseBarePods(consumers)
 	}
-	d.Note(users.Templates().Uncopied(), users.Templates().Devices())
-	record.Release.Info.Memory = requestedMemory(users)
-	protected := slices.DeleteFunc(d.inv.claimNames(record.Namespace()), record.Excludes)
-	for _, claim := range d.inv.claimNames(record.Namespace()) {
+	d.Warn(consumers.Templates().HostPathWarning(), consumers.Templates().DeviceWarning())
+	record.Release.Info.Memory = requestedMemory(consumers)
+	protected := slices.DeleteFunc(d.inventory.claimNames(record.Namespace()), record.Excludes)
+	for _, claim := range d.inventory.claimNames(record.Namespace()) {
 		if !record.Excludes(claim) {
 			continue
 		}
 		d.Plan.Stays = append(d.Plan.Stays, "the claim "+claim+" as it is, without a copy")
 		if pod := d.consumers.Sharing(claim, protected); pod != "" {
-			d.Note(pod + " also mounts the excluded claim " + claim + ": its other data is copied, but it cannot start on another host")
+			d.Warn(pod + " also mounts the excluded claim " + claim + ": its other data is copied, but it cannot start on another host")
 		}
 	}
 }
 
-func requestedMemory(users claims.Consumers) (bytes int64) {
-	for _, p := range users.Pods() {
-		bytes += storage.RequestedMemory(p)
+// requestedMemory returns the bytes of memory that the consumers' pods request together.
+func requestedMemory(consumers claims.Consumers) (bytes int64) {
+	for _, pod := range consumers.Pods() {
+		bytes += storage.RequestedMemory(pod)
 	}
 	return bytes
 }
 
-// refuseBare refuses to end pods that would not come back.
-func (d *draft) refuseBare(users claims.Consumers) {
-	if pod := users.Bare(); pod != "" {
+// refuseBarePods refuses the request if a pod has no controller, since it would not come back after a move.
+func (d *draft) refuseBarePods(consumers claims.Consumers) {
+	if pod := consumers.BarePod(); pod != "" {
 		d.Refuse("nothing would create %s again on another host: run it as a Deployment, or delete it", pod)
 	}
 }
 
-// planHosts plans the way to the claims on other hosts, and chooses the second host. A namespace that could not come
-// back on any is refused. size is that of the claims which join now.
-func (d *draft) planHosts(ctx context.Context, others []group, size int64) error {
+// planHosts plans the moves to the other groups of claims, and chooses the copy target. It refuses a namespace that no
+// other host could run. size is that of the claims which join now.
+func (d *draft) planHosts(ctx context.Context, others []claimGroup, size int64) error {
 	record, copyOn := d.Record, d.ParseHost(d.Request.App.CopyOn)
-	d.Target = record.Second
-	if copyOn == "" && d.Request.App.On == "" && record.Second.Host != "" && len(others) == 0 {
+	d.Target = record.CopyTarget
+	if copyOn == "" && d.Request.App.On == "" && record.CopyTarget.Host != "" && len(others) == 0 {
 		return nil
 	}
-	last := d.ParseHost(d.Request.App.On)
+	finalHost := d.ParseHost(d.Request.App.On)
 	whole := *record
 	whole.Claims = slices.Clone(whole.Claims)
-	for _, g := range others {
-		record.Remember(g.host.Place)
-		whole.Claims = append(whole.Claims, g.claims...)
+	for _, group := range others {
+		record.AddPlace(group.host.Place)
+		whole.Claims = append(whole.Claims, group.claims...)
 	}
 	whole.Places = record.Places
 	hosts, err := d.Survey(ctx, &whole, steps.Args{})
@@ -299,11 +305,11 @@ func (d *draft) planHosts(ctx context.Context, others []group, size int64) error
 	}
 	need := record.Need()
 	need.Size += size
-	if total := d.planGather(hosts, others, last, need); d.Last.Host == "" {
-		d.PlanSecond(hosts, need, record.On, copyOn)
+	if total := d.planGather(hosts, others, finalHost, need); d.FinalPrimary.Host == "" {
+		d.PlanCopyTarget(hosts, need, record.Primary, copyOn)
 	} else {
-		d.planSecondOfGather(hosts, total, copyOn)
+		d.planFinalCopyTarget(hosts, total, copyOn)
 	}
-	d.Target = record.Second
+	d.Target = record.CopyTarget
 	return nil
 }

@@ -17,43 +17,45 @@ import (
 // deleted since. Each that exists is pointed at its own directory: by the record if it is protected, and else by the
 // note of where it was handed back. From there it joins like any new claim.
 
-// Rebuild implements [storage.Workload].
-func (w *Workload) Rebuild(ctx context.Context, displaced *storage.Task, newer *storage.Testimony) error {
-	t := &task{displaced.For(&newer.Record), w}
-	err := t.Until(ctx, storage.APILimit, func(ctx context.Context) error {
-		if t.Record.Ended() {
-			return t.rebuildEnded(ctx, displaced)
+// Rebuild points the PersistentVolumes that a restore of the cluster has brought back at the directories which a newer
+// record names, and ends their pods. It returns [storage.ErrGone] if the protection has ended since the backup.
+func (w *Workload) Rebuild(ctx context.Context, outdated *storage.Task, newer *storage.SavedRecord) error {
+	t := &task{outdated.WithRecord(&newer.Record), w}
+	err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) error {
+		if t.Record.ProtectionEnded() {
+			return t.rebuildEnded(ctx, outdated)
 		}
-		if err := t.Label(ctx, ""); err != nil {
+		if err := t.SetDataLabel(ctx, ""); err != nil {
 			return err
 		}
 		if err := t.protectVolumes(ctx, func(c plan.Claim) bool { return !c.Joining }); err != nil {
 			return err
 		}
-		if err := t.returnFormer(ctx, displaced.Record.Claims, true); err != nil {
+		if err := t.repairFormerVolumes(ctx, outdated.Record.Claims, true); err != nil {
 			return err
 		}
-		return t.stopUsers(ctx, true)
+		return t.stopConsumers(ctx, true)
 	})
-	if newer.Record.Former = t.Record.Former; err == nil && t.Record.Ended() {
+	if newer.Record.FormerClaims = t.Record.FormerClaims; err == nil && t.Record.ProtectionEnded() {
 		return storage.ErrGone
 	}
 	return err
 }
 
-// rebuildEnded undoes a protection that has ended since the backup.
-func (t *task) rebuildEnded(ctx context.Context, displaced *storage.Task) error {
-	t.Record.Former, t.Record.Claims = formerClaims(t.Record), nil
-	if err := t.returnFormer(ctx, displaced.Record.Claims, true); err != nil {
+// rebuildEnded repeats an unprotect that a restore of the cluster has undone: the claims get ordinary volumes again,
+// and the restored record is deleted.
+func (t *task) rebuildEnded(ctx context.Context, outdated *storage.Task) error {
+	t.Record.FormerClaims, t.Record.Claims = formerClaims(t.Record), nil
+	if err := t.repairFormerVolumes(ctx, outdated.Record.Claims, true); err != nil {
 		return err
 	}
 	if err := t.ReleaseData(ctx); err != nil {
 		return err
 	}
-	if err := t.workload.noteAccepted(ctx, t.Record.Namespace(), true); err != nil {
+	if err := t.workload.setRiskAccepted(ctx, t.Record.Namespace(), true); err != nil {
 		return err
 	}
-	inv, err := t.workload.inventory(ctx)
+	inv, err := t.workload.readInventory(ctx)
 	if err != nil {
 		return err
 	}
@@ -63,58 +65,62 @@ func (t *task) rebuildEnded(ctx context.Context, displaced *storage.Task) error 
 	return t.forget(ctx)
 }
 
-// returnOrphans mends the volumes that a restore has left without their directory, since its host was away or the master older.
-func (t *task) returnOrphans(ctx context.Context) error {
-	inv, err := t.workload.inventory(ctx)
+// repairOrphans gives ordinary PersistentVolumes to claims that point into the data directory although the record
+// lacks them. A restore of the cluster leaves such claims if their host was away. The record is not changed.
+func (t *task) repairOrphans(ctx context.Context) error {
+	inv, err := t.workload.readInventory(ctx)
 	if err != nil || len(inv.orphans(t.Record)) == 0 {
 		return err
 	}
-	r := t.Record.Clone()
-	return (&task{t.For(&r), t.workload}).returnFormer(ctx, nil, false)
+	record := t.Record.Clone()
+	return (&task{t.WithRecord(&record), t.workload}).repairFormerVolumes(ctx, nil, false)
 }
 
-// formerClaims returns the claims that a record has handed back.
-func formerClaims(r *plan.Record) []plan.Former {
-	all := r.Former
-	for _, c := range r.Claims {
-		if r.Ended() { // An older release notes them only here.
-			all = withFormer(all, plan.Former{Claim: c, On: r.On})
+// formerClaims returns the claims that were once protected under a record, and have been handed back.
+func formerClaims(record *plan.Record) []plan.FormerClaim {
+	all := record.FormerClaims
+	for _, claim := range record.Claims {
+		if record.ProtectionEnded() { // An older release notes them only here.
+			all = withFormerClaim(all, plan.FormerClaim{Claim: claim, Place: record.Primary})
 		}
 	}
 	return all
 }
 
-// withFormer adds a claim, and forgets the oldest ones of too many.
-func withFormer(all []plan.Former, f plan.Former) []plan.Former {
-	all = slices.DeleteFunc(slices.Clone(all), isFormer(original(f.Claim)))
-	return append(all[max(0, len(all)-maxClaims+1):], f)
+// withFormerClaim returns the list with a claim at its end, in place of an earlier entry for the same volume. It keeps
+// the newest maxClaims.
+func withFormerClaim(all []plan.FormerClaim, former plan.FormerClaim) []plan.FormerClaim {
+	all = slices.DeleteFunc(slices.Clone(all), matchesVolume(originalVolume(former.Claim)))
+	return append(all[max(0, len(all)-maxClaims+1):], former)
 }
 
-func isFormer(v claims.Volume) func(plan.Former) bool {
-	return func(f plan.Former) bool { return original(f.Claim).Metadata.Name == v.Metadata.Name }
+// matchesVolume returns a predicate for the former claim that had this PersistentVolume.
+func matchesVolume(volume claims.Volume) func(plan.FormerClaim) bool {
+	return func(f plan.FormerClaim) bool { return originalVolume(f.Claim).Metadata.Name == volume.Metadata.Name }
 }
 
-// returnFormer points the volumes of former claims at their directories. inBackup has the claims of the restored record.
-// With restored, pods may have been given the outdated volumes.
-func (t *task) returnFormer(ctx context.Context, inBackup []plan.Claim, restored bool) error {
-	inv, err := t.workload.inventory(ctx)
+// repairFormerVolumes points the PersistentVolumes of claims that are no longer protected at the directories to which
+// they were handed back. inBackup has the claims of the restored record. restored means that the cluster has just been
+// restored, so pods may have outdated volumes.
+func (t *task) repairFormerVolumes(ctx context.Context, inBackup []plan.Claim, restored bool) error {
+	inv, err := t.workload.readInventory(ctx)
 	if err != nil {
 		return err
 	}
-	for _, v := range inv.orphans(t.Record) {
-		if slices.ContainsFunc(t.Record.Former, isFormer(v)) {
+	for _, volume := range inv.orphans(t.Record) {
+		if slices.ContainsFunc(t.Record.FormerClaims, matchesVolume(volume)) {
 			continue
 		}
-		if f, found := t.search(ctx, v, inBackup); found {
-			t.Record.Former = withFormer(t.Record.Former, f)
+		if former, found := t.findFormerClaim(ctx, volume, inBackup); found {
+			t.Record.FormerClaims = withFormerClaim(t.Record.FormerClaims, former)
 		}
 	}
-	for _, f := range t.Record.Former {
-		if c := claimOf(t.Record, original(f.Claim)); c != nil && !c.Joining || !inv.isBound(original(f.Claim)) {
+	for _, former := range t.Record.FormerClaims {
+		if claim := claimOf(t.Record, originalVolume(former.Claim)); claim != nil && !claim.Joining || !inv.isBound(originalVolume(former.Claim)) {
 			continue
 		}
-		if old := inv.present(f.Claim); restored || old.IsProtected() {
-			if err := t.returnVolume(ctx, f, old, restored); err != nil {
+		if old := inv.currentVolume(former.Claim); restored || old.IsProtected() {
+			if err := t.repairFormerVolume(ctx, former, old, restored); err != nil {
 				return err
 			}
 		}
@@ -122,7 +128,9 @@ func (t *task) returnFormer(ctx context.Context, inBackup []plan.Claim, restored
 	return nil
 }
 
-func (t *task) returnVolume(ctx context.Context, f plan.Former, old claims.Volume, restored bool) error {
+// repairFormerVolume replaces the outdated PersistentVolume of a former claim by one for its real directory, and
+// deletes the pods that have the wrong path or Node. restored means that the cluster has just been restored.
+func (t *task) repairFormerVolume(ctx context.Context, former plan.FormerClaim, old claims.Volume, restored bool) error {
 	nodes, err := t.Kube.NodeList(ctx)
 	if err != nil {
 		return err
@@ -131,18 +139,18 @@ func (t *task) returnVolume(ctx context.Context, f plan.Former, old claims.Volum
 	if err != nil {
 		return err
 	}
-	node, _ := storage.NodeNamed(nodes, f.On.Node)
-	next, pods := old.Returned(original(f.Claim), f.Returned, node), consumers.Of(f.Name).Pods()
-	outdated := old.Metadata.UID == "" || !storage.Same(old.Spec.Placement, next.Spec.Placement)
+	node, _ := storage.NodeNamed(nodes, former.Place.Node)
+	next, pods := old.Unprotected(originalVolume(former.Claim), former.ReturnedPath, node), consumers.Mounting(former.Name).Pods()
+	outdated := old.Metadata.UID == "" || !storage.EqualJSON(old.Spec.Placement, next.Spec.Placement)
 	if outdated && !old.IsProtected() && t.hasOwnDirectory(ctx, old, old.Nodes(nodes, consumers)) {
 		return nil // The operator has put it there.
 	}
 	// A kubelet keeps the path that it has once read for a pod. Without the label no new pod gets a Node meanwhile.
-	if restored && old.IsProtected() && t.Hosts.Alive(f.On.Host) {
-		if err := t.Label(ctx, ""); err != nil {
+	if restored && old.IsProtected() && t.Hosts.Alive(former.Place.Host) {
+		if err := t.SetDataLabel(ctx, ""); err != nil {
 			return err
 		}
-		if err := t.DeletePods(ctx, slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool { return p.Spec.NodeName != f.On.Node }), "", false); err != nil {
+		if err := t.DeletePods(ctx, slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool { return p.Spec.NodeName != former.Place.Node }), "", false); err != nil {
 			return err
 		}
 	}
@@ -151,48 +159,51 @@ func (t *task) returnVolume(ctx context.Context, f plan.Former, old claims.Volum
 			return err
 		}
 	}
-	return t.DeletePods(ctx, pods, f.On.Node, true)
+	return t.DeletePods(ctx, pods, former.Place.Node, true)
 }
 
-// hasOwnDirectory reports whether a volume on some Nodes leads to a directory that is not relevo's.
-func (t *task) hasOwnDirectory(ctx context.Context, v claims.Volume, nodes []string) bool {
-	if v.Metadata.UID == "" || len(nodes) != 1 {
+// hasOwnDirectory reports whether a volume exists on exactly one Node, and its path there is a real directory rather
+// than a link that relevo has left. On a Node that never had the data, that is assumed.
+func (t *task) hasOwnDirectory(ctx context.Context, volume claims.Volume, nodes []string) bool {
+	if volume.Metadata.UID == "" || len(nodes) != 1 {
 		return false
 	}
 	i := slices.IndexFunc(t.Record.Places, func(p plan.Place) bool { return p.Node == nodes[0] })
-	return i < 0 || t.directoryAt(ctx, t.Record.Places[i], v, v.Path()) == filepath.Clean(v.Path())
+	return i < 0 || t.resolveOnHost(ctx, t.Record.Places[i], volume, volume.Path()) == filepath.Clean(volume.Path())
 }
 
-// directoryAt returns where a path leads on a host, if that could be the directory of a volume; else "".
-func (t *task) directoryAt(ctx context.Context, p plan.Place, v claims.Volume, path string) string {
-	if !t.Hosts.Alive(p.Host) {
+// resolveOnHost returns a volume's path on a host with all links resolved, or "" if it does not exist or the host does
+// not answer.
+func (t *task) resolveOnHost(ctx context.Context, place plan.Place, volume claims.Volume, path string) string {
+	if !t.Hosts.Alive(place.Host) {
 		return ""
 	}
-	found, err := t.workload.locate(ctx, p.Host, steps.Args{Name: t.Record.Name, Disk: p.Disk, Claims: []steps.Claim{{Name: v.Spec.ClaimRef.Name, Path: path}}})
+	found, err := t.workload.locate(ctx, place.Host, steps.Args{Name: t.Record.Name, Disk: place.Disk, Claims: []steps.Claim{{Name: volume.Spec.ClaimRef.Name, Path: path}}})
 	if err != nil {
 		return ""
 	}
 	return found[0].Path
 }
 
-// search finds the directory of a protected volume that has no note. It was handed back to its original path, which the
-// backup's record has; and unless another claim has had its name since, the data has a link to it.
-func (t *task) search(ctx context.Context, v claims.Volume, inBackup []plan.Claim) (plan.Former, bool) {
-	name := v.Spec.ClaimRef.Name
-	if c := claimOf(&plan.Record{Claims: inBackup}, v); c != nil {
-		for _, p := range t.Record.Places {
-			if t.directoryAt(ctx, p, v, c.Path) == c.Path {
-				f := plan.Former{Claim: *c, On: p}
-				f.Returned = c.Path
-				return f, true
+// findFormerClaim looks for the directory of a volume that was handed back without an entry in the record. It tries
+// the original path from the backup's record on each host. Then it follows the link in the primary's data directory,
+// unless another claim has had that name since.
+func (t *task) findFormerClaim(ctx context.Context, volume claims.Volume, inBackup []plan.Claim) (plan.FormerClaim, bool) {
+	name := volume.Spec.ClaimRef.Name
+	if claim := claimOf(&plan.Record{Claims: inBackup}, volume); claim != nil {
+		for _, place := range t.Record.Places {
+			if t.resolveOnHost(ctx, place, volume, claim.Path) == claim.Path {
+				former := plan.FormerClaim{Claim: *claim, Place: place}
+				former.ReturnedPath = claim.Path
+				return former, true
 			}
 		}
 	}
-	if slices.Contains(t.Record.ClaimNames(), name) || slices.ContainsFunc(t.Record.Former, func(f plan.Former) bool { return f.Name == name }) {
-		return plan.Former{}, false
+	if slices.Contains(t.Record.ClaimNames(), name) || slices.ContainsFunc(t.Record.FormerClaims, func(f plan.FormerClaim) bool { return f.Name == name }) {
+		return plan.FormerClaim{}, false
 	}
-	f := plan.Former{On: t.Record.On}
-	f.Name, f.Returned = name, t.directoryAt(ctx, t.Record.On, v, v.Path())
-	f.Volume, _ = json.Marshal(v.Template()) // It came from JSON.
-	return f, f.Returned != ""
+	f := plan.FormerClaim{Place: t.Record.Primary}
+	f.Name, f.ReturnedPath = name, t.resolveOnHost(ctx, t.Record.Primary, volume, volume.Path())
+	f.Volume, _ = json.Marshal(volume.Template()) // It came from JSON.
+	return f, f.ReturnedPath != ""
 }

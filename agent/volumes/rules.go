@@ -37,7 +37,7 @@ func (Rules) Begun(record *plan.Record) {
 	work := record.Work
 	switchAt := slices.Index(work.Steps, plan.Switch)
 	switch {
-	case switchAt >= 0 && record.Unsettled(): // The primary was lost in the middle of a change.
+	case switchAt >= 0 && record.ClaimsChanging(): // The primary was lost in the middle of a change.
 		work.Steps = slices.Insert(work.Steps, switchAt+1, StepBind)
 	case work.Verb == api.VerbVolumeProtect && record.Vacant():
 		work.Steps = []string{StepHandBack, StepUnbind}
@@ -46,7 +46,7 @@ func (Rules) Begun(record *plan.Record) {
 	}
 	switch work.Verb {
 	case api.VerbLost, api.VerbAppRestore, api.VerbVolumeUnprotect:
-		record.Gather = nil // The moves that were planned are void.
+		record.GatherRoute = nil // The moves that were planned are void.
 	}
 }
 
@@ -62,7 +62,7 @@ func (Rules) StepDone(record *plan.Record) {
 		record.Unprotecting = false
 		for i := range record.Claims {
 			if claim := &record.Claims[i]; !claim.Settled() {
-				claim.Joining, claim.Leaving, claim.Returned = true, false, ""
+				claim.Joining, claim.Leaving, claim.ReturnedPath = true, false, ""
 			}
 		}
 	case StepBind:

@@ -10,24 +10,26 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
+// planUnprotect marks all claims as leaving, and lists in the plan which volumes are replaced and whether the copies
+// stay.
 func (d *draft) planUnprotect() {
 	record := d.Record
 	d.Plan.Warnings = append(d.Plan.Warnings, "the volumes of "+record.Namespace()+" get no copies and no place in backups, and `relevo status` does not warn of that")
 	if d.IsNew() {
 		return
 	}
-	if !d.Hosts.Alive(record.On.Host) && slices.ContainsFunc(record.Claims, func(c plan.Claim) bool { return d.inv.isBound(original(c)) }) {
-		d.Refuse("%s, which has its data, is off: switch it on, type %s first, or delete the claims", record.On.Host, storage.RestoreCommand(d.Record.Name, ""))
+	if !d.Hosts.Alive(record.Primary.Host) && slices.ContainsFunc(record.Claims, func(c plan.Claim) bool { return d.inventory.isBound(originalVolume(c)) }) {
+		d.Refuse("%s, which has its data, is off: switch it on, type %s first, or delete the claims", record.Primary.Host, storage.RestoreCommand(d.Record.Name, ""))
 	}
 	record.Unprotecting = true
 	record.Release.Number++
-	for i, c := range record.Claims {
+	for i, claim := range record.Claims {
 		record.Claims[i].Leaving = true
-		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+original(c).Metadata.Name+" anew, for the claim "+c.Name+" on "+record.On.Host)
+		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+originalVolume(claim).Metadata.Name+" anew, for the claim "+claim.Name+" on "+record.Primary.Host)
 	}
-	for _, p := range record.Places {
-		where := "the copies and the data put aside in " + steps.Dir(d.Record.Name, p.Disk) + " on " + p.Host
-		if d.Request.App.Purge && d.Hosts.Alive(p.Host) {
+	for _, place := range record.Places {
+		where := "the copies and the data put aside in " + steps.Dir(d.Record.Name, place.Disk) + " on " + place.Host
+		if d.Request.App.Purge && d.Hosts.Alive(place.Host) {
 			d.Plan.Goes = append(d.Plan.Goes, where)
 		} else {
 			d.Plan.Stays = append(d.Plan.Stays, where)
@@ -35,19 +37,19 @@ func (d *draft) planUnprotect() {
 	}
 }
 
-// noteAccepted stores whether the operator leaves a namespace unprotected on purpose.
-func (t *Workload) noteAccepted(ctx context.Context, namespace string, accepted bool) error {
+// setRiskAccepted stores whether the operator leaves a namespace unprotected on purpose.
+func (w *Workload) setRiskAccepted(ctx context.Context, namespace string, accepted bool) error {
 	var value any // null deletes the key
 	if accepted {
 		value = "true"
 	}
 	o := object{"metadata": map[string]any{"name": acceptedName}, "data": object{namespace: value}}
-	err := t.env.Kube.Merge(ctx, systemConfigMaps+"/"+acceptedName, o, nil)
+	err := w.env.Kube.Merge(ctx, systemConfigMaps+"/"+acceptedName, o, nil)
 	switch {
 	case !kube.IsNotFound(err):
 		return err
 	case accepted:
-		return t.env.Kube.Create(ctx, systemConfigMaps, o, nil)
+		return w.env.Kube.Create(ctx, systemConfigMaps, o, nil)
 	}
 	return nil
 }

@@ -19,32 +19,33 @@ import (
 // Service takes the orders that only namespaces have, and lists the volumes.
 type Service struct {
 	cluster *cluster.Directory
-	keeper  *storage.Keeper
+	storage *storage.Service
 }
 
 // New makes a Service.
-func New(c *cluster.Directory, k *storage.Keeper) *Service { return &Service{c, k} }
+func New(c *cluster.Directory, k *storage.Service) *Service { return &Service{c, k} }
 
-// Register mounts the call and the question.
+// Register adds the routes that list volumes: one for other agents, and one for users.
 func (s *Service) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, storage.PathVolumes, s.handleList)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathVolumes, func(ctx context.Context) (api.Volumes, error) { return s.List(ctx, true) }))
 }
 
-// Orders lists the orders.
+// Orders returns the actions for protect and unprotect.
 func (s *Service) Orders() []api.Action {
-	return storage.Actions(s.order, api.VerbVolumeProtect, api.VerbVolumeUnprotect)
+	return storage.Actions(s.forward, api.VerbVolumeProtect, api.VerbVolumeUnprotect)
 }
 
-func (s *Service) order(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
-	name := strings.ToLower(o.To)
+// forward sends an order to the master, after checking that it names a namespace and that the master knows volumes.
+func (s *Service) forward(ctx context.Context, order api.Order, reply api.Done) (api.Done, error) {
+	name := strings.ToLower(order.To)
 	if api.AppNamespace(name) == "" || !steps.ValidName(name) {
-		return d, fmt.Errorf("%.70q is not a namespace: `relevo volume` lists those with local volumes", api.AppNamespace(name))
+		return reply, fmt.Errorf("%.70q is not a namespace: `relevo volume` lists those with local volumes", api.AppNamespace(name))
 	}
 	if _, err := s.List(ctx, false); errors.Is(err, storage.ErrTooOld) { // An older master would only call the name invalid.
-		return d, err
+		return reply, err
 	}
-	return s.keeper.Forward(ctx, o, d, nil)
+	return s.storage.Forward(ctx, order, reply, nil)
 }
 
 // listRequest is the question to the master.
@@ -76,8 +77,9 @@ func allPages(page func(skip int) (api.Volumes, error)) (api.Volumes, error) {
 	return all, err
 }
 
+// handleList returns one page of the volumes. It fails unless this host is the master.
 func (s *Service) handleList(ctx context.Context, _ string, r listRequest) (api.Volumes, error) {
-	w, err := storage.Serving[*Workload](s.keeper)
+	w, err := storage.ActiveWorkload[*Workload](s.storage)
 	if err != nil {
 		return api.Volumes{Volumes: []api.Volume{}}, err
 	}

@@ -18,7 +18,7 @@ import (
 // The record of a protected namespace names directories that root moves, so it is out of the reach of its users.
 const systemConfigMaps = "/api/v1/namespaces/kube-system/configmaps"
 
-// object is one of Kubernetes, or a patch.
+// object is a Kubernetes object or patch, ready for JSON.
 type object = map[string]any
 
 // Workload implements [storage.Workload] for protected namespaces.
@@ -38,109 +38,114 @@ func NewWorkload(env storage.Env) storage.Workload {
 	return &Workload{env: env, changed: make(chan struct{}, 1), usages: map[string]usage{}}
 }
 
+// recordPath returns the API path of the ConfigMap with a namespace's record.
 func recordPath(name string) string {
 	return systemConfigMaps + "/relevo-volumes-" + api.AppNamespace(name)
 }
+
+// nodeLabel returns the key of the label on the one Node that has a namespace's data.
 func nodeLabel(name string) string { return "volumes.relevo.dev/" + api.AppNamespace(name) }
 
-// Names implements [storage.Workload].
+// Names returns the Kubernetes names of a protected namespace, and whether name is that of a namespace's record.
 func (*Workload) Names(name string) (storage.Names, bool) {
 	namespace := api.AppNamespace(name)
 	return storage.Names{Namespace: namespace, NodeLabel: nodeLabel(name), Record: recordPath(name),
-		RecordLabels: map[string]string{claims.Label: namespace}, Repair: "delete it, and relevo writes it again",
-		GiveUp: api.AppCommand("unprotect", name), Persistent: true}, namespace != ""
+		RecordLabels: map[string]string{claims.Label: namespace}, RepairAdvice: "delete it, and relevo writes it again",
+		GiveUpCommand: api.AppCommand("unprotect", name), Persistent: true}, namespace != ""
 }
 
-// RecordQuery implements [storage.Workload].
+// RecordQuery returns the API path that lists the records of all protected namespaces.
 func (*Workload) RecordQuery() string { return systemConfigMaps + "?labelSelector=" + claims.Label }
 
-// Objects returns none: they belong to somebody else.
+// Objects returns nothing to save beside the record, since relevo does not own the objects in a namespace.
 func (*Workload) Objects(context.Context, *plan.Record) (json.RawMessage, error) { return nil, nil }
 
-// Run follows the claims.
-func (t *Workload) Run(ctx context.Context) {
+// Run watches the PersistentVolumes, and keeps the records in line with them, until ctx ends.
+func (w *Workload) Run(ctx context.Context) {
 	var wg sync.WaitGroup
-	wg.Go(func() { t.env.Kube.WakeOnChange(ctx, volumesPath, t.changed) })
-	t.followClaims(ctx)
+	wg.Go(func() { w.env.Kube.WakeOnChange(ctx, volumesPath, w.changed) })
+	w.followClaims(ctx)
 	wg.Wait()
 }
 
-// Pods implements [storage.Writers].
-func (t *Workload) Pods(ctx context.Context, r *plan.Record) ([]kube.Pod, error) {
-	users, err := t.users(ctx, r)
-	return users.Pods(), err
+// Pods returns the pods that mount a claim of the record.
+func (w *Workload) Pods(ctx context.Context, record *plan.Record) ([]kube.Pod, error) {
+	consumers, err := w.consumersOf(ctx, record)
+	return consumers.Pods(), err
 }
 
-// Templates implements [storage.Writers].
-func (t *Workload) Templates(ctx context.Context, r *plan.Record) (podspec.Templates, error) {
-	users, err := t.users(ctx, r)
-	return users.Templates(), err
+// Templates returns the pod templates of all that mounts a claim of the record.
+func (w *Workload) Templates(ctx context.Context, record *plan.Record) (podspec.Templates, error) {
+	consumers, err := w.consumersOf(ctx, record)
+	return consumers.Templates(), err
 }
 
-// MarkMisfits marks the hosts on which the pods of a protected namespace could not run.
-func (t *Workload) MarkMisfits(ctx context.Context, r *plan.Record, hosts []plan.HostInfo, nodes []kube.Node) error {
-	users, err := t.users(ctx, r)
+// MarkUnfitHosts marks the hosts on which the pods of a protected namespace could not run.
+func (w *Workload) MarkUnfitHosts(ctx context.Context, record *plan.Record, hosts []plan.HostInfo, nodes []kube.Node) error {
+	consumers, err := w.consumersOf(ctx, record)
 	if err != nil {
 		return err
 	}
 	for i := range hosts {
 		host := &hosts[i]
 		node, _ := storage.NodeNamed(nodes, host.Node)
-		switch own := r.Release.Info.Architectures; {
-		case host.Absent != "":
+		switch own := record.Release.Info.Architectures; {
+		case host.Unavailable != "":
 		case len(own) > 0 && own[0] != host.Architecture: // Neither its images nor its file formats are known.
-			host.Absent = "it is " + host.Architecture + ", and the data was written on " + own[0]
+			host.Unavailable = "it is " + host.Architecture + ", and the data was written on " + own[0]
 		default:
-			host.Absent = users.Misfit(node)
+			host.Unavailable = consumers.WhyUnfit(node)
 		}
 	}
 	return nil
 }
 
-// Tied implements [storage.Writers].
-func (t *Workload) Tied(ctx context.Context, r *plan.Record, at plan.Place) (string, error) {
-	inv, err := t.inventory(ctx)
+// WhyPinned names a pod that could not start at a place because it also mounts an unprotected local volume elsewhere,
+// or returns "".
+func (w *Workload) WhyPinned(ctx context.Context, record *plan.Record, place plan.Place) (string, error) {
+	inv, err := w.readInventory(ctx)
 	if err != nil {
 		return "", err
 	}
-	consumers, err := t.consumers(ctx, r.Namespace())
+	consumers, err := w.consumers(ctx, record.Namespace())
 	if err != nil {
 		return "", err
 	}
-	nodes, err := t.env.Kube.NodeList(ctx)
-	return inv.tie(consumers, r.ClaimNames(), r.Namespace(), func(v claims.Volume) bool {
-		return claimOf(r, v) == nil && !slices.Contains(v.Nodes(nodes, consumers), at.Node)
+	nodes, err := w.env.Kube.NodeList(ctx)
+	return inv.whyPinned(consumers, record.ClaimNames(), record.Namespace(), func(volume claims.Volume) bool {
+		return claimOf(record, volume) == nil && !slices.Contains(volume.Nodes(nodes, consumers), place.Node)
 	}), err
 }
 
-// Stop implements [storage.Writers].
-func (t *Workload) Stop(ctx context.Context, s *storage.Task) error {
-	return (&task{s, t}).stopUsers(ctx, false)
+// Stop makes one attempt to end the pods of the protected claims gracefully, and returns nil when none is left.
+func (w *Workload) Stop(ctx context.Context, current *storage.Task) error {
+	return (&task{current, w}).stopConsumers(ctx, false)
 }
 
-// Start implements [storage.Writers].
-func (*Workload) Start(ctx context.Context, s *storage.Task) error { return s.LabelHost(ctx) }
+// Start labels the primary's Node, so that the pending pods are scheduled there.
+func (*Workload) Start(ctx context.Context, s *storage.Task) error { return s.LabelPrimary(ctx) }
 
-// Await implements [storage.Writers].
-func (t *Workload) Await(ctx context.Context, s *storage.Task) error {
-	return s.Until(ctx, storage.StartLimit, (&task{s, t}).usersReady)
+// Await waits until the pods of the protected claims are ready.
+func (w *Workload) Await(ctx context.Context, current *storage.Task) error {
+	return current.Retry(ctx, storage.StartLimit, (&task{current, w}).checkConsumersReady)
 }
 
-// Maintain makes Kubernetes agree with the record, and goes on to gather its claims.
-func (t *Workload) Maintain(ctx context.Context, s *storage.Task) (bool, error) {
-	if s.Finished {
-		wait.Wake(t.changed)
+// Maintain looks after an idle namespace: it restores the data label, begins the next move that gathers its claims,
+// and repairs volumes after a restore. It reports whether it has changed the record.
+func (w *Workload) Maintain(ctx context.Context, current *storage.Task) (bool, error) {
+	if current.Finished {
+		wait.Wake(w.changed)
 	}
-	if s.Record.Runs() && s.Hosts.Alive(s.Record.On.Host) { // A Node that registers anew has lost its labels.
-		if err := s.LabelHost(ctx); err != nil {
-			s.Hosts.WarnOnce("the Node of "+api.AppSubject(s.Record.Name)+" is not labelled", err)
+	if current.Record.ShouldRun() && current.Hosts.Alive(current.Record.Primary.Host) { // A Node that registers anew has lost its labels.
+		if err := current.LabelPrimary(ctx); err != nil {
+			current.Hosts.WarnOnce("the Node of "+api.AppSubject(current.Record.Name)+" is not labelled", err)
 		}
 	}
-	if len(s.Record.Gather) > 0 && s.Hosts.Alive(s.Record.On.Host) {
-		return true, t.continueGather(ctx, s)
+	if len(current.Record.GatherRoute) > 0 && current.Hosts.Alive(current.Record.Primary.Host) {
+		return true, w.continueGather(ctx, current)
 	}
-	if err := (&task{s, t}).returnOrphans(ctx); err != nil {
-		s.Hosts.WarnOnce("a volume of "+api.AppSubject(s.Record.Name)+" does not lead to its data", err)
+	if err := (&task{current, w}).repairOrphans(ctx); err != nil {
+		current.Hosts.WarnOnce("a volume of "+api.AppSubject(current.Record.Name)+" does not lead to its data", err)
 	}
 	return false, nil
 }

@@ -57,14 +57,14 @@ func ValidName(name string) bool {
 	return len(name) <= maxName && len(validation.IsDNS1035Label(name)) == 0
 }
 
-// Sum stands for all that the folder says.
-func (f *Folder) Sum() string {
+// Checksum returns a hash of the folder's parsed content, by which an update is noticed.
+func (f *Folder) Checksum() string {
 	text, _ := json.Marshal(f) // Read has done that
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:8])
 }
 
-// Shelf has the places of folders.
+// Shelf names the two directories with application folders: the packaged catalogue, and the owner's own.
 type Shelf struct{ Catalogue, Own string }
 
 // Names returns the names of all folders, sorted.
@@ -108,6 +108,7 @@ func (s Shelf) Find(name string) (*Folder, error) {
 // mistakes collects what is wrong, each with its place.
 type mistakes []string
 
+// add appends a formatted mistake, after the place where it was found.
 func (m *mistakes) add(where, format string, args ...any) {
 	*m = append(*m, where+": "+fmt.Sprintf(format, args...))
 }
@@ -138,6 +139,7 @@ func Read(dir string) (*Folder, []string) {
 	return read(strings.ToLower(filepath.Base(whole)), os.DirFS(whole))
 }
 
+// read parses and checks app.yaml and the manifests in a directory. It returns the folder, or else its mistakes.
 func read(name string, dir fs.FS) (*Folder, []string) {
 	var m mistakes
 	f := &Folder{Name: name}
@@ -178,6 +180,7 @@ func read(name string, dir fs.FS) (*Folder, []string) {
 	return f, nil
 }
 
+// readFile returns the content of a regular file of limited size, converted to UTF-8.
 func readFile(dir fs.FS, name string) ([]byte, error) {
 	info, err := fs.Stat(dir, name)
 	switch {
@@ -208,16 +211,16 @@ func (f *Folder) readManifests(m *mistakes, file string, text []byte) (places []
 			return places
 		}
 		where := fmt.Sprintf("%s: line %d", file, doc.Content[0].Line)
-		var o Object
+		var object Object
 		one, err := yaml.Marshal(&doc)
 		if err == nil { // as kubectl reads it, where "yes" is true and a date is a text
 			one, err = kubeyaml.YAMLToJSON(one)
 		}
-		switch err = cmp.Or(err, json.Unmarshal(one, &o)); {
+		switch err = cmp.Or(err, json.Unmarshal(one, &object)); {
 		case err != nil:
 			m.add(where, "this is no manifest of Kubernetes")
-		case o != nil:
-			f.Objects, places = append(f.Objects, o), append(places, where)
+		case object != nil:
+			f.Objects, places = append(f.Objects, object), append(places, where)
 		}
 	}
 }

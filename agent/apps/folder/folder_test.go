@@ -52,8 +52,8 @@ func TestCatalogue(t *testing.T) {
 		if slices.ContainsFunc(texts, func(w map[string]string) bool { return w["es"] == "" || w["ca"] == "" }) || f.Icon == "" {
 			t.Errorf("%s lacks a language, or its icon", name)
 		}
-		answers, wrong := f.Answer(nil, nil)
-		again, _ := f.Answer(nil, nil)
+		answers, wrong := f.ResolveAnswers(nil, nil)
+		again, _ := f.ResolveAnswers(nil, nil)
 		if len(wrong) > 0 || !slices.ContainsFunc(f.Questions, func(q api.AppQuestion) bool { return q.Type == "password" && answers[q.Key] != again[q.Key] }) {
 			t.Errorf("%s cannot be installed with its defaults, or gets no password of its own: %v", name, wrong)
 		}
@@ -74,7 +74,7 @@ func TestOwnHidesCatalogue(t *testing.T) {
 		t.Fatal(err)
 	}
 	shelf := Shelf{catalogue, own}
-	if f, err := shelf.Find("Gitea"); err != nil || !f.Own || f.Door().Name != "mqtt" {
+	if f, err := shelf.Find("Gitea"); err != nil || !f.Own || f.MainPort().Name != "mqtt" {
 		t.Errorf("%+v, %v", f, err)
 	}
 	if _, err := shelf.Find("../gitea"); err == nil || !strings.Contains(err.Error(), "only for adguard, ") {
@@ -148,7 +148,7 @@ func TestAsPeopleSave(t *testing.T) {
 	} {
 		f, mistakes := read("notes", fstest.MapFS{"App.YML": {Data: []byte(change(info))}, "all.yml": {Data: []byte(change(manifests))},
 			"._all.yml": {Data: []byte("\x00\x05")}, "all.yml~": {}, "README.md": {}})
-		if f == nil || f.Sum() != want.Sum() {
+		if f == nil || f.Checksum() != want.Checksum() {
 			t.Errorf("%s: %v", name, mistakes)
 		}
 	}
@@ -158,17 +158,17 @@ func TestAnswers(t *testing.T) {
 	f := &Folder{Name: "x"}
 	f.Questions = []api.AppQuestion{{Key: "USER", Type: "name", Default: "admin", Once: true}, {Key: "THE_PASSWORD", Type: "password"}, {Key: "N", Type: "number", Default: "1"},
 		{Key: "ON", Type: "bool", Default: "false"}, {Key: "SIZE", Type: "choice", Choices: []string{"Small", "Large"}, Default: "Small"}}
-	got, wrong := f.Answer(map[string]string{"user": " Ann ", "the-password": "", "N": "007", "on": "Yes", "SIZE": "large"}, nil)
+	got, wrong := f.ResolveAnswers(map[string]string{"user": " Ann ", "the-password": "", "N": "007", "on": "Yes", "SIZE": "large"}, nil)
 	if len(wrong) > 0 || got["USER"]+got["N"]+got["ON"]+got["SIZE"] != "ann7trueLarge" || len(got["THE_PASSWORD"]) != 20 {
 		t.Errorf("%v, %v", got, wrong)
 	}
-	if again, wrong := f.Answer(map[string]string{"USER": "ann"}, got); len(wrong) > 0 || again["THE_PASSWORD"] != got["THE_PASSWORD"] || again["N"] != "7" {
+	if again, wrong := f.ResolveAnswers(map[string]string{"USER": "ann"}, got); len(wrong) > 0 || again["THE_PASSWORD"] != got["THE_PASSWORD"] || again["N"] != "7" {
 		t.Errorf("the answers of before are not kept: %v, %v", again, wrong)
 	}
 	for pair, want := range map[string]string{"USER=bob": "only at its first start", "USER=-rf": "must have up to 32", "THE_PASSWORD=secret": "8 to 72", "THE_PASSWORD=two\nsecret lines": "one line",
 		"N=1.5": "whole number", "ON=perhaps": "true or false", "SIZE=\xff": "UTF-8", "SIZE=huge": "one of Small, Large", "COLOUR=red": "it asks for USER, "} {
 		key, answer, _ := strings.Cut(pair, "=")
-		if _, wrong := f.Answer(map[string]string{key: answer}, got); len(wrong) != 1 || !strings.Contains(wrong[0], want) || strings.Contains(wrong[0], "secret") {
+		if _, wrong := f.ResolveAnswers(map[string]string{key: answer}, got); len(wrong) != 1 || !strings.Contains(wrong[0], want) || strings.Contains(wrong[0], "secret") {
 			t.Errorf("%q: %q", pair, wrong)
 		}
 	}
@@ -176,12 +176,12 @@ func TestAnswers(t *testing.T) {
 
 func TestRender(t *testing.T) {
 	f, _ := readTexts(example(t))
-	sum, hostile := f.Sum(), "\"'\n- ${x} $(y) {{z}}\r\n---\nkind: Pod"
+	sum, hostile := f.Checksum(), "\"'\n- ${x} $(y) {{z}}\r\n---\nkind: Pod"
 	objects := f.Render(map[string]string{"GREETING": hostile, "PASSWORD": `a"b $c`}, plan.Address{Host: "wall", Port: 30500}, "10.0.0.5")
-	if f.Sum() != sum || len(objects) != 4 || !objects[3].Runs() {
+	if f.Checksum() != sum || len(objects) != 4 || !objects[3].IsDeployment() {
 		t.Fatalf("the folder has changed, or the Deployment is not last: %v", objects)
 	}
-	if objects[0].at("data")["GREETING"] != hostile || objects[0].at("data")["PASSWORD"] != nil || objects[1].at("data")["PASSWORD"] != base64.StdEncoding.EncodeToString([]byte(`a"b $c`)) {
+	if objects[0].ensureMap("data")["GREETING"] != hostile || objects[0].ensureMap("data")["PASSWORD"] != nil || objects[1].ensureMap("data")["PASSWORD"] != base64.StdEncoding.EncodeToString([]byte(`a"b $c`)) {
 		t.Errorf("the answers are %v", objects[:2])
 	}
 	text, _ := json.Marshal(objects)
@@ -202,7 +202,7 @@ func FuzzRead(f *testing.F) {
 			t.Fatal("want a folder, or mistakes")
 		}
 		if folder != nil {
-			answers, _ := folder.Answer(nil, nil)
+			answers, _ := folder.ResolveAnswers(nil, nil)
 			if _, err := json.Marshal(folder.Render(answers, plan.Address{}, "")); err != nil {
 				t.Fatal(err)
 			}

@@ -44,6 +44,7 @@ type info struct {
 // words is one text, or one for each language.
 type words api.Words
 
+// UnmarshalYAML accepts a map from language to text, or a single text, which counts as English.
 func (w *words) UnmarshalYAML(n *yaml.Node) error {
 	if n.Kind == yaml.ScalarNode {
 		*w = words{"en": n.Value}
@@ -69,144 +70,147 @@ const (
 // architectures has Kubernetes' names, by those that people know from Debian, Docker and uname.
 var architectures = map[string]string{"amd64": "amd64", "x86_64": "amd64", "arm64": "arm64", "aarch64": "arm64", "arm": "arm", "armhf": "arm", "armv7": "arm", "armv7l": "arm", "arm/v7": "arm"}
 
+// readInfo parses app.yaml into the folder, and adds a mistake for each invalid field.
 func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
-	var in info
+	var raw info
 	dec := yaml.NewDecoder(bytes.NewReader(text))
 	dec.KnownFields(true)
-	if err := dec.Decode(&in); err != nil && err != io.EOF {
+	if err := dec.Decode(&raw); err != nil && err != io.EOF {
 		m.addYAML(file, err)
 		return
 	}
-	need := func(key string, good bool, what string) {
+	require := func(key string, good bool, what string) {
 		if !good {
 			m.add(file, "%s: %s", key, what)
 		}
 	}
-	say := func(key string, w words) api.Words {
-		need(key, w["en"] != "", "give a text, or one for each language with at least en")
+	translations := func(key string, w words) api.Words {
+		require(key, w["en"] != "", "give a text, or one for each language with at least en")
 		for lang, text := range w {
-			need(key, len(lang) == 2 && len(text) <= maxWords && len(w) <= 8, fmt.Sprintf("a language has two letters, and its text %d bytes at most", maxWords))
+			require(key, len(lang) == 2 && len(text) <= maxWords && len(w) <= 8, fmt.Sprintf("a language has two letters, and its text %d bytes at most", maxWords))
 		}
 		return api.Words(w)
 	}
-	f.Title, f.About = say("name", in.Name), say("about", in.About)
-	f.Version, f.Licence, f.Upstream, f.Icon = in.Version, cmp.Or(in.Licence, in.License), in.Upstream, in.Icon
-	need("version", f.Version != "" && len(f.Version) <= 40, "give that of the application")
-	need("licence", f.Licence != "" && len(f.Licence) <= 80, "give its name, such as MIT")
-	need("upstream", strings.HasPrefix(f.Upstream, "http") && len(f.Upstream) <= maxWords, "give the address of the project's page")
-	need("icon", len(f.Icon) <= 1000 && strings.Trim(strings.ToLower(f.Icon), "mlhvcsqtaz+-., \n"+digits) == "", "give one SVG path of up to 1000 bytes, such as M4 4h16v16H4z")
+	f.Title, f.About = translations("name", raw.Name), translations("about", raw.About)
+	f.Version, f.Licence, f.Upstream, f.Icon = raw.Version, cmp.Or(raw.Licence, raw.License), raw.Upstream, raw.Icon
+	require("version", f.Version != "" && len(f.Version) <= 40, "give that of the application")
+	require("licence", f.Licence != "" && len(f.Licence) <= 80, "give its name, such as MIT")
+	require("upstream", strings.HasPrefix(f.Upstream, "http") && len(f.Upstream) <= maxWords, "give the address of the project's page")
+	require("icon", len(f.Icon) <= 1000 && strings.Trim(strings.ToLower(f.Icon), "mlhvcsqtaz+-., \n"+digits) == "", "give one SVG path of up to 1000 bytes, such as M4 4h16v16H4z")
 
-	need("architectures", len(in.Architectures) > 0, "name those that its images have: amd64, arm64, arm")
-	for _, name := range in.Architectures {
+	require("architectures", len(raw.Architectures) > 0, "name those that its images have: amd64, arm64, arm")
+	for _, name := range raw.Architectures {
 		arch := architectures[strings.TrimPrefix(strings.ToLower(name), "linux/")]
-		need("architectures", arch != "", fmt.Sprintf("%.20q is none of amd64, arm64, arm", name))
+		require("architectures", arch != "", fmt.Sprintf("%.20q is none of amd64, arm64, arm", name))
 		f.Architectures = append(f.Architectures, arch)
 	}
-	f.Memory = Bytes(strings.TrimSuffix(strings.ReplaceAll(in.Memory, " ", ""), "B"))
-	need("memory", f.Memory >= 1<<20, "give what must be free on its host, such as 256Mi")
+	f.Memory = ParseBytes(strings.TrimSuffix(strings.ReplaceAll(raw.Memory, " ", ""), "B"))
+	require("memory", f.Memory >= 1<<20, "give what must be free on its host, such as 256Mi")
 
-	uid, gid, _ := strings.Cut(cmp.Or(in.Data.Owner, "1000"), ":")
+	uid, gid, _ := strings.Cut(cmp.Or(raw.Data.Owner, "1000"), ":")
 	var errUID, errGID error
 	f.Data.UID, errUID = strconv.Atoi(uid)
 	f.Data.GID, errGID = strconv.Atoi(cmp.Or(gid, uid))
-	f.Data.Folders = in.Data.Folders
+	f.Data.Folders = raw.Data.Folders
 	if err := f.Data.Check(); err != nil || errUID != nil || errGID != nil {
 		m.add(file, "data: %v", cmp.Or(err, steps.ErrOwner))
 	}
-	f.Level, f.LevelWhy = strings.ToLower(cmp.Or(in.Security.Level, Restricted)), in.Security.Why
-	need("security", f.Level == Restricted || (f.Level == "baseline" || f.Level == privileged) && f.LevelWhy != "", "give level: baseline or privileged, and why")
+	f.Level, f.LevelWhy = strings.ToLower(cmp.Or(raw.Security.Level, Restricted)), raw.Security.Why
+	require("security", f.Level == Restricted || (f.Level == "baseline" || f.Level == privileged) && f.LevelWhy != "", "give level: baseline or privileged, and why")
 
-	need("questions", len(in.Questions) <= maxQuestions, fmt.Sprintf("%d are the limit", maxQuestions))
-	for _, in := range in.Questions {
+	require("questions", len(raw.Questions) <= maxQuestions, fmt.Sprintf("%d are the limit", maxQuestions))
+	for _, in := range raw.Questions {
 		key := fmt.Sprintf("the question %.40q", in.Key)
-		q := api.AppQuestion{Key: in.Key, Type: strings.ToLower(cmp.Or(in.Type, api.AskText)), Label: say(key+": label", in.Label), Choices: in.Choices, Once: in.Once}
-		need(key, q.Key != "" && len(q.Key) <= 40 && strings.Trim(q.Key, strings.ToUpper(lower)+digits+"_") == "" && !strings.HasPrefix(q.Key, "APP_"),
+		question := api.AppQuestion{Key: in.Key, Type: strings.ToLower(cmp.Or(in.Type, api.AskText)), Label: translations(key+": label", in.Label), Choices: in.Choices, Once: in.Once}
+		require(key, question.Key != "" && len(question.Key) <= 40 && strings.Trim(question.Key, strings.ToUpper(lower)+digits+"_") == "" && !strings.HasPrefix(question.Key, "APP_"),
 			"a key has capitals, digits and _, and does not begin with APP_")
-		need(key, !slices.ContainsFunc(f.Questions, func(o api.AppQuestion) bool { return o.Key == q.Key }), "it is there twice")
-		need(key, slices.Contains([]string{api.AskText, api.AskName, api.AskNumber, api.AskBool, api.AskChoice, api.AskPassword}, q.Type), "the types are text, name, number, bool, choice and password")
-		need(key, (q.Type == api.AskChoice) == (len(q.Choices) > 0), "the type choice needs choices, and no other has them")
-		need(key, q.Type != api.AskPassword || in.Default == "", "a password has no default: one is made up")
+		require(key, !slices.ContainsFunc(f.Questions, func(o api.AppQuestion) bool { return o.Key == question.Key }), "it is there twice")
+		require(key, slices.Contains([]string{api.AskText, api.AskName, api.AskNumber, api.AskBool, api.AskChoice, api.AskPassword}, question.Type), "the types are text, name, number, bool, choice and password")
+		require(key, (question.Type == api.AskChoice) == (len(question.Choices) > 0), "the type choice needs choices, and no other has them")
+		require(key, question.Type != api.AskPassword || in.Default == "", "a password has no default: one is made up")
 		if in.Default != "" {
 			var err error
-			if q.Default, err = clean(q, in.Default); err != nil {
+			if question.Default, err = normalizeAnswer(question, in.Default); err != nil {
 				m.add(file, "%s: its default %v", key, err)
 			}
 		}
-		f.Questions = append(f.Questions, q)
+		f.Questions = append(f.Questions, question)
 	}
 }
 
-// Bytes reads an amount as Kubernetes writes it; 0 = it is none.
-func Bytes(text string) int64 {
+// ParseBytes parses a Kubernetes quantity such as 256Mi. It returns 0 for invalid text.
+func ParseBytes(text string) int64 {
 	if len(text) > 20 {
 		return 0
 	}
 	return kube.Quantity(text)
 }
 
-// clean returns an answer as the application gets it. Its error does not repeat the answer, which may be secret.
-func clean(q api.AppQuestion, answer string) (string, error) {
+// normalizeAnswer validates an answer against its question's type, and returns it in canonical form. The error does
+// not repeat the answer, which may be secret.
+func normalizeAnswer(question api.AppQuestion, answer string) (string, error) {
 	word := strings.TrimSpace(answer)
 	switch {
 	case len(answer) > maxAnswer || !utf8.ValidString(answer) || strings.ContainsRune(answer, 0):
 		return "", fmt.Errorf("must be UTF-8 text of up to %d bytes", maxAnswer)
-	case q.Type == api.AskName:
+	case question.Type == api.AskName:
 		word = strings.ToLower(word)
 		if word == "" || len(word) > 32 || strings.Trim(word, lower+digits+"._-") != "" || strings.Trim(word[:1], lower+digits) != "" {
 			return "", errors.New("must have up to 32 letters from a to z, digits, or . _ - within")
 		}
 		return word, nil
-	case q.Type == api.AskNumber:
+	case question.Type == api.AskNumber:
 		n, err := strconv.ParseInt(word, 10, 64)
 		if err != nil {
 			return "", errors.New("must be a whole number")
 		}
 		return strconv.FormatInt(n, 10), nil
-	case q.Type == api.AskBool:
+	case question.Type == api.AskBool:
 		yes, ok := plaintext.Truth(word)
 		if !ok {
 			return "", errors.New("must be true or false")
 		}
 		return strconv.FormatBool(yes), nil
-	case q.Type == api.AskChoice:
-		i := slices.IndexFunc(q.Choices, func(c string) bool { return strings.EqualFold(c, word) })
+	case question.Type == api.AskChoice:
+		i := slices.IndexFunc(question.Choices, func(c string) bool { return strings.EqualFold(c, word) })
 		if i < 0 {
-			return "", errors.New("must be one of " + strings.Join(q.Choices, ", "))
+			return "", errors.New("must be one of " + strings.Join(question.Choices, ", "))
 		}
-		return q.Choices[i], nil
-	case q.Type == api.AskPassword && (len(answer) < 8 || len(answer) > 72 || strings.ContainsFunc(answer, unicode.IsControl)): // bcrypt reads 72
+		return question.Choices[i], nil
+	case question.Type == api.AskPassword && (len(answer) < 8 || len(answer) > 72 || strings.ContainsFunc(answer, unicode.IsControl)): // bcrypt reads 72
 		return "", errors.New("must have 8 to 72 bytes in one line; leave it out to have one made up")
 	}
 	return answer, nil
 }
 
-// Answer returns an answer to each question: the given one, that of before, the default, or a new password.
-func (f *Folder) Answer(given, before map[string]string) (answers map[string]string, wrong []string) {
+// ResolveAnswers returns an answer to each question: the given one, else that from before, else the default or a
+// generated password. wrong describes the invalid answers and unknown keys.
+func (f *Folder) ResolveAnswers(given, before map[string]string) (answers map[string]string, wrong []string) {
 	answers, asked := map[string]string{}, map[string]string{}
 	var keys []string
 	for key, answer := range given {
 		asked[strings.ToUpper(strings.ReplaceAll(key, "-", "_"))] = answer
 	}
-	for _, q := range f.Questions {
-		answer, has := asked[q.Key]
-		old, had := before[q.Key]
-		delete(asked, q.Key)
-		keys = append(keys, q.Key)
-		switch has = has && (answer != "" || q.Type == api.AskText); {
-		case !has && had:
-			answers[q.Key] = old
+	for _, question := range f.Questions {
+		answer, isGiven := asked[question.Key]
+		old, hadBefore := before[question.Key]
+		delete(asked, question.Key)
+		keys = append(keys, question.Key)
+		switch isGiven = isGiven && (answer != "" || question.Type == api.AskText); {
+		case !isGiven && hadBefore:
+			answers[question.Key] = old
 			continue
-		case !has && q.Type == api.AskPassword:
+		case !isGiven && question.Type == api.AskPassword:
 			answer = strings.ToLower(rand.Text()[:20])
-		case !has:
-			answer = q.Default
+		case !isGiven:
+			answer = question.Default
 		}
-		answer, err := clean(q, answer)
-		switch answers[q.Key] = answer; {
+		answer, err := normalizeAnswer(question, answer)
+		switch answers[question.Key] = answer; {
 		case err != nil:
-			wrong = append(wrong, fmt.Sprintf("the answer to %s (%s) %v", q.Key, q.Label["en"], err))
-		case q.Once && had && answer != old:
-			wrong = append(wrong, fmt.Sprintf("%s reads %s only at its first start: change that inside the application", f.Name, q.Key))
+			wrong = append(wrong, fmt.Sprintf("the answer to %s (%s) %v", question.Key, question.Label["en"], err))
+		case question.Once && hadBefore && answer != old:
+			wrong = append(wrong, fmt.Sprintf("%s reads %s only at its first start: change that inside the application", f.Name, question.Key))
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(asked)) {

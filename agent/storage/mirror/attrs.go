@@ -34,6 +34,7 @@ func ReadAttrs(f *os.File) (Attrs, error) {
 // maxXattr is the kernel's limit for a value, and for the list of names.
 const maxXattr = 64 << 10
 
+// readXattrs returns the extended attributes of an open file, except for those that belong to the host.
 func readXattrs(fd int) (map[string]string, error) {
 	n, err := unix.Flistxattr(fd, nil)
 	if errors.Is(err, unix.ENOTSUP) || err == nil && n == 0 {
@@ -66,6 +67,7 @@ func openEntry(root *os.Root, path string) (*os.File, error) {
 	return OpenIn(root, path, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOATIME, 0)
 }
 
+// attrsAt returns the metadata of a file or directory below a root.
 func attrsAt(root *os.Root, path string) (Attrs, error) {
 	f, err := openEntry(root, path)
 	if err != nil {
@@ -95,7 +97,7 @@ func (a Attrs) Apply(root *os.Root, path string) error {
 	return a.applyTime(root, path)
 }
 
-// applyTime differs from os.Chtimes in that it follows no link, and takes years after 2262.
+// applyTime sets the modification time of a path. Unlike os.Chtimes it follows no link, and takes years after 2262.
 func (a Attrs) applyTime(root *os.Root, path string) error {
 	return inParent(root, "set the time of", path, func(parent int, base string) error {
 		return setModTime(parent, base, a.ModTime)
@@ -113,6 +115,7 @@ func (a Attrs) Symlink(root *os.Root, target, path string) error {
 	return a.applyTime(root, path)
 }
 
+// applyXattrs gives an open file exactly these extended attributes, and removes its others.
 func (a Attrs) applyXattrs(fd int) error {
 	present, err := readXattrs(fd)
 	if err != nil {
@@ -143,7 +146,7 @@ func SupportsXattrs(dir string) bool {
 
 const attrsSize = 24
 
-// encode returns the same bytes for equal attributes.
+// encode serialises the attributes for [decodeAttrs]. Equal attributes give equal bytes.
 func (a Attrs) encode() []byte {
 	b := binary.BigEndian.AppendUint64(nil, uint64(a.ModTime.Unix()))
 	for _, n := range []uint32{uint32(a.ModTime.Nanosecond()), a.Mode, a.UID, a.GID} {
@@ -157,19 +160,21 @@ func (a Attrs) encode() []byte {
 	return b
 }
 
+// decodeAttrs parses the result of [Attrs.encode]: seconds, nanoseconds, mode, UID and GID, and then for each extended
+// attribute its name, a NUL, the length of its value, and the value.
 func decodeAttrs(b []byte) (Attrs, error) {
 	if len(b) < attrsSize {
 		return Attrs{}, fmt.Errorf("%w: short attributes", ErrDamaged)
 	}
-	word := binary.BigEndian.Uint32
-	modTime := time.Unix(int64(binary.BigEndian.Uint64(b)), int64(word(b[8:])))
-	a := Attrs{word(b[12:]), word(b[16:]), word(b[20:]), modTime, map[string]string{}}
+	uint32At := binary.BigEndian.Uint32
+	modTime := time.Unix(int64(binary.BigEndian.Uint64(b)), int64(uint32At(b[8:])))
+	a := Attrs{uint32At(b[12:]), uint32At(b[16:]), uint32At(b[20:]), modTime, map[string]string{}}
 	for b = b[attrsSize:]; len(b) > 0; {
 		name, rest, _ := bytes.Cut(b, []byte{0})
-		if len(rest) < 4 || word(rest) > uint32(len(rest)-4) {
+		if len(rest) < 4 || uint32At(rest) > uint32(len(rest)-4) {
 			return Attrs{}, fmt.Errorf("%w: short extended attribute", ErrDamaged)
 		}
-		end := 4 + word(rest)
+		end := 4 + uint32At(rest)
 		a.Xattrs[string(name)] = string(rest[4:end])
 		b = rest[end:]
 	}

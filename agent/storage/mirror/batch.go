@@ -34,9 +34,9 @@ var beforeChange = func() error { return nil }
 
 // batch collects changes of a mirror, and the records that undo them.
 type batch struct {
-	root   *os.Root
-	undo   string
-	number int
+	root    *os.Root
+	undoDir string
+	number  int
 
 	log     *os.File // nil = the batch has no record yet
 	writer  *bufio.Writer
@@ -45,8 +45,10 @@ type batch struct {
 	touched map[string]bool // paths whose attributes are saved
 }
 
+// openBatch begins a batch of changes to dir, which continues the undo log in the directory undo. With "" no log is
+// kept.
 func openBatch(dir, undo string) (*batch, error) {
-	b := &batch{undo: undo, touched: map[string]bool{}}
+	b := &batch{undoDir: undo, touched: map[string]bool{}}
 	var err error
 	if undo != "" {
 		if err := os.MkdirAll(filepath.Join(undo, removedDir), 0o700); err != nil {
@@ -72,6 +74,7 @@ func Batches(undo string) (last int, err error) {
 	return last, err
 }
 
+// close releases the batch's files, and discards undo records that were not committed.
 func (b *batch) close() {
 	if b.log != nil {
 		b.log.Close()
@@ -80,19 +83,23 @@ func (b *batch) close() {
 	b.root.Close()
 }
 
+// full reports whether the batch holds so much that it should be committed.
 func (b *batch) full() bool { return b.bytes >= maxBatchBytes || len(b.changes) >= maxBatchChanges }
 
+// queue adds a change that commit will make. size is the memory that it holds until then.
 func (b *batch) queue(size int, change func() error) {
 	b.changes = append(b.changes, change)
 	b.bytes += size
 }
 
-func (b *batch) save(r record) error {
-	if b.undo == "" {
+// logUndo appends a record to the batch's pending undo file, which it creates on first use. Without an undo log it
+// does nothing.
+func (b *batch) logUndo(r record) error {
+	if b.undoDir == "" {
 		return nil
 	}
 	if b.log == nil {
-		log, err := os.OpenFile(filepath.Join(b.undo, pendingBatch), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+		log, err := os.OpenFile(filepath.Join(b.undoDir, pendingBatch), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err != nil {
 			return err
 		}
@@ -102,7 +109,8 @@ func (b *batch) save(r record) error {
 	return r.writeTo(b.writer)
 }
 
-func (b *batch) saveAttrs(path string) error {
+// logAttrs writes the current attributes of a path to the undo log, once in each batch.
+func (b *batch) logAttrs(path string) error {
 	if b.touched[path] {
 		return nil
 	}
@@ -114,43 +122,45 @@ func (b *batch) saveAttrs(path string) error {
 	if err != nil {
 		return err
 	}
-	return b.save(record{kind: kindAttrs, path: path, data: attrs.encode()})
+	return b.logUndo(record{kind: kindAttrs, path: path, data: attrs.encode()})
 }
 
-// remove moves an entry into the undo log, which writes none of its data.
+// remove queues the removal of an entry. With an undo log the entry is renamed into that, so none of its data is
+// written.
 func (b *batch) remove(path string) error {
-	if err := b.saveAttrs(filepath.Dir(path)); err != nil {
+	if err := b.logAttrs(filepath.Dir(path)); err != nil {
 		return err
 	}
-	if b.undo == "" {
+	if b.undoDir == "" {
 		b.queue(0, func() error { return b.root.RemoveAll(path) })
 		return nil
 	}
 	name := strconv.FormatUint(rand.Uint64(), 36) // It stays unique when logs are merged.
 	b.queue(0, func() error {
 		return inParent(b.root, "move", path, func(parent int, base string) error {
-			return unix.Renameat(parent, base, unix.AT_FDCWD, filepath.Join(b.undo, removedDir, name))
+			return unix.Renameat(parent, base, unix.AT_FDCWD, filepath.Join(b.undoDir, removedDir, name))
 		})
 	})
-	return b.save(record{kind: kindSaved, path: path, data: []byte(name)})
+	return b.logUndo(record{kind: kindSaved, path: path, data: []byte(name)})
 }
 
-// replace creates an entry, after the one that exists is removed.
+// replace queues create, after the removal of the entry at path if one exists, and logs how to undo both.
 func (b *batch) replace(path string, exists bool, create func() error) error {
-	if err := b.saveAttrs(filepath.Dir(path)); err != nil {
+	if err := b.logAttrs(filepath.Dir(path)); err != nil {
 		return err
 	}
 	var err error
 	if exists {
 		err = b.remove(path)
 	} else {
-		err = b.save(record{kind: kindAbsent, path: path})
+		err = b.logUndo(record{kind: kindAbsent, path: path})
 	}
 	b.queue(0, create)
 	return err
 }
 
-// inParent makes a system call that os.Root lacks.
+// inParent opens the directory of a path below root, and passes its descriptor and the base name to call. That allows
+// the *at system calls which os.Root lacks. op names the action in the error.
 func inParent(root *os.Root, op, path string, call func(parent int, base string) error) error {
 	parent, err := openEntry(root, filepath.Dir(path))
 	if err != nil {
@@ -160,10 +170,10 @@ func inParent(root *os.Root, op, path string, call func(parent int, base string)
 	return pathError(op, filepath.Join(root.Name(), path), call(int(parent.Fd()), filepath.Base(path)))
 }
 
-// commit stores the records, and then makes the changes.
+// commit makes the undo records durable, and only then carries out the queued changes. The batch is empty afterwards.
 func (b *batch) commit() error {
 	if b.log != nil {
-		if err := b.publish(); err != nil {
+		if err := b.sealLog(); err != nil {
 			return err
 		}
 	}
@@ -180,25 +190,26 @@ func (b *batch) commit() error {
 	return nil
 }
 
-func (b *batch) publish() error {
-	if err := b.save(record{kind: kindPass}); err != nil {
+// sealLog ends the pending undo file, syncs it, and renames it to the batch's number.
+func (b *batch) sealLog() error {
+	if err := b.logUndo(record{kind: kindPass}); err != nil {
 		return err
 	}
 	if err := b.writer.Flush(); err != nil {
 		return err
 	}
 	// The records describe the result of the earlier batches, so that has to be on the disk, too.
-	if err := Flush(b.undo); err != nil {
+	if err := Flush(b.undoDir); err != nil {
 		return err
 	}
 	if err := b.log.Sync(); err != nil {
 		return err
 	}
-	if err := os.Rename(b.log.Name(), filepath.Join(b.undo, strconv.Itoa(b.number))); err != nil {
+	if err := os.Rename(b.log.Name(), filepath.Join(b.undoDir, strconv.Itoa(b.number))); err != nil {
 		return err
 	}
 	b.log.Close()
 	b.log = nil
 	b.number++
-	return durable.Sync(b.undo)
+	return durable.Sync(b.undoDir)
 }

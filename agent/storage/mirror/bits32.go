@@ -20,7 +20,8 @@ func OpenIn(root *os.Root, path string, flag int, mode os.FileMode) (*os.File, e
 	return root.OpenFile(path, flag|unix.O_LARGEFILE, mode)
 }
 
-// modTime returns that of an entry whose status is st. With the name "" the entry is dir itself.
+// modTime returns the modification time of the entry name in dir, whose status is st; with the name "" of dir itself.
+// On 32-bit hosts it uses statx, since st cannot hold years after 2038.
 func modTime(dir int, name string, st *unix.Stat_t) time.Time {
 	var x unix.Statx_t
 	if shortTimes && unix.Statx(dir, name, unix.AT_EMPTY_PATH|unix.AT_SYMLINK_NOFOLLOW, unix.STATX_MTIME, &x) == nil {
@@ -29,10 +30,11 @@ func modTime(dir int, name string, st *unix.Stat_t) time.Time {
 	return time.Unix(st.Mtim.Unix())
 }
 
-// ModTime returns that of the entry.
+// ModTime returns the entry's modification time.
 func (e *Entry) ModTime() time.Time { return modTime(e.parent, e.name, &e.Stat) }
 
-// setModTime follows no link. An older kernel on a 32-bit host turns a time after 2038 into 1970.
+// setModTime sets the modification time of the entry name in dir, and follows no link. A time that does not fit a
+// 32-bit timespec takes the 64-bit system call; a kernel without that sets 1970.
 func setModTime(dir int, name string, t time.Time) error {
 	short, err := unix.TimeToTimespec(t)
 	if err != nil {

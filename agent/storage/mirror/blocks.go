@@ -33,6 +33,7 @@ func blockSize(size int64) int {
 	return block
 }
 
+// isZero reports whether all bytes are zero.
 func isZero(b []byte) bool {
 	for ; len(b) > pageSize; b = b[pageSize:] {
 		if !bytes.Equal(b[:pageSize], zeroPage[:]) {
@@ -94,20 +95,21 @@ func nextData(f *os.File, offset int64) int64 {
 	return next
 }
 
-// summer computes the checksums of blocks, and that of a hole only once.
-type summer struct {
-	size int
-	zero uint64
+// blockHasher computes the checksums of blocks, and that of a hole only once.
+type blockHasher struct {
+	holeSize int
+	holeSum  uint64
 }
 
-func (s *summer) sum(block []byte, hole bool) uint64 {
+// sum returns the checksum of a block. That of a hole, which is all zeros, is cached.
+func (h *blockHasher) sum(block []byte, hole bool) uint64 {
 	if !hole {
 		return xxhash.Sum64(block)
 	}
-	if s.size != len(block) {
-		s.size, s.zero = len(block), xxhash.Sum64(block)
+	if h.holeSize != len(block) {
+		h.holeSize, h.holeSum = len(block), xxhash.Sum64(block)
 	}
-	return s.zero
+	return h.holeSum
 }
 
 // writeData writes the pages of a chunk that are not zero.
@@ -158,6 +160,7 @@ func WriteSparse(ctx context.Context, f *os.File, r io.Reader, size int64) error
 	return f.Truncate(size)
 }
 
+// writeAt writes data at an offset into an existing file below root.
 func writeAt(root *os.Root, path string, data []byte, offset int64) error {
 	f, err := OpenIn(root, path, os.O_WRONLY, 0)
 	if err != nil {

@@ -54,6 +54,7 @@ func CanMerge(older, newer string) bool {
 	})
 }
 
+// move renames a file. Tests can cut the power before it.
 func move(from, to string) error {
 	if err := beforeChange(); err != nil {
 		return err
@@ -65,7 +66,7 @@ func move(from, to string) error {
 // too, and files that have come and gone. The log can be used at any moment.
 func Compact(ctx context.Context, undo string) error {
 	last, err := Batches(undo)
-	c := compactor{undo: undo, pages: map[string]*big.Int{}, replaced: map[string]bool{}}
+	c := compactor{undo: undo, pages: map[string]*big.Int{}, deleted: map[string]bool{}}
 	for n := 1; n <= last && err == nil; n++ {
 		err = errors.Join(ctx.Err(), c.compact(filepath.Join(undo, strconv.Itoa(n))))
 	}
@@ -74,20 +75,21 @@ func Compact(ctx context.Context, undo string) error {
 
 // compactor knows what the earlier batches restore. They are replayed last, so they have the last word.
 type compactor struct {
-	undo     string
-	pages    map[string]*big.Int // by path, a bit for each page that is overwritten
-	replaced map[string]bool     // paths that are removed or replaced, with all below them
+	undo    string
+	pages   map[string]*big.Int // by path, a bit for each page that is overwritten
+	deleted map[string]bool     // paths that are removed or replaced, with all below them
 }
 
-// compact rewrites a batch if that halves it, and so writes less than it frees.
+// compact drops from one batch file what earlier batches make needless, and then notes what this one restores. It
+// rewrites the file only if that halves it, and so writes less than it frees.
 func (c *compactor) compact(batch string) error {
 	var total, needless int
 	var gone []string
 	err := eachRecord(batch, func(rec record) error {
 		total += len(rec.data)
-		if c.overwrites(rec) {
+		if c.isRedundant(rec) {
 			needless += len(rec.data)
-		} else if rec.kind == kindSaved && c.replaces(rec.path) {
+		} else if rec.kind == kindSaved && c.isDeleted(rec.path) {
 			gone = append(gone, filepath.Base(string(rec.data)))
 		}
 		return nil
@@ -96,7 +98,7 @@ func (c *compactor) compact(batch string) error {
 		err = c.rewrite(batch)
 	}
 	for _, name := range gone {
-		err = errors.Join(err, c.empty(filepath.Join(c.undo, removedDir, name)))
+		err = errors.Join(err, c.truncateFiles(filepath.Join(c.undo, removedDir, name)))
 	}
 	if err != nil {
 		return err
@@ -104,17 +106,20 @@ func (c *compactor) compact(batch string) error {
 	return eachRecord(batch, c.note)
 }
 
-func (c *compactor) replaces(path string) bool {
+// isDeleted reports whether replaying the earlier batches deletes a path, or a directory above it.
+func (c *compactor) isDeleted(path string) bool {
 	for ; path != "."; path = filepath.Dir(path) {
-		if c.replaced[path] {
+		if c.deleted[path] {
 			return true
 		}
 	}
 	return false
 }
 
-func (c *compactor) overwrites(rec record) bool {
-	if rec.kind != kindData || c.replaces(rec.path) {
+// isRedundant reports whether a record has file data that replaying the earlier batches deletes or overwrites
+// completely.
+func (c *compactor) isRedundant(rec record) bool {
+	if rec.kind != kindData || c.isDeleted(rec.path) {
 		return rec.kind == kindData
 	}
 	pages := c.pages[rec.path]
@@ -129,10 +134,11 @@ func (c *compactor) overwrites(rec record) bool {
 // maxNotedPages bounds the memory for one file to 4 MB.
 const maxNotedPages = 32 << 20
 
+// note remembers which path an undo record deletes, or which whole pages it overwrites.
 func (c *compactor) note(rec record) error {
 	switch rec.kind {
 	case kindAbsent:
-		c.replaced[rec.path] = true
+		c.deleted[rec.path] = true
 	case kindData:
 		if c.pages[rec.path] == nil {
 			c.pages[rec.path] = new(big.Int)
@@ -145,9 +151,9 @@ func (c *compactor) note(rec record) error {
 	return nil
 }
 
-// empty frees the content of a removed file. The entry stays, since the records of earlier batches expect its type. A
-// file with other names is still needed under those.
-func (c *compactor) empty(path string) error {
+// truncateFiles frees the content of the files at or below a path in the undo log. The entries stay, since earlier
+// batches expect their types. A file with other hard links is still needed, and is skipped.
+func (c *compactor) truncateFiles(path string) error {
 	return filepath.WalkDir(path, func(path string, e fs.DirEntry, err error) error {
 		var st unix.Stat_t
 		if err != nil || !e.Type().IsRegular() || unix.Lstat(path, &st) != nil || st.Nlink > 1 {
@@ -157,6 +163,7 @@ func (c *compactor) empty(path string) error {
 	})
 }
 
+// rewrite atomically replaces a batch file by one without its redundant records.
 func (c *compactor) rewrite(batch string) error {
 	f, err := os.OpenFile(filepath.Join(c.undo, pendingBatch), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -165,7 +172,7 @@ func (c *compactor) rewrite(batch string) error {
 	defer f.Close()
 	out := bufio.NewWriterSize(f, chunkSize)
 	err = eachRecord(batch, func(rec record) error {
-		if c.overwrites(rec) {
+		if c.isRedundant(rec) {
 			return nil
 		}
 		return rec.writeTo(out)

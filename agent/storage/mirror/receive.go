@@ -55,7 +55,8 @@ type openFile struct {
 	changed bool
 }
 
-// Receive takes what [Send] sends. When it returns without an error, the mirror is on the disk.
+// Receive applies the records from [Send] to the target directory. When it returns without an error, the mirror is on
+// the disk.
 func Receive(ctx context.Context, conn io.ReadWriter, t Target) (Received, error) {
 	b, err := openBatch(t.Dir, t.Undo)
 	if err != nil {
@@ -88,8 +89,10 @@ func Receive(ctx context.Context, conn io.ReadWriter, t Target) (Received, error
 	return Received{}, ctx.Err()
 }
 
+// respond sends a record to the sender.
 func (r *receiver) respond(rec record) error { return connectionError(rec.writeTo(r.conn)) }
 
+// finish commits the last changes, flushes them to the disk, and confirms that to the sender.
 func (r *receiver) finish() error {
 	if err := r.batch.commit(); err != nil {
 		return err
@@ -100,6 +103,7 @@ func (r *receiver) finish() error {
 	return r.respond(record{kind: kindPass})
 }
 
+// handle validates one record from the sender, and passes it to the handler of its kind.
 func (r *receiver) handle(rec record) error {
 	if rec.kind == kindPass {
 		clear(r.claimed)
@@ -109,7 +113,7 @@ func (r *receiver) handle(rec record) error {
 		return fmt.Errorf("%w: invalid path or size", ErrDamaged)
 	}
 	if rec.kind == kindData {
-		return r.data(rec)
+		return r.handleData(rec)
 	}
 	present, err := r.batch.root.Lstat(rec.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -117,32 +121,34 @@ func (r *receiver) handle(rec record) error {
 	}
 	switch rec.kind {
 	case kindDir:
-		return r.directory(rec, present)
+		return r.handleDir(rec, present)
 	case kindAsk:
 		return r.sendSums(rec, present)
 	case kindFile:
 		return r.beginFile(rec, present)
 	case kindAttrs:
-		return r.attrs(rec, present)
+		return r.handleAttrs(rec, present)
 	case kindSymlink:
-		return r.symlink(rec, present)
+		return r.handleSymlink(rec, present)
 	case kindLink:
-		return r.link(rec, present)
+		return r.handleHardLink(rec, present)
 	}
 	return fmt.Errorf("%w: unknown kind %q", ErrDamaged, rec.kind)
 }
 
-// create makes a new file or directory. What it replaces goes at once, so that later records are not compared with it.
-func (r *receiver) create(path string, present fs.FileInfo, create func() error) error {
-	if err := r.batch.replace(path, present != nil, create); err != nil || present == nil {
+// create queues the creation of a file or directory. If that replaces an existing entry it commits at once, so that
+// later records are not compared with the old one.
+func (r *receiver) create(path string, existing fs.FileInfo, create func() error) error {
+	if err := r.batch.replace(path, existing != nil, create); err != nil || existing == nil {
 		return err
 	}
 	return r.batch.commit()
 }
 
-func (r *receiver) directory(rec record, present fs.FileInfo) error {
-	if present == nil || !present.IsDir() {
-		return r.create(rec.path, present, func() error { return r.batch.root.Mkdir(rec.path, 0o700) })
+// handleDir creates a directory, or removes from the existing one the entries that the record does not list.
+func (r *receiver) handleDir(rec record, existing fs.FileInfo) error {
+	if existing == nil || !existing.IsDir() {
+		return r.create(rec.path, existing, func() error { return r.batch.root.Mkdir(rec.path, 0o700) })
 	}
 	dir, err := openEntry(r.batch.root, rec.path)
 	if err != nil {
@@ -165,30 +171,33 @@ func (r *receiver) directory(rec record, present fs.FileInfo) error {
 	return nil
 }
 
-func (r *receiver) symlink(rec record, present fs.FileInfo) error {
+// handleSymlink creates a symbolic link, unless one with the same target, owner and time exists.
+func (r *receiver) handleSymlink(rec record, existing fs.FileInfo) error {
 	attrs, err := decodeAttrs(rec.data[:min(len(rec.data), attrsSize)])
 	if err != nil {
 		return err
 	}
 	target := string(rec.data[attrsSize:])
-	if now, err := r.batch.root.Readlink(rec.path); err == nil && present != nil && now == target {
-		if st := present.Sys().(*syscall.Stat_t); st.Uid == attrs.UID && st.Gid == attrs.GID && present.ModTime().Equal(attrs.ModTime) {
+	if now, err := r.batch.root.Readlink(rec.path); err == nil && existing != nil && now == target {
+		if st := existing.Sys().(*syscall.Stat_t); st.Uid == attrs.UID && st.Gid == attrs.GID && existing.ModTime().Equal(attrs.ModTime) {
 			return nil
 		}
 	}
-	return r.batch.replace(rec.path, present != nil, func() error { return attrs.Symlink(r.batch.root, target, rec.path) })
+	return r.batch.replace(rec.path, existing != nil, func() error { return attrs.Symlink(r.batch.root, target, rec.path) })
 }
 
-func (r *receiver) link(rec record, present fs.FileInfo) error {
+// handleHardLink makes the record's path a hard link to the path in its data, unless it is one already.
+func (r *receiver) handleHardLink(rec record, existing fs.FileInfo) error {
 	first := string(rec.data)
-	if info, err := r.batch.root.Lstat(first); err == nil && present != nil && os.SameFile(info, present) {
+	if info, err := r.batch.root.Lstat(first); err == nil && existing != nil && os.SameFile(info, existing) {
 		return nil
 	}
-	return r.batch.replace(rec.path, present != nil, func() error { return r.batch.root.Link(first, rec.path) })
+	return r.batch.replace(rec.path, existing != nil, func() error { return r.batch.root.Link(first, rec.path) })
 }
 
-func (r *receiver) sendSums(rec record, present fs.FileInfo) error {
-	if present == nil || !present.Mode().IsRegular() {
+// sendSums answers the sender with a checksum of each block of the mirror's file, or with none if that is missing.
+func (r *receiver) sendSums(rec record, existing fs.FileInfo) error {
+	if existing == nil || !existing.Mode().IsRegular() {
 		return r.respond(record{kind: kindSums})
 	}
 	f, err := openEntry(r.batch.root, rec.path)
@@ -196,15 +205,15 @@ func (r *receiver) sendSums(rec record, present fs.FileInfo) error {
 		return err
 	}
 	defer f.Close()
-	if r.target.TrustTimes && present.Size() == rec.number {
+	if r.target.TrustTimes && existing.Size() == rec.number {
 		if attrs, err := ReadAttrs(f); err == nil && bytes.Equal(attrs.encode(), rec.data) {
 			return r.respond(record{kind: kindSums, number: 1})
 		}
 	}
 	var sums []uint64
-	var blocks summer
+	var blocks blockHasher
 	block := blockSize(rec.number)
-	err = eachChunk(r.ctx, f, 0, min(present.Size(), rec.number), block, func(_ int64, chunk []byte, hole bool) error {
+	err = eachChunk(r.ctx, f, 0, min(existing.Size(), rec.number), block, func(_ int64, chunk []byte, hole bool) error {
 		for b := range slices.Chunk(chunk, block) {
 			sums = append(sums, blocks.sum(b, hole))
 		}
@@ -216,6 +225,7 @@ func (r *receiver) sendSums(rec record, present fs.FileInfo) error {
 	return r.respond(record{kind: kindSums, data: encodeSums(sums)})
 }
 
+// closeFile closes and forgets the file whose data was arriving.
 func (r *receiver) closeFile() {
 	if r.file.old != nil {
 		r.file.old.Close()
@@ -223,18 +233,20 @@ func (r *receiver) closeFile() {
 	r.file = openFile{}
 }
 
-func (r *receiver) beginFile(rec record, present fs.FileInfo) error {
+// beginFile prepares for the data of a file: it creates the file, or opens the existing one and gives it the new size.
+// What a truncation cuts off goes into the undo log.
+func (r *receiver) beginFile(rec record, existing fs.FileInfo) error {
 	r.closeFile()
 	path, size := rec.path, rec.number
-	if present == nil || !present.Mode().IsRegular() {
+	if existing == nil || !existing.Mode().IsRegular() {
 		r.file = openFile{path: path, size: size, changed: true}
-		return r.create(path, present, func() error { return resize(r.batch.root, path, size, os.O_CREATE|os.O_EXCL) })
+		return r.create(path, existing, func() error { return resize(r.batch.root, path, size, os.O_CREATE|os.O_EXCL) })
 	}
 	old, err := openEntry(r.batch.root, path)
 	if err != nil {
 		return err
 	}
-	st := present.Sys().(*syscall.Stat_t)
+	st := existing.Sys().(*syscall.Stat_t)
 	r.file = openFile{path: path, size: size, old: old, oldSize: st.Size, shared: st.Nlink > 1}
 	separate := r.file.shared && r.claimed[st.Ino] // The source has two files where the mirror has two names of one.
 	if r.file.shared {
@@ -246,7 +258,7 @@ func (r *receiver) beginFile(rec record, present fs.FileInfo) error {
 	if err := r.changeFile(); err != nil {
 		return err
 	}
-	if err := r.batch.save(record{kind: kindFile, path: path, number: st.Size}); err != nil {
+	if err := r.batch.logUndo(record{kind: kindFile, path: path, number: st.Size}); err != nil {
 		return err
 	}
 	r.batch.queue(0, func() error { return resize(r.batch.root, path, size, 0) })
@@ -254,12 +266,12 @@ func (r *receiver) beginFile(rec record, present fs.FileInfo) error {
 		if hole || isZero(chunk) {
 			return nil
 		}
-		return r.batch.save(record{kindData, path, offset, chunk})
+		return r.batch.logUndo(record{kindData, path, offset, chunk})
 	})
 }
 
-// changeFile prepares the first change of the open file. One with other names is replaced by a copy: they may belong
-// to older generations.
+// changeFile prepares the first change of the open file, by logging its attributes. A file with other hard links is
+// replaced by a copy instead, since those may belong to older generations.
 func (r *receiver) changeFile() error {
 	f := &r.file
 	if f.changed {
@@ -267,7 +279,7 @@ func (r *receiver) changeFile() error {
 	}
 	f.changed = true
 	if !f.shared {
-		return r.batch.saveAttrs(f.path)
+		return r.batch.logAttrs(f.path)
 	}
 	if err := r.batch.replace(f.path, true, func() error { return copyFile(r.ctx, r.batch.root, f.path, f.old, f.oldSize) }); err != nil {
 		return err
@@ -275,7 +287,8 @@ func (r *receiver) changeFile() error {
 	return r.batch.commit()
 }
 
-func (r *receiver) data(rec record) error {
+// handleData queues writes for the pages of a record that differ from the open file, and logs their old content.
+func (r *receiver) handleData(rec record) error {
 	f := &r.file
 	if rec.path != f.path || rec.number+int64(len(rec.data)) > f.size {
 		return fmt.Errorf("%w: data outside of its file", ErrDamaged)
@@ -296,18 +309,20 @@ func (r *receiver) data(rec record) error {
 		if offset >= f.oldSize || f.shared {
 			return nil
 		}
-		return r.batch.save(record{kindData, path, offset, old[from:min(int64(to), f.oldSize-rec.number)]})
+		return r.batch.logUndo(record{kindData, path, offset, old[from:min(int64(to), f.oldSize-rec.number)]})
 	})
 }
 
-func (r *receiver) attrs(rec record, present fs.FileInfo) error {
+// handleAttrs ends a file or directory by giving it the record's attributes. It skips an untouched entry that has them
+// already.
+func (r *receiver) handleAttrs(rec record, existing fs.FileInfo) error {
 	defer r.closeFile()
 	attrs, err := decodeAttrs(rec.data)
 	if err != nil {
 		return err
 	}
 	isFile := rec.path == r.file.path
-	if present != nil && !(isFile && r.file.changed) && !r.batch.touched[rec.path] {
+	if existing != nil && !(isFile && r.file.changed) && !r.batch.touched[rec.path] {
 		now, err := attrsAt(r.batch.root, rec.path)
 		if err != nil || bytes.Equal(now.encode(), rec.data) {
 			return err
@@ -316,7 +331,7 @@ func (r *receiver) attrs(rec record, present fs.FileInfo) error {
 	if isFile {
 		err = r.changeFile()
 	} else {
-		err = r.batch.saveAttrs(rec.path)
+		err = r.batch.logAttrs(rec.path)
 	}
 	r.batch.queue(len(rec.data), func() error { return attrs.Apply(r.batch.root, rec.path) })
 	return err

@@ -53,6 +53,8 @@ type record struct {
 	data   []byte
 }
 
+// appendTo appends the encoded record to b: kind, length of the path, number, length of the data, path, data, and a
+// CRC of all that.
 func (r record) appendTo(b []byte) []byte {
 	start := len(b)
 	b = append(b, byte(r.kind))
@@ -64,11 +66,14 @@ func (r record) appendTo(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b[start:]))
 }
 
+// writeTo writes the encoded record in a single call.
 func (r record) writeTo(w io.Writer) error {
 	_, err := w.Write(r.appendTo(nil))
 	return err
 }
 
+// readRecord reads what [record.appendTo] has encoded. It fails with [ErrDamaged] for an oversized record, a wrong
+// checksum, or a path that leaves the tree.
 func readRecord(r io.Reader) (record, error) {
 	var header [headerSize]byte
 	if _, err := io.ReadFull(r, header[:]); err != nil {
@@ -103,6 +108,7 @@ func expect(r io.Reader, want kind) (record, error) {
 	return rec, err
 }
 
+// encodeSums serialises checksums, in 8 big-endian bytes each.
 func encodeSums(sums []uint64) []byte {
 	b := make([]byte, 0, 8*len(sums))
 	for _, sum := range sums {
@@ -111,6 +117,7 @@ func encodeSums(sums []uint64) []byte {
 	return b
 }
 
+// decodeSums parses the result of [encodeSums].
 func decodeSums(b []byte) []uint64 {
 	sums := make([]uint64, len(b)/8)
 	for i := range sums {
@@ -119,6 +126,7 @@ func decodeSums(b []byte) []uint64 {
 	return sums
 }
 
+// pathError adds an operation and a path to an error. It returns nil for nil.
 func pathError(op, path string, err error) error {
 	if err == nil {
 		return nil

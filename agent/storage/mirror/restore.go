@@ -120,7 +120,8 @@ func eachRecord(batch string, use func(record) error) error {
 	}
 }
 
-// undoRecord passes over a path that somebody has deleted from the mirror, so that all others are still restored.
+// undoRecord applies one record of an undo log; bringBack puts a removed entry at its path again. A path that somebody
+// has deleted from the mirror is skipped, so that all others are still restored.
 func undoRecord(ctx context.Context, root *os.Root, undo string, rec record, bringBack func(from, path string) error) error {
 	err := errors.Join(ctx.Err(), beforeChange())
 	if err != nil {
@@ -155,13 +156,14 @@ func undoRecord(ctx context.Context, root *os.Root, undo string, rec record, bri
 	return err
 }
 
-// copier copies trees into a root. Names of one file stay that, also across trees.
+// copier copies trees into a root. It preserves hard links, also between trees.
 type copier struct {
 	ctx   context.Context
 	root  *os.Root
 	links string // has a further name of each copy of a file with several, by the inode of the original
 }
 
+// copyTree copies a file or directory, with all below it and all attributes, to a path in the root.
 func (c copier) copyTree(from, to string) error {
 	return Walk(c.ctx, from, func(e *Entry) error {
 		return c.copyEntry(e, filepath.Join(to, e.Path))
@@ -174,6 +176,8 @@ func (c copier) copyTree(from, to string) error {
 	})
 }
 
+// copyEntry copies one directory, symbolic link or file to a path in the root. A file with several hard links is
+// copied once and registered by inode in c.links, from where its other names are linked.
 func (c copier) copyEntry(e *Entry, path string) error {
 	if e.IsDir() {
 		return c.root.MkdirAll(path, 0o700)

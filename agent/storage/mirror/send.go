@@ -112,6 +112,8 @@ func Send(ctx context.Context, conn io.ReadWriter, dir, boot string, p Pauser) (
 	return s.pass.Sent, inconsistent
 }
 
+// livePasses sends the changes while the source is in use. It repeats that until a pass is quick, or hardly faster
+// than the one before, so that little is left for the pause.
 func (s *sender) livePasses() error {
 	var previous time.Duration
 	for n := 1; ; n++ {
@@ -120,7 +122,7 @@ func (s *sender) livePasses() error {
 		if err := Flush(s.dir); err != nil {
 			return err
 		}
-		if err := s.walk(); err != nil {
+		if err := s.sendPass(); err != nil {
 			return err
 		}
 		if err := s.flush(); err != nil {
@@ -134,7 +136,8 @@ func (s *sender) livePasses() error {
 	}
 }
 
-// pausedPass makes the last pass. What proves it consistent is that no entry has changed since the pause began.
+// pausedPass pauses the writers, and sends the last changes. inconsistent tells why the result is not a snapshot: the
+// pause failed, or an entry changed in it. err is a failure of the transfer.
 func (s *sender) pausedPass(p Pauser) (inconsistent, err error) {
 	if p != nil {
 		if err := p.Pause(s.ctx); err != nil {
@@ -142,7 +145,7 @@ func (s *sender) pausedPass(p Pauser) (inconsistent, err error) {
 		}
 	}
 	s.pausedAt = nextTick()
-	err = s.walk()
+	err = s.sendPass()
 	if p != nil {
 		inconsistent = p.Resume(s.pass.read)
 	}
@@ -179,7 +182,8 @@ func changedSince(e *Entry, since time.Time) bool {
 	return !changed.Before(since) && !changed.After(kernelTime(unix.CLOCK_REALTIME))
 }
 
-func (s *sender) walk() error {
+// sendPass walks through the source once, and sends what has changed since the last pass.
+func (s *sender) sendPass() error {
 	s.last = s.pass
 	s.pass = &pass{Sent: Sent{Settled: true}, sums: map[string]fileSums{}, firstName: map[Inode]string{},
 		resent: map[Inode]bool{}, dirty: map[string]bool{}, read: map[uint64]string{}}
@@ -190,6 +194,8 @@ func (s *sender) walk() error {
 	return s.send(record{kind: kindPass})
 }
 
+// enter sends an entry unless the receiver has it already, which its stamp (a hash of its inode's metadata) tells. It
+// keeps the stamp for the next pass only if any later write is sure to change it.
 func (s *sender) enter(e *Entry) error {
 	p := s.pass
 	stamp, firstName := hashOf(s.boot, int64(e.stamp())), ""
@@ -222,8 +228,9 @@ func (s *sender) enter(e *Entry) error {
 	return nil
 }
 
+// leave sends the attributes of a directory after its entries, if it or one of them was sent.
 func (s *sender) leave(e *Entry) error {
-	s.checkUnchanged(e)
+	s.noteIfTorn(e)
 	if !s.pass.dirty[e.Path] {
 		return nil
 	}
@@ -235,14 +242,16 @@ func (s *sender) leave(e *Entry) error {
 	return s.send(record{kind: kindAttrs, path: e.Path, data: attrs.encode()})
 }
 
-func (s *sender) checkUnchanged(e *Entry) {
+// noteIfTorn remembers the first entry that has changed during the pause, which makes the copy inconsistent.
+func (s *sender) noteIfTorn(e *Entry) {
 	if !s.pausedAt.IsZero() && s.pass.torn == "" && (changedSince(e, s.pausedAt) || !e.unchanged()) {
 		s.pass.torn = e.Path
 	}
 }
 
+// sendEntry sends a directory, file or link. firstName is the path under which the same file was already sent, or "".
 func (s *sender) sendEntry(e *Entry, firstName string) error {
-	defer s.checkUnchanged(e)
+	defer s.noteIfTorn(e)
 	s.pass.dirty[filepath.Dir(e.Path)] = true
 	switch {
 	case e.IsDir():
@@ -260,6 +269,7 @@ func (s *sender) sendEntry(e *Entry, firstName string) error {
 	return s.send(record{kind: kindSymlink, path: e.Path, data: append(e.symlinkAttrs().encode(), target...)})
 }
 
+// sendFile sends a file's size, the blocks that the receiver lacks, and its attributes.
 func (s *sender) sendFile(e *Entry) error {
 	if e.Stat.Size > maxFileSize {
 		return pathError("copy", e.Path, unix.EFBIG)
@@ -293,7 +303,8 @@ func (s *sender) sendFile(e *Entry) error {
 	return s.send(record{kind: kindAttrs, path: e.Path, data: attrs.encode()})
 }
 
-// remoteSums returns the checksums of the receiver's file; nil if sending all of it is cheaper than asking.
+// remoteSums returns the block checksums of the receiver's file, from the last pass or by asking; nil if sending the
+// whole file is cheaper. equal means that the receiver needs none of it.
 func (s *sender) remoteSums(e *Entry, attrs Attrs) (sums []uint64, equal bool, err error) {
 	size := e.Stat.Size
 	if cached := s.last.sums[e.Path]; cached.block == blockSize(size) {
@@ -307,10 +318,12 @@ func (s *sender) remoteSums(e *Entry, attrs Attrs) (sums []uint64, equal bool, e
 	return decodeSums(response.data), response.number == 1, err
 }
 
+// sendBlocks sends the blocks of a file whose checksums differ from theirs, the receiver's; all blocks if theirs is
+// nil. It may cache the new checksums for the next pass.
 func (s *sender) sendBlocks(f *os.File, e *Entry, theirs []uint64) error {
 	block := blockSize(e.Stat.Size)
 	ours := make([]uint64, 0, e.Stat.Size/int64(block)+1)
-	var sums summer
+	var sums blockHasher
 	err := eachChunk(s.ctx, f, 0, e.Stat.Size, block, func(offset int64, chunk []byte, hole bool) error {
 		differs := func(from, to int) bool {
 			i := len(ours)
@@ -331,6 +344,7 @@ func (s *sender) sendBlocks(f *os.File, e *Entry, theirs []uint64) error {
 	return err
 }
 
+// cacheSums keeps a file's checksums for the next pass, if the cache has room.
 func (s *sender) cacheSums(path string, f fileSums) {
 	if f.sums != nil && s.pass.cachedSums+len(f.sums) <= maxCachedSums {
 		s.pass.sums[path] = f
@@ -338,6 +352,8 @@ func (s *sender) cacheSums(path string, f fileSums) {
 	}
 }
 
+// send buffers a record, and flushes a full buffer. During the pause the buffer is larger, so that the writers do not
+// wait for the network.
 func (s *sender) send(r record) error {
 	s.out = r.appendTo(s.out)
 	if len(s.out) < chunkSize || !s.pausedAt.IsZero() && len(s.out) < pausedBuffer {
@@ -346,6 +362,7 @@ func (s *sender) send(r record) error {
 	return s.flush()
 }
 
+// flush writes the buffered records to the connection.
 func (s *sender) flush() error {
 	if len(s.out) == 0 {
 		return nil
@@ -364,6 +381,7 @@ func (s *sender) receive(want kind) (record, error) {
 	return r, connectionError(err)
 }
 
+// connectionError marks an I/O error as [ErrConnection]. It returns nil and [ErrDamaged] as they are.
 func connectionError(err error) error {
 	if err == nil || errors.Is(err, ErrDamaged) {
 		return err

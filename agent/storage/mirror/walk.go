@@ -37,13 +37,15 @@ func (e *Entry) IsSymlink() bool { return e.Stat.Mode&unix.S_IFMT == unix.S_IFLN
 // Inode identifies a file that may have several names.
 type Inode struct{ device, number uint64 }
 
-// Inode returns that of the entry.
+// Inode returns the entry's device and inode number.
 func (e *Entry) Inode() Inode { return Inode{e.Stat.Dev, e.Stat.Ino} }
 
 // errVanished means that an entry was deleted or replaced after it was found.
 var errVanished = errors.New("the entry has vanished")
 
-func (e *Entry) failure(op string, err error) error {
+// wrapError returns errVanished if an error means that the entry was deleted or replaced during the walk. Otherwise it
+// adds the operation and the path.
+func (e *Entry) wrapError(op string, err error) error {
 	if slices.Contains([]error{unix.ENOENT, unix.ELOOP, unix.ENXIO}, err) && e.Path != "." {
 		return errVanished
 	}
@@ -54,7 +56,7 @@ func (e *Entry) failure(op string, err error) error {
 func (e *Entry) Open() (*os.File, error) {
 	fd, err := unix.Openat(e.parent, e.name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOATIME|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, e.failure("open", err)
+		return nil, e.wrapError("open", err)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil || st.Mode&unix.S_IFMT != e.Stat.Mode&unix.S_IFMT {
@@ -74,11 +76,12 @@ func (e *Entry) Attrs() (Attrs, error) {
 	return ReadAttrs(f)
 }
 
+// symlinkAttrs returns the attributes that a symbolic link has: its owner and time.
 func (e *Entry) symlinkAttrs() Attrs {
 	return Attrs{UID: e.Stat.Uid, GID: e.Stat.Gid, ModTime: e.ModTime()}
 }
 
-// Target returns that of a symbolic link.
+// Target returns the target of a symbolic link.
 func (e *Entry) Target() (string, error) {
 	buf := make([]byte, maxPath)
 	n, err := unix.Readlinkat(e.parent, e.name, buf)
@@ -86,7 +89,7 @@ func (e *Entry) Target() (string, error) {
 		return "", errVanished
 	}
 	if err != nil {
-		return "", e.failure("read the link", err)
+		return "", e.wrapError("read the link", err)
 	}
 	return string(buf[:n]), nil
 }
@@ -98,11 +101,13 @@ func (e *Entry) unchanged() bool {
 	return err == nil && st.Ino == e.Stat.Ino && st.Ctim == e.Stat.Ctim && st.Size == e.Stat.Size
 }
 
-// stamp changes whenever the entry does. It rests on the inode's change time, which no program can set.
+// stamp returns a hash that changes whenever the entry does. It includes the inode's change time, which no program can
+// set.
 func (e *Entry) stamp() uint64 {
 	return hashOf(e.Path, int64(e.Stat.Ino), e.Stat.Size, e.Stat.Mtim.Nano(), e.Stat.Ctim.Nano())
 }
 
+// hashOf returns a fast, non-cryptographic hash of a text and some numbers.
 func hashOf(text string, numbers ...int64) uint64 {
 	b := make([]byte, 0, 256)
 	for _, n := range numbers {
@@ -120,6 +125,7 @@ func Walk(ctx context.Context, top string, enter, leave func(*Entry) error) erro
 	return nil
 }
 
+// walk visits one entry for [Walk], and recursively all below it. It skips sockets, pipes and devices.
 func walk(ctx context.Context, e *Entry, enter, leave func(*Entry) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -128,7 +134,7 @@ func walk(ctx context.Context, e *Entry, enter, leave func(*Entry) error) error 
 		return pathError("read", e.Path[:200], unix.ENAMETOOLONG)
 	}
 	if err := unix.Fstatat(e.parent, e.name, &e.Stat, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-		return e.failure("stat", err)
+		return e.wrapError("stat", err)
 	}
 	if e.IsFile() || e.IsSymlink() {
 		return enter(e)
@@ -193,8 +199,9 @@ type Summary struct {
 	Shape uint64
 }
 
-// add counts an entry. A further name of a file takes no room.
-func (s *Summary) add(e *Entry, further bool) {
+// add counts an entry, and adds its hashes to Version and Shape. A further hard link to a file that was counted takes
+// no room.
+func (s *Summary) add(e *Entry, extraLink bool) {
 	st := &e.Stat
 	owner := hashOf(e.Path, int64(st.Mode), int64(st.Uid), int64(st.Gid))
 	if e.IsDir() { // Its times change with each temporary file.
@@ -206,23 +213,23 @@ func (s *Summary) add(e *Entry, further bool) {
 	s.Files++
 	s.Version += e.stamp()
 	s.Shape += hashOf("", int64(owner), st.Size, st.Mtim.Nano())
-	if e.IsFile() && !further {
+	if e.IsFile() && !extraLink {
 		s.Size += st.Blocks * 512
 		s.Bytes += st.Size
 	}
 }
 
 // Measure summarises a tree. It reads no file.
-func Measure(ctx context.Context, top string) (s Summary, err error) {
+func Measure(ctx context.Context, top string) (summary Summary, err error) {
 	seen := map[Inode]bool{}
 	err = Walk(ctx, top+"/", func(e *Entry) error {
-		s.add(e, seen[e.Inode()])
+		summary.add(e, seen[e.Inode()])
 		if e.IsFile() && e.Stat.Nlink > 1 {
 			seen[e.Inode()] = true
 		}
 		return nil
 	}, nil)
-	return s, err
+	return summary, err
 }
 
 // Flush waits until all that was written to the file system of a directory is on the disk.

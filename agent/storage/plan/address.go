@@ -19,7 +19,7 @@ type Address struct {
 	Domains bool   `json:"domains,omitempty"`
 }
 
-// URLs returns the address by name, and by the virtual IP.
+// URLs returns the application's URL with its .local name, and with the virtual IP.
 func (a Address) URLs(vip string) (byName, byAddress string) {
 	if a.Port == 0 { // A protected namespace has none.
 		return "", ""

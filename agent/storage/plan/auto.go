@@ -14,78 +14,86 @@ const (
 	Settle = "settle" // returns when On runs no pod that Kubernetes has forgotten
 )
 
-// Auto has the settings of an automatic failover.
-type Auto struct {
+// AutoFailover has the settings of an automatic failover.
+type AutoFailover struct {
 	Wait    time.Duration `json:"wait,omitempty"`   // the least silence of the host; the lease sets another minimum
 	MaxLoss time.Duration `json:"max_loss"`         // a copy that lacks more waits for the owner
 	Pulled  string        `json:"pulled,omitempty"` // the second host and the release whose images it has fetched
 }
 
-// Leased reports whether the host of the data has to hold a lease.
-func (r *Record) Leased() bool { return r.Auto != nil && !r.Removed && !r.Vacant() }
+// NeedsLease reports whether automatic failover is in effect, so that the primary has to hold a lease.
+func (r *Record) NeedsLease() bool { return r.AutoFailover != nil && !r.Removed && !r.Vacant() }
 
-// Automatic reports whether the work is a failover that nobody has ordered. Its former host may still run.
-func (w *Work) Automatic() bool { return w != nil && !w.Heard.IsZero() }
+// IsAutoFailover reports whether the work, which may be nil, is an automatic failover. Unlike after `relevo lost`, the
+// old primary may then still be running.
+func (w *Work) IsAutoFailover() bool { return w != nil && !w.LastHeard.IsZero() }
 
-// Revokes reports whether the host of the data is to lose it, and may get no lease.
-func (r *Record) Revokes() bool { return r.Work.Automatic() && r.Work.switches() }
+// RevokesLease reports whether an automatic failover is taking the volume from its primary, whose lease must not be
+// renewed.
+func (r *Record) RevokesLease() bool { return r.Work.IsAutoFailover() && r.Work.switchPending() }
 
-// Terms is the part of a record by which a voter grants a lease. That of a record which has ended is zero.
-type Terms struct {
+// LeaseTerms is the part of a record by which a voter grants a lease. That of a record which has ended is zero.
+type LeaseTerms struct {
 	Host    string `json:"host,omitempty"`
 	Leased  bool   `json:"leased,omitempty"`
 	Revoked bool   `json:"revoked,omitempty"`
 }
 
-// Terms returns those of the record.
-func (r *Record) Terms() Terms { return Terms{r.On.Host, r.Leased(), r.Revokes()} }
+// LeaseTerms returns what a voter needs of the record to grant or refuse a lease.
+func (r *Record) LeaseTerms() LeaseTerms {
+	return LeaseTerms{r.Primary.Host, r.NeedsLease(), r.RevokesLease()}
+}
 
-// Allows reports whether a host may be heard.
-func (t Terms) Allows(host string) bool { return t.Host == "" || t.Host == host && !t.Revoked }
+// Allows reports whether a host may get a lease: it is the primary and is not revoked, or the record has ended.
+func (t LeaseTerms) Allows(host string) bool { return t.Host == "" || t.Host == host && !t.Revoked }
 
 // CanFailOver reports whether the record is in a state from which it may move by itself.
 func (r *Record) CanFailOver() bool {
-	w := r.Work
-	return r.Leased() && r.Runs() && r.Release.Number > 0 && r.Half == nil && !r.Unsettled() && len(r.Gather) == 0 && r.Copy != nil &&
-		(w == nil || w.Verb == api.VerbAppCopy || w.OnlyWaits())
+	work := r.Work
+	return r.NeedsLease() && r.ShouldRun() && r.Release.Number > 0 && r.PendingRelease == nil && !r.ClaimsChanging() && len(r.GatherRoute) == 0 && r.Copy != nil &&
+		(work == nil || work.Verb == api.VerbAppCopy || work.OnlyAwaitsPods())
 }
 
 // BeginFailover begins the move to the copy, for a record that [Record.CanFailOver]. The pods are deleted late, so that
 // they can continue where they are if an earlier step fails. ticket is a fresh ID for the work.
 func (r *Record) BeginFailover(lastHeard time.Time, ticket string) {
-	r.setWork(&Work{Verb: api.VerbLost, Steps: []string{Revoke, Activate, Stop, Switch, Start, Await}, To: r.Copy.Place, Heard: lastHeard, Ticket: ticket})
+	r.setWork(&Work{Verb: api.VerbLost, Steps: []string{Revoke, Activate, Stop, Switch, Start, Await}, Target: r.Copy.Place, LastHeard: lastHeard, Ticket: ticket})
 }
 
 // MarkImagesPulled notes that the copy target has the images of the current release, if a failover needs them.
 func (r *Record) MarkImagesPulled() {
-	if r.Auto != nil {
-		r.Auto.Pulled = r.imagesOnSecond()
+	if r.AutoFailover != nil {
+		r.AutoFailover.Pulled = r.prefetchKey()
 	}
 }
 
-func (r *Record) imagesOnSecond() string { return fmt.Sprint(r.Second.Host, " ", r.Release.Number) }
+// prefetchKey identifies the copy target and the release. When it changes, the images have to be fetched again.
+func (r *Record) prefetchKey() string { return fmt.Sprint(r.CopyTarget.Host, " ", r.Release.Number) }
 
-// BeginPrefetch has the second host fetch the images if it lacks them, and reports whether it does. ticket is new.
+// BeginPrefetch begins work that fetches the images on the copy target, so that a failover need not wait for them. It
+// reports whether that was needed and possible. ticket is a fresh ID for the work.
 func (r *Record) BeginPrefetch(ticket string) bool {
-	if !r.CanFailOver() || r.Work != nil || r.Copy.Place != r.Second || r.Auto.Pulled == r.imagesOnSecond() {
+	if !r.CanFailOver() || r.Work != nil || r.Copy.Place != r.CopyTarget || r.AutoFailover.Pulled == r.prefetchKey() {
 		return false
 	}
-	r.Work = &Work{Verb: api.VerbAppCopy, Steps: []string{Pull}, To: r.Second, Ticket: ticket}
+	r.Work = &Work{Verb: api.VerbAppCopy, Steps: []string{Pull}, Target: r.CopyTarget, Ticket: ticket}
 	return true
 }
 
-// Prefetches reports whether the work is only that, so that any order may replace it.
-func (w *Work) Prefetches() bool { return w != nil && slices.Equal(w.Steps, []string{Pull}) }
+// IsPrefetch reports whether the work, which may be nil, only fetches images in advance. Any request may replace such
+// work.
+func (w *Work) IsPrefetch() bool { return w != nil && slices.Equal(w.Steps, []string{Pull}) }
 
-// Unaccepted returns the last automatic failover, for as long as the owner may want the writes that it lacks.
-func (r *Record) Unaccepted() *api.AppReturn {
-	back := r.CameBack
-	if back == nil || back.Lost.IsZero() {
+// UnacceptedFailover returns the last automatic failover while the old primary may have writes that the owner has
+// neither restored nor given up. Otherwise it returns nil.
+func (r *Record) UnacceptedFailover() *api.AppReturn {
+	recovery := r.LastRecovery
+	if recovery == nil || recovery.Lost.IsZero() {
 		return nil
 	}
-	away := slices.ContainsFunc(r.Stale, func(s Stale) bool { return s.Lost && s.Place.Host == back.From })
-	if away || slices.ContainsFunc(r.Asides, func(a Aside) bool { return a.Host == back.From }) {
-		return back
+	away := slices.ContainsFunc(r.Stale, func(s StaleData) bool { return s.HasLostWrites && s.Place.Host == recovery.From })
+	if away || slices.ContainsFunc(r.Asides, func(a Aside) bool { return a.Host == recovery.From }) {
+		return recovery
 	}
 	return nil
 }

@@ -13,19 +13,19 @@ import (
 // Claim is a directory of the data that has come from elsewhere, and can be handed back.
 type Claim struct {
 	steps.Claim
-	Volume    json.RawMessage `json:"volume"` // its PersistentVolume as it was before; only package volumes reads it
-	Leaving   bool            `json:"leaving,omitempty"`
-	Returned  string          `json:"returned,omitempty"` // its directory after HandBack
-	FirstCopy time.Time       `json:"first_copy,omitzero"`
+	Volume       json.RawMessage `json:"volume"` // its PersistentVolume as it was before; only package volumes reads it
+	Leaving      bool            `json:"leaving,omitempty"`
+	ReturnedPath string          `json:"returned,omitempty"` // its directory after it was handed back
+	FirstCopy    time.Time       `json:"first_copy,omitzero"`
 }
 
-// Former is a claim that was handed back. A restore of the cluster may bring back its volume, with an outdated place.
-type Former struct {
+// FormerClaim is a claim that was handed back. A restore of the cluster may bring back its volume, with an outdated place.
+type FormerClaim struct {
 	Claim
-	On Place `json:"on"`
+	Place Place `json:"on"`
 }
 
-// Settled reports whether the claim's volume follows the data.
+// Settled reports whether the claim is fully protected: neither joining nor leaving.
 func (c Claim) Settled() bool { return !c.Joining && !c.Leaving }
 
 // Namespace returns the protected namespace; "" = the record is that of an application.
@@ -33,30 +33,32 @@ func (r *Record) Namespace() string { return api.AppNamespace(r.Name) }
 
 // ClaimNames returns the names of its claims.
 func (r *Record) ClaimNames() (names []string) {
-	for _, c := range r.Claims {
-		names = append(names, c.Name)
+	for _, claim := range r.Claims {
+		names = append(names, claim.Name)
 	}
 	return names
 }
 
-// Unsettled reports whether a change of its claims has not been finished.
-func (r *Record) Unsettled() bool {
+// ClaimsChanging reports whether claims are still joining or leaving, or the protection is being ended.
+func (r *Record) ClaimsChanging() bool {
 	return r.Unprotecting || slices.ContainsFunc(r.Claims, func(c Claim) bool { return !c.Settled() })
 }
 
-// Vacant reports whether it is a protected namespace that has no claim left. Only its copies remain.
+// Vacant reports whether the record is a protected namespace whose claims were all deleted or excluded, so that only
+// its copies remain. Claims that leave because of `unprotect` still count.
 func (r *Record) Vacant() bool {
 	return r.Namespace() != "" && !slices.ContainsFunc(r.Claims, func(c Claim) bool { return !c.Leaving || r.Unprotecting })
 }
 
+// HasLeavingClaims reports whether a claim is being taken out of the protection.
 func (r *Record) HasLeavingClaims() bool {
 	return slices.ContainsFunc(r.Claims, func(c Claim) bool { return c.Leaving })
 }
 
-// Ended reports whether its protection has ended, so that only the witnesses keep it.
-func (r *Record) Ended() bool { return r.Unprotecting && r.Removed }
+// ProtectionEnded reports whether `unprotect` has finished. Such a record exists only on the hosts' disks.
+func (r *Record) ProtectionEnded() bool { return r.Unprotecting && r.Removed }
 
-// Excludes reports whether the operator leaves a claim as it is.
+// Excludes reports whether the operator has excluded a claim from the protection.
 func (r *Record) Excludes(claim string) bool {
 	return slices.ContainsFunc(r.Excluded, func(pattern string) bool { return Matches(pattern, claim) })
 }

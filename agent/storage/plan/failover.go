@@ -194,7 +194,7 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 	if seen.Votes == nil {
 		return askFor(ProbeVotes)
 	}
-	question := lease.VolumeQuestion{Host: record.On.Host, Voters: seen.Votes.Voters, Witnesses: seen.Votes.Witnesses, Wait: record.Auto.Wait, Revoked: mustBeRevoked}
+	question := lease.VolumeQuestion{Host: record.Primary.Host, Voters: seen.Votes.Voters, Witnesses: seen.Votes.Witnesses, Wait: record.AutoFailover.Wait, Revoked: mustBeRevoked}
 	if seen.Pods != nil {
 		question.Pods = seen.Pods.Value
 	}
@@ -214,7 +214,7 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 		return Decision{Reason: ReasonProbeFailed, Err: seen.KubeletHeard.Err}
 	}
 	lastHeard := seen.Votes.At.Add(-silence).UTC()
-	if err := CheckKubelet(record.On.Host, seen.KubeletHeard.Value, lastHeard); err != nil {
+	if err := CheckKubelet(record.Primary.Host, seen.KubeletHeard.Value, lastHeard); err != nil {
 		return Decision{Reason: ReasonKubeletRan, Err: err}
 	}
 	return Decision{LastHeard: lastHeard}
@@ -231,7 +231,7 @@ func CheckKubelet(host string, kubeletHeard, agentHeard time.Time) error {
 
 // checkCopyAge waits if the copy lacks more of the time before lostAt than the owner allows.
 func checkCopyAge(record *Record, seen Observation, lostAt time.Time) Decision {
-	allowed := record.Auto.MaxLoss
+	allowed := record.AutoFailover.MaxLoss
 	missing := lostAt.Sub(seen.CopyCurrentAt)
 	if missing <= allowed {
 		return Decision{}

@@ -14,11 +14,11 @@ var lostAt = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 // lostPrimary returns a volume on n2, which has been silent for a minute, and all that lets it move to n3.
 func lostPrimary() (*Record, Observation) {
 	record := &Record{
-		Name:    "notes",
-		Release: Release{Number: 1},
-		On:      Place{Host: "n2"},
-		Copy:    &Copy{Place: Place{Host: "n3"}},
-		Auto:    &Auto{MaxLoss: 10 * time.Minute},
+		Name:         "notes",
+		Release:      Release{Number: 1},
+		Primary:      Place{Host: "n2"},
+		Copy:         &Copy{Place: Place{Host: "n3"}},
+		AutoFailover: &AutoFailover{MaxLoss: 10 * time.Minute},
 	}
 	now := lostAt.Add(time.Minute)
 	voters := []string{"n1", "n2", "n3"}
@@ -54,10 +54,10 @@ func TestDecideFailover(t *testing.T) {
 		{"copy on a silent host", func() { seen.CopyHostAlive = false }, ReasonCopyUnreachable, ReasonCopyUnreachable},
 		{"during a move", func() { record.Work = &Work{Verb: api.VerbAppMove, Steps: []string{Stop}} }, ReasonBusy, ReasonBusy},
 		{"during a copy", func() { record.Work = &Work{Verb: api.VerbAppCopy, Steps: []string{CopyData}} }, moves, moves},
-		{"unfinished update", func() { record.Half = &Release{} }, ReasonBusy, ReasonBusy},
+		{"unfinished update", func() { record.PendingRelease = &Release{} }, ReasonBusy, ReasonBusy},
 		{"just tried", func() { seen.SinceAttempt = 29 * time.Second }, ReasonJustTried, moves},
 		{"announced absence", func() { seen.NotLost = failure }, ReasonHostNotLost, moves},
-		{"owner waits longer", func() { record.Auto.Wait = time.Hour }, ReasonLeaseHeld, moves},
+		{"owner waits longer", func() { record.AutoFailover.Wait = time.Hour }, ReasonLeaseHeld, moves},
 		{"recent renewal", func() { seen.Votes.Witnesses["n1"] = lease.VolumeWitness{TTL: time.Minute} }, ReasonLeaseHeld, moves},
 		{"voter restarted", func() { seen.Votes.Witnesses["n1"] = lease.VolumeWitness{} }, ReasonLeaseUnproven, moves},
 		{"unfenced pod", func() { seen.Pods.Value = []uint32{7, 8} }, ReasonLeaseUnproven, moves},
@@ -71,14 +71,14 @@ func TestDecideFailover(t *testing.T) {
 			seen.LastReturn = seen.Now
 			seen.Now = seen.Now.Add(2 * time.Minute)
 		}, moves, moves},
-		{"old copy", func() { record.Auto.MaxLoss = time.Second }, ReasonCopyTooOld, ReasonCopyTooOld},
-		{"copy aged only after the loss", func() { record.Auto.MaxLoss = time.Minute }, moves, ReasonCopyTooOld},
+		{"old copy", func() { record.AutoFailover.MaxLoss = time.Second }, ReasonCopyTooOld, ReasonCopyTooOld},
+		{"copy aged only after the loss", func() { record.AutoFailover.MaxLoss = time.Minute }, moves, ReasonCopyTooOld},
 		{"old copy of idle data", func() {
-			record.Auto.MaxLoss = time.Second
+			record.AutoFailover.MaxLoss = time.Second
 			seen.CopyConfirmed.Value = lostAt
 		}, moves, ReasonCopyTooOld},
 		{"old copy, not confirmed", func() {
-			record.Auto.MaxLoss = time.Second
+			record.AutoFailover.MaxLoss = time.Second
 			seen.CopyConfirmed.Err = failure
 		}, ReasonProbeFailed, ReasonCopyTooOld},
 		{"pods could not start", func() {

@@ -14,10 +14,10 @@ import (
 type HostInfo struct {
 	Place
 	steps.Facts
-	Absent       string // why nothing is known of it, or why it takes no pod
-	Architecture string
-	Unrequested  int64 // the memory that pods may still request
-	Master       bool
+	Unavailable       string // why nothing is known of it, or why it takes no pod
+	Architecture      string
+	UnrequestedMemory int64 // the memory that pods may still request
+	Master            bool
 }
 
 // Need is what an application needs of a host.
@@ -26,67 +26,69 @@ type Need struct {
 	Size int64 // of its data
 }
 
-func (b HostInfo) free() int64 { return max(0, min(b.Memory, b.Unrequested)) }
+// freeMemory returns the bytes that a new pod can both request from Kubernetes and get from the host.
+func (h HostInfo) freeMemory() int64 { return max(0, min(h.Memory, h.UnrequestedMemory)) }
 
-// Misfit tells why a host cannot run an application; "" = it can.
-func (b HostInfo) Misfit(n Need) string {
+// WhyUnfit explains why the host cannot run a workload with these needs, or returns "" if it can.
+func (h HostInfo) WhyUnfit(n Need) string {
 	need := n.Size
-	if b.Newest != nil {
-		need -= b.Newest.Size
+	if h.Newest != nil {
+		need -= h.Newest.Size
 	}
 	switch {
-	case b.Absent != "" || b.Unfit != "":
-		return b.Host + ": " + cmp.Or(b.Absent, b.Unfit)
-	case !slices.Contains(n.Architectures, b.Architecture):
-		return fmt.Sprintf("%s is %s, and there is an image only for %s", b.Host, b.Architecture, strings.Join(n.Architectures, " and "))
-	case b.free() < n.Memory:
-		return fmt.Sprintf("%s has %d MB free, %d are needed", b.Host, b.free()>>20, n.Memory>>20)
-	case b.Room <= max(0, need):
-		return fmt.Sprintf("the disk of %s has room for %d MB, %d are needed", b.Host, max(0, b.Room)>>20, max(0, need)>>20+1)
+	case h.Unavailable != "" || h.Unfit != "":
+		return h.Host + ": " + cmp.Or(h.Unavailable, h.Unfit)
+	case !slices.Contains(n.Architectures, h.Architecture):
+		return fmt.Sprintf("%s is %s, and there is an image only for %s", h.Host, h.Architecture, strings.Join(n.Architectures, " and "))
+	case h.freeMemory() < n.Memory:
+		return fmt.Sprintf("%s has %d MB free, %d are needed", h.Host, h.freeMemory()>>20, n.Memory>>20)
+	case h.Room <= max(0, need):
+		return fmt.Sprintf("the disk of %s has room for %d MB, %d are needed", h.Host, max(0, h.Room)>>20, max(0, need)>>20+1)
 	}
 	return ""
 }
 
-// Choose returns the host that is named, or else the best but for one. why is set if there is none.
+// ChooseHost returns the host that is named, or else the best but for one. why is set if there is none.
 //
 // The best has the data already, or a copy of it. Then comes one that is not the master, so that one loss does not
 // take both, and then the one with the most memory that no pod has requested.
-func Choose(hosts []HostInfo, n Need, named, but string) (_ Place, why []string) {
+func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why []string) {
 	if named != "" && !slices.ContainsFunc(hosts, func(b HostInfo) bool { return b.Host == named }) {
 		return Place{}, []string{fmt.Sprintf("%.70s is no member: `relevo members` lists them", named)}
 	}
-	hosts = slices.DeleteFunc(slices.Clone(hosts), func(b HostInfo) bool {
-		if b.Host == but || named != "" && b.Host != named {
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host HostInfo) bool {
+		if host.Host == except || named != "" && host.Host != named {
 			return true
 		}
-		misfit := b.Misfit(n)
+		misfit := host.WhyUnfit(need)
 		if misfit != "" {
 			why = append(why, misfit)
 		}
 		return misfit != ""
 	})
 	if len(hosts) == 0 && why == nil {
-		why = []string{"it needs another host than " + but}
+		why = []string{"it needs another host than " + except}
 	}
 	if len(hosts) == 0 {
 		return Place{}, why
 	}
 	rank := func(b HostInfo) int { return slices.Index([]bool{b.HasData, b.Newest != nil, !b.Master, true}, true) }
-	return slices.MinFunc(hosts, func(a, b HostInfo) int {
-		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(b.Unrequested, a.Unrequested), cmp.Compare(a.Host, b.Host))
+	return slices.MinFunc(hosts, func(host, info HostInfo) int {
+		return cmp.Or(cmp.Compare(rank(host), rank(info)), cmp.Compare(info.UnrequestedMemory, host.UnrequestedMemory), cmp.Compare(host.Host, info.Host))
 	}).Place, nil
 }
 
-// ChooseSecond returns the host for the copies. One that lacks only memory is taken if there is no other, with why.
-func ChooseSecond(hosts []HostInfo, n Need, named, but string) (Place, []string) {
-	if second, why := Choose(hosts, n, named, but); why == nil {
-		return second, nil
+// ChooseCopyTarget is [ChooseHost] for the copies. If no host fits, it accepts one that lacks only memory, and then
+// returns both that host and the reason.
+func ChooseCopyTarget(hosts []HostInfo, need Need, named, except string) (Place, []string) {
+	if target, why := ChooseHost(hosts, need, named, except); why == nil {
+		return target, nil
 	}
-	less := n
-	less.Memory = 0
-	second, why := Choose(hosts, less, named, but)
+	withoutMemory := need
+	withoutMemory.Memory = 0
+	second, why := ChooseHost(hosts, withoutMemory, named, except)
 	if why == nil {
-		_, why = Choose(hosts, n, second.Host, but)
+		_, why = ChooseHost(hosts, need, second.Host, except)
 	}
 	return second, why
 }

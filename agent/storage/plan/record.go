@@ -11,41 +11,41 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
-// Record is all that relevo knows of an application. It lies in its namespace, and only the master writes it. So the
-// next master goes on with any work, at the step that it had reached.
+// Record is all that relevo knows of one workload: an application, or a protected namespace. It is stored in a
+// ConfigMap that only the master writes, so the next master continues any work at the step that it had reached.
 type Record struct {
 	Name    string  `json:"name"`
 	Release Release `json:"release"` // Number 0 = it has never been applied
-	// Half is a release that may have been applied and have opened the data, and is neither committed nor taken back.
-	Half    *Release `json:"half,omitempty"`
-	Stopped bool     `json:"stopped,omitempty"`
-	Removed bool     `json:"removed,omitempty"`
+	// PendingRelease is the release of an update that is neither committed nor rolled back. It may have changed the data.
+	PendingRelease *Release `json:"half,omitempty"`
+	Stopped        bool     `json:"stopped,omitempty"`
+	Removed        bool     `json:"removed,omitempty"`
 
-	On     Place         `json:"on"`               // the only host whose data counts
-	Second Place         `json:"second,omitzero"`  // gets the copies
-	Chosen bool          `json:"chosen,omitempty"` // a person has named Second
-	Every  time.Duration `json:"every"`
-	Copy   *Copy         `json:"copy,omitempty"` // the newest on another host than On
-	Places []Place       `json:"places"`         // all that may have a directory of it
-	Stale  []Stale       `json:"stale,omitempty"`
-	Asides []Aside       `json:"asides,omitempty"`
-	Shrunk *Shrunk       `json:"shrunk,omitempty"`
+	Primary          Place         `json:"on"`               // the only host whose data counts
+	CopyTarget       Place         `json:"second,omitzero"`  // gets the copies; the manual calls it the second host
+	CopyTargetPinned bool          `json:"chosen,omitempty"` // an operator has named CopyTarget
+	CopyInterval     time.Duration `json:"every"`
+	Copy             *Copy         `json:"copy,omitempty"` // the newest copy outside the primary
+	Places           []Place       `json:"places"`         // all that may have a directory of it
+	Stale            []StaleData   `json:"stale,omitempty"`
+	Asides           []Aside       `json:"asides,omitempty"`
+	Shrunk           *Shrunk       `json:"shrunk,omitempty"`
 	// InPlace allows a return after a loss to delete the older copies, if it has no room otherwise.
-	InPlace bool  `json:"in_place,omitempty"`
-	Auto    *Auto `json:"auto_failover,omitempty"` // nil = a lost host is waited for
+	InPlace      bool          `json:"in_place,omitempty"`
+	AutoFailover *AutoFailover `json:"auto_failover,omitempty"` // nil = a lost host is waited for
 
-	Claims   []Claim  `json:"claims,omitempty"` // of a protected namespace
-	Former   []Former `json:"former,omitempty"`
-	Excluded []string `json:"excluded,omitempty"` // patterns of claims that are left as they are
-	// Gather has the hosts that the data still moves to, in turn. The claims on each join it there.
-	Gather       []string `json:"gather,omitempty"`
-	LastSecond   Place    `json:"last_second,omitzero"` // gets the copies after these moves
-	Unprotecting bool     `json:"unprotecting,omitempty"`
+	Claims       []Claim       `json:"claims,omitempty"` // of a protected namespace
+	FormerClaims []FormerClaim `json:"former,omitempty"`
+	Excluded     []string      `json:"excluded,omitempty"` // patterns of claims that are left as they are
+	// GatherRoute has the hosts that the data still moves to, in turn. The claims on each join it there.
+	GatherRoute     []string `json:"gather,omitempty"`
+	FinalCopyTarget Place    `json:"last_second,omitzero"` // gets the copies after these moves
+	Unprotecting    bool     `json:"unprotecting,omitempty"`
 
-	Work     *Work           `json:"work,omitempty"`
-	Failed   *api.AppFailure `json:"failed,omitempty"`
-	CameBack *api.AppReturn  `json:"came_back,omitempty"`
-	Warnings []string        `json:"warnings,omitempty"` // of the last work
+	Work         *Work           `json:"work,omitempty"`
+	Failed       *api.AppFailure `json:"failed,omitempty"`
+	LastRecovery *api.AppReturn  `json:"came_back,omitempty"`
+	Warnings     []string        `json:"warnings,omitempty"` // of the last work
 }
 
 // Release is one folder with one set of answers. Its objects lie in a Secret with its number.
@@ -72,11 +72,11 @@ type Copy struct {
 	steps.Copy
 }
 
-// Stale is data that counts no more. It is taken out of use as soon as its host answers.
-type Stale struct {
-	Place Place       `json:"place"`
-	Same  *steps.Copy `json:"same,omitempty"` // it equals this copy, so it becomes one; nil = it is put aside
-	Lost  bool        `json:"lost,omitempty"` // it has the writes since the copy that has replaced it
+// StaleData is the data on a former primary. It is taken out of use as soon as that host answers.
+type StaleData struct {
+	Place         Place       `json:"place"`
+	EqualCopy     *steps.Copy `json:"same,omitempty"` // it equals this copy, so it becomes one; nil = it is put aside
+	HasLostWrites bool        `json:"lost,omitempty"` // it has the writes since the copy that has replaced it
 	// Replacement is that copy.
 	Replacement *Copy `json:"replacement,omitempty"`
 }
@@ -89,25 +89,25 @@ type Aside struct {
 	Replacement *Copy `json:"replacement,omitempty"`
 }
 
-// Uncompared reports whether it may still turn out to have nothing new.
+// Uncompared reports whether the set-aside data has yet to be compared with the copy that replaced it.
 func (a Aside) Uncompared() bool { return a.Replacement != nil }
 
-// Work is an order that is carried out.
+// Work is an operation in progress: its steps, and how many of them are done.
 type Work struct {
-	Verb   api.Verb       `json:"verb"`
-	Steps  []string       `json:"steps"`
-	Done   int            `json:"done"`
-	Ticket string         `json:"ticket"`
-	Next   *Release       `json:"next,omitempty"`   // until it is committed
-	To     Place          `json:"to,omitzero"`      // gets the copies of this work, and the application if that moves
-	From   Place          `json:"from,omitzero"`    // had the data before Switch
-	Lost   bool           `json:"lost,omitempty"`   // that host was off when the work began
-	Heard  time.Time      `json:"heard,omitzero"`   // when its lease was last renewed; see [Work.Automatic]
-	Backup *api.AppBackup `json:"backup,omitempty"` // a restore takes its data, in the place of a copy
+	Verb          api.Verb       `json:"verb"`
+	Steps         []string       `json:"steps"`
+	Done          int            `json:"done"`
+	Ticket        string         `json:"ticket"`
+	NextRelease   *Release       `json:"next,omitempty"`   // until it is committed
+	Target        Place          `json:"to,omitzero"`      // gets the copies of this work, and the application if that moves
+	From          Place          `json:"from,omitzero"`    // had the data before Switch
+	PrimaryWasOff bool           `json:"lost,omitempty"`   // that host was off when the work began
+	LastHeard     time.Time      `json:"heard,omitzero"`   // when its lease was last renewed; see [Work.IsAutoFailover]
+	Backup        *api.AppBackup `json:"backup,omitempty"` // a restore takes its data, in the place of a copy
 	Source
 	AcceptEmpty bool `json:"accept_empty,omitempty"` // the operator has emptied the data on purpose
-	// Undoes is why the order has failed. Then Steps bring back the state of before.
-	Undoes string `json:"undoes,omitempty"`
+	// RollbackReason is why the operation has failed. If it is set, Steps are those of the rollback.
+	RollbackReason string `json:"undoes,omitempty"`
 }
 
 // Source tells what the step Activate takes.
@@ -123,49 +123,51 @@ type Shrunk struct {
 	Before string    `json:"before"` // the name of the earlier copy
 }
 
-// Step returns the step that is next.
+// Step returns the current step: the first that is not done.
 func (w *Work) Step() string { return w.Steps[w.Done] }
 
 // Reached reports whether a step has begun.
 func (w *Work) Reached(step string) bool { return slices.Contains(w.Steps[:w.Done+1], step) }
 
+// Completed reports whether a step is among those that are done.
 func (w *Work) Completed(step string) bool { return slices.Contains(w.Steps[:w.Done], step) }
 
-// CanStop reports whether an operator may cancel the work now. A rollback cannot be cancelled.
-func (w *Work) CanStop(rules Rules) bool {
-	if w.Undoes != "" {
+// CanCancel reports whether an operator may cancel the work now. A rollback cannot be cancelled.
+func (w *Work) CanCancel(rules Rules) bool {
+	if w.RollbackReason != "" {
 		return false
 	}
 	return slices.Contains(w.Steps, Start) || w.Verb == api.VerbAppCopy || w.Reached(OperationOf(rules, w.Verb).CancelableFrom)
 }
 
-// OnlyWaits reports whether all is done but the wait for the pods, so that other work may replace it.
-func (w *Work) OnlyWaits() bool { return w.Step() == Await && w.Done == len(w.Steps)-1 }
+// OnlyAwaitsPods reports whether all is done but the wait for the pods, so that other work may replace it.
+func (w *Work) OnlyAwaitsPods() bool { return w.Step() == Await && w.Done == len(w.Steps)-1 }
 
-// Shown returns the release that people see.
-func (r *Record) Shown() Release {
-	if r.Release.Number == 0 && r.Work != nil && r.Work.Next != nil {
-		return *r.Work.Next
+// DisplayRelease returns the release to show to users: the committed one, or during a first install the new one.
+func (r *Record) DisplayRelease() Release {
+	if r.Release.Number == 0 && r.Work != nil && r.Work.NextRelease != nil {
+		return *r.Work.NextRelease
 	}
 	return r.Release
 }
 
-// Runs reports whether it should have pods.
-func (r *Record) Runs() bool { return !r.Stopped && !r.Removed && !r.Vacant() }
+// ShouldRun reports whether the workload should have pods.
+func (r *Record) ShouldRun() bool { return !r.Stopped && !r.Removed && !r.Vacant() }
 
-// Copies reports whether its data is copied by the clock. Data of half an update would push the good copy out.
-func (r *Record) Copies() bool {
-	return !r.Removed && r.Half == nil && !r.Vacant() && !r.HasLeavingClaims()
+// WantsCopies reports whether the data gets scheduled copies. During an unfinished update or while claims leave it
+// gets none, since they would displace the good copy.
+func (r *Record) WantsCopies() bool {
+	return !r.Removed && r.PendingRelease == nil && !r.Vacant() && !r.HasLeavingClaims()
 }
 
-// Sound reports whether a record that was read can be acted on.
-func (r *Record) Sound() bool {
-	w := r.Work
-	return r.Every >= time.Minute && r.On.Host != "" && (w == nil ||
-		w.Done >= 0 && w.Done < len(w.Steps) && (w.Step() != Commit || w.Next != nil) && (w.Step() != Switch || r.Copy != nil))
+// Valid reports whether a record that was read can be acted on.
+func (r *Record) Valid() bool {
+	work := r.Work
+	return r.CopyInterval >= time.Minute && r.Primary.Host != "" && (work == nil ||
+		work.Done >= 0 && work.Done < len(work.Steps) && (work.Step() != Commit || work.NextRelease != nil) && (work.Step() != Switch || r.Copy != nil))
 }
 
-// Need returns what it needs of a host.
+// Need returns what the workload needs of a host. The size of its data is taken from the last copy.
 func (r *Record) Need() Need {
 	if r.Copy == nil {
 		return Need{AppInfo: r.Release.Info}
@@ -173,19 +175,19 @@ func (r *Record) Need() Need {
 	return Need{r.Release.Info, r.Copy.Size}
 }
 
-// InUse returns the places whose loss changes something.
-func (r *Record) InUse() []Place {
-	places := []Place{r.On, r.Second}
+// PlacesInUse returns the primary, the copy target and the target of the current work, as far as they are set.
+func (r *Record) PlacesInUse() []Place {
+	places := []Place{r.Primary, r.CopyTarget}
 	if r.Work != nil {
-		places = append(places, r.Work.To)
+		places = append(places, r.Work.Target)
 	}
 	return slices.DeleteFunc(places, func(p Place) bool { return p.Host == "" })
 }
 
-// Remember notes that a place may get a directory.
-func (r *Record) Remember(p Place) {
-	if p.Host != "" {
-		r.Places = append(slices.DeleteFunc(r.Places, func(o Place) bool { return o.Host == p.Host }), p)
+// AddPlace notes that a host may get a directory of the workload. It replaces an earlier entry for that host.
+func (r *Record) AddPlace(place Place) {
+	if place.Host != "" {
+		r.Places = append(slices.DeleteFunc(r.Places, func(o Place) bool { return o.Host == place.Host }), place)
 	}
 }
 
@@ -194,11 +196,11 @@ func (r *Record) HasPlace(host string) bool {
 	return slices.ContainsFunc(r.Places, func(p Place) bool { return p.Host == host })
 }
 
-// Releases returns those whose objects may exist.
+// Releases returns the releases whose objects may exist in Kubernetes: the committed one, and a new or pending one.
 func (r *Record) Releases() []*Release {
-	next := r.Half
-	if r.Work != nil && r.Work.Next != nil {
-		next = r.Work.Next
+	next := r.PendingRelease
+	if r.Work != nil && r.Work.NextRelease != nil {
+		next = r.Work.NextRelease
 	}
 	if next == nil {
 		return []*Release{&r.Release}
@@ -208,22 +210,23 @@ func (r *Record) Releases() []*Release {
 
 // Disk returns where a host has its directory; "" = in the usual place.
 func (r *Record) Disk(host string) string {
-	for _, p := range r.Places {
-		if p.Host == host {
-			return p.Disk
+	for _, place := range r.Places {
+		if place.Host == host {
+			return place.Disk
 		}
 	}
 	return ""
 }
 
-// Retired notes that a host has no data any more that is stale.
-func (r *Record) Retired(host string) {
-	r.Stale = slices.DeleteFunc(r.Stale, func(s Stale) bool { return s.Place.Host == host })
+// ClearStale notes that a host has no stale data any more.
+func (r *Record) ClearStale(host string) {
+	r.Stale = slices.DeleteFunc(r.Stale, func(s StaleData) bool { return s.Place.Host == host })
 }
 
-func (r *Record) staleOn(p Place, same *steps.Copy) {
-	r.Retired(p.Host)
-	r.Stale = append(r.Stale, Stale{Place: p, Same: same})
+// markStale notes that the data at a place is out of date. equalCopy is a copy with the same content, or nil.
+func (r *Record) markStale(place Place, equalCopy *steps.Copy) {
+	r.ClearStale(place.Host)
+	r.Stale = append(r.Stale, StaleData{Place: place, EqualCopy: equalCopy})
 }
 
 // Clone returns a deep copy of the record.

@@ -24,25 +24,25 @@ type Stamp struct {
 }
 
 // Update returns the stamp of a record that may have changed. Copies do not count: the disks know of them anyway.
-func (s Stamp) Update(r *Record, now time.Time) Stamp {
+func (s Stamp) Update(record *Record, now time.Time) Stamp {
 	var work *Work
-	if r.Disrupted() {
-		work = r.Work
+	if record.HasDisruptiveWork() {
+		work = record.Work
 	}
 	if work != nil && work.Ticket != s.Ticket {
 		s.Ticket, s.Began = work.Ticket, now.UnixMilli()
 	}
-	lineage := fmt.Sprint(r.On.Host, " ", r.Release.Number, " ", r.Half != nil)
+	lineage := fmt.Sprint(record.Primary.Host, " ", record.Release.Number, " ", record.PendingRelease != nil)
 	if lineage != s.Lineage && s.Lineage != "" {
 		s.Epoch = max(s.Epoch+1, s.Began)
 	}
 	var copyPlace Place
-	if r.Copy != nil {
-		copyPlace = r.Copy.Place
+	if record.Copy != nil {
+		copyPlace = record.Copy.Place
 	}
-	counted := []any{lineage, r.Stopped, r.Removed, r.Second, r.Chosen, r.Every, r.InPlace, r.Stale, copyPlace, work}
-	if r.Auto != nil { // Other records keep the digest that older releases give them.
-		counted = append(counted, r.Auto.Wait, r.Auto.MaxLoss, r.Leased())
+	counted := []any{lineage, record.Stopped, record.Removed, record.CopyTarget, record.CopyTargetPinned, record.CopyInterval, record.InPlace, record.Stale, copyPlace, work}
+	if record.AutoFailover != nil { // Other records keep the digest that older releases give them.
+		counted = append(counted, record.AutoFailover.Wait, record.AutoFailover.MaxLoss, record.NeedsLease())
 	}
 	text, _ := json.Marshal(counted) // They came from JSON.
 	sum := sha256.Sum256(text)
@@ -54,29 +54,29 @@ func (s Stamp) Update(r *Record, now time.Time) Stamp {
 	return s
 }
 
-// Outrank makes the stamp later than a revision whose record is of no use.
+// Outrank makes the stamp later than a revision, so that hosts which have that revision accept the record.
 func (s *Stamp) Outrank(r steps.Revision) { s.Epoch = max(s.Epoch, r.Epoch+1) }
 
-// Disrupted reports whether work is under way that changes the application's objects or pods.
-func (r *Record) Disrupted() bool { return r.Work != nil && r.Work.Verb != api.VerbAppCopy }
+// HasDisruptiveWork reports whether work is under way that changes the application's objects or pods.
+func (r *Record) HasDisruptiveWork() bool { return r.Work != nil && r.Work.Verb != api.VerbAppCopy }
 
 // Resume adjusts a record from the disks after all pods of the application were ended, so that it comes back to the
 // state that the record describes. displaced is the record that a restore of the cluster had brought back. ticket is new.
-func (r *Record) Resume(rules Rules, displaced *Record, ticket string) {
-	from := displaced.On
-	known := slices.ContainsFunc(r.Stale, func(s Stale) bool { return s.Place.Host == from.Host })
-	if from.Host != "" && from.Host != r.On.Host && !known && (r.Work == nil || r.Work.To.Host != from.Host) {
-		r.Remember(from)
-		r.staleOn(from, nil)
+func (r *Record) Resume(rules Rules, outdated *Record, ticket string) {
+	from := outdated.Primary
+	known := slices.ContainsFunc(r.Stale, func(s StaleData) bool { return s.Place.Host == from.Host })
+	if from.Host != "" && from.Host != r.Primary.Host && !known && (r.Work == nil || r.Work.Target.Host != from.Host) {
+		r.AddPlace(from)
+		r.markStale(from, nil)
 	}
-	w := r.Work
-	if w != nil && !w.Reached(Stop) && (slices.Contains(w.Steps, CopyData) || r.Unsettled()) { // It has changed nothing yet, or begins again by itself.
-		r.Work, w = nil, nil
+	work := r.Work
+	if work != nil && !work.Reached(Stop) && (slices.Contains(work.Steps, CopyData) || r.ClaimsChanging()) { // It has changed nothing yet, or begins again by itself.
+		r.Work, work = nil, nil
 	}
 	switch {
-	case w != nil && w.Completed(Start):
-		w.Done = slices.Index(w.Steps, Start)
-	case w == nil && r.Runs() && r.Half == nil:
+	case work != nil && work.Completed(Start):
+		work.Done = slices.Index(work.Steps, Start)
+	case work == nil && r.ShouldRun() && r.PendingRelease == nil:
 		r.Begin(rules, api.VerbAppStart, Place{}, nil, ticket)
 	}
 }

@@ -29,7 +29,7 @@ type Template struct {
 	}
 }
 
-// Container is one of a template.
+// Container has the fields of a container that matter for copies and moves.
 type Container struct {
 	Image, ImagePullPolicy                      string
 	LivenessProbe, ReadinessProbe, StartupProbe *probe
@@ -46,13 +46,13 @@ type probe struct {
 	PeriodSeconds, TimeoutSeconds, FailureThreshold int
 }
 
-// Templates is those of all pods that use one set of directories.
+// Templates holds the templates of all pods that use one set of directories.
 type Templates []Template
 
 // PauseLimit returns how long the pods can stand still before a probe acts; 0 = for ever.
 func (all Templates) PauseLimit() (limit time.Duration) {
-	for _, w := range all {
-		pod := w.Spec
+	for _, template := range all {
+		pod := template.Spec
 		for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
 			for _, p := range []*probe{c.LivenessProbe, c.ReadinessProbe, c.StartupProbe} {
 				if p == nil || p.TCPSocket != nil { // The kernel accepts connections for a stopped process.
@@ -73,10 +73,10 @@ var systemPaths = []string{"/dev", "/proc", "/sys", "/run", "/var/run", "/lib/mo
 
 // HostPaths returns the paths on the host that the pods can write data to. No copy has that data.
 func (all Templates) HostPaths() (paths []string) {
-	for _, w := range all {
-		pod := w.Spec
+	for _, template := range all {
+		pod := template.Spec
 		for _, v := range pod.Volumes {
-			if v.HostPath == nil || w.Metadata.Annotations[HostPathsShared] == "true" {
+			if v.HostPath == nil || template.Metadata.Annotations[HostPathsShared] == "true" {
 				continue
 			}
 			hostPath := path.Clean(v.HostPath.Path)
@@ -92,8 +92,8 @@ func (all Templates) HostPaths() (paths []string) {
 	return paths
 }
 
-// Uncopied returns a warning about [Templates.HostPaths]; "" = there are none.
-func (all Templates) Uncopied() string {
+// HostPathWarning returns a warning about [Templates.HostPaths]; "" = there are none.
+func (all Templates) HostPathWarning() string {
 	paths := all.HostPaths()
 	if len(paths) == 0 {
 		return ""
@@ -104,17 +104,17 @@ func (all Templates) Uncopied() string {
 // multusNetworks is the annotation that gives a pod further network interfaces.
 const multusNetworks = "k8s.v1.cni.cncf.io/networks"
 
-// Unfenced tells why the host's firewall cannot silence one of the pods; "" = it can silence all.
-func (all Templates) Unfenced() string {
-	for _, w := range slices.Backward(all) { // Pods come last, and have names.
+// WhyUnfenceable tells why the host's firewall cannot silence one of the pods; "" = it can silence all.
+func (all Templates) WhyUnfenceable() string {
+	for _, template := range slices.Backward(all) { // Pods come last, and have names.
 		pod := "a pod"
-		if w.Metadata.Name != "" {
-			pod = "the pod " + w.Metadata.Name
+		if template.Metadata.Name != "" {
+			pod = "the pod " + template.Metadata.Name
 		}
 		switch {
-		case w.Spec.HostNetwork:
+		case template.Spec.HostNetwork:
 			return pod + " has hostNetwork, so its packets cannot be told from the host's: give it a Service or a hostPort in its place"
-		case w.Metadata.Annotations[multusNetworks] != "":
+		case template.Metadata.Annotations[multusNetworks] != "":
 			return pod + " has a further network by " + multusNetworks + ", whose packets do not pass the host's firewall"
 		}
 	}
@@ -123,8 +123,8 @@ func (all Templates) Unfenced() string {
 
 // PullSecrets returns the names of the Secrets with which the images are pulled.
 func (all Templates) PullSecrets() (names []string) {
-	for _, w := range all {
-		for _, s := range w.Spec.ImagePullSecrets {
+	for _, template := range all {
+		for _, s := range template.Spec.ImagePullSecrets {
 			if !slices.Contains(names, s.Name) {
 				names = append(names, s.Name)
 			}
@@ -133,18 +133,18 @@ func (all Templates) PullSecrets() (names []string) {
 	return names
 }
 
-// everywhere has the devices that do not depend on what is plugged in.
-var everywhere = []string{"/dev/null", "/dev/zero", "/dev/random", "/dev/urandom", "/dev/shm", "/dev/fuse", "/dev/kmsg", "/dev/log", "/dev/net", "/dev/net/tun"}
+// commonDevices has the devices that do not depend on what is plugged in.
+var commonDevices = []string{"/dev/null", "/dev/zero", "/dev/random", "/dev/urandom", "/dev/shm", "/dev/fuse", "/dev/kmsg", "/dev/log", "/dev/net", "/dev/net/tun"}
 
-// Devices returns a warning about the devices that the pods mount; "" = there are none.
-func (all Templates) Devices() string {
+// DeviceWarning returns a warning about the devices that the pods mount; "" = there are none.
+func (all Templates) DeviceWarning() string {
 	var devices []string
-	for _, w := range all {
-		for _, v := range w.Spec.Volumes {
+	for _, template := range all {
+		for _, v := range template.Spec.Volumes {
 			if v.HostPath == nil {
 				continue
 			}
-			if p := path.Clean(v.HostPath.Path); strings.HasPrefix(p, "/dev/") && !slices.Contains(everywhere, p) && !slices.Contains(devices, p) {
+			if p := path.Clean(v.HostPath.Path); strings.HasPrefix(p, "/dev/") && !slices.Contains(commonDevices, p) && !slices.Contains(devices, p) {
 				devices = append(devices, p)
 			}
 		}

@@ -21,7 +21,7 @@ func (*world) VoterNames() []string       { return []string{"n1", "n2", "n3"} }
 func (*world) IsCandidate(string) bool    { return true }
 func (*world) VolumeLease() lease.Timings { return lease.Timings{TTL: 24 * time.Second} }
 func (*world) Paused() bool               { return false }
-func (*world) WatchesPods() bool          { return true }
+func (*world) PodFailoverEnabled() bool   { return true }
 
 func (w *world) LastReturn() (last time.Time) {
 	for _, h := range w.machines {
@@ -57,7 +57,7 @@ func autoScenario(t *testing.T, script func(*operator)) {
 }
 
 func (o *operator) problem(code api.Code) api.Problem {
-	all := o.keeper.Problems()
+	all := o.service.Problems()
 	if i := slices.IndexFunc(all, func(p api.Problem) bool { return p.Code == code }); i >= 0 {
 		return all[i]
 	}
@@ -67,7 +67,7 @@ func (o *operator) problem(code api.Code) api.Problem {
 
 func (o *operator) waits(why string) {
 	o.pass(2 * time.Minute)
-	if p := o.problem(api.CodeAppWaitsLost); o.record().On.Host != "n2" || !strings.Contains(p.Why, why) {
+	if p := o.problem(api.CodeAppWaitsLost); o.record().Primary.Host != "n2" || !strings.Contains(p.Why, why) {
 		o.violate("it does not wait with %q: %+v", why, p)
 	}
 }
@@ -79,8 +79,8 @@ func TestAutoFailover(t *testing.T) {
 			o.write()
 			late, history := o.written, len(o.machine("n3").glob("copies/*"))
 			o.set(o.machine("n2"), state)
-			if o.pass(20 * time.Second); o.record().Work != nil || len(o.keeper.Problems()) > 0 {
-				o.violate("something has happened within the lease: %+v", o.keeper.Problems())
+			if o.pass(20 * time.Second); o.record().Work != nil || len(o.service.Problems()) > 0 {
+				o.violate("something has happened within the lease: %+v", o.service.Problems())
 			}
 			o.pass(30 * time.Second)
 			if !slices.ContainsFunc(o.containers, func(c *container) bool { return c.Node == "n3" }) || len(o.machine("n3").glob("copies/*")) != history {
@@ -112,7 +112,7 @@ func TestAutoFailoverOfIdleDataWithNewMaster(t *testing.T) {
 		}
 		o.set(o.machine("n2"), poweredOff)
 		o.pass(time.Minute)
-		if back := o.record().CameBack; back == nil || back.Lost.Sub(back.Copied) > 90*time.Second {
+		if back := o.record().LastRecovery; back == nil || back.Lost.Sub(back.Copied) > 90*time.Second {
 			o.violate("it came back with %+v", back)
 		}
 	})
@@ -148,11 +148,11 @@ func TestAutoFailoverWaitsForStraggler(t *testing.T) {
 		o.set(o.machine("n3"), cutOff)
 		o.pass(time.Minute)
 		o.set(o.machine("n3"), up)
-		if o.pass(110 * time.Second); o.record().On.Host != "n2" {
+		if o.pass(110 * time.Second); o.record().Primary.Host != "n2" {
 			o.violate("it has moved early")
 		}
-		if o.pass(time.Minute); o.record().On.Host != "n3" {
-			o.violate("it has not moved: %+v", o.keeper.Problems())
+		if o.pass(time.Minute); o.record().Primary.Host != "n3" {
+			o.violate("it has not moved: %+v", o.service.Problems())
 		}
 	})
 }
@@ -161,11 +161,11 @@ func TestAutoFailoverWithLongerWait(t *testing.T) {
 	autoScenario(t, func(o *operator) {
 		o.must("app copy notes --failover-wait 15m")
 		o.set(o.machine("n2"), poweredOff)
-		if o.pass(14 * time.Minute); o.record().On.Host != "n2" {
+		if o.pass(14 * time.Minute); o.record().Primary.Host != "n2" {
 			o.violate("it has moved early")
 		}
-		if o.pass(2 * time.Minute); o.record().On.Host != "n3" {
-			o.violate("it has not moved: %+v", o.keeper.Problems())
+		if o.pass(2 * time.Minute); o.record().Primary.Host != "n3" {
+			o.violate("it has not moved: %+v", o.service.Problems())
 		}
 	})
 }
@@ -177,7 +177,7 @@ func TestHostReturnsDuringAutoFailover(t *testing.T) {
 			running := o.containers[0]
 			o.set(o.machine("n2"), cutOff)
 			for range 600 {
-				if w := o.record().Work; w.Automatic() && w.Reached(step) {
+				if w := o.record().Work; w.IsAutoFailover() && w.Reached(step) {
 					break
 				}
 				o.passBriefly(100 * time.Millisecond)
@@ -202,7 +202,7 @@ func TestFrequentCopiesAreThinned(t *testing.T) {
 			o.violate("%d copies have left %d more generations", o.steps[steps.Keep]-kept, added)
 		}
 		o.must("app copy notes --auto-failover=false")
-		if _, err := os.Stat(o.machine("n3").path("data.new")); err == nil || o.record().Every != time.Hour {
+		if _, err := os.Stat(o.machine("n3").path("data.new")); err == nil || o.record().CopyInterval != time.Hour {
 			o.violate("the option has left something behind")
 		}
 	})

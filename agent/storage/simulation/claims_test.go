@@ -53,8 +53,8 @@ func (o *operator) claimNames() (names []string) {
 // settle follows the advice of the status. Then each claim has to lead to its own data, which its copy has, too.
 func (o *operator) settle() {
 	o.pass(2 * time.Minute)
-	for tries := 0; len(o.keeper.Problems()) > 0 && o.violation == ""; tries++ {
-		p := o.keeper.Problems()[0]
+	for tries := 0; len(o.service.Problems()) > 0 && o.violation == ""; tries++ {
+		p := o.service.Problems()[0]
 		if o.follow(p.Why + ": " + p.Do); tries > 3 {
 			o.violate("NOT HEALTHY: %+v", p)
 		}

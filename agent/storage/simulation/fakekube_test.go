@@ -267,7 +267,7 @@ func (w *world) names() storage.Names {
 }
 
 func (w *world) volumes() *volumes.Workload {
-	v, _ := storage.Serving[*volumes.Workload](w.keeper)
+	v, _ := storage.ActiveWorkload[*volumes.Workload](w.service)
 	return v
 }
 
@@ -275,5 +275,5 @@ func (w *world) states() ([]api.App, error) {
 	if w.isNamespace() {
 		return w.volumes().States(w.t.Context())
 	}
-	return w.kind()(w.keeper.Term().Env()).States(w.t.Context())
+	return w.kind()(w.service.Controller().Env()).States(w.t.Context())
 }

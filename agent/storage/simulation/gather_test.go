@@ -32,7 +32,7 @@ func TestSpreadClaimsAreGathered(t *testing.T) {
 			o.must("volume protect notes" + flags)
 			o.runs(1, host)
 			o.lists(fmt.Sprintf("cache %s true; data-notes-0 %[1]s true; media %[1]s true", host))
-			if second := o.record().Second.Host; second != p.CopyBoard {
+			if second := o.record().CopyTarget.Host; second != p.CopyBoard {
 				o.violate("with%s the copies go to %s, and the plan said %s", flags, second, p.CopyBoard)
 			}
 			o.settle()
@@ -65,8 +65,8 @@ func TestAdviceEndsOnceItIsFollowed(t *testing.T) {
 		o.pass(time.Minute)
 		o.machine("n4").noDevice = true // So the move lasts.
 		o.types("volume protect notes")
-		if o.pass(time.Minute); o.record().Work == nil || len(o.keeper.Problems()) > 0 {
-			o.violate("during %+v the status has %+v", o.record().Work, o.keeper.Problems())
+		if o.pass(time.Minute); o.record().Work == nil || len(o.service.Problems()) > 0 {
+			o.violate("during %+v the status has %+v", o.record().Work, o.service.Problems())
 		}
 		o.machine("n4").noDevice = false
 		o.pass(time.Minute)
@@ -81,7 +81,7 @@ func TestExcludedClaimIsHandedBack(t *testing.T) {
 		o.must("volume protect notes --copy-on n3")
 		o.must("volume protect notes --exclude film*")
 		o.lists("data-notes-0 n2 true; films n2 false")
-		if now := o.volumeOf("films"); !storage.Same(now.Template(), before.Template()) {
+		if now := o.volumeOf("films"); !storage.EqualJSON(now.Template(), before.Template()) {
 			o.violate("the volume is %+v", now)
 		}
 		o.refused("volume protect notes --include films", "excluded by the pattern film*")

@@ -43,7 +43,7 @@ var hazards = []struct {
 func (o *operator) cutOffUntil(step string) {
 	o.set(o.machine("n2"), cutOff)
 	for range 6000 {
-		if work := o.record().Work; work.Automatic() && work.Reached(step) {
+		if work := o.record().Work; work.IsAutoFailover() && work.Reached(step) {
 			return
 		}
 		o.passBriefly(10 * time.Millisecond)
@@ -56,7 +56,7 @@ func (o *operator) servesOn(host string) {
 	o.pass(3 * time.Minute)
 	serves := slices.ContainsFunc(o.containers, func(c *container) bool { return c.Node == host && !o.silenced(c) })
 	if !serves || o.record().Work != nil {
-		o.violate("it does not serve on %s: %+v, %+v", host, o.record().Work, o.keeper.Problems())
+		o.violate("it does not serve on %s: %+v, %+v", host, o.record().Work, o.service.Problems())
 	}
 }
 
@@ -86,7 +86,7 @@ func TestFailoverHazards(t *testing.T) {
 
 // disturbFailover brings about one random fault of a host, an agent or a link, or ends one. The quorum holds.
 func (o *operator) disturbFailover() {
-	primary := o.machine(o.record().On.Host)
+	primary := o.machine(o.record().Primary.Host)
 	voter := o.machines[o.IntN(3)]
 	switch dice := o.IntN(10); {
 	case dice < 6 && !o.away(o.machines, poweredOff, cutOff):
@@ -123,19 +123,19 @@ func TestFailoverSequences(t *testing.T) {
 	for seed := range scratch.Seeds(10) {
 		violation := simulateFailover(t, seed, func(o *operator) {
 			for range 20 {
-				before := o.record().On.Host
+				before := o.record().Primary.Host
 				o.disturbFailover()
 				// The second pause ends near the end of the lease, so that the next fault meets a failover.
 				seconds := []int{1 + o.IntN(5), 22 + o.IntN(12), 70}[o.IntN(3)]
 				o.pass(time.Duration(seconds) * time.Second)
 				o.write()
-				if o.record().On.Host != before {
+				if o.record().Primary.Host != before {
 					moves++
 				}
 			}
 			o.bringHostsBack()
 			o.pass(time.Minute)
-			o.servesOn(o.record().On.Host)
+			o.servesOn(o.record().Primary.Host)
 		})
 		if violation != "" {
 			t.Errorf("seed %d: %s", seed, violation)

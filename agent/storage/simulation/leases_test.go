@@ -74,8 +74,8 @@ func (w *world) Call(ctx context.Context, host, path string, in, out any) error 
 	}
 	ctx, cancel := context.WithTimeout(ctx, api.AskTimeout)
 	defer cancel()
-	if path == storage.PathLeaseCover {
-		return h.leases.holder.Cover(ctx, in.(storage.Cover))
+	if path == storage.PathLeasePods {
+		return h.leases.holder.SetPods(ctx, in.(storage.FencedPods))
 	}
 	witness, err := h.leases.voter.Witness(ctx, w.Self(), in.(storage.LeaseQuestion))
 	if err != nil {

@@ -29,13 +29,13 @@ func scenario(t *testing.T, script func(*operator)) {
 
 func (o *operator) runs(version int, host string) {
 	o.pass(time.Minute)
-	if len(o.containers) != 1 || o.containers[0].Version != version || o.containers[0].Node != host || len(o.keeper.Problems()) > 0 {
-		o.violate("version %d does not run on %s: %+v", version, host, o.keeper.Problems())
+	if len(o.containers) != 1 || o.containers[0].Version != version || o.containers[0].Node != host || len(o.service.Problems()) > 0 {
+		o.violate("version %d does not run on %s: %+v", version, host, o.service.Problems())
 	}
 }
 
 func (o *operator) reports(code api.Code, advice string) {
-	if p := o.keeper.Problems(); len(p) != 1 || p[0].Code != code || !strings.Contains(p[0].Do, advice) {
+	if p := o.service.Problems(); len(p) != 1 || p[0].Code != code || !strings.Contains(p[0].Do, advice) {
 		o.violate("the status has %+v, and not %s with %s", p, code, advice)
 	}
 }
@@ -55,7 +55,7 @@ func TestClusterRestoreLeavesApplicationsAsTheyAre(t *testing.T) {
 		if o.containers[0] != running {
 			o.violate("an application that had not changed was restarted")
 		}
-		o.keeper.HoldData(o.t.Context(), []string{appName})(false)
+		o.service.HoldData(o.t.Context(), []string{appName})(false)
 		o.must("app move notes")
 		o.version++
 		o.must("app update notes")
@@ -217,8 +217,8 @@ func TestSecondHostLeavesKubernetes(t *testing.T) {
 		o.heal()
 		time.Sleep(2 * time.Hour)
 		o.pass(time.Second)
-		if r := o.record(); r.On.Host == "n3" || r.Copy == nil || r.Copy.Place.Host == "n3" {
-			o.violate("it runs on %s, with the copy %+v", r.On.Host, r.Copy)
+		if r := o.record(); r.Primary.Host == "n3" || r.Copy == nil || r.Copy.Place.Host == "n3" {
+			o.violate("it runs on %s, with the copy %+v", r.Primary.Host, r.Copy)
 		}
 	})
 }

@@ -99,7 +99,7 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 	})
 	r.App.InPlace = flags.Bool("in-place", false, "")
 	flags.Parse(words[3:])
-	p, err := o.keeper.Term().Order(o.t.Context(), r)
+	p, err := o.service.Controller().Submit(o.t.Context(), r)
 	synctest.Wait()
 	o.tell("%s: %v", line, err)
 	if err == nil && !r.DryRun {
@@ -156,7 +156,7 @@ func (o *operator) restoreCluster(backup int) {
 	if o.backups[backup].Objects[o.names().Record] != nil {
 		installed = []string{o.name}
 	}
-	done := o.keeper.HoldData(o.t.Context(), installed)
+	done := o.service.HoldData(o.t.Context(), installed)
 	o.endTerm()
 	// Nothing holds the data of an unprotected volume, so its forgotten pod may overlap with the backup's.
 	if o.isNamespace() {
@@ -178,7 +178,7 @@ func (o *operator) away(hosts []*machine, states ...hostState) bool {
 // act does one random thing. Commands may be refused.
 func (o *operator) act() {
 	h := o.machines[o.IntN(4)]
-	if on := o.record().On.Host; on != "" && o.IntN(3) == 0 {
+	if on := o.record().Primary.Host; on != "" && o.IntN(3) == 0 {
 		h = o.machine(on)
 	}
 	mayFail := h.state == up && (h.name == "n4" || !o.away(o.machines[:3], poweredOff, cutOff, left)) // The quorum holds.
@@ -245,7 +245,7 @@ func (o *operator) bringUp() {
 			o.version++
 		}
 		o.types("app install notes")
-	case r.Stopped && r.Half == nil:
+	case r.Stopped && r.PendingRelease == nil:
 		o.types("app start notes")
 	case r.Stopped:
 		o.types("app restore notes --in-place")
@@ -260,7 +260,7 @@ func (o *operator) heal() {
 	for range 20 {
 		o.pass(150 * time.Second)
 		all, _ = o.states()
-		problems := o.keeper.Problems()
+		problems := o.service.Problems()
 		switch {
 		case o.violation != "":
 			return

@@ -90,7 +90,7 @@ func TestProtectMoveLoseUnprotect(t *testing.T) {
 		o.lists("data-notes-0 n2 true")
 		o.must("volume unprotect notes")
 		o.runs(1, "n2")
-		if now := o.volumeOf(claimName); !storage.Same(now.Template(), original.Template()) || o.containers[0] != running {
+		if now := o.volumeOf(claimName); !storage.EqualJSON(now.Template(), original.Template()) || o.containers[0] != running {
 			o.violate("the pod was restarted, or the volume is %+v in place of %+v", now, original)
 		}
 		o.must("volume protect notes --copy-on n3")
@@ -157,7 +157,7 @@ func TestProtectedNamespaceFollowsItsClaims(t *testing.T) {
 		o.warns("volume move notes", "the claim far is not protected")
 		o.set(o.machine("n2"), cutOff)
 		o.pass(10 * time.Minute)
-		if p := o.keeper.Problems(); len(p) != 2 || !strings.Contains(p[1].Why, "spread over hosts") {
+		if p := o.service.Problems(); len(p) != 2 || !strings.Contains(p[1].Why, "spread over hosts") {
 			o.violate("while its host is away, the status has %+v", p)
 		}
 		o.set(o.machine("n2"), up)

@@ -102,7 +102,7 @@ type world struct {
 	t       *testing.T
 	name    string // of the application
 	fault   string
-	keeper  *storage.Keeper
+	service *storage.Service
 	endTerm func()
 
 	mu sync.Mutex
@@ -141,7 +141,7 @@ func newWorld(t *testing.T, fault string) *world {
 		dir := scratch.InMemory(t)
 		w.machines = append(w.machines, &machine{name: name, app: appName, root: dir + steps.Root, run: dir})
 	}
-	w.keeper = &storage.Keeper{Hosts: w, Log: slog.New(slog.DiscardHandler), Kinds: []storage.Kind{apps.NewWorkload, volumes.NewWorkload}}
+	w.service = &storage.Service{Hosts: w, Log: slog.New(slog.DiscardHandler), Kinds: []storage.Kind{apps.NewWorkload, volumes.NewWorkload}}
 	for _, h := range w.machines {
 		w.startLeases(h)
 	}
@@ -164,7 +164,7 @@ func (w *world) beginTerm(master *machine) {
 		cancel()
 		wg.Wait()
 	}
-	wg.Go(func() { w.keeper.RunTerm(ctx, claimsKube{fakeKube{w}}, "10.0.0.1") })
+	wg.Go(func() { w.service.RunController(ctx, claimsKube{fakeKube{w}}, "10.0.0.1") })
 	synctest.Wait()
 }
 

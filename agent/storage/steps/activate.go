@@ -19,22 +19,24 @@ import (
 
 const asidePrefix = "aside-"
 
-// isAside reports whether a name is that of a directory with data that is not in use.
+// isAside reports whether a directory name can be that of unused data: aside-TIME, or "data" on a former primary.
 func isAside(name string) bool {
 	return name == "data" || strings.HasPrefix(name, asidePrefix) && !strings.Contains(name, "/")
 }
 
-// putAside takes the data out of use, and keeps it until the application is purged. It returns its new name.
+// putAside renames the data directory to aside-TIME, where it stays until the workload is purged. It returns that
+// name, or "" if there is no data.
 func (t *task) putAside() (string, error) {
-	if !exists(t.data()) {
+	if !exists(t.dataDir()) {
 		return "", nil
 	}
-	aside := t.host.newAside(t.args.Name)
+	aside := t.host.newAsidePath(t.args.Name)
 	t.report.Warn("has put its former data aside, in " + filepath.Join(Dir(t.args.Name, t.args.Disk), filepath.Base(aside)))
-	return filepath.Base(aside), rename(t.data(), aside)
+	return filepath.Base(aside), renameDurably(t.dataDir(), aside)
 }
 
-func (h Host) newAside(name string) string {
+// newAsidePath returns an unused path, named after the current time, for data that is set aside.
+func (h Host) newAsidePath(name string) string {
 	dir := filepath.Join(h.Root, name, asidePrefix+time.Now().Format("2006-01-02-150405"))
 	for exists(dir) { // The clock was set back.
 		dir += "+"
@@ -42,66 +44,72 @@ func (h Host) newAside(name string) string {
 	return dir
 }
 
-// retire takes the data out of use. Only data that is proven to equal a copy becomes a generation, and so expires.
+// retire takes the data of a former primary out of use. If it provably equals args.Copy it becomes a generation, which
+// expires in time. Otherwise it is set aside, and its new name is returned.
 func (t *task) retire(ctx context.Context) (any, error) {
-	if _, err := t.disk(); err != nil || !exists(t.data()) {
+	if _, err := t.checkDisk(); err != nil || !exists(t.dataDir()) {
 		return "", err
 	}
-	if t.args.Copy == nil || len(t.host.Users(t.args.Name)) > 0 || isSymlink(t.data()) || mountBelow(t.data()) != "" {
+	if t.args.Copy == nil || len(t.host.Users(t.args.Name)) > 0 || isSymlink(t.dataDir()) || mountBelow(t.dataDir()) != "" {
 		return t.putAside()
 	}
-	s, err := mirror.Measure(ctx, t.data())
+	summary, err := mirror.Measure(ctx, t.dataDir())
 	if err != nil {
 		return "", err
 	}
-	if sumOf(s) != t.args.Copy.Sum {
+	if sumOf(summary) != t.args.Copy.Sum {
 		return t.putAside()
 	}
-	return "", t.makeGeneration(ctx, s)
+	return "", t.makeGeneration(ctx, summary)
 }
 
-func (t *task) makeGeneration(ctx context.Context, s mirror.Summary) error {
-	h := t.history()
-	if err := h.rollBack(ctx); err != nil {
+// makeGeneration renames the data directory into the history of copies, as the newest generation.
+func (t *task) makeGeneration(ctx context.Context, summary mirror.Summary) error {
+	copies := t.readHistory()
+	if err := copies.rollBack(ctx); err != nil {
 		return err
 	}
-	g := h.next()
-	g.stored = stored{Copy: *t.args.Copy, Shape: s.Shape}
-	if err := errors.Join(os.RemoveAll(g.dir), os.MkdirAll(g.dir, 0o700)); err != nil {
+	gen := copies.next()
+	gen.generationInfo = generationInfo{Copy: *t.args.Copy, Shape: summary.Shape}
+	if err := errors.Join(os.RemoveAll(gen.dir), os.MkdirAll(gen.dir, 0o700)); err != nil {
 		return err
 	}
-	if err := g.save(); err != nil {
+	if err := gen.save(); err != nil {
 		return err
 	}
-	return rename(t.data(), g.data())
+	return renameDurably(t.dataDir(), gen.dataDir())
 }
 
-func (t *task) staged() string       { return filepath.Join(t.dir, "data.new") }
-func (t *task) stagedStamps() string { return t.staged() + ".stamps" }
+// stagedDir returns the directory in which a copy is prepared to become the data.
+func (t *task) stagedDir() string { return filepath.Join(t.dir, "data.new") }
 
+// stagedStampsPath returns the file that lets the next update of the staged directory skip unchanged files.
+func (t *task) stagedStampsPath() string { return t.stagedDir() + ".stamps" }
+
+// unstage deletes the staged directory and its stamps.
 func (t *task) unstage() error {
-	return errors.Join(os.RemoveAll(t.stagedStamps()), os.RemoveAll(t.staged()))
+	return errors.Join(os.RemoveAll(t.stagedStampsPath()), os.RemoveAll(t.stagedDir()))
 }
 
 // stage makes data.new equal to a full generation, if there is room. A move does that while the application still
 // runs, so that only the last changes are written while it is stopped.
-func (t *task) stage(ctx context.Context, g generation) error {
-	present, _ := mirror.Measure(ctx, t.staged()) // It may not exist.
-	if !t.fits(g.Size - present.Size) {
+func (t *task) stage(ctx context.Context, gen generation) error {
+	present, _ := mirror.Measure(ctx, t.stagedDir()) // It may not exist.
+	if !t.fits(gen.Size - present.Size) {
 		return t.unstage()
 	}
-	if err := os.MkdirAll(t.staged(), 0o700); err != nil {
+	if err := os.MkdirAll(t.stagedDir(), 0o700); err != nil {
 		return err
 	}
-	target := mirror.Target{Dir: t.staged(), Stamps: readStamps(t.stagedStamps(), present.Shape)}
-	if err := durable.Replace(t.stagedStamps(), nil, 0o600); err != nil { // It is no copy until the end.
+	target := mirror.Target{Dir: t.stagedDir(), Stamps: readStamps(t.stagedStampsPath(), present.Shape)}
+	if err := durable.Replace(t.stagedStampsPath(), nil, 0o600); err != nil { // It is no copy until the end.
 		return err
 	}
 	here, there := net.Pipe()
 	sent := make(chan error, 1)
 	go func() {
 		defer there.Close()
-		_, err := mirror.Send(ctx, there, g.data(), t.host.Boot, nil)
+		_, err := mirror.Send(ctx, there, gen.dataDir(), t.host.Boot, nil)
 		sent <- err
 	}()
 	got, err := mirror.Receive(ctx, here, target)
@@ -109,17 +117,17 @@ func (t *task) stage(ctx context.Context, g generation) error {
 	if err := errors.Join(err, <-sent); err != nil {
 		return err
 	}
-	_, err = writeStamps(ctx, t.stagedStamps(), t.staged(), got.Stamps)
+	_, err = writeStamps(ctx, t.stagedStampsPath(), t.stagedDir(), got.Stamps)
 	return err
 }
 
 // isStaged reports whether data.new has the files of a generation. It reads none of them.
-func (t *task) isStaged(ctx context.Context, g generation) bool {
-	if readStamps(t.stagedStamps(), g.Shape) == nil || g.Altered {
+func (t *task) isStaged(ctx context.Context, gen generation) bool {
+	if readStamps(t.stagedStampsPath(), gen.Shape) == nil || gen.Altered {
 		return false
 	}
-	present, err := mirror.Measure(ctx, t.staged())
-	return err == nil && present.Shape == g.Shape
+	present, err := mirror.Measure(ctx, t.stagedDir())
+	return err == nil && present.Shape == gen.Shape
 }
 
 // activation is noted before the data is in place, so that a repeated step knows its own work from older data.
@@ -128,73 +136,77 @@ type activation struct {
 	Copy   Copy   `json:"copy"`
 }
 
-// activate makes a copy the data. The present data is put aside only when the new is ready.
+// activate makes a generation, or set-aside data, the data of this host, and returns its [Copy]. The present data is
+// set aside only when the new is ready. A repetition with the same ticket changes nothing.
 func (t *task) activate(ctx context.Context) (any, error) {
-	var was activation
+	var previous activation
 	note := filepath.Join(t.dir, "activated.json")
-	if readJSON(note, &was) == nil && was.Ticket == t.args.Ticket && exists(t.data()) {
-		return was.Copy, nil
+	if readJSON(note, &previous) == nil && previous.Ticket == t.args.Ticket && exists(t.dataDir()) {
+		return previous.Copy, nil
 	}
-	if _, err := t.disk(); err != nil {
+	if _, err := t.checkDisk(); err != nil {
 		return nil, err
 	}
 	prepare := t.prepareGeneration
 	if t.args.Aside != "" {
 		prepare = t.prepareAside
 	}
-	dir, c, err := prepare(ctx)
+	dir, copied, err := prepare(ctx)
 	if err != nil {
 		return nil, errors.Join(err, t.unstage())
 	}
-	if dir == t.data() {
-		return c, nil
+	if dir == t.dataDir() {
+		return copied, nil
 	}
 	if _, err := t.putAside(); err != nil {
 		return nil, err
 	}
-	if err := writeJSON(note, activation{t.args.Ticket, c}); err != nil {
+	if err := writeJSON(note, activation{t.args.Ticket, copied}); err != nil {
 		return nil, err
 	}
-	if err := rename(dir, t.data()); err != nil {
+	if err := renameDurably(dir, t.dataDir()); err != nil {
 		return nil, err
 	}
 	if usedUp := filepath.Dir(dir); usedUp != t.dir {
-		return c, generation{dir: usedUp}.remove()
+		return copied, generation{dir: usedUp}.remove()
 	}
-	return c, t.unstage()
+	return copied, t.unstage()
 }
 
-// prepareAside returns a directory with the files of one that was put aside. Without room it is that one itself.
+// prepareAside returns a directory with the set-aside data that args.Aside names, ready to become the data: a
+// duplicate if there is room, else the original.
 func (t *task) prepareAside(ctx context.Context) (string, Copy, error) {
 	dir := filepath.Join(t.dir, t.args.Aside)
-	c, err := describeAside(ctx, dir)
-	if err != nil || dir == t.data() || !t.fits(c.Size) {
-		return dir, c, err
+	copied, err := describeAside(ctx, dir)
+	if err != nil || dir == t.dataDir() || !t.fits(copied.Size) {
+		return dir, copied, err
 	}
-	return t.staged(), c, mirror.Restore(ctx, t.staged(), dir)
+	return t.stagedDir(), copied, mirror.Restore(ctx, t.stagedDir(), dir)
 }
 
-// prepareGeneration returns a directory with the files of a generation, which shares none with the copies that stay.
+// prepareGeneration returns a directory with the files of generation args.Number (0 is the newest), ready to become
+// the data. That is the staged directory if there is room. Otherwise it is the newest generation itself, and the older
+// ones, which depend on it, are deleted.
 func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
-	h := t.history()
-	if g := h.newest(); g != nil && t.args.Number == 0 && t.isStaged(ctx, *g) {
-		g.At = t.confirmed(g.Copy)
-		return t.staged(), g.Copy, nil
+	copies := t.readHistory()
+	if gen := copies.newest(); gen != nil && t.args.Number == 0 && t.isStaged(ctx, *gen) {
+		gen.At = t.confirmedAt(gen.Copy)
+		return t.stagedDir(), gen.Copy, nil
 	}
-	if err := h.rollBack(ctx); err != nil {
+	if err := copies.rollBack(ctx); err != nil {
 		return "", Copy{}, err
 	}
-	g, err := h.find(t.args.Number)
+	g, err := copies.find(t.args.Number)
 	if err != nil {
 		return "", Copy{}, err
 	}
-	h.markAltered(ctx)
+	copies.markAltered(ctx)
 	if g.Altered {
 		t.report.Warn("has started it from a copy whose files were changed outside relevo: check the data, and see " + api.AppCommand("restore", t.args.Name, "--dry-run") + " for other copies")
 	}
-	if g.full && exists(t.stagedStamps()) {
-		if err := t.stage(ctx, *g); err != nil || exists(t.staged()) {
-			return t.staged(), g.Copy, err
+	if g.hasFiles && exists(t.stagedStampsPath()) {
+		if err := t.stage(ctx, *g); err != nil || exists(t.stagedDir()) {
+			return t.stagedDir(), g.Copy, err
 		}
 	}
 	if err := t.unstage(); err != nil {
@@ -202,24 +214,25 @@ func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	}
 	switch {
 	case t.fits(g.Size):
-		return t.staged(), g.Copy, t.withinRoom(ctx, func(ctx context.Context) error { return h.restore(ctx, *g, t.staged()) })
-	case g != h.newest() || !g.full:
+		return t.stagedDir(), g.Copy, t.withinRoom(ctx, func(ctx context.Context) error { return copies.restore(ctx, *g, t.stagedDir()) })
+	case g != copies.newest() || !g.hasFiles:
 		return "", Copy{}, fmt.Errorf("its disk has no room for the %d MB of that copy: free some", g.Size>>20+1)
-	case !t.args.InPlace && len(h.usable) > 1:
+	case !t.args.InPlace && len(copies.usable) > 1:
 		return "", Copy{}, &step.Error{Code: CodeNoRoom, Text: fmt.Sprintf("its disk has no room for the %d MB of %s beside the copies: free some, or add --in-place, which deletes the older copies there", g.Size>>20+1, t.args.Name)}
 	}
-	return g.data(), g.Copy, h.removeOldest(len(h.usable) - 1)
+	return g.dataDir(), g.Copy, copies.removeOldest(len(copies.usable) - 1)
 }
 
-// markAltered marks the generations that are built from files which somebody has changed.
+// markAltered marks the generations whose files were changed outside relevo, and the older ones that are rebuilt from
+// those by undo logs.
 func (h *history) markAltered(ctx context.Context) {
 	inherited := false
 	for i := range slices.Backward(h.usable) {
-		g := &h.usable[i]
-		if g.full && g.Shape != 0 {
-			_, _ = g.measure(ctx) // Restoring it reports what cannot be read.
+		gen := &h.usable[i]
+		if gen.hasFiles && gen.Shape != 0 {
+			_, _ = gen.measure(ctx) // Restoring it reports what cannot be read.
 		}
-		g.Altered = g.Altered || inherited && !g.full
-		inherited = g.Altered
+		gen.Altered = gen.Altered || inherited && !gen.hasFiles
+		inherited = gen.Altered
 	}
 }

@@ -31,17 +31,18 @@ const (
 	streamBuffer = 256 << 10
 )
 
-// restored is no generation: a loss of a board must not start the application from an old backup.
-func (t *task) restored(name string) string { return filepath.Join(t.dir, "restored", name) }
+// restoredPath returns a path in the directory where a backup is unpacked. That lies outside the copies, so that the
+// loss of a host never starts the workload from an old backup.
+func (t *task) restoredPath(name string) string { return filepath.Join(t.dir, "restored", name) }
 
-// connected calls use with the one connection that comes for the ticket.
-func (t *task) connected(ctx context.Context, use func(net.Conn) error) error {
-	l, err := t.host.Listen(t.args.Ticket)
+// withConnection listens on the socket of the step's ticket, and calls use with the first connection.
+func (t *task) withConnection(ctx context.Context, use func(net.Conn) error) error {
+	listener, err := t.host.Listen(t.args.Ticket)
 	if err != nil {
 		return err
 	}
-	defer l.Close()
-	conn, err := accept(ctx, l)
+	defer listener.Close()
+	conn, err := accept(ctx, listener)
 	if err != nil {
 		return err
 	}
@@ -50,19 +51,19 @@ func (t *task) connected(ctx context.Context, use func(net.Conn) error) error {
 	return use(conn)
 }
 
-// pack must not keep the application from starting on this host, which may use up the generation. So it proves at its
-// end that the generation is still there.
+// pack streams the newest generation as a backup archive. It does not block a failover to this host, which may use
+// that generation up, so it checks at the end that the generation still exists.
 func (t *task) pack(ctx context.Context) error {
-	return t.connected(ctx, func(conn net.Conn) error {
-		g, err := t.pinNewest(ctx)
+	return t.withConnection(ctx, func(conn net.Conn) error {
+		gen, err := t.pinNewest(ctx)
 		if err != nil {
 			return err
 		}
 		out := bufio.NewWriterSize(conn, streamBuffer)
-		err = archive.WriteData(out, archive.DataManifest{Name: t.args.Name, Version: t.args.Version, At: time.Now().UTC(), Bytes: g.Size}, func(tw archive.DataWriter) error {
+		err = archive.WriteData(out, archive.DataManifest{Name: t.args.Name, Version: t.args.Version, At: time.Now().UTC(), Bytes: gen.Size}, func(tw archive.DataWriter) error {
 			p := packer{tw, map[mirror.Inode]string{}}
-			err := mirror.Walk(ctx, g.data(), p.add, nil)
-			if !exists(g.path(copyFile)) || !exists(g.data()) {
+			err := mirror.Walk(ctx, gen.dataDir(), p.add, nil)
+			if !exists(gen.path(copyFile)) || !exists(gen.dataDir()) {
 				return fmt.Errorf("the copy of %s was replaced while it was read: run the backup again", t.args.Name)
 			}
 			return err
@@ -87,20 +88,21 @@ type packer struct {
 	firstName map[mirror.Inode]string
 }
 
+// add writes one entry to the tar archive, with its owner, extended attributes, hard links and holes.
 func (p packer) add(e *mirror.Entry) (err error) {
 	st := &e.Stat
-	h := &tar.Header{Format: tar.FormatPAX, Name: filepath.Join(archive.DataDir, e.Path), Mode: int64(st.Mode &^ unix.S_IFMT),
+	header := &tar.Header{Format: tar.FormatPAX, Name: filepath.Join(archive.DataDir, e.Path), Mode: int64(st.Mode &^ unix.S_IFMT),
 		Uid: int(st.Uid), Gid: int(st.Gid), ModTime: e.ModTime(), PAXRecords: map[string]string{}}
 	if e.IsSymlink() {
-		h.Typeflag = tar.TypeSymlink
-		if h.Linkname, err = e.Target(); err != nil {
+		header.Typeflag = tar.TypeSymlink
+		if header.Linkname, err = e.Target(); err != nil {
 			return err
 		}
-		return p.WriteHeader(h)
+		return p.WriteHeader(header)
 	}
 	if first := p.firstName[e.Inode()]; first != "" {
-		h.Typeflag, h.Linkname = tar.TypeLink, first
-		return p.WriteHeader(h)
+		header.Typeflag, header.Linkname = tar.TypeLink, first
+		return p.WriteHeader(header)
 	}
 	f, err := e.Open()
 	if err != nil {
@@ -112,32 +114,33 @@ func (p packer) add(e *mirror.Entry) (err error) {
 		return err
 	}
 	for name, value := range attrs.Xattrs {
-		h.PAXRecords[xattrPrefix+escapeXattr.Replace(name)] = value
+		header.PAXRecords[xattrPrefix+escapeXattr.Replace(name)] = value
 	}
 	if e.IsDir() {
-		h.Typeflag = tar.TypeDir
-		return p.WriteHeader(h)
+		header.Typeflag = tar.TypeDir
+		return p.WriteHeader(header)
 	}
 	if st.Nlink > 1 {
-		p.firstName[e.Inode()] = h.Name
+		p.firstName[e.Inode()] = header.Name
 	}
-	h.Typeflag, h.Size = tar.TypeReg, st.Size
-	if st.Blocks*512+leastHole <= st.Size {
-		return p.WriteSparse(*h, f, extentsOf(f, st.Size))
+	header.Typeflag, header.Size = tar.TypeReg, st.Size
+	if st.Blocks*512+minHole <= st.Size {
+		return p.WriteSparse(*header, f, extentsOf(f, st.Size))
 	}
-	if err := p.WriteHeader(h); err != nil {
+	if err := p.WriteHeader(header); err != nil {
 		return err
 	}
-	_, err = io.CopyN(p, f, h.Size)
+	_, err = io.CopyN(p, f, header.Size)
 	return err
 }
 
-// leastHole is the shortest that is left out of an archive. Shorter ones compress well enough.
-const leastHole = 1 << 20
+// minHole is the shortest hole that is left out of an archive. Shorter ones compress well enough.
+const minHole = 1 << 20
 
-// extentsOf returns the parts of a file that an archive has to store.
+// extentsOf returns the parts of a sparse file that an archive has to store. Parts with only a short hole between them
+// are joined.
 func extentsOf(f *os.File, size int64) (extents []archive.Extent) {
-	shortest := max(leastHole, size/archive.MaxExtents)
+	shortest := max(minHole, size/archive.MaxExtents)
 	for start, end := range mirror.Extents(f, size) {
 		if last := len(extents) - 1; last >= 0 && start-extents[last].Offset-extents[last].Length < shortest {
 			extents[last].Length = end - extents[last].Offset
@@ -148,10 +151,11 @@ func extentsOf(f *os.File, size int64) (extents []archive.Extent) {
 	return extents
 }
 
-// unpack leaves nothing unless the archive is whole.
+// unpack receives a backup archive, and extracts it beside the data, for putBack. It leaves nothing unless the archive
+// is complete.
 func (t *task) unpack(ctx context.Context) error {
-	dir := t.restored("")
-	if err := t.open(); err != nil {
+	dir := t.restoredPath("")
+	if err := t.ensureDir(); err != nil {
 		return err
 	}
 	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
@@ -159,7 +163,7 @@ func (t *task) unpack(ctx context.Context) error {
 	}
 	var m archive.DataManifest
 	err := t.withinRoom(ctx, func(ctx context.Context) error {
-		return t.connected(ctx, func(conn net.Conn) (err error) {
+		return t.withConnection(ctx, func(conn net.Conn) (err error) {
 			m, err = unpackInto(ctx, dir, t.args.Name, bufio.NewReaderSize(conn, streamBuffer))
 			return err
 		})
@@ -174,77 +178,82 @@ func (t *task) unpack(ctx context.Context) error {
 		_ = os.RemoveAll(dir) // else the next try does it
 		return err
 	}
-	return writeJSON(t.restored(restoredFile), activation{t.args.Ticket, Copy{At: m.At, Size: m.Bytes}})
+	return writeJSON(t.restoredPath(restoredFile), activation{t.args.Ticket, Copy{At: m.At, Size: m.Bytes}})
 }
 
-// tree makes the entries of an archive. Each has to lie in a folder that an earlier one has made, so none is reached
+// extractor makes the entries of an archive. Each has to lie in a folder that an earlier one has made, so none is reached
 // through a link.
-type tree struct {
+type extractor struct {
 	*os.Root
-	ctx  context.Context
-	open []*tar.Header // the folders that lead to the last entry; they get their modes and times when they are left
+	ctx      context.Context
+	openDirs []*tar.Header // the folders that lead to the last entry; they get their modes and times when they are left
 }
 
+// unpackInto extracts the backup archive of the named workload into dir, and returns its manifest.
 func unpackInto(ctx context.Context, dir, name string, bare io.Reader) (m archive.DataManifest, err error) {
-	t := tree{ctx: ctx}
-	if t.Root, err = os.OpenRoot(dir); err != nil {
+	ex := extractor{ctx: ctx}
+	if ex.Root, err = os.OpenRoot(dir); err != nil {
 		return m, err
 	}
-	defer t.Close()
-	if m, err = archive.ReadData(bare, name, t.add); err != nil {
+	defer ex.Close()
+	if m, err = archive.ReadData(bare, name, ex.add); err != nil {
 		return m, err
 	}
-	if len(t.open) == 0 {
+	if len(ex.openDirs) == 0 {
 		return m, fmt.Errorf("%w: it has no folder %s", archive.ErrDamaged, archive.DataDir)
 	}
-	return m, t.leave("")
+	return m, ex.closeDirs("")
 }
 
-// leave finishes the open folders up to one.
-func (t *tree) leave(until string) error {
-	for n := len(t.open) - 1; n >= 0 && t.open[n].Name != until; n-- {
-		if err := t.finish(t.open[n]); err != nil {
+// closeDirs applies the attributes of the open directories, from the innermost up to but not including until.
+func (e *extractor) closeDirs(until string) error {
+	for n := len(e.openDirs) - 1; n >= 0 && e.openDirs[n].Name != until; n-- {
+		if err := e.applyAttrs(e.openDirs[n]); err != nil {
 			return err
 		}
-		t.open = t.open[:n]
+		e.openDirs = e.openDirs[:n]
 	}
 	return nil
 }
 
-func (t *tree) add(h *tar.Header, content io.Reader) error {
-	first := len(t.open) == 0 && h.Name == archive.DataDir && h.Typeflag == tar.TypeDir
-	err := t.leave(filepath.Dir(h.Name))
+// add extracts one entry of the archive. It refuses one whose parent is not a directory that the archive has just
+// created, so that none is written through a link.
+func (e *extractor) add(header *tar.Header, content io.Reader) error {
+	first := len(e.openDirs) == 0 && header.Name == archive.DataDir && header.Typeflag == tar.TypeDir
+	err := e.closeDirs(filepath.Dir(header.Name))
 	switch {
 	case err != nil:
 		return err
-	case len(t.open) == 0 && !first || h.Name != filepath.Clean(h.Name):
-		return fmt.Errorf("%w: %.200q lies in none of its folders", archive.ErrDamaged, h.Name)
-	case h.Typeflag == tar.TypeDir:
-		t.open = append(t.open, h)
-		return t.Mkdir(h.Name, 0o700)
-	case h.Typeflag == tar.TypeSymlink:
-		return attrsOf(h).Symlink(t.Root, h.Linkname, h.Name)
-	case h.Typeflag == tar.TypeLink:
-		return t.Link(h.Linkname, h.Name)
-	case h.Typeflag != tar.TypeReg:
-		return fmt.Errorf("%w: %.200q is no file, folder or symbolic link", archive.ErrDamaged, h.Name)
+	case len(e.openDirs) == 0 && !first || header.Name != filepath.Clean(header.Name):
+		return fmt.Errorf("%w: %.200q lies in none of its folders", archive.ErrDamaged, header.Name)
+	case header.Typeflag == tar.TypeDir:
+		e.openDirs = append(e.openDirs, header)
+		return e.Mkdir(header.Name, 0o700)
+	case header.Typeflag == tar.TypeSymlink:
+		return attrsOf(header).Symlink(e.Root, header.Linkname, header.Name)
+	case header.Typeflag == tar.TypeLink:
+		return e.Link(header.Linkname, header.Name)
+	case header.Typeflag != tar.TypeReg:
+		return fmt.Errorf("%w: %.200q is no file, folder or symbolic link", archive.ErrDamaged, header.Name)
 	}
-	f, err := mirror.OpenIn(t.Root, h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := mirror.OpenIn(e.Root, header.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	err = mirror.WriteSparse(t.ctx, f, content, h.Size)
+	err = mirror.WriteSparse(e.ctx, f, content, header.Size)
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	return t.finish(h)
+	return e.applyAttrs(header)
 }
 
-func (t *tree) finish(h *tar.Header) error { return attrsOf(h).Apply(t.Root, h.Name) }
+// applyAttrs gives an extracted file or directory the attributes in its header.
+func (e *extractor) applyAttrs(h *tar.Header) error { return attrsOf(h).Apply(e.Root, h.Name) }
 
-func attrsOf(h *tar.Header) mirror.Attrs {
-	attrs := mirror.Attrs{Mode: uint32(h.Mode), UID: uint32(h.Uid), GID: uint32(h.Gid), ModTime: h.ModTime, Xattrs: map[string]string{}}
-	for key, value := range h.PAXRecords {
+// attrsOf returns the owner, mode, time and extended attributes in a tar header.
+func attrsOf(header *tar.Header) mirror.Attrs {
+	attrs := mirror.Attrs{Mode: uint32(header.Mode), UID: uint32(header.Uid), GID: uint32(header.Gid), ModTime: header.ModTime, Xattrs: map[string]string{}}
+	for key, value := range header.PAXRecords {
 		if name, isXattr := strings.CutPrefix(key, xattrPrefix); isXattr {
 			attrs.Xattrs[unescapeXattr.Replace(name)] = value
 		}
@@ -252,17 +261,18 @@ func attrsOf(h *tar.Header) mirror.Attrs {
 	return attrs
 }
 
-// putBack leaves the note, by which a repeated step knows that it is done.
+// putBack sets the data aside, and puts the backup that unpack has extracted under the same ticket in its place. A
+// repetition changes nothing.
 func (t *task) putBack(context.Context) (any, error) {
-	var was activation
-	if readJSON(t.restored(restoredFile), &was) != nil || was.Ticket != t.args.Ticket {
+	var previous activation
+	if readJSON(t.restoredPath(restoredFile), &previous) != nil || previous.Ticket != t.args.Ticket {
 		return nil, errors.New("the data of the backup is not there any more: type the command again")
 	}
-	if !exists(t.restored(archive.DataDir)) {
-		return was.Copy, nil
+	if !exists(t.restoredPath(archive.DataDir)) {
+		return previous.Copy, nil
 	}
 	if _, err := t.putAside(); err != nil {
 		return nil, err
 	}
-	return was.Copy, rename(t.restored(archive.DataDir), t.data())
+	return previous.Copy, renameDurably(t.restoredPath(archive.DataDir), t.dataDir())
 }

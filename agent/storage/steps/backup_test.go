@@ -29,7 +29,7 @@ import (
 func boardWith(t *testing.T, script string) *task {
 	b := newHost(scratch.OnDisk(t), t.TempDir())
 	on := &task{host: b, args: Args{Name: "wiki", Ticket: "t"}, report: new(step.Report), dir: filepath.Join(b.Root, "wiki")}
-	if err := on.open(); err != nil {
+	if err := on.ensureDir(); err != nil {
 		t.Fatal(err)
 	}
 	on.script(t, script)
@@ -80,7 +80,7 @@ func TestBackupAndBack(t *testing.T) {
 	}
 	other := *to
 	other.args.Ticket = "other"
-	if _, err := other.putBack(t.Context()); err == nil || len(to.history().usable) > 0 || to.script(t, "cat data/file") != "present\n" {
+	if _, err := other.putBack(t.Context()); err == nil || len(to.readHistory().usable) > 0 || to.script(t, "cat data/file") != "present\n" {
 		t.Fatalf("what was only unpacked is in use: %v", err)
 	}
 	for range 2 {
@@ -92,7 +92,7 @@ func TestBackupAndBack(t *testing.T) {
 	if want, got := from.script(t, "cd copies/2/data"+list), to.script(t, "cd data"+list); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	if n, err := unix.Getxattr(to.data()+"/hard", "user.a=b", nil); n != 2 {
+	if n, err := unix.Getxattr(to.dataDir()+"/hard", "user.a=b", nil); n != 2 {
 		t.Errorf("the extended attribute has %d bytes: %v", n, err)
 	}
 	if got := to.script(t, "cat aside-*/file"); got != "present\n" {
@@ -102,7 +102,7 @@ func TestBackupAndBack(t *testing.T) {
 	flipped := bytes.Clone(bare)
 	flipped[len(bare)/2] ^= 1
 	for _, bad := range [][]byte{flipped, bare[:len(bare)/2], bare[:len(bare)-2048]} {
-		if err := to.unpacks(t.Context(), bad); !errors.Is(err, archive.ErrDamaged) || exists(to.restored("")) {
+		if err := to.unpacks(t.Context(), bad); !errors.Is(err, archive.ErrDamaged) || exists(to.restoredPath("")) {
 			t.Errorf("%d damaged bytes: %v", len(bad), err)
 		}
 	}
@@ -120,7 +120,7 @@ long=$(printf 'caf\351\n%0200d' 1); put "$long" 7000000 middle; truncate -s 20M 
 	to.script(t, "mkdir gnu; tar -C gnu -xf bare.tar")
 	want, err := mirror.Digest(t.Context(), from.dir+"/copies/1/data")
 	ok(t, err)
-	for _, dir := range []string{to.restored("data"), to.dir + "/gnu/data"} {
+	for _, dir := range []string{to.restoredPath("data"), to.dir + "/gnu/data"} {
 		if got, err := mirror.Digest(t.Context(), dir); got != want || err != nil {
 			t.Errorf("%s differs (%v): %s", dir, err, to.script(t, "ls -l "+dir))
 		}

@@ -43,6 +43,7 @@ type Claim struct {
 	Joining bool   `json:"joining,omitempty"` // it may still be there
 }
 
+// invalid reports whether the claim's name is not one of Kubernetes, or its path is not absolute.
 func (c Claim) invalid() bool {
 	return len(validation.IsDNS1123Subdomain(c.Name)) > 0 || !filepath.IsAbs(c.Path)
 }
@@ -64,15 +65,16 @@ func ValidName(name string) bool {
 // ClaimPath returns what the pods mount for a protected claim.
 func ClaimPath(name, claim string) string { return filepath.Join(Path(name), claim) }
 
-// top returns what precedes the paths of Kubernetes on this host. Only tests have one.
-func (h Host) top() string { return strings.TrimSuffix(h.Root, Root) }
+// pathPrefix returns the directory that stands for / on a simulated host. On a real host it is "".
+func (h Host) pathPrefix() string { return strings.TrimSuffix(h.Root, Root) }
 
+// isDir reports whether a path is a directory, and not a link to one.
 func isDir(path string) bool {
 	info, err := os.Lstat(path)
 	return err == nil && info.IsDir()
 }
 
-// isBelow reports whether a path is a directory or inside it.
+// isBelow reports whether path is dir, or lies inside it.
 func isBelow(path, dir string) bool {
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
 }
@@ -93,19 +95,21 @@ var (
 	localKinds = strings.Fields("ext2 ext3 ext4 xfs btrfs f2fs zfs bcachefs overlay tmpfs")
 )
 
-func ofSystem(path string) bool {
+// isSystemPath reports whether a directory belongs to the operating system or is a user's home, so that relevo must
+// not move it.
+func isSystemPath(path string) bool {
 	return slices.Contains(systemDirs, path) || filepath.Dir(path) == "/home" || slices.ContainsFunc(systemTrees, func(tree string) bool { return Overlap(path, tree) })
 }
 
 // checkMovable fails for a directory that relevo must not move.
 func (t *task) checkMovable(dir, claim string) error {
-	path, mount := strings.TrimPrefix(dir, t.host.top()), storage.Under(dir)
+	path, mount := strings.TrimPrefix(dir, t.host.pathPrefix()), storage.Under(dir)
 	switch {
 	case !isDir(dir):
 		return fmt.Errorf("%s is not a directory", path)
-	case dir == t.enclosed(claim):
+	case dir == t.claimDir(claim):
 		return nil
-	case ofSystem(path) || strings.Contains(path+"/", "/"+filepath.Base(Root)+"/"):
+	case isSystemPath(path) || strings.Contains(path+"/", "/"+filepath.Base(Root)+"/"):
 		return fmt.Errorf("%s belongs to the host: give the volume a directory of its own", path)
 	case !slices.Contains(localKinds, mount.Kind):
 		return fmt.Errorf("%s is on %s, and not on a local Linux file system", path, mount.Kind)
@@ -115,76 +119,80 @@ func (t *task) checkMovable(dir, claim string) error {
 	return nil
 }
 
-// enclosed returns the directory of a protected claim, without links on the way to it.
-func (t *task) enclosed(claim string) string {
-	return filepath.Join(storage.Resolve("/", t.data()), claim)
+// claimDir returns the directory of a protected claim, without links on the way to it.
+func (t *task) claimDir(claim string) string {
+	return filepath.Join(storage.Resolve("/", t.dataDir()), claim)
 }
 
 // missingClaims names the claims that have no directory in the data. A link is none: a copy would have only the link.
 func (t *task) missingClaims() (names []string) {
-	for _, c := range t.args.Claims {
-		if !isDir(t.enclosed(c.Name)) {
-			names = append(names, c.Name)
+	for _, claim := range t.args.Claims {
+		if !isDir(t.claimDir(claim.Name)) {
+			names = append(names, claim.Name)
 		}
 	}
 	return names
 }
 
+// locate returns a [Location] for each claim. The claims share a time limit for measuring their sizes.
 func (t *task) locate(ctx context.Context) (any, error) {
 	var all []Location
 	end := time.Now().Add(measureLimit)
-	for i, c := range t.args.Claims {
+	for i, claim := range t.args.Claims {
 		share, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(len(t.args.Claims)-i))
-		all = append(all, t.locateClaim(share, c))
+		all = append(all, t.locateClaim(share, claim))
 		cancel()
 	}
 	return all, nil
 }
 
-func (t *task) locateClaim(ctx context.Context, c Claim) Location {
-	dir, err := filepath.EvalSymlinks(t.host.top() + c.Path)
+// locateClaim returns the real path, size and disk of a claim's directory, and why it cannot be protected, if so.
+func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
+	dir, err := filepath.EvalSymlinks(t.host.pathPrefix() + claim.Path)
 	if err != nil {
 		return Location{Unfit: err.Error()}
 	}
-	s, err := mirror.Measure(ctx, dir)
-	at := Location{Path: strings.TrimPrefix(dir, t.host.top()), Disk: t.args.Disk, Size: s.Size, AtLeast: err != nil}
-	if err := t.checkMovable(dir, c.Name); err != nil {
-		at.Unfit = err.Error()
-		return at
+	summary, err := mirror.Measure(ctx, dir)
+	location := Location{Path: strings.TrimPrefix(dir, t.host.pathPrefix()), Disk: t.args.Disk, Size: summary.Size, AtLeast: err != nil}
+	if err := t.checkMovable(dir, claim.Name); err != nil {
+		location.Unfit = err.Error()
+		return location
 	}
-	if point := storage.Under(dir).Point; point != storage.Under(t.data()).Point {
-		at.Disk = point
+	if point := storage.Under(dir).Point; point != storage.Under(t.dataDir()).Point {
+		location.Disk = point
 		if exists(t.dir) {
-			at.Unfit = at.Path + " is on another file system than " + storage.Resolve("/", t.dir)
+			location.Unfit = location.Path + " is on another file system than " + storage.Resolve("/", t.dir)
 		}
 	}
-	return at
+	return location
 }
 
+// enclose moves the directory of each claim into the data directory, and leaves a link at its old path. It skips those
+// that are there already.
 func (t *task) enclose(context.Context) error {
-	if err := t.open(); err != nil {
+	if err := t.ensureDir(); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(t.data(), 0o700); err != nil {
+	if err := os.MkdirAll(t.dataDir(), 0o700); err != nil {
 		return err
 	}
 	if err := mirror.Flush(t.dir); err != nil {
 		return err
 	}
-	for _, c := range t.args.Claims {
-		from, to := t.host.top()+c.Path, t.enclosed(c.Name)
+	for _, claim := range t.args.Claims {
+		from, to := t.host.pathPrefix()+claim.Path, t.claimDir(claim.Name)
 		if storage.Resolve("/", from) == to && isDir(to) {
 			continue
 		}
-		if err := t.checkMovable(from, c.Name); err != nil {
+		if err := t.checkMovable(from, claim.Name); err != nil {
 			return err
 		}
 		if isDir(to) { // A copy has brought the directory of an earlier claim with this name.
-			aside := t.host.newAside(t.args.Name)
+			aside := t.host.newAsidePath(t.args.Name)
 			if err := os.Mkdir(aside, 0o700); err != nil {
 				return err
 			}
-			if err := rename(to, filepath.Join(aside, c.Name)); err != nil {
+			if err := renameDurably(to, filepath.Join(aside, claim.Name)); err != nil {
 				return err
 			}
 		}
@@ -215,28 +223,31 @@ func relocate(from, to string) error {
 	return errors.Join(durable.Sync(filepath.Dir(to)), durable.Sync(filepath.Dir(from)))
 }
 
+// handBack moves the directory of one claim out of the data directory, and returns its new path.
 func (t *task) handBack(context.Context) (any, error) {
-	if _, err := t.disk(); err != nil {
+	if _, err := t.checkDisk(); err != nil {
 		return nil, err
 	}
 	if len(t.args.Claims) != 1 {
 		return nil, errors.New("the step needs exactly one claim")
 	}
 	dir, err := t.handBackClaim(t.args.Claims[0])
-	return strings.TrimPrefix(dir, t.host.top()), err
+	return strings.TrimPrefix(dir, t.host.pathPrefix()), err
 }
 
-func (t *task) handBackClaim(c Claim) (string, error) {
-	from, to := t.enclosed(c.Name), t.host.top()+c.Path
+// handBackClaim moves a claim's directory out of the data directory, and returns where it is then: at its original
+// path if that is free and on the same file system, else in returnedDir.
+func (t *task) handBackClaim(claim Claim) (string, error) {
+	from, to := t.claimDir(claim.Name), t.host.pathPrefix()+claim.Path
 	switch {
-	case c.Joining && isDir(to):
+	case claim.Joining && isDir(to):
 		return to, nil
 	case isSymlink(from): // The step is repeated.
 		return os.Readlink(from)
 	case !isDir(from):
 		return from, nil
 	}
-	if !ofSystem(c.Path) && canTake(to, from) && os.MkdirAll(filepath.Dir(to), 0o755) == nil {
+	if !isSystemPath(claim.Path) && canMoveTo(to, from) && os.MkdirAll(filepath.Dir(to), 0o755) == nil {
 		if err := relocate(from, to); !errors.Is(err, unix.EXDEV) { // Subvolumes of btrfs share a mount point.
 			return to, err
 		}
@@ -248,15 +259,16 @@ func (t *task) handBackClaim(c Claim) (string, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	to = filepath.Join(dir, api.AppNamespace(t.args.Name)+"_"+c.Name)
+	to = filepath.Join(dir, api.AppNamespace(t.args.Name)+"_"+claim.Name)
 	for exists(to) {
 		to += "_"
 	}
 	return to, relocate(from, to)
 }
 
-// canTake reports whether a path is on the file system of a directory, and has nothing but a link that relevo has left.
-func canTake(path, dir string) bool {
+// canMoveTo reports whether dir can be renamed to path: both are on one file system, and path is free or only a link
+// that relevo has left.
+func canMoveTo(path, dir string) bool {
 	parent := filepath.Dir(path)
 	if backupdir.Unmounted(parent) != "" || storage.Under(parent).Point != storage.Under(dir).Point {
 		return false
@@ -267,21 +279,21 @@ func canTake(path, dir string) bool {
 	return !exists(path)
 }
 
-// provided wraps a step that puts data in place. A claim that is newer than that data gets an empty directory, as a
+// withClaimDirs wraps a step that puts data in place. A claim that is newer than that data gets an empty directory, as a
 // provisioner makes it; else its pod would wait for ever.
-func provided(put func(*task, context.Context) (any, error)) func(*task, context.Context) (any, error) {
+func withClaimDirs(put func(*task, context.Context) (any, error)) func(*task, context.Context) (any, error) {
 	return func(t *task, ctx context.Context) (any, error) {
 		result, err := put(t, ctx)
 		if err != nil {
 			return nil, err
 		}
-		for _, c := range t.args.Claims {
-			dir := t.enclosed(c.Name)
+		for _, claim := range t.args.Claims {
+			dir := t.claimDir(claim.Name)
 			if isDir(dir) {
 				continue
 			}
-			t.report.Warn("has started the claim " + c.Name + " empty, since that copy lacks it")
-			if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o777), os.Chmod(dir, 0o777), durable.Sync(t.data())); err != nil {
+			t.report.Warn("has started the claim " + claim.Name + " empty, since that copy lacks it")
+			if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o777), os.Chmod(dir, 0o777), durable.Sync(t.dataDir())); err != nil {
 				return nil, err
 			}
 		}
@@ -295,7 +307,8 @@ func hasData(dir string) bool {
 	return exists(filepath.Join(dir, heldDir)) || exists(data) && !onlyLinks(filepath.Base(dir), data)
 }
 
-// onlyLinks reports whether some data is that of a namespace which has handed all its directories back.
+// onlyLinks reports whether a data directory is that of a namespace whose claims were all handed back, so that it has
+// no subdirectory left.
 func onlyLinks(name, data string) bool {
 	if api.AppNamespace(name) == "" {
 		return false

@@ -16,7 +16,7 @@ func TestSystemDirectoriesAreNotMoved(t *testing.T) {
 		false: "/data /home/pi/wiki /mnt/usb/a /opt/local-path-provisioner/pvc-1 /var/lib/rancher/k3s/storage/pvc-1 /var/lib/relevo-volumes/a /library",
 	} {
 		for _, path := range strings.Fields(paths) {
-			if ofSystem(path) != want {
+			if isSystemPath(path) != want {
 				t.Errorf("%s belongs to the system: %v", path, !want)
 			}
 		}
@@ -27,7 +27,7 @@ func TestHandBackLeavesAnOccupiedPathAlone(t *testing.T) {
 	top := t.TempDir()
 	s := &task{host: newHost(top+Root, top), report: new(step.Report), dir: top + Root + "/ns.wiki",
 		args: Args{Name: "ns.wiki", Claims: []Claim{{Name: "pages", Path: "/srv/pages"}}}}
-	for dir, file := range map[string]string{top + "/srv/pages": "theirs", s.enclosed("pages"): "ours"} {
+	for dir, file := range map[string]string{top + "/srv/pages": "theirs", s.claimDir("pages"): "ours"} {
 		if err := os.MkdirAll(filepath.Join(dir, file), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -52,8 +52,8 @@ func TestLinkIsNoDirectoryOfAClaim(t *testing.T) {
 	top := t.TempDir()
 	s := &task{host: newHost(top+Root, top), report: new(step.Report), dir: top + Root + "/ns.wiki",
 		args: Args{Name: "ns.wiki", Claims: []Claim{{Name: "pages", Path: ClaimPath("ns.wiki", "pages")}}}}
-	ok(t, errors.Join(os.MkdirAll(s.data(), 0o700), os.MkdirAll(top+"/srv/pages/one", 0o700), os.Symlink(top+"/srv/pages", s.enclosed("pages"))))
-	if err := s.enclose(t.Context()); err == nil || !exists(s.enclosed("pages")+"/one") || len(s.missingClaims()) != 1 {
+	ok(t, errors.Join(os.MkdirAll(s.dataDir(), 0o700), os.MkdirAll(top+"/srv/pages/one", 0o700), os.Symlink(top+"/srv/pages", s.claimDir("pages"))))
+	if err := s.enclose(t.Context()); err == nil || !exists(s.claimDir("pages")+"/one") || len(s.missingClaims()) != 1 {
 		t.Errorf("it ends with %v, and misses %q", err, s.missingClaims())
 	}
 }

@@ -11,10 +11,10 @@ import (
 
 var errChanged = errors.New("the data is not that of the copy")
 
-// digest returns a checksum of the content of what was put aside, or else of the newest generation. It reads them only
-// if their names and times are those of the given copy. After a power cut that alone proves nothing.
+// digest returns a checksum of the content of set-aside data, or else of the newest generation. If the metadata
+// already differs from args.Copy, it fails without reading the files.
 func (t *task) digest(ctx context.Context) (any, error) {
-	dir, sum, err := t.toDigest(ctx)
+	dir, sum, err := t.digestSource(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -25,15 +25,16 @@ func (t *task) digest(ctx context.Context) (any, error) {
 	return strconv.FormatUint(content, 16), err
 }
 
-func (t *task) toDigest(ctx context.Context) (dir, sum string, err error) {
+// digestSource returns the directory that digest reads, and the checksum of its metadata.
+func (t *task) digestSource(ctx context.Context) (dir, sum string, err error) {
 	if t.args.Aside != "" {
 		dir = filepath.Join(t.dir, t.args.Aside)
-		s, err := mirror.Measure(ctx, dir)
-		return dir, sumOf(s), err
+		summary, err := mirror.Measure(ctx, dir)
+		return dir, sumOf(summary), err
 	}
-	g, err := t.pinNewest(ctx)
+	gen, err := t.pinNewest(ctx)
 	if err != nil {
 		return "", "", err
 	}
-	return g.data(), g.Sum, nil
+	return gen.dataDir(), gen.Sum, nil
 }

@@ -18,13 +18,16 @@ import (
 	"relevo.dev/relevo/health/storage"
 )
 
-func (t *task) data() string { return filepath.Join(t.dir, "data") }
+// dataDir returns the directory that the workload's pods mount.
+func (t *task) dataDir() string { return filepath.Join(t.dir, "data") }
 
+// exists reports whether a path leads to something. A broken link does not.
 func exists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
 }
 
+// isSymlink reports whether a path is a symbolic link.
 func isSymlink(path string) bool {
 	_, err := os.Readlink(path)
 	return err == nil
@@ -41,8 +44,9 @@ func mountBelow(dir string) string {
 	return ""
 }
 
-// disk returns an existing folder on the disk that has, or will have, the data.
-func (t *task) disk() (string, error) {
+// checkDisk returns an existing directory on the disk that has, or will have, the data. It fails if that disk is not
+// mounted, or if the workload is on another disk than args.Disk.
+func (t *task) checkDisk() (string, error) {
 	want := ""
 	if t.args.Disk != "" {
 		want = Dir(t.args.Name, t.args.Disk)
@@ -69,9 +73,10 @@ func (t *task) disk() (string, error) {
 	return dir, nil
 }
 
-// open makes the folder of the application. A link whose disk is away is never replaced, or the data would go to the card.
-func (t *task) open() error {
-	if _, err := t.disk(); err != nil || exists(t.dir) {
+// ensureDir creates the workload's directory, or on another disk a directory and a link to it. A link whose disk is
+// missing is never replaced, or the data would go to the system disk.
+func (t *task) ensureDir() error {
+	if _, err := t.checkDisk(); err != nil || exists(t.dir) {
 		return err
 	}
 	if err := os.MkdirAll(t.host.Root, 0o700); err != nil {
@@ -89,15 +94,15 @@ func (t *task) open() error {
 	return durable.Sync(t.host.Root)
 }
 
-// make makes what is missing of the folders that the pods mount.
-func (t *task) make(context.Context) error {
-	if err := t.open(); err != nil {
+// makeDataDir creates the data directory and the subdirectories in args.Data, and gives them to the workload's user.
+func (t *task) makeDataDir(context.Context) error {
+	if err := t.ensureDir(); err != nil {
 		return err
 	}
-	if err := os.Mkdir(t.data(), 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Mkdir(t.dataDir(), 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	root, err := os.OpenRoot(t.data()) // the application may have put links there
+	root, err := os.OpenRoot(t.dataDir()) // the application may have put links there
 	if err != nil {
 		return err
 	}
@@ -118,26 +123,27 @@ func (t *task) make(context.Context) error {
 	return mirror.Flush(t.dir)
 }
 
-// purge deletes the folder, and the link to it.
+// purge deletes the workload's directory with all data and copies; with args.Unused only if it has no files. The data
+// directory of a namespace stays.
 func (t *task) purge(ctx context.Context) error {
 	if _, err := os.Lstat(t.dir); err != nil {
 		return nil
 	}
 	dir, err := filepath.EvalSymlinks(t.dir)
 	if err != nil {
-		_, err = t.disk()
+		_, err = t.checkDisk()
 		return err
 	}
 	if point := mountBelow(dir); point != "" {
 		return fmt.Errorf("another file system is mounted at %s, and would be emptied: unmount it first", point)
 	}
 	if t.args.Unused {
-		if s, err := mirror.Measure(ctx, dir); err != nil || s.Files > 0 {
+		if summary, err := mirror.Measure(ctx, dir); err != nil || summary.Files > 0 {
 			return err
 		}
 	}
 	entries, err := os.ReadDir(dir)
-	keepData := api.AppNamespace(t.args.Name) != "" && exists(t.data()) // Pods may still follow the links in it.
+	keepData := api.AppNamespace(t.args.Name) != "" && exists(t.dataDir()) // Pods may still follow the links in it.
 	for _, e := range entries {
 		if e.Name() != "data" || !keepData {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
@@ -150,6 +156,7 @@ func (t *task) purge(ctx context.Context) error {
 	return err
 }
 
+// readJSON decodes a JSON file of up to 64 kB.
 func readJSON(path string, into any) error {
 	text, err := durable.ReadBounded(path, 64<<10)
 	if err != nil {
@@ -158,6 +165,7 @@ func readJSON(path string, into any) error {
 	return json.Unmarshal(text, into)
 }
 
+// writeJSON replaces a file by the JSON of a value, atomically and durably.
 func writeJSON(path string, v any) error {
 	text, err := json.Marshal(v)
 	if err != nil {
@@ -166,8 +174,8 @@ func writeJSON(path string, v any) error {
 	return durable.Replace(path, text, 0o600)
 }
 
-// rename renames, and waits until that is on the disk.
-func rename(from, to string) error {
+// renameDurably renames a file or directory, and syncs both parent directories.
+func renameDurably(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}

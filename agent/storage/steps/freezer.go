@@ -12,7 +12,8 @@ import (
 // freezer is the control file of a pod's cgroup, with the values that it takes.
 type freezer struct{ file, frozen, thawed string }
 
-// freezersOf returns those of the pods that have a process, and the processes in them. complete = each process has one.
+// freezersOf returns the cgroup freezers of some pods, by UID, and the processes in them. complete is false if a
+// running process has no freezer.
 func freezersOf(pods []string) (all []freezer, pids []int, complete bool) {
 	complete = true
 	mounts, _ := os.ReadFile("/proc/self/mountinfo") // Then none has a freezer.
@@ -20,7 +21,7 @@ func freezersOf(pods []string) (all []freezer, pids []int, complete bool) {
 		groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // It may have ended.
 		f, found := findFreezer(string(groups), string(mounts), pods)
 		if !found {
-			complete = complete && !runs(pid)
+			complete = complete && !isRunning(pid)
 			continue
 		}
 		if pids = append(pids, pid); !slices.Contains(all, f) {
@@ -30,7 +31,8 @@ func freezersOf(pods []string) (all []freezer, pids []int, complete bool) {
 	return all, pids, complete
 }
 
-// findFreezer reads the cgroups of a process. Version 1 comes first there, and is the one that its runtime uses.
+// findFreezer returns the freezer of the pod that a process belongs to. groups is its /proc/PID/cgroup, and mounts is
+// /proc/self/mountinfo. Cgroup v1 is listed first, and wins, since the container runtime uses it then.
 func findFreezer(groups, mounts string, pods []string) (freezer, bool) {
 	for line := range strings.Lines(groups) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3) // number, controllers, path
@@ -59,7 +61,7 @@ func findFreezer(groups, mounts string, pods []string) (freezer, bool) {
 	return freezer{}, false
 }
 
-// set succeeds for a pod that has ended.
+// set writes a state to the freezer's control file. It succeeds if the pod, and so the file, is gone.
 func (f freezer) set(value string) error {
 	if err := os.WriteFile(f.file, []byte(value), 0); err != nil && exists(f.file) {
 		return err
@@ -77,8 +79,8 @@ func (f freezer) isFrozen() bool {
 	return strings.Contains(string(state), want) || err != nil && !exists(file)
 }
 
-// status returns the name, the state and the parent of a process; nothing if it has ended.
-func status(pid int) (name, state string, parent int) {
+// processStatus returns the name, the state and the parent of a process; nothing if it has ended.
+func processStatus(pid int) (name, state string, parent int) {
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	from, to := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
 	if from < 0 || to < from {
@@ -88,7 +90,8 @@ func status(pid int) (name, state string, parent int) {
 	return string(stat[from+1 : to]), state, parent
 }
 
-func runs(pid int) bool {
-	_, state, _ := status(pid)
+// isRunning reports whether a process exists, and is neither a zombie nor dead.
+func isRunning(pid int) bool {
+	_, state, _ := processStatus(pid)
 	return state != "" && state != "Z" && state != "X"
 }

@@ -24,31 +24,38 @@ const (
 	fetchedFile = "fetched.json" // the transfer has ended with a consistent result
 )
 
-// stored is the content of copyFile.
-type stored struct {
+// generationInfo is the content of copyFile.
+type generationInfo struct {
 	Copy
 	Shape    uint64 `json:"shape,omitempty"`     // of its files when it was made; 0 = unknown
 	UndoSize int64  `json:"undo_size,omitempty"` // once a later generation has its files
 }
 
+// generation is one numbered copy in a host's history. It has either its files, or an undo log that leads to them from
+// the next generation.
 type generation struct {
-	stored
-	number int
-	dir    string
-	full   bool // it has its files, and not an undo log
+	generationInfo
+	number   int
+	dir      string
+	hasFiles bool // it has its files, and not an undo log
 }
 
+// path returns the path of an entry in the generation's directory.
 func (g generation) path(name string) string { return filepath.Join(g.dir, name) }
-func (g generation) data() string            { return g.path("data") }
-func (g generation) save() error             { return writeJSON(g.path(copyFile), g.stored) }
 
-// remove deletes a generation. After a power cut, what is left has no number, and goes with the next one.
+// dataDir returns the directory with the generation's files.
+func (g generation) dataDir() string { return g.path("data") }
+
+// save writes the generation's description, which marks it as finished.
+func (g generation) save() error { return writeJSON(g.path(copyFile), g.generationInfo) }
+
+// remove deletes a generation. It renames it first, so that a power cut leaves no half-deleted one in the history.
 func (g generation) remove() error {
 	trash := filepath.Join(filepath.Dir(g.dir), "deleted")
 	if err := os.RemoveAll(trash); err != nil {
 		return err
 	}
-	if err := rename(g.dir, trash); err != nil {
+	if err := renameDurably(g.dir, trash); err != nil {
 		return err
 	}
 	return os.RemoveAll(trash)
@@ -56,12 +63,12 @@ func (g generation) remove() error {
 
 // measure summarises the files of a full generation, and notes whether somebody has changed them.
 func (g *generation) measure(ctx context.Context) (mirror.Summary, error) {
-	s, err := mirror.Measure(ctx, g.data())
+	summary, err := mirror.Measure(ctx, g.dataDir())
 	if err == nil {
-		g.Altered = g.Altered || g.Shape != 0 && g.Shape != s.Shape
-		g.Empty = s.Bytes == 0
+		g.Altered = g.Altered || g.Shape != 0 && g.Shape != summary.Shape
+		g.Empty = summary.Bytes == 0
 	}
-	return s, err
+	return summary, err
 }
 
 // history is the content of copies/. What is neither in usable nor unfinished is left alone.
@@ -69,12 +76,14 @@ type history struct {
 	dir        string
 	usable     []generation // the oldest first
 	unfinished *generation  // the last one, if its transfer has not ended
-	free       int          // the number for a generation that continues no other
+	nextNumber int          // the number for a generation that continues no other
 }
 
-func (t *task) history() history {
-	h := history{dir: filepath.Join(t.dir, "copies"), free: 1}
-	entries, _ := os.ReadDir(h.dir) // There may be none.
+// readHistory scans the workload's copies from the newest to the oldest. A generation is usable if it has its files,
+// or an unbroken chain of undo logs from one that has.
+func (t *task) readHistory() history {
+	copies := history{dir: filepath.Join(t.dir, "copies"), nextNumber: 1}
+	entries, _ := os.ReadDir(copies.dir) // There may be none.
 	var numbers []int
 	for _, e := range entries {
 		if n, err := strconv.Atoi(e.Name()); err == nil && n > 0 {
@@ -84,35 +93,38 @@ func (t *task) history() history {
 	slices.Sort(numbers)
 	base := 0 // the last number whose files can be had
 	for _, n := range slices.Backward(numbers) {
-		g := h.at(n)
-		g.full = exists(g.data())
-		if !g.full && !exists(g.path(undoDir)) {
+		gen := copies.at(n)
+		gen.hasFiles = exists(gen.dataDir())
+		if !gen.hasFiles && !exists(gen.path(undoDir)) {
 			continue
 		}
-		last := h.free == 1
-		h.free = max(h.free, n+1)
-		if !g.full && base != n+1 {
-			h.free = max(h.free, n+2) // Its log must never be applied to other files.
+		last := copies.nextNumber == 1
+		copies.nextNumber = max(copies.nextNumber, n+1)
+		if !gen.hasFiles && base != n+1 {
+			copies.nextNumber = max(copies.nextNumber, n+2) // Its log must never be applied to other files.
 			continue
 		}
 		base = n
-		err := readJSON(g.path(copyFile), &g.stored)
+		err := readJSON(gen.path(copyFile), &gen.generationInfo)
 		if last && errors.Is(err, fs.ErrNotExist) {
-			h.unfinished = &g
+			copies.unfinished = &gen
 		} else if err == nil {
-			h.usable = append(h.usable, g)
+			copies.usable = append(copies.usable, gen)
 		}
 	}
-	slices.Reverse(h.usable)
-	return h
+	slices.Reverse(copies.usable)
+	return copies
 }
 
+// at returns the generation with a number. It reads nothing, and the generation need not exist.
 func (h *history) at(number int) generation {
 	return generation{number: number, dir: filepath.Join(h.dir, strconv.Itoa(number))}
 }
 
-func (h *history) next() generation { return h.at(h.free) }
+// next returns the generation that is to be created next.
+func (h *history) next() generation { return h.at(h.nextNumber) }
 
+// newest returns the newest usable generation, or nil.
 func (h *history) newest() *generation {
 	if len(h.usable) == 0 {
 		return nil
@@ -122,8 +134,8 @@ func (h *history) newest() *generation {
 
 // find returns a generation by its number, or with 0 the newest.
 func (h *history) find(number int) (*generation, error) {
-	for i, g := range slices.Backward(h.usable) {
-		if number == 0 || g.number == number {
+	for i, gen := range slices.Backward(h.usable) {
+		if number == 0 || gen.number == number {
 			return &h.usable[i], nil
 		}
 	}
@@ -132,35 +144,36 @@ func (h *history) find(number int) (*generation, error) {
 
 // parent returns the generation whose files the unfinished one has taken over; nil = it began empty.
 func (h *history) parent() *generation {
-	if g := h.newest(); g != nil && !g.full && g.number == h.unfinished.number-1 {
-		return g
+	if gen := h.newest(); gen != nil && !gen.hasFiles && gen.number == h.unfinished.number-1 {
+		return gen
 	}
 	return nil
 }
 
-// begin makes an unfinished generation, if possible of the newest one's files.
+// begin creates the unfinished generation that a transfer writes to. If possible that takes over the files of the
+// newest one, which gets an undo log in their place.
 func (h *history) begin() error {
-	g, newest := h.next(), h.newest()
-	if err := os.RemoveAll(g.dir); err != nil { // It has no files, but may have the notes of an earlier attempt.
+	gen, newest := h.next(), h.newest()
+	if err := os.RemoveAll(gen.dir); err != nil { // It has no files, but may have the notes of an earlier attempt.
 		return err
 	}
-	if err := os.MkdirAll(g.dir, 0o700); err != nil {
+	if err := os.MkdirAll(gen.dir, 0o700); err != nil {
 		return err
 	}
-	h.unfinished = &g
-	h.free++
-	if newest == nil || newest.number != g.number-1 {
-		return os.Mkdir(g.data(), 0o700)
+	h.unfinished = &gen
+	h.nextNumber++
+	if newest == nil || newest.number != gen.number-1 {
+		return os.Mkdir(gen.dataDir(), 0o700)
 	}
 	if err := os.MkdirAll(newest.path(undoDir), 0o700); err != nil {
 		return err
 	}
-	_ = os.Rename(newest.path(stampsFile), g.path(stampsFile)) // Without them all content is compared.
+	_ = os.Rename(newest.path(stampsFile), gen.path(stampsFile)) // Without them all content is compared.
 	if err := mirror.Flush(h.dir); err != nil {
 		return err
 	}
-	newest.full = false
-	return rename(newest.data(), g.data())
+	newest.hasFiles = false
+	return renameDurably(newest.dataDir(), gen.dataDir())
 }
 
 // rollBack gives up an unfinished generation, so that the newest one has its files again.
@@ -168,59 +181,62 @@ func (h *history) rollBack(ctx context.Context) error {
 	if err := h.merge(ctx); err != nil || h.unfinished == nil {
 		return err
 	}
-	g := h.unfinished
-	if err := errors.Join(os.RemoveAll(g.path(fetchedFile)), os.RemoveAll(g.path(stampsFile))); err != nil {
+	gen := h.unfinished
+	if err := errors.Join(os.RemoveAll(gen.path(fetchedFile)), os.RemoveAll(gen.path(stampsFile))); err != nil {
 		return err
 	}
 	if parent := h.parent(); parent != nil {
-		if err := mirror.RollBack(ctx, g.data(), parent.path(undoDir)); err != nil {
+		if err := mirror.RollBack(ctx, gen.dataDir(), parent.path(undoDir)); err != nil {
 			return err
 		}
-		if err := rename(g.data(), parent.data()); err != nil {
+		if err := renameDurably(gen.dataDir(), parent.dataDir()); err != nil {
 			return err
 		}
-		parent.full = true
+		parent.hasFiles = true
 		if err := os.RemoveAll(parent.path(undoDir)); err != nil {
 			return err
 		}
-	} else if before := h.at(g.number - 1); exists(before.path(undoDir)) && !exists(before.data()) {
+	} else if before := h.at(gen.number - 1); exists(before.path(undoDir)) && !exists(before.dataDir()) {
 		return fmt.Errorf("%s cannot be read, and older copies depend on it: check the disk, and write {} into that file", before.path(copyFile))
 	}
-	h.unfinished, h.free = nil, g.number
-	return g.remove()
+	h.unfinished, h.nextNumber = nil, gen.number
+	return gen.remove()
 }
 
-// restore writes the files of a generation into a new directory.
-func (h *history) restore(ctx context.Context, g generation, to string) error {
+// restore writes the files of a generation into a new directory: it copies the next generation that has files, and
+// applies the undo logs between the two.
+func (h *history) restore(ctx context.Context, gen generation, to string) error {
 	var undos []string
-	for ; !exists(g.data()) && g.number < h.free; g = h.at(g.number + 1) {
-		undos = append(undos, g.path(undoDir))
+	for ; !exists(gen.dataDir()) && gen.number < h.nextNumber; gen = h.at(gen.number + 1) {
+		undos = append(undos, gen.path(undoDir))
 	}
 	slices.Reverse(undos)
-	return mirror.Restore(ctx, to, g.data(), undos...)
+	return mirror.Restore(ctx, to, gen.dataDir(), undos...)
 }
 
-// pinNewest returns the newest generation with its files, which no transfer changes until the step ends.
+// pinNewest returns the newest generation, and locks it against transfers until the step ends. It first rolls an
+// unfinished transfer back, so that the generation has its files.
 func (t *task) pinNewest(ctx context.Context) (*generation, error) {
 	if _, err := t.awaitLock(ctx, copiesLock); err != nil {
 		return nil, err
 	}
-	h := t.history()
-	if h.unfinished == nil {
-		return h.find(0)
+	copies := t.readHistory()
+	if copies.unfinished == nil {
+		return copies.find(0)
 	}
 	lock, err := t.awaitLock(ctx, dataLock)
 	if err != nil {
 		return nil, err
 	}
 	defer lock.Close()
-	h = t.history()
-	if err := h.rollBack(ctx); err != nil {
+	copies = t.readHistory()
+	if err := copies.rollBack(ctx); err != nil {
 		return nil, err
 	}
-	return h.find(0)
+	return copies.find(0)
 }
 
+// awaitLock takes one of the workload's locks, and waits while another step has it.
 func (t *task) awaitLock(ctx context.Context, which string) (*os.File, error) {
 	for {
 		lock, err := t.lock(which)

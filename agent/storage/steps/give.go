@@ -23,33 +23,36 @@ const (
 // connectLimit is how long the other host may take to connect. It deletes and walks through directories before.
 const connectLimit = 30 * time.Minute
 
-func accept(ctx context.Context, l net.Listener) (net.Conn, error) {
+// accept waits for one connection, until ctx ends or connectLimit has passed.
+func accept(ctx context.Context, listener net.Listener) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectLimit)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { l.Close() })()
-	conn, err := l.Accept()
+	defer context.AfterFunc(ctx, func() { listener.Close() })()
+	conn, err := listener.Accept()
 	if err != nil {
 		return nil, fmt.Errorf("the other host has not connected for the transfer: %w", err)
 	}
 	return conn, nil
 }
 
+// give is the sending end of a transfer. It serves the data, or with args.Copied the newest generation, to the host
+// that runs take. It pauses the pods for the last pass, and returns the [Copy] that was sent.
 func (t *task) give(ctx context.Context) (any, error) {
-	l, err := t.host.Listen(t.args.Ticket)
+	listener, err := t.host.Listen(t.args.Ticket)
 	if err != nil {
 		return nil, err
 	}
-	defer l.Close()
-	dir := t.data()
+	defer listener.Close()
+	dir := t.dataDir()
 	if t.args.Copied {
-		g, err := t.pinNewest(ctx)
+		gen, err := t.pinNewest(ctx)
 		if err != nil {
 			return nil, err
 		}
-		dir = g.data()
+		dir = gen.dataDir()
 	}
 	p := t.newPause()
-	sent, err := t.serve(ctx, l, dir, p)
+	sent, err := t.serve(ctx, listener, dir, p)
 	switch {
 	case errors.Is(err, mirror.ErrTorn) && p.partial:
 		return nil, fmt.Errorf("the copy may be torn, and was not kept: %w; its pods cannot be paused, since this host has no cgroup freezer for them: mount one, or stop them for a copy", err)
@@ -61,12 +64,14 @@ func (t *task) give(ctx context.Context) (any, error) {
 	return Copy{Sum: sumOf(sent.Summary), Size: sent.Size, Empty: sent.Bytes == 0, Settled: sent.Settled, Pause: p.took, Boot: t.host.Boot}, err
 }
 
+// sumOf returns the checksum of a tree's metadata, as [Copy.Sum] has it.
 func sumOf(s mirror.Summary) string { return strconv.FormatUint(s.Version, 16) }
 
-// serve takes connections until one has got a consistent state of dir.
-func (t *task) serve(ctx context.Context, l net.Listener, dir string, p *pause) (mirror.Sent, error) {
+// serve sends dir to the hosts that connect, until one has a consistent state of it. The first byte chooses the
+// protocol: older releases connect twice, with rsync.
+func (t *task) serve(ctx context.Context, listener net.Listener, dir string, p *pause) (mirror.Sent, error) {
 	for {
-		conn, err := accept(ctx, l)
+		conn, err := accept(ctx, listener)
 		if err != nil {
 			return mirror.Sent{}, err
 		}

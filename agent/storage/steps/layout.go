@@ -16,12 +16,12 @@ type Layout struct {
 	Folders []string `json:"folders,omitempty"`
 }
 
-// Check refuses what would mean something else to root, who makes the folders.
-func (d Layout) Check() error {
-	if d.UID < 0 || d.GID < 0 {
+// Check refuses a negative owner, and folders that lead out of the data. Root creates them, so they must be safe.
+func (l Layout) Check() error {
+	if l.UID < 0 || l.GID < 0 {
 		return ErrOwner
 	}
-	for _, name := range d.Folders {
+	for _, name := range l.Folders {
 		if !fs.ValidPath(name) || name == "." {
 			return fmt.Errorf("%.50q is no folder inside the data, such as config or files/photos", name)
 		}

@@ -18,6 +18,7 @@ func Local() Host {
 	return h
 }
 
+// kubernetesNode returns the name of this host's Node, from the configuration.
 func kubernetesNode() (string, error) {
 	cfg, err := config.Load(config.DefaultPath)
 	if err != nil {
@@ -26,6 +27,7 @@ func kubernetesNode() (string, error) {
 	return cmp.Or(cfg.Kubernetes.Node, cfg.Node), nil
 }
 
+// dialAgent connects, through the local agent, to the step that offers data under a ticket on another host.
 func dialAgent(ctx context.Context, host, ticket string, request io.Reader) (io.ReadCloser, error) {
 	cfg, err := config.Load(config.DefaultPath)
 	if err != nil {

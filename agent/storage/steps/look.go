@@ -23,77 +23,82 @@ const (
 	listLimit = 4 * time.Second
 )
 
+// look returns the [Facts] about this host and the workload's data and copies on it. The costly ones are gathered only
+// if the arguments ask for them.
 func (t *task) look(ctx context.Context) (_ any, err error) {
-	f := Facts{Format: Format, Now: time.Now(), Boot: t.host.Boot, HasData: exists(t.data()), Leases: true, Staged: exists(t.stagedStamps())}
+	facts := Facts{Format: Format, Now: time.Now(), Boot: t.host.Boot, HasData: exists(t.dataDir()), Leases: true, Staged: exists(t.stagedStampsPath())}
 	if t.args.Fence {
 		if err := t.host.ProbeFence(); err != nil {
-			f.Unfenced = err.Error()
+			facts.Unfenced = err.Error()
 		}
 	}
-	if f.NodeName, err = t.host.Node(); err != nil {
+	if facts.NodeName, err = t.host.Node(); err != nil {
 		return nil, err
 	}
-	f.Memory, _ = health.MemoryAvailable() // Then no application fits.
-	t.noteEviction()
-	f.SameDisk = t.chooseDisk()
-	if err := t.lookAtDisk(&f); err != nil {
-		f.Unfit = err.Error()
-		return f, nil
+	facts.Memory, _ = health.MemoryAvailable() // Then no application fits.
+	t.saveEvictionThresholds()
+	facts.SameDisk = t.chooseDisk()
+	if err := t.addDiskFacts(&facts); err != nil {
+		facts.Unfit = err.Error()
+		return facts, nil
 	}
-	h := t.history()
+	copies := t.readHistory()
 	if t.args.List {
 		limited, cancel := context.WithTimeout(ctx, listLimit)
 		defer cancel()
-		h.markAltered(limited)
-		f.Asides = t.asides(limited)
+		copies.markAltered(limited)
+		facts.Asides = t.listAsides(limited)
 	}
-	if g := h.newest(); g != nil {
-		if t.args.Verify && g.full {
-			if _, err := g.measure(ctx); err != nil {
+	if gen := copies.newest(); gen != nil {
+		if t.args.Verify && gen.hasFiles {
+			if _, err := gen.measure(ctx); err != nil {
 				return nil, err
 			}
 		}
-		if now := t.args.Copy; now != nil && now.Sum == g.Sum && now.Boot == g.Boot && g.Settled && !g.Altered {
-			_ = writeJSON(t.confirmedNote(), now) // Then the copy counts as older than it is.
+		if now := t.args.Copy; now != nil && now.Sum == gen.Sum && now.Boot == gen.Boot && gen.Settled && !gen.Altered {
+			_ = writeJSON(t.confirmedPath(), now) // Then the copy counts as older than it is.
 		}
-		f.Newest, f.Confirmed = &g.Copy, t.confirmed(g.Copy)
+		facts.Newest, facts.Confirmed = &gen.Copy, t.confirmedAt(gen.Copy)
 	}
-	f.Copies = selectCopies(h.usable, t.args.Number)
-	if t.args.Deep && f.HasData {
-		s, err := mirror.Measure(ctx, t.data())
+	facts.Copies = selectCopies(copies.usable, t.args.Number)
+	if t.args.Deep && facts.HasData {
+		summary, err := mirror.Measure(ctx, t.dataDir())
 		if err != nil {
 			return nil, err
 		}
-		f.Sum, f.Size, f.Empty = sumOf(s), s.Size, s.Bytes == 0
-		f.Missing = t.missingClaims()
+		facts.Sum, facts.Size, facts.Empty = sumOf(summary), summary.Size, summary.Bytes == 0
+		facts.Missing = t.missingClaims()
 	}
-	return f, nil
+	return facts, nil
 }
 
-// confirmedNote is in memory, so that data which does not change writes nothing to the disk.
-func (t *task) confirmedNote() string {
+// confirmedPath returns the file that tells when the newest copy last equalled the data. It lies in /run, so that idle
+// data writes nothing to the disk.
+func (t *task) confirmedPath() string {
 	return filepath.Join(t.host.Run, "app-"+t.args.Name+".confirmed")
 }
 
-// confirmed returns when a generation was last seen to equal the data.
-func (t *task) confirmed(c Copy) time.Time {
+// confirmedAt returns when a generation was last seen to equal the data.
+func (t *task) confirmedAt(copied Copy) time.Time {
 	var last Copy
-	if readJSON(t.confirmedNote(), &last) == nil && last.Sum == c.Sum && last.At.After(c.At) {
+	if readJSON(t.confirmedPath(), &last) == nil && last.Sum == copied.Sum && last.At.After(copied.At) {
 		return last.At
 	}
-	return c.At
+	return copied.At
 }
 
-func (t *task) lookAtDisk(f *Facts) error {
-	disk, err := t.disk()
+// addDiskFacts fills in the room on the workload's disk, and a caveat about a disk that the operator has chosen. It
+// fails if the disk cannot keep data.
+func (t *task) addDiskFacts(facts *Facts) error {
+	disk, err := t.checkDisk()
 	if err != nil {
 		return err
 	}
-	s, err := t.host.space(disk)
+	space, err := t.host.space(disk)
 	if err != nil {
 		return err
 	}
-	f.Room = s.room()
+	facts.Room = space.room()
 	if t.args.Disk == "" {
 		return nil
 	}
@@ -102,9 +107,9 @@ func (t *task) lookAtDisk(f *Facts) error {
 	}
 	switch {
 	case storage.Under(disk).Point == "/":
-		f.Caveat = t.args.Disk + " is on the system disk"
+		facts.Caveat = t.args.Disk + " is on the system disk"
 	case !mirror.SupportsXattrs(disk):
-		f.Caveat = t.args.Disk + " cannot store extended attributes, so they are dropped there"
+		facts.Caveat = t.args.Disk + " cannot store extended attributes, so they are dropped there"
 	}
 	return nil
 }
@@ -113,15 +118,17 @@ func (t *task) lookAtDisk(f *Facts) error {
 // the one that was asked for.
 func selectCopies(all []generation, asked int) map[int]Copy {
 	copies := map[int]Copy{}
-	for i, g := range slices.Backward(all) {
-		if i >= len(all)-listed || i%(len(all)/listed) == 0 || g.number == asked || g.Shrunk(all[i+1].Copy) && len(copies) < 4*listed {
-			copies[g.number] = g.Copy
+	for i, gen := range slices.Backward(all) {
+		if i >= len(all)-listed || i%(len(all)/listed) == 0 || gen.number == asked || gen.Shrunk(all[i+1].Copy) && len(copies) < 4*listed {
+			copies[gen.number] = gen.Copy
 		}
 	}
 	return copies
 }
 
-func (t *task) asides(ctx context.Context) map[string]Copy {
+// listAsides describes the directories with set-aside data, and the data directory itself, by name. Of very many it
+// returns the newest.
+func (t *task) listAsides(ctx context.Context) map[string]Copy {
 	asides := map[string]Copy{}
 	entries, _ := os.ReadDir(t.dir) // There may be none.
 	for _, e := range slices.Backward(entries) {
@@ -132,16 +139,16 @@ func (t *task) asides(ctx context.Context) map[string]Copy {
 	return asides
 }
 
-// describeAside dates a directory by its last rename or change.
+// describeAside returns the size of set-aside data, and the time of its last rename or change.
 func describeAside(ctx context.Context, dir string) (Copy, error) {
 	var st unix.Stat_t
 	if err := unix.Lstat(dir, &st); err != nil {
 		return Copy{}, &fs.PathError{Op: "stat", Path: dir, Err: err}
 	}
-	c := Copy{At: time.Unix(st.Ctim.Unix()).UTC()}
-	s, err := mirror.Measure(ctx, dir)
+	copied := Copy{At: time.Unix(st.Ctim.Unix()).UTC()}
+	summary, err := mirror.Measure(ctx, dir)
 	if err == nil {
-		c.Size, c.Empty = s.Size, s.Bytes == 0
+		copied.Size, copied.Empty = summary.Size, summary.Bytes == 0
 	}
-	return c, err
+	return copied, err
 }

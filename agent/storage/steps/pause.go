@@ -24,9 +24,9 @@ const MaxPause = time.Minute
 
 // pause freezes the cgroups of some pods. Unlike SIGSTOP, no process can notice that.
 type pause struct {
-	pods  []string
-	limit time.Duration
-	note  string // has a value and a file on each line, by which the unit thaws them if this process is killed
+	pods     []string
+	limit    time.Duration
+	thawFile string // has a value and a file on each line, by which the unit thaws them if this process is killed
 
 	frozen  []freezer
 	stopped []int
@@ -37,8 +37,9 @@ type pause struct {
 	once    sync.Once
 }
 
+// newPause prepares, and does not yet begin, a pause of the pods in the step's arguments.
 func (t *task) newPause() *pause {
-	return &pause{pods: t.args.Pods, limit: min(cmp.Or(t.args.PauseLimit, MaxPause), MaxPause), note: filepath.Join(t.host.Run, t.report.ID+".frozen")}
+	return &pause{pods: t.args.Pods, limit: min(cmp.Or(t.args.PauseLimit, MaxPause), MaxPause), thawFile: filepath.Join(t.host.Run, t.report.ID+".frozen")}
 }
 
 // Pause returns when no thread of the pods runs. They continue at the limit, however far the copy is.
@@ -52,13 +53,15 @@ func (p *pause) Pause(ctx context.Context) error {
 	return nil
 }
 
+// freeze freezes the pods' cgroups, and waits until all are frozen. It first writes the file by which they are thawed
+// if this process dies.
 func (p *pause) freeze(ctx context.Context) error {
 	all, _, complete := freezersOf(p.pods)
 	if p.partial = !complete; len(all) == 0 {
 		return nil
 	}
 	p.frozen = slices.DeleteFunc(slices.Clone(all), freezer.isFrozen) // Whoever has frozen one thaws it.
-	if err := writeThawNote(p.note, p.frozen); err != nil {
+	if err := writeThawFile(p.thawFile, p.frozen); err != nil {
 		return err
 	}
 	for {
@@ -75,12 +78,14 @@ func (p *pause) freeze(ctx context.Context) error {
 			return ctx.Err()
 		}
 		if time.Since(p.began) > p.limit {
-			return p.overrun()
+			return p.overrunError()
 		}
 	}
 }
 
-func writeThawNote(path string, frozen []freezer) error {
+// writeThawFile lists how to thaw some cgroups, for whoever cleans up: on each line a value, and the control file to
+// write it to.
+func writeThawFile(path string, frozen []freezer) error {
 	var note strings.Builder
 	for _, f := range frozen {
 		fmt.Fprintln(&note, f.thawed, f.file)
@@ -88,7 +93,8 @@ func writeThawNote(path string, frozen []freezer) error {
 	return os.WriteFile(path, []byte(note.String()), 0o600)
 }
 
-func (p *pause) overrun() error {
+// overrunError returns the failure of a pause that has reached its limit.
+func (p *pause) overrunError() error {
 	return fmt.Errorf("the changed files could not be read in a pause of %v, the most that relevo and the pod's probes allow: stop the application for a copy, relax its probes, or move it to a faster disk", p.limit)
 }
 
@@ -97,11 +103,12 @@ func (p *pause) Resume(read map[uint64]string) error {
 	defer p.end()
 	err := p.checkMappings(read)
 	if !p.timer.Stop() && len(p.stopped) > 0 {
-		return p.overrun()
+		return p.overrunError()
 	}
 	return err
 }
 
+// end thaws the pods, and notes how long they were paused. Only its first call has an effect.
 func (p *pause) end() {
 	p.once.Do(func() {
 		var err error
@@ -109,7 +116,7 @@ func (p *pause) end() {
 			err = errors.Join(err, f.set(f.thawed))
 		}
 		if p.took = time.Since(p.began); err == nil { // Else the unit tries again.
-			_ = os.Remove(p.note) // There is none if nothing ran.
+			_ = os.Remove(p.thawFile) // There is none if nothing ran.
 		}
 	})
 }
@@ -138,6 +145,7 @@ func (p *pause) checkMappings(files map[uint64]string) error {
 	return nil
 }
 
+// processes returns the IDs of all processes on this host.
 func processes() (pids []int) {
 	entries, _ := os.ReadDir("/proc")
 	for _, e := range entries {
@@ -148,6 +156,7 @@ func processes() (pids []int) {
 	return pids
 }
 
+// processesOf returns the IDs of the processes in some pods, given by UID.
 func processesOf(pods []string) []int {
 	if len(pods) == 0 {
 		return nil

@@ -99,7 +99,7 @@ func (p *pair) newest() string {
 	defer t.unlock()
 	g, err := t.pinNewest(p.Context())
 	ok(p.T, err)
-	return g.data()
+	return g.dataDir()
 }
 
 func needRsync(t *testing.T) {
@@ -162,7 +162,7 @@ func TestPauseIsNotNoticed(t *testing.T) {
 			ok(t, err)
 			p.beats()
 
-			killed := &pause{pods: pods, limit: time.Minute, note: p.on.Run + "/step.frozen"}
+			killed := &pause{pods: pods, limit: time.Minute, thawFile: p.on.Run + "/step.frozen"}
 			killed.began = time.Now()
 			ok(t, killed.freeze(t.Context()))
 			defer killed.end()
@@ -215,7 +215,7 @@ func TestCopyGoesToTheDiskWithTheVolumes(t *testing.T) {
 	p.sh(p.on, `mkdir ssd; truncate -s 32M image; mkfs.ext4 -q image; mount -o loop image ssd`)
 	defer p.sh(p.on, "umount ssd")
 	p.second.Root = scratch.InMemory(t) + Root
-	ok(t, errors.Join(os.MkdirAll(p.second.Root, 0o700), os.Symlink(ssd, p.second.top()+"/storage")))
+	ok(t, errors.Join(os.MkdirAll(p.second.Root, 0o700), os.Symlink(ssd, p.second.pathPrefix()+"/storage")))
 	for near, want := range map[string]string{"/storage/pvc-1": ssd, "/srv/pvc-1": ""} {
 		var f Facts
 		if ok(t, p.do(p.second, Look, Args{Near: near}, &f)); f.SameDisk != want || f.Unfit != "" {
@@ -267,7 +267,7 @@ func TestCopiesUnderWrites(t *testing.T) {
 // The application continues at the limit, even while the copy is stuck.
 func TestPauseEndsAtItsLimit(t *testing.T) {
 	p := newPair(t, scratch.InMemory)
-	stuck := &pause{pods: []string{p.startPod("bank")}, limit: time.Second, note: p.on.Run + "/paused"}
+	stuck := &pause{pods: []string{p.startPod("bank")}, limit: time.Second, thawFile: p.on.Run + "/paused"}
 	ok(t, stuck.Pause(t.Context()))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

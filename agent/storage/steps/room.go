@@ -32,6 +32,8 @@ func (s Space) room() int64 {
 	return s.Free - max(min(s.Total/10, 2<<30), s.eviction+min(s.Total/50, 1<<30))
 }
 
+// diskSpace returns the free and total bytes of a directory's file system, and whether the kubelet watches it. It
+// refuses FAT.
 func diskSpace(dir string) (Space, error) {
 	if slices.Contains([]string{"vfat", "msdos", "exfat"}, storage.Under(dir).Kind) {
 		return Space{}, fmt.Errorf("%s is on FAT, which keeps neither owners nor hard links: format that disk with ext4", dir)
@@ -43,8 +45,8 @@ func diskSpace(dir string) (Space, error) {
 
 // fits reports whether so many bytes may be written. If that cannot be measured, the write will tell.
 func (t *task) fits(size int64) bool {
-	s, err := t.host.space(t.dir)
-	return err != nil || size <= s.room()
+	space, err := t.host.space(t.dir)
+	return err != nil || size <= space.room()
 }
 
 // withinRoom runs write, and cancels it when the disk is down to its reserve. The error is then ENOSPC.
@@ -72,21 +74,23 @@ var kubeletDirs = []string{"/var/lib/kubelet", "/var/lib/containerd", k3sAgentDi
 
 const k3sAgentDir = "/var/lib/rancher/k3s/agent"
 
-func (h Host) evictionNote() string { return filepath.Join(h.Run, "eviction.json") }
+// evictionPath returns the file that caches the kubelet's eviction thresholds.
+func (h Host) evictionPath() string { return filepath.Join(h.Run, "eviction.json") }
 
-// noteEviction keeps the kubelet's thresholds for the steps that follow, also for those that no master orders.
-func (t *task) noteEviction() {
-	if len(t.args.Eviction) > 0 && !slices.Equal(t.args.Eviction, t.host.thresholds()) {
-		_ = writeJSON(t.host.evictionNote(), t.args.Eviction) // Then the defaults hold.
+// saveEvictionThresholds keeps the kubelet's thresholds for the steps that follow, also for those that no master orders.
+func (t *task) saveEvictionThresholds() {
+	if len(t.args.Eviction) > 0 && !slices.Equal(t.args.Eviction, t.host.evictionThresholds()) {
+		_ = writeJSON(t.host.evictionPath(), t.args.Eviction) // Then the defaults hold.
 	}
 }
 
-// thresholds returns those that were noted, or else the highest default of this host's kubelet.
-func (h Host) thresholds() (all []string) {
+// evictionThresholds returns the free disk space below which the kubelet evicts pods: the saved values, or else the
+// highest default of k3s or Kubernetes.
+func (h Host) evictionThresholds() (all []string) {
 	switch {
-	case readJSON(h.evictionNote(), &all) == nil:
+	case readJSON(h.evictionPath(), &all) == nil:
 		return all
-	case exists(h.top() + k3sAgentDir):
+	case exists(h.pathPrefix() + k3sAgentDir):
 		return []string{"5%"}
 	}
 	return []string{"15%"}
@@ -94,29 +98,30 @@ func (h Host) thresholds() (all []string) {
 
 // space describes the file system of a directory, with the kubelet's threshold.
 func (h Host) space(dir string) (Space, error) {
-	s, err := h.Space(dir)
-	if err != nil || !s.Watched {
-		return s, err
+	space, err := h.Space(dir)
+	if err != nil || !space.Watched {
+		return space, err
 	}
-	for _, threshold := range h.thresholds() {
+	for _, threshold := range h.evictionThresholds() {
 		bytes := kube.Quantity(threshold)
 		if number, isShare := strings.CutSuffix(threshold, "%"); isShare {
 			percent, _ := strconv.ParseFloat(number, 64) // The kubelet has checked it.
 			if bytes = 0; percent < 100 {                // 100% turns it off.
-				bytes = int64(percent / 100 * float64(s.Total))
+				bytes = int64(percent / 100 * float64(space.Total))
 			}
 		}
-		s.eviction = max(s.eviction, bytes)
+		space.eviction = max(space.eviction, bytes)
 	}
-	return s, nil
+	return space, nil
 }
 
-// chooseDisk puts a new directory on the disk that has the path Near, if that is a second one. It returns that disk.
+// chooseDisk picks the disk for a workload that has no directory here yet: the one with the path args.Near, if that is
+// a local disk other than the system's. It sets args.Disk to its mount point and returns that, or returns "".
 func (t *task) chooseDisk() string {
 	if t.args.Near == "" || t.args.Disk != "" || exists(t.dir) || isSymlink(t.dir) {
 		return ""
 	}
-	mount := storage.Under(t.host.top() + t.args.Near)
+	mount := storage.Under(t.host.pathPrefix() + t.args.Near)
 	if mount.Point == storage.Under(t.host.Root).Point || mount.Point == "/" || !slices.Contains(localKinds, mount.Kind) || !ValidDisk(mount.Point) {
 		return ""
 	}

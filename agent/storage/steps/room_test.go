@@ -27,7 +27,7 @@ func TestRoomStaysAboveTheKubeletsThreshold(t *testing.T) {
 		p.second.Root = scratch.InMemory(t) + Root
 		ok(t, os.MkdirAll(p.second.Root, 0o700))
 		if c.k3s {
-			ok(t, os.MkdirAll(p.second.top()+k3sAgentDir, 0o700))
+			ok(t, os.MkdirAll(p.second.pathPrefix()+k3sAgentDir, 0o700))
 		}
 		p.second.Space = func(string) (Space, error) { return Space{Free: 64 * gb, Total: 64 * gb, Watched: c.watched}, nil }
 		var f Facts

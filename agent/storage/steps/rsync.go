@@ -20,8 +20,8 @@ import (
 // This file is only for transfers in which a host or the master has a release before [Format]. Those copy with rsync,
 // into a full generation whose unchanged files are hard links to the one before.
 
-// daemon is rsync's configuration. With the chroot no link that an application makes leads out of its data.
-const daemon = `log file = /dev/null
+// rsyncdConfig is rsync's configuration. With the chroot no link that an application makes leads out of its data.
+const rsyncdConfig = `log file = /dev/null
 reverse lookup = no
 [data]
 path = %s
@@ -34,12 +34,12 @@ munge symlinks = no
 open noatime = true
 `
 
-// serveRsync serves one pass.
+// serveRsync runs an rsync daemon on one connection, which offers dir read-only.
 func (t *task) serveRsync(ctx context.Context, conn net.Conn, dir string) error {
 	defer conn.Close()
 	config := filepath.Join(t.host.Run, t.args.Ticket+".rsyncd")
 	defer os.Remove(config)
-	if err := os.WriteFile(config, fmt.Appendf(nil, daemon, dir), 0o600); err != nil {
+	if err := os.WriteFile(config, fmt.Appendf(nil, rsyncdConfig, dir), 0o600); err != nil {
 		return err
 	}
 	f, err := conn.(*net.UnixConn).File()
@@ -55,7 +55,7 @@ func (t *task) serveRsync(ctx context.Context, conn net.Conn, dir string) error 
 	return nil
 }
 
-// serveRsyncPaused serves the exact pass, and proves that no file has changed meanwhile.
+// serveRsyncPaused serves the last rsync pass while the pods are paused, and fails if a file has changed meanwhile.
 func (t *task) serveRsyncPaused(ctx context.Context, conn net.Conn, dir string, p *pause) (mirror.Summary, error) {
 	if err := p.Pause(ctx); err != nil {
 		return mirror.Summary{}, err
@@ -81,8 +81,8 @@ func (t *task) serveRsyncPaused(ctx context.Context, conn net.Conn, dir string, 
 	return before, nil
 }
 
-// vanished is rsync's exit code if files were deleted while it ran.
-const vanished = 24
+// rsyncVanished is rsync's exit code if files were deleted while it ran.
+const rsyncVanished = 24
 
 // rsync copies with owners and modes, and compares times to the nanosecond: by seconds it misses the last writes.
 func rsync(ctx context.Context, args ...string) error {
@@ -90,68 +90,73 @@ func rsync(ctx context.Context, args ...string) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = 5 * time.Second
-	said := &head{}
-	cmd.Stderr = said
+	stderr := &prefixBuffer{}
+	cmd.Stderr = stderr
 	if err := cmd.Run(); err != nil {
-		first, _, _ := strings.Cut(strings.TrimSpace(said.String()), "\n")
+		first, _, _ := strings.Cut(strings.TrimSpace(stderr.String()), "\n")
 		return fmt.Errorf("%s (rsync: %w)", strings.TrimPrefix(first, "relevo: "), err)
 	}
 	return nil
 }
 
-// head keeps the beginning of what is written to it.
-type head struct{ text []byte }
+// prefixBuffer keeps the beginning of what is written to it.
+type prefixBuffer struct{ text []byte }
 
-func (h *head) String() string { return string(h.text) }
+// String returns what was kept.
+func (b *prefixBuffer) String() string { return string(b.text) }
 
-func (h *head) Write(p []byte) (int, error) {
-	h.text = append(h.text, p[:min(len(p), 600-len(h.text))]...)
+// Write keeps the first 600 bytes of all writes, and discards the rest.
+func (b *prefixBuffer) Write(p []byte) (int, error) {
+	b.text = append(b.text, p[:min(len(p), 600-len(b.text))]...)
 	return len(p), nil
 }
 
-// pullRsync makes one pass. No command line travels: the other board runs rsync as a daemon that offers one folder to read.
+// pullRsync fetches the other host's data into a directory with one run of rsync. Files that vanish are no error in
+// the live pass. No command line travels: the other host runs a daemon that offers one directory.
 func (t *task) pullRsync(ctx context.Context, pass, to string, options ...string) error {
 	pipe := strings.Join(t.host.Pipe, " ") + " " + t.args.From + " " + t.args.Ticket + " " + pass
 	err := rsync(ctx, append(options, "--timeout=600", "--rsh="+pipe, "board::data/", to)...)
 	var exit *exec.ExitError
-	if pass == livePass && errors.As(err, &exit) && exit.ExitCode() == vanished {
+	if pass == livePass && errors.As(err, &exit) && exit.ExitCode() == rsyncVanished {
 		return nil
 	}
 	return err
 }
 
-// takeRsync fetches the data into a new generation, and returns that.
-func (t *task) takeRsync(ctx context.Context, h history) (generation, error) {
-	if err := h.rollBack(ctx); err != nil {
+// takeRsync fetches the data into a new generation with rsync, for older releases: once while the pods run, and again
+// while they are paused. In between it resets the times of recently written files, so that the second pass compares
+// them.
+func (t *task) takeRsync(ctx context.Context, copies history) (generation, error) {
+	if err := copies.rollBack(ctx); err != nil {
 		return generation{}, err
 	}
 	var options []string
-	if newest := h.newest(); newest != nil {
-		options = append(options, "--link-dest="+newest.data())
+	if newest := copies.newest(); newest != nil {
+		options = append(options, "--link-dest="+newest.dataDir())
 	}
-	g := h.next()
-	if err := os.RemoveAll(g.dir); err != nil {
-		return g, err
+	gen := copies.next()
+	if err := os.RemoveAll(gen.dir); err != nil {
+		return gen, err
 	}
-	if err := os.MkdirAll(g.data(), 0o700); err != nil {
-		return g, err
+	if err := os.MkdirAll(gen.dataDir(), 0o700); err != nil {
+		return gen, err
 	}
-	if err := t.pullRsync(ctx, livePass, g.data(), options...); err != nil {
-		return g, err
+	if err := t.pullRsync(ctx, livePass, gen.dataDir(), options...); err != nil {
+		return gen, err
 	}
 	// A write dates a file before it changes it, so a torn copy can have the size and time of its source.
-	doubted := t.args.Source.Now.Add(-time.Minute)
-	err := mirror.Walk(ctx, g.data(), func(e *mirror.Entry) error {
-		if !e.IsFile() || e.Stat.Nlink > 1 || time.Unix(e.Stat.Mtim.Unix()).Before(doubted) {
+	recent := t.args.Source.Now.Add(-time.Minute)
+	err := mirror.Walk(ctx, gen.dataDir(), func(e *mirror.Entry) error {
+		if !e.IsFile() || e.Stat.Nlink > 1 || time.Unix(e.Stat.Mtim.Unix()).Before(recent) {
 			return nil
 		}
-		return unix.UtimesNanoAt(unix.AT_FDCWD, filepath.Join(g.data(), e.Path), make([]unix.Timespec, 2), unix.AT_SYMLINK_NOFOLLOW)
+		return unix.UtimesNanoAt(unix.AT_FDCWD, filepath.Join(gen.dataDir(), e.Path), make([]unix.Timespec, 2), unix.AT_SYMLINK_NOFOLLOW)
 	}, nil)
 	if err != nil {
-		return g, err
+		return gen, err
 	}
-	if err := t.pullRsync(ctx, exactPass, g.data(), options...); err != nil {
-		return g, err
+	if err := t.pullRsync(ctx, exactPass, gen.dataDir(), options...); err != nil {
+		return gen, err
 	}
-	return g, mirror.Flush(g.data())
+	return gen, mirror.Flush(gen.dataDir())
 }

@@ -55,27 +55,34 @@ type State struct {
 // StatePath returns the file with the [State] of an application.
 func StatePath(root, name string) string { return filepath.Join(root, stateDir, name+".json") }
 
-func (h Host) held(name string) string     { return filepath.Join(h.Root, name, heldDir) }
-func (h Host) holdNote(name string) string { return filepath.Join(h.Run, "app-"+name+".held") }
+// heldPath returns where a workload's data is hidden from new pods during a restore of the cluster.
+func (h Host) heldPath(name string) string { return filepath.Join(h.Root, name, heldDir) }
 
-// ReadState returns the zero State for a file that is missing or damaged: other hosts have it, too.
-func ReadState(root, name string) (s State) {
-	if readJSON(StatePath(root, name), &s) != nil {
+// holdMarkerPath returns the file whose time tells when a workload's data was hidden for a restore.
+func (h Host) holdMarkerPath(name string) string { return filepath.Join(h.Run, "app-"+name+".held") }
+
+// ReadState returns the record that this host has saved for a workload. A missing or damaged file gives the zero
+// State, since other hosts have the record, too.
+func ReadState(root, name string) (state State) {
+	if readJSON(StatePath(root, name), &state) != nil {
 		return State{}
 	}
-	return s
+	return state
 }
 
+// state returns the saved record of a workload, and whether its data is hidden for a restore.
 func (h Host) state(name string) State {
-	s := ReadState(h.Root, name)
-	s.Held = exists(h.held(name))
-	return s
+	state := ReadState(h.Root, name)
+	state.Held = exists(h.heldPath(name))
+	return state
 }
 
+// load returns the saved [State] of the step's workload, keyed by its name.
 func (t *task) load(context.Context) (any, error) {
 	return map[string]State{t.args.Name: t.host.state(t.args.Name)}, nil
 }
 
+// store saves the master's record on this host's disk, unless that has a newer one.
 func (t *task) store(context.Context) error {
 	if t.args.State == nil {
 		return errors.New("the step has no state to store")
@@ -89,7 +96,7 @@ func (t *task) store(context.Context) error {
 	return writeJSON(StatePath(t.host.Root, t.args.Name), t.args.State)
 }
 
-// checkRevision refuses a master whose record was turned back.
+// checkRevision fails if this host has saved a newer record than the master's, as after a restore of the cluster.
 func (t *task) checkRevision() error {
 	if t.host.state(t.args.Name).Revision.After(t.args.Revision) {
 		return &step.Error{Code: CodeOutdated, Text: "this host has a newer record of " + t.args.Name + " than the master"}
@@ -97,7 +104,8 @@ func (t *task) checkRevision() error {
 	return nil
 }
 
-// hold hides the data of the named applications, and of all that run. It returns their names.
+// hold renames the data directories of the named workloads, and of all that are in use, so that no new pod can mount
+// them during a restore of the cluster. It returns the workloads that the next master has to check.
 func (t *task) hold(context.Context) (any, error) {
 	held := map[string]State{}
 	// The backup may have the volumes of a namespace as they were before or during a protection that has ended.
@@ -110,44 +118,48 @@ func (t *task) hold(context.Context) (any, error) {
 		name, dir := e.Name(), filepath.Join(t.host.Root, e.Name(), "data")
 		used := exists(dir) && (slices.Contains(t.args.Names, name) || len(t.host.Users(name)) > 0)
 		// A link that a claim has left may lead the volume of an earlier one with its name to the wrong data.
-		if !used && !onlyLinks(name, dir) && !exists(t.host.held(name)) {
+		if !used && !onlyLinks(name, dir) && !exists(t.host.heldPath(name)) {
 			continue
 		}
-		if err := os.WriteFile(t.host.holdNote(name), nil, 0o600); err != nil {
+		if err := os.WriteFile(t.host.holdMarkerPath(name), nil, 0o600); err != nil {
 			return nil, err
 		}
 		// A mount point cannot be renamed, which must not keep the others from being held.
-		if rename(dir, t.host.held(name)) == nil && api.AppNamespace(name) != "" {
+		if renameDurably(dir, t.host.heldPath(name)) == nil && api.AppNamespace(name) != "" {
 			// The runtime creates a missing hostPath when it restarts a container, but not behind a broken link.
 			_ = os.Symlink("held-for-a-restore", dir)
 		}
-		held[name] = State{Held: exists(t.host.held(name))}
+		held[name] = State{Held: exists(t.host.heldPath(name))}
 	}
 	return held, nil
 }
 
+// checkHold fails while the data is hidden for a restore of the cluster. After holdLimit, or a boot, it brings the
+// data back instead.
 func (t *task) checkHold() error {
-	if !exists(t.host.held(t.args.Name)) {
+	if !exists(t.host.heldPath(t.args.Name)) {
 		return nil
 	}
-	if note, err := os.Stat(t.host.holdNote(t.args.Name)); err == nil && time.Since(note.ModTime()) < holdLimit {
+	if note, err := os.Stat(t.host.holdMarkerPath(t.args.Name)); err == nil && time.Since(note.ModTime()) < holdLimit {
 		return &step.Error{Code: CodeOutdated, Text: "the data of " + t.args.Name + " is held while the cluster is restored"}
 	}
 	return t.unhold(t.args.Name)
 }
 
+// unhold brings back the data that hold has hidden. If other data has taken its place, the hidden data is set aside.
 func (t *task) unhold(name string) error {
-	if !exists(t.host.held(name)) {
+	if !exists(t.host.heldPath(name)) {
 		return nil
 	}
 	dir := filepath.Join(t.host.Root, name, "data")
 	_ = os.Remove(dir) // only an empty one, or a link
 	if exists(dir) {   // A step that was under way has put a copy in place.
-		dir = t.host.newAside(name)
+		dir = t.host.newAsidePath(name)
 	}
-	return rename(t.host.held(name), dir)
+	return renameDurably(t.host.heldPath(name), dir)
 }
 
+// unholdAll brings back the hidden data of all named workloads, after a restore that has not happened.
 func (t *task) unholdAll(context.Context) (err error) {
 	for _, name := range t.args.Names {
 		err = errors.Join(err, t.unhold(name))
@@ -155,6 +167,8 @@ func (t *task) unholdAll(context.Context) (err error) {
 	return err
 }
 
+// release fails while a pod that is not in args.Pods uses the data. Otherwise it brings back the data, if hold has
+// hidden it.
 func (t *task) release(context.Context) error {
 	for _, pod := range t.host.Users(t.args.Name) {
 		if !slices.Contains(t.args.Pods, pod) {

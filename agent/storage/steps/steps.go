@@ -172,7 +172,7 @@ func Dir(name, disk string) string {
 	return filepath.Join(Root, name)
 }
 
-// Path returns what its pods mount, which is the same on each board.
+// Path returns the directory that a workload's pods mount, which is the same on each host.
 func Path(name string) string { return filepath.Join(Root, name, "data") }
 
 // Kept returns the applications whose data, and not only a copy, lies below a root.
@@ -229,31 +229,31 @@ var table = map[string]struct {
 }{
 	Look:      {routine, (*task).look},
 	Give:      {routine | slow, (*task).give},
-	Take:      {routine | slow | exclusive, plain((*task).take)},
-	Keep:      {routine | slow | exclusive, plain((*task).keep)},
-	Make:      {exclusive, plain((*task).make)},
-	Back:      {slow | exclusive, plain((*task).back)},
-	Activate:  {slow | exclusive, provided((*task).activate)},
+	Take:      {routine | slow | exclusive, withoutResult((*task).take)},
+	Keep:      {routine | slow | exclusive, withoutResult((*task).keep)},
+	Make:      {exclusive, withoutResult((*task).makeDataDir)},
+	Back:      {slow | exclusive, withoutResult((*task).rollBackData)},
+	Activate:  {slow | exclusive, withClaimDirs((*task).activate)},
 	Retire:    {exclusive, (*task).retire},
 	Digest:    {routine | slow, (*task).digest},
-	Terminate: {0, plain((*task).terminate)},
-	Purge:     {slow | exclusive, plain((*task).purge)},
-	Pack:      {routine | slow, plain((*task).pack)},
-	Unpack:    {routine | slow | exclusive, plain((*task).unpack)},
-	PutBack:   {exclusive, provided((*task).putBack)},
+	Terminate: {0, withoutResult((*task).terminate)},
+	Purge:     {slow | exclusive, withoutResult((*task).purge)},
+	Pack:      {routine | slow, withoutResult((*task).pack)},
+	Unpack:    {routine | slow | exclusive, withoutResult((*task).unpack)},
+	PutBack:   {exclusive, withClaimDirs((*task).putBack)},
 	Locate:    {routine | anytime, (*task).locate},
-	Enclose:   {exclusive, plain((*task).enclose)},
+	Enclose:   {exclusive, withoutResult((*task).enclose)},
 	HandBack:  {exclusive, (*task).handBack},
 	Load:      {routine | anytime, (*task).load},
-	Store:     {routine | anytime, plain((*task).store)},
+	Store:     {routine | anytime, withoutResult((*task).store)},
 	Hold:      {routine | anytime | hostWide, (*task).hold},
-	Unhold:    {routine | anytime | hostWide, plain((*task).unholdAll)},
-	Freeze:    {routine | anytime, plain((*task).freeze)},
+	Unhold:    {routine | anytime | hostWide, withoutResult((*task).unholdAll)},
+	Freeze:    {routine | anytime, withoutResult((*task).freeze)},
 	Thaw:      {routine | anytime, (*task).thaw},
-	Release:   {routine | anytime, plain((*task).release)},
+	Release:   {routine | anytime, withoutResult((*task).release)},
 }
 
-// Steps returns the list.
+// Steps returns all steps by name, for the root unit. Each validates its arguments and takes its locks before it runs.
 func (h Host) Steps() map[string]step.Step {
 	list := map[string]step.Step{}
 	for name, s := range table {
@@ -282,27 +282,30 @@ type task struct {
 	locks  []*os.File
 }
 
-func plain(do func(*task, context.Context) error) func(*task, context.Context) (any, error) {
+// withoutResult adapts a step that returns only an error to the signature of the table.
+func withoutResult(do func(*task, context.Context) error) func(*task, context.Context) (any, error) {
 	return func(t *task, ctx context.Context) (any, error) { return nil, do(t, ctx) }
 }
 
-func (t *task) prepare(args json.RawMessage, is traits) error {
+// prepare decodes and validates a step's arguments. As its traits require, it takes the workload's lock, and refuses
+// an outdated master or hidden data.
+func (t *task) prepare(args json.RawMessage, flags traits) error {
 	if err := json.Unmarshal(args, &t.args); err != nil {
 		return fmt.Errorf("decode the step's arguments: %w", err)
 	}
-	if is&hostWide == 0 {
+	if flags&hostWide == 0 {
 		t.args.Names = []string{t.args.Name}
 	}
 	if err := t.args.check(); err != nil {
 		return err
 	}
 	t.dir = filepath.Join(t.host.Root, t.args.Name)
-	if is&exclusive != 0 {
+	if flags&exclusive != 0 {
 		if _, err := t.lock(dataLock); err != nil {
 			return err
 		}
 	}
-	if is&anytime != 0 {
+	if flags&anytime != 0 {
 		return nil
 	}
 	if err := t.checkRevision(); err != nil {
@@ -332,6 +335,7 @@ func (t *task) lock(which string) (*os.File, error) {
 	return f, nil
 }
 
+// unlock releases all locks that the step has taken.
 func (t *task) unlock() {
 	for _, f := range t.locks {
 		f.Close()
@@ -358,7 +362,8 @@ func (a Args) check() error {
 	return a.Data.Check()
 }
 
-// ValidDisk reports whether a path is whole, and means the same in rsync's configuration.
+// ValidDisk reports whether a path is absolute, clean and short, and has no character that is special in rsync's
+// configuration.
 func ValidDisk(path string) bool {
 	return filepath.IsAbs(path) && filepath.Clean(path) == path && len(path) < 200 && !strings.ContainsFunc(path, func(r rune) bool { return r < ' ' || r == '%' || r == '\\' })
 }

@@ -292,12 +292,12 @@ func TestRetention(t *testing.T) {
 	} {
 		all := make([]generation, c.copies)
 		for i := range all {
-			all[i].stored = stored{Copy: Copy{At: time.Unix(1e9, 0).Add(time.Duration(i) * c.every), Size: 50 * mb}, UndoSize: mb}
+			all[i].generationInfo = generationInfo{Copy: Copy{At: time.Unix(1e9, 0).Add(time.Duration(i) * c.every), Size: 50 * mb}, UndoSize: mb}
 			if c.last != nil && i >= c.copies-10 {
 				c.last(&all[i].Copy)
 			}
 		}
-		if got := surplus(all, c.space, false); got != c.want {
+		if got := countSurplus(all, c.space, false); got != c.want {
 			t.Errorf("%s: %d go, want %d", name, got, c.want)
 		}
 	}

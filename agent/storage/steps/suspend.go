@@ -15,14 +15,16 @@ const (
 	Thaw   = "app-thaw"   // takes that back, and returns those of the pods that have a process
 )
 
-// suspendedNote has the format of a pause's note. postrm thaws by it.
-func (t *task) suspendedNote() string {
+// suspendedPath returns the file that lists the cgroups which are frozen for lack of a lease. The package's postrm
+// thaws by it, too.
+func (t *task) suspendedPath() string {
 	return filepath.Join(t.host.Run, "app-"+t.args.Name+".suspended")
 }
 
+// freeze freezes the named pods and all others that use the data, after listing their cgroups for thaw.
 func (t *task) freeze(context.Context) error {
 	all, _, _ := freezersOf(slices.Concat(t.args.Pods, t.host.Users(t.args.Name))) // A pod without a freezer is still silent.
-	if err := writeThawNote(t.suspendedNote(), all); err != nil {
+	if err := writeThawFile(t.suspendedPath(), all); err != nil {
 		return err
 	}
 	var err error
@@ -32,14 +34,15 @@ func (t *task) freeze(context.Context) error {
 	return err
 }
 
+// thaw thaws what freeze has frozen, and returns those of args.Pods that still have a process.
 func (t *task) thaw(context.Context) (any, error) {
-	note, _ := os.ReadFile(t.suspendedNote()) // There is none if nothing was frozen.
+	note, _ := os.ReadFile(t.suspendedPath()) // There is none if nothing was frozen.
 	for line := range strings.Lines(string(note)) {
 		value, file, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if err := (freezer{file: file}).set(value); err != nil {
 			return nil, err
 		}
 	}
-	running := slices.DeleteFunc(t.args.Pods, func(uid string) bool { return !slices.ContainsFunc(processesOf([]string{uid}), runs) })
-	return running, os.RemoveAll(t.suspendedNote())
+	running := slices.DeleteFunc(t.args.Pods, func(uid string) bool { return !slices.ContainsFunc(processesOf([]string{uid}), isRunning) })
+	return running, os.RemoveAll(t.suspendedPath())
 }

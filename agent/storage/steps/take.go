@@ -23,38 +23,39 @@ type fetched struct {
 	Shape  uint64 `json:"shape"`
 }
 
-// take fetches the data into an unfinished generation. One that an earlier attempt has left is continued.
+// take is the receiving end of a transfer. It makes room, and fetches the data into an unfinished generation, which
+// keep then finishes. It continues one that an earlier attempt has left, and rolls back if the disk fills up.
 func (t *task) take(ctx context.Context) error {
 	if _, err := t.lock(copiesLock); err != nil {
 		return err
 	}
-	if err := t.open(); err != nil {
+	if err := t.ensureDir(); err != nil {
 		return err
 	}
-	h := t.history()
-	if err := os.RemoveAll(filepath.Join(h.dir, "new")); err != nil { // the unfinished generation of an earlier release
+	copies := t.readHistory()
+	if err := os.RemoveAll(filepath.Join(copies.dir, "new")); err != nil { // the unfinished generation of an earlier release
 		return err
 	}
-	if err := h.merge(ctx); err != nil {
+	if err := copies.merge(ctx); err != nil {
 		return err
 	}
-	present, err := h.measureLast(ctx)
+	present, err := copies.measureLast(ctx)
 	if err != nil {
 		return err
 	}
 	need := max(0, t.args.Source.Size-present.Size)
-	if len(h.usable) > 1 { // This copy will probably replace as much as the last one did.
-		if _, err := t.makeRoom(ctx, &h, need+h.usable[len(h.usable)-2].UndoSize); err != nil {
+	if len(copies.usable) > 1 { // This copy will probably replace as much as the last one did.
+		if _, err := t.makeRoom(ctx, &copies, need+copies.usable[len(copies.usable)-2].UndoSize); err != nil {
 			return err
 		}
 	}
-	if enough, err := t.makeRoom(ctx, &h, need); err != nil || !enough {
-		return errors.Join(t.noRoom(), err)
+	if enough, err := t.makeRoom(ctx, &copies, need); err != nil || !enough {
+		return errors.Join(t.noRoomError(), err)
 	}
-	err = t.withinRoom(ctx, func(ctx context.Context) error { return t.fetch(ctx, h, present.Shape) })
+	err = t.withinRoom(ctx, func(ctx context.Context) error { return t.fetch(ctx, copies, present.Shape) })
 	if errors.Is(err, unix.ENOSPC) {
-		h = t.history()
-		return errors.Join(t.noRoom(), h.rollBack(ctx))
+		copies = t.readHistory()
+		return errors.Join(t.noRoomError(), copies.rollBack(ctx))
 	}
 	return err
 }
@@ -62,49 +63,52 @@ func (t *task) take(ctx context.Context) error {
 // measureLast summarises the files that the next transfer starts from.
 func (h *history) measureLast(ctx context.Context) (mirror.Summary, error) {
 	if h.unfinished != nil {
-		return mirror.Measure(ctx, h.unfinished.data())
+		return mirror.Measure(ctx, h.unfinished.dataDir())
 	}
-	g := h.newest()
-	if g == nil || g.number != h.free-1 {
+	gen := h.newest()
+	if gen == nil || gen.number != h.nextNumber-1 {
 		return mirror.Summary{}, nil
 	}
-	s, err := g.measure(ctx)
-	if err == nil && g.Altered {
-		err = g.save()
+	summary, err := gen.measure(ctx)
+	if err == nil && gen.Altered {
+		err = gen.save()
 	}
-	return s, err
+	return summary, err
 }
 
-func (t *task) noRoom() error {
+// noRoomError returns the failure of a copy that does not fit on this host's disk.
+func (t *task) noRoomError() error {
 	return fmt.Errorf("its disk has no room for the %d MB of %s: free some, or choose another place with %s", t.args.Source.Size>>20+1, t.args.Name, api.AppCommand("copy", t.args.Name, "--copy-on HOST:DIRECTORY"))
 }
 
-func (t *task) fetch(ctx context.Context, h history, shape uint64) error {
+// fetch receives the data into the unfinished generation, and marks that with the ticket if it is consistent. shape is
+// the [mirror.Summary.Shape] of the files that it starts from.
+func (t *task) fetch(ctx context.Context, copies history, shape uint64) error {
 	if t.args.Source.Format < Format {
-		g, err := t.takeRsync(ctx, h)
+		gen, err := t.takeRsync(ctx, copies)
 		if err != nil {
 			return err
 		}
-		return writeJSON(g.path(fetchedFile), fetched{Ticket: t.args.Ticket})
+		return writeJSON(gen.path(fetchedFile), fetched{Ticket: t.args.Ticket})
 	}
-	if h.unfinished == nil {
-		if err := h.begin(); err != nil {
+	if copies.unfinished == nil {
+		if err := copies.begin(); err != nil {
 			return err
 		}
 	}
-	g := h.unfinished
+	g := copies.unfinished
 	if err := os.RemoveAll(g.path(fetchedFile)); err != nil {
 		return err
 	}
-	target := mirror.Target{Dir: g.data(), Stamps: readStamps(g.path(stampsFile), shape)}
-	if before := h.at(g.number - 1); exists(before.path(undoDir)) && !exists(before.data()) {
+	target := mirror.Target{Dir: g.dataDir(), Stamps: readStamps(g.path(stampsFile), shape)}
+	if before := copies.at(g.number - 1); exists(before.path(undoDir)) && !exists(before.dataDir()) {
 		target.Undo = before.path(undoDir)
 	}
 	got, err := t.receive(ctx, target)
 	if err != nil {
 		return err
 	}
-	if shape, err = writeStamps(ctx, g.path(stampsFile), g.data(), got.Stamps); err != nil {
+	if shape, err = writeStamps(ctx, g.path(stampsFile), g.dataDir(), got.Stamps); err != nil {
 		return err
 	}
 	if !got.Consistent {
@@ -115,7 +119,8 @@ func (t *task) fetch(ctx context.Context, h history, shape uint64) error {
 
 var errInconsistent = errors.New("the source changed during the last pass")
 
-// readStamps returns the stamps of the last transfer, if the files still have the shape that it left.
+// readStamps returns the stamps by which a transfer skips unchanged files. It returns nil if they are missing, or were
+// saved for another shape, which means that the files have changed since.
 func readStamps(path string, shape uint64) []byte {
 	content, err := os.ReadFile(path)
 	if err != nil || len(content) < 8 || binary.BigEndian.Uint64(content) != shape {
@@ -124,15 +129,17 @@ func readStamps(path string, shape uint64) []byte {
 	return content[8:]
 }
 
+// writeStamps saves the stamps of a transfer into dir, after the [mirror.Summary.Shape] that dir has now. It returns
+// that shape.
 func writeStamps(ctx context.Context, path, dir string, stamps []byte) (shape uint64, err error) {
-	s, err := mirror.Measure(ctx, dir)
+	summary, err := mirror.Measure(ctx, dir)
 	if err != nil {
 		return 0, err
 	}
-	return s.Shape, durable.Replace(path, append(binary.BigEndian.AppendUint64(nil, s.Shape), stamps...), 0o600)
+	return summary.Shape, durable.Replace(path, append(binary.BigEndian.AppendUint64(nil, summary.Shape), stamps...), 0o600)
 }
 
-// receive connects to the host that gives, and takes what it sends.
+// receive connects to the step give on the host args.From, and mirrors what that sends into the target.
 func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Received, error) {
 	request, send := io.Pipe()
 	defer send.Close()
@@ -155,49 +162,51 @@ func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Receiv
 	return got, err
 }
 
-// keep finishes the generation that the Take with this ticket has fetched.
+// keep finishes the generation that take has fetched with the same ticket. It then updates or deletes the staged
+// directory. Unless a move is waiting, it also compacts the history and deletes surplus generations.
 func (t *task) keep(ctx context.Context) error {
-	h := t.history()
-	var in fetched
-	if h.unfinished == nil || t.args.Copy == nil || readJSON(h.unfinished.path(fetchedFile), &in) != nil || in.Ticket != t.args.Ticket {
+	copies := t.readHistory()
+	var marker fetched
+	if copies.unfinished == nil || t.args.Copy == nil || readJSON(copies.unfinished.path(fetchedFile), &marker) != nil || marker.Ticket != t.args.Ticket {
 		return errors.New("the copy that was fetched is not there any more")
 	}
-	closing := h.grandparent()
-	if closing != nil && (!h.parent().Transient || h.replacesParent(*t.args.Copy)) {
-		closing = nil
+	toCompact := copies.grandparent()
+	if toCompact != nil && (!copies.parent().Transient || copies.replacesParent(*t.args.Copy)) {
+		toCompact = nil
 	}
-	if err := h.finish(ctx, stored{Copy: *t.args.Copy, Shape: in.Shape}); err != nil {
+	if err := copies.finish(ctx, generationInfo{Copy: *t.args.Copy, Shape: marker.Shape}); err != nil {
 		return err
 	}
-	h = t.history()
+	copies = t.readHistory()
 	var err error
 	switch {
 	case t.args.Stage:
-		return t.stage(ctx, *h.newest())
+		return t.stage(ctx, *copies.newest())
 	case t.args.StandBy:
-		err = t.stage(ctx, *h.newest())
+		err = t.stage(ctx, *copies.newest())
 	default:
 		err = t.unstage()
 	}
-	if err == nil && closing != nil {
-		err = closing.compact(ctx)
-		h = t.history()
+	if err == nil && toCompact != nil {
+		err = toCompact.compact(ctx)
+		copies = t.readHistory()
 	}
 	if err != nil {
 		return err
 	}
-	s, err := t.host.space(t.dir)
+	space, err := t.host.space(t.dir)
 	if err != nil {
 		return err
 	}
-	return h.removeOldest(surplus(h.usable, s, exists(t.staged())))
+	return copies.removeOldest(countSurplus(copies.usable, space, exists(t.stagedDir())))
 }
 
-// finish makes the unfinished generation usable. It replaces its parent if no file has changed, or if that is thinned out.
-func (h *history) finish(ctx context.Context, as stored) error {
-	g := h.unfinished
-	if h.replacesParent(as.Copy) {
-		if err := writeJSON(g.path(mergeFile), as); err != nil {
+// finish makes the unfinished generation usable, with a description. It takes the place of its parent if no file has
+// changed, or if the history can do without the parent.
+func (h *history) finish(ctx context.Context, info generationInfo) error {
+	gen := h.unfinished
+	if h.replacesParent(info.Copy) {
+		if err := writeJSON(gen.path(mergeFile), info); err != nil {
 			return err
 		}
 		return h.merge(ctx)
@@ -208,33 +217,33 @@ func (h *history) finish(ctx context.Context, as stored) error {
 			return err
 		}
 		if undo.Files == 0 {
-			as.Transient = as.Transient && parent.Transient
-			return h.replaceParent(as)
+			info.Transient = info.Transient && parent.Transient
+			return h.replaceParent(info)
 		}
 		parent.UndoSize = undo.Size
 		if err := parent.save(); err != nil {
 			return err
 		}
 	}
-	g.stored = as
-	if err := g.save(); err != nil {
+	gen.generationInfo = info
+	if err := gen.save(); err != nil {
 		return err
 	}
-	return os.Remove(g.path(fetchedFile))
+	return os.Remove(gen.path(fetchedFile))
 }
 
-// back makes the data equal to a generation again. Only what has changed is written.
-func (t *task) back(ctx context.Context) error {
-	if _, err := t.disk(); err != nil {
+// rollBackData overwrites the data with the generation that another host sends. Only what differs is written.
+func (t *task) rollBackData(ctx context.Context) error {
+	if _, err := t.checkDisk(); err != nil {
 		return err
 	}
 	if t.args.Source.Format < Format {
-		if err := t.pullRsync(ctx, exactPass, t.data(), "--delete-before"); err != nil {
+		if err := t.pullRsync(ctx, exactPass, t.dataDir(), "--delete-before"); err != nil {
 			return err
 		}
-		return mirror.Flush(t.data())
+		return mirror.Flush(t.dataDir())
 	}
-	got, err := t.receive(ctx, mirror.Target{Dir: t.data(), TrustTimes: t.args.Source.Newest != nil && t.args.Source.Newest.Boot == t.host.Boot})
+	got, err := t.receive(ctx, mirror.Target{Dir: t.dataDir(), TrustTimes: t.args.Source.Newest != nil && t.args.Source.Newest.Boot == t.host.Boot})
 	if err == nil && !got.Consistent {
 		return errInconsistent
 	}

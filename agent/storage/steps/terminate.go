@@ -14,25 +14,26 @@ import (
 // terminationGrace is Kubernetes' default.
 const terminationGrace = 30 * time.Second
 
+// kubeletRuns reports whether a process of the kubelet or of k3s runs on this host.
 func kubeletRuns() bool {
 	return slices.ContainsFunc(processes(), func(pid int) bool {
-		name, _, _ := status(pid)
-		return slices.Contains([]string{"kubelet", "k3s", "k3s-agent", "k3s-server"}, name) && runs(pid)
+		name, _, _ := processStatus(pid)
+		return slices.Contains([]string{"kubelet", "k3s", "k3s-agent", "k3s-server"}, name) && isRunning(pid)
 	})
 }
 
-// terminate does what a dead kubelet cannot: it returns when the pods have no process. A kubelet that only lacks its API
-// would start them again. One that starts later gets its pods from the API, where these are deleted.
+// terminate ends the processes of some pods in place of a dead kubelet: with SIGTERM, and after the grace period with
+// SIGKILL. It refuses while a kubelet runs, which would start them again.
 func (t *task) terminate(ctx context.Context) error {
 	if t.host.KubeletRuns() {
 		return errors.New("its kubelet runs, but does not report to the API, and would start the pods again: repair it, or stop k3s or the kubelet there")
 	}
 	running := func() []int {
-		return slices.DeleteFunc(processesOf(t.args.Pods), func(pid int) bool { return !runs(pid) })
+		return slices.DeleteFunc(processesOf(t.args.Pods), func(pid int) bool { return !isRunning(pid) })
 	}
 	pids := running()
 	for _, pid := range pids {
-		if _, _, parent := status(pid); !slices.Contains(pids, parent) { // the first process of a container
+		if _, _, parent := processStatus(pid); !slices.Contains(pids, parent) { // the first process of a container
 			_ = unix.Kill(pid, unix.SIGTERM) // It may have ended.
 		}
 	}

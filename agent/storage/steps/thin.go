@@ -14,34 +14,37 @@ import (
 
 const (
 	thinGap = time.Hour
-	// mergeFile has the [stored] of an unfinished generation that replaces its parent. From then on the way is forward.
+	// mergeFile has the [generationInfo] of an unfinished generation that replaces its parent. From then on the way is forward.
 	mergeFile = "merge.json"
 )
 
-// grandparent returns the generation whose undo log leads from the parent of the unfinished one.
+// grandparent returns the generation directly before the unfinished one's parent, if it is an undo log on top of that
+// parent. Otherwise it returns nil.
 func (h *history) grandparent() *generation {
-	if n := len(h.usable); n > 1 && h.parent() != nil && !h.usable[n-2].full && h.usable[n-2].number == h.usable[n-1].number-1 {
+	if n := len(h.usable); n > 1 && h.parent() != nil && !h.usable[n-2].hasFiles && h.usable[n-2].number == h.usable[n-1].number-1 {
 		return &h.usable[n-2]
 	}
 	return nil
 }
 
-// replacesParent reports whether the history can do without the parent of the unfinished generation.
-func (h *history) replacesParent(as Copy) bool {
+// replacesParent reports whether a new copy may take the place of the one before it. That one has to be a sound,
+// transient copy, the data must not have shrunk since, and the gap in the history has to stay below thinGap.
+func (h *history) replacesParent(next Copy) bool {
 	parent, before := h.parent(), h.grandparent()
-	return before != nil && parent.Transient && !parent.Altered && !parent.Shrunk(as) &&
-		as.At.Sub(before.At).Abs() < thinGap && mirror.CanMerge(before.path(undoDir), parent.path(undoDir))
+	return before != nil && parent.Transient && !parent.Altered && !parent.Shrunk(next) &&
+		next.At.Sub(before.At).Abs() < thinGap && mirror.CanMerge(before.path(undoDir), parent.path(undoDir))
 }
 
-// merge finishes the generation that has a mergeFile, if there is one. Each part may be repeated.
+// merge completes the replacement of a generation by the unfinished one, if a mergeFile says that it has begun: the
+// parent's undo log joins the grandparent's. It can be repeated after a power cut.
 func (h *history) merge(ctx context.Context) error {
-	var as stored
-	g, before := h.unfinished, (*generation)(nil)
-	if g == nil || readJSON(g.path(mergeFile), &as) != nil {
+	var info generationInfo
+	gen, before := h.unfinished, (*generation)(nil)
+	if gen == nil || readJSON(gen.path(mergeFile), &info) != nil {
 		return nil
 	}
 	if before = h.grandparent(); before == nil {
-		return errors.New("the copies before " + g.dir + " cannot be read: check the disk")
+		return errors.New("the copies before " + gen.dir + " cannot be read: check the disk")
 	}
 	parent := h.parent()
 	undo, err := mirror.Measure(ctx, parent.path(undoDir))
@@ -55,24 +58,24 @@ func (h *history) merge(ctx context.Context) error {
 	if err := before.save(); err != nil {
 		return err
 	}
-	return h.replaceParent(as)
+	return h.replaceParent(info)
 }
 
 // replaceParent gives the files of the unfinished generation to its parent, whose undo log is empty.
-func (h *history) replaceParent(as stored) error {
-	g, parent := h.unfinished, h.parent()
-	parent.stored = as
+func (h *history) replaceParent(info generationInfo) error {
+	gen, parent := h.unfinished, h.parent()
+	parent.generationInfo = info
 	if err := parent.save(); err != nil {
 		return err
 	}
-	if err := rename(g.data(), parent.data()); err != nil {
+	if err := renameDurably(gen.dataDir(), parent.dataDir()); err != nil {
 		return err
 	}
-	parent.full, h.unfinished, h.free = true, nil, g.number
-	return errors.Join(os.Rename(g.path(stampsFile), parent.path(stampsFile)), os.RemoveAll(parent.path(undoDir)), g.remove())
+	parent.hasFiles, h.unfinished, h.nextNumber = true, nil, gen.number
+	return errors.Join(os.Rename(gen.path(stampsFile), parent.path(stampsFile)), os.RemoveAll(parent.path(undoDir)), gen.remove())
 }
 
-// compact shrinks the undo log that has just become final.
+// compact shrinks the generation's undo log, into which no more will be merged, and saves its new size.
 func (g *generation) compact(ctx context.Context) error {
 	if err := mirror.Compact(ctx, g.path(undoDir)); err != nil {
 		return err

@@ -38,7 +38,7 @@ func TestMisfit(t *testing.T) {
 		{"pod", affinity(`{"matchExpressions": [{"key": "disk", "operator": "Exists"}, {"key": "cores", "operator": "Gt", "values": ["4"]}]}`), "affinity"},
 		{"pod", affinity(`{}, {"matchExpressions": [{"key": "gpu", "operator": "NotIn", "values": [""]}, {"key": "cores", "operator": "Lt", "values": ["8"]}]}`), ""},
 	} {
-		if got := consumer(t, c.kind, c.object).Misfit(pi2); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+		if got := consumer(t, c.kind, c.object).WhyUnfit(pi2); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: %q, want %q", c.object, got, c.want)
 		}
 	}
@@ -47,13 +47,13 @@ func TestMisfit(t *testing.T) {
 func TestConsumersOfAClaim(t *testing.T) {
 	set := consumer(t, "statefulset", `{"metadata": {"name": "db"}, "spec": {"template": {}, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}}`)
 	for claim, want := range map[string]int{"data-db-0": 1, "data-db-12": 1, "data-db-read-0": 0, "0": 0} {
-		if got := len(set.Of(claim)); got != want {
+		if got := len(set.Mounting(claim)); got != want {
 			t.Errorf("%s has %d consumers, want %d", claim, got, want)
 		}
 	}
 	for phase, want := range map[string]string{"Running": "pod/debug", "Succeeded": ""} {
 		pod := consumer(t, "pod", `{"metadata": {"name": "debug"}, "spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "a"}}]}, "status": {"phase": "`+phase+`"}}`)
-		if got := pod.Of("a").Bare(); got != want {
+		if got := pod.Mounting("a").BarePod(); got != want {
 			t.Errorf("%s: the bare pod is %q, want %q", phase, got, want)
 		}
 	}
@@ -75,7 +75,7 @@ func TestHostPathWithoutAffinity(t *testing.T) {
 	if *protected.Spec.HostPath != (source{"/data/a", "Directory"}) || protected.Spec.ReclaimPolicy != Retain || v.Metadata.Labels[Label] != "" {
 		t.Errorf("protected: %+v", protected)
 	}
-	returned := protected.Returned(v, "/srv/a", pi2)
+	returned := protected.Unprotected(v, "/srv/a", pi2)
 	if *returned.Spec.HostPath != *v.Spec.HostPath || returned.Spec.ReclaimPolicy != "Delete" || !slices.Equal(returned.Nodes(nodes, nil), []string{"pi2"}) {
 		t.Errorf("returned: %+v", returned)
 	}
@@ -97,7 +97,7 @@ func TestSharingAndRepelling(t *testing.T) {
 		all = append(all, c)
 	}
 	for claim, want := range map[string]string{"wal-db-0": "statefulset/db|", "data-db-1": "|pod/db-0 and pod/db-1", "pages": "|"} {
-		if got := all.Sharing(claim, []string{"data-db-0"}) + "|" + all.Of("data-db-0").Repelling(all.Of(claim)); got != want {
+		if got := all.Sharing(claim, []string{"data-db-0"}) + "|" + all.Mounting("data-db-0").AntiAffinePair(all.Mounting(claim)); got != want {
 			t.Errorf("%s: %q, want %q", claim, got, want)
 		}
 	}

@@ -99,12 +99,14 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 	return c, nil
 }
 
+// uses reports whether the consumer mounts a claim.
 func (c Consumer) uses(claim string) bool {
 	_, uses := c.ordinal(claim)
 	return uses
 }
 
-// ordinal returns which pod of a StatefulSet mounts a claim; "" = each does.
+// ordinal reports whether the consumer mounts a claim. If the claim comes from a StatefulSet's template, it also
+// returns the number of the one pod that does. A finished pod mounts nothing.
 func (c Consumer) ordinal(claim string) (ordinal string, uses bool) {
 	if c.pod != nil && (c.pod.Status.Phase == "Succeeded" || c.pod.Status.Phase == "Failed") {
 		return "", false
@@ -126,12 +128,12 @@ func (c Consumer) ordinal(claim string) (ordinal string, uses bool) {
 // Consumers are those of one namespace.
 type Consumers []Consumer
 
-// Of returns those that mount one of some claims.
-func (all Consumers) Of(claims ...string) Consumers {
+// Mounting returns the consumers that mount at least one of the claims.
+func (all Consumers) Mounting(claims ...string) Consumers {
 	return slices.DeleteFunc(slices.Clone(all), func(c Consumer) bool { return !slices.ContainsFunc(claims, c.uses) })
 }
 
-// Pods returns the pods.
+// Pods returns the consumers that are pods.
 func (all Consumers) Pods() (pods []kube.Pod) {
 	for _, c := range all {
 		if c.pod != nil {
@@ -142,16 +144,16 @@ func (all Consumers) Pods() (pods []kube.Pod) {
 }
 
 // Servers returns the pods that are meant to become ready, and how many there should be at least.
-func (all Consumers) Servers() (pods []kube.Pod, least int) {
+func (all Consumers) Servers() (pods []kube.Pod, minPods int) {
 	for _, c := range all {
 		if c.wanted {
-			least++
+			minPods++
 		}
 		if c.pod != nil && c.owner != "Job" && c.pod.Metadata.DeletionTimestamp == "" {
 			pods = append(pods, *c.pod)
 		}
 	}
-	return pods, least
+	return pods, minPods
 }
 
 // Templates returns the pod template of each consumer.
@@ -162,8 +164,8 @@ func (all Consumers) Templates() (templates podspec.Templates) {
 	return templates
 }
 
-// Bare returns a pod that nothing would create again; "" = there is none.
-func (all Consumers) Bare() string {
+// BarePod returns a pod that nothing would create again; "" = there is none.
+func (all Consumers) BarePod() string {
 	for _, c := range all {
 		if c.pod != nil && c.owner == "" {
 			return c.ref
@@ -172,19 +174,19 @@ func (all Consumers) Bare() string {
 	return ""
 }
 
-// Misfit tells why the pods could not follow their data to a Node; "" = they could.
-func (all Consumers) Misfit(n kube.Node) string {
+// WhyUnfit tells why the pods could not follow their data to a Node; "" = they could.
+func (all Consumers) WhyUnfit(node kube.Node) string {
 	for _, c := range all {
 		switch {
 		case c.owner == "DaemonSet":
 			return c.ref + " is pinned to its host by a DaemonSet"
-		case c.spec.NodeName != "" && c.spec.NodeName != n.Name:
+		case c.spec.NodeName != "" && c.spec.NodeName != node.Name:
 			return c.ref + " is pinned by its nodeName " + c.spec.NodeName
-		case !c.spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.matches(n):
+		case !c.spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.matches(node):
 			return c.ref + " is pinned by its node affinity"
 		}
 		for _, key := range slices.Sorted(maps.Keys(c.spec.NodeSelector)) {
-			if want := c.spec.NodeSelector[key]; !requireLabel(key, want).matches(n) {
+			if want := c.spec.NodeSelector[key]; !requireLabel(key, want).matches(node) {
 				return c.ref + " is pinned by its nodeSelector " + key + "=" + want
 			}
 		}
@@ -194,7 +196,7 @@ func (all Consumers) Misfit(n kube.Node) string {
 
 // Sharing returns a consumer whose pod mounts a claim together with one of some others; "" = there is none.
 func (all Consumers) Sharing(claim string, others []string) string {
-	for _, c := range all.Of(claim) {
+	for _, c := range all.Mounting(claim) {
 		mine, _ := c.ordinal(claim)
 		for _, other := range others {
 			if theirs, uses := c.ordinal(other); uses && (mine == "" || theirs == "" || mine == theirs) {
@@ -205,8 +207,8 @@ func (all Consumers) Sharing(claim string, others []string) string {
 	return ""
 }
 
-// Repelling returns two pods, one of each set, that the scheduler puts on no host together; "" = there are none.
-func (all Consumers) Repelling(others Consumers) string {
+// AntiAffinePair returns two pods, one of each set, that the scheduler puts on no host together; "" = there are none.
+func (all Consumers) AntiAffinePair(others Consumers) string {
 	for _, a := range all {
 		for _, b := range others {
 			if a.pod != nil && b.pod != nil && a.ref != b.ref && (a.repels(b) || b.repels(a)) {
@@ -217,6 +219,7 @@ func (all Consumers) Repelling(others Consumers) string {
 	return ""
 }
 
+// repels reports whether the consumer's required anti-affinity keeps another off its host.
 func (c Consumer) repels(other Consumer) bool {
 	return slices.ContainsFunc(c.spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution, func(t podTerm) bool { return t.matches(other.labels) })
 }

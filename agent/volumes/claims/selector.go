@@ -23,24 +23,28 @@ type requirement struct {
 	Values   []string `json:"values,omitempty"`
 }
 
+// requireLabel returns a selector for the Nodes that have a label with this value.
 func requireLabel(key, value string) *NodeSelector {
 	return &NodeSelector{[]term{{Labels: []requirement{{key, "In", []string{value}}}}}}
 }
 
-// matches follows the scheduler: one term has to hold, and an empty one never does.
-func (s *NodeSelector) matches(n kube.Node) bool {
+// matches reports whether a Node satisfies the selector, as the scheduler decides it: one term has to hold, and an
+// empty term never does. A nil selector matches all.
+func (s *NodeSelector) matches(node kube.Node) bool {
 	if s == nil {
 		return true
 	}
 	return slices.ContainsFunc(s.Terms, func(t term) bool {
-		return len(t.Labels)+len(t.Fields) > 0 && allHold(t.Labels, n.Labels) && allHold(t.Fields, map[string]string{"metadata.name": n.Name})
+		return len(t.Labels)+len(t.Fields) > 0 && allHold(t.Labels, node.Labels) && allHold(t.Fields, map[string]string{"metadata.name": node.Name})
 	})
 }
 
+// allHold reports whether the labels satisfy every requirement.
 func allHold(all []requirement, labels map[string]string) bool {
 	return !slices.ContainsFunc(all, func(r requirement) bool { return !r.holds(labels) })
 }
 
+// holds reports whether the labels satisfy the requirement, with the operators of Kubernetes' node selectors.
 func (r requirement) holds(labels map[string]string) bool {
 	value, exists := labels[r.Key]
 	switch r.Operator {
@@ -70,7 +74,8 @@ type podTerm struct {
 	}
 }
 
-// matches reports whether it keeps a pod with some labels off the same host. Other keys may be on no Node.
+// matches reports whether the term keeps a pod with these labels off the same host. Other topology keys than the host
+// name are ignored, since the Nodes may lack them.
 func (t podTerm) matches(labels map[string]string) bool {
 	if t.LabelSelector == nil || t.TopologyKey != hostnameLabel {
 		return false

@@ -131,17 +131,18 @@ func (v Volume) IsProtected() bool { return v.Metadata.Labels[Label] != "" }
 // Provisioned reports whether a provisioner has created the volume, and not a person.
 func (v Volume) Provisioned() bool { return v.Metadata.Annotations[provisionedBy] != "" }
 
-// Nodes returns those that may have the data. If the affinity allows several, the pods of the claim decide.
+// Nodes returns the names of the Nodes that may have the volume's data. If its affinity allows several, only those
+// count that run a pod of its claim.
 func (v Volume) Nodes(all []kube.Node, consumers Consumers) (names []string) {
-	for _, n := range all {
-		if v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required.matches(n) {
-			names = append(names, n.Name)
+	for _, node := range all {
+		if v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required.matches(node) {
+			names = append(names, node.Name)
 		}
 	}
 	if len(names) < 2 {
 		return names
 	}
-	pods := consumers.Of(v.Spec.ClaimRef.Name).Pods()
+	pods := consumers.Mounting(v.Spec.ClaimRef.Name).Pods()
 	return slices.DeleteFunc(names, func(name string) bool {
 		return !slices.ContainsFunc(pods, func(p kube.Pod) bool { return p.Spec.NodeName == name })
 	})
@@ -158,17 +159,18 @@ func (v Volume) Template() Volume {
 	return v
 }
 
-// Protected returns the volume at a path, on whichever Node has a label.
+// Protected returns the replacement of a volume for the time of its protection: its data is at path, on whichever Node
+// has nodeLabel.
 func (v Volume) Protected(namespace, path, nodeLabel string) Volume {
 	v = v.Template()
 	v.Metadata.Labels[Label] = namespace
 	v.Spec.ReclaimPolicy = Retain // A provisioner would take the label's value for the name of a Node.
-	v.place(path, requireLabel(nodeLabel, plan.Here))
+	v.setLocation(path, requireLabel(nodeLabel, plan.Here))
 	return v
 }
 
-// Returned returns the volume as it was originally, except that its data is at a path on a Node.
-func (v Volume) Returned(original Volume, path string, node kube.Node) Volume {
+// Unprotected returns the volume as it was originally, except that its data is at a path on a Node.
+func (v Volume) Unprotected(original Volume, path string, node kube.Node) Volume {
 	v = v.Template()
 	delete(v.Metadata.Labels, Label)
 	v.Spec.Placement, v.Spec.ReclaimPolicy = original.Spec.Placement, original.Spec.ReclaimPolicy
@@ -176,7 +178,7 @@ func (v Volume) Returned(original Volume, path string, node kube.Node) Volume {
 	if hostname == "" {
 		hostname = node.Name
 	}
-	v.place(path, requireLabel(hostnameLabel, hostname))
+	v.setLocation(path, requireLabel(hostnameLabel, hostname))
 	if v.Metadata.Annotations[selectedNode] != "" {
 		v.Metadata.Annotations[selectedNode] = node.Name
 	}
@@ -186,8 +188,9 @@ func (v Volume) Returned(original Volume, path string, node kube.Node) Volume {
 	return v
 }
 
-// place keeps the type of the volume: the kubelet applies a pod's fsGroup to a local one, and not to a hostPath.
-func (v *Volume) place(path string, on *NodeSelector) {
+// setLocation sets the volume's path and node affinity. It keeps the type, since the kubelet applies a pod's fsGroup
+// to a local volume and not to a hostPath.
+func (v *Volume) setLocation(path string, on *NodeSelector) {
 	v.Spec.NodeAffinity = &affinity{on}
 	if v.Spec.Local != nil {
 		v.Spec.Local = &source{Path: path}

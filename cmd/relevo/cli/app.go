@@ -174,7 +174,7 @@ func newAppCheckCommand(a *app) *cobra.Command {
 				f, mistakes := folder.Read(dir)
 				if f != nil {
 					fmt.Fprintln(a.stdout, sanitize.Printable(fmt.Sprintf("%s: no mistake in %s %s, with %s", dir, f.Name, f.Version, count(len(f.Objects), "manifest", "manifests"))))
-					if uncopied := folder.TemplatesOf(f.Objects).Uncopied(); uncopied != "" {
+					if uncopied := folder.TemplatesOf(f.Objects).HostPathWarning(); uncopied != "" {
 						fmt.Fprintln(a.stdout, sanitize.Printable(dir+": note: "+uncopied))
 					}
 					continue
