@@ -31,7 +31,12 @@ type Catalogue struct {
 
 // New returns the Catalogue of an agent, with the packaged applications and the owner's own.
 func New(directory *cluster.Directory, service *storage.Service, v *volumes.Service) *Catalogue {
-	return &Catalogue{cluster: directory, storage: service, volumes: v, shelf: folder.Shelf{Catalogue: folder.Catalogue, Own: folder.Own}}
+	return &Catalogue{
+		cluster: directory,
+		storage: service,
+		volumes: v,
+		shelf:   folder.Shelf{Catalogue: folder.Catalogue, Own: folder.Own},
+	}
 }
 
 // Register adds the routes that list applications: one for other agents, and one for users.
@@ -101,13 +106,18 @@ func (c *Catalogue) list(ctx context.Context) (api.Apps, error) {
 		}
 		i := slices.IndexFunc(all, func(a installed) bool { return a.Name == f.Name })
 		if i < 0 {
-			i, all = len(all), append(all, installed{App: api.App{Name: f.Name, State: api.AppAvailable}})
+			i = len(all)
+			all = append(all, installed{App: api.App{Name: f.Name, State: api.AppAvailable}})
 		}
-		switch a := &all[i]; {
+		a := &all[i]
+		switch {
 		case a.State == api.AppAvailable || a.State == api.AppRemoved:
-			a.AppInfo, a.Own = f.AppInfo, a.Own || f.Own
+			a.AppInfo = f.AppInfo
+			a.Own = a.Own || f.Own
 		case a.Sum != f.Checksum() && !isOlderVersion(f.Version, a.Version):
-			a.Newer, a.Questions, a.Own = f.Version, f.Questions, a.Own || f.Own
+			a.Newer = f.Version
+			a.Questions = f.Questions
+			a.Own = a.Own || f.Own
 		}
 	}
 	for _, a := range all {
@@ -143,7 +153,8 @@ func isOlderVersion(a, b string) bool {
 		}
 		return out
 	}
-	x, y := numbers(a), numbers(b)
+	x := numbers(a)
+	y := numbers(b)
 	n := min(len(x), len(y))
 	return slices.Compare(x[:n], y[:n]) < 0
 }
@@ -151,7 +162,9 @@ func isOlderVersion(a, b string) bool {
 // Copied returns the applications and protected namespaces that get copies; none if no master answers.
 func (c *Catalogue) Copied(ctx context.Context) []api.App {
 	all, _ := c.list(ctx)
-	return slices.DeleteFunc(all.WithNamespaces(), func(a api.App) bool { return a.CopyBoard == "" || a.State == api.AppRemoved })
+	return slices.DeleteFunc(all.WithNamespaces(), func(a api.App) bool {
+		return a.CopyBoard == "" || a.State == api.AppRemoved
+	})
 }
 
 // Copy returns when the second host has the present data of an application or a protected namespace.

@@ -96,7 +96,11 @@ func readLogs(ctx context.Context, client *kube.Client, name string) ([]api.Cont
 				return logs, nil
 			}
 			text, err := client.Log(ctx, pod, container.Name, maxLogLines)
-			log := api.ContainerLog{Pod: pod.Metadata.Name, Container: container.Name, Lines: lastLines(text, maxLogBytes/containers)}
+			log := api.ContainerLog{
+				Pod:       pod.Metadata.Name,
+				Container: container.Name,
+				Lines:     lastLines(text, maxLogBytes/containers),
+			}
 			if err != nil {
 				log.Error = sanitize.Line(err.Error(), sanitize.MaxText)
 			}

@@ -28,10 +28,12 @@ func (w *workload) Plan(ctx context.Context, base *storage.Draft) error {
 	d := &draft{Draft: base, workload: w}
 	d.Prepare = d.prepare
 	moves := d.Record.Work != nil && d.Record.Work.Verb == api.VerbAppMove && d.Record.Work.CanCancel(Rules{}) // A stop takes that back.
-	if !d.Admit(d.Request.Verb == api.VerbAppStop && !moves || slices.Contains([]api.Verb{api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, d.Request.Verb)) {
+	if !d.Admit((d.Request.Verb == api.VerbAppStop && !moves) ||
+		slices.Contains([]api.Verb{api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, d.Request.Verb)) {
 		return nil
 	}
-	if d.checkState(); d.Refused() {
+	d.checkState()
+	if d.Refused() {
 		return nil
 	}
 	switch d.Request.Verb {
@@ -56,14 +58,16 @@ func (w *workload) Plan(ctx context.Context, base *storage.Draft) error {
 
 // checkState refuses an order that the application cannot take as it is.
 func (d *draft) checkState() {
-	record, name := d.Record, d.Record.Name
+	record := d.Record
+	name := d.Record.Name
 	takenWhenRemoved := []api.Verb{api.VerbAppInstall, api.VerbAppPurge, api.VerbAppRemove, api.VerbAppRestore}
-	switch verb := d.Request.Verb; {
+	verb := d.Request.Verb
+	switch {
 	case d.VIP == "":
 		d.Refuse("applications are opened at the virtual IP, and this cluster has none: set candidate.vip in relevo.yaml")
 	case verb == api.VerbAppInstall && !d.IsNew() && !record.Removed:
 		d.Refuse("%s is installed: `sudo relevo app update %s` changes it", name, name)
-	case verb != api.VerbAppInstall && d.IsNew() || record.Removed && !slices.Contains(takenWhenRemoved, verb):
+	case (verb != api.VerbAppInstall && d.IsNew()) || (record.Removed && !slices.Contains(takenWhenRemoved, verb)):
 		d.Refuse("%s is not installed: `relevo app` lists what is", name)
 	case verb == api.VerbAppUpdate && record.Stopped && record.PendingRelease == nil:
 		d.Refuse("%s is stopped, so nobody would see whether the update works: `sudo relevo app start %s` first", name, name)
@@ -92,7 +96,8 @@ func (d *draft) prepare(ctx context.Context) error {
 // planStart refuses to start an application without its data, and warns if an unfinished update may have changed that.
 func (d *draft) planStart(ctx context.Context) {
 	if pending := d.Record.PendingRelease; pending != nil {
-		d.Plan.Warnings = append(d.Plan.Warnings, "version "+pending.Info.Version+" may have changed the data that "+d.Record.Release.Info.Version+" gets now")
+		d.Plan.Warnings = append(d.Plan.Warnings, "version "+pending.Info.Version+
+			" may have changed the data that "+d.Record.Release.Info.Version+" gets now")
 	}
 	d.CheckData(ctx)
 }
@@ -128,7 +133,8 @@ func (d *draft) planInstall(ctx context.Context) error {
 // planHosts chooses where a release runs, and where its copies go.
 func (d *draft) planHosts(ctx context.Context) error {
 	record := d.Record
-	on, copyOn := d.ParseHost(d.Request.App.On), d.ParseHost(d.Request.App.CopyOn)
+	on := d.ParseHost(d.Request.App.On)
+	copyOn := d.ParseHost(d.Request.App.CopyOn)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil || d.Refused() {
 		return err
@@ -139,7 +145,8 @@ func (d *draft) planHosts(ctx context.Context) error {
 	case d.IsNew():
 		record.Primary, d.Plan.Obstacles = d.chooseFirstPrimary(hosts, need, on, copyOn, d.formerHost(ctx))
 	case on != "" && on != record.Primary.Host:
-		d.Refuse("its data lies on %s: `sudo relevo app move %s --to %s` moves it when it is installed", record.Primary.Host, d.Record.Name, on)
+		d.Refuse("its data lies on %s: `sudo relevo app move %s --to %s` moves it when it is installed",
+			record.Primary.Host, d.Record.Name, on)
 	default:
 		more := plan.Need{AppInfo: need.AppInfo}
 		if record.ShouldRun() {
@@ -155,7 +162,8 @@ func (d *draft) planHosts(ctx context.Context) error {
 	}
 	d.PlanCopyTarget(hosts, need, record.Primary, copyOn)
 	if d.Request.Verb == api.VerbAppUpdate {
-		if d.Target = record.CopyTarget; !d.Hosts.Alive(d.Target.Host) {
+		d.Target = record.CopyTarget
+		if !d.Hosts.Alive(d.Target.Host) {
 			d.Target = record.Primary // for the way back
 		}
 	}
@@ -186,7 +194,8 @@ func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named,
 		}
 	}
 	if named == "" && former != "" && !d.Hosts.Alive(former) {
-		return plan.Place{}, []string{former + ", which has the data of " + d.Record.Name + " from before, does not answer: switch it on; or choose another host with --on"}
+		return plan.Place{}, []string{former + ", which has the data of " + d.Record.Name +
+			" from before, does not answer: switch it on; or choose another host with --on"}
 	}
 	if named == "" && slices.ContainsFunc(hosts, func(host plan.HostInfo) bool {
 		return host.Host == former && (host.HasData || host.Unavailable != "" || host.Unfit != "")
@@ -194,23 +203,29 @@ func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named,
 		named = former
 	}
 	if named == "" && len(withData) > 1 {
-		return plan.Place{}, []string{strings.Join(withData, " and ") + " have data of " + d.Record.Name + " from before: choose one with --on"}
+		return plan.Place{}, []string{strings.Join(withData, " and ") + " have data of " + d.Record.Name +
+			" from before: choose one with --on"}
 	}
 	if named == "" && len(withData) == 1 {
 		named = withData[0]
 	}
 	if slices.Contains(withData, named) {
-		d.Plan.Warnings = append(d.Plan.Warnings, named+" has data of "+d.Record.Name+" from before, which is used, with its accounts and passwords")
+		d.Plan.Warnings = append(d.Plan.Warnings, named+" has data of "+d.Record.Name+
+			" from before, which is used, with its accounts and passwords")
 		d.NewLogins = slices.DeleteFunc(d.NewLogins, func(l api.AppLogin) bool {
-			return slices.ContainsFunc(need.Questions, func(q api.AppQuestion) bool { return q.Once && storage.EqualJSON(q.Label, l.Label) })
+			return slices.ContainsFunc(need.Questions, func(q api.AppQuestion) bool {
+				return q.Once && storage.EqualJSON(q.Label, l.Label)
+			})
 		})
 	}
 	if i := slices.IndexFunc(hosts, func(b plan.HostInfo) bool { return b.Newest != nil }); i >= 0 && len(withData) == 0 {
-		d.Plan.Warnings = append(d.Plan.Warnings, d.Record.Name+" starts empty, and "+hosts[i].Host+" has copies from before: afterwards "+storage.RestoreCommand(d.Record.Name, " --dry-run")+" lists them")
+		d.Plan.Warnings = append(d.Plan.Warnings, d.Record.Name+" starts empty, and "+hosts[i].Host+
+			" has copies from before: afterwards "+storage.RestoreCommand(d.Record.Name, " --dry-run")+" lists them")
 	}
 	for _, host := range withData {
 		if host != named {
-			d.Plan.Warnings = append(d.Plan.Warnings, host+" has data of "+d.Record.Name+" from before, which is not used: --on "+host+" uses it")
+			d.Plan.Warnings = append(d.Plan.Warnings, host+" has data of "+d.Record.Name+
+				" from before, which is not used: --on "+host+" uses it")
 		}
 	}
 	return plan.ChooseHost(hosts, need, named, copyOn)

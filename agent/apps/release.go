@@ -18,7 +18,8 @@ import (
 // planRelease renders the objects of an install or update from the folder and the answers, and validates them with a
 // dry run of the API. It lists in the plan what is created and deleted.
 func (d *draft) planRelease(ctx context.Context) error {
-	f, installed := d.source, d.Record.Release
+	f := d.source
+	installed := d.Record.Release
 	var namespace storage.Metadata
 	var plain storage.ConfigMap
 	var passwords secret
@@ -30,7 +31,11 @@ func (d *draft) planRelease(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for path, into := range map[string]any{"": &namespace, "/configmaps/" + folder.Answers: &plain, "/secrets/" + folder.Passwords: &passwords} {
+	for path, into := range map[string]any{
+		"":                              &namespace,
+		"/configmaps/" + folder.Answers: &plain,
+		"/secrets/" + folder.Passwords:  &passwords,
+	} {
 		if err := d.Kube.Get(ctx, namespacePath(d.Record.Name, path), into); err != nil {
 			return err
 		}
@@ -38,9 +43,11 @@ func (d *draft) planRelease(ctx context.Context) error {
 	namespaceExists := namespace.Metadata.UID != ""
 	switch {
 	case namespace.Metadata.DeletionTimestamp != "":
-		d.Refuse("the namespace %s is being deleted: try again when `kubectl get namespace %[1]s` finds it no more", folder.Namespace(d.Record.Name))
+		d.Refuse("the namespace %s is being deleted: try again when `kubectl get namespace %[1]s` finds it no more",
+			folder.Namespace(d.Record.Name))
 	case namespaceExists && namespace.Metadata.Labels[folder.Label] != d.Record.Name:
-		d.Refuse("the namespace %s is there, and relevo has not made it: delete it, or copy the folder to %s under another name", folder.Namespace(d.Record.Name), folder.Own)
+		d.Refuse("the namespace %s is there, and relevo has not made it: delete it, or copy the folder to %s under another name",
+			folder.Namespace(d.Record.Name), folder.Own)
 	case d.IsNew() && len(all) >= storage.MaxRecords:
 		d.Refuse("a cluster can have %d applications: purge one", storage.MaxRecords)
 	}
@@ -51,16 +58,28 @@ func (d *draft) planRelease(ctx context.Context) error {
 	}
 	answers, wrong := f.ResolveAnswers(d.Request.App.Answers, before)
 	address := d.planAddress(f)
-	d.NextRelease = &plan.Release{Number: installed.Number + 1, Info: f.AppInfo, Sum: f.Checksum(), Own: f.Own, Data: f.Data, Level: f.Level, Address: address}
-	if d.Plan.Obstacles = append(d.Plan.Obstacles, wrong...); len(d.Plan.Obstacles) > 0 {
+	d.NextRelease = &plan.Release{
+		Number:  installed.Number + 1,
+		Info:    f.AppInfo,
+		Sum:     f.Checksum(),
+		Own:     f.Own,
+		Data:    f.Data,
+		Level:   f.Level,
+		Address: address,
+	}
+	d.Plan.Obstacles = append(d.Plan.Obstacles, wrong...)
+	if len(d.Plan.Obstacles) > 0 {
 		return nil
 	}
-	d.objects, d.Plan.Before, d.NewLogins = f.Render(answers, address, d.VIP), installed.Info.Version, generatedLogins(f, answers, before, d.Request.App.Answers)
+	d.objects = f.Render(answers, address, d.VIP)
+	d.Plan.Before = installed.Info.Version
+	d.NewLogins = generatedLogins(f, answers, before, d.Request.App.Answers)
 	if isOlderVersion(f.Version, d.Plan.Before) {
 		d.Plan.Warnings = append(d.Plan.Warnings, "this goes back from "+d.Plan.Before+" to "+f.Version+", which may not read the data")
 	}
 	if address.Port < 30000 || address.Port > 32767 { // the API does not tell its range, and checks it in no dry run
-		d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("Kubernetes will refuse the port %d, unless you have widened its --service-node-port-range from 30000-32767", address.Port))
+		d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("Kubernetes will refuse the port %d, unless you have widened its --service-node-port-range from 30000-32767",
+			address.Port))
 	}
 	if uncopied := folder.TemplatesOf(d.objects).HostPathWarning(); uncopied != "" {
 		d.Plan.Warnings = append(d.Plan.Warnings, uncopied)
@@ -73,7 +92,8 @@ func (d *draft) planRelease(ctx context.Context) error {
 		d.Plan.Makes = []string{"namespace/" + folder.Namespace(d.Record.Name), volume.Ref(), claim.Ref()}
 	}
 	for _, object := range old {
-		if !d.Record.Removed && !slices.ContainsFunc(d.objects, func(n folder.Object) bool { return n.Ref() == object.Ref() }) {
+		if !d.Record.Removed &&
+			!slices.ContainsFunc(d.objects, func(n folder.Object) bool { return n.Ref() == object.Ref() }) {
 			d.Plan.Goes = append(d.Plan.Goes, object.Ref())
 		}
 	}
@@ -85,17 +105,25 @@ func (d *draft) planRelease(ctx context.Context) error {
 			return err
 		}
 	}
-	d.NothingToDo = d.Request.Verb == api.VerbAppUpdate && d.Record.PendingRelease == nil && installed.Sum == d.NextRelease.Sum && storage.EqualJSON(old, d.objects) && len(d.Plan.Makes)+len(d.Plan.ByHand) == 0 && d.Request.App.Every+d.Request.App.CopyOn == ""
+	d.NothingToDo = d.Request.Verb == api.VerbAppUpdate &&
+		d.Record.PendingRelease == nil &&
+		installed.Sum == d.NextRelease.Sum &&
+		storage.EqualJSON(old, d.objects) &&
+		len(d.Plan.Makes)+len(d.Plan.ByHand) == 0 &&
+		d.Request.App.Every+d.Request.App.CopyOn == ""
 	return nil
 }
 
 // planAddress returns the application's host name and port: from the request, else from the installed release, else
 // the defaults.
 func (d *draft) planAddress(f *folder.Folder) plan.Address {
-	spec, address := d.Request.App, d.Record.Release.Address
-	address.Scheme, address.Port = f.MainPort().Name, cmp.Or(spec.Port, address.Port, f.MainPort().NodePort)
+	spec := d.Request.App
+	address := d.Record.Release.Address
+	address.Scheme = f.MainPort().Name
+	address.Port = cmp.Or(spec.Port, address.Port, f.MainPort().NodePort)
 	address.Host = cmp.Or(strings.TrimSuffix(strings.ToLower(spec.Host), ".local"), address.Host, d.Record.Name)
-	if address.Cloudy = address.Cloudy || d.Record.Release.Number == 0; spec.Cloudy != nil {
+	address.Cloudy = address.Cloudy || d.Record.Release.Number == 0
+	if spec.Cloudy != nil {
 		address.Cloudy = *spec.Cloudy
 	}
 	if spec.Domains != nil {
@@ -113,9 +141,11 @@ func generatedLogins(f *folder.Folder, answers, before, given map[string]string)
 	anyGenerated := false
 	for _, question := range f.Questions {
 		_, had := before[question.Key]
-		generated := question.Type == api.AskPassword && !slices.Contains(slices.Collect(maps.Values(given)), answers[question.Key])
+		generated := question.Type == api.AskPassword &&
+			!slices.Contains(slices.Collect(maps.Values(given)), answers[question.Key])
 		if !had && (generated || question.Type == api.AskName) {
-			out, anyGenerated = append(out, api.AppLogin{Label: question.Label, Value: answers[question.Key]}), anyGenerated || generated
+			out = append(out, api.AppLogin{Label: question.Label, Value: answers[question.Key]})
+			anyGenerated = anyGenerated || generated
 		}
 	}
 	if !anyGenerated {
@@ -136,16 +166,21 @@ func (d *draft) checkAddress(ctx context.Context, address plan.Address) error {
 			continue
 		}
 		if strings.EqualFold(s.Annotations["relevo.dev/host"], address.Host) {
-			d.Refuse("%s.local is the name of the Service %s/%s: choose another with --host", address.Host, s.Namespace, s.Name)
+			d.Refuse("%s.local is the name of the Service %s/%s: choose another with --host",
+				address.Host, s.Namespace, s.Name)
 		}
 		for _, taken := range s.Spec.Ports {
 			mine := func(object folder.Object) bool {
-				return slices.ContainsFunc(object.NodePorts(), func(p folder.Port) bool { return p.NodePort == taken.NodePort })
+				return slices.ContainsFunc(object.NodePorts(), func(p folder.Port) bool {
+					return p.NodePort == taken.NodePort
+				})
 			}
 			if taken.NodePort == address.Port {
-				d.Refuse("the port %d is taken by the Service %s/%s: choose another with --port", address.Port, s.Namespace, s.Name)
+				d.Refuse("the port %d is taken by the Service %s/%s: choose another with --port",
+					address.Port, s.Namespace, s.Name)
 			} else if slices.ContainsFunc(d.objects, mine) {
-				d.Refuse("the port %d is taken by the Service %s/%s: change that, or copy the folder to %s and change it there", taken.NodePort, s.Namespace, s.Name, folder.Own)
+				d.Refuse("the port %d is taken by the Service %s/%s: change that, or copy the folder to %s and change it there",
+					taken.NodePort, s.Namespace, s.Name, folder.Own)
 			}
 		}
 	}
@@ -155,12 +190,15 @@ func (d *draft) checkAddress(ctx context.Context, address plan.Address) error {
 // dryRun has the API validate an object, and notes in the plan whether it is new or was changed by hand. While the
 // application's namespace does not exist, the object is tried in "default" under another name.
 func (d *draft) dryRun(ctx context.Context, object folder.Object, namespaceExists bool) error {
-	namespace, tried := folder.Namespace(d.Record.Name), object
+	namespace := folder.Namespace(d.Record.Name)
+	tried := object
 	if !namespaceExists {
-		namespace, tried = "default", maps.Clone(object)
+		namespace = "default"
+		tried = maps.Clone(object)
 		meta, _ := object["metadata"].(map[string]any)
 		meta = maps.Clone(meta)
-		meta["name"], tried["metadata"] = "relevo-"+object.Name()[:min(len(object.Name()), 40)]+"-try", meta
+		meta["name"] = "relevo-" + object.Name()[:min(len(object.Name()), 40)] + "-try"
+		tried["metadata"] = meta
 	}
 	var existing storage.Metadata
 	var changed []string

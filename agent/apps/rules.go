@@ -22,13 +22,20 @@ type Rules struct{}
 func (Rules) Operation(verb api.Verb) plan.Operation {
 	switch verb {
 	case api.VerbAppInstall:
-		return plan.Operation{Steps: []string{plan.Pull, StepDirectory, StepApply, plan.Commit, plan.Start, plan.Await}, Installs: true, SetsAutoFailover: true}
+		return plan.Operation{
+			Steps:            []string{plan.Pull, StepDirectory, StepApply, plan.Commit, plan.Start, plan.Await},
+			Installs:         true,
+			SetsAutoFailover: true,
+		}
 	case api.VerbAppUpdate:
 		// It copies twice, so that the application is stopped only for the short second copy.
-		return plan.Operation{Steps: []string{
-			plan.Pull, plan.CopyData, plan.Stop, plan.CopyData,
-			StepDirectory, StepApply, plan.Start, plan.Await, plan.Commit,
-		}, ReportsWhileRunning: true}
+		return plan.Operation{
+			Steps: []string{
+				plan.Pull, plan.CopyData, plan.Stop, plan.CopyData,
+				StepDirectory, StepApply, plan.Start, plan.Await, plan.Commit,
+			},
+			ReportsWhileRunning: true,
+		}
 	case api.VerbAppRemove:
 		return plan.Operation{Steps: []string{plan.Stop, StepRemove}, CopiesAfterwards: true}
 	case api.VerbAppPurge:
@@ -120,5 +127,6 @@ func appliedRelease(record *plan.Record) *plan.Release {
 
 // interruptedUpdateAdvice tells the owner what to type after an update that was neither finished nor rolled back.
 func interruptedUpdateAdvice(name string) string {
-	return "an update was neither finished nor rolled back: " + storage.RestoreCommand(name, "") + " starts the previous version from its copy, and `sudo relevo app update " + name + "` tries again"
+	return "an update was neither finished nor rolled back: " + storage.RestoreCommand(name, "") +
+		" starts the previous version from its copy, and `sudo relevo app update " + name + "` tries again"
 }

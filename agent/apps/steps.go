@@ -51,12 +51,17 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 // pull has the images fetched on the host that will run the application, and on the one that would take it over: the
 // internet may be away by then.
 func (t *task) pull(ctx context.Context) error {
-	first, second := t.Record.Primary, t.Record.CopyTarget
+	first := t.Record.Primary
+	second := t.Record.CopyTarget
 	if t.Record.Work.Verb == api.VerbAppMove || t.Record.Work.IsPrefetch() {
-		first, second = t.Record.Work.Target, plan.Place{}
+		first = t.Record.Work.Target
+		second = plan.Place{}
 	}
 	var objects []folder.Object
-	err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) (err error) { objects, err = t.targetObjects(ctx); return err })
+	err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) (err error) {
+		objects, err = t.targetObjects(ctx)
+		return err
+	})
 	if err == nil {
 		err = t.pullOn(ctx, first, objects)
 	}
@@ -75,7 +80,9 @@ func (t *task) pullOn(ctx context.Context, place plan.Place, objects []folder.Ob
 		if object.Kind() != "Secret" || !slices.Contains(templates.PullSecrets(), object.Name()) {
 			continue
 		}
-		if err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) error { return t.applyObject(ctx, object) }); err != nil {
+		if err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) error {
+			return t.applyObject(ctx, object)
+		}); err != nil {
 			return err
 		}
 	}
@@ -95,7 +102,8 @@ func (t *task) targetRelease() *plan.Release {
 func (t *task) targetObjects(ctx context.Context) ([]folder.Object, error) {
 	objects, err := loadRelease(ctx, t.Kube, t.Record.Name, t.targetRelease())
 	if err == nil && objects == nil {
-		err = wait.Permanent(fmt.Errorf("its Secret %s was deleted: `sudo relevo app update %s` makes it again", releaseName(t.targetRelease().Number), t.Record.Name))
+		err = wait.Permanent(fmt.Errorf("its Secret %s was deleted: `sudo relevo app update %s` makes it again",
+			releaseName(t.targetRelease().Number), t.Record.Name))
 	}
 	return objects, err
 }
@@ -166,7 +174,8 @@ func (t *task) prune(ctx context.Context, keep []folder.Object) error {
 			return err
 		}
 		for _, object := range objects {
-			if object.SurvivesRemoval() || slices.ContainsFunc(keep, func(k folder.Object) bool { return k.Ref() == object.Ref() }) {
+			if object.SurvivesRemoval() ||
+				slices.ContainsFunc(keep, func(k folder.Object) bool { return k.Ref() == object.Ref() }) {
 				continue
 			}
 			path, err := objectPath(ctx, t.Kube, folder.Namespace(t.Record.Name), object)
@@ -205,7 +214,9 @@ func (t *task) scale(ctx context.Context, replicas int) ([]deployment, error) {
 	err := t.Kube.Get(ctx, deploymentsPath(t.Record.Name)+"?labelSelector="+folder.Label, &list)
 	for _, d := range list.Items {
 		if d.Spec.Replicas != replicas {
-			err = cmp.Or(err, t.Kube.Merge(ctx, deploymentsPath(t.Record.Name)+"/"+d.Metadata.Name+"/scale", folder.Object{"spec": folder.Object{"replicas": replicas}}, nil))
+			err = cmp.Or(err, t.Kube.Merge(ctx, deploymentsPath(t.Record.Name)+"/"+d.Metadata.Name+"/scale", folder.Object{
+				"spec": folder.Object{"replicas": replicas},
+			}, nil))
 		}
 	}
 	return list.Items, err
@@ -221,7 +232,8 @@ func (t *task) start(ctx context.Context) error {
 	}
 	all, err := t.scale(ctx, 1)
 	if err == nil && len(all) == 0 {
-		return wait.Permanent(fmt.Errorf("its Deployment was deleted: `sudo relevo app update %s` makes it again", t.Record.Name))
+		return wait.Permanent(fmt.Errorf("its Deployment was deleted: `sudo relevo app update %s` makes it again",
+			t.Record.Name))
 	}
 	return err
 }
@@ -266,7 +278,10 @@ func (t *task) await(ctx context.Context) error {
 		pods = slices.DeleteFunc(pods, func(p kube.Pod) bool { return p.Metadata.DeletionTimestamp != "" })
 		for _, d := range list.Items {
 			for _, c := range d.Status.Conditions {
-				if c.Type == "ReplicaFailure" && c.Status == "True" && len(pods) < len(list.Items) && d.Status.ObservedGeneration == d.Metadata.Generation {
+				if c.Type == "ReplicaFailure" &&
+					c.Status == "True" &&
+					len(pods) < len(list.Items) &&
+					d.Status.ObservedGeneration == d.Metadata.Generation {
 					return wait.Permanent(errors.New("Kubernetes refuses its pod: " + c.Message))
 				}
 			}
@@ -274,8 +289,12 @@ func (t *task) await(ctx context.Context) error {
 		return t.CheckPodsReady(ctx, pods, max(1, len(list.Items)), t.Record.Work.Verb == api.VerbAppMove)
 	})
 	address := net.JoinHostPort(t.VIP, strconv.Itoa(t.targetRelease().Address.Port))
-	if err == nil && t.Retry(ctx, nodePortTimeout, func(ctx context.Context) error { return t.Hosts.Reach(ctx, address, time.Second) }) != nil {
-		t.Warn("its pod is ready, but nothing answers at " + address + ": check the targetPort of its Service, and that the master has kube-proxy and a pod network")
+	if err == nil &&
+		t.Retry(ctx, nodePortTimeout, func(ctx context.Context) error {
+			return t.Hosts.Reach(ctx, address, time.Second)
+		}) != nil {
+		t.Warn("its pod is ready, but nothing answers at " + address +
+			": check the targetPort of its Service, and that the master has kube-proxy and a pod network")
 	}
 	return err
 }

@@ -30,7 +30,9 @@ func saveRelease(ctx context.Context, client storage.Kubernetes, name string, nu
 	if err != nil {
 		return err
 	}
-	return client.Apply(ctx, releasePath(name, number), folder.NewObject(name, "v1", "Secret", releaseName(number), folder.Object{"data": map[string][]byte{releaseKey: text}}))
+	return client.Apply(ctx, releasePath(name, number), folder.NewObject(name, "v1", "Secret", releaseName(number), folder.Object{
+		"data": map[string][]byte{releaseKey: text},
+	}))
 }
 
 // loadRelease returns the stored objects of a release, or nil if there are none.
@@ -94,7 +96,8 @@ func (t *task) rebuild(ctx context.Context, record *plan.Record, releases map[in
 			return err
 		}
 	case release.Number != t.Record.Release.Number: // The old image must not get the data.
-		record.Work, record.PendingRelease = nil, release
+		record.Work = nil
+		record.PendingRelease = release
 	}
 	for number, objects := range releases {
 		if err := saveRelease(ctx, t.Kube, t.Record.Name, number, objects); err != nil {
@@ -104,7 +107,8 @@ func (t *task) rebuild(ctx context.Context, record *plan.Record, releases map[in
 	if objects != nil {
 		err := t.applyObjects(ctx, release, objects)
 		if kube.Refused(err) {
-			record.Work, record.PendingRelease = nil, release
+			record.Work = nil
+			record.PendingRelease = release
 			record.Failed = &api.AppFailure{Verb: api.VerbAppUpdate, Why: err.Error()}
 		} else if err != nil {
 			return err

@@ -41,9 +41,15 @@ func namespacePath(name, rest string) string {
 
 // Names returns the Kubernetes names of an application, and whether an application can have this name.
 func (*workload) Names(name string) (storage.Names, bool) {
-	return storage.Names{Namespace: folder.Namespace(name), NodeLabel: folder.NodeLabel(name), Record: namespacePath(name, "/configmaps/"+recordName),
-		RecordLabels: map[string]string{folder.Label: name}, RepairAdvice: "take the change back, or delete that namespace and install again, which keeps the data",
-		GiveUpCommand: api.AppCommand("remove", name, "--purge"), PendingAdvice: interruptedUpdateAdvice(name)}, folder.ValidName(name)
+	return storage.Names{
+		Namespace:     folder.Namespace(name),
+		NodeLabel:     folder.NodeLabel(name),
+		Record:        namespacePath(name, "/configmaps/"+recordName),
+		RecordLabels:  map[string]string{folder.Label: name},
+		RepairAdvice:  "take the change back, or delete that namespace and install again, which keeps the data",
+		GiveUpCommand: api.AppCommand("remove", name, "--purge"),
+		PendingAdvice: interruptedUpdateAdvice(name),
+	}, folder.ValidName(name)
 }
 
 // RecordQuery returns the API path that lists the records of all applications.
@@ -133,13 +139,19 @@ func (w *workload) list(ctx context.Context) (out []installed, err error) {
 		}
 	}
 	for _, stored := range all {
-		own := slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool { return p.Metadata.Namespace != folder.Namespace(stored.Name) })
+		own := slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool {
+			return p.Metadata.Namespace != folder.Namespace(stored.Name)
+		})
 		app := w.env.Records.Describe(&stored.Record, own)
-		if app.State == api.AppDown && stored.PendingRelease == nil && w.env.Hosts.Alive(stored.Primary.Host) && storage.LacksNode(ctx, w.env.Kube, stored.Primary) {
-			app.Why = stored.Primary.Host + ", which has its data, is not a Node any more: `sudo relevo app move " + stored.Name + "` moves it without loss"
+		if app.State == api.AppDown &&
+			stored.PendingRelease == nil &&
+			w.env.Hosts.Alive(stored.Primary.Host) &&
+			storage.LacksNode(ctx, w.env.Kube, stored.Primary) {
+			app.Why = stored.Primary.Host + ", which has its data, is not a Node any more: `sudo relevo app move " +
+				stored.Name + "` moves it without loss"
 		}
 		storage.AddUncopied(&app, templates[folder.Namespace(stored.Name)])
-		out = append(out, installed{app, stored.DisplayRelease().Sum})
+		out = append(out, installed{App: app, Sum: stored.DisplayRelease().Sum})
 		if !w.env.Records.HasWorker(stored.Name) { // a person has restored its namespace
 			w.env.Records.Enqueue(stored.Name)
 		}
@@ -148,7 +160,14 @@ func (w *workload) list(ctx context.Context) (out []installed, err error) {
 	defer w.mu.Unlock()
 	for name, failure := range w.failed {
 		if !slices.ContainsFunc(all, func(s *storage.Stored) bool { return s.Name == name }) {
-			out = append(out, installed{App: api.App{Name: name, AppInfo: api.AppInfo{Title: api.Words{"en": name}}, State: api.AppAvailable, Failed: failure}})
+			out = append(out, installed{
+				App: api.App{
+					Name:    name,
+					AppInfo: api.AppInfo{Title: api.Words{"en": name}},
+					State:   api.AppAvailable,
+					Failed:  failure,
+				},
+			})
 		}
 	}
 	return out, nil

@@ -21,7 +21,11 @@ func (t *Task) retireStaleData(ctx context.Context, host string) error {
 				return err
 			}
 			if stale.HasLostWrites && aside != "" {
-				t.Record.Asides = append(t.Record.Asides[max(0, len(t.Record.Asides)-maxAsides+1):], plan.Aside{Host: host, Name: aside, Replacement: stale.Replacement})
+				t.Record.Asides = append(t.Record.Asides[max(0, len(t.Record.Asides)-maxAsides+1):], plan.Aside{
+					Host:        host,
+					Name:        aside,
+					Replacement: stale.Replacement,
+				})
 			}
 		}
 	}
@@ -44,7 +48,10 @@ func (t *Task) compareAsides(ctx context.Context) {
 func (t *Task) equalsReplacement(ctx context.Context, aside plan.Aside) bool {
 	var old, present string
 	copied := aside.Replacement
-	return t.RunOnHost(ctx, plan.Place{Host: aside.Host, Disk: t.Record.Disk(aside.Host)}, steps.Digest, steps.Args{Copy: &copied.Copy, Aside: aside.Name}, &old) == nil &&
+	return t.RunOnHost(ctx, plan.Place{
+		Host: aside.Host,
+		Disk: t.Record.Disk(aside.Host),
+	}, steps.Digest, steps.Args{Copy: &copied.Copy, Aside: aside.Name}, &old) == nil &&
 		t.RunOnHost(ctx, copied.Place, steps.Digest, steps.Args{Copy: &copied.Copy}, &present) == nil && old == present
 }
 

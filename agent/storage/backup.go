@@ -29,7 +29,8 @@ import (
 // planCopyForBackup chooses the host that makes the copy from which a backup is read: the copy target if it answers,
 // else the primary.
 func (d *Draft) planCopyForBackup() {
-	switch record := d.Record; {
+	record := d.Record
+	switch {
 	case !d.Hosts.Alive(record.Primary.Host):
 		d.Refuse("%s, which has its data, does not answer", record.Primary.Host)
 	case d.Hosts.Alive(record.CopyTarget.Host):
@@ -37,13 +38,16 @@ func (d *Draft) planCopyForBackup() {
 	default:
 		d.Target = record.Primary
 	}
-	d.Plan.BackupBoard, d.Plan.BackupDisk = d.Target.Host, d.Target.Disk
+	d.Plan.BackupBoard = d.Target.Host
+	d.Plan.BackupDisk = d.Target.Disk
 }
 
 // planFromBackup chooses the host on which the data of a backup is restored, by default the primary, and warns of what
 // is lost.
 func (d *Draft) planFromBackup(ctx context.Context) error {
-	record, backup, on := d.Record, d.Request.App.Backup, d.ParseHost(d.Request.App.On)
+	record := d.Record
+	backup := d.Request.App.Backup
+	on := d.ParseHost(d.Request.App.On)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil {
 		return err
@@ -51,12 +55,14 @@ func (d *Draft) planFromBackup(ctx context.Context) error {
 	// After `relevo init --restore` a new host may be the Node that the old one was.
 	successor := slices.IndexFunc(hosts, func(o plan.HostInfo) bool { return o.Node == record.Primary.Node })
 	if successor < 0 && !d.Hosts.Alive(record.Primary.Host) && !d.controller.PrimaryIsOff(record) {
-		d.Refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %[1]s`", record.Primary.Host)
+		d.Refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %[1]s`",
+			record.Primary.Host)
 		return nil
 	}
 	need := plan.Need{AppInfo: record.Release.Info, Size: backup.Bytes}
 	if successor >= 0 && (on == "" || on == hosts[successor].Host) {
-		on, need.Memory = hosts[successor].Host, 0 // its pod has that already
+		on = hosts[successor].Host
+		need.Memory = 0 // its pod has that already
 	}
 	for i := range hosts {
 		hosts[i].Newest = nil // a backup shares no file with a copy
@@ -67,7 +73,8 @@ func (d *Draft) planFromBackup(ctx context.Context) error {
 	d.Plan.Warnings = append(d.Plan.Warnings, "it starts from the backup, and lacks what was written since; the data that it has now is put aside")
 	d.warnOfClaimAges(backup.At, nil)
 	if backup.Version != record.Release.Info.Version {
-		d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("the data was written by version %.40s, and %s gets it", backup.Version, record.Release.Info.Version))
+		d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("the data was written by version %.40s, and %s gets it",
+			backup.Version, record.Release.Info.Version))
 	}
 	return nil
 }
@@ -76,7 +83,8 @@ func (d *Draft) planFromBackup(ctx context.Context) error {
 func (s *Service) sendBackup(w http.ResponseWriter, r *http.Request) {
 	args := steps.Args{Name: r.URL.Query().Get(api.ParamApp), Ticket: jobs.NewID()}
 	result, err := s.copyNow(r.Context(), args.Name, &api.AppBackup{})
-	if args.Version = result.Version; err != nil {
+	args.Version = result.Version
+	if err != nil {
 		server.Refuse(w, err)
 		return
 	}
@@ -99,14 +107,17 @@ func (s *Service) Copy(ctx context.Context, name string) error {
 
 // copyNow returns when the newest generation on the host of the plan equals the data.
 func (s *Service) copyNow(ctx context.Context, name string, backup *api.AppBackup) (api.AppPlan, error) {
-	request := Request{Order: api.Order{Verb: api.VerbAppCopy, To: name, By: s.requester(ctx), App: &api.AppSpec{Backup: backup}}}
+	request := Request{
+		Order: api.Order{Verb: api.VerbAppCopy, To: name, By: s.requester(ctx), App: &api.AppSpec{Backup: backup}},
+	}
 	result, err := AskMaster(ctx, s.cluster, PathOrder, request, s.handleOrder)
 	for err == nil && wait.For(ctx, time.Second/2) {
 		var all []api.App
 		all, err = s.statesOfKind(ctx, name)
-		switch i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name }); {
+		i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name })
+		switch {
 		case err != nil:
-		case i < 0 || all[i].Work != nil && all[i].Work.Verb != request.Verb:
+		case i < 0 || (all[i].Work != nil && all[i].Work.Verb != request.Verb):
 			err = errors.New("other work on it has come between: `relevo app` shows it")
 		case all[i].Failed != nil:
 			err = errors.New(all[i].Failed.Why)

@@ -25,11 +25,14 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 	w := t.worker
 	t.controller.updateState(w, func(state *workerState) {
 		if state.recheck {
-			state.recheck, w.nextCopyAt, w.retryAt = false, time.Time{}, time.Time{}
+			state.recheck = false
+			w.nextCopyAt = time.Time{}
+			w.retryAt = time.Time{}
 		}
 	})
 	if slices.ContainsFunc(t.Record.Asides, plan.Aside.Uncompared) {
-		if t.compareAsides(ctx); ctx.Err() != nil {
+		t.compareAsides(ctx)
+		if ctx.Err() != nil {
 			return 0, nil
 		}
 		return 0, t.save(ctx)
@@ -40,11 +43,14 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 	stale := slices.IndexFunc(t.Record.Stale, func(s plan.StaleData) bool {
 		return hosts.Alive[s.Place.Host] && time.Since(w.retireFailedAt) > RetryAfter
 	})
-	replace := !t.Record.CopyTargetPinned && (t.Record.CopyTarget.Host == "" || hosts.Off[t.Record.CopyTarget.Host] || t.copyTargetOverdue(hosts)) || t.Hosts.WasRemoved(t.Record.CopyTarget.Host)
+	replace := (!t.Record.CopyTargetPinned &&
+		(t.Record.CopyTarget.Host == "" || hosts.Off[t.Record.CopyTarget.Host] || t.copyTargetOverdue(hosts))) ||
+		t.Hosts.WasRemoved(t.Record.CopyTarget.Host)
 	due := t.Record.Copy == nil || t.Record.Copy.Place.Host != t.Record.CopyTarget.Host || !time.Now().Before(w.nextCopyAt)
 	switch {
 	case stale >= 0:
-	case !t.Record.WantsCopies() && !(w.needsFinalCopy && t.Record.PendingRelease == nil) || !hosts.Alive[t.Record.Primary.Host]:
+	case (!t.Record.WantsCopies() && !(w.needsFinalCopy && t.Record.PendingRelease == nil)) ||
+		!hosts.Alive[t.Record.Primary.Host]:
 		return forever, nil
 	case !due && !replace:
 		return time.Until(w.nextCopyAt), nil
@@ -122,7 +128,9 @@ func (t *Task) replaceCopyTarget(ctx context.Context) error {
 	if t.Record.CopyTargetPinned {
 		t.Warn("its copies now go to " + target.Host + ", since " + t.Record.CopyTarget.Host + " is not in the cluster any more")
 	}
-	t.Record.CopyTarget, t.Record.CopyTargetPinned, t.worker.targetSilentSince = target, false, time.Time{}
+	t.Record.CopyTarget = target
+	t.Record.CopyTargetPinned = false
+	t.worker.targetSilentSince = time.Time{}
 	t.Record.AddPlace(target)
 	return nil
 }
@@ -149,16 +157,20 @@ func (e dataLossError) Error() string { return e.why + ": " + e.advice }
 func (c *Controller) dataGoneError(record *plan.Record) dataLossError {
 	advice := RestoreCommand(record.Name, "") + " starts it from its copy"
 	if record.Copy == nil {
-		advice = RestoreCommand(record.Name, " --dry-run") + " lists older copies, and --from FILE takes a backup; " + c.namesOf(record.Name).GiveUpCommand + " gives it up"
+		advice = RestoreCommand(record.Name, " --dry-run") +
+			" lists older copies, and --from FILE takes a backup; " + c.namesOf(record.Name).GiveUpCommand + " gives it up"
 	}
-	return dataLossError{"the data of " + record.Name + " is gone from " + record.Primary.Host, advice}
+	return dataLossError{why: "the data of " + record.Name + " is gone from " + record.Primary.Host, advice: advice}
 }
 
 // dataEmptiedError describes a data directory that has lost its content. how completes the sentence, and flags go into
 // the advised restore command.
 func dataEmptiedError(record *plan.Record, how, flags string) dataLossError {
-	return dataLossError{"the data directory of " + record.Name + " on " + record.Primary.Host + " " + how,
-		RestoreCommand(record.Name, flags) + " brings the data back; if that was intended, type " + api.AppCommand("copy", record.Name, flagAcceptEmpty)}
+	return dataLossError{
+		why: "the data directory of " + record.Name + " on " + record.Primary.Host + " " + how,
+		advice: RestoreCommand(record.Name, flags) + " brings the data back; if that was intended, type " +
+			api.AppCommand("copy", record.Name, flagAcceptEmpty),
+	}
 }
 
 // checkSource fails if the data on the primary is missing or has been emptied, so that no copy of it displaces a good
@@ -172,8 +184,12 @@ func (t *Task) checkSource(source, target steps.Facts) error {
 	case !source.HasData:
 		return t.controller.dataGoneError(t.Record)
 	case len(source.Missing) > 0:
-		return dataLossError{"on " + t.Record.Primary.Host + " the directory of " + api.SomeOf(source.Missing) + " is gone or only a link, so nothing is copied",
-			"move it back into " + dataFolder(t.Record.Name, t.Record.Primary) + "; or " + RestoreCommand(t.Record.Name, "") + " starts from the last copy"}
+		return dataLossError{
+			why: "on " + t.Record.Primary.Host + " the directory of " + api.SomeOf(source.Missing) +
+				" is gone or only a link, so nothing is copied",
+			advice: "move it back into " + dataFolder(t.Record.Name, t.Record.Primary) + "; or " +
+				RestoreCommand(t.Record.Name, "") + " starts from the last copy",
+		}
 	case source.Empty && hadData && !t.acceptsEmpty():
 		return dataEmptiedError(t.Record, "is empty, so it is not copied", "")
 	}
@@ -198,7 +214,8 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	if err := t.retireStaleData(ctx, to.Host); err != nil {
 		return err
 	}
-	began, at := time.Now(), t.Hosts.Now().UTC()
+	began := time.Now()
+	at := t.Hosts.Now().UTC()
 	source, err := t.inspect(ctx, t.Record.Primary, steps.Args{Deep: true, Claims: t.ClaimDirectories(plan.Claim.Settled)})
 	if err != nil {
 		return err
@@ -212,7 +229,10 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 		return err
 	}
 	if err := t.checkSource(source, target); err != nil {
-		t.updateState(func(m *workerState) { m.copyErr, m.missingClaims = err, source.Missing })
+		t.updateState(func(m *workerState) {
+			m.copyErr = err
+			m.missingClaims = source.Missing
+		})
 		if source.HasData && len(source.Missing) == 0 { // The application may soon fill the directory with new files.
 			t.noteShrunk(to, target, at)
 		}
@@ -226,8 +246,14 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	unstaged := t.Record.NeedsLease() && copied != nil && target.Leases && !target.Staged
 	stages := unstaged && target.Room > copied.Size
 	t.updateState(func(m *workerState) { m.noRoomToStage = unstaged && !stages })
-	if copied == nil || copied.Sum != source.Sum || booted || stages || target.Staged && !t.Record.NeedsLease() && t.Record.Work != nil || exact && (!copied.Settled || copied.Altered || t.Record.HasDisruptiveWork()) {
-		recurs, sent := t.Record.NeedsLease() && t.Record.Work == nil && copied != nil && !booted && !stages, time.Now() // The others read all data, once.
+	if copied == nil ||
+		copied.Sum != source.Sum ||
+		booted ||
+		stages ||
+		(target.Staged && !t.Record.NeedsLease() && t.Record.Work != nil) ||
+		(exact && (!copied.Settled || copied.Altered || t.Record.HasDisruptiveWork())) {
+		recurs := t.Record.NeedsLease() && t.Record.Work == nil && copied != nil && !booted && !stages
+		sent := time.Now() // The others read all data, once.
 		if copied, err = t.transfer(ctx, to, source); recurs {
 			t.controller.startCooldown(t.Record, sent)
 		}
@@ -267,7 +293,10 @@ func (t *Task) noteCopy(copied plan.Copy, at time.Time) {
 	if t.Record.Work != nil { // The record is written anyway.
 		copied.At = at
 	}
-	if t.Record.Work != nil || t.Record.Copy == nil || t.Record.Copy.Place != copied.Place || t.Record.Copy.Sum != copied.Sum {
+	if t.Record.Work != nil ||
+		t.Record.Copy == nil ||
+		t.Record.Copy.Place != copied.Place ||
+		t.Record.Copy.Sum != copied.Sum {
 		t.Record.Copy = &copied
 	}
 	for i, claim := range t.Record.Claims {
@@ -275,8 +304,14 @@ func (t *Task) noteCopy(copied plan.Copy, at time.Time) {
 			t.Record.Claims[i].FirstCopy = at
 		}
 	}
-	t.updateState(func(m *workerState) { m.copyCheckedAt, m.copyErr, m.missingClaims = at, nil, nil })
-	t.worker.nextCopyAt, t.worker.needsFinalCopy, t.worker.copyFailures = time.Now().Add(t.Record.CopyInterval), false, 0
+	t.updateState(func(m *workerState) {
+		m.copyCheckedAt = at
+		m.copyErr = nil
+		m.missingClaims = nil
+	})
+	t.worker.nextCopyAt = time.Now().Add(t.Record.CopyInterval)
+	t.worker.needsFinalCopy = false
+	t.worker.copyFailures = 0
 }
 
 // transfer sends the data from the primary to a place, where it becomes the newest copy. The pods are paused for the
@@ -290,10 +325,15 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	if err != nil {
 		return nil, err
 	}
-	copied, ticket := new(steps.Copy), jobs.NewID()
+	copied := new(steps.Copy)
+	ticket := jobs.NewID()
 	source.Copies = nil
 	err = runBothEnds(ctx, func(ctx context.Context) error {
-		err := t.RunOnHost(ctx, t.Record.Primary, steps.Give, steps.Args{Ticket: ticket, Pods: pods, PauseLimit: templates.PauseLimit()}, copied)
+		err := t.RunOnHost(ctx, t.Record.Primary, steps.Give, steps.Args{
+			Ticket:     ticket,
+			Pods:       pods,
+			PauseLimit: templates.PauseLimit(),
+		}, copied)
 		copied.At = t.Hosts.Now().UTC().Add(-copied.Pause)
 		return err
 	}, func(ctx context.Context) error {
@@ -302,13 +342,21 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	if err != nil {
 		return nil, err
 	}
-	copied.Epoch, copied.Serial, copied.Version = t.stored.stamp.Epoch, t.stored.stamp.Serial, t.Record.Release.Info.Version
+	copied.Epoch = t.stored.stamp.Epoch
+	copied.Serial = t.stored.stamp.Serial
+	copied.Version = t.Record.Release.Info.Version
 	moves := t.Record.Work != nil && t.Record.Work.Verb == api.VerbAppMove
 	standsBy := t.Record.NeedsLease() && to.Host != t.Record.Primary.Host
-	if copied.Transient = t.Record.NeedsLease() && t.Record.Work == nil; standsBy {
+	copied.Transient = t.Record.NeedsLease() && t.Record.Work == nil
+	if standsBy {
 		ctx = t.controller.ctx // A failover that interrupted it would have to compare all data.
 	}
-	return copied, t.RunOnHost(ctx, to, steps.Keep, steps.Args{Ticket: ticket, Copy: copied, Stage: moves, StandBy: standsBy}, nil)
+	return copied, t.RunOnHost(ctx, to, steps.Keep, steps.Args{
+		Ticket:  ticket,
+		Copy:    copied,
+		Stage:   moves,
+		StandBy: standsBy,
+	}, nil)
 }
 
 // podUIDs returns the UIDs of the pods that use the data.
@@ -356,7 +404,11 @@ func (t *Task) rollBackData(ctx context.Context) error {
 		return runBothEnds(ctx, func(ctx context.Context) error {
 			return t.RunOnHost(ctx, t.Record.Work.Target, steps.Give, steps.Args{Ticket: ticket, Copied: true}, nil)
 		}, func(ctx context.Context) error {
-			return t.RunOnHost(ctx, t.Record.Primary, steps.Back, steps.Args{Ticket: ticket, From: t.Record.Work.Target.Host, Source: steps.Facts{Format: source.Format, Newest: source.Newest}}, nil)
+			return t.RunOnHost(ctx, t.Record.Primary, steps.Back, steps.Args{
+				Ticket: ticket,
+				From:   t.Record.Work.Target.Host,
+				Source: steps.Facts{Format: source.Format, Newest: source.Newest},
+			}, nil)
 		})
 	})
 }
@@ -389,14 +441,18 @@ func (t *Task) activate(ctx context.Context) error {
 			return err
 		}
 	}
-	if work.Aside == "" && slices.ContainsFunc(t.Record.Stale, func(s plan.StaleData) bool { return s.Place.Host == work.Target.Host && s.EqualCopy != nil }) { // Then that data is the copy.
+	if work.Aside == "" &&
+		slices.ContainsFunc(t.Record.Stale, func(s plan.StaleData) bool {
+			return s.Place.Host == work.Target.Host && s.EqualCopy != nil
+		}) { // Then that data is the copy.
 		if err := t.retireStaleData(ctx, work.Target.Host); err != nil {
 			return err
 		}
 	}
 	name := steps.Activate
 	if work.Backup != nil {
-		name, args.Ticket = steps.PutBack, work.Backup.Ticket
+		name = steps.PutBack
+		args.Ticket = work.Backup.Ticket
 	} else if facts, err := t.inspect(ctx, work.Target, steps.Args{}); err == nil && facts.Format < steps.Format && !args.InPlace {
 		args.Number = cmp.Or(args.Number, newestCopyNumber(facts)) // Without a number, that release deletes the other copies of large data.
 	}
@@ -412,7 +468,11 @@ func (t *Task) activate(ctx context.Context) error {
 		copied.At = later(copied.At, copyCurrentAt(t.Record, t.controller.stateOf(t.Record.Name)))
 	}
 	t.Record.Copy = &plan.Copy{Place: work.Target, Copy: copied}
-	t.updateState(func(m *workerState) { m.copyCheckedAt, m.copyErr, m.restoreFlags = time.Time{}, nil, "" })
+	t.updateState(func(m *workerState) {
+		m.copyCheckedAt = time.Time{}
+		m.copyErr = nil
+		m.restoreFlags = ""
+	})
 	return nil
 }
 

@@ -102,7 +102,7 @@ func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, r
 	if err != nil {
 		return err
 	}
-	fenced := FencedPods{record.Name, revision, c.Hosts.VoterNames(), pods}
+	fenced := FencedPods{Name: record.Name, Revision: revision, Voters: c.Hosts.VoterNames(), Pods: pods}
 	if err := c.Hosts.Call(ctx, record.Primary.Host, PathLeasePods, fenced, nil); err != nil {
 		return fmt.Errorf("%s holds no lease: %w", record.Primary.Host, err)
 	}

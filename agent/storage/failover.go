@@ -179,11 +179,15 @@ func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Recor
 // It reports whether it has changed the record.
 func (t *Task) beginFailover() bool {
 	request, requested := t.worker.takeFailoverRequest()
-	if !requested || request.host != t.Record.Primary.Host || t.Hosts.Alive(t.Record.Primary.Host) || !t.Record.CanFailOver() {
+	if !requested ||
+		request.host != t.Record.Primary.Host ||
+		t.Hosts.Alive(t.Record.Primary.Host) ||
+		!t.Record.CanFailOver() {
 		return false
 	}
 	t.updateState(func(m *workerState) { m.failoverBeganAt = time.Now() })
-	t.controller.log.Warn("the lease of a lost host has ended: its volume moves", "volume", api.AppSubject(t.Record.Name), "from", t.Record.Primary.Host, "to", t.Record.Copy.Place.Host)
+	t.controller.log.Warn("the lease of a lost host has ended: its volume moves",
+		"volume", api.AppSubject(t.Record.Name), "from", t.Record.Primary.Host, "to", t.Record.Copy.Place.Host)
 	t.Record.BeginFailover(request.decision.LastHeard, jobs.NewID())
 	return true
 }

@@ -26,8 +26,10 @@ const (
 // planAutoFailover applies --auto-failover, --failover-wait and --max-loss to the record, explains their effect in the
 // plan, and refuses what cannot work. It runs after the rest of the request is planned.
 func (d *Draft) planAutoFailover(ctx context.Context) error {
-	record, spec := d.Record, d.Request.App
-	switch enable := spec.AutoFailover; {
+	record := d.Record
+	spec := d.Request.App
+	enable := spec.AutoFailover
+	switch {
 	case enable == nil && spec.FailoverWait == "" && spec.MaxLoss == "" && (record.AutoFailover == nil || spec.Every == ""):
 		return nil
 	case !d.operation().SetsAutoFailover && spec.Every == "":
@@ -38,29 +40,36 @@ func (d *Draft) planAutoFailover(ctx context.Context) error {
 			record.CopyInterval = defaultCopyInterval
 		}
 		record.AutoFailover = nil
-		d.Warn("after the loss of " + record.Primary.Host + " it waits for `sudo relevo lost " + record.Primary.Host + "` or the fence device")
+		d.Warn("after the loss of " + record.Primary.Host + " it waits for `sudo relevo lost " +
+			record.Primary.Host + "` or the fence device")
 		return nil
 	case enable == nil && record.AutoFailover == nil:
 		d.Refuse("--failover-wait and --max-loss apply to an automatic failover: add --auto-failover")
 		return nil
 	case record.AutoFailover == nil:
-		if record.AutoFailover = (&plan.AutoFailover{MaxLoss: defaultMaxLoss}); spec.Every == "" {
+		record.AutoFailover = (&plan.AutoFailover{MaxLoss: defaultMaxLoss})
+		if spec.Every == "" {
 			record.CopyInterval = failoverCopyInterval
 		}
 	}
 	d.parseDurationFlag("--failover-wait", spec.FailoverWait, &record.AutoFailover.Wait)
 	d.parseDurationFlag("--max-loss", spec.MaxLoss, &record.AutoFailover.MaxLoss)
 	if !d.Refused() && record.AutoFailover.MaxLoss < 2*record.CopyInterval {
-		d.Refuse("with a copy every %s, --max-loss has to be %s or more: raise it, or shorten --every", plan.FormatDuration(record.CopyInterval), plan.FormatDuration(2*record.CopyInterval))
+		d.Refuse("with a copy every %s, --max-loss has to be %s or more: raise it, or shorten --every",
+			plan.FormatDuration(record.CopyInterval), plan.FormatDuration(2*record.CopyInterval))
 	}
 	if d.Refused() {
 		return nil
 	}
-	d.Plan.AutoFailover = &api.AutoFailover{Wait: d.controller.failoverWait(record.AutoFailover).Seconds(), MaxLoss: record.AutoFailover.MaxLoss.Seconds()}
+	d.Plan.AutoFailover = &api.AutoFailover{
+		Wait:    d.controller.failoverWait(record.AutoFailover).Seconds(),
+		MaxLoss: record.AutoFailover.MaxLoss.Seconds(),
+	}
 	d.Warn(fmt.Sprintf("it is copied every %s while it changes; when its host has been lost for %s, it starts from the last copy by itself, and lacks the later writes",
 		plan.FormatDuration(record.CopyInterval), plan.FormatDuration(d.controller.failoverWait(record.AutoFailover))),
 		"a copy that lacks over "+plan.FormatDuration(record.AutoFailover.MaxLoss)+" waits for you",
-		fmt.Sprintf("a host that cannot reach most voters for %.0f s suspends these pods until it can", d.Hosts.VolumeLease().TTL.Seconds()),
+		fmt.Sprintf("a host that cannot reach most voters for %.0f s suspends these pods until it can",
+			d.Hosts.VolumeLease().TTL.Seconds()),
 		"the second host keeps the data twice, so that it can start at once")
 	if spec.FailoverWait != "" && record.AutoFailover.Wait < d.controller.failoverWait(record.AutoFailover)-time.Second {
 		d.Warn("the wait cannot be shorter than the lease, which follows from lease_ttl")
@@ -89,9 +98,11 @@ func (d *Draft) parseDurationFlag(flag, text string, into *time.Duration) {
 // checkAutoFailover refuses automatic failover if the cluster could not fence the pods, or could not start them on the
 // copy target.
 func (d *Draft) checkAutoFailover(ctx context.Context) error {
-	record, voters := d.Record, d.Hosts.VoterNames()
+	record := d.Record
+	voters := d.Hosts.VoterNames()
 	if len(voters) < lease.VolumeVoters {
-		d.Refuse("automatic failover needs %d voters, and the cluster has %d: only a majority without the lost host can tell that its lease has ended; join another host", lease.VolumeVoters, len(voters))
+		d.Refuse("automatic failover needs %d voters, and the cluster has %d: only a majority without the lost host can tell that its lease has ended; join another host",
+			lease.VolumeVoters, len(voters))
 	}
 	if !d.Hosts.PodFailoverEnabled() {
 		d.Refuse("automatic failover needs candidate.pod_failover, which finds lost hosts: switch it on in relevo.yaml of the candidates")
@@ -100,7 +111,8 @@ func (d *Draft) checkAutoFailover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	primary, copyTarget := cmp.Or(d.FinalPrimary, record.Primary), cmp.Or(record.FinalCopyTarget, record.CopyTarget)
+	primary := cmp.Or(d.FinalPrimary, record.Primary)
+	copyTarget := cmp.Or(record.FinalCopyTarget, record.CopyTarget)
 	for _, host := range hosts {
 		hasData := host.Host == primary.Host || host.Host == copyTarget.Host
 		switch {
@@ -129,15 +141,22 @@ func (c *Controller) describeAutoFailover(app *api.App, record *plan.Record, sta
 		return
 	}
 	app.CopyInterval = max(record.CopyInterval, state.copyInterval).Round(time.Second).Seconds()
-	app.AutoFailover = &api.AutoFailover{Ready: true, Wait: c.failoverWait(record.AutoFailover).Seconds(), MaxLoss: record.AutoFailover.MaxLoss.Seconds()}
+	app.AutoFailover = &api.AutoFailover{
+		Ready:   true,
+		Wait:    c.failoverWait(record.AutoFailover).Seconds(),
+		MaxLoss: record.AutoFailover.MaxLoss.Seconds(),
+	}
 	if forecast := c.forecastFailover(record, state); forecast.Waits() {
-		app.AutoFailover.Ready, app.AutoFailover.Why = false, forecast.Err.Error()
+		app.AutoFailover.Ready = false
+		app.AutoFailover.Why = forecast.Err.Error()
 	}
 	if state.copyInterval > record.AutoFailover.MaxLoss {
-		app.Warnings = append(slices.Clip(app.Warnings), "its disks allow a copy only every "+plan.FormatDuration(state.copyInterval)+", so part of the time it would not fail over: raise --max-loss, or use faster disks")
+		app.Warnings = append(slices.Clip(app.Warnings), "its disks allow a copy only every "+
+			plan.FormatDuration(state.copyInterval)+", so part of the time it would not fail over: raise --max-loss, or use faster disks")
 	}
 	if state.noRoomToStage {
-		app.Warnings = append(slices.Clip(app.Warnings), record.CopyTarget.Host+" has no room for the data beside its copies, so a failover is slow or fails: free some")
+		app.Warnings = append(slices.Clip(app.Warnings), record.CopyTarget.Host+
+			" has no room for the data beside its copies, so a failover is slow or fails: free some")
 	}
 }
 
@@ -149,14 +168,21 @@ func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) (
 	}
 	forecast := c.forecastFailover(record, state)
 	blocked := state.guard.decision.Waits()
-	startingUp := state.guard.host != record.Primary.Host || !HasCopy(c.Hosts, record) || state.copyCheckedAt.IsZero() && !blocked
+	startingUp := state.guard.host != record.Primary.Host ||
+		!HasCopy(c.Hosts, record) ||
+		(state.copyCheckedAt.IsZero() && !blocked)
 	blockedBriefly := blocked && time.Since(state.guard.since) < reportObstacleAfter
 	if !forecast.Waits() || startingUp || blockedBriefly {
 		return problem, false
 	}
-	return api.Problem{Severity: api.Warning, Code: api.CodeAppFailover, Values: api.Values{Name: record.Name, Other: record.Primary.Host},
-		What: api.AppSubject(record.Name) + " would not fail over by itself", Why: forecast.Err.Error(),
-		Do: "fix that; or type " + api.AppCommand("copy", record.Name, "--auto-failover=false")}, true
+	return api.Problem{
+		Severity: api.Warning,
+		Code:     api.CodeAppFailover,
+		Values:   api.Values{Name: record.Name, Other: record.Primary.Host},
+		What:     api.AppSubject(record.Name) + " would not fail over by itself",
+		Why:      forecast.Err.Error(),
+		Do:       "fix that; or type " + api.AppCommand("copy", record.Name, "--auto-failover=false"),
+	}, true
 }
 
 // movedProblem tells the owner that a volume has failed over, which writes it lacks, and how to get them back. Only
@@ -164,27 +190,39 @@ func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) (
 func (c *Controller) movedProblem(record *plan.Record, recovery *api.AppReturn) api.Problem {
 	const layout = "2006-01-02 15:04:05"
 	from := recovery.From
-	advice := "switch " + from + " on, which puts its newer data aside; " + RestoreCommand(record.Name, " --dry-run") + " then lists that, and --copy goes back to it"
+	advice := "switch " + from + " on, which puts its newer data aside; " +
+		RestoreCommand(record.Name, " --dry-run") + " then lists that, and --copy goes back to it"
 	for _, aside := range record.Asides {
 		if aside.Host == from {
-			advice = from + " has put its newer data aside, in " + steps.Dir(record.Name, record.Disk(from)) + "/" + aside.Name + "; " + RestoreCommand(record.Name, " --copy "+from+"/"+aside.Name) + " goes back to that"
+			advice = from + " has put its newer data aside, in " + steps.Dir(record.Name, record.Disk(from)) + "/" +
+				aside.Name + "; " + RestoreCommand(record.Name, " --copy "+from+"/"+aside.Name) + " goes back to that"
 		}
 	}
-	return api.Problem{Severity: api.Warning, Code: api.CodeAppMoved, Values: api.Values{Name: record.Name, Node: from, Other: record.Primary.Host},
-		What: api.AppSubject(record.Name) + " has moved from " + from + " to " + record.Primary.Host,
+	return api.Problem{
+		Severity: api.Warning,
+		Code:     api.CodeAppMoved,
+		Values:   api.Values{Name: record.Name, Node: from, Other: record.Primary.Host},
+		What:     api.AppSubject(record.Name) + " has moved from " + from + " to " + record.Primary.Host,
 		Why: "it lacks what was written from " + recovery.Copied.UTC().Format(layout) + " until the pods on " + from + " fell silent, at " +
 			recovery.Lost.Add(c.Hosts.VolumeLease().TTL).UTC().Format(layout) + " UTC at the latest",
-		Do: advice + "; " + api.AppCommand("copy", record.Name, flagAcceptLoss) + " keeps the present data, and ends this message"}
+		Do: advice + "; " + api.AppCommand("copy", record.Name, flagAcceptLoss) + " keeps the present data, and ends this message",
+	}
 }
 
 // aboutToMove reports whether the primary is silent and an automatic failover is under way or expected, so that the
 // owner need not act.
 func (c *Controller) aboutToMove(record *plan.Record, state workerState) bool {
 	report := state.guard
-	if !record.NeedsLease() || c.Hosts.Alive(record.Primary.Host) || record.Copy == nil || !c.Hosts.Alive(record.Copy.Place.Host) || c.Hosts.Paused() {
+	if !record.NeedsLease() ||
+		c.Hosts.Alive(record.Primary.Host) ||
+		record.Copy == nil ||
+		!c.Hosts.Alive(record.Copy.Place.Host) ||
+		c.Hosts.Paused() {
 		return false
 	}
-	if record.RevokesLease() || report.decision.Reason == plan.ReasonLeaseHeld || report.decision.Reason == plan.ReasonStraggler {
+	if record.RevokesLease() ||
+		report.decision.Reason == plan.ReasonLeaseHeld ||
+		report.decision.Reason == plan.ReasonStraggler {
 		return true
 	}
 	// Other obstacles are normal until the lease has had time to expire.

@@ -94,7 +94,9 @@ func (c *Controller) Submit(ctx context.Context, request Request) (result api.Ap
 		return result, ErrNotServing
 	}
 	// A plan must not rest on a record that a restore has turned back.
-	for begin := time.Now(); c.awaitsVerification(request.To) && time.Since(begin) < verifyTimeout && wait.For(ctx, 100*time.Millisecond); {
+	for begin := time.Now(); c.awaitsVerification(request.To) &&
+		time.Since(begin) < verifyTimeout &&
+		wait.For(ctx, 100*time.Millisecond); {
 	}
 	for range 4 {
 		if result, err = c.planAndBegin(ctx, request); !kube.IsConflict(err) {
@@ -113,7 +115,17 @@ func (c *Controller) awaitsVerification(name string) bool {
 
 // newDraft begins to plan a request. Planning changes the record in memory only.
 func (c *Controller) newDraft(request Request, stored *Stored) *Draft {
-	return &Draft{Request: request, Plan: api.AppPlan{Name: request.To, Steps: []string{}}, Record: &stored.Record, Kube: c.Kube, Hosts: c.Hosts, VIP: c.VIP, controller: c, stored: stored, workload: c.workloadOf(request.To)}
+	return &Draft{
+		Request:    request,
+		Plan:       api.AppPlan{Name: request.To, Steps: []string{}},
+		Record:     &stored.Record,
+		Kube:       c.Kube,
+		Hosts:      c.Hosts,
+		VIP:        c.VIP,
+		controller: c,
+		stored:     stored,
+		workload:   c.workloadOf(request.To),
+	}
 }
 
 // IsNew reports whether the request would create the record.
@@ -167,14 +179,17 @@ func (d *Draft) summarise() {
 		if d.Request.Verb == api.VerbAppMove || d.Request.Verb == api.VerbAppRestore {
 			primary = d.Target
 		}
-		d.Plan.Board, d.Plan.Folder, d.Plan.CopyBoard = primary.Host, dataFolder(d.Record.Name, primary), d.Record.CopyTarget.Host
+		d.Plan.Board = primary.Host
+		d.Plan.Folder = dataFolder(d.Record.Name, primary)
+		d.Plan.CopyBoard = d.Record.CopyTarget.Host
 		if d.FinalPrimary.Host != "" {
 			d.Plan.CopyBoard = d.Record.FinalCopyTarget.Host
 		}
 		if d.Plan.CopyBoard == primary.Host {
 			d.Plan.CopyBoard = d.Record.Primary.Host
 		}
-		if d.Plan.URL, d.Plan.ByAddress = release.Address.URLs(d.VIP); !d.NothingToDo {
+		d.Plan.URL, d.Plan.ByAddress = release.Address.URLs(d.VIP)
+		if !d.NothingToDo {
 			d.Plan.Steps = d.operation().Steps
 		}
 	}
@@ -186,8 +201,9 @@ func (d *Draft) summarise() {
 // Admit makes the checks that all requests share, applies --every, and reports whether planning goes on. A stop that
 // meets other work cancels that. With replacesWait the request may replace work that only waits for the pods.
 func (d *Draft) Admit(replacesWait bool) bool {
-	record, spec := d.Record, d.Request.App
-	if record.Work.IsPrefetch() || record.Work != nil && record.Work.OnlyAwaitsPods() && replacesWait {
+	record := d.Record
+	spec := d.Request.App
+	if record.Work.IsPrefetch() || (record.Work != nil && record.Work.OnlyAwaitsPods() && replacesWait) {
 		record.Work = nil
 	}
 	switch {
@@ -220,7 +236,9 @@ func (d *Draft) RequirePrimary() bool {
 // cancelWork describes the cancellation in the plan and, unless this is a dry run, tells the worker to roll its work
 // back.
 func (d *Draft) cancelWork() {
-	d.Plan.Steps, d.Plan.Warnings = []string{plan.Stop}, []string{"this ends its " + strings.TrimPrefix(string(d.Record.Work.Verb), "app-") + ", and brings back how it was before"}
+	d.Plan.Steps = []string{plan.Stop}
+	d.Plan.Warnings = []string{"this ends its " + strings.TrimPrefix(string(d.Record.Work.Verb), "app-") +
+		", and brings back how it was before"}
 	if d.Request.DryRun {
 		return
 	}
@@ -236,7 +254,9 @@ func (d *Draft) cancelWork() {
 func (d *Draft) BeginWork() {
 	d.Record.Begin(d.workload, d.Request.Verb, d.Target, d.NextRelease, jobs.NewID())
 	work := d.Record.Work
-	work.Backup, work.Source, work.AcceptEmpty = d.Request.App.Backup, d.source, d.Request.App.AcceptEmpty
+	work.Backup = d.Request.App.Backup
+	work.Source = d.source
+	work.AcceptEmpty = d.Request.App.AcceptEmpty
 	work.PrimaryWasOff = d.controller.PrimaryIsOff(d.Record)
 }
 

@@ -21,12 +21,14 @@ import (
 func (d *Draft) ParseHost(text string) string {
 	host, disk, hasDisk := strings.Cut(text, ":")
 	host = strings.ToLower(host)
-	switch currentDisk := d.Record.Disk(host); {
+	currentDisk := d.Record.Disk(host)
+	switch {
 	case !hasDisk:
 	case !steps.ValidDisk(filepath.Clean(disk)) || host == "":
 		d.Refuse("%.100q names no host with a folder: write it as pi2:/mnt/usb", text)
 	case host == d.Record.Primary.Host && currentDisk != filepath.Clean(disk):
-		d.Refuse("its data on %s lies in %s: move it to another host, delete that folder, and move it back", host, steps.Dir(d.Record.Name, currentDisk))
+		d.Refuse("its data on %s lies in %s: move it to another host, delete that folder, and move it back",
+			host, steps.Dir(d.Record.Name, currentDisk))
 	default:
 		d.Record.AddPlace(plan.Place{Host: host, Disk: filepath.Clean(disk)})
 	}
@@ -43,7 +45,8 @@ func (d *Draft) PlanMove(ctx context.Context) error {
 		d.Refuse("%s is off, so only its copy can move: %s", record.Primary.Host, RestoreCommand(d.Record.Name, ""))
 		return nil
 	}
-	to, copyOn := d.ParseHost(d.Request.App.On), d.ParseHost(d.Request.App.CopyOn)
+	to := d.ParseHost(d.Request.App.On)
+	copyOn := d.ParseHost(d.Request.App.CopyOn)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil || d.Refused() {
 		return err
@@ -53,7 +56,9 @@ func (d *Draft) PlanMove(ctx context.Context) error {
 	if to == "" && why != nil {
 		target, why = plan.ChooseHost(hosts, need, "", record.Primary.Host)
 	}
-	if d.Target, d.Plan.Obstacles = target, why; d.Refused() {
+	d.Target = target
+	d.Plan.Obstacles = why
+	if d.Refused() {
 		return nil
 	}
 	d.PlanCopyTarget(hosts, need, target, copyOn)
@@ -70,7 +75,8 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 	if !d.RequirePrimary() {
 		return nil
 	}
-	record, copyOn := d.Record, d.ParseHost(d.Request.App.CopyOn)
+	record := d.Record
+	copyOn := d.ParseHost(d.Request.App.CopyOn)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil || d.Refused() {
 		return err
@@ -91,8 +97,10 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 		record.InPlace = *d.Request.App.InPlace
 	}
 	d.PlanCopyTarget(hosts, record.Need(), record.Primary, copyOn)
-	if d.Target = record.CopyTarget; record.InPlace {
-		d.Plan.Warnings = append(d.Plan.Warnings, "if "+record.Primary.Host+" is lost and "+d.Target.Host+" has no room for the data beside its copies, the older copies are deleted")
+	d.Target = record.CopyTarget
+	if record.InPlace {
+		d.Plan.Warnings = append(d.Plan.Warnings, "if "+record.Primary.Host+" is lost and "+d.Target.Host+
+			" has no room for the data beside its copies, the older copies are deleted")
 	}
 	return nil
 }
@@ -109,18 +117,24 @@ func (d *Draft) PlanCopyTarget(hosts []plan.HostInfo, need plan.Need, primary pl
 		case target.Host == "" && d.operation().NeedsCopyTarget:
 			d.Refuse("no other host could take over: %s", strings.Join(why, "; "))
 		case target.Host == "":
-			d.Plan.Warnings = append(d.Plan.Warnings, "no other host can take its copies, so its data is lost with "+primary.Host+": "+strings.Join(why, "; "))
+			d.Plan.Warnings = append(d.Plan.Warnings, "no other host can take its copies, so its data is lost with "+
+				primary.Host+": "+strings.Join(why, "; "))
 		case len(why) > 0:
 			d.Plan.Warnings = append(d.Plan.Warnings, "it could not come back on "+target.Host+" now: "+why[0])
 		}
-		record.CopyTarget, record.CopyTargetPinned = target, named != ""
+		record.CopyTarget = target
+		record.CopyTargetPinned = named != ""
 	}
 	for _, host := range hosts {
 		if host.Caveat != "" && (host.Host == primary.Host || host.Host == record.CopyTarget.Host) {
 			d.Plan.Warnings = append(d.Plan.Warnings, "on "+host.Host+", "+host.Caveat)
 		}
-		if host.Host == record.CopyTarget.Host && host.Host != primary.Host && host.Unavailable == "" && host.Room < roomToStart(host, need.Size) {
-			d.Warn(fmt.Sprintf("%s has room for %d MB before its disk is too full for Kubernetes: too little to start there beside older copies", host.Host, max(0, host.Room)>>20))
+		if host.Host == record.CopyTarget.Host &&
+			host.Host != primary.Host &&
+			host.Unavailable == "" &&
+			host.Room < roomToStart(host, need.Size) {
+			d.Warn(fmt.Sprintf("%s has room for %d MB before its disk is too full for Kubernetes: too little to start there beside older copies",
+				host.Host, max(0, host.Room)>>20))
 		}
 	}
 }
@@ -128,7 +142,8 @@ func (d *Draft) PlanCopyTarget(hosts []plan.HostInfo, need plan.Need, primary pl
 // SupersedeOldRecord gives a new record a higher revision than any earlier record of that name on the hosts' disks,
 // and takes over its places. It returns the earlier record, or nil.
 func (d *Draft) SupersedeOldRecord(ctx context.Context) *plan.Record {
-	record, states := d.Record, map[string]hostRecord{}
+	record := d.Record
+	states := map[string]hostRecord{}
 	d.controller.loadHostRecords(ctx, d.Record.Name, Reachable(d.Hosts), states)
 	latest := newestState(states, d.stored.stamp.Revision)
 	d.stored.stamp.Epoch = d.Hosts.Now().UnixMilli()
@@ -161,7 +176,9 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 	var wg sync.WaitGroup
 	for i, member := range members {
 		host := &hosts[i]
-		host.Host, host.Disk, host.Master = member.Node, record.Disk(member.Node), member.Node == c.Hosts.Self()
+		host.Host = member.Node
+		host.Disk = record.Disk(member.Node)
+		host.Master = member.Node == c.Hosts.Self()
 		switch {
 		case c.Hosts.IsGuest(member.Node):
 			host.Unavailable = "it is a guest, and gets no data"
@@ -170,7 +187,9 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 		default:
 			wg.Go(func() {
 				args := look
-				args.Name, args.Disk, args.Eviction = record.Name, host.Disk, c.evictionThresholds(ctx, guessNodeName(member, nodes))
+				args.Name = record.Name
+				args.Disk = host.Disk
+				args.Eviction = c.evictionThresholds(ctx, guessNodeName(member, nodes))
 				if len(record.Claims) > 0 {
 					args.Near = filepath.Dir(record.Claims[0].Path)
 				}
@@ -220,7 +239,10 @@ func addNodeInfo(host *plan.HostInfo, addr string, nodes []kube.Node, pods []kub
 		return
 	}
 	node := nodes[i]
-	host.Node, host.Unavailable, host.Architecture, host.UnrequestedMemory = node.Name, node.Closed, node.Architecture, kube.Quantity(node.Memory)
+	host.Node = node.Name
+	host.Unavailable = node.Closed
+	host.Architecture = node.Architecture
+	host.UnrequestedMemory = kube.Quantity(node.Memory)
 	for _, pod := range pods {
 		if pod.Spec.NodeName == node.Name {
 			host.UnrequestedMemory -= RequestedMemory(pod)

@@ -18,7 +18,9 @@ import (
 // others. With "" no Node has it, so no new pod can start.
 func (t *Task) SetDataLabel(ctx context.Context, node string) error {
 	set := func(node string, value any) error {
-		return t.Kube.Merge(ctx, "/api/v1/nodes/"+node, object{"metadata": object{"labels": object{t.controller.namesOf(t.Record.Name).NodeLabel: value}}}, nil)
+		return t.Kube.Merge(ctx, "/api/v1/nodes/"+node, object{
+			"metadata": object{"labels": object{t.controller.namesOf(t.Record.Name).NodeLabel: value}},
+		}, nil)
 	}
 	nodes, err := t.Kube.NodeList(ctx)
 	for _, n := range nodes {

@@ -30,15 +30,37 @@ func (t *Task) PullImages(ctx context.Context, place plan.Place, templates podsp
 		for _, c := range slices.Concat(template.Spec.InitContainers, template.Spec.Containers) {
 			if !slices.Contains(images, c.Image) {
 				images = append(images, c.Image)
-				containers = append(containers, object{"name": "image-" + strconv.Itoa(len(images)), "image": c.Image, "imagePullPolicy": cmp.Or(c.ImagePullPolicy, "IfNotPresent"),
-					"command": []string{"/relevo-only-pulls"}, "securityContext": object{"allowPrivilegeEscalation": false, "capabilities": object{"drop": []string{"ALL"}}}})
+				containers = append(containers, object{
+					"name":            "image-" + strconv.Itoa(len(images)),
+					"image":           c.Image,
+					"imagePullPolicy": cmp.Or(c.ImagePullPolicy, "IfNotPresent"),
+					"command":         []string{"/relevo-only-pulls"},
+					"securityContext": object{
+						"allowPrivilegeEscalation": false,
+						"capabilities":             object{"drop": []string{"ALL"}},
+					},
+				})
 			}
 		}
 	}
 	name := "relevo-pull-" + t.Record.Work.Ticket + "-" + place.Host
-	pod := object{"apiVersion": "v1", "kind": "Pod", "metadata": object{"name": name}, "spec": object{"nodeName": place.Node, "restartPolicy": "Never",
-		"containers": containers, "imagePullSecrets": secrets, "automountServiceAccountToken": false,
-		"securityContext": object{"runAsNonRoot": true, "runAsUser": 65534, "seccompProfile": object{"type": "RuntimeDefault"}}}}
+	pod := object{
+		"apiVersion": "v1",
+		"kind":       "Pod",
+		"metadata":   object{"name": name},
+		"spec": object{
+			"nodeName":                     place.Node,
+			"restartPolicy":                "Never",
+			"containers":                   containers,
+			"imagePullSecrets":             secrets,
+			"automountServiceAccountToken": false,
+			"securityContext": object{
+				"runAsNonRoot":   true,
+				"runAsUser":      65534,
+				"seccompProfile": object{"type": "RuntimeDefault"},
+			},
+		},
+	}
 	path := t.podPath(name)
 	defer func() { _ = t.Kube.Delete(t.controller.ctx, path+"?gracePeriodSeconds=0") }() // it has no process
 	err := t.Retry(ctx, APILimit, func(ctx context.Context) error {

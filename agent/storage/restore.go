@@ -30,7 +30,8 @@ func RestoreCommand(name, flags string) string {
 func (d *Draft) PlanRestore(ctx context.Context) (err error) {
 	if d.Request.App.Backup != nil {
 		err = d.planFromBackup(ctx)
-		d.Plan.BackupBoard, d.Plan.BackupDisk = d.Target.Host, d.Target.Disk
+		d.Plan.BackupBoard = d.Target.Host
+		d.Plan.BackupDisk = d.Target.Disk
 	} else if d.RequirePrimary() {
 		err = d.planFromCopy(ctx)
 	}
@@ -45,7 +46,8 @@ func (d *Draft) PlanRestore(ctx context.Context) (err error) {
 func (d *Draft) planFromCopy(ctx context.Context) error {
 	look := steps.Args{List: true}
 	name := d.Request.App.Copy
-	if shrunk := d.Record.Shrunk; name == "" && shrunk != nil && d.Record.PendingRelease == nil && d.Hosts.Alive(d.Record.Primary.Host) {
+	shrunk := d.Record.Shrunk
+	if name == "" && shrunk != nil && d.Record.PendingRelease == nil && d.Hosts.Alive(d.Record.Primary.Host) {
 		name = shrunk.Before
 		d.Plan.Warnings = append(d.Plan.Warnings, name+" is the last copy from before the data was emptied")
 	}
@@ -59,7 +61,8 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	chosen, found := d.Record.NewestCopy(hosts)
 	if name != "" {
 		i := slices.IndexFunc(points, func(o plan.RestorePoint) bool { return strings.EqualFold(o.Name(), name) })
-		if found = i >= 0; found {
+		found = i >= 0
+		if found {
 			chosen = points[i]
 		}
 	}
@@ -68,7 +71,14 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 		choice = "--from FILE takes the data of a backup, and " + d.controller.namesOf(d.Record.Name).GiveUpCommand + " gives it up"
 	}
 	for _, point := range points {
-		d.Plan.Copies = append(d.Plan.Copies, api.AppCopy{Name: point.Name(), At: point.At, Size: point.Size, Version: point.Version, Aside: point.Aside != "", Altered: point.Altered})
+		d.Plan.Copies = append(d.Plan.Copies, api.AppCopy{
+			Name:    point.Name(),
+			At:      point.At,
+			Size:    point.Size,
+			Version: point.Version,
+			Aside:   point.Aside != "",
+			Altered: point.Altered,
+		})
 	}
 	slices.SortStableFunc(d.Plan.Copies, func(a, b api.AppCopy) int { return b.At.Compare(a.At) })
 	recorded := d.Record.Copy
@@ -80,7 +90,8 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	case !found:
 		d.Refuse("no reachable host has a regular copy of %s; %s", api.AppSubject(d.Record.Name), choice)
 	case chosen.Altered && d.Request.App.Copy == "":
-		d.Refuse("the files of the copy on %s were changed outside relevo, so it is taken only by name; %s", chosen.Location.Host, choice)
+		d.Refuse("the files of the copy on %s were changed outside relevo, so it is taken only by name; %s",
+			chosen.Location.Host, choice)
 	case chosen.Location.Unavailable != "":
 		d.Refuse("%s cannot run %s: %s", chosen.Location.Host, api.AppSubject(d.Record.Name), chosen.Location.Unavailable)
 	default:
@@ -96,7 +107,9 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 // planRestorePoint makes a restore point the source of the restore. It warns of its age and version, and checks that
 // its host has room.
 func (d *Draft) planRestorePoint(point plan.RestorePoint) {
-	d.Target, d.source.Number, d.source.Aside = point.Location.Place, point.Number, point.Aside
+	d.Target = point.Location.Place
+	d.source.Number = point.Number
+	d.source.Aside = point.Aside
 	if recorded := d.Record.Copy; recorded != nil && recorded.Sum == point.Sum {
 		point.At = copyCurrentAt(d.Record, d.controller.stateOf(d.Record.Name))
 	}
@@ -105,7 +118,8 @@ func (d *Draft) planRestorePoint(point plan.RestorePoint) {
 	if point.Aside != "" {
 		from = fmt.Sprintf("the data that was put aside %v ago", age)
 	}
-	d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("%s starts on %s from %s; %s puts its data aside", api.AppSubject(d.Record.Name), d.Target.Host, from, d.Record.Primary.Host))
+	d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("%s starts on %s from %s; %s puts its data aside",
+		api.AppSubject(d.Record.Name), d.Target.Host, from, d.Record.Primary.Host))
 	if point.Altered {
 		d.Plan.Warnings = append(d.Plan.Warnings, "the files that this copy is built from were changed outside relevo")
 	}
@@ -133,7 +147,8 @@ func newestCopyNumber(facts steps.Facts) (last int) {
 // copies, so with hasOlder it needs --in-place, and the refusal advises command.
 func (d *Draft) planInPlace(host *plan.HostInfo, hasOlder bool, command string) {
 	if hasOlder && (d.Request.App.InPlace == nil || !*d.Request.App.InPlace) {
-		d.Refuse("the disk of %s has no room for the data beside its copies: free some; or type %s, which deletes the older copies there", host.Host, command)
+		d.Refuse("the disk of %s has no room for the data beside its copies: free some; or type %s, which deletes the older copies there",
+			host.Host, command)
 		return
 	}
 	d.source.InPlace = true
@@ -147,7 +162,7 @@ func (d *Draft) planInPlace(host *plan.HostInfo, hasOlder bool, command string) 
 // asks for that.
 func (d *Draft) checkRoomForMove(hosts []plan.HostInfo, size int64) {
 	host := &hosts[slices.IndexFunc(hosts, func(b plan.HostInfo) bool { return b.Host == d.Target.Host })]
-	if roomToStart(*host, size) > host.Room || d.Request.App.InPlace != nil && *d.Request.App.InPlace {
+	if roomToStart(*host, size) > host.Room || (d.Request.App.InPlace != nil && *d.Request.App.InPlace) {
 		d.planInPlace(host, host.Newest != nil, api.AppCommand("move", d.Record.Name, "--to", host.Host, flagInPlace))
 	}
 }
@@ -155,7 +170,8 @@ func (d *Draft) checkRoomForMove(hosts []plan.HostInfo, size int64) {
 // checkLeftBehind refuses to start the pods on another host if they use a hostPath or an unprotected claim that would
 // stay behind. With --without-host-paths it only warns.
 func (d *Draft) checkLeftBehind(ctx context.Context) error {
-	record, to := d.Record, d.Target
+	record := d.Record
+	to := d.Target
 	if to.Host == "" || to.Node == record.Primary.Node {
 		return nil
 	}
@@ -167,13 +183,16 @@ func (d *Draft) checkLeftBehind(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	switch uncopied := templates.HostPathWarning(); {
+	uncopied := templates.HostPathWarning()
+	switch {
 	case d.Request.App.WithoutHostPaths:
 		d.Warn(uncopied, tied)
 	case uncopied != "":
-		d.Refuse("%s: copy it from %s to %s if it is needed, and repeat the command with%s", uncopied, record.Primary.Host, to.Host, flagWithoutHostPaths)
+		d.Refuse("%s: copy it from %s to %s if it is needed, and repeat the command with%s",
+			uncopied, record.Primary.Host, to.Host, flagWithoutHostPaths)
 	case tied != "":
-		d.Refuse("%s, so it could not start on %s: protect that claim, too; or add%s, and the pod waits", tied, to.Host, flagWithoutHostPaths)
+		d.Refuse("%s, so it could not start on %s: protect that claim, too; or add%s, and the pod waits",
+			tied, to.Host, flagWithoutHostPaths)
 	}
 	d.Warn(templates.DeviceWarning())
 	return nil
@@ -184,7 +203,8 @@ func (d *Draft) CheckData(ctx context.Context) {
 	var facts steps.Facts
 	primary := d.Record.Primary
 	switch {
-	case !d.Hosts.Alive(primary.Host) || d.Hosts.Ask(ctx, primary.Host, steps.Look, steps.Args{Name: d.Record.Name, Disk: primary.Disk}, &facts) != nil:
+	case !d.Hosts.Alive(primary.Host) ||
+		d.Hosts.Ask(ctx, primary.Host, steps.Look, steps.Args{Name: d.Record.Name, Disk: primary.Disk}, &facts) != nil:
 	case facts.Unfit != "" && !facts.HasData:
 		d.Refuse("%s: %s", primary.Host, facts.Unfit)
 	case !facts.HasData:
@@ -209,7 +229,8 @@ func (d *Draft) warnOfClaimAges(copiedAt time.Time, points []plan.RestorePoint) 
 			}
 		}
 		if last.Location != nil {
-			d.Plan.Warnings = append(d.Plan.Warnings, "if the claim "+claim.Name+" has replaced a deleted one, --copy "+last.Name()+" is from before that")
+			d.Plan.Warnings = append(d.Plan.Warnings, "if the claim "+claim.Name+
+				" has replaced a deleted one, --copy "+last.Name()+" is from before that")
 		}
 	}
 	if len(newer) > 0 {

@@ -41,7 +41,8 @@ func (c *Controller) checkPods() {
 			continue
 		}
 		down := app.State == api.AppDown
-		if down && w.state.downChecks == 1 && w.state.copyErr == nil || !down && w.state.downChecks > 1 && w.state.copyErr != nil {
+		if (down && w.state.downChecks == 1 && w.state.copyErr == nil) ||
+			(!down && w.state.downChecks > 1 && w.state.copyErr != nil) {
 			w.state.recheck = true
 			wait.Wake(w.wake)
 		}
@@ -60,11 +61,23 @@ func dataFolder(name string, place plan.Place) string {
 
 // Describe returns the status of a workload as `relevo app` and `relevo volume` show it.
 func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
-	state, release := c.stateOf(record.Name), record.DisplayRelease()
-	app := api.App{Name: record.Name, AppInfo: release.Info, Own: release.Own, Board: record.Primary.Host, Folder: dataFolder(record.Name, record.Primary), CameBack: record.LastRecovery, Failed: record.Failed, Warnings: record.Warnings}
+	state := c.stateOf(record.Name)
+	release := record.DisplayRelease()
+	app := api.App{
+		Name:     record.Name,
+		AppInfo:  release.Info,
+		Own:      release.Own,
+		Board:    record.Primary.Host,
+		Folder:   dataFolder(record.Name, record.Primary),
+		CameBack: record.LastRecovery,
+		Failed:   record.Failed,
+		Warnings: record.Warnings,
+	}
 	app.URL, app.ByAddress = release.Address.URLs(c.VIP)
 	if HasCopy(c.Hosts, record) {
-		app.CopyBoard, app.Copied, app.CopyPause = record.Copy.Place.Host, copyCurrentAt(record, state), record.Copy.Pause.Seconds()
+		app.CopyBoard = record.Copy.Place.Host
+		app.Copied = copyCurrentAt(record, state)
+		app.CopyPause = record.Copy.Pause.Seconds()
 	}
 	loss, lost := suspectedDataLoss(record, state)
 	if lost {
@@ -77,32 +90,58 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 	}
 	c.describeAutoFailover(&app, record, state)
 	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
-	switch work := record.Work; {
+	work := record.Work
+	switch {
 	case work != nil && (!work.OnlyAwaitsPods() || c.Hosts.Alive(record.Primary.Host)):
-		app.State, app.Work = api.AppWorking, &api.AppWork{Verb: work.Verb, Step: work.Step(), Done: work.Done, Steps: len(work.Steps), Note: state.progress, Undoing: work.RollbackReason != ""}
+		app.State = api.AppWorking
+		app.Work = &api.AppWork{
+			Verb:    work.Verb,
+			Step:    work.Step(),
+			Done:    work.Done,
+			Steps:   len(work.Steps),
+			Note:    state.progress,
+			Undoing: work.RollbackReason != "",
+		}
 	case c.awaitsVerification(record.Name) && record.ShouldRun():
-		app.State, app.Work = api.AppWorking, &api.AppWork{Verb: api.VerbAppStart, Step: plan.Await, Steps: 1, Note: cmp.Or(state.progress, "comparing its record with those on the disks")}
+		app.State = api.AppWorking
+		app.Work = &api.AppWork{
+			Verb:  api.VerbAppStart,
+			Step:  plan.Await,
+			Steps: 1,
+			Note:  cmp.Or(state.progress, "comparing its record with those on the disks"),
+		}
 	case record.Removed || record.Vacant():
-		app.State, app.URL, app.ByAddress = api.AppRemoved, "", ""
+		app.State = api.AppRemoved
+		app.URL = ""
+		app.ByAddress = ""
 	case record.Stopped:
 		app.State = api.AppStopped
 	case c.aboutToMove(record, state) && !c.PrimaryIsOff(record):
-		app.State, app.Why = api.AppWaiting, record.Primary.Host+" does not answer; if it stays lost for "+plan.FormatDuration(c.failoverWait(record.AutoFailover))+", this moves to "+record.Copy.Place.Host+" by itself"
+		app.State = api.AppWaiting
+		app.Why = record.Primary.Host + " does not answer; if it stays lost for " +
+			plan.FormatDuration(c.failoverWait(record.AutoFailover)) + ", this moves to " + record.Copy.Place.Host + " by itself"
 	case !c.Hosts.Alive(record.Primary.Host):
 		problem := c.silentPrimaryProblem(record)
-		if app.State, app.Why = api.AppWaiting, problem.Why+": "+problem.Do; c.PrimaryIsOff(record) {
+		app.State = api.AppWaiting
+		app.Why = problem.Why + ": " + problem.Do
+		if c.PrimaryIsOff(record) {
 			app.State = api.AppDown
 		}
 	case record.PendingRelease != nil:
-		app.State, app.Why = api.AppDown, c.namesOf(record.Name).PendingAdvice
+		app.State = api.AppDown
+		app.Why = c.namesOf(record.Name).PendingAdvice
 	case unready >= 0:
 		why, _ := pods[unready].Trouble()
-		app.State, app.Why = api.AppDown, cmp.Or(why, "its pod is not ready: `kubectl -n "+c.namesOf(record.Name).Namespace+" describe pods` shows why")
+		app.State = api.AppDown
+		app.Why = cmp.Or(why, "its pod is not ready: `kubectl -n "+c.namesOf(record.Name).Namespace+" describe pods` shows why")
 	case !slices.ContainsFunc(pods, kube.Pod.Ready):
-		app.State, app.Why = api.AppDown, "it has no pod: `sudo relevo app start "+record.Name+"` starts one, or tells why not"
+		app.State = api.AppDown
+		app.Why = "it has no pod: `sudo relevo app start " + record.Name + "` starts one, or tells why not"
 	default:
 		app.State = api.AppRunning
-		if record.Failed != nil && (record.Failed.Switched || !plan.OperationOf(c.workloadOf(record.Name), record.Failed.Verb).ReportsWhileRunning) {
+		if record.Failed != nil &&
+			(record.Failed.Switched ||
+				!plan.OperationOf(c.workloadOf(record.Name), record.Failed.Verb).ReportsWhileRunning) {
 			app.Failed = nil // it has come up by itself since
 		}
 	}
@@ -117,15 +156,19 @@ func suspectedDataLoss(record *plan.Record, state workerState) (loss dataLossErr
 	case errors.As(state.copyErr, &loss):
 		return loss, true
 	case record.Shrunk != nil:
-		return dataEmptiedError(record, "was emptied, or has lost over nine tenths of its size", " --copy "+record.Shrunk.Before), true
+		return dataEmptiedError(record, "was emptied, or has lost over nine tenths of its size",
+			" --copy "+record.Shrunk.Before), true
 	}
 	return loss, false
 }
 
 // asideError describes set-aside data that may have lost writes, with the commands that restore it or give it up.
 func asideError(record *plan.Record, aside plan.Aside) dataLossError {
-	return dataLossError{aside.Host + " is back, and has put aside data that may be newer than the copy which replaced it",
-		RestoreCommand(record.Name, " --copy "+aside.Host+"/"+aside.Name) + " goes back to that, and " + api.AppCommand("copy", record.Name, flagAcceptLoss) + " keeps the present data"}
+	return dataLossError{
+		why: aside.Host + " is back, and has put aside data that may be newer than the copy which replaced it",
+		advice: RestoreCommand(record.Name, " --copy "+aside.Host+"/"+aside.Name) + " goes back to that, and " +
+			api.AppCommand("copy", record.Name, flagAcceptLoss) + " keeps the present data",
+	}
 }
 
 // Progress returns what the worker of a record is waiting for, or "".
@@ -137,8 +180,14 @@ func (c *Controller) MissingClaims(name string) []string { return c.stateOf(name
 // silentPrimaryProblem describes a workload whose primary does not answer. The advice depends on whether that host was
 // removed or is off, and on whether a copy is reachable.
 func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
-	problem := api.Problem{Severity: api.Warning, Code: api.CodeAppWaits, Values: api.Values{Node: record.Primary.Host, Name: record.Name},
-		What: api.AppSubject(record.Name) + " waits for " + record.Primary.Host, Why: record.Primary.Host + " does not answer", Do: "switch " + record.Primary.Host + " on"}
+	problem := api.Problem{
+		Severity: api.Warning,
+		Code:     api.CodeAppWaits,
+		Values:   api.Values{Node: record.Primary.Host, Name: record.Name},
+		What:     api.AppSubject(record.Name) + " waits for " + record.Primary.Host,
+		Why:      record.Primary.Host + " does not answer",
+		Do:       "switch " + record.Primary.Host + " on",
+	}
 	gone := c.Hosts.WasRemoved(record.Primary.Host)
 	if gone {
 		problem.Why = record.Primary.Host + " is not a member any more, so the application is neither copied nor managed"
@@ -148,8 +197,10 @@ func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
 	}
 	switch {
 	case gone && (record.Copy == nil || !c.Hosts.Alive(record.Copy.Place.Host)):
-		problem.Code, problem.Why = api.CodeAppWaitsBackup, record.Primary.Host+" is no member any more, and no host that answers has a copy"
-		problem.Do = "type `sudo relevo lost " + record.Primary.Host + "` if it is off; " + RestoreCommand(record.Name, " --from FILE") + " then brings the data of a backup back"
+		problem.Code = api.CodeAppWaitsBackup
+		problem.Why = record.Primary.Host + " is no member any more, and no host that answers has a copy"
+		problem.Do = "type `sudo relevo lost " + record.Primary.Host + "` if it is off; " +
+			RestoreCommand(record.Name, " --from FILE") + " then brings the data of a backup back"
 	case record.Copy == nil:
 		problem.Why += ", and no other host has a copy of its present data"
 		if c.PrimaryIsOff(record) {
@@ -159,17 +210,21 @@ func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
 		problem.Why += ", nor does " + record.Copy.Place.Host + ", which has its copy"
 	case c.PrimaryIsOff(record):
 		problem.Code = api.CodeAppWaitsRestore
-		problem.Why, problem.Do = record.Primary.Host+" is off, and it has not come back on "+record.Copy.Place.Host, RestoreCommand(record.Name, "")+" tries again, and tells why not"
+		problem.Why = record.Primary.Host + " is off, and it has not come back on " + record.Copy.Place.Host
+		problem.Do = RestoreCommand(record.Name, "") + " tries again, and tells why not"
 		if flags := c.stateOf(record.Name).restoreFlags; flags != "" && record.Failed != nil {
-			problem.Why, problem.Do = problem.Why+": "+record.Failed.Why, RestoreCommand(record.Name, flags)+" accepts that"
+			problem.Why = problem.Why + ": " + record.Failed.Why
+			problem.Do = RestoreCommand(record.Name, flags) + " accepts that"
 		}
 	default:
-		problem.Code, problem.Values.Other = api.CodeAppWaitsLost, record.Copy.Place.Host
+		problem.Code = api.CodeAppWaitsLost
+		problem.Values.Other = record.Copy.Place.Host
 		age := "less than a minute" // a text that changed each second would be news each second
 		if d := c.Hosts.Now().Sub(copyCurrentAt(record, c.stateOf(record.Name))); d >= time.Minute {
 			age = d.Round(time.Minute).String()
 		}
-		problem.Do += "; or pull its plug and type `sudo relevo lost " + record.Primary.Host + "`, which starts it on " + record.Copy.Place.Host + " from its copy, made " + age + " ago"
+		problem.Do += "; or pull its plug and type `sudo relevo lost " + record.Primary.Host +
+			"`, which starts it on " + record.Copy.Place.Host + " from its copy, made " + age + " ago"
 		if state := c.stateOf(record.Name); record.NeedsLease() && state.guard.decision.Waits() {
 			problem.Why += "; it has not moved by itself: " + state.guard.decision.Err.Error()
 		}
@@ -180,7 +235,8 @@ func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
 // workerStates returns the controller and a snapshot of each worker's state, sorted by name. Both are nil unless this
 // host is the master.
 func (s *Service) workerStates() (controller *Controller, all []workerState) {
-	if controller = s.controller.Load(); controller == nil {
+	controller = s.controller.Load()
+	if controller == nil {
 		return nil, nil
 	}
 	controller.mu.Lock()
@@ -208,37 +264,66 @@ func (s *Service) Problems() (out []api.Problem) {
 		exposed, isExposed := controller.noFailoverProblem(record, state)
 		switch {
 		case controller.aboutToMove(record, state):
-		case record.Name == "" || record.Work != nil && (!record.ShouldRun() || controller.Hosts.Alive(record.Primary.Host) || controller.PrimaryIsOff(record)):
+		case record.Name == "" ||
+			(record.Work != nil &&
+				(!record.ShouldRun() || controller.Hosts.Alive(record.Primary.Host) || controller.PrimaryIsOff(record))):
 		case record.ShouldRun() && !controller.Hosts.Alive(record.Primary.Host):
 			out = append(out, controller.silentPrimaryProblem(record))
 		case lost:
-			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppData, Values: api.Values{Name: record.Name, Node: record.Primary.Host},
-				What: api.AppSubject(record.Name) + " may have lost its data", Why: loss.why, Do: loss.advice})
+			out = append(out, api.Problem{
+				Severity: api.Warning,
+				Code:     api.CodeAppData,
+				Values:   api.Values{Name: record.Name, Node: record.Primary.Host},
+				What:     api.AppSubject(record.Name) + " may have lost its data",
+				Why:      loss.why,
+				Do:       loss.advice,
+			})
 		case record.ShouldRun() && state.downChecks > 1:
-			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppDown, Values: api.Values{Name: record.Name}, What: api.AppSubject(record.Name) + " does not run", Why: state.downReason,
-				Do: api.AppCommand("", record.Name) + " tells more"})
-		case record.WantsCopies() && state.copyErr != nil && (!HasCopy(controller.Hosts, record) || s.Hosts.Now().Sub(copyCurrentAt(record, state)) > 2*record.CopyInterval):
+			out = append(out, api.Problem{
+				Severity: api.Warning,
+				Code:     api.CodeAppDown,
+				Values:   api.Values{Name: record.Name},
+				What:     api.AppSubject(record.Name) + " does not run",
+				Why:      state.downReason,
+				Do:       api.AppCommand("", record.Name) + " tells more",
+			})
+		case record.WantsCopies() &&
+			state.copyErr != nil &&
+			(!HasCopy(controller.Hosts, record) || s.Hosts.Now().Sub(copyCurrentAt(record, state)) > 2*record.CopyInterval):
 			what := api.AppSubject(record.Name) + " has no copy of its data"
 			if HasCopy(controller.Hosts, record) {
 				what = fmt.Sprintf("the copy of %s is %v old", api.AppSubject(record.Name), s.Hosts.Now().Sub(copyCurrentAt(record, state)).Round(time.Minute))
 			}
 			do := "fix that, and type " + api.AppCommand("copy", record.Name)
-			if second := record.CopyTarget.Host; second != "" && !controller.Hosts.Alive(second) && !controller.Hosts.WasRemoved(second) {
+			second := record.CopyTarget.Host
+			if second != "" && !controller.Hosts.Alive(second) && !controller.Hosts.WasRemoved(second) {
 				do = "switch " + second + " on; or choose another host with " + api.AppCommand("copy", record.Name, "--copy-on HOST")
 			}
 			values := api.Values{Name: record.Name}
 			if record.NeedsLease() && !controller.Hosts.Alive(record.CopyTarget.Host) { // It then shares the message about that host.
 				values.Node = record.CopyTarget.Host
 			}
-			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppCopy, Values: values,
-				What: what, Why: state.copyErr.Error(), Do: do})
+			out = append(out, api.Problem{
+				Severity: api.Warning,
+				Code:     api.CodeAppCopy,
+				Values:   values,
+				What:     what,
+				Why:      state.copyErr.Error(),
+				Do:       do,
+			})
 		case isExposed:
 			out = append(out, exposed)
 		case len(asides) > 0 && !record.Removed && !record.Vacant():
 			aside := asides[len(asides)-1]
 			loss := asideError(record, aside)
-			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeAppData, Values: api.Values{Name: record.Name, Node: aside.Host},
-				What: api.AppSubject(record.Name) + " runs without its last writes on " + aside.Host, Why: loss.why, Do: loss.advice})
+			out = append(out, api.Problem{
+				Severity: api.Warning,
+				Code:     api.CodeAppData,
+				Values:   api.Values{Name: record.Name, Node: aside.Host},
+				What:     api.AppSubject(record.Name) + " runs without its last writes on " + aside.Host,
+				Why:      loss.why,
+				Do:       loss.advice,
+			})
 		}
 	}
 	records := controller.knownRecords()

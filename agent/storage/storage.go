@@ -57,7 +57,15 @@ type Service struct {
 
 // New returns the Service of an agent, for some kinds of workloads.
 func New(directory *cluster.Directory, auditor *audit.Auditor, runner *jobs.Runner, m *mastership.Supervisor, p *pods.Mover, kinds ...Kind) *Service {
-	return &Service{Hosts: clusterHosts{directory, runner, m, p}, Log: directory.Log, Kinds: kinds, cluster: directory, audit: auditor, jobs: runner, phase: directory.WatchPhase()}
+	return &Service{
+		Hosts:   clusterHosts{Directory: directory, Runner: runner, mastership: m, mover: p},
+		Log:     directory.Log,
+		Kinds:   kinds,
+		cluster: directory,
+		audit:   auditor,
+		jobs:    runner,
+		phase:   directory.WatchPhase(),
+	}
 }
 
 // Run runs a controller whenever this host is the master, until ctx ends.
@@ -113,9 +121,15 @@ type Request struct {
 // what the workload adds on this host, such as an application's manifests.
 func (s *Service) Forward(ctx context.Context, order api.Order, reply api.Done, source json.RawMessage) (api.Done, error) {
 	who, _ := api.WhoOf(ctx)
-	order.To, order.App = strings.ToLower(order.To), cmp.Or(order.App, &api.AppSpec{})
-	result, err := AskMaster(ctx, s.cluster, PathOrder, Request{Order: order, Admin: who.Role == api.Admin, Source: source}, s.handleOrder)
-	if reply.App = &result; err == nil && !order.DryRun {
+	order.To = strings.ToLower(order.To)
+	order.App = cmp.Or(order.App, &api.AppSpec{})
+	result, err := AskMaster(ctx, s.cluster, PathOrder, Request{
+		Order:  order,
+		Admin:  who.Role == api.Admin,
+		Source: source,
+	}, s.handleOrder)
+	reply.App = &result
+	if err == nil && !order.DryRun {
 		reply.Text = "it has begun: `relevo app` shows how far it is"
 	}
 	return reply, err

@@ -66,7 +66,8 @@ func (c *Controller) load(ctx context.Context, name string) (stored *Stored, err
 	stored = &Stored{Record: plan.Record{Name: name, CopyInterval: defaultCopyInterval}}
 	if configMap.Metadata.ResourceVersion != "" {
 		if stored, err = c.decodeRecord(configMap); err != nil {
-			return nil, fmt.Errorf("the ConfigMap %s in %s is not as relevo wrote it: %w; %s", configMap.Metadata.Name, configMap.Metadata.Namespace, err, c.namesOf(name).RepairAdvice)
+			return nil, fmt.Errorf("the ConfigMap %s in %s is not as relevo wrote it: %w; %s",
+				configMap.Metadata.Name, configMap.Metadata.Namespace, err, c.namesOf(name).RepairAdvice)
 		}
 	}
 	if stored.stamp.Cluster == "" {
@@ -91,9 +92,18 @@ func (c *Controller) save(ctx context.Context, stored *Stored) error {
 	}
 	var written ConfigMap
 	names := c.namesOf(stored.Name)
-	recordPath, labels := names.Record, names.RecordLabels
-	o := object{"apiVersion": "v1", "kind": "ConfigMap", "data": map[string]string{recordKey: string(text), stampKey: string(stamp)},
-		"metadata": map[string]any{"name": path.Base(recordPath), "labels": labels, "resourceVersion": stored.ResourceVersion}}
+	recordPath := names.Record
+	labels := names.RecordLabels
+	o := object{
+		"apiVersion": "v1",
+		"kind":       "ConfigMap",
+		"data":       map[string]string{recordKey: string(text), stampKey: string(stamp)},
+		"metadata": map[string]any{
+			"name":            path.Base(recordPath),
+			"labels":          labels,
+			"resourceVersion": stored.ResourceVersion,
+		},
+	}
 	if stored.IsNew() {
 		err = c.Kube.Create(ctx, path.Dir(recordPath), o, &written)
 	} else {

@@ -42,7 +42,16 @@ type Task struct {
 
 // NewTask returns a task for a record, with a worker state of its own.
 func (c *Controller) NewTask(stored *Stored) *Task {
-	return &Task{Record: &stored.Record, Kube: c.Kube, Hosts: c.Hosts, VIP: c.VIP, controller: c, stored: stored, worker: &worker{name: stored.Name}, workload: c.workloadOf(stored.Name)}
+	return &Task{
+		Record:     &stored.Record,
+		Kube:       c.Kube,
+		Hosts:      c.Hosts,
+		VIP:        c.VIP,
+		controller: c,
+		stored:     stored,
+		worker:     &worker{name: stored.Name},
+		workload:   c.workloadOf(stored.Name),
+	}
 }
 
 // WithRecord returns a task of the same worker for a shallow copy of another version of the record.
@@ -127,7 +136,8 @@ func (t *Task) Retry(ctx context.Context, limit time.Duration, attempt func(cont
 
 // Warn adds a warning to the record, which keeps the last four different ones.
 func (t *Task) Warn(text string) {
-	if text = sanitize.Line(text, 500); !slices.Contains(t.Record.Warnings, text) {
+	text = sanitize.Line(text, 500)
+	if !slices.Contains(t.Record.Warnings, text) {
 		t.Record.Warnings = append(t.Record.Warnings[max(0, len(t.Record.Warnings)-3):], text)
 	}
 }
@@ -135,8 +145,14 @@ func (t *Task) Warn(text string) {
 // RunOnHost runs a step of package steps as root on a host, and decodes its result. It adds the step's warnings to the
 // record, and retries while an earlier step is still busy there.
 func (t *Task) RunOnHost(ctx context.Context, place plan.Place, name string, args steps.Args, result any) error {
-	args.Name, args.Disk, args.Revision = t.Record.Name, place.Disk, t.stored.stamp.Revision
-	o := step.Order{Name: name, By: api.AppSubject(t.Record.Name) + "@" + t.Hosts.Self(), Question: slices.Contains([]string{steps.Look, steps.Give, steps.Take, steps.Keep}, name)}
+	args.Name = t.Record.Name
+	args.Disk = place.Disk
+	args.Revision = t.stored.stamp.Revision
+	o := step.Order{
+		Name:     name,
+		By:       api.AppSubject(t.Record.Name) + "@" + t.Hosts.Self(),
+		Question: slices.Contains([]string{steps.Look, steps.Give, steps.Take, steps.Keep}, name),
+	}
 	for begin := time.Now(); ; {
 		warnings, err := t.Hosts.Do(ctx, place.Host, o, args, result)
 		for _, text := range warnings {

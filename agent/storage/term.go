@@ -81,7 +81,16 @@ func (s *Service) runWhileMaster(ctx context.Context) {
 
 // NewController returns a Controller with one workload of each kind. It starts no goroutine.
 func NewController(ctx context.Context, hosts Hosts, client Kubernetes, vip string, kinds ...Kind) *Controller {
-	controller := &Controller{Hosts: hosts, Kube: client, VIP: vip, ctx: ctx, copySlots: make(chan struct{}, 2), recordLoaded: make(chan struct{}, 1), workers: map[string]*worker{}, cooldownUntil: map[string]time.Time{}}
+	controller := &Controller{
+		Hosts:         hosts,
+		Kube:          client,
+		VIP:           vip,
+		ctx:           ctx,
+		copySlots:     make(chan struct{}, 2),
+		recordLoaded:  make(chan struct{}, 1),
+		workers:       map[string]*worker{},
+		cooldownUntil: map[string]time.Time{},
+	}
 	for _, kind := range kinds {
 		controller.workloads = append(controller.workloads, kind(controller.Env()))
 	}
@@ -147,7 +156,8 @@ func (c *Controller) watchHosts() {
 		records := c.knownRecords()
 		var tick <-chan time.Time
 		if len(records) > 0 {
-			if c.checkNodes(records, lostSince); time.Since(looked) > podsEvery {
+			c.checkNodes(records, lostSince)
+			if time.Since(looked) > podsEvery {
 				looked = time.Now()
 				c.checkPods()
 			}
@@ -157,7 +167,8 @@ func (c *Controller) watchHosts() {
 				paused = !was
 				c.wakeGuards()
 			}
-			before, tick = now, time.After(watchEvery)
+			before = now
+			tick = time.After(watchEvery)
 		}
 		select {
 		case <-c.ctx.Done():
@@ -223,8 +234,14 @@ func (c *Controller) checkNodes(records []plan.Record, lostSince map[string]time
 	lost := map[string]bool{}
 	for _, record := range records {
 		member, _ := c.Hosts.Member(record.Primary.Host)
-		unheard := slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Name == record.Primary.Node && n.Unheard && !n.Off })
-		if member.Status == gossip.Failed && unheard && record.ShouldRun() && record.Copy != nil && c.Hosts.Alive(record.Copy.Place.Host) {
+		unheard := slices.ContainsFunc(nodes, func(n kube.Node) bool {
+			return n.Name == record.Primary.Node && n.Unheard && !n.Off
+		})
+		if member.Status == gossip.Failed &&
+			unheard &&
+			record.ShouldRun() &&
+			record.Copy != nil &&
+			c.Hosts.Alive(record.Copy.Place.Host) {
 			lost[member.Node] = true
 		}
 	}
@@ -260,7 +277,10 @@ func (c *Controller) notifyWorkers(before, now plan.HostStates) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, w := range c.workers {
-		if wait.Wake(w.wake); slices.ContainsFunc(w.state.record.PlacesInUse(), func(p plan.Place) bool { return now.Off[p.Host] && !before.Off[p.Host] }) {
+		wait.Wake(w.wake)
+		if slices.ContainsFunc(w.state.record.PlacesInUse(), func(p plan.Place) bool {
+			return now.Off[p.Host] && !before.Off[p.Host]
+		}) {
 			w.state.interrupt()
 		}
 	}

@@ -56,7 +56,10 @@ func decodeSavedRecord(name string, state steps.State) *SavedRecord {
 		return nil
 	}
 	var saved SavedRecord
-	if json.NewDecoder(io.LimitReader(packed, maxUnpacked)).Decode(&saved) != nil || saved.Record.Name != name || !saved.Record.Valid() || saved.Stamp.Revision != state.Revision {
+	if json.NewDecoder(io.LimitReader(packed, maxUnpacked)).Decode(&saved) != nil ||
+		saved.Record.Name != name ||
+		!saved.Record.Valid() ||
+		saved.Stamp.Revision != state.Revision {
 		return nil
 	}
 	return &saved
@@ -71,7 +74,9 @@ type hostRecord struct {
 // recordKeepers returns the reachable hosts that save a record: the voters, and those with a directory of the
 // workload.
 func (c *Controller) recordKeepers(record *plan.Record) []string {
-	return slices.DeleteFunc(Reachable(c.Hosts), func(host string) bool { return !record.HasPlace(host) && !c.Hosts.IsVoter(host) })
+	return slices.DeleteFunc(Reachable(c.Hosts), func(host string) bool {
+		return !record.HasPlace(host) && !c.Hosts.IsVoter(host)
+	})
 }
 
 // newestState returns the saved state with the highest revision. If none is later than after, it returns an empty
@@ -107,7 +112,7 @@ func (c *Controller) loadHostRecords(ctx context.Context, name string, hosts []s
 func (t *Task) adoptNewestRecord(ctx context.Context) (replaced bool, err error) {
 	known := t.worker.hostRecords
 	maps.DeleteFunc(known, func(host string, saved hostRecord) bool {
-		return !t.Hosts.Alive(host) || !saved.failedAt.IsZero() && time.Since(saved.failedAt) > RetryAfter
+		return !t.Hosts.Alive(host) || (!saved.failedAt.IsZero() && time.Since(saved.failedAt) > RetryAfter)
 	})
 	latest := steps.State{Revision: t.stored.stamp.Revision}
 	var newer *SavedRecord
@@ -118,7 +123,8 @@ func (t *Task) adoptNewestRecord(ctx context.Context) (replaced bool, err error)
 			break
 		}
 		latest = next
-		if newer = decodeSavedRecord(t.Record.Name, latest); newer == nil {
+		newer = decodeSavedRecord(t.Record.Name, latest)
+		if newer == nil {
 			break
 		}
 	}
@@ -144,9 +150,12 @@ func (t *Task) adoptNewestRecord(ctx context.Context) (replaced bool, err error)
 func (t *Task) adopt(ctx context.Context, saved *SavedRecord) error {
 	record := &saved.Record
 	if !record.ProtectionEnded() {
-		t.controller.log.Warn("the disks have a newer record of an application than Kubernetes", "application", t.Record.Name, "runs_on", record.Primary.Host)
+		t.controller.log.Warn("the disks have a newer record of an application than Kubernetes",
+			"application", t.Record.Name, "runs_on", record.Primary.Host)
 	}
-	agrees := !t.stored.IsNew() && saved.Stamp.Epoch == t.stored.stamp.Epoch && saved.Stamp.Lineage == t.stored.stamp.Lineage &&
+	agrees := !t.stored.IsNew() &&
+		saved.Stamp.Epoch == t.stored.stamp.Epoch &&
+		saved.Stamp.Lineage == t.stored.stamp.Lineage &&
 		record.Stopped == t.Record.Stopped && record.Removed == t.Record.Removed && !record.HasDisruptiveWork() && !t.Record.HasDisruptiveWork()
 	if !agrees || record.ProtectionEnded() {
 		if err := t.workload.Rebuild(ctx, t, saved); err != nil {
@@ -159,7 +168,8 @@ func (t *Task) adopt(ctx context.Context, saved *SavedRecord) error {
 			t.worker.hostRecords[record.Primary.Host] = on
 		}
 	}
-	t.stored.Record, t.stored.stamp = *record, saved.Stamp
+	t.stored.Record = *record
+	t.stored.stamp = saved.Stamp
 	t.worker.nextCopyAt = time.Now()
 	return t.save(ctx)
 }
@@ -189,7 +199,12 @@ func (t *Task) saveOnHosts(ctx context.Context) error {
 	revision := t.stored.stamp.Revision
 	hosts := slices.DeleteFunc(t.controller.recordKeepers(t.Record), func(host string) bool {
 		saved := t.worker.hostRecords[host]
-		return saved.Revision == revision || !saved.failedAt.IsZero() || t.Record.HasDisruptiveWork() && saved.Revision.Epoch == revision.Epoch && !t.Record.HasPlace(host) && t.hasCurrentLeaseTerms(saved)
+		return saved.Revision == revision ||
+			!saved.failedAt.IsZero() ||
+			(t.Record.HasDisruptiveWork() &&
+				saved.Revision.Epoch == revision.Epoch &&
+				!t.Record.HasPlace(host) &&
+				t.hasCurrentLeaseTerms(saved))
 	})
 	if len(hosts) == 0 {
 		return nil
@@ -220,7 +235,11 @@ func (t *Task) Tombstone(ctx context.Context) {
 
 // storeState writes a state to the disks of some hosts, and notes for each whether that has succeeded.
 func (t *Task) storeState(ctx context.Context, hosts []string, state steps.State) {
-	stored := askAll(ctx, t.Hosts, hosts, steps.Store, steps.Args{Name: t.Record.Name, Revision: state.Revision, State: &state})
+	stored := askAll(ctx, t.Hosts, hosts, steps.Store, steps.Args{
+		Name:     t.Record.Name,
+		Revision: state.Revision,
+		State:    &state,
+	})
 	for _, host := range hosts {
 		if _, ok := stored[host]; ok {
 			t.worker.hostRecords[host] = hostRecord{State: state}

@@ -70,7 +70,14 @@ func (c *Controller) Enqueue(name string) {
 	if c.ctx.Err() != nil || c.workloadOf(name) == nil {
 		return
 	}
-	a := &worker{name: name, wake: make(chan struct{}, 1), wakeGuard: make(chan struct{}, 1), failoverRequests: make(chan guardReport, 1), state: workerState{interrupt: func() {}}, hostRecords: map[string]hostRecord{}}
+	a := &worker{
+		name:             name,
+		wake:             make(chan struct{}, 1),
+		wakeGuard:        make(chan struct{}, 1),
+		failoverRequests: make(chan guardReport, 1),
+		state:            workerState{interrupt: func() {}},
+		hostRecords:      map[string]hostRecord{},
+	}
 	a.nextCopyAt = time.Now().Add(time.Minute) // A new master has other things to do first.
 	c.workers[name] = a
 	c.wg.Go(func() { c.runWorker(a) })
@@ -115,7 +122,10 @@ func (c *Controller) runWorker(w *worker) {
 	backoff := wait.Backoff{First: time.Second / 2, Longest: 30 * time.Second}
 	for c.ctx.Err() == nil {
 		ctx, cancel := context.WithCancel(c.ctx)
-		c.updateState(w, func(m *workerState) { m.interrupt, m.progress = cancel, "" })
+		c.updateState(w, func(m *workerState) {
+			m.interrupt = cancel
+			m.progress = ""
+		})
 		pause, err := c.reconcile(ctx, w)
 		c.mu.Lock()
 		interrupted := ctx.Err() != nil
@@ -158,7 +168,9 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 	}
 	// One that was installed before a restore of the cluster continues, even if the backup is older than it.
 	// The volumes of a namespace outlive its record in any case.
-	if stored.IsNew() && !c.namesOf(w.name).Persistent && (!slices.Contains(c.heldNames, w.name) || c.stateOf(w.name).verified) {
+	if stored.IsNew() &&
+		!c.namesOf(w.name).Persistent &&
+		(!slices.Contains(c.heldNames, w.name) || c.stateOf(w.name).verified) {
 		return 0, ErrGone
 	}
 	task := c.NewTask(stored)
@@ -166,7 +178,11 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 	if replaced, err := task.adoptNewestRecord(ctx); replaced || err != nil {
 		return 0, err
 	}
-	c.updateState(w, func(m *workerState) { m.record, m.revision, m.verified = stored.Clone(), stored.stamp.Revision, true })
+	c.updateState(w, func(m *workerState) {
+		m.record = stored.Clone()
+		m.revision = stored.stamp.Revision
+		m.verified = true
+	})
 	wait.Wake(c.recordLoaded)
 	if err := task.ReleaseData(ctx); err != nil {
 		return 0, err
@@ -183,12 +199,15 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 	case stored.HandleHostsOff(task.workload, hosts, jobs.NewID()):
 		c.log.Warn("a host of an application is off", "application", w.name, "runs_on", stored.Primary.Host)
 		return 0, c.save(ctx, stored)
-	case task.beginFailover(), hosts.Alive[stored.Primary.Host] && hosts.Alive[stored.CopyTarget.Host] && stored.BeginPrefetch(jobs.NewID()):
+	case task.beginFailover(), hosts.Alive[stored.Primary.Host] &&
+		hosts.Alive[stored.CopyTarget.Host] &&
+		stored.BeginPrefetch(jobs.NewID()):
 		return 0, c.save(ctx, stored)
 	case stored.Work != nil:
 		return 0, task.advanceWork(ctx)
 	}
-	task.Finished, w.finished = w.finished, false
+	task.Finished = w.finished
+	w.finished = false
 	if changed, err := task.workload.Maintain(ctx, task); err != nil {
 		return 0, err
 	} else if changed {
@@ -200,9 +219,13 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 // advanceWork runs the current step of the record's work, and saves the outcome: the next step, or a rollback. If an
 // operator has cancelled the work, it begins the rollback instead.
 func (t *Task) advanceWork(ctx context.Context) error {
-	w, work := t.worker, t.Record.Work
+	w := t.worker
+	work := t.Record.Work
 	var stopBy string
-	t.controller.updateState(w, func(m *workerState) { stopBy, m.cancelledBy = m.cancelledBy, "" })
+	t.controller.updateState(w, func(m *workerState) {
+		stopBy = m.cancelledBy
+		m.cancelledBy = ""
+	})
 	if stopBy != "" && work.RollbackReason == "" {
 		t.Record.Cancel(t.workload, stopBy+" has stopped it")
 		return t.save(ctx)
@@ -223,7 +246,8 @@ func (t *Task) advanceWork(ctx context.Context) error {
 		t.Record.Advance(t.workload, t.Hosts.Now().UTC())
 		w.finished = t.Record.Work == nil
 		if t.Record.Work == nil && !t.Record.ShouldRun() && plan.OperationOf(t.workload, work.Verb).CopiesAfterwards {
-			w.nextCopyAt, w.needsFinalCopy = time.Now(), t.Record.PendingRelease == nil
+			w.nextCopyAt = time.Now()
+			w.needsFinalCopy = t.Record.PendingRelease == nil
 		}
 	}
 	return t.save(ctx)

@@ -71,7 +71,13 @@ type Holder struct {
 
 // NewHolder returns a Holder without leases.
 func NewHolder(config HolderConfig) *Holder {
-	return &Holder{config: config, renewNow: make(chan struct{}, 1), changed: make(chan struct{}, 1), leases: map[string]*heldLease{}, roundDone: make(chan struct{})}
+	return &Holder{
+		config:    config,
+		renewNow:  make(chan struct{}, 1),
+		changed:   make(chan struct{}, 1),
+		leases:    map[string]*heldLease{},
+		roundDone: make(chan struct{}),
+	}
 }
 
 // Run renews the leases, and freezes and thaws their pods, until ctx ends.
@@ -94,7 +100,8 @@ func (h *Holder) Resume() {
 	}
 	for name, held := range noted {
 		if held != nil && h.leases[name] == nil {
-			h.leases[name], h.voters = held, held.Pods.Voters
+			h.leases[name] = held
+			h.voters = held.Pods.Voters
 		}
 	}
 	if errors.Is(err, fs.ErrNotExist) && len(h.leases) == 0 {
@@ -116,7 +123,9 @@ func (h *Holder) SetPods(ctx context.Context, fenced storage.FencedPods) error {
 	defer h.mu.Unlock()
 	held := h.leases[fenced.Name]
 	switch {
-	case held != nil && held.Pods.Revision.After(fenced.Revision), held != nil && held.Moved && !fenced.Revision.After(held.Pods.Revision):
+	case held != nil && held.Pods.Revision.After(fenced.Revision), held != nil &&
+		held.Moved &&
+		!fenced.Revision.After(held.Pods.Revision):
 		return errors.New("it has a newer record than the master")
 	case held == nil && len(h.leases) >= maxLeases:
 		return fmt.Errorf("it has %d leases already", maxLeases)
@@ -124,7 +133,11 @@ func (h *Holder) SetPods(ctx context.Context, fenced storage.FencedPods) error {
 		held = &heldLease{VolumeHolder: lease.VolumeHolder{Deadline: lease.Forever}}
 		h.leases[fenced.Name] = held
 	}
-	held.Pods, held.Moved, held.disabled, held.fenceErr, h.voters = fenced, false, false, fenceErr, fenced.Voters
+	held.Pods = fenced
+	held.Moved = false
+	held.disabled = false
+	held.fenceErr = fenceErr
+	h.voters = fenced.Voters
 	for rounds := 0; h.checkFenced(held) != nil && rounds < 3; rounds++ { // One may be under way, and the next may only begin the lease.
 		wait.Wake(h.renewNow)
 		if !h.awaitRound(ctx) {
@@ -167,7 +180,9 @@ func (h *Holder) checkFenced(held *heldLease) error {
 		return h.checkMayExpire(held)
 	case h.kernelErr != nil:
 		return fmt.Errorf("its kernel cannot silence pods: %w", h.kernelErr)
-	case held.Deadline == lease.Forever || held.Deadline <= h.config.Clock() || !slices.Equal(held.grantedPods, held.Pods.Checksums()):
+	case held.Deadline == lease.Forever ||
+		held.Deadline <= h.config.Clock() ||
+		!slices.Equal(held.grantedPods, held.Pods.Checksums()):
 		return errors.New("no majority of the voters has granted its lease")
 	}
 	return nil
@@ -203,15 +218,23 @@ func (h *Holder) beginRound() (round lease.VolumeRound, idle bool) {
 	for name, held := range h.leases {
 		if !held.Moved {
 			endless := held.Begin(h.config.Clock(), h.config.Timings, h.checkMayExpire(held) == nil)
-			round.Renewals = append(round.Renewals, lease.VolumeRenewal{Name: name, Endless: endless, Pods: held.Pods.Checksums()})
+			round.Renewals = append(round.Renewals, lease.VolumeRenewal{
+				Name:    name,
+				Endless: endless,
+				Pods:    held.Pods.Checksums(),
+			})
 		}
 	}
-	if h.kernelErr = h.enforce(h.config.Timings.TTL / 2); h.kernelErr != nil { // A fence that cannot be renewed would silence pods that have their lease.
+	h.kernelErr = h.enforce(h.config.Timings.TTL / 2)
+	if h.kernelErr != nil { // A fence that cannot be renewed would silence pods that have their lease.
 		for i := range round.Renewals {
 			round.Renewals[i].Endless = true
 		}
 	}
-	round.Boot, round.SentAt, round.TTL, round.Voters = h.config.BootID, h.config.Clock(), h.config.Timings.TTL, h.voters
+	round.Boot = h.config.BootID
+	round.SentAt = h.config.Clock()
+	round.TTL = h.config.Timings.TTL
+	round.Voters = h.voters
 	return round, false
 }
 
@@ -289,12 +312,16 @@ func (h *Holder) applyNewerRecord(held *heldLease, replies []RenewReply) {
 			newest = a
 		}
 	}
-	if held.revoked = false; newest.Revision == held.Pods.Revision {
+	held.revoked = false
+	if newest.Revision == held.Pods.Revision {
 		return
 	}
-	held.revoked, held.disabled = !newest.Terms.Allows(h.config.Node), !newest.Terms.Leased
+	held.revoked = !newest.Terms.Allows(h.config.Node)
+	held.disabled = !newest.Terms.Leased
 	if host := newest.Terms.Host; host != "" && host != h.config.Node {
-		held.Moved, held.Pods.Revision, held.Deadline = true, newest.Revision, min(held.Deadline, h.config.Clock())
+		held.Moved = true
+		held.Pods.Revision = newest.Revision
+		held.Deadline = min(held.Deadline, h.config.Clock())
 	}
 }
 
@@ -316,15 +343,18 @@ func (h *Holder) enforce(margin time.Duration) error {
 	deadlines := map[netip.Addr]lease.Time{}
 	for _, held := range h.leases {
 		for _, address := range held.Pods.Addresses() {
-			if earlier, shared := deadlines[address]; held.Deadline != lease.Forever && (!shared || held.Deadline < earlier) {
+			earlier, shared := deadlines[address]
+			if held.Deadline != lease.Forever && (!shared || held.Deadline < earlier) {
 				deadlines[address] = held.Deadline
 			}
 		}
 	}
 	noteErr := h.saveLeases()
 	soon := h.config.Clock() + margin
-	suffices := func(has, wanted lease.Time) bool { return has == wanted || soon < has && has < wanted }
-	if h.inKernel != nil && maps.EqualFunc(h.inKernel, deadlines, suffices) && (len(deadlines) == 0 || h.config.Kernel.Intact()) {
+	suffices := func(has, wanted lease.Time) bool { return has == wanted || (soon < has && has < wanted) }
+	if h.inKernel != nil &&
+		maps.EqualFunc(h.inKernel, deadlines, suffices) &&
+		(len(deadlines) == 0 || h.config.Kernel.Intact()) {
 		return noteErr
 	}
 	h.inKernel = nil
@@ -378,7 +408,8 @@ func (h *Holder) abandon() {
 // untilNextExpiry returns the time until the next lease expires, or 0 if none will. The caller holds h.mu.
 func (h *Holder) untilNextExpiry() (left time.Duration) {
 	for _, held := range h.leases {
-		if rest := held.Deadline - h.config.Clock(); held.Deadline != lease.Forever && rest > 0 && (left == 0 || rest < left) {
+		rest := held.Deadline - h.config.Clock()
+		if held.Deadline != lease.Forever && rest > 0 && (left == 0 || rest < left) {
 			left = rest
 		}
 	}

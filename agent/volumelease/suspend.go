@@ -48,15 +48,18 @@ func (h *Holder) freezeOrThaw(ctx context.Context, name string, repeatAt map[str
 	}
 	// A host that hears the voters is thawed, and stays silent: a kubelet cannot end a pod that cgroup v1 has frozen.
 	freeze := held.Deadline <= h.config.Clock() && !held.Moved && !held.revoked
-	step, pause := steps.Thaw, h.config.Timings.Renew()
+	step := steps.Thaw
+	pause := h.config.Timings.Renew()
 	if freeze {
-		step, pause = steps.Freeze, refreeze
+		step = steps.Freeze
+		pause = refreeze
 	}
-	if changes := freeze != held.Frozen; !changes && (!freeze && !held.Moved || h.config.Clock() < repeatAt[name]) {
+	if changes := freeze != held.Frozen; !changes && ((!freeze && !held.Moved) || h.config.Clock() < repeatAt[name]) {
 		return
 	}
 	if freeze && !held.Frozen {
-		h.config.Log.Warn("the lease of a volume has ended: its pods are silenced and frozen", "volume", api.AppSubject(name))
+		h.config.Log.Warn("the lease of a volume has ended: its pods are silenced and frozen",
+			"volume", api.AppSubject(name))
 		held.Frozen = true
 		_ = h.saveLeases() // The next round reports a failure.
 	}
@@ -85,5 +88,7 @@ func (h *Holder) freezeOrThaw(ctx context.Context, name string, repeatAt map[str
 func (h *Holder) frozenVolumes() []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(h.leases)), func(name string) bool { return !h.leases[name].Frozen || h.config.Clock() < h.leases[name].Deadline })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(h.leases)), func(name string) bool {
+		return !h.leases[name].Frozen || h.config.Clock() < h.leases[name].Deadline
+	})
 }

@@ -56,8 +56,18 @@ type Service struct {
 // New returns the lease holder and the voter of an agent.
 func New(directory *cluster.Directory, runner *jobs.Runner) *Service {
 	boot, _ := health.BootID("/") // Without it a voter ignores this host after a boot, until it has run for longer than before.
-	holder := NewHolder(HolderConfig{Node: directory.Config.Node, BootID: boot, StateFile: statePath, Timings: lease.Timings{TTL: directory.Config.LeaseTTL}.Volume(), Clock: directory.Clock, Log: directory.Log, Kernel: gate.PodFence{Clock: directory.Clock}, Peers: port{directory}, Steps: runner})
-	return &Service{directory, holder, NewVoter(steps.Root, directory.Clock)}
+	holder := NewHolder(HolderConfig{
+		Node:      directory.Config.Node,
+		BootID:    boot,
+		StateFile: statePath,
+		Timings:   lease.Timings{TTL: directory.Config.LeaseTTL}.Volume(),
+		Clock:     directory.Clock,
+		Log:       directory.Log,
+		Kernel:    gate.PodFence{Clock: directory.Clock},
+		Peers:     port{directory},
+		Steps:     runner,
+	})
+	return &Service{cluster: directory, holder: holder, voter: NewVoter(steps.Root, directory.Clock)}
 }
 
 // port calls through the peer port, which is opened after the components are made.
@@ -109,9 +119,14 @@ func (s *Service) Run(ctx context.Context) error {
 func (s *Service) Problems() (out []api.Problem) {
 	for _, name := range s.holder.frozenVolumes() {
 		node := s.holder.config.Node
-		out = append(out, api.Problem{Severity: api.Warning, Code: api.CodePodsSuspended, Values: api.Values{Name: name, Node: node},
-			What: api.AppSubject(name) + " is suspended on " + node, Why: "no majority of the voters renews its lease, so it may run on another host",
-			Do: "repair the network, or start the voters; its pods continue unless it has moved"})
+		out = append(out, api.Problem{
+			Severity: api.Warning,
+			Code:     api.CodePodsSuspended,
+			Values:   api.Values{Name: name, Node: node},
+			What:     api.AppSubject(name) + " is suspended on " + node,
+			Why:      "no majority of the voters renews its lease, so it may run on another host",
+			Do:       "repair the network, or start the voters; its pods continue unless it has moved",
+		})
 	}
 	return out
 }

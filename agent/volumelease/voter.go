@@ -66,7 +66,8 @@ func (v *Voter) reloadRecord(name string) {
 	file, err := os.Stat(steps.StatePath(v.root, name))
 	v.mu.Lock()
 	volume := v.volumes[name]
-	unchanged := err != nil || volume != nil && os.SameFile(volume.file, file) && volume.file.ModTime().Equal(file.ModTime())
+	unchanged := err != nil ||
+		(volume != nil && os.SameFile(volume.file, file) && volume.file.ModTime().Equal(file.ModTime()))
 	v.mu.Unlock()
 	if unchanged {
 		return
@@ -77,12 +78,15 @@ func (v *Voter) reloadRecord(name string) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if volume = v.volumes[name]; volume == nil {
+	volume = v.volumes[name]
+	if volume == nil {
 		volume = new(voterVolume)
 		v.volumes[name] = volume
 	}
 	if !volume.revision.After(revision) { // Another call may have read a later one.
-		volume.revision, volume.terms, volume.file = revision, terms, file
+		volume.revision = revision
+		volume.terms = terms
+		volume.file = file
 	}
 }
 
@@ -108,8 +112,10 @@ func (v *Voter) Renew(ctx context.Context, from string, round lease.VolumeRound,
 	defer v.mu.Unlock()
 	for _, renewal := range round.Renewals {
 		if volume := v.volumes[renewal.Name]; volume != nil {
-			granted := slices.Equal(voters, round.Voters) && volume.terms.Allows(from) && volume.Grant(v.clock(), from, round, renewal)
-			reply.Answers[renewal.Name] = answer{granted, volume.revision, volume.terms}
+			granted := slices.Equal(voters, round.Voters) &&
+				volume.terms.Allows(from) &&
+				volume.Grant(v.clock(), from, round, renewal)
+			reply.Answers[renewal.Name] = answer{Granted: granted, Revision: volume.revision, Terms: volume.terms}
 		}
 	}
 	return reply

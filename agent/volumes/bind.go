@@ -23,7 +23,7 @@ type task struct {
 
 // Do runs one of the steps that storage leaves to protected namespaces.
 func (w *Workload) Do(ctx context.Context, base *storage.Task, step string) error {
-	t := &task{base, w}
+	t := &task{Task: base, workload: w}
 	switch step {
 	case StepEnclose:
 		return t.enclose(ctx)
@@ -123,7 +123,8 @@ func (t *task) unbind(ctx context.Context) error {
 	}
 	node, _ := storage.NodeNamed(nodes, t.Record.Primary.Node)
 	for _, claim := range t.Record.Claims {
-		old, bound := inv.currentVolume(claim), inv.isBound(originalVolume(claim))
+		old := inv.currentVolume(claim)
+		bound := inv.isBound(originalVolume(claim))
 		if claim.Leaving {
 			t.Record.FormerClaims = withFormerClaim(t.Record.FormerClaims, plan.FormerClaim{Claim: claim, Place: t.Record.Primary})
 		}
@@ -135,7 +136,8 @@ func (t *task) unbind(ctx context.Context) error {
 		returned := old.Unprotected(originalVolume(claim), claim.ReturnedPath, node)
 		if !bound { // Whoever has deleted the claim saw this policy.
 			returned.Spec.ReclaimPolicy = claims.Retain
-			t.Warn(fmt.Sprintf("the claim %s is gone, and its data is kept in the PersistentVolume %s, at %s on %s", claim.Name, old.Metadata.Name, claim.ReturnedPath, t.Record.Primary.Host))
+			t.Warn(fmt.Sprintf("the claim %s is gone, and its data is kept in the PersistentVolume %s, at %s on %s",
+				claim.Name, old.Metadata.Name, claim.ReturnedPath, t.Record.Primary.Host))
 		}
 		if err := t.replaceVolume(ctx, old, returned); err != nil {
 			return err
@@ -148,7 +150,8 @@ func (t *task) unbind(ctx context.Context) error {
 // is Lost for a moment, and its pods continue.
 func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error {
 	name := old.Metadata.Name
-	path, exists := volumesPath+"/"+name, old.Metadata.UID != ""
+	path := volumesPath + "/" + name
+	exists := old.Metadata.UID != ""
 	if exists && old.Metadata.DeletionTimestamp == "" && storage.EqualJSON(old.Spec.Placement, next.Spec.Placement) {
 		if old.Spec.ReclaimPolicy == next.Spec.ReclaimPolicy {
 			return nil
@@ -196,7 +199,8 @@ func (t *task) checkClaimsBound(ctx context.Context) error {
 		return err
 	}
 	for _, entry := range t.Record.Claims {
-		if claim, exists := originalVolume(entry).ClaimAmong(inv.claims); exists && claim.Status.Phase != "Bound" && inv.currentVolume(entry).Metadata.UID != "" {
+		claim, exists := originalVolume(entry).ClaimAmong(inv.claims)
+		if exists && claim.Status.Phase != "Bound" && inv.currentVolume(entry).Metadata.UID != "" {
 			return fmt.Errorf("waiting for Kubernetes to bind the claim %s again", entry.Name)
 		}
 	}
@@ -260,7 +264,9 @@ func (t *task) pull(ctx context.Context) error {
 		return err
 	}
 	err = t.PullImages(ctx, t.Record.Work.Target, consumers.Templates(), true)
-	if err != nil && ctx.Err() == nil && (errors.Is(err, storage.ErrPodRefused) || !slices.Contains(t.Record.Work.Steps, plan.Stop)) {
+	if err != nil &&
+		ctx.Err() == nil &&
+		(errors.Is(err, storage.ErrPodRefused) || !slices.Contains(t.Record.Work.Steps, plan.Stop)) {
 		t.Warn(t.Record.Work.Target.Host + " has not fetched the images in advance: " + err.Error())
 		return nil
 	}

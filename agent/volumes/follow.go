@@ -58,15 +58,18 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 			continue
 		}
 		done = false
-		awaited := len(stored.Claims) > 0 && !w.env.Hosts.Alive(stored.Primary.Host) && !w.env.Records.PrimaryIsOff(&stored.Record)
-		if awaited || len(stored.GatherRoute) > 0 || stored.Work != nil && !stored.Work.OnlyAwaitsPods() {
+		awaited := len(stored.Claims) > 0 &&
+			!w.env.Hosts.Alive(stored.Primary.Host) &&
+			!w.env.Records.PrimaryIsOff(&stored.Record)
+		if awaited || len(stored.GatherRoute) > 0 || (stored.Work != nil && !stored.Work.OnlyAwaitsPods()) {
 			w.mu.Lock()
 			refusals[stored.Name] = w.refusals[stored.Name]
 			w.mu.Unlock()
 			continue
 		}
 		request := automaticProtect(stored.Name)
-		switch result, _ := w.env.Records.Submit(ctx, request); { // Other failures are passing.
+		result, _ := w.env.Records.Submit(ctx, request)
+		switch { // Other failures are passing.
 		case slices.Contains(result.Obstacles, storage.BusyMessage(stored.Name)): // An operator's order has come first.
 		case len(result.Obstacles) > 0:
 			refusals[stored.Name] = result.Obstacles[0]
@@ -76,7 +79,8 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.unprotected, w.refusals = unprotected, refusals
+	w.unprotected = unprotected
+	w.refusals = refusals
 	return done
 }
 

@@ -22,7 +22,8 @@ func (d *draft) refuseSpread(others []claimGroup) {
 	for _, group := range others {
 		where = append(where, api.SomeOf(group.names())+" on "+group.host.Host)
 	}
-	d.refuseClaim(others[0].claims[0].Name, "its volumes are spread over hosts (%s): %s brings them together", strings.Join(where, "; "), api.AppCommand("protect", d.Record.Name))
+	d.refuseClaim(others[0].claims[0].Name, "its volumes are spread over hosts (%s): %s brings them together",
+		strings.Join(where, "; "), api.AppCommand("protect", d.Record.Name))
 }
 
 // firstGroup returns the claims whose host becomes the first primary. groups is sorted by size, and the smallest moves
@@ -38,7 +39,8 @@ func (d *draft) firstGroup(groups []claimGroup) claimGroup {
 // route ends on finalHost, if that is given. It refuses moves that cannot work, and returns what all claims need
 // together.
 func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost string, need plan.Need) plan.Need {
-	record, from := d.Record, d.Record.Primary.Host
+	record := d.Record
+	from := d.Record.Primary.Host
 	if i := slices.IndexFunc(others, func(g claimGroup) bool { return g.host.Host == finalHost }); i >= 0 {
 		others = slices.Concat(others[:i], others[i+1:], others[i:i+1])
 	} else if finalHost != "" && (finalHost != from || len(others) > 0) {
@@ -46,7 +48,8 @@ func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost
 	}
 	moving := record.ClaimNames()
 	for _, group := range others {
-		consumers, theirs := d.consumers.Mounting(moving...), d.consumers.Mounting(group.names()...)
+		consumers := d.consumers.Mounting(moving...)
+		theirs := d.consumers.Mounting(group.names()...)
 		to, why := plan.ChooseHost(hosts, need, group.host.Host, "")
 		if pods := consumers.AntiAffinePair(theirs); pods != "" {
 			why = append(why, pods+" must run on different hosts")
@@ -54,7 +57,10 @@ func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost
 		if uncopied := consumers.Templates().HostPathWarning(); uncopied != "" {
 			why = append(why, uncopied)
 		}
-		if tied := d.inventory.whyPinned(d.consumers, moving, record.Namespace(), func(v claims.Volume) bool { return record.Excludes(v.Spec.ClaimRef.Name) }); tied != "" {
+		tied := d.inventory.whyPinned(d.consumers, moving, record.Namespace(), func(v claims.Volume) bool {
+			return record.Excludes(v.Spec.ClaimRef.Name)
+		})
+		if tied != "" {
 			why = append(why, tied)
 		}
 		d.refuseBarePods(consumers)
@@ -65,7 +71,9 @@ func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost
 		}
 		d.Plan.Moves = append(d.Plan.Moves, api.SomeOf(moving)+" from "+from+" to "+group.host.Host+"; their pods restart")
 		record.GatherRoute = append(record.GatherRoute, group.host.Host)
-		d.FinalPrimary, from, moving = to, group.host.Host, append(moving, group.names()...)
+		d.FinalPrimary = to
+		from = group.host.Host
+		moving = append(moving, group.names()...)
 		need.Size += group.size
 		need.Memory += requestedMemory(theirs)
 	}
@@ -96,18 +104,21 @@ func (w *Workload) continueGather(ctx context.Context, current *storage.Task) er
 	arrived := nextHost == record.Primary.Host
 	request := automaticProtect(record.Name)
 	if !arrived {
-		request.Verb, request.App.On = api.VerbAppMove, nextHost
+		request.Verb = api.VerbAppMove
+		request.App.On = nextHost
 	}
 	d := current.NewDraft(request)
 	planned := d.Record
 	if arrived && len(record.GatherRoute) == 1 {
-		planned.CopyTarget, planned.FinalCopyTarget = record.FinalCopyTarget, plan.Place{}
+		planned.CopyTarget = record.FinalCopyTarget
+		planned.FinalCopyTarget = plan.Place{}
 	}
 	if err := w.Plan(ctx, d); err != nil {
 		return err
 	}
 	if d.Refused() {
-		record.GatherRoute, record.Failed = nil, &api.AppFailure{Verb: api.VerbVolumeProtect, Why: d.Plan.Obstacles[0]}
+		record.GatherRoute = nil
+		record.Failed = &api.AppFailure{Verb: api.VerbVolumeProtect, Why: d.Plan.Obstacles[0]}
 		return nil
 	}
 	d.BeginWork()
@@ -120,5 +131,9 @@ func (w *Workload) continueGather(ctx context.Context, current *storage.Task) er
 
 // automaticProtect returns the request with which the master itself brings a record in line with its claims.
 func automaticProtect(name string) storage.Request {
-	return storage.Request{Order: api.Order{Verb: api.VerbVolumeProtect, To: name, App: &api.AppSpec{}}, Admin: true, Automatic: true}
+	return storage.Request{
+		Order:     api.Order{Verb: api.VerbVolumeProtect, To: name, App: &api.AppSpec{}},
+		Admin:     true,
+		Automatic: true,
+	}
 }

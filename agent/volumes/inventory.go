@@ -43,7 +43,7 @@ func (w *Workload) readInventory(ctx context.Context) (inventory, error) {
 	var accepted storage.ConfigMap
 	err := w.env.Kube.Get(ctx, systemConfigMaps+"/"+acceptedName, &accepted)
 	foreign := slices.DeleteFunc(volumes.Items, func(v claims.Volume) bool { return !v.Foreign() })
-	return inventory{foreign, all.Items, accepted.Data}, err
+	return inventory{volumes: foreign, claims: all.Items, accepted: accepted.Data}, err
 }
 
 // isBound reports whether the claim of a volume exists, and refers to it.
@@ -77,12 +77,16 @@ func (inv inventory) claimNames(namespace string) (names []string) {
 
 // unrecorded returns the bound volumes of a namespace that its record lacks.
 func (inv inventory) unrecorded(record *plan.Record) []claims.Volume {
-	return slices.DeleteFunc(inv.boundIn(record.Namespace()), func(v claims.Volume) bool { return claimOf(record, v) != nil })
+	return slices.DeleteFunc(inv.boundIn(record.Namespace()), func(v claims.Volume) bool {
+		return claimOf(record, v) != nil
+	})
 }
 
 // joining returns the bound volumes of a namespace that are neither in its record nor excluded.
 func (inv inventory) joining(record *plan.Record) []claims.Volume {
-	return slices.DeleteFunc(inv.unrecorded(record), func(v claims.Volume) bool { return record.Excludes(v.Spec.ClaimRef.Name) })
+	return slices.DeleteFunc(inv.unrecorded(record), func(v claims.Volume) bool {
+		return record.Excludes(v.Spec.ClaimRef.Name)
+	})
 }
 
 // orphans returns the bound volumes that point into the data directory although the record lacks them. Only a restore
@@ -104,7 +108,10 @@ func (inv inventory) whyPinned(consumers claims.Consumers, moving []string, name
 
 // matches reports whether a record has exactly the claims of its namespace, but for the excluded ones.
 func (inv inventory) matches(record *plan.Record) bool {
-	return len(inv.joining(record)) == 0 && !slices.ContainsFunc(record.Claims, func(c plan.Claim) bool { return !inv.isBound(originalVolume(c)) || record.Excludes(c.Name) })
+	return len(inv.joining(record)) == 0 &&
+		!slices.ContainsFunc(record.Claims, func(c plan.Claim) bool {
+			return !inv.isBound(originalVolume(c)) || record.Excludes(c.Name)
+		})
 }
 
 // consumers returns the pods and workloads of a namespace.

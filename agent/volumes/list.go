@@ -28,7 +28,9 @@ type usage struct {
 
 // healthy reports whether all expected pods are ready, and could also start on the copy target.
 func (u usage) healthy() bool {
-	return u.targetUnfit == "" && len(u.servers) >= u.minPods && !slices.ContainsFunc(u.servers, func(p kube.Pod) bool { return !p.Ready() })
+	return u.targetUnfit == "" &&
+		len(u.servers) >= u.minPods &&
+		!slices.ContainsFunc(u.servers, func(p kube.Pod) bool { return !p.Ready() })
 }
 
 // refreshUsage reads the pods and workloads that use a namespace's claims, checks them against the copy target, and
@@ -79,13 +81,21 @@ func (w *Workload) describeNamespaces(ctx context.Context, records []*storage.St
 func (w *Workload) describeNamespace(record *plan.Record, u usage) api.App {
 	app := w.env.Records.Describe(record, u.servers)
 	if record.Work == nil && len(record.GatherRoute) > 0 && w.env.Hosts.Alive(record.Primary.Host) { // It is between two moves that gather its claims.
-		app.State, app.Why, app.Failed = api.AppWorking, "", record.Failed
-		app.Work = &api.AppWork{Verb: api.VerbVolumeProtect, Step: StepEnclose, Steps: 1, Note: w.env.Records.Progress(record.Name)}
+		app.State = api.AppWorking
+		app.Why = ""
+		app.Failed = record.Failed
+		app.Work = &api.AppWork{
+			Verb:  api.VerbVolumeProtect,
+			Step:  StepEnclose,
+			Steps: 1,
+			Note:  w.env.Records.Progress(record.Name),
+		}
 	}
 	if app.State == api.AppDown && len(u.servers) == 0 && w.env.Hosts.Alive(record.Primary.Host) {
 		app.Why = "no pod uses its claims: `kubectl -n " + record.Namespace() + " get events` shows why"
 		if u.minPods == 0 {
-			app.State, app.Why = api.AppStopped, ""
+			app.State = api.AppStopped
+			app.Why = ""
 		}
 	}
 	storage.AddUncopied(&app, u.templates)
@@ -129,12 +139,16 @@ func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 		row := api.Volume{Namespace: ref.Namespace, Claim: ref.Name, Accepted: inv.accepted[ref.Namespace] != ""}
 		stored := recordOf(records, ref.Namespace)
 		if stored != nil && stored.Excludes(ref.Name) {
-			row.Accepted, row.Excluded = true, true
+			row.Accepted = true
+			row.Excluded = true
 		}
 		if stored != nil && claimOf(&stored.Record, volume) != nil {
 			row.Host = stored.Primary.Host
 			row.Managed = claimOf(&stored.Record, volume).Settled()
-			row.Protected = row.Managed && !claimOf(&stored.Record, volume).FirstCopy.IsZero() && storage.HasCopy(w.env.Hosts, &stored.Record) && !slices.Contains(w.env.Records.MissingClaims(stored.Name), ref.Name)
+			row.Protected = row.Managed &&
+				!claimOf(&stored.Record, volume).FirstCopy.IsZero() &&
+				storage.HasCopy(w.env.Hosts, &stored.Record) &&
+				!slices.Contains(w.env.Records.MissingClaims(stored.Name), ref.Name)
 		}
 		out.Volumes = append(out.Volumes, row)
 	}
@@ -203,7 +217,8 @@ func (w *Workload) fillSizes(ctx context.Context, volumes []claims.Volume, rows 
 				found, _ := w.locate(ctx, host, args) // Then the sizes are unknown.
 				for n, location := range found {
 					if row := &rows[part[n]]; location.Path != "" {
-						row.Bytes, row.AtLeast = &location.Size, location.AtLeast
+						row.Bytes = &location.Size
+						row.AtLeast = location.AtLeast
 					}
 				}
 			})
@@ -232,9 +247,14 @@ func (w *Workload) Problems(records []plan.Record) (out []api.Problem) {
 	defer w.mu.Unlock()
 	for _, record := range records {
 		if why := cmp.Or(w.refusals[record.Name], w.usages[record.Name].targetUnfit); why != "" {
-			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeVolumeExposed, Values: api.Values{Name: record.Namespace()},
-				What: api.AppSubject(record.Name) + " is not fully protected", Why: why,
-				Do: "fix that, and relevo continues by itself; or type " + api.AppCommand("unprotect", record.Name)})
+			out = append(out, api.Problem{
+				Severity: api.Warning,
+				Code:     api.CodeVolumeExposed,
+				Values:   api.Values{Name: record.Namespace()},
+				What:     api.AppSubject(record.Name) + " is not fully protected",
+				Why:      why,
+				Do:       "fix that, and relevo continues by itself; or type " + api.AppCommand("unprotect", record.Name),
+			})
 		}
 	}
 	if len(w.unprotected) == 0 {
@@ -242,7 +262,13 @@ func (w *Workload) Problems(records []plan.Record) (out []api.Problem) {
 	}
 	first, _, _ := strings.Cut(w.unprotected[0], "/")
 	name := api.NamespaceApp(first)
-	return append(out, api.Problem{Severity: api.Warning, Code: api.CodeVolumeUnprotected, Values: api.Values{Name: first},
-		What: "local volumes have no copy: " + api.SomeOf(w.unprotected), Why: "their data is lost with its host, and is in no backup",
-		Do: api.AppCommand("protect", name) + " copies those of one namespace, and " + api.AppCommand("unprotect", name) + " accepts the risk"})
+	return append(out, api.Problem{
+		Severity: api.Warning,
+		Code:     api.CodeVolumeUnprotected,
+		Values:   api.Values{Name: first},
+		What:     "local volumes have no copy: " + api.SomeOf(w.unprotected),
+		Why:      "their data is lost with its host, and is in no backup",
+		Do: api.AppCommand("protect", name) + " copies those of one namespace, and " +
+			api.AppCommand("unprotect", name) + " accepts the risk",
+	})
 }

@@ -28,7 +28,8 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	if !d.Admit(d.Request.Verb != api.VerbAppStop) { // Its pods may never become ready, for reasons of their own.
 		return nil
 	}
-	if d.checkState(); d.Refused() {
+	d.checkState()
+	if d.Refused() {
 		return nil
 	}
 	if d.inventory, err = w.readInventory(ctx); err != nil {
@@ -38,7 +39,8 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 		return err
 	}
 	if d.IsNew() && len(d.inventory.unrecorded(d.Record)) == 0 {
-		d.Refuse("%s has no claim that is bound to a local volume: `relevo volume` lists those that exist", api.AppSubject(d.Record.Name))
+		d.Refuse("%s has no claim that is bound to a local volume: `relevo volume` lists those that exist",
+			api.AppSubject(d.Record.Name))
 		return nil
 	}
 	switch d.Request.Verb {
@@ -64,7 +66,8 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 
 // checkState refuses an order that the namespace cannot take as it is.
 func (d *draft) checkState() {
-	record, subject := d.Record, api.AppSubject(d.Record.Name)
+	record := d.Record
+	subject := api.AppSubject(d.Record.Name)
 	changesClaims := d.Request.Verb == api.VerbVolumeProtect || d.Request.Verb == api.VerbVolumeUnprotect
 	switch {
 	case d.Request.Verb == api.VerbAppStop:

@@ -33,7 +33,9 @@ func (d *draft) planProtect(ctx context.Context) error {
 	}
 	d.planExclusions()
 	for i, claim := range record.Claims {
-		record.Claims[i].Leaving = claim.Leaving || !d.inventory.isBound(originalVolume(claim)) || record.Excludes(claim.Name)
+		record.Claims[i].Leaving = claim.Leaving ||
+			!d.inventory.isBound(originalVolume(claim)) ||
+			record.Excludes(claim.Name)
 	}
 	// Once no claim is left, new ones may be on another host. So the old ones go first, by themselves.
 	if record.Vacant() && record.ClaimsChanging() {
@@ -45,7 +47,8 @@ func (d *draft) planProtect(ctx context.Context) error {
 		return err
 	}
 	if record.Vacant() && len(groups) == 0 {
-		d.Refuse("%s has no claim that is bound to a local volume and not excluded; a new one is protected by itself", api.AppSubject(d.Record.Name))
+		d.Refuse("%s has no claim that is bound to a local volume and not excluded; a new one is protected by itself",
+			api.AppSubject(d.Record.Name))
 		return nil
 	}
 	if record.Vacant() {
@@ -91,16 +94,22 @@ func (d *draft) planNewRecord(ctx context.Context) error {
 
 // planExclusions applies --include and --exclude to the record's patterns of excluded claims.
 func (d *draft) planExclusions() {
-	record, bound := d.Record, d.inventory.boundIn(d.Record.Namespace())
+	record := d.Record
+	bound := d.inventory.boundIn(d.Record.Namespace())
 	for _, pattern := range d.Request.App.Include {
-		record.Excluded = slices.DeleteFunc(record.Excluded, func(excluded string) bool { return excluded == pattern || plan.Matches(pattern, excluded) })
-		if i := slices.IndexFunc(record.Excluded, func(excluded string) bool { return plan.Matches(excluded, pattern) }); i >= 0 {
-			d.Refuse("%.70q is excluded by the pattern %s: include that, and exclude the other claims by name", pattern, record.Excluded[i])
+		record.Excluded = slices.DeleteFunc(record.Excluded, func(excluded string) bool {
+			return excluded == pattern || plan.Matches(pattern, excluded)
+		})
+		i := slices.IndexFunc(record.Excluded, func(excluded string) bool { return plan.Matches(excluded, pattern) })
+		if i >= 0 {
+			d.Refuse("%.70q is excluded by the pattern %s: include that, and exclude the other claims by name",
+				pattern, record.Excluded[i])
 		}
 	}
 	for _, pattern := range d.Request.App.Exclude {
 		switch {
-		case len(pattern) > validation.DNS1123SubdomainMaxLength || !slices.ContainsFunc(bound, func(v claims.Volume) bool { return plan.Matches(pattern, v.Spec.ClaimRef.Name) }):
+		case len(pattern) > validation.DNS1123SubdomainMaxLength ||
+			!slices.ContainsFunc(bound, func(v claims.Volume) bool { return plan.Matches(pattern, v.Spec.ClaimRef.Name) }):
 			d.Refuse("no local claim matches %.70q: %s lists them", pattern, api.AppCommand("", d.Record.Name))
 		case len(record.Excluded) >= maxClaims:
 			d.Refuse("a namespace can have %d exclusions: use a pattern, such as 'data-redis-*'", maxClaims)
@@ -128,7 +137,8 @@ func (g claimGroup) names() []string { return (&plan.Record{Claims: g.claims}).C
 
 // findGroups returns the claims that are to join, by host, the smallest first. It refuses those that cannot.
 func (d *draft) findGroups(ctx context.Context) (groups []claimGroup, err error) {
-	record, joining := d.Record, d.inventory.joining(d.Record)
+	record := d.Record
+	joining := d.inventory.joining(d.Record)
 	if len(joining) == 0 {
 		return nil, nil
 	}
@@ -166,10 +176,12 @@ func (d *draft) findGroups(ctx context.Context) (groups []claimGroup, err error)
 
 // checkVolume returns the Node of a volume, and refuses one that cannot be replaced.
 func (d *draft) checkVolume(volume claims.Volume, nodes []kube.Node) string {
-	claim, candidates := volume.Spec.ClaimRef.Name, volume.Nodes(nodes, d.consumers)
+	claim := volume.Spec.ClaimRef.Name
+	candidates := volume.Nodes(nodes, d.consumers)
 	switch {
 	case volume.Manager() != "":
-		d.refuseClaim(claim, "%s manages the PersistentVolume %s itself, and would see its replacement as drift: let a StorageClass provide the claim %s", volume.Manager(), volume.Metadata.Name, claim)
+		d.refuseClaim(claim, "%s manages the PersistentVolume %s itself, and would see its replacement as drift: let a StorageClass provide the claim %s",
+			volume.Manager(), volume.Metadata.Name, claim)
 	case volume.Metadata.DeletionTimestamp != "":
 		d.Refuse("the PersistentVolume of the claim %s is being deleted", claim)
 	case volume.IsProtected():
@@ -177,14 +189,19 @@ func (d *draft) checkVolume(volume claims.Volume, nodes []kube.Node) string {
 	case len(candidates) == 0:
 		d.refuseClaim(claim, "neither its volume nor a pod tells which Node has the claim %s: start its pod", claim)
 	case len(candidates) > 1:
-		d.refuseClaim(claim, "pods on %s use the claim %s, and each has a directory of its own: run them on one host", api.SomeOf(candidates), claim)
+		d.refuseClaim(claim, "pods on %s use the claim %s, and each has a directory of its own: run them on one host",
+			api.SomeOf(candidates), claim)
 	case d.Request.Automatic && len(d.Record.GatherRoute) == 0 && !volume.Provisioned():
-		d.refuseClaim(claim, "the volume of the new claim %s was made by hand, so its directory is moved only by %s", claim, api.AppCommand("protect", d.Record.Name))
+		d.refuseClaim(claim, "the volume of the new claim %s was made by hand, so its directory is moved only by %s",
+			claim, api.AppCommand("protect", d.Record.Name))
 	default:
 		here, _ := storage.NodeNamed(nodes, candidates[0])
 		for _, other := range d.inventory.volumes {
-			if other.Metadata.Name != volume.Metadata.Name && steps.Overlap(volume.Path(), other.Path()) && len(other.Nodes([]kube.Node{here}, nil)) > 0 {
-				d.refuseClaim(claim, "the claim %s shares %s with the PersistentVolume %s: give each a directory of its own", claim, volume.Path(), other.Metadata.Name)
+			if other.Metadata.Name != volume.Metadata.Name &&
+				steps.Overlap(volume.Path(), other.Path()) &&
+				len(other.Nodes([]kube.Node{here}, nil)) > 0 {
+				d.refuseClaim(claim, "the claim %s shares %s with the PersistentVolume %s: give each a directory of its own",
+					claim, volume.Path(), other.Metadata.Name)
 			}
 		}
 		return candidates[0]
@@ -195,7 +212,8 @@ func (d *draft) checkVolume(volume claims.Volume, nodes []kube.Node) string {
 // locateGroup asks a host for the directories of some volumes, and returns them as claims that are to join. It refuses
 // directories that cannot be moved, or that lie on different disks.
 func (d *draft) locateGroup(ctx context.Context, host plan.HostInfo, volumes []claims.Volume) claimGroup {
-	group, args := claimGroup{host: host}, steps.Args{Name: d.Record.Name, Disk: d.Record.Disk(host.Host)}
+	group := claimGroup{host: host}
+	args := steps.Args{Name: d.Record.Name, Disk: d.Record.Disk(host.Host)}
 	for _, volume := range volumes {
 		args.Claims = append(args.Claims, steps.Claim{Name: volume.Spec.ClaimRef.Name, Path: volume.Path(), Joining: true})
 	}
@@ -205,7 +223,9 @@ func (d *draft) locateGroup(ctx context.Context, host plan.HostInfo, volumes []c
 		return group
 	}
 	// Of two disks, the one with the films is what people want to leave out.
-	smallest := slices.Index(found, slices.MinFunc(found, func(a, b steps.Location) int { return cmp.Compare(a.Size, b.Size) }))
+	smallest := slices.Index(found, slices.MinFunc(found, func(a, b steps.Location) int {
+		return cmp.Compare(a.Size, b.Size)
+	}))
 	group.host.Disk = found[smallest].Disk
 	for i, location := range found {
 		claim := plan.Claim{Claim: args.Claims[i]}
@@ -213,9 +233,11 @@ func (d *draft) locateGroup(ctx context.Context, host plan.HostInfo, volumes []c
 		case location.Unfit != "":
 			d.refuseClaim(claim.Name, "the claim %s cannot be protected: on %s, %s", claim.Name, host.Host, location.Unfit)
 		case location.Disk != group.host.Disk && found[smallest].Unfit == "":
-			d.refuseClaim(claim.Name, "the claims %s and %s are on different disks of %s: put them on one", args.Claims[smallest].Name, claim.Name, host.Host)
+			d.refuseClaim(claim.Name, "the claims %s and %s are on different disks of %s: put them on one",
+				args.Claims[smallest].Name, claim.Name, host.Host)
 		case !volumes[i].Provisioned():
-			d.Warn("the PersistentVolume " + volumes[i].Metadata.Name + " was made by hand: applying its manifest fails while it is protected, and on " + host.Host + " only root can follow the link at " + location.Path)
+			d.Warn("the PersistentVolume " + volumes[i].Metadata.Name +
+				" was made by hand: applying its manifest fails while it is protected, and on " + host.Host + " only root can follow the link at " + location.Path)
 		}
 		claim.Path = location.Path
 		claim.Volume, _ = json.Marshal(volumes[i].Template()) // It came from JSON.
@@ -233,7 +255,9 @@ func (d *draft) setPrimary(group claimGroup) {
 	record.Release.Info.Architectures = []string{group.host.Architecture}
 	record.ClearStale(record.Primary.Host)
 	if record.CopyTarget.Host == record.Primary.Host {
-		record.CopyTarget, record.CopyTargetPinned, record.Copy = plan.Place{}, false, nil
+		record.CopyTarget = plan.Place{}
+		record.CopyTargetPinned = false
+		record.Copy = nil
 	}
 }
 
@@ -286,7 +310,8 @@ func (d *draft) refuseBarePods(consumers claims.Consumers) {
 // planHosts plans the moves to the other groups of claims, and chooses the copy target. It refuses a namespace that no
 // other host could run. size is that of the claims which join now.
 func (d *draft) planHosts(ctx context.Context, others []claimGroup, size int64) error {
-	record, copyOn := d.Record, d.ParseHost(d.Request.App.CopyOn)
+	record := d.Record
+	copyOn := d.ParseHost(d.Request.App.CopyOn)
 	d.Target = record.CopyTarget
 	if copyOn == "" && d.Request.App.On == "" && record.CopyTarget.Host != "" && len(others) == 0 {
 		return nil

@@ -20,7 +20,7 @@ import (
 // Rebuild points the PersistentVolumes that a restore of the cluster has brought back at the directories which a newer
 // record names, and ends their pods. It returns [storage.ErrGone] if the protection has ended since the backup.
 func (w *Workload) Rebuild(ctx context.Context, outdated *storage.Task, newer *storage.SavedRecord) error {
-	t := &task{outdated.WithRecord(&newer.Record), w}
+	t := &task{Task: outdated.WithRecord(&newer.Record), workload: w}
 	err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) error {
 		if t.Record.ProtectionEnded() {
 			return t.rebuildEnded(ctx, outdated)
@@ -36,7 +36,8 @@ func (w *Workload) Rebuild(ctx context.Context, outdated *storage.Task, newer *s
 		}
 		return t.stopConsumers(ctx, true)
 	})
-	if newer.Record.FormerClaims = t.Record.FormerClaims; err == nil && t.Record.ProtectionEnded() {
+	newer.Record.FormerClaims = t.Record.FormerClaims
+	if err == nil && t.Record.ProtectionEnded() {
 		return storage.ErrGone
 	}
 	return err
@@ -45,7 +46,8 @@ func (w *Workload) Rebuild(ctx context.Context, outdated *storage.Task, newer *s
 // rebuildEnded repeats an unprotect that a restore of the cluster has undone: the claims get ordinary volumes again,
 // and the restored record is deleted.
 func (t *task) rebuildEnded(ctx context.Context, outdated *storage.Task) error {
-	t.Record.FormerClaims, t.Record.Claims = formerClaims(t.Record), nil
+	t.Record.FormerClaims = formerClaims(t.Record)
+	t.Record.Claims = nil
 	if err := t.repairFormerVolumes(ctx, outdated.Record.Claims, true); err != nil {
 		return err
 	}
@@ -73,7 +75,7 @@ func (t *task) repairOrphans(ctx context.Context) error {
 		return err
 	}
 	record := t.Record.Clone()
-	return (&task{t.WithRecord(&record), t.workload}).repairFormerVolumes(ctx, nil, false)
+	return (&task{Task: t.WithRecord(&record), workload: t.workload}).repairFormerVolumes(ctx, nil, false)
 }
 
 // formerClaims returns the claims that were once protected under a record, and have been handed back.
@@ -116,7 +118,8 @@ func (t *task) repairFormerVolumes(ctx context.Context, inBackup []plan.Claim, r
 		}
 	}
 	for _, former := range t.Record.FormerClaims {
-		if claim := claimOf(t.Record, originalVolume(former.Claim)); claim != nil && !claim.Joining || !inv.isBound(originalVolume(former.Claim)) {
+		claim := claimOf(t.Record, originalVolume(former.Claim))
+		if (claim != nil && !claim.Joining) || !inv.isBound(originalVolume(former.Claim)) {
 			continue
 		}
 		if old := inv.currentVolume(former.Claim); restored || old.IsProtected() {
@@ -140,7 +143,8 @@ func (t *task) repairFormerVolume(ctx context.Context, former plan.FormerClaim, 
 		return err
 	}
 	node, _ := storage.NodeNamed(nodes, former.Place.Node)
-	next, pods := old.Unprotected(originalVolume(former.Claim), former.ReturnedPath, node), consumers.Mounting(former.Name).Pods()
+	next := old.Unprotected(originalVolume(former.Claim), former.ReturnedPath, node)
+	pods := consumers.Mounting(former.Name).Pods()
 	outdated := old.Metadata.UID == "" || !storage.EqualJSON(old.Spec.Placement, next.Spec.Placement)
 	if outdated && !old.IsProtected() && t.hasOwnDirectory(ctx, old, old.Nodes(nodes, consumers)) {
 		return nil // The operator has put it there.
@@ -150,7 +154,9 @@ func (t *task) repairFormerVolume(ctx context.Context, former plan.FormerClaim, 
 		if err := t.SetDataLabel(ctx, ""); err != nil {
 			return err
 		}
-		if err := t.DeletePods(ctx, slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool { return p.Spec.NodeName != former.Place.Node }), "", false); err != nil {
+		if err := t.DeletePods(ctx, slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool {
+			return p.Spec.NodeName != former.Place.Node
+		}), "", false); err != nil {
 			return err
 		}
 	}
@@ -178,7 +184,11 @@ func (t *task) resolveOnHost(ctx context.Context, place plan.Place, volume claim
 	if !t.Hosts.Alive(place.Host) {
 		return ""
 	}
-	found, err := t.workload.locate(ctx, place.Host, steps.Args{Name: t.Record.Name, Disk: place.Disk, Claims: []steps.Claim{{Name: volume.Spec.ClaimRef.Name, Path: path}}})
+	found, err := t.workload.locate(ctx, place.Host, steps.Args{
+		Name:   t.Record.Name,
+		Disk:   place.Disk,
+		Claims: []steps.Claim{{Name: volume.Spec.ClaimRef.Name, Path: path}},
+	})
 	if err != nil {
 		return ""
 	}
@@ -199,11 +209,13 @@ func (t *task) findFormerClaim(ctx context.Context, volume claims.Volume, inBack
 			}
 		}
 	}
-	if slices.Contains(t.Record.ClaimNames(), name) || slices.ContainsFunc(t.Record.FormerClaims, func(f plan.FormerClaim) bool { return f.Name == name }) {
+	if slices.Contains(t.Record.ClaimNames(), name) ||
+		slices.ContainsFunc(t.Record.FormerClaims, func(f plan.FormerClaim) bool { return f.Name == name }) {
 		return plan.FormerClaim{}, false
 	}
 	f := plan.FormerClaim{Place: t.Record.Primary}
-	f.Name, f.ReturnedPath = name, t.resolveOnHost(ctx, t.Record.Primary, volume, volume.Path())
+	f.Name = name
+	f.ReturnedPath = t.resolveOnHost(ctx, t.Record.Primary, volume, volume.Path())
 	f.Volume, _ = json.Marshal(volume.Template()) // It came from JSON.
 	return f, f.ReturnedPath != ""
 }

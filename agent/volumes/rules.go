@@ -25,7 +25,13 @@ type Rules struct{}
 func (Rules) Operation(verb api.Verb) plan.Operation {
 	switch verb {
 	case api.VerbVolumeProtect:
-		return plan.Operation{Steps: []string{StepHandBack, StepUnbind, StepEnclose, StepBind, plan.CopyData, plan.Pull}, CancelableFrom: plan.CopyData, NeedsCopyTarget: true, SetsAutoFailover: true, ReportsWhileRunning: true}
+		return plan.Operation{
+			Steps:               []string{StepHandBack, StepUnbind, StepEnclose, StepBind, plan.CopyData, plan.Pull},
+			CancelableFrom:      plan.CopyData,
+			NeedsCopyTarget:     true,
+			SetsAutoFailover:    true,
+			ReportsWhileRunning: true,
+		}
 	case api.VerbVolumeUnprotect:
 		return plan.Operation{Steps: []string{StepHandBack, StepUnbind, plan.Forget}, ReportsWhileRunning: true}
 	}
@@ -62,7 +68,9 @@ func (Rules) StepDone(record *plan.Record) {
 		record.Unprotecting = false
 		for i := range record.Claims {
 			if claim := &record.Claims[i]; !claim.Settled() {
-				claim.Joining, claim.Leaving, claim.ReturnedPath = true, false, ""
+				claim.Joining = true
+				claim.Leaving = false
+				claim.ReturnedPath = ""
 			}
 		}
 	case StepBind:

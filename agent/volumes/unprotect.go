@@ -14,18 +14,22 @@ import (
 // stay.
 func (d *draft) planUnprotect() {
 	record := d.Record
-	d.Plan.Warnings = append(d.Plan.Warnings, "the volumes of "+record.Namespace()+" get no copies and no place in backups, and `relevo status` does not warn of that")
+	d.Plan.Warnings = append(d.Plan.Warnings, "the volumes of "+record.Namespace()+
+		" get no copies and no place in backups, and `relevo status` does not warn of that")
 	if d.IsNew() {
 		return
 	}
-	if !d.Hosts.Alive(record.Primary.Host) && slices.ContainsFunc(record.Claims, func(c plan.Claim) bool { return d.inventory.isBound(originalVolume(c)) }) {
-		d.Refuse("%s, which has its data, is off: switch it on, type %s first, or delete the claims", record.Primary.Host, storage.RestoreCommand(d.Record.Name, ""))
+	if !d.Hosts.Alive(record.Primary.Host) &&
+		slices.ContainsFunc(record.Claims, func(c plan.Claim) bool { return d.inventory.isBound(originalVolume(c)) }) {
+		d.Refuse("%s, which has its data, is off: switch it on, type %s first, or delete the claims",
+			record.Primary.Host, storage.RestoreCommand(d.Record.Name, ""))
 	}
 	record.Unprotecting = true
 	record.Release.Number++
 	for i, claim := range record.Claims {
 		record.Claims[i].Leaving = true
-		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+originalVolume(claim).Metadata.Name+" anew, for the claim "+claim.Name+" on "+record.Primary.Host)
+		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+originalVolume(claim).Metadata.Name+
+			" anew, for the claim "+claim.Name+" on "+record.Primary.Host)
 	}
 	for _, place := range record.Places {
 		where := "the copies and the data put aside in " + steps.Dir(d.Record.Name, place.Disk) + " on " + place.Host

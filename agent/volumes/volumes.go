@@ -23,12 +23,14 @@ type Service struct {
 }
 
 // New makes a Service.
-func New(c *cluster.Directory, k *storage.Service) *Service { return &Service{c, k} }
+func New(c *cluster.Directory, k *storage.Service) *Service { return &Service{cluster: c, storage: k} }
 
 // Register adds the routes that list volumes: one for other agents, and one for users.
 func (s *Service) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, storage.PathVolumes, s.handleList)
-	mux.Questions = append(mux.Questions, server.Answer(api.PathVolumes, func(ctx context.Context) (api.Volumes, error) { return s.List(ctx, true) }))
+	mux.Questions = append(mux.Questions, server.Answer(api.PathVolumes, func(ctx context.Context) (api.Volumes, error) {
+		return s.List(ctx, true)
+	}))
 }
 
 // Orders returns the actions for protect and unprotect.
@@ -40,7 +42,8 @@ func (s *Service) Orders() []api.Action {
 func (s *Service) forward(ctx context.Context, order api.Order, reply api.Done) (api.Done, error) {
 	name := strings.ToLower(order.To)
 	if api.AppNamespace(name) == "" || !steps.ValidName(name) {
-		return reply, fmt.Errorf("%.70q is not a namespace: `relevo volume` lists those with local volumes", api.AppNamespace(name))
+		return reply, fmt.Errorf("%.70q is not a namespace: `relevo volume` lists those with local volumes",
+			api.AppNamespace(name))
 	}
 	if _, err := s.List(ctx, false); errors.Is(err, storage.ErrTooOld) { // An older master would only call the name invalid.
 		return reply, err
@@ -57,7 +60,7 @@ type listRequest struct {
 // List asks the master for the volumes; with locate also for their hosts and sizes.
 func (s *Service) List(ctx context.Context, locate bool) (api.Volumes, error) {
 	return allPages(func(skip int) (api.Volumes, error) {
-		return storage.AskMaster(ctx, s.cluster, storage.PathVolumes, listRequest{locate, skip}, s.handleList)
+		return storage.AskMaster(ctx, s.cluster, storage.PathVolumes, listRequest{Locate: locate, Skip: skip}, s.handleList)
 	})
 }
 
@@ -72,7 +75,8 @@ func allPages(page func(skip int) (api.Volumes, error)) (api.Volumes, error) {
 		if err != nil || next.Omitted >= all.Omitted { // An older master repeats the first page.
 			break
 		}
-		all.Volumes, all.Omitted = append(all.Volumes, next.Volumes...), next.Omitted
+		all.Volumes = append(all.Volumes, next.Volumes...)
+		all.Omitted = next.Omitted
 	}
 	return all, err
 }

@@ -49,9 +49,15 @@ func nodeLabel(name string) string { return "volumes.relevo.dev/" + api.AppNames
 // Names returns the Kubernetes names of a protected namespace, and whether name is that of a namespace's record.
 func (*Workload) Names(name string) (storage.Names, bool) {
 	namespace := api.AppNamespace(name)
-	return storage.Names{Namespace: namespace, NodeLabel: nodeLabel(name), Record: recordPath(name),
-		RecordLabels: map[string]string{claims.Label: namespace}, RepairAdvice: "delete it, and relevo writes it again",
-		GiveUpCommand: api.AppCommand("unprotect", name), Persistent: true}, namespace != ""
+	return storage.Names{
+		Namespace:     namespace,
+		NodeLabel:     nodeLabel(name),
+		Record:        recordPath(name),
+		RecordLabels:  map[string]string{claims.Label: namespace},
+		RepairAdvice:  "delete it, and relevo writes it again",
+		GiveUpCommand: api.AppCommand("unprotect", name),
+		Persistent:    true,
+	}, namespace != ""
 }
 
 // RecordQuery returns the API path that lists the records of all protected namespaces.
@@ -89,7 +95,8 @@ func (w *Workload) MarkUnfitHosts(ctx context.Context, record *plan.Record, host
 	for i := range hosts {
 		host := &hosts[i]
 		node, _ := storage.NodeNamed(nodes, host.Node)
-		switch own := record.Release.Info.Architectures; {
+		own := record.Release.Info.Architectures
+		switch {
 		case host.Unavailable != "":
 		case len(own) > 0 && own[0] != host.Architecture: // Neither its images nor its file formats are known.
 			host.Unavailable = "it is " + host.Architecture + ", and the data was written on " + own[0]
@@ -119,7 +126,7 @@ func (w *Workload) WhyPinned(ctx context.Context, record *plan.Record, place pla
 
 // Stop makes one attempt to end the pods of the protected claims gracefully, and returns nil when none is left.
 func (w *Workload) Stop(ctx context.Context, current *storage.Task) error {
-	return (&task{current, w}).stopConsumers(ctx, false)
+	return (&task{Task: current, workload: w}).stopConsumers(ctx, false)
 }
 
 // Start labels the primary's Node, so that the pending pods are scheduled there.
@@ -127,7 +134,7 @@ func (*Workload) Start(ctx context.Context, s *storage.Task) error { return s.La
 
 // Await waits until the pods of the protected claims are ready.
 func (w *Workload) Await(ctx context.Context, current *storage.Task) error {
-	return current.Retry(ctx, storage.StartLimit, (&task{current, w}).checkConsumersReady)
+	return current.Retry(ctx, storage.StartLimit, (&task{Task: current, workload: w}).checkConsumersReady)
 }
 
 // Maintain looks after an idle namespace: it restores the data label, begins the next move that gathers its claims,
@@ -144,7 +151,7 @@ func (w *Workload) Maintain(ctx context.Context, current *storage.Task) (bool, e
 	if len(current.Record.GatherRoute) > 0 && current.Hosts.Alive(current.Record.Primary.Host) {
 		return true, w.continueGather(ctx, current)
 	}
-	if err := (&task{current, w}).repairOrphans(ctx); err != nil {
+	if err := (&task{Task: current, workload: w}).repairOrphans(ctx); err != nil {
 		current.Hosts.WarnOnce("a volume of "+api.AppSubject(current.Record.Name)+" does not lead to its data", err)
 	}
 	return false, nil

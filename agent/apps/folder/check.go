@@ -67,7 +67,10 @@ type security struct {
 }
 
 // Kind returns the object's kind, or "".
-func (o Object) Kind() string { s, _ := o["kind"].(string); return s }
+func (o Object) Kind() string {
+	s, _ := o["kind"].(string)
+	return s
+}
 
 // Ref returns kind/name, as kubectl prints it.
 func (o Object) Ref() string { return strings.ToLower(o.Kind()) + "/" + o.Name() }
@@ -80,7 +83,10 @@ func (o Object) Name() string {
 }
 
 // APIVersion returns its group and version.
-func (o Object) APIVersion() string { s, _ := o["apiVersion"].(string); return s }
+func (o Object) APIVersion() string {
+	s, _ := o["apiVersion"].(string)
+	return s
+}
 
 // IsDeployment reports whether the object is a Deployment of apps/v1.
 func (o Object) IsDeployment() bool { return o.Kind() == "Deployment" && o.APIVersion() == "apps/v1" }
@@ -127,7 +133,11 @@ func (f *Folder) MainPort() Port {
 // check adds the mistakes in the manifests that can be found without an API server. places has the file and line of
 // each object.
 func (f *Folder) check(m *mistakes, places []string) {
-	seen := map[string]bool{"configmap/" + Answers: true, "secret/" + Passwords: true, "persistentvolumeclaim/" + claim: true}
+	seen := map[string]bool{
+		"configmap/" + Answers:           true,
+		"secret/" + Passwords:            true,
+		"persistentvolumeclaim/" + claim: true,
+	}
 	var requested int64
 	for i, object := range f.Objects {
 		where := places[i] + ": " + object.Ref()
@@ -137,7 +147,9 @@ func (f *Folder) check(m *mistakes, places []string) {
 		switch {
 		case object.Kind() == "" || object.Name() == "" || object.APIVersion() == "":
 			m.add(places[i], "a manifest needs apiVersion, kind and metadata.name")
-		case len(validation.IsDNS1123Subdomain(object.Name())) > 0 || strings.Trim(object.APIVersion(), lower+digits+"./-") != "" || strings.Contains(object.APIVersion(), ".."):
+		case len(validation.IsDNS1123Subdomain(object.Name())) > 0 ||
+			strings.Trim(object.APIVersion(), lower+digits+"./-") != "" ||
+			strings.Contains(object.APIVersion(), ".."):
 			m.add(where, "its name and apiVersion may have small letters, digits, hyphens and dots")
 		case errors.As(err, &typed):
 			m.add(where, "%s cannot be a %s", strings.ToLower(typed.Field), typed.Value)
@@ -145,7 +157,8 @@ func (f *Folder) check(m *mistakes, places []string) {
 			m.add(where, "name no namespace: relevo makes %s", Namespace(f.Name))
 		case seen[object.Ref()] || strings.HasPrefix(object.Name(), "relevo-"):
 			m.add(where, "that name is taken, by another manifest or by relevo")
-		case slices.Contains([]string{"Pod", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "CronJob"}, object.Kind()) || object.Kind() == "Deployment" && !object.IsDeployment():
+		case slices.Contains([]string{"Pod", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "CronJob"}, object.Kind()) ||
+			(object.Kind() == "Deployment" && !object.IsDeployment()):
 			m.add(where, "relevo stops, pauses and moves only the pods of a Deployment of apps/v1: make it one")
 		case object.Kind() == "PersistentVolumeClaim":
 			m.add(where, "only the claim %q is copied and moved: mount that, with a subPath", claim)
@@ -158,7 +171,8 @@ func (f *Folder) check(m *mistakes, places []string) {
 		}
 		seen[object.Ref()] = true
 	}
-	switch mainPort := f.MainPort(); {
+	mainPort := f.MainPort()
+	switch {
 	case len(*m) > 0:
 	case !slices.ContainsFunc(f.Objects, Object.IsDeployment):
 		m.add(f.Name, "no manifest has a Deployment")
@@ -196,10 +210,13 @@ func (f *Folder) checkDeployment(m *mistakes, where string, parsed manifest) (re
 	require(len(pod.Containers) > 0, "it has no container in spec.template.spec")
 	usesHost := pod.HostNetwork || pod.HostPID || pod.HostIPC
 	for _, v := range pod.Volumes {
-		if usesHost = usesHost || v.HostPath != nil; v.PersistentVolumeClaim != nil {
+		usesHost = usesHost || v.HostPath != nil
+		if v.PersistentVolumeClaim != nil {
 			require(v.PersistentVolumeClaim.ClaimName == claim, "the claim of its data is called %q", claim)
 			require(parsed.Spec.Strategy.Type == "Recreate", "two pods would write its data at once: set strategy: {type: Recreate}")
-			require(slices.ContainsFunc(slices.Concat(pod.Containers, pod.InitContainers), func(c Container) bool { return slices.Contains(c.VolumeMounts, struct{ Name string }{v.Name}) }),
+			require(slices.ContainsFunc(slices.Concat(pod.Containers, pod.InitContainers), func(c Container) bool {
+				return slices.Contains(c.VolumeMounts, struct{ Name string }{v.Name})
+			}),
 				"no container has the volume %.40q in its volumeMounts, so nothing that it writes would be kept", v.Name)
 		}
 	}
@@ -207,20 +224,29 @@ func (f *Folder) checkDeployment(m *mistakes, where string, parsed manifest) (re
 	for i, c := range slices.Concat(pod.Containers, pod.InitContainers) {
 		_, tag, _ := strings.Cut(c.Image[strings.LastIndex(c.Image, "/")+1:], ":")
 		require(strings.ContainsAny(tag, digits), "the image %.80q needs the tag of a version, or another host could run another one", c.Image)
-		resources, security := c.Resources, c.SecurityContext
-		require(resources.Requests["cpu"] != nil && resources.Requests["memory"] != nil && resources.Limits["memory"] != nil, "the container %s needs requests for cpu and memory, and a limit for memory", c.Name)
+		resources := c.Resources
+		security := c.SecurityContext
+		require(resources.Requests["cpu"] != nil &&
+			resources.Requests["memory"] != nil &&
+			resources.Limits["memory"] != nil, "the container %s needs requests for cpu and memory, and a limit for memory", c.Name)
 		if i < len(pod.Containers) {
 			require(c.ReadinessProbe != nil, "the container %s needs a readinessProbe: by that relevo knows that it answers", c.Name)
 			requested += ParseBytes(strings.Trim(string(resources.Requests["memory"]), `"`))
 		}
 		nonRoot := cmp.Or(security.RunAsNonRoot, pod.SecurityContext.RunAsNonRoot)
-		require(f.Level != Restricted || nonRoot != nil && *nonRoot && security.AllowPrivilegeEscalation != nil && !*security.AllowPrivilegeEscalation &&
-			slices.Contains(security.Capabilities.Drop, "ALL") && cmp.Or(security.SeccompProfile.Type, pod.SecurityContext.SeccompProfile.Type) != "",
+		require(f.Level != Restricted || (nonRoot != nil &&
+			*nonRoot &&
+			security.AllowPrivilegeEscalation != nil &&
+			!*security.AllowPrivilegeEscalation &&
+			slices.Contains(security.Capabilities.Drop, "ALL") && cmp.Or(security.SeccompProfile.Type, pod.SecurityContext.SeccompProfile.Type) != ""),
 			"the container %s needs the securityContext of Pod Security restricted (runAsNonRoot, allowPrivilegeEscalation: false, capabilities.drop: [ALL], "+
 				"seccompProfile); or say why not in app.yaml, security: {level: baseline, why: …}", c.Name)
 		for _, e := range c.Env {
-			plain, secret := e.ValueFrom.ConfigMapKeyRef, e.ValueFrom.SecretKeyRef
-			require(plain.Name != Answers || f.hasQuestion(plain.Key, false) || slices.Contains([]string{keyHost, keyAddress, keyPort}, plain.Key), "the ConfigMap %s has no key %.40q", Answers, plain.Key)
+			plain := e.ValueFrom.ConfigMapKeyRef
+			secret := e.ValueFrom.SecretKeyRef
+			require(plain.Name != Answers ||
+				f.hasQuestion(plain.Key, false) ||
+				slices.Contains([]string{keyHost, keyAddress, keyPort}, plain.Key), "the ConfigMap %s has no key %.40q", Answers, plain.Key)
 			require(secret.Name != Passwords || f.hasQuestion(secret.Key, true), "no question of the type password has the key %.40q", secret.Key)
 		}
 	}
@@ -229,5 +255,7 @@ func (f *Folder) checkDeployment(m *mistakes, where string, parsed manifest) (re
 
 // hasQuestion reports whether app.yaml has a question with this key that is, or is not, for a password.
 func (f *Folder) hasQuestion(key string, password bool) bool {
-	return slices.ContainsFunc(f.Questions, func(q api.AppQuestion) bool { return q.Key == key && password == (q.Type == api.AskPassword) })
+	return slices.ContainsFunc(f.Questions, func(q api.AppQuestion) bool {
+		return q.Key == key && password == (q.Type == api.AskPassword)
+	})
 }

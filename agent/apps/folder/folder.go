@@ -99,7 +99,8 @@ func (s Shelf) Find(name string) (*Folder, error) {
 	}
 	f, mistakes := Read(dir)
 	if len(mistakes) > 0 {
-		return nil, fmt.Errorf("the folder of %s has a mistake: %s; `relevo app check %s` lists all", names[i], mistakes[0], dir)
+		return nil, fmt.Errorf("the folder of %s has a mistake: %s; `relevo app check %s` lists all",
+			names[i], mistakes[0], dir)
 	}
 	f.Own = own
 	return f, nil
@@ -172,7 +173,8 @@ func read(name string, dir fs.FS) (*Folder, []string) {
 		f.check(&m, places)
 	}
 	if text, _ := json.Marshal(f); len(text) > MaxSize {
-		m.add(name, "its files say %d kB, and %d kB are the limit: put large files into the image", len(text)>>10, MaxSize>>10)
+		m.add(name, "its files say %d kB, and %d kB are the limit: put large files into the image",
+			len(text)>>10, MaxSize>>10)
 	}
 	if len(m) > 0 {
 		return nil, m
@@ -220,7 +222,8 @@ func (f *Folder) readManifests(m *mistakes, file string, text []byte) (places []
 		case err != nil:
 			m.add(where, "this is no manifest of Kubernetes")
 		case object != nil:
-			f.Objects, places = append(f.Objects, object), append(places, where)
+			f.Objects = append(f.Objects, object)
+			places = append(places, where)
 		}
 	}
 }

@@ -68,7 +68,17 @@ const (
 )
 
 // architectures has Kubernetes' names, by those that people know from Debian, Docker and uname.
-var architectures = map[string]string{"amd64": "amd64", "x86_64": "amd64", "arm64": "arm64", "aarch64": "arm64", "arm": "arm", "armhf": "arm", "armv7": "arm", "armv7l": "arm", "arm/v7": "arm"}
+var architectures = map[string]string{
+	"amd64":   "amd64",
+	"x86_64":  "amd64",
+	"arm64":   "arm64",
+	"aarch64": "arm64",
+	"arm":     "arm",
+	"armhf":   "arm",
+	"armv7":   "arm",
+	"armv7l":  "arm",
+	"arm/v7":  "arm",
+}
 
 // readInfo parses app.yaml into the folder, and adds a mistake for each invalid field.
 func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
@@ -91,12 +101,17 @@ func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 		}
 		return api.Words(w)
 	}
-	f.Title, f.About = translations("name", raw.Name), translations("about", raw.About)
-	f.Version, f.Licence, f.Upstream, f.Icon = raw.Version, cmp.Or(raw.Licence, raw.License), raw.Upstream, raw.Icon
+	f.Title = translations("name", raw.Name)
+	f.About = translations("about", raw.About)
+	f.Version = raw.Version
+	f.Licence = cmp.Or(raw.Licence, raw.License)
+	f.Upstream = raw.Upstream
+	f.Icon = raw.Icon
 	require("version", f.Version != "" && len(f.Version) <= 40, "give that of the application")
 	require("licence", f.Licence != "" && len(f.Licence) <= 80, "give its name, such as MIT")
 	require("upstream", strings.HasPrefix(f.Upstream, "http") && len(f.Upstream) <= maxWords, "give the address of the project's page")
-	require("icon", len(f.Icon) <= 1000 && strings.Trim(strings.ToLower(f.Icon), "mlhvcsqtaz+-., \n"+digits) == "", "give one SVG path of up to 1000 bytes, such as M4 4h16v16H4z")
+	require("icon", len(f.Icon) <= 1000 &&
+		strings.Trim(strings.ToLower(f.Icon), "mlhvcsqtaz+-., \n"+digits) == "", "give one SVG path of up to 1000 bytes, such as M4 4h16v16H4z")
 
 	require("architectures", len(raw.Architectures) > 0, "name those that its images have: amd64, arm64, arm")
 	for _, name := range raw.Architectures {
@@ -115,16 +130,29 @@ func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 	if err := f.Data.Check(); err != nil || errUID != nil || errGID != nil {
 		m.add(file, "data: %v", cmp.Or(err, steps.ErrOwner))
 	}
-	f.Level, f.LevelWhy = strings.ToLower(cmp.Or(raw.Security.Level, Restricted)), raw.Security.Why
-	require("security", f.Level == Restricted || (f.Level == "baseline" || f.Level == privileged) && f.LevelWhy != "", "give level: baseline or privileged, and why")
+	f.Level = strings.ToLower(cmp.Or(raw.Security.Level, Restricted))
+	f.LevelWhy = raw.Security.Why
+	require("security", f.Level == Restricted ||
+		((f.Level == "baseline" || f.Level == privileged) && f.LevelWhy != ""), "give level: baseline or privileged, and why")
 
 	require("questions", len(raw.Questions) <= maxQuestions, fmt.Sprintf("%d are the limit", maxQuestions))
 	for _, in := range raw.Questions {
 		key := fmt.Sprintf("the question %.40q", in.Key)
-		question := api.AppQuestion{Key: in.Key, Type: strings.ToLower(cmp.Or(in.Type, api.AskText)), Label: translations(key+": label", in.Label), Choices: in.Choices, Once: in.Once}
-		require(key, question.Key != "" && len(question.Key) <= 40 && strings.Trim(question.Key, strings.ToUpper(lower)+digits+"_") == "" && !strings.HasPrefix(question.Key, "APP_"),
+		question := api.AppQuestion{
+			Key:     in.Key,
+			Type:    strings.ToLower(cmp.Or(in.Type, api.AskText)),
+			Label:   translations(key+": label", in.Label),
+			Choices: in.Choices,
+			Once:    in.Once,
+		}
+		require(key, question.Key != "" &&
+			len(question.Key) <= 40 &&
+			strings.Trim(question.Key, strings.ToUpper(lower)+digits+"_") == "" &&
+			!strings.HasPrefix(question.Key, "APP_"),
 			"a key has capitals, digits and _, and does not begin with APP_")
-		require(key, !slices.ContainsFunc(f.Questions, func(o api.AppQuestion) bool { return o.Key == question.Key }), "it is there twice")
+		require(key, !slices.ContainsFunc(f.Questions, func(o api.AppQuestion) bool {
+			return o.Key == question.Key
+		}), "it is there twice")
 		require(key, slices.Contains([]string{api.AskText, api.AskName, api.AskNumber, api.AskBool, api.AskChoice, api.AskPassword}, question.Type), "the types are text, name, number, bool, choice and password")
 		require(key, (question.Type == api.AskChoice) == (len(question.Choices) > 0), "the type choice needs choices, and no other has them")
 		require(key, question.Type != api.AskPassword || in.Default == "", "a password has no default: one is made up")
@@ -155,7 +183,10 @@ func normalizeAnswer(question api.AppQuestion, answer string) (string, error) {
 		return "", fmt.Errorf("must be UTF-8 text of up to %d bytes", maxAnswer)
 	case question.Type == api.AskName:
 		word = strings.ToLower(word)
-		if word == "" || len(word) > 32 || strings.Trim(word, lower+digits+"._-") != "" || strings.Trim(word[:1], lower+digits) != "" {
+		if word == "" ||
+			len(word) > 32 ||
+			strings.Trim(word, lower+digits+"._-") != "" ||
+			strings.Trim(word[:1], lower+digits) != "" {
 			return "", errors.New("must have up to 32 letters from a to z, digits, or . _ - within")
 		}
 		return word, nil
@@ -177,7 +208,8 @@ func normalizeAnswer(question api.AppQuestion, answer string) (string, error) {
 			return "", errors.New("must be one of " + strings.Join(question.Choices, ", "))
 		}
 		return question.Choices[i], nil
-	case question.Type == api.AskPassword && (len(answer) < 8 || len(answer) > 72 || strings.ContainsFunc(answer, unicode.IsControl)): // bcrypt reads 72
+	case question.Type == api.AskPassword &&
+		(len(answer) < 8 || len(answer) > 72 || strings.ContainsFunc(answer, unicode.IsControl)): // bcrypt reads 72
 		return "", errors.New("must have 8 to 72 bytes in one line; leave it out to have one made up")
 	}
 	return answer, nil
@@ -186,7 +218,8 @@ func normalizeAnswer(question api.AppQuestion, answer string) (string, error) {
 // ResolveAnswers returns an answer to each question: the given one, else that from before, else the default or a
 // generated password. wrong describes the invalid answers and unknown keys.
 func (f *Folder) ResolveAnswers(given, before map[string]string) (answers map[string]string, wrong []string) {
-	answers, asked := map[string]string{}, map[string]string{}
+	answers = map[string]string{}
+	asked := map[string]string{}
 	var keys []string
 	for key, answer := range given {
 		asked[strings.ToUpper(strings.ReplaceAll(key, "-", "_"))] = answer
@@ -196,7 +229,8 @@ func (f *Folder) ResolveAnswers(given, before map[string]string) (answers map[st
 		old, hadBefore := before[question.Key]
 		delete(asked, question.Key)
 		keys = append(keys, question.Key)
-		switch isGiven = isGiven && (answer != "" || question.Type == api.AskText); {
+		isGiven = isGiven && (answer != "" || question.Type == api.AskText)
+		switch {
 		case !isGiven && hadBefore:
 			answers[question.Key] = old
 			continue
@@ -206,11 +240,13 @@ func (f *Folder) ResolveAnswers(given, before map[string]string) (answers map[st
 			answer = question.Default
 		}
 		answer, err := normalizeAnswer(question, answer)
-		switch answers[question.Key] = answer; {
+		answers[question.Key] = answer
+		switch {
 		case err != nil:
 			wrong = append(wrong, fmt.Sprintf("the answer to %s (%s) %v", question.Key, question.Label["en"], err))
 		case question.Once && hadBefore && answer != old:
-			wrong = append(wrong, fmt.Sprintf("%s reads %s only at its first start: change that inside the application", f.Name, question.Key))
+			wrong = append(wrong, fmt.Sprintf("%s reads %s only at its first start: change that inside the application",
+				f.Name, question.Key))
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(asked)) {

@@ -33,7 +33,8 @@ func NodeLabel(name string) string { return "data.relevo.dev/" + name }
 
 // NewObject adds the type, the name and the application's label to the fields in rest, and returns that object.
 func NewObject(app, apiVersion, kind, name string, rest Object) Object {
-	rest["apiVersion"], rest["kind"] = apiVersion, kind
+	rest["apiVersion"] = apiVersion
+	rest["kind"] = kind
 	rest.ensureMap("metadata")["name"] = name
 	rest.ensureMap("metadata", "labels")[Label] = app
 	return rest
@@ -73,12 +74,23 @@ func NamespaceOf(name, level string) Object {
 
 // VolumeOf returns the PersistentVolume and the claim for the data at a path. Their size limits nothing.
 func VolumeOf(name, path string) (volume, itsClaim Object) {
-	size, modes := Object{"storage": "1Gi"}, []string{"ReadWriteOnce"}
+	size := Object{"storage": "1Gi"}
+	modes := []string{"ReadWriteOnce"}
 	here := Object{"matchExpressions": []Object{{"key": NodeLabel(name), "operator": "In", "values": []string{plan.Here}}}}
-	return NewObject(name, "v1", "PersistentVolume", steps.VolumeName(name), Object{"spec": Object{"capacity": size, "accessModes": modes, "storageClassName": steps.VolumeName(name),
-			"persistentVolumeReclaimPolicy": "Retain", "local": Object{"path": path}, "nodeAffinity": Object{"required": Object{"nodeSelectorTerms": []Object{here}}}}}),
-		NewObject(name, "v1", "PersistentVolumeClaim", claim, Object{"spec": Object{"accessModes": modes, "storageClassName": steps.VolumeName(name), "volumeName": steps.VolumeName(name),
-			"resources": Object{"requests": size}}})
+	return NewObject(name, "v1", "PersistentVolume", steps.VolumeName(name), Object{"spec": Object{
+			"capacity":                      size,
+			"accessModes":                   modes,
+			"storageClassName":              steps.VolumeName(name),
+			"persistentVolumeReclaimPolicy": "Retain",
+			"local":                         Object{"path": path},
+			"nodeAffinity":                  Object{"required": Object{"nodeSelectorTerms": []Object{here}}},
+		}}),
+		NewObject(name, "v1", "PersistentVolumeClaim", claim, Object{"spec": Object{
+			"accessModes":      modes,
+			"storageClassName": steps.VolumeName(name),
+			"volumeName":       steps.VolumeName(name),
+			"resources":        Object{"requests": size},
+		}})
 }
 
 // SurvivesRemoval reports whether an object stays when its application is removed and its data is kept.
@@ -89,7 +101,8 @@ func (o Object) SurvivesRemoval() bool {
 // Render returns the objects to apply: a ConfigMap and a Secret with the answers, and the manifests with relevo's
 // labels and the chosen port. Deployments come last, when all that they need is there.
 func (f *Folder) Render(answers map[string]string, address plan.Address, vip string) []Object {
-	plain, secret := map[string]any{keyHost: address.Host + ".local", keyAddress: vip, keyPort: strconv.Itoa(address.Port)}, map[string]any{}
+	plain := map[string]any{keyHost: address.Host + ".local", keyAddress: vip, keyPort: strconv.Itoa(address.Port)}
+	secret := map[string]any{}
 	for _, question := range f.Questions {
 		if question.Type == api.AskPassword {
 			secret[question.Key] = base64.StdEncoding.EncodeToString([]byte(answers[question.Key]))
@@ -108,7 +121,8 @@ func (f *Folder) Render(answers map[string]string, address plan.Address, vip str
 			last = append(last, f.pinToData(object))
 			continue
 		}
-		if out = append(out, object); object.isService() {
+		out = append(out, object)
+		if object.isService() {
 			f.announce(object, address)
 			for _, port := range mapsAt(object.ensureMap("spec"), "ports") {
 				if port["nodePort"] == mainPort {
@@ -146,7 +160,8 @@ func (f *Folder) announce(object Object, address plan.Address) {
 	if object.ensureMap("spec")["type"] == "NodePort" { // a load balancer may have another address
 		notes["relevo.dev/host"] = address.Host
 	}
-	notes["relevo.dev/cloudy"], notes["relevo.dev/domains"] = strconv.FormatBool(address.Cloudy), strconv.FormatBool(address.Domains)
+	notes["relevo.dev/cloudy"] = strconv.FormatBool(address.Cloudy)
+	notes["relevo.dev/domains"] = strconv.FormatBool(address.Domains)
 }
 
 // TemplatesOf returns the pod templates of the Deployments among some manifests.

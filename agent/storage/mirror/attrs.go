@@ -28,7 +28,13 @@ func ReadAttrs(f *os.File) (Attrs, error) {
 		return Attrs{}, pathError("stat", f.Name(), err)
 	}
 	xattrs, err := readXattrs(int(f.Fd()))
-	return Attrs{st.Mode &^ unix.S_IFMT, st.Uid, st.Gid, modTime(int(f.Fd()), "", &st), xattrs}, pathError("read the extended attributes of", f.Name(), err)
+	return Attrs{
+		Mode:    st.Mode &^ unix.S_IFMT,
+		UID:     st.Uid,
+		GID:     st.Gid,
+		ModTime: modTime(int(f.Fd()), "", &st),
+		Xattrs:  xattrs,
+	}, pathError("read the extended attributes of", f.Name(), err)
 }
 
 // maxXattr is the kernel's limit for a value, and for the list of names.
@@ -37,7 +43,7 @@ const maxXattr = 64 << 10
 // readXattrs returns the extended attributes of an open file, except for those that belong to the host.
 func readXattrs(fd int) (map[string]string, error) {
 	n, err := unix.Flistxattr(fd, nil)
-	if errors.Is(err, unix.ENOTSUP) || err == nil && n == 0 {
+	if errors.Is(err, unix.ENOTSUP) || (err == nil && n == 0) {
 		return nil, nil
 	}
 	buf := make([]byte, maxXattr)
@@ -47,7 +53,10 @@ func readXattrs(fd int) (map[string]string, error) {
 	xattrs := map[string]string{}
 	for name := range strings.SplitSeq(string(buf[:n]), "\x00") {
 		// These describe the host or its file system, and not the data.
-		if name == "" || name == "security.selinux" || strings.HasPrefix(name, "btrfs.") || strings.HasPrefix(name, "trusted.") {
+		if name == "" ||
+			name == "security.selinux" ||
+			strings.HasPrefix(name, "btrfs.") ||
+			strings.HasPrefix(name, "trusted.") {
 			continue
 		}
 		n, err := unix.Fgetxattr(fd, name, buf)
@@ -168,7 +177,13 @@ func decodeAttrs(b []byte) (Attrs, error) {
 	}
 	uint32At := binary.BigEndian.Uint32
 	modTime := time.Unix(int64(binary.BigEndian.Uint64(b)), int64(uint32At(b[8:])))
-	a := Attrs{uint32At(b[12:]), uint32At(b[16:]), uint32At(b[20:]), modTime, map[string]string{}}
+	a := Attrs{
+		Mode:    uint32At(b[12:]),
+		UID:     uint32At(b[16:]),
+		GID:     uint32At(b[20:]),
+		ModTime: modTime,
+		Xattrs:  map[string]string{},
+	}
 	for b = b[attrsSize:]; len(b) > 0; {
 		name, rest, _ := bytes.Cut(b, []byte{0})
 		if len(rest) < 4 || uint32At(rest) > uint32(len(rest)-4) {

@@ -185,7 +185,8 @@ func (b *batch) commit() error {
 			return err
 		}
 	}
-	b.changes, b.bytes = nil, 0
+	b.changes = nil
+	b.bytes = 0
 	clear(b.touched)
 	return nil
 }

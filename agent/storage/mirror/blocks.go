@@ -107,7 +107,8 @@ func (h *blockHasher) sum(block []byte, hole bool) uint64 {
 		return xxhash.Sum64(block)
 	}
 	if h.holeSize != len(block) {
-		h.holeSize, h.holeSum = len(block), xxhash.Sum64(block)
+		h.holeSize = len(block)
+		h.holeSum = xxhash.Sum64(block)
 	}
 	return h.holeSum
 }

@@ -144,7 +144,8 @@ func (c *compactor) note(rec record) error {
 			c.pages[rec.path] = new(big.Int)
 		}
 		pages := c.pages[rec.path]
-		for page := (rec.number + pageSize - 1) / pageSize; (page+1)*pageSize <= rec.number+int64(len(rec.data)) && page < maxNotedPages; page++ {
+		for page := (rec.number + pageSize - 1) / pageSize; (page+1)*pageSize <= rec.number+int64(len(rec.data)) &&
+			page < maxNotedPages; page++ {
 			pages.SetBit(pages, int(page), 1)
 		}
 	}

@@ -75,7 +75,7 @@ func Receive(ctx context.Context, conn io.ReadWriter, t Target) (Received, error
 			return Received{}, connectionError(err)
 		}
 		if rec.kind == kindStamps {
-			return Received{rec.data, rec.number == 1}, r.finish()
+			return Received{Stamps: rec.data, Consistent: rec.number == 1}, r.finish()
 		}
 		if err := r.handle(rec); err != nil {
 			return Received{}, err
@@ -109,7 +109,10 @@ func (r *receiver) handle(rec record) error {
 		clear(r.claimed)
 		return r.batch.commit()
 	}
-	if rec.path == "" || rec.path == "." && rec.kind != kindDir && rec.kind != kindAttrs || rec.number < 0 || rec.number > maxFileSize {
+	if rec.path == "" ||
+		(rec.path == "." && rec.kind != kindDir && rec.kind != kindAttrs) ||
+		rec.number < 0 ||
+		rec.number > maxFileSize {
 		return fmt.Errorf("%w: invalid path or size", ErrDamaged)
 	}
 	if rec.kind == kindData {
@@ -179,7 +182,8 @@ func (r *receiver) handleSymlink(rec record, existing fs.FileInfo) error {
 	}
 	target := string(rec.data[attrsSize:])
 	if now, err := r.batch.root.Readlink(rec.path); err == nil && existing != nil && now == target {
-		if st := existing.Sys().(*syscall.Stat_t); st.Uid == attrs.UID && st.Gid == attrs.GID && existing.ModTime().Equal(attrs.ModTime) {
+		st := existing.Sys().(*syscall.Stat_t)
+		if st.Uid == attrs.UID && st.Gid == attrs.GID && existing.ModTime().Equal(attrs.ModTime) {
 			return nil
 		}
 	}
@@ -237,7 +241,8 @@ func (r *receiver) closeFile() {
 // What a truncation cuts off goes into the undo log.
 func (r *receiver) beginFile(rec record, existing fs.FileInfo) error {
 	r.closeFile()
-	path, size := rec.path, rec.number
+	path := rec.path
+	size := rec.number
 	if existing == nil || !existing.Mode().IsRegular() {
 		r.file = openFile{path: path, size: size, changed: true}
 		return r.create(path, existing, func() error { return resize(r.batch.root, path, size, os.O_CREATE|os.O_EXCL) })
@@ -266,7 +271,7 @@ func (r *receiver) beginFile(rec record, existing fs.FileInfo) error {
 		if hole || isZero(chunk) {
 			return nil
 		}
-		return r.batch.logUndo(record{kindData, path, offset, chunk})
+		return r.batch.logUndo(record{kind: kindData, path: path, number: offset, data: chunk})
 	})
 }
 
@@ -281,7 +286,9 @@ func (r *receiver) changeFile() error {
 	if !f.shared {
 		return r.batch.logAttrs(f.path)
 	}
-	if err := r.batch.replace(f.path, true, func() error { return copyFile(r.ctx, r.batch.root, f.path, f.old, f.oldSize) }); err != nil {
+	if err := r.batch.replace(f.path, true, func() error {
+		return copyFile(r.ctx, r.batch.root, f.path, f.old, f.oldSize)
+	}); err != nil {
 		return err
 	}
 	return r.batch.commit()
@@ -304,12 +311,19 @@ func (r *receiver) handleData(rec record) error {
 		if err := r.changeFile(); err != nil {
 			return err
 		}
-		path, offset, data := rec.path, rec.number+int64(from), bytes.Clone(rec.data[from:to])
+		path := rec.path
+		offset := rec.number + int64(from)
+		data := bytes.Clone(rec.data[from:to])
 		r.batch.queue(len(data), func() error { return writeAt(r.batch.root, path, data, offset) })
 		if offset >= f.oldSize || f.shared {
 			return nil
 		}
-		return r.batch.logUndo(record{kindData, path, offset, old[from:min(int64(to), f.oldSize-rec.number)]})
+		return r.batch.logUndo(record{
+			kind:   kindData,
+			path:   path,
+			number: offset,
+			data:   old[from:min(int64(to), f.oldSize-rec.number)],
+		})
 	})
 }
 

@@ -92,7 +92,12 @@ func readRecord(r io.Reader) (record, error) {
 	if crc32.Update(crc32.ChecksumIEEE(header[:]), crc32.IEEETable, body[:end]) != binary.BigEndian.Uint32(body[end:]) {
 		return record{}, fmt.Errorf("%w: wrong checksum", ErrDamaged)
 	}
-	rec := record{kind(header[0]), string(body[:pathSize]), int64(binary.BigEndian.Uint64(header[3:])), body[pathSize:end]}
+	rec := record{
+		kind:   kind(header[0]),
+		path:   string(body[:pathSize]),
+		number: int64(binary.BigEndian.Uint64(header[3:])),
+		data:   body[pathSize:end],
+	}
 	if rec.path != "" && (!filepath.IsLocal(rec.path) || filepath.Clean(rec.path) != rec.path) {
 		return record{}, fmt.Errorf("%w: invalid path %.200q", ErrDamaged, rec.path)
 	}

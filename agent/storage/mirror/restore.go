@@ -58,7 +58,9 @@ func RollBack(ctx context.Context, mirror, undo string) error {
 	}
 	defer root.Close()
 	moveBack := func(from, path string) error {
-		return inParent(root, "move back", path, func(parent int, base string) error { return unix.Renameat(unix.AT_FDCWD, from, parent, base) })
+		return inParent(root, "move back", path, func(parent int, base string) error {
+			return unix.Renameat(unix.AT_FDCWD, from, parent, base)
+		})
 	}
 	last, err := Batches(undo)
 	if err != nil {
@@ -191,7 +193,9 @@ func (c copier) copyEntry(e *Entry, path string) error {
 	}
 	shared := filepath.Join(c.links, strconv.FormatUint(e.Stat.Ino, 10))
 	if e.Stat.Nlink > 1 {
-		err := inParent(c.root, "link", path, func(parent int, base string) error { return unix.Linkat(unix.AT_FDCWD, shared, parent, base, 0) })
+		err := inParent(c.root, "link", path, func(parent int, base string) error {
+			return unix.Linkat(unix.AT_FDCWD, shared, parent, base, 0)
+		})
 		if !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -204,7 +208,9 @@ func (c copier) copyEntry(e *Entry, path string) error {
 	if err := copyFile(c.ctx, c.root, path, f, e.Stat.Size); err != nil || e.Stat.Nlink == 1 {
 		return err
 	}
-	return inParent(c.root, "link", path, func(parent int, base string) error { return unix.Linkat(parent, base, unix.AT_FDCWD, shared, 0) })
+	return inParent(c.root, "link", path, func(parent int, base string) error {
+		return unix.Linkat(parent, base, unix.AT_FDCWD, shared, 0)
+	})
 }
 
 // copyFile creates a file with the content and attributes of another. On btrfs and XFS that writes no data.

@@ -129,7 +129,7 @@ func (s *sender) livePasses() error {
 			return err
 		}
 		took := time.Since(begin)
-		if took < quickPass || n == maxLivePasses || n > 1 && took > previous*3/4 {
+		if took < quickPass || n == maxLivePasses || (n > 1 && took > previous*3/4) {
 			return nil
 		}
 		previous = took
@@ -185,8 +185,14 @@ func changedSince(e *Entry, since time.Time) bool {
 // sendPass walks through the source once, and sends what has changed since the last pass.
 func (s *sender) sendPass() error {
 	s.last = s.pass
-	s.pass = &pass{Sent: Sent{Settled: true}, sums: map[string]fileSums{}, firstName: map[Inode]string{},
-		resent: map[Inode]bool{}, dirty: map[string]bool{}, read: map[uint64]string{}}
+	s.pass = &pass{
+		Sent:      Sent{Settled: true},
+		sums:      map[string]fileSums{},
+		firstName: map[Inode]string{},
+		resent:    map[Inode]bool{},
+		dirty:     map[string]bool{},
+		read:      map[uint64]string{},
+	}
 	if err := Walk(s.ctx, s.dir+"/", s.enter, s.leave); err != nil {
 		return err
 	}
@@ -198,7 +204,8 @@ func (s *sender) sendPass() error {
 // keeps the stamp for the next pass only if any later write is sure to change it.
 func (s *sender) enter(e *Entry) error {
 	p := s.pass
-	stamp, firstName := hashOf(s.boot, int64(e.stamp())), ""
+	stamp := hashOf(s.boot, int64(e.stamp()))
+	firstName := ""
 	linked := e.IsFile() && e.Stat.Nlink > 1
 	if linked {
 		firstName = p.firstName[e.Inode()]
@@ -310,10 +317,10 @@ func (s *sender) remoteSums(e *Entry, attrs Attrs) (sums []uint64, equal bool, e
 	if cached := s.last.sums[e.Path]; cached.block == blockSize(size) {
 		return cached.sums, false, nil
 	}
-	if size <= chunkSize || !s.pausedAt.IsZero() && size < int64(pausedBuffer-len(s.out)) {
+	if size <= chunkSize || (!s.pausedAt.IsZero() && size < int64(pausedBuffer-len(s.out))) {
 		return nil, false, nil
 	}
-	s.out = record{kindAsk, e.Path, size, attrs.encode()}.appendTo(s.out)
+	s.out = record{kind: kindAsk, path: e.Path, number: size, data: attrs.encode()}.appendTo(s.out)
 	response, err := s.receive(kindSums)
 	return decodeSums(response.data), response.number == 1, err
 }
@@ -331,15 +338,16 @@ func (s *sender) sendBlocks(f *os.File, e *Entry, theirs []uint64) error {
 			if i < len(theirs) {
 				return ours[i] != theirs[i]
 			}
-			return theirs == nil || !hole && !isZero(chunk[from:to]) // The receiver extends its file with zeros.
+			return theirs == nil || (!hole && !isZero(chunk[from:to])) // The receiver extends its file with zeros.
 		}
 		return eachRun(len(chunk), block, differs, func(from, to int) error {
-			return s.send(record{kindData, e.Path, offset + int64(from), chunk[from:to]})
+			return s.send(record{kind: kindData, path: e.Path, number: offset + int64(from), data: chunk[from:to]})
 		})
 	})
 	// Files that are in use get the room in the cache, and not a library of old ones.
-	if e.Stat.Size > chunkSize && (s.pass.cachedSums < maxCachedSums/2 || !e.unchanged() || changedSince(e, s.flushedAt.Add(-time.Hour))) {
-		s.cacheSums(e.Path, fileSums{block, ours})
+	if e.Stat.Size > chunkSize &&
+		(s.pass.cachedSums < maxCachedSums/2 || !e.unchanged() || changedSince(e, s.flushedAt.Add(-time.Hour))) {
+		s.cacheSums(e.Path, fileSums{block: block, sums: ours})
 	}
 	return err
 }
@@ -356,7 +364,7 @@ func (s *sender) cacheSums(path string, f fileSums) {
 // wait for the network.
 func (s *sender) send(r record) error {
 	s.out = r.appendTo(s.out)
-	if len(s.out) < chunkSize || !s.pausedAt.IsZero() && len(s.out) < pausedBuffer {
+	if len(s.out) < chunkSize || (!s.pausedAt.IsZero() && len(s.out) < pausedBuffer) {
 		return nil
 	}
 	return s.flush()

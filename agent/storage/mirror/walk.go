@@ -38,7 +38,7 @@ func (e *Entry) IsSymlink() bool { return e.Stat.Mode&unix.S_IFMT == unix.S_IFLN
 type Inode struct{ device, number uint64 }
 
 // Inode returns the entry's device and inode number.
-func (e *Entry) Inode() Inode { return Inode{e.Stat.Dev, e.Stat.Ino} }
+func (e *Entry) Inode() Inode { return Inode{device: e.Stat.Dev, number: e.Stat.Ino} }
 
 // errVanished means that an entry was deleted or replaced after it was found.
 var errVanished = errors.New("the entry has vanished")

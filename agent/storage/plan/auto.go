@@ -41,23 +41,35 @@ type LeaseTerms struct {
 
 // LeaseTerms returns what a voter needs of the record to grant or refuse a lease.
 func (r *Record) LeaseTerms() LeaseTerms {
-	return LeaseTerms{r.Primary.Host, r.NeedsLease(), r.RevokesLease()}
+	return LeaseTerms{Host: r.Primary.Host, Leased: r.NeedsLease(), Revoked: r.RevokesLease()}
 }
 
 // Allows reports whether a host may get a lease: it is the primary and is not revoked, or the record has ended.
-func (t LeaseTerms) Allows(host string) bool { return t.Host == "" || t.Host == host && !t.Revoked }
+func (t LeaseTerms) Allows(host string) bool { return t.Host == "" || (t.Host == host && !t.Revoked) }
 
 // CanFailOver reports whether the record is in a state from which it may move by itself.
 func (r *Record) CanFailOver() bool {
 	work := r.Work
-	return r.NeedsLease() && r.ShouldRun() && r.Release.Number > 0 && r.PendingRelease == nil && !r.ClaimsChanging() && len(r.GatherRoute) == 0 && r.Copy != nil &&
+	return r.NeedsLease() &&
+		r.ShouldRun() &&
+		r.Release.Number > 0 &&
+		r.PendingRelease == nil &&
+		!r.ClaimsChanging() &&
+		len(r.GatherRoute) == 0 &&
+		r.Copy != nil &&
 		(work == nil || work.Verb == api.VerbAppCopy || work.OnlyAwaitsPods())
 }
 
 // BeginFailover begins the move to the copy, for a record that [Record.CanFailOver]. The pods are deleted late, so that
 // they can continue where they are if an earlier step fails. ticket is a fresh ID for the work.
 func (r *Record) BeginFailover(lastHeard time.Time, ticket string) {
-	r.setWork(&Work{Verb: api.VerbLost, Steps: []string{Revoke, Activate, Stop, Switch, Start, Await}, Target: r.Copy.Place, LastHeard: lastHeard, Ticket: ticket})
+	r.setWork(&Work{
+		Verb:      api.VerbLost,
+		Steps:     []string{Revoke, Activate, Stop, Switch, Start, Await},
+		Target:    r.Copy.Place,
+		LastHeard: lastHeard,
+		Ticket:    ticket,
+	})
 }
 
 // MarkImagesPulled notes that the copy target has the images of the current release, if a failover needs them.

@@ -194,7 +194,13 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 	if seen.Votes == nil {
 		return askFor(ProbeVotes)
 	}
-	question := lease.VolumeQuestion{Host: record.Primary.Host, Voters: seen.Votes.Voters, Witnesses: seen.Votes.Witnesses, Wait: record.AutoFailover.Wait, Revoked: mustBeRevoked}
+	question := lease.VolumeQuestion{
+		Host:      record.Primary.Host,
+		Voters:    seen.Votes.Voters,
+		Witnesses: seen.Votes.Witnesses,
+		Wait:      record.AutoFailover.Wait,
+		Revoked:   mustBeRevoked,
+	}
 	if seen.Pods != nil {
 		question.Pods = seen.Pods.Value
 	}
@@ -237,7 +243,8 @@ func checkCopyAge(record *Record, seen Observation, lostAt time.Time) Decision {
 		return Decision{}
 	}
 	if seen.Forecast != nil {
-		return waitFor(ReasonCopyTooOld, "its copy is %s old, and --max-loss allows %s", FormatDuration(missing), FormatDuration(allowed))
+		return waitFor(ReasonCopyTooOld, "its copy is %s old, and --max-loss allows %s",
+			FormatDuration(missing), FormatDuration(allowed))
 	}
 	// Of idle data a new master knows only when it was copied. The host of the copy knows when that was last confirmed.
 	if seen.CopyConfirmed == nil {
@@ -248,7 +255,8 @@ func checkCopyAge(record *Record, seen Observation, lostAt time.Time) Decision {
 	}
 	missing = min(missing, lostAt.Sub(seen.CopyConfirmed.Value))
 	if missing > allowed {
-		return waitFor(ReasonCopyTooOld, "its copy lacks the last %s, and --max-loss allows %s", FormatDuration(missing), FormatDuration(allowed))
+		return waitFor(ReasonCopyTooOld, "its copy lacks the last %s, and --max-loss allows %s",
+			FormatDuration(missing), FormatDuration(allowed))
 	}
 	return Decision{}
 }

@@ -43,7 +43,8 @@ func (h HostInfo) WhyUnfit(n Need) string {
 	case h.freeMemory() < n.Memory:
 		return fmt.Sprintf("%s has %d MB free, %d are needed", h.Host, h.freeMemory()>>20, n.Memory>>20)
 	case h.Room <= max(0, need):
-		return fmt.Sprintf("the disk of %s has room for %d MB, %d are needed", h.Host, max(0, h.Room)>>20, max(0, need)>>20+1)
+		return fmt.Sprintf("the disk of %s has room for %d MB, %d are needed",
+			h.Host, max(0, h.Room)>>20, max(0, need)>>20+1)
 	}
 	return ""
 }
@@ -57,7 +58,7 @@ func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why
 		return Place{}, []string{fmt.Sprintf("%.70s is no member: `relevo members` lists them", named)}
 	}
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host HostInfo) bool {
-		if host.Host == except || named != "" && host.Host != named {
+		if host.Host == except || (named != "" && host.Host != named) {
 			return true
 		}
 		misfit := host.WhyUnfit(need)

@@ -48,7 +48,8 @@ func (r *Record) NewestCopy(hosts []HostInfo) (best RestorePoint, found bool) {
 		return 0
 	}
 	for i := range hosts {
-		host, newest := &hosts[i], hosts[i].Newest
+		host := &hosts[i]
+		newest := hosts[i].Newest
 		for _, stale := range r.Stale {
 			if stale.Place.Host == host.Host && stale.EqualCopy != nil && host.HasData { // A move has just left it there.
 				newest = stale.EqualCopy
@@ -63,7 +64,8 @@ func (r *Record) NewestCopy(hosts []HostInfo) (best RestorePoint, found bool) {
 			order = cmp.Or(cmp.Compare(point.Epoch, best.Epoch), cmp.Compare(point.Serial, best.Serial))
 		}
 		if !found || cmp.Or(order, recorded(point)-recorded(best), point.At.Compare(best.At)) > 0 {
-			best, found = point, true
+			best = point
+			found = true
 		}
 	}
 	return best, found

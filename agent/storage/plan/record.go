@@ -137,7 +137,9 @@ func (w *Work) CanCancel(rules Rules) bool {
 	if w.RollbackReason != "" {
 		return false
 	}
-	return slices.Contains(w.Steps, Start) || w.Verb == api.VerbAppCopy || w.Reached(OperationOf(rules, w.Verb).CancelableFrom)
+	return slices.Contains(w.Steps, Start) ||
+		w.Verb == api.VerbAppCopy ||
+		w.Reached(OperationOf(rules, w.Verb).CancelableFrom)
 }
 
 // OnlyAwaitsPods reports whether all is done but the wait for the pods, so that other work may replace it.
@@ -164,7 +166,10 @@ func (r *Record) WantsCopies() bool {
 func (r *Record) Valid() bool {
 	work := r.Work
 	return r.CopyInterval >= time.Minute && r.Primary.Host != "" && (work == nil ||
-		work.Done >= 0 && work.Done < len(work.Steps) && (work.Step() != Commit || work.NextRelease != nil) && (work.Step() != Switch || r.Copy != nil))
+		(work.Done >= 0 &&
+			work.Done < len(work.Steps) &&
+			(work.Step() != Commit || work.NextRelease != nil) &&
+			(work.Step() != Switch || r.Copy != nil)))
 }
 
 // Need returns what the workload needs of a host. The size of its data is taken from the last copy.
@@ -172,7 +177,7 @@ func (r *Record) Need() Need {
 	if r.Copy == nil {
 		return Need{AppInfo: r.Release.Info}
 	}
-	return Need{r.Release.Info, r.Copy.Size}
+	return Need{AppInfo: r.Release.Info, Size: r.Copy.Size}
 }
 
 // PlacesInUse returns the primary, the copy target and the target of the current work, as far as they are set.

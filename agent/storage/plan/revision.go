@@ -30,7 +30,8 @@ func (s Stamp) Update(record *Record, now time.Time) Stamp {
 		work = record.Work
 	}
 	if work != nil && work.Ticket != s.Ticket {
-		s.Ticket, s.Began = work.Ticket, now.UnixMilli()
+		s.Ticket = work.Ticket
+		s.Began = now.UnixMilli()
 	}
 	lineage := fmt.Sprint(record.Primary.Host, " ", record.Release.Number, " ", record.PendingRelease != nil)
 	if lineage != s.Lineage && s.Lineage != "" {
@@ -50,7 +51,8 @@ func (s Stamp) Update(record *Record, now time.Time) Stamp {
 	if digest != s.Digest {
 		s.Serial++
 	}
-	s.Digest, s.Lineage = digest, lineage
+	s.Digest = digest
+	s.Lineage = lineage
 	return s
 }
 
@@ -71,7 +73,8 @@ func (r *Record) Resume(rules Rules, outdated *Record, ticket string) {
 	}
 	work := r.Work
 	if work != nil && !work.Reached(Stop) && (slices.Contains(work.Steps, CopyData) || r.ClaimsChanging()) { // It has changed nothing yet, or begins again by itself.
-		r.Work, work = nil, nil
+		r.Work = nil
+		work = nil
 	}
 	switch {
 	case work != nil && work.Completed(Start):

@@ -37,7 +37,10 @@ func OperationOf(rules Rules, verb api.Verb) Operation {
 	switch verb {
 	case api.VerbAppMove:
 		// It copies twice, so that the pods are stopped only for the short second copy.
-		return Operation{Steps: []string{Pull, CopyData, Stop, CopyData, Activate, Switch, Start, Await}, ReportsWhileRunning: true}
+		return Operation{
+			Steps:               []string{Pull, CopyData, Stop, CopyData, Activate, Switch, Start, Await},
+			ReportsWhileRunning: true,
+		}
 	case api.VerbAppRestore:
 		return Operation{Steps: []string{Stop, Activate, Switch, Start, Await}, ReportsWhileRunning: true}
 	case api.VerbLost:

@@ -37,7 +37,9 @@ func (r *Record) Begin(rules Rules, verb api.Verb, target Place, next *Release, 
 
 // setWork replaces the work, clears the outcome of the last one, and notes the hosts that may get a directory.
 func (r *Record) setWork(work *Work) {
-	r.Work, r.Failed, r.Warnings = work, nil, nil
+	r.Work = work
+	r.Failed = nil
+	r.Warnings = nil
 	r.AddPlace(r.Primary)
 	r.AddPlace(r.CopyTarget)
 	r.AddPlace(work.Target)
@@ -53,7 +55,10 @@ func (r *Record) Advance(rules Rules, now time.Time) {
 			r.MarkImagesPulled()
 		}
 	case Commit:
-		r.Release, r.Removed, r.PendingRelease, work.NextRelease = *work.NextRelease, false, nil, nil
+		r.Release = *work.NextRelease
+		r.Removed = false
+		r.PendingRelease = nil
+		work.NextRelease = nil
 	case Switch:
 		r.switchHost(now)
 	}
@@ -69,8 +74,13 @@ func (r *Record) Advance(rules Rules, now time.Time) {
 }
 
 func (r *Record) switchHost(now time.Time) {
-	work, from, copied := r.Work, r.Primary, r.Copy.Copy
-	r.Primary, r.Copy, r.LastRecovery, work.From = work.Target, nil, nil, from
+	work := r.Work
+	from := r.Primary
+	copied := r.Copy.Copy
+	r.Primary = work.Target
+	r.Copy = nil
+	r.LastRecovery = nil
+	work.From = from
 	r.Asides = slices.DeleteFunc(r.Asides, func(a Aside) bool { return a.Host == work.Target.Host && a.Name == work.Aside })
 	r.ClearStale(work.Target.Host)
 	if work.Verb == api.VerbAppRestore {
@@ -78,16 +88,18 @@ func (r *Record) switchHost(now time.Time) {
 	}
 	if work.Verb == api.VerbAppMove {
 		r.markStale(from, &copied)
-		r.Copy = &Copy{from, copied}
+		r.Copy = &Copy{Place: from, Copy: copied}
 	} else if from.Host != work.Target.Host { // else a backup has replaced the data where it was
 		r.markStale(from, nil)
 		if stale := &r.Stale[len(r.Stale)-1]; work.PrimaryWasOff || work.Verb == api.VerbLost {
-			stale.HasLostWrites, stale.Replacement = true, &Copy{work.Target, copied}
+			stale.HasLostWrites = true
+			stale.Replacement = &Copy{Place: work.Target, Copy: copied}
 		}
 		r.LastRecovery = &api.AppReturn{At: now, From: from.Host, Copied: copied.At, Lost: work.LastHeard}
 	}
 	if r.CopyTarget.Host == work.Target.Host {
-		r.CopyTarget, r.CopyTargetPinned = from, r.CopyTargetPinned && work.Verb == api.VerbAppMove
+		r.CopyTarget = from
+		r.CopyTargetPinned = r.CopyTargetPinned && work.Verb == api.VerbAppMove
 	}
 }
 
@@ -99,7 +111,13 @@ func (r *Record) Cancel(rules Rules, why string) {
 		return
 	}
 	r.GatherRoute = nil
-	r.Work = &Work{Verb: work.Verb, Steps: []string{CopyData, Stop, CopyData, Activate, Switch, Start, Await}, Ticket: work.Ticket, Target: work.From, RollbackReason: why}
+	r.Work = &Work{
+		Verb:           work.Verb,
+		Steps:          []string{CopyData, Stop, CopyData, Activate, Switch, Start, Await},
+		Ticket:         work.Ticket,
+		Target:         work.From,
+		RollbackReason: why,
+	}
 }
 
 // switchPending reports whether the work will change the primary, and has not done so yet.
@@ -123,7 +141,14 @@ func (r *Record) Fail(rules Rules, why string) {
 		r.Failed = &api.AppFailure{Verb: work.Verb, Why: why, Switched: work.Completed(Switch) && work.RollbackReason == ""}
 		return
 	}
-	r.Work = &Work{Verb: work.Verb, Steps: rollback, Ticket: work.Ticket, NextRelease: work.NextRelease, Target: work.Target, RollbackReason: why}
+	r.Work = &Work{
+		Verb:           work.Verb,
+		Steps:          rollback,
+		Ticket:         work.Ticket,
+		NextRelease:    work.NextRelease,
+		Target:         work.Target,
+		RollbackReason: why,
+	}
 	r.Failed = nil
 }
 
@@ -185,7 +210,7 @@ func (r *Record) HandleHostsOff(rules Rules, hosts HostStates, ticket string) bo
 	if !primaryOff || recovering {
 		return false
 	}
-	installing := r.Release.Number == 0 || work != nil && work.NextRelease != nil && OperationOf(rules, work.Verb).Installs
+	installing := r.Release.Number == 0 || (work != nil && work.NextRelease != nil && OperationOf(rules, work.Verb).Installs)
 	if !installing && r.Copy != nil && hosts.Alive[r.Copy.Place.Host] {
 		if work != nil && work.Verb == api.VerbAppMove && work.switchPending() {
 			ticket = work.Ticket // The move may have activated the copy already.

@@ -80,7 +80,8 @@ func (all Templates) HostPaths() (paths []string) {
 				continue
 			}
 			hostPath := path.Clean(v.HostPath.Path)
-			system := v.HostPath.Type == "Socket" || slices.ContainsFunc(systemPaths, func(dir string) bool { return strings.HasPrefix(hostPath+"/", dir+"/") })
+			system := v.HostPath.Type == "Socket" ||
+				slices.ContainsFunc(systemPaths, func(dir string) bool { return strings.HasPrefix(hostPath+"/", dir+"/") })
 			writable := slices.ContainsFunc(slices.Concat(pod.Containers, pod.InitContainers), func(c Container) bool {
 				return slices.Contains(c.VolumeMounts, volumeMount{Name: v.Name})
 			})
@@ -144,7 +145,8 @@ func (all Templates) DeviceWarning() string {
 			if v.HostPath == nil {
 				continue
 			}
-			if p := path.Clean(v.HostPath.Path); strings.HasPrefix(p, "/dev/") && !slices.Contains(commonDevices, p) && !slices.Contains(devices, p) {
+			p := path.Clean(v.HostPath.Path)
+			if strings.HasPrefix(p, "/dev/") && !slices.Contains(commonDevices, p) && !slices.Contains(devices, p) {
 				devices = append(devices, p)
 			}
 		}

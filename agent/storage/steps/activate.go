@@ -21,7 +21,7 @@ const asidePrefix = "aside-"
 
 // isAside reports whether a directory name can be that of unused data: aside-TIME, or "data" on a former primary.
 func isAside(name string) bool {
-	return name == "data" || strings.HasPrefix(name, asidePrefix) && !strings.Contains(name, "/")
+	return name == "data" || (strings.HasPrefix(name, asidePrefix) && !strings.Contains(name, "/"))
 }
 
 // putAside renames the data directory to aside-TIME, where it stays until the workload is purged. It returns that
@@ -161,7 +161,7 @@ func (t *task) activate(ctx context.Context) (any, error) {
 	if _, err := t.putAside(); err != nil {
 		return nil, err
 	}
-	if err := writeJSON(note, activation{t.args.Ticket, copied}); err != nil {
+	if err := writeJSON(note, activation{Ticket: t.args.Ticket, Copy: copied}); err != nil {
 		return nil, err
 	}
 	if err := renameDurably(dir, t.dataDir()); err != nil {
@@ -214,11 +214,17 @@ func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	}
 	switch {
 	case t.fits(g.Size):
-		return t.stagedDir(), g.Copy, t.withinRoom(ctx, func(ctx context.Context) error { return copies.restore(ctx, *g, t.stagedDir()) })
+		return t.stagedDir(), g.Copy, t.withinRoom(ctx, func(ctx context.Context) error {
+			return copies.restore(ctx, *g, t.stagedDir())
+		})
 	case g != copies.newest() || !g.hasFiles:
 		return "", Copy{}, fmt.Errorf("its disk has no room for the %d MB of that copy: free some", g.Size>>20+1)
 	case !t.args.InPlace && len(copies.usable) > 1:
-		return "", Copy{}, &step.Error{Code: CodeNoRoom, Text: fmt.Sprintf("its disk has no room for the %d MB of %s beside the copies: free some, or add --in-place, which deletes the older copies there", g.Size>>20+1, t.args.Name)}
+		return "", Copy{}, &step.Error{
+			Code: CodeNoRoom,
+			Text: fmt.Sprintf("its disk has no room for the %d MB of %s beside the copies: free some, or add --in-place, which deletes the older copies there",
+				g.Size>>20+1, t.args.Name),
+		}
 	}
 	return g.dataDir(), g.Copy, copies.removeOldest(len(copies.usable) - 1)
 }
@@ -232,7 +238,7 @@ func (h *history) markAltered(ctx context.Context) {
 		if gen.hasFiles && gen.Shape != 0 {
 			_, _ = gen.measure(ctx) // Restoring it reports what cannot be read.
 		}
-		gen.Altered = gen.Altered || inherited && !gen.hasFiles
+		gen.Altered = gen.Altered || (inherited && !gen.hasFiles)
 		inherited = gen.Altered
 	}
 }

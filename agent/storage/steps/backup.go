@@ -60,8 +60,13 @@ func (t *task) pack(ctx context.Context) error {
 			return err
 		}
 		out := bufio.NewWriterSize(conn, streamBuffer)
-		err = archive.WriteData(out, archive.DataManifest{Name: t.args.Name, Version: t.args.Version, At: time.Now().UTC(), Bytes: gen.Size}, func(tw archive.DataWriter) error {
-			p := packer{tw, map[mirror.Inode]string{}}
+		err = archive.WriteData(out, archive.DataManifest{
+			Name:    t.args.Name,
+			Version: t.args.Version,
+			At:      time.Now().UTC(),
+			Bytes:   gen.Size,
+		}, func(tw archive.DataWriter) error {
+			p := packer{DataWriter: tw, firstName: map[mirror.Inode]string{}}
 			err := mirror.Walk(ctx, gen.dataDir(), p.add, nil)
 			if !exists(gen.path(copyFile)) || !exists(gen.dataDir()) {
 				return fmt.Errorf("the copy of %s was replaced while it was read: run the backup again", t.args.Name)
@@ -91,8 +96,15 @@ type packer struct {
 // add writes one entry to the tar archive, with its owner, extended attributes, hard links and holes.
 func (p packer) add(e *mirror.Entry) (err error) {
 	st := &e.Stat
-	header := &tar.Header{Format: tar.FormatPAX, Name: filepath.Join(archive.DataDir, e.Path), Mode: int64(st.Mode &^ unix.S_IFMT),
-		Uid: int(st.Uid), Gid: int(st.Gid), ModTime: e.ModTime(), PAXRecords: map[string]string{}}
+	header := &tar.Header{
+		Format:     tar.FormatPAX,
+		Name:       filepath.Join(archive.DataDir, e.Path),
+		Mode:       int64(st.Mode &^ unix.S_IFMT),
+		Uid:        int(st.Uid),
+		Gid:        int(st.Gid),
+		ModTime:    e.ModTime(),
+		PAXRecords: map[string]string{},
+	}
 	if e.IsSymlink() {
 		header.Typeflag = tar.TypeSymlink
 		if header.Linkname, err = e.Target(); err != nil {
@@ -101,7 +113,8 @@ func (p packer) add(e *mirror.Entry) (err error) {
 		return p.WriteHeader(header)
 	}
 	if first := p.firstName[e.Inode()]; first != "" {
-		header.Typeflag, header.Linkname = tar.TypeLink, first
+		header.Typeflag = tar.TypeLink
+		header.Linkname = first
 		return p.WriteHeader(header)
 	}
 	f, err := e.Open()
@@ -123,7 +136,8 @@ func (p packer) add(e *mirror.Entry) (err error) {
 	if st.Nlink > 1 {
 		p.firstName[e.Inode()] = header.Name
 	}
-	header.Typeflag, header.Size = tar.TypeReg, st.Size
+	header.Typeflag = tar.TypeReg
+	header.Size = st.Size
 	if st.Blocks*512+minHole <= st.Size {
 		return p.WriteSparse(*header, f, extentsOf(f, st.Size))
 	}
@@ -178,7 +192,7 @@ func (t *task) unpack(ctx context.Context) error {
 		_ = os.RemoveAll(dir) // else the next try does it
 		return err
 	}
-	return writeJSON(t.restoredPath(restoredFile), activation{t.args.Ticket, Copy{At: m.At, Size: m.Bytes}})
+	return writeJSON(t.restoredPath(restoredFile), activation{Ticket: t.args.Ticket, Copy: Copy{At: m.At, Size: m.Bytes}})
 }
 
 // extractor makes the entries of an archive. Each has to lie in a folder that an earlier one has made, so none is reached
@@ -224,7 +238,7 @@ func (e *extractor) add(header *tar.Header, content io.Reader) error {
 	switch {
 	case err != nil:
 		return err
-	case len(e.openDirs) == 0 && !first || header.Name != filepath.Clean(header.Name):
+	case (len(e.openDirs) == 0 && !first) || header.Name != filepath.Clean(header.Name):
 		return fmt.Errorf("%w: %.200q lies in none of its folders", archive.ErrDamaged, header.Name)
 	case header.Typeflag == tar.TypeDir:
 		e.openDirs = append(e.openDirs, header)
@@ -252,7 +266,13 @@ func (e *extractor) applyAttrs(h *tar.Header) error { return attrsOf(h).Apply(e.
 
 // attrsOf returns the owner, mode, time and extended attributes in a tar header.
 func attrsOf(header *tar.Header) mirror.Attrs {
-	attrs := mirror.Attrs{Mode: uint32(header.Mode), UID: uint32(header.Uid), GID: uint32(header.Gid), ModTime: header.ModTime, Xattrs: map[string]string{}}
+	attrs := mirror.Attrs{
+		Mode:    uint32(header.Mode),
+		UID:     uint32(header.Uid),
+		GID:     uint32(header.Gid),
+		ModTime: header.ModTime,
+		Xattrs:  map[string]string{},
+	}
 	for key, value := range header.PAXRecords {
 		if name, isXattr := strings.CutPrefix(key, xattrPrefix); isXattr {
 			attrs.Xattrs[unescapeXattr.Replace(name)] = value

@@ -81,7 +81,8 @@ func isBelow(path, dir string) bool {
 
 // Overlap reports whether one of two directories contains the other.
 func Overlap(a, b string) bool {
-	a, b = filepath.Clean(a), filepath.Clean(b)
+	a = filepath.Clean(a)
+	b = filepath.Clean(b)
 	return isBelow(a, b) || isBelow(b, a)
 }
 
@@ -98,12 +99,15 @@ var (
 // isSystemPath reports whether a directory belongs to the operating system or is a user's home, so that relevo must
 // not move it.
 func isSystemPath(path string) bool {
-	return slices.Contains(systemDirs, path) || filepath.Dir(path) == "/home" || slices.ContainsFunc(systemTrees, func(tree string) bool { return Overlap(path, tree) })
+	return slices.Contains(systemDirs, path) ||
+		filepath.Dir(path) == "/home" ||
+		slices.ContainsFunc(systemTrees, func(tree string) bool { return Overlap(path, tree) })
 }
 
 // checkMovable fails for a directory that relevo must not move.
 func (t *task) checkMovable(dir, claim string) error {
-	path, mount := strings.TrimPrefix(dir, t.host.pathPrefix()), storage.Under(dir)
+	path := strings.TrimPrefix(dir, t.host.pathPrefix())
+	mount := storage.Under(dir)
 	switch {
 	case !isDir(dir):
 		return fmt.Errorf("%s is not a directory", path)
@@ -153,7 +157,12 @@ func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
 		return Location{Unfit: err.Error()}
 	}
 	summary, err := mirror.Measure(ctx, dir)
-	location := Location{Path: strings.TrimPrefix(dir, t.host.pathPrefix()), Disk: t.args.Disk, Size: summary.Size, AtLeast: err != nil}
+	location := Location{
+		Path:    strings.TrimPrefix(dir, t.host.pathPrefix()),
+		Disk:    t.args.Disk,
+		Size:    summary.Size,
+		AtLeast: err != nil,
+	}
 	if err := t.checkMovable(dir, claim.Name); err != nil {
 		location.Unfit = err.Error()
 		return location
@@ -180,7 +189,8 @@ func (t *task) enclose(context.Context) error {
 		return err
 	}
 	for _, claim := range t.args.Claims {
-		from, to := t.host.pathPrefix()+claim.Path, t.claimDir(claim.Name)
+		from := t.host.pathPrefix() + claim.Path
+		to := t.claimDir(claim.Name)
 		if storage.Resolve("/", from) == to && isDir(to) {
 			continue
 		}
@@ -238,7 +248,8 @@ func (t *task) handBack(context.Context) (any, error) {
 // handBackClaim moves a claim's directory out of the data directory, and returns where it is then: at its original
 // path if that is free and on the same file system, else in returnedDir.
 func (t *task) handBackClaim(claim Claim) (string, error) {
-	from, to := t.claimDir(claim.Name), t.host.pathPrefix()+claim.Path
+	from := t.claimDir(claim.Name)
+	to := t.host.pathPrefix() + claim.Path
 	switch {
 	case claim.Joining && isDir(to):
 		return to, nil
@@ -304,7 +315,7 @@ func withClaimDirs(put func(*task, context.Context) (any, error)) func(*task, co
 // hasData reports whether the directory of an application has data in use.
 func hasData(dir string) bool {
 	data := filepath.Join(dir, "data")
-	return exists(filepath.Join(dir, heldDir)) || exists(data) && !onlyLinks(filepath.Base(dir), data)
+	return exists(filepath.Join(dir, heldDir)) || (exists(data) && !onlyLinks(filepath.Base(dir), data))
 }
 
 // onlyLinks reports whether a data directory is that of a namespace whose claims were all handed back, so that it has

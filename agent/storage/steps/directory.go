@@ -56,7 +56,8 @@ func (t *task) checkDisk() (string, error) {
 	case link != "" && !exists(t.dir):
 		return "", fmt.Errorf("the directory %s is not there: is the disk mounted?", link)
 	case exists(t.dir) && want != "" && link != want:
-		return "", fmt.Errorf("%s has a directory on this host already, at %s and not on %s: if that has only copies, delete it, and the next copy is a full one", t.args.Name, t.dir, t.args.Disk)
+		return "", fmt.Errorf("%s has a directory on this host already, at %s and not on %s: if that has only copies, delete it, and the next copy is a full one",
+			t.args.Name, t.dir, t.args.Disk)
 	case exists(t.dir):
 		return t.dir, nil
 	}

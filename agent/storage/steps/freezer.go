@@ -24,7 +24,8 @@ func freezersOf(pods []string) (all []freezer, pids []int, complete bool) {
 			complete = complete && !isRunning(pid)
 			continue
 		}
-		if pids = append(pids, pid); !slices.Contains(all, f) {
+		pids = append(pids, pid)
+		if !slices.Contains(all, f) {
 			all = append(all, f)
 		}
 	}
@@ -36,16 +37,18 @@ func freezersOf(pods []string) (all []freezer, pids []int, complete bool) {
 func findFreezer(groups, mounts string, pods []string) (freezer, bool) {
 	for line := range strings.Lines(groups) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3) // number, controllers, path
-		if len(fields) < 3 || fields[1] != "" && fields[1] != "freezer" || !inPod(fields[2], pods) {
+		if len(fields) < 3 || (fields[1] != "" && fields[1] != "freezer") || !inPod(fields[2], pods) {
 			continue
 		}
 		group := fields[2]
 		for inPod(filepath.Dir(group), pods) {
 			group = filepath.Dir(group)
 		}
-		kind, f := "cgroup2", freezer{"cgroup.freeze", "1", "0"}
+		kind := "cgroup2"
+		f := freezer{file: "cgroup.freeze", frozen: "1", thawed: "0"}
 		if fields[1] == "freezer" {
-			kind, f = "cgroup", freezer{"freezer.state", "FROZEN", "THAWED"}
+			kind = "cgroup"
+			f = freezer{file: "freezer.state", frozen: "FROZEN", thawed: "THAWED"}
 		}
 		for mount := range strings.Lines(mounts) {
 			m := strings.Fields(mount) // The fourth is the group at its top, and the fifth its directory.
@@ -71,18 +74,21 @@ func (f freezer) set(value string) error {
 
 // isFrozen reports whether no thread of the cgroup runs.
 func (f freezer) isFrozen() bool {
-	file, want := f.file, f.frozen
+	file := f.file
+	want := f.frozen
 	if filepath.Base(file) == "cgroup.freeze" { // That has only the request.
-		file, want = filepath.Join(filepath.Dir(file), "cgroup.events"), "frozen 1"
+		file = filepath.Join(filepath.Dir(file), "cgroup.events")
+		want = "frozen 1"
 	}
 	state, err := os.ReadFile(file)
-	return strings.Contains(string(state), want) || err != nil && !exists(file)
+	return strings.Contains(string(state), want) || (err != nil && !exists(file))
 }
 
 // processStatus returns the name, the state and the parent of a process; nothing if it has ended.
 func processStatus(pid int) (name, state string, parent int) {
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	from, to := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
+	from := bytes.IndexByte(stat, '(')
+	to := bytes.LastIndexByte(stat, ')')
 	if from < 0 || to < from {
 		return "", "", 0
 	}

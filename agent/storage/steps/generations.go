@@ -65,7 +65,7 @@ func (g generation) remove() error {
 func (g *generation) measure(ctx context.Context) (mirror.Summary, error) {
 	summary, err := mirror.Measure(ctx, g.dataDir())
 	if err == nil {
-		g.Altered = g.Altered || g.Shape != 0 && g.Shape != summary.Shape
+		g.Altered = g.Altered || (g.Shape != 0 && g.Shape != summary.Shape)
 		g.Empty = summary.Bytes == 0
 	}
 	return summary, err
@@ -139,7 +139,8 @@ func (h *history) find(number int) (*generation, error) {
 			return &h.usable[i], nil
 		}
 	}
-	return nil, fmt.Errorf("the copy is not in %s: %s lists those that exist", h.dir, api.AppCommand("restore", filepath.Base(filepath.Dir(h.dir)), "--dry-run"))
+	return nil, fmt.Errorf("the copy is not in %s: %s lists those that exist",
+		h.dir, api.AppCommand("restore", filepath.Base(filepath.Dir(h.dir)), "--dry-run"))
 }
 
 // parent returns the generation whose files the unfinished one has taken over; nil = it began empty.
@@ -153,7 +154,8 @@ func (h *history) parent() *generation {
 // begin creates the unfinished generation that a transfer writes to. If possible that takes over the files of the
 // newest one, which gets an undo log in their place.
 func (h *history) begin() error {
-	gen, newest := h.next(), h.newest()
+	gen := h.next()
+	newest := h.newest()
 	if err := os.RemoveAll(gen.dir); err != nil { // It has no files, but may have the notes of an earlier attempt.
 		return err
 	}
@@ -197,9 +199,11 @@ func (h *history) rollBack(ctx context.Context) error {
 			return err
 		}
 	} else if before := h.at(gen.number - 1); exists(before.path(undoDir)) && !exists(before.dataDir()) {
-		return fmt.Errorf("%s cannot be read, and older copies depend on it: check the disk, and write {} into that file", before.path(copyFile))
+		return fmt.Errorf("%s cannot be read, and older copies depend on it: check the disk, and write {} into that file",
+			before.path(copyFile))
 	}
-	h.unfinished, h.nextNumber = nil, gen.number
+	h.unfinished = nil
+	h.nextNumber = gen.number
 	return gen.remove()
 }
 

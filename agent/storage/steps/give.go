@@ -61,7 +61,14 @@ func (t *task) give(ctx context.Context) (any, error) {
 	case errors.Is(err, mirror.ErrConnection):
 		return nil, &step.Error{Code: CodeEcho, Text: err.Error()}
 	}
-	return Copy{Sum: sumOf(sent.Summary), Size: sent.Size, Empty: sent.Bytes == 0, Settled: sent.Settled, Pause: p.took, Boot: t.host.Boot}, err
+	return Copy{
+		Sum:     sumOf(sent.Summary),
+		Size:    sent.Size,
+		Empty:   sent.Bytes == 0,
+		Settled: sent.Settled,
+		Pause:   p.took,
+		Boot:    t.host.Boot,
+	}, err
 }
 
 // sumOf returns the checksum of a tree's metadata, as [Copy.Sum] has it.

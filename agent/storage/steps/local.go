@@ -14,7 +14,9 @@ import (
 // Local returns this host, which reaches the others through its agent.
 func Local() Host {
 	h := newHost(Root, step.Dir)
-	h.Node, h.Dial, h.Pipe = kubernetesNode, dialAgent, []string{"/usr/bin/relevo", "app-pipe"}
+	h.Node = kubernetesNode
+	h.Dial = dialAgent
+	h.Pipe = []string{"/usr/bin/relevo", "app-pipe"}
 	return h
 }
 
@@ -33,5 +35,8 @@ func dialAgent(ctx context.Context, host, ticket string, request io.Reader) (io.
 	if err != nil {
 		return nil, err
 	}
-	return api.NewClient(cfg.Socket).Stream(ctx, api.PathAppData, url.Values{api.ParamNode: {host}, api.ParamTicket: {ticket}}, request)
+	return api.NewClient(cfg.Socket).Stream(ctx, api.PathAppData, url.Values{
+		api.ParamNode:   {host},
+		api.ParamTicket: {ticket},
+	}, request)
 }

@@ -26,7 +26,14 @@ const (
 // look returns the [Facts] about this host and the workload's data and copies on it. The costly ones are gathered only
 // if the arguments ask for them.
 func (t *task) look(ctx context.Context) (_ any, err error) {
-	facts := Facts{Format: Format, Now: time.Now(), Boot: t.host.Boot, HasData: exists(t.dataDir()), Leases: true, Staged: exists(t.stagedStampsPath())}
+	facts := Facts{
+		Format:  Format,
+		Now:     time.Now(),
+		Boot:    t.host.Boot,
+		HasData: exists(t.dataDir()),
+		Leases:  true,
+		Staged:  exists(t.stagedStampsPath()),
+	}
 	if t.args.Fence {
 		if err := t.host.ProbeFence(); err != nil {
 			facts.Unfenced = err.Error()
@@ -58,7 +65,8 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 		if now := t.args.Copy; now != nil && now.Sum == gen.Sum && now.Boot == gen.Boot && gen.Settled && !gen.Altered {
 			_ = writeJSON(t.confirmedPath(), now) // Then the copy counts as older than it is.
 		}
-		facts.Newest, facts.Confirmed = &gen.Copy, t.confirmedAt(gen.Copy)
+		facts.Newest = &gen.Copy
+		facts.Confirmed = t.confirmedAt(gen.Copy)
 	}
 	facts.Copies = selectCopies(copies.usable, t.args.Number)
 	if t.args.Deep && facts.HasData {
@@ -66,7 +74,9 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 		if err != nil {
 			return nil, err
 		}
-		facts.Sum, facts.Size, facts.Empty = sumOf(summary), summary.Size, summary.Bytes == 0
+		facts.Sum = sumOf(summary)
+		facts.Size = summary.Size
+		facts.Empty = summary.Bytes == 0
 		facts.Missing = t.missingClaims()
 	}
 	return facts, nil
@@ -119,7 +129,10 @@ func (t *task) addDiskFacts(facts *Facts) error {
 func selectCopies(all []generation, asked int) map[int]Copy {
 	copies := map[int]Copy{}
 	for i, gen := range slices.Backward(all) {
-		if i >= len(all)-listed || i%(len(all)/listed) == 0 || gen.number == asked || gen.Shrunk(all[i+1].Copy) && len(copies) < 4*listed {
+		if i >= len(all)-listed ||
+			i%(len(all)/listed) == 0 ||
+			gen.number == asked ||
+			(gen.Shrunk(all[i+1].Copy) && len(copies) < 4*listed) {
 			copies[gen.number] = gen.Copy
 		}
 	}
@@ -132,7 +145,10 @@ func (t *task) listAsides(ctx context.Context) map[string]Copy {
 	asides := map[string]Copy{}
 	entries, _ := os.ReadDir(t.dir) // There may be none.
 	for _, e := range slices.Backward(entries) {
-		if !e.Type().IsRegular() && isAside(e.Name()) && !onlyLinks(t.args.Name, filepath.Join(t.dir, e.Name())) && len(asides) < 8*listed {
+		if !e.Type().IsRegular() &&
+			isAside(e.Name()) &&
+			!onlyLinks(t.args.Name, filepath.Join(t.dir, e.Name())) &&
+			len(asides) < 8*listed {
 			asides[e.Name()], _ = describeAside(ctx, filepath.Join(t.dir, e.Name())) // Then its size is unknown.
 		}
 	}
@@ -148,7 +164,8 @@ func describeAside(ctx context.Context, dir string) (Copy, error) {
 	copied := Copy{At: time.Unix(st.Ctim.Unix()).UTC()}
 	summary, err := mirror.Measure(ctx, dir)
 	if err == nil {
-		copied.Size, copied.Empty = summary.Size, summary.Bytes == 0
+		copied.Size = summary.Size
+		copied.Empty = summary.Bytes == 0
 	}
 	return copied, err
 }

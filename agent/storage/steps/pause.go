@@ -39,7 +39,11 @@ type pause struct {
 
 // newPause prepares, and does not yet begin, a pause of the pods in the step's arguments.
 func (t *task) newPause() *pause {
-	return &pause{pods: t.args.Pods, limit: min(cmp.Or(t.args.PauseLimit, MaxPause), MaxPause), thawFile: filepath.Join(t.host.Run, t.report.ID+".frozen")}
+	return &pause{
+		pods:     t.args.Pods,
+		limit:    min(cmp.Or(t.args.PauseLimit, MaxPause), MaxPause),
+		thawFile: filepath.Join(t.host.Run, t.report.ID+".frozen"),
+	}
 }
 
 // Pause returns when no thread of the pods runs. They continue at the limit, however far the copy is.
@@ -57,7 +61,8 @@ func (p *pause) Pause(ctx context.Context) error {
 // if this process dies.
 func (p *pause) freeze(ctx context.Context) error {
 	all, _, complete := freezersOf(p.pods)
-	if p.partial = !complete; len(all) == 0 {
+	p.partial = !complete
+	if len(all) == 0 {
 		return nil
 	}
 	p.frozen = slices.DeleteFunc(slices.Clone(all), freezer.isFrozen) // Whoever has frozen one thaws it.
@@ -115,7 +120,8 @@ func (p *pause) end() {
 		for _, f := range p.frozen {
 			err = errors.Join(err, f.set(f.thawed))
 		}
-		if p.took = time.Since(p.began); err == nil { // Else the unit tries again.
+		p.took = time.Since(p.began)
+		if err == nil { // Else the unit tries again.
 			_ = os.Remove(p.thawFile) // There is none if nothing ran.
 		}
 	})

@@ -91,7 +91,8 @@ func (t *task) makeRoom(ctx context.Context, copies *history, need int64) (enoug
 	all := slices.Clone(copies.usable)
 	for i, gen := range all {
 		if gen.hasFiles && i < len(all)-1 { // rsync's generations share files
-			all[i].hasFiles, all[i].UndoSize = false, unsharedSize(ctx, gen.dataDir())
+			all[i].hasFiles = false
+			all[i].UndoSize = unsharedSize(ctx, gen.dataDir())
 		}
 	}
 	n, enough := countExpendable(all, 1, need-space.room())

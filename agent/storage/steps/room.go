@@ -39,7 +39,9 @@ func diskSpace(dir string) (Space, error) {
 		return Space{}, fmt.Errorf("%s is on FAT, which keeps neither owners nor hard links: format that disk with ext4", dir)
 	}
 	free, total, err := storage.Space(dir)
-	watched := slices.ContainsFunc(kubeletDirs, func(d string) bool { return exists(d) && storage.Under(d).Where == storage.Under(dir).Where })
+	watched := slices.ContainsFunc(kubeletDirs, func(d string) bool {
+		return exists(d) && storage.Under(d).Where == storage.Under(dir).Where
+	})
 	return Space{Free: int64(free), Total: int64(total), Watched: watched}, err
 }
 
@@ -106,7 +108,8 @@ func (h Host) space(dir string) (Space, error) {
 		bytes := kube.Quantity(threshold)
 		if number, isShare := strings.CutSuffix(threshold, "%"); isShare {
 			percent, _ := strconv.ParseFloat(number, 64) // The kubelet has checked it.
-			if bytes = 0; percent < 100 {                // 100% turns it off.
+			bytes = 0
+			if percent < 100 { // 100% turns it off.
 				bytes = int64(percent / 100 * float64(space.Total))
 			}
 		}
@@ -122,7 +125,10 @@ func (t *task) chooseDisk() string {
 		return ""
 	}
 	mount := storage.Under(t.host.pathPrefix() + t.args.Near)
-	if mount.Point == storage.Under(t.host.Root).Point || mount.Point == "/" || !slices.Contains(localKinds, mount.Kind) || !ValidDisk(mount.Point) {
+	if mount.Point == storage.Under(t.host.Root).Point ||
+		mount.Point == "/" ||
+		!slices.Contains(localKinds, mount.Kind) ||
+		!ValidDisk(mount.Point) {
 		return ""
 	}
 	if kind, _ := storage.InMemory("/", mount.Point); kind == "" {

@@ -48,7 +48,8 @@ func (t *task) serveRsync(ctx context.Context, conn net.Conn, dir string) error 
 	}
 	defer f.Close()
 	cmd := exec.CommandContext(ctx, "rsync", "--server", "--daemon", "--config="+config, ".")
-	cmd.Stdin, cmd.Stdout = f, f
+	cmd.Stdin = f
+	cmd.Stdout = f
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("rsync: %w", err)
 	}

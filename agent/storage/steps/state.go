@@ -42,7 +42,7 @@ type Revision struct {
 
 // After reports whether r is a later revision than o, in the same cluster.
 func (r Revision) After(o Revision) bool {
-	return r.Cluster == o.Cluster && (r.Epoch > o.Epoch || r.Epoch == o.Epoch && r.Serial > o.Serial)
+	return r.Cluster == o.Cluster && (r.Epoch > o.Epoch || (r.Epoch == o.Epoch && r.Serial > o.Serial))
 }
 
 // State is what a host keeps for the master.
@@ -115,7 +115,8 @@ func (t *task) hold(context.Context) (any, error) {
 	}
 	entries, _ := os.ReadDir(t.host.Root) // Most hosts have none.
 	for _, e := range entries {
-		name, dir := e.Name(), filepath.Join(t.host.Root, e.Name(), "data")
+		name := e.Name()
+		dir := filepath.Join(t.host.Root, e.Name(), "data")
 		used := exists(dir) && (slices.Contains(t.args.Names, name) || len(t.host.Users(name)) > 0)
 		// A link that a claim has left may lead the volume of an earlier one with its name to the wrong data.
 		if !used && !onlyLinks(name, dir) && !exists(t.host.heldPath(name)) {

@@ -161,7 +161,7 @@ type Copy struct {
 
 // Shrunk reports whether a later copy has lost so much that the directory may have been emptied between the two.
 func (c Copy) Shrunk(later Copy) bool {
-	return !c.Empty && later.Empty || c.Size > 1<<20 && later.Size < c.Size/10
+	return (!c.Empty && later.Empty) || (c.Size > 1<<20 && later.Size < c.Size/10)
 }
 
 // Dir returns the folder of an application as people find it.
@@ -208,8 +208,16 @@ func Socket(run, ticket string) string { return filepath.Join(run, ticket+".sock
 // newHost returns a real host with these directories. The caller adds the ways to the agent.
 func newHost(root, run string) Host {
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // Linux has it.
-	return Host{Root: root, Run: run, Boot: strings.TrimSpace(string(boot)), KubeletRuns: kubeletRuns, ProbeFence: gate.ProbePodFence, Space: diskSpace, Users: podsUsing,
-		Listen: func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) }}
+	return Host{
+		Root:        root,
+		Run:         run,
+		Boot:        strings.TrimSpace(string(boot)),
+		KubeletRuns: kubeletRuns,
+		ProbeFence:  gate.ProbePodFence,
+		Space:       diskSpace,
+		Users:       podsUsing,
+		Listen:      func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) },
+	}
 }
 
 // traits tells how a step is run.
@@ -261,14 +269,18 @@ func (h Host) Steps() map[string]step.Step {
 		if s.traits&slow != 0 {
 			limit = 6 * time.Hour
 		}
-		list[name] = step.Step{Question: s.traits&routine != 0, Limit: limit, Do: func(ctx context.Context, args json.RawMessage, r *step.Report) (any, error) {
-			t := &task{host: h, report: r}
-			defer t.unlock()
-			if err := t.prepare(args, s.traits); err != nil {
-				return nil, err
-			}
-			return s.do(t, ctx)
-		}}
+		list[name] = step.Step{
+			Question: s.traits&routine != 0,
+			Limit:    limit,
+			Do: func(ctx context.Context, args json.RawMessage, r *step.Report) (any, error) {
+				t := &task{host: h, report: r}
+				defer t.unlock()
+				if err := t.prepare(args, s.traits); err != nil {
+					return nil, err
+				}
+				return s.do(t, ctx)
+			},
+		}
 	}
 	return list
 }
@@ -354,7 +366,9 @@ func (a Args) check() error {
 		return errors.New("invalid name or path of a claim in the step")
 	case a.Aside != "" && !isAside(a.Aside):
 		return fmt.Errorf("invalid name of a copy: %.50q", a.Aside)
-	case a.Ticket != "" && !step.ValidID(a.Ticket) || !word(a.From) || slices.ContainsFunc(a.Pods, func(uid string) bool { return len(uid) < 32 || !word(uid) }):
+	case (a.Ticket != "" && !step.ValidID(a.Ticket)) ||
+		!word(a.From) ||
+		slices.ContainsFunc(a.Pods, func(uid string) bool { return len(uid) < 32 || !word(uid) }):
 		return errors.New("invalid ticket, host or pod in the step")
 	case a.Disk != "" && !ValidDisk(a.Disk):
 		return fmt.Errorf("invalid directory %.70q", a.Disk)
@@ -365,5 +379,8 @@ func (a Args) check() error {
 // ValidDisk reports whether a path is absolute, clean and short, and has no character that is special in rsync's
 // configuration.
 func ValidDisk(path string) bool {
-	return filepath.IsAbs(path) && filepath.Clean(path) == path && len(path) < 200 && !strings.ContainsFunc(path, func(r rune) bool { return r < ' ' || r == '%' || r == '\\' })
+	return filepath.IsAbs(path) &&
+		filepath.Clean(path) == path &&
+		len(path) < 200 &&
+		!strings.ContainsFunc(path, func(r rune) bool { return r < ' ' || r == '%' || r == '\\' })
 }

@@ -43,6 +43,8 @@ func (t *task) thaw(context.Context) (any, error) {
 			return nil, err
 		}
 	}
-	running := slices.DeleteFunc(t.args.Pods, func(uid string) bool { return !slices.ContainsFunc(processesOf([]string{uid}), isRunning) })
+	running := slices.DeleteFunc(t.args.Pods, func(uid string) bool {
+		return !slices.ContainsFunc(processesOf([]string{uid}), isRunning)
+	})
 	return running, os.RemoveAll(t.suspendedPath())
 }

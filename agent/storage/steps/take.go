@@ -78,7 +78,8 @@ func (h *history) measureLast(ctx context.Context) (mirror.Summary, error) {
 
 // noRoomError returns the failure of a copy that does not fit on this host's disk.
 func (t *task) noRoomError() error {
-	return fmt.Errorf("its disk has no room for the %d MB of %s: free some, or choose another place with %s", t.args.Source.Size>>20+1, t.args.Name, api.AppCommand("copy", t.args.Name, "--copy-on HOST:DIRECTORY"))
+	return fmt.Errorf("its disk has no room for the %d MB of %s: free some, or choose another place with %s",
+		t.args.Source.Size>>20+1, t.args.Name, api.AppCommand("copy", t.args.Name, "--copy-on HOST:DIRECTORY"))
 }
 
 // fetch receives the data into the unfinished generation, and marks that with the ticket if it is consistent. shape is
@@ -114,7 +115,7 @@ func (t *task) fetch(ctx context.Context, copies history, shape uint64) error {
 	if !got.Consistent {
 		return errInconsistent
 	}
-	return writeJSON(g.path(fetchedFile), fetched{t.args.Ticket, shape})
+	return writeJSON(g.path(fetchedFile), fetched{Ticket: t.args.Ticket, Shape: shape})
 }
 
 var errInconsistent = errors.New("the source changed during the last pass")
@@ -147,7 +148,10 @@ func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Receiv
 	response, err := t.host.Dial(ctx, t.args.From, t.args.Ticket, struct {
 		io.Reader
 		io.Closer
-	}{io.MultiReader(strings.NewReader(mirrorPass), request), request})
+	}{
+		Reader: io.MultiReader(strings.NewReader(mirrorPass), request),
+		Closer: request,
+	})
 	if err != nil {
 		return mirror.Received{}, err
 	}
@@ -155,7 +159,10 @@ func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Receiv
 	got, err := mirror.Receive(ctx, struct {
 		io.Reader
 		io.Writer
-	}{response, send}, target)
+	}{
+		Reader: response,
+		Writer: send,
+	}, target)
 	if err == nil {
 		_, _ = io.Copy(io.Discard, response) // The other host hangs up first, when it has the confirmation.
 	}
@@ -167,7 +174,10 @@ func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Receiv
 func (t *task) keep(ctx context.Context) error {
 	copies := t.readHistory()
 	var marker fetched
-	if copies.unfinished == nil || t.args.Copy == nil || readJSON(copies.unfinished.path(fetchedFile), &marker) != nil || marker.Ticket != t.args.Ticket {
+	if copies.unfinished == nil ||
+		t.args.Copy == nil ||
+		readJSON(copies.unfinished.path(fetchedFile), &marker) != nil ||
+		marker.Ticket != t.args.Ticket {
 		return errors.New("the copy that was fetched is not there any more")
 	}
 	toCompact := copies.grandparent()
@@ -243,7 +253,10 @@ func (t *task) rollBackData(ctx context.Context) error {
 		}
 		return mirror.Flush(t.dataDir())
 	}
-	got, err := t.receive(ctx, mirror.Target{Dir: t.dataDir(), TrustTimes: t.args.Source.Newest != nil && t.args.Source.Newest.Boot == t.host.Boot})
+	got, err := t.receive(ctx, mirror.Target{
+		Dir:        t.dataDir(),
+		TrustTimes: t.args.Source.Newest != nil && t.args.Source.Newest.Boot == t.host.Boot,
+	})
 	if err == nil && !got.Consistent {
 		return errInconsistent
 	}

@@ -21,7 +21,8 @@ const (
 // grandparent returns the generation directly before the unfinished one's parent, if it is an undo log on top of that
 // parent. Otherwise it returns nil.
 func (h *history) grandparent() *generation {
-	if n := len(h.usable); n > 1 && h.parent() != nil && !h.usable[n-2].hasFiles && h.usable[n-2].number == h.usable[n-1].number-1 {
+	n := len(h.usable)
+	if n > 1 && h.parent() != nil && !h.usable[n-2].hasFiles && h.usable[n-2].number == h.usable[n-1].number-1 {
 		return &h.usable[n-2]
 	}
 	return nil
@@ -30,7 +31,8 @@ func (h *history) grandparent() *generation {
 // replacesParent reports whether a new copy may take the place of the one before it. That one has to be a sound,
 // transient copy, the data must not have shrunk since, and the gap in the history has to stay below thinGap.
 func (h *history) replacesParent(next Copy) bool {
-	parent, before := h.parent(), h.grandparent()
+	parent := h.parent()
+	before := h.grandparent()
 	return before != nil && parent.Transient && !parent.Altered && !parent.Shrunk(next) &&
 		next.At.Sub(before.At).Abs() < thinGap && mirror.CanMerge(before.path(undoDir), parent.path(undoDir))
 }
@@ -39,11 +41,13 @@ func (h *history) replacesParent(next Copy) bool {
 // parent's undo log joins the grandparent's. It can be repeated after a power cut.
 func (h *history) merge(ctx context.Context) error {
 	var info generationInfo
-	gen, before := h.unfinished, (*generation)(nil)
+	gen := h.unfinished
+	before := (*generation)(nil)
 	if gen == nil || readJSON(gen.path(mergeFile), &info) != nil {
 		return nil
 	}
-	if before = h.grandparent(); before == nil {
+	before = h.grandparent()
+	if before == nil {
 		return errors.New("the copies before " + gen.dir + " cannot be read: check the disk")
 	}
 	parent := h.parent()
@@ -63,7 +67,8 @@ func (h *history) merge(ctx context.Context) error {
 
 // replaceParent gives the files of the unfinished generation to its parent, whose undo log is empty.
 func (h *history) replaceParent(info generationInfo) error {
-	gen, parent := h.unfinished, h.parent()
+	gen := h.unfinished
+	parent := h.parent()
 	parent.generationInfo = info
 	if err := parent.save(); err != nil {
 		return err
@@ -71,7 +76,9 @@ func (h *history) replaceParent(info generationInfo) error {
 	if err := renameDurably(gen.dataDir(), parent.dataDir()); err != nil {
 		return err
 	}
-	parent.hasFiles, h.unfinished, h.nextNumber = true, nil, gen.number
+	parent.hasFiles = true
+	h.unfinished = nil
+	h.nextNumber = gen.number
 	return errors.Join(os.Rename(gen.path(stampsFile), parent.path(stampsFile)), os.RemoveAll(parent.path(undoDir)), gen.remove())
 }
 

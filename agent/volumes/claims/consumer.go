@@ -93,7 +93,9 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 		c.owner = owner.Kind
 	}
 	// The scheduler's choice has no manager, and does not bind the next pod.
-	if !slices.ContainsFunc(o.Metadata.ManagedFields, func(m managedFields) bool { return m.FieldsV1.Spec.NodeName != nil }) {
+	if !slices.ContainsFunc(o.Metadata.ManagedFields, func(m managedFields) bool {
+		return m.FieldsV1.Spec.NodeName != nil
+	}) {
 		c.spec.NodeName = ""
 	}
 	return c, nil
@@ -221,5 +223,7 @@ func (all Consumers) AntiAffinePair(others Consumers) string {
 
 // repels reports whether the consumer's required anti-affinity keeps another off its host.
 func (c Consumer) repels(other Consumer) bool {
-	return slices.ContainsFunc(c.spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution, func(t podTerm) bool { return t.matches(other.labels) })
+	return slices.ContainsFunc(c.spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution, func(t podTerm) bool {
+		return t.matches(other.labels)
+	})
 }

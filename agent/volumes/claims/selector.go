@@ -35,7 +35,9 @@ func (s *NodeSelector) matches(node kube.Node) bool {
 		return true
 	}
 	return slices.ContainsFunc(s.Terms, func(t term) bool {
-		return len(t.Labels)+len(t.Fields) > 0 && allHold(t.Labels, node.Labels) && allHold(t.Fields, map[string]string{"metadata.name": node.Name})
+		return len(t.Labels)+len(t.Fields) > 0 &&
+			allHold(t.Labels, node.Labels) &&
+			allHold(t.Fields, map[string]string{"metadata.name": node.Name})
 	})
 }
 
@@ -62,7 +64,7 @@ func (r requirement) holds(labels map[string]string) bool {
 		return false
 	}
 	bound, err := strconv.ParseInt(r.Values[0], 10, 64)
-	return err == nil && (r.Operator == "Gt" && number > bound || r.Operator == "Lt" && number < bound)
+	return err == nil && ((r.Operator == "Gt" && number > bound) || (r.Operator == "Lt" && number < bound))
 }
 
 // podTerm is a term of a pod's required anti-affinity.

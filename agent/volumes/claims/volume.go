@@ -108,7 +108,8 @@ func (v Volume) Foreign() bool { return v.Path() != "" && v.Metadata.Labels[plan
 func (v Volume) ClaimAmong(all []Claim) (Claim, bool) {
 	for _, c := range all {
 		ephemeral := slices.Contains(c.Metadata.OwnerReferences, struct{ Kind string }{"Pod"})
-		if ref := v.Spec.ClaimRef; ref != nil && ref.UID == c.Metadata.UID && c.Spec.VolumeName == v.Metadata.Name && !ephemeral {
+		ref := v.Spec.ClaimRef
+		if ref != nil && ref.UID == c.Metadata.UID && c.Spec.VolumeName == v.Metadata.Name && !ephemeral {
 			return c, true
 		}
 	}
@@ -150,12 +151,15 @@ func (v Volume) Nodes(all []kube.Node, consumers Consumers) (names []string) {
 
 // Template returns the volume as it can be created again. It shares no map with v.
 func (v Volume) Template() Volume {
-	labels, annotations := map[string]string{}, map[string]string{}
+	labels := map[string]string{}
+	annotations := map[string]string{}
 	maps.Copy(labels, v.Metadata.Labels)
 	maps.Copy(annotations, v.Metadata.Annotations)
 	delete(annotations, lastApplied) // It is large, and the record has to fit into a step.
-	v.Metadata.Labels, v.Metadata.Annotations = labels, annotations
-	v.Metadata.UID, v.Metadata.DeletionTimestamp = "", ""
+	v.Metadata.Labels = labels
+	v.Metadata.Annotations = annotations
+	v.Metadata.UID = ""
+	v.Metadata.DeletionTimestamp = ""
 	return v
 }
 
@@ -173,7 +177,8 @@ func (v Volume) Protected(namespace, path, nodeLabel string) Volume {
 func (v Volume) Unprotected(original Volume, path string, node kube.Node) Volume {
 	v = v.Template()
 	delete(v.Metadata.Labels, Label)
-	v.Spec.Placement, v.Spec.ReclaimPolicy = original.Spec.Placement, original.Spec.ReclaimPolicy
+	v.Spec.Placement = original.Spec.Placement
+	v.Spec.ReclaimPolicy = original.Spec.ReclaimPolicy
 	hostname := node.Labels[hostnameLabel]
 	if hostname == "" {
 		hostname = node.Name
