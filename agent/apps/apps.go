@@ -99,29 +99,29 @@ func (c *Catalogue) list(ctx context.Context) (api.Apps, error) {
 		out.Warnings = []string{c.cluster.Config.Node + " has no catalogue: `sudo apt install relevo-apps` brings it"}
 	}
 	for _, name := range names {
-		f, err := c.shelf.Find(name)
+		source, err := c.shelf.Find(name)
 		if err != nil {
 			out.Warnings = append(out.Warnings, err.Error())
 			continue
 		}
-		i := slices.IndexFunc(all, func(a installed) bool { return a.Name == f.Name })
+		i := slices.IndexFunc(all, func(a installed) bool { return a.Name == source.Name })
 		if i < 0 {
 			i = len(all)
-			all = append(all, installed{App: api.App{Name: f.Name, State: api.AppAvailable}})
+			all = append(all, installed{App: api.App{Name: source.Name, State: api.AppAvailable}})
 		}
-		a := &all[i]
+		app := &all[i]
 		switch {
-		case a.State == api.AppAvailable || a.State == api.AppRemoved:
-			a.AppInfo = f.AppInfo
-			a.Own = a.Own || f.Own
-		case a.Sum != f.Checksum() && !isOlderVersion(f.Version, a.Version):
-			a.Newer = f.Version
-			a.Questions = f.Questions
-			a.Own = a.Own || f.Own
+		case app.State == api.AppAvailable || app.State == api.AppRemoved:
+			app.AppInfo = source.AppInfo
+			app.Own = app.Own || source.Own
+		case app.Sum != source.Checksum() && !isOlderVersion(source.Version, app.Version):
+			app.Newer = source.Version
+			app.Questions = source.Questions
+			app.Own = app.Own || source.Own
 		}
 	}
-	for _, a := range all {
-		out.Apps = append(out.Apps, a.App)
+	for _, app := range all {
+		out.Apps = append(out.Apps, app.App)
 	}
 	slices.SortFunc(out.Apps, func(a, b api.App) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil

@@ -27,9 +27,7 @@ type draft struct {
 func (w *workload) Plan(ctx context.Context, base *storage.Draft) error {
 	d := &draft{Draft: base, workload: w}
 	d.Prepare = d.prepare
-	moves := d.Record.Work != nil && d.Record.Work.Verb == api.VerbAppMove && d.Record.Work.CanCancel(Rules{}) // A stop takes that back.
-	if !d.Admit((d.Request.Verb == api.VerbAppStop && !moves) ||
-		slices.Contains([]api.Verb{api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge}, d.Request.Verb)) {
+	if !d.Admit(d.replacesWait()) {
 		return nil
 	}
 	d.checkState()
@@ -54,6 +52,19 @@ func (w *workload) Plan(ctx context.Context, base *storage.Draft) error {
 		d.Refuse("%s is an application, and not a namespace: see `relevo app --help`", d.Record.Name)
 	}
 	return nil
+}
+
+// replacesWait reports whether the request may replace work that only waits for the pods to become ready.
+func (d *draft) replacesWait() bool {
+	switch d.Request.Verb {
+	case api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge:
+		return true
+	case api.VerbAppStop:
+		work := d.Record.Work
+		cancelsMove := work != nil && work.Verb == api.VerbAppMove && work.CanCancel(Rules{})
+		return !cancelsMove
+	}
+	return false
 }
 
 // checkState refuses an order that the application cannot take as it is.
@@ -96,8 +107,8 @@ func (d *draft) prepare(ctx context.Context) error {
 // planStart refuses to start an application without its data, and warns if an unfinished update may have changed that.
 func (d *draft) planStart(ctx context.Context) {
 	if pending := d.Record.PendingRelease; pending != nil {
-		d.Plan.Warnings = append(d.Plan.Warnings, "version "+pending.Info.Version+
-			" may have changed the data that "+d.Record.Release.Info.Version+" gets now")
+		d.Warn("version " + pending.Info.Version +
+			" may have changed the data that " + d.Record.Release.Info.Version + " gets now")
 	}
 	d.CheckData(ctx)
 }
@@ -133,7 +144,7 @@ func (d *draft) planInstall(ctx context.Context) error {
 // planHosts chooses where a release runs, and where its copies go.
 func (d *draft) planHosts(ctx context.Context) error {
 	record := d.Record
-	on := d.ParseHost(d.Request.App.On)
+	named := d.ParseHost(d.Request.App.On)
 	copyOn := d.ParseHost(d.Request.App.CopyOn)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil || d.Refused() {
@@ -143,11 +154,12 @@ func (d *draft) planHosts(ctx context.Context) error {
 	need.AppInfo = d.NextRelease.Info
 	switch {
 	case d.IsNew():
-		record.Primary, d.Plan.Obstacles = d.chooseFirstPrimary(hosts, need, on, copyOn, d.formerHost(ctx))
-	case on != "" && on != record.Primary.Host:
+		record.Primary, d.Plan.Obstacles = d.chooseFirstPrimary(hosts, need, named, copyOn, d.formerHost(ctx))
+	case named != "" && named != record.Primary.Host:
 		d.Refuse("its data lies on %s: `sudo relevo app move %s --to %s` moves it when it is installed",
-			record.Primary.Host, d.Record.Name, on)
+			record.Primary.Host, d.Record.Name, named)
 	default:
+		// It stays on its primary, which needs only the memory that the running release does not have yet.
 		more := plan.Need{AppInfo: need.AppInfo}
 		if record.ShouldRun() {
 			more.Memory -= record.Release.Info.Memory
@@ -164,7 +176,7 @@ func (d *draft) planHosts(ctx context.Context) error {
 	if d.Request.Verb == api.VerbAppUpdate {
 		d.Target = record.CopyTarget
 		if !d.Hosts.Alive(d.Target.Host) {
-			d.Target = record.Primary // for the way back
+			d.Target = record.Primary // A rollback needs a copy, if only a local one.
 		}
 	}
 	return nil
@@ -178,7 +190,7 @@ func (d *draft) formerHost(ctx context.Context) string {
 		return ""
 	}
 	if version := former.Release.Info.Version; isOlderVersion(d.NextRelease.Info.Version, version) {
-		d.Plan.Warnings = append(d.Plan.Warnings, "the data was written by version "+version+", and "+d.NextRelease.Info.Version+" gets it")
+		d.Warn("the data was written by version " + version + ", and " + d.NextRelease.Info.Version + " gets it")
 	}
 	return former.Primary.Host
 }
@@ -210,22 +222,25 @@ func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named,
 		named = withData[0]
 	}
 	if slices.Contains(withData, named) {
-		d.Plan.Warnings = append(d.Plan.Warnings, named+" has data of "+d.Record.Name+
+		d.Warn(named + " has data of " + d.Record.Name +
 			" from before, which is used, with its accounts and passwords")
+		// Logins that only a first start reads will not work, so they are not shown.
 		d.NewLogins = slices.DeleteFunc(d.NewLogins, func(l api.AppLogin) bool {
 			return slices.ContainsFunc(need.Questions, func(q api.AppQuestion) bool {
 				return q.Once && storage.EqualJSON(q.Label, l.Label)
 			})
 		})
 	}
-	if i := slices.IndexFunc(hosts, func(b plan.HostInfo) bool { return b.Newest != nil }); i >= 0 && len(withData) == 0 {
-		d.Plan.Warnings = append(d.Plan.Warnings, d.Record.Name+" starts empty, and "+hosts[i].Host+
-			" has copies from before: afterwards "+storage.RestoreCommand(d.Record.Name, " --dry-run")+" lists them")
+	if i := slices.IndexFunc(hosts, func(host plan.HostInfo) bool {
+		return host.Newest != nil
+	}); i >= 0 && len(withData) == 0 {
+		d.Warn(d.Record.Name + " starts empty, and " + hosts[i].Host +
+			" has copies from before: afterwards " + storage.RestoreCommand(d.Record.Name, " --dry-run") + " lists them")
 	}
 	for _, host := range withData {
 		if host != named {
-			d.Plan.Warnings = append(d.Plan.Warnings, host+" has data of "+d.Record.Name+
-				" from before, which is not used: --on "+host+" uses it")
+			d.Warn(host + " has data of " + d.Record.Name +
+				" from before, which is not used: --on " + host + " uses it")
 		}
 	}
 	return plan.ChooseHost(hosts, need, named, copyOn)
@@ -254,7 +269,8 @@ func (d *draft) planRemoval(ctx context.Context) error {
 			d.Plan.Stays = append(d.Plan.Stays, where)
 		}
 	}
-	if namespace := "the namespace " + folder.Namespace(d.Record.Name) + ", with its answers and passwords"; purge {
+	namespace := "the namespace " + folder.Namespace(d.Record.Name) + ", with its answers and passwords"
+	if purge {
 		d.Plan.Goes = append(d.Plan.Goes, namespace)
 	} else {
 		d.Plan.Stays = append(d.Plan.Stays, namespace)

@@ -18,86 +18,40 @@ import (
 // planRelease renders the objects of an install or update from the folder and the answers, and validates them with a
 // dry run of the API. It lists in the plan what is created and deleted.
 func (d *draft) planRelease(ctx context.Context) error {
-	f := d.source
-	installed := d.Record.Release
-	var namespace storage.Metadata
-	var plain storage.ConfigMap
-	var passwords secret
-	all, err := d.workload.env.Records.List(ctx, d.workload.RecordQuery())
+	source := d.source
+	current := d.Record.Release
+	namespaceExists, err := d.checkNamespace(ctx)
 	if err != nil {
 		return err
 	}
-	old, err := loadRelease(ctx, d.Kube, d.Record.Name, &installed)
+	currentObjects, err := loadRelease(ctx, d.Kube, d.Record.Name, &current)
 	if err != nil {
 		return err
 	}
-	for path, into := range map[string]any{
-		"":                              &namespace,
-		"/configmaps/" + folder.Answers: &plain,
-		"/secrets/" + folder.Passwords:  &passwords,
-	} {
-		if err := d.Kube.Get(ctx, namespacePath(d.Record.Name, path), into); err != nil {
-			return err
-		}
+	currentAnswers, err := d.loadAnswers(ctx)
+	if err != nil {
+		return err
 	}
-	namespaceExists := namespace.Metadata.UID != ""
-	switch {
-	case namespace.Metadata.DeletionTimestamp != "":
-		d.Refuse("the namespace %s is being deleted: try again when `kubectl get namespace %[1]s` finds it no more",
-			folder.Namespace(d.Record.Name))
-	case namespaceExists && namespace.Metadata.Labels[folder.Label] != d.Record.Name:
-		d.Refuse("the namespace %s is there, and relevo has not made it: delete it, or copy the folder to %s under another name",
-			folder.Namespace(d.Record.Name), folder.Own)
-	case d.IsNew() && len(all) >= storage.MaxRecords:
-		d.Refuse("a cluster can have %d applications: purge one", storage.MaxRecords)
-	}
-	before := map[string]string{}
-	maps.Copy(before, plain.Data)
-	for key, value := range passwords.Data {
-		before[key] = string(value)
-	}
-	answers, wrong := f.ResolveAnswers(d.Request.App.Answers, before)
-	address := d.planAddress(f)
+	answers, wrong := source.ResolveAnswers(d.Request.App.Answers, currentAnswers)
+	address := d.planAddress(source)
 	d.NextRelease = &plan.Release{
-		Number:  installed.Number + 1,
-		Info:    f.AppInfo,
-		Sum:     f.Checksum(),
-		Own:     f.Own,
-		Data:    f.Data,
-		Level:   f.Level,
+		Number:  current.Number + 1,
+		Info:    source.AppInfo,
+		Sum:     source.Checksum(),
+		Own:     source.Own,
+		Data:    source.Data,
+		Level:   source.Level,
 		Address: address,
 	}
 	d.Plan.Obstacles = append(d.Plan.Obstacles, wrong...)
-	if len(d.Plan.Obstacles) > 0 {
+	if d.Refused() {
 		return nil
 	}
-	d.objects = f.Render(answers, address, d.VIP)
-	d.Plan.Before = installed.Info.Version
-	d.NewLogins = generatedLogins(f, answers, before, d.Request.App.Answers)
-	if isOlderVersion(f.Version, d.Plan.Before) {
-		d.Plan.Warnings = append(d.Plan.Warnings, "this goes back from "+d.Plan.Before+" to "+f.Version+", which may not read the data")
-	}
-	if address.Port < 30000 || address.Port > 32767 { // the API does not tell its range, and checks it in no dry run
-		d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("Kubernetes will refuse the port %d, unless you have widened its --service-node-port-range from 30000-32767",
-			address.Port))
-	}
-	if uncopied := folder.TemplatesOf(d.objects).HostPathWarning(); uncopied != "" {
-		d.Plan.Warnings = append(d.Plan.Warnings, uncopied)
-	}
-	if f.Level != folder.Restricted {
-		d.Plan.Warnings = append(d.Plan.Warnings, "its pods get the rights of Pod Security "+f.Level+": "+f.LevelWhy)
-	}
-	if d.IsNew() {
-		volume, claim := folder.VolumeOf(d.Record.Name, "")
-		d.Plan.Makes = []string{"namespace/" + folder.Namespace(d.Record.Name), volume.Ref(), claim.Ref()}
-	}
-	for _, object := range old {
-		if !d.Record.Removed &&
-			!slices.ContainsFunc(d.objects, func(n folder.Object) bool { return n.Ref() == object.Ref() }) {
-			d.Plan.Goes = append(d.Plan.Goes, object.Ref())
-		}
-	}
-	if err := d.checkAddress(ctx, address); err != nil || len(d.Plan.Obstacles) > 0 {
+
+	d.objects = source.Render(answers, address, d.VIP)
+	d.NewLogins = generatedLogins(source, answers, currentAnswers, d.Request.App.Answers)
+	d.describeRelease(currentObjects)
+	if err := d.checkAddress(ctx, address); err != nil || d.Refused() {
 		return err
 	}
 	for _, object := range d.objects {
@@ -105,24 +59,94 @@ func (d *draft) planRelease(ctx context.Context) error {
 			return err
 		}
 	}
-	d.NothingToDo = d.Request.Verb == api.VerbAppUpdate &&
-		d.Record.PendingRelease == nil &&
-		installed.Sum == d.NextRelease.Sum &&
-		storage.EqualJSON(old, d.objects) &&
-		len(d.Plan.Makes)+len(d.Plan.ByHand) == 0 &&
-		d.Request.App.Every+d.Request.App.CopyOn == ""
+
+	sameRelease := current.Sum == d.NextRelease.Sum && storage.EqualJSON(currentObjects, d.objects)
+	intact := d.Record.PendingRelease == nil && len(d.Plan.Makes) == 0 && len(d.Plan.ByHand) == 0
+	sameCopies := d.Request.App.Every == "" && d.Request.App.CopyOn == ""
+	d.NothingToDo = d.Request.Verb == api.VerbAppUpdate && sameRelease && intact && sameCopies
 	return nil
+}
+
+// checkNamespace reports whether the application's namespace exists. It refuses one that is being deleted or is not
+// relevo's, and a new application beyond the limit.
+func (d *draft) checkNamespace(ctx context.Context) (exists bool, err error) {
+	records, err := d.workload.env.Records.List(ctx, d.workload.RecordQuery())
+	if err != nil {
+		return false, err
+	}
+	var namespace storage.Metadata
+	if err := d.Kube.Get(ctx, namespacePath(d.Record.Name, ""), &namespace); err != nil {
+		return false, err
+	}
+	exists = namespace.Metadata.UID != ""
+	switch {
+	case namespace.Metadata.DeletionTimestamp != "":
+		d.Refuse("the namespace %s is being deleted: try again when `kubectl get namespace %[1]s` finds it no more",
+			folder.Namespace(d.Record.Name))
+	case exists && namespace.Metadata.Labels[folder.Label] != d.Record.Name:
+		d.Refuse("the namespace %s is there, and relevo has not made it: delete it, or copy the folder to %s under another name",
+			folder.Namespace(d.Record.Name), folder.Own)
+	case d.IsNew() && len(records) >= storage.MaxRecords:
+		d.Refuse("a cluster can have %d applications: purge one", storage.MaxRecords)
+	}
+	return exists, nil
+}
+
+// loadAnswers returns the answers and passwords that an earlier install has stored in the application's namespace.
+func (d *draft) loadAnswers(ctx context.Context) (map[string]string, error) {
+	var plain storage.ConfigMap
+	if err := d.Kube.Get(ctx, namespacePath(d.Record.Name, "/configmaps/"+folder.Answers), &plain); err != nil {
+		return nil, err
+	}
+	var passwords secret
+	if err := d.Kube.Get(ctx, namespacePath(d.Record.Name, "/secrets/"+folder.Passwords), &passwords); err != nil {
+		return nil, err
+	}
+	answers := map[string]string{}
+	maps.Copy(answers, plain.Data)
+	for key, value := range passwords.Data {
+		answers[key] = string(value)
+	}
+	return answers, nil
+}
+
+// describeRelease adds to the plan the risks of the new release, what a first install creates beside the manifests,
+// and which of the current objects are deleted.
+func (d *draft) describeRelease(currentObjects []folder.Object) {
+	source := d.source
+	d.Plan.Before = d.Record.Release.Info.Version
+	if isOlderVersion(source.Version, d.Plan.Before) {
+		d.Warn("this goes back from " + d.Plan.Before + " to " + source.Version + ", which may not read the data")
+	}
+	// The API does not tell its range of node ports, and a dry run does not check it.
+	if port := d.NextRelease.Address.Port; port < 30000 || port > 32767 {
+		d.Warn(fmt.Sprintf("Kubernetes will refuse the port %d, unless you have widened its --service-node-port-range from 30000-32767", port))
+	}
+	d.Warn(folder.TemplatesOf(d.objects).HostPathWarning())
+	if source.Level != folder.Restricted {
+		d.Warn("its pods get the rights of Pod Security " + source.Level + ": " + source.LevelWhy)
+	}
+	if d.IsNew() {
+		volume, claim := folder.VolumeOf(d.Record.Name, "")
+		d.Plan.Makes = []string{"namespace/" + folder.Namespace(d.Record.Name), volume.Ref(), claim.Ref()}
+	}
+	for _, object := range currentObjects {
+		stays := slices.ContainsFunc(d.objects, func(next folder.Object) bool { return next.Ref() == object.Ref() })
+		if !stays && !d.Record.Removed {
+			d.Plan.Goes = append(d.Plan.Goes, object.Ref())
+		}
+	}
 }
 
 // planAddress returns the application's host name and port: from the request, else from the installed release, else
 // the defaults.
-func (d *draft) planAddress(f *folder.Folder) plan.Address {
+func (d *draft) planAddress(source *folder.Folder) plan.Address {
 	spec := d.Request.App
 	address := d.Record.Release.Address
-	address.Scheme = f.MainPort().Name
-	address.Port = cmp.Or(spec.Port, address.Port, f.MainPort().NodePort)
+	address.Scheme = source.MainPort().Name
+	address.Port = cmp.Or(spec.Port, address.Port, source.MainPort().NodePort)
 	address.Host = cmp.Or(strings.TrimSuffix(strings.ToLower(spec.Host), ".local"), address.Host, d.Record.Name)
-	address.Cloudy = address.Cloudy || d.Record.Release.Number == 0
+	address.Cloudy = address.Cloudy || d.Record.Release.Number == 0 // A first install is announced to Cloudy by default.
 	if spec.Cloudy != nil {
 		address.Cloudy = *spec.Cloudy
 	}
@@ -137,9 +161,9 @@ func (d *draft) planAddress(f *folder.Folder) plan.Address {
 
 // generatedLogins returns the new user names and generated passwords, to be shown once; nil if no password was
 // generated. before has the answers of the installed release, and given those that the operator has typed.
-func generatedLogins(f *folder.Folder, answers, before, given map[string]string) (out []api.AppLogin) {
+func generatedLogins(source *folder.Folder, answers, before, given map[string]string) (out []api.AppLogin) {
 	anyGenerated := false
-	for _, question := range f.Questions {
+	for _, question := range source.Questions {
 		_, had := before[question.Key]
 		generated := question.Type == api.AskPassword &&
 			!slices.Contains(slices.Collect(maps.Values(given)), answers[question.Key])
@@ -161,26 +185,26 @@ func (d *draft) checkAddress(ctx context.Context, address plan.Address) error {
 	}
 	var services kube.APIServiceList
 	err := d.Kube.Get(ctx, "/api/v1/services", &services)
-	for _, s := range services.Items {
-		if s.Namespace == folder.Namespace(d.Record.Name) {
+	for _, service := range services.Items {
+		if service.Namespace == folder.Namespace(d.Record.Name) {
 			continue
 		}
-		if strings.EqualFold(s.Annotations["relevo.dev/host"], address.Host) {
+		if strings.EqualFold(service.Annotations["relevo.dev/host"], address.Host) {
 			d.Refuse("%s.local is the name of the Service %s/%s: choose another with --host",
-				address.Host, s.Namespace, s.Name)
+				address.Host, service.Namespace, service.Name)
 		}
-		for _, taken := range s.Spec.Ports {
-			mine := func(object folder.Object) bool {
+		for _, taken := range service.Spec.Ports {
+			usesPort := func(object folder.Object) bool {
 				return slices.ContainsFunc(object.NodePorts(), func(p folder.Port) bool {
 					return p.NodePort == taken.NodePort
 				})
 			}
 			if taken.NodePort == address.Port {
 				d.Refuse("the port %d is taken by the Service %s/%s: choose another with --port",
-					address.Port, s.Namespace, s.Name)
-			} else if slices.ContainsFunc(d.objects, mine) {
+					address.Port, service.Namespace, service.Name)
+			} else if slices.ContainsFunc(d.objects, usesPort) {
 				d.Refuse("the port %d is taken by the Service %s/%s: change that, or copy the folder to %s and change it there",
-					taken.NodePort, s.Namespace, s.Name, folder.Own)
+					taken.NodePort, service.Namespace, service.Name, folder.Own)
 			}
 		}
 	}

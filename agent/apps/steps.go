@@ -33,7 +33,8 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 	case StepApply:
 		return t.Retry(ctx, storage.APILimit, t.apply)
 	case plan.Commit:
-		_ = t.Kube.Delete(ctx, releasePath(t.Record.Name, t.Record.Release.Number-1)) // else it goes with the namespace
+		// The release before the outgoing one is no longer needed. If this fails, it goes with the namespace.
+		_ = t.Kube.Delete(ctx, releasePath(t.Record.Name, t.Record.Release.Number-1))
 		return nil
 	case StepRemove:
 		return t.Retry(ctx, storage.APILimit, func(ctx context.Context) error { return t.prune(ctx, nil) })
@@ -86,7 +87,7 @@ func (t *task) pullOn(ctx context.Context, place plan.Place, objects []folder.Ob
 			return err
 		}
 	}
-	// A new namespace forbids pods until it has its ServiceAccount.
+	// A refusal of the pod is retried: a new namespace forbids pods until it has its ServiceAccount.
 	return t.PullImages(ctx, place, templates, false)
 }
 
@@ -214,9 +215,9 @@ func (t *task) scale(ctx context.Context, replicas int) ([]deployment, error) {
 	err := t.Kube.Get(ctx, deploymentsPath(t.Record.Name)+"?labelSelector="+folder.Label, &list)
 	for _, d := range list.Items {
 		if d.Spec.Replicas != replicas {
-			err = cmp.Or(err, t.Kube.Merge(ctx, deploymentsPath(t.Record.Name)+"/"+d.Metadata.Name+"/scale", folder.Object{
-				"spec": folder.Object{"replicas": replicas},
-			}, nil))
+			path := deploymentsPath(t.Record.Name) + "/" + d.Metadata.Name + "/scale"
+			patch := folder.Object{"spec": folder.Object{"replicas": replicas}}
+			err = cmp.Or(err, t.Kube.Merge(ctx, path, patch, nil))
 		}
 	}
 	return list.Items, err
@@ -266,37 +267,41 @@ func (t *task) await(ctx context.Context) error {
 	if !t.Record.ShouldRun() && !appliesNext(t.Record.Work) {
 		return nil
 	}
-	err := t.Retry(ctx, storage.StartLimit, func(ctx context.Context) error {
-		var list struct{ Items []deployment }
-		pods, err := t.Kube.Pods(ctx, folder.Namespace(t.Record.Name), folder.Label)
-		if err != nil {
-			return err
-		}
-		if err := t.Kube.Get(ctx, deploymentsPath(t.Record.Name)+"?labelSelector="+folder.Label, &list); err != nil {
-			return err
-		}
-		pods = slices.DeleteFunc(pods, func(p kube.Pod) bool { return p.Metadata.DeletionTimestamp != "" })
-		for _, d := range list.Items {
-			for _, c := range d.Status.Conditions {
-				if c.Type == "ReplicaFailure" &&
-					c.Status == "True" &&
-					len(pods) < len(list.Items) &&
-					d.Status.ObservedGeneration == d.Metadata.Generation {
-					return wait.Permanent(errors.New("Kubernetes refuses its pod: " + c.Message))
-				}
-			}
-		}
-		return t.CheckPodsReady(ctx, pods, max(1, len(list.Items)), t.Record.Work.Verb == api.VerbAppMove)
-	})
+	if err := t.Retry(ctx, storage.StartLimit, t.checkReady); err != nil {
+		return err
+	}
 	address := net.JoinHostPort(t.VIP, strconv.Itoa(t.targetRelease().Address.Port))
-	if err == nil &&
-		t.Retry(ctx, nodePortTimeout, func(ctx context.Context) error {
-			return t.Hosts.Reach(ctx, address, time.Second)
-		}) != nil {
+	connect := func(ctx context.Context) error { return t.Hosts.Reach(ctx, address, time.Second) }
+	if err := t.Retry(ctx, nodePortTimeout, connect); err != nil {
 		t.Warn("its pod is ready, but nothing answers at " + address +
 			": check the targetPort of its Service, and that the master has kube-proxy and a pod network")
 	}
-	return err
+	return nil
+}
+
+// checkReady fails until each Deployment has a ready pod. The error is permanent if Kubernetes refuses to create one.
+func (t *task) checkReady(ctx context.Context) error {
+	var list struct{ Items []deployment }
+	pods, err := t.Kube.Pods(ctx, folder.Namespace(t.Record.Name), folder.Label)
+	if err != nil {
+		return err
+	}
+	if err := t.Kube.Get(ctx, deploymentsPath(t.Record.Name)+"?labelSelector="+folder.Label, &list); err != nil {
+		return err
+	}
+	pods = slices.DeleteFunc(pods, func(p kube.Pod) bool { return p.Metadata.DeletionTimestamp != "" })
+	for _, d := range list.Items {
+		for _, c := range d.Status.Conditions {
+			if c.Type == "ReplicaFailure" &&
+				c.Status == "True" &&
+				len(pods) < len(list.Items) &&
+				d.Status.ObservedGeneration == d.Metadata.Generation {
+				return wait.Permanent(errors.New("Kubernetes refuses its pod: " + c.Message))
+			}
+		}
+	}
+	mayCrash := t.Record.Work.Verb == api.VerbAppMove // The same release has run before.
+	return t.CheckPodsReady(ctx, pods, max(1, len(list.Items)), mayCrash)
 }
 
 // forget deletes the application's Node label, volume, namespace and record. The record goes last, so that the next
@@ -304,8 +309,13 @@ func (t *task) await(ctx context.Context) error {
 func (t *task) forget(ctx context.Context) error {
 	t.Tombstone(ctx)
 	err := t.SetDataLabel(ctx, "")
-	for _, path := range []string{"/api/v1/persistentvolumes/" + steps.VolumeName(t.Record.Name), namespacePath(t.Record.Name, ""), namespacePath(t.Record.Name, "/configmaps/"+recordName)} {
-		if err == nil || kube.IsConflict(err) { // a namespace that is being deleted
+	paths := []string{
+		"/api/v1/persistentvolumes/" + steps.VolumeName(t.Record.Name),
+		namespacePath(t.Record.Name, ""),
+		namespacePath(t.Record.Name, "/configmaps/"+recordName),
+	}
+	for _, path := range paths {
+		if err == nil || kube.IsConflict(err) { // A conflict means that the namespace is being deleted already.
 			err = t.Kube.Delete(ctx, path)
 		}
 	}

@@ -30,9 +30,8 @@ func saveRelease(ctx context.Context, client storage.Kubernetes, name string, nu
 	if err != nil {
 		return err
 	}
-	return client.Apply(ctx, releasePath(name, number), folder.NewObject(name, "v1", "Secret", releaseName(number), folder.Object{
-		"data": map[string][]byte{releaseKey: text},
-	}))
+	fields := folder.Object{"data": map[string][]byte{releaseKey: text}}
+	return client.Apply(ctx, releasePath(name, number), folder.NewObject(name, "v1", "Secret", releaseName(number), fields))
 }
 
 // loadRelease returns the stored objects of a release, or nil if there are none.
@@ -78,15 +77,15 @@ func (*workload) Rebuild(ctx context.Context, current *storage.Task, newer *stor
 // rebuild replaces the objects of the task's outdated record by those of a newer one, and ends all pods. releases has
 // the saved objects by release number. If they are missing or refused, the newer record is marked as an interrupted
 // update.
-func (t *task) rebuild(ctx context.Context, record *plan.Record, releases map[int][]folder.Object) error {
+func (t *task) rebuild(ctx context.Context, newer *plan.Record, releases map[int][]folder.Object) error {
 	if err := t.SetDataLabel(ctx, ""); err != nil {
 		return err
 	}
-	if err := t.Kube.Apply(ctx, namespacePath(t.Record.Name, ""), folder.NamespaceOf(t.Record.Name, record.DisplayRelease().Level)); err != nil {
+	if err := t.Kube.Apply(ctx, namespacePath(t.Record.Name, ""), folder.NamespaceOf(t.Record.Name, newer.DisplayRelease().Level)); err != nil {
 		return err
 	}
 	var objects []folder.Object
-	release := appliedRelease(record)
+	release := appliedRelease(newer)
 	if release != nil {
 		objects = releases[release.Number]
 	}
@@ -96,8 +95,8 @@ func (t *task) rebuild(ctx context.Context, record *plan.Record, releases map[in
 			return err
 		}
 	case release.Number != t.Record.Release.Number: // The old image must not get the data.
-		record.Work = nil
-		record.PendingRelease = release
+		newer.Work = nil
+		newer.PendingRelease = release
 	}
 	for number, objects := range releases {
 		if err := saveRelease(ctx, t.Kube, t.Record.Name, number, objects); err != nil {
@@ -107,9 +106,9 @@ func (t *task) rebuild(ctx context.Context, record *plan.Record, releases map[in
 	if objects != nil {
 		err := t.applyObjects(ctx, release, objects)
 		if kube.Refused(err) {
-			record.Work = nil
-			record.PendingRelease = release
-			record.Failed = &api.AppFailure{Verb: api.VerbAppUpdate, Why: err.Error()}
+			newer.Work = nil
+			newer.PendingRelease = release
+			newer.Failed = &api.AppFailure{Verb: api.VerbAppUpdate, Why: err.Error()}
 		} else if err != nil {
 			return err
 		}

@@ -107,16 +107,20 @@ func (w *workload) Stop(ctx context.Context, current *storage.Task) error {
 }
 
 // Start lets the application's pods start on the primary.
-func (w *workload) Start(ctx context.Context, s *storage.Task) error { return (&task{s}).start(ctx) }
+func (w *workload) Start(ctx context.Context, current *storage.Task) error {
+	return (&task{current}).start(ctx)
+}
 
 // Await waits until the application's pods are ready.
-func (w *workload) Await(ctx context.Context, s *storage.Task) error { return (&task{s}).await(ctx) }
+func (w *workload) Await(ctx context.Context, current *storage.Task) error {
+	return (&task{current}).await(ctx)
+}
 
 // States returns the status of each installed application.
 func (w *workload) States(ctx context.Context) (states []api.App, err error) {
 	all, err := w.list(ctx)
-	for _, a := range all {
-		states = append(states, a.App)
+	for _, app := range all {
+		states = append(states, app.App)
 	}
 	return states, err
 }

@@ -87,7 +87,7 @@ func (v *VolumeVoter) Grant(now Time, from string, round VolumeRound, r VolumeRe
 		return false
 	}
 	round.Renewals = nil
-	*v = VolumeVoter{from, now, round, r}
+	*v = VolumeVoter{host: from, at: now, round: round, renewal: r}
 	return true
 }
 
@@ -106,7 +106,14 @@ func (v *VolumeVoter) Witness(now Time, host string, revoked bool) VolumeWitness
 	if host != v.host {
 		return VolumeWitness{Revoked: revoked}
 	}
-	return VolumeWitness{revoked, now - v.at, v.round.TTL, v.renewal.Endless, v.renewal.Pods, v.round.Voters}
+	return VolumeWitness{
+		Revoked: revoked,
+		Silent:  now - v.at,
+		TTL:     v.round.TTL,
+		Endless: v.renewal.Endless,
+		Pods:    v.renewal.Pods,
+		Voters:  v.round.Voters,
+	}
 }
 
 // VolumeQuestion asks whether the lease of a host has ended.
@@ -138,7 +145,8 @@ func (q VolumeQuestion) Lapsed() (silent time.Duration, err error) {
 		case w.Silent < max(q.Wait, Timings{w.TTL}.Wait()) && w.TTL != 0 && !offVolumeWait:
 			return 0, ErrVolumeHeld
 		case w.Revoked || !q.Revoked || offVolumeRevoke:
-			if sure = append(sure, voter); newest.TTL == 0 || w.TTL != 0 && w.Silent < newest.Silent {
+			sure = append(sure, voter)
+			if newest.TTL == 0 || w.TTL != 0 && w.Silent < newest.Silent {
 				newest = w
 			}
 		}
@@ -153,6 +161,7 @@ func (q VolumeQuestion) Lapsed() (silent time.Duration, err error) {
 	return newest.Silent, nil
 }
 
+// majorityOf reports whether some includes more than half of the voters.
 func majorityOf(voters, some []string) bool {
 	others := slices.DeleteFunc(slices.Clone(voters), func(voter string) bool { return slices.Contains(some, voter) })
 	return 2*len(others) < len(voters)

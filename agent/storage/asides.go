@@ -8,28 +8,27 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
-// maxAsides is how many undecided ones a record keeps. All stay on their disks.
+// maxAsides is how many set-aside directories a record lists. All stay on their disks.
 const maxAsides = 4
 
 // retireStaleData takes the data on a former primary out of use: the host turns it into a copy, or sets it aside.
 // Set-aside data that may have lost writes is noted in the record, for the owner to decide on.
 func (t *Task) retireStaleData(ctx context.Context, host string) error {
-	for _, stale := range t.Record.Stale {
-		if stale.Place.Host == host && host != t.Record.Primary.Host {
-			var aside string
-			if err := t.RunOnHost(ctx, stale.Place, steps.Retire, steps.Args{Copy: stale.EqualCopy}, &aside); err != nil {
-				return err
-			}
-			if stale.HasLostWrites && aside != "" {
-				t.Record.Asides = append(t.Record.Asides[max(0, len(t.Record.Asides)-maxAsides+1):], plan.Aside{
-					Host:        host,
-					Name:        aside,
-					Replacement: stale.Replacement,
-				})
-			}
+	record := t.Record
+	for _, stale := range record.Stale {
+		if stale.Place.Host != host || host == record.Primary.Host {
+			continue
+		}
+		var asideName string
+		if err := t.RunOnHost(ctx, stale.Place, steps.Retire, steps.Args{Copy: stale.EqualCopy}, &asideName); err != nil {
+			return err
+		}
+		if stale.HasLostWrites && asideName != "" {
+			kept := record.Asides[max(0, len(record.Asides)-maxAsides+1):]
+			record.Asides = append(kept, plan.Aside{Host: host, Name: asideName, Replacement: stale.Replacement})
 		}
 	}
-	t.Record.ClearStale(host)
+	record.ClearStale(host)
 	return nil
 }
 
@@ -45,14 +44,18 @@ func (t *Task) compareAsides(ctx context.Context) {
 	t.Record.Asides = differing
 }
 
+// equalsReplacement reports whether set-aside data has the same content as the copy that replaced it. Each host
+// computes a checksum; if one cannot, the answer is no.
 func (t *Task) equalsReplacement(ctx context.Context, aside plan.Aside) bool {
-	var old, present string
-	copied := aside.Replacement
-	return t.RunOnHost(ctx, plan.Place{
-		Host: aside.Host,
-		Disk: t.Record.Disk(aside.Host),
-	}, steps.Digest, steps.Args{Copy: &copied.Copy, Aside: aside.Name}, &old) == nil &&
-		t.RunOnHost(ctx, copied.Place, steps.Digest, steps.Args{Copy: &copied.Copy}, &present) == nil && old == present
+	replacement := aside.Replacement
+	asidePlace := plan.Place{Host: aside.Host, Disk: t.Record.Disk(aside.Host)}
+	var asideSum, copySum string
+	err := t.RunOnHost(ctx, asidePlace, steps.Digest, steps.Args{Copy: &replacement.Copy, Aside: aside.Name}, &asideSum)
+	if err != nil {
+		return false
+	}
+	err = t.RunOnHost(ctx, replacement.Place, steps.Digest, steps.Args{Copy: &replacement.Copy}, &copySum)
+	return err == nil && asideSum == copySum
 }
 
 // undecidedAsides returns the set-aside data that was found to differ from the copy which replaced it.

@@ -24,7 +24,7 @@ import (
 // The agent of the host with the disk leads both ways of a backup, so the data passes no third host:
 //
 //	out   the master has a copy made → the host with that packs it ⇒ sendBackup → `relevo backup`
-//	back  `relevo app restore --from` → takeBackup ⇒ a host unpacks it → the master has it put in place
+//	back  `relevo app restore --from` → receiveBackup ⇒ a host unpacks it → the master has it put in place
 
 // planCopyForBackup chooses the host that makes the copy from which a backup is read: the copy target if it answers,
 // else the primary.
@@ -47,33 +47,33 @@ func (d *Draft) planCopyForBackup() {
 func (d *Draft) planFromBackup(ctx context.Context) error {
 	record := d.Record
 	backup := d.Request.App.Backup
-	on := d.ParseHost(d.Request.App.On)
+	named := d.ParseHost(d.Request.App.On)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil {
 		return err
 	}
 	// After `relevo init --restore` a new host may be the Node that the old one was.
-	successor := slices.IndexFunc(hosts, func(o plan.HostInfo) bool { return o.Node == record.Primary.Node })
+	successor := slices.IndexFunc(hosts, func(host plan.HostInfo) bool { return host.Node == record.Primary.Node })
 	if successor < 0 && !d.Hosts.Alive(record.Primary.Host) && !d.controller.PrimaryIsOff(record) {
 		d.Refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %[1]s`",
 			record.Primary.Host)
 		return nil
 	}
 	need := plan.Need{AppInfo: record.Release.Info, Size: backup.Bytes}
-	if successor >= 0 && (on == "" || on == hosts[successor].Host) {
-		on = hosts[successor].Host
+	if successor >= 0 && (named == "" || named == hosts[successor].Host) {
+		named = hosts[successor].Host
 		need.Memory = 0 // its pod has that already
 	}
 	for i := range hosts {
 		hosts[i].Newest = nil // a backup shares no file with a copy
 	}
 	var why []string
-	d.Target, why = plan.ChooseHost(hosts, need, on, "")
+	d.Target, why = plan.ChooseHost(hosts, need, named, "")
 	d.Plan.Obstacles = append(d.Plan.Obstacles, why...)
-	d.Plan.Warnings = append(d.Plan.Warnings, "it starts from the backup, and lacks what was written since; the data that it has now is put aside")
+	d.Warn("it starts from the backup, and lacks what was written since; the data that it has now is put aside")
 	d.warnOfClaimAges(backup.At, nil)
 	if backup.Version != record.Release.Info.Version {
-		d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("the data was written by version %.40s, and %s gets it",
+		d.Warn(fmt.Sprintf("the data was written by version %.40s, and %s gets it",
 			backup.Version, record.Release.Info.Version))
 	}
 	return nil
@@ -105,7 +105,8 @@ func (s *Service) Copy(ctx context.Context, name string) error {
 	return err
 }
 
-// copyNow returns when the newest generation on the host of the plan equals the data.
+// copyNow asks the master for a copy of a workload's data, and polls until that has ended. backup is set if the copy
+// is for a backup; the returned plan then names the host that has it.
 func (s *Service) copyNow(ctx context.Context, name string, backup *api.AppBackup) (api.AppPlan, error) {
 	request := Request{
 		Order: api.Order{Verb: api.VerbAppCopy, To: name, By: s.requester(ctx), App: &api.AppSpec{Backup: backup}},

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/agent/storage/steps"
@@ -20,17 +19,19 @@ import (
 // longestRetry limits the back-off after failed copies, each of which may have paused the application in vain.
 const longestRetry = 6 * time.Hour
 
-// maintainCopies retires stale data, and makes the copy that is due. It returns the time until the next one.
+// maintainCopies does one piece of upkeep for a record without work: it compares set-aside data, retires stale data,
+// replaces the copy target, or makes the copy that is due. It returns how long nothing else is due.
 func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.Duration, error) {
+	record := t.Record
 	w := t.worker
-	t.controller.updateState(w, func(state *workerState) {
-		if state.recheck {
+	t.updateState(func(state *workerState) {
+		if state.recheck { // The pods have gone down or come up, so look at the data now.
 			state.recheck = false
 			w.nextCopyAt = time.Time{}
 			w.retryAt = time.Time{}
 		}
 	})
-	if slices.ContainsFunc(t.Record.Asides, plan.Aside.Uncompared) {
+	if slices.ContainsFunc(record.Asides, plan.Aside.Uncompared) {
 		t.compareAsides(ctx)
 		if ctx.Err() != nil {
 			return 0, nil
@@ -40,62 +41,98 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 	if pause := time.Until(w.retryAt); pause > 0 {
 		return pause, nil
 	}
-	stale := slices.IndexFunc(t.Record.Stale, func(s plan.StaleData) bool {
-		return hosts.Alive[s.Place.Host] && time.Since(w.retireFailedAt) > RetryAfter
-	})
-	replace := (!t.Record.CopyTargetPinned &&
-		(t.Record.CopyTarget.Host == "" || hosts.Off[t.Record.CopyTarget.Host] || t.copyTargetOverdue(hosts))) ||
-		t.Hosts.WasRemoved(t.Record.CopyTarget.Host)
-	due := t.Record.Copy == nil || t.Record.Copy.Place.Host != t.Record.CopyTarget.Host || !time.Now().Before(w.nextCopyAt)
-	switch {
-	case stale >= 0:
-	case (!t.Record.WantsCopies() && !(w.needsFinalCopy && t.Record.PendingRelease == nil)) ||
-		!hosts.Alive[t.Record.Primary.Host]:
-		return forever, nil
-	case !due && !replace:
-		return time.Until(w.nextCopyAt), nil
-	case t.Record.NeedsLease() && !replace && t.controller.cooldown(t.Record) > 0:
-		return t.controller.cooldown(t.Record), nil
+
+	needsTarget := t.needsNewCopyTarget(hosts)
+	for _, stale := range record.Stale {
+		if hosts.Alive[stale.Place.Host] && time.Since(w.retireFailedAt) > RetryAfter {
+			retire := func(ctx context.Context) error { return t.retireStaleData(ctx, stale.Place.Host) }
+			return 0, t.runUpkeep(ctx, retire, t.noteRetireFailure)
+		}
 	}
+	wantsCopy := record.WantsCopies() || (w.needsFinalCopy && record.PendingRelease == nil)
+	if !wantsCopy || !hosts.Alive[record.Primary.Host] {
+		return forever, nil
+	}
+	if needsTarget {
+		return 0, t.runUpkeep(ctx, t.replaceCopyTarget, t.noteCopyFailure)
+	}
+	if pause := t.untilNextCopy(); pause > 0 {
+		return pause, nil
+	}
+	return 0, t.runUpkeep(ctx, t.makeScheduledCopy, t.noteCopyFailure)
+}
+
+// untilNextCopy returns how long the next scheduled copy has to wait. It is not positive if the copy is due.
+func (t *Task) untilNextCopy() time.Duration {
+	targetHasCopy := t.Record.Copy != nil && t.Record.Copy.Place.Host == t.Record.CopyTarget.Host
+	if pause := time.Until(t.worker.nextCopyAt); targetHasCopy && pause > 0 {
+		return pause
+	}
+	if t.Record.NeedsLease() {
+		return t.controller.cooldown(t.Record)
+	}
+	return 0
+}
+
+// runUpkeep waits for one of the slots that limit the load on the disks, runs action, and saves the record if that has
+// changed it. An error of action goes to onFailure, unless the worker was interrupted or its record is outdated.
+func (t *Task) runUpkeep(ctx context.Context, action func(context.Context) error, onFailure func(error)) error {
 	select {
 	case t.controller.copySlots <- struct{}{}:
 		defer func() { <-t.controller.copySlots }()
 	case <-ctx.Done():
-		return 0, nil
+		return nil
 	}
 	before := t.Record.Clone()
-	var err error
-	switch {
-	case stale >= 0:
-		err = t.retireStaleData(ctx, t.Record.Stale[stale].Place.Host)
-	case replace:
-		err = t.replaceCopyTarget(ctx)
-	default:
-		if LacksNode(ctx, t.Kube, t.Record.CopyTarget) && t.replaceCopyTarget(ctx) != nil { // A copy there is still better than none.
+	err := action(ctx)
+	if ctx.Err() != nil || steps.CodeOf(err) == steps.CodeOutdated {
+		return err
+	}
+	if err != nil {
+		onFailure(err)
+	}
+	if EqualJSON(before, t.Record) {
+		return nil
+	}
+	return t.save(ctx)
+}
+
+// makeScheduledCopy copies the data to the copy target. If that has left Kubernetes, it first looks for another.
+func (t *Task) makeScheduledCopy(ctx context.Context) error {
+	if LacksNode(ctx, t.Kube, t.Record.CopyTarget) {
+		if err := t.replaceCopyTarget(ctx); err != nil { // A copy there is still better than none.
 			t.Warn(t.Record.CopyTarget.Host + ", which gets its copies, cannot run it: " + notANode)
 		}
-		err = t.copyTo(ctx, t.Record.CopyTarget)
 	}
-	switch {
-	case ctx.Err() != nil || steps.CodeOf(err) == steps.CodeOutdated:
-		return 0, err
-	case err != nil && stale >= 0: // That host's trouble must not stop the copies.
-		t.Hosts.WarnOnce("the former data of "+api.AppSubject(w.name)+" is not put aside", err)
-		w.retireFailedAt = time.Now()
-	case err != nil:
-		t.Hosts.WarnOnce("the data of "+api.AppSubject(w.name)+" is not copied", err)
-		t.controller.updateState(w, func(m *workerState) { m.copyErr = err })
-		w.copyFailures++
-		backoff := wait.Backoff{First: min(RetryAfter, t.Record.CopyInterval), Longest: longestRetry}
-		if t.Record.NeedsLease() {
-			backoff.Longest = RetryAfter
-		}
-		w.retryAt = time.Now().Add(backoff.After(w.copyFailures))
+	return t.copyTo(ctx, t.Record.CopyTarget)
+}
+
+// noteRetireFailure logs that stale data could not be retired, and puts the next attempt off so that copies go on.
+func (t *Task) noteRetireFailure(err error) {
+	t.Hosts.WarnOnce("the former data of "+api.AppSubject(t.Record.Name)+" is not put aside", err)
+	t.worker.retireFailedAt = time.Now()
+}
+
+// noteCopyFailure keeps the error of a scheduled copy for the status, and schedules the next attempt with back-off.
+func (t *Task) noteCopyFailure(err error) {
+	t.Hosts.WarnOnce("the data of "+api.AppSubject(t.Record.Name)+" is not copied", err)
+	t.updateState(func(state *workerState) { state.copyErr = err })
+	t.worker.copyFailures++
+	backoff := wait.Backoff{First: min(RetryAfter, t.Record.CopyInterval), Longest: longestRetry}
+	if t.Record.NeedsLease() { // An automatic failover needs a recent copy.
+		backoff.Longest = RetryAfter
 	}
-	if EqualJSON(before, t.stored.Record) { // Nothing is written while nothing changes.
-		return 0, nil
+	t.worker.retryAt = time.Now().Add(backoff.After(t.worker.copyFailures))
+}
+
+// needsNewCopyTarget reports whether the copy target is missing or gone. One that the operator has named is replaced
+// only when it was removed from the cluster.
+func (t *Task) needsNewCopyTarget(hosts plan.HostStates) bool {
+	target := t.Record.CopyTarget.Host
+	if !t.Record.CopyTargetPinned && (target == "" || hosts.Off[target] || t.copyTargetOverdue(hosts)) {
+		return true
 	}
-	return 0, t.save(ctx)
+	return t.Hosts.WasRemoved(target)
 }
 
 // copyTargetOverdue reports whether the copy target of a volume with automatic failover has been silent for so long
@@ -177,7 +214,7 @@ func dataEmptiedError(record *plan.Record, how, flags string) dataLossError {
 // one.
 func (t *Task) checkSource(source, target steps.Facts) error {
 	hadData := target.Newest != nil && !target.Newest.Empty && target.Format >= steps.Format
-	if t.Record.Copy != nil && t.Record.Copy.Serial != 0 {
+	if t.Record.Copy != nil && t.Record.Copy.Serial != 0 { // Older releases note neither Serial nor Empty.
 		hadData = !t.Record.Copy.Empty
 	}
 	switch {
@@ -200,84 +237,6 @@ func (t *Task) checkSource(source, target steps.Facts) error {
 func (t *Task) acceptsEmpty() bool { return t.Record.Work != nil && t.Record.Work.AcceptEmpty }
 
 var errNoAnswer = errors.New("does not answer")
-
-// copyTo makes sure that the newest generation at a place equals the data.
-func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
-	if !t.Hosts.Alive(to.Host) {
-		return fmt.Errorf("%s, which gets its copies, %w", to.Host, errNoAnswer)
-	}
-	t.updateState(func(state *workerState) { // The copy may take long.
-		if errors.Is(state.copyErr, errNoAnswer) {
-			state.copyErr = nil
-		}
-	})
-	if err := t.retireStaleData(ctx, to.Host); err != nil {
-		return err
-	}
-	began := time.Now()
-	at := t.Hosts.Now().UTC()
-	source, err := t.inspect(ctx, t.Record.Primary, steps.Args{Deep: true, Claims: t.ClaimDirectories(plan.Claim.Settled)})
-	if err != nil {
-		return err
-	}
-	verify := steps.Args{Verify: true}
-	if t.Record.NeedsLease() {
-		verify.Copy = &steps.Copy{At: at, Sum: source.Sum, Boot: source.Boot}
-	}
-	target, err := t.inspect(ctx, to, verify)
-	if err != nil {
-		return err
-	}
-	if err := t.checkSource(source, target); err != nil {
-		t.updateState(func(m *workerState) {
-			m.copyErr = err
-			m.missingClaims = source.Missing
-		})
-		if source.HasData && len(source.Missing) == 0 { // The application may soon fill the directory with new files.
-			t.noteShrunk(to, target, at)
-		}
-		return err
-	}
-	copied := target.Newest
-	// Sum leaves out what changes with each temporary file. A move or an update needs that, too.
-	exact := min(source.Format, target.Format) >= steps.Format
-	// A power cut can leave new content with old times. An older release stores no boot.
-	booted := copied != nil && target.Boot != "" && copied.Boot != source.Boot
-	unstaged := t.Record.NeedsLease() && copied != nil && target.Leases && !target.Staged
-	stages := unstaged && target.Room > copied.Size
-	t.updateState(func(m *workerState) { m.noRoomToStage = unstaged && !stages })
-	if copied == nil ||
-		copied.Sum != source.Sum ||
-		booted ||
-		stages ||
-		(target.Staged && !t.Record.NeedsLease() && t.Record.Work != nil) ||
-		(exact && (!copied.Settled || copied.Altered || t.Record.HasDisruptiveWork())) {
-		recurs := t.Record.NeedsLease() && t.Record.Work == nil && copied != nil && !booted && !stages
-		sent := time.Now() // The others read all data, once.
-		if copied, err = t.transfer(ctx, to, source); recurs {
-			t.controller.startCooldown(t.Record, sent)
-		}
-		if err != nil {
-			return err
-		}
-		at = copied.At
-		if t.Record.Copy != nil && t.Record.Copy.Serial != 0 && t.Record.Copy.Shrunk(*copied) {
-			t.noteShrunk(to, target, at)
-		}
-	}
-	if t.Record.Shrunk != nil && (t.acceptsEmpty() || at.Sub(t.Record.Shrunk.At) > steps.History) {
-		t.Record.Shrunk = nil
-	}
-	if to.Host != t.Record.Primary.Host {
-		t.noteCopy(plan.Copy{Place: to, Copy: *copied}, at)
-	}
-	if t.Record.NeedsLease() {
-		t.worker.nextCopyAt = began.Add(t.Record.CopyInterval)
-		interval := time.Since(began) + max(0, t.controller.cooldown(t.Record))
-		t.updateState(func(m *workerState) { m.copyInterval = interval })
-	}
-	return nil
-}
 
 // noteShrunk notes in the record that the data has lost most of its content, with the name of the last copy from
 // before. It keeps an earlier note. before describes the copies at the place.
@@ -304,59 +263,14 @@ func (t *Task) noteCopy(copied plan.Copy, at time.Time) {
 			t.Record.Claims[i].FirstCopy = at
 		}
 	}
-	t.updateState(func(m *workerState) {
-		m.copyCheckedAt = at
-		m.copyErr = nil
-		m.missingClaims = nil
+	t.updateState(func(state *workerState) {
+		state.copyCheckedAt = at
+		state.copyErr = nil
+		state.missingClaims = nil
 	})
 	t.worker.nextCopyAt = time.Now().Add(t.Record.CopyInterval)
 	t.worker.needsFinalCopy = false
 	t.worker.copyFailures = 0
-}
-
-// transfer sends the data from the primary to a place, where it becomes the newest copy. The pods are paused for the
-// last pass.
-func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) (*steps.Copy, error) {
-	pods, err := t.podUIDs(ctx)
-	if err != nil {
-		return nil, err
-	}
-	templates, err := t.workload.Templates(ctx, t.Record)
-	if err != nil {
-		return nil, err
-	}
-	copied := new(steps.Copy)
-	ticket := jobs.NewID()
-	source.Copies = nil
-	err = runBothEnds(ctx, func(ctx context.Context) error {
-		err := t.RunOnHost(ctx, t.Record.Primary, steps.Give, steps.Args{
-			Ticket:     ticket,
-			Pods:       pods,
-			PauseLimit: templates.PauseLimit(),
-		}, copied)
-		copied.At = t.Hosts.Now().UTC().Add(-copied.Pause)
-		return err
-	}, func(ctx context.Context) error {
-		return t.RunOnHost(ctx, to, steps.Take, steps.Args{Ticket: ticket, From: t.Record.Primary.Host, Source: source}, nil)
-	})
-	if err != nil {
-		return nil, err
-	}
-	copied.Epoch = t.stored.stamp.Epoch
-	copied.Serial = t.stored.stamp.Serial
-	copied.Version = t.Record.Release.Info.Version
-	moves := t.Record.Work != nil && t.Record.Work.Verb == api.VerbAppMove
-	standsBy := t.Record.NeedsLease() && to.Host != t.Record.Primary.Host
-	copied.Transient = t.Record.NeedsLease() && t.Record.Work == nil
-	if standsBy {
-		ctx = t.controller.ctx // A failover that interrupted it would have to compare all data.
-	}
-	return copied, t.RunOnHost(ctx, to, steps.Keep, steps.Args{
-		Ticket:  ticket,
-		Copy:    copied,
-		Stage:   moves,
-		StandBy: standsBy,
-	}, nil)
 }
 
 // podUIDs returns the UIDs of the pods that use the data.
@@ -367,7 +281,7 @@ func (t *Task) podUIDs(ctx context.Context) ([]string, error) {
 
 // runBothEnds runs the sender and the receiver of a transfer in parallel, and returns the error that is the likelier
 // cause. When one fails, the other gets a moment to report its own error before it is cancelled.
-func runBothEnds(ctx context.Context, give, take func(context.Context) error) error {
+func runBothEnds(ctx context.Context, send, receive func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	run := func(end func(context.Context) error) error {
@@ -382,35 +296,14 @@ func runBothEnds(ctx context.Context, give, take func(context.Context) error) er
 		}
 		return err
 	}
-	given := make(chan error, 1)
-	go func() { given <- run(give) }()
-	errTake := run(take)
-	errGive := <-given
-	if errTake != nil && steps.CodeOf(errGive) == steps.CodeEcho {
-		return errTake
+	sent := make(chan error, 1)
+	go func() { sent <- run(send) }()
+	receiveErr := run(receive)
+	sendErr := <-sent
+	if receiveErr != nil && steps.CodeOf(sendErr) == steps.CodeEcho {
+		return receiveErr
 	}
-	return cmp.Or(errGive, errTake, ctx.Err())
-}
-
-// rollBackData overwrites the data on the primary with the newest copy on the work's target. It retries, since the
-// workload cannot run until that has worked.
-func (t *Task) rollBackData(ctx context.Context) error {
-	return t.Retry(ctx, StopLimit, func(ctx context.Context) error {
-		source, err := t.inspect(ctx, t.Record.Work.Target, steps.Args{})
-		if err != nil {
-			return err
-		}
-		ticket := jobs.NewID()
-		return runBothEnds(ctx, func(ctx context.Context) error {
-			return t.RunOnHost(ctx, t.Record.Work.Target, steps.Give, steps.Args{Ticket: ticket, Copied: true}, nil)
-		}, func(ctx context.Context) error {
-			return t.RunOnHost(ctx, t.Record.Primary, steps.Back, steps.Args{
-				Ticket: ticket,
-				From:   t.Record.Work.Target.Host,
-				Source: steps.Facts{Format: source.Format, Newest: source.Newest},
-			}, nil)
-		})
-	})
+	return cmp.Or(sendErr, receiveErr, ctx.Err())
 }
 
 // checkRecoverable fails if the pods need data that the copy lacks, such as a hostPath. It then notes the flag with
@@ -420,59 +313,14 @@ func (t *Task) checkRecoverable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	tied, err := t.workload.WhyPinned(ctx, t.Record, t.Record.Work.Target)
+	pinned, err := t.workload.WhyPinned(ctx, t.Record, t.Record.Work.Target)
 	if err != nil {
 		return err
 	}
-	if why := cmp.Or(templates.HostPathWarning(), tied); why != "" {
-		t.updateState(func(m *workerState) { m.restoreFlags = flagWithoutHostPaths })
+	if why := cmp.Or(templates.HostPathWarning(), pinned); why != "" {
+		t.updateState(func(state *workerState) { state.restoreFlags = flagWithoutHostPaths })
 		return errors.New(why)
 	}
-	return nil
-}
-
-func (t *Task) activate(ctx context.Context) error {
-	work := t.Record.Work
-	args := steps.Args{Ticket: work.Ticket, Number: work.Number, Aside: work.Aside, InPlace: work.InPlace}
-	args.Claims = t.ClaimDirectories(func(plan.Claim) bool { return true })
-	if work.Verb == api.VerbLost {
-		args.InPlace = t.Record.InPlace
-		if err := t.checkRecoverable(ctx); err != nil {
-			return err
-		}
-	}
-	if work.Aside == "" &&
-		slices.ContainsFunc(t.Record.Stale, func(s plan.StaleData) bool {
-			return s.Place.Host == work.Target.Host && s.EqualCopy != nil
-		}) { // Then that data is the copy.
-		if err := t.retireStaleData(ctx, work.Target.Host); err != nil {
-			return err
-		}
-	}
-	name := steps.Activate
-	if work.Backup != nil {
-		name = steps.PutBack
-		args.Ticket = work.Backup.Ticket
-	} else if facts, err := t.inspect(ctx, work.Target, steps.Args{}); err == nil && facts.Format < steps.Format && !args.InPlace {
-		args.Number = cmp.Or(args.Number, newestCopyNumber(facts)) // Without a number, that release deletes the other copies of large data.
-	}
-	var copied steps.Copy
-	err := t.RunOnHost(ctx, work.Target, name, args, &copied)
-	if steps.CodeOf(err) == steps.CodeNoRoom {
-		t.updateState(func(m *workerState) { m.restoreFlags = flagInPlace })
-	}
-	if err != nil {
-		return err
-	}
-	if t.Record.Copy != nil && t.Record.Copy.Sum == copied.Sum {
-		copied.At = later(copied.At, copyCurrentAt(t.Record, t.controller.stateOf(t.Record.Name)))
-	}
-	t.Record.Copy = &plan.Copy{Place: work.Target, Copy: copied}
-	t.updateState(func(m *workerState) {
-		m.copyCheckedAt = time.Time{}
-		m.copyErr = nil
-		m.restoreFlags = ""
-	})
 	return nil
 }
 
@@ -487,10 +335,10 @@ func copyCurrentAt(record *plan.Record, state workerState) time.Time {
 // purge deletes the workload's directories on all reachable hosts. A rollback deletes only those without files, and
 // ignores failures.
 func (t *Task) purge(ctx context.Context) error {
-	undoes := t.Record.Work.RollbackReason != ""
+	rollingBack := t.Record.Work.RollbackReason != ""
 	for _, place := range t.Record.Places {
 		if t.Hosts.Alive(place.Host) {
-			if err := t.RunOnHost(ctx, place, steps.Purge, steps.Args{Unused: undoes}, nil); err != nil && !undoes {
+			if err := t.RunOnHost(ctx, place, steps.Purge, steps.Args{Unused: rollingBack}, nil); err != nil && !rollingBack {
 				return err
 			}
 		}

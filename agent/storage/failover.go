@@ -42,7 +42,7 @@ func (c *Controller) syncGuard(w *worker, stored *Stored) {
 		w.stopGuard()
 		w.stopGuard = nil
 		w.takeFailoverRequest()
-		c.updateState(w, func(m *workerState) { m.guard = guardReport{} })
+		c.updateState(w, func(state *workerState) { state.guard = guardReport{} })
 	case stored.NeedsLease() && w.guardedRevision != stored.stamp.Revision:
 		wait.Wake(w.wakeGuard)
 	}
@@ -78,7 +78,7 @@ func (c *Controller) runGuard(ctx context.Context, w *worker) {
 		if ctx.Err() != nil {
 			return
 		}
-		c.updateState(w, func(m *workerState) { m.guard = report })
+		c.updateState(w, func(state *workerState) { state.guard = report })
 		w.takeFailoverRequest() // This report replaces one that the worker has not acted on.
 		if !report.alive && !report.decision.Waits() {
 			select {
@@ -153,11 +153,11 @@ func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Recor
 	if err != nil {
 		return err
 	}
-	tied, err := workload.WhyPinned(ctx, record, place)
+	pinned, err := workload.WhyPinned(ctx, record, place)
 	if err != nil {
 		return err
 	}
-	if why := cmp.Or(templates.WhyUnfenceable(), templates.HostPathWarning(), tied); why != "" {
+	if why := cmp.Or(templates.WhyUnfenceable(), templates.HostPathWarning(), pinned); why != "" {
 		return errors.New(why)
 	}
 	if place.Host == "" {
@@ -185,7 +185,7 @@ func (t *Task) beginFailover() bool {
 		!t.Record.CanFailOver() {
 		return false
 	}
-	t.updateState(func(m *workerState) { m.failoverBeganAt = time.Now() })
+	t.updateState(func(state *workerState) { state.failoverBeganAt = time.Now() })
 	t.controller.log.Warn("the lease of a lost host has ended: its volume moves",
 		"volume", api.AppSubject(t.Record.Name), "from", t.Record.Primary.Host, "to", t.Record.Copy.Place.Host)
 	t.Record.BeginFailover(request.decision.LastHeard, jobs.NewID())
@@ -195,14 +195,15 @@ func (t *Task) beginFailover() bool {
 // revoke saves the record, which revokes the primary's lease, on the voters, and waits until a majority confirms that
 // the lease has expired for good. It fails at once if the primary is heard again.
 func (t *Task) revoke(ctx context.Context) error {
-	if offRevoke {
+	if offRevoke { // only in the negative control
 		return nil
 	}
 	return t.Retry(ctx, revokeLimit, func(ctx context.Context) error {
 		if t.Hosts.Alive(t.Record.Primary.Host) {
 			return wait.Permanent(hostReturnedError(t.Record.Primary.Host))
 		}
-		maps.DeleteFunc(t.worker.hostRecords, func(_ string, w hostRecord) bool { return !w.failedAt.IsZero() })
+		// Forget which hosts have failed, so that saveOnHosts tries them again.
+		maps.DeleteFunc(t.worker.hostRecords, func(_ string, saved hostRecord) bool { return !saved.failedAt.IsZero() })
 		if err := t.saveOnHosts(ctx); err != nil {
 			return err
 		}
@@ -236,7 +237,7 @@ func (t *Task) confirmLoss(ctx context.Context) error {
 // settle waits, after an aborted failover, until the primary confirms that the force-deleted pods have ended, or is
 // declared off. Before that a new pod would be a second writer, so there is no time limit.
 func (t *Task) settle(ctx context.Context) error {
-	if offSettle {
+	if offSettle { // only in the negative control
 		return nil
 	}
 	for !t.PrimaryIsOff() {
@@ -245,7 +246,7 @@ func (t *Task) settle(ctx context.Context) error {
 			if err = t.Hosts.Ask(ctx, t.Record.Primary.Host, steps.Release, steps.Args{Name: t.Record.Name, Pods: pods}, nil); err == nil {
 				return nil
 			}
-			t.updateState(func(m *workerState) { m.progress = sanitize.Line(err.Error(), 500) })
+			t.updateState(func(state *workerState) { state.progress = sanitize.Line(err.Error(), 500) })
 		}
 		if !wait.For(ctx, 2*time.Second) {
 			return ctx.Err()

@@ -28,9 +28,11 @@ const (
 func (d *Draft) planAutoFailover(ctx context.Context) error {
 	record := d.Record
 	spec := d.Request.App
-	enable := spec.AutoFailover
+	enable := spec.AutoFailover // nil if the flag is not given
+	hasFlags := enable != nil || spec.FailoverWait != "" || spec.MaxLoss != ""
+	changesInterval := record.AutoFailover != nil && spec.Every != "" // That has to fit --max-loss.
 	switch {
-	case enable == nil && spec.FailoverWait == "" && spec.MaxLoss == "" && (record.AutoFailover == nil || spec.Every == ""):
+	case !hasFlags && !changesInterval:
 		return nil
 	case !d.operation().SetsAutoFailover && spec.Every == "":
 		d.Refuse("automatic failover is set with %s", api.AppCommand("copy", d.Record.Name, "--auto-failover"))
@@ -47,7 +49,7 @@ func (d *Draft) planAutoFailover(ctx context.Context) error {
 		d.Refuse("--failover-wait and --max-loss apply to an automatic failover: add --auto-failover")
 		return nil
 	case record.AutoFailover == nil:
-		record.AutoFailover = (&plan.AutoFailover{MaxLoss: defaultMaxLoss})
+		record.AutoFailover = &plan.AutoFailover{MaxLoss: defaultMaxLoss}
 		if spec.Every == "" {
 			record.CopyInterval = failoverCopyInterval
 		}
@@ -61,20 +63,24 @@ func (d *Draft) planAutoFailover(ctx context.Context) error {
 	if d.Refused() {
 		return nil
 	}
-	d.Plan.AutoFailover = &api.AutoFailover{
-		Wait:    d.controller.failoverWait(record.AutoFailover).Seconds(),
-		MaxLoss: record.AutoFailover.MaxLoss.Seconds(),
-	}
+	d.explainAutoFailover()
+	return d.checkAutoFailover(ctx)
+}
+
+// explainAutoFailover adds the record's settings for automatic failover, and what they mean for the owner, to the plan.
+func (d *Draft) explainAutoFailover() {
+	settings := d.Record.AutoFailover
+	delay := d.controller.failoverWait(settings)
+	d.Plan.AutoFailover = &api.AutoFailover{Wait: delay.Seconds(), MaxLoss: settings.MaxLoss.Seconds()}
 	d.Warn(fmt.Sprintf("it is copied every %s while it changes; when its host has been lost for %s, it starts from the last copy by itself, and lacks the later writes",
-		plan.FormatDuration(record.CopyInterval), plan.FormatDuration(d.controller.failoverWait(record.AutoFailover))),
-		"a copy that lacks over "+plan.FormatDuration(record.AutoFailover.MaxLoss)+" waits for you",
-		fmt.Sprintf("a host that cannot reach most voters for %.0f s suspends these pods until it can",
-			d.Hosts.VolumeLease().TTL.Seconds()),
-		"the second host keeps the data twice, so that it can start at once")
-	if spec.FailoverWait != "" && record.AutoFailover.Wait < d.controller.failoverWait(record.AutoFailover)-time.Second {
+		plan.FormatDuration(d.Record.CopyInterval), plan.FormatDuration(delay)))
+	d.Warn("a copy that lacks over " + plan.FormatDuration(settings.MaxLoss) + " waits for you")
+	d.Warn(fmt.Sprintf("a host that cannot reach most voters for %.0f s suspends these pods until it can",
+		d.Hosts.VolumeLease().TTL.Seconds()))
+	d.Warn("the second host keeps the data twice, so that it can start at once")
+	if d.Request.App.FailoverWait != "" && settings.Wait < delay-time.Second {
 		d.Warn("the wait cannot be shorter than the lease, which follows from lease_ttl")
 	}
-	return d.checkAutoFailover(ctx)
 }
 
 // failoverWait returns how long a primary has to be silent before its volume moves: the owner's setting, but at least
@@ -117,7 +123,8 @@ func (d *Draft) checkAutoFailover(ctx context.Context) error {
 		hasData := host.Host == primary.Host || host.Host == copyTarget.Host
 		switch {
 		case !hasData && !slices.Contains(voters, host.Host) && !d.Hosts.IsCandidate(host.Host):
-		case host.Now.IsZero():
+			// It has no part in a failover.
+		case host.Now.IsZero(): // It has not answered the survey.
 			d.Refuse("%s has to take part, and cannot be asked: %s", host.Host, host.Unavailable)
 		case !host.Leases:
 			d.Refuse("the relevo of %s is too old for automatic failover: upgrade it", host.Host)
@@ -125,11 +132,14 @@ func (d *Draft) checkAutoFailover(ctx context.Context) error {
 			d.Refuse("%s cannot silence pods: %s", host.Host, host.Unfenced)
 		}
 	}
-	if !d.Refused() && !d.operation().Installs {
+	if d.Refused() {
+		return nil
+	}
+	if !d.operation().Installs { // An install has no pods to check yet.
 		if err := d.controller.checkFailoverTarget(ctx, record, copyTarget); err != nil {
 			d.Refuse("it cannot fail over by itself: %v", err)
 		}
-	} else if !d.Refused() && copyTarget.Host == "" {
+	} else if copyTarget.Host == "" {
 		d.Refuse("it cannot fail over by itself: no other host takes its copies")
 	}
 	return nil

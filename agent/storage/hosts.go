@@ -17,7 +17,7 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
-// Hosts is what the reconciler needs of relevo's cluster.
+// Hosts is what the controller needs of relevo's cluster.
 type Hosts interface {
 	Self() string
 	Now() time.Time
@@ -49,7 +49,7 @@ type Hosts interface {
 	CheckLost(host string) error // nil = it has found one lost; see [pods.Mover.CheckLost]
 }
 
-// Kubernetes is the part of [kube.Client] that the reconciler uses.
+// Kubernetes is the part of [kube.Client] that the controller uses.
 type Kubernetes interface {
 	Get(ctx context.Context, path string, into any) error
 	Create(ctx context.Context, path string, object, into any) error
@@ -158,19 +158,20 @@ func Reachable(hosts Hosts) (names []string) {
 // askTimeout keeps a host whose disk hangs from holding up a restore, or the return of an application.
 const askTimeout = 30 * time.Second
 
-// askAll runs a step on several hosts at once, and returns the states that each has reported. Hosts that fail are left out.
-func askAll(ctx context.Context, hosts Hosts, names []string, name string, args steps.Args) map[string]map[string]steps.State {
+// askAll runs a step on several hosts at once. It returns the states that they report, by host and then by workload.
+// Hosts that fail are left out.
+func askAll(ctx context.Context, hosts Hosts, hostNames []string, stepName string, args steps.Args) map[string]map[string]steps.State {
 	limited, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	results := map[string]map[string]steps.State{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, host := range names {
+	for _, host := range hostNames {
 		wg.Go(func() {
 			var states map[string]steps.State
-			if err := hosts.Ask(limited, host, name, args, &states); err != nil {
+			if err := hosts.Ask(limited, host, stepName, args, &states); err != nil {
 				if ctx.Err() == nil {
-					hosts.WarnOnce("the step "+name+" has failed on "+host, err)
+					hosts.WarnOnce("the step "+stepName+" has failed on "+host, err)
 				}
 				return
 			}

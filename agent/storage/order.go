@@ -41,7 +41,7 @@ type Draft struct {
 	Target       plan.Place     // gets the copies of the work, and the data if that moves
 	FinalPrimary plan.Place     // where the data ends, if further work follows by itself
 	NextRelease  *plan.Release  // that the work applies
-	NothingToDo  bool           // nothing is to do
+	NothingToDo  bool           // the request would change nothing
 	NewLogins    []api.AppLogin // are shown once the work has begun
 	// Prepare makes what the record needs in Kubernetes, before that is stored. It may change the record's new work.
 	// With [ErrGone] nothing is stored.
@@ -94,9 +94,11 @@ func (c *Controller) Submit(ctx context.Context, request Request) (result api.Ap
 		return result, ErrNotServing
 	}
 	// A plan must not rest on a record that a restore has turned back.
-	for begin := time.Now(); c.awaitsVerification(request.To) &&
-		time.Since(begin) < verifyTimeout &&
-		wait.For(ctx, 100*time.Millisecond); {
+	deadline := time.Now().Add(verifyTimeout)
+	for c.awaitsVerification(request.To) && time.Now().Before(deadline) {
+		if !wait.For(ctx, 100*time.Millisecond) {
+			break
+		}
 	}
 	for range 4 {
 		if result, err = c.planAndBegin(ctx, request); !kube.IsConflict(err) {
@@ -185,7 +187,7 @@ func (d *Draft) summarise() {
 		if d.FinalPrimary.Host != "" {
 			d.Plan.CopyBoard = d.Record.FinalCopyTarget.Host
 		}
-		if d.Plan.CopyBoard == primary.Host {
+		if d.Plan.CopyBoard == primary.Host { // The two hosts swap their roles.
 			d.Plan.CopyBoard = d.Record.Primary.Host
 		}
 		d.Plan.URL, d.Plan.ByAddress = release.Address.URLs(d.VIP)
@@ -193,7 +195,10 @@ func (d *Draft) summarise() {
 			d.Plan.Steps = d.operation().Steps
 		}
 	}
-	text, _ := json.Marshal([]any{d.Request.Verb, d.Request.App, release.Sum, d.Plan.Board, d.Plan.CopyBoard, d.Plan.Makes, d.Plan.ByHand, d.Plan.Goes, d.Plan.Steps, d.Plan.Moves}) // of strings: it cannot fail
+	text, _ := json.Marshal([]any{ // Plain data cannot fail.
+		d.Request.Verb, d.Request.App, release.Sum, d.Plan.Board, d.Plan.CopyBoard,
+		d.Plan.Makes, d.Plan.ByHand, d.Plan.Goes, d.Plan.Steps, d.Plan.Moves,
+	})
 	sum := sha256.Sum256(text)
 	d.Plan.Digest = hex.EncodeToString(sum[:8])
 }
@@ -262,7 +267,7 @@ func (d *Draft) BeginWork() {
 
 // begin saves the record with the planned work, and wakes its worker.
 func (d *Draft) begin(ctx context.Context) error {
-	ctx = context.WithoutCancel(ctx) // the person may miss the passwords, but no half is left
+	ctx = context.WithoutCancel(ctx) // A client that disconnects must not leave the request half saved.
 	d.BeginWork()
 	if d.Prepare != nil {
 		if err := d.Prepare(ctx); errors.Is(err, ErrGone) {

@@ -82,16 +82,7 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 		return err
 	}
 	if d.Request.App.AcceptLoss {
-		for _, aside := range record.Asides {
-			d.Plan.Stays = append(d.Plan.Stays, filepath.Join(steps.Dir(d.Record.Name, record.Disk(aside.Host)), aside.Name)+" on "+aside.Host+", until you delete it")
-		}
-		record.Asides = nil
-		if record.LastRecovery != nil && !record.LastRecovery.Lost.IsZero() {
-			record.LastRecovery = nil
-		}
-		for i := range record.Stale { // Its host may never return.
-			record.Stale[i].HasLostWrites = false
-		}
+		d.acceptLoss()
 	}
 	if d.Request.App.InPlace != nil {
 		record.InPlace = *d.Request.App.InPlace
@@ -99,10 +90,27 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 	d.PlanCopyTarget(hosts, record.Need(), record.Primary, copyOn)
 	d.Target = record.CopyTarget
 	if record.InPlace {
-		d.Plan.Warnings = append(d.Plan.Warnings, "if "+record.Primary.Host+" is lost and "+d.Target.Host+
+		d.Warn("if " + record.Primary.Host + " is lost and " + d.Target.Host +
 			" has no room for the data beside its copies, the older copies are deleted")
 	}
 	return nil
+}
+
+// acceptLoss makes the record forget the writes that a recovery has lost, which ends the warnings about them. The
+// set-aside data stays on its disks.
+func (d *Draft) acceptLoss() {
+	record := d.Record
+	for _, aside := range record.Asides {
+		dir := filepath.Join(steps.Dir(record.Name, record.Disk(aside.Host)), aside.Name)
+		d.Plan.Stays = append(d.Plan.Stays, dir+" on "+aside.Host+", until you delete it")
+	}
+	record.Asides = nil
+	if record.LastRecovery != nil && !record.LastRecovery.Lost.IsZero() { // It was an automatic failover.
+		record.LastRecovery = nil
+	}
+	for i := range record.Stale { // Its host may never return.
+		record.Stale[i].HasLostWrites = false
+	}
 }
 
 // PlanCopyTarget chooses the copy target for data that will be on primary, if the operator has named one or the record
@@ -117,17 +125,17 @@ func (d *Draft) PlanCopyTarget(hosts []plan.HostInfo, need plan.Need, primary pl
 		case target.Host == "" && d.operation().NeedsCopyTarget:
 			d.Refuse("no other host could take over: %s", strings.Join(why, "; "))
 		case target.Host == "":
-			d.Plan.Warnings = append(d.Plan.Warnings, "no other host can take its copies, so its data is lost with "+
-				primary.Host+": "+strings.Join(why, "; "))
+			d.Warn("no other host can take its copies, so its data is lost with " +
+				primary.Host + ": " + strings.Join(why, "; "))
 		case len(why) > 0:
-			d.Plan.Warnings = append(d.Plan.Warnings, "it could not come back on "+target.Host+" now: "+why[0])
+			d.Warn("it could not come back on " + target.Host + " now: " + why[0])
 		}
 		record.CopyTarget = target
 		record.CopyTargetPinned = named != ""
 	}
 	for _, host := range hosts {
 		if host.Caveat != "" && (host.Host == primary.Host || host.Host == record.CopyTarget.Host) {
-			d.Plan.Warnings = append(d.Plan.Warnings, "on "+host.Host+", "+host.Caveat)
+			d.Warn("on " + host.Host + ", " + host.Caveat)
 		}
 		if host.Host == record.CopyTarget.Host &&
 			host.Host != primary.Host &&

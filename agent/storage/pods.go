@@ -16,22 +16,22 @@ import (
 
 // SetDataLabel puts the label that the workload's pods and volumes require on one Node, after removing it from all
 // others. With "" no Node has it, so no new pod can start.
-func (t *Task) SetDataLabel(ctx context.Context, node string) error {
-	set := func(node string, value any) error {
-		return t.Kube.Merge(ctx, "/api/v1/nodes/"+node, object{
-			"metadata": object{"labels": object{t.controller.namesOf(t.Record.Name).NodeLabel: value}},
-		}, nil)
+func (t *Task) SetDataLabel(ctx context.Context, nodeName string) error {
+	key := t.controller.namesOf(t.Record.Name).NodeLabel
+	setLabel := func(name string, value any) error { // nil removes it
+		patch := object{"metadata": object{"labels": object{key: value}}}
+		return t.Kube.Merge(ctx, "/api/v1/nodes/"+name, patch, nil)
 	}
 	nodes, err := t.Kube.NodeList(ctx)
-	for _, n := range nodes {
-		if n.Name != node && n.Labels[t.controller.namesOf(t.Record.Name).NodeLabel] != "" {
-			err = cmp.Or(err, set(n.Name, nil))
+	for _, node := range nodes {
+		if node.Name != nodeName && node.Labels[key] != "" {
+			err = cmp.Or(err, setLabel(node.Name, nil))
 		}
 	}
-	if err != nil || node == "" {
+	if err != nil || nodeName == "" {
 		return err
 	}
-	return set(node, plan.Here)
+	return setLabel(nodeName, plan.Here)
 }
 
 // LabelPrimary labels the primary's Node, which lets the pods start there. A missing Node is a permanent error.
@@ -96,20 +96,20 @@ func (t *Task) podPath(pod string) string {
 // stopPods makes one attempt to end the workload's pods, and returns nil when none is left. If the primary's kubelet
 // is dead but its agent answers, the agent kills their processes.
 func (t *Task) stopPods(ctx context.Context) error {
-	waiting := t.workload.Stop(ctx, t)
-	if waiting == nil || !t.Hosts.Alive(t.Record.Primary.Host) {
-		return waiting
+	stopErr := t.workload.Stop(ctx, t)
+	if stopErr == nil || !t.Hosts.Alive(t.Record.Primary.Host) {
+		return stopErr
 	}
 	nodes, err := t.Kube.NodeList(ctx)
 	if node, _ := NodeNamed(nodes, t.Record.Primary.Node); err != nil || !node.Unheard {
-		return waiting
+		return stopErr
 	}
 	pods, err := t.workload.Pods(ctx, t.Record)
 	pods = slices.DeleteFunc(pods, func(pod kube.Pod) bool {
 		return pod.Spec.NodeName != t.Record.Primary.Node || pod.Metadata.DeletionTimestamp == ""
 	})
 	if err != nil || len(pods) == 0 {
-		return waiting
+		return stopErr
 	}
 	if err := t.RunOnHost(ctx, t.Record.Primary, steps.Terminate, steps.Args{Pods: uidsOf(pods)}, nil); err != nil {
 		return err

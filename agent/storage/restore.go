@@ -49,7 +49,7 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	shrunk := d.Record.Shrunk
 	if name == "" && shrunk != nil && d.Record.PendingRelease == nil && d.Hosts.Alive(d.Record.Primary.Host) {
 		name = shrunk.Before
-		d.Plan.Warnings = append(d.Plan.Warnings, name+" is the last copy from before the data was emptied")
+		d.Warn(name + " is the last copy from before the data was emptied")
 	}
 	_, asked, _ := strings.Cut(name, "/")
 	look.Number, _ = strconv.Atoi(asked) // Else it names no generation.
@@ -60,15 +60,15 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	points := d.Record.RestorePoints(hosts)
 	chosen, found := d.Record.NewestCopy(hosts)
 	if name != "" {
-		i := slices.IndexFunc(points, func(o plan.RestorePoint) bool { return strings.EqualFold(o.Name(), name) })
+		i := slices.IndexFunc(points, func(p plan.RestorePoint) bool { return strings.EqualFold(p.Name(), name) })
 		found = i >= 0
 		if found {
 			chosen = points[i]
 		}
 	}
-	choice := "--copy takes one of these, as listed"
+	advice := "--copy takes one of these, as listed"
 	if len(points) == 0 {
-		choice = "--from FILE takes the data of a backup, and " + d.controller.namesOf(d.Record.Name).GiveUpCommand + " gives it up"
+		advice = "--from FILE takes the data of a backup, and " + d.controller.namesOf(d.Record.Name).GiveUpCommand + " gives it up"
 	}
 	for _, point := range points {
 		d.Plan.Copies = append(d.Plan.Copies, api.AppCopy{
@@ -84,19 +84,19 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	recorded := d.Record.Copy
 	switch {
 	case !found && name != "":
-		d.Refuse("no reachable host has the copy %.70q; %s", name, choice)
+		d.Refuse("no reachable host has the copy %.70q; %s", name, advice)
 	case name == "" && recorded != nil && !d.Hosts.Alive(recorded.Place.Host):
-		d.Refuse("%s, which has the newest copy, does not answer: switch it on; or %s", recorded.Place.Host, choice)
+		d.Refuse("%s, which has the newest copy, does not answer: switch it on; or %s", recorded.Place.Host, advice)
 	case !found:
-		d.Refuse("no reachable host has a regular copy of %s; %s", api.AppSubject(d.Record.Name), choice)
+		d.Refuse("no reachable host has a regular copy of %s; %s", api.AppSubject(d.Record.Name), advice)
 	case chosen.Altered && d.Request.App.Copy == "":
 		d.Refuse("the files of the copy on %s were changed outside relevo, so it is taken only by name; %s",
-			chosen.Location.Host, choice)
+			chosen.Location.Host, advice)
 	case chosen.Location.Unavailable != "":
 		d.Refuse("%s cannot run %s: %s", chosen.Location.Host, api.AppSubject(d.Record.Name), chosen.Location.Unavailable)
 	default:
 		if d.Request.App.Copy == "" {
-			d.Plan.Warnings = append(d.Plan.Warnings, "if the data was damaged before this copy was made, choose an older one: "+choice)
+			d.Warn("if the data was damaged before this copy was made, choose an older one: " + advice)
 		}
 		d.planRestorePoint(chosen)
 		d.warnOfClaimAges(chosen.At, points)
@@ -118,16 +118,17 @@ func (d *Draft) planRestorePoint(point plan.RestorePoint) {
 	if point.Aside != "" {
 		from = fmt.Sprintf("the data that was put aside %v ago", age)
 	}
-	d.Plan.Warnings = append(d.Plan.Warnings, fmt.Sprintf("%s starts on %s from %s; %s puts its data aside",
+	d.Warn(fmt.Sprintf("%s starts on %s from %s; %s puts its data aside",
 		api.AppSubject(d.Record.Name), d.Target.Host, from, d.Record.Primary.Host))
 	if point.Altered {
-		d.Plan.Warnings = append(d.Plan.Warnings, "the files that this copy is built from were changed outside relevo")
+		d.Warn("the files that this copy is built from were changed outside relevo")
 	}
 	if version := d.Record.Release.Info.Version; point.Version != "" && point.Version != version {
-		d.Plan.Warnings = append(d.Plan.Warnings, "the data was written by version "+point.Version+", and "+version+" gets it")
+		d.Warn("the data was written by version " + point.Version + ", and " + version + " gets it")
 	}
 	switch {
 	case point.Aside != "" || point.Size <= point.Location.Room:
+		// It fits, or is only renamed.
 	case point.Number != 0 && point.Number != newestCopyNumber(point.Location.Facts):
 		d.Refuse("the disk of %s has no room for the %d MB of that copy: free some", d.Target.Host, point.Size>>20+1)
 	default:
@@ -155,13 +156,13 @@ func (d *Draft) planInPlace(host *plan.HostInfo, hasOlder bool, command string) 
 	if hasOlder {
 		d.Plan.Goes = append(d.Plan.Goes, "the older copies on "+host.Host)
 	}
-	d.Plan.Warnings = append(d.Plan.Warnings, "without room for both, the copy on "+host.Host+" becomes the data")
+	d.Warn("without room for both, the copy on " + host.Host + " becomes the data")
 }
 
 // checkRoomForMove plans an in-place move if the target lacks room for both the data and a copy, or if the operator
 // asks for that.
 func (d *Draft) checkRoomForMove(hosts []plan.HostInfo, size int64) {
-	host := &hosts[slices.IndexFunc(hosts, func(b plan.HostInfo) bool { return b.Host == d.Target.Host })]
+	host := &hosts[slices.IndexFunc(hosts, func(host plan.HostInfo) bool { return host.Host == d.Target.Host })]
 	if roomToStart(*host, size) > host.Room || (d.Request.App.InPlace != nil && *d.Request.App.InPlace) {
 		d.planInPlace(host, host.Newest != nil, api.AppCommand("move", d.Record.Name, "--to", host.Host, flagInPlace))
 	}
@@ -179,20 +180,20 @@ func (d *Draft) checkLeftBehind(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	tied, err := d.workload.WhyPinned(ctx, record, to)
+	pinned, err := d.workload.WhyPinned(ctx, record, to)
 	if err != nil {
 		return err
 	}
 	uncopied := templates.HostPathWarning()
 	switch {
 	case d.Request.App.WithoutHostPaths:
-		d.Warn(uncopied, tied)
+		d.Warn(uncopied, pinned)
 	case uncopied != "":
 		d.Refuse("%s: copy it from %s to %s if it is needed, and repeat the command with%s",
 			uncopied, record.Primary.Host, to.Host, flagWithoutHostPaths)
-	case tied != "":
+	case pinned != "":
 		d.Refuse("%s, so it could not start on %s: protect that claim, too; or add%s, and the pod waits",
-			tied, to.Host, flagWithoutHostPaths)
+			pinned, to.Host, flagWithoutHostPaths)
 	}
 	d.Warn(templates.DeviceWarning())
 	return nil
@@ -202,9 +203,14 @@ func (d *Draft) checkLeftBehind(ctx context.Context) error {
 func (d *Draft) CheckData(ctx context.Context) {
 	var facts steps.Facts
 	primary := d.Record.Primary
+	if !d.Hosts.Alive(primary.Host) {
+		return
+	}
+	args := steps.Args{Name: d.Record.Name, Disk: primary.Disk}
+	if err := d.Hosts.Ask(ctx, primary.Host, steps.Look, args, &facts); err != nil {
+		return // What cannot be checked is no reason to refuse.
+	}
 	switch {
-	case !d.Hosts.Alive(primary.Host) ||
-		d.Hosts.Ask(ctx, primary.Host, steps.Look, steps.Args{Name: d.Record.Name, Disk: primary.Disk}, &facts) != nil:
 	case facts.Unfit != "" && !facts.HasData:
 		d.Refuse("%s: %s", primary.Host, facts.Unfit)
 	case !facts.HasData:
@@ -229,12 +235,12 @@ func (d *Draft) warnOfClaimAges(copiedAt time.Time, points []plan.RestorePoint) 
 			}
 		}
 		if last.Location != nil {
-			d.Plan.Warnings = append(d.Plan.Warnings, "if the claim "+claim.Name+
-				" has replaced a deleted one, --copy "+last.Name()+" is from before that")
+			d.Warn("if the claim " + claim.Name +
+				" has replaced a deleted one, --copy " + last.Name() + " is from before that")
 		}
 	}
 	if len(newer) > 0 {
-		d.Plan.Warnings = append(d.Plan.Warnings, "claims that were created or restored after that data was copied: "+api.SomeOf(newer)+
+		d.Warn("claims that were created or restored after that data was copied: " + api.SomeOf(newer) +
 			"; each gets what the data has under its name, and starts empty if there is nothing")
 	}
 }

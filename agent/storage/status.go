@@ -41,8 +41,10 @@ func (c *Controller) checkPods() {
 			continue
 		}
 		down := app.State == api.AppDown
-		if (down && w.state.downChecks == 1 && w.state.copyErr == nil) ||
-			(!down && w.state.downChecks > 1 && w.state.copyErr != nil) {
+		// Missing data may be why it is down, and restored data why it is up again. The next copy finds out.
+		staysDown := down && w.state.downChecks == 1 && w.state.copyErr == nil
+		recovered := !down && w.state.downChecks > 1 && w.state.copyErr != nil
+		if staysDown || recovered {
 			w.state.recheck = true
 			wait.Wake(w.wake)
 		}
@@ -89,6 +91,12 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 		app.Warnings = append(slices.Clip(app.Warnings), asideError(record, aside).Error())
 	}
 	c.describeAutoFailover(&app, record, state)
+	c.describeState(&app, record, state, pods)
+	return app
+}
+
+// describeState sets whether a workload is working, removed, stopped, waiting, down or running, and why.
+func (c *Controller) describeState(app *api.App, record *plan.Record, state workerState, pods []kube.Pod) {
 	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
 	work := record.Work
 	switch {
@@ -145,7 +153,6 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 			app.Failed = nil // it has come up by itself since
 		}
 	}
-	return app
 }
 
 // suspectedDataLoss returns the evidence, if there is any, that a workload's data has vanished or was emptied.
@@ -219,7 +226,7 @@ func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
 	default:
 		problem.Code = api.CodeAppWaitsLost
 		problem.Values.Other = record.Copy.Place.Host
-		age := "less than a minute" // a text that changed each second would be news each second
+		age := "less than a minute" // A text that changed every second would be notified every second.
 		if d := c.Hosts.Now().Sub(copyCurrentAt(record, c.stateOf(record.Name))); d >= time.Minute {
 			age = d.Round(time.Minute).String()
 		}
@@ -247,99 +254,121 @@ func (s *Service) workerStates() (controller *Controller, all []workerState) {
 	return controller, all
 }
 
-// Problems returns what is wrong with the applications, for the status of all members. Only the master knows it.
-func (s *Service) Problems() (out []api.Problem) {
-	controller, all := s.workerStates()
+// Problems returns what is wrong with the workloads, for `relevo status`. It returns nil unless this host is the master.
+func (s *Service) Problems() []api.Problem {
+	controller, states := s.workerStates()
 	if controller == nil {
 		return nil
 	}
-	for _, state := range all {
+	var problems []api.Problem
+	for _, state := range states {
 		record := &state.record
-		loss, lost := suspectedDataLoss(record, state)
 		asides := undecidedAsides(record)
 		if recovery := record.UnacceptedFailover(); recovery != nil && record.ShouldRun() {
-			out = append(out, controller.movedProblem(record, recovery))
+			problems = append(problems, controller.movedProblem(record, recovery))
+			// That problem names what the old primary has set aside.
 			asides = slices.DeleteFunc(asides, func(a plan.Aside) bool { return a.Host == recovery.From })
 		}
-		exposed, isExposed := controller.noFailoverProblem(record, state)
-		switch {
-		case controller.aboutToMove(record, state):
-		case record.Name == "" ||
-			(record.Work != nil &&
-				(!record.ShouldRun() || controller.Hosts.Alive(record.Primary.Host) || controller.PrimaryIsOff(record))):
-		case record.ShouldRun() && !controller.Hosts.Alive(record.Primary.Host):
-			out = append(out, controller.silentPrimaryProblem(record))
-		case lost:
-			out = append(out, api.Problem{
-				Severity: api.Warning,
-				Code:     api.CodeAppData,
-				Values:   api.Values{Name: record.Name, Node: record.Primary.Host},
-				What:     api.AppSubject(record.Name) + " may have lost its data",
-				Why:      loss.why,
-				Do:       loss.advice,
-			})
-		case record.ShouldRun() && state.downChecks > 1:
-			out = append(out, api.Problem{
-				Severity: api.Warning,
-				Code:     api.CodeAppDown,
-				Values:   api.Values{Name: record.Name},
-				What:     api.AppSubject(record.Name) + " does not run",
-				Why:      state.downReason,
-				Do:       api.AppCommand("", record.Name) + " tells more",
-			})
-		case record.WantsCopies() &&
-			state.copyErr != nil &&
-			(!HasCopy(controller.Hosts, record) || s.Hosts.Now().Sub(copyCurrentAt(record, state)) > 2*record.CopyInterval):
-			what := api.AppSubject(record.Name) + " has no copy of its data"
-			if HasCopy(controller.Hosts, record) {
-				what = fmt.Sprintf("the copy of %s is %v old", api.AppSubject(record.Name), s.Hosts.Now().Sub(copyCurrentAt(record, state)).Round(time.Minute))
-			}
-			do := "fix that, and type " + api.AppCommand("copy", record.Name)
-			second := record.CopyTarget.Host
-			if second != "" && !controller.Hosts.Alive(second) && !controller.Hosts.WasRemoved(second) {
-				do = "switch " + second + " on; or choose another host with " + api.AppCommand("copy", record.Name, "--copy-on HOST")
-			}
-			values := api.Values{Name: record.Name}
-			if record.NeedsLease() && !controller.Hosts.Alive(record.CopyTarget.Host) { // It then shares the message about that host.
-				values.Node = record.CopyTarget.Host
-			}
-			out = append(out, api.Problem{
-				Severity: api.Warning,
-				Code:     api.CodeAppCopy,
-				Values:   values,
-				What:     what,
-				Why:      state.copyErr.Error(),
-				Do:       do,
-			})
-		case isExposed:
-			out = append(out, exposed)
-		case len(asides) > 0 && !record.Removed && !record.Vacant():
-			aside := asides[len(asides)-1]
-			loss := asideError(record, aside)
-			out = append(out, api.Problem{
-				Severity: api.Warning,
-				Code:     api.CodeAppData,
-				Values:   api.Values{Name: record.Name, Node: aside.Host},
-				What:     api.AppSubject(record.Name) + " runs without its last writes on " + aside.Host,
-				Why:      loss.why,
-				Do:       loss.advice,
-			})
+		if problem, found := controller.worstProblem(record, state, asides); found {
+			problems = append(problems, problem)
 		}
 	}
 	records := controller.knownRecords()
 	slices.SortFunc(records, func(a, b plan.Record) int { return cmp.Compare(a.Name, b.Name) })
 	for _, workload := range controller.workloads {
-		out = append(out, workload.Problems(records)...)
+		problems = append(problems, workload.Problems(records)...)
 	}
-	return out
+	return problems
+}
+
+// worstProblem returns the most urgent problem of one workload. It reports none while a failover or other work may
+// still solve it. asides is the set-aside data that the owner has yet to be told about.
+func (c *Controller) worstProblem(record *plan.Record, state workerState, asides []plan.Aside) (api.Problem, bool) {
+	primarySilent := record.ShouldRun() && !c.Hosts.Alive(record.Primary.Host)
+	workProceeds := record.Work != nil && (!primarySilent || c.PrimaryIsOff(record))
+	notLoaded := record.Name == ""
+	if notLoaded || workProceeds || c.aboutToMove(record, state) {
+		return api.Problem{}, false
+	}
+	if primarySilent {
+		return c.silentPrimaryProblem(record), true
+	}
+	if loss, found := suspectedDataLoss(record, state); found {
+		return loss.problem(record.Name, record.Primary.Host, "may have lost its data"), true
+	}
+	if record.ShouldRun() && state.downChecks > 1 {
+		return api.Problem{
+			Severity: api.Warning,
+			Code:     api.CodeAppDown,
+			Values:   api.Values{Name: record.Name},
+			What:     api.AppSubject(record.Name) + " does not run",
+			Why:      state.downReason,
+			Do:       api.AppCommand("", record.Name) + " tells more",
+		}, true
+	}
+	if problem, found := c.copyProblem(record, state); found {
+		return problem, true
+	}
+	if problem, found := c.noFailoverProblem(record, state); found {
+		return problem, true
+	}
+	if len(asides) > 0 && !record.Removed && !record.Vacant() {
+		aside := asides[len(asides)-1]
+		what := "runs without its last writes on " + aside.Host
+		return asideError(record, aside).problem(record.Name, aside.Host, what), true
+	}
+	return api.Problem{}, false
+}
+
+// problem returns the loss as a problem of a workload on a host. what follows the workload's name in the headline.
+func (e dataLossError) problem(name, host, what string) api.Problem {
+	return api.Problem{
+		Severity: api.Warning,
+		Code:     api.CodeAppData,
+		Values:   api.Values{Name: name, Node: host},
+		What:     api.AppSubject(name) + " " + what,
+		Why:      e.why,
+		Do:       e.advice,
+	}
+}
+
+// copyProblem returns a problem if copying fails, and the workload has no copy or one older than two intervals.
+func (c *Controller) copyProblem(record *plan.Record, state workerState) (api.Problem, bool) {
+	if !record.WantsCopies() || state.copyErr == nil {
+		return api.Problem{}, false
+	}
+	problem := api.Problem{
+		Severity: api.Warning,
+		Code:     api.CodeAppCopy,
+		Values:   api.Values{Name: record.Name},
+		What:     api.AppSubject(record.Name) + " has no copy of its data",
+		Why:      state.copyErr.Error(),
+		Do:       "fix that, and type " + api.AppCommand("copy", record.Name),
+	}
+	if HasCopy(c.Hosts, record) {
+		age := c.Hosts.Now().Sub(copyCurrentAt(record, state))
+		if age <= 2*record.CopyInterval {
+			return api.Problem{}, false
+		}
+		problem.What = fmt.Sprintf("the copy of %s is %v old", api.AppSubject(record.Name), age.Round(time.Minute))
+	}
+	target := record.CopyTarget.Host
+	if target != "" && !c.Hosts.Alive(target) && !c.Hosts.WasRemoved(target) {
+		problem.Do = "switch " + target + " on; or choose another host with " + api.AppCommand("copy", record.Name, "--copy-on HOST")
+	}
+	if record.NeedsLease() && !c.Hosts.Alive(target) { // It is then notified together with the loss of that host.
+		problem.Values.Node = target
+	}
+	return problem, true
 }
 
 // Metrics adds the age of each workload's copy to a set of metrics. Only the master knows it.
-func (k *Service) Metrics(s *api.Set) {
-	_, all := k.workerStates()
-	for _, state := range all {
+func (s *Service) Metrics(metrics *api.Set) {
+	_, states := s.workerStates()
+	for _, state := range states {
 		if record := &state.record; record.Copy != nil && record.WantsCopies() {
-			s.Add("relevo_app_copy_age_seconds", max(0, k.Hosts.Now().Sub(copyCurrentAt(record, state))).Seconds(), record.Name)
+			age := max(0, s.Hosts.Now().Sub(copyCurrentAt(record, state)))
+			metrics.Add("relevo_app_copy_age_seconds", age.Seconds(), record.Name)
 		}
 	}
 }

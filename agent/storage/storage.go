@@ -2,8 +2,11 @@
 // them back after the loss of a host. What writes to them is a [Workload]. Any member takes an order. The master plans
 // it, and carries it out: in Kubernetes by itself, and on the hosts by steps of their root units (package steps).
 //
-// An order is no job. A job ends with the host that leads it, and a workload has to come back when just that host is
-// lost. So its state and its work lie in Kubernetes, where the next master finds them (package plan).
+// Volume operations survive the loss of their coordinator: each workload's record, with the step that is next, is stored
+// in Kubernetes, where the next master finds it (package plan).
+//
+// The primary is the host whose data is in use. The copy target receives its copies. Data that was replaced is set
+// aside, and never deleted. docs/dev/architecture.md follows a failover and a move through the code.
 package storage
 
 import (
@@ -56,9 +59,9 @@ type Service struct {
 }
 
 // New returns the Service of an agent, for some kinds of workloads.
-func New(directory *cluster.Directory, auditor *audit.Auditor, runner *jobs.Runner, m *mastership.Supervisor, p *pods.Mover, kinds ...Kind) *Service {
+func New(directory *cluster.Directory, auditor *audit.Auditor, runner *jobs.Runner, supervisor *mastership.Supervisor, mover *pods.Mover, kinds ...Kind) *Service {
 	return &Service{
-		Hosts:   clusterHosts{Directory: directory, Runner: runner, mastership: m, mover: p},
+		Hosts:   clusterHosts{Directory: directory, Runner: runner, mastership: supervisor, mover: mover},
 		Log:     directory.Log,
 		Kinds:   kinds,
 		cluster: directory,
@@ -189,10 +192,12 @@ func proxyTransfer(ctx context.Context, out io.Writer, in jobs.Request) error {
 		return errors.New("the request is not understood")
 	}
 	conn, err := net.Dial("unix", steps.Socket(step.Dir, ticket))
-	for begin := time.Now(); err != nil; conn, err = net.Dial("unix", steps.Socket(step.Dir, ticket)) {
+	begin := time.Now()
+	for err != nil { // The step may not be listening yet.
 		if time.Since(begin) > offerLimit || !wait.For(ctx, 50*time.Millisecond) {
 			return errors.New("the other host offers no data")
 		}
+		conn, err = net.Dial("unix", steps.Socket(step.Dir, ticket))
 	}
 	defer conn.Close()
 	go func() { // ends with the request

@@ -94,7 +94,7 @@ func (c *Controller) save(ctx context.Context, stored *Stored) error {
 	names := c.namesOf(stored.Name)
 	recordPath := names.Record
 	labels := names.RecordLabels
-	o := object{
+	configMap := object{
 		"apiVersion": "v1",
 		"kind":       "ConfigMap",
 		"data":       map[string]string{recordKey: string(text), stampKey: string(stamp)},
@@ -105,9 +105,9 @@ func (c *Controller) save(ctx context.Context, stored *Stored) error {
 		},
 	}
 	if stored.IsNew() {
-		err = c.Kube.Create(ctx, path.Dir(recordPath), o, &written)
+		err = c.Kube.Create(ctx, path.Dir(recordPath), configMap, &written)
 	} else {
-		err = c.Kube.Merge(ctx, recordPath, o, &written)
+		err = c.Kube.Merge(ctx, recordPath, configMap, &written)
 	}
 	if err != nil {
 		return fmt.Errorf("write the record of %s: %w", stored.Name, err)

@@ -125,7 +125,7 @@ func (t *Task) Retry(ctx context.Context, limit time.Duration, attempt func(cont
 		if err == nil || kube.Refused(err) || steps.CodeOf(err) == steps.CodeOutdated {
 			return wait.Permanent(err)
 		}
-		t.updateState(func(m *workerState) { m.progress = sanitize.Line(err.Error(), 500) })
+		t.updateState(func(state *workerState) { state.progress = sanitize.Line(err.Error(), 500) })
 		return err
 	})
 	if err != nil && !wait.IsPermanent(err) && ctx.Err() == nil {
@@ -148,13 +148,14 @@ func (t *Task) RunOnHost(ctx context.Context, place plan.Place, name string, arg
 	args.Name = t.Record.Name
 	args.Disk = place.Disk
 	args.Revision = t.stored.stamp.Revision
-	o := step.Order{
+	order := step.Order{
 		Name:     name,
 		By:       api.AppSubject(t.Record.Name) + "@" + t.Hosts.Self(),
 		Question: slices.Contains([]string{steps.Look, steps.Give, steps.Take, steps.Keep}, name),
 	}
-	for begin := time.Now(); ; {
-		warnings, err := t.Hosts.Do(ctx, place.Host, o, args, result)
+	begin := time.Now()
+	for {
+		warnings, err := t.Hosts.Do(ctx, place.Host, order, args, result)
 		for _, text := range warnings {
 			t.Warn(place.Host + " " + text)
 		}

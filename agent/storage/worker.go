@@ -19,7 +19,7 @@ type worker struct {
 	name      string
 	wake      chan struct{}
 	wakeGuard chan struct{} // wakes its guard
-	state     workerState   // under term.mu
+	state     workerState   // guarded by Controller.mu
 
 	hostRecords       map[string]hostRecord // by host
 	nextCopyAt        time.Time             // of the next copy
@@ -70,7 +70,7 @@ func (c *Controller) Enqueue(name string) {
 	if c.ctx.Err() != nil || c.workloadOf(name) == nil {
 		return
 	}
-	a := &worker{
+	w := &worker{
 		name:             name,
 		wake:             make(chan struct{}, 1),
 		wakeGuard:        make(chan struct{}, 1),
@@ -78,9 +78,9 @@ func (c *Controller) Enqueue(name string) {
 		state:            workerState{interrupt: func() {}},
 		hostRecords:      map[string]hostRecord{},
 	}
-	a.nextCopyAt = time.Now().Add(time.Minute) // A new master has other things to do first.
-	c.workers[name] = a
-	c.wg.Go(func() { c.runWorker(a) })
+	w.nextCopyAt = time.Now().Add(time.Minute) // A new master has other things to do first.
+	c.workers[name] = w
+	c.wg.Go(func() { c.runWorker(w) })
 }
 
 // setSuspended stops all workers, or lets them continue.
@@ -118,13 +118,13 @@ var ErrGone = errors.New("the application has no record any more")
 // runWorker calls reconcile for one record until the record is deleted or the controller stops. It backs off after
 // errors.
 func (c *Controller) runWorker(w *worker) {
-	defer c.syncGuard(w, new(Stored))
+	defer c.syncGuard(w, new(Stored)) // An empty record stops the guard.
 	backoff := wait.Backoff{First: time.Second / 2, Longest: 30 * time.Second}
 	for c.ctx.Err() == nil {
 		ctx, cancel := context.WithCancel(c.ctx)
-		c.updateState(w, func(m *workerState) {
-			m.interrupt = cancel
-			m.progress = ""
+		c.updateState(w, func(state *workerState) {
+			state.interrupt = cancel
+			state.progress = ""
 		})
 		pause, err := c.reconcile(ctx, w)
 		c.mu.Lock()
@@ -136,7 +136,7 @@ func (c *Controller) runWorker(w *worker) {
 		c.mu.Unlock()
 		cancel()
 		if steps.CodeOf(err) == steps.CodeOutdated {
-			clear(w.hostRecords)
+			clear(w.hostRecords) // A host has a newer record, so ask them all again.
 		}
 		switch {
 		case gone:
@@ -146,7 +146,7 @@ func (c *Controller) runWorker(w *worker) {
 			continue
 		case err != nil:
 			c.Hosts.WarnOnce("the application "+w.name+" cannot be reconciled", err)
-			c.updateState(w, func(m *workerState) { m.progress = sanitize.Line(err.Error(), 500) })
+			c.updateState(w, func(state *workerState) { state.progress = sanitize.Line(err.Error(), 500) })
 			pause = backoff.Next()
 		default:
 			backoff.Reset()
@@ -157,7 +157,8 @@ func (c *Controller) runWorker(w *worker) {
 	}
 }
 
-// reconcile does the next thing that an application needs, and returns how long nothing else is due.
+// reconcile reads a worker's record, makes sure that Kubernetes and the hosts' disks agree on it, and then takes one
+// action. It returns how long nothing else is due.
 func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, error) {
 	if c.suspended.Load() {
 		return forever, nil
@@ -166,11 +167,10 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 	if err != nil {
 		return 0, err
 	}
-	// One that was installed before a restore of the cluster continues, even if the backup is older than it.
-	// The volumes of a namespace outlive its record in any case.
-	if stored.IsNew() &&
-		!c.namesOf(w.name).Persistent &&
-		(!slices.Contains(c.heldNames, w.name) || c.stateOf(w.name).verified) {
+	// A record that Kubernetes lacks is looked for on the disks if its volumes outlive it, or if a restore of the
+	// cluster may have dropped it.
+	justRestored := slices.Contains(c.heldNames, w.name) && !c.stateOf(w.name).verified
+	if stored.IsNew() && !c.namesOf(w.name).Persistent && !justRestored {
 		return 0, ErrGone
 	}
 	task := c.NewTask(stored)
@@ -178,10 +178,10 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 	if replaced, err := task.adoptNewestRecord(ctx); replaced || err != nil {
 		return 0, err
 	}
-	c.updateState(w, func(m *workerState) {
-		m.record = stored.Clone()
-		m.revision = stored.stamp.Revision
-		m.verified = true
+	c.updateState(w, func(state *workerState) {
+		state.record = stored.Clone()
+		state.revision = stored.stamp.Revision
+		state.verified = true
 	})
 	wait.Wake(c.recordLoaded)
 	if err := task.ReleaseData(ctx); err != nil {
@@ -191,29 +191,43 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 		return 0, err
 	}
 	c.syncGuard(w, stored)
-	hosts := c.hostStates(stored.Record)
-	rest := RetryAfter - time.Since(w.recoveryFailedAt)
-	switch {
-	case stored.Work == nil && hosts.Off[stored.Primary.Host] && rest > 0:
-		return rest, nil
-	case stored.HandleHostsOff(task.workload, hosts, jobs.NewID()):
-		c.log.Warn("a host of an application is off", "application", w.name, "runs_on", stored.Primary.Host)
-		return 0, c.save(ctx, stored)
-	case task.beginFailover(), hosts.Alive[stored.Primary.Host] &&
-		hosts.Alive[stored.CopyTarget.Host] &&
-		stored.BeginPrefetch(jobs.NewID()):
-		return 0, c.save(ctx, stored)
-	case stored.Work != nil:
-		return 0, task.advanceWork(ctx)
+	return task.act(ctx)
+}
+
+// act takes the most urgent action for the record: it reacts to a lost host, runs one step of the work, or does
+// upkeep. It returns how long nothing else is due.
+func (t *Task) act(ctx context.Context) (time.Duration, error) {
+	record := t.Record
+	hosts := t.controller.hostStates(*record)
+	untilNextRecovery := RetryAfter - time.Since(t.worker.recoveryFailedAt)
+	if record.Work == nil && hosts.Off[record.Primary.Host] && untilNextRecovery > 0 {
+		return untilNextRecovery, nil
 	}
-	task.Finished = w.finished
-	w.finished = false
-	if changed, err := task.workload.Maintain(ctx, task); err != nil {
+	if record.HandleHostsOff(t.workload, hosts, jobs.NewID()) {
+		t.controller.log.Warn("a host of an application is off", "application", record.Name, "runs_on", record.Primary.Host)
+		return 0, t.save(ctx)
+	}
+	if t.beginFailover() {
+		return 0, t.save(ctx)
+	}
+	bothAlive := hosts.Alive[record.Primary.Host] && hosts.Alive[record.CopyTarget.Host]
+	if bothAlive && record.BeginPrefetch(jobs.NewID()) {
+		return 0, t.save(ctx)
+	}
+	if record.Work != nil {
+		return 0, t.advanceWork(ctx)
+	}
+
+	t.Finished = t.worker.finished
+	t.worker.finished = false
+	changed, err := t.workload.Maintain(ctx, t)
+	if err != nil {
 		return 0, err
-	} else if changed {
-		return 0, c.save(ctx, stored)
 	}
-	return task.maintainCopies(ctx, hosts)
+	if changed {
+		return 0, t.save(ctx)
+	}
+	return t.maintainCopies(ctx, hosts)
 }
 
 // advanceWork runs the current step of the record's work, and saves the outcome: the next step, or a rollback. If an
@@ -221,13 +235,13 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 func (t *Task) advanceWork(ctx context.Context) error {
 	w := t.worker
 	work := t.Record.Work
-	var stopBy string
-	t.controller.updateState(w, func(m *workerState) {
-		stopBy = m.cancelledBy
-		m.cancelledBy = ""
+	var cancelledBy string
+	t.updateState(func(state *workerState) {
+		cancelledBy = state.cancelledBy
+		state.cancelledBy = ""
 	})
-	if stopBy != "" && work.RollbackReason == "" {
-		t.Record.Cancel(t.workload, stopBy+" has stopped it")
+	if cancelledBy != "" && work.RollbackReason == "" {
+		t.Record.Cancel(t.workload, cancelledBy+" has stopped it")
 		return t.save(ctx)
 	}
 	err := t.runStep(ctx, work.Step())

@@ -16,7 +16,7 @@ type Workload interface {
 	plan.Rules
 	Writers
 
-	// Names returns those for the name of a record; false = it is of another kind.
+	// Names returns the Kubernetes names for a record's name, and false if that is of another kind.
 	Names(name string) (Names, bool)
 	// RecordQuery returns the path that lists the ConfigMaps with its records.
 	RecordQuery() string
@@ -28,7 +28,7 @@ type Workload interface {
 	// Maintain is called while a record has no work. It reports whether it has changed the record.
 	Maintain(ctx context.Context, t *Task) (changed bool, err error)
 
-	// Objects returns what the witnesses keep beside a record, for Rebuild.
+	// Objects returns what the hosts keep beside a record, for Rebuild.
 	Objects(ctx context.Context, r *plan.Record) (json.RawMessage, error)
 	// Rebuild makes Kubernetes agree with a record that is newer than the task's, and leaves no writer.
 	// It returns [ErrGone] if that record has ended.
@@ -38,7 +38,7 @@ type Workload interface {
 	Run(ctx context.Context)
 	// States returns the present state of each record.
 	States(ctx context.Context) ([]api.App, error)
-	// Problems returns those that storage cannot see.
+	// Problems returns the problems that storage cannot see.
 	Problems(records []plan.Record) []api.Problem
 }
 
@@ -51,13 +51,13 @@ type Names struct {
 	RepairAdvice  string // what to do if that is damaged
 	GiveUpCommand string // the command that ends it when its data is gone, in backquotes
 	PendingAdvice string // what to do while its record has a pending release
-	// Persistent means that its volumes outlive a deleted record, which is then fetched from the witnesses.
+	// Persistent means that its volumes outlive a deleted record, which is then fetched from the hosts.
 	Persistent bool
 }
 
 // Writers describes and controls the pods that use the data.
 type Writers interface {
-	// Pods returns those that may write.
+	// Pods returns the pods that may write to the data.
 	Pods(ctx context.Context, r *plan.Record) ([]kube.Pod, error)
 	// Templates returns the templates of present and future pods.
 	Templates(ctx context.Context, r *plan.Record) (podspec.Templates, error)

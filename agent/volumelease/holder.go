@@ -30,13 +30,19 @@ const maxVoters = 16
 type heldLease struct {
 	lease.VolumeHolder
 	Pods   storage.FencedPods `json:"cover"`
-	Frozen bool               `json:"frozen,omitempty"` // its pods may be
+	Frozen bool               `json:"frozen,omitempty"` // its pods may be frozen
 	Moved  bool               `json:"moved,omitempty"`  // another host has the volume
 
 	disabled    bool     // the owner has ended the automatic failover
 	revoked     bool     // the master is moving it
 	grantedPods []uint32 // the pods of the last renewal with an end that was granted
 	fenceErr    error    // why its pods cannot be silenced
+}
+
+// supersedes reports whether the lease rests on newer knowledge than a revision of its record. Once the volume has
+// moved away, only a later revision can bring it back.
+func (l *heldLease) supersedes(revision steps.Revision) bool {
+	return l.Pods.Revision.After(revision) || (l.Moved && !revision.After(l.Pods.Revision))
 }
 
 // HolderConfig is what a [Holder] needs of its host.
@@ -93,12 +99,12 @@ func (h *Holder) Run(ctx context.Context) {
 func (h *Holder) Resume() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var noted map[string]*heldLease
+	var saved map[string]*heldLease
 	text, err := durable.ReadBounded(h.config.StateFile, 1<<20)
 	if err == nil {
-		err = json.Unmarshal(text, &noted)
+		err = json.Unmarshal(text, &saved)
 	}
-	for name, held := range noted {
+	for name, held := range saved {
 		if held != nil && h.leases[name] == nil {
 			h.leases[name] = held
 			h.voters = held.Pods.Voters
@@ -123,9 +129,7 @@ func (h *Holder) SetPods(ctx context.Context, fenced storage.FencedPods) error {
 	defer h.mu.Unlock()
 	held := h.leases[fenced.Name]
 	switch {
-	case held != nil && held.Pods.Revision.After(fenced.Revision), held != nil &&
-		held.Moved &&
-		!fenced.Revision.After(held.Pods.Revision):
+	case held != nil && held.supersedes(fenced.Revision):
 		return errors.New("it has a newer record than the master")
 	case held == nil && len(h.leases) >= maxLeases:
 		return fmt.Errorf("it has %d leases already", maxLeases)
@@ -175,9 +179,10 @@ func (h *Holder) checkMayExpire(held *heldLease) error {
 // checkFenced returns nil if the voters have granted a lease with a deadline for exactly the current pods, and the
 // kernel enforces it. Otherwise it returns what is missing.
 func (h *Holder) checkFenced(held *heldLease) error {
+	if err := h.checkMayExpire(held); err != nil {
+		return err
+	}
 	switch {
-	case h.checkMayExpire(held) != nil:
-		return h.checkMayExpire(held)
 	case h.kernelErr != nil:
 		return fmt.Errorf("its kernel cannot silence pods: %w", h.kernelErr)
 	case held.Deadline == lease.Forever ||
@@ -288,7 +293,7 @@ func (h *Holder) endRound(round lease.VolumeRound, replies []RenewReply) (grante
 		}
 		h.applyNewerRecord(held, replies)
 		if held.disabled && held.Granted() && renewal.Endless && !held.Frozen {
-			delete(h.leases, renewal.Name)
+			delete(h.leases, renewal.Name) // Automatic failover is off, and the voters know that the fence is gone.
 		}
 	}
 	if granted {
@@ -349,20 +354,20 @@ func (h *Holder) enforce(margin time.Duration) error {
 			}
 		}
 	}
-	noteErr := h.saveLeases()
+	saveErr := h.saveLeases()
 	soon := h.config.Clock() + margin
 	suffices := func(has, wanted lease.Time) bool { return has == wanted || (soon < has && has < wanted) }
 	if h.inKernel != nil &&
 		maps.EqualFunc(h.inKernel, deadlines, suffices) &&
 		(len(deadlines) == 0 || h.config.Kernel.Intact()) {
-		return noteErr
+		return saveErr
 	}
 	h.inKernel = nil
 	err := gate.Retry(func() error { return h.config.Kernel.Until(deadlines) })
 	if err == nil {
 		h.inKernel = deadlines
 	}
-	return errors.Join(noteErr, err)
+	return errors.Join(saveErr, err)
 }
 
 // saveLeases writes the leases to the state file, for the next agent of this boot. It does not sync, since /run is in
@@ -371,7 +376,7 @@ func (h *Holder) saveLeases() error {
 	if len(h.leases) == 0 {
 		return os.RemoveAll(h.config.StateFile)
 	}
-	text, _ := json.Marshal(h.leases) // It came from JSON.
+	text, _ := json.Marshal(h.leases) // What came from JSON cannot fail to encode.
 	if err := os.WriteFile(h.config.StateFile+".new", text, 0o600); err != nil {
 		return err
 	}

@@ -46,7 +46,7 @@ func (h *Holder) freezeOrThaw(ctx context.Context, name string, repeatAt map[str
 	if held == nil {
 		return
 	}
-	// A host that hears the voters is thawed, and stays silent: a kubelet cannot end a pod that cgroup v1 has frozen.
+	// Pods whose volume moves stay silenced but are thawed: a kubelet cannot end a pod that cgroup v1 has frozen.
 	freeze := held.Deadline <= h.config.Clock() && !held.Moved && !held.revoked
 	step := steps.Thaw
 	pause := h.config.Timings.Renew()
@@ -54,7 +54,9 @@ func (h *Holder) freezeOrThaw(ctx context.Context, name string, repeatAt map[str
 		step = steps.Freeze
 		pause = refreeze
 	}
-	if changes := freeze != held.Frozen; !changes && ((!freeze && !held.Moved) || h.config.Clock() < repeatAt[name]) {
+	// Freezing is repeated because a copy may have thawed the pods, and thawing to learn when moved pods have ended.
+	repeat := (freeze || held.Moved) && h.config.Clock() >= repeatAt[name]
+	if freeze == held.Frozen && !repeat {
 		return
 	}
 	if freeze && !held.Frozen {
@@ -73,6 +75,7 @@ func (h *Holder) freezeOrThaw(ctx context.Context, name string, repeatAt map[str
 	case err != nil && ctx.Err() == nil:
 		h.config.Log.Error("the step "+step+" has failed", "volume", api.AppSubject(name), "err", err)
 	case err != nil || freeze:
+		// The agent is stopping, or Frozen is set already.
 	case held.Moved && len(running) == 0:
 		delete(h.leases, name)
 		delete(repeatAt, name)

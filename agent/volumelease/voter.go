@@ -16,7 +16,7 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// maxLeases is that of all applications and namespaces together.
+// maxLeases allows one lease for each application and each protected namespace.
 const maxLeases = 2 * storage.MaxRecords
 
 // diskPatience is how long a renewal waits for the disk. Afterwards the record that was last read counts.
@@ -97,6 +97,7 @@ func (v *Voter) Renew(ctx context.Context, from string, round lease.VolumeRound,
 	if len(round.Renewals) > maxLeases || round.TTL <= 0 {
 		return reply
 	}
+	// A disk that hangs delays the reply only briefly; the records that were last read count then.
 	v.reading.Get(ctx, diskPatience, func(context.Context) (none struct{}) {
 		for _, name := range v.names() {
 			v.reloadRecord(name)

@@ -68,7 +68,8 @@ func (t *task) handBack(ctx context.Context) error {
 		if t.PrimaryIsOff() {
 			continue
 		}
-		if err := t.RunOnHost(ctx, t.Record.Primary, steps.HandBack, steps.Args{Claims: []steps.Claim{claim.Claim}}, &claim.ReturnedPath); err != nil {
+		args := steps.Args{Claims: []steps.Claim{claim.Claim}}
+		if err := t.RunOnHost(ctx, t.Record.Primary, steps.HandBack, args, &claim.ReturnedPath); err != nil {
 			return err
 		}
 	}
@@ -103,7 +104,8 @@ func (t *task) protectVolumes(ctx context.Context, selected func(plan.Claim) boo
 			continue
 		}
 		old := inv.currentVolume(claim)
-		if err := t.replaceVolume(ctx, old, old.Protected(t.Record.Namespace(), steps.ClaimPath(t.Record.Name, claim.Name), nodeLabel(t.Record.Name))); err != nil {
+		protected := old.Protected(t.Record.Namespace(), steps.ClaimPath(t.Record.Name, claim.Name), nodeLabel(t.Record.Name))
+		if err := t.replaceVolume(ctx, old, protected); err != nil {
 			return err
 		}
 	}
@@ -134,7 +136,7 @@ func (t *task) unbind(ctx context.Context) error {
 			continue
 		}
 		returned := old.Unprotected(originalVolume(claim), claim.ReturnedPath, node)
-		if !bound { // Whoever has deleted the claim saw this policy.
+		if !bound { // Whoever deleted the claim saw Retain, and may rely on it.
 			returned.Spec.ReclaimPolicy = claims.Retain
 			t.Warn(fmt.Sprintf("the claim %s is gone, and its data is kept in the PersistentVolume %s, at %s on %s",
 				claim.Name, old.Metadata.Name, claim.ReturnedPath, t.Record.Primary.Host))
@@ -158,10 +160,11 @@ func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error
 		}
 		return t.setReclaimPolicy(ctx, old, next.Spec.ReclaimPolicy)
 	}
-	// Admission comes before the check of the name.
+	// Make sure that no policy refuses the new volume, before the old one is gone. "Already exists" means that none does.
 	if err := t.Kube.Create(ctx, volumesPath+"?dryRun=All", next, nil); err != nil && !kube.IsAlreadyExists(err) {
 		return fmt.Errorf("try the replacement of the PersistentVolume %s: %w", name, err)
 	}
+	// An interruption from here on would leave the claim without a volume.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), replaceLimit)
 	defer cancel()
 	if exists {
@@ -248,8 +251,8 @@ func (t *task) checkConsumersReady(ctx context.Context) error {
 	if err := t.DeletePods(ctx, consumers.Pods(), t.Record.Primary.Node, false); err != nil {
 		return err
 	}
-	pods, least := consumers.Servers()
-	return t.CheckPodsReady(ctx, pods, least, true)
+	pods, minPods := consumers.Servers()
+	return t.CheckPodsReady(ctx, pods, minPods, true)
 }
 
 // pull fetches the pods' images on the work's target. A failure is only a warning if the work stops no pods, or if the

@@ -8,6 +8,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/storage"
+	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -23,7 +24,8 @@ func (w *Workload) followClaims(ctx context.Context) {
 	}
 }
 
-// syncClaims reports whether nothing is left to do.
+// syncClaims requests a protect for each namespace whose claims differ from its record. For the status it notes the
+// refusals, and the claims without protection. It reports whether nothing is left to do, or the API forbids looking.
 func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 	inv, err := w.readInventory(ctx)
 	if err != nil {
@@ -58,30 +60,35 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 			continue
 		}
 		done = false
-		awaited := len(stored.Claims) > 0 &&
-			!w.env.Hosts.Alive(stored.Primary.Host) &&
-			!w.env.Records.PrimaryIsOff(&stored.Record)
-		if awaited || len(stored.GatherRoute) > 0 || (stored.Work != nil && !stored.Work.OnlyAwaitsPods()) {
-			w.mu.Lock()
-			refusals[stored.Name] = w.refusals[stored.Name]
-			w.mu.Unlock()
-			continue
-		}
-		request := automaticProtect(stored.Name)
-		result, _ := w.env.Records.Submit(ctx, request)
-		switch { // Other failures are passing.
-		case slices.Contains(result.Obstacles, storage.BusyMessage(stored.Name)): // An operator's order has come first.
-		case len(result.Obstacles) > 0:
-			refusals[stored.Name] = result.Obstacles[0]
-		case stored.ClaimsChanging() && stored.Failed != nil:
-			refusals[stored.Name] = stored.Failed.Why
-		}
+		refusals[stored.Name] = w.requestProtect(ctx, &stored.Record)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.unprotected = unprotected
 	w.refusals = refusals
 	return done
+}
+
+// requestProtect asks the controller to bring a record in line with its claims, and returns why that is refused, or "".
+// While the record is busy or its primary is silent, it asks nothing and returns the last refusal.
+func (w *Workload) requestProtect(ctx context.Context, record *plan.Record) string {
+	primarySilent := len(record.Claims) > 0 && !w.env.Hosts.Alive(record.Primary.Host) && !w.env.Records.PrimaryIsOff(record)
+	busy := len(record.GatherRoute) > 0 || (record.Work != nil && !record.Work.OnlyAwaitsPods())
+	if primarySilent || busy {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return w.refusals[record.Name]
+	}
+	result, _ := w.env.Records.Submit(ctx, automaticProtect(record.Name)) // An error without an obstacle is temporary.
+	switch {
+	case slices.Contains(result.Obstacles, storage.BusyMessage(record.Name)): // An operator's request has come first.
+		return ""
+	case len(result.Obstacles) > 0:
+		return result.Obstacles[0]
+	case record.ClaimsChanging() && record.Failed != nil:
+		return record.Failed.Why
+	}
+	return ""
 }
 
 // forgetRefusal stops reporting why a namespace is not fully protected, until its claims are checked again.

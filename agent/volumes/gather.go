@@ -42,26 +42,27 @@ func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost
 	record := d.Record
 	from := d.Record.Primary.Host
 	if i := slices.IndexFunc(others, func(g claimGroup) bool { return g.host.Host == finalHost }); i >= 0 {
-		others = slices.Concat(others[:i], others[i+1:], others[i:i+1])
+		others = slices.Concat(others[:i], others[i+1:], others[i:i+1]) // That group comes last.
 	} else if finalHost != "" && (finalHost != from || len(others) > 0) {
+		// The final host has no claims to add, so an empty group stands for the last move.
 		others = append(others, claimGroup{host: plan.HostInfo{Place: plan.Place{Host: finalHost}}})
 	}
 	moving := record.ClaimNames()
 	for _, group := range others {
 		consumers := d.consumers.Mounting(moving...)
-		theirs := d.consumers.Mounting(group.names()...)
+		staying := d.consumers.Mounting(group.names()...)
 		to, why := plan.ChooseHost(hosts, need, group.host.Host, "")
-		if pods := consumers.AntiAffinePair(theirs); pods != "" {
+		if pods := consumers.AntiAffinePair(staying); pods != "" {
 			why = append(why, pods+" must run on different hosts")
 		}
 		if uncopied := consumers.Templates().HostPathWarning(); uncopied != "" {
 			why = append(why, uncopied)
 		}
-		tied := d.inventory.whyPinned(d.consumers, moving, record.Namespace(), func(v claims.Volume) bool {
+		pinned := d.inventory.whyPinned(d.consumers, moving, record.Namespace(), func(v claims.Volume) bool {
 			return record.Excludes(v.Spec.ClaimRef.Name)
 		})
-		if tied != "" {
-			why = append(why, tied)
+		if pinned != "" {
+			why = append(why, pinned)
 		}
 		d.refuseBarePods(consumers)
 		if len(why) > 0 && len(group.claims) == 0 {
@@ -75,7 +76,7 @@ func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost
 		from = group.host.Host
 		moving = append(moving, group.names()...)
 		need.Size += group.size
-		need.Memory += requestedMemory(theirs)
+		need.Memory += requestedMemory(staying)
 	}
 	return need
 }

@@ -122,11 +122,11 @@ func (w *Workload) consumers(ctx context.Context, namespace string) (all claims.
 			return nil, err
 		}
 		for _, item := range list.Items {
-			c, err := claims.NewConsumer(kind.Name, item)
+			consumer, err := claims.NewConsumer(kind.Name, item)
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, c)
+			all = append(all, consumer)
 		}
 	}
 	return all, nil

@@ -202,21 +202,21 @@ func (w *Workload) fillSizes(ctx context.Context, volumes []claims.Volume, rows 
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, host := range storage.Reachable(w.env.Hosts) {
-		var here []int
+		var rowsOfHost []int
 		for i := range rows {
 			if rows[i].Host == host {
-				here = append(here, i)
+				rowsOfHost = append(rowsOfHost, i)
 			}
 		}
-		for part := range slices.Chunk(here, maxClaims) { // So many fit into a step.
-			args := steps.Args{Name: api.NamespaceApp(rows[part[0]].Namespace)}
-			for _, i := range part {
+		for batch := range slices.Chunk(rowsOfHost, maxClaims) { // So many fit into a step.
+			args := steps.Args{Name: api.NamespaceApp(rows[batch[0]].Namespace)}
+			for _, i := range batch {
 				args.Claims = append(args.Claims, steps.Claim{Name: rows[i].Claim, Path: volumes[i].Path()})
 			}
 			wg.Go(func() {
-				found, _ := w.locate(ctx, host, args) // Then the sizes are unknown.
+				found, _ := w.locate(ctx, host, args) // On failure the sizes are unknown.
 				for n, location := range found {
-					if row := &rows[part[n]]; location.Path != "" {
+					if row := &rows[batch[n]]; location.Path != "" {
 						row.Bytes = &location.Size
 						row.AtLeast = location.AtLeast
 					}

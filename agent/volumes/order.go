@@ -25,7 +25,9 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	if d.Request.Automatic && d.Record.Unprotecting {
 		d.Request.Verb = api.VerbVolumeUnprotect
 	}
-	if !d.Admit(d.Request.Verb != api.VerbAppStop) { // Its pods may never become ready, for reasons of their own.
+	// The pods may never become ready, for reasons of their own, so waiting for them blocks no request.
+	replacesWait := d.Request.Verb != api.VerbAppStop
+	if !d.Admit(replacesWait) {
 		return nil
 	}
 	d.checkState()
@@ -110,7 +112,8 @@ func (d *draft) prepare(ctx context.Context) error {
 	if d.IsNew() {
 		return storage.ErrGone
 	}
-	if work := d.Record.Work; d.Request.App.Purge {
+	if d.Request.App.Purge {
+		work := d.Record.Work
 		work.Steps = slices.Insert(work.Steps, len(work.Steps)-1, plan.Purge)
 	}
 	return nil

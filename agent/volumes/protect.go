@@ -18,7 +18,7 @@ import (
 	"relevo.dev/relevo/agent/volumes/claims"
 )
 
-// maxClaims keeps the record of a namespace small enough for its witnesses.
+// maxClaims keeps the record of a namespace small enough for the hosts to save.
 const maxClaims = 64
 
 // planProtect brings the record in line with the namespace's claims. Deleted and excluded claims leave, and new ones
@@ -222,7 +222,7 @@ func (d *draft) locateGroup(ctx context.Context, host plan.HostInfo, volumes []c
 		d.Refuse("%v", err)
 		return group
 	}
-	// Of two disks, the one with the films is what people want to leave out.
+	// The smallest claim decides the disk, so that a refusal advises excluding the large ones, such as media.
 	smallest := slices.Index(found, slices.MinFunc(found, func(a, b steps.Location) int {
 		return cmp.Compare(a.Size, b.Size)
 	}))
@@ -240,7 +240,7 @@ func (d *draft) locateGroup(ctx context.Context, host plan.HostInfo, volumes []c
 				" was made by hand: applying its manifest fails while it is protected, and on " + host.Host + " only root can follow the link at " + location.Path)
 		}
 		claim.Path = location.Path
-		claim.Volume, _ = json.Marshal(volumes[i].Template()) // It came from JSON.
+		claim.Volume, _ = json.Marshal(volumes[i].Template()) // What came from JSON cannot fail to encode.
 		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+volumes[i].Metadata.Name+" anew, for the claim "+claim.Name)
 		group.claims = append(group.claims, claim)
 		group.size += location.Size
@@ -317,6 +317,7 @@ func (d *draft) planHosts(ctx context.Context, others []claimGroup, size int64) 
 		return nil
 	}
 	finalHost := d.ParseHost(d.Request.App.On)
+	// The hosts have to suit the pods of all claims, also of those that join later.
 	whole := *record
 	whole.Claims = slices.Clone(whole.Claims)
 	for _, group := range others {
@@ -330,7 +331,8 @@ func (d *draft) planHosts(ctx context.Context, others []claimGroup, size int64) 
 	}
 	need := record.Need()
 	need.Size += size
-	if total := d.planGather(hosts, others, finalHost, need); d.FinalPrimary.Host == "" {
+	total := d.planGather(hosts, others, finalHost, need)
+	if d.FinalPrimary.Host == "" { // Nothing moves.
 		d.PlanCopyTarget(hosts, need, record.Primary, copyOn)
 	} else {
 		d.planFinalCopyTarget(hosts, total, copyOn)

@@ -61,7 +61,7 @@ func (t *task) rebuildEnded(ctx context.Context, outdated *storage.Task) error {
 	if err != nil {
 		return err
 	}
-	if len(inv.orphans(t.Record)) > 0 { // The label is all that lets their pods run.
+	if len(inv.orphans(t.Record)) > 0 { // Their pods still need the data label, so it stays.
 		return t.Kube.Delete(ctx, recordPath(t.Record.Name))
 	}
 	return t.forget(ctx)
@@ -154,9 +154,10 @@ func (t *task) repairFormerVolume(ctx context.Context, former plan.FormerClaim, 
 		if err := t.SetDataLabel(ctx, ""); err != nil {
 			return err
 		}
-		if err := t.DeletePods(ctx, slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool {
+		onDataNode := slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool {
 			return p.Spec.NodeName != former.Place.Node
-		}), "", false); err != nil {
+		})
+		if err := t.DeletePods(ctx, onDataNode, "", false); err != nil {
 			return err
 		}
 	}
@@ -216,6 +217,6 @@ func (t *task) findFormerClaim(ctx context.Context, volume claims.Volume, inBack
 	f := plan.FormerClaim{Place: t.Record.Primary}
 	f.Name = name
 	f.ReturnedPath = t.resolveOnHost(ctx, t.Record.Primary, volume, volume.Path())
-	f.Volume, _ = json.Marshal(volume.Template()) // It came from JSON.
+	f.Volume, _ = json.Marshal(volume.Template()) // What came from JSON cannot fail to encode.
 	return f, f.ReturnedPath != ""
 }

@@ -14,7 +14,7 @@ import (
 // stay.
 func (d *draft) planUnprotect() {
 	record := d.Record
-	d.Plan.Warnings = append(d.Plan.Warnings, "the volumes of "+record.Namespace()+
+	d.Warn("the volumes of " + record.Namespace() +
 		" get no copies and no place in backups, and `relevo status` does not warn of that")
 	if d.IsNew() {
 		return

@@ -95,11 +95,11 @@ func (w *Workload) MarkUnfitHosts(ctx context.Context, record *plan.Record, host
 	for i := range hosts {
 		host := &hosts[i]
 		node, _ := storage.NodeNamed(nodes, host.Node)
-		own := record.Release.Info.Architectures
+		architectures := record.Release.Info.Architectures
 		switch {
 		case host.Unavailable != "":
-		case len(own) > 0 && own[0] != host.Architecture: // Neither its images nor its file formats are known.
-			host.Unavailable = "it is " + host.Architecture + ", and the data was written on " + own[0]
+		case len(architectures) > 0 && architectures[0] != host.Architecture: // Neither its images nor its file formats are known.
+			host.Unavailable = "it is " + host.Architecture + ", and the data was written on " + architectures[0]
 		default:
 			host.Unavailable = consumers.WhyUnfit(node)
 		}
@@ -130,7 +130,9 @@ func (w *Workload) Stop(ctx context.Context, current *storage.Task) error {
 }
 
 // Start labels the primary's Node, so that the pending pods are scheduled there.
-func (*Workload) Start(ctx context.Context, s *storage.Task) error { return s.LabelPrimary(ctx) }
+func (*Workload) Start(ctx context.Context, current *storage.Task) error {
+	return current.LabelPrimary(ctx)
+}
 
 // Await waits until the pods of the protected claims are ready.
 func (w *Workload) Await(ctx context.Context, current *storage.Task) error {

@@ -99,7 +99,7 @@ func (o Object) decode() (m manifest, err error) {
 	if !o.IsDeployment() && !o.isService() {
 		return m, nil
 	}
-	text, _ := json.Marshal(o) // it came from JSON
+	text, _ := json.Marshal(o) // What came from JSON cannot fail to encode.
 	err = json.Unmarshal(text, &m)
 	return m, err
 }

@@ -97,13 +97,13 @@ func (s Shelf) Find(name string) (*Folder, error) {
 	if !own {
 		dir = filepath.Join(s.Catalogue, names[i])
 	}
-	f, mistakes := Read(dir)
+	source, mistakes := Read(dir)
 	if len(mistakes) > 0 {
 		return nil, fmt.Errorf("the folder of %s has a mistake: %s; `relevo app check %s` lists all",
 			names[i], mistakes[0], dir)
 	}
-	f.Own = own
-	return f, nil
+	source.Own = own
+	return source, nil
 }
 
 // mistakes collects what is wrong, each with its place.
@@ -143,7 +143,7 @@ func Read(dir string) (*Folder, []string) {
 // read parses and checks app.yaml and the manifests in a directory. It returns the folder, or else its mistakes.
 func read(name string, dir fs.FS) (*Folder, []string) {
 	var m mistakes
-	f := &Folder{Name: name}
+	source := &Folder{Name: name}
 	if !ValidName(name) {
 		m.add(name, "the name of the folder becomes a host name: up to %d letters, digits and hyphens, with a letter first", maxName)
 	}
@@ -161,25 +161,25 @@ func read(name string, dir fs.FS) (*Folder, []string) {
 			m.add(e.Name(), "%v", err)
 		case file == infoFile || file == "app.yml":
 			described = true
-			f.readInfo(&m, e.Name(), text)
+			source.readInfo(&m, e.Name(), text)
 		default:
-			places = append(places, f.readManifests(&m, e.Name(), text)...)
+			places = append(places, source.readManifests(&m, e.Name(), text)...)
 		}
 	}
 	if !described {
 		m.add(infoFile, "it is missing; docs/apps-own.md has an example")
 	}
 	if len(m) == 0 { // else one mistake would cause others
-		f.check(&m, places)
+		source.check(&m, places)
 	}
-	if text, _ := json.Marshal(f); len(text) > MaxSize {
+	if text, _ := json.Marshal(source); len(text) > MaxSize {
 		m.add(name, "its files say %d kB, and %d kB are the limit: put large files into the image",
 			len(text)>>10, MaxSize>>10)
 	}
 	if len(m) > 0 {
 		return nil, m
 	}
-	return f, nil
+	return source, nil
 }
 
 // readFile returns the content of a regular file of limited size, converted to UTF-8.

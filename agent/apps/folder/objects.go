@@ -73,24 +73,27 @@ func NamespaceOf(name, level string) Object {
 }
 
 // VolumeOf returns the PersistentVolume and the claim for the data at a path. Their size limits nothing.
-func VolumeOf(name, path string) (volume, itsClaim Object) {
+func VolumeOf(name, path string) (volume, volumeClaim Object) {
+	volumeName := steps.VolumeName(name)
 	size := Object{"storage": "1Gi"}
 	modes := []string{"ReadWriteOnce"}
-	here := Object{"matchExpressions": []Object{{"key": NodeLabel(name), "operator": "In", "values": []string{plan.Here}}}}
-	return NewObject(name, "v1", "PersistentVolume", steps.VolumeName(name), Object{"spec": Object{
-			"capacity":                      size,
-			"accessModes":                   modes,
-			"storageClassName":              steps.VolumeName(name),
-			"persistentVolumeReclaimPolicy": "Retain",
-			"local":                         Object{"path": path},
-			"nodeAffinity":                  Object{"required": Object{"nodeSelectorTerms": []Object{here}}},
-		}}),
-		NewObject(name, "v1", "PersistentVolumeClaim", claim, Object{"spec": Object{
-			"accessModes":      modes,
-			"storageClassName": steps.VolumeName(name),
-			"volumeName":       steps.VolumeName(name),
-			"resources":        Object{"requests": size},
-		}})
+	hasData := Object{"key": NodeLabel(name), "operator": "In", "values": []string{plan.Here}}
+	terms := []Object{{"matchExpressions": []Object{hasData}}}
+	volume = NewObject(name, "v1", "PersistentVolume", volumeName, Object{"spec": Object{
+		"capacity":                      size,
+		"accessModes":                   modes,
+		"storageClassName":              volumeName,
+		"persistentVolumeReclaimPolicy": "Retain",
+		"local":                         Object{"path": path},
+		"nodeAffinity":                  Object{"required": Object{"nodeSelectorTerms": terms}},
+	}})
+	volumeClaim = NewObject(name, "v1", "PersistentVolumeClaim", claim, Object{"spec": Object{
+		"accessModes":      modes,
+		"storageClassName": volumeName,
+		"volumeName":       volumeName,
+		"resources":        Object{"requests": size},
+	}})
+	return volume, volumeClaim
 }
 
 // SurvivesRemoval reports whether an object stays when its application is removed and its data is kept.
@@ -170,7 +173,7 @@ func TemplatesOf(objects []Object) (all podspec.Templates) {
 		var deployment struct {
 			Spec struct{ Template podspec.Template }
 		}
-		text, _ := json.Marshal(object) // It came from JSON.
+		text, _ := json.Marshal(object) // What came from JSON cannot fail to encode.
 		if object.IsDeployment() && json.Unmarshal(text, &deployment) == nil {
 			all = append(all, deployment.Spec.Template)
 		}

@@ -63,7 +63,7 @@ func openBatch(dir, undo string) (*batch, error) {
 	return b, err
 }
 
-// Batches returns the number of the last batch in an undo log; 0 = nothing was changed.
+// Batches returns the number of the last batch in an undo log, or 0 if nothing was changed.
 func Batches(undo string) (last int, err error) {
 	entries, err := os.ReadDir(undo)
 	for _, e := range entries {

@@ -119,8 +119,11 @@ func (c *compactor) isDeleted(path string) bool {
 // isRedundant reports whether a record has file data that replaying the earlier batches deletes or overwrites
 // completely.
 func (c *compactor) isRedundant(rec record) bool {
-	if rec.kind != kindData || c.isDeleted(rec.path) {
-		return rec.kind == kindData
+	if rec.kind != kindData {
+		return false
+	}
+	if c.isDeleted(rec.path) {
+		return true
 	}
 	pages := c.pages[rec.path]
 	for page := rec.number / pageSize; pages != nil && pages.Bit(int(page)) == 1; page++ {
@@ -144,8 +147,9 @@ func (c *compactor) note(rec record) error {
 			c.pages[rec.path] = new(big.Int)
 		}
 		pages := c.pages[rec.path]
-		for page := (rec.number + pageSize - 1) / pageSize; (page+1)*pageSize <= rec.number+int64(len(rec.data)) &&
-			page < maxNotedPages; page++ {
+		first := (rec.number + pageSize - 1) / pageSize
+		end := min((rec.number+int64(len(rec.data)))/pageSize, maxNotedPages)
+		for page := first; page < end; page++ {
 			pages.SetBit(pages, int(page), 1)
 		}
 	}

@@ -74,8 +74,8 @@ func Receive(ctx context.Context, conn io.ReadWriter, t Target) (Received, error
 		if err != nil {
 			return Received{}, connectionError(err)
 		}
-		if rec.kind == kindStamps {
-			return Received{Stamps: rec.data, Consistent: rec.number == 1}, r.finish()
+		if rec.kind == kindStamps { // The sender's last record.
+			return Received{Stamps: rec.data, Consistent: rec.number == flagSet}, r.finish()
 		}
 		if err := r.handle(rec); err != nil {
 			return Received{}, err
@@ -211,7 +211,7 @@ func (r *receiver) sendSums(rec record, existing fs.FileInfo) error {
 	defer f.Close()
 	if r.target.TrustTimes && existing.Size() == rec.number {
 		if attrs, err := ReadAttrs(f); err == nil && bytes.Equal(attrs.encode(), rec.data) {
-			return r.respond(record{kind: kindSums, number: 1})
+			return r.respond(record{kind: kindSums, number: flagSet}) // The files count as equal.
 		}
 	}
 	var sums []uint64
@@ -315,7 +315,7 @@ func (r *receiver) handleData(rec record) error {
 		offset := rec.number + int64(from)
 		data := bytes.Clone(rec.data[from:to])
 		r.batch.queue(len(data), func() error { return writeAt(r.batch.root, path, data, offset) })
-		if offset >= f.oldSize || f.shared {
+		if offset >= f.oldSize || f.shared { // There is no old content, or the log has the whole old file.
 			return nil
 		}
 		return r.batch.logUndo(record{

@@ -43,6 +43,9 @@ const (
 	headerSize = 15
 )
 
+// flagSet is the number of a kindSums or kindStamps record that says yes.
+const flagSet = 1
+
 // ErrDamaged means that a stream or an undo log is not as it was written.
 var ErrDamaged = errors.New("damaged record")
 

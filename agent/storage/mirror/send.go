@@ -103,7 +103,7 @@ func Send(ctx context.Context, conn io.ReadWriter, dir, boot string, p Pauser) (
 	// The stamps are valid after a failed pause, too. They keep the next attempt short.
 	end := record{kind: kindStamps, data: encodeSums(s.pass.stamps)}
 	if inconsistent == nil {
-		end.number = 1
+		end.number = flagSet // The mirror is consistent.
 	}
 	s.out = end.appendTo(s.out)
 	if _, err := s.receive(kindPass); err != nil {
@@ -213,7 +213,7 @@ func (s *sender) enter(e *Entry) error {
 	}
 	p.add(e, firstName != "")
 	_, known := slices.BinarySearch(s.last.stamps, stamp)
-	known = known && !p.resent[e.Inode()]
+	known = known && !p.resent[e.Inode()] // The other names of a file that was sent again have to be linked again.
 	if known {
 		s.cacheSums(e.Path, s.last.sums[e.Path])
 	} else if err := s.sendEntry(e, firstName); err != nil {
@@ -322,7 +322,7 @@ func (s *sender) remoteSums(e *Entry, attrs Attrs) (sums []uint64, equal bool, e
 	}
 	s.out = record{kind: kindAsk, path: e.Path, number: size, data: attrs.encode()}.appendTo(s.out)
 	response, err := s.receive(kindSums)
-	return decodeSums(response.data), response.number == 1, err
+	return decodeSums(response.data), response.number == flagSet, err
 }
 
 // sendBlocks sends the blocks of a file whose checksums differ from theirs, the receiver's; all blocks if theirs is

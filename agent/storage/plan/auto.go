@@ -10,8 +10,8 @@ import (
 
 // The steps of an automatic failover.
 const (
-	Revoke = "revoke" // returns when the lease of On has ended for good
-	Settle = "settle" // returns when On runs no pod that Kubernetes has forgotten
+	Revoke = "revoke" // returns when the lease of the primary has ended for good
+	Settle = "settle" // returns when the primary runs no pod that Kubernetes has forgotten
 )
 
 // AutoFailover has the settings of an automatic failover.
@@ -100,7 +100,7 @@ func (w *Work) IsPrefetch() bool { return w != nil && slices.Equal(w.Steps, []st
 // neither restored nor given up. Otherwise it returns nil.
 func (r *Record) UnacceptedFailover() *api.AppReturn {
 	recovery := r.LastRecovery
-	if recovery == nil || recovery.Lost.IsZero() {
+	if recovery == nil || recovery.Lost.IsZero() { // Only an automatic failover sets Lost.
 		return nil
 	}
 	away := slices.ContainsFunc(r.Stale, func(s StaleData) bool { return s.HasLostWrites && s.Place.Host == recovery.From })

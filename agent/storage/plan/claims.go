@@ -28,7 +28,7 @@ type FormerClaim struct {
 // Settled reports whether the claim is fully protected: neither joining nor leaving.
 func (c Claim) Settled() bool { return !c.Joining && !c.Leaving }
 
-// Namespace returns the protected namespace; "" = the record is that of an application.
+// Namespace returns the protected namespace, or "" if the record is that of an application.
 func (r *Record) Namespace() string { return api.AppNamespace(r.Name) }
 
 // ClaimNames returns the names of its claims.

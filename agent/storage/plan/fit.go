@@ -31,9 +31,9 @@ func (h HostInfo) freeMemory() int64 { return max(0, min(h.Memory, h.Unrequested
 
 // WhyUnfit explains why the host cannot run a workload with these needs, or returns "" if it can.
 func (h HostInfo) WhyUnfit(n Need) string {
-	need := n.Size
+	missingBytes := n.Size
 	if h.Newest != nil {
-		need -= h.Newest.Size
+		missingBytes -= h.Newest.Size
 	}
 	switch {
 	case h.Unavailable != "" || h.Unfit != "":
@@ -42,19 +42,19 @@ func (h HostInfo) WhyUnfit(n Need) string {
 		return fmt.Sprintf("%s is %s, and there is an image only for %s", h.Host, h.Architecture, strings.Join(n.Architectures, " and "))
 	case h.freeMemory() < n.Memory:
 		return fmt.Sprintf("%s has %d MB free, %d are needed", h.Host, h.freeMemory()>>20, n.Memory>>20)
-	case h.Room <= max(0, need):
+	case h.Room <= max(0, missingBytes):
 		return fmt.Sprintf("the disk of %s has room for %d MB, %d are needed",
-			h.Host, max(0, h.Room)>>20, max(0, need)>>20+1)
+			h.Host, max(0, h.Room)>>20, max(0, missingBytes)>>20+1)
 	}
 	return ""
 }
 
-// ChooseHost returns the host that is named, or else the best but for one. why is set if there is none.
+// ChooseHost returns the named host, or with "" the best one, but never except. If none fits, why has the reasons.
 //
 // The best has the data already, or a copy of it. Then comes one that is not the master, so that one loss does not
 // take both, and then the one with the most memory that no pod has requested.
 func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why []string) {
-	if named != "" && !slices.ContainsFunc(hosts, func(b HostInfo) bool { return b.Host == named }) {
+	if named != "" && !slices.ContainsFunc(hosts, func(host HostInfo) bool { return host.Host == named }) {
 		return Place{}, []string{fmt.Sprintf("%.70s is no member: `relevo members` lists them", named)}
 	}
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host HostInfo) bool {
@@ -73,10 +73,27 @@ func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why
 	if len(hosts) == 0 {
 		return Place{}, why
 	}
-	rank := func(b HostInfo) int { return slices.Index([]bool{b.HasData, b.Newest != nil, !b.Master, true}, true) }
-	return slices.MinFunc(hosts, func(host, info HostInfo) int {
-		return cmp.Or(cmp.Compare(rank(host), rank(info)), cmp.Compare(info.UnrequestedMemory, host.UnrequestedMemory), cmp.Compare(host.Host, info.Host))
-	}).Place, nil
+	best := slices.MinFunc(hosts, func(a, host HostInfo) int {
+		return cmp.Or(
+			cmp.Compare(a.rank(), host.rank()),
+			cmp.Compare(host.UnrequestedMemory, a.UnrequestedMemory),
+			cmp.Compare(a.Host, host.Host),
+		)
+	})
+	return best.Place, nil
+}
+
+// rank orders the hosts that fit a workload. The lowest is preferred.
+func (h HostInfo) rank() int {
+	switch {
+	case h.HasData:
+		return 0
+	case h.Newest != nil: // It has a copy.
+		return 1
+	case !h.Master:
+		return 2
+	}
+	return 3
 }
 
 // ChooseCopyTarget is [ChooseHost] for the copies. If no host fits, it accepts one that lacks only memory, and then

@@ -164,12 +164,21 @@ func (r *Record) WantsCopies() bool {
 
 // Valid reports whether a record that was read can be acted on.
 func (r *Record) Valid() bool {
+	if r.CopyInterval < time.Minute || r.Primary.Host == "" {
+		return false
+	}
 	work := r.Work
-	return r.CopyInterval >= time.Minute && r.Primary.Host != "" && (work == nil ||
-		(work.Done >= 0 &&
-			work.Done < len(work.Steps) &&
-			(work.Step() != Commit || work.NextRelease != nil) &&
-			(work.Step() != Switch || r.Copy != nil)))
+	switch {
+	case work == nil:
+		return true
+	case work.Done < 0 || work.Done >= len(work.Steps):
+		return false
+	case work.Step() == Commit:
+		return work.NextRelease != nil
+	case work.Step() == Switch:
+		return r.Copy != nil
+	}
+	return true
 }
 
 // Need returns what the workload needs of a host. The size of its data is taken from the last copy.
@@ -213,7 +222,7 @@ func (r *Record) Releases() []*Release {
 	return []*Release{&r.Release, next}
 }
 
-// Disk returns where a host has its directory; "" = in the usual place.
+// Disk returns where a host has its directory, or "" for the default place.
 func (r *Record) Disk(host string) string {
 	for _, place := range r.Places {
 		if place.Host == host {

@@ -23,7 +23,8 @@ type Stamp struct {
 	Began  int64  `json:"began,omitempty"`
 }
 
-// Update returns the stamp of a record that may have changed. Copies do not count: the disks know of them anyway.
+// Update returns the stamp for a record that may have changed. The epoch grows with another primary or release, and
+// the serial with any change that the hosts have to save. A new copy is no such change: the disks know of it anyway.
 func (s Stamp) Update(record *Record, now time.Time) Stamp {
 	var work *Work
 	if record.HasDisruptiveWork() {
@@ -41,11 +42,14 @@ func (s Stamp) Update(record *Record, now time.Time) Stamp {
 	if record.Copy != nil {
 		copyPlace = record.Copy.Place
 	}
-	counted := []any{lineage, record.Stopped, record.Removed, record.CopyTarget, record.CopyTargetPinned, record.CopyInterval, record.InPlace, record.Stale, copyPlace, work}
+	counted := []any{
+		lineage, record.Stopped, record.Removed, record.CopyTarget, record.CopyTargetPinned,
+		record.CopyInterval, record.InPlace, record.Stale, copyPlace, work,
+	}
 	if record.AutoFailover != nil { // Other records keep the digest that older releases give them.
 		counted = append(counted, record.AutoFailover.Wait, record.AutoFailover.MaxLoss, record.NeedsLease())
 	}
-	text, _ := json.Marshal(counted) // They came from JSON.
+	text, _ := json.Marshal(counted) // What came from JSON cannot fail to encode.
 	sum := sha256.Sum256(text)
 	digest := hex.EncodeToString(sum[:8])
 	if digest != s.Digest {
@@ -62,24 +66,25 @@ func (s *Stamp) Outrank(r steps.Revision) { s.Epoch = max(s.Epoch, r.Epoch+1) }
 // HasDisruptiveWork reports whether work is under way that changes the application's objects or pods.
 func (r *Record) HasDisruptiveWork() bool { return r.Work != nil && r.Work.Verb != api.VerbAppCopy }
 
-// Resume adjusts a record from the disks after all pods of the application were ended, so that it comes back to the
-// state that the record describes. displaced is the record that a restore of the cluster had brought back. ticket is new.
+// Resume prepares a record from the hosts' disks to replace the outdated one that a restore of the cluster has brought
+// back. All pods have been ended, so it arranges for them to start again. ticket is a fresh ID for new work.
 func (r *Record) Resume(rules Rules, outdated *Record, ticket string) {
-	from := outdated.Primary
-	known := slices.ContainsFunc(r.Stale, func(s StaleData) bool { return s.Place.Host == from.Host })
-	if from.Host != "" && from.Host != r.Primary.Host && !known && (r.Work == nil || r.Work.Target.Host != from.Host) {
-		r.AddPlace(from)
-		r.markStale(from, nil)
+	// The outdated primary may still have data, which must not be used again.
+	old := outdated.Primary
+	alreadyStale := slices.ContainsFunc(r.Stale, func(s StaleData) bool { return s.Place.Host == old.Host })
+	inUse := old.Host == r.Primary.Host || (r.Work != nil && r.Work.Target.Host == old.Host)
+	if old.Host != "" && !inUse && !alreadyStale {
+		r.AddPlace(old)
+		r.markStale(old, nil)
 	}
-	work := r.Work
-	if work != nil && !work.Reached(Stop) && (slices.Contains(work.Steps, CopyData) || r.ClaimsChanging()) { // It has changed nothing yet, or begins again by itself.
+	// Work that has only copied so far is dropped. So is a change of claims, which begins again by itself.
+	if r.Work != nil && !r.Work.Reached(Stop) && (slices.Contains(r.Work.Steps, CopyData) || r.ClaimsChanging()) {
 		r.Work = nil
-		work = nil
 	}
 	switch {
-	case work != nil && work.Completed(Start):
-		work.Done = slices.Index(work.Steps, Start)
-	case work == nil && r.ShouldRun() && r.PendingRelease == nil:
+	case r.Work != nil && r.Work.Completed(Start):
+		r.Work.Done = slices.Index(r.Work.Steps, Start)
+	case r.Work == nil && r.ShouldRun() && r.PendingRelease == nil:
 		r.Begin(rules, api.VerbAppStart, Place{}, nil, ticket)
 	}
 }

@@ -60,7 +60,7 @@ func (r *Record) Advance(rules Rules, now time.Time) {
 		r.PendingRelease = nil
 		work.NextRelease = nil
 	case Switch:
-		r.switchHost(now)
+		r.switchPrimary(now)
 	}
 	rules.StepDone(r)
 	work.Done++
@@ -73,7 +73,9 @@ func (r *Record) Advance(rules Rules, now time.Time) {
 	}
 }
 
-func (r *Record) switchHost(now time.Time) {
+// switchPrimary makes the work's target the primary. After a move the old primary's data becomes the copy. After a
+// restore or a loss it is to be set aside, since it may have writes that the new data lacks.
+func (r *Record) switchPrimary(now time.Time) {
 	work := r.Work
 	from := r.Primary
 	copied := r.Copy.Copy
@@ -97,7 +99,7 @@ func (r *Record) switchHost(now time.Time) {
 		}
 		r.LastRecovery = &api.AppReturn{At: now, From: from.Host, Copied: copied.At, Lost: work.LastHeard}
 	}
-	if r.CopyTarget.Host == work.Target.Host {
+	if r.CopyTarget.Host == work.Target.Host { // The two hosts swap their roles.
 		r.CopyTarget = from
 		r.CopyTargetPinned = r.CopyTargetPinned && work.Verb == api.VerbAppMove
 	}

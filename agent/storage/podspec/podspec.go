@@ -49,7 +49,7 @@ type probe struct {
 // Templates holds the templates of all pods that use one set of directories.
 type Templates []Template
 
-// PauseLimit returns how long the pods can stand still before a probe acts; 0 = for ever.
+// PauseLimit returns how long the pods can stand still before a probe acts, or 0 if there is no limit.
 func (all Templates) PauseLimit() (limit time.Duration) {
 	for _, template := range all {
 		pod := template.Spec
@@ -93,7 +93,7 @@ func (all Templates) HostPaths() (paths []string) {
 	return paths
 }
 
-// HostPathWarning returns a warning about [Templates.HostPaths]; "" = there are none.
+// HostPathWarning returns a warning about [Templates.HostPaths], or "" if there are none.
 func (all Templates) HostPathWarning() string {
 	paths := all.HostPaths()
 	if len(paths) == 0 {
@@ -105,7 +105,7 @@ func (all Templates) HostPathWarning() string {
 // multusNetworks is the annotation that gives a pod further network interfaces.
 const multusNetworks = "k8s.v1.cni.cncf.io/networks"
 
-// WhyUnfenceable tells why the host's firewall cannot silence one of the pods; "" = it can silence all.
+// WhyUnfenceable tells why the host's firewall cannot silence one of the pods, or "" if it can silence all.
 func (all Templates) WhyUnfenceable() string {
 	for _, template := range slices.Backward(all) { // Pods come last, and have names.
 		pod := "a pod"
@@ -137,7 +137,7 @@ func (all Templates) PullSecrets() (names []string) {
 // commonDevices has the devices that do not depend on what is plugged in.
 var commonDevices = []string{"/dev/null", "/dev/zero", "/dev/random", "/dev/urandom", "/dev/shm", "/dev/fuse", "/dev/kmsg", "/dev/log", "/dev/net", "/dev/net/tun"}
 
-// DeviceWarning returns a warning about the devices that the pods mount; "" = there are none.
+// DeviceWarning returns a warning about the devices that the pods mount, or "" if there are none.
 func (all Templates) DeviceWarning() string {
 	var devices []string
 	for _, template := range all {

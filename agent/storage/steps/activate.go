@@ -91,7 +91,8 @@ func (t *task) unstage() error {
 	return errors.Join(os.RemoveAll(t.stagedStampsPath()), os.RemoveAll(t.stagedDir()))
 }
 
-// stage makes data.new equal to a full generation, if there is room. A move does that while the application still
+// stage makes the staged directory a duplicate of a generation's files, or deletes it if there is no room.
+// A move does that while the application still
 // runs, so that only the last changes are written while it is stopped.
 func (t *task) stage(ctx context.Context, gen generation) error {
 	present, _ := mirror.Measure(ctx, t.stagedDir()) // It may not exist.
@@ -102,18 +103,18 @@ func (t *task) stage(ctx context.Context, gen generation) error {
 		return err
 	}
 	target := mirror.Target{Dir: t.stagedDir(), Stamps: readStamps(t.stagedStampsPath(), present.Shape)}
-	if err := durable.Replace(t.stagedStampsPath(), nil, 0o600); err != nil { // It is no copy until the end.
+	if err := durable.Replace(t.stagedStampsPath(), nil, 0o600); err != nil { // Without stamps it counts as incomplete.
 		return err
 	}
-	here, there := net.Pipe()
+	receiveEnd, sendEnd := net.Pipe()
 	sent := make(chan error, 1)
 	go func() {
-		defer there.Close()
-		_, err := mirror.Send(ctx, there, gen.dataDir(), t.host.Boot, nil)
+		defer sendEnd.Close()
+		_, err := mirror.Send(ctx, sendEnd, gen.dataDir(), t.host.Boot, nil)
 		sent <- err
 	}()
-	got, err := mirror.Receive(ctx, here, target)
-	here.Close()
+	got, err := mirror.Receive(ctx, receiveEnd, target)
+	receiveEnd.Close()
 	if err := errors.Join(err, <-sent); err != nil {
 		return err
 	}
@@ -121,7 +122,7 @@ func (t *task) stage(ctx context.Context, gen generation) error {
 	return err
 }
 
-// isStaged reports whether data.new has the files of a generation. It reads none of them.
+// isStaged reports whether the staged directory is a complete duplicate of a generation. It compares only metadata.
 func (t *task) isStaged(ctx context.Context, gen generation) bool {
 	if readStamps(t.stagedStampsPath(), gen.Shape) == nil || gen.Altered {
 		return false
@@ -167,7 +168,7 @@ func (t *task) activate(ctx context.Context) (any, error) {
 	if err := renameDurably(dir, t.dataDir()); err != nil {
 		return nil, err
 	}
-	if usedUp := filepath.Dir(dir); usedUp != t.dir {
+	if usedUp := filepath.Dir(dir); usedUp != t.dir { // The files of a generation itself have become the data.
 		return copied, generation{dir: usedUp}.remove()
 	}
 	return copied, t.unstage()

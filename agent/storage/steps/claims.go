@@ -221,6 +221,7 @@ func relocate(from, to string) error {
 			return err
 		}
 	}
+	// The link points at itself only until the exchange puts it at the old path.
 	if err := os.Symlink(to, to); err != nil {
 		return err
 	}
@@ -251,11 +252,11 @@ func (t *task) handBackClaim(claim Claim) (string, error) {
 	from := t.claimDir(claim.Name)
 	to := t.host.pathPrefix() + claim.Path
 	switch {
-	case claim.Joining && isDir(to):
+	case claim.Joining && isDir(to): // It was never moved.
 		return to, nil
 	case isSymlink(from): // The step is repeated.
 		return os.Readlink(from)
-	case !isDir(from):
+	case !isDir(from): // There is nothing to move.
 		return from, nil
 	}
 	if !isSystemPath(claim.Path) && canMoveTo(to, from) && os.MkdirAll(filepath.Dir(to), 0o755) == nil {
@@ -263,6 +264,7 @@ func (t *task) handBackClaim(claim Claim) (string, error) {
 			return to, err
 		}
 	}
+	// from is ROOT/NAME/data/CLAIM, so this lies beside ROOT, on the same disk.
 	dir := filepath.Join(filepath.Dir(from), "../../..", returnedDir)
 	if storage.Under(dir).Point != storage.Under(from).Point { // The directory of the applications is a disk of its own.
 		dir = filepath.Join(filepath.Dir(from), "../..", "."+returnedDir)

@@ -33,7 +33,7 @@ func isSymlink(path string) bool {
 	return err == nil
 }
 
-// mountBelow returns a mount point inside a directory; "" = there is none. What is mounted there is not relevo's to delete.
+// mountBelow returns a mount point inside a directory, or "" if there is none. What is mounted there is not relevo's to delete.
 func mountBelow(dir string) string {
 	dir = storage.Resolve("/", dir)
 	for _, m := range storage.Binds(os.Getpid()) {
@@ -112,7 +112,7 @@ func (t *task) makeDataDir(context.Context) error {
 		if err := root.MkdirAll(name, 0o750); err != nil {
 			return err
 		}
-		for ; ; name = filepath.Dir(name) {
+		for ; ; name = filepath.Dir(name) { // up to the data directory
 			if err := root.Lchown(name, t.args.Data.UID, t.args.Data.GID); err != nil {
 				return err
 			}

@@ -16,7 +16,7 @@ type freezer struct{ file, frozen, thawed string }
 // running process has no freezer.
 func freezersOf(pods []string) (all []freezer, pids []int, complete bool) {
 	complete = true
-	mounts, _ := os.ReadFile("/proc/self/mountinfo") // Then none has a freezer.
+	mounts, _ := os.ReadFile("/proc/self/mountinfo") // On failure none has a freezer.
 	for _, pid := range processesOf(pods) {
 		groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // It may have ended.
 		f, found := findFreezer(string(groups), string(mounts), pods)
@@ -51,11 +51,11 @@ func findFreezer(groups, mounts string, pods []string) (freezer, bool) {
 			f = freezer{file: "freezer.state", frozen: "FROZEN", thawed: "THAWED"}
 		}
 		for mount := range strings.Lines(mounts) {
-			m := strings.Fields(mount) // The fourth is the group at its top, and the fifth its directory.
-			if !strings.Contains(mount, " - "+kind+" ") || !isBelow(group, m[3]) {
+			mountFields := strings.Fields(mount) // The fourth is the group at its top, and the fifth its directory.
+			if !strings.Contains(mount, " - "+kind+" ") || !isBelow(group, mountFields[3]) {
 				continue
 			}
-			if file := filepath.Join(m[4], strings.TrimPrefix(group, m[3]), f.file); exists(file) {
+			if file := filepath.Join(mountFields[4], strings.TrimPrefix(group, mountFields[3]), f.file); exists(file) {
 				f.file = file
 				return f, true
 			}

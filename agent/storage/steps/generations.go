@@ -98,7 +98,7 @@ func (t *task) readHistory() history {
 		if !gen.hasFiles && !exists(gen.path(undoDir)) {
 			continue
 		}
-		last := copies.nextNumber == 1
+		isNewest := copies.nextNumber == 1
 		copies.nextNumber = max(copies.nextNumber, n+1)
 		if !gen.hasFiles && base != n+1 {
 			copies.nextNumber = max(copies.nextNumber, n+2) // Its log must never be applied to other files.
@@ -106,7 +106,7 @@ func (t *task) readHistory() history {
 		}
 		base = n
 		err := readJSON(gen.path(copyFile), &gen.generationInfo)
-		if last && errors.Is(err, fs.ErrNotExist) {
+		if isNewest && errors.Is(err, fs.ErrNotExist) {
 			copies.unfinished = &gen
 		} else if err == nil {
 			copies.usable = append(copies.usable, gen)
@@ -143,7 +143,7 @@ func (h *history) find(number int) (*generation, error) {
 		h.dir, api.AppCommand("restore", filepath.Base(filepath.Dir(h.dir)), "--dry-run"))
 }
 
-// parent returns the generation whose files the unfinished one has taken over; nil = it began empty.
+// parent returns the generation whose files the unfinished one has taken over, or nil if it began empty.
 func (h *history) parent() *generation {
 	if gen := h.newest(); gen != nil && !gen.hasFiles && gen.number == h.unfinished.number-1 {
 		return gen

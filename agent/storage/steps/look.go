@@ -42,7 +42,7 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 	if facts.NodeName, err = t.host.Node(); err != nil {
 		return nil, err
 	}
-	facts.Memory, _ = health.MemoryAvailable() // Then no application fits.
+	facts.Memory, _ = health.MemoryAvailable() // On failure no application fits.
 	t.saveEvictionThresholds()
 	facts.SameDisk = t.chooseDisk()
 	if err := t.addDiskFacts(&facts); err != nil {
@@ -62,8 +62,13 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 				return nil, err
 			}
 		}
-		if now := t.args.Copy; now != nil && now.Sum == gen.Sum && now.Boot == gen.Boot && gen.Settled && !gen.Altered {
-			_ = writeJSON(t.confirmedPath(), now) // Then the copy counts as older than it is.
+		// If the copy still equals the data as the master describes it, remember when that was.
+		if current := t.args.Copy; current != nil &&
+			current.Sum == gen.Sum &&
+			current.Boot == gen.Boot &&
+			gen.Settled &&
+			!gen.Altered {
+			_ = writeJSON(t.confirmedPath(), current) // On failure the copy counts as older than it is.
 		}
 		facts.Newest = &gen.Copy
 		facts.Confirmed = t.confirmedAt(gen.Copy)
@@ -124,15 +129,15 @@ func (t *task) addDiskFacts(facts *Facts) error {
 	return nil
 }
 
-// selectCopies returns the newest generations, some across the whole history, the last before the data shrank, and
-// the one that was asked for.
+// selectCopies returns, by number, the generations worth listing out of a long history. asked is always among them.
 func selectCopies(all []generation, asked int) map[int]Copy {
 	copies := map[int]Copy{}
+	stride := max(1, len(all)/listed)
 	for i, gen := range slices.Backward(all) {
-		if i >= len(all)-listed ||
-			i%(len(all)/listed) == 0 ||
-			gen.number == asked ||
-			(gen.Shrunk(all[i+1].Copy) && len(copies) < 4*listed) {
+		recent := i >= len(all)-listed
+		sample := i%stride == 0
+		lastBeforeShrinking := !recent && gen.Shrunk(all[i+1].Copy) && len(copies) < 4*listed
+		if recent || sample || lastBeforeShrinking || gen.number == asked {
 			copies[gen.number] = gen.Copy
 		}
 	}
@@ -149,7 +154,7 @@ func (t *task) listAsides(ctx context.Context) map[string]Copy {
 			isAside(e.Name()) &&
 			!onlyLinks(t.args.Name, filepath.Join(t.dir, e.Name())) &&
 			len(asides) < 8*listed {
-			asides[e.Name()], _ = describeAside(ctx, filepath.Join(t.dir, e.Name())) // Then its size is unknown.
+			asides[e.Name()], _ = describeAside(ctx, filepath.Join(t.dir, e.Name())) // On failure its size is unknown.
 		}
 	}
 	return asides

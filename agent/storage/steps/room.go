@@ -82,7 +82,7 @@ func (h Host) evictionPath() string { return filepath.Join(h.Run, "eviction.json
 // saveEvictionThresholds keeps the kubelet's thresholds for the steps that follow, also for those that no master orders.
 func (t *task) saveEvictionThresholds() {
 	if len(t.args.Eviction) > 0 && !slices.Equal(t.args.Eviction, t.host.evictionThresholds()) {
-		_ = writeJSON(t.host.evictionPath(), t.args.Eviction) // Then the defaults hold.
+		_ = writeJSON(t.host.evictionPath(), t.args.Eviction) // On failure the defaults hold.
 	}
 }
 

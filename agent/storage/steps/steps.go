@@ -177,7 +177,7 @@ func Path(name string) string { return filepath.Join(Root, name, "data") }
 
 // Kept returns the applications whose data, and not only a copy, lies below a root.
 func Kept(root string) (names []string) {
-	entries, _ := os.ReadDir(root) // most boards have none
+	entries, _ := os.ReadDir(root) // most hosts have none
 	for _, e := range entries {
 		if hasData(filepath.Join(root, e.Name())) {
 			names = append(names, e.Name())
@@ -333,7 +333,8 @@ const (
 	copiesLock = ".copies"
 )
 
-// lock takes a lock until the step ends. It does not wait: its turn could come after the step that has replaced it.
+// lock takes one of the workload's file locks until the step ends, or fails with [CodeBusy]. It does not wait, or an
+// abandoned step could run after the one that has replaced it.
 func (t *task) lock(which string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(t.host.Run, "app-"+t.args.Name+which), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

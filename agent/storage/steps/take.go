@@ -180,6 +180,7 @@ func (t *task) keep(ctx context.Context) error {
 		marker.Ticket != t.args.Ticket {
 		return errors.New("the copy that was fetched is not there any more")
 	}
+	// Frequent copies are merged into the grandparent's undo log. When one stays instead, that log is complete.
 	toCompact := copies.grandparent()
 	if toCompact != nil && (!copies.parent().Transient || copies.replacesParent(*t.args.Copy)) {
 		toCompact = nil
@@ -226,7 +227,7 @@ func (h *history) finish(ctx context.Context, info generationInfo) error {
 		if err != nil {
 			return err
 		}
-		if undo.Files == 0 {
+		if undo.Files == 0 { // The transfer has changed nothing.
 			info.Transient = info.Transient && parent.Transient
 			return h.replaceParent(info)
 		}

@@ -32,9 +32,9 @@ func (h *history) grandparent() *generation {
 // transient copy, the data must not have shrunk since, and the gap in the history has to stay below thinGap.
 func (h *history) replacesParent(next Copy) bool {
 	parent := h.parent()
-	before := h.grandparent()
-	return before != nil && parent.Transient && !parent.Altered && !parent.Shrunk(next) &&
-		next.At.Sub(before.At).Abs() < thinGap && mirror.CanMerge(before.path(undoDir), parent.path(undoDir))
+	grandparent := h.grandparent()
+	return grandparent != nil && parent.Transient && !parent.Altered && !parent.Shrunk(next) &&
+		next.At.Sub(grandparent.At).Abs() < thinGap && mirror.CanMerge(grandparent.path(undoDir), parent.path(undoDir))
 }
 
 // merge completes the replacement of a generation by the unfinished one, if a mergeFile says that it has begun: the
@@ -42,12 +42,11 @@ func (h *history) replacesParent(next Copy) bool {
 func (h *history) merge(ctx context.Context) error {
 	var info generationInfo
 	gen := h.unfinished
-	before := (*generation)(nil)
 	if gen == nil || readJSON(gen.path(mergeFile), &info) != nil {
 		return nil
 	}
-	before = h.grandparent()
-	if before == nil {
+	grandparent := h.grandparent()
+	if grandparent == nil {
 		return errors.New("the copies before " + gen.dir + " cannot be read: check the disk")
 	}
 	parent := h.parent()
@@ -55,11 +54,11 @@ func (h *history) merge(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := mirror.Merge(before.path(undoDir), parent.path(undoDir)); err != nil {
+	if err := mirror.Merge(grandparent.path(undoDir), parent.path(undoDir)); err != nil {
 		return err
 	}
-	before.UndoSize += undo.Size
-	if err := before.save(); err != nil {
+	grandparent.UndoSize += undo.Size
+	if err := grandparent.save(); err != nil {
 		return err
 	}
 	return h.replaceParent(info)

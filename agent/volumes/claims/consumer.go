@@ -69,10 +69,10 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 	if err := json.Unmarshal(object, &o); err != nil {
 		return Consumer{}, fmt.Errorf("decode a %s: %w", kind, err)
 	}
-	c := Consumer{ref: kind + "/" + o.Metadata.Name, wanted: o.Spec.Replicas > 0, labels: o.Metadata.Labels}
+	consumer := Consumer{ref: kind + "/" + o.Metadata.Name, wanted: o.Spec.Replicas > 0, labels: o.Metadata.Labels}
 	template := o.Spec.Template
 	for _, claim := range o.Spec.VolumeClaimTemplates {
-		c.prefixes = append(c.prefixes, claim.Metadata.Name+"-"+o.Metadata.Name+"-")
+		consumer.prefixes = append(consumer.prefixes, claim.Metadata.Name+"-"+o.Metadata.Name+"-")
 	}
 	switch kind {
 	case "cronjob":
@@ -80,25 +80,25 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 	case "pod":
 		template = object
 	}
-	if err := errors.Join(json.Unmarshal(template, &struct{ Spec *podSpec }{&c.spec}), json.Unmarshal(template, &c.template)); err != nil {
-		return c, fmt.Errorf("decode %s: %w", c.ref, err)
+	if err := errors.Join(json.Unmarshal(template, &struct{ Spec *podSpec }{&consumer.spec}), json.Unmarshal(template, &consumer.template)); err != nil {
+		return consumer, fmt.Errorf("decode %s: %w", consumer.ref, err)
 	}
 	if kind != "pod" {
-		return c, nil
+		return consumer, nil
 	}
-	if err := json.Unmarshal(object, &c.pod); err != nil {
-		return c, fmt.Errorf("decode %s: %w", c.ref, err)
+	if err := json.Unmarshal(object, &consumer.pod); err != nil {
+		return consumer, fmt.Errorf("decode %s: %w", consumer.ref, err)
 	}
-	for _, owner := range c.pod.Metadata.OwnerReferences {
-		c.owner = owner.Kind
+	for _, owner := range consumer.pod.Metadata.OwnerReferences {
+		consumer.owner = owner.Kind
 	}
 	// The scheduler's choice has no manager, and does not bind the next pod.
 	if !slices.ContainsFunc(o.Metadata.ManagedFields, func(m managedFields) bool {
 		return m.FieldsV1.Spec.NodeName != nil
 	}) {
-		c.spec.NodeName = ""
+		consumer.spec.NodeName = ""
 	}
-	return c, nil
+	return consumer, nil
 }
 
 // uses reports whether the consumer mounts a claim.
@@ -137,9 +137,9 @@ func (all Consumers) Mounting(claims ...string) Consumers {
 
 // Pods returns the consumers that are pods.
 func (all Consumers) Pods() (pods []kube.Pod) {
-	for _, c := range all {
-		if c.pod != nil {
-			pods = append(pods, *c.pod)
+	for _, consumer := range all {
+		if consumer.pod != nil {
+			pods = append(pods, *consumer.pod)
 		}
 	}
 	return pods
@@ -147,12 +147,12 @@ func (all Consumers) Pods() (pods []kube.Pod) {
 
 // Servers returns the pods that are meant to become ready, and how many there should be at least.
 func (all Consumers) Servers() (pods []kube.Pod, minPods int) {
-	for _, c := range all {
-		if c.wanted {
+	for _, consumer := range all {
+		if consumer.wanted {
 			minPods++
 		}
-		if c.pod != nil && c.owner != "Job" && c.pod.Metadata.DeletionTimestamp == "" {
-			pods = append(pods, *c.pod)
+		if consumer.pod != nil && consumer.owner != "Job" && consumer.pod.Metadata.DeletionTimestamp == "" {
+			pods = append(pods, *consumer.pod)
 		}
 	}
 	return pods, minPods
@@ -160,61 +160,61 @@ func (all Consumers) Servers() (pods []kube.Pod, minPods int) {
 
 // Templates returns the pod template of each consumer.
 func (all Consumers) Templates() (templates podspec.Templates) {
-	for _, c := range all {
-		templates = append(templates, c.template)
+	for _, consumer := range all {
+		templates = append(templates, consumer.template)
 	}
 	return templates
 }
 
-// BarePod returns a pod that nothing would create again; "" = there is none.
+// BarePod returns a pod that nothing would create again, or "" if there is none.
 func (all Consumers) BarePod() string {
-	for _, c := range all {
-		if c.pod != nil && c.owner == "" {
-			return c.ref
+	for _, consumer := range all {
+		if consumer.pod != nil && consumer.owner == "" {
+			return consumer.ref
 		}
 	}
 	return ""
 }
 
-// WhyUnfit tells why the pods could not follow their data to a Node; "" = they could.
+// WhyUnfit tells why the pods could not follow their data to a Node, or "" if they could.
 func (all Consumers) WhyUnfit(node kube.Node) string {
-	for _, c := range all {
+	for _, consumer := range all {
 		switch {
-		case c.owner == "DaemonSet":
-			return c.ref + " is pinned to its host by a DaemonSet"
-		case c.spec.NodeName != "" && c.spec.NodeName != node.Name:
-			return c.ref + " is pinned by its nodeName " + c.spec.NodeName
-		case !c.spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.matches(node):
-			return c.ref + " is pinned by its node affinity"
+		case consumer.owner == "DaemonSet":
+			return consumer.ref + " is pinned to its host by a DaemonSet"
+		case consumer.spec.NodeName != "" && consumer.spec.NodeName != node.Name:
+			return consumer.ref + " is pinned by its nodeName " + consumer.spec.NodeName
+		case !consumer.spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.matches(node):
+			return consumer.ref + " is pinned by its node affinity"
 		}
-		for _, key := range slices.Sorted(maps.Keys(c.spec.NodeSelector)) {
-			if want := c.spec.NodeSelector[key]; !requireLabel(key, want).matches(node) {
-				return c.ref + " is pinned by its nodeSelector " + key + "=" + want
+		for _, key := range slices.Sorted(maps.Keys(consumer.spec.NodeSelector)) {
+			if want := consumer.spec.NodeSelector[key]; !requireLabel(key, want).matches(node) {
+				return consumer.ref + " is pinned by its nodeSelector " + key + "=" + want
 			}
 		}
 	}
 	return ""
 }
 
-// Sharing returns a consumer whose pod mounts a claim together with one of some others; "" = there is none.
+// Sharing returns a consumer whose pod mounts a claim together with one of some others, or "" if there is none.
 func (all Consumers) Sharing(claim string, others []string) string {
-	for _, c := range all.Mounting(claim) {
-		mine, _ := c.ordinal(claim)
+	for _, consumer := range all.Mounting(claim) {
+		mine, _ := consumer.ordinal(claim)
 		for _, other := range others {
-			if theirs, uses := c.ordinal(other); uses && (mine == "" || theirs == "" || mine == theirs) {
-				return c.ref
+			if theirs, uses := consumer.ordinal(other); uses && (mine == "" || theirs == "" || mine == theirs) {
+				return consumer.ref
 			}
 		}
 	}
 	return ""
 }
 
-// AntiAffinePair returns two pods, one of each set, that the scheduler puts on no host together; "" = there are none.
+// AntiAffinePair returns two pods, one of each set, that the scheduler puts on no host together, or "" if there are none.
 func (all Consumers) AntiAffinePair(others Consumers) string {
-	for _, a := range all {
+	for _, consumer := range all {
 		for _, b := range others {
-			if a.pod != nil && b.pod != nil && a.ref != b.ref && (a.repels(b) || b.repels(a)) {
-				return a.ref + " and " + b.ref
+			if consumer.pod != nil && b.pod != nil && consumer.ref != b.ref && (consumer.repels(b) || b.repels(consumer)) {
+				return consumer.ref + " and " + b.ref
 			}
 		}
 	}

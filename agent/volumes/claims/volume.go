@@ -90,7 +90,7 @@ type Claim struct {
 	Status struct{ Phase string }
 }
 
-// Path returns the directory of a volume; "" = it is not local.
+// Path returns the directory of a volume, or "" if it is not local.
 func (v Volume) Path() string {
 	switch {
 	case v.Spec.Local != nil:
@@ -116,7 +116,7 @@ func (v Volume) ClaimAmong(all []Claim) (Claim, bool) {
 	return Claim{}, false
 }
 
-// Manager returns the tool whose manifests have the volume itself; "" = none is known.
+// Manager returns the tool whose manifests have the volume itself, or "" if none is known.
 func (v Volume) Manager() string {
 	for _, key := range slices.Sorted(maps.Keys(managedBy)) {
 		if v.Metadata.Labels[key] != "" || v.Metadata.Annotations[key] != "" {

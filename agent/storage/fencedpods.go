@@ -106,7 +106,7 @@ func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, r
 	if err := c.Hosts.Call(ctx, record.Primary.Host, PathLeasePods, fenced, nil); err != nil {
 		return fmt.Errorf("%s holds no lease: %w", record.Primary.Host, err)
 	}
-	if !record.Work.IsAutoFailover() && c.Hosts.Alive(record.CopyTarget.Host) { // Else the API is busy, or the obstacle is plain.
+	if !record.Work.IsAutoFailover() && c.Hosts.Alive(record.CopyTarget.Host) { // A failover needs the API for itself; a silent target is reported anyway.
 		err = c.checkFailoverTarget(ctx, record, record.CopyTarget)
 	}
 	if err == nil && len(fenced.Checksums()) < len(pods) {

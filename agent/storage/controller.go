@@ -51,19 +51,19 @@ type Controller struct {
 	cooldownUntil map[string]time.Time // by host, when its disk may take the next frequent copy
 }
 
-// runWhileMaster keeps the applications until this host is not the master any more.
+// runWhileMaster connects to the Kubernetes API, and runs a controller until this host is not the master any more.
 func (s *Service) runWhileMaster(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		c := s.cluster.Config.Candidate
+		candidate := s.cluster.Config.Candidate
 		vip := ""
-		if c.VIP != nil {
-			vip = c.VIP.Address.Addr().String()
+		if candidate.VIP != nil {
+			vip = candidate.VIP.Address.Addr().String()
 		}
 		backoff := wait.Backoff{First: time.Second, Longest: time.Hour}
 		for {
-			if client, err := kube.OpenMaster(c.ControlPlane.API); err == nil {
+			if client, err := kube.OpenMaster(candidate.ControlPlane.API); err == nil {
 				defer client.Close()
 				s.RunController(ctx, client, vip)
 				return
@@ -141,15 +141,17 @@ func (c *Controller) startWorkers() error {
 	return err
 }
 
-// watchHosts tells the applications when a host comes or goes. Without any it sleeps.
+// watchHosts starts the workers, and then polls the hosts and pods for them until the controller stops. It wakes the
+// workers when a host comes or goes. While there are no records it does not poll.
 func (c *Controller) watchHosts() {
-	for pause := (wait.Backoff{First: time.Second, Longest: time.Hour}); c.startWorkers() != nil; {
-		if !wait.For(c.ctx, pause.Next()) {
+	backoff := wait.Backoff{First: time.Second, Longest: time.Hour}
+	for c.startWorkers() != nil {
+		if !wait.For(c.ctx, backoff.Next()) {
 			return
 		}
 	}
 	var before plan.HostStates
-	var looked time.Time
+	var podsCheckedAt time.Time
 	var paused bool
 	lostSince := map[string]time.Time{}
 	for {
@@ -157,14 +159,14 @@ func (c *Controller) watchHosts() {
 		var tick <-chan time.Time
 		if len(records) > 0 {
 			c.checkNodes(records, lostSince)
-			if time.Since(looked) > podsEvery {
-				looked = time.Now()
+			if time.Since(podsCheckedAt) > podsEvery {
+				podsCheckedAt = time.Now()
 				c.checkPods()
 			}
 			now := c.hostStates(records...)
 			c.notifyWorkers(before, now)
-			if was := paused; was != c.Hosts.Paused() {
-				paused = !was
+			if paused != c.Hosts.Paused() {
+				paused = !paused
 				c.wakeGuards()
 			}
 			before = now
@@ -216,9 +218,10 @@ func (c *Controller) hostStates(records ...plan.Record) plan.HostStates {
 // could run from a copy. It asks Kubernetes only while a host in use is silent.
 func (c *Controller) checkNodes(records []plan.Record, lostSince map[string]time.Time) {
 	var nodes []kube.Node
-	if slices.ContainsFunc(records, func(record plan.Record) bool {
+	usesSilentHost := func(record plan.Record) bool {
 		return slices.ContainsFunc(record.PlacesInUse(), func(p plan.Place) bool { return !c.Hosts.Alive(p.Host) })
-	}) {
+	}
+	if slices.ContainsFunc(records, usesSilentHost) {
 		var err error
 		if nodes, err = c.Kube.NodeList(c.ctx); err != nil {
 			return

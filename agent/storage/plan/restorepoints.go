@@ -18,8 +18,8 @@ type RestorePoint struct {
 }
 
 // Name returns what `relevo app restore --copy` takes.
-func (o RestorePoint) Name() string {
-	return o.Location.Host + "/" + cmp.Or(o.Aside, strconv.Itoa(o.Number))
+func (p RestorePoint) Name() string {
+	return p.Location.Host + "/" + cmp.Or(p.Aside, strconv.Itoa(p.Number))
 }
 
 // RestorePoints lists the copies and the set-aside data on some hosts, each host's oldest first. The data in use on
@@ -39,7 +39,8 @@ func (r *Record) RestorePoints(hosts []HostInfo) (points []RestorePoint) {
 	return points
 }
 
-// NewestCopy returns the last generation that was made, with Number 0. The revisions on the disks decide before any clock does.
+// NewestCopy returns the most recent copy on any of the hosts. Clocks may be wrong, so it compares the revisions at
+// which the copies were made, then prefers the host that the record names, and only then compares times.
 func (r *Record) NewestCopy(hosts []HostInfo) (best RestorePoint, found bool) {
 	recorded := func(point RestorePoint) int {
 		if r.Copy != nil && r.Copy.Place.Host == point.Location.Host {

@@ -18,7 +18,7 @@ import (
 )
 
 // A restore of the cluster, or a failover that loses writes, turns the record in Kubernetes back. The data stays where
-// it is. So the hosts of an application and the voters are witnesses: they keep the record on their disks, and a master
+// it is. So the hosts of an application and the voters keep the record on their disks, and a master
 // asks them before it acts. Most voters are up whenever there is a master, so one that knows is among them.
 
 const (
@@ -108,26 +108,12 @@ func (c *Controller) loadHostRecords(ctx context.Context, name string, hosts []s
 	}
 }
 
-// adoptNewestRecord compares the record with those on the disks, and reports whether it has stored another one.
+// adoptNewestRecord compares the record from Kubernetes with those on the hosts' disks, and takes over a newer one,
+// as after a restore of the cluster. It reports whether it has written to Kubernetes, so that the caller has to read
+// the record again. It returns [ErrGone] if the record exists nowhere.
 func (t *Task) adoptNewestRecord(ctx context.Context) (replaced bool, err error) {
-	known := t.worker.hostRecords
-	maps.DeleteFunc(known, func(host string, saved hostRecord) bool {
-		return !t.Hosts.Alive(host) || (!saved.failedAt.IsZero() && time.Since(saved.failedAt) > RetryAfter)
-	})
-	latest := steps.State{Revision: t.stored.stamp.Revision}
-	var newer *SavedRecord
-	for record := t.Record; ; record = &newer.Record { // A newer record may name further hosts.
-		t.controller.loadHostRecords(ctx, t.Record.Name, t.controller.recordKeepers(record), known)
-		next := newestState(known, latest.Revision)
-		if next.Revision == latest.Revision {
-			break
-		}
-		latest = next
-		newer = decodeSavedRecord(t.Record.Name, latest)
-		if newer == nil {
-			break
-		}
-	}
+	stamp := &t.stored.stamp
+	revision, newer := t.findNewestRecord(ctx)
 	switch {
 	case ctx.Err() != nil:
 		return false, ctx.Err()
@@ -135,13 +121,39 @@ func (t *Task) adoptNewestRecord(ctx context.Context) (replaced bool, err error)
 		return true, t.adopt(ctx, newer)
 	case t.stored.IsNew():
 		return false, ErrGone
-	case latest.Revision != t.stored.stamp.Revision:
-		t.stored.stamp.Outrank(latest.Revision)
-		t.Record.Copy = nil // It was purged after the backup.
-	case t.stored.stamp == t.stored.stamp.Update(t.Record, t.Hosts.Now()): // Else an older master has written the record.
-		return false, nil
+	case revision != stamp.Revision: // The workload was purged after the backup, and its copy with it.
+		stamp.Outrank(revision)
+		t.Record.Copy = nil
+		return true, t.save(ctx)
+	case *stamp != stamp.Update(t.Record, t.Hosts.Now()): // An older master has changed the record, and not its stamp.
+		return true, t.save(ctx)
 	}
-	return true, t.save(ctx)
+	return false, nil
+}
+
+// findNewestRecord returns the highest revision of the record, in Kubernetes or on a host's disk. If that is a host's
+// and can be decoded, it also returns its content. A host is asked again only after an absence or a failure.
+func (t *Task) findNewestRecord(ctx context.Context) (steps.Revision, *SavedRecord) {
+	known := t.worker.hostRecords
+	maps.DeleteFunc(known, func(host string, saved hostRecord) bool {
+		return !t.Hosts.Alive(host) || (!saved.failedAt.IsZero() && time.Since(saved.failedAt) > RetryAfter)
+	})
+	revision := t.stored.stamp.Revision
+	record := t.Record
+	var newer *SavedRecord
+	for {
+		t.controller.loadHostRecords(ctx, t.Record.Name, t.controller.recordKeepers(record), known)
+		state := newestState(known, revision)
+		if state.Revision == revision {
+			return revision, newer
+		}
+		revision = state.Revision
+		newer = decodeSavedRecord(t.Record.Name, state)
+		if newer == nil {
+			return revision, nil
+		}
+		record = &newer.Record // It may name further hosts to ask.
+	}
 }
 
 // adopt replaces the task's record by a newer one from the hosts' disks. If the two differ in more than copies and
@@ -156,16 +168,18 @@ func (t *Task) adopt(ctx context.Context, saved *SavedRecord) error {
 	agrees := !t.stored.IsNew() &&
 		saved.Stamp.Epoch == t.stored.stamp.Epoch &&
 		saved.Stamp.Lineage == t.stored.stamp.Lineage &&
-		record.Stopped == t.Record.Stopped && record.Removed == t.Record.Removed && !record.HasDisruptiveWork() && !t.Record.HasDisruptiveWork()
+		record.Stopped == t.Record.Stopped &&
+		record.Removed == t.Record.Removed &&
+		!record.HasDisruptiveWork() && !t.Record.HasDisruptiveWork()
 	if !agrees || record.ProtectionEnded() {
 		if err := t.workload.Rebuild(ctx, t, saved); err != nil {
 			return fmt.Errorf("bring %s back to its state before the restore: %w", t.Record.Name, err)
 		}
 		record.Resume(t.workload, t.Record, jobs.NewID())
-		// The ended pods were not waited for. Releasing the data does that.
-		if on, ok := t.worker.hostRecords[record.Primary.Host]; ok && on.failedAt.IsZero() {
-			on.Held = true
-			t.worker.hostRecords[record.Primary.Host] = on
+		// Rebuild has force-deleted the pods. Marking the data as held makes ReleaseData wait until they have ended.
+		if onPrimary, ok := t.worker.hostRecords[record.Primary.Host]; ok && onPrimary.failedAt.IsZero() {
+			onPrimary.Held = true
+			t.worker.hostRecords[record.Primary.Host] = onPrimary
 		}
 	}
 	t.stored.Record = *record
@@ -199,12 +213,12 @@ func (t *Task) saveOnHosts(ctx context.Context) error {
 	revision := t.stored.stamp.Revision
 	hosts := slices.DeleteFunc(t.controller.recordKeepers(t.Record), func(host string) bool {
 		saved := t.worker.hostRecords[host]
-		return saved.Revision == revision ||
-			!saved.failedAt.IsZero() ||
-			(t.Record.HasDisruptiveWork() &&
-				saved.Revision.Epoch == revision.Epoch &&
-				!t.Record.HasPlace(host) &&
-				t.hasCurrentLeaseTerms(saved))
+		if saved.Revision == revision || !saved.failedAt.IsZero() {
+			return true
+		}
+		// A voter without data is spared the steps of running work, unless they change the epoch or the lease.
+		return t.Record.HasDisruptiveWork() && !t.Record.HasPlace(host) &&
+			saved.Revision.Epoch == revision.Epoch && t.hasCurrentLeaseTerms(saved)
 	})
 	if len(hosts) == 0 {
 		return nil
@@ -250,7 +264,7 @@ func (t *Task) storeState(ctx context.Context, hosts []string, state steps.State
 }
 
 // HoldData prepares a restore of the cluster on this host, whose backup has some applications. Their pods in the backup
-// may have an older image or another host, so no new pod gets any data until the next master has consulted the disks.
+// may have an older image or another host, so no new pod gets any data until the next master has read the disks' records.
 // The caller calls done when the restore has ended.
 func (s *Service) HoldData(ctx context.Context, inBackup []string) (done func(restored bool)) {
 	var held []string

@@ -1,0 +1,226 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/jobs"
+	"relevo.dev/relevo/agent/storage/plan"
+	"relevo.dev/relevo/agent/storage/steps"
+)
+
+// copyTo makes sure that the newest copy at a place equals the data on the primary, and notes that in the record. It
+// transfers nothing if the two are known to be equal.
+func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
+	record := t.Record
+	if !t.Hosts.Alive(to.Host) {
+		return fmt.Errorf("%s, which gets its copies, %w", to.Host, errNoAnswer)
+	}
+	t.updateState(func(state *workerState) {
+		if errors.Is(state.copyErr, errNoAnswer) { // The status must not say so for the whole of a long copy.
+			state.copyErr = nil
+		}
+	})
+	if err := t.retireStaleData(ctx, to.Host); err != nil {
+		return err
+	}
+	began := time.Now()
+	equalAt := t.Hosts.Now().UTC()
+	source, target, err := t.inspectBothEnds(ctx, to, equalAt)
+	if err != nil {
+		return err
+	}
+
+	newest := target.Newest
+	decision := plan.DecideCopy(record, source, target)
+	t.updateState(func(state *workerState) { state.noRoomToStage = decision.NoRoomToStage })
+	if decision.Transfer {
+		transferBegan := time.Now()
+		newest, err = t.transfer(ctx, to, source)
+		if decision.Frequent {
+			t.controller.startCooldown(record, transferBegan)
+		}
+		if err != nil {
+			return err
+		}
+		equalAt = newest.At
+		// A copy without a Serial is from an older release, and cannot be compared.
+		if previous := record.Copy; previous != nil && previous.Serial != 0 && previous.Shrunk(*newest) {
+			t.noteShrunk(to, target, equalAt)
+		}
+	}
+
+	if record.Shrunk != nil && (t.acceptsEmpty() || equalAt.Sub(record.Shrunk.At) > steps.History) {
+		record.Shrunk = nil // The owner has accepted it, or the copy from before has expired.
+	}
+	if to.Host != record.Primary.Host {
+		t.noteCopy(plan.Copy{Place: to, Copy: *newest}, equalAt)
+	}
+	if record.NeedsLease() { // With automatic failover the interval counts from start to start.
+		t.worker.nextCopyAt = began.Add(record.CopyInterval)
+		interval := time.Since(began) + max(0, t.controller.cooldown(record))
+		t.updateState(func(state *workerState) { state.copyInterval = interval })
+	}
+	return nil
+}
+
+// inspectBothEnds measures the data on the primary, and the newest copy at a place. It fails, and notes that for the
+// status, if the data is missing or was emptied.
+func (t *Task) inspectBothEnds(ctx context.Context, to plan.Place, now time.Time) (source, target steps.Facts, err error) {
+	source, err = t.inspect(ctx, t.Record.Primary, steps.Args{Deep: true, Claims: t.ClaimDirectories(plan.Claim.Settled)})
+	if err != nil {
+		return source, target, err
+	}
+	verify := steps.Args{Verify: true}
+	if t.Record.NeedsLease() { // The target remembers for the next master that its copy is still current.
+		verify.Copy = &steps.Copy{At: now, Sum: source.Sum, Boot: source.Boot}
+	}
+	target, err = t.inspect(ctx, to, verify)
+	if err != nil {
+		return source, target, err
+	}
+	if err := t.checkSource(source, target); err != nil {
+		t.updateState(func(state *workerState) {
+			state.copyErr = err
+			state.missingClaims = source.Missing
+		})
+		if source.HasData && len(source.Missing) == 0 { // It was emptied, and new files may soon hide that.
+			t.noteShrunk(to, target, now)
+		}
+		return source, target, err
+	}
+	return source, target, nil
+}
+
+// transfer sends the data from the primary to a place, where it becomes the newest copy. The pods are paused for the
+// last pass. source describes the data.
+func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) (*steps.Copy, error) {
+	record := t.Record
+	pods, err := t.podUIDs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	templates, err := t.workload.Templates(ctx, record)
+	if err != nil {
+		return nil, err
+	}
+	copied := new(steps.Copy)
+	ticket := jobs.NewID()
+	source.Copies = nil // The receiver does not need the list.
+	send := func(ctx context.Context) error {
+		args := steps.Args{Ticket: ticket, Pods: pods, PauseLimit: templates.PauseLimit()}
+		err := t.RunOnHost(ctx, record.Primary, steps.Give, args, copied)
+		copied.At = t.Hosts.Now().UTC().Add(-copied.Pause)
+		return err
+	}
+	receive := func(ctx context.Context) error {
+		return t.RunOnHost(ctx, to, steps.Take, steps.Args{Ticket: ticket, From: record.Primary.Host, Source: source}, nil)
+	}
+	if err := runBothEnds(ctx, send, receive); err != nil {
+		return nil, err
+	}
+
+	// Both ends have succeeded, so the receiver may keep the copy.
+	copied.Epoch = t.stored.stamp.Epoch
+	copied.Serial = t.stored.stamp.Serial
+	copied.Version = record.Release.Info.Version
+	copied.Transient = record.NeedsLease() && record.Work == nil
+	keep := steps.Args{
+		Ticket:  ticket,
+		Copy:    copied,
+		Stage:   record.Work != nil && record.Work.Verb == api.VerbAppMove,
+		StandBy: record.NeedsLease() && to.Host != record.Primary.Host,
+	}
+	if keep.StandBy {
+		ctx = t.controller.ctx // A failover that interrupted this step would have to compare all data.
+	}
+	return copied, t.RunOnHost(ctx, to, steps.Keep, keep, nil)
+}
+
+// rollBackData overwrites the data on the primary with the newest copy on the work's target. It retries, since the
+// workload cannot run until that has worked.
+func (t *Task) rollBackData(ctx context.Context) error {
+	from := t.Record.Work.Target
+	return t.Retry(ctx, StopLimit, func(ctx context.Context) error {
+		facts, err := t.inspect(ctx, from, steps.Args{})
+		if err != nil {
+			return err
+		}
+		ticket := jobs.NewID()
+		send := func(ctx context.Context) error {
+			return t.RunOnHost(ctx, from, steps.Give, steps.Args{Ticket: ticket, Copied: true}, nil)
+		}
+		receive := func(ctx context.Context) error {
+			source := steps.Facts{Format: facts.Format, Newest: facts.Newest}
+			args := steps.Args{Ticket: ticket, From: from.Host, Source: source}
+			return t.RunOnHost(ctx, t.Record.Primary, steps.Back, args, nil)
+		}
+		return runBothEnds(ctx, send, receive)
+	})
+}
+
+// activate has the work's target turn a copy, set-aside data or an unpacked backup into its data directory. No pod
+// uses that before the step Switch.
+func (t *Task) activate(ctx context.Context) error {
+	record := t.Record
+	work := record.Work
+	if work.Verb == api.VerbLost { // No operator has seen a plan for this.
+		if err := t.checkRecoverable(ctx); err != nil {
+			return err
+		}
+	}
+	// What an earlier move has left on the target becomes its newest copy first.
+	leftByMove := slices.ContainsFunc(record.Stale, func(stale plan.StaleData) bool {
+		return stale.Place.Host == work.Target.Host && stale.EqualCopy != nil
+	})
+	if leftByMove && work.Aside == "" {
+		if err := t.retireStaleData(ctx, work.Target.Host); err != nil {
+			return err
+		}
+	}
+
+	var activated steps.Copy
+	stepName, args := t.activationStep(ctx)
+	err := t.RunOnHost(ctx, work.Target, stepName, args, &activated)
+	if steps.CodeOf(err) == steps.CodeNoRoom {
+		t.updateState(func(state *workerState) { state.restoreFlags = flagInPlace })
+	}
+	if err != nil {
+		return err
+	}
+	if record.Copy != nil && record.Copy.Sum == activated.Sum { // It may have been current for longer than its host knows.
+		activated.At = later(activated.At, copyCurrentAt(record, t.controller.stateOf(record.Name)))
+	}
+	record.Copy = &plan.Copy{Place: work.Target, Copy: activated}
+	t.updateState(func(state *workerState) {
+		state.copyCheckedAt = time.Time{}
+		state.copyErr = nil
+		state.restoreFlags = ""
+	})
+	return nil
+}
+
+// activationStep returns the name and the arguments of the root step that puts the work's source in place on its target.
+func (t *Task) activationStep(ctx context.Context) (string, steps.Args) {
+	work := t.Record.Work
+	args := steps.Args{Ticket: work.Ticket, Number: work.Number, Aside: work.Aside, InPlace: work.InPlace}
+	args.Claims = t.ClaimDirectories(func(plan.Claim) bool { return true })
+	if work.Verb == api.VerbLost {
+		args.InPlace = t.Record.InPlace
+	}
+	if work.Backup != nil {
+		args.Ticket = work.Backup.Ticket
+		return steps.PutBack, args
+	}
+	// Unless it gets a number, an older release deletes the other copies of large data.
+	facts, err := t.inspect(ctx, work.Target, steps.Args{})
+	if err == nil && facts.Format < steps.Format && !args.InPlace {
+		args.Number = cmp.Or(args.Number, newestCopyNumber(facts))
+	}
+	return steps.Activate, args
+}
