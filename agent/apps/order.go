@@ -117,7 +117,7 @@ func (d *draft) planStart(ctx context.Context) {
 func (d *draft) planInstall(ctx context.Context) error {
 	record := d.Record
 	if json.Unmarshal(d.Request.Source, &d.source) != nil || d.source == nil || d.source.Name != d.Record.Name {
-		return errors.New("the order has no folder")
+		return errors.New("the request lacks the application's folder")
 	}
 	if !d.Request.Admin && (d.source.Own || record.Release.Own) {
 		d.Refuse("a folder in %s needs an admin: use sudo", folder.Own)
@@ -156,7 +156,7 @@ func (d *draft) planHosts(ctx context.Context) error {
 	case d.IsNew():
 		record.Primary, d.Plan.Obstacles = d.chooseFirstPrimary(hosts, need, named, copyOn, d.formerHost(ctx))
 	case named != "" && named != record.Primary.Host:
-		d.Refuse("its data lies on %s: `sudo relevo app move %s --to %s` moves it when it is installed",
+		d.Refuse("its data is on %s: `sudo relevo app move %s --to %s` moves it when it is installed",
 			record.Primary.Host, d.Record.Name, named)
 	default:
 		// It stays on its primary, which needs only the memory that the running release does not have yet.

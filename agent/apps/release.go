@@ -81,10 +81,10 @@ func (d *draft) checkNamespace(ctx context.Context) (exists bool, err error) {
 	exists = namespace.Metadata.UID != ""
 	switch {
 	case namespace.Metadata.DeletionTimestamp != "":
-		d.Refuse("the namespace %s is being deleted: try again when `kubectl get namespace %[1]s` finds it no more",
+		d.Refuse("the namespace %s is being deleted: try again when `kubectl get namespace %[1]s` no longer finds it",
 			folder.Namespace(d.Record.Name))
 	case exists && namespace.Metadata.Labels[folder.Label] != d.Record.Name:
-		d.Refuse("the namespace %s is there, and relevo has not made it: delete it, or copy the folder to %s under another name",
+		d.Refuse("the namespace %s exists, and relevo has not made it: delete it, or copy the folder to %s under another name",
 			folder.Namespace(d.Record.Name), folder.Own)
 	case d.IsNew() && len(records) >= storage.MaxRecords:
 		d.Refuse("a cluster can have %d applications: purge one", storage.MaxRecords)
@@ -154,7 +154,7 @@ func (d *draft) planAddress(source *folder.Folder) plan.Address {
 		address.Domains = *spec.Domains
 	}
 	if !folder.ValidName(address.Host) {
-		d.Refuse("%.70q can be no host name: give letters, digits and hyphens", spec.Host)
+		d.Refuse("%.70q is not a valid host name: give letters, digits and hyphens", spec.Host)
 	}
 	return address
 }

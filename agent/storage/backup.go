@@ -119,7 +119,7 @@ func (s *Service) copyNow(ctx context.Context, name string, backup *api.AppBacku
 		switch {
 		case err != nil:
 		case i < 0 || (all[i].Work != nil && all[i].Work.Verb != request.Verb):
-			err = errors.New("other work on it has come between: `relevo app` shows it")
+			err = errors.New("another operation has interrupted the copy: check with `relevo app`")
 		case all[i].Failed != nil:
 			err = errors.New(all[i].Failed.Why)
 		case all[i].Work == nil:

@@ -95,7 +95,7 @@ func (d *Draft) parseDurationFlag(flag, text string, into *time.Duration) {
 		return
 	}
 	if value, err := plaintext.Duration(text); err != nil || value < 0 {
-		d.Refuse("%.30q is no time for %s: write it like 90s, 15m or 2h", text, flag)
+		d.Refuse("%.30q is not a valid duration for %s: write it like 90s, 15m or 2h", text, flag)
 	} else {
 		*into = value
 	}
@@ -127,7 +127,7 @@ func (d *Draft) checkAutoFailover(ctx context.Context) error {
 		case host.Now.IsZero(): // It has not answered the survey.
 			d.Refuse("%s has to take part, and cannot be asked: %s", host.Host, host.Unavailable)
 		case !host.Leases:
-			d.Refuse("the relevo of %s is too old for automatic failover: upgrade it", host.Host)
+			d.Refuse("relevo on %s is too old for automatic failover: upgrade it", host.Host)
 		case hasData && host.Unfenced != "":
 			d.Refuse("%s cannot silence pods: %s", host.Host, host.Unfenced)
 		}

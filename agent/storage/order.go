@@ -223,7 +223,7 @@ func (d *Draft) Admit(replacesWait bool) bool {
 	case spec.Every != "":
 		var err error
 		if record.CopyInterval, err = plaintext.Duration(spec.Every); err != nil || record.CopyInterval < time.Minute {
-			d.Refuse("%.30q is no time between two copies: give 1m or more, such as 15m or 1d", spec.Every)
+			d.Refuse("%.30q is not a valid copy interval: give 1m or more, such as 15m or 1d", spec.Every)
 		}
 	}
 	return !d.cancels && !d.Refused()
@@ -243,7 +243,7 @@ func (d *Draft) RequirePrimary() bool {
 func (d *Draft) cancelWork() {
 	d.Plan.Steps = []string{plan.Stop}
 	d.Plan.Warnings = []string{"this ends its " + strings.TrimPrefix(string(d.Record.Work.Verb), "app-") +
-		", and brings back how it was before"}
+		", and rolls it back"}
 	if d.Request.DryRun {
 		return
 	}
@@ -279,7 +279,7 @@ func (d *Draft) begin(ctx context.Context) error {
 	err := d.controller.save(ctx, d.stored)
 	d.controller.Enqueue(d.Record.Name) // a write whose answer is lost may have arrived
 	if err != nil {
-		return fmt.Errorf("it may not have begun: %w; %s shows how it is", err, api.AppCommand("", d.Record.Name))
+		return fmt.Errorf("save the request: %w; it may have started, check with %s", err, api.AppCommand("", d.Record.Name))
 	}
 	d.Plan.Logins = d.NewLogins
 	return nil

@@ -25,9 +25,9 @@ func (d *Draft) ParseHost(text string) string {
 	switch {
 	case !hasDisk:
 	case !steps.ValidDisk(filepath.Clean(disk)) || host == "":
-		d.Refuse("%.100q names no host with a folder: write it as pi2:/mnt/usb", text)
+		d.Refuse("%.100q is not a host with a directory: write it as pi2:/mnt/usb", text)
 	case host == d.Record.Primary.Host && currentDisk != filepath.Clean(disk):
-		d.Refuse("its data on %s lies in %s: move it to another host, delete that folder, and move it back",
+		d.Refuse("its data on %s is in %s: move it to another host, delete that folder, and move it back",
 			host, steps.Dir(d.Record.Name, currentDisk))
 	default:
 		d.Record.AddPlace(plan.Place{Host: host, Disk: filepath.Clean(disk)})
@@ -233,7 +233,7 @@ func roomToStart(host plan.HostInfo, size int64) int64 {
 	return 2*size - min(size, host.Newest.Size)
 }
 
-const notANode = "it is no Node of Kubernetes; with k3s, `sudo relevo deploy k3s` makes it one"
+const notANode = "it is not a Kubernetes Node; with k3s, `sudo relevo deploy k3s` makes it one"
 
 // addNodeInfo finds a host's Node by name or address, and fills in its architecture, its unrequested memory and
 // whether it takes pods.

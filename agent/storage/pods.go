@@ -51,7 +51,7 @@ func (t *Task) CheckPodsReady(ctx context.Context, pods []kube.Pod, minPods int,
 			continue
 		}
 		why, broken := pod.Trouble()
-		err := errors.New(cmp.Or(why, t.Kube.Warning(ctx, pod), "it starts"))
+		err := errors.New(cmp.Or(why, t.Kube.Warning(ctx, pod), "its pod is starting"))
 		if broken && !mayCrash {
 			return wait.Permanent(err)
 		}

@@ -85,9 +85,9 @@ func (t *Task) checkPulled(ctx context.Context, place plan.Place, path string, i
 	}
 	switch {
 	case pod.Metadata.UID == "" || !t.Hosts.Alive(place.Host):
-		return wait.Permanent(fmt.Errorf("%s has gone away while it got the images", place.Host))
+		return wait.Permanent(fmt.Errorf("%s became unreachable while it pulled the images", place.Host))
 	case pod.Status.Message != "" && pod.Status.Phase == "Failed":
-		return wait.Permanent(fmt.Errorf("the kubelet of %s takes no pod: %s", place.Host, pod.Status.Message))
+		return wait.Permanent(fmt.Errorf("the kubelet of %s rejects the pod: %s", place.Host, pod.Status.Message))
 	}
 	got := 0
 	for _, s := range pod.Status.ContainerStatuses {

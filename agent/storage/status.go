@@ -205,7 +205,7 @@ func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
 	switch {
 	case gone && (record.Copy == nil || !c.Hosts.Alive(record.Copy.Place.Host)):
 		problem.Code = api.CodeAppWaitsBackup
-		problem.Why = record.Primary.Host + " is no member any more, and no host that answers has a copy"
+		problem.Why = record.Primary.Host + " is not a member any more, and no host that answers has a copy"
 		problem.Do = "type `sudo relevo lost " + record.Primary.Host + "` if it is off; " +
 			RestoreCommand(record.Name, " --from FILE") + " then brings the data of a backup back"
 	case record.Copy == nil:

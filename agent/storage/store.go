@@ -39,7 +39,7 @@ func (c *Controller) decodeRecord(configMap ConfigMap) (*Stored, error) {
 	err := json.Unmarshal([]byte(configMap.Data[recordKey]), &stored.Record)
 	found := "/api/v1/namespaces/" + configMap.Metadata.Namespace + "/configmaps/" + configMap.Metadata.Name
 	if err == nil && (c.workloadOf(stored.Name) == nil || c.namesOf(stored.Name).Record != found || !stored.Valid()) {
-		err = errors.New("it contradicts itself")
+		err = errors.New("the record is invalid, or belongs to another workload")
 	}
 	return stored, err
 }

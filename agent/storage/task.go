@@ -114,7 +114,7 @@ func (t *Task) runStep(ctx context.Context, step string) error {
 
 // UnknownStep returns the error for a step that a newer release of relevo has written into a record.
 func UnknownStep(step string) error {
-	return fmt.Errorf("the relevo of this master does not know the step %.30q: upgrade it", step)
+	return fmt.Errorf("relevo on the master does not know the step %.30q: upgrade it", step)
 }
 
 // Retry calls attempt until it succeeds, fails permanently, or the limit has passed. Meanwhile its last error is shown

@@ -171,7 +171,7 @@ func (h *Holder) checkMayExpire(held *heldLease) error {
 	case len(h.voters) < lease.VolumeVoters:
 		return fmt.Errorf("the cluster has fewer than %d voters", lease.VolumeVoters)
 	case held.disabled:
-		return errors.New("the voters have another record")
+		return errors.New("the voters' record has automatic failover switched off")
 	}
 	return held.fenceErr
 }

@@ -189,7 +189,7 @@ func readFile(dir fs.FS, name string) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	case !info.Mode().IsRegular():
-		return nil, errors.New("it is no file")
+		return nil, errors.New("it is not a regular file")
 	case info.Size() > maxFile:
 		return nil, fmt.Errorf("%w: %d kB are the limit", durable.ErrTooLarge, maxFile>>10)
 	}
@@ -220,7 +220,7 @@ func (f *Folder) readManifests(m *mistakes, file string, text []byte) (places []
 		}
 		switch err = cmp.Or(err, json.Unmarshal(one, &object)); {
 		case err != nil:
-			m.add(where, "this is no manifest of Kubernetes")
+			m.add(where, "this is not a Kubernetes manifest")
 		case object != nil:
 			f.Objects = append(f.Objects, object)
 			places = append(places, where)

@@ -93,7 +93,7 @@ func TestMistakes(t *testing.T) {
 		{"memory: 16Mi\n", "memory: 1e999999999\n", "memory: give what must be free"},
 		{"memory: 16Mi\n", "memory: 2Mi\n", "the containers request 8 MB"},
 		{"arm64", "riscv", `"riscv" is none of`},
-		{"folders: [www]", "folders: [../etc]", "no folder inside the data"},
+		{"folders: [www]", "folders: [../etc]", "not a folder inside the data"},
 		{`"1000:1000"`, "www-data", "by numbers"},
 		{"type: password", "type: password, default: admin123", "a password has no default"},
 		{"type: text", "type: number", "its default must be a whole number"},

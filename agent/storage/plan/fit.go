@@ -55,7 +55,7 @@ func (h HostInfo) WhyUnfit(n Need) string {
 // take both, and then the one with the most memory that no pod has requested.
 func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why []string) {
 	if named != "" && !slices.ContainsFunc(hosts, func(host HostInfo) bool { return host.Host == named }) {
-		return Place{}, []string{fmt.Sprintf("%.70s is no member: `relevo members` lists them", named)}
+		return Place{}, []string{fmt.Sprintf("%.70s is not a member: `relevo members` lists them", named)}
 	}
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host HostInfo) bool {
 		if host.Host == except || (named != "" && host.Host != named) {
@@ -68,7 +68,7 @@ func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why
 		return misfit != ""
 	})
 	if len(hosts) == 0 && why == nil {
-		why = []string{"it needs another host than " + except}
+		why = []string{"it needs a host other than " + except}
 	}
 	if len(hosts) == 0 {
 		return Place{}, why

@@ -19,7 +19,7 @@ func TestChoose(t *testing.T) {
 	need := Need{api.AppInfo{Architectures: []string{"amd64", "arm64"}, Memory: 512 << 20}, 10 << 20}
 	for _, c := range []struct{ named, but, want string }{{"", "", "n3"}, {"", "n3", "n1"}, {"n1", "", "n1"}, {"n2", "", "n2 has 300 MB free, 512 are needed"},
 		{"n4", "", "n4 is arm, and there is an image only for amd64 and arm64"}, {"n5", "", "the disk of n5 has room for 5 MB, 11 are needed"},
-		{"n6", "", "n6 has 100 MB free, 512 are needed"}, {"n3", "n3", "it needs another host than n3"}, {"n9", "", "n9 is no member: `relevo members` lists them"}} {
+		{"n6", "", "n6 has 100 MB free, 512 are needed"}, {"n3", "n3", "it needs a host other than n3"}, {"n9", "", "n9 is not a member: `relevo members` lists them"}} {
 		if p, why := ChooseHost(hosts, need, c.named, c.but); p.Host+strings.Join(why, ";") != c.want {
 			t.Errorf("%+v: %v, %v", c, p, why)
 		}

@@ -130,9 +130,9 @@ func (r *Record) Fail(rules Rules, why string) {
 	work := r.Work
 	rollback := r.rollbackSteps(rules)
 	if work.RollbackReason != "" && work.Reached(Start) {
-		why = work.RollbackReason + "; and as it was before it does not come up either: " + why
+		why = work.RollbackReason + "; it does not start after the rollback either: " + why
 	} else if work.RollbackReason != "" {
-		why = work.RollbackReason + "; the way back has failed, too: " + why
+		why = work.RollbackReason + "; the rollback has failed, too: " + why
 	}
 	r.GatherRoute = nil
 	if work.Reached(Activate) && !work.Completed(Switch) { // The target may have data that will never be used.

@@ -239,7 +239,7 @@ func (e *extractor) add(header *tar.Header, content io.Reader) error {
 	case err != nil:
 		return err
 	case (len(e.openDirs) == 0 && !first) || header.Name != filepath.Clean(header.Name):
-		return fmt.Errorf("%w: %.200q lies in none of its folders", archive.ErrDamaged, header.Name)
+		return fmt.Errorf("%w: %.200q is outside the archive's folders", archive.ErrDamaged, header.Name)
 	case header.Typeflag == tar.TypeDir:
 		e.openDirs = append(e.openDirs, header)
 		return e.Mkdir(header.Name, 0o700)
@@ -248,7 +248,7 @@ func (e *extractor) add(header *tar.Header, content io.Reader) error {
 	case header.Typeflag == tar.TypeLink:
 		return e.Link(header.Linkname, header.Name)
 	case header.Typeflag != tar.TypeReg:
-		return fmt.Errorf("%w: %.200q is no file, folder or symbolic link", archive.ErrDamaged, header.Name)
+		return fmt.Errorf("%w: %.200q is not a file, folder or symbolic link", archive.ErrDamaged, header.Name)
 	}
 	f, err := mirror.OpenIn(e.Root, header.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {

@@ -23,7 +23,7 @@ func (l Layout) Check() error {
 	}
 	for _, name := range l.Folders {
 		if !fs.ValidPath(name) || name == "." {
-			return fmt.Errorf("%.50q is no folder inside the data, such as config or files/photos", name)
+			return fmt.Errorf("%.50q is not a folder inside the data, such as config or files/photos", name)
 		}
 	}
 	return nil

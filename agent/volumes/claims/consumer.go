@@ -211,10 +211,10 @@ func (all Consumers) Sharing(claim string, others []string) string {
 
 // AntiAffinePair returns two pods, one of each set, that the scheduler puts on no host together, or "" if there are none.
 func (all Consumers) AntiAffinePair(others Consumers) string {
-	for _, consumer := range all {
+	for _, a := range all {
 		for _, b := range others {
-			if consumer.pod != nil && b.pod != nil && consumer.ref != b.ref && (consumer.repels(b) || b.repels(consumer)) {
-				return consumer.ref + " and " + b.ref
+			if a.pod != nil && b.pod != nil && a.ref != b.ref && (a.repels(b) || b.repels(a)) {
+				return a.ref + " and " + b.ref
 			}
 		}
 	}
