@@ -169,13 +169,13 @@ func (d *draft) planHosts(ctx context.Context) error {
 	if d.Refused() {
 		return nil
 	}
-	if d.Request.Verb == api.VerbAppInstall && !record.CopyTargetPinned && !d.Hosts.Alive(record.CopyTarget.Host) {
+	if d.Request.Verb == api.VerbAppInstall && !record.CopyTargetPinned && !storage.Usable(d.Hosts, record.CopyTarget.Host) {
 		record.CopyTarget = plan.Place{}
 	}
 	d.PlanCopyTarget(hosts, need, record.Primary, copyOn)
 	if d.Request.Verb == api.VerbAppUpdate {
 		d.Target = record.CopyTarget
-		if !d.Hosts.Alive(d.Target.Host) {
+		if !storage.Usable(d.Hosts, d.Target.Host) {
 			d.Target = record.Primary // A rollback needs a copy, if only a local one.
 		}
 	}
@@ -261,8 +261,10 @@ func (d *draft) planRemoval(ctx context.Context) error {
 	for _, place := range d.Record.Places {
 		where := steps.Dir(d.Record.Name, place.Disk) + " on " + place.Host
 		switch {
-		case purge && d.Hosts.Alive(place.Host):
+		case purge && storage.Usable(d.Hosts, place.Host):
 			d.Plan.Goes = append(d.Plan.Goes, where)
+		case purge && d.Hosts.Alive(place.Host):
+			d.Plan.Stays = append(d.Plan.Stays, where+", whose disk has failed")
 		case purge:
 			d.Plan.Stays = append(d.Plan.Stays, where+", which does not answer: delete it there by hand")
 		default:

@@ -66,7 +66,7 @@ func (t *task) pull(ctx context.Context) error {
 	if err == nil {
 		err = t.pullOn(ctx, first, objects)
 	}
-	if err == nil && t.Hosts.Alive(second.Host) {
+	if err == nil && storage.Usable(t.Hosts, second.Host) {
 		if err := t.pullOn(ctx, second, objects); err != nil {
 			t.Warn("it could not come back on " + second.Host + " now: " + err.Error())
 		}

@@ -29,11 +29,14 @@ import (
 // planCopyForBackup chooses the host that makes the copy from which a backup is read: the copy target if it answers,
 // else the primary.
 func (d *Draft) planCopyForBackup() {
+	if !d.requirePrimaryDisk() {
+		return
+	}
 	record := d.Record
 	switch {
 	case !d.Hosts.Alive(record.Primary.Host):
 		d.Refuse("%s, which has its data, does not answer", record.Primary.Host)
-	case d.Hosts.Alive(record.CopyTarget.Host):
+	case Usable(d.Hosts, record.CopyTarget.Host):
 		d.Target = record.CopyTarget
 	default:
 		d.Target = record.Primary
@@ -45,6 +48,9 @@ func (d *Draft) planCopyForBackup() {
 // planFromBackup chooses the host on which the data of a backup is restored, by default the primary, and warns of what
 // is lost.
 func (d *Draft) planFromBackup(ctx context.Context) error {
+	if !d.requirePrimaryDisk() {
+		return nil
+	}
 	record := d.Record
 	backup := d.Request.App.Backup
 	named := d.ParseHost(d.Request.App.On)
@@ -141,7 +147,7 @@ func (s *Service) receiveBackup(w http.ResponseWriter, r *http.Request) {
 // streamStep runs a step on a host, and meanwhile connects in and out to that step's socket. in may be nil.
 func (s *Service) streamStep(ctx context.Context, host, name string, args steps.Args, in io.Reader, out io.Writer) error {
 	err := runBothEnds(ctx, func(ctx context.Context) error {
-		_, err := s.Hosts.Do(ctx, host, step.Order{Name: name, By: s.requester(ctx)}, args, nil)
+		_, err := runWhileDiskWorks(ctx, s.Hosts, host, step.Order{Name: name, By: s.requester(ctx)}, args, nil)
 		return err
 	}, func(ctx context.Context) error {
 		if in == nil { // the end of the request would end the stream

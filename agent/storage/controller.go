@@ -195,19 +195,20 @@ func (c *Controller) knownRecords() (records []plan.Record) {
 // PrimaryIsOff reports whether the host with the data of a record is known to be off.
 func (c *Controller) PrimaryIsOff(r *plan.Record) bool { return c.hostStates(*r).Off[r.Primary.Host] }
 
-// HasCopy reports whether a member has a copy. One on a removed host is out of reach for good.
+// HasCopy reports whether a member has a copy. One on a removed host or a failed disk does not count.
 func HasCopy(hosts Hosts, record *plan.Record) bool {
-	return record.Copy != nil && !hosts.WasRemoved(record.Copy.Place.Host)
+	return record.Copy != nil && !hosts.WasRemoved(record.Copy.Place.Host) && !diskFailed(hosts, record.Copy.Place.Host)
 }
 
-// hostStates reports which of the hosts of some records are alive, and which are known to be switched off.
+// hostStates reports which of the hosts of some records are alive, have a failed disk, or are known to be off.
 func (c *Controller) hostStates(records ...plan.Record) plan.HostStates {
-	hosts := plan.HostStates{Alive: map[string]bool{}, Off: map[string]bool{}}
+	hosts := plan.HostStates{Alive: map[string]bool{}, Off: map[string]bool{}, DiskFailed: map[string]bool{}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, record := range records {
 		for _, place := range record.Places {
 			hosts.Alive[place.Host] = c.Hosts.Alive(place.Host)
+			hosts.DiskFailed[place.Host] = diskFailed(c.Hosts, place.Host)
 			hosts.Off[place.Host] = c.offNodes[place.Node] && !hosts.Alive[place.Host]
 		}
 	}
@@ -244,7 +245,7 @@ func (c *Controller) checkNodes(records []plan.Record, lostSince map[string]time
 			unheard &&
 			record.ShouldRun() &&
 			record.Copy != nil &&
-			c.Hosts.Alive(record.Copy.Place.Host) {
+			Usable(c.Hosts, record.Copy.Place.Host) {
 			lost[member.Node] = true
 		}
 	}
@@ -273,7 +274,7 @@ func (c *Controller) switchOffOverdue(lost map[string]bool, lostSince map[string
 // notifyWorkers wakes all workers and guards if the state of a host has changed. It interrupts the workers that use a
 // host which has just been declared off.
 func (c *Controller) notifyWorkers(before, now plan.HostStates) {
-	if maps.Equal(before.Alive, now.Alive) && maps.Equal(before.Off, now.Off) {
+	if maps.Equal(before.Alive, now.Alive) && maps.Equal(before.Off, now.Off) && maps.Equal(before.DiskFailed, now.DiskFailed) {
 		return
 	}
 	c.wakeGuards()

@@ -42,15 +42,18 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 		return pause, nil
 	}
 
+	if hosts.DiskFailed[record.CopyTarget.Host] { // Its copy no longer counts, so the next one is due.
+		w.nextCopyAt = time.Time{}
+	}
 	needsTarget := t.needsNewCopyTarget(hosts)
 	for _, stale := range record.Stale {
-		if hosts.Alive[stale.Place.Host] && time.Since(w.retireFailedAt) > RetryAfter {
+		if hosts.Usable(stale.Place.Host) && time.Since(w.retireFailedAt) > RetryAfter {
 			retire := func(ctx context.Context) error { return t.retireStaleData(ctx, stale.Place.Host) }
 			return 0, t.runUpkeep(ctx, retire, t.noteRetireFailure)
 		}
 	}
 	wantsCopy := record.WantsCopies() || (w.needsFinalCopy && record.PendingRelease == nil)
-	if !wantsCopy || !hosts.Alive[record.Primary.Host] {
+	if !wantsCopy || !hosts.Usable(record.Primary.Host) {
 		return forever, nil
 	}
 	if needsTarget {
@@ -125,11 +128,11 @@ func (t *Task) noteCopyFailure(err error) {
 	t.worker.retryAt = time.Now().Add(backoff.After(t.worker.copyFailures))
 }
 
-// needsNewCopyTarget reports whether the copy target is missing or gone. One that the operator has named is replaced
+// needsNewCopyTarget reports whether the copy target is missing, gone or broken. One that the operator named is replaced
 // only when it was removed from the cluster.
 func (t *Task) needsNewCopyTarget(hosts plan.HostStates) bool {
 	target := t.Record.CopyTarget.Host
-	if !t.Record.CopyTargetPinned && (target == "" || hosts.Off[target] || t.copyTargetOverdue(hosts)) {
+	if !t.Record.CopyTargetPinned && (target == "" || hosts.Off[target] || hosts.DiskFailed[target] || t.copyTargetOverdue(hosts)) {
 		return true
 	}
 	return t.Hosts.WasRemoved(target)
@@ -337,7 +340,7 @@ func copyCurrentAt(record *plan.Record, state workerState) time.Time {
 func (t *Task) purge(ctx context.Context) error {
 	rollingBack := t.Record.Work.RollbackReason != ""
 	for _, place := range t.Record.Places {
-		if t.Hosts.Alive(place.Host) {
+		if Usable(t.Hosts, place.Host) {
 			if err := t.RunOnHost(ctx, place, steps.Purge, steps.Args{Unused: rollingBack}, nil); err != nil && !rollingBack {
 				return err
 			}

@@ -226,7 +226,7 @@ func (c *Controller) aboutToMove(record *plan.Record, state workerState) bool {
 	if !record.NeedsLease() ||
 		c.Hosts.Alive(record.Primary.Host) ||
 		record.Copy == nil ||
-		!c.Hosts.Alive(record.Copy.Place.Host) ||
+		!Usable(c.Hosts, record.Copy.Place.Host) ||
 		c.Hosts.Paused() {
 		return false
 	}

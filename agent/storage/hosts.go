@@ -145,10 +145,10 @@ func (h clusterHosts) CanFence(ctx context.Context) bool {
 	return err == nil && v.Pause.Phase == ""
 }
 
-// Reachable returns the members that can run steps: those that are alive and are not guests.
+// Reachable returns the members that can run steps: those that are alive, have a working disk, and are not guests.
 func Reachable(hosts Hosts) (names []string) {
 	for _, member := range hosts.KnownMembers() {
-		if member.Status == gossip.Alive && !hosts.IsGuest(member.Node) {
+		if member.Status == gossip.Alive && !cluster.DiskFailed(member) && !hosts.IsGuest(member.Node) {
 			names = append(names, member.Node)
 		}
 	}

@@ -15,6 +15,7 @@ func (c *Controller) observe(record *plan.Record, state workerState) plan.Observ
 	seen := plan.Observation{Now: c.Hosts.Now()}
 	if record.Copy != nil {
 		seen.CopyHostAlive = c.Hosts.Alive(record.Copy.Place.Host)
+		seen.CopyDiskFailed = diskFailed(c.Hosts, record.Copy.Place.Host)
 		seen.CopyHostRemoved = c.Hosts.WasRemoved(record.Copy.Place.Host)
 		seen.CopyCurrentAt = copyCurrentAt(record, state)
 	}
@@ -74,7 +75,7 @@ func (c *Controller) askVoters(ctx context.Context, record *plan.Record) *plan.V
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, voter := range votes.Voters {
-		if !c.Hosts.Alive(voter) {
+		if !Usable(c.Hosts, voter) {
 			continue
 		}
 		wg.Go(func() {

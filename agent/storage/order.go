@@ -229,9 +229,12 @@ func (d *Draft) Admit(replacesWait bool) bool {
 	return !d.cancels && !d.Refused()
 }
 
-// RequirePrimary refuses the order while the host with the data is neither reachable nor known to be off. It reports
-// whether planning goes on.
+// RequirePrimary refuses the order while the host with the data is neither reachable nor known to be off, or has a
+// failed disk. It reports whether planning goes on.
 func (d *Draft) RequirePrimary() bool {
+	if !d.requirePrimaryDisk() {
+		return false
+	}
 	if primary := d.Record.Primary.Host; !d.Hosts.Alive(primary) && !d.controller.PrimaryIsOff(d.Record) {
 		d.Refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %[1]s`", primary)
 	}

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/storage/plan"
@@ -192,6 +193,8 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 			host.Unavailable = "it is a guest, and gets no data"
 		case member.Status != gossip.Alive:
 			host.Unavailable = "it does not answer"
+		case cluster.DiskFailed(member):
+			host.Unavailable = errDiskFailed.Error()
 		default:
 			wg.Go(func() {
 				args := look

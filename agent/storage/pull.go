@@ -84,6 +84,8 @@ func (t *Task) checkPulled(ctx context.Context, place plan.Place, path string, i
 		return err
 	}
 	switch {
+	case diskFailed(t.Hosts, place.Host):
+		return wait.Permanent(fmt.Errorf("%s: %w", place.Host, errDiskFailed))
 	case pod.Metadata.UID == "" || !t.Hosts.Alive(place.Host):
 		return wait.Permanent(fmt.Errorf("%s became unreachable while it pulled the images", place.Host))
 	case pod.Status.Message != "" && pod.Status.Phase == "Failed":

@@ -85,6 +85,8 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	switch {
 	case !found && name != "":
 		d.Refuse("no reachable host has the copy %.70q; %s", name, advice)
+	case name == "" && recorded != nil && diskFailed(d.Hosts, recorded.Place.Host):
+		d.Refuse("the disk of %s, which has the newest copy, has failed: %s", recorded.Place.Host, advice)
 	case name == "" && recorded != nil && !d.Hosts.Alive(recorded.Place.Host):
 		d.Refuse("%s, which has the newest copy, does not answer: switch it on; or %s", recorded.Place.Host, advice)
 	case !found:
@@ -203,7 +205,7 @@ func (d *Draft) checkLeftBehind(ctx context.Context) error {
 func (d *Draft) CheckData(ctx context.Context) {
 	var facts steps.Facts
 	primary := d.Record.Primary
-	if !d.Hosts.Alive(primary.Host) {
+	if !d.Hosts.Alive(primary.Host) || !d.requirePrimaryDisk() {
 		return
 	}
 	args := steps.Args{Name: d.Record.Name, Disk: primary.Disk}

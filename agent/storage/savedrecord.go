@@ -136,7 +136,7 @@ func (t *Task) adoptNewestRecord(ctx context.Context) (replaced bool, err error)
 func (t *Task) findNewestRecord(ctx context.Context) (steps.Revision, *SavedRecord) {
 	known := t.worker.hostRecords
 	maps.DeleteFunc(known, func(host string, saved hostRecord) bool {
-		return !t.Hosts.Alive(host) || (!saved.failedAt.IsZero() && time.Since(saved.failedAt) > RetryAfter)
+		return !Usable(t.Hosts, host) || (!saved.failedAt.IsZero() && time.Since(saved.failedAt) > RetryAfter)
 	})
 	revision := t.stored.stamp.Revision
 	record := t.Record

@@ -81,7 +81,7 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 		app.Copied = copyCurrentAt(record, state)
 		app.CopyPause = record.Copy.Pause.Seconds()
 	}
-	loss, lost := suspectedDataLoss(record, state)
+	loss, lost := suspectedDataLoss(c.Hosts, record, state)
 	if lost {
 		app.Warnings = append(slices.Clip(app.Warnings), loss.Error())
 	} else if state.copyErr != nil && record.WantsCopies() {
@@ -155,11 +155,13 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 	}
 }
 
-// suspectedDataLoss returns the evidence, if there is any, that a workload's data has vanished or was emptied.
-func suspectedDataLoss(record *plan.Record, state workerState) (loss dataLossError, found bool) {
+// suspectedDataLoss returns the evidence, if there is any, that a workload's data is gone, emptied or on a failed disk.
+func suspectedDataLoss(hosts Hosts, record *plan.Record, state workerState) (loss dataLossError, found bool) {
 	switch {
 	case !record.WantsCopies():
 		return loss, false
+	case diskFailed(hosts, record.Primary.Host):
+		return primaryDiskError(hosts, record), true
 	case errors.As(state.copyErr, &loss):
 		return loss, true
 	case record.Shrunk != nil:
@@ -215,6 +217,8 @@ func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
 		}
 	case !c.Hosts.Alive(record.Copy.Place.Host):
 		problem.Why += ", nor does " + record.Copy.Place.Host + ", which has its copy"
+	case diskFailed(c.Hosts, record.Copy.Place.Host):
+		problem.Why += ", and the disk of " + record.Copy.Place.Host + ", which has its copy, has failed"
 	case c.PrimaryIsOff(record):
 		problem.Code = api.CodeAppWaitsRestore
 		problem.Why = record.Primary.Host + " is off, and it has not come back on " + record.Copy.Place.Host
@@ -293,7 +297,7 @@ func (c *Controller) worstProblem(record *plan.Record, state workerState, asides
 	if primarySilent {
 		return c.silentPrimaryProblem(record), true
 	}
-	if loss, found := suspectedDataLoss(record, state); found {
+	if loss, found := suspectedDataLoss(c.Hosts, record, state); found {
 		return loss.problem(record.Name, record.Primary.Host, "may have lost its data"), true
 	}
 	if record.ShouldRun() && state.downChecks > 1 {
@@ -355,6 +359,10 @@ func (c *Controller) copyProblem(record *plan.Record, state workerState) (api.Pr
 	target := record.CopyTarget.Host
 	if target != "" && !c.Hosts.Alive(target) && !c.Hosts.WasRemoved(target) {
 		problem.Do = "switch " + target + " on; or choose another host with " + api.AppCommand("copy", record.Name, "--copy-on HOST")
+	}
+	if diskFailed(c.Hosts, target) {
+		problem.Do = "replace the disk of " + target + "; or choose another host with " +
+			api.AppCommand("copy", record.Name, "--copy-on HOST")
 	}
 	if record.NeedsLease() && !c.Hosts.Alive(target) { // It is then notified together with the loss of that host.
 		problem.Values.Node = target

@@ -155,7 +155,7 @@ func (t *Task) RunOnHost(ctx context.Context, place plan.Place, name string, arg
 	}
 	begin := time.Now()
 	for {
-		warnings, err := t.Hosts.Do(ctx, place.Host, order, args, result)
+		warnings, err := runWhileDiskWorks(ctx, t.Hosts, place.Host, order, args, result)
 		for _, text := range warnings {
 			t.Warn(place.Host + " " + text)
 		}

@@ -18,11 +18,15 @@ import (
 // transfers nothing if the two are known to be equal.
 func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	record := t.Record
+	if diskFailed(t.Hosts, to.Host) {
+		return fmt.Errorf("%s cannot take copies: %w", to.Host, errDiskFailed)
+	}
 	if !t.Hosts.Alive(to.Host) {
 		return fmt.Errorf("%s, which gets its copies, %w", to.Host, errNoAnswer)
 	}
 	t.updateState(func(state *workerState) {
-		if errors.Is(state.copyErr, errNoAnswer) { // The status must not say so for the whole of a long copy.
+		// The status must not repeat these for the whole of a long copy.
+		if errors.Is(state.copyErr, errNoAnswer) || errors.Is(state.copyErr, errDiskFailed) {
 			state.copyErr = nil
 		}
 	})

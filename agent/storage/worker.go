@@ -210,8 +210,8 @@ func (t *Task) act(ctx context.Context) (time.Duration, error) {
 	if t.beginFailover() {
 		return 0, t.save(ctx)
 	}
-	bothAlive := hosts.Alive[record.Primary.Host] && hosts.Alive[record.CopyTarget.Host]
-	if bothAlive && record.BeginPrefetch(jobs.NewID()) {
+	bothUsable := hosts.Usable(record.Primary.Host) && hosts.Usable(record.CopyTarget.Host)
+	if bothUsable && record.BeginPrefetch(jobs.NewID()) {
 		return 0, t.save(ctx)
 	}
 	if record.Work != nil {

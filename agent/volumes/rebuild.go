@@ -182,7 +182,7 @@ func (t *task) hasOwnDirectory(ctx context.Context, volume claims.Volume, nodes 
 // resolveOnHost returns a volume's path on a host with all links resolved, or "" if it does not exist or the host does
 // not answer.
 func (t *task) resolveOnHost(ctx context.Context, place plan.Place, volume claims.Volume, path string) string {
-	if !t.Hosts.Alive(place.Host) {
+	if !storage.Usable(t.Hosts, place.Host) {
 		return ""
 	}
 	found, err := t.workload.locate(ctx, place.Host, steps.Args{

@@ -33,7 +33,7 @@ func (d *draft) planUnprotect() {
 	}
 	for _, place := range record.Places {
 		where := "the copies and the data put aside in " + steps.Dir(d.Record.Name, place.Disk) + " on " + place.Host
-		if d.Request.App.Purge && d.Hosts.Alive(place.Host) {
+		if d.Request.App.Purge && storage.Usable(d.Hosts, place.Host) {
 			d.Plan.Goes = append(d.Plan.Goes, where)
 		} else {
 			d.Plan.Stays = append(d.Plan.Stays, where)

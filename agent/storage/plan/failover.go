@@ -71,6 +71,7 @@ type Observation struct {
 	Now             time.Time
 	CopyHostAlive   bool
 	CopyHostRemoved bool
+	CopyDiskFailed  bool
 	CopyCurrentAt   time.Time // when the copy was last seen to equal the data
 
 	// Forecast asks what would happen if the primary were lost now. The fields below it are then not read.
@@ -125,6 +126,8 @@ func DecideFailover(record *Record, seen Observation) Decision {
 	switch {
 	case record.Copy == nil || seen.CopyHostRemoved:
 		return waitFor(ReasonNoCopy, "it has no copy")
+	case seen.CopyDiskFailed:
+		return waitFor(ReasonCopyUnreachable, "the disk of %s, which has its copy, has failed", record.Copy.Place.Host)
 	case !seen.CopyHostAlive:
 		return waitFor(ReasonCopyUnreachable, "%s, which has its copy, does not answer", record.Copy.Place.Host)
 	case !record.CanFailOver():

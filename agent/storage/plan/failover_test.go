@@ -52,6 +52,7 @@ func TestDecideFailover(t *testing.T) {
 		{"no copy", func() { record.Copy = nil }, ReasonNoCopy, ReasonNoCopy},
 		{"copy on a removed host", func() { seen.CopyHostRemoved = true }, ReasonNoCopy, ReasonNoCopy},
 		{"copy on a silent host", func() { seen.CopyHostAlive = false }, ReasonCopyUnreachable, ReasonCopyUnreachable},
+		{"copy on a failed disk", func() { seen.CopyDiskFailed = true }, ReasonCopyUnreachable, ReasonCopyUnreachable},
 		{"during a move", func() { record.Work = &Work{Verb: api.VerbAppMove, Steps: []string{Stop}} }, ReasonBusy, ReasonBusy},
 		{"during a copy", func() { record.Work = &Work{Verb: api.VerbAppCopy, Steps: []string{CopyData}} }, moves, moves},
 		{"unfinished update", func() { record.PendingRelease = &Release{} }, ReasonBusy, ReasonBusy},

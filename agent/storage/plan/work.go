@@ -192,7 +192,12 @@ type HostStates struct {
 	// Off means that it is silent, and that a fence device or a person says that it is off. Only that is proof that no
 	// container writes there: they outlive a kubelet that is cut off.
 	Off map[string]bool
+	// DiskFailed means that it is alive, but can neither run steps nor keep data.
+	DiskFailed map[string]bool
 }
+
+// Usable reports whether a host is alive, and has a disk that works.
+func (h HostStates) Usable(host string) bool { return h.Alive[host] && !h.DiskFailed[host] }
 
 // HandleHostsOff fails work that needs a host which is off, and recovers from the copy if the primary is off. It reports
 // whether it has changed the record. ticket is a fresh ID for new work.
@@ -213,7 +218,7 @@ func (r *Record) HandleHostsOff(rules Rules, hosts HostStates, ticket string) bo
 		return false
 	}
 	installing := r.Release.Number == 0 || (work != nil && work.NextRelease != nil && OperationOf(rules, work.Verb).Installs)
-	if !installing && r.Copy != nil && hosts.Alive[r.Copy.Place.Host] {
+	if !installing && r.Copy != nil && hosts.Usable(r.Copy.Place.Host) {
 		if work != nil && work.Verb == api.VerbAppMove && work.switchPending() {
 			ticket = work.Ticket // The move may have activated the copy already.
 		}

@@ -2,14 +2,11 @@ package simulation
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -75,6 +72,8 @@ type machine struct {
 	reachesVoters bool                      // although gossip finds it cut off
 	storeDelay    time.Duration             // how long its disk takes to save a record
 	storeFails    bool
+	diskHangs     bool // no step ends
+	tags          map[string]string
 }
 
 // container has mounted the data, and follows the directory wherever that is moved.
@@ -325,9 +324,9 @@ func (*world) Marked() <-chan struct{}                            { return nil }
 func (w *world) Member(name string) (gossip.Member, bool) {
 	h := w.machine(name)
 	if h.state == up {
-		return gossip.Member{Node: name, Status: gossip.Alive}, true
+		return gossip.Member{Node: name, Status: gossip.Alive, Tags: h.tags}, true
 	}
-	return gossip.Member{Node: name, Status: gossip.Failed}, h.name != ""
+	return gossip.Member{Node: name, Status: gossip.Failed, Tags: h.tags}, h.name != ""
 }
 
 func (w *world) Alive(name string) bool { return w.machine(name).state == up }
@@ -343,6 +342,10 @@ func (w *world) KnownMembers() (all []gossip.Member) {
 func (w *world) Ask(ctx context.Context, host, name string, args, result any) error {
 	if w.machine(host).state != up || ctx.Err() != nil {
 		return jobs.ErrSilent
+	}
+	if w.machine(host).diskHangs {
+		<-ctx.Done()
+		return ctx.Err()
 	}
 	if h := w.machine(host); name == steps.Store && (h.storeFails || h.storeDelay > 0 && !wait.For(ctx, h.storeDelay)) {
 		return errors.New("input/output error")
@@ -447,56 +450,4 @@ func (w *world) checkStep(h *machine, name string, args steps.Args, before []str
 		w.violate("OLD COPY: %q, although %q was copied", log, w.copied)
 	}
 	w.copied = ""
-}
-
-// offer is a listener for one connection.
-type offer struct {
-	net.Listener
-	conns  chan net.Conn
-	closed context.Context
-	close  func()
-}
-
-func (o offer) Close() error {
-	o.close()
-	return nil
-}
-
-func (o offer) Accept() (net.Conn, error) {
-	select {
-	case conn := <-o.conns:
-		return conn, nil
-	case <-o.closed.Done():
-		return nil, net.ErrClosed
-	}
-}
-
-func (w *world) connsOf(ticket string) chan net.Conn {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.offers[ticket] == nil {
-		w.offers[ticket] = make(chan net.Conn)
-	}
-	return w.offers[ticket]
-}
-
-func (w *world) listen(ticket string) (net.Listener, error) {
-	closed, cancel := context.WithCancel(context.Background())
-	return offer{conns: w.connsOf(ticket), closed: closed, close: cancel}, nil
-}
-
-func (w *world) dial(ctx context.Context, _, ticket string, request io.Reader) (io.ReadCloser, error) {
-	here, there := net.Pipe()
-	select {
-	case w.connsOf(ticket) <- there:
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	go io.Copy(here, request)
-	limit := cmp.Or(w.breakAt, math.MaxInt)
-	w.breakAt = 0
-	return struct {
-		io.Reader
-		io.Closer
-	}{io.LimitReader(here, int64(limit)), here}, nil
 }

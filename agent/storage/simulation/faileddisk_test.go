@@ -1,0 +1,80 @@
+package simulation
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+)
+
+// failDisk makes the disk of a host hang, and has its agent report that.
+func (o *operator) failDisk(host string) {
+	o.tell("the disk of %s fails", host)
+	o.machine(host).diskHangs = true
+	o.machine(host).tags = map[string]string{cluster.TagDiskFailed: "1"}
+}
+
+func TestPrimaryWithFailedDisk(t *testing.T) {
+	script := func(o *operator) {
+		if o.isNamespace() {
+			o.must("volume protect notes --copy-on n3")
+		}
+		o.failDisk("n2")
+		for _, verb := range []string{"move", "copy", "restore"} {
+			o.refused("app "+verb+" notes", "the disk of n2 has failed")
+		}
+		o.pass(10 * time.Minute)
+		o.reports(api.CodeAppData, "switch n2 off, and then type `sudo relevo lost n2`, which starts it on n3")
+		o.types("lost n2")
+		o.runs(1, "n3")
+	}
+	scenario(t, script)
+	volumeScenario(t, script)
+}
+
+func TestCopyTargetWithFailedDiskIsReplaced(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.must("volume protect notes")
+		failed := o.record().CopyTarget.Host
+		o.failDisk(failed)
+		o.runs(1, "n2")
+		if o.record().Copy.Place.Host == failed {
+			o.violate("no other host has got a copy")
+		}
+		o.refused("volume move notes --to "+failed, "its disk has failed")
+		o.must("volume move notes")
+		o.must("volume unprotect notes --purge")
+	})
+}
+
+func TestNamedCopyTargetWithFailedDisk(t *testing.T) {
+	scenario(t, func(o *operator) {
+		o.failDisk("n3")
+		o.pass(time.Minute)
+		o.reports(api.CodeAppCopy, "--copy-on HOST")
+		o.refused("app restore notes", "which has the newest copy, has failed")
+
+		o.machine("n3").diskHangs = false
+		o.machine("n3").tags = nil
+		o.runs(1, "n2")
+
+		o.failDisk("n3")
+		o.must("app copy notes --copy-on n4")
+		o.runs(1, "n2")
+	})
+}
+
+func TestDiskFailsDuringMove(t *testing.T) {
+	scenario(t, func(o *operator) {
+		o.types("app move notes --to n4")
+		o.machine("n4").diskHangs = true
+		o.pass(time.Minute)
+		o.failDisk("n4")
+		o.runs(1, "n2")
+		if failed := o.record().Failed; failed == nil || !strings.Contains(failed.Why, "n4: its disk has failed") {
+			o.violate("the move has ended with %+v", failed)
+		}
+	})
+}
