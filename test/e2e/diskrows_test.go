@@ -233,9 +233,12 @@ func (r *diskRound) zeroReplicatedKey() {
 	r.failOver()
 }
 
-// zeroRaft ends in a failover, which needs the vote of the damaged voter.
+// zeroRaft ends in a failover, which needs the renewed vote of the damaged voter.
 func (r *diskRound) zeroRaft() {
-	r.zeroFiles(r.voter(), "/var/lib/relevo/raft -name 'log*'")
+	r.zeroFiles(r.voter(), "/var/lib/relevo/raft -name log")
+	r.voter().waitPrints(r.t, "journalctl -b -u relevo", "may get a vote again")
+	r.voter().waitUntil(r.t, "to vote", func(s api.Status) bool { return s.Quorum.Voters == len(r.nodes) })
+	r.waitHealed()
 	r.failOver()
 }
 
