@@ -196,7 +196,7 @@ func (c *cluster) waitSuccessor(old *node) {
 }
 
 func failedDisks(s api.Status) []api.Problem {
-	return slices.DeleteFunc(slices.Clone(s.Problems), func(p api.Problem) bool { return p.Code != "disk-failed" })
+	return slices.DeleteFunc(slices.Clone(s.Problems), func(p api.Problem) bool { return p.Code != api.CodeDiskFailed })
 }
 
 // waitFailedDisk waits until all other running members report the disk of a host once, with advice, and no other disk.
@@ -220,7 +220,9 @@ func (c *cluster) waitFailedDisk(failed *node) {
 func (c *cluster) repairDisk(n *node) {
 	c.t.Helper()
 	ctx := within(c.t, 4*time.Minute)
-	ok(c.t, n.PowerCut(ctx))
+	if n.On() {
+		ok(c.t, n.PowerCut(ctx))
+	}
 	ok(c.t, n.RepairCard(ctx))
 	ok(c.t, n.Boot(ctx))
 }
