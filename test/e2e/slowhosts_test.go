@@ -19,8 +19,8 @@ func onSlowHosts(o options) options {
 	return o
 }
 
-// TestSlowHosts restarts the master's agent while its card is busy, and then cuts the master's power. The mastership may
-// move, but two hosts must never answer, and no acknowledged write may be lost.
+// TestSlowHosts restarts the master's agent while its card is busy, cuts the master's power, and ends the next master's disk.
+// The mastership may move, but two hosts must never answer, and no acknowledged write may be lost.
 func TestSlowHosts(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, onSlowHosts(options{}))
@@ -47,9 +47,22 @@ func TestSlowHosts(t *testing.T) {
 	c.powerOff(master)
 	ws[0].waitFor(t, 10, 3*time.Minute)
 	ok(t, master.Boot(within(t, 2*time.Minute)))
-	c.waitHealed()
+	master = c.waitHealed()
+	before = append(before, ws...)
+	if missing := before.check(c, c.outsider()); len(missing) > 0 {
+		t.Fatalf("after the power cut the API lacks %s", describeWrites(missing))
+	}
+
+	ok(t, c.lab.Unthrottle()) // to save time
+	ws = c.startSlowWriters(master, "disk", 50*time.Millisecond)
+	master = c.waitHealed()
+	ok(t, master.DropCard())
+	c.waitSuccessor(master)
+	ws[0].waitFor(t, 10, 3*time.Minute)
+	c.waitFailedDisk(master)
+	c.voter().waitPrints(t, "relevo status", "disk of "+master.Name+" has failed")
 	if missing := append(ws, before...).check(c, c.outsider()); len(missing) > 0 {
-		t.Errorf("after the power cut the API lacks %s", describeWrites(missing))
+		t.Errorf("after the end of the disk the API lacks %s", describeWrites(missing))
 	}
 }
 
