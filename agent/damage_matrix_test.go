@@ -44,7 +44,7 @@ type fileCase struct {
 }
 
 // TestWholeDamagedFiles damages each file that is found on a master, a standby and a voter. With SLOW=1 each gets every
-// fault, in a blackout and under the running agent. Without it, a file gets one of these on one of the hosts.
+// fault, in a blackout and under the running agent. Without it, only the datastore does, and any other gets one on one host.
 func TestWholeDamagedFiles(t *testing.T) {
 	t.Parallel()
 	hostsWith := map[string][]string{}
@@ -67,7 +67,7 @@ func TestWholeDamagedFiles(t *testing.T) {
 	for i, file := range slices.Compact(files) {
 		hosts := hostsWith[file]
 		for k := range len(hosts) * 6 {
-			if !slow && k != 7*i%(len(hosts)*6) {
+			if !slow && file != "db/state.db" && k != 7*i%(len(hosts)*6) {
 				continue
 			}
 			fault := fileFaults[k%3]

@@ -20,6 +20,9 @@ func (d *Dataset) FindDamage(ctx context.Context, beforeStart bool) (string, err
 		}
 	}
 	err := d.store().findDamage(ctx, beforeStart)
+	if err == nil || replica.IsDamaged(err) {
+		d.source.SetDamaged(err != nil)
+	}
 	if replica.IsDamaged(err) {
 		return fmt.Sprintf("its datastore %s is damaged (%.200s)", d.File(), strings.Join(strings.Fields(err.Error()), " ")), nil
 	}

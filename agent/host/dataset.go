@@ -43,6 +43,7 @@ type Dataset struct {
 	source interface {
 		Pause()
 		Resume()
+		SetDamaged(bool)
 	}
 }
 
@@ -110,6 +111,7 @@ func (d *Dataset) store() store {
 // Aside puts the datastore at the control plane's path aside.
 func (d *Dataset) Aside(ctx context.Context, term uint64) error {
 	d.source.Pause()
+	d.source.SetDamaged(false)
 	if err := d.forgetEarlierInstall(ctx, term); err != nil {
 		return err
 	}

@@ -23,7 +23,8 @@ type noSource struct{}
 
 func (noSource) Pause() {}
 
-func (noSource) Resume() {}
+func (noSource) Resume()         {}
+func (noSource) SetDamaged(bool) {}
 
 // newDataset makes the data of a k3s host that was never a server. Its copy has one object.
 func newDataset(t *testing.T) *Dataset {

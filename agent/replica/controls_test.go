@@ -2,7 +2,11 @@
 
 package replica
 
-import "testing"
+import (
+	"testing"
+
+	"relevo.dev/relevo/agent/replica/kine"
+)
 
 func TestNegativeControls(t *testing.T) {
 	offJournal = true
@@ -24,4 +28,11 @@ func TestNegativeControls(t *testing.T) {
 		}
 	})
 	offZeros = false
+	t.Run("without the index, rows are missing silently", func(t *testing.T) {
+		kine.SwitchOff("range")
+		defer kine.SwitchOff("")
+		if len(misleadingSectors(t)) == 0 {
+			t.Error("no sector misleads")
+		}
+	})
 }

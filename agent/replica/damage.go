@@ -36,6 +36,13 @@ func (s *Source) MetDamage() *Damage {
 	return nil
 }
 
+// SetDamaged tells whether a check has found the datastore damaged.
+func (s *Source) SetDamaged(damaged bool) { s.damaged.Store(damaged) }
+
+// onlyAppends reports whether standbys get just the new rows. They are about to take over, and nothing that is read
+// from a damaged datastore may have them drop what they have.
+func (s *Source) onlyAppends() bool { return s.damaged.Load() || s.MetDamage() != nil }
+
 // noteDamage reports whether the error of a read means damage, and keeps that for MetDamage.
 func (s *Source) noteDamage(err error) bool {
 	if !IsDamaged(err) {

@@ -3,8 +3,11 @@ package replica
 import (
 	"bytes"
 	"errors"
+	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -71,6 +74,55 @@ func TestCompareBlamesTheMaster(t *testing.T) {
 	_, f := zeroValue(t, "")
 	if _, err := f.Compare(t.Context(), 10); !errors.Is(err, ErrMasterDamaged) || IsDamaged(err) {
 		t.Error(err)
+	}
+}
+
+// misleadingSectors garbles each sector of a datastore in turn. It lists those after which a read reports no damage,
+// and yet names other rows than there were.
+func misleadingSectors(t *testing.T) (misleading []int) {
+	w := kinetest.New(t, filepath.Join(t.TempDir(), "state.db"), false)
+	for i := range 40 {
+		w.Put(fmt.Sprint("/registry/cámara/", i), strings.Repeat("x", 25*i))
+	}
+	head := w.Head()
+	noError(t, w.DB.Close())
+	read := func() (survivors []revlog.Survivor, ids []int64) {
+		r, err := Kine(w.Path).Open(t.Context())
+		if err != nil {
+			return nil, nil
+		}
+		defer r.Close()
+		if list, _, err := r.Survivors(t.Context(), 0, head, 0, 100); err == nil {
+			survivors = append([]revlog.Survivor{}, list...)
+		}
+		if b, err := r.Batch(t.Context(), 0); err == nil {
+			for _, row := range b.Rows {
+				ids = append(ids, row.ID)
+			}
+		}
+		return survivors, ids
+	}
+	wantSurvivors, wantIDs := read()
+	whole, err := os.ReadFile(w.Path)
+	if err != nil || len(wantSurvivors) != int(head) || len(wantIDs) != int(head) {
+		t.Fatal(wantSurvivors, wantIDs, err)
+	}
+	noise := rand.NewChaCha8([32]byte{})
+	for sector := range len(whole) / 512 {
+		data := bytes.Clone(whole)
+		_, _ = noise.Read(data[sector*512:][:512])
+		noError(t, os.WriteFile(w.Path, data, 0o600))
+		if survivors, ids := read(); survivors != nil && !slices.Equal(survivors, wantSurvivors) || ids != nil && !slices.Equal(ids, wantIDs) {
+			misleading = append(misleading, sector)
+		}
+	}
+	return misleading
+}
+
+// TestGarbledSectors: a standby deletes the rows that its master does not list.
+func TestGarbledSectors(t *testing.T) {
+	if sectors := misleadingSectors(t); len(sectors) > 0 {
+		t.Error(sectors)
 	}
 }
 

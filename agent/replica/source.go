@@ -59,6 +59,7 @@ type Source struct {
 	lastHead  atomic.Int64 // see Revision
 	sent      atomic.Int64 // the highest revision sent since this host began to serve
 	rewound   atomic.Bool
+	damaged   atomic.Bool // see SetDamaged
 	metDamage atomic.Pointer[Damage]
 
 	openMu sync.Mutex // held while the reader is opened or closed

@@ -109,8 +109,10 @@ func (st *stream) sendHeader(ctx context.Context) error {
 		return st.readFailed(err)
 	}
 	st.forks = h.forks
-	if h.anchor, h.hasAnchor, err = st.r.Anchor(ctx, st.pos); err != nil {
-		return st.readFailed(err)
+	if !st.src.onlyAppends() {
+		if h.anchor, h.hasAnchor, err = st.r.Anchor(ctx, st.pos); err != nil {
+			return st.readFailed(err)
+		}
 	}
 	if err := st.send(&frame{kind: kindHeader, header: h}); err != nil {
 		return err
@@ -135,7 +137,7 @@ func (st *stream) step(ctx context.Context) (more bool, err error) {
 	}
 	if len(b.Rows) > 0 {
 		compact := b.Compact
-		if st.src.MetDamage() != nil && st.continues(b.Rows) {
+		if st.src.onlyAppends() && st.continues(b.Rows) {
 			compact = min(compact, st.pos) // or the standby would wait for survivors that cannot be listed
 		}
 		st.torn = st.torn || compact > st.pos
@@ -175,7 +177,8 @@ func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bo
 		}
 		st.lastCompact, st.quietSince = b.Compact, now
 	}
-	if st.lastCompact == st.sentCompact {
+	optional := !st.torn && b.Compact <= st.pos
+	if st.lastCompact == st.sentCompact || optional && st.src.onlyAppends() {
 		return false, nil
 	}
 	if st.sentCompact >= 0 && !st.torn && now.Sub(st.quietSince) < compactQuiet && now.Sub(st.pendingSince) < compactMaxWait {
@@ -193,9 +196,7 @@ func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bo
 		if errors.Is(err, revlog.ErrCompacted) {
 			return true, nil
 		}
-		if st.src.noteDamage(err) && !st.torn && b.Compact <= st.pos {
-			// The standby is about to take over. It needs the new rows for that, and can keep the old ones.
-			st.sentCompact = b.Compact
+		if st.src.noteDamage(err) && optional {
 			return false, nil
 		}
 		if err != nil {

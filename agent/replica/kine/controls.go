@@ -8,4 +8,5 @@ const (
 	offCompactMark = false // a jump does not mark earlier revisions as compacted
 	offCutJump     = false // revisions do not jump after a power cut within a term
 	offFloor       = false // the revisions of a restored backup jump from its own
+	offRange       = false // a scan of the table is not compared with an index
 )

@@ -2,9 +2,10 @@
 
 package kine
 
-var offCompactMark, offCutJump, offFloor bool
+var offCompactMark, offCutJump, offFloor, offRange bool
 
 // SwitchOff switches one protection off, and all others on. "" switches all on.
 func SwitchOff(what string) {
 	offCompactMark, offCutJump, offFloor = what == "compaction mark", what == "jump after a power cut", what == "floor"
+	offRange = what == "range"
 }

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 
 	"relevo.dev/relevo/agent/replica/revlog"
 )
@@ -48,4 +49,63 @@ func checkValues(ctx context.Context, q querier) error {
 		}
 	}
 	return rows.Err()
+}
+
+func hasIndex(ctx context.Context, q querier, name string) (has bool, err error) {
+	err = q.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_master WHERE name = ?`, name).Scan(&has)
+	return has, err
+}
+
+// checkRange compares the ids of a range with an index. At a garbled id SQLite ends a scan or skips rows without an
+// error, and a standby would take the missing ones for compacted.
+func checkRange(ctx context.Context, q querier, after, upTo int64) error {
+	if has, err := hasIndex(ctx, q, "kine_id_deleted_index"); !has || offRange {
+		return err
+	}
+	var equal bool
+	err := q.QueryRowContext(ctx, `SELECT (SELECT count(*), total(id) FROM kine NOT INDEXED WHERE id > ?1 AND id <= ?2) =
+		(SELECT count(*), total(id) FROM kine INDEXED BY kine_id_deleted_index WHERE id > ?1 AND id <= ?2)`, after, upTo).Scan(&equal)
+	if err == nil && !equal {
+		err = fmt.Errorf("%w: the table and its index differ after revision %d", revlog.ErrDamaged, after)
+	}
+	return err
+}
+
+// checkName looks an unusual name up in an index. A standby would take a garbled one for another history.
+func checkName(ctx context.Context, q querier, r *revlog.Row) error {
+	if !strings.ContainsFunc(r.Name, func(c rune) bool { return c < ' ' || c > '~' }) {
+		return nil
+	}
+	if has, err := hasIndex(ctx, q, "kine_name_id_index"); !has {
+		return err
+	}
+	var found bool
+	err := q.QueryRowContext(ctx, `SELECT count(*) FROM kine INDEXED BY kine_name_id_index WHERE name = ? AND id = ?`, r.Name, r.ID).Scan(&found)
+	if err == nil && !found {
+		err = fmt.Errorf("%w: the name of revision %d is garbled", revlog.ErrDamaged, r.ID)
+	}
+	return err
+}
+
+// checkBatch checks the ids of a batch. That takes no query while a standby follows the newest rows.
+func (r *Reader) checkBatch(ctx context.Context, after int64, rows []revlog.Row) error {
+	last := after
+	for i := range rows {
+		if rows[i].ID <= last {
+			return fmt.Errorf("%w: revision %d follows %d", revlog.ErrDamaged, rows[i].ID, last)
+		}
+		last = rows[i].ID
+	}
+	if last-after == int64(len(rows)) {
+		return nil
+	}
+	return r.whileOpen(func() error { return checkRange(ctx, r.db, after, last) })
+}
+
+// mistyped marks the error of a scan. kine never writes a column that does not convert.
+func mistyped(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return err
+	}
+	return fmt.Errorf("%w: %w", revlog.ErrDamaged, err)
 }

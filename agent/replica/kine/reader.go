@@ -115,12 +115,12 @@ func (r *Reader) Batch(ctx context.Context, after int64) (b revlog.Batch, err er
 		}
 		defer rows.Close()
 		bytes := 0
-		for rows.Next() {
+		for first := true; rows.Next(); first = false {
 			row, err := scanRow(rows)
 			if err != nil {
-				return err
+				return mistyped(ctx, err)
 			}
-			if row.Name == "" { // the first row of batchQuery; no key of Kubernetes is empty
+			if first { // see batchQuery
 				b.Head, b.Compact = row.ID, row.PrevRevision.Int64
 				continue
 			}
@@ -135,7 +135,10 @@ func (r *Reader) Batch(ctx context.Context, after int64) (b revlog.Batch, err er
 		b.More = len(b.Rows) > 0 && b.Rows[len(b.Rows)-1].ID < b.Head
 		return rows.Err()
 	})
-	return b, err
+	if err != nil {
+		return b, err
+	}
+	return b, r.checkBatch(ctx, after, b.Rows)
 }
 
 // Head returns the newest revision. The end of ctx does not interrupt it, which would take a goroutine each time.
@@ -291,11 +294,20 @@ func survivors(ctx context.Context, q querier, after, upTo int64, limit int) ([]
 	for rows.Next() {
 		row, err := scanMeta(rows)
 		if err != nil {
+			return nil, mistyped(ctx, err)
+		}
+		if err := checkName(ctx, q, &row); err != nil {
 			return nil, err
 		}
 		list = append(list, revlog.Survivor{ID: row.ID, Meta: row.Meta()})
 	}
-	return list, rows.Err()
+	if err := rows.Err(); err != nil {
+		return nil, err
+	}
+	if len(list) == limit {
+		upTo = list[limit-1].ID
+	}
+	return list, checkRange(ctx, q, after, upTo)
 }
 
 func anchor(ctx context.Context, q querier, atMost int64) (revlog.Anchor, bool, error) {

@@ -29,7 +29,7 @@ func (r *Reader) Answer(ctx context.Context, q revlog.Query) (revlog.Reply, erro
 	if err := q.Valid(); err != nil {
 		return revlog.Reply{}, err
 	}
-	a := answer{q, revlog.NewSummer(q)}
+	a := answer{q: q, Summer: revlog.NewSummer(q)}
 	if err := r.read(ctx, func(tx *sql.Tx) error { return a.position(ctx, tx) }); err != nil {
 		return revlog.Reply{}, err
 	}
@@ -55,6 +55,7 @@ func (r *Reader) Answer(ctx context.Context, q revlog.Query) (revlog.Reply, erro
 type answer struct {
 	q revlog.Query
 	*revlog.Summer
+	checked int64 // up to this revision; see checkRange
 }
 
 func (a *answer) position(ctx context.Context, tx *sql.Tx) error {
@@ -81,6 +82,16 @@ func (a *answer) batch(ctx context.Context, tx *sql.Tx, after int64) (to int64, 
 	if err := tx.QueryRowContext(ctx, `SELECT max(id), count(*) FROM (SELECT id FROM kine WHERE id > ? AND id <= ? ORDER BY id LIMIT ?)`,
 		after, a.q.UpTo, revlog.MaxBatchRows).Scan(&last, &n); err != nil {
 		return 0, false, err
+	}
+	end := a.q.UpTo
+	if n == revlog.MaxBatchRows {
+		end = last.Int64
+	}
+	if end > a.checked {
+		if err := checkRange(ctx, tx, max(after, a.checked), end); err != nil {
+			return 0, false, err
+		}
+		a.checked = end
 	}
 	if n == 0 {
 		return a.q.UpTo, true, nil
