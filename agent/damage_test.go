@@ -118,6 +118,30 @@ func TestWholeDamagedWithoutStandby(t *testing.T) {
 	})
 }
 
+// TestWholeDamagedAdvice: the master has gone on alone, and cannot give its standby the rest. The advised commands work.
+func TestWholeDamagedAdvice(t *testing.T) {
+	onFiles(t, func(t *testing.T, w *world) {
+		last := w.create()
+		n1, v3 := w.host("n1"), w.host("v3")
+		w.host("n2").crash()
+		w.create()
+		w.until(time.Minute, "n2 is out of sync", func() bool { return !slices.Contains(v3.state().InSync, "n2") })
+		w.cutAllPower()
+		w.damage(n1.datastore(), zeroed)
+		w.start()
+		if p := v3.awaitProblem(api.CodeDataDamaged); !strings.Contains(p.Do, "failover STANDBY --force") {
+			t.Fatal(p.Do)
+		}
+		w.until(time.Minute, "n1 is the master", func() bool { return n1.phase() == lease.Master })
+		_, err := v3.order(api.Order{Verb: api.VerbStepDown, Force: true})
+		w.check(err)
+		w.until(time.Minute, "n1 gives the term back", func() bool { return v3.state().Released })
+		_, err = v3.order(api.Order{Verb: api.VerbFailover, To: "n2", Force: true})
+		w.check(err)
+		w.check(w.follows("n1", 2).stores(last))
+	})
+}
+
 // TestWholeEmptiedWithoutStandby: a control plane would begin a new cluster in the file, and the standby would copy that.
 func TestWholeEmptiedWithoutStandby(t *testing.T) {
 	onFiles(t, func(t *testing.T, w *world) {

@@ -10,17 +10,17 @@ import (
 
 const (
 	startCheckLimit = 30 * time.Second
-	// A check of a running datastore may hold up kine's writers. So it is short, and rare unless there is a sign of damage.
+	// A check of a running datastore may hold up kine's writers. So it is short, and needs a sign of damage.
 	liveCheckLimit = 10 * time.Second
-	scrubEvery     = time.Hour
 	recheckAfter   = time.Minute
 	// stillAfter is twice the interval at which an API server renews its own lease.
 	stillAfter = 20 * time.Second
 )
 
-// Damage describes what is damaged in the data that this host served last; "" = nothing is known.
+// Damage describes what is damaged in the data that this host served last; "" = nothing is known. SQLite also calls a
+// file on a failed disk malformed, which is another problem.
 func (c *Checker) Damage() string {
-	if found := c.damage.Load(); found != nil && c.servedLast() {
+	if found := c.damage.Load(); found != nil && c.servedLast() && c.cluster.DiskFailure() == nil {
 		return *found
 	}
 	return ""
@@ -78,7 +78,6 @@ func (c *Checker) setDamage(found string) {
 type scrub struct {
 	revision  uint64
 	changedAt lease.Time // when the revision last changed
-	triedAt   lease.Time // when the last check began, or the watch
 	notBefore lease.Time
 	settled   bool // a check has come to a result at this revision
 	suspect   bool // there was a sign of damage at the last look
@@ -92,12 +91,11 @@ func (s *scrub) due(now lease.Time, revision uint64, suspect bool) bool {
 	}
 	news := suspect && !s.suspect
 	s.suspect = suspect
-	unproven := !s.settled && (now-s.changedAt >= stillAfter || now-s.triedAt >= scrubEvery)
+	unproven := !s.settled && now-s.changedAt >= stillAfter
 	return news || now >= s.notBefore && (suspect || unproven)
 }
 
 func (s *scrub) tried(now lease.Time, settled bool) {
-	s.triedAt = now
 	s.notBefore = now + recheckAfter
 	s.settled = settled
 }
@@ -116,7 +114,7 @@ func (c *Checker) watchDamage(ctx context.Context) error {
 
 func (c *Checker) scrubWhileMaster(ctx context.Context) {
 	began := time.Now()
-	s := scrub{changedAt: c.cluster.Clock(), triedAt: c.cluster.Clock()}
+	s := scrub{changedAt: c.cluster.Clock()}
 	for c.cluster.Phase() == lease.Master {
 		select {
 		case <-ctx.Done():

@@ -12,9 +12,9 @@ func TestScrub(t *testing.T) {
 		lastWrite, sign, noResultUntil int
 		want                           []int
 	}{
-		"at work":              {lastWrite: 8000, want: []int{3600, 7200}},
+		"at work":              {lastWrite: 8000},
 		"no more writes":       {lastWrite: 100, want: []int{120}},
-		"a read meets damage":  {lastWrite: 8000, sign: 50, want: []int{50, 3650, 7250}},
+		"a read meets damage":  {lastWrite: 8000, sign: 50, want: []int{50}},
 		"just after a check":   {lastWrite: 100, sign: 130, want: []int{120, 130}},
 		"checks do not finish": {lastWrite: 100, noResultUntil: 200, want: []int{120, 180, 240}},
 	} {
