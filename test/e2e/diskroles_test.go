@@ -74,8 +74,8 @@ func (r *diskRound) replaceSender() {
 		}))
 	}
 	r.master.must(t, fmt.Sprintf("relevo notify add http://%s/hook", web.Addr()))
-	for _, n := range r.nodes {
-		n.waitPrints(t, "relevo notify list", "sends the notifications")
+	for _, n := range r.nodes { // only a failover after that is news
+		n.waitPrints(t, "cat /var/lib/relevo/notify-sent.json", `"term"`)
 	}
 	var list api.Notifications
 	ok(t, r.master.ask(within(t, time.Minute), &list, "notify"))

@@ -54,7 +54,7 @@ var (
 	ClassA1 = Speed{Reads: 1500, Writes: 500, ReadBytes: 25_000_000, WrittenBytes: 10_000_000}
 	// Stalled is a card that hardly responds.
 	Stalled = Speed{Reads: 1, Writes: 1, ReadBytes: ClassA1.ReadBytes, WrittenBytes: ClassA1.WrittenBytes}
-	// Blocked is a card that completes no request. Unlike with [Host.HangCard], reads wait too, and the page cache takes writes.
+	// Blocked is a card that completes hardly any request. Unlike with [Host.HangCard], reads wait too, and the page cache takes writes.
 	Blocked = Speed{ReadBytes: 1, WrittenBytes: 1}
 )
 
