@@ -150,13 +150,15 @@ func (c fileCase) play(t *testing.T, w *world) {
 	}
 	refuses := slices.Contains(trustFiles, c.file)
 	for _, h := range w.hosts {
-		if h == victim && refuses {
-			if err := h.newAgent().open(t.Context()); err == nil || !strings.Contains(err.Error(), path) {
-				t.Fatalf("the agent starts with %v", err)
-			}
-		} else if h.agent == nil {
+		if h != victim && h.agent == nil {
 			h.boot()
 		}
+	}
+	// It comes last: with a damaged vote an agent ends, and systemd restarts it, until another voter responds.
+	if !refuses {
+		victim.boot()
+	} else if err := victim.newAgent().open(t.Context()); err == nil || !strings.Contains(err.Error(), path) {
+		t.Fatalf("the agent starts with %v", err)
 	}
 	names = append(names, w.create())
 	w.until(3*time.Minute, "the master has a sound datastore with every write", func() bool {
