@@ -148,7 +148,7 @@ func (f *Folder) check(m *mistakes, places []string) {
 		case object.Kind() == "" || object.Name() == "" || object.APIVersion() == "":
 			m.add(places[i], "a manifest needs apiVersion, kind and metadata.name")
 		case len(validation.IsDNS1123Subdomain(object.Name())) > 0 ||
-			strings.Trim(object.APIVersion(), lower+digits+"./-") != "" ||
+			!consistsOf(object.APIVersion(), lower+digits+"./-") ||
 			strings.Contains(object.APIVersion(), ".."):
 			m.add(where, "its name and apiVersion may have small letters, digits, hyphens and dots")
 		case errors.As(err, &typed):
@@ -176,7 +176,7 @@ func (f *Folder) check(m *mistakes, places []string) {
 	case len(*m) > 0:
 	case !slices.ContainsFunc(f.Objects, Object.IsDeployment):
 		m.add(f.Name, "no manifest has a Deployment")
-	case mainPort.Name == "" || strings.Trim(mainPort.Name, lower+digits+"-") != "":
+	case mainPort.Name == "" || !consistsOf(mainPort.Name, lower+digits+"-"):
 		m.add(f.Name, "people open the first nodePort of a Service: give one, with the scheme as its name, such as http")
 	case requested > f.Memory:
 		m.add(infoFile, "memory: the containers request %d MB, which is more", requested>>20)
@@ -225,7 +225,6 @@ func (f *Folder) checkDeployment(m *mistakes, where string, parsed manifest) (re
 		_, tag, _ := strings.Cut(c.Image[strings.LastIndex(c.Image, "/")+1:], ":")
 		require(strings.ContainsAny(tag, digits), "the image %.80q needs the tag of a version, or another host could run another one", c.Image)
 		resources := c.Resources
-		security := c.SecurityContext
 		require(resources.Requests["cpu"] != nil &&
 			resources.Requests["memory"] != nil &&
 			resources.Limits["memory"] != nil, "the container %s needs requests for cpu and memory, and a limit for memory", c.Name)
@@ -233,12 +232,7 @@ func (f *Folder) checkDeployment(m *mistakes, where string, parsed manifest) (re
 			require(c.ReadinessProbe != nil, "the container %s needs a readinessProbe: by that relevo knows that it answers", c.Name)
 			requested += ParseBytes(strings.Trim(string(resources.Requests["memory"]), `"`))
 		}
-		nonRoot := cmp.Or(security.RunAsNonRoot, pod.SecurityContext.RunAsNonRoot)
-		require(f.Level != Restricted || (nonRoot != nil &&
-			*nonRoot &&
-			security.AllowPrivilegeEscalation != nil &&
-			!*security.AllowPrivilegeEscalation &&
-			slices.Contains(security.Capabilities.Drop, "ALL") && cmp.Or(security.SeccompProfile.Type, pod.SecurityContext.SeccompProfile.Type) != ""),
+		require(f.Level != Restricted || c.SecurityContext.isRestricted(pod.SecurityContext),
 			"the container %s needs the securityContext of Pod Security restricted (runAsNonRoot, allowPrivilegeEscalation: false, capabilities.drop: [ALL], "+
 				"seccompProfile); or say why not in app.yaml, security: {level: baseline, why: …}", c.Name)
 		for _, e := range c.Env {
@@ -252,6 +246,19 @@ func (f *Folder) checkDeployment(m *mistakes, where string, parsed manifest) (re
 	}
 	return requested
 }
+
+// isRestricted reports whether a container's security context meets Pod Security "restricted", together with what it
+// inherits from its pod's.
+func (s security) isRestricted(pod security) bool {
+	runAsNonRoot := cmp.Or(s.RunAsNonRoot, pod.RunAsNonRoot)
+	nonRoot := runAsNonRoot != nil && *runAsNonRoot
+	noEscalation := s.AllowPrivilegeEscalation != nil && !*s.AllowPrivilegeEscalation
+	hasSeccomp := cmp.Or(s.SeccompProfile.Type, pod.SeccompProfile.Type) != ""
+	return nonRoot && noEscalation && hasSeccomp && slices.Contains(s.Capabilities.Drop, "ALL")
+}
+
+// consistsOf reports whether a text has only characters of an alphabet.
+func consistsOf(text, alphabet string) bool { return strings.Trim(text, alphabet) == "" }
 
 // hasQuestion reports whether app.yaml has a question with this key that is, or is not, for a password.
 func (f *Folder) hasQuestion(key string, password bool) bool {

@@ -111,7 +111,7 @@ func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 	require("licence", f.Licence != "" && len(f.Licence) <= 80, "give its name, such as MIT")
 	require("upstream", strings.HasPrefix(f.Upstream, "http") && len(f.Upstream) <= maxWords, "give the address of the project's page")
 	require("icon", len(f.Icon) <= 1000 &&
-		strings.Trim(strings.ToLower(f.Icon), "mlhvcsqtaz+-., \n"+digits) == "", "give one SVG path of up to 1000 bytes, such as M4 4h16v16H4z")
+		consistsOf(strings.ToLower(f.Icon), "mlhvcsqtaz+-., \n"+digits), "give one SVG path of up to 1000 bytes, such as M4 4h16v16H4z")
 
 	require("architectures", len(raw.Architectures) > 0, "name those that its images have: amd64, arm64, arm")
 	for _, name := range raw.Architectures {
@@ -147,7 +147,7 @@ func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 		}
 		require(key, question.Key != "" &&
 			len(question.Key) <= 40 &&
-			strings.Trim(question.Key, strings.ToUpper(lower)+digits+"_") == "" &&
+			consistsOf(question.Key, strings.ToUpper(lower)+digits+"_") &&
 			!strings.HasPrefix(question.Key, "APP_"),
 			"a key has capitals, digits and _, and does not begin with APP_")
 		require(key, !slices.ContainsFunc(f.Questions, func(o api.AppQuestion) bool {
@@ -185,8 +185,8 @@ func normalizeAnswer(question api.AppQuestion, answer string) (string, error) {
 		word = strings.ToLower(word)
 		if word == "" ||
 			len(word) > 32 ||
-			strings.Trim(word, lower+digits+"._-") != "" ||
-			strings.Trim(word[:1], lower+digits) != "" {
+			!consistsOf(word, lower+digits+"._-") ||
+			!consistsOf(word[:1], lower+digits) {
 			return "", errors.New("must have up to 32 letters from a to z, digits, or . _ - within")
 		}
 		return word, nil
