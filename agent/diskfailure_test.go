@@ -91,6 +91,13 @@ func TestWholeMasterDiskFails(t *testing.T) {
 					w.until(within, "n2 takes over", func() bool { return w.master() == "n2" })
 					n2.warns("the disk of n1 has failed", n1.dir)
 					n2.listsOnly(api.CodeNoFailoverDisk, api.CodeDiskFailed, api.CodeWritesUnprotected)
+					if members, _ := n2.ask().Members(t.Context()); !members.Members[0].DiskFailed {
+						t.Errorf("the members are %+v", members)
+					}
+					history, err := n1.ask().History(t.Context())
+					if err != nil || fault == "hangs" && history.Changes[0].At.Sub(history.Changes[0].FailedAt).Round(time.Minute) != time.Minute {
+						t.Errorf("the outage does not begin with the hang: %+v, %v", history, err)
+					}
 					repair()
 					w.ready("n2", 2)
 					if lost := n2.lostFrom(n1); synchronous && (len(lost) > 0 || !n2.notedOfLastChange("no acknowledged write is lost")) {

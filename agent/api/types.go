@@ -244,6 +244,8 @@ type Member struct {
 	Copy CopyAge `json:"copy,omitempty"`
 	// Conditions that hold, as the member last gossiped; the gravest first.
 	Conditions []health.Type `json:"conditions,omitempty"`
+	// DiskFailed is set if the member last gossiped that the disk with its data_dir has failed.
+	DiskFailed bool `json:"disk_failed,omitempty"`
 }
 
 // CopyAge is the rough age of a standby's copy of the datastore. [Standby] has exact values.

@@ -129,6 +129,9 @@ func (a *Arbiter) holderEvidence(now Time) []string {
 	default:
 		out = append(out, fmt.Sprintf("%s: renewed %v ago", h, (now-a.lastAck).Round(10*time.Millisecond)))
 	}
+	if a.stalledFor > 0 && a.lastServingAck >= a.termSince {
+		out = append(out, fmt.Sprintf("%s: could last write %v ago", h, (now-a.lastServingAck+a.stalledFor).Round(time.Second)))
+	}
 	if d := a.extraWait(); a.restartsAt != 0 && d > 0 {
 		out = append(out, fmt.Sprintf("%s: its agent restarts, so it is waited for %v longer", h, d))
 	} else if d > 0 {

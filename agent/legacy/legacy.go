@@ -117,8 +117,11 @@ func AccessRevoked(why string) bool { return strings.HasSuffix(why, " was revoke
 
 // The functions below read the replicated state.
 
-// SilentFor returns for how long the previous master had not renewed its lease, from the notes of a term.
+// SilentFor returns for how long the previous master had not renewed its lease, or could not write, from the notes of a term.
 func SilentFor(notes []string, previous string) (time.Duration, bool) {
+	if stalled, ok := durationAfter(notes, previous+": could last write "); ok {
+		return stalled, true
+	}
 	return durationAfter(notes, previous+": renewed ")
 }
 

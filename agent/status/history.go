@@ -22,7 +22,7 @@ var errNotReplayed = errors.New("cannot read the history, since it has not caugh
 // History lists the changes of master, newest first. Raft tells it only to voters and candidates;
 // another host asks one of them.
 func (r *Reporter) History(ctx context.Context) (api.History, error) {
-	if r.cluster.Informed() {
+	if r.cluster.Informed() && !r.historyMayBeOld() {
 		return r.handleHistory(ctx, r.node, cluster.Empty{})
 	}
 	var failed []string
@@ -35,8 +35,16 @@ func (r *Reporter) History(ctx context.Context) (api.History, error) {
 		}
 		failed = append(failed, err.Error())
 	}
+	if r.cluster.Informed() {
+		return r.handleHistory(ctx, r.node, cluster.Empty{})
+	}
 	return api.History{}, fmt.Errorf("this host keeps no history, since it is no voter or candidate yet, and no voter answers (%s): ask on a voter; `relevo members` lists them",
 		cmp.Or(strings.Join(failed, "; "), "none is known"))
+}
+
+// historyMayBeOld reports whether the other voters can agree on what this host cannot store.
+func (r *Reporter) historyMayBeOld() bool {
+	return r.cluster.StateDiskFailed() && !r.cluster.Quorum.IsLeader()
 }
 
 // handleHistory returns the history that raft has told this host, and the lost hosts that the master knows.
@@ -47,6 +55,9 @@ func (r *Reporter) handleHistory(ctx context.Context, _ string, _ cluster.Empty)
 	s := q.State()
 	if !r.cluster.Informed() { // its history may be old
 		return out, fmt.Errorf("%s is no voter or candidate yet", r.node)
+	}
+	if r.historyMayBeOld() {
+		return out, fmt.Errorf("the disk of %s has failed, so its history may be old: ask on another voter", r.node)
 	}
 	if !replayed && (q.Leader() == "" || len(s.History) == 0) {
 		return out, fmt.Errorf("%s %w: switch the other voters on; `relevo status` shows the last master", r.node, errNotReplayed)

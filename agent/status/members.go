@@ -31,7 +31,7 @@ func (r *Reporter) Members(ctx context.Context) (api.Members, error) {
 		out.Members = append(out.Members, api.Member{
 			Node: m.Node, Address: address, Status: string(m.Status), Role: roleInTerm(m, v),
 			Voter: voters[m.Node], Reserve: len(v.Servers) > 0 && inReserve(m, voters[m.Node]), Arbiter: m.Node == v.Arbiter, Candidate: m.Tags[cluster.TagCandidate] != "", Version: m.Tags[cluster.TagVersion], Since: r.cluster.Seen.Since(m.Node).UTC(),
-			Conditions: cluster.Conditions(m), Copy: gossipedCopy(m),
+			Conditions: cluster.Conditions(m), Copy: gossipedCopy(m), DiskFailed: cluster.DiskFailed(m),
 		})
 	}
 	return cluster.InClusterTime(r.cluster, r.node, out), nil
@@ -39,7 +39,7 @@ func (r *Reporter) Members(ctx context.Context) (api.Members, error) {
 
 // inReserve reports whether a member is there, may vote, and has no vote.
 func inReserve(m gossip.Member, votes bool) bool {
-	return m.Status == gossip.Alive && m.Tags[cluster.TagVoter] != "" && !votes
+	return m.Status == gossip.Alive && m.Tags[cluster.TagVoter] != "" && !votes && !cluster.DiskFailed(m)
 }
 
 func gossipedRole(m gossip.Member) api.Role {

@@ -149,7 +149,7 @@ func (in observations) memberProblems(out *problemList, s api.Status) {
 		}
 	}
 	for _, m := range in.members {
-		if _, ok := in.answers[m.Node]; ok || m.Status == gossip.Left {
+		if _, ok := in.answers[m.Node]; ok || m.Status == gossip.Left || cluster.DiskFailed(m) {
 			continue
 		}
 		// It does not answer, but it has gossiped its conditions.
@@ -237,6 +237,9 @@ func remember(names []string) string {
 // loses its vote to another member.
 func (in observations) whatOfTheLost(m gossip.Member) string {
 	why := "the other hosts get no response from it"
+	if cluster.DiskFailed(m) {
+		why += "; its disk had failed"
+	}
 	if m.Addr != "" {
 		why += "; its last address was " + m.Addr
 	}

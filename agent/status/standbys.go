@@ -192,7 +192,7 @@ func areAway(nodes []string) string {
 // reserve lists the members that can take the place of a voter.
 func (in observations) reserve() (names []string) {
 	for _, m := range in.members {
-		if inReserve(m, in.votes(m.Node)) && !in.cannotVote(m.Node) {
+		if inReserve(m, in.votes(m.Node)) {
 			names = append(names, m.Node)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 
@@ -190,7 +191,14 @@ func (r *Reporter) askAll(ctx context.Context, req summaryRequest) (answers map[
 
 // viewFrom works like [cluster.Directory.Agreed] with answers that are there already.
 func (r *Reporter) viewFrom(answers map[string]Summary) (cluster.View, error) {
-	if v, err := r.cluster.OwnView(); err != nil || v.Includes(r.node) && !r.cluster.StateDiskFailed() {
+	if r.cluster.StateDiskFailed() { // raft cannot store what it hears
+		others := maps.Clone(answers)
+		delete(others, r.node)
+		if v := bestView(others); v.Arbiter != "" {
+			return v, nil
+		}
+	}
+	if v, err := r.cluster.OwnView(); err != nil || v.Includes(r.node) {
 		return v, err
 	}
 	return bestView(answers), nil

@@ -41,6 +41,10 @@ func (c *controller) failover(ctx context.Context, o api.Order, d api.Done) (api
 		c.step(c.base, lease.Failover{To: o.To, By: o.By, Why: cmp.Or(o.Why, "no reason given"), Force: o.Force})
 		j := c.arbiter.Judge(now)
 		switch {
+		case o.Force && j.Blockers.Has(lease.ReasonJustReady):
+			c.arbiter.Withdraw()
+			err = fmt.Errorf("the lease of %s has not run out yet: try again in %v", c.fact.Holder, max(time.Second, j.WaitUntil-now).Round(time.Second))
+			return
 		case !j.Possible && !j.Due:
 			c.arbiter.Withdraw()
 			err = failoverRefusal(j)

@@ -3,7 +3,9 @@ package mastership
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
+	"unicode"
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
@@ -202,9 +204,10 @@ func (c *controller) notRenewed(term uint64, why string) {
 // warnSeldom logs a warning once a minute at most while its reason stays the same: a host without a
 // quorum asks for its lease every second, for as long as that lasts.
 func (c *controller) warnSeldom(what string, term uint64, why string) {
+	words := strings.Join(strings.FieldsFunc(why, unicode.IsDigit), "") // a reason may tell for how long it has held
 	c.view(c.base, func() {
-		if now := c.clock(); why != c.warned || now > c.warnedAt+time.Minute {
-			c.warned, c.warnedAt = why, now
+		if now := c.clock(); words != c.warned || now > c.warnedAt+time.Minute {
+			c.warned, c.warnedAt = words, now
 			c.log.Warn(what, "term", term, "why", why)
 			c.note("%s: %s", what, why)
 		}

@@ -106,8 +106,11 @@ func failoverText(r api.FailoverReport, c api.Change, o Observation) string {
 // yet, so it promises nothing about them.
 func stillDown(s api.Status) string {
 	var names []string
+	otherwise := "All members are up."
 	for _, p := range s.Problems {
 		switch {
+		case p.Code == api.CodeDiskFailed:
+			otherwise = "All members answer, but the disk of " + sanitize.Line(p.Values.Node, 64) + " has failed."
 		case namesAbsentHosts(p):
 			names = append(names, hostsOf(p)...)
 		case isOneOf(p, api.CodeAppWaits, api.CodeAppDown):
@@ -115,7 +118,7 @@ func stillDown(s api.Status) string {
 		}
 	}
 	if len(names) == 0 {
-		return "All members are up."
+		return otherwise
 	}
 	slices.Sort(names)
 	return "Unreachable now: " + sanitize.Line(strings.TrimSpace(api.SomeOf(slices.Compact(names))), 400) + "."

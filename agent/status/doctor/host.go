@@ -36,7 +36,9 @@ func checkCard(dir string, ttl time.Duration) api.Finding {
 	f := api.Finding{Check: "card", Result: api.FindingOK}
 	w, err := os.CreateTemp(dir, ".doctor-*")
 	if errors.Is(err, unix.EROFS) {
-		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: dir + " is read-only, so the agent waits and this host does not vote", Do: "`" + detect.Remount(dir) + "`; docs/install.md, Read-only and overlay file systems, has what must be writable"}
+		return api.Finding{Check: f.Check, Result: api.FindingWrong, What: dir + " is read-only, so this host cannot vote or keep a replica",
+			Do: "if `journalctl -k` shows errors of the disk, it has failed: see docs/disks.md. If you made it read-only: `" + detect.Remount(dir) +
+				"`; docs/install.md, Read-only and overlay file systems, has what must be writable"}
 	}
 	if err != nil {
 		return api.Finding{Check: f.Check, Result: api.FindingUnknown, What: "cannot create a file for the test: " + err.Error(), Do: "run `relevo doctor` as root"}

@@ -32,7 +32,7 @@ func TestReadOnlyDisk(t *testing.T) {
 	if err := errors.Join(os.Mkdir(dir, 0o700), unix.Mount("", disk, "", unix.MS_REMOUNT|unix.MS_RDONLY, "")); err != nil {
 		t.Fatal(err)
 	}
-	if f := checkCard(dir, time.Hour); f.Result != api.FindingWrong || !strings.HasPrefix(f.Do, "`sudo mount -o remount,rw "+disk+"`") {
+	if f := checkCard(dir, time.Hour); f.Result != api.FindingWrong || !strings.Contains(f.Do, "If you made it read-only: `sudo mount -o remount,rw "+disk+"`") {
 		t.Errorf("%+v", f)
 	}
 }

@@ -28,6 +28,9 @@ func showMembers(p *page, m api.Members) {
 		if n.Status == "failed" {
 			status.colour = red
 		}
+		if n.DiskFailed {
+			status = span{red, n.Status + ", disk failed"}
+		}
 		vote := "-"
 		switch {
 		case n.Arbiter:
