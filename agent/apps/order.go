@@ -144,8 +144,8 @@ func (d *draft) planInstall(ctx context.Context) error {
 // planHosts chooses where a release runs, and where its copies go.
 func (d *draft) planHosts(ctx context.Context) error {
 	record := d.Record
-	named := d.ParseHost(d.Request.App.On)
-	copyOn := d.ParseHost(d.Request.App.CopyOn)
+	named := d.ApplyHostFlag(d.Request.App.On)
+	copyOn := d.ApplyHostFlag(d.Request.App.CopyOn)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil || d.Refused() {
 		return err
@@ -154,7 +154,7 @@ func (d *draft) planHosts(ctx context.Context) error {
 	need.AppInfo = d.NextRelease.Info
 	switch {
 	case d.IsNew():
-		record.Primary, d.Plan.Obstacles = d.chooseFirstPrimary(hosts, need, named, copyOn, d.formerHost(ctx))
+		record.Primary, d.Plan.Obstacles = d.chooseFirstPrimary(hosts, need, named, copyOn, d.supersedeFormerInstall(ctx))
 	case named != "" && named != record.Primary.Host:
 		d.Refuse("its data is on %s: `sudo relevo app move %s --to %s` moves it when it is installed",
 			record.Primary.Host, d.Record.Name, named)
@@ -182,9 +182,9 @@ func (d *draft) planHosts(ctx context.Context) error {
 	return nil
 }
 
-// formerHost makes the new record supersede that of an earlier installation, and returns that one's primary, or "". It
+// supersedeFormerInstall makes the new record supersede that of an earlier installation, and returns that one's primary, or "". It
 // warns if the data there is from a newer version.
-func (d *draft) formerHost(ctx context.Context) string {
+func (d *draft) supersedeFormerInstall(ctx context.Context) string {
 	former := d.SupersedeOldRecord(ctx)
 	if former == nil {
 		return ""
@@ -210,7 +210,7 @@ func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named,
 			" from before, does not answer: switch it on; or choose another host with --on"}
 	}
 	if named == "" && slices.ContainsFunc(hosts, func(host plan.HostInfo) bool {
-		return host.Host == former && (host.HasData || host.Unavailable != "" || host.Unfit != "")
+		return host.Host == former && (host.HasData || host.Unavailable != "" || host.DiskProblem != "")
 	}) {
 		named = former
 	}

@@ -53,7 +53,7 @@ func (d *Draft) planFromBackup(ctx context.Context) error {
 	}
 	record := d.Record
 	backup := d.Request.App.Backup
-	named := d.ParseHost(d.Request.App.On)
+	named := d.ApplyHostFlag(d.Request.App.On)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil {
 		return err
@@ -144,13 +144,14 @@ func (s *Service) receiveBackup(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// streamStep runs a step on a host, and meanwhile connects in and out to that step's socket. in may be nil.
+// streamStep runs a root step on a host, and streams data to and from the step: in is sent to it, and its output is
+// written to out. in is nil for a step that only sends.
 func (s *Service) streamStep(ctx context.Context, host, name string, args steps.Args, in io.Reader, out io.Writer) error {
 	err := runBothEnds(ctx, func(ctx context.Context) error {
 		_, err := runWhileDiskWorks(ctx, s.Hosts, host, step.Order{Name: name, By: s.requester(ctx)}, args, nil)
 		return err
 	}, func(ctx context.Context) error {
-		if in == nil { // the end of the request would end the stream
+		if in == nil { // An empty request body would end the stream at once, so send a body that stays open.
 			open, end := io.Pipe()
 			context.AfterFunc(ctx, func() { end.Close() })
 			in = open

@@ -158,10 +158,10 @@ func (c *Controller) watchHosts() {
 		records := c.knownRecords()
 		var tick <-chan time.Time
 		if len(records) > 0 {
-			c.checkNodes(records, lostSince)
+			c.updateOffNodes(records, lostSince)
 			if time.Since(podsCheckedAt) > podsEvery {
 				podsCheckedAt = time.Now()
-				c.checkPods()
+				c.updateDownCounts()
 			}
 			now := c.hostStates(records...)
 			c.notifyWorkers(before, now)
@@ -215,9 +215,9 @@ func (c *Controller) hostStates(records ...plan.Record) plan.HostStates {
 	return hosts
 }
 
-// checkNodes notes which Nodes are out of service, and has the fence device switch off lost primaries whose workloads
+// updateOffNodes notes which Nodes are out of service, and has the fence device switch off lost primaries whose workloads
 // could run from a copy. It asks Kubernetes only while a host in use is silent.
-func (c *Controller) checkNodes(records []plan.Record, lostSince map[string]time.Time) {
+func (c *Controller) updateOffNodes(records []plan.Record, lostSince map[string]time.Time) {
 	var nodes []kube.Node
 	usesSilentHost := func(record plan.Record) bool {
 		return slices.ContainsFunc(record.PlacesInUse(), func(p plan.Place) bool { return !c.Hosts.Alive(p.Host) })

@@ -132,15 +132,15 @@ func (t *Task) noteCopyFailure(err error) {
 // only when it was removed from the cluster.
 func (t *Task) needsNewCopyTarget(hosts plan.HostStates) bool {
 	target := t.Record.CopyTarget.Host
-	if !t.Record.CopyTargetPinned && (target == "" || hosts.Off[target] || hosts.DiskFailed[target] || t.copyTargetOverdue(hosts)) {
+	if !t.Record.CopyTargetPinned && (target == "" || hosts.Off[target] || hosts.DiskFailed[target] || t.trackCopyTargetSilence(hosts)) {
 		return true
 	}
 	return t.Hosts.WasRemoved(target)
 }
 
-// copyTargetOverdue reports whether the copy target of a volume with automatic failover has been silent for so long
+// trackCopyTargetSilence reports whether the copy target of a volume with automatic failover has been silent for so long
 // that another should be chosen. It starts and resets that timer.
-func (t *Task) copyTargetOverdue(hosts plan.HostStates) bool {
+func (t *Task) trackCopyTargetSilence(hosts plan.HostStates) bool {
 	if hosts.Alive[t.Record.CopyTarget.Host] || !t.Record.NeedsLease() {
 		t.worker.targetSilentSince = time.Time{}
 		return false
@@ -181,8 +181,8 @@ func (t *Task) inspect(ctx context.Context, place plan.Place, args steps.Args) (
 	if err := t.RunOnHost(ctx, place, steps.Look, args, &facts); err != nil {
 		return facts, err
 	}
-	if facts.Unfit != "" {
-		return facts, fmt.Errorf("%s: %s", place.Host, facts.Unfit)
+	if facts.DiskProblem != "" {
+		return facts, fmt.Errorf("%s: %s", place.Host, facts.DiskProblem)
 	}
 	return facts, nil
 }
@@ -223,9 +223,9 @@ func (t *Task) checkSource(source, target steps.Facts) error {
 	switch {
 	case !source.HasData:
 		return t.controller.dataGoneError(t.Record)
-	case len(source.Missing) > 0:
+	case len(source.MissingClaims) > 0:
 		return dataLossError{
-			why: "on " + t.Record.Primary.Host + " the directory of " + api.SomeOf(source.Missing) +
+			why: "on " + t.Record.Primary.Host + " the directory of " + api.SomeOf(source.MissingClaims) +
 				" is gone or only a link, so nothing is copied",
 			advice: "move it back into " + dataFolder(t.Record.Name, t.Record.Primary) + "; or " +
 				RestoreCommand(t.Record.Name, "") + " starts from the last copy",
@@ -262,7 +262,7 @@ func (t *Task) noteCopy(copied plan.Copy, at time.Time) {
 		t.Record.Copy = &copied
 	}
 	for i, claim := range t.Record.Claims {
-		if claim.Settled() && claim.FirstCopy.IsZero() {
+		if claim.FullyProtected() && claim.FirstCopy.IsZero() {
 			t.Record.Claims[i].FirstCopy = at
 		}
 	}
@@ -341,7 +341,7 @@ func (t *Task) purge(ctx context.Context) error {
 	rollingBack := t.Record.Work.RollbackReason != ""
 	for _, place := range t.Record.Places {
 		if Usable(t.Hosts, place.Host) {
-			if err := t.RunOnHost(ctx, place, steps.Purge, steps.Args{Unused: rollingBack}, nil); err != nil && !rollingBack {
+			if err := t.RunOnHost(ctx, place, steps.Purge, steps.Args{OnlyIfEmpty: rollingBack}, nil); err != nil && !rollingBack {
 				return err
 			}
 		}

@@ -41,7 +41,7 @@ func (c *Controller) syncGuard(w *worker, stored *Stored) {
 	case !stored.NeedsLease() && w.stopGuard != nil:
 		w.stopGuard()
 		w.stopGuard = nil
-		w.takeFailoverRequest()
+		w.takeFailoverRequest() // Discards a request that the stopped guard has left.
 		c.updateState(w, func(state *workerState) { state.guard = guardReport{} })
 	case stored.NeedsLease() && w.guardedRevision != stored.stamp.Revision:
 		wait.Wake(w.wakeGuard)

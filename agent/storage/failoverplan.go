@@ -113,7 +113,7 @@ func (d *Draft) checkAutoFailover(ctx context.Context) error {
 	if !d.Hosts.PodFailoverEnabled() {
 		d.Refuse("automatic failover needs candidate.pod_failover, which finds lost hosts: switch it on in relevo.yaml of the candidates")
 	}
-	hosts, err := d.Survey(ctx, record, steps.Args{Fence: true})
+	hosts, err := d.Survey(ctx, record, steps.Args{ProbeFence: true})
 	if err != nil {
 		return err
 	}
@@ -126,10 +126,10 @@ func (d *Draft) checkAutoFailover(ctx context.Context) error {
 			// It has no part in a failover.
 		case host.Now.IsZero(): // It has not answered the survey.
 			d.Refuse("%s has to take part, and cannot be asked: %s", host.Host, host.Unavailable)
-		case !host.Leases:
+		case !host.SupportsLeases:
 			d.Refuse("relevo on %s is too old for automatic failover: upgrade it", host.Host)
-		case hasData && host.Unfenced != "":
-			d.Refuse("%s cannot silence pods: %s", host.Host, host.Unfenced)
+		case hasData && host.FenceProblem != "":
+			d.Refuse("%s cannot silence pods: %s", host.Host, host.FenceProblem)
 		}
 	}
 	if d.Refused() {

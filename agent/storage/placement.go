@@ -17,9 +17,9 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
-// ParseHost returns the host of a flag's value HOST or HOST:DIRECTORY, and notes the directory in the record. It
+// ApplyHostFlag returns the host of a flag's value HOST or HOST:DIRECTORY, and notes the directory in the record. It
 // refuses an invalid directory, and another one for the primary.
-func (d *Draft) ParseHost(text string) string {
+func (d *Draft) ApplyHostFlag(text string) string {
 	host, disk, hasDisk := strings.Cut(text, ":")
 	host = strings.ToLower(host)
 	currentDisk := d.Record.Disk(host)
@@ -46,8 +46,8 @@ func (d *Draft) PlanMove(ctx context.Context) error {
 		d.Refuse("%s is off, so only its copy can move: %s", record.Primary.Host, RestoreCommand(d.Record.Name, ""))
 		return nil
 	}
-	to := d.ParseHost(d.Request.App.On)
-	copyOn := d.ParseHost(d.Request.App.CopyOn)
+	to := d.ApplyHostFlag(d.Request.App.On)
+	copyOn := d.ApplyHostFlag(d.Request.App.CopyOn)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil || d.Refused() {
 		return err
@@ -77,7 +77,7 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 		return nil
 	}
 	record := d.Record
-	copyOn := d.ParseHost(d.Request.App.CopyOn)
+	copyOn := d.ApplyHostFlag(d.Request.App.CopyOn)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil || d.Refused() {
 		return err
@@ -202,7 +202,7 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 				args.Disk = host.Disk
 				args.Eviction = c.evictionThresholds(ctx, guessNodeName(member, nodes))
 				if len(record.Claims) > 0 {
-					args.Near = filepath.Dir(record.Claims[0].Path)
+					args.SameDiskAs = filepath.Dir(record.Claims[0].Path)
 				}
 				if err := c.Hosts.Ask(ctx, member.Node, steps.Look, args, &host.Facts); err != nil {
 					host.Unavailable = err.Error()

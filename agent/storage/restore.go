@@ -44,7 +44,7 @@ func (d *Draft) PlanRestore(ctx context.Context) (err error) {
 // planFromCopy chooses the copy to restore: the one named by --copy, else the last before the data was emptied, else
 // the newest. The plan lists all others, since the newest may have the damage already.
 func (d *Draft) planFromCopy(ctx context.Context) error {
-	look := steps.Args{List: true}
+	look := steps.Args{ListRestorePoints: true}
 	name := d.Request.App.Copy
 	shrunk := d.Record.Shrunk
 	if name == "" && shrunk != nil && d.Record.PendingRelease == nil && d.Hosts.Alive(d.Record.Primary.Host) {
@@ -213,8 +213,8 @@ func (d *Draft) CheckData(ctx context.Context) {
 		return // What cannot be checked is no reason to refuse.
 	}
 	switch {
-	case facts.Unfit != "" && !facts.HasData:
-		d.Refuse("%s: %s", primary.Host, facts.Unfit)
+	case facts.DiskProblem != "" && !facts.HasData:
+		d.Refuse("%s: %s", primary.Host, facts.DiskProblem)
 	case !facts.HasData:
 		d.Refuse("%v", d.controller.dataGoneError(d.Record))
 	}

@@ -26,8 +26,8 @@ func AddUncopied(app *api.App, templates podspec.Templates) {
 	}
 }
 
-// checkPods counts for each workload how many checks in a row have found it down, for [Service.Problems].
-func (c *Controller) checkPods() {
+// updateDownCounts counts for each workload how many checks in a row have found it down, for [Service.Problems].
+func (c *Controller) updateDownCounts() {
 	var all []api.App
 	for _, workload := range c.workloads {
 		states, _ := workload.States(c.ctx) // An API that fails is a problem of its own.
@@ -42,7 +42,8 @@ func (c *Controller) checkPods() {
 		}
 		down := app.State == api.AppDown
 		// Missing data may be why it is down, and restored data why it is up again. The next copy finds out.
-		staysDown := down && w.state.downChecks == 1 && w.state.copyErr == nil
+		secondCheckDown := down && w.state.downChecks == 1 // A single check may only have met a restart.
+		staysDown := secondCheckDown && w.state.copyErr == nil
 		recovered := !down && w.state.downChecks > 1 && w.state.copyErr != nil
 		if staysDown || recovered {
 			w.state.recheck = true
@@ -118,7 +119,7 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 			Steps: 1,
 			Note:  cmp.Or(state.progress, "comparing its record with those on the disks"),
 		}
-	case record.Removed || record.Vacant():
+	case record.Removed || record.HasNoClaimsLeft():
 		app.State = api.AppRemoved
 		app.URL = ""
 		app.ByAddress = ""
@@ -316,7 +317,7 @@ func (c *Controller) worstProblem(record *plan.Record, state workerState, asides
 	if problem, found := c.noFailoverProblem(record, state); found {
 		return problem, true
 	}
-	if len(asides) > 0 && !record.Removed && !record.Vacant() {
+	if len(asides) > 0 && !record.Removed && !record.HasNoClaimsLeft() {
 		aside := asides[len(asides)-1]
 		what := "runs without its last writes on " + aside.Host
 		return asideError(record, aside).problem(record.Name, aside.Host, what), true

@@ -35,7 +35,7 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	}
 	began := time.Now()
 	equalAt := t.Hosts.Now().UTC()
-	source, target, err := t.inspectBothEnds(ctx, to, equalAt)
+	source, target, err := t.prepareCopy(ctx, to, equalAt)
 	if err != nil {
 		return err
 	}
@@ -73,16 +73,19 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	return nil
 }
 
-// inspectBothEnds measures the data on the primary, and the newest copy at a place. It fails, and notes that for the
-// status, if the data is missing or was emptied.
-func (t *Task) inspectBothEnds(ctx context.Context, to plan.Place, now time.Time) (source, target steps.Facts, err error) {
-	source, err = t.inspect(ctx, t.Record.Primary, steps.Args{Deep: true, Claims: t.ClaimDirectories(plan.Claim.Settled)})
+// prepareCopy asks the primary for the checksum and size of the data (source), and the host at a place for its newest
+// copy (target). If the data is missing or was emptied, prepareCopy fails, and notes the loss in the worker's state
+// and the record.
+func (t *Task) prepareCopy(ctx context.Context, to plan.Place, now time.Time) (source, target steps.Facts, err error) {
+	source, err = t.inspect(ctx, t.Record.Primary, steps.Args{MeasureData: true, Claims: t.ClaimDirectories(plan.Claim.FullyProtected)})
 	if err != nil {
 		return source, target, err
 	}
-	verify := steps.Args{Verify: true}
-	if t.Record.NeedsLease() { // The target remembers for the next master that its copy is still current.
-		verify.Copy = &steps.Copy{At: now, Sum: source.Sum, Boot: source.Boot}
+	verify := steps.Args{VerifyNewestCopy: true}
+	if t.Record.NeedsLease() {
+		// If the target's copy has this checksum, taken in the same boot of the primary, the target saves the time.
+		// A new master learns from it how recent the copy is.
+		verify.Copy = &steps.Copy{At: now, Sum: source.Sum, BootID: source.BootID}
 	}
 	target, err = t.inspect(ctx, to, verify)
 	if err != nil {
@@ -91,9 +94,9 @@ func (t *Task) inspectBothEnds(ctx context.Context, to plan.Place, now time.Time
 	if err := t.checkSource(source, target); err != nil {
 		t.updateState(func(state *workerState) {
 			state.copyErr = err
-			state.missingClaims = source.Missing
+			state.missingClaims = source.MissingClaims
 		})
-		if source.HasData && len(source.Missing) == 0 { // It was emptied, and new files may soon hide that.
+		if source.HasData && len(source.MissingClaims) == 0 { // It was emptied, and new files may soon hide that.
 			t.noteShrunk(to, target, now)
 		}
 		return source, target, err
@@ -135,12 +138,12 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	copied.Version = record.Release.Info.Version
 	copied.Transient = record.NeedsLease() && record.Work == nil
 	keep := steps.Args{
-		Ticket:  ticket,
-		Copy:    copied,
-		Stage:   record.Work != nil && record.Work.Verb == api.VerbAppMove,
-		StandBy: record.NeedsLease() && to.Host != record.Primary.Host,
+		Ticket:           ticket,
+		Copy:             copied,
+		StageForMove:     record.Work != nil && record.Work.Verb == api.VerbAppMove,
+		StageForFailover: record.NeedsLease() && to.Host != record.Primary.Host,
 	}
-	if keep.StandBy {
+	if keep.StageForFailover {
 		ctx = t.controller.ctx // A failover that interrupted this step would have to compare all data.
 	}
 	return copied, t.RunOnHost(ctx, to, steps.Keep, keep, nil)
@@ -157,7 +160,7 @@ func (t *Task) rollBackData(ctx context.Context) error {
 		}
 		ticket := jobs.NewID()
 		send := func(ctx context.Context) error {
-			return t.RunOnHost(ctx, from, steps.Give, steps.Args{Ticket: ticket, Copied: true}, nil)
+			return t.RunOnHost(ctx, from, steps.Give, steps.Args{Ticket: ticket, SendNewestCopy: true}, nil)
 		}
 		receive := func(ctx context.Context) error {
 			source := steps.Facts{Format: facts.Format, Newest: facts.Newest}

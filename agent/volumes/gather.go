@@ -29,7 +29,7 @@ func (d *draft) refuseSpread(others []claimGroup) {
 // firstGroup returns the claims whose host becomes the first primary. groups is sorted by size, and the smallest moves
 // first, unless its host is where --on wants all to end.
 func (d *draft) firstGroup(groups []claimGroup) claimGroup {
-	if len(groups) > 1 && groups[0].host.Host == d.ParseHost(d.Request.App.On) {
+	if len(groups) > 1 && groups[0].host.Host == d.ApplyHostFlag(d.Request.App.On) {
 		return groups[1]
 	}
 	return groups[0]

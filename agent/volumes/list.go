@@ -144,7 +144,7 @@ func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 		}
 		if stored != nil && claimOf(&stored.Record, volume) != nil {
 			row.Host = stored.Primary.Host
-			row.Managed = claimOf(&stored.Record, volume).Settled()
+			row.Managed = claimOf(&stored.Record, volume).FullyProtected()
 			row.Protected = row.Managed &&
 				!claimOf(&stored.Record, volume).FirstCopy.IsZero() &&
 				storage.HasCopy(w.env.Hosts, &stored.Record) &&

@@ -80,7 +80,7 @@ func (d *draft) checkState() {
 		d.Refuse("%s has not finished: type it again first", api.AppCommand("unprotect", d.Record.Name))
 	case record.ClaimsChanging() && !changesClaims && d.Hosts.Alive(record.Primary.Host):
 		d.Refuse("%s has not finished: type it again first", api.AppCommand("protect", d.Record.Name))
-	case record.Vacant() && !changesClaims:
+	case record.HasNoClaimsLeft() && !changesClaims:
 		d.Refuse("%s has no claim: create its workloads again, and wait until `relevo volume` lists their claims", subject)
 	case changesClaims && len(record.Claims) > 0:
 		d.RequirePrimary()

@@ -37,21 +37,21 @@ func (d *draft) planProtect(ctx context.Context) error {
 			!d.inventory.isBound(originalVolume(claim)) ||
 			record.Excludes(claim.Name)
 	}
-	// Once no claim is left, new ones may be on another host. So the old ones go first, by themselves.
-	if record.Vacant() && record.ClaimsChanging() {
+	// If all claims leave, this request only hands them back. The next request may then choose another primary.
+	if record.HasNoClaimsLeft() && record.ClaimsChanging() {
 		record.Release.Number++
 		return nil
 	}
-	groups, err := d.findGroups(ctx)
+	groups, err := d.planGroups(ctx)
 	if err != nil || d.Refused() {
 		return err
 	}
-	if record.Vacant() && len(groups) == 0 {
+	if record.HasNoClaimsLeft() && len(groups) == 0 {
 		d.Refuse("%s has no claim that is bound to a local volume and not excluded; a new one is protected by itself",
 			api.AppSubject(d.Record.Name))
 		return nil
 	}
-	if record.Vacant() {
+	if record.HasNoClaimsLeft() {
 		d.setPrimary(d.firstGroup(groups))
 	}
 	var size int64
@@ -65,10 +65,15 @@ func (d *draft) planProtect(ctx context.Context) error {
 	}
 	d.planConsumers()
 	if !d.Request.Automatic {
-		record.GatherRoute = nil
+		record.GatherRoute = nil // planHosts plans a new route through the hosts of the remaining groups.
 		return d.planHosts(ctx, groups, size)
 	}
-	if len(groups) > 0 && !record.ClaimsChanging() && len(record.GatherRoute) == 0 {
+	// An automatic request restarts no pods, so it cannot fetch claims from other hosts. It is refused only if it has
+	// nothing else to do, and no planned move will reach those claims.
+	claimsElsewhere := len(groups) > 0
+	hasLocalChanges := record.ClaimsChanging()
+	movesPlanned := len(record.GatherRoute) > 0
+	if claimsElsewhere && !hasLocalChanges && !movesPlanned {
 		d.refuseSpread(groups)
 		return nil
 	}
@@ -135,8 +140,8 @@ type claimGroup struct {
 // names returns the names of the group's claims.
 func (g claimGroup) names() []string { return (&plan.Record{Claims: g.claims}).ClaimNames() }
 
-// findGroups returns the claims that are to join, by host, the smallest first. It refuses those that cannot.
-func (d *draft) findGroups(ctx context.Context) (groups []claimGroup, err error) {
+// planGroups returns the claims that are to join, by host, the smallest first. It refuses those that cannot.
+func (d *draft) planGroups(ctx context.Context) (groups []claimGroup, err error) {
 	record := d.Record
 	joining := d.inventory.joining(d.Record)
 	if len(joining) == 0 {
@@ -168,7 +173,7 @@ func (d *draft) findGroups(ctx context.Context) (groups []claimGroup, err error)
 			d.refuseClaim(byNode[node][0].Spec.ClaimRef.Name, "some of its volumes are on the Node %s, where no relevo of this release answers: `relevo members` shows whether it has joined, is up and is upgraded", node)
 			continue
 		}
-		groups = append(groups, d.locateGroup(ctx, hosts[i], byNode[node]))
+		groups = append(groups, d.planGroup(ctx, hosts[i], byNode[node]))
 	}
 	slices.SortStableFunc(groups, func(a, b claimGroup) int { return cmp.Compare(a.size, b.size) })
 	return groups, nil
@@ -209,9 +214,9 @@ func (d *draft) checkVolume(volume claims.Volume, nodes []kube.Node) string {
 	return ""
 }
 
-// locateGroup asks a host for the directories of some volumes, and returns them as claims that are to join. It refuses
-// directories that cannot be moved, or that lie on different disks.
-func (d *draft) locateGroup(ctx context.Context, host plan.HostInfo, volumes []claims.Volume) claimGroup {
+// planGroup asks a host for the directories of some volumes, returns them as claims that are to join, and lists their
+// new PersistentVolumes in the plan. It refuses directories that cannot be moved, or that lie on different disks.
+func (d *draft) planGroup(ctx context.Context, host plan.HostInfo, volumes []claims.Volume) claimGroup {
 	group := claimGroup{host: host}
 	args := steps.Args{Name: d.Record.Name, Disk: d.Record.Disk(host.Host)}
 	for _, volume := range volumes {
@@ -230,9 +235,9 @@ func (d *draft) locateGroup(ctx context.Context, host plan.HostInfo, volumes []c
 	for i, location := range found {
 		claim := plan.Claim{Claim: args.Claims[i]}
 		switch {
-		case location.Unfit != "":
-			d.refuseClaim(claim.Name, "the claim %s cannot be protected: on %s, %s", claim.Name, host.Host, location.Unfit)
-		case location.Disk != group.host.Disk && found[smallest].Unfit == "":
+		case location.WhyUnprotectable != "":
+			d.refuseClaim(claim.Name, "the claim %s cannot be protected: on %s, %s", claim.Name, host.Host, location.WhyUnprotectable)
+		case location.Disk != group.host.Disk && found[smallest].WhyUnprotectable == "":
 			d.refuseClaim(claim.Name, "the claims %s and %s are on different disks of %s: put them on one",
 				args.Claims[smallest].Name, claim.Name, host.Host)
 		case !volumes[i].Provisioned():
@@ -311,12 +316,12 @@ func (d *draft) refuseBarePods(consumers claims.Consumers) {
 // other host could run. size is that of the claims which join now.
 func (d *draft) planHosts(ctx context.Context, others []claimGroup, size int64) error {
 	record := d.Record
-	copyOn := d.ParseHost(d.Request.App.CopyOn)
+	copyOn := d.ApplyHostFlag(d.Request.App.CopyOn)
 	d.Target = record.CopyTarget
 	if copyOn == "" && d.Request.App.On == "" && record.CopyTarget.Host != "" && len(others) == 0 {
 		return nil
 	}
-	finalHost := d.ParseHost(d.Request.App.On)
+	finalHost := d.ApplyHostFlag(d.Request.App.On)
 	// The hosts have to suit the pods of all claims, also of those that join later.
 	whole := *record
 	whole.Claims = slices.Clone(whole.Claims)

@@ -45,7 +45,7 @@ func (Rules) Begun(record *plan.Record) {
 	switch {
 	case switchAt >= 0 && record.ClaimsChanging(): // The primary was lost in the middle of a change.
 		work.Steps = slices.Insert(work.Steps, switchAt+1, StepBind)
-	case work.Verb == api.VerbVolumeProtect && record.Vacant():
+	case work.Verb == api.VerbVolumeProtect && record.HasNoClaimsLeft():
 		work.Steps = []string{StepHandBack, StepUnbind}
 	case work.Verb == api.VerbVolumeProtect && !record.HasLeavingClaims():
 		work.Steps = work.Steps[slices.Index(work.Steps, StepEnclose):]
@@ -67,7 +67,7 @@ func (Rules) StepDone(record *plan.Record) {
 		// What was handed back stays on the former host, so each claim in the middle of a change joins again.
 		record.Unprotecting = false
 		for i := range record.Claims {
-			if claim := &record.Claims[i]; !claim.Settled() {
+			if claim := &record.Claims[i]; !claim.FullyProtected() {
 				claim.Joining = true
 				claim.Leaving = false
 				claim.ReturnedPath = ""
@@ -97,7 +97,7 @@ func (Rules) Rollback(*plan.Record) []string { return nil }
 func (Rules) IgnoresHostLoss(record *plan.Record, primaryOff bool) bool {
 	work := record.Work
 	switch {
-	case record.Removed || record.Vacant():
+	case record.Removed || record.HasNoClaimsLeft():
 		return true
 	case work == nil:
 		return false

@@ -57,7 +57,8 @@ func ValidName(name string) bool {
 	return len(name) <= maxName && len(validation.IsDNS1035Label(name)) == 0
 }
 
-// Checksum returns a hash of the folder's parsed content, by which an update is noticed.
+// Checksum returns a hash of an application's parsed app.yaml and manifests. If it differs from the installed
+// release's, an update is available.
 func (f *Folder) Checksum() string {
 	text, _ := json.Marshal(f) // Read has done that
 	sum := sha256.Sum256(text)

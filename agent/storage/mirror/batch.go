@@ -29,8 +29,8 @@ const (
 	maxBatchChanges = 16 << 10
 )
 
-// beforeChange lets tests cut the power.
-var beforeChange = func() error { return nil }
+// powerCutHook lets tests cut the power.
+var powerCutHook = func() error { return nil }
 
 // batch collects changes of a mirror, and the records that undo them.
 type batch struct {
@@ -178,7 +178,7 @@ func (b *batch) commit() error {
 		}
 	}
 	for _, change := range b.changes {
-		if err := beforeChange(); err != nil {
+		if err := powerCutHook(); err != nil {
 			return err
 		}
 		if err := change(); err != nil {
@@ -200,7 +200,7 @@ func (b *batch) sealLog() error {
 		return err
 	}
 	// The records describe the result of the earlier batches, so that has to be on the disk, too.
-	if err := Flush(b.undoDir); err != nil {
+	if err := SyncFileSystem(b.undoDir); err != nil {
 		return err
 	}
 	if err := b.log.Sync(); err != nil {

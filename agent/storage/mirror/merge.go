@@ -41,7 +41,7 @@ func Merge(older, newer string) error {
 			return err
 		}
 	}
-	return Flush(older)
+	return SyncFileSystem(older)
 }
 
 // CanMerge reports whether the removed entries of two logs have different names. Those of older releases need not.
@@ -56,7 +56,7 @@ func CanMerge(older, newer string) bool {
 
 // move renames a file. Tests can cut the power before it.
 func move(from, to string) error {
-	if err := beforeChange(); err != nil {
+	if err := powerCutHook(); err != nil {
 		return err
 	}
 	return pathError("move", from, unix.Rename(from, to))
@@ -164,7 +164,7 @@ func (c *compactor) truncateFiles(path string) error {
 		if err != nil || !e.Type().IsRegular() || unix.Lstat(path, &st) != nil || st.Nlink > 1 {
 			return nil // It was never moved, or stays as it is.
 		}
-		return errors.Join(beforeChange(), os.Truncate(path, 0))
+		return errors.Join(powerCutHook(), os.Truncate(path, 0))
 	})
 }
 

@@ -182,9 +182,9 @@ func scramble(r *rand.Rand, dir string) {
 var errPowerCut = errors.New("power cut")
 
 func cutAfter(changes int, f func() error) error {
-	was := beforeChange
-	defer func() { beforeChange = was }()
-	beforeChange = func() error {
+	was := powerCutHook
+	defer func() { powerCutHook = was }()
+	powerCutHook = func() error {
 		if changes--; changes < 0 {
 			return errPowerCut
 		}

@@ -97,7 +97,7 @@ func (r *receiver) finish() error {
 	if err := r.batch.commit(); err != nil {
 		return err
 	}
-	if err := Flush(r.target.Dir); err != nil {
+	if err := SyncFileSystem(r.target.Dir); err != nil {
 		return err
 	}
 	return r.respond(record{kind: kindPass})

@@ -47,7 +47,7 @@ func Restore(ctx context.Context, to, mirror string, undos ...string) error {
 			}
 		}
 	}
-	return Flush(to)
+	return SyncFileSystem(to)
 }
 
 // RollBack takes a mirror back through an undo log, which is empty afterwards. It can be repeated after a power cut.
@@ -70,7 +70,7 @@ func RollBack(ctx context.Context, mirror, undo string) error {
 		if err := replay(ctx, root, undo, n, moveBack); err != nil {
 			return err
 		}
-		if err := Flush(mirror); err != nil {
+		if err := SyncFileSystem(mirror); err != nil {
 			return err
 		}
 		if err := os.Remove(filepath.Join(undo, strconv.Itoa(n))); err != nil {
@@ -125,7 +125,7 @@ func eachRecord(batch string, use func(record) error) error {
 // undoRecord applies one record of an undo log; bringBack puts a removed entry at its path again. A path that somebody
 // has deleted from the mirror is skipped, so that all others are still restored.
 func undoRecord(ctx context.Context, root *os.Root, undo string, rec record, bringBack func(from, path string) error) error {
-	err := errors.Join(ctx.Err(), beforeChange())
+	err := errors.Join(ctx.Err(), powerCutHook())
 	if err != nil {
 		return err
 	}
@@ -133,9 +133,9 @@ func undoRecord(ctx context.Context, root *os.Root, undo string, rec record, bri
 	case kindAbsent:
 		err = root.RemoveAll(rec.path)
 	case kindFile:
-		err = resize(root, rec.path, rec.number, 0)
+		err = resize(root, rec.path, rec.number, 0) // number is the former size.
 	case kindData:
-		err = writeAt(root, rec.path, rec.data, rec.number)
+		err = writeAt(root, rec.path, rec.data, rec.number) // number is the offset.
 	case kindAttrs:
 		var attrs Attrs
 		if attrs, err = decodeAttrs(rec.data); err == nil {

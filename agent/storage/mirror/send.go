@@ -118,14 +118,15 @@ func (s *sender) livePasses() error {
 	var previous time.Duration
 	for n := 1; ; n++ {
 		begin := time.Now()
-		s.flushedAt = nextTick()
-		if err := Flush(s.dir); err != nil {
+		// After the sync, any write to a file, even through mmap, gives it a change time from flushedAt on.
+		s.flushedAt = awaitClockTick()
+		if err := SyncFileSystem(s.dir); err != nil {
 			return err
 		}
 		if err := s.sendPass(); err != nil {
 			return err
 		}
-		if err := s.flush(); err != nil {
+		if err := s.flushBuffer(); err != nil {
 			return err
 		}
 		took := time.Since(begin)
@@ -144,7 +145,7 @@ func (s *sender) pausedPass(p Pauser) (inconsistent, err error) {
 			return err, nil
 		}
 	}
-	s.pausedAt = nextTick()
+	s.pausedAt = awaitClockTick()
 	err = s.sendPass()
 	if p != nil {
 		inconsistent = p.Resume(s.pass.read)
@@ -162,9 +163,9 @@ func kernelTime(clock int32) time.Time {
 	return time.Unix(ts.Unix())
 }
 
-// nextTick returns a time that is later than the change time of every past write, and no later than that of any
+// awaitClockTick returns a time that is later than the change time of every past write, and no later than that of any
 // future one. The clock that dates files advances only every few milliseconds.
-func nextTick() time.Time {
+func awaitClockTick() time.Time {
 	begin := kernelTime(unix.CLOCK_REALTIME)
 	for {
 		now := kernelTime(unix.CLOCK_REALTIME_COARSE)
@@ -193,16 +194,16 @@ func (s *sender) sendPass() error {
 		dirty:     map[string]bool{},
 		read:      map[uint64]string{},
 	}
-	if err := Walk(s.ctx, s.dir+"/", s.enter, s.leave); err != nil {
+	if err := Walk(s.ctx, s.dir+"/", s.sendIfChanged, s.finishDir); err != nil {
 		return err
 	}
 	slices.Sort(s.pass.stamps)
 	return s.send(record{kind: kindPass})
 }
 
-// enter sends an entry unless the receiver has it already, which its stamp (a hash of its inode's metadata) tells. It
+// sendIfChanged sends an entry unless the receiver has it already, which its stamp (a hash of its inode's metadata) tells. It
 // keeps the stamp for the next pass only if any later write is sure to change it.
-func (s *sender) enter(e *Entry) error {
+func (s *sender) sendIfChanged(e *Entry) error {
 	p := s.pass
 	stamp := hashOf(s.boot, int64(e.stamp()))
 	firstName := ""
@@ -235,8 +236,8 @@ func (s *sender) enter(e *Entry) error {
 	return nil
 }
 
-// leave sends the attributes of a directory after its entries, if it or one of them was sent.
-func (s *sender) leave(e *Entry) error {
+// finishDir sends the attributes of a directory after its entries, if it or one of them was sent.
+func (s *sender) finishDir(e *Entry) error {
 	s.noteIfTorn(e)
 	if !s.pass.dirty[e.Path] {
 		return nil
@@ -367,11 +368,11 @@ func (s *sender) send(r record) error {
 	if len(s.out) < chunkSize || (!s.pausedAt.IsZero() && len(s.out) < pausedBuffer) {
 		return nil
 	}
-	return s.flush()
+	return s.flushBuffer()
 }
 
-// flush writes the buffered records to the connection.
-func (s *sender) flush() error {
+// flushBuffer writes the buffered records to the connection.
+func (s *sender) flushBuffer() error {
 	if len(s.out) == 0 {
 		return nil
 	}
@@ -382,7 +383,7 @@ func (s *sender) flush() error {
 
 // receive sends what is buffered, and reads the response.
 func (s *sender) receive(want kind) (record, error) {
-	if err := s.flush(); err != nil {
+	if err := s.flushBuffer(); err != nil {
 		return record{}, err
 	}
 	r, err := expect(s.in, want)

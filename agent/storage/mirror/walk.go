@@ -232,8 +232,8 @@ func Measure(ctx context.Context, top string) (summary Summary, err error) {
 	return summary, err
 }
 
-// Flush waits until all that was written to the file system of a directory is on the disk.
-func Flush(dir string) error {
+// SyncFileSystem waits until all that was written to the file system of a directory is on the disk.
+func SyncFileSystem(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {
 		return err

@@ -22,7 +22,9 @@ type AutoFailover struct {
 }
 
 // NeedsLease reports whether automatic failover is in effect, so that the primary has to hold a lease.
-func (r *Record) NeedsLease() bool { return r.AutoFailover != nil && !r.Removed && !r.Vacant() }
+func (r *Record) NeedsLease() bool {
+	return r.AutoFailover != nil && !r.Removed && !r.HasNoClaimsLeft()
+}
 
 // IsAutoFailover reports whether the work, which may be nil, is an automatic failover. Unlike after `relevo lost`, the
 // old primary may then still be running.

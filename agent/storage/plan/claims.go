@@ -25,8 +25,8 @@ type FormerClaim struct {
 	Place Place `json:"on"`
 }
 
-// Settled reports whether the claim is fully protected: neither joining nor leaving.
-func (c Claim) Settled() bool { return !c.Joining && !c.Leaving }
+// FullyProtected reports whether the claim is fully protected: neither joining nor leaving.
+func (c Claim) FullyProtected() bool { return !c.Joining && !c.Leaving }
 
 // Namespace returns the protected namespace, or "" if the record is that of an application.
 func (r *Record) Namespace() string { return api.AppNamespace(r.Name) }
@@ -41,12 +41,12 @@ func (r *Record) ClaimNames() (names []string) {
 
 // ClaimsChanging reports whether claims are still joining or leaving, or the protection is being ended.
 func (r *Record) ClaimsChanging() bool {
-	return r.Unprotecting || slices.ContainsFunc(r.Claims, func(c Claim) bool { return !c.Settled() })
+	return r.Unprotecting || slices.ContainsFunc(r.Claims, func(c Claim) bool { return !c.FullyProtected() })
 }
 
-// Vacant reports whether the record is a protected namespace whose claims were all deleted or excluded, so that only
+// HasNoClaimsLeft reports whether the record is a protected namespace whose claims were all deleted or excluded, so that only
 // its copies remain. Claims that leave because of `unprotect` still count.
-func (r *Record) Vacant() bool {
+func (r *Record) HasNoClaimsLeft() bool {
 	return r.Namespace() != "" && !slices.ContainsFunc(r.Claims, func(c Claim) bool { return !c.Leaving || r.Unprotecting })
 }
 

@@ -22,14 +22,14 @@ func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
 	}
 	changed := newest.Sum != source.Sum
 	// Sum covers only metadata, and a power cut can leave new content with old times. Older releases report no boot.
-	rebooted := target.Boot != "" && newest.Boot != source.Boot
+	rebooted := target.BootID != "" && newest.BootID != source.BootID
 	// Sum also misses recent writes through mmap, changes to the copy, and the times of directories, which a move or
 	// an update has to keep. Only hosts with the current format can make up for that.
 	currentFormat := min(source.Format, target.Format) >= steps.Format
 	doubtful := currentFormat && (!newest.Settled || newest.Altered || record.HasDisruptiveWork())
 
 	// The duplicate that stands by for a failover is created or deleted at the end of a transfer.
-	lacksStaged := record.NeedsLease() && target.Leases && !target.Staged
+	lacksStaged := record.NeedsLease() && target.SupportsLeases && !target.Staged
 	mustStage := lacksStaged && target.Room > newest.Size
 	mustUnstage := target.Staged && !record.NeedsLease() && record.Work != nil
 

@@ -36,8 +36,8 @@ func (h HostInfo) WhyUnfit(n Need) string {
 		missingBytes -= h.Newest.Size
 	}
 	switch {
-	case h.Unavailable != "" || h.Unfit != "":
-		return h.Host + ": " + cmp.Or(h.Unavailable, h.Unfit)
+	case h.Unavailable != "" || h.DiskProblem != "":
+		return h.Host + ": " + cmp.Or(h.Unavailable, h.DiskProblem)
 	case !slices.Contains(n.Architectures, h.Architecture):
 		return fmt.Sprintf("%s is %s, and there is an image only for %s", h.Host, h.Architecture, strings.Join(n.Architectures, " and "))
 	case h.freeMemory() < n.Memory:

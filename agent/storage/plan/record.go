@@ -154,12 +154,12 @@ func (r *Record) DisplayRelease() Release {
 }
 
 // ShouldRun reports whether the workload should have pods.
-func (r *Record) ShouldRun() bool { return !r.Stopped && !r.Removed && !r.Vacant() }
+func (r *Record) ShouldRun() bool { return !r.Stopped && !r.Removed && !r.HasNoClaimsLeft() }
 
 // WantsCopies reports whether the data gets scheduled copies. During an unfinished update or while claims leave it
 // gets none, since they would displace the good copy.
 func (r *Record) WantsCopies() bool {
-	return !r.Removed && r.PendingRelease == nil && !r.Vacant() && !r.HasLeavingClaims()
+	return !r.Removed && r.PendingRelease == nil && !r.HasNoClaimsLeft() && !r.HasLeavingClaims()
 }
 
 // Valid reports whether a record that was read can be acted on.

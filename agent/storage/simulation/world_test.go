@@ -387,14 +387,14 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 	}
 	args.InPlace = args.InPlace || w.fault == activationDeletes
 	space := steps.Space{Free: 1 << 30}
-	if h.tight && (name == steps.Activate || args.List) || w.fault == activationDeletes && name == steps.Activate {
+	if h.tight && (name == steps.Activate || args.ListRestorePoints) || w.fault == activationDeletes && name == steps.Activate {
 		space.Free = 1
 	}
 	host := steps.Host{Root: h.root, Run: h.run, Boot: fmt.Sprint(h.boots), Listen: w.listen, Dial: w.dial,
 		ProbeFence: func() error { return nil },
 		Node:       func() (string, error) { return h.name, nil },
 		Space:      func(string) (steps.Space, error) { return space, nil },
-		Users: func(string) (pods []string) {
+		PodsUsingData: func(string) (pods []string) {
 			for _, c := range w.containers {
 				if c.Node == h.name && (!w.isNamespace() || c.mounts(h.glob("*/"+claimName))) {
 					pods = append(pods, c.UID)

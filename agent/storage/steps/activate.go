@@ -50,7 +50,7 @@ func (t *task) retire(ctx context.Context) (any, error) {
 	if _, err := t.checkDisk(); err != nil || !exists(t.dataDir()) {
 		return "", err
 	}
-	if t.args.Copy == nil || len(t.host.Users(t.args.Name)) > 0 || isSymlink(t.dataDir()) || mountBelow(t.dataDir()) != "" {
+	if t.args.Copy == nil || len(t.host.PodsUsingData(t.args.Name)) > 0 || isSymlink(t.dataDir()) || mountBelow(t.dataDir()) != "" {
 		return t.putAside()
 	}
 	summary, err := mirror.Measure(ctx, t.dataDir())
@@ -237,7 +237,7 @@ func (h *history) markAltered(ctx context.Context) {
 	for i := range slices.Backward(h.usable) {
 		gen := &h.usable[i]
 		if gen.hasFiles && gen.Shape != 0 {
-			_, _ = gen.measure(ctx) // Restoring it reports what cannot be read.
+			_, _ = gen.measureAndMarkAltered(ctx) // Restoring it reports what cannot be read.
 		}
 		gen.Altered = gen.Altered || (inherited && !gen.hasFiles)
 		inherited = gen.Altered

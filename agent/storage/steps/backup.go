@@ -186,7 +186,7 @@ func (t *task) unpack(ctx context.Context) error {
 		err = errors.New("its disk has no room for the data: free some, or choose another place with --to HOST:DIRECTORY")
 	}
 	if err == nil {
-		err = mirror.Flush(dir)
+		err = mirror.SyncFileSystem(dir)
 	}
 	if err != nil {
 		_ = os.RemoveAll(dir) // else the next try does it

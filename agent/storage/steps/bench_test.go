@@ -22,7 +22,7 @@ func newMeteredPair(t *testing.T) (p *pair, written func() int64) {
 		mount -o loop %[1]s.img %[1]s; basename $(findmnt -no SOURCE %[1]s)`, root))
 	t.Cleanup(func() { p.sh(p.on, "umount "+root) })
 	return p, func() int64 {
-		ok(t, mirror.Flush(root))
+		ok(t, mirror.SyncFileSystem(root))
 		sectors, err := strconv.ParseInt(strings.Fields(p.sh(p.on, "cat /sys/block/"+device+"/stat"))[6], 10, 64)
 		ok(t, err)
 		return sectors * 512

@@ -50,11 +50,11 @@ func (c Claim) invalid() bool {
 
 // Location describes the directory of a claim.
 type Location struct {
-	Path    string `json:"path,omitempty"` // without symbolic links; "" = it does not exist
-	Disk    string `json:"disk,omitempty"` // the [Args.Disk] that puts the data on the same file system
-	Size    int64  `json:"size"`
-	AtLeast bool   `json:"at_least,omitempty"` // Size is incomplete
-	Unfit   string `json:"unfit,omitempty"`    // why it cannot be protected
+	Path             string `json:"path,omitempty"` // without symbolic links; "" = it does not exist
+	Disk             string `json:"disk,omitempty"` // the [Args.Disk] that puts the data on the same file system
+	Size             int64  `json:"size"`
+	AtLeast          bool   `json:"at_least,omitempty"` // Size is incomplete
+	WhyUnprotectable string `json:"unfit,omitempty"`    // why it cannot be protected
 }
 
 // ValidName reports whether an application or a protected namespace can have a name.
@@ -154,7 +154,7 @@ func (t *task) locate(ctx context.Context) (any, error) {
 func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
 	dir, err := filepath.EvalSymlinks(t.host.pathPrefix() + claim.Path)
 	if err != nil {
-		return Location{Unfit: err.Error()}
+		return Location{WhyUnprotectable: err.Error()}
 	}
 	summary, err := mirror.Measure(ctx, dir)
 	location := Location{
@@ -164,13 +164,13 @@ func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
 		AtLeast: err != nil,
 	}
 	if err := t.checkMovable(dir, claim.Name); err != nil {
-		location.Unfit = err.Error()
+		location.WhyUnprotectable = err.Error()
 		return location
 	}
 	if point := storage.Under(dir).Point; point != storage.Under(t.dataDir()).Point {
 		location.Disk = point
 		if exists(t.dir) {
-			location.Unfit = location.Path + " is on another file system than " + storage.Resolve("/", t.dir)
+			location.WhyUnprotectable = location.Path + " is on another file system than " + storage.Resolve("/", t.dir)
 		}
 	}
 	return location
@@ -185,7 +185,7 @@ func (t *task) enclose(context.Context) error {
 	if err := os.MkdirAll(t.dataDir(), 0o700); err != nil {
 		return err
 	}
-	if err := mirror.Flush(t.dir); err != nil {
+	if err := mirror.SyncFileSystem(t.dir); err != nil {
 		return err
 	}
 	for _, claim := range t.args.Claims {

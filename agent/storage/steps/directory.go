@@ -121,7 +121,7 @@ func (t *task) makeDataDir(context.Context) error {
 			}
 		}
 	}
-	return mirror.Flush(t.dir)
+	return mirror.SyncFileSystem(t.dir)
 }
 
 // purge deletes the workload's directory with all data and copies; with args.Unused only if it has no files. The data
@@ -138,7 +138,7 @@ func (t *task) purge(ctx context.Context) error {
 	if point := mountBelow(dir); point != "" {
 		return fmt.Errorf("another file system is mounted at %s, and would be emptied: unmount it first", point)
 	}
-	if t.args.Unused {
+	if t.args.OnlyIfEmpty {
 		if summary, err := mirror.Measure(ctx, dir); err != nil || summary.Files > 0 {
 			return err
 		}

@@ -61,8 +61,8 @@ func (g generation) remove() error {
 	return os.RemoveAll(trash)
 }
 
-// measure summarises the files of a full generation, and notes whether somebody has changed them.
-func (g *generation) measure(ctx context.Context) (mirror.Summary, error) {
+// measureAndMarkAltered summarises the files of a full generation, and notes whether somebody has changed them.
+func (g *generation) measureAndMarkAltered(ctx context.Context) (mirror.Summary, error) {
 	summary, err := mirror.Measure(ctx, g.dataDir())
 	if err == nil {
 		g.Altered = g.Altered || (g.Shape != 0 && g.Shape != summary.Shape)
@@ -171,7 +171,7 @@ func (h *history) begin() error {
 		return err
 	}
 	_ = os.Rename(newest.path(stampsFile), gen.path(stampsFile)) // Without them all content is compared.
-	if err := mirror.Flush(h.dir); err != nil {
+	if err := mirror.SyncFileSystem(h.dir); err != nil {
 		return err
 	}
 	newest.hasFiles = false

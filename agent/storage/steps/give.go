@@ -35,16 +35,16 @@ func accept(ctx context.Context, listener net.Listener) (net.Conn, error) {
 	return conn, nil
 }
 
-// give is the sending end of a transfer. It serves the data, or with args.Copied the newest generation, to the host
-// that runs take. It pauses the pods for the last pass, and returns the [Copy] that was sent.
-func (t *task) give(ctx context.Context) (any, error) {
+// sendCopy is the sending end of a transfer. It serves the data, or with args.Copied the newest generation, to the host
+// that runs receiveCopy. It pauses the pods for the last pass, and returns the [Copy] that was sent.
+func (t *task) sendCopy(ctx context.Context) (any, error) {
 	listener, err := t.host.Listen(t.args.Ticket)
 	if err != nil {
 		return nil, err
 	}
 	defer listener.Close()
 	dir := t.dataDir()
-	if t.args.Copied {
+	if t.args.SendNewestCopy {
 		gen, err := t.pinNewest(ctx)
 		if err != nil {
 			return nil, err
@@ -67,7 +67,7 @@ func (t *task) give(ctx context.Context) (any, error) {
 		Empty:   sent.Bytes == 0,
 		Settled: sent.Settled,
 		Pause:   p.took,
-		Boot:    t.host.Boot,
+		BootID:  t.host.Boot,
 	}, err
 }
 
@@ -95,7 +95,7 @@ func (t *task) serve(ctx context.Context, listener net.Listener, dir string, p *
 			summary, err := t.serveRsyncPaused(ctx, conn, dir, p)
 			return mirror.Sent{Summary: summary}, err
 		case livePass:
-			_ = mirror.Flush(dir)            // so that a later write through mmap dates its file
+			_ = mirror.SyncFileSystem(dir)   // so that a later write through mmap dates its file
 			_ = t.serveRsync(ctx, conn, dir) // The other host judges it.
 		default:
 			return mirror.Sent{}, fmt.Errorf("unknown kind of transfer %q: upgrade relevo on this host", pass)

@@ -23,20 +23,20 @@ const (
 	listLimit = 4 * time.Second
 )
 
-// look returns the [Facts] about this host and the workload's data and copies on it. The costly ones are gathered only
+// gatherFacts returns the [Facts] about this host and the workload's data and copies on it. The costly ones are gathered only
 // if the arguments ask for them.
-func (t *task) look(ctx context.Context) (_ any, err error) {
+func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 	facts := Facts{
-		Format:  Format,
-		Now:     time.Now(),
-		Boot:    t.host.Boot,
-		HasData: exists(t.dataDir()),
-		Leases:  true,
-		Staged:  exists(t.stagedStampsPath()),
+		Format:         Format,
+		Now:            time.Now(),
+		BootID:         t.host.Boot,
+		HasData:        exists(t.dataDir()),
+		SupportsLeases: true,
+		Staged:         exists(t.stagedStampsPath()),
 	}
-	if t.args.Fence {
+	if t.args.ProbeFence {
 		if err := t.host.ProbeFence(); err != nil {
-			facts.Unfenced = err.Error()
+			facts.FenceProblem = err.Error()
 		}
 	}
 	if facts.NodeName, err = t.host.Node(); err != nil {
@@ -46,26 +46,26 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 	t.saveEvictionThresholds()
 	facts.SameDisk = t.chooseDisk()
 	if err := t.addDiskFacts(&facts); err != nil {
-		facts.Unfit = err.Error()
+		facts.DiskProblem = err.Error()
 		return facts, nil
 	}
 	copies := t.readHistory()
-	if t.args.List {
+	if t.args.ListRestorePoints {
 		limited, cancel := context.WithTimeout(ctx, listLimit)
 		defer cancel()
 		copies.markAltered(limited)
 		facts.Asides = t.listAsides(limited)
 	}
 	if gen := copies.newest(); gen != nil {
-		if t.args.Verify && gen.hasFiles {
-			if _, err := gen.measure(ctx); err != nil {
+		if t.args.VerifyNewestCopy && gen.hasFiles {
+			if _, err := gen.measureAndMarkAltered(ctx); err != nil {
 				return nil, err
 			}
 		}
 		// If the copy still equals the data as the master describes it, remember when that was.
 		if current := t.args.Copy; current != nil &&
 			current.Sum == gen.Sum &&
-			current.Boot == gen.Boot &&
+			current.BootID == gen.BootID &&
 			gen.Settled &&
 			!gen.Altered {
 			_ = writeJSON(t.confirmedPath(), current) // On failure the copy counts as older than it is.
@@ -74,7 +74,7 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 		facts.Confirmed = t.confirmedAt(gen.Copy)
 	}
 	facts.Copies = selectCopies(copies.usable, t.args.Number)
-	if t.args.Deep && facts.HasData {
+	if t.args.MeasureData && facts.HasData {
 		summary, err := mirror.Measure(ctx, t.dataDir())
 		if err != nil {
 			return nil, err
@@ -82,7 +82,7 @@ func (t *task) look(ctx context.Context) (_ any, err error) {
 		facts.Sum = sumOf(summary)
 		facts.Size = summary.Size
 		facts.Empty = summary.Bytes == 0
-		facts.Missing = t.missingClaims()
+		facts.MissingClaims = t.missingClaims()
 	}
 	return facts, nil
 }

@@ -218,7 +218,7 @@ func TestCopyGoesToTheDiskWithTheVolumes(t *testing.T) {
 	ok(t, errors.Join(os.MkdirAll(p.second.Root, 0o700), os.Symlink(ssd, p.second.pathPrefix()+"/storage")))
 	for near, want := range map[string]string{"/storage/pvc-1": ssd, "/srv/pvc-1": ""} {
 		var f Facts
-		if ok(t, p.do(p.second, Look, Args{Near: near}, &f)); f.SameDisk != want || f.Unfit != "" {
+		if ok(t, p.do(p.second, Look, Args{SameDiskAs: near}, &f)); f.SameDisk != want || f.DiskProblem != "" {
 			t.Errorf("%s: %+v", near, f)
 		}
 	}

@@ -121,10 +121,10 @@ func (h Host) space(dir string) (Space, error) {
 // chooseDisk picks the disk for a workload that has no directory here yet: the one with the path args.Near, if that is
 // a local disk other than the system's. It sets args.Disk to its mount point and returns that, or returns "".
 func (t *task) chooseDisk() string {
-	if t.args.Near == "" || t.args.Disk != "" || exists(t.dir) || isSymlink(t.dir) {
+	if t.args.SameDiskAs == "" || t.args.Disk != "" || exists(t.dir) || isSymlink(t.dir) {
 		return ""
 	}
-	mount := storage.Under(t.host.pathPrefix() + t.args.Near)
+	mount := storage.Under(t.host.pathPrefix() + t.args.SameDiskAs)
 	if mount.Point == storage.Under(t.host.Root).Point ||
 		mount.Point == "/" ||
 		!slices.Contains(localKinds, mount.Kind) ||

@@ -159,5 +159,5 @@ func (t *task) takeRsync(ctx context.Context, copies history) (generation, error
 	if err := t.pullRsync(ctx, exactPass, gen.dataDir(), options...); err != nil {
 		return gen, err
 	}
-	return gen, mirror.Flush(gen.dataDir())
+	return gen, mirror.SyncFileSystem(gen.dataDir())
 }

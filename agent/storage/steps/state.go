@@ -77,13 +77,13 @@ func (h Host) state(name string) State {
 	return state
 }
 
-// load returns the saved [State] of the step's workload, keyed by its name.
-func (t *task) load(context.Context) (any, error) {
+// loadRecord returns the saved [State] of the step's workload, keyed by its name.
+func (t *task) loadRecord(context.Context) (any, error) {
 	return map[string]State{t.args.Name: t.host.state(t.args.Name)}, nil
 }
 
-// store saves the master's record on this host's disk, unless that has a newer one.
-func (t *task) store(context.Context) error {
+// storeRecord saves the master's record on this host's disk, unless that has a newer one.
+func (t *task) storeRecord(context.Context) error {
 	if t.args.State == nil {
 		return errors.New("the step has no state to store")
 	}
@@ -104,9 +104,9 @@ func (t *task) checkRevision() error {
 	return nil
 }
 
-// hold renames the data directories of the named workloads, and of all that are in use, so that no new pod can mount
+// hideData renames the data directories of the named workloads, and of all that are in use, so that no new pod can mount
 // them during a restore of the cluster. It returns the workloads that the next master has to check.
-func (t *task) hold(context.Context) (any, error) {
+func (t *task) hideData(context.Context) (any, error) {
 	held := map[string]State{}
 	// The backup may have the volumes of a namespace as they were before or during a protection that has ended.
 	states, _ := filepath.Glob(StatePath(t.host.Root, api.NamespaceApp("*")))
@@ -117,7 +117,7 @@ func (t *task) hold(context.Context) (any, error) {
 	for _, e := range entries {
 		name := e.Name()
 		dir := filepath.Join(t.host.Root, e.Name(), "data")
-		used := exists(dir) && (slices.Contains(t.args.Names, name) || len(t.host.Users(name)) > 0)
+		used := exists(dir) && (slices.Contains(t.args.Names, name) || len(t.host.PodsUsingData(name)) > 0)
 		// A link that a claim has left may lead the volume of an earlier one with its name to the wrong data.
 		if !used && !onlyLinks(name, dir) && !exists(t.host.heldPath(name)) {
 			continue
@@ -144,37 +144,38 @@ func (t *task) checkHold() error {
 	if note, err := os.Stat(t.host.holdMarkerPath(t.args.Name)); err == nil && time.Since(note.ModTime()) < holdLimit {
 		return &step.Error{Code: CodeOutdated, Text: "the data of " + t.args.Name + " is held while the cluster is restored"}
 	}
-	return t.unhold(t.args.Name)
+	return t.unhideData(t.args.Name)
 }
 
-// unhold brings back the data that hold has hidden. If other data has taken its place, the hidden data is set aside.
-func (t *task) unhold(name string) error {
+// unhideData renames a workload's hidden directory back to "data", after a restore of the cluster. If other data is
+// there by now, the hidden directory is set aside instead.
+func (t *task) unhideData(name string) error {
 	if !exists(t.host.heldPath(name)) {
 		return nil
 	}
 	dir := filepath.Join(t.host.Root, name, "data")
-	_ = os.Remove(dir) // only an empty one, or a link
+	_ = os.Remove(dir) // Removes only an empty directory, or the placeholder link.
 	if exists(dir) {   // A step that was under way has put a copy in place.
 		dir = t.host.newAsidePath(name)
 	}
 	return renameDurably(t.host.heldPath(name), dir)
 }
 
-// unholdAll brings back the hidden data of all named workloads, after a restore that has not happened.
-func (t *task) unholdAll(context.Context) (err error) {
+// unhideAll brings back the hidden data of all named workloads, after a restore that has not happened.
+func (t *task) unhideAll(context.Context) (err error) {
 	for _, name := range t.args.Names {
-		err = errors.Join(err, t.unhold(name))
+		err = errors.Join(err, t.unhideData(name))
 	}
 	return err
 }
 
-// release fails while a pod that is not in args.Pods uses the data. Otherwise it brings back the data, if hold has
+// unhideWhenUnused fails while a pod that is not in args.Pods uses the data. Otherwise it brings back the data, if hideData has
 // hidden it.
-func (t *task) release(context.Context) error {
-	for _, pod := range t.host.Users(t.args.Name) {
+func (t *task) unhideWhenUnused(context.Context) error {
+	for _, pod := range t.host.PodsUsingData(t.args.Name) {
 		if !slices.Contains(t.args.Pods, pod) {
 			return fmt.Errorf("waiting for the kubelet to end the pod %s, which still uses the data", pod)
 		}
 	}
-	return t.unhold(t.args.Name)
+	return t.unhideData(t.args.Name)
 }

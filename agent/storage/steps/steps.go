@@ -90,53 +90,53 @@ type Args struct {
 	Disk     string   `json:"disk,omitempty"`    // the directory is below this one; "" = below Root
 	Revision Revision `json:"revision,omitzero"` // of the master's record
 
-	Deep       bool          `json:"deep,omitempty"`        // Look: measure the data
-	Verify     bool          `json:"verify,omitempty"`      // Look: measure the newest generation
-	List       bool          `json:"list,omitempty"`        // Look: check all generations, and list what was put aside
-	Fence      bool          `json:"fence,omitempty"`       // Look: try whether the kernel can silence pods
-	Near       string        `json:"near,omitempty"`        // Look: a new directory goes to the disk that has this path
-	Eviction   []string      `json:"eviction,omitempty"`    // Look: the kubelet's thresholds for free disk space, such as 5% or 1Gi
-	Data       Layout        `json:"data,omitzero"`         // Make
-	Ticket     string        `json:"ticket,omitempty"`      // names one transfer, or one activation
-	Pods       []string      `json:"pods,omitempty"`        // Give: the UIDs of those to pause; Terminate: to end; Release: of those that may stay
-	PauseLimit time.Duration `json:"pause_limit,omitempty"` // Give
-	Copied     bool          `json:"copied,omitempty"`      // Give: the newest generation, in the place of the data
-	From       string        `json:"from,omitempty"`        // Take and Back: the host that gives
-	Source     Facts         `json:"source,omitzero"`       // Take and Back: what that has reported
-	Copy       *Copy         `json:"copy,omitempty"`        // Keep; Retire and Digest: what the data should equal; Look: the data as it is now
-	Stage      bool          `json:"stage,omitempty"`       // Keep: Activate will follow, so prepare the data
-	StandBy    bool          `json:"stand_by,omitempty"`    // Keep: Activate may follow at any time
-	Number     int           `json:"number,omitempty"`      // Activate and Look: the generation; 0 = the newest
-	Aside      string        `json:"aside,omitempty"`       // Activate and Digest: a key of [Facts.Asides], in the place of a generation
-	InPlace    bool          `json:"in_place,omitempty"`    // Activate: without room, the other generations may be deleted
-	Unused     bool          `json:"unused,omitempty"`      // Purge: only if it has no file
-	Version    string        `json:"version,omitempty"`     // Pack: of the application
-	State      *State        `json:"state,omitempty"`       // Store
-	Names      []string      `json:"names,omitempty"`       // Hold and Unhold
-	Claims     []Claim       `json:"claims,omitempty"`      // the steps for a namespace; Look, Activate and PutBack
+	MeasureData       bool          `json:"deep,omitempty"`        // Look: measure the data
+	VerifyNewestCopy  bool          `json:"verify,omitempty"`      // Look: measure the newest generation
+	ListRestorePoints bool          `json:"list,omitempty"`        // Look: check all generations, and list what was put aside
+	ProbeFence        bool          `json:"fence,omitempty"`       // Look: try whether the kernel can silence pods
+	SameDiskAs        string        `json:"near,omitempty"`        // Look: a new directory goes to the disk that has this path
+	Eviction          []string      `json:"eviction,omitempty"`    // Look: the kubelet's thresholds for free disk space, such as 5% or 1Gi
+	Data              Layout        `json:"data,omitzero"`         // Make
+	Ticket            string        `json:"ticket,omitempty"`      // names one transfer, or one activation
+	Pods              []string      `json:"pods,omitempty"`        // Give: the UIDs of those to pause; Terminate: to end; Release: of those that may stay
+	PauseLimit        time.Duration `json:"pause_limit,omitempty"` // Give
+	SendNewestCopy    bool          `json:"copied,omitempty"`      // Give: the newest generation, in the place of the data
+	From              string        `json:"from,omitempty"`        // Take and Back: the host that gives
+	Source            Facts         `json:"source,omitzero"`       // Take and Back: what that has reported
+	Copy              *Copy         `json:"copy,omitempty"`        // Keep; Retire and Digest: what the data should equal; Look: the data as it is now
+	StageForMove      bool          `json:"stage,omitempty"`       // Keep: Activate will follow, so prepare the data
+	StageForFailover  bool          `json:"stand_by,omitempty"`    // Keep: Activate may follow at any time
+	Number            int           `json:"number,omitempty"`      // Activate and Look: the generation; 0 = the newest
+	Aside             string        `json:"aside,omitempty"`       // Activate and Digest: a key of [Facts.Asides], in the place of a generation
+	InPlace           bool          `json:"in_place,omitempty"`    // Activate: without room, the other generations may be deleted
+	OnlyIfEmpty       bool          `json:"unused,omitempty"`      // Purge: only if it has no file
+	Version           string        `json:"version,omitempty"`     // Pack: of the application
+	State             *State        `json:"state,omitempty"`       // Store
+	Names             []string      `json:"names,omitempty"`       // Hold and Unhold
+	Claims            []Claim       `json:"claims,omitempty"`      // the steps for a namespace; Look, Activate and PutBack
 }
 
 // Facts describes a host for an application.
 type Facts struct {
-	Format   int       `json:"format,omitempty"`
-	NodeName string    `json:"node_name"`       // in Kubernetes
-	Unfit    string    `json:"unfit,omitempty"` // why it cannot keep the data
-	Caveat   string    `json:"caveat,omitempty"`
-	Memory   int64     `json:"memory"` // available
-	Room     int64     `json:"room"`   // on the disk, without the reserve
-	HasData  bool      `json:"has_data,omitempty"`
-	Sum      string    `json:"sum,omitempty"` // changes with any file of the data
-	Size     int64     `json:"size,omitempty"`
-	Empty    bool      `json:"empty,omitempty"`     // no file of the data has content
-	Boot     string    `json:"boot,omitempty"`      // see [Host.Boot]
-	Missing  []string  `json:"missing,omitempty"`   // claims without a directory in the data
-	SameDisk string    `json:"same_disk,omitempty"` // the disk that Near has chosen
-	Now      time.Time `json:"now"`                 // by the clock that dates its files
+	Format        int       `json:"format,omitempty"`
+	NodeName      string    `json:"node_name"`       // in Kubernetes
+	DiskProblem   string    `json:"unfit,omitempty"` // why it cannot keep the data
+	Caveat        string    `json:"caveat,omitempty"`
+	Memory        int64     `json:"memory"` // available
+	Room          int64     `json:"room"`   // on the disk, without the reserve
+	HasData       bool      `json:"has_data,omitempty"`
+	Sum           string    `json:"sum,omitempty"` // changes with any file of the data
+	Size          int64     `json:"size,omitempty"`
+	Empty         bool      `json:"empty,omitempty"`     // no file of the data has content
+	BootID        string    `json:"boot,omitempty"`      // see [Host.Boot]
+	MissingClaims []string  `json:"missing,omitempty"`   // claims without a directory in the data
+	SameDisk      string    `json:"same_disk,omitempty"` // the disk that Near has chosen
+	Now           time.Time `json:"now"`                 // by the clock that dates its files
 
-	Leases    bool      `json:"leases,omitempty"`   // its release knows automatic failover
-	Unfenced  string    `json:"unfenced,omitempty"` // why its kernel cannot silence pods
-	Staged    bool      `json:"staged,omitempty"`   // a copy stands by
-	Confirmed time.Time `json:"confirmed,omitzero"` // when the newest generation was last seen to equal the data
+	SupportsLeases bool      `json:"leases,omitempty"`   // its release knows automatic failover
+	FenceProblem   string    `json:"unfenced,omitempty"` // why its kernel cannot silence pods
+	Staged         bool      `json:"staged,omitempty"`   // a copy stands by
+	Confirmed      time.Time `json:"confirmed,omitzero"` // when the newest generation was last seen to equal the data
 
 	Newest *Copy           `json:"newest,omitempty"`
 	Copies map[int]Copy    `json:"copies,omitempty"` // generations by number; of many, a selection
@@ -154,7 +154,7 @@ type Copy struct {
 	Version   string        `json:"version,omitempty"`   // of the application
 	Empty     bool          `json:"empty,omitempty"`     // no file has content
 	Settled   bool          `json:"settled,omitempty"`   // it equals the data for as long as Sum does
-	Boot      string        `json:"boot,omitempty"`      // of the host with the data. After another one Sum proves nothing
+	BootID    string        `json:"boot,omitempty"`      // of the host with the data. After another one Sum proves nothing
 	Altered   bool          `json:"altered,omitempty"`   // somebody has changed its files
 	Transient bool          `json:"transient,omitempty"` // the next generation may replace it
 }
@@ -164,7 +164,8 @@ func (c Copy) Shrunk(later Copy) bool {
 	return (!c.Empty && later.Empty) || (c.Size > 1<<20 && later.Size < c.Size/10)
 }
 
-// Dir returns the folder of an application as people find it.
+// Dir returns the directory with a workload's data and copies: DISK/relevo-apps/NAME on a disk that the operator has
+// chosen, or [Root]/NAME if disk is "".
 func Dir(name, disk string) string {
 	if disk != "" {
 		return filepath.Join(disk, filepath.Base(Root), name)
@@ -194,12 +195,12 @@ type Host struct {
 	// Dial sends the request to the ticket on a host, and returns the response, while both continue.
 	Dial func(ctx context.Context, host, ticket string, request io.Reader) (io.ReadCloser, error)
 	// Pipe is the command that does the same for rsync. It gets the host, the ticket and the pass.
-	Pipe        []string
-	Space       func(dir string) (Space, error)
-	Boot        string // changes with each boot
-	KubeletRuns func() bool
-	ProbeFence  func() error                      // see [gate.ProbePodFence]
-	Users       func(name string) (pods []string) // that may write to the data of an application
+	Pipe          []string
+	Space         func(dir string) (Space, error)
+	Boot          string // changes with each boot
+	KubeletRuns   func() bool
+	ProbeFence    func() error                      // see [gate.ProbePodFence]
+	PodsUsingData func(name string) (pods []string) // that may write to the data of an application
 }
 
 // Socket returns where a host offers data under a ticket.
@@ -209,14 +210,14 @@ func Socket(run, ticket string) string { return filepath.Join(run, ticket+".sock
 func newHost(root, run string) Host {
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // Linux has it.
 	return Host{
-		Root:        root,
-		Run:         run,
-		Boot:        strings.TrimSpace(string(boot)),
-		KubeletRuns: kubeletRuns,
-		ProbeFence:  gate.ProbePodFence,
-		Space:       diskSpace,
-		Users:       podsUsing,
-		Listen:      func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) },
+		Root:          root,
+		Run:           run,
+		Boot:          strings.TrimSpace(string(boot)),
+		KubeletRuns:   kubeletRuns,
+		ProbeFence:    gate.ProbePodFence,
+		Space:         diskSpace,
+		PodsUsingData: podsUsing,
+		Listen:        func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) },
 	}
 }
 
@@ -235,10 +236,10 @@ var table = map[string]struct {
 	traits
 	do func(*task, context.Context) (any, error)
 }{
-	Look:      {routine, (*task).look},
-	Give:      {routine | slow, (*task).give},
-	Take:      {routine | slow | exclusive, withoutResult((*task).take)},
-	Keep:      {routine | slow | exclusive, withoutResult((*task).keep)},
+	Look:      {routine, (*task).gatherFacts},
+	Give:      {routine | slow, (*task).sendCopy},
+	Take:      {routine | slow | exclusive, withoutResult((*task).receiveCopy)},
+	Keep:      {routine | slow | exclusive, withoutResult((*task).commitCopy)},
 	Make:      {exclusive, withoutResult((*task).makeDataDir)},
 	Back:      {slow | exclusive, withoutResult((*task).rollBackData)},
 	Activate:  {slow | exclusive, withClaimDirs((*task).activate)},
@@ -252,13 +253,13 @@ var table = map[string]struct {
 	Locate:    {routine | anytime, (*task).locate},
 	Enclose:   {exclusive, withoutResult((*task).enclose)},
 	HandBack:  {exclusive, (*task).handBack},
-	Load:      {routine | anytime, (*task).load},
-	Store:     {routine | anytime, withoutResult((*task).store)},
-	Hold:      {routine | anytime | hostWide, (*task).hold},
-	Unhold:    {routine | anytime | hostWide, withoutResult((*task).unholdAll)},
+	Load:      {routine | anytime, (*task).loadRecord},
+	Store:     {routine | anytime, withoutResult((*task).storeRecord)},
+	Hold:      {routine | anytime | hostWide, (*task).hideData},
+	Unhold:    {routine | anytime | hostWide, withoutResult((*task).unhideAll)},
 	Freeze:    {routine | anytime, withoutResult((*task).freeze)},
 	Thaw:      {routine | anytime, (*task).thaw},
-	Release:   {routine | anytime, withoutResult((*task).release)},
+	Release:   {routine | anytime, withoutResult((*task).unhideWhenUnused)},
 }
 
 // Steps returns all steps by name, for the root unit. Each validates its arguments and takes its locks before it runs.

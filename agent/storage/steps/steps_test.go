@@ -103,7 +103,7 @@ func (p *pair) fetch(pods ...string) (ticket string, c Copy, err error) {
 	p.tickets++
 	ticket = fmt.Sprint("t", p.tickets)
 	var source Facts
-	ok(p.T, p.do(p.on, Look, Args{Deep: true}, &source))
+	ok(p.T, p.do(p.on, Look, Args{MeasureData: true}, &source))
 	source.Format = p.format
 	given := make(chan error, 1)
 	go func() { given <- p.do(p.on, Give, Args{Ticket: ticket, Pods: pods, PauseLimit: p.pauseLimit}, &c) }()
@@ -172,7 +172,7 @@ func testGenerations(t *testing.T, format int) {
 
 	p.sh(p.on, "cd data; echo new >new; rm key; echo 77 >count")
 	given := make(chan error, 1)
-	go func() { given <- p.do(p.second, Give, Args{Ticket: "back", Copied: true}, nil) }()
+	go func() { given <- p.do(p.second, Give, Args{Ticket: "back", SendNewestCopy: true}, nil) }()
 	ok(t, cmp.Or(p.do(p.on, Back, Args{Ticket: "back", From: "second", Source: Facts{Format: format}}, nil), <-given))
 	if got := p.sh(p.on, "cd data; "+listing); got != want {
 		t.Errorf("the data of before is\n%s\nwant\n%s", got, want)
@@ -185,7 +185,7 @@ func testGenerations(t *testing.T, format int) {
 	}
 	p.sh(p.second, "echo 8 >data/count")
 	ok(t, p.do(p.second, Activate, Args{Ticket: "one"}, nil)) // as the next master would
-	ok(t, p.do(p.second, Purge, Args{Unused: true}, nil))
+	ok(t, p.do(p.second, Purge, Args{OnlyIfEmpty: true}, nil))
 	if got := p.sh(p.second, "cat data/count aside-*/stale copies/7/data/count | xargs"); got != "8 old 6" {
 		t.Errorf("data, what was put aside and the copy have %q", got)
 	}
@@ -234,7 +234,7 @@ func TestCopiesChangedByHand(t *testing.T) {
 	p.change("echo 2 >count")
 	p.sh(p.second, "rm copies/2/data/photo; mkdir copies/mine")
 	var f Facts
-	ok(t, p.do(p.second, Look, Args{Verify: true}, &f))
+	ok(t, p.do(p.second, Look, Args{VerifyNewestCopy: true}, &f))
 	p.change("true")
 	if got := p.activate(0, "cat * | xargs"); !f.Newest.Altered || got != "2 same" {
 		t.Errorf("the damage was reported as %+v, and the next copy has %q", f.Newest, got)

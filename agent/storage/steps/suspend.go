@@ -23,7 +23,7 @@ func (t *task) suspendedPath() string {
 
 // freeze freezes the named pods and all others that use the data, after listing their cgroups for thaw.
 func (t *task) freeze(context.Context) error {
-	all, _, _ := freezersOf(slices.Concat(t.args.Pods, t.host.Users(t.args.Name))) // A pod without a freezer is still silent.
+	all, _, _ := freezersOf(slices.Concat(t.args.Pods, t.host.PodsUsingData(t.args.Name))) // A pod without a freezer is still silent.
 	if err := writeThawFile(t.suspendedPath(), all); err != nil {
 		return err
 	}

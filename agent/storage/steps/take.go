@@ -23,9 +23,9 @@ type fetched struct {
 	Shape  uint64 `json:"shape"`
 }
 
-// take is the receiving end of a transfer. It makes room, and fetches the data into an unfinished generation, which
-// keep then finishes. It continues one that an earlier attempt has left, and rolls back if the disk fills up.
-func (t *task) take(ctx context.Context) error {
+// receiveCopy is the receiving end of a transfer. It makes room, and fetches the data into an unfinished generation, which
+// commitCopy then finishes. It continues one that an earlier attempt has left, and rolls back if the disk fills up.
+func (t *task) receiveCopy(ctx context.Context) error {
 	if _, err := t.lock(copiesLock); err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (h *history) measureLast(ctx context.Context) (mirror.Summary, error) {
 	if gen == nil || gen.number != h.nextNumber-1 {
 		return mirror.Summary{}, nil
 	}
-	summary, err := gen.measure(ctx)
+	summary, err := gen.measureAndMarkAltered(ctx)
 	if err == nil && gen.Altered {
 		err = gen.save()
 	}
@@ -140,7 +140,7 @@ func writeStamps(ctx context.Context, path, dir string, stamps []byte) (shape ui
 	return summary.Shape, durable.Replace(path, append(binary.BigEndian.AppendUint64(nil, summary.Shape), stamps...), 0o600)
 }
 
-// receive connects to the step give on the host args.From, and mirrors what that sends into the target.
+// receive connects to the step [Give] on the host args.From, and mirrors what that sends into the target.
 func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Received, error) {
 	request, send := io.Pipe()
 	defer send.Close()
@@ -169,9 +169,9 @@ func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Receiv
 	return got, err
 }
 
-// keep finishes the generation that take has fetched with the same ticket. It then updates or deletes the staged
+// commitCopy finishes the generation that receiveCopy has fetched with the same ticket. It then updates or deletes the staged
 // directory. Unless a move is waiting, it also compacts the history and deletes surplus generations.
-func (t *task) keep(ctx context.Context) error {
+func (t *task) commitCopy(ctx context.Context) error {
 	copies := t.readHistory()
 	var marker fetched
 	if copies.unfinished == nil ||
@@ -180,10 +180,14 @@ func (t *task) keep(ctx context.Context) error {
 		marker.Ticket != t.args.Ticket {
 		return errors.New("the copy that was fetched is not there any more")
 	}
-	// Frequent copies are merged into the grandparent's undo log. When one stays instead, that log is complete.
-	toCompact := copies.grandparent()
-	if toCompact != nil && (!copies.parent().Transient || copies.replacesParent(*t.args.Copy)) {
-		toCompact = nil
+	// Each transient copy that is replaced adds its undo log to the grandparent's. When a transient parent is kept
+	// instead, the grandparent's log has stopped growing, and is worth compacting.
+	var toCompact *generation
+	if grandparent := copies.grandparent(); grandparent != nil {
+		parentIsKept := !copies.replacesParent(*t.args.Copy)
+		if parentIsKept && copies.parent().Transient {
+			toCompact = grandparent
+		}
 	}
 	if err := copies.finish(ctx, generationInfo{Copy: *t.args.Copy, Shape: marker.Shape}); err != nil {
 		return err
@@ -191,9 +195,9 @@ func (t *task) keep(ctx context.Context) error {
 	copies = t.readHistory()
 	var err error
 	switch {
-	case t.args.Stage:
+	case t.args.StageForMove: // The pods may be stopped, so the clean-up below is left to the next copy.
 		return t.stage(ctx, *copies.newest())
-	case t.args.StandBy:
+	case t.args.StageForFailover:
 		err = t.stage(ctx, *copies.newest())
 	default:
 		err = t.unstage()
@@ -252,11 +256,11 @@ func (t *task) rollBackData(ctx context.Context) error {
 		if err := t.pullRsync(ctx, exactPass, t.dataDir(), "--delete-before"); err != nil {
 			return err
 		}
-		return mirror.Flush(t.dataDir())
+		return mirror.SyncFileSystem(t.dataDir())
 	}
 	got, err := t.receive(ctx, mirror.Target{
 		Dir:        t.dataDir(),
-		TrustTimes: t.args.Source.Newest != nil && t.args.Source.Newest.Boot == t.host.Boot,
+		TrustTimes: t.args.Source.Newest != nil && t.args.Source.Newest.BootID == t.host.Boot,
 	})
 	if err == nil && !got.Consistent {
 		return errInconsistent

@@ -16,7 +16,7 @@ func (p *pair) changeAt(minute int, text string) {
 	ticket, c, err := p.fetch()
 	ok(p.T, err)
 	c.At, c.Transient = time.Unix(int64(60*minute), 0), true
-	ok(p.T, p.do(p.second, Keep, Args{Ticket: ticket, Copy: &c, StandBy: true}, nil))
+	ok(p.T, p.do(p.second, Keep, Args{Ticket: ticket, Copy: &c, StageForFailover: true}, nil))
 }
 
 func TestThinHistory(t *testing.T) {
