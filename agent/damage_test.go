@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica/kine"
+	"relevo.dev/relevo/agent/replica/kine/kinetest"
 )
 
 func onFiles(t *testing.T, f func(t *testing.T, w *world)) {
@@ -107,11 +109,21 @@ func TestWholeDamagedAsynchronous(t *testing.T) {
 // TestWholeDamagedWithoutStandby: the master serves what it can, and hands over when its standby returns.
 func TestWholeDamagedWithoutStandby(t *testing.T) {
 	onFiles(t, func(t *testing.T, w *world) {
+		writer := kinetest.New(t, w.host("n1").datastore(), false)
+		for range 3 { // the jump after the boot prunes these, so the standby misses a compaction
+			writer.Put("/registry/lease", "renewed")
+		}
+		w.check(writer.DB.Close())
 		last := w.damageInBlackout()
 		w.bootHosts("n1", "v3")
 		meanwhile := w.create()
 		if p := w.host("v3").awaitProblem(api.CodeDataDamaged); p.Values.Node != "n1" || w.master() != "n1" {
 			t.Errorf("the master is %q; %+v", w.master(), p)
+		}
+		if rows, err := w.host("n1").files.db.Exec(`DELETE FROM kine WHERE id IN (SELECT prev_revision FROM kine WHERE name = '/registry/lease')`); err != nil {
+			t.Fatal(err)
+		} else if n, _ := rows.RowsAffected(); n > 0 {
+			t.Fatalf("the jump has left %d superseded rows", n)
 		}
 		w.bootHosts("n2")
 		w.recoversFromDamage(last, meanwhile)
@@ -124,10 +136,16 @@ func TestWholeDamagedAdvice(t *testing.T) {
 		last := w.create()
 		n1, v3 := w.host("n1"), w.host("v3")
 		w.host("n2").crash()
+		writer := kinetest.New(t, n1.datastore(), false)
+		for i := range 40 {
+			writer.Put(fmt.Sprint("/registry/alone/", i), fmt.Sprintf("object %d. %500s", i, ""))
+		}
+		writer.Exec("PRAGMA wal_checkpoint(TRUNCATE)")
+		w.check(writer.DB.Close())
 		w.create()
 		w.until(time.Minute, "n2 is out of sync", func() bool { return !slices.Contains(v3.state().InSync, "n2") })
 		w.cutAllPower()
-		w.damage(n1.datastore(), zeroed)
+		w.damage(n1.datastore(), zeroOldPage) // of those that n2 lacks
 		w.start()
 		if p := v3.awaitProblem(api.CodeDataDamaged); !strings.Contains(p.Do, "failover STANDBY --force") {
 			t.Fatal(p.Do)
@@ -136,6 +154,7 @@ func TestWholeDamagedAdvice(t *testing.T) {
 		_, err := v3.order(api.Order{Verb: api.VerbStepDown, Force: true})
 		w.check(err)
 		w.until(time.Minute, "n1 gives the term back", func() bool { return v3.state().Released })
+		time.Sleep(2 * time.Minute) // the operator takes a while
 		_, err = v3.order(api.Order{Verb: api.VerbFailover, To: "n2", Force: true})
 		w.check(err)
 		w.check(w.follows("n1", 2).stores(last))
@@ -179,6 +198,9 @@ func TestWholeDamagedKey(t *testing.T) {
 		})
 		last := w.create()
 		w.undisturbed()
+		if p, found := v3.problemWith(api.CodeStandbyBehind); found {
+			t.Errorf("the standby is blamed: %+v", p)
+		}
 		_, err := v3.order(api.Order{Verb: api.VerbStepDown, Force: true})
 		w.check(err)
 		w.check(w.follows("n1", 2).stores(last))

@@ -70,6 +70,18 @@ func (st *stream) continues(rows []revlog.Row) bool {
 	return true
 }
 
+// acceptsIDs is the parameter by which a standby accepts [revlog.NoMeta]. An older release would set its replica aside.
+const acceptsIDs = "accepts_ids"
+
+// survivors lists them. A standby that has missed a compaction cannot do without, so it gets the bare ids of a damaged table.
+func (st *stream) survivors(ctx context.Context, after, upTo, compact int64) ([]revlog.Survivor, bool, error) {
+	list, done, err := st.r.Survivors(ctx, after, upTo, compact, maxSurvivors)
+	if r, ok := st.r.(*kine.Reader); ok && st.src.noteDamage(err) && st.torn && st.req.URL.Query().Has(acceptsIDs) {
+		return r.SurvivorIDs(ctx, after, upTo, compact, maxSurvivors)
+	}
+	return list, done, err
+}
+
 // checkRows keeps damaged rows out of a stream. Both ends call it, since the other may run an older release.
 func checkRows(rows []revlog.Row) error {
 	for i := range rows {

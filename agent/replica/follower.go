@@ -252,7 +252,7 @@ func (f *Follower) untilNextTerm(ctx context.Context) (_ context.Context, stop f
 
 // query returns the parameters that a Source expects with every request.
 func (f *Follower) query() url.Values {
-	return url.Values{"cluster": {f.cfg.Cluster}, "term": {strconv.FormatUint(f.cfg.Term(), 10)}, files.AskMore: {"1"}}
+	return url.Values{"cluster": {f.cfg.Cluster}, "term": {strconv.FormatUint(f.cfg.Term(), 10)}, files.AskMore: {"1"}, acceptsIDs: {"1"}}
 }
 
 // request sends a GET to the master. The error of a refusal contains the master's text.

@@ -187,7 +187,7 @@ func (st *stream) sendCompaction(ctx context.Context, b *revlog.Batch) (moved bo
 	for after, upTo := int64(0), min(b.Compact, st.pos); after < upTo; {
 		var list []revlog.Survivor
 		var done bool
-		read := func() { list, done, err = st.r.Survivors(ctx, after, upTo, b.Compact, maxSurvivors) }
+		read := func() { list, done, err = st.survivors(ctx, after, upTo, b.Compact) }
 		if st.sentCompact < 0 || st.torn || upTo < b.Compact {
 			read()
 		} else if err := st.sendRowsDuring(ctx, read); err != nil {

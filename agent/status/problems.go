@@ -73,6 +73,7 @@ func (in observations) standbyProblems(out *problemList, s api.Status) {
 					code = api.CodeStandbyUnreadyWait
 				}
 				out.warn(code, about{Node: st.Node}, "the standby "+st.Node+" is not ready", cmp.Or(st.Why, "it gives no reason"), do)
+			case st.Reason == lease.ReasonIdentityMissing: // it follows, and a finding names the master's file
 			case st.Why != "" && s.Master.State == api.MasterServes:
 				out.warn(api.CodeStandbyBehind, about{Node: st.Node}, "the standby "+st.Node+" does not follow the master", st.Why, doctorOn(st.Node))
 			}

@@ -146,6 +146,9 @@ func (d *Drainer) Drain(ctx context.Context, r lease.Release) (lease.Release, bo
 
 // tryDrain asks the standbys once. age is the time since the control plane stopped.
 func (d *Drainer) tryDrain(ctx context.Context, r lease.Release, age time.Duration, lossless bool, checked int64) (lease.Release, bool) {
+	if !lossless && !r.Automatic && r.To != d.cluster.Config.Node && d.readiness.Damage() != "" {
+		d.readiness.StandAside()
+	}
 	own, err := d.readiness.OwnRevision(ctx)
 	if err == nil {
 		d.readiness.KeepOwnRevision(own)

@@ -34,6 +34,20 @@ func (c *Checker) CheckBeforeStart(ctx context.Context) string {
 	return c.Damage()
 }
 
+// asideFor is the time that an operator gets to force a failover.
+const asideFor = 5 * time.Minute
+
+// StandAside keeps a host with damaged data from getting back the term that an operator has taken from it.
+func (c *Checker) StandAside() { c.asideUntil.Store(int64(c.cluster.Clock() + asideFor)) }
+
+// standsAside returns that as a reason not to be ready, or "".
+func (c *Checker) standsAside(now lease.Time) string {
+	if now >= lease.Time(c.asideUntil.Load()) {
+		return ""
+	}
+	return c.Damage()
+}
+
 // ForgetDamage is called before each promotion that may replace the data.
 func (c *Checker) ForgetDamage() { c.damage.Store(nil) }
 
@@ -143,8 +157,8 @@ func (c *Checker) damageProblems() []api.Problem {
 		return nil
 	}
 	return []api.Problem{{Severity: api.Critical, Code: api.CodeDataDamaged, Values: api.Values{Node: c.node},
-		What: "the control plane's data on " + c.node + " is damaged", Why: found,
+		What: "the control plane's data on " + c.node + " is damaged", Why: found + "; lists of the API may lack objects",
 		Do: "a ready standby takes over by itself unless the cluster is paused, so switch one on. If it cannot catch up, " +
-			"`sudo relevo step-down --force --wait 0` and `sudo relevo failover STANDBY --force` continue with its older replica. " +
+			"`sudo relevo step-down --force --wait 0`, and when `relevo status` shows no master, `sudo relevo failover STANDBY --force` continues with its older replica. " +
 			"Without a standby, `sudo relevo restore FILE` goes back to a backup. Then check the disk of " + c.node}}
 }

@@ -27,7 +27,7 @@ func (c *Checker) inspectIdentity(served string) []controlplane.Obstacle {
 	}
 	certs, err := scanIdentity(id.Scan)
 	if err != nil {
-		return []controlplane.Obstacle{{What: fmt.Sprintf("the master's keys and certificates are incomplete: %v", err), Do: "restore these files from a standby, which has them in /var/lib/relevo/replica/identity"}}
+		return []controlplane.Obstacle{{What: fmt.Sprintf("the master's keys and certificates are incomplete: %v", err), Do: "put these files back, or have a standby take over with its copy of them: `sudo relevo step-down --force`"}}
 	}
 	return judgeCerts(certs, served, cp.Kind, time.Now())
 }

@@ -24,7 +24,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 		conditions:       c.monitor.Conditions(),
 		phase:            phase,
 		running:          running,
-		blocker:          blocks,
+		blocker:          cmp.Or(c.standsAside(now), blocks),
 		promotionBlocker: c.promotionBlocker(now),
 		copy:             c.host.Follower.Position(),
 		served:           served,

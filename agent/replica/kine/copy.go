@@ -242,6 +242,9 @@ func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int
 	}
 	defer rows.Close()
 	missing := func(s revlog.Survivor, here string) error {
+		if s.Meta == revlog.NoMeta { // a new replica could not be made
+			return fmt.Errorf("the replica lacks revision %d, and the master's datastore is damaged", s.ID)
+		}
 		if g := gapRow(s.ID); g.Meta() != s.Meta {
 			return fmt.Errorf("%w: revision %d, here: %s", revlog.ErrMismatch, s.ID, here)
 		}
@@ -263,7 +266,7 @@ func (c *Copy) compareSurvivors(ctx context.Context, tx *sql.Tx, after, upTo int
 			gone = append(gone, row.ID)
 			continue
 		}
-		if list[i].Meta != row.Meta() {
+		if list[i].Meta != row.Meta() && list[i].Meta != revlog.NoMeta {
 			if err := missing(list[i], row.Name); err != nil {
 				return nil, nil, err
 			}

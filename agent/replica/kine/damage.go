@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"relevo.dev/relevo/agent/replica/revlog"
@@ -108,4 +109,42 @@ func mistyped(ctx context.Context, err error) error {
 		return err
 	}
 	return fmt.Errorf("%w: %w", revlog.ErrDamaged, err)
+}
+
+// SurvivorIDs works like Survivors for a damaged table. It reads two indexes, which have to agree, and knows no checksums.
+func (r *Reader) SurvivorIDs(ctx context.Context, after, upTo, compact int64, limit int) (list []revlog.Survivor, done bool, err error) {
+	err = r.read(ctx, func(tx *sql.Tx) error {
+		m, err := readMarks(ctx, tx)
+		if err != nil {
+			return err
+		}
+		if m.Compact != compact {
+			return revlog.ErrCompacted
+		}
+		if list, err = indexedIDs(ctx, tx, "kine_id_deleted_index", after, upTo, limit); err != nil {
+			return err
+		}
+		again, err := indexedIDs(ctx, tx, "kine_name_id_index", after, upTo, limit)
+		if err == nil && !slices.Equal(list, again) {
+			err = fmt.Errorf("%w: its indexes differ after revision %d", revlog.ErrDamaged, after)
+		}
+		return err
+	})
+	return list, len(list) < limit, err
+}
+
+func indexedIDs(ctx context.Context, q querier, index string, after, upTo int64, limit int) (list []revlog.Survivor, err error) {
+	rows, err := q.QueryContext(ctx, `SELECT id FROM kine INDEXED BY `+index+` WHERE id > ? AND id <= ? ORDER BY id LIMIT ?`, after, upTo, limit)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		s := revlog.Survivor{Meta: revlog.NoMeta}
+		if err := rows.Scan(&s.ID); err != nil {
+			return nil, err
+		}
+		list = append(list, s)
+	}
+	return list, rows.Err()
 }

@@ -10,6 +10,9 @@ import (
 // ErrDamaged means that a file is not a whole database.
 var ErrDamaged = errors.New("the database is damaged")
 
+// NoMeta is the checksum of a [Survivor] whose row cannot be read.
+const NoMeta = 0
+
 var zeroSector [512]byte
 
 // ZeroSectors counts the stretches of zeros in the row's values that are as long as a disk's sector.
