@@ -178,7 +178,8 @@ func (r *diskRound) summary() string {
 // waitUntil returns the host's status when it passes a check. It starts no program there.
 func (n *node) waitUntil(t *testing.T, what string, check func(api.Status) bool) (s api.Status) {
 	t.Helper()
-	ok(t, hosts.Until(within(t, 3*time.Minute), n.Name+" "+what, func(ctx context.Context) (err error) {
+	// A disk that still completes some writes counts as failed after three minutes.
+	ok(t, hosts.Until(within(t, 270*time.Second), n.Name+" "+what, func(ctx context.Context) (err error) {
 		if s, err = n.status(ctx); err == nil && !check(s) {
 			err = fmt.Errorf("master %+v, quorum %+v, failover %+v, problems %+v", s.Master, s.Quorum, s.Failover, s.Problems)
 		}
