@@ -126,6 +126,7 @@ func TestDiskOfWorker(t *testing.T) {
 	l := newPodLab(t, options{cards: true})
 	worker := l.node("n4")
 	master := l.waitHealed()
+	worker.must(t, "sync -f /") // containerd cannot remove a pod whose CNI result had not reached the card
 	web := l.startProbe(50*time.Millisecond, webPort, l.getPage)
 	single := l.startProbe(200*time.Millisecond, singlePort(worker), l.getPage)
 	dropped := time.Now()
