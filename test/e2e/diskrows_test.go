@@ -49,7 +49,7 @@ func diskRows() (rows []diskRow) {
 			diskRow{f.name + " on voter", func(r *diskRound) { f.besideMaster(r, r.voter()) }})
 	}
 	return append(rows,
-		diskRow{blockedDisk.name + " on master", blockedDisk.onMaster},
+		diskRow{blockedDisk.name + " on master", (*diskRound).blockMaster},
 		diskRow{"zeroed page on master", (*diskRound).zeroDatastore},
 		diskRow{"zeroed page on standby", (*diskRound).zeroReplica},
 		diskRow{"zeroed key on master", (*diskRound).zeroKey},
@@ -67,6 +67,17 @@ func (f diskFault) onMaster(r *diskRound) {
 	r.waitTakeover()
 	r.waitFailedDisk(r.master)
 	f.repair(r, r.master)
+}
+
+// blockMaster also accepts a host that shows as lost: a blocked disk can halt the whole agent, which its watchdog then ends.
+func (r *diskRound) blockMaster() {
+	ok(r.t, blockedDisk.cause(r.master.Host))
+	r.waitTakeover()
+	r.standby.waitUntil(r.t, "to report the disk or the loss of "+r.master.Name, func(s api.Status) bool {
+		problems := fmt.Sprint(s.Problems)
+		return strings.Contains(problems, "the disk of "+r.master.Name+" has failed") || strings.Contains(problems, r.master.Name+" is lost")
+	})
+	blockedDisk.repair(r, r.master)
 }
 
 // besideMaster fails the disk of the only standby or of the third voter. A failover needs both.
