@@ -11,8 +11,9 @@ import (
 // maxAsides is how many set-aside directories a record lists. All stay on their disks.
 const maxAsides = 4
 
-// retireStaleData takes the data on a former primary out of use: the host turns it into a copy, or sets it aside.
-// Set-aside data that may have lost writes is noted in the record, for the owner to decide on.
+// retireStaleData takes the outdated data on a former primary out of use. The host turns the data into a copy if it is
+// known to equal one, and otherwise sets it aside. Set-aside data that may hold writes which the current data lacks is
+// added to the record, for the owner to restore or give up. The caller saves the record.
 func (t *Task) retireStaleData(ctx context.Context, host string) error {
 	record := t.Record
 	for _, stale := range record.Stale {
@@ -24,6 +25,7 @@ func (t *Task) retireStaleData(ctx context.Context, host string) error {
 			return err
 		}
 		if stale.HasLostWrites && asideName != "" {
+			// Drop the oldest entries to stay within maxAsides.
 			kept := record.Asides[max(0, len(record.Asides)-maxAsides+1):]
 			record.Asides = append(kept, plan.Aside{Host: host, Name: asideName, Replacement: stale.Replacement})
 		}
@@ -32,12 +34,13 @@ func (t *Task) retireStaleData(ctx context.Context, host string) error {
 	return nil
 }
 
-// compareAsides drops from the record the set-aside data that equals the copy which replaced it, since no write was
-// lost then. Each is compared once, and any failure counts as a difference.
+// compareAsides compares each new set-aside directory with the copy that replaced it. If they are equal, no write was
+// lost, and the directory is dropped from the record. A failed comparison counts as a difference.
 func (t *Task) compareAsides(ctx context.Context) {
 	var differing []plan.Aside
 	for _, aside := range t.Record.Asides {
 		if !aside.Uncompared() || !t.equalsReplacement(ctx, aside) {
+			// Leaving Replacement out marks the entry as compared.
 			differing = append(differing, plan.Aside{Host: aside.Host, Name: aside.Name})
 		}
 	}

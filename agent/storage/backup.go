@@ -45,37 +45,37 @@ func (d *Draft) planCopyForBackup() {
 	d.Plan.BackupDisk = d.Target.Disk
 }
 
-// planFromBackup chooses the host on which the data of a backup is restored, by default the primary, and warns of what
-// is lost.
+// planFromBackup chooses the host on which the data of a backup is restored, by default the primary, and warns of the
+// writes that will be lost. It refuses the request while the pods may still run on an unreachable primary.
 func (d *Draft) planFromBackup(ctx context.Context) error {
 	if !d.requirePrimaryDisk() {
 		return nil
 	}
 	record := d.Record
 	backup := d.Request.App.Backup
-	named := d.ApplyHostFlag(d.Request.App.On)
+	wantedHost := d.ApplyHostFlag(d.Request.App.On)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil {
 		return err
 	}
-	// After `relevo init --restore` a new host may be the Node that the old one was.
-	successor := slices.IndexFunc(hosts, func(host plan.HostInfo) bool { return host.Node == record.Primary.Node })
-	if successor < 0 && !d.Hosts.Alive(record.Primary.Host) && !d.controller.PrimaryIsOff(record) {
+	// Find the primary by its Node name: after `relevo init --restore` a new host may have taken that Node over.
+	primaryIndex := slices.IndexFunc(hosts, func(host plan.HostInfo) bool { return host.Node == record.Primary.Node })
+	if primaryIndex < 0 && !d.Hosts.Alive(record.Primary.Host) && !d.controller.PrimaryIsOff(record) {
 		d.Refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %[1]s`",
 			record.Primary.Host)
 		return nil
 	}
 	need := plan.Need{AppInfo: record.Release.Info, Size: backup.Bytes}
-	if successor >= 0 && (named == "" || named == hosts[successor].Host) {
-		named = hosts[successor].Host
-		need.Memory = 0 // its pod has that already
+	if primaryIndex >= 0 && (wantedHost == "" || wantedHost == hosts[primaryIndex].Host) {
+		wantedHost = hosts[primaryIndex].Host
+		need.Memory = 0 // The workload's pod has already reserved its memory on this host.
 	}
 	for i := range hosts {
-		hosts[i].Newest = nil // a backup shares no file with a copy
+		hosts[i].Newest = nil // A backup needs its full size, so existing copies must not reduce the room needed.
 	}
-	var why []string
-	d.Target, why = plan.ChooseHost(hosts, need, named, "")
-	d.Plan.Obstacles = append(d.Plan.Obstacles, why...)
+	var obstacles []string
+	d.Target, obstacles = plan.ChooseHost(hosts, need, wantedHost, "")
+	d.Plan.Obstacles = append(d.Plan.Obstacles, obstacles...)
 	d.Warn("it starts from the backup, and lacks what was written since; the data that it has now is put aside")
 	d.warnOfClaimAges(backup.At, nil)
 	if backup.Version != record.Release.Info.Version {
@@ -96,7 +96,7 @@ func (s *Service) sendBackup(w http.ResponseWriter, r *http.Request) {
 	}
 	_ = server.Stream(w, func(out io.Writer) error {
 		return s.streamStep(r.Context(), result.BackupBoard, steps.Pack, args, nil, out)
-	}) // the caller gets the error
+	}) // Stream reports the error to the client.
 }
 
 // requester returns USER@HOST of the caller, for the audit log.
@@ -111,24 +111,24 @@ func (s *Service) Copy(ctx context.Context, name string) error {
 	return err
 }
 
-// copyNow asks the master for a copy of a workload's data, and polls until that has ended. backup is set if the copy
-// is for a backup; the returned plan then names the host that has it.
+// copyNow asks the master to copy a workload's data, and polls until the copy has succeeded or failed. A non-nil backup
+// marks the copy as the source of a backup; the returned plan then names the host that has the copy.
 func (s *Service) copyNow(ctx context.Context, name string, backup *api.AppBackup) (api.AppPlan, error) {
 	request := Request{
 		Order: api.Order{Verb: api.VerbAppCopy, To: name, By: s.requester(ctx), App: &api.AppSpec{Backup: backup}},
 	}
 	result, err := AskMaster(ctx, s.cluster, PathOrder, request, s.handleOrder)
 	for err == nil && wait.For(ctx, time.Second/2) {
-		var all []api.App
-		all, err = s.statesOfKind(ctx, name)
-		i := slices.IndexFunc(all, func(a api.App) bool { return a.Name == name })
+		var states []api.App
+		states, err = s.statesOfKind(ctx, name)
+		i := slices.IndexFunc(states, func(a api.App) bool { return a.Name == name })
 		switch {
 		case err != nil:
-		case i < 0 || (all[i].Work != nil && all[i].Work.Verb != request.Verb):
+		case i < 0 || (states[i].Work != nil && states[i].Work.Verb != request.Verb):
 			err = errors.New("another operation has interrupted the copy: check with `relevo app`")
-		case all[i].Failed != nil:
-			err = errors.New(all[i].Failed.Why)
-		case all[i].Work == nil:
+		case states[i].Failed != nil:
+			err = errors.New(states[i].Failed.Why)
+		case states[i].Work == nil:
 			return result, nil
 		}
 	}
@@ -144,45 +144,47 @@ func (s *Service) receiveBackup(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// streamStep runs a root step on a host, and streams data to and from the step: in is sent to it, and its output is
-// written to out. in is nil for a step that only sends.
-func (s *Service) streamStep(ctx context.Context, host, name string, args steps.Args, in io.Reader, out io.Writer) error {
-	err := runBothEnds(ctx, func(ctx context.Context) error {
-		_, err := runWhileDiskWorks(ctx, s.Hosts, host, step.Order{Name: name, By: s.requester(ctx)}, args, nil)
+// streamStep runs a privileged step on a host while exchanging data with it: toStep is sent to the step, and the step's
+// output is written to fromStep. toStep is nil for a step without input. args.Ticket pairs the stream with the step.
+func (s *Service) streamStep(ctx context.Context, host, stepName string, args steps.Args, toStep io.Reader, fromStep io.Writer) error {
+	runStep := func(ctx context.Context) error {
+		_, err := runWhileDiskWorks(ctx, s.Hosts, host, step.Order{Name: stepName, By: s.requester(ctx)}, args, nil)
 		return err
-	}, func(ctx context.Context) error {
-		if in == nil { // An empty request body would end the stream at once, so send a body that stays open.
-			open, end := io.Pipe()
-			context.AfterFunc(ctx, func() { end.Close() })
-			in = open
+	}
+	exchangeData := func(ctx context.Context) error {
+		if toStep == nil { // An empty request body would end the stream at once, so send a body that stays open.
+			idleBody, bodyWriter := io.Pipe()
+			context.AfterFunc(ctx, func() { bodyWriter.Close() })
+			toStep = idleBody
 		}
-		answer, err := s.cluster.Stream(ctx, host, api.PathAppData, url.Values{api.ParamTicket: {args.Ticket}}, in)
+		response, err := s.cluster.Stream(ctx, host, api.PathAppData, url.Values{api.ParamTicket: {args.Ticket}}, toStep)
 		if err != nil {
 			return err
 		}
-		defer answer.Close()
-		_, err = io.Copy(out, answer)
+		defer response.Close()
+		_, err = io.Copy(fromStep, response)
 		return err
-	})
-	if err != nil {
+	}
+	if err := runBothEnds(ctx, runStep, exchangeData); err != nil {
 		return fmt.Errorf("%s: %w", host, err)
 	}
 	return nil
 }
 
-// statesOfKind asks the master for the states of all applications, or of all protected namespaces if name is one.
+// statesOfKind asks the master for the status of all workloads of the same kind as the named workload: either all
+// applications or all protected namespaces.
 func (s *Service) statesOfKind(ctx context.Context, name string) ([]api.App, error) {
-	local := func(ctx context.Context, _ string, _ cluster.Empty) ([]api.App, error) {
+	answerLocally := func(ctx context.Context, _ string, _ cluster.Empty) ([]api.App, error) {
 		if controller := s.controller.Load(); controller != nil {
 			return controller.workloadOf(name).States(ctx)
 		}
 		return nil, ErrNotServing
 	}
 	if api.AppNamespace(name) == "" {
-		return AskMaster(ctx, s.cluster, PathApps, cluster.Empty{}, local)
+		return AskMaster(ctx, s.cluster, PathApps, cluster.Empty{}, answerLocally)
 	}
 	list, err := AskMaster(ctx, s.cluster, PathVolumes, cluster.Empty{}, func(ctx context.Context, from string, in cluster.Empty) (list api.Volumes, err error) {
-		list.Namespaces, err = local(ctx, from, in)
+		list.Namespaces, err = answerLocally(ctx, from, in)
 		return list, err
 	})
 	return list.Namespaces, err

@@ -73,6 +73,7 @@ func (s *Service) runWhileMaster(ctx context.Context) {
 			}
 		}
 	})
+	// Block until this host stops being the master, or ctx ends.
 	for s.cluster.Phase() == lease.Master && wait.On(ctx, s.phase) {
 	}
 	cancel()
@@ -115,8 +116,8 @@ func (s *Service) RunController(ctx context.Context, client Kubernetes, vip stri
 	controller.wg.Wait()
 }
 
-// startWorkers starts a worker for each record in Kubernetes, and for each workload whose data was held for a restore.
-// Credentials that may not read records mean that there are none.
+// startWorkers starts a worker for each record in Kubernetes, and for each workload whose data [Service.HoldData] has
+// hidden for a restore of the cluster. If the API denies access to the records, it assumes that there are none.
 func (c *Controller) startWorkers() error {
 	var all []*Stored
 	var err error
@@ -150,7 +151,7 @@ func (c *Controller) watchHosts() {
 			return
 		}
 	}
-	var before plan.HostStates
+	var previousStates plan.HostStates
 	var podsCheckedAt time.Time
 	var paused bool
 	lostSince := map[string]time.Time{}
@@ -163,13 +164,13 @@ func (c *Controller) watchHosts() {
 				podsCheckedAt = time.Now()
 				c.updateDownCounts()
 			}
-			now := c.hostStates(records...)
-			c.notifyWorkers(before, now)
+			currentStates := c.hostStates(records...)
+			c.notifyWorkers(previousStates, currentStates)
 			if paused != c.Hosts.Paused() {
 				paused = !paused
 				c.wakeGuards()
 			}
-			before = now
+			previousStates = currentStates
 			tick = time.After(watchEvery)
 		}
 		select {
@@ -195,7 +196,8 @@ func (c *Controller) knownRecords() (records []plan.Record) {
 // PrimaryIsOff reports whether the host with the data of a record is known to be off.
 func (c *Controller) PrimaryIsOff(r *plan.Record) bool { return c.hostStates(*r).Off[r.Primary.Host] }
 
-// HasCopy reports whether a member has a copy. One on a removed host or a failed disk does not count.
+// HasCopy reports whether the workload has a copy of its data outside the primary. A copy on a removed host or a failed
+// disk does not count.
 func HasCopy(hosts Hosts, record *plan.Record) bool {
 	return record.Copy != nil && !hosts.WasRemoved(record.Copy.Place.Host) && !diskFailed(hosts, record.Copy.Place.Host)
 }
@@ -215,8 +217,9 @@ func (c *Controller) hostStates(records ...plan.Record) plan.HostStates {
 	return hosts
 }
 
-// updateOffNodes notes which Nodes are out of service, and has the fence device switch off lost primaries whose workloads
-// could run from a copy. It asks Kubernetes only while a host in use is silent.
+// updateOffNodes refreshes c.offNodes, the Nodes that are marked out of service. It also has the fence device switch
+// off primaries that stay lost while their workloads could run from a copy. lostSince carries, from call to call, when
+// each host was first found lost. Kubernetes is asked only while a host in use is unreachable.
 func (c *Controller) updateOffNodes(records []plan.Record, lostSince map[string]time.Time) {
 	var nodes []kube.Node
 	usesSilentHost := func(record plan.Record) bool {
@@ -238,22 +241,19 @@ func (c *Controller) updateOffNodes(records []plan.Record, lostSince map[string]
 	lost := map[string]bool{}
 	for _, record := range records {
 		member, _ := c.Hosts.Member(record.Primary.Host)
-		unheard := slices.ContainsFunc(nodes, func(n kube.Node) bool {
+		kubeletSilent := slices.ContainsFunc(nodes, func(n kube.Node) bool {
 			return n.Name == record.Primary.Node && n.Unheard && !n.Off
 		})
-		if member.Status == gossip.Failed &&
-			unheard &&
-			record.ShouldRun() &&
-			record.Copy != nil &&
-			Usable(c.Hosts, record.Copy.Place.Host) {
+		primaryLost := member.Status == gossip.Failed && kubeletSilent
+		if primaryLost && record.ShouldRun() && record.Copy != nil && Usable(c.Hosts, record.Copy.Place.Host) {
 			lost[member.Node] = true
 		}
 	}
 	c.switchOffOverdue(lost, lostSince)
 }
 
-// switchOffOverdue asks the fence device to switch off each lost host that has been lost for fenceAfter. It keeps in
-// lostSince when each was first seen so.
+// switchOffOverdue asks the fence device to switch off each host that has been lost for at least fenceAfter. It updates
+// lostSince, which maps each lost host to the time when it was first found lost.
 func (c *Controller) switchOffOverdue(lost map[string]bool, lostSince map[string]time.Time) {
 	maps.DeleteFunc(lostSince, func(host string, _ time.Time) bool { return !lost[host] })
 	for host := range lost {
@@ -267,7 +267,7 @@ func (c *Controller) switchOffOverdue(lost map[string]bool, lostSince map[string
 		if err := c.Hosts.SwitchOff(c.ctx, host); err != nil {
 			c.log.Error("the host is not known to be off: its applications go on waiting", "node", host, "err", err)
 		}
-		delete(lostSince, host)
+		delete(lostSince, host) // Wait for fenceAfter again before another attempt.
 	}
 }
 

@@ -19,8 +19,9 @@ import (
 // longestRetry limits the back-off after failed copies, each of which may have paused the application in vain.
 const longestRetry = 6 * time.Hour
 
-// maintainCopies does one piece of upkeep for a record without work: it compares set-aside data, retires stale data,
-// replaces the copy target, or makes the copy that is due. It returns how long nothing else is due.
+// maintainCopies does one maintenance action for a workload with no operation in progress: it compares set-aside data,
+// retires stale data, replaces the copy target, or makes the copy that is due. It saves the record if it has changed,
+// and returns how long the worker may sleep.
 func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.Duration, error) {
 	record := t.Record
 	w := t.worker
@@ -45,6 +46,7 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 	if hosts.DiskFailed[record.CopyTarget.Host] { // Its copy no longer counts, so the next one is due.
 		w.nextCopyAt = time.Time{}
 	}
+	// Called before the early returns below, because it also times the copy target's silence.
 	needsTarget := t.needsNewCopyTarget(hosts)
 	for _, stale := range record.Stale {
 		if hosts.Usable(stale.Place.Host) && time.Since(w.retireFailedAt) > RetryAfter {
@@ -71,14 +73,16 @@ func (t *Task) untilNextCopy() time.Duration {
 	if pause := time.Until(t.worker.nextCopyAt); targetHasCopy && pause > 0 {
 		return pause
 	}
+	// Automatic failover copies often, so its copies are rate-limited to spare the disks.
 	if t.Record.NeedsLease() {
 		return t.controller.cooldown(t.Record)
 	}
 	return 0
 }
 
-// runUpkeep waits for one of the slots that limit the load on the disks, runs action, and saves the record if that has
-// changed it. An error of action goes to onFailure, unless the worker was interrupted or its record is outdated.
+// runUpkeep waits for one of the slots that limit the load on the disks, runs action, and saves the record if action
+// has changed it. An error from action is passed to onFailure. It is returned instead if the worker was interrupted or
+// a host has a newer record.
 func (t *Task) runUpkeep(ctx context.Context, action func(context.Context) error, onFailure func(error)) error {
 	select {
 	case t.controller.copySlots <- struct{}{}:
@@ -100,7 +104,8 @@ func (t *Task) runUpkeep(ctx context.Context, action func(context.Context) error
 	return t.save(ctx)
 }
 
-// makeScheduledCopy copies the data to the copy target. If that has left Kubernetes, it first looks for another.
+// makeScheduledCopy copies the data to the copy target. If the target is no longer a Kubernetes Node, and so could not
+// run the pods, it first tries to choose another target.
 func (t *Task) makeScheduledCopy(ctx context.Context) error {
 	if LacksNode(ctx, t.Kube, t.Record.CopyTarget) {
 		if err := t.replaceCopyTarget(ctx); err != nil { // A copy there is still better than none.
@@ -128,18 +133,20 @@ func (t *Task) noteCopyFailure(err error) {
 	t.worker.retryAt = time.Now().Add(backoff.After(t.worker.copyFailures))
 }
 
-// needsNewCopyTarget reports whether the copy target is missing, gone or broken. One that the operator named is replaced
-// only when it was removed from the cluster.
+// needsNewCopyTarget reports whether another host should receive the copies, because the copy target is unset, off,
+// long silent or has a failed disk. A target that the operator has named is replaced only after its removal from the
+// cluster. As a side effect it updates the timer of trackCopyTargetSilence.
 func (t *Task) needsNewCopyTarget(hosts plan.HostStates) bool {
 	target := t.Record.CopyTarget.Host
-	if !t.Record.CopyTargetPinned && (target == "" || hosts.Off[target] || hosts.DiskFailed[target] || t.trackCopyTargetSilence(hosts)) {
+	unusable := target == "" || hosts.Off[target] || hosts.DiskFailed[target]
+	if !t.Record.CopyTargetPinned && (unusable || t.trackCopyTargetSilence(hosts)) {
 		return true
 	}
 	return t.Hosts.WasRemoved(target)
 }
 
-// trackCopyTargetSilence reports whether the copy target of a volume with automatic failover has been silent for so long
-// that another should be chosen. It starts and resets that timer.
+// trackCopyTargetSilence records in the worker since when the copy target has been unreachable, and reports whether the
+// silence has lasted for RetryAfter. It always reports false for a volume without automatic failover.
 func (t *Task) trackCopyTargetSilence(hosts plan.HostStates) bool {
 	if hosts.Alive[t.Record.CopyTarget.Host] || !t.Record.NeedsLease() {
 		t.worker.targetSilentSince = time.Time{}
@@ -175,7 +182,9 @@ func (t *Task) replaceCopyTarget(ctx context.Context) error {
 	return nil
 }
 
-// inspect asks a host about the workload's data and copies. It fails if that host's disk cannot keep them.
+// inspect runs [steps.Look] on a host, and returns the facts about the workload's data and copies there. It passes the
+// kubelet's eviction thresholds, which limit the usable disk space. It fails if the host reports a problem with its
+// disk.
 func (t *Task) inspect(ctx context.Context, place plan.Place, args steps.Args) (facts steps.Facts, err error) {
 	args.Eviction = t.controller.evictionThresholds(ctx, place.Node)
 	if err := t.RunOnHost(ctx, place, steps.Look, args, &facts); err != nil {
@@ -213,9 +222,10 @@ func dataEmptiedError(record *plan.Record, how, flags string) dataLossError {
 	}
 }
 
-// checkSource fails if the data on the primary is missing or has been emptied, so that no copy of it displaces a good
-// one.
+// checkSource returns a [dataLossError] if the data on the primary is missing or has been emptied, because copying it
+// would displace a good copy. source describes the primary, and target the host that would receive the copy.
 func (t *Task) checkSource(source, target steps.Facts) error {
+	// Whether the last copy had content is taken from the record if possible, and otherwise from the target.
 	hadData := target.Newest != nil && !target.Newest.Empty && target.Format >= steps.Format
 	if t.Record.Copy != nil && t.Record.Copy.Serial != 0 { // Older releases note neither Serial nor Empty.
 		hadData = !t.Record.Copy.Empty
@@ -241,33 +251,34 @@ func (t *Task) acceptsEmpty() bool { return t.Record.Work != nil && t.Record.Wor
 
 var errNoAnswer = errors.New("does not answer")
 
-// noteShrunk notes in the record that the data has lost most of its content, with the name of the last copy from
-// before. It keeps an earlier note. before describes the copies at the place.
-func (t *Task) noteShrunk(place plan.Place, before steps.Facts, at time.Time) {
-	if t.Record.Shrunk == nil && t.Record.Copy != nil && t.Record.Copy.Place == place && before.Newest != nil {
-		t.Record.Shrunk = &plan.Shrunk{At: at, Before: fmt.Sprint(place.Host, "/", newestCopyNumber(before))}
+// noteShrunk marks in the record that the data has lost most of its content. The mark names the newest copy from before
+// the loss as HOST/NUMBER, for use in a restore. copyFacts lists the copies at place as they were before the loss. An
+// existing mark is kept, since it names the last good copy.
+func (t *Task) noteShrunk(place plan.Place, copyFacts steps.Facts, at time.Time) {
+	hasLastCopy := t.Record.Copy != nil && t.Record.Copy.Place == place && copyFacts.Newest != nil
+	if t.Record.Shrunk == nil && hasLastCopy {
+		t.Record.Shrunk = &plan.Shrunk{At: at, Before: fmt.Sprint(place.Host, "/", newestCopyNumber(copyFacts))}
 	}
 }
 
-// noteCopy notes that a copy equalled the data at a time, and schedules the next one. Outside of work an unchanged
-// copy is noted only in memory, so that idle data causes no write.
-func (t *Task) noteCopy(copied plan.Copy, at time.Time) {
+// noteCopy registers a successful copy, which equalled the data at equalAt. It clears the worker's copy errors, and
+// schedules the next copy. Record.Copy is replaced only if the copy differs or an operation is in progress, so that
+// idle data causes no write to Kubernetes.
+func (t *Task) noteCopy(copied plan.Copy, equalAt time.Time) {
 	if t.Record.Work != nil { // The record is written anyway.
-		copied.At = at
+		copied.At = equalAt
 	}
-	if t.Record.Work != nil ||
-		t.Record.Copy == nil ||
-		t.Record.Copy.Place != copied.Place ||
-		t.Record.Copy.Sum != copied.Sum {
+	copyChanged := t.Record.Copy == nil || t.Record.Copy.Place != copied.Place || t.Record.Copy.Sum != copied.Sum
+	if t.Record.Work != nil || copyChanged {
 		t.Record.Copy = &copied
 	}
 	for i, claim := range t.Record.Claims {
 		if claim.FullyProtected() && claim.FirstCopy.IsZero() {
-			t.Record.Claims[i].FirstCopy = at
+			t.Record.Claims[i].FirstCopy = equalAt
 		}
 	}
 	t.updateState(func(state *workerState) {
-		state.copyCheckedAt = at
+		state.copyCheckedAt = equalAt
 		state.copyErr = nil
 		state.missingClaims = nil
 	})
@@ -287,12 +298,12 @@ func (t *Task) podUIDs(ctx context.Context) ([]string, error) {
 func runBothEnds(ctx context.Context, send, receive func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	run := func(end func(context.Context) error) error {
-		err := end(ctx)
+	run := func(sendOrReceive func(context.Context) error) error {
+		err := sendOrReceive(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case steps.CodeOf(err) == steps.CodeEcho: // The other end may be rolling back.
+		case steps.CodeOf(err) == steps.CodeEcho: // The other end failed first, and may need time to roll back.
 			time.AfterFunc(30*time.Second, cancel)
 		case err != nil:
 			time.AfterFunc(2*time.Second, cancel)
@@ -303,14 +314,15 @@ func runBothEnds(ctx context.Context, send, receive func(context.Context) error)
 	go func() { sent <- run(send) }()
 	receiveErr := run(receive)
 	sendErr := <-sent
+	// CodeEcho says only that the other end has failed, so the receiver's error is the cause.
 	if receiveErr != nil && steps.CodeOf(sendErr) == steps.CodeEcho {
 		return receiveErr
 	}
 	return cmp.Or(sendErr, receiveErr, ctx.Err())
 }
 
-// checkRecoverable fails if the pods need data that the copy lacks, such as a hostPath. It then notes the flag with
-// which an operator accepts that.
+// checkRecoverable fails if the pods need data that the copy lacks, such as a hostPath or an unprotected volume. It
+// then stores --without-host-paths in the worker's state, so that the status can advise a restore with that flag.
 func (t *Task) checkRecoverable(ctx context.Context) error {
 	templates, err := t.workload.Templates(ctx, t.Record)
 	if err != nil {
@@ -327,7 +339,9 @@ func (t *Task) checkRecoverable(ctx context.Context) error {
 	return nil
 }
 
-// copyCurrentAt returns when the record's copy last equalled the data. A new master knows only when it was made.
+// copyCurrentAt returns when the record's copy was last known to equal the data: the time of the worker's last
+// comparison, or of the copy's creation if that is later. Comparisons are kept only in memory, so a new master starts
+// from the creation time. record.Copy must not be nil.
 func copyCurrentAt(record *plan.Record, state workerState) time.Time {
 	if state.copyCheckedAt.After(record.Copy.At) {
 		return state.copyCheckedAt

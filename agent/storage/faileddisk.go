@@ -26,8 +26,8 @@ func diskFailed(hosts Hosts, name string) bool {
 // Usable reports whether a host answers, and has a disk that works.
 func Usable(hosts Hosts, name string) bool { return hosts.Alive(name) && !diskFailed(hosts, name) }
 
-// runWhileDiskWorks runs a step on a host, and gives up as soon as that reports a failed disk. On a disk that hangs the
-// step would not end for hours.
+// runWhileDiskWorks runs a step on a host, and returns the step's warnings. It gives up with errDiskFailed when the
+// host reports a failed disk, because on a hanging disk the step would not end for hours.
 func runWhileDiskWorks(ctx context.Context, hosts Hosts, host string, order step.Order, args, result any) ([]string, error) {
 	if diskFailed(hosts, host) {
 		return nil, errDiskFailed

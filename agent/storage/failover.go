@@ -16,9 +16,9 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// A record with [plan.AutoFailover] has a guard beside its worker. While the host of the data answers, the guard tells it which
-// pods its lease is for. While that is silent, it asks the voters whether the lease has ended, and the worker then
-// begins the move.
+// A record with [plan.AutoFailover] has a second goroutine beside its worker: the guard. While the primary answers, the
+// guard tells it which pods its lease covers. While the primary is unreachable, the guard asks the voters whether the
+// lease has expired, and then asks the worker to begin the failover.
 
 const (
 	// resendPodsEvery repeats the list for a host whose agent has forgotten it.
@@ -27,8 +27,9 @@ const (
 	revokeLimit = time.Minute
 )
 
-// syncGuard starts or stops a worker's guard, the goroutine that watches for a failover, as the record requires. It
-// wakes a running guard if the record has changed.
+// syncGuard makes sure that a worker has a guard exactly while its record has automatic failover. The guard is the
+// goroutine that watches the primary and requests the failover. A running guard is woken when the record's revision or
+// a pod in the namespace changes.
 func (c *Controller) syncGuard(w *worker, stored *Stored) {
 	switch {
 	case stored.NeedsLease() && w.stopGuard == nil:
@@ -41,7 +42,7 @@ func (c *Controller) syncGuard(w *worker, stored *Stored) {
 	case !stored.NeedsLease() && w.stopGuard != nil:
 		w.stopGuard()
 		w.stopGuard = nil
-		w.takeFailoverRequest() // Discards a request that the stopped guard has left.
+		w.discardFailoverRequest()
 		c.updateState(w, func(state *workerState) { state.guard = guardReport{} })
 	case stored.NeedsLease() && w.guardedRevision != stored.stamp.Revision:
 		wait.Wake(w.wakeGuard)
@@ -70,6 +71,7 @@ type guardReport struct {
 func (c *Controller) runGuard(ctx context.Context, w *worker) {
 	for ctx.Err() == nil {
 		state := c.stateOf(w.name)
+		// Idle during a failover, without automatic failover, and during a restore of the cluster.
 		if state.record.RevokesLease() || !state.record.NeedsLease() || c.suspended.Load() {
 			wait.On(ctx, w.wakeGuard)
 			continue
@@ -79,8 +81,9 @@ func (c *Controller) runGuard(ctx context.Context, w *worker) {
 			return
 		}
 		c.updateState(w, func(state *workerState) { state.guard = report })
-		w.takeFailoverRequest() // This report replaces one that the worker has not acted on.
-		if !report.alive && !report.decision.Waits() {
+		w.discardFailoverRequest() // The new report replaces any request that the worker has not acted on.
+		shouldFailOver := !report.alive && !report.decision.Waits()
+		if shouldFailOver {
 			select {
 			case w.failoverRequests <- report:
 			case <-ctx.Done():
@@ -97,7 +100,9 @@ func (c *Controller) runGuard(ctx context.Context, w *worker) {
 	}
 }
 
-// checkPrimary keeps the fence of a live primary up to date. For a silent one it decides whether the volume moves.
+// checkPrimary does one round of the guard. If the primary answers, it sends the primary the current list of pods to
+// fence. Otherwise it decides whether the volume fails over now. The report says what blocks a failover, if anything,
+// and since when.
 func (c *Controller) checkPrimary(ctx context.Context, state workerState) guardReport {
 	primary := state.record.Primary.Host
 	report := guardReport{host: primary, alive: c.Hosts.Alive(primary)}
@@ -125,7 +130,12 @@ func (w *worker) takeFailoverRequest() (guardReport, bool) {
 	}
 }
 
-// nextCheck returns how long the guard sleeps. It backs off while an obstacle lasts, unless time alone removes that.
+// discardFailoverRequest drops the guard's pending request, if any, so that the worker does not act on it.
+func (w *worker) discardFailoverRequest() { w.takeFailoverRequest() }
+
+// nextCheck returns how long the guard sleeps after this report. The pause grows with the time for which a failover has
+// been blocked, and grows more slowly if the primary is unreachable. A lease that has yet to expire is polled at a
+// fixed short interval.
 func (g guardReport) nextCheck() time.Duration {
 	switch {
 	case !g.decision.Waits():
@@ -167,12 +177,13 @@ func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Recor
 	if err != nil {
 		return err
 	}
-	host := []plan.HostInfo{{Place: place, Facts: steps.Facts{NodeName: place.Node}}}
-	addNodeInfo(&host[0], "", nodes, nil)
-	if err := workload.MarkUnfitHosts(ctx, record, host, nodes); err != nil || host[0].Unavailable == "" {
+	// MarkUnfitHosts takes a list. Like addNodeInfo, it sets Unavailable if the pods could not run on the host.
+	targets := []plan.HostInfo{{Place: place, Facts: steps.Facts{NodeName: place.Node}}}
+	addNodeInfo(&targets[0], "", nodes, nil)
+	if err := workload.MarkUnfitHosts(ctx, record, targets, nodes); err != nil || targets[0].Unavailable == "" {
 		return err
 	}
-	return fmt.Errorf("its pods could not start on %s: %s", place.Host, host[0].Unavailable)
+	return fmt.Errorf("its pods could not start on %s: %s", place.Host, targets[0].Unavailable)
 }
 
 // beginFailover begins the failover that the guard has requested, unless the record or the primary has changed since.
@@ -192,8 +203,9 @@ func (t *Task) beginFailover() bool {
 	return true
 }
 
-// revoke saves the record, which revokes the primary's lease, on the voters, and waits until a majority confirms that
-// the lease has expired for good. It fails at once if the primary is heard again.
+// revoke runs the first step of an automatic failover. It saves the record on the voters, which makes them refuse to
+// renew the primary's lease, and waits until a majority confirms that the lease has expired. It fails at once if the
+// primary is heard again.
 func (t *Task) revoke(ctx context.Context) error {
 	if offRevoke { // only in the negative control
 		return nil
@@ -234,8 +246,8 @@ func (t *Task) confirmLoss(ctx context.Context) error {
 	return plan.CheckKubelet(t.Record.Primary.Host, nodeLease.Written, t.Record.Work.LastHeard)
 }
 
-// settle waits, after an aborted failover, until the primary confirms that the force-deleted pods have ended, or is
-// declared off. Before that a new pod would be a second writer, so there is no time limit.
+// settle waits, after an aborted failover, until the primary confirms that the force-deleted pods have ended, or until
+// the primary is declared off. A pod started earlier would be a second writer, so there is no time limit.
 func (t *Task) settle(ctx context.Context) error {
 	if offSettle { // only in the negative control
 		return nil
@@ -243,6 +255,7 @@ func (t *Task) settle(ctx context.Context) error {
 	for !t.PrimaryIsOff() {
 		pods, err := t.podUIDs(ctx)
 		if err == nil && t.Hosts.Alive(t.Record.Primary.Host) {
+			// The step Release fails while a pod that is not in this list still uses the data.
 			if err = t.Hosts.Ask(ctx, t.Record.Primary.Host, steps.Release, steps.Args{Name: t.Record.Name, Pods: pods}, nil); err == nil {
 				return nil
 			}

@@ -30,14 +30,14 @@ func (d *Draft) planAutoFailover(ctx context.Context) error {
 	spec := d.Request.App
 	enable := spec.AutoFailover // nil if the flag is not given
 	hasFlags := enable != nil || spec.FailoverWait != "" || spec.MaxLoss != ""
-	changesInterval := record.AutoFailover != nil && spec.Every != "" // That has to fit --max-loss.
+	changesInterval := record.AutoFailover != nil && spec.Every != "" // The new interval has to fit --max-loss.
 	switch {
 	case !hasFlags && !changesInterval:
 		return nil
 	case !d.operation().SetsAutoFailover && spec.Every == "":
 		d.Refuse("automatic failover is set with %s", api.AppCommand("copy", d.Record.Name, "--auto-failover"))
 		return nil
-	case enable != nil && !*enable:
+	case enable != nil && !*enable: // Switch it off, and undo the short default interval.
 		if record.AutoFailover != nil && spec.Every == "" && record.CopyInterval == failoverCopyInterval {
 			record.CopyInterval = defaultCopyInterval
 		}
@@ -48,7 +48,7 @@ func (d *Draft) planAutoFailover(ctx context.Context) error {
 	case enable == nil && record.AutoFailover == nil:
 		d.Refuse("--failover-wait and --max-loss apply to an automatic failover: add --auto-failover")
 		return nil
-	case record.AutoFailover == nil:
+	case record.AutoFailover == nil: // Switch it on, with the defaults.
 		record.AutoFailover = &plan.AutoFailover{MaxLoss: defaultMaxLoss}
 		if spec.Every == "" {
 			record.CopyInterval = failoverCopyInterval
@@ -89,7 +89,8 @@ func (c *Controller) failoverWait(settings *plan.AutoFailover) time.Duration {
 	return max(settings.Wait, c.Hosts.VolumeLease().Wait()).Round(time.Second)
 }
 
-// parseDurationFlag stores the value of a flag, if it was given. It refuses the request if that is not a duration.
+// parseDurationFlag parses the text of a flag into *into. Empty text leaves *into unchanged. An invalid or negative
+// duration refuses the request.
 func (d *Draft) parseDurationFlag(flag, text string, into *time.Duration) {
 	if text == "" {
 		return
@@ -170,11 +171,12 @@ func (c *Controller) describeAutoFailover(app *api.App, record *plan.Record, sta
 	}
 }
 
-// noFailoverProblem returns a problem if a volume has been unable to fail over for a while. A paused cluster is
-// reported elsewhere.
-func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) (problem api.Problem, found bool) {
+// noFailoverProblem returns a problem if a volume with automatic failover could not fail over now, and otherwise nil.
+// It ignores brief obstacles, the time before the first check and copy, and a paused cluster, which is reported
+// elsewhere.
+func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) *api.Problem {
 	if !record.NeedsLease() || !record.ShouldRun() || c.Hosts.Paused() {
-		return problem, false
+		return nil
 	}
 	forecast := c.forecastFailover(record, state)
 	blocked := state.guard.decision.Waits()
@@ -183,16 +185,16 @@ func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) (
 		(state.copyCheckedAt.IsZero() && !blocked)
 	blockedBriefly := blocked && time.Since(state.guard.since) < reportObstacleAfter
 	if !forecast.Waits() || startingUp || blockedBriefly {
-		return problem, false
+		return nil
 	}
-	return api.Problem{
+	return &api.Problem{
 		Severity: api.Warning,
 		Code:     api.CodeAppFailover,
 		Values:   api.Values{Name: record.Name, Other: record.Primary.Host},
 		What:     api.AppSubject(record.Name) + " would not fail over by itself",
 		Why:      forecast.Err.Error(),
 		Do:       "fix that; or type " + api.AppCommand("copy", record.Name, "--auto-failover=false"),
-	}, true
+	}
 }
 
 // movedProblem tells the owner that a volume has failed over, which writes it lacks, and how to get them back. Only
@@ -230,6 +232,7 @@ func (c *Controller) aboutToMove(record *plan.Record, state workerState) bool {
 		c.Hosts.Paused() {
 		return false
 	}
+	// The failover has begun, or waits only for time to pass.
 	if record.RevokesLease() ||
 		report.decision.Reason == plan.ReasonLeaseHeld ||
 		report.decision.Reason == plan.ReasonStraggler {

@@ -58,7 +58,8 @@ func (f FencedPods) Addresses() (all []netip.Addr) {
 	return all
 }
 
-// Checksums returns a checksum of each pod that has an address.
+// Checksums returns a checksum of each pod that has an IP address. Lease renewals carry these checksums to tell the
+// voters which pods are fenced; a pod without an address cannot be fenced yet.
 func (f FencedPods) Checksums() (all []uint32) {
 	for _, p := range f.Pods {
 		if len(p.Addresses) > 0 {
@@ -94,9 +95,9 @@ func (c *Controller) podsToFence(ctx context.Context, record *plan.Record) (all 
 	return all, err
 }
 
-// prepareFailover sends the primary the pods that its lease has to fence. It fails unless all are fenced and could
-// start on the copy target. The list is sent in any case, since an address that a pod has given up may go to any
-// other.
+// prepareFailover sends the primary the list of pods to fence when its lease expires. It fails unless the lease covers
+// all pods and they could start on the copy target. The list is sent even if a failover is impossible, because an
+// outdated list could silence an unrelated pod that has been given a listed address.
 func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, revision steps.Revision) error {
 	pods, err := c.podsToFence(ctx, record)
 	if err != nil {
@@ -106,21 +107,25 @@ func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, r
 	if err := c.Hosts.Call(ctx, record.Primary.Host, PathLeasePods, fenced, nil); err != nil {
 		return fmt.Errorf("%s holds no lease: %w", record.Primary.Host, err)
 	}
-	if !record.Work.IsAutoFailover() && c.Hosts.Alive(record.CopyTarget.Host) { // A failover needs the API for itself; a silent target is reported anyway.
+	// Skip the check during a failover, to spare the API, and for an unreachable target, which is reported elsewhere.
+	if !record.Work.IsAutoFailover() && c.Hosts.Alive(record.CopyTarget.Host) {
 		err = c.checkFailoverTarget(ctx, record, record.CopyTarget)
 	}
-	if err == nil && len(fenced.Checksums()) < len(pods) {
+	podLacksAddress := len(fenced.Checksums()) < len(pods)
+	if err == nil && podLacksAddress {
 		return errors.New("its lease does not cover a new pod yet")
 	}
 	return err
 }
 
-// ReadLeaseTerms reads the revision and the lease terms from the record that this host has saved below root. A purged
-// record is found, and has zero terms.
+// ReadLeaseTerms reads the revision and the lease terms from the record that this host has saved below root. found is
+// false if the record is missing or damaged. A deleted workload leaves a tombstone, a revision without content, which
+// counts as found and has zero terms.
 func ReadLeaseTerms(root, name string) (_ steps.Revision, _ plan.LeaseTerms, found bool) {
 	state := steps.ReadState(root, name)
 	if saved := decodeSavedRecord(name, state); saved != nil {
 		return state.Revision, saved.Record.LeaseTerms(), true
 	}
-	return state.Revision, plan.LeaseTerms{}, state.Content == nil && state.Revision != steps.Revision{}
+	isTombstone := state.Content == nil && state.Revision != steps.Revision{}
+	return state.Revision, plan.LeaseTerms{}, isTombstone
 }

@@ -103,6 +103,7 @@ func (h clusterHosts) VolumeLease() lease.Timings {
 func (h clusterHosts) LastReturn() (last time.Time) {
 	for _, host := range Reachable(h) {
 		if since := h.Seen.Since(host); host != h.Self() && !since.IsZero() {
+			// Convert the local time to the cluster's clock.
 			last = later(last, h.Now().Add(-time.Since(since)))
 		}
 	}
@@ -126,7 +127,7 @@ func (h clusterHosts) Call(ctx context.Context, host, path string, in, out any) 
 	return h.Directory.Ask(ctx, host, path, in, out)
 }
 
-// Ask runs a step on a host, and gives up within seconds if that does not respond.
+// Ask runs a step on a host, and gives up within seconds if the host does not respond.
 func (h clusterHosts) Ask(ctx context.Context, host, name string, args, result any) error {
 	return h.Runner.Ask(ctx, host, name, args, result)
 }
@@ -141,8 +142,8 @@ func (h clusterHosts) CanFence(ctx context.Context) bool {
 	if len(h.Live.Load().Fence.Command) == 0 {
 		return false
 	}
-	v, err := h.Agreed(ctx)
-	return err == nil && v.Pause.Phase == ""
+	agreed, err := h.Agreed(ctx)
+	return err == nil && agreed.Pause.Phase == ""
 }
 
 // Reachable returns the members that can run steps: those that are alive, have a working disk, and are not guests.

@@ -10,7 +10,8 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
-// observe returns the facts about a volume's copy that cost no request.
+// observe collects the input of a failover decision that is available without a network request: the state of the host
+// with the copy, and when the copy last equalled the data.
 func (c *Controller) observe(record *plan.Record, state workerState) plan.Observation {
 	seen := plan.Observation{Now: c.Hosts.Now()}
 	if record.Copy != nil {
@@ -35,7 +36,8 @@ func (c *Controller) forecastFailover(record *plan.Record, state workerState) pl
 // decider is a pure decision about a volume whose primary is silent, such as [plan.DecideFailover].
 type decider func(*plan.Record, plan.Observation) plan.Decision
 
-// observeAndDecide calls decide, and runs each probe that it asks for, until the decision is final.
+// observeAndDecide returns the final result of decide, a pure function. Whenever decide needs a fact that takes a
+// network request (a probe), observeAndDecide fetches the fact and calls decide again.
 func (c *Controller) observeAndDecide(ctx context.Context, state workerState, decide decider) plan.Decision {
 	record := &state.record
 	seen := c.observe(record, state)

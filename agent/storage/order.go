@@ -83,7 +83,8 @@ func EqualJSON(a, b any) bool {
 	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
-// Submit plans an order, and begins it unless it is a dry run. If a copy has changed the record meanwhile, it plans again.
+// Submit plans a request, and begins it unless it is a dry run. If the record's worker has written the record
+// meanwhile, saving conflicts, and Submit plans again, for at most four attempts.
 func (c *Controller) Submit(ctx context.Context, request Request) (result api.AppPlan, err error) {
 	if c.workloadOf(request.To) == nil || !slices.Contains(api.AppVerbs, request.Verb) || request.App == nil {
 		return result, fmt.Errorf("no application is called %.50q: `relevo app` lists them", request.To)
@@ -93,7 +94,7 @@ func (c *Controller) Submit(ctx context.Context, request Request) (result api.Ap
 	if c.suspended.Load() {
 		return result, ErrNotServing
 	}
-	// A plan must not rest on a record that a restore has turned back.
+	// After a restore of the cluster the record may be outdated. Give its worker time to compare it with the hosts' disks.
 	deadline := time.Now().Add(verifyTimeout)
 	for c.awaitsVerification(request.To) && time.Now().Before(deadline) {
 		if !wait.For(ctx, 100*time.Millisecond) {
@@ -112,7 +113,8 @@ func (c *Controller) Submit(ctx context.Context, request Request) (result api.Ap
 // disks.
 func (c *Controller) awaitsVerification(name string) bool {
 	state := c.stateOf(name)
-	return state.interrupt != nil && !state.verified
+	hasWorker := state.interrupt != nil
+	return hasWorker && !state.verified
 }
 
 // newDraft begins to plan a request. Planning changes the record in memory only.
@@ -203,8 +205,10 @@ func (d *Draft) summarise() {
 	d.Plan.Digest = hex.EncodeToString(sum[:8])
 }
 
-// Admit makes the checks that all requests share, applies --every, and reports whether planning goes on. A stop that
-// meets other work cancels that. With replacesWait the request may replace work that only waits for the pods.
+// Admit makes the checks that all requests share, applies --every to the record, and reports whether planning should
+// continue. An operation in progress refuses the request, with three exceptions: an image prefetch is dropped; with
+// replacesWait, an operation that only waits for its pods is dropped; and a stop request is marked as cancelling the
+// operation, if possible.
 func (d *Draft) Admit(replacesWait bool) bool {
 	record := d.Record
 	spec := d.Request.App
@@ -214,7 +218,7 @@ func (d *Draft) Admit(replacesWait bool) bool {
 	switch {
 	case record.Work != nil && d.Request.Verb == api.VerbAppStop && record.Work.CanCancel(d.workload):
 		d.cancels = true
-	case !d.Request.Admin && strings.Contains(spec.On+spec.CopyOn, ":"):
+	case !d.Request.Admin && strings.Contains(spec.On+spec.CopyOn, ":"): // HOST:DIRECTORY
 		d.Refuse("another disk needs an admin: use sudo")
 	case !d.Request.Admin && spec.InPlace != nil:
 		d.Refuse("deleting copies needs an admin: use sudo")
@@ -258,7 +262,7 @@ func (d *Draft) cancelWork() {
 	d.controller.Enqueue(d.Record.Name)
 }
 
-// BeginWork gives the record the work that was planned. It stores nothing.
+// BeginWork sets the planned operation as the record's work in progress. It changes the record in memory only.
 func (d *Draft) BeginWork() {
 	d.Record.Begin(d.workload, d.Request.Verb, d.Target, d.NextRelease, jobs.NewID())
 	work := d.Record.Work
@@ -280,7 +284,7 @@ func (d *Draft) begin(ctx context.Context) error {
 		}
 	}
 	err := d.controller.save(ctx, d.stored)
-	d.controller.Enqueue(d.Record.Name) // a write whose answer is lost may have arrived
+	d.controller.Enqueue(d.Record.Name) // Also after an error: the write may have succeeded with only its response lost.
 	if err != nil {
 		return fmt.Errorf("save the request: %w; it may have started, check with %s", err, api.AppCommand("", d.Record.Name))
 	}

@@ -17,8 +17,9 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
-// ApplyHostFlag returns the host of a flag's value HOST or HOST:DIRECTORY, and notes the directory in the record. It
-// refuses an invalid directory, and another one for the primary.
+// ApplyHostFlag parses a flag value of the form HOST or HOST:DIRECTORY, and returns the host. A directory is stored in
+// the record as that host's location for the data. The request is refused if the directory is invalid, or would change
+// the location on the primary.
 func (d *Draft) ApplyHostFlag(text string) string {
 	host, disk, hasDisk := strings.Cut(text, ":")
 	host = strings.ToLower(host)
@@ -53,6 +54,7 @@ func (d *Draft) PlanMove(ctx context.Context) error {
 		return err
 	}
 	need := record.Need()
+	// Unless the operator has named a host, try the copy target first, and then any host but the primary.
 	target, why := plan.ChooseHost(hosts, need, cmp.Or(to, record.CopyTarget.Host), record.Primary.Host)
 	if to == "" && why != nil {
 		target, why = plan.ChooseHost(hosts, need, "", record.Primary.Host)
@@ -114,8 +116,9 @@ func (d *Draft) acceptLoss() {
 	}
 }
 
-// PlanCopyTarget chooses the copy target for data that will be on primary, if the operator has named one or the record
-// has none. It warns of doubtful disks on both hosts.
+// PlanCopyTarget sets the record's copy target for data that will be on primary. It chooses a target only if the
+// operator has named a host (named) or the record has none. If no host fits, it refuses a request that needs a target,
+// and otherwise warns. It also warns of doubtful disks and of too little room.
 func (d *Draft) PlanCopyTarget(hosts []plan.HostInfo, need plan.Need, primary plan.Place, named string) {
 	record := d.Record
 	if named != "" || record.CopyTarget.Host == "" {
@@ -138,18 +141,17 @@ func (d *Draft) PlanCopyTarget(hosts []plan.HostInfo, need plan.Need, primary pl
 		if host.Caveat != "" && (host.Host == primary.Host || host.Host == record.CopyTarget.Host) {
 			d.Warn("on " + host.Host + ", " + host.Caveat)
 		}
-		if host.Host == record.CopyTarget.Host &&
-			host.Host != primary.Host &&
-			host.Unavailable == "" &&
-			host.Room < roomToStart(host, need.Size) {
+		isCopyTarget := host.Host == record.CopyTarget.Host && host.Host != primary.Host
+		if isCopyTarget && host.Unavailable == "" && host.Room < roomToStart(host, need.Size) {
 			d.Warn(fmt.Sprintf("%s has room for %d MB before its disk is too full for Kubernetes: too little to start there beside older copies",
 				host.Host, max(0, host.Room)>>20))
 		}
 	}
 }
 
-// SupersedeOldRecord gives a new record a higher revision than any earlier record of that name on the hosts' disks,
-// and takes over its places. It returns the earlier record, or nil.
+// SupersedeOldRecord gives a new record a higher revision than any record of the same name on the hosts' disks, so that
+// the old record cannot replace it. The new record inherits the list of hosts that may still have directories. It
+// returns the old record, or nil.
 func (d *Draft) SupersedeOldRecord(ctx context.Context) *plan.Record {
 	record := d.Record
 	states := map[string]hostRecord{}
@@ -227,8 +229,8 @@ func guessNodeName(member gossip.Member, nodes []kube.Node) string {
 	return ""
 }
 
-// roomToStart returns the free bytes that a host needs for a copy of some size and for the data beside it. A copy that
-// it has already counts towards that.
+// roomToStart returns the free bytes that a host needs to hold data of the given size twice: as a copy and as the live
+// data. The size of the host's existing copy is deducted.
 func roomToStart(host plan.HostInfo, size int64) int64 {
 	if host.Newest == nil {
 		return 2 * size
@@ -269,7 +271,7 @@ func RequestedMemory(pod kube.Pod) (bytes int64) {
 	return bytes
 }
 
-// NodeNamed finds a Node. One that does not exist has only its name.
+// NodeNamed returns the Node with the given name, and whether it was found. If not, only the result's Name is set.
 func NodeNamed(nodes []kube.Node, name string) (kube.Node, bool) {
 	for _, node := range nodes {
 		if node.Name == name {

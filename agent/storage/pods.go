@@ -43,8 +43,8 @@ func (t *Task) LabelPrimary(ctx context.Context) error {
 	return err
 }
 
-// CheckPodsReady fails unless there are at least minPods pods and all are ready. A pod that crashes is a permanent
-// error, except with mayCrash: many crash until their database is up.
+// CheckPodsReady fails unless there are at least minPods pods and all are ready. A crashing pod is a permanent error,
+// which ends retries, unless mayCrash is set: many pods crash until their database is up.
 func (t *Task) CheckPodsReady(ctx context.Context, pods []kube.Pod, minPods int, mayCrash bool) error {
 	for _, pod := range pods {
 		if pod.Ready() {
@@ -105,6 +105,7 @@ func (t *Task) stopPods(ctx context.Context) error {
 		return stopErr
 	}
 	pods, err := t.workload.Pods(ctx, t.Record)
+	// The kubelet is silent. Select the pods that are stuck terminating on its Node.
 	pods = slices.DeleteFunc(pods, func(pod kube.Pod) bool {
 		return pod.Spec.NodeName != t.Record.Primary.Node || pod.Metadata.DeletionTimestamp == ""
 	})

@@ -17,9 +17,9 @@ import (
 // ErrPodRefused means that the images could not be asked for.
 var ErrPodRefused = errors.New("a quota or policy of the namespace refuses the pod that pulls")
 
-// PullImages fetches the images of some pod templates on a host. Kubernetes has no call for that, so it creates a pod
-// that has the images and cannot start. In a namespace that is not relevo's (foreign), a refusal of that pod ends the
-// attempt with [ErrPodRefused].
+// PullImages fetches the images of the pod templates on a host. Kubernetes has no call for pulling, so it creates a
+// temporary pod with these images and a command that does not exist. foreign means that the namespace belongs to the
+// user; if a quota or policy there rejects the pod, PullImages returns [ErrPodRefused] without retrying.
 func (t *Task) PullImages(ctx context.Context, place plan.Place, templates podspec.Templates, foreign bool) error {
 	var containers, secrets []object
 	var images []string
@@ -91,17 +91,18 @@ func (t *Task) checkPulled(ctx context.Context, place plan.Place, path string, i
 	case pod.Status.Message != "" && pod.Status.Phase == "Failed":
 		return wait.Permanent(fmt.Errorf("the kubelet of %s rejects the pod: %s", place.Host, pod.Status.Message))
 	}
-	got := 0
-	for _, s := range pod.Status.ContainerStatuses {
-		if why := s.PullFailure(); why != "" {
+	pulled := 0
+	for _, status := range pod.Status.ContainerStatuses {
+		if why := status.PullFailure(); why != "" {
 			return wait.Permanent(fmt.Errorf("%s cannot get an image: %s", place.Host, why))
 		}
-		if w := s.State.Waiting; w == nil || w.Reason != "ContainerCreating" {
-			got++
+		// A container leaves the state ContainerCreating once its image is there.
+		if waiting := status.State.Waiting; waiting == nil || waiting.Reason != "ContainerCreating" {
+			pulled++
 		}
 	}
-	if got < len(images) {
-		return errors.New(cmp.Or(t.Kube.Warning(ctx, pod), place.Host+" gets "+images[got]))
+	if pulled < len(images) {
+		return errors.New(cmp.Or(t.Kube.Warning(ctx, pod), place.Host+" gets "+images[pulled]))
 	}
 	return nil
 }

@@ -51,8 +51,8 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 		name = shrunk.Before
 		d.Warn(name + " is the last copy from before the data was emptied")
 	}
-	_, asked, _ := strings.Cut(name, "/")
-	look.Number, _ = strconv.Atoi(asked) // Else it names no generation.
+	_, numberText, _ := strings.Cut(name, "/")
+	look.Number, _ = strconv.Atoi(numberText) // The name is HOST/NUMBER for a copy. Set-aside data has no number, and gives 0.
 	hosts, err := d.Survey(ctx, d.Record, look)
 	if err != nil {
 		return err
@@ -81,14 +81,14 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 		})
 	}
 	slices.SortStableFunc(d.Plan.Copies, func(a, b api.AppCopy) int { return b.At.Compare(a.At) })
-	recorded := d.Record.Copy
+	lastCopy := d.Record.Copy
 	switch {
 	case !found && name != "":
 		d.Refuse("no reachable host has the copy %.70q; %s", name, advice)
-	case name == "" && recorded != nil && diskFailed(d.Hosts, recorded.Place.Host):
-		d.Refuse("the disk of %s, which has the newest copy, has failed: %s", recorded.Place.Host, advice)
-	case name == "" && recorded != nil && !d.Hosts.Alive(recorded.Place.Host):
-		d.Refuse("%s, which has the newest copy, does not answer: switch it on; or %s", recorded.Place.Host, advice)
+	case name == "" && lastCopy != nil && diskFailed(d.Hosts, lastCopy.Place.Host):
+		d.Refuse("the disk of %s, which has the newest copy, has failed: %s", lastCopy.Place.Host, advice)
+	case name == "" && lastCopy != nil && !d.Hosts.Alive(lastCopy.Place.Host):
+		d.Refuse("%s, which has the newest copy, does not answer: switch it on; or %s", lastCopy.Place.Host, advice)
 	case !found:
 		d.Refuse("no reachable host has a regular copy of %s; %s", api.AppSubject(d.Record.Name), advice)
 	case chosen.Altered && d.Request.App.Copy == "":
@@ -112,6 +112,7 @@ func (d *Draft) planRestorePoint(point plan.RestorePoint) {
 	d.Target = point.Location.Place
 	d.source.Number = point.Number
 	d.source.Aside = point.Aside
+	// The last copy may have been found equal to the data after it was made. Its age counts from then.
 	if recorded := d.Record.Copy; recorded != nil && recorded.Sum == point.Sum {
 		point.At = copyCurrentAt(d.Record, d.controller.stateOf(d.Record.Name))
 	}
@@ -131,7 +132,7 @@ func (d *Draft) planRestorePoint(point plan.RestorePoint) {
 	switch {
 	case point.Aside != "" || point.Size <= point.Location.Room:
 		// It fits, or is only renamed.
-	case point.Number != 0 && point.Number != newestCopyNumber(point.Location.Facts):
+	case point.Number != 0 && point.Number != newestCopyNumber(point.Location.Facts): // Only the newest copy can be used in place.
 		d.Refuse("the disk of %s has no room for the %d MB of that copy: free some", d.Target.Host, point.Size>>20+1)
 	default:
 		d.planInPlace(point.Location, len(point.Location.Copies) > 1, RestoreCommand(d.Record.Name, flagInPlace))
@@ -146,8 +147,9 @@ func newestCopyNumber(facts steps.Facts) (last int) {
 	return last
 }
 
-// planInPlace plans to turn a host's copy itself into the data, for lack of room for both. That deletes the older
-// copies, so with hasOlder it needs --in-place, and the refusal advises command.
+// planInPlace plans to turn a host's newest copy into the live data without duplicating it, to save disk space. Doing
+// so deletes the host's older copies. If there are any (hasOlder), the request is refused unless it has --in-place; the
+// refusal tells the operator to type command.
 func (d *Draft) planInPlace(host *plan.HostInfo, hasOlder bool, command string) {
 	if hasOlder && (d.Request.App.InPlace == nil || !*d.Request.App.InPlace) {
 		d.Refuse("the disk of %s has no room for the data beside its copies: free some; or type %s, which deletes the older copies there",
@@ -161,8 +163,8 @@ func (d *Draft) planInPlace(host *plan.HostInfo, hasOlder bool, command string) 
 	d.Warn("without room for both, the copy on " + host.Host + " becomes the data")
 }
 
-// checkRoomForMove plans an in-place move if the target lacks room for both the data and a copy, or if the operator
-// asks for that.
+// checkRoomForMove switches the plan to an in-place move, in which the copy itself becomes the data, if the target
+// lacks room for both or the operator has given --in-place. It may refuse the request; see planInPlace.
 func (d *Draft) checkRoomForMove(hosts []plan.HostInfo, size int64) {
 	host := &hosts[slices.IndexFunc(hosts, func(host plan.HostInfo) bool { return host.Host == d.Target.Host })]
 	if roomToStart(*host, size) > host.Room || (d.Request.App.InPlace != nil && *d.Request.App.InPlace) {
@@ -220,29 +222,29 @@ func (d *Draft) CheckData(ctx context.Context) {
 	}
 }
 
-// warnOfClaimAges warns of claims that are newer than the restored data, which was copied at copiedAt. For each other
-// claim it names the last copy from before the claim existed: if that was deleted and created again, later copies lack
-// its former data.
+// warnOfClaimAges adds warnings about PersistentVolumeClaims to the plan of a restore from data copied at copiedAt. A
+// claim that was first copied after that time may start empty. Any other claim may have replaced a deleted claim of the
+// same name, so a warning names the last restore point from before the claim's first copy, if there is one.
 func (d *Draft) warnOfClaimAges(copiedAt time.Time, points []plan.RestorePoint) {
-	var newer []string
+	var newerClaims []string
 	for _, claim := range d.Record.Claims {
 		if claim.FirstCopy.IsZero() || copiedAt.Before(claim.FirstCopy) {
-			newer = append(newer, claim.Name)
+			newerClaims = append(newerClaims, claim.Name)
 			continue
 		}
-		var last plan.RestorePoint
+		var lastBeforeClaim plan.RestorePoint
 		for _, point := range points {
-			if point.Aside == "" && point.At.Before(claim.FirstCopy) && point.At.After(last.At) {
-				last = point
+			if point.Aside == "" && point.At.Before(claim.FirstCopy) && point.At.After(lastBeforeClaim.At) {
+				lastBeforeClaim = point
 			}
 		}
-		if last.Location != nil {
+		if lastBeforeClaim.Location != nil {
 			d.Warn("if the claim " + claim.Name +
-				" has replaced a deleted one, --copy " + last.Name() + " is from before that")
+				" has replaced a deleted one, --copy " + lastBeforeClaim.Name() + " is from before that")
 		}
 	}
-	if len(newer) > 0 {
-		d.Warn("claims that were created or restored after that data was copied: " + api.SomeOf(newer) +
+	if len(newerClaims) > 0 {
+		d.Warn("claims that were created or restored after that data was copied: " + api.SomeOf(newerClaims) +
 			"; each gets what the data has under its name, and starts empty if there is nothing")
 	}
 }

@@ -34,7 +34,8 @@ type SavedRecord struct {
 	Objects json.RawMessage `json:"releases,omitempty"` // see [Workload.Objects]
 }
 
-// encode returns the saved record as compressed JSON. If that is too large for a step, the objects are left out.
+// encode returns the saved record as compressed JSON. If the result is too large to send as the argument of a step, it
+// encodes the record again without its Kubernetes objects.
 func (s SavedRecord) encode() ([]byte, error) {
 	var b bytes.Buffer
 	packed := gzip.NewWriter(&b)
@@ -79,10 +80,10 @@ func (c *Controller) recordKeepers(record *plan.Record) []string {
 	})
 }
 
-// newestState returns the saved state with the highest revision. If none is later than after, it returns an empty
-// state with that revision.
-func newestState(states map[string]hostRecord, after steps.Revision) steps.State {
-	latest := steps.State{Revision: after}
+// newestState returns the state with the highest revision among those that the hosts have saved. If none is newer than
+// baseline, it returns a state with the revision baseline and no content.
+func newestState(states map[string]hostRecord, baseline steps.Revision) steps.State {
+	latest := steps.State{Revision: baseline}
 	for _, saved := range states {
 		if saved.Revision.After(latest.Revision) {
 			latest = saved.State
@@ -121,18 +122,21 @@ func (t *Task) adoptNewestRecord(ctx context.Context) (replaced bool, err error)
 		return true, t.adopt(ctx, newer)
 	case t.stored.IsNew():
 		return false, ErrGone
-	case revision != stamp.Revision: // The workload was purged after the backup, and its copy with it.
+	case revision != stamp.Revision:
+		// A host has a newer revision without a readable record: the workload was purged after the cluster's backup was
+		// made, so its copy is gone. Keep the restored record, and make it the newest.
 		stamp.Outrank(revision)
 		t.Record.Copy = nil
 		return true, t.save(ctx)
-	case *stamp != stamp.Update(t.Record, t.Hosts.Now()): // An older master has changed the record, and not its stamp.
+	case *stamp != stamp.Update(t.Record, t.Hosts.Now()): // An older relevo has changed the record without raising its revision.
 		return true, t.save(ctx)
 	}
 	return false, nil
 }
 
-// findNewestRecord returns the highest revision of the record, in Kubernetes or on a host's disk. If that is a host's
-// and can be decoded, it also returns its content. A host is asked again only after an absence or a failure.
+// findNewestRecord returns the highest revision of the record, in Kubernetes or on any host's disk. It also returns the
+// saved record if a host's is the newest and can be decoded. The hosts' answers are cached in the worker; a host is
+// asked again only after it was unusable, or RetryAfter after a failure.
 func (t *Task) findNewestRecord(ctx context.Context) (steps.Revision, *SavedRecord) {
 	known := t.worker.hostRecords
 	maps.DeleteFunc(known, func(host string, saved hostRecord) bool {
@@ -156,22 +160,23 @@ func (t *Task) findNewestRecord(ctx context.Context) (steps.Revision, *SavedReco
 	}
 }
 
-// adopt replaces the task's record by a newer one from the hosts' disks. If the two differ in more than copies and
-// settings, it first rebuilds the objects in Kubernetes. The record is written last, so the next master would repeat
-// this.
+// adopt replaces the task's record by a newer record from the hosts' disks, and saves it to Kubernetes. If the two
+// differ in more than copies and settings, it first rebuilds the workload's Kubernetes objects, which ends its pods.
+// The record is saved last, so that the next master repeats an interrupted adoption.
 func (t *Task) adopt(ctx context.Context, saved *SavedRecord) error {
 	record := &saved.Record
 	if !record.ProtectionEnded() {
 		t.controller.log.Warn("the disks have a newer record of an application than Kubernetes",
 			"application", t.Record.Name, "runs_on", record.Primary.Host)
 	}
-	agrees := !t.stored.IsNew() &&
+	// Equal epochs and lineages mean the same primary and the same release.
+	objectsUpToDate := !t.stored.IsNew() &&
 		saved.Stamp.Epoch == t.stored.stamp.Epoch &&
 		saved.Stamp.Lineage == t.stored.stamp.Lineage &&
 		record.Stopped == t.Record.Stopped &&
 		record.Removed == t.Record.Removed &&
 		!record.HasDisruptiveWork() && !t.Record.HasDisruptiveWork()
-	if !agrees || record.ProtectionEnded() {
+	if !objectsUpToDate || record.ProtectionEnded() {
 		if err := t.workload.Rebuild(ctx, t, saved); err != nil {
 			return fmt.Errorf("bring %s back to its state before the restore: %w", t.Record.Name, err)
 		}
@@ -208,7 +213,9 @@ func (t *Task) ReleaseData(ctx context.Context) error {
 	return nil
 }
 
-// saveOnHosts saves the record on the disks of the voters and data hosts that lack its revision.
+// saveOnHosts saves the record on the disks of the voters and data hosts that lack its current revision, so that it
+// survives a restore of the cluster. A host that fails causes no error; it is marked in the worker's cache, and skipped
+// while the mark lasts.
 func (t *Task) saveOnHosts(ctx context.Context) error {
 	revision := t.stored.stamp.Revision
 	hosts := slices.DeleteFunc(t.controller.recordKeepers(t.Record), func(host string) bool {
@@ -216,7 +223,8 @@ func (t *Task) saveOnHosts(ctx context.Context) error {
 		if saved.Revision == revision || !saved.failedAt.IsZero() {
 			return true
 		}
-		// A voter without data is spared the steps of running work, unless they change the epoch or the lease.
+		// Each step of an operation raises the revision. Skip these writes on a voter without data, unless the epoch
+		// (the primary or the release) or the lease terms have changed.
 		return t.Record.HasDisruptiveWork() && !t.Record.HasPlace(host) &&
 			saved.Revision.Epoch == revision.Epoch && t.hasCurrentLeaseTerms(saved)
 	})
@@ -263,9 +271,10 @@ func (t *Task) storeState(ctx context.Context, hosts []string, state steps.State
 	}
 }
 
-// HoldData prepares a restore of the cluster on this host, whose backup has some applications. Their pods in the backup
-// may have an older image or another host, so no new pod gets any data until the next master has read the disks' records.
-// The caller calls done when the restore has ended.
+// HoldData prepares for a restore of the cluster: it suspends the controller, and has all reachable hosts hide the
+// workloads' data from new pods. The restored pods may have an older image or another host, so they must not get the
+// data before the next master has read the records on the disks. inBackup names the workloads in the backup. The caller
+// calls done when the restore has ended; done(false) undoes everything.
 func (s *Service) HoldData(ctx context.Context, inBackup []string) (done func(restored bool)) {
 	var held []string
 	controller := s.controller.Load()

@@ -26,7 +26,9 @@ func AddUncopied(app *api.App, templates podspec.Templates) {
 	}
 }
 
-// updateDownCounts counts for each workload how many checks in a row have found it down, for [Service.Problems].
+// updateDownCounts counts for each workload how many consecutive checks have found it down, for [Service.Problems]. It
+// also wakes the worker to inspect the data when a workload is down for the second time in a row, or runs again while a
+// copy error is still reported.
 func (c *Controller) updateDownCounts() {
 	var all []api.App
 	for _, workload := range c.workloads {
@@ -41,7 +43,8 @@ func (c *Controller) updateDownCounts() {
 			continue
 		}
 		down := app.State == api.AppDown
-		// Missing data may be why it is down, and restored data why it is up again. The next copy finds out.
+		// Missing data may be why the workload is down, and restored data why it is up again. An early copy finds out.
+		// Here downChecks does not include the present check yet.
 		secondCheckDown := down && w.state.downChecks == 1 // A single check may only have met a restart.
 		staysDown := secondCheckDown && w.state.copyErr == nil
 		recovered := !down && w.state.downChecks > 1 && w.state.copyErr != nil
@@ -148,10 +151,11 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 		app.Why = "it has no pod: `sudo relevo app start " + record.Name + "` starts one, or tells why not"
 	default:
 		app.State = api.AppRunning
-		if record.Failed != nil &&
-			(record.Failed.Switched ||
-				!plan.OperationOf(c.workloadOf(record.Name), record.Failed.Verb).ReportsWhileRunning) {
-			app.Failed = nil // it has come up by itself since
+		// Ready pods make a failure obsolete, unless the operation has missed another goal, such as moving the data.
+		failureObsolete := record.Failed != nil &&
+			(record.Failed.Switched || !plan.OperationOf(c.workloadOf(record.Name), record.Failed.Verb).ReportsWhileRunning)
+		if failureObsolete {
+			app.Failed = nil
 		}
 	}
 }
@@ -198,15 +202,15 @@ func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
 		Why:      record.Primary.Host + " does not answer",
 		Do:       "switch " + record.Primary.Host + " on",
 	}
-	gone := c.Hosts.WasRemoved(record.Primary.Host)
-	if gone {
+	primaryRemoved := c.Hosts.WasRemoved(record.Primary.Host)
+	if primaryRemoved {
 		problem.Why = record.Primary.Host + " is not a member any more, so the application is neither copied nor managed"
 		problem.Do = "to keep all its data, let " + record.Primary.Host + " join again (`relevo token create`), and move the application"
 	} else if member, _ := c.Hosts.Member(record.Primary.Host); member.Status == gossip.Left {
 		problem.Do += ", or start its agent; if it has left the cluster, let it join again, which keeps all data"
 	}
 	switch {
-	case gone && (record.Copy == nil || !c.Hosts.Alive(record.Copy.Place.Host)):
+	case primaryRemoved && (record.Copy == nil || !c.Hosts.Alive(record.Copy.Place.Host)):
 		problem.Code = api.CodeAppWaitsBackup
 		problem.Why = record.Primary.Host + " is not a member any more, and no host that answers has a copy"
 		problem.Do = "type `sudo relevo lost " + record.Primary.Host + "` if it is off; " +
@@ -271,11 +275,11 @@ func (s *Service) Problems() []api.Problem {
 		asides := undecidedAsides(record)
 		if recovery := record.UnacceptedFailover(); recovery != nil && record.ShouldRun() {
 			problems = append(problems, controller.movedProblem(record, recovery))
-			// That problem names what the old primary has set aside.
+			// movedProblem already names the data that the old primary has set aside.
 			asides = slices.DeleteFunc(asides, func(a plan.Aside) bool { return a.Host == recovery.From })
 		}
-		if problem, found := controller.worstProblem(record, state, asides); found {
-			problems = append(problems, problem)
+		if problem := controller.worstProblem(record, state, asides); problem != nil {
+			problems = append(problems, *problem)
 		}
 	}
 	records := controller.knownRecords()
@@ -286,48 +290,49 @@ func (s *Service) Problems() []api.Problem {
 	return problems
 }
 
-// worstProblem returns the most urgent problem of one workload. It reports none while a failover or other work may
-// still solve it. asides is the set-aside data that the owner has yet to be told about.
-func (c *Controller) worstProblem(record *plan.Record, state workerState, asides []plan.Aside) (api.Problem, bool) {
+// worstProblem returns the most urgent problem of one workload. It returns nil if there is none, or while a failover or
+// another operation may still solve it. asides is the set-aside data that the owner has yet to be told about.
+func (c *Controller) worstProblem(record *plan.Record, state workerState, asides []plan.Aside) *api.Problem {
 	primarySilent := record.ShouldRun() && !c.Hosts.Alive(record.Primary.Host)
 	workProceeds := record.Work != nil && (!primarySilent || c.PrimaryIsOff(record))
 	notLoaded := record.Name == ""
 	if notLoaded || workProceeds || c.aboutToMove(record, state) {
-		return api.Problem{}, false
+		return nil
 	}
 	if primarySilent {
-		return c.silentPrimaryProblem(record), true
+		problem := c.silentPrimaryProblem(record)
+		return &problem
 	}
 	if loss, found := suspectedDataLoss(c.Hosts, record, state); found {
-		return loss.problem(record.Name, record.Primary.Host, "may have lost its data"), true
+		return loss.problem(record.Name, record.Primary.Host, "may have lost its data")
 	}
 	if record.ShouldRun() && state.downChecks > 1 {
-		return api.Problem{
+		return &api.Problem{
 			Severity: api.Warning,
 			Code:     api.CodeAppDown,
 			Values:   api.Values{Name: record.Name},
 			What:     api.AppSubject(record.Name) + " does not run",
 			Why:      state.downReason,
 			Do:       api.AppCommand("", record.Name) + " tells more",
-		}, true
+		}
 	}
-	if problem, found := c.copyProblem(record, state); found {
-		return problem, true
+	if problem := c.copyProblem(record, state); problem != nil {
+		return problem
 	}
-	if problem, found := c.noFailoverProblem(record, state); found {
-		return problem, true
+	if problem := c.noFailoverProblem(record, state); problem != nil {
+		return problem
 	}
 	if len(asides) > 0 && !record.Removed && !record.HasNoClaimsLeft() {
 		aside := asides[len(asides)-1]
 		what := "runs without its last writes on " + aside.Host
-		return asideError(record, aside).problem(record.Name, aside.Host, what), true
+		return asideError(record, aside).problem(record.Name, aside.Host, what)
 	}
-	return api.Problem{}, false
+	return nil
 }
 
 // problem returns the loss as a problem of a workload on a host. what follows the workload's name in the headline.
-func (e dataLossError) problem(name, host, what string) api.Problem {
-	return api.Problem{
+func (e dataLossError) problem(name, host, what string) *api.Problem {
+	return &api.Problem{
 		Severity: api.Warning,
 		Code:     api.CodeAppData,
 		Values:   api.Values{Name: name, Node: host},
@@ -337,12 +342,13 @@ func (e dataLossError) problem(name, host, what string) api.Problem {
 	}
 }
 
-// copyProblem returns a problem if copying fails, and the workload has no copy or one older than two intervals.
-func (c *Controller) copyProblem(record *plan.Record, state workerState) (api.Problem, bool) {
+// copyProblem returns a problem if copying fails and the workload's copy is missing or older than two copy intervals.
+// Otherwise it returns nil.
+func (c *Controller) copyProblem(record *plan.Record, state workerState) *api.Problem {
 	if !record.WantsCopies() || state.copyErr == nil {
-		return api.Problem{}, false
+		return nil
 	}
-	problem := api.Problem{
+	problem := &api.Problem{
 		Severity: api.Warning,
 		Code:     api.CodeAppCopy,
 		Values:   api.Values{Name: record.Name},
@@ -353,7 +359,7 @@ func (c *Controller) copyProblem(record *plan.Record, state workerState) (api.Pr
 	if HasCopy(c.Hosts, record) {
 		age := c.Hosts.Now().Sub(copyCurrentAt(record, state))
 		if age <= 2*record.CopyInterval {
-			return api.Problem{}, false
+			return nil
 		}
 		problem.What = fmt.Sprintf("the copy of %s is %v old", api.AppSubject(record.Name), age.Round(time.Minute))
 	}
@@ -368,7 +374,7 @@ func (c *Controller) copyProblem(record *plan.Record, state workerState) (api.Pr
 	if record.NeedsLease() && !c.Hosts.Alive(target) { // It is then notified together with the loss of that host.
 		problem.Values.Node = target
 	}
-	return problem, true
+	return problem
 }
 
 // Metrics adds the age of each workload's copy to a set of metrics. Only the master knows it.

@@ -91,6 +91,8 @@ func (s *Service) Controller() *Controller { return s.controller.Load() }
 // Register adds the handler for requests, and the streams for copies and backups, to the agent's routes.
 func (s *Service) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathOrder, s.handleOrder)
+	// Steps on other hosts fetch this host's data through PathAppData. Listing the path in Uploads exempts it from the
+	// default limit on request bodies.
 	s.jobs.Offer(mux, api.PathAppData, proxyTransfer)
 	mux.Port.Uploads = append(mux.Port.Uploads, api.PathAppData)
 	mux.Stream(api.PathAppBackup, s.sendBackup)
@@ -138,7 +140,8 @@ func (s *Service) Forward(ctx context.Context, order api.Order, reply api.Done, 
 	return reply, err
 }
 
-// AskMaster makes a call to the master, which may be this host.
+// AskMaster posts in to path on the master, and returns the sanitised response. If this host is the master, it calls
+// local instead.
 func AskMaster[In, Out any](ctx context.Context, directory *cluster.Directory, path string, in In, local rpc.Func[In, Out]) (out Out, err error) {
 	master, err := directory.Master(ctx)
 	switch {
@@ -164,7 +167,8 @@ var (
 	ErrNotServing = errors.New("the master does not serve at this moment: try again when `relevo status` shows that it does")
 )
 
-// handleOrder submits a request to the controller. One from another host needs an enrolled sender, and is audited.
+// handleOrder submits a request to the controller. A request from another host is accepted only from an enrolled
+// member, and is written to the audit log unless it is a dry run.
 func (s *Service) handleOrder(ctx context.Context, from string, request Request) (result api.AppPlan, err error) {
 	controller := s.controller.Load()
 	switch {
@@ -185,7 +189,8 @@ func (s *Service) handleOrder(ctx context.Context, from string, request Request)
 // offerLimit is how long the step that offers data may take to start.
 const offerLimit = 30 * time.Second
 
-// proxyTransfer connects a step on another host with the step that offers data here. The agent cannot read that itself.
+// proxyTransfer relays a stream in both directions between a remote caller and the Unix socket of a privileged step on
+// this host. The ticket in the query identifies the socket. The agent itself lacks the permission to read the data.
 func proxyTransfer(ctx context.Context, out io.Writer, in jobs.Request) error {
 	ticket := in.Query.Get(api.ParamTicket)
 	if !step.ValidID(ticket) {

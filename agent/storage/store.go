@@ -37,15 +37,15 @@ func (c *Controller) decodeRecord(configMap ConfigMap) (*Stored, error) {
 	stored := &Stored{ResourceVersion: configMap.Metadata.ResourceVersion}
 	_ = json.Unmarshal([]byte(configMap.Data[stampKey]), &stored.stamp) // An older release has written none.
 	err := json.Unmarshal([]byte(configMap.Data[recordKey]), &stored.Record)
-	found := "/api/v1/namespaces/" + configMap.Metadata.Namespace + "/configmaps/" + configMap.Metadata.Name
-	if err == nil && (c.workloadOf(stored.Name) == nil || c.namesOf(stored.Name).Record != found || !stored.Valid()) {
+	actualPath := "/api/v1/namespaces/" + configMap.Metadata.Namespace + "/configmaps/" + configMap.Metadata.Name
+	if err == nil && (c.workloadOf(stored.Name) == nil || c.namesOf(stored.Name).Record != actualPath || !stored.Valid()) {
 		err = errors.New("the record is invalid, or belongs to another workload")
 	}
 	return stored, err
 }
 
-// List returns the records that a [Workload.RecordQuery] finds. One that cannot be parsed is left out; a request for
-// it reports why.
+// List returns the records that a [Workload.RecordQuery] finds. Invalid records are skipped; their error is reported
+// when an operator makes a request for that workload.
 func (c *Controller) List(ctx context.Context, query string) (all []*Stored, err error) {
 	var list struct{ Items []ConfigMap }
 	err = c.Kube.Get(ctx, query, &list)
@@ -70,6 +70,7 @@ func (c *Controller) load(ctx context.Context, name string) (stored *Stored, err
 				configMap.Metadata.Name, configMap.Metadata.Namespace, err, c.namesOf(name).RepairAdvice)
 		}
 	}
+	// A revision names its cluster, which is identified by the UID of the namespace kube-system.
 	if stored.stamp.Cluster == "" {
 		var system Metadata
 		err = c.Kube.Get(ctx, "/api/v1/namespaces/kube-system", &system)

@@ -54,7 +54,8 @@ func (c *Controller) NewTask(stored *Stored) *Task {
 	}
 }
 
-// WithRecord returns a task of the same worker for a shallow copy of another version of the record.
+// WithRecord returns a task that shares t's worker but operates on a shallow copy of the given record. The new task has
+// no revision or ConfigMap version.
 func (t *Task) WithRecord(record *plan.Record) *Task {
 	other := t.controller.NewTask(&Stored{Record: *record})
 	other.worker = t.worker
@@ -95,7 +96,7 @@ func (t *Task) runStep(ctx context.Context, step string) error {
 		return t.rollBackData(ctx)
 	case plan.Activate:
 		return t.activate(ctx)
-	case plan.Switch:
+	case plan.Switch: // Only a last check: Record.Advance changes the primary after this step.
 		return t.confirmLoss(ctx)
 	case plan.Revoke:
 		return t.revoke(ctx)
@@ -105,6 +106,7 @@ func (t *Task) runStep(ctx context.Context, step string) error {
 		return t.purge(ctx)
 	}
 	err := t.workload.Do(ctx, t, step)
+	// Fetching images in advance is optional, so its failure is only a warning.
 	if err != nil && ctx.Err() == nil && t.Record.Work.IsPrefetch() {
 		t.Warn(t.Record.Work.Target.Host + " has not fetched the images in advance: " + err.Error())
 		return nil
@@ -123,7 +125,7 @@ func (t *Task) Retry(ctx context.Context, limit time.Duration, attempt func(cont
 	err := wait.Retry(ctx, limit, func() error {
 		err := attempt(ctx)
 		if err == nil || kube.Refused(err) || steps.CodeOf(err) == steps.CodeOutdated {
-			return wait.Permanent(err)
+			return wait.Permanent(err) // Ends the retries; nil stays nil.
 		}
 		t.updateState(func(state *workerState) { state.progress = sanitize.Line(err.Error(), 500) })
 		return err
@@ -148,6 +150,7 @@ func (t *Task) RunOnHost(ctx context.Context, place plan.Place, name string, arg
 	args.Name = t.Record.Name
 	args.Disk = place.Disk
 	args.Revision = t.stored.stamp.Revision
+	// Question marks the steps that change no data in use. They are left out of the audit log.
 	order := step.Order{
 		Name:     name,
 		By:       api.AppSubject(t.Record.Name) + "@" + t.Hosts.Self(),

@@ -14,8 +14,9 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
-// copyTo makes sure that the newest copy at a place equals the data on the primary, and notes that in the record. It
-// transfers nothing if the two are known to be equal.
+// copyTo makes sure that the newest copy at a place equals the data on the primary, and transfers nothing if the two
+// are known to be equal. It first retires any stale data on the receiving host. Afterwards it updates the record in
+// memory, including the mark for data that has shrunk suspiciously, and schedules the next copy.
 func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	record := t.Record
 	if diskFailed(t.Hosts, to.Host) {
@@ -25,7 +26,7 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 		return fmt.Errorf("%s, which gets its copies, %w", to.Host, errNoAnswer)
 	}
 	t.updateState(func(state *workerState) {
-		// The status must not repeat these for the whole of a long copy.
+		// The target is usable again. Clear these errors now, or the status would show them until the copy ends.
 		if errors.Is(state.copyErr, errNoAnswer) || errors.Is(state.copyErr, errDiskFailed) {
 			state.copyErr = nil
 		}
@@ -73,9 +74,10 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	return nil
 }
 
-// prepareCopy asks the primary for the checksum and size of the data (source), and the host at a place for its newest
-// copy (target). If the data is missing or was emptied, prepareCopy fails, and notes the loss in the worker's state
-// and the record.
+// prepareCopy asks the primary for the checksum and size of the data (source), and the receiving host for its newest
+// copy (target). With automatic failover, a receiver whose copy is still current also saves the time now. If the data
+// is missing or was emptied, prepareCopy fails and stores the error in the worker's state; emptied data is also marked
+// in the record.
 func (t *Task) prepareCopy(ctx context.Context, to plan.Place, now time.Time) (source, target steps.Facts, err error) {
 	source, err = t.inspect(ctx, t.Record.Primary, steps.Args{MeasureData: true, Claims: t.ClaimDirectories(plan.Claim.FullyProtected)})
 	if err != nil {
@@ -104,8 +106,9 @@ func (t *Task) prepareCopy(ctx context.Context, to plan.Place, now time.Time) (s
 	return source, target, nil
 }
 
-// transfer sends the data from the primary to a place, where it becomes the newest copy. The pods are paused for the
-// last pass. source describes the data.
+// transfer sends the data from the primary to a place, and returns the resulting copy. The steps Give (on the primary)
+// and Take (on the receiver) run in parallel, and pause the pods for their last pass. The step Keep then commits the
+// result as the receiver's newest copy. source has the primary's facts about the data.
 func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) (*steps.Copy, error) {
 	record := t.Record
 	pods, err := t.podUIDs(ctx)
@@ -122,7 +125,7 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	send := func(ctx context.Context) error {
 		args := steps.Args{Ticket: ticket, Pods: pods, PauseLimit: templates.PauseLimit()}
 		err := t.RunOnHost(ctx, record.Primary, steps.Give, args, copied)
-		copied.At = t.Hosts.Now().UTC().Add(-copied.Pause)
+		copied.At = t.Hosts.Now().UTC().Add(-copied.Pause) // The copy shows the data as of the start of the pause.
 		return err
 	}
 	receive := func(ctx context.Context) error {
@@ -136,17 +139,19 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	copied.Epoch = t.stored.stamp.Epoch
 	copied.Serial = t.stored.stamp.Serial
 	copied.Version = record.Release.Info.Version
-	copied.Transient = record.NeedsLease() && record.Work == nil
-	keep := steps.Args{
+	copied.Transient = record.NeedsLease() && record.Work == nil // The next frequent copy may replace this copy.
+	// Staging prepares a duplicate of the copy, which can become the live data at once.
+	commitArgs := steps.Args{
 		Ticket:           ticket,
 		Copy:             copied,
 		StageForMove:     record.Work != nil && record.Work.Verb == api.VerbAppMove,
 		StageForFailover: record.NeedsLease() && to.Host != record.Primary.Host,
 	}
-	if keep.StageForFailover {
-		ctx = t.controller.ctx // A failover that interrupted this step would have to compare all data.
+	if commitArgs.StageForFailover {
+		// Ignore interruptions of the worker: after unfinished staging, a failover would have to compare all data.
+		ctx = t.controller.ctx
 	}
-	return copied, t.RunOnHost(ctx, to, steps.Keep, keep, nil)
+	return copied, t.RunOnHost(ctx, to, steps.Keep, commitArgs, nil)
 }
 
 // rollBackData overwrites the data on the primary with the newest copy on the work's target. It retries, since the
@@ -171,12 +176,12 @@ func (t *Task) rollBackData(ctx context.Context) error {
 	})
 }
 
-// activate has the work's target turn a copy, set-aside data or an unpacked backup into its data directory. No pod
-// uses that before the step Switch.
+// activate has the operation's target host turn a copy, set-aside data or an unpacked backup into its data directory.
+// It sets Record.Copy to the activated data, for the step Switch. No pod uses the directory before that step.
 func (t *Task) activate(ctx context.Context) error {
 	record := t.Record
 	work := record.Work
-	if work.Verb == api.VerbLost { // No operator has seen a plan for this.
+	if work.Verb == api.VerbLost { // A recovery begins without a plan, so nobody has accepted leaving data behind.
 		if err := t.checkRecoverable(ctx); err != nil {
 			return err
 		}
@@ -200,7 +205,7 @@ func (t *Task) activate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if record.Copy != nil && record.Copy.Sum == activated.Sum { // It may have been current for longer than its host knows.
+	if record.Copy != nil && record.Copy.Sum == activated.Sum { // The master may have found the copy current after it was made.
 		activated.At = later(activated.At, copyCurrentAt(record, t.controller.stateOf(record.Name)))
 	}
 	record.Copy = &plan.Copy{Place: work.Target, Copy: activated}
@@ -212,7 +217,9 @@ func (t *Task) activate(ctx context.Context) error {
 	return nil
 }
 
-// activationStep returns the name and the arguments of the root step that puts the work's source in place on its target.
+// activationStep returns the name and the arguments of the privileged step that creates the data directory on the
+// operation's target: PutBack for a backup, and Activate for a copy or set-aside data. For Activate it asks the target
+// for its storage format.
 func (t *Task) activationStep(ctx context.Context) (string, steps.Args) {
 	work := t.Record.Work
 	args := steps.Args{Ticket: work.Ticket, Number: work.Number, Aside: work.Aside, InPlace: work.InPlace}
@@ -224,7 +231,7 @@ func (t *Task) activationStep(ctx context.Context) (string, steps.Args) {
 		args.Ticket = work.Backup.Ticket
 		return steps.PutBack, args
 	}
-	// Unless it gets a number, an older release deletes the other copies of large data.
+	// Name the copy explicitly for a host with an older relevo, which otherwise deletes the other copies of large data.
 	facts, err := t.inspect(ctx, work.Target, steps.Args{})
 	if err == nil && facts.Format < steps.Format && !args.InPlace {
 		args.Number = cmp.Or(args.Number, newestCopyNumber(facts))

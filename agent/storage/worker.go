@@ -129,7 +129,7 @@ func (c *Controller) runWorker(w *worker) {
 		pause, err := c.reconcile(ctx, w)
 		c.mu.Lock()
 		interrupted := ctx.Err() != nil
-		gone := errors.Is(err, ErrGone) && !interrupted // Else it was just installed again.
+		gone := errors.Is(err, ErrGone) && !interrupted // An interruption may mean that the record was just created again.
 		if gone {
 			delete(c.workers, w.name)
 		}
@@ -152,13 +152,13 @@ func (c *Controller) runWorker(w *worker) {
 			backoff.Reset()
 		}
 		if pause > 0 && wait.ForOr(c.ctx, pause, w.wake) {
-			w.retryAt = time.Time{} // It is over, a host has come back, or an operator has changed something.
+			w.retryAt = time.Time{} // End the copy back-off: the pause is over, or a host or the record has changed.
 		}
 	}
 }
 
 // reconcile reads a worker's record, makes sure that Kubernetes and the hosts' disks agree on it, and then takes one
-// action. It returns how long nothing else is due.
+// action. It returns how long the worker may sleep, or [ErrGone] if the record no longer exists.
 func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, error) {
 	if c.suspended.Load() {
 		return forever, nil
@@ -194,8 +194,9 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 	return task.act(ctx)
 }
 
-// act takes the most urgent action for the record: it reacts to a lost host, runs one step of the work, or does
-// upkeep. It returns how long nothing else is due.
+// act takes the most urgent action for the record: it reacts to a lost host, begins to prefetch images, runs one step
+// of the operation in progress, or does maintenance. It saves a changed record, and returns how long the worker may
+// sleep.
 func (t *Task) act(ctx context.Context) (time.Duration, error) {
 	record := t.Record
 	hosts := t.controller.hostStates(*record)
@@ -218,6 +219,7 @@ func (t *Task) act(ctx context.Context) (time.Duration, error) {
 		return 0, t.advanceWork(ctx)
 	}
 
+	// Tell Maintain, once, that an operation has just ended.
 	t.Finished = t.worker.finished
 	t.worker.finished = false
 	changed, err := t.workload.Maintain(ctx, t)
@@ -254,11 +256,12 @@ func (t *Task) advanceWork(ctx context.Context) error {
 		if work.Verb == api.VerbLost && !work.IsAutoFailover() {
 			w.recoveryFailedAt = time.Now()
 		}
-	case work.Step() == plan.Forget:
+	case work.Step() == plan.Forget: // The step has deleted the record.
 		return ErrGone
 	default:
 		t.Record.Advance(t.workload, t.Hosts.Now().UTC())
 		w.finished = t.Record.Work == nil
+		// After an operation that has ended the pods, copy their last writes at once.
 		if t.Record.Work == nil && !t.Record.ShouldRun() && plan.OperationOf(t.workload, work.Verb).CopiesAfterwards {
 			w.nextCopyAt = time.Now()
 			w.needsFinalCopy = t.Record.PendingRelease == nil
@@ -267,7 +270,7 @@ func (t *Task) advanceWork(ctx context.Context) error {
 	return t.save(ctx)
 }
 
-// HasWorker reports whether a record has a worker.
+// HasWorker reports whether the named record has a worker. Every worker's state has an interrupt function.
 func (c *Controller) HasWorker(name string) bool { return c.stateOf(name).interrupt != nil }
 
 // Wake makes the worker of a record reconcile it again, without interrupting its current step.

@@ -39,8 +39,8 @@ type heldLease struct {
 	fenceErr    error    // why its pods cannot be silenced
 }
 
-// supersedes reports whether the lease rests on newer knowledge than a revision of its record. Once the volume has
-// moved away, only a later revision can bring it back.
+// supersedes reports whether a request with the given record revision is outdated for this lease. An older revision
+// always is. After the volume has moved away, an equal revision is outdated too.
 func (l *heldLease) supersedes(revision steps.Revision) bool {
 	return l.Pods.Revision.After(revision) || (l.Moved && !revision.After(l.Pods.Revision))
 }
@@ -111,7 +111,7 @@ func (h *Holder) Resume() {
 		}
 	}
 	if errors.Is(err, fs.ErrNotExist) && len(h.leases) == 0 {
-		err = h.config.Kernel.Until(nil)
+		err = h.config.Kernel.Until(nil) // Without deadlines, all rules are removed.
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		h.config.Log.Warn("cannot read the leases of this host's volumes", "err", err)
@@ -142,7 +142,9 @@ func (h *Holder) SetPods(ctx context.Context, fenced storage.FencedPods) error {
 	held.disabled = false
 	held.fenceErr = fenceErr
 	h.voters = fenced.Voters
-	for rounds := 0; h.checkFenced(held) != nil && rounds < 3; rounds++ { // One may be under way, and the next may only begin the lease.
+	// Three rounds may be needed: one is already under way, the next begins the lease, and the third gives it a
+	// deadline.
+	for rounds := 0; h.checkFenced(held) != nil && rounds < 3; rounds++ {
 		wait.Wake(h.renewNow)
 		if !h.awaitRound(ctx) {
 			break
@@ -204,7 +206,7 @@ func (h *Holder) renewLoop(ctx context.Context) {
 			wait.On(ctx, h.renewNow)
 			continue
 		}
-		pause := h.config.Timings.TTL / 24
+		pause := h.config.Timings.TTL / 24 // the quick retry, unless all leases are granted
 		if h.endRound(round, h.askVoters(ctx, &calls, round)) {
 			pause = round.SentAt + h.config.Timings.Renew() - h.config.Clock()
 		}
@@ -212,8 +214,9 @@ func (h *Holder) renewLoop(ctx context.Context) {
 	}
 }
 
-// beginRound passes the deadlines to the kernel, and returns the next request to the voters. idle means that there are
-// no leases.
+// beginRound starts a round of renewals: it saves the leases, passes their deadlines to the kernel, and returns the
+// request for the voters. A lease that must not expire now is requested as endless. idle means that there are no
+// leases.
 func (h *Holder) beginRound() (round lease.VolumeRound, idle bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -231,7 +234,8 @@ func (h *Holder) beginRound() (round lease.VolumeRound, idle bool) {
 		}
 	}
 	h.kernelErr = h.enforce(h.config.Timings.TTL / 2)
-	if h.kernelErr != nil { // A fence that cannot be renewed would silence pods that have their lease.
+	if h.kernelErr != nil {
+		// Deadlines that cannot be extended in the kernel would silence pods with a valid lease, so ask for no deadline.
 		for i := range round.Renewals {
 			round.Renewals[i].Endless = true
 		}
@@ -278,16 +282,17 @@ func countGrants(replies []RenewReply, name string) (n int) {
 	return n
 }
 
-// endRound extends the leases that a majority has granted, and reports whether that is all of them. From the replies
-// it also learns of newer records, a pause, and other voters.
-func (h *Holder) endRound(round lease.VolumeRound, replies []RenewReply) (granted bool) {
+// endRound extends the leases that a majority has granted, passes the deadlines to the kernel, and reports whether all
+// leases were granted. From the replies it also adopts newer records, whether the cluster is paused and, after a failed
+// round, a changed list of voters.
+func (h *Holder) endRound(round lease.VolumeRound, replies []RenewReply) (allGranted bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	granted = true
+	allGranted = true
 	for _, renewal := range round.Renewals {
 		held := h.leases[renewal.Name]
 		held.End(round, renewal, countGrants(replies, renewal.Name))
-		granted = granted && held.Granted()
+		allGranted = allGranted && held.Granted()
 		if held.Granted() && !renewal.Endless {
 			held.grantedPods = renewal.Pods
 		}
@@ -296,16 +301,17 @@ func (h *Holder) endRound(round lease.VolumeRound, replies []RenewReply) (grante
 			delete(h.leases, renewal.Name) // Automatic failover is off, and the voters know that the fence is gone.
 		}
 	}
-	if granted {
+	if allGranted {
 		h.paused = slices.ContainsFunc(replies, func(r RenewReply) bool { return r.Paused })
 	}
 	for _, reply := range replies {
-		if !granted && len(reply.Voters) > 0 && len(reply.Voters) <= maxVoters && !slices.Equal(reply.Voters, round.Voters) {
+		votersChanged := len(reply.Voters) > 0 && len(reply.Voters) <= maxVoters && !slices.Equal(reply.Voters, round.Voters)
+		if !allGranted && votersChanged {
 			h.voters = reply.Voters
 		}
 	}
 	h.applyChanges()
-	return granted
+	return allGranted
 }
 
 // applyNewerRecord updates a lease if a voter has a newer record than this host: the lease may have been revoked or
@@ -330,8 +336,8 @@ func (h *Holder) applyNewerRecord(held *heldLease, replies []RenewReply) {
 	}
 }
 
-// applyChanges passes changed leases to the kernel, and wakes the goroutines that wait for a change. The caller holds
-// h.mu.
+// applyChanges saves the leases, passes their deadlines to the kernel, and wakes awaitRound and freezeLoop. A deadline
+// in the kernel is extended only when less than three quarters of the TTL is left. The caller holds h.mu.
 func (h *Holder) applyChanges() {
 	if err := h.enforce(h.config.Timings.TTL * 3 / 4); err != nil {
 		h.kernelErr = err
@@ -356,13 +362,16 @@ func (h *Holder) enforce(margin time.Duration) error {
 	}
 	saveErr := h.saveLeases()
 	soon := h.config.Clock() + margin
-	suffices := func(has, wanted lease.Time) bool { return has == wanted || (soon < has && has < wanted) }
+	// An installed deadline can stay if it is exact, or too early but still more than margin away.
+	suffices := func(installed, wanted lease.Time) bool {
+		return installed == wanted || (soon < installed && installed < wanted)
+	}
 	if h.inKernel != nil &&
 		maps.EqualFunc(h.inKernel, deadlines, suffices) &&
 		(len(deadlines) == 0 || h.config.Kernel.Intact()) {
 		return saveErr
 	}
-	h.inKernel = nil
+	h.inKernel = nil // The kernel's state is unknown if the update fails.
 	err := gate.Retry(func() error { return h.config.Kernel.Until(deadlines) })
 	if err == nil {
 		h.inKernel = deadlines

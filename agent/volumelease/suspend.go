@@ -37,8 +37,9 @@ func (h *Holder) freezeLoop(ctx context.Context) {
 	}
 }
 
-// freezeOrThaw brings the pods of one volume into the state that its lease calls for. It forgets the lease of a moved
-// volume once the pods have ended. repeatAt has, by volume, when the same step may run again.
+// freezeOrThaw freezes the pods of a volume whose lease has expired, and thaws them when the lease is renewed or
+// revoked or the volume has moved. It deletes the lease of a moved volume once the pods have ended. It updates
+// repeatAt, which holds for each volume the earliest time to repeat a step. h.mu is released while the step runs.
 func (h *Holder) freezeOrThaw(ctx context.Context, name string, repeatAt map[string]lease.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

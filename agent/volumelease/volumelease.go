@@ -55,7 +55,8 @@ type Service struct {
 
 // New returns the lease holder and the voter of an agent.
 func New(directory *cluster.Directory, runner *jobs.Runner) *Service {
-	boot, _ := health.BootID("/") // Without it a voter ignores this host after a boot, until it has run for longer than before.
+	// A missing boot ID is tolerated: after a reboot the voters then ignore this host until it exceeds its former uptime.
+	boot, _ := health.BootID("/")
 	holder := NewHolder(HolderConfig{
 		Node:      directory.Config.Node,
 		BootID:    boot,
@@ -103,7 +104,9 @@ func (s *Service) handlePods(ctx context.Context, from string, fenced storage.Fe
 	return cluster.Empty{}, s.holder.SetPods(ctx, fenced)
 }
 
-// Run renews the leases until ctx ends. Without any it sleeps.
+// Run resumes the leases of the previous agent, if this host has a storage directory, and renews all leases until ctx
+// ends. If ctx ends because the host was removed from the cluster, it drops the valid leases, so that their pods keep
+// running.
 func (s *Service) Run(ctx context.Context) error {
 	if _, err := os.Stat(steps.Root); err == nil && !s.cluster.Simulated {
 		s.holder.Resume()
@@ -115,7 +118,8 @@ func (s *Service) Run(ctx context.Context) error {
 	return nil
 }
 
-// Problems names the volumes whose pods are frozen here. The master cannot tell a host that is cut off.
+// Problems returns a warning for each volume whose pods are frozen on this host. The host reports these itself, because
+// it may be cut off from the master.
 func (s *Service) Problems() (out []api.Problem) {
 	for _, name := range s.holder.frozenVolumes() {
 		node := s.holder.config.Node

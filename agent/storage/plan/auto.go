@@ -26,8 +26,8 @@ func (r *Record) NeedsLease() bool {
 	return r.AutoFailover != nil && !r.Removed && !r.HasNoClaimsLeft()
 }
 
-// IsAutoFailover reports whether the work, which may be nil, is an automatic failover. Unlike after `relevo lost`, the
-// old primary may then still be running.
+// IsAutoFailover reports whether the work, which may be nil, is an automatic failover; no other work sets LastHeard. In
+// an automatic failover, unlike after `relevo lost`, the old primary may still be running.
 func (w *Work) IsAutoFailover() bool { return w != nil && !w.LastHeard.IsZero() }
 
 // RevokesLease reports whether an automatic failover is taking the volume from its primary, whose lease must not be
@@ -46,18 +46,21 @@ func (r *Record) LeaseTerms() LeaseTerms {
 	return LeaseTerms{Host: r.Primary.Host, Leased: r.NeedsLease(), Revoked: r.RevokesLease()}
 }
 
-// Allows reports whether a host may get a lease: it is the primary and is not revoked, or the record has ended.
+// Allows reports whether a host may get a lease: it is the primary, and its lease is not revoked. The terms of a
+// deleted record have no Host, and allow any host.
 func (t LeaseTerms) Allows(host string) bool { return t.Host == "" || (t.Host == host && !t.Revoked) }
 
-// CanFailOver reports whether the record is in a state from which it may move by itself.
+// CanFailOver reports whether the record allows an automatic failover now. The workload must have it enabled, be
+// installed, be meant to run and have a copy. No update, change of claims or planned move may be unfinished, and any
+// operation in progress must be safe to drop.
 func (r *Record) CanFailOver() bool {
 	work := r.Work
+	installed := r.Release.Number > 0
+	changing := r.PendingRelease != nil || r.ClaimsChanging() || len(r.GatherRoute) > 0
 	return r.NeedsLease() &&
 		r.ShouldRun() &&
-		r.Release.Number > 0 &&
-		r.PendingRelease == nil &&
-		!r.ClaimsChanging() &&
-		len(r.GatherRoute) == 0 &&
+		installed &&
+		!changing &&
 		r.Copy != nil &&
 		(work == nil || work.Verb == api.VerbAppCopy || work.OnlyAwaitsPods())
 }
@@ -105,8 +108,8 @@ func (r *Record) UnacceptedFailover() *api.AppReturn {
 	if recovery == nil || recovery.Lost.IsZero() { // Only an automatic failover sets Lost.
 		return nil
 	}
-	away := slices.ContainsFunc(r.Stale, func(s StaleData) bool { return s.HasLostWrites && s.Place.Host == recovery.From })
-	if away || slices.ContainsFunc(r.Asides, func(a Aside) bool { return a.Host == recovery.From }) {
+	notYetSetAside := slices.ContainsFunc(r.Stale, func(s StaleData) bool { return s.HasLostWrites && s.Place.Host == recovery.From })
+	if notYetSetAside || slices.ContainsFunc(r.Asides, func(a Aside) bool { return a.Host == recovery.From }) {
 		return recovery
 	}
 	return nil

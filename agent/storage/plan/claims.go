@@ -44,10 +44,11 @@ func (r *Record) ClaimsChanging() bool {
 	return r.Unprotecting || slices.ContainsFunc(r.Claims, func(c Claim) bool { return !c.FullyProtected() })
 }
 
-// HasNoClaimsLeft reports whether the record is a protected namespace whose claims were all deleted or excluded, so that only
-// its copies remain. Claims that leave because of `unprotect` still count.
+// HasNoClaimsLeft reports whether the record is a protected namespace whose claims were all deleted or excluded, so
+// that only its copies remain. During `unprotect` all claims are leaving, but they still count as present.
 func (r *Record) HasNoClaimsLeft() bool {
-	return r.Namespace() != "" && !slices.ContainsFunc(r.Claims, func(c Claim) bool { return !c.Leaving || r.Unprotecting })
+	present := func(c Claim) bool { return !c.Leaving || r.Unprotecting }
+	return r.Namespace() != "" && !slices.ContainsFunc(r.Claims, present)
 }
 
 // HasLeavingClaims reports whether a claim is being taken out of the protection.

@@ -14,7 +14,9 @@ type CopyDecision struct {
 	NoRoomToStage bool
 }
 
-// DecideCopy compares the data on the primary (source) with the newest copy on another host (target).
+// DecideCopy decides whether a transfer is needed, from the facts about the data on the primary (source) and about the
+// newest copy on another host (target). It is needed if the checksums differ, if equal checksums cannot be trusted, or
+// if the target has to create or delete its staged duplicate of the copy.
 func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
 	newest := target.Newest
 	if newest == nil {
@@ -24,9 +26,10 @@ func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
 	// Sum covers only metadata, and a power cut can leave new content with old times. Older releases report no boot.
 	rebooted := target.BootID != "" && newest.BootID != source.BootID
 	// Sum also misses recent writes through mmap, changes to the copy, and the times of directories, which a move or
-	// an update has to keep. Only hosts with the current format can make up for that.
+	// an update has to keep. Settled rules out the first, and Altered reports the second. A transfer finds such
+	// differences only if both hosts have the current format.
 	currentFormat := min(source.Format, target.Format) >= steps.Format
-	doubtful := currentFormat && (!newest.Settled || newest.Altered || record.HasDisruptiveWork())
+	sumUnreliable := currentFormat && (!newest.Settled || newest.Altered || record.HasDisruptiveWork())
 
 	// The duplicate that stands by for a failover is created or deleted at the end of a transfer.
 	lacksStaged := record.NeedsLease() && target.SupportsLeases && !target.Staged
@@ -34,7 +37,7 @@ func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
 	mustUnstage := target.Staged && !record.NeedsLease() && record.Work != nil
 
 	return CopyDecision{
-		Transfer:      changed || rebooted || doubtful || mustStage || mustUnstage,
+		Transfer:      changed || rebooted || sumUnreliable || mustStage || mustUnstage,
 		Frequent:      record.NeedsLease() && record.Work == nil && !rebooted && !mustStage,
 		NoRoomToStage: lacksStaged && !mustStage,
 	}

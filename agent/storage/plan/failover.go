@@ -104,10 +104,10 @@ type Decision struct {
 	LastHeard time.Time // if it moves: when the voters last heard the primary
 }
 
-// Waits reports whether the volume stays where it is.
+// Waits reports whether something blocks the failover, so that the volume stays on its primary for now.
 func (d Decision) Waits() bool { return d.Reason != "" }
 
-// waitFor returns the decision to stay, with a formatted explanation.
+// waitFor returns a decision that blocks the failover, with a formatted explanation. It does not sleep.
 func waitFor(reason Reason, format string, args ...any) Decision {
 	return Decision{Reason: reason, Err: fmt.Errorf(format, args...)}
 }
@@ -158,7 +158,8 @@ func DecideRevoked(record *Record, seen Observation) Decision {
 	return checkLeaseExpired(record, seen, true)
 }
 
-// checkPrepared waits unless a loss of the primary would be noticed, and its pods fenced.
+// checkPrepared returns a blocking decision unless a loss of the primary would be noticed and its pods fenced. The zero
+// Decision means that nothing blocks a failover.
 func (f *Forecast) checkPrepared() Decision {
 	switch {
 	case f.Paused:
@@ -173,7 +174,8 @@ func (f *Forecast) checkPrepared() Decision {
 	return Decision{}
 }
 
-// checkPrimaryLost waits unless the primary is lost, its lease has expired, and it is not expected back soon.
+// checkPrimaryLost returns a blocking decision unless the primary is lost, its lease has expired, and it is not
+// expected back soon. Failover attempts are also kept failoverRetry apart.
 func checkPrimaryLost(record *Record, seen Observation) Decision {
 	if seen.SinceAttempt < failoverRetry {
 		return waitFor(ReasonJustTried, "relevo has just tried it")
@@ -185,13 +187,15 @@ func checkPrimaryLost(record *Record, seen Observation) Decision {
 	if expiry.Waits() {
 		return expiry
 	}
+	// After an outage of several hosts, the primary may only be slower to boot than the others.
 	if seen.LastReturn.After(expiry.LastHeard) && seen.Now.Sub(seen.LastReturn) < stragglerWait {
 		return waitFor(ReasonStraggler, "other hosts have just returned, so it may follow")
 	}
 	return expiry
 }
 
-// checkLeaseExpired waits unless the votes prove that all pods on the primary are silenced. With mustBeRevoked, only
+// checkLeaseExpired returns a blocking decision, or a request for a missing probe, unless the votes prove that all pods
+// on the primary are silenced. On success the decision says when the primary was last heard. With mustBeRevoked, only
 // the voters that have saved the revocation count.
 func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Decision {
 	if seen.Votes == nil {
@@ -204,6 +208,7 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 		Wait:      record.AutoFailover.Wait,
 		Revoked:   mustBeRevoked,
 	}
+	// The votes are first judged without the pods, so that Kubernetes is asked only after the lease has expired.
 	if seen.Pods != nil {
 		question.Pods = seen.Pods.Value
 	}
@@ -229,8 +234,9 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 	return Decision{LastHeard: lastHeard}
 }
 
-// CheckKubelet fails if the kubelet of a host has outlived its agent. The host may have booted then, and that kubelet
-// may have started pods which no fence knows. It starts none before it has reached the API.
+// CheckKubelet fails if a host's kubelet reached the API more than kubeletSlack after the host's agent was last heard.
+// The host may then have rebooted without its agent, and started pods that are not fenced. A kubelet starts no pod
+// before it has reached the API.
 func CheckKubelet(host string, kubeletHeard, agentHeard time.Time) error {
 	if kubeletHeard.After(agentHeard.Add(kubeletSlack)) {
 		return fmt.Errorf("the kubelet of %s has run without its agent, and may have started pods that are not fenced", host)
@@ -238,7 +244,8 @@ func CheckKubelet(host string, kubeletHeard, agentHeard time.Time) error {
 	return nil
 }
 
-// checkCopyAge waits if the copy lacks more of the time before lostAt than the owner allows.
+// checkCopyAge returns a blocking decision if failing over would lose more than --max-loss: the time from when the copy
+// last equalled the data until lostAt. Except in a forecast, it first requests a probe of the host with the copy.
 func checkCopyAge(record *Record, seen Observation, lostAt time.Time) Decision {
 	allowed := record.AutoFailover.MaxLoss
 	missing := lostAt.Sub(seen.CopyCurrentAt)
@@ -249,7 +256,8 @@ func checkCopyAge(record *Record, seen Observation, lostAt time.Time) Decision {
 		return waitFor(ReasonCopyTooOld, "its copy is %s old, and --max-loss allows %s",
 			FormatDuration(missing), FormatDuration(allowed))
 	}
-	// Of idle data a new master knows only when it was copied. The host of the copy knows when that was last confirmed.
+	// An old copy of unchanged data is still current. A new master knows only when the copy was made, but the host with
+	// the copy knows when it was last found equal to the data.
 	if seen.CopyConfirmed == nil {
 		return askFor(ProbeCopyConfirmed)
 	}

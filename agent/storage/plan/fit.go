@@ -49,10 +49,10 @@ func (h HostInfo) WhyUnfit(n Need) string {
 	return ""
 }
 
-// ChooseHost returns the named host, or with "" the best one, but never except. If none fits, why has the reasons.
-//
-// The best has the data already, or a copy of it. Then comes one that is not the master, so that one loss does not
-// take both, and then the one with the most memory that no pod has requested.
+// ChooseHost picks a host that meets need. If named is set, only that host is considered. The host except is never
+// chosen. If no host fits, it returns the zero Place and the reasons. It prefers a host that has the data, then a host
+// with a copy, then any host but the master, so that a single failure does not hit both the workload and the control
+// plane. Ties go to the host with the most unrequested memory.
 func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why []string) {
 	if named != "" && !slices.ContainsFunc(hosts, func(host HostInfo) bool { return host.Host == named }) {
 		return Place{}, []string{fmt.Sprintf("%.70s is not a member: `relevo members` lists them", named)}
@@ -73,11 +73,11 @@ func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why
 	if len(hosts) == 0 {
 		return Place{}, why
 	}
-	best := slices.MinFunc(hosts, func(a, host HostInfo) int {
+	best := slices.MinFunc(hosts, func(a, b HostInfo) int {
 		return cmp.Or(
-			cmp.Compare(a.rank(), host.rank()),
-			cmp.Compare(host.UnrequestedMemory, a.UnrequestedMemory),
-			cmp.Compare(a.Host, host.Host),
+			cmp.Compare(a.rank(), b.rank()),
+			cmp.Compare(b.UnrequestedMemory, a.UnrequestedMemory),
+			cmp.Compare(a.Host, b.Host),
 		)
 	})
 	return best.Place, nil
@@ -104,9 +104,10 @@ func ChooseCopyTarget(hosts []HostInfo, need Need, named, except string) (Place,
 	}
 	withoutMemory := need
 	withoutMemory.Memory = 0
-	second, why := ChooseHost(hosts, withoutMemory, named, except)
+	fallback, why := ChooseHost(hosts, withoutMemory, named, except)
 	if why == nil {
-		_, why = ChooseHost(hosts, need, second.Host, except)
+		// Repeat with the full need, only to get the message about the missing memory.
+		_, why = ChooseHost(hosts, need, fallback.Host, except)
 	}
-	return second, why
+	return fallback, why
 }

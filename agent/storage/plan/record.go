@@ -48,7 +48,8 @@ type Record struct {
 	Warnings     []string        `json:"warnings,omitempty"` // of the last work
 }
 
-// Release is one folder with one set of answers. Its objects lie in a Secret with its number.
+// Release is one installed version of an application: its source folder with the operator's settings. Its Kubernetes
+// objects are stored in a Secret named after Number.
 type Release struct {
 	Number  int          `json:"number"`
 	Info    api.AppInfo  `json:"info"`
@@ -59,14 +60,14 @@ type Release struct {
 	Address Address      `json:"address"`
 }
 
-// Place is where data or copies lie.
+// Place is a host, and a disk on it, that stores a workload's data or copies.
 type Place struct {
 	Host string `json:"board"`
 	Node string `json:"node"` // in Kubernetes
 	Disk string `json:"disk,omitempty"`
 }
 
-// Copy is a generation, with its place.
+// Copy describes one copy of the data, and where it is stored.
 type Copy struct {
 	Place Place `json:"place"`
 	steps.Copy
@@ -132,7 +133,8 @@ func (w *Work) Reached(step string) bool { return slices.Contains(w.Steps[:w.Don
 // Completed reports whether a step is among those that are done.
 func (w *Work) Completed(step string) bool { return slices.Contains(w.Steps[:w.Done], step) }
 
-// CanCancel reports whether an operator may cancel the work now. A rollback cannot be cancelled.
+// CanCancel reports whether an operator may cancel the work now. Copies and operations that start pods can always be
+// cancelled, other operations from their step CancelableFrom on, and rollbacks never.
 func (w *Work) CanCancel(rules Rules) bool {
 	if w.RollbackReason != "" {
 		return false
@@ -162,7 +164,8 @@ func (r *Record) WantsCopies() bool {
 	return !r.Removed && r.PendingRelease == nil && !r.HasNoClaimsLeft() && !r.HasLeavingClaims()
 }
 
-// Valid reports whether a record that was read can be acted on.
+// Valid reports whether a decoded record is consistent: it has a primary and a copy interval of at least a minute, and
+// any work has a current step with the fields that this step reads.
 func (r *Record) Valid() bool {
 	if r.CopyInterval < time.Minute || r.Primary.Host == "" {
 		return false

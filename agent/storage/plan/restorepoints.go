@@ -31,7 +31,8 @@ func (r *Record) RestorePoints(hosts []HostInfo) (points []RestorePoint) {
 			points = append(points, RestorePoint{Location: host, Number: n, Copy: host.Copies[n]})
 		}
 		for _, name := range slices.Sorted(maps.Keys(host.Asides)) {
-			if name != "data" || host.Host != r.Primary.Host {
+			inUse := name == "data" && host.Host == r.Primary.Host
+			if !inUse {
 				points = append(points, RestorePoint{Location: host, Aside: name, Copy: host.Asides[name]})
 			}
 		}
@@ -42,7 +43,7 @@ func (r *Record) RestorePoints(hosts []HostInfo) (points []RestorePoint) {
 // NewestCopy returns the most recent copy on any of the hosts. Clocks may be wrong, so it compares the revisions at
 // which the copies were made, then prefers the host that the record names, and only then compares times.
 func (r *Record) NewestCopy(hosts []HostInfo) (best RestorePoint, found bool) {
-	recorded := func(point RestorePoint) int {
+	preference := func(point RestorePoint) int {
 		if r.Copy != nil && r.Copy.Place.Host == point.Location.Host {
 			return 1
 		}
@@ -52,7 +53,7 @@ func (r *Record) NewestCopy(hosts []HostInfo) (best RestorePoint, found bool) {
 		host := &hosts[i]
 		newest := hosts[i].Newest
 		for _, stale := range r.Stale {
-			if stale.Place.Host == host.Host && stale.EqualCopy != nil && host.HasData { // A move has just left it there.
+			if stale.Place.Host == host.Host && stale.EqualCopy != nil && host.HasData { // The data left behind by a move counts as a copy.
 				newest = stale.EqualCopy
 			}
 		}
@@ -60,11 +61,11 @@ func (r *Record) NewestCopy(hosts []HostInfo) (best RestorePoint, found bool) {
 			continue
 		}
 		point := RestorePoint{Location: host, Copy: *newest}
-		order := 0
+		byRevision := 0
 		if point.Serial != 0 && best.Serial != 0 { // An older release stores no revision.
-			order = cmp.Or(cmp.Compare(point.Epoch, best.Epoch), cmp.Compare(point.Serial, best.Serial))
+			byRevision = cmp.Or(cmp.Compare(point.Epoch, best.Epoch), cmp.Compare(point.Serial, best.Serial))
 		}
-		if !found || cmp.Or(order, recorded(point)-recorded(best), point.At.Compare(best.At)) > 0 {
+		if !found || cmp.Or(byRevision, preference(point)-preference(best), point.At.Compare(best.At)) > 0 {
 			best = point
 			found = true
 		}

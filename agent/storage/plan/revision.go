@@ -23,8 +23,10 @@ type Stamp struct {
 	Began  int64  `json:"began,omitempty"`
 }
 
-// Update returns the stamp for a record that may have changed. The epoch grows with another primary or release, and
-// the serial with any change that the hosts have to save. A new copy is no such change: the disks know of it anyway.
+// Update returns the stamp (the version) for a record that may have changed. Epoch, the major number, grows when the
+// primary or the release changes. Serial, the minor number, grows when any field changes that the hosts have to save,
+// which is detected by a digest. A new copy at the same place changes neither, so routine copies cause no write on the
+// voters.
 func (s Stamp) Update(record *Record, now time.Time) Stamp {
 	var work *Work
 	if record.HasDisruptiveWork() {
@@ -36,20 +38,21 @@ func (s Stamp) Update(record *Record, now time.Time) Stamp {
 	}
 	lineage := fmt.Sprint(record.Primary.Host, " ", record.Release.Number, " ", record.PendingRelease != nil)
 	if lineage != s.Lineage && s.Lineage != "" {
+		// Use the time at which the work began, so that work replayed from a backup cannot outrank later changes.
 		s.Epoch = max(s.Epoch+1, s.Began)
 	}
 	var copyPlace Place
 	if record.Copy != nil {
 		copyPlace = record.Copy.Place
 	}
-	counted := []any{
+	digestFields := []any{
 		lineage, record.Stopped, record.Removed, record.CopyTarget, record.CopyTargetPinned,
 		record.CopyInterval, record.InPlace, record.Stale, copyPlace, work,
 	}
 	if record.AutoFailover != nil { // Other records keep the digest that older releases give them.
-		counted = append(counted, record.AutoFailover.Wait, record.AutoFailover.MaxLoss, record.NeedsLease())
+		digestFields = append(digestFields, record.AutoFailover.Wait, record.AutoFailover.MaxLoss, record.NeedsLease())
 	}
-	text, _ := json.Marshal(counted) // What came from JSON cannot fail to encode.
+	text, _ := json.Marshal(digestFields) // What came from JSON cannot fail to encode.
 	sum := sha256.Sum256(text)
 	digest := hex.EncodeToString(sum[:8])
 	if digest != s.Digest {
@@ -66,8 +69,9 @@ func (s *Stamp) Outrank(r steps.Revision) { s.Epoch = max(s.Epoch, r.Epoch+1) }
 // HasDisruptiveWork reports whether work is under way that changes the application's objects or pods.
 func (r *Record) HasDisruptiveWork() bool { return r.Work != nil && r.Work.Verb != api.VerbAppCopy }
 
-// Resume prepares a record from the hosts' disks to replace the outdated one that a restore of the cluster has brought
-// back. All pods have been ended, so it arranges for them to start again. ticket is a fresh ID for new work.
+// Resume prepares r, a record from the hosts' disks, to replace the outdated record that a restore of the cluster has
+// brought back. The caller has ended all pods, so Resume rewinds the work to its step Start, or begins a start. ticket
+// is a fresh ID for new work.
 func (r *Record) Resume(rules Rules, outdated *Record, ticket string) {
 	// The outdated primary may still have data, which must not be used again.
 	old := outdated.Primary

@@ -83,6 +83,7 @@ func (r *Record) switchPrimary(now time.Time) {
 	r.Copy = nil
 	r.LastRecovery = nil
 	work.From = from
+	// If set-aside data was restored, it is the live data now.
 	r.Asides = slices.DeleteFunc(r.Asides, func(a Aside) bool { return a.Host == work.Target.Host && a.Name == work.Aside })
 	r.ClearStale(work.Target.Host)
 	if work.Verb == api.VerbAppRestore {
@@ -93,6 +94,7 @@ func (r *Record) switchPrimary(now time.Time) {
 		r.Copy = &Copy{Place: from, Copy: copied}
 	} else if from.Host != work.Target.Host { // else a backup has replaced the data where it was
 		r.markStale(from, nil)
+		// A lost primary may have writes that were never copied. Mark the entry just added, for a later comparison.
 		if stale := &r.Stale[len(r.Stale)-1]; work.PrimaryWasOff || work.Verb == api.VerbLost {
 			stale.HasLostWrites = true
 			stale.Replacement = &Copy{Place: work.Target, Copy: copied}
@@ -105,14 +107,15 @@ func (r *Record) switchPrimary(now time.Time) {
 	}
 }
 
-// Cancel ends the work for the operator. A move that has switched already moves back, with what was written since.
+// Cancel aborts the work at an operator's request, by treating it as failed. The exception is a move that has already
+// changed the primary: it is replaced by a move back, which keeps the writes made since.
 func (r *Record) Cancel(rules Rules, why string) {
 	work := r.Work
 	if work.Verb != api.VerbAppMove || !work.Completed(Switch) || work.From.Host == "" {
 		r.Fail(rules, why)
 		return
 	}
-	r.GatherRoute = nil
+	r.GatherRoute = nil // Drop the further moves that were to follow.
 	r.Work = &Work{
 		Verb:           work.Verb,
 		Steps:          []string{CopyData, Stop, CopyData, Activate, Switch, Start, Await},
@@ -134,6 +137,7 @@ func (r *Record) Fail(rules Rules, why string) {
 	} else if work.RollbackReason != "" {
 		why = work.RollbackReason + "; the rollback has failed, too: " + why
 	}
+	// Drop the further moves that were to follow.
 	r.GatherRoute = nil
 	if work.Reached(Activate) && !work.Completed(Switch) { // The target may have data that will never be used.
 		r.markStale(work.Target, nil)
@@ -158,7 +162,7 @@ func (r *Record) Fail(rules Rules, why string) {
 func (r *Record) rollbackSteps(rules Rules) []string {
 	work := r.Work
 	if work.RollbackReason != "" {
-		// A rollback is not undone. But one that has stopped the pods to move them back starts them again.
+		// A rollback is not undone. But if it has stopped the pods to move them back, they are started again.
 		if work.switchPending() && work.Reached(Stop) && !work.Reached(Start) {
 			return []string{Start}
 		}
@@ -176,7 +180,7 @@ func (r *Record) rollbackSteps(rules Rules) []string {
 		return []string{Start}
 	case !work.Reached(Stop): // The pods still run.
 		return nil
-	case r.PendingRelease != nil: // The data may be that of the new release, which the old one must not get.
+	case r.PendingRelease != nil: // The new release may have changed the data, so the old release must not start on it.
 		return nil
 	case work.Verb == api.VerbLost: // The pods start if the primary returns.
 		return []string{Start}
@@ -225,6 +229,7 @@ func (r *Record) HandleHostsOff(rules Rules, hosts HostStates, ticket string) bo
 		r.Begin(rules, api.VerbLost, r.Copy.Place, nil, ticket)
 		return true
 	}
+	// No recovery is possible, so fail the work. A stop can finish without the primary.
 	if goingForward && work.Verb != api.VerbAppStop {
 		r.Fail(rules, r.Primary.Host+" is off")
 		return true

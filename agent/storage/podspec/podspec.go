@@ -49,7 +49,8 @@ type probe struct {
 // Templates holds the templates of all pods that use one set of directories.
 type Templates []Template
 
-// PauseLimit returns how long the pods can stand still before a probe acts, or 0 if there is no limit.
+// PauseLimit returns how long the pods can be frozen for a copy before a liveness, readiness or startup probe reaches
+// its failure threshold, or 0 if there is no limit. Unset fields of a probe have Kubernetes' defaults.
 func (all Templates) PauseLimit() (limit time.Duration) {
 	for _, template := range all {
 		pod := template.Spec
@@ -71,7 +72,8 @@ func (all Templates) PauseLimit() (limit time.Duration) {
 // systemPaths have no data of an application.
 var systemPaths = []string{"/dev", "/proc", "/sys", "/run", "/var/run", "/lib/modules", "/etc/localtime", "/etc/timezone"}
 
-// HostPaths returns the paths on the host that the pods can write data to. No copy has that data.
+// HostPaths returns the hostPath volumes that the pods can write data to, which no copy includes. It leaves out
+// sockets, system paths, and the templates annotated with [HostPathsShared].
 func (all Templates) HostPaths() (paths []string) {
 	for _, template := range all {
 		pod := template.Spec
@@ -83,9 +85,10 @@ func (all Templates) HostPaths() (paths []string) {
 			system := v.HostPath.Type == "Socket" ||
 				slices.ContainsFunc(systemPaths, func(dir string) bool { return strings.HasPrefix(hostPath+"/", dir+"/") })
 			writable := slices.ContainsFunc(slices.Concat(pod.Containers, pod.InitContainers), func(c Container) bool {
-				return slices.Contains(c.VolumeMounts, volumeMount{Name: v.Name})
+				return slices.Contains(c.VolumeMounts, volumeMount{Name: v.Name, ReadOnly: false})
 			})
-			if writable && (!system || strings.HasPrefix(hostPath, "/run/media/")) && !slices.Contains(paths, hostPath) {
+			removableDisk := strings.HasPrefix(hostPath, "/run/media/")
+			if writable && (!system || removableDisk) && !slices.Contains(paths, hostPath) {
 				paths = append(paths, hostPath)
 			}
 		}
