@@ -39,7 +39,8 @@ func New(directory *cluster.Directory, service *storage.Service, v *volumes.Serv
 	}
 }
 
-// Register adds the routes that list applications: one for other agents, and one for users.
+// Register adds two handlers that list applications: the RPC that other agents send to the master, and the read-only
+// API route (a "question") for users.
 func (c *Catalogue) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, storage.PathApps, c.handleList)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathApps, c.list))
@@ -82,7 +83,8 @@ func (c *Catalogue) handleList(ctx context.Context, _ string, _ cluster.Empty) (
 }
 
 // list returns the installed applications, from the master, and those that this host's catalogue offers. It marks the
-// installed ones for which the catalogue has an update.
+// installed ones for which the catalogue has an update. It never fails: if the master does not answer, out.Unknown has
+// the reason.
 func (c *Catalogue) list(ctx context.Context) (api.Apps, error) {
 	out := api.Apps{Apps: []api.App{}}
 	limited, cancel := context.WithTimeout(ctx, 3*time.Second)
@@ -167,5 +169,6 @@ func (c *Catalogue) Copied(ctx context.Context) []api.App {
 	})
 }
 
-// Copy returns when the second host has the present data of an application or a protected namespace.
+// Copy copies the current data of an application or protected namespace to its second host, and blocks until that is
+// done.
 func (c *Catalogue) Copy(ctx context.Context, name string) error { return c.storage.Copy(ctx, name) }

@@ -54,7 +54,9 @@ func (w *workload) Plan(ctx context.Context, base *storage.Draft) error {
 	return nil
 }
 
-// replacesWait reports whether the request may replace work that only waits for the pods to become ready.
+// replacesWait reports whether the request may replace a running operation that only waits for its pods to become
+// ready. Restore, remove and purge may. So may a stop, unless the operation is a move that the stop can cancel
+// instead.
 func (d *draft) replacesWait() bool {
 	switch d.Request.Verb {
 	case api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge:
@@ -67,18 +69,19 @@ func (d *draft) replacesWait() bool {
 	return false
 }
 
-// checkState refuses an order that the application cannot take as it is.
+// checkState adds a refusal to the draft if the request is not allowed in the application's current state, or if the
+// cluster has no virtual IP.
 func (d *draft) checkState() {
 	record := d.Record
 	name := d.Record.Name
-	takenWhenRemoved := []api.Verb{api.VerbAppInstall, api.VerbAppPurge, api.VerbAppRemove, api.VerbAppRestore}
+	allowedWhenRemoved := []api.Verb{api.VerbAppInstall, api.VerbAppPurge, api.VerbAppRemove, api.VerbAppRestore}
 	verb := d.Request.Verb
 	switch {
 	case d.VIP == "":
 		d.Refuse("applications are opened at the virtual IP, and this cluster has none: set candidate.vip in relevo.yaml")
 	case verb == api.VerbAppInstall && !d.IsNew() && !record.Removed:
 		d.Refuse("%s is installed: `sudo relevo app update %s` changes it", name, name)
-	case (verb != api.VerbAppInstall && d.IsNew()) || (record.Removed && !slices.Contains(takenWhenRemoved, verb)):
+	case (verb != api.VerbAppInstall && d.IsNew()) || (record.Removed && !slices.Contains(allowedWhenRemoved, verb)):
 		d.Refuse("%s is not installed: `relevo app` lists what is", name)
 	case verb == api.VerbAppUpdate && record.Stopped && record.PendingRelease == nil:
 		d.Refuse("%s is stopped, so nobody would see whether the update works: `sudo relevo app start %s` first", name, name)
@@ -113,7 +116,9 @@ func (d *draft) planStart(ctx context.Context) {
 	d.CheckData(ctx)
 }
 
-// planInstall plans an install or an update.
+// planInstall plans an install or update: it decodes the application's folder from the request, renders the new
+// release, and chooses the hosts. Only an admin may use or replace a custom (Own) folder. Obstacles are added to the
+// draft as refusals.
 func (d *draft) planInstall(ctx context.Context) error {
 	record := d.Record
 	if json.Unmarshal(d.Request.Source, &d.source) != nil || d.source == nil || d.source.Name != d.Record.Name {
@@ -141,10 +146,12 @@ func (d *draft) planInstall(ctx context.Context) error {
 	return d.planHosts(ctx)
 }
 
-// planHosts chooses where a release runs, and where its copies go.
+// planHosts sets the record's Primary, the host that runs the application, and its CopyTarget, the host that receives
+// the copies. An installed application keeps its primary. For an update it also sets d.Target, which gets the copy for
+// a rollback.
 func (d *draft) planHosts(ctx context.Context) error {
 	record := d.Record
-	named := d.ApplyHostFlag(d.Request.App.On)
+	requestedHost := d.ApplyHostFlag(d.Request.App.On)
 	copyOn := d.ApplyHostFlag(d.Request.App.CopyOn)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
 	if err != nil || d.Refused() {
@@ -154,21 +161,22 @@ func (d *draft) planHosts(ctx context.Context) error {
 	need.AppInfo = d.NextRelease.Info
 	switch {
 	case d.IsNew():
-		record.Primary, d.Plan.Obstacles = d.chooseFirstPrimary(hosts, need, named, copyOn, d.supersedeFormerInstall(ctx))
-	case named != "" && named != record.Primary.Host:
+		record.Primary, d.Plan.Obstacles = d.chooseFirstPrimary(hosts, need, requestedHost, copyOn, d.supersedeFormerInstall(ctx))
+	case requestedHost != "" && requestedHost != record.Primary.Host:
 		d.Refuse("its data is on %s: `sudo relevo app move %s --to %s` moves it when it is installed",
-			record.Primary.Host, d.Record.Name, named)
+			record.Primary.Host, d.Record.Name, requestedHost)
 	default:
 		// It stays on its primary, which needs only the memory that the running release does not have yet.
-		more := plan.Need{AppInfo: need.AppInfo}
+		extraNeed := plan.Need{AppInfo: need.AppInfo}
 		if record.ShouldRun() {
-			more.Memory -= record.Release.Info.Memory
+			extraNeed.Memory -= record.Release.Info.Memory
 		}
-		_, d.Plan.Obstacles = plan.ChooseHost(hosts, more, record.Primary.Host, "")
+		_, d.Plan.Obstacles = plan.ChooseHost(hosts, extraNeed, record.Primary.Host, "")
 	}
 	if d.Refused() {
 		return nil
 	}
+	// A reinstall drops an unusable copy target, unless the operator has chosen it.
 	if d.Request.Verb == api.VerbAppInstall && !record.CopyTargetPinned && !storage.Usable(d.Hosts, record.CopyTarget.Host) {
 		record.CopyTarget = plan.Place{}
 	}
@@ -182,8 +190,9 @@ func (d *draft) planHosts(ctx context.Context) error {
 	return nil
 }
 
-// supersedeFormerInstall makes the new record supersede that of an earlier installation, and returns that one's primary, or "". It
-// warns if the data there is from a newer version.
+// supersedeFormerInstall gives the new record a higher revision than any record that an earlier installation has left
+// on the hosts' disks. It returns the host that had the earlier installation's data, or "". It warns if a newer
+// version of the application wrote that data.
 func (d *draft) supersedeFormerInstall(ctx context.Context) string {
 	former := d.SupersedeOldRecord(ctx)
 	if former == nil {
@@ -209,9 +218,11 @@ func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named,
 		return plan.Place{}, []string{former + ", which has the data of " + d.Record.Name +
 			" from before, does not answer: switch it on; or choose another host with --on"}
 	}
-	if named == "" && slices.ContainsFunc(hosts, func(host plan.HostInfo) bool {
+	// An unfit former primary is chosen too, so that the install is refused rather than started without its data.
+	formerMayHaveData := slices.ContainsFunc(hosts, func(host plan.HostInfo) bool {
 		return host.Host == former && (host.HasData || host.Unavailable != "" || host.DiskProblem != "")
-	}) {
+	})
+	if named == "" && formerMayHaveData {
 		named = former
 	}
 	if named == "" && len(withData) > 1 {

@@ -15,8 +15,9 @@ import (
 	"relevo.dev/relevo/agent/storage/plan"
 )
 
-// planRelease renders the objects of an install or update from the folder and the answers, and validates them with a
-// dry run of the API. It lists in the plan what is created and deleted.
+// planRelease prepares an install or update. It renders the Kubernetes objects from the application's manifests and
+// the user's answers into d.objects, sets d.NextRelease, and validates the objects by a server-side dry run. It lists
+// in the plan what is created and deleted, and sets d.NothingToDo for an update that changes nothing.
 func (d *draft) planRelease(ctx context.Context) error {
 	source := d.source
 	current := d.Record.Release
@@ -32,7 +33,7 @@ func (d *draft) planRelease(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	answers, wrong := source.ResolveAnswers(d.Request.App.Answers, currentAnswers)
+	answers, invalidAnswers := source.ResolveAnswers(d.Request.App.Answers, currentAnswers)
 	address := d.planAddress(source)
 	d.NextRelease = &plan.Release{
 		Number:  current.Number + 1,
@@ -43,7 +44,7 @@ func (d *draft) planRelease(ctx context.Context) error {
 		Level:   source.Level,
 		Address: address,
 	}
-	d.Plan.Obstacles = append(d.Plan.Obstacles, wrong...)
+	d.Plan.Obstacles = append(d.Plan.Obstacles, invalidAnswers...)
 	if d.Refused() {
 		return nil
 	}
@@ -61,9 +62,10 @@ func (d *draft) planRelease(ctx context.Context) error {
 	}
 
 	sameRelease := current.Sum == d.NextRelease.Sum && storage.EqualJSON(currentObjects, d.objects)
+	// No update was interrupted, and no object is missing or was edited by hand.
 	intact := d.Record.PendingRelease == nil && len(d.Plan.Makes) == 0 && len(d.Plan.ByHand) == 0
-	sameCopies := d.Request.App.Every == "" && d.Request.App.CopyOn == ""
-	d.NothingToDo = d.Request.Verb == api.VerbAppUpdate && sameRelease && intact && sameCopies
+	sameCopySettings := d.Request.App.Every == "" && d.Request.App.CopyOn == ""
+	d.NothingToDo = d.Request.Verb == api.VerbAppUpdate && sameRelease && intact && sameCopySettings
 	return nil
 }
 
@@ -139,7 +141,8 @@ func (d *draft) describeRelease(currentObjects []folder.Object) {
 }
 
 // planAddress returns the application's host name and port: from the request, else from the installed release, else
-// the defaults.
+// the defaults. The address also says whether the application is announced to Cloudy (a community network's service
+// directory) and to peer clusters (Domains). An invalid host name adds a refusal to the draft.
 func (d *draft) planAddress(source *folder.Folder) plan.Address {
 	spec := d.Request.App
 	address := d.Record.Release.Address
@@ -178,7 +181,8 @@ func generatedLogins(source *folder.Folder, answers, before, given map[string]st
 	return out
 }
 
-// checkAddress refuses a port or a name that somebody else has.
+// checkAddress adds a refusal to the draft if the application's .local host name or one of its node ports is already
+// used by a member or by another namespace's Service.
 func (d *draft) checkAddress(ctx context.Context, address plan.Address) error {
 	if _, member := d.Hosts.Member(address.Host); member {
 		d.Refuse("%s.local is the name of a host: choose another with --host", address.Host)
@@ -242,7 +246,7 @@ func (d *draft) dryRun(ctx context.Context, object folder.Object, namespaceExist
 	switch {
 	case kube.Refused(err):
 		d.Refuse("Kubernetes refuses %s: %s", object.Ref(), strings.ReplaceAll(err.Error(), tried.Name(), object.Name()))
-	case namespaceExists: // the rules of default say nothing of another namespace
+	case namespaceExists: // Other errors count only in the real namespace: "default" may have other policies.
 		return err
 	}
 	return nil

@@ -18,7 +18,7 @@ const (
 // Rules implements [plan.Rules] for applications.
 type Rules struct{}
 
-// Operation describes install, update, remove and purge.
+// Operation returns the steps and options of install, update, remove or purge, and the zero value for other verbs.
 func (Rules) Operation(verb api.Verb) plan.Operation {
 	switch verb {
 	case api.VerbAppInstall:
@@ -44,7 +44,9 @@ func (Rules) Operation(verb api.Verb) plan.Operation {
 	return plan.Operation{}
 }
 
-// Begun notes whether the application is to run, and fits new work to an earlier update that was interrupted.
+// Begun updates the record for an operation that has just begun (record.Work): it clears Stopped or sets Removed,
+// according to the verb. If an earlier update was interrupted, which PendingRelease marks, it also adjusts the
+// operation's steps.
 func (Rules) Begun(record *plan.Record) {
 	work := record.Work
 	switch work.Verb {
@@ -57,17 +59,18 @@ func (Rules) Begun(record *plan.Record) {
 		return
 	}
 	if start := slices.Index(work.Steps, plan.Start); start >= 0 && work.NextRelease == nil {
-		// The committed release is applied again first. Next tells that step whose objects to delete.
+		// Reapply the last good release before the start. NextRelease tells StepApply whose leftover objects to delete.
 		work.NextRelease = record.PendingRelease
 		work.Steps = slices.Insert(work.Steps, start, StepApply)
 	}
-	if work.Verb == api.VerbAppUpdate { // A copy of this data would displace the good one.
+	if work.Verb == api.VerbAppUpdate { // The interrupted update may have damaged the data, so keep the earlier copy.
 		work.Steps = slices.DeleteFunc(work.Steps, func(step string) bool { return step == plan.CopyData })
 	}
 }
 
-// StepDone marks the new release of an update as pending before it can touch the data. It clears the mark when the
-// old release has been applied and started again.
+// StepDone maintains record.PendingRelease, the mark of an unfinished update, after a step has succeeded. It sets the
+// mark just before an update applies its new release, which may change the data. It clears the mark once the old
+// release has been reapplied and started.
 func (Rules) StepDone(record *plan.Record) {
 	work := record.Work
 	switch {
@@ -108,7 +111,8 @@ func (Rules) IgnoresHostLoss(record *plan.Record, _ bool) bool {
 	return work.Verb == api.VerbAppRemove || work.Verb == api.VerbAppPurge || undoesInstall
 }
 
-// appliesNext reports whether the work applies its new release. A rollback and other verbs apply the committed one.
+// appliesNext reports whether an operation applies work.NextRelease, as an install or update does unless it is being
+// rolled back. All other operations use the installed release.
 func appliesNext(work *plan.Work) bool {
 	changesRelease := work.Verb == api.VerbAppInstall || work.Verb == api.VerbAppUpdate
 	return changesRelease && work.NextRelease != nil && work.RollbackReason == ""

@@ -22,7 +22,8 @@ import (
 // task is a step for an application.
 type task struct{ *storage.Task }
 
-// Do runs one of the steps that storage leaves to applications.
+// Do runs the named step of an operation on an application. Package storage runs the generic steps itself, and calls
+// Do for the rest.
 func (w *workload) Do(ctx context.Context, base *storage.Task, step string) error {
 	t := &task{base}
 	switch step {
@@ -39,6 +40,7 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 	case StepRemove:
 		return t.Retry(ctx, storage.APILimit, func(ctx context.Context) error { return t.prune(ctx, nil) })
 	case plan.Forget:
+		// The record is about to be deleted, so keep the reason of a failed install in memory, for the list.
 		if why := t.Record.Work.RollbackReason; why != "" {
 			w.mu.Lock()
 			w.failed[t.Record.Name] = &api.AppFailure{Verb: t.Record.Work.Verb, Why: why}
@@ -49,14 +51,15 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 	return storage.UnknownStep(step)
 }
 
-// pull has the images fetched on the host that will run the application, and on the one that would take it over: the
-// internet may be away by then.
+// pull fetches the application's images on the host that will run it. Except for a move or prefetch, it also fetches
+// them on the host that receives the copies, since the internet may be down at a failover; a failure there is only a
+// warning.
 func (t *task) pull(ctx context.Context) error {
-	first := t.Record.Primary
-	second := t.Record.CopyTarget
+	required := t.Record.Primary
+	optional := t.Record.CopyTarget
 	if t.Record.Work.Verb == api.VerbAppMove || t.Record.Work.IsPrefetch() {
-		first = t.Record.Work.Target
-		second = plan.Place{}
+		required = t.Record.Work.Target
+		optional = plan.Place{}
 	}
 	var objects []folder.Object
 	err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) (err error) {
@@ -64,11 +67,11 @@ func (t *task) pull(ctx context.Context) error {
 		return err
 	})
 	if err == nil {
-		err = t.pullOn(ctx, first, objects)
+		err = t.pullOn(ctx, required, objects)
 	}
-	if err == nil && storage.Usable(t.Hosts, second.Host) {
-		if err := t.pullOn(ctx, second, objects); err != nil {
-			t.Warn("it could not come back on " + second.Host + " now: " + err.Error())
+	if err == nil && storage.Usable(t.Hosts, optional.Host) {
+		if err := t.pullOn(ctx, optional, objects); err != nil {
+			t.Warn("it could not come back on " + optional.Host + " now: " + err.Error())
 		}
 	}
 	return err
@@ -121,7 +124,8 @@ func (t *task) applyObject(ctx context.Context, object folder.Object) error {
 	return nil
 }
 
-// apply makes Kubernetes have exactly the objects of the work's release. No pod can start until the step Start.
+// apply creates or updates the Kubernetes objects of the release being applied, and deletes those that only other
+// releases have. It first removes the data label from all Nodes, so that no pod runs before the Start step.
 func (t *task) apply(ctx context.Context) error {
 	objects, err := t.targetObjects(ctx)
 	if err != nil {
@@ -131,7 +135,7 @@ func (t *task) apply(ctx context.Context) error {
 	if err := t.SetDataLabel(ctx, ""); err != nil {
 		return err
 	}
-	// First, since a node port may go from one Service to another.
+	// Delete before applying, since a node port may go from one Service to another.
 	if err := t.prune(ctx, objects); err != nil {
 		return err
 	}
@@ -250,19 +254,21 @@ func (t *task) endPods(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
-	if len(pods) == 0 && slices.ContainsFunc(all, func(d deployment) bool {
+	stillScalingDown := slices.ContainsFunc(all, func(d deployment) bool {
 		return d.Spec.Replicas > 0 || d.Status.Replicas > 0 || d.Status.ObservedGeneration < d.Metadata.Generation
-	}) {
+	})
+	if len(pods) == 0 && stillScalingDown {
 		return errors.New("waiting for the controller manager, which could still make a pod")
 	}
 	if err := t.DeletePods(ctx, pods, "", force); err != nil || len(pods) == 0 {
 		return err
 	}
+	// DeletePods fails while a scheduled pod exists, so the remaining pods are unscheduled.
 	return errors.New("waiting for the end of a pod that has no Node yet")
 }
 
 // await waits until each Deployment has a ready pod. It then warns if the application does not answer at the virtual
-// IP.
+// IP. It returns at once if the application is meant to stay stopped.
 func (t *task) await(ctx context.Context) error {
 	if !t.Record.ShouldRun() && !appliesNext(t.Record.Work) {
 		return nil
@@ -304,8 +310,8 @@ func (t *task) checkReady(ctx context.Context) error {
 	return t.CheckPodsReady(ctx, pods, max(1, len(list.Items)), mayCrash)
 }
 
-// forget deletes the application's Node label, volume, namespace and record. The record goes last, so that the next
-// master would continue.
+// forget marks the application as deleted on the hosts' disks, and deletes its Node label, volume, namespace and
+// record. The record goes last, so that after an interruption the next master still finds it and finishes the job.
 func (t *task) forget(ctx context.Context) error {
 	t.Tombstone(ctx)
 	err := t.SetDataLabel(ctx, "")

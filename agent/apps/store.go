@@ -74,9 +74,10 @@ func (*workload) Rebuild(ctx context.Context, current *storage.Task, newer *stor
 	return (&task{current}).rebuild(ctx, &newer.Record, releases)
 }
 
-// rebuild replaces the objects of the task's outdated record by those of a newer one, and ends all pods. releases has
-// the saved objects by release number. If they are missing or refused, the newer record is marked as an interrupted
-// update.
+// rebuild brings an application up to date after a restore of the cluster. t.Record is the outdated record from the
+// backup, newer is the record that the hosts kept on disk, and releases has its Kubernetes objects by release number.
+// rebuild replaces the restored objects by those, and force-deletes all pods. If the objects are missing or rejected,
+// it marks newer as an interrupted update, by setting PendingRelease.
 func (t *task) rebuild(ctx context.Context, newer *plan.Record, releases map[int][]folder.Object) error {
 	if err := t.SetDataLabel(ctx, ""); err != nil {
 		return err
@@ -89,12 +90,13 @@ func (t *task) rebuild(ctx context.Context, newer *plan.Record, releases map[int
 	if release != nil {
 		objects = releases[release.Number]
 	}
+	objectsKnown := release == nil || objects != nil // Without a release, no object should exist.
 	switch {
-	case release == nil || objects != nil:
+	case objectsKnown:
 		if err := t.prune(ctx, objects); err != nil {
 			return err
 		}
-	case release.Number != t.Record.Release.Number: // The old image must not get the data.
+	case release.Number != t.Record.Release.Number: // The restored, older version must not start on newer data.
 		newer.Work = nil
 		newer.PendingRelease = release
 	}

@@ -21,7 +21,8 @@ type task struct {
 	workload *Workload
 }
 
-// Do runs one of the steps that storage leaves to protected namespaces.
+// Do runs the named step of an operation on a protected namespace. Package storage runs the generic steps itself, and
+// calls Do for the rest.
 func (w *Workload) Do(ctx context.Context, base *storage.Task, step string) error {
 	t := &task{Task: base, workload: w}
 	switch step {
@@ -53,14 +54,15 @@ func (t *task) enclose(ctx context.Context) error {
 	return t.RunOnHost(ctx, t.Record.Primary, steps.Enclose, steps.Args{Claims: joining}, nil)
 }
 
-// handBack has the primary move the directory of each leaving claim out of the data directory, and notes its new path.
+// handBack asks the primary to move the directory of each claim that leaves the protection out of relevo's data
+// directory, and stores the resulting path in the claim's ReturnedPath.
 func (t *task) handBack(ctx context.Context) error {
 	for i := range t.Record.Claims {
 		claim := &t.Record.Claims[i]
 		if !claim.Leaving {
 			continue
 		}
-		// On a host that is off, the data stays where it is.
+		// Default to the directory's present path, which holds if the host is off. A joining claim counts as not yet moved.
 		claim.ReturnedPath = steps.ClaimPath(t.Record.Name, claim.Name)
 		if claim.Joining {
 			claim.ReturnedPath = claim.Path
@@ -76,8 +78,9 @@ func (t *task) handBack(ctx context.Context) error {
 	return nil
 }
 
-// bind gives the claims that stay PersistentVolumes which follow the data. It fails until Kubernetes has bound them
-// again.
+// bind labels the primary's Node, and gives each claim that is not leaving a PersistentVolume tied to that label, so
+// that pods follow the data. Those claims are dropped from FormerClaims. It fails until Kubernetes has bound them
+// again, so callers retry it.
 func (t *task) bind(ctx context.Context) error {
 	if err := t.LabelPrimary(ctx); err != nil {
 		return err
@@ -130,9 +133,9 @@ func (t *task) unbind(ctx context.Context) error {
 		if claim.Leaving {
 			t.Record.FormerClaims = withFormerClaim(t.Record.FormerClaims, plan.FormerClaim{Claim: claim, Place: t.Record.Primary})
 		}
-		// A volume in neither form has been returned already, or replaced by the operator.
-		known := old.IsProtected() || storage.EqualJSON(old.Spec.Placement, originalVolume(claim).Spec.Placement)
-		if !claim.Leaving || !known {
+		// A volume that is neither protected nor the original has been unbound already, or replaced by the operator.
+		oursToReplace := old.IsProtected() || storage.EqualJSON(old.Spec.Placement, originalVolume(claim).Spec.Placement)
+		if !claim.Leaving || !oursToReplace {
 			continue
 		}
 		returned := old.Unprotected(originalVolume(claim), claim.ReturnedPath, node)
@@ -148,8 +151,9 @@ func (t *task) unbind(ctx context.Context) error {
 	return t.checkClaimsBound(ctx)
 }
 
-// replaceVolume deletes a PersistentVolume and creates it again, since its path and affinity cannot be changed. The claim
-// is Lost for a moment, and its pods continue.
+// replaceVolume deletes a PersistentVolume and creates it again, since its path and affinity cannot be changed. The
+// claim is Lost for a moment, and its pods continue. If path and affinity are right already, it only updates the
+// reclaim policy.
 func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error {
 	name := old.Metadata.Name
 	path := volumesPath + "/" + name
@@ -168,6 +172,7 @@ func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), replaceLimit)
 	defer cancel()
 	if exists {
+		// With Retain, no provisioner deletes the data along with the volume.
 		if err := t.setReclaimPolicy(ctx, old, claims.Retain); err != nil {
 			return err
 		}
@@ -247,16 +252,17 @@ func (t *task) checkConsumersReady(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The scheduler may have placed one before it saw the label go. Its kubelet refuses the volume.
+	// The scheduler may have placed a pod elsewhere before it saw the label go. Its kubelet refuses the volume.
 	if err := t.DeletePods(ctx, consumers.Pods(), t.Record.Primary.Node, false); err != nil {
 		return err
 	}
 	pods, minPods := consumers.Servers()
-	return t.CheckPodsReady(ctx, pods, minPods, true)
+	const mayCrash = true // Many pods crash until their database is up.
+	return t.CheckPodsReady(ctx, pods, minPods, mayCrash)
 }
 
-// pull fetches the pods' images on the work's target. A failure is only a warning if the work stops no pods, or if the
-// namespace forbids the pod that pulls.
+// pull fetches the pods' images in advance on the target host of the current operation. A failure is only a warning if
+// the operation stops no pods, or if the namespace's policy rejects the helper pod that pulls.
 func (t *task) pull(ctx context.Context) error {
 	var consumers claims.Consumers
 	err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) (err error) {
@@ -276,7 +282,8 @@ func (t *task) pull(ctx context.Context) error {
 	return err
 }
 
-// forget removes the data label, and then the record. In this order the next master would continue.
+// forget removes the namespace's data label from the Nodes, deletes its record, and wakes followClaims. The record
+// goes last, so that after an interruption the next master still finds it and finishes the job.
 func (t *task) forget(ctx context.Context) error {
 	if err := t.SetDataLabel(ctx, ""); err != nil {
 		return err

@@ -13,7 +13,8 @@ import (
 )
 
 // followClaims keeps the records of protected namespaces equal to their claims, and notes the unprotected claims. It
-// sleeps while no PersistentVolume changes.
+// sleeps while no PersistentVolume changes. After a change it waits settleTime for related changes, and retries
+// syncClaims with backoff until nothing is left to do.
 func (w *Workload) followClaims(ctx context.Context) {
 	backoff := wait.Backoff{First: 10 * time.Second, Longest: storage.RetryAfter}
 	for wait.On(ctx, w.changed) {
@@ -24,8 +25,9 @@ func (w *Workload) followClaims(ctx context.Context) {
 	}
 }
 
-// syncClaims requests a protect for each namespace whose claims differ from its record. For the status it notes the
-// refusals, and the claims without protection. It reports whether nothing is left to do, or the API forbids looking.
+// syncClaims requests a protect for each namespace whose claims differ from its record, and wakes the workers of
+// namespaces that need repair. It updates w.refusals and w.unprotected for the status. It returns true if no retry is
+// needed: all records match, or the API denies access.
 func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 	inv, err := w.readInventory(ctx)
 	if err != nil {
@@ -42,7 +44,7 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 		if recordOf(records, namespace) != nil {
 			continue
 		}
-		if volume.IsProtected() { // Its record was deleted, and the disks have it.
+		if volume.IsProtected() { // Its record was deleted. A worker recovers it from the hosts' disks.
 			w.env.Records.Enqueue(api.NamespaceApp(namespace))
 			done = false
 		}

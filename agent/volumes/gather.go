@@ -26,8 +26,9 @@ func (d *draft) refuseSpread(others []claimGroup) {
 		strings.Join(where, "; "), api.AppCommand("protect", d.Record.Name))
 }
 
-// firstGroup returns the claims whose host becomes the first primary. groups is sorted by size, and the smallest moves
-// first, unless its host is where --on wants all to end.
+// firstGroup chooses the group of claims whose host becomes the first primary. Its data then moves to each other
+// group's host, so the smallest group is best; groups is sorted by size. If --on names that group's host as the final
+// destination, the second smallest is chosen.
 func (d *draft) firstGroup(groups []claimGroup) claimGroup {
 	if len(groups) > 1 && groups[0].host.Host == d.ApplyHostFlag(d.Request.App.On) {
 		return groups[1]
@@ -35,9 +36,10 @@ func (d *draft) firstGroup(groups []claimGroup) claimGroup {
 	return groups[0]
 }
 
-// planGather plans the route on which the data visits the host of each other group, whose claims join it there. The
-// route ends on finalHost, if that is given. It refuses moves that cannot work, and returns what all claims need
-// together.
+// planGather plans how claims on several hosts are brought to one: the protected data moves to the host of each group
+// in others in turn, and picks up the claims there. The route ends on finalHost, if given. It sets record.GatherRoute
+// and d.FinalPrimary, and refuses moves that cannot work. It returns need plus the disk space and memory of all
+// groups.
 func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost string, need plan.Need) plan.Need {
 	record := d.Record
 	from := d.Record.Primary.Host
@@ -49,26 +51,26 @@ func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost
 	}
 	moving := record.ClaimNames()
 	for _, group := range others {
-		consumers := d.consumers.Mounting(moving...)
-		staying := d.consumers.Mounting(group.names()...)
-		to, why := plan.ChooseHost(hosts, need, group.host.Host, "")
-		if pods := consumers.AntiAffinePair(staying); pods != "" {
-			why = append(why, pods+" must run on different hosts")
+		movingConsumers := d.consumers.Mounting(moving...)
+		residentConsumers := d.consumers.Mounting(group.names()...)
+		to, obstacles := plan.ChooseHost(hosts, need, group.host.Host, "")
+		if pods := movingConsumers.AntiAffinePair(residentConsumers); pods != "" {
+			obstacles = append(obstacles, pods+" must run on different hosts")
 		}
-		if uncopied := consumers.Templates().HostPathWarning(); uncopied != "" {
-			why = append(why, uncopied)
+		if uncopied := movingConsumers.Templates().HostPathWarning(); uncopied != "" {
+			obstacles = append(obstacles, uncopied)
 		}
 		pinned := d.inventory.whyPinned(d.consumers, moving, record.Namespace(), func(v claims.Volume) bool {
 			return record.Excludes(v.Spec.ClaimRef.Name)
 		})
 		if pinned != "" {
-			why = append(why, pinned)
+			obstacles = append(obstacles, pinned)
 		}
-		d.refuseBarePods(consumers)
-		if len(why) > 0 && len(group.claims) == 0 {
-			d.Plan.Obstacles = append(d.Plan.Obstacles, why...)
-		} else if len(why) > 0 {
-			d.refuseClaim(group.claims[0].Name, "%s cannot join %s on %s: %s", api.SomeOf(moving), api.SomeOf(group.names()), group.host.Host, strings.Join(why, "; "))
+		d.refuseBarePods(movingConsumers)
+		if len(obstacles) > 0 && len(group.claims) == 0 {
+			d.Plan.Obstacles = append(d.Plan.Obstacles, obstacles...)
+		} else if len(obstacles) > 0 {
+			d.refuseClaim(group.claims[0].Name, "%s cannot join %s on %s: %s", api.SomeOf(moving), api.SomeOf(group.names()), group.host.Host, strings.Join(obstacles, "; "))
 		}
 		d.Plan.Moves = append(d.Plan.Moves, api.SomeOf(moving)+" from "+from+" to "+group.host.Host+"; their pods restart")
 		record.GatherRoute = append(record.GatherRoute, group.host.Host)
@@ -76,15 +78,17 @@ func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost
 		from = group.host.Host
 		moving = append(moving, group.names()...)
 		need.Size += group.size
-		need.Memory += requestedMemory(staying)
+		need.Memory += requestedMemory(residentConsumers)
 	}
 	return need
 }
 
-// planFinalCopyTarget chooses the copy target for the time after the claims are gathered. Until then the copies go to
-// the first host of the route, which shortens that move.
+// planFinalCopyTarget sets record.FinalCopyTarget, the host that receives the copies once all claims are on one host;
+// named is the operator's choice, or "". It points record.CopyTarget at the destination of the first move, so that
+// little is left to transfer in that move.
 func (d *draft) planFinalCopyTarget(hosts []plan.HostInfo, need plan.Need, named string) {
 	record := d.Record
+	// Keep the present target only if the operator chose it, and it will not hold the live data itself.
 	if !record.CopyTargetPinned || record.CopyTarget.Host == d.FinalPrimary.Host {
 		record.CopyTarget = plan.Place{}
 	}
@@ -97,8 +101,10 @@ func (d *draft) planFinalCopyTarget(hosts []plan.HostInfo, need plan.Need, named
 	}
 }
 
-// continueGather begins the next part of bringing the claims together: the data moves to the next host of the route,
-// or, if it is there, that host's claims join it. If that is refused, the gathering fails.
+// continueGather starts the next stage of bringing a namespace's claims to one host, by updating current.Record.
+// GatherRoute lists the hosts still to visit. If the data is not yet on the first of them, a move there begins. If it
+// is, that host's claims are protected, and the host leaves the route. A refusal clears the route, and is stored in
+// record.Failed.
 func (w *Workload) continueGather(ctx context.Context, current *storage.Task) error {
 	record := current.Record
 	nextHost := record.GatherRoute[0]
@@ -110,7 +116,8 @@ func (w *Workload) continueGather(ctx context.Context, current *storage.Task) er
 	}
 	d := current.NewDraft(request)
 	planned := d.Record
-	if arrived && len(record.GatherRoute) == 1 {
+	atLastHost := arrived && len(record.GatherRoute) == 1
+	if atLastHost {
 		planned.CopyTarget = record.FinalCopyTarget
 		planned.FinalCopyTarget = plan.Place{}
 	}

@@ -95,7 +95,8 @@ func (inv inventory) orphans(record *plan.Record) []claims.Volume {
 	return slices.DeleteFunc(inv.unrecorded(record), func(v claims.Volume) bool { return !v.IsProtected() })
 }
 
-// whyPinned names a pod that mounts both a moving claim and a volume that stays on its host, or returns "".
+// whyPinned explains why the claims named in moving cannot leave their host: a pod mounts one of them together with a
+// volume for which stays is true. It returns "" if there is no such pod.
 func (inv inventory) whyPinned(consumers claims.Consumers, moving []string, namespace string, stays func(claims.Volume) bool) string {
 	for _, volume := range inv.boundIn(namespace) {
 		claim := volume.Spec.ClaimRef.Name
@@ -154,8 +155,8 @@ func claimOf(record *plan.Record, volume claims.Volume) *plan.Claim {
 	return nil
 }
 
-// currentVolume returns the PersistentVolume of a claim as it is now. After an interrupted replacement that is the recorded one,
-// without a UID.
+// currentVolume returns a claim's PersistentVolume as it is now. If the volume is missing, as after an interrupted
+// replacement, it returns the original saved in the record, which has no UID.
 func (inv inventory) currentVolume(claim plan.Claim) claims.Volume {
 	for _, volume := range inv.volumes {
 		if volume.Metadata.Name == originalVolume(claim).Metadata.Name {

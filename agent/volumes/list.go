@@ -51,8 +51,9 @@ func (w *Workload) refreshUsage(ctx context.Context, stored *storage.Stored, nod
 	return u, nil
 }
 
-// describeNamespaces returns the state of the protected namespaces. Each takes four requests, and commands ask twice a
-// second. So one that was healthy is read again only with refresh, or when its record has changed.
+// describeNamespaces returns the status of the protected namespaces. Reading a namespace's pods and workloads takes
+// four API requests, and commands poll twice a second. So the cached result is used, unless refresh is set, the record
+// has changed, or the namespace was unhealthy.
 func (w *Workload) describeNamespaces(ctx context.Context, records []*storage.Stored, refresh bool) ([]api.App, error) {
 	all := []api.App{}
 	if len(records) == 0 {
@@ -76,11 +77,13 @@ func (w *Workload) describeNamespaces(ctx context.Context, records []*storage.St
 	return all, nil
 }
 
-// describeNamespace returns the status of a protected namespace: that of storage, adjusted for what only namespaces
-// have.
+// describeNamespace returns the status of a protected namespace. It adjusts the generic status of a workload: the
+// namespace is "working" while its claims are being brought to one host, "stopped" rather than "down" if no pod is
+// expected, and gets a warning if it is only partly protected.
 func (w *Workload) describeNamespace(record *plan.Record, u usage) api.App {
 	app := w.env.Records.Describe(record, u.servers)
-	if record.Work == nil && len(record.GatherRoute) > 0 && w.env.Hosts.Alive(record.Primary.Host) { // It is between two moves that gather its claims.
+	betweenGatherMoves := record.Work == nil && len(record.GatherRoute) > 0
+	if betweenGatherMoves && w.env.Hosts.Alive(record.Primary.Host) {
 		app.State = api.AppWorking
 		app.Why = ""
 		app.Failed = record.Failed
@@ -116,7 +119,8 @@ func (w *Workload) States(ctx context.Context) ([]api.App, error) {
 	return w.describeNamespaces(ctx, records, true)
 }
 
-// List returns a page of the local volumes, after the first skip; with locate also their hosts and sizes.
+// List returns the status of the protected namespaces, and one page of the bound local volumes, starting at index
+// skip. With locate it also finds each volume's host and size.
 func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes, error) {
 	out := api.Volumes{Volumes: []api.Volume{}}
 	records, err := w.env.Records.List(ctx, w.RecordQuery())
@@ -144,6 +148,7 @@ func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 		}
 		if stored != nil && claimOf(&stored.Record, volume) != nil {
 			row.Host = stored.Primary.Host
+			// Managed means that relevo copies the claim. Protected means that a copy of it also exists.
 			row.Managed = claimOf(&stored.Record, volume).FullyProtected()
 			row.Protected = row.Managed &&
 				!claimOf(&stored.Record, volume).FirstCopy.IsZero() &&
@@ -175,6 +180,7 @@ func (w *Workload) findHosts(ctx context.Context, volumes []claims.Volume, rows 
 		}
 		candidates := volume.Nodes(nodes, nil)
 		if len(candidates) == 0 {
+			// The node affinity alone does not decide it, so look where the claim's pods run.
 			consumers, err := w.consumers(ctx, rows[i].Namespace)
 			if err != nil {
 				return err

@@ -22,10 +22,11 @@ type draft struct {
 // Plan checks a request for a namespace, and completes the draft according to its verb.
 func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	d := &draft{Draft: base, workload: w}
+	// The master's own request resumes an interrupted unprotect, rather than reversing it.
 	if d.Request.Automatic && d.Record.Unprotecting {
 		d.Request.Verb = api.VerbVolumeUnprotect
 	}
-	// The pods may never become ready, for reasons of their own, so waiting for them blocks no request.
+	// The pods may never become ready, so a request may replace an operation that only waits for them. A stop cancels it.
 	replacesWait := d.Request.Verb != api.VerbAppStop
 	if !d.Admit(replacesWait) {
 		return nil
@@ -66,7 +67,8 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	return nil
 }
 
-// checkState refuses an order that the namespace cannot take as it is.
+// checkState adds a refusal to the draft if the request is not allowed in the namespace's current state, such as
+// unprotected, or halfway through a protect or unprotect.
 func (d *draft) checkState() {
 	record := d.Record
 	subject := api.AppSubject(d.Record.Name)
@@ -105,8 +107,8 @@ func (d *draft) prepare(ctx context.Context) error {
 		d.workload.forgetRefusal(d.Record.Name)
 		defer wait.Wake(d.workload.changed)
 	}
-	accepted := d.Request.Verb == api.VerbVolumeUnprotect
-	if err := d.workload.setRiskAccepted(ctx, d.Record.Namespace(), accepted); err != nil || !accepted {
+	isUnprotect := d.Request.Verb == api.VerbVolumeUnprotect
+	if err := d.workload.setRiskAccepted(ctx, d.Record.Namespace(), isUnprotect); err != nil || !isUnprotect {
 		return err
 	}
 	if d.IsNew() {
@@ -114,6 +116,7 @@ func (d *draft) prepare(ctx context.Context) error {
 	}
 	if d.Request.App.Purge {
 		work := d.Record.Work
+		// Purge before the last step, which deletes the record.
 		work.Steps = slices.Insert(work.Steps, len(work.Steps)-1, plan.Purge)
 	}
 	return nil

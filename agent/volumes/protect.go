@@ -21,9 +21,10 @@ import (
 // maxClaims keeps the record of a namespace small enough for the hosts to save.
 const maxClaims = 64
 
-// planProtect brings the record in line with the namespace's claims. Deleted and excluded claims leave, and new ones
-// on the primary join. For new ones on other hosts it plans moves, but only at an operator's request. Each change of
-// the claims counts as a new release.
+// planProtect updates the draft's record to match the namespace's PersistentVolumeClaims. Deleted and excluded claims
+// are marked as leaving the protection. New claims on the primary, the host with the protected data, join it. For new
+// claims on other hosts it plans moves that bring all claims together, but only at an operator's request. Any change
+// of the claims increments Release.Number.
 func (d *draft) planProtect(ctx context.Context) error {
 	record := d.Record
 	if d.IsNew() {
@@ -54,9 +55,9 @@ func (d *draft) planProtect(ctx context.Context) error {
 	if record.HasNoClaimsLeft() {
 		d.setPrimary(d.firstGroup(groups))
 	}
-	var size int64
+	var joiningBytes int64
 	if i := slices.IndexFunc(groups, func(g claimGroup) bool { return g.host.Node == record.Primary.Node }); i >= 0 {
-		size = groups[i].size
+		joiningBytes = groups[i].size
 		d.join(groups[i])
 		groups = slices.Delete(groups, i, i+1)
 	}
@@ -66,7 +67,7 @@ func (d *draft) planProtect(ctx context.Context) error {
 	d.planConsumers()
 	if !d.Request.Automatic {
 		record.GatherRoute = nil // planHosts plans a new route through the hosts of the remaining groups.
-		return d.planHosts(ctx, groups, size)
+		return d.planHosts(ctx, groups, joiningBytes)
 	}
 	// An automatic request restarts no pods, so it cannot fetch claims from other hosts. It is refused only if it has
 	// nothing else to do, and no planned move will reach those claims.
@@ -77,10 +78,12 @@ func (d *draft) planProtect(ctx context.Context) error {
 		d.refuseSpread(groups)
 		return nil
 	}
-	return d.planHosts(ctx, nil, size)
+	return d.planHosts(ctx, nil, joiningBytes)
 }
 
-// planNewRecord begins the record of a namespace, with what the disks know of an earlier protection.
+// planNewRecord initialises the record of a newly protected namespace, and refuses the request if the cluster has too
+// many. If the hosts still store a record of an earlier protection, the new record inherits its former claims and its
+// storage places, except those on removed hosts.
 func (d *draft) planNewRecord(ctx context.Context) error {
 	record := d.Record
 	all, err := d.workload.env.Records.List(ctx, d.workload.RecordQuery())
@@ -140,7 +143,8 @@ type claimGroup struct {
 // names returns the names of the group's claims.
 func (g claimGroup) names() []string { return (&plan.Record{Claims: g.claims}).ClaimNames() }
 
-// planGroups returns the claims that are to join, by host, the smallest first. It refuses those that cannot.
+// planGroups returns the claims that are not yet protected, grouped by host and sorted by ascending size. If a claim
+// cannot be protected, it adds a refusal to the draft rather than returning an error.
 func (d *draft) planGroups(ctx context.Context) (groups []claimGroup, err error) {
 	record := d.Record
 	joining := d.inventory.joining(d.Record)
@@ -179,10 +183,12 @@ func (d *draft) planGroups(ctx context.Context) (groups []claimGroup, err error)
 	return groups, nil
 }
 
-// checkVolume returns the Node of a volume, and refuses one that cannot be replaced.
+// checkVolume returns the name of the Node with a volume's data. If the volume cannot be protected, it adds a refusal
+// to the draft, and the result may be "".
 func (d *draft) checkVolume(volume claims.Volume, nodes []kube.Node) string {
 	claim := volume.Spec.ClaimRef.Name
 	candidates := volume.Nodes(nodes, d.consumers)
+	operatorAsked := !d.Request.Automatic || len(d.Record.GatherRoute) > 0 // Only an operator's request plans a route.
 	switch {
 	case volume.Manager() != "":
 		d.refuseClaim(claim, "%s manages the PersistentVolume %s itself, and would see its replacement as drift: let a StorageClass provide the claim %s",
@@ -196,10 +202,11 @@ func (d *draft) checkVolume(volume claims.Volume, nodes []kube.Node) string {
 	case len(candidates) > 1:
 		d.refuseClaim(claim, "pods on %s use the claim %s, and each has a directory of its own: run them on one host",
 			api.SomeOf(candidates), claim)
-	case d.Request.Automatic && len(d.Record.GatherRoute) == 0 && !volume.Provisioned():
+	case !operatorAsked && !volume.Provisioned():
 		d.refuseClaim(claim, "the volume of the new claim %s was made by hand, so its directory is moved only by %s",
 			claim, api.AppCommand("protect", d.Record.Name))
 	default:
+		// Moving the directory would break another volume on the same Node whose path overlaps it.
 		here, _ := storage.NodeNamed(nodes, candidates[0])
 		for _, other := range d.inventory.volumes {
 			if other.Metadata.Name != volume.Metadata.Name &&
@@ -253,7 +260,8 @@ func (d *draft) planGroup(ctx context.Context, host plan.HostInfo, volumes []cla
 	return group
 }
 
-// setPrimary makes the host of a group the primary of a namespace that has no protected claim yet.
+// setPrimary makes the host of a group the primary of a namespace that has no protected claim yet. The primary holds
+// the live data, so if that host was the target of the copies, the target and the last copy are cleared.
 func (d *draft) setPrimary(group claimGroup) {
 	record := d.Record
 	record.Primary = group.host.Place
@@ -275,8 +283,8 @@ func (d *draft) join(group claimGroup) {
 	d.Warn("each directory is renamed and leaves a link; its claim shows Lost for some seconds, and the pods keep running")
 }
 
-// planConsumers notes the memory that the pods request, and warns of host paths, devices and excluded claims, which do
-// not move with the data.
+// planConsumers stores in the record how much memory the pods of the protected claims request. It warns of host paths,
+// devices and excluded claims, which do not move with the data. For a new record it refuses pods without a controller.
 func (d *draft) planConsumers() {
 	record := d.Record
 	consumers := d.consumers.Mounting(record.ClaimNames()...)
@@ -312,30 +320,32 @@ func (d *draft) refuseBarePods(consumers claims.Consumers) {
 	}
 }
 
-// planHosts plans the moves to the other groups of claims, and chooses the copy target. It refuses a namespace that no
-// other host could run. size is that of the claims which join now.
-func (d *draft) planHosts(ctx context.Context, others []claimGroup, size int64) error {
+// planHosts chooses the host that receives the copies, and plans the moves that unite the protected claims with
+// others, the groups of claims on other hosts. It refuses a namespace that no second host could run. joiningBytes is
+// the size of the claims that this request adds on the primary.
+func (d *draft) planHosts(ctx context.Context, others []claimGroup, joiningBytes int64) error {
 	record := d.Record
 	copyOn := d.ApplyHostFlag(d.Request.App.CopyOn)
 	d.Target = record.CopyTarget
-	if copyOn == "" && d.Request.App.On == "" && record.CopyTarget.Host != "" && len(others) == 0 {
+	hostsNamed := copyOn != "" || d.Request.App.On != ""
+	if !hostsNamed && record.CopyTarget.Host != "" && len(others) == 0 {
 		return nil
 	}
 	finalHost := d.ApplyHostFlag(d.Request.App.On)
 	// The hosts have to suit the pods of all claims, also of those that join later.
-	whole := *record
-	whole.Claims = slices.Clone(whole.Claims)
+	withAllClaims := *record
+	withAllClaims.Claims = slices.Clone(withAllClaims.Claims)
 	for _, group := range others {
 		record.AddPlace(group.host.Place)
-		whole.Claims = append(whole.Claims, group.claims...)
+		withAllClaims.Claims = append(withAllClaims.Claims, group.claims...)
 	}
-	whole.Places = record.Places
-	hosts, err := d.Survey(ctx, &whole, steps.Args{})
+	withAllClaims.Places = record.Places
+	hosts, err := d.Survey(ctx, &withAllClaims, steps.Args{})
 	if err != nil {
 		return err
 	}
 	need := record.Need()
-	need.Size += size
+	need.Size += joiningBytes
 	total := d.planGather(hosts, others, finalHost, need)
 	if d.FinalPrimary.Host == "" { // Nothing moves.
 		d.PlanCopyTarget(hosts, need, record.Primary, copyOn)

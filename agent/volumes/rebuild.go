@@ -17,14 +17,17 @@ import (
 // deleted since. Each that exists is pointed at its own directory: by the record if it is protected, and else by the
 // note of where it was handed back. From there it joins like any new claim.
 
-// Rebuild points the PersistentVolumes that a restore of the cluster has brought back at the directories which a newer
-// record names, and ends their pods. It returns [storage.ErrGone] if the protection has ended since the backup.
+// Rebuild repairs a protected namespace after the cluster was restored from a backup. outdated has the record from the
+// backup, and newer the record that the hosts kept on disk. It points the restored PersistentVolumes at the
+// directories that newer names, deletes their pods, and updates newer's FormerClaims. It returns [storage.ErrGone] if
+// the namespace was unprotected after the backup.
 func (w *Workload) Rebuild(ctx context.Context, outdated *storage.Task, newer *storage.SavedRecord) error {
 	t := &task{Task: outdated.WithRecord(&newer.Record), workload: w}
 	err := t.Retry(ctx, storage.APILimit, func(ctx context.Context) error {
 		if t.Record.ProtectionEnded() {
 			return t.rebuildEnded(ctx, outdated)
 		}
+		// Without the label on any Node, no new pod can start meanwhile.
 		if err := t.SetDataLabel(ctx, ""); err != nil {
 			return err
 		}
@@ -78,7 +81,8 @@ func (t *task) repairOrphans(ctx context.Context) error {
 	return (&task{Task: t.WithRecord(&record), workload: t.workload}).repairFormerVolumes(ctx, nil, false)
 }
 
-// formerClaims returns the claims that were once protected under a record, and have been handed back.
+// formerClaims returns the claims that a record once protected, and whose directories have been moved out of relevo's
+// data directory again. If the protection has ended, those include all of record.Claims.
 func formerClaims(record *plan.Record) []plan.FormerClaim {
 	all := record.FormerClaims
 	for _, claim := range record.Claims {
@@ -101,9 +105,10 @@ func matchesVolume(volume claims.Volume) func(plan.FormerClaim) bool {
 	return func(f plan.FormerClaim) bool { return originalVolume(f.Claim).Metadata.Name == volume.Metadata.Name }
 }
 
-// repairFormerVolumes points the PersistentVolumes of claims that are no longer protected at the directories to which
-// they were handed back. inBackup has the claims of the restored record. restored means that the cluster has just been
-// restored, so pods may have outdated volumes.
+// repairFormerVolumes points the PersistentVolumes of formerly protected claims at the directories where their data is
+// now. It first adds to t.Record.FormerClaims the volumes that still point into relevo's data directory but are
+// unknown to the record. inBackup has the claims of the record in the backup. With restored, the cluster has just been
+// restored, and every former claim is checked; otherwise only those whose volume is still marked as protected.
 func (t *task) repairFormerVolumes(ctx context.Context, inBackup []plan.Claim, restored bool) error {
 	inv, err := t.workload.readInventory(ctx)
 	if err != nil {
@@ -119,7 +124,8 @@ func (t *task) repairFormerVolumes(ctx context.Context, inBackup []plan.Claim, r
 	}
 	for _, former := range t.Record.FormerClaims {
 		claim := claimOf(t.Record, originalVolume(former.Claim))
-		if (claim != nil && !claim.Joining) || !inv.isBound(originalVolume(former.Claim)) {
+		protectedAgain := claim != nil && !claim.Joining
+		if protectedAgain || !inv.isBound(originalVolume(former.Claim)) {
 			continue
 		}
 		if old := inv.currentVolume(former.Claim); restored || old.IsProtected() {
@@ -145,11 +151,13 @@ func (t *task) repairFormerVolume(ctx context.Context, former plan.FormerClaim, 
 	node, _ := storage.NodeNamed(nodes, former.Place.Node)
 	next := old.Unprotected(originalVolume(former.Claim), former.ReturnedPath, node)
 	pods := consumers.Mounting(former.Name).Pods()
-	outdated := old.Metadata.UID == "" || !storage.EqualJSON(old.Spec.Placement, next.Spec.Placement)
+	missing := old.Metadata.UID == ""
+	outdated := missing || !storage.EqualJSON(old.Spec.Placement, next.Spec.Placement)
 	if outdated && !old.IsProtected() && t.hasOwnDirectory(ctx, old, old.Nodes(nodes, consumers)) {
 		return nil // The operator has put it there.
 	}
-	// A kubelet keeps the path that it has once read for a pod. Without the label no new pod gets a Node meanwhile.
+	// A kubelet caches a pod's volume path, so even the pods on the right Node must go. Removing the data label keeps
+	// their replacements Pending until the volume is replaced.
 	if restored && old.IsProtected() && t.Hosts.Alive(former.Place.Host) {
 		if err := t.SetDataLabel(ctx, ""); err != nil {
 			return err
@@ -166,6 +174,7 @@ func (t *task) repairFormerVolume(ctx context.Context, former plan.FormerClaim, 
 			return err
 		}
 	}
+	// Force-delete the pods on all other Nodes.
 	return t.DeletePods(ctx, pods, former.Place.Node, true)
 }
 
@@ -196,9 +205,10 @@ func (t *task) resolveOnHost(ctx context.Context, place plan.Place, volume claim
 	return found[0].Path
 }
 
-// findFormerClaim looks for the directory of a volume that was handed back without an entry in the record. It tries
-// the original path from the backup's record on each host. Then it follows the link in the primary's data directory,
-// unless another claim has had that name since.
+// findFormerClaim searches the hosts for the directory of a formerly protected volume that the record does not
+// mention, and reports whether it was found. It first tries, on each host, the claim's original path according to
+// inBackup, the claims in the restored backup. Then it follows the link left in the primary's data directory, unless
+// another claim has reused the name, and so the link.
 func (t *task) findFormerClaim(ctx context.Context, volume claims.Volume, inBackup []plan.Claim) (plan.FormerClaim, bool) {
 	name := volume.Spec.ClaimRef.Name
 	if claim := claimOf(&plan.Record{Claims: inBackup}, volume); claim != nil {
@@ -210,8 +220,9 @@ func (t *task) findFormerClaim(ctx context.Context, volume claims.Volume, inBack
 			}
 		}
 	}
-	if slices.Contains(t.Record.ClaimNames(), name) ||
-		slices.ContainsFunc(t.Record.FormerClaims, func(f plan.FormerClaim) bool { return f.Name == name }) {
+	nameReused := slices.Contains(t.Record.ClaimNames(), name) ||
+		slices.ContainsFunc(t.Record.FormerClaims, func(f plan.FormerClaim) bool { return f.Name == name })
+	if nameReused {
 		return plan.FormerClaim{}, false
 	}
 	f := plan.FormerClaim{Place: t.Record.Primary}

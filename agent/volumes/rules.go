@@ -21,7 +21,7 @@ const (
 // Rules implements [plan.Rules] for protected namespaces.
 type Rules struct{}
 
-// Operation describes protect and unprotect.
+// Operation returns the steps and options of protect or unprotect, and the zero value for other verbs.
 func (Rules) Operation(verb api.Verb) plan.Operation {
 	switch verb {
 	case api.VerbVolumeProtect:
@@ -38,7 +38,10 @@ func (Rules) Operation(verb api.Verb) plan.Operation {
 	return plan.Operation{}
 }
 
-// Begun fits the steps of new work to the claims that are joining or leaving.
+// Begun adjusts the steps of an operation that has just begun (record.Work). An operation that changes the primary
+// while claims are half protected gets a step to replace their PersistentVolumes. A protect drops the steps for adding
+// or removing claims if it does not need them. A host loss, restore or unprotect cancels the moves planned in
+// GatherRoute.
 func (Rules) Begun(record *plan.Record) {
 	work := record.Work
 	switchAt := slices.Index(work.Steps, plan.Switch)
@@ -56,15 +59,16 @@ func (Rules) Begun(record *plan.Record) {
 	}
 }
 
-// StepDone notes what the current step has done to the claims.
+// StepDone updates the record after the current step of its operation has succeeded. Mainly it maintains the claims'
+// Joining and Leaving flags, which mark claims on their way into and out of protection.
 func (Rules) StepDone(record *plan.Record) {
 	switch record.Work.Step() {
 	case plan.Pull:
 		if record.Work.Verb == api.VerbVolumeProtect {
 			record.MarkImagesPulled()
 		}
-	case plan.Switch:
-		// What was handed back stays on the former host, so each claim in the middle of a change joins again.
+	case plan.Switch: // Another host has become the primary.
+		// Directories moved out of the data stayed on the former host, so each half-changed claim is protected anew.
 		record.Unprotecting = false
 		for i := range record.Claims {
 			if claim := &record.Claims[i]; !claim.FullyProtected() {
@@ -73,13 +77,13 @@ func (Rules) StepDone(record *plan.Record) {
 				claim.ReturnedPath = ""
 			}
 		}
-	case StepBind:
+	case StepBind: // The joining claims have protected PersistentVolumes now.
 		for i := range record.Claims {
 			if claim := &record.Claims[i]; !claim.Leaving {
 				claim.Joining = false
 			}
 		}
-	case StepUnbind:
+	case StepUnbind: // The leaving claims have ordinary PersistentVolumes again.
 		if record.Unprotecting {
 			// The hosts keep this last record, so that a restore of the cluster can be told where the data went.
 			record.Removed = true
@@ -93,7 +97,9 @@ func (Rules) StepDone(record *plan.Record) {
 // Rollback returns nil: after a failed protect or unprotect the pods still run, and the next attempt continues.
 func (Rules) Rollback(*plan.Record) []string { return nil }
 
-// IgnoresHostLoss reports whether the namespace has nothing to recover, or work that must not be interrupted.
+// IgnoresHostLoss reports whether the loss of a host should start no recovery for a namespace, because there is
+// nothing to recover or its current operation (record.Work) must finish first. primaryOff means that the host with the
+// live data is known to be off.
 func (Rules) IgnoresHostLoss(record *plan.Record, primaryOff bool) bool {
 	work := record.Work
 	switch {
@@ -102,9 +108,9 @@ func (Rules) IgnoresHostLoss(record *plan.Record, primaryOff bool) bool {
 	case work == nil:
 		return false
 	case work.Verb == api.VerbVolumeUnprotect:
-		return record.Copy == nil
+		return record.Copy == nil // There is no copy to recover from.
 	case work.Verb == api.VerbVolumeProtect:
-		// A PersistentVolume that is half replaced must not wait for the copy target.
+		// The steps before CopyData replace PersistentVolumes. They need only the primary, and must not stop halfway.
 		return !work.Reached(plan.CopyData) && !primaryOff
 	}
 	return false

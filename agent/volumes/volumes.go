@@ -25,7 +25,8 @@ type Service struct {
 // New makes a Service.
 func New(c *cluster.Directory, k *storage.Service) *Service { return &Service{cluster: c, storage: k} }
 
-// Register adds the routes that list volumes: one for other agents, and one for users.
+// Register adds two handlers that list volumes: the RPC that other agents send to the master, and the read-only API
+// route (a "question") for users, which also reports hosts and sizes.
 func (s *Service) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, storage.PathVolumes, s.handleList)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathVolumes, func(ctx context.Context) (api.Volumes, error) {
@@ -38,7 +39,8 @@ func (s *Service) Orders() []api.Action {
 	return storage.Actions(s.forward, api.VerbVolumeProtect, api.VerbVolumeUnprotect)
 }
 
-// forward sends an order to the master, after checking that it names a namespace and that the master knows volumes.
+// forward sends a user's command to the master. It first checks that order.To names a namespace, and that the master's
+// release supports protected volumes.
 func (s *Service) forward(ctx context.Context, order api.Order, reply api.Done) (api.Done, error) {
 	name := strings.ToLower(order.To)
 	if api.AppNamespace(name) == "" || !steps.ValidName(name) {

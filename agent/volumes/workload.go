@@ -86,7 +86,8 @@ func (w *Workload) Templates(ctx context.Context, record *plan.Record) (podspec.
 	return consumers.Templates(), err
 }
 
-// MarkUnfitHosts marks the hosts on which the pods of a protected namespace could not run.
+// MarkUnfitHosts sets Unavailable, to the reason, on each host that could not run a namespace's pods: it has another
+// CPU architecture, or the pods' scheduling rules exclude its Node. An existing reason is kept.
 func (w *Workload) MarkUnfitHosts(ctx context.Context, record *plan.Record, hosts []plan.HostInfo, nodes []kube.Node) error {
 	consumers, err := w.consumersOf(ctx, record)
 	if err != nil {
@@ -98,7 +99,7 @@ func (w *Workload) MarkUnfitHosts(ctx context.Context, record *plan.Record, host
 		architectures := record.Release.Info.Architectures
 		switch {
 		case host.Unavailable != "":
-		case len(architectures) > 0 && architectures[0] != host.Architecture: // Neither its images nor its file formats are known.
+		case len(architectures) > 0 && architectures[0] != host.Architecture: // Images and files may not be portable.
 			host.Unavailable = "it is " + host.Architecture + ", and the data was written on " + architectures[0]
 		default:
 			host.Unavailable = consumers.WhyUnfit(node)
@@ -143,6 +144,7 @@ func (w *Workload) Await(ctx context.Context, current *storage.Task) error {
 // and repairs volumes after a restore. It reports whether it has changed the record.
 func (w *Workload) Maintain(ctx context.Context, current *storage.Task) (bool, error) {
 	if current.Finished {
+		// An operation has just ended, so have followClaims compare the claims again.
 		wait.Wake(w.changed)
 	}
 	if current.Record.ShouldRun() && current.Hosts.Alive(current.Record.Primary.Host) { // A Node that registers anew has lost its labels.

@@ -173,7 +173,7 @@ func (f *Folder) check(m *mistakes, places []string) {
 	}
 	mainPort := f.MainPort()
 	switch {
-	case len(*m) > 0:
+	case len(*m) > 0: // The checks below would only repeat those mistakes.
 	case !slices.ContainsFunc(f.Objects, Object.IsDeployment):
 		m.add(f.Name, "no manifest has a Deployment")
 	case mainPort.Name == "" || !consistsOf(mainPort.Name, lower+digits+"-"):
@@ -189,6 +189,7 @@ func (f *Folder) selects(selector map[string]any) bool {
 	return !slices.ContainsFunc(f.Objects, Object.IsDeployment) || slices.ContainsFunc(f.Objects, func(object Object) bool {
 		parsed, err := object.decode()
 		for key, value := range selector {
+			// Label always matches, since Render adds it to every pod.
 			if err == nil && key != Label && parsed.Spec.Template.Metadata.Labels[key] != value {
 				return false
 			}
@@ -228,7 +229,7 @@ func (f *Folder) checkDeployment(m *mistakes, where string, parsed manifest) (re
 		require(resources.Requests["cpu"] != nil &&
 			resources.Requests["memory"] != nil &&
 			resources.Limits["memory"] != nil, "the container %s needs requests for cpu and memory, and a limit for memory", c.Name)
-		if i < len(pod.Containers) {
+		if isInit := i >= len(pod.Containers); !isInit {
 			require(c.ReadinessProbe != nil, "the container %s needs a readinessProbe: by that relevo knows that it answers", c.Name)
 			requested += ParseBytes(strings.Trim(string(resources.Requests["memory"]), `"`))
 		}

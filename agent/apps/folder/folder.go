@@ -60,7 +60,7 @@ func ValidName(name string) bool {
 // Checksum returns a hash of an application's parsed app.yaml and manifests. If it differs from the installed
 // release's, an update is available.
 func (f *Folder) Checksum() string {
-	text, _ := json.Marshal(f) // Read has done that
+	text, _ := json.Marshal(f) // Parsed YAML and JSON cannot fail to encode.
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:8])
 }
@@ -82,7 +82,8 @@ func (s Shelf) Names() (names []string) {
 	return slices.Compact(names)
 }
 
-// Find reads the folder of an application.
+// Find reads and validates the folder of the named application, ignoring case. A folder in s.Own takes precedence over
+// the packaged catalogue's.
 func (s Shelf) Find(name string) (*Folder, error) {
 	names := s.Names()
 	i := slices.IndexFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
@@ -129,16 +130,17 @@ func (m *mistakes) addYAML(file string, err error) {
 	}
 }
 
-// Read reads a folder. It returns that, or else its mistakes.
+// Read parses and validates the application in dir: its app.yaml and manifests. It returns the Folder, or nil and a
+// message for each mistake.
 func Read(dir string) (*Folder, []string) {
-	whole, err := filepath.Abs(dir)
+	absolute, err := filepath.Abs(dir)
 	if err == nil {
-		_, err = os.ReadDir(whole)
+		_, err = os.ReadDir(absolute)
 	}
 	if err != nil {
 		return nil, []string{err.Error()}
 	}
-	return read(strings.ToLower(filepath.Base(whole)), os.DirFS(whole))
+	return read(strings.ToLower(filepath.Base(absolute)), os.DirFS(absolute))
 }
 
 // read parses and checks app.yaml and the manifests in a directory. It returns the folder, or else its mistakes.
@@ -150,7 +152,7 @@ func read(name string, dir fs.FS) (*Folder, []string) {
 	}
 	entries, _ := fs.ReadDir(dir, ".") // then app.yaml is missing
 	var places []string
-	described := false
+	hasInfoFile := false
 	for _, e := range entries {
 		file := strings.ToLower(e.Name())
 		if strings.HasPrefix(file, ".") || !slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(file)) {
@@ -161,13 +163,13 @@ func read(name string, dir fs.FS) (*Folder, []string) {
 		case err != nil:
 			m.add(e.Name(), "%v", err)
 		case file == infoFile || file == "app.yml":
-			described = true
+			hasInfoFile = true
 			source.readInfo(&m, e.Name(), text)
 		default:
 			places = append(places, source.readManifests(&m, e.Name(), text)...)
 		}
 	}
-	if !described {
+	if !hasInfoFile {
 		m.add(infoFile, "it is missing; docs/apps-own.md has an example")
 	}
 	if len(m) == 0 { // else one mistake would cause others
@@ -198,7 +200,8 @@ func readFile(dir fs.FS, name string) ([]byte, error) {
 	return plaintext.Decode(text), err
 }
 
-// readManifests adds the objects of a file, and returns where each begins.
+// readManifests appends the YAML documents in text to f.Objects, and returns "FILE: line N" for each, for later
+// messages. Parse errors are added to m.
 func (f *Folder) readManifests(m *mistakes, file string, text []byte) (places []string) {
 	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var doc yaml.Node
@@ -215,11 +218,11 @@ func (f *Folder) readManifests(m *mistakes, file string, text []byte) (places []
 		}
 		where := fmt.Sprintf("%s: line %d", file, doc.Content[0].Line)
 		var object Object
-		one, err := yaml.Marshal(&doc)
+		encoded, err := yaml.Marshal(&doc)
 		if err == nil { // as kubectl reads it, where "yes" is true and a date is a text
-			one, err = kubeyaml.YAMLToJSON(one)
+			encoded, err = kubeyaml.YAMLToJSON(encoded)
 		}
-		switch err = cmp.Or(err, json.Unmarshal(one, &object)); {
+		switch err = cmp.Or(err, json.Unmarshal(encoded, &object)); {
 		case err != nil:
 			m.add(where, "this is not a Kubernetes manifest")
 		case object != nil:

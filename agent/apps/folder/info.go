@@ -219,16 +219,17 @@ func normalizeAnswer(question api.AppQuestion, answer string) (string, error) {
 // generated password. wrong describes the invalid answers and unknown keys.
 func (f *Folder) ResolveAnswers(given, before map[string]string) (answers map[string]string, wrong []string) {
 	answers = map[string]string{}
-	asked := map[string]string{}
+	unmatched := map[string]string{}
 	var keys []string
 	for key, answer := range given {
-		asked[strings.ToUpper(strings.ReplaceAll(key, "-", "_"))] = answer
+		unmatched[strings.ToUpper(strings.ReplaceAll(key, "-", "_"))] = answer
 	}
 	for _, question := range f.Questions {
-		answer, isGiven := asked[question.Key]
+		answer, isGiven := unmatched[question.Key]
 		old, hadBefore := before[question.Key]
-		delete(asked, question.Key)
+		delete(unmatched, question.Key)
 		keys = append(keys, question.Key)
+		// An empty answer counts as not given, except for free text.
 		isGiven = isGiven && (answer != "" || question.Type == api.AskText)
 		switch {
 		case !isGiven && hadBefore:
@@ -249,7 +250,7 @@ func (f *Folder) ResolveAnswers(given, before map[string]string) (answers map[st
 				f.Name, question.Key))
 		}
 	}
-	for _, key := range slices.Sorted(maps.Keys(asked)) {
+	for _, key := range slices.Sorted(maps.Keys(unmatched)) {
 		wrong = append(wrong, fmt.Sprintf("%s has no question %.40q; it asks for %s", f.Name, key, cmp.Or(strings.Join(keys, ", "), "nothing")))
 	}
 	return answers, wrong

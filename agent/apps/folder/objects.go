@@ -28,7 +28,8 @@ const Label = plan.AppLabel
 // Namespace returns the name of an application's namespace.
 func Namespace(name string) string { return "app-" + name }
 
-// NodeLabel returns the label of the one Node that has its data. A volume's affinity cannot be changed, and a label can.
+// NodeLabel returns the key of the label that marks the Node with an application's data. The volume's node affinity is
+// immutable, so it selects this label, which can move.
 func NodeLabel(name string) string { return "data.relevo.dev/" + name }
 
 // NewObject adds the type, the name and the application's label to the fields in rest, and returns that object.
@@ -114,14 +115,14 @@ func (f *Folder) Render(answers map[string]string, address plan.Address, vip str
 		}
 	}
 	out := []Object{NewObject(f.Name, "v1", "ConfigMap", Answers, Object{"data": plain}), NewObject(f.Name, "v1", "Secret", Passwords, Object{"data": secret})}
-	var own, last []Object
+	var manifests, deployments []Object
 	text, _ := json.Marshal(f.Objects) // a copy; they came from JSON
-	_ = json.Unmarshal(text, &own)
+	_ = json.Unmarshal(text, &manifests)
 	mainPort := float64(f.MainPort().NodePort)
-	for _, object := range own {
+	for _, object := range manifests {
 		object.ensureMap("metadata", "labels")[Label] = f.Name
 		if object.IsDeployment() {
-			last = append(last, f.pinToData(object))
+			deployments = append(deployments, f.pinToData(object))
 			continue
 		}
 		out = append(out, object)
@@ -134,17 +135,17 @@ func (f *Folder) Render(answers map[string]string, address plan.Address, vip str
 			}
 		}
 	}
-	return append(out, last...)
+	return append(out, deployments...)
 }
 
 // pinToData changes a Deployment so that its pod has the application's label, and runs only on the Node with the data.
 func (f *Folder) pinToData(object Object) Object {
-	delete(object.ensureMap("spec"), "replicas") // so that stop and start need not apply, which would overwrite changes by hand
+	delete(object.ensureMap("spec"), "replicas") // Stop and start scale it instead: an apply would overwrite manual edits.
 	object.ensureMap("spec", "template", "metadata", "labels")[Label] = f.Name
 	object.ensureMap("spec", "template", "spec", "nodeSelector")[NodeLabel(f.Name)] = plan.Here
 	pod := object.ensureMap("spec", "template", "spec")
 	for _, c := range slices.Concat(mapsAt(pod, "containers"), mapsAt(pod, "initContainers")) {
-		c["terminationMessagePolicy"] = "FallbackToLogsOnError" // so that a failure is told in its own words
+		c["terminationMessagePolicy"] = "FallbackToLogsOnError" // so that the pod's status shows the log of a crash
 	}
 	return object
 }
@@ -154,17 +155,17 @@ func (f *Folder) announce(object Object, address plan.Address) {
 	if t := object.ensureMap("spec")["type"]; t != "NodePort" && t != "LoadBalancer" {
 		return
 	}
-	notes := object.ensureMap("metadata", "annotations")
+	annotations := object.ensureMap("metadata", "annotations")
 	for key, value := range map[string]string{"name": f.Title["en"], "description": f.About["en"]} {
-		if notes["relevo.dev/"+key] == nil {
-			notes["relevo.dev/"+key] = value
+		if annotations["relevo.dev/"+key] == nil {
+			annotations["relevo.dev/"+key] = value
 		}
 	}
 	if object.ensureMap("spec")["type"] == "NodePort" { // a load balancer may have another address
-		notes["relevo.dev/host"] = address.Host
+		annotations["relevo.dev/host"] = address.Host
 	}
-	notes["relevo.dev/cloudy"] = strconv.FormatBool(address.Cloudy)
-	notes["relevo.dev/domains"] = strconv.FormatBool(address.Domains)
+	annotations["relevo.dev/cloudy"] = strconv.FormatBool(address.Cloudy)
+	annotations["relevo.dev/domains"] = strconv.FormatBool(address.Domains)
 }
 
 // TemplatesOf returns the pod templates of the Deployments among some manifests.

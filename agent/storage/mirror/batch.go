@@ -135,6 +135,7 @@ func (b *batch) remove(path string) error {
 		b.queue(0, func() error { return b.root.RemoveAll(path) })
 		return nil
 	}
+	// A kindSaved record maps the path to its random name in removedDir.
 	name := strconv.FormatUint(rand.Uint64(), 36) // It stays unique when logs are merged.
 	b.queue(0, func() error {
 		return inParent(b.root, "move", path, func(parent int, base string) error {

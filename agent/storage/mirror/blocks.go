@@ -57,25 +57,25 @@ func readPadded(f *os.File, buf []byte, offset int64) error {
 // in a hole is not read, and has zeros.
 func eachChunk(ctx context.Context, f *os.File, start, end int64, block int, use func(offset int64, chunk []byte, hole bool) error) error {
 	buf := make([]byte, min(max(0, end-start), int64(max(chunkSize, block))))
-	var dataFrom int64 // the present hole ends here
-	zeroed := true
+	var holeEnd int64 // the present hole ends here
+	bufIsZero := true
 	for offset := start; offset < end; offset += int64(len(buf)) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		chunk := buf[:min(int64(len(buf)), end-offset)]
-		if dataFrom <= offset && end-start > chunkSize {
-			dataFrom = nextData(f, offset)
+		if holeEnd <= offset && end-start > chunkSize {
+			holeEnd = nextData(f, offset)
 		}
-		hole := dataFrom >= offset+int64(len(chunk))
+		hole := holeEnd >= offset+int64(len(chunk))
 		if !hole {
 			if err := readPadded(f, chunk, offset); err != nil {
 				return err
 			}
-		} else if !zeroed {
+		} else if !bufIsZero {
 			clear(buf)
 		}
-		zeroed = hole
+		bufIsZero = hole
 		if err := use(offset, chunk, hole); err != nil {
 			return err
 		}
@@ -122,7 +122,8 @@ func writeData(f *os.File, offset int64, chunk []byte) error {
 	})
 }
 
-// eachRun divides size bytes into blocks, and calls use for each run of neighbours that selected accepts.
+// eachRun divides the range from 0 to size into blocks, and calls selected for each block in order. It calls use once
+// for each run of consecutive selected blocks, with the run's byte range.
 func eachRun(size, block int, selected func(from, to int) bool, use func(from, to int) error) error {
 	start := 0
 	for from := 0; from < size; from += block {

@@ -14,8 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Merge makes an undo log a part of the one before it, so that the state between the two is gone. It only renames, and
-// can be repeated after a power cut. Until it has succeeded neither log can be used.
+// Merge appends the undo log in the directory newer to the log in older, by moving its numbered batch files and
+// removed entries. The state between the two logs can then no longer be restored. Merge can be repeated after a power
+// cut; until it succeeds, neither log is usable.
 func Merge(older, newer string) error {
 	last, err := Batches(older)
 	if err != nil {
@@ -44,7 +45,8 @@ func Merge(older, newer string) error {
 	return SyncFileSystem(older)
 }
 
-// CanMerge reports whether the removed entries of two logs have different names. Those of older releases need not.
+// CanMerge reports whether [Merge] can join two undo logs: older has a directory for removed entries, and no name in
+// it occurs in newer's too. Logs written by older releases may have such collisions.
 func CanMerge(older, newer string) bool {
 	entries, _ := os.ReadDir(filepath.Join(newer, removedDir))
 	_, err := os.Stat(filepath.Join(older, removedDir))
@@ -80,24 +82,25 @@ type compactor struct {
 	deleted map[string]bool     // paths that are removed or replaced, with all below them
 }
 
-// compact drops from one batch file what earlier batches make needless, and then notes what this one restores. It
-// rewrites the file only if that halves it, and so writes less than it frees.
+// compact shrinks one batch file of an undo log. Earlier batches are replayed after it, so data that they overwrite or
+// delete is redundant. The file is rewritten only if that at least halves it, and saved files that would be deleted
+// again are truncated. Finally the batch's own effects are added to c, for the batches that follow.
 func (c *compactor) compact(batch string) error {
-	var total, needless int
-	var gone []string
+	var totalBytes, redundantBytes int
+	var redundantFiles []string
 	err := eachRecord(batch, func(rec record) error {
-		total += len(rec.data)
+		totalBytes += len(rec.data)
 		if c.isRedundant(rec) {
-			needless += len(rec.data)
+			redundantBytes += len(rec.data)
 		} else if rec.kind == kindSaved && c.isDeleted(rec.path) {
-			gone = append(gone, filepath.Base(string(rec.data)))
+			redundantFiles = append(redundantFiles, filepath.Base(string(rec.data)))
 		}
 		return nil
 	})
-	if err == nil && needless >= pageSize && 2*needless >= total {
+	if err == nil && redundantBytes >= pageSize && 2*redundantBytes >= totalBytes {
 		err = c.rewrite(batch)
 	}
-	for _, name := range gone {
+	for _, name := range redundantFiles {
 		err = errors.Join(err, c.truncateFiles(filepath.Join(c.undo, removedDir, name)))
 	}
 	if err != nil {
@@ -125,6 +128,7 @@ func (c *compactor) isRedundant(rec record) bool {
 	if c.isDeleted(rec.path) {
 		return true
 	}
+	// rec.number is the data's offset. Follow the bitmap of overwritten pages from there to the end of the data.
 	pages := c.pages[rec.path]
 	for page := rec.number / pageSize; pages != nil && pages.Bit(int(page)) == 1; page++ {
 		if (page+1)*pageSize >= rec.number+int64(len(rec.data)) {
@@ -147,6 +151,7 @@ func (c *compactor) note(rec record) error {
 			c.pages[rec.path] = new(big.Int)
 		}
 		pages := c.pages[rec.path]
+		// rec.number is the data's offset. Round inwards, since a partly written page does not count.
 		first := (rec.number + pageSize - 1) / pageSize
 		end := min((rec.number+int64(len(rec.data)))/pageSize, maxNotedPages)
 		for page := first; page < end; page++ {

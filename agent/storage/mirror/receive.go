@@ -106,6 +106,7 @@ func (r *receiver) finish() error {
 // handle validates one record from the sender, and passes it to the handler of its kind.
 func (r *receiver) handle(rec record) error {
 	if rec.kind == kindPass {
+		// The sender has finished one walk through the source.
 		clear(r.claimed)
 		return r.batch.commit()
 	}
@@ -148,7 +149,8 @@ func (r *receiver) create(path string, existing fs.FileInfo, create func() error
 	return r.batch.commit()
 }
 
-// handleDir creates a directory, or removes from the existing one the entries that the record does not list.
+// handleDir creates a directory, or removes from the existing one the entries that the record does not list. rec.data
+// has the source's sorted entry names, separated by NUL. existing is nil if the path does not exist.
 func (r *receiver) handleDir(rec record, existing fs.FileInfo) error {
 	if existing == nil || !existing.IsDir() {
 		return r.create(rec.path, existing, func() error { return r.batch.root.Mkdir(rec.path, 0o700) })
@@ -200,6 +202,7 @@ func (r *receiver) handleHardLink(rec record, existing fs.FileInfo) error {
 }
 
 // sendSums answers the sender with a checksum of each block of the mirror's file, or with none if that is missing.
+// rec.number is the size of the sender's file, and rec.data its encoded attributes.
 func (r *receiver) sendSums(rec record, existing fs.FileInfo) error {
 	if existing == nil || !existing.Mode().IsRegular() {
 		return r.respond(record{kind: kindSums})
@@ -253,11 +256,12 @@ func (r *receiver) beginFile(rec record, existing fs.FileInfo) error {
 	}
 	st := existing.Sys().(*syscall.Stat_t)
 	r.file = openFile{path: path, size: size, old: old, oldSize: st.Size, shared: st.Nlink > 1}
-	separate := r.file.shared && r.claimed[st.Ino] // The source has two files where the mirror has two names of one.
+	// r.claimed has the hard-linked inodes that another file of this pass already uses.
+	mustSplitLink := r.file.shared && r.claimed[st.Ino] // The source has two files where the mirror has two names of one.
 	if r.file.shared {
 		r.claimed[st.Ino] = true
 	}
-	if size == st.Size && !separate {
+	if size == st.Size && !mustSplitLink {
 		return nil
 	}
 	if err := r.changeFile(); err != nil {
@@ -295,6 +299,7 @@ func (r *receiver) changeFile() error {
 }
 
 // handleData queues writes for the pages of a record that differ from the open file, and logs their old content.
+// rec.number is the offset of rec.data in the file.
 func (r *receiver) handleData(rec record) error {
 	f := &r.file
 	if rec.path != f.path || rec.number+int64(len(rec.data)) > f.size {
@@ -327,8 +332,9 @@ func (r *receiver) handleData(rec record) error {
 	})
 }
 
-// handleAttrs ends a file or directory by giving it the record's attributes. It skips an untouched entry that has them
-// already.
+// handleAttrs queues setting the attributes in rec on a file or directory, logs the old attributes for undo, and
+// closes the file being received. It skips an entry that has the attributes already, unless a queued change will
+// disturb them.
 func (r *receiver) handleAttrs(rec record, existing fs.FileInfo) error {
 	defer r.closeFile()
 	attrs, err := decodeAttrs(rec.data)
@@ -336,7 +342,8 @@ func (r *receiver) handleAttrs(rec record, existing fs.FileInfo) error {
 		return err
 	}
 	isFile := rec.path == r.file.path
-	if existing != nil && !(isFile && r.file.changed) && !r.batch.touched[rec.path] {
+	hasChanges := (isFile && r.file.changed) || r.batch.touched[rec.path]
+	if existing != nil && !hasChanges {
 		now, err := attrsAt(r.batch.root, rec.path)
 		if err != nil || bytes.Equal(now.encode(), rec.data) {
 			return err

@@ -15,8 +15,9 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// Restore creates the directory to as a copy of a mirror, and takes that back through undo logs, the newest first.
-// It changes neither the mirror nor the logs, and the result shares no file with them.
+// Restore rebuilds an earlier state of the directory mirror in the directory to, whose content it replaces. It copies
+// mirror, and applies the undo logs in undos, newest first. It changes neither mirror nor the logs, and the result
+// shares no file with them.
 func Restore(ctx context.Context, to, mirror string, undos ...string) error {
 	c := copier{ctx: ctx, links: to + ".links"}
 	defer os.RemoveAll(c.links)
@@ -50,7 +51,8 @@ func Restore(ctx context.Context, to, mirror string, undos ...string) error {
 	return SyncFileSystem(to)
 }
 
-// RollBack takes a mirror back through an undo log, which is empty afterwards. It can be repeated after a power cut.
+// RollBack reverts the directory mirror in place, by applying and deleting the batches of the undo log in the
+// directory undo, newest first. It can be repeated after a power cut.
 func RollBack(ctx context.Context, mirror, undo string) error {
 	root, err := os.OpenRoot(mirror)
 	if err != nil {
@@ -130,7 +132,7 @@ func undoRecord(ctx context.Context, root *os.Root, undo string, rec record, bri
 		return err
 	}
 	switch rec.kind {
-	case kindAbsent:
+	case kindAbsent: // The path did not exist before.
 		err = root.RemoveAll(rec.path)
 	case kindFile:
 		err = resize(root, rec.path, rec.number, 0) // number is the former size.
@@ -141,7 +143,7 @@ func undoRecord(ctx context.Context, root *os.Root, undo string, rec record, bri
 		if attrs, err = decodeAttrs(rec.data); err == nil {
 			err = attrs.Apply(root, rec.path)
 		}
-	case kindSaved:
+	case kindSaved: // The entry was moved into the log's directory, under the name in data.
 		from := filepath.Join(undo, removedDir, filepath.Base(string(rec.data)))
 		if _, err = os.Lstat(from); err != nil { // The entry was never moved, or is back already.
 			break

@@ -88,6 +88,7 @@ type pass struct {
 // content with its old times, since fdatasync does not wait for those.
 func Send(ctx context.Context, conn io.ReadWriter, dir, boot string, p Pauser) (Sent, error) {
 	s := &sender{ctx: ctx, dir: dir, boot: boot, conn: conn, in: bufio.NewReader(conn)}
+	// The receiver begins with the stamps (hashes of metadata) of the entries that it already has.
 	known, err := s.receive(kindStamps)
 	if err != nil {
 		return Sent{}, err
@@ -130,7 +131,8 @@ func (s *sender) livePasses() error {
 			return err
 		}
 		took := time.Since(begin)
-		if took < quickPass || n == maxLivePasses || (n > 1 && took > previous*3/4) {
+		hardlyFaster := n > 1 && took > previous*3/4
+		if took < quickPass || n == maxLivePasses || hardlyFaster {
 			return nil
 		}
 		previous = took
@@ -206,24 +208,26 @@ func (s *sender) sendPass() error {
 func (s *sender) sendIfChanged(e *Entry) error {
 	p := s.pass
 	stamp := hashOf(s.boot, int64(e.stamp()))
+	// A file with several hard links is sent under the first name found. Its other names are sent as links to that name.
 	firstName := ""
-	linked := e.IsFile() && e.Stat.Nlink > 1
-	if linked {
+	hardLinked := e.IsFile() && e.Stat.Nlink > 1
+	if hardLinked {
 		firstName = p.firstName[e.Inode()]
 		stamp = hashOf(firstName, int64(stamp))
 	}
 	p.add(e, firstName != "")
-	_, known := slices.BinarySearch(s.last.stamps, stamp)
-	known = known && !p.resent[e.Inode()] // The other names of a file that was sent again have to be linked again.
-	if known {
+	_, receiverHasIt := slices.BinarySearch(s.last.stamps, stamp)
+	receiverHasIt = receiverHasIt && !p.resent[e.Inode()] // The other names of a file that was sent again have to be linked again.
+	if receiverHasIt {
 		s.cacheSums(e.Path, s.last.sums[e.Path])
 	} else if err := s.sendEntry(e, firstName); err != nil {
 		return err
 	}
-	if linked && firstName == "" {
+	if hardLinked && firstName == "" {
 		p.firstName[e.Inode()] = e.Path
-		p.resent[e.Inode()] = !known
+		p.resent[e.Inode()] = !receiverHasIt
 	}
+	// An entry changed since the last sync could change again, through mmap, without getting a new stamp.
 	since := s.flushedAt
 	if e.Stat.Ctim.Nsec == 0 { // Some file systems keep whole seconds.
 		since = since.Add(-2 * time.Second)
@@ -287,13 +291,14 @@ func (s *sender) sendFile(e *Entry) error {
 		return err
 	}
 	defer f.Close()
-	// A write dates the file before it changes it. This takes the inode's lock, and so waits for one that is under way.
+	// A write updates the file's times before its content. SEEK_DATA takes the inode's lock, and so waits for such a write.
 	_, _ = f.Seek(0, unix.SEEK_DATA)
 	attrs, err := ReadAttrs(f)
 	if err != nil {
 		return err
 	}
 	if !s.pausedAt.IsZero() {
+		// Resume checks that no running process has mapped a file that was read during the pause.
 		s.pass.read[e.Stat.Ino] = e.Path
 	}
 	theirs, equal, err := s.remoteSums(e, attrs)
@@ -318,7 +323,9 @@ func (s *sender) remoteSums(e *Entry, attrs Attrs) (sums []uint64, equal bool, e
 	if cached := s.last.sums[e.Path]; cached.block == blockSize(size) {
 		return cached.sums, false, nil
 	}
-	if size <= chunkSize || (!s.pausedAt.IsZero() && size < int64(pausedBuffer-len(s.out))) {
+	// During the pause, buffering the whole file is quicker than waiting for the receiver's answer.
+	fitsPausedBuffer := !s.pausedAt.IsZero() && size < int64(pausedBuffer-len(s.out))
+	if size <= chunkSize || fitsPausedBuffer {
 		return nil, false, nil
 	}
 	s.out = record{kind: kindAsk, path: e.Path, number: size, data: attrs.encode()}.appendTo(s.out)
@@ -333,6 +340,7 @@ func (s *sender) sendBlocks(f *os.File, e *Entry, theirs []uint64) error {
 	ours := make([]uint64, 0, e.Stat.Size/int64(block)+1)
 	var sums blockHasher
 	err := eachChunk(s.ctx, f, 0, e.Stat.Size, block, func(offset int64, chunk []byte, hole bool) error {
+		// differs is called once for each block, in order, and also appends the block's checksum to ours.
 		differs := func(from, to int) bool {
 			i := len(ours)
 			ours = append(ours, sums.sum(chunk[from:to], hole))
@@ -345,7 +353,7 @@ func (s *sender) sendBlocks(f *os.File, e *Entry, theirs []uint64) error {
 			return s.send(record{kind: kindData, path: e.Path, number: offset + int64(from), data: chunk[from:to]})
 		})
 	})
-	// Files that are in use get the room in the cache, and not a library of old ones.
+	// The second half of the cache is reserved for files changed in the last hour, which are likely to change again.
 	if e.Stat.Size > chunkSize &&
 		(s.pass.cachedSums < maxCachedSums/2 || !e.unchanged() || changedSince(e, s.flushedAt.Add(-time.Hour))) {
 		s.cacheSums(e.Path, fileSums{block: block, sums: ours})
@@ -381,7 +389,7 @@ func (s *sender) flushBuffer() error {
 	return connectionError(err)
 }
 
-// receive sends what is buffered, and reads the response.
+// receive flushes the buffered records, and reads the receiver's response, which must be of the kind want.
 func (s *sender) receive(want kind) (record, error) {
 	if err := s.flushBuffer(); err != nil {
 		return record{}, err

@@ -199,20 +199,21 @@ type Summary struct {
 	Shape uint64
 }
 
-// add counts an entry, and adds its hashes to Version and Shape. A further hard link to a file that was counted takes
-// no room.
+// add counts an entry, and adds its hashes to the tree's two checksums: Version, which includes inode numbers and
+// change times, and Shape, which covers only metadata that a copy preserves. extraLink marks a further hard link to a
+// file already counted, which takes no room.
 func (s *Summary) add(e *Entry, extraLink bool) {
 	st := &e.Stat
-	owner := hashOf(e.Path, int64(st.Mode), int64(st.Uid), int64(st.Gid))
+	pathModeOwner := hashOf(e.Path, int64(st.Mode), int64(st.Uid), int64(st.Gid))
 	if e.IsDir() { // Its times change with each temporary file.
 		s.Size += st.Blocks * 512
-		s.Version += owner
-		s.Shape += owner
+		s.Version += pathModeOwner
+		s.Shape += pathModeOwner
 		return
 	}
 	s.Files++
 	s.Version += e.stamp()
-	s.Shape += hashOf("", int64(owner), st.Size, st.Mtim.Nano())
+	s.Shape += hashOf("", int64(pathModeOwner), st.Size, st.Mtim.Nano())
 	if e.IsFile() && !extraLink {
 		s.Size += st.Blocks * 512
 		s.Bytes += st.Size

@@ -44,12 +44,14 @@ func (h Host) newAsidePath(name string) string {
 	return dir
 }
 
-// retire takes the data of a former primary out of use. If it provably equals args.Copy it becomes a generation, which
-// expires in time. Otherwise it is set aside, and its new name is returned.
+// retire takes the data directory out of use on a host that no longer runs the workload. If the data provably equals
+// args.Copy, it becomes a stored copy, which expires in time, and "" is returned. Otherwise it is renamed to
+// aside-TIME, and that name is returned.
 func (t *task) retire(ctx context.Context) (any, error) {
 	if _, err := t.checkDisk(); err != nil || !exists(t.dataDir()) {
 		return "", err
 	}
+	// Data that pods can still change, or that includes a link or mount to elsewhere, cannot serve as a copy.
 	if t.args.Copy == nil || len(t.host.PodsUsingData(t.args.Name)) > 0 || isSymlink(t.dataDir()) || mountBelow(t.dataDir()) != "" {
 		return t.putAside()
 	}
@@ -91,9 +93,9 @@ func (t *task) unstage() error {
 	return errors.Join(os.RemoveAll(t.stagedStampsPath()), os.RemoveAll(t.stagedDir()))
 }
 
-// stage makes the staged directory a duplicate of a generation's files, or deletes it if there is no room.
-// A move does that while the application still
-// runs, so that only the last changes are written while it is stopped.
+// stage makes the staged directory (data.new) a duplicate of a generation's files, ready to be renamed to the live
+// data. Only differences are written, by a local mirror transfer. If there is no room, it deletes the staged directory
+// instead. A move stages while the pods still run, to shorten their downtime.
 func (t *task) stage(ctx context.Context, gen generation) error {
 	present, _ := mirror.Measure(ctx, t.stagedDir()) // It may not exist.
 	if !t.fits(gen.Size - present.Size) {
@@ -137,12 +139,13 @@ type activation struct {
 	Copy   Copy   `json:"copy"`
 }
 
-// activate makes a generation, or set-aside data, the data of this host, and returns its [Copy]. The present data is
-// set aside only when the new is ready. A repetition with the same ticket changes nothing.
+// activate makes a stored copy, or the set-aside directory args.Aside, the live data of this host, and returns its
+// [Copy]. The present data is renamed to aside-TIME only when its replacement is ready. args.Ticket identifies the
+// request, so that repeating it changes nothing.
 func (t *task) activate(ctx context.Context) (any, error) {
 	var previous activation
-	note := filepath.Join(t.dir, "activated.json")
-	if readJSON(note, &previous) == nil && previous.Ticket == t.args.Ticket && exists(t.dataDir()) {
+	markerPath := filepath.Join(t.dir, "activated.json")
+	if readJSON(markerPath, &previous) == nil && previous.Ticket == t.args.Ticket && exists(t.dataDir()) {
 		return previous.Copy, nil
 	}
 	if _, err := t.checkDisk(); err != nil {
@@ -162,14 +165,14 @@ func (t *task) activate(ctx context.Context) (any, error) {
 	if _, err := t.putAside(); err != nil {
 		return nil, err
 	}
-	if err := writeJSON(note, activation{Ticket: t.args.Ticket, Copy: copied}); err != nil {
+	if err := writeJSON(markerPath, activation{Ticket: t.args.Ticket, Copy: copied}); err != nil {
 		return nil, err
 	}
 	if err := renameDurably(dir, t.dataDir()); err != nil {
 		return nil, err
 	}
-	if usedUp := filepath.Dir(dir); usedUp != t.dir { // The files of a generation itself have become the data.
-		return copied, generation{dir: usedUp}.remove()
+	if sourceDir := filepath.Dir(dir); sourceDir != t.dir { // The files of a generation itself have become the data.
+		return copied, generation{dir: sourceDir}.remove()
 	}
 	return copied, t.unstage()
 }
@@ -185,9 +188,10 @@ func (t *task) prepareAside(ctx context.Context) (string, Copy, error) {
 	return t.stagedDir(), copied, mirror.Restore(ctx, t.stagedDir(), dir)
 }
 
-// prepareGeneration returns a directory with the files of generation args.Number (0 is the newest), ready to become
-// the data. That is the staged directory if there is room. Otherwise it is the newest generation itself, and the older
-// ones, which depend on it, are deleted.
+// prepareGeneration returns a directory with the files of generation args.Number (0 is the newest), ready to be
+// renamed to the live data. Normally that is a duplicate in the staged directory. Without room for a duplicate it is
+// the newest generation's own directory; the older generations depend on those files and are deleted, which requires
+// args.InPlace.
 func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	copies := t.readHistory()
 	if gen := copies.newest(); gen != nil && t.args.Number == 0 && t.isStaged(ctx, *gen) {
@@ -197,37 +201,38 @@ func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	if err := copies.rollBack(ctx); err != nil {
 		return "", Copy{}, err
 	}
-	g, err := copies.find(t.args.Number)
+	wanted, err := copies.find(t.args.Number)
 	if err != nil {
 		return "", Copy{}, err
 	}
 	copies.markAltered(ctx)
-	if g.Altered {
+	if wanted.Altered {
 		t.report.Warn("has started it from a copy whose files were changed outside relevo: check the data, and see " + api.AppCommand("restore", t.args.Name, "--dry-run") + " for other copies")
 	}
-	if g.hasFiles && exists(t.stagedStampsPath()) {
-		if err := t.stage(ctx, *g); err != nil || exists(t.stagedDir()) {
-			return t.stagedDir(), g.Copy, err
+	// Updating an existing duplicate is cheaper than making a new one. stage deletes it if there is no room.
+	if wanted.hasFiles && exists(t.stagedStampsPath()) {
+		if err := t.stage(ctx, *wanted); err != nil || exists(t.stagedDir()) {
+			return t.stagedDir(), wanted.Copy, err
 		}
 	}
 	if err := t.unstage(); err != nil {
 		return "", Copy{}, err
 	}
 	switch {
-	case t.fits(g.Size):
-		return t.stagedDir(), g.Copy, t.withinRoom(ctx, func(ctx context.Context) error {
-			return copies.restore(ctx, *g, t.stagedDir())
+	case t.fits(wanted.Size):
+		return t.stagedDir(), wanted.Copy, t.withinRoom(ctx, func(ctx context.Context) error {
+			return copies.restore(ctx, *wanted, t.stagedDir())
 		})
-	case g != copies.newest() || !g.hasFiles:
-		return "", Copy{}, fmt.Errorf("its disk has no room for the %d MB of that copy: free some", g.Size>>20+1)
+	case wanted != copies.newest() || !wanted.hasFiles:
+		return "", Copy{}, fmt.Errorf("its disk has no room for the %d MB of that copy: free some", wanted.Size>>20+1)
 	case !t.args.InPlace && len(copies.usable) > 1:
 		return "", Copy{}, &step.Error{
 			Code: CodeNoRoom,
 			Text: fmt.Sprintf("its disk has no room for the %d MB of %s beside the copies: free some, or add --in-place, which deletes the older copies there",
-				g.Size>>20+1, t.args.Name),
+				wanted.Size>>20+1, t.args.Name),
 		}
 	}
-	return g.dataDir(), g.Copy, copies.removeOldest(len(copies.usable) - 1)
+	return wanted.dataDir(), wanted.Copy, copies.removeOldest(len(copies.usable) - 1)
 }
 
 // markAltered marks the generations whose files were changed outside relevo, and the older ones that are rebuilt from

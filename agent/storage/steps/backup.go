@@ -35,7 +35,8 @@ const (
 // loss of a host never starts the workload from an old backup.
 func (t *task) restoredPath(name string) string { return filepath.Join(t.dir, "restored", name) }
 
-// withConnection listens on the socket of the step's ticket, and calls use with the first connection.
+// withConnection listens on the Unix socket named after args.Ticket, the ID of this transfer, and calls use with the
+// first connection. The connection is closed when use returns or ctx ends.
 func (t *task) withConnection(ctx context.Context, use func(net.Conn) error) error {
 	listener, err := t.host.Listen(t.args.Ticket)
 	if err != nil {
@@ -51,8 +52,8 @@ func (t *task) withConnection(ctx context.Context, use func(net.Conn) error) err
 	return use(conn)
 }
 
-// pack streams the newest generation as a backup archive. It does not block a failover to this host, which may use
-// that generation up, so it checks at the end that the generation still exists.
+// pack streams the newest generation (stored copy) of the data as a backup archive. A failover to this host is not
+// blocked meanwhile and may turn that generation into the live data, so pack checks at the end that it still exists.
 func (t *task) pack(ctx context.Context) error {
 	return t.withConnection(ctx, func(conn net.Conn) error {
 		gen, err := t.pinNewest(ctx)
@@ -138,7 +139,8 @@ func (p packer) add(e *mirror.Entry) (err error) {
 	}
 	header.Typeflag = tar.TypeReg
 	header.Size = st.Size
-	if st.Blocks*512+minHole <= st.Size {
+	isSparse := st.Blocks*512+minHole <= st.Size
+	if isSparse {
 		return p.WriteSparse(*header, f, extentsOf(f, st.Size))
 	}
 	if err := p.WriteHeader(header); err != nil {
@@ -154,9 +156,9 @@ const minHole = 1 << 20
 // extentsOf returns the parts of a sparse file that an archive has to store. Parts with only a short hole between them
 // are joined.
 func extentsOf(f *os.File, size int64) (extents []archive.Extent) {
-	shortest := max(minHole, size/archive.MaxExtents)
+	shortestHole := max(minHole, size/archive.MaxExtents)
 	for start, end := range mirror.Extents(f, size) {
-		if last := len(extents) - 1; last >= 0 && start-extents[last].Offset-extents[last].Length < shortest {
+		if last := len(extents) - 1; last >= 0 && start-extents[last].Offset-extents[last].Length < shortestHole {
 			extents[last].Length = end - extents[last].Offset
 		} else {
 			extents = append(extents, archive.Extent{Offset: start, Length: end - start})
@@ -204,22 +206,24 @@ type extractor struct {
 }
 
 // unpackInto extracts the backup archive of the named workload into dir, and returns its manifest.
-func unpackInto(ctx context.Context, dir, name string, bare io.Reader) (m archive.DataManifest, err error) {
+func unpackInto(ctx context.Context, dir, name string, stream io.Reader) (manifest archive.DataManifest, err error) {
 	ex := extractor{ctx: ctx}
 	if ex.Root, err = os.OpenRoot(dir); err != nil {
-		return m, err
+		return manifest, err
 	}
 	defer ex.Close()
-	if m, err = archive.ReadData(bare, name, ex.add); err != nil {
-		return m, err
+	if manifest, err = archive.ReadData(stream, name, ex.add); err != nil {
+		return manifest, err
 	}
 	if len(ex.openDirs) == 0 {
-		return m, fmt.Errorf("%w: it has no folder %s", archive.ErrDamaged, archive.DataDir)
+		return manifest, fmt.Errorf("%w: it has no folder %s", archive.ErrDamaged, archive.DataDir)
 	}
-	return m, ex.closeDirs("")
+	return manifest, ex.closeDirs("")
 }
 
-// closeDirs applies the attributes of the open directories, from the innermost up to but not including until.
+// closeDirs applies the attributes of the open directories, from the innermost up to but not including until. It pops
+// them off e.openDirs; until "" pops all. Attributes come last because extracting an entry changes its directory's
+// time.
 func (e *extractor) closeDirs(until string) error {
 	for n := len(e.openDirs) - 1; n >= 0 && e.openDirs[n].Name != until; n-- {
 		if err := e.applyAttrs(e.openDirs[n]); err != nil {
@@ -233,12 +237,13 @@ func (e *extractor) closeDirs(until string) error {
 // add extracts one entry of the archive. It refuses one whose parent is not a directory that the archive has just
 // created, so that none is written through a link.
 func (e *extractor) add(header *tar.Header, content io.Reader) error {
-	first := len(e.openDirs) == 0 && header.Name == archive.DataDir && header.Typeflag == tar.TypeDir
+	isTopDir := len(e.openDirs) == 0 && header.Name == archive.DataDir && header.Typeflag == tar.TypeDir
 	err := e.closeDirs(filepath.Dir(header.Name))
+	parentUnknown := len(e.openDirs) == 0 && !isTopDir
 	switch {
 	case err != nil:
 		return err
-	case (len(e.openDirs) == 0 && !first) || header.Name != filepath.Clean(header.Name):
+	case parentUnknown || header.Name != filepath.Clean(header.Name):
 		return fmt.Errorf("%w: %.200q is outside the archive's folders", archive.ErrDamaged, header.Name)
 	case header.Typeflag == tar.TypeDir:
 		e.openDirs = append(e.openDirs, header)
@@ -281,18 +286,18 @@ func attrsOf(header *tar.Header) mirror.Attrs {
 	return attrs
 }
 
-// putBack sets the data aside, and puts the backup that unpack has extracted under the same ticket in its place. A
-// repetition changes nothing.
+// putBack makes the backup that unpack has extracted the live data, and returns its [Copy]. The present data is
+// renamed to aside-TIME. args.Ticket must be the ID that unpack was given. Repeating the step changes nothing.
 func (t *task) putBack(context.Context) (any, error) {
-	var previous activation
-	if readJSON(t.restoredPath(restoredFile), &previous) != nil || previous.Ticket != t.args.Ticket {
+	var unpacked activation
+	if readJSON(t.restoredPath(restoredFile), &unpacked) != nil || unpacked.Ticket != t.args.Ticket {
 		return nil, errors.New("the data of the backup is not there any more: type the command again")
 	}
-	if !exists(t.restoredPath(archive.DataDir)) {
-		return previous.Copy, nil
+	if !exists(t.restoredPath(archive.DataDir)) { // An earlier attempt has moved it into place.
+		return unpacked.Copy, nil
 	}
 	if _, err := t.putAside(); err != nil {
 		return nil, err
 	}
-	return previous.Copy, renameDurably(t.restoredPath(archive.DataDir), t.dataDir())
+	return unpacked.Copy, renameDurably(t.restoredPath(archive.DataDir), t.dataDir())
 }

@@ -111,7 +111,7 @@ func (t *task) checkMovable(dir, claim string) error {
 	switch {
 	case !isDir(dir):
 		return fmt.Errorf("%s is not a directory", path)
-	case dir == t.claimDir(claim):
+	case dir == t.claimDir(claim): // It has been moved already.
 		return nil
 	case isSystemPath(path) || strings.Contains(path+"/", "/"+filepath.Base(Root)+"/"):
 		return fmt.Errorf("%s belongs to the host: give the volume a directory of its own", path)
@@ -128,7 +128,8 @@ func (t *task) claimDir(claim string) string {
 	return filepath.Join(storage.Resolve("/", t.dataDir()), claim)
 }
 
-// missingClaims names the claims that have no directory in the data. A link is none: a copy would have only the link.
+// missingClaims returns the names in args.Claims that have no subdirectory in the data directory. A symbolic link
+// counts as missing, since a copy would contain only the link.
 func (t *task) missingClaims() (names []string) {
 	for _, claim := range t.args.Claims {
 		if !isDir(t.claimDir(claim.Name)) {
@@ -167,6 +168,7 @@ func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
 		location.WhyUnprotectable = err.Error()
 		return location
 	}
+	// The directory will be moved by a rename, so the data directory has to be on the same file system.
 	if point := storage.Under(dir).Point; point != storage.Under(t.dataDir()).Point {
 		location.Disk = point
 		if exists(t.dir) {
@@ -287,13 +289,15 @@ func canMoveTo(path, dir string) bool {
 		return false
 	}
 	if target, err := os.Readlink(path); err == nil {
+		// An interrupted relocate leaves a link that points at itself.
 		return target == dir || target == path
 	}
 	return !exists(path)
 }
 
-// withClaimDirs wraps a step that puts data in place. A claim that is newer than that data gets an empty directory, as a
-// provisioner makes it; else its pod would wait for ever.
+// withClaimDirs wraps a step that replaces the live data by a copy or backup. Afterwards it creates an empty,
+// world-writable directory, as a provisioner would, for each claim that the restored data lacks. Otherwise the claim's
+// pod would wait for ever.
 func withClaimDirs(put func(*task, context.Context) (any, error)) func(*task, context.Context) (any, error) {
 	return func(t *task, ctx context.Context) (any, error) {
 		result, err := put(t, ctx)
@@ -314,14 +318,15 @@ func withClaimDirs(put func(*task, context.Context) (any, error)) func(*task, co
 	}
 }
 
-// hasData reports whether the directory of an application has data in use.
+// hasData reports whether a workload's directory contains live data, including data hidden during a restore of the
+// cluster. The links that a formerly protected namespace leaves behind do not count.
 func hasData(dir string) bool {
 	data := filepath.Join(dir, "data")
 	return exists(filepath.Join(dir, heldDir)) || (exists(data) && !onlyLinks(filepath.Base(dir), data))
 }
 
-// onlyLinks reports whether a data directory is that of a namespace whose claims were all handed back, so that it has
-// no subdirectory left.
+// onlyLinks reports whether name is a namespace whose data directory, data, has no subdirectory. That is the state
+// after all its claims were moved out, each leaving a symbolic link.
 func onlyLinks(name, data string) bool {
 	if api.AppNamespace(name) == "" {
 		return false
@@ -342,7 +347,9 @@ func podsMounting(name string) (pods []string) {
 		}
 		for _, m := range storage.Binds(pid) {
 			// A pod that mounts the host's root sees the kubelet's mounts for all others.
-			if strings.Contains(m.Root, "/"+name+"/") && !strings.Contains(m.Point, "/pods/") {
+			mountsData := strings.Contains(m.Root, "/"+name+"/")
+			belongsToOtherPod := strings.Contains(m.Point, "/pods/")
+			if mountsData && !belongsToOtherPod {
 				pods = append(pods, match[1])
 				break
 			}

@@ -47,15 +47,16 @@ func mountBelow(dir string) string {
 // checkDisk returns an existing directory on the disk that has, or will have, the data. It fails if that disk is not
 // mounted, or if the workload is on another disk than args.Disk.
 func (t *task) checkDisk() (string, error) {
-	want := ""
+	wantedTarget := ""
 	if t.args.Disk != "" {
-		want = Dir(t.args.Name, t.args.Disk)
+		wantedTarget = Dir(t.args.Name, t.args.Disk)
 	}
-	link, _ := os.Readlink(t.dir)
+	// On a disk that the operator has chosen, t.dir is a symbolic link to the real directory.
+	linkTarget, _ := os.Readlink(t.dir)
 	switch {
-	case link != "" && !exists(t.dir):
-		return "", fmt.Errorf("the directory %s is not there: is the disk mounted?", link)
-	case exists(t.dir) && want != "" && link != want:
+	case linkTarget != "" && !exists(t.dir):
+		return "", fmt.Errorf("the directory %s is not there: is the disk mounted?", linkTarget)
+	case exists(t.dir) && wantedTarget != "" && linkTarget != wantedTarget:
 		return "", fmt.Errorf("%s has a directory on this host already, at %s and not on %s: if that has only copies, delete it, and the next copy is a full one",
 			t.args.Name, t.dir, t.args.Disk)
 	case exists(t.dir):
@@ -124,14 +125,15 @@ func (t *task) makeDataDir(context.Context) error {
 	return mirror.SyncFileSystem(t.dir)
 }
 
-// purge deletes the workload's directory with all data and copies; with args.Unused only if it has no files. The data
-// directory of a namespace stays.
+// purge deletes the workload's directory with all data and copies; with args.OnlyIfEmpty, only if it contains no file.
+// A protected namespace keeps its "data" subdirectory, which holds links to the volumes that were moved out.
 func (t *task) purge(ctx context.Context) error {
 	if _, err := os.Lstat(t.dir); err != nil {
 		return nil
 	}
 	dir, err := filepath.EvalSymlinks(t.dir)
 	if err != nil {
+		// The link is broken. checkDisk explains which disk is missing.
 		_, err = t.checkDisk()
 		return err
 	}

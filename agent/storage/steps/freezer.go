@@ -41,6 +41,7 @@ func findFreezer(groups, mounts string, pods []string) (freezer, bool) {
 			continue
 		}
 		group := fields[2]
+		// Climb from the container's cgroup to the pod's.
 		for inPod(filepath.Dir(group), pods) {
 			group = filepath.Dir(group)
 		}
@@ -51,7 +52,7 @@ func findFreezer(groups, mounts string, pods []string) (freezer, bool) {
 			f = freezer{file: "freezer.state", frozen: "FROZEN", thawed: "THAWED"}
 		}
 		for mount := range strings.Lines(mounts) {
-			mountFields := strings.Fields(mount) // The fourth is the group at its top, and the fifth its directory.
+			mountFields := strings.Fields(mount) // [3] is the cgroup at the mount's root, and [4] the mount point.
 			if !strings.Contains(mount, " - "+kind+" ") || !isBelow(group, mountFields[3]) {
 				continue
 			}
@@ -76,7 +77,7 @@ func (f freezer) set(value string) error {
 func (f freezer) isFrozen() bool {
 	file := f.file
 	want := f.frozen
-	if filepath.Base(file) == "cgroup.freeze" { // That has only the request.
+	if filepath.Base(file) == "cgroup.freeze" { // In cgroup v2 this file has only the requested state.
 		file = filepath.Join(filepath.Dir(file), "cgroup.events")
 		want = "frozen 1"
 	}

@@ -61,7 +61,8 @@ func (g generation) remove() error {
 	return os.RemoveAll(trash)
 }
 
-// measureAndMarkAltered summarises the files of a full generation, and notes whether somebody has changed them.
+// measureAndMarkAltered summarises the files of a generation, and updates g.Empty and g.Altered in memory. Altered is
+// set if the hash of the files' metadata (Shape) differs from the hash saved when the copy was made.
 func (g *generation) measureAndMarkAltered(ctx context.Context) (mirror.Summary, error) {
 	summary, err := mirror.Measure(ctx, g.dataDir())
 	if err == nil {
@@ -79,8 +80,9 @@ type history struct {
 	nextNumber int          // the number for a generation that continues no other
 }
 
-// readHistory scans the workload's copies from the newest to the oldest. A generation is usable if it has its files,
-// or an unbroken chain of undo logs from one that has.
+// readHistory scans the workload's generations, the numbered directories in copies/. Each holds either full files or
+// an undo log, which rebuilds it from the next higher number. A generation is usable if it has full files, or an
+// unbroken chain of undo logs leads to it from full files. The newest is unfinished if it lacks its copyFile.
 func (t *task) readHistory() history {
 	copies := history{dir: filepath.Join(t.dir, "copies"), nextNumber: 1}
 	entries, _ := os.ReadDir(copies.dir) // There may be none.
@@ -91,7 +93,7 @@ func (t *task) readHistory() history {
 		}
 	}
 	slices.Sort(numbers)
-	base := 0 // the last number whose files can be had
+	oldestRestorable := 0 // among the generations scanned so far
 	for _, n := range slices.Backward(numbers) {
 		gen := copies.at(n)
 		gen.hasFiles = exists(gen.dataDir())
@@ -100,11 +102,12 @@ func (t *task) readHistory() history {
 		}
 		isNewest := copies.nextNumber == 1
 		copies.nextNumber = max(copies.nextNumber, n+1)
-		if !gen.hasFiles && base != n+1 {
-			copies.nextNumber = max(copies.nextNumber, n+2) // Its log must never be applied to other files.
+		chainBroken := !gen.hasFiles && oldestRestorable != n+1
+		if chainBroken {
+			copies.nextNumber = max(copies.nextNumber, n+2) // Skip n+1, or this log would be applied to unrelated files.
 			continue
 		}
-		base = n
+		oldestRestorable = n
 		err := readJSON(gen.path(copyFile), &gen.generationInfo)
 		if isNewest && errors.Is(err, fs.ErrNotExist) {
 			copies.unfinished = &gen
@@ -143,7 +146,8 @@ func (h *history) find(number int) (*generation, error) {
 		h.dir, api.AppCommand("restore", filepath.Base(filepath.Dir(h.dir)), "--dry-run"))
 }
 
-// parent returns the generation whose files the unfinished one has taken over, or nil if it began empty.
+// parent returns the generation whose files were moved into h.unfinished as the base of the current transfer, or nil
+// if the transfer began with an empty directory. The parent holds only an undo log meanwhile.
 func (h *history) parent() *generation {
 	if gen := h.newest(); gen != nil && !gen.hasFiles && gen.number == h.unfinished.number-1 {
 		return gen
@@ -151,8 +155,9 @@ func (h *history) parent() *generation {
 	return nil
 }
 
-// begin creates the unfinished generation that a transfer writes to. If possible that takes over the files of the
-// newest one, which gets an undo log in their place.
+// begin creates h.unfinished, the generation that a transfer writes to. If the newest generation directly precedes it,
+// the newest's files are moved into it, so that only changes need writing, and the newest keeps an undo log instead.
+// Otherwise the new generation starts empty.
 func (h *history) begin() error {
 	gen := h.next()
 	newest := h.newest()
@@ -178,7 +183,9 @@ func (h *history) begin() error {
 	return renameDurably(newest.dataDir(), gen.dataDir())
 }
 
-// rollBack gives up an unfinished generation, so that the newest one has its files again.
+// rollBack abandons an interrupted transfer: it undoes the changes to h.unfinished, moves the files back to the parent
+// generation they came from, and deletes h.unfinished. A transfer that was complete and already being merged into its
+// parent is finished instead.
 func (h *history) rollBack(ctx context.Context) error {
 	if err := h.merge(ctx); err != nil || h.unfinished == nil {
 		return err
@@ -199,6 +206,7 @@ func (h *history) rollBack(ctx context.Context) error {
 			return err
 		}
 	} else if before := h.at(gen.number - 1); exists(before.path(undoDir)) && !exists(before.dataDir()) {
+		// A parent is on the disk, but not in h.usable. Deleting gen would destroy the files that its undo log needs.
 		return fmt.Errorf("%s cannot be read, and older copies depend on it: check the disk, and write {} into that file",
 			before.path(copyFile))
 	}

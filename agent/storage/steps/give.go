@@ -35,8 +35,9 @@ func accept(ctx context.Context, listener net.Listener) (net.Conn, error) {
 	return conn, nil
 }
 
-// sendCopy is the sending end of a transfer. It serves the data, or with args.Copied the newest generation, to the host
-// that runs receiveCopy. It pauses the pods for the last pass, and returns the [Copy] that was sent.
+// sendCopy is the sending end of a transfer. It serves the live data, or with args.SendNewestCopy the newest stored
+// copy, to the host that runs receiveCopy. It pauses the pods for the last pass, and returns a [Copy] that describes
+// what was sent.
 func (t *task) sendCopy(ctx context.Context) (any, error) {
 	listener, err := t.host.Listen(t.args.Ticket)
 	if err != nil {
@@ -59,6 +60,7 @@ func (t *task) sendCopy(ctx context.Context) (any, error) {
 	case errors.Is(err, mirror.ErrTorn):
 		return nil, fmt.Errorf("the copy may be torn, and was not kept: %w; does something beside the application write to %s?", err, dir)
 	case errors.Is(err, mirror.ErrConnection):
+		// The code tells the master that the receiver's error has the real cause.
 		return nil, &step.Error{Code: CodeEcho, Text: err.Error()}
 	}
 	return Copy{
@@ -95,8 +97,8 @@ func (t *task) serve(ctx context.Context, listener net.Listener, dir string, p *
 			summary, err := t.serveRsyncPaused(ctx, conn, dir, p)
 			return mirror.Sent{Summary: summary}, err
 		case livePass:
-			_ = mirror.SyncFileSystem(dir)   // so that a later write through mmap dates its file
-			_ = t.serveRsync(ctx, conn, dir) // The other host judges it.
+			_ = mirror.SyncFileSystem(dir)   // so that a later write through mmap updates the file's times
+			_ = t.serveRsync(ctx, conn, dir) // The receiver reports a failure.
 		default:
 			return mirror.Sent{}, fmt.Errorf("unknown kind of transfer %q: upgrade relevo on this host", pass)
 		}

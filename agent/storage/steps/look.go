@@ -23,8 +23,9 @@ const (
 	listLimit = 4 * time.Second
 )
 
-// gatherFacts returns the [Facts] about this host and the workload's data and copies on it. The costly ones are gathered only
-// if the arguments ask for them.
+// gatherFacts returns the [Facts] about this host and the workload's data and copies on it. Costly facts are gathered
+// only if the arguments ask for them. It also caches two things in /run: the kubelet's eviction thresholds, and the
+// time at which the newest copy was last seen to equal the live data.
 func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 	facts := Facts{
 		Format:         Format,
@@ -63,11 +64,10 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 			}
 		}
 		// If the copy still equals the data as the master describes it, remember when that was.
-		if current := t.args.Copy; current != nil &&
-			current.Sum == gen.Sum &&
-			current.BootID == gen.BootID &&
-			gen.Settled &&
-			!gen.Altered {
+		// Equal checksums of metadata prove that only within one boot of the source, and if no write was pending (Settled).
+		current := t.args.Copy
+		sameMetadata := current != nil && current.Sum == gen.Sum && current.BootID == gen.BootID
+		if sameMetadata && gen.Settled && !gen.Altered {
 			_ = writeJSON(t.confirmedPath(), current) // On failure the copy counts as older than it is.
 		}
 		facts.Newest = &gen.Copy
@@ -93,7 +93,8 @@ func (t *task) confirmedPath() string {
 	return filepath.Join(t.host.Run, "app-"+t.args.Name+".confirmed")
 }
 
-// confirmedAt returns when a generation was last seen to equal the data.
+// confirmedAt returns when a copy was last known to equal the live data: the time that gatherFacts has cached for the
+// same checksum, or else the time at which the copy was made.
 func (t *task) confirmedAt(copied Copy) time.Time {
 	var last Copy
 	if readJSON(t.confirmedPath(), &last) == nil && last.Sum == copied.Sum && last.At.After(copied.At) {
@@ -129,7 +130,9 @@ func (t *task) addDiskFacts(facts *Facts) error {
 	return nil
 }
 
-// selectCopies returns, by number, the generations worth listing out of a long history. asked is always among them.
+// selectCopies picks the generations to show from a long history, keyed by number: the newest few, an evenly spaced
+// sample, those made just before the data shrank sharply, and the generation numbered asked. all is sorted oldest
+// first.
 func selectCopies(all []generation, asked int) map[int]Copy {
 	copies := map[int]Copy{}
 	stride := max(1, len(all)/listed)

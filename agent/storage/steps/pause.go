@@ -46,7 +46,8 @@ func (t *task) newPause() *pause {
 	}
 }
 
-// Pause returns when no thread of the pods runs. They continue at the limit, however far the copy is.
+// Pause freezes the pods, and returns when none of their threads runs. A timer thaws them after p.limit, even if the
+// copy has not finished.
 func (p *pause) Pause(ctx context.Context) error {
 	p.began = time.Now()
 	if err := p.freeze(ctx); err != nil {
@@ -65,17 +66,18 @@ func (p *pause) freeze(ctx context.Context) error {
 	if len(all) == 0 {
 		return nil
 	}
-	p.frozen = slices.DeleteFunc(slices.Clone(all), freezer.isFrozen) // Whoever has frozen one thaws it.
+	p.frozen = slices.DeleteFunc(slices.Clone(all), freezer.isFrozen) // Cgroups that others have frozen are not ours to thaw.
 	if err := writeThawFile(p.thawFile, p.frozen); err != nil {
 		return err
 	}
 	for {
-		for _, f := range p.frozen { // Version 1 may need several attempts.
+		for _, f := range p.frozen { // Cgroup v1 may need several attempts.
 			if err := f.set(f.frozen); err != nil {
 				return fmt.Errorf("pause a pod: %w", err)
 			}
 		}
-		if !slices.ContainsFunc(all, func(f freezer) bool { return !f.isFrozen() }) {
+		allFrozen := !slices.ContainsFunc(all, func(f freezer) bool { return !f.isFrozen() })
+		if allFrozen {
 			_, p.stopped, _ = freezersOf(p.pods)
 			return nil
 		}
@@ -103,11 +105,14 @@ func (p *pause) overrunError() error {
 	return fmt.Errorf("the changed files could not be read in a pause of %v, the most that relevo and the pod's probes allow: stop the application for a copy, relax its probes, or move it to a faster disk", p.limit)
 }
 
-// Resume ends the pause, and fails if a process may have written meanwhile without a trace in the files' times.
+// Resume thaws the pods. It fails if the copy may be inconsistent: the time limit has thawed them early, or a process
+// that was not paused has a writable mapping of a copied file. read has the paths of the files read during the pause,
+// by inode number.
 func (p *pause) Resume(read map[uint64]string) error {
 	defer p.end()
 	err := p.checkMappings(read)
-	if !p.timer.Stop() && len(p.stopped) > 0 {
+	thawedEarly := !p.timer.Stop()
+	if thawedEarly && len(p.stopped) > 0 {
 		return p.overrunError()
 	}
 	return err
@@ -127,7 +132,8 @@ func (p *pause) end() {
 	})
 }
 
-// checkMappings fails if a process that was not paused has mapped one of the files for writing.
+// checkMappings fails if a process that was not paused has mapped one of the files for writing. Such writes need not
+// change the file's times. files maps inode numbers to paths.
 func (p *pause) checkMappings(files map[uint64]string) error {
 	if len(files) == 0 {
 		return nil

@@ -42,10 +42,11 @@ func countExpired(all []generation) int {
 	return 0
 }
 
-// countExpendable returns how many of the oldest generations have to go to free some bytes, and whether that is enough. The
-// newest keep stay, and so does the last one before the data shrank: the later ones may be of an emptied directory.
-func countExpendable(all []generation, keep int, bytes int64) (n int, enough bool) {
-	for ; bytes > 0 && n < len(all)-keep; n++ {
+// countExpendable returns how many of the oldest generations must be deleted to free the given bytes, and whether
+// deleting them is enough. It spares the newest minKept generations. It also stops at a generation after which the
+// data shrank sharply, since that may be the last copy before an accidental wipe.
+func countExpendable(all []generation, minKept int, bytes int64) (n int, enough bool) {
+	for ; bytes > 0 && n < len(all)-minKept; n++ {
 		if all[n].Shrunk(all[n+1].Copy) {
 			break
 		}
@@ -54,20 +55,22 @@ func countExpendable(all []generation, keep int, bytes int64) (n int, enough boo
 	return n, bytes <= 0
 }
 
-// countSurplus returns how many of the oldest generations to delete after a copy: the expired ones, and more to keep a
-// fifth of the disk free, since the kubelet deletes images below 15 %. Unless a copy is staged, it also frees the room
-// to start the workload here, if that can be reached.
+// countSurplus returns how many of the oldest generations to delete after a copy: the expired generations, and as many
+// more as keep a fifth of the disk free, since the kubelet deletes images below 15 %. Starting the workload here needs
+// a duplicate of the newest copy. Unless that exists (staged), room for it is freed too, if enough can be freed.
 func countSurplus(all []generation, space Space, staged bool) int {
-	old := countExpired(all)
-	for _, gen := range all[:old] {
+	expired := countExpired(all)
+	for _, gen := range all[:expired] {
 		space.Free += gen.cost()
 	}
-	all = all[old:]
-	n, _ := countExpendable(all, minGenerations, max(space.Total/5-space.Free, -space.room()))
-	if forStart, enough := countExpendable(all, minGenerations, all[len(all)-1].Size-space.room()); enough && !staged {
+	all = all[expired:]
+	missingForReserve := max(space.Total/5-space.Free, -space.room())
+	missingForStart := all[len(all)-1].Size - space.room()
+	n, _ := countExpendable(all, minGenerations, missingForReserve)
+	if forStart, enough := countExpendable(all, minGenerations, missingForStart); enough && !staged {
 		n = max(n, forStart)
 	}
-	return old + n
+	return expired + n
 }
 
 // removeOldest deletes the n oldest generations.
@@ -90,7 +93,8 @@ func (t *task) makeRoom(ctx context.Context, copies *history, need int64) (enoug
 	}
 	all := slices.Clone(copies.usable)
 	for i, gen := range all {
-		if gen.hasFiles && i < len(all)-1 { // rsync's generations share files
+		// Older full generations may share files by hard links. In this clone, make cost() count only unshared bytes.
+		if gen.hasFiles && i < len(all)-1 {
 			all[i].hasFiles = false
 			all[i].UndoSize = unsharedSize(ctx, gen.dataDir())
 		}

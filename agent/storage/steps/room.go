@@ -26,10 +26,13 @@ type Space struct {
 	eviction int64 // with less free space the kubelet evicts pods
 }
 
-// room returns how much may be written. A tenth stays free, or 2 GB of a large disk, since a standby loses its replica on a
-// full card. So does the kubelet's threshold, with a margin for what is written between two checks.
+// room returns how many bytes may be written, which is negative if the disk is too full. It leaves the larger of two
+// reserves free: one for the host, since a standby loses its replica on a full disk, and the kubelet's eviction
+// threshold plus a margin for what is written between two checks.
 func (s Space) room() int64 {
-	return s.Free - max(min(s.Total/10, 2<<30), s.eviction+min(s.Total/50, 1<<30))
+	hostReserve := min(s.Total/10, 2<<30)
+	kubeletReserve := s.eviction + min(s.Total/50, 1<<30)
+	return s.Free - max(hostReserve, kubeletReserve)
 }
 
 // diskSpace returns the free and total bytes of a directory's file system, and whether the kubelet watches it. It
@@ -118,8 +121,9 @@ func (h Host) space(dir string) (Space, error) {
 	return space, nil
 }
 
-// chooseDisk picks the disk for a workload that has no directory here yet: the one with the path args.Near, if that is
-// a local disk other than the system's. It sets args.Disk to its mount point and returns that, or returns "".
+// chooseDisk picks the disk for a workload that has no directory on this host yet: the disk that contains the path
+// args.SameDiskAs, provided that it is local, persistent and not the default disk. It stores the mount point in
+// args.Disk and returns it, or returns "" if it picks none.
 func (t *task) chooseDisk() string {
 	if t.args.SameDiskAs == "" || t.args.Disk != "" || exists(t.dir) || isSymlink(t.dir) {
 		return ""

@@ -115,6 +115,7 @@ func (b *prefixBuffer) Write(p []byte) (int, error) {
 // pullRsync fetches the other host's data into a directory with one run of rsync. Files that vanish are no error in
 // the live pass. No command line travels: the other host runs a daemon that offers one directory.
 func (t *task) pullRsync(ctx context.Context, pass, to string, options ...string) error {
+	// rsync runs this command as its remote shell. It connects to the sender, so the host name "board" is a placeholder.
 	pipe := strings.Join(t.host.Pipe, " ") + " " + t.args.From + " " + t.args.Ticket + " " + pass
 	err := rsync(ctx, append(options, "--timeout=600", "--rsh="+pipe, "board::data/", to)...)
 	var exit *exec.ExitError
@@ -124,10 +125,10 @@ func (t *task) pullRsync(ctx context.Context, pass, to string, options ...string
 	return err
 }
 
-// takeRsync fetches the data into a new generation with rsync, for older releases: once while the pods run, and again
+// fetchWithRsync fetches the data into a new generation with rsync, for older releases: once while the pods run, and again
 // while they are paused. In between it resets the times of recently written files, so that the second pass compares
 // them.
-func (t *task) takeRsync(ctx context.Context, copies history) (generation, error) {
+func (t *task) fetchWithRsync(ctx context.Context, copies history) (generation, error) {
 	if err := copies.rollBack(ctx); err != nil {
 		return generation{}, err
 	}
@@ -145,10 +146,11 @@ func (t *task) takeRsync(ctx context.Context, copies history) (generation, error
 	if err := t.pullRsync(ctx, livePass, gen.dataDir(), options...); err != nil {
 		return gen, err
 	}
-	// A write dates a file before it changes it, so a torn copy can have the size and time of its source.
+	// A write sets the mtime before the content, so a torn copy can have the size and time of its source.
 	recent := t.args.Source.Now.Add(-time.Minute)
 	err := mirror.Walk(ctx, gen.dataDir(), func(e *mirror.Entry) error {
-		if !e.IsFile() || e.Stat.Nlink > 1 || time.Unix(e.Stat.Mtim.Unix()).Before(recent) {
+		hardLinked := e.Stat.Nlink > 1 // An older copy may share it, and must keep its time.
+		if !e.IsFile() || hardLinked || time.Unix(e.Stat.Mtim.Unix()).Before(recent) {
 			return nil
 		}
 		return unix.UtimesNanoAt(unix.AT_FDCWD, filepath.Join(gen.dataDir(), e.Path), make([]unix.Timespec, 2), unix.AT_SYMLINK_NOFOLLOW)

@@ -104,22 +104,24 @@ func (t *task) checkRevision() error {
 	return nil
 }
 
-// hideData renames the data directories of the named workloads, and of all that are in use, so that no new pod can mount
-// them during a restore of the cluster. It returns the workloads that the next master has to check.
+// hideData renames "data" to "held" for the workloads in args.Names, those that pods use, and namespaces with only
+// leftover links, so that no new pod can mount the data during a restore of the cluster. Running pods keep their
+// mounts. It returns, by name, the workloads that the next master has to check, and whether each is hidden.
 func (t *task) hideData(context.Context) (any, error) {
-	held := map[string]State{}
-	// The backup may have the volumes of a namespace as they were before or during a protection that has ended.
-	states, _ := filepath.Glob(StatePath(t.host.Root, api.NamespaceApp("*")))
-	for _, path := range states {
-		held[strings.TrimSuffix(filepath.Base(path), ".json")] = State{}
+	toCheck := map[string]State{}
+	// Report each namespace that was ever protected here: the backup may contain outdated PersistentVolumes for it.
+	namespaceRecords, _ := filepath.Glob(StatePath(t.host.Root, api.NamespaceApp("*")))
+	for _, path := range namespaceRecords {
+		toCheck[strings.TrimSuffix(filepath.Base(path), ".json")] = State{}
 	}
 	entries, _ := os.ReadDir(t.host.Root) // Most hosts have none.
 	for _, e := range entries {
 		name := e.Name()
 		dir := filepath.Join(t.host.Root, e.Name(), "data")
 		used := exists(dir) && (slices.Contains(t.args.Names, name) || len(t.host.PodsUsingData(name)) > 0)
-		// A link that a claim has left may lead the volume of an earlier one with its name to the wrong data.
-		if !used && !onlyLinks(name, dir) && !exists(t.host.heldPath(name)) {
+		// A leftover link could lead a restored volume to the data of a later claim with the same name.
+		mustHide := used || onlyLinks(name, dir) || exists(t.host.heldPath(name))
+		if !mustHide {
 			continue
 		}
 		if err := os.WriteFile(t.host.holdMarkerPath(name), nil, 0o600); err != nil {
@@ -130,18 +132,18 @@ func (t *task) hideData(context.Context) (any, error) {
 			// The runtime creates a missing hostPath when it restarts a container, but not behind a broken link.
 			_ = os.Symlink("held-for-a-restore", dir)
 		}
-		held[name] = State{Held: exists(t.host.heldPath(name))}
+		toCheck[name] = State{Held: exists(t.host.heldPath(name))}
 	}
-	return held, nil
+	return toCheck, nil
 }
 
-// checkHold fails while the data is hidden for a restore of the cluster. After holdLimit, or a boot, it brings the
-// data back instead.
-func (t *task) checkHold() error {
+// checkOrExpireHold fails while the workload's data is hidden for a restore of the cluster. If the hold has expired, because
+// its marker file is older than holdLimit or was lost in a reboot, it renames the data back into place instead.
+func (t *task) checkOrExpireHold() error {
 	if !exists(t.host.heldPath(t.args.Name)) {
 		return nil
 	}
-	if note, err := os.Stat(t.host.holdMarkerPath(t.args.Name)); err == nil && time.Since(note.ModTime()) < holdLimit {
+	if marker, err := os.Stat(t.host.holdMarkerPath(t.args.Name)); err == nil && time.Since(marker.ModTime()) < holdLimit {
 		return &step.Error{Code: CodeOutdated, Text: "the data of " + t.args.Name + " is held while the cluster is restored"}
 	}
 	return t.unhideData(t.args.Name)

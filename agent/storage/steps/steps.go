@@ -68,7 +68,8 @@ const (
 // busyText is all that a master before [Format] knows of CodeBusy.
 const busyText = "an earlier step still works on its data"
 
-// CodeOf returns the code of a step's failure, also from a host before [Format].
+// CodeOf returns the code of a step's failure, or "" if it has none. Older releases send no code, so their errors are
+// recognised by their text.
 func CodeOf(err error) string {
 	var coded *step.Error
 	switch {
@@ -130,7 +131,7 @@ type Facts struct {
 	Empty         bool      `json:"empty,omitempty"`     // no file of the data has content
 	BootID        string    `json:"boot,omitempty"`      // see [Host.Boot]
 	MissingClaims []string  `json:"missing,omitempty"`   // claims without a directory in the data
-	SameDisk      string    `json:"same_disk,omitempty"` // the disk that Near has chosen
+	SameDisk      string    `json:"same_disk,omitempty"` // the disk that [Args.SameDiskAs] has chosen
 	Now           time.Time `json:"now"`                 // by the clock that dates its files
 
 	SupportsLeases bool      `json:"leases,omitempty"`   // its release knows automatic failover
@@ -176,7 +177,7 @@ func Dir(name, disk string) string {
 // Path returns the directory that a workload's pods mount, which is the same on each host.
 func Path(name string) string { return filepath.Join(Root, name, "data") }
 
-// Kept returns the applications whose data, and not only a copy, lies below a root.
+// Kept returns the names of the workloads that have live data, and not just copies, in the directory root.
 func Kept(root string) (names []string) {
 	entries, _ := os.ReadDir(root) // most hosts have none
 	for _, e := range entries {
@@ -206,7 +207,8 @@ type Host struct {
 // Socket returns where a host offers data under a ticket.
 func Socket(run, ticket string) string { return filepath.Join(run, ticket+".sock") }
 
-// newHost returns a real host with these directories. The caller adds the ways to the agent.
+// newHost returns a Host backed by the real system, with data below root and sockets and locks in run. The caller must
+// set Node, Dial and Pipe.
 func newHost(root, run string) Host {
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // Linux has it.
 	return Host{
@@ -300,8 +302,9 @@ func withoutResult(do func(*task, context.Context) error) func(*task, context.Co
 	return func(t *task, ctx context.Context) (any, error) { return nil, do(t, ctx) }
 }
 
-// prepare decodes and validates a step's arguments. As its traits require, it takes the workload's lock, and refuses
-// an outdated master or hidden data.
+// prepare decodes and validates a step's arguments into t.args, and sets t.dir. For an exclusive step it takes the
+// workload's data lock. Unless the step may run anytime, it fails if the master's record is older than this host's, or
+// while the data is hidden for a restore of the cluster; data hidden for too long is brought back.
 func (t *task) prepare(args json.RawMessage, flags traits) error {
 	if err := json.Unmarshal(args, &t.args); err != nil {
 		return fmt.Errorf("decode the step's arguments: %w", err)
@@ -324,7 +327,7 @@ func (t *task) prepare(args json.RawMessage, flags traits) error {
 	if err := t.checkRevision(); err != nil {
 		return err
 	}
-	return t.checkHold()
+	return t.checkOrExpireHold()
 }
 
 // The locks of an application.
@@ -358,7 +361,7 @@ func (t *task) unlock() {
 
 // check refuses arguments that would mean something else in a path or a command.
 func (a Args) check() error {
-	word := func(s string) bool {
+	isSafeWord := func(s string) bool {
 		return !strings.HasPrefix(s, "-") && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789.-") == ""
 	}
 	switch {
@@ -369,8 +372,8 @@ func (a Args) check() error {
 	case a.Aside != "" && !isAside(a.Aside):
 		return fmt.Errorf("invalid name of a copy: %.50q", a.Aside)
 	case (a.Ticket != "" && !step.ValidID(a.Ticket)) ||
-		!word(a.From) ||
-		slices.ContainsFunc(a.Pods, func(uid string) bool { return len(uid) < 32 || !word(uid) }):
+		!isSafeWord(a.From) ||
+		slices.ContainsFunc(a.Pods, func(uid string) bool { return len(uid) < 32 || !isSafeWord(uid) }):
 		return errors.New("invalid ticket, host or pod in the step")
 	case a.Disk != "" && !ValidDisk(a.Disk):
 		return fmt.Errorf("invalid directory %.70q", a.Disk)

@@ -23,8 +23,9 @@ type fetched struct {
 	Shape  uint64 `json:"shape"`
 }
 
-// receiveCopy is the receiving end of a transfer. It makes room, and fetches the data into an unfinished generation, which
-// commitCopy then finishes. It continues one that an earlier attempt has left, and rolls back if the disk fills up.
+// receiveCopy is the receiving end of a transfer. It deletes old copies if room is short, and fetches the data into an
+// unfinished generation, which commitCopy later finishes. It resumes an interrupted transfer, and rolls back if the
+// disk fills up.
 func (t *task) receiveCopy(ctx context.Context) error {
 	if _, err := t.lock(copiesLock); err != nil {
 		return err
@@ -39,12 +40,13 @@ func (t *task) receiveCopy(ctx context.Context) error {
 	if err := copies.merge(ctx); err != nil {
 		return err
 	}
-	present, err := copies.measureLast(ctx)
+	present, err := copies.measureTransferBase(ctx)
 	if err != nil {
 		return err
 	}
 	need := max(0, t.args.Source.Size-present.Size)
-	if len(copies.usable) > 1 { // This copy will probably replace as much as the last one did.
+	// Try to make room for the undo log too, estimated by the size of the last log. Only need itself is mandatory.
+	if len(copies.usable) > 1 {
 		if _, err := t.makeRoom(ctx, &copies, need+copies.usable[len(copies.usable)-2].UndoSize); err != nil {
 			return err
 		}
@@ -60,8 +62,10 @@ func (t *task) receiveCopy(ctx context.Context) error {
 	return err
 }
 
-// measureLast summarises the files that the next transfer starts from.
-func (h *history) measureLast(ctx context.Context) (mirror.Summary, error) {
+// measureTransferBase summarises the files that the next transfer will update: those of an interrupted transfer, else those of
+// the newest generation. The summary is zero if the transfer will start empty. If the newest generation was changed
+// outside relevo, its Altered flag is saved to disk.
+func (h *history) measureTransferBase(ctx context.Context) (mirror.Summary, error) {
 	if h.unfinished != nil {
 		return mirror.Measure(ctx, h.unfinished.dataDir())
 	}
@@ -82,11 +86,13 @@ func (t *task) noRoomError() error {
 		t.args.Source.Size>>20+1, t.args.Name, api.AppCommand("copy", t.args.Name, "--copy-on HOST:DIRECTORY"))
 }
 
-// fetch receives the data into the unfinished generation, and marks that with the ticket if it is consistent. shape is
-// the [mirror.Summary.Shape] of the files that it starts from.
+// fetch receives the data into the unfinished generation, which it creates if needed. If the result is a consistent
+// snapshot, it writes fetchedFile with the transfer's ID (args.Ticket), as commitCopy requires. shape is the metadata
+// hash of the files present before the transfer, and validates the saved stamps by which unchanged files are skipped.
 func (t *task) fetch(ctx context.Context, copies history, shape uint64) error {
 	if t.args.Source.Format < Format {
-		gen, err := t.takeRsync(ctx, copies)
+		// The sender runs an older release, which knows only rsync.
+		gen, err := t.fetchWithRsync(ctx, copies)
 		if err != nil {
 			return err
 		}
@@ -102,17 +108,17 @@ func (t *task) fetch(ctx context.Context, copies history, shape uint64) error {
 		return err
 	}
 	target := mirror.Target{Dir: g.dataDir(), Stamps: readStamps(g.path(stampsFile), shape)}
-	if before := copies.at(g.number - 1); exists(before.path(undoDir)) && !exists(before.dataDir()) {
-		target.Undo = before.path(undoDir)
+	if parent := copies.at(g.number - 1); exists(parent.path(undoDir)) && !exists(parent.dataDir()) {
+		target.Undo = parent.path(undoDir)
 	}
-	got, err := t.receive(ctx, target)
+	received, err := t.receive(ctx, target)
 	if err != nil {
 		return err
 	}
-	if shape, err = writeStamps(ctx, g.path(stampsFile), g.dataDir(), got.Stamps); err != nil {
+	if shape, err = writeStamps(ctx, g.path(stampsFile), g.dataDir(), received.Stamps); err != nil {
 		return err
 	}
-	if !got.Consistent {
+	if !received.Consistent {
 		return errInconsistent
 	}
 	return writeJSON(g.path(fetchedFile), fetched{Ticket: t.args.Ticket, Shape: shape})
@@ -120,8 +126,9 @@ func (t *task) fetch(ctx context.Context, copies history, shape uint64) error {
 
 var errInconsistent = errors.New("the source changed during the last pass")
 
-// readStamps returns the stamps by which a transfer skips unchanged files. It returns nil if they are missing, or were
-// saved for another shape, which means that the files have changed since.
+// readStamps returns the saved stamps, the per-file hashes by which a transfer skips unchanged files. The file begins
+// with the metadata hash (shape) that the directory had when they were saved. The result is nil if the file is
+// missing, or that hash differs from shape because the directory has changed since.
 func readStamps(path string, shape uint64) []byte {
 	content, err := os.ReadFile(path)
 	if err != nil || len(content) < 8 || binary.BigEndian.Uint64(content) != shape {
@@ -130,8 +137,8 @@ func readStamps(path string, shape uint64) []byte {
 	return content[8:]
 }
 
-// writeStamps saves the stamps of a transfer into dir, after the [mirror.Summary.Shape] that dir has now. It returns
-// that shape.
+// writeStamps saves stamps, the per-file hashes of the last transfer into dir, in the file at path. It prefixes them
+// with dir's current metadata hash (shape), so that readStamps can detect later changes, and returns that hash.
 func writeStamps(ctx context.Context, path, dir string, stamps []byte) (shape uint64, err error) {
 	summary, err := mirror.Measure(ctx, dir)
 	if err != nil {
@@ -169,8 +176,10 @@ func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Receiv
 	return got, err
 }
 
-// commitCopy finishes the generation that receiveCopy has fetched with the same ticket. It then updates or deletes the staged
-// directory. Unless a move is waiting, it also compacts the history and deletes surplus generations.
+// commitCopy adds the generation that receiveCopy has fetched to the usable copies; args.Ticket must name the same
+// transfer. If a move or failover may follow, it updates the staged directory, a duplicate that is ready to become the
+// live data; otherwise it deletes that directory. Unless a move is waiting, it then compacts an undo log and deletes
+// surplus generations.
 func (t *task) commitCopy(ctx context.Context) error {
 	copies := t.readHistory()
 	var marker fetched
@@ -180,8 +189,9 @@ func (t *task) commitCopy(ctx context.Context) error {
 		marker.Ticket != t.args.Ticket {
 		return errors.New("the copy that was fetched is not there any more")
 	}
-	// Each transient copy that is replaced adds its undo log to the grandparent's. When a transient parent is kept
-	// instead, the grandparent's log has stopped growing, and is worth compacting.
+	// The parent and grandparent are the two copies before the new copy. A transient (short-lived) parent is usually
+	// replaced, which appends its undo log to the grandparent's. If it is kept instead, the grandparent's log has
+	// stopped growing, and is worth compacting.
 	var toCompact *generation
 	if grandparent := copies.grandparent(); grandparent != nil {
 		parentIsKept := !copies.replacesParent(*t.args.Copy)
@@ -216,11 +226,12 @@ func (t *task) commitCopy(ctx context.Context) error {
 	return copies.removeOldest(countSurplus(copies.usable, space, exists(t.stagedDir())))
 }
 
-// finish makes the unfinished generation usable, with a description. It takes the place of its parent if no file has
-// changed, or if the history can do without the parent.
+// finish turns the unfinished generation into a usable copy described by info. The new copy replaces the previous copy
+// (its parent) if replacesParent allows it or no file has changed. Otherwise both are kept, the parent as an undo log.
 func (h *history) finish(ctx context.Context, info generationInfo) error {
 	gen := h.unfinished
 	if h.replacesParent(info.Copy) {
+		// Record the intent first, so that merge can resume after a power cut.
 		if err := writeJSON(gen.path(mergeFile), info); err != nil {
 			return err
 		}
@@ -258,6 +269,7 @@ func (t *task) rollBackData(ctx context.Context) error {
 		}
 		return mirror.SyncFileSystem(t.dataDir())
 	}
+	// Equal file times prove equal content only if this host has not rebooted since the copy was made.
 	got, err := t.receive(ctx, mirror.Target{
 		Dir:        t.dataDir(),
 		TrustTimes: t.args.Source.Newest != nil && t.args.Source.Newest.BootID == t.host.Boot,

@@ -18,8 +18,8 @@ const (
 	mergeFile = "merge.json"
 )
 
-// grandparent returns the generation directly before the unfinished one's parent, if it is an undo log on top of that
-// parent. Otherwise it returns nil.
+// grandparent returns the second generation before h.unfinished, provided that it is stored as an undo log against the
+// parent, the generation between the two. Otherwise it returns nil.
 func (h *history) grandparent() *generation {
 	n := len(h.usable)
 	if n > 1 && h.parent() != nil && !h.usable[n-2].hasFiles && h.usable[n-2].number == h.usable[n-1].number-1 {
@@ -28,17 +28,23 @@ func (h *history) grandparent() *generation {
 	return nil
 }
 
-// replacesParent reports whether a new copy may take the place of the one before it. That one has to be a sound,
-// transient copy, the data must not have shrunk since, and the gap in the history has to stay below thinGap.
+// replacesParent reports whether the new copy, next, may replace the previous copy (its parent), which thins out
+// frequent copies. The parent must be marked transient and be unaltered, the data must not have shrunk sharply since,
+// and the resulting gap in the history must be shorter than thinGap.
 func (h *history) replacesParent(next Copy) bool {
 	parent := h.parent()
 	grandparent := h.grandparent()
-	return grandparent != nil && parent.Transient && !parent.Altered && !parent.Shrunk(next) &&
-		next.At.Sub(grandparent.At).Abs() < thinGap && mirror.CanMerge(grandparent.path(undoDir), parent.path(undoDir))
+	if grandparent == nil {
+		return false
+	}
+	parentExpendable := parent.Transient && !parent.Altered && !parent.Shrunk(next)
+	gapIsShort := next.At.Sub(grandparent.At).Abs() < thinGap
+	return parentExpendable && gapIsShort && mirror.CanMerge(grandparent.path(undoDir), parent.path(undoDir))
 }
 
-// merge completes the replacement of a generation by the unfinished one, if a mergeFile says that it has begun: the
-// parent's undo log joins the grandparent's. It can be repeated after a power cut.
+// merge lets the newly fetched copy (h.unfinished) replace the previous copy (its parent), if finish has asked for
+// that by writing mergeFile; otherwise it does nothing. The parent's undo log is appended to the log of the copy
+// before it (the grandparent), which thus stays restorable. merge can be repeated after a power cut.
 func (h *history) merge(ctx context.Context) error {
 	var info generationInfo
 	gen := h.unfinished
@@ -64,7 +70,9 @@ func (h *history) merge(ctx context.Context) error {
 	return h.replaceParent(info)
 }
 
-// replaceParent gives the files of the unfinished generation to its parent, whose undo log is empty.
+// replaceParent stores the newly fetched copy under the number of the previous generation (its parent): the parent
+// gets info and the files of h.unfinished, which is then deleted. The parent's undo log must be empty or already
+// merged.
 func (h *history) replaceParent(info generationInfo) error {
 	gen := h.unfinished
 	parent := h.parent()

@@ -92,10 +92,11 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 	for _, owner := range consumer.pod.Metadata.OwnerReferences {
 		consumer.owner = owner.Kind
 	}
-	// The scheduler's choice has no manager, and does not bind the next pod.
-	if !slices.ContainsFunc(o.Metadata.ManagedFields, func(m managedFields) bool {
+	// A nodeName pins future pods only if the pod's author set it. The scheduler's choice is not in managedFields.
+	setByAuthor := slices.ContainsFunc(o.Metadata.ManagedFields, func(m managedFields) bool {
 		return m.FieldsV1.Spec.NodeName != nil
-	}) {
+	})
+	if !setByAuthor {
 		consumer.spec.NodeName = ""
 	}
 	return consumer, nil
@@ -145,7 +146,8 @@ func (all Consumers) Pods() (pods []kube.Pod) {
 	return pods
 }
 
-// Servers returns the pods that are meant to become ready, and how many there should be at least.
+// Servers returns the long-running pods, which excludes those of Jobs and those being deleted. minPods is how many to
+// expect at least: one for each Deployment or StatefulSet with replicas above zero.
 func (all Consumers) Servers() (pods []kube.Pod, minPods int) {
 	for _, consumer := range all {
 		if consumer.wanted {
@@ -196,12 +198,16 @@ func (all Consumers) WhyUnfit(node kube.Node) string {
 	return ""
 }
 
-// Sharing returns a consumer whose pod mounts a claim together with one of some others, or "" if there is none.
+// Sharing returns the kind/name of a consumer that mounts claim and one of the claims in others in the same pod, or
+// "".
 func (all Consumers) Sharing(claim string, others []string) string {
 	for _, consumer := range all.Mounting(claim) {
 		mine, _ := consumer.ordinal(claim)
 		for _, other := range others {
-			if theirs, uses := consumer.ordinal(other); uses && (mine == "" || theirs == "" || mine == theirs) {
+			theirs, uses := consumer.ordinal(other)
+			// A StatefulSet's claim belongs to the pod with its ordinal. A claim without an ordinal is in every pod.
+			samePod := mine == "" || theirs == "" || mine == theirs
+			if uses && samePod {
 				return consumer.ref
 			}
 		}

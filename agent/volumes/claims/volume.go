@@ -101,7 +101,8 @@ func (v Volume) Path() string {
 	return ""
 }
 
-// Foreign reports whether a volume is local, and not that of an application.
+// Foreign reports whether a volume is local (or hostPath), and was not created for an application of relevo's
+// catalogue.
 func (v Volume) Foreign() bool { return v.Path() != "" && v.Metadata.Labels[plan.AppLabel] == "" }
 
 // ClaimAmong returns the claim that is bound to a volume. That of an ephemeral volume ends with its pod, and does not count.
@@ -116,7 +117,8 @@ func (v Volume) ClaimAmong(all []Claim) (Claim, bool) {
 	return Claim{}, false
 }
 
-// Manager returns the tool whose manifests have the volume itself, or "" if none is known.
+// Manager returns the name of the deployment tool, such as Helm, that manages the PersistentVolume according to its
+// labels and annotations, or "".
 func (v Volume) Manager() string {
 	for _, key := range slices.Sorted(maps.Keys(managedBy)) {
 		if v.Metadata.Labels[key] != "" || v.Metadata.Annotations[key] != "" {
@@ -149,7 +151,8 @@ func (v Volume) Nodes(all []kube.Node, consumers Consumers) (names []string) {
 	})
 }
 
-// Template returns the volume as it can be created again. It shares no map with v.
+// Template returns a copy of the volume that can be submitted as a new object: without UID, deletion time and
+// kubectl's last-applied annotation. Its labels and annotations can be changed without affecting v.
 func (v Volume) Template() Volume {
 	labels := map[string]string{}
 	annotations := map[string]string{}
