@@ -54,9 +54,9 @@ func (c *Catalogue) Orders() []api.Action {
 // forward sends an order to the master. For an install or update it adds the application's folder from this host.
 func (c *Catalogue) forward(ctx context.Context, order api.Order, reply api.Done) (api.Done, error) {
 	if order.Verb != api.VerbAppInstall && order.Verb != api.VerbAppUpdate {
-		return c.storage.Forward(ctx, order, reply, nil)
+		return c.storage.Forward(ctx, order, reply, nil) // The other verbs need no folder.
 	}
-	f, err := c.shelf.Find(strings.ToLower(order.To))
+	f, err := c.shelf.Find(strings.ToLower(order.To)) // To is the application's name.
 	if err != nil {
 		return reply, err
 	}
@@ -106,21 +106,7 @@ func (c *Catalogue) list(ctx context.Context) (api.Apps, error) {
 			out.Warnings = append(out.Warnings, err.Error())
 			continue
 		}
-		i := slices.IndexFunc(all, func(a installed) bool { return a.Name == source.Name })
-		if i < 0 {
-			i = len(all)
-			all = append(all, installed{App: api.App{Name: source.Name, State: api.AppAvailable}})
-		}
-		app := &all[i]
-		switch {
-		case app.State == api.AppAvailable || app.State == api.AppRemoved:
-			app.AppInfo = source.AppInfo
-			app.Own = app.Own || source.Own
-		case app.Sum != source.Checksum() && !isOlderVersion(source.Version, app.Version):
-			app.Newer = source.Version
-			app.Questions = source.Questions
-			app.Own = app.Own || source.Own
-		}
+		all = mergeOffer(all, source)
 	}
 	for _, app := range all {
 		out.Apps = append(out.Apps, app.App)
@@ -129,10 +115,34 @@ func (c *Catalogue) list(ctx context.Context) (api.Apps, error) {
 	return out, nil
 }
 
+// mergeOffer adds what a folder of the catalogue offers to a list of applications: one that can be installed, or an
+// update of an installed one. Own marks a folder that the owner has written, which only an admin may use or replace.
+func mergeOffer(all []installed, source *folder.Folder) []installed {
+	i := slices.IndexFunc(all, func(a installed) bool { return a.Name == source.Name })
+	if i < 0 {
+		i = len(all)
+		all = append(all, installed{App: api.App{Name: source.Name, State: api.AppAvailable}})
+	}
+	app := &all[i]
+	switch {
+	case app.State == api.AppAvailable || app.State == api.AppRemoved:
+		// Show what an install would bring.
+		app.AppInfo = source.AppInfo
+		app.Own = app.Own || source.Own
+	case app.Sum != source.Checksum() && !isOlderVersion(source.Version, app.Version):
+		// Any change of the folder since the install is an update, unless it is a downgrade.
+		app.Newer = source.Version
+		app.Questions = source.Questions
+		app.Own = app.Own || source.Own
+	}
+	return all
+}
+
 // addVolumes adds the protected namespaces and the unprotected claims to a list. A master that is too old to know them
 // adds none.
 func (c *Catalogue) addVolumes(ctx context.Context, to *api.Apps) error {
-	all, err := c.volumes.List(ctx, false)
+	const locate = false // The hosts and sizes of the volumes are not needed.
+	all, err := c.volumes.List(ctx, locate)
 	if errors.Is(err, storage.ErrTooOld) {
 		return nil
 	}
@@ -165,6 +175,7 @@ func isOlderVersion(a, b string) bool {
 func (c *Catalogue) Copied(ctx context.Context) []api.App {
 	all, _ := c.list(ctx)
 	return slices.DeleteFunc(all.WithNamespaces(), func(a api.App) bool {
+		// CopyBoard is the host that receives the copies.
 		return a.CopyBoard == "" || a.State == api.AppRemoved
 	})
 }

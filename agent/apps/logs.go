@@ -48,6 +48,7 @@ func (l *Logs) Orders() []api.Action {
 
 // request fetches an application's log from the master, and adds it to the reply.
 func (l *Logs) request(ctx context.Context, order api.Order, reply api.Done) (_ api.Done, err error) {
+	// If this host is the master, AskMaster calls l.handle directly.
 	reply.Logs, err = storage.AskMaster(ctx, l.cluster, PathLog, order, l.handle)
 	return reply, err
 }
@@ -58,12 +59,15 @@ func (l *Logs) handle(ctx context.Context, from string, order api.Order) ([]api.
 	if !folder.ValidName(name) {
 		return nil, fmt.Errorf("no application is called %.50q: `relevo app` lists them", order.To)
 	}
+	// A simulated host, as in the demo, has no real Kubernetes to ask.
 	if l.cluster.Phase() != lease.Master || l.cluster.Simulated {
 		return nil, storage.ErrNotServing
 	}
 	if from != l.cluster.Config.Node {
 		err := l.cluster.Enrolled(ctx, from)
-		l.audit.RecordForwarded(from, sanitize.Line(order.By, 128), string(api.VerbAppLog), name, "", err)
+		const maxUserName = 128
+		// A refused request is audited too, so err is checked afterwards.
+		l.audit.RecordForwarded(from, sanitize.Line(order.By, maxUserName), string(api.VerbAppLog), name, "", err)
 		if err != nil {
 			return nil, err
 		}
@@ -84,6 +88,7 @@ func readLogs(ctx context.Context, client *kube.Client, name string) ([]api.Cont
 	if err != nil {
 		return nil, fmt.Errorf("list the pods of %s: %w", name, err)
 	}
+	// Count the containers first, since they share maxLogBytes equally.
 	containers := 0
 	for _, pod := range pods {
 		containers += len(pod.Status.InitContainerStatuses) + len(pod.Status.ContainerStatuses)

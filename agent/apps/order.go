@@ -26,7 +26,8 @@ type draft struct {
 // Plan checks a request for an application, and completes the draft according to its verb.
 func (w *workload) Plan(ctx context.Context, base *storage.Draft) error {
 	d := &draft{Draft: base, workload: w}
-	d.Prepare = d.prepare
+	d.Prepare = d.prepare // runs later, and only if the plan is carried out
+	// A refusal is no error: Admit and checkState note it in the draft, and the user sees it in the plan.
 	if !d.Admit(d.replacesWait()) {
 		return nil
 	}
@@ -47,7 +48,7 @@ func (w *workload) Plan(ctx context.Context, base *storage.Draft) error {
 		return d.planRemoval(ctx)
 	case api.VerbAppStart:
 		d.planStart(ctx)
-	case api.VerbAppStop:
+	case api.VerbAppStop: // A stop needs no further planning.
 	default:
 		d.Refuse("%s is an application, and not a namespace: see `relevo app --help`", d.Record.Name)
 	}
@@ -83,6 +84,7 @@ func (d *draft) checkState() {
 		d.Refuse("%s is installed: `sudo relevo app update %s` changes it", name, name)
 	case (verb != api.VerbAppInstall && d.IsNew()) || (record.Removed && !slices.Contains(allowedWhenRemoved, verb)):
 		d.Refuse("%s is not installed: `relevo app` lists what is", name)
+	// PendingRelease marks an interrupted update. Another update repairs that, so it is allowed even while stopped.
 	case verb == api.VerbAppUpdate && record.Stopped && record.PendingRelease == nil:
 		d.Refuse("%s is stopped, so nobody would see whether the update works: `sudo relevo app start %s` first", name, name)
 	case record.PendingRelease != nil && (verb == api.VerbAppCopy || verb == api.VerbAppMove): // Its data would displace the good copy.
@@ -101,7 +103,7 @@ func (d *draft) prepare(ctx context.Context) error {
 	d.workload.mu.Lock()
 	delete(d.workload.failed, d.Record.Name)
 	d.workload.mu.Unlock()
-	if d.NextRelease == nil {
+	if d.NextRelease == nil { // Only an install or update brings a release.
 		return nil
 	}
 	return saveRelease(ctx, d.Kube, d.Record.Name, d.NextRelease.Number, d.objects)
@@ -128,6 +130,7 @@ func (d *draft) planInstall(ctx context.Context) error {
 		d.Refuse("a folder in %s needs an admin: use sudo", folder.Own)
 		return nil
 	}
+	// RequirePrimary adds a refusal if the host with the data cannot be used, and CheckData if the data is gone.
 	if !d.IsNew() && !d.RequirePrimary() {
 		return nil
 	}
@@ -138,6 +141,7 @@ func (d *draft) planInstall(ctx context.Context) error {
 		return err
 	}
 	if auto := d.Request.App.AutoFailover; auto != nil && *auto {
+		// Automatic failover needs pods that the firewall can silence, and whose data is all in the copied volume.
 		templates := folder.TemplatesOf(d.objects)
 		if why := cmp.Or(templates.WhyUnfenceable(), templates.HostPathWarning()); why != "" {
 			d.Refuse("it cannot fail over by itself: %s", why)
@@ -151,17 +155,22 @@ func (d *draft) planInstall(ctx context.Context) error {
 // a rollback.
 func (d *draft) planHosts(ctx context.Context) error {
 	record := d.Record
+	// --on and --copy-on take HOST or HOST:DIRECTORY. ApplyHostFlag stores the directory in the record, or adds a refusal.
 	requestedHost := d.ApplyHostFlag(d.Request.App.On)
 	copyOn := d.ApplyHostFlag(d.Request.App.CopyOn)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
-	if err != nil || d.Refused() {
+	if err != nil {
 		return err
+	}
+	if d.Refused() {
+		return nil
 	}
 	need := record.Need()
 	need.AppInfo = d.NextRelease.Info
 	switch {
 	case d.IsNew():
-		record.Primary, d.Plan.Obstacles = d.chooseFirstPrimary(hosts, need, requestedHost, copyOn, d.supersedeFormerInstall(ctx))
+		formerPrimary := d.supersedeFormerInstall(ctx)
+		record.Primary, d.Plan.Obstacles = d.chooseFirstPrimary(hosts, need, requestedHost, copyOn, formerPrimary)
 	case requestedHost != "" && requestedHost != record.Primary.Host:
 		d.Refuse("its data is on %s: `sudo relevo app move %s --to %s` moves it when it is installed",
 			record.Primary.Host, d.Record.Name, requestedHost)
@@ -171,7 +180,8 @@ func (d *draft) planHosts(ctx context.Context) error {
 		if record.ShouldRun() {
 			extraNeed.Memory -= record.Release.Info.Memory
 		}
-		_, d.Plan.Obstacles = plan.ChooseHost(hosts, extraNeed, record.Primary.Host, "")
+		const exceptNone = ""
+		_, d.Plan.Obstacles = plan.ChooseHost(hosts, extraNeed, record.Primary.Host, exceptNone) // Any obstacle refuses.
 	}
 	if d.Refused() {
 		return nil
@@ -232,6 +242,14 @@ func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named,
 	if named == "" && len(withData) == 1 {
 		named = withData[0]
 	}
+	d.describeFormerData(hosts, need, withData, named)
+	return plan.ChooseHost(hosts, need, named, copyOn) // The host for the copies cannot be the primary too.
+}
+
+// describeFormerData warns of the data and copies that an earlier installation has left. withData lists the hosts with
+// such data, and named is the new primary, or "" if any host will do. If the data is reused, it also drops from
+// d.NewLogins those that will not work.
+func (d *draft) describeFormerData(hosts []plan.HostInfo, need plan.Need, withData []string, named string) {
 	if slices.Contains(withData, named) {
 		d.Warn(named + " has data of " + d.Record.Name +
 			" from before, which is used, with its accounts and passwords")
@@ -242,9 +260,8 @@ func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named,
 			})
 		})
 	}
-	if i := slices.IndexFunc(hosts, func(host plan.HostInfo) bool {
-		return host.Newest != nil
-	}); i >= 0 && len(withData) == 0 {
+	hasCopy := func(host plan.HostInfo) bool { return host.Newest != nil }
+	if i := slices.IndexFunc(hosts, hasCopy); i >= 0 && len(withData) == 0 {
 		d.Warn(d.Record.Name + " starts empty, and " + hosts[i].Host +
 			" has copies from before: afterwards " + storage.RestoreCommand(d.Record.Name, " --dry-run") + " lists them")
 	}
@@ -254,17 +271,16 @@ func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named,
 				" from before, which is not used: --on " + host + " uses it")
 		}
 	}
-	return plan.ChooseHost(hosts, need, named, copyOn)
 }
 
 // planRemoval lists in the plan what a remove or purge deletes, and what it keeps.
 func (d *draft) planRemoval(ctx context.Context) error {
-	if !d.RequirePrimary() {
+	if !d.RequirePrimary() { // It has added a refusal to the plan.
 		return nil
 	}
 	objects, err := loadRelease(ctx, d.Kube, d.Record.Name, &d.Record.Release)
 	for _, object := range objects {
-		if !object.SurvivesRemoval() && !d.Record.Removed {
+		if !object.SurvivesRemoval() && !d.Record.Removed { // After an earlier remove the objects are gone already.
 			d.Plan.Goes = append(d.Plan.Goes, object.Ref())
 		}
 	}

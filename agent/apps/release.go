@@ -52,8 +52,11 @@ func (d *draft) planRelease(ctx context.Context) error {
 	d.objects = source.Render(answers, address, d.VIP)
 	d.NewLogins = generatedLogins(source, answers, currentAnswers, d.Request.App.Answers)
 	d.describeRelease(currentObjects)
-	if err := d.checkAddress(ctx, address); err != nil || d.Refused() {
+	if err := d.checkAddress(ctx, address); err != nil {
 		return err
+	}
+	if d.Refused() { // The host name or a port is taken.
+		return nil
 	}
 	for _, object := range d.objects {
 		if err := d.dryRun(ctx, object, namespaceExists); err != nil {
@@ -80,7 +83,7 @@ func (d *draft) checkNamespace(ctx context.Context) (exists bool, err error) {
 	if err := d.Kube.Get(ctx, namespacePath(d.Record.Name, ""), &namespace); err != nil {
 		return false, err
 	}
-	exists = namespace.Metadata.UID != ""
+	exists = namespace.Metadata.UID != "" // Get leaves the value empty if there is no such object.
 	switch {
 	case namespace.Metadata.DeletionTimestamp != "":
 		d.Refuse("the namespace %s is being deleted: try again when `kubectl get namespace %[1]s` no longer finds it",
@@ -129,12 +132,12 @@ func (d *draft) describeRelease(currentObjects []folder.Object) {
 		d.Warn("its pods get the rights of Pod Security " + source.Level + ": " + source.LevelWhy)
 	}
 	if d.IsNew() {
-		volume, claim := folder.VolumeOf(d.Record.Name, "")
+		volume, claim := folder.VolumeOf(d.Record.Name, "") // Only their names are used, so they need no path.
 		d.Plan.Makes = []string{"namespace/" + folder.Namespace(d.Record.Name), volume.Ref(), claim.Ref()}
 	}
 	for _, object := range currentObjects {
 		stays := slices.ContainsFunc(d.objects, func(next folder.Object) bool { return next.Ref() == object.Ref() })
-		if !stays && !d.Record.Removed {
+		if !stays && !d.Record.Removed { // The objects of a removed application are gone already.
 			d.Plan.Goes = append(d.Plan.Goes, object.Ref())
 		}
 	}
@@ -146,10 +149,10 @@ func (d *draft) describeRelease(currentObjects []folder.Object) {
 func (d *draft) planAddress(source *folder.Folder) plan.Address {
 	spec := d.Request.App
 	address := d.Record.Release.Address
-	address.Scheme = source.MainPort().Name
+	address.Scheme = source.MainPort().Name // The port is named after its scheme, such as http.
 	address.Port = cmp.Or(spec.Port, address.Port, source.MainPort().NodePort)
 	address.Host = cmp.Or(strings.TrimSuffix(strings.ToLower(spec.Host), ".local"), address.Host, d.Record.Name)
-	address.Cloudy = address.Cloudy || d.Record.Release.Number == 0 // A first install is announced to Cloudy by default.
+	address.Cloudy = address.Cloudy || d.Record.Release.Number == neverInstalled // A first install is announced to Cloudy by default.
 	if spec.Cloudy != nil {
 		address.Cloudy = *spec.Cloudy
 	}
@@ -203,6 +206,7 @@ func (d *draft) checkAddress(ctx context.Context, address plan.Address) error {
 					return p.NodePort == taken.NodePort
 				})
 			}
+			// --port changes only the main port. Any other is fixed in the manifests, so the advice differs.
 			if taken.NodePort == address.Port {
 				d.Refuse("the port %d is taken by the Service %s/%s: choose another with --port",
 					address.Port, service.Namespace, service.Name)
@@ -225,6 +229,7 @@ func (d *draft) dryRun(ctx context.Context, object folder.Object, namespaceExist
 		tried = maps.Clone(object)
 		meta, _ := object["metadata"].(map[string]any)
 		meta = maps.Clone(meta)
+		// The name must not match an object of the user's, and is cut to stay within Kubernetes' 63 characters.
 		meta["name"] = "relevo-" + object.Name()[:min(len(object.Name()), 40)] + "-try"
 		tried["metadata"] = meta
 	}
@@ -232,6 +237,7 @@ func (d *draft) dryRun(ctx context.Context, object folder.Object, namespaceExist
 	var changed []string
 	path, err := objectPath(ctx, d.Kube, namespace, tried)
 	if err == nil {
+		// This is the dry run of the apply. It returns the fields that somebody else has set.
 		changed, err = d.Kube.Conflicts(ctx, path, tried)
 	}
 	if err == nil && namespaceExists {
@@ -240,7 +246,7 @@ func (d *draft) dryRun(ctx context.Context, object folder.Object, namespaceExist
 	for _, field := range changed {
 		d.Plan.ByHand = append(d.Plan.ByHand, object.Ref()+": "+field)
 	}
-	if existing.Metadata.UID == "" {
+	if existing.Metadata.UID == "" { // The object does not exist yet.
 		d.Plan.Makes = append(d.Plan.Makes, object.Ref())
 	}
 	switch {

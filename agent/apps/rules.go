@@ -15,6 +15,9 @@ const (
 	StepRemove    = "remove" // deletes the objects, except for the answers and the claim
 )
 
+// neverInstalled is the release number of an application until its first install is committed.
+const neverInstalled = 0
+
 // Rules implements [plan.Rules] for applications.
 type Rules struct{}
 
@@ -58,7 +61,9 @@ func (Rules) Begun(record *plan.Record) {
 	if record.PendingRelease == nil {
 		return
 	}
-	if start := slices.Index(work.Steps, plan.Start); start >= 0 && work.NextRelease == nil {
+	start := slices.Index(work.Steps, plan.Start)
+	startsInstalledRelease := start >= 0 && work.NextRelease == nil // It starts pods, and brings no new release.
+	if startsInstalledRelease {
 		// Reapply the last good release before the start. NextRelease tells StepApply whose leftover objects to delete.
 		work.NextRelease = record.PendingRelease
 		work.Steps = slices.Insert(work.Steps, start, StepApply)
@@ -73,29 +78,36 @@ func (Rules) Begun(record *plan.Record) {
 // release has been reapplied and started.
 func (Rules) StepDone(record *plan.Record) {
 	work := record.Work
+	finished := work.Step() // The work has not advanced yet, so its current step is the one that has just succeeded.
+	// An update runs StepDirectory, StepApply and Start in a row, so the new release is applied next.
+	aboutToApplyNew := work.Verb == api.VerbAppUpdate && finished == StepDirectory
+	// In work that brings no new release, such as a rollback or a restore, StepApply has put the old one back.
+	oldReapplied := work.Completed(StepApply) && !appliesNext(work)
 	switch {
-	case work.Step() == StepDirectory && work.Verb == api.VerbAppUpdate:
+	case aboutToApplyNew:
 		record.PendingRelease = work.NextRelease
-	case work.Step() == plan.Start && work.Completed(StepApply) && !appliesNext(work):
+	case oldReapplied && finished == plan.Start:
 		record.PendingRelease = nil
 	}
 }
 
-// Rollback returns the steps that undo a failed install or update.
+// Rollback returns the steps that undo a failed install or update, or nil to leave that to package plan. An update
+// copies the data, applies the new objects (StepApply) and starts the pods, in this order. In a rollback, StepApply
+// applies the old objects, and Back overwrites the data with that copy.
 func (Rules) Rollback(record *plan.Record) []string {
 	work := record.Work
 	install := work.Verb == api.VerbAppInstall
 	update := work.Verb == api.VerbAppUpdate
 	switch {
-	case install && record.Release.Number == 0: // A first install leaves nothing.
+	case install && record.Release.Number == neverInstalled: // A first install leaves nothing.
 		return []string{StepRemove, plan.Purge, plan.Forget}
-	case install && work.NextRelease != nil: // The data of an earlier install stays.
+	case install && work.NextRelease != nil: // A reinstall that is not committed yet. The earlier data stays.
 		return []string{StepRemove}
 	case update && !slices.Contains(work.Steps, plan.CopyData): // It has made no copy to go back to.
 		return []string{plan.Stop}
 	case update && work.Reached(plan.Start): // The new release may have changed the data.
 		return []string{plan.Stop, StepApply, plan.Back, plan.Start, plan.Await}
-	case update && work.Reached(StepApply):
+	case update && work.Reached(StepApply): // No new pod has run, so only the objects have changed.
 		return []string{StepApply, plan.Start, plan.Await}
 	}
 	return nil
@@ -120,10 +132,11 @@ func appliesNext(work *plan.Work) bool {
 
 // appliedRelease returns the release whose objects should exist in Kubernetes, or nil if none should.
 func appliedRelease(record *plan.Record) *plan.Release {
+	// An install or update creates the new objects in StepApply, but changes record.Release only later, in Commit.
 	if work := record.Work; work != nil && appliesNext(work) && work.Reached(StepApply) {
 		return work.NextRelease
 	}
-	if record.Removed || record.Release.Number == 0 {
+	if record.Removed || record.Release.Number == neverInstalled {
 		return nil
 	}
 	return &record.Release

@@ -19,6 +19,9 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
+// noNode makes [storage.Task.SetDataLabel] remove the label from all Nodes, so that no new pod can be scheduled.
+const noNode = ""
+
 // task is a step for an application.
 type task struct{ *storage.Task }
 
@@ -30,15 +33,18 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 	case plan.Pull:
 		return t.pull(ctx)
 	case StepDirectory:
-		return t.RunOnHost(ctx, t.Record.Primary, steps.Make, steps.Args{Data: t.targetRelease().Data}, nil)
+		layout := t.targetRelease().Data                                                     // the owner and the subdirectories of the data directory
+		return t.RunOnHost(ctx, t.Record.Primary, steps.Make, steps.Args{Data: layout}, nil) // It has no result.
 	case StepApply:
 		return t.Retry(ctx, storage.APILimit, t.apply)
 	case plan.Commit:
+		// The commit itself follows in Record.Advance, so Record.Release is still the outgoing release.
 		// The release before the outgoing one is no longer needed. If this fails, it goes with the namespace.
 		_ = t.Kube.Delete(ctx, releasePath(t.Record.Name, t.Record.Release.Number-1))
 		return nil
 	case StepRemove:
-		return t.Retry(ctx, storage.APILimit, func(ctx context.Context) error { return t.prune(ctx, nil) })
+		var keepNone []folder.Object
+		return t.Retry(ctx, storage.APILimit, func(ctx context.Context) error { return t.prune(ctx, keepNone) })
 	case plan.Forget:
 		// The record is about to be deleted, so keep the reason of a failed install in memory, for the list.
 		if why := t.Record.Work.RollbackReason; why != "" {
@@ -91,7 +97,8 @@ func (t *task) pullOn(ctx context.Context, place plan.Place, objects []folder.Ob
 		}
 	}
 	// A refusal of the pod is retried: a new namespace forbids pods until it has its ServiceAccount.
-	return t.PullImages(ctx, place, templates, false)
+	const usersNamespace = false // Only there would a refusal be final.
+	return t.PullImages(ctx, place, templates, usersNamespace)
 }
 
 // targetRelease returns the release that the work applies: the new one, or in a rollback the committed one.
@@ -132,7 +139,7 @@ func (t *task) apply(ctx context.Context) error {
 		return err
 	}
 	// A new Deployment gets a pod at once, and the data may have changed its host while the application was removed.
-	if err := t.SetDataLabel(ctx, ""); err != nil {
+	if err := t.SetDataLabel(ctx, noNode); err != nil {
 		return err
 	}
 	// Delete before applying, since a node port may go from one Service to another.
@@ -187,6 +194,7 @@ func (t *task) prune(ctx context.Context, keep []folder.Object) error {
 			if err == nil {
 				err = t.Kube.Delete(ctx, path)
 			}
+			// ErrKind means that the cluster does not know the object's kind, so there is nothing to delete.
 			if err != nil && !errors.Is(err, kube.ErrKind) {
 				return err
 			}
@@ -227,12 +235,18 @@ func (t *task) scale(ctx context.Context, replicas int) ([]deployment, error) {
 	return list.Items, err
 }
 
+// staysStopped reports whether the work must start no pod, because the application is stopped or removed. An install
+// or update always starts its new release.
+func (t *task) staysStopped() bool {
+	return !t.Record.ShouldRun() && !appliesNext(t.Record.Work)
+}
+
 // start labels the primary's Node, and scales the Deployments to one unless the application is to stay stopped.
 func (t *task) start(ctx context.Context) error {
 	if err := t.LabelPrimary(ctx); err != nil {
 		return err
 	}
-	if !t.Record.ShouldRun() && !appliesNext(t.Record.Work) {
+	if t.staysStopped() {
 		return nil
 	}
 	all, err := t.scale(ctx, 1)
@@ -254,14 +268,19 @@ func (t *task) endPods(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
+	// all has the Deployments from before this call's scaling, so a scale-down is confirmed only by a later attempt.
 	stillScalingDown := slices.ContainsFunc(all, func(d deployment) bool {
 		return d.Spec.Replicas > 0 || d.Status.Replicas > 0 || d.Status.ObservedGeneration < d.Metadata.Generation
 	})
 	if len(pods) == 0 && stillScalingDown {
 		return errors.New("waiting for the controller manager, which could still make a pod")
 	}
-	if err := t.DeletePods(ctx, pods, "", force); err != nil || len(pods) == 0 {
+	const exceptNone = ""
+	if err := t.DeletePods(ctx, pods, exceptNone, force); err != nil {
 		return err
+	}
+	if len(pods) == 0 {
+		return nil
 	}
 	// DeletePods fails while a scheduled pod exists, so the remaining pods are unscheduled.
 	return errors.New("waiting for the end of a pod that has no Node yet")
@@ -270,7 +289,7 @@ func (t *task) endPods(ctx context.Context, force bool) error {
 // await waits until each Deployment has a ready pod. It then warns if the application does not answer at the virtual
 // IP. It returns at once if the application is meant to stay stopped.
 func (t *task) await(ctx context.Context) error {
-	if !t.Record.ShouldRun() && !appliesNext(t.Record.Work) {
+	if t.staysStopped() {
 		return nil
 	}
 	if err := t.Retry(ctx, storage.StartLimit, t.checkReady); err != nil {
@@ -296,25 +315,26 @@ func (t *task) checkReady(ctx context.Context) error {
 		return err
 	}
 	pods = slices.DeleteFunc(pods, func(p kube.Pod) bool { return p.Metadata.DeletionTimestamp != "" })
+	podMissing := len(pods) < len(list.Items) // Each Deployment has one pod.
 	for _, d := range list.Items {
+		statusCurrent := d.Status.ObservedGeneration == d.Metadata.Generation // Else it may describe an earlier release.
 		for _, c := range d.Status.Conditions {
-			if c.Type == "ReplicaFailure" &&
-				c.Status == "True" &&
-				len(pods) < len(list.Items) &&
-				d.Status.ObservedGeneration == d.Metadata.Generation {
+			if c.Type == "ReplicaFailure" && c.Status == "True" && podMissing && statusCurrent {
 				return wait.Permanent(errors.New("Kubernetes refuses its pod: " + c.Message))
 			}
 		}
 	}
-	mayCrash := t.Record.Work.Verb == api.VerbAppMove // The same release has run before.
-	return t.CheckPodsReady(ctx, pods, max(1, len(list.Items)), mayCrash)
+	// A crashing pod ends the wait, except in a move: that release has run before, so it is given time to recover.
+	mayCrash := t.Record.Work.Verb == api.VerbAppMove
+	minPods := max(1, len(list.Items)) // An application without any Deployment must not count as ready.
+	return t.CheckPodsReady(ctx, pods, minPods, mayCrash)
 }
 
 // forget marks the application as deleted on the hosts' disks, and deletes its Node label, volume, namespace and
 // record. The record goes last, so that after an interruption the next master still finds it and finishes the job.
 func (t *task) forget(ctx context.Context) error {
 	t.Tombstone(ctx)
-	err := t.SetDataLabel(ctx, "")
+	err := t.SetDataLabel(ctx, noNode)
 	paths := []string{
 		"/api/v1/persistentvolumes/" + steps.VolumeName(t.Record.Name),
 		namespacePath(t.Record.Name, ""),

@@ -36,10 +36,11 @@ func saveRelease(ctx context.Context, client storage.Kubernetes, name string, nu
 
 // loadRelease returns the stored objects of a release, or nil if there are none.
 func loadRelease(ctx context.Context, client storage.Kubernetes, name string, release *plan.Release) (objects []folder.Object, err error) {
-	if release == nil || release.Number == 0 {
+	if release == nil || release.Number == neverInstalled {
 		return nil, nil
 	}
 	var s secret
+	// A missing Secret is no error, and leaves s.Data nil.
 	if err = client.Get(ctx, releasePath(name, release.Number), &s); err == nil && s.Data != nil {
 		err = json.Unmarshal(s.Data[releaseKey], &objects)
 	}
@@ -79,7 +80,7 @@ func (*workload) Rebuild(ctx context.Context, current *storage.Task, newer *stor
 // rebuild replaces the restored objects by those, and force-deletes all pods. If the objects are missing or rejected,
 // it marks newer as an interrupted update, by setting PendingRelease.
 func (t *task) rebuild(ctx context.Context, newer *plan.Record, releases map[int][]folder.Object) error {
-	if err := t.SetDataLabel(ctx, ""); err != nil {
+	if err := t.SetDataLabel(ctx, noNode); err != nil {
 		return err
 	}
 	if err := t.Kube.Apply(ctx, namespacePath(t.Record.Name, ""), folder.NamespaceOf(t.Record.Name, newer.DisplayRelease().Level)); err != nil {
@@ -107,7 +108,7 @@ func (t *task) rebuild(ctx context.Context, newer *plan.Record, releases map[int
 	}
 	if objects != nil {
 		err := t.applyObjects(ctx, release, objects)
-		if kube.Refused(err) {
+		if kube.Refused(err) { // A retry would be refused too, so the owner has to update or restore.
 			newer.Work = nil
 			newer.PendingRelease = release
 			newer.Failed = &api.AppFailure{Verb: api.VerbAppUpdate, Why: err.Error()}
@@ -115,5 +116,6 @@ func (t *task) rebuild(ctx context.Context, newer *plan.Record, releases map[int
 			return err
 		}
 	}
-	return t.Retry(ctx, storage.APILimit, func(ctx context.Context) error { return t.endPods(ctx, true) })
+	const force = true // The pod objects come from the backup, so no kubelet is waited for.
+	return t.Retry(ctx, storage.APILimit, func(ctx context.Context) error { return t.endPods(ctx, force) })
 }

@@ -103,7 +103,8 @@ func (w *workload) templatesByNamespace(ctx context.Context, path string) (map[s
 
 // Stop makes one attempt to end the application's pods gracefully, and returns nil when none is left.
 func (w *workload) Stop(ctx context.Context, current *storage.Task) error {
-	return (&task{current}).endPods(ctx, false)
+	const force = false
+	return (&task{current}).endPods(ctx, force)
 }
 
 // Start lets the application's pods start on the primary.
@@ -135,7 +136,8 @@ func (w *workload) list(ctx context.Context) (out []installed, err error) {
 	var pods []kube.Pod
 	var templates map[string]podspec.Templates
 	if len(all) > 0 {
-		if pods, err = w.env.Kube.Pods(ctx, "", folder.Label); err != nil {
+		const allNamespaces = ""
+		if pods, err = w.env.Kube.Pods(ctx, allNamespaces, folder.Label); err != nil {
 			return nil, err
 		}
 		if templates, err = w.templatesByNamespace(ctx, "/apis/apps/v1/deployments"); err != nil {
@@ -147,6 +149,7 @@ func (w *workload) list(ctx context.Context) (out []installed, err error) {
 			return p.Metadata.Namespace != folder.Namespace(stored.Name)
 		})
 		app := w.env.Records.Describe(&stored.Record, own)
+		// Look for a deleted Node only if neither an interrupted update nor a silent host explains why it is down.
 		if app.State == api.AppDown &&
 			stored.PendingRelease == nil &&
 			w.env.Hosts.Alive(stored.Primary.Host) &&
@@ -154,12 +157,19 @@ func (w *workload) list(ctx context.Context) (out []installed, err error) {
 			app.Why = stored.Primary.Host + ", which has its data, is not a Node any more: `sudo relevo app move " +
 				stored.Name + "` moves it without loss"
 		}
+		// Tell of what its pods store outside the copied volume.
 		storage.AddUncopied(&app, templates[folder.Namespace(stored.Name)])
 		out = append(out, installed{App: app, Sum: stored.DisplayRelease().Sum})
 		if !w.env.Records.HasWorker(stored.Name) { // a person has restored its namespace
 			w.env.Records.Enqueue(stored.Name)
 		}
 	}
+	return append(out, w.failedInstalls(all)...), nil
+}
+
+// failedInstalls returns the installs that were rolled back, as available applications with the reason of the failure.
+// It leaves out those that have a record in all, which are listed by that record.
+func (w *workload) failedInstalls(all []*storage.Stored) (out []installed) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for name, failure := range w.failed {
@@ -174,5 +184,5 @@ func (w *workload) list(ctx context.Context) (out []installed, err error) {
 			})
 		}
 	}
-	return out, nil
+	return out
 }

@@ -26,6 +26,9 @@ import (
 // maxVoters bounds the calls of a round. It is far above what a cluster has.
 const maxVoters = 16
 
+// maxStateBytes bounds the state file when it is read.
+const maxStateBytes = 1 << 20
+
 // heldLease is the lease of one volume.
 type heldLease struct {
 	lease.VolumeHolder
@@ -100,11 +103,12 @@ func (h *Holder) Resume() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var saved map[string]*heldLease
-	text, err := durable.ReadBounded(h.config.StateFile, 1<<20)
+	text, err := durable.ReadBounded(h.config.StateFile, maxStateBytes)
 	if err == nil {
 		err = json.Unmarshal(text, &saved)
 	}
 	for name, held := range saved {
+		// A lease that the master has set since this agent's start is newer than the saved one.
 		if held != nil && h.leases[name] == nil {
 			h.leases[name] = held
 			h.voters = held.Pods.Voters
@@ -119,11 +123,14 @@ func (h *Holder) Resume() {
 }
 
 // SetPods takes the master's list of the pods that use a volume, and begins a lease if there is none. It waits for up
-// to three renewals, and returns nil when the pods are fenced by a granted lease.
+// to three rounds of renewals, and returns nil when the pods are fenced: the voters have granted a lease for them, and
+// the kernel will drop their packets when it expires.
 func (h *Holder) SetPods(ctx context.Context, fenced storage.FencedPods) error {
 	if !steps.ValidName(fenced.Name) || len(fenced.Voters) > maxVoters {
 		return errors.New("the request is not understood")
 	}
+	// Pods whose packets bypass the firewall cannot be fenced. They still get a lease, but one that never expires, and
+	// checkFenced returns this error.
 	fenceErr := h.config.Kernel.Covers(fenced.Addresses())
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -134,17 +141,20 @@ func (h *Holder) SetPods(ctx context.Context, fenced storage.FencedPods) error {
 	case held == nil && len(h.leases) >= maxLeases:
 		return fmt.Errorf("it has %d leases already", maxLeases)
 	case held == nil:
+		// A new lease has no deadline until the voters answer, so that it suspends no pod for nothing.
 		held = &heldLease{VolumeHolder: lease.VolumeHolder{Deadline: lease.Forever}}
 		h.leases[fenced.Name] = held
 	}
 	held.Pods = fenced
+	// The request is not outdated, so it overrides earlier news that the volume has moved or has no automatic failover.
 	held.Moved = false
 	held.disabled = false
 	held.fenceErr = fenceErr
 	h.voters = fenced.Voters
 	// Three rounds may be needed: one is already under way, the next begins the lease, and the third gives it a
 	// deadline.
-	for rounds := 0; h.checkFenced(held) != nil && rounds < 3; rounds++ {
+	const maxRounds = 3
+	for rounds := 0; h.checkFenced(held) != nil && rounds < maxRounds; rounds++ {
 		wait.Wake(h.renewNow)
 		if !h.awaitRound(ctx) {
 			break
@@ -170,12 +180,12 @@ func (h *Holder) checkMayExpire(held *heldLease) error {
 		return errors.New("its agent is stopping")
 	case h.paused:
 		return errors.New("the cluster is paused")
-	case len(h.voters) < lease.VolumeVoters:
+	case len(h.voters) < lease.VolumeVoters: // The others could not form a majority without this host.
 		return fmt.Errorf("the cluster has fewer than %d voters", lease.VolumeVoters)
 	case held.disabled:
 		return errors.New("the voters' record has automatic failover switched off")
 	}
-	return held.fenceErr
+	return held.fenceErr // nil if the kernel can silence the pods
 }
 
 // checkFenced returns nil if the voters have granted a lease with a deadline for exactly the current pods, and the
@@ -195,162 +205,46 @@ func (h *Holder) checkFenced(held *heldLease) error {
 	return nil
 }
 
-// renewLoop renews all leases in rounds until ctx ends. It retries quickly after a failed round, and sleeps while
-// there are no leases.
-func (h *Holder) renewLoop(ctx context.Context) {
-	var calls sync.WaitGroup
-	defer calls.Wait()
-	for ctx.Err() == nil {
-		round, idle := h.beginRound()
-		if idle {
-			wait.On(ctx, h.renewNow)
-			continue
-		}
-		pause := h.config.Timings.TTL / 24 // the quick retry, unless all leases are granted
-		if h.endRound(round, h.askVoters(ctx, &calls, round)) {
-			pause = round.SentAt + h.config.Timings.Renew() - h.config.Clock()
-		}
-		wait.ForOr(ctx, pause, h.renewNow)
-	}
-}
-
-// beginRound starts a round of renewals: it saves the leases, passes their deadlines to the kernel, and returns the
-// request for the voters. A lease that must not expire now is requested as endless. idle means that there are no
-// leases.
-func (h *Holder) beginRound() (round lease.VolumeRound, idle bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.leases) == 0 {
-		return round, true
-	}
-	for name, held := range h.leases {
-		if !held.Moved {
-			endless := held.Begin(h.config.Clock(), h.config.Timings, h.checkMayExpire(held) == nil)
-			round.Renewals = append(round.Renewals, lease.VolumeRenewal{
-				Name:    name,
-				Endless: endless,
-				Pods:    held.Pods.Checksums(),
-			})
-		}
-	}
-	h.kernelErr = h.enforce(h.config.Timings.TTL / 2)
-	if h.kernelErr != nil {
-		// Deadlines that cannot be extended in the kernel would silence pods with a valid lease, so ask for no deadline.
-		for i := range round.Renewals {
-			round.Renewals[i].Endless = true
-		}
-	}
-	round.Boot = h.config.BootID
-	round.SentAt = h.config.Clock()
-	round.TTL = h.config.Timings.TTL
-	round.Voters = h.voters
-	return round, false
-}
-
-// askVoters sends a round to all voters. It returns their replies as soon as a majority has granted every lease, or
-// all calls have ended. The remaining calls run on, since cancelling one would close its connection.
-func (h *Holder) askVoters(ctx context.Context, calls *sync.WaitGroup, round lease.VolumeRound) (replies []RenewReply) {
-	if len(round.Renewals) == 0 {
-		return nil
-	}
-	arrived := make(chan RenewReply, len(round.Voters))
-	for _, voter := range round.Voters {
-		calls.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, h.config.Timings.Renew())
-			defer cancel()
-			var reply RenewReply
-			if h.config.Peers.PostJSON(ctx, voter, PathRenew, round, &reply) != nil {
-				reply = RenewReply{}
-			}
-			arrived <- reply
-		})
-	}
-	lacksMajority := func(r lease.VolumeRenewal) bool { return 2*countGrants(replies, r.Name) <= len(round.Voters) }
-	for len(replies) < len(round.Voters) && slices.ContainsFunc(round.Renewals, lacksMajority) {
-		replies = append(replies, <-arrived)
-	}
-	return replies
-}
-
-// countGrants returns how many replies grant the lease of a volume.
-func countGrants(replies []RenewReply, name string) (n int) {
-	for _, reply := range replies {
-		if reply.Answers[name].Granted {
-			n++
-		}
-	}
-	return n
-}
-
-// endRound extends the leases that a majority has granted, passes the deadlines to the kernel, and reports whether all
-// leases were granted. From the replies it also adopts newer records, whether the cluster is paused and, after a failed
-// round, a changed list of voters.
-func (h *Holder) endRound(round lease.VolumeRound, replies []RenewReply) (allGranted bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	allGranted = true
-	for _, renewal := range round.Renewals {
-		held := h.leases[renewal.Name]
-		held.End(round, renewal, countGrants(replies, renewal.Name))
-		allGranted = allGranted && held.Granted()
-		if held.Granted() && !renewal.Endless {
-			held.grantedPods = renewal.Pods
-		}
-		h.applyNewerRecord(held, replies)
-		if held.disabled && held.Granted() && renewal.Endless && !held.Frozen {
-			delete(h.leases, renewal.Name) // Automatic failover is off, and the voters know that the fence is gone.
-		}
-	}
-	if allGranted {
-		h.paused = slices.ContainsFunc(replies, func(r RenewReply) bool { return r.Paused })
-	}
-	for _, reply := range replies {
-		votersChanged := len(reply.Voters) > 0 && len(reply.Voters) <= maxVoters && !slices.Equal(reply.Voters, round.Voters)
-		if !allGranted && votersChanged {
-			h.voters = reply.Voters
-		}
-	}
-	h.applyChanges()
-	return allGranted
-}
-
-// applyNewerRecord updates a lease if a voter has a newer record than this host: the lease may have been revoked or
-// switched off, or the volume may have moved, which ends the lease at once.
-func (h *Holder) applyNewerRecord(held *heldLease, replies []RenewReply) {
-	newest := answer{Revision: held.Pods.Revision}
-	for _, reply := range replies {
-		if a := reply.Answers[held.Pods.Name]; a.Revision.After(newest.Revision) {
-			newest = a
-		}
-	}
-	held.revoked = false
-	if newest.Revision == held.Pods.Revision {
-		return
-	}
-	held.revoked = !newest.Terms.Allows(h.config.Node)
-	held.disabled = !newest.Terms.Leased
-	if host := newest.Terms.Host; host != "" && host != h.config.Node {
-		held.Moved = true
-		held.Pods.Revision = newest.Revision
-		held.Deadline = min(held.Deadline, h.config.Clock())
-	}
-}
-
-// applyChanges saves the leases, passes their deadlines to the kernel, and wakes awaitRound and freezeLoop. A deadline
-// in the kernel is extended only when less than three quarters of the TTL is left. The caller holds h.mu.
+// applyChanges puts a change of h.leases into effect: it saves them, passes their deadlines to the kernel, and wakes
+// the goroutines that depend on them. The caller holds h.mu.
 func (h *Holder) applyChanges() {
-	if err := h.enforce(h.config.Timings.TTL * 3 / 4); err != nil {
-		h.kernelErr = err
+	// Firewall updates disturb kube-proxy, so a deadline in the kernel is extended only when less than this is left.
+	extendBelow := h.config.Timings.TTL * 3 / 4
+	if err := h.enforce(extendBelow); err != nil {
+		h.kernelErr = err // checkFenced reports it, and the next round tries again.
 	}
-	close(h.roundDone)
+	close(h.roundDone) // wakes all callers of awaitRound
 	h.roundDone = make(chan struct{})
-	wait.Wake(h.changed)
+	wait.Wake(h.changed) // wakes freezeLoop
 }
 
 // enforce saves the leases, and tells the kernel when to silence each pod address (rule V1 in package lease). An
 // extension is put off until the kernel has less than margin left, because each change of nftables makes kube-proxy's
 // iptables-restore begin again.
 func (h *Holder) enforce(margin time.Duration) error {
+	deadlines := h.deadlinesByAddress()
+	saveErr := h.saveLeases() // The pods are fenced even if this fails.
+	soon := h.config.Clock() + margin
+	// An installed deadline can stay if it is exact, or too early but still more than margin away.
+	suffices := func(installed, wanted lease.Time) bool {
+		return installed == wanted || (soon < installed && installed < wanted)
+	}
+	upToDate := h.inKernel != nil && maps.EqualFunc(h.inKernel, deadlines, suffices)
+	// h.inKernel is only what was last installed. A reload of the firewall may have removed those rules since.
+	if upToDate && (len(deadlines) == 0 || h.config.Kernel.Intact()) {
+		return saveErr
+	}
+	h.inKernel = nil // The kernel's state is unknown if the update fails.
+	err := gate.Retry(func() error { return h.config.Kernel.Until(deadlines) })
+	if err == nil {
+		h.inKernel = deadlines
+	}
+	return errors.Join(saveErr, err)
+}
+
+// deadlinesByAddress returns when each pod address has to be silenced. An address in several leases gets the earliest
+// deadline, and one whose leases never expire is left out. The caller holds h.mu.
+func (h *Holder) deadlinesByAddress() map[netip.Addr]lease.Time {
 	deadlines := map[netip.Addr]lease.Time{}
 	for _, held := range h.leases {
 		for _, address := range held.Pods.Addresses() {
@@ -360,23 +254,7 @@ func (h *Holder) enforce(margin time.Duration) error {
 			}
 		}
 	}
-	saveErr := h.saveLeases()
-	soon := h.config.Clock() + margin
-	// An installed deadline can stay if it is exact, or too early but still more than margin away.
-	suffices := func(installed, wanted lease.Time) bool {
-		return installed == wanted || (soon < installed && installed < wanted)
-	}
-	if h.inKernel != nil &&
-		maps.EqualFunc(h.inKernel, deadlines, suffices) &&
-		(len(deadlines) == 0 || h.config.Kernel.Intact()) {
-		return saveErr
-	}
-	h.inKernel = nil // The kernel's state is unknown if the update fails.
-	err := gate.Retry(func() error { return h.config.Kernel.Until(deadlines) })
-	if err == nil {
-		h.inKernel = deadlines
-	}
-	return errors.Join(saveErr, err)
+	return deadlines
 }
 
 // saveLeases writes the leases to the state file, for the next agent of this boot. It does not sync, since /run is in
@@ -397,7 +275,8 @@ func (h *Holder) saveLeases() error {
 func (h *Holder) Leave(ctx context.Context) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.leaving = true
+	h.leaving = true // From now on each round asks for leases without a deadline.
+	// A volume that has moved to another host is not waited for: its pods here must stay silenced.
 	pending := func(l *heldLease) bool { return !l.Moved && (l.Deadline != lease.Forever || l.Frozen) }
 	wait.Wake(h.renewNow)
 	for slices.ContainsFunc(slices.Collect(maps.Values(h.leases)), pending) {
@@ -414,6 +293,7 @@ func (h *Holder) abandon() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.leases) > 0 {
+		// An expired lease keeps its fence, since its volume may run on another host already.
 		maps.DeleteFunc(h.leases, func(_ string, l *heldLease) bool { return h.config.Clock() < l.Deadline })
 		h.applyChanges()
 	}

@@ -15,10 +15,10 @@ import (
 // refreeze is how often frozen pods are frozen again. The end of a copy's pause may have thawed them.
 const refreeze = time.Minute
 
-// freezeLoop freezes the pods of expired leases, and thaws them after a renewal, until ctx ends. That takes a root
-// step, which may wait for the disk, so it runs beside the renewals.
+// freezeLoop freezes the pods of expired leases, and thaws them after a renewal, until ctx ends. Both are done by a
+// privileged process, which may wait for the disk. So this loop has its own goroutine, and cannot delay the renewals.
 func (h *Holder) freezeLoop(ctx context.Context) {
-	repeatAt := map[string]lease.Time{} // when a step may be repeated
+	repeatAt := map[string]lease.Time{} // by volume: when freezeOrThaw may repeat its last action
 	for ctx.Err() == nil {
 		h.mu.Lock()
 		names := slices.Sorted(maps.Keys(h.leases))
@@ -29,7 +29,8 @@ func (h *Holder) freezeLoop(ctx context.Context) {
 		h.mu.Lock()
 		left := h.untilNextExpiry()
 		h.mu.Unlock()
-		if left == 0 {
+		// Sleep until a lease changes, as at the end of each round of renewals, or until the next one expires.
+		if noExpiryAhead := left == 0; noExpiryAhead {
 			wait.On(ctx, h.changed)
 		} else {
 			wait.ForOr(ctx, left, h.changed)
@@ -44,7 +45,7 @@ func (h *Holder) freezeOrThaw(ctx context.Context, name string, repeatAt map[str
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	held := h.leases[name]
-	if held == nil {
+	if held == nil { // It was deleted after the caller listed the names.
 		return
 	}
 	// Pods whose volume moves stay silenced but are thawed: a kubelet cannot end a pod that cgroup v1 has frozen.
@@ -63,11 +64,12 @@ func (h *Holder) freezeOrThaw(ctx context.Context, name string, repeatAt map[str
 	if freeze && !held.Frozen {
 		h.config.Log.Warn("the lease of a volume has ended: its pods are silenced and frozen",
 			"volume", api.AppSubject(name))
+		// Save the mark before freezing, so that the next agent thaws the pods if this one crashes.
 		held.Frozen = true
 		_ = h.saveLeases() // The next round reports a failure.
 	}
 	args := steps.Args{Name: name, Pods: held.Pods.UIDs()}
-	var running []string
+	var running []string // the step's answer: the pods that have not ended
 	h.mu.Unlock()
 	err := h.config.Steps.Ask(ctx, h.config.Node, step, args, &running)
 	h.mu.Lock()

@@ -1,6 +1,6 @@
 // Package volumelease keeps the leases of the volumes that fail over by themselves: as the host of a volume (holder.go),
-// which has its pods silenced and frozen without one (suspend.go), and as a voter (voter.go). Package lease has the
-// rules, and the master's part is in package storage.
+// which has its pods silenced and frozen without one (suspend.go), and as a voter (voter.go). The rounds of renewals
+// are in renew.go. Package lease has the rules, and the master's part is in package storage.
 package volumelease
 
 import (
@@ -108,6 +108,7 @@ func (s *Service) handlePods(ctx context.Context, from string, fenced storage.Fe
 // ends. If ctx ends because the host was removed from the cluster, it drops the valid leases, so that their pods keep
 // running.
 func (s *Service) Run(ctx context.Context) error {
+	// Resume may change the firewall. That is needless on a host that never had a volume, and wrong in a simulation.
 	if _, err := os.Stat(steps.Root); err == nil && !s.cluster.Simulated {
 		s.holder.Resume()
 	}

@@ -66,6 +66,7 @@ func (v *Voter) reloadRecord(name string) {
 	file, err := os.Stat(steps.StatePath(v.root, name))
 	v.mu.Lock()
 	volume := v.volumes[name]
+	// If the file is missing or unreadable, the terms that were last read stay in force.
 	unchanged := err != nil ||
 		(volume != nil && os.SameFile(volume.file, file) && volume.file.ModTime().Equal(file.ModTime()))
 	v.mu.Unlock()
@@ -113,6 +114,7 @@ func (v *Voter) Renew(ctx context.Context, from string, round lease.VolumeRound,
 	defer v.mu.Unlock()
 	for _, renewal := range round.Renewals {
 		if volume := v.volumes[renewal.Name]; volume != nil {
+			// Grant comes last, since it also remembers the renewal. It refuses one that a later renewal has overtaken.
 			granted := slices.Equal(voters, round.Voters) &&
 				volume.terms.Allows(from) &&
 				volume.Grant(v.clock(), from, round, renewal)
@@ -142,5 +144,6 @@ func (v *Voter) Witness(_ context.Context, _ string, q storage.LeaseQuestion) (l
 	if volume == nil {
 		return lease.VolumeWitness{}, fmt.Errorf("it has no record of %.70q", q.Name)
 	}
-	return volume.Witness(v.clock(), q.Host, !volume.terms.Allows(q.Host)), nil
+	revoked := !volume.terms.Allows(q.Host)
+	return volume.Witness(v.clock(), q.Host, revoked), nil
 }

@@ -133,12 +133,13 @@ func (f *Folder) MainPort() Port {
 // check adds the mistakes in the manifests that can be found without an API server. places has the file and line of
 // each object.
 func (f *Folder) check(m *mistakes, places []string) {
+	// relevo creates these three objects itself, so their names are taken from the start.
 	seen := map[string]bool{
 		"configmap/" + Answers:           true,
 		"secret/" + Passwords:            true,
 		"persistentvolumeclaim/" + claim: true,
 	}
-	var requested int64
+	var requested int64 // bytes of memory, of all Deployments
 	for i, object := range f.Objects {
 		where := places[i] + ": " + object.Ref()
 		parsed, err := object.decode()
@@ -147,6 +148,7 @@ func (f *Folder) check(m *mistakes, places []string) {
 		switch {
 		case object.Kind() == "" || object.Name() == "" || object.APIVersion() == "":
 			m.add(places[i], "a manifest needs apiVersion, kind and metadata.name")
+		// Both become part of an API path, which they must not be able to leave.
 		case len(validation.IsDNS1123Subdomain(object.Name())) > 0 ||
 			!consistsOf(object.APIVersion(), lower+digits+"./-") ||
 			strings.Contains(object.APIVersion(), ".."):
@@ -223,12 +225,14 @@ func (f *Folder) checkDeployment(m *mistakes, where string, parsed manifest) (re
 	}
 	require(!usesHost || f.Level == privileged, "it uses the network, processes or files of the host: say why in app.yaml, security: {level: privileged, why: …}")
 	for i, c := range slices.Concat(pod.Containers, pod.InitContainers) {
+		// Look for the tag after the last slash, since a registry's port has a colon too.
 		_, tag, _ := strings.Cut(c.Image[strings.LastIndex(c.Image, "/")+1:], ":")
 		require(strings.ContainsAny(tag, digits), "the image %.80q needs the tag of a version, or another host could run another one", c.Image)
 		resources := c.Resources
 		require(resources.Requests["cpu"] != nil &&
 			resources.Requests["memory"] != nil &&
 			resources.Limits["memory"] != nil, "the container %s needs requests for cpu and memory, and a limit for memory", c.Name)
+		// An init container has ended before the others start, so it needs no probe, and its memory is not added.
 		if isInit := i >= len(pod.Containers); !isInit {
 			require(c.ReadinessProbe != nil, "the container %s needs a readinessProbe: by that relevo knows that it answers", c.Name)
 			requested += ParseBytes(strings.Trim(string(resources.Requests["memory"]), `"`))
@@ -236,16 +240,26 @@ func (f *Folder) checkDeployment(m *mistakes, where string, parsed manifest) (re
 		require(f.Level != Restricted || c.SecurityContext.isRestricted(pod.SecurityContext),
 			"the container %s needs the securityContext of Pod Security restricted (runAsNonRoot, allowPrivilegeEscalation: false, capabilities.drop: [ALL], "+
 				"seccompProfile); or say why not in app.yaml, security: {level: baseline, why: …}", c.Name)
-		for _, e := range c.Env {
-			plain := e.ValueFrom.ConfigMapKeyRef
-			secret := e.ValueFrom.SecretKeyRef
-			require(plain.Name != Answers ||
-				f.hasQuestion(plain.Key, false) ||
-				slices.Contains([]string{keyHost, keyAddress, keyPort}, plain.Key), "the ConfigMap %s has no key %.40q", Answers, plain.Key)
-			require(secret.Name != Passwords || f.hasQuestion(secret.Key, true), "no question of the type password has the key %.40q", secret.Key)
-		}
+		f.checkEnv(m, where, c)
 	}
 	return requested
+}
+
+// checkEnv adds a mistake for each environment variable of a container that refers to a key which relevo will not put
+// into the ConfigMap with the answers, or the Secret with the passwords. Other ConfigMaps and Secrets are not checked.
+func (f *Folder) checkEnv(m *mistakes, where string, c Container) {
+	const password = true
+	for _, e := range c.Env {
+		plain := e.ValueFrom.ConfigMapKeyRef
+		builtIn := slices.Contains([]string{keyHost, keyAddress, keyPort}, plain.Key)
+		if plain.Name == Answers && !builtIn && !f.hasQuestion(plain.Key, !password) {
+			m.add(where, "the ConfigMap %s has no key %.40q", Answers, plain.Key)
+		}
+		secret := e.ValueFrom.SecretKeyRef
+		if secret.Name == Passwords && !f.hasQuestion(secret.Key, password) {
+			m.add(where, "no question of the type password has the key %.40q", secret.Key)
+		}
+	}
 }
 
 // isRestricted reports whether a container's security context meets Pod Security "restricted", together with what it

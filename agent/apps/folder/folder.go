@@ -123,6 +123,7 @@ func (m *mistakes) addYAML(file string, err error) {
 		lines = typed.Errors
 	}
 	for _, line := range lines {
+		// The parser's "field X not found in type T" names a Go type, which means nothing to the user.
 		if before, _, unknown := strings.Cut(line, " not found in type"); unknown {
 			line = strings.Replace(before, "field ", "there is no key ", 1)
 		}
@@ -151,7 +152,7 @@ func read(name string, dir fs.FS) (*Folder, []string) {
 		m.add(name, "the name of the folder becomes a host name: up to %d letters, digits and hyphens, with a letter first", maxName)
 	}
 	entries, _ := fs.ReadDir(dir, ".") // then app.yaml is missing
-	var places []string
+	var places []string                // the file and line of each of source.Objects
 	hasInfoFile := false
 	for _, e := range entries {
 		file := strings.ToLower(e.Name())
@@ -225,7 +226,7 @@ func (f *Folder) readManifests(m *mistakes, file string, text []byte) (places []
 		switch err = cmp.Or(err, json.Unmarshal(encoded, &object)); {
 		case err != nil:
 			m.add(where, "this is not a Kubernetes manifest")
-		case object != nil:
+		case object != nil: // An empty document is skipped.
 			f.Objects = append(f.Objects, object)
 			places = append(places, where)
 		}

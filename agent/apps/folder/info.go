@@ -85,7 +85,7 @@ func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 	var raw info
 	dec := yaml.NewDecoder(bytes.NewReader(text))
 	dec.KnownFields(true)
-	if err := dec.Decode(&raw); err != nil && err != io.EOF {
+	if err := dec.Decode(&raw); err != nil && err != io.EOF { // An empty file is reported field by field below.
 		m.addYAML(file, err)
 		return
 	}
@@ -119,10 +119,12 @@ func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 		require("architectures", arch != "", fmt.Sprintf("%.20q is none of amd64, arm64, arm", name))
 		f.Architectures = append(f.Architectures, arch)
 	}
+	// Accept "256 MiB" for Kubernetes' "256Mi".
 	f.Memory = ParseBytes(strings.TrimSuffix(strings.ReplaceAll(raw.Memory, " ", ""), "B"))
 	require("memory", f.Memory >= 1<<20, "give what must be free on its host, such as 256Mi")
 
-	uid, gid, _ := strings.Cut(cmp.Or(raw.Data.Owner, "1000"), ":")
+	const defaultOwner = "1000" // An owner is UID or UID:GID.
+	uid, gid, _ := strings.Cut(cmp.Or(raw.Data.Owner, defaultOwner), ":")
 	var errUID, errGID error
 	f.Data.UID, errUID = strconv.Atoi(uid)
 	f.Data.GID, errGID = strconv.Atoi(cmp.Or(gid, uid))
@@ -168,7 +170,8 @@ func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 
 // ParseBytes parses a Kubernetes quantity such as 256Mi. It returns 0 for invalid text.
 func ParseBytes(text string) int64 {
-	if len(text) > 20 {
+	const maxLength = 20 // more than any real quantity has
+	if len(text) > maxLength {
 		return 0
 	}
 	return kube.Quantity(text)
@@ -222,6 +225,7 @@ func (f *Folder) ResolveAnswers(given, before map[string]string) (answers map[st
 	unmatched := map[string]string{}
 	var keys []string
 	for key, answer := range given {
+		// Accept admin-name for the key ADMIN_NAME.
 		unmatched[strings.ToUpper(strings.ReplaceAll(key, "-", "_"))] = answer
 	}
 	for _, question := range f.Questions {

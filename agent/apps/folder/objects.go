@@ -118,7 +118,7 @@ func (f *Folder) Render(answers map[string]string, address plan.Address, vip str
 	var manifests, deployments []Object
 	text, _ := json.Marshal(f.Objects) // a copy; they came from JSON
 	_ = json.Unmarshal(text, &manifests)
-	mainPort := float64(f.MainPort().NodePort)
+	mainPort := float64(f.MainPort().NodePort) // Decoded JSON has all numbers as float64.
 	for _, object := range manifests {
 		object.ensureMap("metadata", "labels")[Label] = f.Name
 		if object.IsDeployment() {
@@ -157,13 +157,14 @@ func (f *Folder) announce(object Object, address plan.Address) {
 	}
 	annotations := object.ensureMap("metadata", "annotations")
 	for key, value := range map[string]string{"name": f.Title["en"], "description": f.About["en"]} {
-		if annotations["relevo.dev/"+key] == nil {
+		if annotations["relevo.dev/"+key] == nil { // The manifest's own annotation wins.
 			annotations["relevo.dev/"+key] = value
 		}
 	}
 	if object.ensureMap("spec")["type"] == "NodePort" { // a load balancer may have another address
 		annotations["relevo.dev/host"] = address.Host
 	}
+	// Whether it is also announced to Cloudy, a community network's service directory, and to peer clusters.
 	annotations["relevo.dev/cloudy"] = strconv.FormatBool(address.Cloudy)
 	annotations["relevo.dev/domains"] = strconv.FormatBool(address.Domains)
 }

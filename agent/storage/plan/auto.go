@@ -32,6 +32,7 @@ func (w *Work) IsAutoFailover() bool { return w != nil && !w.LastHeard.IsZero() 
 
 // RevokesLease reports whether an automatic failover is taking the volume from its primary, whose lease must not be
 // renewed.
+// That lasts until the step Switch, after which Primary is the new host.
 func (r *Record) RevokesLease() bool { return r.Work.IsAutoFailover() && r.Work.switchPending() }
 
 // LeaseTerms is the part of a record by which a voter grants a lease. That of a record which has ended is zero.
@@ -90,7 +91,13 @@ func (r *Record) prefetchKey() string { return fmt.Sprint(r.CopyTarget.Host, " "
 // BeginPrefetch begins work that fetches the images on the copy target, so that a failover need not wait for them. It
 // reports whether that was needed and possible. ticket is a fresh ID for the work.
 func (r *Record) BeginPrefetch(ticket string) bool {
-	if !r.CanFailOver() || r.Work != nil || r.Copy.Place != r.CopyTarget || r.AutoFailover.Pulled == r.prefetchKey() {
+	if !r.CanFailOver() || r.Work != nil {
+		return false
+	}
+	// A failover goes to the host with the copy, so a new copy target needs no images before its first copy.
+	targetHasCopy := r.Copy.Place == r.CopyTarget
+	alreadyPulled := r.AutoFailover.Pulled == r.prefetchKey()
+	if !targetHasCopy || alreadyPulled {
 		return false
 	}
 	r.Work = &Work{Verb: api.VerbAppCopy, Steps: []string{Pull}, Target: r.CopyTarget, Ticket: ticket}
@@ -108,6 +115,7 @@ func (r *Record) UnacceptedFailover() *api.AppReturn {
 	if recovery == nil || recovery.Lost.IsZero() { // Only an automatic failover sets Lost.
 		return nil
 	}
+	// The old primary's data is listed in Stale until that host returns, and then in Asides until the owner decides.
 	notYetSetAside := slices.ContainsFunc(r.Stale, func(s StaleData) bool { return s.HasLostWrites && s.Place.Host == recovery.From })
 	if notYetSetAside || slices.ContainsFunc(r.Asides, func(a Aside) bool { return a.Host == recovery.From }) {
 		return recovery

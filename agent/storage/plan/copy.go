@@ -19,26 +19,29 @@ type CopyDecision struct {
 // if the target has to create or delete its staged duplicate of the copy.
 func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
 	newest := target.Newest
-	if newest == nil {
+	if newest == nil { // The target has no copy yet.
 		return CopyDecision{Transfer: true}
 	}
 	changed := newest.Sum != source.Sum
 	// Sum covers only metadata, and a power cut can leave new content with old times. Older releases report no boot.
 	rebooted := target.BootID != "" && newest.BootID != source.BootID
-	// Sum also misses recent writes through mmap, changes to the copy, and the times of directories, which a move or
-	// an update has to keep. Settled rules out the first, and Altered reports the second. A transfer finds such
-	// differences only if both hosts have the current format.
+	// Sum can miss three more differences. A transfer finds them only if both hosts have the current copy format.
 	currentFormat := min(source.Format, target.Format) >= steps.Format
-	sumUnreliable := currentFormat && (!newest.Settled || newest.Altered || record.HasDisruptiveWork())
+	sumUnreliable := currentFormat &&
+		(!newest.Settled || // The copy may lack recent writes through mmap.
+			newest.Altered || // Somebody has changed the files of the copy.
+			record.HasDisruptiveWork()) // A move or an update has to keep the times of directories too.
 
-	// The duplicate that stands by for a failover is created or deleted at the end of a transfer.
+	// With automatic failover (NeedsLease) the target keeps a staged duplicate of the copy, which a failover only has to
+	// rename. It is created or deleted at the end of a transfer, so either change needs one.
 	lacksStaged := record.NeedsLease() && target.SupportsLeases && !target.Staged
 	mustStage := lacksStaged && target.Room > newest.Size
-	mustUnstage := target.Staged && !record.NeedsLease() && record.Work != nil
+	scheduled := record.Work == nil // Otherwise the copy is part of an operation, such as switching the failover off.
+	mustUnstage := target.Staged && !record.NeedsLease() && !scheduled
 
 	return CopyDecision{
 		Transfer:      changed || rebooted || sumUnreliable || mustStage || mustUnstage,
-		Frequent:      record.NeedsLease() && record.Work == nil && !rebooted && !mustStage,
+		Frequent:      record.NeedsLease() && scheduled && !rebooted && !mustStage,
 		NoRoomToStage: lacksStaged && !mustStage,
 	}
 }

@@ -132,7 +132,7 @@ func DecideFailover(record *Record, seen Observation) Decision {
 		return waitFor(ReasonCopyUnreachable, "%s, which has its copy, does not answer", record.Copy.Place.Host)
 	case !record.CanFailOver():
 		return waitFor(ReasonBusy, "other work on it has not been finished")
-	case seen.Forecast != nil:
+	case seen.Forecast != nil: // A forecast assumes that the primary is lost now, so it needs no proof of that.
 		return checkCopyAge(record, seen, seen.Now)
 	}
 
@@ -143,19 +143,21 @@ func DecideFailover(record *Record, seen Observation) Decision {
 	if decision := checkCopyAge(record, seen, loss.LastHeard); decision.Waits() {
 		return decision
 	}
+	// Whether the pods could start on the host of the copy costs requests, so the caller is asked to find out last.
 	if seen.Target == nil {
 		return askFor(ProbeTarget)
 	}
 	if seen.Target.Err != nil {
 		return Decision{Reason: ReasonTargetUnfit, Err: seen.Target.Err}
 	}
-	return Decision{LastHeard: loss.LastHeard}
+	return Decision{LastHeard: loss.LastHeard} // Without a Reason, the volume moves.
 }
 
 // DecideRevoked reports whether a failover that has begun may go on: the primary's lease has expired, and a majority
 // of the voters will never renew it (rule V4 in package lease).
 func DecideRevoked(record *Record, seen Observation) Decision {
-	return checkLeaseExpired(record, seen, true)
+	const mustBeRevoked = true
+	return checkLeaseExpired(record, seen, mustBeRevoked)
 }
 
 // checkPrepared returns a blocking decision unless a loss of the primary would be noticed and its pods fenced. The zero
@@ -164,11 +166,12 @@ func (f *Forecast) checkPrepared() Decision {
 	switch {
 	case f.Paused:
 		return waitFor(ReasonPaused, "the cluster is paused")
+	// The guard is the master's goroutine that keeps this volume ready for a failover. f.Guard is its last finding.
 	case f.Guard == nil:
 		return waitFor(ReasonLeasePending, "its lease is being set up")
 	case f.Guard.Waits():
 		return *f.Guard
-	case !f.PodFailover:
+	case !f.PodFailover: // The master does not look for lost hosts.
 		return waitFor(ReasonPodFailoverOff, "candidate.pod_failover is off on the master")
 	}
 	return Decision{}
@@ -183,7 +186,8 @@ func checkPrimaryLost(record *Record, seen Observation) Decision {
 	if seen.NotLost != nil {
 		return Decision{Reason: ReasonHostNotLost, Err: seen.NotLost}
 	}
-	expiry := checkLeaseExpired(record, seen, false)
+	const mustBeRevoked = false // The lease is revoked only after the failover has begun.
+	expiry := checkLeaseExpired(record, seen, mustBeRevoked)
 	if expiry.Waits() {
 		return expiry
 	}
@@ -212,7 +216,7 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 	if seen.Pods != nil {
 		question.Pods = seen.Pods.Value
 	}
-	silence, err := question.Lapsed()
+	silence, err := question.Lapsed() // silence is the time since the voters last renewed the lease.
 	switch {
 	case errors.Is(err, lease.ErrVolumeHeld):
 		return Decision{Reason: ReasonLeaseHeld, Err: err}
@@ -228,6 +232,7 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 		return Decision{Reason: ReasonProbeFailed, Err: seen.KubeletHeard.Err}
 	}
 	lastHeard := seen.Votes.At.Add(-silence).UTC()
+	// The lease covers only the pods that the agent knew, so the kubelet must not have started others since.
 	if err := CheckKubelet(record.Primary.Host, seen.KubeletHeard.Value, lastHeard); err != nil {
 		return Decision{Reason: ReasonKubeletRan, Err: err}
 	}

@@ -32,7 +32,7 @@ func (h HostInfo) freeMemory() int64 { return max(0, min(h.Memory, h.Unrequested
 // WhyUnfit explains why the host cannot run a workload with these needs, or returns "" if it can.
 func (h HostInfo) WhyUnfit(n Need) string {
 	missingBytes := n.Size
-	if h.Newest != nil {
+	if h.Newest != nil { // The host has a copy, so it needs room only for the growth since.
 		missingBytes -= h.Newest.Size
 	}
 	switch {
@@ -67,7 +67,7 @@ func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why
 		}
 		return misfit != ""
 	})
-	if len(hosts) == 0 && why == nil {
+	if len(hosts) == 0 && why == nil { // No host was unfit, so the excepted one was the only candidate.
 		why = []string{"it needs a host other than " + except}
 	}
 	if len(hosts) == 0 {

@@ -133,10 +133,13 @@ func (w *Work) Reached(step string) bool { return slices.Contains(w.Steps[:w.Don
 // Completed reports whether a step is among those that are done.
 func (w *Work) Completed(step string) bool { return slices.Contains(w.Steps[:w.Done], step) }
 
+// isRollback reports whether the operation has failed or was cancelled, so that its steps now undo it.
+func (w *Work) isRollback() bool { return w.RollbackReason != "" }
+
 // CanCancel reports whether an operator may cancel the work now. Copies and operations that start pods can always be
 // cancelled, other operations from their step CancelableFrom on, and rollbacks never.
 func (w *Work) CanCancel(rules Rules) bool {
-	if w.RollbackReason != "" {
+	if w.isRollback() {
 		return false
 	}
 	return slices.Contains(w.Steps, Start) ||
@@ -147,9 +150,12 @@ func (w *Work) CanCancel(rules Rules) bool {
 // OnlyAwaitsPods reports whether all is done but the wait for the pods, so that other work may replace it.
 func (w *Work) OnlyAwaitsPods() bool { return w.Step() == Await && w.Done == len(w.Steps)-1 }
 
+// hasRelease reports whether a first install has been committed. Releases are numbered from 1.
+func (r *Record) hasRelease() bool { return r.Release.Number != 0 }
+
 // DisplayRelease returns the release to show to users: the committed one, or during a first install the new one.
 func (r *Record) DisplayRelease() Release {
-	if r.Release.Number == 0 && r.Work != nil && r.Work.NextRelease != nil {
+	if !r.hasRelease() && r.Work != nil && r.Work.NextRelease != nil {
 		return *r.Work.NextRelease
 	}
 	return r.Release
@@ -176,9 +182,9 @@ func (r *Record) Valid() bool {
 		return true
 	case work.Done < 0 || work.Done >= len(work.Steps):
 		return false
-	case work.Step() == Commit:
+	case work.Step() == Commit: // It installs NextRelease.
 		return work.NextRelease != nil
-	case work.Step() == Switch:
+	case work.Step() == Switch: // It notes which copy has become the data.
 		return r.Copy != nil
 	}
 	return true
@@ -215,7 +221,7 @@ func (r *Record) HasPlace(host string) bool {
 
 // Releases returns the releases whose objects may exist in Kubernetes: the committed one, and a new or pending one.
 func (r *Record) Releases() []*Release {
-	next := r.PendingRelease
+	next := r.PendingRelease // of an unfinished update, or nil
 	if r.Work != nil && r.Work.NextRelease != nil {
 		next = r.Work.NextRelease
 	}
@@ -245,6 +251,10 @@ func (r *Record) markStale(place Place, equalCopy *steps.Copy) {
 	r.ClearStale(place.Host)
 	r.Stale = append(r.Stale, StaleData{Place: place, EqualCopy: equalCopy})
 }
+
+// markForSetAside notes that the data at a place is out of date and equals no copy. It is set aside, and not deleted,
+// as soon as its host answers.
+func (r *Record) markForSetAside(place Place) { r.markStale(place, nil) }
 
 // Clone returns a deep copy of the record.
 func (r *Record) Clone() Record {

@@ -31,6 +31,7 @@ func (r *Record) RestorePoints(hosts []HostInfo) (points []RestorePoint) {
 			points = append(points, RestorePoint{Location: host, Number: n, Copy: host.Copies[n]})
 		}
 		for _, name := range slices.Sorted(maps.Keys(host.Asides)) {
+			// A host lists its live directory, "data", among the set-aside ones.
 			inUse := name == "data" && host.Host == r.Primary.Host
 			if !inUse {
 				points = append(points, RestorePoint{Location: host, Aside: name, Copy: host.Asides[name]})
@@ -61,6 +62,7 @@ func (r *Record) NewestCopy(hosts []HostInfo) (best RestorePoint, found bool) {
 			continue
 		}
 		point := RestorePoint{Location: host, Copy: *newest}
+		// Epoch and Serial are the major and minor number of the record's revision when the copy was made.
 		byRevision := 0
 		if point.Serial != 0 && best.Serial != 0 { // An older release stores no revision.
 			byRevision = cmp.Or(cmp.Compare(point.Epoch, best.Epoch), cmp.Compare(point.Serial, best.Serial))

@@ -28,14 +28,15 @@ type Stamp struct {
 // which is detected by a digest. A new copy at the same place changes neither, so routine copies cause no write on the
 // voters.
 func (s Stamp) Update(record *Record, now time.Time) Stamp {
-	var work *Work
+	var work *Work // Work that only copies is left out of the version.
 	if record.HasDisruptiveWork() {
 		work = record.Work
 	}
-	if work != nil && work.Ticket != s.Ticket {
+	if work != nil && work.Ticket != s.Ticket { // Another ticket (ID) means that a new operation has begun.
 		s.Ticket = work.Ticket
 		s.Began = now.UnixMilli()
 	}
+	// The lineage says whose data counts: that of which host, written by which release. A new stamp has none yet.
 	lineage := fmt.Sprint(record.Primary.Host, " ", record.Release.Number, " ", record.PendingRelease != nil)
 	if lineage != s.Lineage && s.Lineage != "" {
 		// Use the time at which the work began, so that work replayed from a backup cannot outrank later changes.
@@ -64,6 +65,7 @@ func (s Stamp) Update(record *Record, now time.Time) Stamp {
 }
 
 // Outrank makes the stamp later than a revision, so that hosts which have that revision accept the record.
+// The stamp is the record's version, and Epoch its major number, which is compared first.
 func (s *Stamp) Outrank(r steps.Revision) { s.Epoch = max(s.Epoch, r.Epoch+1) }
 
 // HasDisruptiveWork reports whether work is under way that changes the application's objects or pods.
@@ -79,16 +81,17 @@ func (r *Record) Resume(rules Rules, outdated *Record, ticket string) {
 	inUse := old.Host == r.Primary.Host || (r.Work != nil && r.Work.Target.Host == old.Host)
 	if old.Host != "" && !inUse && !alreadyStale {
 		r.AddPlace(old)
-		r.markStale(old, nil)
+		r.markForSetAside(old)
 	}
-	// Work that has only copied so far is dropped. So is a change of claims, which begins again by itself.
+	// Before its step Stop, work has at most fetched images and copied data, so it can be dropped. A dropped change of
+	// claims begins again by itself.
 	if r.Work != nil && !r.Work.Reached(Stop) && (slices.Contains(r.Work.Steps, CopyData) || r.ClaimsChanging()) {
 		r.Work = nil
 	}
 	switch {
-	case r.Work != nil && r.Work.Completed(Start):
+	case r.Work != nil && r.Work.Completed(Start): // The pods that it had started are gone, so it repeats that step.
 		r.Work.Done = slices.Index(r.Work.Steps, Start)
-	case r.Work == nil && r.ShouldRun() && r.PendingRelease == nil:
-		r.Begin(rules, api.VerbAppStart, Place{}, nil, ticket)
+	case r.Work == nil && r.ShouldRun() && r.PendingRelease == nil: // After an unfinished update the owner decides.
+		r.Begin(rules, api.VerbAppStart, Place{}, nil, ticket) // A start has no target and no new release.
 	}
 }

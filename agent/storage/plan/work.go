@@ -32,7 +32,7 @@ func (r *Record) Begin(rules Rules, verb api.Verb, target Place, next *Release, 
 	case api.VerbAppStop:
 		r.Stopped = true
 	}
-	rules.Begun(r)
+	rules.Begun(r) // The kind of workload may adjust the record and the steps.
 }
 
 // setWork replaces the work, clears the outcome of the last one, and notes the hosts that may get a directory.
@@ -51,10 +51,10 @@ func (r *Record) Advance(rules Rules, now time.Time) {
 	work := r.Work
 	switch work.Step() {
 	case Pull:
-		if work.IsPrefetch() {
+		if work.IsPrefetch() { // It has fetched the images on the copy target, ahead of a failover.
 			r.MarkImagesPulled()
 		}
-	case Commit:
+	case Commit: // The new release becomes the installed one, also of an application that had been removed.
 		r.Release = *work.NextRelease
 		r.Removed = false
 		r.PendingRelease = nil
@@ -68,7 +68,7 @@ func (r *Record) Advance(rules Rules, now time.Time) {
 		return
 	}
 	r.Work = nil
-	if work.RollbackReason != "" {
+	if work.isRollback() { // The rollback has succeeded, but the operation that it undid has failed.
 		r.Failed = &api.AppFailure{Verb: work.Verb, Why: work.RollbackReason}
 	}
 }
@@ -78,7 +78,7 @@ func (r *Record) Advance(rules Rules, now time.Time) {
 func (r *Record) switchPrimary(now time.Time) {
 	work := r.Work
 	from := r.Primary
-	copied := r.Copy.Copy
+	copied := r.Copy.Copy // The previous step, Activate, has turned this copy into the target's data.
 	r.Primary = work.Target
 	r.Copy = nil
 	r.LastRecovery = nil
@@ -87,13 +87,13 @@ func (r *Record) switchPrimary(now time.Time) {
 	r.Asides = slices.DeleteFunc(r.Asides, func(a Aside) bool { return a.Host == work.Target.Host && a.Name == work.Aside })
 	r.ClearStale(work.Target.Host)
 	if work.Verb == api.VerbAppRestore {
-		r.Shrunk = nil
+		r.Shrunk = nil // The warning that the data has shrunk was about the data that is now replaced.
 	}
 	if work.Verb == api.VerbAppMove {
 		r.markStale(from, &copied)
 		r.Copy = &Copy{Place: from, Copy: copied}
 	} else if from.Host != work.Target.Host { // else a backup has replaced the data where it was
-		r.markStale(from, nil)
+		r.markForSetAside(from)
 		// A lost primary may have writes that were never copied. Mark the entry just added, for a later comparison.
 		if stale := &r.Stale[len(r.Stale)-1]; work.PrimaryWasOff || work.Verb == api.VerbLost {
 			stale.HasLostWrites = true
@@ -103,6 +103,7 @@ func (r *Record) switchPrimary(now time.Time) {
 	}
 	if r.CopyTarget.Host == work.Target.Host { // The two hosts swap their roles.
 		r.CopyTarget = from
+		// A pinned target is one that the operator has chosen. Only a planned move passes that on to the old primary.
 		r.CopyTargetPinned = r.CopyTargetPinned && work.Verb == api.VerbAppMove
 	}
 }
@@ -111,7 +112,9 @@ func (r *Record) switchPrimary(now time.Time) {
 // changed the primary: it is replaced by a move back, which keeps the writes made since.
 func (r *Record) Cancel(rules Rules, why string) {
 	work := r.Work
-	if work.Verb != api.VerbAppMove || !work.Completed(Switch) || work.From.Host == "" {
+	// The step Switch changes the primary, and notes the old one in From.
+	canMoveBack := work.Verb == api.VerbAppMove && work.Completed(Switch) && work.From.Host != ""
+	if !canMoveBack {
 		r.Fail(rules, why)
 		return
 	}
@@ -132,19 +135,23 @@ func (w *Work) switchPending() bool { return slices.Contains(w.Steps, Switch) &&
 func (r *Record) Fail(rules Rules, why string) {
 	work := r.Work
 	rollback := r.rollbackSteps(rules)
-	if work.RollbackReason != "" && work.Reached(Start) {
+	// If the work is itself a rollback, report both failures. By its step Start, all is undone and only the pods are left.
+	if work.isRollback() && work.Reached(Start) {
 		why = work.RollbackReason + "; it does not start after the rollback either: " + why
-	} else if work.RollbackReason != "" {
+	} else if work.isRollback() {
 		why = work.RollbackReason + "; the rollback has failed, too: " + why
 	}
 	// Drop the further moves that were to follow.
 	r.GatherRoute = nil
-	if work.Reached(Activate) && !work.Completed(Switch) { // The target may have data that will never be used.
-		r.markStale(work.Target, nil)
+	// Activate turns the target's copy into live data, and Switch then makes the target the primary. A failure between
+	// the two may leave data there that will never be used.
+	if work.Reached(Activate) && !work.Completed(Switch) {
+		r.markForSetAside(work.Target)
 	}
 	if rollback == nil {
 		r.Work = nil
-		r.Failed = &api.AppFailure{Verb: work.Verb, Why: why, Switched: work.Completed(Switch) && work.RollbackReason == ""}
+		dataMoved := work.Completed(Switch) && !work.isRollback()
+		r.Failed = &api.AppFailure{Verb: work.Verb, Why: why, Switched: dataMoved}
 		return
 	}
 	r.Work = &Work{
@@ -155,13 +162,15 @@ func (r *Record) Fail(rules Rules, why string) {
 		Target:         work.Target,
 		RollbackReason: why,
 	}
-	r.Failed = nil
+	r.Failed = nil // Advance reports the failure when the rollback ends.
 }
 
 // rollbackSteps returns the steps that undo the work after its current step has failed, or nil if there are none.
+// Work that moves data ends the pods (Stop), changes the primary (Switch), starts the pods (Start) and waits for them
+// (Await), in this order.
 func (r *Record) rollbackSteps(rules Rules) []string {
 	work := r.Work
-	if work.RollbackReason != "" {
+	if work.isRollback() {
 		// A rollback is not undone. But if it has stopped the pods to move them back, they are started again.
 		if work.switchPending() && work.Reached(Stop) && !work.Reached(Start) {
 			return []string{Start}
@@ -176,7 +185,7 @@ func (r *Record) rollbackSteps(rules Rules) []string {
 		return nil
 	case work.IsAutoFailover() && work.Reached(Stop): // A deleted pod may still run, and must end before another gets its data.
 		return []string{Settle, Start}
-	case work.IsAutoFailover():
+	case work.IsAutoFailover(): // No pod was deleted. There is no Await, since the primary may stay away.
 		return []string{Start}
 	case !work.Reached(Stop): // The pods still run.
 		return nil
@@ -184,7 +193,7 @@ func (r *Record) rollbackSteps(rules Rules) []string {
 		return nil
 	case work.Verb == api.VerbLost: // The pods start if the primary returns.
 		return []string{Start}
-	case slices.Contains(work.Steps, Start):
+	case slices.Contains(work.Steps, Start): // The pods were to be stopped only for a while.
 		return []string{Start, Await}
 	}
 	return nil
@@ -203,6 +212,23 @@ type HostStates struct {
 // Usable reports whether a host is alive, and has a disk that works.
 func (h HostStates) Usable(host string) bool { return h.Alive[host] && !h.DiskFailed[host] }
 
+// workNeedsTarget reports whether the work still depends on a target other than the primary. All steps that send data
+// to the target or activate it there come before the step Start, which starts the pods.
+func (r *Record) workNeedsTarget() bool {
+	return r.Work.Target.Host != r.Primary.Host && !r.Work.Reached(Start)
+}
+
+// beginRecovery replaces any work by that of `relevo lost`, which starts the workload on the host with its copy. ticket
+// is a fresh ID for the work.
+func (r *Record) beginRecovery(rules Rules, ticket string) {
+	// An interrupted move may have turned that copy into live data already. The host recognises this by the move's
+	// ticket, so reusing the ticket keeps it from setting that data aside and activating a copy again.
+	if work := r.Work; work != nil && work.Verb == api.VerbAppMove && work.switchPending() {
+		ticket = work.Ticket
+	}
+	r.Begin(rules, api.VerbLost, r.Copy.Place, nil, ticket) // nil: the release stays the same.
+}
+
 // HandleHostsOff fails work that needs a host which is off, and recovers from the copy if the primary is off. It reports
 // whether it has changed the record. ticket is a fresh ID for new work.
 func (r *Record) HandleHostsOff(rules Rules, hosts HostStates, ticket string) bool {
@@ -211,22 +237,20 @@ func (r *Record) HandleHostsOff(rules Rules, hosts HostStates, ticket string) bo
 	if rules.IgnoresHostLoss(r, primaryOff) {
 		return false
 	}
-	goingForward := work != nil && work.RollbackReason == ""
-	needsTarget := goingForward && work.Target.Host != r.Primary.Host && !work.Reached(Start)
-	if needsTarget && hosts.Off[work.Target.Host] {
+	goingForward := work != nil && !work.isRollback()
+	if goingForward && r.workNeedsTarget() && hosts.Off[work.Target.Host] {
 		r.Fail(rules, work.Target.Host+" is off")
 		return true
 	}
+	// A recovery or restore is already replacing the primary, until its step Switch makes the new host the primary.
 	recovering := work != nil && (work.Verb == api.VerbLost || work.Verb == api.VerbAppRestore) && !work.Completed(Switch)
 	if !primaryOff || recovering {
 		return false
 	}
-	installing := r.Release.Number == 0 || (work != nil && work.NextRelease != nil && OperationOf(rules, work.Verb).Installs)
+	// An unfinished install has no committed release that could be started on another host.
+	installing := !r.hasRelease() || (work != nil && work.NextRelease != nil && OperationOf(rules, work.Verb).Installs)
 	if !installing && r.Copy != nil && hosts.Usable(r.Copy.Place.Host) {
-		if work != nil && work.Verb == api.VerbAppMove && work.switchPending() {
-			ticket = work.Ticket // The move may have activated the copy already.
-		}
-		r.Begin(rules, api.VerbLost, r.Copy.Place, nil, ticket)
+		r.beginRecovery(rules, ticket)
 		return true
 	}
 	// No recovery is possible, so fail the work. A stop can finish without the primary.

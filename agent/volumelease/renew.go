@@ -1,0 +1,180 @@
+package volumelease
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// retriesPerTTL sets the pause after a failed round, so that many attempts fit in before a lease expires.
+const retriesPerTTL = 24
+
+// renewLoop renews all leases in rounds until ctx ends. It retries quickly after a failed round, and sleeps while
+// there are no leases.
+func (h *Holder) renewLoop(ctx context.Context) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	for ctx.Err() == nil {
+		round, idle := h.beginRound()
+		if idle {
+			wait.On(ctx, h.renewNow)
+			continue
+		}
+		replies := h.askVoters(ctx, &calls, round)
+		allGranted := h.endRound(round, replies)
+		pause := h.config.Timings.TTL / retriesPerTTL
+		if allGranted {
+			// The regular interval counts from the sending, as the lease does.
+			pause = round.SentAt + h.config.Timings.Renew() - h.config.Clock()
+		}
+		wait.ForOr(ctx, pause, h.renewNow)
+	}
+}
+
+// beginRound starts a round of renewals: it saves the leases, passes their deadlines to the kernel, and returns the
+// request for the voters. A lease that must not expire now is requested as endless. idle means that there are no
+// leases.
+func (h *Holder) beginRound() (round lease.VolumeRound, idle bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(h.leases) == 0 {
+		return round, true
+	}
+	for name, held := range h.leases {
+		if !held.Moved { // The lease of a volume that another host has taken over stays expired.
+			mayExpire := h.checkMayExpire(held) == nil
+			// Begin also gives an endless lease a deadline, if it may expire and the voters granted the last round.
+			endless := held.Begin(h.config.Clock(), h.config.Timings, mayExpire)
+			round.Renewals = append(round.Renewals, lease.VolumeRenewal{
+				Name:    name,
+				Endless: endless,
+				Pods:    held.Pods.Checksums(),
+			})
+		}
+	}
+	// The voters take a renewal as proof that its pods are fenced, so the kernel gets the deadlines first.
+	extendBelow := h.config.Timings.TTL / 2
+	h.kernelErr = h.enforce(extendBelow)
+	if h.kernelErr != nil {
+		// Deadlines that cannot be extended in the kernel would silence pods with a valid lease, so ask for no deadline.
+		for i := range round.Renewals {
+			round.Renewals[i].Endless = true
+		}
+	}
+	round.Boot = h.config.BootID
+	round.SentAt = h.config.Clock()
+	round.TTL = h.config.Timings.TTL
+	round.Voters = h.voters
+	return round, false
+}
+
+// askVoters sends a round to all voters. It returns their replies as soon as a majority has granted every lease, or
+// all calls have ended. The remaining calls run on, since cancelling one would close its connection.
+func (h *Holder) askVoters(ctx context.Context, calls *sync.WaitGroup, round lease.VolumeRound) (replies []RenewReply) {
+	if len(round.Renewals) == 0 {
+		return nil
+	}
+	arrived := make(chan RenewReply, len(round.Voters))
+	for _, voter := range round.Voters {
+		calls.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, h.config.Timings.Renew())
+			defer cancel()
+			var reply RenewReply
+			if h.config.Peers.PostJSON(ctx, voter, PathRenew, round, &reply) != nil {
+				reply = RenewReply{} // A failed call counts as a reply that grants nothing.
+			}
+			arrived <- reply
+		})
+	}
+	lacksMajority := func(r lease.VolumeRenewal) bool { return 2*countGrants(replies, r.Name) <= len(round.Voters) }
+	for len(replies) < len(round.Voters) && slices.ContainsFunc(round.Renewals, lacksMajority) {
+		replies = append(replies, <-arrived)
+	}
+	return replies
+}
+
+// countGrants returns how many replies grant the lease of a volume.
+func countGrants(replies []RenewReply, name string) (n int) {
+	for _, reply := range replies {
+		if reply.Answers[name].Granted {
+			n++
+		}
+	}
+	return n
+}
+
+// endRound extends the leases that a majority has granted, passes the deadlines to the kernel, and reports whether all
+// leases were granted. From the replies it also adopts newer records, whether the cluster is paused and, after a failed
+// round, a changed list of voters.
+func (h *Holder) endRound(round lease.VolumeRound, replies []RenewReply) (allGranted bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	allGranted = true
+	for _, renewal := range round.Renewals {
+		held := h.leases[renewal.Name]
+		granted := held.recordVotes(round, renewal, replies)
+		allGranted = allGranted && granted
+		h.applyNewerRecord(held, replies)
+		// The lease is not needed after the owner has disabled automatic failover. But it stays until a majority has
+		// granted it without a deadline (endless), which rules out a failover, and until its pods are thawed.
+		failoverRuledOut := granted && renewal.Endless
+		if held.disabled && failoverRuledOut && !held.Frozen {
+			delete(h.leases, renewal.Name)
+		}
+	}
+	if allGranted { // The replies to a failed round may be too few to tell of a pause.
+		h.paused = slices.ContainsFunc(replies, func(r RenewReply) bool { return r.Paused })
+	} else {
+		h.adoptVoters(round, replies)
+	}
+	h.applyChanges()
+	return allGranted
+}
+
+// recordVotes reports whether a majority of the voters has granted a renewal. If so, it extends the lease's deadline,
+// or removes the deadline if the renewal has asked for an endless lease.
+func (l *heldLease) recordVotes(round lease.VolumeRound, renewal lease.VolumeRenewal, replies []RenewReply) bool {
+	l.End(round, renewal, countGrants(replies, renewal.Name)) // This ends the round, not the lease.
+	// checkFenced needs to know which pods the voters take for fenced. An endless lease fences none.
+	if l.Granted() && !renewal.Endless {
+		l.grantedPods = renewal.Pods
+	}
+	return l.Granted()
+}
+
+// adoptVoters takes a changed list of voters from the replies to a failed round. A voter grants nothing to a host whose
+// list differs from its own, so the next round would fail too. The caller holds h.mu.
+func (h *Holder) adoptVoters(round lease.VolumeRound, replies []RenewReply) {
+	for _, reply := range replies {
+		valid := len(reply.Voters) > 0 && len(reply.Voters) <= maxVoters // The reply of a failed call is empty.
+		if valid && !slices.Equal(reply.Voters, round.Voters) {
+			h.voters = reply.Voters
+		}
+	}
+}
+
+// applyNewerRecord updates a lease if a voter has a newer record than this host: the lease may have been revoked or
+// switched off, or the volume may have moved, which ends the lease at once.
+func (h *Holder) applyNewerRecord(held *heldLease, replies []RenewReply) {
+	newest := answer{Revision: held.Pods.Revision}
+	for _, reply := range replies {
+		if a := reply.Answers[held.Pods.Name]; a.Revision.After(newest.Revision) {
+			newest = a
+		}
+	}
+	held.revoked = false                       // A revocation counts only while a voter reports it: the failover may be rolled back.
+	if newest.Revision == held.Pods.Revision { // No voter has a newer record.
+		return
+	}
+	held.revoked = !newest.Terms.Allows(h.config.Node)
+	held.disabled = !newest.Terms.Leased
+	primary := newest.Terms.Host // "" if the record was deleted
+	if primary != "" && primary != h.config.Node {
+		held.Moved = true
+		held.Pods.Revision = newest.Revision // so that SetPods refuses a late request from before the move
+		held.Deadline = min(held.Deadline, h.config.Clock())
+	}
+}
