@@ -17,10 +17,11 @@ const maxAsides = 4
 func (t *Task) retireStaleData(ctx context.Context, host string) error {
 	record := t.Record
 	for _, stale := range record.Stale {
+		// If the host has become the primary again, its data is in use and must stay.
 		if stale.Place.Host != host || host == record.Primary.Host {
 			continue
 		}
-		var asideName string
+		var asideName string // stays empty if nothing is set aside
 		if err := t.RunOnHost(ctx, stale.Place, steps.Retire, steps.Args{Copy: stale.EqualCopy}, &asideName); err != nil {
 			return err
 		}

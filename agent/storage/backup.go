@@ -39,6 +39,7 @@ func (d *Draft) planCopyForBackup() {
 	case Usable(d.Hosts, record.CopyTarget.Host):
 		d.Target = record.CopyTarget
 	default:
+		// A backup is still possible without a second host.
 		d.Target = record.Primary
 	}
 	d.Plan.BackupBoard = d.Target.Host
@@ -60,13 +61,14 @@ func (d *Draft) planFromBackup(ctx context.Context) error {
 	}
 	// Find the primary by its Node name: after `relevo init --restore` a new host may have taken that Node over.
 	primaryIndex := slices.IndexFunc(hosts, func(host plan.HostInfo) bool { return host.Node == record.Primary.Node })
-	if primaryIndex < 0 && !d.Hosts.Alive(record.Primary.Host) && !d.controller.PrimaryIsOff(record) {
+	primaryFound := primaryIndex >= 0
+	if !primaryFound && !d.Hosts.Alive(record.Primary.Host) && !d.controller.PrimaryIsOff(record) {
 		d.Refuse("%s, where it may still run, does not answer: switch it on; or pull its plug and type `sudo relevo lost %[1]s`",
 			record.Primary.Host)
 		return nil
 	}
 	need := plan.Need{AppInfo: record.Release.Info, Size: backup.Bytes}
-	if primaryIndex >= 0 && (wantedHost == "" || wantedHost == hosts[primaryIndex].Host) {
+	if primaryFound && (wantedHost == "" || wantedHost == hosts[primaryIndex].Host) {
 		wantedHost = hosts[primaryIndex].Host
 		need.Memory = 0 // The workload's pod has already reserved its memory on this host.
 	}
@@ -74,10 +76,10 @@ func (d *Draft) planFromBackup(ctx context.Context) error {
 		hosts[i].Newest = nil // A backup needs its full size, so existing copies must not reduce the room needed.
 	}
 	var obstacles []string
-	d.Target, obstacles = plan.ChooseHost(hosts, need, wantedHost, "")
+	d.Target, obstacles = plan.ChooseHost(hosts, need, wantedHost, excludeNoHost)
 	d.Plan.Obstacles = append(d.Plan.Obstacles, obstacles...)
 	d.Warn("it starts from the backup, and lacks what was written since; the data that it has now is put aside")
-	d.warnOfClaimAges(backup.At, nil)
+	d.warnOfClaimAges(backup.At, nil) // A backup has no older restore points to suggest.
 	if backup.Version != record.Release.Info.Version {
 		d.Warn(fmt.Sprintf("the data was written by version %.40s, and %s gets it",
 			backup.Version, record.Release.Info.Version))
@@ -88,6 +90,7 @@ func (d *Draft) planFromBackup(ctx context.Context) error {
 // sendBackup makes a fresh copy of a workload's data, and streams it to `relevo backup` as an uncompressed archive.
 func (s *Service) sendBackup(w http.ResponseWriter, r *http.Request) {
 	args := steps.Args{Name: r.URL.Query().Get(api.ParamApp), Ticket: jobs.NewID()}
+	// The empty AppBackup marks the copy as the source of a backup, so the result names its host (BackupBoard).
 	result, err := s.copyNow(r.Context(), args.Name, &api.AppBackup{})
 	args.Version = result.Version
 	if err != nil {
@@ -107,7 +110,7 @@ func (s *Service) requester(ctx context.Context) string {
 
 // Copy returns when the second host has the present data of an application or a protected namespace.
 func (s *Service) Copy(ctx context.Context, name string) error {
-	_, err := s.copyNow(ctx, name, nil)
+	_, err := s.copyNow(ctx, name, nil) // not for a backup
 	return err
 }
 
@@ -123,12 +126,12 @@ func (s *Service) copyNow(ctx context.Context, name string, backup *api.AppBacku
 		states, err = s.statesOfKind(ctx, name)
 		i := slices.IndexFunc(states, func(a api.App) bool { return a.Name == name })
 		switch {
-		case err != nil:
+		case err != nil: // ends the loop
 		case i < 0 || (states[i].Work != nil && states[i].Work.Verb != request.Verb):
 			err = errors.New("another operation has interrupted the copy: check with `relevo app`")
 		case states[i].Failed != nil:
 			err = errors.New(states[i].Failed.Why)
-		case states[i].Work == nil:
+		case states[i].Work == nil: // The master saved the work before it answered, so no work means that it is done.
 			return result, nil
 		}
 	}
@@ -180,7 +183,7 @@ func (s *Service) statesOfKind(ctx context.Context, name string) ([]api.App, err
 		}
 		return nil, ErrNotServing
 	}
-	if api.AppNamespace(name) == "" {
+	if api.AppNamespace(name) == "" { // The name is an application's, not a protected namespace's.
 		return AskMaster(ctx, s.cluster, PathApps, cluster.Empty{}, answerLocally)
 	}
 	list, err := AskMaster(ctx, s.cluster, PathVolumes, cluster.Empty{}, func(ctx context.Context, from string, in cluster.Empty) (list api.Volumes, err error) {

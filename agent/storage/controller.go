@@ -102,6 +102,7 @@ func NewController(ctx context.Context, hosts Hosts, client Kubernetes, vip stri
 func (s *Service) RunController(ctx context.Context, client Kubernetes, vip string) {
 	controller := NewController(ctx, s.Hosts, client, vip, s.Kinds...)
 	controller.log = s.Log
+	// After a restore of the cluster, take over the workloads whose data HoldData has hidden. Their workers release it.
 	if held := s.heldNames.Swap(nil); held != nil {
 		controller.heldNames = *held
 	}
@@ -109,8 +110,8 @@ func (s *Service) RunController(ctx context.Context, client Kubernetes, vip stri
 	for _, workload := range controller.workloads {
 		controller.wg.Go(func() { workload.Run(ctx) })
 	}
-	controller.watchHosts()
-	controller.mu.Lock() // No worker is started after this.
+	controller.watchHosts() // blocks until ctx ends
+	controller.mu.Lock()    // No worker is started after this.
 	s.controller.Store(nil)
 	controller.mu.Unlock()
 	controller.wg.Wait()
@@ -131,6 +132,7 @@ func (c *Controller) startWorkers() error {
 	if kube.IsForbidden(err) || kube.IsUnauthorized(err) {
 		return nil
 	}
+	// After any other error, start the workers that are known so far. The caller retries for the rest.
 	names := slices.Clone(c.heldNames)
 	for _, stored := range all {
 		names = append(names, stored.Name)
@@ -157,7 +159,7 @@ func (c *Controller) watchHosts() {
 	lostSince := map[string]time.Time{}
 	for {
 		records := c.knownRecords()
-		var tick <-chan time.Time
+		var tick <-chan time.Time // never fires while nil
 		if len(records) > 0 {
 			c.updateOffNodes(records, lostSince)
 			if time.Since(podsCheckedAt) > podsEvery {
@@ -166,6 +168,7 @@ func (c *Controller) watchHosts() {
 			}
 			currentStates := c.hostStates(records...)
 			c.notifyWorkers(previousStates, currentStates)
+			// `relevo pause` blocks automatic failovers, so the goroutines that decide on them (guards) look again.
 			if paused != c.Hosts.Paused() {
 				paused = !paused
 				c.wakeGuards()
@@ -178,7 +181,7 @@ func (c *Controller) watchHosts() {
 			return
 		case <-tick:
 		case <-c.recordLoaded:
-		case <-c.Hosts.Marked():
+		case <-c.Hosts.Marked(): // A Node was marked as out of service.
 		}
 	}
 }
@@ -211,6 +214,7 @@ func (c *Controller) hostStates(records ...plan.Record) plan.HostStates {
 		for _, place := range record.Places {
 			hosts.Alive[place.Host] = c.Hosts.Alive(place.Host)
 			hosts.DiskFailed[place.Host] = diskFailed(c.Hosts, place.Host)
+			// A host that answers is running, even if its Node is still marked as out of service.
 			hosts.Off[place.Host] = c.offNodes[place.Node] && !hosts.Alive[place.Host]
 		}
 	}
@@ -228,7 +232,7 @@ func (c *Controller) updateOffNodes(records []plan.Record, lostSince map[string]
 	if slices.ContainsFunc(records, usesSilentHost) {
 		var err error
 		if nodes, err = c.Kube.NodeList(c.ctx); err != nil {
-			return
+			return // Keep what is known until the next poll.
 		}
 	}
 	off := map[string]bool{}
@@ -238,6 +242,12 @@ func (c *Controller) updateOffNodes(records []plan.Record, lostSince map[string]
 	c.mu.Lock()
 	c.offNodes = off
 	c.mu.Unlock()
+	c.switchOffOverdue(c.lostPrimaries(records, nodes), lostSince)
+}
+
+// lostPrimaries returns the set of hosts that are worth switching off: both the agent and the kubelet are silent, the
+// Node is not yet known to be off, and a workload with its data there could start from a copy elsewhere.
+func (c *Controller) lostPrimaries(records []plan.Record, nodes []kube.Node) map[string]bool {
 	lost := map[string]bool{}
 	for _, record := range records {
 		member, _ := c.Hosts.Member(record.Primary.Host)
@@ -249,7 +259,7 @@ func (c *Controller) updateOffNodes(records []plan.Record, lostSince map[string]
 			lost[member.Node] = true
 		}
 	}
-	c.switchOffOverdue(lost, lostSince)
+	return lost
 }
 
 // switchOffOverdue asks the fence device to switch off each host that has been lost for at least fenceAfter. It updates
@@ -271,8 +281,9 @@ func (c *Controller) switchOffOverdue(lost map[string]bool, lostSince map[string
 	}
 }
 
-// notifyWorkers wakes all workers and guards if the state of a host has changed. It interrupts the workers that use a
-// host which has just been declared off.
+// notifyWorkers wakes all workers, and the guards that decide on automatic failovers, if the state of a host has
+// changed. It interrupts the workers that use a host which has just been declared off, since their current step may be
+// waiting for that host.
 func (c *Controller) notifyWorkers(before, now plan.HostStates) {
 	if maps.Equal(before.Alive, now.Alive) && maps.Equal(before.Off, now.Off) && maps.Equal(before.DiskFailed, now.DiskFailed) {
 		return

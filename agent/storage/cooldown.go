@@ -23,6 +23,7 @@ func (c *Controller) startCooldown(record *plan.Record, began time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, host := range []string{record.Primary.Host, record.CopyTarget.Host} {
+		// Book diskShare times the transfer's duration, after any time that other transfers have booked.
 		c.cooldownUntil[host] = later(c.cooldownUntil[host], began).Add(diskShare * time.Since(began))
 	}
 }

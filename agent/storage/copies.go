@@ -39,6 +39,7 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 		}
 		return 0, t.save(ctx)
 	}
+	// Back off after a failed copy.
 	if pause := time.Until(w.retryAt); pause > 0 {
 		return pause, nil
 	}
@@ -54,6 +55,8 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 			return 0, t.runUpkeep(ctx, retire, t.noteRetireFailure)
 		}
 	}
+	// A removed workload gets no scheduled copies, but one more for its last writes. That does not apply after an
+	// unfinished update (PendingRelease), whose data must not displace the good copy.
 	wantsCopy := record.WantsCopies() || (w.needsFinalCopy && record.PendingRelease == nil)
 	if !wantsCopy || !hosts.Usable(record.Primary.Host) {
 		return forever, nil
@@ -70,6 +73,7 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 // untilNextCopy returns how long the next scheduled copy has to wait. It is not positive if the copy is due.
 func (t *Task) untilNextCopy() time.Duration {
 	targetHasCopy := t.Record.Copy != nil && t.Record.Copy.Place.Host == t.Record.CopyTarget.Host
+	// A target without a copy does not wait for the schedule.
 	if pause := time.Until(t.worker.nextCopyAt); targetHasCopy && pause > 0 {
 		return pause
 	}
@@ -168,10 +172,11 @@ func (t *Task) replaceCopyTarget(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	target, why := plan.ChooseCopyTarget(hosts, t.Record.Need(), "", t.Record.Primary.Host)
+	target, why := plan.ChooseCopyTarget(hosts, t.Record.Need(), anyHost, t.Record.Primary.Host)
 	if target.Host == "" {
 		return errors.New("no other host can take its copies: " + strings.Join(why, "; "))
 	}
+	// The operator has named the old target, and so is told of the change.
 	if t.Record.CopyTargetPinned {
 		t.Warn("its copies now go to " + target.Host + ", since " + t.Record.CopyTarget.Host + " is not in the cluster any more")
 	}
@@ -226,6 +231,7 @@ func dataEmptiedError(record *plan.Record, how, flags string) dataLossError {
 // would displace a good copy. source describes the primary, and target the host that would receive the copy.
 func (t *Task) checkSource(source, target steps.Facts) error {
 	// Whether the last copy had content is taken from the record if possible, and otherwise from the target.
+	// A target with an older storage format does not report whether its copy is empty.
 	hadData := target.Newest != nil && !target.Newest.Empty && target.Format >= steps.Format
 	if t.Record.Copy != nil && t.Record.Copy.Serial != 0 { // Older releases note neither Serial nor Empty.
 		hadData = !t.Record.Copy.Empty
@@ -272,6 +278,7 @@ func (t *Task) noteCopy(copied plan.Copy, equalAt time.Time) {
 	if t.Record.Work != nil || copyChanged {
 		t.Record.Copy = &copied
 	}
+	// Note when each claim was first copied, so that a restore can warn of copies that are older than the claim.
 	for i, claim := range t.Record.Claims {
 		if claim.FullyProtected() && claim.FirstCopy.IsZero() {
 			t.Record.Claims[i].FirstCopy = equalAt
@@ -301,7 +308,7 @@ func runBothEnds(ctx context.Context, send, receive func(context.Context) error)
 	run := func(sendOrReceive func(context.Context) error) error {
 		err := sendOrReceive(ctx)
 		switch {
-		case ctx.Err() != nil:
+		case ctx.Err() != nil: // This end was cancelled, so its error is not the cause.
 			return nil
 		case steps.CodeOf(err) == steps.CodeEcho: // The other end failed first, and may need time to roll back.
 			time.AfterFunc(30*time.Second, cancel)
@@ -351,6 +358,7 @@ func copyCurrentAt(record *plan.Record, state workerState) time.Time {
 
 // purge deletes the workload's directories on all reachable hosts. A rollback deletes only those without files, and
 // ignores failures.
+// Files that a rollback finds may be older than the failed operation.
 func (t *Task) purge(ctx context.Context) error {
 	rollingBack := t.Record.Work.RollbackReason != ""
 	for _, place := range t.Record.Places {

@@ -34,12 +34,14 @@ func (c *Controller) syncGuard(w *worker, stored *Stored) {
 	switch {
 	case stored.NeedsLease() && w.stopGuard == nil:
 		ctx, cancel := context.WithCancel(c.ctx)
+		// Automatic failover is on (NeedsLease), and no guard runs yet.
 		w.stopGuard = cancel
 		c.wg.Go(func() {
 			c.Kube.WakeOnChange(ctx, "/api/v1/namespaces/"+c.namesOf(w.name).Namespace+"/pods", w.wakeGuard)
 		})
 		c.wg.Go(func() { c.runGuard(ctx, w) })
 	case !stored.NeedsLease() && w.stopGuard != nil:
+		// Automatic failover was switched off, or the workload has ended.
 		w.stopGuard()
 		w.stopGuard = nil
 		w.discardFailoverRequest()
@@ -50,7 +52,7 @@ func (c *Controller) syncGuard(w *worker, stored *Stored) {
 	w.guardedRevision = stored.stamp.Revision
 }
 
-// wakeGuards makes all guards check their volumes now.
+// wakeGuards makes all guards, the goroutines that decide on automatic failovers, check their volumes now.
 func (c *Controller) wakeGuards() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -82,6 +84,7 @@ func (c *Controller) runGuard(ctx context.Context, w *worker) {
 		}
 		c.updateState(w, func(state *workerState) { state.guard = report })
 		w.discardFailoverRequest() // The new report replaces any request that the worker has not acted on.
+		// The primary is silent, and nothing blocks the failover.
 		shouldFailOver := !report.alive && !report.decision.Waits()
 		if shouldFailOver {
 			select {
@@ -100,9 +103,9 @@ func (c *Controller) runGuard(ctx context.Context, w *worker) {
 	}
 }
 
-// checkPrimary does one round of the guard. If the primary answers, it sends the primary the current list of pods to
-// fence. Otherwise it decides whether the volume fails over now. The report says what blocks a failover, if anything,
-// and since when.
+// checkPrimary checks a volume with automatic failover once. If the primary answers, it sends the primary the current
+// list of pods to fence. Otherwise it decides whether the volume fails over now. The report says what blocks a
+// failover, if anything, and since when.
 func (c *Controller) checkPrimary(ctx context.Context, state workerState) guardReport {
 	primary := state.record.Primary.Host
 	report := guardReport{host: primary, alive: c.Hosts.Alive(primary)}
@@ -113,6 +116,7 @@ func (c *Controller) checkPrimary(ctx context.Context, state workerState) guardR
 	}
 	if report.decision.Waits() {
 		report.since = time.Now()
+		// If the last check was blocked too, keep its start time, unless the primary has come or gone since.
 		if previous := state.guard; previous.decision.Waits() && previous.alive == report.alive {
 			report.since = previous.since
 		}
@@ -133,12 +137,12 @@ func (w *worker) takeFailoverRequest() (guardReport, bool) {
 // discardFailoverRequest drops the guard's pending request, if any, so that the worker does not act on it.
 func (w *worker) discardFailoverRequest() { w.takeFailoverRequest() }
 
-// nextCheck returns how long the guard sleeps after this report. The pause grows with the time for which a failover has
+// nextCheck returns the time from this report to the next check. The pause grows with the time for which a failover has
 // been blocked, and grows more slowly if the primary is unreachable. A lease that has yet to expire is polled at a
 // fixed short interval.
 func (g guardReport) nextCheck() time.Duration {
 	switch {
-	case !g.decision.Waits():
+	case !g.decision.Waits(): // Nothing blocks a failover, so only the primary's list of pods needs refreshing.
 		return resendPodsEvery
 	case g.decision.Reason == plan.ReasonLeaseHeld:
 		return time.Second / 2
@@ -156,13 +160,16 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// checkFailoverTarget fails if the pods cannot be silenced, or could not start at a place.
+// checkFailoverTarget returns why a workload could not fail over to place, or nil if it could. Its pods must be of a
+// kind that the primary can silence, must need no data that the copy lacks, and must be able to run on that host.
 func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Record, place plan.Place) error {
 	workload := c.workloadOf(record.Name)
 	templates, err := workload.Templates(ctx, record)
 	if err != nil {
 		return err
 	}
+	// pinned explains which unprotected volume ties the pods to another host. Like the two reasons below, it is empty
+	// if there is no such obstacle.
 	pinned, err := workload.WhyPinned(ctx, record, place)
 	if err != nil {
 		return err
@@ -173,21 +180,32 @@ func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Recor
 	if place.Host == "" {
 		return errors.New("no other host takes its copies")
 	}
+	return c.checkSchedulable(ctx, record, place)
+}
+
+// checkSchedulable fails if the Node of place is missing, takes no new pods, or does not suit the workload's pods.
+func (c *Controller) checkSchedulable(ctx context.Context, record *plan.Record, place plan.Place) error {
 	nodes, err := c.Kube.NodeList(ctx)
 	if err != nil {
 		return err
 	}
 	// MarkUnfitHosts takes a list. Like addNodeInfo, it sets Unavailable if the pods could not run on the host.
 	targets := []plan.HostInfo{{Place: place, Facts: steps.Facts{NodeName: place.Node}}}
-	addNodeInfo(&targets[0], "", nodes, nil)
-	if err := workload.MarkUnfitHosts(ctx, record, targets, nodes); err != nil || targets[0].Unavailable == "" {
+	target := &targets[0]
+	// No address is needed, since the Node's name is known, and no pods, since free memory is not checked.
+	addNodeInfo(target, "", nodes, nil)
+	if err := c.workloadOf(record.Name).MarkUnfitHosts(ctx, record, targets, nodes); err != nil {
 		return err
 	}
-	return fmt.Errorf("its pods could not start on %s: %s", place.Host, targets[0].Unavailable)
+	if target.Unavailable != "" {
+		return fmt.Errorf("its pods could not start on %s: %s", place.Host, target.Unavailable)
+	}
+	return nil
 }
 
-// beginFailover begins the failover that the guard has requested, unless the record or the primary has changed since.
-// It reports whether it has changed the record.
+// beginFailover begins the failover that [Controller.runGuard] has requested, if any. It drops the request if the
+// primary has changed or returned since, or the record no longer allows a failover. It reports whether it has changed
+// the record, which the caller then saves.
 func (t *Task) beginFailover() bool {
 	request, requested := t.worker.takeFailoverRequest()
 	if !requested ||
@@ -220,10 +238,11 @@ func (t *Task) revoke(ctx context.Context) error {
 			return err
 		}
 		decision := t.controller.observeAndDecide(ctx, t.controller.stateOf(t.Record.Name), plan.DecideRevoked)
+		// The lease had expired when the failover began. If it is held now, the primary has renewed it since.
 		if decision.Reason == plan.ReasonLeaseHeld {
 			return wait.Permanent(hostReturnedError(t.Record.Primary.Host))
 		}
-		return decision.Err
+		return decision.Err // nil once a majority has confirmed
 	})
 }
 
@@ -239,6 +258,7 @@ func (t *Task) confirmLoss(ctx context.Context) error {
 	case t.Hosts.Alive(t.Record.Primary.Host):
 		return hostReturnedError(t.Record.Primary.Host)
 	}
+	// The agent is still silent, but the kubelet may run without it. A running kubelet renews its Node's Lease object.
 	nodeLease, err := t.Kube.NodeLease(ctx, t.Record.Primary.Node)
 	if err != nil {
 		return err

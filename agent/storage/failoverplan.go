@@ -35,6 +35,7 @@ func (d *Draft) planAutoFailover(ctx context.Context) error {
 	case !hasFlags && !changesInterval:
 		return nil
 	case !d.operation().SetsAutoFailover && spec.Every == "":
+		// The flags were given to a command that does not take them.
 		d.Refuse("automatic failover is set with %s", api.AppCommand("copy", d.Record.Name, "--auto-failover"))
 		return nil
 	case enable != nil && !*enable: // Switch it off, and undo the short default interval.
@@ -56,6 +57,7 @@ func (d *Draft) planAutoFailover(ctx context.Context) error {
 	}
 	d.parseDurationFlag("--failover-wait", spec.FailoverWait, &record.AutoFailover.Wait)
 	d.parseDurationFlag("--max-loss", spec.MaxLoss, &record.AutoFailover.MaxLoss)
+	// A copy is a whole interval old when the next begins, so a tighter limit would often block the failover.
 	if !d.Refused() && record.AutoFailover.MaxLoss < 2*record.CopyInterval {
 		d.Refuse("with a copy every %s, --max-loss has to be %s or more: raise it, or shorten --every",
 			plan.FormatDuration(record.CopyInterval), plan.FormatDuration(2*record.CopyInterval))
@@ -78,6 +80,7 @@ func (d *Draft) explainAutoFailover() {
 	d.Warn(fmt.Sprintf("a host that cannot reach most voters for %.0f s suspends these pods until it can",
 		d.Hosts.VolumeLease().TTL.Seconds()))
 	d.Warn("the second host keeps the data twice, so that it can start at once")
+	// Say why the wait is longer than requested. A second's difference may come from rounding.
 	if d.Request.App.FailoverWait != "" && settings.Wait < delay-time.Second {
 		d.Warn("the wait cannot be shorter than the lease, which follows from lease_ttl")
 	}
@@ -118,6 +121,7 @@ func (d *Draft) checkAutoFailover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The Final fields are set if further moves follow this request. Check the hosts on which the data ends up.
 	primary := cmp.Or(d.FinalPrimary, record.Primary)
 	copyTarget := cmp.Or(record.FinalCopyTarget, record.CopyTarget)
 	for _, host := range hosts {
@@ -151,6 +155,7 @@ func (c *Controller) describeAutoFailover(app *api.App, record *plan.Record, sta
 	if !record.NeedsLease() || !record.ShouldRun() {
 		return
 	}
+	// record.CopyInterval is the setting, and state.copyInterval what the disks have last achieved.
 	app.CopyInterval = max(record.CopyInterval, state.copyInterval).Round(time.Second).Seconds()
 	app.AutoFailover = &api.AutoFailover{
 		Ready:   true,
@@ -179,6 +184,8 @@ func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) *
 		return nil
 	}
 	forecast := c.forecastFailover(record, state)
+	// state.guard is the result of runGuard's last check. It names another host, or none, until the present primary has
+	// been checked. copyCheckedAt is zero until this master has compared the copy with the data.
 	blocked := state.guard.decision.Waits()
 	startingUp := state.guard.host != record.Primary.Host ||
 		!HasCopy(c.Hosts, record) ||
@@ -224,7 +231,7 @@ func (c *Controller) movedProblem(record *plan.Record, recovery *api.AppReturn) 
 // aboutToMove reports whether the primary is silent and an automatic failover is under way or expected, so that the
 // owner need not act.
 func (c *Controller) aboutToMove(record *plan.Record, state workerState) bool {
-	report := state.guard
+	report := state.guard // the result of runGuard's last check
 	if !record.NeedsLease() ||
 		c.Hosts.Alive(record.Primary.Host) ||
 		record.Copy == nil ||
@@ -232,7 +239,8 @@ func (c *Controller) aboutToMove(record *plan.Record, state workerState) bool {
 		c.Hosts.Paused() {
 		return false
 	}
-	// The failover has begun, or waits only for time to pass.
+	// The failover has begun, or waits only for time to pass: for the lease to expire, or for a primary that may be
+	// slower than the other hosts to boot after an outage (a straggler).
 	if record.RevokesLease() ||
 		report.decision.Reason == plan.ReasonLeaseHeld ||
 		report.decision.Reason == plan.ReasonStraggler {

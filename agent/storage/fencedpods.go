@@ -111,7 +111,7 @@ func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, r
 	if !record.Work.IsAutoFailover() && c.Hosts.Alive(record.CopyTarget.Host) {
 		err = c.checkFailoverTarget(ctx, record, record.CopyTarget)
 	}
-	podLacksAddress := len(fenced.Checksums()) < len(pods)
+	podLacksAddress := len(fenced.Checksums()) < len(pods) // Checksums leaves out the pods without an address.
 	if err == nil && podLacksAddress {
 		return errors.New("its lease does not cover a new pod yet")
 	}

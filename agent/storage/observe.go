@@ -27,6 +27,7 @@ func (c *Controller) observe(record *plan.Record, state workerState) plan.Observ
 func (c *Controller) forecastFailover(record *plan.Record, state workerState) plan.Decision {
 	seen := c.observe(record, state)
 	seen.Forecast = &plan.Forecast{Paused: c.Hosts.Paused(), PodFailover: c.Hosts.PodFailoverEnabled()}
+	// Use the last result of runGuard only if it is about the present primary.
 	if state.guard.host == record.Primary.Host {
 		seen.Forecast.Guard = &state.guard.decision
 	}
@@ -64,7 +65,7 @@ func (c *Controller) observeAndDecide(ctx context.Context, state workerState, de
 			seen.CopyConfirmed = &plan.Result[time.Time]{Value: facts.Confirmed, Err: err}
 		case plan.ProbeTarget:
 			seen.Target = &plan.Result[struct{}]{Err: c.checkFailoverTarget(ctx, record, record.Copy.Place)}
-		default:
+		default: // It needs no more facts.
 			return decision
 		}
 	}

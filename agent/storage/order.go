@@ -25,6 +25,7 @@ import (
 const (
 	defaultCopyInterval = time.Hour
 	verifyTimeout       = 10 * time.Second
+	submitAttempts      = 4
 	// MaxRecords of one kind fit into one call.
 	MaxRecords = 24
 )
@@ -84,14 +85,14 @@ func EqualJSON(a, b any) bool {
 }
 
 // Submit plans a request, and begins it unless it is a dry run. If the record's worker has written the record
-// meanwhile, saving conflicts, and Submit plans again, for at most four attempts.
+// meanwhile, saving conflicts, and Submit plans again, up to submitAttempts times.
 func (c *Controller) Submit(ctx context.Context, request Request) (result api.AppPlan, err error) {
 	if c.workloadOf(request.To) == nil || !slices.Contains(api.AppVerbs, request.Verb) || request.App == nil {
 		return result, fmt.Errorf("no application is called %.50q: `relevo app` lists them", request.To)
 	}
 	c.ordering.Lock()
 	defer c.ordering.Unlock()
-	if c.suspended.Load() {
+	if c.suspended.Load() { // The cluster is being restored.
 		return result, ErrNotServing
 	}
 	// After a restore of the cluster the record may be outdated. Give its worker time to compare it with the hosts' disks.
@@ -101,7 +102,7 @@ func (c *Controller) Submit(ctx context.Context, request Request) (result api.Ap
 			break
 		}
 	}
-	for range 4 {
+	for range submitAttempts {
 		if result, err = c.planAndBegin(ctx, request); !kube.IsConflict(err) {
 			break
 		}
@@ -151,7 +152,7 @@ func (c *Controller) planAndBegin(ctx context.Context, request Request) (api.App
 	if err := c.workloadOf(request.To).Plan(ctx, d); err != nil {
 		return api.AppPlan{}, err
 	}
-	if d.cancels {
+	if d.cancels { // The request is a stop that cancels the operation in progress, so it begins no work of its own.
 		d.cancelWork()
 		return d.Plan, nil
 	}
@@ -179,6 +180,8 @@ func (d *Draft) summarise() {
 	release := cmp.Or(d.NextRelease, &d.Record.Release)
 	d.Plan.Version = release.Info.Version
 	if !d.Refused() {
+		// Show the hosts as they will be afterwards ("board" means host). FinalPrimary is set if further moves follow
+		// this request by themselves.
 		primary := cmp.Or(d.FinalPrimary, d.Record.Primary)
 		if d.Request.Verb == api.VerbAppMove || d.Request.Verb == api.VerbAppRestore {
 			primary = d.Target
@@ -206,31 +209,42 @@ func (d *Draft) summarise() {
 }
 
 // Admit makes the checks that all requests share, applies --every to the record, and reports whether planning should
-// continue. An operation in progress refuses the request, with three exceptions: an image prefetch is dropped; with
-// replacesWait, an operation that only waits for its pods is dropped; and a stop request is marked as cancelling the
-// operation, if possible.
+// continue. It reports false if the request is refused, or if it is a stop that cancels the operation in progress.
+// replacesWait lets the request replace an operation that has only to wait for its pods, which may never become ready.
 func (d *Draft) Admit(replacesWait bool) bool {
 	record := d.Record
 	spec := d.Request.App
-	if record.Work.IsPrefetch() || (record.Work != nil && record.Work.OnlyAwaitsPods() && replacesWait) {
+	onlyAwaitsPods := record.Work != nil && record.Work.OnlyAwaitsPods()
+	// Fetching images in advance (a prefetch) is optional, so it gives way to any request.
+	if record.Work.IsPrefetch() || (onlyAwaitsPods && replacesWait) {
 		record.Work = nil
 	}
+	busy := record.Work != nil
+	namesDirectory := strings.Contains(spec.On+spec.CopyOn, ":") // A host flag has the form HOST:DIRECTORY.
+	setsInPlace := spec.InPlace != nil                           // --in-place allows deleting older copies for room.
 	switch {
-	case record.Work != nil && d.Request.Verb == api.VerbAppStop && record.Work.CanCancel(d.workload):
-		d.cancels = true
-	case !d.Request.Admin && strings.Contains(spec.On+spec.CopyOn, ":"): // HOST:DIRECTORY
+	case busy && d.Request.Verb == api.VerbAppStop && record.Work.CanCancel(d.workload):
+		d.cancels = true // planAndBegin then has the operation rolled back.
+	case namesDirectory && !d.Request.Admin:
 		d.Refuse("another disk needs an admin: use sudo")
-	case !d.Request.Admin && spec.InPlace != nil:
+	case setsInPlace && !d.Request.Admin:
 		d.Refuse("deleting copies needs an admin: use sudo")
-	case record.Work != nil:
+	case busy:
 		d.Refuse("%s", BusyMessage(d.Record.Name))
 	case spec.Every != "":
-		var err error
-		if record.CopyInterval, err = plaintext.Duration(spec.Every); err != nil || record.CopyInterval < time.Minute {
-			d.Refuse("%.30q is not a valid copy interval: give 1m or more, such as 15m or 1d", spec.Every)
-		}
+		d.applyCopyInterval(spec.Every)
 	}
 	return !d.cancels && !d.Refused()
+}
+
+// applyCopyInterval sets the record's copy interval from the value of --every. It refuses the request unless the value
+// is a duration of at least a minute.
+func (d *Draft) applyCopyInterval(text string) {
+	interval, err := plaintext.Duration(text)
+	d.Record.CopyInterval = interval
+	if err != nil || interval < time.Minute {
+		d.Refuse("%.30q is not a valid copy interval: give 1m or more, such as 15m or 1d", text)
+	}
 }
 
 // RequirePrimary refuses the order while the host with the data is neither reachable nor known to be off, or has a
@@ -276,6 +290,7 @@ func (d *Draft) BeginWork() {
 func (d *Draft) begin(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx) // A client that disconnects must not leave the request half saved.
 	d.BeginWork()
+	// The workload first creates what the record needs in Kubernetes. ErrGone means that no record is left to save.
 	if d.Prepare != nil {
 		if err := d.Prepare(ctx); errors.Is(err, ErrGone) {
 			return nil

@@ -17,6 +17,12 @@ import (
 	"relevo.dev/relevo/agent/storage/steps"
 )
 
+// Arguments of [plan.ChooseHost] and [plan.ChooseCopyTarget] that leave the choice open.
+const (
+	anyHost       = ""
+	excludeNoHost = ""
+)
+
 // ApplyHostFlag parses a flag value of the form HOST or HOST:DIRECTORY, and returns the host. A directory is stored in
 // the record as that host's location for the data. The request is refused if the directory is invalid, or would change
 // the location on the primary.
@@ -43,6 +49,7 @@ func (d *Draft) PlanMove(ctx context.Context) error {
 		return nil
 	}
 	record := d.Record
+	// After RequirePrimary, a primary that does not answer is known to be off.
 	if !d.Hosts.Alive(record.Primary.Host) {
 		d.Refuse("%s is off, so only its copy can move: %s", record.Primary.Host, RestoreCommand(d.Record.Name, ""))
 		return nil
@@ -50,14 +57,17 @@ func (d *Draft) PlanMove(ctx context.Context) error {
 	to := d.ApplyHostFlag(d.Request.App.On)
 	copyOn := d.ApplyHostFlag(d.Request.App.CopyOn)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
-	if err != nil || d.Refused() {
+	if err != nil {
 		return err
+	}
+	if d.Refused() { // ApplyHostFlag has rejected a flag. The plan carries the reason.
+		return nil
 	}
 	need := record.Need()
 	// Unless the operator has named a host, try the copy target first, and then any host but the primary.
 	target, why := plan.ChooseHost(hosts, need, cmp.Or(to, record.CopyTarget.Host), record.Primary.Host)
 	if to == "" && why != nil {
-		target, why = plan.ChooseHost(hosts, need, "", record.Primary.Host)
+		target, why = plan.ChooseHost(hosts, need, anyHost, record.Primary.Host)
 	}
 	d.Target = target
 	d.Plan.Obstacles = why
@@ -81,8 +91,11 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 	record := d.Record
 	copyOn := d.ApplyHostFlag(d.Request.App.CopyOn)
 	hosts, err := d.Survey(ctx, record, steps.Args{})
-	if err != nil || d.Refused() {
+	if err != nil {
 		return err
+	}
+	if d.Refused() { // ApplyHostFlag has rejected a flag. The plan carries the reason.
+		return nil
 	}
 	if d.Request.App.AcceptLoss {
 		d.acceptLoss()
@@ -125,13 +138,15 @@ func (d *Draft) PlanCopyTarget(hosts []plan.HostInfo, need plan.Need, primary pl
 		target, why := plan.ChooseCopyTarget(hosts, need, named, primary.Host)
 		switch {
 		case target.Host == "" && (named != "" || d.Request.Verb == api.VerbAppCopy):
+			// No host fits, and the operator has asked for this host or for a copy. Adding obstacles refuses the
+			// request.
 			d.Plan.Obstacles = append(d.Plan.Obstacles, why...)
 		case target.Host == "" && d.operation().NeedsCopyTarget:
 			d.Refuse("no other host could take over: %s", strings.Join(why, "; "))
 		case target.Host == "":
 			d.Warn("no other host can take its copies, so its data is lost with " +
 				primary.Host + ": " + strings.Join(why, "; "))
-		case len(why) > 0:
+		case len(why) > 0: // The target can store copies, but lacks the memory to run the pods.
 			d.Warn("it could not come back on " + target.Host + " now: " + why[0])
 		}
 		record.CopyTarget = target
@@ -157,6 +172,8 @@ func (d *Draft) SupersedeOldRecord(ctx context.Context) *plan.Record {
 	states := map[string]hostRecord{}
 	d.controller.loadHostRecords(ctx, d.Record.Name, Reachable(d.Hosts), states)
 	latest := newestState(states, d.stored.stamp.Revision)
+	// The stamp holds the record's revision, whose major number is Epoch. Starting from the clock also beats old
+	// records on hosts that are away now. Outrank raises it further if a host that has answered is ahead.
 	d.stored.stamp.Epoch = d.Hosts.Now().UnixMilli()
 	d.stored.stamp.Outrank(latest.Revision)
 	saved := decodeSavedRecord(d.Record.Name, latest)
@@ -178,7 +195,9 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 	if err != nil {
 		return nil, err
 	}
-	pods, err := c.Kube.Pods(ctx, "", "")
+	const allNamespaces = ""
+	const anyLabel = ""
+	pods, err := c.Kube.Pods(ctx, allNamespaces, anyLabel)
 	if err != nil {
 		return nil, err
 	}
@@ -203,6 +222,8 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 				args.Name = record.Name
 				args.Disk = host.Disk
 				args.Eviction = c.evictionThresholds(ctx, guessNodeName(member, nodes))
+				// Have the host propose the disk that holds the claims' directories. It answers in SameDisk, which is
+				// used unless the record already names a disk.
 				if len(record.Claims) > 0 {
 					args.SameDiskAs = filepath.Dir(record.Claims[0].Path)
 				}
@@ -253,7 +274,7 @@ func addNodeInfo(host *plan.HostInfo, addr string, nodes []kube.Node, pods []kub
 	}
 	node := nodes[i]
 	host.Node = node.Name
-	host.Unavailable = node.Closed
+	host.Unavailable = node.Closed // why it takes no new pods, or ""
 	host.Architecture = node.Architecture
 	host.UnrequestedMemory = kube.Quantity(node.Memory)
 	for _, pod := range pods {

@@ -28,8 +28,11 @@ func (t *Task) SetDataLabel(ctx context.Context, nodeName string) error {
 			err = cmp.Or(err, setLabel(node.Name, nil))
 		}
 	}
-	if err != nil || nodeName == "" {
-		return err
+	if err != nil {
+		return err // Another Node may still have the label, and two must never have it at once.
+	}
+	if nodeName == "" {
+		return nil
 	}
 	return setLabel(nodeName, plan.Here)
 }
@@ -76,9 +79,12 @@ func (t *Task) DeletePods(ctx context.Context, pods []kube.Pod, exceptNode strin
 	}
 	for _, pod := range pods {
 		path := t.podPath(pod.Metadata.Name)
-		if node, _ := NodeNamed(nodes, pod.Spec.NodeName); force || node.Off || t.Record.RevokesLease() {
+		node, _ := NodeNamed(nodes, pod.Spec.NodeName)
+		// No kubelet confirms the pod's end on a host that is off, or that an automatic failover is leaving.
+		kubeletLost := node.Off || t.Record.RevokesLease()
+		if force || kubeletLost {
 			path += "?gracePeriodSeconds=0"
-		} else if pod.Metadata.DeletionTimestamp != "" {
+		} else if pod.Metadata.DeletionTimestamp != "" { // It is terminating already.
 			continue
 		}
 		if err := t.Kube.Delete(ctx, path); err != nil {
@@ -97,7 +103,11 @@ func (t *Task) podPath(pod string) string {
 // is dead but its agent answers, the agent kills their processes.
 func (t *Task) stopPods(ctx context.Context) error {
 	stopErr := t.workload.Stop(ctx, t)
-	if stopErr == nil || !t.Hosts.Alive(t.Record.Primary.Host) {
+	if stopErr == nil {
+		return nil
+	}
+	// Pods may be left. Wherever the agent cannot help, return stopErr so that the caller tries again.
+	if !t.Hosts.Alive(t.Record.Primary.Host) {
 		return stopErr
 	}
 	nodes, err := t.Kube.NodeList(ctx)
@@ -115,7 +125,9 @@ func (t *Task) stopPods(ctx context.Context) error {
 	if err := t.RunOnHost(ctx, t.Record.Primary, steps.Terminate, steps.Args{Pods: uidsOf(pods)}, nil); err != nil {
 		return err
 	}
-	return t.DeletePods(ctx, pods, "", true)
+	const exceptNoNode = ""
+	const force = true // The processes are gone, and the kubelet will not report that.
+	return t.DeletePods(ctx, pods, exceptNoNode, force)
 }
 
 // uidsOf returns the UID of each pod.

@@ -56,7 +56,7 @@ func (t *Task) PullImages(ctx context.Context, place plan.Place, templates podsp
 			"automountServiceAccountToken": false,
 			"securityContext": object{
 				"runAsNonRoot":   true,
-				"runAsUser":      65534,
+				"runAsUser":      65534, // nobody
 				"seccompProfile": object{"type": "RuntimeDefault"},
 			},
 		},
@@ -83,6 +83,7 @@ func (t *Task) checkPulled(ctx context.Context, place plan.Place, path string, i
 	if err := t.Kube.Get(ctx, path, &pod); err != nil {
 		return err
 	}
+	// Get leaves pod empty if it does not exist, so an empty UID means that it was deleted.
 	switch {
 	case diskFailed(t.Hosts, place.Host):
 		return wait.Permanent(fmt.Errorf("%s: %w", place.Host, errDiskFailed))

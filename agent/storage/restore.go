@@ -47,6 +47,8 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	look := steps.Args{ListRestorePoints: true}
 	name := d.Request.App.Copy
 	shrunk := d.Record.Shrunk
+	// Shrunk marks data that was emptied. It does not decide the default after an unfinished update (PendingRelease) or
+	// the loss of the primary, since the restore is then meant to recover from that event.
 	if name == "" && shrunk != nil && d.Record.PendingRelease == nil && d.Hosts.Alive(d.Record.Primary.Host) {
 		name = shrunk.Before
 		d.Warn(name + " is the last copy from before the data was emptied")
@@ -70,17 +72,8 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	if len(points) == 0 {
 		advice = "--from FILE takes the data of a backup, and " + d.controller.namesOf(d.Record.Name).GiveUpCommand + " gives it up"
 	}
-	for _, point := range points {
-		d.Plan.Copies = append(d.Plan.Copies, api.AppCopy{
-			Name:    point.Name(),
-			At:      point.At,
-			Size:    point.Size,
-			Version: point.Version,
-			Aside:   point.Aside != "",
-			Altered: point.Altered,
-		})
-	}
-	slices.SortStableFunc(d.Plan.Copies, func(a, b api.AppCopy) int { return b.At.Compare(a.At) })
+	d.listRestorePoints(points)
+	// If the newest copy is out of reach, refuse: only the operator may choose an older one, which loses more writes.
 	lastCopy := d.Record.Copy
 	switch {
 	case !found && name != "":
@@ -104,6 +97,21 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 		d.warnOfClaimAges(chosen.At, points)
 	}
 	return nil
+}
+
+// listRestorePoints adds the copies and set-aside data that the operator can choose from to the plan, newest first.
+func (d *Draft) listRestorePoints(points []plan.RestorePoint) {
+	for _, point := range points {
+		d.Plan.Copies = append(d.Plan.Copies, api.AppCopy{
+			Name:    point.Name(),
+			At:      point.At,
+			Size:    point.Size,
+			Version: point.Version,
+			Aside:   point.Aside != "",
+			Altered: point.Altered,
+		})
+	}
+	slices.SortStableFunc(d.Plan.Copies, func(a, b api.AppCopy) int { return b.At.Compare(a.At) })
 }
 
 // planRestorePoint makes a restore point the source of the restore. It warns of its age and version, and checks that
@@ -132,10 +140,12 @@ func (d *Draft) planRestorePoint(point plan.RestorePoint) {
 	switch {
 	case point.Aside != "" || point.Size <= point.Location.Room:
 		// It fits, or is only renamed.
-	case point.Number != 0 && point.Number != newestCopyNumber(point.Location.Facts): // Only the newest copy can be used in place.
+	case point.Number != 0 && point.Number != newestCopyNumber(point.Location.Facts):
+		// Without room for a duplicate, the copy itself has to become the data. Only the newest can; 0 also names it.
 		d.Refuse("the disk of %s has no room for the %d MB of that copy: free some", d.Target.Host, point.Size>>20+1)
 	default:
-		d.planInPlace(point.Location, len(point.Location.Copies) > 1, RestoreCommand(d.Record.Name, flagInPlace))
+		hasOlderCopies := len(point.Location.Copies) > 1
+		d.planInPlace(point.Location, hasOlderCopies, RestoreCommand(d.Record.Name, flagInPlace))
 	}
 }
 
@@ -168,7 +178,8 @@ func (d *Draft) planInPlace(host *plan.HostInfo, hasOlder bool, command string) 
 func (d *Draft) checkRoomForMove(hosts []plan.HostInfo, size int64) {
 	host := &hosts[slices.IndexFunc(hosts, func(host plan.HostInfo) bool { return host.Host == d.Target.Host })]
 	if roomToStart(*host, size) > host.Room || (d.Request.App.InPlace != nil && *d.Request.App.InPlace) {
-		d.planInPlace(host, host.Newest != nil, api.AppCommand("move", d.Record.Name, "--to", host.Host, flagInPlace))
+		hasOlderCopies := host.Newest != nil // The move adds a copy, so any present one will be older.
+		d.planInPlace(host, hasOlderCopies, api.AppCommand("move", d.Record.Name, "--to", host.Host, flagInPlace))
 	}
 }
 
@@ -177,6 +188,7 @@ func (d *Draft) checkRoomForMove(hosts []plan.HostInfo, size int64) {
 func (d *Draft) checkLeftBehind(ctx context.Context) error {
 	record := d.Record
 	to := d.Target
+	// Nothing stays behind if planning has found no target, or the pods stay on their Node.
 	if to.Host == "" || to.Node == record.Primary.Node {
 		return nil
 	}
@@ -238,7 +250,7 @@ func (d *Draft) warnOfClaimAges(copiedAt time.Time, points []plan.RestorePoint) 
 				lastBeforeClaim = point
 			}
 		}
-		if lastBeforeClaim.Location != nil {
+		if lastBeforeClaim.Location != nil { // One was found.
 			d.Warn("if the claim " + claim.Name +
 				" has replaced a deleted one, --copy " + lastBeforeClaim.Name() + " is from before that")
 		}

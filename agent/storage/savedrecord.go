@@ -113,14 +113,14 @@ func (c *Controller) loadHostRecords(ctx context.Context, name string, hosts []s
 // as after a restore of the cluster. It reports whether it has written to Kubernetes, so that the caller has to read
 // the record again. It returns [ErrGone] if the record exists nowhere.
 func (t *Task) adoptNewestRecord(ctx context.Context) (replaced bool, err error) {
-	stamp := &t.stored.stamp
+	stamp := &t.stored.stamp // the revision in Kubernetes, with a digest of the record that it was given to
 	revision, newer := t.findNewestRecord(ctx)
 	switch {
 	case ctx.Err() != nil:
 		return false, ctx.Err()
 	case newer != nil:
 		return true, t.adopt(ctx, newer)
-	case t.stored.IsNew():
+	case t.stored.IsNew(): // Kubernetes has no record either.
 		return false, ErrGone
 	case revision != stamp.Revision:
 		// A host has a newer revision without a readable record: the workload was purged after the cluster's backup was
@@ -165,11 +165,13 @@ func (t *Task) findNewestRecord(ctx context.Context) (steps.Revision, *SavedReco
 // The record is saved last, so that the next master repeats an interrupted adoption.
 func (t *Task) adopt(ctx context.Context, saved *SavedRecord) error {
 	record := &saved.Record
+	// The last record of a namespace that is no longer protected is not worth a warning.
 	if !record.ProtectionEnded() {
 		t.controller.log.Warn("the disks have a newer record of an application than Kubernetes",
 			"application", t.Record.Name, "runs_on", record.Primary.Host)
 	}
-	// Equal epochs and lineages mean the same primary and the same release.
+	// A stamp is a record's version. Its Lineage names the primary and the release, and its Epoch grows whenever these
+	// change. Any operation but a copy (disruptive work) may have left the objects half changed.
 	objectsUpToDate := !t.stored.IsNew() &&
 		saved.Stamp.Epoch == t.stored.stamp.Epoch &&
 		saved.Stamp.Lineage == t.stored.stamp.Lineage &&
@@ -213,34 +215,42 @@ func (t *Task) ReleaseData(ctx context.Context) error {
 	return nil
 }
 
-// saveOnHosts saves the record on the disks of the voters and data hosts that lack its current revision, so that it
-// survives a restore of the cluster. A host that fails causes no error; it is marked in the worker's cache, and skipped
-// while the mark lasts.
+// saveOnHosts saves the record on the disks of the voters and data hosts that need its current revision, so that it
+// survives a restore of the cluster. A host that fails causes no error: storeState notes the failure, and the host is
+// skipped for a while.
 func (t *Task) saveOnHosts(ctx context.Context) error {
 	revision := t.stored.stamp.Revision
-	hosts := slices.DeleteFunc(t.controller.recordKeepers(t.Record), func(host string) bool {
-		saved := t.worker.hostRecords[host]
-		if saved.Revision == revision || !saved.failedAt.IsZero() {
-			return true
-		}
-		// Each step of an operation raises the revision. Skip these writes on a voter without data, unless the epoch
-		// (the primary or the release) or the lease terms have changed.
-		return t.Record.HasDisruptiveWork() && !t.Record.HasPlace(host) &&
-			saved.Revision.Epoch == revision.Epoch && t.hasCurrentLeaseTerms(saved)
-	})
+	hosts := slices.DeleteFunc(t.controller.recordKeepers(t.Record), t.skipsSaveOn)
 	if len(hosts) == 0 {
 		return nil
 	}
+	// The workload's Kubernetes objects are saved too, so that they can be rebuilt after a restore.
 	objects, err := t.workload.Objects(ctx, t.Record)
 	if err != nil {
 		return err
 	}
-	content, err := SavedRecord{Record: t.stored.Record, Stamp: t.stored.stamp, Objects: objects}.encode()
+	content, err := SavedRecord{Record: *t.Record, Stamp: t.stored.stamp, Objects: objects}.encode()
 	if err != nil {
 		return err
 	}
 	t.storeState(ctx, hosts, steps.State{Revision: revision, Content: content})
 	return ctx.Err()
+}
+
+// skipsSaveOn reports whether the record is not written to a host now: the host has this revision, has failed recently,
+// or is a voter that can do without the change.
+func (t *Task) skipsSaveOn(host string) bool {
+	revision := t.stored.stamp.Revision
+	saved := t.worker.hostRecords[host]
+	failedRecently := !saved.failedAt.IsZero()
+	if saved.Revision == revision || failedRecently {
+		return true
+	}
+	// Disruptive work, which is any operation but a copy, raises the revision at each step. To spare its disk, a voter
+	// without data gets only the steps that change the primary, the release or who may hold the volume's lease.
+	onlyVotes := !t.Record.HasPlace(host)
+	samePrimaryAndRelease := saved.Revision.Epoch == revision.Epoch // Epoch grows when either changes.
+	return t.Record.HasDisruptiveWork() && onlyVotes && samePrimaryAndRelease && t.hasCurrentLeaseTerms(saved)
 }
 
 // hasCurrentLeaseTerms reports whether a host's saved record grants the same leases as the task's record.
@@ -286,10 +296,12 @@ func (s *Service) HoldData(ctx context.Context, inBackup []string) (done func(re
 	}
 	held = slices.DeleteFunc(append(held, inBackup...), invalidName)
 	hosts := Reachable(s.Hosts)
+	// The hosts' answers may name further workloads, which have to be released later too.
 	for _, states := range askAll(ctx, s.Hosts, hosts, steps.Hold, steps.Args{Names: held}) {
 		held = slices.AppendSeq(held, maps.Keys(states))
 	}
 	held = slices.DeleteFunc(held, invalidName)
+	// The controller that starts after the restore takes these names, and releases their data.
 	s.heldNames.Store(&held)
 	return func(restored bool) {
 		if restored {

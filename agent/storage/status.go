@@ -102,6 +102,8 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 // describeState sets whether a workload is working, removed, stopped, waiting, down or running, and why.
 func (c *Controller) describeState(app *api.App, record *plan.Record, state workerState, pods []kube.Pod) {
 	unready := slices.IndexFunc(pods, func(p kube.Pod) bool { return !p.Ready() && p.Metadata.DeletionTimestamp == "" })
+	// The first case that applies wins. An operation that only waits for pods on a silent primary makes no progress, so
+	// it is left to the cases that report that host.
 	work := record.Work
 	switch {
 	case work != nil && (!work.OnlyAwaitsPods() || c.Hosts.Alive(record.Primary.Host)):
@@ -115,6 +117,7 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 			Undoing: work.RollbackReason != "",
 		}
 	case c.awaitsVerification(record.Name) && record.ShouldRun():
+		// A new master does not trust the record before it has compared it with the hosts' disks. Show that as a start.
 		app.State = api.AppWorking
 		app.Work = &api.AppWork{
 			Verb:  api.VerbAppStart,
@@ -123,6 +126,7 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 			Note:  cmp.Or(state.progress, "comparing its record with those on the disks"),
 		}
 	case record.Removed || record.HasNoClaimsLeft():
+		// An application was removed, or a namespace has no protected claim left.
 		app.State = api.AppRemoved
 		app.URL = ""
 		app.ByAddress = ""
@@ -139,7 +143,7 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 		if c.PrimaryIsOff(record) {
 			app.State = api.AppDown
 		}
-	case record.PendingRelease != nil:
+	case record.PendingRelease != nil: // An update was neither committed nor rolled back.
 		app.State = api.AppDown
 		app.Why = c.namesOf(record.Name).PendingAdvice
 	case unready >= 0:
@@ -152,6 +156,7 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 	default:
 		app.State = api.AppRunning
 		// Ready pods make a failure obsolete, unless the operation has missed another goal, such as moving the data.
+		// Such operations have ReportsWhileRunning. Switched means that the data did reach its new host.
 		failureObsolete := record.Failed != nil &&
 			(record.Failed.Switched || !plan.OperationOf(c.workloadOf(record.Name), record.Failed.Verb).ReportsWhileRunning)
 		if failureObsolete {
@@ -163,7 +168,7 @@ func (c *Controller) describeState(app *api.App, record *plan.Record, state work
 // suspectedDataLoss returns the evidence, if there is any, that a workload's data is gone, emptied or on a failed disk.
 func suspectedDataLoss(hosts Hosts, record *plan.Record, state workerState) (loss dataLossError, found bool) {
 	switch {
-	case !record.WantsCopies():
+	case !record.WantsCopies(): // No scheduled copy looks at its data, so the evidence may be outdated.
 		return loss, false
 	case diskFailed(hosts, record.Primary.Host):
 		return primaryDiskError(hosts, record), true
@@ -228,11 +233,13 @@ func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
 		problem.Code = api.CodeAppWaitsRestore
 		problem.Why = record.Primary.Host + " is off, and it has not come back on " + record.Copy.Place.Host
 		problem.Do = RestoreCommand(record.Name, "") + " tries again, and tells why not"
+		// The failed recovery has noted which flag would let a restore succeed.
 		if flags := c.stateOf(record.Name).restoreFlags; flags != "" && record.Failed != nil {
 			problem.Why = problem.Why + ": " + record.Failed.Why
 			problem.Do = RestoreCommand(record.Name, flags) + " accepts that"
 		}
 	default:
+		// A copy is ready, but the primary may still be writing until someone confirms that it is off.
 		problem.Code = api.CodeAppWaitsLost
 		problem.Values.Other = record.Copy.Place.Host
 		age := "less than a minute" // A text that changed every second would be notified every second.
@@ -241,6 +248,7 @@ func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
 		}
 		problem.Do += "; or pull its plug and type `sudo relevo lost " + record.Primary.Host +
 			"`, which starts it on " + record.Copy.Place.Host + " from its copy, made " + age + " ago"
+		// If automatic failover is on, add what has blocked it at the last check.
 		if state := c.stateOf(record.Name); record.NeedsLease() && state.guard.decision.Waits() {
 			problem.Why += "; it has not moved by itself: " + state.guard.decision.Err.Error()
 		}
@@ -294,6 +302,7 @@ func (s *Service) Problems() []api.Problem {
 // another operation may still solve it. asides is the set-aside data that the owner has yet to be told about.
 func (c *Controller) worstProblem(record *plan.Record, state workerState, asides []plan.Aside) *api.Problem {
 	primarySilent := record.ShouldRun() && !c.Hosts.Alive(record.Primary.Host)
+	// An operation is stuck while the primary is silent but not known to be off.
 	workProceeds := record.Work != nil && (!primarySilent || c.PrimaryIsOff(record))
 	notLoaded := record.Name == ""
 	if notLoaded || workProceeds || c.aboutToMove(record, state) {
@@ -306,7 +315,8 @@ func (c *Controller) worstProblem(record *plan.Record, state workerState, asides
 	if loss, found := suspectedDataLoss(c.Hosts, record, state); found {
 		return loss.problem(record.Name, record.Primary.Host, "may have lost its data")
 	}
-	if record.ShouldRun() && state.downChecks > 1 {
+	staysDown := state.downChecks > 1 // A single check may only have met a restart.
+	if record.ShouldRun() && staysDown {
 		return &api.Problem{
 			Severity: api.Warning,
 			Code:     api.CodeAppDown,
@@ -323,7 +333,7 @@ func (c *Controller) worstProblem(record *plan.Record, state workerState, asides
 		return problem
 	}
 	if len(asides) > 0 && !record.Removed && !record.HasNoClaimsLeft() {
-		aside := asides[len(asides)-1]
+		aside := asides[len(asides)-1] // the newest
 		what := "runs without its last writes on " + aside.Host
 		return asideError(record, aside).problem(record.Name, aside.Host, what)
 	}

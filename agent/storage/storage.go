@@ -74,6 +74,7 @@ func New(directory *cluster.Directory, auditor *audit.Auditor, runner *jobs.Runn
 // Run runs a controller whenever this host is the master, until ctx ends.
 func (s *Service) Run(ctx context.Context) error {
 	for {
+		// A simulated host, as in the demo, has no Kubernetes API to connect to.
 		if s.cluster.Phase() == lease.Master && !s.cluster.Simulated {
 			s.runWhileMaster(ctx)
 		} else if !wait.On(ctx, s.phase) {
@@ -153,9 +154,9 @@ func AskMaster[In, Out any](ctx context.Context, directory *cluster.Directory, p
 	err = directory.Port.PostJSON(ctx, master, path, in, &out)
 	sanitize.All(&out, sanitize.MaxItems)
 	switch {
-	case peer.Unknown(err):
+	case peer.Unknown(err): // The master does not know the path.
 		err = fmt.Errorf("the relevo of the master, %s, is %w", master, ErrTooOld)
-	case err != nil && !errors.As(err, new(*peer.StatusError)):
+	case err != nil && !errors.As(err, new(*peer.StatusError)): // A StatusError is the master's own answer.
 		err = fmt.Errorf("the master, %s, does not answer: `relevo status` shows whether a standby takes over", master)
 	}
 	return out, err
@@ -209,6 +210,7 @@ func proxyTransfer(ctx context.Context, out io.Writer, in jobs.Request) error {
 		_, _ = io.Copy(conn, in.Body)
 		conn.Close()
 	}()
+	// ErrClosed is a normal end: the goroutine above has closed conn because the caller has finished.
 	if _, err = io.Copy(out, conn); errors.Is(err, net.ErrClosed) {
 		return nil
 	}

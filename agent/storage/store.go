@@ -64,7 +64,7 @@ func (c *Controller) load(ctx context.Context, name string) (stored *Stored, err
 		return nil, err
 	}
 	stored = &Stored{Record: plan.Record{Name: name, CopyInterval: defaultCopyInterval}}
-	if configMap.Metadata.ResourceVersion != "" {
+	if configMap.Metadata.ResourceVersion != "" { // Get leaves configMap empty if it does not exist.
 		if stored, err = c.decodeRecord(configMap); err != nil {
 			return nil, fmt.Errorf("the ConfigMap %s in %s is not as relevo wrote it: %w; %s",
 				configMap.Metadata.Name, configMap.Metadata.Namespace, err, c.namesOf(name).RepairAdvice)
@@ -86,6 +86,7 @@ func (c *Controller) save(ctx context.Context, stored *Stored) error {
 	if err != nil {
 		return err
 	}
+	// The stamp holds the revision. It has a key of its own, since older releases drop unknown fields of the record.
 	stored.stamp = stored.stamp.Update(&stored.Record, c.Hosts.Now())
 	stamp, err := json.Marshal(stored.stamp)
 	if err != nil {

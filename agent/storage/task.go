@@ -124,6 +124,7 @@ func UnknownStep(step string) error {
 func (t *Task) Retry(ctx context.Context, limit time.Duration, attempt func(context.Context) error) error {
 	err := wait.Retry(ctx, limit, func() error {
 		err := attempt(ctx)
+		// Another attempt is useless if Kubernetes rejects the request as invalid, or a host has a newer record.
 		if err == nil || kube.Refused(err) || steps.CodeOf(err) == steps.CodeOutdated {
 			return wait.Permanent(err) // Ends the retries; nil stays nil.
 		}
@@ -136,11 +137,14 @@ func (t *Task) Retry(ctx context.Context, limit time.Duration, attempt func(cont
 	return err
 }
 
-// Warn adds a warning to the record, which keeps the last four different ones.
+// maxWarnings keeps a record small.
+const maxWarnings = 4
+
+// Warn adds a warning to the record, which keeps the last maxWarnings different ones.
 func (t *Task) Warn(text string) {
 	text = sanitize.Line(text, 500)
 	if !slices.Contains(t.Record.Warnings, text) {
-		t.Record.Warnings = append(t.Record.Warnings[max(0, len(t.Record.Warnings)-3):], text)
+		t.Record.Warnings = append(t.Record.Warnings[max(0, len(t.Record.Warnings)-maxWarnings+1):], text)
 	}
 }
 
@@ -149,6 +153,7 @@ func (t *Task) Warn(text string) {
 func (t *Task) RunOnHost(ctx context.Context, place plan.Place, name string, args steps.Args, result any) error {
 	args.Name = t.Record.Name
 	args.Disk = place.Disk
+	// A host that has saved a later revision refuses the step, so an outdated record cannot harm its data.
 	args.Revision = t.stored.stamp.Revision
 	// Question marks the steps that change no data in use. They are left out of the audit log.
 	order := step.Order{

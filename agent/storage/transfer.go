@@ -47,7 +47,7 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	if decision.Transfer {
 		transferBegan := time.Now()
 		newest, err = t.transfer(ctx, to, source)
-		if decision.Frequent {
+		if decision.Frequent { // The recurring copies of automatic failover are rate-limited to spare the disks.
 			t.controller.startCooldown(record, transferBegan)
 		}
 		if err != nil {
@@ -63,6 +63,7 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	if record.Shrunk != nil && (t.acceptsEmpty() || equalAt.Sub(record.Shrunk.At) > steps.History) {
 		record.Shrunk = nil // The owner has accepted it, or the copy from before has expired.
 	}
+	// A copy on the primary itself, as for a backup, would be lost with that host, so the record does not count it.
 	if to.Host != record.Primary.Host {
 		t.noteCopy(plan.Copy{Place: to, Copy: *newest}, equalAt)
 	}
@@ -119,9 +120,9 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	if err != nil {
 		return nil, err
 	}
-	copied := new(steps.Copy)
-	ticket := jobs.NewID()
-	source.Copies = nil // The receiver does not need the list.
+	copied := new(steps.Copy) // filled in by the sender
+	ticket := jobs.NewID()    // tells the three steps that they belong to one transfer
+	source.Copies = nil       // The receiver does not need the list.
 	send := func(ctx context.Context) error {
 		args := steps.Args{Ticket: ticket, Pods: pods, PauseLimit: templates.PauseLimit()}
 		err := t.RunOnHost(ctx, record.Primary, steps.Give, args, copied)
@@ -136,10 +137,12 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	}
 
 	// Both ends have succeeded, so the receiver may keep the copy.
+	// It is labelled with the record's revision (Epoch and Serial), and the version that has written the data.
 	copied.Epoch = t.stored.stamp.Epoch
 	copied.Serial = t.stored.stamp.Serial
 	copied.Version = record.Release.Info.Version
-	copied.Transient = record.NeedsLease() && record.Work == nil // The next frequent copy may replace this copy.
+	// Automatic failover (NeedsLease) schedules copies so often that each may replace the one before.
+	copied.Transient = record.NeedsLease() && record.Work == nil
 	// Staging prepares a duplicate of the copy, which can become the live data at once.
 	commitArgs := steps.Args{
 		Ticket:           ticket,
@@ -190,7 +193,8 @@ func (t *Task) activate(ctx context.Context) error {
 	leftByMove := slices.ContainsFunc(record.Stale, func(stale plan.StaleData) bool {
 		return stale.Place.Host == work.Target.Host && stale.EqualCopy != nil
 	})
-	if leftByMove && work.Aside == "" {
+	restoresAside := work.Aside != "" // The source is then a directory of set-aside data, not a copy.
+	if leftByMove && !restoresAside {
 		if err := t.retireStaleData(ctx, work.Target.Host); err != nil {
 			return err
 		}
@@ -199,7 +203,7 @@ func (t *Task) activate(ctx context.Context) error {
 	var activated steps.Copy
 	stepName, args := t.activationStep(ctx)
 	err := t.RunOnHost(ctx, work.Target, stepName, args, &activated)
-	if steps.CodeOf(err) == steps.CodeNoRoom {
+	if steps.CodeOf(err) == steps.CodeNoRoom { // The status then advises --in-place, which needs no extra room.
 		t.updateState(func(state *workerState) { state.restoreFlags = flagInPlace })
 	}
 	if err != nil {
@@ -210,6 +214,7 @@ func (t *Task) activate(ctx context.Context) error {
 	}
 	record.Copy = &plan.Copy{Place: work.Target, Copy: activated}
 	t.updateState(func(state *workerState) {
+		// These findings were about the data that is being replaced.
 		state.copyCheckedAt = time.Time{}
 		state.copyErr = nil
 		state.restoreFlags = ""
@@ -225,10 +230,12 @@ func (t *Task) activationStep(ctx context.Context) (string, steps.Args) {
 	args := steps.Args{Ticket: work.Ticket, Number: work.Number, Aside: work.Aside, InPlace: work.InPlace}
 	args.Claims = t.ClaimDirectories(func(plan.Claim) bool { return true })
 	if work.Verb == api.VerbLost {
+		// A recovery has no request with flags, so the stored setting says whether older copies may be deleted for
+		// room.
 		args.InPlace = t.Record.InPlace
 	}
 	if work.Backup != nil {
-		args.Ticket = work.Backup.Ticket
+		args.Ticket = work.Backup.Ticket // The backup was unpacked under this ID.
 		return steps.PutBack, args
 	}
 	// Name the copy explicitly for a host with an older relevo, which otherwise deletes the other copies of large data.

@@ -115,35 +115,45 @@ func (c *Controller) stateOf(name string) workerState {
 // ErrGone means that a record has ended.
 var ErrGone = errors.New("the application has no record any more")
 
-// runWorker calls reconcile for one record until the record is deleted or the controller stops. It backs off after
-// errors.
+// runPass calls reconcile once, with a context that other goroutines can cancel to interrupt it. It returns the results
+// of reconcile, and whether it was interrupted. If the record is gone, it removes the worker from the controller,
+// except after an interruption, which may mean that the record was just created again.
+func (c *Controller) runPass(w *worker) (pause time.Duration, interrupted bool, err error) {
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	c.updateState(w, func(state *workerState) {
+		state.interrupt = cancel
+		state.progress = ""
+	})
+	pause, err = c.reconcile(ctx, w)
+
+	// Enqueue holds the same lock, so it either interrupts this worker in time or starts a new one.
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	interrupted = ctx.Err() != nil
+	if errors.Is(err, ErrGone) && !interrupted {
+		delete(c.workers, w.name)
+	}
+	return pause, interrupted, err
+}
+
+// runWorker reconciles one record again and again, until the record is deleted or the controller stops. Between two
+// passes it sleeps as long as the pass has asked, or until it is woken. It backs off after errors.
 func (c *Controller) runWorker(w *worker) {
-	defer c.syncGuard(w, new(Stored)) // An empty record stops the guard.
+	// An empty record has no automatic failover, so this stops the goroutine that watches the primary (the guard).
+	defer c.syncGuard(w, new(Stored))
 	backoff := wait.Backoff{First: time.Second / 2, Longest: 30 * time.Second}
 	for c.ctx.Err() == nil {
-		ctx, cancel := context.WithCancel(c.ctx)
-		c.updateState(w, func(state *workerState) {
-			state.interrupt = cancel
-			state.progress = ""
-		})
-		pause, err := c.reconcile(ctx, w)
-		c.mu.Lock()
-		interrupted := ctx.Err() != nil
-		gone := errors.Is(err, ErrGone) && !interrupted // An interruption may mean that the record was just created again.
-		if gone {
-			delete(c.workers, w.name)
-		}
-		c.mu.Unlock()
-		cancel()
+		pause, interrupted, err := c.runPass(w)
 		if steps.CodeOf(err) == steps.CodeOutdated {
 			clear(w.hostRecords) // A host has a newer record, so ask them all again.
 		}
 		switch {
-		case gone:
-			return
-		case interrupted:
+		case interrupted: // The record or a host has changed: start over at once, and let a failed copy be retried.
 			w.retryAt = time.Time{}
 			continue
+		case errors.Is(err, ErrGone): // runPass has removed the worker.
+			return
 		case err != nil:
 			c.Hosts.WarnOnce("the application "+w.name+" cannot be reconciled", err)
 			c.updateState(w, func(state *workerState) { state.progress = sanitize.Line(err.Error(), 500) })
@@ -160,7 +170,7 @@ func (c *Controller) runWorker(w *worker) {
 // reconcile reads a worker's record, makes sure that Kubernetes and the hosts' disks agree on it, and then takes one
 // action. It returns how long the worker may sleep, or [ErrGone] if the record no longer exists.
 func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, error) {
-	if c.suspended.Load() {
+	if c.suspended.Load() { // The cluster is being restored.
 		return forever, nil
 	}
 	stored, err := c.load(ctx, w.name)
@@ -175,22 +185,28 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 	}
 	task := c.NewTask(stored)
 	task.worker = w
-	if replaced, err := task.adoptNewestRecord(ctx); replaced || err != nil {
+	replaced, err := task.adoptNewestRecord(ctx)
+	if err != nil {
 		return 0, err
 	}
+	if replaced {
+		return 0, nil // The next pass reads the new record at once.
+	}
+	// No host that answers has a newer record, so other goroutines may rely on this one.
 	c.updateState(w, func(state *workerState) {
 		state.record = stored.Clone()
 		state.revision = stored.stamp.Revision
 		state.verified = true
 	})
 	wait.Wake(c.recordLoaded)
+	// Data that was hidden from pods during a restore of the cluster is now safe to use.
 	if err := task.ReleaseData(ctx); err != nil {
 		return 0, err
 	}
 	if err := task.saveOnHosts(ctx); err != nil {
 		return 0, err
 	}
-	c.syncGuard(w, stored)
+	c.syncGuard(w, stored) // starts or stops watching the primary for an automatic failover
 	return task.act(ctx)
 }
 
@@ -200,6 +216,7 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 func (t *Task) act(ctx context.Context) (time.Duration, error) {
 	record := t.Record
 	hosts := t.controller.hostStates(*record)
+	// HandleHostsOff begins a recovery from the copy whenever the primary is off, so pause here after a failed one.
 	untilNextRecovery := RetryAfter - time.Since(t.worker.recoveryFailedAt)
 	if record.Work == nil && hosts.Off[record.Primary.Host] && untilNextRecovery > 0 {
 		return untilNextRecovery, nil
@@ -242,17 +259,20 @@ func (t *Task) advanceWork(ctx context.Context) error {
 		cancelledBy = state.cancelledBy
 		state.cancelledBy = ""
 	})
-	if cancelledBy != "" && work.RollbackReason == "" {
+	rollingBack := work.RollbackReason != "" // A rollback cannot be cancelled.
+	if cancelledBy != "" && !rollingBack {
 		t.Record.Cancel(t.workload, cancelledBy+" has stopped it")
 		return t.save(ctx)
 	}
 	err := t.runStep(ctx, work.Step())
 	switch {
 	case ctx.Err() != nil || steps.CodeOf(err) == steps.CodeOutdated:
+		// An interruption, or a newer record on a host, is no failure of the work. The next pass reads the record again.
 		return err
 	case err != nil:
 		t.controller.log.Warn("the work on an application has failed", "application", w.name, "order", string(work.Verb), "step", work.Step(), "err", err)
 		t.Record.Fail(t.workload, err.Error())
+		// Delay the next recovery from a host that is off. Automatic failovers have their own, shorter pause.
 		if work.Verb == api.VerbLost && !work.IsAutoFailover() {
 			w.recoveryFailedAt = time.Now()
 		}
@@ -260,10 +280,11 @@ func (t *Task) advanceWork(ctx context.Context) error {
 		return ErrGone
 	default:
 		t.Record.Advance(t.workload, t.Hosts.Now().UTC())
-		w.finished = t.Record.Work == nil
+		w.finished = t.Record.Work == nil // Advance clears the work after its last step.
 		// After an operation that has ended the pods, copy their last writes at once.
 		if t.Record.Work == nil && !t.Record.ShouldRun() && plan.OperationOf(t.workload, work.Verb).CopiesAfterwards {
 			w.nextCopyAt = time.Now()
+			// Data that an unfinished update (PendingRelease) may have changed must not displace the good copy.
 			w.needsFinalCopy = t.Record.PendingRelease == nil
 		}
 	}
