@@ -15,6 +15,14 @@ import (
 	"relevo.dev/relevo/agent/volumes/claims"
 )
 
+// Arguments of [storage.Task.SetDataLabel] and [storage.Task.DeletePods].
+const (
+	onNoNode   = "" // no Node gets the data label, so no new pod can start
+	onAllNodes = "" // no Node's pods are spared
+	gracefully = false
+	forcibly   = true // without a grace period
+)
+
 // task is a step for a protected namespace. None changes an object in it, except that pods are deleted.
 type task struct {
 	*storage.Task
@@ -88,6 +96,7 @@ func (t *task) bind(ctx context.Context) error {
 	if err := t.protectVolumes(ctx, func(c plan.Claim) bool { return !c.Leaving }); err != nil {
 		return err
 	}
+	// FormerClaims tells where the directories of once protected claims went. That is obsolete for one protected again.
 	t.Record.FormerClaims = slices.DeleteFunc(t.Record.FormerClaims, func(former plan.FormerClaim) bool {
 		claim := claimOf(t.Record, originalVolume(former.Claim))
 		return claim != nil && !claim.Leaving
@@ -103,7 +112,7 @@ func (t *task) protectVolumes(ctx context.Context, selected func(plan.Claim) boo
 		return err
 	}
 	for _, claim := range t.Record.Claims {
-		if !selected(claim) || !inv.isBound(originalVolume(claim)) {
+		if !selected(claim) || !inv.isBound(originalVolume(claim)) { // A deleted claim needs no volume.
 			continue
 		}
 		old := inv.currentVolume(claim)
@@ -128,18 +137,21 @@ func (t *task) unbind(ctx context.Context) error {
 	}
 	node, _ := storage.NodeNamed(nodes, t.Record.Primary.Node)
 	for _, claim := range t.Record.Claims {
-		old := inv.currentVolume(claim)
-		bound := inv.isBound(originalVolume(claim))
-		if claim.Leaving {
-			t.Record.FormerClaims = withFormerClaim(t.Record.FormerClaims, plan.FormerClaim{Claim: claim, Place: t.Record.Primary})
-		}
-		// A volume that is neither protected nor the original has been unbound already, or replaced by the operator.
-		oursToReplace := old.IsProtected() || storage.EqualJSON(old.Spec.Placement, originalVolume(claim).Spec.Placement)
-		if !claim.Leaving || !oursToReplace {
+		if !claim.Leaving {
 			continue
 		}
+		old := inv.currentVolume(claim)
+		claimDeleted := !inv.isBound(originalVolume(claim))
+		// A restore of the cluster may bring back the protected volume, and then has to know where the data went.
+		t.Record.FormerClaims = withFormerClaim(t.Record.FormerClaims, plan.FormerClaim{Claim: claim, Place: t.Record.Primary})
+		// A volume that is neither protected nor the original has been unbound already, or replaced by the operator.
+		oursToReplace := old.IsProtected() || storage.EqualJSON(old.Spec.Placement, originalVolume(claim).Spec.Placement)
+		if !oursToReplace {
+			continue
+		}
+		// The previous step, handBack, has moved the directory and set ReturnedPath.
 		returned := old.Unprotected(originalVolume(claim), claim.ReturnedPath, node)
-		if !bound { // Whoever deleted the claim saw Retain, and may rely on it.
+		if claimDeleted { // Whoever deleted it saw the policy Retain of a protected volume, and may rely on it.
 			returned.Spec.ReclaimPolicy = claims.Retain
 			t.Warn(fmt.Sprintf("the claim %s is gone, and its data is kept in the PersistentVolume %s, at %s on %s",
 				claim.Name, old.Metadata.Name, claim.ReturnedPath, t.Record.Primary.Host))
@@ -157,7 +169,7 @@ func (t *task) unbind(ctx context.Context) error {
 func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error {
 	name := old.Metadata.Name
 	path := volumesPath + "/" + name
-	exists := old.Metadata.UID != ""
+	exists := old.Metadata.UID != "" // After an interrupted replacement, old is only the template from the record.
 	if exists && old.Metadata.DeletionTimestamp == "" && storage.EqualJSON(old.Spec.Placement, next.Spec.Placement) {
 		if old.Spec.ReclaimPolicy == next.Spec.ReclaimPolicy {
 			return nil
@@ -179,6 +191,7 @@ func (t *task) replaceVolume(ctx context.Context, old, next claims.Volume) error
 		if err := t.Kube.Delete(ctx, path); err != nil {
 			return err
 		}
+		// A finalizer holds up the deletion of a volume as long as its claim exists.
 		unblock := object{"metadata": object{"uid": old.Metadata.UID, "finalizers": nil}}
 		if err := t.Kube.Merge(ctx, path, unblock, nil); err != nil && !kube.IsNotFound(err) {
 			return fmt.Errorf("remove the finalizers of the PersistentVolume %s: %w", name, err)
@@ -208,7 +221,8 @@ func (t *task) checkClaimsBound(ctx context.Context) error {
 	}
 	for _, entry := range t.Record.Claims {
 		claim, exists := originalVolume(entry).ClaimAmong(inv.claims)
-		if exists && claim.Status.Phase != "Bound" && inv.currentVolume(entry).Metadata.UID != "" {
+		volumeExists := inv.currentVolume(entry).Metadata.UID != ""
+		if exists && volumeExists && claim.Status.Phase != "Bound" {
 			return fmt.Errorf("waiting for Kubernetes to bind the claim %s again", entry.Name)
 		}
 	}
@@ -235,14 +249,14 @@ func (t *task) protectedConsumers(ctx context.Context) (claims.Consumers, error)
 // stopConsumers removes the data label and deletes the pods that use the protected claims. It returns nil when none is
 // scheduled. Without the label their replacements stay Pending, so nothing has to be scaled.
 func (t *task) stopConsumers(ctx context.Context, force bool) error {
-	if err := t.SetDataLabel(ctx, ""); err != nil {
+	if err := t.SetDataLabel(ctx, onNoNode); err != nil {
 		return err
 	}
 	consumers, err := t.protectedConsumers(ctx)
 	if err != nil {
 		return err
 	}
-	return t.DeletePods(ctx, consumers.Pods(), "", force)
+	return t.DeletePods(ctx, consumers.Pods(), onAllNodes, force)
 }
 
 // checkConsumersReady fails until the pods that use the protected claims are ready. It deletes those that are not on
@@ -253,7 +267,7 @@ func (t *task) checkConsumersReady(ctx context.Context) error {
 		return err
 	}
 	// The scheduler may have placed a pod elsewhere before it saw the label go. Its kubelet refuses the volume.
-	if err := t.DeletePods(ctx, consumers.Pods(), t.Record.Primary.Node, false); err != nil {
+	if err := t.DeletePods(ctx, consumers.Pods(), t.Record.Primary.Node, gracefully); err != nil {
 		return err
 	}
 	pods, minPods := consumers.Servers()
@@ -269,13 +283,17 @@ func (t *task) pull(ctx context.Context) error {
 		consumers, err = t.workload.consumersOf(ctx, t.Record)
 		return err
 	})
-	if err != nil || len(consumers) == 0 {
+	if err != nil {
 		return err
 	}
-	err = t.PullImages(ctx, t.Record.Work.Target, consumers.Templates(), true)
-	if err != nil &&
-		ctx.Err() == nil &&
-		(errors.Is(err, storage.ErrPodRefused) || !slices.Contains(t.Record.Work.Steps, plan.Stop)) {
+	if len(consumers) == 0 {
+		return nil
+	}
+	const foreignNamespace = true // It belongs to the user, so a rejected helper pod is not retried.
+	err = t.PullImages(ctx, t.Record.Work.Target, consumers.Templates(), foreignNamespace)
+	pullFailed := err != nil && ctx.Err() == nil // and was not merely interrupted
+	stopsPods := slices.Contains(t.Record.Work.Steps, plan.Stop)
+	if pullFailed && (errors.Is(err, storage.ErrPodRefused) || !stopsPods) {
 		t.Warn(t.Record.Work.Target.Host + " has not fetched the images in advance: " + err.Error())
 		return nil
 	}
@@ -285,7 +303,7 @@ func (t *task) pull(ctx context.Context) error {
 // forget removes the namespace's data label from the Nodes, deletes its record, and wakes followClaims. The record
 // goes last, so that after an interruption the next master still finds it and finishes the job.
 func (t *task) forget(ctx context.Context) error {
-	if err := t.SetDataLabel(ctx, ""); err != nil {
+	if err := t.SetDataLabel(ctx, onNoNode); err != nil {
 		return err
 	}
 	defer wait.Wake(t.workload.changed)

@@ -48,12 +48,15 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 			w.env.Records.Enqueue(api.NamespaceApp(namespace))
 			done = false
 		}
-		if inv.accepted[namespace] == "" || volume.IsProtected() {
+		riskAccepted := inv.accepted[namespace] != "" // The operator has typed `unprotect`, and wants no warning.
+		if !riskAccepted || volume.IsProtected() {
 			unprotected = append(unprotected, claimRef(volume))
 		}
 	}
 	refusals := map[string]string{}
 	for _, stored := range records {
+		// Orphans are protected volumes that the record lacks, after a restore of the cluster. The record's worker repairs
+		// them.
 		if len(inv.orphans(&stored.Record)) > 0 {
 			done = false
 			w.env.Records.Wake(stored.Name)
@@ -74,7 +77,9 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 // requestProtect asks the controller to bring a record in line with its claims, and returns why that is refused, or "".
 // While the record is busy or its primary is silent, it asks nothing and returns the last refusal.
 func (w *Workload) requestProtect(ctx context.Context, record *plan.Record) string {
+	// The primary is the host with the data. It is silent if it neither answers nor is known to be off.
 	primarySilent := len(record.Claims) > 0 && !w.env.Hosts.Alive(record.Primary.Host) && !w.env.Records.PrimaryIsOff(record)
+	// GatherRoute has pending moves. An operation that only waits for its pods may be replaced, so it does not count.
 	busy := len(record.GatherRoute) > 0 || (record.Work != nil && !record.Work.OnlyAwaitsPods())
 	if primarySilent || busy {
 		w.mu.Lock()
@@ -87,7 +92,7 @@ func (w *Workload) requestProtect(ctx context.Context, record *plan.Record) stri
 		return ""
 	case len(result.Obstacles) > 0:
 		return result.Obstacles[0]
-	case record.ClaimsChanging() && record.Failed != nil:
+	case record.ClaimsChanging() && record.Failed != nil: // This attempt was not refused, but the last one failed halfway.
 		return record.Failed.Why
 	}
 	return ""

@@ -53,27 +53,18 @@ func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost
 	for _, group := range others {
 		movingConsumers := d.consumers.Mounting(moving...)
 		residentConsumers := d.consumers.Mounting(group.names()...)
-		to, obstacles := plan.ChooseHost(hosts, need, group.host.Host, "")
-		if pods := movingConsumers.AntiAffinePair(residentConsumers); pods != "" {
-			obstacles = append(obstacles, pods+" must run on different hosts")
-		}
-		if uncopied := movingConsumers.Templates().HostPathWarning(); uncopied != "" {
-			obstacles = append(obstacles, uncopied)
-		}
-		pinned := d.inventory.whyPinned(d.consumers, moving, record.Namespace(), func(v claims.Volume) bool {
-			return record.Excludes(v.Spec.ClaimRef.Name)
-		})
-		if pinned != "" {
-			obstacles = append(obstacles, pinned)
-		}
+		const excludeNoHost = ""
+		to, obstacles := plan.ChooseHost(hosts, need, group.host.Host, excludeNoHost) // It only checks the named host.
+		obstacles = append(obstacles, d.podObstacles(moving, movingConsumers, residentConsumers)...)
 		d.refuseBarePods(movingConsumers)
-		if len(obstacles) > 0 && len(group.claims) == 0 {
+		if len(obstacles) > 0 && len(group.claims) == 0 { // The move to finalHost: there is no claim to advise excluding.
 			d.Plan.Obstacles = append(d.Plan.Obstacles, obstacles...)
 		} else if len(obstacles) > 0 {
 			d.refuseClaim(group.claims[0].Name, "%s cannot join %s on %s: %s", api.SomeOf(moving), api.SomeOf(group.names()), group.host.Host, strings.Join(obstacles, "; "))
 		}
 		d.Plan.Moves = append(d.Plan.Moves, api.SomeOf(moving)+" from "+from+" to "+group.host.Host+"; their pods restart")
 		record.GatherRoute = append(record.GatherRoute, group.host.Host)
+		// The next move starts here, and carries this group's claims too.
 		d.FinalPrimary = to
 		from = group.host.Host
 		moving = append(moving, group.names()...)
@@ -81,6 +72,25 @@ func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost
 		need.Memory += requestedMemory(residentConsumers)
 	}
 	return need
+}
+
+// podObstacles returns the reasons why movingConsumers, the pods and workloads of the claims named in moving, could not
+// run on the host of residentConsumers: an anti-affinity, or a host path or excluded claim that would stay behind.
+func (d *draft) podObstacles(moving []string, movingConsumers, residentConsumers claims.Consumers) (obstacles []string) {
+	record := d.Record
+	if pods := movingConsumers.AntiAffinePair(residentConsumers); pods != "" {
+		obstacles = append(obstacles, pods+" must run on different hosts")
+	}
+	if uncopied := movingConsumers.Templates().HostPathWarning(); uncopied != "" {
+		obstacles = append(obstacles, uncopied)
+	}
+	pinned := d.inventory.whyPinned(d.consumers, moving, record.Namespace(), func(v claims.Volume) bool {
+		return record.Excludes(v.Spec.ClaimRef.Name)
+	})
+	if pinned != "" {
+		obstacles = append(obstacles, pinned)
+	}
+	return obstacles
 }
 
 // planFinalCopyTarget sets record.FinalCopyTarget, the host that receives the copies once all claims are on one host;
@@ -115,9 +125,10 @@ func (w *Workload) continueGather(ctx context.Context, current *storage.Task) er
 		request.App.On = nextHost
 	}
 	d := current.NewDraft(request)
-	planned := d.Record
+	planned := d.Record // A copy, which replaces the record unless the plan is refused.
 	atLastHost := arrived && len(record.GatherRoute) == 1
 	if atLastHost {
+		// No move follows, so the copies now go to the host that was chosen to keep them.
 		planned.CopyTarget = record.FinalCopyTarget
 		planned.FinalCopyTarget = plan.Place{}
 	}

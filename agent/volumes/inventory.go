@@ -26,7 +26,7 @@ const (
 type inventory struct {
 	volumes  []claims.Volume
 	claims   []claims.Claim
-	accepted map[string]string
+	accepted map[string]string // its keys are the namespaces that are unprotected on purpose
 }
 
 // readInventory reads the local PersistentVolumes that belong to no application, all claims, and the namespaces that

@@ -84,6 +84,8 @@ func (w *Workload) describeNamespace(record *plan.Record, u usage) api.App {
 	app := w.env.Records.Describe(record, u.servers)
 	betweenGatherMoves := record.Work == nil && len(record.GatherRoute) > 0
 	if betweenGatherMoves && w.env.Hosts.Alive(record.Primary.Host) {
+		// No operation runs at this instant, but the next is about to begin. Show a stand-in, so that the protect does not
+		// look finished.
 		app.State = api.AppWorking
 		app.Why = ""
 		app.Failed = record.Failed
@@ -116,7 +118,8 @@ func (w *Workload) States(ctx context.Context) ([]api.App, error) {
 	if err != nil {
 		return nil, err
 	}
-	return w.describeNamespaces(ctx, records, true)
+	const refresh = true
+	return w.describeNamespaces(ctx, records, refresh)
 }
 
 // List returns the status of the protected namespaces, and one page of the bound local volumes, starting at index
@@ -127,7 +130,8 @@ func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 	if err != nil {
 		return out, err
 	}
-	if out.Namespaces, err = w.describeNamespaces(ctx, records, false); err != nil {
+	const refresh = false // Commands poll this list, so cached pods will do.
+	if out.Namespaces, err = w.describeNamespaces(ctx, records, refresh); err != nil {
 		return out, err
 	}
 	inv, err := w.readInventory(ctx)
@@ -139,23 +143,7 @@ func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 	out.Omitted = max(0, len(bound)-pageSize)
 	bound = bound[:len(bound)-out.Omitted]
 	for _, volume := range bound {
-		ref := volume.Spec.ClaimRef
-		row := api.Volume{Namespace: ref.Namespace, Claim: ref.Name, Accepted: inv.accepted[ref.Namespace] != ""}
-		stored := recordOf(records, ref.Namespace)
-		if stored != nil && stored.Excludes(ref.Name) {
-			row.Accepted = true
-			row.Excluded = true
-		}
-		if stored != nil && claimOf(&stored.Record, volume) != nil {
-			row.Host = stored.Primary.Host
-			// Managed means that relevo copies the claim. Protected means that a copy of it also exists.
-			row.Managed = claimOf(&stored.Record, volume).FullyProtected()
-			row.Protected = row.Managed &&
-				!claimOf(&stored.Record, volume).FirstCopy.IsZero() &&
-				storage.HasCopy(w.env.Hosts, &stored.Record) &&
-				!slices.Contains(w.env.Records.MissingClaims(stored.Name), ref.Name)
-		}
-		out.Volumes = append(out.Volumes, row)
+		out.Volumes = append(out.Volumes, w.describeVolume(volume, inv, records))
 	}
 	if !locate {
 		return out, nil
@@ -165,6 +153,32 @@ func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes
 	}
 	w.fillSizes(ctx, bound, out.Volumes)
 	return out, nil
+}
+
+// describeVolume returns the row of a bound volume in the list. Accepted means that the operator leaves it unprotected
+// on purpose, Managed that relevo copies it, and Protected that a copy of it also exists.
+func (w *Workload) describeVolume(volume claims.Volume, inv inventory, records []*storage.Stored) api.Volume {
+	ref := volume.Spec.ClaimRef
+	row := api.Volume{Namespace: ref.Namespace, Claim: ref.Name, Accepted: inv.accepted[ref.Namespace] != ""}
+	stored := recordOf(records, ref.Namespace)
+	if stored == nil { // The namespace is not protected.
+		return row
+	}
+	if stored.Excludes(ref.Name) {
+		row.Accepted = true
+		row.Excluded = true
+	}
+	claim := claimOf(&stored.Record, volume)
+	if claim == nil { // It is excluded, or too new to be in the record.
+		return row
+	}
+	row.Host = stored.Primary.Host
+	row.Managed = claim.FullyProtected()
+	row.Protected = row.Managed &&
+		!claim.FirstCopy.IsZero() && // The namespace's copy may be older than the claim.
+		storage.HasCopy(w.env.Hosts, &stored.Record) &&
+		!slices.Contains(w.env.Records.MissingClaims(stored.Name), ref.Name) // The last copy has found its directory.
+	return row
 }
 
 // findHosts fills in the host of each row that lacks one, if exactly one Node can have its volume. rows[i] describes
@@ -178,7 +192,7 @@ func (w *Workload) findHosts(ctx context.Context, volumes []claims.Volume, rows 
 		if rows[i].Host != "" {
 			continue
 		}
-		candidates := volume.Nodes(nodes, nil)
+		candidates := volume.Nodes(nodes, nil) // First without the pods, which take API requests to read.
 		if len(candidates) == 0 {
 			// The node affinity alone does not decide it, so look where the claim's pods run.
 			consumers, err := w.consumers(ctx, rows[i].Namespace)
@@ -191,6 +205,7 @@ func (w *Workload) findHosts(ctx context.Context, volumes []claims.Volume, rows 
 			continue
 		}
 		node, _ := storage.NodeNamed(nodes, candidates[0])
+		// Prefer the name of the relevo member at the Node's address, since commands take that.
 		rows[i].Host = node.Name
 		for _, member := range w.env.Hosts.KnownMembers() {
 			if member.Addr == node.Address {
@@ -204,7 +219,7 @@ func (w *Workload) findHosts(ctx context.Context, volumes []claims.Volume, rows 
 // fillSizes asks the hosts in parallel for the sizes of their volumes, and fills in those that arrive in time. rows[i]
 // describes volumes[i].
 func (w *Workload) fillSizes(ctx context.Context, volumes []claims.Volume, rows []api.Volume) {
-	ctx, cancel := context.WithTimeout(ctx, api.AskTimeout*3/5)
+	ctx, cancel := context.WithTimeout(ctx, api.AskTimeout*3/5) // The list has to arrive before its caller gives up.
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, host := range storage.Reachable(w.env.Hosts) {
@@ -214,7 +229,7 @@ func (w *Workload) fillSizes(ctx context.Context, volumes []claims.Volume, rows 
 				rowsOfHost = append(rowsOfHost, i)
 			}
 		}
-		for batch := range slices.Chunk(rowsOfHost, maxClaims) { // So many fit into a step.
+		for batch := range slices.Chunk(rowsOfHost, maxClaims) { // So many fit into one request to a host.
 			args := steps.Args{Name: api.NamespaceApp(rows[batch[0]].Namespace)}
 			for _, i := range batch {
 				args.Claims = append(args.Claims, steps.Claim{Name: rows[i].Claim, Path: volumes[i].Path()})
@@ -222,7 +237,7 @@ func (w *Workload) fillSizes(ctx context.Context, volumes []claims.Volume, rows 
 			wg.Go(func() {
 				found, _ := w.locate(ctx, host, args) // On failure the sizes are unknown.
 				for n, location := range found {
-					if row := &rows[batch[n]]; location.Path != "" {
+					if row := &rows[batch[n]]; location.Path != "" { // The directory exists.
 						row.Bytes = &location.Size
 						row.AtLeast = location.AtLeast
 					}
@@ -266,7 +281,7 @@ func (w *Workload) Problems(records []plan.Record) (out []api.Problem) {
 	if len(w.unprotected) == 0 {
 		return out
 	}
-	first, _, _ := strings.Cut(w.unprotected[0], "/")
+	first, _, _ := strings.Cut(w.unprotected[0], "/") // NAMESPACE/NAME; the advice takes the first namespace as its example.
 	name := api.NamespaceApp(first)
 	return append(out, api.Problem{
 		Severity: api.Warning,

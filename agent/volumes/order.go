@@ -29,7 +29,7 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	// The pods may never become ready, so a request may replace an operation that only waits for them. A stop cancels it.
 	replacesWait := d.Request.Verb != api.VerbAppStop
 	if !d.Admit(replacesWait) {
-		return nil
+		return nil // The draft has the outcome: a refusal, or the cancellation. Neither is an error.
 	}
 	d.checkState()
 	if d.Refused() {
@@ -41,7 +41,7 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	if d.consumers, err = w.consumers(ctx, d.Record.Namespace()); err != nil {
 		return err
 	}
-	if d.IsNew() && len(d.inventory.unrecorded(d.Record)) == 0 {
+	if d.IsNew() && len(d.inventory.unrecorded(d.Record)) == 0 { // A new record is empty, so this counts all local claims.
 		d.Refuse("%s has no claim that is bound to a local volume: `relevo volume` lists those that exist",
 			api.AppSubject(d.Record.Name))
 		return nil
@@ -74,10 +74,13 @@ func (d *draft) checkState() {
 	subject := api.AppSubject(d.Record.Name)
 	changesClaims := d.Request.Verb == api.VerbVolumeProtect || d.Request.Verb == api.VerbVolumeUnprotect
 	switch {
-	case d.Request.Verb == api.VerbAppStop:
+	case d.Request.Verb == api.VerbAppStop: // A stop that finds an operation to cancel does not get here.
 		d.Refuse("%s has no move, copy or restore to cancel", subject)
+	// A namespace without a record takes only an operator's protect or unprotect.
 	case d.IsNew() && (!changesClaims || d.Request.Automatic):
 		d.Refuse("%s is not protected: type %s first", subject, api.AppCommand("protect", d.Record.Name))
+	// An unfinished change blocks other requests only while the host with the data answers. Without that host it cannot
+	// finish, and a restore must stay possible.
 	case record.Unprotecting && d.Request.Verb != api.VerbVolumeUnprotect && d.Hosts.Alive(record.Primary.Host):
 		d.Refuse("%s has not finished: type it again first", api.AppCommand("unprotect", d.Record.Name))
 	case record.ClaimsChanging() && !changesClaims && d.Hosts.Alive(record.Primary.Host):
@@ -85,7 +88,7 @@ func (d *draft) checkState() {
 	case record.HasNoClaimsLeft() && !changesClaims:
 		d.Refuse("%s has no claim: create its workloads again, and wait until `relevo volume` lists their claims", subject)
 	case changesClaims && len(record.Claims) > 0:
-		d.RequirePrimary()
+		d.RequirePrimary() // It moves the directories, so it has to answer or be known to be off.
 	}
 }
 
@@ -104,12 +107,16 @@ func (d *draft) planRestart() {
 // [storage.ErrGone].
 func (d *draft) prepare(ctx context.Context) error {
 	if !d.Request.Automatic {
+		// The operator's request may remove the reason for the last refusal, so have followClaims check again.
 		d.workload.forgetRefusal(d.Record.Name)
 		defer wait.Wake(d.workload.changed)
 	}
 	isUnprotect := d.Request.Verb == api.VerbVolumeUnprotect
-	if err := d.workload.setRiskAccepted(ctx, d.Record.Namespace(), isUnprotect); err != nil || !isUnprotect {
+	if err := d.workload.setRiskAccepted(ctx, d.Record.Namespace(), isUnprotect); err != nil {
 		return err
+	}
+	if !isUnprotect {
+		return nil
 	}
 	if d.IsNew() {
 		return storage.ErrGone

@@ -24,7 +24,7 @@ const maxClaims = 64
 // planProtect updates the draft's record to match the namespace's PersistentVolumeClaims. Deleted and excluded claims
 // are marked as leaving the protection. New claims on the primary, the host with the protected data, join it. For new
 // claims on other hosts it plans moves that bring all claims together, but only at an operator's request. Any change
-// of the claims increments Release.Number.
+// of the claims increments Release.Number, which makes older versions of the record recognisable as outdated.
 func (d *draft) planProtect(ctx context.Context) error {
 	record := d.Record
 	if d.IsNew() {
@@ -34,25 +34,27 @@ func (d *draft) planProtect(ctx context.Context) error {
 	}
 	d.planExclusions()
 	for i, claim := range record.Claims {
-		record.Claims[i].Leaving = claim.Leaving ||
-			!d.inventory.isBound(originalVolume(claim)) ||
-			record.Excludes(claim.Name)
+		deleted := !d.inventory.isBound(originalVolume(claim))
+		record.Claims[i].Leaving = claim.Leaving || deleted || record.Excludes(claim.Name)
 	}
 	// If all claims leave, this request only hands them back. The next request may then choose another primary.
 	if record.HasNoClaimsLeft() && record.ClaimsChanging() {
 		record.Release.Number++
 		return nil
 	}
-	groups, err := d.planGroups(ctx)
-	if err != nil || d.Refused() {
+	groups, err := d.planGroups(ctx) // The new claims, by host.
+	if err != nil {
 		return err
+	}
+	if d.Refused() { // The draft has the reasons.
+		return nil
 	}
 	if record.HasNoClaimsLeft() && len(groups) == 0 {
 		d.Refuse("%s has no claim that is bound to a local volume and not excluded; a new one is protected by itself",
 			api.AppSubject(d.Record.Name))
 		return nil
 	}
-	if record.HasNoClaimsLeft() {
+	if record.HasNoClaimsLeft() { // No protected data ties the namespace to a host yet.
 		d.setPrimary(d.firstGroup(groups))
 	}
 	var joiningBytes int64
@@ -65,6 +67,14 @@ func (d *draft) planProtect(ctx context.Context) error {
 		record.Release.Number++
 	}
 	d.planConsumers()
+	return d.planRemainingGroups(ctx, groups, joiningBytes)
+}
+
+// planRemainingGroups completes the plan of a protect, after the new claims on the primary, of joiningBytes in total,
+// were added to the record. groups has the new claims on other hosts, which only a move of the data can reach.
+// Automatic means that the master has made the request, and not an operator.
+func (d *draft) planRemainingGroups(ctx context.Context, groups []claimGroup, joiningBytes int64) error {
+	record := d.Record
 	if !d.Request.Automatic {
 		record.GatherRoute = nil // planHosts plans a new route through the hosts of the remaining groups.
 		return d.planHosts(ctx, groups, joiningBytes)
@@ -78,7 +88,7 @@ func (d *draft) planProtect(ctx context.Context) error {
 		d.refuseSpread(groups)
 		return nil
 	}
-	return d.planHosts(ctx, nil, joiningBytes)
+	return d.planHosts(ctx, nil, joiningBytes) // Without groups it plans no move.
 }
 
 // planNewRecord initialises the record of a newly protected namespace, and refuses the request if the cluster has too
@@ -108,6 +118,7 @@ func (d *draft) planExclusions() {
 		record.Excluded = slices.DeleteFunc(record.Excluded, func(excluded string) bool {
 			return excluded == pattern || plan.Matches(pattern, excluded)
 		})
+		// A wider pattern that remains would still exclude the claim, and the list cannot express exceptions.
 		i := slices.IndexFunc(record.Excluded, func(excluded string) bool { return plan.Matches(excluded, pattern) })
 		if i >= 0 {
 			d.Refuse("%.70q is excluded by the pattern %s: include that, and exclude the other claims by name",
@@ -195,7 +206,7 @@ func (d *draft) checkVolume(volume claims.Volume, nodes []kube.Node) string {
 			volume.Manager(), volume.Metadata.Name, claim)
 	case volume.Metadata.DeletionTimestamp != "":
 		d.Refuse("the PersistentVolume of the claim %s is being deleted", claim)
-	case volume.IsProtected():
+	case volume.IsProtected(): // It points into relevo's data directory, although the record lacks it.
 		d.Refuse("the claim %s was protected before, and its directory has not been found: switch on all hosts that had it; or delete the claim", claim)
 	case len(candidates) == 0:
 		d.refuseClaim(claim, "neither its volume nor a pod tells which Node has the claim %s: start its pod", claim)
@@ -244,6 +255,7 @@ func (d *draft) planGroup(ctx context.Context, host plan.HostInfo, volumes []cla
 		switch {
 		case location.WhyUnprotectable != "":
 			d.refuseClaim(claim.Name, "the claim %s cannot be protected: on %s, %s", claim.Name, host.Host, location.WhyUnprotectable)
+		// If the smallest claim is refused itself, its disk is no measure for the others.
 		case location.Disk != group.host.Disk && found[smallest].WhyUnprotectable == "":
 			d.refuseClaim(claim.Name, "the claims %s and %s are on different disks of %s: put them on one",
 				args.Claims[smallest].Name, claim.Name, host.Host)
@@ -252,6 +264,7 @@ func (d *draft) planGroup(ctx context.Context, host plan.HostInfo, volumes []cla
 				" was made by hand: applying its manifest fails while it is protected, and on " + host.Host + " only root can follow the link at " + location.Path)
 		}
 		claim.Path = location.Path
+		// The record keeps the original volume, so that an unprotect can bring it back.
 		claim.Volume, _ = json.Marshal(volumes[i].Template()) // What came from JSON cannot fail to encode.
 		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+volumes[i].Metadata.Name+" anew, for the claim "+claim.Name)
 		group.claims = append(group.claims, claim)
@@ -266,7 +279,7 @@ func (d *draft) setPrimary(group claimGroup) {
 	record := d.Record
 	record.Primary = group.host.Place
 	record.Release.Info.Architectures = []string{group.host.Architecture}
-	record.ClearStale(record.Primary.Host)
+	record.ClearStale(record.Primary.Host) // If it was a primary before, its data no longer counts as outdated.
 	if record.CopyTarget.Host == record.Primary.Host {
 		record.CopyTarget = plan.Place{}
 		record.CopyTargetPinned = false
@@ -326,10 +339,10 @@ func (d *draft) refuseBarePods(consumers claims.Consumers) {
 func (d *draft) planHosts(ctx context.Context, others []claimGroup, joiningBytes int64) error {
 	record := d.Record
 	copyOn := d.ApplyHostFlag(d.Request.App.CopyOn)
-	d.Target = record.CopyTarget
+	d.Target = record.CopyTarget // The host to which this operation copies.
 	hostsNamed := copyOn != "" || d.Request.App.On != ""
 	if !hostsNamed && record.CopyTarget.Host != "" && len(others) == 0 {
-		return nil
+		return nil // Nothing moves, and the present copy target stays.
 	}
 	finalHost := d.ApplyHostFlag(d.Request.App.On)
 	// The hosts have to suit the pods of all claims, also of those that join later.
@@ -346,12 +359,12 @@ func (d *draft) planHosts(ctx context.Context, others []claimGroup, joiningBytes
 	}
 	need := record.Need()
 	need.Size += joiningBytes
-	total := d.planGather(hosts, others, finalHost, need)
-	if d.FinalPrimary.Host == "" { // Nothing moves.
+	total := d.planGather(hosts, others, finalHost, need) // It sets d.FinalPrimary if it plans a move.
+	if d.FinalPrimary.Host == "" {                        // Nothing moves.
 		d.PlanCopyTarget(hosts, need, record.Primary, copyOn)
 	} else {
 		d.planFinalCopyTarget(hosts, total, copyOn)
 	}
-	d.Target = record.CopyTarget
+	d.Target = record.CopyTarget // The planning above may have changed it.
 	return nil
 }

@@ -17,6 +17,12 @@ import (
 // deleted since. Each that exists is pointed at its own directory: by the record if it is protected, and else by the
 // note of where it was handed back. From there it joins like any new claim.
 
+// Values for the parameter restored of [task.repairFormerVolumes].
+const (
+	rightAfterRestore = true
+	duringMaintenance = false
+)
+
 // Rebuild repairs a protected namespace after the cluster was restored from a backup. outdated has the record from the
 // backup, and newer the record that the hosts kept on disk. It points the restored PersistentVolumes at the
 // directories that newer names, deletes their pods, and updates newer's FormerClaims. It returns [storage.ErrGone] if
@@ -28,16 +34,17 @@ func (w *Workload) Rebuild(ctx context.Context, outdated *storage.Task, newer *s
 			return t.rebuildEnded(ctx, outdated)
 		}
 		// Without the label on any Node, no new pod can start meanwhile.
-		if err := t.SetDataLabel(ctx, ""); err != nil {
+		if err := t.SetDataLabel(ctx, onNoNode); err != nil {
 			return err
 		}
+		// The directory of a claim that is still joining the protection may not be in relevo's data directory yet.
 		if err := t.protectVolumes(ctx, func(c plan.Claim) bool { return !c.Joining }); err != nil {
 			return err
 		}
-		if err := t.repairFormerVolumes(ctx, outdated.Record.Claims, true); err != nil {
+		if err := t.repairFormerVolumes(ctx, outdated.Record.Claims, rightAfterRestore); err != nil {
 			return err
 		}
-		return t.stopConsumers(ctx, true)
+		return t.stopConsumers(ctx, forcibly) // The restored pods may have the outdated Node or path.
 	})
 	newer.Record.FormerClaims = t.Record.FormerClaims
 	if err == nil && t.Record.ProtectionEnded() {
@@ -51,20 +58,24 @@ func (w *Workload) Rebuild(ctx context.Context, outdated *storage.Task, newer *s
 func (t *task) rebuildEnded(ctx context.Context, outdated *storage.Task) error {
 	t.Record.FormerClaims = formerClaims(t.Record)
 	t.Record.Claims = nil
-	if err := t.repairFormerVolumes(ctx, outdated.Record.Claims, true); err != nil {
+	if err := t.repairFormerVolumes(ctx, outdated.Record.Claims, rightAfterRestore); err != nil {
 		return err
 	}
+	// The hosts have hidden the data from new pods during the restore. Now that the volumes are right, pods may mount it.
 	if err := t.ReleaseData(ctx); err != nil {
 		return err
 	}
-	if err := t.workload.setRiskAccepted(ctx, t.Record.Namespace(), true); err != nil {
+	const accepted = true // As after any unprotect, the status does not warn of the missing copies.
+	if err := t.workload.setRiskAccepted(ctx, t.Record.Namespace(), accepted); err != nil {
 		return err
 	}
 	inv, err := t.workload.readInventory(ctx)
 	if err != nil {
 		return err
 	}
-	if len(inv.orphans(t.Record)) > 0 { // Their pods still need the data label, so it stays.
+	// Orphans are volumes that could not be repaired, and are still tied to the Node label of the data. Their pods need
+	// that label, which forget would remove along with the record.
+	if len(inv.orphans(t.Record)) > 0 {
 		return t.Kube.Delete(ctx, recordPath(t.Record.Name))
 	}
 	return t.forget(ctx)
@@ -74,11 +85,16 @@ func (t *task) rebuildEnded(ctx context.Context, outdated *storage.Task) error {
 // lacks them. A restore of the cluster leaves such claims if their host was away. The record is not changed.
 func (t *task) repairOrphans(ctx context.Context) error {
 	inv, err := t.workload.readInventory(ctx)
-	if err != nil || len(inv.orphans(t.Record)) == 0 {
+	if err != nil {
 		return err
 	}
+	if len(inv.orphans(t.Record)) == 0 {
+		return nil
+	}
 	record := t.Record.Clone()
-	return (&task{Task: t.WithRecord(&record), workload: t.workload}).repairFormerVolumes(ctx, nil, false)
+	onClone := &task{Task: t.WithRecord(&record), workload: t.workload}
+	var inBackup []plan.Claim // The record from the backup has been replaced by now.
+	return onClone.repairFormerVolumes(ctx, inBackup, duringMaintenance)
 }
 
 // formerClaims returns the claims that a record once protected, and whose directories have been moved out of relevo's
@@ -125,7 +141,8 @@ func (t *task) repairFormerVolumes(ctx context.Context, inBackup []plan.Claim, r
 	for _, former := range t.Record.FormerClaims {
 		claim := claimOf(t.Record, originalVolume(former.Claim))
 		protectedAgain := claim != nil && !claim.Joining
-		if protectedAgain || !inv.isBound(originalVolume(former.Claim)) {
+		claimDeleted := !inv.isBound(originalVolume(former.Claim))
+		if protectedAgain || claimDeleted {
 			continue
 		}
 		if old := inv.currentVolume(former.Claim); restored || old.IsProtected() {
@@ -154,18 +171,19 @@ func (t *task) repairFormerVolume(ctx context.Context, former plan.FormerClaim, 
 	missing := old.Metadata.UID == ""
 	outdated := missing || !storage.EqualJSON(old.Spec.Placement, next.Spec.Placement)
 	if outdated && !old.IsProtected() && t.hasOwnDirectory(ctx, old, old.Nodes(nodes, consumers)) {
-		return nil // The operator has put it there.
+		return nil // An ordinary volume with a real directory elsewhere: the operator has moved the data there.
 	}
 	// A kubelet caches a pod's volume path, so even the pods on the right Node must go. Removing the data label keeps
-	// their replacements Pending until the volume is replaced.
+	// their replacements Pending until the volume is replaced. That works only for a protected volume, which requires
+	// the label, and only a host that is alive can end its pods gracefully.
 	if restored && old.IsProtected() && t.Hosts.Alive(former.Place.Host) {
-		if err := t.SetDataLabel(ctx, ""); err != nil {
+		if err := t.SetDataLabel(ctx, onNoNode); err != nil {
 			return err
 		}
 		onDataNode := slices.DeleteFunc(slices.Clone(pods), func(p kube.Pod) bool {
 			return p.Spec.NodeName != former.Place.Node
 		})
-		if err := t.DeletePods(ctx, onDataNode, "", false); err != nil {
+		if err := t.DeletePods(ctx, onDataNode, onAllNodes, gracefully); err != nil {
 			return err
 		}
 	}
@@ -174,8 +192,8 @@ func (t *task) repairFormerVolume(ctx context.Context, former plan.FormerClaim, 
 			return err
 		}
 	}
-	// Force-delete the pods on all other Nodes.
-	return t.DeletePods(ctx, pods, former.Place.Node, true)
+	// Pods on any other Node than this one cannot reach the data.
+	return t.DeletePods(ctx, pods, former.Place.Node, forcibly)
 }
 
 // hasOwnDirectory reports whether a volume exists on exactly one Node, and its path there is a real directory rather
@@ -185,7 +203,10 @@ func (t *task) hasOwnDirectory(ctx context.Context, volume claims.Volume, nodes 
 		return false
 	}
 	i := slices.IndexFunc(t.Record.Places, func(p plan.Place) bool { return p.Node == nodes[0] })
-	return i < 0 || t.resolveOnHost(ctx, t.Record.Places[i], volume, volume.Path()) == filepath.Clean(volume.Path())
+	if i < 0 { // relevo has never used that Node, so it has left no link there.
+		return true
+	}
+	return t.resolveOnHost(ctx, t.Record.Places[i], volume, volume.Path()) == filepath.Clean(volume.Path())
 }
 
 // resolveOnHost returns a volume's path on a host with all links resolved, or "" if it does not exist or the host does
@@ -213,7 +234,7 @@ func (t *task) findFormerClaim(ctx context.Context, volume claims.Volume, inBack
 	name := volume.Spec.ClaimRef.Name
 	if claim := claimOf(&plan.Record{Claims: inBackup}, volume); claim != nil {
 		for _, place := range t.Record.Places {
-			if t.resolveOnHost(ctx, place, volume, claim.Path) == claim.Path {
+			if t.resolveOnHost(ctx, place, volume, claim.Path) == claim.Path { // The directory itself is there, and not a link.
 				former := plan.FormerClaim{Claim: *claim, Place: place}
 				former.ReturnedPath = claim.Path
 				return former, true

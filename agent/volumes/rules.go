@@ -44,13 +44,15 @@ func (Rules) Operation(verb api.Verb) plan.Operation {
 // GatherRoute.
 func (Rules) Begun(record *plan.Record) {
 	work := record.Work
-	switchAt := slices.Index(work.Steps, plan.Switch)
+	switchAt := slices.Index(work.Steps, plan.Switch) // The step that makes another host the primary.
 	switch {
 	case switchAt >= 0 && record.ClaimsChanging(): // The primary was lost in the middle of a change.
 		work.Steps = slices.Insert(work.Steps, switchAt+1, StepBind)
 	case work.Verb == api.VerbVolumeProtect && record.HasNoClaimsLeft():
+		// Nothing remains to add or copy, so only the two steps that remove claims are needed.
 		work.Steps = []string{StepHandBack, StepUnbind}
 	case work.Verb == api.VerbVolumeProtect && !record.HasLeavingClaims():
+		// The steps before StepEnclose only remove claims.
 		work.Steps = work.Steps[slices.Index(work.Steps, StepEnclose):]
 	}
 	switch work.Verb {
@@ -61,10 +63,14 @@ func (Rules) Begun(record *plan.Record) {
 
 // StepDone updates the record after the current step of its operation has succeeded. Mainly it maintains the claims'
 // Joining and Leaving flags, which mark claims on their way into and out of protection.
+// A protect runs hand-back and unbind for the leaving claims, enclose and bind for the joining ones, then copy and
+// pull. An unprotect runs hand-back, unbind and forget. Switch is a step of moves and recoveries.
 func (Rules) StepDone(record *plan.Record) {
-	switch record.Work.Step() {
+	switch record.Work.Step() { // Still the step that has just succeeded.
 	case plan.Pull:
 		if record.Work.Verb == api.VerbVolumeProtect {
+			// A protect pulls on the host that gets the copies, so a failover will find the images there. A move pulls on the
+			// next primary instead.
 			record.MarkImagesPulled()
 		}
 	case plan.Switch: // Another host has become the primary.
@@ -87,7 +93,7 @@ func (Rules) StepDone(record *plan.Record) {
 		if record.Unprotecting {
 			// The hosts keep this last record, so that a restore of the cluster can be told where the data went.
 			record.Removed = true
-			record.Release.Number++
+			record.Release.Number++ // This outdates the record in any backup.
 		} else {
 			record.Claims = slices.DeleteFunc(record.Claims, func(c plan.Claim) bool { return c.Leaving })
 		}
@@ -110,7 +116,8 @@ func (Rules) IgnoresHostLoss(record *plan.Record, primaryOff bool) bool {
 	case work.Verb == api.VerbVolumeUnprotect:
 		return record.Copy == nil // There is no copy to recover from.
 	case work.Verb == api.VerbVolumeProtect:
-		// The steps before CopyData replace PersistentVolumes. They need only the primary, and must not stop halfway.
+		// The steps before CopyData replace PersistentVolumes. They need only the primary, and must not stop halfway
+		// for the loss of another host.
 		return !work.Reached(plan.CopyData) && !primaryOff
 	}
 	return false

@@ -16,16 +16,17 @@ func (d *draft) planUnprotect() {
 	record := d.Record
 	d.Warn("the volumes of " + record.Namespace() +
 		" get no copies and no place in backups, and `relevo status` does not warn of that")
-	if d.IsNew() {
+	if d.IsNew() { // It is not protected, so the request only turns off the warning.
 		return
 	}
+	// A claim that still exists needs its directory back, which only the host with the data can move.
 	if !d.Hosts.Alive(record.Primary.Host) &&
 		slices.ContainsFunc(record.Claims, func(c plan.Claim) bool { return d.inventory.isBound(originalVolume(c)) }) {
 		d.Refuse("%s, which has its data, is off: switch it on, type %s first, or delete the claims",
 			record.Primary.Host, storage.RestoreCommand(d.Record.Name, ""))
 	}
 	record.Unprotecting = true
-	record.Release.Number++
+	record.Release.Number++ // A change of the claims outdates the older versions of the record.
 	for i, claim := range record.Claims {
 		record.Claims[i].Leaving = true
 		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+originalVolume(claim).Metadata.Name+
@@ -50,10 +51,12 @@ func (w *Workload) setRiskAccepted(ctx context.Context, namespace string, accept
 	o := object{"metadata": map[string]any{"name": acceptedName}, "data": object{namespace: value}}
 	err := w.env.Kube.Merge(ctx, systemConfigMaps+"/"+acceptedName, o, nil)
 	switch {
+	case err == nil:
+		return nil
 	case !kube.IsNotFound(err):
 		return err
-	case accepted:
+	case accepted: // The first such namespace creates the ConfigMap.
 		return w.env.Kube.Create(ctx, systemConfigMaps, o, nil)
 	}
-	return nil
+	return nil // Without the ConfigMap there is no key to delete.
 }

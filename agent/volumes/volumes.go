@@ -30,7 +30,8 @@ func New(c *cluster.Directory, k *storage.Service) *Service { return &Service{cl
 func (s *Service) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, storage.PathVolumes, s.handleList)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathVolumes, func(ctx context.Context) (api.Volumes, error) {
-		return s.List(ctx, true)
+		const locate = true
+		return s.List(ctx, locate)
 	}))
 }
 
@@ -47,10 +48,11 @@ func (s *Service) forward(ctx context.Context, order api.Order, reply api.Done) 
 		return reply, fmt.Errorf("%.70q is not a namespace: `relevo volume` lists those with local volumes",
 			api.AppNamespace(name))
 	}
-	if _, err := s.List(ctx, false); errors.Is(err, storage.ErrTooOld) { // An older master would only call the name invalid.
+	const locate = false                                                  // The list serves only to probe the master.
+	if _, err := s.List(ctx, locate); errors.Is(err, storage.ErrTooOld) { // An older master would only call the name invalid.
 		return reply, err
 	}
-	return s.storage.Forward(ctx, order, reply, nil)
+	return s.storage.Forward(ctx, order, reply, nil) // Unlike an application, a namespace has no manifests to send.
 }
 
 // listRequest is the question to the master.

@@ -127,7 +127,7 @@ func (w *Workload) WhyPinned(ctx context.Context, record *plan.Record, place pla
 
 // Stop makes one attempt to end the pods of the protected claims gracefully, and returns nil when none is left.
 func (w *Workload) Stop(ctx context.Context, current *storage.Task) error {
-	return (&task{Task: current, workload: w}).stopConsumers(ctx, false)
+	return (&task{Task: current, workload: w}).stopConsumers(ctx, gracefully)
 }
 
 // Start labels the primary's Node, so that the pending pods are scheduled there.
@@ -152,6 +152,7 @@ func (w *Workload) Maintain(ctx context.Context, current *storage.Task) (bool, e
 			current.Hosts.WarnOnce("the Node of "+api.AppSubject(current.Record.Name)+" is not labelled", err)
 		}
 	}
+	// GatherRoute has the hosts that the data still has to visit, to pick up their claims. A move needs the present host.
 	if len(current.Record.GatherRoute) > 0 && current.Hosts.Alive(current.Record.Primary.Host) {
 		return true, w.continueGather(ctx, current)
 	}

@@ -42,7 +42,7 @@ const maxXattr = 64 << 10
 
 // readXattrs returns the extended attributes of an open file, except for those that belong to the host.
 func readXattrs(fd int) (map[string]string, error) {
-	n, err := unix.Flistxattr(fd, nil)
+	n, err := unix.Flistxattr(fd, nil) // This asks only for the size, so most files need no buffer.
 	if errors.Is(err, unix.ENOTSUP) || (err == nil && n == 0) {
 		return nil, nil
 	}
@@ -60,7 +60,7 @@ func readXattrs(fd int) (map[string]string, error) {
 			continue
 		}
 		n, err := unix.Fgetxattr(fd, name, buf)
-		if errors.Is(err, unix.ENODATA) {
+		if errors.Is(err, unix.ENODATA) { // It was removed after the listing.
 			continue
 		}
 		if err != nil {
@@ -149,10 +149,12 @@ func (a Attrs) applyXattrs(fd int) error {
 
 // SupportsXattrs reports whether the file system of a directory can store extended attributes.
 func SupportsXattrs(dir string) bool {
+	// Any name will do: a file system with support answers that the attribute is missing.
 	_, err := unix.Getxattr(dir, "user.relevo", nil)
 	return !errors.Is(err, unix.ENOTSUP)
 }
 
+// attrsSize is the length of encoded attributes without the extended ones.
 const attrsSize = 24
 
 // encode serialises the attributes for [decodeAttrs]. Equal attributes give equal bytes.

@@ -58,7 +58,7 @@ func openBatch(dir, undo string) (*batch, error) {
 			return nil, err
 		}
 	}
-	b.number++
+	b.number++ // This batch follows the last one in the log.
 	b.root, err = os.OpenRoot(dir)
 	return b, err
 }
@@ -85,6 +85,9 @@ func (b *batch) close() {
 
 // full reports whether the batch holds so much that it should be committed.
 func (b *batch) full() bool { return b.bytes >= maxBatchBytes || len(b.changes) >= maxBatchChanges }
+
+// holdsNoData is the size of a queued change that keeps no file content in memory.
+const holdsNoData = 0
 
 // queue adds a change that commit will make. size is the memory that it holds until then.
 func (b *batch) queue(size int, change func() error) {
@@ -132,12 +135,12 @@ func (b *batch) remove(path string) error {
 		return err
 	}
 	if b.undoDir == "" {
-		b.queue(0, func() error { return b.root.RemoveAll(path) })
+		b.queue(holdsNoData, func() error { return b.root.RemoveAll(path) })
 		return nil
 	}
 	// A kindSaved record maps the path to its random name in removedDir.
 	name := strconv.FormatUint(rand.Uint64(), 36) // It stays unique when logs are merged.
-	b.queue(0, func() error {
+	b.queue(holdsNoData, func() error {
 		return inParent(b.root, "move", path, func(parent int, base string) error {
 			return unix.Renameat(parent, base, unix.AT_FDCWD, filepath.Join(b.undoDir, removedDir, name))
 		})
@@ -156,7 +159,7 @@ func (b *batch) replace(path string, exists bool, create func() error) error {
 	} else {
 		err = b.logUndo(record{kind: kindAbsent, path: path})
 	}
-	b.queue(0, create)
+	b.queue(holdsNoData, create)
 	return err
 }
 
@@ -173,7 +176,7 @@ func inParent(root *os.Root, op, path string, call func(parent int, base string)
 
 // commit makes the undo records durable, and only then carries out the queued changes. The batch is empty afterwards.
 func (b *batch) commit() error {
-	if b.log != nil {
+	if b.log != nil { // The batch has undo records.
 		if err := b.sealLog(); err != nil {
 			return err
 		}
@@ -194,7 +197,7 @@ func (b *batch) commit() error {
 
 // sealLog ends the pending undo file, syncs it, and renames it to the batch's number.
 func (b *batch) sealLog() error {
-	if err := b.logUndo(record{kind: kindPass}); err != nil {
+	if err := b.logUndo(record{kind: kindPass}); err != nil { // It marks the end of a batch file.
 		return err
 	}
 	if err := b.writer.Flush(); err != nil {

@@ -37,11 +37,12 @@ func (e *Entry) ModTime() time.Time { return modTime(e.parent, e.name, &e.Stat) 
 // 32-bit timespec takes the 64-bit system call; a kernel without that sets 1970.
 func setModTime(dir int, name string, t time.Time) error {
 	short, err := unix.TimeToTimespec(t)
-	if err != nil {
+	if err != nil { // The time does not fit, and short is zero.
 		path, err := unix.BytePtrFromString(name)
 		if err != nil {
 			return err
 		}
+		// Seconds and nanoseconds of the access time, which stays as it is, and of the modification time.
 		times := [4]int64{0, unix.UTIME_OMIT, t.Unix(), int64(t.Nanosecond())}
 		_, _, errno := unix.Syscall6(sysUtimensat64, uintptr(dir), uintptr(unsafe.Pointer(path)), uintptr(unsafe.Pointer(&times)), unix.AT_SYMLINK_NOFOLLOW, 0, 0)
 		if errno == 0 {

@@ -58,12 +58,13 @@ func readPadded(f *os.File, buf []byte, offset int64) error {
 func eachChunk(ctx context.Context, f *os.File, start, end int64, block int, use func(offset int64, chunk []byte, hole bool) error) error {
 	buf := make([]byte, min(max(0, end-start), int64(max(chunkSize, block))))
 	var holeEnd int64 // the present hole ends here
-	bufIsZero := true
+	bufIsZero := true // so that a long hole clears buf only once
 	for offset := start; offset < end; offset += int64(len(buf)) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		chunk := buf[:min(int64(len(buf)), end-offset)]
+		// Past the known hole, look for the next. For a single chunk that is not worth a system call.
 		if holeEnd <= offset && end-start > chunkSize {
 			holeEnd = nextData(f, offset)
 		}
@@ -87,9 +88,9 @@ func eachChunk(ctx context.Context, f *os.File, start, end int64, block int, use
 func nextData(f *os.File, offset int64) int64 {
 	next, err := f.Seek(offset, unix.SEEK_DATA)
 	switch {
-	case errors.Is(err, unix.ENXIO):
+	case errors.Is(err, unix.ENXIO): // No data follows.
 		return math.MaxInt64
-	case err != nil:
+	case err != nil: // The file system does not tell, so assume data.
 		return offset
 	}
 	return next
@@ -125,13 +126,13 @@ func writeData(f *os.File, offset int64, chunk []byte) error {
 // eachRun divides the range from 0 to size into blocks, and calls selected for each block in order. It calls use once
 // for each run of consecutive selected blocks, with the run's byte range.
 func eachRun(size, block int, selected func(from, to int) bool, use func(from, to int) error) error {
-	start := 0
+	start := 0 // of the current run
 	for from := 0; from < size; from += block {
 		to := min(from+block, size)
 		if selected(from, to) {
 			continue
 		}
-		if start < from {
+		if start < from { // This unselected block ends a run.
 			if err := use(start, from); err != nil {
 				return err
 			}
@@ -159,7 +160,7 @@ func WriteSparse(ctx context.Context, f *os.File, r io.Reader, size int64) error
 			return err
 		}
 	}
-	return f.Truncate(size)
+	return f.Truncate(size) // Zeros at the end were not written, so the file may be too short.
 }
 
 // writeAt writes data at an offset into an existing file below root.
@@ -173,7 +174,10 @@ func writeAt(root *os.Root, path string, data []byte, offset int64) error {
 	return err
 }
 
-// resize sets the size of a file. flag is 0, or has os.O_CREATE.
+// mustExist is the flag with which [resize] creates no file.
+const mustExist = 0
+
+// resize sets the size of a file. flag is mustExist, or has os.O_CREATE.
 func resize(root *os.Root, path string, size int64, flag int) error {
 	f, err := OpenIn(root, path, os.O_WRONLY|flag, 0o600)
 	if err != nil {

@@ -38,6 +38,7 @@ func Digest(ctx context.Context, top string) (sum uint64, err error) {
 		defer f.Close()
 		sum += hashOf(e.Path, e.Stat.Size)
 		return eachChunk(ctx, f, 0, e.Stat.Size, pageSize, func(offset int64, chunk []byte, hole bool) error {
+			// Zeros add nothing, so the sum is the same whether or not they are stored as a hole.
 			if !hole && !isZero(chunk) {
 				sum += hashOf(e.Path, offset, int64(xxhash.Sum64(chunk)))
 			}

@@ -93,11 +93,13 @@ func (c *compactor) compact(batch string) error {
 		if c.isRedundant(rec) {
 			redundantBytes += len(rec.data)
 		} else if rec.kind == kindSaved && c.isDeleted(rec.path) {
+			// The record brings back a removed entry, whose name in removedDir is rec.data.
 			redundantFiles = append(redundantFiles, filepath.Base(string(rec.data)))
 		}
 		return nil
 	})
-	if err == nil && redundantBytes >= pageSize && 2*redundantBytes >= totalBytes {
+	worthRewriting := redundantBytes >= pageSize && 2*redundantBytes >= totalBytes
+	if err == nil && worthRewriting {
 		err = c.rewrite(batch)
 	}
 	for _, name := range redundantFiles {
@@ -144,7 +146,7 @@ const maxNotedPages = 32 << 20
 // note remembers which path an undo record deletes, or which whole pages it overwrites.
 func (c *compactor) note(rec record) error {
 	switch rec.kind {
-	case kindAbsent:
+	case kindAbsent: // The path did not exist before, so a replay deletes it.
 		c.deleted[rec.path] = true
 	case kindData:
 		if c.pages[rec.path] == nil {
@@ -187,6 +189,7 @@ func (c *compactor) rewrite(batch string) error {
 		}
 		return rec.writeTo(out)
 	})
+	// kindPass marks the end of a batch file.
 	if err := errors.Join(err, record{kind: kindPass}.writeTo(out), out.Flush(), f.Sync()); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}

@@ -21,7 +21,8 @@ type Target struct {
 	// Undo is the directory of the undo log, on the same file system; "" = the present state is not kept. A log that
 	// exists is continued.
 	Undo string
-	// Stamps comes from the last transfer into Dir, if nothing has changed Dir since. Without it all content is compared.
+	// Stamps has a hash of the source's metadata for each entry that Dir already has. It comes from the last transfer
+	// into Dir, if nothing has changed Dir since. Without it all content is compared.
 	Stamps []byte
 	// TrustTimes takes large files with equal sizes and attributes as equal.
 	TrustTimes bool
@@ -65,6 +66,7 @@ func Receive(ctx context.Context, conn io.ReadWriter, t Target) (Received, error
 	defer b.close()
 	r := &receiver{target: t, batch: b, ctx: ctx, conn: conn, claimed: map[uint64]bool{}}
 	defer r.closeFile()
+	// Stamps are hashes of metadata. They tell the sender which entries the mirror has, so that it can skip those.
 	if err := r.respond(record{kind: kindStamps, data: t.Stamps}); err != nil {
 		return Received{}, err
 	}
@@ -74,7 +76,7 @@ func Receive(ctx context.Context, conn io.ReadWriter, t Target) (Received, error
 		if err != nil {
 			return Received{}, connectionError(err)
 		}
-		if rec.kind == kindStamps { // The sender's last record.
+		if rec.kind == kindStamps { // The sender's last record, with the stamps for the next transfer.
 			return Received{Stamps: rec.data, Consistent: rec.number == flagSet}, r.finish()
 		}
 		if err := r.handle(rec); err != nil {
@@ -106,20 +108,20 @@ func (r *receiver) finish() error {
 // handle validates one record from the sender, and passes it to the handler of its kind.
 func (r *receiver) handle(rec record) error {
 	if rec.kind == kindPass {
-		// The sender has finished one walk through the source.
-		clear(r.claimed)
+		// The sender has finished one walk through the source. The next names the same paths again, and has to be
+		// compared with the result of this one.
+		clear(r.claimed) // The hard-linked inodes that this walk has used.
 		return r.batch.commit()
 	}
-	if rec.path == "" ||
-		(rec.path == "." && rec.kind != kindDir && rec.kind != kindAttrs) ||
-		rec.number < 0 ||
-		rec.number > maxFileSize {
+	replacesTopDir := rec.path == "." && rec.kind != kindDir && rec.kind != kindAttrs
+	badSizeOrOffset := rec.number < 0 || rec.number > maxFileSize
+	if rec.path == "" || replacesTopDir || badSizeOrOffset {
 		return fmt.Errorf("%w: invalid path or size", ErrDamaged)
 	}
-	if rec.kind == kindData {
+	if rec.kind == kindData { // It belongs to the file that beginFile has opened, so no lookup is needed.
 		return r.handleData(rec)
 	}
-	present, err := r.batch.root.Lstat(rec.path)
+	present, err := r.batch.root.Lstat(rec.path) // nil if the mirror lacks the path
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -143,8 +145,11 @@ func (r *receiver) handle(rec record) error {
 // create queues the creation of a file or directory. If that replaces an existing entry it commits at once, so that
 // later records are not compared with the old one.
 func (r *receiver) create(path string, existing fs.FileInfo, create func() error) error {
-	if err := r.batch.replace(path, existing != nil, create); err != nil || existing == nil {
+	if err := r.batch.replace(path, existing != nil, create); err != nil {
 		return err
+	}
+	if existing == nil {
+		return nil
 	}
 	return r.batch.commit()
 }
@@ -178,6 +183,7 @@ func (r *receiver) handleDir(rec record, existing fs.FileInfo) error {
 
 // handleSymlink creates a symbolic link, unless one with the same target, owner and time exists.
 func (r *receiver) handleSymlink(rec record, existing fs.FileInfo) error {
+	// rec.data has attributes of a fixed size, and then the link's target.
 	attrs, err := decodeAttrs(rec.data[:min(len(rec.data), attrsSize)])
 	if err != nil {
 		return err
@@ -212,6 +218,7 @@ func (r *receiver) sendSums(rec record, existing fs.FileInfo) error {
 		return err
 	}
 	defer f.Close()
+	// With TrustTimes the caller accepts equal size and attributes as proof, which saves reading the file.
 	if r.target.TrustTimes && existing.Size() == rec.number {
 		if attrs, err := ReadAttrs(f); err == nil && bytes.Equal(attrs.encode(), rec.data) {
 			return r.respond(record{kind: kindSums, number: flagSet}) // The files count as equal.
@@ -264,13 +271,16 @@ func (r *receiver) beginFile(rec record, existing fs.FileInfo) error {
 	if size == st.Size && !mustSplitLink {
 		return nil
 	}
+	// changeFile also splits the link: it gives a file with several names (shared) a copy of its own.
 	if err := r.changeFile(); err != nil {
 		return err
 	}
 	if err := r.batch.logUndo(record{kind: kindFile, path: path, number: st.Size}); err != nil {
 		return err
 	}
-	r.batch.queue(0, func() error { return resize(r.batch.root, path, size, 0) })
+	r.batch.queue(holdsNoData, func() error { return resize(r.batch.root, path, size, mustExist) })
+	// Save the tail from the new size to the old, which is empty if the file grows. An undo extends the file with zeros,
+	// so those need no record.
 	return eachChunk(r.ctx, old, size, st.Size, pageSize, func(offset int64, chunk []byte, hole bool) error {
 		if hole || isZero(chunk) {
 			return nil
@@ -287,14 +297,16 @@ func (r *receiver) changeFile() error {
 		return nil
 	}
 	f.changed = true
-	if !f.shared {
+	if !f.shared { // It has no other hard link.
 		return r.batch.logAttrs(f.path)
 	}
-	if err := r.batch.replace(f.path, true, func() error {
+	const exists = true
+	if err := r.batch.replace(f.path, exists, func() error {
 		return copyFile(r.ctx, r.batch.root, f.path, f.old, f.oldSize)
 	}); err != nil {
 		return err
 	}
+	// Copy now, while f.old is still open.
 	return r.batch.commit()
 }
 
@@ -306,7 +318,7 @@ func (r *receiver) handleData(rec record) error {
 		return fmt.Errorf("%w: data outside of its file", ErrDamaged)
 	}
 	old := make([]byte, len(rec.data))
-	if f.old != nil {
+	if f.old != nil { // A new file has no old content, and is compared with zeros.
 		if err := readPadded(f.old, old, rec.number); err != nil {
 			return err
 		}
@@ -320,7 +332,9 @@ func (r *receiver) handleData(rec record) error {
 		offset := rec.number + int64(from)
 		data := bytes.Clone(rec.data[from:to])
 		r.batch.queue(len(data), func() error { return writeAt(r.batch.root, path, data, offset) })
-		if offset >= f.oldSize || f.shared { // There is no old content, or the log has the whole old file.
+		// Past the old end there is nothing to save. A file with other hard links (shared) is in the undo log as a
+		// whole, since changeFile has replaced it by a copy.
+		if offset >= f.oldSize || f.shared {
 			return nil
 		}
 		return r.batch.logUndo(record{
@@ -342,15 +356,19 @@ func (r *receiver) handleAttrs(rec record, existing fs.FileInfo) error {
 		return err
 	}
 	isFile := rec.path == r.file.path
+	// touched has the paths that this batch changes, such as a directory that gains or loses an entry.
 	hasChanges := (isFile && r.file.changed) || r.batch.touched[rec.path]
 	if existing != nil && !hasChanges {
 		now, err := attrsAt(r.batch.root, rec.path)
-		if err != nil || bytes.Equal(now.encode(), rec.data) {
+		if err != nil {
 			return err
+		}
+		if bytes.Equal(now.encode(), rec.data) {
+			return nil
 		}
 	}
 	if isFile {
-		err = r.changeFile()
+		err = r.changeFile() // It logs the attributes, or separates the file from its other hard links.
 	} else {
 		err = r.batch.logAttrs(rec.path)
 	}

@@ -82,6 +82,8 @@ func readRecord(r io.Reader) (record, error) {
 	if _, err := io.ReadFull(r, header[:]); err != nil {
 		return record{}, err
 	}
+	// The header has the kind at offset 0, the length of the path at 1, the number at 3, and the length of the data at
+	// 11.
 	pathSize := uint32(binary.BigEndian.Uint16(header[1:]))
 	dataSize := binary.BigEndian.Uint32(header[11:])
 	if pathSize > maxPath || dataSize > maxData {

@@ -19,6 +19,7 @@ import (
 // mirror, and applies the undo logs in undos, newest first. It changes neither mirror nor the logs, and the result
 // shares no file with them.
 func Restore(ctx context.Context, to, mirror string, undos ...string) error {
+	// links is a scratch directory, through which the copier recreates hard links.
 	c := copier{ctx: ctx, links: to + ".links"}
 	defer os.RemoveAll(c.links)
 	for _, dir := range []string{to, c.links} {
@@ -72,6 +73,7 @@ func RollBack(ctx context.Context, mirror, undo string) error {
 		if err := replay(ctx, root, undo, n, moveBack); err != nil {
 			return err
 		}
+		// A batch may go only when its effect is on the disk, and must be gone before an older one is replayed.
 		if err := SyncFileSystem(mirror); err != nil {
 			return err
 		}
@@ -115,8 +117,11 @@ func eachRecord(batch string, use func(record) error) error {
 	defer f.Close()
 	for in := bufio.NewReaderSize(f, chunkSize); ; {
 		rec, err := readRecord(in)
-		if err != nil || rec.kind == kindPass {
+		if err != nil {
 			return pathError("read the undo log", batch, err)
+		}
+		if rec.kind == kindPass { // The end of the batch.
+			return nil
 		}
 		if err := use(rec); err != nil {
 			return err
@@ -135,7 +140,7 @@ func undoRecord(ctx context.Context, root *os.Root, undo string, rec record, bri
 	case kindAbsent: // The path did not exist before.
 		err = root.RemoveAll(rec.path)
 	case kindFile:
-		err = resize(root, rec.path, rec.number, 0) // number is the former size.
+		err = resize(root, rec.path, rec.number, mustExist) // number is the former size.
 	case kindData:
 		err = writeAt(root, rec.path, rec.data, rec.number) // number is the offset.
 	case kindAttrs:
@@ -198,7 +203,10 @@ func (c copier) copyEntry(e *Entry, path string) error {
 		err := inParent(c.root, "link", path, func(parent int, base string) error {
 			return unix.Linkat(unix.AT_FDCWD, shared, parent, base, 0)
 		})
-		if !errors.Is(err, fs.ErrNotExist) {
+		if err == nil {
+			return nil
+		}
+		if notCopiedYet := errors.Is(err, fs.ErrNotExist); !notCopiedYet {
 			return err
 		}
 	}
@@ -207,8 +215,11 @@ func (c copier) copyEntry(e *Entry, path string) error {
 		return err
 	}
 	defer f.Close()
-	if err := copyFile(c.ctx, c.root, path, f, e.Stat.Size); err != nil || e.Stat.Nlink == 1 {
+	if err := copyFile(c.ctx, c.root, path, f, e.Stat.Size); err != nil {
 		return err
+	}
+	if e.Stat.Nlink == 1 { // No other name will need this copy.
+		return nil
 	}
 	return inParent(c.root, "link", path, func(parent int, base string) error {
 		return unix.Linkat(parent, base, unix.AT_FDCWD, shared, 0)
@@ -226,7 +237,7 @@ func copyFile(ctx context.Context, root *os.Root, path string, from *os.File, si
 		return err
 	}
 	defer to.Close()
-	if unix.IoctlFileClone(int(to.Fd()), int(from.Fd())) != nil {
+	if unix.IoctlFileClone(int(to.Fd()), int(from.Fd())) != nil { // The file system cannot share blocks, so copy them.
 		err := eachChunk(ctx, from, 0, size, pageSize, func(offset int64, chunk []byte, hole bool) error {
 			if hole {
 				return nil
@@ -236,7 +247,7 @@ func copyFile(ctx context.Context, root *os.Root, path string, from *os.File, si
 		if err != nil {
 			return err
 		}
-		if err := to.Truncate(size); err != nil {
+		if err := to.Truncate(size); err != nil { // Zeros at the end were not written.
 			return err
 		}
 	}

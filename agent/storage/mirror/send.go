@@ -84,8 +84,9 @@ type pass struct {
 
 // Send makes the mirror at the other end of conn equal to dir. With a nil Pauser, nothing may write to dir.
 //
-// boot identifies this host's boot, and stamps from another one match nothing. After a power cut a file can have new
-// content with its old times, since fdatasync does not wait for those.
+// boot identifies this host's boot, and is part of each stamp, the hash of metadata by which an unchanged entry is
+// skipped. So all content is compared after a reboot: a power cut can leave a file with new content and its old times,
+// since fdatasync does not wait for those.
 func Send(ctx context.Context, conn io.ReadWriter, dir, boot string, p Pauser) (Sent, error) {
 	s := &sender{ctx: ctx, dir: dir, boot: boot, conn: conn, in: bufio.NewReader(conn)}
 	// The receiver begins with the stamps (hashes of metadata) of the entries that it already has.
@@ -107,6 +108,7 @@ func Send(ctx context.Context, conn io.ReadWriter, dir, boot string, p Pauser) (
 		end.number = flagSet // The mirror is consistent.
 	}
 	s.out = end.appendTo(s.out)
+	// This sends the buffer s.out, and waits until the receiver confirms that all is on its disk.
 	if _, err := s.receive(kindPass); err != nil {
 		return Sent{}, err
 	}
@@ -147,9 +149,10 @@ func (s *sender) pausedPass(p Pauser) (inconsistent, err error) {
 			return err, nil
 		}
 	}
-	s.pausedAt = awaitClockTick()
+	s.pausedAt = awaitClockTick() // sendPass notes an entry that changes from now on in s.pass.torn.
 	err = s.sendPass()
 	if p != nil {
+		// Resume also after a failed pass. It checks that the pause has held for the files that were read.
 		inconsistent = p.Resume(s.pass.read)
 	}
 	if inconsistent == nil && s.pass.torn != "" {
@@ -157,6 +160,9 @@ func (s *sender) pausedPass(p Pauser) (inconsistent, err error) {
 	}
 	return inconsistent, err
 }
+
+// paused reports whether the last pass has begun, during which nothing may write to the source.
+func (s *sender) paused() bool { return !s.pausedAt.IsZero() }
 
 // kernelTime reads a clock that dates files.
 func kernelTime(clock int32) time.Time {
@@ -189,7 +195,7 @@ func changedSince(e *Entry, since time.Time) bool {
 func (s *sender) sendPass() error {
 	s.last = s.pass
 	s.pass = &pass{
-		Sent:      Sent{Settled: true},
+		Sent:      Sent{Settled: true}, // until an entry turns out to have changed too recently
 		sums:      map[string]fileSums{},
 		firstName: map[Inode]string{},
 		resent:    map[Inode]bool{},
@@ -199,6 +205,7 @@ func (s *sender) sendPass() error {
 	if err := Walk(s.ctx, s.dir+"/", s.sendIfChanged, s.finishDir); err != nil {
 		return err
 	}
+	// The next pass searches these hashes of metadata, to skip the unchanged entries.
 	slices.Sort(s.pass.stamps)
 	return s.send(record{kind: kindPass})
 }
@@ -207,37 +214,45 @@ func (s *sender) sendPass() error {
 // keeps the stamp for the next pass only if any later write is sure to change it.
 func (s *sender) sendIfChanged(e *Entry) error {
 	p := s.pass
-	stamp := hashOf(s.boot, int64(e.stamp()))
+	stamp := hashOf(s.boot, int64(e.stamp())) // After a reboot no stamp matches, since a power cut can lose times.
 	// A file with several hard links is sent under the first name found. Its other names are sent as links to that name.
 	firstName := ""
 	hardLinked := e.IsFile() && e.Stat.Nlink > 1
 	if hardLinked {
 		firstName = p.firstName[e.Inode()]
-		stamp = hashOf(firstName, int64(stamp))
+		stamp = hashOf(firstName, int64(stamp)) // A link has to be sent again when its target is another name.
 	}
-	p.add(e, firstName != "")
+	extraLink := firstName != ""
+	p.add(e, extraLink) // Count it in the summary of the tree.
 	_, receiverHasIt := slices.BinarySearch(s.last.stamps, stamp)
 	receiverHasIt = receiverHasIt && !p.resent[e.Inode()] // The other names of a file that was sent again have to be linked again.
 	if receiverHasIt {
-		s.cacheSums(e.Path, s.last.sums[e.Path])
+		s.cacheSums(e.Path, s.last.sums[e.Path]) // Its block checksums still hold.
 	} else if err := s.sendEntry(e, firstName); err != nil {
 		return err
 	}
-	if hardLinked && firstName == "" {
+	if hardLinked && !extraLink {
 		p.firstName[e.Inode()] = e.Path
 		p.resent[e.Inode()] = !receiverHasIt
 	}
-	// An entry changed since the last sync could change again, through mmap, without getting a new stamp.
+	s.keepStampIfSettled(e, stamp)
+	return nil
+}
+
+// keepStampIfSettled stores an entry's stamp (a hash of its metadata), with which the next pass can skip the entry. An
+// entry that has changed since the last sync is not settled: it could change again, through mmap, without getting a
+// new stamp. So its stamp is left out, and the next pass sends it again.
+func (s *sender) keepStampIfSettled(e *Entry, stamp uint64) {
+	p := s.pass
 	since := s.flushedAt
 	if e.Stat.Ctim.Nsec == 0 { // Some file systems keep whole seconds.
 		since = since.Add(-2 * time.Second)
 	}
 	if !changedSince(e, since) {
 		p.stamps = append(p.stamps, stamp)
-	} else if !e.IsDir() {
+	} else if !e.IsDir() { // A directory cannot be written through mmap.
 		p.Settled = false
 	}
-	return nil
 }
 
 // finishDir sends the attributes of a directory after its entries, if it or one of them was sent.
@@ -256,7 +271,7 @@ func (s *sender) finishDir(e *Entry) error {
 
 // noteIfTorn remembers the first entry that has changed during the pause, which makes the copy inconsistent.
 func (s *sender) noteIfTorn(e *Entry) {
-	if !s.pausedAt.IsZero() && s.pass.torn == "" && (changedSince(e, s.pausedAt) || !e.unchanged()) {
+	if s.paused() && s.pass.torn == "" && (changedSince(e, s.pausedAt) || !e.unchanged()) {
 		s.pass.torn = e.Path
 	}
 }
@@ -264,6 +279,8 @@ func (s *sender) noteIfTorn(e *Entry) {
 // sendEntry sends a directory, file or link. firstName is the path under which the same file was already sent, or "".
 func (s *sender) sendEntry(e *Entry, firstName string) error {
 	defer s.noteIfTorn(e)
+	// Changing an entry disturbs the time of its directory in the mirror. finishDir sends the attributes of each dirty
+	// directory afterwards.
 	s.pass.dirty[filepath.Dir(e.Path)] = true
 	switch {
 	case e.IsDir():
@@ -274,7 +291,7 @@ func (s *sender) sendEntry(e *Entry, firstName string) error {
 	case e.IsFile():
 		return s.sendFile(e)
 	}
-	target, err := e.Target()
+	target, err := e.Target() // Only symbolic links are left.
 	if err != nil {
 		return err
 	}
@@ -297,7 +314,7 @@ func (s *sender) sendFile(e *Entry) error {
 	if err != nil {
 		return err
 	}
-	if !s.pausedAt.IsZero() {
+	if s.paused() {
 		// Resume checks that no running process has mapped a file that was read during the pause.
 		s.pass.read[e.Stat.Ino] = e.Path
 	}
@@ -320,11 +337,12 @@ func (s *sender) sendFile(e *Entry) error {
 // whole file is cheaper. equal means that the receiver needs none of it.
 func (s *sender) remoteSums(e *Entry, attrs Attrs) (sums []uint64, equal bool, err error) {
 	size := e.Stat.Size
+	// The block size differs if nothing is cached, or if the new size of the file needs other blocks.
 	if cached := s.last.sums[e.Path]; cached.block == blockSize(size) {
 		return cached.sums, false, nil
 	}
 	// During the pause, buffering the whole file is quicker than waiting for the receiver's answer.
-	fitsPausedBuffer := !s.pausedAt.IsZero() && size < int64(pausedBuffer-len(s.out))
+	fitsPausedBuffer := s.paused() && size < int64(pausedBuffer-len(s.out))
 	if size <= chunkSize || fitsPausedBuffer {
 		return nil, false, nil
 	}
@@ -354,8 +372,9 @@ func (s *sender) sendBlocks(f *os.File, e *Entry, theirs []uint64) error {
 		})
 	})
 	// The second half of the cache is reserved for files changed in the last hour, which are likely to change again.
-	if e.Stat.Size > chunkSize &&
-		(s.pass.cachedSums < maxCachedSums/2 || !e.unchanged() || changedSince(e, s.flushedAt.Add(-time.Hour))) {
+	firstHalfHasRoom := s.pass.cachedSums < maxCachedSums/2
+	worthCaching := e.Stat.Size > chunkSize // A smaller file is simply sent whole.
+	if worthCaching && (firstHalfHasRoom || !e.unchanged() || changedSince(e, s.flushedAt.Add(-time.Hour))) {
 		s.cacheSums(e.Path, fileSums{block: block, sums: ours})
 	}
 	return err
@@ -373,7 +392,7 @@ func (s *sender) cacheSums(path string, f fileSums) {
 // wait for the network.
 func (s *sender) send(r record) error {
 	s.out = r.appendTo(s.out)
-	if len(s.out) < chunkSize || (!s.pausedAt.IsZero() && len(s.out) < pausedBuffer) {
+	if len(s.out) < chunkSize || (s.paused() && len(s.out) < pausedBuffer) {
 		return nil
 	}
 	return s.flushBuffer()

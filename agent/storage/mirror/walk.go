@@ -46,6 +46,7 @@ var errVanished = errors.New("the entry has vanished")
 // wrapError returns errVanished if an error means that the entry was deleted or replaced during the walk. Otherwise it
 // adds the operation and the path.
 func (e *Entry) wrapError(op string, err error) error {
+	// ELOOP and ENXIO mean that a symbolic link or a socket has taken its place. The top, ".", must not vanish.
 	if slices.Contains([]error{unix.ENOENT, unix.ELOOP, unix.ENXIO}, err) && e.Path != "." {
 		return errVanished
 	}
@@ -59,6 +60,7 @@ func (e *Entry) Open() (*os.File, error) {
 		return nil, e.wrapError("open", err)
 	}
 	var st unix.Stat_t
+	// Another file type than the walk has found means that the entry was replaced.
 	if err := unix.Fstat(fd, &st); err != nil || st.Mode&unix.S_IFMT != e.Stat.Mode&unix.S_IFMT {
 		unix.Close(fd)
 		return nil, errVanished
@@ -85,7 +87,7 @@ func (e *Entry) symlinkAttrs() Attrs {
 func (e *Entry) Target() (string, error) {
 	buf := make([]byte, maxPath)
 	n, err := unix.Readlinkat(e.parent, e.name, buf)
-	if errors.Is(err, unix.EINVAL) {
+	if errors.Is(err, unix.EINVAL) { // It is no longer a symbolic link.
 		return "", errVanished
 	}
 	if err != nil {
@@ -171,7 +173,7 @@ func readNames(dir *os.File) (names []string, err error) {
 	for {
 		entries, err := dir.ReadDir(1024)
 		for _, e := range entries {
-			if e.Type()&^(fs.ModeDir|fs.ModeSymlink) == 0 {
+			if e.Type()&^(fs.ModeDir|fs.ModeSymlink) == 0 { // A regular file, a directory or a symbolic link.
 				names = append(names, e.Name())
 			}
 		}
@@ -199,6 +201,9 @@ type Summary struct {
 	Shape uint64
 }
 
+// statBlockSize is the unit in which stat counts blocks, on every file system.
+const statBlockSize = 512
+
 // add counts an entry, and adds its hashes to the tree's two checksums: Version, which includes inode numbers and
 // change times, and Shape, which covers only metadata that a copy preserves. extraLink marks a further hard link to a
 // file already counted, which takes no room.
@@ -206,7 +211,7 @@ func (s *Summary) add(e *Entry, extraLink bool) {
 	st := &e.Stat
 	pathModeOwner := hashOf(e.Path, int64(st.Mode), int64(st.Uid), int64(st.Gid))
 	if e.IsDir() { // Its times change with each temporary file.
-		s.Size += st.Blocks * 512
+		s.Size += st.Blocks * statBlockSize
 		s.Version += pathModeOwner
 		s.Shape += pathModeOwner
 		return
@@ -215,7 +220,7 @@ func (s *Summary) add(e *Entry, extraLink bool) {
 	s.Version += e.stamp()
 	s.Shape += hashOf("", int64(pathModeOwner), st.Size, st.Mtim.Nano())
 	if e.IsFile() && !extraLink {
-		s.Size += st.Blocks * 512
+		s.Size += st.Blocks * statBlockSize
 		s.Bytes += st.Size
 	}
 }
@@ -224,7 +229,8 @@ func (s *Summary) add(e *Entry, extraLink bool) {
 func Measure(ctx context.Context, top string) (summary Summary, err error) {
 	seen := map[Inode]bool{}
 	err = Walk(ctx, top+"/", func(e *Entry) error {
-		summary.add(e, seen[e.Inode()])
+		extraLink := seen[e.Inode()]
+		summary.add(e, extraLink)
 		if e.IsFile() && e.Stat.Nlink > 1 {
 			seen[e.Inode()] = true
 		}

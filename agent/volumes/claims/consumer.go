@@ -72,14 +72,16 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 	consumer := Consumer{ref: kind + "/" + o.Metadata.Name, wanted: o.Spec.Replicas > 0, labels: o.Metadata.Labels}
 	template := o.Spec.Template
 	for _, claim := range o.Spec.VolumeClaimTemplates {
+		// A StatefulSet names its claims TEMPLATE-STATEFULSET-ORDINAL.
 		consumer.prefixes = append(consumer.prefixes, claim.Metadata.Name+"-"+o.Metadata.Name+"-")
 	}
 	switch kind {
 	case "cronjob":
 		template = o.Spec.JobTemplate.Spec.Template
 	case "pod":
-		template = object
+		template = object // A pod has the shape of a pod template.
 	}
+	// The template is decoded twice: spec has its scheduling rules and claims, and template its images and host paths.
 	if err := errors.Join(json.Unmarshal(template, &struct{ Spec *podSpec }{&consumer.spec}), json.Unmarshal(template, &consumer.template)); err != nil {
 		return consumer, fmt.Errorf("decode %s: %w", consumer.ref, err)
 	}

@@ -59,6 +59,7 @@ func (r requirement) holds(labels map[string]string) bool {
 	case "DoesNotExist":
 		return !exists
 	}
+	// Only Gt and Lt are left, which compare the label with a single integer.
 	number, err := strconv.ParseInt(value, 10, 64)
 	if err != nil || len(r.Values) != 1 {
 		return false

@@ -171,7 +171,8 @@ func (v Volume) Template() Volume {
 func (v Volume) Protected(namespace, path, nodeLabel string) Volume {
 	v = v.Template()
 	v.Metadata.Labels[Label] = namespace
-	v.Spec.ReclaimPolicy = Retain // A provisioner would take the label's value for the name of a Node.
+	// With Retain no provisioner tries to delete the data. It would take nodeLabel's value for the name of a Node.
+	v.Spec.ReclaimPolicy = Retain
 	v.setLocation(path, requireLabel(nodeLabel, plan.Here))
 	return v
 }
@@ -187,10 +188,10 @@ func (v Volume) Unprotected(original Volume, path string, node kube.Node) Volume
 		hostname = node.Name
 	}
 	v.setLocation(path, requireLabel(hostnameLabel, hostname))
-	if v.Metadata.Annotations[selectedNode] != "" {
+	if v.Metadata.Annotations[selectedNode] != "" { // The provisioner's own note of the Node has to follow the data.
 		v.Metadata.Annotations[selectedNode] = node.Name
 	}
-	if old := original.Spec.HostPath; old != nil {
+	if old := original.Spec.HostPath; old != nil { // setLocation has overwritten the type.
 		v.Spec.HostPath.Type = old.Type
 	}
 	return v
