@@ -46,6 +46,13 @@ type probe struct {
 	PeriodSeconds, TimeoutSeconds, FailureThreshold int
 }
 
+// Kubernetes' defaults for the unset fields of a probe.
+const (
+	defaultFailureThreshold = 3
+	defaultPeriodSeconds    = 10
+	defaultTimeoutSeconds   = 1
+)
+
 // Templates holds the templates of all pods that use one set of directories.
 type Templates []Template
 
@@ -56,13 +63,14 @@ func (all Templates) PauseLimit() (limit time.Duration) {
 		pod := template.Spec
 		for _, c := range slices.Concat(pod.Containers, pod.InitContainers) {
 			for _, p := range []*probe{c.LivenessProbe, c.ReadinessProbe, c.StartupProbe} {
-				if p == nil || p.TCPSocket != nil { // The kernel accepts connections for a stopped process.
+				if p == nil || p.TCPSocket != nil { // A TCP probe passes: the kernel accepts connections for a frozen process.
 					continue
 				}
 				// The first failing probe may begin with the pause. A fifth is left for the pod to catch up.
-				seconds := (cmp.Or(p.FailureThreshold, 3)-1)*cmp.Or(p.PeriodSeconds, 10) + cmp.Or(p.TimeoutSeconds, 1)
+				toleratedFailures := cmp.Or(p.FailureThreshold, defaultFailureThreshold) - 1
+				seconds := toleratedFailures*cmp.Or(p.PeriodSeconds, defaultPeriodSeconds) + cmp.Or(p.TimeoutSeconds, defaultTimeoutSeconds)
 				allowed := time.Duration(seconds) * time.Second * 4 / 5
-				limit = min(cmp.Or(limit, allowed), allowed)
+				limit = min(cmp.Or(limit, allowed), allowed) // The strictest probe wins; limit is 0 before the first.
 			}
 		}
 	}
@@ -87,7 +95,7 @@ func (all Templates) HostPaths() (paths []string) {
 			writable := slices.ContainsFunc(slices.Concat(pod.Containers, pod.InitContainers), func(c Container) bool {
 				return slices.Contains(c.VolumeMounts, volumeMount{Name: v.Name, ReadOnly: false})
 			})
-			removableDisk := strings.HasPrefix(hostPath, "/run/media/")
+			removableDisk := strings.HasPrefix(hostPath, "/run/media/") // It holds data, although /run is a system path.
 			if writable && (!system || removableDisk) && !slices.Contains(paths, hostPath) {
 				paths = append(paths, hostPath)
 			}
@@ -110,7 +118,7 @@ const multusNetworks = "k8s.v1.cni.cncf.io/networks"
 
 // WhyUnfenceable tells why the host's firewall cannot silence one of the pods, or "" if it can silence all.
 func (all Templates) WhyUnfenceable() string {
-	for _, template := range slices.Backward(all) { // Pods come last, and have names.
+	for _, template := range slices.Backward(all) { // Actual pods come last. Prefer them, since the message can name them.
 		pod := "a pod"
 		if template.Metadata.Name != "" {
 			pod = "the pod " + template.Metadata.Name

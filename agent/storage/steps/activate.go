@@ -48,18 +48,24 @@ func (h Host) newAsidePath(name string) string {
 // args.Copy, it becomes a stored copy, which expires in time, and "" is returned. Otherwise it is renamed to
 // aside-TIME, and that name is returned.
 func (t *task) retire(ctx context.Context) (any, error) {
-	if _, err := t.checkDisk(); err != nil || !exists(t.dataDir()) {
+	if _, err := t.checkDisk(); err != nil {
 		return "", err
 	}
+	if !exists(t.dataDir()) { // There is nothing to retire, as when the step is repeated.
+		return "", nil
+	}
+	if t.args.Copy == nil { // The master knows of no copy that the data could equal.
+		return t.putAside()
+	}
 	// Data that pods can still change, or that includes a link or mount to elsewhere, cannot serve as a copy.
-	if t.args.Copy == nil || len(t.host.PodsUsingData(t.args.Name)) > 0 || isSymlink(t.dataDir()) || mountBelow(t.dataDir()) != "" {
+	if len(t.host.PodsUsingData(t.args.Name)) > 0 || isSymlink(t.dataDir()) || mountBelow(t.dataDir()) != "" {
 		return t.putAside()
 	}
 	summary, err := mirror.Measure(ctx, t.dataDir())
 	if err != nil {
 		return "", err
 	}
-	if sumOf(summary) != t.args.Copy.Sum {
+	if sumOf(summary) != t.args.Copy.Sum { // It has changes that the copy lacks, so it must not expire.
 		return t.putAside()
 	}
 	return "", t.makeGeneration(ctx, summary)
@@ -68,6 +74,7 @@ func (t *task) retire(ctx context.Context) (any, error) {
 // makeGeneration renames the data directory into the history of copies, as the newest generation.
 func (t *task) makeGeneration(ctx context.Context, summary mirror.Summary) error {
 	copies := t.readHistory()
+	// Only the last generation may be unfinished, so abandon an interrupted transfer before adding another.
 	if err := copies.rollBack(ctx); err != nil {
 		return err
 	}
@@ -76,6 +83,7 @@ func (t *task) makeGeneration(ctx context.Context, summary mirror.Summary) error
 	if err := errors.Join(os.RemoveAll(gen.dir), os.MkdirAll(gen.dir, 0o700)); err != nil {
 		return err
 	}
+	// Save the description first: after a power cut, files without one would be deleted as an unfinished transfer.
 	if err := gen.save(); err != nil {
 		return err
 	}
@@ -88,7 +96,7 @@ func (t *task) stagedDir() string { return filepath.Join(t.dir, "data.new") }
 // stagedStampsPath returns the file that lets the next update of the staged directory skip unchanged files.
 func (t *task) stagedStampsPath() string { return t.stagedDir() + ".stamps" }
 
-// unstage deletes the staged directory and its stamps.
+// unstage deletes the staged directory and its stamps (the per-file hashes of its last update).
 func (t *task) unstage() error {
 	return errors.Join(os.RemoveAll(t.stagedStampsPath()), os.RemoveAll(t.stagedDir()))
 }
@@ -104,15 +112,18 @@ func (t *task) stage(ctx context.Context, gen generation) error {
 	if err := os.MkdirAll(t.stagedDir(), 0o700); err != nil {
 		return err
 	}
+	// Stamps are per-file hashes by which unchanged files are skipped. Their file also marks the directory as complete,
+	// so it is emptied for the time of the update.
 	target := mirror.Target{Dir: t.stagedDir(), Stamps: readStamps(t.stagedStampsPath(), present.Shape)}
-	if err := durable.Replace(t.stagedStampsPath(), nil, 0o600); err != nil { // Without stamps it counts as incomplete.
+	if err := durable.Replace(t.stagedStampsPath(), nil, 0o600); err != nil {
 		return err
 	}
 	receiveEnd, sendEnd := net.Pipe()
 	sent := make(chan error, 1)
 	go func() {
 		defer sendEnd.Close()
-		_, err := mirror.Send(ctx, sendEnd, gen.dataDir(), t.host.Boot, nil)
+		var noPause mirror.Pauser // No pod writes to a stored copy.
+		_, err := mirror.Send(ctx, sendEnd, gen.dataDir(), t.host.Boot, noPause)
 		sent <- err
 	}()
 	got, err := mirror.Receive(ctx, receiveEnd, target)
@@ -126,7 +137,9 @@ func (t *task) stage(ctx context.Context, gen generation) error {
 
 // isStaged reports whether the staged directory is a complete duplicate of a generation. It compares only metadata.
 func (t *task) isStaged(ctx context.Context, gen generation) bool {
-	if readStamps(t.stagedStampsPath(), gen.Shape) == nil || gen.Altered {
+	// stage writes the stamps file last, labelled with the hash of the files' metadata (Shape).
+	stagingFinished := readStamps(t.stagedStampsPath(), gen.Shape) != nil
+	if !stagingFinished || gen.Altered { // Shape no longer describes a generation that was altered outside relevo.
 		return false
 	}
 	present, err := mirror.Measure(ctx, t.stagedDir())
@@ -145,7 +158,10 @@ type activation struct {
 func (t *task) activate(ctx context.Context) (any, error) {
 	var previous activation
 	markerPath := filepath.Join(t.dir, "activated.json")
-	if readJSON(markerPath, &previous) == nil && previous.Ticket == t.args.Ticket && exists(t.dataDir()) {
+	// The marker is written after the old data is gone and before the new data arrives. So data beside a marker with
+	// this ticket is the result of an earlier attempt at this request.
+	alreadyDone := readJSON(markerPath, &previous) == nil && previous.Ticket == t.args.Ticket && exists(t.dataDir())
+	if alreadyDone {
 		return previous.Copy, nil
 	}
 	if _, err := t.checkDisk(); err != nil {
@@ -157,9 +173,9 @@ func (t *task) activate(ctx context.Context) (any, error) {
 	}
 	dir, copied, err := prepare(ctx)
 	if err != nil {
-		return nil, errors.Join(err, t.unstage())
+		return nil, errors.Join(err, t.unstage()) // Free the room of a half-made duplicate.
 	}
-	if dir == t.dataDir() {
+	if dir == t.dataDir() { // args.Aside names the data that this host had as a former primary, which is in place.
 		return copied, nil
 	}
 	if _, err := t.putAside(); err != nil {
@@ -171,7 +187,8 @@ func (t *task) activate(ctx context.Context) (any, error) {
 	if err := renameDurably(dir, t.dataDir()); err != nil {
 		return nil, err
 	}
-	if sourceDir := filepath.Dir(dir); sourceDir != t.dir { // The files of a generation itself have become the data.
+	if sourceDir := filepath.Dir(dir); sourceDir != t.dir {
+		// For lack of room, a stored copy's own files (copies/N/data) have become the data. Delete the rest of copies/N.
 		return copied, generation{dir: sourceDir}.remove()
 	}
 	return copied, t.unstage()
@@ -182,8 +199,12 @@ func (t *task) activate(ctx context.Context) (any, error) {
 func (t *task) prepareAside(ctx context.Context) (string, Copy, error) {
 	dir := filepath.Join(t.dir, t.args.Aside)
 	copied, err := describeAside(ctx, dir)
-	if err != nil || dir == t.dataDir() || !t.fits(copied.Size) {
+	if err != nil {
 		return dir, copied, err
+	}
+	alreadyInPlace := dir == t.dataDir() // The unused data of a former primary is still named "data".
+	if alreadyInPlace || !t.fits(copied.Size) {
+		return dir, copied, nil
 	}
 	return t.stagedDir(), copied, mirror.Restore(ctx, t.stagedDir(), dir)
 }
@@ -194,10 +215,13 @@ func (t *task) prepareAside(ctx context.Context) (string, Copy, error) {
 // args.InPlace.
 func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	copies := t.readHistory()
-	if gen := copies.newest(); gen != nil && t.args.Number == 0 && t.isStaged(ctx, *gen) {
+	if gen := copies.newest(); gen != nil && t.args.Number == newestGeneration && t.isStaged(ctx, *gen) {
+		// The duplicate was made ahead of a move or failover. Date it by when it last equalled the live data, since
+		// only later writes are lost.
 		gen.At = t.confirmedAt(gen.Copy)
 		return t.stagedDir(), gen.Copy, nil
 	}
+	// An interrupted transfer has taken over the newest generation's files. Get them back.
 	if err := copies.rollBack(ctx); err != nil {
 		return "", Copy{}, err
 	}
@@ -209,42 +233,57 @@ func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	if wanted.Altered {
 		t.report.Warn("has started it from a copy whose files were changed outside relevo: check the data, and see " + api.AppCommand("restore", t.args.Name, "--dry-run") + " for other copies")
 	}
-	// Updating an existing duplicate is cheaper than making a new one. stage deletes it if there is no room.
-	if wanted.hasFiles && exists(t.stagedStampsPath()) {
-		if err := t.stage(ctx, *wanted); err != nil || exists(t.stagedDir()) {
+	// Updating an existing duplicate is cheaper than making a new one, but needs full files and not an undo log.
+	hasDuplicate := exists(t.stagedStampsPath())
+	if wanted.hasFiles && hasDuplicate {
+		if err := t.stage(ctx, *wanted); err != nil {
 			return t.stagedDir(), wanted.Copy, err
 		}
+		if exists(t.stagedDir()) { // Otherwise stage has deleted it for lack of room.
+			return t.stagedDir(), wanted.Copy, nil
+		}
 	}
+	return t.rebuildOrUseInPlace(ctx, &copies, wanted)
+}
+
+// rebuildOrUseInPlace returns a directory with the files of the stored copy wanted, ready to be renamed to the live
+// data. If there is room, it builds a duplicate in the staged directory. Otherwise it returns the copy's own directory
+// and deletes all older copies, which are stored as differences from those files.
+func (t *task) rebuildOrUseInPlace(ctx context.Context, copies *history, wanted *generation) (string, Copy, error) {
+	// Delete an earlier duplicate first, so that its room counts as free.
 	if err := t.unstage(); err != nil {
 		return "", Copy{}, err
 	}
+	usableInPlace := wanted == copies.newest() && wanted.hasFiles
+	olderCopies := len(copies.usable) - 1
 	switch {
 	case t.fits(wanted.Size):
 		return t.stagedDir(), wanted.Copy, t.withinRoom(ctx, func(ctx context.Context) error {
 			return copies.restore(ctx, *wanted, t.stagedDir())
 		})
-	case wanted != copies.newest() || !wanted.hasFiles:
-		return "", Copy{}, fmt.Errorf("its disk has no room for the %d MB of that copy: free some", wanted.Size>>20+1)
-	case !t.args.InPlace && len(copies.usable) > 1:
+	case !usableInPlace:
+		return "", Copy{}, fmt.Errorf("its disk has no room for the %d MB of that copy: free some", megabytesAbove(wanted.Size))
+	case olderCopies > 0 && !t.args.InPlace: // The operator has not agreed to lose them.
 		return "", Copy{}, &step.Error{
 			Code: CodeNoRoom,
 			Text: fmt.Sprintf("its disk has no room for the %d MB of %s beside the copies: free some, or add --in-place, which deletes the older copies there",
-				wanted.Size>>20+1, t.args.Name),
+				megabytesAbove(wanted.Size), t.args.Name),
 		}
 	}
-	return wanted.dataDir(), wanted.Copy, copies.removeOldest(len(copies.usable) - 1)
+	return wanted.dataDir(), wanted.Copy, copies.removeOldest(olderCopies)
 }
 
 // markAltered marks the generations whose files were changed outside relevo, and the older ones that are rebuilt from
 // those by undo logs.
 func (h *history) markAltered(ctx context.Context) {
-	inherited := false
+	newerIsAltered := false
 	for i := range slices.Backward(h.usable) {
 		gen := &h.usable[i]
-		if gen.hasFiles && gen.Shape != 0 {
+		// A change shows only in full files, against the hash of their metadata (Shape) saved with the copy.
+		if gen.hasFiles && gen.Shape != unknownShape {
 			_, _ = gen.measureAndMarkAltered(ctx) // Restoring it reports what cannot be read.
 		}
-		gen.Altered = gen.Altered || (inherited && !gen.hasFiles)
-		inherited = gen.Altered
+		gen.Altered = gen.Altered || (newerIsAltered && !gen.hasFiles)
+		newerIsAltered = gen.Altered
 	}
 }

@@ -113,6 +113,7 @@ func (p packer) add(e *mirror.Entry) (err error) {
 		}
 		return p.WriteHeader(header)
 	}
+	// A file that is in the archive under another name already is stored as a hard link to that.
 	if first := p.firstName[e.Inode()]; first != "" {
 		header.Typeflag = tar.TypeLink
 		header.Linkname = first
@@ -139,7 +140,7 @@ func (p packer) add(e *mirror.Entry) (err error) {
 	}
 	header.Typeflag = tar.TypeReg
 	header.Size = st.Size
-	isSparse := st.Blocks*512+minHole <= st.Size
+	isSparse := st.Blocks*statBlockSize+minHole <= st.Size
 	if isSparse {
 		return p.WriteSparse(*header, f, extentsOf(f, st.Size))
 	}
@@ -150,12 +151,16 @@ func (p packer) add(e *mirror.Entry) (err error) {
 	return err
 }
 
+// statBlockSize is the unit, in bytes, in which stat(2) counts the blocks of a file.
+const statBlockSize = 512
+
 // minHole is the shortest hole that is left out of an archive. Shorter ones compress well enough.
 const minHole = 1 << 20
 
 // extentsOf returns the parts of a sparse file that an archive has to store. Parts with only a short hole between them
 // are joined.
 func extentsOf(f *os.File, size int64) (extents []archive.Extent) {
+	// An archive allows only MaxExtents parts for a file, so a very large file needs longer holes.
 	shortestHole := max(minHole, size/archive.MaxExtents)
 	for start, end := range mirror.Extents(f, size) {
 		if last := len(extents) - 1; last >= 0 && start-extents[last].Offset-extents[last].Length < shortestHole {
@@ -194,6 +199,7 @@ func (t *task) unpack(ctx context.Context) error {
 		_ = os.RemoveAll(dir) // else the next try does it
 		return err
 	}
+	// Written last, this file tells putBack that the archive of this transfer (the ticket) is complete.
 	return writeJSON(t.restoredPath(restoredFile), activation{Ticket: t.args.Ticket, Copy: Copy{At: m.At, Size: m.Bytes}})
 }
 
@@ -215,10 +221,11 @@ func unpackInto(ctx context.Context, dir, name string, stream io.Reader) (manife
 	if manifest, err = archive.ReadData(stream, name, ex.add); err != nil {
 		return manifest, err
 	}
-	if len(ex.openDirs) == 0 {
+	if len(ex.openDirs) == 0 { // The top directory stays open to the end, so the archive had none.
 		return manifest, fmt.Errorf("%w: it has no folder %s", archive.ErrDamaged, archive.DataDir)
 	}
-	return manifest, ex.closeDirs("")
+	const allDirs = ""
+	return manifest, ex.closeDirs(allDirs)
 }
 
 // closeDirs applies the attributes of the open directories, from the innermost up to but not including until. It pops
@@ -238,6 +245,8 @@ func (e *extractor) closeDirs(until string) error {
 // created, so that none is written through a link.
 func (e *extractor) add(header *tar.Header, content io.Reader) error {
 	isTopDir := len(e.openDirs) == 0 && header.Name == archive.DataDir && header.Typeflag == tar.TypeDir
+	// Entries come depth first, so the directories below this entry's parent are complete. If the parent is not among
+	// the open directories, this closes them all.
 	err := e.closeDirs(filepath.Dir(header.Name))
 	parentUnknown := len(e.openDirs) == 0 && !isTopDir
 	switch {

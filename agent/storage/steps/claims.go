@@ -59,8 +59,12 @@ type Location struct {
 
 // ValidName reports whether an application or a protected namespace can have a name.
 func ValidName(name string) bool {
+	// The workload of a namespace has a prefix before its name. AppNamespace strips it, and gives "" for an application.
 	return len(validation.IsDNS1123Label(cmp.Or(api.AppNamespace(name), name))) == 0
 }
+
+// isNamespace reports whether a workload's name is that of a protected namespace, and not of an application.
+func isNamespace(name string) bool { return api.AppNamespace(name) != "" }
 
 // ClaimPath returns what the pods mount for a protected claim.
 func ClaimPath(name, claim string) string { return filepath.Join(Path(name), claim) }
@@ -108,12 +112,13 @@ func isSystemPath(path string) bool {
 func (t *task) checkMovable(dir, claim string) error {
 	path := strings.TrimPrefix(dir, t.host.pathPrefix())
 	mount := storage.Under(dir)
+	managedByRelevo := strings.Contains(path+"/", "/"+filepath.Base(Root)+"/") // on any disk
 	switch {
 	case !isDir(dir):
 		return fmt.Errorf("%s is not a directory", path)
 	case dir == t.claimDir(claim): // It has been moved already.
 		return nil
-	case isSystemPath(path) || strings.Contains(path+"/", "/"+filepath.Base(Root)+"/"):
+	case isSystemPath(path) || managedByRelevo:
 		return fmt.Errorf("%s belongs to the host: give the volume a directory of its own", path)
 	case !slices.Contains(localKinds, mount.Kind):
 		return fmt.Errorf("%s is on %s, and not on a local Linux file system", path, mount.Kind)
@@ -144,7 +149,8 @@ func (t *task) locate(ctx context.Context) (any, error) {
 	var all []Location
 	end := time.Now().Add(measureLimit)
 	for i, claim := range t.args.Claims {
-		share, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(len(t.args.Claims)-i))
+		claimsLeft := len(t.args.Claims) - i
+		share, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(claimsLeft))
 		all = append(all, t.locateClaim(share, claim))
 		cancel()
 	}
@@ -153,24 +159,29 @@ func (t *task) locate(ctx context.Context) (any, error) {
 
 // locateClaim returns the real path, size and disk of a claim's directory, and why it cannot be protected, if so.
 func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
+	// The prefix is empty except on simulated hosts.
 	dir, err := filepath.EvalSymlinks(t.host.pathPrefix() + claim.Path)
 	if err != nil {
 		return Location{WhyUnprotectable: err.Error()}
 	}
-	summary, err := mirror.Measure(ctx, dir)
+	// Measuring a large directory runs out of time. The size counted until then is still a lower bound.
+	summary, measureErr := mirror.Measure(ctx, dir)
 	location := Location{
 		Path:    strings.TrimPrefix(dir, t.host.pathPrefix()),
 		Disk:    t.args.Disk,
 		Size:    summary.Size,
-		AtLeast: err != nil,
+		AtLeast: measureErr != nil,
 	}
 	if err := t.checkMovable(dir, claim.Name); err != nil {
 		location.WhyUnprotectable = err.Error()
 		return location
 	}
-	// The directory will be moved by a rename, so the data directory has to be on the same file system.
-	if point := storage.Under(dir).Point; point != storage.Under(t.dataDir()).Point {
-		location.Disk = point
+	// Protecting a claim renames its directory into the workload's, which works only within one file system.
+	claimDisk := storage.Under(dir).Point
+	workloadDisk := storage.Under(t.dataDir()).Point
+	if claimDisk != workloadDisk {
+		// Ask for the workload's directory (t.dir) to be created on the claim's disk. If it exists, that is too late.
+		location.Disk = claimDisk
 		if exists(t.dir) {
 			location.WhyUnprotectable = location.Path + " is on another file system than " + storage.Resolve("/", t.dir)
 		}
@@ -187,19 +198,21 @@ func (t *task) enclose(context.Context) error {
 	if err := os.MkdirAll(t.dataDir(), 0o700); err != nil {
 		return err
 	}
+	// The new directories must survive a power cut before any data is moved into them.
 	if err := mirror.SyncFileSystem(t.dir); err != nil {
 		return err
 	}
 	for _, claim := range t.args.Claims {
 		from := t.host.pathPrefix() + claim.Path
 		to := t.claimDir(claim.Name)
-		if storage.Resolve("/", from) == to && isDir(to) {
+		alreadyMoved := storage.Resolve("/", from) == to && isDir(to)
+		if alreadyMoved {
 			continue
 		}
 		if err := t.checkMovable(from, claim.Name); err != nil {
 			return err
 		}
-		if isDir(to) { // A copy has brought the directory of an earlier claim with this name.
+		if isDir(to) { // A copy has brought the directory of an earlier claim with this name. Set that aside.
 			aside := t.host.newAsidePath(t.args.Name)
 			if err := os.Mkdir(aside, 0o700); err != nil {
 				return err
@@ -218,7 +231,7 @@ func (t *task) enclose(context.Context) error {
 // relocate moves a directory and leaves a link to it, in one atomic step. So the old path leads to the files at every
 // moment, also after a power cut, and running pods keep their mounts.
 func relocate(from, to string) error {
-	if isSymlink(to) {
+	if isSymlink(to) { // An interrupted attempt, or a move in the other direction, has left it.
 		if err := os.Remove(to); err != nil {
 			return err
 		}
@@ -254,27 +267,35 @@ func (t *task) handBackClaim(claim Claim) (string, error) {
 	from := t.claimDir(claim.Name)
 	to := t.host.pathPrefix() + claim.Path
 	switch {
-	case claim.Joining && isDir(to): // It was never moved.
+	case claim.Joining && isDir(to): // Its protection was begun, but the directory has not left its original path.
 		return to, nil
-	case isSymlink(from): // The step is repeated.
+	case isSymlink(from): // An earlier attempt has moved it, and left this link to its new place.
 		return os.Readlink(from)
 	case !isDir(from): // There is nothing to move.
 		return from, nil
 	}
 	if !isSystemPath(claim.Path) && canMoveTo(to, from) && os.MkdirAll(filepath.Dir(to), 0o755) == nil {
-		if err := relocate(from, to); !errors.Is(err, unix.EXDEV) { // Subvolumes of btrfs share a mount point.
+		// Success and failure are both final, except for EXDEV: canMoveTo cannot tell btrfs subvolumes apart, between
+		// which no rename works.
+		if err := relocate(from, to); !errors.Is(err, unix.EXDEV) {
 			return to, err
 		}
 	}
+	return t.moveToReturnedDir(from, claim)
+}
+
+// moveToReturnedDir moves from, the directory of a claim that cannot go back to its original path, to an unused name
+// in returnedDir on the same disk. It leaves a link behind, and returns the new path.
+func (t *task) moveToReturnedDir(from string, claim Claim) (string, error) {
 	// from is ROOT/NAME/data/CLAIM, so this lies beside ROOT, on the same disk.
 	dir := filepath.Join(filepath.Dir(from), "../../..", returnedDir)
-	if storage.Under(dir).Point != storage.Under(from).Point { // The directory of the applications is a disk of its own.
+	if storage.Under(dir).Point != storage.Under(from).Point { // ROOT is a mount point, which a rename cannot leave.
 		dir = filepath.Join(filepath.Dir(from), "../..", "."+returnedDir)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	to = filepath.Join(dir, api.AppNamespace(t.args.Name)+"_"+claim.Name)
+	to := filepath.Join(dir, api.AppNamespace(t.args.Name)+"_"+claim.Name)
 	for exists(to) {
 		to += "_"
 	}
@@ -285,7 +306,8 @@ func (t *task) handBackClaim(claim Claim) (string, error) {
 // that relevo has left.
 func canMoveTo(path, dir string) bool {
 	parent := filepath.Dir(path)
-	if backupdir.Unmounted(parent) != "" || storage.Under(parent).Point != storage.Under(dir).Point {
+	diskMissing := backupdir.Unmounted(parent) != ""
+	if diskMissing || storage.Under(parent).Point != storage.Under(dir).Point {
 		return false
 	}
 	if target, err := os.Readlink(path); err == nil {
@@ -310,6 +332,7 @@ func withClaimDirs(put func(*task, context.Context) (any, error)) func(*task, co
 				continue
 			}
 			t.report.Warn("has started the claim " + claim.Name + " empty, since that copy lacks it")
+			// RemoveAll clears a leftover link, and Chmod sets the bits that the umask has taken from Mkdir.
 			if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o777), os.Chmod(dir, 0o777), durable.Sync(t.dataDir())); err != nil {
 				return nil, err
 			}
@@ -328,7 +351,7 @@ func hasData(dir string) bool {
 // onlyLinks reports whether name is a namespace whose data directory, data, has no subdirectory. That is the state
 // after all its claims were moved out, each leaving a symbolic link.
 func onlyLinks(name, data string) bool {
-	if api.AppNamespace(name) == "" {
+	if !isNamespace(name) {
 		return false
 	}
 	entries, err := os.ReadDir(data)
@@ -341,6 +364,7 @@ func podsMounting(name string) (pods []string) {
 	podGroup := regexp.MustCompile(`pod([0-9a-f-]{36})`)
 	for _, pid := range processes() {
 		groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // It may have ended.
+		// match[1] is the UID, which the kubelet's driver for systemd writes with underscores.
 		match := podGroup.FindStringSubmatch(strings.ReplaceAll(string(groups), "_", "-"))
 		if match == nil || slices.Contains(pods, match[1]) {
 			continue

@@ -13,6 +13,7 @@ var errChanged = errors.New("the data is not that of the copy")
 
 // digest returns a checksum of the content of set-aside data, or else of the newest generation. If the metadata
 // already differs from args.Copy, it fails without reading the files.
+// The master compares two such checksums to learn whether set-aside data equals a stored copy.
 func (t *task) digest(ctx context.Context) (any, error) {
 	dir, sum, err := t.digestSource(ctx)
 	if err != nil {

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"relevo.dev/relevo/agent/api"
 	backupdir "relevo.dev/relevo/agent/backup/folder"
 	"relevo.dev/relevo/agent/storage/mirror"
 	"relevo.dev/relevo/agent/util/durable"
@@ -62,11 +61,12 @@ func (t *task) checkDisk() (string, error) {
 	case exists(t.dir):
 		return t.dir, nil
 	}
+	// The workload has no directory here yet, so check the place where it will be created.
 	dir := cmp.Or(t.args.Disk, t.host.Root)
 	if point := backupdir.Unmounted(dir); point != "" {
 		return "", fmt.Errorf("no disk is mounted at %s, so the data would go to the system disk: is the disk mounted? `lsblk -f` shows it", point)
 	}
-	if t.args.Disk == "" && !exists(t.host.Root) {
+	if t.args.Disk == "" && !exists(t.host.Root) { // Root is created with the first workload, on its parent's disk.
 		return filepath.Dir(t.host.Root), nil
 	}
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
@@ -78,13 +78,16 @@ func (t *task) checkDisk() (string, error) {
 // ensureDir creates the workload's directory, or on another disk a directory and a link to it. A link whose disk is
 // missing is never replaced, or the data would go to the system disk.
 func (t *task) ensureDir() error {
-	if _, err := t.checkDisk(); err != nil || exists(t.dir) {
+	if _, err := t.checkDisk(); err != nil {
 		return err
+	}
+	if exists(t.dir) {
+		return nil
 	}
 	if err := os.MkdirAll(t.host.Root, 0o700); err != nil {
 		return err
 	}
-	if t.args.Disk == "" {
+	if t.args.Disk == "" { // The operator has chosen no other disk.
 		return os.Mkdir(t.dir, 0o700)
 	}
 	if err := os.MkdirAll(Dir(t.args.Name, t.args.Disk), 0o700); err != nil {
@@ -104,7 +107,7 @@ func (t *task) makeDataDir(context.Context) error {
 	if err := os.Mkdir(t.dataDir(), 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	root, err := os.OpenRoot(t.dataDir()) // the application may have put links there
+	root, err := os.OpenRoot(t.dataDir()) // Links that the application has put there must not lead root outside.
 	if err != nil {
 		return err
 	}
@@ -113,7 +116,7 @@ func (t *task) makeDataDir(context.Context) error {
 		if err := root.MkdirAll(name, 0o750); err != nil {
 			return err
 		}
-		for ; ; name = filepath.Dir(name) { // up to the data directory
+		for ; ; name = filepath.Dir(name) { // MkdirAll may have created its parents too, up to the data directory.
 			if err := root.Lchown(name, t.args.Data.UID, t.args.Data.GID); err != nil {
 				return err
 			}
@@ -128,7 +131,7 @@ func (t *task) makeDataDir(context.Context) error {
 // purge deletes the workload's directory with all data and copies; with args.OnlyIfEmpty, only if it contains no file.
 // A protected namespace keeps its "data" subdirectory, which holds links to the volumes that were moved out.
 func (t *task) purge(ctx context.Context) error {
-	if _, err := os.Lstat(t.dir); err != nil {
+	if _, err := os.Lstat(t.dir); err != nil { // There is nothing to delete.
 		return nil
 	}
 	dir, err := filepath.EvalSymlinks(t.dir)
@@ -141,12 +144,16 @@ func (t *task) purge(ctx context.Context) error {
 		return fmt.Errorf("another file system is mounted at %s, and would be emptied: unmount it first", point)
 	}
 	if t.args.OnlyIfEmpty {
-		if summary, err := mirror.Measure(ctx, dir); err != nil || summary.Files > 0 {
+		summary, err := mirror.Measure(ctx, dir)
+		if err != nil {
 			return err
+		}
+		if summary.Files > 0 { // The master is only tidying up after failed work, so keeping them is no failure.
+			return nil
 		}
 	}
 	entries, err := os.ReadDir(dir)
-	keepData := api.AppNamespace(t.args.Name) != "" && exists(t.dataDir()) // Pods may still follow the links in it.
+	keepData := isNamespace(t.args.Name) && exists(t.dataDir()) // Pods may still follow the links in it.
 	for _, e := range entries {
 		if e.Name() != "data" || !keepData {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
@@ -154,7 +161,8 @@ func (t *task) purge(ctx context.Context) error {
 	}
 	if err == nil && !keepData {
 		err = os.Remove(t.dir)
-		_ = os.Remove(dir) // the empty folder on another disk, which may be a mount point
+		// If t.dir was a link to another disk, its empty target remains. That may be a mount point, and then stays.
+		_ = os.Remove(dir)
 	}
 	return err
 }

@@ -37,20 +37,27 @@ func freezersOf(pods []string) (all []freezer, pids []int, complete bool) {
 func findFreezer(groups, mounts string, pods []string) (freezer, bool) {
 	for line := range strings.Lines(groups) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3) // number, controllers, path
-		if len(fields) < 3 || (fields[1] != "" && fields[1] != "freezer") || !inPod(fields[2], pods) {
+		if len(fields) < 3 {
 			continue
 		}
+		isV1Freezer := fields[1] == "freezer"
+		isV2 := fields[1] == "" // Its line names no controllers.
+		canFreeze := isV1Freezer || isV2
 		group := fields[2]
+		if !canFreeze || !inPod(group, pods) {
+			continue
+		}
 		// Climb from the container's cgroup to the pod's.
 		for inPod(filepath.Dir(group), pods) {
 			group = filepath.Dir(group)
 		}
 		kind := "cgroup2"
 		f := freezer{file: "cgroup.freeze", frozen: "1", thawed: "0"}
-		if fields[1] == "freezer" {
+		if isV1Freezer {
 			kind = "cgroup"
 			f = freezer{file: "freezer.state", frozen: "FROZEN", thawed: "THAWED"}
 		}
+		// Find a mount of that cgroup version through which the pod's control file can be reached.
 		for mount := range strings.Lines(mounts) {
 			mountFields := strings.Fields(mount) // [3] is the cgroup at the mount's root, and [4] the mount point.
 			if !strings.Contains(mount, " - "+kind+" ") || !isBelow(group, mountFields[3]) {
@@ -67,7 +74,8 @@ func findFreezer(groups, mounts string, pods []string) (freezer, bool) {
 
 // set writes a state to the freezer's control file. It succeeds if the pod, and so the file, is gone.
 func (f freezer) set(value string) error {
-	if err := os.WriteFile(f.file, []byte(value), 0); err != nil && exists(f.file) {
+	const unusedMode = 0 // Only the kernel creates control files.
+	if err := os.WriteFile(f.file, []byte(value), unusedMode); err != nil && exists(f.file) {
 		return err
 	}
 	return nil
@@ -82,12 +90,14 @@ func (f freezer) isFrozen() bool {
 		want = "frozen 1"
 	}
 	state, err := os.ReadFile(file)
-	return strings.Contains(string(state), want) || (err != nil && !exists(file))
+	podIsGone := err != nil && !exists(file)
+	return strings.Contains(string(state), want) || podIsGone
 }
 
 // processStatus returns the name, the state and the parent of a process; nothing if it has ended.
 func processStatus(pid int) (name, state string, parent int) {
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	// The format is "PID (NAME) STATE PARENT ...", and NAME may itself contain spaces and parentheses.
 	from := bytes.IndexByte(stat, '(')
 	to := bytes.LastIndexByte(stat, ')')
 	if from < 0 || to < from {

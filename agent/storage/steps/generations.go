@@ -24,6 +24,13 @@ const (
 	fetchedFile = "fetched.json" // the transfer has ended with a consistent result
 )
 
+const (
+	// newestGeneration stands for the newest generation where a number is expected. Real numbers start at 1.
+	newestGeneration = 0
+	// unknownShape is the Shape of a generation for which none was saved, such as one made with rsync.
+	unknownShape = 0
+)
+
 // generationInfo is the content of copyFile.
 type generationInfo struct {
 	Copy
@@ -46,6 +53,10 @@ func (g generation) path(name string) string { return filepath.Join(g.dir, name)
 // dataDir returns the directory with the generation's files.
 func (g generation) dataDir() string { return g.path("data") }
 
+// isUndoLogOnDisk reports whether the generation's directory has an undo log in the place of its files, so that it
+// depends on the files of the next generation.
+func (g generation) isUndoLogOnDisk() bool { return exists(g.path(undoDir)) && !exists(g.dataDir()) }
+
 // save writes the generation's description, which marks it as finished.
 func (g generation) save() error { return writeJSON(g.path(copyFile), g.generationInfo) }
 
@@ -66,7 +77,7 @@ func (g generation) remove() error {
 func (g *generation) measureAndMarkAltered(ctx context.Context) (mirror.Summary, error) {
 	summary, err := mirror.Measure(ctx, g.dataDir())
 	if err == nil {
-		g.Altered = g.Altered || (g.Shape != 0 && g.Shape != summary.Shape)
+		g.Altered = g.Altered || (g.Shape != unknownShape && g.Shape != summary.Shape)
 		g.Empty = summary.Bytes == 0
 	}
 	return summary, err
@@ -85,22 +96,14 @@ type history struct {
 // unbroken chain of undo logs leads to it from full files. The newest is unfinished if it lacks its copyFile.
 func (t *task) readHistory() history {
 	copies := history{dir: filepath.Join(t.dir, "copies"), nextNumber: 1}
-	entries, _ := os.ReadDir(copies.dir) // There may be none.
-	var numbers []int
-	for _, e := range entries {
-		if n, err := strconv.Atoi(e.Name()); err == nil && n > 0 {
-			numbers = append(numbers, n)
-		}
-	}
-	slices.Sort(numbers)
 	oldestRestorable := 0 // among the generations scanned so far
-	for _, n := range slices.Backward(numbers) {
+	for _, n := range slices.Backward(generationNumbers(copies.dir)) {
 		gen := copies.at(n)
 		gen.hasFiles = exists(gen.dataDir())
-		if !gen.hasFiles && !exists(gen.path(undoDir)) {
+		if !gen.hasFiles && !exists(gen.path(undoDir)) { // An interrupted step has left it without content.
 			continue
 		}
-		isNewest := copies.nextNumber == 1
+		isNewest := copies.nextNumber == 1 // The scan starts at the newest, and any find raises nextNumber.
 		copies.nextNumber = max(copies.nextNumber, n+1)
 		chainBroken := !gen.hasFiles && oldestRestorable != n+1
 		if chainBroken {
@@ -111,12 +114,25 @@ func (t *task) readHistory() history {
 		err := readJSON(gen.path(copyFile), &gen.generationInfo)
 		if isNewest && errors.Is(err, fs.ErrNotExist) {
 			copies.unfinished = &gen
-		} else if err == nil {
+		} else if err == nil { // One with an unreadable description is not offered, but still links the chain.
 			copies.usable = append(copies.usable, gen)
 		}
 	}
 	slices.Reverse(copies.usable)
 	return copies
+}
+
+// generationNumbers returns the positive numbers that name entries of dir, in ascending order.
+func generationNumbers(dir string) []int {
+	entries, _ := os.ReadDir(dir) // There may be none.
+	var numbers []int
+	for _, e := range entries {
+		if n, err := strconv.Atoi(e.Name()); err == nil && n > 0 {
+			numbers = append(numbers, n)
+		}
+	}
+	slices.Sort(numbers)
+	return numbers
 }
 
 // at returns the generation with a number. It reads nothing, and the generation need not exist.
@@ -135,10 +151,10 @@ func (h *history) newest() *generation {
 	return &h.usable[len(h.usable)-1]
 }
 
-// find returns a generation by its number, or with 0 the newest.
+// find returns a generation by its number, which may be newestGeneration.
 func (h *history) find(number int) (*generation, error) {
 	for i, gen := range slices.Backward(h.usable) {
-		if number == 0 || gen.number == number {
+		if number == newestGeneration || gen.number == number {
 			return &h.usable[i], nil
 		}
 	}
@@ -175,7 +191,9 @@ func (h *history) begin() error {
 	if err := os.MkdirAll(newest.path(undoDir), 0o700); err != nil {
 		return err
 	}
-	_ = os.Rename(newest.path(stampsFile), gen.path(stampsFile)) // Without them all content is compared.
+	// The stamps (per-file hashes) follow the files. If they are lost, the transfer merely compares all content.
+	_ = os.Rename(newest.path(stampsFile), gen.path(stampsFile))
+	// The undo directory must be on the disk before the files leave, or a power cut could lose the newest generation.
 	if err := mirror.SyncFileSystem(h.dir); err != nil {
 		return err
 	}
@@ -187,10 +205,14 @@ func (h *history) begin() error {
 // generation they came from, and deletes h.unfinished. A transfer that was complete and already being merged into its
 // parent is finished instead.
 func (h *history) rollBack(ctx context.Context) error {
-	if err := h.merge(ctx); err != nil || h.unfinished == nil {
+	if err := h.merge(ctx); err != nil {
 		return err
 	}
+	if h.unfinished == nil { // No transfer was interrupted, or merge has just finished it.
+		return nil
+	}
 	gen := h.unfinished
+	// These two describe the files as fetched. Delete them first, so that a half-undone copy is never trusted.
 	if err := errors.Join(os.RemoveAll(gen.path(fetchedFile)), os.RemoveAll(gen.path(stampsFile))); err != nil {
 		return err
 	}
@@ -205,7 +227,7 @@ func (h *history) rollBack(ctx context.Context) error {
 		if err := os.RemoveAll(parent.path(undoDir)); err != nil {
 			return err
 		}
-	} else if before := h.at(gen.number - 1); exists(before.path(undoDir)) && !exists(before.dataDir()) {
+	} else if before := h.at(gen.number - 1); before.isUndoLogOnDisk() {
 		// A parent is on the disk, but not in h.usable. Deleting gen would destroy the files that its undo log needs.
 		return fmt.Errorf("%s cannot be read, and older copies depend on it: check the disk, and write {} into that file",
 			before.path(copyFile))
@@ -222,7 +244,7 @@ func (h *history) restore(ctx context.Context, gen generation, to string) error 
 	for ; !exists(gen.dataDir()) && gen.number < h.nextNumber; gen = h.at(gen.number + 1) {
 		undos = append(undos, gen.path(undoDir))
 	}
-	slices.Reverse(undos)
+	slices.Reverse(undos) // Each log leads one generation back, so the newest is applied first.
 	return mirror.Restore(ctx, to, gen.dataDir(), undos...)
 }
 
@@ -234,25 +256,29 @@ func (t *task) pinNewest(ctx context.Context) (*generation, error) {
 	}
 	copies := t.readHistory()
 	if copies.unfinished == nil {
-		return copies.find(0)
+		return copies.find(newestGeneration)
 	}
+	// The rollback writes, so it needs the data lock too. That is released on return, so as not to block a failover.
 	lock, err := t.awaitLock(ctx, dataLock)
 	if err != nil {
 		return nil, err
 	}
 	defer lock.Close()
-	copies = t.readHistory()
+	copies = t.readHistory() // Another step may have finished the transfer during the wait.
 	if err := copies.rollBack(ctx); err != nil {
 		return nil, err
 	}
-	return copies.find(0)
+	return copies.find(newestGeneration)
 }
 
 // awaitLock takes one of the workload's locks, and waits while another step has it.
 func (t *task) awaitLock(ctx context.Context, which string) (*os.File, error) {
 	for {
 		lock, err := t.lock(which)
-		if CodeOf(err) != CodeBusy || !wait.For(ctx, time.Second) {
+		if CodeOf(err) != CodeBusy { // It is taken, or has failed for a reason that waiting does not mend.
+			return lock, err
+		}
+		if !wait.For(ctx, time.Second) { // ctx has ended.
 			return lock, err
 		}
 	}

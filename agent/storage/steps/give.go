@@ -54,6 +54,8 @@ func (t *task) sendCopy(ctx context.Context) (any, error) {
 	}
 	p := t.newPause()
 	sent, err := t.serve(ctx, listener, dir, p)
+	// ErrTorn means that a file changed during the pause. The likely writer is a pod that could not be frozen
+	// (p.partial), or else a process outside the pods.
 	switch {
 	case errors.Is(err, mirror.ErrTorn) && p.partial:
 		return nil, fmt.Errorf("the copy may be torn, and was not kept: %w; its pods cannot be paused, since this host has no cgroup freezer for them: mount one, or stop them for a copy", err)
@@ -91,12 +93,12 @@ func (t *task) serve(ctx context.Context, listener net.Listener, dir string, p *
 			return mirror.Sent{}, fmt.Errorf("%w: %w", mirror.ErrConnection, err)
 		}
 		switch string(pass) {
-		case mirrorPass:
+		case mirrorPass: // relevo's own protocol makes all passes on one connection.
 			return mirror.Send(ctx, conn, dir, t.host.Boot, p)
-		case exactPass:
+		case exactPass: // rsync's last pass, with the pods paused
 			summary, err := t.serveRsyncPaused(ctx, conn, dir, p)
 			return mirror.Sent{Summary: summary}, err
-		case livePass:
+		case livePass: // rsync's first pass, while the pods run. The loop then waits for the last.
 			_ = mirror.SyncFileSystem(dir)   // so that a later write through mmap updates the file's times
 			_ = t.serveRsync(ctx, conn, dir) // The receiver reports a failure.
 		default:

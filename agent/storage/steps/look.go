@@ -19,6 +19,10 @@ import (
 const (
 	// listed is how many of the newest generations a host reports, and how many of the others.
 	listed = 8
+	// maxListedCopies is the length from which a list takes no more generations just because the data shrank after them.
+	maxListedCopies = 4 * listed
+	// maxListedAsides bounds the number of set-aside directories in an answer.
+	maxListedAsides = 8 * listed
 	// listLimit is how long the copies are measured for a list: an operator waits.
 	listLimit = 4 * time.Second
 )
@@ -45,8 +49,10 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 	}
 	facts.Memory, _ = health.MemoryAvailable() // On failure no application fits.
 	t.saveEvictionThresholds()
+	// chooseDisk may set args.Disk, so it has to precede the facts about the disk.
 	facts.SameDisk = t.chooseDisk()
 	if err := t.addDiskFacts(&facts); err != nil {
+		// An unfit disk is an answer for the master, and not a failure of the step.
 		facts.DiskProblem = err.Error()
 		return facts, nil
 	}
@@ -58,20 +64,9 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 		facts.Asides = t.listAsides(limited)
 	}
 	if gen := copies.newest(); gen != nil {
-		if t.args.VerifyNewestCopy && gen.hasFiles {
-			if _, err := gen.measureAndMarkAltered(ctx); err != nil {
-				return nil, err
-			}
+		if err := t.addNewestCopyFacts(ctx, &facts, gen); err != nil {
+			return nil, err
 		}
-		// If the copy still equals the data as the master describes it, remember when that was.
-		// Equal checksums of metadata prove that only within one boot of the source, and if no write was pending (Settled).
-		current := t.args.Copy
-		sameMetadata := current != nil && current.Sum == gen.Sum && current.BootID == gen.BootID
-		if sameMetadata && gen.Settled && !gen.Altered {
-			_ = writeJSON(t.confirmedPath(), current) // On failure the copy counts as older than it is.
-		}
-		facts.Newest = &gen.Copy
-		facts.Confirmed = t.confirmedAt(gen.Copy)
 	}
 	facts.Copies = selectCopies(copies.usable, t.args.Number)
 	if t.args.MeasureData && facts.HasData {
@@ -85,6 +80,26 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 		facts.MissingClaims = t.missingClaims()
 	}
 	return facts, nil
+}
+
+// addNewestCopyFacts describes gen, the newest stored copy, in facts. If that still equals the live data, which the
+// master describes in args.Copy, it caches the time, so that an old copy of idle data counts as up to date.
+func (t *task) addNewestCopyFacts(ctx context.Context, facts *Facts, gen *generation) error {
+	if t.args.VerifyNewestCopy && gen.hasFiles { // During a transfer it has only an undo log, and no files to verify.
+		if _, err := gen.measureAndMarkAltered(ctx); err != nil {
+			return err
+		}
+	}
+	// Equal checksums of metadata prove equal content only within one boot of the source, if no write was pending when
+	// the copy was made (Settled), and if nobody has changed the copy since (Altered).
+	live := t.args.Copy
+	sameMetadata := live != nil && live.Sum == gen.Sum && live.BootID == gen.BootID
+	if sameMetadata && gen.Settled && !gen.Altered {
+		_ = writeJSON(t.confirmedPath(), live) // On failure the copy counts as older than it is.
+	}
+	facts.Newest = &gen.Copy
+	facts.Confirmed = t.confirmedAt(gen.Copy)
+	return nil
 }
 
 // confirmedPath returns the file that tells when the newest copy last equalled the data. It lies in /run, so that idle
@@ -115,7 +130,7 @@ func (t *task) addDiskFacts(facts *Facts) error {
 		return err
 	}
 	facts.Room = space.room()
-	if t.args.Disk == "" {
+	if t.args.Disk == "" { // The operator has chosen no disk.
 		return nil
 	}
 	if kind, _ := storage.InMemory("/", disk); kind != "" {
@@ -139,7 +154,7 @@ func selectCopies(all []generation, asked int) map[int]Copy {
 	for i, gen := range slices.Backward(all) {
 		recent := i >= len(all)-listed
 		sample := i%stride == 0
-		lastBeforeShrinking := !recent && gen.Shrunk(all[i+1].Copy) && len(copies) < 4*listed
+		lastBeforeShrinking := !recent && gen.Shrunk(all[i+1].Copy) && len(copies) < maxListedCopies
 		if recent || sample || lastBeforeShrinking || gen.number == asked {
 			copies[gen.number] = gen.Copy
 		}
@@ -151,12 +166,13 @@ func selectCopies(all []generation, asked int) map[int]Copy {
 // returns the newest.
 func (t *task) listAsides(ctx context.Context) map[string]Copy {
 	asides := map[string]Copy{}
-	entries, _ := os.ReadDir(t.dir) // There may be none.
-	for _, e := range slices.Backward(entries) {
+	entries, _ := os.ReadDir(t.dir)              // There may be none.
+	for _, e := range slices.Backward(entries) { // The names contain the time, so the newest come first.
+		// A directory with only the links that a formerly protected namespace has left holds nothing to restore.
 		if !e.Type().IsRegular() &&
 			isAside(e.Name()) &&
 			!onlyLinks(t.args.Name, filepath.Join(t.dir, e.Name())) &&
-			len(asides) < 8*listed {
+			len(asides) < maxListedAsides {
 			asides[e.Name()], _ = describeAside(ctx, filepath.Join(t.dir, e.Name())) // On failure its size is unknown.
 		}
 	}

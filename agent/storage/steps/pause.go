@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/storage/mirror"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/health/storage"
@@ -62,7 +61,7 @@ func (p *pause) Pause(ctx context.Context) error {
 // if this process dies.
 func (p *pause) freeze(ctx context.Context) error {
 	all, _, complete := freezersOf(p.pods)
-	p.partial = !complete
+	p.partial = !complete // The copy is tried anyway, and succeeds if the unfrozen pods write nothing.
 	if len(all) == 0 {
 		return nil
 	}
@@ -78,6 +77,7 @@ func (p *pause) freeze(ctx context.Context) error {
 		}
 		allFrozen := !slices.ContainsFunc(all, func(f freezer) bool { return !f.isFrozen() })
 		if allFrozen {
+			// List the processes only now that none can fork. Resume checks all others for writes.
 			_, p.stopped, _ = freezersOf(p.pods)
 			return nil
 		}
@@ -112,7 +112,7 @@ func (p *pause) Resume(read map[uint64]string) error {
 	defer p.end()
 	err := p.checkMappings(read)
 	thawedEarly := !p.timer.Stop()
-	if thawedEarly && len(p.stopped) > 0 {
+	if thawedEarly && len(p.stopped) > 0 { // If no process was frozen, the limit has changed nothing.
 		return p.overrunError()
 	}
 	return err
@@ -126,7 +126,7 @@ func (p *pause) end() {
 			err = errors.Join(err, f.set(f.thawed))
 		}
 		p.took = time.Since(p.began)
-		if err == nil { // Else the unit tries again.
+		if err == nil { // Otherwise keep the file, by which the systemd unit thaws them when this process ends.
 			_ = os.Remove(p.thawFile) // There is none if nothing ran.
 		}
 	})
@@ -135,6 +135,7 @@ func (p *pause) end() {
 // checkMappings fails if a process that was not paused has mapped one of the files for writing. Such writes need not
 // change the file's times. files maps inode numbers to paths.
 func (p *pause) checkMappings(files map[uint64]string) error {
+	const writableAndShared = "rw-s" // Writes to a private mapping never reach the file.
 	if len(files) == 0 {
 		return nil
 	}
@@ -145,10 +146,11 @@ func (p *pause) checkMappings(files map[uint64]string) error {
 		mappings, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid)) // It may have ended.
 		for line := range strings.Lines(string(mappings)) {
 			fields := strings.Fields(line) // address, permissions, offset, device, inode, path
-			if len(fields) < 6 || fields[1] != "rw-s" {
+			if len(fields) < 6 || fields[1] != writableAndShared {
 				continue
 			}
 			inode, _ := strconv.ParseUint(fields[4], 10, 64)
+			// Inode numbers repeat across file systems, so compare the name too. The directory differs in a container.
 			if path := files[inode]; path != "" && strings.HasSuffix(line, "/"+filepath.Base(path)+"\n") {
 				return fmt.Errorf("%s is mapped by process %d, and may have %w", path, pid, mirror.ErrTorn)
 			}
@@ -179,11 +181,12 @@ func processesOf(pods []string) []int {
 	})
 }
 
-// podsUsing returns the UIDs of the pods on this host that have the volume of an application, and a process.
+// podsUsing returns the UIDs of the pods on this host that have the data of a workload mounted, and a process.
 func podsUsing(name string) (pods []string) {
-	if api.AppNamespace(name) != "" {
+	if isNamespace(name) { // Its volumes are hostPaths, which show only in the pods' own mounts.
 		return podsMounting(name)
 	}
+	// The kubelet mounts an application's volume below a directory that is named after the pod's UID.
 	for _, m := range storage.Binds(os.Getpid()) {
 		podDir, found := strings.CutSuffix(m.Point, "/volumes/kubernetes.io~local-volume/"+VolumeName(name))
 		if uid := filepath.Base(podDir); found && len(processesOf([]string{uid})) > 0 {

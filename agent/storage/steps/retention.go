@@ -33,10 +33,12 @@ func (g generation) cost() int64 {
 // number at least minGenerations.
 func countExpired(all []generation) int {
 	var age time.Duration
+	// all is sorted oldest first. Add up the gaps backwards from the newest, each limited to between 0 and longestGap,
+	// so that a jump of the clock cannot expire the history.
 	for i := len(all) - 2; i >= 0; i-- {
 		age += min(max(0, all[i+1].At.Sub(all[i].At)), longestGap)
 		if age >= History && len(all)-i >= minGenerations {
-			return i
+			return i // all[i] is the oldest to keep, and i generations precede it.
 		}
 	}
 	return 0
@@ -64,6 +66,7 @@ func countSurplus(all []generation, space Space, staged bool) int {
 		space.Free += gen.cost()
 	}
 	all = all[expired:]
+	// Both are bytes to free. room is negative by as much as the disk is short of its reserve.
 	missingForReserve := max(space.Total/5-space.Free, -space.room())
 	missingForStart := all[len(all)-1].Size - space.room()
 	n, _ := countExpendable(all, minGenerations, missingForReserve)
@@ -88,18 +91,16 @@ func (h *history) removeOldest(n int) error {
 // would not be enough. A disk that cannot be measured counts as having room.
 func (t *task) makeRoom(ctx context.Context, copies *history, need int64) (enough bool, err error) {
 	space, err := t.host.space(t.dir)
-	if err != nil || need <= space.room() {
+	if err != nil {
+		return true, nil // If the disk is full, the write will tell.
+	}
+	missing := need - space.room()
+	if missing <= 0 {
 		return true, nil
 	}
-	all := slices.Clone(copies.usable)
-	for i, gen := range all {
-		// Older full generations may share files by hard links. In this clone, make cost() count only unshared bytes.
-		if gen.hasFiles && i < len(all)-1 {
-			all[i].hasFiles = false
-			all[i].UndoSize = unsharedSize(ctx, gen.dataDir())
-		}
-	}
-	n, enough := countExpendable(all, 1, need-space.room())
+	const minKept = 1 // The newest copy must outlast a transfer that fails.
+	all := withUnsharedSizes(ctx, copies.usable)
+	n, enough := countExpendable(all, minKept, missing)
 	if !enough {
 		return false, nil
 	}
@@ -107,11 +108,27 @@ func (t *task) makeRoom(ctx context.Context, copies *history, need int64) (enoug
 	return true, copies.removeOldest(n)
 }
 
+// withUnsharedSizes returns a clone of generations (oldest first) for estimating the room that deletions free. Full
+// copies made with rsync share files by hard links, so their cost is reduced to the bytes that they alone hold. The
+// newest is never deleted, and so is not measured.
+func withUnsharedSizes(ctx context.Context, generations []generation) []generation {
+	all := slices.Clone(generations)
+	for i, gen := range all {
+		isNewest := i == len(all)-1
+		if gen.hasFiles && !isNewest {
+			// Present it as an undo log, whose cost is UndoSize. Size must stay, since Shrunk compares it.
+			all[i].hasFiles = false
+			all[i].UndoSize = unsharedSize(ctx, gen.dataDir())
+		}
+	}
+	return all
+}
+
 // unsharedSize returns the bytes that deleting a directory frees. Files with other hard links do not count.
 func unsharedSize(ctx context.Context, dir string) (size int64) {
 	_ = mirror.Walk(ctx, dir, func(e *mirror.Entry) error { // What cannot be read counts for nothing.
 		if e.IsDir() || e.Stat.Nlink == 1 {
-			size += e.Stat.Blocks * 512
+			size += e.Stat.Blocks * statBlockSize
 		}
 		return nil
 	}, nil)

@@ -54,21 +54,28 @@ func (t *task) fits(size int64) bool {
 	return err != nil || size <= space.room()
 }
 
+// reserveBreached reports whether the disk has less free space than is reserved for the host and the kubelet.
+func (t *task) reserveBreached() bool { return !t.fits(0) }
+
+// megabytesAbove returns the next whole number of MB above a size, so that a message never asks for too little room.
+func megabytesAbove(bytes int64) int64 { return bytes>>20 + 1 }
+
 // withinRoom runs write, and cancels it when the disk is down to its reserve. The error is then ENOSPC.
 func (t *task) withinRoom(ctx context.Context, write func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for wait.For(ctx, time.Second/4) {
-			if !t.fits(0) {
+			if t.reserveBreached() {
 				cancel(unix.ENOSPC)
 			}
 		}
 	})
 	err := write(ctx)
-	cancel(nil)
+	cancel(nil) // Ends the watcher. An earlier cause is kept.
 	wg.Wait()
-	if errors.Is(context.Cause(ctx), unix.ENOSPC) || !t.fits(0) {
+	// Measure once more, since write may have used up the room after the watcher's last look.
+	if errors.Is(context.Cause(ctx), unix.ENOSPC) || t.reserveBreached() {
 		return unix.ENOSPC
 	}
 	return err
@@ -95,7 +102,7 @@ func (h Host) evictionThresholds() (all []string) {
 	switch {
 	case readJSON(h.evictionPath(), &all) == nil:
 		return all
-	case exists(h.pathPrefix() + k3sAgentDir):
+	case exists(h.pathPrefix() + k3sAgentDir): // This host runs k3s.
 		return []string{"5%"}
 	}
 	return []string{"15%"}
@@ -104,9 +111,13 @@ func (h Host) evictionThresholds() (all []string) {
 // space describes the file system of a directory, with the kubelet's threshold.
 func (h Host) space(dir string) (Space, error) {
 	space, err := h.Space(dir)
-	if err != nil || !space.Watched {
+	if err != nil {
 		return space, err
 	}
+	if !space.Watched { // The kubelet keeps nothing on this disk, so its thresholds do not apply.
+		return space, nil
+	}
+	// A threshold is a size, such as 1Gi, or a share, such as 5%. The highest is reached first.
 	for _, threshold := range h.evictionThresholds() {
 		bytes := kube.Quantity(threshold)
 		if number, isShare := strings.CutSuffix(threshold, "%"); isShare {
@@ -125,6 +136,7 @@ func (h Host) space(dir string) (Space, error) {
 // args.SameDiskAs, provided that it is local, persistent and not the default disk. It stores the mount point in
 // args.Disk and returns it, or returns "" if it picks none.
 func (t *task) chooseDisk() string {
+	// The disk is settled if the master names one, or the directory exists, even as a link to an unmounted disk.
 	if t.args.SameDiskAs == "" || t.args.Disk != "" || exists(t.dir) || isSymlink(t.dir) {
 		return ""
 	}
@@ -135,7 +147,7 @@ func (t *task) chooseDisk() string {
 		!ValidDisk(mount.Point) {
 		return ""
 	}
-	if kind, _ := storage.InMemory("/", mount.Point); kind == "" {
+	if memoryKind, _ := storage.InMemory("/", mount.Point); memoryKind == "" { // It survives a reboot.
 		t.args.Disk = mount.Point
 	}
 	return t.args.Disk

@@ -73,10 +73,11 @@ func (t *task) serveRsyncPaused(ctx context.Context, conn net.Conn, dir string, 
 	if err != nil {
 		return before, err
 	}
-	if err := p.Resume(nil); err != nil {
+	var filesRead map[uint64]string // rsync does not tell which, so Resume checks only the time limit.
+	if err := p.Resume(filesRead); err != nil {
 		return before, err
 	}
-	if before.Version != after.Version {
+	if before.Version != after.Version { // This checksum of the metadata changes with any file.
 		return before, fmt.Errorf("a file %w", mirror.ErrTorn)
 	}
 	return before, nil
@@ -88,6 +89,7 @@ const rsyncVanished = 24
 // rsync copies with owners and modes, and compares times to the nanosecond: by seconds it misses the last writes.
 func rsync(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, "rsync", append([]string{"--archive", "--no-D", "--numeric-ids", "--sparse", "--hard-links", "--delete", "--modify-window=-1"}, args...)...)
+	// rsync starts child processes. In a process group of their own, one signal (to the negative PID) ends them all.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = 5 * time.Second
@@ -134,6 +136,7 @@ func (t *task) fetchWithRsync(ctx context.Context, copies history) (generation, 
 	}
 	var options []string
 	if newest := copies.newest(); newest != nil {
+		// Unchanged files become hard links to the previous copy, and take no room.
 		options = append(options, "--link-dest="+newest.dataDir())
 	}
 	gen := copies.next()
@@ -146,20 +149,26 @@ func (t *task) fetchWithRsync(ctx context.Context, copies history) (generation, 
 	if err := t.pullRsync(ctx, livePass, gen.dataDir(), options...); err != nil {
 		return gen, err
 	}
-	// A write sets the mtime before the content, so a torn copy can have the size and time of its source.
-	recent := t.args.Source.Now.Add(-time.Minute)
-	err := mirror.Walk(ctx, gen.dataDir(), func(e *mirror.Entry) error {
-		hardLinked := e.Stat.Nlink > 1 // An older copy may share it, and must keep its time.
-		if !e.IsFile() || hardLinked || time.Unix(e.Stat.Mtim.Unix()).Before(recent) {
-			return nil
-		}
-		return unix.UtimesNanoAt(unix.AT_FDCWD, filepath.Join(gen.dataDir(), e.Path), make([]unix.Timespec, 2), unix.AT_SYMLINK_NOFOLLOW)
-	}, nil)
-	if err != nil {
+	// Source.Now is the sender's clock, which dates the files, shortly before the transfer.
+	if err := resetTimesSince(ctx, gen.dataDir(), t.args.Source.Now.Add(-time.Minute)); err != nil {
 		return gen, err
 	}
 	if err := t.pullRsync(ctx, exactPass, gen.dataDir(), options...); err != nil {
 		return gen, err
 	}
 	return gen, mirror.SyncFileSystem(gen.dataDir())
+}
+
+// resetTimesSince dates the files in dir that were modified at or after since back to 1970, so that rsync's next pass
+// compares their content. A write sets the time before the content, so a half-written copy can have the size and time
+// of its source, and rsync would skip it.
+func resetTimesSince(ctx context.Context, dir string, since time.Time) error {
+	zeroTimes := make([]unix.Timespec, 2) // of access and of modification
+	return mirror.Walk(ctx, dir, func(e *mirror.Entry) error {
+		hardLinked := e.Stat.Nlink > 1 // An older copy may share it, and must keep its time.
+		if !e.IsFile() || hardLinked || time.Unix(e.Stat.Mtim.Unix()).Before(since) {
+			return nil
+		}
+		return unix.UtimesNanoAt(unix.AT_FDCWD, filepath.Join(dir, e.Path), zeroTimes, unix.AT_SYMLINK_NOFOLLOW)
+	}, nil)
 }

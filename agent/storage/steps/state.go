@@ -41,6 +41,7 @@ type Revision struct {
 }
 
 // After reports whether r is a later revision than o, in the same cluster.
+// Epoch, which grows when the data gets another host or release, decides first. Serial counts the other changes.
 func (r Revision) After(o Revision) bool {
 	return r.Cluster == o.Cluster && (r.Epoch > o.Epoch || (r.Epoch == o.Epoch && r.Serial > o.Serial))
 }
@@ -120,16 +121,21 @@ func (t *task) hideData(context.Context) (any, error) {
 		dir := filepath.Join(t.host.Root, e.Name(), "data")
 		used := exists(dir) && (slices.Contains(t.args.Names, name) || len(t.host.PodsUsingData(name)) > 0)
 		// A leftover link could lead a restored volume to the data of a later claim with the same name.
-		mustHide := used || onlyLinks(name, dir) || exists(t.host.heldPath(name))
+		hasLeftoverLinks := onlyLinks(name, dir)
+		alreadyHidden := exists(t.host.heldPath(name))
+		mustHide := used || hasLeftoverLinks || alreadyHidden
 		if !mustHide {
 			continue
 		}
+		// The time of this empty file starts, or restarts, the holdLimit after which the data comes back.
 		if err := os.WriteFile(t.host.holdMarkerPath(name), nil, 0o600); err != nil {
 			return nil, err
 		}
 		// A mount point cannot be renamed, which must not keep the others from being held.
-		if renameDurably(dir, t.host.heldPath(name)) == nil && api.AppNamespace(name) != "" {
-			// The runtime creates a missing hostPath when it restarts a container, but not behind a broken link.
+		renamed := renameDurably(dir, t.host.heldPath(name)) == nil
+		if renamed && isNamespace(name) {
+			// A namespace's volumes are hostPaths, which the runtime would create anew, empty, when it restarts a
+			// container. A deliberately broken link prevents that.
 			_ = os.Symlink("held-for-a-restore", dir)
 		}
 		toCheck[name] = State{Held: exists(t.host.heldPath(name))}
@@ -173,6 +179,7 @@ func (t *task) unhideAll(context.Context) (err error) {
 
 // unhideWhenUnused fails while a pod that is not in args.Pods uses the data. Otherwise it brings back the data, if hideData has
 // hidden it.
+// A pod that the restored cluster has forgotten must end first, or it would write beside its replacement.
 func (t *task) unhideWhenUnused(context.Context) error {
 	for _, pod := range t.host.PodsUsingData(t.args.Name) {
 		if !slices.Contains(t.args.Pods, pod) {

@@ -79,7 +79,7 @@ func CodeOf(err error) string {
 		return coded.Code
 	case strings.HasSuffix(err.Error(), busyText):
 		return CodeBusy
-	case strings.Contains(err.Error(), "rsync:"):
+	case strings.Contains(err.Error(), "rsync:"): // rsync fails whenever its peer does, so look for the cause there.
 		return CodeEcho
 	}
 	return ""
@@ -162,7 +162,10 @@ type Copy struct {
 
 // Shrunk reports whether a later copy has lost so much that the directory may have been emptied between the two.
 func (c Copy) Shrunk(later Copy) bool {
-	return (!c.Empty && later.Empty) || (c.Size > 1<<20 && later.Size < c.Size/10)
+	const minSize = 1 << 20 // Smaller data may shrink tenfold in normal use.
+	emptied := !c.Empty && later.Empty
+	mostlyGone := c.Size > minSize && later.Size < c.Size/10
+	return emptied || mostlyGone
 }
 
 // Dir returns the directory with a workload's data and copies: DISK/relevo-apps/NAME on a disk that the operator has
@@ -273,6 +276,7 @@ func (h Host) Steps() map[string]step.Step {
 			limit = 6 * time.Hour
 		}
 		list[name] = step.Step{
+			// The root unit runs one step at a time, except for those marked as questions.
 			Question: s.traits&routine != 0,
 			Limit:    limit,
 			Do: func(ctx context.Context, args json.RawMessage, r *step.Report) (any, error) {
@@ -310,6 +314,7 @@ func (t *task) prepare(args json.RawMessage, flags traits) error {
 		return fmt.Errorf("decode the step's arguments: %w", err)
 	}
 	if flags&hostWide == 0 {
+		// check validates only Names, so put the name of the one workload there.
 		t.args.Names = []string{t.args.Name}
 	}
 	if err := t.args.check(); err != nil {
@@ -364,6 +369,8 @@ func (a Args) check() error {
 	isSafeWord := func(s string) bool {
 		return !strings.HasPrefix(s, "-") && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789.-") == ""
 	}
+	// Pods are found by searching cgroup paths for the UID, so a short one could match other pods.
+	const minUIDLength = 32
 	switch {
 	case slices.ContainsFunc(a.Names, func(name string) bool { return !ValidName(name) }):
 		return fmt.Errorf("invalid name of an application in %.50q", a.Names)
@@ -373,7 +380,7 @@ func (a Args) check() error {
 		return fmt.Errorf("invalid name of a copy: %.50q", a.Aside)
 	case (a.Ticket != "" && !step.ValidID(a.Ticket)) ||
 		!isSafeWord(a.From) ||
-		slices.ContainsFunc(a.Pods, func(uid string) bool { return len(uid) < 32 || !isSafeWord(uid) }):
+		slices.ContainsFunc(a.Pods, func(uid string) bool { return len(uid) < minUIDLength || !isSafeWord(uid) }):
 		return errors.New("invalid ticket, host or pod in the step")
 	case a.Disk != "" && !ValidDisk(a.Disk):
 		return fmt.Errorf("invalid directory %.70q", a.Disk)

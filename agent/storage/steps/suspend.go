@@ -23,7 +23,8 @@ func (t *task) suspendedPath() string {
 
 // freeze freezes the named pods and all others that use the data, after listing their cgroups for thaw.
 func (t *task) freeze(context.Context) error {
-	all, _, _ := freezersOf(slices.Concat(t.args.Pods, t.host.PodsUsingData(t.args.Name))) // A pod without a freezer is still silent.
+	// A pod without a freezer is no failure: the volume's lease has ended, so the firewall silences the pod anyway.
+	all, _, _ := freezersOf(slices.Concat(t.args.Pods, t.host.PodsUsingData(t.args.Name)))
 	if err := writeThawFile(t.suspendedPath(), all); err != nil {
 		return err
 	}
@@ -38,6 +39,7 @@ func (t *task) freeze(context.Context) error {
 func (t *task) thaw(context.Context) (any, error) {
 	note, _ := os.ReadFile(t.suspendedPath()) // There is none if nothing was frozen.
 	for line := range strings.Lines(string(note)) {
+		// Each line has the value that thaws a cgroup, and the control file to write it to.
 		value, file, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if err := (freezer{file: file}).set(value); err != nil {
 			return nil, err

@@ -37,6 +37,7 @@ func (t *task) receiveCopy(ctx context.Context) error {
 	if err := os.RemoveAll(filepath.Join(copies.dir, "new")); err != nil { // the unfinished generation of an earlier release
 		return err
 	}
+	// If the previous copy was interrupted while it replaced its predecessor, complete that before its files change.
 	if err := copies.merge(ctx); err != nil {
 		return err
 	}
@@ -45,21 +46,31 @@ func (t *task) receiveCopy(ctx context.Context) error {
 		return err
 	}
 	need := max(0, t.args.Source.Size-present.Size)
-	// Try to make room for the undo log too, estimated by the size of the last log. Only need itself is mandatory.
-	if len(copies.usable) > 1 {
-		if _, err := t.makeRoom(ctx, &copies, need+copies.usable[len(copies.usable)-2].UndoSize); err != nil {
-			return err
-		}
-	}
-	if enough, err := t.makeRoom(ctx, &copies, need); err != nil || !enough {
-		return errors.Join(t.noRoomError(), err)
+	if err := t.makeRoomForTransfer(ctx, &copies, need); err != nil {
+		return err
 	}
 	err = t.withinRoom(ctx, func(ctx context.Context) error { return t.fetch(ctx, copies, present.Shape) })
 	if errors.Is(err, unix.ENOSPC) {
-		copies = t.readHistory()
+		copies = t.readHistory() // fetch may have added the unfinished generation.
 		return errors.Join(t.noRoomError(), copies.rollBack(ctx))
 	}
 	return err
+}
+
+// makeRoomForTransfer deletes the oldest copies until the data can grow by need bytes, and fails if it cannot.
+func (t *task) makeRoomForTransfer(ctx context.Context, copies *history, need int64) error {
+	// The transfer also keeps what it overwrites, in an undo log. The last such log, which belongs to the second newest
+	// copy, is only an estimate of its size, so a lack of room for it is no failure.
+	if len(copies.usable) > 1 {
+		lastUndoSize := copies.usable[len(copies.usable)-2].UndoSize
+		if _, err := t.makeRoom(ctx, copies, need+lastUndoSize); err != nil {
+			return err
+		}
+	}
+	if enough, err := t.makeRoom(ctx, copies, need); err != nil || !enough {
+		return errors.Join(t.noRoomError(), err)
+	}
+	return nil
 }
 
 // measureTransferBase summarises the files that the next transfer will update: those of an interrupted transfer, else those of
@@ -70,6 +81,7 @@ func (h *history) measureTransferBase(ctx context.Context) (mirror.Summary, erro
 		return mirror.Measure(ctx, h.unfinished.dataDir())
 	}
 	gen := h.newest()
+	// A transfer takes over files only from the generation whose number directly precedes its own.
 	if gen == nil || gen.number != h.nextNumber-1 {
 		return mirror.Summary{}, nil
 	}
@@ -83,7 +95,7 @@ func (h *history) measureTransferBase(ctx context.Context) (mirror.Summary, erro
 // noRoomError returns the failure of a copy that does not fit on this host's disk.
 func (t *task) noRoomError() error {
 	return fmt.Errorf("its disk has no room for the %d MB of %s: free some, or choose another place with %s",
-		t.args.Source.Size>>20+1, t.args.Name, api.AppCommand("copy", t.args.Name, "--copy-on HOST:DIRECTORY"))
+		megabytesAbove(t.args.Source.Size), t.args.Name, api.AppCommand("copy", t.args.Name, "--copy-on HOST:DIRECTORY"))
 }
 
 // fetch receives the data into the unfinished generation, which it creates if needed. If the result is a consistent
@@ -104,17 +116,20 @@ func (t *task) fetch(ctx context.Context, copies history, shape uint64) error {
 		}
 	}
 	g := copies.unfinished
+	// An earlier transfer may have marked these files as consistent, and they are about to change.
 	if err := os.RemoveAll(g.path(fetchedFile)); err != nil {
 		return err
 	}
 	target := mirror.Target{Dir: g.dataDir(), Stamps: readStamps(g.path(stampsFile), shape)}
-	if parent := copies.at(g.number - 1); exists(parent.path(undoDir)) && !exists(parent.dataDir()) {
+	if parent := copies.at(g.number - 1); parent.isUndoLogOnDisk() {
+		// The files were taken from the previous copy, which stays restorable only if each change is logged.
 		target.Undo = parent.path(undoDir)
 	}
 	received, err := t.receive(ctx, target)
 	if err != nil {
 		return err
 	}
+	// Save the stamps (per-file hashes) even of an inconsistent result, so that the next attempt skips what has arrived.
 	if shape, err = writeStamps(ctx, g.path(stampsFile), g.dataDir(), received.Stamps); err != nil {
 		return err
 	}
@@ -130,11 +145,12 @@ var errInconsistent = errors.New("the source changed during the last pass")
 // with the metadata hash (shape) that the directory had when they were saved. The result is nil if the file is
 // missing, or that hash differs from shape because the directory has changed since.
 func readStamps(path string, shape uint64) []byte {
+	const shapeBytes = 8
 	content, err := os.ReadFile(path)
-	if err != nil || len(content) < 8 || binary.BigEndian.Uint64(content) != shape {
+	if err != nil || len(content) < shapeBytes || binary.BigEndian.Uint64(content) != shape {
 		return nil
 	}
-	return content[8:]
+	return content[shapeBytes:]
 }
 
 // writeStamps saves stamps, the per-file hashes of the last transfer into dir, in the file at path. It prefixes them
@@ -152,6 +168,8 @@ func (t *task) receive(ctx context.Context, target mirror.Target) (mirror.Receiv
 	request, send := io.Pipe()
 	defer send.Close()
 	defer context.AfterFunc(ctx, func() { request.Close() })()
+	// The request and the response are the two directions of one connection. Its first byte, mirrorPass, tells the
+	// sender to use relevo's own protocol and not rsync.
 	response, err := t.host.Dial(ctx, t.args.From, t.args.Ticket, struct {
 		io.Reader
 		io.Closer
@@ -189,16 +207,7 @@ func (t *task) commitCopy(ctx context.Context) error {
 		marker.Ticket != t.args.Ticket {
 		return errors.New("the copy that was fetched is not there any more")
 	}
-	// The parent and grandparent are the two copies before the new copy. A transient (short-lived) parent is usually
-	// replaced, which appends its undo log to the grandparent's. If it is kept instead, the grandparent's log has
-	// stopped growing, and is worth compacting.
-	var toCompact *generation
-	if grandparent := copies.grandparent(); grandparent != nil {
-		parentIsKept := !copies.replacesParent(*t.args.Copy)
-		if parentIsKept && copies.parent().Transient {
-			toCompact = grandparent
-		}
-	}
+	toCompact := copies.dueForCompaction(*t.args.Copy) // Ask now: finish changes the history.
 	if err := copies.finish(ctx, generationInfo{Copy: *t.args.Copy, Shape: marker.Shape}); err != nil {
 		return err
 	}
@@ -214,7 +223,7 @@ func (t *task) commitCopy(ctx context.Context) error {
 	}
 	if err == nil && toCompact != nil {
 		err = toCompact.compact(ctx)
-		copies = t.readHistory()
+		copies = t.readHistory() // countSurplus needs the new size of the log.
 	}
 	if err != nil {
 		return err
@@ -224,6 +233,21 @@ func (t *task) commitCopy(ctx context.Context) error {
 		return err
 	}
 	return copies.removeOldest(countSurplus(copies.usable, space, exists(t.stagedDir())))
+}
+
+// dueForCompaction returns the generation whose undo log stops growing once the new copy, next, is finished, or nil.
+// The parent and grandparent are the two copies before next. A transient (short-lived) parent is usually replaced,
+// which appends its undo log to the grandparent's. If it is kept instead, the grandparent's log is complete.
+func (h *history) dueForCompaction(next Copy) *generation {
+	grandparent := h.grandparent()
+	if grandparent == nil {
+		return nil
+	}
+	parentIsKept := !h.replacesParent(next)
+	if parentIsKept && h.parent().Transient {
+		return grandparent
+	}
+	return nil
 }
 
 // finish turns the unfinished generation into a usable copy described by info. The new copy replaces the previous copy
@@ -243,6 +267,7 @@ func (h *history) finish(ctx context.Context, info generationInfo) error {
 			return err
 		}
 		if undo.Files == 0 { // The transfer has changed nothing.
+			// One copy now stands for both, so a later one may replace it (Transient) only if that held for both.
 			info.Transient = info.Transient && parent.Transient
 			return h.replaceParent(info)
 		}
@@ -264,6 +289,7 @@ func (t *task) rollBackData(ctx context.Context) error {
 		return err
 	}
 	if t.args.Source.Format < Format {
+		// The sender runs an older release, which knows only rsync. One pass is enough, since a stored copy does not change.
 		if err := t.pullRsync(ctx, exactPass, t.dataDir(), "--delete-before"); err != nil {
 			return err
 		}

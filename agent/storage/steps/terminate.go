@@ -33,7 +33,8 @@ func (t *task) terminate(ctx context.Context) error {
 	}
 	pids := running()
 	for _, pid := range pids {
-		if _, _, parent := processStatus(pid); !slices.Contains(pids, parent) { // the first process of a container
+		// As the kubelet does, signal only a container's first process, whose parent is outside the pods.
+		if _, _, parent := processStatus(pid); !slices.Contains(pids, parent) {
 			_ = unix.Kill(pid, unix.SIGTERM) // It may have ended.
 		}
 	}

@@ -22,8 +22,13 @@ const (
 // parent, the generation between the two. Otherwise it returns nil.
 func (h *history) grandparent() *generation {
 	n := len(h.usable)
-	if n > 1 && h.parent() != nil && !h.usable[n-2].hasFiles && h.usable[n-2].number == h.usable[n-1].number-1 {
-		return &h.usable[n-2]
+	if n < 2 || h.parent() == nil {
+		return nil
+	}
+	parent := &h.usable[n-1]
+	before := &h.usable[n-2]
+	if !before.hasFiles && before.number == parent.number-1 {
+		return before
 	}
 	return nil
 }
@@ -34,7 +39,7 @@ func (h *history) grandparent() *generation {
 func (h *history) replacesParent(next Copy) bool {
 	parent := h.parent()
 	grandparent := h.grandparent()
-	if grandparent == nil {
+	if grandparent == nil { // No older undo log could take over the parent's.
 		return false
 	}
 	parentExpendable := parent.Transient && !parent.Altered && !parent.Shrunk(next)
@@ -52,7 +57,7 @@ func (h *history) merge(ctx context.Context) error {
 		return nil
 	}
 	grandparent := h.grandparent()
-	if grandparent == nil {
+	if grandparent == nil { // It was readable when mergeFile was written.
 		return errors.New("the copies before " + gen.dir + " cannot be read: check the disk")
 	}
 	parent := h.parent()
