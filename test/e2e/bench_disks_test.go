@@ -21,9 +21,13 @@ import (
 
 const diskPatience = 2 * time.Minute
 
+// atSoundMember ends the name of a sample that was taken without the virtual IP.
+const atSoundMember = ", at a sound member"
+
 const disksMethod = `The hosts and rivals of the [everyday events](#everyday-events-on-slow-hosts), with the [faults of a disk](testing.md#failing-disks).
 Seconds from the master's fault to the first write through another host, for a client that connects again after 1 s.
 Each run is listed; "none" is no write in %.0f s. Each etcd member serves the API server of its own host, and keepalived checks only that this answers.
+So the virtual IP can stay on the failed host. The next column shows etcd without that: the longest pause of a client at a sound member's own address.
 `
 
 // disks measures the first write after the master has lost its power or its disk, REPEATS times.
@@ -50,15 +54,15 @@ func (b *bench) disks(p func(string, ...any)) {
 	}
 	aims := map[string]int{deadDisk.name: 15, hungDisk.name: 60}
 	p(disksMethod, diskPatience.Seconds())
-	p("| | %s | %s | relevo's median, beyond that of a power cut |\n|---|---|---|---|", relevo.name, etcd.name)
+	p("| | %s | %s | etcd at a sound member | relevo's median, beyond that of a power cut |\n|---|---|---|---|---|", relevo.name, etcd.name)
 	for _, f := range faults {
 		later := "–"
 		if aim, found := aims[f.name]; found {
 			later = fmt.Sprintf("%+.1f (aim: at most +%d)", relevo.silence[f.name].at(0.5)-relevo.silence[cut.name].at(0.5), aim)
 		}
-		p("| %s | %s | %s | %s |", f.name, listSeconds(relevo.silence[f.name]), listSeconds(etcd.silence[f.name]), later)
+		p("| %s | %s | %s | %s | %s |", f.name, listSeconds(relevo.silence[f.name]), listSeconds(etcd.silence[f.name]), listSeconds(etcd.silence[f.name+atSoundMember]), later)
 	}
-	p("| acknowledged writes lost | %d of %d | %d of %d | |", relevo.lost, relevo.acked, etcd.lost, etcd.acked)
+	p("| acknowledged writes lost | %d of %d | %d of %d | | |", relevo.lost, relevo.acked, etcd.lost, etcd.acked)
 }
 
 func listSeconds(s sample) string {
@@ -76,6 +80,12 @@ func (r *everydayRun) timeFirstWrite(f diskFault) {
 	master := r.settle()[onMaster]
 	ok(t, c.lab.Throttle(within(t, time.Minute)))
 	w := c.startWriterWith(fmt.Sprint("disk", r.acked), everydayPace, c.reconnectingCreator())
+	var direct *writer
+	if r.key == "etcd" {
+		sound := c.nodes[slices.IndexFunc(c.nodes, func(n *node) bool { return n != master })]
+		direct = c.startWriterWith(fmt.Sprint("direct", r.acked), everydayPace, c.configMapCreator(sound.IP.String(), c.outsider()))
+		direct.waitFor(t, 1, time.Minute)
+	}
 	w.waitFor(t, 20, 2*time.Minute)
 	begin := time.Now()
 	ok(t, f.cause(master.Host))
@@ -87,6 +97,9 @@ func (r *everydayRun) timeFirstWrite(f diskFault) {
 	}
 	t.Logf("disks: %s, %s: first write after %.1f s", r.key, f.name, seconds)
 	r.silence[f.name] = append(r.silence[f.name], seconds)
+	if direct != nil {
+		r.silence[f.name+atSoundMember] = append(r.silence[f.name+atSoundMember], direct.longestPause(within(t, 15*time.Second)))
+	}
 
 	ok(t, c.lab.Unthrottle())
 	c.repairDisk(master)
@@ -125,4 +138,20 @@ func (n *node) ownsVirtualIP() bool {
 		return err
 	})
 	return err == nil && strings.Contains(fmt.Sprint(addresses), hosts.VIP+"/")
+}
+
+// longestPause ends a writer after its next write, and returns its longest pause in seconds. Without one that is infinite.
+func (w *writer) longestPause(ctx context.Context) float64 {
+	before := w.count()
+	err := hosts.Until(ctx, "one more write", func(context.Context) error {
+		if w.count() == before {
+			return errors.New("none was acknowledged")
+		}
+		return nil
+	})
+	w.end()
+	if err != nil {
+		return math.Inf(1)
+	}
+	return w.gap.Seconds()
 }
