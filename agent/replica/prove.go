@@ -19,6 +19,9 @@ type Proof struct {
 }
 
 func (p Proof) String() string {
+	if p.Digest == "" { // No checksums were compared.
+		return fmt.Sprintf("revision %d", p.UpTo)
+	}
 	return fmt.Sprintf("revision %d, %d rows since revision %d with equal checksum %.12s", p.UpTo, p.Rows, p.After, p.Digest)
 }
 

@@ -26,7 +26,7 @@ var remedies = []struct {
 	{lease.ReasonIncomplete, true, "wait while the data is copied; if that does not end, `journalctl -u relevo` tells why"},
 	{lease.ReasonLag, false, "`relevo health` shows whether its card or its network is slow, and `journalctl -u relevo` whether it follows the master"},
 	{lease.ReasonStale, false, "switch the last master on, or repair the network between the two: the replica then catches up by itself"},
-	{lease.ReasonOutOfSync, false, "switch the last master on: it has data that this replica lacks"},
+	{lease.ReasonOutOfSync, false, "the last master has data that this replica lacks: switch it on if it is off; if it runs, `journalctl -u relevo` shows why the replica does not catch up"},
 	{lease.ReasonOutdated, true, "wait: it becomes a standby when the host with the newer data serves"},
 	{lease.ReasonNoCandidate, true, "wait a minute after it has joined; if it stays so, `sudo systemctl restart relevo`"},
 	{lease.ReasonUnheard, false, "check its network: the arbiter must reach it, and it the arbiter"},
