@@ -39,7 +39,8 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 		return t.Retry(ctx, storage.APILimit, t.apply)
 	case plan.Commit:
 		// The commit itself follows in Record.Advance, so Record.Release is still the outgoing release.
-		// The release before the outgoing one is no longer needed. If this fails, it goes with the namespace.
+		// The release before the outgoing one is no longer needed. If its deletion fails, it stays until
+		// the namespace is deleted.
 		_ = t.Kube.Delete(ctx, releasePath(t.Record.Name, t.Record.Release.Number-1))
 		return nil
 	case StepRemove:

@@ -221,11 +221,11 @@ func (t *Task) beginFailover() bool {
 	return true
 }
 
-// revoke runs the first step of an automatic failover. It saves the record on the voters, which makes them refuse to
-// renew the primary's lease, and waits until a majority confirms that the lease has expired. It fails at once if the
-// primary is heard again.
+// revoke runs the first step of an automatic failover. It saves the record on the voters. They see the failover in it,
+// and refuse to renew the primary's lease. revoke waits until a majority confirms that the lease has expired, and
+// fails at once if the primary is heard again.
 func (t *Task) revoke(ctx context.Context) error {
-	if offRevoke { // only in the negative control
+	if offRevoke { // A test build turns this step off, to prove that the tests notice.
 		return nil
 	}
 	return t.Retry(ctx, revokeLimit, func(ctx context.Context) error {

@@ -71,7 +71,8 @@ func (d *draft) planProtect(ctx context.Context) error {
 }
 
 // planRemainingGroups completes the plan of a protect, after the new claims on the primary, of joiningBytes in total,
-// were added to the record. groups has the new claims on other hosts, which only a move of the data can reach.
+// were added to the record. groups has the new claims on other hosts. All claims must end up on one host, so the
+// protected data moves to each of those hosts in turn, and picks up the claims there. GatherRoute lists those hosts.
 // Automatic means that the master has made the request, and not an operator.
 func (d *draft) planRemainingGroups(ctx context.Context, groups []claimGroup, joiningBytes int64) error {
 	record := d.Record
@@ -79,8 +80,8 @@ func (d *draft) planRemainingGroups(ctx context.Context, groups []claimGroup, jo
 		record.GatherRoute = nil // planHosts plans a new route through the hosts of the remaining groups.
 		return d.planHosts(ctx, groups, joiningBytes)
 	}
-	// An automatic request restarts no pods, so it cannot fetch claims from other hosts. It is refused only if it has
-	// nothing else to do, and no planned move will reach those claims.
+	// A move restarts pods, so an automatic request plans none. It is refused only if it has nothing to do on the
+	// primary, and no moves that an operator has asked for are pending.
 	claimsElsewhere := len(groups) > 0
 	hasLocalChanges := record.ClaimsChanging()
 	movesPlanned := len(record.GatherRoute) > 0

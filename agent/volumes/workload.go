@@ -120,9 +120,12 @@ func (w *Workload) WhyPinned(ctx context.Context, record *plan.Record, place pla
 		return "", err
 	}
 	nodes, err := w.env.Kube.NodeList(ctx)
-	return inv.whyPinned(consumers, record.ClaimNames(), record.Namespace(), func(volume claims.Volume) bool {
-		return claimOf(record, volume) == nil && !slices.Contains(volume.Nodes(nodes, consumers), place.Node)
-	}), err
+	staysBehind := func(volume claims.Volume) bool {
+		unprotected := claimOf(record, volume) == nil
+		usableAtPlace := slices.Contains(volume.Nodes(nodes, consumers), place.Node)
+		return unprotected && !usableAtPlace
+	}
+	return inv.whyPinned(consumers, record.ClaimNames(), record.Namespace(), staysBehind), err
 }
 
 // Stop makes one attempt to end the pods of the protected claims gracefully, and returns nil when none is left.

@@ -189,8 +189,8 @@ func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
 	return location
 }
 
-// enclose moves the directory of each claim into the data directory, and leaves a link at its old path. It skips those
-// that are there already.
+// enclose moves the directory of each joining claim into the data directory, which is what gets copied. A symbolic
+// link at the old path keeps the claim's PersistentVolume working. It skips claims that were moved already.
 func (t *task) enclose(context.Context) error {
 	if err := t.ensureDir(); err != nil {
 		return err

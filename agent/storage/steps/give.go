@@ -36,8 +36,8 @@ func accept(ctx context.Context, listener net.Listener) (net.Conn, error) {
 }
 
 // sendCopy is the sending end of a transfer. It serves the live data, or with args.SendNewestCopy the newest stored
-// copy, to the host that runs receiveCopy. It pauses the pods for the last pass, and returns a [Copy] that describes
-// what was sent.
+// copy, to the host that runs receiveCopy. It pauses the pods for the last pass over live data, and returns a [Copy]
+// that describes what was sent.
 func (t *task) sendCopy(ctx context.Context) (any, error) {
 	listener, err := t.host.Listen(t.args.Ticket)
 	if err != nil {

@@ -105,9 +105,9 @@ func (t *task) checkRevision() error {
 	return nil
 }
 
-// hideData renames "data" to "held" for the workloads in args.Names, those that pods use, and namespaces with only
-// leftover links, so that no new pod can mount the data during a restore of the cluster. Running pods keep their
-// mounts. It returns, by name, the workloads that the next master has to check, and whether each is hidden.
+// hideData renames "data" to "held", so that no new pod can mount it during a restore of the cluster. Running pods
+// keep their mounts. It hides a workload that is in args.Names, or is used by a pod, or is a namespace that is no
+// longer protected. It returns, by name, the workloads that the next master has to check, and whether each is hidden.
 func (t *task) hideData(context.Context) (any, error) {
 	toCheck := map[string]State{}
 	// Report each namespace that was ever protected here: the backup may contain outdated PersistentVolumes for it.
@@ -120,7 +120,8 @@ func (t *task) hideData(context.Context) (any, error) {
 		name := e.Name()
 		dir := filepath.Join(t.host.Root, e.Name(), "data")
 		used := exists(dir) && (slices.Contains(t.args.Names, name) || len(t.host.PodsUsingData(name)) > 0)
-		// A leftover link could lead a restored volume to the data of a later claim with the same name.
+		// A claim that leaves the protection is moved out of dir, and leaves a symbolic link under its name. An old
+		// PersistentVolume from the backup would follow that link, perhaps to a later claim with the same name.
 		hasLeftoverLinks := onlyLinks(name, dir)
 		alreadyHidden := exists(t.host.heldPath(name))
 		mustHide := used || hasLeftoverLinks || alreadyHidden

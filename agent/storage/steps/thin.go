@@ -47,9 +47,11 @@ func (h *history) replacesParent(next Copy) bool {
 	return parentExpendable && gapIsShort && mirror.CanMerge(grandparent.path(undoDir), parent.path(undoDir))
 }
 
-// merge lets the newly fetched copy (h.unfinished) replace the previous copy (its parent), if finish has asked for
-// that by writing mergeFile; otherwise it does nothing. The parent's undo log is appended to the log of the copy
-// before it (the grandparent), which thus stays restorable. merge can be repeated after a power cut.
+// merge thins out frequent copies: the newly fetched copy (h.unfinished) replaces the previous one (its parent). It
+// does nothing unless mergeFile records that decision, and can be repeated after a power cut.
+//
+// Only the newest copy has files. Each older one is an undo log, which turns the next newer copy back into it. The
+// grandparent's log starts from the parent, so it must absorb the parent's log before the parent goes.
 func (h *history) merge(ctx context.Context) error {
 	var info generationInfo
 	gen := h.unfinished
@@ -68,7 +70,7 @@ func (h *history) merge(ctx context.Context) error {
 	if err := mirror.Merge(grandparent.path(undoDir), parent.path(undoDir)); err != nil {
 		return err
 	}
-	grandparent.UndoSize += undo.Size
+	grandparent.UndoSize += undo.Size // An estimate, which compact replaces by a measurement.
 	if err := grandparent.save(); err != nil {
 		return err
 	}
