@@ -47,8 +47,8 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 	look := steps.Args{ListRestorePoints: true}
 	name := d.Request.App.Copy
 	shrunk := d.Record.Shrunk
-	// Shrunk marks data that was emptied. It does not decide the default after an unfinished update (PendingRelease) or
-	// the loss of the primary, since the restore is then meant to recover from that event.
+	// Shrunk is set if the data lost most of its size between two copies; Before names the earlier copy. That is the
+	// default, unless the restore is to recover from an unfinished update (PendingRelease) or a lost primary.
 	if name == "" && shrunk != nil && d.Record.PendingRelease == nil && d.Hosts.Alive(d.Record.Primary.Host) {
 		name = shrunk.Before
 		d.Warn(name + " is the last copy from before the data was emptied")
@@ -234,9 +234,10 @@ func (d *Draft) CheckData(ctx context.Context) {
 	}
 }
 
-// warnOfClaimAges adds warnings about PersistentVolumeClaims to the plan of a restore from data copied at copiedAt. A
-// claim that was first copied after that time may start empty. Any other claim may have replaced a deleted claim of the
-// same name, so a warning names the last restore point from before the claim's first copy, if there is one.
+// warnOfClaimAges warns of claims that may not get the expected files from a restore of data copied at copiedAt. A copy
+// identifies claims only by name. A claim that was first copied after copiedAt may be absent, and then starts empty.
+// Any other claim may have been deleted and recreated, and the operator may want the deleted claim's files: so a
+// warning names the last copy in points from before the present claim's first copy, if there is one.
 func (d *Draft) warnOfClaimAges(copiedAt time.Time, points []plan.RestorePoint) {
 	var newerClaims []string
 	for _, claim := range d.Record.Claims {

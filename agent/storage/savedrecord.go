@@ -183,7 +183,8 @@ func (t *Task) adopt(ctx context.Context, saved *SavedRecord) error {
 			return fmt.Errorf("bring %s back to its state before the restore: %w", t.Record.Name, err)
 		}
 		record.Resume(t.workload, t.Record, jobs.NewID())
-		// Rebuild has force-deleted the pods. Marking the data as held makes ReleaseData wait until they have ended.
+		// Rebuild has force-deleted the pods, but their processes may still run. Setting Held in the primary's cached
+		// answer makes ReleaseData call that host, which refuses for as long as a deleted pod uses the data.
 		if onPrimary, ok := t.worker.hostRecords[record.Primary.Host]; ok && onPrimary.failedAt.IsZero() {
 			onPrimary.Held = true
 			t.worker.hostRecords[record.Primary.Host] = onPrimary
@@ -259,8 +260,8 @@ func (t *Task) hasCurrentLeaseTerms(saved hostRecord) bool {
 	return known != nil && known.Record.LeaseTerms() == t.Record.LeaseTerms()
 }
 
-// Tombstone replaces the record on the hosts' disks by its bare revision, so that a host which is away now cannot
-// bring a deleted record back.
+// Tombstone marks the record as deleted on the reachable hosts' disks, by saving its revision without content. The
+// highest revision wins, so a host that is away now cannot bring the workload back with its older record.
 func (t *Task) Tombstone(ctx context.Context) {
 	t.storeState(ctx, t.controller.recordKeepers(t.Record), steps.State{Revision: t.stored.stamp.Revision})
 }

@@ -43,8 +43,9 @@ func (c *Controller) updateDownCounts() {
 			continue
 		}
 		down := app.State == api.AppDown
-		// Missing data may be why the workload is down, and restored data why it is up again. An early copy finds out.
-		// Here downChecks does not include the present check yet.
+		// recheck makes the worker attempt a copy now, which sets copyErr if the data is missing and clears it if the
+		// data is back. So ask for it when copyErr may be outdated: down without an error, or up again with one. Here
+		// downChecks does not include the present check yet.
 		secondCheckDown := down && w.state.downChecks == 1 // A single check may only have met a restart.
 		staysDown := secondCheckDown && w.state.copyErr == nil
 		recovered := !down && w.state.downChecks > 1 && w.state.copyErr != nil
@@ -381,7 +382,8 @@ func (c *Controller) copyProblem(record *plan.Record, state workerState) *api.Pr
 		problem.Do = "replace the disk of " + target + "; or choose another host with " +
 			api.AppCommand("copy", record.Name, "--copy-on HOST")
 	}
-	if record.NeedsLease() && !c.Hosts.Alive(target) { // It is then notified together with the loss of that host.
+	if record.NeedsLease() && !c.Hosts.Alive(target) {
+		// Notifications group problems by host, so this one is sent together with the loss of the copy target.
 		problem.Values.Node = target
 	}
 	return problem

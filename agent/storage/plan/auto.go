@@ -30,9 +30,8 @@ func (r *Record) NeedsLease() bool {
 // an automatic failover, unlike after `relevo lost`, the old primary may still be running.
 func (w *Work) IsAutoFailover() bool { return w != nil && !w.LastHeard.IsZero() }
 
-// RevokesLease reports whether an automatic failover is taking the volume from its primary, whose lease must not be
-// renewed.
-// That lasts until the step Switch, after which Primary is the new host.
+// RevokesLease reports whether the primary's lease must not be renewed, because an automatic failover is moving the
+// workload away. That lasts until the step Switch, after which Primary is the new host.
 func (r *Record) RevokesLease() bool { return r.Work.IsAutoFailover() && r.Work.switchPending() }
 
 // LeaseTerms is the part of a record by which a voter grants a lease. That of a record which has ended is zero.
@@ -66,8 +65,9 @@ func (r *Record) CanFailOver() bool {
 		(work == nil || work.Verb == api.VerbAppCopy || work.OnlyAwaitsPods())
 }
 
-// BeginFailover begins the move to the copy, for a record that [Record.CanFailOver]. The pods are deleted late, so that
-// they can continue where they are if an earlier step fails. ticket is a fresh ID for the work.
+// BeginFailover begins the move to the host with the copy, for a record that [Record.CanFailOver]. The old pods are
+// deleted (Stop) only after the lease has ended (Revoke) and the copy has become live data (Activate), so they survive
+// a failure of either step. lastHeard is the primary's last lease renewal; ticket is a fresh ID for the work.
 func (r *Record) BeginFailover(lastHeard time.Time, ticket string) {
 	r.setWork(&Work{
 		Verb:      api.VerbLost,

@@ -23,7 +23,9 @@ func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
 		return CopyDecision{Transfer: true}
 	}
 	changed := newest.Sum != source.Sum
-	// Sum covers only metadata, and a power cut can leave new content with old times. Older releases report no boot.
+	// Sum hashes only file metadata, and a power cut can leave new content with old modification times. So Sum proves
+	// nothing if the primary has rebooted since the copy: newest.BootID is the primary's boot ID at that time. A target
+	// without a BootID of its own runs an older relevo, and is exempt from this check.
 	rebooted := target.BootID != "" && newest.BootID != source.BootID
 	// Sum can miss three more differences. A transfer finds them only if both hosts have the current copy format.
 	currentFormat := min(source.Format, target.Format) >= steps.Format

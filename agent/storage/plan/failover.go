@@ -112,7 +112,7 @@ func waitFor(reason Reason, format string, args ...any) Decision {
 	return Decision{Reason: reason, Err: fmt.Errorf(format, args...)}
 }
 
-// askFor returns the request to run a probe and decide again.
+// askFor returns a decision that tells the caller to fetch one missing field of the [Observation], and decide again.
 func askFor(probe Probe) Decision { return Decision{Reason: ReasonProbeNeeded, Needs: probe} }
 
 // DecideFailover reports whether a volume with automatic failover moves to its copy now, or why it waits. With
@@ -160,8 +160,8 @@ func DecideRevoked(record *Record, seen Observation) Decision {
 	return checkLeaseExpired(record, seen, mustBeRevoked)
 }
 
-// checkPrepared returns a blocking decision unless a loss of the primary would be noticed and its pods fenced. The zero
-// Decision means that nothing blocks a failover.
+// checkPrepared is part of predicting whether a workload would fail over if its primary were lost now. It returns a
+// blocking decision if the loss would go unnoticed or the pods would not be fenced, and otherwise the zero Decision.
 func (f *Forecast) checkPrepared() Decision {
 	switch {
 	case f.Paused:
@@ -198,9 +198,10 @@ func checkPrimaryLost(record *Record, seen Observation) Decision {
 	return expiry
 }
 
-// checkLeaseExpired returns a blocking decision, or a request for a missing probe, unless the votes prove that all pods
-// on the primary are silenced. On success the decision says when the primary was last heard. With mustBeRevoked, only
-// the voters that have saved the revocation count.
+// checkLeaseExpired checks that the primary's lease has expired, which fences its pods. On success the decision has
+// only LastHeard. Otherwise it blocks the failover, or asks the caller to fetch a nil field of seen (a probe) and call
+// again. seen.Votes has each voter's report (witness) of the last renewal. With mustBeRevoked, only voters that have
+// saved the lease's revocation count, so that the primary cannot renew it later.
 func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Decision {
 	if seen.Votes == nil {
 		return askFor(ProbeVotes)
@@ -212,7 +213,8 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 		Wait:      record.AutoFailover.Wait,
 		Revoked:   mustBeRevoked,
 	}
-	// The votes are first judged without the pods, so that Kubernetes is asked only after the lease has expired.
+	// Lapsed also fails if Kubernetes has a pod on the primary that the last renewal did not list. The first call omits
+	// that check, so that the pods are fetched only after the lease has expired.
 	if seen.Pods != nil {
 		question.Pods = seen.Pods.Value
 	}
@@ -249,8 +251,9 @@ func CheckKubelet(host string, kubeletHeard, agentHeard time.Time) error {
 	return nil
 }
 
-// checkCopyAge returns a blocking decision if failing over would lose more than --max-loss: the time from when the copy
-// last equalled the data until lostAt. Except in a forecast, it first requests a probe of the host with the copy.
+// checkCopyAge blocks the failover if it would lose more than --max-loss: the time from when the copy last equalled the
+// data until lostAt. Before blocking, it asks the caller to fetch seen.CopyConfirmed and call again. A forecast, which
+// only predicts what a loss of the primary would lead to, skips that request.
 func checkCopyAge(record *Record, seen Observation, lostAt time.Time) Decision {
 	allowed := record.AutoFailover.MaxLoss
 	missing := lostAt.Sub(seen.CopyCurrentAt)

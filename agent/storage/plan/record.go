@@ -164,8 +164,8 @@ func (r *Record) DisplayRelease() Release {
 // ShouldRun reports whether the workload should have pods.
 func (r *Record) ShouldRun() bool { return !r.Stopped && !r.Removed && !r.HasNoClaimsLeft() }
 
-// WantsCopies reports whether the data gets scheduled copies. During an unfinished update or while claims leave it
-// gets none, since they would displace the good copy.
+// WantsCopies reports whether the data gets scheduled copies. They pause while an unfinished update (PendingRelease)
+// may have changed the data, or claims are being moved out of it: a copy of that state would displace the good one.
 func (r *Record) WantsCopies() bool {
 	return !r.Removed && r.PendingRelease == nil && !r.HasNoClaimsLeft() && !r.HasLeavingClaims()
 }
@@ -231,7 +231,7 @@ func (r *Record) Releases() []*Release {
 	return []*Release{&r.Release, next}
 }
 
-// Disk returns where a host has its directory, or "" for the default place.
+// Disk returns the disk on which a host keeps the workload's directory, or "" for the default location.
 func (r *Record) Disk(host string) string {
 	for _, place := range r.Places {
 		if place.Host == host {

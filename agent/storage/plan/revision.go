@@ -23,10 +23,10 @@ type Stamp struct {
 	Began  int64  `json:"began,omitempty"`
 }
 
-// Update returns the stamp (the version) for a record that may have changed. Epoch, the major number, grows when the
-// primary or the release changes. Serial, the minor number, grows when any field changes that the hosts have to save,
-// which is detected by a digest. A new copy at the same place changes neither, so routine copies cause no write on the
-// voters.
+// Update returns the stamp (the version) for a record that may have changed. Hosts save the record on their disks, and
+// after a restore of the cluster the highest version wins. Epoch, the major number, grows when the primary or the
+// release changes. Serial, the minor number, grows when the hash of digestFields changes. A routine copy to the same
+// place changes neither, so the hosts need not save the record again.
 func (s Stamp) Update(record *Record, now time.Time) Stamp {
 	var work *Work // Work that only copies is left out of the version.
 	if record.HasDisruptiveWork() {
@@ -36,10 +36,11 @@ func (s Stamp) Update(record *Record, now time.Time) Stamp {
 		s.Ticket = work.Ticket
 		s.Began = now.UnixMilli()
 	}
-	// The lineage says whose data counts: that of which host, written by which release. A new stamp has none yet.
+	// lineage holds the values whose change raises Epoch. s.Lineage is its previous value, or "" in a new stamp.
 	lineage := fmt.Sprint(record.Primary.Host, " ", record.Release.Number, " ", record.PendingRelease != nil)
 	if lineage != s.Lineage && s.Lineage != "" {
-		// Use the time at which the work began, so that work replayed from a backup cannot outrank later changes.
+		// Epoch jumps to the operation's start time. A restored backup may contain an unfinished operation, which then
+		// runs again. With the current time, that old operation would outrank those made after the backup.
 		s.Epoch = max(s.Epoch+1, s.Began)
 	}
 	var copyPlace Place
@@ -75,7 +76,7 @@ func (r *Record) HasDisruptiveWork() bool { return r.Work != nil && r.Work.Verb 
 // brought back. The caller has ended all pods, so Resume rewinds the work to its step Start, or begins a start. ticket
 // is a fresh ID for new work.
 func (r *Record) Resume(rules Rules, outdated *Record, ticket string) {
-	// The outdated primary may still have data, which must not be used again.
+	// If the workload has moved since the backup, any data left on the backup's primary has to be set aside.
 	old := outdated.Primary
 	alreadyStale := slices.ContainsFunc(r.Stale, func(s StaleData) bool { return s.Place.Host == old.Host })
 	inUse := old.Host == r.Primary.Host || (r.Work != nil && r.Work.Target.Host == old.Host)
@@ -83,8 +84,8 @@ func (r *Record) Resume(rules Rules, outdated *Record, ticket string) {
 		r.AddPlace(old)
 		r.markForSetAside(old)
 	}
-	// Before its step Stop, work has at most fetched images and copied data, so it can be dropped. A dropped change of
-	// claims begins again by itself.
+	// Drop an operation that copies data or changes claims, if it has not begun to stop the pods. The claims stay
+	// marked as joining or leaving, so their change begins again by itself.
 	if r.Work != nil && !r.Work.Reached(Stop) && (slices.Contains(r.Work.Steps, CopyData) || r.ClaimsChanging()) {
 		r.Work = nil
 	}

@@ -94,7 +94,8 @@ func (r *Record) switchPrimary(now time.Time) {
 		r.Copy = &Copy{Place: from, Copy: copied}
 	} else if from.Host != work.Target.Host { // else a backup has replaced the data where it was
 		r.markForSetAside(from)
-		// A lost primary may have writes that were never copied. Mark the entry just added, for a later comparison.
+		// A lost primary may have writes that were never copied. In the Stale entry that markForSetAside has just
+		// appended, note which copy replaced the data, so that the two can be compared when that host returns.
 		if stale := &r.Stale[len(r.Stale)-1]; work.PrimaryWasOff || work.Verb == api.VerbLost {
 			stale.HasLostWrites = true
 			stale.Replacement = &Copy{Place: work.Target, Copy: copied}
@@ -135,7 +136,8 @@ func (w *Work) switchPending() bool { return slices.Contains(w.Steps, Switch) &&
 func (r *Record) Fail(rules Rules, why string) {
 	work := r.Work
 	rollback := r.rollbackSteps(rules)
-	// If the work is itself a rollback, report both failures. By its step Start, all is undone and only the pods are left.
+	// If the work is itself a rollback, report both failures. A rollback that has reached Start has undone the changes,
+	// and has failed only to start the pods.
 	if work.isRollback() && work.Reached(Start) {
 		why = work.RollbackReason + "; it does not start after the rollback either: " + why
 	} else if work.isRollback() {
@@ -166,12 +168,14 @@ func (r *Record) Fail(rules Rules, why string) {
 }
 
 // rollbackSteps returns the steps that undo the work after its current step has failed, or nil if there are none.
-// Work that moves data ends the pods (Stop), changes the primary (Switch), starts the pods (Start) and waits for them
-// (Await), in this order.
+// Unless rules has its own rollback, undoing only means restarting the pods that the work has stopped. Work that moves
+// data ends the pods (Stop), changes the primary (Switch), starts the pods (Start) and waits for them (Await), in this
+// order. Reached includes the failed step; Completed does not.
 func (r *Record) rollbackSteps(rules Rules) []string {
 	work := r.Work
 	if work.isRollback() {
-		// A rollback is not undone. But if it has stopped the pods to move them back, they are started again.
+		// A failed rollback is not itself undone. But the rollback of a cancelled move is a move back: if that has
+		// stopped the pods and not yet changed the primary, restart them on the present primary.
 		if work.switchPending() && work.Reached(Stop) && !work.Reached(Start) {
 			return []string{Start}
 		}
@@ -183,7 +187,8 @@ func (r *Record) rollbackSteps(rules Rules) []string {
 	switch {
 	case work.Completed(Switch): // The data has moved, and stays there.
 		return nil
-	case work.IsAutoFailover() && work.Reached(Stop): // A deleted pod may still run, and must end before another gets its data.
+	case work.IsAutoFailover() && work.Reached(Stop):
+		// The force-deleted pods may still run on the primary. Settle waits for their end before new pods start there.
 		return []string{Settle, Start}
 	case work.IsAutoFailover(): // No pod was deleted. There is no Await, since the primary may stay away.
 		return []string{Start}
@@ -229,8 +234,9 @@ func (r *Record) beginRecovery(rules Rules, ticket string) {
 	r.Begin(rules, api.VerbLost, r.Copy.Place, nil, ticket) // nil: the release stays the same.
 }
 
-// HandleHostsOff fails work that needs a host which is off, and recovers from the copy if the primary is off. It reports
-// whether it has changed the record. ticket is a fresh ID for new work.
+// HandleHostsOff reacts to hosts that are known to be off, and reports whether it has changed the record. If the work
+// still needs a target that is off, the work fails. If the primary is off, a recovery on the host with the copy
+// replaces the work; if no recovery is possible, the work fails. ticket is a fresh ID for the recovery.
 func (r *Record) HandleHostsOff(rules Rules, hosts HostStates, ticket string) bool {
 	work := r.Work
 	primaryOff := hosts.Off[r.Primary.Host]

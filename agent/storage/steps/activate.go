@@ -137,7 +137,8 @@ func (t *task) stage(ctx context.Context, gen generation) error {
 
 // isStaged reports whether the staged directory is a complete duplicate of a generation. It compares only metadata.
 func (t *task) isStaged(ctx context.Context, gen generation) bool {
-	// stage writes the stamps file last, labelled with the hash of the files' metadata (Shape).
+	// Shape is a hash of the metadata of a directory's files. The last action of stage is to write the stamps file,
+	// with the duplicate's Shape. readStamps returns nil unless that file exists and has the given Shape.
 	stagingFinished := readStamps(t.stagedStampsPath(), gen.Shape) != nil
 	if !stagingFinished || gen.Altered { // Shape no longer describes a generation that was altered outside relevo.
 		return false
@@ -221,7 +222,8 @@ func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 		gen.At = t.confirmedAt(gen.Copy)
 		return t.stagedDir(), gen.Copy, nil
 	}
-	// An interrupted transfer has taken over the newest generation's files. Get them back.
+	// A transfer moves the newest generation's files into a new generation and updates them there. If one was
+	// interrupted, undo that, so that the newest generation is complete again.
 	if err := copies.rollBack(ctx); err != nil {
 		return "", Copy{}, err
 	}
@@ -273,8 +275,8 @@ func (t *task) rebuildOrUseInPlace(ctx context.Context, copies *history, wanted 
 	return wanted.dataDir(), wanted.Copy, copies.removeOldest(olderCopies)
 }
 
-// markAltered marks the generations whose files were changed outside relevo, and the older ones that are rebuilt from
-// those by undo logs.
+// markAltered sets Altered, in memory, on the generations whose files were changed outside relevo. It goes from newest
+// to oldest: a generation without files of its own is rebuilt from the next newer one, and so inherits its mark.
 func (h *history) markAltered(ctx context.Context) {
 	newerIsAltered := false
 	for i := range slices.Backward(h.usable) {

@@ -180,7 +180,8 @@ func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
 	claimDisk := storage.Under(dir).Point
 	workloadDisk := storage.Under(t.dataDir()).Point
 	if claimDisk != workloadDisk {
-		// Ask for the workload's directory (t.dir) to be created on the claim's disk. If it exists, that is too late.
+		// Disk tells the master where to create the workload's directory (t.dir). If that directory already exists on
+		// another file system, the claim cannot be renamed into it.
 		location.Disk = claimDisk
 		if exists(t.dir) {
 			location.WhyUnprotectable = location.Path + " is on another file system than " + storage.Resolve("/", t.dir)
@@ -287,7 +288,8 @@ func (t *task) handBackClaim(claim Claim) (string, error) {
 // moveToReturnedDir moves from, the directory of a claim that cannot go back to its original path, to an unused name
 // in returnedDir on the same disk. It leaves a link behind, and returns the new path.
 func (t *task) moveToReturnedDir(from string, claim Claim) (string, error) {
-	// from is ROOT/NAME/data/CLAIM, so this lies beside ROOT, on the same disk.
+	// from is ROOT/WORKLOAD/data/CLAIM, where ROOT holds all workloads on that disk. returnedDir is normally a sibling
+	// of ROOT; the fallback is a hidden directory inside ROOT.
 	dir := filepath.Join(filepath.Dir(from), "../../..", returnedDir)
 	if storage.Under(dir).Point != storage.Under(from).Point { // ROOT is a mount point, which a rename cannot leave.
 		dir = filepath.Join(filepath.Dir(from), "../..", "."+returnedDir)
@@ -311,7 +313,8 @@ func canMoveTo(path, dir string) bool {
 		return false
 	}
 	if target, err := os.Readlink(path); err == nil {
-		// An interrupted relocate leaves a link that points at itself.
+		// relocate leaves a link to dir when it moves the directory away from path, and a link that points at itself
+		// when it is interrupted on the way back.
 		return target == dir || target == path
 	}
 	return !exists(path)
@@ -358,8 +361,8 @@ func onlyLinks(name, data string) bool {
 	return err == nil && !slices.ContainsFunc(entries, os.DirEntry.IsDir)
 }
 
-// podsMounting returns the UIDs of the pods with a process that has mounted data of a namespace. The kubelet has no
-// mount of its own for a hostPath.
+// podsMounting returns the UIDs of the pods that have mounted a directory of the workload name. It reads the mount
+// table of every process, because a hostPath volume is mounted only inside the container, and not by the kubelet.
 func podsMounting(name string) (pods []string) {
 	podGroup := regexp.MustCompile(`pod([0-9a-f-]{36})`)
 	for _, pid := range processes() {
@@ -370,7 +373,8 @@ func podsMounting(name string) (pods []string) {
 			continue
 		}
 		for _, m := range storage.Binds(pid) {
-			// A pod that mounts the host's root sees the kubelet's mounts for all others.
+			// m.Root is the mount's source directory, and m.Point is where the process sees it. A pod that mounts the
+			// host's / also sees other pods' volumes, under the kubelet's pods/ directory. Those do not count.
 			mountsData := strings.Contains(m.Root, "/"+name+"/")
 			belongsToOtherPod := strings.Contains(m.Point, "/pods/")
 			if mountsData && !belongsToOtherPod {
