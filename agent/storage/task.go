@@ -54,8 +54,9 @@ func (c *Controller) NewTask(stored *Stored) *Task {
 	}
 }
 
-// WithRecord returns a task that shares t's worker but operates on a shallow copy of the given record. The new task has
-// no revision or ConfigMap version.
+// WithRecord returns a task for calling Task methods on another version of t's record, such as one read from a host's
+// disk. The new task has a shallow copy of that record, and shares t's worker. It is not meant to be saved, since it
+// has neither a revision nor the ConfigMap's resourceVersion.
 func (t *Task) WithRecord(record *plan.Record) *Task {
 	other := t.controller.NewTask(&Stored{Record: *record})
 	other.worker = t.worker
@@ -82,6 +83,7 @@ func (t *Task) updateState(change func(*workerState)) { t.controller.updateState
 func (t *Task) runStep(ctx context.Context, step string) error {
 	switch step {
 	case plan.Stop:
+		// An automatic failover is abandoned if the lost primary has returned. For other work this check does nothing.
 		if err := t.confirmLoss(ctx); err != nil {
 			return err
 		}

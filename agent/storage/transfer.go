@@ -54,7 +54,8 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 			return err
 		}
 		equalAt = newest.At
-		// A copy without a Serial is from an older release, and cannot be compared.
+		// If the data has lost most of its content since the previous copy, name that copy in record.Shrunk, for a
+		// restore. Skip a copy by an older relevo (Serial 0), which did not record whether it was empty.
 		if previous := record.Copy; previous != nil && previous.Serial != 0 && previous.Shrunk(*newest) {
 			t.noteShrunk(to, target, equalAt)
 		}
@@ -69,16 +70,16 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	}
 	if record.NeedsLease() { // With automatic failover the interval counts from start to start.
 		t.worker.nextCopyAt = began.Add(record.CopyInterval)
+		// For the status: the shortest interval that the disks allow, which is this copy's duration plus the cooldown.
 		interval := time.Since(began) + max(0, t.controller.cooldown(record))
 		t.updateState(func(state *workerState) { state.copyInterval = interval })
 	}
 	return nil
 }
 
-// prepareCopy asks the primary for the checksum and size of the data (source), and the receiving host for its newest
-// copy (target). With automatic failover, a receiver whose copy is still current also saves the time now. If the data
-// is missing or was emptied, prepareCopy fails and stores the error in the worker's state; emptied data is also marked
-// in the record.
+// prepareCopy gathers the facts that decide whether a transfer is needed: the checksum and size of the data on the
+// primary (source), and the newest copy on the receiving host (target). It fails if the data is missing or was emptied,
+// because copying it would displace a good copy, and stores that error in the worker's state.
 func (t *Task) prepareCopy(ctx context.Context, to plan.Place, now time.Time) (source, target steps.Facts, err error) {
 	source, err = t.inspect(ctx, t.Record.Primary, steps.Args{MeasureData: true, Claims: t.ClaimDirectories(plan.Claim.FullyProtected)})
 	if err != nil {
@@ -86,8 +87,8 @@ func (t *Task) prepareCopy(ctx context.Context, to plan.Place, now time.Time) (s
 	}
 	verify := steps.Args{VerifyNewestCopy: true}
 	if t.Record.NeedsLease() {
-		// If the target's copy has this checksum, taken in the same boot of the primary, the target saves the time.
-		// A new master learns from it how recent the copy is.
+		// With automatic failover (NeedsLease), describe the live data to the target. If the target's copy still equals
+		// that data, the target caches the time, from which a new master learns how recent the copy is.
 		verify.Copy = &steps.Copy{At: now, Sum: source.Sum, BootID: source.BootID}
 	}
 	target, err = t.inspect(ctx, to, verify)
@@ -99,7 +100,9 @@ func (t *Task) prepareCopy(ctx context.Context, to plan.Place, now time.Time) (s
 			state.copyErr = err
 			state.missingClaims = source.MissingClaims
 		})
-		if source.HasData && len(source.MissingClaims) == 0 { // It was emptied, and new files may soon hide that.
+		// All directories exist, so the error means that the data was emptied. Note the last good copy in the record
+		// now: once the pods write new files, checkSource will pass again.
+		if source.HasData && len(source.MissingClaims) == 0 {
 			t.noteShrunk(to, target, now)
 		}
 		return source, target, err
@@ -157,8 +160,9 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	return copied, t.RunOnHost(ctx, to, steps.Keep, commitArgs, nil)
 }
 
-// rollBackData overwrites the data on the primary with the newest copy on the work's target. It retries, since the
-// workload cannot run until that has worked.
+// rollBackData undoes what a failed update has written: it overwrites the data on the primary with the newest copy on
+// the work's target, which was made before the update. The root step Give sends that copy, and Back receives it.
+// Failures are retried, since the workload cannot run until its data is back.
 func (t *Task) rollBackData(ctx context.Context) error {
 	from := t.Record.Work.Target
 	return t.Retry(ctx, StopLimit, func(ctx context.Context) error {
@@ -184,12 +188,15 @@ func (t *Task) rollBackData(ctx context.Context) error {
 func (t *Task) activate(ctx context.Context) error {
 	record := t.Record
 	work := record.Work
-	if work.Verb == api.VerbLost { // A recovery begins without a plan, so nobody has accepted leaving data behind.
+	// The recovery from a lost primary (VerbLost) starts automatically, so no operator has agreed to run without data
+	// that the copy lacks, such as a hostPath. Fail if the pods need such data.
+	if work.Verb == api.VerbLost {
 		if err := t.checkRecoverable(ctx); err != nil {
 			return err
 		}
 	}
-	// What an earlier move has left on the target becomes its newest copy first.
+	// If the workload has moved away from the target before, its old data directory may still be there (Stale), with
+	// the content that was copied for that move (EqualCopy). Turn it into a stored copy, so that it can be activated.
 	leftByMove := slices.ContainsFunc(record.Stale, func(stale plan.StaleData) bool {
 		return stale.Place.Host == work.Target.Host && stale.EqualCopy != nil
 	})
@@ -209,7 +216,9 @@ func (t *Task) activate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if record.Copy != nil && record.Copy.Sum == activated.Sum { // The master may have found the copy current after it was made.
+	// If this is the copy that the record already names, keep the last time at which it was seen to equal the live
+	// data. For idle data, that is later than the copy's creation.
+	if record.Copy != nil && record.Copy.Sum == activated.Sum {
 		activated.At = later(activated.At, copyCurrentAt(record, t.controller.stateOf(record.Name)))
 	}
 	record.Copy = &plan.Copy{Place: work.Target, Copy: activated}
@@ -230,15 +239,16 @@ func (t *Task) activationStep(ctx context.Context) (string, steps.Args) {
 	args := steps.Args{Ticket: work.Ticket, Number: work.Number, Aside: work.Aside, InPlace: work.InPlace}
 	args.Claims = t.ClaimDirectories(func(plan.Claim) bool { return true })
 	if work.Verb == api.VerbLost {
-		// A recovery has no request with flags, so the stored setting says whether older copies may be deleted for
-		// room.
+		// InPlace lets a host that lacks room use the copy itself as the data, which deletes the older copies. The
+		// recovery from a lost primary has no request that could allow this, so the workload's stored setting decides.
 		args.InPlace = t.Record.InPlace
 	}
 	if work.Backup != nil {
 		args.Ticket = work.Backup.Ticket // The backup was unpacked under this ID.
 		return steps.PutBack, args
 	}
-	// Name the copy explicitly for a host with an older relevo, which otherwise deletes the other copies of large data.
+	// Number 0 means the newest copy, but an older relevo (lower Format) may then delete the other copies for room.
+	// Unless InPlace allows that, pass the actual number. If the host cannot be inspected, Number stays as it is.
 	facts, err := t.inspect(ctx, work.Target, steps.Args{})
 	if err == nil && facts.Format < steps.Format && !args.InPlace {
 		args.Number = cmp.Or(args.Number, newestCopyNumber(facts))

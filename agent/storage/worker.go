@@ -177,8 +177,10 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 	if err != nil {
 		return 0, err
 	}
-	// A record that Kubernetes lacks is looked for on the disks if its volumes outlive it, or if a restore of the
-	// cluster may have dropped it.
+	// Hosts save the record on their disks too, and adoptNewestRecord can bring it back from there. So a missing
+	// ConfigMap (IsNew) does not end the worker if the workload is a protected namespace (Persistent), or if its data
+	// was hidden for a restore of the cluster (heldNames) and the hosts' records have not been checked since
+	// (verified).
 	justRestored := slices.Contains(c.heldNames, w.name) && !c.stateOf(w.name).verified
 	if stored.IsNew() && !c.namesOf(w.name).Persistent && !justRestored {
 		return 0, ErrGone
@@ -216,7 +218,8 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 func (t *Task) act(ctx context.Context) (time.Duration, error) {
 	record := t.Record
 	hosts := t.controller.hostStates(*record)
-	// HandleHostsOff begins a recovery from the copy whenever the primary is off, so pause here after a failed one.
+	// If the primary is off, HandleHostsOff begins a recovery, which starts the workload from its copy on another host.
+	// After a failed recovery it would begin the next at once, so wait until RetryAfter has passed.
 	untilNextRecovery := RetryAfter - time.Since(t.worker.recoveryFailedAt)
 	if record.Work == nil && hosts.Off[record.Primary.Host] && untilNextRecovery > 0 {
 		return untilNextRecovery, nil
@@ -225,9 +228,11 @@ func (t *Task) act(ctx context.Context) (time.Duration, error) {
 		t.controller.log.Warn("a host of an application is off", "application", record.Name, "runs_on", record.Primary.Host)
 		return 0, t.save(ctx)
 	}
+	// The guard, a goroutine that watches the primary, may have requested an automatic failover.
 	if t.beginFailover() {
 		return 0, t.save(ctx)
 	}
+	// With automatic failover, pull the container images on the copy target, so that a failover need not wait for them.
 	bothUsable := hosts.Usable(record.Primary.Host) && hosts.Usable(record.CopyTarget.Host)
 	if bothUsable && record.BeginPrefetch(jobs.NewID()) {
 		return 0, t.save(ctx)
@@ -284,7 +289,8 @@ func (t *Task) advanceWork(ctx context.Context) error {
 		// After an operation that has ended the pods, copy their last writes at once.
 		if t.Record.Work == nil && !t.Record.ShouldRun() && plan.OperationOf(t.workload, work.Verb).CopiesAfterwards {
 			w.nextCopyAt = time.Now()
-			// Data that an unfinished update (PendingRelease) may have changed must not displace the good copy.
+			// A removed workload gets no scheduled copies, so request a last one, unless an update is unfinished
+			// (PendingRelease): data that the update may have changed must not displace the good copy.
 			w.needsFinalCopy = t.Record.PendingRelease == nil
 		}
 	}

@@ -172,8 +172,9 @@ func (h *Holder) awaitRound(ctx context.Context) bool {
 	return wait.On(ctx, progress)
 }
 
-// checkMayExpire returns why a lease must be endless for now, or nil if it may have a deadline. An endless lease keeps
-// the pods running without the voters, and rules out a failover.
+// checkMayExpire returns nil if a lease may have a deadline, at which the kernel drops its pods' packets so that
+// another host can take over. Otherwise the error says why the lease must be endless for now. An endless lease keeps
+// the pods running without renewals from the voters, and rules out a failover.
 func (h *Holder) checkMayExpire(held *heldLease) error {
 	switch {
 	case h.leaving:

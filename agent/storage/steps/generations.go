@@ -201,9 +201,9 @@ func (h *history) begin() error {
 	return renameDurably(newest.dataDir(), gen.dataDir())
 }
 
-// rollBack abandons an interrupted transfer: it undoes the changes to h.unfinished, moves the files back to the parent
-// generation they came from, and deletes h.unfinished. A transfer that was complete and already being merged into its
-// parent is finished instead.
+// rollBack abandons an interrupted transfer. A transfer moves the files of the previous generation (the parent) into
+// h.unfinished, and logs each change to them in the parent's undo log. rollBack applies that log, moves the files back,
+// and deletes h.unfinished. A complete transfer that had already begun to replace its parent is finished instead.
 func (h *history) rollBack(ctx context.Context) error {
 	if err := h.merge(ctx); err != nil {
 		return err
@@ -248,8 +248,9 @@ func (h *history) restore(ctx context.Context, gen generation, to string) error 
 	return mirror.Restore(ctx, to, gen.dataDir(), undos...)
 }
 
-// pinNewest returns the newest generation, and locks it against transfers until the step ends. It first rolls an
-// unfinished transfer back, so that the generation has its files.
+// pinNewest returns the newest generation for reading, and holds copiesLock until the step ends, so that no transfer
+// changes it. A transfer moves the newest generation's files into an unfinished generation and updates them there. If
+// such a generation exists, pinNewest first rolls it back, which returns the files.
 func (t *task) pinNewest(ctx context.Context) (*generation, error) {
 	if _, err := t.awaitLock(ctx, copiesLock); err != nil {
 		return nil, err
@@ -258,7 +259,8 @@ func (t *task) pinNewest(ctx context.Context) (*generation, error) {
 	if copies.unfinished == nil {
 		return copies.find(newestGeneration)
 	}
-	// The rollback writes, so it needs the data lock too. That is released on return, so as not to block a failover.
+	// The rollback writes, so it needs dataLock too. Release that lock on return, and not at the end of the step,
+	// because a failover needs it to activate a copy.
 	lock, err := t.awaitLock(ctx, dataLock)
 	if err != nil {
 		return nil, err

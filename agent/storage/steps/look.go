@@ -90,8 +90,9 @@ func (t *task) addNewestCopyFacts(ctx context.Context, facts *Facts, gen *genera
 			return err
 		}
 	}
-	// Equal checksums of metadata prove equal content only within one boot of the source, if no write was pending when
-	// the copy was made (Settled), and if nobody has changed the copy since (Altered).
+	// Sum covers only the files' metadata, so equal sums prove equal content only under three conditions. The primary
+	// has not rebooted (BootID), since a power cut can leave new content with old times. No file was written so shortly
+	// before the copy that it could change again without a new time (Settled). Nobody has edited the copy (Altered).
 	live := t.args.Copy
 	sameMetadata := live != nil && live.Sum == gen.Sum && live.BootID == gen.BootID
 	if sameMetadata && gen.Settled && !gen.Altered {
@@ -162,13 +163,14 @@ func selectCopies(all []generation, asked int) map[int]Copy {
 	return copies
 }
 
-// listAsides describes the directories with set-aside data, and the data directory itself, by name. Of very many it
-// returns the newest.
+// listAsides describes, by name, the directories other than copies that a restore could use: each aside-TIME, and
+// "data", which is unused on a former primary. It returns at most maxListedAsides, preferring the newest.
 func (t *task) listAsides(ctx context.Context) map[string]Copy {
 	asides := map[string]Copy{}
 	entries, _ := os.ReadDir(t.dir)              // There may be none.
 	for _, e := range slices.Backward(entries) { // The names contain the time, so the newest come first.
-		// A directory with only the links that a formerly protected namespace has left holds nothing to restore.
+		// A claim that leaves the protection is moved out and replaced by a symbolic link. A directory with only such
+		// links holds nothing to restore.
 		if !e.Type().IsRegular() &&
 			isAside(e.Name()) &&
 			!onlyLinks(t.args.Name, filepath.Join(t.dir, e.Name())) &&

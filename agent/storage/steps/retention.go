@@ -57,16 +57,17 @@ func countExpendable(all []generation, minKept int, bytes int64) (n int, enough 
 	return n, bytes <= 0
 }
 
-// countSurplus returns how many of the oldest generations to delete after a copy: the expired generations, and as many
-// more as keep a fifth of the disk free, since the kubelet deletes images below 15 %. Starting the workload here needs
-// a duplicate of the newest copy. Unless that exists (staged), room for it is freed too, if enough can be freed.
+// countSurplus returns how many of the oldest generations to delete after a copy: the expired ones, and more for two
+// goals. First, a fifth of the disk should stay free, since the kubelet deletes images below 15 %. Second, a duplicate
+// of the newest copy should fit, since starting the workload here needs one. The second goal is ignored if that
+// duplicate exists (staged), or if deletions cannot reach it. all is sorted oldest first, and must not be empty.
 func countSurplus(all []generation, space Space, staged bool) int {
 	expired := countExpired(all)
 	for _, gen := range all[:expired] {
 		space.Free += gen.cost()
 	}
 	all = all[expired:]
-	// Both are bytes to free. room is negative by as much as the disk is short of its reserve.
+	// The bytes to free for each goal. room is the free space minus the disk's reserve, and may be negative.
 	missingForReserve := max(space.Total/5-space.Free, -space.room())
 	missingForStart := all[len(all)-1].Size - space.room()
 	n, _ := countExpendable(all, minGenerations, missingForReserve)
@@ -108,15 +109,16 @@ func (t *task) makeRoom(ctx context.Context, copies *history, need int64) (enoug
 	return true, copies.removeOldest(n)
 }
 
-// withUnsharedSizes returns a clone of generations (oldest first) for estimating the room that deletions free. Full
-// copies made with rsync share files by hard links, so their cost is reduced to the bytes that they alone hold. The
-// newest is never deleted, and so is not measured.
+// withUnsharedSizes returns a clone of generations (oldest first) in which the method cost reports the bytes that each
+// deletion frees. For a generation with full files, cost is normally the whole size. That is too high for copies made
+// with rsync, which share unchanged files by hard links. The newest is never deleted, and so is not measured.
 func withUnsharedSizes(ctx context.Context, generations []generation) []generation {
 	all := slices.Clone(generations)
 	for i, gen := range all {
 		isNewest := i == len(all)-1
 		if gen.hasFiles && !isNewest {
-			// Present it as an undo log, whose cost is UndoSize. Size must stay, since Shrunk compares it.
+			// cost returns UndoSize if hasFiles is false, so store the measurement there. Lowering Size instead would
+			// look like a loss of data to [Copy.Shrunk].
 			all[i].hasFiles = false
 			all[i].UndoSize = unsharedSize(ctx, gen.dataDir())
 		}

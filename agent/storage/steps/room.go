@@ -89,7 +89,8 @@ const k3sAgentDir = "/var/lib/rancher/k3s/agent"
 // evictionPath returns the file that caches the kubelet's eviction thresholds.
 func (h Host) evictionPath() string { return filepath.Join(h.Run, "eviction.json") }
 
-// saveEvictionThresholds keeps the kubelet's thresholds for the steps that follow, also for those that no master orders.
+// saveEvictionThresholds caches args.Eviction, the free disk space below which the kubelet evicts pods, in a file. The
+// master sends these values only with the step Look, but other steps need them to compute how much they may write.
 func (t *task) saveEvictionThresholds() {
 	if len(t.args.Eviction) > 0 && !slices.Equal(t.args.Eviction, t.host.evictionThresholds()) {
 		_ = writeJSON(t.host.evictionPath(), t.args.Eviction) // On failure the defaults hold.

@@ -114,8 +114,9 @@ func (b *prefixBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// pullRsync fetches the other host's data into a directory with one run of rsync. Files that vanish are no error in
-// the live pass. No command line travels: the other host runs a daemon that offers one directory.
+// pullRsync fetches the data of the host args.From into the directory to, with one run of rsync. pass is livePass while
+// the sender's pods run, when vanishing files are no error, or exactPass, for which the sender pauses them. The sender
+// executes no command from this host: it runs an rsync daemon that offers one directory, as the module "data".
 func (t *task) pullRsync(ctx context.Context, pass, to string, options ...string) error {
 	// rsync runs this command as its remote shell. It connects to the sender, so the host name "board" is a placeholder.
 	pipe := strings.Join(t.host.Pipe, " ") + " " + t.args.From + " " + t.args.Ticket + " " + pass

@@ -105,9 +105,10 @@ func (t *task) checkRevision() error {
 	return nil
 }
 
-// hideData renames "data" to "held", so that no new pod can mount it during a restore of the cluster. Running pods
-// keep their mounts. It hides a workload that is in args.Names, or is used by a pod, or is a namespace that is no
-// longer protected. It returns, by name, the workloads that the next master has to check, and whether each is hidden.
+// hideData prepares this host for a restore of the cluster, whose older objects could start pods on the wrong data. It
+// renames a workload's "data" to "held", so that no new pod can mount it; running pods keep their mounts. It does so
+// for workloads in args.Names, those used by a pod, and namespaces that are no longer protected. It returns, by name,
+// the workloads that the next master has to check, and whether each is hidden.
 func (t *task) hideData(context.Context) (any, error) {
 	toCheck := map[string]State{}
 	// Report each namespace that was ever protected here: the backup may contain outdated PersistentVolumes for it.

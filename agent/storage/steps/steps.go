@@ -68,8 +68,9 @@ const (
 // busyText is all that a master before [Format] knows of CodeBusy.
 const busyText = "an earlier step still works on its data"
 
-// CodeOf returns the code of a step's failure, or "" if it has none. Older releases send no code, so their errors are
-// recognised by their text.
+// CodeOf returns the code of a step's failure, or "" if it has none. Older versions of relevo send no code, so two
+// codes are inferred from the text: CodeBusy (another step has the lock) and CodeEcho (a transfer's other end has
+// failed).
 func CodeOf(err error) string {
 	var coded *step.Error
 	switch {
@@ -267,7 +268,8 @@ var table = map[string]struct {
 	Release:   {routine | anytime, withoutResult((*task).unhideWhenUnused)},
 }
 
-// Steps returns all steps by name, for the root unit. Each validates its arguments and takes its locks before it runs.
+// Steps returns all steps by name, for the systemd unit that runs them as root. Each validates its arguments and takes
+// its locks before it runs. A step's traits are bit flags that say how it is run.
 func (h Host) Steps() map[string]step.Step {
 	list := map[string]step.Step{}
 	for name, s := range table {
@@ -276,7 +278,8 @@ func (h Host) Steps() map[string]step.Step {
 			limit = 6 * time.Hour
 		}
 		list[name] = step.Step{
-			// The root unit runs one step at a time, except for those marked as questions.
+			// The unit runs one step at a time. Question exempts routine steps, such as those of a copy, from that
+			// rule.
 			Question: s.traits&routine != 0,
 			Limit:    limit,
 			Do: func(ctx context.Context, args json.RawMessage, r *step.Report) (any, error) {
@@ -342,8 +345,9 @@ const (
 	copiesLock = ".copies"
 )
 
-// lock takes one of the workload's file locks until the step ends, or fails with [CodeBusy]. It does not wait, or an
-// abandoned step could run after the one that has replaced it.
+// lock takes a file lock of the workload (which is dataLock or copiesLock) until the step ends. If another step has the
+// lock, it fails with [CodeBusy], and the master retries. It does not wait, because a waiting step that the master has
+// given up on could get the lock later, and overwrite the result of a newer step.
 func (t *task) lock(which string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(t.host.Run, "app-"+t.args.Name+which), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

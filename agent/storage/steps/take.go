@@ -59,8 +59,9 @@ func (t *task) receiveCopy(ctx context.Context) error {
 
 // makeRoomForTransfer deletes the oldest copies until the data can grow by need bytes, and fails if it cannot.
 func (t *task) makeRoomForTransfer(ctx context.Context, copies *history, need int64) error {
-	// The transfer also keeps what it overwrites, in an undo log. The last such log, which belongs to the second newest
-	// copy, is only an estimate of its size, so a lack of room for it is no failure.
+	// The transfer also needs room for an undo log of what it overwrites. Estimate that by the previous transfer's log,
+	// which is stored with the second newest copy. Try to free room for both, but fail only if need itself does not
+	// fit.
 	if len(copies.usable) > 1 {
 		lastUndoSize := copies.usable[len(copies.usable)-2].UndoSize
 		if _, err := t.makeRoom(ctx, copies, need+lastUndoSize); err != nil {
@@ -235,9 +236,10 @@ func (t *task) commitCopy(ctx context.Context) error {
 	return copies.removeOldest(countSurplus(copies.usable, space, exists(t.stagedDir())))
 }
 
-// dueForCompaction returns the generation whose undo log stops growing once the new copy, next, is finished, or nil.
-// The parent and grandparent are the two copies before next. A transient (short-lived) parent is usually replaced,
-// which appends its undo log to the grandparent's. If it is kept instead, the grandparent's log is complete.
+// dueForCompaction returns the generation whose undo log should be compacted once the new copy, next, is finished, or
+// nil. The last three copies are, oldest first: grandparent, parent, next. Whenever a new copy replaces a transient
+// parent, the parent's undo log is appended to the grandparent's, which so collects redundant entries. When a transient
+// parent is kept instead, the grandparent's log stops growing, and those entries can be removed in one go.
 func (h *history) dueForCompaction(next Copy) *generation {
 	grandparent := h.grandparent()
 	if grandparent == nil {
@@ -267,7 +269,7 @@ func (h *history) finish(ctx context.Context, info generationInfo) error {
 			return err
 		}
 		if undo.Files == 0 { // The transfer has changed nothing.
-			// One copy now stands for both, so a later one may replace it (Transient) only if that held for both.
+			// Transient lets the next copy replace this one. If the parent was to be kept, its replacement must be too.
 			info.Transient = info.Transient && parent.Transient
 			return h.replaceParent(info)
 		}
@@ -295,7 +297,8 @@ func (t *task) rollBackData(ctx context.Context) error {
 		}
 		return mirror.SyncFileSystem(t.dataDir())
 	}
-	// Equal file times prove equal content only if this host has not rebooted since the copy was made.
+	// The copy (Source.Newest) was made from this host's data. TrustTimes skips large files whose size and times still
+	// match. That is safe only within the same boot, since a power cut can leave new content with old times.
 	got, err := t.receive(ctx, mirror.Target{
 		Dir:        t.dataDir(),
 		TrustTimes: t.args.Source.Newest != nil && t.args.Source.Newest.BootID == t.host.Boot,
