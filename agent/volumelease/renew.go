@@ -34,9 +34,10 @@ func (h *Holder) renewLoop(ctx context.Context) {
 	}
 }
 
-// beginRound starts a round of renewals: it saves the leases, passes their deadlines to the kernel, and returns the
-// request for the voters. A lease that must not expire now is requested as endless. idle means that there are no
-// leases.
+// beginRound returns the request that asks the voters to renew this host's leases; idle means that there are none. It
+// first saves the leases, and passes their deadlines to the kernel, which drops the pods' packets from the deadline on.
+// An endless lease has no deadline: its pods run without the voters, and no failover is possible. One is requested
+// while a lease must not expire, for example while the cluster is paused.
 func (h *Holder) beginRound() (round lease.VolumeRound, idle bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -55,7 +56,8 @@ func (h *Holder) beginRound() (round lease.VolumeRound, idle bool) {
 			})
 		}
 	}
-	// The voters take a renewal as proof that its pods are fenced, so the kernel gets the deadlines first.
+	// A renewal with a deadline promises that its pods fall silent in time, and a failover relies on that. So the
+	// kernel gets the deadlines before the request is sent. It gets an extension once less than extendBelow is left.
 	extendBelow := h.config.Timings.TTL / 2
 	h.kernelErr = h.enforce(extendBelow)
 	if h.kernelErr != nil {
@@ -134,11 +136,11 @@ func (h *Holder) endRound(round lease.VolumeRound, replies []RenewReply) (allGra
 	return allGranted
 }
 
-// recordVotes reports whether a majority of the voters has granted a renewal. If so, it extends the lease's deadline,
-// or removes the deadline if the renewal has asked for an endless lease.
+// recordVotes reports whether a majority of the voters has granted a renewal. If so, l.End extends the lease's
+// deadline, or removes the deadline if the renewal has asked for an endless lease.
 func (l *heldLease) recordVotes(round lease.VolumeRound, renewal lease.VolumeRenewal, replies []RenewReply) bool {
 	l.End(round, renewal, countGrants(replies, renewal.Name)) // This ends the round, not the lease.
-	// checkFenced needs to know which pods the voters take for fenced. An endless lease fences none.
+	// Remember the pods for which the voters have granted a deadline. checkFenced compares them with the current pods.
 	if l.Granted() && !renewal.Endless {
 		l.grantedPods = renewal.Pods
 	}
@@ -156,8 +158,10 @@ func (h *Holder) adoptVoters(round lease.VolumeRound, replies []RenewReply) {
 	}
 }
 
-// applyNewerRecord updates a lease if a voter has a newer record than this host: the lease may have been revoked or
-// switched off, or the volume may have moved, which ends the lease at once.
+// applyNewerRecord updates a lease from the newest version of the volume's record in the voters' replies, if that is
+// newer than the version with which the master last sent the pods (held.Pods.Revision). The lease is then marked as
+// revoked if the record denies it to this host, as disabled if the record needs no lease, and as Moved if another host
+// is the primary. A Moved lease expires at once. The caller holds h.mu.
 func (h *Holder) applyNewerRecord(held *heldLease, replies []RenewReply) {
 	newest := answer{Revision: held.Pods.Revision}
 	for _, reply := range replies {

@@ -38,9 +38,13 @@ func (h *Holder) freezeLoop(ctx context.Context) {
 	}
 }
 
-// freezeOrThaw freezes the pods of a volume whose lease has expired, and thaws them when the lease is renewed or
-// revoked or the volume has moved. It deletes the lease of a moved volume once the pods have ended. It updates
-// repeatAt, which holds for each volume the earliest time to repeat a step. h.mu is released while the step runs.
+// freezeOrThaw freezes or thaws the processes of a volume's pods, according to the state of the lease:
+//   - valid: thawed;
+//   - expired: frozen, until the lease is renewed;
+//   - revoked (a failover has begun) or Moved (another host has the volume): thawed, so that the pods can be ended.
+//
+// It deletes a Moved lease once the pods have ended. It updates repeatAt, which holds for each volume the earliest time
+// to repeat a step. h.mu is released while the step runs.
 func (h *Holder) freezeOrThaw(ctx context.Context, name string, repeatAt map[string]lease.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -48,7 +52,8 @@ func (h *Holder) freezeOrThaw(ctx context.Context, name string, repeatAt map[str
 	if held == nil { // It was deleted after the caller listed the names.
 		return
 	}
-	// Pods whose volume moves stay silenced but are thawed: a kubelet cannot end a pod that cgroup v1 has frozen.
+	// A kubelet cannot end a pod that cgroup v1 has frozen. Thawing does not lift the fence: the kernel still drops the
+	// packets of pods whose lease has expired.
 	freeze := held.Deadline <= h.config.Clock() && !held.Moved && !held.revoked
 	step := steps.Thaw
 	pause := h.config.Timings.Renew()

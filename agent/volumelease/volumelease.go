@@ -55,7 +55,8 @@ type Service struct {
 
 // New returns the lease holder and the voter of an agent.
 func New(directory *cluster.Directory, runner *jobs.Runner) *Service {
-	// A missing boot ID is tolerated: after a reboot the voters then ignore this host until it exceeds its former uptime.
+	// Voters refuse a renewal whose send time is earlier than the last one with the same boot ID. A missing ID is
+	// tolerated, at a price: a reboot resets the clock, so renewals are refused until it passes its former value.
 	boot, _ := health.BootID("/")
 	holder := NewHolder(HolderConfig{
 		Node:      directory.Config.Node,

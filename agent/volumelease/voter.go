@@ -91,14 +91,16 @@ func (v *Voter) reloadRecord(name string) {
 	}
 }
 
-// Renew grants each lease of a round whose saved record allows the sender (rule V2 in package lease). It grants none
-// unless the sender counts the same voters as this host does.
+// Renew answers the request of the host from to renew its volume leases. A lease is granted if the volume's record on
+// this voter's disk allows that host to hold it (rule V2 in package lease). None is granted unless the sender's list of
+// voters equals voters, this host's list. Each answer includes the record's revision and lease terms, from which the
+// sender learns of a failover.
 func (v *Voter) Renew(ctx context.Context, from string, round lease.VolumeRound, voters []string) RenewReply {
 	reply := RenewReply{Voters: voters, Answers: map[string]answer{}}
 	if len(round.Renewals) > maxLeases || round.TTL <= 0 {
 		return reply
 	}
-	// A disk that hangs delays the reply only briefly; the records that were last read count then.
+	// Reload the known records, but wait at most diskPatience. If the disk hangs, the versions in memory are used.
 	v.reading.Get(ctx, diskPatience, func(context.Context) (none struct{}) {
 		for _, name := range v.names() {
 			v.reloadRecord(name)

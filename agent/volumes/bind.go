@@ -70,7 +70,8 @@ func (t *task) handBack(ctx context.Context) error {
 		if !claim.Leaving {
 			continue
 		}
-		// Default to the directory's present path, which holds if the host is off. A joining claim counts as not yet moved.
+		// A primary that is off can move nothing, so first set the path where the directory is now: in the data
+		// directory or, if the claim never finished joining, at its original path. The host's answer overwrites this.
 		claim.ReturnedPath = steps.ClaimPath(t.Record.Name, claim.Name)
 		if claim.Joining {
 			claim.ReturnedPath = claim.Path
@@ -144,14 +145,17 @@ func (t *task) unbind(ctx context.Context) error {
 		claimDeleted := !inv.isBound(originalVolume(claim))
 		// A restore of the cluster may bring back the protected volume, and then has to know where the data went.
 		t.Record.FormerClaims = withFormerClaim(t.Record.FormerClaims, plan.FormerClaim{Claim: claim, Place: t.Record.Primary})
-		// A volume that is neither protected nor the original has been unbound already, or replaced by the operator.
+		// Replace the volume if it is protected, or has its original path and node affinity (Placement), as when the
+		// claim never finished joining. Any other volume comes from an earlier attempt, or from the operator.
 		oursToReplace := old.IsProtected() || storage.EqualJSON(old.Spec.Placement, originalVolume(claim).Spec.Placement)
 		if !oursToReplace {
 			continue
 		}
 		// The previous step, handBack, has moved the directory and set ReturnedPath.
 		returned := old.Unprotected(originalVolume(claim), claim.ReturnedPath, node)
-		if claimDeleted { // Whoever deleted it saw the policy Retain of a protected volume, and may rely on it.
+		// The claim was deleted while its volume had the policy Retain. Keep that policy: the original one may be
+		// Delete, with which the provisioner would now erase the data.
+		if claimDeleted {
 			returned.Spec.ReclaimPolicy = claims.Retain
 			t.Warn(fmt.Sprintf("the claim %s is gone, and its data is kept in the PersistentVolume %s, at %s on %s",
 				claim.Name, old.Metadata.Name, claim.ReturnedPath, t.Record.Primary.Host))
@@ -266,7 +270,8 @@ func (t *task) checkConsumersReady(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The scheduler may have placed a pod elsewhere before it saw the label go. Its kubelet refuses the volume.
+	// The volumes' node affinity requires a label that only the primary's Node has. With an outdated view of the
+	// labels, the scheduler may have put a pod on another Node, where it cannot mount the volume.
 	if err := t.DeletePods(ctx, consumers.Pods(), t.Record.Primary.Node, gracefully); err != nil {
 		return err
 	}

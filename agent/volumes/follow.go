@@ -44,7 +44,9 @@ func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 		if recordOf(records, namespace) != nil {
 			continue
 		}
-		if volume.IsProtected() { // Its record was deleted. A worker recovers it from the hosts' disks.
+		// A protected volume without a record means that the record's ConfigMap was deleted. Enqueue has a worker
+		// recover the record from the hosts' disks.
+		if volume.IsProtected() {
 			w.env.Records.Enqueue(api.NamespaceApp(namespace))
 			done = false
 		}

@@ -93,15 +93,17 @@ func (d *draft) podObstacles(moving []string, movingConsumers, residentConsumers
 	return obstacles
 }
 
-// planFinalCopyTarget sets record.FinalCopyTarget, the host that receives the copies once all claims are on one host;
-// named is the operator's choice, or "". It points record.CopyTarget at the destination of the first move, so that
-// little is left to transfer in that move.
+// planFinalCopyTarget chooses two copy targets for a namespace whose data will move along record.GatherRoute and end on
+// d.FinalPrimary. record.FinalCopyTarget receives the copies after the last move; named is the operator's choice for
+// it, or "". record.CopyTarget receives them now: it is the first host of the route, so that little is left to transfer
+// in the first move.
 func (d *draft) planFinalCopyTarget(hosts []plan.HostInfo, need plan.Need, named string) {
 	record := d.Record
 	// Keep the present target only if the operator chose it, and it will not hold the live data itself.
 	if !record.CopyTargetPinned || record.CopyTarget.Host == d.FinalPrimary.Host {
 		record.CopyTarget = plan.Place{}
 	}
+	// PlanCopyTarget leaves its choice in record.CopyTarget. Save that as the final target before overwriting it.
 	d.PlanCopyTarget(hosts, need, d.FinalPrimary, named)
 	record.FinalCopyTarget = record.CopyTarget
 	for _, host := range hosts {

@@ -26,7 +26,8 @@ type usage struct {
 	targetUnfit string // why the pods could not start on the second host
 }
 
-// healthy reports whether all expected pods are ready, and could also start on the copy target.
+// healthy reports whether a namespace has at least the expected number of long-running pods (servers), all of them are
+// ready, and no scheduling rule keeps its pods off the copy target (targetUnfit).
 func (u usage) healthy() bool {
 	return u.targetUnfit == "" &&
 		len(u.servers) >= u.minPods &&

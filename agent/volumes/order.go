@@ -26,7 +26,8 @@ func (w *Workload) Plan(ctx context.Context, base *storage.Draft) (err error) {
 	if d.Request.Automatic && d.Record.Unprotecting {
 		d.Request.Verb = api.VerbVolumeUnprotect
 	}
-	// The pods may never become ready, so a request may replace an operation that only waits for them. A stop cancels it.
+	// Admit refuses a request while an operation runs. With replacesWait it instead drops an operation that only waits
+	// for its pods, which may never become ready. A stop request needs the operation to remain, in order to cancel it.
 	replacesWait := d.Request.Verb != api.VerbAppStop
 	if !d.Admit(replacesWait) {
 		return nil // The draft has the outcome: a refusal, or the cancellation. Neither is an error.
@@ -88,7 +89,8 @@ func (d *draft) checkState() {
 	case record.HasNoClaimsLeft() && !changesClaims:
 		d.Refuse("%s has no claim: create its workloads again, and wait until `relevo volume` lists their claims", subject)
 	case changesClaims && len(record.Claims) > 0:
-		d.RequirePrimary() // It moves the directories, so it has to answer or be known to be off.
+		// The claims' directories are moved on the primary. Refuse unless that host answers or is known to be off.
+		d.RequirePrimary()
 	}
 }
 

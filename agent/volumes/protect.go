@@ -37,7 +37,8 @@ func (d *draft) planProtect(ctx context.Context) error {
 		deleted := !d.inventory.isBound(originalVolume(claim))
 		record.Claims[i].Leaving = claim.Leaving || deleted || record.Excludes(claim.Name)
 	}
-	// If all claims leave, this request only hands them back. The next request may then choose another primary.
+	// If the record has claims and all of them are leaving, this request only removes them. New claims wait for the
+	// next request, which finds the record empty and so is free to choose another primary.
 	if record.HasNoClaimsLeft() && record.ClaimsChanging() {
 		record.Release.Number++
 		return nil
@@ -80,8 +81,9 @@ func (d *draft) planRemainingGroups(ctx context.Context, groups []claimGroup, jo
 		record.GatherRoute = nil // planHosts plans a new route through the hosts of the remaining groups.
 		return d.planHosts(ctx, groups, joiningBytes)
 	}
-	// A move restarts pods, so an automatic request plans none. It is refused only if it has nothing to do on the
-	// primary, and no moves that an operator has asked for are pending.
+	// A move restarts pods, so an automatic request plans none, and leaves the claims on other hosts unprotected. A
+	// refusal tells the operator of them. But it would also block the claims that join or leave on the primary, and the
+	// moves that an operator has already ordered, so it waits until those are done.
 	claimsElsewhere := len(groups) > 0
 	hasLocalChanges := record.ClaimsChanging()
 	movesPlanned := len(record.GatherRoute) > 0
@@ -93,8 +95,9 @@ func (d *draft) planRemainingGroups(ctx context.Context, groups []claimGroup, jo
 }
 
 // planNewRecord initialises the record of a newly protected namespace, and refuses the request if the cluster has too
-// many. If the hosts still store a record of an earlier protection, the new record inherits its former claims and its
-// storage places, except those on removed hosts.
+// many. If the namespace was protected before, the hosts may still store that record. SupersedeOldRecord then copies
+// its Places, the hosts that may still have directories; those removed from the cluster are dropped. Its former claims
+// are kept too, since they tell a restore of an old backup where the claims' directories went.
 func (d *draft) planNewRecord(ctx context.Context) error {
 	record := d.Record
 	all, err := d.workload.env.Records.List(ctx, d.workload.RecordQuery())
@@ -334,9 +337,9 @@ func (d *draft) refuseBarePods(consumers claims.Consumers) {
 	}
 }
 
-// planHosts chooses the host that receives the copies, and plans the moves that unite the protected claims with
-// others, the groups of claims on other hosts. It refuses a namespace that no second host could run. joiningBytes is
-// the size of the claims that this request adds on the primary.
+// planHosts chooses the host that receives the copies (--copy-on), and plans the moves that bring all claims to one
+// host (--on). others has the unprotected claims that are not on the primary, grouped by host. joiningBytes is the size
+// of the claims that this request adds on the primary. It refuses a namespace that no second host could run.
 func (d *draft) planHosts(ctx context.Context, others []claimGroup, joiningBytes int64) error {
 	record := d.Record
 	copyOn := d.ApplyHostFlag(d.Request.App.CopyOn)
@@ -346,7 +349,8 @@ func (d *draft) planHosts(ctx context.Context, others []claimGroup, joiningBytes
 		return nil // Nothing moves, and the present copy target stays.
 	}
 	finalHost := d.ApplyHostFlag(d.Request.App.On)
-	// The hosts have to suit the pods of all claims, also of those that join later.
+	// Survey reports each host's free space and memory, and whether it could run the pods of a record's claims. Pass it
+	// a temporary record that also has the claims in others, since their pods must fit too.
 	withAllClaims := *record
 	withAllClaims.Claims = slices.Clone(withAllClaims.Claims)
 	for _, group := range others {

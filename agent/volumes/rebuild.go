@@ -54,7 +54,8 @@ func (w *Workload) Rebuild(ctx context.Context, outdated *storage.Task, newer *s
 }
 
 // rebuildEnded repeats an unprotect that a restore of the cluster has undone: the claims get ordinary volumes again,
-// and the restored record is deleted.
+// and the restored record is deleted. outdated has that record, from the backup. t.Record is the newer one from the
+// hosts' disks, which tells where the unprotect has put each claim's directory.
 func (t *task) rebuildEnded(ctx context.Context, outdated *storage.Task) error {
 	t.Record.FormerClaims = formerClaims(t.Record)
 	t.Record.Claims = nil
@@ -102,7 +103,8 @@ func (t *task) repairOrphans(ctx context.Context) error {
 func formerClaims(record *plan.Record) []plan.FormerClaim {
 	all := record.FormerClaims
 	for _, claim := range record.Claims {
-		if record.ProtectionEnded() { // An older release notes them only here.
+		// Older versions of relevo did not add these claims to FormerClaims during the unprotect.
+		if record.ProtectionEnded() {
 			all = withFormerClaim(all, plan.FormerClaim{Claim: claim, Place: record.Primary})
 		}
 	}
@@ -154,8 +156,10 @@ func (t *task) repairFormerVolumes(ctx context.Context, inBackup []plan.Claim, r
 	return nil
 }
 
-// repairFormerVolume replaces the outdated PersistentVolume of a former claim by one for its real directory, and
-// deletes the pods that have the wrong path or Node. restored means that the cluster has just been restored.
+// repairFormerVolume repairs a claim that is no longer protected, but whose PersistentVolume, old, may have been
+// reverted by a restore of the cluster. The data is really at former.ReturnedPath on former.Place. It points the volume
+// there, and deletes the claim's pods on other Nodes. It fails while pods remain to be deleted, so callers retry it.
+// restored is true right after the restore, and false during later maintenance.
 func (t *task) repairFormerVolume(ctx context.Context, former plan.FormerClaim, old claims.Volume, restored bool) error {
 	nodes, err := t.Kube.NodeList(ctx)
 	if err != nil {
@@ -173,9 +177,9 @@ func (t *task) repairFormerVolume(ctx context.Context, former plan.FormerClaim, 
 	if outdated && !old.IsProtected() && t.hasOwnDirectory(ctx, old, old.Nodes(nodes, consumers)) {
 		return nil // An ordinary volume with a real directory elsewhere: the operator has moved the data there.
 	}
-	// A kubelet caches a pod's volume path, so even the pods on the right Node must go. Removing the data label keeps
-	// their replacements Pending until the volume is replaced. That works only for a protected volume, which requires
-	// the label, and only a host that is alive can end its pods gracefully.
+	// A kubelet caches a pod's volume path, so the pods on the data's Node must restart too. A protected volume has a
+	// node affinity for the data label: removing that label from all Nodes keeps the new pods Pending until the volume
+	// is replaced. An ordinary volume cannot hold them back, and a host that is down cannot end pods gracefully.
 	if restored && old.IsProtected() && t.Hosts.Alive(former.Place.Host) {
 		if err := t.SetDataLabel(ctx, onNoNode); err != nil {
 			return err
@@ -196,8 +200,9 @@ func (t *task) repairFormerVolume(ctx context.Context, former plan.FormerClaim, 
 	return t.DeletePods(ctx, pods, former.Place.Node, forcibly)
 }
 
-// hasOwnDirectory reports whether a volume exists on exactly one Node, and its path there is a real directory rather
-// than a link that relevo has left. On a Node that never had the data, that is assumed.
+// hasOwnDirectory reports whether a PersistentVolume exists and its path is a real directory, rather than the symbolic
+// link that relevo leaves when it moves a directory. nodes lists the Nodes that may have the volume's data; the result
+// is false unless there is exactly one.
 func (t *task) hasOwnDirectory(ctx context.Context, volume claims.Volume, nodes []string) bool {
 	if volume.Metadata.UID == "" || len(nodes) != 1 {
 		return false
@@ -226,12 +231,12 @@ func (t *task) resolveOnHost(ctx context.Context, place plan.Place, volume claim
 	return found[0].Path
 }
 
-// findFormerClaim searches the hosts for the directory of a formerly protected volume that the record does not
-// mention, and reports whether it was found. It first tries, on each host, the claim's original path according to
-// inBackup, the claims in the restored backup. Then it follows the link left in the primary's data directory, unless
-// another claim has reused the name, and so the link.
+// findFormerClaim finds the data of a claim that left the protection after a backup was taken, and reports whether it
+// succeeded. Restoring the backup has brought back volume, which points into relevo's data directory, but the claim's
+// directory has been moved out of there. inBackup lists the claims of the record in the backup.
 func (t *task) findFormerClaim(ctx context.Context, volume claims.Volume, inBackup []plan.Claim) (plan.FormerClaim, bool) {
 	name := volume.Spec.ClaimRef.Name
+	// The directory normally returns to claim.Path, its path before the protection. Look there on each host.
 	if claim := claimOf(&plan.Record{Claims: inBackup}, volume); claim != nil {
 		for _, place := range t.Record.Places {
 			if t.resolveOnHost(ctx, place, volume, claim.Path) == claim.Path { // The directory itself is there, and not a link.
@@ -241,6 +246,8 @@ func (t *task) findFormerClaim(ctx context.Context, volume claims.Volume, inBack
 			}
 		}
 	}
+	// Otherwise follow the symbolic link that the move has left in the primary's data directory. The link is named
+	// after the claim, so it may lead to the wrong data if the record knows another claim of that name.
 	nameReused := slices.Contains(t.Record.ClaimNames(), name) ||
 		slices.ContainsFunc(t.Record.FormerClaims, func(f plan.FormerClaim) bool { return f.Name == name })
 	if nameReused {

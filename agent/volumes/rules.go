@@ -38,10 +38,11 @@ func (Rules) Operation(verb api.Verb) plan.Operation {
 	return plan.Operation{}
 }
 
-// Begun adjusts the steps of an operation that has just begun (record.Work). An operation that changes the primary
-// while claims are half protected gets a step to replace their PersistentVolumes. A protect drops the steps for adding
-// or removing claims if it does not need them. A host loss, restore or unprotect cancels the moves planned in
-// GatherRoute.
+// Begun adjusts the steps of an operation that has just begun (record.Work). A protect starts with all its steps:
+// hand-back and unbind for leaving claims, enclose and bind for joining ones, then copy and pull. Begun drops the ones
+// that do not apply. An operation that changes the primary while claims are joining or leaving gets a bind step, which
+// points their PersistentVolumes at the new primary's data. A host loss, restore or unprotect cancels the moves planned
+// in GatherRoute.
 func (Rules) Begun(record *plan.Record) {
 	work := record.Work
 	switchAt := slices.Index(work.Steps, plan.Switch) // The step that makes another host the primary.
@@ -62,9 +63,9 @@ func (Rules) Begun(record *plan.Record) {
 }
 
 // StepDone updates the record after the current step of its operation has succeeded. Mainly it maintains the claims'
-// Joining and Leaving flags, which mark claims on their way into and out of protection.
-// A protect runs hand-back and unbind for the leaving claims, enclose and bind for the joining ones, then copy and
-// pull. An unprotect runs hand-back, unbind and forget. Switch is a step of moves and recoveries.
+// Joining and Leaving flags. A claim joins the protection in two steps: enclose moves its directory into relevo's data
+// directory, and bind points its PersistentVolume there. It leaves by their opposites, hand-back and unbind. A protect
+// may do both, and then copies the data and pulls the pods' images. In an unprotect all claims leave.
 func (Rules) StepDone(record *plan.Record) {
 	switch record.Work.Step() { // Still the step that has just succeeded.
 	case plan.Pull:
@@ -74,7 +75,9 @@ func (Rules) StepDone(record *plan.Record) {
 			record.MarkImagesPulled()
 		}
 	case plan.Switch: // Another host has become the primary.
-		// Directories moved out of the data stayed on the former host, so each half-changed claim is protected anew.
+		// The new primary has only a copy of relevo's data directory. A claim's directory that was handed back (moved
+		// out of it) stayed on the former host, so ReturnedPath is void. Cancel any unprotect, and mark each joining or
+		// leaving claim as joining: the bind step that follows gives it a protected PersistentVolume.
 		record.Unprotecting = false
 		for i := range record.Claims {
 			if claim := &record.Claims[i]; !claim.FullyProtected() {
@@ -114,7 +117,8 @@ func (Rules) IgnoresHostLoss(record *plan.Record, primaryOff bool) bool {
 	case work == nil:
 		return false
 	case work.Verb == api.VerbVolumeUnprotect:
-		return record.Copy == nil // There is no copy to recover from.
+		// With a copy, the loss is handled as usual. Without one nothing can be recovered, so the unprotect goes on.
+		return record.Copy == nil
 	case work.Verb == api.VerbVolumeProtect:
 		// The steps before CopyData replace PersistentVolumes. They need only the primary, and must not stop halfway
 		// for the loss of another host.

@@ -158,7 +158,8 @@ func (v Volume) Template() Volume {
 	annotations := map[string]string{}
 	maps.Copy(labels, v.Metadata.Labels)
 	maps.Copy(annotations, v.Metadata.Annotations)
-	delete(annotations, lastApplied) // It is large, and the record has to fit into a step.
+	// This annotation is large. Templates are stored in the record, which is sent to hosts in requests of limited size.
+	delete(annotations, lastApplied)
 	v.Metadata.Labels = labels
 	v.Metadata.Annotations = annotations
 	v.Metadata.UID = ""
@@ -171,7 +172,8 @@ func (v Volume) Template() Volume {
 func (v Volume) Protected(namespace, path, nodeLabel string) Volume {
 	v = v.Template()
 	v.Metadata.Labels[Label] = namespace
-	// With Retain no provisioner tries to delete the data. It would take nodeLabel's value for the name of a Node.
+	// With Retain, no provisioner tries to delete the data when the claim is deleted. A provisioner would also look on
+	// the wrong Node: it reads the value in the node affinity, the constant plan.Here, as a Node's name.
 	v.Spec.ReclaimPolicy = Retain
 	v.setLocation(path, requireLabel(nodeLabel, plan.Here))
 	return v
