@@ -55,9 +55,10 @@ func (w *workload) Plan(ctx context.Context, base *storage.Draft) error {
 	return nil
 }
 
-// replacesWait reports whether the request may replace a running operation that only waits for its pods to become
-// ready. Restore, remove and purge may. So may a stop, unless the operation is a move that the stop can cancel
-// instead.
+// replacesWait reports whether the request may drop an operation that is at its last step, the wait for ready pods,
+// instead of being refused as busy. The pods may never become ready, so the requests that end them anyway may do so:
+// restore, remove, purge and stop. The exception is a stop during a move that can be cancelled: the move is kept, so
+// that Admit treats the stop as its cancellation.
 func (d *draft) replacesWait() bool {
 	switch d.Request.Verb {
 	case api.VerbAppRestore, api.VerbAppRemove, api.VerbAppPurge:
@@ -87,7 +88,8 @@ func (d *draft) checkState() {
 	// PendingRelease marks an interrupted update. Another update repairs that, so it is allowed even while stopped.
 	case verb == api.VerbAppUpdate && record.Stopped && record.PendingRelease == nil:
 		d.Refuse("%s is stopped, so nobody would see whether the update works: `sudo relevo app start %s` first", name, name)
-	case record.PendingRelease != nil && (verb == api.VerbAppCopy || verb == api.VerbAppMove): // Its data would displace the good copy.
+	// Both verbs make a copy. Data that the interrupted update may have damaged would replace the last good copy.
+	case record.PendingRelease != nil && (verb == api.VerbAppCopy || verb == api.VerbAppMove):
 		d.Refuse("%s", interruptedUpdateAdvice(name))
 	}
 }
@@ -214,9 +216,10 @@ func (d *draft) supersedeFormerInstall(ctx context.Context) string {
 	return former.Primary.Host
 }
 
-// chooseFirstPrimary chooses the primary of a new application, or returns why there is none. It prefers a host with
-// data of an earlier installation, and warns of such data elsewhere. named and copyOn are the operator's choices, and
-// former is the earlier primary; each may be "".
+// chooseFirstPrimary chooses the primary of a new application, or returns why there is none. An earlier installation
+// may have left data on the hosts, so the order of preference is: the host given with --on (named), the earlier
+// installation's primary (former), the only host with such data, any host that fits. copyOn is the host given with
+// --copy-on. Each of the three names may be "".
 func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named, copyOn, former string) (plan.Place, []string) {
 	var withData []string
 	for _, host := range hosts {
@@ -228,7 +231,8 @@ func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named,
 		return plan.Place{}, []string{former + ", which has the data of " + d.Record.Name +
 			" from before, does not answer: switch it on; or choose another host with --on"}
 	}
-	// An unfit former primary is chosen too, so that the install is refused rather than started without its data.
+	// A former primary that is unavailable or has a disk problem may still have the data. Naming it makes ChooseHost
+	// consider no other host, so the install is refused rather than started empty elsewhere.
 	formerMayHaveData := slices.ContainsFunc(hosts, func(host plan.HostInfo) bool {
 		return host.Host == former && (host.HasData || host.Unavailable != "" || host.DiskProblem != "")
 	})
@@ -246,14 +250,16 @@ func (d *draft) chooseFirstPrimary(hosts []plan.HostInfo, need plan.Need, named,
 	return plan.ChooseHost(hosts, need, named, copyOn) // The host for the copies cannot be the primary too.
 }
 
-// describeFormerData warns of the data and copies that an earlier installation has left. withData lists the hosts with
-// such data, and named is the new primary, or "" if any host will do. If the data is reused, it also drops from
-// d.NewLogins those that will not work.
+// describeFormerData warns, for a new install, of data and copies that an earlier installation of the application has
+// left on the hosts. withData lists the hosts with such data. named is the new primary, or "" if it is yet to be
+// chosen. Old data is reused only if it is on the new primary.
 func (d *draft) describeFormerData(hosts []plan.HostInfo, need plan.Need, withData []string, named string) {
 	if slices.Contains(withData, named) {
 		d.Warn(named + " has data of " + d.Record.Name +
 			" from before, which is used, with its accounts and passwords")
-		// Logins that only a first start reads will not work, so they are not shown.
+		// NewLogins are the new user names and passwords to show to the user; each answers the install question with
+		// the same Label. The application reads the answer to a Once question only at its very first start, so with
+		// reused data these logins would not work.
 		d.NewLogins = slices.DeleteFunc(d.NewLogins, func(l api.AppLogin) bool {
 			return slices.ContainsFunc(need.Questions, func(q api.AppQuestion) bool {
 				return q.Once && storage.EqualJSON(q.Label, l.Label)

@@ -47,9 +47,10 @@ func (Rules) Operation(verb api.Verb) plan.Operation {
 	return plan.Operation{}
 }
 
-// Begun updates the record for an operation that has just begun (record.Work): it clears Stopped or sets Removed,
-// according to the verb. If an earlier update was interrupted, which PendingRelease marks, it also adjusts the
-// operation's steps.
+// Begun adjusts the record and the steps of an operation that has just begun (record.Work). It clears Stopped or sets
+// Removed, according to the verb. The steps change only if an earlier update was neither finished nor rolled back.
+// Kubernetes may then have the objects of that update's release (PendingRelease), while record.Release is still the
+// last good one.
 func (Rules) Begun(record *plan.Record) {
 	work := record.Work
 	switch work.Verb {
@@ -64,11 +65,13 @@ func (Rules) Begun(record *plan.Record) {
 	start := slices.Index(work.Steps, plan.Start)
 	startsInstalledRelease := start >= 0 && work.NextRelease == nil // It starts pods, and brings no new release.
 	if startsInstalledRelease {
-		// Reapply the last good release before the start. NextRelease tells StepApply whose leftover objects to delete.
+		// Put the last good release back before the pods start. Outside an install or update, StepApply applies
+		// record.Release, and deletes the objects that only NextRelease has.
 		work.NextRelease = record.PendingRelease
 		work.Steps = slices.Insert(work.Steps, start, StepApply)
 	}
-	if work.Verb == api.VerbAppUpdate { // The interrupted update may have damaged the data, so keep the earlier copy.
+	// The interrupted update may have damaged the data. Make no new copy, so that the one from before stays the newest.
+	if work.Verb == api.VerbAppUpdate {
 		work.Steps = slices.DeleteFunc(work.Steps, func(step string) bool { return step == plan.CopyData })
 	}
 }
@@ -91,9 +94,10 @@ func (Rules) StepDone(record *plan.Record) {
 	}
 }
 
-// Rollback returns the steps that undo a failed install or update, or nil to leave that to package plan. An update
-// copies the data, applies the new objects (StepApply) and starts the pods, in this order. In a rollback, StepApply
-// applies the old objects, and Back overwrites the data with that copy.
+// Rollback returns the steps that undo a failed install or update, or nil for package plan's default. An update copies
+// the data, applies the new objects (StepApply) and starts the pods, in this order; Reached tells which of these had
+// begun. In a rollback, StepApply applies the old objects, and Back overwrites the data with that copy. StepRemove
+// deletes the objects, Purge the directories without files, and Forget the namespace and the record.
 func (Rules) Rollback(record *plan.Record) []string {
 	work := record.Work
 	install := work.Verb == api.VerbAppInstall
@@ -103,7 +107,8 @@ func (Rules) Rollback(record *plan.Record) []string {
 		return []string{StepRemove, plan.Purge, plan.Forget}
 	case install && work.NextRelease != nil: // A reinstall that is not committed yet. The earlier data stays.
 		return []string{StepRemove}
-	case update && !slices.Contains(work.Steps, plan.CopyData): // It has made no copy to go back to.
+	// An update that follows an interrupted one makes no copy (see Begun), so it has none of its own to go back to.
+	case update && !slices.Contains(work.Steps, plan.CopyData):
 		return []string{plan.Stop}
 	case update && work.Reached(plan.Start): // The new release may have changed the data.
 		return []string{plan.Stop, StepApply, plan.Back, plan.Start, plan.Await}
@@ -113,7 +118,8 @@ func (Rules) Rollback(record *plan.Record) []string {
 	return nil
 }
 
-// IgnoresHostLoss reports whether the application is being removed, which needs no host.
+// IgnoresHostLoss reports whether the current operation continues unchanged when one of the application's hosts is off,
+// instead of failing or giving way to a recovery from the copy. That holds for all that remove the application.
 func (Rules) IgnoresHostLoss(record *plan.Record, _ bool) bool {
 	work := record.Work
 	if work == nil {

@@ -38,9 +38,9 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 	case StepApply:
 		return t.Retry(ctx, storage.APILimit, t.apply)
 	case plan.Commit:
-		// The commit itself follows in Record.Advance, so Record.Release is still the outgoing release.
-		// The release before the outgoing one is no longer needed. If its deletion fails, it stays until
-		// the namespace is deleted.
+		// After this step, Record.Advance makes the new release N+1 the installed one; Record.Release is still N. The
+		// step itself only deletes the Secret of release N-1. If that fails, the Secret stays until the namespace is
+		// deleted.
 		_ = t.Kube.Delete(ctx, releasePath(t.Record.Name, t.Record.Release.Number-1))
 		return nil
 	case StepRemove:
@@ -58,9 +58,9 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 	return storage.UnknownStep(step)
 }
 
-// pull fetches the application's images on the host that will run it. Except for a move or prefetch, it also fetches
-// them on the host that receives the copies, since the internet may be down at a failover; a failure there is only a
-// warning.
+// pull fetches the application's images on the primary. It also tries the copy target, since the internet may be down
+// at a failover; a failure there is only a warning. A move fetches them only on its target, and so does a prefetch, an
+// operation whose only step is to fetch images ahead of a failover.
 func (t *task) pull(ctx context.Context) error {
 	required := t.Record.Primary
 	optional := t.Record.CopyTarget
@@ -97,8 +97,10 @@ func (t *task) pullOn(ctx context.Context, place plan.Place, objects []folder.Ob
 			return err
 		}
 	}
-	// A refusal of the pod is retried: a new namespace forbids pods until it has its ServiceAccount.
-	const usersNamespace = false // Only there would a refusal be final.
+	// PullImages works by creating a temporary pod. In a namespace that the user owns, it gives up if Kubernetes
+	// rejects that pod. This namespace is relevo's, and may be so new that it lacks its ServiceAccount, so it has to
+	// retry.
+	const usersNamespace = false
 	return t.PullImages(ctx, place, templates, usersNamespace)
 }
 
@@ -133,13 +135,14 @@ func (t *task) applyObject(ctx context.Context, object folder.Object) error {
 }
 
 // apply creates or updates the Kubernetes objects of the release being applied, and deletes those that only other
-// releases have. It first removes the data label from all Nodes, so that no pod runs before the Start step.
+// releases have. It starts no pod: that is left to the Start step.
 func (t *task) apply(ctx context.Context) error {
 	objects, err := t.targetObjects(ctx)
 	if err != nil {
 		return err
 	}
-	// A new Deployment gets a pod at once, and the data may have changed its host while the application was removed.
+	// A new Deployment gets a pod at once, which can run on whichever Node has the data label. After a removal that may
+	// even be a former primary. So take the label off all Nodes; Start puts it on the primary's.
 	if err := t.SetDataLabel(ctx, noNode); err != nil {
 		return err
 	}
@@ -269,7 +272,8 @@ func (t *task) endPods(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
-	// all has the Deployments from before this call's scaling, so a scale-down is confirmed only by a later attempt.
+	// Until the controller manager has acted on the scale-down, it may still create a pod. all shows the Deployments as
+	// they were before this call scaled them, so only a later call can see that it has.
 	stillScalingDown := slices.ContainsFunc(all, func(d deployment) bool {
 		return d.Spec.Replicas > 0 || d.Status.Replicas > 0 || d.Status.ObservedGeneration < d.Metadata.Generation
 	})
@@ -283,7 +287,7 @@ func (t *task) endPods(ctx context.Context, force bool) error {
 	if len(pods) == 0 {
 		return nil
 	}
-	// DeletePods fails while a scheduled pod exists, so the remaining pods are unscheduled.
+	// DeletePods ignores pods without a Node, and returns nil only if it found no others. So these pods have no Node.
 	return errors.New("waiting for the end of a pod that has no Node yet")
 }
 

@@ -75,11 +75,13 @@ func (*workload) Rebuild(ctx context.Context, current *storage.Task, newer *stor
 	return (&task{current}).rebuild(ctx, &newer.Record, releases)
 }
 
-// rebuild brings an application up to date after a restore of the cluster. t.Record is the outdated record from the
-// backup, newer is the record that the hosts kept on disk, and releases has its Kubernetes objects by release number.
-// rebuild replaces the restored objects by those, and force-deletes all pods. If the objects are missing or rejected,
-// it marks newer as an interrupted update, by setting PendingRelease.
+// rebuild brings an application's Kubernetes objects up to date after the datastore was restored from a backup. Such a
+// restore takes the objects and t.Record back in time, but not the data on the hosts. newer is the later record that
+// the hosts kept on disk, and releases has its objects by release number, unless they were too large to keep. rebuild
+// applies those objects, and force-deletes all pods. If it cannot put the right release in place, it sets
+// newer.PendingRelease, as after an interrupted update: the application then stays down until the owner acts.
 func (t *task) rebuild(ctx context.Context, newer *plan.Record, releases map[int][]folder.Object) error {
+	// Pods can start only on a Node with the data label, so removing it keeps new ones from starting.
 	if err := t.SetDataLabel(ctx, noNode); err != nil {
 		return err
 	}
@@ -97,7 +99,8 @@ func (t *task) rebuild(ctx context.Context, newer *plan.Record, releases map[int
 		if err := t.prune(ctx, objects); err != nil {
 			return err
 		}
-	case release.Number != t.Record.Release.Number: // The restored, older version must not start on newer data.
+	// The right objects are unknown, and the backup has those of another release, which must not start on this data.
+	case release.Number != t.Record.Release.Number:
 		newer.Work = nil
 		newer.PendingRelease = release
 	}

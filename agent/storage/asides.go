@@ -11,9 +11,10 @@ import (
 // maxAsides is how many set-aside directories a record lists. All stay on their disks.
 const maxAsides = 4
 
-// retireStaleData takes the outdated data on a former primary out of use. The host turns the data into a copy if it is
-// known to equal one, and otherwise sets it aside. Set-aside data that may hold writes which the current data lacks is
-// added to the record, for the owner to restore or give up. The caller saves the record.
+// retireStaleData takes the outdated data on a former primary out of use. If the data still equals the copy noted in
+// EqualCopy, the host keeps it as an ordinary copy; otherwise it sets the data aside. HasLostWrites means that the
+// workload restarted from an earlier copy (Replacement), so this data may have writes that exist nowhere else. It is
+// then listed in record.Asides, for the owner to restore or give up. The caller saves the record.
 func (t *Task) retireStaleData(ctx context.Context, host string) error {
 	record := t.Record
 	for _, stale := range record.Stale {
@@ -53,6 +54,8 @@ func (t *Task) compareAsides(ctx context.Context) {
 func (t *Task) equalsReplacement(ctx context.Context, aside plan.Aside) bool {
 	replacement := aside.Replacement
 	asidePlace := plan.Place{Host: aside.Host, Disk: t.Record.Disk(aside.Host)}
+	// Digest hashes the directory named by Aside, or else the host's newest copy. Copy is only a precondition: if the
+	// files' metadata does not match it, Digest fails without reading them.
 	var asideSum, copySum string
 	err := t.RunOnHost(ctx, asidePlace, steps.Digest, steps.Args{Copy: &replacement.Copy, Aside: aside.Name}, &asideSum)
 	if err != nil {
@@ -62,7 +65,8 @@ func (t *Task) equalsReplacement(ctx context.Context, aside plan.Aside) bool {
 	return err == nil && asideSum == copySum
 }
 
-// undecidedAsides returns the set-aside data that was found to differ from the copy which replaced it.
+// undecidedAsides returns the set-aside data that the owner has yet to restore or give up. These are the entries that
+// have already been compared with the copy that replaced them, since compareAsides drops those that equal it.
 func undecidedAsides(record *plan.Record) []plan.Aside {
 	return slices.DeleteFunc(slices.Clone(record.Asides), plan.Aside.Uncompared)
 }

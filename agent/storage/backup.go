@@ -79,7 +79,9 @@ func (d *Draft) planFromBackup(ctx context.Context) error {
 	d.Target, obstacles = plan.ChooseHost(hosts, need, wantedHost, excludeNoHost)
 	d.Plan.Obstacles = append(d.Plan.Obstacles, obstacles...)
 	d.Warn("it starts from the backup, and lacks what was written since; the data that it has now is put aside")
-	d.warnOfClaimAges(backup.At, nil) // A backup has no older restore points to suggest.
+	// Warn of claims that were protected only after the backup was made. nil: there is no other restore point to
+	// suggest.
+	d.warnOfClaimAges(backup.At, nil)
 	if backup.Version != record.Release.Info.Version {
 		d.Warn(fmt.Sprintf("the data was written by version %.40s, and %s gets it",
 			backup.Version, record.Release.Info.Version))

@@ -80,7 +80,8 @@ func (s *Service) runWhileMaster(ctx context.Context) {
 	wg.Wait()
 }
 
-// NewController returns a Controller with one workload of each kind. It starts no goroutine.
+// NewController returns a Controller. Each Kind constructs the [Workload] implementation that handles all workloads of
+// one kind, such as all applications. It starts no goroutine.
 func NewController(ctx context.Context, hosts Hosts, client Kubernetes, vip string, kinds ...Kind) *Controller {
 	controller := &Controller{
 		Hosts:         hosts,
@@ -111,14 +112,17 @@ func (s *Service) RunController(ctx context.Context, client Kubernetes, vip stri
 		controller.wg.Go(func() { workload.Run(ctx) })
 	}
 	controller.watchHosts() // blocks until ctx ends
-	controller.mu.Lock()    // No worker is started after this.
+	// Enqueue checks ctx and starts a worker while it holds mu. Taking mu waits for any such call, so that no worker is
+	// added during wg.Wait.
+	controller.mu.Lock()
 	s.controller.Store(nil)
 	controller.mu.Unlock()
 	controller.wg.Wait()
 }
 
-// startWorkers starts a worker for each record in Kubernetes, and for each workload whose data [Service.HoldData] has
-// hidden for a restore of the cluster. If the API denies access to the records, it assumes that there are none.
+// startWorkers starts a worker for each record in Kubernetes. After a restore of the cluster it also starts one for
+// each of c.heldNames: these workloads may have no record in the backup, but need a worker to release the data that
+// [Service.HoldData] has hidden. If the API denies access, it starts none, and returns nil to end the caller's retries.
 func (c *Controller) startWorkers() error {
 	var all []*Stored
 	var err error

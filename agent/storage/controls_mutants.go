@@ -8,7 +8,9 @@ import (
 
 var offRevoke, offSettle bool
 
-// SwitchOff makes the step [plan.Revoke] or [plan.Settle] do nothing, for the negative controls. "" restores both.
+// SwitchOff disables one safety step of automatic failover, so that a test can prove that the simulation notices its
+// absence. step is [plan.Revoke], the wait for the old primary's lease to expire, or [plan.Settle], the wait for
+// force-deleted pods to end after an aborted failover. "" enables both again.
 func SwitchOff(step string) {
 	offRevoke = step == plan.Revoke
 	offSettle = step == plan.Settle

@@ -26,7 +26,9 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 	record := t.Record
 	w := t.worker
 	t.updateState(func(state *workerState) {
-		if state.recheck { // The pods have gone down or come up, so look at the data now.
+		// The controller sets recheck when the pods stay down, or are up again after a failed copy. An immediate
+		// attempt to copy then shows whether the data is missing, or is back.
+		if state.recheck {
 			state.recheck = false
 			w.nextCopyAt = time.Time{}
 			w.retryAt = time.Time{}
@@ -44,7 +46,8 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 		return pause, nil
 	}
 
-	if hosts.DiskFailed[record.CopyTarget.Host] { // Its copy no longer counts, so the next one is due.
+	// A copy on a failed disk protects nothing, so the next one is due at once.
+	if hosts.DiskFailed[record.CopyTarget.Host] {
 		w.nextCopyAt = time.Time{}
 	}
 	// Called before the early returns below, because it also times the copy target's silence.
@@ -55,8 +58,9 @@ func (t *Task) maintainCopies(ctx context.Context, hosts plan.HostStates) (time.
 			return 0, t.runUpkeep(ctx, retire, t.noteRetireFailure)
 		}
 	}
-	// A removed workload gets no scheduled copies, but one more for its last writes. That does not apply after an
-	// unfinished update (PendingRelease), whose data must not displace the good copy.
+	// A removed workload gets no scheduled copies, but one more for its last writes (needsFinalCopy). That one is
+	// skipped if an unfinished update (PendingRelease) may have damaged the data, so that the last good copy stays the
+	// newest.
 	wantsCopy := record.WantsCopies() || (w.needsFinalCopy && record.PendingRelease == nil)
 	if !wantsCopy || !hosts.Usable(record.Primary.Host) {
 		return forever, nil
@@ -84,9 +88,10 @@ func (t *Task) untilNextCopy() time.Duration {
 	return 0
 }
 
-// runUpkeep waits for one of the slots that limit the load on the disks, runs action, and saves the record if action
-// has changed it. An error from action is passed to onFailure. It is returned instead if the worker was interrupted or
-// a host has a newer record.
+// runUpkeep runs a background action, such as a scheduled copy, and saves the record if the action has changed it.
+// copySlots is a semaphore that limits such actions across all workloads. An ordinary error goes to onFailure and is
+// not returned. If ctx has ended, or a host has a newer record than this master (CodeOutdated), the action's error is
+// returned and nothing is saved.
 func (t *Task) runUpkeep(ctx context.Context, action func(context.Context) error, onFailure func(error)) error {
 	select {
 	case t.controller.copySlots <- struct{}{}:
@@ -230,10 +235,11 @@ func dataEmptiedError(record *plan.Record, how, flags string) dataLossError {
 // checkSource returns a [dataLossError] if the data on the primary is missing or has been emptied, because copying it
 // would displace a good copy. source describes the primary, and target the host that would receive the copy.
 func (t *Task) checkSource(source, target steps.Facts) error {
-	// Whether the last copy had content is taken from the record if possible, and otherwise from the target.
-	// A target with an older storage format does not report whether its copy is empty.
+	// Empty data is a loss only if the last copy was not empty (hadData). The record's entry for that copy decides; the
+	// fallback is the newest copy on the target. Older versions of relevo never set Empty, so it is not trusted from a
+	// host with a lower Format, or in an entry without a Serial.
 	hadData := target.Newest != nil && !target.Newest.Empty && target.Format >= steps.Format
-	if t.Record.Copy != nil && t.Record.Copy.Serial != 0 { // Older releases note neither Serial nor Empty.
+	if t.Record.Copy != nil && t.Record.Copy.Serial != 0 {
 		hadData = !t.Record.Copy.Empty
 	}
 	switch {
@@ -257,9 +263,10 @@ func (t *Task) acceptsEmpty() bool { return t.Record.Work != nil && t.Record.Wor
 
 var errNoAnswer = errors.New("does not answer")
 
-// noteShrunk marks in the record that the data has lost most of its content. The mark names the newest copy from before
-// the loss as HOST/NUMBER, for use in a restore. copyFacts lists the copies at place as they were before the loss. An
-// existing mark is kept, since it names the last good copy.
+// noteShrunk sets Record.Shrunk, after the caller has found that most or all of the data has vanished. The mark names
+// the last copy from before the loss as HOST/NUMBER, which a restore then takes by default. copyFacts lists the copies
+// that place had before the loss. It does nothing if the record's last copy is not at place, or if there is a mark
+// already: copies made since that mark contain the earlier loss.
 func (t *Task) noteShrunk(place plan.Place, copyFacts steps.Facts, at time.Time) {
 	hasLastCopy := t.Record.Copy != nil && t.Record.Copy.Place == place && copyFacts.Newest != nil
 	if t.Record.Shrunk == nil && hasLastCopy {
@@ -271,7 +278,8 @@ func (t *Task) noteShrunk(place plan.Place, copyFacts steps.Facts, at time.Time)
 // schedules the next copy. Record.Copy is replaced only if the copy differs or an operation is in progress, so that
 // idle data causes no write to Kubernetes.
 func (t *Task) noteCopy(copied plan.Copy, equalAt time.Time) {
-	if t.Record.Work != nil { // The record is written anyway.
+	// An operation saves the record after each step anyway, so updating the copy's time costs no extra write.
+	if t.Record.Work != nil {
 		copied.At = equalAt
 	}
 	copyChanged := t.Record.Copy == nil || t.Record.Copy.Place != copied.Place || t.Record.Copy.Sum != copied.Sum
@@ -328,8 +336,9 @@ func runBothEnds(ctx context.Context, send, receive func(context.Context) error)
 	return cmp.Or(sendErr, receiveErr, ctx.Err())
 }
 
-// checkRecoverable fails if the pods need data that the copy lacks, such as a hostPath or an unprotected volume. It
-// then stores --without-host-paths in the worker's state, so that the status can advise a restore with that flag.
+// checkRecoverable checks, before a recovery from the loss of the primary, that the copy has all data that the pods
+// need. It fails if they use a hostPath, or an unprotected volume that ties (pins) them to a host. The owner can still
+// restore with --without-host-paths, so that flag is noted for the command that the status suggests.
 func (t *Task) checkRecoverable(ctx context.Context) error {
 	templates, err := t.workload.Templates(ctx, t.Record)
 	if err != nil {
@@ -356,9 +365,9 @@ func copyCurrentAt(record *plan.Record, state workerState) time.Time {
 	return record.Copy.At
 }
 
-// purge deletes the workload's directories on all reachable hosts. A rollback deletes only those without files, and
-// ignores failures.
-// Files that a rollback finds may be older than the failed operation.
+// purge deletes the workload's directory, with its data and copies, on each usable host. When it undoes a failed
+// operation, it ignores errors and deletes only directories without files: any files may predate that operation, as the
+// data of an earlier installation does.
 func (t *Task) purge(ctx context.Context) error {
 	rollingBack := t.Record.Work.RollbackReason != ""
 	for _, place := range t.Record.Places {

@@ -73,7 +73,9 @@ func NamespaceOf(name, level string) Object {
 	return object
 }
 
-// VolumeOf returns the PersistentVolume and the claim for the data at a path. Their size limits nothing.
+// VolumeOf returns the local PersistentVolume for an application's data directory at path, and the claim bound to it.
+// The volume is usable on whichever Node has the label NodeLabel(name). Kubernetes requires a size, but does not
+// enforce it for local volumes.
 func VolumeOf(name, path string) (volume, volumeClaim Object) {
 	volumeName := steps.VolumeName(name)
 	size := Object{"storage": "1Gi"}
@@ -140,7 +142,8 @@ func (f *Folder) Render(answers map[string]string, address plan.Address, vip str
 
 // pinToData changes a Deployment so that its pod has the application's label, and runs only on the Node with the data.
 func (f *Folder) pinToData(object Object) Object {
-	delete(object.ensureMap("spec"), "replicas") // Stop and start scale it instead: an apply would overwrite manual edits.
+	// relevo stops and starts the application through the scale subresource, so an apply must not set replicas.
+	delete(object.ensureMap("spec"), "replicas")
 	object.ensureMap("spec", "template", "metadata", "labels")[Label] = f.Name
 	object.ensureMap("spec", "template", "spec", "nodeSelector")[NodeLabel(f.Name)] = plan.Here
 	pod := object.ensureMap("spec", "template", "spec")
