@@ -137,9 +137,10 @@ func (w *worker) takeFailoverRequest() (guardReport, bool) {
 // discardFailoverRequest drops the guard's pending request, if any, so that the worker does not act on it.
 func (w *worker) discardFailoverRequest() { w.takeFailoverRequest() }
 
-// nextCheck returns the time from this report to the next check. The pause grows with the time for which a failover has
-// been blocked, and grows more slowly if the primary is unreachable. A lease that has yet to expire is polled at a
-// fixed short interval.
+// nextCheck returns how long runGuard sleeps before it checks the primary again. While something blocks a failover
+// (Waits), the checks back off in proportion to the time since the blockage began (g.since), up to resendPodsEvery.
+// They back off more slowly if the primary is unreachable, because the failover is then needed. A lease that has yet to
+// expire is polled without backoff.
 func (g guardReport) nextCheck() time.Duration {
 	switch {
 	case !g.decision.Waits(): // Nothing blocks a failover, so only the primary's list of pods needs refreshing.
@@ -221,9 +222,10 @@ func (t *Task) beginFailover() bool {
 	return true
 }
 
-// revoke runs the first step of an automatic failover. It saves the record on the voters. They see the failover in it,
-// and refuse to renew the primary's lease. revoke waits until a majority confirms that the lease has expired, and
-// fails at once if the primary is heard again.
+// revoke runs the first step of an automatic failover, which takes the lease from the primary. It saves the record on
+// the voters: a voter whose saved record shows a failover in progress refuses to renew that lease. revoke retries until
+// a majority has saved the record and confirms that the lease has expired. It fails at once if the primary is heard
+// again.
 func (t *Task) revoke(ctx context.Context) error {
 	if offRevoke { // A test build turns this step off, to prove that the tests notice.
 		return nil
@@ -263,11 +265,14 @@ func (t *Task) confirmLoss(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Fail if that renewal came well after the voters last heard the agent: the kubelet may have started unfenced pods.
 	return plan.CheckKubelet(t.Record.Primary.Host, nodeLease.Written, t.Record.Work.LastHeard)
 }
 
-// settle waits, after an aborted failover, until the primary confirms that the force-deleted pods have ended, or until
-// the primary is declared off. A pod started earlier would be a second writer, so there is no time limit.
+// settle is a step in the rollback of a failover. The failover may have force-deleted pods from Kubernetes whose
+// processes still run on the primary, and a new pod would write to the same data. So settle waits, without a time
+// limit, until the primary confirms that those processes have ended, or is known to be switched off. Only a test build
+// sets offSettle, which skips the wait.
 func (t *Task) settle(ctx context.Context) error {
 	if offSettle { // only in the negative control
 		return nil
@@ -275,7 +280,8 @@ func (t *Task) settle(ctx context.Context) error {
 	for !t.PrimaryIsOff() {
 		pods, err := t.podUIDs(ctx)
 		if err == nil && t.Hosts.Alive(t.Record.Primary.Host) {
-			// The step Release fails while a pod that is not in this list still uses the data.
+			// pods lists the pods that Kubernetes still knows. The step Release fails while any other pod uses the
+			// data.
 			if err = t.Hosts.Ask(ctx, t.Record.Primary.Host, steps.Release, steps.Args{Name: t.Record.Name, Pods: pods}, nil); err == nil {
 				return nil
 			}

@@ -121,7 +121,7 @@ func (d *Draft) checkAutoFailover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The Final fields are set if further moves follow this request. Check the hosts on which the data ends up.
+	// Check the hosts on which the data ends up. If the data has to follow a gather route, the Final fields name them.
 	primary := cmp.Or(d.FinalPrimary, record.Primary)
 	copyTarget := cmp.Or(record.FinalCopyTarget, record.CopyTarget)
 	for _, host := range hosts {
@@ -184,9 +184,12 @@ func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) *
 		return nil
 	}
 	forecast := c.forecastFailover(record, state)
-	// state.guard is the result of runGuard's last check. It names another host, or none, until the present primary has
-	// been checked. copyCheckedAt is zero until this master has compared the copy with the data.
+	// Waits means that something blocks a failover. The forecast covers all obstacles, including the copy's age.
+	// state.guard has only the result of runGuard's last check: the host checked, the obstacle, and since when.
 	blocked := state.guard.decision.Waits()
+	// It is too early to warn if the present primary has not been checked, or there is no copy. Also, until this master
+	// has compared the copy with the data (copyCheckedAt), the copy may look older than it is, so an obstacle counts
+	// only if runGuard has found one too.
 	startingUp := state.guard.host != record.Primary.Host ||
 		!HasCopy(c.Hosts, record) ||
 		(state.copyCheckedAt.IsZero() && !blocked)
@@ -204,13 +207,16 @@ func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) *
 	}
 }
 
-// movedProblem tells the owner that a volume has failed over, which writes it lacks, and how to get them back. Only
-// the advice changes when the old primary returns, so it is notified once.
+// movedProblem returns the warning that a volume has failed over, which writes it lacks, and how to get them back.
+// Those writes were made on the old primary (recovery.From) after the last copy (recovery.Copied). They ended when that
+// host's lease expired, at most one TTL after the host was last heard (recovery.Lost).
 func (c *Controller) movedProblem(record *plan.Record, recovery *api.AppReturn) api.Problem {
 	const layout = "2006-01-02 15:04:05"
 	from := recovery.From
 	advice := "switch " + from + " on, which puts its newer data aside; " +
 		RestoreCommand(record.Name, " --dry-run") + " then lists that, and --copy goes back to it"
+	// If the old primary has returned and set its data aside, name that directory. Only the advice changes, so that the
+	// owner is not notified again.
 	for _, aside := range record.Asides {
 		if aside.Host == from {
 			advice = from + " has put its newer data aside, in " + steps.Dir(record.Name, record.Disk(from)) + "/" +
@@ -239,14 +245,15 @@ func (c *Controller) aboutToMove(record *plan.Record, state workerState) bool {
 		c.Hosts.Paused() {
 		return false
 	}
-	// The failover has begun, or waits only for time to pass: for the lease to expire, or for a primary that may be
-	// slower than the other hosts to boot after an outage (a straggler).
+	// Either the failover has begun (RevokesLease), or only time has to pass: until the lease expires, or until the
+	// grace period ends that a slowly booting primary gets after an outage of several hosts (ReasonStraggler).
 	if record.RevokesLease() ||
 		report.decision.Reason == plan.ReasonLeaseHeld ||
 		report.decision.Reason == plan.ReasonStraggler {
 		return true
 	}
-	// Other obstacles are normal until the lease has had time to expire.
+	// Any other obstacle (Waits) may be temporary too: at first, for example, the host is not yet declared lost. The
+	// failover counts as stuck once it has been blocked for as long as a lease takes to expire.
 	stuck := report.decision.Waits() && time.Since(report.since) >= c.Hosts.VolumeLease().Wait()
 	return record.CanFailOver() && !stuck
 }

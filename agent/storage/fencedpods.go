@@ -95,9 +95,10 @@ func (c *Controller) podsToFence(ctx context.Context, record *plan.Record) (all 
 	return all, err
 }
 
-// prepareFailover sends the primary the list of pods to fence when its lease expires. It fails unless the lease covers
-// all pods and they could start on the copy target. The list is sent even if a failover is impossible, because an
-// outdated list could silence an unrelated pod that has been given a listed address.
+// prepareFailover keeps a healthy primary ready for a failover. It sends the primary the pods, with their IP addresses,
+// that the primary must silence if its lease expires. It then returns what would block a failover: the pods could not
+// start on the copy target, or one has no address yet. The list is sent before these checks, because an outdated list
+// could silence an unrelated pod that has been given a listed address.
 func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, revision steps.Revision) error {
 	pods, err := c.podsToFence(ctx, record)
 	if err != nil {
@@ -118,9 +119,10 @@ func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, r
 	return err
 }
 
-// ReadLeaseTerms reads the revision and the lease terms from the record that this host has saved below root. found is
-// false if the record is missing or damaged. A deleted workload leaves a tombstone, a revision without content, which
-// counts as found and has zero terms.
+// ReadLeaseTerms reads a workload's record from this host's disk, below root. It returns the revision, and the terms by
+// which a voter grants a lease: which host is the primary, whether it needs a lease, and whether that is revoked. found
+// is false if the record is missing or damaged. A deleted workload leaves a tombstone, a revision without content,
+// which counts as found and has zero terms.
 func ReadLeaseTerms(root, name string) (_ steps.Revision, _ plan.LeaseTerms, found bool) {
 	state := steps.ReadState(root, name)
 	if saved := decodeSavedRecord(name, state); saved != nil {

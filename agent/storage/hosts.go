@@ -88,7 +88,8 @@ func (h clusterHosts) Marked() <-chan struct{} { return h.mastership.Marked() }
 // PodFailoverEnabled reports whether this host looks for lost hosts while it is the master.
 func (h clusterHosts) PodFailoverEnabled() bool { return h.mover.Enabled() }
 
-// CheckLost returns nil if pod failover has found a host lost, and otherwise why it has not.
+// CheckLost returns nil if this master has declared the host lost, and the host has not returned since. Otherwise the
+// error says why the host does not count as lost. The verdict comes from h.mover, which runs pod failover.
 func (h clusterHosts) CheckLost(host string) error { return h.mover.CheckLost(host) }
 
 // Paused reports whether `relevo pause` is in effect.

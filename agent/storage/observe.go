@@ -37,8 +37,9 @@ func (c *Controller) forecastFailover(record *plan.Record, state workerState) pl
 // decider is a pure decision about a volume whose primary is silent, such as [plan.DecideFailover].
 type decider func(*plan.Record, plan.Observation) plan.Decision
 
-// observeAndDecide returns the final result of decide, a pure function. Whenever decide needs a fact that takes a
-// network request (a probe), observeAndDecide fetches the fact and calls decide again.
+// observeAndDecide gathers the facts for a failover decision, and returns that decision. decide does no I/O: if it
+// lacks a fact that takes a network request (a probe), it names that fact in Needs. The loop adds the fact, or the
+// error from fetching it, to seen, and calls decide again.
 func (c *Controller) observeAndDecide(ctx context.Context, state workerState, decide decider) plan.Decision {
 	record := &state.record
 	seen := c.observe(record, state)
@@ -59,6 +60,7 @@ func (c *Controller) observeAndDecide(ctx context.Context, state workerState, de
 			nodeLease, err := c.Kube.NodeLease(ctx, record.Primary.Node)
 			seen.KubeletHeard = &plan.Result[time.Time]{Value: nodeLease.Written, Err: err}
 		case plan.ProbeCopyConfirmed:
+			// Ask the host with the copy when that copy was last found equal to the data.
 			var facts steps.Facts
 			args := steps.Args{Name: record.Name, Disk: record.Copy.Place.Disk, Revision: state.revision}
 			err := c.Hosts.Ask(ctx, record.Copy.Place.Host, steps.Look, args, &facts)

@@ -114,6 +114,7 @@ func (c *Controller) Submit(ctx context.Context, request Request) (result api.Ap
 // disks.
 func (c *Controller) awaitsVerification(name string) bool {
 	state := c.stateOf(name)
+	// Every worker's state has an interrupt function, so nil means that there is no worker.
 	hasWorker := state.interrupt != nil
 	return hasWorker && !state.verified
 }
@@ -180,8 +181,8 @@ func (d *Draft) summarise() {
 	release := cmp.Or(d.NextRelease, &d.Record.Release)
 	d.Plan.Version = release.Info.Version
 	if !d.Refused() {
-		// Show the hosts as they will be afterwards ("board" means host). FinalPrimary is set if further moves follow
-		// this request by themselves.
+		// Show the primary (Board) and the copy target (CopyBoard) as they will be afterwards. If the data has to
+		// follow a gather route, FinalPrimary and FinalCopyTarget are the two hosts at the end of that route.
 		primary := cmp.Or(d.FinalPrimary, d.Record.Primary)
 		if d.Request.Verb == api.VerbAppMove || d.Request.Verb == api.VerbAppRestore {
 			primary = d.Target
@@ -280,6 +281,8 @@ func (d *Draft) cancelWork() {
 func (d *Draft) BeginWork() {
 	d.Record.Begin(d.workload, d.Request.Verb, d.Target, d.NextRelease, jobs.NewID())
 	work := d.Record.Work
+	// The steps run later and do not see the request, so the work carries their options: the backup, generation or
+	// set-aside data to restore from (Backup, Source), and whether the operator has emptied the data on purpose.
 	work.Backup = d.Request.App.Backup
 	work.Source = d.source
 	work.AcceptEmpty = d.Request.App.AcceptEmpty
@@ -290,7 +293,8 @@ func (d *Draft) BeginWork() {
 func (d *Draft) begin(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx) // A client that disconnects must not leave the request half saved.
 	d.BeginWork()
-	// The workload first creates what the record needs in Kubernetes. ErrGone means that no record is left to save.
+	// Prepare is the workload's hook to create what the record needs in Kubernetes. ErrGone means that the hook has
+	// completed the request and no record is to be saved, as when unprotecting a namespace that has no record.
 	if d.Prepare != nil {
 		if err := d.Prepare(ctx); errors.Is(err, ErrGone) {
 			return nil

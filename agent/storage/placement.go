@@ -79,7 +79,9 @@ func (d *Draft) PlanMove(ctx context.Context) error {
 	return d.checkLeftBehind(ctx)
 }
 
-// PlanCopy plans a copy, for the second host or for a backup.
+// PlanCopy plans a request for a copy: for a backup if the request names one, otherwise to the copy target. The latter
+// also applies --copy-on, --accept-loss and --in-place to the record. A refusal goes into d.Plan, and is not returned
+// as an error.
 func (d *Draft) PlanCopy(ctx context.Context) error {
 	if d.Request.App.Backup != nil {
 		d.planCopyForBackup()
@@ -100,6 +102,7 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 	if d.Request.App.AcceptLoss {
 		d.acceptLoss()
 	}
+	// InPlace lets a later recovery delete older copies to make room. Without the flag, the setting stays.
 	if d.Request.App.InPlace != nil {
 		record.InPlace = *d.Request.App.InPlace
 	}
@@ -112,8 +115,10 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 	return nil
 }
 
-// acceptLoss makes the record forget the writes that a recovery has lost, which ends the warnings about them. The
-// set-aside data stays on its disks.
+// acceptLoss applies --accept-loss. After a recovery from a copy, the writes made since that copy exist only on the
+// former primary. The record tracks that data, in order to warn the operator: in Stale until the host returns, and then
+// in Asides. acceptLoss clears the causes of these warnings. It deletes no data, and lists the remaining set-aside
+// directories in Plan.Stays.
 func (d *Draft) acceptLoss() {
 	record := d.Record
 	for _, aside := range record.Asides {
@@ -164,9 +169,9 @@ func (d *Draft) PlanCopyTarget(hosts []plan.HostInfo, need plan.Need, primary pl
 	}
 }
 
-// SupersedeOldRecord gives a new record a higher revision than any record of the same name on the hosts' disks, so that
-// the old record cannot replace it. The new record inherits the list of hosts that may still have directories. It
-// returns the old record, or nil.
+// SupersedeOldRecord prepares a new record whose name may have been used before. Hosts save records on their disks, and
+// the highest revision wins, so the new record gets a higher revision than the saved ones. It also inherits the old
+// record's Places, the hosts that may still have directories. The result is the old record, or nil.
 func (d *Draft) SupersedeOldRecord(ctx context.Context) *plan.Record {
 	record := d.Record
 	states := map[string]hostRecord{}
@@ -222,8 +227,8 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 				args.Name = record.Name
 				args.Disk = host.Disk
 				args.Eviction = c.evictionThresholds(ctx, guessNodeName(member, nodes))
-				// Have the host propose the disk that holds the claims' directories. It answers in SameDisk, which is
-				// used unless the record already names a disk.
+				// Ask the host which of its disks contains the parent directory of the first claim. The answer,
+				// host.SameDisk, becomes the disk for the data unless the record already names one.
 				if len(record.Claims) > 0 {
 					args.SameDiskAs = filepath.Dir(record.Claims[0].Path)
 				}

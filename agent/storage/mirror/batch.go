@@ -203,7 +203,8 @@ func (b *batch) sealLog() error {
 	if err := b.writer.Flush(); err != nil {
 		return err
 	}
-	// The records describe the result of the earlier batches, so that has to be on the disk, too.
+	// Undoing this batch leads back to the mirror as the earlier batches left it, so their changes must be durable
+	// first. The mirror is on the same file system as undoDir.
 	if err := SyncFileSystem(b.undoDir); err != nil {
 		return err
 	}

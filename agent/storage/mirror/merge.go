@@ -64,8 +64,10 @@ func move(from, to string) error {
 	return pathError("move", from, unix.Rename(from, to))
 }
 
-// Compact frees the room that a merged log spends on the states in its middle: pages that an earlier batch has saved,
-// too, and files that have come and gone. The log can be used at any moment.
+// Compact shrinks the undo log in the directory undo after a [Merge]. A restore replays the log's numbered batch files
+// from the highest down to 1, and only the final state matters. So a batch need not keep data that a lower-numbered
+// batch overwrites or deletes. Compact goes upwards from 1, collects those pages and paths in c, and drops their data
+// from the higher batches. The log stays valid if Compact is interrupted.
 func Compact(ctx context.Context, undo string) error {
 	last, err := Batches(undo)
 	c := compactor{undo: undo, pages: map[string]*big.Int{}, deleted: map[string]bool{}}
@@ -82,9 +84,10 @@ type compactor struct {
 	deleted map[string]bool     // paths that are removed or replaced, with all below them
 }
 
-// compact shrinks one batch file of an undo log. Earlier batches are replayed after it, so data that they overwrite or
-// delete is redundant. The file is rewritten only if that at least halves it, and saved files that would be deleted
-// again are truncated. Finally the batch's own effects are added to c, for the batches that follow.
+// compact shrinks one batch file of an undo log. A restore replays the batches from newest to oldest, so this batch
+// need not keep data that an older batch then overwrites or deletes; c lists those pages and paths. Such data is in two
+// places: in the batch's records, which are dropped if that at least halves the batch's data, and in whole files saved
+// in removedDir, which are truncated. Finally c.note adds what this batch overwrites and deletes to c.
 func (c *compactor) compact(batch string) error {
 	var totalBytes, redundantBytes int
 	var redundantFiles []string
@@ -163,8 +166,9 @@ func (c *compactor) note(rec record) error {
 	return nil
 }
 
-// truncateFiles frees the content of the files at or below a path in the undo log. The entries stay, since earlier
-// batches expect their types. A file with other hard links is still needed, and is skipped.
+// truncateFiles empties the files at or below path, which the undo log has saved but a restore would only bring back to
+// delete again. They are not removed, because the records replayed in between expect entries of these types. A file
+// with other hard links is skipped, since truncation would empty those too. A missing path is no error.
 func (c *compactor) truncateFiles(path string) error {
 	return filepath.WalkDir(path, func(path string, e fs.DirEntry, err error) error {
 		var st unix.Stat_t

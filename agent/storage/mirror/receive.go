@@ -247,8 +247,9 @@ func (r *receiver) closeFile() {
 	r.file = openFile{}
 }
 
-// beginFile prepares for the data of a file: it creates the file, or opens the existing one and gives it the new size.
-// What a truncation cuts off goes into the undo log.
+// beginFile makes rec.path the file (r.file) to which the following data records apply. It queues the creation of the
+// file or, if the mirror has one (existing), its resizing to the source's size. The old size, and any data that a
+// truncation cuts off, go into the undo log.
 func (r *receiver) beginFile(rec record, existing fs.FileInfo) error {
 	r.closeFile()
 	path := rec.path
@@ -263,7 +264,9 @@ func (r *receiver) beginFile(rec record, existing fs.FileInfo) error {
 	}
 	st := existing.Sys().(*syscall.Stat_t)
 	r.file = openFile{path: path, size: size, old: old, oldSize: st.Size, shared: st.Nlink > 1}
-	// r.claimed has the hard-linked inodes that another file of this pass already uses.
+	// In each walk, the sender sends only one name of an inode as a file, and the other names as links. r.claimed has
+	// the mirror's hard-linked inodes for which a file has arrived. A second file for such an inode must get its own
+	// inode.
 	mustSplitLink := r.file.shared && r.claimed[st.Ino] // The source has two files where the mirror has two names of one.
 	if r.file.shared {
 		r.claimed[st.Ino] = true
@@ -289,8 +292,9 @@ func (r *receiver) beginFile(rec record, existing fs.FileInfo) error {
 	})
 }
 
-// changeFile prepares the first change of the open file, by logging its attributes. A file with other hard links is
-// replaced by a copy instead, since those may belong to older generations.
+// changeFile must precede any change to the file being received, and acts only once for each file. It saves the file's
+// attributes in the undo log. If the file has other hard links, it replaces the file by a private copy instead: a write
+// in place would also change those other names, which may belong to older generations.
 func (r *receiver) changeFile() error {
 	f := &r.file
 	if f.changed {
@@ -356,7 +360,9 @@ func (r *receiver) handleAttrs(rec record, existing fs.FileInfo) error {
 		return err
 	}
 	isFile := rec.path == r.file.path
-	// touched has the paths that this batch changes, such as a directory that gains or loses an entry.
+	// Changes are queued until the batch commits, so the disk does not show them yet. A queued write to the file, or a
+	// queued change to a directory's entries (touched), will alter the modification time. The attributes then have to
+	// be set afterwards, even if they match now.
 	hasChanges := (isFile && r.file.changed) || r.batch.touched[rec.path]
 	if existing != nil && !hasChanges {
 		now, err := attrsAt(r.batch.root, rec.path)

@@ -121,7 +121,8 @@ func (s *sender) livePasses() error {
 	var previous time.Duration
 	for n := 1; ; n++ {
 		begin := time.Now()
-		// After the sync, any write to a file, even through mmap, gives it a change time from flushedAt on.
+		// Passes detect changes by a file's change time, which a write through mmap updates only if the page was clean.
+		// The sync cleans all pages, so any later write gives its file a change time of flushedAt or later.
 		s.flushedAt = awaitClockTick()
 		if err := SyncFileSystem(s.dir); err != nil {
 			return err
@@ -171,8 +172,9 @@ func kernelTime(clock int32) time.Time {
 	return time.Unix(ts.Unix())
 }
 
-// awaitClockTick returns a time that is later than the change time of every past write, and no later than that of any
-// future one. The clock that dates files advances only every few milliseconds.
+// awaitClockTick returns a time that separates past writes from future ones: past writes have an earlier change time,
+// and future ones do not. The kernel dates files by the coarse clock, which lags the precise clock by a few
+// milliseconds. So awaitClockTick waits until the coarse clock has passed the precise time of the call.
 func awaitClockTick() time.Time {
 	begin := kernelTime(unix.CLOCK_REALTIME)
 	for {
@@ -210,8 +212,9 @@ func (s *sender) sendPass() error {
 	return s.send(record{kind: kindPass})
 }
 
-// sendIfChanged sends an entry unless the receiver has it already, which its stamp (a hash of its inode's metadata) tells. It
-// keeps the stamp for the next pass only if any later write is sure to change it.
+// sendIfChanged handles one entry of a pass, which is one walk through the source. It computes the entry's stamp, a
+// hash of its path and inode metadata. s.last.stamps has the stamps of what the receiver got from the previous pass or
+// transfer. An entry whose stamp is among them is unchanged, and is skipped; any other is sent.
 func (s *sender) sendIfChanged(e *Entry) error {
 	p := s.pass
 	stamp := hashOf(s.boot, int64(e.stamp())) // After a reboot no stamp matches, since a power cut can lose times.
@@ -231,6 +234,8 @@ func (s *sender) sendIfChanged(e *Entry) error {
 	} else if err := s.sendEntry(e, firstName); err != nil {
 		return err
 	}
+	// For the file's other names, remember the name to link to, and whether the file was sent. Sending can give the
+	// receiver's file a new inode, while its other names keep the old one.
 	if hardLinked && !extraLink {
 		p.firstName[e.Inode()] = e.Path
 		p.resent[e.Inode()] = !receiverHasIt
@@ -239,9 +244,10 @@ func (s *sender) sendIfChanged(e *Entry) error {
 	return nil
 }
 
-// keepStampIfSettled stores an entry's stamp (a hash of its metadata), with which the next pass can skip the entry. An
-// entry that has changed since the last sync is not settled: it could change again, through mmap, without getting a
-// new stamp. So its stamp is left out, and the next pass sends it again.
+// keepStampIfSettled stores an entry's stamp (a hash of its metadata), by which the next pass skips the entry if it is
+// unchanged. That is safe only if the entry is settled, meaning that any further write will update its change time.
+// With mmap, only the first write to a page after a sync does so. An entry that has changed since the last sync
+// (s.flushedAt) is therefore not settled: its stamp is left out, and the next pass sends it again.
 func (s *sender) keepStampIfSettled(e *Entry, stamp uint64) {
 	p := s.pass
 	since := s.flushedAt
@@ -251,6 +257,7 @@ func (s *sender) keepStampIfSettled(e *Entry, stamp uint64) {
 	if !changedSince(e, since) {
 		p.stamps = append(p.stamps, stamp)
 	} else if !e.IsDir() { // A directory cannot be written through mmap.
+		// Tell the caller of Send that unchanged metadata does not prove unchanged content for this tree.
 		p.Settled = false
 	}
 }
@@ -333,15 +340,18 @@ func (s *sender) sendFile(e *Entry) error {
 	return s.send(record{kind: kindAttrs, path: e.Path, data: attrs.encode()})
 }
 
-// remoteSums returns the block checksums of the receiver's file, from the last pass or by asking; nil if sending the
-// whole file is cheaper. equal means that the receiver needs none of it.
+// remoteSums returns the block checksums of the receiver's version of a file, so that only differing blocks need to be
+// sent. It takes them from the previous pass's cache, or asks the receiver. nil sums mean that the whole file is to be
+// sent, which is cheaper than asking if the file is small. equal means that the receiver takes its file as identical,
+// judging by size and attributes, and needs no data.
 func (s *sender) remoteSums(e *Entry, attrs Attrs) (sums []uint64, equal bool, err error) {
 	size := e.Stat.Size
 	// The block size differs if nothing is cached, or if the new size of the file needs other blocks.
 	if cached := s.last.sums[e.Path]; cached.block == blockSize(size) {
 		return cached.sums, false, nil
 	}
-	// During the pause, buffering the whole file is quicker than waiting for the receiver's answer.
+	// While the source's writers are paused, a round trip would prolong the pause. Avoid it if the whole file fits into
+	// the send buffer, s.out.
 	fitsPausedBuffer := s.paused() && size < int64(pausedBuffer-len(s.out))
 	if size <= chunkSize || fitsPausedBuffer {
 		return nil, false, nil
@@ -371,7 +381,8 @@ func (s *sender) sendBlocks(f *os.File, e *Entry, theirs []uint64) error {
 			return s.send(record{kind: kindData, path: e.Path, number: offset + int64(from), data: chunk[from:to]})
 		})
 	})
-	// The second half of the cache is reserved for files changed in the last hour, which are likely to change again.
+	// Cached checksums spare the next pass from asking the receiver for them. Once the cache is half full, it takes
+	// only files that are likely to be sent again: those that changed while being read, or in about the last hour.
 	firstHalfHasRoom := s.pass.cachedSums < maxCachedSums/2
 	worthCaching := e.Stat.Size > chunkSize // A smaller file is simply sent whole.
 	if worthCaching && (firstHalfHasRoom || !e.unchanged() || changedSince(e, s.flushedAt.Add(-time.Hour))) {

@@ -204,9 +204,10 @@ type Summary struct {
 // statBlockSize is the unit in which stat counts blocks, on every file system.
 const statBlockSize = 512
 
-// add counts an entry, and adds its hashes to the tree's two checksums: Version, which includes inode numbers and
-// change times, and Shape, which covers only metadata that a copy preserves. extraLink marks a further hard link to a
-// file already counted, which takes no room.
+// add counts an entry in the summary of a tree. Size is the disk space used, and Bytes the sum of the file lengths.
+// Version and Shape are sums of hashes of metadata. Version includes inode numbers and change times, to detect changes
+// within one tree. Shape covers only what a copy preserves, so it is equal for a tree and its copy. extraLink marks a
+// further hard link to a file already counted, which takes no room.
 func (s *Summary) add(e *Entry, extraLink bool) {
 	st := &e.Stat
 	pathModeOwner := hashOf(e.Path, int64(st.Mode), int64(st.Uid), int64(st.Gid))
