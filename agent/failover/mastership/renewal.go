@@ -169,14 +169,14 @@ func (s *Supervisor) AnnounceRestart(ctx context.Context) {
 	c := s.controller
 	ctx, cancel := context.WithTimeout(ctx, c.timings.TTL/3)
 	defer cancel()
-	var announced lease.Time // a later deadline is from such a renewal
+	var announced lease.Time // A later deadline is from such a renewal. An equal one may be from the one before.
 	for renewed := c.host == nil; !renewed; {
 		err := c.view(ctx, func() {
 			if !c.restarts {
 				c.restarts, announced = true, c.clock()+c.timings.TTL
 				c.step(c.base, lease.ArbiterKnown{})
 			}
-			renewed = c.holder.Deadline() == 0 || c.holder.Deadline() >= announced
+			renewed = c.holder.Deadline() == 0 || c.holder.Deadline() > announced
 		})
 		if err != nil || !renewed && !wait.For(ctx, 10*time.Millisecond) {
 			return
