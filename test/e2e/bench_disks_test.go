@@ -28,6 +28,7 @@ const disksMethod = `The hosts and rivals of the [everyday events](#everyday-eve
 Seconds from the master's fault to the first write through another host, for a client that connects again after 1 s.
 Each run is listed; "none" is no write in %.0f s. Each etcd member serves the API server of its own host, and keepalived checks only that this answers.
 So the virtual IP can stay on the failed host. The next column shows etcd without that: the longest pause of a client at a sound member's own address.
+That client retries after 2 s, so etcd itself may be faster.
 `
 
 // disks measures the first write after the master has lost its power or its disk, REPEATS times.
