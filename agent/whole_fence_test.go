@@ -96,6 +96,16 @@ func (x *testWatch) Stop(context.Context) error {
 	return nil
 }
 
+func (x *testWatch) Asleep() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if !x.mayWait || x.watch == nil || !x.watch.Stop() {
+		return false
+	}
+	x.lookLocked() // only Stop tells whether a timer is pending
+	return true
+}
+
 func (x *testWatch) stopLocked() {
 	if x.watch != nil {
 		x.watch.Stop()

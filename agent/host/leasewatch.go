@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -31,3 +32,5 @@ func (w unitWatch) Stop(ctx context.Context) error {
 	defer cancel()
 	return w.m.Stop(ctx, LeaseWatchUnit)
 }
+
+func (unitWatch) Asleep() bool { return leasefile.WatchAsleep(leasefile.DefaultPath) }

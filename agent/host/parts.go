@@ -160,6 +160,8 @@ type leaseNote interface {
 type LeaseWatch interface {
 	Start(ctx context.Context) error
 	Stop(ctx context.Context) error
+	// Asleep reports whether it runs, and will read the note again before it stops anything.
+	Asleep() bool
 }
 
 // KernelFence silences the API's ports and the virtual IP when the lease ends. See [gate.Fence].

@@ -63,7 +63,7 @@ type (
 	// ClearLease removes what SetLease wrote.
 	ClearLease struct{}
 	// Promote starts the takeover for Term. Its end comes back as [Promoted]. It leaves running units alone.
-	// Late means that the lease watch may be stopping them, and has to be ended first.
+	// Late means that the lease watch may be stopping them, and has to be ended first unless it sleeps.
 	Promote struct {
 		Term uint64
 		Late bool

@@ -120,7 +120,10 @@ func (f *Fence) Watch(ctx context.Context) error {
 				return err
 			}
 		}
-		if !wait.For(ctx, now+pause-f.clock()) {
+		wake := leasefile.MarkAsleep(f.file)
+		slept := wait.For(ctx, now+pause-f.clock())
+		wake()
+		if !slept {
 			return nil
 		}
 	}

@@ -190,4 +190,29 @@ func TestWatchWaits(t *testing.T) {
 	}
 }
 
+// TestWatchAsleep: the agent trusts a sleeping watch, so none may seem asleep between reading the lease and acting on it.
+func TestWatchAsleep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, note := newFence(t, &fakeUnits{})
+		check := func(when string, want bool) {
+			if got := leasefile.WatchAsleep(f.file); got != want {
+				t.Errorf("%s: asleep is %v", when, got)
+			}
+		}
+		f.intact = func() bool {
+			check("while it decides", false)
+			return true
+		}
+		f.release = func(netip.Addr) error {
+			check("while it stops", false)
+			return nil
+		}
+		note(6 * time.Second)
+		time.AfterFunc(20*time.Second+time.Millisecond, func() { check("while it waits", true) })
+		if err := errors.Join(leasefile.AllowWait(f.file, true), f.Watch(t.Context())); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func (*fakeUnits) ResetFailed(context.Context, string) error { return nil }

@@ -26,6 +26,8 @@ type executor struct {
 	enteredStandby atomic.Bool // the start of the standby units has ended, with or without success
 	distrusted     atomic.Bool // see distrustWatch
 
+	proven uint64 // the term in which the running control plane has passed the canary; it belongs to run
+
 	wake  chan struct{} // something may be wanted; buffered by one
 	kills chan struct{} // buffered by one
 }
@@ -76,7 +78,8 @@ func (e *executor) kill() {
 	wait.Wake(e.kills)
 }
 
-// distrustWatch has the next promotion replace the lease watch, which may have begun to stop the units.
+// distrustWatch has the next promotion replace the lease watch, if that may have begun to stop the units. The
+// renewed lease must have been noted.
 func (e *executor) distrustWatch() { e.distrusted.Store(true) }
 
 // want replaces the job that has not begun and cuts off the one under way.
@@ -148,6 +151,7 @@ func (e *executor) run(ctx context.Context, standby bool) error {
 // carryOutDemotion stops the control plane and reports whether the host is a standby now. Only the end
 // of the agent cuts it off: a promotion that is wanted meanwhile waits for it.
 func (e *executor) carryOutDemotion(ctx context.Context, j *job) bool {
+	e.proven = 0
 	if err := e.takeover.Demote(ctx); err != nil {
 		e.log.Error("demotion cut off", "term", j.term, "err", err)
 		return false
@@ -165,7 +169,8 @@ var errStillFollows = errors.New("the replica is still being written: does the d
 // carryOutPromotion makes this host the master. jobCtx ends when another job cuts it off. f is the last
 // follower, which was told to end.
 func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, f *following) {
-	if e.distrusted.Swap(false) {
+	if e.distrusted.Swap(false) && e.watch != nil && !e.watch.Asleep() {
+		e.proven = 0
 		e.stopWatch(ctx)
 	}
 	e.startWatch(jobCtx)
@@ -180,7 +185,7 @@ func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, f *fol
 			e.hot.Hold(jobCtx, usesCopy)
 		}
 		if err = f.err; err == nil || !usesCopy {
-			steps, err = e.takeover.Promote(jobCtx, j.term, j.own)
+			steps, err = e.promoteOrResume(jobCtx, j)
 		}
 	case <-jobCtx.Done():
 		err = jobCtx.Err()
@@ -196,6 +201,18 @@ func (e *executor) carryOutPromotion(ctx, jobCtx context.Context, j *job, f *fol
 	}
 	e.promoted(jobCtx, j.term, steps)
 	e.settled(jobCtx, j.term, e.takeover.Settle(jobCtx, e.succession(j.term)))
+}
+
+// promoteOrResume proves a control plane once, and not after each late renewal, when the host tends to be busy.
+func (e *executor) promoteOrResume(ctx context.Context, j *job) ([]takeover.StepRecord, error) {
+	if e.proven == j.term {
+		return e.takeover.Resume(ctx, j.term)
+	}
+	steps, err := e.takeover.Promote(ctx, j.term, j.own)
+	if err == nil && takeover.Unproven(steps) == nil {
+		e.proven = j.term
+	}
+	return steps, err
 }
 
 func (e *executor) runKills(ctx context.Context) {

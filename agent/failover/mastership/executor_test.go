@@ -33,6 +33,7 @@ func (f *countedFollower) Position() replica.Position { return replica.Position{
 // willingHost is a control plane, its datastore and its API, which do everything that they are told to.
 type willingHost struct {
 	notedRunning atomic.Bool // the datastore has a note that the control plane runs on it
+	canaries     atomic.Int32
 }
 
 func (*willingHost) Start(context.Context) error             { return nil }
@@ -47,7 +48,10 @@ func (*willingHost) Aside(context.Context, uint64) error             { return ni
 func (*willingHost) Install(context.Context, uint64) (string, error) { return "", nil }
 func (*willingHost) Bump(context.Context, uint64, uint64) error      { return nil }
 func (*willingHost) CopyTerm(context.Context) (uint64, error)        { return 1, nil }
-func (*willingHost) Own(context.Context) (takeover.OwnData, error)   { return takeover.OwnData{}, nil }
+
+func (h *willingHost) Own(context.Context) (takeover.OwnData, error) {
+	return takeover.OwnData{Exists: h.canaries.Load() > 0}, nil
+}
 
 func (h *willingHost) Begin(context.Context, uint64, bool) error {
 	h.notedRunning.Store(true)
@@ -59,8 +63,12 @@ func (h *willingHost) End(context.Context) error {
 	return nil
 }
 
-func (*willingHost) WaitReady(context.Context) error      { return nil }
-func (*willingHost) Canary(context.Context, uint64) error { return nil }
+func (*willingHost) WaitReady(context.Context) error { return nil }
+
+func (h *willingHost) Canary(context.Context, uint64) error {
+	h.canaries.Add(1)
+	return nil
+}
 
 // testExecutor runs an executor until the test ends. post receives its events.
 func testExecutor(t *testing.T, h *willingHost, f host.Follower, standby bool, post func(lease.Event)) *executor {
@@ -151,6 +159,55 @@ func TestExecutorNotesOrderlyStop(t *testing.T) {
 			synctest.Wait()
 			if got := h.notedRunning.Load(); got != runs {
 				t.Errorf("noted as running: %v, want %v", got, runs)
+			}
+		}
+	})
+}
+
+// countedWatch is a lease watch that counts how often it is stopped.
+type countedWatch struct {
+	asleep atomic.Bool
+	stops  atomic.Int32
+}
+
+func (*countedWatch) Start(context.Context) error { return nil }
+func (w *countedWatch) Asleep() bool              { return w.asleep.Load() }
+
+func (w *countedWatch) Stop(context.Context) error {
+	w.stops.Add(1)
+	return nil
+}
+
+// After a late renewal the watch is replaced and the canary repeated only if the units may have been stopped.
+func TestExecutorResumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var h willingHost
+		var w countedWatch
+		e := testExecutor(t, &h, &countedFollower{}, false, func(ev lease.Event) {
+			if p, ok := ev.(lease.Promoted); ok && p.Err != nil {
+				t.Error(p.Err)
+			}
+		})
+		e.watch = &w
+		for _, c := range []struct {
+			name            string
+			before          func()
+			asleep          bool
+			stops, canaries int32
+		}{
+			{"a new agent", e.distrustWatch, true, 0, 1},
+			{"the watch sleeps", e.distrustWatch, true, 0, 0},
+			{"the watch may be acting", e.distrustWatch, false, 1, 1},
+			{"after a demotion", func() { e.demote(1) }, true, 1, 1},
+		} {
+			before := h.canaries.Load()
+			w.asleep.Store(c.asleep)
+			c.before()
+			synctest.Wait()
+			e.promote(1, true)
+			synctest.Wait()
+			if stops, canaries := w.stops.Swap(0), h.canaries.Load()-before; stops != c.stops || canaries != c.canaries {
+				t.Errorf("%s: %d stops of the watch and %d canaries, want %d and %d", c.name, stops, canaries, c.stops, c.canaries)
 			}
 		}
 	})

@@ -28,6 +28,24 @@ func silent(f func(context.Context) error) func(context.Context) (string, error)
 // Promote makes this host the master of term. own means that the datastore at the control
 // plane's own path is the one to serve. The records of the steps are returned with an error, too.
 func (t *Takeover) Promote(ctx context.Context, term uint64, own bool) ([]StepRecord, error) {
+	canary := step{name: "canary", running: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.API.Canary(ctx, term) })}
+	records, err := t.bringUp(ctx, term, own, canary)
+	if err != nil {
+		return records, err
+	}
+	t.Journal.Finished = true
+	return records, t.save(ctx)
+}
+
+// Resume is Promote for a control plane that has passed the canary in term, and that relevo has not stopped since. It
+// writes nothing. The other steps remain: without a link the address may have gone, and without a lease a unit
+// that crashed could not restart.
+func (t *Takeover) Resume(ctx context.Context, term uint64) ([]StepRecord, error) {
+	return t.bringUp(ctx, term, true)
+}
+
+// bringUp carries out the steps until the API is ready, and then more.
+func (t *Takeover) bringUp(ctx context.Context, term uint64, own bool, more ...step) ([]StepRecord, error) {
 	j := t.Journal
 	if term < j.Term {
 		return nil, fmt.Errorf("promote for term %d: this host has already seen term %d", term, j.Term)
@@ -54,9 +72,8 @@ func (t *Takeover) Promote(ctx context.Context, term uint64, own bool) ([]StepRe
 	}
 	steps = append(steps,
 		step{name: "units", running: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.startUnits(ctx, term) })},
-		step{name: "readyz", running: true, limit: t.StartTimeout, do: silent(t.API.WaitReady)},
-		step{name: "canary", running: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.API.Canary(ctx, term) })})
-	records, err := t.run(ctx, steps)
+		step{name: "readyz", running: true, limit: t.StartTimeout, do: silent(t.API.WaitReady)})
+	records, err := t.run(ctx, append(steps, more...))
 	return append(restored, records...), err
 }
 
@@ -186,8 +203,7 @@ func (t *Takeover) run(ctx context.Context, steps []step) ([]StepRecord, error) 
 		}
 		waitParallel = func() error { return nil }
 	}
-	j.Finished = true
-	return records, t.save(ctx)
+	return records, nil
 }
 
 // save writes the journal to disk.

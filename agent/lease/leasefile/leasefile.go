@@ -118,6 +118,29 @@ func MayWait(path string) bool {
 	return err == nil
 }
 
+// MarkAsleep lets [WatchAsleep] report true until wake is called. The mark is a lock, so it ends with its process. It
+// has no effect unless the units may wait.
+func MarkAsleep(path string) (wake func()) {
+	f, err := os.Open(path + waitSuffix)
+	if err != nil {
+		return func() {}
+	}
+	_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK}) // without it the watch is replaced
+	return func() { f.Close() }
+}
+
+// WatchAsleep reports whether the lease watch will read the lease in path again before it acts. The watch of an older
+// release never says so.
+func WatchAsleep(path string) bool {
+	f, err := os.Open(path + waitSuffix)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	lock := unix.Flock_t{Type: unix.F_WRLCK}
+	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
+}
+
 // Remove deletes the lease. It is no error if there is none.
 func Remove(path string) error { return errors.Join(AllowWait(path, false), remove(path)) }
 
