@@ -45,6 +45,7 @@ func (w *Workload) Do(ctx context.Context, base *storage.Task, step string) erro
 	case plan.Pull:
 		return t.pull(ctx)
 	case plan.Forget:
+		t.unstage(ctx)
 		return t.Retry(ctx, storage.APILimit, t.forget)
 	}
 	return storage.UnknownStep(step)

@@ -3,6 +3,7 @@ package volumes
 import (
 	"context"
 	"slices"
+	"time"
 
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/storage"
@@ -41,6 +42,24 @@ func (d *draft) planUnprotect() {
 			d.Plan.Goes = append(d.Plan.Goes, where)
 		} else {
 			d.Plan.Stays = append(d.Plan.Stays, where)
+		}
+	}
+}
+
+// unstageLimit keeps a busy host from holding up an unprotect.
+const unstageLimit = 2 * time.Minute
+
+// unstage deletes the duplicates of the newest copy that stood by for a failover or a move. A host that is away, fails
+// or has an older release keeps its duplicate, which only takes room.
+func (t *task) unstage(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, unstageLimit)
+	defer cancel()
+	for _, place := range t.Record.Places {
+		if place.Host == t.Record.Primary.Host || !storage.Usable(t.Hosts, place.Host) {
+			continue
+		}
+		if err := t.RunOnHost(ctx, place, steps.Unstage, steps.Args{}, nil); err != nil {
+			t.Hosts.WarnOnce("data.new may be left in "+steps.Dir(t.Record.Name, place.Disk), err)
 		}
 	}
 }

@@ -59,6 +59,7 @@ const (
 	Retire    = "app-retire"    // makes the data a generation, or puts it aside; returns the name of that
 	Digest    = "app-digest"    // returns a checksum of the content of a generation, or of what was put aside
 	Terminate = "app-terminate" // ends the processes of pods whose kubelet is dead
+	Unstage   = "app-unstage"   // deletes data.new
 	Purge     = "app-purge"     // deletes all
 )
 
@@ -273,6 +274,7 @@ var table = map[string]struct {
 	Retire:    {exclusive, onSoundDisk((*task).retire)},
 	Digest:    {routine | slow, (*task).digest},
 	Terminate: {0, withoutResult((*task).terminate)},
+	Unstage:   {routine | exclusive, func(t *task, _ context.Context) (any, error) { return nil, t.unstage() }},
 	Purge:     {slow | exclusive, withoutResult((*task).purge)},
 	Pack:      {routine | slow, withoutResult((*task).pack)},
 	Unpack:    {routine | slow | exclusive, withoutResult((*task).unpack)},
