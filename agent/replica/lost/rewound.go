@@ -44,8 +44,9 @@ func findRewind(ctx context.Context, s Store, k *Kept, old, present database) er
 		k.Rewound = slices.ContainsFunc(old.pos.Notes.Forks, func(f revlog.Fork) bool { return f.Term == k.Term })
 	case p.common > initialRevisions:
 		k.Common, k.Rewound = p.common, true
-		if noJump {
-			k.Term = max(1, old.pos.Notes.Term, old.pos.Notes.Bumped)
+		// The rows part before any later promotion, which must not get the blame.
+		if own := max(1, old.pos.Notes.Term, old.pos.Notes.Bumped); noJump || own < k.Term {
+			k.Term = own
 		}
 	case k.Lost():
 		return fmt.Errorf("%w: %w", ErrUnrelated, revlog.ErrMismatch)

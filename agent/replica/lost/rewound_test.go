@@ -39,7 +39,7 @@ func TestFindRewound(t *testing.T) {
 			}
 			f := find(t, p)
 			k := f.Kept[0]
-			if n, err := p.Count(t.Context(), f, k); err != nil || n != c.lost || k.Rewound != (n > 0) || k.Rewound && k.Common != common {
+			if n, err := p.Count(t.Context(), f, k); err != nil || n != c.lost || k.Rewound != (n > 0) || k.Rewound && (k.Common != common || k.Term != 2) {
 				t.Errorf("%d objects in %+v: %v", n, k, err)
 			}
 		})

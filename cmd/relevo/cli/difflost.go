@@ -112,6 +112,8 @@ func (q *diffLost) list(p *page, f lost.Found) keptAnswer {
 		case k.Err != nil:
 			e.Error = k.Err.Error()
 			what = span{red, e.Error}
+		case e.Lost && k.Changes() > 0 && k.Rewound:
+			what = span{yellow, lastChanges(k.Changes()) + ", perhaps acknowledged: a disk went back in time"}
 		case e.Lost && k.Changes() > 0:
 			what = span{yellow, lastChanges(k.Changes())}
 		}
@@ -126,7 +128,8 @@ func (q *diffLost) list(p *page, f lost.Found) keptAnswer {
 		p.text("This host keeps no data of an earlier master. Run this on the host that was the master before the failover.")
 		return answer
 	}
-	p.text("This host keeps the data of earlier masters. LOST is what the old one had accepted and the new one lacked.")
+	p.text("This host keeps the data of earlier masters. LOST is what the old one had stored and the new one lacked.")
+	p.text("Where `relevo history` says that no acknowledged write is lost, no client was told of it.")
 	p.line()
 	p.table([]string{"NEW MASTER'S TERM", "LOST", "KEPT ON THIS HOST IN"}, rows)
 	if i := slices.IndexFunc(answer.Kept, func(e keptEntry) bool { return e.Lost && e.Err == nil && e.Changes() > 0 }); i >= 0 {
