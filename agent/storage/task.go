@@ -136,7 +136,7 @@ func (t *Task) Retry(ctx context.Context, limit time.Duration, attempt func(cont
 		return err
 	})
 	if err != nil && !wait.IsPermanent(err) && ctx.Err() == nil {
-		return fmt.Errorf("%w; relevo gave up after %v", err, limit)
+		return fmt.Errorf("%w; relevo gave up after %s", err, plan.FormatDuration(limit))
 	}
 	return err
 }

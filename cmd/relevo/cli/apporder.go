@@ -47,26 +47,45 @@ var appOrders = []appOrder{
 
 // appStepTitles says what each step does.
 var appStepTitles = map[string]string{
-	plan.Pull: "get the images", apps.StepDirectory: "make its folder", apps.StepApply: "make its objects", plan.Commit: "note its version", plan.Start: "start it",
-	plan.Await: "wait until it answers", plan.Stop: "stop it", plan.CopyData: "copy its data", plan.Back: "bring the data of before back", plan.Activate: "put the copy in place",
-	plan.Switch: "change its host", apps.StepRemove: "delete its objects", plan.Purge: "delete its data", plan.Forget: "delete its namespace",
-	plan.Revoke: "end the lease of its host", plan.Settle: "wait for the end of its former pods",
-	volumes.StepEnclose: "take over the directories", volumes.StepBind: "replace the PersistentVolumes", volumes.StepHandBack: "hand the directories back", volumes.StepUnbind: "restore the PersistentVolumes",
+	plan.Pull:            "pulling the images",
+	plan.Commit:          "recording its version",
+	plan.Start:           "starting it",
+	plan.Await:           "waiting until it answers",
+	plan.Stop:            "stopping it",
+	plan.CopyData:        "copying its data",
+	plan.Back:            "restoring its previous data",
+	plan.Activate:        "putting the copy in place",
+	plan.Switch:          "changing its host",
+	plan.Purge:           "deleting its data",
+	plan.Forget:          "deleting its namespace",
+	plan.Revoke:          "ending the lease of its host",
+	plan.Settle:          "waiting for its former pods to end",
+	apps.StepDirectory:   "creating its folder",
+	apps.StepApply:       "creating its objects",
+	apps.StepRemove:      "deleting its objects",
+	volumes.StepEnclose:  "taking over the directories",
+	volumes.StepBind:     "replacing the PersistentVolumes",
+	volumes.StepHandBack: "handing the directories back",
+	volumes.StepUnbind:   "restoring the PersistentVolumes",
 }
 
-var unprotectStepTitles = map[string]string{plan.Purge: "delete the copies", plan.Forget: "delete its record"}
+var unprotectStepTitles = map[string]string{plan.Purge: "deleting the copies", plan.Forget: "deleting its record"}
 
+// describeWork returns a line of progress, such as "move, step 2 of 7: copying its data".
 func describeWork(w *api.AppWork) string {
 	text := w.Verb.Noun()
 	if w.Undoing {
 		text += " has failed, going back"
+	} else if w.Steps > 1 {
+		text += fmt.Sprintf(", step %d of %d", w.Done+1, w.Steps)
 	}
 	title := cmp.Or(appStepTitles[w.Step], w.Step)
 	if w.Verb == api.VerbVolumeUnprotect {
 		title = cmp.Or(unprotectStepTitles[w.Step], title)
 	}
-	if text += ": " + title; w.Note != "" {
-		text += ": " + w.Note
+	text += ": " + title
+	if w.Note != "" { // It is the error of the last attempt, and must not pass for the result.
+		text += " (so far: " + w.Note + ")"
 	}
 	return text
 }

@@ -86,6 +86,8 @@ func showVolumes(p *page, v api.Volumes, _ []string) {
 			state, copied = span{green, "yes"}, copyOf(p, v.Namespaces[i])
 		case x.Excluded:
 			state = span{text: "no, excluded"}
+		case i >= 0 && v.Namespaces[i].CopyBoard == "":
+			copied = copyOf(p, v.Namespaces[i])
 		case i >= 0:
 			copied = span{yellow, "none yet"}
 		case x.Accepted:
