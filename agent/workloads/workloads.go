@@ -58,6 +58,7 @@ type report struct {
 	at        time.Time
 	workloads []api.WorkloadStatus
 	summary   api.WorkloadSummary
+	problems  []string // see [Service.storageProblems]
 	err       error
 }
 
@@ -150,12 +151,21 @@ func (s *Service) handleSummary(ctx context.Context, _ string, r request) (api.W
 }
 
 // isQuiet reports whether a report is recent, found nothing down, and no member has failed or returned around its time.
+// A problem of a volume that has begun or ended outdates it too, or its notification would wait for the next report.
 func (s *Service) isQuiet(r *report) bool {
-	return r != nil && r.err == nil && time.Since(r.at) < quietAge &&
+	return r != nil && r.err == nil && time.Since(r.at) < quietAge && slices.Equal(r.problems, s.storageProblems()) &&
 		!slices.ContainsFunc(r.workloads, func(w api.WorkloadStatus) bool { return w.State == api.WorkloadDown || w.Alarming() }) &&
 		!slices.ContainsFunc(s.cluster.KnownMembers(), func(m gossip.Member) bool {
 			return cluster.DiskFailed(m) || time.Since(s.cluster.Seen.Since(m.Node)) < 2*quietAge
 		})
+}
+
+// storageProblems identifies the present problems of applications and volumes. It needs no request.
+func (s *Service) storageProblems() (keys []string) {
+	for _, p := range s.storage.Problems() {
+		keys = append(keys, string(p.Code)+" "+p.Values.Name)
+	}
+	return keys
 }
 
 // look reads the cluster. Callers share one reading, and a slow one goes on for the next caller.
@@ -165,8 +175,9 @@ func (s *Service) look(ctx context.Context, patience time.Duration) *report {
 		return &report{err: storage.ErrNotServing}
 	}
 	found := s.query.Get(ctx, patience, func(ctx context.Context) *report {
+		problems := s.storageProblems()
 		seen, err := s.read(ctx, controller)
-		r := &report{at: time.Now(), err: err}
+		r := &report{at: time.Now(), problems: problems, err: err}
 		if err == nil {
 			r.workloads = judge.Workloads(seen)
 			r.summary = judge.Summary(seen, r.workloads)

@@ -76,6 +76,13 @@ func (a analysis) hidesIncident(p api.Problem) bool {
 		slices.ContainsFunc(a.Status.Workloads.Of(p.Values.Node), func(w api.WorkloadStatus) bool { return w.LacksWrites })
 }
 
+// disproves reports whether the list of services shows that a problem has ended, so that a new master needs no time to
+// find it again.
+func (a analysis) disproves(p api.Problem) bool {
+	s := a.Status.Workloads
+	return isOneOf(p, api.CodeAppDown, api.CodeAppWaits) && a.knowsWorkloads() && s.Total > 0 && s.Running == s.Total
+}
+
 // masked reports whether a problem of an application may persist behind another: a status has only the worst of each.
 func (a analysis) masked(p api.Problem) bool {
 	if p.Code == api.CodeAppFailover && a.Status.Workloads != nil {

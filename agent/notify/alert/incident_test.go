@@ -88,3 +88,15 @@ func TestFurtherClaimIsNews(t *testing.T) {
 	}
 	s.expect(t, "1", "2")
 }
+
+func TestRunningServiceIsResolvedUnderANewMaster(t *testing.T) {
+	s := newSender("a")
+	s.see(time.Hour, problem(api.CodeAppDown, "b"))
+	s.Status.Term++
+	s.Status.Workloads = &api.WorkloadSummary{Total: 1}
+	s.see(45 * time.Second)
+	s.expect(t, "app-down b")
+	s.Status.Workloads.Running = 1
+	s.see(45 * time.Second)
+	s.expect(t, "Resolved: app-down b")
+}

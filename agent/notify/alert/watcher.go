@@ -140,7 +140,7 @@ func (w *Watcher) advance(a analysis) {
 	for key, t := range w.tracks {
 		entry, open := a.ledger.find(key)
 		c := a.causes[key]
-		present := c != nil || open && (a.hides(entry) || newMaster && foundByMaster(entry.Problem))
+		present := c != nil || open && (a.hides(entry) || newMaster && foundByMaster(entry.Problem) && !a.disproves(entry.Problem))
 		if a.Now-t.since >= calmTime && !entry.Flapping {
 			t.episodes = 0
 		}
