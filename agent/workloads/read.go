@@ -28,10 +28,7 @@ func (s *Service) read(ctx context.Context, controller *storage.Controller) (*ju
 	}
 	var podsErr, volumesErr, hostsErr, recordsErr error
 	var wg sync.WaitGroup
-	wg.Go(func() {
-		const path = "/api/v1/pods" + fromCache + "&fieldSelector=status.phase!=Failed,status.phase!=Succeeded"
-		podsErr = client.Get(ctx, path, &struct{ Items *[]judge.Pod }{&c.Pods})
-	})
+	wg.Go(func() { c.Pods, podsErr = readPods(ctx, client) })
 	wg.Go(func() { c.Volumes, c.Attached, volumesErr = readVolumes(ctx, client) })
 	wg.Go(func() { c.Hosts, hostsErr = s.readHosts(ctx, client) })
 	wg.Go(func() { c.Records, recordsErr = controller.Overviews(ctx) })
@@ -62,6 +59,12 @@ func readControllers(ctx context.Context, client storage.Kubernetes) (all []judg
 		}
 	}
 	return all, nil
+}
+
+func readPods(ctx context.Context, client storage.Kubernetes) ([]judge.Pod, error) {
+	var list struct{ Items []judge.Pod }
+	err := client.Get(ctx, "/api/v1/pods"+fromCache+"&fieldSelector=status.phase!=Failed,status.phase!=Succeeded", &list)
+	return list.Items, err
 }
 
 func readVolumes(ctx context.Context, client storage.Kubernetes) (volumes []judge.Volume, attached []string, err error) {
