@@ -38,6 +38,9 @@ const CaseAPI Case = "api"
 // CaseRecovering is a [CodeWorkloadsDown] that needs nobody yet.
 const CaseRecovering Case = "recovering"
 
+// CaseTied is a [CodeAppWaitsLost] or [CodeAppData] whose pods `relevo lost` would not start.
+const CaseTied Case = "tied"
+
 // CaseAside is a [CodeAppData] about newer data that a returned host has set aside.
 const CaseAside Case = "aside"
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -147,7 +148,10 @@ func (f Forecast) Text(now time.Time) string {
 	case OutcomeStaysDown:
 		text = "stays down"
 	case OutcomeDataLost:
-		text = "data is lost"
+		text = "data would be lost"        // Before a reason, the present tense would read as a fact.
+		if strings.HasPrefix(f.Why, "`") { // the command that prevents it
+			text = "data is lost"
+		}
 	}
 	if f.To != "" {
 		text += " to " + f.To + ", copy " + Age(now.Sub(f.Copied)) + " old"

@@ -69,6 +69,8 @@ type Overview struct {
 	Moving    bool         // it leaves a failed host without a person
 	Unfit     string       // what its automatic failover finds lacking on the second host
 	Stuck     *api.Problem // what it waits for, if its host has failed and it is not moving
+	// DataDiskFailed means that the last copy has found the disk with its data failed or gone. The host may be sound.
+	DataDiskFailed bool
 }
 
 // Overviews describes all records. It reads them from Kubernetes, since a new master has not loaded them at first.
@@ -94,6 +96,7 @@ func (c *Controller) overviewOf(record *plan.Record) Overview {
 		Moving:    c.aboutToMove(record, state) || record.Work.Recovers(),
 		Unfit:     state.targetReport(record).Lacks,
 	}
+	view.DataDiskFailed = record.WantsCopies() && isDataDiskError(state.copyErr, record.Primary.Host)
 	if !view.Moving && !Usable(c.Hosts, record.Primary.Host) {
 		view.Stuck = c.worstProblem(record, state, nil)
 	}

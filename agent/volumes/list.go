@@ -102,6 +102,9 @@ func (w *Workload) describeNamespace(record *plan.Record, u usage) api.App {
 			app.Why = ""
 		}
 	}
+	if primary := record.Primary.Host; app.State == api.AppWaiting && u.targetUnfit != "" && !w.env.Hosts.WasRemoved(primary) {
+		app.Why = primary + " does not answer, and the pods cannot start from the copy: switch " + primary + " on"
+	}
 	storage.AddUncopied(&app, u.templates)
 	w.mu.Lock()
 	defer w.mu.Unlock()

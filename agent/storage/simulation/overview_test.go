@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -27,5 +28,49 @@ func TestAcceptAllLosses(t *testing.T) {
 		if moves := o.service.Moves(); len(moves) != 1 || moves[0].From != "n2" || len(o.machine("n2").glob("aside-*")) != 1 {
 			o.violate("the history has %+v, or the newer data is gone", moves)
 		}
+	})
+}
+
+func TestUnprotectDeletesOnlyTheStagedCopy(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.protectWithFailover()
+		second := o.machine("n3")
+		if len(second.glob("data.new")) != 1 {
+			o.violate("no copy stands by")
+		}
+		o.must("volume unprotect notes")
+		if len(second.glob("data.new*")) > 0 || len(second.glob("copies/*")) == 0 {
+			o.violate("n3 has %q", second.glob("*"))
+		}
+	})
+}
+
+func TestPinnedNamespaceWaitsForItsHost(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.nodeSelector = `"kubernetes.io/hostname": "n2"`
+		o.must("volume protect notes")
+		o.set(o.machine("n2"), poweredOff)
+		o.pass(time.Minute)
+		if all, _ := o.states(); !strings.HasSuffix(all[0].Why, "switch n2 on") {
+			o.violate("the advice is %q", all[0].Why)
+		}
+	})
+}
+
+func TestOverviewHasAFailedDataDisk(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.must("volume protect notes")
+		expect := func(failed bool) {
+			o.pass(65 * time.Minute)
+			if all, err := o.service.Controller().Overviews(o.t.Context()); err != nil || all[0].DataDiskFailed != failed {
+				o.violate("the overview is %+v (%v)", all, err)
+			}
+		}
+		dir := o.machine("n2").path("")
+		os.Rename(dir, dir+".usb")
+		os.Symlink(dir+".gone", dir)
+		expect(true)
+		os.Rename(dir+".usb", dir+".gone")
+		expect(false)
 	})
 }

@@ -113,10 +113,25 @@ func (w workload) forecastMove(pod Pod) api.Forecast {
 	if !isNode || target.Silent || w.cluster.fault(target) != "" {
 		return staysDown(app.CopyBoard + ", which has its copy, cannot run pods now")
 	}
-	if why := w.whyUnfit(pod, target); why != "" {
+	if why := cmp.Or(w.whyUnfit(pod, target), w.whyNamespaceStays(target)); why != "" {
 		return staysDown(why)
 	}
 	return f
+}
+
+// whyNamespaceStays tells what keeps any user of the protected claims off a host, or returns "". They move only together.
+func (w workload) whyNamespaceStays(target Host) string {
+	var users claims.Consumers
+	for _, other := range w.cluster.Controllers {
+		if other.Metadata.Namespace == w.record.Record.Namespace() && other.Spec.Replicas > 0 {
+			users = append(users, other.consumer)
+		}
+	}
+	users = users.Mounting(w.record.Record.ClaimNames()...)
+	if paths := users.Templates().HostPaths(); len(paths) > 0 {
+		return "its namespace needs the hostPath " + strings.Join(paths, ", ")
+	}
+	return users.WhyUnfit(target.Node)
 }
 
 // forecastReplacement is for a pod that could start on another host, and has no data on its own.

@@ -134,7 +134,11 @@ func TestForecast(t *testing.T) {
 		{Deployment, claimed, func(s *scene) { s.protect(nil) }, "waits for `relevo lost`, then moves to n3, copy 20s old"},
 		{Deployment, claimed, func(s *scene) { s.protect(ready) }, "moves to n3, copy 20s old"},
 		{Deployment, claimed, func(s *scene) { s.protect(&api.AutoFailover{}).Unfit = "no image" }, "stays down: no image"},
-		{Deployment, claimed, func(s *scene) { s.protect(nil).App.CopyBoard = "" }, "data is lost: it has no copy yet"},
+		{Deployment, claimed, func(s *scene) { s.protect(nil).App.CopyBoard = "" }, "data would be lost: it has no copy yet"},
+		{Deployment, claimed, func(s *scene) {
+			s.protect(nil)
+			s.add(Deployment, "worker", claimed+`"nodeSelector": {"host": "n2"},`)
+		}, "stays down: deployment/worker is pinned"},
 		{Deployment, claimed, func(s *scene) {
 			s.protect(nil)
 			s.Hosts[2].Silent = true
@@ -195,6 +199,17 @@ func TestState(t *testing.T) {
 			s.protect(nil)
 			s.lose(time.Minute)
 		}, "down 1m", "relevo lost n2", true},
+		"its data disk has failed": {claimed, func(s *scene) {
+			s.protect(nil).DataDiskFailed = true
+		}, "impaired: its data disk on n2", "relevo lost n2", true},
+		"it does not start without its data disk": {claimed, func(s *scene) {
+			s.protect(nil).DataDiskFailed = true
+			s.replace("n2", time.Hour)
+		}, "down 60m: its data disk on n2", "mount it again", true},
+		"it is pinned to a failed disk": {claimed + `"nodeSelector": {"host": "n2"},`, func(s *scene) {
+			s.protect(nil).Stuck = &api.Problem{Code: api.CodeAppData, Do: "relevo lost n2"}
+			s.Hosts[1].Node.DiskFailed = true
+		}, "impaired: the disk of n2", "cut the power", true},
 		"its agent hangs": {claimed, func(s *scene) {
 			s.protect(&api.AutoFailover{})
 			s.lose(time.Second)

@@ -85,7 +85,15 @@ func (w workload) whyDoubtful(h Host) string {
 	if w.record != nil && w.record.Record.NeedsLease() && h.Silent && !h.Announced {
 		return cmp.Or(w.cluster.fault(h), "the agent of "+h.Name+" does not answer, so its pods may be suspended")
 	}
+	if w.lacksDataDisk(h) {
+		return "its data disk on " + h.Name + " has failed"
+	}
 	return w.cluster.fault(h)
+}
+
+// lacksDataDisk reports whether the disk with the workload's data has failed, on a host that is otherwise sound.
+func (w workload) lacksDataDisk(h Host) bool {
+	return w.record != nil && w.record.DataDiskFailed && w.record.Record.Primary.Host == h.Name && !h.Silent && w.cluster.fault(h) == ""
 }
 
 func (w workload) serves(pod Pod) bool {
@@ -189,9 +197,34 @@ func (w workload) describeOutage(s *api.WorkloadStatus) {
 	s.State = api.WorkloadDown
 	s.Since = newest.Changed
 	s.Why = cmp.Or(newest.trouble, "its pod is not ready")
-	if !w.blameHost(s, newest) && !w.blameMove(s, newest) && !w.blameEarlierLoss(s, newest) {
+	if !w.blameDataDisk(s, newest) && !w.blameHost(s, newest) && !w.blameMove(s, newest) && !w.blameEarlierLoss(s, newest) {
 		s.State = api.WorkloadUnready
 	}
+}
+
+// blameDataDisk reports whether only the disk with the workload's data has failed, and describes that.
+func (w workload) blameDataDisk(s *api.WorkloadStatus, newest Pod) bool {
+	h := w.home(newest)
+	if !w.lacksDataDisk(h) {
+		return false
+	}
+	s.Incident = h.Name
+	s.Why = w.whyDoubtful(h)
+	if newest.Ready {
+		s.State = api.WorkloadImpaired
+		s.Since = time.Time{}
+	}
+	outcome := api.OutcomeDataLost
+	if w.whyUncopied(newest) == "" { // Unlike in the forecast, the host keeps its vote and its control plane.
+		outcome = w.forecastMove(newest).Outcome
+	}
+	if !w.record.Moving {
+		s.Do = "check the data disk of " + h.Name + ", and mount it again"
+	}
+	if outcome == api.OutcomeWaits {
+		s.Do += "; or type `sudo relevo lost " + h.Name + "`, which starts what was on that disk from its copy"
+	}
+	return true
 }
 
 // blameHost reports whether the workload ran on a host that has a fault now, and describes that.
@@ -224,6 +257,9 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 	s.Incident = h.Name
 	outcome := w.forecastOn(pod, h)
 	s.Forecast = outcome
+	if outcome.Outcome == api.OutcomeDataLost { // It is too late to protect it, and too early to give it up.
+		s.Forecast.Why = "it returns only with " + h.Name
+	}
 	switch overdue := x.Now.Sub(failedAt) > startTime && !failedAt.IsZero(); {
 	case booting:
 	case w.record != nil && w.record.Moving:
@@ -242,9 +278,14 @@ func (w workload) blameHost(s *api.WorkloadStatus, newest Pod) bool {
 // each advice once.
 func (w workload) adviseOnHost(h Host, outcome api.Forecast) string {
 	repair := "switch " + h.Name + " on, or repair its network"
+	if w.record != nil && w.record.Stuck != nil {
+		stuck := w.record.Stuck
+		tiedToFailedDisk := stuck.Code == api.CodeAppData && outcome.Outcome == api.OutcomeStaysDown
+		if stuck.Code != api.CodeAppWaitsLost && !tiedToFailedDisk {
+			return stuck.Do
+		}
+	}
 	switch {
-	case w.record != nil && w.record.Stuck != nil && w.record.Stuck.Code != api.CodeAppWaitsLost:
-		return w.record.Stuck.Do
 	case h.Node.DiskFailed && !h.Silent:
 		repair = "cut the power of " + h.Name + ", check its disk, and switch it on again"
 	case h.Member && !h.Silent:
