@@ -60,7 +60,7 @@ func acquire(ctx context.Context, slots chan struct{}) (release func(), ok bool)
 // notePace measures a copy that has just succeeded. With automatic failover it schedules the next one from its start.
 func (t *Task) notePace(began time.Time, fullRead bool) {
 	t.updateState(func(state *workerState) {
-		if t.Record.Work != nil { // It was out of turn, and the interval may be another now.
+		if t.Record.CopiesForWork() { // It was out of turn, and the interval may be another now.
 			state.copies.Pace = plan.Pace{}
 		}
 		state.copies.Pace = state.copies.Pace.After(began, time.Since(began), fullRead)

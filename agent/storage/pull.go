@@ -24,9 +24,6 @@ var ErrPodRefused = errors.New("a quota or policy of the namespace refuses the p
 // pullCommand exists in no image, so nothing runs.
 const pullCommand = "/relevo-only-pulls"
 
-// prefetchLimit is short, because no copy is made during a prefetch.
-const prefetchLimit = defaultMaxLoss / 2
-
 var errNoImage = errors.New("cannot get an image")
 
 // beginPrefetch begins to fetch the images that the copy target lacks, and reports whether it has changed the record.
@@ -107,8 +104,8 @@ func (t *Task) PullImages(ctx context.Context, place plan.Place, templates podsp
 		return err
 	}
 	limit := pullLimit
-	if t.Record.Work.IsPrefetch() {
-		limit = prefetchLimit
+	if t.Record.Work.IsPrefetch() && t.Record.AutoFailover != nil { // No copy is made meanwhile.
+		limit = min(t.Record.AutoFailover.MaxLoss, defaultMaxLoss) / 2
 	}
 	return t.Retry(ctx, limit, func(ctx context.Context) error { return t.checkPulled(ctx, place, path, images) })
 }
