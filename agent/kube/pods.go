@@ -23,9 +23,6 @@ type Pod struct {
 	Spec struct {
 		NodeName    string
 		HostNetwork bool
-		Containers  []struct {
-			Resources struct{ Requests struct{ Memory string } }
-		}
 	}
 	Status struct {
 		Phase, Message                           string

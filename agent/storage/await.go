@@ -55,7 +55,7 @@ func (t *Task) AwaitPods(ctx context.Context, check func(context.Context) error)
 			return err
 		case time.Since(waiting.since) > startLimit:
 			return wait.Permanent(fmt.Errorf("%w; relevo gave up after %v", err, startLimit))
-		case !time.Now().Before(waiting.yieldAt):
+		case !time.Now().Before(waiting.yieldAt) && !offYield:
 			return wait.Permanent(fmt.Errorf("%w: %w", errStillWaiting, err))
 		}
 		return err
@@ -91,7 +91,7 @@ func (t *Task) followUnusedCopy(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 	tooEarly := record.LastRecovery != nil && t.Hosts.Now().Sub(record.LastRecovery.At).Abs() < returnAfter
-	if tooEarly || time.Since(t.worker.returnBeganAt) < RetryAfter || !record.CanReturn() || !t.canTakeBack(ctx) {
+	if offReturn || tooEarly || time.Since(t.worker.returnBeganAt) < RetryAfter || !record.CanReturn() || !t.canTakeBack(ctx) {
 		return false, nil
 	}
 	t.controller.log.Warn("the pods of a volume have not started after a failover: it returns",
@@ -125,7 +125,7 @@ func (c *Controller) watchUnusedCopies(records []plan.Record) {
 
 // confirmUnused fails a return if a container has started since it began. For other work it does nothing.
 func (t *Task) confirmUnused(ctx context.Context) error {
-	if !t.Record.Work.Returns {
+	if !t.Record.Work.Returns || offLateStart {
 		return nil
 	}
 	used, err := t.controller.copyWasUsed(ctx, t.Record)

@@ -6,13 +6,16 @@ import (
 	"relevo.dev/relevo/agent/storage/plan"
 )
 
-var offUsedCopy, offRevoke, offSettle bool
+var offUsedCopy, offLateStart, offReturn, offTargetCheck, offYield, offRevoke, offSettle bool
 
 // SwitchOff disables one safety step of automatic failover, so that a test can prove that the simulation notices its
-// absence. step is [plan.Revoke], the wait for the old primary's lease to expire, or [plan.Settle], the wait for
-// force-deleted pods to end after an aborted failover. "" enables both again.
+// absence. protections.go describes them, and "" enables all again.
 func SwitchOff(step string) {
 	offUsedCopy = step == "used copy"
+	offLateStart = step == "late start"
+	offReturn = step == "return"
+	offTargetCheck = step == "target check"
+	offYield = step == "yield"
 	offRevoke = step == plan.Revoke
 	offSettle = step == plan.Settle
 }

@@ -201,9 +201,8 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 	if err != nil {
 		return nil, err
 	}
-	const allNamespaces = ""
-	const anyLabel = ""
-	pods, err := c.Kube.Pods(ctx, allNamespaces, anyLabel)
+	c.loads.forget() // The operator may just have made room.
+	loads, err := c.loads.get(ctx, c.Kube)
 	if err != nil {
 		return nil, err
 	}
@@ -244,7 +243,7 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 					host.Unavailable = err.Error()
 				} else {
 					host.Disk = cmp.Or(host.Disk, host.SameDisk)
-					addNodeInfo(host, member.Addr, nodes, pods)
+					addNodeInfo(host, member.Addr, nodes, loads)
 				}
 			})
 		}
@@ -276,7 +275,7 @@ const notANode = "it is not a Kubernetes Node; with k3s, `sudo relevo deploy k3s
 
 // addNodeInfo finds a host's Node by name or address, and fills in its architecture, its unrequested memory and
 // whether it takes pods.
-func addNodeInfo(host *plan.HostInfo, addr string, nodes []kube.Node, pods []kube.Pod) {
+func addNodeInfo(host *plan.HostInfo, addr string, nodes []kube.Node, loads podLoads) {
 	i := slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Name == host.NodeName })
 	if i < 0 {
 		i = slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Address == addr })
@@ -289,20 +288,7 @@ func addNodeInfo(host *plan.HostInfo, addr string, nodes []kube.Node, pods []kub
 	host.Node = node.Name
 	host.Unavailable = node.Closed // why it takes no new pods, or ""
 	host.Architecture = node.Architecture
-	host.UnrequestedMemory = kube.Quantity(node.Memory)
-	for _, pod := range pods {
-		if pod.Spec.NodeName == node.Name {
-			host.UnrequestedMemory -= RequestedMemory(pod)
-		}
-	}
-}
-
-// RequestedMemory returns the bytes of memory that the containers of a pod request.
-func RequestedMemory(pod kube.Pod) (bytes int64) {
-	for _, c := range pod.Spec.Containers {
-		bytes += kube.Quantity(c.Resources.Requests.Memory)
-	}
-	return bytes
+	host.UnrequestedMemory = kube.Quantity(node.Memory) - loads.on(node.Name)["memory"]
 }
 
 // NodeNamed returns the Node with the given name, and whether it was found. If not, only the result's Name is set.

@@ -36,7 +36,7 @@ func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Recor
 	if w := c.workers[record.Name]; w != nil {
 		w.state.target = report
 	}
-	if err == nil && report.Lacks != "" {
+	if err == nil && report.Lacks != "" && !offTargetCheck {
 		return errors.New(report.Lacks)
 	}
 	return err
@@ -107,7 +107,6 @@ func pullsAlways(needs podspec.Needs) bool {
 
 // markLacking sets Lacks for the surveyed hosts on which the pods would not start.
 func (c *Controller) markLacking(ctx context.Context, record *plan.Record, needs podspec.Needs, hosts []plan.HostInfo) error {
-	c.loads.forget() // The operator may just have made room.
 	for i, host := range hosts {
 		if host.Unavailable != "" || host.Host == record.Primary.Host || len(needs.Images) == 0 {
 			continue
@@ -123,23 +122,12 @@ func (c *Controller) markLacking(ctx context.Context, record *plan.Record, needs
 
 // judgeHost adds what Kubernetes knows of a host to its own facts, and compares that with the needs of a workload.
 func (c *Controller) judgeHost(ctx context.Context, record *plan.Record, needs podspec.Needs, host plan.HostInfo) (plan.Prospect, error) {
-	var node struct {
-		Status struct {
-			Allocatable map[string]string
-			Images      []struct{ Names []string }
-		}
-	}
+	var node struct{ Status plan.NodeStatus }
 	err := c.Kube.Get(ctx, "/api/v1/nodes/"+host.Node, &node)
-	offer := plan.Offer{
-		Host:        host.Host,
-		Allocatable: podspec.ParseResources(node.Status.Allocatable),
-		Paths:       host.HostPaths,
-		LastPull:    record.Pulls[host.Host],
-		Resolvers:   host.Resolvers,
-	}
-	for _, image := range node.Status.Images {
-		offer.Images = append(offer.Images, image.Names)
-	}
+	offer := node.Status.Offer(host.Host)
+	offer.Paths = host.HostPaths
+	offer.LastPull = record.Pulls[host.Host]
+	offer.Resolvers = host.Resolvers
 	if err == nil && len(needs.Requests) > 0 {
 		err = c.addLoads(ctx, &offer, record, host.Node)
 	}
@@ -159,12 +147,7 @@ func (c *Controller) addLoads(ctx context.Context, offer *plan.Offer, record *pl
 	if err != nil {
 		return err
 	}
-	offer.Requested = podspec.Resources{}
-	for where, requests := range loads {
-		if where.node == node {
-			offer.Requested.Add(requests)
-		}
-	}
+	offer.Requested = loads.on(node)
 	records := c.knownRecords()
 	slices.SortFunc(records, func(a, b plan.Record) int { return strings.Compare(a.Name, b.Name) })
 	for _, other := range records {
@@ -215,14 +198,28 @@ func (c *Controller) addOwnDNS(ctx context.Context, offer *plan.Offer, record *p
 // podGroup stands for the pods of one namespace on one Node.
 type podGroup struct{ namespace, node string }
 
+// podLoads has what the pods of each group request together.
+type podLoads map[podGroup]podspec.Resources
+
+// on returns what the pods on a Node request.
+func (l podLoads) on(node string) podspec.Resources {
+	sum := podspec.Resources{}
+	for group, requests := range l {
+		if group.node == node {
+			sum.Add(requests)
+		}
+	}
+	return sum
+}
+
 // loadCache has the requests of all pods. The guards share it, since the list is the largest that relevo reads.
 type loadCache struct {
 	mu     sync.Mutex
 	readAt time.Time
-	loads  map[podGroup]podspec.Resources // never changed once it is returned
+	loads  podLoads // never changed once it is returned
 }
 
-func (l *loadCache) get(ctx context.Context, client Kubernetes) (map[podGroup]podspec.Resources, error) {
+func (l *loadCache) get(ctx context.Context, client Kubernetes) (podLoads, error) {
 	const life = 30 * time.Second
 	l.mu.Lock()
 	loads := l.loads
@@ -235,7 +232,7 @@ func (l *loadCache) get(ctx context.Context, client Kubernetes) (map[podGroup]po
 	if err := client.Get(ctx, "/api/v1/pods?fieldSelector=status.phase!=Failed,status.phase!=Succeeded", &pods); err != nil {
 		return nil, err
 	}
-	loads = map[podGroup]podspec.Resources{}
+	loads = podLoads{}
 	for _, pod := range pods.Items {
 		group := podGroup{pod.Metadata.Namespace, pod.Spec.NodeName}
 		requests := pod.Requests()

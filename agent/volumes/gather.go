@@ -69,7 +69,7 @@ func (d *draft) planGather(hosts []plan.HostInfo, others []claimGroup, finalHost
 		from = group.host.Host
 		moving = append(moving, group.names()...)
 		need.Size += group.size
-		need.Memory += requestedMemory(residentConsumers)
+		need.Memory += residentConsumers.RequestedMemory()
 	}
 	return need
 }

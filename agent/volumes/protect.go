@@ -309,7 +309,7 @@ func (d *draft) planConsumers() {
 		d.refuseBarePods(consumers)
 	}
 	d.Warn(consumers.Templates().HostPathWarning(), consumers.Templates().DeviceWarning())
-	record.Release.Info.Memory = requestedMemory(consumers)
+	record.Release.Info.Memory = consumers.RequestedMemory()
 	protected := slices.DeleteFunc(d.inventory.claimNames(record.Namespace()), record.Excludes)
 	for _, claim := range d.inventory.claimNames(record.Namespace()) {
 		if !record.Excludes(claim) {
@@ -320,14 +320,6 @@ func (d *draft) planConsumers() {
 			d.Warn(pod + " also mounts the excluded claim " + claim + ": its other data is copied, but it cannot start on another host")
 		}
 	}
-}
-
-// requestedMemory returns the bytes of memory that the consumers' pods request together.
-func requestedMemory(consumers claims.Consumers) (bytes int64) {
-	for _, pod := range consumers.Pods() {
-		bytes += storage.RequestedMemory(pod)
-	}
-	return bytes
 }
 
 // refuseBarePods refuses the request if a pod has no controller, since it would not come back after a move.

@@ -30,6 +30,21 @@ type Offer struct {
 	OwnAddresses []string
 }
 
+// NodeStatus has the fields of a Node's status that tell which pods could start there.
+type NodeStatus struct {
+	Allocatable map[string]string
+	Images      []struct{ Names []string }
+}
+
+// Offer returns what the Node has for pods, before those that it runs are counted.
+func (s NodeStatus) Offer(host string) Offer {
+	offer := Offer{Host: host, Allocatable: podspec.ParseResources(s.Allocatable), Requested: podspec.Resources{}}
+	for _, image := range s.Images {
+		offer.Images = append(offer.Images, image.Names)
+	}
+	return offer
+}
+
 // Rival is another workload that would move to the same host in the same failure, and comes first.
 type Rival struct {
 	Subject  string

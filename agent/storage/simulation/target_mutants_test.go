@@ -9,10 +9,12 @@ import (
 	"relevo.dev/relevo/agent/storage"
 )
 
-func TestNegativeControlsOfReturn(t *testing.T) {
+func TestNegativeControlsOfStart(t *testing.T) {
 	defer storage.SwitchOff("")
-	storage.SwitchOff("used copy")
-	if got := simulate(t, 0, "", runsWithoutBecomingReady); !strings.HasPrefix(got, "WRITES UNDONE") {
-		t.Errorf("want a return that undoes writes, got %q", got)
+	for _, hazard := range startHazards {
+		storage.SwitchOff(hazard.protection)
+		if got := simulate(t, 0, "", hazard.script); !strings.HasPrefix(got, hazard.violation) {
+			t.Errorf("without the protection %q, want %s, got %q", hazard.protection, hazard.violation, got)
+		}
 	}
 }

@@ -118,7 +118,7 @@ func runsWithoutBecomingReady(o *operator) {
 		o.pass(80 * time.Second)
 		copied := o.record().Copy
 		if copied == nil || !slices.ContainsFunc(o.machine(copied.Place.Host).glob("copies/*/data"), func(dir string) bool { return readLog(dir) == o.written }) {
-			o.violate("the last writes are in no copy: %+v", copied)
+			o.violate("UNCOPIED: the last writes are in no copy: %+v", copied)
 		}
 	}
 	newest := o.written
@@ -129,9 +129,75 @@ func runsWithoutBecomingReady(o *operator) {
 	}
 }
 
-func TestUnreadyPodIsCopiedAndStays(t *testing.T) {
-	if violation := simulate(t, 0, "", runsWithoutBecomingReady); violation != "" {
-		t.Error(violation)
+// strand fails the namespace over to n3, where its pod does not start.
+func (o *operator) strand() {
+	o.useNamespace()
+	o.protectWithFailover()
+	o.write()
+	o.machine("n3").noDevice = true
+	o.set(o.machine("n2"), poweredOff)
+	o.pass(3 * time.Minute)
+}
+
+func neverStartsOnCopy(o *operator) {
+	o.strand()
+	o.set(o.machine("n2"), up)
+	o.pass(3 * time.Minute)
+	if len(o.containers) == 0 {
+		o.violate("STAYS DOWN: all hosts are sound, and the volume is on %s", o.record().Primary.Host)
+	}
+}
+
+func startsWhileReturnIsSaved(o *operator) {
+	o.strand()
+	for _, h := range o.machines {
+		h.storeDelay = 3 * time.Second
+	}
+	o.set(o.machine("n2"), up)
+	for range 200 {
+		if work := o.record().Work; work != nil && work.Returns {
+			break
+		}
+		o.pass(time.Second)
+	}
+	o.machine("n3").noDevice = false
+	o.pass(time.Second)
+	o.write()
+	newest := o.written
+	o.pass(3 * time.Minute)
+	if o.written != newest || o.record().Primary.Host != "n3" {
+		o.violate("WRITES UNDONE: it has %q on %s, and had %q", o.written, o.record().Primary.Host, newest)
+	}
+}
+
+func losesHostWithOnlyImage(o *operator) {
+	o.useNamespace()
+	o.machine("n3").noImage = true
+	o.protectWithFailover()
+	o.set(o.machine("n2"), poweredOff)
+	o.pass(2 * time.Minute)
+	if host := o.record().Primary.Host; host != "n2" {
+		o.violate("STRANDED: it has moved to %s", host)
+	}
+}
+
+// startHazards has scripts in which pods start badly, and what happens without a protection.
+var startHazards = []struct {
+	protection, violation string
+	script                func(*operator)
+}{
+	{"used copy", "WRITES UNDONE", runsWithoutBecomingReady},
+	{"yield", "UNCOPIED", runsWithoutBecomingReady},
+	{"late start", "WRITES UNDONE", startsWhileReturnIsSaved},
+	{"return", "STAYS DOWN", neverStartsOnCopy},
+	{"target check", "STRANDED", losesHostWithOnlyImage},
+}
+
+func TestPodsThatStartBadly(t *testing.T) {
+	for _, hazard := range startHazards {
+		if violation := simulate(t, 0, "", hazard.script); violation != "" {
+			t.Errorf("%s: %s", hazard.protection, violation)
+		}
 	}
 }
 

@@ -170,6 +170,9 @@ func (all Consumers) Templates() (templates podspec.Templates) {
 	return templates
 }
 
+// RequestedMemory returns the bytes of memory that the pods request together.
+func (all Consumers) RequestedMemory() int64 { return all.Templates().Needs().Requests["memory"] }
+
 // BarePod returns a pod that nothing would create again, or "" if there is none.
 func (all Consumers) BarePod() string {
 	for _, consumer := range all {

@@ -16,19 +16,7 @@ type Capacity struct {
 	Spec     struct {
 		Taints []struct{ Key, Value, Effect string }
 	}
-	Status struct {
-		Allocatable map[string]string
-		Images      []struct{ Names []string }
-	}
-}
-
-// offerOf returns what a host has for pods, before those that it runs are counted.
-func offerOf(h Host) plan.Offer {
-	offer := plan.Offer{Host: h.Name, Allocatable: podspec.ParseResources(h.Capacity.Status.Allocatable), Requested: podspec.Resources{}}
-	for _, image := range h.Capacity.Status.Images {
-		offer.Images = append(offer.Images, image.Names)
-	}
-	return offer
+	Status plan.NodeStatus
 }
 
 // whyPinned tells which of its rules or volumes keeps a pod off a host, or returns "".

@@ -69,7 +69,7 @@ func Workloads(c *Cluster) []api.WorkloadStatus {
 	x := &index{Cluster: c, hosts: map[string]Host{}, volumes: map[string]Volume{}, offers: map[string]plan.Offer{}}
 	for _, host := range c.Hosts {
 		x.hosts[host.Node.Name] = host
-		x.offers[host.Node.Name] = offerOf(host)
+		x.offers[host.Node.Name] = host.Capacity.Status.Offer(host.Name)
 	}
 	for _, volume := range c.Volumes {
 		if ref := volume.Spec.ClaimRef; ref != nil && !volume.released {
