@@ -40,10 +40,14 @@ func (t *Task) beginPrefetch() bool {
 }
 
 // notePull keeps the outcome of a pull in the record, and has the guard judge it.
-func (t *Task) notePull(host string, images []string, err error) {
+func (t *Task) notePull(ctx context.Context, host string, images []string, err error) {
 	pull := plan.ImagePull{At: t.Hosts.Now().UTC(), Images: images, Fetched: err == nil, Failed: errors.Is(err, errNoImage)}
 	t.Record.NotePull(host, pull)
 	t.worker.guardedRevision = steps.Revision{}
+	// A command that waits for the pull prints the risks before the guard has looked again.
+	if pull.Fetched && t.Record.NeedsLease() && host == t.Record.CopyTarget.Host {
+		_ = t.controller.checkFailoverTarget(ctx, t.Record, t.Record.CopyTarget) // The guard reports an obstacle.
+	}
 }
 
 // PullImages fetches the images of the pod templates on a host. Kubernetes has no call for pulling, so it creates a
@@ -92,7 +96,7 @@ func (t *Task) PullImages(ctx context.Context, place plan.Place, templates podsp
 	}
 	path := t.podPath(name)
 	defer func() { _ = t.Kube.Delete(t.controller.ctx, path+"?gracePeriodSeconds=0") }() // it has no process
-	defer func() { t.notePull(place.Host, images, err) }()
+	defer func() { t.notePull(ctx, place.Host, images, err) }()
 	err = t.Retry(ctx, APILimit, func(ctx context.Context) error {
 		err := t.Kube.Apply(ctx, path, pod)
 		if foreign && (kube.IsForbidden(err) || kube.Refused(err)) {

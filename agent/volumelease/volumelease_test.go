@@ -181,6 +181,21 @@ func TestOldHostCleansUp(t *testing.T) {
 	})
 }
 
+func TestPodWithHostPathIsThawedAfterMove(t *testing.T) {
+	scenario(t, func(w *world) {
+		w.with(func() { w.unlisted = []string{"backup"} })
+		w.cut()
+		w.pass(ttl + 2*time.Second)
+		w.want("it moves", w.tryMove("n2", "n3"))
+		w.heal()
+		w.pass(time.Minute)
+		w.want("it stays frozen while the kubelet has the old pods", w.frozen)
+		w.with(func() { w.removed = true })
+		w.pass(ttl)
+		w.want("it can start again", !w.frozen && len(w.kernel) == 0)
+	})
+}
+
 // Each of these leaves the pods running for good although no voter can be reached, and lets nothing move.
 func TestLeaseWithoutEnd(t *testing.T) {
 	for _, event := range []func(*world){

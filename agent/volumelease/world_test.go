@@ -47,11 +47,12 @@ type world struct {
 	kernel    map[netip.Addr]lease.Time
 	broken    bool // the kernel takes no rules
 	frozen    bool
-	ended     bool // the pods have no process
-	removed   bool // by the kubelet, with their cgroups
-	recreated bool // a sandbox has an address that the master has not seen
-	deleted   bool // the record
-	changes   int  // of nftables
+	ended     bool     // the pods have no process
+	removed   bool     // by the kubelet, with their cgroups
+	recreated bool     // a sandbox has an address that the master has not seen
+	unlisted  []string // other pods that use the data; the kubelet keeps them
+	deleted   bool     // the record
+	changes   int      // of nftables
 	record    plan.Record
 	revision  steps.Revision
 	pods      []storage.FencedPod
@@ -263,7 +264,10 @@ func (w *world) Intact() (intact bool) {
 
 func (*world) Covers([]netip.Addr) error { return nil }
 
-func (*world) Using(string) []string { return nil }
+func (w *world) Using(string) (pods []string) {
+	w.with(func() { pods = w.unlisted })
+	return pods
+}
 
 func (w *world) Freeze(string, []string) error {
 	w.with(func() { w.frozen = true })
@@ -278,6 +282,7 @@ func (w *world) Thaw(string, []string) error {
 func (w *world) Kill(pods []string) (left []string, _ error) {
 	w.with(func() {
 		w.ended = true
+		left = w.unlisted
 		if !w.removed {
 			left = pods
 		}

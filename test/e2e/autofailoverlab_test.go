@@ -155,7 +155,7 @@ func (n *node) insists(t *testing.T, args string) {
 	t.Logf("%s$ relevo %s", n.Name, args)
 	refusal := ""
 	ok(t, hosts.Until(within(t, 6*time.Minute), "`relevo "+args+"` to succeed", func(ctx context.Context) error {
-		_, err := n.Script(ctx, "relevo "+args+" 2>&1")
+		_, err := n.Script(ctx, "relevo "+args+" >&2") // The error has only that stream.
 		if err != nil && err.Error() != refusal {
 			refusal = err.Error()
 			t.Log(refusal)
