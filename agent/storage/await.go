@@ -35,6 +35,18 @@ var errStillWaiting = errors.New("its pods are not ready yet")
 type podWait struct {
 	since   time.Time
 	yieldAt time.Time
+	checkAt time.Time
+	lastErr error
+}
+
+// check calls a check of the pods less often as the wait grows, and in between repeats its error. A check takes up
+// to eight requests, which compete with the start of the pods.
+func (w *podWait) check(ctx context.Context, check func(context.Context) error) error {
+	if w.lastErr == nil || !time.Now().Before(w.checkAt) {
+		w.lastErr = check(ctx)
+		w.checkAt = time.Now().Add(min(time.Since(w.since)/5, waitingPoll))
+	}
+	return w.lastErr
 }
 
 // AwaitPods repeats check until the pods are ready. If the operation has nothing else to do, it returns in between
@@ -49,7 +61,7 @@ func (t *Task) AwaitPods(ctx context.Context, check func(context.Context) error)
 		*waiting = podWait{since: time.Now(), yieldAt: time.Now().Add(quietStart)}
 	}
 	return t.Retry(ctx, startLimit, func(ctx context.Context) error {
-		err := check(ctx)
+		err := waiting.check(ctx, check)
 		switch {
 		case err == nil || wait.IsPermanent(err):
 			return err

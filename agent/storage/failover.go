@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"time"
@@ -21,6 +22,8 @@ import (
 const (
 	// resendPodsEvery repeats the list for a host whose agent has forgotten it.
 	resendPodsEvery = time.Minute
+	// unsuitablePoll is the shortest pause between two checks of a host that lacks what the pods need.
+	unsuitablePoll = 20 * time.Second
 	// revokeLimit is how long a failover waits for the voters to save the revocation.
 	revokeLimit = time.Minute
 )
@@ -96,8 +99,13 @@ func (c *Controller) runGuard(ctx context.Context, w *worker) {
 			wait.For(ctx, time.Second) // Gives the worker time to begin.
 			continue
 		}
+		pause := report.nextCheck()
+		// That takes a person, and each check takes many requests from an API that other volumes need for their move.
+		if errors.As(report.decision.Err, new(unsuitableError)) {
+			pause = max(pause, unsuitablePoll)
+		}
 		// Each check tells the primary that the copy is recent. If that lapsed in between, all voters would write.
-		pause := min(report.nextCheck(), state.record.AutoFailover.MaxLoss/4)
+		pause = min(pause, state.record.AutoFailover.MaxLoss/4)
 		if wait.For(ctx, time.Second/4) { // Pods change in bursts.
 			wait.ForOr(ctx, pause, w.wakeGuard)
 		}

@@ -54,7 +54,10 @@ func (t *Task) CheckPodsReady(ctx context.Context, pods []kube.Pod, minPods int,
 			continue
 		}
 		why, broken := pod.Trouble()
-		err := errors.New(cmp.Or(why, t.Kube.Warning(ctx, pod), "its pod is starting"))
+		if why == "" { // It lists the Events.
+			why = t.Kube.Warning(ctx, pod)
+		}
+		err := errors.New(cmp.Or(why, "its pod is starting"))
 		if broken && !mayCrash {
 			return wait.Permanent(err)
 		}

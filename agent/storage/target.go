@@ -27,6 +27,9 @@ type targetReport struct {
 	unsuitable bool
 }
 
+// unsuitableError is the error of a check whose report is unsuitable.
+type unsuitableError struct{ error }
+
 // checkFailoverTarget returns why a workload could not fail over to place, or nil if it could. It leaves the details
 // in the worker's state.
 func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Record, place plan.Place) error {
@@ -37,7 +40,10 @@ func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Recor
 		w.state.target = report
 	}
 	if err == nil && report.Lacks != "" && !offTargetCheck {
-		return errors.New(report.Lacks)
+		err = errors.New(report.Lacks)
+	}
+	if err != nil && report.unsuitable {
+		return unsuitableError{err}
 	}
 	return err
 }

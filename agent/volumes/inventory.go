@@ -116,8 +116,13 @@ func (inv inventory) matches(record *plan.Record) bool {
 }
 
 // consumers returns the pods and workloads of a namespace.
-func (w *Workload) consumers(ctx context.Context, namespace string) (all claims.Consumers, err error) {
-	for _, kind := range claims.Kinds {
+func (w *Workload) consumers(ctx context.Context, namespace string) (claims.Consumers, error) {
+	return w.listConsumers(ctx, namespace, claims.Kinds...)
+}
+
+// listConsumers returns the consumers of some kinds, with one request for each.
+func (w *Workload) listConsumers(ctx context.Context, namespace string, kinds ...claims.Kind) (all claims.Consumers, err error) {
+	for _, kind := range kinds {
 		var list struct{ Items []json.RawMessage }
 		if err := w.env.Kube.Get(ctx, kind.Group+"/namespaces/"+namespace+"/"+kind.Name+"s", &list); err != nil {
 			return nil, err

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
@@ -22,6 +23,7 @@ type usage struct {
 	servers     []kube.Pod
 	minPods     int
 	templates   podspec.Templates
+	readAt      time.Time
 	targetUnfit string // why the pods could not start on the second host
 }
 
@@ -39,7 +41,7 @@ func (w *Workload) refreshUsage(ctx context.Context, stored *storage.Stored, nod
 	if err != nil {
 		return usage{}, err
 	}
-	u := usage{version: stored.ResourceVersion, templates: consumers.Templates()}
+	u := usage{version: stored.ResourceVersion, readAt: time.Now(), templates: consumers.Templates()}
 	u.servers, u.minPods = consumers.Servers()
 	if second, found := storage.NodeNamed(nodes, stored.CopyTarget.Node); found && consumers.WhyUnfit(second) != "" {
 		u.targetUnfit = "its pods could not start on " + stored.CopyTarget.Host + ": " + consumers.WhyUnfit(second)
@@ -52,7 +54,7 @@ func (w *Workload) refreshUsage(ctx context.Context, stored *storage.Stored, nod
 
 // describeNamespaces returns the status of the protected namespaces. Reading a namespace's pods and workloads takes
 // four API requests, and commands poll twice a second. So the cached result is used, unless refresh is set, the record
-// has changed, or the namespace was unhealthy.
+// has changed, or the namespace was unhealthy some seconds ago.
 func (w *Workload) describeNamespaces(ctx context.Context, records []*storage.Stored, refresh bool) ([]api.App, error) {
 	all := []api.App{}
 	if len(records) == 0 {
@@ -66,7 +68,8 @@ func (w *Workload) describeNamespaces(ctx context.Context, records []*storage.St
 		w.mu.Lock()
 		u := w.usages[stored.Name]
 		w.mu.Unlock()
-		if refresh || u.version != stored.ResourceVersion || !u.healthy() {
+		mayHaveRecovered := !u.healthy() && time.Since(u.readAt) > 2*time.Second
+		if refresh || u.version != stored.ResourceVersion || mayHaveRecovered {
 			if u, err = w.refreshUsage(ctx, stored, nodes); err != nil {
 				return nil, err
 			}

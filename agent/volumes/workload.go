@@ -76,8 +76,8 @@ func (w *Workload) Run(ctx context.Context) {
 
 // Pods returns the pods that mount a claim of the record.
 func (w *Workload) Pods(ctx context.Context, record *plan.Record) ([]kube.Pod, error) {
-	consumers, err := w.consumersOf(ctx, record)
-	return consumers.Pods(), err
+	all, err := w.listConsumers(ctx, record.Namespace(), claims.PodKind)
+	return all.Mounting(record.ClaimNames()...).Pods(), err
 }
 
 // Templates returns the pod templates of all that mounts a claim of the record.
@@ -112,7 +112,7 @@ func (w *Workload) MarkUnfitHosts(ctx context.Context, record *plan.Record, host
 // or returns "".
 func (w *Workload) WhyPinned(ctx context.Context, record *plan.Record, place plan.Place) (string, error) {
 	inv, err := w.readInventory(ctx)
-	if err != nil {
+	if err != nil || len(inv.unrecorded(record)) == 0 {
 		return "", err
 	}
 	consumers, err := w.consumers(ctx, record.Namespace())
@@ -160,7 +160,7 @@ func (w *Workload) Maintain(ctx context.Context, current *storage.Task) (bool, e
 		return true, w.continueGather(ctx, current)
 	}
 	if err := (&task{Task: current, workload: w}).repairOrphans(ctx); err != nil {
-		current.Hosts.WarnOnce("a volume of "+api.AppSubject(current.Record.Name)+" does not lead to its data", err)
+		current.Hosts.WarnOnce("cannot make sure that the volumes of "+api.AppSubject(current.Record.Name)+" lead to its data", err)
 	}
 	return false, nil
 }

@@ -83,6 +83,7 @@ func (k fakeKube) request(ctx context.Context, handle func() error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+	k.requests++
 	defer k.control()
 	return handle()
 }

@@ -238,3 +238,21 @@ func TestPullIsRetriedWhileThePrimaryIsAway(t *testing.T) {
 		}
 	})
 }
+
+// A volume that cannot move, or whose pod does not start, has to leave the API to those that can.
+func TestWaitingSparesTheAPI(t *testing.T) {
+	for _, lacksImage := range []bool{true, false} {
+		volumeScenario(t, func(o *operator) {
+			o.machine("n3").noImage = lacksImage
+			o.machine("n3").noDevice = true
+			o.protectWithFailover()
+			o.requests = 0
+			o.set(o.machine("n2"), poweredOff)
+			o.pass(5 * time.Minute)
+			t.Logf("lacks the image: %v, %d requests", lacksImage, o.requests)
+			if o.requests > 1200 {
+				o.violate("it has made %d requests in five minutes", o.requests)
+			}
+		})
+	}
+}

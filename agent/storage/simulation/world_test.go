@@ -118,6 +118,7 @@ type world struct {
 	breakAt    int                      // the next transfer breaks after so many bytes; 0 = it does not
 	counter    int
 	steps      map[string]int
+	requests   int // to the API
 
 	volumesChanged chan<- struct{}
 	podsChanged    chan<- struct{}

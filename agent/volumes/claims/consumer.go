@@ -13,11 +13,14 @@ import (
 	"relevo.dev/relevo/agent/storage/podspec"
 )
 
-// Kinds has the kinds of consumers, each with the path of its API group. Pods cover the workloads of operators, and the
-// others what is scaled to zero or not due.
-var Kinds = []struct{ Name, Group string }{
-	{"statefulset", "/apis/apps/v1"}, {"deployment", "/apis/apps/v1"}, {"cronjob", "/apis/batch/v1"}, {"pod", "/api/v1"},
-}
+// Kind is a kind of consumer, with the path of its API group.
+type Kind struct{ Name, Group string }
+
+// PodKind is the kind of pods.
+var PodKind = Kind{"pod", "/api/v1"}
+
+// Kinds has all kinds. Pods cover the workloads of operators, and the others what is scaled to zero or not due.
+var Kinds = []Kind{{"statefulset", "/apis/apps/v1"}, {"deployment", "/apis/apps/v1"}, {"cronjob", "/apis/batch/v1"}, PodKind}
 
 // Consumer is a pod, or a workload that creates pods.
 type Consumer struct {
