@@ -80,6 +80,7 @@ func TestPageOfTenServices(t *testing.T) {
 	answers["services"] = api.Services{Services: []api.Service{}}
 	status := answers["status"].(api.Status)
 	status.Problems = []api.Problem{}
+	status.Workloads = &api.WorkloadSummary{Total: len(list), Running: len(list)}
 	answers["status"] = status
 	b, _, _ := open(t, answers)
 	b.See("Its data would be lost.")
