@@ -68,8 +68,8 @@ func newHousehold(t *testing.T, home int) *household {
 	bare := newBareCluster(t, hosts.Options{CardMB: 6000, Apps: true, Charts: true})
 	bare.n4Works = true
 	if hosts.RealK3s() != "" { // The built image is a pulled one under another name, which a kubelet since 1.35 pulls again.
-		const setting = "kubelet-arg+: [feature-gates=KubeletEnsureSecretPulledImages=false]\n"
-		ok(t, bare.nodes[home].WriteFile(t.Context(), "/etc/rancher/k3s/config.yaml.d/images.yaml", []byte(setting), 0o644))
+		const setting = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nimagePullCredentialsVerificationPolicy: NeverVerify\n"
+		ok(t, bare.nodes[home].WriteFile(t.Context(), hosts.K3sDir+"/agent/etc/kubelet.conf.d/50-images.conf", []byte(setting), 0o644))
 	}
 	charts := deployForCharts(t, bare)
 	h := &household{autoLab: &autoLab{bareCluster: bare}, home: bare.nodes[home], second: bare.nodes[2]}
