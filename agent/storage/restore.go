@@ -102,7 +102,7 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 		} else {
 			d.Warn(chosen.Location.Lacks)
 		}
-		if name == "" && len(points) > 1 {
+		if name == "" && len(points) > 1 && Usable(d.Hosts, d.Record.Primary.Host) { // Damage is then the likely reason.
 			d.Warn("if the data was damaged before this copy was made, choose an older one: " + advice)
 		}
 		d.planRestorePoint(chosen)

@@ -324,11 +324,15 @@ func (c *Controller) worstProblem(record *plan.Record, state workerState, asides
 	}
 	staysDown := state.downChecks > 1 // A single check may only have met a restart.
 	if record.ShouldRun() && staysDown {
+		what := " does not run"
+		if record.Namespace() != "" { // Its other services may.
+			what = " has a service that does not run"
+		}
 		return &api.Problem{
 			Severity: api.Warning,
 			Code:     api.CodeAppDown,
 			Values:   api.Values{Name: record.Name},
-			What:     api.AppSubject(record.Name) + " does not run",
+			What:     api.AppSubject(record.Name) + what,
 			Why:      state.downReason,
 			Do:       api.AppCommand("", record.Name) + " tells more",
 		}
