@@ -123,7 +123,7 @@ func (l *autoLab) cutOffHung(t *testing.T) {
 	l.waitWiki(t, "copied")
 	l.checkOneInstance(t)
 	console.waitPrints(t, "relevo status | tr -s ' \n' ' '", "the namespace wiki has moved from n2 to n3")
-	l.auditWorkloads(t, console, serviceURLs{"wiki/wiki": wikiURL + "pages/text"})
+	l.auditWiki(t, console)
 	console.says(t, "status")
 	if back := console.waitProtected(t, "the record of the move", hasComeBack).CameBack; back.From != "n2" || !back.Lost.After(back.Copied.Add(-l.lease)) {
 		t.Errorf("the record of the move is %+v", back)

@@ -55,6 +55,7 @@ func TestAutoFailoverCases(t *testing.T) {
 	t.Run("Mixed", func(t *testing.T) {
 		t.Parallel()
 		l := newAutoWikiOf(t, releasedDeb(t, "0.0.5"), hosts.Options{}, shortTTL)
+		l.mixed = true
 		l.part("the namespace is protected", l.protectWiki)
 		l.part("an old master moves it from a new host", func(t *testing.T) {
 			l.upgradeHost(t, l.nodes[1])
@@ -78,8 +79,11 @@ func (l *autoLab) part(name string, run func(*testing.T)) {
 	}
 	l.run(name, func(t *testing.T) {
 		run(t)
-		l.waitServing(t, l.nodes...)
+		host := l.waitServing(t, l.nodes...)
 		l.checkOneInstance(t)
+		if !l.mixed {
+			l.auditWiki(t, host)
+		}
 	})
 }
 

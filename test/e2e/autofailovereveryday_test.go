@@ -135,6 +135,7 @@ func TestAutoFailoverEveryday(t *testing.T) {
 				t.Errorf("the wiki has moved from %s to %s", before.host.Name, after.host.Name)
 			}
 			l.checkOneInstance(t)
+			l.auditWiki(t, after.master)
 			l.acknowledge(t)
 			settled = true
 		})

@@ -223,7 +223,7 @@ func (l *autoLab) playRound(t *testing.T, plan autoRound, result *autoResult) {
 	l.voter().insists(t, "volume copy wiki --accept-loss")
 	result.moved = l.waitArmed(t).host != before.host
 	l.waitWiki(t, text)
-	l.auditWorkloads(t, l.voter(), serviceURLs{"wiki/wiki": wikiURL + "pages/text"})
+	l.auditWiki(t, l.voter())
 	l.acknowledge(t)
 }
 

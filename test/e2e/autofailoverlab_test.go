@@ -40,6 +40,7 @@ type autoLab struct {
 	*bareCluster
 	lease time.Duration      // of the volumes
 	pods  *hosts.PodObserver // of the wiki
+	mixed bool               // some hosts have a release that cannot list workloads
 }
 
 // newAutoWiki has the wiki on n2, not yet protected. Among slow hosts n4 is a worker.

@@ -138,6 +138,8 @@ func (c *cluster) loseWiki(t *testing.T, console, on *node, text string) time.Du
 	console.types(t, "volume copy wiki", 0)
 	c.powerOff(on)
 	console.waitPrints(t, "relevo volume || true", "sudo relevo lost "+on.Name)
+	c.auditWiki(t, console)
+	defer c.auditWiki(t, console)
 	begin := time.Now()
 	console.types(t, "lost "+on.Name, 0, "the namespace wiki has a copy on")
 	c.waitWiki(t, text)

@@ -88,3 +88,9 @@ func (n *node) workloads(ctx context.Context) (map[string]api.WorkloadStatus, er
 	}
 	return listed, err
 }
+
+// auditWiki is auditWorkloads for a cluster whose one service is the wiki.
+func (c *cluster) auditWiki(t *testing.T, console *node) {
+	t.Helper()
+	c.auditWorkloads(t, console, serviceURLs{"wiki/wiki": wikiURL + "pages/text"})
+}
