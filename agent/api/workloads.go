@@ -167,6 +167,8 @@ type WorkloadSummary struct {
 	Total    int `json:"total"` // without the stopped ones
 	Running  int `json:"running"`
 	Survives int `json:"survives"` // of the running ones; see [Forecast.Survives]
+	// Returning counts those that have just gone down for a planned move or reboot, and raise no alarm yet.
+	Returning int `json:"returning,omitempty"`
 	// Affected lists the workloads that have an incident.
 	Affected []WorkloadStatus `json:"affected,omitempty"`
 	// NoFailover lists, by [App.Name], what has automatic failover and would not fail over now.

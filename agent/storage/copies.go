@@ -365,11 +365,20 @@ func (t *Task) checkRecoverable(ctx context.Context) error {
 		t.updateState(func(state *workerState) { state.restoreFlags = flagWithoutHostPaths })
 		return errors.New(why)
 	}
-	target, err := t.controller.schedulerView(ctx, t.Record, t.Record.Work.Target)
-	if err == nil && target.Pinned != "" {
-		return fmt.Errorf("its pods could not start on %s: %s", target.Host, target.Pinned)
+	work := t.Record.Work
+	target, err := t.controller.schedulerView(ctx, t.Record, work.Target)
+	if err != nil {
+		return err
 	}
-	return err
+	why := target.Pinned
+	// `relevo lost` may have been typed for the sake of other workloads. An automatic failover has just checked this.
+	if why == "" && !work.IsAutoFailover() && !work.Returns {
+		why = t.controller.knownLack(ctx, t.Record, work.Target)
+	}
+	if why != "" {
+		return fmt.Errorf("its pods could not start on %s: %s", target.Host, why)
+	}
+	return nil
 }
 
 // copyCurrentAt returns when the record's copy was last known to equal the data: the time of the worker's last

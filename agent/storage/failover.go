@@ -120,6 +120,10 @@ func (c *Controller) checkPrimary(ctx context.Context, state workerState) guardR
 	report := guardReport{host: primary, alive: c.Hosts.Alive(primary)}
 	if !report.alive {
 		report.decision = c.observeAndDecide(ctx, state, plan.DecideFailover)
+		// The decision examines the target last. Until then a new master would promise a move.
+		if copied := state.record.Copy; copied != nil && Usable(c.Hosts, copied.Place.Host) && c.stateOf(state.record.Name).target.host == "" {
+			_ = c.checkFailoverTarget(ctx, &state.record, copied.Place)
+		}
 	} else if err := c.prepareFailover(ctx, &state.record, state.revision); err != nil {
 		report.decision = plan.Decision{Reason: plan.ReasonNotPrepared, Err: err}
 	}

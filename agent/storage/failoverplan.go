@@ -252,6 +252,7 @@ func (c *Controller) aboutToMove(record *plan.Record, state workerState) bool {
 		c.Hosts.Alive(record.Primary.Host) ||
 		record.Copy == nil ||
 		!Usable(c.Hosts, record.Copy.Place.Host) ||
+		state.targetReport(record).unsuitable ||
 		c.Hosts.Paused() {
 		return false
 	}

@@ -141,7 +141,7 @@ func (c *Controller) prepareFailover(ctx context.Context, record *plan.Record, r
 	}
 	podLacksAddress := len(fenced.Checksums()) < len(pods) // Checksums leaves out the pods without an address.
 	if err == nil && podLacksAddress {
-		return errors.New("its lease does not cover a new pod yet")
+		return errors.New("one of its pods has not started, and has no address to fence")
 	}
 	return err
 }

@@ -155,7 +155,7 @@ func (c *Controller) planAndBegin(ctx context.Context, request Request) (api.App
 		return api.AppPlan{}, err
 	}
 	if d.cancels { // The request is a stop that cancels the operation in progress, so it begins no work of its own.
-		d.cancelWork()
+		d.cancelWork(ctx)
 		return d.Plan, nil
 	}
 	if !d.Refused() {
@@ -269,10 +269,13 @@ func (d *Draft) RequirePrimary() bool {
 
 // cancelWork describes the cancellation in the plan and, unless this is a dry run, tells the worker to roll its work
 // back.
-func (d *Draft) cancelWork() {
+func (d *Draft) cancelWork(ctx context.Context) {
 	d.Plan.Steps = []string{plan.Stop}
 	d.Plan.Warnings = []string{"this ends its " + d.Record.Work.Verb.Noun() +
 		", and rolls it back"}
+	if work := d.Record.Work; work.CanMoveBack() {
+		d.Warn("the data is on "+d.Record.Primary.Host+" already, and moves back to "+work.From.Host, d.controller.knownLack(ctx, d.Record, work.From))
+	}
 	if d.Request.DryRun {
 		return
 	}

@@ -236,10 +236,15 @@ func (c *Controller) silentPrimaryProblem(record *plan.Record) api.Problem {
 		problem.Code = api.CodeAppWaitsRestore
 		problem.Why = record.Primary.Host + " is off, and it has not come back on " + record.Copy.Place.Host
 		problem.Do = RestoreCommand(record.Name, "") + " tries again, and tells why not"
+		if record.Failed == nil {
+			break
+		}
+		problem.Why += ": " + record.Failed.Why
 		// The failed recovery has noted which flag would let a restore succeed.
-		if flags := c.stateOf(record.Name).restoreFlags; flags != "" && record.Failed != nil {
-			problem.Why = problem.Why + ": " + record.Failed.Why
+		if flags := c.stateOf(record.Name).restoreFlags; flags != "" {
 			problem.Do = RestoreCommand(record.Name, flags) + " accepts that"
+		} else if !primaryRemoved {
+			problem.Do = "switch " + record.Primary.Host + " on; or " + RestoreCommand(record.Name, "") + " tries " + record.Copy.Place.Host + " nevertheless"
 		}
 	default:
 		// A copy is ready, but the primary may still be writing until someone confirms that it is off.

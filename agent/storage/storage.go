@@ -160,7 +160,7 @@ func AskMaster[In, Out any](ctx context.Context, directory *cluster.Directory, p
 	case peer.Unknown(err): // The master does not know the path.
 		err = fmt.Errorf("the relevo of the master, %s, is %w", master, ErrTooOld)
 	case err != nil && !errors.As(err, new(*peer.StatusError)): // A StatusError is the master's own answer.
-		err = fmt.Errorf("the master, %s, does not answer: `relevo status` shows whether a standby takes over", master)
+		err = fmt.Errorf("the master, %s, does not answer, or is busy: try again; `relevo status` shows whether a standby takes over", master)
 	}
 	return out, err
 }

@@ -75,16 +75,31 @@ func (c *Controller) examineTarget(ctx context.Context, record *plan.Record, pla
 		report.unsuitable = host.Pinned != ""
 		return report, fmt.Errorf("its pods could not start on %s: %s", place.Host, why)
 	}
-	needs := templates.Needs()
+	report.Prospect, err = c.askAndJudge(ctx, record, templates.Needs(), place)
+	report.unsuitable = report.Lacks != ""
+	return report, err
+}
+
+// askAndJudge is judgeHost for a host that has not been surveyed.
+func (c *Controller) askAndJudge(ctx context.Context, record *plan.Record, needs podspec.Needs, place plan.Place) (plan.Prospect, error) {
+	host := plan.HostInfo{Place: place}
 	if len(needs.Paths) > 0 || pullsAlways(needs) { // Otherwise Kubernetes knows all, and no root step is needed.
 		args := steps.Args{Name: record.Name, Disk: place.Disk, HostPaths: pathsOf(needs)}
 		if err := c.Hosts.Ask(ctx, place.Host, steps.Look, args, &host.Facts); err != nil {
-			return report, fmt.Errorf("ask %s what it has for the pods: %w", place.Host, err)
+			return plan.Prospect{}, fmt.Errorf("ask %s what it has for the pods: %w", place.Host, err)
 		}
 	}
-	report.Prospect, err = c.judgeHost(ctx, record, needs, host)
-	report.unsuitable = report.Lacks != ""
-	return report, err
+	return c.judgeHost(ctx, record, needs, host)
+}
+
+// knownLack returns what a host is known to lack for the pods of a workload, or "". A check that fails knows of nothing.
+func (c *Controller) knownLack(ctx context.Context, record *plan.Record, place plan.Place) string {
+	templates, err := c.workloadOf(record.Name).Templates(ctx, record)
+	if err != nil || !Usable(c.Hosts, place.Host) {
+		return ""
+	}
+	prospect, _ := c.askAndJudge(ctx, record, templates.Needs(), place)
+	return prospect.Lacks
 }
 
 // schedulerView returns whether the Node of place takes new pods (Unavailable), and those of a workload (Pinned).

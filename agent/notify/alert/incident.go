@@ -72,6 +72,9 @@ func (a analysis) hidesIncident(p api.Problem) bool {
 	if !a.knowsWorkloads() {
 		return a.Status.Workloads != nil || !serves(a.Status) // A master of an older release will never tell.
 	}
+	if p.Code == api.CodeWorkloadsDown { // The owner may be moving the very service that was down.
+		return a.Status.Workloads.Returning > 0
+	}
 	return p.Code == api.CodeWorkloadsMoved &&
 		slices.ContainsFunc(a.Status.Workloads.Of(p.Values.Node), func(w api.WorkloadStatus) bool { return w.LacksWrites })
 }

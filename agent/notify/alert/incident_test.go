@@ -100,3 +100,14 @@ func TestRunningServiceIsResolvedUnderANewMaster(t *testing.T) {
 	s.see(45 * time.Second)
 	s.expect(t, "Resolved: app-down b")
 }
+
+func TestMoveOfADownServiceResolvesNothing(t *testing.T) {
+	s := newSender("a")
+	s.see(2*time.Minute, s.servicesAre(1, "move it")...)
+	s.servicesAre(0, "")
+	s.Status.Workloads.Returning = 1
+	s.see(90 * time.Second)
+	s.expect(t, "1 are down")
+	s.see(time.Minute, s.servicesAre(0, "")...)
+	s.expect(t, "Resolved: all services run again")
+}

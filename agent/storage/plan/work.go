@@ -120,9 +120,7 @@ func (r *Record) switchPrimary(now time.Time) {
 // changed the primary: it is replaced by a move back, which keeps the writes made since.
 func (r *Record) Cancel(rules Rules, why string) {
 	work := r.Work
-	// The step Switch changes the primary, and notes the old one in From.
-	canMoveBack := work.Verb == api.VerbAppMove && work.Completed(Switch) && work.From.Host != ""
-	if !canMoveBack {
+	if !work.CanMoveBack() {
 		r.Fail(rules, why)
 		return
 	}
@@ -134,6 +132,11 @@ func (r *Record) Cancel(rules Rules, why string) {
 		Target:         work.From,
 		RollbackReason: why,
 	}
+}
+
+// CanMoveBack reports whether the work is a move that has changed the primary, and has noted the old one in From.
+func (w *Work) CanMoveBack() bool {
+	return w.Verb == api.VerbAppMove && w.Completed(Switch) && w.From.Host != ""
 }
 
 // switchPending reports whether the work will change the primary, and has not done so yet.

@@ -256,3 +256,38 @@ func TestWaitingSparesTheAPI(t *testing.T) {
 		})
 	}
 }
+
+// The owner types `lost` for the sake of another workload.
+func TestLostLeavesWhatCannotStart(t *testing.T) {
+	for _, insists := range []bool{false, true} {
+		scenario(t, func(o *operator) {
+			os.Remove(o.machine("n3").run + device)
+			o.types("lost n2")
+			o.pass(time.Minute)
+			o.reports(api.CodeAppWaitsRestore, "switch n2 on")
+			host := "n2"
+			if insists {
+				o.types("app restore notes")
+				host = "n3"
+			}
+			o.set(o.machine("n2"), up)
+			o.pass(time.Minute)
+			if len(o.containers) != 1 || o.containers[0].Node != host {
+				o.violate("it does not run on %s: %+v", host, o.service.Problems())
+			}
+		})
+	}
+}
+
+func TestNewMasterPromisesNoMoveToUnfitHost(t *testing.T) {
+	autoScenario(t, func(o *operator) {
+		os.Remove(o.machine("n3").run + device)
+		o.set(o.machine("n2"), poweredOff)
+		o.endTerm()
+		o.beginTerm(o.machine("n3"))
+		o.pass(5 * time.Second)
+		if all, _ := o.service.Controller().Overviews(t.Context()); all[0].Moving || all[0].Unfit == "" {
+			o.violate("it is about to move: %+v", all[0])
+		}
+	})
+}

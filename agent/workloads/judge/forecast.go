@@ -99,6 +99,8 @@ func (w workload) forecastMove(pod Pod) api.Forecast {
 		f.Risks = auto.Risks
 	}
 	switch {
+	case w.record.Unfit != "" && len(w.claimUsers()) > 1:
+		return staysDown("its namespace moves only as a whole, and " + w.record.Unfit)
 	case w.record.Unfit != "":
 		return staysDown(w.record.Unfit)
 	case w.record.Moving, auto != nil && auto.Ready:
@@ -119,15 +121,25 @@ func (w workload) forecastMove(pod Pod) api.Forecast {
 	return f
 }
 
-// whyNamespaceStays tells what keeps any user of the protected claims off a host, or returns "". They move only together.
-func (w workload) whyNamespaceStays(target Host) string {
+// claimUsers returns the workloads that mount the protected claims of the namespace. They move only together.
+func (w workload) claimUsers() claims.Consumers {
 	var users claims.Consumers
 	for _, other := range w.cluster.Controllers {
 		if other.Metadata.Namespace == w.record.Record.Namespace() && other.Spec.Replicas > 0 {
 			users = append(users, other.consumer)
 		}
 	}
-	users = users.Mounting(w.record.Record.ClaimNames()...)
+	return users.Mounting(w.record.Record.ClaimNames()...)
+}
+
+// whyNamespaceStays tells what keeps any user of the protected claims off a host, or returns "".
+func (w workload) whyNamespaceStays(target Host) string {
+	users := w.claimUsers()
+	for _, path := range users.Templates().Needs().Paths {
+		if path.Device && w.record.App.AutoFailover == nil {
+			return "its namespace needs " + path.Path
+		}
+	}
 	if paths := users.Templates().HostPaths(); len(paths) > 0 {
 		return "its namespace needs the hostPath " + strings.Join(paths, ", ")
 	}

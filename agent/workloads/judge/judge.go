@@ -137,6 +137,9 @@ func Summary(c *Cluster, all []api.WorkloadStatus) (s api.WorkloadSummary) {
 		if w.State == api.WorkloadRunning && w.Forecast.Survives() {
 			s.Survives++
 		}
+		if w.State == api.WorkloadDown && w.Incident == "" && c.Now.Sub(w.Since).Abs() <= startTime {
+			s.Returning++
+		}
 		if w.Incident != "" && len(s.Affected) < maxAffected {
 			s.Affected = append(s.Affected, w)
 		}

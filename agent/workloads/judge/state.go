@@ -326,6 +326,9 @@ func (w workload) blameMove(s *api.WorkloadStatus, newest Pod) bool {
 		s.Since = cmp.Or(move.LastHeard, move.At)
 		newest.Started = move.At
 		s.Do = w.adviseOnPod(newest)
+		if s.Do != "" {
+			s.Do += "; " + wayBack(record, move.From)
+		}
 	default:
 		return false
 	}
@@ -333,6 +336,14 @@ func (w workload) blameMove(s *api.WorkloadStatus, newest Pod) bool {
 		s.Incident = move.From
 	}
 	return true
+}
+
+// wayBack tells how a workload gets back to the host that it has moved from.
+func wayBack(record *plan.Record, from string) string {
+	if record.ReturnTo.Host != "" {
+		return "it returns by itself once " + record.ReturnTo.Host + " is on"
+	}
+	return api.AppCommand("move", record.Name, "--to", from) + " takes it back, once " + from + " is on"
 }
 
 // blameEarlierLoss reports whether the workload has not worked since the loss of a host, although that host is back or

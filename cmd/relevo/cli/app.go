@@ -143,7 +143,7 @@ func showAppNotes(p *page, x api.App) {
 	if b := x.CameBack; b != nil && !b.Lost.IsZero() {
 		note(bold, fmt.Sprintf("it moved by itself %s ago, from a copy that was %s old when %s was last heard", p.since(b.At), human(max(0, b.Lost.Sub(b.Copied))), b.From))
 	} else if b != nil {
-		note(bold, fmt.Sprintf("it came back %s ago in the place of %s, from a copy that was %s old", p.since(b.At), b.From, human(b.At.Sub(b.Copied))))
+		note(bold, fmt.Sprintf("its data was restored %s ago, after the loss of %s, from a copy that was %s old", p.since(b.At), b.From, human(b.At.Sub(b.Copied))))
 	}
 	for _, text := range x.Warnings {
 		note(yellow, text)
