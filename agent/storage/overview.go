@@ -93,7 +93,7 @@ func (c *Controller) overviewOf(record *plan.Record) Overview {
 		Record:    record,
 		Namespace: c.namesOf(record.Name).Namespace,
 		App:       c.Describe(record, nil),
-		Moving:    c.aboutToMove(record, state) || record.Work.Recovers(),
+		Moving:    c.aboutToMove(record, state) || record.Work.Recovers() && !state.targetReport(record).unsuitable,
 		Unfit:     state.targetReport(record).Lacks,
 	}
 	view.DataDiskFailed = record.WantsCopies() && isDataDiskError(state.copyErr, record.Primary.Host)

@@ -34,7 +34,7 @@ func (s *Supervisor) OrderLost(ctx context.Context, o api.Order, d api.Done) (ap
 	if err := s.markOff(ctx, o.To, "off, says "+o.By); err != nil {
 		return d, err
 	}
-	d.Text = o.To + " counts as off until it answers again. Its pods start on other hosts, and its applications and protected volumes from their copies: `relevo app` and `relevo volume` show them"
+	d.Text = o.To + " counts as off until it answers again. Its pods start on other hosts, and its applications and protected volumes from their copies, unless they cannot run there: `relevo workloads` shows them"
 	return d, nil
 }
 
