@@ -144,7 +144,7 @@ type autoResult struct {
 	notes                       string
 }
 
-// TestAutoFailoverFaults takes the host of the wiki away, and causes a second fault, in NEMESIS=N rounds that two labs
+// TestAutoFailoverFaults takes the host of the wiki away, and causes a second fault, in NEMESIS=N rounds that up to four labs
 // share. SEED=S repeats the faults of a run, and FAULT= is a regular expression for the names of rounds.
 func TestAutoFailoverFaults(t *testing.T) {
 	t.Parallel()
@@ -178,7 +178,7 @@ func TestAutoFailoverFaults(t *testing.T) {
 			reportNemesis(t, "%03d in %.0f s: %s: %+v", round, time.Since(begin).Seconds(), plan, *r)
 		}
 	}
-	for range min(n, 2) {
+	for range min(n, 4) {
 		t.Run("lab", func(t *testing.T) {
 			t.Parallel()
 			for before := int64(-1); drawn.Load() > before && drawn.Load() < int64(n); { // a set-up that fails is not repeated for ever
