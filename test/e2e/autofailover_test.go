@@ -103,6 +103,7 @@ func (l *autoLab) cutOffHung(t *testing.T) {
 	fromNeighbour := fmt.Sprintf(connects, "nsenter -n -t "+n2.must(t, "pgrep -of 'httpd -f -p 808[1]'"), wiki, wikiPort)
 	n2.waitPrints(t, fromHost, "accepted")
 	n2.waitPrints(t, fromNeighbour, "accepted")
+	begin := time.Now()
 	n2.writeWiki(t, wikiData, "copied")
 	console.types(t, "volume copy wiki", 0)
 	l.waitArmed(t)
@@ -125,7 +126,7 @@ func (l *autoLab) cutOffHung(t *testing.T) {
 	console.waitPrints(t, "relevo status | tr -s ' \n' ' '", "the namespace wiki has moved from n2 to n3")
 	l.auditWiki(t, console)
 	console.says(t, "status")
-	if back := console.waitProtected(t, "the record of the move", hasComeBack).CameBack; back.From != "n2" || !back.Lost.After(back.Copied.Add(-l.lease)) {
+	if back := console.waitProtected(t, "the record of the move", hasComeBack).CameBack; back.From != "n2" || jumpSince(begin) == 0 && !back.Lost.After(back.Copied.Add(-l.lease)) {
 		t.Errorf("the record of the move is %+v", back)
 	}
 

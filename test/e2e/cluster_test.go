@@ -18,7 +18,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/test/hosts"
 )
 
@@ -383,11 +382,6 @@ func (n *node) ask(ctx context.Context, v any, args ...string) error {
 		overlookClockJump(s)
 	}
 	return err
-}
-
-// overlookClockJump removes a warning that no test can cause or prevent: all hosts have the clock of this machine.
-func overlookClockJump(s *api.Status) {
-	s.Problems = slices.DeleteFunc(s.Problems, func(p api.Problem) bool { return p.Values.Name == string(health.ClockJumped) })
 }
 
 // agent returns a client for the socket of the host's agent.

@@ -117,7 +117,7 @@ func (c *cluster) waitNodesRenew(nodes []*node, since time.Time) {
 			}
 			text, _, _ := unstructured.NestedString(l.Object, "spec", "renewTime")
 			at, err := time.Parse(time.RFC3339Nano, text)
-			if err != nil || !at.After(since) {
+			if err != nil || !stampedSince(at, since) {
 				return fmt.Errorf("%s renewed its lease at %q (%v), not since %v", n.Name, text, err, since)
 			}
 		}

@@ -112,7 +112,7 @@ func TestLoss(t *testing.T) {
 			}
 			t.Logf("%d acknowledged writes lost, the oldest %.1f ms before the cut; %s had everything %.1f ms before it, it says",
 				len(missing), ms(cut.Sub(oldest)), next, ms(cut.Sub(told[next])))
-			if oldest.Before(told[next].Add(-reportDelay)) {
+			if jumpSince(oldest) == 0 && oldest.Before(told[next].Add(-reportDelay)) {
 				t.Errorf("that is more than the lag that %s reported", next)
 			}
 			ok(t, m.Boot(within(t, time.Minute)))

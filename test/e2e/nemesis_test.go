@@ -150,7 +150,7 @@ func (c *cluster) whyUnprotected(pair faultPair, since time.Time, changes []api.
 		return "the only standby had failed"
 	}
 	for _, n := range c.nodes[:2] {
-		if strings.Contains(n.must(c.t, fmt.Sprintf("journalctl --unit=relevo --since=@%d", since.Unix())), "has not confirmed a write in time") {
+		if strings.Contains(n.must(c.t, fmt.Sprintf("journalctl --unit=relevo --since=@%d", since.Add(min(0, jumpSince(since))).Unix())), "has not confirmed a write in time") {
 			return "the only standby did not confirm in time"
 		}
 	}

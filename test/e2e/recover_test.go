@@ -39,7 +39,7 @@ func TestRecover(t *testing.T) {
 	ended := time.Now()
 	ok(t, hosts.Until(within(t, time.Minute), "n2 to have everything", func(ctx context.Context) error {
 		s, err := n2.status(ctx)
-		if err == nil && (len(s.Standbys) != 1 || !s.Standbys[0].Ready || !s.Standbys[0].FreshAt.After(ended)) {
+		if err == nil && (len(s.Standbys) != 1 || !s.Standbys[0].Ready || !stampedSince(s.Standbys[0].FreshAt, ended)) {
 			err = fmt.Errorf("the standbys are %+v", s.Standbys)
 		}
 		return err

@@ -109,7 +109,7 @@ func (c *bareCluster) loseMaster(t *testing.T, console, master, standby *node) {
 	b.Press("Copy now")
 	ok(t, hosts.Until(within(t, 2*time.Minute), "the copy of the wiki", func(ctx context.Context) error {
 		var v api.Volumes
-		if err := console.ask(ctx, &v, "volume"); err != nil || len(v.Namespaces) != 1 || v.Namespaces[0].Work != nil || !v.Namespaces[0].Copied.After(written) {
+		if err := console.ask(ctx, &v, "volume"); err != nil || len(v.Namespaces) != 1 || v.Namespaces[0].Work != nil || !stampedSince(v.Namespaces[0].Copied, written) {
 			return fmt.Errorf("%+v (%v)", v.Namespaces, err)
 		}
 		return nil

@@ -65,7 +65,7 @@ func TestWalk(t *testing.T) {
 	b.Press("More: Gitea")
 	b.Press("Copy now: Gitea")
 	b.Press("Copy now")
-	n2.waitAppIs(t, "gitea", "copied", func(a api.App) bool { return a.Work == nil && a.Copied.After(written) })
+	n2.waitAppIs(t, "gitea", "copied", func(a api.App) bool { return a.Work == nil && stampedSince(a.Copied, written) })
 	b.See("Last copy:")
 	b.Inspect("app-running")
 

@@ -93,7 +93,9 @@ func notificationsIn(t *testing.T, in *inbox.Inbox) (all []api.Notification) {
 	for _, m := range in.At("/hook") {
 		var n api.Notification
 		ok(t, json.Unmarshal([]byte(m.Body), &n))
-		all = append(all, n)
+		if len(n.Problems) != 1 || len(n.Failovers) > 0 || !strings.Contains(m.Body, "the clock was set") { // see overlookClockJump
+			all = append(all, n)
+		}
 	}
 	return all
 }
@@ -133,7 +135,7 @@ func TestWorkloads(t *testing.T) {
 	console.waitSamples(t, "each forecast to come true", func(s sampleService, w api.WorkloadStatus) bool {
 		return runs(s, w) == api.Forecast{Outcome: s.forecast}.Survives() && w.Incident == "n1"
 	})
-	if since := c.auditWorkloads(t, console, urls)["grafana/grafana"].Since; since.After(cut) {
+	if since := c.auditWorkloads(t, console, urls)["grafana/grafana"].Since; stampedSince(since, cut) {
 		t.Errorf("the downtime counts from %v, and the cut was at %v", since, cut)
 	}
 	if said := console.types(t, "status", 3, "5 services that ran on n1 are down", "relevo lost n1"); strings.Count(said, "  critical  ") != 1 {
