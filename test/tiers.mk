@@ -1,5 +1,5 @@
 # The tests, in tiers; docs/dev/testing.md explains them. Nothing here runs a failed test again.
-.PHONY: test unit controls vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm nemesis disks test-all
+.PHONY: test unit controls vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
 
 RESULTS ?= .cache/results
 # LABS is the number of labs with hosts that run at once.
@@ -106,6 +106,12 @@ test-arm: ## an emulated ARMv6 and an ARMv7 board boot, install the package, joi
 	@$(call gotest,$@) -tags e2e,booted -parallel 1 -timeout 90m -run '^TestBooted' ./test/e2e
 	@$(call verdict,$@)
 
+test-machine: FORMAT = testname
+test-machine: ## an emulated Debian 13 is master and host of a volume, and runs labs in cgroup v2 (root)
+	$(as_root)
+	@$(call gotest,$@) -tags e2e,booted -p 1 -timeout 90m -run '^TestMachine' ./test/hosts ./test/e2e
+	@$(call verdict,$@)
+
 nemesis disks: FORMAT = standard-verbose
 nemesis: ## N= rounds of two faults at a time on slow hosts, from SEED=, shared among KINDS=units,k3s,kubeadm; FAULT= in their names (root)
 disks: ## each fault of a disk in each role, N= times; SEED=, KINDS= and FAULT= as for nemesis (root)
@@ -130,3 +136,4 @@ test-all: ## .ci/run, and the slow and the rare: wall clocks, cards, random faul
 	for v in $(KUBERNETES); do RELEVO_TEST_KUBERNETES=$$v $(MAKE) e2e SKIPS=.ci/skips RUN='^Test(Outages|Kubeadm|K3s)$$'; done
 	RELEVO_TEST_DEBIAN=trixie $(MAKE) e2e SKIPS=.ci/skips RUN='^Test(Outages|Upkeep)/^(Switchover|Failover|Package)|^TestRepository|^TestUpdate\b'
 	$(MAKE) test-arm SKIPS=.ci/skips
+	$(MAKE) test-machine SKIPS=.ci/skips

@@ -138,7 +138,7 @@ func TestAppFaults(t *testing.T) {
 		// A large file that changes all the time is read in the pause.
 		n2.must(t, "head -c 1G /dev/zero >"+notesData+"/busy; systemd-run --unit=busy sh -c 'while sleep 0.1; do touch "+notesData+"/busy; done'")
 		n4.begins(t, api.VerbAppCopy, api.AppSpec{})
-		n2.must(t, "until grep -qs FROZEN /run/freezer$(sed -n s/.*:freezer://p /proc/$(pidof -s httpd)/cgroup)/freezer.state; do sleep 0.02; done; systemctl kill -s KILL 'relevo-step@*'; systemctl stop busy; rm "+notesData+"/busy")
+		n2.must(t, hosts.PodFreezer("http[d] ")+"until grep -qs $frozen $freezer; do sleep 0.02; done; systemctl kill -s KILL 'relevo-step@*'; systemctl stop busy; rm "+notesData+"/busy")
 		guest.reads(t, "third", "third")
 		n4.waitAppIs(t, "notes", "the failure of the copy", func(a api.App) bool { return a.Work == nil && a.Failed != nil })
 	})

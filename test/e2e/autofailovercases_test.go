@@ -15,12 +15,10 @@ import (
 )
 
 // wikiCgroup sets $pod to the freezer's directory for the wiki's pod.
-const wikiCgroup = `group=$(sed -n 's/^[0-9]*:freezer://p' /proc/$(pgrep -of 'httpd -p 808[0]')/cgroup)
-pod=$(findmnt -nf -t cgroup -O freezer -o TARGET)$(dirname $group)
-`
+var wikiCgroup = hosts.PodFreezer("httpd -p 808[0]")
 
 // killWiki kills the sandbox and the container. In cgroup v1 a process has to leave a frozen group to die.
-const killWiki = wikiCgroup + `for p in $(cat $pod/*/cgroup.procs); do kill -9 $p && echo $p >$pod/../cgroup.procs || true; done`
+var killWiki = wikiCgroup + `for p in $(cat $pod/*/cgroup.procs); do kill -9 $p && echo $p >$pod/../cgroup.procs || true; done`
 
 // jobManifest shares a claim of the wiki, as the Job of a CronJob does.
 const jobManifest = `{"metadata": {"name": "dump"}, "spec": {"template": {"spec": {"restartPolicy": "Never", "terminationGracePeriodSeconds": 0,
@@ -116,7 +114,7 @@ func (l *autoLab) plugOldHost(t *testing.T, r autoRoles) {
 func (l *autoLab) freezeLate(t *testing.T) {
 	host := l.waitArmed(t).host
 	before := host.wikiProcess(t)
-	host.must(t, wikiCgroup+"echo FROZEN >$pod/freezer.state")
+	host.must(t, wikiCgroup+"echo $frozen >$freezer")
 	host.waitFrozen(t, false)
 	l.checkStays(t, host, before)
 }

@@ -110,7 +110,7 @@ func TestDeployCrashLoop(t *testing.T) {
 	c.found(t, n2)
 	const deploy = "deploy k3s --yes --worker n2" + atVIP
 	n1.types(t, deploy, 1, "n1, step start", "k3s.service exits at each start: invalid cluster-cidr 10.42.0.0")
-	if hosts.RealK3s() != "" { // its kubelet fails after the API has started
+	if hosts.RealK3s() != "" && !hosts.HasCgroupV2() { // its kubelet fails after the API has started
 		n1.must(t, "sed -i s/fail-cgroupv1=false/fail-cgroupv1=true/ /etc/rancher/k3s/config.yaml; sed -i /cluster-cidr/d /etc/rancher/k3s/server.yaml")
 		n1.types(t, deploy, 1, "exits at each start", "cgroup v1")
 		n1.must(t, "sed -i s/fail-cgroupv1=true/fail-cgroupv1=false/ /etc/rancher/k3s/config.yaml")
@@ -240,7 +240,7 @@ func TestDeployAdopted(t *testing.T) {
 	for _, n := range c.nodes[1:] {
 		n.must(t, "relevo join "+joinLine.FindStringSubmatch(said)[1])
 	}
-	n2.types(t, "deploy k3s --yes", 0, "n4 voter no it is an agent of another k3s cluster", "its k3s restarts for the virtual IP", "OK — n1 is master in term 3, 2 standbys ready")
+	n2.types(t, "deploy k3s --yes", 0, "n4 voter no it is an agent of another k3s cluster", "its k3s restarts for the virtual IP", verdictOK("n1")+" in term 3, 2 standbys ready")
 	if c.podPIDs(n2) != pods || n4.must(t, "cat /etc/systemd/system/k3s*; ls -l /usr/local/bin") != foreign {
 		t.Error("pods were restarted, or the other cluster's agent was changed")
 	}

@@ -52,12 +52,12 @@ func newBareClusterOf(t *testing.T, deb string, o hosts.Options, cgroupOff ...st
 	c := &bareCluster{cluster: &cluster{t: t, lab: hosts.NewLab(t, o)}, sent: map[string]int{}}
 	hs, err := c.lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4")
 	ok(t, err)
-	ok(t, c.lab.Boot(within(t, 2*time.Minute)))
+	ok(t, c.lab.Boot(t.Context()))
 	c.good, c.version, err = c.lab.K3sRelease(within(t, 5*time.Minute), hosts.RealK3s(), k3sVersion)
 	ok(t, err)
 	c.deployed = c.version
 	c.serve(c.good, 0)
-	g, ctx := errgroup.WithContext(within(t, 3*time.Minute))
+	g, ctx := errgroup.WithContext(within(t, 6*time.Minute))
 	for _, h := range hs {
 		n := &node{h}
 		c.nodes = append(c.nodes, n)

@@ -5,7 +5,7 @@ set -e
 lab=$1 labs=$2
 mount --make-rprivate /
 
-# The limits of slow hosts are in cgroup v1.
+# The limits of slow hosts are in cgroup v1, if the machine has its controllers there.
 v1=/run/rlv-cgroup
 mkdir -p $v1
 mount --rbind /sys/fs/cgroup $v1
@@ -27,6 +27,8 @@ end() {
 		for limit in "$v1"/blkio/blkio.throttle.*_device; do
 			[ ! -e "$limit" ] || echo "$device 0" >"$limit" || true
 		done
+		limit=/sys/fs/cgroup/$1/io.max
+		[ ! -e "$limit" ] || echo "$device riops=max wiops=max rbps=max wbps=max" >"$limit" || true
 		findmnt -rn -o MAJ:MIN,TARGET | grep "^$device $labs/$1/" | while read -r _ card; do
 			fsfreeze --unfreeze "$card" 2>/dev/null || true
 		done
@@ -64,6 +66,12 @@ end "$lab"
 
 mkdir -p "$labs/$lab"
 mkdir "/sys/fs/cgroup/$lab"
+if [ -e $v1/cgroup.controllers ]; then
+	for c in $(grep -owE 'cpuset|cpu|io|memory|pids' $v1/cgroup.controllers); do
+		echo "+$c" >/sys/fs/cgroup/cgroup.subtree_control
+		echo "+$c" >"/sys/fs/cgroup/$lab/cgroup.subtree_control"
+	done
+fi
 echo ready
 cat >/dev/null 3>&- || true
 set +e

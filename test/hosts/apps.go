@@ -41,16 +41,17 @@ const podNetwork = `{"cniVersion": "1.0.0", "name": "pods", "plugins": [{
 }]}
 `
 
-// podRoutes switches on forwarding at each start of containerd. It shows the host the freezer of its pods, which have
-// cgroup v1 (see pods.sh). Its lines %s set the routes to the pods of other hosts.
+// podRoutes switches on forwarding at each start of containerd. Its lines %s set the routes to the pods of other hosts.
 const podRoutes = `[Unit]
 After=network-online.target
 Wants=network-online.target
 
 [Service]
 ExecStartPre=unshare --mount sh -c 'mount -t proc proc /mnt; echo 1 >/mnt/sys/net/ipv4/ip_forward'
-ExecStartPre=sh -c 'mkdir -p /run/freezer; mountpoint -q /run/freezer || mount -t cgroup -o freezer cgroup /run/freezer'
 %s`
+
+// mountFreezer shows a host the freezer of pods that have cgroup v1; see pods.sh.
+const mountFreezer = "ExecStartPre=sh -c 'mkdir -p /run/freezer; mountpoint -q /run/freezer || mount -t cgroup -o freezer cgroup /run/freezer'\n"
 
 // kubeProxyUnit leaves the settings of connection tracking alone, because all hosts share one kernel.
 const kubeProxyUnit = `[Unit]
@@ -73,6 +74,9 @@ const kubeProxyConfig = "/var/lib/kube-proxy/kubeconfig.conf"
 // appsFiles returns the files that containerd needs for pods with a network and images of their own.
 func (h *Host) appsFiles() map[string]string {
 	var routes strings.Builder
+	if !h.hasCgroupV2() {
+		routes.WriteString(mountFreezer)
+	}
 	for _, other := range h.lab.hosts {
 		if other != h {
 			fmt.Fprintf(&routes, "ExecStartPre=ip route replace 10.244.%d.0/24 via %s\n", other.number, other.IP)

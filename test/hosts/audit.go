@@ -122,6 +122,12 @@ func (h *Host) runsControlPlane(units []string) (runs, frozen bool) {
 		if err != nil {
 			continue
 		}
+		if u == PodsUnit { // in cgroup v2 containers leave the unit
+			for _, file := range h.containerFiles("cgroup.procs") {
+				more, _ := os.ReadFile(file) // it may have ended
+				procs = append(procs, more...)
+			}
+		}
 		if u != Units[0] && h.isHotStandby() {
 			continue
 		}

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 )
 
@@ -160,21 +159,9 @@ func (b *Board) startQemu(ctx context.Context) error {
 		}
 		args = append(args, "-dtb", b.dir+"/board.dtb")
 	}
-	console, err := os.OpenFile(filepath.Join(b.dir, "console.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	defer console.Close()
-	cgroup, err := os.Open(b.lab.path(b.cgroup()))
-	if err != nil {
-		return err
-	}
-	defer cgroup.Close()
 	// Not bound to a context, because the board runs until its power is cut.
 	c := b.lab.command(context.Background(), args...)
-	c.Stdout, c.Stderr = console, console
-	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
-	if err := c.Start(); err != nil {
+	if err := b.lab.startWithConsole(c, b.dir, b.cgroup()); err != nil {
 		return err
 	}
 	ended := make(chan struct{})

@@ -43,7 +43,11 @@ func (h *Host) mountCard(ctx context.Context) error {
 	} else if h.lab.opts.realK3s() {
 		script += flatRootScript
 	}
-	_, err := h.lab.sh(ctx, script, h.dir, h.Name, h.lab.base, strconv.Itoa(h.lab.opts.CardMB))
+	base := h.lab.base
+	if h.emulator != nil {
+		base = h.emulator.debian
+	}
+	_, err := h.lab.sh(ctx, script, h.dir, h.Name, base, strconv.Itoa(h.lab.opts.CardMB))
 	if err == nil && h.hasCard() && checkControllers() == nil {
 		err = h.limitCard(h.speed) // also without a limit, since a lab whose anchor was killed has left its own
 	}

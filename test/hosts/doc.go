@@ -23,10 +23,11 @@
 //   - net.go: bridge, links, partitions, connections from a host
 //   - host.go, exec.go: one host: power, freezing, commands, files, journals
 //   - kube.go: kine and kube-apiserver as units, with certificates; loopback.go: the same API server without hosts
-//   - k3s.go: k3s as its installer leaves it; k3sreal.go, k3s.sh: what the real k3s needs in a container
+//   - k3s.go: k3s as its installer leaves it; k3sreal.go, nodeboot.sh: what the real k3s needs in a container
+//   - machine.go, machinefetch.sh, machine.sh: a host that is an emulated PC
 //   - board.go, boardexec.go: an emulated ARM board; boardimage.go, boardfetch.sh, boardcard.sh: its card
 //   - audit.go: which host ran the control plane when, on one clock; observer.go, vipprobe.go: which host answered
-//   - card.go: disks and their failures; slow.go: slow hosts
+//   - card.go: disks and their failures; slow.go: slow hosts; cgroups.go: their limits, in cgroup v1 and v2
 //
 // # Isolation and cleanup
 //

@@ -29,6 +29,9 @@ func (h *Host) Command(ctx context.Context, args ...string) (c *exec.Cmd, releas
 	if len(args) == 0 {
 		return nil, nil, errors.New("run nothing: give a command")
 	}
+	if h.emulator != nil {
+		return h.machineCommand(ctx, args), func() {}, nil
+	}
 	pid, err := h.initPID()
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: run %s: %w", h.Name, args[0], err)
@@ -53,6 +56,9 @@ func (h *Host) Command(ctx context.Context, args ...string) (c *exec.Cmd, releas
 
 // Path returns the name by which this process reaches a file of the running host, such as a socket.
 func (h *Host) Path(name string) (string, error) {
+	if h.emulator != nil && name == agentSocket {
+		return h.dir + "/agent.sock", nil
+	}
 	pid, err := h.initPID()
 	if err == nil && h.checkEvent("frozen", "0") != nil {
 		err = ErrFrozen
@@ -110,7 +116,7 @@ func (h *Host) run(ctx context.Context, stdin io.Reader, args ...string) (string
 // args are $1, $2, …
 func (h *Host) runOnDisk(ctx context.Context, stdin io.Reader, script string, args ...string) (string, error) {
 	args = append([]string{"sh", "-ec", script, "sh"}, args...)
-	if h.On() {
+	if h.On() || h.emulator != nil && h.emulator.hasDisk {
 		return h.run(ctx, stdin, args...)
 	}
 	c := h.lab.command(ctx, append([]string{"chroot", h.dir + "/root"}, args...)...)

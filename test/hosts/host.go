@@ -30,8 +30,9 @@ type Host struct {
 	dir       string // card, root and console.log, in the lab's mount namespace
 	cgroup    string // of everything the host runs, in the lab's mount namespace
 
-	profile               Profile // zero = a fast host
-	cpuGroup, memoryGroup string  // of a slow host, in cgroup v1
+	profile               Profile   // zero = a fast host
+	cpuGroup, memoryGroup string    // with its limits
+	emulator              *emulator // nil = a container
 
 	cardMu sync.Mutex // held while a power cut replaces the card's device
 	speed  Speed
@@ -87,7 +88,11 @@ func (h *Host) Boot(ctx context.Context) error {
 	if err := h.PowerOn(ctx); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, h.lab.opts.BootTimeout)
+	limit := h.lab.opts.BootTimeout
+	if h.emulator != nil {
+		limit = machineBootTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	state := ""
 	err := Until(ctx, h.Name+" to boot", func(ctx context.Context) error {
@@ -118,13 +123,10 @@ func (h *Host) PowerOn(ctx context.Context) error {
 	if h.On() {
 		return fmt.Errorf("boot %s: it is on", h.Name)
 	}
-	if err := h.addLink(ctx); err != nil {
-		return err
-	}
 	if err := h.writeCgroup("cgroup.freeze", "0"); err != nil {
 		return err
 	}
-	c, err := h.container()
+	c, err := h.switchOn(ctx)
 	if err != nil {
 		return fmt.Errorf("boot %s: %w", h.Name, err)
 	}
@@ -150,12 +152,27 @@ func (h *Host) PowerOn(ctx context.Context) error {
 	return nil
 }
 
+func (h *Host) switchOn(ctx context.Context) (*exec.Cmd, error) {
+	if h.emulator != nil {
+		return h.startMachine(ctx)
+	}
+	if err := h.addLink(ctx); err != nil {
+		return nil, err
+	}
+	return h.container()
+}
+
 // rebooted is the exit status of systemd-nspawn --keep-unit when the host asked for a reboot. The
 // caller has to start it again.
 const rebooted = 133
 
 // restartContainer starts a host that has asked for a reboot.
 func (h *Host) restartContainer() (*exec.Cmd, error) {
+	if HasCgroupV2() { // no process can start in a cgroup that passes controllers on
+		if _, err := h.lab.sh(context.Background(), `find "$1" -depth -type d -exec rmdir {} + && mkdir "$1"`, h.cgroup+"/init"); err != nil {
+			return nil, err
+		}
+	}
 	if h.lab.opts.realK3s() { // flannel's interfaces and rules do not outlive a boot
 		if err := h.addLink(context.Background()); err != nil {
 			return nil, err
@@ -166,16 +183,6 @@ func (h *Host) restartContainer() (*exec.Cmd, error) {
 
 // container starts the host's systemd.
 func (h *Host) container() (*exec.Cmd, error) {
-	console, err := os.OpenFile(filepath.Join(h.dir, "console.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	defer console.Close()
-	cgroup, err := os.Open(h.lab.path(h.cgroup + "/init"))
-	if err != nil {
-		return nil, err
-	}
-	defer cgroup.Close()
 	// Not bound to a context, because the host runs until its power is cut.
 	c := h.lab.command(context.Background(), "systemd-nspawn", "--quiet", "--settings=no",
 		"--directory="+h.dir+"/root", "--machine="+h.lab.name+"-"+h.Name, "--hostname="+h.Name,
@@ -189,15 +196,13 @@ func (h *Host) container() (*exec.Cmd, error) {
 		}
 		c.Args = append(c.Args, "--bind="+dir+":/var/lib/containerd")
 	}
-	if h.lab.opts.realK3s() {
-		c.Args = append(c.Args, "--system-call-filter=bpf", k3sBoot)
+	if h.lab.opts.needsNodeBoot() {
+		c.Args = append(c.Args, "--system-call-filter=bpf", nodeBoot)
 	} else {
 		c.Args = append(c.Args, "--boot")
 	}
 	h.confine(c)
-	c.Stdout, c.Stderr = console, console
-	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
-	return c, c.Start()
+	return c, h.lab.startWithConsole(c, h.dir, h.cgroup+"/init")
 }
 
 // PowerCut cuts the host's link, because its kernel would go on answering, and then kills all
@@ -244,22 +249,31 @@ func (h *Host) waitDead(ctx context.Context) error {
 	// Each boot needs new cgroups. Linux 6.18 kills every process that clone3(CLONE_INTO_CGROUP)
 	// starts in a cgroup that was killed once, because it compares the kill counters of that cgroup
 	// and the parent's.
-	script := `ip -n $1 link del $2 2>/dev/null; ip netns del $2 2>/dev/null
-find "$3" -depth -type d -exec rmdir {} \;
-mkdir "$3" "$3/init" "$3/run"`
-	if _, err := h.lab.sh(ctx, script, bridgeNetns, h.Name, h.cgroup); err != nil {
+	// Debian 13's systemd-nspawn refuses to start over the mount that a killed one has left.
+	const script = `ip -n $2 link del $3 2>/dev/null; ip netns del $3 2>/dev/null
+left=/run/systemd/nspawn/unix-export/$4-$3
+[ ! -d "$left" ] || { umount -l "$left"; rmdir "$left"; }
+` + renewCgroup
+	if _, err := h.lab.sh(ctx, script, h.cgroup, bridgeNetns, h.Name, h.lab.name); err != nil {
 		return fmt.Errorf("clear up after %s: %w", h.Name, err)
 	}
 	return nil
 }
 
-// Shutdown switches the host off like `poweroff`.
+// Shutdown switches the host off like `poweroff`. An emulated machine goes down as for a reboot, and stays off.
 func (h *Host) Shutdown(ctx context.Context) error {
+	h.lab.opts.Log("%s: shutdown", h.Name)
+	if h.emulator != nil {
+		_, asked := h.Run(ctx, "systemctl", "reboot") // the connection may end before the answer
+		if err := h.waitDead(ctx); err != nil {
+			return errors.Join(asked, err)
+		}
+		return nil
+	}
 	pid, err := h.initPID()
 	if err != nil {
 		return fmt.Errorf("shut down %s: %w", h.Name, err)
 	}
-	h.lab.opts.Log("%s: shutdown", h.Name)
 	const poweroff = syscall.Signal(34 + 4) // SIGRTMIN+4, systemd(1)
 	if err := syscall.Kill(pid, poweroff); err != nil {
 		return fmt.Errorf("shut down %s: %w", h.Name, err)

@@ -266,6 +266,10 @@ func TestLimitsEnd(t *testing.T) {
 	ok(t, err)
 	card.Close()
 	limited := func() bool {
+		if HasCgroupV2() {
+			limits, _ := os.ReadFile("/sys/fs/cgroup/" + lab.name + "/io.max") // it ends with the lab
+			return strings.Contains(string(limits), device+" ")
+		}
 		return strings.Contains(string(must(os.ReadFile(throttle+"write_iops_device"))(t)), device+" ")
 	}
 	err = lab.Throttle(t.Context())

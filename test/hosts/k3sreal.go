@@ -23,7 +23,7 @@ func (o Options) realK3s() bool { return o.K3s && RealK3s() != "" }
 // A test that wants CoreDNS takes it out of the list.
 const k3sServerExtra = "disable: [coredns, servicelb, traefik, local-storage, metrics-server]\nflannel-backend: vxlan\n"
 
-// k3sNodeExtra are settings that every node needs on test hosts: they have cgroup v1, and see the disk of this machine.
+// k3sNodeExtra are settings that every node needs on test hosts: they may have cgroup v1, and see the disk of this machine.
 const k3sNodeExtra = "kubelet-arg: [fail-cgroupv1=false, eviction-hard=memory.available<10Mi, image-gc-high-threshold=100]\n"
 
 // k3sContainerd adds to k3s's configuration of containerd, for hosts that may not lower OOM scores.
@@ -32,16 +32,16 @@ const k3sContainerd = `version = 3
   restrict_oom_score_adj = true
 `
 
-//go:embed k3sboot.sh
-var k3sBootScript string
+//go:embed nodeboot.sh
+var nodeBootScript string
 
-const k3sBoot = "/usr/local/lib/boot-for-k3s"
+const nodeBoot = "/usr/local/lib/boot-node"
+
+// needsNodeBoot reports whether the first process of the lab's containers is nodeboot.sh.
+func (o Options) needsNodeBoot() bool { return o.realK3s() || (o.Kubeadm || o.Apps) && HasCgroupV2() }
 
 // k3sLayer has no part of k3s. Its packages are on every Raspberry Pi OS, or in a released k3s.
-var k3sLayer = layer{
-	name: "k3s", packages: []string{"iptables", "conntrack", "ipset", "rsync"},
-	script: `cat >"$root$1"; chmod 755 "$root$1"`, stdin: k3sBootScript, args: []string{k3sBoot},
-}
+var k3sLayer = layer{name: "k3s", packages: []string{"iptables", "conntrack", "ipset", "rsync"}}
 
 // prepareForRealK3s writes what a real k3s needs on a test host, but for k3sNodeExtra.
 func (h *Host) prepareForRealK3s(ctx context.Context) error {
@@ -57,7 +57,7 @@ func (h *Host) prepareForRealK3s(ctx context.Context) error {
 	return nil
 }
 
-// removePodCgroups removes the cgroups that k3sboot.sh and pods.sh create. They are outside of the lab's
+// removePodCgroups removes the cgroups that nodeboot.sh and pods.sh create in v1. They are outside of the lab's
 // cgroup, so they survive the hosts.
 func (l *Lab) removePodCgroups() error {
 	if !l.opts.realK3s() && !l.opts.Kubeadm && !l.opts.Apps {

@@ -53,7 +53,7 @@ func WithSums(files map[string][]byte) map[string][]byte {
 }
 
 // firmware stands in for what a Pi's firmware and kernel make of cmdline.txt at a boot, as far as the steps of
-// `relevo deploy` see it: this machine's kernel has the memory controller in cgroup v1, which hosts do not see.
+// `relevo deploy` see it: this machine's kernel may have the memory controller in cgroup v1, which hosts do not see.
 const firmware = `mkdir -p /boot/firmware /etc/systemd/system/relevo-step@.service.d
 echo "console=serial0,115200 console=tty1 root=PARTUUID=4e639091-02 rootfstype=ext4 fsck.repair=yes rootwait$1" >/boot/firmware/cmdline.txt
 cat >/etc/systemd/system/firmware.service <<'END'

@@ -131,6 +131,17 @@ ExecStart=/usr/local/lib/run-pods /usr/local/bin/kubelet $KUBELET_KUBECONFIG_ARG
 `
 )
 
+// In cgroup v2 pods need nothing of pods.sh, and systemd manages their groups, as on a Pi.
+const (
+	runPodsV2 = `#!/bin/sh
+case $1 in */kubelet) exec "$@" --cgroup-driver=systemd ;; esac
+exec "$@"
+`
+	systemdCgroups = `  [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+    SystemdCgroup = true
+`
+)
+
 // kubeadmConfig is the file for `kubeadm init` and `kubeadm join`. %[1]s is the host's name, %[2]s its
 // address, %[3]s more lines for the cluster, %[4]s the version, %[5]s more keys for the node, %[6]s etcd's tag.
 const kubeadmConfig = `apiVersion: kubeadm.k8s.io/v1beta4
@@ -175,6 +186,12 @@ func (h *Host) startContainerd(ctx context.Context, images, script string) error
 		files, snapshotter, more = h.appsFiles(), "overlayfs", appsContainerd
 	} else if h.isSlow() {
 		snapshotter = "overlayfs" // the root is no overlay, and "native" would copy the image at each start
+	}
+	if h.hasCgroupV2() {
+		more += systemdCgroups
+		if err := h.WriteFile(ctx, "/usr/local/lib/run-pods", []byte(runPodsV2), 0o755); err != nil {
+			return err
+		}
 	}
 	files["/etc/systemd/system/containerd.service.d/50-kernel.conf"] = containerdDropIn
 	files["/etc/containerd/config.toml"] = fmt.Sprintf(containerdConfig, snapshotter) + more

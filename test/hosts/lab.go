@@ -53,6 +53,9 @@ type Options struct {
 	Apps bool
 	// Charts adds the images Postgres and Provisioner to the registry of Apps.
 	Charts bool
+	// Machine names a host that is no container, but an emulated PC with Debian 13, its kernel and NetworkManager. From
+	// its first boot on only commands reach its files and its network, and its journal is on its console.
+	Machine string
 }
 
 // Lab is a set of hosts on one bridge. Its methods may be called from several
@@ -241,7 +244,13 @@ func (l *Lab) addHost(ctx context.Context, name string) (*Host, error) {
 		Name: name, lab: l, number: n, IP: netip.AddrFrom4([4]byte{10, 77, 0, byte(n)}),
 		dir: filepath.Join(l.Dir, name), cgroup: "/sys/fs/cgroup/" + l.name + "/" + name, profile: l.opts.Slow[name],
 	}
-	if h.isSlow() {
+	if name == l.opts.Machine {
+		var err error
+		if h.emulator, err = newEmulator(ctx, l.opts.Out); err != nil {
+			return nil, err
+		}
+	}
+	if h.isSlow() || h.emulator != nil {
 		if err := h.addGroups(); err != nil {
 			return nil, err
 		}
@@ -249,10 +258,15 @@ func (l *Lab) addHost(ctx context.Context, name string) (*Host, error) {
 	if err := h.mountCard(ctx); err != nil {
 		return nil, err
 	}
-	if _, err := l.sh(ctx, `mkdir "$1" "$1/init" "$1/run"`, h.cgroup); err != nil {
+	if _, err := l.sh(ctx, renewCgroup, h.cgroup); err != nil {
 		return nil, err
 	}
 	l.hosts = append(l.hosts, h)
+	if l.opts.needsNodeBoot() {
+		if err := h.WriteFile(ctx, nodeBoot, []byte(nodeBootScript), 0o755); err != nil {
+			return nil, err
+		}
+	}
 	return h, h.writeIdentity(ctx)
 }
 
@@ -300,6 +314,23 @@ func (l *Lab) PowerCut(ctx context.Context, hosts ...*Host) error {
 func (l *Lab) command(ctx context.Context, args ...string) *exec.Cmd {
 	ns := "--mount=/proc/" + strconv.Itoa(l.anchor.Process.Pid) + "/ns/mnt"
 	return exec.CommandContext(ctx, "nsenter", append([]string{ns, "--"}, args...)...)
+}
+
+// startWithConsole starts a container or an emulator in a cgroup, with its output in dir/console.log.
+func (l *Lab) startWithConsole(c *exec.Cmd, dir, cgroup string) error {
+	console, err := os.OpenFile(filepath.Join(dir, "console.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	defer console.Close()
+	group, err := os.Open(l.path(cgroup))
+	if err != nil {
+		return err
+	}
+	defer group.Close()
+	c.Stdout, c.Stderr = console, console
+	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, UseCgroupFD: true, CgroupFD: int(group.Fd())}
+	return c.Start()
 }
 
 // sh runs a script in the lab's mount namespace. args are $1, $2, …

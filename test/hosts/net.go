@@ -81,6 +81,9 @@ func (h *Host) link(ctx context.Context, state string) error {
 	h.lab.opts.Log("%s: link %s", h.Name, state)
 	// A system call instead of ip(8), because benchmarks need the exact moment of the cut.
 	err := h.lab.Do(func() error { return setLink(h.Name, state == "up") })
+	if err == nil && h.emulator != nil { // a tap passes no carrier on
+		err = h.monitor("set_link card " + map[string]string{"up": "on", "down": "off"}[state])
+	}
 	if err != nil {
 		return fmt.Errorf("set the link of %s %s: %w", h.Name, state, err)
 	}

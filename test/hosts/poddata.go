@@ -10,14 +10,32 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
+// PodFreezer begins a script about the pod of a process, which is given as a pattern for pgrep. It sets $pod to the pod's
+// cgroup, $freezer to its control file, and $frozen to the value that freezes it.
+func PodFreezer(process string) string {
+	return `groups=/proc/$(pgrep -of '` + process + `')/cgroup
+if grep -q :freezer: $groups; then
+	pod=$(findmnt -nf -t cgroup -O freezer -o TARGET)$(dirname $(sed -n 's/^[0-9]*:freezer://p' $groups))
+	freezer=$pod/freezer.state frozen=FROZEN
+else
+	pod=/sys/fs/cgroup$(dirname $(sed -n 's/^0:://p' $groups))
+	freezer=$pod/cgroup.freeze frozen=1
+fi
+`
+}
+
 // freezers returns the files that tell whether the host's present containers are frozen.
 func (h *Host) freezers() []string {
+	if HasCgroupV2() {
+		return h.containerFiles("cgroup.events")
+	}
 	files, _ := filepath.Glob("/sys/fs/cgroup/freezer/rlv-pods-" + h.machineID + "/kubepods*/*/*pod*/*/freezer.state") // the pattern is valid
 	return files
 }
@@ -25,7 +43,7 @@ func (h *Host) freezers() []string {
 func anyFrozen(freezers []string) bool {
 	return slices.ContainsFunc(freezers, func(file string) bool {
 		state, err := os.ReadFile(file)
-		return err == nil && string(state) != "THAWED\n"
+		return err == nil && string(state) != "THAWED\n" && !strings.Contains(string(state), "frozen 0")
 	})
 }
 

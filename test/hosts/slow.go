@@ -4,12 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
-	"strconv"
-	"strings"
 )
 
 // Profile describes a slow host. Its whole root is on a card, and a power cut loses what was not synced. The limits
@@ -58,19 +52,6 @@ var (
 	Blocked = Speed{ReadBytes: 1, WrittenBytes: 1}
 )
 
-// throttle is where the kernel takes limits of block devices for all processes of the machine.
-const throttle = "/sys/fs/cgroup/blkio/blkio.throttle."
-
-// checkControllers returns a [*SkipError] if this machine cannot slow hosts down.
-func checkControllers() error {
-	for _, file := range []string{throttle + "read_bps_device", "/sys/fs/cgroup/cpu/cpu.cfs_quota_us", "/sys/fs/cgroup/memory/memory.limit_in_bytes"} {
-		if _, err := os.Stat(file); err != nil {
-			return &SkipError{"slow hosts need the controllers blkio, cpu and memory of cgroup v1: " + err.Error()}
-		}
-	}
-	return nil
-}
-
 // Throttle gives all cards the speed of [ClassA1], and slow hosts the processor and memory of their profile.
 // The error is a [*SkipError] if the kernel cannot do it.
 func (l *Lab) Throttle(ctx context.Context) error {
@@ -111,18 +92,6 @@ func (l *Lab) Unthrottle() (err error) {
 	return err
 }
 
-const cpuPeriod = 20_000 // µs; a longer one would stop the host noticeably
-
-// limit sets the µs that a slow host runs in each cpuPeriod, and the bytes of its memory. -1 = no limit.
-func (h *Host) limit(quota, memory int) error {
-	set := func(file string, n int) error { return os.WriteFile(file, []byte(strconv.Itoa(n)), 0) }
-	if err := errors.Join(set(h.cpuGroup+"/cpu.cfs_period_us", cpuPeriod), set(h.cpuGroup+"/cpu.cfs_quota_us", quota),
-		set(h.memoryGroup+"/memory.limit_in_bytes", memory)); err != nil {
-		return fmt.Errorf("limit processor and memory of %s: %w", h.Name, err)
-	}
-	return nil
-}
-
 // SetSpeed changes the speed of the host's card, also for later boots.
 func (h *Host) SetSpeed(s Speed) error {
 	h.cardMu.Lock()
@@ -130,51 +99,6 @@ func (h *Host) SetSpeed(s Speed) error {
 	h.lab.opts.Log("%s: the limits of the card are %+v", h.Name, s)
 	h.speed = s
 	return h.limitCard(s)
-}
-
-// limitCard sets the limits of the card's loop device. The kernel keeps them when that is detached, for whoever gets
-// it next.
-func (h *Host) limitCard(s Speed) error {
-	card, device, err := h.openCard()
-	if err != nil {
-		return err
-	}
-	defer card.Close()
-	for file, limit := range map[string]int{"read_iops": s.Reads, "write_iops": s.Writes, "read_bps": s.ReadBytes, "write_bps": s.WrittenBytes} {
-		if err := os.WriteFile(throttle+file+"_device", fmt.Appendf(nil, "%s %d", device, limit), 0); err != nil {
-			return fmt.Errorf("set the speed of the card of %s: %w", h.Name, err)
-		}
-	}
-	return nil
-}
-
-// addGroups creates the cgroups that limit a slow host. They are below those of this process, whose limits thus
-// still apply. The anchor removes them.
-func (h *Host) addGroups() error {
-	own, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		return err
-	}
-	for controller, group := range map[string]*string{"cpu": &h.cpuGroup, "memory": &h.memoryGroup} {
-		m := regexp.MustCompile(`[:,]` + controller + `(?:,\w+)*:(.*)`).FindSubmatch(own)
-		if m == nil {
-			return fmt.Errorf("/proc/self/cgroup lacks the controller %s", controller)
-		}
-		*group = filepath.Join("/sys/fs/cgroup", controller, string(m[1]), h.lab.name+"-slow-"+h.Name)
-		if err := os.Mkdir(*group, 0o755); err != nil {
-			return err
-		}
-	}
-	// The quota is to set the host's pace, and not the other programs of a busy machine.
-	return os.WriteFile(h.cpuGroup+"/cpu.shares", []byte("8192"), 0)
-}
-
-// confine makes a command run within the limits of a slow host.
-func (h *Host) confine(c *exec.Cmd) {
-	if h.isSlow() {
-		const enter = `echo 0 >"$1/tasks"; echo 0 >"$2/tasks"; shift 2; exec "$@"`
-		c.Path, c.Args = "/bin/sh", append([]string{"sh", "-ec", enter, "sh", h.cpuGroup, h.memoryGroup}, c.Args...)
-	}
 }
 
 // WriteBulk writes to the host's card as the pull of an image does, and returns when the card has all of it.
@@ -187,14 +111,9 @@ func (h *Host) WriteBulk(ctx context.Context, mb int) error {
 // LeakMemory runs a process on a slow host that grows by 20 MB a second, until the kernel kills it or ctx ends. To save
 // time it begins by taking all but 160 MB of what other processes leave.
 func (h *Host) LeakMemory(ctx context.Context) error {
-	stat, err := os.ReadFile(h.memoryGroup + "/memory.stat")
-	var used int
-	if err == nil {
-		_, rest, _ := strings.Cut(string(stat), "total_rss ")
-		_, err = fmt.Sscan(rest, &used)
-	}
+	used, err := h.usedMemory()
 	if err != nil {
-		return fmt.Errorf("read the memory usage of %s: %w", h.Name, err)
+		return err
 	}
 	h.lab.opts.Log("%s: leaks memory, of which %d MB are used", h.Name, used>>20)
 	const leak = `my $mb = 1 << 20; for (1 .. $ARGV[1]) { push @kept, "x" x $mb; select undef, undef, undef, 0.05 if $_ > $ARGV[0] }`

@@ -10,14 +10,14 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestSlowHost(t *testing.T) {
 	t.Parallel()
-	lab := NewLab(t, Options{Slow: map[string]Profile{"n1": {Cores: 0.4, MemoryMB: 200}}})
+	lab := NewLab(t, Options{Slow: map[string]Profile{"n1": {Cores: 0.4, MemoryMB: 200}}, BootTimeout: 2 * time.Minute})
 	h := must(lab.AddHosts(t.Context(), "n1", "n2"))(t)
 	slow, fast := h[0], h[1]
 	ok(t, lab.Boot(seconds(t, 120)))
@@ -27,13 +27,13 @@ func TestSlowHost(t *testing.T) {
 		t.Fatal("the disk of this machine passes for a card")
 	}
 	for _, pid := range []string{"1", "self"} {
-		// The cgroup namespace begins at the groups in which the host was started.
-		if groups := must(slow.Run(seconds(t, 30), "cat", "/proc/"+pid+"/cgroup"))(t); !strings.Contains(groups, ":memory:/\n") {
+		// In cgroup v1 the limits are in another hierarchy. The cgroup namespace begins at the groups in which the host was started.
+		if groups := must(slow.Run(seconds(t, 30), "cat", "/proc/"+pid+"/cgroup"))(t); !HasCgroupV2() && !strings.Contains(groups, ":memory:/\n") {
 			t.Errorf("the process %s is outside of the host's limits:\n%s", pid, groups)
 		}
 	}
-	if stat := string(must(os.ReadFile(slow.memoryGroup + "/memory.stat"))(t)); strings.Contains(stat, "total_rss 0\n") {
-		t.Errorf("the host's memory is not counted:\n%s", stat)
+	if must(slow.usedMemory())(t) == 0 {
+		t.Error("the host's memory is not counted")
 	}
 
 	// A command with "+" has other mounts, as the fence does.

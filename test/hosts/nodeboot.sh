@@ -1,8 +1,26 @@
 #!/bin/sh
-# The first process of a host that is to run a real k3s. It gives the whole host what a kubelet needs, so that k3s runs
-# as it is. The kernel has the controllers in cgroup v1 alone, so systemd boots with the hybrid hierarchy, below a
-# group of its own for each host. Kernel settings that all hosts share are shown to the kubelet and not made.
+# The first process of a host that is to run a real k3s, or any pods in cgroup v2. It gives the whole host what a kubelet
+# needs. If the kernel has the controllers in cgroup v1, systemd boots with the hybrid hierarchy, below a group of its
+# own for each host. Kernel settings that all hosts share are shown to the kubelet and not made.
 set -e
+boot() {
+	mkdir -p /run/kernel/proc
+	cd /run/kernel
+	mount -t proc proc proc # /proc/sys is read-only; net is the host's own
+	mount --bind proc/sys/net /proc/sys/net
+	umount proc
+	for s in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1; do
+		file=$(basename "${s%=*}")
+		echo "${s#*=}" >"$file"
+		mount --bind "$file" "/proc/sys/${s%=*}"
+	done
+	ln -s null /dev/kmsg
+	mount --make-rshared /
+	cd /
+	exec /lib/systemd/systemd
+}
+! grep -qw memory /sys/fs/cgroup/cgroup.controllers || boot
+
 # Without blkio: the limits of a slow card apply to the root group alone.
 controllers="cpu cpuacct cpuset memory pids devices freezer name=systemd"
 options() { case $1 in name=*) echo "none,$1" ;; *) echo "$1" ;; esac; }
@@ -37,24 +55,10 @@ mkdir unified
 mount -t cgroup2 cgroup2 unified
 echo cpuset cpu io memory pids >cgroup.controllers # for relevo, which asks for cgroup v2
 
-mkdir -p /run/kernel/proc
-cd /run/kernel
-mount -t proc proc proc # /proc/sys is read-only; net is the host's own
-mount --bind proc/sys/net /proc/sys/net
-umount proc
-for s in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1; do
-	file=$(basename "${s%=*}")
-	echo "${s#*=}" >"$file"
-	mount --bind "$file" "/proc/sys/${s%=*}"
-done
-ln -s null /dev/kmsg
-
 # systemd would mount the controllers that this file lists in combinations of its own. The kubelet needs it again.
-head -1 /proc/cgroups >cgroups
-mount --bind cgroups /proc/cgroups
+head -1 /proc/cgroups >/run/cgroups
+mount --bind /run/cgroups /proc/cgroups
 mkdir -p /run/systemd/system/sysinit.target.wants
 printf '[Unit]\nDefaultDependencies=no\nBefore=sysinit.target\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=umount /proc/cgroups\n' >/run/systemd/system/show-cgroups.service
 ln -s ../show-cgroups.service /run/systemd/system/sysinit.target.wants/
-mount --make-rshared /
-cd /
-exec /lib/systemd/systemd
+boot
