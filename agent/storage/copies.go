@@ -353,6 +353,7 @@ func runBothEnds(ctx context.Context, send, receive func(context.Context) error)
 // need. It fails if they use a hostPath, or an unprotected volume that ties (pins) them to a host. The owner can still
 // restore with --without-host-paths, so that flag is noted for the command that the status suggests.
 func (t *Task) checkRecoverable(ctx context.Context) error {
+	t.updateState(func(state *workerState) { state.restoreFlags = "" })
 	templates, err := t.workload.Templates(ctx, t.Record)
 	if err != nil {
 		return err

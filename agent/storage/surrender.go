@@ -143,7 +143,11 @@ func (c *Controller) beginLeaving(ctx context.Context, name, host string) error 
 		return nil
 	case stored.Copy == nil || !Usable(c.Hosts, stored.Copy.Place.Host):
 		return errors.New("no host that answers has a usable copy")
-	case !stored.LeaveFailedDisk(c.workloadOf(name), c.Hosts.Now().UTC(), jobs.NewID()):
+	}
+	if why := c.knownLack(ctx, &stored.Record, stored.Copy.Place); why != "" {
+		return errors.New(why)
+	}
+	if !stored.LeaveFailedDisk(c.workloadOf(name), c.Hosts.Now().UTC(), jobs.NewID()) {
 		return errors.New("other work on it has not been finished")
 	}
 	defer c.Enqueue(name)

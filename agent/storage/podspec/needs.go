@@ -97,7 +97,7 @@ func (all Templates) Needs() Needs {
 	needs := Needs{Requests: Resources{}}
 	hasPods := slices.ContainsFunc(all, Template.isPod)
 	for _, template := range all {
-		if template.isPod() == hasPods {
+		if template.isPod() == hasPods && !template.Idle {
 			needs.Requests.Add(template.Requests())
 		}
 		for _, container := range template.containers() {

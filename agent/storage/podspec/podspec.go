@@ -14,6 +14,9 @@ const HostPathsShared = "relevo.dev/host-paths-shared"
 
 // Template has the fields of a pod template that matter for copies and moves.
 type Template struct {
+	// Idle marks the template of a CronJob, or of a workload that is scaled to zero.
+	Idle bool `json:"-"`
+
 	Metadata struct {
 		Name, Namespace, UID string // of a pod
 		Annotations          map[string]string

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -94,6 +95,11 @@ func TestLostWithFailedDiskStaysOn(t *testing.T) {
 		o.set(o.machine("n3"), cutOff)
 		lost(0, true)
 		o.set(o.machine("n3"), up)
+		if !o.isNamespace() {
+			os.Remove(o.machine("n3").run + device)
+			lost(0, true)
+			o.machine("n3").putFile(device)
+		}
 		lost(1, false)
 		o.servesOn("n3")
 	}

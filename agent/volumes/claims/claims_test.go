@@ -102,3 +102,18 @@ func TestSharingAndRepelling(t *testing.T) {
 		}
 	}
 }
+
+func TestIdleWorkloadsRequestNothing(t *testing.T) {
+	const template = `"template": {"spec": {"containers": [{"resources": {"requests": {"memory": "1Mi"}}}]}}`
+	var all Consumers
+	for kind, spec := range map[string]string{
+		"statefulset": `"replicas": 1, ` + template,
+		"deployment":  `"replicas": 0, ` + template,
+		"cronjob":     `"jobTemplate": {"spec": {` + template + `}}`,
+	} {
+		all = append(all, consumer(t, kind, `{"spec": {`+spec+`}}`)...)
+	}
+	if got := all.RequestedMemory(); got != 1<<20 {
+		t.Errorf("they request %d bytes", got)
+	}
+}

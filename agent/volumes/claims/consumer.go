@@ -89,6 +89,7 @@ func NewConsumer(kind string, object json.RawMessage) (Consumer, error) {
 		return consumer, fmt.Errorf("decode %s: %w", consumer.ref, err)
 	}
 	if kind != "pod" {
+		consumer.template.Idle = !consumer.wanted
 		return consumer, nil
 	}
 	if err := json.Unmarshal(object, &consumer.pod); err != nil {
