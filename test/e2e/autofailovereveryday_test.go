@@ -108,6 +108,7 @@ func TestAutoFailoverEveryday(t *testing.T) {
 	wanted, err := regexp.Compile("(?i)" + os.Getenv("EVENTS"))
 	ok(t, err)
 	l := newAutoWiki(t, slowBoards(), 6*time.Second)
+	l.nodes[1].writeWiki(t, storagePath, "first")
 	l.nodes[0].insists(t, "volume protect wiki -y --auto-failover --copy-on n3")
 	ok(t, l.lab.Throttle(within(t, 3*time.Minute)))
 	played, moves := 0, 0
