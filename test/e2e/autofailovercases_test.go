@@ -31,6 +31,7 @@ func TestAutoFailoverCases(t *testing.T) {
 	t.Run("Pods", func(t *testing.T) {
 		t.Parallel()
 		l := newAutoWiki(t, hosts.Options{}, shortTTL)
+		l.audited = true
 		l.part("the namespace is protected", l.protectWiki)
 		l.part("a freeze lands late", l.freezeLate)
 		l.part("the switch is unplugged after a pause", l.pauseAndUnplug)
@@ -40,6 +41,7 @@ func TestAutoFailoverCases(t *testing.T) {
 	t.Run("Disks", func(t *testing.T) {
 		t.Parallel()
 		l := newAutoWiki(t, slowBoards(), shortTTL)
+		l.audited = true
 		l.part("the namespace is protected", l.protectWiki)
 		l.part("the card drops off", l.dropCard)
 		l.part("lost moves it from a read-only card", l.loseReadOnlyCard)
@@ -47,13 +49,13 @@ func TestAutoFailoverCases(t *testing.T) {
 	t.Run("Blackout", func(t *testing.T) {
 		t.Parallel()
 		l := newAutoWiki(t, hosts.Options{}, shortTTL)
+		l.audited = true
 		l.part("the namespace is protected", l.protectWiki)
 		l.part("its host does not boot", l.blackOut)
 	})
 	t.Run("Mixed", func(t *testing.T) {
 		t.Parallel()
 		l := newAutoWikiOf(t, releasedDeb(t, "0.0.5"), hosts.Options{}, shortTTL)
-		l.mixed = true
 		l.part("the namespace is protected", l.protectWiki)
 		l.part("an old master moves it from a new host", func(t *testing.T) {
 			l.upgradeHost(t, l.nodes[1])
@@ -79,7 +81,7 @@ func (l *autoLab) part(name string, run func(*testing.T)) {
 		run(t)
 		host := l.waitServing(t, l.nodes...)
 		l.checkOneInstance(t)
-		if !l.mixed {
+		if l.audited {
 			l.auditWiki(t, host)
 		}
 	})

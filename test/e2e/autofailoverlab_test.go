@@ -38,9 +38,9 @@ func slowBoards() hosts.Options {
 // autoLab is a cluster with one protected namespace, which fails over by itself.
 type autoLab struct {
 	*bareCluster
-	lease time.Duration      // of the volumes
-	pods  *hosts.PodObserver // of the wiki
-	mixed bool               // some hosts have a release that cannot list workloads
+	lease   time.Duration      // of the volumes
+	pods    *hosts.PodObserver // of the wiki
+	audited bool               // each part ends with an audit, which needs a written page and this release on all hosts
 }
 
 // newAutoWiki has the wiki on n2, not yet protected. Among slow hosts n4 is a worker.
