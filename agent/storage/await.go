@@ -66,7 +66,7 @@ func (t *Task) AwaitPods(ctx context.Context, check func(context.Context) error)
 		case err == nil || wait.IsPermanent(err):
 			return err
 		case time.Since(waiting.since) > startLimit:
-			return wait.Permanent(fmt.Errorf("%w; relevo gave up after %v", err, startLimit))
+			return wait.Permanent(fmt.Errorf("%w; relevo gave up after %s", err, plan.FormatDuration(startLimit)))
 		case !time.Now().Before(waiting.yieldAt) && !offYield:
 			return wait.Permanent(fmt.Errorf("%w: %w", errStillWaiting, err))
 		}

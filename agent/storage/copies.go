@@ -349,39 +349,6 @@ func runBothEnds(ctx context.Context, send, receive func(context.Context) error)
 	return cmp.Or(sendErr, receiveErr, ctx.Err())
 }
 
-// checkRecoverable checks, before a recovery from the loss of the primary, that the copy has all data that the pods
-// need. It fails if they use a hostPath, or an unprotected volume that ties (pins) them to a host. The owner can still
-// restore with --without-host-paths, so that flag is noted for the command that the status suggests.
-func (t *Task) checkRecoverable(ctx context.Context) error {
-	t.updateState(func(state *workerState) { state.restoreFlags = "" })
-	templates, err := t.workload.Templates(ctx, t.Record)
-	if err != nil {
-		return err
-	}
-	pinned, err := t.workload.WhyPinned(ctx, t.Record, t.Record.Work.Target)
-	if err != nil {
-		return err
-	}
-	if why := cmp.Or(templates.HostPathWarning(), pinned); why != "" {
-		t.updateState(func(state *workerState) { state.restoreFlags = flagWithoutHostPaths })
-		return errors.New(why)
-	}
-	work := t.Record.Work
-	target, err := t.controller.schedulerView(ctx, t.Record, work.Target)
-	if err != nil {
-		return err
-	}
-	why := target.Pinned
-	// `relevo lost` may have been typed for the sake of other workloads. An automatic failover has just checked this.
-	if why == "" && !work.IsAutoFailover() && !work.Returns {
-		why = t.controller.knownLack(ctx, t.Record, work.Target)
-	}
-	if why != "" {
-		return fmt.Errorf("its pods could not start on %s: %s", target.Host, why)
-	}
-	return nil
-}
-
 // copyCurrentAt returns when the record's copy was last known to equal the data: the time of the worker's last
 // comparison, or of the copy's creation if that is later. Comparisons are kept only in memory, so a new master starts
 // from the creation time. record.Copy must not be nil.

@@ -99,13 +99,8 @@ func (c *Controller) runGuard(ctx context.Context, w *worker) {
 			wait.For(ctx, time.Second) // Gives the worker time to begin.
 			continue
 		}
-		pause := report.nextCheck()
-		// That takes a person, and each check takes many requests from an API that other volumes need for their move.
-		if errors.As(report.decision.Err, new(unsuitableError)) {
-			pause = max(pause, unsuitablePoll)
-		}
 		// Each check tells the primary that the copy is recent. If that lapsed in between, all voters would write.
-		pause = min(pause, state.record.AutoFailover.MaxLoss/4)
+		pause := min(report.nextCheck(), state.record.AutoFailover.MaxLoss/4)
 		if wait.For(ctx, time.Second/4) { // Pods change in bursts.
 			wait.ForOr(ctx, pause, w.wakeGuard)
 		}
@@ -163,10 +158,16 @@ func (g guardReport) nextCheck() time.Duration {
 		return resendPodsEvery
 	case g.decision.Reason == plan.ReasonLeaseHeld:
 		return time.Second / 2
-	case g.alive:
-		return min(resendPodsEvery, time.Second+time.Since(g.since)/2)
 	}
-	return min(resendPodsEvery, time.Second/2+time.Since(g.since)/20)
+	pause := time.Second/2 + time.Since(g.since)/20
+	if g.alive {
+		pause = time.Second + time.Since(g.since)/2
+	}
+	// That takes a person, and each check takes many requests from an API that other volumes need for their move.
+	if errors.As(g.decision.Err, new(unsuitableError)) {
+		pause = max(pause, unsuitablePoll)
+	}
+	return min(pause, resendPodsEvery)
 }
 
 // later returns the later of two times.

@@ -121,12 +121,27 @@ func (s *Service) LeaveFailedDisk(ctx context.Context, host string) (begun []str
 			}
 		}
 		if err != nil {
-			failure = cmp.Or(failure, fmt.Errorf("%s stays: %w; with %s off, type `sudo relevo lost %[3]s` again", api.AppSubject(record.Name), err, host))
+			failure = cmp.Or(failure, fmt.Errorf("%s stays: %w; %s", api.AppSubject(record.Name), err, adviseAfterRefusal(record, err)))
 		} else if failed {
 			begun = append(begun, api.AppSubject(record.Name))
 		}
 	}
 	return begun, failure
+}
+
+// adviseAfterRefusal returns what to type when a workload has stayed on a failed disk.
+func adviseAfterRefusal(record *plan.Record, err error) string {
+	host := record.Primary.Host
+	again := "type `sudo relevo lost " + host + "` again"
+	obstacle, found := errors.AsType[obstacleError](err)
+	switch {
+	case !found:
+		return "with " + host + " off, " + again
+	case obstacle.restorable:
+		return "fix that, and " + again + "; to start it nevertheless, type that with " + host + " off, and then " +
+			RestoreCommand(record.Name, obstacle.restoreFlags)
+	}
+	return "fix that, and " + again
 }
 
 // beginLeaving saves the work that takes one workload from the failed disk of a host.
@@ -144,8 +159,8 @@ func (c *Controller) beginLeaving(ctx context.Context, name, host string) error 
 	case stored.Copy == nil || !Usable(c.Hosts, stored.Copy.Place.Host):
 		return errors.New("no host that answers has a usable copy")
 	}
-	if why := c.knownLack(ctx, &stored.Record, stored.Copy.Place); why != "" {
-		return errors.New(why)
+	if err := c.checkOrderedRecovery(ctx, &stored.Record, stored.Copy.Place); err != nil {
+		return err
 	}
 	if !stored.LeaveFailedDisk(c.workloadOf(name), c.Hosts.Now().UTC(), jobs.NewID()) {
 		return errors.New("other work on it has not been finished")

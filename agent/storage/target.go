@@ -73,7 +73,7 @@ func (c *Controller) examineTarget(ctx context.Context, record *plan.Record, pla
 	}
 	if why := cmp.Or(host.Unavailable, host.Pinned); why != "" {
 		report.unsuitable = host.Pinned != ""
-		return report, fmt.Errorf("its pods could not start on %s: %s", place.Host, why)
+		return report, errors.New(cannotStart(place, why))
 	}
 	report.Prospect, err = c.askAndJudge(ctx, record, templates.Needs(), place)
 	report.unsuitable = report.Lacks != ""
@@ -98,6 +98,7 @@ func (c *Controller) knownLack(ctx context.Context, record *plan.Record, place p
 	if err != nil || !Usable(c.Hosts, place.Host) {
 		return ""
 	}
+	c.loads.forget() // The operator may just have made room.
 	prospect, _ := c.askAndJudge(ctx, record, templates.Needs(), place)
 	return prospect.Lacks
 }

@@ -202,7 +202,7 @@ func (r *Record) NotePull(host string, pull ImagePull) {
 func (r *Record) pullIsDue(unlisted []string, now time.Time) bool {
 	last := r.Pulls[r.CopyTarget.Host]
 	pause := 6 * time.Hour
-	if last.Failed {
+	if !last.Fetched { // A large image may have needed more time than lies between two copies.
 		pause = 30 * time.Minute
 	}
 	return slices.ContainsFunc(unlisted, func(image string) bool {

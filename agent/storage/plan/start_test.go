@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"relevo.dev/relevo/agent/storage/podspec"
 	"relevo.dev/relevo/agent/storage/steps"
@@ -63,6 +64,18 @@ func TestJudgeStart(t *testing.T) {
 		})
 		if !strings.Contains(got.Lacks, c.lacks) || (got.Lacks == "") != (c.lacks == "") || !strings.Contains(strings.Join(got.Risks, ";"), c.risk) {
 			t.Errorf("%+v: %+v", c, got)
+		}
+	}
+}
+
+func TestUnfinishedPullIsRepeated(t *testing.T) {
+	now := time.Now()
+	images := []string{"large"}
+	for _, fetched := range []bool{false, true} {
+		record := Record{CopyTarget: Place{Host: "n3"}}
+		record.Pulls = map[string]ImagePull{"n3": {At: now, Images: images, Fetched: fetched}}
+		if record.pullIsDue(images, now.Add(time.Minute)) || record.pullIsDue(images, now.Add(time.Hour)) == fetched {
+			t.Errorf("with fetched = %v, the next pull is due at the wrong time", fetched)
 		}
 	}
 }

@@ -106,3 +106,31 @@ func TestLostWithFailedDiskStaysOn(t *testing.T) {
 	scenario(t, script)
 	volumeScenario(t, script)
 }
+
+// staysOnFailedDisk checks that `relevo lost n2` begins nothing, and how its advice ends.
+func (o *operator) staysOnFailedDisk(advice string) {
+	o.failDisk("n2")
+	begun, err := o.service.LeaveFailedDisk(o.t.Context(), "n2")
+	if len(begun) > 0 || err == nil || !strings.HasSuffix(err.Error(), advice) {
+		o.violate("lost moves %q: %v", begun, err)
+	}
+}
+
+func TestAdviceAfterRefusedLostWorks(t *testing.T) {
+	scenario(t, func(o *operator) {
+		os.Remove(o.machine("n3").run + device)
+		o.staysOnFailedDisk("with n2 off, and then `sudo relevo app restore notes`")
+		o.types("lost n2")
+		o.pass(time.Minute)
+		o.types("app restore notes")
+		o.servesOn("n3")
+	})
+	volumeScenario(t, func(o *operator) {
+		o.must("volume protect notes --copy-on n3")
+		o.nodeSelector = `"kubernetes.io/hostname": "n2"`
+		o.staysOnFailedDisk("fix that, and type `sudo relevo lost n2` again")
+		o.nodeSelector = ""
+		o.service.LeaveFailedDisk(o.t.Context(), "n2")
+		o.servesOn("n3")
+	})
+}

@@ -291,3 +291,13 @@ func TestNewMasterPromisesNoMoveToUnfitHost(t *testing.T) {
 		}
 	})
 }
+
+func TestCancelWarnsOfWhatTheFormerHostLacks(t *testing.T) {
+	scenario(t, func(o *operator) {
+		o.machine("n3").noDevice = true
+		o.types("app move notes")
+		o.pass(time.Minute)
+		os.Remove(o.machine("n2").run + device)
+		o.warns("app stop notes", "which n2 lacks")
+	})
+}
