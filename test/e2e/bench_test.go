@@ -62,6 +62,7 @@ func TestBench(t *testing.T) {
 	const failoverTitle = "Failover: power cut of the master"
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString(failoverTitle)}
 	parts := []part{
+		{"Headline figures", b.headlines},
 		{"Services after a power cut", b.services}, {"Services with k3s", nil}, {"Pods under packet loss", b.packetLoss},
 		{"Race", b.race}, {"Everyday events on slow hosts", b.everyday}, {"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay

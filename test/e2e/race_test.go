@@ -58,8 +58,6 @@ func (b *bench) race(p func(string, ...any)) {
 	for _, v := range rivals {
 		b.t.Run(v.name, func(t *testing.T) {
 			r := newRace(t, v)
-			syscall.Sync() // the programs were just installed, and what is not written yet cannot be dropped from the cache
-			ok(t, r.c.lab.Throttle(within(t, time.Minute)))
 			r.measureIdle()
 			r.measureWrites()
 			r.measureSpeed()
@@ -81,6 +79,8 @@ func newRace(t *testing.T, v rival) *race {
 	v.setUp(r)
 	r.client = &node{lab.Host("n4")}
 	r.steady(r)
+	syscall.Sync() // the programs were just installed, and what is not written yet cannot be dropped from the cache
+	ok(t, r.c.lab.Throttle(within(t, time.Minute)))
 	return r
 }
 

@@ -28,13 +28,18 @@ type rival struct {
 }
 
 var rivals = []rival{
-	{name: "relevo", setUp: raceRelevo(options{}), steady: steadyRelevo, standby: func(c *cluster, _ *node) { c.waitReady(2*time.Minute, "", 0) }},
+	relevoRival,
 	{name: "relevo, hot standby", setUp: raceRelevo(options{hot: true}), steady: steadyHot, standby: (*cluster).waitHot},
 	{name: "relevo, hot standby, lease of 3 s", setUp: raceRelevo(options{hot: true, ttl: 3 * time.Second}), steady: steadyHot, standby: (*cluster).waitHot},
-	{name: "3 × etcd, keepalived", setUp: raceEtcd, steady: steadyEtcd},
+	etcdRival,
 	{name: "2 × kine on S3, keepalived", setUp: raceS3, steady: steadyS3},
 	{name: "1 server, backup put back by hand", setUp: raceBackup, steady: steadyBackup, byHand: restoreBackup},
 }
+
+var (
+	relevoRival = rival{name: "relevo", setUp: raceRelevo(options{}), steady: steadyRelevo, standby: func(c *cluster, _ *node) { c.waitReady(2*time.Minute, "", 0) }}
+	etcdRival   = rival{name: "3 × etcd, keepalived", setUp: raceEtcd, steady: steadyEtcd}
+)
 
 func raceRelevo(o options) func(*race) {
 	o.small, o.extra = true, "max_failovers: 100\n"
