@@ -32,14 +32,15 @@ func realTakeover(t *testing.T, r *realAPI) {
 		t.Errorf("the names of nodes: %v, %v", names, err)
 	}
 
-	renewed := time.Now().UTC().Format("2006-01-02T15:04:05.000000Z")
+	now := time.Now()
+	renewed := now.UTC().Format("2006-01-02T15:04:05.000000Z")
 	for _, name := range []string{"kube-scheduler", "other"} {
 		send(t, c, "POST", leasesPath, fmt.Sprintf(`{"apiVersion":"coordination.k8s.io/v1","kind":"Lease","metadata":{"name":%q,"namespace":"kube-system"},
 			"spec":{"holderIdentity":"n1_%s","leaseDurationSeconds":15,"renewTime":%q}}`, name, name, renewed))
 	}
 	leases, err := c.Leases(ctx)
 	ok(t, err)
-	if len(leases) != 2 || leases[0].Name != "kube-scheduler" || leases[0].Host() != "n1" || leases[0].Lasts != 15*time.Second || leases[0].Expired(time.Now()) {
+	if len(leases) != 2 || leases[0].Name != "kube-scheduler" || leases[0].Host() != "n1" || leases[0].Lasts != 15*time.Second || leases[0].Expired(now.Add(time.Second)) {
 		t.Fatalf("the leases are %+v", leases)
 	}
 	// A holder that renewed meanwhile keeps its lease.

@@ -192,7 +192,7 @@ func TestPageInstallsAndBringsBack(t *testing.T) {
 	s.has(`a[href="http://gitea.local:30081"][rel~=noopener], a[href="http://192.0.2.1:30081"]`, "http://192.0.2.1:30081,Open")
 
 	s.set(installed("Gitea", api.AppWaiting))
-	s.See("Last copy: 20 minutes ago, on pi2.")
+	seeAge(t, s.Browser, "Last copy: ", "20 minutes ago", ", on pi2.")
 	s.Press("The host is off: pi1")
 	s.See("pull its plug")
 	s.Inspect("apps-lost")
@@ -202,7 +202,7 @@ func TestPageInstallsAndBringsBack(t *testing.T) {
 	s.Press("Close")
 	a.Board, a.CameBack = "pi2", &api.AppReturn{At: time.Now().Add(-2 * time.Minute), From: "pi1", Copied: time.Now().Add(-1350 * time.Second)}
 	s.set(a)
-	s.See("It came back 2 minutes ago, after pi1 was lost. Its copy was 20 minutes old then.")
+	seeAge(t, s.Browser, "It came back ", "2 minutes ago", ", after pi1 was lost. Its copy was 20 minutes old then.")
 	s.See("Runs on pi2.")
 
 	s.change(func() { s.older = true })

@@ -113,9 +113,12 @@ func TestPageWithHostileNames(t *testing.T) {
 	b.See("hot standby")
 	// Force, and what the role does not permit, is no button.
 	equal("[...document.querySelectorAll('.stack button')].map(e => e.textContent).join()", "Acknowledge failovers,Copy,Copy")
-	for _, v := range [][2]string{{"Overview", "Agnp.exe"}, {"Hosts", "OfANewerAgent"}, {"Events", "pi4: It is too hot"}, {"Who did what", "not allowed"}, {"Services", "Stopped answering 3 hours ago"}, {"List", "Micro-cloud"}} {
+	for _, v := range [][2]string{{"Overview", "Agnp.exe"}, {"Hosts", "OfANewerAgent"}, {"Events", "pi4: It is too hot"}, {"Who did what", "not allowed"}, {"Services", "Stopped answering"}, {"List", "Micro-cloud"}} {
 		b.Press(v[0])
 		b.See(v[1])
+		if v[0] == "Services" {
+			seeAge(t, b, "Stopped answering ", "3 hours ago", "")
+		}
 		b.Eval("document.querySelectorAll('details').forEach(e => e.open = true)")
 		b.See(markup)
 		equal("document.querySelectorAll('main img').length", "0")

@@ -39,7 +39,7 @@ func TestPageOfVolumes(t *testing.T) {
 	b, _, _ := open(t, answers)
 	b.Press("Volumes")
 	b.Wait(`/pages-wiki-0\s+pi1\s+1.3 GB/.test(document.body.innerText)`)
-	b.See("Last copy: 12 minutes ago, on pi2.")
+	seeAge(t, b, "Last copy: ", "12 minutes ago", ", on pi2.")
 	b.See("It fails over by itself after 25 s, and is copied every 60 s while it changes.")
 	b.Inspect("volumes")
 	for _, c := range []struct {

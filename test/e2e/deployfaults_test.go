@@ -240,7 +240,10 @@ func TestDeployAdopted(t *testing.T) {
 	for _, n := range c.nodes[1:] {
 		n.must(t, "relevo join "+joinLine.FindStringSubmatch(said)[1])
 	}
-	n2.types(t, "deploy k3s --yes", 0, "n4 voter no it is an agent of another k3s cluster", "its k3s restarts for the virtual IP", verdictOK("n1")+" in term 3, 2 standbys ready")
+	said = n2.types(t, "deploy k3s --yes", 0, "n4 voter no it is an agent of another k3s cluster", "its k3s restarts for the virtual IP")
+	if want := verdictOK("n1") + " in term 3, 2 standbys ready"; !strings.Contains(strings.Join(strings.Fields(said), " "), want) {
+		t.Fatalf("it does not say %q", want)
+	}
 	if c.podPIDs(n2) != pods || n4.must(t, "cat /etc/systemd/system/k3s*; ls -l /usr/local/bin") != foreign {
 		t.Error("pods were restarted, or the other cluster's agent was changed")
 	}

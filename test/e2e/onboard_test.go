@@ -138,7 +138,7 @@ func TestOnboard(t *testing.T) {
 
 	c.run("access from a host that is no member", func(t *testing.T) {
 		for _, role := range []string{"viewer", "operator"} {
-			_, err := n1.Run(within(t, 30*time.Second), "relevo", "access", "create", role, "--role", role, "--ttl", "1h", "-f", "/root/"+role)
+			_, err := n1.Run(within(t, 30*time.Second), "relevo", "access", "create", role, "--role", role, "--ttl", "24h", "-f", "/root/"+role)
 			ok(t, err)
 			file, err := n1.ReadFile(within(t, 10*time.Second), "/root/"+role)
 			ok(t, err)

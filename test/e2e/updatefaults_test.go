@@ -68,10 +68,14 @@ func TestUnattended(t *testing.T) {
 	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
 	repository := c.installDoor(t)
 	sets := func(t *testing.T, n *node, setting, by string) {
-		n.must(t, fmt.Sprintf(`echo "updates: {%s}" >>/etc/relevo/relevo.yaml; systemctl reload relevo`, setting))
+		set := fmt.Sprintf(`echo "updates: {%s}" >>/etc/relevo/relevo.yaml; systemctl reload relevo`, setting)
+		n.must(t, set)
 		ok(t, hosts.Until(within(t, 15*time.Minute), "a job of "+by, func(ctx context.Context) error {
 			j, err := n.job(ctx)
 			if err == nil && j.By != by {
+				if jumpSince(testsBegan) != 0 { // the clock may have left the window
+					n.must(t, "sed -i '/^updates: {/d' /etc/relevo/relevo.yaml; "+set)
+				}
 				time.Sleep(5 * time.Second)
 				err = fmt.Errorf("the last is of %s", j.By)
 			}

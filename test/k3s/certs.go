@@ -92,7 +92,8 @@ func ensurePair(path string, ca *pair, t *x509.Certificate) (*pair, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.NotBefore, t.KeyUsage = time.Now().Add(-time.Hour), t.KeyUsage|x509.KeyUsageDigitalSignature
+	// k3s backdates by less than a day, but the clock may be set back during a test.
+	t.NotBefore, t.KeyUsage = time.Now().Add(-24*time.Hour), t.KeyUsage|x509.KeyUsageDigitalSignature
 	signer, parent := p.key, t
 	if ca == nil {
 		t.IsCA, t.BasicConstraintsValid, t.KeyUsage, t.NotAfter = true, true, x509.KeyUsageCertSign, time.Now().AddDate(10, 0, 0)

@@ -211,7 +211,7 @@ func (c *Cluster) ok(err error) {
 
 func (c *Cluster) sign(name string, what, ca *x509.Certificate, key *ecdsa.PrivateKey) {
 	c.t.Helper()
-	what.SerialNumber, what.NotAfter = big.NewInt(time.Now().UnixNano()), time.Now().Add(time.Hour)
+	what.SerialNumber, what.NotAfter = big.NewInt(time.Now().UnixNano()), time.Now().Add(24*time.Hour)
 	der, err := x509.CreateCertificate(rand.Reader, what, ca, key.Public(), key)
 	c.ok(err)
 	c.Write("pki/"+name+".crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
