@@ -348,6 +348,20 @@ func (m *Manager) State(ctx context.Context, unit string) (State, error) {
 	return s, nil
 }
 
+// Down is [State.Down] for a caller that polls. [Manager.State] has systemd compute hundreds of properties.
+func (m *Manager) Down(ctx context.Context, unit string) (bool, error) {
+	c, err := m.connect(ctx)
+	if err != nil {
+		return false, fmt.Errorf("look at %s: %w", unit, err)
+	}
+	p, err := c.GetUnitPropertyContext(ctx, unit, "ActiveState")
+	if err != nil {
+		return false, fmt.Errorf("look at %s: %w", unit, connectionError(c, err))
+	}
+	active, _ := p.Value.Value().(string)
+	return State{Active: active}.Down(), nil
+}
+
 // elapsed returns the time since a monotonic timestamp of systemd; 0 if that is not set.
 func elapsed(timestamp any) time.Duration {
 	var now unix.Timespec

@@ -49,9 +49,15 @@ func (w *unitWatch) running(ctx context.Context) error {
 
 // until is [step.Report.Until], and fails when the unit keeps exiting.
 func (w *unitWatch) until(ctx context.Context, check func() error) error {
+	// k3s restarts no more often, and on a slow host each look takes processor time that its start needs.
+	const lookEvery = 5 * time.Second
+	var lookedAt time.Time
 	return w.host.Until(ctx, func() error {
-		if err := w.running(ctx); wait.IsPermanent(err) {
-			return err
+		if time.Since(lookedAt) >= lookEvery {
+			if err := w.running(ctx); wait.IsPermanent(err) {
+				return err
+			}
+			lookedAt = time.Now()
 		}
 		return check()
 	})

@@ -75,6 +75,7 @@ type Manager interface {
 	Start(ctx context.Context, unit string) error
 	Stop(ctx context.Context, unit string) error
 	State(ctx context.Context, unit string) (systemd.State, error)
+	Down(ctx context.Context, unit string) (bool, error)
 }
 
 // Units is the agent's side.
@@ -150,12 +151,12 @@ func (u Units) Await(ctx context.Context, id string) (Outcome, error) {
 			return out, err
 		}
 	}
-	s, err := u.Manager.State(ctx, unit(id)) // before the outcome, which the unit writes before it ends
+	down, err := u.Manager.Down(ctx, unit(id)) // before the outcome, which the unit writes before it ends
 	if err != nil {
 		return Outcome{}, err
 	}
 	out, err := outcome()
-	if err == nil && s.Down() && !out.Ended() && !out.Away {
+	if err == nil && down && !out.Ended() && !out.Away {
 		out = Failed(fmt.Errorf("its process was killed, which `journalctl -u %s` there explains", unit(id)))
 	}
 	return out, err

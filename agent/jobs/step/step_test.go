@@ -60,6 +60,11 @@ func (m *manager) State(_ context.Context, unit string) (systemd.State, error) {
 	return systemd.State{Active: map[bool]string{true: "active", false: "inactive"}[m.runs[unit] != nil]}, nil
 }
 
+func (m *manager) Down(ctx context.Context, unit string) (bool, error) {
+	state, err := m.State(ctx, unit)
+	return state.Down(), err
+}
+
 func TestUnits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		waits := func(first func(*Report)) Step {

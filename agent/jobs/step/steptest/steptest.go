@@ -214,6 +214,11 @@ func (m manager) State(_ context.Context, unit string) (systemd.State, error) {
 	return state, nil
 }
 
+func (m manager) Down(ctx context.Context, unit string) (bool, error) {
+	state, err := m.State(ctx, unit)
+	return state.Down(), err
+}
+
 func (m manager) Exec(context.Context, string) (systemd.Exec, error) {
 	return systemd.Exec{Path: m.h.Root + "/bin/k3s"}, nil
 }
