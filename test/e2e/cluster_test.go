@@ -115,7 +115,7 @@ func allHot() bool { return os.Getenv("HOT") != "" }
 
 // within returns a context that limits one step. No test asserts how long a step takes.
 func within(t *testing.T, d time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), d)
+	ctx, cancel := context.WithTimeout(t.Context(), hosts.Stretch(d))
 	t.Cleanup(cancel)
 	return ctx
 }

@@ -12,6 +12,9 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
+// machineLease outlasts a restart of the agent under emulation.
+const machineLease = 20 * time.Second
+
 // machineLab has an emulated Debian 13 as the master and as the host of the wiki.
 type machineLab struct {
 	*autoLab
@@ -27,9 +30,9 @@ func TestMachine(t *testing.T) {
 		run  func(*testing.T)
 	}{
 		{"a flowtable is refused", l.refuseFlowtable},
+		{"the switch is off", l.unplugSwitch},
 		{"the clock jumps", l.jumpClock},
 		{"the agent restarts and the cable is out briefly", l.resumeTerm},
-		{"the switch is off", l.unplugSwitch},
 		{"the cable is out", l.pullCable},
 		{"it reboots", l.reboot},
 		{"the disk dies", l.loseDisk},
@@ -44,16 +47,19 @@ func TestMachine(t *testing.T) {
 }
 
 func newMachineLab(t *testing.T) *machineLab {
-	c := newBareCluster(t, hosts.Options{Apps: true, Machine: "n1"})
-	l := &machineLab{autoLab: &autoLab{bareCluster: c, lease: volumeLeaseFactor * longLease}, pc: c.nodes[0]}
+	c := newBareCluster(t, hosts.Options{Apps: true, Machine: "n2"})
+	l := &machineLab{autoLab: &autoLab{bareCluster: c, lease: volumeLeaseFactor * machineLease}, pc: c.nodes[1]}
 	l.explainFailure(t)
-	l.settings = fmt.Sprintf("lease_ttl: %v\nmax_failovers: 100", longLease)
+	l.settings = fmt.Sprintf("lease_ttl: %v\nmax_failovers: 100", machineLease)
+	for _, n := range c.nodes {
+		n.must(t, "touch /etc/k3s-polls-rarely")
+	}
 	l.deployWithProvisioner(t)
 	l.endRehearsals(t)
 	l.createWiki(t, l.pc, false)
 	l.waitWiki(t, "")
 	l.pc.writeWiki(t, storagePath, "first")
-	l.voter().insists(t, "volume protect wiki -y --auto-failover --copy-on n2")
+	l.voter().insists(t, "volume protect wiki -y --auto-failover --copy-on n1")
 	l.pods = l.lab.ObservePods(wikiPort)
 	t.Cleanup(l.pods.Stop)
 	l.startAuditFor(options{cards: true})
@@ -100,12 +106,11 @@ func (l *machineLab) survives(t *testing.T, fault func()) {
 }
 
 func (l *machineLab) refuseFlowtable(t *testing.T) {
-	l.survives(t, func() {
-		l.pc.must(t, "nft 'add table inet fast; add flowtable inet fast lan { hook ingress priority 0; devices = { eth0 }; }'")
-		defer l.pc.must(t, "nft delete table inet fast")
-		l.voter().waitProtected(t, "the refusal", func(a api.App) bool {
-			return a.AutoFailover != nil && !a.AutoFailover.Ready && strings.Contains(fmt.Sprint(*a.AutoFailover), "flowtable")
-		})
+	l.waitFenced(t)
+	l.pc.must(t, "nft 'add table inet fast; add flowtable inet fast lan { hook ingress priority 0; devices = { eth0 }; }'")
+	defer l.pc.must(t, "nft delete table inet fast")
+	l.voter().waitProtected(t, "the refusal", func(a api.App) bool {
+		return a.AutoFailover != nil && !a.AutoFailover.Ready && strings.Contains(fmt.Sprint(*a.AutoFailover), "flowtable")
 	})
 }
 
@@ -113,7 +118,7 @@ func (l *machineLab) jumpClock(t *testing.T) {
 	l.survives(t, func() {
 		for _, by := range []time.Duration{24 * time.Hour, -24 * time.Hour} {
 			ok(t, l.pc.StepClock(within(t, time.Minute), by))
-			l.sleep(t, 2*longLease)
+			l.sleep(t, 2*machineLease)
 			l.voter().insists(t, "volume copy wiki")
 			l.voter().says(t, "status")
 		}
@@ -136,11 +141,15 @@ func (l *machineLab) waitWikiFrozen(t *testing.T) {
 }
 
 func (l *machineLab) unplugSwitch(t *testing.T) {
-	l.survives(t, func() {
-		setCables(t, (*hosts.Host).LinkDown, l.nodes...)
-		defer setCables(t, (*hosts.Host).LinkUp, l.nodes...)
-		l.waitWikiFrozen(t)
-	})
+	l.waitFenced(t)
+	before := l.pc.wikiProcess(t)
+	setCables(t, (*hosts.Host).LinkDown, l.nodes...)
+	l.waitWikiFrozen(t)
+	setCables(t, (*hosts.Host).LinkUp, l.nodes...)
+	l.checkWorks(t, "after the fault")
+	if r, now := l.waitArmed(t), l.pc.wikiProcess(t); r.host != l.pc || now != before {
+		t.Errorf("%v; the wiki's process was %q, and is %q", r, before, now)
+	}
 }
 
 // failsOver checks that both roles move after a fault, and that a witness can no longer connect to the old pod by then.

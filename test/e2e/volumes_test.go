@@ -29,7 +29,7 @@ const wikiManifest = `{"metadata": {"name": "wiki"}, "spec": {"selector": {"matc
 "template": {"metadata": {"labels": {"app": "wiki"}}, "spec": {"terminationGracePeriodSeconds": 1,
 	"affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100,
 		"preference": {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [%q]}]}}]}},
-	"containers": [{"name": "wiki", "image": %q, "command": ["sh", "-c", "httpd -p 8080 -h /www; while sleep 0.2; do echo >>/www/pages/beat; done"],
+	"containers": [{"name": "wiki", "image": %q, "command": ["sh", "-c", "httpd -p 8080 -h /www; while sleep %[4]g; do echo >>/www/pages/beat; done"],
 		"volumeMounts": [{"name": "pages", "mountPath": "/www/pages"}, {"name": "media", "mountPath": "/www/media"}]}]}},
 "volumeClaimTemplates": [{"metadata": {"name": "pages"}, "spec": %[3]s}, {"metadata": {"name": "media", "annotations": {"volumeType": "hostPath"}}, "spec": %[3]s}]}}`
 
@@ -53,7 +53,7 @@ func (c *cluster) createWiki(t *testing.T, on *node, provisioner bool) {
 			c.kubeDo(t, http.MethodPost, "/api/v1/persistentvolumes", fmt.Sprintf(wikiVolume, claim, kind, dir, on.Name))
 		}
 	}
-	c.kubeDo(t, http.MethodPost, wikiSet, fmt.Sprintf(wikiManifest, on.Name, hosts.Busybox, wikiClaim))
+	c.kubeDo(t, http.MethodPost, wikiSet, fmt.Sprintf(wikiManifest, on.Name, hosts.Busybox, wikiClaim, hosts.Stretch(200*time.Millisecond).Seconds()))
 	c.kubeDo(t, http.MethodPost, wikiPath+"/services", `{"metadata": {"name": "wiki"}, "spec": {"type": "NodePort", "selector": {"app": "wiki"}, "ports": [{"port": 8080, "nodePort": 30095}]}}`)
 }
 
@@ -72,7 +72,7 @@ func (c *cluster) waitWiki(t *testing.T, want string) {
 	}
 	for _, page := range pages {
 		ok(t, hosts.Until(within(t, 3*time.Minute), "the wiki to serve "+page, func(ctx context.Context) error {
-			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			ctx, cancel := context.WithTimeout(ctx, hosts.Stretch(time.Second))
 			defer cancel()
 			got, err := c.visitor("", "").request(ctx, http.MethodGet, wikiURL+page, "")
 			if err == nil && strings.TrimSpace(got) != want {

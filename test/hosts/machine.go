@@ -38,6 +38,7 @@ func newEmulator(ctx context.Context, out io.Writer) (*emulator, error) {
 	if err := Install(ctx, out, map[string]string{"qemu-system-x86_64": "qemu-system-x86", "ssh": "openssh-client"}); err != nil {
 		return nil, err
 	}
+	emulates.Store(true)
 	debian, err := machineDebian(ctx, out)
 	return &emulator{debian: debian}, err
 }
@@ -73,9 +74,9 @@ ip link set dev $name master br0 up
 trap 'ip link del $name' EXIT
 ssh -F none -N -M -S ssh.sock -L "$PWD/agent.sock:` + agentSocket + `" -p 2222 -o ConnectionAttempts=60 -o BatchMode=yes -o LogLevel=ERROR \
 	-o PubkeyAuthentication=no -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o RekeyLimit=100G root@127.0.0.1 &
-qemu-system-x86_64 -nodefaults -no-reboot -display none -cpu Westmere -m 3072 -serial stdio -monitor unix:monitor.sock,server=on,wait=off \
+qemu-system-x86_64 -nodefaults -no-reboot -display none -accel tcg,tb-size=2000 -cpu Westmere -m 3072 -serial stdio -monitor unix:monitor.sock,server=on,wait=off \
 	-kernel root/vmlinuz -initrd root/initrd.img \
-	-append 'root=/dev/vda rw console=ttyS0 quiet panic=-1 net.ifnames=0 mitigations=off norandmaps init_on_alloc=0 systemd.ssh_auto=no no_timer_check tsc=reliable' \
+	-append 'root=/dev/vda rw console=ttyS0 quiet panic=-1 net.ifnames=0 mitigations=off norandmaps init_on_alloc=0 systemd.ssh_auto=no no_timer_check tsc=reliable highres=off preempt=none audit=0 nowatchdog' \
 	-drive id=disk,if=none,format=raw,cache=unsafe,discard=unmap,file=machine.img -device virtio-blk,drive=disk -device virtio-rng \
 	-netdev tap,id=lan,script=no,downscript=no,ifname=$name -device virtio-net,id=card,netdev=lan,mac=$mac,romfile= -device virtio-serial \
 	-chardev file,id=journal,path=console.log,append=on -device virtconsole,chardev=journal \

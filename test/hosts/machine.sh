@@ -21,6 +21,15 @@ method=manual
 $3
 EOF
 
+# qemu empties its caches at each switch between processes, so they get long turns. Go's collector runs less often.
+cat >etc/tmpfiles.d/scheduler.conf <<EOF
+w /sys/kernel/debug/sched/base_slice_ns - - - - 20000000
+w /sys/kernel/debug/sched/features - - - - NO_WAKEUP_PREEMPTION
+EOF
+echo 'debugfs /sys/kernel/debug debugfs defaults 0 0' >>etc/fstab
+mkdir -p etc/systemd/system.conf.d
+printf '%s\n' [Manager] TimerSlackNSec=10ms DefaultEnvironment=GOGC=300 >etc/systemd/system.conf.d/emulated.conf
+
 # The journal is lost with the disk.
 printf '%s\n' [Journal] ForwardToConsole=yes TTYPath=/dev/hvc0 >etc/systemd/journald.conf.d/console.conf
 

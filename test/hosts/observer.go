@@ -94,7 +94,7 @@ func (o *Observer) probeAPI(ctx context.Context, transport *http.Transport, host
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
-	for tick := time.Tick(probeEvery); ctx.Err() == nil; <-tick {
+	for tick := time.Tick(Stretch(probeEvery)); ctx.Err() == nil; <-tick {
 		sent := time.Now()
 		if resp, err := client.Do(req); err == nil {
 			o.record(theAPI, answer{host, ip, sent, time.Now()})

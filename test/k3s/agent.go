@@ -73,7 +73,7 @@ func (o *options) agent(ctx context.Context, server string) error {
 			}
 			return write(filepath.Join(o.dataDir, "agent", "server-ca.crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: last.Raw}), 0o600)
 		}}}}
-	t := time.NewTicker(time.Second)
+	t := time.NewTicker(pollPause(time.Second))
 	defer t.Stop()
 	said, joined, died := "", false, make(chan error, 2)
 	for {

@@ -167,8 +167,17 @@ func (o *options) child(died chan<- error, name string, args ...string) (*exec.C
 // kill ends a program like a part of a process that ends: without a chance to clean up.
 func kill(c *exec.Cmd) { _ = c.Process.Kill() }
 
+// pollPause stretches a pause in a lab with an emulated machine. k3s watches where this stand-in polls, and the polls
+// alone would overload that machine.
+func pollPause(usual time.Duration) time.Duration {
+	if _, err := os.Stat("/etc/k3s-polls-rarely"); err == nil {
+		return min(50*usual, 15*time.Second)
+	}
+	return usual
+}
+
 func waitUntil(ctx context.Context, died <-chan error, ok func() bool) error {
-	for t := time.NewTicker(50 * time.Millisecond); ; {
+	for t := time.NewTicker(pollPause(50 * time.Millisecond)); ; {
 		if ok() {
 			t.Stop()
 			return nil
