@@ -386,6 +386,7 @@ func (n *node) ask(ctx context.Context, v any, args ...string) error {
 
 // agent returns a client for the socket of the host's agent.
 func (n *node) agent() (*api.Client, error) {
+	spareEmulator()
 	socket, err := n.Path("/run/relevo/relevo.sock")
 	if err != nil {
 		return nil, err
@@ -441,3 +442,9 @@ func (c *cluster) hostsOf(nodes ...*node) []*hosts.Host {
 }
 
 func containsField(text, field string) bool { return slices.Contains(strings.Fields(text), field) }
+
+// spareEmulator slows a poll down if the lab has an emulated machine, to which most questions are passed on.
+func spareEmulator() {
+	const pause = 400 * time.Millisecond
+	time.Sleep(hosts.Stretch(pause) - pause)
+}

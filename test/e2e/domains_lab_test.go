@@ -48,6 +48,7 @@ func (n *node) waitPrints(t *testing.T, script, want string) time.Time {
 	t.Helper()
 	ok(t, hosts.Until(within(t, 2*time.Minute), fmt.Sprintf("`%s` on %s to print %q", script, n.Name, want), func(ctx context.Context) error {
 		if out, err := n.Script(ctx, script); !strings.Contains(out, want) {
+			spareEmulator()
 			return fmt.Errorf("it prints %q (%v)", out, err)
 		}
 		return nil

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -145,4 +146,15 @@ func (h *Host) StepClock(ctx context.Context, by time.Duration) error {
 	h.lab.opts.Log("%s: the clock jumps by %v", h.Name, by)
 	_, err := h.Run(ctx, "date", "--set", fmt.Sprintf("%+d seconds", by/time.Second))
 	return err
+}
+
+// emulates is set once this process has an emulated machine. Such tests run by themselves.
+var emulates atomic.Bool
+
+// Stretch lengthens the pause of a poll, or its time limit, if an emulated machine has to answer it.
+func Stretch(usual time.Duration) time.Duration {
+	if emulates.Load() {
+		return 6 * usual
+	}
+	return usual
 }

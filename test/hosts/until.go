@@ -3,7 +3,6 @@ package hosts
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
 	"time"
 )
 
@@ -24,18 +23,7 @@ func Until(ctx context.Context, what string, f func(context.Context) error) erro
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("waited %.1f s for: %s: %w", time.Since(start).Seconds(), what, last)
-		case <-time.After(Stretch(min(50*time.Millisecond+time.Since(start)/8, 500*time.Millisecond))):
+		case <-time.After(min(50*time.Millisecond+time.Since(start)/8, 500*time.Millisecond)):
 		}
 	}
-}
-
-// emulates is set once this process has an emulated machine. Such tests run by themselves.
-var emulates atomic.Bool
-
-// Stretch lengthens the pause of a poll, or its time limit, if an emulated machine has to answer it.
-func Stretch(usual time.Duration) time.Duration {
-	if emulates.Load() {
-		return 6 * usual
-	}
-	return usual
 }
