@@ -112,7 +112,7 @@ const head = `# Benchmarks
 one machine with %d cores, Linux %s. They are containers with real systemd, avahi, kine on SQLite and
 kube-apiserver. Compare the figures only with each other: Raspberry Pis are slower, but do not share cores.
 Each figure describes the code of its date, and predates later [releases](../../CHANGELOG.md). Sections dated 2026-12-30 or earlier
-predate release 5, with its present lease and locked memory. A load average of about 1 means that nothing else ran.
+predate the present lease and the locked memory. A load average of about 1 means that nothing else ran.
 Sections without a load average are copied from the tests that they name.
 `
 
