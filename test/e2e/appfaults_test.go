@@ -49,15 +49,12 @@ func (c *cluster) reboots(t *testing.T, n *node) {
 	}))
 }
 
-// slowLine makes a copy from a board take ten seconds, by a new file and a limit on its line. It returns the
-// first bytes of the file, as receiving prints them.
-func (n *node) slowLine(t *testing.T) string {
+// slowLine makes a copy from a board take ten seconds, by a new file and a limit on its line.
+func (n *node) slowLine(t *testing.T) {
 	n.must(t, "head -c 25M /dev/urandom >"+notesData+"/www/large; tc qdisc replace dev eth0 root tbf rate 20mbit burst 64k latency 20ms")
-	return strings.TrimSpace(n.must(t, "od -An -N8 -tx8 "+notesData+"/www/large"))
 }
 
-// receiving prints the first bytes of that file in each unfinished copy.
-const receiving = `for d in /var/lib/relevo-apps/notes/copies/*; do [ -e $d/copy.json ] || find $d -name large -exec od -An -N8 -tx8 {} \; ; done`
+const receiving = `for d in /var/lib/relevo-apps/notes/copies/*; do [ -e $d/copy.json ] || find $d -name large -newer $d; done`
 
 // TestAppFaults cuts power and fills disks in the middle of the work on an application.
 func TestAppFaults(t *testing.T) {
@@ -90,9 +87,9 @@ func TestAppFaults(t *testing.T) {
 	c.run("the master is lost in a move", func(t *testing.T) {
 		toN1(t)
 		n2.writeNote(t, "second")
-		large := n2.slowLine(t)
+		n2.slowLine(t)
 		n4.begins(t, api.VerbAppMove, api.AppSpec{})
-		n3.waitPrints(t, receiving, large)
+		n3.waitPrints(t, receiving, "large")
 		c.powerOff(n1)
 		a := n4.waitAppIs(t, "notes", "the end of the move", func(a api.App) bool { return a.Work == nil })
 		if a.Board != "n3" || a.Failed != nil {
@@ -105,9 +102,9 @@ func TestAppFaults(t *testing.T) {
 	c.run("the second board is lost in a move", func(t *testing.T) {
 		toN1(t)
 		n3.writeNote(t, "third")
-		large := n3.slowLine(t)
+		n3.slowLine(t)
 		n4.begins(t, api.VerbAppMove, api.AppSpec{})
-		n2.waitPrints(t, receiving, large)
+		n2.waitPrints(t, receiving, "large")
 		c.powerOff(n2)
 		a := n4.waitAppIs(t, "notes", "the end of the move", func(a api.App) bool { return a.Work == nil })
 		if t.Logf("%+v", a.Failed); a.Board != "n3" || a.Failed == nil {
@@ -120,9 +117,9 @@ func TestAppFaults(t *testing.T) {
 	c.run("its board is lost in a copy", func(t *testing.T) {
 		whole := n3.must(t, "md5sum <"+notesData+"/www/large")
 		n3.writeNote(t, "late")
-		large := n3.slowLine(t)
+		n3.slowLine(t)
 		n4.begins(t, api.VerbAppCopy, api.AppSpec{})
-		n2.waitPrints(t, receiving, large)
+		n2.waitPrints(t, receiving, "large")
 		c.powerOff(n3)
 		n4.types(t, "lost n3", 0)
 		n4.waitApp(t, "notes", api.AppRunning, "n2")
