@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"os"
 	"os/exec"
@@ -39,7 +40,8 @@ func StartAPIServer(t *testing.T) *APIServer {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	s.must(Until(ctx, "the server to make its own certificate", func(context.Context) error {
-		_, err := os.Stat(s.CAFile)
+		// The file is empty at first, and a client that read it then would trust nothing.
+		_, err := tls.LoadX509KeyPair(s.CAFile, s.dir+"/apiserver.key")
 		return err
 	}))
 	return s
