@@ -41,7 +41,13 @@ func (t *Task) beginPrefetch() bool {
 
 // notePull keeps the outcome of a pull in the record, and has the guard judge it.
 func (t *Task) notePull(ctx context.Context, host string, images []string, err error) {
-	pull := plan.ImagePull{At: t.Hosts.Now().UTC(), Images: images, Fetched: err == nil, Failed: errors.Is(err, errNoImage)}
+	pull := plan.ImagePull{
+		At:      t.Hosts.Now().UTC(),
+		Images:  images,
+		Fetched: err == nil,
+		Failed:  errors.Is(err, errNoImage),
+		Refused: errors.Is(err, ErrPodRefused),
+	}
 	t.Record.NotePull(host, pull)
 	t.worker.guardedRevision = steps.Revision{}
 	// A command that waits for the pull prints the risks before the guard has looked again.

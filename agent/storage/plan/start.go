@@ -57,6 +57,7 @@ type ImagePull struct {
 	Images  []string  `json:"images"`
 	Failed  bool      `json:"failed,omitempty"`  // the host cannot get one of them
 	Fetched bool      `json:"fetched,omitempty"` // with neither, the attempt has shown nothing
+	Refused bool      `json:"refused,omitempty"` // by a quota or policy, so the next attempt is likely to show nothing either
 }
 
 // Prospect tells whether pods would start on a host.
@@ -202,7 +203,7 @@ func (r *Record) NotePull(host string, pull ImagePull) {
 func (r *Record) pullIsDue(unlisted []string, now time.Time) bool {
 	last := r.Pulls[r.CopyTarget.Host]
 	pause := 6 * time.Hour
-	if !last.Fetched { // A large image may have needed more time than lies between two copies.
+	if !last.Fetched && !last.Refused { // A large image may have needed more time than lies between two copies.
 		pause = 30 * time.Minute
 	}
 	return slices.ContainsFunc(unlisted, func(image string) bool {

@@ -71,11 +71,20 @@ func TestJudgeStart(t *testing.T) {
 func TestUnfinishedPullIsRepeated(t *testing.T) {
 	now := time.Now()
 	images := []string{"large"}
-	for _, fetched := range []bool{false, true} {
-		record := Record{CopyTarget: Place{Host: "n3"}}
-		record.Pulls = map[string]ImagePull{"n3": {At: now, Images: images, Fetched: fetched}}
-		if record.pullIsDue(images, now.Add(time.Minute)) || record.pullIsDue(images, now.Add(time.Hour)) == fetched {
-			t.Errorf("with fetched = %v, the next pull is due at the wrong time", fetched)
+	for _, c := range []struct {
+		last  ImagePull
+		pause time.Duration
+	}{
+		{ImagePull{}, 30 * time.Minute},
+		{ImagePull{Failed: true}, 30 * time.Minute},
+		{ImagePull{Fetched: true}, 6 * time.Hour},
+		{ImagePull{Refused: true}, 6 * time.Hour},
+	} {
+		c.last.At = now
+		c.last.Images = images
+		record := Record{CopyTarget: Place{Host: "n3"}, Pulls: map[string]ImagePull{"n3": c.last}}
+		if due := now.Add(c.pause); record.pullIsDue(images, due) || !record.pullIsDue(images, due.Add(time.Second)) {
+			t.Errorf("after %+v, the next pull is not due after %v", c.last, c.pause)
 		}
 	}
 }
