@@ -73,7 +73,7 @@ func primaryDiskError(hosts Hosts, record *plan.Record) dataLossError {
 	case !hosts.Alive(record.Copy.Place.Host):
 		advice = "switch " + record.Copy.Place.Host + " on, which has its copy; then " + lost
 	default:
-		advice = lost + ", which starts it on " + record.Copy.Place.Host + " from its last copy"
+		advice = lost + ", which starts it on " + record.Copy.Place.Host + " from its last copy, if its pods can run there"
 	}
 	return dataLossError{why: "the disk of " + primary + " has failed, so its data cannot be copied or moved", advice: advice}
 }

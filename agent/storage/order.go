@@ -274,6 +274,7 @@ func (d *Draft) cancelWork(ctx context.Context) {
 	d.Plan.Warnings = []string{"this ends its " + d.Record.Work.Verb.Noun() +
 		", and rolls it back"}
 	if work := d.Record.Work; work.CanMoveBack() {
+		d.controller.loads.forget()
 		d.Warn("the data is on "+d.Record.Primary.Host+" already, and moves back to "+work.From.Host, d.controller.knownLack(ctx, d.Record, work.From))
 	}
 	if d.Request.DryRun {

@@ -201,7 +201,7 @@ func (c *Controller) survey(ctx context.Context, record *plan.Record, look steps
 	if err != nil {
 		return nil, err
 	}
-	c.loads.forget() // The operator may just have made room.
+	c.loads.forget()
 	loads, err := c.loads.get(ctx, c.Kube)
 	if err != nil {
 		return nil, err

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,17 +21,12 @@ func (e obstacleError) Error() string { return e.why }
 // checkRecovery returns an [obstacleError] if the pods need data that the copy lacks, or the scheduler would not put them
 // on its host.
 func (c *Controller) checkRecovery(ctx context.Context, record *plan.Record, place plan.Place) error {
-	workload := c.workloadOf(record.Name)
-	templates, err := workload.Templates(ctx, record)
+	_, uncopied, err := c.findUncopied(ctx, record, place)
 	if err != nil {
 		return err
 	}
-	pinnedByVolume, err := workload.WhyPinned(ctx, record, place)
-	if err != nil {
-		return err
-	}
-	if why := cmp.Or(templates.HostPathWarning(), pinnedByVolume); why != "" {
-		return obstacleError{why: why, restorable: true, restoreFlags: flagWithoutHostPaths}
+	if uncopied != "" {
+		return obstacleError{why: uncopied, restorable: true, restoreFlags: flagWithoutHostPaths}
 	}
 	host, err := c.schedulerView(ctx, record, place)
 	if err == nil && host.Pinned != "" {

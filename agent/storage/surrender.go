@@ -109,6 +109,10 @@ func (s *Service) orderLost(ctx context.Context, order api.Order, done api.Done)
 // LeaveFailedDisk begins to move each workload whose data is on a failed disk of a host, and returns those that move.
 func (s *Service) LeaveFailedDisk(ctx context.Context, host string) (begun []string, failure error) {
 	controller, states := s.workerStates()
+	if controller == nil {
+		return nil, nil
+	}
+	controller.loads.forget() // also for the workers, which check the second host if this one is off
 	for _, state := range states {
 		record := &state.record
 		if record.Primary.Host != host || record.Removed || record.HasNoClaimsLeft() || !controller.suspectsPrimaryDisk(state) {
@@ -136,7 +140,7 @@ func adviseAfterRefusal(record *plan.Record, err error) string {
 	obstacle, found := errors.AsType[obstacleError](err)
 	switch {
 	case !found:
-		return "with " + host + " off, " + again
+		return again + ", and cut the power of " + host + " first if it is refused once more"
 	case obstacle.restorable:
 		return "fix that, and " + again + "; to start it nevertheless, type that with " + host + " off, and then " +
 			RestoreCommand(record.Name, obstacle.restoreFlags)

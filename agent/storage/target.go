@@ -52,16 +52,11 @@ func (c *Controller) checkFailoverTarget(ctx context.Context, record *plan.Recor
 // scheduler would put them on the host of place. It then reports what that host has for them.
 func (c *Controller) examineTarget(ctx context.Context, record *plan.Record, place plan.Place) (targetReport, error) {
 	report := targetReport{host: place.Host}
-	workload := c.workloadOf(record.Name)
-	templates, err := workload.Templates(ctx, record)
+	templates, uncopied, err := c.findUncopied(ctx, record, place)
 	if err != nil {
 		return report, err
 	}
-	pinnedByVolume, err := workload.WhyPinned(ctx, record, place)
-	if err != nil {
-		return report, err
-	}
-	if why := cmp.Or(templates.WhyUnfenceable(), templates.HostPathWarning(), pinnedByVolume); why != "" {
+	if why := cmp.Or(templates.WhyUnfenceable(), uncopied); why != "" {
 		return report, errors.New(why)
 	}
 	if place.Host == "" {
@@ -78,6 +73,17 @@ func (c *Controller) examineTarget(ctx context.Context, record *plan.Record, pla
 	report.Prospect, err = c.askAndJudge(ctx, record, templates.Needs(), place)
 	report.unsuitable = report.Lacks != ""
 	return report, err
+}
+
+// findUncopied returns the pod templates of a workload, and why they need data that a copy at place lacks, or "".
+func (c *Controller) findUncopied(ctx context.Context, record *plan.Record, place plan.Place) (podspec.Templates, string, error) {
+	workload := c.workloadOf(record.Name)
+	templates, err := workload.Templates(ctx, record)
+	if err != nil {
+		return nil, "", err
+	}
+	pinnedByVolume, err := workload.WhyPinned(ctx, record, place)
+	return templates, cmp.Or(templates.HostPathWarning(), pinnedByVolume), err
 }
 
 // askAndJudge is judgeHost for a host that has not been surveyed.
@@ -98,7 +104,6 @@ func (c *Controller) knownLack(ctx context.Context, record *plan.Record, place p
 	if err != nil || !Usable(c.Hosts, place.Host) {
 		return ""
 	}
-	c.loads.forget() // The operator may just have made room.
 	prospect, _ := c.askAndJudge(ctx, record, templates.Needs(), place)
 	return prospect.Lacks
 }
@@ -268,6 +273,7 @@ func (l *loadCache) get(ctx context.Context, client Kubernetes) (podLoads, error
 	return loads, nil
 }
 
+// forget is for the start of a command, since the operator may just have made room.
 func (l *loadCache) forget() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
