@@ -15,6 +15,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 	"time"
 
@@ -107,6 +108,10 @@ func transportConfig(cfg Config) (*transport.Config, error) {
 		// With HTTP/1.1 a request that times out closes its connection. With HTTP/2 the next
 		// requests would wait for the same dead host.
 		TLS: transport.TLSConfig{ServerName: cfg.ServerName, CAFile: cfg.CAFile, NextProtos: []string{"http/1.1"}},
+	}
+	// client-go would trust no server for five minutes, even if the file is only about to be written.
+	if info, err := os.Stat(cfg.CAFile); err == nil && info.Size() == 0 {
+		return nil, fmt.Errorf("%s is empty", cfg.CAFile)
 	}
 	if cfg.NoProxy {
 		tc.Proxy = http.ProxyURL(nil)

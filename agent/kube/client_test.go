@@ -73,6 +73,7 @@ func TestBadFiles(t *testing.T) {
 	for want, cfg := range map[string]Config{
 		"no such file":       {TokenFile: filepath.Join(dir, "none")},
 		"read empty token":   {TokenFile: write(t, dir, "token", " \n")},
+		"empty.crt is empty": {CAFile: write(t, dir, "empty.crt", "")},
 		"root certificates":  {CAFile: write(t, dir, "ca", "text")},
 		"none.key: no such ": {ClientCertFile: write(t, dir, "crt", "text"), ClientKeyFile: filepath.Join(dir, "none.key")},
 	} {
