@@ -140,6 +140,24 @@ func (p properties) GetAll(string) (map[string]godbus.Variant, *godbus.Error) {
 		"StatusText": godbus.MakeVariant("waits"), "Requires": godbus.MakeVariant([]string{"-.mount"})}, nil
 }
 
+// Get implements the D-Bus method.
+func (p properties) Get(iface, name string) (godbus.Variant, *godbus.Error) {
+	all, err := p.GetAll(iface)
+	return all[name], err
+}
+
+func TestDown(t *testing.T) {
+	p, m := newPID1(t)
+	for active, want := range map[string]bool{"active": false, "activating": false, "inactive": true, "failed": true} {
+		p.mu.Lock()
+		p.active = active
+		p.mu.Unlock()
+		if down, err := m.Down(t.Context(), "k3s.service"); err != nil || down != want {
+			t.Errorf("a unit that is %s is down: %v, %v", active, down, err)
+		}
+	}
+}
+
 // TestState checks what the command line tells about an agent that does not answer.
 func TestState(t *testing.T) {
 	p, m := newPID1(t)

@@ -259,6 +259,10 @@ func (l *autoLab) causeRound(t *testing.T, plan autoRound, roles autoRoles) (not
 		l.sleep(t, plan.healAfter)
 	} else {
 		notes = "healed without it"
+		if plan.allowsMove() { // The log has to tell why.
+			roles.second.says(t, "status")
+			roles.second.says(t, "volume wiki")
+		}
 	}
 	running.Wait()
 	t.Logf("%s: the faults end", time.Now().Format("15:04:05.0"))
