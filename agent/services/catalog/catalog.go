@@ -299,5 +299,5 @@ func (p Problem) Advice() string {
 	if p.Balancer {
 		return "correct it in Kubernetes; `kubectl get services -A` shows which have no address"
 	}
-	return "correct it on " + p.Node + "; the agent reads the file again by itself"
+	return "correct that Service, or that file on " + p.Node + "; the agent notices the change by itself"
 }

@@ -99,7 +99,7 @@ func readWishes(sv *Service) wishes {
 func (w *wishes) readOurs(a map[string]string) {
 	for _, key := range slices.Sorted(maps.Keys(a)) {
 		name, ok := strings.CutPrefix(key, ours)
-		if !ok {
+		if !ok || name == "local-traffic" { // That one is for package localtraffic, and asks for no announcement.
 			continue
 		}
 		v := a[key]
@@ -153,7 +153,7 @@ func (w *wishes) readOurs(a map[string]string) {
 		case name == "cloudy":
 			w.public = strings.EqualFold(strings.TrimSpace(v), "true")
 		default:
-			w.complain(key, "relevo knows no such annotation: there are publish, name, type, ports, txt.KEY, description, host, domains and cloudy")
+			w.complain(key, "relevo knows no such annotation: there are publish, name, type, ports, txt.KEY, description, host, domains, cloudy and local-traffic")
 		}
 	}
 }

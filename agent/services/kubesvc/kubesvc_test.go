@@ -316,6 +316,13 @@ func TestProblems(t *testing.T) {
 	}
 }
 
+func TestLocalTrafficAsksForNothing(t *testing.T) {
+	sv := edited(t, "relevo.dev/publish", "relevo.dev/local-traffic")
+	if offers, problems := Translate(view(sv), annotated, atVIP); len(offers)+len(problems) > 0 {
+		t.Errorf("offers %s, problems %q", show(offers), problems)
+	}
+}
+
 // TestManyServices checks the limits, and that the oldest Services stay.
 func TestManyServices(t *testing.T) {
 	var svs []Service
