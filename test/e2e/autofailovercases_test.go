@@ -147,7 +147,9 @@ func (l *autoLab) killSuspended(t *testing.T) {
 
 func (l *autoLab) recreateSandbox(t *testing.T) {
 	l.kubeDo(t, http.MethodDelete, wikiPath+"/pods/wiki-0", "") // The kubelet delays a container's second restart.
-	l.waitObject(t, wikiPath+"/pods/wiki-0", `"restartCount":0`, true)
+	// For a moment the pod does not exist, so only the list can be polled.
+	l.waitObject(t, wikiPath+"/pods", `"deletionTimestamp"`, false)
+	l.waitObject(t, wikiPath+"/pods", `"restartCount":0`, true)
 	address := l.podAddress(t, wikiPath+"/pods/wiki-0")
 	r := l.waitFenced(t)
 	r.host.waitPrints(t, "nft list table inet relevo_volumes", address+" timeout")
