@@ -141,9 +141,9 @@ func showAppNotes(p *page, x api.App) {
 		note(bold, "its last copy read large files in full: "+x.CopyFullRead)
 	}
 	if b := x.CameBack; b != nil && !b.Lost.IsZero() {
-		note(bold, fmt.Sprintf("it moved by itself %s ago, from a copy that was %s old when %s was last heard", p.since(b.At), human(max(0, b.Lost.Sub(b.Copied))), b.From))
+		note(bold, fmt.Sprintf("it failed over %s ago, from a copy that was %s old when %s was last heard", p.since(b.At), human(max(0, b.Lost.Sub(b.Copied))), b.From))
 	} else if b != nil {
-		note(bold, fmt.Sprintf("its data was restored %s ago, after the loss of %s, from a copy that was %s old", p.since(b.At), b.From, human(b.At.Sub(b.Copied))))
+		note(bold, fmt.Sprintf("it left %s %s ago, and its data was restored from a copy that was %s old", b.From, p.since(b.At), human(b.At.Sub(b.Copied))))
 	}
 	for _, text := range x.Warnings {
 		note(yellow, text)
