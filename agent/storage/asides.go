@@ -23,7 +23,9 @@ func (t *Task) retireStaleData(ctx context.Context, host string) error {
 			continue
 		}
 		var asideName string // stays empty if nothing is set aside
-		if err := t.RunOnHost(ctx, stale.Place, steps.Retire, steps.Args{Copy: stale.EqualCopy}, &asideName); err != nil {
+		err := t.RunOnHost(ctx, stale.Place, steps.Retire, steps.Args{Copy: stale.EqualCopy}, &asideName)
+		t.updateState(func(state *workerState) { state.retireErr = err })
+		if err != nil {
 			return err
 		}
 		if stale.HasLostWrites && asideName != "" {

@@ -121,8 +121,8 @@ func (t *Task) makeScheduledCopy(ctx context.Context) error {
 		}
 	}
 	err := t.copyTo(ctx, t.Record.CopyTarget)
-	// With automatic failover, copies cannot wait for a data disk to be repaired.
-	mayReplace := t.Record.NeedsLease() && !t.Record.CopyTargetPinned
+	// Neither an automatic failover nor data without any copy can wait for a data disk to be repaired.
+	mayReplace := (t.Record.NeedsLease() || t.Record.Copy == nil) && !t.Record.CopyTargetPinned
 	if mayReplace && isDataDiskError(err, t.Record.CopyTarget.Host) && t.replaceCopyTarget(ctx) == nil {
 		return t.copyTo(ctx, t.Record.CopyTarget)
 	}

@@ -93,6 +93,8 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 			chosen.Location.Host, advice)
 	case chosen.Location.Unavailable != "":
 		d.Refuse("%s cannot run %s: %s", chosen.Location.Host, api.AppSubject(d.Record.Name), chosen.Location.Unavailable)
+	case chosen.Location.Pinned != "" && primary.DiskProblem != "":
+		d.Refuse("%s, and %s cannot take the data: %s", chosen.Location.Pinned, primary.Host, primary.DiskProblem)
 	case chosen.Location.Pinned != "" && !primaryTakesPods:
 		d.Refuse("%s cannot run %s: %s; change that, and try again",
 			chosen.Location.Host, api.AppSubject(d.Record.Name), chosen.Location.Pinned)

@@ -53,6 +53,7 @@ type workerState struct {
 	copyCheckedAt time.Time // when the copy last equalled the data
 	recheck       bool      // it has gone down or come up, so the data may have gone or returned
 	copyErr       error
+	retireErr     error    // of the last attempt to put a former primary's data aside
 	missingClaims []string // claims whose directory the last copy did not find
 	restoreFlags  string   // what a restore needs after a return has failed
 	downReason    string   // why it does not run

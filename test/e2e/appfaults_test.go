@@ -167,6 +167,15 @@ func TestAppFaults(t *testing.T) {
 		n1.must(t, "test -z \"$(ls "+stick+")\"")
 		n4.types(t, "app copy notes --copy-on n3", 0)
 	})
+	c.run("a disk that is replaced", func(t *testing.T) {
+		const advised = "mkdir -p -m 700 '" + stick + "/relevo-apps/notes'"
+		n1.plugStick(t, 96)
+		n4.types(t, "app copy notes --copy-on n1:"+stick, 1, advised)
+		n1.must(t, advised)
+		n4.types(t, "app copy notes --copy-on n1:"+stick, 0, "n1 has a copy")
+		n4.types(t, "app copy notes --copy-on n3", 0)
+		n1.waitPrints(t, "umount "+stick+" && echo off", "off")
+	})
 	c.run("a board that is only cut off", func(t *testing.T) {
 		pod := n2.must(t, "pidof httpd")
 		ok(t, n2.LinkDown(within(t, 10*time.Second)))

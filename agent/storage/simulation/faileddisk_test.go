@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -132,5 +133,46 @@ func TestAdviceAfterRefusedLostWorks(t *testing.T) {
 		o.nodeSelector = ""
 		o.service.LeaveFailedDisk(o.t.Context(), "n2")
 		o.servesOn("n3")
+	})
+}
+
+// loseDataDisk leaves a link that leads nowhere in place of a host's directory, and waits until a copy has found that.
+// It returns the link's target.
+func (o *operator) loseDataDisk(host string) string {
+	o.pass(65 * time.Minute) // No write may be on that disk alone, since the simulation looks for each.
+	dir := o.machine(host).path("")
+	if err := errors.Join(os.Rename(dir, dir+".usb"), os.Symlink(dir+".gone", dir)); err != nil {
+		o.t.Fatal(err)
+	}
+	o.pass(65 * time.Minute)
+	return dir + ".gone"
+}
+
+func TestCopiesResumeAfterLostDataDisk(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.must("volume protect notes --copy-on n3")
+		o.loseDataDisk("n2")
+		if _, err := o.service.LeaveFailedDisk(o.t.Context(), "n2"); err != nil {
+			o.violate("lost: %v", err)
+		}
+		o.pass(5 * time.Minute)
+		if record := o.record(); record.Primary.Host != "n3" || record.Copy == nil {
+			o.violate("it is on %s, with the copy %v", record.Primary.Host, record.Copy)
+		}
+		o.reports(api.CodeAppMoved, "on the failed disk of n2")
+	})
+}
+
+func TestPinnedPodGetsNewDataDisk(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.nodeSelector = `"kubernetes.io/hostname": "n2"`
+		o.must("volume protect notes")
+		dir := o.loseDataDisk("n2")
+		o.refused("volume restore notes", "n2 cannot take the data")
+		if err := os.Mkdir(dir, 0o700); err != nil {
+			o.t.Fatal(err)
+		}
+		o.types("volume restore notes")
+		o.runs(1, "n2")
 	})
 }

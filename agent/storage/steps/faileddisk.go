@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"strings"
 
+	backupdir "relevo.dev/relevo/agent/backup/folder"
 	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/health/storage"
 )
@@ -27,8 +30,15 @@ func (t *task) checkDiskWorks() error {
 	return nil
 }
 
+// unmountedError explains a link to a workload's directory that leads nowhere. Only the operator can tell a new disk
+// from the wrong one, so the directory is never created again without them.
 func unmountedError(dir string) error {
-	return fmt.Errorf("the directory %s is not there: is the disk mounted?", dir)
+	disk := filepath.Dir(filepath.Dir(dir))
+	if storage.Under(disk).Point == "/" || backupdir.Unmounted(disk) != "" {
+		return fmt.Errorf("the directory %s is not there: is the disk mounted?", dir)
+	}
+	quoted := "'" + strings.ReplaceAll(dir, "'", `'\''`) + "'"
+	return fmt.Errorf("the disk at %s lacks its directory: mount the right disk; or, if this one replaces it, type `sudo mkdir -p -m 700 %s` on that host", disk, quoted)
 }
 
 // onSoundDisk makes a step fail if the disk fails before or while it runs, so that what it has read never becomes the

@@ -219,10 +219,10 @@ func (w workload) blameDataDisk(s *api.WorkloadStatus, newest Pod) bool {
 		outcome = w.forecastMove(newest).Outcome
 	}
 	if !w.record.Moving {
-		s.Do = "check the data disk of " + h.Name + ", and mount it again"
+		s.Do = "check the data disk of " + h.Name + ", and mount it again or replace it (docs/disks.md)"
 	}
 	if outcome == api.OutcomeWaits {
-		s.Do += "; or type `sudo relevo lost " + h.Name + "`, which starts what was on that disk from its copy"
+		s.Do += "; or type `sudo relevo lost " + h.Name + "`, which starts on other hosts what can run there"
 	}
 	return true
 }
