@@ -2,6 +2,7 @@ package agent
 
 import (
 	"errors"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/status"
+	"relevo.dev/relevo/agent/volumelease"
 )
 
 // TestWholeAdoption: relevo takes over a running control plane without starting it anew.
@@ -269,5 +271,22 @@ func TestWholeLateStandby(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.follows("n1", 2)
+	})
+}
+
+// TestWholePauseWithOlderRelease: the master and the other voter cannot be told of the pause, and have to learn of it.
+func TestWholePauseWithOlderRelease(t *testing.T) {
+	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
+		for _, name := range []string{"n1", "n3"} {
+			w.host(name).agent.door.mux.Handle("POST "+name+volumelease.PathPause, http.NotFoundHandler())
+		}
+		begin := time.Now()
+		if _, err := w.host("n2").order(api.Order{Verb: api.VerbPause}); err != nil {
+			t.Fatal(err)
+		}
+		const twoVolumeRounds = 8 * time.Second
+		if took := time.Since(begin); took < twoVolumeRounds || w.host("n1").leaseEnd() != lease.Forever {
+			t.Errorf("pause has returned after %v, before the older hosts could act on it", took)
+		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -51,9 +52,16 @@ func (s *Service) masterLeaseEnds() bool {
 
 // AwaitPause follows the agreement on a pause. It returns nil when no host would stop anything for lack of a lease.
 func (s *Service) AwaitPause(ctx context.Context) error {
+	config := s.holder.config
 	// An older release learns of the pause in one round, and acts in the next. The voters list it for two more.
-	return wait.Retry(ctx, s.holder.config.Timings.TTL+leaveLimit, func() error {
-		if hosts := s.announcePause(ctx); len(hosts) > 0 {
+	// They may all be older too, and none knows of the master's lease, so such a host gets three rounds in any case.
+	oldHostsLearn := config.Clock() + 3*config.Timings.Renew()
+	return wait.Retry(ctx, config.Timings.TTL+leaveLimit, func() error {
+		hosts, old := s.announcePause(ctx)
+		if config.Clock() < oldHostsLearn {
+			hosts = union(hosts, old)
+		}
+		if len(hosts) > 0 {
 			return fmt.Errorf("the cluster is paused, but %s still needs the voters for its lease: `relevo status` shows why; then type `sudo relevo resume`, and pause again",
 				sanitize.Line(api.SomeOf(hosts), 200))
 		}
@@ -61,13 +69,12 @@ func (s *Service) AwaitPause(ctx context.Context) error {
 	})
 }
 
-// announcePause tells all members of the pause, and returns those that still depend on the voters.
-func (s *Service) announcePause(ctx context.Context) []string {
+// announcePause tells all members of the pause, and returns those that still depend on the voters, and those whose
+// release does not know the call.
+func (s *Service) announcePause(ctx context.Context) (dependent, old []string) {
 	var mu sync.Mutex
 	var fenced, unfenced []string
 	note := func(node string, reply pauseReply) {
-		mu.Lock()
-		defer mu.Unlock()
 		fenced = union(fenced, reply.Fenced, []string{node})
 		if reply.Unfenced {
 			unfenced = append(unfenced, node)
@@ -75,10 +82,19 @@ func (s *Service) announcePause(ctx context.Context) []string {
 	}
 	note(s.cluster.Config.Node, s.pause(ctx))
 	s.cluster.EachOther(func(node string) {
+		if s.cluster.Port.Guest(node) {
+			return
+		}
 		var reply pauseReply
-		if !s.cluster.Port.Guest(node) && s.cluster.Ask(ctx, node, PathPause, cluster.Empty{}, &reply) == nil {
+		err := s.cluster.Ask(ctx, node, PathPause, cluster.Empty{}, &reply)
+		mu.Lock()
+		defer mu.Unlock()
+		switch {
+		case err == nil:
 			note(node, reply)
+		case peer.Unknown(err):
+			old = append(old, node)
 		}
 	})
-	return without(fenced, unfenced)
+	return without(fenced, unfenced), old
 }
