@@ -165,7 +165,7 @@ func lossProblem(host string, losses []api.Problem) api.Problem {
 		Values:   about{Node: host, Name: api.SomeOf(names)},
 		Incident: host,
 		What:     "the last writes on " + host + " are missing in " + api.SomeOf(names),
-		Do:       "`sudo relevo workloads accept-loss` keeps the present data of all; `relevo volume` and `relevo app` tell for each what it lacks, and how to go back",
+		Do:       "`sudo relevo workloads accept-loss` keeps the present data of all; `relevo volume` and `relevo app` tell for each what it lacks, and their `restore NAME --dry-run` lists the data to go back to",
 	}
 	if len(losses) == 1 {
 		p.Why = losses[0].Why

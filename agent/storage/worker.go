@@ -306,6 +306,9 @@ func (t *Task) advanceWork(ctx context.Context) error {
 	case err != nil:
 		t.controller.log.Warn("the work on an application has failed", "application", w.name, "order", string(work.Verb), "step", work.Step(), "err", err)
 		t.Record.Fail(t.workload, err.Error())
+		if isDataDiskError(err, t.Record.Primary.Host) { // Only a scheduled copy raises the alarm.
+			t.updateState(func(state *workerState) { state.recheck = true })
+		}
 		// Delay the next recovery from a host that is off. Automatic failovers have their own, shorter pause.
 		if work.Verb == api.VerbLost && !work.IsAutoFailover() {
 			w.recoveryFailedAt = time.Now()

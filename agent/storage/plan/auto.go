@@ -89,6 +89,7 @@ func (r *Record) LeaveFailedDisk(rules Rules, now time.Time, ticket string) bool
 	}
 	r.BeginFailover(now, ticket)
 	r.Work.DiskFailed = true
+	r.Work.Ordered = true
 	rules.Begun(r)
 	return true
 }

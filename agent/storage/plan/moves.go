@@ -13,7 +13,10 @@ const maxMoves = 4
 // noteMove adds to the history that the work makes its target the primary. copied is the time of the data there.
 func (r *Record) noteMove(now, copied time.Time) {
 	work := r.Work
-	move := api.Move{At: now, From: r.Primary.Host, To: work.Target.Host, Verb: work.Verb, LastHeard: work.LastHeard}
+	move := api.Move{At: now, From: r.Primary.Host, To: work.Target.Host, Verb: work.Verb}
+	if !work.Ordered {
+		move.LastHeard = work.LastHeard
+	}
 	if work.Verb != api.VerbAppMove && work.Aside == "" {
 		move.Copied = copied
 	}

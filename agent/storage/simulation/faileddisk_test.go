@@ -136,7 +136,7 @@ func TestAdviceAfterRefusedLostWorks(t *testing.T) {
 	})
 }
 
-// loseDataDisk leaves a link that leads nowhere in place of a host's directory, and waits until a copy has found that.
+// loseDataDisk leaves a link that leads nowhere in place of a host's directory, and orders a copy, which finds that.
 // It returns the link's target.
 func (o *operator) loseDataDisk(host string) string {
 	o.pass(65 * time.Minute) // No write may be on that disk alone, since the simulation looks for each.
@@ -144,7 +144,8 @@ func (o *operator) loseDataDisk(host string) string {
 	if err := errors.Join(os.Rename(dir, dir+".usb"), os.Symlink(dir+".gone", dir)); err != nil {
 		o.t.Fatal(err)
 	}
-	o.pass(65 * time.Minute)
+	o.types("volume copy notes")
+	o.pass(time.Minute)
 	return dir + ".gone"
 }
 
@@ -160,6 +161,9 @@ func TestCopiesResumeAfterLostDataDisk(t *testing.T) {
 			o.violate("it is on %s, with the copy %v", record.Primary.Host, record.Copy)
 		}
 		o.reports(api.CodeAppMoved, "on the failed disk of n2")
+		if moves := o.service.Moves(); len(moves) != 1 || !moves[0].LastHeard.IsZero() {
+			o.violate("the history lacks the ordered move: %+v", moves)
+		}
 	})
 }
 

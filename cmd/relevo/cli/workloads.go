@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -131,7 +132,9 @@ func showIncidents(p *page, s api.Status) {
 		}
 		for _, related := range incident.Related {
 			text := related.What
-			if related.Code == api.CodeAppWaitsLost || related.Code == api.CodeAppWaitsRestore || related.Code == api.CodeDiskFailed {
+			waits := related.Code == api.CodeAppWaitsLost || related.Code == api.CodeAppWaitsRestore
+			adviceNeedsReason := strings.HasPrefix(related.Do, "fix that")
+			if waits || related.Code == api.CodeDiskFailed || adviceNeedsReason {
 				text += " (" + related.Why + ")" // No line of a service has this reason.
 			}
 			aboutCopy := related.Code == api.CodeAppCopy || related.Code == api.CodeAppFailover
