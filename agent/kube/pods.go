@@ -102,10 +102,15 @@ func (p Pod) Trouble() (why string, lasting bool) {
 
 // Warning returns the newest warning about a pod, such as a volume that cannot be mounted; "" = there is none.
 func (c *Client) Warning(ctx context.Context, p Pod) string {
-	var events struct{ Items []struct{ Message string } }
+	var events struct {
+		Items []struct{ Reason, Message string }
+	}
 	_ = c.Get(ctx, "/api/v1/namespaces/"+p.Metadata.Namespace+"/events?fieldSelector=type=Warning,involvedObject.uid="+p.Metadata.UID, &events) // only a hint
-	if n := len(events.Items); n > 0 {
-		return events.Items[n-1].Message
+	for _, event := range slices.Backward(events.Items) {
+		// In each move the pod waits for a Node at first, and that Event outlives the wait.
+		if event.Reason != "FailedScheduling" || p.Spec.NodeName == "" {
+			return event.Message
+		}
 	}
 	return ""
 }
