@@ -101,19 +101,18 @@ func (a Aside) Uncompared() bool { return a.Replacement != nil }
 
 // Work is an operation in progress: its steps, and how many of them are done.
 type Work struct {
-	Verb          api.Verb  `json:"verb"`
-	Steps         []string  `json:"steps"`
-	Done          int       `json:"done"`
-	Ticket        string    `json:"ticket"`
-	NextRelease   *Release  `json:"next,omitempty"`        // until it is committed
-	Target        Place     `json:"to,omitzero"`           // gets the copies of this work, and the application if that moves
-	From          Place     `json:"from,omitzero"`         // had the data before Switch
-	PrimaryWasOff bool      `json:"lost,omitempty"`        // that host was off when the work began
-	LastHeard     time.Time `json:"heard,omitzero"`        // when its lease was last renewed; see [Work.IsAutoFailover]
-	DiskFailed    bool      `json:"disk_failed,omitempty"` // that host answers, and surrenders its lease
-	// Ordered means that `relevo lost` has begun this failover, which otherwise runs like an automatic one.
-	Ordered bool           `json:"ordered,omitempty"`
-	Backup  *api.AppBackup `json:"backup,omitempty"` // a restore takes its data, in the place of a copy
+	Verb          api.Verb       `json:"verb"`
+	Steps         []string       `json:"steps"`
+	Done          int            `json:"done"`
+	Ticket        string         `json:"ticket"`
+	NextRelease   *Release       `json:"next,omitempty"`        // until it is committed
+	Target        Place          `json:"to,omitzero"`           // gets the copies of this work, and the application if that moves
+	From          Place          `json:"from,omitzero"`         // had the data before Switch
+	PrimaryWasOff bool           `json:"lost,omitempty"`        // that host was off when the work began
+	LastHeard     time.Time      `json:"heard,omitzero"`        // when its lease was last renewed; see [Work.IsAutoFailover]
+	DiskFailed    bool           `json:"disk_failed,omitempty"` // that host answers, and surrenders its lease
+	Ordered       bool           `json:"ordered,omitempty"`     // by `relevo lost`, although it runs like an automatic failover
+	Backup        *api.AppBackup `json:"backup,omitempty"`      // a restore takes its data, in the place of a copy
 	Source
 	AcceptEmpty bool `json:"accept_empty,omitempty"` // the operator has emptied the data on purpose
 	// Onward is where the data moves next, because the pods cannot run on Target.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -133,11 +132,10 @@ func showIncidents(p *page, s api.Status) {
 		for _, related := range incident.Related {
 			text := related.What
 			waits := related.Code == api.CodeAppWaitsLost || related.Code == api.CodeAppWaitsRestore
-			adviceNeedsReason := strings.HasPrefix(related.Do, "fix that")
-			if waits || related.Code == api.CodeDiskFailed || adviceNeedsReason {
+			aboutCopy := related.Code == api.CodeAppCopy || related.Code == api.CodeAppFailover
+			if waits || aboutCopy || related.Code == api.CodeDiskFailed {
 				text += " (" + related.Why + ")" // No line of a service has this reason.
 			}
-			aboutCopy := related.Code == api.CodeAppCopy || related.Code == api.CodeAppFailover
 			if (aboutCopy || !related.FromReconciler()) && related.Do != "" { // The lead has the advice for the services.
 				text += ": " + related.Do
 			}
