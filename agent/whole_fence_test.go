@@ -5,17 +5,19 @@ import (
 	"errors"
 	"time"
 
+	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 )
 
 // testFence is the kernel fence. The tests of package gate hold the real one to the same.
 type testFence testHost
 
-func (f *testFence) Until(deadline lease.Time, muted bool) error {
+func (f *testFence) Until(deadline lease.Time, scope host.FenceScope) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.noFence == nil && !f.off {
-		f.fenceAt, f.muted = deadline, muted
+		f.fenceAt, f.muted = deadline, scope.Muted
+		f.address.spared = scope.SparesAddress
 		f.fenceChanges++
 		(*testHost)(f).fenceMovedLocked()
 		(*testHost)(f).sendLocked()
@@ -129,6 +131,7 @@ func (x *testWatch) lookLocked() {
 	}
 	if (*testHost)(x).endLocked(); !x.running {
 		x.note, x.mayWait = lease.Lease{}, false
+		x.address.removePermanent()
 	}
 }
 

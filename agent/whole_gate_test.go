@@ -33,6 +33,8 @@ type testKernel struct {
 	muted        bool
 	dropped      []uint64 // the revisions whose answers the fence has dropped
 
+	address kernelAddress
+
 	connected, prodded []netip.AddrPort
 }
 

@@ -243,6 +243,7 @@ func (h *testHost) unplug() {
 	h.shut, h.unsent = false, nil
 	h.fenceAt, h.dropped, h.mayWait = 0, nil, false
 	h.silentAt.Store(0)
+	h.address = kernelAddress{}
 	h.files.closeDB()
 	h.mu.Unlock()
 	h.w.planeStopped(h)

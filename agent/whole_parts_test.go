@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -14,76 +13,10 @@ import (
 
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host/takeover"
-	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica/rehearse"
 )
-
-// testAddress is the virtual IP. A host that claims it tells all within reach, and they keep the last that
-// they heard.
-type testAddress testHost
-
-func (d *testAddress) Claim(ctx context.Context, _ uint64) error { return d.Announce(ctx) }
-
-func (d *testAddress) Release(context.Context) error { return nil }
-
-func (d *testAddress) Defend(context.Context) (net.HardwareAddr, error) {
-	return nil, nil
-}
-
-func (d *testAddress) Run(ctx context.Context) error {
-	<-ctx.Done()
-	return nil
-}
-
-func (d *testAddress) SocketError() error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.mute
-}
-
-func (d *testAddress) Troubles() []vip.Trouble {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.unreached == "" {
-		return nil
-	}
-	return []vip.Trouble{{What: d.unreached, Cut: true}}
-}
-
-func (d *testAddress) Announce(context.Context) error {
-	for _, o := range d.w.hosts {
-		if o.ip != d.ip && d.w.net.IsCut(d.ip, o.ip) {
-			continue
-		}
-		o.set(func() { o.neighbour = d.name })
-	}
-	return nil
-}
-
-func (d *testAddress) Hardware() (net.HardwareAddr, error) {
-	return append(net.HardwareAddr{2, 0}, netip.MustParseAddr(d.ip).AsSlice()...), nil
-}
-
-func (d *testAddress) Cards() []string { return nil }
-
-// Owner returns the host within reach whose control plane runs.
-func (d *testAddress) Owner(context.Context) (net.HardwareAddr, error) {
-	for _, o := range d.w.hosts {
-		if o.ip != d.ip && !d.w.net.IsCut(d.ip, o.ip) && o.serving() {
-			return (*testAddress)(o).Hardware()
-		}
-	}
-	return nil, nil
-}
-
-func (d *testAddress) State() (vip.State, error) {
-	if (*testAPI)(d).Lists(context.Background()) {
-		return vip.State{Held: true}, nil
-	}
-	return vip.State{}, errors.ErrUnsupported
-}
 
 // testRehearsal is a rehearsal of three seconds.
 type testRehearsal struct{ h *testHost }

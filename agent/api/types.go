@@ -159,6 +159,8 @@ type VIP struct {
 	Members   []string `json:"members,omitempty"` // other members that have the address, too
 	// Outside names the network that the candidates are in, if the address is in none of theirs.
 	Outside string `json:"outside,omitempty"`
+	// Retained means that the last master has the address without the lease, for other services than the API.
+	Retained bool `json:"retained,omitempty"`
 }
 
 // Pause describes a pause of automatic promotion.

@@ -45,12 +45,12 @@ type apiFence struct {
 	inspector *controlplane.Inspector
 }
 
-func (f apiFence) Until(deadline lease.Time, muted bool) error {
+func (f apiFence) Until(deadline lease.Time, scope FenceScope) error {
 	if downgrading() {
 		return gate.Lift(false)
 	}
-	fence := gate.Fence{Ports: apiPorts(f.candidate, f.inspector.LastAPIPorts()), Muted: muted, Clock: leasefile.Boottime}
-	if vip := f.candidate.VIP; vip != nil {
+	fence := gate.Fence{Ports: apiPorts(f.candidate, f.inspector.LastAPIPorts()), Muted: scope.Muted, Clock: leasefile.Boottime}
+	if vip := f.candidate.VIP; vip != nil && !scope.SparesAddress {
 		fence.VIP = vip.Address.Addr()
 	}
 	return fence.Until(deadline)

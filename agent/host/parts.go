@@ -75,6 +75,12 @@ type Address interface {
 	Owner(ctx context.Context) (net.HardwareAddr, error) // of the host that answers for the address; nil = none
 	State() (vip.State, error)                           // whether this host has it at this moment
 	Troubles() []vip.Trouble                             // what is wrong with it on this host
+
+	// These keep it on the last master without the lease. See [vip.Address.Retain].
+	Retain(lifetime time.Duration) error
+	Listen(ctx context.Context, limit time.Duration) (owner net.HardwareAddr, err error)
+	Yield(ctx context.Context, owner net.HardwareAddr) error
+	Reinstate(ctx context.Context) bool
 }
 
 // Source serves the datastore and the identity to standbys.
@@ -166,14 +172,20 @@ type LeaseWatch interface {
 
 // KernelFence silences the API's ports and the virtual IP when the lease ends. See [gate.Fence].
 type KernelFence interface {
-	// Until sets that end. With muted the ports are silent at once.
-	Until(deadline lease.Time, muted bool) error
+	// Until sets that end.
+	Until(deadline lease.Time, scope FenceScope) error
 	// Covers returns nil if the rules apply to all that the running API sends.
 	Covers(ctx context.Context) error
 	// Intact reports whether the rules are still there.
 	Intact() bool
 	// Lift removes the fence. After the control plane has stopped, what it has not sent yet never leaves.
 	Lift(stopped bool) error
+}
+
+// FenceScope holds the exceptions to what a [KernelFence] does.
+type FenceScope struct {
+	Muted         bool // the ports are silent at once
+	SparesAddress bool // the virtual IP is retained, so it has a timeout of its own
 }
 
 // Hot keeps the API server of a standby running on the copy. See package hotstandby.

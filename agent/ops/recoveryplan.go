@@ -119,7 +119,7 @@ func (h *Handler) planRecovery(ctx context.Context) api.Plan {
 	}
 	p.Lost = lost
 	p.Add(h.checkLost(ctx, lost)...)
-	if c, ok := h.checkVIP(ctx); ok {
+	if c, ok := h.checkVIP(ctx, answers[s.Holder].Address); ok {
 		p.Add(c)
 	}
 	if f := h.cluster.InMemory; f != nil && !h.cluster.Config.Voter {
@@ -222,8 +222,8 @@ func (h *Handler) lastAddresses(node string) (out []string) {
 }
 
 // checkVIP looks for another device with the virtual IP, which would be a master. has is false
-// without a virtual IP.
-func (h *Handler) checkVIP(ctx context.Context) (c api.Finding, has bool) {
+// without a virtual IP. atLastMaster is what that host says of the address; nil = it does not answer.
+func (h *Handler) checkVIP(ctx context.Context, atLastMaster *api.VIP) (c api.Finding, has bool) {
 	if !h.cluster.VIP().IsValid() {
 		return c, false
 	}
@@ -231,6 +231,9 @@ func (h *Handler) checkVIP(ctx context.Context) (c api.Finding, has bool) {
 	if at := h.cluster.Endpoint(); at != "" && h.cluster.Reach(ctx, at, recoverDial) == nil {
 		c.What = "an API answers at " + at
 		return c, true
+	}
+	if atLastMaster != nil && atLastMaster.Retained { // it would have yielded to any other device
+		return api.Finding{Check: c.Check, Result: api.FindingOK, What: "the last master retains " + h.cluster.VIP().String() + " without an API"}, true
 	}
 	if v := h.host.Address; v != nil {
 		ctx, cancel := context.WithTimeout(ctx, 2*recoverDial)

@@ -54,7 +54,7 @@ func (r *Reporter) address() *api.VIP {
 	if err != nil {
 		return nil
 	}
-	out := &api.VIP{Interface: is.Interface, Held: is.Held, Rival: is.Rival}
+	out := &api.VIP{Interface: is.Interface, Held: is.Held, Rival: is.Rival, Retained: is.Retained}
 	for _, t := range a.Troubles() {
 		if t.Outside.IsValid() {
 			out.Outside = t.Outside.String()
@@ -74,13 +74,16 @@ func (in observations) describeVIP(s api.Status) *api.VIP {
 	if own := in.answers[s.Node].Address; own != nil {
 		out.Held, out.Interface = own.Held, cmp.Or(own.Interface, v.Interface)
 	}
+	if last := in.answers[in.view.Holder].Address; last != nil {
+		out.Retained = last.Retained
+	}
 	if s.Master != nil {
 		out.Holder = s.Master.Node
 		if its := in.answers[out.Holder].Address; its != nil {
 			out.Rival, out.Missing = its.Rival, !its.Held && s.Master.State == api.MasterServes
 		}
 		for _, node := range in.answered() {
-			if its := in.answers[node].Address; its != nil && its.Held && node != out.Holder && s.Master.State == api.MasterServes {
+			if its := in.answers[node].Address; its != nil && its.Held && !its.Retained && node != out.Holder && s.Master.State == api.MasterServes {
 				out.Members = append(out.Members, node)
 			}
 		}
@@ -130,6 +133,8 @@ func (v SeenVIP) Finding(s *api.Status) api.Finding {
 		return finding(api.FindingUnknown, "`sudo systemctl start relevo`, then run this again", "%s: %s, and without the agent it is not known which host should have it", v.IP, where)
 	}
 	switch m := s.Master; {
+	case s.VIP != nil && s.VIP.Retained:
+		return finding(api.FindingWarning, "`relevo status` tells what the cluster waits for", "the last master retains %s for other services than the API", v.IP)
 	case m == nil && v.Here:
 		return finding(api.FindingWrong, giveBack, "there is no master, but this host has %s", v.IP)
 	case m == nil && v.Other != "":

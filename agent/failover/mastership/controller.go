@@ -14,6 +14,7 @@ import (
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // controller gives events to the state machines of the lease and carries out the actions that they
@@ -23,7 +24,8 @@ type controller struct {
 	quorum quorumAPI
 	peers  cluster.Peers
 
-	kernelFence *kernelFence
+	kernelFence   *kernelFence
+	addressAtRisk chan struct{} // wakes retainAddress
 
 	holder  *lease.Holder // nil on a host that is no candidate
 	arbiter *lease.Arbiter
@@ -130,6 +132,7 @@ func newController(cfg controllerConfig) *controller {
 	return &controller{
 		controllerConfig: cfg,
 		kernelFence:      newKernelFence(cfg.host, cfg.timings, cfg.clock, cfg.log),
+		addressAtRisk:    make(chan struct{}, 1),
 		arbiter:          lease.NewArbiter(cfg.node, cfg.timings, cfg.policy),
 		events:           make(chan lease.Event, 256),
 		views:            make(chan func()),
@@ -315,6 +318,9 @@ func (c *controller) tellPhase() {
 		}
 	}
 	c.phaseMoved(c.holder.Phase(), c.holder.Duty())
+	if c.addressClaim(c.clock()).atRisk() {
+		wait.Wake(c.addressAtRisk)
+	}
 }
 
 // setPolicy gives the arbiter's machine other limits.

@@ -30,6 +30,7 @@ type kernelFence struct {
 
 	orders  chan fenceOrder // buffered by one: the newest that run has not taken
 	last    fenceOrder
+	muted   bool // for the rest of this process
 	sweepAt lease.Time
 
 	// These belong to run.
@@ -40,7 +41,7 @@ type kernelFence struct {
 // fenceOrder is the state that the fence should have.
 type fenceOrder struct {
 	deadline lease.Time // 0 = the control plane has stopped
-	muted    bool
+	scope    host.FenceScope
 	done     chan struct{}
 }
 
@@ -56,13 +57,29 @@ func newKernelFence(h *host.Host, t lease.Timings, clock leasefile.Clock, log *s
 
 // set passes a deadline on. It waits only if the kernel has no deadline yet: an extension is safe at any delay.
 func (f *kernelFence) set(ctx context.Context, deadline lease.Time) {
-	o := fenceOrder{deadline: deadline, muted: f.last.muted}
+	o := fenceOrder{deadline: deadline, scope: host.FenceScope{Muted: f.muted}}
+	if deadline == f.last.deadline || deadline <= f.clock() { // only a renewal makes the address permanent again
+		o.scope.SparesAddress = f.last.scope.SparesAddress
+	}
 	f.send(ctx, o, o.expires() && !f.last.expires())
+}
+
+// spareAddress takes a retained virtual IP out of the fence, until the lease that ends at deadline is renewed.
+func (f *kernelFence) spareAddress(ctx context.Context, deadline lease.Time) {
+	o := f.last
+	if !o.expires() { // a fence would be that of the previous agent
+		o = fenceOrder{deadline: deadline, scope: host.FenceScope{Muted: true}}
+	}
+	if o.expires() && !o.scope.SparesAddress {
+		o.scope.SparesAddress = true
+		f.send(ctx, o, false)
+	}
 }
 
 // mute silences the API's ports for the rest of this process, and reports whether the lease has an end.
 func (f *kernelFence) mute(ctx context.Context) bool {
-	f.last.muted = true
+	f.muted = true
+	f.last.scope.Muted = true
 	if f.last.expires() {
 		f.send(ctx, f.last, true)
 	}
@@ -128,7 +145,7 @@ func (f *kernelFence) run(ctx context.Context) {
 // delay returns how long an order may wait. Extensions are passed on seldom, because each change of nftables makes
 // iptables-save and iptables-restore begin again. With a change every second, kube-proxy might never finish on a Pi.
 func (f *kernelFence) delay(o fenceOrder) time.Duration {
-	extends := o.expires() && f.applied.expires() && o.deadline >= f.applied.deadline && o.muted == f.applied.muted
+	extends := o.expires() && f.applied.expires() && o.deadline >= f.applied.deadline && o.scope == f.applied.scope
 	if !extends || !f.kernel.Intact() {
 		return 0
 	}
@@ -144,11 +161,11 @@ func (f *kernelFence) apply(o fenceOrder) {
 	if f.clock() < f.retryAt {
 		return
 	}
-	err := gate.Retry(func() error { return f.kernel.Until(o.deadline, o.muted) })
+	err := gate.Retry(func() error { return f.kernel.Until(o.deadline, o.scope) })
 	switch {
 	case err == nil:
 		f.applied, f.retryAt = o, 0
-	case errors.Is(err, gate.ErrStalled) || o.muted || f.clock() >= o.deadline:
+	case errors.Is(err, gate.ErrStalled) || o.scope.Muted || f.clock() >= o.deadline:
 		f.log.Warn("the kernel keeps the previous end of the lease", "err", err)
 	case f.lift(false): // an older timeout would silence a master that has its lease
 		if f.retryAt == 0 {

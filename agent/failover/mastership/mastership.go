@@ -237,7 +237,7 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 	s.controller.data.due.Store(!active)
 	s.controller.wentDown = !active && s.host.Data.WentDown()
 	if s.host.Address != nil && !active {
-		// A crash left the virtual IP here. Without the lease it is not this host's.
+		// A crash left the virtual IP here. Without the lease this host may only retain it.
 		if err := s.host.Address.Release(ctx); err != nil {
 			s.log.Error("left-over virtual IP not removed", "err", err)
 		}
@@ -255,6 +255,9 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	loops := []func(context.Context) error{s.control, s.probeMaster, s.endIfHung, s.keepNotes}
 	if s.host != nil {
 		loops = append(loops, func(ctx context.Context) error { return s.executor.run(ctx, !s.adopted) }, s.watchMaster)
+		if s.host.Address != nil {
+			loops = append(loops, s.retainAddress)
+		}
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for _, loop := range loops {

@@ -99,7 +99,7 @@ func (a *Address) repair() (was repaired, from, to string, err error) {
 	}
 	was, from, to = v.wrong(a, l)
 	a.remember(v, l)
-	return was, from, to, a.carryOut(steps)
+	return was, from, to, a.carryOut(steps, permanent)
 }
 
 // remember notes that l is the interface for the address. The caller holds mu.
@@ -122,7 +122,7 @@ func (a *Address) putBehind() (moved bool, err error) {
 	if len(steps) == 0 || !a.leased() {
 		return false, nil
 	}
-	return true, a.carryOut(steps)
+	return true, a.carryOut(steps, permanent)
 }
 
 // wrong names what is wrong with the address if its interface is home.

@@ -128,10 +128,13 @@ func (v view) holder(ip netip.Addr) netlink.Link {
 	return nil
 }
 
-// carryOut changes the addresses of this host.
-func (a *Address) carryOut(steps []step) error {
+// permanent is the lifetime of an address that the kernel never removes.
+const permanent uint32 = math.MaxUint32
+
+// carryOut changes the addresses of this host. Those that it adds last for lifetime, in seconds.
+func (a *Address) carryOut(steps []step, lifetime uint32) error {
 	for _, s := range steps {
-		if err := a.change(s); err != nil {
+		if err := a.change(s, lifetime); err != nil {
 			return err
 		}
 	}
@@ -139,7 +142,8 @@ func (a *Address) carryOut(steps []step) error {
 }
 
 // change carries out a step. It adds no route, which could change the source address that this host uses.
-func (a *Address) change(s step) error {
+// An address that is there already gets the lifetime, and keeps its place.
+func (a *Address) change(s step, lifetime uint32) error {
 	if !s.add {
 		err := netlink.AddrDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: s.index}}, &netlink.Addr{IPNet: &net.IPNet{IP: a.IP().AsSlice(), Mask: net.CIDRMask(s.bits, 32)}})
 		if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.ENODEV) {
@@ -149,15 +153,15 @@ func (a *Address) change(s step) error {
 	}
 	msg := nl.NewIfAddrmsg(unix.AF_INET)
 	msg.Index, msg.Prefixlen = uint32(s.index), uint8(s.bits)
-	life := nl.IfaCacheInfo{IfaCacheinfo: unix.IfaCacheinfo{Valid: math.MaxUint32}} // valid for ever, preferred for 0 s: deprecated
+	life := nl.IfaCacheInfo{IfaCacheinfo: unix.IfaCacheinfo{Valid: lifetime}} // preferred for 0 s: deprecated
 	// netlink.AddrAdd has lifetimes of type int, and for ever is too large for that on ARMv6.
-	req := nl.NewNetlinkRequest(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_EXCL|unix.NLM_F_ACK)
+	req := nl.NewNetlinkRequest(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE|unix.NLM_F_ACK)
 	req.AddData(msg)
 	req.AddData(nl.NewRtAttr(unix.IFA_LOCAL, a.IP().AsSlice()))
 	req.AddData(nl.NewRtAttr(unix.IFA_ADDRESS, a.IP().AsSlice()))
 	req.AddData(nl.NewRtAttr(unix.IFA_FLAGS, nl.Uint32Attr(unix.IFA_F_NOPREFIXROUTE)))
 	req.AddData(nl.NewRtAttr(unix.IFA_CACHEINFO, life.Serialize()))
-	if _, err := req.Execute(unix.NETLINK_ROUTE, 0); err != nil && !errors.Is(err, unix.EEXIST) {
+	if _, err := req.Execute(unix.NETLINK_ROUTE, 0); err != nil {
 		return fmt.Errorf("add the virtual IP %v to %s: %w", a.IP(), nameOf(s.index), err)
 	}
 	return nil

@@ -32,7 +32,7 @@ func viewOf(vip netip.Addr, addrs string) (v view) {
 		ad := addr(cidr)
 		ad.LinkIndex = int(link[0] - '0')
 		if ad.IP.Equal(vip.AsSlice()) && !old {
-			ad.Flags = unix.IFA_F_DEPRECATED
+			ad.Flags = unix.IFA_F_DEPRECATED | unix.IFA_F_PERMANENT
 		}
 		if secondary {
 			ad.Flags |= unix.IFA_F_SECONDARY

@@ -61,6 +61,11 @@ func (a *Address) noteRival(owner net.HardwareAddr) {
 
 // Probe asks on a link which other host has the address; nil = no answer.
 func (a *Address) Probe(ctx context.Context, l netlink.Link) (net.HardwareAddr, error) {
+	return a.probe(ctx, l, probes, probeWait)
+}
+
+// probe asks several times, and waits up to limit for each answer.
+func (a *Address) probe(ctx context.Context, l netlink.Link, times int, limit time.Duration) (net.HardwareAddr, error) {
 	s, err := a.openARP(ctx, l)
 	if err != nil {
 		return nil, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
@@ -70,11 +75,11 @@ func (a *Address) Probe(ctx context.Context, l netlink.Link) (net.HardwareAddr, 
 	if err != nil {
 		return nil, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
 	}
-	for range probes {
+	for range times {
 		if err := s.send(probeFrame(s.hw, a.IP())); err != nil {
 			return nil, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
 		}
-		owner, err := s.listen(ctx, probeWait, func(f frame) bool {
+		owner, err := s.listen(ctx, limit, func(f frame) bool {
 			return f.senderIP == a.IP() && !own[f.senderHW.String()]
 		})
 		if owner != nil || err != nil {

@@ -9,6 +9,7 @@ import (
 // State tells how the address is on this host at this moment.
 type State struct {
 	Held      bool
+	Retained  bool   // it is held without the lease; see [Address.Retain]
 	Interface string // that has it
 	Rival     string // Ethernet address of another device that answers for it; "" = none is known
 }
@@ -18,6 +19,7 @@ func (a *Address) State() (s State, err error) {
 	v, err := a.look()
 	if l := v.holder(a.IP()); l != nil {
 		s.Held, s.Interface = true, l.Attrs().Name
+		s.Retained = a.retains(v)
 	}
 	if r := a.rival.Load(); r != nil {
 		s.Rival = r.String()
@@ -85,7 +87,7 @@ func (a *Address) findTroubles(v view) (out []Trouble) {
 		out = append(out, Trouble{What: fmt.Sprintf("the LAN does not reach the virtual IP %v on this host: %s", a.IP(), why), Do: "check the network of this host with `ip address`",
 			Cut: true, Outside: v.otherNetwork(a.IP(), l)})
 	}
-	if has := v.holder(a.IP()); has != nil && !taken && !a.leased() {
+	if has := v.holder(a.IP()); has != nil && !taken && !a.leased() && !a.retains(v) {
 		out = append(out, Trouble{What: fmt.Sprintf("%v is on %s, though this host is not the master: another program has put it there", a.IP(), has.Attrs().Name),
 			Do: "take it out of kube-vip, keepalived or the network settings of this host: relevo moves it by itself"})
 	}

@@ -4,7 +4,7 @@
 // [Address] adds the address to a network interface or removes it (netlink), asks the network
 // which host has it, and tells the neighbours when it has moved (ARP). The lease decides which
 // host may have the address; package takeover carries that out with
-// Claim and Release.
+// Claim and Release. Until the next master claims it, the last one retains it (retain.go).
 // [Address.Run] keeps the address in place, whatever becomes of the interfaces and of the host's other
 // addresses.
 //
@@ -18,6 +18,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -193,6 +194,10 @@ func (a *Address) Claim(ctx context.Context, term uint64) error {
 func (a *Address) assign(ctx context.Context) (netlink.Link, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	return a.assignLocked(ctx)
+}
+
+func (a *Address) assignLocked(ctx context.Context) (netlink.Link, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("take the virtual IP %v: %w", a.IP(), err)
 	}
@@ -204,7 +209,11 @@ func (a *Address) assign(ctx context.Context) (netlink.Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := a.carryOut(v.arrange(a.IP(), l.Attrs().Index)); err != nil {
+	steps := v.arrange(a.IP(), l.Attrs().Index)
+	if i := slices.IndexFunc(v.addrs, a.isRetained); i >= 0 && len(steps) == 0 {
+		steps = []step{{true, v.addrs[i].LinkIndex, normalBits}}
+	}
+	if err := a.carryOut(steps, permanent); err != nil {
 		return nil, err
 	}
 	a.taken = true
@@ -285,12 +294,16 @@ func (a *Address) waitFree(ctx context.Context, l netlink.Link, term uint64) err
 			return nil
 		}
 		if n == 0 {
-			a.cfg.Log.Warn("another host still has the virtual IP", "ip", a.IP().String(), "by", owner.String(), "term", term)
+			a.cfg.Log.Info("another host still has the virtual IP", "ip", a.IP().String(), "by", owner.String(), "term", term)
 		}
 		if time.Since(begin) > patience {
 			a.cfg.Log.Error("virtual IP taken while another host answers for it: an old master that hangs, or an address in the DHCP range", "ip", a.IP().String(), "by", owner.String(), "term", term)
 			a.rival.Store(&owner)
 			return nil
+		}
+		// A former master that retains the address gives it up when it hears this.
+		if err := a.announce(ctx, l, 1); err != nil {
+			return err
 		}
 		if !wait.For(ctx, probeWait) {
 			return fmt.Errorf("take the virtual IP %v: %v still has it: %w", a.IP(), owner, ctx.Err())
@@ -298,32 +311,38 @@ func (a *Address) waitFree(ctx context.Context, l netlink.Link, term uint64) err
 	}
 }
 
-// Release removes the address from this host. It is no error if the host does not have it.
+// Release removes the address from this host, unless it is retained. It is no error if the host does not have it.
 func (a *Address) Release(context.Context) error {
 	a.unannounced.Store(false)
 	a.rival.Store(nil)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.taken, a.free = false, time.Time{}
+	_, err := a.remove(false)
+	return err
+}
+
+// remove removes either the retained address or any other kind, and reports whether there was one. The caller holds mu.
+func (a *Address) remove(retained bool) (removed bool, err error) {
 	addrs, err := lan.Addresses()
 	if err != nil {
-		return fmt.Errorf("remove the virtual IP %v: %w", a.IP(), err)
+		return false, fmt.Errorf("remove the virtual IP %v: %w", a.IP(), err)
 	}
 	for _, ad := range addrs {
-		if !ad.IP.Equal(a.IP().AsSlice()) {
+		if !ad.IP.Equal(a.IP().AsSlice()) || a.isRetained(ad) != retained {
 			continue
 		}
 		bits, _ := ad.Mask.Size()
-		if err := a.change(step{false, ad.LinkIndex, bits}); err != nil {
-			return err
+		if err := a.change(step{false, ad.LinkIndex, bits}, 0); err != nil {
+			return removed, err
 		}
+		removed = true
 		a.cfg.Log.Info("virtual IP removed", "ip", a.IP().String())
 	}
-	return nil
+	return removed, nil
 }
 
-// Remove removes an address that was the virtual IP from this host. It is no error if the host does not
-// have it.
+// Remove is [Address.Release] for an address that was the virtual IP.
 func Remove(ctx context.Context, ip netip.Addr, log *slog.Logger) error {
 	a, err := New(Config{Prefix: netip.PrefixFrom(ip, ip.BitLen()), Log: log})
 	if err != nil {

@@ -1,0 +1,203 @@
+package mastership
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"time"
+
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// The lease is about the API. A household also finds its DNS server and its ingress at the virtual IP, so the last
+// master retains the address without the lease, as long as its agent runs and it hears no other host that has it.
+
+const (
+	// listenFor is the time from one ARP probe to the next. A host that returns to the LAN sends two within a second.
+	listenFor = 400 * time.Millisecond
+	// Unanswered probes in a row, before this host takes an address that it does not have.
+	probesIfAbsent   = 3
+	probesAfterOwner = 10 // and up to as many more, or two former masters would take it and yield in step
+)
+
+// addressClaim is what the holder's machine means for the virtual IP.
+type addressClaim struct {
+	lastMaster bool // no other host has had a newer term, as far as this one knows
+	stopping   bool
+	runs       bool       // the control plane may be running
+	until      lease.Time // the end of the lease; 0 = there is none
+	late       bool       // the lease has ended, or is about to
+}
+
+// atRisk reports whether the lease does not keep the address on the last master.
+func (a addressClaim) atRisk() bool { return a.lastMaster && (a.late || a.stopping) }
+
+func (c *controller) addressClaim(now lease.Time) addressClaim {
+	fact := c.holder.Fact()
+	return addressClaim{
+		lastMaster: fact.Holder == c.node && (fact.Machine == 0 || fact.Machine == c.machine),
+		stopping:   c.holder.Phase() == lease.Stopping,
+		runs:       c.holder.Active(),
+		until:      c.holder.Deadline(),
+		late:       c.holder.Deadline() == 0 || now >= c.holder.Deadline()-c.timings.TTL/4,
+	}
+}
+
+// retainAddress sleeps while this host has the lease, or another has the term.
+func (s *Supervisor) retainAddress(ctx context.Context) error {
+	for wait.On(ctx, s.controller.addressAtRisk) {
+		r := retention{s: s, lifetime: max(2*time.Second, s.cluster.Config.LeaseTTL/2)}
+		r.run(ctx)
+	}
+	return nil
+}
+
+// retention is one period in which the last master may retain the address.
+type retention struct {
+	s        *Supervisor
+	lifetime time.Duration // that the kernel gives the address after each renewal
+
+	claim      addressClaim
+	covered    bool       // the kernel fence applies to the whole API
+	probesLeft int        // that have to go unanswered
+	freeAt     lease.Time // when no other host had the address
+	retained   bool
+	touched    bool // the address may not be as the promotion has left it
+	renewAt    lease.Time
+	lastErr    string
+}
+
+func (r *retention) run(ctx context.Context) {
+	if !r.observe(ctx) || !r.claim.atRisk() {
+		return
+	}
+	r.begin()
+	for r.claim.lastMaster {
+		if !r.claim.atRisk() && (!r.touched || r.s.host.Address.Reinstate(ctx)) {
+			return
+		}
+		r.round(ctx)
+		if !r.observe(ctx) {
+			if phase := r.s.cluster.Phase(); phase != lease.Releasing && phase != lease.Standby {
+				return // the next agent may come within the lifetime
+			}
+			break
+		}
+	}
+	r.yield(ctx, nil)
+}
+
+// observe asks the controller's loop, so an agent in which that hangs renews nothing. It returns false when ctx has ended.
+func (r *retention) observe(ctx context.Context) bool {
+	c := r.s.controller
+	return c.view(ctx, func() { r.claim = c.addressClaim(c.clock()) }) == nil && ctx.Err() == nil
+}
+
+// begin decides how long to listen at first.
+func (r *retention) begin() {
+	state, _ := r.s.host.Address.State() // an error counts as not having it
+	r.retained = state.Retained
+	r.touched = state.Retained
+	switch now := r.s.cluster.Clock(); {
+	case !state.Held:
+		r.probesLeft = probesIfAbsent
+	case now < r.claim.until, state.Retained: // the lease vouches for it, or the previous agent
+		r.freeAt = now
+	default:
+		r.probesLeft = 1
+	}
+}
+
+var errAPIHeard = errors.New("the control plane runs without its lease, and the kernel may not silence it")
+
+// round renews the address if it is free, and then listens for another host that has it.
+func (r *retention) round(ctx context.Context) {
+	began := r.s.cluster.Clock()
+	var owner net.HardwareAddr
+	err := r.renew(ctx, began)
+	if err == nil {
+		owner, err = r.s.host.Address.Listen(ctx, listenFor)
+	}
+	switch {
+	case ctx.Err() != nil:
+		return
+	case err != nil:
+		if err.Error() != r.lastErr {
+			r.s.log.Info("the virtual IP is not retained without the lease", "why", err)
+		}
+		r.lastErr = err.Error()
+		r.probesLeft = max(r.probesLeft, 1)
+	case owner != nil && !offYield:
+		r.probesLeft = probesAfterOwner + rand.N(probesAfterOwner)
+	default:
+		r.probesLeft = max(0, r.probesLeft-1)
+		r.freeAt = began
+	}
+	if r.probesLeft > 0 {
+		r.yield(ctx, owner)
+	}
+	wait.For(ctx, began+listenFor-r.s.cluster.Clock())
+}
+
+// renew gives the address a new lifetime when that is due, and then has the kernel fence spare it.
+func (r *retention) renew(ctx context.Context, now lease.Time) error {
+	if r.apiMayBeHeard(ctx) {
+		return errAPIHeard
+	}
+	if r.probesLeft > 0 || now-r.freeAt >= r.lifetime { // after a stall the last probe proves nothing
+		return nil
+	}
+	if !r.retained || now >= r.renewAt {
+		r.touched = true
+		if err := r.s.host.Address.Retain(r.lifetime); err != nil {
+			return err
+		}
+		if !r.retained {
+			r.s.log.Info("the virtual IP stays here for other services than the API, until another host has it")
+		}
+		r.retained = true
+		r.renewAt = now + r.lifetime/4
+	}
+	if !r.claim.late {
+		return nil
+	}
+	c := r.s.controller
+	return c.view(ctx, func() {
+		if c.holder.Deadline() == r.claim.until { // after a renewal the address may be permanent again
+			c.kernelFence.spareAddress(ctx, r.claim.until)
+		}
+	})
+}
+
+// apiMayBeHeard reports whether the loss of the address is all that keeps clients from an API without a lease.
+func (r *retention) apiMayBeHeard(ctx context.Context) bool {
+	h := r.s.host
+	r.covered = r.covered || h.LeaseNote.MayWait() // a stop removes that note
+	if !r.claim.late || !r.claim.runs {
+		return false
+	}
+	if r.covered && h.KernelFence != nil && h.KernelFence.Intact() {
+		return false
+	}
+	// The lease watch may have stopped the units, and lifted the fence.
+	ctx, cancel := context.WithTimeout(ctx, listenFor)
+	defer cancel()
+	active, err := h.ControlPlane.AnyActive(ctx)
+	return active || err != nil
+}
+
+// yield gives a retained address up; owner is the host that has it, or nil.
+func (r *retention) yield(ctx context.Context, owner net.HardwareAddr) {
+	if !r.retained {
+		return
+	}
+	r.retained = false
+	if owner != nil {
+		r.s.log.Info("another host has the virtual IP", "by", owner.String())
+	}
+	if err := r.s.host.Address.Yield(ctx, owner); err != nil {
+		r.s.log.Warn("the virtual IP was not handed over; the kernel removes it", "within", r.lifetime, "err", err)
+	}
+}
