@@ -169,11 +169,15 @@ func (k knocks) advise(problems problemList) {
 	}
 	for i := range problems {
 		p := &problems[i]
+		advice := f.What + ": " + f.Do
 		switch p.Code {
 		case api.CodeNoQuorum, api.CodeNoQuorumAlone:
 		case api.CodeBoardLost, api.CodeBoardSilent, api.CodeMasterSilent, api.CodeVotersAway, api.CodeNoFailoverVoters, api.CodeNoFailoverSwitchOn:
-			if !blocked || p.Case == api.CaseNeeded { // an agent that was stopped is no riddle while the cluster works
+			if p.Case == api.CaseNeeded {
 				continue
+			}
+			if !blocked { // the others still form a cluster, so a firewall is unlikely
+				advice = areOn(on) + ", but relevo does not run: `sudo systemctl start relevo` there"
 			}
 		default:
 			continue
@@ -183,7 +187,6 @@ func (k knocks) advise(problems problemList) {
 		if len(named) > 0 && len(rest) == len(named) {
 			continue
 		}
-		advice := f.What + ": " + f.Do
 		if !blocked {
 			p.Do = advice + ". Otherwise " + p.Do // another device may have got the address
 			continue

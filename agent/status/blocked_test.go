@@ -44,3 +44,13 @@ func TestAdviceWithFirewall(t *testing.T) {
 		t.Errorf("of the host that is off: %+v", p)
 	}
 }
+
+// TestAdviceWithStoppedAgent: a host whose agent was stopped need not be switched on.
+func TestAdviceWithStoppedAgent(t *testing.T) {
+	var problems problemList
+	problems.warn(api.CodeNoFailoverSwitchOn, about{Node: "n1"}, "", "", "switch n1 on")
+	knocks{silence: map[string]silence{"n1": refusing}}.advise(problems)
+	if do := problems[0].Do; !strings.HasPrefix(do, "n1 is on, but relevo does not run: `sudo systemctl start relevo` there") {
+		t.Error(do)
+	}
+}
