@@ -44,6 +44,14 @@ contents:
   - src: systemd/relevo-lease-watch.service
     dst: /usr/lib/systemd/system/relevo-lease-watch.service
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: systemd/relevo-worker.service
+    dst: /usr/lib/systemd/system/relevo-worker.service
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  # It has to start at boot even if relevo.service is disabled.
+  - src: ../relevo-worker.service
+    dst: /usr/lib/systemd/system/multi-user.target.wants/relevo-worker.service
+    type: symlink
+    file_info: {mode: 0777, mtime: "${MTIME}"}
   - src: systemd/relevo-packet.socket
     dst: /usr/lib/systemd/system/relevo-packet.socket
     file_info: {mode: 0644, mtime: "${MTIME}"}

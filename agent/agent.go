@@ -241,6 +241,9 @@ func (a *agent) stayOut(x membership.Removal) {
 // buildHost makes this host a candidate, if the configuration says so.
 func (a *agent) buildHost(ifname string) (err error) {
 	if a.cluster.Config.Candidate == nil {
+		if !a.cluster.Simulated {
+			_ = host.ForgetWorker() // a note that stays starts only what a former candidate runs anyway
+		}
 		return nil
 	}
 	mk := a.opts.Host

@@ -121,7 +121,7 @@ func New(h Config) (*Host, error) {
 	api := &kubeAPI{cfg: c.ControlPlane.API, node: h.Node, kubeNode: h.Cluster.KubernetesNode, data: data}
 	note := &LeaseNoteFile{Path: leasefile.DefaultPath, Node: h.Node, TTL: h.Config.LeaseTTL, Units: c.ControlPlane.Units}
 	host := &Host{
-		ControlPlane: units,
+		ControlPlane: notedUnits{units},
 		Data:         data,
 		API:          api,
 		Kubernetes:   &kubeCluster{api, controllers(c.ControlPlane), kind, time.Now},
@@ -152,6 +152,9 @@ func New(h Config) (*Host, error) {
 			return facts.K3s()
 		},
 		Prepare: func(ctx context.Context) error {
+			if err := noteWorker(h); err != nil {
+				h.Log.Warn("without its agent this host may not stay a Node", "err", err)
+			}
 			if kind.OneProgram { // its agent needs the address, too
 				makeOwn(ctx, h, inspector)
 				inspector.APIPorts() // the first renewal needs them, and must not wait for the disk

@@ -12,6 +12,7 @@ import (
 // StayWorker enables and starts the standby units of a candidate that was removed. Its agent never starts them again,
 // and its Node would be lost.
 func StayWorker(ctx context.Context, cp config.ControlPlane) (err error) {
+	err = ForgetWorker()
 	m := systemd.NewManager()
 	defer m.Close()
 	stillMaster, lookErr := controlplane.New(controlplane.Config{Units: cp.Units, Manager: m}).AnyActive(ctx)

@@ -58,7 +58,7 @@ func (r *removal) kubeadmRuns() bool {
 
 // stopAgent stops the agent and what would act in its place.
 func (r *removal) stopAgent(ctx context.Context) error {
-	for _, unit := range []string{host.Unit, kubeadm.WatchUnit, host.LeaseWatchUnit} {
+	for _, unit := range []string{host.Unit, kubeadm.WatchUnit, host.LeaseWatchUnit, host.WorkerUnit} {
 		if err := r.systemd.Stop(ctx, unit); err != nil {
 			return err
 		}

@@ -1,5 +1,6 @@
 // Package fence stops the control plane when the lease ends without an agent. It runs in processes of its own:
-// beside each control plane as the lease watch, and whenever the agent has ended.
+// beside each control plane as the lease watch, and whenever the agent has ended. A third keeps the host a Node
+// afterwards (worker.go).
 package fence
 
 import (

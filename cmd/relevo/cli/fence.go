@@ -2,12 +2,14 @@ package cli
 
 import (
 	"fmt"
+	"log/slog"
 	"os"
 
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/controlplane/hotstandby"
 	"relevo.dev/relevo/agent/failover/fence"
+	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/systemd"
 )
@@ -33,6 +35,7 @@ func newFenceCommand() *cobra.Command {
 		if *watch {
 			f.Preload(cmd.Context())
 			m.Close() // systemd would send every change of a unit over the open connection
+			defer f.StartWorker(cmd.Context())
 			return f.Watch(cmd.Context())
 		}
 		if err := hotstandby.Clean(cmd.Context(), m); err != nil {
@@ -41,7 +44,21 @@ func newFenceCommand() *cobra.Command {
 		if _, agentEnded := os.LookupEnv("SERVICE_RESULT"); !agentEnded { // only systemd sets it
 			return f.RunByHand(cmd.Context(), *now)
 		}
-		return f.Run(cmd.Context(), *now)
+		err := f.Run(cmd.Context(), *now)
+		if !m.Restarting(cmd.Context(), host.Unit) {
+			f.StartWorker(cmd.Context())
+		}
+		return err
 	}
 	return cmd
+}
+
+// newStayWorkerCommand returns the command of relevo-worker.service.
+func newStayWorkerCommand() *cobra.Command {
+	return &cobra.Command{Use: "stay-worker", Hidden: true, Args: cobra.NoArgs, Short: "Keep a candidate a Node while its agent is down; systemd starts it",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			m := systemd.NewManager()
+			defer m.Close()
+			return fence.StayWorker(cmd.Context(), m, slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)))
+		}}
 }

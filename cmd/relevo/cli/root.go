@@ -145,7 +145,7 @@ func newRootCommand(a *app) *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	root.AddCommand(newRehearsalCommand(), newPacketSocketCommand(a), newStepCommand(a), newAppPipeCommand(a), newStaticPodsCommand(a), newRemovalCommand(a), newManCommand(a))
+	root.AddCommand(newRehearsalCommand(), newPacketSocketCommand(a), newStayWorkerCommand(), newStepCommand(a), newAppPipeCommand(a), newStaticPodsCommand(a), newRemovalCommand(a), newManCommand(a))
 	root.SetHelpCommandGroupID("tool")
 	root.SetCompletionCommandGroupID("tool")
 	root.InitDefaultHelpCmd()

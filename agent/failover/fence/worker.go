@@ -1,0 +1,130 @@
+package fence
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"time"
+
+	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/host/vip"
+	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/util/wait"
+	"relevo.dev/relevo/systemd"
+)
+
+// A k3s server contains its host's kubelet, and the agent starts the one of a standby. So a candidate whose agent is down
+// would stop being a Node, and Kubernetes would take its sound pods out of their Services.
+
+const (
+	// agentPatience is how long an agent that systemd is starting has to become ready. The node controller waits
+	// 40 s or more for a kubelet.
+	agentPatience = 15 * time.Second
+	// The worker polls quickly for as long as a failover may take.
+	quickPoll    = time.Second
+	quickPollFor = 2 * time.Minute
+	slowPoll     = 10 * time.Second
+)
+
+// StartWorker has [StayWorker] run in its unit. systemd refuses that during a shutdown, and if there is nothing to do.
+func (f *Fence) StartWorker(ctx context.Context) {
+	if !f.watched {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second) // systemd goes on with the job
+	defer cancel()
+	_ = f.systemd.Start(ctx, host.WorkerUnit)
+}
+
+// worker does for a candidate what its agent would: it starts the standby units once another host is the master.
+type worker struct {
+	file    string // of the lease
+	clock   func() time.Duration
+	systemd controlplane.Manager
+	units   takeover.ControlPlane
+	log     *slog.Logger
+	// replaced reports whether another host has the virtual IP; nil = there is no such address.
+	replaced func(context.Context) bool
+}
+
+// StayWorker returns when the agent runs, or when the standby units have started.
+func StayWorker(ctx context.Context, m *systemd.Manager, log *slog.Logger) error {
+	note, err := host.ReadWorkerNote()
+	if err != nil {
+		return err
+	}
+	w := worker{file: leasefile.DefaultPath, clock: leasefile.Boottime, systemd: m, units: note.ControlPlane(m, log), log: log}
+	if note.VIP.IsValid() {
+		address, err := vip.New(vip.Config{Prefix: note.VIP, Interface: note.VIPInterface, Usual: note.Interface, Log: log})
+		if err != nil {
+			return err
+		}
+		w.replaced = func(ctx context.Context) bool {
+			owner, _ := address.Owner(ctx) // an error means that the host has no network yet
+			return owner != nil
+		}
+	}
+	w.run(ctx)
+	return nil
+}
+
+func (w worker) run(ctx context.Context) {
+	for began := w.clock(); ; {
+		waited := w.clock() - began
+		agent, err := w.systemd.State(ctx, host.Unit)
+		if err == nil && agent.Active == "active" {
+			return
+		}
+		staysDown := agent.Down() && !agent.Queued
+		if (staysDown || waited >= agentPatience) && w.isStandby(ctx) && w.enterStandby(ctx) {
+			return
+		}
+		pause := quickPoll
+		if waited >= quickPollFor {
+			pause = slowPoll
+		}
+		if !wait.For(ctx, pause) {
+			return
+		}
+	}
+}
+
+// isStandby reports whether the control plane has stopped here and runs elsewhere. It has the lease watch stop one
+// that waits in vain, since this host's kubelet uses that silent API.
+func (w worker) isStandby(ctx context.Context) bool {
+	l, err := leasefile.Read(w.file)
+	if errors.Is(err, fs.ErrNotExist) {
+		if w.replaced != nil && !w.replaced(ctx) {
+			return false
+		}
+		active, err := w.units.AnyActive(ctx)
+		return err == nil && !active && !w.hasLease()
+	}
+	if err == nil && w.clock() >= l.Deadline && leasefile.MayWait(w.file) && w.replaced != nil && w.replaced(ctx) {
+		w.log.Warn("another host has the virtual IP: the silent control plane waits no longer", "term", l.Term)
+		if err := leasefile.AllowWait(w.file, false); err != nil {
+			w.log.Error("cannot end the wait", "err", err)
+		}
+	}
+	return false
+}
+
+func (w worker) hasLease() bool {
+	_, err := leasefile.Read(w.file)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// enterStandby starts the standby units, and reports whether that has worked. An agent that gets a lease meanwhile
+// stops them, as in any promotion.
+func (w worker) enterStandby(ctx context.Context) bool {
+	w.log.Warn("relevo's agent is down: starting the standby units, so that this host stays a Node")
+	err := w.units.EnterStandby(ctx)
+	if err != nil && ctx.Err() == nil {
+		w.log.Error("standby units not started", "err", err)
+		wait.For(ctx, slowPoll)
+	}
+	return err == nil
+}

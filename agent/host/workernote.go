@@ -1,0 +1,97 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+
+	"relevo.dev/relevo/agent/controlplane"
+	"relevo.dev/relevo/agent/util/durable"
+)
+
+// WorkerUnit starts the standby units when the agent does not. Its file names the next two paths.
+const WorkerUnit = "relevo-worker.service"
+
+const (
+	workerNotePath = "/var/lib/relevo/worker.json"
+	// standbyMark exists from the start of the standby units until a promotion. Whoever stops them meanwhile means it.
+	standbyMark = "/run/relevo/standby-units"
+)
+
+// WorkerNote is what [WorkerUnit] needs of the configuration, whose mistake may be why the agent is down.
+type WorkerNote struct {
+	Units        []string     `json:"units"`
+	StandbyUnits []string     `json:"standby_units"`
+	VIP          netip.Prefix `json:"vip,omitzero"`
+	Interface    string       `json:"interface,omitempty"`
+	VIPInterface string       `json:"vip_interface,omitempty"`
+}
+
+// noteWorker writes the note if it has changed.
+func noteWorker(h Config) error {
+	c := h.Config.Candidate
+	note := WorkerNote{Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, Interface: h.Config.Interface}
+	if c.VIP != nil {
+		note.VIP = c.VIP.Address
+		note.VIPInterface = c.VIP.Interface
+	}
+	text, err := json.Marshal(note)
+	if err != nil {
+		return err
+	}
+	if was, _ := os.ReadFile(workerNotePath); bytes.Equal(was, text) {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(workerNotePath), 0o700); err != nil {
+		return err
+	}
+	return durable.Replace(workerNotePath, text, 0o600)
+}
+
+// ReadWorkerNote returns the note of the last agent.
+func ReadWorkerNote() (note WorkerNote, err error) {
+	text, err := durable.ReadBounded(workerNotePath, 64<<10)
+	if err == nil {
+		err = json.Unmarshal(text, &note)
+	}
+	if err != nil {
+		return note, fmt.Errorf("read the standby units from %s: %w; `sudo systemctl restart relevo` writes it again", workerNotePath, err)
+	}
+	return note, nil
+}
+
+// ForgetWorker removes the note from a host that is no candidate any more.
+func ForgetWorker() error {
+	if _, err := os.Lstat(workerNotePath); errors.Is(err, fs.ErrNotExist) { // os.Remove would wait for a frozen disk
+		return nil
+	}
+	return os.Remove(workerNotePath)
+}
+
+// ControlPlane returns the units that the note names.
+func (n WorkerNote) ControlPlane(m controlplane.Manager, log *slog.Logger) ControlPlane {
+	return notedUnits{controlplane.New(controlplane.Config{Units: n.Units, StandbyUnits: n.StandbyUnits, StandbyIfThere: true, Manager: m, Log: log})}
+}
+
+// notedUnits keeps standbyMark up to date.
+type notedUnits struct{ *controlplane.Units }
+
+func (u notedUnits) EnterStandby(ctx context.Context) error {
+	if err := u.Units.EnterStandby(ctx); err != nil {
+		return err
+	}
+	_ = os.WriteFile(standbyMark, nil, 0o600) // without it they are started once more
+	return nil
+}
+
+func (u notedUnits) LeaveStandby(ctx context.Context) error {
+	defer os.Remove(standbyMark)
+	return u.Units.LeaveStandby(ctx)
+}
