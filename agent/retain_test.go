@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -131,7 +132,9 @@ func TestWholeAddressYielded(t *testing.T) {
 func TestWholeAddressInSwitchover(t *testing.T) {
 	founded(t, "n1 n2 v3", func(t *testing.T, w *world) {
 		n1 := w.host("n1")
-		n1.mustOrder(api.Order{Verb: api.VerbSwitchover})
+		var ordering sync.WaitGroup
+		defer ordering.Wait()
+		ordering.Go(func() { n1.mustOrder(api.Order{Verb: api.VerbSwitchover}) })
 		w.until(time.Minute, "the control plane has stopped", func() bool { return !n1.serving() })
 		if !n1.answersAtAddress() {
 			t.Error("the virtual IP has gone with the control plane")
