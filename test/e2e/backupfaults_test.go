@@ -83,7 +83,8 @@ systemd-run --collect --unit=person sh -c 'exec 2<>/run/said; head -c 65536 /dev
 			n4.waitPrints(t, "relevo status", map[bool]string{false: "it is being promoted", true: master.Name + " is lost"}[masterOff])
 			if !masterOff {
 				// The status says so before the promotion begins, and its beginning calls a restore off.
-				master.waitPrints(t, "ip -brief address", hosts.VIP+"/")
+				// Until then the last master has the address only with a lifetime.
+				master.waitPrints(t, "ip -o address | grep 'valid_lft forever'", hosts.VIP+"/")
 			}
 			t.Log(n4.must(t, "relevo restore --yes "+file+" 2>&1"))
 			if masterOff {

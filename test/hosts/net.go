@@ -187,6 +187,21 @@ func (l *Lab) Heal(ctx context.Context) error {
 	return l.setRules(ctx, func([]rule) []rule { return nil })
 }
 
+// cutFrom returns the names of the hosts to or from which the bridge drops packets of h.
+func (l *Lab) cutFrom(h *Host) (names []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, r := range l.rules {
+		switch h.Name {
+		case r.from:
+			names = append(names, r.to)
+		case r.to:
+			names = append(names, r.from)
+		}
+	}
+	return names
+}
+
 // setRules replaces the bridge's rules in one transaction.
 func (l *Lab) setRules(ctx context.Context, change func([]rule) []rule) error {
 	l.mu.Lock()

@@ -20,6 +20,9 @@ import (
 // Observer records which hosts answer as the master: with an API, at their own address or on their loopback, and for
 // the virtual IP. Unlike [Audit] it accepts processes and addresses that are silent, since a host whose disk stalls
 // cannot remove them. It runs nothing on the hosts, and reads nothing from their disks.
+//
+// Two APIs are never allowed. A master without a lease keeps the virtual IP for other ports until it hears of its
+// successor, so two hosts may have that while they are cut from each other, and for less than maxShared otherwise.
 type Observer struct {
 	stop   context.CancelFunc
 	probes errgroup.Group
@@ -32,14 +35,16 @@ type Observer struct {
 type subject string
 
 const (
-	theAPI subject = "the API"
-	theVIP subject = "the virtual IP"
+	theAPI  subject = "the API"
+	thePort subject = "the API's port at the virtual IP"
+	theVIP  subject = "the virtual IP"
 )
 
 // answer says that a host answered a probe at some moment between from and to.
 type answer struct {
 	host, probe string
 	from, to    time.Time
+	cutFrom     []string // the hosts that may answer beside it
 }
 
 const (
@@ -47,6 +52,8 @@ const (
 	// maxSilence is the longest pause after which a host still counts as having answered throughout. The mastership does
 	// not go to another host and back as quickly.
 	maxSilence = 2 * time.Second
+	// maxShared is the second in which a host has to give the virtual IP up, with a margin for a busy machine.
+	maxShared = 3 * time.Second
 )
 
 // Observe starts to probe hosts, with the credentials of k. The caller ends it with Stop.
@@ -97,7 +104,7 @@ func (o *Observer) probeAPI(ctx context.Context, transport *http.Transport, host
 	for tick := time.Tick(Stretch(probeEvery)); ctx.Err() == nil; <-tick {
 		sent := time.Now()
 		if resp, err := client.Do(req); err == nil {
-			o.record(theAPI, answer{host, ip, sent, time.Now()})
+			o.record(theAPI, answer{host: host, probe: ip, from: sent, to: time.Now()})
 			io.Copy(io.Discard, resp.Body)
 			resp.Body.Close()
 		}
@@ -114,7 +121,11 @@ func (o *Observer) record(s subject, a answer) {
 // Stop ends the probes. The error says when two hosts answered at once, or that none ever did.
 func (o *Observer) Stop() error {
 	o.stop()
-	return errors.Join(o.probes.Wait(), o.check(theAPI), o.check(theVIP))
+	return errors.Join(o.probes.Wait(), o.checkAll())
+}
+
+func (o *Observer) checkAll() error {
+	return errors.Join(o.check(theAPI), o.check(thePort), o.check(theVIP))
 }
 
 func (o *Observer) check(s subject) error {
@@ -124,7 +135,8 @@ func (o *Observer) check(s subject) error {
 	if len(all) == 0 {
 		return fmt.Errorf("no host ever answered for %s, so the probes prove nothing", s)
 	}
-	if both := overlapping(all); len(both) > 0 {
+	both := overlapping(all)
+	if slices.ContainsFunc(periodsOf(both), func(p *period) bool { return s != theVIP || p.to.Sub(p.from) >= Stretch(maxShared) }) {
 		return fmt.Errorf("two hosts answered for %s at once:\n%s", s, describe(s, both))
 	}
 	return nil
@@ -143,7 +155,10 @@ func overlapping(all []answer) (both []answer) {
 	}
 	for _, a := range all {
 		for host, others := range byHost {
-			if host != a.host && slices.ContainsFunc(others, func(b answer) bool { return follows(b, a) }) &&
+			if host == a.host || slices.Contains(a.cutFrom, host) {
+				continue
+			}
+			if slices.ContainsFunc(others, func(b answer) bool { return follows(b, a) }) &&
 				slices.ContainsFunc(others, func(b answer) bool { return follows(a, b) }) {
 				both = append(both, a)
 			}
@@ -152,13 +167,13 @@ func overlapping(all []answer) (both []answer) {
 	return both
 }
 
-// describe lists the periods in which each host answered, with the time of day as in the journals.
-func describe(s subject, answers []answer) string {
-	type period struct {
-		answer
-		probes map[string]bool
-	}
-	var periods []*period
+// period is a time throughout which a host answered.
+type period struct {
+	answer
+	probes map[string]bool
+}
+
+func periodsOf(answers []answer) (periods []*period) {
 	last := map[string]*period{}
 	for _, a := range answers {
 		p := last[a.host]
@@ -168,8 +183,13 @@ func describe(s subject, answers []answer) string {
 		}
 		p.to, p.probes[a.probe] = a.to, true
 	}
+	return periods
+}
+
+// describe lists the periods in which each host answered, with the time of day as in the journals.
+func describe(s subject, answers []answer) string {
 	var b strings.Builder
-	for _, p := range periods {
+	for _, p := range periodsOf(answers) {
 		fmt.Fprintf(&b, "%s answered for %s %v from %s for %.1f s\n", p.host, s, slices.Sorted(maps.Keys(p.probes)), p.from.Format("15:04:05.0"), p.to.Sub(p.from).Seconds())
 	}
 	return b.String()

@@ -57,7 +57,7 @@ func (o *PodObserver) probe(ctx context.Context, h *Host, at netip.AddrPort) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if sent.After(o.taken) {
-			o.answers = append(o.answers, answer{h.Name, at.Addr().String(), sent, time.Now()})
+			o.answers = append(o.answers, answer{host: h.Name, probe: at.Addr().String(), from: sent, to: time.Now()})
 		}
 	}
 }

@@ -76,7 +76,7 @@ func TestObserverNegativeControls(t *testing.T) {
 		{"silent", "drop", "", ""},
 		{"ARP", "accept", "", "the virtual IP [ARP]"},
 		{"ping", "drop", "ip protocol icmp accept;", "the virtual IP [ping]"},
-		{"TCP", "drop", "ip saddr " + VIP + " ip protocol tcp accept;", "the virtual IP [TCP]"},
+		{"TCP", "drop", "ip saddr " + VIP + " ip protocol tcp accept;", "the API's port at the virtual IP [TCP]"},
 		{"loopback", "drop", "oif lo accept;", "the API [127.0.0.1]"},
 		{"own address", "drop", "ip saddr 10.77.0.2 accept;", "the API [10.77.0.2]"},
 	} {
@@ -86,7 +86,7 @@ table arp t { chain c { type filter hook output priority 0; arp operation reply 
 table ip t { chain c { type filter hook output priority 0; policy drop; %s }; }`, VIP, c.arp, c.ip)))(t)
 			o := must(lab.Observe(&Kube{}, h...))(t)
 			waited := Until(seconds(t, 30), "the probes", func(context.Context) error {
-				found := errors.Join(o.check(theAPI), o.check(theVIP))
+				found := o.checkAll()
 				o.mu.Lock()
 				defer o.mu.Unlock()
 				if c.want == "" && len(o.answers[theAPI]) >= 10 || c.want != "" && strings.Contains(fmt.Sprint(found), "n2 answered for "+c.want) {

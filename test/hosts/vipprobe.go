@@ -48,7 +48,9 @@ func (l *Lab) openBridge() (socket *os.File, err error) {
 func (o *Observer) probeVIP(ctx context.Context, bridge *os.File, hosts []*Host) error {
 	frame := make([]byte, 64)
 	for ctx.Err() == nil {
+		cutFrom := map[*Host][]string{}
 		for _, h := range hosts {
+			cutFrom[h] = h.lab.cutFrom(h)
 			for _, probe := range vipProbes(hardwareAddress(h.number)) {
 				// ENOBUFS: no host is connected.
 				if _, err := bridge.Write(probe); err != nil && !errors.Is(err, unix.ENOBUFS) {
@@ -62,9 +64,15 @@ func (o *Observer) probeVIP(ctx context.Context, bridge *os.File, hosts []*Host)
 			n, err = bridge.Read(frame)
 			probe, now := answeredProbe(frame[:n]), time.Now()
 			for _, h := range hosts {
-				if probe != "" && bytes.Equal(frame[6:12], hardwareAddress(h.number)) {
-					o.record(theVIP, answer{h.Name, probe, now, now})
+				if probe == "" || !bytes.Equal(frame[6:12], hardwareAddress(h.number)) {
+					continue
 				}
+				a := answer{host: h.Name, probe: probe, from: now, to: now}
+				if probe == "TCP" && acceptsConnection(frame[:n]) {
+					o.record(thePort, a)
+				}
+				a.cutFrom = cutFrom[h]
+				o.record(theVIP, a)
 			}
 		}
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -107,6 +115,15 @@ func answeredProbe(frame []byte) string {
 		return "TCP"
 	}
 	return ""
+}
+
+// acceptsConnection tells a frame with a SYN from one with a reset.
+func acceptsConnection(frame []byte) bool {
+	const (
+		flagsOffset = 14 + 20 + 13
+		syn         = 0x02
+	)
+	return len(frame) > flagsOffset && frame[flagsOffset]&syn != 0
 }
 
 // checksum is that of RFC 1071, for an even number of bytes.
