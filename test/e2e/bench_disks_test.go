@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net"
 	"os"
 	"slices"
 	"strconv"
@@ -129,16 +128,6 @@ func (c *cluster) firstWriteWithout(ctx context.Context, old *node, w *writer) (
 		return nil
 	})
 	return at, err
-}
-
-// ownsVirtualIP starts no program, which would take the time of a slow host.
-func (n *node) ownsVirtualIP() bool {
-	var addresses []net.Addr
-	err := n.Do(func() (err error) {
-		addresses, err = net.InterfaceAddrs()
-		return err
-	})
-	return err == nil && strings.Contains(fmt.Sprint(addresses), hosts.VIP+"/")
 }
 
 // longestPause ends a writer after its next write, and returns its longest pause in seconds. Without one that is infinite.

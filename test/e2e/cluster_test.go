@@ -157,8 +157,13 @@ func (c *cluster) startAuditFor(o options) {
 		c.startAudit(o.units()...)
 		return
 	}
+	c.startObserver(c.nodes[:o.candidates()]...)
+}
+
+// startObserver probes the candidates until the test ends, and fails if two answered as the master.
+func (c *cluster) startObserver(candidates ...*node) {
 	t := c.t
-	observer, err := c.lab.Observe(c.kube, c.hostsOf(c.nodes[:o.candidates()]...)...)
+	observer, err := c.lab.Observe(c.kube, c.hostsOf(candidates...)...)
 	ok(t, err)
 	t.Cleanup(func() {
 		if err := observer.Stop(); err != nil {

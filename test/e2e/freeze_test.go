@@ -3,6 +3,9 @@
 package e2e
 
 import (
+	"fmt"
+	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -62,6 +65,16 @@ func freezeTest(t *testing.T, c *cluster) {
 	}
 	c.check(before, n4)
 	checkVIP(t, c, n4, m)
+}
+
+// ownsVirtualIP starts no program, which would take the time of a slow host.
+func (n *node) ownsVirtualIP() bool {
+	var addresses []net.Addr
+	err := n.Do(func() (err error) {
+		addresses, err = net.InterfaceAddrs()
+		return err
+	})
+	return err == nil && strings.Contains(fmt.Sprint(addresses), hosts.VIP+"/")
 }
 
 // checkVIP checks that only the master has the virtual IP, and that the API answers there.

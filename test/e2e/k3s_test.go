@@ -108,7 +108,7 @@ func (ws writers) firstSince(rv uint64) (first time.Time) {
 // server accepts its certificates, token and password.
 func (c *cluster) waitNodesRenew(nodes []*node, since time.Time) {
 	c.t.Helper()
-	leases := c.dynamicClient(hosts.VIP, c.nodes[3], 5*time.Second).Resource(schema.GroupVersionResource{Group: "coordination.k8s.io", Version: "v1", Resource: "leases"}).Namespace("kube-node-lease")
+	leases := c.dynamicClient(hosts.VIP, c.voter(), 5*time.Second).Resource(schema.GroupVersionResource{Group: "coordination.k8s.io", Version: "v1", Resource: "leases"}).Namespace("kube-node-lease")
 	ok(c.t, hosts.Until(within(c.t, 2*time.Minute), "the leases of the nodes", func(ctx context.Context) error {
 		for _, n := range nodes {
 			l, err := leases.Get(ctx, n.Name, metav1.GetOptions{})

@@ -34,12 +34,14 @@ const appsContainerd = `  [plugins."io.containerd.grpc.v1.cri".registry]
 // mirrored lists the registries in whose place containerd asks the lab's.
 var mirrored = []string{"docker.io", "ghcr.io", "docker.gitea.com"}
 
-// podNetwork is the configuration of CNI. The pods of host number %d have 10.244.%d.0/24.
+// podNetwork is the configuration of CNI. The pods of host number %d have 10.244.%d.0/24; %s has more plugins.
 const podNetwork = `{"cniVersion": "1.0.0", "name": "pods", "plugins": [{
   "type": "bridge", "bridge": "cni0", "isDefaultGateway": true, "hairpinMode": true,
   "ipam": {"type": "host-local", "dataDir": "/run/cni-addresses", "ranges": [[{"subnet": "10.244.%d.0/24"}]]}
-}]}
+}%s]}
 `
+
+const hostPortPlugin = `, {"type": "portmap", "capabilities": {"portMappings": true}}`
 
 // podRoutes switches on forwarding at each start of containerd. Its lines %s set the routes to the pods of other hosts.
 const podRoutes = `[Unit]
@@ -82,8 +84,12 @@ func (h *Host) appsFiles() map[string]string {
 			fmt.Fprintf(&routes, "ExecStartPre=ip route replace 10.244.%d.0/24 via %s\n", other.number, other.IP)
 		}
 	}
+	plugins := ""
+	if h.lab.opts.Ingress {
+		plugins = hostPortPlugin
+	}
 	files := map[string]string{
-		"/etc/cni/net.d/10-pods.conflist":                         fmt.Sprintf(podNetwork, h.number),
+		"/etc/cni/net.d/10-pods.conflist":                         fmt.Sprintf(podNetwork, h.number, plugins),
 		"/etc/systemd/system/containerd.service.d/60-routes.conf": fmt.Sprintf(podRoutes, &routes),
 	}
 	for _, name := range mirrored {

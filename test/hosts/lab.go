@@ -53,6 +53,8 @@ type Options struct {
 	Apps bool
 	// Charts adds the images Postgres and Provisioner to the registry of Apps.
 	Charts bool
+	// Ingress adds the images Traefik, DNSServer and ServiceLB to the registry of Apps, and lets pods have host ports.
+	Ingress bool
 	// Machine names a host that is no container, but an emulated PC with Debian 13, its kernel and NetworkManager. From
 	// its first boot on only commands reach its files and its network, and its journal is on its console.
 	Machine string

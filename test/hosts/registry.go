@@ -160,6 +160,9 @@ func (l *Lab) startRegistry(ctx context.Context) error {
 	if err == nil && l.opts.Charts {
 		storage, err = chartRegistry(ctx, l.opts.Out, storage)
 	}
+	if err == nil && l.opts.Ingress {
+		storage, err = ingressRegistry(ctx, l.opts.Out, storage)
+	}
 	if err != nil {
 		return err
 	}
