@@ -295,7 +295,7 @@ func (t *Task) noteCopy(copied plan.Copy, equalAt time.Time) {
 	if t.Record.CopiesForWork() {
 		copied.At = equalAt
 	}
-	copyChanged := t.Record.Copy == nil || t.Record.Copy.Place != copied.Place || t.Record.Copy.Sum != copied.Sum
+	copyChanged := t.Record.Copy == nil || t.Record.Copy.Place != copied.Place || !t.Record.Copy.SameSource(copied.Copy)
 	if t.Record.CopiesForWork() || copyChanged {
 		t.Record.Copy = &copied
 	}

@@ -135,7 +135,7 @@ func (d *Draft) planRestorePoint(point plan.RestorePoint) {
 	d.source.Number = point.Number
 	d.source.Aside = point.Aside
 	// The last copy may have been found equal to the data after it was made. Its age counts from then.
-	if recorded := d.Record.Copy; recorded != nil && recorded.Sum == point.Sum {
+	if recorded := d.Record.Copy; recorded != nil && recorded.SameSource(point.Copy) {
 		point.At = copyCurrentAt(d.Record, d.controller.stateOf(d.Record.Name))
 	}
 	age := api.Age(d.Hosts.Now().Sub(point.At))

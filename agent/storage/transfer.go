@@ -81,7 +81,7 @@ func (t *Task) prepareCopy(ctx context.Context, to plan.Place, now time.Time) (s
 	if t.Record.NeedsLease() {
 		// With automatic failover (NeedsLease), describe the live data to the target. If the target's copy still equals
 		// that data, the target caches the time, from which a new master learns how recent the copy is.
-		verify.Copy = &steps.Copy{At: now, Sum: source.Sum, BootID: source.BootID}
+		verify.Copy = &steps.Copy{At: now, Sum: source.Sum, MountID: source.MountID}
 	}
 	target, err = t.inspect(ctx, to, verify)
 	if err != nil {
@@ -215,7 +215,7 @@ func (t *Task) activate(ctx context.Context) error {
 	}
 	// If this is the copy that the record already names, keep the last time at which it was seen to equal the live
 	// data. For idle data, that is later than the copy's creation.
-	if record.Copy != nil && record.Copy.Sum == activated.Sum {
+	if record.Copy != nil && record.Copy.SameSource(activated) {
 		activated.At = later(activated.At, copyCurrentAt(record, t.controller.stateOf(record.Name)))
 	}
 	record.Copy = &plan.Copy{Place: work.Target, Copy: activated}

@@ -27,7 +27,7 @@ const (
 )
 
 var (
-	errNoBaseline = errors.New("they were not tracked yet, as after a boot, a move or a repair")
+	errNoBaseline = errors.New("they were not tracked yet, as after a boot, a mount, a move or a repair")
 	errBusy       = errors.New("an earlier copy was still running")
 	errSilent     = errors.New("the kernel has not reported a test write")
 )
@@ -188,13 +188,26 @@ func (t *Tracker) Changed(e *mirror.Entry, f *os.File) (mirror.Spans, bool) {
 	return was.dirty.With(changed...), true
 }
 
-// locate flushes a file, takes the writes up to then, and returns the file's extents.
-func (t *Tracker) locate(e *mirror.Entry, f *os.File) (layout, error) {
+// Written reports whether the trace has shown a write to a file, at the latest before this transfer.
+func (t *Tracker) Written(path string) bool {
+	_, tracked := t.files[path]
+	return tracked && t.usable() && len(t.files[path].dirty) > 0
+}
+
+// usable opens the trace when it is first needed, and forgets all files if it does not work.
+func (t *Tracker) usable() bool {
 	if t.unusable == nil && t.stop == nil {
 		t.unusable = t.open()
 	}
 	if t.unusable != nil {
 		t.forget(t.unusable)
+	}
+	return t.unusable == nil
+}
+
+// locate flushes a file, takes the writes up to then, and returns the file's extents.
+func (t *Tracker) locate(e *mirror.Entry, f *os.File) (layout, error) {
+	if !t.usable() {
 		return nil, t.unusable
 	}
 	if e.Stat.Dev != t.disk.device {

@@ -68,6 +68,7 @@ type pair struct {
 	source string
 	Target
 	tracker Tracker
+	mountID string
 	see     func([]byte)
 }
 
@@ -83,7 +84,7 @@ func (p *pair) transfer(ctx context.Context, pauser Pauser) (sent Sent, err erro
 	go func() {
 		defer close(done)
 		defer there.Close()
-		sent, err = Send(ctx, tap{there, p.see}, Source{Dir: p.source, Pauser: pauser, Tracker: p.tracker})
+		sent, err = Send(ctx, tap{there, p.see}, Source{Dir: p.source, MountID: p.mountID, Pauser: pauser, Tracker: p.tracker})
 	}()
 	got, errReceive := Receive(ctx, here, p.Target)
 	here.Close()

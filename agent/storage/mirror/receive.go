@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -26,8 +27,8 @@ type Target struct {
 	// Stamps has a hash of the source's metadata for each entry that Dir already has. It comes from the last transfer
 	// into Dir, if nothing has changed Dir since. Without it all content is compared.
 	Stamps []byte
-	// TrustTimes takes large files with equal sizes and attributes as equal.
-	TrustTimes bool
+	// TrustTimesBefore takes large files with equal sizes and attributes as equal, if their inodes last changed before it.
+	TrustTimesBefore time.Time
 }
 
 // Received is the result of a transfer that has reached its end.
@@ -223,8 +224,9 @@ func (r *receiver) sendSums(rec record, existing fs.FileInfo) error {
 		return err
 	}
 	defer f.Close()
-	// With TrustTimes the caller accepts equal size and attributes as proof, which saves reading the file.
-	if r.target.TrustTimes && existing.Size() == rec.number {
+	// With TrustTimesBefore the caller accepts equal size and attributes as proof, which saves reading the file.
+	changed := time.Unix(existing.Sys().(*syscall.Stat_t).Ctim.Unix())
+	if changed.Before(r.target.TrustTimesBefore) && existing.Size() == rec.number {
 		if attrs, err := ReadAttrs(f); err == nil && bytes.Equal(attrs.encode(), rec.data) {
 			return r.respond(record{kind: kindSums, number: flagSet}) // The files count as equal.
 		}

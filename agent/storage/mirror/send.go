@@ -52,10 +52,9 @@ type Sent struct {
 // Source describes the sending end of a transfer.
 type Source struct {
 	Dir string
-	// Boot identifies this host's boot, and is part of each stamp, the hash of metadata by which an unchanged entry is
-	// skipped. So all content is compared after a reboot: a power cut can leave a file with new content and its old
-	// times, since fdatasync does not wait for those.
-	Boot    string
+	// MountID identifies this host's boot and the mounts of Dir. It is part of each stamp, the hash of metadata by which
+	// an unchanged entry is skipped, and of the tracker's token. So all content is compared under a new one.
+	MountID string
 	Pauser  Pauser  // nil = nothing may write to Dir
 	Tracker Tracker // nil = each changed file is read in full
 }
@@ -67,12 +66,12 @@ type fileSums struct {
 }
 
 type sender struct {
-	ctx  context.Context
-	dir  string
-	boot string
-	conn io.Writer
-	in   *bufio.Reader
-	out  []byte
+	ctx     context.Context
+	dir     string
+	mountID string
+	conn    io.Writer
+	in      *bufio.Reader
+	out     []byte
 
 	tracker Tracker
 	canMove bool // the receiver knows kindMove
@@ -103,7 +102,7 @@ type pass struct {
 
 // newSender reads the first record of the receiver, which has the receipt of the transfer before.
 func newSender(ctx context.Context, conn io.ReadWriter, source Source) (*sender, error) {
-	s := &sender{ctx: ctx, dir: source.Dir, boot: source.Boot, tracker: source.Tracker, conn: conn, in: bufio.NewReader(conn)}
+	s := &sender{ctx: ctx, dir: source.Dir, mountID: source.MountID, tracker: source.Tracker, conn: conn, in: bufio.NewReader(conn)}
 	if s.tracker == nil {
 		s.tracker = untracked{}
 	}
@@ -114,8 +113,17 @@ func newSender(ctx context.Context, conn io.ReadWriter, source Source) (*sender,
 	known := decodeReceipt(first.data)
 	s.canMove = first.number == flagSet
 	s.pass = &pass{stamps: known.stamps, landmarks: known.landmarks}
-	s.tracker.Begin(known.token)
+	s.tracker.Begin(s.maskToken(known.token))
 	return s, nil
+}
+
+// maskToken converts between a tracker's token and that of a receipt, which is valid only under one [Source.MountID]:
+// no trace shows the cached writes that a file system loses with its disk.
+func (s *sender) maskToken(token uint64) uint64 {
+	if token == 0 {
+		return 0
+	}
+	return token ^ hashOf(s.mountID)
 }
 
 // Send makes the mirror at the other end of conn equal to the source.
@@ -133,7 +141,7 @@ func Send(ctx context.Context, conn io.ReadWriter, source Source) (Sent, error) 
 	}
 	// The stamps are valid after a failed pause, too. They keep the next attempt short.
 	s.pass.Token = rand.Uint64() | 1
-	next := receipt{stamps: s.pass.stamps, token: s.pass.Token, landmarks: s.pass.landmarks}
+	next := receipt{stamps: s.pass.stamps, token: s.maskToken(s.pass.Token), landmarks: s.pass.landmarks}
 	end := record{kind: kindStamps, data: next.encode()}
 	if inconsistent == nil {
 		end.number = flagSet // The mirror is consistent.
@@ -277,6 +285,7 @@ func (s *sender) sendIfChanged(e *Entry) error {
 		receiverHasIt = false
 		delete(s.last.sums, e.Path)
 	}
+	receiverHasIt = receiverHasIt && !s.tracker.Written(e.Path)
 	if receiverHasIt {
 		s.tracker.Skipped(e.Path)
 		s.cacheSums(e.Path, s.last.sums[e.Path]) // Its block checksums still hold.
@@ -295,7 +304,7 @@ func (s *sender) sendIfChanged(e *Entry) error {
 
 // stampOf returns the stamp of an entry. firstName is the path under which the same file was already sent, or "".
 func (s *sender) stampOf(e *Entry, firstName string) uint64 {
-	stamp := hashOf(s.boot, int64(e.stamp())) // After a reboot no stamp matches, since a power cut can lose times.
+	stamp := hashOf(s.mountID, int64(e.stamp()))
 	if e.IsFile() && e.Stat.Nlink > 1 {
 		return hashOf(firstName, int64(stamp)) // A link has to be sent again when its target is another name.
 	}

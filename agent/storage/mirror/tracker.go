@@ -11,6 +11,8 @@ type Tracker interface {
 	Changed(e *Entry, f *os.File) (changed Spans, known bool)
 	// Sent tells what was read of that file, which may be newer than the call of Changed.
 	Sent(path string, offset int64, data []byte)
+	// Written reports whether a file is known to have been written since the mirror got it, whatever its times say.
+	Written(path string) bool
 	// Skipped tells that the mirror keeps a file as it is.
 	Skipped(path string)
 	// Moved tells that the mirror has renamed a file or directory.
@@ -25,6 +27,7 @@ type untracked struct{}
 func (untracked) Begin(uint64)                           {}
 func (untracked) Changed(*Entry, *os.File) (Spans, bool) { return nil, false }
 func (untracked) Sent(string, int64, []byte)             {}
+func (untracked) Written(string) bool                    { return false }
 func (untracked) Skipped(string)                         {}
 func (untracked) Moved(Move)                             {}
 func (untracked) EndPass()                               {}

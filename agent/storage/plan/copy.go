@@ -20,10 +20,10 @@ func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
 		return CopyDecision{Transfer: true}
 	}
 	changed := newest.Sum != source.Sum
-	// Sum hashes only file metadata, and a power cut can leave new content with old modification times. So Sum proves
-	// nothing if the primary has rebooted since the copy: newest.BootID is the primary's boot ID at that time. A target
-	// without a BootID of its own runs an older relevo, and is exempt from this check.
-	rebooted := target.BootID != "" && newest.BootID != source.BootID
+	// Sum hashes only file metadata, and a power cut or a disk that drops off can leave new content with old times. So
+	// Sum proves nothing if the data was mounted anew since the copy. A target without a MountID of its own runs an
+	// older relevo, and is exempt from this check.
+	remounted := target.MountID != "" && newest.MountID != source.MountID
 	// Sum can miss three more differences. A transfer finds them only if both hosts have the current copy format.
 	currentFormat := min(source.Format, target.Format) >= steps.Format
 	sumUnreliable := currentFormat &&
@@ -39,7 +39,7 @@ func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
 	mustUnstage := target.Staged && !record.NeedsLease() && !scheduled
 
 	return CopyDecision{
-		Transfer:      changed || rebooted || sumUnreliable || mustStage || mustUnstage,
+		Transfer:      changed || remounted || sumUnreliable || mustStage || mustUnstage,
 		NoRoomToStage: lacksStaged && !mustStage,
 	}
 }

@@ -165,15 +165,17 @@ func TestMoveFromADeadKubelet(t *testing.T) {
 	volumeScenario(t, script)
 }
 
-func TestContentIsComparedAfterABoot(t *testing.T) {
+func TestContentIsComparedAfterABootOrMount(t *testing.T) {
 	scenario(t, func(o *operator) {
 		time.Sleep(2 * time.Hour)
 		o.pass(time.Second)
-		before := o.steps[steps.Give]
-		o.machine("n2").boots++
-		time.Sleep(5 * time.Hour)
-		if o.pass(time.Second); o.steps[steps.Give] != before+1 {
-			o.violate("%d transfers, want 1", o.steps[steps.Give]-before)
+		for _, count := range []*int{&o.machine("n2").boots, &o.machine("n2").mounts} {
+			before := o.steps[steps.Give]
+			*count++
+			time.Sleep(5 * time.Hour)
+			if o.pass(time.Second); o.steps[steps.Give] != before+1 {
+				o.violate("%d transfers, want 1", o.steps[steps.Give]-before)
+			}
 		}
 	})
 }

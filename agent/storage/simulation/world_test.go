@@ -64,6 +64,7 @@ type machine struct {
 	neverReady      bool // the pod runs there, and does not become ready
 	noImage         bool // it cannot pull the image
 	boots           int
+	mounts          int  // of its data disk
 	tight           bool // its disk has no room for the data beside a copy
 
 	planned             bool // it has announced its absence
@@ -399,6 +400,7 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 		space.Free = 1
 	}
 	host := steps.Host{Root: h.root, Run: h.run, Boot: fmt.Sprint(h.boots), Listen: w.listen, Dial: w.dial,
+		Mounts:     func(string) string { return fmt.Sprint(h.mounts) },
 		ProbeFence: func() error { return nil },
 		Node:       func() (string, error) { return h.name, nil },
 		Space:      func(string) (steps.Space, error) { return space, nil },

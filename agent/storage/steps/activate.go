@@ -57,7 +57,7 @@ func (t *task) retire(ctx context.Context) (any, error) {
 		return t.putAside()
 	}
 	// Data that pods can still change, or that includes a link or mount to elsewhere, cannot serve as a copy.
-	if len(t.host.PodsUsingData(t.args.Name)) > 0 || isSymlink(t.dataDir()) || mountBelow(t.dataDir()) != "" {
+	if len(t.host.PodsUsingData(t.args.Name)) > 0 || isSymlink(t.dataDir()) || len(mountsBelow(t.dataDir())) > 0 {
 		return t.putAside()
 	}
 	summary, err := mirror.Measure(ctx, t.dataDir())

@@ -122,7 +122,7 @@ func (t *task) checkMovable(dir, claim string) error {
 		return fmt.Errorf("%s belongs to the host: give the volume a directory of its own", path)
 	case !slices.Contains(localKinds, mount.Kind):
 		return fmt.Errorf("%s is on %s, and not on a local Linux file system", path, mount.Kind)
-	case mount.Point == dir || mountBelow(dir) != "":
+	case mount.Point == dir || len(mountsBelow(dir)) > 0:
 		return fmt.Errorf("%s is a mount point, or contains one: give the volume a directory inside that file system", path)
 	}
 	return nil

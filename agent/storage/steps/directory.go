@@ -9,12 +9,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	backupdir "relevo.dev/relevo/agent/backup/folder"
 	"relevo.dev/relevo/agent/storage/mirror"
 	"relevo.dev/relevo/agent/util/durable"
-	"relevo.dev/relevo/health/storage"
 )
 
 // dataDir returns the directory that the workload's pods mount.
@@ -30,17 +28,6 @@ func exists(path string) bool {
 func isSymlink(path string) bool {
 	_, err := os.Readlink(path)
 	return err == nil
-}
-
-// mountBelow returns a mount point inside a directory, or "" if there is none. What is mounted there is not relevo's to delete.
-func mountBelow(dir string) string {
-	dir = storage.Resolve("/", dir)
-	for _, m := range storage.Binds(os.Getpid()) {
-		if strings.HasPrefix(m.Point, dir+"/") {
-			return m.Point
-		}
-	}
-	return ""
 }
 
 // checkDisk returns an existing directory on the disk that has, or will have, the data. It fails if that disk is not
@@ -141,8 +128,8 @@ func (t *task) purge(ctx context.Context) error {
 		_, err = t.checkDisk()
 		return err
 	}
-	if point := mountBelow(dir); point != "" {
-		return fmt.Errorf("another file system is mounted at %s, and would be emptied: unmount it first", point)
+	if points := mountsBelow(dir); len(points) > 0 {
+		return fmt.Errorf("another file system is mounted at %s, and would be emptied: unmount it first", points[0])
 	}
 	if t.args.OnlyIfEmpty {
 		summary, err := mirror.Measure(ctx, dir)

@@ -55,6 +55,9 @@ func (t *task) sendCopy(ctx context.Context) (any, error) {
 	p := t.newPause()
 	source, end := t.newSource(dir)
 	sent, err := t.serve(ctx, listener, source, p)
+	if err == nil {
+		err = t.host.checkMount(dir, source.MountID)
+	}
 	traced, fullRead := end(sent.Token)
 	// ErrTorn means that a file changed during the pause. The likely writer is a pod that could not be frozen
 	// (p.partial), or else a process outside the pods.
@@ -73,7 +76,7 @@ func (t *task) sendCopy(ctx context.Context) (any, error) {
 		Empty:    sent.Bytes == 0,
 		Settled:  sent.Settled,
 		Pause:    p.took,
-		BootID:   t.host.Boot,
+		MountID:  source.MountID,
 		Traced:   traced,
 		FullRead: fullRead,
 	}, err

@@ -34,7 +34,7 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 	facts := Facts{
 		Format:         Format,
 		Now:            time.Now(),
-		BootID:         t.host.Boot,
+		MountID:        t.host.Boot,
 		HasData:        exists(t.dataDir()),
 		SupportsLeases: true,
 		Verifies:       true,
@@ -79,6 +79,7 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 			return nil, err
 		}
 		facts.Sum = sumOf(summary)
+		facts.MountID = t.host.mountID(t.dataDir())
 		facts.Size = summary.Size
 		facts.Empty = summary.Bytes == 0
 		facts.MissingClaims = t.missingClaims()
@@ -94,11 +95,11 @@ func (t *task) addNewestCopyFacts(ctx context.Context, facts *Facts, gen *genera
 			return err
 		}
 	}
-	// Sum covers only the files' metadata, so equal sums prove equal content only under three conditions. The primary
-	// has not rebooted (BootID), since a power cut can leave new content with old times. No file was written so shortly
+	// Sum covers only the files' metadata, so equal sums prove equal content only under three conditions. The data
+	// was not mounted anew (MountID), which can leave new content with old times. No file was written so shortly
 	// before the copy that it could change again without a new time (Settled). Nobody has edited the copy (Altered).
 	live := t.args.Copy
-	sameMetadata := live != nil && live.Sum == gen.Sum && live.BootID == gen.BootID
+	sameMetadata := live != nil && live.SameSource(gen.Copy)
 	if sameMetadata && gen.Settled && !gen.Altered {
 		_ = writeJSON(t.confirmedPath(), live) // On failure the copy counts as older than it is.
 	}
@@ -117,7 +118,7 @@ func (t *task) confirmedPath() string {
 // same checksum, or else the time at which the copy was made.
 func (t *task) confirmedAt(copied Copy) time.Time {
 	var last Copy
-	if readJSON(t.confirmedPath(), &last) == nil && last.Sum == copied.Sum && last.At.After(copied.At) {
+	if readJSON(t.confirmedPath(), &last) == nil && last.SameSource(copied) && last.At.After(copied.At) {
 		return last.At
 	}
 	return copied.At

@@ -194,6 +194,7 @@ func TestWriteWithOldTimesAfterAPowerCut(t *testing.T) {
 	p := newPair(t, scratch.InMemory)
 	p.sh(p.on, `truncate -s 32M card; mkfs.ext4 -q card; mount -o loop,commit=300 card data`)
 	defer p.sh(p.on, "umount data")
+	p.on.Mounts = func(string) string { return "" } // The next boot may give out the same numbers.
 	p.change("echo old >db; sync -f db")
 	stat := p.sh(p.on, "stat -c %z data/db")
 	p.sh(p.on, `echo new | dd of=data/db conv=notrunc,fdatasync status=none; cp card cut; umount data; mount -o loop cut data`)

@@ -105,11 +105,12 @@ func (t *task) stage(ctx context.Context, gen generation, base stagedBase) error
 	if err := t.markStagedIncomplete(); err != nil {
 		return err
 	}
+	source := mirror.Source{Dir: gen.dataDir(), MountID: t.host.mountID(gen.dataDir()), Tracker: base.changes}
 	receiveEnd, sendEnd := net.Pipe()
 	sent := make(chan error, 1)
 	go func() {
 		defer sendEnd.Close()
-		_, err := mirror.Send(ctx, sendEnd, mirror.Source{Dir: gen.dataDir(), Boot: t.host.Boot, Tracker: base.changes})
+		_, err := mirror.Send(ctx, sendEnd, source)
 		sent <- err
 	}()
 	got, err := mirror.Receive(ctx, receiveEnd, mirror.Target{Dir: t.stagedDir(), Stamps: base.stamps})
@@ -117,7 +118,7 @@ func (t *task) stage(ctx context.Context, gen generation, base stagedBase) error
 	if errors.Is(err, syscall.EIO) { // A comparison cannot repair what it cannot read, so the next copy starts anew.
 		err = errors.Join(err, t.unstage())
 	}
-	if err := errors.Join(err, <-sent); err != nil {
+	if err := errors.Join(err, <-sent, t.host.checkMount(source.Dir, source.MountID)); err != nil {
 		return err
 	}
 	if present, err = mirror.Measure(ctx, t.stagedDir()); err != nil {

@@ -141,7 +141,7 @@ type Facts struct {
 	Sum           string    `json:"sum,omitempty"` // changes with any file of the data
 	Size          int64     `json:"size,omitempty"`
 	Empty         bool      `json:"empty,omitempty"`     // no file of the data has content
-	BootID        string    `json:"boot,omitempty"`      // see [Host.Boot]
+	MountID       string    `json:"boot,omitempty"`      // see [Host.mountID]; unless the data was measured, only the boot
 	MissingClaims []string  `json:"missing,omitempty"`   // claims without a directory in the data
 	SameDisk      string    `json:"same_disk,omitempty"` // the disk that [Args.SameDiskAs] has chosen
 	Now           time.Time `json:"now"`                 // by the clock that dates its files
@@ -172,12 +172,15 @@ type Copy struct {
 	Version   string        `json:"version,omitempty"`   // of the application
 	Empty     bool          `json:"empty,omitempty"`     // no file has content
 	Settled   bool          `json:"settled,omitempty"`   // it equals the data for as long as Sum does
-	BootID    string        `json:"boot,omitempty"`      // of the host with the data. After another one Sum proves nothing
+	MountID   string        `json:"boot,omitempty"`      // of the data; see [Host.mountID]. Under another one Sum proves nothing
 	Altered   bool          `json:"altered,omitempty"`   // somebody has changed its files
 	Transient bool          `json:"transient,omitempty"` // the next generation may replace it
 	Traced    bool          `json:"traced,omitempty"`    // the host with the data traces its writes, and needs [Collect]
 	FullRead  string        `json:"full_read,omitempty"` // why large files had to be read in full
 }
+
+// SameSource reports whether two copies were made from the same state of the data, as far as its metadata can tell.
+func (c Copy) SameSource(other Copy) bool { return c.Sum == other.Sum && c.MountID == other.MountID }
 
 // Shrunk reports whether a later copy has lost so much that the directory may have been emptied between the two.
 func (c Copy) Shrunk(later Copy) bool {
@@ -220,8 +223,9 @@ type Host struct {
 	// Pipe is the command that does the same for rsync. It gets the host, the ticket and the pass.
 	Pipe          []string
 	Space         func(dir string) (Space, error)
-	Boot          string           // changes with each boot
-	Traces        *blocktrace.Host // nil = changed files are read in full
+	Boot          string                  // changes with each boot
+	Mounts        func(dir string) string // changes when a file system of that tree is mounted anew
+	Traces        *blocktrace.Host        // nil = changed files are read in full
 	KubeletRuns   func() bool
 	ProbeFence    func() error                      // see [gate.ProbePodFence]
 	PodsUsingData func(name string) (pods []string) // that may write to the data of an application
@@ -238,6 +242,7 @@ func newHost(root, run string) Host {
 		Root:          root,
 		Run:           run,
 		Boot:          strings.TrimSpace(string(boot)),
+		Mounts:        hashMounts,
 		KubeletRuns:   kubeletRuns,
 		ProbeFence:    gate.ProbePodFence,
 		Space:         diskSpace,

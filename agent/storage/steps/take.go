@@ -215,11 +215,16 @@ func writeStamps(path string, key uint64, stamps []byte) error {
 
 // receive mirrors into the target what the step [Give] sends.
 func (t *task) receive(ctx context.Context, target mirror.Target) (got mirror.Received, err error) {
+	mountID := t.host.mountID(target.Dir)
 	err = t.withSender(ctx, func(conn io.ReadWriter) (err error) {
 		got, err = mirror.Receive(ctx, conn, target)
 		return err
 	})
-	return got, err
+	if err != nil {
+		return got, err
+	}
+	// The last sync says nothing of writes that went to an earlier mount.
+	return got, t.host.checkMount(target.Dir, mountID)
 }
 
 // withSender connects to the step that offers args.Ticket on the host args.From, for the duration of talk.
@@ -359,12 +364,12 @@ func (t *task) rollBackData(ctx context.Context) error {
 		}
 		return mirror.SyncFileSystem(t.dataDir())
 	}
-	// The copy (Source.Newest) was made from this host's data. TrustTimes skips large files whose size and times still
-	// match. That is safe only within the same boot, since a power cut can leave new content with old times.
-	got, err := t.receive(ctx, mirror.Target{
-		Dir:        t.dataDir(),
-		TrustTimes: t.args.Source.Newest != nil && t.args.Source.Newest.BootID == t.host.Boot,
-	})
+	// The copy was made from this host's data, so large files that have not changed since need not be read.
+	target := mirror.Target{Dir: t.dataDir()}
+	if copied := t.args.Source.Newest; copied != nil && copied.MountID == t.host.mountID(target.Dir) {
+		target.TrustTimesBefore = copied.At
+	}
+	got, err := t.receive(ctx, target)
 	if err == nil && !got.Consistent {
 		return errInconsistent
 	}
