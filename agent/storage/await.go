@@ -24,6 +24,8 @@ const (
 	quietStart = 30 * time.Second
 	// waitingPoll is the longest sleep of a worker whose pods are awaited.
 	waitingPoll = 10 * time.Second
+	// useCheckEvery is how often a host is asked about a copy on which no pod is known to have run.
+	useCheckEvery = 30 * time.Second
 	// returnAfter is how long pods get to start on a copy, even if their former host is back.
 	returnAfter = 2 * time.Minute
 )
@@ -81,29 +83,32 @@ func (t *Task) maintainWhileWaiting(ctx context.Context) error {
 	return err
 }
 
-// followUnusedCopy looks after a workload that has failed over, and has not started. It ends the way back as soon as a
-// container runs on the copy. Until then it begins the return once the former host can take the pods. It reports
-// whether it has changed the record.
+// followUnusedCopy looks after a workload that has failed over, and has not started. It ends the way back as soon as
+// the copy is used. Until then it begins the return once the former host can take the pods. It reports whether it has
+// changed the record.
 func (t *Task) followUnusedCopy(ctx context.Context) (bool, error) {
 	record := t.Record
-	if record.ReturnTo.Host == "" {
-		t.updateState(func(state *workerState) { state.copyUsed = false })
+	if record.ReturnTo.Host == "" || record.CopiesForWork() {
 		return false, nil
 	}
-	if record.CopiesForWork() {
-		return false, nil
-	}
-	used, err := t.controller.copyWasUsed(ctx, record)
+	tooEarly := record.LastRecovery != nil && t.Hosts.Now().Sub(record.LastRecovery.At).Abs() < returnAfter
+	mayReturn := !offReturn && !tooEarly && time.Since(t.worker.returnBeganAt) >= RetryAfter && record.CanReturn() && t.canTakeBack(ctx)
+	used, err := t.podHasRun(ctx)
 	if err != nil {
 		return false, err
+	}
+	if !used && (mayReturn || t.useCheckDue()) {
+		if used, err = t.hostSawUse(ctx); err != nil { // That must not hold up copies, or the next failover.
+			t.Hosts.WarnOnce("cannot tell whether the copy of "+api.AppSubject(record.Name)+" is in use", err)
+			return false, nil
+		}
 	}
 	// In a pause the agent may be stopped, and would miss a pod that runs and is replaced.
 	if used || t.Hosts.Paused() || !record.ShouldRun() {
 		record.ReturnTo = plan.Place{}
 		return true, nil
 	}
-	tooEarly := record.LastRecovery != nil && t.Hosts.Now().Sub(record.LastRecovery.At).Abs() < returnAfter
-	if offReturn || tooEarly || time.Since(t.worker.returnBeganAt) < RetryAfter || !record.CanReturn() || !t.canTakeBack(ctx) {
+	if !mayReturn {
 		return false, nil
 	}
 	t.controller.log.Warn("the pods of a volume have not started after a failover: it returns",
@@ -113,42 +118,46 @@ func (t *Task) followUnusedCopy(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// copyWasUsed reports whether a container has been seen to run since a failover, now or at an earlier call.
-func (c *Controller) copyWasUsed(ctx context.Context, record *plan.Record) (bool, error) {
-	pods, err := c.workloadOf(record.Name).Pods(ctx, record)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	w := c.workers[record.Name]
-	if w == nil || offUsedCopy {
-		return false, err
-	}
-	w.state.copyUsed = w.state.copyUsed || slices.ContainsFunc(pods, hasRun)
-	return w.state.copyUsed, err
+// podHasRun reports whether Kubernetes knows of a container that has started. If not, one may still run: the kubelet
+// reports nothing until all pulls and hooks of a pod have ended.
+func (t *Task) podHasRun(ctx context.Context) (bool, error) {
+	pods, err := t.workload.Pods(ctx, t.Record)
+	return slices.ContainsFunc(pods, hasRun) && !offUsedCopy, err
 }
 
-// watchUnusedCopies looks for pods that run while their worker is busy with a long copy.
-func (c *Controller) watchUnusedCopies(records []plan.Record) {
-	for _, record := range records {
-		if record.ReturnTo.Host != "" {
-			_, _ = c.copyWasUsed(c.ctx, &record) // The worker reports an API that fails.
-		}
-	}
+// useCheckDue reports whether it is time for hostSawUse, which reads the metadata of all files.
+func (t *Task) useCheckDue() bool {
+	recovery := t.Record.LastRecovery
+	starting := recovery != nil && t.Hosts.Now().Sub(recovery.At).Abs() < quietStart
+	return !starting && time.Since(t.worker.useCheckedAt) >= useCheckEvery && Usable(t.Hosts, t.Record.Primary.Host)
 }
 
-// confirmUnused fails a return if a container has started since it began. For other work it does nothing.
+// hostSawUse asks the primary's disk and processes whether the copy was used. What they cannot rule out counts as a
+// use. The disk remembers a write that no master has seen.
+func (t *Task) hostSawUse(ctx context.Context) (bool, error) {
+	facts, err := t.inspect(ctx, t.Record.Primary, steps.Args{CheckUse: true})
+	t.worker.useCheckedAt = time.Now()
+	return err == nil && !facts.Unused && !offUsedCopy && !offHostEvidence, err
+}
+
+// confirmUnused fails a return if the copy was used since it began. For other work it does nothing.
 func (t *Task) confirmUnused(ctx context.Context) error {
 	if !t.Record.Work.Returns || offLateStart {
 		return nil
 	}
-	used, err := t.controller.copyWasUsed(ctx, t.Record)
+	used, err := t.podHasRun(ctx)
+	if err == nil && !used {
+		used, err = t.hostSawUse(ctx)
+	}
 	if used {
+		t.Record.ReturnTo = plan.Place{}
 		return fmt.Errorf("a pod has started on %s, so it stays there", t.Record.Primary.Host)
 	}
 	return err
 }
 
-// hasRun reports whether a container of a pod has started. Init containers and Jobs do not count: they serve nobody,
-// and what they have written is set aside.
+// hasRun reports whether a container of a pod has started. Init containers and Jobs serve nobody, so they count only
+// by what they do with the data.
 func hasRun(pod kube.Pod) bool {
 	for _, owner := range pod.Metadata.OwnerReferences {
 		if owner.Kind == "Job" {

@@ -169,7 +169,6 @@ func (c *Controller) watchHosts() {
 		var tick <-chan time.Time // never fires while nil
 		if len(records) > 0 {
 			c.updateOffNodes(records, lostSince)
-			c.watchUnusedCopies(records)
 			if time.Since(podsCheckedAt) > podsEvery {
 				podsCheckedAt = time.Now()
 				c.collectTraces()

@@ -4,11 +4,12 @@ package storage
 
 // A build with the tag mutants can switch these protections off, to show that the simulation notices.
 const (
-	offRevoke      = false // a failover does not wait until the lease is revoked
-	offSettle      = false // a failover that is rolled back does not wait for the end of the deleted pods
-	offUsedCopy    = false // a volume returns to its former host although its pods have run on the copy
-	offLateStart   = false // the same, if they start after the return has begun
-	offReturn      = false // a volume stays on a host on which its pods do not start
-	offTargetCheck = false // a volume moves to a host that lacks what its pods need
-	offYield       = false // no copy is made while a pod is awaited
+	offRevoke       = false // a failover does not wait until the lease is revoked
+	offSettle       = false // a failover that is rolled back does not wait for the end of the deleted pods
+	offUsedCopy     = false // a volume returns to its former host although its pods have run on the copy
+	offLateStart    = false // the same, if they start after the return has begun
+	offHostEvidence = false // the same, if only their host knows that they have run
+	offReturn       = false // a volume stays on a host on which its pods do not start
+	offTargetCheck  = false // a volume moves to a host that lacks what its pods need
+	offYield        = false // no copy is made while a pod is awaited
 )

@@ -89,7 +89,10 @@ func (t *Task) runStep(ctx context.Context, step string) error {
 		if err := t.confirmUnused(ctx); err != nil {
 			return err
 		}
-		return t.Retry(ctx, StopLimit, t.stopPods)
+		if err := t.Retry(ctx, StopLimit, t.stopPods); err != nil {
+			return err
+		}
+		return t.confirmUnused(ctx) // Only now can no container start any more.
 	case plan.Start:
 		return t.Retry(ctx, APILimit, func(ctx context.Context) error { return t.workload.Start(ctx, t) })
 	case plan.Await:

@@ -36,6 +36,7 @@ type worker struct {
 	prefetchedAt   time.Time // see [Task.beginPrefetch]
 	targetSoughtAt time.Time // see [Task.seekBetterTarget]
 	returnBeganAt  time.Time // see [Task.followUnusedCopy]
+	useCheckedAt   time.Time // see [Task.useCheckDue]
 	podWait        podWait
 
 	failoverRequests chan guardReport   // from the guard; holds at most one
@@ -62,7 +63,6 @@ type workerState struct {
 	revision        steps.Revision // of record
 	guard           guardReport
 	target          targetReport
-	copyUsed        bool      // see [Controller.copyWasUsed]
 	failoverBeganAt time.Time // when an automatic failover last began
 	copies          copyReport
 	noRoomToStage   bool // the second host has no room to prepare a failover

@@ -35,7 +35,7 @@ type Record struct {
 	InPlace      bool                 `json:"in_place,omitempty"`
 	AutoFailover *AutoFailover        `json:"auto_failover,omitempty"` // nil = a lost host is waited for
 	Pulls        map[string]ImagePull `json:"pulls,omitempty"`         // the last on each host
-	// ReturnTo is the lost host, for as long as no container has started on the copy that has replaced its data.
+	// ReturnTo is the lost host, for as long as the copy that has replaced its data is not known to be used.
 	ReturnTo    Place  `json:"return_to,omitzero"`
 	ReturnAside string `json:"return_aside,omitempty"` // the name under which that host has set its data aside
 

@@ -9,10 +9,9 @@ import (
 // noteWayBack updates ReturnTo when the work has changed the primary.
 func (r *Record) noteWayBack() {
 	work := r.Work
-	switch {
-	case work.Verb != api.VerbLost || r.ReturnTo.Host == r.Primary.Host:
+	if work.Verb != api.VerbLost || r.ReturnTo.Host == r.Primary.Host {
 		r.ReturnTo = Place{}
-	case r.ReturnTo.Host == "": // Otherwise a second host was lost, and the first still has the newest data.
+	} else { // This ends the way back to a host that was lost before: only work.From knows whether its copy was used.
 		r.ReturnTo = work.From
 		r.ReturnAside = ""
 	}

@@ -216,6 +216,9 @@ func (k fakeKube) Pods(ctx context.Context, _, _ string) (pods []kube.Pod, err e
 			deleted = "now"
 		}
 		for _, c := range k.containers {
+			if k.machine(c.Node).slowHook {
+				continue
+			}
 			if c.UID == p.UID && broken(p.Version) {
 				status = `{"containerStatuses": [{"restartCount": 3, "state": {"waiting": {}}, "lastState": {"terminated": {}}}]}`
 			} else if c.UID == p.UID && k.machine(c.Node).neverReady {

@@ -189,6 +189,7 @@ var startHazards = []struct {
 	{"used copy", "WRITES UNDONE", runsWithoutBecomingReady},
 	{"yield", "UNCOPIED", runsWithoutBecomingReady},
 	{"late start", "WRITES UNDONE", startsWhileReturnIsSaved},
+	{"host evidence", "WRITES UNDONE", runsUnreported},
 	{"return", "STAYS DOWN", neverStartsOnCopy},
 	{"target check", "STRANDED", losesHostWithOnlyImage},
 }

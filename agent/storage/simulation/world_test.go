@@ -62,6 +62,7 @@ type machine struct {
 	deadKubelet     bool // its containers continue
 	noDevice        bool // the pod cannot start there
 	neverReady      bool // the pod runs there, and does not become ready
+	slowHook        bool // the pod runs there, and its kubelet does not report that
 	noImage         bool // it cannot pull the image
 	boots           int
 	mounts          int  // of its data disk
@@ -412,6 +413,7 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 			}
 			return pods
 		}}
+	host.ContainerHasData = func(name string) bool { return len(host.PodsUsingData(name)) > 0 }
 	if name == steps.Give {
 		args.Pods = nil // They have no processes, and write only while no step runs.
 	}

@@ -91,8 +91,9 @@ func (t *task) makeGeneration(ctx context.Context, summary mirror.Summary) error
 
 // activation is noted before the data is in place, so that a repeated step knows its own work from older data.
 type activation struct {
-	Ticket string `json:"ticket"`
-	Copy   Copy   `json:"copy"`
+	Ticket      string `json:"ticket"`
+	Copy        Copy   `json:"copy"`
+	Fingerprint string `json:"fingerprint,omitempty"` // of the data before any pod had it
 }
 
 // activate makes a stored copy, or the set-aside directory args.Aside, the live data of this host, and returns its
@@ -100,7 +101,7 @@ type activation struct {
 // request, so that repeating it changes nothing.
 func (t *task) activate(ctx context.Context) (any, error) {
 	var previous activation
-	markerPath := filepath.Join(t.dir, "activated.json")
+	markerPath := t.activationPath()
 	// The marker is written after the old data is gone and before the new data arrives. So data beside a marker with
 	// this ticket is the result of an earlier attempt at this request.
 	alreadyDone := readJSON(markerPath, &previous) == nil && previous.Ticket == t.args.Ticket && exists(t.dataDir())
@@ -124,7 +125,7 @@ func (t *task) activate(ctx context.Context) (any, error) {
 	if _, err := t.putAside(); err != nil {
 		return nil, err
 	}
-	if err := writeJSON(markerPath, activation{Ticket: t.args.Ticket, Copy: copied}); err != nil {
+	if err := writeJSON(markerPath, activation{Ticket: t.args.Ticket, Copy: copied, Fingerprint: t.fingerprint(ctx, dir)}); err != nil {
 		return nil, err
 	}
 	if err := renameDurably(dir, t.dataDir()); err != nil {

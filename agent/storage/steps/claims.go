@@ -361,9 +361,9 @@ func onlyLinks(name, data string) bool {
 	return err == nil && !slices.ContainsFunc(entries, os.DirEntry.IsDir)
 }
 
-// podsMounting returns the UIDs of the pods that have mounted a directory of the workload name. It reads the mount
+// podsMounting returns the UIDs of the pods that have mounted a directory that isData selects. It reads the mount
 // table of every process, because a hostPath volume is mounted only inside the container, and not by the kubelet.
-func podsMounting(name string) (pods []string) {
+func podsMounting(isData func(source string) bool) (pods []string) {
 	podGroup := regexp.MustCompile(`pod([0-9a-f-]{36})`)
 	for _, pid := range processes() {
 		groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // It may have ended.
@@ -375,9 +375,8 @@ func podsMounting(name string) (pods []string) {
 		for _, m := range storage.Binds(pid) {
 			// m.Root is the mount's source directory, and m.Point is where the process sees it. A pod that mounts the
 			// host's / also sees other pods' volumes, under the kubelet's pods/ directory. Those do not count.
-			mountsData := strings.Contains(m.Root, "/"+name+"/")
 			belongsToOtherPod := strings.Contains(m.Point, "/pods/")
-			if mountsData && !belongsToOtherPod {
+			if isData(m.Root) && !belongsToOtherPod {
 				pods = append(pods, match[1])
 				break
 			}

@@ -60,6 +60,7 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 		facts.DiskFailed = CodeOf(err) == CodeDisk
 		return facts, nil
 	}
+	facts.Unused = t.args.CheckUse && t.isUnused(ctx)
 	copies := t.readHistory()
 	if t.args.ListRestorePoints {
 		limited, cancel := context.WithTimeout(ctx, listLimit)

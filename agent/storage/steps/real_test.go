@@ -113,7 +113,7 @@ func (p *pair) startPod(program string) string {
 
 // startIn returns when the command has printed something. hierarchy has the arguments of findmnt -t.
 func (p *pair) startIn(hierarchy string, command ...string) string {
-	uid := fmt.Sprintf("%032d", os.Getpid())
+	uid := fmt.Sprintf("%036d", os.Getpid())
 	group := filepath.Join(p.sh(p.on, "findmnt -no TARGET -t "+hierarchy+" | head -1"), "relevo-test-pod"+uid)
 	ok(p.T, os.Mkdir(group, 0o755))
 	cmd := exec.Command("sh", append([]string{"-c", `echo $$ >$0/cgroup.procs && exec "$@"`, group}, command...)...)
@@ -305,5 +305,19 @@ func TestMountedLibraryIsNeverDeleted(t *testing.T) {
 	ok(t, p.do(p.on, Retire, Args{Copy: &c}, nil))
 	if err := p.do(p.on, Purge, Args{}, nil); err == nil || p.sh(p.on, "cat aside-*/photos/one") != "mine" {
 		t.Errorf("the purge ends with %v", err)
+	}
+}
+
+func TestProcessesTellOfUse(t *testing.T) {
+	for mount, want := range map[string]bool{"true": true, "mount --bind $0 .": false} {
+		t.Run(fmt.Sprint(want), func(t *testing.T) {
+			p := newPair(t, scratch.InMemory)
+			p.change("echo 1 >count")
+			dir := p.activate(0, "pwd")
+			p.startIn("cgroup2", "unshare", "-m", "sh", "-ec", mount+"; echo; exec sleep 1h", dir)
+			if p.unused() != want {
+				t.Errorf("with a pod that has run %q, unused is not %v", mount, want)
+			}
+		})
 	}
 }

@@ -103,6 +103,7 @@ type Args struct {
 	VerifyNewestCopy  bool          `json:"verify,omitempty"`      // Look: measure the newest generation
 	ListRestorePoints bool          `json:"list,omitempty"`        // Look: check all generations, and list what was put aside
 	ProbeFence        bool          `json:"fence,omitempty"`       // Look: try whether the kernel can silence pods
+	CheckUse          bool          `json:"check_use,omitempty"`   // Look: tell whether the data was used since Activate
 	SameDiskAs        string        `json:"near,omitempty"`        // Look: a new directory goes to the disk that has this path
 	Eviction          []string      `json:"eviction,omitempty"`    // Look: the kubelet's thresholds for free disk space, such as 5% or 1Gi
 	HostPaths         []string      `json:"host_paths,omitempty"`  // Look: tell which of these exist
@@ -155,6 +156,7 @@ type Facts struct {
 	Resolvers []string             `json:"resolvers,omitempty"`  // the addresses of its DNS servers
 
 	Verifies bool `json:"verifies,omitempty"` // its release knows [Attest] and [Verify]
+	Unused   bool `json:"unused,omitempty"`   // proven for [Args.CheckUse]; an older release proves nothing
 
 	Newest *Copy           `json:"newest,omitempty"`
 	Copies map[int]Copy    `json:"copies,omitempty"` // generations by number; of many, a selection
@@ -229,6 +231,8 @@ type Host struct {
 	KubeletRuns   func() bool
 	ProbeFence    func() error                      // see [gate.ProbePodFence]
 	PodsUsingData func(name string) (pods []string) // that may write to the data of an application
+	// ContainerHasData reports whether a running container of any kind has mounted that data.
+	ContainerHasData func(name string) bool
 }
 
 // Socket returns where a host offers data under a ticket.
@@ -239,15 +243,16 @@ func Socket(run, ticket string) string { return filepath.Join(run, ticket+".sock
 func newHost(root, run string) Host {
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // Linux has it.
 	return Host{
-		Root:          root,
-		Run:           run,
-		Boot:          strings.TrimSpace(string(boot)),
-		Mounts:        hashMounts,
-		KubeletRuns:   kubeletRuns,
-		ProbeFence:    gate.ProbePodFence,
-		Space:         diskSpace,
-		PodsUsingData: podsUsing,
-		Listen:        func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) },
+		Root:             root,
+		Run:              run,
+		Boot:             strings.TrimSpace(string(boot)),
+		Mounts:           hashMounts,
+		KubeletRuns:      kubeletRuns,
+		ProbeFence:       gate.ProbePodFence,
+		Space:            diskSpace,
+		PodsUsingData:    podsUsing,
+		ContainerHasData: containerHasData,
+		Listen:           func(ticket string) (net.Listener, error) { return net.Listen("unix", Socket(run, ticket)) },
 	}
 }
 
