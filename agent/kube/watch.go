@@ -138,14 +138,12 @@ func (m Mirror[O]) watch(ctx context.Context, version string) (string, error) {
 	}
 }
 
-// WakeOnChange leaves a wake-up whenever a collection has been listed or has changed. It returns when ctx ends, or the
-// credentials may not read the collection.
+// WakeOnChange leaves a wake-up whenever a collection has been listed or has changed, until ctx ends. It also does so
+// while access is denied, so that the caller meets that error and can report it.
 func (c *Client) WakeOnChange(ctx context.Context, collection string, wake chan<- struct{}) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	report := func(err error) {
-		if IsForbidden(err) {
-			cancel()
+		if IsForbidden(err) || IsUnauthorized(err) {
+			wait.Wake(wake)
 		}
 	}
 	Mirror[anyObject]{Client: c, Path: collection, Store: waker(wake), Report: report}.Run(ctx)
