@@ -210,4 +210,5 @@ const (
 const (
 	CodeVolumeUnprotected Code = "volume-unprotected"
 	CodeVolumeExposed     Code = "volume-exposed"
+	CodeVolumeDenied      Code = "volume-denied"
 )

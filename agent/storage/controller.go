@@ -24,6 +24,8 @@ const (
 	podsEvery = time.Minute
 	// fenceAfter is how long the host of an application is silent before the fence device is asked. A boot takes less.
 	fenceAfter = 5 * time.Minute
+	// longestAPIPause limits the back-off while the API fails, since no volume fails over meanwhile.
+	longestAPIPause = 30 * time.Second
 	// RetryAfter is the pause after a copy or a return has failed.
 	RetryAfter = 5 * time.Minute
 	forever    = 24 * time.Hour
@@ -51,7 +53,8 @@ type Controller struct {
 
 	mu       sync.Mutex
 	workers  map[string]*worker
-	offNodes map[string]bool // Nodes that are out of service
+	offNodes map[string]bool   // Nodes that are out of service
+	denials  map[string]denial // by action
 }
 
 // runWhileMaster connects to the Kubernetes API, and runs a controller until this host is not the master any more.
@@ -64,13 +67,15 @@ func (s *Service) runWhileMaster(ctx context.Context) {
 		if candidate.VIP != nil {
 			vip = candidate.VIP.Address.Addr().String()
 		}
-		backoff := wait.Backoff{First: time.Second, Longest: time.Hour}
+		backoff := wait.Backoff{First: time.Second, Longest: longestAPIPause}
 		for {
-			if client, err := kube.OpenMaster(candidate.ControlPlane.API); err == nil {
+			client, err := kube.OpenMaster(candidate.ControlPlane.API)
+			if err == nil {
 				defer client.Close()
 				s.RunController(ctx, client, vip)
 				return
 			}
+			s.Hosts.WarnOnce("applications and volumes are not looked after", err)
 			if !wait.For(ctx, backoff.Next()) {
 				return
 			}
@@ -95,6 +100,7 @@ func NewController(ctx context.Context, hosts Hosts, client Kubernetes, vip stri
 		largeCopySlots: make(chan struct{}, 2),
 		recordLoaded:   make(chan struct{}, 1),
 		workers:        map[string]*worker{},
+		denials:        map[string]denial{},
 	}
 	for _, kind := range kinds {
 		controller.workloads = append(controller.workloads, kind(controller.Env()))
@@ -125,7 +131,7 @@ func (s *Service) RunController(ctx context.Context, client Kubernetes, vip stri
 
 // startWorkers starts a worker for each record in Kubernetes. After a restore of the cluster it also starts one for
 // each of c.heldNames: these workloads may have no record in the backup, but need a worker to release the data that
-// [Service.HoldData] has hidden. If the API denies access, it starts none, and returns nil to end the caller's retries.
+// [Service.HoldData] has hidden.
 func (c *Controller) startWorkers() error {
 	var all []*Stored
 	var err error
@@ -136,10 +142,8 @@ func (c *Controller) startWorkers() error {
 		}
 		all = append(all, records...)
 	}
-	if kube.IsForbidden(err) || kube.IsUnauthorized(err) {
-		return nil
-	}
-	// After any other error, start the workers that are known so far. The caller retries for the rest.
+	c.NoteAccess("list the applications and protected namespaces", err)
+	// After an error, start the workers that are known so far. The caller retries for the rest.
 	names := slices.Clone(c.heldNames)
 	for _, stored := range all {
 		names = append(names, stored.Name)
@@ -154,7 +158,7 @@ func (c *Controller) startWorkers() error {
 // watchHosts starts the workers, and then polls the hosts and pods for them until the controller stops. It wakes the
 // workers when a host comes or goes. While there are no records it does not poll.
 func (c *Controller) watchHosts() {
-	backoff := wait.Backoff{First: time.Second, Longest: time.Hour}
+	backoff := wait.Backoff{First: time.Second, Longest: longestAPIPause}
 	for c.startWorkers() != nil {
 		if !wait.For(c.ctx, backoff.Next()) {
 			return

@@ -288,7 +288,7 @@ func (s *Service) Problems() []api.Problem {
 	if controller == nil {
 		return nil
 	}
-	var problems []api.Problem
+	problems := controller.deniedProblems()
 	for _, state := range states {
 		record := &state.record
 		asides := undecidedAsides(record)

@@ -152,9 +152,10 @@ func (c *Controller) runPass(w *worker) (pause time.Duration, interrupted bool, 
 func (c *Controller) runWorker(w *worker) {
 	// An empty record has no automatic failover, so this stops the goroutine that watches the primary (the guard).
 	defer c.syncGuard(w, new(Stored))
-	backoff := wait.Backoff{First: time.Second / 2, Longest: 30 * time.Second}
+	backoff := wait.Backoff{First: time.Second / 2, Longest: longestAPIPause}
 	for c.ctx.Err() == nil {
 		pause, interrupted, err := c.runPass(w)
+		c.NoteAccess("look after "+api.AppSubject(w.name), err)
 		if steps.CodeOf(err) == steps.CodeOutdated {
 			clear(w.hostRecords) // A host has a newer record, so ask them all again.
 		}

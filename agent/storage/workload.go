@@ -97,6 +97,7 @@ type Records interface {
 
 	Enqueue(name string)
 	Wake(name string)
+	NoteAccess(action string, err error)
 	Submit(ctx context.Context, request Request) (api.AppPlan, error)
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"os"
 	"time"
 
@@ -20,6 +21,9 @@ import (
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/wait"
 )
+
+// paramRetried marks a request that is repeated until it succeeds, so that a denial must not pass for a success.
+const paramRetried = "retried"
 
 // Register mounts the stream by which a host asks the master to drain its Node.
 func (p *Planner) Register(mux *rpc.Mux) { p.jobs.Offer(mux, api.PathUpdateNode, p.serveNode) }
@@ -41,7 +45,8 @@ func (p *Planner) serveNode(ctx context.Context, out io.Writer, in jobs.Request)
 	}
 	defer client.Close()
 	state, err := client.MaintainNode(ctx, req)
-	if err != nil && !kube.IsForbidden(err) { // own units may give relevo no rights on Nodes
+	// Own units may give relevo no rights on Nodes, which must not fail an update.
+	if err != nil && (!kube.IsForbidden(err) || in.Query.Has(paramRetried)) {
 		return err
 	}
 	return json.NewEncoder(out).Encode(state)
@@ -108,7 +113,7 @@ func (p *Planner) uncordon(ctx context.Context, node string) error {
 		return err
 	}
 	body, _ := json.Marshal(api.NodeRequest{Name: node, Uncordon: true}) // plain fields cannot fail
-	response, err := p.cluster.Stream(ctx, master, api.PathUpdateNode, nil, bytes.NewReader(body))
+	response, err := p.cluster.Stream(ctx, master, api.PathUpdateNode, url.Values{paramRetried: {"true"}}, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/storage"
 	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/agent/util/wait"
@@ -27,15 +26,16 @@ func (w *Workload) followClaims(ctx context.Context) {
 
 // syncClaims requests a protect for each namespace whose claims differ from its record, and wakes the workers of
 // namespaces that need repair. It updates w.refusals and w.unprotected for the status. It returns true if no retry is
-// needed: all records match, or the API denies access.
+// needed: all records match.
 func (w *Workload) syncClaims(ctx context.Context) (done bool) {
 	inv, err := w.readInventory(ctx)
-	if err != nil {
-		return kube.IsForbidden(err)
+	var records []*storage.Stored
+	if err == nil {
+		records, err = w.env.Records.List(ctx, w.RecordQuery())
 	}
-	records, err := w.env.Records.List(ctx, w.RecordQuery())
+	w.env.Records.NoteAccess("list the volumes", err)
 	if err != nil {
-		return kube.IsForbidden(err)
+		return false
 	}
 	done = true
 	var unprotected []string

@@ -66,8 +66,11 @@ func (c *Checker) Run(ctx context.Context) error {
 // follow checks after each change of a Service. It polls only while one has the policy, since its pods may change.
 func (c *Checker) follow(ctx context.Context) {
 	client, err := kube.OpenMaster(c.cluster.Config.Candidate.ControlPlane.API)
-	if err != nil {
-		return // The status reports an API that cannot be used.
+	for err != nil { // The status reports an API that cannot be used.
+		if !wait.For(ctx, time.Minute) {
+			return
+		}
+		client, err = kube.OpenMaster(c.cluster.Config.Candidate.ControlPlane.API)
 	}
 	defer client.Close()
 	changed := make(chan struct{}, 1)
@@ -85,7 +88,8 @@ func (c *Checker) follow(ctx context.Context) {
 func (c *Checker) check(ctx context.Context, client *kube.Client) (again bool) {
 	var services kube.APIServiceList
 	if err := client.Get(ctx, servicesPath, &services); err != nil {
-		return !kube.IsForbidden(err)
+		c.cluster.WarnOnce("Services are not checked for externalTrafficPolicy: Local", err)
+		return true
 	}
 	addresses := []string{c.cluster.VIP().String()}
 	for _, member := range c.cluster.KnownMembers() {

@@ -84,6 +84,9 @@ func (k fakeKube) request(ctx context.Context, handle func() error) error {
 		return ctx.Err()
 	}
 	k.requests++
+	if k.denies != 0 {
+		return &kube.StatusError{Code: k.denies}
+	}
 	defer k.control()
 	return handle()
 }

@@ -126,6 +126,7 @@ type world struct {
 	podsChanged    chan<- struct{}
 	nodeSelector   string // of the StatefulSet, as JSON
 	alsoMounts     string // a further claim of its pod
+	denies         int    // the status with which the API answers all requests; 0 = it works
 	refusesVolumes bool
 	cutAt          int // the power is cut before this write or root step; 0 = it is not
 	isCut          bool
