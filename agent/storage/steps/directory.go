@@ -45,13 +45,15 @@ func (t *task) checkDisk() (string, error) {
 	case exists(t.dir) && wantedTarget != "" && linkTarget != wantedTarget:
 		return "", fmt.Errorf("%s has a directory on this host already, at %s and not on %s: if that has only copies, delete it, and the next copy is a full one",
 			t.args.Name, t.dir, t.args.Disk)
+	case wantedTarget != "" && exists(t.dir): // Somebody may have created the directory while its disk was away.
+		return t.dir, checkMounted(t.args.Disk)
 	case exists(t.dir):
 		return t.dir, nil
 	}
 	// The workload has no directory here yet, so check the place where it will be created.
 	dir := cmp.Or(t.args.Disk, t.host.Root)
-	if point := backupdir.Unmounted(dir); point != "" {
-		return "", fmt.Errorf("no disk is mounted at %s, so the data would go to the system disk: is the disk mounted? `lsblk -f` shows it", point)
+	if err := checkMounted(dir); err != nil {
+		return "", err
 	}
 	if t.args.Disk == "" && !exists(t.host.Root) { // Root is created with the first workload, on its parent's disk.
 		return filepath.Dir(t.host.Root), nil
@@ -60,6 +62,14 @@ func (t *task) checkDisk() (string, error) {
 		return "", fmt.Errorf("there is no directory %s: is the disk mounted?", dir)
 	}
 	return dir, nil
+}
+
+// checkMounted fails if a directory lies where a disk should be mounted, and none is.
+func checkMounted(dir string) error {
+	if point := backupdir.Unmounted(dir); point != "" {
+		return fmt.Errorf("no disk is mounted at %s, so the data would go to the system disk: is the disk mounted? `lsblk -f` shows it", point)
+	}
+	return nil
 }
 
 // ensureDir creates the workload's directory, or on another disk a directory and a link to it. A link whose disk is

@@ -4,6 +4,8 @@ package steps
 
 import (
 	"cmp"
+	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -154,4 +156,18 @@ func TestMountIDs(t *testing.T) {
 	if len(seen) != 4 {
 		t.Errorf("no mount and three mounts have the IDs %v", seen)
 	}
+}
+
+func TestDirectoryOfUnmountedDiskIsRefused(t *testing.T) {
+	disk, err := os.MkdirTemp("/media", "relevo-test-")
+	ok(t, err)
+	t.Cleanup(func() { ok(t, os.RemoveAll(disk)) })
+	p := newPair(t, scratch.InMemory)
+	runScript(t, "mkdir -p $1 $2; ln -s $1 $2/a", Dir("a", disk), p.second.Root)
+	if err := p.do(p.second, Make, Args{Disk: disk}, nil); err == nil || !strings.Contains(err.Error(), "no disk is mounted") {
+		t.Errorf("got %v", err)
+	}
+	runScript(t, "mount -t tmpfs tmpfs $1; mkdir -p $2", disk, Dir("a", disk))
+	defer runScript(t, "umount -l $1", disk)
+	ok(t, p.do(p.second, Make, Args{Disk: disk}, nil))
 }
