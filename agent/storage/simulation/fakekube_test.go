@@ -113,6 +113,8 @@ func (k fakeKube) Get(ctx context.Context, path string, into any) error {
 			}
 		case strings.Contains(path, "/pods/relevo-pull-") && k.machine(path[len(path)-2:]).noImage:
 			return json.Unmarshal([]byte(`{"metadata": {"uid": "pull"}, "status": {"containerStatuses": [{"state": {"waiting": {"reason": "ErrImagePull"}}}]}}`), into)
+		case strings.Contains(path, "/pods/relevo-pull-") && k.machine(path[len(path)-2:]).slowPull:
+			return json.Unmarshal([]byte(`{"metadata": {"uid": "pull"}}`), into)
 		case strings.Contains(path, "/pods/relevo-pull-"):
 			return json.Unmarshal([]byte(`{"metadata": {"uid": "pull"}, "status": {"containerStatuses": [{}]}}`), into)
 		default:

@@ -96,6 +96,11 @@ func (a *leaseAgent) PostJSON(ctx context.Context, node, _ string, in, out any) 
 	if ctx.Err() != nil || to.leases == nil || !connected && to != a.machine {
 		return jobs.ErrSilent
 	}
+	for _, renewal := range in.(lease.VolumeRound).Renewals {
+		if !renewal.CopyFresh {
+			a.world.staleRenewals.Add(1)
+		}
+	}
 	return convert(to.leases.voter.Renew(ctx, a.machine.name, in.(lease.VolumeRound), a.world.VoterNames()), out)
 }
 

@@ -36,6 +36,7 @@ func TestSecondHostLacksDevice(t *testing.T) {
 		o.reports(api.CodeAppFailover, "--copy-on HOST")
 		o.set(o.machine("n2"), poweredOff)
 		o.waits(why)
+		o.reports(api.CodeAppWaitsLost, "give n3 what its pods need")
 		o.machine("n3").putFile(device) // The owner plugs it in there.
 		o.pass(2 * time.Minute)
 		if len(o.containers) != 1 || o.containers[0].Node != "n3" {
@@ -300,5 +301,35 @@ func TestCancelWarnsOfWhatTheFormerHostLacks(t *testing.T) {
 		o.pass(time.Minute)
 		os.Remove(o.machine("n2").run + device)
 		o.warns("app stop notes", "which n2 lacks")
+	})
+}
+
+func TestSlowPrefetchLetsCopiesGoOn(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.protectWithFailover()
+		o.machine("n4").slowPull = true
+		o.types("volume copy notes --copy-on n4")
+		o.pass(time.Minute)
+		if work := o.record().Work; work == nil || !work.IsPrefetch() {
+			o.violate("no prefetch runs: %+v", work)
+		}
+		o.write()
+		o.pass(7 * time.Minute)
+		if readLog(o.machine("n4").path("data.new")) != o.written {
+			o.violate("the last writes are in no copy")
+		}
+	})
+}
+
+// Each voter writes a note when the copy begins or ceases to count as recent.
+func TestShortMaxLossStaysFresh(t *testing.T) {
+	autoScenario(t, func(o *operator) {
+		o.must("app copy notes --every 10s --max-loss 30s")
+		o.pass(time.Minute)
+		o.staleRenewals.Store(0)
+		o.pass(2 * time.Minute)
+		if n := o.staleRenewals.Load(); n > 0 {
+			o.violate("%d renewals have called the copy too old", n)
+		}
 	})
 }

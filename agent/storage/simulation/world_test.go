@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -63,6 +64,7 @@ type machine struct {
 	noDevice        bool // the pod cannot start there
 	neverReady      bool // the pod runs there, and does not become ready
 	slowHook        bool // the pod runs there, and its kubelet does not report that
+	slowPull        bool // its pulls do not end
 	noImage         bool // it cannot pull the image
 	boots           int
 	mounts          int  // of its data disk
@@ -110,6 +112,8 @@ type world struct {
 	service  *storage.Service
 	endTerm  func()
 	leaseTTL time.Duration // 0 = the default
+
+	staleRenewals atomic.Int32 // which say that the copy is too old
 
 	mu sync.Mutex
 	datastore

@@ -253,3 +253,16 @@ func TestTracedCopiesUnderWrites(t *testing.T) {
 		}
 	}
 }
+
+// A file of a dead disk stands for a bad sector.
+func TestUnreadableDuplicateIsGivenUp(t *testing.T) {
+	p := newTracedPair(t, 4096, "rw")
+	p.sh(p.on, smallDatabase+"; touch data/other")
+	p.mustCopy()
+	dead := newCard(t, Host{Root: scratch.InMemory(t) + "/dead"}, 4096, "rw")
+	p.sh(p.second, "cp data.new/db "+dead.point+"; mount --bind "+dead.point+"/db data.new/db")
+	ok(t, dead.cutPower())
+	if _, err := p.copyWith(0, nil); err == nil || exists(p.second.Root+"/a/data.new/other") {
+		t.Errorf("the next copy would meet the same sector, after %v", err)
+	}
+}

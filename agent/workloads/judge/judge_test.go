@@ -220,6 +220,12 @@ func TestState(t *testing.T) {
 			s.Hosts[1].Node.Off = true
 			s.replace("", time.Minute)
 		}, "down 60m: n2 is off", "switch n2 on", true},
+		"it broke long after a host was lost for good": {"", func(s *scene) {
+			s.Losses = []api.HostLoss{{Node: "n2", At: now.Add(-72 * time.Hour), Serving: []string{"home/web-5d8"}}}
+			s.lose(72 * time.Hour)
+			s.Hosts[1].Node.Off = true
+			s.replace("n3", time.Hour)
+		}, "unready 60m", "", false},
 		"its replacement is stuck, and its host is back": {device, func(s *scene) {
 			s.Losses = []api.HostLoss{{Node: "n2", At: now.Add(-time.Hour), Serving: []string{"home/web-5d8"}}}
 			s.replace("n3", 55*time.Minute)
