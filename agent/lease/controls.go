@@ -23,6 +23,9 @@ const (
 	offAbandon  = false // H renews until its units have stopped
 	offUnproven = false // A empties the set of confirmers for a holder whose disk may have failed
 
+	offUnreachableStandby = false // a standby that cannot be called is ready
+	offUnreachableArbiter = false // A keeps its role although it cannot be called
+
 	offVolumeWait    = false // M does not wait for the end of a volume's lease
 	offVolumeRevoke  = false // M counts a voter that would still grant that lease
 	offVolumeBlind   = false // M counts a voter that has forgotten what it has granted

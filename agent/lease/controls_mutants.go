@@ -2,7 +2,7 @@
 
 package lease
 
-var offLagEnds, offAbandon, offUnproven bool
+var offLagEnds, offAbandon, offUnproven, offUnreachableStandby, offUnreachableArbiter bool
 
 var offS3Wait, offDeadline, offTerm, offFirstAck, offMachine, offReceipt, offRemoval, offOutside, offRejoin, offFenced, offPledge, offBlind bool
 
@@ -21,4 +21,6 @@ func SwitchOff(what string) {
 	offLagEnds = what == "lag ends"
 	offAbandon = what == "abandon"
 	offUnproven = what == "unproven"
+	offUnreachableStandby = what == "unreachable standby"
+	offUnreachableArbiter = what == "unreachable arbiter"
 }

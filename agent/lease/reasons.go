@@ -9,6 +9,7 @@ const (
 	ReasonOther           Reason = "other"
 	ReasonUnhealthy       Reason = "unhealthy"
 	ReasonDiskFailed      Reason = "disk-failed"
+	ReasonUnreachable     Reason = "unreachable"
 	ReasonObstacle        Reason = "obstacle"
 	ReasonAwaitsLease     Reason = "awaits-lease"
 	ReasonChanging        Reason = "changing"
