@@ -30,6 +30,7 @@ var remedies = []struct {
 	{lease.ReasonOutdated, true, "wait: it becomes a standby when the host with the newer data serves"},
 	{lease.ReasonNoCandidate, true, "wait a minute after it has joined; if it stays so, `sudo systemctl restart relevo`"},
 	{lease.ReasonUnheard, false, "check its network: the arbiter must reach it, and it the arbiter"},
+	{lease.ReasonUnreachable, false, "open relevo's ports in its firewall: `sudo relevo doctor` prints the command"},
 	{lease.ReasonJustReady, true, "wait some seconds: this passes"},
 	{lease.ReasonJustReleased, true, "wait some seconds: this passes"},
 	{lease.ReasonAwaitsNewer, true, "wait: the last master may come back with newer data"},
