@@ -98,7 +98,8 @@ func (h *testHost) keptFiles() (files []string) {
 	for _, root := range roots {
 		h.w.check(filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {
 			// SQLite rebuilds its shared memory after a boot. Cutting that short under it would end the test's process.
-			if err != nil || info.IsDir() || info.Size() == 0 || strings.HasSuffix(path, "-shm") {
+			// The spare files of raft are never read.
+			if err != nil || info.IsDir() || info.Size() == 0 || strings.HasSuffix(path, "-shm") || strings.HasSuffix(path, ".new") {
 				return err
 			}
 			file, err := filepath.Rel(h.dir, path)

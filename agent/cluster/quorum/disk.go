@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A voter whose disk is full or read-only cannot promise anything. Its agent goes on all the same: it may be
+// A voter whose disk is read-only, or full beyond what room.go reserves, cannot promise anything.
+// Its agent goes on all the same: it may be
 // the only program on that board that still runs, since with some kernels ext4 does not even read after an
 // error. So raft waits for the disk, and the other voters take this one for absent.
 

@@ -1,12 +1,16 @@
 package quorum
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
 )
+
+// obstruct puts a directory in the place of a spare file, which makes writing fail for root as well.
+func obstruct(spare string) error { return errors.Join(os.RemoveAll(spare), os.Mkdir(spare, 0o700)) }
 
 // TestDiskRefuses: a voter whose disk takes no write elects nobody and goes on running. It votes again when
 // the disk does.
@@ -18,10 +22,10 @@ func TestDiskRefuses(t *testing.T) {
 		first := c.form(3, 0)
 		c.apply(first, grant(1, "n1"))
 		c.agreed(1)
-		// A directory in the place of the spare file makes writing fail for root as well.
 		bad := filepath.Join(c.nodes["n3"].cfg.Dir, ballotSpare)
 		refuse := func() {
-			if err := os.Mkdir(bad, 0o700); err != nil {
+			synctest.Wait()
+			if err := obstruct(bad); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -69,7 +73,7 @@ func TestJournalMends(t *testing.T) {
 	}
 	j.file.Close() // every write fails, and cutting off its beginning too
 	spare := filepath.Join(dir, journalSpare)
-	if err := os.Mkdir(spare, 0o700); err != nil {
+	if err := obstruct(spare); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {

@@ -14,6 +14,7 @@
 //	store.go, ballot.go, journal.go  the files of a voter on its SD card
 //	promise.go                       what happens to a voter whose files are too old
 //	disk.go                          what a voter does whose disk takes no write
+//	room.go                          what it reserves for a full disk
 //	transport.go, timing.go, election.go,
 //	heartbeats.go, transfer.go       raft's calls and clocks
 //	quorum.go, run.go                Open, Run, and the methods

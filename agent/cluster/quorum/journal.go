@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -26,7 +28,7 @@ import (
 // all little-endian. An append is one write and one fsync, and is acknowledged after the fsync. So
 // only the end of the file can be torn, and only if nothing in it was acknowledged. The ballot
 // file, which is written after the journal, tells whether it was (see ballot.go): an end before its
-// mark is a loss.
+// mark is a loss. Zeros may follow the last record, see room.go.
 type journal struct {
 	path    string
 	ballot  *ballot
@@ -34,8 +36,8 @@ type journal struct {
 
 	mu      sync.Mutex
 	file    *os.File
-	size    int64       // valid bytes of the file
-	entries []*raft.Log // with consecutive indexes
+	size    atomic.Int64 // valid bytes of the file
+	entries []*raft.Log  // with consecutive indexes
 	closed  bool
 	broken  error // set when a failed write left the file in an unknown state, until mend
 }
@@ -91,19 +93,24 @@ func (j *journal) load(size int64) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w: %w", j.path, err, ErrDamaged)
 	}
-	j.entries, j.size = entries, good
+	j.entries = entries
+	j.size.Store(good)
 	if last, _ := j.ballot.marks(); j.last() < last {
 		if torn == nil {
 			torn = errors.New("the file ends there")
 		}
 		return fmt.Errorf("%s can be read up to entry %d, but this node told others that it has entry %d: %w: %w", j.path, j.last(), last, torn, ErrDamaged)
 	}
-	if good == size {
+	rest := make([]byte, size-good)
+	if _, err := j.file.ReadAt(rest, good); err == nil && len(bytes.Trim(rest, "\x00")) == 0 {
 		return nil
 	}
-	// The rest was never acknowledged: its write was interrupted.
-	if err := j.file.Truncate(good); err != nil {
-		return err
+	// The rest was never acknowledged: its write was interrupted. Cutting it off would free the reserved blocks.
+	clear(rest)
+	if _, err := j.file.WriteAt(rest, good); err != nil {
+		if err := j.file.Truncate(good); err != nil {
+			return err
+		}
 	}
 	return j.file.Sync()
 }
@@ -270,10 +277,10 @@ func (j *journal) StoreLogs(logs []*raft.Log) error {
 		c := *l
 		kept = append(kept, &c)
 	}
-	if _, err := j.file.WriteAt(buf, j.size); err != nil {
+	if _, err := j.file.WriteAt(buf, j.size.Load()); err != nil {
 		err = fmt.Errorf("appending to %s: %w", j.path, err)
 		// A full disk may have room again later: cut off what was written.
-		if cut := errors.Join(j.file.Truncate(j.size), j.file.Sync()); cut != nil {
+		if cut := errors.Join(j.file.Truncate(j.size.Load()), j.file.Sync()); cut != nil {
 			j.broken = errors.Join(err, cut)
 		}
 		return err
@@ -284,7 +291,7 @@ func (j *journal) StoreLogs(logs []*raft.Log) error {
 		j.broken = fmt.Errorf("appending to %s: %w", j.path, err)
 		return j.broken
 	}
-	j.size += int64(len(buf))
+	j.size.Add(int64(len(buf)))
 	j.entries = append(j.entries, kept...)
 	j.ballot.reached(last)
 	return nil
@@ -336,6 +343,10 @@ func (j *journal) rewrite(entries []*raft.Log) error {
 		}
 	}
 	spare := filepath.Join(filepath.Dir(j.path), journalSpare)
+	size := int64(len(buf))
+	if old, err := os.Stat(spare); err == nil && old.Size() > size && old.Size() <= maxJournal {
+		buf = append(buf, make([]byte, old.Size()-size)...) // a file that shrinks loses its reserved blocks
+	}
 	if err := replaceFile(spare, j.path, buf); err != nil {
 		return err
 	}
@@ -348,7 +359,8 @@ func (j *journal) rewrite(entries []*raft.Log) error {
 	if j.file != nil {
 		_ = j.file.Close() // every append was synced, so nothing is lost
 	}
-	j.file, j.size = file, int64(len(buf))
+	j.file = file
+	j.size.Store(size)
 	j.entries = append([]*raft.Log(nil), entries...)
 	return nil
 }
@@ -359,28 +371,4 @@ func (j *journal) Close() error {
 	defer j.mu.Unlock()
 	j.broken, j.closed = os.ErrClosed, true
 	return j.file.Close()
-}
-
-// replaceFile writes data to spare and renames it to path, so that path always has either the old
-// or the new content.
-func replaceFile(spare, path string, data []byte) error {
-	f, err := os.OpenFile(spare, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, journalAccess)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("writing %s: %w", spare, err)
-	}
-	if err := os.Rename(spare, path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }

@@ -42,6 +42,8 @@ type gate struct {
 	unproven  atomic.Bool
 	suspended atomic.Pointer[Promise] // nil = this node may vote
 	abstains  atomic.Bool             // see [Quorum.SetDiskFailed]
+
+	noRoom, unreachable atomic.Bool // see [Quorum.Unfit]
 }
 
 // votes reports whether this node may vote, and may stand for election.

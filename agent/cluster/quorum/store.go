@@ -11,6 +11,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // store holds all that a voter keeps on the disk: its promises, its log and its snapshots.
@@ -59,6 +61,9 @@ func openStore(dir, node, cluster string, fatal func(error), log hclog.Logger) (
 		return s, err
 	}
 	s.closers = append(s.closers, lock)
+	if err := durable.Sync(dir); err != nil { // the last agent may have ended in the middle of replaceFile
+		return s, err
+	}
 	b, err := openBallot(dir, node, cluster, fatal)
 	if err != nil {
 		return s, err
@@ -69,6 +74,7 @@ func openStore(dir, node, cluster string, fatal func(error), log hclog.Logger) (
 		return s, err
 	}
 	s.closers = append(s.closers, j)
+	_ = j.reserve() // Quorum.ReserveRoom tries again, and reports it
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(dir, keepSnapshots, log)
 	if err != nil {
 		return s, err

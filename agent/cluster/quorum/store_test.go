@@ -287,8 +287,7 @@ func TestTermCannotBeStored(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	// A directory in the place of the spare file makes writing fail for root as well.
-	if err := os.Mkdir(filepath.Join(dir, ballotSpare), 0o700); err != nil {
+	if err := obstruct(filepath.Join(dir, ballotSpare)); err != nil {
 		t.Fatal(err)
 	}
 	ended, went := make(chan struct{}), false

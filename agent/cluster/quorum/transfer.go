@@ -107,3 +107,15 @@ func (q *Quorum) passOn() {
 		}
 	}
 }
+
+// errUnfit answers an arbiter that wants to hand its role to such a node.
+var errUnfit = errors.New("its disk is full, or the other hosts cannot connect to it")
+
+// SetUnreachable tells whether the other hosts fail to connect to this node.
+func (q *Quorum) SetUnreachable(unreachable bool) { q.gate.unreachable.Store(unreachable) }
+
+// Unfit reports whether this node is unreachable, or has no room. It then refuses to be made the arbiter, and stands
+// for election after the others. It still stands, since all of them may be unfit.
+func (q *Quorum) Unfit() bool { return q.gate.unfit() }
+
+func (g *gate) unfit() bool { return g.noRoom.Load() || g.unreachable.Load() }

@@ -25,6 +25,7 @@ type transport struct {
 	heartbeats heartbeats
 	gate       *gate
 	raft       atomic.Pointer[raft.Raft] // nil until raft has started
+	offered    atomic.Uint64             // the last entry of the newest snapshot that an arbiter has sent
 	calls      chan raft.RPC
 	closed     chan struct{}
 	once       sync.Once
@@ -68,6 +69,9 @@ func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	if t.gate.abstains.Load() {
 		return errAbstains
 	}
+	if t.gate.unfit() && !t.sleep(t.times.detect/2) {
+		return raft.ErrTransportShutdown
+	}
 	for start := time.Now(); ; {
 		for wait := t.election.turn(id); wait > 0; wait = t.election.turn(id) {
 			if !t.sleep(wait) {
@@ -108,8 +112,8 @@ func (t *transport) sleep(d time.Duration) bool {
 // Consumer returns the channel of incoming calls for raft.
 func (t *transport) Consumer() <-chan raft.RPC { return t.calls }
 
-// pump passes calls on to raft, except for pre-votes that are out of turn, and for all that needs a vote
-// which this node does not have.
+// pump passes calls on to raft, except for pre-votes that are out of turn, for all that needs a vote
+// which this node does not have, and for the arbiter's role while it is unfit.
 func (t *transport) pump() {
 	for {
 		var call raft.RPC
@@ -121,9 +125,19 @@ func (t *transport) pump() {
 		if t.gate.withhold(call) {
 			continue
 		}
-		if q, ok := call.Command.(*raft.RequestPreVoteRequest); ok && !t.election.mayPass(raft.ServerID(q.ID)) {
-			call.Respond(&raft.RequestPreVoteResponse{Term: q.Term}, nil)
-			continue
+		switch c := call.Command.(type) {
+		case *raft.RequestPreVoteRequest:
+			if !t.isBehind(c) && !t.election.mayPass(raft.ServerID(c.ID)) {
+				call.Respond(&raft.RequestPreVoteResponse{Term: c.Term}, nil)
+				continue
+			}
+		case *raft.TimeoutNowRequest:
+			if t.gate.unfit() {
+				call.Respond(&raft.TimeoutNowResponse{}, errUnfit)
+				continue
+			}
+		case *raft.InstallSnapshotRequest:
+			t.offered.Store(c.LastLogIndex)
 		}
 		select {
 		case t.calls <- call:
@@ -131,6 +145,13 @@ func (t *transport) pump() {
 			return
 		}
 	}
+}
+
+// isBehind reports whether a node lacks entries that are agreed on, so that raft refuses it. It gets no turn: one that
+// cannot be called asks for ever, and would hold back those that can win.
+func (t *transport) isBehind(asker *raft.RequestPreVoteRequest) bool {
+	r := t.raft.Load()
+	return r != nil && asker.LastLogIndex < r.CommitIndex()
 }
 
 // RequestVote retries like RequestPreVote; asking twice for the same vote does no harm.

@@ -61,11 +61,33 @@ func (w *Watcher) add(dir string, disk Disk) *prober {
 // Run probes until ctx ends.
 func (w *Watcher) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
+	wg.Go(func() { w.keepRoom(ctx) })
 	for _, p := range w.probers {
 		wg.Go(func() { p.run(ctx, w.publish) })
 	}
 	wg.Wait()
 	return nil
+}
+
+// keepRoom renews the room that is reserved for this host's vote, after each probe. It is no part of a probe, since
+// allocating on a full disk can be slow, which is no stall.
+func (w *Watcher) keepRoom(ctx context.Context) {
+	for {
+		reported := w.nextResult()
+		if _, stalled := w.StalledSince(); !stalled {
+			w.cluster.Quorum.ReserveRoom()
+		}
+		if !wait.On(ctx, reported) {
+			return
+		}
+	}
+}
+
+// nextResult returns a channel that the next result of a probe closes.
+func (w *Watcher) nextResult() <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.reported
 }
 
 // failure returns the gravest failure, or nil.
@@ -115,9 +137,7 @@ func (w *Watcher) SoundSince(ctx context.Context, since lease.Time, patience tim
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	for w.cluster.DiskFailure() == nil {
-		w.mu.Lock()
-		reported := w.reported
-		w.mu.Unlock()
+		reported := w.nextResult()
 		sound := true
 		for _, p := range w.probers {
 			if p.latest().soundAt < since {
