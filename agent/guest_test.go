@@ -25,6 +25,7 @@ import (
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/absence"
+	"relevo.dev/relevo/agent/membership/reach"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/notify"
@@ -147,7 +148,7 @@ func TestWholeGuest(t *testing.T) {
 
 // guestCallsTold lists every call, and whether a guest may make it. Add a new call here.
 var guestCallsTold = map[string]bool{
-	mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, mastership.PathPledge: false, readiness.PathFacts: false, mastership.PathNote: false, ops.PathOrder: false, mastership.PathProbe: false, cluster.PathCheck: false,
+	reach.Path: false, mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, mastership.PathPledge: false, readiness.PathFacts: false, mastership.PathNote: false, ops.PathOrder: false, mastership.PathProbe: false, cluster.PathCheck: false,
 	ops.PathAccess: false, ops.PathIssue: false, ops.PathAccesses: false, drain.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
 	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, ops.PathPage: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathPromise: false, rolling.Path: false,
 

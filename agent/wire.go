@@ -24,6 +24,7 @@ import (
 	"relevo.dev/relevo/agent/jobs"
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/absence"
+	"relevo.dev/relevo/agent/membership/reach"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/notify"
@@ -66,6 +67,7 @@ func (a *agent) wire() {
 	a.trust = add(a, trust.New(c, h, a.audit, a.timeline))
 	a.rolling = add(a, rolling.New(c, h, a.mastership, o.Restarting))
 	a.absence = add(a, absence.New(c, a.rolling))
+	add(a, reach.New(c, a.timeline))
 	a.membership = add(a, membership.New(membership.Config{Cluster: c, Host: h, Audit: a.audit, Notify: a.notify, Timeline: a.timeline,
 		Events: notifier, Mastership: a.mastership, Switcher: a.switcher, Trust: a.trust}))
 

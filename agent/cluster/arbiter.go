@@ -91,7 +91,9 @@ func (c *ArbiterClient) Await(ctx context.Context) error {
 // raft; on others it returns "". It believes the majority, since a member may falsely gossip that it
 // votes.
 func (d *Directory) FindArbiter(ctx context.Context) (best string) {
-	if d.Informed() && !d.StateDiskFailed() {
+	// A holder whose raft has never caught up could not serve, and would only keep the lease from a standby.
+	seeks := d.StateDiskFailed() || d.RaftLeftBehind() && d.Quorum.CaughtUp()
+	if d.Informed() && !seeks {
 		return ""
 	}
 	ctx, cancel := context.WithCancel(ctx)

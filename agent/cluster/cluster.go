@@ -76,6 +76,7 @@ type Directory struct {
 	phase       phase
 	tags        tags
 	absences    absences
+	unreachable unreachable
 	diskFailure atomic.Pointer[DiskFailure]
 	roster      atomic.Pointer[Roster] // in force; nil = none yet
 	memberAddrs atomic.Pointer[map[string]bool]

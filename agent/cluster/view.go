@@ -23,11 +23,11 @@ type Known struct {
 }
 
 // Agreed returns what the voters agreed on. It asks the other members only if raft does not tell
-// this host, or cannot store what it hears.
+// this host, or is left behind.
 func (d *Directory) Agreed(ctx context.Context) (View, error) {
 	own, err := d.OwnView()
 	informed := own.Includes(d.Config.Node)
-	if err != nil || informed && !d.StateDiskFailed() {
+	if err != nil || informed && !d.RaftLeftBehind() {
 		return own, err
 	}
 	others := d.OthersView(ctx)

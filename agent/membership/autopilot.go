@@ -66,6 +66,9 @@ func (m *Manager) replacesLive(ctx context.Context, steps []quorum.Step, peers [
 // lost at once, a new arbiter is elected first, and then it waits for a whole lease. A voter that is
 // no candidate is preferred.
 func (m *Manager) moveArbiter(ctx context.Context, servers []quorum.Server, since func(node string) time.Time) {
+	if m.cluster.IsUnreachable(m.node) { // the next arbiter could not call it; package reach decides
+		return
+	}
 	best := ""
 	for _, sv := range servers {
 		other, ok := m.cluster.Member(sv.Node)

@@ -117,3 +117,24 @@ func (p *Port) dialEither(ctx context.Context, first, second, node, proto string
 	}
 	return nil, errs[0]
 }
+
+// Knock opens a plain connection to the port of node, and closes it. Each of the node's addresses gets limit.
+func (p *Port) Knock(ctx context.Context, node string, limit time.Duration) error {
+	knock := func(addr string) error {
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		c, err := p.cfg.Dial(ctx, "tcp", addr)
+		if err == nil {
+			c.Close()
+		}
+		return err
+	}
+	addr, err := p.cfg.Resolve(node)
+	if err != nil {
+		return err
+	}
+	if second := p.lastIPs.alternative(node, addr); second != "" && knock(second) == nil {
+		return nil
+	}
+	return knock(addr)
+}

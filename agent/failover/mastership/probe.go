@@ -33,10 +33,10 @@ func (s *Supervisor) probeMaster(ctx context.Context) error {
 	if s.cluster.Config.Candidate == nil && !s.cluster.Config.Voter {
 		return nil
 	}
+	p := newProber(s.caFile())
+	defer p.close()
 	probe := s.outside.Probe
 	if probe == nil {
-		p := newProber(s.caFile())
-		defer p.close()
 		probe = p.probe
 	}
 	t := time.NewTicker(lease.Timings{TTL: s.cluster.Config.LeaseTTL}.Probe())
@@ -52,6 +52,9 @@ func (s *Supervisor) probeMaster(ctx context.Context) error {
 		term, master, target := s.probeTarget()
 		if target == "" {
 			continue
+		}
+		if s.cluster.IsUnreachable(master) {
+			p.close() // the kept connection would pass a firewall that locks new clients out
 		}
 		err := validEndpoint(target)
 		if err == nil {

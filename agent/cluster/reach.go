@@ -1,0 +1,53 @@
+package cluster
+
+import (
+	"slices"
+	"sync"
+
+	"relevo.dev/relevo/agent/lease"
+)
+
+// unreachable holds the hosts that can call, and cannot be called. Package membership/reach writes it.
+type unreachable struct {
+	mu    sync.Mutex
+	until map[string]lease.Time // when the finding is too old
+}
+
+// SetUnreachable notes until when a host, which may be this one, counts as unreachable; 0 = it does not.
+func (d *Directory) SetUnreachable(node string, until lease.Time) {
+	if node == d.Config.Node {
+		d.Quorum.SetUnreachable(until != 0)
+	}
+	d.unreachable.mu.Lock()
+	defer d.unreachable.mu.Unlock()
+	switch {
+	case until == 0:
+		delete(d.unreachable.until, node)
+	case d.unreachable.until == nil:
+		d.unreachable.until = map[string]lease.Time{node: until}
+	default:
+		d.unreachable.until[node] = until
+	}
+}
+
+// Unreachable lists the hosts that have found that the others cannot connect to them, by name.
+func (d *Directory) Unreachable() (nodes []string) {
+	d.unreachable.mu.Lock()
+	defer d.unreachable.mu.Unlock()
+	for node, until := range d.unreachable.until {
+		if d.Clock() < until {
+			nodes = append(nodes, node)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
+// IsUnreachable reports whether a host is one of these.
+func (d *Directory) IsUnreachable(node string) bool { return slices.Contains(d.Unreachable(), node) }
+
+// RaftLeftBehind reports whether the other voters may go on without this host's raft, which cannot store what it hears,
+// or cannot be called.
+func (d *Directory) RaftLeftBehind() bool {
+	return d.StateDiskFailed() || d.Quorum.Unfit() && d.Quorum.Leader() == ""
+}
