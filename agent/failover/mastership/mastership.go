@@ -154,7 +154,7 @@ func New(c Config) *Supervisor {
 		writesStalledFor: s.writesStalledFor,
 		disks:            c.Cluster,
 		mayRequestLease:  c.Cluster.BootChecked.Load,
-		report:           c.Readiness.Report,
+		report:           s.ownReport,
 		lastOwnRevision:  c.Readiness.LastOwnRevision,
 		comparer:         c.Readiness,
 		awaitHeir:        s.awaitHeir,

@@ -12,6 +12,15 @@ import (
 // PathReport is the path of the call with which a candidate tells the arbiter of itself.
 const PathReport = "/v1/lease/report"
 
+// ownReport tells whether this candidate could take over.
+func (s *Supervisor) ownReport(now lease.Time, phase lease.Phase, active bool) lease.CandidateReport {
+	report := s.readiness.Report(now, phase, active)
+	if s.cluster.IsUnreachable(s.node) {
+		return report.AsUnreachable(s.cluster.Quorum.State().Holder)
+	}
+	return report
+}
+
 // sendReport tells the arbiter whether this candidate could take over, and how new its copy is.
 func (c *controller) sendReport(ctx context.Context, now lease.Time) {
 	report := c.report(now, c.holder.Phase(), c.holder.Active())
