@@ -26,6 +26,9 @@ const (
 // CaseFirewall marks a problem with hosts that are on, and whose ports are blocked.
 const CaseFirewall Case = "firewall"
 
+// CaseFull is a [CodeNoFailoverDisk] or [CodeNoQuorumDisk] with voters whose disks are full, and have not failed.
+const CaseFull Case = "full"
+
 // The cases of a master that does not answer.
 const (
 	CaseCountdown Case = "countdown" // [Values.Other] takes over in [Values.Name] seconds

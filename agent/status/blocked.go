@@ -129,7 +129,11 @@ func (r *Reporter) portsAdvice(ctx context.Context) (ports, open string) {
 		defer cancel()
 		active = firewall.Active(ctx)
 	}
-	return fmt.Sprintf("tcp %d, tcp %d and udp %[2]d", peer, gossip), firewall.OpenPorts(active, peer, gossip)
+	return r.portsInWords(), firewall.OpenPorts(active, peer, gossip)
+}
+
+func (r *Reporter) portsInWords() string {
+	return fmt.Sprintf("tcp %d, tcp %d and udp %[2]d", r.cluster.Config.Peer.Port, r.cluster.Config.Gossip.Port)
 }
 
 // with returns the members with one kind of silence, by name.

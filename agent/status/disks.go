@@ -20,10 +20,10 @@ func (in observations) diskFailure(node string) *cluster.DiskFailure {
 	return nil
 }
 
-// cannotVote reports whether a member has no disk to store a vote on.
+// cannotVote reports whether a member has no disk to store a vote on, or no room.
 func (in observations) cannotVote(node string) bool {
 	failure := in.diskFailure(node)
-	return failure != nil && failure.State
+	return failure != nil && failure.State || in.answers[node].NoRoom
 }
 
 // disklessVoters lists the voters that answer, and cannot help to choose the next master.
@@ -72,6 +72,15 @@ func (in observations) explainDisks(all problemList, s api.Status) problemList {
 		}
 	}
 	return append(causes, all...)
+}
+
+// voteAdvice tells what lets some voters store a vote again.
+func (in observations) voteAdvice(nodes []string) (string, api.Case) {
+	failed := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return in.diskFailure(node) == nil })
+	if len(failed) > 0 {
+		return seeDiskAdvice(failed), ""
+	}
+	return "free some space on " + strings.Join(nodes, " and ") + ", where the disk is too full to store a vote", api.CaseFull
 }
 
 func seeDiskAdvice(nodes []string) string {

@@ -45,7 +45,7 @@ func (r *Reporter) History(ctx context.Context) (api.History, error) {
 
 // historyMayBeOld reports whether the other voters can agree on what this host cannot store.
 func (r *Reporter) historyMayBeOld() bool {
-	return r.cluster.StateDiskFailed() && !r.cluster.Quorum.IsLeader()
+	return r.cluster.RaftLeftBehind() && !r.cluster.Quorum.IsLeader()
 }
 
 // handleHistory returns the history that raft has told this host, and the lost hosts that the master knows.

@@ -160,7 +160,11 @@ func (in observations) failoverProblem(s api.Status, told func(node string) bool
 		return api.Problem{Severity: api.Warning, Code: api.CodeNoFailoverWait, What: "a failover is not possible yet", Why: why, Do: "wait some seconds: the master or the arbiter changed a moment ago"}
 	}
 	code, node, do := in.failoverAdvice(s, blockers, told)
-	return api.Problem{Severity: api.Critical, Code: code, Values: about{Node: node}, What: "a failover would not work now", Why: why, Do: do}
+	p := api.Problem{Severity: api.Critical, Code: code, Values: about{Node: node}, What: "a failover would not work now", Why: why, Do: do}
+	if code == api.CodeNoFailoverDisk && blockers.Has(lease.ReasonLastVoters) {
+		p.Do, p.Case = in.voteAdvice(in.disklessVoters())
+	}
+	return p
 }
 
 // ownReasons returns why a failover is not possible, without what the problems of the standbys tell.
@@ -197,6 +201,7 @@ func (in observations) quorumProblem(s api.Status) api.Problem {
 	diskless := in.disklessVoters()
 	var what, do string
 	var code api.Code
+	var narrower api.Case
 	var v about
 	switch {
 	case len(in.unplugged) > 0:
@@ -216,7 +221,7 @@ func (in observations) quorumProblem(s api.Status) api.Problem {
 	case len(in.blocking(s)) == 0 && 2*(len(missing)+len(diskless)) >= s.Quorum.Voters:
 		code, v = api.CodeNoQuorumDisk, boards(diskless)
 		what = "there is no quorum, so no standby can take over: " + strings.Join(diskless, " and ") + " cannot store a vote"
-		do = seeDiskAdvice(diskless)
+		do, narrower = in.voteAdvice(diskless)
 		if len(missing) > 0 {
 			do = "switch " + strings.Join(missing, " and ") + " on, or " + do
 		}
@@ -247,7 +252,7 @@ func (in observations) quorumProblem(s api.Status) api.Problem {
 			do += ". That needs a complete replica, which no host reports now; without one, restore a backup with `sudo relevo init --restore`"
 		}
 	}
-	return api.Problem{Severity: api.Critical, Code: code, Values: v, What: what, Why: in.left(s), Do: do}
+	return api.Problem{Severity: api.Critical, Code: code, Case: narrower, Values: v, What: what, Why: in.left(s), Do: do}
 }
 
 // suspended lists the hosts whose vote does not count until the others have renewed it.
@@ -402,7 +407,7 @@ func pauseProblem(p *api.Pause, holder string) api.Problem {
 // failoverAdvice returns what to do so that a failover works again, with its code and the boards that it concerns.
 func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, told func(node string) bool) (code api.Code, node, do string) {
 	lost := s.Master != nil && s.Master.State == api.MasterUnknown
-	_, offline := in.voters()
+	online, offline := in.voters()
 	unready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return !st.Ready })
 	switch {
 	case s.Pause != nil && lost:
@@ -412,8 +417,11 @@ func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, tol
 	case s.Pause != nil:
 		return api.CodeNoFailoverPaused, "", "`sudo relevo resume` when the work is done"
 	case blockers.Has(lease.ReasonLastVoters) && len(offline) == 0:
+		if i := slices.IndexFunc(online, in.isLockedOut); i >= 0 {
+			return api.CodeNoFailoverVoters, online[i], in.firewallAdvice(in.unreachable())
+		}
 		diskless := in.disklessVoters()
-		if len(diskless) == 0 || len(diskless) == 1 && len(in.reserve()) > 0 {
+		if len(diskless) == 0 || len(diskless) == 1 && in.diskFailure(diskless[0]) != nil && len(in.reserve()) > 0 {
 			return api.CodeNoFailoverWait, "", "wait a minute: the voters are changing"
 		}
 		return api.CodeNoFailoverDisk, boards(diskless).Node, seeDiskAdvice(diskless)

@@ -32,6 +32,7 @@ type observations struct {
 	clocks      map[string]time.Duration // how far ahead those members are whose clock is far from the others
 	restarting  []string                 // members that reboot on purpose
 	knocks      knocks
+	ports       string   // relevo's, in words
 	unplugged   []string // the interfaces of a host that has no network at all
 }
 
@@ -58,6 +59,7 @@ func (r *Reporter) observe(ctx context.Context) observations {
 			in.restarting = append(in.restarting, m.Node)
 		}
 	}
+	in.ports = r.portsInWords()
 	in.knocks = r.knockAtSilent(ctx, in)
 	in.clocks = map[string]time.Duration{}
 	for node := range answers {

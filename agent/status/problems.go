@@ -47,6 +47,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 	in.adviseWithoutMaster(out, s)
 	out = in.explainSilentMaster(out, s)
 	in.knocks.advise(out)
+	out = in.explainUnreachable(out, s)
 	if !in.jobRuns() { // a job stops and starts kubelets, and checks them itself
 		out = append(out, in.nodeProblems()...)
 	}

@@ -139,7 +139,9 @@ func (in observations) masterTakesQuorum() string {
 	m := in.master()
 	online, offline := in.voters()
 	voters, left := len(online)+len(offline), len(online)
-	unable := slices.DeleteFunc(slices.Clone(online), func(node string) bool { return !in.cannotVote(node) && !in.answers[node].Suspended })
+	unable := slices.DeleteFunc(slices.Clone(online), func(node string) bool {
+		return !in.cannotVote(node) && !in.answers[node].Suspended && !in.isLockedOut(node)
+	})
 	if m == nil || m.State == api.MasterUnknown && len(unable) == 0 || voters < 3 {
 		return ""
 	}

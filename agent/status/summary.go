@@ -74,6 +74,10 @@ type Summary struct {
 	LacksCAKey bool `json:"lacks_ca_key,omitempty"`
 	// DiskFailure is set if a disk of this host has failed.
 	DiskFailure *cluster.DiskFailure `json:"disk_failure,omitempty"`
+	// NoRoom is set if the disk of this host is too full for a vote.
+	NoRoom bool `json:"no_room,omitempty"`
+	// Unreachable lists the hosts that cannot be called, as far as this one knows. It may be among them.
+	Unreachable []string `json:"unreachable,omitempty"`
 	// Gone is the part of this master's control plane that was removed.
 	Gone *controlplane.Obstacle `json:"gone,omitempty"`
 	// NodeName is the name of this host in Kubernetes. It and Kubelet are sent on request only.
@@ -110,6 +114,8 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 	s.AcceptsManual = r.cluster.Live.Load().AcceptManualFailover
 	s.ARMv6 = health.Machine() == "armv6l"
 	s.DiskFailure = r.cluster.DiskFailure()
+	s.NoRoom = r.cluster.Quorum.NoRoom()
+	s.Unreachable = r.cluster.Unreachable()
 	if !r.cluster.StateDiskFailed() { // these would wait for the disk, or report its files as missing
 		s.Backup = r.parts.Backups.Writer()
 		s.LacksCAKey = r.parts.Membership.LacksCAKey()
@@ -191,7 +197,7 @@ func (r *Reporter) askAll(ctx context.Context, req summaryRequest) (answers map[
 
 // viewFrom works like [cluster.Directory.Agreed] with answers that are there already.
 func (r *Reporter) viewFrom(answers map[string]Summary) (cluster.View, error) {
-	if r.cluster.StateDiskFailed() { // raft cannot store what it hears
+	if r.cluster.RaftLeftBehind() {
 		others := maps.Clone(answers)
 		delete(others, r.node)
 		if v := bestView(others); v.Arbiter != "" {
