@@ -22,6 +22,9 @@ func (n *node) doArbiterAction(a lease.Action) {
 		n.answerRenewal(a.ID, nil)
 	case lease.Propose:
 		w.trace("%s gives term %d to %s: %s", n.name, a.Term, a.Holder, a.Reason)
+		if w.cfg.Lasting && w.node(a.Holder).firewall && a.Holder != n.raft.applied.Holder {
+			w.violate("%s is promoted, and nobody can connect to it", a.Holder)
+		}
 		if w.cfg.Writes {
 			if w.promises[a.Holder] = (promise{}); n.arbiter.Judge(n.clock()).Lossless {
 				w.promises[a.Holder] = promise{a.Term, n.heardRuns[a.Holder]}

@@ -85,3 +85,23 @@ func TestDiskNegativeControls(t *testing.T) {
 		})
 	}
 }
+
+// TestHandicapNegativeControls: without R2 an unreachable host is promoted. Without R3, or without the room that a
+// voter reserves, no API takes writes.
+func TestHandicapNegativeControls(t *testing.T) {
+	for off, fault := range map[string]string{"unreachable standby": "firewall", "unreachable arbiter": "firewall", "reserve": "disk full"} {
+		t.Run(off, func(t *testing.T) {
+			lease.SwitchOff(off)
+			defer lease.SwitchOff("")
+			for seed := uint64(1); seed <= 250; seed++ {
+				cfg := lastingHandicap(seed, fault)
+				cfg.NoReserve = off == "reserve"
+				if err := checkHandicap(cfg, Run(cfg)); err != nil {
+					t.Logf("noticed with seed %d: %v", seed, err)
+					return
+				}
+			}
+			t.Error("no schedule noticed that the protection was off")
+		})
+	}
+}

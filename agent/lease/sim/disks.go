@@ -53,7 +53,7 @@ func (n *node) failDisk(fault diskFault) string {
 	}
 	soundAt := w.now - w.between(0, probeInterval)
 	n.disk = disk{fault: fault, soundAt: soundAt, failedAt: soundAt + probeInterval}
-	w.res.DiskFailedAt = w.now
+	w.res.FailedAt = w.now
 	if fault == diskHung {
 		n.disk.failedAt += hangLimit
 		n.stalledTo = w.now + lasts
@@ -92,6 +92,11 @@ func (n *node) describeDisk(r *lease.Renewal) {
 	r.Grace = apiGrace
 	if n.disk.fault != diskSound && n.w.now >= n.disk.soundAt+probeInterval {
 		r.StalledFor = n.w.now - n.disk.soundAt
+	}
+	if n.full && r.Serving {
+		r.Trouble = "its disk is full"
+		r.TroubleFor = 1
+		r.Grace = 1
 	}
 	if n.diskFailed() {
 		r.DiskFailed = true

@@ -18,15 +18,18 @@ func lastingDiskFault(seed uint64, fault string) Config {
 
 // checkRecovery holds a schedule with one such fault to its bound, and to losing no confirmed write.
 func checkRecovery(cfg Config, r Result) error {
+	return checkWritesResume(cfg, r, outageBounds[cfg.Only[0]])
+}
+
+func checkWritesResume(cfg Config, r Result, bound time.Duration) error {
 	if r.Violation != "" {
 		return fmt.Errorf("%s", r.Violation)
 	}
 	if err := noLoss(r); err != nil && !cfg.Asynchronous {
 		return err
 	}
-	bound := outageBounds[cfg.Only[0]]
 	for _, write := range r.Writes {
-		if write.Call > int64(r.DiskFailedAt) && write.Done <= int64(r.DiskFailedAt+bound) {
+		if write.Call > int64(r.FailedAt) && write.Done <= int64(r.FailedAt+bound) {
 			return nil
 		}
 	}

@@ -22,7 +22,7 @@ func (n *node) confirm(c lease.Claim, told func(ok bool)) {
 	e := &message{term: n.raft.term, ballot: &ballot{c, 1 << n.id, told}}
 	n.countBallot(e)
 	for _, m := range n.w.nodes {
-		if m != n && n.voters().has(m) {
+		if m != n && n.voters().has(m) && n.calls(m, overHTTP) {
 			n.w.sendMessage(n, m, (*node).onConfirmAsked, e)
 		}
 	}

@@ -53,6 +53,7 @@ type node struct {
 	stubborn      bool // units ignore SIGTERM
 
 	layers
+	handicaps
 	store
 	holder    *lease.Holder
 	arbiter   *lease.Arbiter
@@ -161,6 +162,10 @@ func (n *node) startAgent() {
 	n.loop()
 	n.pulse()
 	n.watchdog(n.life)
+	n.unreachable = false
+	if n.w.cfg.Handicaps {
+		n.afterLocal(recheck, n.checkReach)
+	}
 }
 
 // pulse is the agent's sign of life for the watchdog of PID 1. Each one sets the next limit
@@ -388,7 +393,7 @@ func (n *node) renew(to *node, a lease.SendRenewal) {
 // receipt 0.
 func (n *node) askArbiter(to *node, a lease.SendRenewal, told func(to *node, receipt uint64)) {
 	life, restarts := n.life, n.restarts
-	if to == nil {
+	if to == nil || !n.calls(to, overHTTP) {
 		return
 	}
 	serving, wentDown := n.phase() == lease.Master, n.wentDown && n.phase() == lease.Named
@@ -426,7 +431,7 @@ func (n *node) sendReport() {
 		c.OwnRevision = 1
 	}
 	now, f := n.clock(), n.raft.applied
-	if m := n.w.node(f.Holder); m != nil && m != n && m.ownTerm == f.Term && m.powered && !m.frozen && m.units == up && m.disk.readable() && n.disk.fault == diskSound && !n.w.links[m.id][n.id].down && n.units == down {
+	if m := n.w.node(f.Holder); m != nil && m != n && m.ownTerm == f.Term && m.powered && !m.frozen && m.units == up && m.disk.readable() && n.takesData() && n.calls(m, overHTTP) && !n.w.links[m.id][n.id].down && n.units == down {
 		if n.gate != nil {
 			n.follow(m, m.own)
 		}
@@ -442,15 +447,20 @@ func (n *node) sendReport() {
 	if own {
 		c.FreshAge = 0
 	}
-	c.Ready = (own || n.copyTerm > 0 && n.copyTerm >= f.ServedTerm) && n.units == down && n.phase() == lease.Standby
+	c.Ready = (own || n.copyTerm > 0 && n.copyTerm >= f.ServedTerm) && n.units == down && n.phase() == lease.Standby && !n.full
 	if n.diskFailed() {
 		c.Ready = false
 		c.Reason = lease.ReasonDiskFailed
 	}
+	if n.unreachable {
+		c = c.AsUnreachable(f.Holder)
+	}
 	if n.lastReportMessage == nil || n.lastReport != c {
 		n.lastReport, n.lastReportMessage = c, &message{report: lease.Reported{CandidateReport: c}}
 	}
-	n.w.sendMessage(n, to, (*node).onReport, n.lastReportMessage)
+	if n.calls(to, overHTTP) {
+		n.w.sendMessage(n, to, (*node).onReport, n.lastReportMessage)
+	}
 }
 
 func (n *node) onReport(_ *node, e *message) {

@@ -27,7 +27,7 @@ func (n *node) askPledges(a lease.AskPledges) {
 	w, life, sent, voters := n.w, n.life, n.clock(), n.voters()
 	var yes uint64
 	for _, m := range w.nodes {
-		if !voters.has(m) {
+		if !voters.has(m) || !n.calls(m, overHTTP) {
 			continue
 		}
 		w.send(n, m, func() {
@@ -80,7 +80,9 @@ func lastCommand(log []entry) int {
 // stallVotes keeps a voter's disk from storing anything: its raft stands still, and the rest of its agent works.
 func (n *node) stallVotes(d time.Duration) { n.votesStalledTo = max(n.votesStalledTo, n.w.now+d) }
 
-func (n *node) votesStalled() bool { return n.w.now < n.votesStalledTo || n.disk.fault != diskSound }
+func (n *node) votesStalled() bool {
+	return n.w.now < n.votesStalledTo || n.disk.fault != diskSound || n.full && n.w.cfg.NoReserve
+}
 
 // restartPledger cuts the master off from the arbiter alone. While it is being replaced, a voter that hears both
 // restarts, with a snapshot from before, and sometimes loses the arbiter too.

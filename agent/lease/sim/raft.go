@@ -73,16 +73,26 @@ func (n *node) tickRaft() {
 		}
 		n.renewVotes()
 		n.replicate()
-	case n.clock() >= r.deadline:
-		r.term++
-		r.role, r.voted, r.leader = candidate, n.id, -1
+	case n.clock() < r.deadline:
+	case n.firewall && n.losesPreVote():
+		r.leader = -1
 		n.resetElection()
-		n.w.trace("%s asks for votes, raft term %d", n.name, r.term)
-		term, last, lastTerm := r.term, len(r.log), n.lastTerm()
-		for _, m := range n.w.nodes {
-			if m != n && n.voters().has(m) {
-				n.w.send(n, m, func() { m.askVote(n, term, last, lastTerm) })
-			}
+	default:
+		n.stand(false)
+	}
+}
+
+// stand asks for votes. transfer tells that the leader has asked for that.
+func (n *node) stand(transfer bool) {
+	r := &n.raft
+	r.term++
+	r.role, r.voted, r.leader = candidate, n.id, -1
+	n.resetElection()
+	n.w.trace("%s asks for votes, raft term %d", n.name, r.term)
+	term, last, lastTerm := r.term, len(r.log), n.lastTerm()
+	for _, m := range n.w.nodes {
+		if m != n && n.voters().has(m) && n.calls(m, overRaft) {
+			n.w.send(n, m, func() { m.askVote(n, term, last, lastTerm, transfer) })
 		}
 	}
 }
@@ -94,17 +104,25 @@ func (n *node) lastTerm() uint64 {
 	return n.raft.log[len(n.raft.log)-1].term
 }
 
-func (n *node) askVote(from *node, term uint64, last int, lastTerm uint64) {
+func (n *node) hasLeader() bool {
+	r := &n.raft
+	return r.role == leader || r.leader >= 0 && n.clock() < r.deadline-electionMin/2
+}
+
+func (n *node) hasNewerLog(last int, lastTerm uint64) bool {
+	return n.lastTerm() > lastTerm || n.lastTerm() == lastTerm && len(n.raft.log) > last
+}
+
+func (n *node) askVote(from *node, term uint64, last int, lastTerm uint64, transfer bool) {
 	r := &n.raft
 	// A voter that hears from a leader ignores other candidates.
-	if n.suspended || n.votesStalled() || r.role == leader || r.leader >= 0 && n.clock() < r.deadline-electionMin/2 {
+	if n.suspended || n.votesStalled() || n.hasLeader() && !transfer {
 		return
 	}
 	if term > r.term {
 		n.becomeFollower(term, -1)
 	}
-	ok := term == r.term && (r.voted < 0 || r.voted == from.id) &&
-		(lastTerm > n.lastTerm() || lastTerm == n.lastTerm() && last >= len(r.log))
+	ok := term == r.term && (r.voted < 0 || r.voted == from.id) && !n.hasNewerLog(last, lastTerm)
 	if ok {
 		r.voted = from.id
 		n.resetElection()
@@ -181,7 +199,7 @@ func (n *node) replicate() {
 	r := &n.raft
 	e := &message{term: r.term, log: r.log[:len(r.log):len(r.log)], commit: r.commit, sent: n.clock()}
 	for _, m := range n.w.nodes {
-		if m != n {
+		if m != n && n.calls(m, overRaft) {
 			n.w.sendMessage(n, m, (*node).onReplicate, e)
 		}
 	}
@@ -189,7 +207,7 @@ func (n *node) replicate() {
 
 func (n *node) onReplicate(from *node, e *message) {
 	r := &n.raft
-	if n.votesStalled() {
+	if n.votesStalled() || n.firewall && !from.calls(n, overRaft) { // its connection may have ended on the way
 		return
 	}
 	if e.term < r.term {

@@ -10,7 +10,7 @@ import (
 
 // leaderOf returns the host that n takes for the raft leader.
 func (w *world) leaderOf(n *node) *node {
-	if n.diskFailed() { // it asks the other voters
+	if n.seeksArbiter() {
 		for _, m := range w.nodes {
 			if m.up && m.raft.role == leader && m.disk.fault == diskSound {
 				return m
@@ -131,6 +131,9 @@ func (w *world) plan() {
 	if w.cfg.Disks {
 		faults = slices.Concat(faults, diskFaults)
 	}
+	if w.cfg.Handicaps {
+		faults = slices.Concat(faults, handicapFaults)
+	}
 	for i := range k {
 		at := 5*time.Second + time.Duration(w.rng.Int64N(int64(w.cfg.Length)))
 		if w.chance(0.3) {
@@ -188,7 +191,7 @@ func (w *world) mend() {
 // settle counts the seconds for which the mended cluster has its one master.
 func (w *world) settle() {
 	w.settled++
-	if w.masters() != 1 {
+	if w.masters() != 1 || w.res.Role != "" && w.now < w.res.FailedAt+10*time.Second {
 		w.settled = 0
 	}
 	w.after(time.Second, w.settle)

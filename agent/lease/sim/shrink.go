@@ -145,6 +145,7 @@ func (cfg Config) String() string {
 	add(cfg.Writes, "writes=true")
 	add(cfg.Asynchronous, "asynchronous=true")
 	add(cfg.Disks, "disks=true")
+	add(cfg.Handicaps, "handicaps=true")
 	add(cfg.Lasting, "lasting=true")
 	add(cfg.Calm != 0, "calm=%v", cfg.Calm)
 	add(cfg.Luck != 0, "luck=%d", cfg.Luck)
@@ -216,6 +217,8 @@ func Parse(s string) (cfg Config, err error) {
 			cfg.Asynchronous, e = strconv.ParseBool(v)
 		case "disks":
 			cfg.Disks, e = strconv.ParseBool(v)
+		case "handicaps":
+			cfg.Handicaps, e = strconv.ParseBool(v)
 		case "lasting":
 			cfg.Lasting, e = strconv.ParseBool(v)
 		case "calm":

@@ -117,7 +117,7 @@ func (n *node) powerCut() {
 }
 
 func (n *node) powerOn() {
-	if n.powered {
+	if n.powered || n.dead {
 		return
 	}
 	n.w.trace("%s boots", n.name)

@@ -32,12 +32,14 @@ type Config struct {
 	LyingFence      bool          // the fence device confirms that a host is off although it runs
 	NoMemory        bool          // a host votes with an older copy of its vote
 	NoCatchUp       bool          // a voter pledges before it has applied its log
+	NoReserve       bool          // a voter with a full disk can store nothing
 	Only            []string      // the faults to choose from, by name; none = all
 	Clients         bool          // clients observe the cluster, see Result.Ops and Result.Views
 	Writes          bool          // clients write, and the copy is synchronous, see Result.Writes
 	Asynchronous    bool          // with Writes: no standby confirms them
 	Disks           bool          // disks fail while their hosts live on
-	Lasting         bool          // such a disk is never repaired
+	Handicaps       bool          // hosts get firewalls and full disks
+	Lasting         bool          // neither is ever repaired
 	Calm            time.Duration // no fault happens for so long at the beginning
 	Blind           bool          // the simulator does not check its own invariants
 	Trace           func(string)
@@ -65,7 +67,8 @@ type Result struct {
 	Silent    bool // the master held answers back for long in the end
 	Protected bool // a standby confirmed writes in the end
 
-	DiskFailedAt time.Duration // when the last disk failed
+	FailedAt time.Duration // when the last disk failed, or the fault after a lasting handicap came
+	Role     string        // of the host with that handicap
 }
 
 // event happens at some time: do runs, in the agent's process of a node if to is set.

@@ -59,7 +59,7 @@ type promise struct {
 // write has a client on the master itself write, as nothing can cut such a client off.
 func (w *world) write() {
 	for _, n := range w.nodes {
-		if n.powered && !n.frozen && n.units == up && n.disk.fault == diskSound {
+		if n.powered && !n.frozen && n.units == up && n.takesData() {
 			n.takeWrite()
 		}
 	}
@@ -130,9 +130,9 @@ func (n *node) stream() {
 	}
 	data, term := n.own, n.ownTerm
 	for _, m := range n.w.nodes {
-		if m != n && m.candidate {
+		if m != n && m.candidate && m.calls(n, overHTTP) {
 			n.w.send(n, m, func() {
-				if m.raft.applied.Term == term && m.phase() == lease.Standby && m.disk.fault == diskSound && !m.copy.has(data) {
+				if m.raft.applied.Term == term && m.phase() == lease.Standby && m.takesData() && !m.copy.has(data) {
 					m.follow(n, data)
 				}
 			})
@@ -213,7 +213,7 @@ func (n *node) doGateAction(a lease.Action) {
 		n.answer(int(a.Packet))
 	case lease.AskConfirmers:
 		to, life := w.leaderOf(n), n.life
-		if to == nil {
+		if to == nil || !n.calls(to, overHTTP) {
 			return
 		}
 		unproven := n.disk.fault != diskSound

@@ -1,0 +1,179 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/lease"
+)
+
+// A handicap is a fault with which a host seems well until something else happens: a firewall that drops new
+// connections, or a full disk. Both outlast a boot.
+type handicaps struct {
+	firewall    bool
+	unreachable bool // as its agent has found
+	full        bool
+	dead        bool // nobody switches it on again
+	// kept has the processes at both ends of each connection that this host has opened.
+	kept map[connection][2]int
+}
+
+type connection struct {
+	to       *node
+	protocol protocol
+}
+
+// protocol tells apart the connections of raft from those for all other calls.
+type protocol int
+
+const (
+	overHTTP protocol = iota
+	overRaft
+)
+
+// The timings of package reach.
+const (
+	connectLimit = 1300 * time.Millisecond
+	recheck      = time.Second
+)
+
+// handicapFaults happen with [Config.Handicaps].
+var handicapFaults = []fault{
+	{"firewall", func(w *world) string {
+		n := w.target()
+		return n.handicap(&n.firewall)
+	}},
+	{"disk full", func(w *world) string {
+		n := w.target()
+		return n.handicap(&n.full)
+	}},
+}
+
+// handicap sets one for a while. With [Config.Lasting] it stays, and a second fault follows.
+func (n *node) handicap(flag *bool) string {
+	w := n.w
+	*flag = true
+	if !w.cfg.Lasting {
+		w.after(min(3*w.faultTime(), faultsEnd(w.cfg)-w.now), func() { *flag = false })
+		return n.name
+	}
+	const later = 30 * time.Second
+	w.res.Role = n.role()
+	w.res.FailedAt = w.now + later
+	w.after(later, func() { w.strike(n) })
+	return n.name
+}
+
+func (n *node) role() string {
+	role := "member"
+	switch {
+	case n.units == up:
+		role = "master"
+	case n.candidate:
+		role = "standby"
+	case n.voters().has(n):
+		role = "voter"
+	}
+	if n.raft.role == leader {
+		role += " and arbiter"
+	}
+	return role
+}
+
+// strike kills an agent. Or it ends the master for good, if a standby and a majority can do without the handicapped host.
+func (w *world) strike(handicapped *node) {
+	master := slices.IndexFunc(w.nodes, func(n *node) bool { return n.units == up })
+	hasHeir := slices.ContainsFunc(w.nodes, func(n *node) bool { return n.candidate && n.units == down && n != handicapped })
+	hasMajority := handicapped.full || w.founders.size() > 3
+	if master >= 0 && hasHeir && hasMajority && w.chance(0.5) {
+		w.nodes[master].dead = true
+		w.nodes[master].powerCut()
+		return
+	}
+	n := w.target()
+	w.trace("%s has its agent killed", n.name)
+	n.endAgent(true)
+}
+
+// calls reports whether a request of n passes the firewall of another host. Replies always do.
+func (n *node) calls(to *node, p protocol) bool {
+	if !n.w.cfg.Handicaps || n == to {
+		return true
+	}
+	if n.kept == nil {
+		n.kept = map[connection][2]int{}
+	}
+	ends := [2]int{n.life, to.life}
+	if !to.firewall {
+		n.kept[connection{to, p}] = ends
+	}
+	return n.kept[connection{to, p}] == ends
+}
+
+// witnesses returns the voters and candidates that answer n, with the outcome of their callback.
+func (n *node) witnesses(reaches func(m *node) bool) (all []lease.Witness) {
+	w := n.w
+	for _, m := range w.nodes[:w.res.Hosts] {
+		answers := m.up && !m.stopped && !m.frozen && !w.links[n.id][m.id].down && !w.links[m.id][n.id].down
+		if m != n && (m.candidate || n.voters().has(m)) && answers && n.calls(m, overHTTP) {
+			all = append(all, lease.Witness{Node: m.name, Reached: reaches(m), CanLead: n.voters().has(m) && !m.firewall})
+		}
+	}
+	return all
+}
+
+// checkReach plays package reach.
+func (n *node) checkReach() {
+	found := lease.IsUnreachable(n.witnesses(func(*node) bool { return !n.firewall }))
+	switch {
+	case !found:
+		n.unreachable = false
+		n.afterLocal(n.w.tm.Probe(), n.checkReach)
+	case !n.unreachable:
+		n.afterLocal(2*connectLimit, func() {
+			n.w.trace("%s finds that it is unreachable", n.name)
+			n.unreachable = true
+			n.checkReach()
+		})
+	default:
+		n.handOverIfDue()
+		n.afterLocal(recheck, n.checkReach)
+	}
+}
+
+func (n *node) handOverIfDue() {
+	if n.raft.ledTerm == 0 {
+		return
+	}
+	witnesses := n.witnesses(func(m *node) bool { return m.calls(n, overHTTP) })
+	names := lease.NextArbiters(witnesses, n.voters().size(), n.raft.applied.Holder)
+	if len(names) == 0 {
+		return
+	}
+	next := n.w.node(names[0])
+	n.w.trace("%s hands the arbiter's role to %s", n.name, next.name)
+	n.w.send(n, next, func() {
+		if next.raft.role == follower && next.voters().has(next) && !next.suspended && !next.votesStalled() {
+			next.stand(true)
+		}
+	})
+}
+
+// losesPreVote stands in for raft's pre-vote, without which a host that hears no leader would disturb each election.
+func (n *node) losesPreVote() bool {
+	votes := 1
+	for _, m := range n.w.nodes {
+		if m != n && m.up && n.voters().has(m) && !m.hasLeader() && !m.hasNewerLog(len(n.raft.log), n.lastTerm()) {
+			votes++
+		}
+	}
+	return votes <= n.voters().size()/2
+}
+
+// seeksArbiter reports whether a host asks the other voters for the arbiter, since its own raft is left behind.
+func (n *node) seeksArbiter() bool {
+	return n.diskFailed() || n.unreachable && n.raft.leader < 0 && n.appliedTo >= n.owed
+}
+
+// takesData reports whether the datastore or the replica can grow.
+func (n *node) takesData() bool { return n.disk.fault == diskSound && !n.full }
