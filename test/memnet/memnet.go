@@ -22,6 +22,7 @@ type Network struct {
 	mu       sync.Mutex
 	hosts    map[string]*listener
 	cut      map[[2]string]bool
+	walled   map[string]bool
 	conns    map[*conn]struct{}
 	gossip   map[string]*Gossip
 	received map[string]int // bytes, by host
@@ -29,7 +30,7 @@ type Network struct {
 
 // New returns a network without hosts.
 func New() *Network {
-	return &Network{hosts: map[string]*listener{}, cut: map[[2]string]bool{}, conns: map[*conn]struct{}{}, received: map[string]int{}}
+	return &Network{hosts: map[string]*listener{}, cut: map[[2]string]bool{}, walled: map[string]bool{}, conns: map[*conn]struct{}{}, received: map[string]int{}}
 }
 
 // Received returns how many bytes of streams and datagrams a host has received.
@@ -70,6 +71,7 @@ func (n *Network) Dialer(from string) func(ctx context.Context, network, addr st
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		n.mu.Lock()
 		l, down := n.hosts[addr], n.cut[[2]string{from, hostOf(addr)}] || n.cut[[2]string{hostOf(addr), from}]
+		down = down || n.walled[hostOf(addr)] && from != hostOf(addr)
 		n.mu.Unlock()
 		if down {
 			<-ctx.Done() // like a SYN without an answer
@@ -88,6 +90,14 @@ func (n *Network) Dialer(from string) func(ctx context.Context, network, addr st
 			return nil, ctx.Err()
 		}
 	}
+}
+
+// SetFirewall has a host drop new connections from others, or ends that. Its own connections and established ones go on.
+// So does gossip's UDP, which a stateful firewall takes for replies.
+func (n *Network) SetFirewall(host string, on bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.walled[host] = on
 }
 
 // Cut stops all data from host a to host b, in this direction only.
