@@ -19,7 +19,7 @@ func emptyAnswers() map[string]any {
 		"status": &api.Status{}, "members": &api.Members{}, "services": &api.Services{}, "health": &api.Health{}, "history": &api.History{},
 		"audit": &api.Audit{}, "explain": &api.Explanation{}, "doctor": &[]api.Finding{}, "tokens": &api.Tokens{}, "rotation": &api.Rotation{}, "done": &api.Done{},
 		"access": &api.AccessList{}, "domains": &api.Domains{}, "notifications": &api.Notifications{},
-		"apps": &api.Apps{}, "backups": &api.Backups{}, "job": &api.Jobs{},
+		"apps": &api.Apps{}, "backups": &api.Backups{}, "job": &api.Jobs{}, "volumes": &api.Volumes{}, "workloads": &api.Workloads{},
 	}
 }
 
