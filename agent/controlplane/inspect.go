@@ -211,6 +211,14 @@ func (i *Inspector) More() []string {
 	return copied
 }
 
+// Named lists the files that the settings of the control plane name.
+func (i *Inspector) Named() (paths []string) {
+	for _, file := range i.describeNow().reads {
+		paths = append(paths, file.Path)
+	}
+	return paths
+}
+
 // APIPorts returns the ports on which the API answers, as far as the settings of the control plane name them.
 func (i *Inspector) APIPorts() []uint16 { return i.describeNow().ports }
 

@@ -113,7 +113,7 @@ func judgeMirroredCerts(certs []files.Cert, served string, n apiNames, kind conf
 	}
 	for _, c := range certs {
 		switch {
-		case c.IsCA && c.NotAfter.Before(now):
+		case c.IsCA && !c.Extra && c.NotAfter.Before(now):
 			block("the CA "+c.Path+" "+ends(c.NotAfter, now), "make a new one on the master")
 		case traits(kind).OneProgram || c.SHA256 != served:
 		case c.NotAfter.Before(now):

@@ -54,6 +54,8 @@ func TestJudgeCerts(t *testing.T) {
 	now := time.Now()
 	good := certificate(t, "api.crt", false, 300, "127.0.0.1", "10.0.0.100")
 	ca := certificate(t, "ca.crt", true, 3000)
+	unused := certificate(t, "old.crt", true, -1)
+	unused.Extra = true
 	for name, tc := range map[string]struct {
 		certs          []files.Cert
 		served         string
@@ -74,6 +76,7 @@ func TestJudgeCerts(t *testing.T) {
 		"k3s's own":              {[]files.Cert{certificate(t, "/k3s/server/tls/etcd/client.crt", false, 9)}, "", vip, config.KindK3s, "client.crt ends on", ""},
 		"of an older k3s":        {[]files.Cert{certificate(t, "/k3s/server/tls/client-kube-proxy.crt", false, -9)}, "", vip, config.KindK3s, "", ""},
 		"CA ends soon":           {[]files.Cert{certificate(t, "ca.crt", true, 80)}, "", vip, config.KindUnits, "CA ca.crt ends on", ""},
+		"an unused CA ended":     {[]files.Cert{ca, unused}, "", vip, config.KindK3s, "CA old.crt ended on", ""},
 		"CA ended":               {[]files.Cert{certificate(t, "ca.crt", true, -1)}, "", vip, config.KindK3s, "CA ca.crt ended on", "!the CA ca.crt ended on"},
 		"shown, not copied":      {[]files.Cert{ca}, "other", vip, config.KindUnits, "is not part of the identity", ""},
 		"k3s keeps it elsewhere": {[]files.Cert{ca}, "other", vip, config.KindK3s, "", ""},

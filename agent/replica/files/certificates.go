@@ -20,6 +20,7 @@ const (
 type Cert struct {
 	Path   string
 	SHA256 string // of the DER form, hex
+	Extra  bool   // the control plane is not known to read it
 	*x509.Certificate
 }
 
@@ -33,7 +34,7 @@ func hasExtension(e *Entry, extensions ...string) bool {
 }
 
 // certificates returns the first certificate of each file that has one.
-func certificates(man *Manifest, read readFunc) []Cert {
+func (s *Spec) certificates(man *Manifest, read readFunc) []Cert {
 	var out []Cert
 	for i := range man.Entries {
 		e := &man.Entries[i]
@@ -46,7 +47,7 @@ func certificates(man *Manifest, read readFunc) []Cert {
 		}
 		if c := firstCert(text); c != nil {
 			sum := sha256.Sum256(c.Raw)
-			out = append(out, Cert{Path: e.Path, SHA256: hex.EncodeToString(sum[:]), Certificate: c})
+			out = append(out, Cert{Path: e.Path, SHA256: hex.EncodeToString(sum[:]), Extra: !s.uses(e.Path), Certificate: c})
 		}
 	}
 	return out

@@ -209,7 +209,7 @@ func TestScannerReadsCertificates(t *testing.T) {
 			t.Errorf("%+v", c)
 		}
 	}
-	w.put("pki/api.key", "", 0o600)
+	w.put("pki/ca.key", "", 0o600)
 	if man, _, _ := w.scan.Certificates(); w.scan.Whole(man) == nil {
 		t.Error("an empty key is whole")
 	}

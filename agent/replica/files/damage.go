@@ -14,8 +14,8 @@ import (
 )
 
 // A failing disk leaves a file empty, or puts zeros or other bytes in its place. The checksums of a manifest do not
-// show that, since they are computed from the damaged file. So the content is judged: by the file's name, and on a
-// standby by its previous version. A format that is not known here passes.
+// show that, since they are computed from the damaged file. So the content is judged: by its name if the file is used,
+// and on a standby by its previous version. A format that is not known here passes.
 
 // ErrDamaged means that a file of the identity has lost its content.
 var ErrDamaged = errors.New("is damaged")
@@ -36,7 +36,13 @@ var (
 
 // damageByName tells what is wrong with a file for which no sound version is known; "" = nothing.
 func (s *Spec) damageByName(path string, data []byte) string {
-	needed := slices.Contains(s.Needed, path)
+	if why := damageByFormat(path, data, slices.Contains(s.Needed, path)); why != "" && s.uses(path) {
+		return why
+	}
+	return ""
+}
+
+func damageByFormat(path string, data []byte, needed bool) string {
 	isKey := slices.Contains(keyExtensions, filepath.Ext(path))
 	switch {
 	case len(data) == 0 && (needed || isKey):
@@ -54,6 +60,7 @@ func (s *Spec) damageByChange(path string, was, data []byte) string {
 	sameSize := len(was) == len(data) // a disk keeps the length, and a change of the format hardly does
 	switch {
 	case len(bytes.TrimSpace(was)) == 0 || allZeros(was):
+	case filepath.Ext(path) == ".crt" && soundBlocks(was) == 0 && (isText(was) || isNoise(was)): // it never was a certificate
 	case len(data) == 0:
 		if rootOf(path, s.Applied) == "" { // there it removes objects, which the master has done by now
 			return isEmpty

@@ -19,6 +19,8 @@ type Spec struct {
 	Roots   []string // files and folders that belong to it
 	MayMiss []string // those of Roots that may be absent, or vanish
 	Needed  []string // files without which the identity is incomplete
+	// Named returns the files that the settings of the control plane name; nil = they are not known.
+	Named func() []string
 	// Stored lists those of Roots whose files the control plane also keeps in its datastore. If
 	// the two differ, it takes the newer one, by the time of the file.
 	Stored []string

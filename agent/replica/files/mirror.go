@@ -63,7 +63,7 @@ func (m *Mirror) Vanished() []Kept {
 func (m *Mirror) setManifest(man *Manifest) {
 	var certs []Cert
 	if man != nil {
-		certs = certificates(man, m.read)
+		certs = m.spec.certificates(man, m.read)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -230,7 +230,7 @@ func (m *Mirror) Update(ctx context.Context, get func(context.Context, *Entry) (
 	if err := m.findDamage(was, man); err != nil && !m.imports && !offDamage {
 		return fmt.Errorf("%w: %w", ErrIncomplete, err)
 	}
-	if err := checkComplete(man, m.spec.Needed, m.read); err != nil {
+	if err := m.spec.checkComplete(was, man, m.read); err != nil {
 		return fmt.Errorf("%w: %w", ErrIncomplete, err)
 	}
 	man.keepVanished(was, m.spec.MayMiss, m.now())

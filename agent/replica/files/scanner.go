@@ -262,7 +262,7 @@ func (s *Scanner) Certificates() (*Manifest, []Cert, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.certsDigest != m.Digest {
-		s.certs, s.certsDigest = certificates(m, readEntry), m.Digest
+		s.certs, s.certsDigest = s.spec.certificates(m, readEntry), m.Digest
 	}
 	return m, s.certs, nil
 }
@@ -275,7 +275,7 @@ func (s *Scanner) Whole(m *Manifest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.incompleteDigest != m.Digest || time.Since(s.judgedAt) >= rejudgeAfter {
-		s.incomplete = cmp.Or(checkComplete(m, s.spec.Needed, readEntry), s.spec.damageIn(m.Entries...))
+		s.incomplete = cmp.Or(s.spec.checkComplete(nil, m, readEntry), s.spec.damageIn(m.Entries...))
 		s.incompleteDigest = m.Digest
 		s.judgedAt = time.Now()
 	}
