@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
+	"path/filepath"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/lease/leasefile"
@@ -46,6 +49,33 @@ func (n *LeaseNoteFile) Read() (lease.Lease, error) {
 		return lease.Lease{}, fmt.Errorf("the note of the lease names %s: this host was renamed while it was the master", l.Node)
 	}
 	return lease.Lease{Term: l.Term, Deadline: l.Deadline}, nil
+}
+
+// RunSpace describes the room in /run. The zero value means that there is enough.
+type RunSpace struct {
+	Unreserved error // why the lease could not be noted
+	NoBytes    bool  // too few are free to start containers
+	NoInodes   bool  // too few are free for the directories and sockets of units
+}
+
+const (
+	leastRunBytes  = 1 << 20
+	leastRunInodes = 256
+)
+
+// ReserveRun reserves the room for the lease, and tells what is left for other programs.
+func (h *Host) ReserveRun() (space RunSpace) {
+	note, isFile := h.LeaseNote.(*LeaseNoteFile)
+	if !isFile {
+		return space
+	}
+	space.Unreserved = leasefile.Reserve(note.Path)
+	var stat unix.Statfs_t
+	if unix.Statfs(filepath.Dir(note.Path), &stat) == nil { // a total of 0 means that there is no limit
+		space.NoBytes = stat.Blocks > 0 && stat.Bavail*uint64(stat.Bsize) < leastRunBytes
+		space.NoInodes = stat.Files > 0 && stat.Ffree < leastRunInodes
+	}
+	return space
 }
 
 // leased reports whether this host holds the lease, by the same note that the fence and the units read.

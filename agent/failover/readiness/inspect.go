@@ -105,6 +105,7 @@ func (c *Checker) inspectOnce(ctx context.Context, phase lease.Phase, ask bool) 
 	in := &c.inspected
 	master := in.master
 	facts, findings := c.host.Inspector.Look(ctx)
+	findings = append(findings, judgeRun(c.host.ReserveRun(), c.cluster.Config.Candidate.ControlPlane.Kind)...)
 	var compared []controlplane.Obstacle
 	switch phase {
 	case lease.Master:

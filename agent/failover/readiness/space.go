@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/replica/kine"
@@ -31,4 +32,25 @@ func inspectSpace(ctx context.Context, d host.Data) []controlplane.Obstacle {
 func adviseSpace(full *kine.NoSpace) string {
 	const step = 64 << 20
 	return fmt.Sprintf("make room there: %d MiB free are enough", (full.Need+step-1)/step*step>>20)
+}
+
+// judgeRun tells what a full /run means for a takeover. systemd starts units without free bytes. A container runtime
+// does not, and nothing can be reserved for it.
+func judgeRun(space host.RunSpace, kind config.Kind) []controlplane.Obstacle {
+	found := controlplane.Obstacle{Blocks: true, Do: "delete what fills it, which `sudo du -xah /run | sort -h | tail` shows, or reboot the host"}
+	switch {
+	case space.NoInodes:
+		found.What = "/run has too many files, so units cannot start"
+		found.Do = "delete those that fill it, which `sudo du -x --inodes /run | sort -n | tail` shows, or reboot the host"
+	case space.Unreserved != nil:
+		found.What = "/run cannot take the lease (" + space.Unreserved.Error() + ")"
+	case space.NoBytes && traits(kind).Pods:
+		found.What = "/run is full, so the containers of the control plane cannot start"
+	case space.NoBytes:
+		found.What = "/run is full, so no pod can start on this host"
+		found.Blocks = false
+	default:
+		return nil
+	}
+	return []controlplane.Obstacle{found}
 }

@@ -80,7 +80,7 @@ func Write(path string, l Lease) error {
 	fmt.Fprintf(&b, "term=%d\ndeadline=%d\nttl=%d\nnode=%s\nunits=%s\nvip=%s\nstart=%t\n", l.Term, int64(l.Deadline), int64(l.TTL), l.Node, strings.Join(l.Units, " "), vip, l.Start)
 	tmp := path + ".new"
 	if err := os.WriteFile(tmp, []byte(b.String()), 0o600); err != nil {
-		if errors.Is(err, unix.ENOSPC) && overwrite(path, b.String()) == nil {
+		if errors.Is(err, unix.ENOSPC) && writeReserved(path, b.String()) == nil {
 			return nil
 		}
 		return fmt.Errorf("write the lease: %w", err)
@@ -89,16 +89,6 @@ func Write(path string, l Lease) error {
 		return fmt.Errorf("write the lease: %w", err)
 	}
 	return nil
-}
-
-// overwrite reuses the page of the existing file. A full /run must not have the fence stop a healthy master.
-func overwrite(path, text string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY, 0)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(text)
-	return errors.Join(err, f.Truncate(int64(len(text))), f.Close())
 }
 
 // waitSuffix names an empty file beside the lease. Older releases refuse a new key in the lease itself.
@@ -141,8 +131,14 @@ func WatchAsleep(path string) bool {
 	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
-// Remove deletes the lease. It is no error if there is none.
-func Remove(path string) error { return errors.Join(AllowWait(path, false), remove(path)) }
+// Remove deletes the lease, and keeps its room for the next. It is no error if there is none.
+func Remove(path string) error {
+	err := AllowWait(path, false)
+	if os.Rename(path, path+spareSuffix) == nil {
+		return err
+	}
+	return errors.Join(err, remove(path))
+}
 
 func remove(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -1,0 +1,55 @@
+package leasefile
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+)
+
+// A full /run must neither stop a master nor keep a standby from taking over. Other programs take each page that
+// becomes free, so the lease keeps its own: while there is no lease, under another name.
+const spareSuffix = ".spare"
+
+// Reserve makes sure that [Write] will need no free space. It writes nothing if that is so already.
+func Reserve(path string) error {
+	for _, file := range []string{path + spareSuffix, path} {
+		if info, err := os.Stat(file); err == nil && info.Size() > 0 {
+			return nil
+		}
+	}
+	f, err := os.OpenFile(path+spareSuffix, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	if err == nil {
+		_, err = f.WriteString("\n")
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil {
+		return fmt.Errorf("reserve room for the lease: %w", err)
+	}
+	return nil
+}
+
+// writeReserved reuses the page of the lease, or else the spare one.
+func writeReserved(path, text string) error {
+	if overwrite(path, text) == nil {
+		return nil
+	}
+	if err := overwrite(path+spareSuffix, text); err != nil {
+		return err
+	}
+	return os.Rename(path+spareSuffix, path)
+}
+
+// overwrite pads a shorter text. Between a write and a truncation a reader would find the file damaged.
+func overwrite(path, text string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	info, err := f.Stat()
+	if err == nil {
+		padding := strings.Repeat(" ", max(0, int(min(info.Size(), maxSize))-len(text)))
+		_, err = f.WriteString(strings.Replace(text, "\nvip=", padding+"\nvip=", 1))
+	}
+	return errors.Join(err, f.Close())
+}
