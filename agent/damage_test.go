@@ -183,6 +183,10 @@ func TestWholeDamageCheckHangs(t *testing.T) {
 		defer close(n1.damageCheck)
 		w.start()
 		w.ready("n1", 1)
+		d, err := n1.ask().Doctor(t.Context())
+		if !slices.ContainsFunc(d.Findings, func(f api.Finding) bool { return strings.Contains(f.What, "did not finish") }) {
+			t.Errorf("doctor does not tell of the check: %+v (%v)", d.Findings, err)
+		}
 	})
 }
 

@@ -49,7 +49,7 @@ type Dataset struct {
 
 // Verify checks whether a takeover could use the copy, before it touches anything.
 func (d *Dataset) Verify(ctx context.Context) error {
-	notes, err := d.verifyCopy(ctx)
+	notes, err := d.verifyInTime(ctx, d.store())
 	if err != nil {
 		return err
 	}

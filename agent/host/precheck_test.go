@@ -2,11 +2,13 @@ package host
 
 import (
 	"bytes"
+	"context"
 	"os"
 	"testing"
 	"time"
 
 	"relevo.dev/relevo/agent/replica/kine"
+	"relevo.dev/relevo/agent/replica/revlog"
 )
 
 // TestPrecheck: the copy is checked while the follower has it open. A takeover relies on that for a short time,
@@ -53,5 +55,39 @@ func TestPrecheck(t *testing.T) {
 		if err := d.Precheck(ctx); (err == nil) != tt.relies {
 			t.Errorf("%s, the next check: %v", name, err)
 		}
+	}
+}
+
+// endlessStore has a copy whose check does not finish.
+type endlessStore struct {
+	store
+	began chan struct{}
+}
+
+func (s endlessStore) verify(ctx context.Context) (revlog.Notes, error) {
+	close(s.began)
+	<-ctx.Done()
+	return revlog.Notes{}, ctx.Err()
+}
+
+func (endlessStore) copyNotes(context.Context) (revlog.Notes, error) {
+	return revlog.Notes{Complete: true}, nil
+}
+
+// hurried announces a deadline and does not end at it, so that a busy machine cannot fail the test.
+type hurried struct{ context.Context }
+
+func (hurried) Deadline() (time.Time, bool) { return time.Now(), true }
+
+// TestTakeoverOutlastsCheck: it ends a check that began before it, and begins no other.
+func TestTakeoverOutlastsCheck(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	d := newDataset(t)
+	s := endlessStore{began: make(chan struct{})}
+	go func() { _, _ = d.verifyCopy(ctx, s) }()
+	<-s.began
+	if notes, err := d.verifyInTime(hurried{ctx}, s); err != nil || !notes.Complete {
+		t.Errorf("the takeover gets %+v (%v)", notes, err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
 	"time"
@@ -141,13 +142,16 @@ func (f *Follower) fetchRows(ctx context.Context, after int64) ([]revlog.Row, er
 const heritageCheckLimit = 15 * time.Second
 
 // damage returns what is wrong with the own datastore; nil = nothing was found. It reads it once for each term.
-func (h *Heritage) damage(ctx context.Context) error {
+func (h *Heritage) damage(ctx context.Context, log *slog.Logger) error {
 	if term := h.Handover().Term; term != h.checkedTerm {
 		limited, cancel := context.WithTimeout(ctx, heritageCheckLimit)
 		defer cancel()
 		h.checked = h.Own.FindDamage(limited, true)
 		if ctx.Err() == nil {
 			h.checkedTerm = term
+			if h.checked != nil && limited.Err() != nil {
+				log.Warn("the check of this host's former datastore did not finish; it is checked again if it becomes the replica", "limit", heritageCheckLimit)
+			}
 		}
 	}
 	if IsDamaged(h.checked) {

@@ -121,7 +121,7 @@ func (f *Follower) inherit(ctx context.Context) error {
 }
 
 func (f *Follower) tryInherit(ctx context.Context, h *Heritage) error {
-	if damage := h.damage(ctx); damage != nil {
+	if damage := h.damage(ctx, f.cfg.Log); damage != nil {
 		return f.discardHeritage(ctx, h, damage)
 	}
 	if !oneMount(filepath.Dir(h.Own.File()), f.cfg.Dir) {

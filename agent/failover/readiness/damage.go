@@ -2,6 +2,8 @@ package readiness
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -49,7 +51,10 @@ func (c *Checker) standsAside(now lease.Time) string {
 }
 
 // ForgetDamage is called before each promotion that may replace the data.
-func (c *Checker) ForgetDamage() { c.damage.Store(nil) }
+func (c *Checker) ForgetDamage() {
+	c.damage.Store(nil)
+	c.unchecked.Store(nil)
+}
 
 // findDamage reports whether the check came to a result. One that a disk holds up is left behind.
 func (c *Checker) findDamage(ctx context.Context, beforeStart bool, limit time.Duration) bool {
@@ -75,10 +80,33 @@ func (c *Checker) findDamage(ctx context.Context, beforeStart bool, limit time.D
 	case <-ctx.Done():
 	}
 	if found == nil {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			c.noteUnchecked(limit)
+		}
 		return false
 	}
+	c.unchecked.Store(nil)
 	c.setDamage(*found)
 	return true
+}
+
+// noteUnchecked tells the operator of a check that ran out of time.
+func (c *Checker) noteUnchecked(limit time.Duration) {
+	what := fmt.Sprintf("the check of this host's datastore for damage did not finish within %v, so it is served unchecked", limit)
+	if c.unchecked.Swap(&what) == nil {
+		c.log.Warn(what, "do", adviseUnchecked)
+	}
+}
+
+const adviseUnchecked = "`sudo relevo replica verify` compares its rows with the replicas. If its disk was not just busy, the datastore needs a faster one"
+
+// Findings has that for `relevo doctor`. It is no problem of the status, since nothing is known to be wrong.
+func (c *Checker) Findings() []api.Finding {
+	what := c.unchecked.Load()
+	if what == nil || !c.servedLast() {
+		return nil
+	}
+	return []api.Finding{{Check: "datastore", Result: api.FindingWarning, What: *what, Do: adviseUnchecked}}
 }
 
 func (c *Checker) setDamage(found string) {

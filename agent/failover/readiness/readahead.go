@@ -65,6 +65,10 @@ func (c *Checker) diskBusy(now lease.Time) bool {
 	return began != 0 && now-began >= time.Second
 }
 
+// maxDataAhead is about what an SD card reads in the rest of a lease. The check of a larger replica reads it by itself,
+// and would have to share the card.
+const maxDataAhead = 64 << 20
+
 // Prepare reads what a takeover needs from the disk into memory and checks it, or as much as it can before ctx
 // ends. It also asks who has the virtual IP. The checks use the processor while the disk reads the programs.
 func (c *Checker) Prepare(ctx context.Context, why string) {
@@ -74,7 +78,7 @@ func (c *Checker) Prepare(ctx context.Context, why string) {
 	if a := c.host.Address; a != nil {
 		checks.Go(func() { _, _ = a.Owner(ctx) }) // without an answer the takeover asks by itself
 	}
-	read = host.ReadAhead(ctx, c.host.Data.TakeoverFiles(), budget)
+	read = host.ReadAhead(ctx, c.host.Data.TakeoverFiles(), min(budget, maxDataAhead))
 	checks.Go(func() {
 		if err := c.host.Data.Precheck(ctx); err != nil && ctx.Err() == nil && c.cluster.Phase() == lease.Standby {
 			c.log.Warn("a takeover on this host may fail", "err", err)

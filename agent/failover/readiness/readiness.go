@@ -59,6 +59,7 @@ type Checker struct {
 	awaited  atomic.Pointer[[]string] // the candidates that CompareData waits for
 
 	damage         atomic.Pointer[string] // see Damage
+	unchecked      atomic.Pointer[string] // see Findings
 	asideUntil     atomic.Int64           // see StandAside
 	checkingDamage atomic.Bool
 	phaseChanged   <-chan struct{}

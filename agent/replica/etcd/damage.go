@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"syscall"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -17,9 +18,18 @@ func FindDamage(ctx context.Context, dataDir string) error {
 	return view(Database(dataDir), func(tx *bolt.Tx) error { return check(ctx, tx, true) })
 }
 
+// readAround has the kernel read the surroundings of each missing page, too. bbolt switches that off, and an SD card
+// then delivers a quarter of its speed.
+func readAround(tx *bolt.Tx) {
+	if info, err := os.Stat(tx.DB().Path()); err == nil {
+		_, _, _ = syscall.Syscall(syscall.SYS_MADVISE, tx.DB().Info().Data, uintptr(info.Size()), syscall.MADV_NORMAL) // only a hint
+	}
+}
+
 // touchPages visits the pages of all buckets, and fails or panics at a damaged one. bbolt does the same in goroutines of its
 // own, where that would end the agent: in its check, and when it opens a file of etcd for writing.
 func touchPages(tx *bolt.Tx) error {
+	readAround(tx)
 	return tx.ForEach(func(name []byte, b *bolt.Bucket) error {
 		var last []byte
 		search := b.Cursor()

@@ -145,6 +145,7 @@ func check(ctx context.Context, tx *bolt.Tx, full bool) error {
 	if b == nil {
 		return ErrEmpty
 	}
+	readAround(tx)
 	last := make([]byte, 0, revisionLen+1)
 	err := b.ForEach(func(k, v []byte) error {
 		if bytes.Compare(k, last) <= 0 {

@@ -72,12 +72,12 @@ func (c *Copy) load(ctx context.Context) error {
 	if err := c.reload(ctx); err != nil || c.schema.NameType == "" {
 		return err
 	}
-	return check(ctx, c.db, false)
+	return check(ctx, c.db, c.path, false)
 }
 
 // Check runs SQLite's complete check, which compares the indexes with the table. Opening runs
 // only the quick one. See IsCorrupt for the error.
-func (c *Copy) Check(ctx context.Context) error { return check(ctx, c.db, true) }
+func (c *Copy) Check(ctx context.Context) error { return check(ctx, c.db, c.path, true) }
 
 // Revision returns the highest id in the copy, including rows that are not committed yet.
 func (c *Copy) Revision() int64 { return c.pos }

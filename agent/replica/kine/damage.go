@@ -24,9 +24,10 @@ func FindDamage(ctx context.Context, path string, full bool) error {
 	} else if err != nil {
 		return err
 	}
-	if err := check(ctx, db, full); err != nil || full {
+	if err := check(ctx, db, path, full); err != nil || full {
 		return err
 	}
+	defer prefetch(path)()
 	return checkValues(ctx, db)
 }
 

@@ -104,5 +104,5 @@ func readPosition(ctx context.Context, q querier) (p revlog.Position, err error)
 // Check runs SQLite's quick check, or with full the complete one. It is one long transaction,
 // so use it only on a database that no other program writes. See IsCorrupt for the error.
 func (r *Reader) Check(ctx context.Context, full bool) error {
-	return r.read(ctx, func(tx *sql.Tx) error { return check(ctx, tx, full) })
+	return r.read(ctx, func(tx *sql.Tx) error { return check(ctx, tx, r.path, full) })
 }

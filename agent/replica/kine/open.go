@@ -102,7 +102,8 @@ func isConstraint(err error) bool {
 
 // check runs SQLite's quick check, or with full the one that also compares the indexes with the
 // table, and that of the values.
-func check(ctx context.Context, q querier, full bool) error {
+func check(ctx context.Context, q querier, path string, full bool) error {
+	defer prefetch(path)()
 	pragma := "PRAGMA quick_check(1)"
 	if full {
 		pragma = "PRAGMA integrity_check(1)"

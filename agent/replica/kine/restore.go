@@ -37,7 +37,7 @@ func Verify(ctx context.Context, path string, full bool) (Info, error) {
 	if in.Schema, err = readSchema(ctx, db); err != nil {
 		return in, fmt.Errorf("verify %s: %w", path, err)
 	}
-	if err := check(ctx, db, full); err != nil {
+	if err := check(ctx, db, path, full); err != nil {
 		return in, fmt.Errorf("verify %s: %w", path, err)
 	}
 	if in.Notes, err = readNotes(ctx, db); err != nil {
