@@ -35,6 +35,7 @@ type testPods struct {
 	returned string // a Node that is ready, and still tainted
 
 	diskFailed map[string]bool // the Nodes with that taint
+	webhookOn  string          // the resources that a webhook blocks
 }
 
 // controllerDelay is how long Kubernetes takes to taint a Node.
@@ -74,7 +75,7 @@ func (k *testPods) done() (actions string) {
 
 func (k *testPods) tainted(node string) bool {
 	at, marked := k.marked[node]
-	return marked && time.Since(at) >= controllerDelay
+	return marked && k.webhookOn == "" && time.Since(at) >= controllerDelay
 }
 
 func (k *testPods) NodeList(context.Context) (nodes []kube.Node, err error) {
@@ -118,6 +119,9 @@ func (k *testPods) ReplicaSetOf(context.Context, kube.NodePod) (set *kube.Replic
 func (k *testPods) MarkUnreachable(_ context.Context, node string, _ []kube.NodePod) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if k.webhookOn == "nodes/*" {
+		return errWebhook
+	}
 	if k.marked[node].IsZero() {
 		k.marked[node] = time.Now()
 		k.actions = append(k.actions, "mark "+node)
@@ -133,7 +137,7 @@ func (k *testPods) WithdrawEndpoints(_ context.Context, node string) error {
 func (k *testPods) DeletePod(_ context.Context, pod kube.NodePod) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.tainted(pod.Name) && !k.diskFailed[pod.Name] {
+	if !k.tainted(pod.Name) && !k.diskFailed[pod.Name] && k.webhookOn == "" {
 		k.w.t.Errorf("the pod of %s is deleted while the scheduler could choose that host", pod.Name)
 	}
 	if k.failures > 0 {

@@ -166,6 +166,7 @@ const (
 const (
 	CodeUnannounced    Code = "unannounced"
 	CodeServiceLocal   Code = "service-local"
+	CodeWebhookBlocks  Code = "webhook-blocks"
 	CodeServiceMistake Code = "service-mistake"
 	CodeDomainSilent   Code = "domain-silent"
 	CodeDomains        Code = "domains"

@@ -172,7 +172,7 @@ func (c *Client) ReadCanary(ctx context.Context) (string, error) {
 // NodeNames returns Kubernetes' names of the hosts that were masters, by relevo's names.
 func (c *Client) NodeNames(ctx context.Context) (map[string]string, error) {
 	m, err := c.getCanary(ctx)
-	if err != nil {
+	if err != nil && !IsNotFound(err) { // a webhook may have refused every canary
 		return nil, fmt.Errorf("read the canary: %w", err)
 	}
 	out := map[string]string{}

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 )
@@ -64,7 +63,7 @@ func (c *Client) changeNode(ctx context.Context, name string, f func(*APINode) m
 		}
 		meta, _ := patch["metadata"].(map[string]any)
 		meta["resourceVersion"] = n.ResourceVersion // the patch replaces the whole list of taints
-		err = c.Write(ctx, http.MethodPatch, nodesPath+"/"+name, patch)
+		err = c.patchAdmitted(ctx, nodesPath+"/"+name, mergePatch, patch)
 		if IsConflict(err) && try < changeTries {
 			continue
 		}

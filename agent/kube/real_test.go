@@ -18,6 +18,7 @@ func TestReal(t *testing.T) {
 	t.Run("Canary", func(t *testing.T) { realCanary(t, &realAPI{t, server}) })
 	t.Run("Takeover", func(t *testing.T) { realTakeover(t, &realAPI{t, server}) })
 	t.Run("Unreachable", func(t *testing.T) { realUnreachable(t, &realAPI{t, server}) })
+	t.Run("Webhook", func(t *testing.T) { realWebhook(t, &realAPI{t, server}) })
 }
 
 // realAPI is the API server, for one test.

@@ -193,7 +193,7 @@ func (c *Client) setReady(ctx context.Context, path string, preconditions map[st
 		"reason": "RelevoHostLost", "message": "Most of relevo's voters cannot reach the host, and its kubelet does not renew its lease.",
 	}
 	patch := map[string]any{"metadata": preconditions, "status": map[string]any{"conditions": []any{condition}}}
-	if err := c.send(ctx, http.MethodPatch, path+"/status", strategicPatch, patch, nil); err != nil && !IsNotFound(err) {
+	if err := c.patchAdmitted(ctx, path+"/status", strategicPatch, patch); err != nil && !IsNotFound(err) {
 		return fmt.Errorf("set the condition Ready of %s: %w", path, err)
 	}
 	return nil
@@ -235,9 +235,13 @@ func (c *Client) withdrawFrom(ctx context.Context, slice APISlice, node string) 
 
 // DeletePod deletes a pod with its grace period, as taint eviction does. It stays Terminating until its kubelet is back.
 func (c *Client) DeletePod(ctx context.Context, pod NodePod) error {
-	options := map[string]any{"preconditions": map[string]string{"uid": pod.UID}}
-	if err := c.send(ctx, http.MethodDelete, pod.path(), "", options, nil); err != nil && !IsNotFound(err) && !IsConflict(err) {
-		return fmt.Errorf("delete %s: %w", pod.path(), err)
+	return c.deletePod(ctx, pod.path(), map[string]any{"preconditions": map[string]string{"uid": pod.UID}})
+}
+
+func (c *Client) deletePod(ctx context.Context, path string, options map[string]any) error {
+	err := c.Do(ctx, Request{Method: http.MethodDelete, Path: path, Body: options, Timeout: admissionTimeout}, nil)
+	if err != nil && !IsNotFound(err) && !IsConflict(err) {
+		return fmt.Errorf("delete %s: %w", path, err)
 	}
 	return nil
 }

@@ -87,11 +87,16 @@ func (m *Mover) reconcileDisks(ctx context.Context) (tainted bool, err error) {
 	for _, member := range append(m.members(), self) {
 		node := NodeOf(member, names, nodes)
 		if node.Name == "" || !node.DiskFailed && !cluster.DiskFailed(member) {
+			if member.Status == gossip.Alive {
+				m.blocked.Delete(member.Node)
+			}
 			continue
 		}
 		tainted = true
 		if member.Status == gossip.Alive {
-			err = errors.Join(err, m.reconcileDisk(ctx, client, member, node, nodes))
+			failure := m.reconcileDisk(ctx, client, member, node, nodes)
+			m.noteWebhook(ctx, client, member.Node, failure)
+			err = errors.Join(err, failure)
 		}
 	}
 	return tainted, err

@@ -43,6 +43,8 @@ type Kubernetes interface {
 	ReadyOwners(ctx context.Context, namespace string) ([]string, error)
 	MarkUnreachable(ctx context.Context, node string, pods []kube.NodePod) error
 	WithdrawEndpoints(ctx context.Context, node string) error
+	TryTaint(ctx context.Context, node string) error
+	FindWebhook(ctx context.Context, err error) *kube.Webhook
 	SetDiskFailed(ctx context.Context, node string, failed bool) error
 	DeletePod(ctx context.Context, pod kube.NodePod) error
 	Get(ctx context.Context, path string, into any) error
@@ -63,6 +65,8 @@ type Mover struct {
 	spared sync.Map
 	// judged has, by host, the suspect that this master has last given a verdict.
 	judged sync.Map
+	// blocked has, by host, the [api.Problem] of a webhook that blocks the failover of its pods.
+	blocked sync.Map
 
 	surveying chan struct{} // held during a survey, so that suspects share one
 	survey    atomic.Pointer[survey]
@@ -122,6 +126,7 @@ func (m *Mover) Run(ctx context.Context) error {
 
 // runPhase returns when the phase or the setting has changed. A promotion and the mastership after it count as one phase.
 func (m *Mover) runPhase(ctx context.Context) {
+	defer m.blocked.Clear()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)

@@ -15,7 +15,10 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-const pollInterval = 300 * time.Millisecond
+const (
+	pollInterval = 300 * time.Millisecond
+	longestPoll  = 15 * time.Second
+)
 
 // suspect is one absence of a host.
 type suspect struct {
@@ -36,6 +39,11 @@ type suspect struct {
 	loss      api.HostLoss
 	awaited   map[string][]string // by namespace, the controllers that need a ready pod
 	wasReady  map[string]bool     // by UID
+
+	lostSince    time.Time
+	original     []kube.NodePod // before the first deletion
+	nextReplace  time.Time      // see replaceIfBlocked
+	replacePause time.Duration
 }
 
 func (s *suspect) run(ctx context.Context) {
@@ -75,18 +83,23 @@ func (s *suspect) recordLoss(ctx context.Context) {
 	s.poll(ctx, s.save)
 }
 
-// poll repeats a step until it is done, ever more slowly. It gives up when Kubernetes acts by itself.
+// poll repeats a step until it is done, ever more slowly. It gives up when Kubernetes acts by itself, which a
+// webhook may have kept it from.
 func (s *suspect) poll(ctx context.Context, step func(context.Context) (done bool, err error)) bool {
+	unblocked := s.since
 	for {
 		done, err := step(ctx)
+		if s.noteWebhook(ctx, s.client, s.member.Node, err) {
+			unblocked = time.Now()
+		}
 		if done && err == nil {
 			return true
 		}
 		if err != nil && ctx.Err() == nil {
 			s.warn(err)
 		}
-		age := time.Since(s.since)
-		if age > defaultToleration || !wait.For(ctx, pollInterval+age/20) {
+		pause := min(pollInterval+time.Since(s.since)/20, longestPoll)
+		if time.Since(unblocked) > defaultToleration || !wait.For(ctx, pause) {
 			return false
 		}
 	}
@@ -109,11 +122,11 @@ func (s *suspect) step(ctx context.Context) (done bool, err error) {
 		return s.verdict.final() || s.verdict == renewing && !s.failed.Load(), err
 	}
 	if s.loss.At.IsZero() || s.node.NotReady == "" {
-		return false, s.withdraw(ctx)
+		return false, s.replaceIfBlocked(ctx, s.withdraw(ctx))
 	}
 	// The scheduler goes by the controller's taint, and could choose the lost host again until that is there.
 	if !s.node.Unheard {
-		return false, nil
+		return false, s.awaitTaint(ctx)
 	}
 	return true, s.replace(ctx)
 }
@@ -211,6 +224,7 @@ func (s *suspect) withdraw(ctx context.Context) error {
 	if err := s.client.MarkUnreachable(ctx, s.node.Name, pods); err != nil {
 		return err
 	}
+	s.lostSince = time.Now()
 	s.loss.Node = s.member.Node
 	s.loss.At = s.cluster.Now().UTC()
 	s.cluster.Log.Warn("a host is lost: its pods leave the endpoints", "node", s.member.Node, "pods", len(s.wasReady))
@@ -235,6 +249,9 @@ func (s *suspect) replace(ctx context.Context) error {
 	pods, err := s.client.NodePods(ctx, s.node.Name)
 	if err != nil {
 		return err
+	}
+	if s.original == nil {
+		s.original = pods
 	}
 	s.loss.Kept = nil
 	for _, pod := range pods {
@@ -262,6 +279,9 @@ func (s *suspect) replacePod(ctx context.Context, pod kube.NodePod) error {
 		return err
 	}
 	s.cluster.Log.Info("deleted a pod of a lost host, so that it is replaced", "node", s.member.Node, "pod", name)
+	if !slices.ContainsFunc(s.original, func(p kube.NodePod) bool { return p.UID == pod.UID }) {
+		return nil // a replacement that was scheduled to the lost host
+	}
 	s.loss.Replaced++
 	// A pod that was broken before is not waited for. If all were marked already, there is no telling.
 	if s.wasReady[pod.UID] || len(s.wasReady) == 0 {
