@@ -140,8 +140,24 @@ func (k *kubeAPI) Healthy(ctx context.Context) error {
 	k.mu.Unlock()
 	if u.why != nil && time.Since(u.at) >= provingEvery {
 		c.Close()
+		return k.proveAgain(ctx, u)
+	}
+	return u.why
+}
+
+// proveAgain does not wait for a webhook that has blocked the last canary. One that hangs would pass for a hung API.
+func (k *kubeAPI) proveAgain(ctx context.Context, u unprovenTerm) error {
+	if kube.WebhookOf(u.why) == nil {
 		return k.prove(ctx, u.term)
 	}
+	ctx, cancel := context.WithTimeout(ctx, kube.Timeout)
+	defer cancel()
+	if err := k.prove(ctx, u.term); err == nil || ctx.Err() == nil {
+		return err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.unproven.why = u.why
 	return u.why
 }
 

@@ -108,6 +108,7 @@ func New(h Config) (*Host, error) {
 	inspector := NewInspector(c, m)
 	h.ReplicaJournal = filepath.Join(filepath.Dir(leasefile.DefaultPath), "replica")
 	source, follower, data := NewData(h, inspector.More)
+	data.identity.Named = inspector.Named
 	data.makeOwn = func(ctx context.Context) { makeOwn(ctx, h, inspector) }
 	unitConfig := controlplane.Config{
 		Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, StandbyIfThere: kind.OneProgram, Manager: m, Exec: m.Exec,

@@ -212,8 +212,7 @@ func (k *kubeCluster) MarkOff(ctx context.Context, host, addr, why string) error
 	case kubeletAnswers(ctx, nodes[i].Address):
 		return fmt.Errorf("%s is on, since it answers at %s: switch it off first, or two could write the same data", host, nodes[i].Address)
 	}
-	_, err = c.MarkLost(ctx, nodes[i].Name, host, why, true)
-	return err
+	return c.MarkOff(ctx, nodes[i].Name, host, why)
 }
 
 // kubeletAnswers reports whether a host is on. A refused connection says so, too.
