@@ -20,8 +20,8 @@ const (
 	chunkBytes      = 4 * prefetchRequest
 	// recentReads is the number of reads after which those of each chunk are counted anew.
 	recentReads = 1024
-	// denseReads in one chunk cost a card half as much as the whole chunk. The pages of an index lie further apart.
-	denseReads = 16
+	// denseReads in one chunk cost a card as much as the whole chunk. The pages of an index lie further apart.
+	denseReads = 32
 	// sequentialReads cover half of a chunk.
 	sequentialReads = 64
 )
