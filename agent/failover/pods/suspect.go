@@ -49,10 +49,13 @@ type suspect struct {
 func (s *suspect) run(ctx context.Context) {
 	// Gossip may never give a deposed master up. Its next absence is a new one then.
 	defer func() { s.returned.CompareAndSwap(false, s.deposed && !s.failed.Load()) }()
-	var err error
-	s.client, err = s.connect()
-	if err != nil {
-		s.warn(err)
+	connect := func() (err error) {
+		if s.client, err = s.connect(); err != nil {
+			s.warn(err)
+		}
+		return err
+	}
+	if wait.Retry(ctx, defaultToleration, connect) != nil {
 		return
 	}
 	defer s.client.Close()
