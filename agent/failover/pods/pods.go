@@ -93,7 +93,7 @@ func (m *Mover) connect() (Kubernetes, error) {
 		return m.simulated, nil
 	}
 	if m.cluster.Simulated {
-		return nil, errors.ErrUnsupported
+		return nil, wait.Permanent(errors.ErrUnsupported)
 	}
 	return kube.OpenMaster(m.cluster.Config.Candidate.ControlPlane.API)
 }
