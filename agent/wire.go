@@ -105,7 +105,7 @@ func (a *agent) newTakeover() *takeover.Takeover {
 		return nil
 	}
 	return takeover.New(takeover.Config{ControlPlane: h.ControlPlane, Data: h.Data, Address: h.Address, API: h.API, Cluster: h.Kubernetes,
-		StartTimeout: cfg.Candidate.ControlPlane.API.StartTimeout, StopGrace: cfg.LeaseTTL / 3, Journal: a.journal, Log: a.cluster.Log})
+		StartTimeout: cfg.Candidate.ControlPlane.API.StartTimeout, RebuildTime: h.RebuildTime, StopGrace: cfg.LeaseTTL / 3, Journal: a.journal, Log: a.cluster.Log})
 }
 
 // answers joins the answers of the components to people and programs (api.Source).

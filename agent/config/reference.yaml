@@ -299,7 +299,7 @@ candidate:
       # Key of the client certificate.
       client_key_file: ""
       # Time from starting the units to a working API. After that another host may try, if
-      # there is one.
+      # there is one. kine gets at least a minute for each 100 MB, since it rebuilds its database.
       # Default with k3s and kubeadm: 2m to 15m, first by the clock of this host's processor,
       # later by the time that its last rehearsal needed.
       start_timeout: 60s

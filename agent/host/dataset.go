@@ -98,6 +98,21 @@ func (d *Dataset) Missing(context.Context) string {
 // CheckRebuild checks whether kine has room to rebuild its database when it starts on the copy.
 func (d *Dataset) CheckRebuild(context.Context) error { return d.store().rebuild() }
 
+// rebuildSpeed is what kine's VACUUM gets through on a slow SD card, in bytes a second. Slow test hosts reach 2.9 MB.
+const rebuildSpeed = 1_700_000
+
+// RebuildTime returns how long kine may take to rebuild its database when it starts.
+func (d *Dataset) RebuildTime() time.Duration {
+	if d.Etcd != nil {
+		return 0
+	}
+	info, err := os.Stat(d.Path)
+	if err != nil {
+		return 0
+	}
+	return time.Duration(info.Size()/rebuildSpeed) * time.Second
+}
+
 // File returns the path of the control plane's own database.
 func (d *Dataset) File() string { return d.store().ownFile() }
 

@@ -93,6 +93,8 @@ type Host struct {
 	UnitFiles func(ctx context.Context) []peer.UnitFiles
 	// K3s returns the settings that a k3s server on such a host should have. nil: not known.
 	K3s func(ctx context.Context) map[string][]string
+	// RebuildTime is [Dataset.RebuildTime]. nil: the datastore opens at once.
+	RebuildTime func() time.Duration
 	// Prepare runs once when the agent starts, before anything is decided.
 	Prepare func(ctx context.Context) error
 }
@@ -141,6 +143,7 @@ func New(h Config) (*Host, error) {
 		Downgrading:  downgrading,
 		Restarting:   func(ctx context.Context) bool { return m.Restarting(ctx, Unit) },
 		UngatedTerm:  ungatedTerm,
+		RebuildTime:  data.RebuildTime,
 		Inhibitors:   systemd.Blockers,
 		Shutdowns: func(ctx context.Context, tell func(time.Duration), before func(context.Context)) error {
 			return systemd.Shutdowns(ctx, "relevo", shutdownReason, tell, before)

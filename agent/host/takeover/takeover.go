@@ -111,6 +111,8 @@ type Config struct {
 	// StartTimeout limits each step of a promotion. An API server on an SD card may take a
 	// minute to start.
 	StartTimeout time.Duration
+	// RebuildTime returns how long the datastore may take to open, which no other host would do faster; nil = no time.
+	RebuildTime func() time.Duration
 	// StopGrace is the time that units get to stop before they are killed; 0 = for ever. An API
 	// server refuses writes from the moment it is asked to stop, and then waits up to a minute
 	// for watches that nobody ends.

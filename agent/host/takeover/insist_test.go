@@ -1,0 +1,29 @@
+package takeover
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// TestRebuildIsAwaited: standbys with a large datastore must not hand the term to each other for ever. Without a
+// rebuild the same start is overdue.
+func TestRebuildIsAwaited(t *testing.T) {
+	for rebuild, succeeds := range map[time.Duration]bool{0: false, 10 * time.Minute: true} {
+		synctest.Test(t, func(t *testing.T) {
+			takeover := New(Config{RebuildTime: func() time.Duration { return rebuild }, Journal: &Journal{}, Log: slog.New(slog.DiscardHandler)})
+			start := silent(func(ctx context.Context) error {
+				wait.For(ctx, 6*time.Minute)
+				return ctx.Err()
+			})
+			_, err := takeover.insist(t.Context(), step{name: "units", running: true, limit: time.Minute, do: start})
+			if (err == nil) != succeeds {
+				t.Errorf("with %v for the rebuild: %v", rebuild, err)
+			}
+		})
+	}
+}
