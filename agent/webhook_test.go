@@ -11,7 +11,7 @@ import (
 	"relevo.dev/relevo/agent/kube"
 )
 
-var errWebhook = errors.New(`Internal error occurred: failed calling webhook "nodes.example.org": no endpoints available`)
+var errWebhook = errors.New(`failed calling webhook "nodes.example.org": no endpoints available`)
 
 func (k *testPods) TryTaint(context.Context, string) error {
 	k.mu.Lock()

@@ -42,8 +42,10 @@ func TestFullRun(t *testing.T) {
 	}
 	want := Lease{Node: "n1", Term: 1, Deadline: time.Minute, TTL: time.Second, Units: []string{"k3s.service"}}
 	fill()
-	if Reserve(path) == nil || Reserve(path) == nil || Write(path, want) == nil {
-		t.Fatal("a full file system had room without a reserve")
+	for range 2 { // the first attempt leaves an empty file
+		if Reserve(path) == nil || Write(path, want) == nil {
+			t.Fatal("a full file system had room without a reserve")
+		}
 	}
 	if err := errors.Join(os.Remove(filepath.Join(dir, "log")), Reserve(path)); err != nil {
 		t.Fatal(err)
