@@ -205,7 +205,7 @@ func TestState(t *testing.T) {
 		"it does not start without its data disk": {claimed, func(s *scene) {
 			s.protect(nil).DataDiskFailed = true
 			s.replace("n2", time.Hour)
-		}, "down 60m: its data disk on n2", "mount it again", true},
+		}, "down 60m: its data disk on n2", "reboot that host", true},
 		"it is pinned to a failed disk": {claimed + `"nodeSelector": {"host": "n2"},`, func(s *scene) {
 			s.protect(nil).Stuck = &api.Problem{Code: api.CodeAppData, Do: "relevo lost n2"}
 			s.Hosts[1].Node.DiskFailed = true

@@ -219,7 +219,7 @@ func (w workload) blameDataDisk(s *api.WorkloadStatus, newest Pod) bool {
 		outcome = w.forecastMove(newest).Outcome
 	}
 	if !w.record.Moving {
-		s.Do = "check the data disk of " + h.Name + ", and mount it again or replace it (docs/disks.md)"
+		s.Do = "check the data disk of " + h.Name + ", and reboot that host: running pods keep a dead mount. Or replace the disk (docs/disks.md)"
 	}
 	if outcome == api.OutcomeWaits {
 		s.Do += "; or type `sudo relevo lost " + h.Name + "`, which starts on other hosts what can run there"
