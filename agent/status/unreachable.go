@@ -76,5 +76,6 @@ func (in observations) explainUnreachable(all problemList, s api.Status) problem
 }
 
 func (in observations) firewallAdvice(nodes []string) string {
-	return "allow " + in.ports + " in the firewall of " + strings.Join(nodes, " and ") + ": `sudo relevo doctor` there prints the command"
+	return "allow " + in.ports + " in the firewall of " + strings.Join(nodes, " and ") + ": `sudo relevo doctor` there prints the command. " +
+		"A candidate also needs the API's port (docs/install.md, Firewall)"
 }
