@@ -21,6 +21,12 @@ func MountID(dir string) string {
 	// Before Linux 6.8 this mount ID may be reused. The device's entry then still tells of a disk that was plugged in again.
 	var stat unix.Statx_t
 	_ = unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_MNT_ID_UNIQUE, &stat) // Zeros equal no directory that works.
+	// A unit with a sandbox gets new mounts at each start, whereas those of PID 1 last.
+	var outer unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, "/proc/1/root"+Resolve("/", dir), 0, unix.STATX_MNT_ID_UNIQUE, &outer)
+	if err == nil && outer.Dev_major == stat.Dev_major && outer.Dev_minor == stat.Dev_minor {
+		stat = outer
+	}
 	device := fmt.Sprintf("%d:%d", stat.Dev_major, stat.Dev_minor)
 	return fmt.Sprintf("%s.%d.%d", device, inodeOf("/sys/dev/block/"+device), stat.Mnt_id)
 }
