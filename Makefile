@@ -52,7 +52,7 @@ include test/tiers.mk
 bench: ## measure: failover, losses, replication, idle cost, size (root); RUN= chooses; writes docs/dev/benchmarks.md
 	$(as_root)
 	@SLOW=1 BENCH='$(RUN)' go test -tags e2e,bench -count 1 -timeout 6h -v -run '^TestBench' ./test/e2e
-	@go test -tags e2e,bench -count 1 -timeout 60m -v -run '^TestBench.*$(RUN)' ./agent/storage/steps
+	@go test -tags e2e,bench -count 1 -timeout 60m -v -run '^TestBench.*$(RUN)' ./agent/addons/volumes/storage/steps
 
 soak: ## the lease simulator for SOAK= (default 10m); prints a failing seed, shrunk
 	@go test ./agent/lease/sim -run Schedules -soak $${SOAK:-10m} -first $${FIRST:-$$(date +%s)000} -timeout 0 -v

@@ -14,6 +14,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"relevo.dev/relevo/agent/addons/notify"
+	"relevo.dev/relevo/agent/addons/volumes/volumelease"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
@@ -34,12 +36,10 @@ import (
 	"relevo.dev/relevo/agent/membership/absence"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
-	"relevo.dev/relevo/agent/notify"
 	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/agent/util/spool"
-	"relevo.dev/relevo/agent/volumelease"
 	"relevo.dev/relevo/avahi"
 	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/systemd"

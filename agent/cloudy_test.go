@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/cloudy"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/services/catalog"
-	"relevo.dev/relevo/agent/services/cloudy"
 )
 
 // TestWholeCloudy: two of three agents take part in Cloudy's ring, in which there is another bridge. The ring

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/domains/peering"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
-	"relevo.dev/relevo/agent/services/domains/peering"
 )
 
 // mockDomain speaks for a domain as the test tells it to.

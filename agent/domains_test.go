@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/domains/peering"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/services/catalog"
-	"relevo.dev/relevo/agent/services/domains/peering"
 )
 
 // TestWholeDomains: a peering with a domain behind NAT goes through a failover and a cut link without a write, and

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/volumelease"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/status"
-	"relevo.dev/relevo/agent/volumelease"
 )
 
 // TestWholeAdoption: relevo takes over a running control plane without starting it anew.

@@ -15,6 +15,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"relevo.dev/relevo/agent/addons/domains"
+	"relevo.dev/relevo/agent/addons/notify"
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/volumelease"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
@@ -32,14 +36,10 @@ import (
 	"relevo.dev/relevo/agent/membership/reach"
 	"relevo.dev/relevo/agent/membership/rolling"
 	"relevo.dev/relevo/agent/membership/trust"
-	"relevo.dev/relevo/agent/notify"
 	"relevo.dev/relevo/agent/ops"
 	"relevo.dev/relevo/agent/services"
-	"relevo.dev/relevo/agent/services/domains"
 	"relevo.dev/relevo/agent/status"
 	"relevo.dev/relevo/agent/status/story"
-	"relevo.dev/relevo/agent/storage"
-	"relevo.dev/relevo/agent/volumelease"
 )
 
 // callPaths lists all calls that agents answer each other.

@@ -11,12 +11,12 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/maintenance/deploy/plan"
+	"relevo.dev/relevo/agent/addons/maintenance/jobs"
+	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	vipplan "relevo.dev/relevo/agent/addons/maintenance/renumber/plan"
+	updateplan "relevo.dev/relevo/agent/addons/maintenance/update/plan"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/deploy/plan"
-	"relevo.dev/relevo/agent/jobs"
-	"relevo.dev/relevo/agent/jobs/step"
-	vipplan "relevo.dev/relevo/agent/renumber/plan"
-	updateplan "relevo.dev/relevo/agent/update/plan"
 	"relevo.dev/relevo/agent/util/wait"
 )
 

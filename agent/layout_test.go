@@ -29,25 +29,25 @@ var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/l
 	agent/kube/kubeconfig agent/controlplane/flags agent/controlplane/kubeadm
 	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
 	agent/failover/fence agent/failover/resident agent/failover/diskwatch agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/losses agent/failover/pods
-	agent/membership agent/services agent/services/domains agent/backup agent/jobs agent/storage agent/volumelease agent/volumes agent/apps agent/workloads agent/deploy agent/update agent/poweroff agent/renumber agent/status agent/notify agent/setup agent/backup/bootstrap agent/deploy/steps agent/update/steps agent/renumber/steps agent/ops agent/web agent cmd`)
+	agent/membership agent/services agent/addons/domains agent/addons/backup agent/addons/maintenance/jobs agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/volumes agent/addons/volumes/apps agent/addons/volumes/workloads agent/addons/maintenance/deploy agent/addons/maintenance/update agent/addons/maintenance/poweroff agent/addons/maintenance/renumber agent/status agent/addons/notify agent/setup agent/addons/backup/bootstrap agent/addons/maintenance/deploy/steps agent/addons/maintenance/update/steps agent/addons/maintenance/renumber/steps agent/ops agent/addons/web agent cmd`)
 
 // upward lists the places where a lower layer gets a function of a higher one, and why.
 var upward = map[string]string{
 	"agent: server.Config":                         "requests of people come in at the bottom, and status and ops answer them",
 	"agent/membership: server.Config":              "the agent of a removed host answers them itself",
-	"agent/web: api.NewRemoteClient":               "the page brings the connection of a session",
+	"agent/addons/web: api.NewRemoteClient":        "the page brings the connection of a session",
 	"agent/failover/switchover: host.Shutdowns":    "logind waits until the hand-over returns",
 	"agent/failover/mastership: takeover.Takeover": "a promotion that takes too long asks whether another host could take over",
 	"agent: backup.Config":                         "a restore has the data of applications held first",
 	"agent/membership: rpc.Mux":                    "the port tells a removed host why it is refused",
 	"agent/membership/trust: rpc.Mux":              "the port lets hosts join",
-	"agent/services/domains: rpc.Mux":              "the port takes calls of other domains",
+	"agent/addons/domains: rpc.Mux":                "the port takes calls of other domains",
 }
 
 // components lists the packages with state that others share. A library that one of them owns may call its owner back.
 var components = strings.Fields(`agent/api agent/api/server agent/cluster agent/cluster/peer agent/cluster/rpc agent/events agent/host agent/host/takeover
 	agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/losses agent/failover/pods
-	agent/membership agent/membership/trust agent/membership/rolling agent/services agent/services/domains agent/backup agent/jobs agent/storage agent/volumelease agent/volumes agent/apps agent/workloads agent/deploy agent/update agent/poweroff agent/renumber agent/status agent/notify agent/ops`)
+	agent/membership agent/membership/trust agent/membership/rolling agent/services agent/addons/domains agent/addons/backup agent/addons/maintenance/jobs agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/volumes agent/addons/volumes/apps agent/addons/volumes/workloads agent/addons/maintenance/deploy agent/addons/maintenance/update agent/addons/maintenance/poweroff agent/addons/maintenance/renumber agent/status agent/addons/notify agent/ops`)
 
 func layer(pkg string) int {
 	for ; pkg != "."; pkg = path.Dir(pkg) {

@@ -12,12 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	updateplan "relevo.dev/relevo/agent/addons/maintenance/update/plan"
+	"relevo.dev/relevo/agent/addons/notify/alert"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/events/hooks"
-	"relevo.dev/relevo/agent/jobs/step"
-	"relevo.dev/relevo/agent/notify/alert"
-	updateplan "relevo.dev/relevo/agent/update/plan"
 )
 
 const allWell = `Problems: 0\.`

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/maintenance/poweroff"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/poweroff"
 )
 
 // powerOffAll requests the shutdown on h, and plays systemd for each host that gets the step.

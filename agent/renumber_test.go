@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/maintenance/renumber"
+	"relevo.dev/relevo/agent/addons/maintenance/renumber/plan"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/renumber"
-	"relevo.dev/relevo/agent/renumber/plan"
 )
 
 var nextVIP = netip.MustParseAddr("10.1.0.250")

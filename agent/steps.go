@@ -1,12 +1,12 @@
 package agent
 
 import (
-	deploysteps "relevo.dev/relevo/agent/deploy/steps"
-	"relevo.dev/relevo/agent/jobs/step"
-	"relevo.dev/relevo/agent/poweroff"
-	renumbersteps "relevo.dev/relevo/agent/renumber/steps"
-	storagesteps "relevo.dev/relevo/agent/storage/steps"
-	updatesteps "relevo.dev/relevo/agent/update/steps"
+	deploysteps "relevo.dev/relevo/agent/addons/maintenance/deploy/steps"
+	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	"relevo.dev/relevo/agent/addons/maintenance/poweroff"
+	renumbersteps "relevo.dev/relevo/agent/addons/maintenance/renumber/steps"
+	updatesteps "relevo.dev/relevo/agent/addons/maintenance/update/steps"
+	storagesteps "relevo.dev/relevo/agent/addons/volumes/storage/steps"
 )
 
 // RootSteps is the table of all that relevo-step@.service runs as root. Whole agents can begin no other step, so

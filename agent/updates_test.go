@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	updateplan "relevo.dev/relevo/agent/addons/maintenance/update/plan"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/status/story"
-	updateplan "relevo.dev/relevo/agent/update/plan"
 )
 
 // TestWholeWindow: all boards have the window, and one update begins in it, not before.

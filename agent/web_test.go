@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/web"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/ops"
-	"relevo.dev/relevo/agent/web"
 )
 
 // tab sends what the script of the page sends.

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/domains"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/services/catalog"
-	"relevo.dev/relevo/agent/services/domains"
 )
 
 // newDomain founds another cluster in the network 10.0.N.0, and waits until its members are enrolled.

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/notify"
+	"relevo.dev/relevo/agent/addons/notify/alert"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/notify"
-	"relevo.dev/relevo/agent/notify/alert"
 	"relevo.dev/relevo/test/inbox"
 )
 

@@ -37,7 +37,7 @@ unit:
 	@$(call gotest,$@) -timeout 20m ./...
 
 controls:
-	@$(call gotest,$@) -tags mutants -run NegativeControls ./agent/lease/sim ./agent/volumelease ./agent/storage/simulation ./agent/replica ./agent/replica/files ./agent
+	@$(call gotest,$@) -tags mutants -run NegativeControls ./agent/lease/sim ./agent/addons/volumes/volumelease ./agent/addons/volumes/storage/simulation ./agent/replica ./agent/replica/files ./agent
 
 lint: ## gofmt, staticcheck, vet of the tests with build tags, no file over 500 lines
 	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
@@ -53,7 +53,7 @@ vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for
 # One processor: in Go 1.26 all timers of a synctest bubble share one context of the detector, which crashes when two
 # threads fire timers at once. The detector goes by what orders two accesses, so it needs no second processor.
 RACE_FLAGS = -race -short -cpu 1 '-gcflags=modernc.org/sqlite/lib=-race=false -d=checkptr=0 -dwarf=false'
-RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api cluster/... host/gate host/takeover host/vip replica/... kube services/kubesvc services/catalog/... failover/mastership volumelease) ./systemd ./avahi ./health
+RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api cluster/... host/gate host/takeover host/vip replica/... kube services/kubesvc services/catalog/... failover/mastership addons/volumes/volumelease) ./systemd ./avahi ./health
 # These simulate hours or days, which takes a minute here. They run with SLOW=1, and without the detector in `make test`.
 RACE_SLOW = ^Test(IdleWritesNothing|TransferToTheUnreachable|RulesWithPromtool)$$
 # A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.
@@ -74,13 +74,13 @@ armv6: ## build for ARMv6, check its size, and run the tests of health on an emu
 
 # The kernel of a 64-bit PC runs these without emulation.
 bits32: ## run the tests of the packages that handle files, sizes and times as 32-bit programs
-	@$(call gotest,$@,GOARCH=386) -short -timeout 30m $(patsubst %,./agent/%,storage/steps storage/mirror backup/archive backup/folder config util/durable)
+	@$(call gotest,$@,GOARCH=386) -short -timeout 30m $(patsubst %,./agent/%,addons/volumes/storage/steps addons/volumes/storage/mirror addons/backup/archive addons/backup/folder config util/durable)
 
 prepare: # prints folders for PATH
 	@go run ./test/hosts/prepare
 
 # These packages have tests with real programs, and need no lab.
-WITH_PROGRAMS = $(patsubst %,./agent/%,apps storage/steps kube services/kubesvc controlplane/kubeadm web replica replica/etcd replica/kine replica/lost $(if $(SLOW),workloads cluster/quorum)) ./avahi ./test/k3s
+WITH_PROGRAMS = $(patsubst %,./agent/%,addons/volumes/apps addons/volumes/storage/steps kube services/kubesvc controlplane/kubeadm addons/web replica replica/etcd replica/kine replica/lost $(if $(SLOW),addons/volumes/workloads cluster/quorum)) ./avahi ./test/k3s
 programs:
 	$(as_root)
 	@$(call gotest,$@) -tags e2e,mutants -p 1 -timeout 30m $(WITH_PROGRAMS) ./test/hosts

@@ -1,7 +1,7 @@
 package api
 
 // Code names a kind of [Problem]. After a dot comes the case, where the advice differs. A code keeps its meaning and its
-// values, and the page has a text for each in agent/web/static/texts.
+// values, and the page has a text for each in agent/addons/web/static/texts.
 type Code string
 
 // Values holds what a [Code] is about. Several boards have ", " between them.

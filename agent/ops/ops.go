@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"relevo.dev/relevo/agent/addons/volumes/volumelease"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
@@ -22,7 +23,6 @@ import (
 	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/status"
-	"relevo.dev/relevo/agent/volumelease"
 )
 
 // Handler takes orders. It implements a part of [api.Source], and [api.Grants].

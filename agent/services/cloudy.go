@@ -13,11 +13,11 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"relevo.dev/relevo/agent/addons/cloudy"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/services/catalog"
-	"relevo.dev/relevo/agent/services/cloudy"
 	"relevo.dev/relevo/agent/util/wait"
 )
 

@@ -7,8 +7,8 @@ import (
 	"os"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/systemd"
 )
 

@@ -13,12 +13,12 @@ import (
 	"strings"
 	"time"
 
+	storagesteps "relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/membership"
-	storagesteps "relevo.dev/relevo/agent/storage/steps"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/yamledit"
 )

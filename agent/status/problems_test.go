@@ -67,7 +67,7 @@ func unhelpful(problems []api.Problem) (out []string) {
 
 // pageTexts holds the English texts of the page. Those of the other languages have the same placeholders.
 var pageTexts = sync.OnceValue(func() (texts map[string]string) {
-	content, _ := os.ReadFile("../web/static/texts/en.json")
+	content, _ := os.ReadFile("../addons/web/static/texts/en.json")
 	json.Unmarshal(content, &texts)
 	return texts
 })

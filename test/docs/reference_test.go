@@ -207,7 +207,7 @@ var (
 // problemReference joins the codes with the English texts of the web UI.
 func problemReference(t *testing.T, m *markdown) {
 	var texts map[string]any
-	if err := json.Unmarshal([]byte(readFile(t, "agent/web/static/texts/en.json")), &texts); err != nil {
+	if err := json.Unmarshal([]byte(readFile(t, "agent/addons/web/static/texts/en.json")), &texts); err != nil {
 		t.Fatal(err)
 	}
 	// The web UI has a text for each condition instead.

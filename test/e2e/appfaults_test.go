@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/test/hosts"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"filippo.io/age"
 
+	"relevo.dev/relevo/agent/addons/backup/folder"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/backup/folder"
 )
 
 // TestBackupApplications writes backups on n3, which runs no pod, and brings the data of an application back: in the

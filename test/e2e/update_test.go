@@ -17,8 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/test/hosts"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/volumes/apps/folder"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/apps/folder"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/jobs"
 )
 
 // addFromFlags adds the flags with which `relevo app restore` takes the data from a backup.

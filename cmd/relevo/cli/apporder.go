@@ -11,14 +11,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/volumes/apps"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/addons/volumes/volumes"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/apps"
-	"relevo.dev/relevo/agent/storage/plan"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
-	"relevo.dev/relevo/agent/volumes"
 )
 
 // appOrder describes a command that changes one application.

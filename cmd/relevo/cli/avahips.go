@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/cloudy"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/services/cloudy"
 )
 
 // avahiPS is the name under which this program acts as Cloudy's avahi-ps. The package relevo-cloudy

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"relevo.dev/relevo/agent/services/cloudy"
+	"relevo.dev/relevo/agent/addons/cloudy"
 )
 
 func TestAvahiPS(t *testing.T) {

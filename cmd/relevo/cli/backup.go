@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/backup"
+	"relevo.dev/relevo/agent/addons/backup/bootstrap"
+	"relevo.dev/relevo/agent/addons/backup/folder"
+	"relevo.dev/relevo/agent/addons/backup/job"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/backup"
-	"relevo.dev/relevo/agent/backup/bootstrap"
-	"relevo.dev/relevo/agent/backup/folder"
-	"relevo.dev/relevo/agent/backup/job"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/setup"
 )

@@ -14,10 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/backup/archive"
+	"relevo.dev/relevo/agent/addons/backup/job"
+	"relevo.dev/relevo/agent/addons/backup/staging"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/backup/archive"
-	"relevo.dev/relevo/agent/backup/job"
-	"relevo.dev/relevo/agent/backup/staging"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/util/sanitize"
 )

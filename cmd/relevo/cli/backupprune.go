@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"relevo.dev/relevo/agent/backup/job"
+	"relevo.dev/relevo/agent/addons/backup/job"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/setup"
 )

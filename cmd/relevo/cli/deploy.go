@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent"
+	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
+	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/deploy/release"
-	"relevo.dev/relevo/agent/jobs/step"
 	"relevo.dev/relevo/agent/kube/kubeconfig"
 	"relevo.dev/relevo/agent/util/sanitize"
 )

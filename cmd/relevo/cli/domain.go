@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/domains/peering"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/services/domains/peering"
 	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
 )

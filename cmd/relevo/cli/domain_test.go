@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/addons/domains/peering"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/services/domains/peering"
 )
 
 func TestDomainCommands(t *testing.T) {

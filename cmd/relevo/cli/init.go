@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"relevo.dev/relevo/agent/addons/backup/bootstrap"
+	"relevo.dev/relevo/agent/addons/backup/job"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/backup/bootstrap"
-	"relevo.dev/relevo/agent/backup/job"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/setup"
 )

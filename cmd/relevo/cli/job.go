@@ -11,12 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/maintenance/deploy/plan"
+	"relevo.dev/relevo/agent/addons/maintenance/poweroff"
+	vipplan "relevo.dev/relevo/agent/addons/maintenance/renumber/plan"
+	updateplan "relevo.dev/relevo/agent/addons/maintenance/update/plan"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/deploy/plan"
-	"relevo.dev/relevo/agent/poweroff"
-	vipplan "relevo.dev/relevo/agent/renumber/plan"
 	"relevo.dev/relevo/agent/setup"
-	updateplan "relevo.dev/relevo/agent/update/plan"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 )

@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/notify"
+	"relevo.dev/relevo/agent/addons/notify/target"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/notify"
-	"relevo.dev/relevo/agent/notify/target"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 

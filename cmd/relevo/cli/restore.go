@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/backup/archive"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/backup/archive"
 	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/agent/util/sanitize"
 )

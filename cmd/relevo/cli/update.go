@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/maintenance/deploy/plan"
+	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
+	updateplan "relevo.dev/relevo/agent/addons/maintenance/update/plan"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/deploy/plan"
-	"relevo.dev/relevo/agent/deploy/release"
-	updateplan "relevo.dev/relevo/agent/update/plan"
 )
 
 func addEvictFlag(cmd *cobra.Command) *time.Duration {

@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	vipplan "relevo.dev/relevo/agent/addons/maintenance/renumber/plan"
 	"relevo.dev/relevo/agent/api"
-	vipplan "relevo.dev/relevo/agent/renumber/plan"
 )
 
 func newVIPCommand(a *app) *cobra.Command {

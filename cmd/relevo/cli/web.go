@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"relevo.dev/relevo/agent/addons/web"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/web"
 	"relevo.dev/relevo/systemd"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/web"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/web"
 )
 
 // longestCookie is how long browsers keep one.

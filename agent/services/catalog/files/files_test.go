@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/cloudy"
 	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/agent/services/catalog/check"
-	"relevo.dev/relevo/agent/services/cloudy"
 )
 
 const full = `# everything there is

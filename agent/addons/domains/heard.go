@@ -1,0 +1,112 @@
+package domains
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/domains/peering"
+	"relevo.dev/relevo/agent/services/dns"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// moveEvery limits how often another domain can have new addresses written to the cards of this one.
+const moveEvery = 10 * time.Minute
+
+// content holds the services of a list.
+type content struct {
+	text     []byte
+	digest   string
+	services []dns.Service
+}
+
+func readContent(text []byte) (content, error) {
+	services, err := peering.DecodeServices(text)
+	return content{text, peering.Digest(text), services}, err
+}
+
+// link is what this agent knows of another domain. Its moments are on this host's clock.
+type link struct {
+	content
+	end time.Duration // of the newest list; 0 = there was none
+
+	directUntil time.Duration // this agent has something from that domain itself to tell the members
+	callsUntil  time.Duration // it counts as one that calls
+	yieldUntil  time.Duration // a member that comes before it does
+	staysUntil  time.Duration // see moveEvery
+
+	failure  string // why the last call failed, since the newest list
+	refusal  string // why a list was refused, since then
+	refusals map[peering.Reason]int
+}
+
+// heard holds the links by the ID of their peering. None of it is stored.
+type heard struct {
+	mu    sync.Mutex
+	links map[string]link
+}
+
+func (h *heard) of(id string) link {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.links[id]
+}
+
+func (h *heard) change(id string, f func(*link)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.links == nil {
+		h.links = map[string]link{}
+	}
+	l := h.links[id]
+	f(&l)
+	h.links[id] = l
+}
+
+func (h *heard) forget(id string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.links, id)
+}
+
+// refuse counts a refusal, and reports whether it is the first since a list counted.
+func (h *heard) refuse(id string, r *peering.Refusal, now time.Duration) (first bool) {
+	h.change(id, func(l *link) {
+		counts := map[peering.Reason]int{} // others may be reading the old map
+		maps.Copy(counts, l.refusals)
+		counts[r.Reason]++
+		first = l.refusal == ""
+		l.refusal, l.refusals, l.directUntil = r.Error(), counts, now+peering.Life
+	})
+	return first
+}
+
+func (h *heard) mayMove(id string, now time.Duration) (may bool) {
+	h.change(id, func(l *link) {
+		if may = now >= l.staysUntil; may {
+			l.staysUntil = now + moveEvery
+		}
+	})
+	return may
+}
+
+// keep puts a list in force, unless this agent has a newer one.
+func (e *Manager) keep(id string, c content, end time.Duration) {
+	e.heard.change(id, func(l *link) {
+		if end <= l.end {
+			return
+		}
+		if c.digest != l.digest || l.end <= e.cluster.Clock() {
+			wait.Wake(e.changed)
+		}
+		l.content, l.end, l.failure, l.refusal = c, end, "", ""
+	})
+}
+
+// living returns the services of another domain; there are none after the end of its list.
+func (e *Manager) living(id string) (services []dns.Service, up bool) {
+	if l := e.heard.of(id); l.end > e.cluster.Clock() {
+		return l.services, true
+	}
+	return nil, false
+}

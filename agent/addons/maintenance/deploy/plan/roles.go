@@ -1,0 +1,283 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
+	"relevo.dev/relevo/agent/api"
+)
+
+// wantedStandbys lets a cluster be protected while one board is repaired.
+const wantedStandbys = 2
+
+// Draft has the roles. What only the boards can tell is still missing: see [Draft.Needs].
+type Draft struct {
+	Cluster
+	spec      api.DeploySpec
+	master    *Board
+	vip       netip.Addr // invalid = a free one
+	version   string     // or a channel
+	roles     map[string]*role
+	pods      clusterNetwork
+	services  clusterNetwork
+	obstacles []string
+	warnings  []string
+}
+
+type role struct {
+	api.Role
+	why    string
+	chosen bool
+	apart  bool // the board gets no step
+}
+
+// Cast gives each board its role.
+func Cast(c Cluster, spec api.DeploySpec) *Draft {
+	d := &Draft{Cluster: c.withoutFormerMaster(), spec: spec, roles: map[string]*role{}}
+	d.readFlags()
+	if d.Paused {
+		d.refuse("failover is paused, so no new standby could be tried: `sudo relevo resume` ends that")
+	}
+	if len(d.obstacles) == 0 {
+		d.findMaster()
+	}
+	if d.master != nil {
+		d.chooseVersionAndVIP()
+		d.chooseNetworks()
+		d.castOthers()
+	}
+	return d
+}
+
+func (d *Draft) refuse(format string, args ...any) {
+	d.obstacles = append(d.obstacles, fmt.Sprintf(format, args...))
+}
+
+func (d *Draft) readFlags() {
+	for _, f := range []struct {
+		role  api.Role
+		nodes []string
+	}{{api.RoleMaster, strings.Fields(d.spec.Master)}, {api.RoleStandby, d.spec.Standbys}, {api.RoleWorker, d.spec.Workers}, {api.RoleVoter, d.spec.Voters}} {
+		for _, node := range f.nodes {
+			switch node = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(node)), ".local"); {
+			case d.board(node) == nil:
+				d.refuse("%.70q is no member: `relevo members` lists them, and `sudo relevo join TOKEN` on a host adds it", node)
+			case d.roles[node] != nil && d.roles[node].Role != f.role:
+				d.refuse("%s is named as %s and as %s: give it one role", node, d.roles[node].Role, f.role)
+			default:
+				d.roles[node] = &role{Role: f.role, why: "as asked", chosen: true}
+			}
+		}
+	}
+}
+
+func (d *Draft) where(is func(*Board) bool) (out []*Board) {
+	for i := range d.Boards {
+		if is(&d.Boards[i]) {
+			out = append(out, &d.Boards[i])
+		}
+	}
+	return out
+}
+
+func (d *Draft) asked(b *Board, r api.Role) bool {
+	return d.roles[b.Node] != nil && d.roles[b.Node].Role == r
+}
+
+func (b *Board) halfMaster() bool { return b.Marker.Half() && b.Marker.Role == api.RoleMaster }
+
+// pinned reports whether a person has said in an earlier run that a board runs no server.
+func (b *Board) pinned() bool {
+	return b.Marker != nil && b.Marker.Chosen && (b.Marker.Role == api.RoleWorker || b.Marker.Role == api.RoleVoter)
+}
+
+// findMaster finds the board whose k3s is the cluster, or else the best for a new one.
+func (d *Draft) findMaster() {
+	asked := d.where(func(b *Board) bool { return d.asked(b, api.RoleMaster) })
+	m, why := d.board(d.Master), "it is the master"
+	if d.Master == "" {
+		m, why = d.firstMaster(asked)
+	}
+	switch {
+	case len(d.obstacles) > 0:
+	case m == nil:
+		d.refuse("no host can be the master: %s", d.whyNoMaster())
+	case m.Absent != "" && d.Master != "":
+		d.refuse("the master, %s, is needed: %s", m.Node, m.Absent)
+	case m.Other != "":
+		d.refuse("%s has %s, which is left alone: correct that, or add standbys by hand as docs/install.md tells", m.Node, m.Other)
+	case m.noNode() != "" || !m.Candidate && m.noServer(nil, netip.Addr{}) != "":
+		d.refuse("%s cannot be the master: %s", m.Node, cmp.Or(m.noNode(), m.noServer(nil, netip.Addr{})))
+	case m.Candidate && !m.VIP.IsValid():
+		d.refuse("%s has no virtual IP, so agents would not find the next master: set candidate.vip in its relevo.yaml", m.Node)
+	case !m.Server && !m.Candidate && m.foreign(nil, netip.Addr{}) != "":
+		d.refuse("%s cannot be the master: %s", m.Node, m.foreign(nil, netip.Addr{}))
+	case len(asked) > 0 && asked[0] != m:
+		d.refuse("%s is the master already: leave --master out; `sudo relevo switchover %s` moves it afterwards", m.Node, asked[0].Node)
+	case d.roles[m.Node] != nil && !d.asked(m, api.RoleMaster) && (d.Master == "" || !d.asked(m, api.RoleStandby)):
+		d.refuse("%s has the cluster's data, so it is the master: give it no other role", m.Node)
+	default:
+		d.master = m
+		d.roles[m.Node] = &role{Role: api.RoleMaster, why: why}
+	}
+}
+
+func (d *Draft) firstMaster(asked []*Board) (*Board, string) {
+	// A board that is away may have begun a server, and a second one would be another cluster.
+	for _, b := range d.where(func(b *Board) bool { return b.Silent }) {
+		d.refuse("%s may have a Kubernetes already, and %s: switch it on, or take it out with `sudo relevo remove %[1]s`", b.Node, b.Absent)
+	}
+	begun := d.where(func(b *Board) bool { return b.Candidate || b.Standby || b.halfMaster() })
+	servers := d.where(func(b *Board) bool { return b.Server && b.Other == "" })
+	switch {
+	case len(begun) > 1 || len(begun) == 1 && d.Served && !begun[0].halfMaster():
+		d.refuse("the cluster has candidates and no master at the moment: `relevo status` tells what to do")
+		return nil, ""
+	case len(begun) == 1:
+		return begun[0], "an earlier run has begun with it"
+	case len(asked) > 0:
+		return asked[0], "as asked"
+	case len(servers) > 1:
+		d.refuse("%s and %s both have a k3s server with data: name the one to protect with --master", servers[0].Node, servers[1].Node)
+		return nil, ""
+	case len(servers) == 1:
+		return servers[0], "it has the k3s server"
+	}
+	fit := d.where(func(b *Board) bool { return d.roles[b.Node] == nil && !b.pinned() && d.noFirstMaster(b) == "" })
+	if slices.SortStableFunc(fit, better); len(fit) == 0 {
+		return nil, ""
+	}
+	if i := slices.IndexFunc(fit, func(b *Board) bool { return len(b.Settings) > 0 }); i >= 0 {
+		return fit[i], "its config.yaml has settings for the cluster"
+	}
+	return fit[0], "it has " + memory(fit[0].Memory) + " of memory, and no host is better suited"
+}
+
+func (d *Draft) noFirstMaster(b *Board) string {
+	return cmp.Or(b.noNode(), b.foreign(nil, netip.Addr{}), b.noServer(nil, netip.Addr{}))
+}
+
+func (d *Draft) whyNoMaster() string {
+	var why []string
+	for _, b := range d.where(func(*Board) bool { return true }) {
+		why = append(why, b.Node+": "+cmp.Or(d.noFirstMaster(b), "it was given another role"))
+	}
+	return strings.Join(why, "; ")
+}
+
+func (d *Draft) chooseVersionAndVIP() {
+	m, wanted := d.master, strings.TrimSpace(d.spec.Version)
+	// An earlier run has resolved a channel, which may have moved since.
+	stored := ""
+	if m.Marker.Half() {
+		stored = m.Marker.Version
+	}
+	for _, b := range d.Boards {
+		stored = cmp.Or(stored, b.Stored)
+	}
+	d.version = cmp.Or(m.Version, release.Version(wanted), wanted, stored)
+	if v := release.Version(wanted); v != "" && v != d.version {
+		d.refuse("%s has k3s %s, and this command upgrades nothing: leave --version out, and unset INSTALL_K3S_VERSION", m.Node, m.Version)
+	}
+	asked, err := netip.ParseAddr(strings.TrimSpace(strings.Split(d.spec.VIP, "/")[0]))
+	switch {
+	case d.spec.VIP != "" && err != nil:
+		d.refuse("%.50q is no address: give --vip an unused IPv4 address of the hosts' network", d.spec.VIP)
+	case m.Candidate && asked.IsValid() && asked != m.VIP.Addr():
+		d.refuse("the cluster has the virtual IP %s: leave --vip out", m.VIP.Addr())
+	case m.Candidate:
+		d.vip = m.VIP.Addr()
+	case asked.IsValid():
+		d.vip = asked
+	case m.Marker.Half():
+		d.vip = m.Marker.VIP
+	default:
+		for _, a := range m.Told {
+			if slices.ContainsFunc(m.Networks, func(p netip.Prefix) bool { return p.Contains(a) && p.Addr() != a }) {
+				d.vip = cmp.Or(d.vip, a)
+			}
+		}
+	}
+}
+
+// noK3s returns why a board other than the master gets no part in its cluster.
+func (d *Draft) noK3s(b *Board) string {
+	m := d.master
+	if why := cmp.Or(b.noNode(), b.foreign(m, d.vip)); why != "" || b.CA != "" {
+		return why
+	}
+	sameName := d.where(func(o *Board) bool { return o != b && o.Name == b.Name && (o.CA != "" || o == m || o.Node < b.Node) })
+	switch {
+	case b.Version != "" && b.Version != m.Version:
+		return fmt.Sprintf("it has k3s %s, which is left alone, and is not the master's: remove that program", b.Version)
+	case len(sameName) > 0:
+		return fmt.Sprintf("its Node would be called %s, as that of %s is: change node-name in its /etc/rancher/k3s/config.yaml", b.Name, sameName[0].Node)
+	}
+	return ""
+}
+
+// replaces reports whether a board has the name of a Node and lacks its password, as one with a new card does.
+func (d *Draft) replaces(b *Board) bool {
+	m := d.master
+	return b != m && b.CA == "" && !b.Password && m.API != nil && slices.Contains(m.API.Nodes, b.Name)
+}
+
+func (d *Draft) castOthers() {
+	var open []*Board
+	standbys := 0
+	for _, b := range d.where(func(b *Board) bool { return b != d.master }) {
+		r := d.cast(b)
+		if d.roles[b.Node] = r; r.Role == api.RoleStandby {
+			standbys++
+		} else if r.why == "" {
+			open = append(open, b)
+		}
+	}
+	slices.SortStableFunc(open, better)
+	for _, b := range open {
+		switch r := d.roles[b.Node]; {
+		case len(d.spec.Standbys) > 0:
+			r.why = "others were named as standbys"
+		case standbys >= wantedStandbys:
+			r.why = "two standbys are enough; --standby makes it another"
+		case standbys > 0 && b.Memory < largeMemory:
+			r.why = "it has " + memory(b.Memory) + " of memory, and a server should have 2 GB"
+		default:
+			r.Role, r.why = api.RoleStandby, "it has "+memory(b.Memory)+" of memory"
+			standbys++
+		}
+	}
+}
+
+// cast returns the role of a board as far as it does not depend on the others. A worker without a reason could be a standby.
+func (d *Draft) cast(b *Board) *role {
+	r := d.roles[b.Node]
+	if b.Candidate && b.Other == "" && b.noNode() == "" || b.Standby && b.Absent != "" {
+		if r != nil && r.Role != api.RoleStandby {
+			d.refuse("%s is a standby, and this command takes nothing away: `sudo relevo deploy undo %[1]s` does", b.Node)
+		}
+		return &role{Role: api.RoleStandby, why: cmp.Or(b.Absent, "it is one already"), apart: b.Absent != ""}
+	}
+	noK3s, noServer := d.noK3s(b), b.noServer(d.master, d.vip)
+	switch m := b.Marker; {
+	case r == nil && noK3s == "" && b.pinned():
+		r = &role{Role: m.Role, why: "as asked in an earlier run", chosen: true}
+	case r == nil && m.Half() && noK3s+noServer == "" && m.Role == api.RoleStandby:
+		r = &role{Role: m.Role, why: "an earlier run has begun with it", chosen: m.Chosen}
+	case r == nil && noK3s != "":
+		r = &role{Role: api.RoleVoter, why: noK3s, apart: true}
+	case r == nil:
+		r = &role{Role: api.RoleWorker, why: noServer}
+	case r.Role == api.RoleVoter && noK3s == "" && !b.bare():
+		d.refuse("%s has k3s, and this command takes nothing away: `sudo relevo deploy undo %[1]s` does", b.Node)
+	case r.Role == api.RoleVoter:
+		r.apart = b.Absent != "" || b.Marker != nil && b.Marker.Role != api.RoleVoter
+	case noK3s != "" || r.Role == api.RoleStandby && noServer != "":
+		d.refuse("%s cannot be a %s: %s", b.Node, r.Role, cmp.Or(noK3s, noServer))
+	}
+	return r
+}

@@ -1,0 +1,215 @@
+package plan
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
+	"relevo.dev/relevo/agent/addons/maintenance/jobs"
+	"relevo.dev/relevo/agent/api"
+)
+
+// Question is a step that a board has to answer before the plan is complete.
+type Question struct {
+	Node string // "" = it need not be asked
+	Args Args
+}
+
+// Needs returns the questions for the release and for the virtual IP.
+func (d *Draft) Needs() (files, address Question) {
+	if len(d.obstacles) > 0 {
+		return
+	}
+	if arches := d.arches(); len(arches) > 0 {
+		files = Question{d.Here, Args{Version: d.version, Source: d.spec.K3sSource, Arches: arches}}
+	}
+	if !d.master.Candidate {
+		address.Node = d.master.Node
+		if d.vip.IsValid() {
+			address.Args.Wanted = d.vip.String()
+		}
+	}
+	return files, address
+}
+
+// Refuse adds a reason why the plan cannot begin.
+func (d *Draft) Refuse(why string) { d.refuse("%s", why) }
+
+func (d *Draft) runsK3s(b *Board) bool {
+	r := d.roles[b.Node]
+	return r != nil && !r.apart && r.Role != api.RoleVoter
+}
+
+func (d *Draft) serves(b *Board) bool { return d.runsK3s(b) && !d.asked(b, api.RoleWorker) }
+
+func (d *Draft) lacksProgram(b *Board) bool { return d.runsK3s(b) && b.Version == "" }
+
+func (d *Draft) arches() (out []release.Arch) {
+	for _, b := range d.where(d.lacksProgram) {
+		out = append(out, release.ArchOf(b.Machine))
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// lacks reports whether a board is not yet all that its role asks for.
+func (d *Draft) lacks(b *Board) bool {
+	_, byName := netip.ParseAddr(b.Joins) // a name may lead to the virtual IP
+	joinsVIP := b.Joins != "" && (byName != nil || b.Joins == d.vip.String())
+	switch {
+	case !d.runsK3s(b):
+		return false
+	case b.Marker.Half() || b.Version == "" || !b.AgentUnit || !joinsVIP:
+		return true
+	case !d.serves(b):
+		return false
+	}
+	return !b.Candidate || !b.ServerUnit || b == d.master && !d.advertises()
+}
+
+func (d *Draft) advertises() bool {
+	return d.master.API != nil && slices.Equal(d.master.API.Advertised, []netip.Addr{d.vip})
+}
+
+// NewBuilder returns a builder that knows which steps of a deployment run on the master.
+func NewBuilder(job api.Job) *jobs.Builder {
+	return &jobs.Builder{Job: job, OnMaster: []string{Node, DNS, DeleteNode, Reclaim}}
+}
+
+// Job completes the plan with the answers to [Draft.Needs].
+func (d *Draft) Job(files Release, vip netip.Prefix) api.Job {
+	j := NewBuilder(api.Job{Verb: api.VerbDeploy, Obstacles: slices.Compact(d.obstacles), Warnings: d.warnings, From: files.From})
+	if d.master == nil {
+		return j.Seal()
+	}
+	if d.master.Candidate {
+		vip = d.master.VIP
+	}
+	if d.vip = vip.Addr(); vip.IsValid() {
+		j.VIP = d.vip.String()
+	}
+	if j.Version = files.Version; j.Version == "" {
+		j.Version = release.Version(d.version)
+	}
+	j.PodNetwork, j.ServiceNetwork = d.pods.String(), d.services.String()
+	d.addSteps(j, vip)
+	d.describe(j, files)
+	return j.Seal()
+}
+
+func (d *Draft) addSteps(j *jobs.Builder, vip netip.Prefix) {
+	m, changed := d.master, d.where(d.lacks)
+	args := func(b *Board) Args {
+		r := d.roles[b.Node]
+		return Args{Role: r.Role, Chosen: r.chosen, Name: b.Name, Bare: b.bare(), Boot: b.Boot, Version: j.Version, Giver: d.Here, VIP: vip, Port: m.Port,
+			DataDir: m.DataDir, First: b == m && d.Master == "", Source: api.K3sSource{Proxy: d.spec.Proxy, NoProxy: d.spec.NoProxy},
+			Pods: d.pods.override(), Services: d.services.override()}
+	}
+	each := func(boards []*Board, steps func(*Board) []string) {
+		j.Next()
+		for _, b := range boards {
+			j.Add(b.Node, args(b), steps(b)...)
+		}
+	}
+	inTurn := func(boards []*Board, steps func(*Board) []string) {
+		for _, b := range boards {
+			each([]*Board{b}, steps)
+		}
+	}
+	others := slices.DeleteFunc(slices.Clone(changed), func(b *Board) bool { return b == m })
+	standbys := slices.DeleteFunc(slices.Clone(others), func(b *Board) bool { return !d.serves(b) })
+	// A choice is noted on its board, so that the next run keeps to it.
+	marked := d.where(func(b *Board) bool {
+		r := d.roles[b.Node]
+		return d.lacks(b) || r.chosen && !r.apart && r.Role != api.RoleStandby && (b.Marker == nil || !b.Marker.Chosen || !b.Marker.Whole)
+	})
+
+	// No board changes before all have their files.
+	if arches := d.arches(); len(arches) > 0 {
+		j.Add(d.Here, Args{Version: j.Version, Source: d.spec.K3sSource, Arches: arches}, Download)
+	}
+	each(changed, func(b *Board) []string { return when(d.lacksProgram(b) && b.Node != d.Here, Fetch) })
+	each(others, func(b *Board) []string { return when(d.replaces(b), Reclaim) })
+	for _, b := range others {
+		if d.replaces(b) {
+			j.Warnings = append(j.Warnings, b.Node+" takes the place of the Node "+b.Name+", which is made anew: set its labels and taints again")
+		}
+	}
+	each(marked, always(Begin))
+	// The board that leads boots last: the person's terminal is there.
+	inTurn(changed, func(b *Board) []string { return when(b.Cgroup == CgroupOff && b.Node != d.Here, Cgroup) })
+	inTurn(changed, func(b *Board) []string { return when(b.Cgroup == CgroupOff && b.Node == d.Here, Cgroup) })
+	each(changed, always(Program))
+	if d.lacks(m) && m.ours() {
+		inTurn([]*Board{m}, always(Units, Start, Candidate, Join))
+	} else if d.lacks(m) { // a server that runs must not send its agents to an address that nobody has yet
+		inTurn([]*Board{m}, always(slices.Concat(when(!m.Server || m.Candidate && (!m.ServerUnit || m.Version == ""), Units, Start), []string{Candidate, Units}, when(!d.advertises(), Advertise), []string{Join})...))
+	}
+	each(others, always(Units, Join))
+	each(changed, always(Node))
+	inTurn(standbys, always(Candidate))
+	each(standbys, always(Copy))
+	if nodes := len(d.where(d.runsK3s)); nodes > 1 && (m.API == nil && d.lacks(m) || m.API != nil && (m.API.DNS == 1 || m.API.DNS == 0 && m.Marker.Half())) {
+		inTurn([]*Board{m}, always(DNS))
+	}
+	if len(standbys) > 0 && !d.spec.NoSwitchover {
+		inTurn([]*Board{standbys[0], m}, always(Switchover))
+	}
+	each(marked, always(Finish))
+	if here := d.board(d.Here); !slices.Contains(marked, here) && (len(d.arches()) > 0 || here.Stored != "" && len(marked) > 0) {
+		j.Add(d.Here, Args{}, Finish) // its store
+	}
+	if j.Next(); len(j.Steps) > 0 {
+		j.Add(m.Node, Args{}, Status)
+	}
+}
+
+func always(names ...string) func(*Board) []string { return func(*Board) []string { return names } }
+
+func when(needed bool, names ...string) []string {
+	if needed {
+		return names
+	}
+	return nil
+}
+
+func (d *Draft) describe(j *jobs.Builder, files Release) {
+	has := func(node, name string) bool {
+		return slices.ContainsFunc(j.Steps, func(s api.JobStep) bool { return s.Name == name && (node == "" || s.Node == node) })
+	}
+	order := []api.Role{api.RoleMaster, api.RoleStandby, api.RoleWorker, api.RoleVoter}
+	for _, role := range order {
+		for _, b := range d.where(func(b *Board) bool { return d.asked(b, role) }) {
+			out := api.JobBoard{Node: b.Node, Role: role, Why: d.roles[b.Node].why}
+			if d.lacks(b) {
+				out.Warnings = b.warnings(d.serves(b))
+			}
+			if d.lacks(b) && b != d.master && len(b.Settings) > 0 {
+				out.Warnings = append(out.Warnings, "its config.yaml has "+strings.Join(b.Settings, ", ")+", and only the master's settings count for the cluster: a worker drops them, and a standby with other values is not ready")
+			}
+			if has(b.Node, Advertise) {
+				out.Warnings = append(out.Warnings, "its k3s restarts for the virtual IP: the API is away for those seconds, and pods go on")
+			}
+			if has(b.Node, Join) && b != d.master && !b.ours() {
+				out.Warnings = append(out.Warnings, "its k3s agent restarts, and pods go on")
+			}
+			j.Boards = append(j.Boards, out)
+		}
+	}
+	warn := func(needed bool, format string, args ...any) {
+		if needed {
+			j.Warnings = append(j.Warnings, fmt.Sprintf(format, args...))
+		}
+	}
+	standbys := len(d.where(func(b *Board) bool { return d.asked(b, api.RoleStandby) }))
+	for _, n := range []clusterNetwork{d.pods, d.services} {
+		warn(n.replaces != "", "the %s is %s, because %s", n.name, n.prefix, n.replaces)
+	}
+	warn(standbys == 0, "no host can be a standby, so the loss of %s ends the cluster: join one with 1 GB of memory or more, and run this again", d.master.Node)
+	warn(standbys > 0 && len(d.Boards) < 3, "an automatic failover needs three hosts: join one more, a Pi Zero is enough")
+	warn(len(files.NoImages) > 0, "%s has no images for %s: those hosts pull them from the internet", files.From, strings.Trim(fmt.Sprint(files.NoImages), "[]"))
+	warn(has("", Switchover) && d.master.Server && !d.master.Marker.Half(), "the test at the end moves the master there and back, and the API is away for some seconds each time: --no-switchover leaves it out")
+	warn(has(d.Here, Cgroup), "%s restarts, and goes on by itself: `relevo deploy status --watch` shows how far it is", d.Here)
+}

@@ -1,0 +1,130 @@
+// Package update is the agent's part in `relevo update`, `reboot` and `upgrade k3s`. It asks the boards, lets package plan
+// decide, and hands the steps to package jobs. It installs nothing itself.
+package update
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	deployplan "relevo.dev/relevo/agent/addons/maintenance/deploy/plan"
+	"relevo.dev/relevo/agent/addons/maintenance/jobs"
+	"relevo.dev/relevo/agent/addons/maintenance/update/plan"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/quorum"
+)
+
+// Planner plans updates, and begins them.
+type Planner struct {
+	cluster  *cluster.Directory
+	jobs     *jobs.Runner
+	stepSeen <-chan struct{}
+	looking  sync.Mutex // so that no board runs apt many times at once
+}
+
+// New makes a Planner.
+func New(c *cluster.Directory, j *jobs.Runner) *Planner {
+	return &Planner{cluster: c, jobs: j, stepSeen: j.WatchSteps()}
+}
+
+// Orders lists the orders. The board that is asked leads.
+func (p *Planner) Orders() (out []api.Action) {
+	for _, verb := range []api.Verb{api.VerbUpdates, api.VerbUpdate, api.VerbReboot, api.VerbUpgrade} {
+		out = append(out, api.Action{Verb: verb, On: api.OnThisHost, Do: func(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+			return p.order(ctx, o, d, time.Time{})
+		}})
+	}
+	return out
+}
+
+func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time.Time) (api.Done, error) {
+	o.DryRun = o.DryRun || o.Verb == api.VerbUpdates
+	busy := p.jobs.MayLead(ctx)
+	if busy != nil && (o.Verb != api.VerbUpdates || p.cluster.Identity.Guest()) {
+		return d, busy
+	}
+	c, err := p.look(ctx, o.Verb == api.VerbUpdates || o.Verb == api.VerbUpdate)
+	if err != nil {
+		return d, err
+	}
+	switch spec := *cmp.Or(o.Update, &api.UpdateSpec{}); o.Verb {
+	case api.VerbReboot:
+		return p.jobs.Submit(ctx, o, d, plan.Reboots(c, spec, o.To))
+	case api.VerbUpgrade:
+		wanted := *cmp.Or(o.Deploy, &api.DeploySpec{})
+		to, why := p.findRelease(ctx, c, wanted)
+		return p.jobs.Submit(ctx, o, d, plan.Upgrade(c, spec, wanted.K3sSource, to, why))
+	default:
+		job := plan.Update(c, spec, until)
+		if busy != nil { // a person only looks
+			job.Obstacles = []string{"a job runs, so this is changing: `relevo update status` shows how far it is"}
+		}
+		return p.jobs.Submit(ctx, o, d, job)
+	}
+}
+
+// findRelease finds the version that is named; or else that of an upgrade which has begun, or the next on the way to the
+// stable one.
+func (p *Planner) findRelease(ctx context.Context, c plan.Cluster, spec api.DeploySpec) (r deployplan.Release, why string) {
+	if c.MasterVersion() == "" {
+		return r, ""
+	}
+	version := cmp.Or(spec.Version, c.PendingVersion())
+	ask := func(version string) error {
+		r = deployplan.Release{Version: version}
+		if len(c.Arches(version)) == 0 { // all boards have it
+			return nil
+		}
+		r.Version = ""
+		return p.jobs.Ask(ctx, c.Here, deployplan.AskRelease, deployplan.Args{Version: version, Source: spec.K3sSource, Arches: c.Arches(version)}, &r)
+	}
+	err := ask(version)
+	if channel := c.NextChannel(r.Version); err == nil && version == "" && channel != "" && !filepath.IsAbs(spec.From) {
+		err = ask(channel)
+	}
+	if err != nil {
+		return deployplan.Release{}, err.Error()
+	}
+	return r, ""
+}
+
+// look asks all members for their facts.
+func (p *Planner) look(ctx context.Context, packages bool) (c plan.Cluster, err error) {
+	p.looking.Lock()
+	defer p.looking.Unlock()
+	if err := p.cluster.Arbiter.Await(ctx); err != nil {
+		return c, err
+	}
+	v, err := p.cluster.Agreed(ctx)
+	if err != nil {
+		return c, err
+	}
+	members := p.cluster.KnownMembers()
+	c = plan.Cluster{Here: p.cluster.Config.Node, Now: p.cluster.Now(), Paused: v.Pause.Phase != "", Boards: make([]plan.Board, len(members))}
+	var wg sync.WaitGroup
+	for i, m := range members {
+		b := &c.Boards[i]
+		b.Node, b.Role, b.Voter = m.Node, p.cluster.RoleOf(m, v), slices.ContainsFunc(v.Servers, func(s quorum.Server) bool { return s.Node == m.Node && s.Voter })
+		switch {
+		case b.Role == api.RoleGuest:
+			b.Role, b.SkipReason = api.RoleMember, "it is a guest, and takes no steps" // as released in the job's JSON
+		case m.Status != gossip.Alive:
+			b.SkipReason, b.Unreachable = "it does not answer", true
+		default:
+			wg.Go(func() {
+				if err := p.jobs.Ask(ctx, b.Node, plan.AskFacts, plan.Args{Packages: packages}, &b.Facts); err != nil {
+					b.Facts, b.SkipReason, b.Unreachable = plan.Facts{}, err.Error(), errors.Is(err, jobs.ErrSilent)
+				}
+				b.ClockSkewed = p.cluster.ClockAhead(b.Node).Abs() > time.Hour
+			})
+		}
+	}
+	wg.Wait()
+	return c, ctx.Err()
+}

@@ -1,0 +1,274 @@
+package notify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/notify/alert"
+	"relevo.dev/relevo/agent/addons/notify/target"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+const heartbeatInterval = time.Minute
+
+var retryBackoff = wait.Backoff{First: 5 * time.Second, Longest: 2 * time.Minute}
+
+// startSender makes this host the sender until stop is called.
+func (m *Manager) startSender(ctx context.Context) (stop func()) {
+	m.cluster.Log.Info("this host sends the notifications")
+	m.update(func(s *state) {
+		s.sends = true
+		m.watcher.Restart()
+	})
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { m.pollStatus(ctx) })
+	return func() {
+		cancel()
+		wg.Wait()
+		m.update(func(s *state) {
+			s.sends = false
+			s.connected = false
+			s.failures = nil
+		})
+	}
+}
+
+// pollStatus is the loop of the sender. Each target has its own goroutine, so one that hangs delays no other.
+func (m *Manager) pollStatus(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	m.syncAll(ctx, m.peers(takesPart))
+	workers := map[string]chan struct{}{}
+	for {
+		n, interval := m.observe(ctx)
+		for _, r := range m.snapshot().recipients {
+			if workers[r.id] == nil {
+				wake := make(chan struct{}, 1)
+				workers[r.id] = wake
+				wg.Go(func() { m.serve(ctx, r.id, wake) })
+			} else if n != nil && r.Kind != target.Heartbeat {
+				wait.Wake(workers[r.id])
+			}
+		}
+		if n != nil {
+			m.cluster.Log.Info("notification", "id", n.ID, "title", n.Title)
+			m.hooks.Post(m.hookEvent(*n))
+			for _, node := range m.peers(func(p member) bool { return p.hooks && !p.Lost }) {
+				wg.Go(func() { m.postToHooks(ctx, node, *n) })
+			}
+		}
+		if !wait.For(ctx, interval) {
+			return
+		}
+	}
+}
+
+// observe returns the notification that it has queued, if any, and the time until the next observation.
+func (m *Manager) observe(ctx context.Context) (n *api.Notification, interval time.Duration) {
+	status, jobRuns := m.status.Attributed(ctx)
+	o := alert.Observation{Status: status, Job: jobRuns, Members: forDecision(m.members()), Now: m.cluster.Clock(), At: m.cluster.Now().Local()}
+	if status.Quorum.HaveQuorum && m.snapshot().ledger.NeedsHistory(status.Term) {
+		o.History, _ = m.status.History(ctx) // the next observation asks again
+	}
+	if ctx.Err() != nil { // then all members seem unreachable
+		return nil, 0
+	}
+	m.update(func(s *state) {
+		var ids []string
+		for _, r := range s.recipients {
+			if _, tried := s.failures[r.id]; !tried {
+				o.Untried = append(o.Untried, r.id)
+			}
+			if r.Kind != target.Heartbeat {
+				ids = append(ids, r.id)
+			}
+		}
+		s.ledger, n = m.watcher.Observe(s.ledger, o, ids)
+		s.connected = m.watcher.Connected()
+		interval = m.watcher.Interval()
+	})
+	return n, interval
+}
+
+// serve delivers to one target, in order, until the target is removed.
+func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
+	failures := 0
+	for ctx.Err() == nil {
+		s := m.snapshot()
+		r, ok := s.recipient(id)
+		if !ok {
+			return
+		}
+		pause := heartbeatInterval // a merged ledger can bring messages without a wake-up
+		var err error
+		switch pending := s.ledger.Pending(id); {
+		case r.Kind == target.Heartbeat:
+			err = m.deliver(ctx, r, api.Notification{}, failures)
+		case len(pending) > 0:
+			pause = 0
+			err = m.deliver(ctx, r, pending[0], failures)
+			if err == nil {
+				m.update(func(s *state) {
+					s.ledger = s.ledger.Delivered(m.node, id, pending[0].ID)
+					s.failedTests = with(s.failedTests, id, "")
+				})
+				m.updateSuccessor(ctx)
+			}
+		}
+		switch {
+		case ctx.Err() != nil:
+			return
+		case errors.Is(err, errOutranked):
+			pause = checkInterval
+		case err == nil:
+			failures = 0
+			m.setFailure(r, "")
+		default:
+			failures++
+			m.setFailure(r, err.Error())
+			pause = retryBackoff.After(failures)
+		}
+		wait.ForOr(ctx, pause, wake)
+	}
+}
+
+var errOutranked = errors.New("the majority has a sender of its own")
+
+// outranked reports whether the majority has a sender of its own, or a ledger that drops n. A host that was cut off
+// reaches its targets again before gossip finds the others, and would tell the owner that those are lost.
+func (m *Manager) outranked(ctx context.Context, r recipient, n api.Notification) bool {
+	for _, resp := range m.syncAll(ctx, m.peers(func(p member) bool { return p.Eligible || p.Unheard })) {
+		if resp.Connected {
+			return true
+		}
+	}
+	return !slices.ContainsFunc(m.snapshot().ledger.Pending(r.id), func(p api.Notification) bool { return p.ID == n.ID })
+}
+
+// updateSuccessor has the next sender fetch the ledger now. Gossip takes seconds, in which a power cut would
+// duplicate a message.
+func (m *Manager) updateSuccessor(ctx context.Context) {
+	others := slices.DeleteFunc(forDecision(m.members()), func(p alert.Member) bool { return p.Node == m.node })
+	if next := alert.Elect(others); next != "" {
+		_, _ = m.sync(ctx, next) // gossip is the fallback
+	}
+}
+
+// deliver tries from this host and then from one other, a different one each time: the fault may be this host's own
+// route, resolver or CA certificates.
+func (m *Manager) deliver(ctx context.Context, r recipient, n api.Notification, attempt int) error {
+	var err error
+	if r.Kind == target.Heartbeat || m.snapshot().connected {
+		err = m.client.Send(ctx, r.Target, n)
+	} else {
+		err = m.sendUnlessOutranked(ctx, r, n)
+	}
+	if err == nil || errors.Is(err, errOutranked) || ctx.Err() != nil {
+		return err
+	}
+	if others := m.peers(takesPart); len(others) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, target.Timeout+checkInterval)
+		defer cancel()
+		if m.cluster.Port.PostJSON(ctx, others[attempt%len(others)], PathRelay, relayRequest{r.id, n}, nil) == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// sendUnlessOutranked asks the others once the target has accepted the connection. An earlier question could fail
+// just before the cable returns.
+func (m *Manager) sendUnlessOutranked(ctx context.Context, r recipient, n api.Notification) error {
+	var outranked atomic.Bool
+	client := m.client
+	client.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := m.client.Dial(ctx, network, addr)
+		if err == nil && m.outranked(ctx, r, n) {
+			outranked.Store(true)
+			conn.Close()
+			return nil, errOutranked
+		}
+		return conn, err
+	}
+	err := client.Send(ctx, r.Target, n)
+	if outranked.Load() || err != nil && m.outranked(ctx, r, n) { // another member must not relay it either
+		return errOutranked
+	}
+	return err
+}
+
+// setFailure notes why a target fails; "" = it does not.
+func (m *Manager) setFailure(r recipient, why string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if why != "" && m.state.failures[r.id] == "" {
+		m.cluster.Log.Warn("cannot deliver to a notification target", "target", r.String(), "err", why)
+	}
+	m.state.failures = with(m.state.failures, r.id, why)
+}
+
+// with returns a changed copy, since snapshots share the map.
+func with(old map[string]string, key, value string) map[string]string {
+	changed := map[string]string{}
+	maps.Copy(changed, old)
+	changed[key] = value
+	return changed
+}
+
+type relayRequest struct {
+	Target       string           `json:"target"`
+	Notification api.Notification `json:"notification"`
+}
+
+func (m *Manager) handleRelay(ctx context.Context, from string, req relayRequest) (cluster.Empty, error) {
+	if err := m.cluster.Enrolled(ctx, from); err != nil {
+		return cluster.Empty{}, err
+	}
+	r, ok := m.snapshot().recipient(req.Target)
+	if !ok {
+		return cluster.Empty{}, fmt.Errorf("%s does not have the notification target %.20q", m.node, req.Target)
+	}
+	return cluster.Empty{}, m.client.Send(ctx, r.Target, req.Notification)
+}
+
+// postToHooks makes one attempt, as for every event of hooks.
+func (m *Manager) postToHooks(ctx context.Context, node string, n api.Notification) {
+	if err := m.cluster.Ask(ctx, node, PathHook, n, nil); err != nil {
+		m.cluster.Log.Warn("cannot pass a notification to the hooks of a member", "node", node, "err", err)
+	}
+}
+
+func (m *Manager) handleHook(ctx context.Context, from string, n api.Notification) (cluster.Empty, error) {
+	if err := m.cluster.Enrolled(ctx, from); err != nil {
+		return cluster.Empty{}, err
+	}
+	n.Sender = from
+	m.hooks.Post(m.hookEvent(n))
+	return cluster.Empty{}, nil
+}
+
+func (m *Manager) hookEvent(n api.Notification) hooks.Event {
+	e := hooks.Event{Event: hooks.ProblemEvent, At: n.At, Subject: n.Title, Status: string(n.State), Severity: string(n.Severity), Message: n.Message,
+		Term: m.cluster.Term.Load(), Notification: &n}
+	if len(n.Problems) > 0 {
+		first := n.Problems[0]
+		e.Node = cmp.Or(first.Host, first.Values.Node)
+		e.Reason = string(first.Code)
+		e.Advice = first.Do
+	} else if len(n.Failovers) > 0 {
+		e.Node = n.Failovers[len(n.Failovers)-1].Failed
+	}
+	return e
+}

@@ -1,0 +1,109 @@
+package notify
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/notify/alert"
+	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// The ledger has a file of its own, since a backup contains only the targets.
+const (
+	bookFile   = "notify.json"
+	ledgerFile = "notify-sent.json"
+	maxFile    = 4 << 20
+)
+
+// stored is the content of either file.
+type stored struct {
+	Cluster string       `json:"cluster"` // its ID: a host that joins another cluster takes nothing along
+	Book    book         `json:"targets,omitempty"`
+	Ledger  alert.Ledger `json:"ledger,omitzero"`
+}
+
+func (s stored) digest() string { return s.Book.digest() + versionDigest(s.Ledger.Version) }
+
+func versionDigest(v alert.Version) string {
+	if len(v) == 0 {
+		return ""
+	}
+	return shortHash(fmt.Append(nil, v)) // fmt sorts the keys
+}
+
+type file struct {
+	path, cluster string
+
+	mu      sync.Mutex
+	written string // the digest of its content
+}
+
+func (f *file) load() (stored, error) {
+	var s stored
+	text, err := durable.ReadBounded(f.path, maxFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return stored{}, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &s)
+	}
+	if err != nil {
+		return stored{}, fmt.Errorf("read %s: %w", f.path, err)
+	}
+	if s.Cluster != f.cluster {
+		return stored{}, nil
+	}
+	f.written = s.digest()
+	return s, nil
+}
+
+// save writes the content if it has changed. It gets the content under the lock, so that an older one never comes last.
+func (f *file) save(content func() stored) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s := content()
+	s.Cluster = f.cluster
+	if s.digest() == f.written {
+		return nil
+	}
+	text, err := json.Marshal(s)
+	if err == nil {
+		err = durable.Replace(f.path, text, 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: %w", f.path, err)
+	}
+	f.written = s.digest()
+	return nil
+}
+
+func (m *Manager) saveBook() error {
+	err := m.bookFile.save(func() stored { return stored{Book: m.snapshot().book} })
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.state.book) > 0 { // otherwise a damaged file is still there
+		m.state.storeErr = err
+	}
+	return err
+}
+
+// persist saves changes beside the other work: a disk that hangs is one of the things to report.
+func (m *Manager) persist(ctx context.Context) {
+	pause := time.Second // gathers a message and its deliveries into one write
+	for running := true; running; {
+		running = wait.On(ctx, m.unsaved) && wait.For(ctx, pause)
+		pause = time.Second
+		err := errors.Join(m.saveBook(), m.ledgerFile.save(func() stored { return stored{Ledger: m.snapshot().ledger} }))
+		if err != nil {
+			m.cluster.WarnOnce("cannot store the state of notifications", err)
+			pause = time.Minute
+			wait.Wake(m.unsaved)
+		}
+	}
+}

@@ -1,0 +1,77 @@
+package storage
+
+import (
+	"context"
+	"slices"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+)
+
+// maxAsides is how many set-aside directories a record lists. All stay on their disks.
+const maxAsides = 4
+
+// retireStaleData takes the outdated data on a former primary out of use. If the data still equals the copy noted in
+// EqualCopy, the host keeps it as an ordinary copy; otherwise it sets the data aside. HasLostWrites means that the
+// workload restarted from an earlier copy (Replacement), so this data may have writes that exist nowhere else. It is
+// then listed in record.Asides, for the owner to restore or give up. The caller saves the record.
+func (t *Task) retireStaleData(ctx context.Context, host string) error {
+	record := t.Record
+	for _, stale := range record.Stale {
+		// If the host has become the primary again, its data is in use and must stay.
+		if stale.Place.Host != host || host == record.Primary.Host {
+			continue
+		}
+		var asideName string // stays empty if nothing is set aside
+		err := t.RunOnHost(ctx, stale.Place, steps.Retire, steps.Args{Copy: stale.EqualCopy}, &asideName)
+		t.updateState(func(state *workerState) { state.retireErr = err })
+		if err != nil {
+			return err
+		}
+		if stale.HasLostWrites && asideName != "" {
+			// Drop the oldest entries to stay within maxAsides.
+			kept := record.Asides[max(0, len(record.Asides)-maxAsides+1):]
+			record.Asides = append(kept, plan.Aside{Host: host, Name: asideName, Replacement: stale.Replacement})
+			if host == record.ReturnTo.Host {
+				record.ReturnAside = asideName
+			}
+		}
+	}
+	record.ClearStale(host)
+	return nil
+}
+
+// compareAsides compares each new set-aside directory with the copy that replaced it. If they are equal, no write was
+// lost, and the directory is dropped from the record. A failed comparison counts as a difference.
+func (t *Task) compareAsides(ctx context.Context) {
+	var differing []plan.Aside
+	for _, aside := range t.Record.Asides {
+		if !aside.Uncompared() || !t.equalsReplacement(ctx, aside) {
+			// Leaving Replacement out marks the entry as compared.
+			differing = append(differing, plan.Aside{Host: aside.Host, Name: aside.Name})
+		}
+	}
+	t.Record.Asides = differing
+}
+
+// equalsReplacement reports whether set-aside data has the same content as the copy that replaced it. Each host
+// computes a checksum; if one cannot, the answer is no.
+func (t *Task) equalsReplacement(ctx context.Context, aside plan.Aside) bool {
+	replacement := aside.Replacement
+	asidePlace := plan.Place{Host: aside.Host, Disk: t.Record.Disk(aside.Host)}
+	// Digest hashes the directory named by Aside, or else the host's newest copy. Copy is only a precondition: if the
+	// files' metadata does not match it, Digest fails without reading them.
+	var asideSum, copySum string
+	err := t.RunOnHost(ctx, asidePlace, steps.Digest, steps.Args{Copy: &replacement.Copy, Aside: aside.Name}, &asideSum)
+	if err != nil {
+		return false
+	}
+	err = t.RunOnHost(ctx, replacement.Place, steps.Digest, steps.Args{Copy: &replacement.Copy}, &copySum)
+	return err == nil && asideSum == copySum
+}
+
+// undecidedAsides returns the set-aside data that the owner has yet to restore or give up. These are the entries that
+// have already been compared with the copy that replaced them, since compareAsides drops those that equal it.
+func undecidedAsides(record *plan.Record) []plan.Aside {
+	return slices.DeleteFunc(slices.Clone(record.Asides), plan.Aside.Uncompared)
+}

@@ -1,0 +1,22 @@
+//go:build mutants
+
+package storage
+
+import (
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+)
+
+var offUsedCopy, offLateStart, offHostEvidence, offReturn, offTargetCheck, offYield, offRevoke, offSettle bool
+
+// SwitchOff disables one safety step of automatic failover, so that a test can prove that the simulation notices its
+// absence. protections.go describes them, and "" enables all again.
+func SwitchOff(step string) {
+	offUsedCopy = step == "used copy"
+	offLateStart = step == "late start"
+	offHostEvidence = step == "host evidence"
+	offReturn = step == "return"
+	offTargetCheck = step == "target check"
+	offYield = step == "yield"
+	offRevoke = step == plan.Revoke
+	offSettle = step == plan.Settle
+}

@@ -1,0 +1,88 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// A host whose disk has failed can run no step, save no record and keep no copy. It still counts as alive: its pods may
+// run, so a volume leaves it only when its agent has frozen them (surrender.go).
+
+var errDiskFailed = errors.New("its disk has failed")
+
+// dataDiskError is the failure of the disk with a workload's directory, on a host that can still run steps.
+type dataDiskError struct{ host, why string }
+
+func (e dataDiskError) Error() string { return e.host + ": " + e.why }
+
+// isDataDiskError reports whether an error is the failure of a data disk on a host.
+func isDataDiskError(err error, host string) bool {
+	failure, ok := errors.AsType[dataDiskError](err)
+	return ok && failure.host == host
+}
+
+// diskFailed reports whether a host answers, and says that its disk has failed.
+func diskFailed(hosts Hosts, name string) bool {
+	member, _ := hosts.Member(name)
+	return member.Status == gossip.Alive && cluster.DiskFailed(member)
+}
+
+// Usable reports whether a host answers, and has a disk that works.
+func Usable(hosts Hosts, name string) bool { return hosts.Alive(name) && !diskFailed(hosts, name) }
+
+// runWhileDiskWorks runs a step on a host, and returns the step's warnings. It gives up with errDiskFailed when the
+// host reports a failed disk, because on a hanging disk the step would not end for hours.
+func runWhileDiskWorks(ctx context.Context, hosts Hosts, host string, order step.Order, args, result any) ([]string, error) {
+	if diskFailed(hosts, host) {
+		return nil, errDiskFailed
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for wait.For(ctx, watchEvery) {
+			if diskFailed(hosts, host) {
+				cancel(errDiskFailed)
+			}
+		}
+	})
+	warnings, err := hosts.Do(ctx, host, order, args, result)
+	cancel(nil)
+	wg.Wait()
+	if err != nil && errors.Is(context.Cause(ctx), errDiskFailed) {
+		return warnings, errDiskFailed
+	}
+	return warnings, err
+}
+
+// primaryDiskError describes a workload whose primary has a failed disk, and how to run it on another host.
+func primaryDiskError(hosts Hosts, record *plan.Record) dataLossError {
+	primary := record.Primary.Host
+	lost := "type `sudo relevo lost " + primary + "`"
+	advice := "switch " + primary + " off, and then " + lost
+	switch {
+	case !HasCopy(hosts, record):
+		advice = "no other host has a usable copy, so save what can still be read in " + dataFolder(record.Name, record.Primary) +
+			"; " + advice + "; " + RestoreCommand(record.Name, " --from FILE") + " takes a backup"
+	case !hosts.Alive(record.Copy.Place.Host):
+		advice = "switch " + record.Copy.Place.Host + " on, which has its copy; then " + lost
+	default:
+		advice = lost + ", which starts it on " + record.Copy.Place.Host + " from its last copy, if its pods can run there"
+	}
+	return dataLossError{why: "the disk of " + primary + " has failed, so its data cannot be copied or moved", advice: advice}
+}
+
+// requirePrimaryDisk refuses the request if the primary's disk has failed. It reports whether that disk works.
+func (d *Draft) requirePrimaryDisk() bool {
+	if diskFailed(d.Hosts, d.Record.Primary.Host) {
+		d.Refuse("%v", primaryDiskError(d.Hosts, d.Record))
+		return false
+	}
+	return true
+}

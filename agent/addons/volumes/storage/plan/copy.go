@@ -1,0 +1,45 @@
+package plan
+
+import (
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+)
+
+// CopyDecision says whether data has to be sent to bring a copy up to date.
+type CopyDecision struct {
+	Transfer bool
+	// NoRoomToStage means that the target cannot keep a duplicate of the copy ready for a failover.
+	NoRoomToStage bool
+}
+
+// DecideCopy decides whether a transfer is needed, from the facts about the data on the primary (source) and about the
+// newest copy on another host (target). It is needed if the checksums differ, if equal checksums cannot be trusted, or
+// if the target has to create or delete its staged duplicate of the copy.
+func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
+	newest := target.Newest
+	if newest == nil { // The target has no copy yet.
+		return CopyDecision{Transfer: true}
+	}
+	changed := newest.Sum != source.Sum
+	// Sum hashes only file metadata, and a power cut or a disk that drops off can leave new content with old times. So
+	// Sum proves nothing if the data was mounted anew since the copy. A target without a MountID of its own runs an
+	// older relevo, and is exempt from this check.
+	remounted := target.MountID != "" && newest.MountID != source.MountID
+	// Sum can miss three more differences. A transfer finds them only if both hosts have the current copy format.
+	currentFormat := min(source.Format, target.Format) >= steps.Format
+	sumUnreliable := currentFormat &&
+		(!newest.Settled || // The copy may lack recent writes through mmap.
+			newest.Altered || // Somebody has changed the files of the copy.
+			record.HasDisruptiveWork()) // A move or an update has to keep the times of directories too.
+
+	// With automatic failover (NeedsLease) the target keeps a staged duplicate of the copy, which a failover only has to
+	// rename. It is created or deleted at the end of a transfer, so either change needs one.
+	lacksStaged := record.NeedsLease() && target.SupportsLeases && !target.Staged
+	mustStage := lacksStaged && target.Room > newest.Size
+	scheduled := !record.CopiesForWork() // Otherwise the copy is part of an operation, such as switching the failover off.
+	mustUnstage := target.Staged && !record.NeedsLease() && !scheduled
+
+	return CopyDecision{
+		Transfer:      changed || remounted || sumUnreliable || mustStage || mustUnstage,
+		NoRoomToStage: lacksStaged && !mustStage,
+	}
+}

@@ -1,0 +1,157 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/maintenance/jobs"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/addons/volumes/storage/podspec"
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+	"relevo.dev/relevo/agent/kube"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// ErrPodRefused means that the images could not be asked for.
+var ErrPodRefused = errors.New("a quota or policy of the namespace refuses the pod that pulls")
+
+// pullCommand exists in no image, so nothing runs.
+const pullCommand = "/relevo-only-pulls"
+
+var errNoImage = errors.New("cannot get an image")
+
+// beginPrefetch begins to fetch the images that the copy target lacks, and reports whether it has changed the record.
+func (t *Task) beginPrefetch() bool {
+	var unlisted []string
+	if time.Since(t.worker.prefetchedAt) > 2*resendPodsEvery { // Otherwise the guard's report may predate the last pull.
+		unlisted = t.controller.stateOf(t.Record.Name).targetReport(t.Record).Unlisted
+	}
+	if !t.Record.BeginPrefetch(unlisted, t.Hosts.Now(), jobs.NewID()) {
+		return false
+	}
+	t.worker.prefetchedAt = time.Now()
+	return true
+}
+
+// notePull keeps the outcome of a pull in the record, and has the guard judge it.
+func (t *Task) notePull(ctx context.Context, host string, images []string, err error) {
+	pull := plan.ImagePull{
+		At:      t.Hosts.Now().UTC(),
+		Images:  images,
+		Fetched: err == nil,
+		Failed:  errors.Is(err, errNoImage),
+		Refused: errors.Is(err, ErrPodRefused),
+	}
+	t.Record.NotePull(host, pull)
+	t.worker.guardedRevision = steps.Revision{}
+	// A command that waits for the pull prints the risks before the guard has looked again.
+	if pull.Fetched && t.Record.NeedsLease() && host == t.Record.CopyTarget.Host {
+		_ = t.controller.checkFailoverTarget(ctx, t.Record, t.Record.CopyTarget) // The guard reports an obstacle.
+	}
+}
+
+// PullImages fetches the images of the pod templates on a host. Kubernetes has no call for pulling, so it creates a
+// temporary pod with these images and a command that does not exist. foreign means that the namespace belongs to the
+// user; if a quota or policy there rejects the pod, PullImages returns [ErrPodRefused] without retrying.
+func (t *Task) PullImages(ctx context.Context, place plan.Place, templates podspec.Templates, foreign bool) (err error) {
+	var containers, secrets []object
+	var images []string
+	for _, name := range templates.PullSecrets() {
+		secrets = append(secrets, object{"name": name})
+	}
+	for _, template := range templates {
+		for _, c := range slices.Concat(template.Spec.InitContainers, template.Spec.Containers) {
+			if !slices.Contains(images, c.Image) {
+				images = append(images, c.Image)
+				containers = append(containers, object{
+					"name":            "image-" + strconv.Itoa(len(images)),
+					"image":           c.Image,
+					"imagePullPolicy": cmp.Or(c.ImagePullPolicy, "IfNotPresent"),
+					"command":         []string{pullCommand},
+					"securityContext": object{
+						"allowPrivilegeEscalation": false,
+						"capabilities":             object{"drop": []string{"ALL"}},
+					},
+				})
+			}
+		}
+	}
+	name := "relevo-pull-" + t.Record.Work.Ticket + "-" + place.Host
+	pod := object{
+		"apiVersion": "v1",
+		"kind":       "Pod",
+		"metadata":   object{"name": name},
+		"spec": object{
+			"nodeName":                     place.Node,
+			"restartPolicy":                "Never",
+			"containers":                   containers,
+			"imagePullSecrets":             secrets,
+			"automountServiceAccountToken": false,
+			"securityContext": object{
+				"runAsNonRoot":   true,
+				"runAsUser":      65534, // nobody
+				"seccompProfile": object{"type": "RuntimeDefault"},
+			},
+		},
+	}
+	path := t.podPath(name)
+	defer func() { _ = t.Kube.Delete(t.controller.ctx, path+"?gracePeriodSeconds=0") }() // it has no process
+	defer func() { t.notePull(ctx, place.Host, images, err) }()
+	err = t.Retry(ctx, APILimit, func(ctx context.Context) error {
+		err := t.Kube.Apply(ctx, path, pod)
+		if foreign && (kube.IsForbidden(err) || kube.Refused(err)) {
+			return wait.Permanent(fmt.Errorf("%w: %w", ErrPodRefused, err))
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	limit := pullLimit
+	if t.Record.Work.IsPrefetch() && t.Record.AutoFailover != nil { // No copy is made meanwhile.
+		limit = min(t.Record.AutoFailover.MaxLoss, defaultMaxLoss) / 2
+	}
+	return t.Retry(ctx, limit, func(ctx context.Context) error { return t.checkPulled(ctx, place, path, images) })
+}
+
+// checkPulled returns nil when the pod at path has fetched all images. The error is permanent if waiting will not
+// help.
+func (t *Task) checkPulled(ctx context.Context, place plan.Place, path string, images []string) error {
+	var pod kube.Pod
+	if err := t.Kube.Get(ctx, path, &pod); err != nil {
+		return err
+	}
+	// Get leaves pod empty if it does not exist, so an empty UID means that it was deleted.
+	switch {
+	case diskFailed(t.Hosts, place.Host):
+		return wait.Permanent(fmt.Errorf("%s: %w", place.Host, errDiskFailed))
+	case pod.Metadata.UID == "" || !t.Hosts.Alive(place.Host):
+		return wait.Permanent(fmt.Errorf("%s became unreachable while it pulled the images", place.Host))
+	case pod.Status.Message != "" && pod.Status.Phase == "Failed":
+		return wait.Permanent(fmt.Errorf("the kubelet of %s rejects the pod: %s", place.Host, pod.Status.Message))
+	}
+	pulled := 0
+	for _, status := range pod.Status.ContainerStatuses {
+		if why := status.PullFailure(); why != "" {
+			return wait.Permanent(fmt.Errorf("%s %w: %s", place.Host, errNoImage, why))
+		}
+		// A container leaves the state ContainerCreating once its image is there.
+		if waiting := status.State.Waiting; waiting == nil || waiting.Reason != "ContainerCreating" {
+			pulled++
+		}
+	}
+	if pulled < len(images) {
+		warning := t.Kube.Warning(ctx, pod)
+		if strings.Contains(warning, pullCommand) { // That failure is intended.
+			warning = ""
+		}
+		return errors.New(cmp.Or(warning, place.Host+" gets "+images[pulled]))
+	}
+	return nil
+}

@@ -1,0 +1,22 @@
+//go:build mutants
+
+package simulation
+
+import (
+	"strings"
+	"testing"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+)
+
+func TestNegativeControls(t *testing.T) {
+	defer storage.SwitchOff("")
+	for _, hazard := range hazards {
+		storage.SwitchOff(hazard.step)
+		for seed := range uint64(2) {
+			if got := simulateFailover(t, seed, hazard.script); !strings.HasPrefix(got, "TWO WRITERS") {
+				t.Errorf("%s, seed %d: without the step %s, want two writers, got %q", hazard.name, seed, hazard.step, got)
+			}
+		}
+	}
+}

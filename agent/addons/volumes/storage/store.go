@@ -1,0 +1,129 @@
+package storage
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/api"
+)
+
+const (
+	recordKey = "record.json"
+	stampKey  = "revision.json"
+)
+
+// Stored is a record with the version of its ConfigMap, so that no write overwrites one that it has not seen.
+type Stored struct {
+	plan.Record
+	stamp           plan.Stamp
+	ResourceVersion string
+}
+
+// IsNew reports whether Kubernetes lacks the record.
+func (s *Stored) IsNew() bool { return s.ResourceVersion == "" }
+
+// ConfigMap has the fields of a Kubernetes ConfigMap that relevo reads.
+type ConfigMap struct {
+	Metadata struct{ Name, Namespace, ResourceVersion string }
+	Data     map[string]string
+}
+
+// decodeRecord parses the record in a ConfigMap. It fails if the record is invalid, or does not belong in that
+// ConfigMap.
+func (c *Controller) decodeRecord(configMap ConfigMap) (*Stored, error) {
+	stored := &Stored{ResourceVersion: configMap.Metadata.ResourceVersion}
+	_ = json.Unmarshal([]byte(configMap.Data[stampKey]), &stored.stamp) // An older release has written none.
+	err := json.Unmarshal([]byte(configMap.Data[recordKey]), &stored.Record)
+	actualPath := "/api/v1/namespaces/" + configMap.Metadata.Namespace + "/configmaps/" + configMap.Metadata.Name
+	if err == nil && (c.workloadOf(stored.Name) == nil || c.namesOf(stored.Name).Record != actualPath || !stored.Valid()) {
+		err = errors.New("the record is invalid, or belongs to another workload")
+	}
+	return stored, err
+}
+
+// List returns the records that a [Workload.RecordQuery] finds. Invalid records are skipped; their error is reported
+// when an operator makes a request for that workload.
+func (c *Controller) List(ctx context.Context, query string) (all []*Stored, err error) {
+	var list struct{ Items []ConfigMap }
+	err = c.Kube.Get(ctx, query, &list)
+	for _, configMap := range list.Items {
+		if stored, err := c.decodeRecord(configMap); err == nil {
+			all = append(all, stored)
+		}
+	}
+	return all, err
+}
+
+// load reads a record from its ConfigMap. If there is none, it returns a new record with the defaults.
+func (c *Controller) load(ctx context.Context, name string) (stored *Stored, err error) {
+	var configMap ConfigMap
+	if err := c.Kube.Get(ctx, c.namesOf(name).Record, &configMap); err != nil {
+		return nil, err
+	}
+	stored = &Stored{Record: plan.Record{Name: name, CopyInterval: defaultCopyInterval}}
+	if configMap.Metadata.ResourceVersion != "" { // Get leaves configMap empty if it does not exist.
+		if stored, err = c.decodeRecord(configMap); err != nil {
+			return nil, fmt.Errorf("the ConfigMap %s in %s is not as relevo wrote it: %w; %s",
+				configMap.Metadata.Name, configMap.Metadata.Namespace, err, c.namesOf(name).RepairAdvice)
+		}
+	}
+	// A revision names its cluster, which is identified by the UID of the namespace kube-system.
+	if stored.stamp.Cluster == "" {
+		var system Metadata
+		err = c.Kube.Get(ctx, "/api/v1/namespaces/kube-system", &system)
+		stored.stamp.Cluster = system.Metadata.UID
+	}
+	return stored, err
+}
+
+// save updates a record's revision, and writes both to its ConfigMap. It fails with a conflict if the ConfigMap has
+// changed since it was read.
+func (c *Controller) save(ctx context.Context, stored *Stored) error {
+	text, err := json.Marshal(stored.Record)
+	if err != nil {
+		return err
+	}
+	// The stamp holds the revision. It has a key of its own, since older releases drop unknown fields of the record.
+	stored.stamp = stored.stamp.Update(&stored.Record, c.Hosts.Now())
+	stamp, err := json.Marshal(stored.stamp)
+	if err != nil {
+		return err
+	}
+	var written ConfigMap
+	names := c.namesOf(stored.Name)
+	recordPath := names.Record
+	labels := names.RecordLabels
+	configMap := object{
+		"apiVersion": "v1",
+		"kind":       "ConfigMap",
+		"data":       map[string]string{recordKey: string(text), stampKey: string(stamp)},
+		"metadata": map[string]any{
+			"name":            path.Base(recordPath),
+			"labels":          labels,
+			"resourceVersion": stored.ResourceVersion,
+		},
+	}
+	if stored.IsNew() {
+		err = c.Kube.Create(ctx, path.Dir(recordPath), configMap, &written)
+	} else {
+		err = c.Kube.Merge(ctx, recordPath, configMap, &written)
+	}
+	if err != nil {
+		return fmt.Errorf("write the record of %s: %w", api.AppSubject(stored.Name), err)
+	}
+	stored.ResourceVersion = written.Metadata.ResourceVersion
+	return nil
+}
+
+// Metadata is the part of any object that tells whether it is there, and whose it is.
+type Metadata struct {
+	Metadata struct {
+		UID, DeletionTimestamp string
+		Labels                 map[string]string
+	}
+	Status struct{ Phase string }
+}

@@ -1,0 +1,164 @@
+// Package volumelease keeps the leases of the volumes that fail over by themselves: as the host of a volume (holder.go),
+// which has its pods silenced and frozen without one (suspend.go), and as a voter (voter.go). The rounds of renewals
+// are in renew.go. Package lease has the rules, and the master's part is in package storage.
+package volumelease
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"os"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/failover/resident"
+	"relevo.dev/relevo/agent/host/gate"
+	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/membership"
+	"relevo.dev/relevo/health"
+)
+
+// PathRenew is the call with which a host asks a voter for its leases.
+const PathRenew = "/v1/volumes/lease/renew"
+
+// statePath has the leases of this boot, for the next agent.
+const statePath = "/run/relevo/volume-leases"
+
+// Kernel silences pods; see [gate.PodFence].
+type Kernel interface {
+	Until(deadlines map[netip.Addr]lease.Time) error
+	Intact() bool
+	Covers(addresses []netip.Addr) error
+}
+
+// Peers calls members, also this host.
+type Peers interface {
+	PostJSON(ctx context.Context, node, path string, in, out any) error
+}
+
+// Processes controls the processes of pods, by UID; see [steps.Suspender]. Its methods are called one at a time.
+type Processes interface {
+	Using(volume string) (pods []string)
+	Freeze(volume string, pods []string) error
+	Thaw(volume string, pods []string) error
+	Kill(pods []string) (left []string, err error)
+}
+
+// Service is this host's part.
+type Service struct {
+	cluster *cluster.Directory
+	memory  *resident.Keeper
+	holder  *Holder
+	voter   *Voter
+}
+
+// New returns the lease holder and the voter of an agent.
+func New(directory *cluster.Directory, memory *resident.Keeper) *Service {
+	// Voters refuse a renewal whose send time is earlier than the last one with the same boot ID. A missing ID is
+	// tolerated, at a price: a reboot resets the clock, so renewals are refused until it passes its former value.
+	boot, _ := health.BootID("/")
+	holder := NewHolder(HolderConfig{
+		Node:      directory.Config.Node,
+		BootID:    boot,
+		StateFile: statePath,
+		Timings:   lease.Timings{TTL: directory.Config.LeaseTTL}.Volume(),
+		Clock:     directory.Clock,
+		Log:       directory.Log,
+		Kernel:    gate.PodFence{Clock: directory.Clock},
+		Peers:     port{directory},
+		Processes: steps.NewSuspender(),
+	})
+	return &Service{cluster: directory, memory: memory, holder: holder, voter: NewVoter(steps.Root, directory.Clock)}
+}
+
+// port calls through the peer port, which is opened after the components are made.
+type port struct{ *cluster.Directory }
+
+// PostJSON sends a request to a member, and decodes the response into out.
+func (p port) PostJSON(ctx context.Context, node, path string, in, out any) error {
+	return p.Port.PostJSON(ctx, node, path, in, out)
+}
+
+// Register adds the handlers of the holder and the voter to the agent's routes.
+func (s *Service) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, PathRenew, s.handleRenew)
+	rpc.Handle(mux, storage.PathLeaseWitness, s.voter.Witness)
+	rpc.Handle(mux, storage.PathLeasePods, s.handlePods)
+	rpc.Handle(mux, storage.PathLeaseSurrender, s.handleSurrender)
+	rpc.Handle(mux, PathPause, s.handlePause)
+}
+
+// handleRenew answers an enrolled host's request to renew its leases, and tells it whether the cluster is paused.
+func (s *Service) handleRenew(ctx context.Context, from string, round lease.VolumeRound) (RenewReply, error) {
+	if err := s.cluster.Enrolled(ctx, from); err != nil {
+		return RenewReply{}, err
+	}
+	reply := s.voter.Renew(ctx, from, round, s.cluster.VoterNames())
+	reply.Paused = s.cluster.Quorum.State().Pause.Phase != quorum.Running
+	return reply, nil
+}
+
+// handlePods passes the list of pods to fence from an enrolled host, the master, to the holder.
+func (s *Service) handlePods(ctx context.Context, from string, fenced storage.FencedPods) (cluster.Empty, error) {
+	if err := s.cluster.Enrolled(ctx, from); err != nil {
+		return cluster.Empty{}, err
+	}
+	s.memory.KeepWhole() // The code that surrenders the lease must not have to come from a failed disk.
+	return cluster.Empty{}, s.holder.SetPods(ctx, fenced)
+}
+
+// handleSurrender ends a lease for an enrolled host, the master, and tells it whether this host's disk has failed.
+func (s *Service) handleSurrender(ctx context.Context, from string, request storage.Surrender) (storage.SurrenderReply, error) {
+	err := s.cluster.Enrolled(ctx, from)
+	if err == nil && request.Pods != nil {
+		err = s.holder.Surrender(ctx, *request.Pods)
+	}
+	return storage.SurrenderReply{DiskFailed: s.cluster.StateDiskFailed()}, err
+}
+
+// Run resumes the leases of the previous agent, if this host has a storage directory, and renews all leases until ctx
+// ends. If ctx ends because the host was removed from the cluster, it drops the valid leases, so that their pods keep
+// running.
+func (s *Service) Run(ctx context.Context) error {
+	// Resume may change the firewall. That is needless on a host that never had a volume, and wrong in a simulation.
+	if _, err := os.Stat(steps.Root); err == nil && !s.cluster.Simulated {
+		s.holder.Resume()
+	}
+	s.holder.Run(ctx)
+	if errors.Is(context.Cause(ctx), membership.ErrRemoved) {
+		s.holder.abandon()
+	}
+	return nil
+}
+
+// Problems returns a warning for each volume whose pods are frozen on this host. The host reports these itself, because
+// it may be cut off from the master.
+func (s *Service) Problems() (out []api.Problem) {
+	for _, name := range s.holder.frozenVolumes() {
+		node := s.holder.config.Node
+		out = append(out, api.Problem{
+			Severity: api.Warning,
+			Code:     api.CodePodsSuspended,
+			Values:   api.Values{Name: name, Node: node},
+			What:     api.AppSubject(name) + " is suspended on " + node,
+			Why:      "no majority of the voters renews its lease, so it may run on another host",
+			Do:       "repair the network, or start the voters; its pods continue unless it has moved",
+		})
+	}
+	return out
+}
+
+// leaveLimit is how long an agent that stops waits for the voters.
+const leaveLimit = 5 * time.Second
+
+// Leave asks for leases without an end, so that the pods continue while no agent runs.
+func (s *Service) Leave(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, leaveLimit)
+	defer cancel()
+	s.holder.Leave(ctx)
+}

@@ -1,0 +1,118 @@
+package volumes
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// followClaims keeps the records of protected namespaces equal to their claims, and notes the unprotected claims. It
+// sleeps while no PersistentVolume changes. After a change it waits settleTime for related changes, and retries
+// syncClaims with backoff until nothing is left to do.
+func (w *Workload) followClaims(ctx context.Context) {
+	backoff := wait.Backoff{First: 10 * time.Second, Longest: storage.RetryAfter}
+	for wait.On(ctx, w.changed) {
+		backoff.Reset()
+		for wait.For(ctx, settleTime) && !w.syncClaims(ctx) {
+			wait.ForOr(ctx, backoff.Next(), w.changed)
+		}
+	}
+}
+
+// syncClaims requests a protect for each namespace whose claims differ from its record, and wakes the workers of
+// namespaces that need repair. It updates w.refusals and w.unprotected for the status. It returns true if no retry is
+// needed: all records match.
+func (w *Workload) syncClaims(ctx context.Context) (done bool) {
+	inv, err := w.readInventory(ctx)
+	var records []*storage.Stored
+	if err == nil {
+		records, err = w.env.Records.List(ctx, w.RecordQuery())
+	}
+	w.env.Records.NoteAccess("list the volumes", err)
+	if err != nil {
+		return false
+	}
+	done = true
+	var unprotected []string
+	for _, volume := range inv.bound() {
+		namespace := volume.Spec.ClaimRef.Namespace
+		if recordOf(records, namespace) != nil {
+			continue
+		}
+		// A protected volume without a record means that the record's ConfigMap was deleted. Enqueue has a worker
+		// recover the record from the hosts' disks.
+		if volume.IsProtected() {
+			w.env.Records.Enqueue(api.NamespaceApp(namespace))
+			done = false
+		}
+		riskAccepted := inv.accepted[namespace] != "" // The operator has typed `unprotect`, and wants no warning.
+		if !riskAccepted || volume.IsProtected() {
+			unprotected = append(unprotected, claimRef(volume))
+		}
+	}
+	refusals := map[string]string{}
+	for _, stored := range records {
+		// Orphans are protected volumes that the record lacks, after a restore of the cluster. The record's worker repairs
+		// them.
+		if len(inv.orphans(&stored.Record)) > 0 {
+			done = false
+			w.env.Records.Wake(stored.Name)
+		}
+		if !stored.ClaimsChanging() && inv.matches(&stored.Record) {
+			continue
+		}
+		done = false
+		refusals[stored.Name] = w.requestProtect(ctx, &stored.Record)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.unprotected = unprotected
+	w.refusals = refusals
+	return done
+}
+
+// requestProtect asks the controller to bring a record in line with its claims, and returns why that is refused, or "".
+// While the record is busy or its primary is silent, it asks nothing and returns the last refusal.
+func (w *Workload) requestProtect(ctx context.Context, record *plan.Record) string {
+	// The primary is the host with the data. It is silent if it neither answers nor is known to be off.
+	primarySilent := len(record.Claims) > 0 && !w.env.Hosts.Alive(record.Primary.Host) && !w.env.Records.PrimaryIsOff(record)
+	// GatherRoute has pending moves. An operation that only waits for its pods may be replaced, so it does not count.
+	busy := len(record.GatherRoute) > 0 || (record.Work != nil && !record.Work.OnlyAwaitsPods())
+	if primarySilent || busy {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return w.refusals[record.Name]
+	}
+	result, _ := w.env.Records.Submit(ctx, automaticProtect(record.Name)) // An error without an obstacle is temporary.
+	switch {
+	case slices.Contains(result.Obstacles, storage.BusyMessage(record.Name)): // An operator's request has come first.
+		return ""
+	case len(result.Obstacles) > 0:
+		return result.Obstacles[0]
+	case record.ClaimsChanging() && record.Failed != nil: // This attempt was not refused, but the last one failed halfway.
+		return record.Failed.Why
+	}
+	return ""
+}
+
+// forgetRefusal stops reporting why a namespace is not fully protected, until its claims are checked again.
+func (w *Workload) forgetRefusal(name string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.refusals, name)
+}
+
+// recordOf returns the record of a namespace, or nil.
+func recordOf(records []*storage.Stored, namespace string) *storage.Stored {
+	for _, stored := range records {
+		if stored.Namespace() == namespace {
+			return stored
+		}
+	}
+	return nil
+}

@@ -1,0 +1,172 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
+)
+
+const (
+	volumesPath = "/api/v1/persistentvolumes"
+	// acceptedName is a ConfigMap whose keys are the namespaces that the operator leaves unprotected.
+	acceptedName = "relevo-unprotected"
+	// pageSize volumes fit into one call.
+	pageSize = 200
+	// settleTime lets a new volume get its claim, and a chart all its volumes.
+	settleTime = 3 * time.Second
+)
+
+// inventory has the local volumes that belong to no application, and all claims.
+type inventory struct {
+	volumes  []claims.Volume
+	claims   []claims.Claim
+	accepted map[string]string // its keys are the namespaces that are unprotected on purpose
+}
+
+// readInventory reads the local PersistentVolumes that belong to no application, all claims, and the namespaces that
+// are left unprotected on purpose.
+func (w *Workload) readInventory(ctx context.Context) (inventory, error) {
+	var volumes struct{ Items []claims.Volume }
+	if err := w.env.Kube.Get(ctx, volumesPath, &volumes); err != nil {
+		return inventory{}, err
+	}
+	var all struct{ Items []claims.Claim }
+	if err := w.env.Kube.Get(ctx, "/api/v1/persistentvolumeclaims", &all); err != nil {
+		return inventory{}, err
+	}
+	var accepted storage.ConfigMap
+	err := w.env.Kube.Get(ctx, systemConfigMaps+"/"+acceptedName, &accepted)
+	foreign := slices.DeleteFunc(volumes.Items, func(v claims.Volume) bool { return !v.Foreign() })
+	return inventory{volumes: foreign, claims: all.Items, accepted: accepted.Data}, err
+}
+
+// isBound reports whether the claim of a volume exists, and refers to it.
+func (inv inventory) isBound(volume claims.Volume) bool {
+	_, bound := volume.ClaimAmong(inv.claims)
+	return bound
+}
+
+// bound returns the volumes that have a claim, sorted by namespace and claim.
+func (inv inventory) bound() []claims.Volume {
+	bound := slices.DeleteFunc(slices.Clone(inv.volumes), func(v claims.Volume) bool { return !inv.isBound(v) })
+	slices.SortFunc(bound, func(a, b claims.Volume) int { return cmp.Compare(claimRef(a), claimRef(b)) })
+	return bound
+}
+
+// claimRef returns NAMESPACE/NAME of a bound volume's claim.
+func claimRef(v claims.Volume) string { return v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name }
+
+// boundIn returns the volumes that have a claim in a namespace.
+func (inv inventory) boundIn(namespace string) []claims.Volume {
+	return slices.DeleteFunc(inv.bound(), func(v claims.Volume) bool { return v.Spec.ClaimRef.Namespace != namespace })
+}
+
+// claimNames returns the names of a namespace's claims that are bound to local volumes.
+func (inv inventory) claimNames(namespace string) (names []string) {
+	for _, volume := range inv.boundIn(namespace) {
+		names = append(names, volume.Spec.ClaimRef.Name)
+	}
+	return names
+}
+
+// unrecorded returns the bound volumes of a namespace that its record lacks.
+func (inv inventory) unrecorded(record *plan.Record) []claims.Volume {
+	return slices.DeleteFunc(inv.boundIn(record.Namespace()), func(v claims.Volume) bool {
+		return claimOf(record, v) != nil
+	})
+}
+
+// joining returns the bound volumes of a namespace that are neither in its record nor excluded.
+func (inv inventory) joining(record *plan.Record) []claims.Volume {
+	return slices.DeleteFunc(inv.unrecorded(record), func(v claims.Volume) bool {
+		return record.Excludes(v.Spec.ClaimRef.Name)
+	})
+}
+
+// orphans returns the bound volumes that point into the data directory although the record lacks them. Only a restore
+// of the cluster leaves such volumes.
+func (inv inventory) orphans(record *plan.Record) []claims.Volume {
+	return slices.DeleteFunc(inv.unrecorded(record), func(v claims.Volume) bool { return !v.IsProtected() })
+}
+
+// whyPinned explains why the claims named in moving cannot leave their host: a pod mounts one of them together with a
+// volume for which stays is true. It returns "" if there is no such pod.
+func (inv inventory) whyPinned(consumers claims.Consumers, moving []string, namespace string, stays func(claims.Volume) bool) string {
+	for _, volume := range inv.boundIn(namespace) {
+		claim := volume.Spec.ClaimRef.Name
+		if pod := consumers.Sharing(claim, moving); pod != "" && stays(volume) {
+			return pod + " also mounts the claim " + claim + ", which is not protected and stays on its host"
+		}
+	}
+	return ""
+}
+
+// matches reports whether a record has exactly the claims of its namespace, but for the excluded ones.
+func (inv inventory) matches(record *plan.Record) bool {
+	return len(inv.joining(record)) == 0 &&
+		!slices.ContainsFunc(record.Claims, func(c plan.Claim) bool {
+			return !inv.isBound(originalVolume(c)) || record.Excludes(c.Name)
+		})
+}
+
+// consumers returns the pods and workloads of a namespace.
+func (w *Workload) consumers(ctx context.Context, namespace string) (claims.Consumers, error) {
+	return w.listConsumers(ctx, namespace, claims.Kinds...)
+}
+
+// listConsumers returns the consumers of some kinds, with one request for each.
+func (w *Workload) listConsumers(ctx context.Context, namespace string, kinds ...claims.Kind) (all claims.Consumers, err error) {
+	for _, kind := range kinds {
+		var list struct{ Items []json.RawMessage }
+		if err := w.env.Kube.Get(ctx, kind.Group+"/namespaces/"+namespace+"/"+kind.Name+"s", &list); err != nil {
+			return nil, err
+		}
+		for _, item := range list.Items {
+			consumer, err := claims.NewConsumer(kind.Name, item)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, consumer)
+		}
+	}
+	return all, nil
+}
+
+// consumersOf returns the pods and workloads that mount a claim of the record.
+func (w *Workload) consumersOf(ctx context.Context, record *plan.Record) (claims.Consumers, error) {
+	all, err := w.consumers(ctx, record.Namespace())
+	return all.Mounting(record.ClaimNames()...), err
+}
+
+// originalVolume returns the PersistentVolume of a claim as it was before its protection.
+func originalVolume(claim plan.Claim) (volume claims.Volume) {
+	_ = json.Unmarshal(claim.Volume, &volume) // One that cannot be read matches no volume.
+	return volume
+}
+
+// claimOf returns the record's entry for a PersistentVolume, or nil.
+func claimOf(record *plan.Record, volume claims.Volume) *plan.Claim {
+	for i, claim := range record.Claims {
+		if originalVolume(claim).Metadata.Name == volume.Metadata.Name {
+			return &record.Claims[i]
+		}
+	}
+	return nil
+}
+
+// currentVolume returns a claim's PersistentVolume as it is now. If the volume is missing, as after an interrupted
+// replacement, it returns the original saved in the record, which has no UID.
+func (inv inventory) currentVolume(claim plan.Claim) claims.Volume {
+	for _, volume := range inv.volumes {
+		if volume.Metadata.Name == originalVolume(claim).Metadata.Name {
+			return volume
+		}
+	}
+	return originalVolume(claim)
+}

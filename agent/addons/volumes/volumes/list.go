@@ -1,0 +1,309 @@
+package volumes
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/addons/volumes/storage/podspec"
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
+)
+
+// usage is what the pods and workloads of a protected namespace were at the last look.
+type usage struct {
+	version     string // of the record
+	servers     []kube.Pod
+	minPods     int
+	templates   podspec.Templates
+	readAt      time.Time
+	targetUnfit string // why the pods could not start on the second host
+}
+
+// healthy reports whether a namespace has at least the expected number of long-running pods (servers), and all of them
+// are ready.
+func (u usage) healthy() bool {
+	return len(u.servers) >= u.minPods &&
+		!slices.ContainsFunc(u.servers, func(p kube.Pod) bool { return !p.Ready() })
+}
+
+// refreshUsage reads the pods and workloads that use a namespace's claims, checks them against the copy target, and
+// caches the result.
+func (w *Workload) refreshUsage(ctx context.Context, stored *storage.Stored, nodes []kube.Node) (usage, error) {
+	consumers, err := w.consumersOf(ctx, &stored.Record)
+	if err != nil {
+		return usage{}, err
+	}
+	u := usage{version: stored.ResourceVersion, readAt: time.Now(), templates: consumers.Templates()}
+	u.servers, u.minPods = consumers.Servers()
+	if second, found := storage.NodeNamed(nodes, stored.CopyTarget.Node); found && consumers.WhyUnfit(second) != "" {
+		u.targetUnfit = "its pods could not start on " + stored.CopyTarget.Host + ": " + consumers.WhyUnfit(second)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.usages[stored.Name] = u
+	return u, nil
+}
+
+// describeNamespaces returns the status of the protected namespaces. Reading a namespace's pods and workloads takes
+// four API requests, and commands poll twice a second. So the cached result is used, unless refresh is set, the record
+// has changed, or the namespace was unhealthy some seconds ago.
+func (w *Workload) describeNamespaces(ctx context.Context, records []*storage.Stored, refresh bool) ([]api.App, error) {
+	all := []api.App{}
+	if len(records) == 0 {
+		return all, nil
+	}
+	nodes, err := w.env.Kube.NodeList(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, stored := range records {
+		w.mu.Lock()
+		u := w.usages[stored.Name]
+		w.mu.Unlock()
+		mayHaveRecovered := !u.healthy() && time.Since(u.readAt) > 2*time.Second
+		if refresh || u.version != stored.ResourceVersion || mayHaveRecovered {
+			if u, err = w.refreshUsage(ctx, stored, nodes); err != nil {
+				return nil, err
+			}
+		}
+		all = append(all, w.describeNamespace(&stored.Record, u))
+	}
+	return all, nil
+}
+
+// describeNamespace returns the status of a protected namespace. It adjusts the generic status of a workload: the
+// namespace is "working" while its claims are being brought to one host, "stopped" rather than "down" if no pod is
+// expected, and gets a warning if it is only partly protected.
+func (w *Workload) describeNamespace(record *plan.Record, u usage) api.App {
+	app := w.env.Records.Describe(record, u.servers)
+	betweenGatherMoves := record.Work == nil && len(record.GatherRoute) > 0
+	if betweenGatherMoves && w.env.Hosts.Alive(record.Primary.Host) {
+		// No operation runs at this instant, but the next is about to begin. Show a stand-in, so that the protect does not
+		// look finished.
+		app.State = api.AppWorking
+		app.Why = ""
+		app.Failed = record.Failed
+		app.Work = &api.AppWork{
+			Verb:  api.VerbVolumeProtect,
+			Step:  StepEnclose,
+			Steps: 1,
+			Note:  w.env.Records.Progress(record.Name),
+		}
+	}
+	if app.State == api.AppDown && len(u.servers) == 0 && w.env.Hosts.Alive(record.Primary.Host) {
+		app.Why = "no pod uses its claims: `kubectl -n " + record.Namespace() + " get events` shows why"
+		if u.minPods == 0 {
+			app.State = api.AppStopped
+			app.Why = ""
+		}
+	}
+	storage.AddUncopied(&app, u.templates)
+	if primary := record.Primary.Host; app.State == api.AppWaiting && !w.env.Hosts.WasRemoved(primary) {
+		switch {
+		case u.targetUnfit != "":
+			app.Why = primary + " does not answer, and the pods cannot start from the copy: switch " + primary + " on"
+		case len(app.Uncopied) > 0 && app.CopyBoard != "":
+			app.Why = primary + " does not answer, and the copy lacks a hostPath: switch " + primary + " on; to start without that, pull its plug, " +
+				"and type `sudo relevo lost " + primary + "` and then " + storage.RestoreCommand(record.Name, " --without-host-paths")
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if u.targetUnfit != "" {
+		app.Warnings = append(slices.Clip(app.Warnings), "it gets copies and backups, but "+u.targetUnfit)
+	}
+	if exposed := w.refusals[record.Name]; exposed != "" {
+		app.Warnings = append(slices.Clip(app.Warnings), "not fully protected: "+exposed)
+	}
+	return app
+}
+
+// States returns the freshly read status of each protected namespace.
+func (w *Workload) States(ctx context.Context) ([]api.App, error) {
+	records, err := w.env.Records.List(ctx, w.RecordQuery())
+	if err != nil {
+		return nil, err
+	}
+	const refresh = true
+	return w.describeNamespaces(ctx, records, refresh)
+}
+
+// List returns the status of the protected namespaces, and one page of the bound local volumes, starting at index
+// skip. With locate it also finds each volume's host and size.
+func (w *Workload) List(ctx context.Context, locate bool, skip int) (api.Volumes, error) {
+	out := api.Volumes{Volumes: []api.Volume{}}
+	records, err := w.env.Records.List(ctx, w.RecordQuery())
+	if err != nil {
+		return out, err
+	}
+	const refresh = false // Commands poll this list, so cached pods will do.
+	if out.Namespaces, err = w.describeNamespaces(ctx, records, refresh); err != nil {
+		return out, err
+	}
+	inv, err := w.readInventory(ctx)
+	if err != nil {
+		return out, err
+	}
+	bound := inv.bound()
+	bound = bound[min(max(0, skip), len(bound)):]
+	out.Omitted = max(0, len(bound)-pageSize)
+	bound = bound[:len(bound)-out.Omitted]
+	for _, volume := range bound {
+		out.Volumes = append(out.Volumes, w.describeVolume(volume, inv, records))
+	}
+	if !locate {
+		return out, nil
+	}
+	if err := w.findHosts(ctx, bound, out.Volumes); err != nil {
+		return out, err
+	}
+	w.fillSizes(ctx, bound, out.Volumes)
+	return out, nil
+}
+
+// describeVolume returns the row of a bound volume in the list. Accepted means that the operator leaves it unprotected
+// on purpose, Managed that relevo copies it, and Protected that a copy of it also exists.
+func (w *Workload) describeVolume(volume claims.Volume, inv inventory, records []*storage.Stored) api.Volume {
+	ref := volume.Spec.ClaimRef
+	row := api.Volume{Namespace: ref.Namespace, Claim: ref.Name, Accepted: inv.accepted[ref.Namespace] != ""}
+	stored := recordOf(records, ref.Namespace)
+	if stored == nil { // The namespace is not protected.
+		return row
+	}
+	if stored.Excludes(ref.Name) {
+		row.Accepted = true
+		row.Excluded = true
+	}
+	claim := claimOf(&stored.Record, volume)
+	if claim == nil { // It is excluded, or too new to be in the record.
+		return row
+	}
+	row.Host = stored.Primary.Host
+	row.Managed = claim.FullyProtected()
+	row.Protected = row.Managed &&
+		!claim.FirstCopy.IsZero() && // The namespace's copy may be older than the claim.
+		storage.HasCopy(w.env.Hosts, &stored.Record) &&
+		!slices.Contains(w.env.Records.MissingClaims(stored.Name), ref.Name) // The last copy has found its directory.
+	return row
+}
+
+// findHosts fills in the host of each row that lacks one, if exactly one Node can have its volume. rows[i] describes
+// volumes[i].
+func (w *Workload) findHosts(ctx context.Context, volumes []claims.Volume, rows []api.Volume) error {
+	nodes, err := w.env.Kube.NodeList(ctx)
+	if err != nil {
+		return err
+	}
+	for i, volume := range volumes {
+		if rows[i].Host != "" {
+			continue
+		}
+		candidates := volume.Nodes(nodes, nil) // First without the pods, which take API requests to read.
+		if len(candidates) == 0 {
+			// The node affinity alone does not decide it, so look where the claim's pods run.
+			consumers, err := w.consumers(ctx, rows[i].Namespace)
+			if err != nil {
+				return err
+			}
+			candidates = volume.Nodes(nodes, consumers)
+		}
+		if len(candidates) != 1 {
+			continue
+		}
+		node, _ := storage.NodeNamed(nodes, candidates[0])
+		// Prefer the name of the relevo member at the Node's address, since commands take that.
+		rows[i].Host = node.Name
+		for _, member := range w.env.Hosts.KnownMembers() {
+			if member.Addr == node.Address {
+				rows[i].Host = member.Node
+			}
+		}
+	}
+	return nil
+}
+
+// fillSizes asks the hosts in parallel for the sizes of their volumes, and fills in those that arrive in time. rows[i]
+// describes volumes[i].
+func (w *Workload) fillSizes(ctx context.Context, volumes []claims.Volume, rows []api.Volume) {
+	ctx, cancel := context.WithTimeout(ctx, api.AskTimeout*3/5) // The list has to arrive before its caller gives up.
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, host := range storage.Reachable(w.env.Hosts) {
+		var rowsOfHost []int
+		for i := range rows {
+			if rows[i].Host == host {
+				rowsOfHost = append(rowsOfHost, i)
+			}
+		}
+		for batch := range slices.Chunk(rowsOfHost, maxClaims) { // So many fit into one request to a host.
+			args := steps.Args{Name: api.NamespaceApp(rows[batch[0]].Namespace)}
+			for _, i := range batch {
+				args.Claims = append(args.Claims, steps.Claim{Name: rows[i].Claim, Path: volumes[i].Path()})
+			}
+			wg.Go(func() {
+				found, _ := w.locate(ctx, host, args) // On failure the sizes are unknown.
+				for n, location := range found {
+					if row := &rows[batch[n]]; location.Path != "" { // The directory exists.
+						row.Bytes = &location.Size
+						row.AtLeast = location.AtLeast
+					}
+				}
+			})
+		}
+	}
+	wg.Wait()
+}
+
+// locate asks a host for the real path, disk and size of each claim in args, in that order.
+func (w *Workload) locate(ctx context.Context, host string, args steps.Args) (found []steps.Location, err error) {
+	if len(args.Claims) == 0 {
+		return nil, nil
+	}
+	if err := w.env.Hosts.Ask(ctx, host, steps.Locate, args, &found); err != nil {
+		return nil, fmt.Errorf("find the volumes on %s: %w", host, err)
+	}
+	if len(found) != len(args.Claims) {
+		return nil, fmt.Errorf("%s has described %d of %d volumes", host, len(found), len(args.Claims))
+	}
+	return found, nil
+}
+
+// Problems reports the namespaces that are only partly protected, and the local volumes that have no copy.
+func (w *Workload) Problems(records []plan.Record) (out []api.Problem) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, record := range records {
+		if why := w.refusals[record.Name]; why != "" {
+			out = append(out, api.Problem{
+				Severity: api.Warning,
+				Code:     api.CodeVolumeExposed,
+				Values:   api.Values{Name: record.Namespace()},
+				What:     api.AppSubject(record.Name) + " is not fully protected",
+				Why:      why,
+				Do:       "fix that, and relevo continues by itself; or type " + api.AppCommand("unprotect", record.Name),
+			})
+		}
+	}
+	if len(w.unprotected) == 0 {
+		return out
+	}
+	first, _, _ := strings.Cut(w.unprotected[0], "/") // NAMESPACE/NAME; the advice takes the first namespace as its example.
+	name := api.NamespaceApp(first)
+	return append(out, api.Problem{
+		Severity: api.Warning,
+		Code:     api.CodeVolumeUnprotected,
+		Values:   api.Values{Name: first, Count: len(w.unprotected)},
+		What:     "local volumes have no copy: " + api.SomeOf(w.unprotected),
+		Why:      "their data is lost with its host, and is in no backup",
+		Do: api.AppCommand("protect", name) + " copies those of one namespace, and " +
+			api.AppCommand("unprotect", name) + " accepts the risk",
+	})
+}

@@ -1,0 +1,84 @@
+package volumes
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
+	"relevo.dev/relevo/agent/kube"
+)
+
+// planUnprotect marks all claims as leaving, and lists in the plan which volumes are replaced and whether the copies
+// stay.
+func (d *draft) planUnprotect() {
+	record := d.Record
+	d.Warn("the volumes of " + record.Namespace() +
+		" get no copies and no place in backups, and `relevo status` does not warn of that")
+	if d.IsNew() { // It is not protected, so the request only turns off the warning.
+		if d.Request.App.Purge {
+			d.Warn("it is not protected, so --purge deletes nothing: protect it and unprotect it with --purge, to delete earlier copies on the same hosts")
+		}
+		return
+	}
+	// A claim that still exists needs its directory back, which only the host with the data can move.
+	if !d.Hosts.Alive(record.Primary.Host) &&
+		slices.ContainsFunc(record.Claims, func(c plan.Claim) bool { return d.inventory.isBound(originalVolume(c)) }) {
+		d.Refuse("%s, which has its data, is off: switch it on, type %s first, or delete the claims",
+			record.Primary.Host, storage.RestoreCommand(d.Record.Name, ""))
+	}
+	record.Unprotecting = true
+	record.Release.Number++ // A change of the claims outdates the older versions of the record.
+	for i, claim := range record.Claims {
+		record.Claims[i].Leaving = true
+		d.Plan.Makes = append(d.Plan.Makes, "persistentvolume/"+originalVolume(claim).Metadata.Name+
+			" anew, for the claim "+claim.Name+" on "+record.Primary.Host)
+	}
+	for _, place := range record.Places {
+		where := "the copies and the data put aside in " + steps.Dir(d.Record.Name, place.Disk) + " on " + place.Host
+		if d.Request.App.Purge && storage.Usable(d.Hosts, place.Host) {
+			d.Plan.Goes = append(d.Plan.Goes, where)
+		} else {
+			d.Plan.Stays = append(d.Plan.Stays, where)
+		}
+	}
+}
+
+// unstageLimit keeps a busy host from holding up an unprotect.
+const unstageLimit = 2 * time.Minute
+
+// unstage deletes the duplicates of the newest copy that stood by for a failover or a move. A host that is away, fails
+// or has an older release keeps its duplicate, which only takes room.
+func (t *task) unstage(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, unstageLimit)
+	defer cancel()
+	for _, place := range t.Record.Places {
+		if place.Host == t.Record.Primary.Host || !storage.Usable(t.Hosts, place.Host) {
+			continue
+		}
+		if err := t.RunOnHost(ctx, place, steps.Unstage, steps.Args{}, nil); err != nil {
+			t.Hosts.WarnOnce("data.new may be left in "+steps.Dir(t.Record.Name, place.Disk), err)
+		}
+	}
+}
+
+// setRiskAccepted stores whether the operator leaves a namespace unprotected on purpose.
+func (w *Workload) setRiskAccepted(ctx context.Context, namespace string, accepted bool) error {
+	var value any // null deletes the key
+	if accepted {
+		value = "true"
+	}
+	o := object{"metadata": map[string]any{"name": acceptedName}, "data": object{namespace: value}}
+	err := w.env.Kube.Merge(ctx, systemConfigMaps+"/"+acceptedName, o, nil)
+	switch {
+	case err == nil:
+		return nil
+	case !kube.IsNotFound(err):
+		return err
+	case accepted: // The first such namespace creates the ConfigMap.
+		return w.env.Kube.Create(ctx, systemConfigMaps, o, nil)
+	}
+	return nil // Without the ConfigMap there is no key to delete.
+}

@@ -1,0 +1,126 @@
+package workloads
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"sync"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/failover/pods"
+	"relevo.dev/relevo/agent/util/sanitize"
+)
+
+// fromCache lets the API server answer from its memory, which spares the datastore and the card.
+const fromCache = "?resourceVersion=0"
+
+// read collects all that package judge needs. The number of requests does not grow with that of the workloads.
+func (s *Service) read(ctx context.Context, controller *storage.Controller) (*judge.Cluster, error) {
+	c := new(judge.Cluster)
+	client := controller.Kube
+	var err error
+	if c.Controllers, err = readControllers(ctx, client); err != nil || len(c.Controllers) == 0 {
+		return c, err
+	}
+	var podsErr, volumesErr, hostsErr, recordsErr error
+	var wg sync.WaitGroup
+	wg.Go(func() { c.Pods, podsErr = readPods(ctx, client) })
+	wg.Go(func() { c.Volumes, c.Attached, volumesErr = readVolumes(ctx, client) })
+	wg.Go(func() { c.Hosts, hostsErr = s.readHosts(ctx, client) })
+	wg.Go(func() { c.Records, recordsErr = controller.Overviews(ctx) })
+	wg.Go(func() { c.Losses = s.mover.Losses(ctx) })
+	c.Outlook = controller.Outlook()
+	wg.Wait()
+	if ahead := s.cluster.ClockAhead(s.cluster.Config.Node); ahead != 0 { // The API server has this host's clock.
+		for _, objects := range []any{&c.Controllers, &c.Pods, &c.Hosts} {
+			sanitize.Shift(objects, -ahead)
+		}
+	}
+	c.Now = s.cluster.Now()
+	return c, cmp.Or(podsErr, volumesErr, hostsErr, recordsErr)
+}
+
+func readControllers(ctx context.Context, client storage.Kubernetes) (all []judge.Controller, err error) {
+	for _, kind := range []string{judge.Deployment, judge.StatefulSet} {
+		var list struct{ Items []json.RawMessage }
+		if err := client.Get(ctx, "/apis/apps/v1/"+strings.ToLower(kind)+"s"+fromCache, &list); err != nil {
+			return nil, err
+		}
+		for _, item := range list.Items {
+			controller, err := judge.NewController(kind, item)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, controller)
+		}
+	}
+	return all, nil
+}
+
+func readPods(ctx context.Context, client storage.Kubernetes) ([]judge.Pod, error) {
+	var list struct{ Items []judge.Pod }
+	err := client.Get(ctx, "/api/v1/pods"+fromCache+"&fieldSelector=status.phase!=Failed,status.phase!=Succeeded", &list)
+	return list.Items, err
+}
+
+func readVolumes(ctx context.Context, client storage.Kubernetes) (volumes []judge.Volume, attached []string, err error) {
+	if err := client.Get(ctx, "/api/v1/persistentvolumes"+fromCache, &struct{ Items *[]judge.Volume }{&volumes}); err != nil {
+		return nil, nil, err
+	}
+	var attachments struct {
+		Items []struct {
+			Spec struct {
+				Source struct{ PersistentVolumeName string }
+			}
+		}
+	}
+	err = client.Get(ctx, "/apis/storage.k8s.io/v1/volumeattachments"+fromCache, &attachments)
+	for _, item := range attachments.Items {
+		attached = append(attached, item.Spec.Source.PersistentVolumeName)
+	}
+	return volumes, attached, err
+}
+
+func (s *Service) readHosts(ctx context.Context, client storage.Kubernetes) (hosts []judge.Host, err error) {
+	nodes, err := client.NodeList(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var capacities []judge.Capacity
+	if err := client.Get(ctx, "/api/v1/nodes"+fromCache, &struct{ Items *[]judge.Capacity }{&capacities}); err != nil {
+		return nil, err
+	}
+	members := map[string]gossip.Member{} // by Node
+	for _, member := range s.cluster.KnownMembers() {
+		if !s.cluster.Port.Guest(member.Node) {
+			members[pods.NodeOf(member, nil, nodes).Name] = member
+		}
+	}
+	for _, node := range nodes {
+		host := judge.Host{Node: node, Name: node.Name}
+		if i := slices.IndexFunc(capacities, func(c judge.Capacity) bool { return c.Metadata.Name == node.Name }); i >= 0 {
+			host.Capacity = capacities[i]
+		}
+		if member, found := members[node.Name]; found {
+			host.Name = member.Node
+			host.Member = true
+			host.Silent = member.Status != gossip.Alive
+			host.Announced = s.cluster.AbsenceOf(member).Begun || member.Status == gossip.Left
+			host.Excused = s.cluster.Excused(member).Lasting()
+			host.Changed = s.cluster.Seen.Since(member.Node)
+		}
+		if host.Silent || node.NotReady != "" {
+			lease, err := client.NodeLease(ctx, node.Name)
+			if err != nil {
+				return nil, err
+			}
+			host.LastHeard = lease.Written
+		}
+		hosts = append(hosts, host)
+	}
+	return hosts, nil
+}

@@ -1,0 +1,210 @@
+// Package workloads tells which services run, and which would survive the loss of their host. It is the one source for
+// `relevo workloads`, the status, the web UI and notifications.
+//
+// Any member takes the question. The master reads Kubernetes (read.go), only when it is asked, and package judge draws
+// the conclusions.
+package workloads
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/api/server"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/failover/pods"
+	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
+)
+
+// The calls to the master.
+const (
+	PathList    = "/v1/workloads/list"
+	PathSummary = "/v1/workloads/summary"
+	PathMoves   = "/v1/workloads/moves"
+)
+
+const (
+	listPatience    = 3500 * time.Millisecond // within [api.AskTimeout]
+	summaryPatience = 1500 * time.Millisecond // a status has asked all members before
+	travelTime      = 500 * time.Millisecond
+	// quietAge is how long a routine poll makes do with the last result, while nothing is wrong.
+	quietAge = time.Minute
+	pageSize = 200
+	maxPages = 10
+)
+
+var errSlow = errors.New("the Kubernetes API is slow to list them: try again")
+
+// Service answers on every host.
+type Service struct {
+	cluster *cluster.Directory
+	storage *storage.Service
+	mover   *pods.Mover
+
+	query wait.Query[*report]
+	last  atomic.Pointer[report]
+}
+
+// report is the result of one look at the cluster. It is never changed.
+type report struct {
+	at        time.Time
+	workloads []api.WorkloadStatus
+	summary   api.WorkloadSummary
+	problems  []string // see [Service.storageProblems]
+	err       error
+}
+
+// New returns the Service of an agent.
+func New(directory *cluster.Directory, store *storage.Service, mover *pods.Mover) *Service {
+	return &Service{cluster: directory, storage: store, mover: mover}
+}
+
+// Register mounts the calls of members, and the list for people.
+func (s *Service) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, PathList, s.handleList)
+	rpc.Handle(mux, PathSummary, s.handleSummary)
+	rpc.Handle(mux, PathMoves, s.handleMoves)
+	mux.Questions = append(mux.Questions, server.Answer(api.PathWorkloads, s.list))
+}
+
+// Orders returns the action that accepts all losses.
+func (s *Service) Orders() []api.Action {
+	return []api.Action{{Verb: api.VerbAcceptLoss, On: api.OnMaster, Do: s.acceptLosses}}
+}
+
+func (s *Service) acceptLosses(ctx context.Context, _ api.Order, reply api.Done) (_ api.Done, err error) {
+	controller := s.storage.Controller()
+	if controller == nil {
+		return reply, storage.ErrNotServing
+	}
+	reply.Text, err = controller.AcceptLosses(ctx)
+	return reply, err
+}
+
+// request is the question to the master.
+type request struct {
+	Skip    int  `json:"skip,omitempty"`    // so many workloads are known already
+	Routine bool `json:"routine,omitempty"` // no person asks
+}
+
+// list asks the master for all workloads. A cluster without one is a normal state, and no error.
+func (s *Service) list(ctx context.Context) (api.Workloads, error) {
+	ctx, cancel := context.WithTimeout(ctx, listPatience+travelTime)
+	defer cancel()
+	all := api.Workloads{Workloads: []api.WorkloadStatus{}}
+	for range maxPages {
+		page, err := storage.AskMaster(ctx, s.cluster, PathList, request{Skip: len(all.Workloads)}, s.handleList)
+		if err != nil {
+			return api.Workloads{Workloads: []api.WorkloadStatus{}, Unknown: sanitize.Line(err.Error(), sanitize.MaxText)}, nil
+		}
+		all.Workloads = append(all.Workloads, page.Workloads...)
+		all.Omitted = page.Omitted
+		if page.Omitted <= 0 {
+			break
+		}
+	}
+	return all, nil
+}
+
+func (s *Service) handleList(ctx context.Context, _ string, r request) (api.Workloads, error) {
+	found := s.last.Load() // Later pages continue the list of the first.
+	if r.Skip <= 0 || found == nil {
+		found = s.look(ctx, listPatience)
+	}
+	rest := found.workloads[min(max(0, r.Skip), len(found.workloads)):]
+	n := min(len(rest), pageSize)
+	return api.Workloads{Workloads: rest[:n], Omitted: len(rest) - n}, found.err
+}
+
+// Summary asks the master for the part of the list that a status has. It returns nil if this host may not ask, or the
+// master's release has no list. A routine poll may get a result of the last minute.
+func (s *Service) Summary(ctx context.Context, routine bool) *api.WorkloadSummary {
+	if s.cluster.Simulated || s.cluster.Identity.Guest() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, summaryPatience+travelTime)
+	defer cancel()
+	summary, err := storage.AskMaster(ctx, s.cluster, PathSummary, request{Routine: routine}, s.handleSummary)
+	switch {
+	case errors.Is(err, storage.ErrTooOld):
+		return nil
+	case err != nil:
+		return &api.WorkloadSummary{Unknown: sanitize.Line(err.Error(), sanitize.MaxText)}
+	}
+	return &summary
+}
+
+func (s *Service) handleSummary(ctx context.Context, _ string, r request) (api.WorkloadSummary, error) {
+	found := s.last.Load()
+	if !r.Routine || !s.isQuiet(found) {
+		found = s.look(ctx, summaryPatience)
+	}
+	return found.summary, found.err
+}
+
+// isQuiet reports whether a report is recent, found nothing down, and no member has failed or returned around its time.
+// A problem of a volume that has begun or ended outdates it too, or its notification would wait for the next report.
+func (s *Service) isQuiet(r *report) bool {
+	return r != nil && r.err == nil && time.Since(r.at) < quietAge && slices.Equal(r.problems, s.storageProblems()) &&
+		!slices.ContainsFunc(r.workloads, func(w api.WorkloadStatus) bool { return w.State == api.WorkloadDown || w.Alarming() }) &&
+		!slices.ContainsFunc(s.cluster.KnownMembers(), func(m gossip.Member) bool {
+			return cluster.DiskFailed(m) || time.Since(s.cluster.Seen.Since(m.Node)) < 2*quietAge
+		})
+}
+
+// storageProblems identifies the present problems of applications and volumes. It needs no request.
+func (s *Service) storageProblems() (keys []string) {
+	for _, p := range s.storage.Problems() {
+		keys = append(keys, string(p.Code)+" "+p.Values.Name)
+	}
+	return keys
+}
+
+// look reads the cluster. Callers share one reading, and a slow one goes on for the next caller.
+func (s *Service) look(ctx context.Context, patience time.Duration) *report {
+	controller := s.storage.Controller()
+	if controller == nil {
+		return &report{err: storage.ErrNotServing}
+	}
+	found := s.query.Get(ctx, patience, func(ctx context.Context) *report {
+		problems := s.storageProblems()
+		seen, err := s.read(ctx, controller)
+		r := &report{at: time.Now(), problems: problems, err: err}
+		if err == nil {
+			r.workloads = judge.Workloads(seen)
+			r.summary = judge.Summary(seen, r.workloads)
+		}
+		s.last.Store(r)
+		return r
+	})
+	if found == nil {
+		return &report{err: errSlow}
+	}
+	return found
+}
+
+// Moves asks the master for the last moves of applications and protected namespaces. It returns none without a master.
+func (s *Service) Moves(ctx context.Context) []api.Move {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if master, _ := s.cluster.Member(s.cluster.Quorum.State().Holder); master.Status != gossip.Alive {
+		return nil
+	}
+	moves, err := storage.AskMaster(ctx, s.cluster, PathMoves, request{}, s.handleMoves)
+	if err != nil {
+		s.cluster.Log.Debug("cannot read the history of moves", "err", err)
+	}
+	return moves
+}
+
+func (s *Service) handleMoves(context.Context, string, request) ([]api.Move, error) {
+	return s.storage.Moves(), nil
+}
