@@ -42,6 +42,7 @@ controls:
 lint: ## gofmt, staticcheck, vet of the tests with build tags, no file over 500 lines
 	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
 	@git ls-files '*.go' | xargs wc -l | awk '$$1 > 500 && $$2 != "total" { print $$2 " has over 500 lines: split it"; bad = 1 } END { exit bad }'
+	go run ./test/style agent/lease agent/status agent/addons/volumes
 	go vet -tags $(ALL_TAGS) ./...
 	$(TOOL) staticcheck -tags $(ALL_TAGS) ./...
 
