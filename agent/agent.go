@@ -1,5 +1,5 @@
 // Package agent runs on every host. It makes the components from the configuration (wire.go), starts them and
-// stops them; it decides nothing itself. Imports and calls point down only: layout_test.go holds the layers.
+// stops them; it decides nothing itself. Imports and calls point down only: test/layout holds the layers.
 package agent
 
 import (
@@ -14,8 +14,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"relevo.dev/relevo/agent/addons/notify"
-	"relevo.dev/relevo/agent/addons/volumes/volumelease"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
@@ -69,9 +67,6 @@ type agent struct {
 	services    *services.Announcer
 	status      *status.Reporter
 	ops         *ops.Handler
-
-	notifications *notify.Manager
-	volumeLeases  *volumelease.Service
 
 	removed  atomic.Pointer[membership.RemovedAgent] // what is left of the agent of a host that was removed; nil = it was not
 	recovers quorum.Recovery
@@ -295,8 +290,9 @@ func (a *agent) runParts(ctx context.Context) error {
 		case <-asked.Done():
 			a.notify.Stopping()
 			a.absence.Begin(ctx)
-			a.notifications.Resign(ctx)
-			a.volumeLeases.Leave(ctx)
+			for _, hook := range a.door.beforeStop {
+				hook(ctx)
+			}
 			a.rolling.Await(ctx)
 			a.switcher.HandOver(ctx, "the agent was stopped")
 			a.synchronous.Leave(ctx)

@@ -3,8 +3,20 @@ package agent
 import (
 	"context"
 
+	"github.com/hashicorp/memberlist"
+
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/events/hooks"
+	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pods"
+	"relevo.dev/relevo/agent/failover/resident"
+	"relevo.dev/relevo/agent/failover/switchover"
+	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/host/takeover"
+	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
 )
 
@@ -30,6 +42,44 @@ type door struct {
 	mux        rpc.Mux
 	actions    []api.Action
 	reports    status.Features
+	afterPause []func(context.Context) error
+	beforeStop []func(context.Context)
+}
+
+// Core is all that add-ons get of the agent. They use it while [Options.Addons] is called, before anything runs.
+type Core struct {
+	Cluster    *cluster.Directory
+	Host       *host.Host         // nil on a host that is no candidate
+	Takeover   *takeover.Takeover // likewise
+	Journal    *takeover.Journal
+	Audit      *audit.Auditor
+	Hooks      *hooks.Runner // nil where none may run
+	Mastership *mastership.Supervisor
+	Switcher   *switchover.Switcher
+	Memory     *resident.Keeper
+	Pods       *pods.Mover
+	Services   *services.Announcer
+	Status     *status.Reporter
+	Reports    *status.Features // add-ons set its optional sources
+	ConfigPath string
+	// Gossip is [Net.Gossip]; nil = the real network.
+	Gossip func(ip string, port int) (memberlist.NodeAwareTransport, error)
+
+	agent *agent
+}
+
+// Add takes in a component of an add-on, and returns it.
+func Add[T any](c *Core, component T) T { return add(c.agent, component) }
+
+// AfterPause has `relevo pause` wait for hook once the voters have agreed. An error fails the command, and the pause stays.
+func (c *Core) AfterPause(hook func(context.Context) error) {
+	c.agent.door.afterPause = append(c.agent.door.afterPause, hook)
+}
+
+// BeforeStop has hook called when the agent is asked to stop, while all components still run. The hooks run in
+// the order of these calls. The master hands over after them, so each must limit its own time.
+func (c *Core) BeforeStop(hook func(context.Context)) {
+	c.agent.door.beforeStop = append(c.agent.door.beforeStop, hook)
 }
 
 // add takes a component in, and returns it.

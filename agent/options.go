@@ -9,7 +9,6 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/events/hooks"
@@ -35,6 +34,8 @@ type Options struct {
 	Level  *slog.LevelVar
 	// Runs is called when the agent has started with its configuration; nil = not called.
 	Runs func()
+	// Addons adds the components of the add-ons; nil = the core runs alone.
+	Addons func(*Core)
 
 	Host  func(h host.Config) (*host.Host, error) // nil = the real one
 	Net   *Net                                    // nil = the real one
@@ -65,10 +66,6 @@ type Options struct {
 	// Services opens a watch on the Services of Kubernetes, and returns the function that ends it;
 	// nil = client-go.
 	Services func(cfg config.Kubernetes, api config.KubernetesAPI) (services.Source, func(), error)
-	// BackupJob writes a scheduled backup; nil = `relevo backup` does, as a service of systemd.
-	BackupJob func(ctx context.Context) error
-	// Steps runs the steps of jobs; nil = relevo-step@.service does.
-	Steps jobs.Units
 	// Kubelet describes the unit that makes this host a Node; nil = systemd does, unless Host is given.
 	Kubelet func(ctx context.Context, c *config.Candidate, master bool) host.Kubelet
 	// Pods is the API for the pods of lost hosts; nil = that of the master, unless Host is given.

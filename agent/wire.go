@@ -3,20 +3,6 @@ package agent
 import (
 	"cmp"
 
-	"relevo.dev/relevo/agent/addons/backup"
-	"relevo.dev/relevo/agent/addons/domains"
-	"relevo.dev/relevo/agent/addons/localtraffic"
-	"relevo.dev/relevo/agent/addons/maintenance/deploy"
-	"relevo.dev/relevo/agent/addons/maintenance/jobs"
-	"relevo.dev/relevo/agent/addons/maintenance/poweroff"
-	"relevo.dev/relevo/agent/addons/maintenance/renumber"
-	"relevo.dev/relevo/agent/addons/maintenance/update"
-	"relevo.dev/relevo/agent/addons/notify"
-	"relevo.dev/relevo/agent/addons/volumes/apps"
-	"relevo.dev/relevo/agent/addons/volumes/storage"
-	"relevo.dev/relevo/agent/addons/volumes/volumelease"
-	"relevo.dev/relevo/agent/addons/volumes/volumes"
-	"relevo.dev/relevo/agent/addons/volumes/workloads"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/events"
@@ -43,8 +29,8 @@ import (
 	"relevo.dev/relevo/agent/status/story"
 )
 
-// wire makes the components, from the lowest layer up: each gets the ones that it calls. A new feature takes one
-// line, before ops.
+// wire makes the components, from the lowest layer up: each gets the ones that it calls. ops comes last, since
+// it needs the orders of all others.
 func (a *agent) wire() {
 	c, h, o := a.cluster, a.host, a.opts
 	notifier := add(a, events.New(c, a.hooks, o.HooksNote, a.monitor, a.timeline))
@@ -71,31 +57,19 @@ func (a *agent) wire() {
 	a.membership = add(a, membership.New(membership.Config{Cluster: c, Host: h, Audit: a.audit, Notify: a.notify, Timeline: a.timeline,
 		Events: notifier, Mastership: a.mastership, Switcher: a.switcher, Trust: a.trust}))
 
-	a.services = add(a, services.New(c, h, services.Outside{GossipOn: cmp.Or(o.Net, &Net{}).Gossip, OpenServices: o.Services}))
-	add(a, domains.New(c, a.audit, a.hooks, a.services))
-
-	runner := add(a, jobs.New(c, a.audit, o.Steps))
-	deployer := add(a, deploy.New(c, a.audit, runner))
-	add(a, localtraffic.New(c))
-	add(a, update.New(c, runner))
-	add(a, apps.NewLogs(c, a.audit))
-	add(a, renumber.New(c, h, runner, a.switcher))
-	store := add(a, storage.New(c, a.audit, runner, a.mastership, mover, apps.NewWorkload, volumes.NewWorkload))
-	a.volumeLeases = add(a, volumelease.New(c, memory))
-	applications := add(a, apps.New(c, store, add(a, volumes.New(c, store))))
-	add(a, poweroff.New(c, a.audit, runner, a.mastership, a.switcher, applications))
-
-	backups := add(a, backup.New(backup.Config{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Mastership: a.mastership, Audit: a.audit, Hooks: a.hooks,
-		ConfigPath: o.ConfigPath, Job: o.BackupJob, HoldData: store.HoldData}))
-
-	overview := add(a, workloads.New(c, store, mover))
-	add(a, story.New(c, a.services))
-	a.status = add(a, status.New(c, h, status.Parts{Audit: a.audit, Backups: backups, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
+	a.services = add(a, services.New(c, h, services.Outside{OpenServices: o.Services}))
+	a.status = status.New(c, h, status.Parts{Audit: a.audit, ConfigFile: &config.Checker{Path: o.ConfigPath}, Events: notifier, Hooks: a.hooks,
 		Mastership: a.mastership, Membership: a.membership, Monitor: a.monitor, Readiness: a.readiness, Services: a.services, Synchronous: a.synchronous, Timeline: a.timeline,
-		Jobs: runner, Deploy: deployer, Pods: mover, Workloads: overview, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: &a.door.reports}))
-	a.notifications = add(a, notify.New(c, a.hooks, a.status))
+		Pods: mover, Kubelet: o.Kubelet, Root: cmp.Or(o.HealthRoot, "/"), Features: &a.door.reports})
+	if o.Addons != nil {
+		o.Addons(&Core{Cluster: c, Host: h, Takeover: promoter, Journal: a.journal, Audit: a.audit, Hooks: a.hooks,
+			Mastership: a.mastership, Switcher: a.switcher, Memory: memory, Pods: mover, Services: a.services, Status: a.status,
+			Reports: &a.door.reports, ConfigPath: o.ConfigPath, Gossip: cmp.Or(o.Net, &Net{}).Gossip, agent: a})
+	}
+	add(a, story.New(c, a.services))
+	add(a, a.status)
 	a.ops = add(a, ops.New(ops.Config{Cluster: c, Host: h, Audit: a.audit, Membership: a.membership, Readiness: a.readiness, Status: a.status, Trust: a.trust,
-		Losses: ledger, Leases: a.volumeLeases, Actions: a.door.actions}))
+		Losses: ledger, AfterPause: a.door.afterPause, Actions: a.door.actions}))
 }
 
 // newTakeover returns what promotes and demotes this host; nil = it is no candidate.

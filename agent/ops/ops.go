@@ -9,10 +9,10 @@
 package ops
 
 import (
+	"context"
 	"log/slog"
 	"slices"
 
-	"relevo.dev/relevo/agent/addons/volumes/volumelease"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
@@ -32,13 +32,13 @@ type Handler struct {
 	log        *slog.Logger
 	audit      *audit.Auditor
 	host       *host.Host
-	leases     *volumelease.Service
 	losses     *losses.Ledger
 	membership *membership.Manager
 	readiness  *readiness.Checker
 	status     *status.Reporter
 	trust      *trust.Registrar
 	actions    map[api.Verb]api.Action
+	afterPause []func(context.Context) error
 
 	Lookups    lookups
 	logins     logins
@@ -51,19 +51,20 @@ type Config struct {
 	Cluster    *cluster.Directory
 	Audit      *audit.Auditor
 	Host       *host.Host // nil = this host is no candidate
-	Leases     *volumelease.Service
 	Losses     *losses.Ledger
 	Membership *membership.Manager
 	Readiness  *readiness.Checker
 	Status     *status.Reporter
 	Trust      *trust.Registrar
 	Actions    []api.Action // of all components below
+	// AfterPause is called in order once the voters have agreed on a pause. The first error is the answer.
+	AfterPause []func(context.Context) error
 }
 
 // New makes a Handler.
 func New(c Config) *Handler {
 	h := &Handler{cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, audit: c.Audit, host: c.Host,
-		leases: c.Leases, losses: c.Losses, membership: c.Membership, readiness: c.Readiness, status: c.Status, trust: c.Trust,
+		afterPause: c.AfterPause, losses: c.Losses, membership: c.Membership, readiness: c.Readiness, status: c.Status, trust: c.Trust,
 		actions: map[api.Verb]api.Action{}, recoveries: make(chan quorum.Recovery, 1), failovers: make(chan orderedFailover, 1)}
 	for _, a := range slices.Concat(c.Actions, []api.Action{
 		{Verb: api.VerbPause, Do: h.pause}, {Verb: api.VerbResume, Do: h.resume}, {Verb: api.VerbAcknowledge, Do: h.acknowledge},

@@ -38,7 +38,11 @@ func (h *Handler) Do(ctx context.Context, o api.Order) (api.Done, error) {
 		d.Text += h.losses.AcknowledgeAll(ctx)
 	}
 	if err == nil && o.Verb == api.VerbPause {
-		err = h.leases.AwaitPause(ctx)
+		for _, hook := range h.afterPause {
+			if err := hook(ctx); err != nil {
+				return d, err
+			}
+		}
 	}
 	if err == nil && o.Verb == api.VerbFailover && !o.DryRun {
 		h.followFailover(orderedFailover{o, d.Term, h.cluster.Quorum.Leader()})

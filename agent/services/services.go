@@ -1,5 +1,5 @@
 // Package services shows what the LAN offers: this agent's own services, those in the folder of
-// service files, the Services of Kubernetes, and those of the community's ring (Cloudy).
+// service files, and the Services of Kubernetes.
 //
 // Each source declares its entries in this host's catalog. The catalog exchanges them with those of
 // the other members, DNS-SD announces this host's own, and people ask for the list. The package touches
@@ -12,7 +12,6 @@ import (
 	"log/slog"
 	"sync/atomic"
 
-	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/agent/api"
@@ -34,16 +33,14 @@ type Announcer struct {
 	cluster      *cluster.Directory
 	node         string
 	log          *slog.Logger
-	gossipOn     func(ip string, port int) (memberlist.NodeAwareTransport, error)
 	host         *host.Host
 	openServices func(cfg config.Kubernetes, api config.KubernetesAPI) (Source, func(), error)
 
 	// Each of these channels holds one wake-up.
-	phaseChanged   <-chan struct{}   // for what this agent announces
-	dutyChanged    <-chan struct{}   // the same, for the Services of Kubernetes
-	watchers       []chan<- struct{} // see Watch
-	browseAsked    chan struct{}     // a person asked what the LAN offers
-	catalogChanged chan struct{}     // for Cloudy's ring
+	phaseChanged <-chan struct{}   // for what this agent announces
+	dutyChanged  <-chan struct{}   // the same, for the Services of Kubernetes
+	watchers     []chan<- struct{} // see Watch
+	browseAsked  chan struct{}     // a person asked what the LAN offers
 
 	neighbours atomic.Pointer[[]api.Neighbour]
 
@@ -52,17 +49,14 @@ type Announcer struct {
 
 // Outside replaces what an [Announcer] uses outside the agent, in tests. A function that is nil is the real one.
 type Outside struct {
-	// GossipOn opens a transport for Cloudy's ring.
-	GossipOn func(ip string, port int) (memberlist.NodeAwareTransport, error)
 	// OpenServices follows the Services of Kubernetes. It returns the source and what closes it.
 	OpenServices func(cfg config.Kubernetes, api config.KubernetesAPI) (Source, func(), error)
 }
 
 // New makes an Announcer. h is nil on a host that is no candidate.
 func New(c *cluster.Directory, h *host.Host, o Outside) *Announcer {
-	a := &Announcer{cluster: c, node: c.Config.Node, log: c.Log, host: h, gossipOn: o.GossipOn, openServices: o.OpenServices,
-		phaseChanged: c.WatchPhase(), dutyChanged: c.WatchPhase(), browseAsked: make(chan struct{}, 1), catalogChanged: make(chan struct{}, 1)}
-	a.Watch(a.catalogChanged)
+	a := &Announcer{cluster: c, node: c.Config.Node, log: c.Log, host: h, openServices: o.OpenServices,
+		phaseChanged: c.WatchPhase(), dutyChanged: c.WatchPhase(), browseAsked: make(chan struct{}, 1)}
 	a.noteBalancer(nil)
 	a.Catalog = catalog.New(catalog.Config{
 		Node: a.node, Log: a.log, Members: a.catalogMembers,
@@ -84,7 +78,7 @@ func (a *Announcer) Register(mux *rpc.Mux) {
 // Run runs the sources, the catalog and the announcements until ctx ends.
 func (a *Announcer) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, part := range []func(context.Context) error{a.Catalog.Run, a.announceServices, a.watchFiles, a.followKubernetes, a.balance, a.runBridge, a.browseOnDemand, a.watchNeighbours} {
+	for _, part := range []func(context.Context) error{a.Catalog.Run, a.announceServices, a.watchFiles, a.followKubernetes, a.balance, a.browseOnDemand, a.watchNeighbours} {
 		g.Go(func() error { return part(ctx) })
 	}
 	return g.Wait()

@@ -7,8 +7,8 @@ import (
 	"os"
 	"time"
 
-	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/program"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -65,7 +65,7 @@ func StartAgent(ctx context.Context) error {
 }
 
 func systemctl(ctx context.Context, args ...string) error {
-	_, err := step.RunCommand(ctx, "systemctl", args...)
+	_, err := program.Run(ctx, "systemctl", args...)
 	return err
 }
 

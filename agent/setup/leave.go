@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	storagesteps "relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
@@ -24,7 +23,6 @@ import (
 // The old files are kept. Tests replace the parts of the host.
 type localHost struct {
 	lease string // lease file
-	apps  string // the root of the data of applications
 	clock func() time.Duration
 	runs  func(ctx context.Context, units []string) ([]string, error) // returns the units that run
 	// The agent that uses this configuration is the system's service. It is stopped before the
@@ -35,7 +33,7 @@ type localHost struct {
 }
 
 func newLocalHost() localHost {
-	return localHost{lease: leasefile.DefaultPath, apps: storagesteps.Root, clock: leasefile.Boottime, runs: UnitsThatRun, config: config.DefaultPath,
+	return localHost{lease: leasefile.DefaultPath, clock: leasefile.Boottime, runs: UnitsThatRun, config: config.DefaultPath,
 		stop:          func(ctx context.Context) error { return AgentUnit(ctx, "stop") },
 		start:         func(ctx context.Context) error { return AgentUnit(ctx, "start") },
 		announceLeave: func(ctx context.Context) error { return announceLeave(ctx, api.NewClient(config.DefaultSocket)) }}

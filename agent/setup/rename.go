@@ -13,7 +13,6 @@ import (
 	"strings"
 	"time"
 
-	storagesteps "relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
@@ -37,6 +36,8 @@ type Rename struct {
 	Agent   Agent
 	host    localHost
 	Address []string
+	// Objection returns why an add-on needs this host to keep its name. It may be nil.
+	Objection func() error
 }
 
 // NewRename returns a Rename with the parts of this host.
@@ -75,8 +76,10 @@ func (r Rename) Run(ctx context.Context, out io.Writer, at Paths, name string) e
 	if err := r.host.checkNotMaster(ctx, p); err != nil {
 		return err
 	}
-	if apps := storagesteps.Kept(r.host.apps); len(apps) > 0 { // their records know the board by its name
-		return fmt.Errorf("nothing was changed, since this host has the data of %s: %s takes it to another host", api.AppSubject(apps[0]), api.AppCommand("move", apps[0]))
+	if r.Objection != nil {
+		if err := r.Objection(); err != nil {
+			return fmt.Errorf("nothing was changed, since %w", err)
+		}
 	}
 	if _, err := r.Agent.order(ctx, api.Order{Verb: api.VerbLeave, DryRun: true}); err != nil {
 		if m, _ := peer.Earlier(p.PKI, p.Gossip); len(m.Key) > 0 {

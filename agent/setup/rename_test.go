@@ -67,11 +67,12 @@ func TestRename(t *testing.T) {
 	}
 	this := localHost{lease: filepath.Join(t.TempDir(), "lease"), clock: func() time.Duration { return time.Hour },
 		runs: func(context.Context, []string) ([]string, error) { return nil, nil }, stop: step("stop"), start: step("start")}
+	var objection func() error
 	try := func(name string) (string, error) {
 		l.orders, steps = nil, nil
 		p := Paths{Config: b.path("etc/relevo.yaml"), PKI: b.path("etc/pki"), Gossip: b.path("etc/gossip.key"), Data: b.path("lib")}
 		var out strings.Builder
-		r := Rename{Agent: Agent{Client: api.NewClient(socket)}, host: this, Address: []string{at}}
+		r := Rename{Agent: Agent{Client: api.NewClient(socket)}, host: this, Address: []string{at}, Objection: objection}
 		err := r.Run(t.Context(), &out, p, name)
 		return out.String(), err
 	}
@@ -87,10 +88,9 @@ func TestRename(t *testing.T) {
 	}
 	refused("N 2", "name")
 	refused("n2", "is called n2 already")
-	this.apps = t.TempDir()
-	os.MkdirAll(this.apps+"/wiki/data", 0o700)
-	refused("kitchen", "has the data of the application wiki")
-	this.apps = ""
+	objection = func() error { return errors.New("this host has data") }
+	refused("kitchen", "nothing was changed, since this host has data")
+	objection = nil
 	text := before["etc/relevo.yaml"]
 	os.WriteFile(b.path("etc/relevo.yaml"), []byte(text+strings.Repeat("#", 64<<10-len(text))), 0o644) // no room for a longer name
 	before = tree(t, b.dir)

@@ -73,7 +73,9 @@ func (r *Reporter) handleHistory(ctx context.Context, _ string, _ cluster.Empty)
 		out.Changes = append(out.Changes, c)
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { out.Moves = r.parts.Workloads.Moves(ctx) })
+	if workloads := r.parts.Features.Workloads; workloads != nil {
+		wg.Go(func() { out.Moves = workloads.Moves(ctx) })
+	}
 	out.Losses = r.parts.Pods.Losses(ctx)
 	wg.Wait()
 	return out, nil

@@ -47,7 +47,7 @@ func (r *Reporter) kubelet(ctx context.Context) host.Kubelet {
 		k.State = host.KubeletChanging
 	case k.State == host.KubeletAbsent:
 		// The units of a deployment have known names. Without its marker, the Node's condition decides.
-		if r.parts.Deploy.IsWorker() {
+		if deploy := r.parts.Features.Deploy; deploy != nil && deploy.IsWorker() {
 			k.State = host.KubeletStopped
 		}
 	}
@@ -61,7 +61,9 @@ func (r *Reporter) askMaster(ctx context.Context, in *observations, routine bool
 		return
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { in.own.Workloads = r.parts.Workloads.Summary(ctx, routine) })
+	if workloads := r.parts.Features.Workloads; workloads != nil {
+		wg.Go(func() { in.own.Workloads = workloads.Summary(ctx, routine) })
+	}
 	in.nodes = r.askNodes(ctx, master)
 	wg.Wait()
 }

@@ -59,15 +59,8 @@ type Parts struct {
 	Root        string    // the folder that has this host's /etc; "/" outside tests
 	Features    *Features // complete when all components are made
 	// These supply the parts of a status that are no problems.
-	Backups interface{ Writer() *api.BackupWriter }
-	Deploy  interface{ IsWorker() bool }
-	Jobs    interface{ Leads() bool }
-	Pods    interface {
+	Pods interface {
 		Losses(context.Context) []api.HostLoss
-	}
-	Workloads interface {
-		Summary(ctx context.Context, routine bool) *api.WorkloadSummary
-		Moves(context.Context) []api.Move
 	}
 	Services interface {
 		List() api.Services
@@ -84,6 +77,15 @@ type Features struct {
 	Metrics  []MetricSource
 	Services []ServiceSource
 	Findings []FindingSource
+
+	// Add-ons supply these parts of a status; nil = the part is left out.
+	Backups   interface{ Writer() *api.BackupWriter }
+	Deploy    interface{ IsWorker() bool }
+	Jobs      interface{ Leads() bool }
+	Workloads interface {
+		Summary(ctx context.Context, routine bool) *api.WorkloadSummary
+		Moves(context.Context) []api.Move
+	}
 }
 
 type (

@@ -117,9 +117,13 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 	s.NoRoom = r.cluster.Quorum.NoRoom()
 	s.Unreachable = r.cluster.Unreachable()
 	if !r.cluster.StateDiskFailed() { // these would wait for the disk, or report its files as missing
-		s.Backup = r.parts.Backups.Writer()
+		if backups := r.parts.Features.Backups; backups != nil {
+			s.Backup = backups.Writer()
+		}
 		s.LacksCAKey = r.parts.Membership.LacksCAKey()
-		s.Leads = r.parts.Jobs.Leads()
+		if jobs := r.parts.Features.Jobs; jobs != nil {
+			s.Leads = jobs.Leads()
+		}
 		s.setProblems(r.ownProblems())
 	}
 	if f := r.cluster.InMemory; f != nil {

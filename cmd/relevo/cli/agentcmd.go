@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent"
+	"relevo.dev/relevo/agent/addons"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease/leasefile"
@@ -46,7 +47,7 @@ func newAgentCommand(a *app) *cobra.Command {
 		level.Set(cfg.Log.Level)
 		journal := underJournal(a.env("JOURNAL_STREAM"), a.stderr)
 		log := newLogger(a.stderr, &level, journal)
-		opts := agent.Options{Version: a.version, Log: log, ConfigPath: *path, Level: &level, Runs: k.runs}
+		opts := agent.Options{Version: a.version, Log: log, ConfigPath: *path, Level: &level, Runs: k.runs, Addons: addons.Components(addons.Outside{})}
 		if instead {
 			log.Error("the agent cannot start with its configuration file and uses the last one that worked, to keep its control plane running; the message before this one gives the reason: correct the file and restart the agent", "file", *path)
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"relevo.dev/relevo/agent"
+	"relevo.dev/relevo/agent/addons"
 	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/api"
@@ -179,7 +179,7 @@ func newJobStopCommand(a *app, what string) *cobra.Command {
 func newStepCommand(a *app) *cobra.Command {
 	return &cobra.Command{Use: "step ID", Hidden: true, Args: cobra.ExactArgs(1), Short: "Carry out a step of a job; systemd starts it",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := step.Run(cmd.Context(), step.Dir, args[0], agent.RootSteps(), a.stdout); err != nil {
+			if err := step.Run(cmd.Context(), step.Dir, args[0], addons.RootSteps(), a.stdout); err != nil {
 				return fmt.Errorf("the agent has systemd start this command for `relevo deploy` and `relevo app`, it is not for use by hand: %w", err)
 			}
 			return nil

@@ -5,12 +5,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/setup"
 )
 
 func newRenameCommand(a *app) *cobra.Command {
 	var f setup.Paths
 	r := setup.NewRename()
+	r.Objection = func() error { return steps.CheckRename(steps.Root) }
 	cmd := &cobra.Command{
 		Use:   "rename NAME",
 		Short: "Give this host another name in the cluster",

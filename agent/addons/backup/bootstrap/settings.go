@@ -26,6 +26,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/agent/util/program"
 )
 
 // settingsPlan holds the units and settings of a backup as they go onto a new board.
@@ -167,7 +168,7 @@ func (p *settingsPlan) activate(ctx context.Context) error {
 		commands = append(commands, []string{"enable", kubeadm.KubeletUnit}, []string{"restart", "--no-block", kubeadm.KubeletUnit})
 	}
 	for _, args := range commands {
-		if _, err := step.RunCommand(ctx, "systemctl", args...); err != nil {
+		if _, err := program.Run(ctx, "systemctl", args...); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	"relevo.dev/relevo/agent/util/program"
 )
 
 // Steps returns the root steps by name.
@@ -18,7 +19,7 @@ func Steps(open step.Opener) map[string]step.Step {
 		}},
 		// It does not use open, which fails on a mistake in relevo.yaml.
 		Off: {Urgent: true, Limit: step.Slow, Do: func(ctx context.Context, _ json.RawMessage, r *step.Report) (any, error) {
-			h := step.Host{Report: r, Run: step.RunCommand}
+			h := step.Host{Report: r, Run: program.Run}
 			return nil, h.PowerOff(ctx)
 		}},
 	}

@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/addons/cloudy"
 	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/agent/services/catalog/check"
 )
@@ -159,23 +158,6 @@ func TestXML(t *testing.T) {
 		if len(errs) != 1 || !strings.HasPrefix(errs[0].Error(), want) {
 			t.Errorf("%.60q…:\n%v\nwant %s", text, errs, want)
 		}
-	}
-}
-
-// TestOneSchema checks that a file written by avahi-ps can be read here, and is marked for the
-// community.
-func TestOneSchema(t *testing.T) {
-	dir := t.TempDir()
-	e := cloudy.Entry{Name: "Syncthing: 100 % \"quoted\"", Type: "_syncthing._tcp", Port: 22000, Description: "yes", TXT: []string{"node_id=ABC", "n=1"}}
-	if err := (cloudy.FileStore{Dir: dir}).Publish(t.Context(), e); err != nil {
-		t.Fatal(err)
-	}
-	entries, _, problems := parse(read(dir), "n1")
-	if len(problems) > 0 || len(entries) != 1 {
-		t.Fatalf("%+v %v", entries, problems)
-	}
-	if g := entries[0]; g.Name != e.Name || g.Type != e.Type || g.Port != e.Port || g.Description != "yes" || len(g.TXT) != 2 || !g.Public {
-		t.Errorf("%+v", g)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/k3s"
+	"relevo.dev/relevo/agent/util/program"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -122,7 +123,7 @@ func TestScriptsParse(t *testing.T) {
 func TestVersionUnderAnotherName(t *testing.T) {
 	path := filepath.Join(t.TempDir(), ".k3s.new")
 	noErrors(t, writeNew(path, "#!/bin/sh\necho \"${0##*/} version v1.36.3+k3s1 (0)\"; echo go version go1.26.5\n", 0o755))
-	if got, err := (K3s{Host: &step.Host{Run: step.RunCommand}}).VersionOf(t.Context(), path); got != "v1.36.3+k3s1" {
+	if got, err := (K3s{Host: &step.Host{Run: program.Run}}).VersionOf(t.Context(), path); got != "v1.36.3+k3s1" {
 		t.Errorf("%q, %v", got, err)
 	}
 }

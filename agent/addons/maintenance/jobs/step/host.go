@@ -9,15 +9,13 @@ import (
 	"math"
 	"net/url"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/host"
+	"relevo.dev/relevo/agent/util/program"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/health"
 	"relevo.dev/relevo/health/storage"
@@ -84,7 +82,7 @@ func Local(r *Report, do func(*Host) (any, error)) (any, error) {
 	defer agent.Close()
 	manager := systemd.NewManager()
 	defer manager.Close()
-	return do(&Host{Report: r, Config: cfg, Agent: agent, Systemd: manager, Run: RunCommand,
+	return do(&Host{Report: r, Config: cfg, Agent: agent, Systemd: manager, Run: program.Run,
 		Detect: host.Look, Inhibitors: systemd.Blockers, Disk: disk})
 }
 
@@ -107,20 +105,6 @@ func Decode(raw json.RawMessage, args interface{ Validate() error }) error {
 		return fmt.Errorf("the step is not understood: %w; upgrade relevo on all hosts to the same version", err)
 	}
 	return nil
-}
-
-// RunCommand is [Host.Run] on a real host. Its error has the last line of the output.
-func RunCommand(ctx context.Context, name string, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Env = append(os.Environ(), "LC_ALL=C")
-	cmd.WaitDelay = time.Second
-	out, err := cmd.CombinedOutput()
-	text := strings.TrimSpace(string(out))
-	if err != nil {
-		lastLine := text[strings.LastIndex(text, "\n")+1:]
-		return text, fmt.Errorf("%s %s: %w: %.300s", filepath.Base(name), args[0], err, lastLine)
-	}
-	return text, nil
 }
 
 // Systemctl runs systemctl.

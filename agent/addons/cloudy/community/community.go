@@ -1,9 +1,15 @@
-package services
+// Package community links the catalog of services with Cloudy's ring.
+//
+// Cloudy's ring is the community's own list of services. Marked entries of the catalog are published there,
+// and the community's services come into the catalog. Several members may take part: each publishes its own
+// entries, and the first by name also those of the members that take no part.
+package community
 
 import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -17,13 +23,10 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/agent/util/wait"
 )
-
-// Cloudy's ring is the community's own list of services. Marked entries of the catalog are published there,
-// and the community's services come into the catalog. Several members may take part: each publishes its own
-// entries, and the first by name also those of the members that take no part.
 
 // maxForeign limits the services of the community in this host's catalog.
 const maxForeign = 500
@@ -35,19 +38,36 @@ const ringStreams, ringStreamsPerIP = 4, 2
 // cloudyRetry is the time between two looks at this host's address in the ring.
 const cloudyRetry = 10 * time.Second
 
-// runBridge takes part in the ring until ctx ends, and begins anew when this host's address changes.
-func (a *Announcer) runBridge(ctx context.Context) error {
-	if !a.cluster.Config.Cloudy.Bridge {
+// Link is the component that takes part in the ring.
+type Link struct {
+	cluster        *cluster.Directory
+	node           string
+	log            *slog.Logger
+	catalog        *catalog.Catalog
+	catalogChanged chan struct{} // holds one wake-up
+	gossipOn       func(ip string, port int) (memberlist.NodeAwareTransport, error)
+}
+
+// New makes a Link. gossipOn opens the ring's transport; nil = on the real network.
+func New(c *cluster.Directory, s *services.Announcer, gossipOn func(ip string, port int) (memberlist.NodeAwareTransport, error)) *Link {
+	l := &Link{cluster: c, node: c.Config.Node, log: c.Log, catalog: s.Catalog, catalogChanged: make(chan struct{}, 1), gossipOn: gossipOn}
+	s.Watch(l.catalogChanged)
+	return l
+}
+
+// Run takes part in the ring until ctx ends, and begins anew when this host's address changes.
+func (l *Link) Run(ctx context.Context) error {
+	if !l.cluster.Config.Cloudy.Bridge {
 		return nil
 	}
 	for ctx.Err() == nil {
-		addr, err := a.cloudyAddress()
+		addr, err := l.cloudyAddress()
 		if err == nil {
-			err = a.bridgeFrom(ctx, addr)
+			err = l.bridgeFrom(ctx, addr)
 		}
-		a.cluster.SetTag(cluster.TagCloudy, "")
+		l.cluster.SetTag(cluster.TagCloudy, "")
 		if err != nil {
-			a.Catalog.Set(catalog.Cloudy, nil, []catalog.Problem{{Text: "Cloudy's ring: " + err.Error()}})
+			l.catalog.Set(catalog.Cloudy, nil, []catalog.Problem{{Text: "Cloudy's ring: " + err.Error()}})
 		}
 		wait.For(ctx, cloudyRetry)
 	}
@@ -55,8 +75,8 @@ func (a *Announcer) runBridge(ctx context.Context) error {
 }
 
 // cloudyAddress returns the address at which the community reaches this host.
-func (a *Announcer) cloudyAddress() (netip.Addr, error) {
-	c := a.cluster.Config.Cloudy
+func (l *Link) cloudyAddress() (netip.Addr, error) {
+	c := l.cluster.Config.Cloudy
 	switch {
 	case c.Advertise.IsValid():
 		return c.Advertise, nil
@@ -64,22 +84,22 @@ func (a *Announcer) cloudyAddress() (netip.Addr, error) {
 		_, addr, err := cloudy.HostAddress(c.Interface)
 		return addr, err
 	}
-	return *a.cluster.Addr.Load(), nil
+	return *l.cluster.Addr.Load(), nil
 }
 
 // bridgeFrom takes part from one address until ctx ends or this host's address changes.
-func (a *Announcer) bridgeFrom(ctx context.Context, addr netip.Addr) error {
-	c := a.cluster.Config.Cloudy
+func (l *Link) bridgeFrom(ctx context.Context, addr netip.Addr) error {
+	c := l.cluster.Config.Cloudy
 	at := netip.AddrPortFrom(addr, uint16(c.Port))
 	bind := "0.0.0.0"
-	if a.gossipOn != nil {
+	if l.gossipOn != nil {
 		bind = addr.String()
 	}
 	settings := cloudy.ReadSettings("", func(string) string { return "" })
 	b, err := cloudy.NewBridge(cloudy.BridgeConfig{
-		Node: cloudy.NodeName(a.node, at), BindAddr: bind, Port: c.Port, AdvertiseAddr: addr.String(), Join: c.Join,
-		Here: cloudy.Here{Node: a.node, Cloud: settings.Cloud, MicroCloud: cmp.Or(c.MicroCloud, a.cluster.Identity.Cluster()), Addr: addr},
-		Ours: a.ourBridge, Transport: a.gossipOn, Log: a.log,
+		Node: cloudy.NodeName(l.node, at), BindAddr: bind, Port: c.Port, AdvertiseAddr: addr.String(), Join: c.Join,
+		Here: cloudy.Here{Node: l.node, Cloud: settings.Cloud, MicroCloud: cmp.Or(c.MicroCloud, l.cluster.Identity.Cluster()), Addr: addr},
+		Ours: l.ourBridge, Transport: l.gossipOn, Log: l.log,
 		Bound: func(t memberlist.NodeAwareTransport) memberlist.NodeAwareTransport {
 			return gossip.Bound(t, ringStreams, ringStreamsPerIP)
 		},
@@ -91,23 +111,23 @@ func (a *Announcer) bridgeFrom(ctx context.Context, addr netip.Addr) error {
 	done := make(chan struct{})
 	defer func() { cancel(); <-done }()
 	go func() { defer close(done); b.Run(ctx) }()
-	a.cluster.SetTag(cluster.TagCloudy, at.String())
-	members := a.cluster.Pool.Watch()
-	defer a.cluster.Pool.Unwatch(members)
+	l.cluster.SetTag(cluster.TagCloudy, at.String())
+	members := l.cluster.Pool.Watch()
+	defer l.cluster.Pool.Unwatch(members)
 	t := time.NewTicker(cloudyRetry)
 	defer t.Stop()
 	for {
-		left := b.Publish(a.published())
-		a.Catalog.Set(catalog.Cloudy, a.fromCommunity(b.Entries()), bridgeProblems(b.Status(), left))
+		left := b.Publish(l.published())
+		l.catalog.Set(catalog.Cloudy, l.fromCommunity(b.Entries()), bridgeProblems(b.Status(), left))
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-b.Changes():
-		case <-a.catalogChanged:
+		case <-l.catalogChanged:
 		case <-members:
 		case <-t.C:
-			if now, err := a.cloudyAddress(); err != nil || now != addr {
-				a.log.Warn("leaving Cloudy's ring: this host has another address there now", "was", addr.String(), "now", now.String(), "err", err)
+			if now, err := l.cloudyAddress(); err != nil || now != addr {
+				l.log.Warn("leaving Cloudy's ring: this host has another address there now", "was", addr.String(), "now", now.String(), "err", err)
 				return err
 			}
 		}
@@ -116,33 +136,33 @@ func (a *Announcer) bridgeFrom(ctx context.Context, addr netip.Addr) error {
 
 // ourBridge reports whether a member of the ring is an agent of this cluster, whose services are in the
 // catalog anyway.
-func (a *Announcer) ourBridge(ring string) bool {
+func (l *Link) ourBridge(ring string) bool {
 	if !strings.HasPrefix(ring, "relevo-") {
 		return false
 	}
-	return slices.ContainsFunc(a.cluster.Pool.Members(), func(m gossip.Member) bool {
+	return slices.ContainsFunc(l.cluster.Pool.Members(), func(m gossip.Member) bool {
 		at, err := netip.ParseAddrPort(m.Tags[cluster.TagCloudy])
 		return err == nil && cloudy.NodeName(m.Node, at) == ring
 	})
 }
 
 // published returns what this host publishes in the ring.
-func (a *Announcer) published() []cloudy.Entry {
-	speaker, bridges, addrs := a.node, map[string]bool{a.node: true}, map[string]netip.Addr{}
-	for _, m := range a.cluster.Pool.Members() {
+func (l *Link) published() []cloudy.Entry {
+	speaker, bridges, addrs := l.node, map[string]bool{l.node: true}, map[string]netip.Addr{}
+	for _, m := range l.cluster.Pool.Members() {
 		addrs[m.Node], _ = netip.ParseAddr(m.Addr)
-		if m.Status == gossip.Alive && m.Tags[cluster.TagCloudy] != "" && m.Node != a.node {
+		if m.Status == gossip.Alive && m.Tags[cluster.TagCloudy] != "" && m.Node != l.node {
 			bridges[m.Node] = true
 			speaker = min(speaker, m.Node)
 		}
 	}
 	var out []cloudy.Entry
-	for _, e := range a.Catalog.All() {
-		if e.Owner != a.node && (speaker != a.node || bridges[e.Owner]) || !mayPublish(e, a.cluster.Config.Cloudy.Publish) {
+	for _, e := range l.catalog.All() {
+		if e.Owner != l.node && (speaker != l.node || bridges[e.Owner]) || !mayPublish(e, l.cluster.Config.Cloudy.Publish) {
 			continue
 		}
 		c := cloudy.Entry{Name: e.Shown(), Type: e.Type, Description: cmp.Or(e.Description, e.Shown()), Node: e.Owner, Addrs: e.Addrs, Port: e.Port, TXT: e.TXT, Origin: string(e.Origin), Since: e.Since}
-		if at := addrs[e.Owner]; len(c.Addrs) == 0 && e.Owner != a.node && at.IsValid() {
+		if at := addrs[e.Owner]; len(c.Addrs) == 0 && e.Owner != l.node && at.IsValid() {
 			c.Addrs = []netip.Addr{at}
 		}
 		out = append(out, c)
@@ -163,8 +183,8 @@ func mayPublish(e catalog.Entry, p config.Publish) bool {
 
 // fromCommunity makes catalog entries of what others publish in the ring. It leaves out members of this
 // cluster, which may be seen in the ring before gossip tells that they are members.
-func (a *Announcer) fromCommunity(list []cloudy.Entry) []catalog.Entry {
-	list = slices.DeleteFunc(list, func(e cloudy.Entry) bool { return a.ourBridge(e.Node) })
+func (l *Link) fromCommunity(list []cloudy.Entry) []catalog.Entry {
+	list = slices.DeleteFunc(list, func(e cloudy.Entry) bool { return l.ourBridge(e.Node) })
 	var out []catalog.Entry
 	used := map[string]int{}
 	for _, e := range list[:min(len(list), maxForeign)] {

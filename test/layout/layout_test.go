@@ -1,4 +1,5 @@
-package agent
+// Package layout checks which package may use which. Its tests run `go list`, so their results must not be cached.
+package layout
 
 import (
 	"fmt"
@@ -12,13 +13,9 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
-
-	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/status"
 )
 
 const module = "relevo.dev/relevo/"
@@ -29,7 +26,12 @@ var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/l
 	agent/kube/kubeconfig agent/controlplane/flags agent/controlplane/kubeadm
 	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
 	agent/failover/fence agent/failover/resident agent/failover/diskwatch agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/losses agent/failover/pods
-	agent/membership agent/services agent/addons/domains agent/addons/backup agent/addons/maintenance/jobs agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/volumes agent/addons/volumes/apps agent/addons/volumes/workloads agent/addons/maintenance/deploy agent/addons/maintenance/update agent/addons/maintenance/poweroff agent/addons/maintenance/renumber agent/status agent/addons/notify agent/setup agent/addons/backup/bootstrap agent/addons/maintenance/deploy/steps agent/addons/maintenance/update/steps agent/addons/maintenance/renumber/steps agent/ops agent/addons/web agent cmd`)
+	agent/membership agent/services agent/status agent/setup agent/ops agent
+	agent/addons/cloudy agent/addons/localtraffic agent/addons/domains agent/addons/backup agent/addons/maintenance/jobs
+	agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/volumes agent/addons/volumes/apps agent/addons/volumes/workloads
+	agent/addons/maintenance/deploy agent/addons/maintenance/update agent/addons/maintenance/poweroff agent/addons/maintenance/renumber
+	agent/addons/notify agent/addons/backup/bootstrap agent/addons/maintenance/deploy/steps agent/addons/maintenance/update/steps agent/addons/maintenance/renumber/steps agent/addons/web
+	agent/addons cmd`)
 
 // upward lists the places where a lower layer gets a function of a higher one, and why.
 var upward = map[string]string{
@@ -38,7 +40,7 @@ var upward = map[string]string{
 	"agent/addons/web: api.NewRemoteClient":        "the page brings the connection of a session",
 	"agent/failover/switchover: host.Shutdowns":    "logind waits until the hand-over returns",
 	"agent/failover/mastership: takeover.Takeover": "a promotion that takes too long asks whether another host could take over",
-	"agent: backup.Config":                         "a restore has the data of applications held first",
+	"agent/addons: backup.Config":                  "a restore has the data of applications held first",
 	"agent/membership: rpc.Mux":                    "the port tells a removed host why it is refused",
 	"agent/membership/trust: rpc.Mux":              "the port lets hosts join",
 	"agent/addons/domains: rpc.Mux":                "the port takes calls of other domains",
@@ -66,7 +68,7 @@ type source struct {
 
 // sources lists the packages of the program, and returns an importer for all that they need.
 func sources(t *testing.T, set *token.FileSet) (out []source, imp types.Importer) {
-	list, err := exec.Command("go", "list", "-deps", "-export", "-f", `{{.ImportPath}}|{{.Export}}|{{join .GoFiles " "}}|{{join .Imports " "}}`, "../cmd/relevo").Output()
+	list, err := exec.Command("go", "list", "-deps", "-export", "-f", `{{.ImportPath}}|{{.Export}}|{{join .GoFiles " "}}|{{join .Imports " "}}`, module+"cmd/relevo").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +87,7 @@ func sources(t *testing.T, set *token.FileSet) (out []source, imp types.Importer
 // functions, such as those of api/errors, would not recognise the errors of package kube either.
 func TestSmallKubernetesClient(t *testing.T) {
 	const format = `{{range .Deps}}{{if eq . "k8s.io/apimachinery/pkg/runtime"}}{{$.ImportPath}}{{end}}{{end}}`
-	users, err := exec.Command("go", "list", "-deps", "-f", format, "../cmd/relevo").Output()
+	users, err := exec.Command("go", "list", "-deps", "-f", format, module+"cmd/relevo").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +102,7 @@ func TestLayout(t *testing.T) {
 	all, imp := sources(t, set)
 	used := map[string]bool{}
 	for _, p := range all {
-		if layers[layer(p.name)] == "agent" && p.name != "agent" {
+		if l := layers[layer(p.name)]; l != p.name && (l == "agent" || l == "agent/addons") {
 			t.Errorf("%s has no layer: add it to the list", p.name)
 		}
 		for _, imported := range p.imports {
@@ -118,7 +120,7 @@ func TestLayout(t *testing.T) {
 		}
 		var files []*ast.File
 		for _, name := range p.files {
-			f, err := parser.ParseFile(set, filepath.Join("..", p.name, name), nil, parser.SkipObjectResolution)
+			f, err := parser.ParseFile(set, filepath.Join("../..", p.name, name), nil, parser.SkipObjectResolution)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -243,28 +245,4 @@ func named(t types.Type) types.Object {
 		return n.Obj()
 	}
 	return nil
-}
-
-// TestWholeDoor: a method with a name of the door and another signature would never be called. Nor would the second
-// action for an order.
-func TestWholeDoor(t *testing.T) {
-	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
-		d := &w.host("n1").agent.door
-		for _, c := range d.components {
-			if _, collects := c.(*status.Reporter); collects {
-				continue
-			}
-			for _, door := range []reflect.Type{reflect.TypeFor[runner](), reflect.TypeFor[registrar](), reflect.TypeFor[executor](),
-				reflect.TypeFor[status.ProblemSource](), reflect.TypeFor[status.MetricSource](), reflect.TypeFor[status.ServiceSource](), reflect.TypeFor[status.FindingSource]()} {
-				if _, has := reflect.TypeOf(c).MethodByName(door.Method(0).Name); has && !reflect.TypeOf(c).Implements(door) {
-					t.Errorf("%T has %s, but not as %v", c, door.Method(0).Name, door.Method(0).Type)
-				}
-			}
-		}
-		for i, a := range d.actions {
-			if slices.ContainsFunc(d.actions[:i], func(o api.Action) bool { return o.Verb == a.Verb }) {
-				t.Errorf("two components carry out %s", a.Verb)
-			}
-		}
-	})
 }

@@ -1,0 +1,91 @@
+// Package addons lists what relevo does beyond keeping a master. The core knows none of it: main passes it in.
+package addons
+
+import (
+	"context"
+
+	"relevo.dev/relevo/agent"
+	"relevo.dev/relevo/agent/addons/backup"
+	"relevo.dev/relevo/agent/addons/cloudy/community"
+	"relevo.dev/relevo/agent/addons/domains"
+	"relevo.dev/relevo/agent/addons/localtraffic"
+	"relevo.dev/relevo/agent/addons/maintenance/deploy"
+	deploysteps "relevo.dev/relevo/agent/addons/maintenance/deploy/steps"
+	"relevo.dev/relevo/agent/addons/maintenance/jobs"
+	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	"relevo.dev/relevo/agent/addons/maintenance/poweroff"
+	"relevo.dev/relevo/agent/addons/maintenance/renumber"
+	renumbersteps "relevo.dev/relevo/agent/addons/maintenance/renumber/steps"
+	"relevo.dev/relevo/agent/addons/maintenance/update"
+	updatesteps "relevo.dev/relevo/agent/addons/maintenance/update/steps"
+	"relevo.dev/relevo/agent/addons/notify"
+	"relevo.dev/relevo/agent/addons/volumes/apps"
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	storagesteps "relevo.dev/relevo/agent/addons/volumes/storage/steps"
+	"relevo.dev/relevo/agent/addons/volumes/volumelease"
+	"relevo.dev/relevo/agent/addons/volumes/volumes"
+	"relevo.dev/relevo/agent/addons/volumes/workloads"
+)
+
+// Outside replaces what the add-ons use outside the agent, in tests.
+type Outside struct {
+	// Steps runs the steps of jobs; nil = relevo-step@.service does.
+	Steps jobs.Units
+	// BackupJob writes a scheduled backup; nil = `relevo backup` does, as a service of systemd.
+	BackupJob func(ctx context.Context) error
+}
+
+// Components returns the value for [agent.Options.Addons].
+func Components(o Outside) func(*agent.Core) {
+	return func(core *agent.Core) { wire(core, o) }
+}
+
+// wire makes the components, from the lowest layer up: each gets the ones that it calls.
+func wire(core *agent.Core, o Outside) {
+	c := core.Cluster
+	agent.Add(core, community.New(c, core.Services, core.Gossip))
+	agent.Add(core, domains.New(c, core.Audit, core.Hooks, core.Services))
+
+	runner := agent.Add(core, jobs.New(c, core.Audit, o.Steps))
+	core.Reports.Jobs = runner
+	core.Reports.Deploy = agent.Add(core, deploy.New(c, core.Audit, runner))
+	agent.Add(core, localtraffic.New(c))
+	agent.Add(core, update.New(c, runner))
+	agent.Add(core, apps.NewLogs(c, core.Audit))
+	agent.Add(core, renumber.New(c, core.Host, runner, core.Switcher))
+	store := agent.Add(core, storage.New(c, core.Audit, runner, core.Mastership, core.Pods, apps.NewWorkload, volumes.NewWorkload))
+	leases := agent.Add(core, volumelease.New(c, core.Memory))
+	claims := agent.Add(core, volumes.New(c, store))
+	applications := agent.Add(core, apps.New(c, store, claims))
+	agent.Add(core, poweroff.New(c, core.Audit, runner, core.Mastership, core.Switcher, applications))
+
+	core.Reports.Backups = agent.Add(core, backup.New(backup.Config{Cluster: c, Host: core.Host, Takeover: core.Takeover, Journal: core.Journal,
+		Mastership: core.Mastership, Audit: core.Audit, Hooks: core.Hooks, ConfigPath: core.ConfigPath, Job: o.BackupJob, HoldData: store.HoldData}))
+	core.Reports.Workloads = agent.Add(core, workloads.New(c, store, core.Pods))
+	notifications := agent.Add(core, notify.New(c, core.Hooks, core.Status))
+
+	core.AfterPause(leases.AwaitPause)
+	core.BeforeStop(notifications.Resign)
+	core.BeforeStop(leases.Leave)
+}
+
+// RootSteps is the table of all that relevo-step@.service runs as root. Whole agents can begin no other step, so
+// the tests of a feature fail if its row is missing.
+func RootSteps() map[string]step.Step {
+	all := map[string]step.Step{}
+	for _, feature := range []map[string]step.Step{
+		deploysteps.List(step.Local),
+		updatesteps.List(step.Local),
+		storagesteps.Local().Steps(),
+		poweroff.Steps(step.Local),
+		renumbersteps.List(step.Local),
+	} {
+		for name, s := range feature {
+			if _, taken := all[name]; taken {
+				panic("two features have the root step " + name)
+			}
+			all[name] = s
+		}
+	}
+	return all
+}
