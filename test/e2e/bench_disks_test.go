@@ -28,6 +28,7 @@ Seconds from the master's fault to the first write through another host, for a c
 Each run is listed; "none" is no write in %.0f s. Each etcd member serves the API server of its own host, and keepalived checks only that this answers.
 So the virtual IP can stay on the failed host. The next column shows etcd without that: the longest pause of a client at a sound member's own address.
 That client retries after 2 s, so etcd itself may be faster.
+The last column compares with a power cut of the same cluster, which can differ by some seconds from that among the everyday events.
 `
 
 // disks measures the first write after the master has lost its power or its disk, REPEATS times.
@@ -55,11 +56,8 @@ func (b *bench) disks(p func(string, ...any)) {
 	aims := map[string]int{deadDisk.name: 15, hungDisk.name: 60}
 	p(disksMethod, diskPatience.Seconds())
 	p("| | %s | %s | etcd at a sound member | relevo's median, beyond that of a power cut |\n|---|---|---|---|---|", relevo.name, etcd.name)
-	for _, f := range faults {
-		later := "–"
-		if aim, found := aims[f.name]; found {
-			later = fmt.Sprintf("%+.1f (aim: at most +%d)", relevo.silence[f.name].at(0.5)-relevo.silence[cut.name].at(0.5), aim)
-		}
+	for _, f := range []diskFault{deadDisk, hungDisk} {
+		later := fmt.Sprintf("%+.1f (aim: at most +%d)", relevo.silence[f.name].at(0.5)-relevo.silence[cut.name].at(0.5), aims[f.name])
 		p("| %s | %s | %s | %s | %s |", f.name, listSeconds(relevo.silence[f.name]), listSeconds(etcd.silence[f.name]), listSeconds(etcd.silence[f.name+atSoundMember]), later)
 	}
 	p("| acknowledged writes lost | %d of %d | %d of %d | | |", relevo.lost, relevo.acked, etcd.lost, etcd.acked)

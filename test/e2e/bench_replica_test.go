@@ -139,7 +139,7 @@ func (b *bench) replicationCost(p func(string, ...any)) {
 	one := func(unit string) float64 { return 1000 / m["Tailing/etcd1 writes/s-"+unit] }
 	p("\netcd turns each change into JSON for the standby. A write of one client takes %.2f ms with a standby and %.2f without, on this disk; a card needs milliseconds to flush it.\n", one("tailed"), one("alone"))
 	p("Initial sync of 100 000 rows of 1 KiB over loopback: %.1f s, %.1f MB of the agent's memory at most, %.0f MB written; aims: 20 s, 32 MB.\n", m["FirstCopy s"], m["FirstCopy MB-peak"], m["FirstCopy MB-written"])
-	p("A standby's [idle writes](#idle-cost) with a `sync_interval` of 1 s are %.1f times those with the default of 30 s, and with 60 s %.1f times.",
+	p("A standby's idle writes with a `sync_interval` of 1 s are %.1f times those with the default of 30 s, and with 60 s %.1f times.",
 		m["Idle/1s kB/min"]/m["Idle/30s kB/min"], m["Idle/60s kB/min"]/m["Idle/30s kB/min"])
 }
 

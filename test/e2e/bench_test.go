@@ -63,16 +63,16 @@ func TestBench(t *testing.T) {
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString(failoverTitle)}
 	parts := []part{
 		{"Headline figures", b.headlines},
-		{"Services after a power cut", b.services}, {"Services with k3s", nil}, {"Pods under packet loss", b.packetLoss},
+		{"Services after a power cut", b.services}, {"Pods under packet loss", b.packetLoss},
 		{"Race", b.race}, {"Everyday events on slow hosts", b.everyday}, {"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
 		{failoverTitle, b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
-		{"Backups", b.backups}, {"Copies of changed blocks", b.changedBlocks}, {"Copies of applications", nil}, {"Return of a protected namespace", b.volumes},
-		{"Automatic failover of volumes", b.autoFailover}, {"Automatic failover of volumes with k3s", nil}, {"Automatic failover under faults", nil},
+		{"Backups", b.backups}, {"Copies of changed blocks", b.changedBlocks}, {"Return of a protected namespace", b.volumes},
+		{"Automatic failover of volumes", b.autoFailover}, {"Automatic failover under faults", nil},
 		{"Idle cost", b.idle}, {"Size", b.size},
 		// Other tests measure those without a function. A section that is not listed is dropped from the page.
-		{"What is lost with a synchronous copy", nil}, {"Two faults at a time on slow hosts", nil}, {"Cost of a synchronous copy with k3s", nil},
-		{"Other features", nil}, {"Tested versions", nil},
+		{"Two faults at a time on slow hosts", nil},
+		{"Other features", nil}, {"Without a current figure", nil}, {"Tested versions", nil},
 	}
 	kernel, _, _ := strings.Cut(first(os.ReadFile("/proc/sys/kernel/osrelease")), "-") // without the suffix of the build
 	const path = "../../docs/dev/benchmarks.md"
@@ -111,9 +111,9 @@ const head = `# Benchmarks
 ` + "`make bench`" + ` writes this page (as root; ` + "`make bench RUN=lost`" + ` measures one part again). Four hosts share
 one machine with %d cores, Linux %s. They are containers with real systemd, avahi, kine on SQLite and
 kube-apiserver. Compare the figures only with each other: Raspberry Pis are slower, but do not share cores.
-Each figure describes the code of its date, and predates later [releases](../../CHANGELOG.md). Sections dated 2026-12-30 or earlier
-predate the present lease and the locked memory. A load average of about 1 means that nothing else ran.
-Sections without a load average are copied from the tests that they name.
+Each figure describes the code of its date. Those that a later change has outdated are removed, and [listed with their commands](#without-a-current-figure).
+What remains from 2026-12-30 or earlier predates the present lease, but times no failover of relevo. A load average of about 1 means that nothing else ran.
+Sections without a load average are copied from the commands that they name.
 `
 
 type bench struct {
