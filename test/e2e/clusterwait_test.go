@@ -56,8 +56,8 @@ func (c *cluster) waitMasterOnAll(d time.Duration, master string, term uint64, r
 	return s
 }
 
-// waitSteady waits until the arbiter is on another host than the master. It moves there a while
-// after every failover.
+// waitSteady waits until a master serves, and the arbiter is on another host. It moves there a while
+// after every failover. A holder that is only starting may still hand its term on.
 func (c *cluster) waitSteady(d time.Duration) {
 	c.t.Helper()
 	n := c.nodes[len(c.nodes)-1]
@@ -66,7 +66,7 @@ func (c *cluster) waitSteady(d time.Duration) {
 		if err != nil {
 			return err
 		}
-		if s.Master == nil || s.Quorum.Leader == "" || s.Quorum.Leader == s.Master.Node || !s.Failover.Possible {
+		if s.Master == nil || s.Master.State != api.MasterServes || s.Quorum.Leader == "" || s.Quorum.Leader == s.Master.Node || !s.Failover.Possible {
 			return fmt.Errorf("the master is %+v, the arbiter %q, failover possible: %v %v", s.Master, s.Quorum.Leader, s.Failover.Possible, s.Failover.Why)
 		}
 		return nil

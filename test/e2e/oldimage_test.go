@@ -71,6 +71,9 @@ func oldImageTests(c *cluster, datastore string) {
 	n4 := c.nodes[3]
 	c.settle()
 	c.run("the newest data wins", func(t *testing.T) { c.bootOldImage(t, datastore) })
+	if c.t.Failed() {
+		return // the next cases need the term that it ends in
+	}
 
 	replaceByHand := func(t *testing.T, prefix string) (*node, *writer) {
 		m := c.currentMaster()
