@@ -137,6 +137,20 @@ var rewinds = []struct {
 		w.bootHosts("n2")
 		return last
 	}},
+	{"standby that was cut off", "n1 n2 v3", "", func(w *world) uint64 {
+		n1, n2 := w.host("n1"), w.host("n2")
+		n1.setSynchronous(false)
+		old, last := n1.data(), w.writeReplicated()
+		w.isolate(n2, true)
+		w.until(time.Minute, "n2 is out of sync", func() bool { return !slices.Contains(n1.state().InSync, "n2") })
+		time.Sleep(time.Minute)
+		n1.crash()
+		n1.own, n1.lostTail = old, true
+		w.isolate(n2, false)
+		time.Sleep(time.Minute)
+		n1.boot()
+		return last
+	}},
 	{"reboot within the lease", "n1 n2 v3", "", func(w *world) uint64 {
 		n1 := w.host("n1")
 		n1.setSynchronous(false)

@@ -70,7 +70,7 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 		v.Reason, v.Why, v.Reported = cmp.Or(r.Reason, ReasonOther), r.Why, true
 	case r.NeverPromote:
 		v.Reason, v.Why = ReasonNever, "it is configured never to be promoted"
-	case a.isCurrent(r):
+	case a.isCurrent(r), a.hasNewestRemainingData(now, r):
 	case known:
 		v.Reason, v.Why = ReasonLag, fmt.Sprintf("it is %v behind, more than max_lag allows", lag.Round(time.Millisecond))
 	case !slices.Contains(a.fact.InSync, r.Node):
@@ -80,6 +80,23 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 			max(time.Second, (a.termSince+a.tm.Blackout()-now).Round(time.Second)), a.fact.Holder)
 	}
 	return v
+}
+
+// hasNewestRemainingData reports whether all other hosts that were in sync have lost writes that this one has, as a
+// master does in a power cut. They refuse to serve, so waiting for newer data would last for ever.
+func (a *Arbiter) hasNewestRemainingData(now Time, r report) bool {
+	compared := false
+	for _, node := range a.fact.InSync {
+		if node == r.Node {
+			continue
+		}
+		other := a.reports[node]
+		if other.Reason != ReasonOutdated || !a.isFresh(now, other) || other.Revision >= r.Revision {
+			return false
+		}
+		compared = true
+	}
+	return compared
 }
 
 // choose returns the successor: the requested host if it is fit, else the one with the highest
