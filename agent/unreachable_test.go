@@ -102,6 +102,26 @@ func TestWholeUnreachableStandby(t *testing.T) {
 	})
 }
 
+// TestWholeBlockedAPIPort: relevo's own ports are open on n2, which would be chosen by its name.
+func TestWholeBlockedAPIPort(t *testing.T) {
+	founded(t, "n1 n2 n3", func(t *testing.T, w *world) {
+		n1, apiPort := w.host("n1"), w.host("n2").ip+":6443"
+		n1.confirmedBy("n2", "n3")
+		w.net.SetFirewall(apiPort, true)
+		n1.advisesOnly("ufw allow 6443/tcp", true)
+		if _, err := n1.order(api.Order{Verb: api.VerbSwitchover, To: "n2"}); err == nil {
+			t.Error("a switchover to n2 begins")
+		}
+		n1.crash()
+		if next := w.follows("n1", 2); next.name != "n3" {
+			t.Errorf("%s has taken over", next.name)
+		}
+		n1.boot()
+		w.net.SetFirewall(apiPort, false)
+		w.switchTo("n2")
+	})
+}
+
 // TestWholeUnreachableMaster: it serves on although neither a new arbiter nor its standby can call it. Its next agent
 // learns nothing from raft, so the standby takes over if it can.
 func TestWholeUnreachableMaster(t *testing.T) {

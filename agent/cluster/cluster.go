@@ -72,6 +72,8 @@ type Directory struct {
 	BootChecked atomic.Bool
 	// Recovering is set while this host is about to go on as the only voter. Ops writes it.
 	Recovering atomic.Bool
+	// APIPortBlocked is set while a firewall keeps the other hosts from this candidate's API port. Package reach writes it.
+	APIPortBlocked atomic.Bool
 
 	phase       phase
 	tags        tags

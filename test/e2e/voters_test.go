@@ -17,6 +17,7 @@ func TestDiskOrFirewallOfVoter(t *testing.T) {
 	o := onCards(options{small: true})
 	s := share(t, o)
 	for _, row := range []diskRow{
+		{"APIPort", (*diskRound).blockAPIPort},
 		{"ArbiterFirewall", (*diskRound).wallInArbiter},
 		{"Full", (*diskRound).fillVoter},
 		{"MasterFirewall", (*diskRound).wallInMaster},
@@ -68,6 +69,20 @@ func (r *diskRound) wallInArbiter() {
 	r.waitFirewallNamed(arbiter)
 	r.t.Log(r.master.must(r.t, "relevo status || true"))
 	undo()
+}
+
+// blockAPIPort closes the standby's API port alone, with the verdicts of ufw and of firewalld.
+func (r *diskRound) blockAPIPort() {
+	standby := r.node(r.master.waitUntil(r.t, "to have a standby", func(s api.Status) bool { return s.Failover.Possible }).Failover.To)
+	for _, verdict := range []string{"drop", "reject with icmpx admin-prohibited"} {
+		rules := "table inet wall {\nchain input {\ntype filter hook input priority 0\ntcp dport 6443 " + verdict + "\n}\n}\n"
+		ok(r.t, standby.pipe(within(r.t, time.Minute), strings.NewReader(rules), "nft", "-f", "-"))
+		r.master.waitPrints(r.t, "relevo status -o json || true", standby.Name+": a firewall blocks its port 6443")
+		r.master.must(r.t, "! relevo switchover "+standby.Name)
+		standby.must(r.t, "nft delete table inet wall")
+		r.master.waitPrints(r.t, "relevo status -o json | grep -q firewall || echo open", "open")
+	}
+	r.checkSameTerm()
 }
 
 // wallInMaster locks new clients out of the API, so the standby has to take over.

@@ -71,7 +71,8 @@ func (n *Network) Dialer(from string) func(ctx context.Context, network, addr st
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		n.mu.Lock()
 		l, down := n.hosts[addr], n.cut[[2]string{from, hostOf(addr)}] || n.cut[[2]string{hostOf(addr), from}]
-		down = down || n.walled[hostOf(addr)] && from != hostOf(addr)
+		walled := n.walled[hostOf(addr)] || n.walled[addr]
+		down = down || (walled && from != hostOf(addr))
 		n.mu.Unlock()
 		if down {
 			<-ctx.Done() // like a SYN without an answer
@@ -93,7 +94,7 @@ func (n *Network) Dialer(from string) func(ctx context.Context, network, addr st
 }
 
 // SetFirewall has a host drop new connections from others, or ends that. Its own connections and established ones go on.
-// So does gossip's UDP, which a stateful firewall takes for replies.
+// So does gossip's UDP, which a stateful firewall takes for replies. With host:port it applies to that port alone.
 func (n *Network) SetFirewall(host string, on bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -2,6 +2,7 @@ package readiness
 
 import (
 	"context"
+	"net"
 	"reflect"
 	"slices"
 	"sync"
@@ -219,7 +220,20 @@ func (c *Checker) Found() (version string, out []controlplane.Obstacle) {
 	in := &c.inspected
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return in.facts.Version(), slices.Concat(in.findings, in.compared, c.unannounced(), c.inspectAddress(), c.lastStart())
+	return in.facts.Version(), slices.Concat(in.findings, in.compared, c.unannounced(), c.inspectAddress(), c.lastStart(), c.BlockedAPIPort())
+}
+
+// BlockedAPIPort tells of a firewall before this host's API port. The host stays ready, and is chosen last: the
+// firewall may allow that port at the virtual IP alone, which a standby cannot try.
+func (c *Checker) BlockedAPIPort() []controlplane.Obstacle {
+	if !c.cluster.APIPortBlocked.Load() {
+		return nil
+	}
+	_, port, _ := net.SplitHostPort(c.cluster.Endpoint()) // the check has used it
+	return []controlplane.Obstacle{{
+		What: "a firewall blocks its port " + port + ", so clients cannot reach the API while it is the master",
+		Do:   "allow tcp " + port + " in the firewall of " + c.node + "; with ufw: `sudo ufw allow " + port + "/tcp`",
+	}}
 }
 
 // lastStart tells of a takeover in which the control plane did not come up, once this host is ready again.

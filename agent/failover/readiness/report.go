@@ -48,7 +48,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	r.Priority, r.NeverPromote = live.Priority, live.Never
 	r.Reason, r.Why = s.notReady()
 	r.Ready = r.Why == ""
-	r.Doubt = doubt != "" || c.Failures.DidNotStart() != "" || !s.ownData && c.rehearsalFailed()
+	r.Doubt = doubt != "" || c.Failures.DidNotStart() != "" || (!s.ownData && c.rehearsalFailed()) || c.cluster.APIPortBlocked.Load()
 	r.DiskBusy = c.diskBusy(now)
 	c.expectTakeover(r)
 	if may := r.Ready && !r.NeverPromote; c.promotable.Swap(may) != may {

@@ -140,6 +140,9 @@ func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest
 	add(api.Checked("space", t.host.Data.CheckSpace(ctx), "there is room for the replica beside the old datastore", "make room"))
 	add(api.Checked("certificates", t.host.Data.Certificates(time.Now()), "those of the control plane are valid by this host's clock", "set the clock (timedatectl), or renew the certificates on "+from))
 	add(healthCheck(t.monitor.Conditions()))
+	for _, o := range t.readiness.BlockedAPIPort() {
+		add(api.Finding{Check: "firewall", Result: api.FindingWrong, What: o.What, Do: o.Do})
+	}
 	if v := t.host.Address; v != nil {
 		add(addressCheck(ctx, v, from, append(in.Cards, in.Hardware)))
 	}

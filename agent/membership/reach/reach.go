@@ -1,8 +1,8 @@
 // Package reach finds out that this host can call the others, and cannot be called. Neither raft nor gossip notices
 // that: their packets pass a firewall as replies, and their connections are older than it.
 //
-// It carries out the rules R1 and R3 of package lease. It writes [cluster.Directory.Unreachable], and moves the
-// arbiter's role.
+// It carries out the rules R1 and R3 of package lease. It writes [cluster.Directory.Unreachable] and
+// [cluster.Directory.APIPortBlocked], and moves the arbiter's role.
 package reach
 
 import (
@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/events/timeline"
+	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -33,9 +34,10 @@ const (
 
 // request asks for one kind of callback. An empty one is the callback.
 type request struct {
-	Connect     bool `json:"connect,omitempty"`     // with a new connection
-	Call        bool `json:"call,omitempty"`        // with any connection
-	Unreachable bool `json:"unreachable,omitempty"` // the sender's last finding, for which nobody can ask it
+	Connect     bool   `json:"connect,omitempty"`     // with a new connection
+	Call        bool   `json:"call,omitempty"`        // with any connection
+	Unreachable bool   `json:"unreachable,omitempty"` // the sender's last finding, for which nobody can ask it
+	APIPort     uint16 `json:"api_port,omitempty"`    // with a new connection to this port
 }
 
 type reply struct {
@@ -47,12 +49,13 @@ type Checker struct {
 	cluster  *cluster.Directory
 	timeline *timeline.Log
 	node     string
+	hot      bool          // this host closes its API's port itself while it is a standby
 	found    chan struct{} // this host has become unreachable
 }
 
 // New makes a Checker.
-func New(c *cluster.Directory, log *timeline.Log) *Checker {
-	return &Checker{cluster: c, timeline: log, node: c.Config.Node, found: make(chan struct{}, 1)}
+func New(c *cluster.Directory, h *host.Host, log *timeline.Log) *Checker {
+	return &Checker{cluster: c, timeline: log, node: c.Config.Node, hot: h != nil && h.Hot != nil, found: make(chan struct{}, 1)}
 }
 
 // Register mounts the callback.
@@ -64,6 +67,8 @@ func (c *Checker) callBack(ctx context.Context, from string, in request) (reply,
 	}
 	var err error
 	switch {
+	case in.APIPort != 0:
+		return c.knockAtAPI(ctx, from, in.APIPort)
 	case in.Connect:
 		err = c.cluster.Port.Knock(ctx, from, connectLimit)
 		var until lease.Time
@@ -92,24 +97,24 @@ func (c *Checker) Run(ctx context.Context) error {
 	pause := recheck
 	for round := 0; wait.For(ctx, pause); round++ {
 		pause = lease.Timings{TTL: c.cluster.Config.LeaseTTL}.Probe()
-		unreachable := c.check(ctx, round)
+		unreachable := c.check(ctx, round, request{Connect: true, Unreachable: c.cluster.IsUnreachable(c.node)})
 		if unreachable {
 			pause = recheck
 		}
 		if ctx.Err() == nil {
 			c.publish(unreachable)
+			c.checkAPIPort(ctx, round)
 		}
 	}
 	return nil
 }
 
-// check reports whether this host is unreachable. While all is well it asks one host in each round.
-func (c *Checker) check(ctx context.Context, round int) bool {
+// check reports whether most callbacks of one kind fail. While all is well it asks one host in each round.
+func (c *Checker) check(ctx context.Context, round int, req request) bool {
 	others := c.otherServers()
 	if len(others) == 0 {
 		return false
 	}
-	req := request{Connect: true, Unreachable: c.cluster.IsUnreachable(c.node)}
 	if !req.Unreachable {
 		if w, answered := c.ask(ctx, others[round%len(others)], req); answered && w.Reached {
 			return false
