@@ -48,10 +48,16 @@ func (c *controller) addressClaim(now lease.Time) addressClaim {
 // retainAddress sleeps while this host has the lease, or another has the term.
 func (s *Supervisor) retainAddress(ctx context.Context) error {
 	for wait.On(ctx, s.controller.addressAtRisk) {
-		r := retention{s: s, lifetime: max(2*time.Second, s.cluster.Config.LeaseTTL/2)}
+		r := retention{s: s, lifetime: retainedLifetime(s.cluster.Config.LeaseTTL)}
 		r.run(ctx)
 	}
 	return nil
+}
+
+// retainedLifetime returns how long the address outlasts an agent that hangs. It does not grow with a long lease: the
+// host may return to a LAN in which another has long been the master.
+func retainedLifetime(ttl time.Duration) time.Duration {
+	return min(max(ttl/2, 2*time.Second), 5*time.Second)
 }
 
 // retention is one period in which the last master may retain the address.
