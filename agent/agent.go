@@ -130,7 +130,7 @@ func (a *agent) stayWorker(ctx context.Context) {
 	if c == nil || a.cluster.Simulated {
 		return
 	}
-	if err := host.StayWorker(ctx, c.ControlPlane); err != nil && ctx.Err() == nil {
+	if err := host.EnableStandbyUnits(ctx, c.ControlPlane); err != nil && ctx.Err() == nil {
 		a.cluster.Log.Warn("this host may be no node of Kubernetes any more", "err", err, "do", "sudo systemctl enable --now "+strings.Join(c.ControlPlane.StandbyUnits, " "))
 	}
 }

@@ -156,9 +156,7 @@ func New(h Config) (*Host, error) {
 			return facts.K3s()
 		},
 		Prepare: func(ctx context.Context) error {
-			if err := noteWorker(h); err != nil {
-				h.Log.Warn("without its agent this host may not stay a Node", "err", err)
-			}
+			noteWorker(ctx, h)
 			if kind.OneProgram { // its agent needs the address, too
 				makeOwn(ctx, h, inspector)
 				inspector.APIPorts() // the first renewal needs them, and must not wait for the disk

@@ -9,9 +9,9 @@ import (
 	"relevo.dev/relevo/systemd"
 )
 
-// StayWorker enables and starts the standby units of a candidate that was removed. Its agent never starts them again,
+// EnableStandbyUnits enables and starts the standby units of a candidate that was removed. Its agent never starts them again,
 // and its Node would be lost.
-func StayWorker(ctx context.Context, cp config.ControlPlane) (err error) {
+func EnableStandbyUnits(ctx context.Context, cp config.ControlPlane) (err error) {
 	err = ForgetWorker()
 	m := systemd.NewManager()
 	defer m.Close()

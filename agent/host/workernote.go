@@ -11,9 +11,11 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"time"
 
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/util/durable"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // WorkerUnit starts the standby units when the agent does not. Its file names the next two paths.
@@ -34,8 +36,20 @@ type WorkerNote struct {
 	VIPInterface string       `json:"vip_interface,omitempty"`
 }
 
-// noteWorker writes the note if it has changed.
-func noteWorker(h Config) error {
+// noteWorker updates the note. On a busy card the write ends later, since a master's first renewal must not wait for it.
+func noteWorker(ctx context.Context, h Config) {
+	var write wait.Query[error]
+	write.Get(ctx, 200*time.Millisecond, func(context.Context) error {
+		err := writeWorkerNote(h)
+		if err != nil {
+			h.Log.Warn("without its agent this host may not stay a Node", "err", err)
+		}
+		return err
+	})
+}
+
+// writeWorkerNote writes the note if it has changed.
+func writeWorkerNote(h Config) error {
 	c := h.Config.Candidate
 	note := WorkerNote{Units: c.ControlPlane.Units, StandbyUnits: c.ControlPlane.StandbyUnits, Interface: h.Config.Interface}
 	if c.VIP != nil {

@@ -20,8 +20,9 @@ func (e StartError) Unwrap() error { return e.error }
 // better. Without one the control plane gets all the time that it needs: to stop it would help nobody.
 func (t *Takeover) insist(ctx context.Context, s step) (StepRecord, error) {
 	begin := time.Now()
-	if s.running && s.name != "canary" && t.RebuildTime != nil {
-		s.limit = max(s.limit, t.RebuildTime())
+	if s.rebuilds && t.RebuildTime != nil {
+		var estimate wait.Query[time.Duration] // it asks the disk, which may hang
+		s.limit = max(s.limit, estimate.Get(ctx, s.limit, func(context.Context) time.Duration { return t.RebuildTime() }))
 	}
 	for {
 		last := time.Now()

@@ -20,10 +20,22 @@ func TestRebuildIsAwaited(t *testing.T) {
 				wait.For(ctx, 6*time.Minute)
 				return ctx.Err()
 			})
-			_, err := takeover.insist(t.Context(), step{name: "units", running: true, limit: time.Minute, do: start})
+			_, err := takeover.insist(t.Context(), step{name: "units", running: true, rebuilds: true, limit: time.Minute, do: start})
 			if (err == nil) != succeeds {
 				t.Errorf("with %v for the rebuild: %v", rebuild, err)
 			}
 		})
 	}
+}
+
+func TestRebuildEstimateMayHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := make(chan time.Duration)
+		defer close(disk)
+		takeover := New(Config{RebuildTime: func() time.Duration { return <-disk }, Journal: &Journal{}, Log: slog.New(slog.DiscardHandler)})
+		start := silent(func(context.Context) error { return nil })
+		if _, err := takeover.insist(t.Context(), step{name: "units", running: true, rebuilds: true, limit: time.Minute, do: start}); err != nil {
+			t.Error(err)
+		}
+	})
 }

@@ -15,6 +15,7 @@ type step struct {
 	durable  bool // done once in a term, and noted in the journal
 	parallel bool // runs beside the next steps, up to the first that is not durable; never durable itself
 	running  bool // the control plane may run during it; see insist
+	rebuilds bool // the datastore may open during it; see Config.RebuildTime
 	limit    time.Duration
 	do       func(context.Context) (did string, err error) // did: see StepRecord
 	onDone   func()                                        // called after success, before the note
@@ -71,8 +72,8 @@ func (t *Takeover) bringUp(ctx context.Context, term uint64, own bool, more ...s
 			do: silent(func(ctx context.Context) error { return t.Address.Claim(ctx, term) })})
 	}
 	steps = append(steps,
-		step{name: "units", running: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.startUnits(ctx, term) })},
-		step{name: "readyz", running: true, limit: t.StartTimeout, do: silent(t.API.WaitReady)})
+		step{name: "units", running: true, rebuilds: true, limit: t.StartTimeout, do: silent(func(ctx context.Context) error { return t.startUnits(ctx, term) })},
+		step{name: "readyz", running: true, rebuilds: true, limit: t.StartTimeout, do: silent(t.API.WaitReady)})
 	records, err := t.run(ctx, append(steps, more...))
 	return append(restored, records...), err
 }
